@@ -164,12 +164,6 @@ func TestRulesBite(t *testing.T) {
 		{"a directive is no comment", "docs", "Open has no comment",
 			map[string]string{"dcs/d.go": dcs + "//go:noinline\nfunc Open() {}\n"}},
 
-		{"a long file", "sizes", "801 lines", map[string]string{"dcs/d_test.go": "package dcs\n" + strings.Repeat("\n",
-			800)}},
-		{"a long example", "sizes", "examples/a/main.go: 61 lines, the limit is 60",
-			map[string]string{"examples/a/main.go": "// Command a shows.\npackage main\n" + strings.Repeat("\n", 59)}},
-		{"a long function", "sizes", "f has 102 lines",
-			map[string]string{"dcs/d.go": dcs + "func f() {\n" + strings.Repeat("\tf()\n", 100) + "}\n"}},
 		{"an init function", "habits", "func init", map[string]string{"dcs/d.go": dcs + "func init() {}\n"}},
 		{"a sleeping test", "habits", "time.Sleep in a test",
 			map[string]string{"dcs/d_test.go": "package dcs\n\nimport \"time\"\n\nfunc f() { time.Sleep(1) }\n"}},

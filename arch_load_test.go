@@ -24,7 +24,6 @@ type tree struct {
 type goFile struct {
 	path, dir string
 	test      bool
-	lines     int
 	syntax    *ast.File
 	imports   []imported
 }
@@ -49,7 +48,8 @@ func load(fsys fs.FS) (*tree, error) {
 			}
 			return nil
 		}
-		if !d.Type().IsRegular() || path.Ext(p) == ".test" || path.Ext(p) == ".out" {
+		// In a linked worktree, .git is a file that holds an absolute path.
+		if p == ".git" || !d.Type().IsRegular() || path.Ext(p) == ".test" || path.Ext(p) == ".out" {
 			return nil
 		}
 		data, err := fs.ReadFile(fsys, p)
@@ -77,8 +77,7 @@ func (t *tree) parse(p string, data []byte) error {
 	if err != nil {
 		return err
 	}
-	f := &goFile{path: p, dir: path.Dir(p), test: strings.HasSuffix(p, "_test.go"),
-		lines: bytes.Count(data, []byte("\n")), syntax: syntax}
+	f := &goFile{path: p, dir: path.Dir(p), test: strings.HasSuffix(p, "_test.go"), syntax: syntax}
 	for _, spec := range syntax.Imports {
 		imp, err := strconv.Unquote(spec.Path.Value)
 		if err != nil {

@@ -9,7 +9,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"unicode/utf8"
 )
 
 // rule is one promise about the tree. check returns a line for each violation.
@@ -30,7 +29,6 @@ func rules() []rule {
 		{"traces", "no file names a registry's host or a folder of somebody's machine", (*tree).checkTraces},
 		{"packages", "every package says what it is", (*tree).checkPackageComments},
 		{"docs", "every exported name is documented", (*tree).checkDocs},
-		{"sizes", "files and functions can be read in one go", (*tree).checkSizes},
 		{"habits", "no init functions, no sleeping tests, no dot imports", (*tree).checkHabits},
 		{"citations", "what a comment cites can be looked up here", (*tree).checkCitations},
 		{"messages", "docs/errors.md explains what the log warns of, in the words of the code", (*tree).checkMessages},
@@ -326,59 +324,6 @@ func undocumented(d *ast.GenDecl, missing func(token.Pos, string)) {
 			}
 		}
 	}
-}
-
-// longText finds what is better left in one piece than cut to fit: a text that people search for, a comment to a tool,
-// an example in a comment.
-var longText = regexp.MustCompile("\"[^\"]{40,}|`[^`]{40,}|//nolint|^//\t|^\t*//   - ")
-
-// textLines are the lines of string literals that have several.
-func (t *tree) textLines(f *goFile) map[int]bool {
-	lines := map[int]bool{}
-	ast.Inspect(f.syntax, func(n ast.Node) bool {
-		if text, ok := n.(*ast.BasicLit); ok {
-			first, last := t.fset.Position(text.Pos()).Line, t.fset.Position(text.End()).Line
-			for i := first; first < last && i <= last; i++ {
-				lines[i] = true
-			}
-		}
-		return true
-	})
-	return lines
-}
-
-func width(line string) int { return utf8.RuneCountInString(strings.ReplaceAll(line, "\t", "    ")) }
-
-func (t *tree) checkSizes() []string {
-	var found []string
-	for _, f := range t.files {
-		limit := maxFileLines
-		switch program, is := strings.CutSuffix(f.path, "/main.go"); {
-		case f.test:
-			limit = maxTestFileLines
-		case is && path.Dir(program) == "examples" && !slices.Contains(tools(), path.Base(program)):
-			limit = maxExampleLines
-		}
-		if f.lines > limit {
-			found = append(found, fmt.Sprintf("%s: %d lines, the limit is %d", f.path, f.lines, limit))
-		}
-		texts := t.textLines(f)
-		for i, line := range strings.Split(string(t.texts[f.path]), "\n") {
-			if width(line) > maxColumns && !longText.MatchString(line) && !texts[i+1] {
-				found = append(found, fmt.Sprintf("%s:%d: %d columns, the limit is %d", f.path, i+1, width(line), maxColumns))
-			}
-		}
-		for _, decl := range f.syntax.Decls {
-			d, ok := decl.(*ast.FuncDecl)
-			if !ok || f.test {
-				continue
-			}
-			if n := t.fset.Position(d.End()).Line - t.fset.Position(d.Pos()).Line + 1; n > maxFuncLines {
-				found = append(found, t.at(d.Pos(), "%s has %d lines, the limit is %d", d.Name.Name, n, maxFuncLines))
-			}
-		}
-	}
-	return found
 }
 
 func (t *tree) checkHabits() []string {

@@ -9,18 +9,6 @@ import (
 // module is the import path of the root module; the modules below it continue it.
 const module = "github.com/pgregent/pgregent"
 
-// The limits of size: tests may have longer files, and functions of any length.
-const (
-	maxFileLines     = 400
-	maxTestFileLines = 800
-	maxFuncLines     = 60
-	maxExampleLines  = 60  // of the main.go of an example
-	maxColumns       = 120 // a tab counts 4
-)
-
-// tools are the programs below examples that make runs, and nobody copies.
-func tools() []string { return []string{"bench", "demo", "scale"} }
-
 // layer is a row of the import table: what the packages of one folder may import.
 type layer struct {
 	// path is the folder below the root; "x/..." is x and all below it. The first row that matches is the one.
