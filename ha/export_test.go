@@ -12,7 +12,7 @@ import (
 // SetWriteCopy replaces what writes the copy of the dynamic configuration; before Run.
 func (n *Node) SetWriteCopy(f func(ctx context.Context, path string, b []byte) error) {
 	disk := n.around.Disk.(outerDisk)
-	files := disk.Disk.(folder)
+	files := disk.disk.(folder)
 	files.writeCopy = f
 	n.around.Disk = outerDisk{files, disk.host}
 }
@@ -48,7 +48,7 @@ func (h hung) Save(ctx context.Context, name string, b []byte) error {
 // HangEvents has the disk never return from writing events, until end is closed; before Run.
 func (n *Node) HangEvents(end <-chan struct{}) {
 	disk := n.around.Disk.(outerDisk)
-	n.around.Disk = outerDisk{hung{disk.Disk, end}, disk.host}
+	n.around.Disk = outerDisk{hung{disk.disk, end}, disk.host}
 }
 
 // hungDisk answers no question for what it holds until a channel is closed.

@@ -79,7 +79,9 @@ type Disk interface {
 	Save(ctx context.Context, name string, b []byte) error
 }
 
-// What production surrounds a node with: each call that takes time goes through Host.Call.
+// The adapters below wrap a node's production dependencies so that every blocking call goes through Host.Call, which
+// releases the node's lock. They must not embed what they wrap: a promoted method would block with the lock held.
+// Without embedding, a method that is added to an interface does not compile until its adapter has it.
 
 // calling makes a call that has an answer and an error.
 func calling[T any](h Host, f func() (T, error)) (answer T, err error) {
@@ -100,37 +102,57 @@ func tried(h Host, f func() error) (err error) {
 }
 
 type outerStore struct {
-	*dcs.Client
-	host Host
+	client *dcs.Client
+	host   Host
 }
 
 func (s outerStore) Read(ctx context.Context) (dcs.Snapshot, error) {
-	return calling(s.host, func() (dcs.Snapshot, error) { return s.Client.Read(ctx) })
+	return calling(s.host, func() (dcs.Snapshot, error) { return s.client.Read(ctx) })
 }
 
 func (s outerStore) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
-	return calling(s.host, func() (dcs.Result, error) { return s.Client.Commit(ctx, txn) })
+	return calling(s.host, func() (dcs.Result, error) { return s.client.Commit(ctx, txn) })
 }
 
 func (s outerStore) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
-	session, err := calling(s.host, func() (dcs.Session, error) { return s.Client.OpenSession(ctx, ttl) })
+	session, err := calling(s.host, func() (dcs.Session, error) { return s.client.OpenSession(ctx, ttl) })
 	if err != nil {
 		return nil, err
 	}
 	return outerSession{session, s.host}, nil
 }
 
+func (s outerStore) Limits() dcs.Limits { return s.client.Limits() }
+
+func (s outerStore) Stats() dcs.Stats { return s.client.Stats() }
+
+func (s outerStore) Problems() map[string]string { return s.client.Problems() }
+
+var _ dcs.Follower = outerStore{}
+
+func (s outerStore) Followed() (snap dcs.Snapshot, age time.Duration, ok bool) {
+	return s.client.Followed()
+}
+
 type outerSession struct {
-	dcs.Session
-	host Host
+	session dcs.Session
+	host    Host
+}
+
+func (s outerSession) ID() string { return s.session.ID() }
+
+func (s outerSession) TTL() time.Duration { return s.session.TTL() }
+
+func (s outerSession) Close(ctx context.Context) error {
+	return tried(s.host, func() error { return s.session.Close(ctx) })
 }
 
 func (s outerSession) Renew(ctx context.Context) error {
-	return tried(s.host, func() error { return s.Session.Renew(ctx) })
+	return tried(s.host, func() error { return s.session.Renew(ctx) })
 }
 
 func (s outerSession) Renewed() (ago time.Duration, ok bool) {
-	if r, by := s.Session.(dcs.RenewedByWrites); by {
+	if r, by := s.session.(dcs.RenewedByWrites); by {
 		return r.Renewed()
 	}
 	return 0, false
@@ -173,156 +195,169 @@ func (p outerPeers) Post(ctx context.Context, url string, body []byte) (text str
 }
 
 type outerGuard struct {
-	Guard
-	host Host
+	guard Guard
+	host  Host
 }
 
 func (g outerGuard) State(ctx context.Context) (fence.State, error) {
-	return calling(g.host, func() (fence.State, error) { return g.Guard.State(ctx) })
+	return calling(g.host, func() (fence.State, error) { return g.guard.State(ctx) })
 }
 
 func (g outerGuard) Start(ctx context.Context, req fence.StartRequest) (int, error) {
-	return calling(g.host, func() (int, error) { return g.Guard.Start(ctx, req) })
+	return calling(g.host, func() (int, error) { return g.guard.Start(ctx, req) })
 }
 
 func (g outerGuard) Stop(ctx context.Context, mode fence.Mode) error {
-	return tried(g.host, func() error { return g.Guard.Stop(ctx, mode) })
+	return tried(g.host, func() error { return g.guard.Stop(ctx, mode) })
 }
 
 func (g outerGuard) Adopt(ctx context.Context, pid int) error {
-	return tried(g.host, func() error { return g.Guard.Adopt(ctx, pid) })
+	return tried(g.host, func() error { return g.guard.Adopt(ctx, pid) })
 }
 
 func (g outerGuard) OpenEpoch(ctx context.Context, t fence.Term) error {
-	return tried(g.host, func() error { return g.Guard.OpenEpoch(ctx, t) })
+	return tried(g.host, func() error { return g.guard.OpenEpoch(ctx, t) })
 }
 
 func (g outerGuard) Extend(ctx context.Context, t fence.Term) error {
-	return tried(g.host, func() error { return g.Guard.Extend(ctx, t) })
+	return tried(g.host, func() error { return g.guard.Extend(ctx, t) })
 }
 
 func (g outerGuard) Retire(ctx context.Context, epoch uint64) (fence.Proof, error) {
-	return calling(g.host, func() (fence.Proof, error) { return g.Guard.Retire(ctx, epoch) })
+	return calling(g.host, func() (fence.Proof, error) { return g.guard.Retire(ctx, epoch) })
 }
 
 func (g outerGuard) CloseEpoch(ctx context.Context, epoch uint64) error {
-	return tried(g.host, func() error { return g.Guard.CloseEpoch(ctx, epoch) })
+	return tried(g.host, func() error { return g.guard.CloseEpoch(ctx, epoch) })
 }
 
 func (g outerGuard) AllowPromote(ctx context.Context, epoch uint64) error {
-	return tried(g.host, func() error { return g.Guard.AllowPromote(ctx, epoch) })
+	return tried(g.host, func() error { return g.guard.AllowPromote(ctx, epoch) })
 }
 
 func (g outerGuard) Shutdown(ctx context.Context) error {
-	return tried(g.host, func() error { return g.Guard.Shutdown(ctx) })
+	return tried(g.host, func() error { return g.guard.Shutdown(ctx) })
 }
 
-// outerPostgres passes everything on but Places, which asks nobody.
+func (g outerGuard) Events() <-chan fence.Event { return g.guard.Events() }
+
+func (g outerGuard) Close() error { return g.guard.Close() }
+
 type outerPostgres struct {
-	postgres.Controller
+	pg   postgres.Controller
 	host Host
 }
 
+func (c outerPostgres) Places() postgres.Places { return c.pg.Places() }
+
+func (c outerPostgres) Close() error { return tried(c.host, c.pg.Close) }
+
 func (c outerPostgres) Observe(ctx context.Context) (s postgres.Status) {
-	c.host.Call(func() { s = c.Controller.Observe(ctx) })
+	c.host.Call(func() { s = c.pg.Observe(ctx) })
 	return s
 }
 
 func (c outerPostgres) Glance(ctx context.Context) (s postgres.Status) {
-	c.host.Call(func() { s = c.Controller.Glance(ctx) })
+	c.host.Call(func() { s = c.pg.Glance(ctx) })
 	return s
 }
 
 func (c outerPostgres) WALEnd(ctx context.Context) (wal.Position, error) {
-	return calling(c.host, func() (wal.Position, error) { return c.Controller.WALEnd(ctx) })
+	return calling(c.host, func() (wal.Position, error) { return c.pg.WALEnd(ctx) })
 }
 
 func (c outerPostgres) Identify(ctx context.Context, from postgres.Source) (postgres.Line, error) {
-	return calling(c.host, func() (postgres.Line, error) { return c.Controller.Identify(ctx, from) })
+	return calling(c.host, func() (postgres.Line, error) { return c.pg.Identify(ctx, from) })
 }
 
 func (c outerPostgres) SetSyncStandbys(ctx context.Context, names string) (wal.LSN, error) {
-	return calling(c.host, func() (wal.LSN, error) { return c.Controller.SetSyncStandbys(ctx, names) })
+	return calling(c.host, func() (wal.LSN, error) { return c.pg.SetSyncStandbys(ctx, names) })
 }
 
 func (c outerPostgres) CheckWAL(ctx context.Context, from postgres.Source, at wal.Position) error {
-	return tried(c.host, func() error { return c.Controller.CheckWAL(ctx, from, at) })
+	return tried(c.host, func() error { return c.pg.CheckWAL(ctx, from, at) })
 }
 
 func (c outerPostgres) Archive(ctx context.Context, from wal.LSN, past wal.History) ([]string, error) {
-	return calling(c.host, func() ([]string, error) { return c.Controller.Archive(ctx, from, past) })
+	return calling(c.host, func() ([]string, error) { return c.pg.Archive(ctx, from, past) })
 }
 
 func (c outerPostgres) Configure(ctx context.Context, s postgres.Settings, role postgres.Role,
 	up postgres.Upstream) (postgres.Configured, error) {
-	return calling(c.host, func() (postgres.Configured, error) { return c.Controller.Configure(ctx, s, role, up) })
+	return calling(c.host, func() (postgres.Configured, error) { return c.pg.Configure(ctx, s, role, up) })
 }
 
 func (c outerPostgres) Command(ctx context.Context, role postgres.Role) (postgres.Command, error) {
-	return calling(c.host, func() (postgres.Command, error) { return c.Controller.Command(ctx, role) })
+	return calling(c.host, func() (postgres.Command, error) { return c.pg.Command(ctx, role) })
 }
 
 func (c outerPostgres) Initdb(ctx context.Context, progress func(postgres.Progress)) error {
-	return tried(c.host, func() error { return c.Controller.Initdb(ctx, progress) })
+	return tried(c.host, func() error { return c.pg.Initdb(ctx, progress) })
 }
 
 func (c outerPostgres) PrepareCluster(ctx context.Context) error {
-	return tried(c.host, func() error { return c.Controller.PrepareCluster(ctx) })
+	return tried(c.host, func() error { return c.pg.PrepareCluster(ctx) })
 }
 
 func (c outerPostgres) AbandonCluster(ctx context.Context) (string, error) {
-	return calling(c.host, func() (string, error) { return c.Controller.AbandonCluster(ctx) })
+	return calling(c.host, func() (string, error) { return c.pg.AbandonCluster(ctx) })
 }
 
 func (c outerPostgres) CheckClone(ctx context.Context, from postgres.Source) error {
-	return tried(c.host, func() error { return c.Controller.CheckClone(ctx, from) })
+	return tried(c.host, func() error { return c.pg.CheckClone(ctx, from) })
 }
 
 func (c outerPostgres) Clone(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
-	return tried(c.host, func() error { return c.Controller.Clone(ctx, from, progress) })
+	return tried(c.host, func() error { return c.pg.Clone(ctx, from, progress) })
 }
 
 func (c outerPostgres) SetAside(ctx context.Context, fork, end wal.Position) (postgres.Loss, error) {
-	return calling(c.host, func() (postgres.Loss, error) { return c.Controller.SetAside(ctx, fork, end) })
+	return calling(c.host, func() (postgres.Loss, error) { return c.pg.SetAside(ctx, fork, end) })
 }
 
 func (c outerPostgres) Rewind(ctx context.Context, from postgres.Source) error {
-	return tried(c.host, func() error { return c.Controller.Rewind(ctx, from) })
+	return tried(c.host, func() error { return c.pg.Rewind(ctx, from) })
 }
 
 func (c outerPostgres) Promote(ctx context.Context) error {
-	return tried(c.host, func() error { return c.Controller.Promote(ctx) })
+	return tried(c.host, func() error { return c.pg.Promote(ctx) })
 }
 
 func (c outerPostgres) Reload(ctx context.Context) error {
-	return tried(c.host, func() error { return c.Controller.Reload(ctx) })
+	return tried(c.host, func() error { return c.pg.Reload(ctx) })
 }
 
 func (c outerPostgres) Checkpoint(ctx context.Context) error {
-	return tried(c.host, func() error { return c.Controller.Checkpoint(ctx) })
+	return tried(c.host, func() error { return c.pg.Checkpoint(ctx) })
 }
 
 func (c outerPostgres) SyncSlots(ctx context.Context, w postgres.SlotWishes) ([]string, error) {
-	return calling(c.host, func() ([]string, error) { return c.Controller.SyncSlots(ctx, w) })
+	return calling(c.host, func() ([]string, error) { return c.pg.SyncSlots(ctx, w) })
 }
 
 func (c outerPostgres) CopySlots(ctx context.Context, w postgres.SlotWishes, names []string) error {
-	return tried(c.host, func() error { return c.Controller.CopySlots(ctx, w, names) })
+	return tried(c.host, func() error { return c.pg.CopySlots(ctx, w, names) })
+}
+
+func (c outerPostgres) StopReceiving(ctx context.Context) error {
+	return tried(c.host, func() error { return c.pg.StopReceiving(ctx) })
 }
 
 func (c outerPostgres) WaitAccepting(ctx context.Context) error {
-	return tried(c.host, func() error { return c.Controller.WaitAccepting(ctx) })
+	return tried(c.host, func() error { return c.pg.WaitAccepting(ctx) })
 }
 
 type outerDisk struct {
-	Disk
+	disk Disk
 	host Host
 }
 
+func (d outerDisk) Load(name string) ([]byte, error) { return d.disk.Load(name) }
+
 func (d outerDisk) Save(ctx context.Context, name string, b []byte) error {
 	if isEvents(name) { // nobody waits for a disk that hangs only to have it remember
-		_, err := theirs(ctx, d.host, 0, func() (struct{}, error) { return struct{}{}, d.Disk.Save(ctx, name, b) })
+		_, err := theirs(ctx, d.host, 0, func() (struct{}, error) { return struct{}{}, d.disk.Save(ctx, name, b) })
 		return err
 	}
-	return tried(d.host, func() error { return d.Disk.Save(ctx, name, b) })
+	return tried(d.host, func() error { return d.disk.Save(ctx, name, b) })
 }
