@@ -9,6 +9,7 @@
 //
 //	go test ./ha/policy/sim                  300 seeds, and every seeded mistake until an invariant notices it
 //	PROVE=full go test ./ha/policy/sim       20,000 seeds; SEEDS=n any number
+//	SEED_BASE=n go test ./ha/policy/sim      the seeds after n; CI derives n from the commit
 //	SEED=n go test -v -run TestSeeds ./ha/policy/sim
 //
 // Agent, guard, postmaster and busy backends die and stand still one by one and together. What is checked: I1 and I2,

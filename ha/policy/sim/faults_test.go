@@ -151,16 +151,7 @@ func TestWithoutFaults(t *testing.T) {
 			continue
 		}
 		played[name] = true
-		each(seeds, func(seed uint64) bool {
-			r := sim.Run(seed, f.play)
-			if r.Err != nil {
-				t.Errorf("%s, seed %d: %v", name, seed, r.Err)
-			}
-			if len(r.Violations) > 0 {
-				t.Errorf("%s, seed %d: %s", name, seed, r.Violations[0])
-			}
-			return true
-		})
+		holds(t, seeds, f.play)
 	}
 }
 

@@ -5,82 +5,23 @@ import (
 	"os"
 	"runtime"
 	"runtime/debug"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/pgregent/pgregent/ha/policy/policytest"
 	"github.com/pgregent/pgregent/ha/policy/sim"
 )
 
-// full reports whether the long form was asked for: PROVE=full.
-func full() bool { return os.Getenv("PROVE") == "full" }
-
-// count is how many seeds are played: SEEDS, or else by the form of the test.
-func count(t *testing.T, short, long uint64) uint64 {
-	t.Helper()
-	if s := os.Getenv("SEEDS"); s != "" {
-		n, err := strconv.ParseUint(s, 10, 64)
-		if err != nil {
-			t.Fatalf("SEEDS=%q is no number", s)
-		}
-		return n
-	}
-	if full() {
-		return long
-	}
-	return short
-}
-
-// TestSeeds plays random schedules and shows every violation as a story. SEED=n plays that seed alone; FAILSAFE=1 plays
-// all of them in failsafe mode; FOCUS=kill,freeze always has these faults among those that are played.
+// TestSeeds runs random schedules with every kind of fault. FAILSAFE=1 turns failsafe mode on in all of them, and
+// FOCUS=kill,freeze includes these faults in every schedule.
 func TestSeeds(t *testing.T) {
 	o := sim.Options{Failsafe: os.Getenv("FAILSAFE") != ""}
 	if kinds := os.Getenv("FOCUS"); kinds != "" {
 		o.Focus = strings.Split(kinds, ",")
 	}
-	if s := os.Getenv("SEED"); s != "" {
-		seed, err := strconv.ParseUint(s, 10, 64)
-		if err != nil {
-			t.Fatalf("SEED=%q is no number", s)
-		}
-		show(t, sim.Run(seed, o), true)
-		return
-	}
-	seeds := count(t, 300, 20_000)
-	began := time.Now()
-	var events, simulated, failed, stuck atomic.Int64
-	var mu sync.Mutex
-	kinds := map[string]int{}
-	each(seeds, func(seed uint64) bool {
-		r := sim.Run(seed, o)
-		events.Add(int64(r.Events))
-		simulated.Add(int64(r.Time))
-		if r.Stuck {
-			stuck.Add(1)
-		}
-		if r.Err != nil {
-			t.Errorf("seed %d: %v", seed, r.Err)
-		}
-		if len(r.Violations) > 0 {
-			mu.Lock()
-			defer mu.Unlock()
-			kinds[r.Violations[0].ID]++
-			if failed.Add(1) <= 3 {
-				show(t, r, false)
-			} else {
-				t.Errorf("seed %d: %s", seed, r.Violations[0])
-			}
-		}
-		return failed.Load() < 50
-	})
-	took := time.Since(began)
-	t.Logf("%d seeds, %v simulated, %d events in %v (%.0f seeds per second); failed: %d %v; with Patroni members and not healthy at the end: %d", seeds,
-		time.Duration(simulated.Load()).Round(time.Second), events.Load(), took.Round(time.Millisecond),
-		float64(seeds)/took.Seconds(), failed.Load(), kinds, stuck.Load())
+	holds(t, count(t, 300, 20_000), o)
 }
 
 // TestOperators plays what operators ask of single nodes (restart, reinitialize) among the faults.
@@ -139,26 +80,6 @@ func TestStandbyClusters(t *testing.T) {
 		"kill", "kill-agent", "kill-postgres", "freeze", "cut", "cut-store", "cut-pair", "switchover", "stop", "pause",
 		"restart-postgres", "lose-reply"}}
 	holds(t, seeds, o)
-}
-
-// holds plays the seeds 1 to n, and tells the first that break an invariant as stories.
-func holds(t *testing.T, n uint64, o sim.Options) {
-	t.Helper()
-	var failed atomic.Int64
-	each(n, func(seed uint64) bool {
-		r := sim.Run(seed, o)
-		if r.Err != nil {
-			t.Errorf("seed %d: %v", seed, r.Err)
-		}
-		if len(r.Violations) > 0 {
-			if failed.Add(1) <= 3 {
-				show(t, r, false)
-			} else {
-				t.Errorf("seed %d: %s", seed, r.Violations[0])
-			}
-		}
-		return failed.Load() < 10
-	})
 }
 
 // each runs do for the seeds 1 to n, on every core, until it says false.
