@@ -16,9 +16,9 @@ GOBUILD := CGO_ENABLED=0 go build -tags grpcnotrace -trimpath -ldflags '$(LDFLAG
 
 # full: as many seeds as the promise names, minutes; short: what continuous integration can afford.
 PROVE ?= full
-PROVE_CMD ?= go test -json -count=1 -timeout 90m ./ha ./ha/lease ./ha/fence/rules ./ha/syncrep ./ha/policy/... 2>&1 | go run ./.ci/gotest -v
+PROVE_CMD ?= .ci/gotest -timeout 90m ./ha ./ha/lease ./ha/fence/rules ./ha/syncrep ./ha/policy/...
 # On real servers, after the simulation. Its short form is part of "make test-all".
-PROVE_REAL ?= go test -json -count=1 -p 1 -timeout 90m ./cmd/e2e/onewriter ./cmd/e2e/durable ./cmd/e2e/settings 2>&1 | go run ./.ci/gotest -skip fail -v
+PROVE_REAL ?= CI=true .ci/gotest -p 1 -timeout 90m ./cmd/e2e/onewriter ./cmd/e2e/durable ./cmd/e2e/settings
 
 # More arguments for the measuring programs, such as BENCH='-run switchover -n 20': see docs/performance.md.
 BENCH ?=
@@ -63,10 +63,10 @@ packages: ## deb, rpm and what they are made of in bin/packages: make packages V
 
 .PHONY: prove
 prove: ## the simulation, then one writer, durable commits and changing settings on real servers, at length (PROVE=full or short)
-	set -o pipefail; export PROVE='$(PROVE)'; $(PROVE_CMD)
+	export PROVE='$(PROVE)' GOTESTSUM_FORMAT=standard-verbose; $(PROVE_CMD)
 ifeq ($(PROVE),full)
 	@.ci/deps all
-	@eval "$$(.ci/env)"; set -o pipefail; export PROVE='$(PROVE)' PGREGENT_REQUIRE=1; $(PROVE_REAL)
+	@eval "$$(.ci/env)"; export PROVE='$(PROVE)' GOTESTSUM_FORMAT=standard-verbose PGREGENT_REQUIRE=1; $(PROVE_REAL)
 endif
 
 ifneq ($(wildcard examples/bench/*.go),)
@@ -85,8 +85,8 @@ endif
 .PHONY: lint
 lint: ## gofmt, vet, staticcheck, tidy go.mod files
 	@test -z "$$(gofmt -l . | tee /dev/stderr)"
-	go vet work ./.ci/gotest ./.ci/sbom
-	go run $(STATICCHECK) $$(go list work) ./.ci/gotest ./.ci/sbom
+	go vet work ./.ci/sbom
+	go run $(STATICCHECK) $$(go list work) ./.ci/sbom
 	.ci/tidy -check
 
 .PHONY: tidy

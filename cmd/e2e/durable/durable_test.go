@@ -38,6 +38,8 @@ type field struct {
 // TestNothingIsLost lets faults happen under load, one after the other, half of them with the loss of the leader's
 // machine on top. After each of them the cluster becomes healthy by itself, and at the end all of its servers have
 // every row that was acknowledged to a writer or shown to a reader.
+//
+//make:ci
 func TestNothingIsLost(t *testing.T) {
 	seed := uint64(number(t, "SEED", int(rand.Uint64()%1e9)))
 	rounds := number(t, "FAULTS", map[bool]int{true: 200, false: 6}[os.Getenv("PROVE") == "full"])

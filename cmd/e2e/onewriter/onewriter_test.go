@@ -21,6 +21,8 @@ const clusters = 2
 const tries = 3
 
 // TestOneWriter is the proof: no overlap in any scenario, the named exception apart.
+//
+//make:ci
 func TestOneWriter(t *testing.T) {
 	prove(t, formByName(t, os.Getenv("RUNGS")), clusters, wanted(t, scenarios()), counted(t, 20, 1))
 }
@@ -115,6 +117,8 @@ func (f *field) runs(t *testing.T, s scenario, r *row, runs int) {
 
 // TestWithoutGuard is the positive control: with a guard that guards nothing, each of these hazards shows an overlap. A
 // suite that finds none there could find none anywhere.
+//
+//make:ci
 func TestWithoutGuard(t *testing.T) {
 	t.Logf("SEED=%d", seed())
 	var hazards []scenario
