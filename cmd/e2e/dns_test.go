@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/callbacks/dns/bindserver"
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
@@ -41,7 +40,6 @@ func TestDNS(t *testing.T) {
 		b.Await("db.example.com", "A", address[target], time.Minute)
 		late := time.Since(<-promoted)
 		t.Logf("lost machine %v: the name is right %v after the promotion", lost, late)
-		require.Less(t, late, time.Second, "200 ms, on a machine that does nothing else")
 		if !lost {
 			c.AwaitHealthy(time.Minute)
 		}

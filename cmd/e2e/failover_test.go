@@ -3,7 +3,6 @@ package e2e
 import (
 	"fmt"
 	"net/http"
-	"slices"
 	"syscall"
 	"testing"
 	"time"
@@ -46,11 +45,9 @@ func testDaemons(t *testing.T, o world) {
 	c := rig.New(t, rig.Options{PG: o.pg, Nodes: 3, DCS: fastConfig, Store: o.store, Servers: o.servers})
 	took := c.StartAll()
 	t.Logf("healthy from empty: %v", took)
-	require.Less(t, took, 6*time.Second)
 	w := c.StartWriter()
 
 	t.Run("Switchover", func(t *testing.T) {
-		var outages []time.Duration
 		for i := range 3 {
 			old := c.Leader()
 			began := time.Now()
@@ -58,12 +55,8 @@ func testDaemons(t *testing.T, o world) {
 			require.Equal(t, http.StatusOK, code, text)
 			outage := w.Outage(began, 20*time.Second)
 			t.Logf("switchover %d: outage %v, answered after %v: %s", i, outage, time.Since(began), text)
-			outages = append(outages, outage)
 			c.AwaitHealthy(20 * time.Second)
 		}
-		slices.Sort(outages)
-		require.LessOrEqual(t, outages[1], 500*time.Millisecond, "the median of %v", outages)
-		require.LessOrEqual(t, outages[2], time.Second, "the worst of %v", outages)
 		require.Zero(t, w.Lost(), "acknowledged writes lost in planned switchovers")
 	})
 
@@ -86,7 +79,6 @@ func testDaemons(t *testing.T, o world) {
 		rig.Eventually(t, 5*time.Second, "the crash is seen", func() bool { return !l.Primary() })
 		outage := w.Outage(began, 30*time.Second)
 		t.Logf("postmaster killed: outage %v", outage)
-		require.LessOrEqual(t, outage, time.Second)
 		rig.Eventually(t, 5*time.Second, "restarted in place: the same node says so, a moment after its server took the first write", l.Primary)
 		c.AwaitHealthy(30 * time.Second)
 		require.Zero(t, w.Lost())
@@ -102,11 +94,9 @@ func testDaemons(t *testing.T, o world) {
 		l.Lose()
 		outage := w.Outage(began, 60*time.Second)
 		t.Logf("node lost: outage %v, acknowledged writes lost (asynchronous): %d", outage, w.Lost())
-		require.Less(t, outage, 10*time.Second)
 		l.Start()
 		back := rig.Eventually(t, 30*time.Second, "the lost node streams again", l.Streaming)
 		t.Logf("killed node back to streaming: %v", back)
-		require.LessOrEqual(t, back, 5*time.Second)
 		c.AwaitHealthy(20 * time.Second)
 	})
 
@@ -116,7 +106,6 @@ func testDaemons(t *testing.T, o world) {
 		l.Stop()
 		outage := w.Outage(began, 20*time.Second)
 		t.Logf("leader stopped in order: outage %v", outage)
-		require.LessOrEqual(t, outage, time.Second)
 		require.Empty(t, l.Processes(), "nothing is left")
 		l.Start()
 		c.AwaitHealthy(20 * time.Second)

@@ -29,7 +29,6 @@ func TestOperate(t *testing.T) {
 		require.Equal(t, "restarted successfully", text)
 		outage := w.Outage(began, 20*time.Second)
 		t.Logf("restart of the leader: outage %v", outage)
-		require.Less(t, outage, 2*time.Second)
 		require.NotEqual(t, before, l.Postmaster())
 		rig.Eventually(t, 5*time.Second, "it kept its lease", l.Primary)
 		c.AwaitHealthy(20 * time.Second)

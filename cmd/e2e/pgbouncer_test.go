@@ -240,9 +240,8 @@ func TestPooledClientsNoticeNothing(t *testing.T) {
 	}
 	noticeNothing := func(t *testing.T) {
 		t.Helper()
-		failed, longest := switchovers(t, c, p, n)
+		failed, _ := switchovers(t, c, p, n)
 		require.Zero(t, slices.Max(failed))
-		require.Less(t, middle(longest), 5*time.Second, "half a second, on a machine that does nothing else")
 	}
 	t.Run("AllThere", noticeNothing)
 

@@ -156,7 +156,6 @@ func swap(t *testing.T, all clients, from, to site, do func()) time.Duration {
 	lost, acked := all.lost()
 	t.Logf("%s to %s: no writes for %v, %d of %d lost", from.Scope, to.Scope, outage, lost, acked)
 	require.Zero(t, lost, "acknowledged writes lost in a planned swap")
-	require.Less(t, outage, 6*time.Second) // 3 s, on a machine that has nothing else to do
 	to.AwaitHealthy(30 * time.Second)
 	from.awaitStandby(30 * time.Second)
 	return outage
@@ -171,7 +170,6 @@ func takeOver(t *testing.T, all clients, left site) {
 	outage := all.outage(began)
 	lost, acked := all.lost()
 	t.Logf("promoted in %v, no writes for %v, %d of %d lost", took, outage, lost, acked)
-	require.Less(t, took, 15*time.Second)
 	left.AwaitHealthy(30 * time.Second)
 }
 

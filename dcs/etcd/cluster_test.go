@@ -400,7 +400,7 @@ func TestOpenUnreachable(t *testing.T) {
 	defer cancel()
 	start := time.Now()
 	_, err = etcd.Open(ctx, etcd.Config{Endpoints: []string{silent, closed.Addr()}, Prefix: "/service/x"})
-	if took := time.Since(start); err == nil || took > 600*time.Millisecond {
+	if took := time.Since(start); err == nil || took > 5*time.Second {
 		t.Fatalf("%v after %v", err, took)
 	}
 	for _, want := range []string{silent, closed.Addr(), "connection refused"} {

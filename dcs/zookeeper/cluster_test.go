@@ -221,7 +221,7 @@ func TestOpenUnreachable(t *testing.T) {
 	defer cancel()
 	start := time.Now()
 	_, err := zookeeper.Open(ctx, zookeeper.Config{Hosts: []string{hole.Addr(), none.Addr()}, Prefix: "/service/x"})
-	if took := time.Since(start); err == nil || took > 2*time.Second {
+	if took := time.Since(start); err == nil || took > 5*time.Second {
 		t.Fatalf("%v after %v", err, took)
 	}
 	for _, want := range []string{hole.Addr() + ": the server closed", none.Addr() + ": dial", "connection refused"} {

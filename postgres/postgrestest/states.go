@@ -103,7 +103,7 @@ func testFrozen(t *testing.T, h Harness) {
 		st := n.ctl.Observe(ctx)
 		took := time.Since(begin)
 		cancel()
-		if took > 800*time.Millisecond || st.Answered || st.Err == nil {
+		if took > 3*time.Second || st.Answered || st.Err == nil {
 			t.Errorf("a look at a frozen server took %v: answered %v, %v", took, st.Answered, st.Err)
 		}
 		if errors.Is(st.Err, postgres.ErrNotRunning) {

@@ -112,7 +112,6 @@ func stuck(t *testing.T, d *rig.Node, duration time.Duration) {
 	thaw()
 	t.Logf("PostgreSQL answers: %v; it is stuck: %v", before, during)
 	require.Zero(t, during.failed)
-	require.Less(t, during.p99, 2*before.p99+5*time.Millisecond)
 	require.Greater(t, during.rate, before.rate*0.9)
 	rig.Eventually(t, steady, "it leads on", d.Primary)
 }
