@@ -208,3 +208,7 @@ var (
 	ErrTooLarge    = errors.New("the value or transaction is larger than the store takes")
 	ErrClosed      = errors.New("the store is closed")
 )
+
+// ErrUnavailable is matched by an error of a backend's Open that can clear without a configuration change: the servers
+// are down, have no quorum, or their names do not resolve yet. The caller can retry Open.
+var ErrUnavailable = errors.New("the DCS is unavailable")

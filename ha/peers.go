@@ -292,16 +292,18 @@ var ErrNameTaken = errors.New("a member of this name is running already")
 func (n *Node) CheckName(ctx context.Context) (err error) {
 	n.host.Do(func() {
 		if !n.guard.visit(ctx) {
-			err = n.peers.awaitName(ctx)
+			err = n.peers.awaitName(ctx, n.report.waitingForDCS)
 		}
 	})
 	return err
 }
 
-func (p *peers) awaitName(ctx context.Context) error {
+func (p *peers) awaitName(ctx context.Context, waiting func(error)) error {
 	c, err := p.store.readCluster(ctx)
 	for err != nil {
-		p.log.Warn("waiting for the store", "error", err)
+		if ctx.Err() == nil {
+			waiting(err)
+		}
 		if errors.Is(err, dcs.ErrClosed) || !p.sleep(ctx, time.Second) {
 			return fmt.Errorf("ha: the store does not answer: %w", err)
 		}

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -233,4 +234,17 @@ func (r *report) tellVacancy(d policy.Decision, known, settled bool, ttl time.Du
 		vacant.reason, vacant.told = d.Reason, now
 		r.problems.set(subject, d.Detail)
 	}
+}
+
+// waitingForDCS logs and reports that the node cannot start because the DCS is unavailable. The first HA cycle
+// replaces the report.
+func (r *report) waitingForDCS(err error) {
+	cause := strings.ReplaceAll(err.Error(), "\n", "; ")
+	r.log.Warn("waiting for the DCS", "error", cause)
+	r.change(func(report *rest.Report) {
+		report.Detail = "waiting for the DCS"
+		report.StoreError = cause
+		report.Problems = []string{"PostgreSQL is not started until the DCS responds: " + cause +
+			"; check the DCS servers and the network, or correct the DCS settings and restart the agent"}
+	})
 }

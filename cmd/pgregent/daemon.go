@@ -94,7 +94,7 @@ type daemon struct {
 	logs    *logs
 	scripts *scripts
 	peers   peers
-	store   *dcs.Client
+	store   *connectingStore
 	stored  any // the settings of the store that are in force
 	server  *local.Server
 	api     atomic.Pointer[apiServer] // nil: not yet
@@ -107,11 +107,16 @@ func (d *daemon) run(ctx context.Context) error {
 	if d.stored, err = liveSettings(c, c); err != nil {
 		return err
 	}
-	if d.store, err = openStore(ctx, c, true, d.log); err != nil {
+	c.PostgreSQL.Log = d.log
+	// SIGHUP terminates a process that does not handle it. A reload that is requested during startup is deferred.
+	hup := make(chan os.Signal, 1)
+	signal.Notify(hup, syscall.SIGHUP)
+	defer signal.Stop(hup)
+	d.store = connectStore(func(ctx context.Context) (*dcs.Client, error) { return openStore(ctx, c, true, d.log) }, d.log)
+	defer func() { _ = d.store.Close() }()
+	if err := d.store.checkConfiguration(); err != nil {
 		return err
 	}
-	defer func() { _ = d.store.Close() }()
-	c.PostgreSQL.Log = d.log
 	d.server, err = local.Open(c.PostgreSQL)
 	if err != nil {
 		return fmt.Errorf("postgresql: %w", err)
@@ -143,16 +148,14 @@ func (d *daemon) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := node.CheckName(ctx); err != nil {
+	defer d.stopAPI()
+	if err := d.awaitDCS(ctx, node); err != nil || ctx.Err() != nil {
 		return err
 	}
-	api, err := serveAPI(c, node, d.log)
-	if err != nil {
+	if err := d.startAPI(node); err != nil {
 		return err
 	}
-	defer api.stop()
-	d.api.Store(api)
-	go d.onHUP(ctx, node)
+	go d.onHUP(ctx, node, hup)
 	go onDetach(ctx, node)
 	context.AfterFunc(ctx, func() { notify("STOPPING=1") })
 	defer d.exportSpans(ctx, node)()
@@ -223,10 +226,7 @@ func guardProgram(c *config.Config) []string {
 	return nil
 }
 
-func (d *daemon) onHUP(ctx context.Context, node *ha.Node) {
-	hup := make(chan os.Signal, 1)
-	signal.Notify(hup, syscall.SIGHUP)
-	defer signal.Stop(hup)
+func (d *daemon) onHUP(ctx context.Context, node *ha.Node, hup <-chan os.Signal) {
 	for {
 		select {
 		case <-ctx.Done():

@@ -15,8 +15,7 @@ import (
 const firstEnv = "PGREGENT_IN_CONTAINER"
 
 // settled is how long a daemon has to have run to be started again here. Before that the container ends, so that
-// whoever runs it sees that something is wrong, and waits longer each time. A daemon that does not reach its store
-// tries longer than this: it is to be there when the store is.
+// whoever runs it sees that something is wrong, and waits longer each time.
 const settled = 5 * time.Second
 
 // runFirst is `pgregent run` as the first process of a container, which has duties that others do not have: orphans

@@ -69,7 +69,11 @@ func (d *daemon) reloadStore(ctx context.Context, next any) (err error) {
 	if d.store == nil || reflect.DeepEqual(next, d.stored) {
 		return nil
 	}
-	switch s := d.store.Backend().(type) {
+	client := d.store.connected()
+	if client == nil {
+		return fmt.Errorf("the changed settings of %s are not applied because the agent has not connected to the DCS yet: restart the agent", d.config.Store())
+	}
+	switch s := client.Backend().(type) {
 	case *etcd.Store:
 		err = s.Reconfigure(ctx, next.(etcd.Config))
 	case interface {

@@ -56,7 +56,7 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	}
 	if _, err := s.Read(ctx); err != nil {
 		_ = s.Close()
-		return nil, fmt.Errorf("consul: cannot use %s: %w", strings.Join(config.Addresses, ", "), err)
+		return nil, fmt.Errorf("consul: cannot use %s: %w", strings.Join(config.Addresses, ", "), hedged.OpenError(err))
 	}
 	return s, nil
 }

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/dcs/internal/hedged"
 	"github.com/pgregent/pgregent/dcs/internal/settings"
 )
 
@@ -200,10 +201,11 @@ func (c *Config) fromSRV(ctx context.Context) ([]string, error) {
 		}
 	}
 	if len(failures) > 0 {
-		return nil, fmt.Errorf("srv: DNS does not answer for %s: %w", c.SRV, errors.Join(failures...))
+		return nil, hedged.Unavailable(fmt.Errorf("srv: DNS does not answer for %s: %w", c.SRV, errors.Join(failures...)))
 	}
-	return nil, fmt.Errorf("srv: %s has no record _etcd-client-ssl%s._tcp, _etcd-client%[2]s._tcp, _etcd-ssl%[2]s._tcp or _etcd%[2]s._tcp",
-		c.SRV, suffix)
+	// Service discovery may publish the records only while the servers are running.
+	return nil, hedged.Unavailable(fmt.Errorf("srv: %s has no record _etcd-client-ssl%s._tcp, _etcd-client%[2]s._tcp, _etcd-ssl%[2]s._tcp or _etcd%[2]s._tcp",
+		c.SRV, suffix))
 }
 
 func notFound(err error) bool {

@@ -57,7 +57,7 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	s := newStore(config)
 	if err := s.greet(ctx); err != nil {
 		_ = s.Close()
-		return nil, fmt.Errorf("etcd: cannot use %s: %w", strings.Join(config.Endpoints, ", "), err)
+		return nil, fmt.Errorf("etcd: cannot use %s: %w", strings.Join(config.Endpoints, ", "), hedged.OpenError(err))
 	}
 	return s, nil
 }

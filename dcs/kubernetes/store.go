@@ -80,7 +80,7 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 	}
 	if err != nil {
 		_ = s.Close()
-		return nil, fmt.Errorf("kubernetes: cannot use %s: %w", strings.Join(c.Addresses, ", "), err)
+		return nil, fmt.Errorf("kubernetes: cannot use %s: %w", strings.Join(c.Addresses, ", "), hedged.OpenError(err))
 	}
 	return s, nil
 }

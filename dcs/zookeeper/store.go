@@ -76,7 +76,7 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 		found, err := config.Exhibitor.find(ctx)
 		if err != nil {
 			s.close()
-			return nil, fmt.Errorf("zookeeper: %w", err)
+			return nil, fmt.Errorf("zookeeper: %w", hedged.Unavailable(err))
 		}
 		s.setHosts(found)
 		s.running.Go(func() { config.Exhibitor.poll(s.ctx, s) })
@@ -85,6 +85,9 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	s.running.Go(s.hub.run)
 	if err := s.greet(ctx); err != nil {
 		_ = s.Close()
+		if !is(err, zk.ErrNoAuth, zk.ErrAuthFailed, zk.ErrInvalidACL, zk.ErrBadArguments) {
+			err = hedged.Unavailable(err)
+		}
 		return nil, fmt.Errorf("zookeeper: cannot use %s: %w", strings.Join(s.Hosts(), ", "), err)
 	}
 	return s, nil
