@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// ProcessClock returns a Clock over package time: Go's monotonic clock, or the fake one inside a testing/synctest
-// bubble. Its Now counts from this call, so two ProcessClocks do not agree: make one and hand it around.
+// ProcessClock returns a Clock based on package time: Go's monotonic clock, or the fake clock inside a testing/synctest
+// bubble. Now counts from this call, so two ProcessClocks disagree; create one and share it.
 //
-// On Linux the monotonic clock stands still while the machine sleeps. A lease must not be kept on it (hazard A6): it is
-// for tests, for measuring, and for systems without a better clock.
+// On Linux the monotonic clock stops while the machine is suspended, so it must not be used for a lease. Use it for
+// tests, for measurements, and on systems without a better clock.
 func ProcessClock() Clock { return processClock{start: time.Now()} }
 
 type processClock struct{ start time.Time }
@@ -19,31 +19,31 @@ var _ Clock = processClock{}
 func (c processClock) Now() time.Duration { return time.Since(c.start) }
 
 func (c processClock) Timer(d time.Duration) Timer {
-	f := newFiring()
+	f := newOneShotTimer()
 	t := time.AfterFunc(d, f.fire)
 	f.release = func() { t.Stop() }
 	return f
 }
 
-// firing is the part of a Timer that is the same over every clock: one value, sent once, and nothing after Stop.
-type firing struct {
+// oneShotTimer is the clock-independent part of a Timer: it sends one value, and none after Stop.
+type oneShotTimer struct {
 	c       chan struct{}
-	release func() // frees what makes it fire; may be called twice; set before the Timer is handed out
+	release func() // frees the underlying timer; idempotent; set before the Timer is returned
 
-	mu      sync.Mutex
-	settled bool // fired or stopped
+	mu   sync.Mutex
+	done bool // fired or stopped
 }
 
-var _ Timer = (*firing)(nil)
+var _ Timer = (*oneShotTimer)(nil)
 
-func newFiring() *firing { return &firing{c: make(chan struct{}, 1)} }
+func newOneShotTimer() *oneShotTimer { return &oneShotTimer{c: make(chan struct{}, 1)} }
 
-func (f *firing) C() <-chan struct{} { return f.c }
+func (f *oneShotTimer) C() <-chan struct{} { return f.c }
 
-// Stop also takes back a value that was sent and not received yet, as time.Timer does.
-func (f *firing) Stop() {
+// Stop also discards a value that was sent but not yet received, like time.Timer.
+func (f *oneShotTimer) Stop() {
 	f.mu.Lock()
-	f.settled = true
+	f.done = true
 	select {
 	case <-f.c:
 	default:
@@ -52,12 +52,12 @@ func (f *firing) Stop() {
 	f.release()
 }
 
-func (f *firing) fire() {
+func (f *oneShotTimer) fire() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.settled {
+	if f.done {
 		return
 	}
-	f.settled = true
-	f.c <- struct{}{} // has room: only fire sends, and only once
+	f.done = true
+	f.c <- struct{}{} // never blocks: the channel is buffered and this is the only send
 }

@@ -9,15 +9,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Boottime returns the clock of production: CLOCK_BOOTTIME, which counts on while the machine sleeps and which no one
-// can set (hazard A6). Its Now counts from the boot of the machine, so that all processes of one machine (in one time
-// namespace) share it: a deadline may be handed to another process.
+// Boottime returns the production clock, CLOCK_BOOTTIME, which keeps running while the machine is suspended and cannot
+// be set. Now counts from boot, so all processes in one time namespace share the clock and can exchange deadlines.
 //
-// Each pending Timer holds one file descriptor and one goroutine parked in the runtime's poller, no OS thread, until it
-// fires or is stopped. When the process has no descriptor left, a Timer falls back to package time: still never early,
-// but late by the time the machine slept.
+// A pending Timer holds one file descriptor and one goroutine, but no OS thread, until it fires or is stopped. If the
+// process is out of descriptors, the Timer falls back to package time: it still never fires early, but may be late by
+// the time the machine was suspended.
 //
-// On systems other than Linux it is a ProcessClock.
+// On other systems than Linux, Boottime returns a ProcessClock.
 func Boottime() Clock { return boottime{} }
 
 type boottime struct{}
@@ -27,15 +26,16 @@ var _ Clock = boottime{}
 func (boottime) Now() time.Duration {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {
-		// Linux has had it since 2.6.39. Without a clock no deadline can be kept, and any made-up value would be wrong
-		// for either the holder of a lease or its taker: the only safe thing left is to end, which the guard outlives.
+		// CLOCK_BOOTTIME exists since Linux 2.6.39. No deadline can be enforced without a clock, and any substitute
+		// value would be unsafe for either the lease holder or a candidate. Exiting is safe, because the guard keeps
+		// running.
 		panic(fmt.Sprintf("dcs: clock_gettime(CLOCK_BOOTTIME): %v", err))
 	}
 	return time.Duration(ts.Nano())
 }
 
 func (c boottime) Timer(d time.Duration) Timer {
-	f := newFiring()
+	f := newOneShotTimer()
 	f.release = func() {}
 	if d <= 0 {
 		f.fire()
@@ -50,7 +50,7 @@ func (c boottime) Timer(d time.Duration) Timer {
 		c.fallback(f, due)
 		return f
 	}
-	f.release = func() { _ = file.Close() } // ends the Read below
+	f.release = func() { _ = file.Close() } // unblocks the Read below
 	go func() {
 		defer file.Close() //nolint:errcheck // nothing was written
 		var expirations [8]byte
@@ -61,9 +61,8 @@ func (c boottime) Timer(d time.Duration) Timer {
 	return f
 }
 
-// timerfd returns a descriptor that becomes readable when CLOCK_BOOTTIME is at due. The time is absolute, so that the
-// time between reading the clock and arming does not matter. The descriptor is non-blocking, so that os.File reads it
-// through the poller.
+// timerfd returns a descriptor that becomes readable when CLOCK_BOOTTIME reaches due. The time is absolute, so a delay
+// before arming the timer does not matter. The descriptor is non-blocking, so os.File reads it through the poller.
 func timerfd(due time.Duration) (*os.File, error) {
 	fd, err := unix.TimerfdCreate(unix.CLOCK_BOOTTIME, unix.TFD_NONBLOCK|unix.TFD_CLOEXEC)
 	if err != nil {
@@ -77,9 +76,9 @@ func timerfd(due time.Duration) (*os.File, error) {
 	return os.NewFile(uintptr(fd), "timerfd"), nil
 }
 
-// fallback makes f fire by package time, which may run slower than this clock while the machine sleeps, never faster;
-// the clock decides.
-func (c boottime) fallback(f *firing, due time.Duration) {
+// fallback fires f using package time. That clock stops during suspend and never runs faster than c, which has the
+// final say.
+func (c boottime) fallback(f *oneShotTimer, due time.Duration) {
 	stop := make(chan struct{})
 	f.release = sync.OnceFunc(func() { close(stop) })
 	go func() {

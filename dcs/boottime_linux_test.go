@@ -23,7 +23,7 @@ func TestBoottimeCountsFromBoot(t *testing.T) {
 	}
 }
 
-// A timer that waits must cost a descriptor, not a thread, and give it back when it is stopped or has fired.
+// A pending timer uses a descriptor but no thread, and closes the descriptor when it is stopped or fires.
 func TestBoottimeTimersHoldNoThreadAndReleaseDescriptors(t *testing.T) {
 	clock := Boottime()
 	warm := clock.Timer(time.Millisecond)
@@ -45,13 +45,13 @@ func TestBoottimeTimersHoldNoThreadAndReleaseDescriptors(t *testing.T) {
 		timer.Stop()
 	}
 	fired := clock.Timer(time.Millisecond)
-	<-fired.C() // not stopped: it must release by itself
+	<-fired.C() // not stopped: firing must close the descriptor
 	for deadline := time.Now().Add(10 * time.Second); timerfds(t) > 0; <-time.After(time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("%d descriptors are left", timerfds(t))
 		}
 	}
-	runtime.KeepAlive(fired) // or the collector would close it
+	runtime.KeepAlive(fired) // otherwise the garbage collector would close it
 }
 
 // timerfds counts the open timer descriptors of this process.
@@ -94,7 +94,7 @@ func countThreads(t *testing.T) int {
 
 func TestBoottimeFallback(t *testing.T) {
 	clock := boottime{}
-	f := newFiring()
+	f := newOneShotTimer()
 	due := clock.Now() + 3*time.Millisecond
 	clock.fallback(f, due)
 	select {
@@ -106,7 +106,7 @@ func TestBoottimeFallback(t *testing.T) {
 		t.Errorf("fired %v early", due-now)
 	}
 	f.Stop()
-	stopped := newFiring()
+	stopped := newOneShotTimer()
 	clock.fallback(stopped, clock.Now()+time.Millisecond)
 	stopped.Stop()
 	stopped.Stop()

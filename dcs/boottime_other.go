@@ -2,6 +2,6 @@
 
 package dcs
 
-// Boottime returns the clock of production. On this system it is a ProcessClock, which may stand still while the
-// machine sleeps; its Now counts from this call. On Linux it is CLOCK_BOOTTIME, counting from the boot of the machine.
+// Boottime returns the production clock. On this system it is a ProcessClock, which counts from this call and may stop
+// while the machine is suspended. On Linux it is CLOCK_BOOTTIME.
 func Boottime() Clock { return ProcessClock() }

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// clocks are the implementations by name.
+// clocks returns the Clock implementations by name.
 func clocks() map[string]Clock {
 	return map[string]Clock{"boottime": Boottime(), "process": ProcessClock()}
 }
@@ -34,7 +34,7 @@ func TestTimersAreNeverEarlyAndFireOnce(t *testing.T) {
 	}
 }
 
-func TestStopKeepsQuiet(t *testing.T) {
+func TestStoppedTimerSendsNothing(t *testing.T) {
 	for name, clock := range clocks() {
 		stopped := clock.Timer(2 * time.Millisecond)
 		stopped.Stop()

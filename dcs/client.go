@@ -8,21 +8,21 @@ import (
 	"time"
 )
 
-// Client is a Store over another Store. It adds what every user of a Store needs and no backend should have to write:
+// Client wraps a Store and adds what every caller needs, so that backends do not have to implement it:
 //
-//   - a time-out for each call, and the certainty that no call outlives its context by more than 10 ms, also over a
-//     backend that ignores it: such a call is abandoned, and counted (CallStats.Abandoned);
-//   - errors that say what was being done: "dcs: commit lease,leader: a condition does not hold", still recognised by
-//     errors.Is;
-//   - the right kind of error when the context ends: a Commit, OpenSession, Renew or session Close that was in flight by
-//     then is ErrUnknown, whatever the backend makes of it; one that had not been started is not;
-//   - refusal of a malformed Txn (ErrMalformed) or one above Limits (ErrTooLarge) before it is sent;
-//   - counters and latencies (Stats).
+//   - A timeout for each call. No call outlives its context by more than 10 ms, even if the backend ignores the
+//     context; such a call is abandoned and counted in CallStats.Abandoned.
+//   - Errors that name the operation, such as "dcs: commit lease,leader: ...". They still match with errors.Is.
+//   - Error classification on cancellation. A Commit, OpenSession, Renew or Session.Close that was in flight returns
+//     ErrUnknown unless the backend reports a definite outcome. A call that was never started does not.
+//   - Rejection of a malformed Txn (ErrMalformed) or one that exceeds Limits (ErrTooLarge) before it is sent.
+//   - Counters and latency histograms (Stats).
 //
-// It retries nothing and caches nothing: only the caller knows whether an unknown outcome may be tried again.
+// Client neither retries nor caches: only the caller knows whether a call with an unknown outcome may be repeated. It
+// is safe for concurrent use.
 //
-// An abandoned call may still be performed later, as any request may that timed out. A session that
-// an abandoned OpenSession still brings is closed.
+// An abandoned call may still take effect later, like any request that timed out. If an abandoned OpenSession succeeds,
+// Client closes the session.
 type Client struct {
 	store   Store
 	timeout time.Duration
@@ -32,17 +32,17 @@ type Client struct {
 
 var _ Store = (*Client)(nil)
 
-// ClientOptions is what may be set on a Client. The zero value is useful.
+// ClientOptions configures a Client. The zero value is valid.
 type ClientOptions struct {
-	// Timeout limits each call, in addition to its context; for Watch it limits the setting up. 0 or less: the context
-	// alone decides.
+	// Timeout limits each call, in addition to its context. For Watch it limits only the setup. Zero or less means no
+	// timeout.
 	Timeout time.Duration
 
 	// Clock measures latencies. Nil means a ProcessClock.
 	Clock Clock
 }
 
-// NewClient returns a Client over s. o may be nil. Closing the Client closes s.
+// NewClient returns a Client that wraps s. o may be nil. Closing the Client closes s.
 func NewClient(s Store, o *ClientOptions) *Client {
 	c := &Client{store: s, stats: newCounters()}
 	if o != nil {
@@ -54,17 +54,17 @@ func NewClient(s Store, o *ClientOptions) *Client {
 	return c
 }
 
-// ErrMalformed says that a Txn breaks the rules that Txn, Cond and Op state. Nothing was sent.
+// ErrMalformed is returned for a Txn that violates the rules documented on Txn, Cond and Op. Nothing was sent.
 var ErrMalformed = errors.New("the transaction is malformed")
 
-// errNothing is the error of a call that brought neither what it is for nor an error.
-var errNothing = errors.New("the backend returned nil, and no error")
+// errNilResult reports a backend that returned neither a result nor an error.
+var errNilResult = errors.New("the backend returned nil, and no error")
 
-// errAbandoned marks a call that did not return when its context had ended.
-var errAbandoned = errors.New("the backend did not return when the context ended")
+// errAbandoned marks a call that did not return after its context was done.
+var errAbandoned = errors.New("the backend ignored context cancellation")
 
-// Validate returns ErrMalformed, with the reason, when t breaks a rule that holds for every Store: keys are not empty
-// and do not begin with '/', no key appears twice in If nor twice in Then, and a Delete has neither value nor session.
+// Validate checks the rules common to all Stores: keys are not empty and do not begin with '/', no key appears twice in
+// If or twice in Then, and a delete has neither a value nor a session. The error wraps ErrMalformed.
 func (t Txn) Validate() error {
 	for i, c := range t.If {
 		if err := validKey(c.Key); err != nil {
@@ -102,7 +102,7 @@ func validKey(key string) error {
 	return nil
 }
 
-// Check returns ErrMalformed when t is not valid, and ErrTooLarge, with the numbers, when it is above l.
+// Check returns an error that wraps ErrMalformed if t is invalid, or ErrTooLarge if t exceeds l.
 func (l Limits) Check(t Txn) error {
 	if err := t.Validate(); err != nil {
 		return err
@@ -126,26 +126,26 @@ func (c *Client) Read(ctx context.Context) (Snapshot, error) {
 
 // Commit implements Store.
 func (c *Client) Commit(ctx context.Context, txn Txn) (Result, error) {
-	about := subject{txn: &txn}
+	subj := subject{txn: &txn}
 	if err := c.Limits().Check(txn); err != nil {
-		c.stats.refuse(CallCommit)
-		return Result{}, wrap(CallCommit, about, err)
+		c.stats.countRejected(CallCommit)
+		return Result{}, wrap(CallCommit, subj, err)
 	}
-	return run(ctx, c, CallCommit, about, func(ctx context.Context) (Result, error) {
+	return run(ctx, c, CallCommit, subj, func(ctx context.Context) (Result, error) {
 		return c.store.Commit(ctx, txn)
 	}, nil)
 }
 
-// Watch implements Store. The time-out limits the setting up, not the life of the watch.
+// Watch implements Store. The timeout applies to the setup, not to the lifetime of the watch.
 func (c *Client) Watch(ctx context.Context, keys ...string) (<-chan struct{}, error) {
-	// The watch lives in a context of its own, which ends with the caller's, or when the setting up took too long.
+	// The watch has its own context, which is canceled with the caller's or when the setup times out.
 	watchCtx, cancel := context.WithCancel(ctx)
 	ch, err := run(ctx, c, CallWatch, subject{text: strings.Join(keys, ",")},
 		func(setup context.Context) (<-chan struct{}, error) {
 			stop := context.AfterFunc(setup, cancel)
 			ch, err := c.store.Watch(watchCtx, keys...)
 			if ch == nil && err == nil {
-				return nil, errNothing
+				return nil, errNilResult
 			}
 			if err == nil && !stop() {
 				return nil, context.Cause(setup)
@@ -156,31 +156,31 @@ func (c *Client) Watch(ctx context.Context, keys ...string) (<-chan struct{}, er
 		cancel()
 		return nil, err
 	}
-	context.AfterFunc(ctx, cancel) // from here on nothing but the caller ends the watch
+	context.AfterFunc(ctx, cancel) // from here on, only the caller cancels the watch
 	return ch, nil
 }
 
 // OpenSession implements Store.
 func (c *Client) OpenSession(ctx context.Context, ttl time.Duration) (Session, error) {
-	late := func(s Session) {
+	onLateResult := func(s Session) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), ttl)
 		defer cancel()
-		_ = s.Close(ctx) // nobody knows of it; if this fails, it ends by itself after its ttl
+		_ = s.Close(ctx) // no caller has the session; if this fails, it expires after its TTL
 	}
 	s, err := run(ctx, c, CallOpenSession, subject{}, func(ctx context.Context) (Session, error) {
 		s, err := c.store.OpenSession(ctx, ttl)
 		if s == nil && err == nil {
-			err = errNothing
+			err = errNilResult
 		}
 		return s, err
-	}, late)
+	}, onLateResult)
 	if err != nil {
 		return nil, err
 	}
 	return &clientSession{Session: s, client: c}, nil
 }
 
-// Limits implements Store. They are the backend's as it knows them now: it may learn of the server's in use.
+// Limits implements Store. The result can change as the backend learns the server's limits.
 func (c *Client) Limits() Limits { return c.store.Limits() }
 
 // Close implements Store.
@@ -191,10 +191,10 @@ func (c *Client) Close() error {
 	return nil
 }
 
-// Stats returns the counters as they are now. It may be called at any time.
+// Stats returns a snapshot of the counters.
 func (c *Client) Stats() Stats { return c.stats.snapshot() }
 
-// Followed implements Follower, if the backend does; ok is false otherwise.
+// Followed implements Follower. ok is false if the backend is not a Follower.
 func (c *Client) Followed() (snap Snapshot, age time.Duration, ok bool) {
 	if f, follows := c.store.(Follower); follows {
 		return f.Followed()
@@ -202,11 +202,11 @@ func (c *Client) Followed() (snap Snapshot, age time.Duration, ok bool) {
 	return snap, 0, false
 }
 
-// Backend is the Store below, for what only that one can do.
+// Backend returns the wrapped Store, for access to backend-specific methods.
 func (c *Client) Backend() Store { return c.store }
 
-// Problems is what the backend says an operator should do, by subject; a backend that has something to say has this
-// method, too.
+// Problems returns the conditions that need an operator's attention, keyed by subject. It forwards to the backend's
+// Problems method, and returns nil if there is none.
 func (c *Client) Problems() map[string]string {
 	if s, ok := c.store.(interface{ Problems() map[string]string }); ok {
 		return s.Problems()
@@ -214,7 +214,7 @@ func (c *Client) Problems() map[string]string {
 	return nil
 }
 
-// clientSession is a session under the same rules as its Client.
+// clientSession applies the Client's timeout, error handling and counters to a Session.
 type clientSession struct {
 	Session
 	client *Client
@@ -228,7 +228,7 @@ func (s *clientSession) Renew(ctx context.Context) error {
 	return err
 }
 
-// Renewed implements RenewedByWrites, if the backend's session does; ok is false otherwise.
+// Renewed implements RenewedByWrites. ok is false if the backend's session does not implement it.
 func (s *clientSession) Renewed() (ago time.Duration, ok bool) {
 	if r, by := s.Session.(RenewedByWrites); by {
 		return r.Renewed()

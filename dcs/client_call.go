@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// subject is what a call is about, made into words only when there is an error.
+// subject identifies the keys or session of a call. It is formatted only on error.
 type subject struct {
 	text string
 	txn  *Txn
@@ -31,29 +31,29 @@ func (s subject) String() string {
 	return strings.Join(keys, ",")
 }
 
-// wrap says what was being done: "dcs: commit lease,leader: cause".
-func wrap(call Call, about subject, err error) error {
-	if s := about.String(); s != "" {
+// wrap adds the operation to err: "dcs: commit lease,leader: cause".
+func wrap(call Call, subj subject, err error) error {
+	if s := subj.String(); s != "" {
 		return fmt.Errorf("dcs: %s %s: %w", call, s, err)
 	}
 	return fmt.Errorf("dcs: %s: %w", call, err)
 }
 
-// changes reports whether a call may change something on the server, so that its outcome can be unknown.
-func (c Call) changes() bool { return c != CallRead && c != CallWatch }
+// mutates reports whether a call may change server state, in which case its outcome can be unknown.
+func (c Call) mutates() bool { return c != CallRead && c != CallWatch }
 
-// grace is how long after its context has ended a call is waited for, so that the backend's own answer counts, which
-// may know more ("not sent"). Every backend that keeps the contract answers within it.
-const grace = 10 * time.Millisecond
+// abandonGrace is how long to wait for a call after its context is done. The backend's own error is preferred because
+// it may be more precise ("not sent"). A conforming backend returns within this time.
+const abandonGrace = 10 * time.Millisecond
 
-// run makes one call: limited, counted, its error put in context. late, when not nil, gets the result of an abandoned
-// call that succeeded after all.
-func run[R any](ctx context.Context, c *Client, call Call, about subject, do func(context.Context) (R, error),
-	late func(R)) (R, error) {
+// run makes one call with the Client's timeout, counts it and wraps its error. If onLateResult is not nil, it receives
+// the result of an abandoned call that eventually succeeded.
+func run[R any](ctx context.Context, c *Client, call Call, subj subject, do func(context.Context) (R, error),
+	onLateResult func(R)) (R, error) {
 	var none R
 	if err := ctx.Err(); err != nil { // nothing was sent, and nothing will be
-		c.stats.refuse(call)
-		return none, wrap(call, about, err)
+		c.stats.countRejected(call)
+		return none, wrap(call, subj, err)
 	}
 	if c.timeout > 0 {
 		var cancel context.CancelFunc
@@ -62,18 +62,18 @@ func run[R any](ctx context.Context, c *Client, call Call, about subject, do fun
 		defer cancel()
 	}
 	start := c.clock.Now()
-	r, err := guarded(ctx, do, late)
+	r, err := callOrAbandon(ctx, do, onLateResult)
 	err = classify(ctx, call, err)
-	c.stats.end(call, err, c.clock.Now()-start)
+	c.stats.countFinished(call, err, c.clock.Now()-start)
 	if err != nil {
-		return none, wrap(call, about, err)
+		return none, wrap(call, subj, err)
 	}
 	return r, nil
 }
 
-// guarded calls do and returns when it does, or when ctx has ended and the grace is over, whichever is first. A context
-// that cannot end needs no guard and costs no goroutine.
-func guarded[R any](ctx context.Context, do func(context.Context) (R, error), late func(R)) (R, error) {
+// callOrAbandon calls do and waits until it returns, or until abandonGrace after ctx is done. If ctx can never be
+// canceled, it calls do directly.
+func callOrAbandon[R any](ctx context.Context, do func(context.Context) (R, error), onLateResult func(R)) (R, error) {
 	if ctx.Done() == nil {
 		return do(ctx)
 	}
@@ -82,14 +82,14 @@ func guarded[R any](ctx context.Context, do func(context.Context) (R, error), la
 		err error
 	}
 	replies := make(chan reply, 1)
-	var settled atomic.Bool // set by whoever is first: the reply, or giving up on it
+	var done atomic.Bool // set by the reply or by abandoning the call, whichever comes first
 	go func() {
 		r, err := do(ctx)
 		switch {
-		case settled.CompareAndSwap(false, true):
+		case done.CompareAndSwap(false, true):
 			replies <- reply{r, err}
-		case err == nil && late != nil:
-			late(r)
+		case err == nil && onLateResult != nil:
+			onLateResult(r)
 		}
 	}()
 	select {
@@ -97,14 +97,14 @@ func guarded[R any](ctx context.Context, do func(context.Context) (R, error), la
 		return p.r, p.err
 	case <-ctx.Done():
 	}
-	wait := time.NewTimer(grace)
+	wait := time.NewTimer(abandonGrace)
 	defer wait.Stop()
 	select {
 	case p := <-replies:
 		return p.r, p.err
 	case <-wait.C:
 	}
-	if settled.CompareAndSwap(false, true) {
+	if done.CompareAndSwap(false, true) {
 		var none R
 		return none, fmt.Errorf("%w: %w", errAbandoned, context.Cause(ctx))
 	}
@@ -112,11 +112,12 @@ func guarded[R any](ctx context.Context, do func(context.Context) (R, error), la
 	return p.r, p.err
 }
 
-// classify makes ErrUnknown of an error that may mean "sent, and never heard of again". It does not trust a backend
-// with that once the context has ended: to take a refusal for unknown costs a read, the reverse costs a second writer.
+// classify wraps err in ErrUnknown if the request may have been sent without a response. Once the context is done, it
+// does not rely on the backend for this: treating a rejection as unknown costs one read, while the reverse can create a
+// second primary.
 func classify(ctx context.Context, call Call, err error) error {
 	switch {
-	case err == nil || !call.changes() || definite(err):
+	case err == nil || !call.mutates() || isClassified(err):
 		return err
 	case ctx.Err() != nil, errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 		return fmt.Errorf("%w: %w", ErrUnknown, err)
@@ -125,8 +126,8 @@ func classify(ctx context.Context, call Call, err error) error {
 	}
 }
 
-// definite reports whether err is of a kind that no ended context can make less certain, or is ErrUnknown already.
-func definite(err error) bool {
+// isClassified reports whether err is already ErrUnknown, or a definite outcome that cancellation cannot change.
+func isClassified(err error) bool {
 	for _, kind := range [...]error{ErrUnknown, ErrConflict, ErrSessionLost, ErrTooLarge, ErrMalformed, ErrClosed} {
 		if errors.Is(err, kind) {
 			return true

@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-// Call names a kind of call to a Store or a Session, as a metric label: lower case, underscores.
+// Call is a kind of call to a Store or Session. The values are usable as metric labels.
 type Call string
 
-// Calls. Limits and Store.Close are local and not counted.
+// The calls that a Client counts. Limits and Store.Close are local and not counted.
 const (
 	CallRead         Call = "read"
 	CallCommit       Call = "commit"
@@ -21,10 +21,10 @@ const (
 	CallCloseSession Call = "close_session"
 )
 
-// Outcome is how a call ended, as a metric label: lower case, underscores.
+// Outcome is the result of a call. The values are usable as metric labels.
 type Outcome string
 
-// Outcomes.
+// The outcomes of a call.
 const (
 	OutcomeDone        Outcome = "done"
 	OutcomeConflict    Outcome = "conflict"     // ErrConflict
@@ -33,39 +33,39 @@ const (
 	OutcomeFailed      Outcome = "failed"       // any other error
 )
 
-// Stats is what a Client counted since it was made.
+// Stats holds a Client's counters since its creation.
 type Stats struct {
-	// Calls has an entry for every Call, also for those that were never made.
+	// Calls has an entry for every Call, including those with a count of zero.
 	Calls map[Call]CallStats
 }
 
-// CallStats is the counters of one kind of call.
+// CallStats holds the counters of one kind of call.
 type CallStats struct {
-	// Outcomes has an entry for every Outcome, also for those that never came.
+	// Outcomes has an entry for every Outcome, including those with a count of zero.
 	Outcomes map[Outcome]uint64
 
-	// Abandoned is how many of the calls did not return when their context had ended, so that the Client went on
-	// without them. They are in Outcomes as well, as unknown or failed. Other than 0, it is a bug of the backend.
+	// Abandoned counts the calls that did not return after their context was done. They also appear in Outcomes, as
+	// unknown or failed. A nonzero value indicates a bug in the backend.
 	Abandoned uint64
 
-	// Latency is the time the calls took, whatever their outcome. Calls that were refused before the backend was asked
-	// are not in it.
+	// Latency is the duration of the calls, regardless of outcome. It excludes calls that were rejected before they
+	// reached the backend.
 	Latency Latency
 }
 
-// Latency is a histogram.
+// Latency is a histogram of call durations.
 type Latency struct {
 	// Bounds are the inclusive upper bounds of the buckets, ascending; the last bucket has none.
 	Bounds []time.Duration
 	// Counts has one more entry than Bounds; each call is counted in one bucket only.
 	Counts []uint64
-	// Sum is the time of all calls together.
+	// Sum is the total duration of all calls.
 	Sum time.Duration
-	// Max is the longest call.
+	// Max is the duration of the longest call.
 	Max time.Duration
 }
 
-// Count is the number of calls in the histogram.
+// Count returns the number of calls in the histogram.
 func (l Latency) Count() uint64 {
 	var n uint64
 	for _, c := range l.Counts {
@@ -75,11 +75,11 @@ func (l Latency) Count() uint64 {
 }
 
 const (
-	buckets    = 15                     // bounds from firstBound, each twice the one before: 250 µs to 4.1 s
-	firstBound = 250 * time.Microsecond // a store in the same rack answers in about 1 ms
+	buckets    = 15                     // bounds double from firstBound: 250 µs to 4.1 s
+	firstBound = 250 * time.Microsecond // a DCS in the same rack responds in about 1 ms
 )
 
-// counters are a Client's.
+// counters accumulates a Client's Stats.
 type counters struct {
 	mu    sync.Mutex
 	stats Stats
@@ -105,7 +105,7 @@ func outcomeOf(err error) Outcome {
 	switch {
 	case err == nil:
 		return OutcomeDone
-	case errors.Is(err, ErrUnknown): // first: unknown wins over whatever else was wrapped with it
+	case errors.Is(err, ErrUnknown): // checked first: it takes precedence over other wrapped errors
 		return OutcomeUnknown
 	case errors.Is(err, ErrConflict):
 		return OutcomeConflict
@@ -116,15 +116,15 @@ func outcomeOf(err error) Outcome {
 	}
 }
 
-// refuse counts a call that was not made.
-func (c *counters) refuse(call Call) {
+// countRejected counts a call that never reached the backend.
+func (c *counters) countRejected(call Call) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.stats.Calls[call].Outcomes[OutcomeFailed]++
 }
 
-// end counts a call that was made, and what came of it.
-func (c *counters) end(call Call, err error, took time.Duration) {
+// countFinished records the outcome and duration of a call.
+func (c *counters) countFinished(call Call, err error, took time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := c.stats.Calls[call]
@@ -140,7 +140,7 @@ func (c *counters) end(call Call, err error, took time.Duration) {
 	c.stats.Calls[call] = s
 }
 
-// snapshot is a copy.
+// snapshot returns a deep copy of the counters.
 func (c *counters) snapshot() Stats {
 	c.mu.Lock()
 	defer c.mu.Unlock()

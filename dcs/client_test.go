@@ -12,12 +12,12 @@ import (
 	"github.com/pgregent/pgregent/dcs/memory"
 )
 
-// open returns a Client over a store in memory.
+// open returns a Client backed by an in-memory store.
 func open(o *dcs.ClientOptions) *dcs.Client {
 	return dcs.NewClient(memory.NewServer(memory.NewManualClock()).Open("p"), o)
 }
 
-func TestClientErrorsSayWhatWasDone(t *testing.T) {
+func TestClientErrorsNameTheOperation(t *testing.T) {
 	c := open(nil)
 	ctx := t.Context()
 	ses, err := c.OpenSession(ctx, time.Second)
@@ -62,7 +62,7 @@ func TestClientErrorsSayWhatWasDone(t *testing.T) {
 			t.Errorf("got %q, want %q and the kind %q", test.err, test.prefix, test.kind)
 		}
 		if errors.Is(test.err, dcs.ErrUnknown) {
-			t.Errorf("%q is said to be unknown", test.err)
+			t.Errorf("%q must not be ErrUnknown", test.err)
 		}
 	}
 }
@@ -109,40 +109,40 @@ func TestLimitsCheck(t *testing.T) {
 			t.Error(err)
 		}
 		if err := (dcs.Limits{}).Check(txn); err != nil {
-			t.Errorf("no limit is known, yet: %v", err)
+			t.Errorf("without limits: %v", err)
 		}
 	}
 }
 
-// deaf is a Store that ignores contexts: every call waits until answer is closed.
-type deaf struct {
+// contextIgnoringStore blocks every call until answer is closed.
+type contextIgnoringStore struct {
 	dcs.Store
 	answer chan struct{}
 }
 
-func (d deaf) Read(context.Context) (dcs.Snapshot, error) {
+func (d contextIgnoringStore) Read(context.Context) (dcs.Snapshot, error) {
 	<-d.answer
 	return dcs.Snapshot{}, nil
 }
 
-func (d deaf) Commit(context.Context, dcs.Txn) (dcs.Result, error) {
+func (d contextIgnoringStore) Commit(context.Context, dcs.Txn) (dcs.Result, error) {
 	<-d.answer
 	return dcs.Result{}, nil
 }
 
-func (d deaf) Watch(context.Context, ...string) (<-chan struct{}, error) {
+func (d contextIgnoringStore) Watch(context.Context, ...string) (<-chan struct{}, error) {
 	<-d.answer
 	return nil, nil
 }
 
-func (d deaf) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
+func (d contextIgnoringStore) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
 	<-d.answer
 	return d.Store.OpenSession(context.WithoutCancel(ctx), ttl)
 }
 
-// Whether the backend obeys its context (memory under Hang) or not (deaf), and whether the caller's context or the
-// Client's time-out ends it: the call returns in time, with the right kind.
-func TestClientCallsEndInTime(t *testing.T) {
+// A call returns on time with the right error, whether or not the backend honors its context, and whether the caller's
+// deadline or the Client's timeout expires.
+func TestClientCallsReturnOnTime(t *testing.T) {
 	for name, timeout := range map[string]time.Duration{"context": 0, "time-out": time.Second} {
 		for _, ignores := range []bool{false, true} {
 			t.Run(name, func(t *testing.T) {
@@ -162,7 +162,7 @@ func callsEndInTime(t *testing.T, timeout time.Duration, ignores bool) {
 		defer synctest.Wait()
 		defer close(answer)
 		mem.Clear()
-		s = deaf{mem, answer}
+		s = contextIgnoringStore{mem, answer}
 	}
 	c := dcs.NewClient(s, &dcs.ClientOptions{Timeout: timeout})
 	limit := time.Hour
@@ -196,12 +196,12 @@ func callsEndInTime(t *testing.T, timeout time.Duration, ignores bool) {
 	}
 }
 
-// A session that nobody waits for any more is closed when it comes, or it would keep its keys for a ttl.
+// A session that arrives after OpenSession was abandoned is closed instead of lingering for its TTL.
 func TestClientClosesALateSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		srv := memory.NewServer(memory.NewManualClock())
 		answer := make(chan struct{})
-		c := dcs.NewClient(deaf{srv.Open("p"), answer}, &dcs.ClientOptions{Timeout: time.Second})
+		c := dcs.NewClient(contextIgnoringStore{srv.Open("p"), answer}, &dcs.ClientOptions{Timeout: time.Second})
 		if _, err := c.OpenSession(t.Context(), time.Minute); !errors.Is(err, dcs.ErrUnknown) {
 			t.Fatalf("OpenSession: %v", err)
 		}
@@ -213,7 +213,7 @@ func TestClientClosesALateSession(t *testing.T) {
 	})
 }
 
-// The time-out is for setting a watch up; it must not end it later.
+// The timeout applies to the setup of a watch and must not cancel it later.
 func TestClientWatchOutlivesTheTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := open(&dcs.ClientOptions{Timeout: time.Second})
@@ -227,11 +227,11 @@ func TestClientWatchOutlivesTheTimeout(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, open := <-wake; !open {
-			t.Fatal("the watch ended with the time-out")
+			t.Fatal("the timeout closed the watch")
 		}
 		cancel()
 		if _, open := <-wake; open {
-			t.Error("a wake-up for nothing")
+			t.Error("unexpected notification")
 		}
 	})
 }
@@ -239,7 +239,7 @@ func TestClientWatchOutlivesTheTimeout(t *testing.T) {
 func TestClientStats(t *testing.T) {
 	clock := memory.NewManualClock()
 	mem := memory.NewServer(clock).Open("p")
-	c := dcs.NewClient(slow{mem, clock}, &dcs.ClientOptions{Clock: clock})
+	c := dcs.NewClient(slowCommitStore{mem, clock}, &dcs.ClientOptions{Clock: clock})
 	ctx := t.Context()
 	txn := dcs.Txn{If: []dcs.Cond{{Key: "k"}}, Then: []dcs.Op{dcs.Put("k", nil)}}
 	for range 3 {
@@ -277,33 +277,33 @@ func TestClientStats(t *testing.T) {
 	}
 }
 
-// slow takes 3 ms for each Commit.
-type slow struct {
+// slowCommitStore takes 3 ms for each Commit.
+type slowCommitStore struct {
 	dcs.Store
 	clock *memory.ManualClock
 }
 
-func (s slow) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
+func (s slowCommitStore) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	s.clock.Advance(3 * time.Millisecond)
 	return s.Store.Commit(ctx, txn)
 }
 
-// answers is a Store that answers what it was told to, when the context has ended.
-type answers struct {
+// lateReplyStore returns err from Commit once the context is done.
+type lateReplyStore struct {
 	dcs.Store
 	err error
 }
 
-func (a answers) Commit(ctx context.Context, _ dcs.Txn) (dcs.Result, error) {
+func (a lateReplyStore) Commit(ctx context.Context, _ dcs.Txn) (dcs.Result, error) {
 	<-ctx.Done()
 	return dcs.Result{}, a.err
 }
 
-// What a backend says after the context ended: a refusal and a success are facts, anything else may have happened.
-func TestClientJudgesAnswersAfterTheEnd(t *testing.T) {
+// After the context is done, a success or a rejection is definite. Any other error is an unknown outcome.
+func TestClientClassifiesLateReplies(t *testing.T) {
 	for _, test := range []struct {
-		said    error
-		unknown bool
+		backendErr error
+		unknown    bool
 	}{
 		{nil, false},
 		{dcs.ErrConflict, false},
@@ -315,39 +315,39 @@ func TestClientJudgesAnswersAfterTheEnd(t *testing.T) {
 		{errors.New("connection reset"), true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c := dcs.NewClient(answers{open(nil), test.said}, &dcs.ClientOptions{Timeout: time.Second})
+			c := dcs.NewClient(lateReplyStore{open(nil), test.backendErr}, &dcs.ClientOptions{Timeout: time.Second})
 			_, err := c.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Put("k", nil)}})
-			if errors.Is(err, dcs.ErrUnknown) != test.unknown || !errors.Is(err, test.said) {
-				t.Errorf("the backend said %v, the Client %v", test.said, err)
+			if errors.Is(err, dcs.ErrUnknown) != test.unknown || !errors.Is(err, test.backendErr) {
+				t.Errorf("the backend returned %v, the Client %v", test.backendErr, err)
 			}
 		})
 	}
 }
 
-// watcher is a Store whose Watch takes its time and then does what it should, or fails; it tells the context it got.
-type watcher struct {
+// slowWatchStore delays Watch and then succeeds or returns err. It reports the context that it received.
+type slowWatchStore struct {
 	dcs.Store
-	takes time.Duration
+	delay time.Duration
 	err   error
-	got   chan context.Context // a channel: an abandoned call is in step with nobody
+	got   chan context.Context // a channel, because an abandoned call is not synchronized with the test
 }
 
-func (w watcher) Watch(ctx context.Context, keys ...string) (<-chan struct{}, error) {
+func (w slowWatchStore) Watch(ctx context.Context, keys ...string) (<-chan struct{}, error) {
 	w.got <- ctx
-	<-time.After(w.takes)
+	<-time.After(w.delay)
 	if w.err != nil {
 		return nil, w.err
 	}
 	return w.Store.Watch(context.WithoutCancel(ctx), keys...)
 }
 
-// A watch that failed, or came as its time was over, is not left behind: its context ends, and nobody gets its channel.
-func TestClientEndsAWatchThatFailed(t *testing.T) {
-	for name, w := range map[string]watcher{
+// A watch that fails or is set up too late does not leak: its context is canceled and no channel is returned.
+func TestClientCancelsFailedWatch(t *testing.T) {
+	for name, w := range map[string]slowWatchStore{
 		"failed":           {err: errors.New("no")},
-		"just too late":    {takes: time.Second + 5*time.Millisecond},
-		"much too late":    {takes: time.Minute},
-		"failed, too late": {takes: time.Minute, err: errors.New("no")},
+		"just too late":    {delay: time.Second + 5*time.Millisecond},
+		"much too late":    {delay: time.Minute},
+		"failed, too late": {delay: time.Minute, err: errors.New("no")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -2,19 +2,20 @@ package dcs
 
 import "time"
 
-// Clock is CLOCK_BOOTTIME: it counts on while the machine sleeps, and no one can set it (hazard A6). Now counts from an
-// arbitrary start, so that comparing the clocks of two nodes does not compile into anything meaningful.
+// Clock is a monotonic clock for lease deadlines. In production it is CLOCK_BOOTTIME, which keeps running while the
+// machine is suspended and cannot be set. Readings are durations since an arbitrary origin and are not comparable
+// between nodes.
 type Clock interface {
-	// Now is the time since an arbitrary start that does not change while the process lives.
+	// Now returns the time since an arbitrary origin that is fixed for the life of the process.
 	Now() time.Duration
-	// Timer fires once on its channel when d has passed; it never fires early.
+	// Timer returns a Timer that fires once after d. It never fires early.
 	Timer(d time.Duration) Timer
 }
 
-// Timer is one pending firing. Stop releases it; after Stop nothing is sent.
+// Timer is a one-shot timer. Nothing is sent after Stop.
 type Timer interface {
-	// C receives one value when the time has passed.
+	// C returns the channel that receives one value when the timer fires.
 	C() <-chan struct{}
-	// Stop releases the timer. It may be called several times, and after the timer fired.
+	// Stop releases the timer. It may be called more than once, and after the timer has fired.
 	Stop()
 }

@@ -1,12 +1,12 @@
-// Package dcs is the distributed configuration store as pgregent needs it: versioned keys that change together in one
-// transaction, and sessions whose keys vanish with them.
+// Package dcs defines the distributed configuration store (DCS) that pgregent needs: versioned keys that are updated
+// atomically in transactions, and sessions whose keys are deleted when they expire.
 //
-// Store is what a backend implements; it is small, and dcstest proves an implementation. Client adds time-outs, error
-// context and counters to any Store. What the keys mean is for others to say: package lease has the lease protocol.
+// A backend implements the small Store interface, and package dcstest checks its conformance. Client adds timeouts,
+// error context and counters to any Store. This package assigns no meaning to keys and knows nothing about PostgreSQL;
+// the lease protocol is in package lease.
 //
-// The package knows no PostgreSQL. It does not queue (nothing waits for a key: a loser is told so at once), it does not
-// renew anything in the background (only the loop that decides renews, hazard A2), and it does not judge whether a
-// server expired a session in time.
+// There is no queuing: a transaction that loses a race fails immediately. Sessions are not renewed in the background,
+// so a stalled HA loop lets its session expire. The package does not verify that a server expires sessions on time.
 package dcs
 
 import (
@@ -18,75 +18,79 @@ import (
 	"time"
 )
 
-// Store is one prefix of one distributed store. All keys are relative to the prefix: "leader", "members/pg1".
+// Store gives access to the keys under one prefix of a DCS. Keys are relative to the prefix: "leader", "members/pg1".
 //
-// Implementations are safe for concurrent use. Every method returns by the deadline of its context, also when the
-// server accepts the connection and never answers: the caller has a lease that runs out.
+// Implementations must be safe for concurrent use. Because the caller's lease is running out, every method must return
+// by the deadline of its context, even if the server accepts the connection and never responds.
 //
-// Every error is one of three kinds, told apart with errors.Is:
-//   - refused, nothing happened: ErrConflict (a condition did not hold), ErrSessionLost (the session has ended);
-//   - unknown, it may have happened: ErrUnknown (time-out, connection lost after sending). Read again before acting;
-//   - anything else: the request did not happen (malformed, unauthorised, connection refused before sending).
+// Errors fall into three classes, distinguished with errors.Is:
+//   - ErrConflict and ErrSessionLost: the server rejected the request, and nothing changed.
+//   - ErrUnknown: the request may have been applied (timeout, connection lost after sending). Read again before acting.
+//   - Any other error: the request was not applied (malformed, unauthorized, connection refused).
 type Store interface {
-	// Read returns every key below the prefix as one consistent cut that is at least as new as anything that was
-	// acknowledged to anybody before the call began (a linearizable read).
+	// Read returns a consistent snapshot of all keys under the prefix. The read is linearizable: it reflects every
+	// write that was acknowledged to any client before the call began.
 	Read(ctx context.Context) (Snapshot, error)
 
-	// Commit applies txn, all of it or nothing. When a condition does not hold it returns ErrConflict; when a put is
-	// bound to a session that has ended it returns ErrSessionLost.
+	// Commit applies txn atomically. It returns ErrConflict if a condition does not hold, and ErrSessionLost if a put
+	// is bound to a session that has expired or was closed.
 	Commit(ctx context.Context, txn Txn) (Result, error)
 
-	// Watch returns a channel that receives a value soon after any of the keys was put, deleted or expired. It carries
-	// no data: events are coalesced, may be spurious, and the truth comes from Read. With no keys, every key counts.
-	// The channel is closed when ctx ends, and only then: a broken stream, a compaction or a lost member is mended
-	// inside, with one wake-up for whatever may have been missed. An error means that the watch could not be set up.
+	// Watch returns a channel that receives a value soon after one of the keys is put, is deleted or expires. With no
+	// keys, it watches all keys. Notifications carry no data, are coalesced and may be spurious; call Read for the
+	// current state.
+	//
+	// The channel is closed only when ctx is done. The implementation recovers from a broken stream, a compaction or a
+	// lost server, and then sends one notification for anything it may have missed. An error means that the watch could
+	// not be set up.
 	Watch(ctx context.Context, keys ...string) (<-chan struct{}, error)
 
-	// OpenSession starts a session that ends, and takes its keys along, when Renew was not called for ttl (or later,
-	// see Limits.SessionSlack). ttl is rounded up to what the server can keep, never down.
+	// OpenSession creates a session. If Renew is not called for ttl, the session expires and its keys are deleted,
+	// possibly with a delay (see Limits.SessionSlack). ttl is rounded up to a value that the server supports, never
+	// down.
 	OpenSession(ctx context.Context, ttl time.Duration) (Session, error)
 
-	// Limits tells what the backend can keep. MinTTL may grow when the server turns out to keep no session that short.
+	// Limits returns the backend's limits. MinTTL may increase when the server turns out to enforce a higher minimum.
 	Limits() Limits
 
-	// Close frees local resources. It ends no session and may be called twice. From then on, and never before, Read,
-	// Commit, Watch and OpenSession return ErrClosed.
+	// Close releases local resources. It does not close sessions and may be called more than once. Read, Commit, Watch
+	// and OpenSession return ErrClosed after Close, and never before.
 	Close() error
 }
 
 // Session is a server-side lifetime for keys. It is safe for concurrent use.
 type Session interface {
-	// ID names the session as Read shows it in Item.Session. It is never empty and never used again.
+	// ID returns the identifier that Read reports in Item.Session. It is never empty and never reused.
 	ID() string
 
-	// TTL is the time after the last Renew at which the server ends the session, at the earliest.
+	// TTL returns the minimum time between the last Renew and the expiry of the session.
 	TTL() time.Duration
 
-	// Renew tells the server that the owner lives. It returns ErrSessionLost when the session has ended, and never
-	// revives one. Nothing else renews, but for what RenewedByWrites says: a backend whose client pings by itself must
-	// end the session when Renew was not called for a ttl.
+	// Renew keeps the session alive. It returns ErrSessionLost if the session has expired or was closed, and never
+	// revives one. Nothing else may renew a session, except as described by RenewedByWrites: a backend whose client
+	// library sends its own keepalives must close the session if Renew is not called for one TTL.
 	Renew(ctx context.Context) error
 
-	// Close ends the session and deletes its keys at once. It may be called twice.
+	// Close terminates the session and deletes its keys immediately. It may be called more than once.
 	Close(ctx context.Context) error
 }
 
-// RenewedByWrites is a Session that some writes of its owner renew on the way, so that a busy one needs no Renew. It is
-// for stores where each renewal costs much (Limits.RestfulTTL).
+// RenewedByWrites is implemented by a Session that some of its owner's writes renew as a side effect, so that a busy
+// session needs no Renew. It is meant for backends where renewals are expensive (see Limits.RestfulTTL).
 type RenewedByWrites interface {
-	// Renewed returns how long ago the last call was sent that renewed the session: a Renew, or a Commit that did. ok
-	// is false where only Renew does.
+	// Renewed returns the time since the last renewing call, a Renew or a Commit, was sent. ok is false if only Renew
+	// renews the session.
 	Renewed() (ago time.Duration, ok bool)
 }
 
-// Version identifies one value of one key: it changes with every put, and a key that was deleted and put again never
-// has an old version again. Versions of one key are only compared for equality. The zero Version means absent.
+// Version identifies one value of a key. It changes with every put and is never reused, even after the key is deleted
+// and recreated. Versions are compared only for equality. The zero Version means that the key does not exist.
 type Version uint64
 
-// Absent as a condition asks that the key does not exist.
+// Absent is the Version of a key that does not exist.
 const Absent Version = 0
 
-// Item is one key as read.
+// Item is a key with its value and metadata.
 type Item struct {
 	Key     string
 	Value   []byte
@@ -94,12 +98,12 @@ type Item struct {
 	Session string // the ID of the session the key is bound to; empty for a permanent key
 }
 
-// Snapshot is one consistent cut of all keys below the prefix.
+// Snapshot is a consistent view of all keys under the prefix.
 type Snapshot struct {
 	Items []Item // in ascending order of Key
 }
 
-// Item returns the item under key, and whether there is one.
+// Item returns the item with the given key and reports whether it exists.
 func (s Snapshot) Item(key string) (Item, bool) {
 	for _, it := range s.Items {
 		if it.Key == key {
@@ -109,8 +113,8 @@ func (s Snapshot) Item(key string) (Item, bool) {
 	return Item{}, false
 }
 
-// After is what the store held when it committed a transaction, as far as this snapshot and the answer tell: changes
-// that others made since the snapshot are missing, except to the keys of the transaction.
+// After returns a copy of s with the committed transaction txn applied; res is its result. The copy lacks changes that
+// other clients have made to other keys since s was read.
 func (s Snapshot) After(txn Txn, res Result) Snapshot {
 	changed := make(map[string]bool, len(txn.Then))
 	for _, op := range txn.Then {
@@ -127,20 +131,20 @@ func (s Snapshot) After(txn Txn, res Result) Snapshot {
 	return Snapshot{Items: items}
 }
 
-// Txn changes several keys at once: when every condition of If holds, every operation of Then is done. No key may
-// appear twice in If, nor twice in Then.
+// Txn is an atomic update: if all conditions in If hold, all operations in Then are applied. A key may appear at most
+// once in If and at most once in Then.
 type Txn struct {
 	If   []Cond
 	Then []Op
 }
 
-// Cond asks that Key is at Version, or does not exist when Version is Absent.
+// Cond requires Key to be at Version, or not to exist if Version is Absent.
 type Cond struct {
 	Key     string
 	Version Version
 }
 
-// Check returns ErrConflict, with both versions, when the key is at another one than c asks for.
+// Check returns an error that wraps ErrConflict if the key's current version, at, does not satisfy c.
 func (c Cond) Check(at Version) error {
 	switch {
 	case at == c.Version:
@@ -158,14 +162,14 @@ func (c Cond) Check(at Version) error {
 type Op struct {
 	Key     string
 	Value   []byte
-	Session string // the ID of an open session of this Store: the key vanishes with it; empty for a permanent key
-	Delete  bool   // delete instead of put; deleting an absent key is no error
+	Session string // the ID of an open session of this Store to bind the key to; empty for a permanent key
+	Delete  bool   // delete instead of put; deleting an absent key is not an error
 }
 
-// Put returns an Op that stores value under key for good.
+// Put returns an Op that stores value under a permanent key.
 func Put(key string, value []byte) Op { return Op{Key: key, Value: value} }
 
-// PutSession returns an Op that stores value under key for as long as the session with this ID lives.
+// PutSession returns an Op that stores value under key for the lifetime of the session with the given ID.
 func PutSession(key string, value []byte, session string) Op {
 	return Op{Key: key, Value: value, Session: session}
 }
@@ -173,39 +177,39 @@ func PutSession(key string, value []byte, session string) Op {
 // Delete returns an Op that removes key.
 func Delete(key string) Op { return Op{Key: key, Delete: true} }
 
-// Result is what a committed transaction left.
+// Result is the result of a committed transaction.
 type Result struct {
 	// Versions holds the new version of every key that was put.
 	Versions map[string]Version
 }
 
-// Limits is what a backend can keep.
+// Limits describes the limits of a backend.
 type Limits struct {
-	MinTTL       time.Duration // the shortest session; OpenSession raises a shorter one
-	MaxTTL       time.Duration // the longest session; OpenSession refuses a longer one; 0: any, or not known yet
-	MaxValue     int           // bytes of one value; 0 when unknown
-	MaxOps       int           // conditions plus operations of one transaction; 0 when unknown
-	SessionSlack time.Duration // how long after its ttl a session may end, at the latest, with a healthy server
+	MinTTL       time.Duration // minimum session TTL; OpenSession raises a lower one
+	MaxTTL       time.Duration // maximum session TTL; OpenSession rejects a higher one; 0 if unlimited or unknown
+	MaxValue     int           // maximum size of a value in bytes; 0 if unknown
+	MaxOps       int           // maximum conditions plus operations in a transaction; 0 if unknown
+	SessionSlack time.Duration // maximum delay of a session's expiry after its TTL, on a healthy server
 
-	// RestfulTTL is how long sessions should last where each renewal costs the store much: who can wait that long until
-	// the keys of somebody who is gone vanish opens such a session, and renews it rarely. 0: it does not matter.
+	// RestfulTTL is the recommended session TTL for a backend where renewals are expensive. A caller that can tolerate
+	// its keys outliving it by this long should use this TTL and renew rarely. Zero means no recommendation.
 	RestfulTTL time.Duration
 }
 
-// Follower is a Store that keeps what its watches have shown, so that who only wants to know whether anything has
-// changed need not ask the server.
+// Follower is implemented by a Store that maintains a cache from its watches, so that a caller can check for changes
+// without a request to the server.
 type Follower interface {
-	// Followed returns the keys without a request, and how long ago the server was last heard of. It may lag behind
-	// what Read would return, and behind no earlier answer to this Store. ok is false while no watch is set up.
+	// Followed returns the cached keys and the time since the last message from the server. The snapshot may lag behind
+	// Read, but is never older than an earlier response to this Store. ok is false while no watch is established.
 	Followed() (snap Snapshot, age time.Duration, ok bool)
 }
 
-// Errors. See Store for what they mean.
+// Errors returned by a Store or Session. See Store for their classification.
 var (
 	ErrConflict    = errors.New("a condition does not hold")
 	ErrSessionLost = errors.New("the session has ended")
 	ErrUnknown     = errors.New("the outcome is unknown")
-	ErrTooLarge    = errors.New("the value or transaction is larger than the store takes")
+	ErrTooLarge    = errors.New("the value or transaction exceeds the size limit of the DCS")
 	ErrClosed      = errors.New("the store is closed")
 )
 
