@@ -1,10 +1,9 @@
-// Package callbacks makes the outside agree with a change: move a DNS name, a virtual IP, a label. A node calls its
-// Callbacks when its PostgreSQL changed its role or state.
+// Package callbacks keeps external systems, such as a DNS name, a virtual IP address or a label, in step with the
+// cluster. A node calls its Callbacks when the role or state of its PostgreSQL server changes.
 //
-// A callback is a desired state, not a message: the newest event is applied, and tried again with growing pauses,
-// until it succeeds or a newer one replaces it. Callbacks run beside the node and never on its way: not before a
-// promotion, not on the path of a fence (hazard E4). They decide nothing, and what does not come into force is shown
-// wherever a node's problems are.
+// An event describes a desired state. The newest event is applied, and retried with exponential backoff until it
+// succeeds or a newer event replaces it. Callbacks run asynchronously and never delay a promotion or fencing. They do
+// not influence HA decisions. A callback that keeps failing is reported among the node's problems.
 package callbacks
 
 import (
@@ -13,84 +12,88 @@ import (
 	"time"
 )
 
-// Action is what happened (reference section 5.23).
+// Action is the kind of an Event. The values are Patroni's callback names.
 type Action string
 
-// Actions.
+// The actions that a node reports.
 const (
 	OnStart      Action = "on_start"
 	OnStop       Action = "on_stop"
 	OnRestart    Action = "on_restart"
-	OnReload     Action = "on_reload" // only for those with Options.Once: it changes no state
+	OnReload     Action = "on_reload" // changes no state; delivered only with Options.Once
 	OnRoleChange Action = "on_role_change"
 )
 
-// Event is one change of one member.
+// Event describes a change of a member's role or state.
 type Event struct {
 	Action Action
 	Role   string // primary, replica, standby_leader, demoted; see Primary
 	Scope  string // the cluster's name
 	Member string
-	// Epoch is the lease epoch under which the member is the primary, or has just stopped being it (demoted); 0 for
-	// every other role. It only grows, so a receiver can refuse an event that is older than one it has seen.
+	// Epoch is the lease epoch in which the member is the primary or, for the role demoted, was the primary. It is 0
+	// for all other roles. Epochs only increase, so a receiver can reject stale events.
 	Epoch uint64
-	// At is when it happened. What is told once more keeps it.
+	// At is the time of the change. It stays the same when the event is delivered again.
 	At time.Time
-	// Until is when a primary stops being it if nothing more is heard of it: its agent may be gone. The zero time:
-	// there is no such end.
+	// Until is the time at which the member stops being the primary unless it renews its lease, for example because the
+	// agent has died. The zero time means no expiry.
 	Until time.Time
 }
 
-// Primary reports whether the member takes writes.
+// Primary reports whether the member accepts writes.
 func (e Event) Primary() bool { return e.Role == "primary" }
 
-// Callback makes the outside agree with what a member is, one call at a time.
+// Callback applies a member's role and state to an external system. Calls to one Callback do not overlap, except for
+// reloads with Options.Once.
 type Callback interface {
-	// Apply makes the outside agree with e, whatever was applied before, or that very event. After an error, or a
-	// panic, it is called again until it succeeds. ctx ends when a newer event replaces this one, when its time is
-	// over, or with the node. It is to return soon after that: until then this Callback hears of nothing else, while
-	// the others do.
+	// Apply brings the external system in line with e. It must be idempotent and must not depend on earlier events.
+	// After an error or a panic it is retried until it succeeds.
+	//
+	// ctx is canceled when a newer event replaces e, when the call times out, or when the node stops. Apply should then
+	// return promptly: this Callback receives no further events until it does. Other callbacks are not affected.
 	Apply(ctx context.Context, e Event) error
 }
 
-// Addressed is a Callback that gives IP addresses to the machine of the primary. The node's guard is told of them: it
-// takes them away when nothing there is a primary any more, and the agent cannot.
+// Addressed is a Callback that assigns IP addresses to the primary's host. The node passes the addresses to its guard,
+// which removes them if the host no longer runs a primary and the agent cannot do so.
 type Addressed interface {
 	Callback
-	// Addresses never change.
+	// Addresses returns the addresses that the callback manages. The result must not change.
 	Addresses() []netip.Addr
 }
 
-// Func is a Callback made of a function.
+// Func adapts a function to the Callback interface.
 type Func func(ctx context.Context, e Event) error
 
 // Apply calls f.
 func (f Func) Apply(ctx context.Context, e Event) error { return f(ctx, e) }
 
-// Options are how a node calls a Callback. The zero value is that of a Callback without any.
+// Options control how a node calls a Callback. The zero value selects the defaults.
 type Options struct {
-	// Name is what logs, the REST API and "pgregent list" call it; empty: its place in the list of callbacks.
+	// Name identifies the callback in logs, the REST API and "pgregent list". The default is its position in the list
+	// of callbacks.
 	Name string
-	// Limit is how long one call may take; 0: 30 seconds, or without a limit where Once is set.
+	// Limit is the timeout of one call. Zero means 30 seconds, or no timeout if Once is set.
 	Limit time.Duration
-	// Pause is the longest pause before what failed is tried again; 0: a minute. Pauses begin with a second, if that is
-	// not longer, and double.
+	// Pause is the maximum backoff between retries. Zero means one minute. The backoff starts at one second, or at
+	// Pause if that is shorter, and doubles with each retry.
 	Pause time.Duration
-	// Renew has the last event applied again whenever the member has renewed its lease, each time with a later
-	// Event.Until: for what is to go by itself when the agent does.
+	// Renew reapplies the last event after each lease renewal, with a later Event.Until. Use it for resources that must
+	// expire if the agent dies.
 	Renew bool
-	// Once has each event told once, whether it succeeds or not, and reloads, too, which neither end another event nor
-	// wait for it. So Patroni runs its scripts (reference section 5.23).
+	// Once delivers each event once, without retries, the way Patroni runs its callback scripts. Reload events are
+	// delivered too; they neither cancel other events nor wait for them.
 	Once bool
 }
 
-// With gives a Callback its options. Whoever wraps a Callback does so inside of With, and stays Addressed if that is.
-func With(c Callback, o Options) Callback { return optional{c, o} }
+// With returns c with the options o. It must be the outermost wrapper. Any other wrapper of an Addressed callback must
+// implement Addressed too.
+func With(c Callback, o Options) Callback { return withOptions{c, o} }
 
-type optional struct {
+type withOptions struct {
 	Callback
 	Options
 }
 
-// Unwrap is the Callback that With was given.
-func (o optional) Unwrap() Callback { return o.Callback }
+// Unwrap returns the Callback that was passed to With.
+func (o withOptions) Unwrap() Callback { return o.Callback }

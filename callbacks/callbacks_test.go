@@ -15,27 +15,26 @@ import (
 	"github.com/pgregent/pgregent/callbacks"
 )
 
-// A callback that panics, or that hangs whatever its context says, keeps nothing from the others, nor the node from
-// ending.
-func TestOneCallbackHurtsNoOther(t *testing.T) {
+// A callback that panics or ignores its context blocks neither the other callbacks nor shutdown.
+func TestCallbacksAreIsolated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
 		release := make(chan struct{})
-		var heard []callbacks.Event
+		var received []callbacks.Event
 		r := callbacks.NewRunner([]callbacks.Callback{
 			callbacks.Func(func(context.Context, callbacks.Event) error { panic("no such zone") }),
 			callbacks.Func(func(context.Context, callbacks.Event) error { <-release; return nil }),
-			callbacks.Func(func(_ context.Context, e callbacks.Event) error { heard = append(heard, e); return nil }),
+			callbacks.Func(func(_ context.Context, e callbacks.Event) error { received = append(received, e); return nil }),
 		}, slog.New(slog.NewTextHandler(&log, nil)))
 		for epoch := range uint64(3) {
 			r.Call(callbacks.Event{Action: callbacks.OnRoleChange, Role: "primary", Epoch: epoch})
 			synctest.Wait()
 		}
-		require.Len(t, heard, 3)
+		require.Len(t, received, 3)
 		<-time.After(time.Minute)
 		synctest.Wait()
 		require.GreaterOrEqual(t, strings.Count(log.String(), "no such zone"), 3)
-		require.Contains(t, log.String(), "callback=2", "the one that hangs is named")
+		require.Contains(t, log.String(), "callback=2", "the stalled callback is logged")
 		began := time.Now()
 		r.Close(5 * time.Second)
 		require.Less(t, time.Since(began), 10*time.Second)
@@ -43,16 +42,16 @@ func TestOneCallbackHurtsNoOther(t *testing.T) {
 	})
 }
 
-// The newest event is what counts: one that is still being applied ends for it, and what waited is dropped.
+// A newer event cancels the running call and replaces queued events.
 func TestNewestEventWins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var done, ended []uint64
+		var done, canceled []uint64
 		r := callbacks.NewRunner([]callbacks.Callback{callbacks.With(callbacks.Func(func(ctx context.Context,
 			e callbacks.Event) error {
 			select {
 			case <-ctx.Done():
-				ended = append(ended, e.Epoch)
-				<-time.After(time.Second) // others come meanwhile
+				canceled = append(canceled, e.Epoch)
+				<-time.After(time.Second) // more events arrive meanwhile
 			case <-time.After(time.Minute):
 				done = append(done, e.Epoch)
 			}
@@ -63,13 +62,13 @@ func TestNewestEventWins(t *testing.T) {
 			synctest.Wait()
 		}
 		r.Close(time.Hour)
-		require.Equal(t, []uint64{0}, ended)
+		require.Equal(t, []uint64{0}, canceled)
 		require.Equal(t, []uint64{3}, done)
 	})
 }
 
-// What fails is tried again with growing pauses until it holds, and is shown as long as it does not.
-func TestUntilItHolds(t *testing.T) {
+// A failing callback is retried with exponential backoff, and reported as a problem until it succeeds.
+func TestRetriesUntilSuccess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		var at []time.Duration
@@ -91,8 +90,8 @@ func TestUntilItHolds(t *testing.T) {
 	})
 }
 
-// Who wants to be tried again soon, however long it has failed, says so.
-func TestPause(t *testing.T) {
+// Options.Pause caps the backoff.
+func TestMaxBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tries := 0
 		r := callbacks.NewRunner([]callbacks.Callback{callbacks.With(callbacks.Func(
@@ -105,13 +104,13 @@ func TestPause(t *testing.T) {
 	})
 }
 
-// A newer event replaces one that fails, at once, and a reload changes no state.
+// A newer event replaces a failing one immediately; a reload does not.
 func TestNewerReplacesFailing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var heard []string
+		var received []string
 		r := callbacks.NewRunner([]callbacks.Callback{callbacks.Func(func(_ context.Context,
 			e callbacks.Event) error {
-			if heard = append(heard, e.Role); e.Role == "primary" {
+			if received = append(received, e.Role); e.Role == "primary" {
 				return errors.New("no")
 			}
 			return nil
@@ -122,13 +121,13 @@ func TestNewerReplacesFailing(t *testing.T) {
 		r.Call(callbacks.Event{Action: callbacks.OnStop, Role: "demoted"})
 		<-time.After(time.Hour)
 		synctest.Wait()
-		require.Equal(t, []string{"primary", "demoted"}, heard)
+		require.Equal(t, []string{"primary", "demoted"}, received)
 		r.Close(time.Second)
 	})
 }
 
-// One that takes too long is ended and tried again; one that heeds no context is named.
-func TestLimit(t *testing.T) {
+// A slow call is canceled and retried. A callback that ignores its context is reported.
+func TestCallTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
 		r := callbacks.NewRunner([]callbacks.Callback{
@@ -148,7 +147,7 @@ func TestLimit(t *testing.T) {
 	})
 }
 
-// Who asked for it is told of each renewal, as long as the member is the primary.
+// Options.Renew reapplies the event at each renewal while the member is the primary.
 func TestRenewed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var until []time.Duration
@@ -162,7 +161,7 @@ func TestRenewed(t *testing.T) {
 				return nil
 			}), callbacks.Options{Renew: true})}, nil)
 		defer r.Close(time.Second)
-		r.Renewed(began.Add(1)) // nothing was told yet
+		r.Renewed(began.Add(1)) // no event yet
 		r.Call(callbacks.Event{Role: "primary", Epoch: 3})
 		synctest.Wait()
 		r.Renewed(began.Add(2))
@@ -171,7 +170,7 @@ func TestRenewed(t *testing.T) {
 		fails = true
 		r.Renewed(began.Add(3))
 		synctest.Wait()
-		r.Renewed(began.Add(4)) // it does not wait for the end of a pause
+		r.Renewed(began.Add(4)) // does not wait for the backoff
 		synctest.Wait()
 		require.Len(t, until, 4)
 		fails = false
@@ -183,7 +182,7 @@ func TestRenewed(t *testing.T) {
 	})
 }
 
-// An error that differs in the port of this machine alone is the same problem at every try.
+// Errors that differ only in the local port are reported as the same problem.
 func TestSameProblem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tries, server := 0, &net.UDPAddr{IP: net.IPv4(10, 0, 0, 9), Port: 53}
@@ -205,7 +204,7 @@ func TestSameProblem(t *testing.T) {
 	})
 }
 
-// The stack of a panic is in the log once for each event, also when another error came first.
+// The stack trace of a panic is logged once per event, even after an earlier error.
 func TestOneStackForEachEvent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
@@ -229,8 +228,8 @@ func TestOneStackForEachEvent(t *testing.T) {
 	})
 }
 
-// Who is left behind at the end is named.
-func TestLeftBehind(t *testing.T) {
+// Close logs the callbacks that it abandons.
+func TestCloseLogsAbandonedCallbacks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
 		release := make(chan struct{})

@@ -14,70 +14,71 @@ import (
 	"time"
 )
 
-// Runner tells callbacks of events beside the caller, each by itself: one that fails, hangs or panics keeps nothing
-// from the others. Each is told of one event at a time, and a newer event ends the one that is still being applied.
+// Runner delivers events to callbacks asynchronously. Callbacks are isolated: one that fails, hangs or panics does not
+// affect the others. Each callback handles one event at a time, and a newer event cancels the one being applied. A
+// Runner is safe for concurrent use.
 type Runner struct {
 	log  *slog.Logger
 	done sync.WaitGroup
 
-	mu     sync.Mutex
-	closed bool // no more events are taken, and nothing is tried again
-	ended  bool // what waits is dropped
-	until  time.Time
-	lanes  []*lane
+	mu      sync.Mutex
+	closed  bool // no new events, no retries
+	aborted bool // queued events are dropped
+	until   time.Time
+	workers []*worker
 }
 
-// lane is what one callback is told, one event after the other. One that hears everything once has another lane for
-// reloads (reference section 5.23).
-type lane struct {
+// worker delivers events to one callback, in order. A callback with Options.Once has a second worker for reloads, as in
+// Patroni (reference section 5.23).
+type worker struct {
 	Options
 	callback Callback
 	reloads  bool
 
-	event  *Event // the newest; nil: there was none
-	due    bool   // it is still to be applied
-	busy   bool
-	began  time.Time
-	cancel context.CancelFunc
-	tries  int
-	fault  string // why it does not hold after the last try; empty: it does
-	traced Event  // the last that made it panic; of whoever calls it
-	again  *time.Timer
+	event      *Event // the newest event; nil before the first
+	pending    bool   // event has not been applied yet
+	busy       bool
+	startedAt  time.Time
+	cancel     context.CancelFunc
+	failures   int
+	lastError  string // error of the last attempt; empty after a success
+	lastPanic  Event  // the last event that caused a panic; accessed only by the calling goroutine
+	retryTimer *time.Timer
 }
 
-// Limits of one call.
+// Timeouts and backoff of a call.
 const (
-	defaultLimit = 30 * time.Second
-	lateAfter    = 10 * time.Second // how long it may take to notice that its context has ended, before that is said
-	firstPause   = time.Second      // before the next try, doubled with each, up to
-	longestPause = time.Minute
+	defaultTimeout = 30 * time.Second
+	stalledAfter   = 10 * time.Second // a call that has not returned after this long is reported
+	initialBackoff = time.Second      // doubles with each retry
+	maxBackoff     = time.Minute
 )
 
-// NewRunner returns a Runner. log nil discards.
+// NewRunner returns a Runner for the given callbacks. A nil log discards messages.
 func NewRunner(all []Callback, log *slog.Logger) *Runner {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
 	r := &Runner{log: log}
 	for i, c := range all {
-		l := lane{callback: c}
-		if with, ok := c.(optional); ok {
-			l.Options = with.Options
+		w := worker{callback: c}
+		if with, ok := c.(withOptions); ok {
+			w.Options = with.Options
 		}
-		if l.Name == "" {
-			l.Name = strconv.Itoa(i + 1)
+		if w.Name == "" {
+			w.Name = strconv.Itoa(i + 1)
 		}
-		r.lanes = append(r.lanes, &l)
-		if l.Once {
-			beside := l
-			beside.reloads = true
-			r.lanes = append(r.lanes, &beside)
+		r.workers = append(r.workers, &w)
+		if w.Once {
+			reloadWorker := w
+			reloadWorker.reloads = true
+			r.workers = append(r.workers, &reloadWorker)
 		}
 	}
 	return r
 }
 
-// Call hands an event over and returns at once.
+// Call queues an event for delivery. It does not block.
 func (r *Runner) Call(e Event) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -85,178 +86,183 @@ func (r *Runner) Call(e Event) {
 		return
 	}
 	e.At = time.Now()
-	for _, l := range r.lanes {
-		if l.reloads == (e.Action == OnReload) {
-			l.event, l.tries = &e, 0
-			r.start(l)
+	for _, w := range r.workers {
+		if w.reloads == (e.Action == OnReload) {
+			w.event, w.failures = &e, 0
+			r.start(w)
 		}
 	}
 }
 
-// Renewed tells until when the member is the primary if nothing more is heard of it; the zero time: without end. Those
-// who asked for it apply the last event again.
+// Renewed reports a lease renewal: the member remains the primary until the given time, or indefinitely if it is zero.
+// Callbacks with Options.Renew reapply the last event.
 func (r *Runner) Renewed(until time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.until = until
-	for _, l := range r.lanes {
-		if l.Renew && !l.busy && l.event != nil && l.event.Primary() && !r.closed {
-			r.start(l)
+	for _, w := range r.workers {
+		idleAsPrimary := !w.busy && w.event != nil && w.event.Primary()
+		if w.Renew && idleAsPrimary && !r.closed {
+			r.start(w)
 		}
 	}
 }
 
-// start has the newest event of a lane applied, at once or when the callback has returned. The mutex is held.
-func (r *Runner) start(l *lane) {
-	l.due = true
-	if l.again != nil {
-		l.again.Stop()
+// start applies the worker's newest event, now or after the running call returns. r.mu must be held.
+func (r *Runner) start(w *worker) {
+	w.pending = true
+	if w.retryTimer != nil {
+		w.retryTimer.Stop()
 	}
-	if l.busy {
-		l.cancel()
+	if w.busy {
+		w.cancel()
 		return
 	}
-	r.advance(l)
+	r.applyNewest(w)
 }
 
-// advance applies the newest event. The mutex is held.
-func (r *Runner) advance(l *lane) {
-	e := *l.event
+// applyNewest calls the callback with the newest event in a new goroutine. r.mu must be held.
+func (r *Runner) applyNewest(w *worker) {
+	e := *w.event
 	if e.Primary() {
 		e.Until = r.until
 	}
-	limit := l.Limit
-	if limit == 0 && !l.Once {
-		limit = defaultLimit
+	timeout := w.Limit
+	if timeout == 0 && !w.Once {
+		timeout = defaultTimeout
 	}
-	if limit == 0 {
-		limit = math.MaxInt64
+	if timeout == 0 {
+		timeout = math.MaxInt64
 	}
-	ctx, cancel := context.WithTimeoutCause(context.Background(), limit, fmt.Errorf("it took longer than %v", limit))
-	l.due, l.busy, l.began, l.cancel = false, true, time.Now(), cancel
+	ctx, cancel := context.WithTimeoutCause(context.Background(), timeout, fmt.Errorf("it took longer than %v", timeout))
+	w.pending = false
+	w.busy = true
+	w.startedAt = time.Now()
+	w.cancel = cancel
 	r.done.Go(func() {
-		err := r.apply(ctx, l, e)
+		err := r.apply(ctx, w, e)
 		cancel()
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.settle(l, err)
+		r.finishCall(w, err)
 	})
 }
 
-// settle goes on after a call: with a newer event, or with another try. The mutex is held.
-func (r *Runner) settle(l *lane, err error) {
-	l.busy = false
+// finishCall handles the result of a call: it applies a newer event or schedules a retry. r.mu must be held.
+func (r *Runner) finishCall(w *worker, err error) {
+	w.busy = false
 	switch {
-	case r.ended:
-	case l.due:
-		r.advance(l)
+	case r.aborted:
+	case w.pending:
+		r.applyNewest(w)
 	case err == nil:
-		l.tries, l.fault = 0, ""
-	case !l.Once:
-		l.fault = ownPort.ReplaceAllString(err.Error(), "")
+		w.failures, w.lastError = 0, ""
+	case !w.Once:
+		w.lastError = localEndpoint.ReplaceAllString(err.Error(), "")
 		if r.closed {
 			return
 		}
-		pause := min(firstPause<<min(l.tries, 10), cmp.Or(l.Pause, longestPause))
-		l.tries++
-		l.again = time.AfterFunc(pause, func() {
+		backoff := min(initialBackoff<<min(w.failures, 10), cmp.Or(w.Pause, maxBackoff))
+		w.failures++
+		w.retryTimer = time.AfterFunc(backoff, func() {
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			if !r.closed && !l.busy {
-				r.advance(l)
+			if !r.closed && !w.busy {
+				r.applyNewest(w)
 			}
 		})
 	}
 }
 
-// ownPort is this machine's end of a connection in an error of package net. It is another at each try, and would make
-// each a new problem.
-var ownPort = regexp.MustCompile(`\S+:[0-9]+->`)
+// localEndpoint matches the local address in an error from package net. The port differs on each attempt, which would
+// make every retry look like a new problem.
+var localEndpoint = regexp.MustCompile(`\S+:[0-9]+->`)
 
-func (r *Runner) apply(ctx context.Context, l *lane, e Event) error {
-	log := r.log.With("callback", l.Name, "action", string(e.Action), "role", e.Role)
+func (r *Runner) apply(ctx context.Context, w *worker, e Event) error {
+	log := r.log.With("callback", w.Name, "action", string(e.Action), "role", e.Role)
 	returned := make(chan struct{})
 	defer close(returned)
 	defer context.AfterFunc(ctx, func() {
-		if !within(returned, lateAfter) {
+		if !closedWithin(returned, stalledAfter) {
 			log.Error("a callback has not returned since its context ended; it is told of nothing more until it does")
 		}
 	})()
-	err := safely(ctx, l, e, log)
+	err := applyWithRecover(ctx, w, e, log)
 	if cause := context.Cause(ctx); err != nil && errors.Is(err, context.DeadlineExceeded) && cause != nil {
 		err = cause
 	}
-	if err != nil && l.Once {
+	if err != nil && w.Once {
 		log.Warn("callback failed", "error", err)
 	}
 	return err
 }
 
-// safely makes an error of a panic: the program has a database to keep. The log gets the stack once for each event.
-func safely(ctx context.Context, l *lane, e Event, log *slog.Logger) (err error) {
+// applyWithRecover converts a panic into an error, because the agent must keep managing the database. It logs the stack
+// trace once per event.
+func applyWithRecover(ctx context.Context, w *worker, e Event, log *slog.Logger) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("panic: %v", p)
 			event := e
-			event.Until = time.Time{} // that is all a renewal changes
-			if event != l.traced {
-				l.traced = event
+			event.Until = time.Time{} // the only field that a renewal changes
+			if event != w.lastPanic {
+				w.lastPanic = event
 				log.Error("a callback panics", "error", err, "stack", string(debug.Stack()))
 			}
 		}
 	}()
-	return l.callback.Apply(ctx, e)
+	return w.callback.Apply(ctx, e)
 }
 
-// Problems says in a sentence each what is not in force outside, by the name of the callback.
+// Problems returns a description of each failing or stalled callback, keyed by callback name.
 func (r *Runner) Problems() map[string]string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var all map[string]string
-	for _, l := range r.lanes {
-		text := l.problem()
+	for _, w := range r.workers {
+		text := w.problem()
 		if text == "" {
 			continue
 		}
 		if all == nil {
 			all = map[string]string{}
 		}
-		all[l.Name] = text
+		all[w.Name] = text
 	}
 	return all
 }
 
-// problem says why the newest event is not in force; empty: it is, or it is too early to say. What is called once has
-// no state that could be in force.
-func (l *lane) problem() string {
+// problem explains why the newest event has not been applied. It returns "" if it has been, or if it is too early to
+// tell. A callback with Options.Once has no desired state, so it never has a problem.
+func (w *worker) problem() string {
 	switch {
-	case l.Once || l.event == nil:
+	case w.Once || w.event == nil:
 		return ""
-	case l.fault != "":
-		return fmt.Sprintf("the callback %s fails for the role %s, and is tried again: %s", l.Name, l.event.Role, l.fault)
-	case l.busy && time.Since(l.began) > lateAfter:
-		return fmt.Sprintf("the callback %s for the role %s has not returned since %s", l.Name, l.event.Role,
-			l.began.Format(time.TimeOnly))
+	case w.lastError != "":
+		return fmt.Sprintf("the callback %s fails for the role %s, and is tried again: %s", w.Name, w.event.Role, w.lastError)
+	case w.busy && time.Since(w.startedAt) > stalledAfter:
+		return fmt.Sprintf("the callback %s for the role %s has not returned since %s", w.Name, w.event.Role,
+			w.startedAt.Format(time.TimeOnly))
 	}
 	return ""
 }
 
-// closeGrace is how long a callback may take to return at the end, once its context has ended.
+// closeGrace is how long Close waits for a callback to return after canceling its context.
 const closeGrace = time.Second
 
-// Close takes no more events, lets what is being applied and what waits come to its end for at most grace (the last
-// event of a node is that its server stopped, and something outside may depend on it), then ends it, and returns when
-// nothing runs any more, or a second later: a callback that heeds no context is left behind.
+// Close stops accepting events and waits up to grace for running and queued events, because an external system may
+// depend on a node's final event, which reports that its server stopped. It then cancels the remaining calls and waits
+// one more second. A callback that ignores its context is abandoned.
 func (r *Runner) Close(grace time.Duration) {
 	r.mu.Lock()
 	r.closed = true
 	r.mu.Unlock()
 	done := make(chan struct{})
 	go func() { r.done.Wait(); close(done) }()
-	if !within(done, grace) {
-		r.end()
-		if !within(done, closeGrace) {
-			r.tellLeft()
+	if !closedWithin(done, grace) {
+		r.abort()
+		if !closedWithin(done, closeGrace) {
+			r.logAbandoned()
 		}
 	}
 	for _, text := range r.Problems() {
@@ -264,19 +270,19 @@ func (r *Runner) Close(grace time.Duration) {
 	}
 }
 
-// tellLeft names the callbacks that still run.
-func (r *Runner) tellLeft() {
+// logAbandoned logs the callbacks that are still running.
+func (r *Runner) logAbandoned() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, l := range r.lanes {
-		if l.busy {
-			r.log.Error("a callback does not return although its context has ended; it is left behind", "callback", l.Name)
+	for _, w := range r.workers {
+		if w.busy {
+			r.log.Error("a callback does not return although its context has ended; it is left behind", "callback", w.Name)
 		}
 	}
 }
 
-// within reports whether done was closed within d.
-func within(done <-chan struct{}, d time.Duration) bool {
+// closedWithin reports whether done is closed within d.
+func closedWithin(done <-chan struct{}, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
@@ -287,14 +293,14 @@ func within(done <-chan struct{}, d time.Duration) bool {
 	}
 }
 
-// end drops what waits and ends what is being applied.
-func (r *Runner) end() {
+// abort drops queued events and cancels running calls.
+func (r *Runner) abort() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.ended = true
-	for _, l := range r.lanes {
-		if l.busy {
-			l.cancel()
+	r.aborted = true
+	for _, w := range r.workers {
+		if w.busy {
+			w.cancel()
 		}
 	}
 }

@@ -14,55 +14,57 @@ import (
 	"github.com/pgregent/pgregent/callbacks"
 )
 
-// Options say which name points where, and who is told.
+// Options configure the DNS name, its targets and the servers to update.
 type Options struct {
-	// Servers take the updates: host or host:port of the zone's primary, or of secondaries that forward updates to it.
-	// They are tried in this order.
+	// Servers are the addresses (host or host:port) of the zone's primary server, or of secondaries that forward
+	// updates to it. They are tried in order.
 	Servers []string
-	// Zone is the zone that has the name, such as example.com.
+	// Zone is the zone that contains Name, such as example.com.
 	Zone string
-	// Name is what clients connect to, such as db.example.com.
+	// Name is the name that clients connect to, such as db.example.com.
 	Name string
-	// Targets are what the name stands for while this member is the primary: its addresses (A and AAAA records), or one
-	// name of it (CNAME, or SRV with a Port).
+	// Targets are what Name resolves to while this member is the primary: its IP addresses (A and AAAA records), or a
+	// single host name (CNAME, or SRV if Port is set).
 	Targets []string
-	// Port makes an SRV record, with this port.
+	// Port, if not zero, selects an SRV record with this port.
 	Port int
-	// TTL is for how long resolvers may keep the record, in whole seconds; 0: 5 seconds.
+	// TTL is how long resolvers may cache the record, in whole seconds from 1 second to 24 hours. Zero means 5 seconds.
 	TTL time.Duration
-	// Key signs the updates, written as for "nsupdate -y": name:secret, or algorithm:name:secret. The secret is in
-	// base64, and the algorithm hmac-sha256 unless it is named. ReadKey takes it from a file.
+	// Key is the TSIG key, in the format of "nsupdate -y": name:secret or algorithm:name:secret. The secret is
+	// base64-encoded, and the default algorithm is hmac-sha256. ReadKey reads a key from a file.
 	Key string
-	// TCP asks over TCP from the start, for a network that lets no UDP through.
+	// TCP disables UDP, for networks that block it.
 	TCP bool
 }
 
 const (
-	defaultTTL = 5 * time.Second
-	lookAgain  = time.Minute            // how long it is taken for granted that the name is still right
-	askAgain   = 10 * time.Second       // how long a refusal stands: who repeats refused requests may get locked out
-	pause      = 500 * time.Millisecond // between two tries, so that a server that is back is noticed
-	answerTime = time.Second            // for one question to one server
-	conflicts  = 3                      // how often others may be faster, in one try
-	markLabel  = "_pgregent."           // the record beside the name
+	defaultTTL      = 5 * time.Second
+	recheckInterval = time.Minute            // how long a successful result is cached
+	refusalBackoff  = 10 * time.Second       // how long a refusal is cached; servers may block clients that repeat refused requests
+	retryBackoff    = 500 * time.Millisecond // short, so that a recovered server is noticed quickly
+	queryTimeout    = time.Second            // for one request to one server
+	maxConflicts    = 3                      // lost races tolerated in one attempt
+	claimLabel      = "_pgregent."           // prefix of the TXT record that holds the claim
 )
 
-// calls are the options with which a node calls the Callback.
-func calls() callbacks.Options { return callbacks.Options{Name: "dns", Renew: true, Pause: pause} }
+// callbackOptions returns the options with which a node calls the Callback.
+func callbackOptions() callbacks.Options {
+	return callbacks.Options{Name: "dns", Renew: true, Pause: retryBackoff}
+}
 
-// New returns the Callback for one name, or an error that names the field that is wrong.
+// New returns a Callback that manages one DNS name. If o is invalid, the error names the field.
 func New(o Options) (callbacks.Callback, error) {
-	n, err := read(o)
+	n, err := newUpdater(o)
 	if err != nil {
 		return nil, fmt.Errorf("dns: %w", err)
 	}
-	return callbacks.With(n, calls()), nil
+	return callbacks.With(n, callbackOptions()), nil
 }
 
-// read checks the options and makes the records of them.
-func read(o Options) (*name, error) {
-	n := &name{zone: dns.CanonicalName(o.Zone), name: dns.CanonicalName(o.Name), tcp: o.TCP, now: time.Now}
-	n.mark = markLabel + n.name
+// newUpdater validates the options and builds the desired records.
+func newUpdater(o Options) (*updater, error) {
+	n := &updater{zone: dns.CanonicalName(o.Zone), name: dns.CanonicalName(o.Name), tcp: o.TCP, now: time.Now}
+	n.claimName = claimLabel + n.name
 	if len(o.Servers) == 0 {
 		return nil, errors.New("Servers is empty: name the primary server of the zone")
 	}
@@ -74,10 +76,10 @@ func read(o Options) (*name, error) {
 		n.servers = append(n.servers, address)
 	}
 	if _, ok := dns.IsDomainName(o.Zone); !ok || o.Zone == "" {
-		return nil, fmt.Errorf("Zone %q is no domain: name the zone that has Name, such as example.com", o.Zone)
+		return nil, fmt.Errorf("Zone %q is not a domain name: set it to the zone that contains Name, such as example.com", o.Zone)
 	}
-	if _, ok := dns.IsDomainName(n.mark); !ok || o.Name == "" || !dns.IsSubDomain(n.zone, n.name) {
-		return nil, fmt.Errorf("Name %q is no name in the zone %s: name what clients connect to, in full", o.Name, o.Zone)
+	if _, ok := dns.IsDomainName(n.claimName); !ok || o.Name == "" || !dns.IsSubDomain(n.zone, n.name) {
+		return nil, fmt.Errorf("Name %q is not in the zone %s: set it to the fully qualified name that clients connect to", o.Name, o.Zone)
 	}
 	if o.TTL == 0 {
 		o.TTL = defaultTTL
@@ -87,14 +89,14 @@ func read(o Options) (*name, error) {
 	}
 	n.ttl = uint32(o.TTL / time.Second)
 	var err error
-	if n.records, err = n.recordsOf(o); err != nil {
+	if n.records, err = n.buildRecords(o); err != nil {
 		return nil, err
 	}
 	n.key, err = parseKey(o.Key)
 	return n, err
 }
 
-// withPort is an address to connect to, of one with or without a port.
+// withPort adds the default DNS port to an address that has none.
 func withPort(s string) (string, error) {
 	if _, err := netip.ParseAddr(s); err == nil || s != "" && !strings.Contains(s, ":") {
 		return net.JoinHostPort(s, "53"), nil
@@ -105,8 +107,8 @@ func withPort(s string) (string, error) {
 	return s, nil
 }
 
-// recordsOf makes the records that the name has while this member is the primary.
-func (n *name) recordsOf(o Options) ([]dns.RR, error) {
+// buildRecords returns the records that the name should have while this member is the primary.
+func (n *updater) buildRecords(o Options) ([]dns.RR, error) {
 	head := func(kind uint16) dns.RR_Header {
 		return dns.RR_Header{Name: n.name, Rrtype: kind, Class: dns.ClassINET, Ttl: n.ttl}
 	}
@@ -130,7 +132,7 @@ func (n *name) recordsOf(o Options) ([]dns.RR, error) {
 		case !isName || t == "" || strings.ContainsAny(t, " :/") || len(o.Targets) > 1:
 			return nil, fmt.Errorf("Targets has %q: expected addresses of this machine, or one name of it", t)
 		case dns.CountLabel(host) < 2:
-			return nil, fmt.Errorf("Targets has %q, which is no full name: write it with its domain, such as pg1.example.com, or name an address", t)
+			return nil, fmt.Errorf("Targets has %q, which is not fully qualified: add its domain, as in pg1.example.com, or use an IP address", t)
 		case host == n.name:
 			return nil, fmt.Errorf("Targets has %q, which is Name itself: each member needs a name or an address of its own", t)
 		case o.Port != 0:
@@ -145,40 +147,40 @@ func (n *name) recordsOf(o Options) ([]dns.RR, error) {
 	return all, nil
 }
 
-// name is the Callback. The runner calls it once at a time.
-type name struct {
-	servers          []string
-	zone, name, mark string
-	records          []dns.RR
-	ttl              uint32
-	key              key
-	tcp              bool
-	now              func() time.Time // what signatures say
+// updater implements the Callback. The runner does not call it concurrently.
+type updater struct {
+	servers               []string
+	zone, name, claimName string
+	records               []dns.RR
+	ttl                   uint32
+	key                   key
+	tcp                   bool
+	now                   func() time.Time // clock for TSIG signatures
 
-	event  callbacks.Event // the last that was applied
-	result error           // what became of it
-	stands time.Time       // until when that is taken for granted
-	wrote  string          // the last claim that was written
-	doubt  doubt
+	event          callbacks.Event // the last event applied
+	result         error           // its result
+	cachedUntil    time.Time       // result is reused until this time
+	lastClaim      string          // the last claim written
+	contestedClaim contestedClaim
 }
 
 // Apply implements callbacks.Callback.
-func (n *name) Apply(ctx context.Context, e callbacks.Event) error {
+func (n *updater) Apply(ctx context.Context, e callbacks.Event) error {
 	event := e
-	event.Until = time.Time{} // that is all a renewal changes
-	if event == n.event && time.Now().Before(n.stands) {
+	event.Until = time.Time{} // the only field that a renewal changes
+	if event == n.event && time.Now().Before(n.cachedUntil) {
 		return n.result
 	}
-	n.event, n.stands = event, time.Time{}
+	n.event, n.cachedUntil = event, time.Time{}
 	if !e.Primary() || e.Epoch == 0 {
-		return nil // see "What is left behind"
+		return nil // see "After a demotion" in the package comment
 	}
 	var failed error
 	refused := true
 	for _, server := range n.servers {
-		err := n.point(ctx, server, e)
+		err := n.pointAtSelf(ctx, server, e)
 		if err == nil {
-			n.result, n.stands = nil, time.Now().Add(lookAgain)
+			n.result, n.cachedUntil = nil, time.Now().Add(recheckInterval)
 			return nil
 		}
 		refused = refused && errors.As(err, new(refusal))
@@ -191,38 +193,38 @@ func (n *name) Apply(ctx context.Context, e callbacks.Event) error {
 		}
 	}
 	if refused {
-		n.result, n.stands = failed, time.Now().Add(askAgain)
+		n.result, n.cachedUntil = failed, time.Now().Add(refusalBackoff)
 	}
 	return failed
 }
 
-// point has the name point here by one server, and sees that it does.
-func (n *name) point(ctx context.Context, server string, e callbacks.Event) error {
-	now := false // written by this call
-	for range conflicts {
-		found, err := n.claimed(ctx, server)
+// pointAtSelf points the name at this member through one server, and verifies the result.
+func (n *updater) pointAtSelf(ctx context.Context, server string, e callbacks.Event) error {
+	justWritten := false
+	for range maxConflicts {
+		found, err := n.readClaim(ctx, server)
 		if err != nil {
 			return err
 		}
-		mine, err := n.claim(found, e)
+		own, err := n.claim(found, e)
 		if err != nil {
 			return err
 		}
-		if found == mine && n.wrote == mine {
-			right, err := n.update(ctx, server, n.conditions(mine, true))
+		if found == own && n.lastClaim == own {
+			upToDate, err := n.update(ctx, server, n.conditions(own, true))
 			switch {
-			case right || err != nil:
+			case upToDate || err != nil:
 				return err
-			case now:
-				return fmt.Errorf("the server took the update, and %s does not have the record: other records stand at that name, beside which it cannot be, and which have to go", n.name)
+			case justWritten:
+				return fmt.Errorf("the server accepted the update, but %s does not have the record: delete the conflicting records at that name", n.name)
 			}
 		}
-		if now, err = n.update(ctx, server, n.conditions(found, false), n.changes(mine)); err != nil {
+		if justWritten, err = n.update(ctx, server, n.conditions(found, false), n.changes(own)); err != nil {
 			return err
 		}
-		if now {
-			n.wrote = mine
+		if justWritten {
+			n.lastClaim = own
 		}
 	}
-	return fmt.Errorf("%s is changed by others all the time, or this server is behind the primary of the zone", n.mark)
+	return fmt.Errorf("%s keeps being changed by another client, or this server lags behind the primary server of the zone", n.claimName)
 }

@@ -17,23 +17,23 @@ import (
 	"github.com/pgregent/pgregent/callbacks/dns/bindserver"
 )
 
-// secret is one as good as any other.
+// secret is an arbitrary TSIG secret.
 const secret = "c2VjcmV0"
 
-// options are those of a member with an address.
+// options returns the options of a member with the given address.
 func options(b *bindserver.Server, address string) Options {
 	return Options{Servers: []string{b.Addr}, Zone: "example.com", Name: "db.example.com", Targets: []string{address},
 		Key: bindserver.Key}
 }
 
-func callback(t *testing.T, o Options) *name {
+func callback(t *testing.T, o Options) *updater {
 	t.Helper()
-	n, err := read(o)
+	n, err := newUpdater(o)
 	require.NoError(t, err)
 	return n
 }
 
-func leads(member string, epoch uint64) callbacks.Event {
+func primaryEvent(member string, epoch uint64) callbacks.Event {
 	return callbacks.Event{Action: callbacks.OnRoleChange, Role: "primary", Scope: "demo", Member: member, Epoch: epoch}
 }
 
@@ -43,7 +43,7 @@ func TestOptions(t *testing.T) {
 			Name: "db.example.com", Targets: []string{"10.0.0.1", "2001:db8::1"}, Key: "pgregent:" + secret}
 	}
 	require.Equal(t, []string{"10.0.0.53:53", "ns.example.com:5353", "[::1]:53"}, callback(t, good()).servers)
-	for field, spoil := range map[string]func(*Options){
+	for field, mutate := range map[string]func(*Options){
 		"Servers is empty":           func(o *Options) { o.Servers = nil },
 		`Servers has "a:b:c"`:        func(o *Options) { o.Servers = []string{"a:b:c"} },
 		"Zone":                       func(o *Options) { o.Zone = "" },
@@ -57,11 +57,11 @@ func TestOptions(t *testing.T) {
 		"Port 70000":                 func(o *Options) { o.Port = 70000 },
 		"TTL 1.5s":                   func(o *Options) { o.TTL = 1500 * time.Millisecond },
 		"Key is not name:secret":     func(o *Options) { o.Key = secret },
-		"no algorithm that is known": func(o *Options) { o.Key = "hmac-md5:pgregent:" + secret },
+		"unknown algorithm":          func(o *Options) { o.Key = "hmac-md5:pgregent:" + secret },
 		"not in base64":              func(o *Options) { o.Key = "pgregent:" + secret[1:] },
 	} {
 		o := good()
-		spoil(&o)
+		mutate(&o)
 		_, err := New(o)
 		require.ErrorContains(t, err, "dns: ")
 		require.ErrorContains(t, err, field)
@@ -82,7 +82,7 @@ func TestReadKey(t *testing.T) {
 	}
 }
 
-// The name follows the leader, whatever records it has.
+// The name follows the leader for every record type.
 func TestFollowsTheLeader(t *testing.T) {
 	b := bindserver.Start(t)
 	for epoch, c := range []struct {
@@ -104,7 +104,7 @@ func TestFollowsTheLeader(t *testing.T) {
 		made, err := New(o)
 		require.NoError(t, err)
 		r := callbacks.NewRunner([]callbacks.Callback{made}, nil)
-		r.Call(leads("pg1", uint64(epoch+1)))
+		r.Call(primaryEvent("pg1", uint64(epoch+1)))
 		took := b.Await("db.example.com", c.kind, c.want, 5*time.Second)
 		t.Logf("%s: right after %v", c.want, took)
 		r.Close(5 * time.Second)
@@ -113,10 +113,10 @@ func TestFollowsTheLeader(t *testing.T) {
 	require.Contains(t, b.Ask("_pgregent.db.example.com", "TXT"), "scope=demo epoch=7 member=pg1 since=")
 }
 
-// A server that was down during the failover is told soon after it is back, however long that was.
+// A server that was down during the failover is updated soon after it recovers.
 func TestServerComesBack(t *testing.T) {
 	b := bindserver.Start(t)
-	require.NoError(t, callback(t, options(b, "10.0.0.1")).Apply(t.Context(), leads("pg1", 1)))
+	require.NoError(t, callback(t, options(b, "10.0.0.1")).Apply(t.Context(), primaryEvent("pg1", 1)))
 	b.Kill()
 	n, tries := callback(t, options(b, "10.0.0.2")), make(chan error, 100)
 	r := callbacks.NewRunner([]callbacks.Callback{callbacks.With(callbacks.Func(
@@ -124,9 +124,9 @@ func TestServerComesBack(t *testing.T) {
 			err := n.Apply(ctx, e)
 			tries <- err
 			return err
-		}), calls())}, nil)
+		}), callbackOptions())}, nil)
 	defer r.Close(time.Second)
-	r.Call(leads("pg2", 2))
+	r.Call(primaryEvent("pg2", 2))
 	for range 6 {
 		require.ErrorContains(t, <-tries, "no DNS server listens there")
 	}
@@ -140,10 +140,10 @@ func TestServerComesBack(t *testing.T) {
 	}
 }
 
-// What an old leader sent before the new one, and what arrives after that one's, loses.
-func TestLateUpdateLoses(t *testing.T) {
+// A delayed update from the old leader that arrives after the new leader's update is rejected.
+func TestLateUpdateIsRejected(t *testing.T) {
 	b := bindserver.Start(t)
-	require.NoError(t, callback(t, options(b, "10.0.0.1")).Apply(t.Context(), leads("pg1", 1)))
+	require.NoError(t, callback(t, options(b, "10.0.0.1")).Apply(t.Context(), primaryEvent("pg1", 1)))
 	for _, c := range []struct {
 		zone  string
 		epoch uint64 // of the old leader
@@ -159,37 +159,37 @@ func TestLateUpdateLoses(t *testing.T) {
 		if c.zone == "new" {
 			b.Change("_pgregent.db.example.com. TXT")
 		}
-		line := holdUpdates(t, b.Addr)
+		proxy := holdUpdates(t, b.Addr)
 		o := options(b, "10.0.0.2")
-		o.Servers = []string{line.address}
+		o.Servers = []string{proxy.address}
 		old := callback(t, o)
-		require.ErrorContains(t, old.Apply(t.Context(), leads("pg2", c.epoch)), "no answer over UDP within 1s")
+		require.ErrorContains(t, old.Apply(t.Context(), primaryEvent("pg2", c.epoch)), "no answer over UDP within 1s")
 		if c.newer {
-			require.NoError(t, callback(t, options(b, "10.0.0.3")).Apply(t.Context(), leads("pg3", c.epoch+1)))
+			require.NoError(t, callback(t, options(b, "10.0.0.3")).Apply(t.Context(), primaryEvent("pg3", c.epoch+1)))
 		}
-		require.Equal(t, c.code, line.release())
+		require.Equal(t, c.code, proxy.release())
 		require.Equal(t, c.want, b.Ask("db.example.com", "A"))
 		if c.newer {
 			old.servers = []string{b.Addr}
-			require.ErrorContains(t, old.Apply(t.Context(), leads("pg2", c.epoch)), "db.example.com. belongs to pg3 with epoch")
+			require.ErrorContains(t, old.Apply(t.Context(), primaryEvent("pg2", c.epoch)), "db.example.com. belongs to pg3 with epoch")
 			require.Equal(t, c.want, b.Ask("db.example.com", "A"))
 		}
 	}
 }
 
-// line is a way to a server on which updates are held up.
-type line struct {
+// delayingProxy forwards DNS queries and holds back updates.
+type delayingProxy struct {
 	t       *testing.T
 	address string
 	server  string
 	held    chan []byte
 }
 
-func holdUpdates(t *testing.T, server string) *line {
+func holdUpdates(t *testing.T, server string) *delayingProxy {
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
-	l := &line{t: t, address: conn.LocalAddr().String(), server: server, held: make(chan []byte, 8)}
+	l := &delayingProxy{t: t, address: conn.LocalAddr().String(), server: server, held: make(chan []byte, 8)}
 	go func() {
 		for {
 			packet := make([]byte, 4096)
@@ -201,7 +201,7 @@ func holdUpdates(t *testing.T, server string) *line {
 				l.held <- packet
 				continue
 			}
-			if answer := l.pass(packet); answer != nil {
+			if answer := l.forward(packet); answer != nil {
 				_, _ = conn.WriteTo(answer, from)
 			}
 		}
@@ -209,8 +209,8 @@ func holdUpdates(t *testing.T, server string) *line {
 	return l
 }
 
-// pass sends a packet on, and returns the answer.
-func (l *line) pass(packet []byte) []byte {
+// forward sends a packet to the server and returns the response.
+func (l *delayingProxy) forward(packet []byte) []byte {
 	conn, err := net.Dial("udp", l.server)
 	if err != nil {
 		return nil
@@ -228,32 +228,31 @@ func (l *line) pass(packet []byte) []byte {
 	return answer[:size]
 }
 
-// release lets the update through that was held first, and returns what the server says to it.
-func (l *line) release() int {
+// release forwards the oldest held update and returns the server's response code.
+func (l *delayingProxy) release() int {
 	l.t.Helper()
-	answer := l.pass(<-l.held)
+	answer := l.forward(<-l.held)
 	require.NotNil(l.t, answer)
 	return int(answer[3] & 0xF)
 }
 
-// Whichever of two leaders is faster, and wherever the other one is at that moment, the name is the newer one's.
-func TestTwoAtOnce(t *testing.T) {
+// When two leaders update concurrently, the newer one wins regardless of timing.
+func TestConcurrentLeaders(t *testing.T) {
 	b := bindserver.Start(t)
 	for epoch := uint64(1); epoch < 60; epoch += 2 {
 		done := make(chan error)
-		go func() { done <- callback(t, options(b, "10.0.0.1")).Apply(t.Context(), leads("pg1", epoch)) }()
-		require.NoError(t, callback(t, options(b, "10.0.0.2")).Apply(t.Context(), leads("pg2", epoch+1)))
-		<-done // whatever it came to
+		go func() { done <- callback(t, options(b, "10.0.0.1")).Apply(t.Context(), primaryEvent("pg1", epoch)) }()
+		require.NoError(t, callback(t, options(b, "10.0.0.2")).Apply(t.Context(), primaryEvent("pg2", epoch+1)))
+		<-done // its result does not matter
 		require.Equal(t, "10.0.0.2", b.Ask("db.example.com", "A"))
 	}
 }
 
-// A claim that is not older is left alone until the lease was renewed often enough to know that it is from before
-// epochs began anew.
-func TestEpochsBeginAnew(t *testing.T) {
+// A claim that is not older is replaced only after enough lease renewals prove that it predates an epoch reset.
+func TestEpochReset(t *testing.T) {
 	b := bindserver.Start(t)
-	require.NoError(t, callback(t, options(b, "10.0.0.1")).Apply(t.Context(), leads("pg1", 9)))
-	n, e := callback(t, options(b, "10.0.0.2")), leads("pg2", 1)
+	require.NoError(t, callback(t, options(b, "10.0.0.1")).Apply(t.Context(), primaryEvent("pg1", 9)))
+	n, e := callback(t, options(b, "10.0.0.2")), primaryEvent("pg2", 1)
 	for renewed := range 4 {
 		if renewed > 0 {
 			require.ErrorContains(t, n.Apply(t.Context(), e), "it takes the name when its lease has been renewed")
@@ -264,7 +263,7 @@ func TestEpochsBeginAnew(t *testing.T) {
 	require.NoError(t, n.Apply(t.Context(), e))
 	require.Equal(t, "10.0.0.2", b.Ask("db.example.com", "A"))
 
-	other := leads("pg1", 99)
+	other := primaryEvent("pg1", 99)
 	other.Scope = "other"
 	n = callback(t, options(b, "10.0.0.3"))
 	require.ErrorContains(t, n.Apply(t.Context(), other), "belongs to the cluster demo")
@@ -272,37 +271,37 @@ func TestEpochsBeginAnew(t *testing.T) {
 	require.ErrorContains(t, n.Apply(t.Context(), other), `is not pgregent's: "ours"`)
 }
 
-// What somebody changes by hand is put right when the member looks again; what is right is not written again.
-func TestChangedByHand(t *testing.T) {
+// A manual change is reverted at the next check. Correct records are not rewritten.
+func TestManualChangeIsReverted(t *testing.T) {
 	b := bindserver.Start(t)
-	n, e := callback(t, options(b, "10.0.0.1")), leads("pg1", 1)
+	n, e := callback(t, options(b, "10.0.0.1")), primaryEvent("pg1", 1)
 	require.NoError(t, n.Apply(t.Context(), e))
 	serial := b.Ask("example.com", "SOA")
-	n.stands = time.Time{}
+	n.cachedUntil = time.Time{}
 	require.NoError(t, n.Apply(t.Context(), e))
-	require.NoError(t, callback(t, options(b, "10.0.0.1")).Apply(t.Context(), e), "an agent that was started again")
+	require.NoError(t, callback(t, options(b, "10.0.0.1")).Apply(t.Context(), e), "a restarted agent")
 	require.Equal(t, serial, b.Ask("example.com", "SOA"), "nothing was changed")
 
 	b.Change("db.example.com. 5 A 10.0.0.66")
 	require.NoError(t, n.Apply(t.Context(), e))
-	require.Equal(t, "10.0.0.66", b.Ask("db.example.com", "A"), "it has looked a moment ago")
-	n.stands = time.Now()
+	require.Equal(t, "10.0.0.66", b.Ask("db.example.com", "A"), "the last result is still cached")
+	n.cachedUntil = time.Now()
 	require.NoError(t, n.Apply(t.Context(), e))
 	require.Equal(t, "10.0.0.1", b.Ask("db.example.com", "A"))
 
 	e.Role, e.Epoch = "replica", 0
 	require.NoError(t, n.Apply(t.Context(), e))
-	require.Equal(t, "10.0.0.1", b.Ask("db.example.com", "A"), "who leads no more leaves the name to the next")
+	require.Equal(t, "10.0.0.1", b.Ask("db.example.com", "A"), "a former leader leaves the name unchanged")
 }
 
-// Each answer that refuses says what to do.
+// Every refusal includes a remedy.
 func TestRefused(t *testing.T) {
 	b := bindserver.Start(t)
-	silent, err := net.ListenPacket("udp", "127.0.0.1:0")
+	unresponsive, err := net.ListenPacket("udp", "127.0.0.1:0")
 	require.NoError(t, err)
-	defer func() { _ = silent.Close() }()
+	defer func() { _ = unresponsive.Close() }()
 	_, secretOf, _ := strings.Cut(bindserver.Key, ":")
-	odd := dns.Server{TsigSecret: map[string]string{"pgregent.": secretOf}, Handler: dns.HandlerFunc(
+	misbehaving := dns.Server{TsigSecret: map[string]string{"pgregent.": secretOf}, Handler: dns.HandlerFunc(
 		func(w dns.ResponseWriter, m *dns.Msg) {
 			r := new(dns.Msg).SetReply(m)
 			switch m.Question[0].Name {
@@ -313,16 +312,16 @@ func TestRefused(t *testing.T) {
 			}
 			_ = w.WriteMsg(r)
 		})}
-	odd.PacketConn, err = net.ListenPacket("udp", "127.0.0.1:0")
+	misbehaving.PacketConn, err = net.ListenPacket("udp", "127.0.0.1:0")
 	require.NoError(t, err)
-	go func() { _ = odd.ActivateAndServe() }()
-	defer func() { _ = odd.Shutdown() }()
+	go func() { _ = misbehaving.ActivateAndServe() }()
+	defer func() { _ = misbehaving.Shutdown() }()
 
 	for _, c := range []struct {
-		name  string
-		spoil func(*Options)
-		ahead time.Duration
-		want  string
+		name   string
+		mutate func(*Options)
+		ahead  time.Duration
+		want   string
 	}{
 		{"key", func(o *Options) { o.Key = strings.Replace(bindserver.Key, "pgregent", "other", 1) }, 0, "BADKEY: the server has no key other"},
 		{"algorithm", func(o *Options) { o.Key = "hmac-sha512:" + bindserver.Key }, 0, "BADKEY"},
@@ -331,48 +330,48 @@ func TestRefused(t *testing.T) {
 		{"clock behind", func(*Options) {}, -time.Hour, "BADTIME: the clock of the server is 1h0m0s ahead"},
 		{"zone", func(o *Options) { o.Zone, o.Name = "example.org", "db.example.org" }, 0, "REFUSED: it does not have the zone example.org."},
 		{"policy", func(o *Options) { o.Name = "www.example.com" }, 0, "REFUSED: let the key pgregent change www.example.com."},
-		{"beside", func(o *Options) { o.Name, o.Targets = "mail.db.example.com", []string{"pg1.example.com"} }, 0, "other records stand at that name"},
-		{"nobody", func(o *Options) { o.Servers = []string{"127.0.0.1:1"} }, 0, "no DNS server listens there (UDP)"},
-		{"nobody over TCP", func(o *Options) { o.Servers, o.TCP = []string{"127.0.0.1:1"}, true }, 0, "no DNS server listens there (TCP)"},
-		{"silent", func(o *Options) { o.Servers = []string{silent.LocalAddr().String()} }, 0, "no answer over UDP within 1s"},
-		{"unsigned", func(o *Options) { o.Servers = []string{odd.PacketConn.LocalAddr().String()} }, 0, "the answer is not signed with the key pgregent"},
+		{"conflicting records", func(o *Options) { o.Name, o.Targets = "mail.db.example.com", []string{"pg1.example.com"} }, 0, "delete the conflicting records"},
+		{"not listening", func(o *Options) { o.Servers = []string{"127.0.0.1:1"} }, 0, "no DNS server listens there (UDP)"},
+		{"not listening over TCP", func(o *Options) { o.Servers, o.TCP = []string{"127.0.0.1:1"}, true }, 0, "no DNS server listens there (TCP)"},
+		{"timeout", func(o *Options) { o.Servers = []string{unresponsive.LocalAddr().String()} }, 0, "no answer over UDP within 1s"},
+		{"unsigned", func(o *Options) { o.Servers = []string{misbehaving.PacketConn.LocalAddr().String()} }, 0, "the answer is not signed with the key pgregent"},
 		{"signature", func(o *Options) {
-			o.Servers, o.Name = []string{odd.PacketConn.LocalAddr().String()}, "powerdns.example.com"
+			o.Servers, o.Name = []string{misbehaving.PacketConn.LocalAddr().String()}, "powerdns.example.com"
 		}, 0, "NOTAUTH: it does not take the signature"},
 		{"resolver", func(o *Options) {
-			o.Servers, o.Name = []string{odd.PacketConn.LocalAddr().String()}, "resolver.example.com"
+			o.Servers, o.Name = []string{misbehaving.PacketConn.LocalAddr().String()}, "resolver.example.com"
 		}, 0, "does not have the zone example.com. itself"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			o := options(b, "10.0.0.1")
-			c.spoil(&o)
+			c.mutate(&o)
 			n := callback(t, o)
 			n.now = func() time.Time { return time.Now().Add(c.ahead) }
-			require.ErrorContains(t, n.Apply(t.Context(), leads("pg1", 1)), c.want)
+			require.ErrorContains(t, n.Apply(t.Context(), primaryEvent("pg1", 1)), c.want)
 		})
 	}
 
-	t.Run("a refusal is not asked for again and again", func(t *testing.T) {
+	t.Run("a refused request is not repeated", func(t *testing.T) {
 		o := options(b, "10.0.0.1")
 		o.Key = strings.Replace(bindserver.Key, "pgregent", "other", 1)
 		n := callback(t, o)
-		require.ErrorContains(t, n.Apply(t.Context(), leads("pg1", 1)), "BADKEY")
+		require.ErrorContains(t, n.Apply(t.Context(), primaryEvent("pg1", 1)), "BADKEY")
 		n.key.name = "pgregent."
-		require.ErrorContains(t, n.Apply(t.Context(), leads("pg1", 1)), "BADKEY")
-		require.NoError(t, n.Apply(t.Context(), leads("pg1", 2)), "another event is another question")
+		require.ErrorContains(t, n.Apply(t.Context(), primaryEvent("pg1", 1)), "BADKEY")
+		require.NoError(t, n.Apply(t.Context(), primaryEvent("pg1", 2)), "a new event bypasses the cache")
 	})
 	t.Run("the next server", func(t *testing.T) {
 		o := options(b, "10.0.0.1")
-		o.Servers = append([]string{"127.0.0.1:1", silent.LocalAddr().String()}, o.Servers...)
-		require.NoError(t, callback(t, o).Apply(t.Context(), leads("pg1", 3)))
+		o.Servers = append([]string{"127.0.0.1:1", unresponsive.LocalAddr().String()}, o.Servers...)
+		require.NoError(t, callback(t, o).Apply(t.Context(), primaryEvent("pg1", 3)))
 		require.Equal(t, "10.0.0.1", b.Ask("db.example.com", "A"))
 		ended, end := context.WithCancel(t.Context())
 		end()
-		require.ErrorIs(t, callback(t, o).Apply(ended, leads("pg1", 3)), context.Canceled)
+		require.ErrorIs(t, callback(t, o).Apply(ended, primaryEvent("pg1", 3)), context.Canceled)
 	})
 	t.Run("an answer too long for UDP", func(t *testing.T) {
 		long := strings.Repeat("x", 250)
 		b.Change(fmt.Sprintf(`_pgregent.db.example.com. 5 TXT %q %q "yz"`, long, long))
-		require.ErrorContains(t, callback(t, options(b, "10.0.0.1")).Apply(t.Context(), leads("pg1", 4)), "yz")
+		require.ErrorContains(t, callback(t, options(b, "10.0.0.1")).Apply(t.Context(), primaryEvent("pg1", 4)), "yz")
 	})
 }

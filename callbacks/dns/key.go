@@ -12,17 +12,17 @@ import (
 	"github.com/miekg/dns"
 )
 
-// key signs messages (TSIG).
+// key is a TSIG key.
 type key struct{ name, algorithm, secret string }
 
 var (
 	algorithms = []string{"hmac-sha1", "hmac-sha224", "hmac-sha256", "hmac-sha384", "hmac-sha512"}
-	// keyFile is the statement of BIND's configuration that tsig-keygen writes.
-	keyFile = regexp.MustCompile(`(?s)key\s+"?([^"\s{]+)"?\s*\{(.*?)\}`)
-	inside  = regexp.MustCompile(`(algorithm|secret)\s+"?([^"\s;]+)"?\s*;`)
+	// keyFile matches the BIND key statement that tsig-keygen writes.
+	keyFile   = regexp.MustCompile(`(?s)key\s+"?([^"\s{]+)"?\s*\{(.*?)\}`)
+	keyClause = regexp.MustCompile(`(algorithm|secret)\s+"?([^"\s;]+)"?\s*;`)
 )
 
-// parseKey reads Options.Key. No error shows the secret.
+// parseKey parses Options.Key. Errors never include the secret.
 func parseKey(s string) (key, error) {
 	parts := strings.Split(strings.TrimSpace(s), ":")
 	if len(parts) == 2 {
@@ -33,7 +33,7 @@ func parseKey(s string) (key, error) {
 	}
 	algorithm := strings.ToLower(strings.TrimSuffix(parts[0], "."))
 	if !slices.Contains(algorithms, algorithm) {
-		return key{}, fmt.Errorf("Key begins with no algorithm that is known: expected one of %s", strings.Join(algorithms, ", "))
+		return key{}, fmt.Errorf("Key has an unknown algorithm: expected one of %s", strings.Join(algorithms, ", "))
 	}
 	if secret, err := base64.StdEncoding.DecodeString(parts[2]); err != nil || len(secret) == 0 {
 		return key{}, errors.New("Key has a secret that is not in base64: take it as tsig-keygen writes it")
@@ -41,8 +41,8 @@ func parseKey(s string) (key, error) {
 	return key{dns.CanonicalName(parts[1]), algorithm + ".", parts[2]}, nil
 }
 
-// ReadKey reads a value for Options.Key from a file: as it stands there, or the key statement that tsig-keygen writes
-// for BIND's configuration.
+// ReadKey reads a value for Options.Key from a file. The file contains either the value itself or a BIND key statement
+// as written by tsig-keygen.
 func ReadKey(file string) (string, error) {
 	b, err := os.ReadFile(file)
 	if err != nil {
@@ -54,7 +54,7 @@ func ReadKey(file string) (string, error) {
 		return text, nil
 	}
 	found := map[string]string{"algorithm": "hmac-sha256"}
-	for _, m := range inside.FindAllStringSubmatch(statement[2], -1) {
+	for _, m := range keyClause.FindAllStringSubmatch(statement[2], -1) {
 		found[m[1]] = m[2]
 	}
 	return found["algorithm"] + ":" + statement[1] + ":" + found["secret"], nil

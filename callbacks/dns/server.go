@@ -13,9 +13,9 @@ import (
 	"github.com/miekg/dns"
 )
 
-// claimed is the text of the TXT record beside the name; empty: there is none.
-func (n *name) claimed(ctx context.Context, server string) (string, error) {
-	m := new(dns.Msg).SetQuestion(n.mark, dns.TypeTXT)
+// readClaim returns the text of the claim's TXT record, or "" if there is none.
+func (n *updater) readClaim(ctx context.Context, server string) (string, error) {
+	m := new(dns.Msg).SetQuestion(n.claimName, dns.TypeTXT)
 	m.RecursionDesired = false
 	r, err := n.ask(ctx, server, m)
 	if err != nil {
@@ -30,11 +30,11 @@ func (n *name) claimed(ctx context.Context, server string) (string, error) {
 			all = append(all, strings.Join(txt.Txt, ""))
 		}
 	}
-	return strings.Join(all, "\n"), nil // several are nobody's claim
+	return strings.Join(all, "\n"), nil // multiple records do not parse as a valid claim
 }
 
-// update sends an update of RFC 2136. It reports whether the conditions held, and with them the changes were made.
-func (n *name) update(ctx context.Context, server string, parts ...func(*dns.Msg)) (bool, error) {
+// update sends an RFC 2136 update. It reports whether the prerequisites held and the changes were applied.
+func (n *updater) update(ctx context.Context, server string, parts ...func(*dns.Msg)) (bool, error) {
 	m := new(dns.Msg).SetUpdate(n.zone)
 	for _, add := range parts {
 		add(m)
@@ -43,9 +43,9 @@ func (n *name) update(ctx context.Context, server string, parts ...func(*dns.Msg
 	return err == nil && r.Rcode == dns.RcodeSuccess, err
 }
 
-// ask signs a message, sends it, and judges the answer: what comes back without an error is signed, and says that
-// something was done, is there, or is not.
-func (n *name) ask(ctx context.Context, server string, m *dns.Msg) (*dns.Msg, error) {
+// ask signs and sends a message and validates the response. A response returned without an error is signed, and reports
+// success, a missing name or a failed prerequisite.
+func (n *updater) ask(ctx context.Context, server string, m *dns.Msg) (*dns.Msg, error) {
 	network := "udp"
 	if n.tcp {
 		network = "tcp"
@@ -57,41 +57,42 @@ func (n *name) ask(ctx context.Context, server string, m *dns.Msg) (*dns.Msg, er
 	return r, err
 }
 
-// exchange has a connection for each message: the library would sign a second one as if it continued the first.
-func (n *name) exchange(ctx context.Context, network, server string, m *dns.Msg) (*dns.Msg, error) {
+// exchange uses a new connection for each message, because the library would sign a second message as a continuation of
+// the first.
+func (n *updater) exchange(ctx context.Context, network, server string, m *dns.Msg) (*dns.Msg, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	client := dns.Client{Net: network, Timeout: answerTime,
+	client := dns.Client{Net: network, Timeout: queryTimeout,
 		TsigSecret: map[string]string{n.key.name: n.key.secret}}
 	signed := n.now()
-	m.SetTsig(n.key.name, n.key.algorithm, 300, signed.Unix()) // sending takes it off again
+	m.SetTsig(n.key.name, n.key.algorithm, 300, signed.Unix()) // sending removes the TSIG record again
 	r, _, err := client.ExchangeContext(ctx, m, server)
 	if r != nil {
 		if t := r.IsTsig(); t != nil && t.Error != 0 {
-			return nil, n.unsigned(t, signed)
+			return nil, n.explainTSIGError(t, signed)
 		}
 		switch r.Rcode {
 		case dns.RcodeSuccess, dns.RcodeNameError, dns.RcodeYXRrset, dns.RcodeNXRrset:
 		default:
-			return nil, n.explain(m, r.Rcode)
+			return nil, n.explainRcode(m, r.Rcode)
 		}
 		if err == nil && r.IsTsig() == nil {
 			err = dns.ErrNoSig
 		}
 	}
-	return r, n.lost(err, network)
+	return r, n.explainExchangeError(err, network)
 }
 
-// refusal is an answer that will be the same until somebody changes something.
+// refusal is an error that will recur until the configuration changes.
 type refusal struct{ text string }
 
 func (r refusal) Error() string { return r.text }
 
 func refuse(format string, args ...any) error { return refusal{fmt.Sprintf(format, args...)} }
 
-// unsigned explains why the server did not take the signature (RFC 8945, 5.2).
-func (n *name) unsigned(t *dns.TSIG, signed time.Time) error {
+// explainTSIGError explains why the server rejected the signature (RFC 8945, 5.2).
+func (n *updater) explainTSIGError(t *dns.TSIG, signed time.Time) error {
 	key := strings.TrimSuffix(n.key.name, ".")
 	switch t.Error {
 	case dns.RcodeBadKey:
@@ -100,64 +101,64 @@ func (n *name) unsigned(t *dns.TSIG, signed time.Time) error {
 	case dns.RcodeBadSig:
 		return refuse("BADSIG: the server has another secret for the key %s: correct Key", key)
 	case dns.RcodeBadTime:
-		theirs, err := strconv.ParseInt(t.OtherData, 16, 64)
+		serverTime, err := strconv.ParseInt(t.OtherData, 16, 64)
 		if err != nil {
 			return refuse("BADTIME: the clocks of this machine and of the server differ too much: set them")
 		}
-		off := time.Unix(theirs, 0).Sub(signed.Truncate(time.Second))
+		off := time.Unix(serverTime, 0).Sub(signed.Truncate(time.Second))
 		if off < 0 {
 			return refuse("BADTIME: the clock of the server is %v behind this machine's: set the one that is wrong", -off)
 		}
 		return refuse("BADTIME: the clock of the server is %v ahead of this machine's: set the one that is wrong", off)
 	}
-	return refuse("the server does not take the signature: %s", dns.RcodeToString[int(t.Error)])
+	return refuse("the server rejected the signature: %s", dns.RcodeToString[int(t.Error)])
 }
 
-// explain says what to do about an answer that refuses m.
-func (n *name) explain(m *dns.Msg, code int) error {
+// explainRcode returns an error with a remedy for a response code that rejects m.
+func (n *updater) explainRcode(m *dns.Msg, code int) error {
 	remedy := "see the server's log"
 	switch code {
 	case dns.RcodeRefused:
 		if m.Opcode == dns.OpcodeQuery {
-			remedy = fmt.Sprintf("it does not have the zone %s, or answers this machine no questions: correct Zone, name the primary server of the zone, or see its allow-query", n.zone)
+			remedy = fmt.Sprintf("it does not have the zone %s, or refuses queries from this host: correct Zone, use the primary server of the zone, or check its allow-query", n.zone)
 			break
 		}
 		remedy = fmt.Sprintf("let the key %s change %s and %s there (update-policy), and see that the zone is not frozen",
-			strings.TrimSuffix(n.key.name, "."), n.name, n.mark)
+			strings.TrimSuffix(n.key.name, "."), n.name, n.claimName)
 	case dns.RcodeNotAuth, dns.RcodeNotZone:
-		if m.Opcode == dns.OpcodeQuery { // PowerDNS does not say what it has against a signature
+		if m.Opcode == dns.OpcodeQuery { // PowerDNS does not say why it rejects a signature
 			remedy = fmt.Sprintf("it does not take the signature: see that it has the key %s, with this secret, and that the clocks agree",
 				strings.TrimSuffix(n.key.name, "."))
 			break
 		}
 		remedy = fmt.Sprintf("it does not have the zone %s: correct Zone, or name the server that has it", n.zone)
 	case dns.RcodeServerFailure:
-		remedy = fmt.Sprintf("see its log: it may not be allowed to write beside the file of the zone %s, or cannot load it",
+		remedy = fmt.Sprintf("check its log: it may be unable to load the zone %s, or to write to the directory of the zone file",
 			n.zone)
 	case dns.RcodeNotImplemented:
-		remedy = "it takes no updates: name the primary server of the zone"
+		remedy = "it does not support updates: use the primary server of the zone"
 	}
 	text := fmt.Sprintf("the server answers %s: %s", dns.RcodeToString[code], remedy)
-	if code == dns.RcodeServerFailure { // also while it is starting
+	if code == dns.RcodeServerFailure { // not a refusal: also returned during startup
 		return errors.New(text)
 	}
 	return refusal{text}
 }
 
-// lost explains why there was no answer, or none that counts.
-func (n *name) lost(err error, network string) error {
+// explainExchangeError explains why there was no valid response.
+func (n *updater) explainExchangeError(err error, network string) error {
 	network = strings.ToUpper(network)
-	var late net.Error
+	var netErr net.Error
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return fmt.Errorf("no DNS server listens there (%s): start it: %w", network, err)
-	case errors.As(err, &late) && late.Timeout():
+	case errors.As(err, &netErr) && netErr.Timeout():
 		return fmt.Errorf("no answer over %s within %v: see whether it runs, and whether a firewall is between: %w", network,
-			answerTime, err)
+			queryTimeout, err)
 	case errors.Is(err, dns.ErrNoSig), errors.Is(err, dns.ErrSig), errors.Is(err, dns.ErrSecret):
-		return fmt.Errorf("the answer is not signed with the key %s, and does not count: somebody else answers in the server's place: %w",
+		return fmt.Errorf("the answer is not signed with the key %s and was ignored: another host may be responding in place of the server: %w",
 			strings.TrimSuffix(n.key.name, "."), err)
 	}
 	return fmt.Errorf("no answer over %s: %w", network, err)

@@ -1,9 +1,8 @@
-// Package exec is a Callback that runs scripts as Patroni does: the configured command line, then action, role and
-// cluster name as arguments (reference section 5.23). Run runs any other command line of the configuration in the same
-// way.
+// Package exec provides a Callback that runs scripts the way Patroni does: the configured command line, followed by the
+// action, the role and the cluster name as arguments. Run executes other configured command lines in the same way.
 //
-// It uses no shell, and gives a script no password: variables named PATRONI_* and PG*PASS* are left out, but for
-// PGPASSFILE. Each script has a process group of its own, which is killed as a whole when its time is over.
+// No shell is involved. To keep passwords from scripts, environment variables named PATRONI_* and PG*PASS*, except
+// PGPASSFILE, are removed. Each script runs in its own process group, which is killed on timeout.
 package exec
 
 import (
@@ -21,7 +20,7 @@ import (
 	"github.com/pgregent/pgregent/callbacks"
 )
 
-// Scripts runs one command line for each action that has one. It may be used from any goroutine.
+// Scripts is a Callback that runs the command line configured for an event's action. It is safe for concurrent use.
 type Scripts struct {
 	mu       sync.Mutex
 	commands map[callbacks.Action]string
@@ -30,19 +29,19 @@ type Scripts struct {
 
 var _ callbacks.Callback = (*Scripts)(nil)
 
-// New returns a Callback that runs commands, which are split into words as a shell does it.
+// New returns a Callback that runs commands. See Split for their syntax.
 func New(commands map[callbacks.Action]string) *Scripts { return &Scripts{commands: commands} }
 
-// Set replaces the command lines, and how long one of them may run; 0: until a newer event replaces it. What runs
-// already is left alone.
+// Set replaces the command lines and their timeout. With a limit of 0, a script runs until a newer event replaces it.
+// Running scripts are not affected.
 func (s *Scripts) Set(commands map[callbacks.Action]string, limit time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.commands, s.limit = commands, limit
 }
 
-// Apply runs the action's script and waits for it. When ctx or the time limit ends, the script's whole process group is
-// killed. A script that fails is an error with its exit status.
+// Apply runs the action's script and waits for it to exit. If ctx is canceled or the timeout expires, the script's
+// process group is killed. If the script fails, the error includes its exit status.
 func (s *Scripts) Apply(ctx context.Context, e callbacks.Event) error {
 	s.mu.Lock()
 	line, limit := s.commands[e.Action], s.limit
@@ -57,12 +56,12 @@ func (s *Scripts) Apply(ctx context.Context, e callbacks.Event) error {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
-		return fmt.Errorf("exec: callback %s was ended by a newer one: %w", e.Action, ctx.Err())
+		return fmt.Errorf("exec: callback %s was canceled by a newer event: %w", e.Action, ctx.Err())
 	}
 	return fmt.Errorf("exec: callback %s: %w", e.Action, err)
 }
 
-// Limit is context.WithTimeout whose cause says how long the script was given; 0 sets no limit.
+// Limit is like context.WithTimeout, with a cause that states the timeout. A limit of 0 or less disables the timeout.
 func Limit(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
 	if limit <= 0 {
 		return context.WithCancel(ctx)
@@ -70,16 +69,17 @@ func Limit(ctx context.Context, limit time.Duration) (context.Context, context.C
 	return context.WithTimeoutCause(ctx, limit, fmt.Errorf("it took longer than %v and was killed", limit))
 }
 
-// Run runs a command line with further arguments and waits for it. The line is split into words by Split. When ctx ends
-// the whole process group is killed, and the error is the context's cause; a program that fails is an error with its
-// exit status. What it prints goes to this program's standard error.
+// Run executes a command line with additional arguments and waits for it to exit. See Split for the syntax. If ctx is
+// canceled, the process group is killed and the error wraps the context's cause. If the program fails, the error
+// includes its exit status. Its output goes to the standard error of the calling process.
 func Run(ctx context.Context, line string, args ...string) error {
 	words, err := Split(line)
 	if err == nil && len(words) == 0 {
 		err = errors.New("it names no program")
 	}
 	if err != nil {
-		return fmt.Errorf("the command line: %w", err) // which may hold a password, and errors are shown to anybody
+		// Omit the command line: it may contain a password, and errors are visible without authentication.
+		return fmt.Errorf("the command line: %w", err)
 	}
 	cmd := exec.CommandContext(ctx, words[0], append(words[1:], args...)...)
 	cmd.Env = environment(os.Environ())
@@ -89,7 +89,7 @@ func Run(ctx context.Context, line string, args ...string) error {
 	cmd.WaitDelay = time.Second
 	err = cmd.Start()
 	if err == nil {
-		_ = syscall.Setpriority(syscall.PRIO_PGRP, cmd.Process.Pid, 0) // this program may have a higher one
+		_ = syscall.Setpriority(syscall.PRIO_PGRP, cmd.Process.Pid, 0) // do not inherit the agent's raised priority
 		err = cmd.Wait()
 	}
 	if err != nil {
@@ -109,12 +109,14 @@ func environment(environ []string) []string {
 	})
 }
 
-// Split cuts a command line into words: blanks separate, single quotes keep everything, double quotes keep all but
-// backslashes before " and \, and a backslash outside of quotes keeps the next character.
+// Split splits a command line into words like a shell. White space separates words. Single quotes preserve every
+// character. Double quotes preserve everything except a backslash before " or \. Outside quotes, a backslash escapes
+// the next character. An unterminated quote or a trailing backslash is an error.
 func Split(line string) ([]string, error) {
 	var words []string
 	var word strings.Builder
-	in, quote, escaped := false, rune(0), false
+	var quote rune
+	var inWord, escaped bool
 	for _, r := range line {
 		switch {
 		case escaped:
@@ -124,28 +126,28 @@ func Split(line string) ([]string, error) {
 			word.WriteRune(r)
 			escaped = false
 		case r == '\\' && quote != '\'':
-			escaped, in = true, true
+			escaped, inWord = true, true
 		case quote != 0 && r == quote:
 			quote = 0
 		case quote != 0:
 			word.WriteRune(r)
 		case r == '\'' || r == '"':
-			quote, in = r, true
+			quote, inWord = r, true
 		case r == ' ' || r == '\t' || r == '\n':
-			if in {
+			if inWord {
 				words = append(words, word.String())
 				word.Reset()
-				in = false
+				inWord = false
 			}
 		default:
 			word.WriteRune(r)
-			in = true
+			inWord = true
 		}
 	}
 	if quote != 0 || escaped {
 		return nil, errors.New("a quote or backslash is not closed")
 	}
-	if in {
+	if inWord {
 		words = append(words, word.String())
 	}
 	return words, nil

@@ -42,11 +42,10 @@ func gone(pid int) bool {
 	}
 	stat, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
 	_, after, _ := strings.Cut(string(stat), ") ")
-	return strings.HasPrefix(after, "Z") // nobody has to wait for it here
+	return strings.HasPrefix(after, "Z") // a zombie counts as exited
 }
 
-// TestArguments: argv is the words of the command line, then action, role and cluster; no password is in the
-// environment.
+// The arguments are the words of the command line, then action, role and cluster. The environment has no password.
 func TestArguments(t *testing.T) {
 	t.Setenv("PATRONI_SUPERUSER_PASSWORD", "canary")
 	t.Setenv("PGPASSWORD", "canary")
@@ -62,11 +61,11 @@ func TestArguments(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, strings.HasPrefix(string(b), "5|two words|--x=a b|on_start|primary|my cluster|"), "%s", b)
 	require.Contains(t, string(b), "SCRIPTS_OWN=kept")
-	require.Contains(t, string(b), "PGPASSFILE=/srv/pgpass", "where a password is, is none")
+	require.Contains(t, string(b), "PGPASSFILE=/srv/pgpass", "the path of a password file is not a secret")
 	require.NotContains(t, string(b), "canary")
 }
 
-// TestFailures: exit status, a program that is not there, a line that is none.
+// Run reports an exit status, a missing program and an invalid command line.
 func TestFailures(t *testing.T) {
 	require.ErrorContains(t, Run(t.Context(), "sh -c 'exit 3'"), "exit status 3")
 	require.ErrorContains(t, Run(t.Context(), "/nonexistent"), "no such file")
@@ -74,7 +73,7 @@ func TestFailures(t *testing.T) {
 	require.ErrorContains(t, Run(t.Context(), " "), "names no program")
 }
 
-// TestTimeout: the time limit kills the whole process group, children in the background too, and says how long it was.
+// The timeout kills the whole process group, including background children, and appears in the error.
 func TestTimeout(t *testing.T) {
 	pids := filepath.Join(t.TempDir(), "pids")
 	s := New(nil)
@@ -92,8 +91,8 @@ func TestTimeout(t *testing.T) {
 	require.Len(t, lines(pids), 2)
 }
 
-// TestNewestWins drives real scripts through the Runner: the newer event kills the older one's script, of those that
-// wait only the newest runs, and a reload neither ends a change nor waits for it.
+// With real scripts, a newer event kills the running script, only the newest queued event runs, and a reload neither
+// cancels a role change nor waits for it.
 func TestNewestWins(t *testing.T) {
 	dir := t.TempDir()
 	log := filepath.Join(dir, "log")
@@ -110,7 +109,7 @@ func TestNewestWins(t *testing.T) {
 	r.Call(callbacks.Event{Action: callbacks.OnStop, Role: "demoted"})
 	eventually(t, "the first one runs", has("on_stop demoted begins"))
 	r.Call(callbacks.Event{Action: callbacks.OnReload, Role: "replica"})
-	eventually(t, "a reload runs beside it", has("on_reload replica ends"))
+	eventually(t, "a reload runs concurrently", has("on_reload replica ends"))
 	r.Call(callbacks.Event{Action: callbacks.OnStart, Role: "replica"})
 	r.Call(callbacks.Event{Action: callbacks.OnRestart, Role: "replica"})
 	r.Call(callbacks.Event{Action: callbacks.OnRoleChange, Role: "primary"})
@@ -122,7 +121,7 @@ func TestNewestWins(t *testing.T) {
 	require.NotContains(t, got, "on_restart")
 }
 
-// TestClose: what is the last event may come to its end; what hangs is killed after the grace.
+// Close lets the last event finish, and kills a hung script after the grace period.
 func TestClose(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "out")
 	s := New(map[callbacks.Action]string{
@@ -141,12 +140,12 @@ func TestClose(t *testing.T) {
 	require.Less(t, time.Since(began), 5*time.Second)
 }
 
-// TestReplaced: what a newer event ended is said so.
+// The error says that a newer event canceled the script.
 func TestReplaced(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	s := New(map[callbacks.Action]string{callbacks.OnStart: "sleep 600"})
 	done := make(chan error, 1)
 	go func() { done <- s.Apply(ctx, callbacks.Event{Action: callbacks.OnStart}) }()
 	cancel()
-	require.ErrorContains(t, <-done, "ended by a newer one")
+	require.ErrorContains(t, <-done, "canceled by a newer event")
 }

@@ -14,24 +14,24 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// console is a connection to a pooler's admin console, which knows the simple protocol only. It is no pgconn.PgConn
-// any more, because that asks for the end of a command that takes too long, and PgBouncer takes this for RESUME.
+// console is a connection to PgBouncer's admin console, which supports only the simple query protocol. It is hijacked
+// from pgconn.PgConn, which would send a cancel request for a slow command; PgBouncer treats that as RESUME.
 type console struct {
 	*pgproto3.Frontend
-	conn  net.Conn
-	leave func() bool // the context that ends it
+	conn              net.Conn
+	stopCloseOnCancel func() bool // detaches the connection from its context
 }
 
-// open logs in within limit. The console ends with ctx.
-func open(ctx context.Context, c *pgconn.Config, limit time.Duration) (*console, error) {
-	login, cancel := context.WithTimeout(ctx, limit)
+// open logs in within timeout. The connection is closed when ctx is done.
+func open(ctx context.Context, c *pgconn.Config, timeout time.Duration) (*console, error) {
+	login, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	conn, err := pgconn.ConnectConfig(login, c)
 	switch {
 	case err == nil:
 	case ctx.Err() == nil && login.Err() != nil:
-		return nil, fmt.Errorf("no login within %v", limit.Round(time.Millisecond))
-	default: // a line for each address, with and without encryption: the last one says enough
+		return nil, fmt.Errorf("no login within %v", timeout.Round(time.Millisecond))
+	default: // the error has one line per address and TLS mode; the last is enough
 		text := err.Error()
 		return nil, errors.New(strings.TrimSpace(text[strings.LastIndexByte(text, '\n')+1:]))
 	}
@@ -43,18 +43,18 @@ func open(ctx context.Context, c *pgconn.Config, limit time.Duration) (*console,
 }
 
 func (c *console) close() {
-	c.leave()
+	c.stopCloseOnCancel()
 	c.Send(&pgproto3.Terminate{})
 	_ = c.Flush()
 	_ = c.conn.Close()
 }
 
-// ask sends a command and returns its answer, by column.
-func (c *console) ask(text string, limit time.Duration) ([]map[string]string, error) {
+// query sends a command and returns the result rows, keyed by column name.
+func (c *console) query(text string, timeout time.Duration) ([]map[string]string, error) {
 	if err := c.send(text); err != nil {
 		return nil, err
 	}
-	rows, err := c.answer(limit)
+	rows, err := c.receive(timeout)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", text, err)
 	}
@@ -66,17 +66,16 @@ func (c *console) send(text string) error {
 	return c.Flush()
 }
 
-// answer waits for that of the last command. One that takes longer than limit (os.ErrDeadlineExceeded) can be waited
-// for again.
-func (c *console) answer(limit time.Duration) (rows []map[string]string, err error) {
-	if err := c.conn.SetReadDeadline(time.Now().Add(limit)); err != nil {
+// receive waits for the result of the last command. After a timeout (os.ErrDeadlineExceeded) it may be called again.
+func (c *console) receive(timeout time.Duration) (rows []map[string]string, err error) {
+	if err := c.conn.SetReadDeadline(time.Now().Add(timeout)); err != nil {
 		return nil, err
 	}
 	var names []string
 	for {
-		m, no := c.Receive()
-		if no != nil {
-			return nil, no
+		m, recvErr := c.Receive()
+		if recvErr != nil {
+			return nil, recvErr
 		}
 		switch m := m.(type) {
 		case *pgproto3.RowDescription:
@@ -97,15 +96,15 @@ func (c *console) answer(limit time.Duration) (rows []map[string]string, err err
 	}
 }
 
-// traffic is what a pooler has at its server.
+// traffic counts a pooler's server connections.
 type traffic struct {
-	logins       int // that are under way
+	logins       int // in progress
 	transactions int
-	sessions     int // of session pooling, whether they do anything or not
+	sessions     int // in session pooling mode, active or idle
 }
 
-func (c *console) traffic(limit time.Duration) (t traffic, err error) {
-	pools, err := c.ask("SHOW POOLS", limit)
+func (c *console) traffic(timeout time.Duration) (t traffic, err error) {
+	pools, err := c.query("SHOW POOLS", timeout)
 	for _, p := range pools {
 		count := func(name string) int { n, _ := strconv.Atoi(p[name]); return n }
 		t.logins += count("sv_login")
@@ -118,20 +117,20 @@ func (c *console) traffic(limit time.Duration) (t traffic, err error) {
 	return t, err
 }
 
-// paused reports whether the pooler is. PgBouncer before 1.19 cannot be asked.
+// paused reports whether the pooler is paused. It fails on PgBouncer before 1.19.
 func (c *console) paused() (bool, error) {
-	state, err := c.ask("SHOW STATE", answerLimit)
+	state, err := c.query("SHOW STATE", responseTimeout)
 	return slices.ContainsFunc(state, func(row map[string]string) bool {
 		return row["key"] == "paused" && row["value"] == "yes"
 	}), err
 }
 
-// resume lets the clients go on, and reports whether they were waiting.
-func (c *console) resume() (waited bool, err error) {
+// resume resumes the pooler and reports whether it was paused.
+func (c *console) resume() (wasPaused bool, err error) {
 	if paused, err := c.paused(); err == nil && !paused {
-		return false, nil // a RESUME that changes nothing is an error in the pooler's log
+		return false, nil // a redundant RESUME would log an error in PgBouncer
 	}
-	_, err = c.ask("RESUME", answerLimit)
+	_, err = c.query("RESUME", responseTimeout)
 	if err != nil && strings.Contains(err.Error(), "not paused") {
 		return false, nil
 	}

@@ -1,10 +1,10 @@
 package pgbouncer
 
-// Wait has all pauses of this member be as old as they may get.
-func (p *Poolers) Wait() {
+// ExpirePauses ages this member's pauses by maxPauseDuration.
+func (p *Poolers) ExpirePauses() {
 	for _, b := range p.all {
 		b.mu.Lock()
-		b.paused = b.paused.Add(-longestPause)
+		b.paused = b.paused.Add(-maxPauseDuration)
 		b.mu.Unlock()
 	}
 }

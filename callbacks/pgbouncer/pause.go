@@ -10,23 +10,22 @@ import (
 	"time"
 )
 
-// retrySoon has a pooler try a failed login again at once. By default it lets all of its clients wait for 15 s.
-const retrySoon = "SET server_login_retry = '0.1'"
+// setFastLoginRetry makes a pooler retry a failed server login promptly. By default all its clients wait for 15 s.
+const setFastLoginRetry = "SET server_login_retry = '0.1'"
 
-// Pause has the clients of all poolers wait, and returns when no transaction is left, or when the limit has passed. It
-// is for ha.Config.BeforeDemotion. The error names the poolers whose clients see the change, all or some of them, and
-// says why.
+// Pause pauses all poolers and waits until their transactions have finished or Options.Limit has passed. Use it as
+// ha.Config.BeforeDemotion. The error names each pooler whose clients may notice the demotion, and the reason.
 //
-// Whether a pooler answers is found out while all clients still work, so that one that does not costs those of the
-// others nothing.
+// Pause checks that every pooler responds before it pauses any, so an unresponsive pooler does not delay the clients of
+// the others.
 func (p *Poolers) Pause(ctx context.Context) error {
-	begun, errs := make([]pause, len(p.all)), make([]error, len(p.all))
-	p.each(func(i int, b *pooler) { begun[i], errs[i] = b.prepare(ctx) })
+	attempts, errs := make([]pauseAttempt, len(p.all)), make([]error, len(p.all))
+	p.each(func(i int, b *pooler) { attempts[i], errs[i] = b.prepare(ctx) })
 	p.each(func(i int, b *pooler) {
-		defer b.note(false)
-		defer begun[i].end()
+		defer b.setPausing(false)
+		defer attempts[i].close()
 		if errs[i] == nil {
-			errs[i] = begun[i].hold(p.limit)
+			errs[i] = attempts[i].pauseClients(p.limit)
 		}
 		if errs[i] != nil {
 			errs[i] = fmt.Errorf("pgbouncer %s: %w", b.address(), errs[i])
@@ -43,23 +42,24 @@ func (p *Poolers) each(f func(i int, b *pooler)) {
 	all.Wait()
 }
 
-// pause is one of one pooler. While that waits for the end of transactions it answers on another console only.
-type pause struct{ say, look *console }
+// pauseAttempt holds the two console connections needed to pause one pooler: PAUSE blocks its connection until all
+// transactions have finished.
+type pauseAttempt struct{ command, monitor *console }
 
-// prepare logs in and waits until no login of the pooler's own is under way: PAUSE ends it, which counts as a failed
-// one, and until another succeeds clients are turned away.
-func (b *pooler) prepare(ctx context.Context) (p pause, err error) {
-	b.note(true)
-	until := time.Now().Add(answerLimit)
-	if p.say, err = open(ctx, b.console, answerLimit); err == nil {
-		p.look, err = open(ctx, b.console, time.Until(until))
+// prepare connects and waits until the pooler has no server login in progress. PAUSE would abort such a login, which
+// counts as a failure and makes the pooler reject clients until another login succeeds.
+func (b *pooler) prepare(ctx context.Context) (p pauseAttempt, err error) {
+	b.setPausing(true)
+	until := time.Now().Add(responseTimeout)
+	if p.command, err = open(ctx, b.console, responseTimeout); err == nil {
+		p.monitor, err = open(ctx, b.console, time.Until(until))
 	}
 	if err == nil {
-		_, err = p.look.ask(retrySoon, time.Until(until))
+		_, err = p.monitor.query(setFastLoginRetry, time.Until(until))
 	}
 	for err == nil {
 		var t traffic
-		if t, err = p.look.traffic(answerLimit); t.logins == 0 || time.Now().After(until) {
+		if t, err = p.monitor.traffic(responseTimeout); t.logins == 0 || time.Now().After(until) {
 			break
 		}
 		time.Sleep(time.Millisecond)
@@ -70,32 +70,32 @@ func (b *pooler) prepare(ctx context.Context) (p pause, err error) {
 	return p, nil
 }
 
-// note remembers that a pause begins, or that it has been made.
-func (b *pooler) note(pausing bool) {
+// setPausing records that a pause attempt has started or finished.
+func (b *pooler) setPausing(pausing bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.pausing, b.paused = pausing, time.Now()
 }
 
-// lookAgain is how long an answer to PAUSE is waited for before the reason is looked for.
-const lookAgain = 20 * time.Millisecond
+// pollInterval is how long to wait for PAUSE to complete before checking what it is waiting for.
+const pollInterval = 20 * time.Millisecond
 
-// hold has the clients wait. They do so also after an error, until the next primary lets them go on: what has not ended
-// is cut off by the demotion, and nobody else needs to notice.
-func (p pause) hold(limit time.Duration) error {
+// pauseClients sends PAUSE and waits for transactions to finish. Even after an error the clients stay paused until the
+// next primary resumes them: the demotion aborts the unfinished transactions, and other clients are unaffected.
+func (p pauseAttempt) pauseClients(limit time.Duration) error {
 	began := time.Now()
-	err := p.say.send("PAUSE")
+	err := p.command.send("PAUSE")
 	for already := false; err == nil; {
-		switch _, err = p.say.answer(lookAgain); {
+		switch _, err = p.command.receive(pollInterval); {
 		case err == nil:
 			return nil
-		case strings.Contains(err.Error(), "already"): // by somebody else, who may still wait for the answer
+		case strings.Contains(err.Error(), "already"): // paused by another client, whose PAUSE may still be waiting
 			already = true
 		case !errors.Is(err, os.ErrDeadlineExceeded):
-			return lost(err)
+			return unresponsiveError(err)
 		}
 		var t traffic
-		switch t, err = p.look.traffic(answerLimit); {
+		switch t, err = p.monitor.traffic(responseTimeout); {
 		case err != nil:
 		case t.transactions+t.sessions == 0 && already:
 			return nil
@@ -105,15 +105,15 @@ func (p pause) hold(limit time.Duration) error {
 			return fmt.Errorf("%d transactions have not ended within %v, and are cut off", t.transactions, limit)
 		}
 	}
-	return lost(err)
+	return unresponsiveError(err)
 }
 
-func lost(err error) error {
-	return fmt.Errorf("it has stopped answering, and its clients may see the change: %w", err)
+func unresponsiveError(err error) error {
+	return fmt.Errorf("it stopped responding, and its clients may notice the demotion: %w", err)
 }
 
-func (p pause) end() {
-	for _, c := range []*console{p.say, p.look} {
+func (p pauseAttempt) close() {
+	for _, c := range []*console{p.command, p.monitor} {
 		if c != nil {
 			c.close()
 		}

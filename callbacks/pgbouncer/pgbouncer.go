@@ -1,13 +1,12 @@
-// Package pgbouncer has the clients of PgBouncer wait while the leadership moves, so that a planned switchover fails no
-// transaction, and one that was not planned costs them little more than it takes.
+// Package pgbouncer pauses PgBouncer's clients while the leader changes. A planned switchover then fails no
+// transaction, and an unplanned failover delays clients little longer than the failover itself.
 //
 //	poolers, err := pgbouncer.New(pgbouncer.Options{Consoles: consoles, Server: "10.0.0.9:5432"})
 //	node, err := ha.New(ha.Config{BeforeDemotion: poolers.Pause, Callbacks: poolers.Callbacks(), ...})
 //
-// The poolers reach the primary at an address that moves with it, such as that of callbacks/vip. Before a primary is
-// stopped in order they are paused: transactions come to their end, and what clients ask for next waits. Whoever is the
-// primary then lets them go on, so they do also when the machine that has paused them is lost: a pause outlives the
-// connection that asked for it.
+// The poolers must reach the primary at an address that follows it, such as one managed by callbacks/vip. Before a
+// graceful demotion they are paused: running transactions finish and new queries wait. A pause outlives the connection
+// that requested it. The next primary resumes the poolers, so this works even if the host that paused them fails.
 package pgbouncer
 
 import (
@@ -23,19 +22,21 @@ import (
 	"github.com/pgregent/pgregent/callbacks"
 )
 
-// Options say which poolers there are. All members have the same.
+// Options configure the poolers. They must be the same on all members.
 type Options struct {
-	// Consoles are connection strings of the poolers' admin consoles, whose database is pgbouncer:
-	// postgres://admin:secret@10.0.0.21:6432/pgbouncer. The user stands in admin_users.
+	// Consoles are the connection strings of the poolers' admin consoles, such as
+	// postgres://admin:secret@10.0.0.21:6432/pgbouncer. The database must be pgbouncer, and the user must be listed in
+	// admin_users.
 	Consoles []string
-	// Server is the host:port at which the poolers have their server. The clients go on when it answers. Empty: they go
-	// on at once.
+	// Server is the host:port at which the poolers reach the primary. Clients are resumed once it accepts connections,
+	// or immediately if Server is empty.
 	Server string
-	// Limit is how long transactions may take to end; 0: one second. The demotion cuts off those that take longer.
+	// Limit is how long Pause waits for transactions to finish. Zero means one second. The demotion aborts transactions
+	// that take longer.
 	Limit time.Duration
 }
 
-// Poolers are those of one cluster.
+// Poolers controls the PgBouncer instances of one cluster.
 type Poolers struct {
 	all    []*pooler
 	server string
@@ -46,13 +47,13 @@ type Poolers struct {
 type pooler struct {
 	console *pgconn.Config
 
-	mu      sync.Mutex      // also held while it is told to go on
-	pausing bool            // this member has it pause at this moment
-	paused  time.Time       // when it last began to do that, or had done it; zero: nothing is left of it
-	applied callbacks.Event // what it was last let go on for
+	mu      sync.Mutex      // also held during RESUME
+	pausing bool            // this member is currently pausing the pooler
+	paused  time.Time       // when the last pause started or completed; zero once it is over
+	applied callbacks.Event // the event for which the pooler was last resumed
 }
 
-// New checks the options, and contacts nobody.
+// New validates the options. It does not connect to the poolers.
 func New(o Options) (*Poolers, error) {
 	p := &Poolers{server: o.Server, limit: o.Limit}
 	if p.limit == 0 {
@@ -64,7 +65,7 @@ func New(o Options) (*Poolers, error) {
 	for i, text := range o.Consoles {
 		c, err := pgconn.ParseConfig(text)
 		if err != nil {
-			return nil, fmt.Errorf("pgbouncer: console %d: %w", i+1, err) // which does not show the password
+			return nil, fmt.Errorf("pgbouncer: console %d: %w", i+1, err) // err does not contain the password
 		}
 		if c.Database != "pgbouncer" {
 			return nil, fmt.Errorf("pgbouncer: console %d has the database %q, expected pgbouncer", i+1, c.Database)
@@ -78,26 +79,26 @@ func New(o Options) (*Poolers, error) {
 }
 
 const (
-	// answerLimit is for what a pooler answers at once. One that is slower takes no part.
-	answerLimit = time.Second
-	applyLimit  = 10 * time.Second
-	// longestPause is when the demotion that a pause was made for is over, and somebody should have let the clients go
-	// on.
-	longestPause = 10 * time.Second
-	// handover is how long a former primary waits for that without a word. It takes a part of a second.
-	handover = time.Second
-	// unsettled is how long after a change of the leader a PAUSE of the last one may still come, whose agent or machine
-	// stood still meanwhile.
-	unsettled = time.Minute
+	// responseTimeout applies to commands that normally return immediately. A slower pooler is skipped.
+	responseTimeout = time.Second
+	applyTimeout    = 10 * time.Second
+	// maxPauseDuration is the time after which the demotion must be over and the clients should have been resumed.
+	maxPauseDuration = 10 * time.Second
+	// handoverTimeout is how long a former primary waits for the resume before it reports a problem. A handover
+	// normally takes a fraction of a second.
+	handoverTimeout = time.Second
+	// latePauseWindow is how long after a leader change a PAUSE may still arrive from a former leader whose agent or
+	// host was stalled.
+	latePauseWindow = time.Minute
 )
 
-// Callbacks let the clients go on as soon as this member is the primary, each those of one pooler. They are for
-// ha.Config.Callbacks.
+// Callbacks returns one callback per pooler, for ha.Config.Callbacks. Each resumes its pooler as soon as this member is
+// the primary.
 func (p *Poolers) Callbacks() (all []callbacks.Callback) {
 	for _, b := range p.all {
 		apply := func(ctx context.Context, e callbacks.Event) error { return b.apply(ctx, e, p.server) }
 		all = append(all, callbacks.With(callbacks.Func(apply), callbacks.Options{Name: "pgbouncer " + b.address(),
-			Limit: applyLimit, Renew: true}))
+			Limit: applyTimeout, Renew: true}))
 	}
 	return all
 }
@@ -106,86 +107,86 @@ func (b *pooler) address() string {
 	return net.JoinHostPort(b.console.Host, fmt.Sprint(b.console.Port))
 }
 
-// cannot is true of a replica as well as of the primary, whose callbacks may not have heard of the promotion yet.
-const cannot = "this member cannot let its clients go on: %w"
+// cannotResumeFormat suits both a replica and a primary whose callbacks have not yet received the promotion.
+const cannotResumeFormat = "this member cannot let its clients go on: %w"
 
-// apply lets the clients go on for a new primary.
+// apply resumes the pooler for a new primary.
 func (b *pooler) apply(ctx context.Context, e callbacks.Event, server string) error {
 	if !e.Primary() {
-		return b.follow(ctx, server)
+		return b.applyAsReplica(ctx, server)
 	}
 	b.mu.Lock()
-	due := b.due(e)
+	needsResume := b.needsResume(e)
 	b.mu.Unlock()
-	if !due {
+	if !needsResume {
 		return nil
 	}
-	if err := await(ctx, server); err != nil {
+	if err := waitForServer(ctx, server); err != nil {
 		return err
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !b.due(e) {
+	if !b.needsResume(e) {
 		return nil // a demotion has begun meanwhile
 	}
 	if err := b.resume(ctx, e); err != nil {
-		return fmt.Errorf(cannot, err)
+		return fmt.Errorf(cannotResumeFormat, err)
 	}
 	b.applied, b.paused = e, time.Time{}
 	return nil
 }
 
-// due reports whether clients may be waiting for this event, which is that of a primary. The mutex is held.
-func (b *pooler) due(e callbacks.Event) bool {
+// needsResume reports whether clients may be waiting for the primary event e. b.mu must be held.
+func (b *pooler) needsResume(e callbacks.Event) bool {
 	if b.paused.After(e.At) {
-		return time.Since(b.paused) >= longestPause
+		return time.Since(b.paused) >= maxPauseDuration
 	}
-	return !b.knows(e) || time.Since(e.At) < unsettled
+	return !b.alreadyApplied(e) || time.Since(e.At) < latePauseWindow
 }
 
-func (b *pooler) knows(e callbacks.Event) bool {
+func (b *pooler) alreadyApplied(e callbacks.Event) bool {
 	return b.applied.At.Equal(e.At) && b.applied.Epoch == e.Epoch
 }
 
 func (b *pooler) resume(ctx context.Context, e callbacks.Event) error {
-	c, err := open(ctx, b.console, answerLimit)
+	c, err := open(ctx, b.console, responseTimeout)
 	if err != nil {
 		return err
 	}
 	defer c.close()
-	waited, err := c.resume()
-	if err != nil || waited || b.knows(e) || e.Action != callbacks.OnRoleChange {
+	wasPaused, err := c.resume()
+	if err != nil || wasPaused || b.alreadyApplied(e) || e.Action != callbacks.OnRoleChange {
 		return err
 	}
-	// Nobody has paused it, so the last primary was lost. Idle connections to its machine would each keep a client
-	// until TCP gives up. At any other time this would fail the clients of a login that is under way.
-	if _, err = c.ask(retrySoon, answerLimit); err == nil {
-		_, err = c.ask("RECONNECT", answerLimit)
+	// The pooler was not paused, so the previous primary failed. Each idle connection to its host would block a client
+	// until TCP times out. At any other time, RECONNECT would only fail the clients of a login in progress.
+	if _, err = c.query(setFastLoginRetry, responseTimeout); err == nil {
+		_, err = c.query("RECONNECT", responseTimeout)
 	}
 	return err
 }
 
-// follow finds out whether this member, which is not the primary, could let the clients go on, before they wait for
-// that. It ends its own pause when the new primary does not: that may not reach the pooler, or have stopped looking
-// when a PAUSE came late, from a machine that stood still.
-func (b *pooler) follow(ctx context.Context, server string) error {
-	c, err := open(ctx, b.console, answerLimit)
+// applyAsReplica checks in advance that this member would be able to resume the pooler. It also resumes a pause of its
+// own if the new primary does not: the new primary may be unable to reach the pooler, or the PAUSE of a stalled host
+// may have arrived after latePauseWindow.
+func (b *pooler) applyAsReplica(ctx context.Context, server string) error {
+	c, err := open(ctx, b.console, responseTimeout)
 	if err != nil {
-		return fmt.Errorf(cannot, err)
+		return fmt.Errorf(cannotResumeFormat, err)
 	}
 	defer c.close()
-	since, wait := b.holds(c)
-	for began := time.Now(); wait && time.Since(since) < longestPause; since, wait = b.holds(c) {
-		if ctx.Err() != nil || time.Since(began) >= handover {
+	since, wait := b.pausedBySelf(c)
+	for began := time.Now(); wait && time.Since(since) < maxPauseDuration; since, wait = b.pausedBySelf(c) {
+		if ctx.Err() != nil || time.Since(began) >= handoverTimeout {
 			return errors.New("its clients are waiting for the new primary")
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(lookAgain):
+		case <-time.After(pollInterval):
 		}
 	}
 	if wait {
-		if err := await(ctx, server); err != nil {
+		if err := waitForServer(ctx, server); err != nil {
 			return err
 		}
 		if _, err := c.resume(); err != nil {
@@ -193,7 +194,7 @@ func (b *pooler) follow(ctx context.Context, server string) error {
 		}
 	}
 	if ctx.Err() != nil {
-		return ctx.Err() // nobody could be asked
+		return ctx.Err() // the pooler's state is unknown
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -201,8 +202,8 @@ func (b *pooler) follow(ctx context.Context, server string) error {
 	return nil
 }
 
-// holds reports whether clients wait because of a pause of this member, and since when, or will in a moment.
-func (b *pooler) holds(c *console) (since time.Time, wait bool) {
+// pausedBySelf reports whether this member has paused the pooler, or is about to, and since when.
+func (b *pooler) pausedBySelf(c *console) (since time.Time, wait bool) {
 	b.mu.Lock()
 	since, pausing := b.paused, b.pausing
 	b.mu.Unlock()
@@ -216,8 +217,8 @@ func (b *pooler) holds(c *console) (since time.Time, wait bool) {
 	return since, err == nil && paused
 }
 
-// await waits until somebody accepts connections at an address, if there is one.
-func await(ctx context.Context, address string) error {
+// waitForServer waits until address accepts connections. It returns immediately if address is empty.
+func waitForServer(ctx context.Context, address string) error {
 	for address != "" {
 		dialer := net.Dialer{Timeout: 50 * time.Millisecond}
 		conn, err := dialer.DialContext(ctx, "tcp", address)
@@ -226,7 +227,7 @@ func await(ctx context.Context, address string) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("nobody answers where the poolers have their server: %w", err)
+			return fmt.Errorf("the poolers' server address does not accept connections: %w", err)
 		case <-time.After(5 * time.Millisecond):
 		}
 	}

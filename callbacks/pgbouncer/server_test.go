@@ -18,11 +18,11 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(postgrestest.Main(m)) }
 
-// server is as much of PostgreSQL as a pooler needs. A login takes until the doors are open.
+// server implements as much of PostgreSQL as a pooler needs. Logins block while loginGate is locked.
 type server struct {
 	net.Listener
-	doors   sync.RWMutex
-	knocked atomic.Int32
+	loginGate sync.RWMutex
+	logins    atomic.Int32
 }
 
 func serve(t *testing.T) *server {
@@ -43,12 +43,12 @@ func serve(t *testing.T) *server {
 	return s
 }
 
-// knocks returns when something had a pooler begin a login.
-func (s *server) knocks(t *testing.T, f func() <-chan answer) <-chan answer {
+// awaitLogin calls f and waits until a pooler has started a login.
+func (s *server) awaitLogin(t *testing.T, f func() <-chan answer) <-chan answer {
 	t.Helper()
-	before := s.knocked.Load()
+	before := s.logins.Load()
 	a := f()
-	require.Eventually(t, func() bool { return s.knocked.Load() > before }, 5*time.Second, time.Millisecond)
+	require.Eventually(t, func() bool { return s.logins.Load() > before }, 5*time.Second, time.Millisecond)
 	return a
 }
 
@@ -65,10 +65,10 @@ func (s *server) session(conn net.Conn) {
 		}
 		_, _ = conn.Write([]byte("N"))
 	}
-	s.knocked.Add(1)
-	s.doors.RLock()
+	s.logins.Add(1)
+	s.loginGate.RLock()
 	b.Send(&pgproto3.AuthenticationOk{})
-	s.doors.RUnlock()
+	s.loginGate.RUnlock()
 	for name, value := range map[string]string{"server_version": "15.0", "client_encoding": "UTF8",
 		"standard_conforming_strings": "on", "integer_datetimes": "on"} {
 		b.Send(&pgproto3.ParameterStatus{Name: name, Value: value})
@@ -95,7 +95,7 @@ func (s *server) session(conn net.Conn) {
 	}
 }
 
-// client is one of a pooler.
+// client is a client connection to a pooler.
 type client struct {
 	t *testing.T
 	*pgconn.PgConn
@@ -120,7 +120,7 @@ func (c client) do(text string) error {
 	return c.Exec(ctx, text).Close()
 }
 
-// ask asks for something, and tells how that went, and when.
+// ask runs a query in the background and reports its result and completion time.
 func (c client) ask() <-chan answer {
 	got := make(chan answer, 1)
 	go func() { err := c.do("SELECT"); got <- answer{err, time.Now()} }()

@@ -9,11 +9,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// announce tells everybody on the link that an address is here now: neighbours that know another machine by it change
-// their tables, and switches learn the port.
+// announce advertises on the link that this host now has the address, so that neighbors update their caches and
+// switches learn the port.
 func announce(link *netlink.LinkAttrs, ip netip.Addr) error {
 	mac := link.HardwareAddr
-	if len(mac) != 6 { // no Ethernet, so nobody keeps a table
+	if len(mac) != 6 { // not Ethernet, so there are no caches to update
 		return nil
 	}
 	frame, to := arp(mac, ip), net.HardwareAddr{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
@@ -32,15 +32,15 @@ func announce(link *netlink.LinkAttrs, ip netip.Addr) error {
 	return unix.Sendto(fd, frame, 0, &dest)
 }
 
-// arp is an ARP announcement (RFC 5227 section 3): a request for the address by itself.
+// arp returns an ARP announcement (RFC 5227 section 3): a request whose sender and target are both ip.
 func arp(mac net.HardwareAddr, ip netip.Addr) []byte {
 	p := []byte{0, 1, 8, 0, 6, 4, 0, 1} // Ethernet, IPv4, their lengths, request
 	p = append(append(p, mac...), ip.AsSlice()...)
 	return append(append(p, make([]byte, 6)...), ip.AsSlice()...)
 }
 
-// advertisement is an unsolicited neighbour advertisement to all nodes (RFC 4861 section 7.2.6) that overrides what
-// they know.
+// advertisement returns an unsolicited neighbor advertisement to all nodes (RFC 4861 section 7.2.6) with the override
+// flag set.
 func advertisement(mac net.HardwareAddr, ip netip.Addr) []byte {
 	const header, length = 40, 32
 	p := make([]byte, header+length)
@@ -56,7 +56,8 @@ func advertisement(mac net.HardwareAddr, ip netip.Addr) []byte {
 	return p
 }
 
-// checksum is that of ICMPv6 (RFC 8200 section 8.1), over both addresses, length, protocol and message.
+// checksum returns the ICMPv6 checksum (RFC 8200 section 8.1) over both addresses, the length, the protocol and the
+// message.
 func checksum(addresses, message []byte) uint16 {
 	sum := uint32(len(message)) + unix.IPPROTO_ICMPV6
 	for _, part := range [][]byte{addresses, message} {

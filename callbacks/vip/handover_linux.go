@@ -12,17 +12,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// handover is how long a former primary waits for the next one, which takes a part of a second.
-const handover = time.Second
+// handoverTimeout is how long a former primary waits for its successor, which normally takes a fraction of a second.
+const handoverTimeout = time.Second
 
-// awaitNext returns when another machine has announced that it has the address now, after handover at the latest, or
-// when ctx ends. Until then clients that connect are refused here, and try again at once. Without the address their
-// packets would be lost, and TCP sends the next ones after a second.
+// awaitTakeover waits until another host announces the address, handoverTimeout passes, or ctx is done. Meanwhile this
+// host refuses connections, and clients retry immediately. Without the address their packets would be dropped, and TCP
+// retransmits only after a second.
 //
-// That is still better than a replica, which lets them in and refuses to write: pools would keep such connections, and
-// PgBouncer takes an answer at this address for the new primary's. So when the server here is started as a replica
-// before that, the guard takes the address away at once, and the event that tells of it ends ctx.
-func awaitNext(ctx context.Context, link *netlink.LinkAttrs, ip netip.Addr) {
+// Dropped packets are still better than reaching a replica, which accepts connections but rejects writes: pools would
+// keep such connections, and PgBouncer would mistake it for the new primary. So if the local server starts as a replica
+// first, the guard removes the address immediately and the resulting event cancels ctx.
+func awaitTakeover(ctx context.Context, link *netlink.LinkAttrs, ip netip.Addr) {
 	fd, err := listen(link, ip)
 	if err != nil {
 		return
@@ -30,7 +30,7 @@ func awaitNext(ctx context.Context, link *netlink.LinkAttrs, ip netip.Addr) {
 	defer func() { _ = unix.Close(fd) }()
 	_ = unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Usec: 20_000})
 	packet := make([]byte, 2048)
-	for end := time.Now().Add(handover); ctx.Err() == nil && time.Now().Before(end); {
+	for end := time.Now().Add(handoverTimeout); ctx.Err() == nil && time.Now().Before(end); {
 		n, _, err := unix.Recvfrom(fd, packet, 0)
 		if err == nil && announces(packet[:n], link.HardwareAddr, ip) {
 			return
@@ -38,7 +38,7 @@ func awaitNext(ctx context.Context, link *netlink.LinkAttrs, ip netip.Addr) {
 	}
 }
 
-// listen opens a socket that gets the announcements of a link.
+// listen opens a socket that receives address announcements on the link.
 func listen(link *netlink.LinkAttrs, ip netip.Addr) (fd int, err error) {
 	if ip.Is6() {
 		fd, err = unix.Socket(unix.AF_INET6, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.IPPROTO_ICMPV6)
@@ -58,7 +58,7 @@ func networkOrder(v uint16) uint16 {
 	return binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, v))
 }
 
-// announces reports whether somebody else says that the address is his, by ARP or in a neighbour advertisement.
+// announces reports whether packet is an ARP packet or neighbor advertisement in which another host claims ip.
 func announces(packet []byte, own net.HardwareAddr, ip netip.Addr) bool {
 	if ip.Is6() {
 		return len(packet) >= 24 && packet[0] == 136 && bytes.Equal(packet[8:24], ip.AsSlice())

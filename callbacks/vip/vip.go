@@ -9,20 +9,19 @@ import (
 	"github.com/pgregent/pgregent/callbacks"
 )
 
-// Options say which address, and where.
+// Options configure the address and its interface.
 type Options struct {
-	// Address is the virtual address with the length of its network's prefix: 10.0.0.5/24, 2001:db8::5/64. Nobody else
-	// may configure it.
+	// Address is the virtual address with its prefix length, such as 10.0.0.5/24 or 2001:db8::5/64. Nothing else may
+	// configure this address.
 	Address string
-	// Interface is the network interface that gets it, such as eth0. It may be missing for a while.
+	// Interface is the network interface for the address, such as eth0. It may be temporarily absent.
 	Interface string
 }
 
-// callLimit is how long one call may take. The kernel answers at once.
-const callLimit = 5 * time.Second
+// callTimeout limits one call. The kernel normally responds immediately.
+const callTimeout = 5 * time.Second
 
-// New returns the Callback for one address, or an error that names the field that is wrong. Each address needs a
-// Callback of its own.
+// New returns a Callback that manages one address. If o is invalid, the error names the field.
 func New(o Options) (callbacks.Callback, error) {
 	prefix, err := netip.ParsePrefix(o.Address)
 	if err != nil {
@@ -36,7 +35,7 @@ func New(o Options) (callbacks.Callback, error) {
 		return nil, errors.New("vip: the interface is missing: name the one that is to get the address, such as eth0")
 	}
 	return callbacks.With(&address{prefix, o.Interface}, callbacks.Options{Name: "vip " + prefix.Addr().String(),
-		Limit: callLimit, Renew: true}), nil
+		Limit: callTimeout, Renew: true}), nil
 }
 
 // address is one address on one interface.
@@ -48,10 +47,10 @@ type address struct {
 // Addresses implements callbacks.Addressed.
 func (a *address) Addresses() []netip.Addr { return []netip.Addr{a.prefix.Addr()} }
 
-// lifetime is for how many whole seconds the kernel may keep the address: never past the end of the lease.
+// lifetime returns the address lifetime in whole seconds, rounded down so that it never exceeds the lease.
 func lifetime(e callbacks.Event, now time.Time) (seconds int, err error) {
 	if e.Until.IsZero() {
-		return forever, nil
+		return infiniteLifetime, nil
 	}
 	left := e.Until.Sub(now)
 	if left < time.Second {
@@ -60,5 +59,5 @@ func lifetime(e callbacks.Event, now time.Time) (seconds int, err error) {
 	return int(left / time.Second), nil
 }
 
-// forever is a lifetime without end, as the kernel has it (INFINITY_LIFE_TIME).
-const forever = 1<<32 - 1
+// infiniteLifetime is the kernel's INFINITY_LIFE_TIME.
+const infiniteLifetime = 1<<32 - 1

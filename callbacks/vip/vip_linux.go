@@ -13,7 +13,7 @@ import (
 	"github.com/pgregent/pgregent/callbacks"
 )
 
-// Apply adds the address for a primary, or makes its lifetime longer, and removes it for everybody else.
+// Apply adds the address or extends its lifetime on a primary, and removes it for any other role.
 func (a *address) Apply(ctx context.Context, e callbacks.Event) error {
 	link, err := netlink.LinkByName(a.link)
 	if err != nil {
@@ -23,7 +23,7 @@ func (a *address) Apply(ctx context.Context, e callbacks.Event) error {
 	addr := &netlink.Addr{IPNet: &net.IPNet{IP: ip.AsSlice(), Mask: net.CIDRMask(a.prefix.Bits(), ip.BitLen())}}
 	if !e.Primary() {
 		if e.Role == "demoted" {
-			awaitNext(ctx, link.Attrs(), ip)
+			awaitTakeover(ctx, link.Attrs(), ip)
 		}
 		return a.remove(link, addr)
 	}
@@ -32,37 +32,37 @@ func (a *address) Apply(ctx context.Context, e callbacks.Event) error {
 	}
 	addr.PreferedLft = addr.ValidLft
 	if ip.Is6() {
-		addr.Flags = unix.IFA_F_NODAD // it is used at once: the lease says that nobody else has it
+		addr.Flags = unix.IFA_F_NODAD // usable immediately: the lease guarantees that no other host has it
 	}
 	err = netlink.AddrAdd(link, addr)
-	came := err == nil
+	added := err == nil
 	if errors.Is(err, unix.EEXIST) {
 		err = netlink.AddrReplace(link, addr)
 	}
 	if err != nil {
 		return fmt.Errorf("adding %v to %s: %w", a.prefix, a.link, err)
 	}
-	// At each renewal, too: a frame may be lost.
-	err = a.tell(link, addr, e)
-	if came && err == nil {
-		select { // once more for who asked when the last primary still answered
+	// Announce at each renewal too, because a frame may be lost.
+	err = a.announceIfLeased(link, addr, e)
+	if added && err == nil {
+		select { // repeat for neighbors that resolved the address while the old primary still had it
 		case <-ctx.Done():
-		case <-time.After(announceAgain):
-			err = a.tell(link, addr, e)
+		case <-time.After(reannounceDelay):
+			err = a.announceIfLeased(link, addr, e)
 		}
 	}
 	return err
 }
 
-// tell tells the neighbours that the address is here. After the end of the lease, which an agent that stood still
-// learns late, another machine may have it: then it goes.
-func (a *address) tell(link netlink.Link, addr *netlink.Addr, e callbacks.Event) error {
+// announceIfLeased announces the address. If the lease has expired, which a stalled agent notices late, another host
+// may have the address, so it is removed instead.
+func (a *address) announceIfLeased(link netlink.Link, addr *netlink.Addr, e callbacks.Event) error {
 	if !e.Until.IsZero() && !time.Now().Before(e.Until) {
 		return errors.Join(errors.New("the lease has ended meanwhile: the address waits for its renewal"),
 			a.remove(link, addr))
 	}
 	if err := announce(link.Attrs(), a.prefix.Addr()); err != nil {
-		return fmt.Errorf("telling the neighbours of %v on %s: %w", a.prefix.Addr(), a.link, err)
+		return fmt.Errorf("announcing %v on %s: %w", a.prefix.Addr(), a.link, err)
 	}
 	return nil
 }
@@ -74,5 +74,5 @@ func (a *address) remove(link netlink.Link, addr *netlink.Addr) error {
 	return nil
 }
 
-// announceAgain is how long after the first the second announcement of a new address comes.
-const announceAgain = 300 * time.Millisecond
+// reannounceDelay is the time between the first and the second announcement of a new address.
+const reannounceDelay = 300 * time.Millisecond

@@ -9,7 +9,7 @@ import (
 	"github.com/pgregent/pgregent/callbacks"
 )
 
-// Apply refuses: only Linux is known to take an address away by itself.
+// Apply always fails: only Linux is known to expire addresses automatically.
 func (*address) Apply(context.Context, callbacks.Event) error {
 	return errors.New("a virtual address needs Linux")
 }

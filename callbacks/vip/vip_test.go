@@ -22,7 +22,7 @@ import (
 // machine is a network namespace with one interface, eth0, on a common switch.
 type machine struct{ netns.NsHandle }
 
-// in runs f in the namespace, on a thread that ends with it.
+// in runs f in the namespace, on a dedicated thread.
 func (m machine) in(f func() error) error {
 	done := make(chan error)
 	go func() {
@@ -41,7 +41,7 @@ func newMachine(t *testing.T) machine {
 	made := make(chan netns.NsHandle)
 	go func() {
 		runtime.LockOSThread()
-		ns, err := netns.New() // it goes with this thread and the handle
+		ns, err := netns.New() // freed when this thread exits and the handle is closed
 		if err != nil {
 			ns = netns.None()
 		}
@@ -81,7 +81,7 @@ func network(t *testing.T, n int) []machine {
 			return netlink.LinkSetUp(veth)
 		}))
 		require.NoError(t, m.in(func() error {
-			lo, err := netlink.LinkByName("lo") // by its address ::1 package net finds out whether there is IPv6
+			lo, err := netlink.LinkByName("lo") // package net detects IPv6 support through ::1
 			if err != nil {
 				return err
 			}
@@ -108,7 +108,7 @@ func network(t *testing.T, n int) []machine {
 	return all
 }
 
-// serve answers every connection to the machine with its name.
+// serve responds to every connection with the machine's name.
 func (m machine) serve(t *testing.T, name string) {
 	t.Helper()
 	var l net.Listener
@@ -126,16 +126,16 @@ func (m machine) serve(t *testing.T, name string) {
 	}()
 }
 
-// answers says who answers at an address; empty: nobody, within a moment.
-func (m machine) answers(ip netip.Addr) (who string) {
+// responder returns the name of the machine that responds at ip, or "" if none does promptly.
+func (m machine) responder(ip netip.Addr) (who string) {
 	_ = m.in(func() error {
 		c, err := net.DialTimeout("tcp", netip.AddrPortFrom(ip, 5432).String(), 20*time.Millisecond)
 		if err != nil {
 			return err
 		}
 		defer func() { _ = c.Close() }()
-		// The address may go between the connection and the answer. Without a deadline this client would then wait for
-		// two and a half minutes, until the keepalives of its own side have failed.
+		// The address may be removed between connect and response. Without a deadline, the read would block for two and
+		// a half minutes, until TCP keepalives fail.
 		if err := c.SetDeadline(time.Now().Add(time.Second)); err != nil {
 			return err
 		}
@@ -146,7 +146,7 @@ func (m machine) answers(ip netip.Addr) (who string) {
 	return who
 }
 
-func (m machine) tell(t *testing.T, c callbacks.Callback, e callbacks.Event) {
+func (m machine) apply(t *testing.T, c callbacks.Callback, e callbacks.Event) {
 	t.Helper()
 	require.NoError(t, m.in(func() error { return c.Apply(t.Context(), e) }))
 }
@@ -163,11 +163,10 @@ func until(t *testing.T, limit time.Duration, what string, ok func() bool) time.
 	return time.Since(began)
 }
 
-// TestMoves: clients that know the old machine by the address reach the new one at once, and the address goes by itself
-// when nobody renews it.
+// Clients that have cached the old host reach the new one immediately, and the address expires unless it is renewed.
 //
 //make:alone
-func TestMoves(t *testing.T) {
+func TestAddressMoves(t *testing.T) {
 	all := network(t, 3)
 	a, b, client := all[0], all[1], all[2]
 	a.serve(t, "a")
@@ -178,33 +177,34 @@ func TestMoves(t *testing.T) {
 			require.NoError(t, err)
 			ip := netip.MustParsePrefix(text).Addr()
 			now := time.Now()
-			a.tell(t, c, callbacks.Event{Role: "primary", Epoch: 1, Until: now.Add(5 * time.Second)})
-			until(t, 5*time.Second, "the first answers", func() bool { return client.answers(ip) == "a" })
-			a.tell(t, c, callbacks.Event{Role: "demoted", Epoch: 1})
-			a.tell(t, c, callbacks.Event{Role: "replica"}) // and once more
-			require.Empty(t, client.answers(ip))
-			b.tell(t, c, callbacks.Event{Role: "primary", Epoch: 2, Until: time.Now().Add(4 * time.Second)})
+			a.apply(t, c, callbacks.Event{Role: "primary", Epoch: 1, Until: now.Add(5 * time.Second)})
+			until(t, 5*time.Second, "the first answers", func() bool { return client.responder(ip) == "a" })
+			a.apply(t, c, callbacks.Event{Role: "demoted", Epoch: 1})
+			a.apply(t, c, callbacks.Event{Role: "replica"}) // and once more
+			require.Empty(t, client.responder(ip))
+			b.apply(t, c, callbacks.Event{Role: "primary", Epoch: 2, Until: time.Now().Add(4 * time.Second)})
 			t.Logf("the other machine answers after %v", until(t, time.Second, "the second answers",
-				func() bool { return client.answers(ip) == "b" }))
+				func() bool { return client.responder(ip) == "b" }))
 
-			b.tell(t, c, callbacks.Event{Role: "primary", Epoch: 2, Until: time.Now().Add(3 * time.Second)})
+			b.apply(t, c, callbacks.Event{Role: "primary", Epoch: 2, Until: time.Now().Add(3 * time.Second)})
 			ends := time.Now().Add(3 * time.Second)
-			until(t, time.Minute, "it goes by itself", func() bool { return client.answers(ip) == "" })
-			// a machine with nothing to do is late (findings/address-outlives-its-lifetime.sh), so there is no limit
+			until(t, time.Minute, "the address expires", func() bool { return client.responder(ip) == "" })
+			// An idle host removes the address late (findings/address-outlives-its-lifetime.sh), so the delay is not
+			// asserted.
 			t.Logf("without agent and guard it is gone %v after the end of the lease", time.Since(ends))
 
-			b.tell(t, c, callbacks.Event{Role: "primary", Epoch: 2}) // in a pause
-			until(t, time.Second, "it is back", func() bool { return client.answers(ip) == "b" })
-			b.tell(t, c, callbacks.Event{Role: "replica"})
+			b.apply(t, c, callbacks.Event{Role: "primary", Epoch: 2}) // cluster paused: no expiry
+			until(t, time.Second, "it is back", func() bool { return client.responder(ip) == "b" })
+			b.apply(t, c, callbacks.Event{Role: "replica"})
 		})
 	}
 }
 
-// TestHandsOver: a former primary refuses clients until the next one has announced itself, and no longer. TCP would
-// send again after a second what is lost when nobody has the address.
+// A former primary keeps the address until its successor announces it, and no longer. If no host had the address, TCP
+// would retransmit only after a second.
 //
 //make:alone
-func TestHandsOver(t *testing.T) {
+func TestHandover(t *testing.T) {
 	all := network(t, 3)
 	a, b, client := all[0], all[1], all[2]
 	a.serve(t, "a")
@@ -214,7 +214,7 @@ func TestHandsOver(t *testing.T) {
 			c, err := New(Options{Address: text, Interface: "eth0"})
 			require.NoError(t, err)
 			ip := netip.MustParsePrefix(text).Addr()
-			a.tell(t, c, callbacks.Event{Role: "primary", Epoch: 1, Until: time.Now().Add(time.Minute)})
+			a.apply(t, c, callbacks.Event{Role: "primary", Epoch: 1, Until: time.Now().Add(time.Minute)})
 			left := make(chan time.Time)
 			go func() {
 				_ = a.in(func() error { return c.Apply(t.Context(), callbacks.Event{Role: "demoted", Epoch: 1}) })
@@ -225,30 +225,30 @@ func TestHandsOver(t *testing.T) {
 				t.Fatal("it does not wait for the next one")
 			case <-time.After(100 * time.Millisecond):
 			}
-			require.Equal(t, "a", client.answers(ip))
-			came := time.Now()
-			b.tell(t, c, callbacks.Event{Role: "primary", Epoch: 2, Until: time.Now().Add(time.Minute)})
-			gone := (<-left).Sub(came)
-			t.Logf("gone %v after the next one was told to take it", gone)
+			require.Equal(t, "a", client.responder(ip))
+			promoted := time.Now()
+			b.apply(t, c, callbacks.Event{Role: "primary", Epoch: 2, Until: time.Now().Add(time.Minute)})
+			gone := (<-left).Sub(promoted)
+			t.Logf("removed %v after the promotion of the successor", gone)
 			require.Less(t, gone, 800*time.Millisecond)
-			require.Equal(t, "b", client.answers(ip))
-			b.tell(t, c, callbacks.Event{Role: "replica"})
+			require.Equal(t, "b", client.responder(ip))
+			b.apply(t, c, callbacks.Event{Role: "replica"})
 		})
 	}
 }
 
-// standsStill is the context of a call whose machine stands still as soon as it waits for something.
-type standsStill struct {
+// stallingContext simulates a host that stalls as soon as the call waits for something.
+type stallingContext struct {
 	context.Context
 	meanwhile func()
 }
 
-func (s standsStill) Done() <-chan struct{} { s.meanwhile(); return s.Context.Done() }
+func (s stallingContext) Done() <-chan struct{} { s.meanwhile(); return s.Context.Done() }
 
-// TestStoodStill: an old primary that wakes up after the end of its lease does not call the clients back.
+// A former primary that resumes after its lease has expired does not announce the address.
 //
 //make:alone
-func TestStoodStill(t *testing.T) {
+func TestStalledPrimaryDoesNotAnnounce(t *testing.T) {
 	all := network(t, 3)
 	a, b, client := all[0], all[1], all[2]
 	a.serve(t, "a")
@@ -259,32 +259,32 @@ func TestStoodStill(t *testing.T) {
 			require.NoError(t, err)
 			ip := netip.MustParsePrefix(text).Addr()
 			ends := time.Now().Add(1500 * time.Millisecond)
-			still, goOn, woke := make(chan struct{}), make(chan struct{}), make(chan error)
-			ctx := standsStill{t.Context(), func() { close(still); <-goOn }}
+			stalled, resume, woke := make(chan struct{}), make(chan struct{}), make(chan error)
+			ctx := stallingContext{t.Context(), func() { close(stalled); <-resume }}
 			go func() {
 				woke <- a.in(func() error {
 					return c.Apply(ctx, callbacks.Event{Role: "primary", Epoch: 1, Until: ends})
 				})
 			}()
-			<-still
-			require.Equal(t, "a", client.answers(ip))
+			<-stalled
+			require.Equal(t, "a", client.responder(ip))
 			<-time.After(time.Until(ends))
-			b.tell(t, c, callbacks.Event{Role: "primary", Epoch: 2, Until: time.Now().Add(time.Minute)})
-			require.Equal(t, "b", client.answers(ip))
-			close(goOn)
+			b.apply(t, c, callbacks.Event{Role: "primary", Epoch: 2, Until: time.Now().Add(time.Minute)})
+			require.Equal(t, "b", client.responder(ip))
+			close(resume)
 			err = <-woke
-			require.Equal(t, "b", client.answers(ip))
+			require.Equal(t, "b", client.responder(ip))
 			require.ErrorContains(t, err, "the lease has ended meanwhile")
 			var has []net.Addr
 			require.NoError(t, a.in(func() (err error) { has, err = net.InterfaceAddrs(); return err }))
 			require.NotContains(t, fmt.Sprint(has), text)
-			b.tell(t, c, callbacks.Event{Role: "replica"})
+			b.apply(t, c, callbacks.Event{Role: "replica"})
 		})
 	}
 }
 
-// TestRefuses: each mistake names its field.
-func TestRefuses(t *testing.T) {
+// Errors name the invalid field.
+func TestInvalidOptions(t *testing.T) {
 	for want, o := range map[string]Options{
 		"invalid address \"10.0.0.5\": expected one with its prefix length": {Address: "10.0.0.5", Interface: "eth0"},
 		"clients on other machines cannot reach it":                         {Address: "127.0.0.1/8", Interface: "eth0"},
@@ -299,7 +299,7 @@ func TestRefuses(t *testing.T) {
 		"interface none0")
 }
 
-// TestLifetime: never past the end of the lease.
+// The lifetime never exceeds the lease.
 func TestLifetime(t *testing.T) {
 	now := time.Now()
 	for left, want := range map[time.Duration]int{6100 * time.Millisecond: 6, time.Second: 1} {

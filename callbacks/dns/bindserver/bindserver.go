@@ -1,5 +1,5 @@
-// Package bindserver runs a BIND 9 for tests, with the zone example.com, in which Key may change db.example.com and
-// what is below it. The program is the one that PGREGENT_NAMED names.
+// Package bindserver runs BIND 9 for tests. It serves the zone example.com, in which Key may update db.example.com and
+// its subdomains. The environment variable PGREGENT_NAMED holds the path of the executable.
 package bindserver
 
 import (
@@ -19,7 +19,7 @@ import (
 
 const (
 	secret = "bm9ib2R5IGtub3dzIHRoaXMga2V5IGJ1dCB0ZXN0cy4="
-	// Key is the one that may change the zone, as dns.Options have it.
+	// Key is the TSIG key that may update the zone, in the format of dns.Options.Key.
 	Key = "pgregent:" + secret
 
 	zone = `$TTL 300
@@ -39,17 +39,17 @@ zone "example.com" { type primary; file "example.com"; update-policy { grant pgr
 `
 )
 
-// Server is a BIND of the test's own.
+// Server is a BIND process owned by a test.
 type Server struct {
 	Addr string // host:port
 
 	t   testing.TB
 	dir string
-	cmd *exec.Cmd // nil: it does not run
+	cmd *exec.Cmd // nil while not running
 }
 
-// Start starts one, and ends it with the test. Without the program the test is skipped, or fails if the environment
-// variable PGREGENT_REQUIRE is 1.
+// Start starts a server and stops it when the test finishes. If BIND is not installed, the test is skipped, or fails if
+// the environment variable PGREGENT_REQUIRE is 1.
 func Start(t testing.TB) *Server {
 	t.Helper()
 	if os.Getenv("PGREGENT_NAMED") == "" {
@@ -78,7 +78,7 @@ func Start(t testing.TB) *Server {
 	return s
 }
 
-// Launch starts the server, the first time or again, and does not wait until it answers.
+// Launch starts or restarts the server without waiting for it to respond.
 func (s *Server) Launch() {
 	s.t.Helper()
 	log, err := os.OpenFile(filepath.Join(s.dir, "log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
@@ -94,7 +94,7 @@ func (s *Server) Launch() {
 	}
 }
 
-// Kill ends the server, and returns when it is gone.
+// Kill kills the server and waits for it to exit.
 func (s *Server) Kill() {
 	if s.cmd == nil {
 		return
@@ -108,7 +108,7 @@ func (s *Server) Kill() {
 	}
 }
 
-// Ask is the answer that clients get, such as "10.0.0.1" for the kind A; several are sorted. Empty: there is none.
+// Ask queries the server and returns the sorted records, such as "10.0.0.1" for the kind A, or "" if there are none.
 func (s *Server) Ask(name, kind string) string {
 	r, err := dns.Exchange(new(dns.Msg).SetQuestion(dns.Fqdn(name), dns.StringToType[kind]), s.Addr)
 	if err != nil {
@@ -122,7 +122,7 @@ func (s *Server) Ask(name, kind string) string {
 	return strings.Join(all, ", ")
 }
 
-// Await waits until clients get an answer, and says how long that took.
+// Await waits until Ask returns want, and returns the elapsed time. It fails the test after limit.
 func (s *Server) Await(name, kind, want string, limit time.Duration) time.Duration {
 	s.t.Helper()
 	began := time.Now()
@@ -137,8 +137,7 @@ func (s *Server) Await(name, kind, want string, limit time.Duration) time.Durati
 	return time.Since(began)
 }
 
-// Change does what an administrator does by hand: it replaces the records of a name and kind. One without data is
-// deleted.
+// Change replaces the records of one name and type, as an administrator would. A record without data deletes them.
 func (s *Server) Change(record string) {
 	s.t.Helper()
 	rr, err := dns.NewRR(record)

@@ -1,5 +1,5 @@
-// Package bouncerserver runs PgBouncers for tests. The program is the one that PGREGENT_PGBOUNCER names. It refuses to
-// run as root, so that TestMain calls postgrestest.Main.
+// Package bouncerserver runs PgBouncer for tests. The environment variable PGREGENT_PGBOUNCER holds the path of the
+// executable. PgBouncer refuses to run as root, so TestMain must call postgrestest.Main.
 package bouncerserver
 
 import (
@@ -16,8 +16,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// settings are for transaction pooling, with two users: postgres, who has the same password there as at the server, and
-// admin.
+// settings configures transaction pooling with two users: admin, and postgres with the same password as on the server.
 const settings = `[databases]
 * = host=%s port=%s
 [pgbouncer]
@@ -33,17 +32,17 @@ default_pool_size = 10
 %s
 `
 
-// Server is a PgBouncer of the test's own.
+// Server is a PgBouncer process owned by a test.
 type Server struct {
 	Port int
 
 	t   testing.TB
 	dir string
-	cmd *exec.Cmd // nil: it does not run
+	cmd *exec.Cmd // nil while not running
 }
 
-// New chooses a port, and starts nothing yet. Without the program the test is skipped, or fails if the environment
-// variable PGREGENT_REQUIRE is 1.
+// New allocates a port but does not start the process. If PgBouncer is not installed, the test is skipped, or fails if
+// the environment variable PGREGENT_REQUIRE is 1.
 func New(t testing.TB) *Server {
 	t.Helper()
 	if os.Getenv("PGREGENT_PGBOUNCER") == "" {
@@ -54,18 +53,18 @@ func New(t testing.TB) *Server {
 	return s
 }
 
-// Console is the connection string of the admin console.
+// Console returns the connection string of the admin console.
 func (s *Server) Console() string {
 	return fmt.Sprintf("postgres://admin:console@127.0.0.1:%d/pgbouncer", s.Port)
 }
 
-// DSN is the connection string of a client.
+// DSN returns the connection string for clients.
 func (s *Server) DSN() string {
 	return fmt.Sprintf("postgres://postgres:super-secret@127.0.0.1:%d/postgres?sslmode=disable", s.Port)
 }
 
-// Start starts it, and returns when it listens. server is the host:port at which it has its server; more are further
-// lines of its settings, which replace those before them.
+// Start starts PgBouncer and waits until it listens. server is the host:port of PostgreSQL. more are additional
+// configuration lines, which override the defaults.
 func (s *Server) Start(server string, more ...string) {
 	s.t.Helper()
 	host, port, err := net.SplitHostPort(server)
@@ -105,7 +104,7 @@ func (s *Server) Start(server string, more ...string) {
 	}
 }
 
-// Signal sends a signal to it, such as SIGSTOP.
+// Signal sends sig, such as SIGSTOP, to the process.
 func (s *Server) Signal(sig syscall.Signal) {
 	s.t.Helper()
 	if err := s.cmd.Process.Signal(sig); err != nil {
@@ -113,7 +112,7 @@ func (s *Server) Signal(sig syscall.Signal) {
 	}
 }
 
-// Kill ends it, and returns when it is gone.
+// Kill kills the process and waits for it to exit.
 func (s *Server) Kill() {
 	if s.cmd == nil {
 		return
@@ -126,7 +125,7 @@ func (s *Server) Kill() {
 	}
 }
 
-// Log is what it has logged.
+// Log returns the contents of PgBouncer's log.
 func (s *Server) Log() string {
 	text, _ := os.ReadFile(filepath.Join(s.dir, "log"))
 	return string(text)
