@@ -11,59 +11,61 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// addresses is how it stands with Options.Addresses while nothing here is a primary.
+// addresses tracks the removal of Options.Addresses while this host runs no primary.
 type addresses struct {
-	agents   time.Duration // they are left to the agent until then; 0: they are to go
-	closed   time.Duration // when the last epoch was closed
-	looked   bool          // for those that are here, since one may have come
-	removing bool          // beside the guard's goroutine
+	agentUntil time.Duration // the agent may keep them until then; 0: remove them now
+	closed     time.Duration // when the last epoch was closed
+	checked    bool          // checked since an address could last have been added
+	removing   bool          // a background goroutine is removing them
 }
 
-// handover is how long after the end of an epoch they are left to an agent that waits until the next primary has them.
-// That takes a part of a second. An agent that hangs must not keep them for longer: the next primary has them, too.
-const handover = 2 * time.Second
+// addressHandoverTimeout is how long after the epoch closes the agent may keep the addresses while it waits for the
+// next primary, which normally takes a fraction of a second. A hung agent must not keep them longer, because the next
+// primary has them too.
+const addressHandoverTimeout = 2 * time.Second
 
-// tendAddresses takes the addresses of the primary away when nothing here is one any more.
-func (g *guard) tendAddresses() {
+// reconcileAddresses removes the primary's addresses once this host no longer runs a primary.
+func (g *guard) reconcileAddresses() {
 	a := &g.addresses
-	if a.agents = 0; len(g.options.Addresses) == 0 {
+	a.agentUntil = 0
+	if len(g.options.Addresses) == 0 {
 		return
 	}
 	if g.rules.Busy() && g.rules.State().Postmaster.Primary {
-		a.looked = false
+		a.checked = false
 		return
 	}
-	if until := g.agentsUntil(); g.clock.Now() < until {
-		a.agents, a.looked = until, false
+	if until := g.agentKeepsAddressesUntil(); g.clock.Now() < until {
+		a.agentUntil, a.checked = until, false
 		return
 	}
-	if a.looked || a.removing {
+	if a.checked || a.removing {
 		return
 	}
-	a.looked, a.removing = true, true
+	a.checked, a.removing = true, true
 	all, dir, busy := g.options.Addresses, g.dir, g.rules.Busy()
-	go func() { // the kernel, and a disk, may take their time, and a start of PostgreSQL does not wait for that
+	go func() { // the kernel or the disk may be slow, and must not delay a start of PostgreSQL
 		var err error
-		// A primary that was started by hand, or that a paused Patroni has left, keeps them until an agent adopts it.
+		// A primary that was started manually, or left by a paused Patroni, keeps them until an agent adopts it.
 		if _, foreign := FindPostmaster(dir); busy || !foreign {
 			err = removeAddresses(all)
 		}
-		g.later <- func() {
+		g.completions <- func() {
 			a.removing = false
-			g.note(&g.trouble.addresses, err)
+			g.setProblem(&g.problems.addresses, err)
 		}
 	}()
 }
 
-// settled reports whether the guard may end, as far as they are concerned.
-func (a *addresses) settled() bool { return a.agents == 0 && !a.removing }
+// settled reports whether no address removal is pending, so that the guard may exit.
+func (a *addresses) settled() bool { return a.agentUntil == 0 && !a.removing }
 
-// agentsUntil is until when an agent may keep the addresses without a primary: it may start the server again, or wait
-// until the next primary has them. Clients are refused here meanwhile.
+// agentKeepsAddressesUntil returns how long the agent may keep the addresses without a primary, to restart the server
+// or to wait for the next primary. Connections are refused meanwhile.
 //
-// A replica ends that. It would let clients in who want to write, and PgBouncer's with them, while a connection to an
-// address that is nowhere is only tried again.
-func (g *guard) agentsUntil() time.Duration {
+// A running replica ends this period. It would accept clients that want to write, including PgBouncer's, whereas a
+// connection to an unassigned address is simply retried.
+func (g *guard) agentKeepsAddressesUntil() time.Duration {
 	s := g.rules.State()
 	switch {
 	case g.agent == nil, s.Postmaster.Running && !g.rules.Ending():
@@ -71,12 +73,12 @@ func (g *guard) agentsUntil() time.Duration {
 	case s.Open:
 		return s.Deadline
 	}
-	return min(s.Deadline, g.addresses.closed+handover)
+	return min(s.Deadline, g.addresses.closed+addressHandoverTimeout)
 }
 
-// removeAddresses removes addresses from whatever interface has them.
+// removeAddresses removes the addresses from all interfaces.
 func removeAddresses(all []netip.Addr) error {
-	if !mayChangeAddresses() { // said at the start, not when it is needed
+	if !mayChangeAddresses() { // report this at startup, before the capability is needed
 		return errors.New("virtual addresses stay where they are when the agent is dead: the guard lacks CAP_NET_ADMIN")
 	}
 	dump, err := syscall.NetlinkRIB(syscall.RTM_GETADDR, syscall.AF_UNSPEC)
@@ -103,7 +105,7 @@ func mayChangeAddresses() bool {
 	return err == nil && have[0].Effective&(1<<unix.CAP_NET_ADMIN) != 0
 }
 
-// addressOf is the address that a message of the kernel is about; the zero value: it is about none.
+// addressOf returns the address in a netlink message, or the zero value if it has none.
 func addressOf(m *syscall.NetlinkMessage) (ip netip.Addr) {
 	if m.Header.Type != syscall.RTM_NEWADDR {
 		return ip
@@ -120,15 +122,15 @@ func addressOf(m *syscall.NetlinkMessage) (ip netip.Addr) {
 	return ip
 }
 
-// removeAddress sends back what the kernel said of an address, as one to remove.
-func removeAddress(said []byte) error {
+// removeAddress deletes an address by sending its RTM_NEWADDR payload back as RTM_DELADDR.
+func removeAddress(payload []byte) error {
 	s, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_ROUTE)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = unix.Close(s) }()
 	_ = unix.SetsockoptTimeval(s, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Sec: 1})
-	request := append(header(unix.RTM_DELADDR, unix.NLM_F_REQUEST|unix.NLM_F_ACK, len(said)), said...)
+	request := append(header(unix.RTM_DELADDR, unix.NLM_F_REQUEST|unix.NLM_F_ACK, len(payload)), payload...)
 	if err := unix.Sendto(s, request, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); err != nil {
 		return err
 	}

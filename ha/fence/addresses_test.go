@@ -23,7 +23,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// addAddress gives the loopback interface an address, for ever.
+// addAddress adds a permanent address to the loopback interface.
 func addAddress(t *testing.T, ip netip.Addr) {
 	t.Helper()
 	family, value := byte(unix.AF_INET), ip.AsSlice()
@@ -47,7 +47,7 @@ func addAddress(t *testing.T, ip netip.Addr) {
 	require.Zero(t, binary.NativeEndian.Uint32(answer[16:]), "the kernel takes the address")
 }
 
-// present says which of the addresses this machine has.
+// present returns those of the addresses that this host has.
 func present(t *testing.T, all []netip.Addr) (have []netip.Addr) {
 	t.Helper()
 	addresses, err := net.InterfaceAddrs()
@@ -60,35 +60,36 @@ func present(t *testing.T, all []netip.Addr) (have []netip.Addr) {
 	return have
 }
 
-// moving are the addresses of the primary. The others are nobody's business.
-func moving() []netip.Addr {
+// virtualAddresses returns the addresses that follow the primary. The guard must not touch any other.
+func virtualAddresses() []netip.Addr {
 	return []netip.Addr{netip.MustParseAddr("10.77.0.1"), netip.MustParseAddr("fd77::1")}
 }
-func others() []netip.Addr {
+func unrelatedAddresses() []netip.Addr {
 	return []netip.Addr{netip.MustParseAddr("10.77.0.2"), netip.MustParseAddr("fd77::2")}
 }
 
 func addAll(t *testing.T) {
 	t.Helper()
-	for _, ip := range slices.Concat(moving(), others()) {
+	for _, ip := range slices.Concat(virtualAddresses(), unrelatedAddresses()) {
 		addAddress(t, ip)
 	}
-	require.Len(t, present(t, moving()), 2)
+	require.Len(t, present(t, virtualAddresses()), 2)
 }
 
-func stay(t *testing.T, why string) {
+func requireKept(t *testing.T, why string) {
 	t.Helper()
-	lost := func() bool { return len(present(t, moving())) < 2 }
+	lost := func() bool { return len(present(t, virtualAddresses())) < 2 }
 	require.Never(t, lost, 200*time.Millisecond, 10*time.Millisecond, why)
 }
 
-func gone(t *testing.T, within time.Duration, why string) {
+func requireRemoved(t *testing.T, within time.Duration, why string) {
 	t.Helper()
-	require.Eventually(t, func() bool { return len(present(t, moving())) == 0 }, within, 5*time.Millisecond, why)
-	require.Len(t, present(t, others()), 2)
+	require.Eventually(t, func() bool { return len(present(t, virtualAddresses())) == 0 }, within, 5*time.Millisecond, why)
+	require.Len(t, present(t, unrelatedAddresses()), 2)
 }
 
-// startPrimary starts one, as soon as standby.signal is written after the last one, and its agent adds the addresses.
+// startPrimary starts a primary once the previous one's standby.signal is written, and adds the addresses as an agent
+// would.
 func startPrimary(t *testing.T, g *fence.Guard, epoch uint64) (pid int) {
 	t.Helper()
 	req := sleeper()
@@ -103,43 +104,44 @@ func startPrimary(t *testing.T, g *fence.Guard, epoch uint64) (pid int) {
 	return pid
 }
 
-// The addresses of the primary go with it when its agent does nothing: at the deadline, and in a pause when the server
-// ends after its agent. What an earlier life left goes when an agent comes. Nobody else's address is touched.
+// If the agent does nothing, the guard removes the primary's addresses at the deadline or, in a paused cluster, when
+// the server exits after the agent. Leftovers of an earlier run are removed when an agent connects. Other addresses are
+// kept.
 func TestPrivilegedAddresses(t *testing.T) {
 	addAll(t)
-	g, dir, _ := openFor(t, "", fence.Options{Addresses: moving()}, time.Hour)
-	gone(t, time.Second, "nothing runs here")
+	g, dir, _ := openFor(t, "", fence.Options{Addresses: virtualAddresses()}, time.Hour)
+	requireRemoved(t, time.Second, "nothing runs here")
 
 	startPrimary(t, g, 1)
 	require.NoError(t, g.Extend(ctx(t), fence.Term{Epoch: 1, Deadline: dcs.Boottime().Now() + time.Second}))
 	require.True(t, state(t, g).Postmaster.Running)
-	require.Len(t, present(t, moving()), 2, "the primary runs")
+	require.Len(t, present(t, virtualAddresses()), 2, "the primary runs")
 	await(t, g, fence.EventFenced)
-	gone(t, time.Second, "the agent does nothing")
+	requireRemoved(t, time.Second, "the agent does nothing")
 
 	require.NoError(t, g.OpenEpoch(ctx(t), fence.Term{Epoch: 2, Deadline: 100 * 365 * 24 * time.Hour}))
 	startPrimary(t, g, 2)
 	require.NoError(t, g.Stop(ctx(t), fence.ModeKill))
-	stay(t, "the agent holds the lease, and may start the server again")
+	requireKept(t, "the agent holds the lease, and may start the server again")
 	pid := startPrimary(t, g, 2)
 	require.NoError(t, g.Close())
-	stay(t, "in a pause a primary needs no agent")
+	requireKept(t, "in a pause a primary needs no agent")
 	require.NoError(t, syscall.Kill(pid, syscall.SIGKILL))
-	gone(t, time.Second, "agent and server are gone")
+	requireRemoved(t, time.Second, "agent and server are gone")
 
 	next, err := fence.Open(ctx(t), fence.Config{Dir: dir})
 	require.NoError(t, err)
 	end(next)
 }
 
-// In a switchover the agent has the addresses until it hears that the next primary has them. One that hangs does not,
-// nor has a replica: its clients want to write.
+// During a switchover the agent keeps the addresses until the next primary announces them. The guard removes them if
+// the agent hangs or a replica starts.
 func TestPrivilegedAddressesInASwitchover(t *testing.T) {
-	g, _, _ := openFor(t, "", fence.Options{Addresses: moving()}, time.Hour)
+	g, _, _ := openFor(t, "", fence.Options{Addresses: virtualAddresses()}, time.Hour)
 	startPrimary(t, g, 1)
 	require.NoError(t, g.CloseEpoch(ctx(t), 1))
-	stay(t, "the next primary may not have them yet")
-	gone(t, 5*time.Second, "the agent hangs")
+	requireKept(t, "the next primary may not have them yet")
+	requireRemoved(t, 5*time.Second, "the agent hangs")
 
 	require.NoError(t, g.OpenEpoch(ctx(t), fence.Term{Epoch: 2, Deadline: dcs.Boottime().Now() + time.Hour}))
 	startPrimary(t, g, 2)
@@ -148,25 +150,25 @@ func TestPrivilegedAddressesInASwitchover(t *testing.T) {
 		_, err := g.Start(ctx(t), sleeper())
 		return err == nil
 	}, 5*time.Second, 5*time.Millisecond)
-	gone(t, time.Second, "a replica runs")
+	requireRemoved(t, time.Second, "a replica runs")
 
 	addAll(t)
 	require.NoError(t, g.Close())
-	gone(t, time.Second, "an agent that stood still has added them, and was killed")
+	requireRemoved(t, time.Second, "a stalled agent added them and was then killed")
 }
 
-// A guard that is told to end does not leave them behind.
-func TestPrivilegedAddressesAtTheEnd(t *testing.T) {
-	g, _, _ := openFor(t, "", fence.Options{Addresses: moving()}, time.Hour)
+// A guard removes the addresses before it exits.
+func TestPrivilegedAddressesOnShutdown(t *testing.T) {
+	g, _, _ := openFor(t, "", fence.Options{Addresses: virtualAddresses()}, time.Hour)
 	startPrimary(t, g, 1)
 	require.NoError(t, g.Stop(ctx(t), fence.ModeKill))
 	require.NoError(t, g.Shutdown(ctx(t)))
-	require.Len(t, present(t, moving()), 2, "the agent is still there")
+	require.Len(t, present(t, virtualAddresses()), 2, "the agent is still there")
 	require.NoError(t, g.Close())
-	gone(t, time.Second, "guard and agent are gone")
+	requireRemoved(t, time.Second, "guard and agent are gone")
 }
 
-// A primary that no guard has started keeps them until an agent adopts it, and no longer than it runs.
+// A primary that no guard started keeps the addresses while it runs, until an agent adopts it.
 func TestPrivilegedAddressesOfAForeignPrimary(t *testing.T) {
 	data := t.TempDir()
 	server := exec.Command("sleep", "600")
@@ -177,16 +179,16 @@ func TestPrivilegedAddressesOfAForeignPrimary(t *testing.T) {
 		[]byte(strconv.Itoa(server.Process.Pid)+"\n"), 0o600))
 	addAll(t)
 	g, err := fence.Open(ctx(t), fence.Config{Dir: t.TempDir(),
-		Options: fence.Options{DataDir: data, Addresses: moving()}})
+		Options: fence.Options{DataDir: data, Addresses: virtualAddresses()}})
 	require.NoError(t, err)
 	t.Cleanup(func() { end(g) })
-	stay(t, "it is not adopted yet")
+	requireKept(t, "it is not adopted yet")
 	require.NoError(t, server.Process.Kill())
 	_ = server.Wait()
-	gone(t, 10*time.Second, "it has ended")
+	requireRemoved(t, 10*time.Second, "the server has exited")
 }
 
-// A guard that may not take addresses away says so before that is needed.
+// A missing capability is reported before it is needed.
 func TestAddressesWithoutPrivileges(t *testing.T) {
 	g, _, _ := openFor(t, "", fence.Options{Addresses: []netip.Addr{netip.MustParseAddr("10.77.0.1")}}, time.Hour)
 	require.Eventually(t, func() bool {

@@ -14,22 +14,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// admission lets TCP clients reach a primary only until its deadline, by the kernel alone: packets to and from the port
-// are dropped when the element of a set has timed out, those of established connections too, so that a statement that
-// ends late cannot be acknowledged. It needs CAP_NET_ADMIN and the program nft. Connections over
-// the socket file are not covered. While the server is a replica the port is open. A nil admission does nothing.
+// admission uses nftables to cut TCP clients off from a primary at its deadline, without help from user space. When a
+// set element times out, the kernel drops all packets to and from the port, including those of established connections,
+// so a statement that finishes late cannot be acknowledged. It requires CAP_NET_ADMIN and the nft program, and does not
+// cover Unix-domain sockets. The port is open while the server is a replica. A nil admission does nothing.
 //
-// nft makes the table, once, when nothing runs. After that the guard speaks to the kernel by itself: it must not start
-// a program while a primary runs (invariant I21), and a child of its own would look like PostgreSQL's.
+// nft creates the table once, while no server runs. After that the guard uses netlink directly: it must not start a
+// program while a primary runs (invariant I21), and its child would be mistaken for one of PostgreSQL's.
 type admission struct {
-	port   uint16
-	table  string
-	socket int
-	admits bool // the port is in the set `lease`, as far as is known
-	leads  bool // the port is in the set `leading`
+	port         uint16
+	table        string
+	socket       int
+	inLeaseSet   bool // the port was added to the set `lease`; it may have timed out since
+	inLeadingSet bool // the port is in the set `leading`
 }
 
-// newAdmission makes the table anew. Nothing of an earlier primary may be left: its port is open afterwards.
+// newAdmission recreates the table, which opens the port. No process of an earlier primary may remain.
 func newAdmission(port int) (*admission, error) {
 	if port <= 0 || port > 65535 {
 		return nil, fmt.Errorf("admission needs PostgreSQL's port, not %d", port)
@@ -48,14 +48,14 @@ table inet NAME {
  chain out { type filter hook output priority -10; policy accept; tcp sport @leading tcp sport != @lease drop; }
 }
 `, "NAME", a.table)
-	// The guard's own goroutine waits for it, as for every other child, and no longer: it has other things to do.
+	// This blocks the guard's main goroutine, which is the one that waits for children, so the timeout is short.
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, nft, "-f", "-")
 	cmd.Env, cmd.Stdin = []string{}, strings.NewReader(script)
 	cmd.SysProcAttr = &syscall.SysProcAttr{AmbientCaps: []uintptr{unix.CAP_NET_ADMIN}}
-	if said, err := cmd.CombinedOutput(); err != nil {
-		return nil, fmt.Errorf("admission: %s: %w: %s", nft, err, bytes.TrimSpace(said))
+	if output, err := cmd.CombinedOutput(); err != nil {
+		return nil, fmt.Errorf("admission: %s: %w: %s", nft, err, bytes.TrimSpace(output))
 	}
 	if a.socket, err = unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC,
 		unix.NETLINK_NETFILTER); err != nil {
@@ -67,45 +67,45 @@ table inet NAME {
 
 func (a *admission) active() bool { return a != nil }
 
-// admit lets clients in for d, and no longer.
+// admit accepts clients for the duration d.
 func (a *admission) admit(d time.Duration) error {
 	if a == nil {
 		return nil
 	}
 	ms := max(d.Milliseconds(), 1)
 	batch := [][]byte{}
-	if a.admits {
+	if a.inLeaseSet {
 		batch = append(batch, a.element(unix.NFT_MSG_DELSETELEM, "lease", 0))
 	}
 	batch = append(batch, a.element(unix.NFT_MSG_NEWSETELEM, "lease", ms))
-	if !a.leads {
+	if !a.inLeadingSet {
 		batch = append(batch, a.element(unix.NFT_MSG_NEWSETELEM, "leading", 0))
 	}
 	err := a.send(batch)
-	if errors.Is(err, unix.ENOENT) && a.admits { // it has timed out
-		a.admits = false
+	if errors.Is(err, unix.ENOENT) && a.inLeaseSet { // it has timed out
+		a.inLeaseSet = false
 		return a.admit(d)
 	}
 	if err == nil {
-		a.admits, a.leads = true, true
+		a.inLeaseSet, a.inLeadingSet = true, true
 	}
 	return err
 }
 
-// open lets everybody in without a limit: nothing of a primary is left.
+// open lifts admission control. No process of a primary may remain.
 func (a *admission) open() error {
-	if a == nil || !a.leads {
+	if a == nil || !a.inLeadingSet {
 		return nil
 	}
 	err := a.send([][]byte{a.element(unix.NFT_MSG_DELSETELEM, "leading", 0)})
 	if err == nil || errors.Is(err, unix.ENOENT) {
-		a.leads = false
+		a.inLeadingSet = false
 		return nil
 	}
 	return err
 }
 
-// element is a message that adds the port to a set, or takes it out (linux/netfilter/nf_tables.h).
+// element returns a message that adds the port to a set or removes it (linux/netfilter/nf_tables.h).
 func (a *admission) element(kind uint16, set string, timeout int64) []byte {
 	key := attribute(unix.NFTA_DATA_VALUE, binary.BigEndian.AppendUint16(nil, a.port))
 	elem := nested(unix.NFTA_SET_ELEM_KEY, key)
@@ -124,7 +124,7 @@ func (a *admission) element(kind uint16, set string, timeout int64) []byte {
 	return message(unix.NFNL_SUBSYS_NFTABLES<<8|kind, flags, unix.NFPROTO_INET, 0, body)
 }
 
-// send performs messages as one transaction of the kernel, and returns the first error.
+// send submits messages as one nftables transaction and returns the first error.
 func (a *admission) send(batch [][]byte) error {
 	b := message(unix.NFNL_MSG_BATCH_BEGIN, unix.NLM_F_REQUEST, unix.AF_UNSPEC, unix.NFNL_SUBSYS_NFTABLES, nil)
 	for _, m := range batch {
@@ -149,7 +149,7 @@ func (a *admission) send(batch [][]byte) error {
 	return nil
 }
 
-// drain takes answers that nobody waits for any more.
+// drain discards the remaining responses.
 func (a *admission) drain(buf []byte) {
 	for {
 		if _, _, err := unix.Recvfrom(a.socket, buf, unix.MSG_DONTWAIT); err != nil {
@@ -169,19 +169,19 @@ func acknowledged(b []byte) error {
 	return nil
 }
 
-// message is a netlink message of nfnetlink: header, struct nfgenmsg, attributes.
+// message returns an nfnetlink message: header, struct nfgenmsg and attributes.
 func message(kind, flags uint16, family byte, resource uint16, body []byte) []byte {
 	b := append(header(kind, flags, 4+len(body)), family, 0)
 	b = binary.BigEndian.AppendUint16(b, resource)
 	return append(b, body...)
 }
 
-// header begins a message of netlink with so many bytes after it.
+// header returns a netlink header for a payload of the given length.
 func header(kind, flags uint16, length int) []byte {
 	b := binary.NativeEndian.AppendUint32(nil, uint32(unix.SizeofNlMsghdr+length))
 	b = binary.NativeEndian.AppendUint16(b, kind)
 	b = binary.NativeEndian.AppendUint16(b, flags)
-	return append(b, 0, 0, 0, 0, 0, 0, 0, 0) // sequence and port: the answers come in order
+	return append(b, 0, 0, 0, 0, 0, 0, 0, 0) // sequence number and port ID are unused: responses arrive in order
 }
 
 func attribute(kind uint16, value []byte) []byte {

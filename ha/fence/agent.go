@@ -19,17 +19,18 @@ import (
 	"time"
 )
 
-// Config is where the guard lives and how it is started.
+// Config specifies the guard's directory and how to start it.
 type Config struct {
-	// Dir is a folder of this node alone: socket, lock and log are in it. It is made with mode 0700.
+	// Dir holds the guard's socket, lock file and log. It must be private to this node, and is created with mode 0700.
 	Dir string
-	// Program starts a guard; nil re-executes this program, whose main must begin with Main().
+	// Program is the command that starts a guard. If it is empty, the current executable is started again; its main
+	// function must call Main first.
 	Program []string
 	Options Options
-	Log     *slog.Logger // nil: discard
+	Log     *slog.Logger // nil discards messages
 }
 
-// Names in Config.Dir, and the variable by which a process knows that it is to be a guard.
+// File names in Config.Dir, and the environment variable that tells a process to run as the guard.
 const (
 	socketName = "guard.sock"
 	lockName   = "guard.lock"
@@ -39,13 +40,13 @@ const (
 	guardEnv   = "PGREGENT_GUARD_DIR"
 )
 
-// serves says that this program called Main: then it serves as the guard when it is started as one.
-var serves atomic.Bool //nolint:gochecknoglobals // it is about the program
+// mainCalled records that Main was called, so this executable can serve as the guard.
+var mainCalled atomic.Bool //nolint:gochecknoglobals // process-wide state
 
-// Guard is the agent's connection to its guard. Methods may be called from any goroutine.
+// Guard is the agent's connection to its guard. It is safe for concurrent use.
 type Guard struct {
 	conn    net.Conn
-	release func() // the claim to the data directory
+	release func() // releases the claim on the data directory
 	events  chan Event
 
 	mu      sync.Mutex
@@ -54,18 +55,19 @@ type Guard struct {
 	lost    bool
 }
 
-// Open connects to the guard that lives in c.Dir, or starts one. Only one agent is served at a time: a second one gets
-// ErrInUse with the first one's process id (hazard A15). A guard that an older version left, with PostgreSQL under it,
-// and that speaks another protocol, is ErrVersion. A program that is to be its own guard and never called Main is
-// ErrNoMain.
+// Open connects to the guard in c.Dir, starting one if necessary.
+//
+// A guard serves one agent at a time; a second agent gets ErrInUse with the process ID of the first. Open returns
+// ErrVersion if a guard from another version, with an incompatible protocol, is still running PostgreSQL. It returns
+// ErrNoMain if c.Program is empty and Main was not called.
 func Open(ctx context.Context, c Config) (*Guard, error) {
-	if len(c.Program) == 0 && !serves.Load() {
-		return nil, ErrNoMain // or it would start itself, which would start itself
+	if len(c.Program) == 0 && !mainCalled.Load() {
+		return nil, ErrNoMain // otherwise the program would start itself recursively
 	}
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
-		return nil, fmt.Errorf("fence: the guard's folder: %w", err)
+		return nil, fmt.Errorf("fence: create the guard's directory: %w", err)
 	}
-	// A guard that is ending accepts a connection that it never serves: then there is another try, with a new one.
+	// An exiting guard may accept a connection and never serve it. Retry with a new guard.
 	var err error
 	for range 5 {
 		var g *Guard
@@ -91,7 +93,7 @@ func open(ctx context.Context, c Config) (_ *Guard, err error) {
 		if err := spawn(c); err != nil {
 			return nil, err
 		}
-		if conn, err = await(ctx, c.Dir); err != nil {
+		if conn, err = waitForGuard(ctx, c.Dir); err != nil {
 			return nil, fmt.Errorf("fence: the guard did not start, see %s: %w", filepath.Join(c.Dir, logName), err)
 		}
 	}
@@ -104,17 +106,17 @@ func open(ctx context.Context, c Config) (_ *Guard, err error) {
 	return g, nil
 }
 
-// dial connects through the folder's descriptor, so that a long path does not exceed what a socket address takes.
+// dial connects through a descriptor of the directory, so that a long path does not exceed the socket address limit.
 func dial(dir string) (net.Conn, error) {
 	var conn net.Conn
-	err := throughDir(dir, func(path string) (err error) {
+	err := withSocketPath(dir, func(path string) (err error) {
 		conn, err = net.DialTimeout("unix", path, time.Second)
 		return err
 	})
 	return conn, err
 }
 
-func throughDir(dir string, f func(path string) error) error {
+func withSocketPath(dir string, f func(path string) error) error {
 	d, err := os.Open(dir)
 	if err != nil {
 		return err
@@ -123,13 +125,13 @@ func throughDir(dir string, f func(path string) error) error {
 	return f(fmt.Sprintf("/proc/self/fd/%d/%s", d.Fd(), socketName))
 }
 
-// spawn starts a guard in a session of its own, so that neither the agent's end nor a signal to its group reaches it.
+// spawn starts a guard in its own session, so that it survives the agent's exit and signals to its process group.
 func spawn(c Config) error {
 	program := c.Program
 	if len(program) == 0 {
 		self, err := os.Executable()
 		if err != nil {
-			return fmt.Errorf("fence: this program cannot be re-executed as a guard: %w", err)
+			return fmt.Errorf("fence: cannot re-execute this binary as the guard: %w", err)
 		}
 		program = []string{self}
 	}
@@ -145,11 +147,11 @@ func spawn(c Config) error {
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("fence: start the guard %s: %w", program[0], err)
 	}
-	go func() { _ = cmd.Wait() }() // so that a guard that ends is no zombie while the agent lives
+	go func() { _ = cmd.Wait() }() // reap the guard if it exits before the agent
 	return nil
 }
 
-// withoutSecrets leaves out what PostgreSQL must not inherit (hazard E2).
+// withoutSecrets removes the variables that PostgreSQL must not inherit (hazard E2).
 func withoutSecrets(environ []string) []string {
 	return slices.DeleteFunc(environ, func(kv string) bool {
 		return strings.HasPrefix(kv, "PATRONI_") || strings.HasPrefix(kv, "NOTIFY_SOCKET=") ||
@@ -157,7 +159,7 @@ func withoutSecrets(environ []string) []string {
 	})
 }
 
-func await(ctx context.Context, dir string) (net.Conn, error) {
+func waitForGuard(ctx context.Context, dir string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	tick := time.NewTicker(5 * time.Millisecond)
@@ -175,7 +177,7 @@ func await(ctx context.Context, dir string) (net.Conn, error) {
 	}
 }
 
-// read hands replies to their callers and events to the channel, until the connection ends.
+// read dispatches replies and events until the connection closes.
 func (g *Guard) read() {
 	s := bufio.NewScanner(g.conn)
 	s.Buffer(make([]byte, 4096), maxMessage)
@@ -203,12 +205,12 @@ func (g *Guard) read() {
 		close(ch)
 	}
 	g.mu.Unlock()
-	g.release() // there may be another guard soon
+	g.release() // a new guard may be opened soon
 	g.push(Event{Kind: EventGuardLost})
 	close(g.events)
 }
 
-// push drops an event when nobody has taken the last 64: State tells the truth anyway.
+// push drops the event if the channel is full. State remains authoritative.
 func (g *Guard) push(e Event) {
 	select {
 	case g.events <- e:
@@ -216,10 +218,11 @@ func (g *Guard) push(e Event) {
 	}
 }
 
-// Events are pushed by the guard at once. The channel is closed after EventGuardLost.
+// Events returns the guard's notifications. Events are dropped while 64 are unread. The channel is closed after
+// EventGuardLost.
 func (g *Guard) Events() <-chan Event { return g.events }
 
-// send sends a request under the next number. The caller holds the lock.
+// send assigns the next ID to a request and sends it. g.mu must be held.
 func (g *Guard) send(r request) (id uint64, err error) {
 	g.next++
 	r.ID = g.next
@@ -264,8 +267,8 @@ func (g *Guard) call(ctx context.Context, r request) (reply, error) {
 	}
 }
 
-// AgentPID is the process that the guard of dir serves, other than this one; 0 when there is no guard or it serves
-// nobody. It is for commands that signal the agent of a node.
+// AgentPID returns the process ID of the agent connected to the guard in dir, or 0 if there is no guard or no agent. It
+// is for commands that signal a node's agent.
 func AgentPID(ctx context.Context, dir string) (int, error) {
 	conn, err := dial(dir)
 	if err != nil {
@@ -281,7 +284,7 @@ func AgentPID(ctx context.Context, dir string) (int, error) {
 	return 0, err
 }
 
-// State asks the guard how things stand.
+// State returns the guard's current state.
 func (g *Guard) State(ctx context.Context) (State, error) {
 	r, err := g.call(ctx, request{Op: opState})
 	if err != nil {
@@ -290,29 +293,30 @@ func (g *Guard) State(ctx context.Context) (State, error) {
 	return *r.State, nil
 }
 
-// Start starts a postmaster as the guard's child. As primary it is refused with ErrNoEpoch unless the epoch is the
-// open one and its deadline has not passed (lease rule R7, hazard A17); with ErrRunning while anything of an earlier
-// one is left, whoever started that.
+// Start starts a postmaster as a child of the guard. It returns ErrRunning while any process of an earlier server
+// remains, regardless of who started it. For a primary it returns ErrNoEpoch unless req.Epoch is open and its deadline
+// has not passed.
 func (g *Guard) Start(ctx context.Context, req StartRequest) (pid int, err error) {
 	r, err := g.call(ctx, request{Op: opStart, Start: &req})
 	return r.PID, err
 }
 
-// Stop stops the postmaster and returns when nothing of it is left (proof "empty"). When ctx ends first, the signal
-// has been sent all the same.
+// Stop stops the postmaster and waits until all its processes have exited. If ctx is done first, the signal has still
+// been sent.
 func (g *Guard) Stop(ctx context.Context, mode Mode) error {
 	_, err := g.call(ctx, request{Op: opStop, Mode: mode})
 	return err
 }
 
-// OpenEpoch opens an epoch, higher than any before, with its first deadline. ErrRunning: a primary of another epoch
-// still runs. ErrWatchdog: a watchdog is required and cannot be used; the epoch is not open then.
+// OpenEpoch opens an epoch, which must be higher than all earlier ones, and sets its first deadline. It returns
+// ErrRunning if a primary of another epoch is still running, and ErrWatchdog if a required watchdog is unusable. The
+// epoch is not opened in either case.
 func (g *Guard) OpenEpoch(ctx context.Context, t Term) error {
 	_, err := g.call(ctx, request{Op: opOpen, Term: &t})
 	return err
 }
 
-// Extend sets the deadline of the open epoch, later or earlier (R10). A closed epoch is ErrNoEpoch.
+// Extend moves the deadline of the open epoch, later or earlier. It returns ErrNoEpoch if the epoch is closed.
 func (g *Guard) Extend(ctx context.Context, t Term) error {
 	_, err := g.call(ctx, request{Op: opExtend, Term: &t})
 	return err
@@ -324,40 +328,39 @@ func (g *Guard) Adopt(ctx context.Context, pid int) error {
 	return err
 }
 
-// Retire ends the primary of the epoch by a fast shutdown, closes the epoch for ever as soon as there is a proof that
-// nothing of it acknowledges a write any more, and returns the proof (R8). With ProofShutdown the postmaster may still
-// run, for its archiver and its walsenders: Stop waits for its end. When ctx ends first, the signal has been sent and
-// the epoch is still open.
+// Retire performs a fast shutdown of the epoch's primary. It closes the epoch permanently as soon as there is proof
+// that the server can no longer acknowledge a write, and returns that proof. With ProofShutdown, the postmaster may
+// still be waiting for its archiver and walsenders; Stop waits for it to exit. If ctx is done first, the signal has
+// been sent and the epoch may still be open.
 func (g *Guard) Retire(ctx context.Context, epoch uint64) (Proof, error) {
 	r, err := g.call(ctx, request{Op: opRetire, Epoch: epoch})
 	return r.Proof, err
 }
 
-// CloseEpoch closes the epoch for ever (R8). A primary that still runs under it is killed first; it returns when
-// nothing is left.
+// CloseEpoch closes the epoch permanently. If its primary is still running, CloseEpoch kills it and waits until all its
+// processes have exited.
 func (g *Guard) CloseEpoch(ctx context.Context, epoch uint64) error {
 	_, err := g.call(ctx, request{Op: opClose, Epoch: epoch})
 	return err
 }
 
-// AllowPromote marks the running replica as primary under the open epoch, before it is promoted, so that the deadline
-// covers it.
+// AllowPromote marks the running replica as a primary of the open epoch, so that the deadline applies to it. Call it
+// before the promotion.
 func (g *Guard) AllowPromote(ctx context.Context, epoch uint64) error {
 	_, err := g.call(ctx, request{Op: opPromote, Epoch: epoch})
 	return err
 }
 
-// Shutdown ends the guard when nothing runs under it.
+// Shutdown tells the guard to exit. It returns ErrRunning if a server is running.
 func (g *Guard) Shutdown(ctx context.Context) error {
 	_, err := g.call(ctx, request{Op: opShutdown})
 	return err
 }
 
-// Close leaves the guard, which goes on guarding. It does not miss an agent that has closed its connection: see
-// Options.AwaitAgent.
+// Close disconnects from the guard, which keeps running. A clean disconnect does not trigger Options.AwaitAgent.
 func (g *Guard) Close() error {
 	g.mu.Lock()
-	_, _ = g.send(request{Op: opLeave}) // one that is gone need not know
+	_, _ = g.send(request{Op: opLeave}) // fails only if the guard is gone
 	g.mu.Unlock()
 	g.release()
 	return g.conn.Close()

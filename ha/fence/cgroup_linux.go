@@ -11,20 +11,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// cgroup is a control group of PostgreSQL's own, below the guard's: one write to cgroup.kill ends every process in it,
-// also one that is being forked at that moment (kernel commit 661ee6281820). It needs cgroup v2, Linux 5.14,
-// and a group that was delegated to the guard's user (systemd: Delegate=yes). A nil cgroup does nothing.
+// cgroup is a control group for PostgreSQL, nested in the guard's. One write to cgroup.kill kills all its processes,
+// including one that is being forked (kernel commit 661ee6281820). It requires cgroup v2, Linux 5.14, and a cgroup
+// delegated to the guard's user (systemd: Delegate=yes). A nil cgroup does nothing.
 //
-// One that was killed is not used again: Linux from 6.12 on, 6.18 seen, kills at once what is later put into it with
-// CLONE_INTO_CGROUP, because it compares its count of kills with that of the parent's group.
+// A killed cgroup is not reused. Since 6.12 (observed on 6.18), Linux immediately kills a process that later enters it
+// with CLONE_INTO_CGROUP, because it compares the cgroup's kill counter with that of the parent's cgroup.
 type cgroup struct {
-	path  string
-	spent bool     // it was killed
-	dir   *os.File // CLONE_INTO_CGROUP takes it
-	end   *os.File // cgroup.kill
+	path     string
+	killed   bool
+	dir      *os.File // for CLONE_INTO_CGROUP
+	killFile *os.File // cgroup.kill
 }
 
-// newCgroup makes one, and removes those that earlier guards of the same folder left. unique tells it from all of them.
+// newCgroup creates a cgroup and removes those left by earlier guards of the same directory. unique must differ from
+// all their names.
 func newCgroup(guardDir, unique string) (*cgroup, error) {
 	own, err := ownCgroup()
 	if err != nil {
@@ -35,18 +36,18 @@ func newCgroup(guardDir, unique string) (*cgroup, error) {
 	prefix := filepath.Join(own, fmt.Sprintf("pgregent-%x-", h.Sum64()))
 	earlier, _ := filepath.Glob(prefix + "*")
 	for _, e := range earlier {
-		_ = os.Remove(e) // one that is not empty stays
+		_ = os.Remove(e) // fails if it is not empty
 	}
 	c := &cgroup{path: prefix + unique}
 	if err := os.Mkdir(c.path, 0o755); err != nil {
 		return nil, fmt.Errorf("no cgroup of PostgreSQL's own: %s cannot be divided: %w", own, errors.Unwrap(err))
 	}
 	if err := unix.Access(filepath.Join(own, "cgroup.procs"), unix.W_OK); err != nil {
-		c.remove() // the kernel lets nothing move in that may not leave here
+		c.remove() // moving a process requires write access to its current cgroup
 		return nil, fmt.Errorf("no cgroup of PostgreSQL's own: %s is not delegated: %w", own, err)
 	}
 	if c.dir, err = os.Open(c.path); err == nil {
-		c.end, err = os.OpenFile(filepath.Join(c.path, "cgroup.kill"), os.O_WRONLY, 0)
+		c.killFile, err = os.OpenFile(filepath.Join(c.path, "cgroup.kill"), os.O_WRONLY, 0)
 	}
 	if err != nil {
 		c.remove()
@@ -55,7 +56,7 @@ func newCgroup(guardDir, unique string) (*cgroup, error) {
 	return c, nil
 }
 
-// ownCgroup is the folder of the guard's group in the cgroup v2 hierarchy.
+// ownCgroup returns the directory of the guard's cgroup in the v2 hierarchy.
 func ownCgroup() (string, error) {
 	b, err := os.ReadFile("/proc/self/cgroup")
 	if err != nil {
@@ -84,15 +85,15 @@ func ownCgroup() (string, error) {
 	return "", fmt.Errorf("no cgroup of PostgreSQL's own: cgroup v2 is not mounted")
 }
 
-// kill sends SIGKILL to everything in it. It does not wait.
+// kill sends SIGKILL to all processes in the cgroup without waiting for them.
 func (c *cgroup) kill() {
 	if c != nil {
-		_, _ = c.end.WriteAt([]byte("1"), 0)
-		c.spent = true
+		_, _ = c.killFile.WriteAt([]byte("1"), 0)
+		c.killed = true
 	}
 }
 
-// descriptor is what a new process is put into.
+// descriptor returns the file descriptor for CLONE_INTO_CGROUP.
 func (c *cgroup) descriptor() (fd int, ok bool) {
 	if c == nil {
 		return 0, false
@@ -100,7 +101,7 @@ func (c *cgroup) descriptor() (fd int, ok bool) {
 	return int(c.dir.Fd()), true
 }
 
-// populated reports whether a process is left in it.
+// populated reports whether the cgroup contains a process.
 func (c *cgroup) populated() bool {
 	if c == nil {
 		return false
@@ -109,7 +110,7 @@ func (c *cgroup) populated() bool {
 	return err == nil && strings.Contains(string(b), "populated 1")
 }
 
-// remove gives it back. One that is not empty stays, for the next guard to find.
+// remove deletes the cgroup. One that is not empty remains for the next guard to clean up.
 func (c *cgroup) remove() {
 	if c == nil {
 		return
@@ -117,8 +118,8 @@ func (c *cgroup) remove() {
 	if c.dir != nil {
 		_ = c.dir.Close()
 	}
-	if c.end != nil {
-		_ = c.end.Close()
+	if c.killFile != nil {
+		_ = c.killFile.Close()
 	}
 	_ = os.Remove(c.path)
 }

@@ -13,37 +13,36 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// claimLimit is how long the last agent of a data directory may take to be gone.
-const claimLimit = time.Second
+// claimTimeout is how long to wait for the previous agent of a data directory to exit.
+const claimTimeout = time.Second
 
-// placeLimit is how long the file system may take to say what a folder is.
-const placeLimit = 200 * time.Millisecond
+// statTimeout limits the stat call that identifies the data directory.
+const statTimeout = 200 * time.Millisecond
 
-// claim makes this agent the only one of a data directory, until it is released: two with a guard each, in folders of
-// their own, would end each other's server again and again. It is a name that the kernel forgets with the process,
-// whatever becomes of folders and of PostgreSQL. Agents in containers with a network of their own do not see each
-// other's.
+// claim makes this agent the only one for a data directory until release is called. Two agents with separate guards
+// would keep killing each other's server. The claim is an abstract socket name, which the kernel frees when the process
+// exits, regardless of files and of PostgreSQL. Agents in different network namespaces do not see each other's claims.
 func claim(ctx context.Context, dataDir string) (release func(), err error) {
-	nothing := func() {}
-	place := placeOf(ctx, dataDir)
-	if place == "" {
-		return nothing, nil
+	noop := func() {}
+	id := dataDirID(ctx, dataDir)
+	if id == "" {
+		return noop, nil
 	}
-	digest := sha256.Sum256([]byte(place))
+	digest := sha256.Sum256([]byte(id))
 	name := &net.UnixAddr{Name: fmt.Sprintf("@pgregent/%x", digest[:16]), Net: "unix"}
 	for began := time.Now(); ; {
 		l, err := net.ListenUnix("unix", name)
 		if err == nil {
-			go greet(l)
-			// Whoever calls it second waits until the name is free, too: then it may be claimed again at once.
+			go acceptAndClose(l)
+			// A concurrent second call also waits until the name is free, so it can be claimed again immediately.
 			return sync.OnceFunc(func() { _ = l.Close() }), nil
 		}
-		holder, late := holderOf(name), time.Since(began) > claimLimit
-		late = late || holder == os.Getpid() // which releases it before it comes back
+		holder, timedOut := holderOf(name), time.Since(began) > claimTimeout
+		timedOut = timedOut || holder == os.Getpid() // this process releases its claim before it claims again
 		switch {
-		case holder < 0, holder == 0 && late: // another user's, or there are no such names: nobody is kept from running
-			return nothing, nil
-		case late:
+		case holder < 0, holder == 0 && timedOut: // held by another user, or abstract sockets are unavailable: do not block startup
+			return noop, nil
+		case timedOut:
 			return nil, fmt.Errorf("fence: %w: the data directory %s is that of another node, which the process %d runs; give each a directory of its own, or stop that one first",
 				ErrInUse, dataDir, holder)
 		}
@@ -55,10 +54,10 @@ func claim(ctx context.Context, dataDir string) (release func(), err error) {
 	}
 }
 
-// placeOf names a data directory by the folder that it is in, as the file system knows that: a path may mean another
-// one in another container, and the directory itself is replaced by a copy. Empty: that is not known, or storage hangs,
-// which an agent that has lost its guard must not wait for.
-func placeOf(ctx context.Context, dataDir string) string {
+// dataDirID identifies a data directory by its name and the device and inode of its parent. A path may refer to another
+// directory in another container, and reinitialization replaces the directory itself. It returns "" if stat fails or
+// hangs: an agent that has lost its guard must not wait for storage.
+func dataDirID(ctx context.Context, dataDir string) string {
 	if dataDir == "" {
 		return ""
 	}
@@ -72,16 +71,16 @@ func placeOf(ctx context.Context, dataDir string) string {
 		found <- fmt.Sprintf("%d/%d/%s", s.Dev, s.Ino, filepath.Base(dataDir))
 	}()
 	select {
-	case place := <-found:
-		return place
-	case <-time.After(placeLimit):
+	case id := <-found:
+		return id
+	case <-time.After(statTimeout):
 	case <-ctx.Done():
 	}
 	return ""
 }
 
-// greet lets others see whose the name is.
-func greet(l net.Listener) {
+// acceptAndClose accepts connections so that other agents can read this process's credentials.
+func acceptAndClose(l net.Listener) {
 	for {
 		conn, err := l.Accept()
 		if err != nil {
@@ -91,7 +90,7 @@ func greet(l net.Listener) {
 	}
 }
 
-// holderOf is the process that has the name; 0 when there is none any more, and -1 when it is another user's.
+// holderOf returns the ID of the process that holds the name, 0 if there is none, or -1 if it belongs to another user.
 func holderOf(name *net.UnixAddr) int {
 	conn, err := net.DialUnix("unix", nil, name)
 	if err != nil {

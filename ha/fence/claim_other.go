@@ -4,8 +4,8 @@ package fence
 
 import "context"
 
-// Prioritize does nothing but on Linux.
+// Prioritize does nothing on this system.
 func Prioritize() {}
 
-// claim does nothing: there is no guard here either.
+// claim does nothing, because this system has no guard.
 func claim(context.Context, string) (release func(), err error) { return func() {}, nil }

@@ -12,8 +12,8 @@ import (
 	"github.com/pgregent/pgregent/ha/fence"
 )
 
-// Two nodes with one data directory would end each other's server, each by a guard of its own. The second one is
-// refused before it has a guard, until the first one is gone, or its guard.
+// Two nodes with one data directory would kill each other's server. The second is rejected before it starts a guard,
+// until the first agent or its guard is gone.
 func TestDataDirectoryOfAnotherNode(t *testing.T) {
 	data := filepath.Join(t.TempDir(), "data")
 	at := func() fence.Config { return fence.Config{Dir: t.TempDir(), Options: fence.Options{DataDir: data}} }
@@ -40,7 +40,7 @@ func TestDataDirectoryOfAnotherNode(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, first.Close())
 	_, err = fence.Open(ctx(t), at())
-	require.ErrorIs(t, err, fence.ErrInUse, "the end of the first connection does not give away the second one's claim")
+	require.ErrorIs(t, err, fence.ErrInUse, "closing the first connection does not release the second one's claim")
 	require.NoError(t, g.Shutdown(ctx(t)))
 	require.NoError(t, g.Close())
 }

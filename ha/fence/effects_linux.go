@@ -9,8 +9,8 @@ import (
 	"github.com/pgregent/pgregent/ha/fence/rules"
 )
 
-// do carries out what the rules want, in this order.
-func (g *guard) do(effects []rules.Effect) {
+// apply performs the effects in order.
+func (g *guard) apply(effects []rules.Effect) {
 	for _, e := range effects {
 		switch e := e.(type) {
 		case rules.Signal:
@@ -29,18 +29,18 @@ func (g *guard) do(effects []rules.Effect) {
 			}
 		case rules.Admit:
 			if g.admission != nil {
-				g.note(&g.trouble.admission, g.admission.admit(e.Until-g.clock.Now()))
+				g.setProblem(&g.problems.admission, g.admission.admit(e.Until-g.clock.Now()))
 			}
 		case rules.AdmitAll:
-			g.note(&g.trouble.admission, g.admission.open())
+			g.setProblem(&g.problems.admission, g.admission.open())
 		case rules.Mark:
 			g.beginMark()
 		case rules.Prove:
 			g.beginProof()
 		case rules.Gone:
-			g.vacated()
+			g.onServerGone()
 		case rules.Closed:
-			g.dog.disarm()
+			g.watchdog.disarm()
 			g.addresses.closed = g.clock.Now()
 		case rules.Answer:
 			w := e.To.(waiter)
@@ -53,13 +53,13 @@ func (g *guard) do(effects []rules.Effect) {
 	}
 }
 
-// carry carries out what was not refused.
-func (g *guard) carry(effects []rules.Effect, err error) error {
-	g.do(effects)
+// applyOrFail applies the effects of a call to the rules and passes its error through.
+func (g *guard) applyOrFail(effects []rules.Effect, err error) error {
+	g.apply(effects)
 	return err
 }
 
-// arm sets the timers for the next step, ours and the kernel's.
+// arm sets the guard's timer and the kernel timer for the next step.
 func (g *guard) arm() {
 	if g.timer != nil {
 		g.timer.Stop()
@@ -68,24 +68,24 @@ func (g *guard) arm() {
 	now := g.clock.Now()
 	at, ok := g.rules.Next(now)
 	ok = ok && (!unguarded || g.rules.Ending())
-	if until := g.addresses.agents; until > 0 && (!ok || until < at) {
+	if until := g.addresses.agentUntil; until > 0 && (!ok || until < at) {
 		at, ok = until, true
 	}
 	if ok {
 		g.timer = g.clock.Timer(max(at-now, 0))
 	}
-	g.do(g.rules.Arm(now))
+	g.apply(g.rules.Arm(now))
 }
 
-// step does what is due.
+// step performs the step that is due.
 func (g *guard) step() {
 	now := g.clock.Now()
-	g.do(g.rules.Step(now, g.look(now)))
+	g.apply(g.rules.Step(now, g.observeSessions(now)))
 }
 
-// look finds out what the rules want to know of the processes for what is due at this moment: whether all are stopped
-// that should be, and how many there are.
-func (g *guard) look(now time.Duration) int {
+// observeSessions tells the rules whether freezing is complete, and returns the number of the postmaster's children if
+// the step that is due needs it.
+func (g *guard) observeSessions(now time.Duration) int {
 	if g.frozen.complete() {
 		g.rules.Frozen()
 	}
@@ -105,58 +105,57 @@ func (g *guard) signal(sig syscall.Signal) {
 	}
 }
 
-// kill is one round of SIGKILL; anew says that it is the first.
-func (g *guard) kill(anew bool) {
-	silent := g.frozen.end()
+// kill sends one round of SIGKILL.
+func (g *guard) kill(first bool) {
+	stopped := g.frozen.end()
 	g.frozen = nil
-	if anew {
-		g.known = map[int]bool{}
+	if first {
+		g.signaled = map[int]bool{}
 	}
-	before := g.others()
-	g.do(g.rules.Killing(len(before)))
+	before := g.serverProcesses()
+	g.apply(g.rules.Killing(len(before)))
 	g.signal(syscall.SIGKILL)
 	if unguarded {
 		return
 	}
 	g.cgroup.kill()
-	news := 0
-	for _, pid := range append(before, g.others()...) {
-		if silent[pid] {
+	newlySignaled := 0
+	for _, pid := range append(before, g.serverProcesses()...) {
+		if stopped[pid] {
 			continue
 		}
-		if !g.known[pid] {
-			g.known[pid] = true
-			news++
+		if !g.signaled[pid] {
+			g.signaled[pid] = true
+			newlySignaled++
 		}
 		_ = syscall.Kill(pid, syscall.SIGKILL)
 	}
-	if news == 0 || len(silent) > 0 {
-		g.do(g.rules.Killed())
+	if newlySignaled == 0 || len(stopped) > 0 {
+		g.apply(g.rules.Killed())
 	}
-	for pid := range silent {
+	for pid := range stopped {
 		_ = syscall.Kill(pid, syscall.SIGKILL)
 	}
 }
 
-// others are the processes that came from the postmaster, itself included when it is a child: its children, and what
-// became this guard's since their parents died, as everything does in the end. The kernel has them listed. A look
-// through all processes of the machine takes a hundred times as long, which is seconds while hundreds that are about to
-// end want the processor, too.
-func (g *guard) others() []int {
+// serverProcesses returns the postmaster's children and the guard's, which include the postmaster and reparented
+// orphans. It uses the kernel's lists of children where possible: scanning all processes takes a hundred times as long,
+// which means seconds while hundreds of exiting backends compete for the CPU.
+func (g *guard) serverProcesses() []int {
 	self := os.Getpid()
 	switch p := g.rules.State().Postmaster; {
 	case g.foreign != nil:
-		return append(g.below(self, g.foreign.pid), leftovers(g.dir, g.foreign.program)...)
+		return append(g.descendantsExceptReleaser(self, g.foreign.pid), leftovers(g.dir, g.foreign.program)...)
 	case !listsChildren():
-		return g.below(self)
+		return g.descendantsExceptReleaser(self)
 	case p.Running:
-		// in this order: while the postmaster ends, its children become this guard's
+		// The order matters: when the postmaster exits, its children are reparented to the guard.
 		return append(children(p.PID), children(self)...)
 	}
 	return children(self)
 }
 
-// reap waits for whatever ended, the postmaster and its adopted orphans, and tells the rules what is left.
+// reap collects the exited postmaster and orphans, and tells the rules how many processes remain.
 func (g *guard) reap() {
 	none := g.wait()
 	running, occupied, orphans := g.rules.State().Postmaster.Running, g.rules.Occupied(), 0
@@ -164,16 +163,15 @@ func (g *guard) reap() {
 		none = len(leftovers(g.dir, g.foreign.program)) == 0
 	}
 	if !running && !unguarded && (!none || occupied && g.cgroup.populated()) {
-		orphans = max(len(g.others()), 1)
+		orphans = max(len(g.serverProcesses()), 1)
 	}
-	g.do(g.rules.Left(g.clock.Now(), orphans))
+	g.apply(g.rules.Left(g.clock.Now(), orphans))
 	if occupied && !g.rules.Occupied() {
-		g.describe()
+		g.updateGuarantee()
 	}
 }
 
-// wait collects the children of this thread that ended: the postmaster, and what became the guard's. It says whether
-// there is none left of any kind.
+// wait reaps the exited children of this thread, and reports whether no children remain.
 func (g *guard) wait() (none bool) {
 	for {
 		var status syscall.WaitStatus
@@ -195,22 +193,22 @@ func (g *guard) exited(pid int, status syscall.WaitStatus) {
 	if status.Signaled() {
 		e.Signal = int(status.Signal())
 	}
-	g.do(g.rules.Exited(e))
+	g.apply(g.rules.Exited(e))
 }
 
-// vacated gives back what belonged to a server of which nothing is left.
-func (g *guard) vacated() {
-	g.forget()
-	g.idle = g.clock.Now()
-	if g.over != nil {
-		g.over()
+// onServerGone releases the resources of a server whose processes have all exited.
+func (g *guard) onServerGone() {
+	g.closeForeign()
+	g.idleSince = g.clock.Now()
+	if g.cancelServerCtx != nil {
+		g.cancelServerCtx()
 	}
 }
 
-// note remembers why a rung does not work.
-func (g *guard) note(trouble *string, err error) {
-	if *trouble != reason(err) {
-		*trouble = reason(err)
-		g.describe()
+// setProblem records why a fencing mechanism does not work, or clears the problem if err is nil.
+func (g *guard) setProblem(problems *string, err error) {
+	if *problems != errorText(err) {
+		*problems = errorText(err)
+		g.updateGuarantee()
 	}
 }

@@ -1,25 +1,26 @@
-// Package fence keeps the promise that PostgreSQL runs as a primary only while its lease is good: the guard, a tiny
+// Package fence ensures that PostgreSQL runs as a primary only while its lease is valid. It provides the guard, a small
 // process that is the parent of the postmaster, outlives the agent, and holds the epoch and its deadline.
 //
-// What it does by itself, whatever becomes of the agent (docs/safety.md has the argument):
+// The guard does the following on its own, whatever happens to the agent (see docs/safety.md):
 //
-//   - The ladder: a fast shutdown at deadline minus head start, an immediate one at the deadline, SIGKILL to everything
-//     200 ms later, until wait says that nothing is left (hazards A1, A2, A4, A5, A18). Sessions that are too many to
-//     end in order by then are stopped where they are, and killed half a head start later.
-//   - The kernel's timer: a guard that is frozen, or starved, is killed by the kernel 300 ms after the deadline; its
-//     death sends SIGQUIT to the postmaster, which ends its sessions with it (hazard A2).
-//   - The rules of the epoch: a primary starts or is promoted only under the open epoch before its deadline, epochs only
-//     grow, a closed one never opens again (lease rules R7, R8, R10, R11; hazard A17).
-//   - At rest a data directory holds standby.signal, so that a server started by hand comes up read-only (hazard A17).
-//   - A wall clock that jumps forward shortens the deadline: the machine may have been paused (hazard A3).
-//   - An agent that was killed and does not come back: the epoch is ended in order, and a program started that gives the
-//     lease back (Options.AwaitAgent).
+//   - It stops the primary in stages: a fast shutdown one head start before the deadline, an immediate shutdown at the
+//     deadline, and 200 ms later SIGKILL until no process remains. If there are too many sessions to exit in time, they
+//     are sent SIGSTOP instead and killed half a head start later.
+//   - It sets a kernel timer that kills a frozen or starved guard 300 ms after the deadline. The guard's death sends
+//     SIGQUIT to the postmaster, which terminates its sessions.
+//   - It starts or promotes a primary only in the open epoch and before its deadline. Epochs only increase, and a
+//     closed epoch never reopens.
+//   - It keeps standby.signal in the data directory, so that a manually started server is read-only.
+//   - It shortens the deadline when the wall clock jumps forward, because the machine may have been paused.
+//   - If the agent is killed and does not return, it shuts the primary down gracefully, closes the epoch and starts a
+//     program that releases the lease (Options.AwaitAgent).
 //
-// Optional rungs, used when the machine allows them: a cgroup of PostgreSQL's own, killed as a whole; admission by
-// nftables; a PID namespace; a watchdog device. State names the rungs that are active and what they guarantee.
+// Optional fencing mechanisms are used where the host supports them: a dedicated cgroup that is killed as a whole,
+// admission control with nftables, a PID namespace and a watchdog device. State lists the active mechanisms and the
+// guarantee that they give.
 //
-// It contacts no store, runs no SQL, and decides nothing: it only refuses and ends. When it does so is in package
-// rules, a state machine that this package runs; here is what it takes to carry that out.
+// The guard does not contact the DCS, run SQL or make HA decisions; it only rejects requests and stops the server.
+// Package rules is its state machine, and this package performs the effects.
 package fence
 
 import (
@@ -31,21 +32,21 @@ import (
 	"github.com/pgregent/pgregent/ha/fence/rules"
 )
 
-// The words of the rules; package rules explains each.
+// Aliases of the types in package rules.
 type (
 	// Mode is how a postmaster is stopped.
 	Mode = rules.Mode
-	// Term is an epoch and how long it may last.
+	// Term is an epoch with its deadline.
 	Term = rules.Term
-	// Postmaster is the guard's child.
+	// Postmaster describes the guarded postmaster.
 	Postmaster = rules.Postmaster
-	// Exit is how a postmaster ended.
+	// Exit is the exit status of a postmaster.
 	Exit = rules.Exit
-	// Proof is why nothing of an epoch can acknowledge a write any more (lease rule R8).
+	// Proof is the evidence that no write of an epoch can be acknowledged any more.
 	Proof = rules.Proof
-	// Event is pushed by the guard at once.
+	// Event is an asynchronous notification from the guard.
 	Event = rules.Event
-	// EventKind says what the guard noticed.
+	// EventKind is the type of an Event.
 	EventKind = rules.EventKind
 )
 
@@ -66,7 +67,7 @@ const (
 	EventGuardLost = rules.EventGuardLost
 )
 
-// signalOf is what a postmaster is told.
+// signalOf returns the signal for a stop mode.
 func signalOf(m Mode) (syscall.Signal, bool) {
 	switch m {
 	case ModeFast:
@@ -79,37 +80,38 @@ func signalOf(m Mode) (syscall.Signal, bool) {
 	return 0, false
 }
 
-// idleExit is after how long a guard with nothing to guard and nobody to serve ends.
+// idleExit is how long a guard without a server and without an agent waits before it exits.
 const idleExit = 30 * time.Second
 
-// Options are what the agent asks of the guard, once for each connection.
+// Options configure the guard. The agent sends them each time it connects.
 type Options struct {
-	// DataDir is the data directory that the guard is for. What an earlier guard left behind in it is ended at once.
+	// DataDir is the guarded data directory. Processes that an earlier guard left in it are killed immediately.
 	DataDir string `json:"data_dir,omitempty"`
-	// Program is the base name of the server's program; empty: postgres.
+	// Program is the base name of the server executable. The default is postgres.
 	Program string `json:"program,omitempty"`
-	// Cgroup puts PostgreSQL into a cgroup of its own where that is possible.
+	// Cgroup runs PostgreSQL in a dedicated cgroup where possible.
 	Cgroup bool `json:"cgroup,omitempty"`
-	// AdmissionPort is the TCP port that nftables closes at the deadline; 0: none.
+	// AdmissionPort is the TCP port that nftables blocks at the deadline. Zero disables admission control.
 	AdmissionPort int `json:"admission_port,omitempty"`
-	// PIDNamespace starts PostgreSQL as the first process of a PID namespace, so that the kernel ends all of it with
-	// the guard. It needs CAP_SYS_ADMIN, and pg_ctl and backend process ids no longer mean anything outside.
+	// PIDNamespace starts the postmaster as the init process of a PID namespace, so that the kernel kills all its
+	// processes when the guard dies. It requires CAP_SYS_ADMIN. The process IDs that PostgreSQL reports, including the
+	// one that pg_ctl reads, are then meaningless outside the namespace.
 	PIDNamespace bool `json:"pid_namespace,omitempty"`
-	// Addresses are IP addresses that follow the primary. The guard removes them from this machine when nothing here is
-	// a primary any more, and an agent that is gone cannot. It needs CAP_NET_ADMIN.
+	// Addresses are IP addresses that follow the primary. The guard removes them when this host no longer runs a
+	// primary, even if the agent is dead. This requires CAP_NET_ADMIN.
 	Addresses []netip.Addr `json:"addresses,omitempty"`
 	Watchdog  Watchdog     `json:"watchdog,omitzero"`
-	// AwaitAgent is how long the guard of a primary waits for another agent when the last one was killed. Then it stops
-	// PostgreSQL in order, closes the epoch, and starts Release, so that another member leads at once. 0, or nothing to
-	// start: the primary runs to its deadline, and the others wait for the lease to run out. An agent that closes its
-	// connection is not missed, nor is one in a pause.
+	// AwaitAgent is how long the guard of a primary waits for a new agent after the agent was killed. It then performs
+	// a fast shutdown, closes the epoch and starts Release, so that another member can take over immediately. If
+	// AwaitAgent is zero or Release is empty, the primary runs until its deadline and the other members wait for the
+	// lease to expire. It does not apply after Guard.Close or while the cluster is paused.
 	AwaitAgent time.Duration `json:"await_agent,omitempty"`
-	// Release gives the lease of an epoch back that the guard has closed without an agent: a program that asks
-	// EndedEpoch for it. It has 20 seconds.
+	// Release is the program that releases the lease of an epoch that the guard closed without an agent. It gets the
+	// epoch from EndedEpoch, and is killed after 20 seconds.
 	Release Program `json:"release,omitzero"`
 }
 
-// awaitAgent is AwaitAgent where it can do anything.
+// awaitAgent returns AwaitAgent, or 0 if there is no Release program.
 func (o *Options) awaitAgent() time.Duration {
 	if len(o.Release.Args) == 0 {
 		return 0
@@ -117,67 +119,68 @@ func (o *Options) awaitAgent() time.Duration {
 	return o.AwaitAgent
 }
 
-// Watchdog is a device that resets the machine when it is not fed (reference section 5.22).
+// Watchdog configures a device that resets the machine unless it receives keepalives, like Patroni's watchdog section.
 type Watchdog struct {
-	Mode   string `json:"mode,omitempty"`   // "off" or empty, "automatic" (used when it can be), "required"
-	Device string `json:"device,omitempty"` // empty: /dev/watchdog
-	// Margin is taken off the ttl to make the time-out; negative: half of the ttl.
+	Mode   string `json:"mode,omitempty"`   // "off" or empty, "automatic" (use it if available), or "required"
+	Device string `json:"device,omitempty"` // default: /dev/watchdog
+	// Margin is subtracted from the lease TTL to get the watchdog timeout. A negative value selects half the TTL.
 	Margin time.Duration `json:"margin,omitempty"`
 	// Testing treats the device as a FIFO that a test reads.
 	Testing bool `json:"testing,omitempty"`
 }
 
-// State is what the guard says of itself.
+// State is the status that the guard reports.
 type State struct {
-	Version int    `json:"version"` // of the protocol
+	Version int    `json:"version"` // protocol version
 	PID     int    `json:"pid"`
-	Nonce   string `json:"nonce"` // made at the guard's start, never used by another guard
-	// Earlier are the nonces of the last guards of this folder, which are gone, and what they started with them.
+	Nonce   string `json:"nonce"` // generated at startup; unique to this guard
+	// Earlier holds the nonces of previous guards in this directory. They and the servers they started are gone.
 	Earlier    []string      `json:"earlier,omitempty"`
 	BootID     string        `json:"boot_id"`
-	Epoch      uint64        `json:"epoch"` // the last one opened; 0: none yet
+	Epoch      uint64        `json:"epoch"` // the last epoch opened; 0 before the first
 	Open       bool          `json:"open"`
 	Deadline   time.Duration `json:"deadline"`
 	Postmaster Postmaster    `json:"postmaster"`
-	Orphans    int           `json:"orphans"` // processes left of a postmaster that is gone (hazard A4)
+	Orphans    int           `json:"orphans"` // processes that outlived the postmaster
 	LastExit   Exit          `json:"last_exit"`
-	// Rungs are the means that are active; see Rung.
+	// Rungs lists the active fencing mechanisms.
 	Rungs []Rung `json:"rungs,omitempty"`
-	// Bounded reports whether a primary ends by the deadline whatever happens to the agent.
+	// Bounded reports whether a primary stops by the deadline whatever happens to the agent.
 	Bounded bool `json:"bounded"`
-	// Guarantee says in words what the rungs give.
+	// Guarantee describes what the active mechanisms guarantee.
 	Guarantee string `json:"guarantee,omitempty"`
-	// Problem is why a rung that was asked for is not active.
+	// Problem explains why a requested mechanism is not active.
 	Problem string `json:"problem,omitempty"`
 }
 
-// Rung is one means by which the guard fences.
+// Rung is a fencing mechanism.
 type Rung string
 
-// Rungs, from the one that acts first to the surest.
+// The fencing mechanisms, from the first to act to the last resort.
 const (
-	RungDeadline Rung = "deadline" // the ladder of the guard
-	// the kernel ends a guard that is frozen past the deadline, and PostgreSQL with it
+	RungDeadline Rung = "deadline" // the guard stops the server in stages
+	// RungKernelTimer kills a guard that is frozen past the deadline, and PostgreSQL with it.
 	RungKernelTimer  Rung = "kernel-timer"
-	RungCgroup       Rung = "cgroup-kill"   // all of PostgreSQL is killed by one write
+	RungCgroup       Rung = "cgroup-kill"   // one write kills all PostgreSQL processes
 	RungAdmission    Rung = "admission"     // the kernel drops the packets of TCP clients
-	RungPIDNamespace Rung = "pid-namespace" // the kernel kills all of PostgreSQL with its guard
+	RungPIDNamespace Rung = "pid-namespace" // the kernel kills all PostgreSQL processes when the guard dies
 	RungWatchdog     Rung = "watchdog"      // the machine is reset
 )
 
-// StartRequest is a postmaster to start.
+// StartRequest describes a postmaster to start.
 type StartRequest struct {
 	Path string   `json:"path"`
 	Args []string `json:"args"` // without the program name
 	Env  []string `json:"env"`
 	Dir  string   `json:"dir"` // the data directory
 	Log  string   `json:"log"` // file that output is appended to; empty: the guard's own output
-	// Primary is allowed only under the open epoch, before its deadline. The guard removes standby.signal just before.
+	// Primary starts the server as a primary: the guard removes standby.signal first. Epoch must be open and its
+	// deadline must not have passed.
 	Primary bool   `json:"primary"`
 	Epoch   uint64 `json:"epoch"`
 }
 
-// Errors that callers branch on.
+// Errors returned by Open and Guard; test for them with errors.Is.
 var (
 	ErrRunning   = rules.ErrRunning
 	ErrNoEpoch   = rules.ErrNoEpoch

@@ -9,12 +9,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// foreign holds a postmaster that is not the guard's child: one that was started by hand, that a paused Patroni left,
-// or that outlived a guard that was killed while it was stopped. It is held by a pidfd, so that a process id that was
-// used anew is never hit.
+// foreign is a postmaster that is not the guard's child: it was started manually, was left by a paused Patroni, or was
+// stopped by a signal when its guard was killed. A pidfd ensures that a reused process ID is never signaled.
 //
-// The guard's ladder works on it. What does not work is the kernel's part: when this guard dies, nothing ends it. So it
-// is the weaker rung, and State says so; a replica is soon started again under the guard.
+// The staged shutdown works on it, but nothing stops it if the guard dies. State reports this weaker guarantee. An
+// adopted replica is soon restarted under the guard.
 type foreign struct {
 	pid     int
 	fd      int
@@ -35,29 +34,29 @@ func (g *guard) adopt(pid int) error {
 	}
 	f := &foreign{pid: pid, fd: fd, program: filepath.Base(program(pid))}
 	g.foreign = f
-	g.life, g.over = context.WithCancel(context.Background())
+	g.serverCtx, g.cancelServerCtx = context.WithCancel(context.Background())
 	primary := isPrimary(g.dir, pid, nil)
-	g.do(g.rules.Adopted(pid, primary))
+	g.apply(g.rules.Adopted(pid, primary))
 	g.lockFile = nil
 	if !primary {
 		g.watchRole()
 	}
 	go func() {
-		pollEnd(fd, -1)
-		g.later <- func() {
+		pollExit(fd, -1)
+		g.completions <- func() {
 			if g.foreign == f && g.rules.State().Postmaster.Running {
-				g.exited(pid, 0) // what is left of it is ended by reap
+				g.exited(pid, 0) // reap kills any orphans
 			}
 		}
 	}()
-	g.describe()
+	g.updateGuarantee()
 	return nil
 }
 
 func (f *foreign) signal(sig syscall.Signal) { _ = unix.PidfdSendSignal(f.fd, sig, nil, 0) }
 
-// forget closes the pidfd when nothing is left.
-func (g *guard) forget() {
+// closeForeign closes the pidfd after the server has exited.
+func (g *guard) closeForeign() {
 	if g.foreign != nil {
 		_ = unix.Close(g.foreign.fd)
 		g.foreign = nil

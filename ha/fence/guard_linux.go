@@ -25,15 +25,15 @@ import (
 	"github.com/pgregent/pgregent/ha/fence/rules"
 )
 
-// Main serves as the guard when this process was started as one, and then does not return. Otherwise it returns at
-// once. Call it first in main: everything that runs before it runs in the guard too.
+// Main runs the guard and does not return if this process was started as one. Otherwise it returns immediately. Call it
+// first in main, because everything before it also runs in the guard.
 func Main() {
-	serves.Store(true)
+	mainCalled.Store(true)
 	dir := os.Getenv(guardEnv)
 	if dir == "" {
 		return
 	}
-	err := holdFirstThread()
+	err := lockMainThread()
 	_ = os.Unsetenv(guardEnv)
 	if err == nil {
 		err = serve(dir)
@@ -45,9 +45,9 @@ func Main() {
 	os.Exit(0)
 }
 
-// holdFirstThread keeps the caller on the process's first thread, which gets what a postmaster leaves. Should Go have
-// moved it to another one already, the process begins anew.
-func holdFirstThread() error {
+// lockMainThread locks the caller to the main thread, to which the postmaster's orphans are reparented. If the
+// goroutine has already moved to another thread, the process re-executes itself.
+func lockMainThread() error {
 	runtime.LockOSThread()
 	if unix.Gettid() == os.Getpid() {
 		return nil
@@ -55,45 +55,46 @@ func holdFirstThread() error {
 	return syscall.Exec("/proc/self/exe", os.Args, os.Environ())
 }
 
-// guard is the process. One goroutine, on the main thread for life because PDEATHSIG follows the thread that created
-// the child, owns everything; others only read the socket, or write standby.signal, and feed it.
+// guard is the state of the guard process. One goroutine owns it, and stays on the main thread because PDEATHSIG is
+// tied to the thread that created the child. Other goroutines read the socket or do file I/O, and send their results to
+// it.
 //
-// That goroutine never waits for a disk while a primary runs (invariant I21): what it needs is opened at its start.
+// The main goroutine never blocks on disk I/O while a primary runs (invariant I21); it opens what it needs beforehand.
 type guard struct {
-	dir       string // the data directory
-	home      string // the guard's own folder
-	rules     *rules.Machine
-	state     State // without what the rules hold: see report
-	options   Options
-	trouble   troubles
-	clock     dcs.Clock
-	requests  chan incoming
-	agent     *client
-	timer     dcs.Timer
-	kernel    kernelTimer
-	cgroup    *cgroup
-	starts    int
-	admission *admission
-	dog       *watchdog
-	frozen    *frozen         // sessions that are being stopped
-	known     map[int]bool    // processes that got SIGKILL
-	foreign   *foreign        // the postmaster, when it is not a child
-	life      context.Context // of the server; what watches it ends with it
-	over      context.CancelFunc
-	later     chan func() // what came of something that was watched or done beside this goroutine
-	marking   bool        // standby.signal is not written yet
-	watching  bool        // the server, which is not known to be a primary
-	lockFile  os.FileInfo // postmaster.pid as it was before the postmaster was started
-	idle      time.Duration
-	releaser  atomic.Int64 // the process that gives a lease back; 0: there is none
-	addresses addresses
-	ending    bool // as soon as nothing is left to do
+	dir             string // the data directory
+	stateDir        string // Config.Dir
+	rules           *rules.Machine
+	state           State // excludes the fields that the rules hold; see report
+	options         Options
+	problems        problemSet
+	clock           dcs.Clock
+	requests        chan incoming
+	agent           *client
+	timer           dcs.Timer
+	kernel          kernelTimer
+	cgroup          *cgroup
+	starts          int
+	admission       *admission
+	watchdog        *watchdog
+	frozen          *freezer        // non-nil while sessions are being frozen
+	signaled        map[int]bool    // processes that were sent SIGKILL
+	foreign         *foreign        // the postmaster, when it is not a child
+	serverCtx       context.Context // canceled when the server is gone
+	cancelServerCtx context.CancelFunc
+	completions     chan func() // results of background work, run on the main goroutine
+	marking         bool        // standby.signal is not written yet
+	watching        bool        // polling for an unauthorized promotion
+	lockFile        os.FileInfo // postmaster.pid as it was before the postmaster was started
+	idleSince       time.Duration
+	releaserPID     atomic.Int64 // the running Options.Release process; 0 if none
+	addresses       addresses
+	exiting         bool // exit once no work remains
 }
 
 type client struct {
-	conn   *net.UnixConn
-	pid    int
-	leaves bool // it has said so, and is not missed
+	conn    *net.UnixConn
+	pid     int
+	leaving bool // it has announced a clean disconnect
 }
 
 type incoming struct {
@@ -102,58 +103,58 @@ type incoming struct {
 	gone bool
 }
 
-// waiter is a request that the rules answer when they see fit.
+// waiter identifies a request that the rules answer later.
 type waiter struct {
 	to *client
 	id uint64
 }
 
 func serve(dir string) error {
-	cpus := runtime.GOMAXPROCS(2) // what it was: the processors that this process may use
+	cpus := runtime.GOMAXPROCS(2) // the previous value is the number of usable CPUs
 	debug.SetGCPercent(20)
 	debug.SetMemoryLimit(24 << 20)
 	held, err := lock(dir)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = held.Close() }() // not before: a file without a reference would be closed by a collection
+	defer func() { _ = held.Close() }() // keeps the file referenced, so that its finalizer does not release the lock
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return fmt.Errorf("child subreaper: %w", err)
 	}
-	// Not signal.Ignore: a program that is started inherits what is ignored.
+	// Not signal.Ignore, because children inherit ignored signals.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP, syscall.SIGINT, syscall.SIGTERM)
 	l, err := listen(dir)
 	if err != nil {
 		return err
 	}
-	g := &guard{home: dir, rules: rules.New(cpus), clock: dcs.Boottime(), requests: make(chan incoming, 16),
-		later: make(chan func(), 1)}
-	g.idle = g.clock.Now()
+	g := &guard{stateDir: dir, rules: rules.New(cpus), clock: dcs.Boottime(), requests: make(chan incoming, 16),
+		completions: make(chan func(), 1)}
+	g.idleSince = g.clock.Now()
 	g.state = State{Version: protocolVersion, PID: os.Getpid(), Nonce: rand.Text(), BootID: bootID()}
 	if g.state.Earlier, err = rememberNonce(dir, g.state.Nonce); err != nil {
 		return err
 	}
 	protect()
 	dropAmbient()
-	keepDescriptors()
-	g.trouble.kernel = reason(g.kernel.create())
-	go watchWall(g.clock, func(by time.Duration) {
-		g.later <- func() { g.do(g.rules.Jumped(g.clock.Now(), by)) }
+	closeInheritedOnExec()
+	g.problems.kernel = errorText(g.kernel.create())
+	go watchWallClock(g.clock, func(by time.Duration) {
+		g.completions <- func() { g.apply(g.rules.Jumped(g.clock.Now(), by)) }
 	})
-	g.describe()
-	// What the collector needs for itself it takes in its first cycles. With them done now, a fence needs no more
-	// memory than there is, whatever the machine is short of by then.
+	g.updateGuarantee()
+	// The garbage collector allocates its own structures in its first cycles. Run them now, so that fencing needs no
+	// additional memory later.
 	for range 4 {
 		runtime.GC()
 	}
 	go g.accept(l)
 	g.loop()
 	g.cgroup.remove()
-	_ = throughDir(dir, os.Remove)
+	_ = withSocketPath(dir, os.Remove)
 	return nil
 }
 
-// lock makes this the only guard of the folder. The last one may be ending at this moment.
+// lock makes this the only guard of the directory. It retries because the previous guard may be exiting.
 func lock(dir string) (*os.File, error) {
 	f, err := os.OpenFile(filepath.Join(dir, lockName), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
@@ -165,13 +166,14 @@ func lock(dir string) (*os.File, error) {
 			return f, nil
 		}
 		if tries == 100 {
-			return nil, fmt.Errorf("another guard lives in %s: %w", dir, err)
+			return nil, fmt.Errorf("another guard is running in %s: %w", dir, err)
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
 }
 
-// rememberNonce adds the nonce to those of the folder, durably, and returns the earlier ones. Nothing runs yet.
+// rememberNonce durably adds the nonce to the directory's list and returns the earlier ones. No server runs yet, so it
+// may block.
 func rememberNonce(dir, nonce string) (earlier []string, err error) {
 	path := filepath.Join(dir, noncesName)
 	if b, err := os.ReadFile(path); err == nil {
@@ -192,8 +194,8 @@ func bootID() string {
 
 func listen(dir string) (*net.UnixListener, error) {
 	var l *net.UnixListener
-	err := throughDir(dir, func(path string) (err error) {
-		_ = os.Remove(path) // the lock says that no guard uses it
+	err := withSocketPath(dir, func(path string) (err error) {
+		_ = os.Remove(path) // we hold the lock, so no guard uses it
 		l, err = net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})
 		if err != nil {
 			return err
@@ -204,7 +206,7 @@ func listen(dir string) (*net.UnixListener, error) {
 	return l, err
 }
 
-// accept takes connections of this user only, one reader each.
+// accept accepts connections from the same user only, and starts a reader for each.
 func (g *guard) accept(l *net.UnixListener) {
 	for {
 		conn, err := l.AcceptUnix()
@@ -243,7 +245,7 @@ func (g *guard) readClient(c *client) {
 			continue
 		}
 		if err != nil {
-			break // what cannot speak the protocol is no agent
+			break // protocol violation
 		}
 		g.requests <- incoming{from: c, req: r}
 	}
@@ -251,8 +253,8 @@ func (g *guard) readClient(c *client) {
 }
 
 func (g *guard) loop() {
-	// The runtime by itself lets a megabyte of garbage gather before it collects, which is more than all that is in use
-	// here. With a collection of a millisecond, every half a minute, the guard stays as small as it starts.
+	// The runtime would let a megabyte of garbage accumulate, which is more than the live heap. A 1 ms collection every
+	// 30 seconds keeps the guard at its initial size.
 	const collectEvery = 6
 	children := make(chan os.Signal, 16)
 	signal.Notify(children, syscall.SIGCHLD)
@@ -269,34 +271,38 @@ func (g *guard) loop() {
 		case <-children:
 		case <-due:
 			g.step()
-		case then := <-g.later:
+		case then := <-g.completions:
 			then()
 		case <-tick.C:
 			g.checkIdle()
-			g.addresses.looked = false
+			g.addresses.checked = false
 			if ticks++; ticks%collectEvery == 1 {
 				go runtime.GC()
 			}
 		}
 		g.reap()
-		g.tendAddresses()
-		ended = g.ending && !g.marking && !g.rules.Busy() && g.addresses.settled()
+		g.reconcileAddresses()
+		ended = g.exiting && !g.marking && !g.rules.Busy() && g.addresses.settled()
 	}
 }
 
-// checkIdle ends a guard that has nothing to guard and nobody to serve.
+// checkIdle makes the guard exit after idleExit without a server or an agent.
 func (g *guard) checkIdle() {
 	if g.agent != nil || g.rules.Busy() || g.marking {
-		g.idle = g.clock.Now()
+		g.idleSince = g.clock.Now()
 	}
-	g.ending = g.ending || g.clock.Now()-g.idle > idleExit
+	g.exiting = g.exiting || g.clock.Now()-g.idleSince > idleExit
 }
 
-// report is the state that others are told.
+// report returns the State sent to the agent.
 func (g *guard) report() *State {
 	s, r := g.state, g.rules.State()
-	s.Epoch, s.Open, s.Deadline, s.Postmaster, s.Orphans, s.LastExit = r.Epoch, r.Open, r.Deadline, r.Postmaster,
-		r.Orphans, r.LastExit
+	s.Epoch = r.Epoch
+	s.Open = r.Open
+	s.Deadline = r.Deadline
+	s.Postmaster = r.Postmaster
+	s.Orphans = r.Orphans
+	s.LastExit = r.LastExit
 	return &s
 }
 
@@ -306,7 +312,7 @@ func (g *guard) push(e Event) {
 	}
 }
 
-// send never blocks the guard for long: an agent that does not read is cut off.
+// send disconnects an agent that does not read, so that it never blocks the guard for long.
 func (c *client) send(r reply) {
 	b, err := json.Marshal(r)
 	if err != nil {

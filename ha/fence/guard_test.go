@@ -20,21 +20,21 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// agentEnv makes this binary an agent that connects to the guard of a folder, opens an epoch, and hangs.
+// agentEnv makes this binary an agent that connects to the guard of a directory, opens an epoch and hangs.
 const agentEnv = "PGREGENT_TEST_AGENT"
 
-// forgetfulEnv makes this binary a program that does not call fence.Main.
-const forgetfulEnv = "PGREGENT_TEST_NO_MAIN"
+// noMainEnv makes this binary a program that does not call fence.Main.
+const noMainEnv = "PGREGENT_TEST_NO_MAIN"
 
 func TestMain(m *testing.M) {
-	if dir := os.Getenv(forgetfulEnv); dir != "" {
+	if dir := os.Getenv(noMainEnv); dir != "" {
 		_, err := fence.Open(context.Background(), fence.Config{Dir: dir})
 		fmt.Println(err)
 		os.Exit(0)
 	}
 	fence.Main()
 	if e, ok := fence.EndedEpoch(); ok {
-		giveBack(e)
+		recordRelease(e)
 	}
 	if dir := os.Getenv(agentEnv); dir != "" {
 		agent(dir)
@@ -49,12 +49,12 @@ func TestMain(m *testing.M) {
 	os.Exit(postgrestest.Main(m))
 }
 
-// agent starts "sleep" under an epoch of 1.5 s and then does nothing more, until it is killed.
+// agent starts "sleep" in an epoch of 1.5 s and then blocks until it is killed.
 func agent(dir string) {
 	ctx := context.Background()
 	var o fence.Options
-	if os.Getenv(missedEnv) != "" {
-		o = missed(dir)
+	if os.Getenv(releaseEnv) != "" {
+		o = releaseOptions(dir)
 	}
 	g, err := fence.Open(ctx, fence.Config{Dir: dir, Options: o})
 	if err != nil {
@@ -134,13 +134,13 @@ func TestStartStop(t *testing.T) {
 	e := await(t, g, fence.EventExit)
 	require.Equal(t, int(syscall.SIGQUIT), e.Signal)
 	require.False(t, state(t, g).Postmaster.Running)
-	require.NoError(t, g.Stop(ctx(t), fence.ModeFast), "nothing to stop is stopped")
+	require.NoError(t, g.Stop(ctx(t), fence.ModeFast), "stopping without a server succeeds")
 
 	_, err = g.Start(ctx(t), fence.StartRequest{Path: "/no/such/program"})
 	require.ErrorContains(t, err, "/no/such/program")
 }
 
-// R7 and A17: as primary only under the open epoch, before its deadline; epochs only grow and never reopen.
+// A primary starts only in the open epoch and before its deadline; epochs only increase and never reopen (rule R7).
 func TestEpochRules(t *testing.T) {
 	g := open(t, t.TempDir())
 	now := dcs.Boottime().Now
@@ -156,7 +156,7 @@ func TestEpochRules(t *testing.T) {
 		fence.ErrNoEpoch)
 	_, err = g.Start(ctx(t), primary)
 	require.NoError(t, err)
-	require.NoError(t, g.CloseEpoch(ctx(t), 1), "closing ends what runs under it")
+	require.NoError(t, g.CloseEpoch(ctx(t), 1), "closing the epoch kills its primary")
 	s := state(t, g)
 	require.False(t, s.Open)
 	require.False(t, s.Postmaster.Running)
@@ -174,8 +174,8 @@ func TestEpochRules(t *testing.T) {
 	require.ErrorIs(t, g.AllowPromote(ctx(t), 2), fence.ErrNoEpoch)
 }
 
-// TestCloseMakesRoom: once Close has returned the guard serves the next agent, also one of the same process.
-func TestCloseMakesRoom(t *testing.T) {
+// After Close returns, the guard accepts the next agent, even from the same process.
+func TestReopenAfterClose(t *testing.T) {
 	dir := t.TempDir()
 	for i := range 300 {
 		g, err := fence.Open(ctx(t), fence.Config{Dir: dir})
@@ -187,7 +187,7 @@ func TestCloseMakesRoom(t *testing.T) {
 	}
 }
 
-// startAgent returns when an agent of its own process has a primary.
+// startAgent starts an agent process and waits until it has a primary.
 func startAgent(t *testing.T, dir string, env ...string) *exec.Cmd {
 	t.Helper()
 	cmd := exec.Command("/proc/self/exe")
@@ -202,7 +202,7 @@ func startAgent(t *testing.T, dir string, env ...string) *exec.Cmd {
 	return cmd
 }
 
-// A1: the agent dies, the guard ends the primary at the deadline.
+// If the agent dies, the guard stops the primary at the deadline (hazard A1).
 func TestDeadlineAfterTheAgentIsKilled(t *testing.T) {
 	dir := t.TempDir()
 	began := time.Now()
@@ -216,7 +216,7 @@ func TestDeadlineAfterTheAgentIsKilled(t *testing.T) {
 	require.NoError(t, cmd.Process.Kill())
 	_ = cmd.Wait()
 	var g *fence.Guard
-	require.Eventually(t, func() bool { // until the guard has seen the agent's end
+	require.Eventually(t, func() bool { // until the guard notices that the agent is gone
 		g, err = fence.Open(ctx(t), fence.Config{Dir: dir})
 		return err == nil
 	}, 5*time.Second, 5*time.Millisecond)
@@ -230,7 +230,7 @@ func TestDeadlineAfterTheAgentIsKilled(t *testing.T) {
 	require.False(t, state(t, g).Open)
 }
 
-// A4: the postmaster is killed and a busy child of it lives on; the guard ends that one too, and only then says empty.
+// A child that survives its postmaster is killed before the guard reports EventEmpty (hazard A4).
 func TestOrphans(t *testing.T) {
 	g := open(t, t.TempDir())
 	pid, err := g.Start(ctx(t), fence.StartRequest{Path: "/bin/sh", Args: []string{"-c", "setsid sleep 601 & wait"},
@@ -257,7 +257,7 @@ func children(parent int) []int {
 	return out
 }
 
-// The guard dies: its child goes with it, and the agent is told.
+// If the guard dies, its child exits and the agent is notified.
 func TestGuardKilled(t *testing.T) {
 	g := open(t, t.TempDir())
 	pid, err := g.Start(ctx(t), sleeper())
@@ -273,7 +273,7 @@ func TestGuardKilled(t *testing.T) {
 	}, 5*time.Second, 5*time.Millisecond)
 }
 
-// What does not speak the protocol gets nothing, and disturbs nobody.
+// Protocol violations do not affect the connected agent.
 func TestGarbageOnTheSocket(t *testing.T) {
 	dir := t.TempDir()
 	g := open(t, dir)
@@ -292,8 +292,8 @@ except OSError: pass
 	require.NotZero(t, state(t, g).PID)
 }
 
-// An agent that comes right after the last one ended its guard gets a new one.
-func TestOpenWhileTheGuardEnds(t *testing.T) {
+// An agent that connects while the guard is exiting gets a new guard.
+func TestOpenWhileGuardExits(t *testing.T) {
 	dir := t.TempDir()
 	for range 20 {
 		g, err := fence.Open(ctx(t), fence.Config{Dir: dir})
@@ -304,12 +304,11 @@ func TestOpenWhileTheGuardEnds(t *testing.T) {
 	open(t, dir)
 }
 
-// A program that forgets fence.Main is told so at once. It would start itself as a guard, which would start itself as a
-// guard.
-func TestMainIsNotForgotten(t *testing.T) {
+// A program that does not call fence.Main gets an error instead of starting itself recursively.
+func TestOpenWithoutMain(t *testing.T) {
 	dir := t.TempDir()
 	cmd := exec.CommandContext(t.Context(), os.Args[0])
-	cmd.Env = append(os.Environ(), forgetfulEnv+"="+dir)
+	cmd.Env = append(os.Environ(), noMainEnv+"="+dir)
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err)
 	require.Contains(t, string(out), "does not call fence.Main()")

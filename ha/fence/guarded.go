@@ -2,6 +2,6 @@
 
 package fence
 
-// unguarded is false in every build but the one that the tests make with the tag pgregent_unguarded, to see what
-// happens without a guard: no deadline, no kernel timer, no death signal, and nobody ends the orphans of a postmaster.
+// unguarded is true only with the build tag pgregent_unguarded, which tests use to show what happens without a guard:
+// no deadline, no kernel timer, no parent-death signal and no killing of orphans.
 const unguarded = false

@@ -21,7 +21,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// database is a data directory and how to start it.
+// database is a data directory with its server settings.
 type database struct {
 	t         *testing.T
 	bin, data string
@@ -29,7 +29,7 @@ type database struct {
 	settings  []string
 }
 
-// newDatabase makes a cluster of the oldest version that tests have, at rest: with standby.signal.
+// newDatabase initializes a cluster of the oldest tested version, with standby.signal.
 func newDatabase(t *testing.T, settings ...string) *database {
 	t.Helper()
 	d := &database{t: t, bin: postgrestest.Binaries(t, "15"), data: filepath.Join(t.TempDir(), "data"),
@@ -66,7 +66,7 @@ func (d *database) start(primary bool, epoch uint64) fence.StartRequest {
 		Log: d.log(), Primary: primary, Epoch: epoch}
 }
 
-// connect waits until the server lets in.
+// connect waits until the server accepts a connection.
 func (d *database) connect(over string) *pgx.Conn {
 	d.t.Helper()
 	host := "127.0.0.1"
@@ -90,7 +90,7 @@ func (d *database) connect(over string) *pgx.Conn {
 	return conn
 }
 
-// writer inserts without a pause until it fails; last is when the last acknowledgement came.
+// writer runs statement in a loop until it fails. last waits for that and returns the time of the last acknowledgement.
 func (d *database) writer(conn *pgx.Conn, statement string) (last func() time.Duration) {
 	_, err := conn.Exec(context.Background(), "create table if not exists t(id text)")
 	require.NoError(d.t, err)
@@ -116,7 +116,7 @@ const (
 	long  = "copy t from program 'sleep 2; echo x'"
 )
 
-// openFor opens a guard for a directory, and an epoch that ends after d.
+// openFor opens a guard for a data directory, and an epoch whose deadline is d from now.
 func openFor(t *testing.T, data string, o fence.Options, d time.Duration) (g *fence.Guard, dir string,
 	deadline time.Duration) {
 	t.Helper()
@@ -157,12 +157,12 @@ func running(data string) int {
 	return n
 }
 
-// A primary that nobody renews: what the arithmetic of the lease calls F passes after the deadline at most, until
-// nothing is acknowledged and nothing is left any more, whatever is the matter with its processes.
+// Without a renewal, a primary stops acknowledging writes and exits within lease.FenceBound of the deadline, whatever
+// happens to its processes.
 //
 //make:alone
 func TestFenceAtTheDeadline(t *testing.T) {
-	for name, trouble := range map[string]func(*testing.T, fence.State){
+	for name, injectFault := range map[string]func(*testing.T, fence.State){
 		"Healthy":           func(*testing.T, fence.State) {},
 		"PostmasterStopped": func(t *testing.T, s fence.State) { kill(t, s.Postmaster.PID, syscall.SIGSTOP) },
 		"GuardStopped":      func(t *testing.T, s fence.State) { kill(t, s.PID, syscall.SIGSTOP) },
@@ -177,11 +177,11 @@ func TestFenceAtTheDeadline(t *testing.T) {
 			require.NoError(t, err)
 			quick := d.writer(d.connect("tcp"), short)
 			slow := d.writer(d.connect("socket"), long)
-			trouble(t, state(t, g))
+			injectFault(t, state(t, g))
 			last := max(quick(), slow())
 			require.Eventually(t, func() bool { return running(d.data) == 0 }, 10*time.Second, 2*time.Millisecond)
 			empty := dcs.Boottime().Now()
-			t.Logf("last acknowledgement %v and emptiness %v after the deadline", last-deadline, empty-deadline)
+			t.Logf("last acknowledgement %v and last exit %v after the deadline", last-deadline, empty-deadline)
 			require.Less(t, last, deadline+lease.FenceBound)
 			require.Less(t, empty, deadline+lease.FenceBound)
 		})
@@ -196,12 +196,12 @@ func kill(t *testing.T, pid int, sig syscall.Signal) {
 	}
 }
 
-// A17: at rest the directory is a standby's, from the moment on when the server is up as primary; what is started by
-// hand comes up read-only. A start that is refused leaves the file as well.
+// Once the server is up as a primary, the directory contains standby.signal, so a manual start is read-only (hazard
+// A17). A rejected start restores the file too.
 func TestStandbySignalAtRest(t *testing.T) {
 	d := newDatabase(t)
 	g, _, _ := openFor(t, d.data, fence.Options{}, time.Hour)
-	require.NoError(t, os.Remove(d.signal())) // as whoever prepares a start as primary does
+	require.NoError(t, os.Remove(d.signal())) // as the agent does before a start as a primary
 	_, err := g.Start(ctx(t), d.start(true, 2))
 	require.ErrorIs(t, err, fence.ErrNoEpoch)
 	require.FileExists(t, d.signal(), "after a refused start")
@@ -213,25 +213,25 @@ func TestStandbySignalAtRest(t *testing.T) {
 	require.Eventually(t, func() bool { return state(t, g).Postmaster.AtRest }, 10*time.Second, 2*time.Millisecond)
 	require.FileExists(t, d.signal())
 	_, err = conn.Exec(ctx(t), "create table after_the_file(x int)")
-	require.NoError(t, err, "the running server does not mind")
+	require.NoError(t, err, "the file does not affect the running server")
 	require.NoError(t, g.CloseEpoch(ctx(t), 1))
 
-	byHand := exec.Command(filepath.Join(d.bin, "postgres"), d.args()...)
-	byHand.Dir = d.data
-	require.NoError(t, byHand.Start())
+	manual := exec.Command(filepath.Join(d.bin, "postgres"), d.args()...)
+	manual.Dir = d.data
+	require.NoError(t, manual.Start())
 	ended := make(chan struct{})
-	go func() { _ = byHand.Wait(); close(ended) }()
-	t.Cleanup(func() { _ = byHand.Process.Signal(syscall.SIGQUIT); <-ended })
+	go func() { _ = manual.Wait(); close(ended) }()
+	t.Cleanup(func() { _ = manual.Process.Signal(syscall.SIGQUIT); <-ended })
 	conn = d.connect("tcp")
 	require.Equal(t, "true", value(t, conn, "select pg_is_in_recovery()::text"))
 	_, err = conn.Exec(ctx(t), "create table by_hand(x int)")
 	require.ErrorContains(t, err, "read-only")
 
-	// It is not the guard's child: nothing is started beside it, and the guard takes charge of it.
+	// The guard starts no second server next to it, and can adopt it.
 	_, err = g.Start(ctx(t), d.start(false, 0))
 	require.ErrorIs(t, err, fence.ErrRunning)
 	require.Error(t, g.Adopt(ctx(t), os.Getpid()))
-	require.NoError(t, g.Adopt(ctx(t), byHand.Process.Pid))
+	require.NoError(t, g.Adopt(ctx(t), manual.Process.Pid))
 	s := state(t, g)
 	require.True(t, s.Postmaster.Running && s.Postmaster.Foreign && !s.Postmaster.Primary && !s.Bounded, "%+v", s)
 	require.NoError(t, g.Stop(ctx(t), fence.ModeFast))
@@ -261,8 +261,8 @@ func TestStandbySignalAfterPromotion(t *testing.T) {
 	require.Equal(t, "false", value(t, conn, "select pg_is_in_recovery()::text"))
 }
 
-// The proof "shutdown": an archive_command that takes long holds the postmaster, not the lease (hazard A19).
-func TestProofOfAShutdown(t *testing.T) {
+// A slow archive_command delays the postmaster's exit but not the release of the lease (hazard A19).
+func TestShutdownProof(t *testing.T) {
 	gate := filepath.Join(t.TempDir(), "gate")
 	require.NoError(t, syscall.Mkfifo(gate, 0o600))
 	d := newDatabase(t, "archive_mode=on", "archive_command=cat "+gate)
@@ -286,7 +286,7 @@ func TestProofOfAShutdown(t *testing.T) {
 	require.NoError(t, g.Stop(ctx(t), fence.ModeKill))
 	require.Zero(t, running(d.data))
 
-	// Without anything slow the proof may be either, and the epoch is closed with it.
+	// Without a slow archiver, either proof may close the epoch.
 	require.NoError(t, g.OpenEpoch(ctx(t), fence.Term{Epoch: 2, Deadline: dcs.Boottime().Now() + time.Hour}))
 	d.settings = nil
 	_, err = g.Start(ctx(t), d.start(true, 2))
@@ -298,11 +298,11 @@ func TestProofOfAShutdown(t *testing.T) {
 	require.False(t, state(t, g).Open)
 }
 
-// A4, A5: what a killed guard leaves behind, a postmaster that was stopped or the orphans of one that was killed, is
-// ended by the next guard at once. A postmaster that no guard started is not: see TestStandbySignalAtRest.
+// The next guard immediately kills what a killed guard left behind: a stopped postmaster, or the orphans of a killed
+// one (hazards A4, A5). For a postmaster that no guard started, see TestStandbySignalAtRest.
 //
 //make:alone
-func TestTheNextGuardEndsOrphans(t *testing.T) {
+func TestNextGuardKillsOrphans(t *testing.T) {
 	d := newDatabase(t)
 	g, dir, _ := openFor(t, d.data, fence.Options{}, time.Hour)
 	_, err := g.Start(ctx(t), d.start(true, 1))
@@ -325,16 +325,16 @@ func TestTheNextGuardEndsOrphans(t *testing.T) {
 	require.FileExists(t, d.signal())
 
 	pid := s.Postmaster.PID
-	_, err = syscall.Wait4(pid, nil, 0, nil) // this test is the subreaper; PostgreSQL takes a zombie for alive
+	_, err = syscall.Wait4(pid, nil, 0, nil) // this test is the subreaper; PostgreSQL treats a zombie as running
 	require.NoError(t, err)
 	require.NoError(t, g.OpenEpoch(ctx(t), fence.Term{Epoch: 1, Deadline: dcs.Boottime().Now() + time.Hour}))
 	_, err = g.Start(ctx(t), d.start(true, 1))
 	require.NoError(t, err)
 	last = d.writer(d.connect("tcp"), long)
 	s = state(t, g)
-	require.NoError(t, syscall.Kill(s.PID, syscall.SIGSTOP))            // so that it does not see the end of its child,
-	require.NoError(t, syscall.Kill(s.Postmaster.PID, syscall.SIGKILL)) // whose session with a statement lives on,
-	require.NoError(t, syscall.Kill(s.PID, syscall.SIGKILL))            // and is nobody's then
+	require.NoError(t, syscall.Kill(s.PID, syscall.SIGSTOP))            // the guard will not notice the postmaster's exit
+	require.NoError(t, syscall.Kill(s.Postmaster.PID, syscall.SIGKILL)) // the busy session survives
+	require.NoError(t, syscall.Kill(s.PID, syscall.SIGKILL))            // and is left without a guard
 	await(t, g, fence.EventGuardLost)
 	require.NotZero(t, running(d.data))
 	next()
@@ -342,16 +342,16 @@ func TestTheNextGuardEndsOrphans(t *testing.T) {
 	last()
 }
 
-// A replica that somebody promotes past the guard is a primary all the same: under the open epoch its deadline counts,
-// and without one it is not called empty.
-func TestPromotedByHand(t *testing.T) {
+// A replica that is promoted without the guard's permission counts as a primary: the deadline applies, and retiring the
+// epoch stops it.
+func TestManualPromotion(t *testing.T) {
 	d := newDatabase(t)
 	g, _, deadline := openFor(t, d.data, fence.Options{}, 6*time.Second)
 	_, err := g.Start(ctx(t), d.start(false, 0))
 	require.NoError(t, err)
 	conn := d.connect("tcp")
 	require.Equal(t, "true", value(t, conn, "select pg_promote()::text"))
-	await(t, g, fence.EventPrimary) // the agent is told
+	await(t, g, fence.EventPrimary)
 	require.True(t, state(t, g).Postmaster.Primary)
 	last := d.writer(conn, short)()
 	require.Less(t, last, deadline)
@@ -370,8 +370,8 @@ func TestPromotedByHand(t *testing.T) {
 	require.Error(t, err, "its sessions have ended before the proof")
 }
 
-// A crashed server leaves a lock file that says "ready", and in a PID namespace every server has the number 1: a server
-// that starts as primary does not find standby.signal, written on the word of the last one's file.
+// A crashed server leaves a lock file that says "ready", and in a PID namespace every postmaster has process ID 1. The
+// stale file must not make the guard write standby.signal while the next primary is still starting.
 func TestPrivilegedStaleLockFile(t *testing.T) {
 	d := newDatabase(t)
 	g, _, _ := openFor(t, d.data, fence.Options{PIDNamespace: true}, time.Hour)
@@ -386,12 +386,11 @@ func TestPrivilegedStaleLockFile(t *testing.T) {
 	}
 }
 
-// A crowd of sessions is stopped before the deadline. A guard that is killed then leaves nothing that answers a client,
-// and nothing that is stopped for ever: the postmaster ends the sessions itself, also when its logger has much to write
-// (hazards A2, A4).
+// A large number of sessions is frozen before the deadline. If the guard is killed then, no session responds and none
+// stays stopped forever: the postmaster kills them, even while its logger is busy (hazards A2, A4).
 //
 //make:alone
-func TestFrozenCrowd(t *testing.T) {
+func TestFrozenSessions(t *testing.T) {
 	for _, lost := range []bool{false, true} {
 		t.Run(fmt.Sprintf("GuardKilled=%v", lost), func(t *testing.T) {
 			d := newDatabase(t, "max_connections=200", "logging_collector=on", "log_statement=all")
@@ -399,7 +398,7 @@ func TestFrozenCrowd(t *testing.T) {
 			_, err := g.Start(ctx(t), d.start(true, 1))
 			require.NoError(t, err)
 			last := d.writer(d.connect("tcp"), short)
-			var backend int // of a session that waits
+			var backend int // an idle session
 			for range 30 * runtime.GOMAXPROCS(0) {
 				require.NoError(t, d.connect("socket").QueryRow(ctx(t), "select pg_backend_pid()").Scan(&backend))
 			}

@@ -17,9 +17,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// FindPostmaster looks for a live postmaster of a data directory, whoever started it: the process that postmaster.pid
-// names, if the directory is its working directory, as a postmaster's is. A postmaster in a PID namespace of its own
-// writes 1 there, and is found by its name and its working directory.
+// FindPostmaster returns the running postmaster of a data directory, regardless of who started it. That is the process
+// named in postmaster.pid, provided that the data directory is its working directory. A postmaster in its own PID
+// namespace writes 1 to the file, and is found by its working directory.
 func FindPostmaster(dataDir string) (pid int, ok bool) {
 	b, err := os.ReadFile(filepath.Join(dataDir, "postmaster.pid"))
 	if err != nil {
@@ -31,26 +31,26 @@ func FindPostmaster(dataDir string) (pid int, ok bool) {
 		return 0, false
 	}
 	if pid == 1 {
-		return namespaced(dataDir)
+		return findInPIDNamespace(dataDir)
 	}
-	if !worksIn(pid, dataDir) && !hidden(pid) {
+	if !hasWorkingDir(pid, dataDir) && !isOpaquePostgres(pid) {
 		return 0, false
 	}
 	return pid, Alive(pid)
 }
 
-// hidden reports whether a process looks like a PostgreSQL server and does not let us see where it works, as one with
-// more capabilities than ours. Unknown is not false: the lock file is believed then.
-func hidden(pid int) bool {
+// isOpaquePostgres reports whether a process looks like PostgreSQL but its working directory is unreadable, for example
+// because it has more capabilities. The lock file is trusted in that case.
+func isOpaquePostgres(pid int) bool {
 	_, err := os.Readlink(fmt.Sprintf("/proc/%d/cwd", pid))
 	name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid))
 	return errors.Is(err, fs.ErrPermission) && strings.HasPrefix(string(name), "postgres")
 }
 
-// namespaced finds the process of a data directory that is the first one of a PID namespace.
-func namespaced(dataDir string) (int, bool) {
+// findInPIDNamespace finds the init process of a PID namespace whose working directory is dataDir.
+func findInPIDNamespace(dataDir string) (int, bool) {
 	for _, pid := range processes() {
-		if !worksIn(pid, dataDir) {
+		if !hasWorkingDir(pid, dataDir) {
 			continue
 		}
 		b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
@@ -63,20 +63,20 @@ func namespaced(dataDir string) (int, bool) {
 	return 0, false
 }
 
-// leftovers are the live processes that work in a data directory and run the program of that name: what is left of a
-// postmaster that is gone, or all of one that is not the guard's child.
+// leftovers returns the live processes that run the named executable in dataDir: the orphans of a postmaster, or all
+// processes of a server that is not the guard's child.
 func leftovers(dataDir, name string) []int {
 	var out []int
 	self := os.Getpid()
 	for _, pid := range processes() {
-		if pid != self && worksIn(pid, dataDir) && filepath.Base(program(pid)) == name && Alive(pid) {
+		if pid != self && hasWorkingDir(pid, dataDir) && filepath.Base(program(pid)) == name && Alive(pid) {
 			out = append(out, pid)
 		}
 	}
 	return out
 }
 
-func worksIn(pid int, dir string) bool {
+func hasWorkingDir(pid int, dir string) bool {
 	a, err := os.Stat(fmt.Sprintf("/proc/%d/cwd", pid))
 	if err != nil {
 		return false
@@ -85,7 +85,7 @@ func worksIn(pid int, dir string) bool {
 	return err == nil && os.SameFile(a, b)
 }
 
-// processes lists all process ids that can be seen.
+// processes returns all visible process IDs.
 func processes() []int {
 	entries, _ := os.ReadDir("/proc")
 	var out []int
@@ -97,7 +97,7 @@ func processes() []int {
 	return out
 }
 
-// descendants lists the live processes below the given ones.
+// descendants returns the live descendants of the given processes.
 func descendants(roots ...int) []int {
 	parent := map[int]int{}
 	for _, pid := range processes() {
@@ -121,8 +121,8 @@ func descendants(roots ...int) []int {
 	return out
 }
 
-// children lists the child processes that a process's first thread has, those that ended and were not waited for
-// included, as far as the kernel tells (proc(5): it may leave out some while others end).
+// children returns the children of a process's main thread, including zombies. The kernel may omit some while others
+// are exiting (proc(5)).
 func children(pid int) []int {
 	f, err := os.Open(childrenOf(pid))
 	if err != nil {
@@ -141,14 +141,14 @@ func children(pid int) []int {
 
 func childrenOf(pid int) string { return fmt.Sprintf("/proc/%d/task/%d/children", pid, pid) }
 
-// listsChildren reports whether the kernel can tell a process's children (CONFIG_PROC_CHILDREN).
+// listsChildren reports whether the kernel provides lists of children (CONFIG_PROC_CHILDREN).
 func listsChildren() bool {
 	_, err := os.Stat(childrenOf(os.Getpid()))
 	return err == nil
 }
 
-// statOf is what /proc/PID/stat says from the state on; nil: there is no such process. The program's name before that
-// may hold anything, so what counts is behind its last bracket.
+// statOf returns the fields of /proc/PID/stat starting with the state, or nil if the process does not exist. The
+// command name before them may contain any character, so parsing starts after the last parenthesis.
 func statOf(pid int) []string {
 	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	f := strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:]))
@@ -158,7 +158,7 @@ func statOf(pid int) []string {
 	return f
 }
 
-// parentOf is the parent of a live process.
+// parentOf returns the parent of a live process.
 func parentOf(pid int) (parent int, ok bool) {
 	f := statOf(pid)
 	if f == nil || f[0] == "Z" || f[0] == "X" {
@@ -168,22 +168,23 @@ func parentOf(pid int) (parent int, ok bool) {
 	return parent, err == nil
 }
 
-// Alive reports whether a process exists and has not ended.
+// Alive reports whether a process exists and is not a zombie.
 func Alive(pid int) bool {
 	_, ok := parentOf(pid)
 	return ok
 }
 
-// The child of a guard is written down in the guard's folder, so that the next one knows whose it was.
+// childName is the file in the guard's directory that identifies its postmaster, for the next guard.
 const childName = "postmaster"
 
-// remember writes it beside the guard's goroutine, which must not wait for a disk while a primary runs.
-func (g *guard) remember(pid int) {
-	path, id := filepath.Join(g.home, childName), []byte(identity(pid))
+// recordPostmaster writes that file in the background, because the main goroutine must not block on disk I/O while a
+// primary runs.
+func (g *guard) recordPostmaster(pid int) {
+	path, id := filepath.Join(g.stateDir, childName), []byte(identity(pid))
 	go func() { _ = os.WriteFile(path, id, 0o600) }()
 }
 
-// identity is a process id with the time of its start, which no other process of this boot has.
+// identity returns the process ID and start time, which together are unique within a boot.
 func identity(pid int) string {
 	f := statOf(pid)
 	if f == nil {
@@ -192,13 +193,13 @@ func identity(pid int) string {
 	return strconv.Itoa(pid) + " " + f[19]
 }
 
-// takeOver ends at once what a guard that was killed left in the data directory, and marks the directory as a
-// standby's. Nothing of it waits for the next start: orphans still acknowledge, and so do the sessions of a postmaster
-// that was stopped and took no signal in when its guard died (hazards A4, A5). A postmaster that no guard started is
-// not touched.
-func (g *guard) takeOver() error {
+// killPredecessorProcesses kills the processes that a killed guard left in the data directory, and writes
+// standby.signal. This cannot wait for the next start: orphans still acknowledge writes, as do the sessions of a
+// postmaster that was stopped when its guard died and never handled the signal (hazards A4, A5). A postmaster that no
+// guard started is left alone.
+func (g *guard) killPredecessorProcesses() error {
 	if pid, ok := FindPostmaster(g.dir); ok {
-		b, err := os.ReadFile(filepath.Join(g.home, childName))
+		b, err := os.ReadFile(filepath.Join(g.stateDir, childName))
 		if err != nil || string(b) == "" || string(b) != identity(pid) {
 			return nil
 		}
@@ -206,12 +207,12 @@ func (g *guard) takeOver() error {
 	if err := EndAll(g.dir, g.options.Program); err != nil {
 		return err
 	}
-	g.trouble.atRest = reason(writeSignal(g.dir))
+	g.problems.atRest = errorText(writeSignal(g.dir))
 	return nil
 }
 
-// EndAll sends SIGKILL to every process of the program that works in the data directory, until none is left, for a
-// second at most. It is what an agent does whose guard is gone or does not answer.
+// EndAll sends SIGKILL to all processes that run program (default "postgres") in the data directory. It retries for up
+// to a second, and returns ErrRunning if any remain. The agent uses it when its guard is dead or unresponsive.
 func EndAll(dataDir, program string) error {
 	if program == "" {
 		program = "postgres"
@@ -224,14 +225,14 @@ func EndAll(dataDir, program string) error {
 		for _, pid := range left {
 			_ = syscall.Kill(pid, syscall.SIGKILL)
 		}
-		awaitEnd(left[0], 20*time.Millisecond)
+		waitForExit(left[0], 20*time.Millisecond)
 	}
 	return fmt.Errorf("%w: processes of the server in %s got SIGKILL and are still there", ErrRunning, dataDir)
 }
 
-// clearLeftovers ends what an earlier postmaster of the directory left behind: a guard that was killed could not do it,
-// and an orphan in the middle of a statement still acknowledges it (hazard A4). A live postmaster is not a leftover: it
-// is refused, for the agent to decide about.
+// clearLeftovers kills the orphans of an earlier postmaster, which a killed guard could not do. An orphan in the middle
+// of a statement would still acknowledge it (hazard A4). If a postmaster is running, it returns ErrRunning and leaves
+// the decision to the agent.
 func clearLeftovers(dataDir, name string) error {
 	if pid, ok := FindPostmaster(dataDir); ok {
 		return fmt.Errorf("%w: the postmaster with process id %d, which this guard did not start", ErrRunning, pid)
@@ -239,24 +240,24 @@ func clearLeftovers(dataDir, name string) error {
 	return EndAll(dataDir, name)
 }
 
-// awaitEnd waits until a process that is not a child has ended, or for d.
-func awaitEnd(pid int, d time.Duration) {
+// waitForExit waits up to d for a process that is not a child to exit.
+func waitForExit(pid int, d time.Duration) {
 	fd, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
 		return
 	}
 	defer func() { _ = unix.Close(fd) }()
-	pollEnd(fd, int(d.Milliseconds()))
+	pollExit(fd, int(d.Milliseconds()))
 }
 
-// pollEnd waits until the process of a pidfd has ended, for so many milliseconds; -1: for as long as it takes.
-func pollEnd(fd, ms int) {
-	_, _ = uninterrupted(func() (int, error) {
+// pollExit waits up to ms milliseconds for the process of a pidfd to exit; -1 means no timeout.
+func pollExit(fd, ms int) {
+	_, _ = retryOnEINTR(func() (int, error) {
 		return unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, ms)
 	})
 }
 
-// program is the file that a process runs, without a mark that it was replaced on disk.
+// program returns the executable of a process, without the suffix that marks a replaced file.
 func program(pid int) string {
 	exe, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", pid))
 	return strings.TrimSuffix(exe, " (deleted)")

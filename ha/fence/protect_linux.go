@@ -11,33 +11,31 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The guard is small and must run when the machine is short of everything: where it may, it asks the kernel for CPU
-// time before others and not to be chosen when memory runs out. None of this is for PostgreSQL: the guard has to get
-// its turn before what it ends.
+// The guard must run even when the host is overloaded. Where permitted, it raises its CPU priority and exempts itself
+// from the OOM killer. PostgreSQL gets neither, because the guard must be scheduled before the processes it stops.
 
 const (
 	guardNice = -20
 	agentNice = -10
 )
 
-// Prioritize asks the kernel to run this process before others when they want more CPU time than there is. A program
-// that embeds a node may call it at its start: a busy PostgreSQL must not keep the lease from being renewed, nor have
-// the others take the machine for lost. It needs CAP_SYS_NICE, and does nothing without it. The guard, PostgreSQL, and
-// the programs that a node runs have priorities of their own.
+// Prioritize raises the CPU priority of this process. A program that embeds a node may call it at startup, so that a
+// busy PostgreSQL server cannot delay lease renewals or make the host appear to have failed. It does nothing without
+// CAP_SYS_NICE. The guard, PostgreSQL and the programs that a node runs do not inherit the priority.
 func Prioritize() { prioritize(agentNice) }
 
-// protect sets what the guard may set, without a word where it may not.
+// protect raises the guard's priority and disables the OOM killer for it, ignoring permission errors.
 func protect() {
 	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("-1000"), 0)
 	prioritize(guardNice)
 }
 
 func prioritize(nice int) {
-	// Where the kernel groups processes by session, a nice value counts within the group alone, and the group has its
-	// own (sched(7)).
+	// With autogroup scheduling, a nice value applies only within the session's group, which has its own nice value
+	// (sched(7)).
 	go func() {
-		// The kernel takes one such change in 100 ms, of all processes: an agent that has just started is about to
-		// start a guard.
+		// The kernel accepts one such change per 100 ms system-wide, and a newly started agent starts its guard right
+		// away.
 		for range 20 {
 			err := os.WriteFile("/proc/self/autogroup", []byte(strconv.Itoa(nice)), 0)
 			if !errors.Is(err, unix.EAGAIN) {
@@ -54,17 +52,17 @@ func prioritize(nice int) {
 	}
 }
 
-// dropAmbient takes the capabilities that the guard was given for its rungs from what its children inherit. It changes
-// this thread alone, the one that forks.
+// dropAmbient prevents children from inheriting the capabilities that the guard needs for fencing. It affects only the
+// calling thread, which must be the one that forks.
 func dropAmbient() {
 	_ = unix.Prctl(unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0)
 }
 
-// keepDescriptors keeps what this process may have inherited through its agent from what PostgreSQL inherits.
-func keepDescriptors() { _ = unix.CloseRange(3, math.MaxUint32, unix.CLOSE_RANGE_CLOEXEC) }
+// closeInheritedOnExec prevents PostgreSQL from inheriting descriptors that the guard inherited from its agent.
+func closeInheritedOnExec() { _ = unix.CloseRange(3, math.MaxUint32, unix.CLOSE_RANGE_CLOEXEC) }
 
-// unprotect gives a new postmaster the ordinary priority and score: a backend that eats the memory is the right one to
-// go.
+// unprotect resets the priority and OOM score of a new postmaster: the OOM killer should pick a backend that exhausts
+// memory.
 func unprotect(pid int) {
 	_ = unix.Setpriority(unix.PRIO_PROCESS, pid, 0)
 	_ = os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", pid), []byte("0"), 0)

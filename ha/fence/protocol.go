@@ -9,14 +9,14 @@ import (
 	"github.com/pgregent/pgregent/ha/lease"
 )
 
-// The protocol: one JSON object a line, each way, over a socket file that only the owner may open; the guard checks the
-// peer's credentials too. An agent begins with "hello".
+// The protocol exchanges one JSON object per line over a Unix-domain socket that only its owner can open. The guard
+// also checks the peer's credentials. The agent's first request is "hello".
 const (
 	protocolVersion = 2
 	maxMessage      = 1 << 20
 )
 
-// errorCodes are the errors that cross the socket by name.
+// errorCodes maps the protocol's error codes to errors.
 func errorCodes() map[string]error {
 	return map[string]error{
 		"running": ErrRunning, "no_epoch": ErrNoEpoch, "in_use": ErrInUse, "version": ErrVersion,
@@ -62,7 +62,7 @@ type request struct {
 	PID     int           `json:"pid,omitempty"`   // of adopt
 }
 
-// reply is what the guard sends: the answer to a request, or an event.
+// reply is what the guard sends: a response or an event.
 type reply struct {
 	ID    uint64 `json:"id,omitempty"`
 	Code  string `json:"code,omitempty"`
@@ -73,8 +73,8 @@ type reply struct {
 	Event *Event `json:"event,omitempty"`
 }
 
-// parseRequest reads one message and checks that it carries what its op needs. What has an id and is refused can be
-// answered.
+// parseRequest parses and validates one message. If an invalid request has an ID, it is returned with the error so that
+// the guard can respond.
 func parseRequest(b []byte) (request, error) {
 	var r request
 	if err := json.Unmarshal(b, &r); err != nil {
@@ -115,14 +115,14 @@ func parseRequest(b []byte) (request, error) {
 	return r, nil
 }
 
-// longest is far beyond any deadline that means something, and far from the end of what a duration holds.
-const longest = 200 * 365 * 24 * time.Hour
+// maxDeadline is far above any real deadline and far below the overflow of time.Duration.
+const maxDeadline = 200 * 365 * 24 * time.Hour
 
 func checkTerm(t *Term) error {
 	switch {
 	case t == nil || t.Epoch == 0:
 		return errors.New("a term needs an epoch")
-	case t.Deadline < 0 || t.Deadline > longest:
+	case t.Deadline < 0 || t.Deadline > maxDeadline:
 		return fmt.Errorf("invalid deadline %v: must be a time since boot", t.Deadline)
 	case t.HeadStart < 0 || t.HeadStart > time.Hour:
 		return fmt.Errorf("invalid head start %v: must not be negative", t.HeadStart)

@@ -7,24 +7,24 @@ import (
 
 // Program is a program that the guard starts.
 type Program struct {
-	Args []string `json:"args,omitempty"` // its file, and what it gets
-	Env  []string `json:"env,omitempty"`  // beside the guard's own environment; PostgreSQL gets none of it
-	Dir  string   `json:"dir,omitempty"`  // where it runs; empty: in the root folder
+	Args []string `json:"args,omitempty"` // the executable and its arguments
+	Env  []string `json:"env,omitempty"`  // added to the guard's environment; not passed to PostgreSQL
+	Dir  string   `json:"dir,omitempty"`  // working directory; default: /
 }
 
-// Ended is an epoch that the guard has closed while no agent was there to give the lease back. Nothing of it can
-// acknowledge a write any more, and nothing ever will.
+// Ended describes an epoch that the guard closed while no agent was connected to release the lease. No write of that
+// epoch can ever be acknowledged again.
 type Ended struct {
 	Nonce string `json:"nonce"` // the guard's
 	Epoch uint64 `json:"epoch"`
 	Proof Proof  `json:"proof"`
 }
 
-// endedEnv tells Options.Release what has ended.
+// endedEnv is the environment variable that passes Ended to Options.Release.
 const endedEnv = "PGREGENT_ENDED_EPOCH"
 
-// EndedEpoch is the epoch whose lease this process was started to give back, as Options.Release; ok is false in any
-// other process. The program opens the store and hands the epoch to ha.Release.
+// EndedEpoch returns the epoch whose lease must be released, if the guard started this process as Options.Release.
+// Otherwise ok is false. The program should open the DCS and pass the epoch to ha.Release.
 func EndedEpoch() (e Ended, ok bool) {
 	err := json.Unmarshal([]byte(os.Getenv(endedEnv)), &e)
 	return e, err == nil && e.Epoch != 0

@@ -14,47 +14,47 @@ import (
 	"github.com/pgregent/pgregent/ha/fence/rules"
 )
 
-// releaseLimit is how long a program may take to give a lease back. The guard stays for longer (idleExit).
-const releaseLimit = 20 * time.Second
+// releaseTimeout limits the Options.Release program. It is shorter than idleExit, so the guard outlives it.
+const releaseTimeout = 20 * time.Second
 
-// release starts the program that gives the lease back. If that fails, the lease runs out.
+// release starts the program that releases the lease. If it fails, the lease expires.
 //
-// The program is the child of a thread of its own, which ends with it: those of the first thread are what PostgreSQL
-// has left, and are killed.
+// The program is started from a dedicated thread, because children of the main thread are treated as PostgreSQL's
+// orphans and killed.
 func (g *guard) release(e rules.Release) {
 	o, ended := g.options, Ended{Nonce: g.state.Nonce, Epoch: e.Epoch, Proof: e.Proof}
 	go func() {
 		runtime.LockOSThread()
 		dropAmbient()
-		say := func(what string, err error) {
+		logError := func(what string, err error) {
 			fmt.Fprintf(os.Stderr, "%s guard: %s: %v\n", time.Now().Format(time.RFC3339), what, err)
 		}
-		facts, err := json.Marshal(ended)
+		payload, err := json.Marshal(ended)
 		if err != nil {
-			say("the lease runs out", err)
+			logError("failed to encode the closed epoch; the lease will expire", err)
 			return
 		}
-		ctx, cancel := context.WithTimeout(context.Background(), releaseLimit)
+		ctx, cancel := context.WithTimeout(context.Background(), releaseTimeout)
 		defer cancel()
 		c := exec.CommandContext(ctx, o.Release.Args[0], o.Release.Args[1:]...)
-		c.Env = append(append(os.Environ(), o.Release.Env...), endedEnv+"="+string(facts))
+		c.Env = append(append(os.Environ(), o.Release.Env...), endedEnv+"="+string(payload))
 		c.Dir, c.Stdout, c.Stderr = o.Release.Dir, os.Stderr, os.Stderr
 		if c.Dir == "" {
 			c.Dir = "/"
 		}
 		c.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 		if err = c.Start(); err == nil {
-			g.releaser.Store(int64(c.Process.Pid))
+			g.releaserPID.Store(int64(c.Process.Pid))
 			err = c.Wait()
-			g.releaser.Store(0)
+			g.releaserPID.Store(0)
 		}
 		if err != nil {
-			say("the lease was not given back, and runs out", err)
+			logError("failed to release the lease; it will expire", err)
 		}
 	}()
 }
 
-// below are the processes that came from the given ones, but for the program that gives a lease back.
-func (g *guard) below(roots ...int) []int {
-	return slices.DeleteFunc(descendants(roots...), func(pid int) bool { return int64(pid) == g.releaser.Load() })
+// descendantsExceptReleaser returns the descendants of the given processes, except the Options.Release program.
+func (g *guard) descendantsExceptReleaser(roots ...int) []int {
+	return slices.DeleteFunc(descendants(roots...), func(pid int) bool { return int64(pid) == g.releaserPID.Load() })
 }

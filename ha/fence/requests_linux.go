@@ -8,21 +8,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// handle answers one request, or leaves that to the rules.
+// handle responds to one request, or passes it to the rules for a later response.
 func (g *guard) handle(in incoming) {
 	c, r := in.from, in.req
 	if in.gone {
 		_ = c.conn.Close()
-		g.addresses.looked = false // the last thing that it did may have been to add one
+		g.addresses.checked = false // the agent may have added an address just before it disconnected
 		if g.agent == c {
-			g.agent, g.idle = nil, g.clock.Now()
-			if !c.leaves {
+			g.agent, g.idleSince = nil, g.clock.Now()
+			if !c.leaving {
 				g.rules.Deserted(g.clock.Now())
 			}
 		}
 		return
 	}
-	if r.Op == opHello && (g.agent == nil || g.agent == c || !Alive(g.agent.pid) || g.agent.left()) {
+	if r.Op == opHello && (g.agent == nil || g.agent == c || !Alive(g.agent.pid) || g.agent.disconnected()) {
 		c.send(g.hello(c, r))
 		return
 	}
@@ -32,37 +32,37 @@ func (g *guard) handle(in incoming) {
 			pid = g.agent.pid
 		}
 		c.send(reply{ID: r.ID, PID: pid, Code: "in_use",
-			Error: fmt.Sprintf("the guard serves the agent with process id %d; stop that one first, or give this node a state folder of its own", pid)})
+			Error: fmt.Sprintf("the guard serves the agent with process id %d; stop that one first, or give this node its own state directory", pid)})
 		_ = c.conn.Close()
 		return
 	}
-	out, later := g.perform(c, r)
-	if !later {
+	out, deferred := g.perform(c, r)
+	if !deferred {
 		out.ID = r.ID
 		c.send(out)
 	}
 }
 
-// left reports whether the other side has closed the connection. What it sent before may still wait to be read, and so
-// may the news that it is gone.
-func (c *client) left() bool {
+// disconnected reports whether the peer has closed the connection, even if its last requests and the EOF have not been
+// read yet.
+func (c *client) disconnected() bool {
 	raw, err := c.conn.SyscallConn()
 	if err != nil {
 		return true
 	}
-	look := []unix.PollFd{{Events: unix.POLLRDHUP}}
+	fds := []unix.PollFd{{Events: unix.POLLRDHUP}}
 	err = raw.Control(func(fd uintptr) {
-		look[0].Fd = int32(fd)
-		_, _ = unix.Poll(look, 0)
+		fds[0].Fd = int32(fd)
+		_, _ = unix.Poll(fds, 0)
 	})
-	return err != nil || look[0].Revents != 0
+	return err != nil || fds[0].Revents != 0
 }
 
-// hello begins to serve an agent. The last one, if any, is gone: a killed process keeps its socket for a moment.
+// hello starts serving an agent. The previous agent, if any, is gone; a killed process keeps its socket open briefly.
 func (g *guard) hello(c *client, r request) reply {
 	if r.Version != protocolVersion {
 		return reply{ID: r.ID, Code: code(ErrVersion), Error: fmt.Sprintf(
-			"this guard speaks version %d, the agent %d: stop PostgreSQL in order with the pgregent that started it, or kill the guard (process id %d), which ends PostgreSQL",
+			"this guard speaks version %d, the agent %d: stop PostgreSQL with the pgregent that started it, or kill the guard (process id %d), which also stops PostgreSQL",
 			protocolVersion, r.Version, g.state.PID)}
 	}
 	if g.agent != nil && g.agent != c {
@@ -71,37 +71,38 @@ func (g *guard) hello(c *client, r request) reply {
 	if err := g.configure(*r.Options); err != nil {
 		return reply{ID: r.ID, Code: code(err), Error: err.Error()}
 	}
-	g.agent, g.ending = c, false
+	g.agent, g.exiting = c, false
 	g.rules.Served(r.Options.awaitAgent())
 	return reply{ID: r.ID}
 }
 
-// configure takes over what an agent asks for. What concerns a running server waits for its next start.
+// configure applies an agent's options. Those that affect a running server take effect at its next start.
 func (g *guard) configure(o Options) error {
 	if o.Program == "" {
 		o.Program = "postgres"
 	}
 	namespace := g.options.PIDNamespace
-	dog := g.options.Watchdog
-	g.options, g.addresses.looked = o, false
+	previous := g.options.Watchdog
+	g.options = o
+	g.addresses.checked = false
 	if g.rules.Busy() {
 		g.options.PIDNamespace = namespace
 	} else if o.DataDir != "" {
 		g.dir = o.DataDir
-		if err := g.takeOver(); err != nil {
+		if err := g.killPredecessorProcesses(); err != nil {
 			return err
 		}
 	}
-	if dog != o.Watchdog {
-		g.dog.disarm()
-		g.dog = newWatchdog(o.Watchdog)
+	if previous != o.Watchdog {
+		g.watchdog.disarm()
+		g.watchdog = newWatchdog(o.Watchdog)
 	}
-	g.describe()
+	g.updateGuarantee()
 	return nil
 }
 
-// perform does what a request asks for; later says that the rules answer it.
-func (g *guard) perform(c *client, r request) (out reply, later bool) {
+// perform executes a request. deferred means that the rules respond later.
+func (g *guard) perform(c *client, r request) (out reply, deferred bool) {
 	var err error
 	switch r.Op {
 	case opState:
@@ -118,15 +119,15 @@ func (g *guard) perform(c *client, r request) (out reply, later bool) {
 	case opExtend:
 		err = g.extend(*r.Term)
 	case opPromote:
-		err = g.carry(g.rules.AllowPromote(g.clock.Now(), r.Epoch))
+		err = g.applyOrFail(g.rules.AllowPromote(g.clock.Now(), r.Epoch))
 	case opLeave:
-		c.leaves = true
+		c.leaving = true
 	case opShutdown:
 		if g.rules.Busy() {
 			err = ErrRunning
 			break
 		}
-		g.ending = true // when standby.signal is written
+		g.exiting = true // after standby.signal is written
 	}
 	if err != nil {
 		return reply{Code: code(err), Error: err.Error()}, false
@@ -134,7 +135,7 @@ func (g *guard) perform(c *client, r request) (out reply, later bool) {
 	return out, false
 }
 
-// open opens an epoch, if the watchdog lets it.
+// open opens an epoch unless a required watchdog fails.
 func (g *guard) open(t Term) error {
 	if err := g.rules.CheckOpen(t); err != nil {
 		return err
@@ -142,52 +143,52 @@ func (g *guard) open(t Term) error {
 	if err := g.feed(t); err != nil {
 		return err
 	}
-	return g.carry(g.rules.Open(g.clock.Now(), t))
+	return g.applyOrFail(g.rules.Open(g.clock.Now(), t))
 }
 
 // extend moves the deadline of the open epoch.
 func (g *guard) extend(t Term) error {
-	if err := g.carry(g.rules.Extend(g.clock.Now(), t)); err != nil {
+	if err := g.applyOrFail(g.rules.Extend(g.clock.Now(), t)); err != nil {
 		return err
 	}
 	return g.feed(t)
 }
 
-// stop ends what runs, and with it the epoch where that is asked for.
+// stop stops the server and, if requested, closes the epoch.
 func (g *guard) stop(r request, who waiter) {
 	s := g.rules.State()
 	if p := s.Postmaster; s.Open && r.Epoch == s.Epoch && p.Running && !p.Primary &&
 		isPrimary(g.dir, p.PID, g.lockFile) {
-		g.onPrimary() // promoted by somebody else, just now
+		g.onPrimary() // just promoted without the guard's permission
 	}
 	now := g.clock.Now()
-	sessions := g.look(now)
+	sessions := g.observeSessions(now)
 	switch r.Op {
 	case opStop:
-		g.do(g.rules.Stop(now, sessions, r.Mode, who))
+		g.apply(g.rules.Stop(now, sessions, r.Mode, who))
 	case opRetire:
-		g.do(g.rules.Retire(now, sessions, r.Epoch, who))
+		g.apply(g.rules.Retire(now, sessions, r.Epoch, who))
 	case opClose:
-		g.do(g.rules.Close(now, sessions, r.Epoch, who))
+		g.apply(g.rules.Close(now, sessions, r.Epoch, who))
 	}
 }
 
-// feed keeps the watchdog quiet for another time-out. In a pause there is no deadline, and no watchdog.
+// feed sends the watchdog a keepalive. While the cluster is paused there is no deadline, so it disarms the watchdog.
 func (g *guard) feed(t Term) error {
 	if t.Endless(g.clock.Now()) {
-		g.dog.disarm()
-		g.describe()
+		g.watchdog.disarm()
+		g.updateGuarantee()
 		return nil
 	}
-	was := g.dog.active()
-	err := g.dog.feed(t)
+	was := g.watchdog.active()
+	err := g.watchdog.feed(t)
 	required := g.options.Watchdog.Mode == WatchdogRequired
 	if errors.Is(err, fs.ErrNotExist) && !required {
-		err = nil // a machine without one
+		err = nil // this host has no watchdog device
 	}
-	g.note(&g.trouble.watchdog, err)
-	if was != g.dog.active() {
-		g.describe()
+	g.setProblem(&g.problems.watchdog, err)
+	if was != g.watchdog.active() {
+		g.updateGuarantee()
 	}
 	if err != nil && required {
 		return fmt.Errorf("%w: %w", ErrWatchdog, err)

@@ -10,32 +10,32 @@ import (
 	"syscall"
 )
 
-// start starts a postmaster. Nothing of another one may be left in the directory, whoever started that: two postmasters
-// are two writers, and an orphan of one can still acknowledge (hazards A4, A17).
+// start starts a postmaster. No process of another server may remain in the directory, regardless of who started it:
+// two postmasters are two writers, and an orphan can still acknowledge a write (hazards A4, A17).
 func (g *guard) start(req StartRequest) (int, error) {
 	if g.rules.Busy() {
 		return 0, ErrRunning
 	}
-	pid, err := g.startEmpty(req)
+	pid, err := g.startPostmaster(req)
 	if err != nil {
-		if req.Primary { // whoever prepared the directory for a primary took the file away
+		if req.Primary { // standby.signal was removed for this start
 			err = errors.Join(err, writeSignal(req.Dir))
 		}
 		return 0, err
 	}
 	g.dir = req.Dir
-	g.life, g.over = context.WithCancel(context.Background())
-	g.do(g.rules.Started(pid, req.Primary, req.Epoch))
+	g.serverCtx, g.cancelServerCtx = context.WithCancel(context.Background())
+	g.apply(g.rules.Started(pid, req.Primary, req.Epoch))
 	if !req.Primary {
 		g.watchRole()
 	}
 	unprotect(pid)
-	g.remember(pid)
-	g.describe()
+	g.recordPostmaster(pid)
+	g.updateGuarantee()
 	return pid, nil
 }
 
-func (g *guard) startEmpty(req StartRequest) (int, error) {
+func (g *guard) startPostmaster(req StartRequest) (int, error) {
 	if err := g.rules.Vacant(); err != nil {
 		return 0, err
 	}
@@ -50,10 +50,10 @@ func (g *guard) startEmpty(req StartRequest) (int, error) {
 			return 0, fmt.Errorf("standby.signal cannot be removed, so the server would not start as primary: %w", err)
 		}
 	}
-	g.prepareRungs()
+	g.prepareMechanisms()
 	g.lockFile, _ = os.Stat(filepath.Join(req.Dir, "postmaster.pid"))
 	if req.Primary {
-		if err := g.carry(g.rules.Starting(g.clock.Now(), req.Epoch)); err != nil { // the disk, or nft, took long
+		if err := g.applyOrFail(g.rules.Starting(g.clock.Now(), req.Epoch)); err != nil { // the disk or nft may have been slow
 			return 0, err
 		}
 	}
@@ -64,26 +64,26 @@ func (g *guard) startEmpty(req StartRequest) (int, error) {
 	return pid, nil
 }
 
-// prepareRungs makes what a new server is put under. Nothing of an earlier one is left.
-func (g *guard) prepareRungs() {
-	if g.cgroup != nil && g.cgroup.spent {
+// prepareMechanisms sets up the cgroup and admission control for a new server. No earlier server process remains.
+func (g *guard) prepareMechanisms() {
+	if g.cgroup != nil && g.cgroup.killed {
 		g.cgroup.remove()
 		g.cgroup = nil
 	}
 	if g.options.Cgroup && g.cgroup == nil {
 		g.starts++
-		c, err := newCgroup(g.home, fmt.Sprintf("%s-%d", g.state.Nonce, g.starts))
-		g.cgroup, g.trouble.cgroup = c, reason(err)
+		c, err := newCgroup(g.stateDir, fmt.Sprintf("%s-%d", g.state.Nonce, g.starts))
+		g.cgroup, g.problems.cgroup = c, errorText(err)
 	}
 	if port := g.options.AdmissionPort; port != 0 && (g.admission == nil || int(g.admission.port) != port) {
 		a, err := newAdmission(port)
-		g.admission, g.trouble.admission = a, reason(err)
+		g.admission, g.problems.admission = a, errorText(err)
 	}
 }
 
-// fork creates the postmaster. It inherits no descriptor but its log, and ends with the guard: SIGQUIT makes it end its
-// sessions too, where SIGKILL would leave busy ones to finish (hazard A4). As the first process of a PID namespace it
-// gets SIGKILL, and the kernel kills the rest.
+// fork creates the postmaster, which inherits no descriptor except its log. It receives SIGQUIT when the guard dies,
+// and then terminates its sessions; SIGKILL would let busy ones finish (hazard A4). As the init process of a PID
+// namespace it receives SIGKILL, and the kernel kills the rest.
 func (g *guard) fork(req StartRequest) (int, error) {
 	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
 	if err != nil {
@@ -94,7 +94,7 @@ func (g *guard) fork(req StartRequest) (int, error) {
 	if req.Log != "" {
 		log, err := os.OpenFile(req.Log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 		if err != nil {
-			// A full disk, say. That is no reason not to start: it goes to the guard's own log, which is open.
+			// A full disk, for example, must not prevent the start. Use the guard's log, which is already open.
 			fmt.Fprintln(os.Stderr, "the server's log cannot be opened, its output goes here:", err)
 		} else {
 			defer func() { _ = log.Close() }()
@@ -118,7 +118,7 @@ func (g *guard) fork(req StartRequest) (int, error) {
 		if err == nil || errors.Is(err, fs.ErrNotExist) {
 			return pid, err
 		}
-		// The cgroup was made, and still the kernel does not let a child into it: go on without this rung.
+		// The kernel refuses to start a child in the cgroup. Continue without it.
 		g.cgroup.remove()
 		g.cgroup = nil
 		attr.Sys.UseCgroupFD = false

@@ -11,10 +11,9 @@ import (
 	"github.com/pgregent/pgregent/ha/lease"
 )
 
-// watchdog resets the machine when it is not fed: the rung for a kernel that runs no user process any more.
-// It is used as Patroni uses it (reference section 5.22), with two differences: the guard arms it, so that it
-// lives as long as PostgreSQL and not as long as the agent, and it stays armed until nothing of PostgreSQL is left. A
-// nil watchdog is off.
+// watchdog resets the machine unless it receives keepalives. It covers a kernel that no longer schedules user
+// processes. It works like Patroni's (reference section 5.22), except that the guard arms it, so it does not depend on
+// the agent, and it stays armed until PostgreSQL is gone. A nil watchdog is off.
 type watchdog struct {
 	config  Watchdog
 	file    *os.File
@@ -23,7 +22,7 @@ type watchdog struct {
 
 const defaultWatchdog = "/dev/watchdog"
 
-// Modes of Watchdog.
+// Values of Watchdog.Mode.
 const (
 	WatchdogOff       = "off"
 	WatchdogAutomatic = "automatic"
@@ -40,8 +39,8 @@ func newWatchdog(c Watchdog) *watchdog {
 	return &watchdog{config: c}
 }
 
-// Usable says whether the watchdog could be used under a lease of this ttl and a loop of this period, without arming
-// it. An agent whose mode is "required" asks before it takes the lease.
+// Usable checks, without arming it, that the watchdog can be used with the given lease TTL and loop_wait. In mode
+// "required", the agent calls it before it acquires the lease.
 func (c Watchdog) Usable(ttl, loopWait time.Duration) error {
 	if _, err := c.timeout(ttl, loopWait); err != nil {
 		return err
@@ -56,9 +55,9 @@ func (c Watchdog) Usable(ttl, loopWait time.Duration) error {
 	return nil
 }
 
-// timeout is what the device is set to: Patroni's ttl less the safety margin, but never less than the fence itself
-// needs, so that a machine is not reset where a demotion would do, nor while an agent is restarted. It is an error when
-// it would not outlast a turn of the loop.
+// timeout returns the device timeout: ttl minus the safety margin, as in Patroni, but at least the time that fencing
+// needs, so that the machine is not reset when a demotion suffices or while the agent restarts. It fails if the timeout
+// would be shorter than one HA cycle.
 func (c Watchdog) timeout(ttl, loopWait time.Duration) (time.Duration, error) {
 	timeout := ttl - c.Margin
 	if c.Margin < 0 {
@@ -72,8 +71,8 @@ func (c Watchdog) timeout(ttl, loopWait time.Duration) (time.Duration, error) {
 	return timeout, nil
 }
 
-// feed arms it, or keeps it quiet for another time-out. The device counts whole seconds from now, so it fires after the
-// deadline of the lease and the guard's own fence: it is the last rung and not the first.
+// feed arms the watchdog or sends a keepalive. The device counts whole seconds from now, so it fires only after the
+// lease deadline and the guard's own fencing, as the last resort.
 func (w *watchdog) feed(t Term) error {
 	if w == nil {
 		return nil
@@ -87,12 +86,12 @@ func (w *watchdog) feed(t Term) error {
 	}
 	switch {
 	case err != nil && w.timeout == 0:
-		w.disarm() // it was opened just now, and nobody would feed it
+		w.disarm() // it was just opened and would get no keepalives
 		return err
 	case w.file == nil:
 		return err
 	}
-	_, fed := w.file.Write([]byte("1")) // also when a new time-out was refused: the old one is in force
+	_, fed := w.file.Write([]byte("1")) // even if the new timeout was rejected; the old one still applies
 	return errors.Join(err, fed)
 }
 
@@ -109,7 +108,7 @@ func (w *watchdog) open() error {
 	return nil
 }
 
-// setTimeout tells the device. One whose time-out cannot be set is used if what it has fits.
+// setTimeout sets the device's timeout. A device with a fixed timeout is accepted if that timeout is suitable.
 func (w *watchdog) setTimeout(timeout time.Duration, t Term) error {
 	if w.config.Testing {
 		_, err := fmt.Fprintf(w.file, "Ctimeout=%d\n", int(timeout.Seconds()))
@@ -135,8 +134,8 @@ func (w *watchdog) setTimeout(timeout time.Duration, t Term) error {
 	return nil
 }
 
-// disarm closes it with the magic character, so that it does not fire. Call it only when nothing of PostgreSQL is left,
-// or in a pause.
+// disarm writes the magic character and closes the device, so that it does not fire. Call it only when PostgreSQL is
+// gone or the cluster is paused.
 func (w *watchdog) disarm() {
 	if w == nil || w.file == nil {
 		return

@@ -1,11 +1,11 @@
-// Package fencetest is a guard without a process, over a server without PostgreSQL: for tests of the loop, and for
-// programs that run many loops at once.
+// Package fencetest provides an in-process guard for a simulated PostgreSQL server. It is for tests of the HA loop and
+// for programs that run many loops at once.
 //
-// It keeps the rules of the epoch: a primary starts or is promoted only under the open epoch before its deadline,
-// epochs only grow, a closed one never opens again (lease rules R7, R8). It has none of the guard's independence: the
-// deadline is enforced when somebody asks, there is no ladder, no timer of the kernel, no rung, nothing at rest, and it
-// dies with the process that made it. What package fence promises while an agent hangs or is gone can therefore not be
-// tested with it.
+// It enforces the epoch rules: a primary starts or is promoted only in the open epoch and before its deadline, epochs
+// only increase, and a closed epoch never reopens. It is not independent like the real guard. The deadline is enforced
+// only when a method is called; there is no staged shutdown, kernel timer, optional fencing mechanism or
+// standby.signal; and it dies with its process. It therefore cannot test what package fence guarantees while an agent
+// is hung or dead.
 package fencetest
 
 import (
@@ -21,9 +21,10 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// Guard has the methods of a fence.Guard that the loop needs. All of them may be called at any time by anybody.
+// Guard implements the methods of fence.Guard that the HA loop uses. It is safe for concurrent use.
 type Guard struct {
-	// OnPromote, set before the guard is used, is asked before each promotion is allowed; its error refuses it.
+	// OnPromote, if not nil, is called by AllowPromote, and can reject the promotion with an error. Set it before first
+	// use.
 	OnPromote func() error
 
 	fake  *postgrestest.Fake
@@ -35,20 +36,20 @@ type Guard struct {
 	events chan fence.Event
 }
 
-// New makes a guard over a server that does not run yet. The clock is the one that the deadlines of the terms are on,
-// the process's own in a bubble of testing/synctest; the nonce tells this guard from others.
+// New returns a guard for a server that is not running yet. clock is the clock of the deadlines; use dcs.ProcessClock
+// inside a testing/synctest bubble. nonce identifies this guard.
 func New(f *postgrestest.Fake, clock dcs.Clock, nonce string) *Guard {
 	return &Guard{fake: f, clock: clock, state: fence.State{Nonce: nonce, BootID: "boot"},
 		events: make(chan fence.Event, 64)}
 }
 
-// Events are the ends of postmasters. The channel is never closed.
+// Events reports postmaster exits. The channel is never closed.
 func (g *Guard) Events() <-chan fence.Event { return g.events }
 
-// Close does nothing: the guard goes on guarding.
+// Close does nothing; the guard keeps running.
 func (g *Guard) Close() error { return nil }
 
-// State says how things stand, after the deadline was enforced.
+// State enforces the deadline and returns the current state.
 func (g *Guard) State(context.Context) (fence.State, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -57,7 +58,7 @@ func (g *Guard) State(context.Context) (fence.State, error) {
 	return g.state, nil
 }
 
-// enforce is the deadline. The caller holds the lock.
+// enforce kills the primary and closes the epoch if the deadline has passed. g.mu must be held.
 func (g *Guard) enforce() {
 	if !g.state.Open || g.clock.Now() < g.state.Deadline {
 		return
@@ -68,13 +69,13 @@ func (g *Guard) enforce() {
 	g.state.Open = false
 }
 
-// opened reports whether the epoch is open before its deadline, which it enforces. The caller holds the lock.
+// opened enforces the deadline and reports whether the epoch is still open. g.mu must be held.
 func (g *Guard) opened(epoch uint64) bool {
 	g.enforce()
 	return g.state.Open && g.state.Epoch == epoch
 }
 
-// Start starts the server; fence.ErrNoEpoch: as a primary, not under the open epoch.
+// Start starts the server. For a primary it returns fence.ErrNoEpoch unless req.Epoch is open.
 func (g *Guard) Start(_ context.Context, req fence.StartRequest) (int, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -93,7 +94,7 @@ func (g *Guard) Start(_ context.Context, req fence.StartRequest) (int, error) {
 	return p.PID(), nil
 }
 
-// Stop stops the server, and returns when it has ended or ctx has.
+// Stop stops the server and waits until it has exited or ctx is done.
 func (g *Guard) Stop(ctx context.Context, mode fence.Mode) error {
 	p := g.fake.Process()
 	if p == nil {
@@ -109,12 +110,12 @@ func (g *Guard) Stop(ctx context.Context, mode fence.Mode) error {
 	}
 }
 
-// Adopt always fails: nobody else starts a simulated server.
+// Adopt always fails, because a simulated server cannot be started externally.
 func (g *Guard) Adopt(context.Context, int) error {
-	return errors.New("nothing runs beside a simulated server")
+	return errors.New("a simulated server cannot be adopted")
 }
 
-// OpenEpoch opens an epoch that is greater than all before, else it returns fence.ErrNoEpoch.
+// OpenEpoch opens an epoch. It returns fence.ErrNoEpoch unless the epoch is higher than all earlier ones.
 func (g *Guard) OpenEpoch(_ context.Context, t fence.Term) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -125,14 +126,14 @@ func (g *Guard) OpenEpoch(_ context.Context, t fence.Term) error {
 	return nil
 }
 
-// RefuseEpochs makes OpenEpoch fail whatever it is asked for.
+// RefuseEpochs sets whether every OpenEpoch fails.
 func (g *Guard) RefuseEpochs(on bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.refuse = on
 }
 
-// Extend moves the deadline of the open epoch; fence.ErrNoEpoch: it is another, or closed, or over.
+// Extend moves the deadline of the open epoch. It returns fence.ErrNoEpoch if t.Epoch is not open or has expired.
 func (g *Guard) Extend(_ context.Context, t fence.Term) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -143,7 +144,7 @@ func (g *Guard) Extend(_ context.Context, t fence.Term) error {
 	return nil
 }
 
-// Retire ends the server in order and closes the epoch. Its proof is that nothing is left.
+// Retire performs a fast shutdown, closes the epoch and returns fence.ProofEmpty.
 func (g *Guard) Retire(ctx context.Context, epoch uint64) (fence.Proof, error) {
 	if err := g.Stop(ctx, fence.ModeFast); err != nil {
 		return "", err
@@ -151,7 +152,7 @@ func (g *Guard) Retire(ctx context.Context, epoch uint64) (fence.Proof, error) {
 	return fence.ProofEmpty, g.CloseEpoch(ctx, epoch)
 }
 
-// CloseEpoch closes the epoch. Unlike the real one it does not end what runs under it.
+// CloseEpoch closes the epoch. Unlike the real guard, it does not kill the server.
 func (g *Guard) CloseEpoch(_ context.Context, epoch uint64) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -161,7 +162,7 @@ func (g *Guard) CloseEpoch(_ context.Context, epoch uint64) error {
 	return nil
 }
 
-// AllowPromote lets the server become a primary under the epoch; fence.ErrNoEpoch: it is not the open one.
+// AllowPromote lets the server become a primary. It returns fence.ErrNoEpoch if the epoch is not open.
 func (g *Guard) AllowPromote(_ context.Context, epoch uint64) error {
 	if g.OnPromote != nil {
 		if err := g.OnPromote(); err != nil {
@@ -180,7 +181,7 @@ func (g *Guard) AllowPromote(_ context.Context, epoch uint64) error {
 // Shutdown implements ha.Guard.
 func (g *Guard) Shutdown(context.Context) error { return nil }
 
-// Replace ends the guard with all that it started, at once, and puts a new one in its place: another nonce, no epoch.
+// Replace simulates a guard restart: it kills the server and continues with the given nonce and no epoch.
 func (g *Guard) Replace(nonce string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -2,60 +2,60 @@ package rules
 
 import "time"
 
-// Effect is one thing that a Machine wants done. The set is sealed.
+// Effect is an action that the caller of a Machine must perform. The set of effects is closed.
 type Effect interface{ effect() }
 
 // Effects on processes.
 type (
-	// Signal tells the postmaster to end in order (ModeFast), or at once (ModeImmediate).
+	// Signal requests a fast (ModeFast) or immediate (ModeImmediate) shutdown from the postmaster.
 	Signal struct{ Mode Mode }
-	// Kill is a round of SIGKILL: to the postmaster first, so that it forks no more, and then to every other process of
-	// it. It comes again and again until Left says that none is left: a fork may race with it. SIGKILL also ends what
-	// is stopped, and what waits for a disk never returns to user space to answer a client (hazards A4, A5).
+	// Kill is one round of SIGKILL: first to the postmaster, so that it stops forking, then to all its descendants.
+	// Because a fork can race with it, it is repeated until Left reports that no process remains. SIGKILL also
+	// terminates stopped processes, and a process blocked on disk I/O never returns to user space to respond to a
+	// client.
 	//
-	// Whoever carries it out says Killing before, and Killed once the signal is pending everywhere.
+	// The caller must call Killing before sending the signal, and Killed once it is pending in every process.
 	Kill struct {
-		Anew bool // the first round: nobody has got the signal yet
+		Anew bool // first round: no process has been signaled yet
 	}
-	// Freeze stops the sessions of clients where they are, those that still come too, until StopFreezing or Kill. That
-	// costs next to nothing, they acknowledge nothing from then on, and the walsenders still ship what they did: a fast
-	// shutdown without its end. The rest of the ladder is SIGKILL, which also ends what is stopped. When all that were
-	// there at first are stopped, say Frozen.
+	// Freeze sends SIGSTOP to all client backends, including new ones, until StopFreezing or Kill. It is a cheap
+	// substitute for a fast shutdown: the backends acknowledge nothing more, while walsenders still ship their WAL. The
+	// next step is SIGKILL. The caller must call Frozen once all backends that existed at the start are stopped.
 	Freeze struct{}
-	// StopFreezing lets alone what was being stopped: its process ids may soon be others'.
+	// StopFreezing cancels Freeze, because the process IDs may soon be reused.
 	StopFreezing struct{}
-	// Kernel sets the timer of the kernel that kills the guard itself; 0 clears it.
+	// Kernel sets the kernel timer that kills the guard itself. An At of 0 clears it.
 	Kernel struct{ At time.Duration }
-	// Admit lets TCP clients in until then, where that is the kernel's to watch.
+	// Admit lets TCP clients connect until the given time, if admission control is active.
 	Admit struct{ Until time.Duration }
-	// AdmitAll lets everybody in without a limit: no primary is left.
+	// AdmitAll lifts admission control because no primary remains.
 	AdmitAll struct{}
 )
 
-// Effects on what is known.
+// Effects on files, observers and the agent.
 type (
-	// Mark writes standby.signal as soon as the server is up as primary, or at once when it is Gone before. Then say
-	// Marked.
+	// Mark writes standby.signal once the server is up as a primary, or as soon as it is Gone. The caller must then
+	// call Marked.
 	Mark struct{}
-	// Prove watches pg_control until it says "shut down", and then says Proved; no longer than until the server is
-	// Gone.
+	// Prove polls pg_control until its state is "shut down" or the server is Gone. In the first case the caller must
+	// call Proved.
 	Prove struct{}
-	// Gone says that nothing is left of the server, so that nothing that belonged to it is needed any more.
+	// Gone reports that all server processes have exited, so their resources can be released.
 	Gone struct{}
-	// Closed says that the epoch has ended for ever: the watchdog is not needed, for nothing of it can acknowledge any
-	// more.
+	// Closed reports that the epoch is closed permanently. No write of it can be acknowledged any more, so the watchdog
+	// can be disarmed.
 	Closed struct{ Proof Proof }
-	// Answer answers who asked for a stop, a retirement or the end of an epoch. What Proof proves is done.
+	// Answer responds to the requester of Stop, Retire or Close, with the proof of completion.
 	Answer struct {
 		To    any
 		Proof Proof
 	}
-	// Release gives back the lease of an epoch that is closed, because the agent that held it was killed.
+	// Release releases the lease of a closed epoch on behalf of an agent that was killed.
 	Release struct {
 		Epoch uint64
 		Proof Proof
 	}
-	// Push tells the agent at once.
+	// Push sends an event to the agent immediately.
 	Push struct{ Event Event }
 )
 

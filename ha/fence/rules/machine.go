@@ -7,68 +7,69 @@ import (
 	"time"
 )
 
-// Machine holds the rules of one guard. It is for one goroutine.
+// Machine is the state machine of one guard. It is not safe for concurrent use.
 type Machine struct {
-	state     State
-	cpus      int
-	hard      time.Duration // when the kernel ends a guard that is frozen
-	kernel    time.Duration // what its timer is set to; 0: it is not set
-	leaps     []leap        // of the wall clock, not long ago
-	ladder    ladder
-	occupied  bool     // see Occupied
-	marking   bool     // standby.signal is not written yet
-	proving   bool     // pg_control is being watched
-	waiters   []waiter // stops that wait until nothing is left
-	closedBy  Proof    // how the last epoch ended
-	desertion desertion
-	effects   []Effect // of what was told last
+	state          State
+	cpus           int
+	kernelDeadline time.Duration // when the kernel kills a frozen guard
+	kernelTimer    time.Duration // current setting of the kernel timer; 0 if cleared
+	clockJumps     []clockJump   // recent forward jumps of the wall clock
+	escalation     escalation
+	occupied       bool     // see Occupied
+	marking        bool     // standby.signal is not written yet
+	proving        bool     // pg_control is being watched
+	waiters        []waiter // requests waiting for the server to stop
+	closeProof     Proof    // proof with which the last epoch was closed
+	agentLoss      agentLoss
+	effects        []Effect // accumulated for the current input
 }
 
-// waiter is a request that is answered when nothing is left, or, with early, when pg_control proves a shutdown.
+// waiter is a request that completes when all processes have exited or, with acceptShutdownProof, when pg_control
+// proves a shutdown.
 type waiter struct {
-	to    any
-	close uint64 // close this epoch then; 0: none
-	early bool
+	to                  any
+	close               uint64 // the epoch to close on completion; 0 for none
+	acceptShutdownProof bool
 
-	nobody bool // asked for it: see giveUp
+	noRequester bool // created by retireWithoutAgent
 }
 
-// leap is a jump of the wall clock.
-type leap struct{ at, by time.Duration }
+// clockJump is a forward jump of the wall clock.
+type clockJump struct{ at, by time.Duration }
 
-// New returns the rules of a guard that has just begun, on a machine where PostgreSQL has so many processors.
-func New(cpus int) *Machine { return &Machine{cpus: cpus, closedBy: ProofEmpty} }
+// New returns the Machine of a newly started guard. cpus is the number of CPUs available to PostgreSQL.
+func New(cpus int) *Machine { return &Machine{cpus: cpus, closeProof: ProofEmpty} }
 
-// State says how things stand.
+// State returns the current state.
 func (m *Machine) State() State { return m.state }
 
-// Busy reports whether a postmaster runs, or that something of the last one is left.
+// Busy reports whether a postmaster or any of its orphans is running.
 func (m *Machine) Busy() bool { return m.state.Postmaster.Running || m.state.Orphans > 0 }
 
-// Occupied reports whether a postmaster was started or adopted, and that Left has not said yet that all of it is gone.
+// Occupied reports whether a postmaster was started or adopted and Left has not yet confirmed that all its processes
+// have exited.
 func (m *Machine) Occupied() bool { return m.occupied }
 
-// leading reports whether something runs, or is left, that is or was allowed to be primary under the last epoch, or is
-// one without any.
-func (m *Machine) leading() bool {
+// hasPrimary reports whether any process remains of a primary that belongs to the last epoch or to no epoch.
+func (m *Machine) hasPrimary() bool {
 	p := m.state.Postmaster
 	return m.Busy() && p.Primary && (p.Epoch == m.state.Epoch || p.Epoch == 0)
 }
 
-func (m *Machine) do(e Effect) { m.effects = append(m.effects, e) }
+func (m *Machine) emit(e Effect) { m.effects = append(m.effects, e) }
 
-// told is what comes of what was told.
-func (m *Machine) told() []Effect {
+// takeEffects returns and clears the accumulated effects.
+func (m *Machine) takeEffects() []Effect {
 	e := m.effects
 	m.effects = nil
 	return e
 }
 
-// CheckOpen says whether Open would open an epoch, which must be higher than any before: a closed one never opens again
-// (R8).
+// CheckOpen returns the error that Open would return: ErrRunning if a primary of an earlier epoch is still running, or
+// ErrNoEpoch if the epoch is not higher than all earlier ones. A closed epoch never reopens.
 func (m *Machine) CheckOpen(t Term) error {
 	p := m.state.Postmaster
-	unclaimed := p.Epoch == 0 && m.ladder.stage == stageNone
+	unclaimed := p.Epoch == 0 && m.escalation.stage == stageNone
 	if m.Busy() && p.Primary && !unclaimed {
 		return fmt.Errorf("%w: a primary of epoch %d", ErrRunning, p.Epoch)
 	}
@@ -78,24 +79,27 @@ func (m *Machine) CheckOpen(t Term) error {
 	return nil
 }
 
-// Open opens an epoch. A primary that the guard was told to take charge of, and that belongs to no epoch yet, comes
-// under this one.
+// Open opens an epoch. A running primary that has no epoch yet, such as an adopted one, joins it. See CheckOpen for the
+// errors.
 func (m *Machine) Open(now time.Duration, t Term) ([]Effect, error) {
 	if err := m.CheckOpen(t); err != nil {
 		return nil, err
 	}
-	m.state.Epoch, m.state.Open, m.state.HeadStart, m.desertion.alone = t.Epoch, true, t.HeadStart, t.Alone
-	m.setDeadline(now, m.afterLeaps(now, t))
+	m.state.Epoch = t.Epoch
+	m.state.Open = true
+	m.state.HeadStart = t.HeadStart
+	m.agentLoss.alone = t.Alone
+	m.setDeadline(now, m.adjustForClockJumps(now, t))
 	if p := &m.state.Postmaster; p.Running && p.Primary {
 		p.Epoch = t.Epoch
 		m.armKernel(now)
-		m.mark()
+		m.startMark()
 	}
-	return m.told(), nil
+	return m.takeEffects(), nil
 }
 
-// Extend moves the deadline of the open epoch. A later one than before is accepted for the open epoch only, an earlier
-// one always (R10).
+// Extend moves the deadline of the open epoch, later or earlier. It returns ErrNoEpoch if t.Epoch is not open or its
+// deadline has passed.
 func (m *Machine) Extend(now time.Duration, t Term) ([]Effect, error) {
 	if !m.state.Open || t.Epoch != m.state.Epoch {
 		return nil, fmt.Errorf("%w: epoch %d", ErrNoEpoch, t.Epoch)
@@ -103,20 +107,21 @@ func (m *Machine) Extend(now time.Duration, t Term) ([]Effect, error) {
 	if now >= m.state.Deadline {
 		return nil, fmt.Errorf("%w: the deadline of epoch %d has passed", ErrNoEpoch, t.Epoch)
 	}
-	m.state.HeadStart, m.desertion.alone = t.HeadStart, t.Alone
-	m.setDeadline(now, m.afterLeaps(now, t))
-	switch m.ladder.stage {
+	m.state.HeadStart = t.HeadStart
+	m.agentLoss.alone = t.Alone
+	m.setDeadline(now, m.adjustForClockJumps(now, t))
+	switch m.escalation.stage {
 	case stageFast:
-		m.ladder.at = min(m.state.Deadline, max(m.ladder.at, m.ladder.begun+fastPatience))
+		m.escalation.at = min(m.state.Deadline, max(m.escalation.at, m.escalation.startedAt+fastShutdownGrace))
 	case stageImmediate:
-		m.ladder.at = min(m.ladder.at, m.state.Deadline)
+		m.escalation.at = min(m.escalation.at, m.state.Deadline)
 	}
 	m.armKernel(now)
 	m.admit()
-	return m.told(), nil
+	return m.takeEffects(), nil
 }
 
-// Live is rule R7: the epoch is open and its deadline has not passed.
+// Live returns ErrNoEpoch unless the epoch is open and its deadline has not passed.
 func (m *Machine) Live(now time.Duration, epoch uint64) error {
 	if !m.state.Open || epoch != m.state.Epoch {
 		return fmt.Errorf("%w: epoch %d is not open", ErrNoEpoch, epoch)
@@ -127,23 +132,24 @@ func (m *Machine) Live(now time.Duration, epoch uint64) error {
 	return nil
 }
 
-// AllowPromote marks the running replica as a primary to be (R7).
+// AllowPromote marks the running replica as a primary of the epoch, before its promotion. The epoch must be Live.
 func (m *Machine) AllowPromote(now time.Duration, epoch uint64) ([]Effect, error) {
 	if err := m.Live(now, epoch); err != nil {
 		return nil, err
 	}
-	if !m.state.Postmaster.Running || m.ladder.stage != stageNone {
+	if !m.state.Postmaster.Running || m.escalation.stage != stageNone {
 		return nil, errors.New("no postmaster runs, or it is being stopped")
 	}
-	m.state.Postmaster.Primary, m.state.Postmaster.Epoch = true, epoch
+	m.state.Postmaster.Primary = true
+	m.state.Postmaster.Epoch = epoch
 	m.armKernel(now)
 	m.admit()
-	m.mark()
-	return m.told(), nil
+	m.startMark()
+	return m.takeEffects(), nil
 }
 
-// Vacant says whether a postmaster may be started at all, as far as the last one is concerned: two are two writers, and
-// an orphan of one can still acknowledge (hazards A4, A17).
+// Vacant returns ErrRunning if the previous server prevents a start: two postmasters would be two writers, and an
+// orphan can still acknowledge a write.
 func (m *Machine) Vacant() error {
 	switch {
 	case m.Busy():
@@ -154,44 +160,43 @@ func (m *Machine) Vacant() error {
 	return nil
 }
 
-// Starting is asked right before the fork of a primary: R7 once more, because what came before may have taken long, and
-// the kernel's timer.
+// Starting must be called immediately before forking a primary. It checks the epoch again, because the preparations may
+// have been slow, and sets the kernel timer.
 func (m *Machine) Starting(now time.Duration, epoch uint64) ([]Effect, error) {
 	if err := m.Live(now, epoch); err != nil {
 		return nil, err
 	}
 	if !m.Endless(now) {
-		m.setKernel(m.hard)
+		m.setKernel(m.kernelDeadline)
 	}
-	return m.told(), nil
+	return m.takeEffects(), nil
 }
 
-// Started is told that a postmaster was started; epoch is that of a primary.
+// Started records that a postmaster was started. epoch is used only for a primary.
 func (m *Machine) Started(pid int, primary bool, epoch uint64) []Effect {
-	m.begin(Postmaster{Running: true, PID: pid, Primary: primary})
+	m.setPostmaster(Postmaster{Running: true, PID: pid, Primary: primary})
 	if primary {
 		m.state.Postmaster.Epoch = epoch
 		m.admit()
-		m.mark()
+		m.startMark()
 	}
-	return m.told()
+	return m.takeEffects()
 }
 
-// Adopted is told that the guard is in charge of a postmaster that it did not start.
+// Adopted records that the guard has taken charge of a postmaster that it did not start.
 func (m *Machine) Adopted(pid int, primary bool) []Effect {
-	m.begin(Postmaster{Running: true, PID: pid, Foreign: true, Primary: primary})
-	return m.told()
+	m.setPostmaster(Postmaster{Running: true, PID: pid, Foreign: true, Primary: primary})
+	return m.takeEffects()
 }
 
-func (m *Machine) begin(p Postmaster) {
-	m.enter(ladder{})
+func (m *Machine) setPostmaster(p Postmaster) {
+	m.setEscalation(escalation{})
 	m.occupied = true
 	m.state.Postmaster = p
 }
 
-// FoundPrimary is told that the server takes writes, whoever promoted it. It is treated as a primary: under the open
-// epoch, if there is one, its deadline counts; without, nobody takes it for a replica any more, and closing or retiring
-// ends it.
+// FoundPrimary records that the server accepts writes, regardless of who promoted it. If an epoch is open, its deadline
+// now applies. Otherwise the server still counts as a primary, and closing or retiring the next epoch stops it.
 func (m *Machine) FoundPrimary(now time.Duration) []Effect {
 	p := &m.state.Postmaster
 	if !p.Running || p.Primary {
@@ -203,27 +208,29 @@ func (m *Machine) FoundPrimary(now time.Duration) []Effect {
 	}
 	m.armKernel(now)
 	m.admit()
-	m.mark()
-	return m.told()
+	m.startMark()
+	return m.takeEffects()
 }
 
-// admit lets TCP clients in until the deadline.
+// admit lets TCP clients connect until the deadline.
 func (m *Machine) admit() {
-	if m.state.Open && m.leading() {
-		m.do(Admit{Until: m.state.Deadline})
+	if m.state.Open && m.hasPrimary() {
+		m.emit(Admit{Until: m.state.Deadline})
 	}
 }
 
-// mark has standby.signal written. Not before the server is up as primary: it would read it (hazard A17).
-func (m *Machine) mark() {
+// startMark requests standby.signal. It must not be written before the server is up as a primary, or the server would
+// read it (hazard A17).
+func (m *Machine) startMark() {
 	if m.marking {
 		return
 	}
-	m.marking, m.state.Postmaster.AtRest = true, false
-	m.do(Mark{})
+	m.marking = true
+	m.state.Postmaster.AtRest = false
+	m.emit(Mark{})
 }
 
-// Marked is told how that went, and for which server it was begun.
+// Marked records the result of a Mark effect for the postmaster with the given process ID.
 func (m *Machine) Marked(pid int, written bool) {
 	m.marking = false
 	if pid == m.state.Postmaster.PID {
@@ -231,9 +238,9 @@ func (m *Machine) Marked(pid int, written bool) {
 	}
 }
 
-// afterLeaps is the deadline of a renewal, less what the wall clock jumped since it was sent.
-func (m *Machine) afterLeaps(now time.Duration, t Term) time.Duration {
-	for _, l := range m.leaps {
+// adjustForClockJumps returns the deadline of a renewal, minus the wall clock jumps since it was sent.
+func (m *Machine) adjustForClockJumps(now time.Duration, t Term) time.Duration {
+	for _, l := range m.clockJumps {
 		if t.Sent != 0 && t.Sent < l.at && !t.Endless(now) {
 			t.Deadline -= l.by
 		}
@@ -241,18 +248,18 @@ func (m *Machine) afterLeaps(now time.Duration, t Term) time.Duration {
 	return t.Deadline
 }
 
-// Jumped is told that the wall clock was set forward. It takes what may have passed unnoticed off the deadline: fence
-// first, ask later (hazard A3). The next renewal gives a deadline of its own, which counts from after the jump. A wall
-// clock that an administrator sets forward costs a primary at most one demotion.
+// Jumped records that the wall clock was set forward. The machine may have been paused for that long without noticing,
+// so the jump is subtracted from the deadline. The next renewal sent after the jump restores a full deadline. An
+// administrator who sets the clock forward causes at most one demotion.
 func (m *Machine) Jumped(now, by time.Duration) []Effect {
-	if by < jumpMatters {
+	if by < minClockJump {
 		return nil
 	}
-	m.leaps = append(slices.DeleteFunc(m.leaps, func(l leap) bool { return now-l.at > time.Hour }), leap{now, by})
+	m.clockJumps = append(slices.DeleteFunc(m.clockJumps, func(l clockJump) bool { return now-l.at > time.Hour }), clockJump{now, by})
 	if !m.state.Open || m.Endless(now) {
 		return nil
 	}
 	m.setDeadline(now, m.state.Deadline-by)
-	m.do(Push{Event{Kind: EventJump, Epoch: m.state.Epoch, By: by}})
-	return m.told()
+	m.emit(Push{Event{Kind: EventJump, Epoch: m.state.Epoch, By: by}})
+	return m.takeEffects()
 }

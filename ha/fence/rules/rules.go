@@ -1,13 +1,13 @@
-// Package rules is what the guard of package fence goes by, as one state machine: which epoch is open and until when,
-// what runs and as what, how far the way down has gone, and what proves that an epoch is over (lease rules R7, R8, R10,
-// R11).
+// Package rules is the state machine of the guard in package fence. It tracks the open epoch and its deadline, the
+// server and its role, the progress of a shutdown, and the proof that an epoch is over. It implements the guard's part
+// of the lease protocol in docs/protocol.md.
 //
-// It does nothing itself. A Machine is told what was asked for, what was seen, and what time it is. It refuses, or it
-// answers with effects, which whoever runs it carries out at once and in order, before it answers whoever asked.
-// Package fence does that with signals and timers of Linux, and the model cluster of package policytest on its model of
+// The package performs no I/O. The caller passes requests, observations and the current time to a Machine, which
+// returns an error or a list of effects. The caller must perform the effects immediately and in order, before it
+// responds to the request. Package fence does so with Linux signals and timers, and package policytest with simulated
 // processes.
 //
-// All times are on the clock of the deadlines, which is CLOCK_BOOTTIME in production.
+// All times are readings of the deadline clock, which is CLOCK_BOOTTIME in production.
 package rules
 
 import (
@@ -15,29 +15,28 @@ import (
 	"time"
 )
 
-// Times of the ladder. All of them end within lease.FenceBound after the deadline, on which the arithmetic of the lease
-// relies (lease.Validity).
+// Timing of the escalation. Fencing completes within lease.FenceBound of the deadline; lease.Validity relies on that.
 const (
-	killAfter   = 200 * time.Millisecond // from SIGQUIT to SIGKILL
-	kernelAfter = 300 * time.Millisecond // from the deadline to the end of a guard that did not get that far
-	// more for one that has begun to kill a crowd: in the middle of it, its end would help nobody
-	crowdLonger  = 200 * time.Millisecond
-	killPause    = 10 * time.Millisecond  // between two rounds of SIGKILL
-	fastPatience = 3 * time.Second        // for a fast shutdown whose lease was renewed after it had begun
-	retiredFor   = 30 * time.Second       // for what is left of a server after a proof, archiver and walsenders
-	jumpMatters  = 100 * time.Millisecond // a smaller jump of the wall clock is well within the assumed rates
-	noDeadline   = 24 * time.Hour         // a deadline further away is none: the cluster is paused (hazard A20)
+	killDelay        = 200 * time.Millisecond // from SIGQUIT to SIGKILL
+	kernelTimerDelay = 300 * time.Millisecond // from the deadline until the kernel kills a stalled guard
+	// added to kernelTimerDelay once the guard is killing many processes, so that it can finish
+	massKillExtension = 200 * time.Millisecond
+	killInterval      = 10 * time.Millisecond  // between rounds of SIGKILL
+	fastShutdownGrace = 3 * time.Second        // for a fast shutdown whose lease is renewed after it started
+	retiredTimeout    = 30 * time.Second       // for the archiver and walsenders to exit after a shutdown proof
+	minClockJump      = 100 * time.Millisecond // smaller jumps are within the assumed clock drift
+	noDeadline        = 24 * time.Hour         // a more distant deadline means that the cluster is paused (hazard A20)
 )
 
-// crowd is so many processes that SIGQUIT is not tried at the deadline: each of them would want the processor for its
-// last words, and the guard would not get it in time for SIGKILL, which takes nothing of theirs.
-const crowd = 50
+// maxForImmediateStop is the number of processes above which SIGQUIT is skipped at the deadline. Their signal handlers
+// would starve the guard of the CPU time that it needs to send SIGKILL, which runs no code in the target.
+const maxForImmediateStop = 50
 
-// endingTakes is the processor time that a session needs to end in order, on the slowest machine that was measured (17
-// ms where a page fault costs 10 us; a tenth of that is usual). SIGKILL costs an eighth.
-const endingTakes = 20 * time.Millisecond
+// sessionExitCost is the CPU time that a session needs to exit gracefully. The slowest machine measured, with 10 µs
+// page faults, took 17 ms; a tenth of that is typical. SIGKILL costs an eighth as much.
+const sessionExitCost = 20 * time.Millisecond
 
-// Errors that callers branch on.
+// Errors returned by a Machine; test for them with errors.Is.
 var (
 	ErrRunning = errors.New("a postmaster is running, or not all of the last one is gone")
 	ErrNoEpoch = errors.New("the epoch is not open, or its deadline has passed")
@@ -46,88 +45,89 @@ var (
 // Mode is how a postmaster is stopped (PostgreSQL documentation, "Shutting Down the Server").
 type Mode string
 
-// Modes.
+// The stop modes.
 const (
-	ModeFast      Mode = "fast"      // SIGINT: sessions end, a shutdown checkpoint is written
-	ModeImmediate Mode = "immediate" // SIGQUIT: everything ends at once; the next start recovers
+	ModeFast      Mode = "fast"      // SIGINT: sessions are terminated and a shutdown checkpoint is written
+	ModeImmediate Mode = "immediate" // SIGQUIT: all processes exit immediately; the next start runs crash recovery
 	ModeKill      Mode = "kill"      // SIGKILL to the postmaster and every descendant until none is left
 )
 
-// Term is an epoch and how long it may last. Deadline is CLOCK_BOOTTIME since boot, as dcs.Boottime gives it.
+// Term is an epoch with its deadline. Deadline and Sent are readings of dcs.Boottime.
 type Term struct {
 	Epoch     uint64        `json:"epoch"`
 	Deadline  time.Duration `json:"deadline"`
-	HeadStart time.Duration `json:"head_start,omitempty"` // how long before it the fast shutdown begins
-	// Sent is when the first request of the renewal was sent that Deadline counts from; 0: unknown.
+	HeadStart time.Duration `json:"head_start,omitempty"` // how long before Deadline the fast shutdown starts
+	// Sent is when the first request of the renewal that yielded Deadline was sent; 0 if unknown.
 	Sent     time.Duration `json:"sent,omitempty"`
-	TTL      time.Duration `json:"ttl,omitempty"`       // the lease's, for the watchdog
+	TTL      time.Duration `json:"ttl,omitempty"`       // TTL of the lease, for the watchdog
 	LoopWait time.Duration `json:"loop_wait,omitempty"` // for the watchdog
-	// Alone reports whether no other member could lead: then an agent that was killed is waited for until the deadline.
+	// Alone means that no other member could become the leader. The guard then waits for a killed agent until the
+	// deadline.
 	Alone bool `json:"alone,omitempty"`
 }
 
-// Endless reports whether the cluster is paused: there is no deadline (hazard A20).
+// Endless reports whether there is no deadline because the cluster is paused.
 func (t Term) Endless(now time.Duration) bool { return t.Deadline-now > noDeadline }
 
-// State is what a Machine holds and others may know.
+// State is the observable state of a Machine.
 type State struct {
-	Epoch      uint64 // the last one opened; 0: none yet
+	Epoch      uint64 // the last epoch opened; 0 before the first
 	Open       bool
 	Deadline   time.Duration
-	HeadStart  time.Duration // how long before the deadline the way down begins
+	HeadStart  time.Duration // how long before Deadline the fast shutdown starts
 	Postmaster Postmaster
-	Orphans    int // processes left of a postmaster that is gone (hazard A4)
+	Orphans    int // processes that outlived the postmaster
 	LastExit   Exit
 }
 
-// Postmaster is the guard's child.
+// Postmaster describes the guarded postmaster.
 type Postmaster struct {
 	Running bool   `json:"running"`
 	PID     int    `json:"pid"`
 	Primary bool   `json:"primary"` // started as primary, or allowed to be promoted
-	Epoch   uint64 `json:"epoch"`   // under which it is primary
-	// Foreign reports whether the guard did not start it but was told to take charge of it: the weaker rung.
+	Epoch   uint64 `json:"epoch"`   // the epoch in which it is a primary
+	// Foreign means that the guard adopted the postmaster instead of starting it, which weakens the fencing guarantee.
 	Foreign bool `json:"foreign,omitempty"`
-	// AtRest reports whether standby.signal was written after the server had come up as primary: from then on the
-	// directory starts read-only, whoever starts it (hazard A17).
+	// AtRest means that standby.signal was written after the server came up as a primary. Any later start that bypasses
+	// the guard is then read-only.
 	AtRest bool `json:"at_rest,omitempty"`
 }
 
-// Exit is how a postmaster ended.
+// Exit is the exit status of a postmaster.
 type Exit struct {
 	PID    int `json:"pid"`
 	Code   int `json:"code"`
 	Signal int `json:"signal"`
 }
 
-// Proof is why nothing of an epoch can acknowledge a write any more (lease rule R8).
+// Proof is the evidence that no write of an epoch can be acknowledged any more.
 type Proof string
 
-// Proofs.
+// The kinds of proof.
 const (
-	// ProofEmpty: nothing of PostgreSQL is left.
+	// ProofEmpty means that all PostgreSQL processes have exited.
 	ProofEmpty Proof = "empty"
-	// ProofShutdown: pg_control says "shut down". The checkpointer writes that after the last client backend is gone,
-	// and a postmaster that is shutting down lets nobody in, while its archiver and its walsenders may take seconds
-	// more.
+	// ProofShutdown means that the state in pg_control is "shut down". The checkpointer writes it after the last client
+	// backend has exited, and a postmaster that is shutting down rejects connections. The archiver and walsenders may
+	// run for a few more seconds.
 	ProofShutdown Proof = "shutdown"
 )
 
-// EventKind says what the guard noticed.
+// EventKind is the type of an Event.
 type EventKind string
 
-// Events.
+// The kinds of event.
 const (
-	EventExit   EventKind = "exit"   // the postmaster ended; Code, Signal
-	EventEmpty  EventKind = "empty"  // nothing of it is left
-	EventFenced EventKind = "fenced" // the deadline passed, or no agent was there for too long: the epoch is closed
-	// a server that was started as a replica is found to take writes: promoted by hand, say
+	EventExit   EventKind = "exit"   // the postmaster exited; see Code and Signal
+	EventEmpty  EventKind = "empty"  // all server processes have exited
+	EventFenced EventKind = "fenced" // the epoch was closed because the deadline passed or the agent was lost
+	// EventPrimary reports that a server started as a replica accepts writes, for example after a manual promotion.
 	EventPrimary   EventKind = "primary"
 	EventJump      EventKind = "jump"       // the wall clock jumped forward by By, and the deadline was shortened by it
-	EventGuardLost EventKind = "guard_lost" // the guard itself is gone
+	EventGuardLost EventKind = "guard_lost" // the guard process is gone
 )
 
-// Event is pushed by the guard at once.
+// Event is an asynchronous notification from the guard.
 type Event struct {
 	Kind   EventKind     `json:"kind"`
 	PID    int           `json:"pid,omitempty"`

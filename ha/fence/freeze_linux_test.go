@@ -12,8 +12,7 @@ import (
 	"github.com/pgregent/pgregent/ha/fence/rules"
 )
 
-// A server that ends by itself while its sessions are being stopped ends that, too: the next one may get its process
-// id, and would be frozen.
+// Freezing stops when the server exits, because the next server may reuse its process ID.
 func TestFreezeEndsWithTheServer(t *testing.T) {
 	server := exec.Command("/bin/bash", "-c", "(exec -a 'postgres: u d [local] idle' sleep 60) & wait")
 	require.NoError(t, server.Start())
@@ -25,9 +24,9 @@ func TestFreezeEndsWithTheServer(t *testing.T) {
 	})
 	g := &guard{clock: dcs.Boottime(), rules: rules.New(1)}
 	now := g.clock.Now()
-	require.NoError(t, g.carry(g.rules.Open(now, Term{Epoch: 1, Deadline: now + time.Second, HeadStart: time.Second})))
+	require.NoError(t, g.applyOrFail(g.rules.Open(now, Term{Epoch: 1, Deadline: now + time.Second, HeadStart: time.Second})))
 	g.rules.Started(server.Process.Pid, true, 1)
-	g.do(g.rules.Step(now, 1000))
+	g.apply(g.rules.Step(now, 1000))
 	f := g.frozen
 	require.Eventually(t, func() bool {
 		for _, pid := range children(server.Process.Pid) {
@@ -37,7 +36,7 @@ func TestFreezeEndsWithTheServer(t *testing.T) {
 		}
 		return false
 	}, 10*time.Second, time.Millisecond)
-	g.do(g.rules.Exited(Exit{PID: server.Process.Pid}))
-	g.do(g.rules.Left(g.clock.Now(), 0))
-	require.False(t, f.pause(), "nothing more is stopped")
+	g.apply(g.rules.Exited(Exit{PID: server.Process.Pid}))
+	g.apply(g.rules.Left(g.clock.Now(), 0))
+	require.False(t, f.finishPass(), "nothing more is stopped")
 }

@@ -5,9 +5,9 @@ import (
 	"strings"
 )
 
-// describe brings State up to which rungs are active, whether they bound how long after the deadline a write may be
-// acknowledged, and the sentence that says so.
-func (g *guard) describe() {
+// updateGuarantee updates the fields of State that describe the active fencing mechanisms, their guarantee and their
+// problems.
+func (g *guard) updateGuarantee() {
 	s, p := &g.state, g.rules.State().Postmaster
 	s.Rungs = nil
 	add := func(r Rung, active bool) {
@@ -22,7 +22,7 @@ func (g *guard) describe() {
 	add(RungCgroup, g.cgroup != nil && !foreign)
 	add(RungAdmission, g.admission.active())
 	add(RungPIDNamespace, namespace)
-	add(RungWatchdog, g.dog.active())
+	add(RungWatchdog, g.watchdog.active())
 	s.Bounded = !unguarded && g.kernel.ready && !foreign
 	switch {
 	case unguarded:
@@ -38,15 +38,15 @@ func (g *guard) describe() {
 	default:
 		s.Guarantee = "nothing is acknowledged after the deadline; only when agent, guard and postmaster are all killed or frozen, open sessions may go on"
 	}
-	s.Problem = strings.Join(slices.DeleteFunc([]string{g.trouble.kernel, g.trouble.cgroup, g.trouble.admission,
-		g.trouble.watchdog, g.trouble.atRest, g.trouble.addresses},
+	s.Problem = strings.Join(slices.DeleteFunc([]string{g.problems.kernel, g.problems.cgroup, g.problems.admission,
+		g.problems.watchdog, g.problems.atRest, g.problems.addresses},
 		func(p string) bool { return p == "" }), "; ")
 }
 
-// troubles are the reasons why something that was asked for, or that could be, is not active.
-type troubles struct{ kernel, cgroup, admission, watchdog, atRest, addresses string }
+// problemSet holds, for each mechanism, the reason why it is not active.
+type problemSet struct{ kernel, cgroup, admission, watchdog, atRest, addresses string }
 
-func reason(err error) string {
+func errorText(err error) string {
 	if err == nil {
 		return ""
 	}

@@ -20,8 +20,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// stubborn is a server that notes the signals it gets, with the time of CLOCK_BOOTTIME, and ends by none that it can
-// ignore.
+// stubborn returns a server that logs the signals it receives, with CLOCK_BOOTTIME timestamps, and ignores all that it
+// can.
 func stubborn(t *testing.T) (fence.StartRequest, func() []string) {
 	file := filepath.Join(t.TempDir(), "signals")
 	script := `for s in INT QUIT TERM; do trap "cut -d' ' -f1 /proc/uptime | sed s/^/$s./ >> ` + file + `" $s; done
@@ -33,11 +33,11 @@ func stubborn(t *testing.T) (fence.StartRequest, func() []string) {
 		}
 }
 
-// The ladder: SIGINT at deadline minus head start, SIGQUIT at the deadline, SIGKILL 200 ms later; the epoch is closed
-// when nothing is left, not before. The descriptors of the guard are not the server's.
+// The guard sends SIGINT one head start before the deadline, SIGQUIT at the deadline and SIGKILL 200 ms later. The
+// epoch closes only after the last process exits. The server inherits none of the guard's descriptors.
 //
 //make:alone
-func TestLadder(t *testing.T) {
+func TestEscalation(t *testing.T) {
 	g, _, deadline := openFor(t, "", fence.Options{}, 2*time.Second)
 	req, signals := stubborn(t)
 	pid, err := g.Start(ctx(t), req)
@@ -60,7 +60,7 @@ func TestLadder(t *testing.T) {
 	immediate := dcs.Boottime().Now()
 	require.True(t, strings.HasPrefix(signals()[1], "QUIT."))
 	require.InDelta(t, 0, (immediate - deadline).Milliseconds(), 100,
-		"a ladder that was begun goes on: a lease that was renewed gives it three seconds in all")
+		"after a late renewal, the fast shutdown gets three seconds in total")
 	await(t, g, fence.EventEmpty)
 	require.InDelta(t, 200, (dcs.Boottime().Now() - deadline).Milliseconds(), 100)
 	require.True(t, state(t, g).Open, "it was extended, and nothing runs under it: it may start again")
@@ -70,11 +70,11 @@ func TestLadder(t *testing.T) {
 	require.False(t, state(t, g).Open)
 }
 
-// What is too much to end in order before the deadline is stopped where it is, and killed half a head start later:
-// hundreds of sessions that all end at once would keep the guard from the processor.
+// Sessions that are too many to exit before the deadline are frozen, and killed half a head start later. Hundreds of
+// exiting sessions would starve the guard of CPU.
 //
 //make:alone
-func TestLadderOfACrowd(t *testing.T) {
+func TestEscalationWithManySessions(t *testing.T) {
 	g, _, _ := openFor(t, "", fence.Options{}, time.Minute)
 	req, signals := stubborn(t)
 	n := 30 * runtime.GOMAXPROCS(0) // 20 ms each are more than the head start of 500 ms
@@ -82,7 +82,7 @@ func TestLadderOfACrowd(t *testing.T) {
 		"exec -a 'postgres: logger ' sleep 600 & exec -a 'postgres: walsender u 10.0.0.1(99) streaming 0/1' sleep 600 & " + req.Args[1]
 	pid, err := g.Start(ctx(t), req)
 	require.NoError(t, err)
-	// count says how many of the children have a title that begins so, and how many of these are stopped.
+	// count returns how many children have the title prefix, and how many of those are stopped.
 	count := func(title string) (all, stopped int) {
 		b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", pid, pid))
 		for _, child := range strings.Fields(string(b)) {
@@ -106,15 +106,15 @@ func TestLadderOfACrowd(t *testing.T) {
 	for _, other := range []string{"postgres: logger", "postgres: walsender"} {
 		all, stopped := count(other)
 		require.Equal(t, 1, all, other)
-		require.Zero(t, stopped, "%s goes on", other)
+		require.Zero(t, stopped, "%s keeps running", other)
 	}
 	await(t, g, fence.EventEmpty)
 	require.InDelta(t, -200, (dcs.Boottime().Now() - deadline).Milliseconds(), 100)
 	require.Empty(t, signals(), "neither SIGINT nor SIGQUIT")
 }
 
-// A2: the kernel ends a guard that is frozen past its deadline, 300 ms after it, and its death ends the server. One
-// that is thawed before goes on.
+// The kernel kills a frozen guard 300 ms after the deadline, which stops the server (hazard A2). A guard that resumes
+// in time keeps running.
 //
 //make:alone
 func TestFrozenGuard(t *testing.T) {
@@ -144,7 +144,7 @@ func TestFrozenGuard(t *testing.T) {
 	await(t, g, fence.EventGuardLost)
 }
 
-// In a pause there is no deadline: neither the ladder nor the kernel's timer ends anything.
+// A paused cluster has no deadline, so neither the guard nor the kernel timer stops anything.
 func TestPause(t *testing.T) {
 	g, _, _ := openFor(t, "", fence.Options{}, 100*365*24*time.Hour)
 	req := sleeper()
@@ -157,33 +157,33 @@ func TestPause(t *testing.T) {
 	await(t, g, fence.EventFenced)
 }
 
-// The watchdog, over a FIFO instead of the device as Patroni's own tests do it: armed with the time-out that the ttl
-// gives, fed with each renewal, disarmed when nothing is left, not before.
+// As in Patroni's tests, a FIFO replaces the device. The watchdog is armed with a timeout derived from the TTL, gets a
+// keepalive at each renewal, and is disarmed only after the server is gone.
 func TestWatchdog(t *testing.T) {
 	fifo := filepath.Join(t.TempDir(), "watchdog")
 	require.NoError(t, syscall.Mkfifo(fifo, 0o600))
 	device, err := os.OpenFile(fifo, os.O_RDWR, 0)
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = device.Close() })
-	dog := fence.Watchdog{Mode: fence.WatchdogRequired, Device: fifo, Margin: 5 * time.Second, Testing: true}
-	require.NoError(t, dog.Usable(8*time.Second, 2*time.Second))
-	require.ErrorContains(t, dog.Usable(8*time.Second, 10*time.Second), "loop_wait")
+	watchdog := fence.Watchdog{Mode: fence.WatchdogRequired, Device: fifo, Margin: 5 * time.Second, Testing: true}
+	require.NoError(t, watchdog.Usable(8*time.Second, 2*time.Second))
+	require.ErrorContains(t, watchdog.Usable(8*time.Second, 10*time.Second), "loop_wait")
 	require.ErrorContains(t, fence.Watchdog{Mode: fence.WatchdogRequired, Device: fifo + "x",
 		Margin: -1}.Usable(8*time.Second, 2*time.Second), "cannot be written")
 
-	g, _, deadline := openFor(t, "", fence.Options{Watchdog: dog}, time.Minute)
-	said := bufio.NewReader(device)
+	g, _, deadline := openFor(t, "", fence.Options{Watchdog: watchdog}, time.Minute)
+	output := bufio.NewReader(device)
 	expect := func(what string) {
 		t.Helper()
 		_ = device.SetReadDeadline(time.Now().Add(5 * time.Second))
 		b := make([]byte, len(what))
 		for i := range b {
-			b[i], err = said.ReadByte()
+			b[i], err = output.ReadByte()
 			require.NoError(t, err, "%q after %q", what, b[:i])
 		}
 		require.Equal(t, what, string(b))
 	}
-	expect("Ctimeout=7\n1") // not 8 s - 5 s: the fence comes first, after D + F = 6.6 s
+	expect("Ctimeout=7\n1") // not 8 s - 5 s: fencing needs lease.Validity + lease.FenceBound = 6.6 s
 	require.Contains(t, state(t, g).Rungs, fence.RungWatchdog)
 	req, _ := stubborn(t)
 	_, err = g.Start(ctx(t), req)
@@ -196,7 +196,7 @@ func TestWatchdog(t *testing.T) {
 	expect("Ctimeout=35\n1")
 	term.TTL, term.LoopWait = 8*time.Second, 10*time.Second
 	require.ErrorIs(t, g.Extend(ctx(t), term), fence.ErrWatchdog)
-	expect("1") // a setting that does not fit leaves no armed device unfed
+	expect("1") // an armed device gets its keepalive even if the new setting is rejected
 	require.NoError(t, g.CloseEpoch(ctx(t), 1))
 	expect("V")
 	require.False(t, state(t, g).Postmaster.Running, "nothing is left when it is disarmed")
@@ -208,10 +208,10 @@ func TestWatchdog(t *testing.T) {
 	require.False(t, state(t, g).Open)
 }
 
-// What the next tests need is given to them by MainPrivileged: capabilities, a network and a cgroup.
+// The following tests get capabilities, a network namespace and a cgroup from MainPrivileged.
 
-// PostgreSQL lives in a cgroup of its own and is killed by one write. It gets no capability, priority or score of the
-// guard's.
+// PostgreSQL runs in a dedicated cgroup and is killed by one write. It does not inherit the guard's capabilities,
+// priority or OOM score.
 func TestPrivilegedCgroup(t *testing.T) {
 	require.True(t, postgrestest.Privileged())
 	d := newDatabase(t)
@@ -259,8 +259,7 @@ func nice(t *testing.T, pid int) string {
 	return strings.Fields(rest)[16]
 }
 
-// With a PID namespace the named exception is none: agent and guard dead, postmaster stopped, and still nothing of a
-// statement in flight is acknowledged.
+// With a PID namespace, no statement in flight is acknowledged late even if guard and postmaster are both frozen.
 func TestPrivilegedPIDNamespace(t *testing.T) {
 	d := newDatabase(t)
 	g, _, deadline := openFor(t, d.data, fence.Options{PIDNamespace: true}, 4*time.Second)
@@ -274,16 +273,16 @@ func TestPrivilegedPIDNamespace(t *testing.T) {
 	require.Equal(t, pid, found, "postmaster.pid says 1")
 	require.Eventually(t, func() bool { return state(t, g).Postmaster.AtRest }, 10*time.Second, 2*time.Millisecond)
 	kill(t, pid, syscall.SIGSTOP)
-	kill(t, s.PID, syscall.SIGSTOP) // the kernel ends it after the deadline, and PostgreSQL with it
+	kill(t, s.PID, syscall.SIGSTOP) // the kernel kills it after the deadline, and PostgreSQL with it
 	at := last()
 	require.Eventually(t, func() bool { return running(d.data) == 0 }, 10*time.Second, time.Millisecond)
-	t.Logf("last acknowledgement %v, emptiness %v after the deadline", at-deadline, dcs.Boottime().Now()-deadline)
+	t.Logf("last acknowledgement %v, last exit %v after the deadline", at-deadline, dcs.Boottime().Now()-deadline)
 	require.Less(t, at, deadline+lease.FenceBound)
 	require.Less(t, dcs.Boottime().Now(), deadline+lease.FenceBound+100*time.Millisecond)
 }
 
-// Admission: with the guard dead and the postmaster stopped, which is the named exception, the kernel drops what a
-// client over TCP would be told after the deadline. The next start as a replica lets everybody in.
+// With admission control, TCP clients get no response after the deadline even if the guard is dead and the postmaster
+// is stopped. The next start as a replica opens the port again.
 func TestPrivilegedAdmission(t *testing.T) {
 	d := newDatabase(t)
 	g, dir, deadline := openFor(t, d.data, fence.Options{AdmissionPort: d.port}, 4*time.Second)
@@ -314,7 +313,7 @@ func TestPrivilegedAdmission(t *testing.T) {
 	d.connect("tcp")
 }
 
-// A deadline that moves into the past is the ladder's to enforce: the kernel's timer leaves it the time.
+// If the deadline moves into the past, the kernel timer leaves the guard enough time to stop the server itself.
 //
 //make:alone
 func TestDeadlineInThePast(t *testing.T) {
@@ -326,5 +325,5 @@ func TestDeadlineInThePast(t *testing.T) {
 	require.NoError(t, g.Extend(ctx(t), fence.Term{Epoch: 1, Deadline: moved - 2*time.Second}))
 	await(t, g, fence.EventFenced)
 	require.Less(t, dcs.Boottime().Now()-moved, lease.FenceBound)
-	require.False(t, state(t, g).Open, "the guard is there to say so")
+	require.False(t, state(t, g).Open, "the guard survives")
 }

@@ -11,14 +11,13 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// watchWall tells how far CLOCK_REALTIME was set forward beside CLOCK_BOOTTIME. A virtual machine that was paused and
-// whose clocks stood still (hazard A3) notices nothing, until something sets its wall clock: then the time that it
-// jumped may have passed for everybody else. The kernel reports that at once (timerfd with TFD_TIMER_CANCEL_ON_SET).
+// watchWallClock reports forward jumps of CLOCK_REALTIME relative to CLOCK_BOOTTIME. A virtual machine whose clocks
+// stopped during a pause (hazard A3) notices nothing until its wall clock is corrected, and the correction shows how
+// much time may have passed. The kernel reports it immediately (timerfd with TFD_TIMER_CANCEL_ON_SET).
 //
-// It is a net under the assumption that no pause is invisible to the clocks, not a replacement for it: between the end
-// of the pause and the setting of the clock nothing is noticed. Where there is no such timer, the assumption stands
-// alone.
-func watchWall(clock dcs.Clock, jumped func(by time.Duration)) {
+// This is only a safety net for the assumption that the clocks see every pause: nothing is detected between the end of
+// the pause and the correction, or if the timer is unavailable.
+func watchWallClock(clock dcs.Clock, jumped func(by time.Duration)) {
 	fd, err := unix.TimerfdCreate(unix.CLOCK_REALTIME, unix.TFD_NONBLOCK|unix.TFD_CLOEXEC)
 	if err != nil {
 		return
@@ -40,7 +39,7 @@ func watchWall(clock dcs.Clock, jumped func(by time.Duration)) {
 	}
 }
 
-// offset is the wall clock beside the clock of the deadlines.
+// offset returns the difference between the wall clock and the deadline clock.
 func offset(clock dcs.Clock) time.Duration {
 	return time.Duration(time.Now().UnixNano()) - clock.Now()
 }

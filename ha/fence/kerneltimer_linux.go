@@ -8,15 +8,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// kernelTimer is a timer of the kernel that sends SIGKILL to this process when CLOCK_BOOTTIME reaches a time: a guard
-// that is frozen, or gets no CPU, cannot stay in the way of its own deadline (hazard A2). SIGKILL is handled by the
-// kernel, so the Go runtime sees nothing of it. A suspended machine counts: the clock goes on.
+// kernelTimer is a POSIX timer on CLOCK_BOOTTIME that sends SIGKILL to this process, so that a frozen or starved guard
+// cannot outlast its deadline (hazard A2). The Go runtime is not involved. The clock keeps running while the machine is
+// suspended.
 type kernelTimer struct {
 	id    int32
 	ready bool
 }
 
-// sigevent is struct sigevent of the kernel: SIGEV_SIGNAL is 0, and the structure is 64 bytes long.
+// sigevent is the kernel's 64-byte struct sigevent. SIGEV_SIGNAL is 0.
 type sigevent struct {
 	value  uint64
 	signo  int32
@@ -35,7 +35,7 @@ func (k *kernelTimer) create() error {
 	return nil
 }
 
-// set lets it fire at a time of CLOCK_BOOTTIME; 0 disarms it (timer_settime(2)).
+// set arms the timer for a CLOCK_BOOTTIME reading; 0 disarms it (timer_settime(2)).
 func (k *kernelTimer) set(at time.Duration) {
 	if !k.ready {
 		return

@@ -1,0 +1,192 @@
+package fence
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// A stopped data directory contains standby.signal (hazard A17). The file is written once the server is up as a
+// primary, when it no longer reads it, and is removed only for a start as a primary.
+
+const (
+	signalName    = "standby.signal"
+	markInterval  = 20 * time.Millisecond
+	proofInterval = 5 * time.Millisecond
+	roleInterval  = 500 * time.Millisecond
+	// inProduction is DB_IN_PRODUCTION of enum DBState, at offset 16 of global/pg_control in every version since 9.x
+	// (src/include/catalog/pg_control.h).
+	inProduction  = 6
+	shutDown      = 1 // DB_SHUTDOWNED
+	controlOffset = 16
+)
+
+// pollUntil calls cond at each interval. It returns true once cond does, or false when ctx is done. It must not run on
+// the guard's main goroutine, which may not block on disk I/O.
+func pollUntil(ctx context.Context, interval time.Duration, cond func() bool) bool {
+	tick := time.NewTicker(interval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-tick.C:
+			if cond() {
+				return true
+			}
+		}
+	}
+}
+
+// beginMark writes standby.signal as soon as the server is up as a primary or has exited.
+func (g *guard) beginMark() {
+	g.marking = true
+	serverCtx, pid, dir, old := g.serverCtx, g.rules.State().Postmaster.PID, g.dir, g.lockFile
+	go func() {
+		pollUntil(serverCtx, markInterval, func() bool { return isPrimary(dir, pid, old) })
+		err := writeSignal(dir)
+		g.completions <- func() {
+			g.marking = false
+			g.rules.Marked(pid, err == nil)
+			if pid == g.rules.State().Postmaster.PID {
+				g.setProblem(&g.problems.atRest, err)
+			}
+		}
+	}()
+}
+
+// beginProof polls pg_control of a stopping primary until its state is "shut down".
+func (g *guard) beginProof() {
+	serverCtx, dir := g.serverCtx, g.dir
+	cond := func() bool {
+		state, ok := controlState(dir)
+		return ok && state == shutDown
+	}
+	go func() {
+		if pollUntil(serverCtx, proofInterval, cond) {
+			g.completions <- func() {
+				if serverCtx.Err() == nil {
+					g.apply(g.rules.Proved(g.clock.Now()))
+				}
+			}
+		}
+	}()
+}
+
+// isPrimary reports whether this postmaster is up as a primary: its lock file says "ready" and pg_control says "in
+// production". pg_control alone is not enough, because a crash leaves that state behind. The lock file alone would do,
+// but a later start goes by pg_control. old is the lock file of the previous server, which may have had the same
+// process ID: both are 1 in a PID namespace, and IDs repeat in containers.
+func isPrimary(dir string, pid int, old os.FileInfo) bool {
+	path := filepath.Join(dir, "postmaster.pid")
+	// Stat before reading. In the other order, the old file's contents would be accepted if the new server replaced it
+	// in between, and the starting primary would find standby.signal.
+	if info, err := os.Stat(path); err != nil ||
+		old != nil && os.SameFile(info, old) && info.ModTime().Equal(old.ModTime()) {
+		return false
+	}
+	b, ok := readHead(path, 4096)
+	if !ok {
+		return false
+	}
+	lines := strings.Split(string(b), "\n")
+	own := lines[0] == strconv.Itoa(pid) || lines[0] == "1" // in a PID namespace it is 1
+	if !own || len(lines) < 8 || strings.TrimSpace(lines[7]) != "ready" {
+		return false
+	}
+	state, ok := controlState(dir)
+	return ok && state == inProduction
+}
+
+// controlState returns the cluster state in pg_control.
+func controlState(dir string) (state uint32, ok bool) {
+	control, ok := readHead(filepath.Join(dir, "global", "pg_control"), controlOffset+4)
+	if !ok || len(control) < controlOffset+4 {
+		return 0, false
+	}
+	return binary.NativeEndian.Uint32(control[controlOffset:]), true
+}
+
+// readHead reads up to limit bytes of a file with a single read. It avoids os.Open, whose attempt to register the file
+// with the poller costs six more system calls, several times a second.
+func readHead(path string, limit int) ([]byte, bool) {
+	fd, err := retryOnEINTR(func() (int, error) { return unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC, 0) })
+	if err != nil {
+		return nil, false
+	}
+	defer func() { _ = unix.Close(fd) }()
+	b := make([]byte, limit)
+	n, err := retryOnEINTR(func() (int, error) { return unix.Read(fd, b) })
+	return b[:max(n, 0)], err == nil
+}
+
+// retryOnEINTR repeats a system call that a signal interrupted, which some file systems allow.
+func retryOnEINTR(call func() (int, error)) (n int, err error) {
+	for err = unix.EINTR; errors.Is(err, unix.EINTR); {
+		n, err = call()
+	}
+	return n, err
+}
+
+// watchRole detects a replica that becomes a primary without the guard's permission, through a manual promotion or a
+// recovery target.
+func (g *guard) watchRole() {
+	g.watching = true
+	serverCtx, pid, dir, old := g.serverCtx, g.rules.State().Postmaster.PID, g.dir, g.lockFile
+	go func() {
+		if pollUntil(serverCtx, roleInterval, func() bool { return isPrimary(dir, pid, old) }) {
+			g.completions <- func() {
+				if serverCtx.Err() == nil && g.watching {
+					g.onPrimary()
+					g.push(Event{Kind: EventPrimary, PID: pid})
+				}
+			}
+		}
+	}()
+}
+
+// onPrimary records that the server has become a primary.
+func (g *guard) onPrimary() {
+	g.watching = false
+	g.apply(g.rules.FoundPrimary(g.clock.Now()))
+}
+
+// writeSignal durably creates standby.signal. It does nothing if dir is not a data directory.
+func writeSignal(dir string) error {
+	info, err := os.Stat(filepath.Join(dir, "PG_VERSION"))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	f, err := os.OpenFile(filepath.Join(dir, signalName), os.O_CREATE|os.O_WRONLY, info.Mode().Perm())
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close(), syncDir(dir))
+}
+
+func removeSignal(dir string) error {
+	if err := os.Remove(filepath.Join(dir, signalName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return syncDir(dir)
+}
+
+// syncDir calls fsync on a directory or a file.
+func syncDir(dir string) error {
+	d, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(d.Sync(), d.Close())
+}
