@@ -9,12 +9,12 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// ManualClock is a dcs.Clock that moves only when it is told to. It starts at 0. It is safe for concurrent use, except
-// that Advance must not run twice at once, nor from within a function given to AfterFunc.
+// ManualClock is a dcs.Clock that starts at 0 and moves only in Advance. It is safe for concurrent use, except that
+// Advance must not be called concurrently or from an AfterFunc callback.
 type ManualClock struct {
 	mu      sync.Mutex
 	now     time.Duration
-	pending []*manualTimer // in ascending order of due, then of making
+	pending []*manualTimer // ordered by due time, then by creation
 }
 
 var _ dcs.Clock = (*ManualClock)(nil)
@@ -27,7 +27,7 @@ type manualTimer struct {
 	c     chan struct{} // nil for AfterFunc
 }
 
-// NewManualClock returns a clock that stands at 0.
+// NewManualClock returns a clock set to 0.
 func NewManualClock() *ManualClock { return &ManualClock{} }
 
 // Now implements dcs.Clock.
@@ -37,8 +37,8 @@ func (c *ManualClock) Now() time.Duration {
 	return c.now
 }
 
-// Advance moves the clock forward by d, which must not be negative. Timers that become due fire one after the other, in
-// the order of their times, each while the clock stands at its time; Advance returns when all have.
+// Advance moves the clock forward by d, which must not be negative. Timers that become due fire sequentially, in order,
+// each with the clock set to its due time.
 func (c *ManualClock) Advance(d time.Duration) {
 	c.mu.Lock()
 	target := c.now + max(d, 0)
@@ -64,10 +64,10 @@ func (c *ManualClock) Next() (time.Duration, bool) {
 	return max(c.pending[0].due-c.now, 0), true
 }
 
-// Timer implements dcs.Clock. One of 0 or less fires at once.
+// Timer implements dcs.Clock. If d is 0 or less, the timer fires immediately.
 func (c *ManualClock) Timer(d time.Duration) dcs.Timer {
 	t := &manualTimer{clock: c, c: make(chan struct{}, 1)}
-	t.fire = func() { t.c <- struct{}{} } // has room: it fires once
+	t.fire = func() { t.c <- struct{}{} } // never blocks: the channel is buffered and the timer fires once
 	if d <= 0 {
 		t.fire()
 		return t
@@ -76,8 +76,8 @@ func (c *ManualClock) Timer(d time.Duration) dcs.Timer {
 	return t
 }
 
-// AfterFunc calls f when d has passed, in the goroutine of Advance, also when d is 0 or less. stop takes that back;
-// a call of f that has begun is not waited for.
+// AfterFunc schedules f to be called by Advance after d, even if d is 0 or less. stop cancels the call; it does not
+// wait for one that has started.
 func (c *ManualClock) AfterFunc(d time.Duration, f func()) (stop func()) {
 	t := &manualTimer{clock: c, fire: f}
 	c.add(t, d)
@@ -100,7 +100,7 @@ func (c *ManualClock) add(t *manualTimer, d time.Duration) {
 // C implements dcs.Timer.
 func (t *manualTimer) C() <-chan struct{} { return t.c }
 
-// Stop implements dcs.Timer. A value that was sent and not received yet is taken back.
+// Stop implements dcs.Timer. It discards a value that was sent but not yet received.
 func (t *manualTimer) Stop() {
 	t.clock.mu.Lock()
 	defer t.clock.mu.Unlock()

@@ -9,7 +9,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/memory"
 )
 
-// network is between a server and the Stores that a harness opened: faults come to those, and to no others.
+// network injects faults into the Stores that a harness opened, and into no others.
 type network struct {
 	srv    *memory.Server
 	stores []*memory.Store
@@ -34,7 +34,7 @@ func (n *network) fault(f memory.Fault) func(testing.TB) func() {
 	}
 }
 
-// harness is srv as the suite needs it; wrap is put around every Store.
+// harness returns a dcstest.Harness for srv that applies wrap to every Store.
 func harness(srv *memory.Server, wrap func(dcs.Store) dcs.Store) dcstest.Harness {
 	n := &network{srv: srv}
 	return dcstest.Harness{
@@ -49,7 +49,7 @@ func harness(srv *memory.Server, wrap func(dcs.Store) dcs.Store) dcstest.Harness
 	}
 }
 
-// run runs the suite: there is no network to disturb, and nothing else may be missing.
+// run runs the suite. Only the cases that need a real network may be left out.
 func run(t *testing.T, h dcstest.Harness) {
 	t.Helper()
 	missing := dcstest.Run(t, h).NotRun
@@ -69,7 +69,7 @@ func TestConformance(t *testing.T) {
 	run(t, h)
 }
 
-// A server that is as late as it may be still conforms.
+// A server that expires sessions as late as allowed still conforms.
 func TestConformanceWithSlack(t *testing.T) {
 	clock := memory.NewManualClock()
 	srv := memory.NewServer(clock)
@@ -79,7 +79,7 @@ func TestConformanceWithSlack(t *testing.T) {
 	run(t, h)
 }
 
-// In real time, and through a Client, which must keep the whole contract of what it wraps.
+// A Client must preserve the contract of the Store that it wraps. This test runs in real time.
 func TestConformanceOfClient(t *testing.T) {
 	h := harness(memory.NewServer(dcs.Boottime()), func(s dcs.Store) dcs.Store {
 		return dcs.NewClient(s, &dcs.ClientOptions{Timeout: time.Minute})

@@ -9,52 +9,50 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// Fault is something that goes wrong between a Store and its Server.
+// Fault is a simulated failure between a Store and its Server.
 type Fault int
 
-// Faults.
+// The faults that can be injected.
 const (
-	// Refuse: the call fails at once and nothing happens, as when no connection can be made (ErrRefused).
+	// Refuse fails the call immediately with ErrRefused, without applying it, like a refused connection.
 	Refuse Fault = iota + 1
-	// Hang: the call does not reach the server and returns when its context ends, or with Clear: the server accepts and
-	// never answers. With a context that cannot end only Clear helps.
+	// Hang blocks the call, without applying it, until its context is done or Clear is called.
 	Hang
-	// Mute: as Hang, but the call was performed: the server does what it is asked, and its reply never arrives.
+	// Mute is like Hang, but the call is applied: only the response is lost.
 	Mute
-	// LoseRequest: the call fails at once with dcs.ErrUnknown (reads: ErrLost), and nothing happened.
+	// LoseRequest fails the call immediately with dcs.ErrUnknown (ErrLost for reads), without applying it.
 	LoseRequest
-	// LoseReply: the call fails at once with dcs.ErrUnknown (reads: ErrLost), and was performed.
+	// LoseReply applies the call and fails it immediately with dcs.ErrUnknown (ErrLost for reads).
 	LoseReply
-	// Late: as LoseRequest, but the request is still under way: DeliverLate performs it, with no one to hear the
-	// outcome.
+	// Late is like LoseRequest, but the request stays in flight until DeliverLate applies it.
 	Late
-	// Stale: Read returns the keys as they were when the fault was injected. Other calls are not affected.
+	// Stale makes Read return the keys as they were when the fault was injected. Other calls are not affected.
 	Stale
 )
 
-// Errors that the contract does not define. Both say that nothing was changed by the call.
+// Errors of this backend. Unless they are wrapped in dcs.ErrUnknown, the call changed nothing.
 var (
 	ErrRefused = errors.New("memory: connection refused")
 	ErrLost    = errors.New("memory: connection lost")
 )
 
-// Faults are what was injected into a Store, or into a Server for the calls of all its Stores, also of those that are
-// opened later. A fault of the Store itself comes first.
+// Faults holds the faults injected into a Store, or into a Server for all its current and future Stores. A Store's own
+// faults take precedence.
 type Faults struct {
-	server *Server // whose lock guards the rest
+	server *Server // its mutex guards the other fields
 	rules  []rule
-	hung   chan struct{} // closed by Clear, for the calls that hang now; nil when there were none since
+	hung   chan struct{} // closed by Clear to release hanging calls; nil if there are none
 }
 
 // rule is one injected fault.
 type rule struct {
 	fault Fault
-	left  int // 0: no limit
+	left  int // remaining calls; 0: unlimited
 	calls []dcs.Call
 	stale []entry
 }
 
-// next returns the fault that applies to call, or 0, and uses it up. For Stale it returns the old keys too.
+// next consumes and returns the fault that applies to call, or 0. For Stale it also returns the old keys.
 func (f *Faults) next(call dcs.Call) (Fault, []entry) {
 	for i := range f.rules {
 		r := &f.rules[i]
@@ -72,7 +70,7 @@ func (f *Faults) next(call dcs.Call) (Fault, []entry) {
 	return 0, nil
 }
 
-// Clear ends all these faults. Calls that hang return as if their connection were cut; late requests stay under way.
+// Clear removes all faults. Hanging calls return as if their connection were lost. Late requests stay in flight.
 func (f *Faults) Clear() {
 	f.server.mu.Lock()
 	defer f.server.mu.Unlock()
@@ -83,7 +81,7 @@ func (f *Faults) Clear() {
 	}
 }
 
-// hang lets go of the lock and waits until ctx ends or f is cleared.
+// hang releases the mutex while it waits until ctx is done or f is cleared.
 func (f *Faults) hang(ctx context.Context) error {
 	if f.hung == nil {
 		f.hung = make(chan struct{})
@@ -99,9 +97,8 @@ func (f *Faults) hang(ctx context.Context) error {
 	}
 }
 
-// Inject makes the next count calls of the given kinds fail as fault says; with count 0 all until Clear, with no calls
-// those of every kind. Calls of sessions count as well. Of several faults that apply, the one injected first counts and
-// is used up first.
+// Inject applies fault to the next count calls of the given kinds, including calls on sessions. A count of 0 means
+// until Clear, and no kinds means all kinds. If several faults match a call, the one injected first applies.
 func (f *Faults) Inject(fault Fault, count int, calls ...dcs.Call) {
 	f.server.mu.Lock()
 	defer f.server.mu.Unlock()
@@ -113,8 +110,8 @@ func (f *Faults) Inject(fault Fault, count int, calls ...dcs.Call) {
 	f.rules = append(f.rules, r)
 }
 
-// DeliverLate performs the requests that the fault Late kept back, in the order in which they were sent, and returns
-// how many there were. It works on a closed Store as well: its owner may be dead.
+// DeliverLate applies the requests held back by the Late fault, in order, and returns their number. It also works on a
+// closed Store, to simulate requests from a dead client.
 func (s *Store) DeliverLate() int {
 	s.server.mu.Lock()
 	defer s.server.mu.Unlock()
@@ -127,7 +124,7 @@ func (s *Store) DeliverLate() int {
 	return n
 }
 
-// lost is the error of a call whose reply did not come.
+// lost returns the error of a call that got no response.
 func lost(call dcs.Call, err error) error {
 	if call == dcs.CallRead || call == dcs.CallWatch {
 		return err

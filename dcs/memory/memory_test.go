@@ -35,7 +35,7 @@ func value(t *testing.T, s dcs.Store) string {
 	return string(it.Value)
 }
 
-// What each fault does to a commit: what the caller hears, and whether it happened.
+// For each fault, check the error of a commit and whether the commit was applied.
 func TestFaultsOfCommit(t *testing.T) {
 	for name, c := range map[string]struct {
 		fault memory.Fault
@@ -176,7 +176,7 @@ func TestEndSessionEarly(t *testing.T) {
 	}
 }
 
-// With a clock that needs a goroutine, one wakes the watch in time; and none is left when the watch has ended.
+// With a real clock, a goroutine notifies the watch on time and exits when the watch is canceled.
 func TestWatchOnTheProcessClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := memory.NewServer(dcs.ProcessClock()).Open("p")
@@ -245,8 +245,8 @@ func TestManualClock(t *testing.T) {
 	}
 }
 
-// What one turn of a leader costs: renew the session, renew the record, read.
-func BenchmarkLeaderTurn(b *testing.B) {
+// BenchmarkLeaderCycle measures a leader's HA cycle: renew the session, renew the lease record, read.
+func BenchmarkLeaderCycle(b *testing.B) {
 	clock := memory.NewManualClock()
 	s := memory.NewServer(clock).Open("/service/sim")
 	ctx := b.Context()

@@ -1,12 +1,12 @@
-// Package memory is a dcs.Store in the memory of one process, for tests, simulations and examples. A Server is shared
-// by any number of Stores, each with its own faults. It keeps the whole contract: linearizable reads, transactions,
-// versions that are never used again, sessions that expire on the clock that the Server was given.
+// Package memory implements dcs.Store in memory, for tests, simulations and examples. Any number of Stores share one
+// Server, and each can have its own injected faults. It honors the full contract: linearizable reads, transactions,
+// versions that are never reused, and sessions that expire on the Server's clock.
 //
-// It is synchronous and deterministic: no call waits for anything, unless the fault Hang is set; there is no
-// randomness; and with a ManualClock no goroutine is started. With another clock one goroutine runs while watches and
-// sessions are open together, to wake the watches when a session expires.
+// It is synchronous and deterministic. Calls block only under the Hang and Mute faults, and there is no randomness.
+// With a ManualClock it starts no goroutines. With another clock, one goroutine runs while there are both watches and
+// sessions, to notify the watches when a session expires.
 //
-// It survives nothing, serves no other process, and does not model a cluster of servers.
+// It has no persistence, is not accessible from other processes, and does not model a cluster of servers.
 package memory
 
 import (
@@ -32,7 +32,7 @@ type Server struct {
 	sessions map[string]*session
 	opened   uint64 // sessions ever opened, for their IDs
 	watches  []*watch
-	disarm   func() // takes the wake-up for the next end of a session back
+	disarm   func() // cancels the timer for the next session expiry
 
 	Faults
 }
@@ -48,7 +48,7 @@ type entry struct {
 type session struct {
 	id  string
 	ttl time.Duration
-	end time.Duration // on the server's clock
+	end time.Duration // expiry time on the server's clock
 }
 
 // NewServer returns an empty server whose sessions expire on clock.
@@ -63,16 +63,16 @@ func NewServer(clock dcs.Clock) *Server {
 	return s
 }
 
-// SetLimits changes what Limits of every Store returns, and what the server keeps. The default is that of a server that
-// expires sessions exactly: MinTTL 1 ms, MaxValue 1 MiB, MaxOps 128, SessionSlack 0. A session that is not renewed ends
-// after its ttl plus SessionSlack: the server is as late as it may be.
+// SetLimits sets the limits that the server enforces and its Stores report. The defaults are MinTTL 1 ms, MaxValue 1
+// MiB, MaxOps 128 and SessionSlack 0. A session that is not renewed expires as late as allowed, after its TTL plus
+// SessionSlack.
 func (s *Server) SetLimits(l dcs.Limits) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.limits = l
 }
 
-// Open returns a new Store for the keys below prefix; a "/" at its end makes no difference, "" is the whole server.
+// Open returns a new Store for the keys under prefix. A trailing "/" is ignored, and "" selects all keys.
 func (s *Server) Open(prefix string) *Store {
 	if prefix != "" {
 		prefix = strings.TrimRight(prefix, "/") + "/"
@@ -80,7 +80,7 @@ func (s *Server) Open(prefix string) *Store {
 	return &Store{prefix: prefix, Faults: Faults{server: s}}
 }
 
-// EndSession ends a session early, as a server does that lost it, and says whether it was there.
+// EndSession expires a session early, like a server that lost it, and reports whether the session existed.
 func (s *Server) EndSession(id string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -88,33 +88,33 @@ func (s *Server) EndSession(id string) bool {
 	if s.sessions[id] == nil {
 		return false
 	}
-	s.end(id)
+	s.deleteSession(id)
 	s.arm()
 	return true
 }
 
-// Restart does what a restart of a server with data on disk does to its clients: every watch wakes, and every session
-// has its whole ttl again.
+// Restart simulates the restart of a server with persistent data: all watches are notified, and every session gets its
+// full TTL again.
 func (s *Server) Restart() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.expire()
 	for _, ses := range s.sessions {
-		ses.end = s.endOf(ses.ttl)
+		ses.end = s.expiryOf(ses.ttl)
 	}
 	for _, w := range s.watches {
 		w.wake()
 	}
 }
 
-// find returns where key is, or would be.
+// find returns the index or insertion point of key.
 func (s *Server) find(key string) (int, bool) { return find(s.entries, key) }
 
 func find(entries []entry, key string) (int, bool) {
 	return slices.BinarySearchFunc(entries, key, func(e entry, key string) int { return strings.Compare(e.key, key) })
 }
 
-// version of an absent key is dcs.Absent.
+// version returns the version of key, or dcs.Absent.
 func (s *Server) version(key string) dcs.Version {
 	if i, ok := s.find(key); ok {
 		return s.entries[i].version
@@ -141,7 +141,8 @@ func (s *Server) remove(key string) {
 	}
 }
 
-// read copies what is below prefix. All values share one allocation, each with no room to grow into the next.
+// read copies the entries under prefix. The values share one allocation; their capacity is capped so that they cannot
+// overlap.
 func read(entries []entry, prefix string) dcs.Snapshot {
 	from, _ := find(entries, prefix)
 	to, size := from, 0
@@ -165,7 +166,7 @@ func read(entries []entry, prefix string) dcs.Snapshot {
 	return dcs.Snapshot{Items: items}
 }
 
-// commit does what a Store below prefix asks.
+// commit applies a transaction to the keys under prefix.
 func (s *Server) commit(prefix string, txn dcs.Txn) (dcs.Result, error) {
 	for _, c := range txn.If {
 		if err := c.Check(s.version(prefix + c.Key)); err != nil {
@@ -195,7 +196,7 @@ func (s *Server) commit(prefix string, txn dcs.Txn) (dcs.Result, error) {
 func (s *Server) open(ttl time.Duration) *session {
 	s.opened++
 	ttl = max(ttl, s.limits.MinTTL)
-	ses := &session{id: fmt.Sprintf("session-%d", s.opened), ttl: ttl, end: s.endOf(ttl)}
+	ses := &session{id: fmt.Sprintf("session-%d", s.opened), ttl: ttl, end: s.expiryOf(ttl)}
 	s.sessions[ses.id] = ses
 	s.arm()
 	return ses
@@ -206,12 +207,12 @@ func (s *Server) renew(id string) error {
 	if ses == nil {
 		return fmt.Errorf("%w: %q", dcs.ErrSessionLost, id)
 	}
-	ses.end = s.endOf(ses.ttl)
+	ses.end = s.expiryOf(ses.ttl)
 	return nil
 }
 
-// end ends a session and takes its keys along.
-func (s *Server) end(id string) {
+// deleteSession deletes a session and its keys.
+func (s *Server) deleteSession(id string) {
 	delete(s.sessions, id)
 	s.entries = slices.DeleteFunc(s.entries, func(e entry) bool {
 		if e.session != id {
@@ -222,7 +223,7 @@ func (s *Server) end(id string) {
 	})
 }
 
-// expire ends the sessions whose time has come. It is the first thing of every call.
+// expire deletes expired sessions. Every call runs it first.
 func (s *Server) expire() {
 	if len(s.sessions) == 0 {
 		return
@@ -230,13 +231,13 @@ func (s *Server) expire() {
 	now := s.clock.Now()
 	for id, ses := range s.sessions {
 		if ses.end <= now {
-			s.end(id)
+			s.deleteSession(id)
 		}
 	}
 }
 
-// endOf is when a session ends that is renewed now.
-func (s *Server) endOf(ttl time.Duration) time.Duration {
+// expiryOf returns the expiry time of a session that is renewed now.
+func (s *Server) expiryOf(ttl time.Duration) time.Duration {
 	now := s.clock.Now()
 	if end := now + ttl + s.limits.SessionSlack; end > now {
 		return end

@@ -8,9 +8,9 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// Store is one client of a Server: one prefix, and faults of its own. It is safe for concurrent use.
+// Store is a client of a Server, with its own prefix and faults. It is safe for concurrent use.
 //
-// Bound keys may name any live session of the Server, also one that another Store opened.
+// A key may be bound to any live session of the Server, including one opened by another Store.
 type Store struct {
 	prefix string
 
@@ -23,8 +23,7 @@ type Store struct {
 
 var _ dcs.Store = (*Store)(nil)
 
-// do makes one call: what perform does, under the server's lock, unless a fault says otherwise. Only a Read has a use
-// for stale.
+// do calls perform under the server's mutex, subject to the injected faults. Only Read passes stale.
 func (s *Store) do(ctx context.Context, call dcs.Call, perform func() error, stale func([]entry)) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -63,11 +62,11 @@ func (s *Store) do(ctx context.Context, call dcs.Call, perform func() error, sta
 		stale(old)
 		return nil
 	default:
-		return fmt.Errorf("memory: there is no fault %d", f)
+		return fmt.Errorf("memory: unknown fault %d", f)
 	}
 }
 
-// Read implements dcs.Store. The values are the caller's to change.
+// Read implements dcs.Store. The caller may modify the returned values.
 func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
 	var snap dcs.Snapshot
 	err := s.do(ctx, dcs.CallRead, func() error {
@@ -130,7 +129,7 @@ func (s *Store) Limits() dcs.Limits {
 	return s.server.limits
 }
 
-// Close implements dcs.Store. Its watches go on until their contexts end.
+// Close implements dcs.Store. Watches continue until their contexts are done.
 func (s *Store) Close() error {
 	s.server.mu.Lock()
 	defer s.server.mu.Unlock()
@@ -161,7 +160,7 @@ func (s *Session) Renew(ctx context.Context) error {
 // Close implements dcs.Session.
 func (s *Session) Close(ctx context.Context) error {
 	return s.store.do(ctx, dcs.CallCloseSession, func() error {
-		s.store.server.end(s.id)
+		s.store.server.deleteSession(s.id)
 		s.store.server.arm()
 		return nil
 	}, nil)

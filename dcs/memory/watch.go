@@ -18,7 +18,7 @@ type watch struct {
 	c      chan struct{}
 }
 
-// wake leaves one value in the channel, also when one is there already.
+// wake sends a notification unless one is already pending.
 func (w *watch) wake() {
 	select {
 	case w.c <- struct{}{}:
@@ -26,23 +26,23 @@ func (w *watch) wake() {
 	}
 }
 
-func (w *watch) wants(key string) bool {
+func (w *watch) matches(key string) bool {
 	if len(w.keys) == 0 {
 		return strings.HasPrefix(key, w.prefix)
 	}
 	return slices.Contains(w.keys, key)
 }
 
-// changed wakes who watches key.
+// changed notifies the watches of key.
 func (s *Server) changed(key string) {
 	for _, w := range s.watches {
-		if w.wants(key) {
+		if w.matches(key) {
 			w.wake()
 		}
 	}
 }
 
-// watch registers a watch until ctx ends.
+// watch registers a watch until ctx is done.
 func (s *Server) watch(ctx context.Context, prefix string, keys []string) <-chan struct{} {
 	w := &watch{prefix: prefix, c: make(chan struct{}, 1)}
 	for _, k := range keys {
@@ -60,14 +60,13 @@ func (s *Server) watch(ctx context.Context, prefix string, keys []string) <-chan
 	return w.c
 }
 
-// afterFuncer is a clock that calls f at its time without a goroutine of ours, as ManualClock does.
+// afterFuncer is a clock that can call f without a goroutine of ours, like ManualClock.
 type afterFuncer interface {
 	AfterFunc(d time.Duration, f func()) (stop func())
 }
 
-// arm sets the wake-up for the next end of a session, as sessions and watches are now. Without it sessions would still
-// end in time for every call, but a watch would hear of it only at the next call of somebody. It may come too early,
-// when a session was renewed since; then it is set anew.
+// arm sets a timer for the next session expiry. Calls expire sessions themselves, but without the timer a watch would
+// not be notified until the next call. If the session is renewed meanwhile, the timer fires early and is set again.
 func (s *Server) arm() {
 	s.disarm()
 	if len(s.sessions) == 0 || len(s.watches) == 0 {
@@ -79,20 +78,20 @@ func (s *Server) arm() {
 	}
 	d := next - s.clock.Now()
 	if clock, ok := s.clock.(afterFuncer); ok {
-		s.disarm = clock.AfterFunc(d, s.ring)
+		s.disarm = clock.AfterFunc(d, s.onExpiry)
 	} else {
-		s.disarm = afterFunc(s.clock.Timer(d), s.ring)
+		s.disarm = afterFunc(s.clock.Timer(d), s.onExpiry)
 	}
 }
 
-func (s *Server) ring() {
+func (s *Server) onExpiry() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.expire()
 	s.arm()
 }
 
-// afterFunc calls f when t fires. stop ends the wait and frees t; it does not wait for a call of f that has begun.
+// afterFunc calls f when t fires. stop cancels the wait and releases t; it does not wait for a running f.
 func afterFunc(t dcs.Timer, f func()) (stop func()) {
 	done := make(chan struct{})
 	go func() {

@@ -1,6 +1,5 @@
-// Package logqueue keeps who logs from waiting for who reads the log. That one may stand still (a pipe, a container's
-// log driver, a full disk, a handler that sends over a network), and a loop that logs would lose the lease of a healthy
-// primary.
+// Package logqueue decouples logging from the log's consumer. The consumer can stall (a pipe, a container's log driver,
+// a full disk, a network handler), and a blocked HA loop would lose the lease of a healthy primary.
 package logqueue
 
 import (
@@ -11,15 +10,18 @@ import (
 )
 
 const (
-	patience = 50 * time.Millisecond // how long who logs waits for the line to be written
-	most     = 4096                  // lines that are kept while nobody takes them
-	stuck    = 10 * time.Second      // how long a handler may take for a line before it is called stuck
+	writeWait  = 50 * time.Millisecond // how long a caller waits for its record to be written
+	maxQueued  = 4096                  // records buffered while the handler is stalled
+	stuckAfter = 10 * time.Second      // a handler that takes longer for one record is reported as stuck
 )
 
-// New returns a logger that writes through the handler of l, beside who logs. While the handler takes the lines, each
-// is written when the call that logs it returns: nothing is lost with a process that ends then. When it does not, they
-// are kept in their order and with their times; those that are too many are counted, and the log says so later. nil
-// discards. What New has returned, or was derived from it, is returned as it is.
+// New returns a logger that passes records to the handler of l in a separate goroutine. While the handler keeps up,
+// each record is written before the logging call returns, so none is lost if the process exits. When the handler
+// stalls, records are buffered with their order and timestamps. Records that overflow the buffer are dropped, and their
+// number is logged later.
+//
+// If l is nil, the logger discards everything. If l was returned by New, or derived from such a logger, it is returned
+// unchanged.
 func New(l *slog.Logger) *slog.Logger {
 	if l == nil {
 		return slog.New(slog.DiscardHandler)
@@ -30,7 +32,7 @@ func New(l *slog.Logger) *slog.Logger {
 	return slog.New(&handler{l.Handler(), &queue{}})
 }
 
-// Flush waits until everything is written that a logger of New has taken, but no longer than limit.
+// Flush waits up to limit until a logger returned by New has written all queued records.
 func Flush(l *slog.Logger, limit time.Duration) {
 	h, ok := l.Handler().(*handler)
 	if !ok {
@@ -40,11 +42,11 @@ func Flush(l *slog.Logger, limit time.Duration) {
 	last := h.queue.last
 	h.queue.mu.Unlock()
 	if last != nil {
-		within(last, limit)
+		closedWithin(last, limit)
 	}
 }
 
-// Stuck reports whether the handler below a logger of New has not returned for a while.
+// Stuck reports whether the handler behind a logger returned by New has been blocked for more than 10 seconds.
 func Stuck(l *slog.Logger) bool {
 	h, ok := l.Handler().(*handler)
 	if !ok {
@@ -52,10 +54,10 @@ func Stuck(l *slog.Logger) bool {
 	}
 	h.queue.mu.Lock()
 	defer h.queue.mu.Unlock()
-	return h.queue.busy && time.Since(h.queue.began) > stuck
+	return h.queue.busy && time.Since(h.queue.began) > stuckAfter
 }
 
-// handler has the lines written by the one that it embeds, which also says what is logged at all.
+// handler queues records for the embedded Handler, which also decides which levels are enabled.
 type handler struct {
 	slog.Handler
 	queue *queue
@@ -71,43 +73,43 @@ func (h *handler) WithGroup(name string) slog.Handler {
 	return &handler{h.Handler.WithGroup(name), h.queue}
 }
 
-// Handle implements slog.Handler. It never fails: there is nobody to tell.
+// Handle implements slog.Handler. It never returns an error.
 func (h *handler) Handle(ctx context.Context, r slog.Record) error {
-	l := line{context.WithoutCancel(ctx), h.Handler, r.Clone(), make(chan struct{})}
-	if h.queue.add(l) && !within(l.written, patience) {
-		h.queue.leave()
+	l := entry{context.WithoutCancel(ctx), h.Handler, r.Clone(), make(chan struct{})}
+	if h.queue.add(l) && !closedWithin(l.written, writeWait) {
+		h.queue.markSlow()
 	}
 	return nil
 }
 
-// line is one that is still to be written.
-type line struct {
+// entry is a queued record.
+type entry struct {
 	ctx     context.Context //nolint:containedctx // handlers take values from it
-	to      slog.Handler
+	handler slog.Handler
 	record  slog.Record
 	written chan struct{}
 }
 
-// queue is shared by a logger and those made from it.
+// queue is shared by a logger and the loggers derived from it.
 type queue struct {
-	mu    sync.Mutex
-	lines []line
-	last  chan struct{} // written, of the newest line
-	busy  bool          // a goroutine writes, until nothing is left
-	began time.Time     // with its present line
-	slow  bool          // nobody waits, until nothing is left
-	lost  int
+	mu      sync.Mutex
+	entries []entry
+	last    chan struct{} // the written channel of the newest entry
+	busy    bool          // a goroutine is draining the queue
+	began   time.Time     // when it started on the current entry
+	slow    bool          // callers do not wait until the queue has drained
+	dropped int
 }
 
-// add takes a line, and says whether it is worth waiting for.
-func (q *queue) add(l line) bool {
+// add queues an entry and reports whether the caller should wait for it.
+func (q *queue) add(l entry) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.lines) >= most {
-		q.lost++
+	if len(q.entries) >= maxQueued {
+		q.dropped++
 		return false
 	}
-	q.lines, q.last = append(q.lines, l), l.written
+	q.entries, q.last = append(q.entries, l), l.written
 	if !q.busy {
 		q.busy, q.began = true, time.Now()
 		go q.run()
@@ -115,61 +117,61 @@ func (q *queue) add(l line) bool {
 	return !q.slow
 }
 
-// leave has nobody else wait.
-func (q *queue) leave() {
+// markSlow stops callers from waiting until the queue has drained.
+func (q *queue) markSlow() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.slow = q.busy
 }
 
-// run writes until nothing is left.
+// run drains the queue.
 func (q *queue) run() {
 	for l, ok := q.next(); ok; l, ok = q.next() {
-		took := l.write()
-		if lost := q.missing(took); lost > 0 {
+		written := l.write()
+		if dropped := q.takeDropped(written); dropped > 0 {
 			r := slog.NewRecord(time.Now(), slog.LevelWarn,
 				"lines of the log are lost, because its handler did not take them", 0)
-			r.Add("lines", lost)
-			line{l.ctx, l.to, r, make(chan struct{})}.write()
+			r.Add("lines", dropped)
+			entry{l.ctx, l.handler, r, make(chan struct{})}.write()
 		}
 	}
 }
 
-func (q *queue) next() (line, bool) {
+func (q *queue) next() (entry, bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.lines) == 0 {
-		q.lines, q.busy, q.slow = nil, false, false
-		return line{}, false
+	if len(q.entries) == 0 {
+		q.entries, q.busy, q.slow = nil, false, false
+		return entry{}, false
 	}
-	l := q.lines[0]
-	q.lines, q.began = q.lines[1:], time.Now()
+	l := q.entries[0]
+	q.entries, q.began = q.entries[1:], time.Now()
 	return l, true
 }
 
-// missing is how many lines are lost, once the handler takes lines again and nothing else is left to write.
-func (q *queue) missing(took bool) (lost int) {
+// takeDropped counts a failed write. Once the queue is empty, it returns and resets the number of dropped records.
+func (q *queue) takeDropped(written bool) (dropped int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if !took {
-		q.lost++
+	if !written {
+		q.dropped++
 	}
-	if len(q.lines) == 0 {
-		lost, q.lost = q.lost, 0
+	if len(q.entries) == 0 {
+		dropped, q.dropped = q.dropped, 0
 	}
-	return lost
+	return dropped
 }
 
-// write reports whether the handler took the line. One that panics costs a line and not the program.
-func (l line) write() (ok bool) {
+// write reports whether the handler returned normally. A panic loses the record but does not crash the process.
+func (l entry) write() (ok bool) {
 	defer close(l.written)
 	defer func() { _ = recover() }()
-	_ = l.to.Handle(l.ctx, l.record)
+	_ = l.handler.Handle(l.ctx, l.record)
 	return true
 }
 
-// within reports whether done was closed within d.
-func within(done <-chan struct{}, d time.Duration) bool {
+// closedWithin reports whether done is closed within d.
+func closedWithin(done <-chan struct{}, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {

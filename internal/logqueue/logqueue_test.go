@@ -15,41 +15,41 @@ import (
 	"github.com/pgregent/pgregent/internal/logqueue"
 )
 
-// reader is a handler that stands still while it is locked.
-type reader struct {
+// stallingHandler blocks until unblock is closed.
+type stallingHandler struct {
 	slog.Handler
-	still *still
+	handlerState *handlerState
 }
 
-type still struct {
-	stop  chan struct{} // nil: it takes lines
-	lines []slog.Record
-	panic bool
+type handlerState struct {
+	unblock chan struct{} // nil: do not block
+	lines   []slog.Record
+	panic   bool
 }
 
-func (r reader) Handle(ctx context.Context, record slog.Record) error {
-	if r.still.stop != nil {
-		<-r.still.stop
+func (r stallingHandler) Handle(ctx context.Context, record slog.Record) error {
+	if r.handlerState.unblock != nil {
+		<-r.handlerState.unblock
 	}
-	if r.still.panic {
+	if r.handlerState.panic {
 		panic("a handler")
 	}
-	r.still.lines = append(r.still.lines, record)
+	r.handlerState.lines = append(r.handlerState.lines, record)
 	return r.Handler.Handle(ctx, record)
 }
 
-func (r reader) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return reader{r.Handler.WithAttrs(attrs), r.still}
+func (r stallingHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return stallingHandler{r.Handler.WithAttrs(attrs), r.handlerState}
 }
 
-func begin() (*slog.Logger, *still, *bytes.Buffer) {
-	text, s := &bytes.Buffer{}, &still{}
-	return logqueue.New(slog.New(reader{slog.NewTextHandler(text, nil), s})), s, text
+func newLogger() (*slog.Logger, *handlerState, *bytes.Buffer) {
+	text, s := &bytes.Buffer{}, &handlerState{}
+	return logqueue.New(slog.New(stallingHandler{slog.NewTextHandler(text, nil), s})), s, text
 }
 
-// What is logged is written when the call returns, so that a process may end with it.
-func TestWrittenAtOnce(t *testing.T) {
-	log, _, text := begin()
+// A record is written before the call returns, so the process may exit right after it.
+func TestWritesSynchronously(t *testing.T) {
+	log, _, text := newLogger()
 	for range 1000 {
 		text.Reset()
 		log.With("member", "pg1").Info("fencing PostgreSQL")
@@ -57,11 +57,11 @@ func TestWrittenAtOnce(t *testing.T) {
 	}
 }
 
-// A handler that stands still costs who logs a moment, once, and no line while there is room. Order and times stay.
-func TestHandlerThatStandsStill(t *testing.T) {
+// A stalled handler delays only the first caller, briefly. Buffered records keep their order and timestamps.
+func TestStalledHandler(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		log, s, text := begin()
-		s.stop = make(chan struct{})
+		log, s, text := newLogger()
+		s.unblock = make(chan struct{})
 		began := time.Now()
 		log.Info("line 0")
 		require.LessOrEqual(t, time.Since(began), 100*time.Millisecond)
@@ -75,7 +75,7 @@ func TestHandlerThatStandsStill(t *testing.T) {
 		logqueue.Flush(log, time.Second)
 		require.Equal(t, time.Minute+time.Second, time.Since(second))
 		require.Empty(t, text.String())
-		close(s.stop)
+		close(s.unblock)
 		logqueue.Flush(log, time.Second)
 		require.Equal(t, time.Minute+time.Second, time.Since(second))
 		require.Len(t, s.lines, 101)
@@ -84,7 +84,7 @@ func TestHandlerThatStandsStill(t *testing.T) {
 		require.True(t, strings.HasSuffix(text.String(), "n=99\n"+lineAt(second)+" n=100\n"), text.String())
 		synctest.Wait()
 		require.False(t, logqueue.Stuck(log))
-		s.stop = nil
+		s.unblock = nil
 		log.Info("again")
 		require.Len(t, s.lines, 102, "written at once again")
 	})
@@ -94,11 +94,11 @@ func lineAt(at time.Time) string {
 	return "time=" + at.Format("2006-01-02T15:04:05.000Z07:00") + " level=INFO msg=line"
 }
 
-// What there is no room for is counted, and the log says so when it goes on.
+// Dropped records are counted and reported when the handler recovers.
 func TestLostLines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		log, s, text := begin()
-		s.stop = make(chan struct{})
+		log, s, text := newLogger()
+		s.unblock = make(chan struct{})
 		var all sync.WaitGroup
 		for range 10 {
 			all.Go(func() {
@@ -108,17 +108,17 @@ func TestLostLines(t *testing.T) {
 			})
 		}
 		all.Wait()
-		close(s.stop)
+		close(s.unblock)
 		synctest.Wait()
 		require.Len(t, s.lines, 4098)
 		require.Contains(t, text.String(), "lines=5903\n")
 	})
 }
 
-// A handler that panics costs its lines, and not the program.
+// A panicking handler loses records but does not crash the process.
 func TestHandlerThatPanics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		log, s, text := begin()
+		log, s, text := newLogger()
 		s.panic = true
 		log.Info("one")
 		log.Info("two")
@@ -131,9 +131,9 @@ func TestHandlerThatPanics(t *testing.T) {
 	})
 }
 
-// There is one queue, however many parts of a program ask for it.
-func TestNewOfNew(t *testing.T) {
-	log, _, _ := begin()
+// Wrapping a logger again reuses its queue.
+func TestNewIsIdempotent(t *testing.T) {
+	log, _, _ := newLogger()
 	require.Same(t, log, logqueue.New(log))
 	derived := log.With("a", 1).WithGroup("b")
 	require.Same(t, derived, logqueue.New(derived))

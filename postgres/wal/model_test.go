@@ -8,31 +8,31 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// mark is one step of a line of WAL in the dumb model: where a timeline begins, or one byte on it.
-type mark struct {
+// step is one element of WAL in the naive model: the start of a timeline, or one byte on it.
+type step struct {
 	tl   Timeline
 	lsn  LSN
 	byte bool
 }
 
-// horizon is the last byte that the model writes on a tip.
+// horizon is the last byte that the model writes on the current timeline.
 const horizon = 6
 
-// line writes a history out, step by step.
-func line(h History) []mark {
-	var out []mark
+// steps expands a history into its steps.
+func steps(h History) []step {
+	var out []step
 	at := LSN(0)
 	for _, s := range append(append([]Switch(nil), h.Switches...), Switch{Timeline: h.Tip, LSN: horizon}) {
-		out = append(out, mark{tl: s.Timeline, lsn: at})
+		out = append(out, step{tl: s.Timeline, lsn: at})
 		for ; at < s.LSN; at++ {
-			out = append(out, mark{tl: s.Timeline, lsn: at + 1, byte: true})
+			out = append(out, step{tl: s.Timeline, lsn: at + 1, byte: true})
 		}
 	}
 	return out
 }
 
-// histories are all of them with timelines up to 4 that begin with 1 and switch at 1 to 4, each switch at or after the
-// one before.
+// histories returns all histories that start at timeline 1, have timelines up to 4, and switch at nondecreasing LSNs
+// from 1 to 4.
 func histories() []History {
 	all := []History{{Tip: 1}}
 	for i := 0; i < len(all); i++ {
@@ -52,18 +52,18 @@ func histories() []History {
 	return all
 }
 
-// ends are the places where WAL on h can end in the model, a timeline's own beginning among them.
+// ends returns the positions at which WAL on h can end, including the start of each timeline.
 func ends(h History) []Position {
 	var out []Position
-	for _, m := range line(h) {
+	for _, m := range steps(h) {
 		out = append(out, Position{m.tl, m.lsn})
 	}
 	return out
 }
 
-func dumbContains(h History, p Position) bool {
+func modelContains(h History, p Position) bool {
 	begin, on := LSN(0), false
-	for _, m := range line(h) {
+	for _, m := range steps(h) {
 		if m.tl != p.Timeline {
 			continue
 		}
@@ -74,13 +74,13 @@ func dumbContains(h History, p Position) bool {
 			return true
 		}
 	}
-	return on && p.LSN < begin // said of timeline 2 and a byte written before it began: the byte is on the way to it
+	return on && p.LSN < begin // a byte written before a timeline began is part of its history
 }
 
-// dumbFork walks both lines step by step.
-func dumbFork(mine, theirs History, end Position) (at Position, ok bool) {
-	other := line(theirs)
-	for i, m := range line(mine) {
+// modelFork compares both histories step by step.
+func modelFork(mine, theirs History, end Position) (at Position, ok bool) {
+	other := steps(theirs)
+	for i, m := range steps(mine) {
 		if i >= len(other) || other[i] != m {
 			break
 		}
@@ -97,7 +97,7 @@ func TestContainsAgainstModel(t *testing.T) {
 		for tl := Timeline(0); tl <= 5; tl++ {
 			for at := LSN(1); at <= horizon; at++ {
 				p := Position{tl, at}
-				require.Equal(t, dumbContains(h, p), h.Contains(p), "%v on timeline %d after\n%v", p, h.Tip, h)
+				require.Equal(t, modelContains(h, p), h.Contains(p), "%v on timeline %d after\n%v", p, h.Tip, h)
 			}
 		}
 	}
@@ -110,7 +110,7 @@ func TestForkAgainstModel(t *testing.T) {
 	for _, mine := range all {
 		for _, theirs := range all {
 			for _, end := range ends(mine) {
-				want, wantOK := dumbFork(mine, theirs, end)
+				want, wantOK := modelFork(mine, theirs, end)
 				got, ok := mine.Fork(theirs, end)
 				if wantOK != ok || want != got {
 					t.Fatalf("fork of timeline %d ending at %v from timeline %d: %v %v, the model says %v %v\nmine:\n%vtheirs:\n%v",
@@ -123,7 +123,7 @@ func TestForkAgainstModel(t *testing.T) {
 	require.Greater(t, pairs, 10_000, "the model has shrunk")
 }
 
-func TestForkOfCutHistories(t *testing.T) {
+func TestForkOfTruncatedHistories(t *testing.T) {
 	full := History{Tip: 3, Switches: []Switch{{1, 100, ""}, {2, 200, ""}}}
 	cut := History{Tip: 2} // its history file is gone
 	got, ok := cut.Fork(full, Position{2, 250})
@@ -142,7 +142,7 @@ func TestForkOfCutHistories(t *testing.T) {
 	require.False(t, ok)
 }
 
-// TestHistoryRoundTrip prints and reads random histories with the noise that a real file has.
+// TestHistoryRoundTrip formats and parses random histories, with comments and blank lines as in real files.
 func TestHistoryRoundTrip(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 500 {

@@ -9,11 +9,11 @@ import (
 	"strings"
 )
 
-// ParseLSN reads PostgreSQL's text form, two hexadecimal numbers: "16/B374D848".
+// ParseLSN parses PostgreSQL's text form of an LSN, such as "16/B374D848".
 func ParseLSN(s string) (LSN, error) {
 	hi, lo, ok := strings.Cut(s, "/")
-	h, err1 := hex(hi)
-	l, err2 := hex(lo)
+	h, err1 := parseHex32(hi)
+	l, err2 := parseHex32(lo)
 	if !ok || err1 != nil || err2 != nil {
 		return 0, fmt.Errorf("wal: %q is not an LSN: two hexadecimal numbers with a slash are expected, as 16/B374D848",
 			s)
@@ -21,21 +21,21 @@ func ParseLSN(s string) (LSN, error) {
 	return LSN(h<<32 | l), nil
 }
 
-// hex reads one to eight hexadecimal digits.
-func hex(s string) (uint64, error) {
+// parseHex32 parses one to eight hexadecimal digits.
+func parseHex32(s string) (uint64, error) {
 	if len(s) > 8 {
 		return 0, strconv.ErrRange
 	}
 	return strconv.ParseUint(s, 16, 32)
 }
 
-// String is PostgreSQL's text form.
+// String returns PostgreSQL's text form of the LSN.
 func (l LSN) String() string { return fmt.Sprintf("%X/%X", uint64(l)>>32, uint64(l)&0xFFFFFFFF) }
 
-// MarshalText is String, so that JSON holds an LSN as a text.
+// MarshalText implements encoding.TextMarshaler using String.
 func (l LSN) MarshalText() ([]byte, error) { return []byte(l.String()), nil }
 
-// UnmarshalText is ParseLSN.
+// UnmarshalText implements encoding.TextUnmarshaler using ParseLSN.
 func (l *LSN) UnmarshalText(b []byte) error {
 	v, err := ParseLSN(string(b))
 	if err == nil {
@@ -44,37 +44,37 @@ func (l *LSN) UnmarshalText(b []byte) error {
 	return err
 }
 
-// String is "timeline@LSN".
+// String returns the position as "timeline@LSN".
 func (p Position) String() string { return fmt.Sprintf("%d@%v", p.Timeline, p.LSN) }
 
-// Compare orders positions by timeline, then by LSN: -1, 0 or +1. It orders candidates that are known to be on one
-// line; whether a position is on a line at all is History.Contains, another question.
+// Compare orders positions by timeline, then by LSN, and returns -1, 0 or +1. The order is meaningful only for
+// positions on the same timeline history; see History.Contains.
 func (p Position) Compare(q Position) int {
 	return cmp.Or(cmp.Compare(p.Timeline, q.Timeline), cmp.Compare(p.LSN, q.LSN))
 }
 
-// ParseHistory reads the content of a timeline history file (PostgreSQL documentation, "Timelines"): one line for each
-// earlier timeline, with its number, where it ended, and why; empty lines and lines that begin with # say nothing. tip
-// is the timeline that the file is named for, 1 or more. The first line that cannot be read, or that does not lead
-// upwards to tip, is an error: half a history would hide where WAL parts.
+// ParseHistory parses a timeline history file (PostgreSQL documentation, "Timelines"). Each line has the number of an
+// earlier timeline, its switch point and a reason. Blank lines and lines starting with # are ignored. tip is the
+// timeline that the file is named after, at least 1. A malformed line, or timelines that do not ascend toward tip, are
+// an error, because a partial history could hide a divergence.
 //
-// Positions may go backwards. A recovery that follows timeline 2 and ends before that one began makes timeline 3 in a
-// file that says "1 ended at 0/5000000, 2 ended at 0/3000000": nothing of timeline 2 is in that WAL, and of timeline 1
-// only what was before 0/3000000. The history says so; such timelines are not on it.
+// Switch points may decrease. A recovery that targets timeline 2 but stops before it began creates timeline 3 with a
+// file that says "1 ended at 0/5000000, 2 ended at 0/3000000". That WAL contains nothing of timeline 2, and timeline 1
+// only up to 0/3000000. The result reflects this and omits timeline 2.
 func ParseHistory(tip Timeline, data []byte) (History, error) {
 	if tip == 0 {
-		return History{}, errors.New("wal: a history is that of a timeline from 1, not of 0")
+		return History{}, errors.New("wal: invalid timeline 0: timelines start at 1")
 	}
 	h := History{Tip: tip}
-	n, last, ended := 0, Timeline(0), false
+	n, last, endedInRestore := 0, Timeline(0), false
 	for line := range strings.Lines(string(data)) {
 		n++
 		line = strings.TrimSpace(line)
 		if line == "" || strings.HasPrefix(line, "#") {
 			continue
 		}
-		num, rest := field(line)
-		at, reason := field(rest)
+		num, rest := cutField(line)
+		at, reason := cutField(rest)
 		tl, err := ParseTimeline(num)
 		if err != nil {
 			return History{}, fmt.Errorf("wal: history of timeline %d, line %d: %w", tip, n, err)
@@ -87,25 +87,24 @@ func ParseHistory(tip Timeline, data []byte) (History, error) {
 			return History{}, fmt.Errorf(
 				"wal: history of timeline %d, line %d: timeline %d ending at %v is out of order", tip, n, tl, lsn)
 		}
-		if ended { // the timeline that follows that line's is this one
+		if endedInRestore { // the previous line was a restore, which created this timeline
 			h.Restored = tl
 		}
-		last, ended = tl, h.leave(Switch{Timeline: tl, LSN: lsn, Reason: reason})
+		last, endedInRestore = tl, h.appendSwitch(Switch{Timeline: tl, LSN: lsn, Reason: reason})
 	}
-	if ended {
+	if endedInRestore {
 		h.Restored = tip
 	}
 	return h, nil
 }
 
-// plainPromotion is the reason that PostgreSQL writes when a recovery was ended by an order, or by the end of WAL.
+// plainPromotion is the reason that PostgreSQL records when recovery ends by promotion or at the end of WAL.
 const plainPromotion = "no recovery target specified"
 
-// leave adds the end of a timeline. It says whether a restore ended there.
-func (h *History) leave(s Switch) (restored bool) {
+// appendSwitch adds the end of a timeline and reports whether a restore caused it.
+func (h *History) appendSwitch(s Switch) (restored bool) {
 	for k := len(h.Switches); k > 0 && h.Switches[k-1].LSN > s.LSN; k-- {
-		// The last timeline began behind the place where this one was left, so WAL never came to it: it was left on the
-		// one before.
+		// The previous switch lies after this one, so recovery never reached it and actually left the timeline before.
 		s.Timeline, restored = h.Switches[k-1].Timeline, true
 		h.Switches = h.Switches[:k-1]
 	}
@@ -116,8 +115,8 @@ func (h *History) leave(s Switch) (restored bool) {
 	return s.Reason != "" && s.Reason != plainPromotion
 }
 
-// field cuts the first word off.
-func field(s string) (word, rest string) {
+// cutField splits off the first word of s.
+func cutField(s string) (word, rest string) {
 	i := strings.IndexAny(s, " \t")
 	if i < 0 {
 		return s, ""
@@ -125,7 +124,7 @@ func field(s string) (word, rest string) {
 	return s[:i], strings.TrimSpace(s[i:])
 }
 
-// ParseTimeline reads a decimal timeline number, 1 or more.
+// ParseTimeline parses a decimal timeline ID, which must be at least 1.
 func ParseTimeline(s string) (Timeline, error) {
 	v, err := strconv.ParseUint(s, 10, 32)
 	if err != nil || v == 0 {
@@ -134,7 +133,7 @@ func ParseTimeline(s string) (Timeline, error) {
 	return Timeline(v), nil
 }
 
-// String is the content of a history file.
+// String returns h in the format of a timeline history file.
 func (h History) String() string {
 	var b strings.Builder
 	for _, s := range h.Switches {
@@ -143,10 +142,10 @@ func (h History) String() string {
 	return b.String()
 }
 
-// Known reports whether the history says anything.
+// Known reports whether h is a known history, as opposed to the zero value.
 func (h History) Known() bool { return h.Tip != 0 }
 
-// end is where a timeline of the history ends, and whether the timeline is on it; the tip has no end.
+// end returns the LSN at which tl ends, and whether tl is part of h. The tip ends at the maximum LSN.
 func (h History) end(tl Timeline) (at LSN, on bool) {
 	if tl == h.Tip && tl != 0 {
 		return ^LSN(0), true
@@ -158,7 +157,7 @@ func (h History) end(tl Timeline) (at LSN, on bool) {
 	return h.Switches[i].LSN, true
 }
 
-// Begin is where a timeline of the history begins: 0 for the first one. ok is false when it is not on the history.
+// Begin returns the LSN at which tl begins, or 0 for the first timeline. ok is false if tl is not part of h.
 func (h History) Begin(tl Timeline) (at LSN, ok bool) {
 	if _, ok = h.end(tl); ok {
 		at = h.From(tl).LSN
@@ -166,7 +165,7 @@ func (h History) Begin(tl Timeline) (at LSN, ok bool) {
 	return at, ok
 }
 
-// From is where a timeline of the history comes from: the timeline before it, and where that ended.
+// From returns the parent timeline of tl and the LSN at which tl branched off.
 func (h History) From(tl Timeline) (at Position) {
 	for _, s := range h.Switches {
 		if s.Timeline < tl {
@@ -176,19 +175,19 @@ func (h History) From(tl Timeline) (at Position) {
 	return at
 }
 
-// Contains reports whether WAL that ends at p is on this history: on the tip always, on an earlier timeline up to and
-// including its switch point, on any other timeline never.
+// Contains reports whether WAL that ends at p is part of this history. That is true for any position on the tip, and
+// for positions on an earlier timeline up to and including its switch point.
 func (h History) Contains(p Position) bool {
 	at, on := h.end(p.Timeline)
 	return on && p.LSN <= at
 }
 
-// Fork is the last position that WAL with this history, ending at end, shares with the other history: end itself when
-// all of it is on the other. Only numbers and switch points are compared: two promotions that have both in common look
-// alike here. ok is false when they share no timeline, and when end is not on this history.
+// Fork returns the last position that WAL with history h, ending at end, has in common with the other history. It
+// returns end if the WAL has not diverged. ok is false if the histories share no timeline or end is not part of h. Only
+// timeline IDs and switch points are compared, so two promotions that agree in both are indistinguishable.
 //
-// A history that does not begin with timeline 1 has lost its beginning; it is compared from the timeline that it begins
-// with, which is taken for the other's of that number.
+// If h does not start at timeline 1, its beginning has been lost. Its first timeline is then assumed to be the other
+// history's timeline with the same ID.
 func (h History) Fork(other History, end Position) (at Position, ok bool) {
 	if !h.Contains(end) {
 		return Position{}, false
@@ -198,8 +197,8 @@ func (h History) Fork(other History, end Position) (at Position, ok bool) {
 	if skip < 0 {
 		return Position{}, false
 	}
-	// Timeline by timeline from there: the same number after the same switch points, until one of the two is elsewhere.
-	// Looking a number up anywhere on the other history is not enough: it may have come there another way.
+	// Walk both histories in step until they differ. Finding the same timeline ID anywhere in the other history is not
+	// enough: it may have different ancestors there.
 	for i, s := range mine {
 		if skip+i >= len(theirs) || theirs[skip+i].Timeline != s.Timeline {
 			break
@@ -216,7 +215,7 @@ func (h History) Fork(other History, end Position) (at Position, ok bool) {
 	return at, ok
 }
 
-// all are the timelines of the history, oldest first; the tip ends nowhere. Nothing when the history is unknown.
+// all returns the timelines of h, oldest first, with the tip ending at the maximum LSN. It returns nil if h is unknown.
 func (h History) all() []Switch {
 	if !h.Known() {
 		return nil

@@ -2,8 +2,8 @@ package wal
 
 import "fmt"
 
-// Sizes of a WAL segment file (PostgreSQL documentation, initdb --wal-segsize): a power of two between the smallest and
-// the largest.
+// WAL segment sizes in bytes (PostgreSQL documentation, initdb --wal-segsize). A valid size is a power of two between
+// the minimum and the maximum.
 const (
 	DefaultSegmentSize = 16 << 20
 	minSegmentSize     = 1 << 20
@@ -14,8 +14,8 @@ func validSegmentSize(size uint64) bool {
 	return size >= minSegmentSize && size <= maxSegmentSize && size&(size-1) == 0
 }
 
-// SegmentName is the file that holds the byte at lsn on a timeline: 24 hexadecimal digits. size is the cluster's
-// segment size, a power of two from 1 MB to 1 GB; with any other size there is no such file, and the name is empty.
+// SegmentName returns the name of the WAL segment that contains lsn on timeline tl. size is the cluster's segment size
+// in bytes. The name is empty unless size is a power of two from 1 MB to 1 GB.
 func SegmentName(tl Timeline, lsn LSN, size uint64) string {
 	if !validSegmentSize(size) {
 		return ""
@@ -24,8 +24,8 @@ func SegmentName(tl Timeline, lsn LSN, size uint64) string {
 	return fmt.Sprintf("%08X%08X%08X", uint32(tl), n/per, n%per)
 }
 
-// ParseSegmentName reads a segment file's name: its timeline and the LSN of its first byte. Capital digits only, as
-// PostgreSQL writes and looks for them; size as for SegmentName.
+// ParseSegmentName returns the timeline and the first LSN of a WAL segment. Like PostgreSQL, it accepts only uppercase
+// hexadecimal digits. size is as for SegmentName.
 func ParseSegmentName(name string, size uint64) (tl Timeline, start LSN, err error) {
 	if !validSegmentSize(size) {
 		return 0, 0, fmt.Errorf("wal: %d is not a segment size: a power of two from 1 MB to 1 GB is expected", size)
@@ -40,10 +40,10 @@ func ParseSegmentName(name string, size uint64) (tl Timeline, start LSN, err err
 	return tl, start, nil
 }
 
-// HistoryName is the file that holds the history of a timeline.
+// HistoryName returns the name of a timeline's history file.
 func HistoryName(tl Timeline) string { return fmt.Sprintf("%08X.history", uint32(tl)) }
 
-// ParseHistoryName reads a history file's name; ok is false for every other name.
+// ParseHistoryName returns the timeline of a history file. ok is false if name is not such a file name.
 func ParseHistoryName(name string) (tl Timeline, ok bool) {
 	_, err := fmt.Sscanf(name, "%8X", &tl)
 	return tl, err == nil && tl != 0 && HistoryName(tl) == name

@@ -108,8 +108,8 @@ func TestHistory(t *testing.T) {
 	}
 }
 
-// TestRestoredHistory has files as PostgreSQL writes them when a recovery ends before a change of timeline that it was
-// on the way to.
+// TestRestoredHistory uses the files that PostgreSQL writes when recovery stops before a timeline switch in its target
+// history.
 func TestRestoredHistory(t *testing.T) {
 	const plain = "no recovery target specified"
 	for _, c := range []struct {
@@ -163,8 +163,8 @@ func TestFork(t *testing.T) {
 	for _, c := range []struct {
 		end, want Position
 	}{
-		{Position{2, 150}, Position{2, 150}}, // all of mine is theirs
-		{Position{2, 250}, Position{2, 200}}, // they left earlier
+		{Position{2, 150}, Position{2, 150}}, // no divergence
+		{Position{2, 250}, Position{2, 200}}, // the other history switched earlier
 		{Position{1, 90}, Position{1, 90}},
 	} {
 		got, ok := mine.Fork(theirs, c.end)
@@ -174,7 +174,7 @@ func TestFork(t *testing.T) {
 	other := History{Tip: 2, Switches: []Switch{{1, 80, ""}}}
 	got, ok := mine.Fork(other, Position{2, 150})
 	require.True(t, ok)
-	require.Equal(t, Position{1, 80}, got, "the same number, begun elsewhere")
+	require.Equal(t, Position{1, 80}, got, "the same timeline ID with a different switch point")
 	_, ok = History{Tip: 7}.Fork(theirs, Position{7, 1})
 	require.False(t, ok)
 }
