@@ -30,4 +30,5 @@ var (
 	ErrMajor            = errors.New("the major versions differ")
 	ErrWALRemoved       = errors.New("the server has removed this part of its WAL")
 	ErrDataDir          = errors.New("the data directory cannot be used")
+	ErrIncomplete       = errors.New("the data directory is incomplete")
 )

@@ -100,6 +100,10 @@ type Status struct {
 	Data    DataState
 	DataErr string // why Data is unknown, invalid or interrupted, in one sentence
 	Control Control
+	// Incomplete describes the parts of a DataReady directory that are unavailable, such as a tablespace or the target
+	// of the pg_wal link on a file system that is not mounted. It is empty if there are none. Command, Promote and
+	// Rewind return ErrIncomplete for such a directory; Rewind and Clone also do so for such a source.
+	Incomplete string
 
 	// Answered reports whether SQL was answered in this look. When false, the SQL fields are zero and Err says why:
 	// ErrNotRunning, ErrStarting, or something else.

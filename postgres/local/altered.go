@@ -45,10 +45,14 @@ func (s *Server) installAltered(wanted, usable map[string]string) (changed bool,
 	}
 	var b strings.Builder
 	kept := map[string]bool{}
+	var removed []string
 	for text := range strings.Lines(string(content)) {
 		text = strings.TrimRight(text, "\r\n") + "\n" // the last line may end without, and others follow it
 		line, ok := parseConfLine(text)
 		value, use := usable[line.name]
+		if ok && isRecoveryParameter(line.name) {
+			removed = append(removed, line.name)
+		}
 		if !ok && !strings.HasPrefix(text, setAside) || ok && use && value == line.value {
 			b.WriteString(text)
 			kept[line.name] = true
@@ -68,6 +72,9 @@ func (s *Server) installAltered(wanted, usable map[string]string) (changed bool,
 	}
 	if changed, err = writeFile(path, []byte(b.String()), s.fileMode()); changed && len(aside) > 0 {
 		s.log.Warn("settings in postgresql.auto.conf are not used and made comments", "names", aside)
+	}
+	if changed && len(removed) > 0 {
+		s.log.Warn("removed recovery parameters from postgresql.auto.conf", "names", removed)
 	}
 	return changed, err
 }

@@ -35,9 +35,11 @@ func (s *Server) Clone(ctx context.Context, from postgres.Source, progress func(
 	if err := errors.Join(s.settleContent(), s.settleScript()); err != nil {
 		return err
 	}
+	relocated := s.relocatedDirs()
 	if err := s.copyByAny(ctx, from, progress); err != nil {
 		return err
 	}
+	s.warnOfLostLinks(relocated)
 	for _, name := range []string{markClone, markRewind, markInitdb} {
 		err = errors.Join(err, s.unmark(name))
 	}
@@ -109,6 +111,9 @@ func (s *Server) copyBy(ctx context.Context, m postgres.Method, from postgres.So
 		outside, err = s.fromBackRest(ctx, m, from, work.path, progress)
 	} else {
 		outside, err = s.basebackup(ctx, from, work.path, progress)
+	}
+	if err == nil {
+		err = s.checkCopyComplete(work.path)
 	}
 	if err != nil {
 		err = errors.Join(err, work.remove(), outside.remove())
@@ -186,7 +191,7 @@ func (s *Server) basebackup(ctx context.Context, from postgres.Source, dir strin
 		args = append(args, "--checkpoint=fast") // a spread one takes minutes
 	}
 	for _, option := range s.cfg.BasebackupOptions {
-		if !strings.HasPrefix(option, "--waldir=") {
+		if !outside.replaces(option) {
 			args = append(args, option)
 		}
 	}

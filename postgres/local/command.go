@@ -34,6 +34,9 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 	if state != postgres.DataReady {
 		return postgres.Command{}, fmt.Errorf("%w: %s", postgres.ErrDataDir, cmp.Or(problem, "it is empty"))
 	}
+	if err := mustBeComplete(s.cfg.DataDir, control); err != nil {
+		return postgres.Command{}, err
+	}
 	if control.CatalogMajor != s.version {
 		return postgres.Command{}, fmt.Errorf(
 			"%w: it was made by PostgreSQL %d and the programs are of %d", postgres.ErrDataDir,

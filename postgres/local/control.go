@@ -16,8 +16,9 @@ import (
 // control is pg_control as read from the file, with what postgres.Control has no field for.
 type control struct {
 	postgres.Control
-	redo        wal.LSN
-	segmentSize uint64
+	redo           wal.LSN
+	segmentSize    uint64
+	catalogVersion uint32
 }
 
 // Where things are in pg_control (PostgreSQL source, ControlFileData), on machines with 8-byte alignment: the same in
@@ -25,6 +26,7 @@ type control struct {
 const (
 	atSystemID   = 0
 	atVersion    = 8
+	atCatalog    = 12
 	atState      = 16
 	atCheckpoint = 32
 	atRedo       = 40
@@ -111,6 +113,7 @@ func parseControl(data []byte) (control, error) {
 	}
 	c := control{redo: wal.LSN(u64(atRedo)), segmentSize: uint64(u32(at.segmentSize))}
 	c.State, c.WALFile = state, c.segmentSize
+	c.catalogVersion = u32(atCatalog)
 	c.SystemID = strconv.FormatUint(u64(atSystemID), 10)
 	c.Checkpoint = wal.Position{Timeline: wal.Timeline(u32(atTimeline)), LSN: wal.LSN(u64(atCheckpoint))}
 	c.MinRecovery = wal.Position{Timeline: wal.Timeline(u32(at.minRecovery + 8)), LSN: wal.LSN(u64(at.minRecovery))}

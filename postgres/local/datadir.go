@@ -21,13 +21,15 @@ type filesSeen struct {
 	pid     postmasterPID
 	ended   string // why the last server ended
 	disks   []postgres.Disk
+	missing string // see postgres.Status.Incomplete
 }
 
 // fileLook reads files beside the caller: a read on storage that hangs cannot be cancelled, so the caller leaves with
 // its context and the read stays behind, one at a time.
 type fileLook struct {
-	s    *Server
-	turn chan struct{} // holds one value while a read is under way
+	s     *Server
+	turn  chan struct{}     // holds one value while a read is under way
+	links map[string]string // the content of linksFile; nil until it is read
 }
 
 // see returns a look that began after the call, or, when that does not end within ctx, one with DataUnknown.
@@ -52,6 +54,12 @@ func (s *Server) readFiles() filesSeen {
 	s.settled.Do(s.settleEarlier)
 	var seen filesSeen
 	seen.data, seen.problem, seen.control = s.dataState()
+	if seen.data == postgres.DataReady {
+		seen.missing = missingParts(s.cfg.DataDir, seen.control)
+	}
+	if seen.data == postgres.DataReady && seen.missing == "" {
+		s.recordLinks()
+	}
 	seen.pid, _ = readPID(s.cfg.DataDir)
 	seen.control.PostmasterPIDNow = seen.pid.pid
 	seen.disks = s.disks(seen.control.segmentSize)

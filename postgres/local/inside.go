@@ -33,7 +33,7 @@ func writable(dir string) bool { return syscall.Access(dir, 0x2|0x1) == nil }
 
 // besides is where a new folder in the place of dir is built, and where the old one is kept.
 func besides(dir string) (fresh, old string) {
-	if fixed(dir) {
+	if fixed(dir) || isSymlink(dir) { // Renaming a link would move the directory off its file system.
 		return filepath.Join(dir, newInside), filepath.Join(dir, oldInside)
 	}
 	return dir + ".new", dir + ".old"

@@ -161,7 +161,7 @@ func (s *Server) storedBackup(ctx context.Context, m postgres.Method,
 	if err != nil {
 		return nil, nil, err
 	}
-	outside, err := s.planOutside(s.tablespacesOf(b, last))
+	outside, err := s.planOutside(s.tablespacesOf(b, last), last.systemID)
 	if err == nil {
 		err = errors.Join(outside.remove(), os.MkdirAll(s.cfg.DataDir, 0o700))
 	}

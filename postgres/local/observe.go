@@ -135,9 +135,10 @@ func (s *Server) observe(ctx context.Context, known *knownFiles) postgres.Status
 		seen = <-look()
 	}
 	st.Data, st.DataErr, st.Control, st.Disks = seen.data, seen.problem, seen.control.Control, seen.disks
+	st.Incomplete = seen.missing
 	if err != nil {
 		st = postgres.Status{At: st.At, Data: st.Data, DataErr: st.DataErr, Control: st.Control, Err: err,
-			Ended: seen.ended, Disks: seen.disks}
+			Ended: seen.ended, Disks: seen.disks, Incomplete: seen.missing}
 		return st
 	}
 	if st.Timeline != 0 && st.Data == postgres.DataReady {

@@ -1,11 +1,14 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/pgregent/pgregent/postgres"
@@ -16,6 +19,7 @@ import (
 type outsideDir struct {
 	at, new, old string
 	option       string
+	leftover     bool // at holds files of a data directory that is gone
 }
 
 type outsideDirs []outsideDir
@@ -30,20 +34,31 @@ func (s *Server) outsideOf(ctx context.Context, from postgres.Source) (outsideDi
 	if err != nil {
 		s.log.WarnContext(ctx, "the source's tablespaces could not be asked for; if it has any, the copy goes to the same folders", "source", from.Name, "error", err)
 	}
-	for _, at := range locations {
-		if s.mapped(at) == "" {
-			dirs = append(dirs, outsideDir{at: at, option: "--tablespace-mapping=" + escapeEquals(at) + "="})
-		}
+	for _, oid := range slices.Sorted(maps.Keys(locations)) {
+		source := locations[oid]
+		at := cmp.Or(s.mapped(source), s.ownLocation(filepath.Join("pg_tblspc", oid)), source)
+		dirs = append(dirs, outsideDir{at: filepath.Clean(at),
+			option: "--tablespace-mapping=" + escapeEquals(source) + "="})
 	}
-	return s.planOutside(dirs)
+	systemID := from.SystemID
+	if systemID == "" {
+		systemID, _ = s.marked(memberOf)
+	}
+	return s.planOutside(dirs, systemID)
 }
 
-// walDir is the folder outside that the option waldir names for pg_wal; empty: none.
+// walDir returns the external directory for pg_wal: the option waldir, or else the target of the member's own pg_wal
+// link. It returns "" if there is none.
 func (s *Server) walDir() string {
 	if dir := optionValue(s.cfg.BasebackupOptions, "waldir"); dir != "" {
 		return filepath.Clean(dir)
 	}
-	return ""
+	return s.ownLocation("pg_wal")
+}
+
+// replaces reports whether the plan takes the place of a configured option of pg_basebackup.
+func (o outsideDirs) replaces(option string) bool {
+	return slices.ContainsFunc(o, func(d outsideDir) bool { return strings.HasPrefix(option, d.option) })
 }
 
 // mapped is where the option tablespace-mapping puts a tablespace; empty: nowhere else.
@@ -56,22 +71,27 @@ func (s *Server) mapped(at string) string {
 	return ""
 }
 
-// planOutside says where the folders outside are built. A folder that is not empty and that our data directory does not
-// use is somebody else's, and is refused.
-func (s *Server) planOutside(dirs []outsideDir) (outsideDirs, error) {
+// planOutside says where the folders outside are built. A directory that is not empty is refused, unless the data
+// directory uses it or it is a leftover of this member's data of the cluster systemID. Those are preserved.
+func (s *Server) planOutside(dirs []outsideDir, systemID string) (outsideDirs, error) {
 	plan := outsideDirs(dirs)
 	ours := s.linkTargets()
 	for i := range plan {
 		d := &plan[i]
-		empty, err := isEmptyDir(d.at)
-		if err != nil {
+		if _, err := isEmptyDir(d.at); err != nil {
 			return nil, err
 		}
-		if !empty && !ours[d.at] {
+		// An interrupted clone may have left its own directory inside.
+		unlinked := !ours[d.at] && !hasNoContent(d.at, newInside, oldInside)
+		if unlinked && !s.isLeftover(d.at, systemID) {
 			return nil, fmt.Errorf(
 				"%s is to hold a part of the copy, is not empty, and is not used by %s: empty it, or map the folder by the option tablespace-mapping or waldir of basebackup, or tablespace-map of pgbackrest", d.at, s.cfg.DataDir)
 		}
 		d.new, d.old = besides(d.at)
+		if unlinked {
+			d.old = leftoverName(d.old)
+			d.leftover = true
+		}
 		if !writable(d.at) && (exists(d.at) || !writable(existing(filepath.Dir(d.at)))) {
 			return nil, fmt.Errorf(
 				"%s is to hold a part of the copy, and cannot be written to: give it to the user that PostgreSQL runs as", d.at)
@@ -82,21 +102,21 @@ func (s *Server) planOutside(dirs []outsideDir) (outsideDirs, error) {
 
 func escapeEquals(path string) string { return strings.ReplaceAll(path, "=", `\=`) }
 
-// tablespaces asks the source where its tablespaces are.
-func (s *Server) tablespaces(ctx context.Context, from postgres.Source) ([]string, error) {
+// tablespaces returns the locations of the source's tablespaces by OID.
+func (s *Server) tablespaces(ctx context.Context, from postgres.Source) (map[string]string, error) {
 	conn, err := s.connect(ctx, target{host: from.Host, port: from.Port, as: rewind,
 		params: map[string]string{"statement_timeout": "5000"}})
 	if err != nil {
 		return nil, err
 	}
 	defer closeConn(conn)
-	result := conn.ExecParams(ctx, "SELECT pg_tablespace_location(oid) FROM pg_tablespace WHERE pg_tablespace_location(oid) LIKE '/%' ORDER BY 1", nil, nil, nil, nil).Read()
+	result := conn.ExecParams(ctx, "SELECT oid, pg_tablespace_location(oid) FROM pg_tablespace WHERE pg_tablespace_location(oid) LIKE '/%' ORDER BY 1", nil, nil, nil, nil).Read()
 	if result.Err != nil {
 		return nil, result.Err
 	}
-	var locations []string
+	locations := map[string]string{}
 	for _, row := range result.Rows {
-		locations = append(locations, filepath.Clean(string(row[0])))
+		locations[string(row[0])] = filepath.Clean(string(row[1]))
 	}
 	return locations, nil
 }
@@ -104,13 +124,7 @@ func (s *Server) tablespaces(ctx context.Context, from postgres.Source) ([]strin
 // linkTargets are the folders outside that the present data directory uses.
 func (s *Server) linkTargets() map[string]bool {
 	targets := map[string]bool{}
-	links, _ := filepath.Glob(filepath.Join(globEscape(s.cfg.DataDir), "pg_tblspc", "*"))
-	for _, link := range append(links, s.data("pg_wal")) {
-		to, err := os.Readlink(link)
-		if err != nil || !filepath.IsAbs(to) {
-			continue
-		}
-		to = filepath.Clean(to)
+	for _, to := range externalLinks(s.cfg.DataDir) {
 		targets[to] = true
 		if _, found := s.marked(markClone); found { // a swap stopped half-way: see swap
 			targets[strings.TrimSuffix(strings.TrimSuffix(to, ".old"), "/"+oldInside)] = true
@@ -148,6 +162,9 @@ func (o outsideDirs) remove() error {
 func (o outsideDirs) swap(s *Server, dir string) error {
 	for _, d := range o {
 		err := d.swap(s)
+		if err == nil && d.leftover {
+			s.log.Warn("preserved leftover files of an earlier data directory", "directory", d.at, "moved_to", d.old)
+		}
 		if err == nil && dir != s.cfg.DataDir {
 			err = relink(s.cfg.DataDir, d.at, d.old)
 		}
@@ -191,8 +208,7 @@ func relink(dataDir, from, to string) error {
 		return err
 	}
 	for _, link := range append(links, filepath.Join(dataDir, "pg_wal")) {
-		target, err := os.Readlink(link)
-		if err != nil || filepath.Clean(target) != from {
+		if target, ok := linkTarget(link); !ok || target != from {
 			continue
 		}
 		temp := filepath.Join(filepath.Dir(link), ".relink.tmp")

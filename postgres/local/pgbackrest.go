@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -218,7 +217,7 @@ func (s *Server) fromBackRest(ctx context.Context, m postgres.Method, from postg
 	if waldir := s.walDir(); waldir != "" {
 		spaces = append(spaces, outsideDir{at: waldir})
 	}
-	outside, err := s.planOutside(spaces)
+	outside, err := s.planOutside(spaces, last.systemID)
 	if err == nil {
 		err = outside.remove()
 	}
@@ -283,9 +282,7 @@ func (o outsideDirs) moveWAL(dir string) error {
 		if d.option != "" {
 			continue // a tablespace
 		}
-		inside := filepath.Join(dir, "pg_wal")
-		if err := errors.Join(os.CopyFS(d.new, os.DirFS(inside)), os.Chmod(d.new, 0o700), os.RemoveAll(inside),
-			os.Symlink(d.new, inside)); err != nil {
+		if err := moveAndLink(filepath.Join(dir, "pg_wal"), d.new); err != nil {
 			return err
 		}
 	}

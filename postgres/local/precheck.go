@@ -37,6 +37,10 @@ func (s *Server) checkCopy(ctx context.Context, from postgres.Source) error {
 		if err := s.checkSource(ctx, from); err != nil {
 			return err
 		}
+		// A source that cannot be asked is not refused here: checkCopyComplete checks the result.
+		if err := s.checkSourceComplete(ctx, from); errors.Is(err, postgres.ErrIncomplete) {
+			return err
+		}
 	}
 	for dir, what := range map[string]string{s.cfg.StateDir: "the state folder", s.cfg.DataDir: "the data directory"} {
 		if !writable(existing(dir)) {

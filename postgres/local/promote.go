@@ -39,6 +39,13 @@ func (s *Server) Promote(ctx context.Context) (err error) {
 	if s.isPrimary() {
 		return nil
 	}
+	c, err := s.controlOf(s.cfg.DataDir)
+	if err != nil {
+		return err
+	}
+	if err := mustBeComplete(s.cfg.DataDir, c); err != nil {
+		return err
+	}
 	start := time.Now()
 	defer func() { _ = os.Remove(s.data("promote")) }() // the last order may have come when it was no longer needed
 	if err := s.orderPromotion(ctx, pid); err != nil {

@@ -95,7 +95,7 @@ func restoreOf(dir string, c control) postgres.Restore {
 		return postgres.Restore{}
 	}
 	seen := restoreFile{Recovery: altered(dir)}
-	if !c.SignalRecovery && !c.BackupLabel && seen.target() == "" {
+	if !c.SignalRecovery && !c.BackupLabel && (seen.target() == "" || isLeftoverTarget(dir, c, seen.Recovery)) {
 		return postgres.Restore{} // a standby at rest
 	}
 	return seen.restore()

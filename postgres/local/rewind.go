@@ -61,6 +61,10 @@ func (s *Server) Rewind(ctx context.Context, from postgres.Source) (err error) {
 	if err := s.awaitCheckpoint(ctx, from, line.Position.Timeline); err != nil {
 		return err
 	}
+	// pg_rewind deletes every file that the source lacks.
+	if err := s.checkSourceComplete(ctx, from); err != nil {
+		return err
+	}
 	s.archiveReady(ctx, c, fork)
 	return s.rewind(ctx, from, c)
 }
@@ -107,6 +111,9 @@ func (s *Server) rewindable() (control, error) {
 	if state != postgres.DataReady {
 		return control{}, fmt.Errorf("%w: %w: %s", postgres.ErrRewindImpossible, postgres.ErrDataDir,
 			cmp.Or(problem, "it is empty"))
+	}
+	if err := mustBeComplete(s.cfg.DataDir, c); err != nil {
+		return control{}, err
 	}
 	if !c.WALLogHints && !c.DataChecksums {
 		return control{}, fmt.Errorf("%w: the cluster has neither data checksums nor wal_log_hints=on",

@@ -39,6 +39,7 @@ func (s *Server) byScript(ctx context.Context, m postgres.Method, from postgres.
 	if err != nil {
 		return err
 	}
+	walLocation := s.ownLocation("pg_wal")
 	over := m.Has("keep_data") && !empty
 	switch {
 	case over:
@@ -57,6 +58,12 @@ func (s *Server) byScript(ctx context.Context, m postgres.Method, from postgres.
 	}
 	if err == nil {
 		err = s.makeReplica(ctx, s.cfg.DataDir, from, altered(s.cfg.DataDir)["restore_command"])
+	}
+	if err == nil {
+		err = s.checkCopyComplete(s.cfg.DataDir)
+	}
+	if err == nil {
+		err = s.restoreWALLink(walLocation)
 	}
 	switch {
 	case over: // what it left half-way stays marked
@@ -133,11 +140,8 @@ func (s *Server) clearPlace() error {
 // linksOutside are the folders outside that a data directory leads to.
 func linksOutside(dir string) map[string]bool {
 	all := map[string]bool{}
-	links, _ := filepath.Glob(filepath.Join(globEscape(dir), "pg_tblspc", "*"))
-	for _, link := range append(links, filepath.Join(dir, "pg_wal")) {
-		if to, err := os.Readlink(link); err == nil && filepath.IsAbs(to) {
-			all[filepath.Clean(to)] = true
-		}
+	for _, to := range externalLinks(dir) {
+		all[to] = true
 	}
 	return all
 }

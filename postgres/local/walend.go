@@ -36,6 +36,9 @@ func (s *Server) WALEnd(ctx context.Context) (_ wal.Position, err error) {
 	if err != nil {
 		return wal.Position{}, fmt.Errorf("%w: %w", postgres.ErrDataDir, err)
 	}
+	if missing := missingWAL(s.cfg.DataDir, c); missing != "" {
+		return wal.Position{}, fmt.Errorf("%w: %s", postgres.ErrIncomplete, missing)
+	}
 	return s.walEnd(ctx, c)
 }
 
