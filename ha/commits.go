@@ -265,7 +265,8 @@ func (c *commits) standbys() []standby {
 	most, at := wal.LSN(0), c.position()
 	for _, s := range c.server.Walsenders {
 		m, ok := c.memberOf(s.ApplicationName)
-		if ok && s.State == "streaming" && s.Flushed != 0 && !m.Tags.NoSync() && m.Name != c.cfg.Name {
+		eligible := ok && !m.Tags.NoSync() && !m.Incomplete && m.Name != c.cfg.Name
+		if eligible && s.State == "streaming" && s.Flushed != 0 {
 			all = append(all, standby{m.Name, m.Tags, s})
 			most = max(most, at(s))
 		}

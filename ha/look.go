@@ -37,6 +37,8 @@ func (n *Node) look(ctx context.Context) policy.View {
 	n.server.noteDown(leads, n.guard.Postmaster.Running)
 	n.server.noteAlone()
 	n.tasks.noteOutage()
+	n.tasks.reportDataProblems()
+	n.reportAbandonedBootstrap()
 	n.tasks.noteLate()
 	// it is back from an operator's request
 	if n.guard.Postmaster.Running && n.server.Answered && n.tasks.Current == nil && n.wishes.Reinit == nil {

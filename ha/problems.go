@@ -36,6 +36,9 @@ func (p *problems) set(subject, text string) {
 	p.log.Warn("a problem needs attention", "subject", subject, "problem", text)
 }
 
+// has reports whether there is a problem with the subject.
+func (p *problems) has(subject string) bool { return p.texts[subject] != "" }
+
 // from takes over all problems of a part of the node: those that it does not have any more are over.
 func (p *problems) from(part string, found map[string]string) {
 	if len(p.texts)+len(found) == 0 { // as at nearly every turn

@@ -200,6 +200,7 @@ func (n *Node) member() cluster.Member {
 		Name: n.cfg.Name, ConnURL: n.cfg.ConnURL, APIURL: n.cfg.APIURL, ProxyURL: n.cfg.ProxyURL,
 		State: state, Role: role, Version: cluster.ProtocolVersion, Pgregent: n.cfg.Version,
 		NoVote:               n.failsafe.voteless(),
+		Incomplete:           s.Incomplete != "",
 		LeaseSeen:            n.lease.outdated(),
 		Unwaited:             role == cluster.RolePrimary && !cluster.WaitsForStandbys(s.SyncCommit),
 		CheckpointAfterPromo: n.server.Checkpointed || !leads || role != cluster.RolePrimary,

@@ -263,7 +263,7 @@ func (s *server) observe(ctx context.Context) {
 // materially reports whether a decision may depend on the difference.
 func materially(a, b postgres.Status) bool {
 	return a.Answered != b.Answered || a.Role != b.Role || a.Data != b.Data || a.Timeline != b.Timeline ||
-		a.Streaming != b.Streaming
+		a.Streaming != b.Streaming || a.Incomplete != b.Incomplete
 }
 
 // standbysOf counts those who stream from there.
@@ -286,8 +286,8 @@ func (s *server) look(ctx context.Context, asked time.Duration, after uint64) (n
 	s.Status, s.begun = l.last, l.begun
 	if stale := s.pace() + observeStale; !fresh && s.host.Now()-l.begun > stale {
 		s.Status = postgres.Status{Data: l.last.Data, Disks: l.last.Disks, DataErr: l.last.DataErr,
-			Control: l.last.Control,
-			Err:     errors.New("postgresql has not answered for " + stale.String())}
+			Control: l.last.Control, Incomplete: l.last.Incomplete,
+			Err: errors.New("postgresql has not answered for " + stale.String())}
 	}
 	return l.nth
 }

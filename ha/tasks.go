@@ -122,6 +122,7 @@ func (t *tasks) settle(look uint64) *task {
 	if !errors.Is(old.failed, context.Canceled) { // which says nothing of what a next try would come to
 		next.tries = next.tries.Ended(next.Outcome, next.at)
 	}
+	t.reportDataTask(old)
 	t.Last = next
 	return old
 }
@@ -150,6 +151,8 @@ func (t *tasks) noteOutage() {
 		if t.Current == nil {
 			t.Last.tries = t.Last.tries.Answers(t.host.Now())
 		}
+	case t.server.Incomplete != "": // reportDataProblems reports the cause.
+		t.problems.set(subjectServer, "")
 	case t.server.Ended != "" && !running:
 		t.problems.set(subjectServer, "PostgreSQL does not run: "+t.server.Ended)
 	case t.Current == nil && errors.As(t.Last.err, &start):

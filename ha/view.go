@@ -72,10 +72,11 @@ func (n *Node) serverView(now time.Duration) policy.Server {
 	v := policy.Server{
 		Process: n.guard.process(), Answers: s.Answered, Starting: isStarting(s),
 		Data: policy.Data(s.Data), Problem: s.DataErr, SystemID: s.Control.SystemID,
-		Branch:    n.past.branch(),
-		CleanStop: s.Control.State == postgres.ControlShutDown || s.Control.State == postgres.ControlShutDownInRecovery,
-		Upstream:  n.server.upstream(),
-		Streaming: s.Streaming && n.supply.Missing == "", Lost: n.server.Lost, Alone: n.server.Alone,
+		Incomplete: s.Incomplete,
+		Branch:     n.past.branch(),
+		CleanStop:  s.Control.State == postgres.ControlShutDown || s.Control.State == postgres.ControlShutDownInRecovery,
+		Upstream:   n.server.upstream(),
+		Streaming:  s.Streaming && n.supply.Missing == "", Lost: n.server.Lost, Alone: n.server.Alone,
 		Missing: n.supply.Missing, NoCopy: n.supply.NoCopy,
 		ReplayPaused: s.ReplayPaused, Slots: n.slots.Waits(),
 		Version: s.Version, PendingRestart: len(s.PendingRestart) > 0, TooLow: s.TooLow,
@@ -113,7 +114,7 @@ const (
 // unfit is why this node must not lead; empty: it may.
 func (n *Node) unfit() string {
 	why := slices.Clone(n.config.Unsupported)
-	for _, w := range []string{n.guard.unfenced(), n.refusedPromotion(), n.scriptsMissing()} {
+	for _, w := range []string{n.guard.unfenced(), n.refusedPromotion(), n.scriptsMissing(), n.server.incomplete()} {
 		if w != "" {
 			why = append(why, w)
 		}

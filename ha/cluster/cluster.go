@@ -126,6 +126,9 @@ type Member struct {
 	NoVote bool
 	// `unwaited`: synchronous_commit has the commits of this primary wait for no standby; a pgregent member's
 	Unwaited bool
+	// Incomplete reports whether a part of its data directory is unavailable. Such a member is neither a synchronous
+	// standby nor the source of a rewind or clone.
+	Incomplete bool
 	// `lease_seen`: the newest write of the lease record that this member knows of, as epoch.counter, while the store has
 	// an older one; a pgregent member's
 	LeaseSeen string

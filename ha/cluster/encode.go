@@ -108,6 +108,7 @@ type memberJSON struct {
 	Pgregent             string                   `json:"pgregent,omitempty"`
 	NoVote               bool                     `json:"no_vote,omitempty"`
 	Unwaited             bool                     `json:"unwaited,omitempty"`
+	Incomplete           bool                     `json:"incomplete,omitempty"`
 	LeaseSeen            string                   `json:"lease_seen,omitempty"`
 	Problems             []string                 `json:"problems,omitempty"`
 	Unreached            map[string]string        `json:"unreached,omitempty"`
@@ -132,7 +133,8 @@ func EncodeMember(m Member) []byte {
 	j := memberJSON{
 		ConnURL: m.ConnURL, APIURL: m.APIURL, State: m.State, Role: m.Role, Version: m.Version, Pgregent: m.Pgregent,
 		NoVote: m.NoVote, Unwaited: m.Unwaited, LeaseSeen: m.LeaseSeen,
-		Problems: m.Problems, Unreached: m.Unreached, Outside: m.Outside, ProxyURL: m.ProxyURL,
+		Incomplete: m.Incomplete,
+		Problems:   m.Problems, Unreached: m.Unreached, Outside: m.Outside, ProxyURL: m.ProxyURL,
 		Tags:           plain(m.Tags).(map[string]any),
 		PendingRestart: m.PendingRestart, Location: uint64(m.Location),
 		ReplayLSN: uint64(m.ReplayLSN), ReceiveLSN: uint64(m.ReceiveLSN), ReplicationState: m.ReplicationState,

@@ -9,6 +9,9 @@ import (
 
 // rewinding rewinds where that can help, and clones otherwise.
 func rewinding(v View, c Config, d Decision, name string, a Rewind) Decision {
+	if wait, ok := awaitSource(v, name, d.Detail); ok {
+		return wait
+	}
 	m, _ := v.Cluster.Member(name)
 	if v.Cluster.Config.Remote.Host != "" { // the leader is a replica itself, which can only be copied
 		a.Member, m.CheckpointAfterPromo = cluster.RemotePrimary, true
@@ -63,7 +66,7 @@ func cloning(v View, c Config, name, why string, fromLeader bool) Decision {
 	// As long as the key `sync` says that this member has every commit, it is not to come back with those of a replica.
 	fromLeader = fromLeader || v.Cluster.Sync.Votes(v.Self.Name)
 	for _, m := range v.Cluster.Members {
-		if !fromLeader && name != cluster.RemotePrimary && m.Tags.CloneFrom() &&
+		if !fromLeader && name != cluster.RemotePrimary && m.Tags.CloneFrom() && !m.Incomplete &&
 			m.Name != v.Self.Name && m.Name != name &&
 			m.State == cluster.StateRunning && m.ReplicationState == cluster.ReplicationStreaming {
 			source = m.Name
@@ -72,6 +75,9 @@ func cloning(v View, c Config, name, why string, fromLeader bool) Decision {
 	}
 	if v.Last.Kind == TaskClone && v.Last.Failed != "" && v.Last.Member != name {
 		source = name // the other source failed
+	}
+	if wait, ok := awaitSource(v, source, why); ok {
+		return wait
 	}
 	d.Detail = fmt.Sprintf("%s; copying %s", why, source)
 	// Data that does not start, or whose next WAL is nowhere, may have come from a backup: not again from there.

@@ -73,6 +73,9 @@ func situation(v View, c Config) Decision {
 	if d, ok := revoke(v, c); ok {
 		return d
 	}
+	if d, ok := stopIncomplete(v, c); ok {
+		return d
+	}
 	switch {
 	case c.Dynamic.Pause:
 		return paused(v, c)

@@ -308,6 +308,9 @@ func lineKnown(v View, name string) (ok bool, why string) {
 
 // rejoining brings a stopped server back behind the leader: measure its WAL, compare, then start, rewind or clone.
 func rejoining(v View, c Config, name string) Decision {
+	if v.Server.Incomplete != "" {
+		return awaitComplete(v)
+	}
 	d := Decision{Reason: ReasonRejoining, Detail: fmt.Sprintf("PostgreSQL is stopped and %s leads", name),
 		Wake: lookSoon}
 	if v.Server.Branch.End.LSN == 0 {

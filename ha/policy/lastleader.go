@@ -41,6 +41,8 @@ func handBack(v View) Release {
 	switch {
 	case last.Kind == TaskDemote && last.Failed == "" && last.Ago < 30*time.Second:
 		return Release{Target: last.Member, End: b.End}
+	case v.Server.Incomplete != "":
+		return Release{Unable: true}
 	case v.Self.Yields != "" || offHistory(v.Cluster.History.Lines, b.History, b.End) != "" || leftLine(v) != "":
 		return Release{Unable: true}
 	}

@@ -24,6 +24,8 @@ func leader(v View, c Config) Decision {
 			Wake: 20 * time.Millisecond}
 	case s.Process == ProcessUnknown:
 		return Decision{Reason: ReasonGuardSilent, Detail: "the guard does not answer", Wake: lookSoon}
+	case s.Incomplete != "" && s.Process == ProcessNone:
+		return incompleteLeader(v, c)
 	case c.Dynamic.StandbyCluster:
 		return standbyLeader(v, c)
 	case s.Process == ProcessNone:
@@ -102,6 +104,12 @@ func promoting(v View, c Config) Decision {
 	announced := v.Lease.Note.Promotion.ID == p.ID
 	if v.Last.Kind == TaskPromote && v.Last.Impossible && v.Last.Ago < c.Dynamic.TTL {
 		return refusedPromotion(v, c, d)
+	}
+	if v.Server.Incomplete != "" && v.Server.StartedAs != RolePrimary {
+		d.Reason = ReasonDataIncomplete
+		d.Detail = incompleteDetail(v) + "; releasing the lease instead of promoting"
+		d.Actions = []Action{Release{}}
+		return d
 	}
 	if why := leftLine(v); why != "" && !announced && !v.Server.Restore.Here {
 		if (v.Lease.Note.Promotion.ID != "" || v.Lease.Note.Follows) && !peersFresh(v) {

@@ -18,7 +18,8 @@ func noStore(v View, c Config) Decision {
 		return d
 	}
 	d.Detail = fmt.Sprintf("the store has been silent for %v", round(v.Store.Silent))
-	if v.Server.Process == ProcessNone && v.Server.Data == DataReady && v.Last.Kind == TaskFence && !c.Dynamic.Pause {
+	startable := v.Server.Data == DataReady && v.Server.Incomplete == ""
+	if v.Server.Process == ProcessNone && startable && v.Last.Kind == TaskFence && !c.Dynamic.Pause {
 		d.Detail += ": starting read-only, without an upstream"
 		return attempt(v, TaskStartReplica, d, StartReplica{})
 	}

@@ -88,6 +88,8 @@ func restart(v View, c Config, a Restart, why string) (Decision, bool) {
 	switch {
 	case request == RequestRestart && s.Process == ProcessNone && c.Dynamic.Pause:
 		return revive(v, why)
+	case s.Incomplete != "":
+		return no("%s", incompleteDetail(v))
 	case s.Process == ProcessForeign:
 		return no("the postmaster is not this node's guard's child")
 	case s.Process != ProcessRunning:
@@ -115,6 +117,9 @@ func restart(v View, c Config, a Restart, why string) (Decision, bool) {
 // ordinary rules bring it back. Without a leader there is nothing to compare its WAL with, and nobody is promoted in
 // pause.
 func revive(v View, why string) (Decision, bool) {
+	if v.Server.Incomplete != "" {
+		return refuse(RequestRestart, textNotRestart+": "+incompleteDetail(v), why+", but "+incompleteDetail(v)), true
+	}
 	leader := v.Cluster.Leader.Name
 	if v.Server.Data != DataReady || leader == "" || leader == v.Self.Name || v.Lease.Open {
 		detail := "PostgreSQL does not run, and no other member leads that it could follow"

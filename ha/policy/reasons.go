@@ -29,6 +29,7 @@ const (
 	ReasonFencing        Reason = "fencing"
 	ReasonDataLost       Reason = "data-lost"
 	ReasonDataProblem    Reason = "data-problem"
+	ReasonDataIncomplete Reason = "data-incomplete"
 	ReasonForeignData    Reason = "foreign-data"
 	ReasonForeignServer  Reason = "foreign-server"
 	ReasonGuardSilent    Reason = "guard-silent"
@@ -96,6 +97,7 @@ func Explain() []Explanation {
 		{ReasonFencing, "The fence is under way: fast shutdown, then immediate, then SIGKILL, until nothing is left."},
 		{ReasonDataLost, "The leader's data directory is empty or unusable. The lease goes back; nothing is created in its place."},
 		{ReasonDataProblem, "The data directory, or the key initialize, cannot be used as it is. Nothing is changed; the detail says what to do."},
+		{ReasonDataIncomplete, "A tablespace or another linked part of the data directory is unavailable, here or on the member to copy from. Nothing is started, promoted or copied until it is back."},
 		{ReasonForeignData, "The data directory belongs to another cluster. It is not started, joined or deleted."},
 		{ReasonForeignServer, "A postmaster that the guard did not start runs in the data directory. It is stopped, and PostgreSQL is started again under the guard."},
 		{ReasonGuardSilent, "The guard does not answer, so what runs is not known. Nothing is started."},

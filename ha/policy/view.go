@@ -165,6 +165,8 @@ type Server struct {
 	Data      Data
 	Problem   string // why Data is unknown or invalid, a sentence
 	SystemID  string // from pg_control; empty when unknown
+	// Incomplete describes the unavailable parts of a data directory that is DataReady; empty: there are none.
+	Incomplete string
 
 	// Branch is this node's WAL: its history, its end, the identities of its promotions. End is 0 when unknown, as it
 	// is for a crashed server whose WAL was not read yet.

@@ -63,6 +63,8 @@ func (s *Story) nodeCommands() map[string]func(*words) {
 		"break":             breakServer,
 		"mend":              each(func(n *Node) { n.broken = 0 }),
 		"fill":              each(func(n *Node) { n.broken = brokenFull; n.wake() }),
+		"unmount":           each(func(n *Node) { n.unmounted = true; n.wake() }),
+		"mount":             each(func(n *Node) { n.unmounted = false; n.wake() }),
 		"swap":              swap,
 		"patroni":           func(a *words) { a.add(true) },
 		"join":              func(a *words) { a.add(false) },

@@ -43,6 +43,9 @@ func (n *Node) observe(silent error) postgres.Status {
 		return s
 	}
 	s.Control = n.control()
+	if n.unmounted {
+		s.Incomplete = "a tablespace is missing"
+	}
 	switch {
 	case n.pg.state == pgStopped:
 		if n.ended != nil {

@@ -122,6 +122,7 @@
 //	break a                    a's PostgreSQL cannot be started from now on; break a soon: it ends by itself now, and soon after each
 //	                           start; mend a ends that
 //	fill a                     a's disk is nearly full; mend a makes room
+//	unmount a                  a tablespace of a is unavailable until mount a
 //	write a 100                a client writes 100 bytes of WAL at a; prints "a acknowledges 1@0/30000C4", "a waits for a
 //	                           standby with 1@0/30000C4", or "a refuses the write"
 //	restart-postgres a         an operator asks a's agent to restart PostgreSQL; further: role=primary, pending

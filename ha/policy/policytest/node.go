@@ -41,6 +41,8 @@ type Node struct {
 
 	tags cluster.Tags
 
+	unmounted bool // the file system of a tablespace is not mounted
+
 	alone     bool   // cut from everything
 	cutStore  bool   // cut from the store
 	cut       uint64 // bit i: cut from the node with index i
