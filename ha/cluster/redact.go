@@ -1,0 +1,146 @@
+package cluster
+
+import (
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// Redacted replaces a value, or a part of one, that may be a secret.
+const Redacted = "<redacted>"
+
+var (
+	// secretName matches names of settings whose value is a secret.
+	secretName = regexp.MustCompile(`(?i)pass(wd|word|phrase)|secret|token|credential|(^|[._-])(key|apikey|salt|pass|pwd|dsn|auth_data)$`)
+	// secretAssignment matches password=value in a connection string or a pg_hba.conf line.
+	secretAssignment = regexp.MustCompile(`(?i)([\w.-]*(?:passwd|password|secrets?|token)\s*=\s*)(?:"(?:[^"]|"")*"|'(?:[^'\\]|\\.)*'|\\.|\S)+`)
+	// urlPassword matches the password in scheme://user:password@host.
+	urlPassword = regexp.MustCompile(`(://[^/:@\s"]*:)[^/\s"]+@`)
+)
+
+func isSecretName(name string) bool {
+	return secretName.MatchString(name) && !strings.EqualFold(name, "password_encryption")
+}
+
+// RedactURLs replaces the passwords of all URLs in text.
+func RedactURLs(text string) string { return urlPassword.ReplaceAllString(text, "${1}"+Redacted+"@") }
+
+// Redact returns a copy of the dynamic configuration in which everything that may be a secret is replaced by
+// [Redacted]: command lines, connection strings, the options of replica creation methods, settings named like a
+// password, and passwords inside other strings. The result has the same structure and the same effect on failover
+// decisions as raw.
+func Redact(raw map[string]any) map[string]any {
+	redacted, _ := redact(nil, raw).(map[string]any)
+	return redacted
+}
+
+// redact returns a redacted copy of the value at path. List elements share the path of their list.
+func redact(path []string, value any) any {
+	switch v := value.(type) {
+	case map[string]any:
+		if v == nil {
+			return v
+		}
+		out := make(map[string]any, len(v))
+		for name, inner := range v {
+			out[name] = redact(append(slices.Clone(path), name), inner)
+		}
+		return out
+	case []any:
+		out := make([]any, len(v))
+		for i, inner := range v {
+			out[i] = redact(path, inner)
+		}
+		return out
+	case string:
+		if v != "" && (hasSecretName(path) || isCommandText(path)) {
+			return Redacted
+		}
+		return RedactURLs(secretAssignment.ReplaceAllString(v, "${1}"+Redacted))
+	case json.Number, float64, int:
+		if hasSecretName(path) {
+			return Redacted
+		}
+	}
+	return value
+}
+
+// hasSecretName reports whether a component of path is named like a secret. Slot names are chosen freely and say
+// nothing about their values.
+func hasSecretName(path []string) bool {
+	isSlot := len(path) > 0 && strings.HasSuffix(path[0], "slots")
+	return !isSlot && slices.ContainsFunc(path, isSecretName)
+}
+
+// isCommandText reports whether the string at path is a command line, an argument of one, or a connection string.
+// It also matches misplaced and misspelled settings, which have no effect but hold the same secrets.
+func isCommandText(path []string) bool {
+	isMethodOption := len(path) > 2 && path[0] == "postgresql" && known["postgresql."+path[1]] != TypeParameters
+	return isMethodOption || slices.ContainsFunc(path, func(name string) bool {
+		name = strings.ToLower(name)
+		return strings.Contains(name, "command") || hasAnySuffix(name, []string{
+			"conninfo", "_init", "_program", "callbacks", "pre_promote", "before_stop", "post_bootstrap"})
+	})
+}
+
+// Unredact returns a copy of next in which the values that [Redact] produced from current are restored, so that a
+// client can read the configuration, edit it and write it back. It returns an error that names the setting if a
+// redacted value has no original.
+func Unredact(next, current map[string]any) (map[string]any, error) {
+	restored, err := unredact(nil, next, current)
+	m, _ := restored.(map[string]any)
+	return m, err
+}
+
+func unredact(path []string, next, current any) (_ any, err error) {
+	if !containsRedacted(next) || sameJSONText(next, current) {
+		return next, nil
+	}
+	if sameJSONText(next, redact(path, current)) {
+		return current, nil
+	}
+	switch v := next.(type) {
+	case map[string]any:
+		originals, _ := current.(map[string]any)
+		out := make(map[string]any, len(v))
+		for name, inner := range v {
+			if out[name], err = unredact(append(slices.Clone(path), name), inner, originals[name]); err != nil {
+				return nil, err
+			}
+		}
+		return out, nil
+	case []any:
+		originals, _ := current.([]any)
+		out := make([]any, len(v))
+		for i, inner := range v {
+			// Elements may have moved. Restore one only if exactly one original matches it.
+			matches := slices.DeleteFunc(slices.Clone(originals), func(o any) bool {
+				return !sameJSONText(inner, redact(path, o))
+			})
+			var original any
+			if len(matches) == 1 {
+				original = matches[0]
+			}
+			if out[i], err = unredact(path, inner, original); err != nil {
+				return nil, err
+			}
+		}
+		return out, nil
+	}
+	return nil, fmt.Errorf("%s contains %s; supply the actual value", short(strings.Join(path, ".")), Redacted)
+}
+
+func containsRedacted(value any) bool { return strings.Contains(jsonText(value), Redacted) }
+
+func sameJSONText(a, b any) bool { return jsonText(a) == jsonText(b) }
+
+// jsonText encodes a decoded JSON value on one line, with sorted keys and without HTML escapes.
+func jsonText(value any) string {
+	var b strings.Builder
+	e := json.NewEncoder(&b)
+	e.SetEscapeHTML(false)
+	_ = e.Encode(value) // decoded JSON can always be encoded
+	return strings.TrimSuffix(b.String(), "\n")
+}
