@@ -117,6 +117,12 @@ type Status struct {
 	// that says what to do, and stays the same while the problem does.
 	Problems map[string]string
 
+	// CertificateExpiry maps the names of the server's TLS certificates to their expiry. It is empty if ssl is off.
+	CertificateExpiry map[string]time.Time
+	// CertificateChanges counts the changes of the server's TLS files. After it has increased, the next Configure
+	// reloads the server even if the settings are the same.
+	CertificateChanges uint64
+
 	Role            Role
 	Version         int // server_version_num, e.g. 150018
 	PostmasterStart time.Time

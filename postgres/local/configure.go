@@ -208,6 +208,9 @@ func (s *Server) enforce(ctx context.Context, c *change, usable parts) (inForce 
 		s.stale = false // a server that starts reads the files
 		return usable, nil, changed, err
 	}
+	if s.certificates.takeChange() {
+		s.stale = true
+	}
 	if s.proven == usable.digest() {
 		if err = install(usable); err == nil && s.stale {
 			changed, err = true, s.Reload(ctx)

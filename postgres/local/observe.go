@@ -94,6 +94,7 @@ func (s *Server) lookAfter(st postgres.Status) postgres.Status {
 			st.Slots[i].Unready = s.unready(slot.Name)
 		}
 	}
+	s.certificates.report(&st, time.Now())
 	st.CancelledWaits = s.serverLog.cancelled.Load()
 	return st
 }
@@ -197,6 +198,7 @@ func (l *looker) sql(ctx context.Context, s *Server, st *postgres.Status) (inFor
 		st.Archived = l.archived
 	}
 	l.changedStored(ctx, s)
+	s.certificates.poll(ctx, s, l.conn)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.weak = row.weaknesses()

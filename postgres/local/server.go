@@ -50,6 +50,8 @@ type Server struct {
 	settled  sync.Once      // settleEarlier
 	removing sync.WaitGroup // what that has removed beside it
 
+	certificates certificateWatcher
+
 	serverLog serverLog
 	slots     slotMemory
 
