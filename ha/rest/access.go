@@ -5,6 +5,7 @@ import (
 	"crypto/subtle"
 	"fmt"
 	"net/http"
+	"strconv"
 )
 
 // words are an answer in words. Most of them refuse, and then nothing was changed.
@@ -49,7 +50,7 @@ func (s *settings) open() bool { return len(s.users) == 0 && len(s.Certificates)
 func (s *settings) identify(req *http.Request) (who caller, known bool) {
 	if req.TLS != nil && len(req.TLS.VerifiedChains) > 0 {
 		who.cert = req.TLS.VerifiedChains[0][0].Subject.CommonName
-		who.role = s.Certificates[who.cert]
+		who.role = s.certificateRole(who.cert)
 		who.name = who.cert
 	}
 	if s.open() {
@@ -73,6 +74,9 @@ func (s *settings) identify(req *http.Request) (who caller, known bool) {
 // admit is the access control in front of everything that changes something (reference section 2.2): the allow list,
 // the client certificate, then who it is and what they may do.
 func (s *settings) admit(a *API, x *exchange) *words {
+	if no := s.checkOrigin(x.req); no != nil {
+		return no
+	}
 	if (len(s.Allow) > 0 || s.AllowMembers && !x.end.member) && !s.allowed(x.req.RemoteAddr) &&
 		!(s.AllowMembers && a.members.has(x.req.Context(), x.req.RemoteAddr, x.report)) {
 		return &words{http.StatusForbidden, "Access is denied"}
@@ -80,19 +84,29 @@ func (s *settings) admit(a *API, x *exchange) *words {
 	if s.ClientCert && (x.req.TLS == nil || len(x.req.TLS.VerifiedChains) == 0) {
 		return &words{http.StatusForbidden, "client certificate required"}
 	}
-	return s.authenticate(x, x.end.Role)
+	return s.authorize(x, a.login(x), x.end.Role)
 }
 
-// authenticate asks for a role.
-func (s *settings) authenticate(x *exchange, need Role) *words {
-	who, known := s.identify(x.req)
-	x.who = who
+// certificateRole returns the role of a verified client certificate's common name.
+func (s *settings) certificateRole(commonName string) Role {
+	if commonName == "" {
+		return RoleNone
+	}
+	return s.Certificates[commonName]
+}
+
+// authorize refuses a request unless its sender, as determined by (*API).login, has the role need.
+func (s *settings) authorize(x *exchange, login loginResult, need Role) *words {
+	who := x.who
 	challenge := func(text string) *words {
 		x.w.Header().Set("WWW-Authenticate", `Basic realm="Patroni"`)
 		return &words{http.StatusUnauthorized, text}
 	}
 	switch {
-	case !known:
+	case login == loginThrottled && who.role < need:
+		x.w.Header().Set("Retry-After", strconv.Itoa(int(loginInterval.Seconds())))
+		return &words{http.StatusTooManyRequests, "too many failed logins from this address; try again later"}
+	case login == loginRejected:
 		x.who = caller{cert: who.cert}
 		return challenge("not authenticated")
 	case who.role >= need:

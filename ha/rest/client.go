@@ -24,6 +24,9 @@ type ClientOptions struct {
 	Username, Password string
 	// TLS is used for https URLs; nil does not verify the server's certificate.
 	TLS *tls.Config
+	// RequireTLS withholds the password from http URLs. Set it if the members serve TLS: their URLs come from the DCS,
+	// and one that says http would otherwise receive the password in clear text.
+	RequireTLS bool
 }
 
 // Client asks other members. It keeps connections, so that a question in an election costs one round trip.
@@ -46,8 +49,12 @@ func NewClient(o ClientOptions) *Client {
 		DialContext:         (&net.Dialer{Timeout: 500 * time.Millisecond}).DialContext,
 		MaxIdleConnsPerHost: 2,
 		IdleConnTimeout:     2 * time.Minute,
-	}}}
+	}, CheckRedirect: noRedirect}}
 }
+
+// noRedirect keeps a client from following redirects. Members never redirect, and a redirect from https to http on the
+// same host would carry the password along.
+func noRedirect(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 
 // ErrNoStatus is in the error of Client.Status when somebody is there, but does not tell its status: it turns our
 // password or certificate away, we do not trust its own, or it is something else altogether.
@@ -153,7 +160,8 @@ func (c *Client) do(ctx context.Context, method, url string, body []byte,
 	if err != nil {
 		return "", 0, fmt.Errorf("rest: api_url %q: %w", url, err)
 	}
-	if c.o.Username != "" {
+	withheld := c.o.Username != "" && c.o.RequireTLS && req.URL.Scheme != "https"
+	if c.o.Username != "" && !withheld {
 		req.SetBasicAuth(c.o.Username, c.o.Password)
 	}
 	if body != nil {
@@ -167,6 +175,9 @@ func (c *Client) do(ctx context.Context, method, url string, body []byte,
 	b, err := io.ReadAll(io.LimitReader(res.Body, most))
 	if err != nil {
 		return "", 0, fmt.Errorf("rest: %s: %w", url, err)
+	}
+	if withheld && res.StatusCode == http.StatusUnauthorized {
+		return "the password was not sent because the member does not use TLS; set restapi.certfile on it", res.StatusCode, nil
 	}
 	return string(b), res.StatusCode, nil
 }

@@ -19,7 +19,7 @@ func (a *API) getConfig(x *exchange) *words {
 	if !c.Present || c.Err != nil {
 		return &words{http.StatusBadGateway, "the dynamic configuration is not known"}
 	}
-	return x.write(http.StatusOK, "application/json", cluster.EncodeConfig(c.Raw))
+	return x.write(http.StatusOK, "application/json", x.visibleConfig(c.Raw))
 }
 
 // patchConfig is PATCH /config: a merge as cluster.Patch does it, made again when somebody else writes in between.
@@ -56,8 +56,8 @@ var errSame = errors.New("nothing changes")
 // did not take it.
 func (a *API) changeConfig(x *exchange, failed int,
 	change func(current map[string]any) (map[string]any, *words)) *words {
-	var now []byte
-	ctx, cancel := context.WithTimeout(x.req.Context(), storeTimeout)
+	var now map[string]any
+	ctx, cancel := context.WithTimeout(WithAuthor(x.req.Context(), x.author()), storeTimeout)
 	defer cancel()
 	_, err := a.node.ChangeConfig(ctx, false, func(stored json.RawMessage) (json.RawMessage, error) {
 		old, no := decodeConfig(stored)
@@ -66,21 +66,25 @@ func (a *API) changeConfig(x *exchange, failed int,
 		}
 		current, _ := decodeConfig(stored) // one more, to be changed
 		next, no := change(current)
-		if no == nil {
-			no = x.mayChange(old, next)
-		}
 		if no != nil {
 			return nil, no
 		}
-		if now = cluster.EncodeConfig(next); stored != nil && len(differences(old, next)) == 0 {
+		next, err := cluster.Unredact(next, old)
+		if err != nil {
+			return nil, bad("%v", err)
+		}
+		if no := x.mayChange(old, next); no != nil {
+			return nil, no
+		}
+		if now = next; stored != nil && len(differences(old, next)) == 0 {
 			return nil, errSame
 		}
-		return now, nil
+		return cluster.EncodeConfig(next), nil
 	})
 	var no *words
 	switch {
 	case err == nil || errors.Is(err, errSame):
-		return x.write(http.StatusOK, "application/json", now)
+		return x.write(http.StatusOK, "application/json", x.visibleConfig(now))
 	case errors.As(err, &no):
 		return no
 	case errors.Is(err, dcs.ErrConflict):
@@ -110,14 +114,8 @@ func (x *exchange) mayChange(old, next map[string]any) *words {
 	}
 	changes := differences(old, next)
 	x.with = shown(changes)
-	if x.who.role < RoleAdmin {
-		for _, c := range changes {
-			if runsCommands(c.path) {
-				return &words{http.StatusForbidden, fmt.Sprintf(
-					"%s: it can run commands or let somebody in, so the role admin is needed, %s is not enough",
-					name(c.key()), x.who.role)}
-			}
-		}
+	if no := x.checkPrivileges(old, next, changes); no != nil {
+		return no
 	}
 	before := cluster.ParseDynamic(old).Unsupported
 	for _, u := range cluster.ParseDynamic(next).Unsupported {

@@ -14,7 +14,7 @@ type Endpoint struct {
 	Role Role
 	// What it does, in one sentence; Query and Body are the parameters that it takes, empty: none.
 	What, Query, Body string
-	// Codes are the status codes that it answers with, apart from those of access control (401, 403) and of the rules
+	// Codes are the status codes that it answers with, apart from those of access control (401, 403, 429) and of the rules
 	// for bodies (400, 411, 413).
 	Codes string
 	// Ours reports whether Patroni has no such endpoint.
@@ -94,7 +94,7 @@ func readEndpoints() []Endpoint {
 		}),
 		e("/cluster", "All members, read from the store now.", "200 502", (*API).cluster),
 		e("/history", "The changes of timeline: [timeline, LSN, reason, time, new leader].", "200", (*API).history),
-		e("/config", "The dynamic configuration.", "200 502", (*API).getConfig),
+		e("/config", "The dynamic configuration. Commands and passwords are redacted except for the role admin.", "200 502", (*API).getConfig),
 		e("/failsafe", "The failsafe list: member and address.", "200 502", (*API).getFailsafe),
 		e("/metrics", "Metrics for Prometheus.", "200", (*API).metrics),
 		overview,

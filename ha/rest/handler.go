@@ -42,6 +42,7 @@ type API struct {
 	settings atomic.Pointer[settings]
 	cache    atomic.Pointer[encoded]
 	members  memberHosts
+	throttle loginThrottle
 	views    views
 	telling  chan struct{} // holds one value while somebody is told events, and a moment longer
 	json     []string      // the header Content-Type
@@ -139,7 +140,11 @@ func (a *API) read(x *exchange) {
 	if x.end == nil {
 		x.end = &a.health
 	}
-	if x.set.ProtectReads && !a.mayRead(x) {
+	login := loginAccepted
+	if x.set.ProtectReads || !x.end.open { // public health checks never look at credentials
+		login = a.login(x)
+	}
+	if x.set.ProtectReads && !a.mayRead(x, login) {
 		return
 	}
 	if x.req.Method != http.MethodGet && !x.end.open {
@@ -150,8 +155,8 @@ func (a *API) read(x *exchange) {
 }
 
 // mayRead asks for any role where reading is protected. Health checks go on without one, but say only yes or no.
-func (a *API) mayRead(x *exchange) bool {
-	if x.who, _ = x.set.identify(x.req); x.who.role >= RoleRead {
+func (a *API) mayRead(x *exchange, login loginResult) bool {
+	if x.who.role >= RoleRead {
 		return true
 	}
 	if x.end == &a.health {
@@ -161,7 +166,7 @@ func (a *API) mayRead(x *exchange) bool {
 	if x.end.open {
 		return true
 	}
-	x.say(x.set.authenticate(x, RoleRead))
+	x.say(x.set.authorize(x, login, RoleRead))
 	return false
 }
 

@@ -24,7 +24,7 @@ type Operator interface {
 	CancelReinitialize() bool
 	// ChangeConfig changes the key `config` by compare-and-swap and wakes the loop. change gets the value as stored,
 	// nil when absent, and returns the new one; its error is returned as it is. It is called again when somebody else
-	// wrote in between, unless once is set: then the error is dcs.ErrConflict.
+	// wrote in between, unless once is set: then the error is dcs.ErrConflict. The change is attributed to Author(ctx).
 	ChangeConfig(ctx context.Context, once bool,
 		change func(current json.RawMessage) (json.RawMessage, error)) (json.RawMessage, error)
 }

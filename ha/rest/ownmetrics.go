@@ -37,7 +37,7 @@ func ownMetrics() []Metric {
 			func(r *Report) float64 { return float64(len(r.Problems)) }),
 		gauge("go_goroutines", "Number of goroutines of the process.",
 			func(*Report) float64 { return float64(runtime.NumGoroutine()) }),
-	}, fenceMetrics(), commitMetrics(), diskMetrics(), counterMetrics(), histogramMetrics(), storeMetrics())
+	}, fenceMetrics(), commitMetrics(), diskMetrics(), certificateMetrics(), counterMetrics(), histogramMetrics(), storeMetrics())
 }
 
 func fenceMetrics() []Metric {

@@ -97,6 +97,8 @@ type Report struct {
 	Histograms map[string]Histogram
 	// Store is what the store's client counted; nil: not known.
 	Store *dcs.Stats
+	// CertificateExpiry maps the names of the agent's certificates to their expiry. PostgreSQL's are in Server.
+	CertificateExpiry map[string]time.Time
 }
 
 // ReasonStarting is the Reason of a Report that was made before the node has looked at anything.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/lease"
 )
 
@@ -48,8 +49,19 @@ func stored(_ *API, x *exchange) *words {
 	s := Stored{By: r.Name, At: r.ClusterAt, Silent: !r.ClusterFresh, Error: r.StoreError}
 	for _, it := range r.Snapshot.Items {
 		value := it.Value
-		if it.Key == lease.KeyLease {
+		switch {
+		case it.Key == lease.KeyLease:
 			value = anonymous(value)
+		case x.seesSecrets():
+		case it.Key == cluster.KeyConfigAuthor: // user names, and a digest of the unredacted configuration
+			continue
+		case it.Key == cluster.KeyConfig:
+			value = []byte(cluster.Redacted) // secrets cannot be located in invalid JSON
+			if raw, err := parseObject(it.Value); err == nil {
+				value = x.visibleConfig(raw)
+			}
+		default:
+			value = []byte(cluster.RedactURLs(string(value)))
 		}
 		s.Keys = append(s.Keys, StoredKey{Key: it.Key, Value: string(value), Version: it.Version, Session: it.Session})
 	}

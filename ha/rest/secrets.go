@@ -1,0 +1,72 @@
+package rest
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+)
+
+// seesSecrets reports whether the caller has authenticated as an administrator. An API without access control treats
+// everybody as one, but shows secrets to nobody.
+func (x *exchange) seesSecrets() bool { return x.who.role >= RoleAdmin && x.who.name != "" }
+
+// visibleConfig encodes the dynamic configuration as the caller may see it.
+func (x *exchange) visibleConfig(raw map[string]any) []byte {
+	if !x.seesSecrets() {
+		raw = cluster.Redact(raw)
+	}
+	return cluster.EncodeConfig(raw)
+}
+
+// checkPrivileges refuses a configuration change that needs the admin role if the caller does not have it.
+func (x *exchange) checkPrivileges(old, next map[string]any, changes []difference) *words {
+	if x.who.role >= RoleAdmin {
+		return nil
+	}
+	refuse := func(setting, reason string) *words {
+		return &words{http.StatusForbidden,
+			fmt.Sprintf("%s: %s, so the role admin is needed, %s is not enough", name(setting), reason, x.who.role)}
+	}
+	for _, c := range changes {
+		if cluster.RequiresAdmin(c.path) {
+			return refuse(c.key(), "it can run commands or affects security")
+		}
+	}
+	before, after := cluster.ParseDynamic(old), cluster.ParseDynamic(next)
+	// Removing the host promotes a standby cluster, which an operator may do.
+	moved := after.Remote.Host != before.Remote.Host || after.Remote.Port != before.Remote.Port
+	if moved && after.Remote.Host != "" {
+		return refuse("standby_cluster.host", "members send the replication password to that server")
+	}
+	for slotName, slot := range after.Slots {
+		if slot.LoadsFile() && slot != before.Slots[slotName] {
+			return refuse("slots."+slotName+".plugin", "a path loads an arbitrary library")
+		}
+	}
+	return nil
+}
+
+type authorKey struct{}
+
+// WithAuthor returns a context that attributes a configuration change made with it to author. The members log the
+// author together with the change; see Operator.ChangeConfig.
+func WithAuthor(ctx context.Context, author string) context.Context {
+	return context.WithValue(ctx, authorKey{}, author)
+}
+
+// Author returns the author set by [WithAuthor], or the empty string.
+func Author(ctx context.Context) string {
+	author, _ := ctx.Value(authorKey{}).(string)
+	return author
+}
+
+// author describes the caller for the record of a configuration change.
+func (x *exchange) author() string {
+	user := "anonymous"
+	if x.who.name != "" {
+		user = x.who.name
+	}
+	return fmt.Sprintf("%s from %s (REST API of %s, request %s)", user, x.req.RemoteAddr, x.report.Name, x.id)
+}

@@ -1,0 +1,168 @@
+package rest
+
+import (
+	"crypto/sha256"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// loginBurst is the number of different wrong credentials that a client may present before it is throttled.
+	loginBurst = 10
+	// loginInterval is the time after which a throttled client gets one more attempt.
+	loginInterval = 6 * time.Second
+	// maxTrackedClients bounds the memory of a loginThrottle.
+	maxTrackedClients = 4096
+)
+
+// loginThrottle limits the rate of password guesses per client address. The zero value is ready for use, and it is safe
+// for concurrent use.
+//
+// While a client is throttled, its passwords are not checked at all, because accepting the right one would reveal it.
+// Requests between members must not be locked out that way; see (*API).login.
+type loginThrottle struct {
+	mu      sync.Mutex
+	clients map[netip.Prefix]*loginFailures
+	peers   map[peerLogin]bool
+}
+
+// loginFailures is the token bucket of one client.
+type loginFailures struct {
+	// clearAt is when all failures are forgotten. Each failure moves it forward by loginInterval.
+	clearAt time.Time
+	// recent holds digests of the last wrong credentials. Repeating one is no new guess, so a client that keeps
+	// sending an outdated password does not lock out others at its address.
+	recent [][sha256.Size]byte
+}
+
+// peerLogin is an address and a user name that have authenticated a request between members.
+type peerLogin struct {
+	addr netip.Addr
+	user string
+}
+
+// clientNetwork returns the unit of throttling: an IPv4 address, or an IPv6 /64, which one host may own entirely.
+func clientNetwork(addr netip.Addr) netip.Prefix {
+	if addr.Is6() {
+		return netip.PrefixFrom(addr, 64).Masked()
+	}
+	return netip.PrefixFrom(addr, 32)
+}
+
+func (f *loginFailures) throttled(now time.Time) bool {
+	return f != nil && f.clearAt.Sub(now) > (loginBurst-1)*loginInterval
+}
+
+// attempt accounts for a login whose credentials were valid or not. It reports whether the client was throttled, in
+// which case the caller must not reveal the outcome, and whether this attempt used up its allowance.
+func (t *loginThrottle) attempt(addr netip.Addr, credentials string, valid bool, now time.Time) (throttled, exhausted bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	network := clientNetwork(addr)
+	f := t.clients[network]
+	if f.throttled(now) {
+		return true, false
+	}
+	if valid {
+		return false, false
+	}
+	if f == nil {
+		f = t.track(network, now)
+	}
+	digest := sha256.Sum256([]byte(credentials))
+	if slices.Contains(f.recent, digest) {
+		return false, false
+	}
+	f.recent = append(f.recent[max(0, len(f.recent)-loginBurst+1):], digest)
+	if f.clearAt.Before(now) {
+		f.clearAt = now
+	}
+	f.clearAt = f.clearAt.Add(loginInterval)
+	return false, f.throttled(now)
+}
+
+// track adds a client. If the table is full, it evicts the client with the fewest outstanding failures.
+func (t *loginThrottle) track(network netip.Prefix, now time.Time) *loginFailures {
+	if t.clients == nil {
+		t.clients = map[netip.Prefix]*loginFailures{}
+	}
+	if len(t.clients) >= maxTrackedClients {
+		var victim netip.Prefix
+		var earliest *loginFailures
+		for n, f := range t.clients {
+			if earliest == nil || f.clearAt.Before(earliest.clearAt) {
+				victim, earliest = n, f
+			}
+		}
+		delete(t.clients, victim)
+	}
+	f := &loginFailures{clearAt: now}
+	t.clients[network] = f
+	return f
+}
+
+// addPeer records that a request between members was authenticated.
+func (t *loginThrottle) addPeer(p peerLogin) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.peers == nil || len(t.peers) >= maxTrackedClients {
+		t.peers = map[peerLogin]bool{}
+	}
+	t.peers[p] = true
+}
+
+func (t *loginThrottle) isPeer(p peerLogin) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.peers[p]
+}
+
+// loginResult is the outcome of checking a request's credentials.
+type loginResult int
+
+const (
+	loginAccepted  loginResult = iota // the credentials are valid, or there are none
+	loginRejected                     // no user has these credentials
+	loginThrottled                    // the outcome is withheld
+)
+
+// login sets x.who to the sender of the request. Every decision that depends on a password goes through it, so that no
+// endpoint can be used to guess passwords faster than the throttle allows.
+//
+// Requests between members (status polls, failsafe requests and votes) are exempt if they come from a member's address,
+// or from an address and user that have authenticated such a request before, as behind a NAT or a service mesh. An
+// attacker who shares that address can therefore not disable failover.
+func (a *API) login(x *exchange) loginResult {
+	who, valid := x.set.identify(x.req)
+	result := loginAccepted
+	if !valid {
+		result = loginRejected
+	}
+	x.who = who
+	credentials := x.req.Header.Get("Authorization")
+	if credentials == "" || len(x.set.users) == 0 {
+		return result
+	}
+
+	addr, _ := clientAddr(x.req.RemoteAddr)
+	user, _, _ := x.req.BasicAuth()
+	peer := peerLogin{addr: addr, user: user}
+	betweenMembers := x.end.member || x.end.Path == "/patroni"
+	throttled, exhausted := a.throttle.attempt(addr, credentials, valid, x.now)
+	if exhausted {
+		x.set.Log.Warn("throttling failed REST API logins", "from", addr, "retry_after", loginInterval)
+	}
+	if throttled {
+		exempt := betweenMembers && (a.throttle.isPeer(peer) || a.members.has(x.req.Context(), x.req.RemoteAddr, x.report))
+		if !exempt {
+			x.who = caller{name: who.cert, cert: who.cert, role: x.set.certificateRole(who.cert)}
+			return loginThrottled
+		}
+	}
+	if betweenMembers && valid && who.role >= RoleOperator {
+		a.throttle.addPeer(peer)
+	}
+	return result
+}
