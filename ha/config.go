@@ -15,6 +15,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/url"
 	"path/filepath"
 	"reflect"
@@ -89,6 +90,13 @@ type Config struct {
 	JoinAnyway bool
 	// Local is the local part of PostgreSQL's settings; it wins over the dynamic configuration (reference section 4.1).
 	Local postgres.Settings
+	// ForbidDCSCommands makes this node ignore the settings of the dynamic configuration that run code (see
+	// cluster.RunsCode) and report them as a problem. Only Local and Scripts can then supply them.
+	ForbidDCSCommands bool
+	// Warnings describe weaknesses of the local configuration. They are reported among the node's problems.
+	Warnings []string
+	// CertificateExpiry maps the names of the certificates that the caller uses to their expiry, for the metrics.
+	CertificateExpiry map[string]time.Time
 
 	// StopTimeout bounds the orderly end after Run's context ended; 0: one minute.
 	StopTimeout time.Duration
@@ -117,6 +125,9 @@ type Reloaded struct {
 	Waiting string
 	// Remarks are further sentences for whoever asked for the reload.
 	Remarks []string
+	// Warnings and CertificateExpiry replace the fields of the same names in Config.
+	Warnings          []string
+	CertificateExpiry map[string]time.Time
 }
 
 // Guard is what the loop needs of the guard; *fence.Guard is one.
@@ -171,6 +182,8 @@ func New(c Config) (*Node, error) {
 	}
 	c.Callbacks, c.GuardProgram, c.Fence = slices.Clone(c.Callbacks), slices.Clone(c.GuardProgram), copied(c.Fence)
 	c.Tags, c.Local = copied(c.Tags), copied(c.Local)
+	c.Warnings = slices.Clone(c.Warnings)
+	c.CertificateExpiry = maps.Clone(c.CertificateExpiry)
 	c.StopTimeout, c.Version = cmp.Or(c.StopTimeout, time.Minute), cmp.Or(c.Version, "dev")
 	return newNode(c), nil
 }

@@ -29,6 +29,8 @@ type controller struct {
 	refused bool // some are not in force: what they need may be there later
 	failed  bool // they could not be handed over
 	pause   time.Duration
+
+	certificateChanges uint64 // the last value of postgres.Status.CertificateChanges
 }
 
 // configure hands settings to the Controller, and shows which of them are not used.
@@ -83,6 +85,15 @@ func (p *controller) tendSettings(ctx context.Context, settings postgres.Setting
 
 // settingsDue has the settings handed over again.
 func (p *controller) settingsDue() { p.due = true }
+
+// noteCertificateChanges schedules a reload if PostgreSQL's TLS files have changed. The reload goes through Configure,
+// so it never overlaps a promotion or another change of the configuration files.
+func (p *controller) noteCertificateChanges(count uint64) {
+	if count > p.certificateChanges {
+		p.certificateChanges = count
+		p.post(p.settingsDue)
+	}
+}
 
 // settingsOf are those that a role runs with: new ones are tried when nobody waits for that.
 func (p *controller) settingsOf(role postgres.Role, now postgres.Settings) postgres.Settings {

@@ -8,7 +8,9 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -40,6 +42,8 @@ type config struct {
 
 	copied  []byte // what the copy in the data directory holds
 	copying bool   // it is being written
+
+	audit configAudit
 
 	reloading bool       // one at a time
 	reading   sync.Mutex // held by Config.OnReload, which may have been left behind
@@ -73,10 +77,10 @@ func (c *config) load() {
 func (c *config) usable(stored cluster.Config) cluster.Dynamic {
 	if len(stored.Dynamic.Unusable) == 0 {
 		c.raw = stored.Raw
-		return stored.Dynamic
+		return c.permitted(stored.Dynamic)
 	}
 	c.raw = cluster.Usable(stored.Raw, c.raw)
-	return cluster.ParseDynamic(c.raw)
+	return c.permitted(cluster.ParseDynamic(c.raw))
 }
 
 // stored is the configuration in force, in the form of the key; nil: none was read yet.
@@ -120,6 +124,7 @@ func (c *config) need(s postgres.SlotSettings) { c.slots, c.Settings.Slots = s, 
 // take takes over what the store holds, and says whether it is another configuration.
 func (c *config) take() bool {
 	c.show()
+	c.audit.observe(c.log, c.store.Snap, c.store.Config, c.raw)
 	stored := c.store.Config
 	if !stored.Present || stored.Err != nil {
 		return false // the configuration in force stays (reference section 1.3)
@@ -214,6 +219,8 @@ func (c *config) reload(ctx context.Context, taken func()) ([]string, error) {
 		c.use(c.Dynamic)
 		c.problems.set(problemReload, "")
 		c.problems.set(problemWaiting, r.Waiting)
+		c.cfg.Warnings = slices.Clone(r.Warnings)
+		c.cfg.CertificateExpiry = maps.Clone(r.CertificateExpiry)
 		c.log.Info("the configuration was reloaded")
 		taken()
 		return nil

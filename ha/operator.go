@@ -191,7 +191,11 @@ func (s *store) changeConfig(ctx context.Context, once bool,
 		if err := mayStore(current, next); err != nil {
 			return nil, err
 		}
-		_, err = s.Commit(ctx, dcs.Txn{If: []dcs.Cond{cond}, Then: []dcs.Op{dcs.Put(cluster.KeyConfig, next)}})
+		author := cluster.EncodeConfigAuthor(rest.Author(ctx), uint64(cond.Version), next)
+		_, err = s.Commit(ctx, dcs.Txn{
+			If:   []dcs.Cond{cond},
+			Then: []dcs.Op{dcs.Put(cluster.KeyConfig, next), dcs.Put(cluster.KeyConfigAuthor, author)},
+		})
 		switch {
 		case err == nil:
 			s.post(func() {})

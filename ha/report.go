@@ -46,6 +46,7 @@ func (n *Node) sendReport(v policy.View, d policy.Decision) {
 	s := n.server.Status
 	n.problems.from("store", n.store.Problems())
 	n.problems.from("callback", n.told.problems())
+	n.showWarnings()
 	n.problems.set("log", logProblem(n.log))
 	slots, archived := n.slots.shown()
 	r := &rest.Report{
@@ -67,6 +68,7 @@ func (n *Node) sendReport(v policy.View, d policy.Decision) {
 		LeaseLeft: v.Lease.Left, Counters: maps.Clone(n.counters),
 		Operations: n.trace.Operations, Histograms: n.trace.Histograms,
 	}
+	r.CertificateExpiry = n.cfg.CertificateExpiry
 	r.MissesLeader, r.LeaderHeard = v.Lease.HolderSilent > 0, n.diary.heardOf(n.store.Leader.Name)
 	if v.Server.Barred {
 		r.Barred = n.revocation.Barred

@@ -241,6 +241,7 @@ func (s *server) observe(ctx context.Context) {
 		}
 		s.spells.looked(begun, seen)
 		s.problems.from("postgresql", seen.Problems)
+		s.postgres.noteCertificateChanges(seen.CertificateChanges)
 		if n := seen.CancelledWaits; n > 0 {
 			s.counters["commit_waits_cancelled_total"] = float64(n)
 		}

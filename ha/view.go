@@ -140,7 +140,7 @@ func (g *guard) unfenced() string {
 func (n *Node) scriptsMissing() string {
 	for _, key := range [...]string{"pre_promote", "before_stop"} {
 		if line, _ := n.config.PostgreSQL[key].(string); line != "" && n.scripts.Scripts == nil {
-			return fmt.Sprintf("postgresql.%s = %s: this program runs no scripts, and a promotion or stop without it could be unsafe", key, line)
+			return fmt.Sprintf("postgresql.%s is set: this program runs no scripts, and a promotion or stop without it could be unsafe", key)
 		}
 	}
 	return ""
