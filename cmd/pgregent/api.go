@@ -122,5 +122,6 @@ func peerClient(c config.Ctl) (*rest.Client, error) {
 		}
 		t.Certificates = []tls.Certificate{pair}
 	}
-	return rest.NewClient(rest.ClientOptions{Username: c.Username, Password: c.Password, TLS: t}), nil
+	return rest.NewClient(rest.ClientOptions{Username: c.Username, Password: c.Password, TLS: t,
+		RequireTLS: c.RequireTLS}), nil
 }

@@ -21,6 +21,9 @@ func validate(in io.Reader) func(_ context.Context, path string, environ []strin
 		if !translated {
 			c, warnings, err = config.Validate(path, text, environ)
 		}
+		if c != nil {
+			warnings = append(warnings, c.SecurityWarnings()...)
+		}
 		for _, w := range warnings {
 			fmt.Fprintln(errOut, "warning:", w)
 		}

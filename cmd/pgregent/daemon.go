@@ -50,7 +50,7 @@ func runDaemon(ctx context.Context, path string, environ []string, _, errOut io.
 	}
 	defer logs.close()
 	log := logs.log
-	for _, w := range warnings {
+	for _, w := range append(warnings, c.SecurityWarnings()...) {
 		log.Warn("configuration", "warning", w)
 	}
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)
@@ -143,6 +143,7 @@ func (d *daemon) run(ctx context.Context) error {
 		Scripts: d.scripts, Callbacks: told, BeforeDemotion: pause, Tags: c.Tags,
 		NoBootstrap: !c.HasBootstrap, Bootstrap: c.Bootstrap, JoinAnyway: true, Local: c.Local, OnReload: d.reload,
 		Ready: func() { notify("READY=1") }, Log: d.log, Version: programVersion(),
+		ForbidDCSCommands: c.ForbidDCSCommands, Warnings: c.SecurityProblems(), CertificateExpiry: c.CertificateExpiry(),
 		TakesAll: os.Getenv(firstEnv) != "",
 	})
 	if err != nil {

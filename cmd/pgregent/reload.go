@@ -28,8 +28,10 @@ type reloadable struct {
 
 func reloadableOf(started, c *config.Config) (reloadable, error) {
 	store, err := liveSettings(started, c)
+	ctl := c.Ctl
+	ctl.RequireTLS = started.Ctl.RequireTLS // TLS is turned on or off only by a restart
 	return reloadable{
-		log: c.Log, ctl: c.Ctl, api: c.RestAPI, scripts: c.Scripts, tags: c.Tags, local: c.Local, store: store,
+		log: c.Log, ctl: ctl, api: c.RestAPI, scripts: c.Scripts, tags: c.Tags, local: c.Local, store: store,
 		users: local.Accounts{Superuser: c.PostgreSQL.Superuser, Replication: c.PostgreSQL.Replication,
 			Rewind: c.PostgreSQL.Rewind},
 	}, err
@@ -42,7 +44,7 @@ func (d *daemon) reload(ctx context.Context) (ha.Reloaded, error) {
 	if err != nil {
 		return ha.Reloaded{}, fmt.Errorf("%s: %w", d.path, err)
 	}
-	for _, w := range warnings {
+	for _, w := range slices.Concat(warnings, c.SecurityWarnings()) {
 		d.log.Warn("configuration", "warning", w)
 	}
 	r, err := reloadableOf(d.config, c)
@@ -79,5 +81,6 @@ func (d *daemon) reload(ctx context.Context) (ha.Reloaded, error) {
 		waiting = strings.TrimPrefix(waiting+"; "+err.Error(), "; ")
 	}
 	return ha.Reloaded{Tags: r.tags, Local: r.local, Waiting: waiting,
+		Warnings: c.SecurityProblems(), CertificateExpiry: c.CertificateExpiry(),
 		Remarks: slices.Concat(refused, changes.Remarks(), warnings)}, nil
 }

@@ -51,7 +51,14 @@ func settingsFile(t *testing.T, settings map[string]any) string {
 }
 
 // values are two that a setting may have, the first of them without the setting where that is possible.
-func values(s config.Setting) (before, after map[string]any) {
+func values(t *testing.T, s config.Setting) (before, after map[string]any) {
+	if secret, ok := strings.CutSuffix(s.Path, "_file"); ok && s.Path != "dns.key_file" {
+		before, after = values(t, config.Setting{Path: secret, Type: s.Type})
+		after[secret] = nil
+		after[s.Path] = filepath.Join(t.TempDir(), "secret")
+		require.NoError(t, os.WriteFile(after[s.Path].(string), []byte("from-a-file\n"), 0o600))
+		return before, after
+	}
 	examples := map[string]any{
 		"a text": "x", "a whole number": 7, "true or false": true, "a list": []any{"x"},
 		"a mapping":         map[string]any{"x": "y"},
@@ -150,7 +157,7 @@ func TestEverySettingIsReloadedOrNamed(t *testing.T) {
 		}) {
 			continue // its settings are looked at
 		}
-		before, after := values(s)
+		before, after := values(t, s)
 		old, _, err := config.Load(settingsFile(t, before), nil)
 		if s.Change == config.ChangeRefused {
 			_, _, err = config.Load(settingsFile(t, after), nil)

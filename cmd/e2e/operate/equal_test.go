@@ -192,6 +192,9 @@ func (e *equal) run(t *testing.T, program int, c equalCase) (r result) {
 		r.Changed[k] = ""
 	}
 	for _, it := range snap.Items {
+		if it.Key == "config_author" { // patronictl does not record the author of a change
+			continue
+		}
 		if r.Changed[it.Key] = tidy(string(it.Value)); r.Changed[it.Key] == e.keys[c.Scope][it.Key] {
 			delete(r.Changed, it.Key)
 			continue

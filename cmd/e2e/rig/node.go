@@ -341,7 +341,10 @@ func (d *Node) Problems() (all []string) {
 	own, _ := body["pgregent"].(map[string]any)
 	list, _ := own["problems"].([]any)
 	for _, p := range list {
-		if text := fmt.Sprint(p); !strings.HasPrefix(text, "fsync is off") {
+		text := fmt.Sprint(p)
+		// Members in network namespaces listen on addresses other than loopback, and most tests set no password.
+		openAPI := d.place != nil && strings.Contains(text, "without authentication")
+		if !strings.HasPrefix(text, "fsync is off") && !openAPI {
 			all = append(all, text)
 		}
 	}

@@ -44,9 +44,12 @@ type Config struct {
 	Poolers                *pgbouncer.Poolers // nil: there are none
 	DNS                    []dns.Options
 	Log                    Log
+	ForbidDCSCommands      bool
 
 	tree    Section
 	remarks []string // of build
+
+	weaknesses []weakness
 }
 
 // Log is what of the section log has an effect.
@@ -62,6 +65,8 @@ type Ctl struct {
 	CACert, CertFile, KeyFile string
 	KeyPassword               string
 	Username, Password        string
+	// RequireTLS reports whether the members serve TLS, so that the password must not be sent over plain HTTP.
+	RequireTLS bool
 }
 
 // Section returns a mapping of the merged tree, for the store backends: "etcd3".
@@ -114,10 +119,12 @@ func Validate(path string, text []byte, environ []string) (c *Config, warnings [
 
 func readFile(path string, text []byte, environ []string, all bool) (c *Config, warnings []string, err error) {
 	tree, warnings, errs := gather(path, text, environ)
+	errs = append(errs, readSecretFiles(tree, false)...)
 	if len(errs) == 0 {
 		c, errs = build(tree)
 		errs = append(errs, refuse(tree)...)
 		warnings = slices.Concat(warnings, c.peerWarnings(), c.Tags.Conflicts(), c.remarks)
+		c.weaknesses = c.findWeaknesses(path)
 	}
 	if all {
 		d := cluster.ParseDynamic((&reader{Section: tree}).table("bootstrap.dcs"))
@@ -190,22 +197,23 @@ func Lookup(environ []string, name string) string {
 	return ""
 }
 
+// configFiles returns the files of the configuration at path, a file or a directory, in the order they are merged.
+func configFiles(path string) []string {
+	if info, err := os.Stat(path); err != nil || !info.IsDir() {
+		return []string{path}
+	}
+	var files []string
+	for _, pattern := range []string{"*.yml", "*.yaml"} {
+		found, _ := filepath.Glob(filepath.Join(path, pattern))
+		files = append(files, found...)
+	}
+	slices.Sort(files)
+	return files
+}
+
 func readTree(path string) (tree map[string]any, warnings []string, err error) {
-	info, err := os.Stat(path)
-	if err != nil {
-		return nil, nil, fmt.Errorf("the configuration cannot be read: %w", err)
-	}
-	files := []string{path}
-	if info.IsDir() {
-		files = nil
-		for _, pattern := range []string{"*.yml", "*.yaml"} {
-			found, _ := filepath.Glob(filepath.Join(path, pattern))
-			files = append(files, found...)
-		}
-		slices.Sort(files)
-	}
 	tree = map[string]any{}
-	for _, f := range files {
+	for _, f := range configFiles(path) {
 		b, err := os.ReadFile(f)
 		if err != nil {
 			return nil, nil, fmt.Errorf("the configuration cannot be read: %w", err)
@@ -250,6 +258,11 @@ func build(tree map[string]any) (*Config, []error) {
 	if c.Ctl.CACert == "" {
 		c.Ctl.CACert = c.RestAPI.CAFile
 	}
+	c.Ctl.RequireTLS = c.RestAPI.CertFile != ""
+	if c.RestAPI.Listen == "" { // a file for tools only
+		c.Ctl.RequireTLS = c.Ctl.RequireTLS || c.Ctl.CACert != "" || c.Ctl.CertFile != ""
+	}
+	c.ForbidDCSCommands = r.Bool("pgregent.forbid_dcs_commands")
 	r.errs = append(r.errs, c.checkPeers()) // nil is none
 	c.PostgreSQL = buildPostgreSQL(r)
 	c.PostgreSQL.Name, c.PostgreSQL.Scope = c.Name, c.Scope

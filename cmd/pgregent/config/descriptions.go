@@ -28,9 +28,11 @@ restapi.listen | a text | aq | - | host:port where the REST API listens.
 restapi.connect_address | a text | a | as listen | host:port where others reach it.
 restapi.authentication.username | a text | r | - | User for requests that change something.
 restapi.authentication.password | a text | r | - | Its password.
+restapi.authentication.password_file | a text | ro | - | A file that contains the value of password.
 restapi.certfile | a text | r | - | Certificate (PEM) of the API; turns on TLS. Its files are read again at a reload; turning TLS on or off needs a restart of the agent.
 restapi.keyfile | a text | r | as certfile | Its key.
 restapi.keyfile_password | a text | r | - | The key's password.
+restapi.keyfile_password_file | a text | ro | - | A file that contains the value of keyfile_password.
 restapi.cafile | a text | r | - | Certificates of those who sign client certificates.
 restapi.ciphers | a text | r | Go's | Cipher suites, up to TLS 1.2.
 restapi.verify_client | a text | r | none | Client certificates: none, optional (needed for what changes something), required.
@@ -50,8 +52,10 @@ ctl.cacert | a text | r | - | Certificates of those who sign the API's.
 ctl.certfile | a text | r | - | Client certificate, for the tools and for members among each other.
 ctl.keyfile | a text | r | - | Its key.
 ctl.keyfile_password | a text | r | - | The key's password.
+ctl.keyfile_password_file | a text | ro | - | A file that contains the value of keyfile_password.
 ctl.authentication.username | a text | r | restapi's | User, for the tools and for members among each other.
 ctl.authentication.password | a text | r | restapi's | Its password.
+ctl.authentication.password_file | a text | ro | - | A file that contains the value of password.
 etcd3.host | a text | r | - | host:port of one etcd server.
 etcd3.hosts | a text or a list | r | - | All of them: a list, or a text with commas.
 etcd3.url | a text | r | - | The same as a URL.
@@ -63,6 +67,7 @@ etcd3.port | a whole number | r | 2379 | Port, where host does not have one.
 etcd3.use_proxies | true or false | r | off | Keeps to hosts, without looking up the members.
 etcd3.username | a text | r | - | etcd's user.
 etcd3.password | a text | r | - | Its password.
+etcd3.password_file | a text | ro | - | A file that contains the value of password.
 etcd3.cacert | a text | r | - | Certificates of those who sign etcd's.
 etcd3.cert | a text | r | - | Client certificate.
 etcd3.key | a text | r | - | Its key.
@@ -71,6 +76,7 @@ consul.url | a text | a | - | The same as a URL.
 consul.port | a whole number | a | 8500 | Port, where host does not have one.
 consul.scheme | a text | a | http | http or https.
 consul.token | a text | r | - | ACL token.
+consul.token_file | a text | ro | - | A file that contains the value of token.
 consul.verify | true or false | r | on | Verifies the certificate of https.
 consul.cacert | a text | r | - | Certificates of those who sign it.
 consul.cert | a text | r | - | Client certificate.
@@ -89,6 +95,7 @@ zookeeper.cacert | a text | a | - | Certificates of those who sign them.
 zookeeper.cert | a text | a | - | Client certificate.
 zookeeper.key | a text | a | - | Its key.
 zookeeper.key_password | a text | a | - | The key's password.
+zookeeper.key_password_file | a text | ao | - | A file that contains the value of key_password.
 zookeeper.set_acls | a mapping | a | - | ACLs of the nodes: principal to permissions.
 zookeeper.auth_data | a mapping | a | - | Digest authentication: scheme to user:password.
 exhibitor.hosts | a text or a list | a | - | Exhibitor's hosts.
@@ -157,10 +164,12 @@ postgresql.pre_promote | a text | rd | - | A command line that is run before a p
 postgresql.before_stop | a text | rd | - | A command line that is run before PostgreSQL is stopped in order. Its exit status does not matter. A fence does not run it.
 postgresql.authentication.*.username | a text | r | - | The account.
 postgresql.authentication.*.password | a text | r | - | Its password; without one pg_hba.conf or a certificate lets it in.
+postgresql.authentication.*.password_file | a text | ro | - | A file that contains the value of password.
 postgresql.authentication.*.sslmode | a text | r | prefer | libpq's sslmode.
 postgresql.authentication.*.sslcert | a text | r | - | libpq's sslcert.
 postgresql.authentication.*.sslkey | a text | r | - | libpq's sslkey.
 postgresql.authentication.*.sslpassword | a text | r | - | libpq's sslpassword.
+postgresql.authentication.*.sslpassword_file | a text | ro | - | A file that contains the value of sslpassword.
 postgresql.authentication.*.sslrootcert | a text | r | - | libpq's sslrootcert.
 postgresql.authentication.*.sslcrl | a text | r | - | libpq's sslcrl.
 postgresql.authentication.*.sslcrldir | a text | r | - | libpq's sslcrldir.
@@ -173,6 +182,7 @@ watchdog.safety_margin | a whole number | a | 5 | Seconds between the device's t
 watchdog.driver | a text | a | default | testing: a FIFO in the place of the device.
 pgregent.state_dir | a text | ao | data_dir + .pgregent | Where the agent keeps its own state and the guard's socket.
 pgregent.guard | a text | ao | pgregent-guard beside pgregent | The guard's program.
+pgregent.forbid_dcs_commands | true or false | ao | off | Ignores the settings of the dynamic configuration that can run commands: callbacks, scripts, replica creation methods, parameters that name commands, libraries or log files, pg_hba and pg_ident. They can still be set in this file.
 pgregent.timeouts.callback | a whole number | ro | 300 | Seconds that a callback may take.
 pgregent.timeouts.pre_promote | a whole number | ro | 60 | Seconds that pre_promote may take, and primary_start_timeout when that is shorter.
 pgregent.timeouts.before_stop | a whole number | ro | 10 | Seconds that before_stop may take; 30 at most, on a leader primary_stop_timeout.

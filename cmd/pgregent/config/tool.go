@@ -22,6 +22,9 @@ func LoadTool(path, storeURL string, environ []string) (c *Config, warnings []st
 			return nil, warnings, err
 		}
 	}
+	if errs := readSecretFiles(tree, true); len(errs) > 0 {
+		return nil, warnings, errors.Join(errs...)
+	}
 	c, _ = build(tree)
 	if c.Scope == "" {
 		return nil, warnings, errors.New("scope is missing: the cluster's name")

@@ -9,13 +9,16 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"os/user"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/cmd/pgregent/yaml11"
+	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
@@ -194,6 +197,10 @@ func (s *session) edit(ctx context.Context, ch changes, o acting, quiet bool) er
 	if err != nil {
 		return err
 	}
+	// The input may come from GET /config or from show-config during a DCS outage.
+	if after, err = cluster.Unredact(after, before); err != nil {
+		return err
+	}
 	if reflect.DeepEqual(before, after) {
 		if !quiet {
 			a.say("Not changed")
@@ -220,12 +227,27 @@ func (s *session) edit(ctx context.Context, ch changes, o acting, quiet bool) er
 			return err
 		}
 	}
-	err = s.write(ctx, cluster.KeyConfig, cluster.EncodeConfig(after), have.Version,
-		"Config modification aborted due to concurrent changes")
+	value := cluster.EncodeConfig(after)
+	author := dcs.Put(cluster.KeyConfigAuthor, cluster.EncodeConfigAuthor(a.author(), have.Version, value))
+	err = s.write(ctx, cluster.KeyConfig, value, have.Version, "Config modification aborted due to concurrent changes",
+		author)
 	if err == nil {
 		a.say("Configuration changed")
 	}
 	return err
+}
+
+// author identifies the operating system user who runs this command, for the record of a configuration change.
+func (a *app) author() string {
+	name := "uid " + strconv.Itoa(os.Getuid())
+	if u, err := user.Current(); err == nil {
+		name = u.Username
+	}
+	if invoker := a.env("SUDO_USER"); invoker != "" {
+		name = invoker + " as " + name
+	}
+	host, _ := os.Hostname()
+	return fmt.Sprintf("%s on %s (edit-config)", name, host)
 }
 
 // refused says why a change is not made: it would bring in values that cannot be used.

@@ -235,12 +235,14 @@ func (s *session) read(ctx context.Context) error {
 	return nil
 }
 
-// write writes a key, if nobody else has changed it since it was read: then conflict is the error.
-func (s *session) write(ctx context.Context, key string, value []byte, version uint64, conflict string) error {
+// write writes a key, if nobody else has changed it since it was read: then conflict is the error. The operations
+// in also are part of the same transaction.
+func (s *session) write(ctx context.Context, key string, value []byte, version uint64, conflict string,
+	also ...dcs.Op) error {
 	call, cancel := context.WithTimeout(ctx, storeLimit)
 	defer cancel()
 	_, err := s.store.Commit(call, dcs.Txn{If: []dcs.Cond{{Key: key, Version: dcs.Version(version)}},
-		Then: []dcs.Op{dcs.Put(key, value)}})
+		Then: append([]dcs.Op{dcs.Put(key, value)}, also...)})
 	if errors.Is(err, dcs.ErrConflict) {
 		return errors.New(conflict)
 	}

@@ -182,6 +182,7 @@ func changed(t *testing.T, store dcs.Store, before map[string]string, tidy func(
 	for _, it := range snap.Items {
 		after[it.Key] = tidy(string(it.Value))
 	}
+	delete(after, "config_author") // patronictl does not record the author of a change
 	out := map[string]string{}
 	for k := range before {
 		if _, ok := after[k]; !ok {

@@ -1,0 +1,118 @@
+package config
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+const secureFile = `
+scope: demo
+name: pg1
+etcd3: {host: 127.0.0.1:2379}
+restapi:
+  listen: 0.0.0.0:8008
+  authentication: {username: admin, password: 5cd1b0e7}
+postgresql:
+  listen: 0.0.0.0:5432
+  data_dir: /data
+  authentication:
+    superuser: {username: postgres, password: 91f3a6c2}
+`
+
+func writeWithMode(t *testing.T, content string, mode os.FileMode) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "file.yml")
+	require.NoError(t, os.WriteFile(path, []byte(content), mode))
+	require.NoError(t, os.Chmod(path, mode))
+	return path
+}
+
+func TestSecurityWarnings(t *testing.T) {
+	const auth = "  authentication: {username: admin, password: 5cd1b0e7}\n"
+	public := writeWithMode(t, "a1b2c3d4\n", 0o644)
+	for _, c := range []struct {
+		name      string
+		replace   []string
+		mode      os.FileMode
+		want      string // in the only warning; empty: there is none
+		published bool
+	}{
+		{"secure", nil, 0o640, "", false},
+		{"open API", []string{auth, ""}, 0o600, "without authentication", true},
+		{"open API on all interfaces", []string{auth, "", "0.0.0.0:8008", "':8008'"}, 0o600, "without authentication", true},
+		{"open API on loopback", []string{auth, "", "0.0.0.0:8008", "'[::1]:8008'"}, 0o600, "", false},
+		{"placeholder", []string{"91f3a6c2", "CHANGE-ME"}, 0o600, "superuser.password", true},
+		{"ellipsis", []string{"91f3a6c2", "..."}, 0o600, "superuser.password", true},
+		{"placeholder on loopback", []string{"91f3a6c2", "zalando", "0.0.0.0", "localhost"}, 0o600, "superuser.password", false},
+		{"world-readable", nil, 0o644, "world-readable", true},
+		{"world-readable on loopback", []string{"0.0.0.0", "127.0.0.1"}, 0o644, "world-readable", false},
+		{"world-readable without secrets", []string{auth, "", "0.0.0.0:8008", "127.0.0.1:8008", ", password: 91f3a6c2", ""}, 0o644, "", false},
+		{"world-readable password file", []string{"password: 91f3a6c2", "password_file: " + public}, 0o600, public, true},
+		{"unverified members", []string{auth, auth + "  certfile: api.pem\n"}, 0o600, "ctl.cacert", false},
+		{"forbidden at bootstrap", []string{"name: pg1", "name: pg1\npgregent: {forbid_dcs_commands: true}\n" +
+			"bootstrap: {dcs: {postgresql: {pre_promote: x}}}"}, 0o600, "bootstrap.dcs.postgresql.pre_promote", false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			config, _, err := Load(writeWithMode(t, strings.NewReplacer(c.replace...).Replace(secureFile), c.mode), nil)
+			require.NoError(t, err)
+			require.Equal(t, c.published, len(config.SecurityProblems()) > 0)
+			require.NotContains(t, strings.Join(config.SecurityProblems(), " "), "superuser")
+			warnings := config.SecurityWarnings()
+			if c.want == "" {
+				require.Empty(t, warnings)
+				return
+			}
+			require.Len(t, warnings, 1)
+			require.Contains(t, warnings[0], c.want)
+		})
+	}
+}
+
+func TestPasswordsFromFiles(t *testing.T) {
+	secret := writeWithMode(t, "from a file\n", 0o600)
+	withFile := func(file string) string {
+		return writeWithMode(t, strings.Replace(secureFile, "password: 91f3a6c2", "password_file: "+file, 1), 0o600)
+	}
+	c, _, err := Load(withFile(secret), []string{"PATRONI_ETCD3_PASSWORD_FILE=" + secret})
+	require.NoError(t, err)
+	require.Equal(t, "from a file", c.PostgreSQL.Superuser.Password)
+	require.Equal(t, "from a file", c.Section("etcd3")["password"])
+
+	_, _, err = Load(withFile(secret), []string{"PATRONI_SUPERUSER_PASSWORD=x"})
+	require.ErrorContains(t, err, "both set")
+	_, _, err = Load(withFile(writeWithMode(t, "\n", 0o600)), nil)
+	require.ErrorContains(t, err, "superuser.password_file", "an empty file must not mean no password")
+	_, _, err = Load(withFile(secret+".missing"), nil)
+	require.ErrorIs(t, err, os.ErrNotExist)
+	_, _, err = LoadTool(withFile(secret+".missing"), "", nil)
+	require.NoError(t, err, "list does not need the superuser's password")
+}
+
+// Once their placeholders are replaced, the samples cause no warning.
+func TestSamplesAreSecure(t *testing.T) {
+	read := func(path string) string {
+		text, err := os.ReadFile("../../../" + path)
+		require.NoError(t, err)
+		return string(text)
+	}
+	_, page, _ := strings.Cut(read("docs/tasks/first-cluster.md"), "\n    scope:")
+	page, _, _ = strings.Cut("scope:"+page, "\n\n")
+	for name, text := range map[string]string{
+		"example.yml":      read("docs/systemd/example.yml"),
+		"first-cluster.md": strings.ReplaceAll(page, "\n    ", "\n"),
+	} {
+		c, _, err := Load(writeWithMode(t, text, 0o640), nil)
+		require.NoError(t, err, name)
+		require.Len(t, c.SecurityWarnings(), 1, "%s: the placeholders are reported", name)
+
+		c, warnings, err := Load(writeWithMode(t, strings.ReplaceAll(text, "CHANGE-ME", "5cd1b0e7"), 0o640), nil)
+		require.NoError(t, err, name)
+		require.Empty(t, append(warnings, c.SecurityWarnings()...), name)
+		require.NotEmpty(t, c.RestAPI.Password, name)
+		require.True(t, c.ForbidDCSCommands, name)
+	}
+}
