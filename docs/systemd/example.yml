@@ -1,5 +1,7 @@
-# One member of a cluster. Copy this file to NAME.yml beside it, change what is below, and on every machine:
+# One member of a cluster. On every machine, copy this file so that only root and postgres can read it, replace each
+# CHANGE-ME with a random password (openssl rand -hex 24), and start the member:
 #
+#   install -m 640 -g postgres /etc/pgregent/example.yml /etc/pgregent/NAME.yml
 #   pgregent validate /etc/pgregent/NAME.yml
 #   systemctl enable --now pgregent@NAME
 #
@@ -15,12 +17,19 @@ etcd3:
   hosts: [127.0.0.1:2379]
 
 # Where the members ask each other, and load balancers whether this is the primary. The second is this machine as others reach it.
+# For several machines, replace 127.0.0.1 in listen and connect_address, here and below, and see docs/tasks/tls.md.
 restapi:
-  listen: 0.0.0.0:8008
+  listen: 127.0.0.1:8008
   connect_address: 127.0.0.1:8008
+  # Required for requests that change the cluster. Every password can also be read from a file: password_file.
+  authentication: {username: admin, password: CHANGE-ME}
+
+# Accept commands (callbacks, archive_command, ...), libraries and pg_hba only from this file, never from the DCS.
+pgregent:
+  forbid_dcs_commands: true
 
 postgresql:
-  listen: 0.0.0.0:5432
+  listen: 127.0.0.1:5432
   connect_address: 127.0.0.1:5432
   # The folder above it belongs to the user postgres. Red Hat's packages: /var/lib/pgsql/pg1
   data_dir: /var/lib/postgresql/pg1

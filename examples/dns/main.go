@@ -1,6 +1,6 @@
 // Command dns runs a member of a cluster, as examples/embed does, and has the name db.example.com point at the primary:
 //
-//	PGPASSWORD=secret TSIG_KEY=name:secret dns pg1 /srv/pg1 10.0.0.1:5432 10.0.0.1:8008 10.0.0.9:2379 10.0.0.53 10.0.0.1
+//	PGPASSWORD=... API_PASSWORD=... TSIG_KEY=name:secret dns pg1 /srv/pg1 10.0.0.1:5432 10.0.0.1:8008 10.0.0.9:2379 10.0.0.53 10.0.0.1
 //
 // The last arguments are the primary server of the zone, which has to let the key change the name, and this machine.
 package main

@@ -1,6 +1,6 @@
 // Command embed runs one member of a cluster within a Go program. Start it on three machines, with the same password:
 //
-//	PGPASSWORD=secret embed pg1 /srv/pg1 10.0.0.1:5432 10.0.0.1:8008 10.0.0.9:2379
+//	PGPASSWORD=... API_PASSWORD=... embed pg1 /srv/pg1 10.0.0.1:5432 10.0.0.1:8008 10.0.0.9:2379
 //
 // The arguments are its name, its data directory, the addresses of PostgreSQL and of the REST API, and etcd's.
 // PostgreSQL's programs are found by PATH. The REST API has the node's metrics, too; package ha/metrics puts them
@@ -40,10 +40,16 @@ func main() {
 		log.Printf("%s is %s now (epoch %d)", e.Member, e.Role, e.Epoch)
 		return nil // an error: call it again
 	})
+	password := os.Getenv("API_PASSWORD") // the same on all members
+	if password == "" {
+		log.Fatal("API_PASSWORD is not set")
+	}
 	node, err := ha.New(ha.Config{Name: name, Scope: "orders", APIURL: "http://" + api + "/patroni", Store: store,
-		Postgres: server, Callbacks: []callbacks.Callback{changed}, Log: slog.Default()})
+		Postgres: server, Callbacks: []callbacks.Callback{changed}, Log: slog.Default(),
+		Peers: rest.NewClient(rest.ClientOptions{Username: "admin", Password: password})})
 	must(err)
-	go func() { must(http.ListenAndServe(api, rest.Handler(node))) }()
+	handler := rest.NewHandler(node, rest.Options{Username: "admin", Password: password})
+	go func() { must(http.ListenAndServe(api, handler)) }()
 	must(node.Run(ctx)) // until ctx ends: hands the leadership over, then returns
 }
 

@@ -37,6 +37,7 @@ spec:
         - {name: PATRONI_RESTAPI_CONNECT_ADDRESS, value: '$(POD_IP):8008'}
         - {name: PATRONI_SUPERUSER_PASSWORD, valueFrom: {secretKeyRef: {name: demo, key: superuser}}}
         - {name: PATRONI_REPLICATION_PASSWORD, valueFrom: {secretKeyRef: {name: demo, key: replication}}}
+        - {name: PATRONI_RESTAPI_PASSWORD, valueFrom: {secretKeyRef: {name: demo, key: restapi}}}
         ports: [{name: postgresql, containerPort: 5432}, {name: rest, containerPort: 8008}]
         # A member that starts while the API server is away waits for it, for an hour.
         startupProbe:

@@ -4,6 +4,7 @@ kubernetes:
   service: demo
 restapi:
   listen: '*:8008'
+  authentication: {username: admin}
 bootstrap:
   dcs:
     postgresql:

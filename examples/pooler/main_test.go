@@ -62,7 +62,8 @@ func TestOrdersWait(t *testing.T) {
 		})
 	}
 	program.Until(t, "orders are made", func() bool { return made.Load() > 100 })
-	if text, err := post(first.API+"/switchover", `{"leader":"pg1","candidate":"pg2"}`); err != nil {
+	admin := strings.Replace(first.API, "://", "://admin:secret@", 1)
+	if text, err := post(admin+"/switchover", `{"leader":"pg1","candidate":"pg2"}`); err != nil {
 		t.Error(text, err)
 	}
 	clients.Wait()

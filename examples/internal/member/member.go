@@ -36,10 +36,15 @@ func Run(change func(*ha.Config)) {
 		Replication: local.Credentials{Username: "replicator", Password: os.Getenv("PGPASSWORD")}})
 	Must(err)
 	c := ha.Config{Name: name, Scope: "orders", APIURL: "http://" + api + "/patroni", Store: store, Postgres: server}
+	password := os.Getenv("API_PASSWORD") // the same on all members
+	if password == "" {
+		log.Fatal("API_PASSWORD is not set")
+	}
+	c.Peers = rest.NewClient(rest.ClientOptions{Username: "admin", Password: password})
 	change(&c)
 	node, err := ha.New(c)
 	Must(err)
-	http.Handle("/", rest.Handler(node))
+	http.Handle("/", rest.NewHandler(node, rest.Options{Username: "admin", Password: password}))
 	go func() { Must(http.ListenAndServe(api, nil)) }()
 	Must(node.Run(ctx))
 }
