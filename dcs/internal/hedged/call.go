@@ -12,15 +12,15 @@ import (
 )
 
 const (
-	mostHedge       = 500 * time.Millisecond // the longest that an endpoint is waited for before the next is asked, too
-	leastHedge      = 20 * time.Millisecond  // the shortest
-	mostPerEndpoint = 4                      // attempts at the same time
-	firstPause      = 25 * time.Millisecond  // after every endpoint has failed
-	mostPause       = 400 * time.Millisecond // ... for the fifth time and later
-	stragglerOK     = 5 * time.Millisecond   // how long calls that were cancelled are waited for
+	maxHedgeDelay          = 500 * time.Millisecond // maximum wait for an endpoint before the next is tried concurrently
+	minHedgeDelay          = 20 * time.Millisecond  // minimum wait
+	maxAttemptsPerEndpoint = 4                      // concurrent attempts
+	initialBackoff         = 25 * time.Millisecond  // after every endpoint has failed
+	maxBackoff             = 400 * time.Millisecond // reached after the fifth failed round
+	cancelGrace            = 5 * time.Millisecond   // how long to wait for canceled attempts
 )
 
-// call is one call to the store, made at one endpoint or several until there is an answer.
+// call is one logical DCS request, attempted at one or more endpoints until there is a response.
 type call[E Endpoint, R any] struct {
 	*Caller[E]
 	manner Manner
@@ -28,26 +28,26 @@ type call[E Endpoint, R any] struct {
 
 	ctx     context.Context
 	replies chan reply[E, R]
-	over    chan struct{} // closed when nobody receives replies any more
+	done    chan struct{} // closed when replies are no longer received
 	running []*attempt[E]
 	probed  bool
 
-	tried     map[E]bool  // and failed, in this round
-	last      map[E]error // the last failure of each
-	barred    map[E]bool  // whether it is known that only a change of settings mends it
-	maybe     error       // why the outcome may be unknown, when it may
-	rejection error       // what was refused while the outcome may be unknown
-	pause     time.Duration
+	tried         map[E]bool  // failed in this round
+	last          map[E]error // the last failure of each endpoint
+	misconfigured map[E]bool  // only a configuration change can fix the endpoint
+	unknownCause  error       // non-nil if the outcome may be unknown
+	rejection     error       // a rejection received while the outcome may be unknown
+	backoff       time.Duration
 }
 
-// attempt is a call at one endpoint.
+// attempt is a request to one endpoint.
 type attempt[E Endpoint] struct {
 	endpoint E
 	cancel   context.CancelCauseFunc
 	sent     atomic.Bool
 }
 
-// reply is what came of an attempt.
+// reply is the result of an attempt.
 type reply[E Endpoint, R any] struct {
 	attempt *attempt[E]
 	result  R
@@ -55,52 +55,52 @@ type reply[E Endpoint, R any] struct {
 	err     error
 }
 
-// loop is the life of a call: an event is a reply, or that a while has passed without one.
+// loop runs the call, reacting to replies and to the hedge timer.
 func (c *call[E, R]) loop() (R, error) {
 	var none R
-	hedge := hedgeAfter(c.ctx)
+	hedge := hedgeDelay(c.ctx)
 	timer := time.NewTimer(hedge)
 	defer timer.Stop()
 	c.start(1)
 	for {
 		select {
 		case r := <-c.replies:
-			if c.ctx.Err() != nil { // it came with the end, and may be nothing but its echo
-				go c.answer(r)
-				return c.ended()
+			if c.ctx.Err() != nil { // the reply may only reflect the cancellation
+				go c.deliver(r)
+				return c.onContextDone()
 			}
-			result, finished, err := c.settle(r)
+			result, finished, err := c.handleReply(r)
 			if finished {
 				return result, err
 			}
 			started := c.mayStart() && c.start(1)
 			if !started && len(c.running) == 0 { // every endpoint has failed in this round
-				if c.hopeless() {
+				if c.allMisconfigured() {
 					return none, c.failure(nil)
 				}
-				c.pause = min(max(2*c.pause, firstPause), mostPause)
-				timer.Reset(c.pause) // overdue begins the next round
+				c.backoff = min(max(2*c.backoff, initialBackoff), maxBackoff)
+				timer.Reset(c.backoff) // onHedgeTimeout starts the next round
 				continue
 			}
 			timer.Reset(hedge)
 		case <-timer.C:
-			c.overdue(hedge)
+			c.onHedgeTimeout(hedge)
 			timer.Reset(hedge)
 		case <-c.ctx.Done():
-			return c.ended()
+			return c.onContextDone()
 		}
 	}
 }
 
-// hedgeAfter is a third of the time that is left, so that three attempts fit.
-func hedgeAfter(ctx context.Context) time.Duration {
+// hedgeDelay returns a third of the remaining time, so that three attempts fit.
+func hedgeDelay(ctx context.Context) time.Duration {
 	end, _ := ctx.Deadline()
-	return min(max(time.Until(end)/3, leastHedge), mostHedge)
+	return min(max(time.Until(end)/3, minHedgeDelay), maxHedgeDelay)
 }
 
-// start makes an attempt at the first of the endpoints that have the fewest running, less than most, and have not
-// failed in this round. It says whether there was one.
-func (c *call[E, R]) start(most int) bool {
+// start starts an attempt at the least busy endpoint that has fewer than limit running attempts and has not failed in
+// this round. It reports whether there was such an endpoint.
+func (c *call[E, R]) start(limit int) bool {
 	var next E
 	found := false
 	for _, e := range c.List() {
@@ -110,8 +110,8 @@ func (c *call[E, R]) start(most int) bool {
 				n++
 			}
 		}
-		if !c.tried[e] && n < most {
-			next, most, found = e, n, true
+		if !c.tried[e] && n < limit {
+			next, limit, found = e, n, true
 		}
 	}
 	if found {
@@ -120,7 +120,7 @@ func (c *call[E, R]) start(most int) bool {
 	return found
 }
 
-// mayStart reports whether another attempt is allowed beside those that run.
+// mayStart reports whether another concurrent attempt is allowed.
 func (c *call[E, R]) mayStart() bool {
 	return c.rejection == nil && (c.manner != Once || len(c.running) == 0)
 }
@@ -134,25 +134,26 @@ func (c *call[E, R]) attempt(e E) {
 		defer cancel(nil)
 		result, v, err := c.try(ctx, e, &a.sent)
 		if err != nil && c.ctx.Err() == nil && errors.Is(context.Cause(ctx), ErrSlow) {
-			if v, err = Failed, ErrSlow; a.sent.Load() {
+			v, err = Failed, ErrSlow
+			if a.sent.Load() {
 				v = Unknown
 			}
 		}
-		c.answer(reply[E, R]{a, result, v, err})
+		c.deliver(reply[E, R]{a, result, v, err})
 	}()
 }
 
-// answer hands a reply to the call, if it still waits for one.
-func (c *call[E, R]) answer(r reply[E, R]) {
+// deliver passes a reply to the call, unless the call has returned.
+func (c *call[E, R]) deliver(r reply[E, R]) {
 	select {
 	case c.replies <- r:
-	case <-c.over:
+	case <-c.done:
 	}
 }
 
-// settle takes a reply in, and says whether it ends the call.
-func (c *call[E, R]) settle(r reply[E, R]) (result R, finished bool, err error) {
-	c.forget(r.attempt)
+// handleReply processes a reply and reports whether the call is finished.
+func (c *call[E, R]) handleReply(r reply[E, R]) (result R, finished bool, err error) {
+	c.removeAttempt(r.attempt)
 	e := r.attempt.endpoint
 	why := fmt.Errorf("%s: %w", e, r.err)
 	switch r.verdict {
@@ -164,65 +165,64 @@ func (c *call[E, R]) settle(r reply[E, R]) (result R, finished bool, err error) 
 		}
 		return r.result, true, nil
 	case Refused:
-		if c.truthful() {
+		if c.rejectionIsFinal() {
 			return result, true, why
 		}
 		c.rejection = why
-		return result, c.nothingToCome(), c.verdict() // one that runs may still say that it succeeded
+		return result, c.rejectedAndIdle(), c.finalError() // a running attempt may still report success
 	case Unknown:
-		c.maybe, c.last[e], c.tried[e] = why, why, true
+		c.unknownCause, c.last[e], c.tried[e] = why, why, true
 		c.Leave(e, r.err)
-		return result, c.manner == Once || c.nothingToCome(), c.verdict()
+		return result, c.manner == Once || c.rejectedAndIdle(), c.finalError()
 	default:
 		c.tried[e] = true
-		// or keep to what is known: what a server says about a certificate may get lost when it hangs up
-		if !c.barred[e] {
-			c.last[e], c.barred[e] = why, r.verdict == Barred
+		// Keep an earlier configuration error: a TLS alert may be lost when the server closes the connection.
+		if !c.misconfigured[e] {
+			c.last[e], c.misconfigured[e] = why, r.verdict == Barred
 		}
 		c.Leave(e, r.err)
-		return result, c.nothingToCome(), c.verdict()
+		return result, c.rejectedAndIdle(), c.finalError()
 	}
 }
 
-// verdict is the error when nothing more is to come: the refusal, when no attempt can have caused it, as each of them
-// was refused or not sent.
-func (c *call[E, R]) verdict() error {
-	if c.rejection != nil && c.maybe == nil {
+// finalError returns the error of a finished call. That is the rejection if every attempt was rejected or unsent,
+// because then none of them can have caused it.
+func (c *call[E, R]) finalError() error {
+	if c.rejection != nil && c.unknownCause == nil {
 		return c.rejection
 	}
 	return c.failure(nil)
 }
 
-// truthful reports whether a refusal is the outcome of the call: not if the first attempt may have caused that of the
-// second.
-func (c *call[E, R]) truthful() bool {
-	return c.manner != Fenced || c.maybe == nil && !slices.ContainsFunc(c.running, func(a *attempt[E]) bool {
+// rejectionIsFinal reports whether a rejection is the outcome of the call. It is not if an earlier attempt may have
+// succeeded and thereby caused it.
+func (c *call[E, R]) rejectionIsFinal() bool {
+	return c.manner != Fenced || c.unknownCause == nil && !slices.ContainsFunc(c.running, func(a *attempt[E]) bool {
 		return a.sent.Load()
 	})
 }
 
-// nothingToCome reports whether a refusal which may be due to an earlier attempt is the last word.
-func (c *call[E, R]) nothingToCome() bool { return c.rejection != nil && len(c.running) == 0 }
+// rejectedAndIdle reports whether an attempt was rejected and no other attempt is still running.
+func (c *call[E, R]) rejectedAndIdle() bool { return c.rejection != nil && len(c.running) == 0 }
 
-func (c *call[E, R]) forget(a *attempt[E]) {
+func (c *call[E, R]) removeAttempt(a *attempt[E]) {
 	c.running = slices.DeleteFunc(c.running, func(r *attempt[E]) bool { return r == a })
 }
 
-// overdue is called when there was no reply for a while: ask another endpoint, too, or one that failed a while ago, or
-// the same again. A server passes requests on to a leader that is dead for as long as it has not noticed, and then
-// waits for an answer that does not come, where a new request would be answered. A call that must not be made twice
-// waits on, unless it has not been sent, or its endpoint is known to be dead.
-func (c *call[E, R]) overdue(hedge time.Duration) {
+// onHedgeTimeout runs when no reply has arrived in time. It tries another endpoint, one that failed earlier, or the
+// same one again. Retrying the same one helps when it forwarded the request to a leader that it did not yet know was
+// dead. A call that must not be repeated keeps waiting, unless it was not sent yet or its endpoint is known to be dead.
+func (c *call[E, R]) onHedgeTimeout(hedge time.Duration) {
 	if c.Slow != nil {
 		c.Slow()
 	}
 	switch {
-	case c.rejection != nil: // only waiting for what was sent before
+	case c.rejection != nil: // only wait for the attempts already sent
 	case c.mayStart():
 		clear(c.tried)
-		c.start(mostPerEndpoint)
+		c.start(maxAttemptsPerEndpoint)
 	case !c.running[0].sent.Load():
-		// its reply says whether it was sent in this moment; if not, the next endpoint is tried
+		// The reply says whether the request was sent after all. If not, the next endpoint is tried.
 		c.running[0].cancel(ErrSlow)
 	case !c.probed && c.Alive != nil:
 		c.probed = true
@@ -237,27 +237,27 @@ func (c *call[E, R]) overdue(hedge time.Duration) {
 	}
 }
 
-// ended is called when the context has ended.
-func (c *call[E, R]) ended() (R, error) {
+// onContextDone collects the replies of the canceled attempts and returns the result of the call.
+func (c *call[E, R]) onContextDone() (R, error) {
 	var none R
 	cause := context.Cause(c.ctx)
-	straggler := time.NewTimer(stragglerOK)
+	straggler := time.NewTimer(cancelGrace)
 	defer straggler.Stop()
 	for len(c.running) > 0 {
 		select {
 		case r := <-c.replies:
-			c.forget(r.attempt)
+			c.removeAttempt(r.attempt)
 			e := r.attempt.endpoint
 			switch {
 			case r.verdict == Done:
-				return r.result, nil // in the last moment
+				return r.result, nil // just in time
 			case r.verdict == Unknown:
-				c.maybe = cause
+				c.unknownCause = cause
 				c.last[e] = fmt.Errorf("%s: no answer", e)
-			case r.verdict == Refused && c.truthful():
+			case r.verdict == Refused && c.rejectionIsFinal():
 				return none, fmt.Errorf("%s: %w", e, r.err)
 			case r.verdict == Refused:
-				c.maybe = cause
+				c.unknownCause = cause
 			case c.last[e] == nil:
 				c.last[e] = fmt.Errorf("%s: no connection yet", e)
 			}
@@ -268,20 +268,20 @@ func (c *call[E, R]) ended() (R, error) {
 				}
 			}
 		case <-straggler.C:
-			c.maybe = cause
+			c.unknownCause = cause
 			return none, c.failure(cause)
 		}
 	}
 	return none, c.failure(cause)
 }
 
-// hopeless reports whether all endpoints are known to fail until somebody changes settings.
-func (c *call[E, R]) hopeless() bool {
-	return c.maybe == nil && !slices.ContainsFunc(c.List(), func(e E) bool { return !c.barred[e] })
+// allMisconfigured reports whether every endpoint will fail until the configuration changes.
+func (c *call[E, R]) allMisconfigured() bool {
+	return c.unknownCause == nil && !slices.ContainsFunc(c.List(), func(e E) bool { return !c.misconfigured[e] })
 }
 
-// failure is the error of the call: of the kind dcs.ErrUnknown when it may have happened, and with what each endpoint
-// said last. cause is why the context ended, if it did.
+// failure returns the last error of each endpoint, wrapped in dcs.ErrUnknown if the request may have been applied.
+// cause is the context's cause, if it is done.
 func (c *call[E, R]) failure(cause error) error {
 	var all Failures
 	if cause != nil {
@@ -292,10 +292,10 @@ func (c *call[E, R]) failure(cause error) error {
 			all = append(all, err)
 		}
 	}
-	if c.rejection != nil { // in words only: this is not the refusal that errors.Is would take it for
+	if c.rejection != nil { // not wrapped: errors.Is must not treat it as a definite rejection
 		all = append(all, errors.New(c.rejection.Error()+", perhaps because of the first attempt"))
 	}
-	if c.maybe != nil && c.manner != Reading {
+	if c.unknownCause != nil && c.manner != Reading {
 		return fmt.Errorf("%w: %w", dcs.ErrUnknown, all)
 	}
 	return all

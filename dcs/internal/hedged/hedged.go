@@ -1,14 +1,14 @@
-// Package hedged makes one call to a store that has several endpoints, at one of them or at several, until there is an
-// answer: the one place for the rule that says when a call may be made again, and when its outcome is unknown.
+// Package hedged sends a request to a DCS with several endpoints until one responds. It is the single place that
+// decides when a request may be repeated and when its outcome is unknown.
 //
-// A server that is dead and a server that is slow look the same, and a call has a deadline that is a part of a lease.
-// So an endpoint that does not answer in a third of the time is not waited for: the next one is asked beside it. What
-// may be sent twice depends on what is asked for (Manner), and what an error means on whose it is (Verdict); both are
-// hazard C1: a reply that was lost must never be taken for a refusal, nor a refusal that the first attempt has caused
-// for the truth.
+// A dead server is indistinguishable from a slow one, and a call's deadline is a fraction of the lease. If an endpoint
+// does not respond within a third of the available time, the request is therefore also sent to the next one. Manner
+// says whether a request may be sent twice, and Verdict classifies the result of an attempt. Together they ensure that
+// a lost response is never reported as a rejection, and neither is a rejection that an earlier attempt of the same call
+// may have caused (hazard C1).
 //
-// It knows no protocol and has no endpoints, connections or credentials: the backends bring them along as a Caller.
-// Backends with one connection at a time (ZooKeeper) need only its small parts.
+// The package is protocol-independent: a backend supplies endpoints, connections and credentials through a Caller.
+// Backends with one connection at a time (ZooKeeper) use only its helpers.
 package hedged
 
 import (
@@ -22,21 +22,21 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// Manner is how often a call may be made.
+// Manner says whether a request may be repeated.
 type Manner int
 
-// The manners, from the most to the least often.
+// The manners, from the least to the most restrictive.
 const (
-	Reading Manner = iota // as often as needed: it changes nothing
-	Again                 // as often as needed: twice is as good as once
-	// as often as needed: only the first can succeed. A refusal after the first may be due to the first
+	Reading Manner = iota // read-only; may be repeated
+	Again                 // idempotent; may be repeated
+	// Fenced may be repeated because at most one attempt can succeed. That attempt may cause the rejection of others.
 	Fenced
-	Once // must not be made again once a server may have it
+	Once // must not be repeated once a server may have received it
 )
 
-// MannerOf says how often a transaction may be sent. One that puts or deletes a key whose version it asks for can
-// succeed only once, as that version is gone for good. "Absent" is not enough, because the key may be deleted in
-// between.
+// MannerOf returns the Manner of a transaction. One that puts or deletes a key and has a condition on that key's
+// version can succeed only once, because versions are never reused. A condition on dcs.Absent is not enough: the key
+// may be deleted between two attempts.
 func MannerOf(txn dcs.Txn) Manner {
 	if len(txn.Then) == 0 {
 		return Again
@@ -51,53 +51,52 @@ func MannerOf(txn dcs.Txn) Manner {
 	return Once
 }
 
-// Verdict is what one attempt came to.
+// Verdict classifies the result of one attempt.
 type Verdict int
 
-// The verdicts. When in doubt it is Unknown.
+// The verdicts. When in doubt, use Unknown.
 const (
 	Done    Verdict = iota
-	Refused         // the store has decided: nothing happened, and another endpoint would say the same
-	Failed          // nothing happened; another endpoint, or the same one later, may do it
-	Barred          // nothing happened, nor will it at this endpoint until somebody changes certificates or settings
-	Unknown         // it may have happened, or may still
+	Refused         // the DCS rejected the request; another endpoint would too
+	Failed          // not applied; another endpoint or a later attempt may succeed
+	Barred          // not applied; this endpoint will fail until certificates or settings change
+	Unknown         // may have been applied, or may still be
 )
 
-// Endpoint is one of several places at which a store is asked. Its String is what errors name it by.
+// Endpoint is one of the addresses of a DCS. Its String method identifies it in errors.
 type Endpoint interface {
 	comparable
 	fmt.Stringer
 }
 
-// Caller is how the endpoints of one store are called. Its functions may be called from several goroutines.
+// Caller gives access to the endpoints of one DCS. Its functions must be safe for concurrent use.
 type Caller[E Endpoint] struct {
-	// List is the endpoints, in the order in which to try them.
+	// List returns the endpoints in order of preference.
 	List func() []E
 
-	// Leave puts an endpoint behind the others, because it failed or was overtaken.
+	// Leave moves an endpoint to the end of the list, because it failed or another was faster.
 	Leave func(e E, why error)
 
-	// Slow is called when there was no answer for a while, and connections that nobody uses may be as dead; may be nil.
+	// Slow, if not nil, is called when a response is overdue, which suggests that idle connections are dead too.
 	Slow func()
 
-	// Alive asks an endpoint for something that it can answer by itself. With it, a call that must not be made twice is
-	// given up as unknown when its endpoint is dead; without it (nil), it is waited for.
+	// Alive, if not nil, probes an endpoint with a request that it can serve locally. If the probe fails, a call that
+	// must not be repeated returns an unknown outcome early instead of waiting for its deadline.
 	Alive func(ctx context.Context, e E) bool
 
-	// Closed ends when the store is closed, and with it the calls.
+	// Closed is canceled when the store is closed, which cancels all calls.
 	Closed context.Context
 
-	// Timeout is the limit of a call whose context has none.
+	// Timeout applies to a call whose context has no deadline.
 	Timeout time.Duration
 }
 
-// Try makes one attempt at an endpoint and judges it; it returns soon after ctx has ended. It sets sent no later than
-// the server can have the request: until then the attempt may be made elsewhere.
+// Try makes one attempt at an endpoint and classifies the result. It must return promptly when ctx is done. It must set
+// sent before the server can receive the request; until then the attempt may be moved to another endpoint.
 type Try[E Endpoint, R any] func(ctx context.Context, e E, sent *atomic.Bool) (R, Verdict, error)
 
-// Do makes a call. It returns by the end of ctx: with the result; or with the refusal, of the kinds that dcs.Store
-// names; or with what each endpoint said last, of the kind dcs.ErrUnknown when the call changes something and that may
-// have happened; or with dcs.ErrClosed.
+// Do makes a call and returns by the deadline of ctx. The error is a rejection as defined by dcs.Store, dcs.ErrClosed,
+// or the last error of each endpoint. The latter wraps dcs.ErrUnknown if a write may have been applied.
 func Do[E Endpoint, R any](ctx context.Context, caller *Caller[E], m Manner, try Try[E, R]) (R, error) {
 	var none R
 	if err := ctx.Err(); err != nil {
@@ -115,13 +114,13 @@ func Do[E Endpoint, R any](ctx context.Context, caller *Caller[E], m Manner, try
 		defer stop()
 	}
 	c := &call[E, R]{Caller: caller, manner: m, try: try, ctx: ctx, replies: make(chan reply[E, R]),
-		over:  make(chan struct{}),
-		tried: make(map[E]bool), last: make(map[E]error), barred: make(map[E]bool)}
-	defer close(c.over)
+		done:  make(chan struct{}),
+		tried: make(map[E]bool), last: make(map[E]error), misconfigured: make(map[E]bool)}
+	defer close(c.done)
 	return c.loop()
 }
 
-// Pause waits, or until ctx ends.
+// Pause waits for d or until ctx is done.
 func Pause(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -131,10 +130,10 @@ func Pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// ErrSlow is why an attempt is given up, or its endpoint left.
+// ErrSlow is the reason for abandoning an attempt or an endpoint that did not respond in time.
 var ErrSlow = errors.New("it did not answer in time")
 
-// Failures is several errors in one line.
+// Failures is a list of errors that formats as one line.
 type Failures []error
 
 // Error implements error.
@@ -146,5 +145,5 @@ func (f Failures) Error() string {
 	return strings.Join(words, "; ")
 }
 
-// Unwrap is for errors.Is and errors.As.
+// Unwrap supports errors.Is and errors.As.
 func (f Failures) Unwrap() []error { return f }

@@ -16,23 +16,23 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/hedged"
 )
 
-// behaviour is what an endpoint does with one attempt. It sets sent to say that the server has the request.
-type behaviour func(ctx context.Context, sent *atomic.Bool) (string, error)
+// behavior is how a fake endpoint handles an attempt. It sets sent when the server has received the request.
+type behavior func(ctx context.Context, sent *atomic.Bool) (string, error)
 
-// Errors of the fake endpoints, and what they are judged.
+// Errors of the fake endpoints; see classify.
 var (
-	errGone    = errors.New("the connection broke")
-	errNobody  = errors.New("nobody listens")
-	errForeign = errors.New("it does not speak this protocol")
+	errGone          = errors.New("the connection broke")
+	errNoListener    = errors.New("nobody listens")
+	errWrongProtocol = errors.New("it does not speak this protocol")
 )
 
-func judge(err error, sent bool) hedged.Verdict {
+func classify(err error, sent bool) hedged.Verdict {
 	switch {
 	case err == nil:
 		return hedged.Done
 	case errors.Is(err, dcs.ErrConflict), errors.Is(err, dcs.ErrSessionLost):
 		return hedged.Refused
-	case errors.Is(err, errForeign):
+	case errors.Is(err, errWrongProtocol):
 		return hedged.Barred
 	case sent:
 		return hedged.Unknown
@@ -40,30 +40,33 @@ func judge(err error, sent bool) hedged.Verdict {
 	return hedged.Failed
 }
 
-func answers(text string) behaviour {
+func responds(text string) behavior {
 	return func(_ context.Context, sent *atomic.Bool) (string, error) { sent.Store(true); return text, nil }
 }
 
-// fails fails before it is sent.
-func fails(context.Context, *atomic.Bool) (string, error) { return "", errNobody }
+// fails fails before the request is sent.
+func fails(context.Context, *atomic.Bool) (string, error) { return "", errNoListener }
 
-// breaks fails after it was sent.
-func breaks(err error) behaviour {
+// breaks fails after the request was sent.
+func breaks(err error) behavior {
 	return func(_ context.Context, sent *atomic.Bool) (string, error) { sent.Store(true); return "", err }
 }
 
-// silent has the request and never answers.
-func silent(ctx context.Context, sent *atomic.Bool) (string, error) {
+// hangs receives the request and never responds.
+func hangs(ctx context.Context, sent *atomic.Bool) (string, error) {
 	sent.Store(true)
 	<-ctx.Done()
 	return "", ctx.Err()
 }
 
-// hole does not even take the request.
-func hole(ctx context.Context, _ *atomic.Bool) (string, error) { <-ctx.Done(); return "", ctx.Err() }
+// blackHole never receives the request.
+func blackHole(ctx context.Context, _ *atomic.Bool) (string, error) {
+	<-ctx.Done()
+	return "", ctx.Err()
+}
 
-// slow answers late.
-func slow(d time.Duration, then behaviour) behaviour {
+// slow responds after a delay.
+func slow(d time.Duration, then behavior) behavior {
 	return func(ctx context.Context, sent *atomic.Bool) (string, error) {
 		sent.Store(true)
 		select {
@@ -75,31 +78,31 @@ func slow(d time.Duration, then behaviour) behaviour {
 	}
 }
 
-// inTurn behaves differently each time.
-func inTurn(list ...behaviour) behaviour {
+// sequence uses the next behavior for each attempt and repeats the last.
+func sequence(list ...behavior) behavior {
 	var n atomic.Int64
 	return func(ctx context.Context, sent *atomic.Bool) (string, error) {
 		return list[min(int(n.Add(1)), len(list))-1](ctx, sent)
 	}
 }
 
-// endpoint is a fake one, by its number.
+// endpoint is a numbered fake endpoint.
 type endpoint int
 
 func (e endpoint) String() string { return fmt.Sprintf("http://127.0.0.1:%d", int(e)) }
 
-// store is fake endpoints that behave as said, in the order in which they are left.
+// store is a list of fake endpoints in order of preference.
 type store struct {
 	hedged.Caller[endpoint]
 	close  context.CancelFunc
-	behave []behaviour
+	behave []behavior
 	calls  [8]atomic.Int64
 
 	mu    sync.Mutex
 	order []endpoint
 }
 
-func fake(behave ...behaviour) *store {
+func fake(behave ...behavior) *store {
 	s := &store{behave: behave}
 	for i := range behave {
 		s.order = append(s.order, endpoint(i+1))
@@ -129,7 +132,7 @@ func (s *store) run(ctx context.Context, m hedged.Manner) (string, error) {
 		hedged.Verdict, error) {
 		s.calls[e-1].Add(1)
 		text, err := s.behave[e-1](ctx, sent)
-		return text, judge(err, sent.Load()), err
+		return text, classify(err, sent.Load()), err
 	})
 }
 
@@ -138,7 +141,7 @@ func TestDo(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		manner hedged.Manner
-		behave []behaviour
+		behave []behavior
 		want   string
 		kind   error         // of the error; nil for none
 		not    error         // what the error must not be
@@ -147,73 +150,73 @@ func TestDo(t *testing.T) {
 		after  time.Duration // at least
 		calls  []int64       // of each endpoint; -1 for any number
 	}{
-		{name: "the first answers", manner: hedged.Once, behave: []behaviour{answers("a"), answers("b")}, want: "a",
+		{name: "the first answers", manner: hedged.Once, behave: []behavior{responds("a"), responds("b")}, want: "a",
 			within: 100 * time.Millisecond, calls: []int64{1, 0}},
-		{name: "the first refuses connections", manner: hedged.Once, behave: []behaviour{fails, answers("b")},
+		{name: "the first refuses connections", manner: hedged.Once, behave: []behavior{fails, responds("b")},
 			want:   "b",
 			within: 100 * time.Millisecond, calls: []int64{1, 1}},
 		{name: "all refuse connections for a while", manner: hedged.Once, want: "b", within: limit,
 			calls:  []int64{2, 2},
-			behave: []behaviour{inTurn(fails), inTurn(fails, answers("b"))}},
-		{name: "reading, the first is silent", manner: hedged.Reading, behave: []behaviour{silent, answers("b")},
+			behave: []behavior{sequence(fails), sequence(fails, responds("b"))}},
+		{name: "reading, the first is silent", manner: hedged.Reading, behave: []behavior{hangs, responds("b")},
 			want:  "b",
 			after: 150 * time.Millisecond, within: 350 * time.Millisecond, calls: []int64{1, 1}},
-		{name: "reading, two are silent", manner: hedged.Reading, behave: []behaviour{silent, silent, answers("c")},
+		{name: "reading, two are silent", manner: hedged.Reading, behave: []behavior{hangs, hangs, responds("c")},
 			want: "c", within: 550 * time.Millisecond, calls: []int64{1, 1, 1}},
-		{name: "reading, all are silent", manner: hedged.Reading, behave: []behaviour{silent, silent},
+		{name: "reading, all are silent", manner: hedged.Reading, behave: []behavior{hangs, hangs},
 			kind: context.DeadlineExceeded, not: dcs.ErrUnknown,
 			words: "http://127.0.0.1:2: no answer", after: limit, within: limit + 50*time.Millisecond,
 			calls: []int64{-1, -1}},
 		{name: "reading, the second time is answered", manner: hedged.Reading,
-			behave: []behaviour{inTurn(silent, answers("a")), silent}, want: "a",
+			behave: []behavior{sequence(hangs, responds("a")), hangs}, want: "a",
 			after: 350 * time.Millisecond, within: 550 * time.Millisecond, calls: []int64{2, 1}},
-		{name: "reading, the first breaks", manner: hedged.Reading, behave: []behaviour{breaks(errGone), answers("b")},
+		{name: "reading, the first breaks", manner: hedged.Reading, behave: []behavior{breaks(errGone), responds("b")},
 			want: "b", within: 100 * time.Millisecond, calls: []int64{1, 1}},
 		{name: "once, the first breaks after sending", manner: hedged.Once,
-			behave: []behaviour{breaks(errGone), answers("b")}, kind: dcs.ErrUnknown,
+			behave: []behavior{breaks(errGone), responds("b")}, kind: dcs.ErrUnknown,
 			words: "the connection broke", within: 100 * time.Millisecond, calls: []int64{1, 0}},
-		{name: "once, the first is dead after sending", manner: hedged.Once, behave: []behaviour{silent, answers("b")},
+		{name: "once, the first is dead after sending", manner: hedged.Once, behave: []behavior{hangs, responds("b")},
 			kind: dcs.ErrUnknown, within: 450 * time.Millisecond, calls: []int64{1, 0}},
-		{name: "once, the first takes no connection", manner: hedged.Once, behave: []behaviour{hole, answers("b")},
+		{name: "once, the first takes no connection", manner: hedged.Once, behave: []behavior{blackHole, responds("b")},
 			want: "b", within: 350 * time.Millisecond, calls: []int64{1, 1}},
-		{name: "once, nobody takes a connection", manner: hedged.Once, behave: []behaviour{hole},
+		{name: "once, nobody takes a connection", manner: hedged.Once, behave: []behavior{blackHole},
 			kind: context.DeadlineExceeded, not: dcs.ErrUnknown, within: limit + 50*time.Millisecond,
 			calls: []int64{-1}},
-		{name: "again, the first is silent", manner: hedged.Again, behave: []behaviour{silent, answers("b")}, want: "b",
+		{name: "again, the first is silent", manner: hedged.Again, behave: []behavior{hangs, responds("b")}, want: "b",
 			within: 350 * time.Millisecond, calls: []int64{1, 1}},
-		{name: "again, all break", manner: hedged.Again, behave: []behaviour{breaks(errGone), breaks(errGone)},
+		{name: "again, all break", manner: hedged.Again, behave: []behavior{breaks(errGone), breaks(errGone)},
 			kind: dcs.ErrUnknown, within: limit + 50*time.Millisecond, calls: []int64{-1, -1}},
 		{name: "again, refused by the second", manner: hedged.Again,
-			behave: []behaviour{silent, breaks(dcs.ErrSessionLost)}, kind: dcs.ErrSessionLost, not: dcs.ErrUnknown,
+			behave: []behavior{hangs, breaks(dcs.ErrSessionLost)}, kind: dcs.ErrSessionLost, not: dcs.ErrUnknown,
 			within: 350 * time.Millisecond},
 		{name: "fenced, refused at once", manner: hedged.Fenced,
-			behave: []behaviour{breaks(dcs.ErrConflict), answers("b")}, kind: dcs.ErrConflict, not: dcs.ErrUnknown,
+			behave: []behavior{breaks(dcs.ErrConflict), responds("b")}, kind: dcs.ErrConflict, not: dcs.ErrUnknown,
 			words: "http://127.0.0.1:1", within: 100 * time.Millisecond, calls: []int64{1, 0}},
-		{name: "fenced, the first is silent", manner: hedged.Fenced, behave: []behaviour{silent, answers("b")},
+		{name: "fenced, the first is silent", manner: hedged.Fenced, behave: []behavior{hangs, responds("b")},
 			want: "b", within: 350 * time.Millisecond},
 		{name: "fenced, the first breaks, the second meets it", manner: hedged.Fenced,
-			behave: []behaviour{breaks(errGone), breaks(dcs.ErrConflict)}, kind: dcs.ErrUnknown, not: dcs.ErrConflict,
+			behave: []behavior{breaks(errGone), breaks(dcs.ErrConflict)}, kind: dcs.ErrUnknown, not: dcs.ErrConflict,
 			words: "perhaps because of the first attempt", within: 100 * time.Millisecond, calls: []int64{1, 1}},
 		{name: "fenced, the first is silent, the second meets it", manner: hedged.Fenced,
-			behave: []behaviour{silent, breaks(dcs.ErrConflict)}, kind: dcs.ErrUnknown, not: dcs.ErrConflict,
+			behave: []behavior{hangs, breaks(dcs.ErrConflict)}, kind: dcs.ErrUnknown, not: dcs.ErrConflict,
 			within: limit + 50*time.Millisecond, calls: []int64{1, 1}},
 		{name: "fenced, the second meets the first, which then answers", manner: hedged.Fenced, want: "a",
 			within: 450 * time.Millisecond,
-			behave: []behaviour{slow(300*time.Millisecond, answers("a")), breaks(dcs.ErrConflict)}},
+			behave: []behavior{slow(300*time.Millisecond, responds("a")), breaks(dcs.ErrConflict)}},
 		{name: "fenced, the second meets the first, which then breaks", manner: hedged.Fenced, kind: dcs.ErrUnknown,
 			not:    dcs.ErrConflict,
-			behave: []behaviour{slow(300*time.Millisecond, breaks(errGone)), breaks(dcs.ErrConflict)},
+			behave: []behavior{slow(300*time.Millisecond, breaks(errGone)), breaks(dcs.ErrConflict)},
 			within: 350 * time.Millisecond, calls: []int64{1, 1}},
 		{name: "fenced, both are refused, so neither has caused it", manner: hedged.Fenced, kind: dcs.ErrConflict,
 			not:    dcs.ErrUnknown,
-			behave: []behaviour{slow(300*time.Millisecond, breaks(dcs.ErrConflict)), breaks(dcs.ErrConflict)},
+			behave: []behavior{slow(300*time.Millisecond, breaks(dcs.ErrConflict)), breaks(dcs.ErrConflict)},
 			within: 350 * time.Millisecond, calls: []int64{1, 1}},
 		{name: "reading, the first is silent, the second comes back", manner: hedged.Reading,
-			behave: []behaviour{silent, inTurn(fails, answers("b"))},
+			behave: []behavior{hangs, sequence(fails, responds("b"))},
 			want:   "b", after: 350 * time.Millisecond, within: 550 * time.Millisecond, calls: []int64{1, 2}},
-		{name: "barred everywhere", manner: hedged.Reading, behave: []behaviour{breaks(errForeign), breaks(errForeign)},
+		{name: "barred everywhere", manner: hedged.Reading, behave: []behavior{breaks(errWrongProtocol), breaks(errWrongProtocol)},
 			words: "does not speak this protocol", within: 100 * time.Millisecond, calls: []int64{1, 1}},
-		{name: "barred at one", manner: hedged.Reading, behave: []behaviour{breaks(errForeign), answers("b")},
+		{name: "barred at one", manner: hedged.Reading, behave: []behavior{breaks(errWrongProtocol), responds("b")},
 			want: "b", within: 100 * time.Millisecond},
 	} {
 		bubble(t, c.name, func(t *testing.T) {
@@ -245,10 +248,10 @@ func TestDo(t *testing.T) {
 	}
 }
 
-// The next call goes to the endpoint that answered.
-func TestDoRemembers(t *testing.T) {
+// The next call goes to the endpoint that responded.
+func TestDoPrefersResponsiveEndpoint(t *testing.T) {
 	bubble(t, "", func(t *testing.T) {
-		s := fake(silent, answers("b"))
+		s := fake(hangs, responds("b"))
 		for range 3 {
 			ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 			if got, err := s.run(ctx, hedged.Reading); got != "b" {
@@ -262,18 +265,18 @@ func TestDoRemembers(t *testing.T) {
 	})
 }
 
-func TestDoEnds(t *testing.T) {
+func TestDoCancellation(t *testing.T) {
 	bubble(t, "a context that has ended", func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		if _, err := fake(silent).run(ctx, hedged.Once); !errors.Is(err, context.Canceled) ||
+		if _, err := fake(hangs).run(ctx, hedged.Once); !errors.Is(err, context.Canceled) ||
 			errors.Is(err, dcs.ErrUnknown) {
 			t.Error(err)
 		}
 	})
 	for _, m := range []hedged.Manner{hedged.Reading, hedged.Once} {
 		bubble(t, fmt.Sprintf("closed while it runs, manner %d", m), func(t *testing.T) {
-			s := fake(silent)
+			s := fake(hangs)
 			time.AfterFunc(50*time.Millisecond, s.close)
 			start := time.Now()
 			_, err := s.run(t.Context(), m)
@@ -287,7 +290,7 @@ func TestDoEnds(t *testing.T) {
 		})
 	}
 	bubble(t, "a context without a deadline", func(t *testing.T) {
-		s := fake(silent)
+		s := fake(hangs)
 		s.Timeout = 50 * time.Millisecond
 		if _, err := s.run(t.Context(), hedged.Once); !errors.Is(err, dcs.ErrUnknown) {
 			t.Error(err)
@@ -295,7 +298,7 @@ func TestDoEnds(t *testing.T) {
 	})
 }
 
-// bubble runs a test by a clock of its own.
+// bubble runs a subtest with a fake clock.
 func bubble(t *testing.T, name string, f func(*testing.T)) {
 	t.Run(name, func(t *testing.T) { synctest.Test(t, f) })
 }

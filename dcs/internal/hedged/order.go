@@ -10,33 +10,33 @@ import (
 	"time"
 )
 
-// Order is the endpoints of a store, the preferred one first. It has what Caller and Watches ask for.
+// Order holds the endpoints of a DCS in order of preference. Its methods fit the fields of Caller and Watches.
 type Order[E comparable] struct {
 	mu    sync.Mutex
 	list  []E
-	moved chan struct{} // closed when another is preferred
+	moved chan struct{} // closed when the preferred endpoint changes
 }
 
-// NewOrder begins with the endpoints as they are given.
+// NewOrder returns an Order that starts with the given list.
 func NewOrder[E comparable](list []E) *Order[E] {
 	return &Order[E]{list: list, moved: make(chan struct{})}
 }
 
-// All is the endpoints, the preferred one first.
+// All returns the endpoints, the preferred one first.
 func (o *Order[E]) All() []E {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return slices.Clone(o.list)
 }
 
-// First is the preferred endpoint, and a channel that is closed when another is preferred.
+// First returns the preferred endpoint and a channel that is closed when another becomes preferred.
 func (o *Order[E]) First() (E, <-chan struct{}) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.list[0], o.moved
 }
 
-// Leave makes e the last of the endpoints.
+// Leave moves e to the end of the list.
 func (o *Order[E]) Leave(e E, _ error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -48,14 +48,14 @@ func (o *Order[E]) Leave(e E, _ error) {
 	}
 }
 
-// dialLimit bounds the making of a connection, which may outlive the call that asked for it.
-const dialLimit = 10 * time.Second
+// dialTimeout limits a connection attempt, which may outlive the call that started it.
+const dialTimeout = 10 * time.Second
 
-// Transport makes connections by HTTP/1.1: a call that is given up ends its connection, and disturbs no other. The
-// certificates are asked for with each connection, because their files may have been replaced.
+// Transport returns an HTTP/1.1 transport, so that canceling a call closes its connection without affecting other
+// calls. certificates is called for each new connection, because the files may have been replaced.
 func Transport(certificates func() (*tls.Config, error)) *http.Transport {
-	// A dead peer is noticed by the kernel after some 10 s; until then the deadline of each call counts.
-	dialer := &net.Dialer{Timeout: dialLimit,
+	// TCP keepalives detect a dead peer after about 10 s. Until then, each call relies on its deadline.
+	dialer := &net.Dialer{Timeout: dialTimeout,
 		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: time.Second, Count: 5}}
 	return &http.Transport{
 		DialContext: dialer.DialContext, IdleConnTimeout: 90 * time.Second,
@@ -64,7 +64,7 @@ func Transport(certificates func() (*tls.Config, error)) *http.Transport {
 			if err != nil {
 				return nil, err
 			}
-			ctx, cancel := context.WithTimeout(ctx, dialLimit)
+			ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 			defer cancel()
 			return (&tls.Dialer{NetDialer: dialer, Config: t}).DialContext(ctx, network, address)
 		},

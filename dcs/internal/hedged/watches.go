@@ -9,46 +9,47 @@ import (
 )
 
 const (
-	watchFirstWait = 50 * time.Millisecond // before a watch that failed is set up again
-	watchMostWait  = 2 * time.Second       // ... after many failures in a row
-	watchLag       = 2 * time.Second       // how much later than a Read a watch may learn of a change
+	watchInitialBackoff = 50 * time.Millisecond // before reestablishing a failed watch
+	watchMaxBackoff     = 2 * time.Second       // after many consecutive failures
+	maxWatchLag         = 2 * time.Second       // how far a watch may lag behind Read
 )
 
-// Why a watch that did not fail is set up again.
+// Reasons for reestablishing a watch that has not failed.
 var (
 	errMoved  = errors.New("another endpoint is preferred now")
 	ErrLagged = errors.New("the watch lags behind what was read")
 )
 
-// Watches are the watches of one store, each at the endpoint that is preferred.
+// Watches keeps the watches of one store running at the preferred endpoint.
 type Watches[E Endpoint, W comparable] struct {
-	// First is the preferred endpoint, and a channel that is closed when that is another.
+	// First returns the preferred endpoint and a channel that is closed when another becomes preferred.
 	First func() (E, <-chan struct{})
 
-	// Leave puts an endpoint behind the others, because it failed.
+	// Leave moves an endpoint that failed to the end of the list.
 	Leave func(e E, why error)
 
-	// Logger gets what becomes of the watches, under the Name of the store.
+	// Logger receives messages about reestablished watches, prefixed with Name.
 	Logger *slog.Logger
 	Name   string
 
-	// Closed ends when the store is closed, and with it the watches.
+	// Closed is canceled when the store is closed, which stops all watches.
 	Closed context.Context
 
 	mu  sync.Mutex
 	all map[W]*lag
 }
 
-// lag is how far a watch is behind what Reads have shown.
+// lag tracks how long a watch has been behind the results of Read.
 type lag struct {
-	seen   int64         // what the watch had shown when it fell behind,
-	since  time.Time     // and when that was; zero: it is not behind
-	notice chan struct{} // holds one value when that is too long
+	seen   int64         // the watch's revision when it fell behind
+	since  time.Time     // when it fell behind; zero if it is up to date
+	notice chan struct{} // signaled when the lag exceeds maxWatchLag
 }
 
-// Keep keeps a watch until ctx ends or the store is closed. serve is the watch at one endpoint, until that breaks or
-// its context ends, which it does when another endpoint is preferred, too; worked says whether the watch was set up.
-func (s *Watches[E, W]) Keep(ctx context.Context, w W, serve func(ctx context.Context, e E) (worked bool, err error)) {
+// Keep maintains a watch until ctx is done or the store is closed. serve runs the watch at one endpoint until it fails
+// or its context is canceled, which also happens when the preferred endpoint changes. It reports whether the watch was
+// established.
+func (s *Watches[E, W]) Keep(ctx context.Context, w W, serve func(ctx context.Context, e E) (established bool, err error)) {
 	l := &lag{notice: make(chan struct{}, 1)}
 	s.mu.Lock()
 	if s.all == nil {
@@ -64,15 +65,15 @@ func (s *Watches[E, W]) Keep(ctx context.Context, w W, serve func(ctx context.Co
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(s.Closed, cancel)()
-	for wait := watchFirstWait; ctx.Err() == nil; {
+	for wait := watchInitialBackoff; ctx.Err() == nil; {
 		e, moved := s.First()
-		worked, err := l.attend(ctx, moved, func(ctx context.Context) (bool, error) { return serve(ctx, e) })
+		established, err := l.supervise(ctx, moved, func(ctx context.Context) (bool, error) { return serve(ctx, e) })
 		if ctx.Err() != nil {
 			return
 		}
 		level := slog.LevelDebug
-		if worked {
-			wait, level = watchFirstWait, slog.LevelInfo
+		if established {
+			wait, level = watchInitialBackoff, slog.LevelInfo
 		}
 		if errors.Is(err, errMoved) {
 			continue
@@ -83,13 +84,13 @@ func (s *Watches[E, W]) Keep(ctx context.Context, w W, serve func(ctx context.Co
 			s.Leave(e, err)
 		}
 		Pause(ctx, wait)
-		wait = min(2*wait, watchMostWait)
+		wait = min(2*wait, watchMaxBackoff)
 	}
 }
 
-// attend ends serve when the watch has moved or lags, and says so.
-func (l *lag) attend(ctx context.Context, moved <-chan struct{},
-	serve func(context.Context) (bool, error)) (worked bool, err error) {
+// supervise runs serve and cancels it, with the reason, when the preferred endpoint changes or the watch lags.
+func (l *lag) supervise(ctx context.Context, moved <-chan struct{},
+	serve func(context.Context) (bool, error)) (established bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	go func() {
@@ -101,26 +102,26 @@ func (l *lag) attend(ctx context.Context, moved <-chan struct{},
 		case <-ctx.Done():
 		}
 	}()
-	worked, err = serve(ctx)
+	established, err = serve(ctx)
 	if ctx.Err() != nil {
 		err = context.Cause(ctx)
 	}
-	return worked, err
+	return established, err
 }
 
-// Compare looks for watches that have not shown what a Read has, and sets them up again when that lasts: all else may
-// go on while a stream has stalled, or a question hangs at a server that is cut off (hazard C4). It costs no request.
-// look says what a watch has shown, and whether the Read has shown more.
-func (s *Watches[E, W]) Compare(look func(W) (seen int64, behind bool)) {
+// Compare reestablishes watches that keep lagging behind Read. A stream can stall, or a query can hang at a partitioned
+// server, while everything else works (hazard C4). Compare sends no request. progress returns a watch's revision and
+// whether the Read was newer.
+func (s *Watches[E, W]) Compare(progress func(W) (seen int64, behind bool)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for w, l := range s.all {
-		switch seen, behind := look(w); {
+		switch seen, behind := progress(w); {
 		case !behind:
 			l.since = time.Time{}
 		case l.since.IsZero() || l.seen != seen:
 			l.seen, l.since = seen, time.Now()
-		case time.Since(l.since) >= watchLag:
+		case time.Since(l.since) >= maxWatchLag:
 			l.since = time.Time{}
 			select {
 			case l.notice <- struct{}{}:

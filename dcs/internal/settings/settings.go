@@ -1,5 +1,5 @@
-// Package settings checks what the backends' configurations have in common: the prefix, addresses, and the files of
-// certificates. It reads files of certificates and nothing else, and connects to nobody.
+// Package settings validates the settings that the DCS backends share: the prefix, addresses and certificate files. It
+// reads only those files and opens no connections.
 package settings
 
 import (
@@ -20,7 +20,7 @@ import (
 	"github.com/pgregent/pgregent/internal/logqueue"
 )
 
-// CheckPrefix says what is wrong with a prefix, below which all keys of one cluster lie.
+// CheckPrefix validates the key prefix of a cluster.
 func CheckPrefix(prefix string) error {
 	switch {
 	case prefix == "":
@@ -33,8 +33,7 @@ func CheckPrefix(prefix string) error {
 	return nil
 }
 
-// Common checks the prefix and fills in what every backend's configuration may leave open: a logger that discards, and
-// a time-out of 10 s.
+// Common validates the prefix and applies the defaults of all backends: a logger that discards, and a timeout of 10 s.
 func Common(prefix string, log **slog.Logger, timeout *time.Duration) error {
 	*log = logqueue.New(*log)
 	if *timeout <= 0 {
@@ -43,7 +42,7 @@ func Common(prefix string, log **slog.Logger, timeout *time.Duration) error {
 	return CheckPrefix(prefix)
 }
 
-// SplitList separates what commas separate.
+// SplitList splits comma-separated elements and drops empty ones.
 func SplitList(list []string) []string {
 	var all []string
 	for part := range strings.SplitSeq(strings.Join(list, ","), ",") {
@@ -54,15 +53,15 @@ func SplitList(list []string) []string {
 	return all
 }
 
-// URL brings an address of a server, which is a URL or what SplitHostPort takes, into the form scheme://host:port.
-// scheme (empty: http) and port are those of an address without. user is that of a URL; nil when it has none.
+// URL normalizes a server address to scheme://host:port. text is a URL or a form that SplitHostPort accepts. scheme
+// (http if empty) and port are the defaults. user is the URL's user information, or nil.
 func URL(text, scheme string, port int) (address string, user *url.Userinfo, err error) {
 	const want = "must be http://host:port or https://host:port"
 	scheme, rest := cmp.Or(scheme, "http"), text
 	if strings.Contains(text, "://") {
 		u, err := url.Parse(text)
 		if err != nil {
-			// the error repeats the URL, and with it a password
+			// Do not wrap err: it quotes the URL, which may contain a password.
 			return "", nil, errors.New("an address is not a URL; " + want)
 		}
 		text = u.Redacted()
@@ -84,7 +83,7 @@ func URL(text, scheme string, port int) (address string, user *url.Userinfo, err
 	return scheme + "://" + net.JoinHostPort(host, number), user, nil
 }
 
-// SplitHostPort takes "host", "host:port", "::1", "[::1]" and "[::1]:port". port is that of a host without one.
+// SplitHostPort accepts "host", "host:port", "::1", "[::1]" and "[::1]:port". port is the default port.
 func SplitHostPort(text string, port int) (host, portText string, err error) {
 	bare := strings.TrimSuffix(strings.TrimPrefix(text, "["), "]")
 	if _, err := netip.ParseAddr(bare); err == nil || !strings.Contains(text, ":") {
@@ -100,21 +99,21 @@ func SplitHostPort(text string, port int) (host, portText string, err error) {
 	return host, portText, nil
 }
 
-// ErrFiles is the kind of all errors about files of certificates.
+// ErrFiles is wrapped by all errors about certificate files.
 var ErrFiles = errors.New("certificates")
 
-// Files are the files of a client, in PEM form; an empty name is none.
+// Files names a client's PEM files. All are optional.
 type Files struct {
-	CACert string // the authorities that the server's certificate may be of; empty: the system's
-	Cert   string // the client's own certificate
-	Key    string // its key; empty: it is in Cert
+	CACert string // CA certificates for verifying the server; default: the system's
+	Cert   string // client certificate
+	Key    string // client key; default: read from Cert
 
-	// Decrypt makes a key readable; nil takes it as it is.
+	// Decrypt, if not nil, decrypts the key.
 	Decrypt func(key []byte) ([]byte, error)
 }
 
-// TLS is what connections with TLS are made with. The files are read now: CACert for the connections to come, Cert and
-// Key again for each of them, so that a renewed certificate is used without a restart. Errors are of the kind ErrFiles.
+// TLS returns a client TLS configuration. It reads all files now, and Cert and Key again for each connection, so that a
+// renewed certificate takes effect without a restart. Errors wrap ErrFiles.
 func TLS(f Files) (*tls.Config, error) {
 	t := &tls.Config{MinVersion: tls.VersionTLS12}
 	if f.CACert != "" {
@@ -146,23 +145,23 @@ func (f Files) certificate() (*tls.Certificate, error) {
 	if file == "" {
 		file = f.Cert
 	}
-	wrong := func(err error) error { return fmt.Errorf("%w: cert %s with key %s: %w", ErrFiles, f.Cert, file, err) }
+	wrap := func(err error) error { return fmt.Errorf("%w: cert %s with key %s: %w", ErrFiles, f.Cert, file, err) }
 	cert, err := os.ReadFile(f.Cert)
 	if err != nil {
-		return nil, wrong(fmt.Errorf("cert: %w", err))
+		return nil, wrap(fmt.Errorf("cert: %w", err))
 	}
 	key, err := os.ReadFile(file)
 	if err != nil {
-		return nil, wrong(fmt.Errorf("key: %w", err))
+		return nil, wrap(fmt.Errorf("key: %w", err))
 	}
 	if f.Decrypt != nil {
 		if key, err = f.Decrypt(key); err != nil {
-			return nil, wrong(err)
+			return nil, wrap(err)
 		}
 	}
 	pair, err := tls.X509KeyPair(cert, key)
 	if err != nil {
-		return nil, wrong(err)
+		return nil, wrap(err)
 	}
 	return &pair, nil
 }

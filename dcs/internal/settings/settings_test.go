@@ -34,8 +34,8 @@ func TestSplitHostPort(t *testing.T) {
 	}
 }
 
-// The certificate is read for each connection, so that a renewed one needs no restart; what is wrong is said at once,
-// with the names of the files.
+// The certificate is read for each connection, so a renewal needs no restart. Errors are reported immediately and name
+// the files.
 func TestTLS(t *testing.T) {
 	dir := t.TempDir()
 	bad := filepath.Join(dir, "bad")
