@@ -12,29 +12,29 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/hedged"
 )
 
-// run makes a call at one endpoint or several, see package hedged. It returns by the end of ctx.
+// run makes a hedged call (see package hedged) and returns by the deadline of ctx.
 func run[R any](ctx context.Context, s *Store, m hedged.Manner,
 	do func(context.Context, *endpoint, *clientv3.Client) (R, error)) (R, error) {
 	caller := &hedged.Caller[*endpoint]{List: s.pool.list, Leave: s.pool.leave, Alive: alive, Closed: s.ctx,
 		Timeout: s.config.Timeout}
 	r, err := hedged.Do(ctx, caller, m, func(ctx context.Context, e *endpoint, sent *atomic.Bool) (R, hedged.Verdict,
 		error) {
-		result, fresh, err := at(ctx, e, sent, do)
-		v, why := judge(err, sent.Load())
+		result, fresh, err := attemptAt(ctx, e, sent, do)
+		v, why := classify(err, sent.Load())
 		if v == hedged.Barred && !fresh && !sent.Load() {
-			v = hedged.Failed // an older connection may have failed with certificates that have been replaced since
+			v = hedged.Failed // an older connection may have used certificates that were replaced since
 		}
 		return result, v, why
 	})
 	if err == nil {
-		s.discoverSometimes()
+		s.discoverIfDue()
 	}
 	return r, err
 }
 
-// at makes one attempt, with a token when one is needed. A token that is refused is replaced once: the server has done
-// nothing then. fresh says that it made the connection.
-func at[R any](ctx context.Context, e *endpoint, sent *atomic.Bool,
+// attemptAt makes one attempt, with a token if needed. If the token is rejected, the request was not applied, so it is
+// repeated once with a new token. fresh reports whether the attempt created the connection.
+func attemptAt[R any](ctx context.Context, e *endpoint, sent *atomic.Bool,
 	do func(context.Context, *endpoint, *clientv3.Client) (R, error)) (result R, fresh bool, err error) {
 	cl, fresh, err := e.connect()
 	if err != nil {
@@ -42,7 +42,7 @@ func at[R any](ctx context.Context, e *endpoint, sent *atomic.Bool,
 	}
 	defer func() {
 		if status.Code(err) == codes.Unavailable && !sent.Load() {
-			e.drop(cl) // the connection was not made
+			e.drop(cl) // the connection could not be established
 		}
 	}()
 	t := e.pool.tokens
@@ -54,9 +54,9 @@ func at[R any](ctx context.Context, e *endpoint, sent *atomic.Bool,
 		sent.Store(false)
 		err = e.verify(ctx, cl)
 		if err == nil {
-			result, err = do(watchSent(ctx, sent), e, cl)
+			result, err = do(trackSent(ctx, sent), e, cl)
 		}
-		if again || !t.wanted() || !tokenRefused(err) {
+		if again || !t.enabled() || !tokenRefused(err) {
 			return result, fresh, err
 		}
 		if err := t.renew(ctx, cl, known); err != nil {
@@ -65,7 +65,7 @@ func at[R any](ctx context.Context, e *endpoint, sent *atomic.Bool,
 	}
 }
 
-// alive asks an endpoint for something that it can answer by itself, without a leader.
+// alive probes an endpoint with a request that it can serve without a leader.
 func alive(ctx context.Context, e *endpoint) bool {
 	cl, _, err := e.connect()
 	if err != nil {
@@ -77,5 +77,5 @@ func alive(ctx context.Context, e *endpoint) bool {
 	case codes.Unavailable, codes.DeadlineExceeded, codes.Canceled:
 		return false
 	}
-	return true // also when it is an error: somebody answered
+	return true // an error response also shows that the server is alive
 }

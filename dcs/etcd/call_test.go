@@ -57,7 +57,7 @@ func fake(t *testing.T, behave ...behaviour) (s *Store,
 	for i := range behave {
 		c.Endpoints = append(c.Endpoints, fmt.Sprintf("127.0.0.1:%d", i+1)) // ports of nobody
 	}
-	c, err := c.normal(context.Background())
+	c, err := c.normalize(context.Background())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -188,7 +188,7 @@ func TestIdentify(t *testing.T) {
 			t.Errorf("step %d: %s answers for cluster %d: %v", i, step.e.url, step.cluster, err)
 		}
 		for _, sent := range []bool{false, true} {
-			v, _ := judge(err, sent)
+			v, _ := classify(err, sent)
 			if want := map[bool]hedged.Verdict{false: hedged.Barred, true: hedged.Unknown}[sent]; err != nil &&
 				v != want {
 				t.Errorf("sent %v: verdict %d, want %d", sent, v, want)
@@ -222,7 +222,7 @@ func TestAdvance(t *testing.T) {
 				step.newest)
 		}
 	}
-	if v, _ := judge(&staleError{1, 2}, true); v != hedged.Unknown {
+	if v, _ := classify(&staleError{1, 2}, true); v != hedged.Unknown {
 		t.Errorf("verdict %d, want unknown", v)
 	}
 }

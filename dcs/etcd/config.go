@@ -17,72 +17,73 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/settings"
 )
 
-// Config says which cluster to use and how. Prefix is required, and one of Endpoints, Proxy, URL, SRV, Hosts and Host.
-// The fields named like settings of Patroni's section etcd3 mean what they mean there (reference section 4.2).
+// Config configures the connection to etcd. Prefix is required, as is one of Endpoints, Proxy, URL, SRV, Hosts and
+// Host. Fields named like settings in Patroni's etcd3 section have the same meaning.
 type Config struct {
-	// Prefix is the path above all keys, "/service/orders": it begins with '/' and does not end with it.
+	// Prefix is the path under which all keys are stored, such as "/service/orders". It must begin with '/' and must
+	// not end with it.
 	Prefix string
 
-	// Endpoints are client URLs or host:port. It is for programs; the settings below are for files, and may not be
-	// given beside it.
+	// Endpoints are client URLs or host:port pairs. It is meant for programs, and must not be combined with Proxy, URL,
+	// SRV, Hosts or Host, which mirror the configuration file.
 	Endpoints []string
 
-	// Proxy is the URL of something in front of etcd that passes gRPC on, such as "etcd grpc-proxy" or a TCP load
-	// balancer. It implies UseProxies. A proxy that speaks only HTTP/1 cannot be used.
+	// Proxy is the URL of a proxy that forwards gRPC, such as "etcd grpc-proxy" or a TCP load balancer. It implies
+	// UseProxies. HTTP/1-only proxies are not supported.
 	Proxy string
 
-	// URL is one client URL. It may contain user and password.
+	// URL is a single client URL. It may contain a user and password.
 	URL string
 
-	// SRV is a domain whose DNS records _etcd-client-ssl._tcp, _etcd-client._tcp, _etcd-ssl._tcp or _etcd._tcp (the
-	// first that there are) name the endpoints; those with ssl are used with TLS. SRVSuffix x makes that
-	// _etcd-client-ssl-x._tcp and so on. Records of the peers (_etcd-server) are not used.
+	// SRV is a domain whose SRV records list the endpoints. The first existing one of _etcd-client-ssl._tcp,
+	// _etcd-client._tcp, _etcd-ssl._tcp and _etcd._tcp is used, with TLS if its name contains ssl. An SRVSuffix of x
+	// selects _etcd-client-ssl-x._tcp and so on. Peer records (_etcd-server) are not used.
 	SRV       string
 	SRVSuffix string
 
-	// Hosts are host:port or host; an element may hold several, separated by commas. Host is a single one.
+	// Hosts are host or host:port entries; an element may be a comma-separated list. Host is a single entry.
 	Hosts []string
 	Host  string
 
-	// Port is the port of Hosts and Host that name none; 0 means 2379.
+	// Port applies to entries of Hosts and Host without a port. Zero means 2379.
 	Port int
 
-	// Protocol is "http" (also when empty) or "https", for Endpoints, Hosts and Host that are no URLs.
+	// Protocol is "http" (the default) or "https". It applies to entries of Endpoints, Hosts and Host that are not
+	// URLs.
 	Protocol string
 
-	// UseProxies keeps to the endpoints given: the members are not asked for. Otherwise the URLs that members advertise
-	// are used as well, after those given.
+	// UseProxies disables member discovery. Otherwise the client URLs that members advertise are used too, after the
+	// configured endpoints.
 	UseProxies bool
 
-	// Username and Password are those of an etcd user. They replace what URL contains.
+	// Username and Password authenticate an etcd user. They override the credentials in URL.
 	Username string
 	Password string
 
-	// CACert is a PEM file with the authorities that the servers' certificates are checked against; empty means those
-	// of the system. Cert and Key are PEM files of the client's certificate and its key; when Key is empty, Cert holds
-	// both. The files are read again for each new connection, so they may be replaced at any time (hazard C11).
+	// CACert is a PEM file with the CA certificates for verifying the servers; the default is the system's. Cert and
+	// Key are PEM files with the client certificate and key; if Key is empty, Cert contains both. The files are read
+	// again for each new connection, so they can be replaced at any time.
 	CACert string
 	Cert   string
 	Key    string
 
-	// Timeout limits a call whose context has no deadline; 0 means 10 s.
+	// Timeout applies to calls whose context has no deadline. Zero means 10 s.
 	Timeout time.Duration
 
-	// Logger gets what happens beside the calls, such as endpoints that are left and known bugs of the servers. Nil
-	// discards.
+	// Logger receives background events, such as endpoint changes and warnings about server bugs. If it is nil, they
+	// are discarded.
 	Logger *slog.Logger
 
-	lookup lookupFunc // of SRV records; nil means that of the system
+	lookup lookupFunc // resolves SRV records; nil: the system resolver
 }
 
-// lookupFunc is net.Resolver.LookupSRV.
+// lookupFunc has the signature of net.Resolver.LookupSRV.
 type lookupFunc func(ctx context.Context, service, proto, name string) (string, []*net.SRV, error)
 
 const defaultPort = 2379
 
-// normal checks c and brings it into the form that the rest of the package uses: Endpoints are URLs, all that only
-// leads to them is empty, and no default is left open.
-func (c Config) normal(ctx context.Context) (Config, error) {
+// normalize validates c, applies the defaults and resolves the endpoints to URLs in Endpoints.
+func (c Config) normalize(ctx context.Context) (Config, error) {
 	if err := settings.Common(c.Prefix, &c.Logger, &c.Timeout); err != nil {
 		return c, err
 	}
@@ -115,8 +116,8 @@ func (c Config) normal(ctx context.Context) (Config, error) {
 	return c, nil
 }
 
-// source is the list of endpoints as they were given, from the one setting that counts. Patroni takes the first that it
-// finds when there are several; so do we, in the order below, and say what was not used.
+// source returns the configured endpoints. Like Patroni, it uses the first setting that is present, in the order below.
+// It logs those that it ignores.
 func (c *Config) source(ctx context.Context) ([]string, error) {
 	sources := []struct {
 		name string
@@ -145,7 +146,7 @@ func (c *Config) source(ctx context.Context) ([]string, error) {
 	case list == nil:
 		return nil, errors.New("no endpoint is given; set one of host, hosts, url, proxy and srv")
 	case len(names) > 1 && names[0] == "endpoints":
-		return nil, fmt.Errorf("Endpoints is given beside %s; keep one", strings.Join(names[1:], ", "))
+		return nil, fmt.Errorf("Endpoints cannot be combined with %s", strings.Join(names[1:], ", "))
 	case len(names) > 1:
 		c.Logger.WarnContext(ctx, "etcd: only one setting names the endpoints", "used", names[0], "not_used",
 			strings.Join(names[1:], ", "))
@@ -157,7 +158,7 @@ func (c *Config) source(ctx context.Context) ([]string, error) {
 	return all, err
 }
 
-// addEndpoint adds one to Endpoints, as a URL, unless it is there. Its user counts when no other was given.
+// addEndpoint adds an endpoint as a URL, unless it is a duplicate. Its credentials are used if no others are set.
 func (c *Config) addEndpoint(text string) error {
 	port := cmp.Or(c.Port, defaultPort)
 	if strings.Contains(text, "://") {
@@ -177,7 +178,7 @@ func (c *Config) addEndpoint(text string) error {
 	return nil
 }
 
-// fromSRV asks DNS.
+// fromSRV looks up the endpoints in DNS.
 func (c *Config) fromSRV(ctx context.Context) ([]string, error) {
 	suffix := ""
 	if c.SRVSuffix != "" {
@@ -201,7 +202,7 @@ func (c *Config) fromSRV(ctx context.Context) ([]string, error) {
 		}
 	}
 	if len(failures) > 0 {
-		return nil, hedged.Unavailable(fmt.Errorf("srv: DNS does not answer for %s: %w", c.SRV, errors.Join(failures...)))
+		return nil, hedged.Unavailable(fmt.Errorf("srv: DNS lookup for %s failed: %w", c.SRV, errors.Join(failures...)))
 	}
 	// Service discovery may publish the records only while the servers are running.
 	return nil, hedged.Unavailable(fmt.Errorf("srv: %s has no record _etcd-client-ssl%s._tcp, _etcd-client%[2]s._tcp, _etcd-ssl%[2]s._tcp or _etcd%[2]s._tcp",
@@ -213,7 +214,7 @@ func notFound(err error) bool {
 	return errors.As(err, &dns) && dns.IsNotFound
 }
 
-// tlsConfig is what connections with TLS are made with.
+// tlsConfig returns the configuration for a new TLS connection.
 func (c Config) tlsConfig() (*tls.Config, error) {
 	return settings.TLS(settings.Files{CACert: c.CACert, Cert: c.Cert, Key: c.Key})
 }

@@ -36,7 +36,7 @@ func TestEndpoints(t *testing.T) {
 			[]string{"http://a:1", "https://b:2379"}},
 	} {
 		c.config.Prefix = "/service/x"
-		got, err := c.config.normal(context.Background())
+		got, err := c.config.normalize(context.Background())
 		if err != nil || !slices.Equal(got.Endpoints, c.want) {
 			t.Errorf("%s: %q, %v, want %q", c.name, got.Endpoints, err, c.want)
 		}
@@ -55,7 +55,7 @@ func TestBadConfig(t *testing.T) {
 	}{
 		{"no endpoint", func(c *Config) { c.Host = "" }, "set one of host, hosts, url, proxy and srv"},
 		{"no host in hosts", func(c *Config) { c.Hosts = []string{" , "} }, "hosts names no endpoint"},
-		{"two ways", func(c *Config) { c.Endpoints = []string{"b"} }, "Endpoints is given beside host"},
+		{"two ways", func(c *Config) { c.Endpoints = []string{"b"} }, "Endpoints cannot be combined with host"},
 		{"no prefix", func(c *Config) { c.Prefix = "" }, "prefix is empty"},
 		{"prefix without slash", func(c *Config) { c.Prefix = "service/x" }, "does not begin with '/'"},
 		{"prefix with slash at the end", func(c *Config) { c.Prefix = "/service/x/" }, "empty part"},
@@ -72,7 +72,7 @@ func TestBadConfig(t *testing.T) {
 	} {
 		bad := ok
 		c.change(&bad)
-		_, err := bad.normal(context.Background())
+		_, err := bad.normalize(context.Background())
 		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v, want an error with %q", c.name, err, c.want)
 		}
@@ -83,11 +83,11 @@ func TestBadConfig(t *testing.T) {
 }
 
 func TestUserInURL(t *testing.T) {
-	got, err := Config{Prefix: "/x", URL: "http://u:p@a:1"}.normal(context.Background())
+	got, err := Config{Prefix: "/x", URL: "http://u:p@a:1"}.normalize(context.Background())
 	if err != nil || got.Username != "u" || got.Password != "p" || got.Endpoints[0] != "http://a:1" {
 		t.Errorf("%+v, %v", got, err)
 	}
-	got, err = Config{Prefix: "/x", URL: "http://u:p@a:1", Username: "v", Password: "q"}.normal(context.Background())
+	got, err = Config{Prefix: "/x", URL: "http://u:p@a:1", Username: "v", Password: "q"}.normalize(context.Background())
 	if err != nil || got.Username != "v" || got.Password != "q" {
 		t.Errorf("%+v, %v", got, err)
 	}
@@ -122,16 +122,16 @@ func TestSRV(t *testing.T) {
 		{"old", "", []string{"http://a.old:2379"}},
 	} {
 		got, err := Config{Prefix: "/x", SRV: c.domain, SRVSuffix: c.suffix,
-			lookup: lookup}.normal(context.Background())
+			lookup: lookup}.normalize(context.Background())
 		if err != nil || !slices.Equal(got.Endpoints, c.want) {
 			t.Errorf("%s: %q, %v, want %q", c.domain, got.Endpoints, err, c.want)
 		}
 	}
-	_, err := Config{Prefix: "/x", SRV: "broken", lookup: lookup}.normal(context.Background())
+	_, err := Config{Prefix: "/x", SRV: "broken", lookup: lookup}.normalize(context.Background())
 	if !errors.Is(err, broken) {
 		t.Errorf("DNS is silent: %v", err)
 	}
-	_, err = Config{Prefix: "/x", SRV: "none", SRVSuffix: "red", lookup: lookup}.normal(context.Background())
+	_, err = Config{Prefix: "/x", SRV: "none", SRVSuffix: "red", lookup: lookup}.normalize(context.Background())
 	if err == nil || !strings.Contains(err.Error(),
 		"none has no record _etcd-client-ssl-red._tcp, _etcd-client-red._tcp") {
 		t.Errorf("no records: %v", err)

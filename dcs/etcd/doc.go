@@ -1,25 +1,25 @@
-// Package etcd is a dcs.Store on an etcd v3 cluster, over gRPC.
+// Package etcd implements dcs.Store on an etcd v3 cluster, using gRPC.
 //
 //	store, err := etcd.Open(ctx, etcd.Config{Endpoints: []string{"https://10.0.0.1:2379"}, Prefix: "/service/orders"})
 //
-// Keys are stored as Prefix + "/" + key, which is how Patroni stores them (reference section 1.1); sessions are leases,
-// a version is the ModRevision of the key, reads are linearizable, and a Txn is one etcd transaction.
+// As in Patroni, a key is stored as Prefix + "/" + key. Sessions are etcd leases, a version is the key's ModRevision,
+// reads are linearizable, and a Txn is one etcd transaction.
 //
 // # Endpoints
 //
-// The package makes one connection for each endpoint, when it is first needed, and prefers one endpoint until it fails.
-// A call that is not answered within a third of the time it has, and at most half a second, goes to the next endpoint
-// as well, and the first answer counts; so a member that is frozen or black-holed costs a fraction of the deadline and
-// not all of it. gRPC's own keepalive, which may not ping more often than every 10 s, only cleans up behind.
+// The Store connects to each endpoint on first use, and prefers one endpoint until it fails. A call that gets no
+// response within a third of its remaining time, at most half a second, is also sent to the next endpoint, and the
+// first response wins. A frozen or unreachable member therefore costs only a fraction of the deadline. gRPC keepalives,
+// whose minimum interval is 10 s, only clean up dead connections.
 //
-// That must never perform a write twice. A call is sent to a second endpoint, after the first may have got it, only
-// when the second time can change nothing: reads, renewals, and transactions that change a key whose version they ask
-// for (the second finds another version). When such a transaction is then refused, the first may be why, and the
-// outcome is dcs.ErrUnknown. Any other transaction is sent once.
+// A write must never be applied twice. Once an endpoint may have received a call, it is sent to another only if a
+// repetition is harmless: reads, renewals, and transactions that change a key whose version they check. If such a
+// transaction is then rejected, the first attempt may be the cause, and the error is dcs.ErrUnknown. Any other
+// transaction is sent once.
 //
-// # What it does not do
+// # Limitations
 //
-// It renews nothing by itself: a session ends unless Session.Renew is called (hazard A2). It does not judge whether the
-// server kept a lease as it should; some versions do not (hazards A7, A8, A13), which Warnings names. It polls nothing:
-// between calls there are only gRPC's pings, and every five minutes, with a call, a question for the members.
+// Sessions are not renewed in the background; they expire unless Session.Renew is called. The package does not verify
+// that the server honors lease TTLs; Store.Warnings reports versions with known bugs. There is no polling: an idle
+// Store sends only gRPC pings, and a busy one refreshes the member list every five minutes.
 package etcd

@@ -15,12 +15,12 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/settings"
 )
 
-// judge says what the error of an attempt means. sent is whether the server may have the request. The error that it
-// returns is one sentence where the cause is a setting, and of the kinds that dcs.Store names.
+// classify returns the verdict for an attempt, and an error that matches those of package dcs and explains
+// configuration problems. sent says whether the server may have received the request.
 //
-// A refusal must come from etcd itself, by its own words: what is between may say anything (hazard C1). When in doubt
-// the outcome is unknown.
-func judge(err error, sent bool) (hedged.Verdict, error) {
+// Only etcd's own errors count as a rejection, because a proxy may return anything (hazard C1). When in doubt, the
+// outcome is unknown.
+func classify(err error, sent bool) (hedged.Verdict, error) {
 	switch {
 	case err == nil:
 		return hedged.Done, nil
@@ -29,19 +29,19 @@ func judge(err error, sent bool) (hedged.Verdict, error) {
 	case errors.Is(err, dcs.ErrClosed):
 		return hedged.Failed, err
 	}
-	var foreign *foreignError
+	var foreign *wrongClusterError
 	if errors.As(err, &foreign) && !sent {
 		return hedged.Barred, err
 	}
-	var said rpctypes.EtcdError
-	if errors.As(rpctypes.Error(err), &said) {
-		return judgeEtcd(said, sent)
+	var serverErr rpctypes.EtcdError
+	if errors.As(rpctypes.Error(err), &serverErr) {
+		return classifyEtcdError(serverErr, sent)
 	}
 	if !sent {
-		if status.Code(err) == codes.ResourceExhausted { // by this side: above the limit for a message
+		if status.Code(err) == codes.ResourceExhausted { // the client's limit on the message size
 			return hedged.Refused, fmt.Errorf("%w: %w", dcs.ErrTooLarge, err)
 		}
-		why, setting := explain(err)
+		why, setting := explainDialError(err)
 		if setting {
 			return hedged.Barred, why
 		}
@@ -53,46 +53,46 @@ func judge(err error, sent bool) (hedged.Verdict, error) {
 	return hedged.Unknown, err
 }
 
-// judgeEtcd judges what etcd itself said.
-func judgeEtcd(said rpctypes.EtcdError, sent bool) (hedged.Verdict, error) {
+// classifyEtcdError classifies an error that etcd itself returned.
+func classifyEtcdError(serverErr rpctypes.EtcdError, sent bool) (hedged.Verdict, error) {
 	switch {
-	case errors.Is(said, rpctypes.ErrLeaseNotFound):
+	case errors.Is(serverErr, rpctypes.ErrLeaseNotFound):
 		return hedged.Refused, dcs.ErrSessionLost
-	case errors.Is(said, rpctypes.ErrRequestTooLarge), errors.Is(said, rpctypes.ErrTooManyOps):
-		return hedged.Refused, fmt.Errorf("%w: %w", dcs.ErrTooLarge, said)
-	case errors.Is(said, rpctypes.ErrAuthFailed):
+	case errors.Is(serverErr, rpctypes.ErrRequestTooLarge), errors.Is(serverErr, rpctypes.ErrTooManyOps):
+		return hedged.Refused, fmt.Errorf("%w: %w", dcs.ErrTooLarge, serverErr)
+	case errors.Is(serverErr, rpctypes.ErrAuthFailed):
 		return hedged.Refused, fmt.Errorf(
-			"etcd does not know the user with this password; check username and password: %w", said)
-	case errors.Is(said, rpctypes.ErrUserEmpty):
-		return hedged.Refused, fmt.Errorf("etcd asks who this is; set username and password: %w", said)
-	case errors.Is(said, rpctypes.ErrPermissionDenied):
+			"etcd does not know the user with this password; check username and password: %w", serverErr)
+	case errors.Is(serverErr, rpctypes.ErrUserEmpty):
+		return hedged.Refused, fmt.Errorf("etcd requires authentication; set username and password: %w", serverErr)
+	case errors.Is(serverErr, rpctypes.ErrPermissionDenied):
 		return hedged.Refused, fmt.Errorf("the etcd user lacks a role that may read and write below the prefix: %w",
-			said)
-	case errors.Is(said, rpctypes.ErrNoSpace):
+			serverErr)
+	case errors.Is(serverErr, rpctypes.ErrNoSpace):
 		return hedged.Refused, fmt.Errorf(
-			"etcd is full and takes no writes; compact and defragment it, then disarm the alarm: %w", said)
-	// a member that is behind
-	case errors.Is(said, rpctypes.ErrInvalidAuthToken), errors.Is(said, rpctypes.ErrAuthOldRevision),
-		errors.Is(said, rpctypes.ErrTooManyRequests), errors.Is(said, rpctypes.ErrNotCapable),
-		said.Error() == rpctypes.ErrorDesc(rpctypes.ErrGRPCNotSupportedForLearner):
-		return hedged.Failed, said
+			"etcd is full and takes no writes; compact and defragment it, then disarm the alarm: %w", serverErr)
+	// These can come from a lagging member.
+	case errors.Is(serverErr, rpctypes.ErrInvalidAuthToken), errors.Is(serverErr, rpctypes.ErrAuthOldRevision),
+		errors.Is(serverErr, rpctypes.ErrTooManyRequests), errors.Is(serverErr, rpctypes.ErrNotCapable),
+		serverErr.Error() == rpctypes.ErrorDesc(rpctypes.ErrGRPCNotSupportedForLearner):
+		return hedged.Failed, serverErr
 	}
-	switch said.Code() {
+	switch serverErr.Code() {
 	case codes.InvalidArgument, codes.NotFound, codes.FailedPrecondition, codes.OutOfRange, codes.PermissionDenied,
 		codes.Unauthenticated:
-		return hedged.Refused, said // checked before anything was done
+		return hedged.Refused, serverErr // rejected before anything was applied
 	}
 	if !sent {
-		return hedged.Failed, said
+		return hedged.Failed, serverErr
 	}
-	return hedged.Unknown, said
+	return hedged.Unknown, serverErr
 }
 
-// explain turns an error of making a connection into a sentence that says what to do, and whether it takes a change of
-// certificates or settings. gRPC hands on the words only.
-func explain(err error) (why error, setting bool) {
-	text := plain(err)
-	for _, c := range [...]struct{ word, means string }{
+// explainDialError adds a remedy to a connection error, and reports whether certificates or settings must change. It
+// matches on the message, because gRPC does not preserve the original error.
+func explainDialError(err error) (why error, setting bool) {
+	text := unwrapGRPCMessage(err)
+	for _, c := range [...]struct{ match, explanation string }{
 		{"x509: certificate signed by unknown authority",
 			"the server's certificate is of an authority that is not trusted here; check cacert"},
 		{"x509: certificate has expired or is not yet valid",
@@ -112,11 +112,11 @@ func explain(err error) (why error, setting bool) {
 		{"tls: first record does not look like a TLS handshake", "the server does not use TLS; set protocol to http"},
 		{"looked like an HTTP/1.1 header", "the server, or a proxy before it, speaks HTTP/1 only and passes no gRPC on; use etcd itself, or a proxy for TCP or gRPC"},
 	} {
-		if strings.Contains(text, c.word) {
-			return &connectError{c.means + " (" + text + ")", err}, true
+		if strings.Contains(text, c.match) {
+			return &connectError{c.explanation + " (" + text + ")", err}, true
 		}
 	}
-	switch { // etcd hangs up on what it does not understand, but a server that is going down does so, too
+	switch { // etcd closes the connection on a protocol mismatch, but so does a server that is shutting down
 	case text == "EOF":
 		text = "the server hung up in the TLS handshake (EOF); if it does not use TLS, set protocol to http"
 	case text == "error reading server preface: EOF", strings.Contains(text, "broken pipe"),
@@ -126,20 +126,20 @@ func explain(err error) (why error, setting bool) {
 	return &connectError{text, err}, errors.Is(err, settings.ErrFiles)
 }
 
-// connectError is an error with better words.
+// connectError replaces the message of a connection error.
 type connectError struct {
-	words string
-	err   error
+	message string
+	err     error
 }
 
 // Error implements error.
-func (e *connectError) Error() string { return e.words }
+func (e *connectError) Error() string { return e.message }
 
-// Unwrap is for errors.Is and errors.As.
+// Unwrap supports errors.Is and errors.As.
 func (e *connectError) Unwrap() error { return e.err }
 
-// plain is what went wrong, without the layers of gRPC around it.
-func plain(err error) string {
+// unwrapGRPCMessage returns the message of err without gRPC's prefixes.
+func unwrapGRPCMessage(err error) string {
 	text := status.Convert(err).Message()
 	if rest, ok := strings.CutPrefix(text, "connection error: desc = "); ok {
 		text = rest

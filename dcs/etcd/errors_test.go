@@ -24,7 +24,7 @@ func TestJudgeEveryCode(t *testing.T) {
 		if code == codes.Unimplemented {
 			want = hedged.Barred
 		}
-		if v, why := judge(err, true); v != want || errors.Is(why, dcs.ErrConflict) ||
+		if v, why := classify(err, true); v != want || errors.Is(why, dcs.ErrConflict) ||
 			errors.Is(why, dcs.ErrSessionLost) {
 			t.Errorf("%v, sent: verdict %d (%v), want %d", code, v, why, want)
 		}
@@ -32,7 +32,7 @@ func TestJudgeEveryCode(t *testing.T) {
 		if code == codes.ResourceExhausted {
 			want = hedged.Refused
 		}
-		if v, why := judge(err, false); v != want {
+		if v, why := classify(err, false); v != want {
 			t.Errorf("%v, not sent: verdict %d (%v), want %d", code, v, why, want)
 		}
 	}
@@ -57,7 +57,7 @@ func TestJudgeEveryErrorOfEtcd(t *testing.T) {
 	}
 	for err, want := range definite {
 		for _, form := range []error{err, rpctypes.Error(err), fmt.Errorf("wrapped: %w", rpctypes.Error(err))} {
-			if v, why := judge(form, true); v != want {
+			if v, why := classify(form, true); v != want {
 				t.Errorf("%v: verdict %d (%v), want %d", form, v, why, want)
 			}
 		}
@@ -69,11 +69,11 @@ func TestJudgeEveryErrorOfEtcd(t *testing.T) {
 		rpctypes.ErrGRPCUnhealthy, rpctypes.ErrGRPCCorrupt, rpctypes.ErrGRPCCanceled, rpctypes.ErrGRPCDeadlineExceeded,
 	} {
 		for _, form := range []error{err, rpctypes.Error(err)} {
-			if v, why := judge(form, true); v != hedged.Unknown {
+			if v, why := classify(form, true); v != hedged.Unknown {
 				t.Errorf("%v, sent: verdict %d (%v), want unknown", form, v, why)
 			}
 		}
-		if v, why := judge(err, false); v != hedged.Failed {
+		if v, why := classify(err, false); v != hedged.Failed {
 			t.Errorf("%v, not sent: verdict %d (%v), want failed", err, v, why)
 		}
 	}
@@ -91,20 +91,20 @@ func TestJudgeKinds(t *testing.T) {
 		{dcs.ErrClosed, dcs.ErrClosed},
 		{context.Canceled, context.Canceled},
 	} {
-		if _, why := judge(c.err, true); !errors.Is(why, c.kind) {
+		if _, why := classify(c.err, true); !errors.Is(why, c.kind) {
 			t.Errorf("%v becomes %v, which is not of the kind %v", c.err, why, c.kind)
 		}
 	}
 	// Missing rights are no loss of the session (hazard C11).
 	for _, err := range []error{rpctypes.ErrGRPCPermissionDenied, rpctypes.ErrGRPCInvalidAuthToken,
 		rpctypes.ErrGRPCUserEmpty, rpctypes.ErrGRPCAuthFailed} {
-		if _, why := judge(err, true); errors.Is(why, dcs.ErrSessionLost) {
+		if _, why := classify(err, true); errors.Is(why, dcs.ErrSessionLost) {
 			t.Errorf("%v becomes %v", err, why)
 		}
 	}
 	// What something between client and server says is no refusal.
 	for _, text := range []string{"etcdserver: requested lease not found, said the proxy", "lease not found"} {
-		if v, _ := judge(status.Error(codes.NotFound, text), true); v != hedged.Unknown {
+		if v, _ := classify(status.Error(codes.NotFound, text), true); v != hedged.Unknown {
 			t.Errorf("%q: verdict %d, want unknown", text, v)
 		}
 	}
@@ -123,7 +123,7 @@ func TestExplain(t *testing.T) {
 			"the server asks for a client certificate; set cert and key (error reading server preface: remote error: tls: certificate required)", true},
 		{`something "else"`, `something "else"`, false},
 	} {
-		why, setting := explain(status.Error(codes.Unavailable, c.text))
+		why, setting := explainDialError(status.Error(codes.Unavailable, c.text))
 		if why.Error() != c.want || setting != c.setting {
 			t.Errorf("%s\nbecomes  %s (a setting: %v)\nwant     %s (%v)", c.text, why, setting, c.want, c.setting)
 		}

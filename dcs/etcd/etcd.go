@@ -17,14 +17,14 @@ import (
 // Store is a dcs.Store on an etcd cluster. It is safe for concurrent use.
 type Store struct {
 	config Config
-	prefix string // Config.Prefix and '/'
+	prefix string // Config.Prefix with a trailing '/'
 	pool   *pool
 
-	ctx   context.Context // ends with Close
+	ctx   context.Context // canceled by Close
 	close context.CancelFunc
 
 	minTTL     atomic.Int64 // seconds
-	discovered atomic.Int64 // when the members were last asked for, in nanoseconds since started
+	discovered atomic.Int64 // time of the last member discovery, in nanoseconds since started
 	started    time.Time
 
 	watches hedged.Watches[*endpoint, *watch]
@@ -32,9 +32,9 @@ type Store struct {
 
 var _ dcs.Store = (*Store)(nil)
 
-// What an etcd takes that runs with its defaults: --max-txn-ops, --max-request-bytes (1.5 MiB for all of a request),
-// and the shortest lease with --election-timeout=1000, which is one and a half of those, in whole seconds. A lease is
-// looked at every 500 ms, and its end is a transaction.
+// Limits of etcd's default configuration: --max-txn-ops, --max-request-bytes (1.5 MiB per request), and the minimum
+// lease TTL, which is 1.5 times --election-timeout=1000, rounded up to whole seconds. etcd checks for expired leases
+// every 500 ms and revokes each in a transaction.
 const (
 	maxOps       = 128
 	maxValue     = 1 << 20
@@ -42,12 +42,11 @@ const (
 	sessionSlack = 2 * time.Second
 )
 
-// Open connects to the cluster and reads the prefix once, so that wrong settings are found now: an error names the
-// endpoints, and what each of them said. It tries until ctx ends, or for Config.Timeout when that has no deadline; an
-// error that only other settings can mend is returned at once. A server with known bugs that matter here is logged, see
-// Warnings.
+// Open connects to the cluster and reads the prefix once to detect wrong settings. It retries until ctx is done, or for
+// Config.Timeout if ctx has no deadline, but returns configuration errors immediately. The error lists each endpoint
+// with its failure. Open logs a warning if the server has known bugs; see Store.Warnings.
 func Open(ctx context.Context, config Config) (*Store, error) {
-	config, err := config.normal(ctx)
+	config, err := config.normalize(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("etcd: %w", err)
 	}
@@ -55,26 +54,26 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 		return nil, fmt.Errorf("etcd: %w", err)
 	}
 	s := newStore(config)
-	if err := s.greet(ctx); err != nil {
+	if err := s.checkConnection(ctx); err != nil {
 		_ = s.Close()
 		return nil, fmt.Errorf("etcd: cannot use %s: %w", strings.Join(config.Endpoints, ", "), hedged.OpenError(err))
 	}
 	return s, nil
 }
 
-// newStore makes a Store without asking anybody for anything. The configuration is a normal one.
+// newStore returns a Store without connecting. config must be normalized.
 func newStore(config Config) *Store {
 	s := &Store{config: config, prefix: config.Prefix + "/", pool: newPool(config), started: time.Now()}
-	s.ctx, s.close = context.WithCancel(context.Background()) //nolint:forbidigo // ends with Close, not with the context of Open
+	s.ctx, s.close = context.WithCancel(context.Background()) //nolint:forbidigo // canceled by Close, not by the context of Open
 	s.watches = hedged.Watches[*endpoint, *watch]{First: s.pool.first, Leave: s.pool.leave, Logger: config.Logger,
 		Name: "etcd", Closed: s.ctx}
 	s.minTTL.Store(minTTL)
-	s.discovered.Store(-int64(discoverEvery))
+	s.discovered.Store(-int64(discoveryInterval))
 	return s
 }
 
-// greet is the first conversation with the cluster.
-func (s *Store) greet(ctx context.Context) error {
+// checkConnection reads the prefix and logs the server's known bugs.
+func (s *Store) checkConnection(ctx context.Context) error {
 	_, err := run(ctx, s, hedged.Reading, func(ctx context.Context, _ *endpoint, cl *clientv3.Client) (struct{},
 		error) {
 		_, err := cl.Get(ctx, s.prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
@@ -90,16 +89,15 @@ func (s *Store) greet(ctx context.Context) error {
 	return nil
 }
 
-// Close implements dcs.Store. Calls that are under way end with dcs.ErrClosed, or dcs.ErrUnknown if they change
-// something.
+// Close implements dcs.Store. Calls in flight fail with dcs.ErrClosed; writes may also match dcs.ErrUnknown.
 func (s *Store) Close() error {
 	s.close()
 	s.pool.close()
 	return nil
 }
 
-// Endpoints are the URLs that are used, the preferred one first: those of the configuration and, unless UseProxies is
-// set, what the members advertise.
+// Endpoints returns the URLs in use, the preferred one first. They are the configured endpoints and, unless UseProxies
+// is set, those that the members advertise.
 func (s *Store) Endpoints() []string {
 	list := s.pool.list()
 	urls := make([]string, len(list))
@@ -109,13 +107,13 @@ func (s *Store) Endpoints() []string {
 	return urls
 }
 
-// Limits implements dcs.Store. MinTTL grows when a lease shows that the servers run with a longer election time-out.
+// Limits implements dcs.Store. MinTTL increases if a granted lease reveals a longer election timeout.
 func (s *Store) Limits() dcs.Limits {
 	return dcs.Limits{MinTTL: time.Duration(s.minTTL.Load()) * time.Second, MaxValue: maxValue, MaxOps: maxOps,
 		SessionSlack: sessionSlack}
 }
 
-// Read implements dcs.Store, by one linearizable range.
+// Read implements dcs.Store with one linearizable range request.
 func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
 	resp, err := run(ctx, s, hedged.Reading,
 		func(ctx context.Context, _ *endpoint, cl *clientv3.Client) (*clientv3.GetResponse, error) {
@@ -137,19 +135,19 @@ func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
 	return snap, nil
 }
 
-// Commit implements dcs.Store, by one transaction.
+// Commit implements dcs.Store with one etcd transaction.
 func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	if err := s.Limits().Check(txn); err != nil {
 		return dcs.Result{}, err
 	}
-	conds, look := s.conditions(txn.If)
+	conds, reads := s.conditions(txn.If)
 	ops, err := s.operations(txn)
 	if err != nil {
 		return dcs.Result{}, err
 	}
 	resp, err := run(ctx, s, hedged.MannerOf(txn),
 		func(ctx context.Context, _ *endpoint, cl *clientv3.Client) (*clientv3.TxnResponse, error) {
-			resp, err := cl.Txn(ctx).If(conds...).Then(ops...).Else(look...).Commit()
+			resp, err := cl.Txn(ctx).If(conds...).Then(ops...).Else(reads...).Commit()
 			if err == nil && !resp.Succeeded {
 				err = conflict(txn.If, resp)
 			}
@@ -167,8 +165,8 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	return result, nil
 }
 
-// conditions are those of a transaction in etcd's words, and reads that show which of them did not hold.
-func (s *Store) conditions(list []dcs.Cond) (conds []clientv3.Cmp, look []clientv3.Op) {
+// conditions translates conditions to etcd comparisons, and to reads that show which of them failed.
+func (s *Store) conditions(list []dcs.Cond) (conds []clientv3.Cmp, reads []clientv3.Op) {
 	for _, c := range list {
 		key := s.prefix + c.Key
 		if c.Version == dcs.Absent {
@@ -176,13 +174,13 @@ func (s *Store) conditions(list []dcs.Cond) (conds []clientv3.Cmp, look []client
 		} else {
 			conds = append(conds, clientv3.Compare(clientv3.ModRevision(key), "=", int64(c.Version)))
 		}
-		look = append(look, clientv3.OpGet(key, clientv3.WithKeysOnly()))
+		reads = append(reads, clientv3.OpGet(key, clientv3.WithKeysOnly()))
 	}
-	return conds, look
+	return conds, reads
 }
 
-// operations are those of a transaction in etcd's words. One without any reads something: etcd would check the
-// conditions of an empty one against what the member at hand knows, which may be old.
+// operations translates a transaction's operations. An empty transaction gets a read, because etcd would otherwise
+// check its conditions against the member's local state, which may be stale.
 func (s *Store) operations(txn dcs.Txn) ([]clientv3.Op, error) {
 	ops := make([]clientv3.Op, 0, len(txn.Then)+1)
 	for _, o := range txn.Then {
@@ -206,7 +204,7 @@ func (s *Store) operations(txn dcs.Txn) ([]clientv3.Op, error) {
 	return ops, nil
 }
 
-// conflict is the error of a transaction whose conditions did not hold, with the first that did not.
+// conflict returns the error for the first condition that did not hold.
 func conflict(list []dcs.Cond, resp *clientv3.TxnResponse) error {
 	for i, c := range list {
 		if i >= len(resp.Responses) {
@@ -223,10 +221,10 @@ func conflict(list []dcs.Cond, resp *clientv3.TxnResponse) error {
 	return dcs.ErrConflict
 }
 
-// sessionID is a lease as etcdctl prints it, in 16 digits.
+// sessionID formats a lease ID as etcdctl does, in 16 hexadecimal digits.
 func sessionID(lease int64) string { return fmt.Sprintf("%016x", uint64(lease)) }
 
-// leaseID is the reverse of sessionID.
+// leaseID is the inverse of sessionID.
 func leaseID(session string) (clientv3.LeaseID, error) {
 	n, err := strconv.ParseUint(session, 16, 64)
 	if err != nil || n == 0 || len(session) != 16 {

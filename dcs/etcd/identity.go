@@ -10,40 +10,40 @@ import (
 	"google.golang.org/grpc"
 )
 
-// foreignError says that an endpoint serves another etcd cluster than those before. A member may advertise an address
-// such as http://localhost:2379, at which a different etcd answers here; a lease taken there would be a second one.
-type foreignError struct{ got, want uint64 }
+// wrongClusterError reports an endpoint that belongs to a different etcd cluster. A member may advertise an address
+// such as http://localhost:2379, where another etcd listens on this host. Using it would create a second leader lease.
+type wrongClusterError struct{ got, want uint64 }
 
 // Error implements error.
-func (e *foreignError) Error() string {
-	return fmt.Sprintf("it belongs to the etcd cluster %x, the others to %x; take it out of the list, or restart this program if the cluster was replaced", e.got, e.want)
+func (e *wrongClusterError) Error() string {
+	return fmt.Sprintf("it belongs to the etcd cluster %x, the others to %x; remove it from the list, or restart the agent if the cluster was replaced", e.got, e.want)
 }
 
-// staleError says that an answer is older than one before: the member has old data (hazard A13), or the cluster lost
-// some.
+// staleError reports a response that is older than an earlier one: the member is stale (hazard A13), or the cluster has
+// lost data.
 type staleError struct{ got, want int64 }
 
 // Error implements error.
 func (e *staleError) Error() string {
-	return fmt.Sprintf("it answers at revision %d and was at %d before: its data is old, or the cluster has lost some; restart this program if it was restored from a backup", e.got, e.want)
+	return fmt.Sprintf("it is at revision %d and was at %d before: its data is old, or the cluster has lost some; restart the agent if it was restored from a backup", e.got, e.want)
 }
 
-// identify checks which cluster an answer comes from. The first answer decides. Another cluster is accepted when all
-// the endpoints of the configuration say the same one: then it was replaced.
+// identify checks the cluster ID of a response. The first response sets the expected ID. A new ID is accepted once all
+// configured endpoints report it, which means that the cluster was replaced.
 func (e *endpoint) identify(conn *grpc.ClientConn, header *pb.ResponseHeader) error {
 	got := header.GetClusterId()
 	p := e.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {
-	case got == 0: // an answer without a header
+	case got == 0: // a response without a header
 		return nil
 	case p.cluster == 0:
 		p.cluster = got
 	case p.cluster != got:
 		p.foreign[e], e.known = got, nil
 		if !e.given || slices.ContainsFunc(p.order, func(o *endpoint) bool { return o.given && p.foreign[o] != got }) {
-			return &foreignError{got, p.cluster}
+			return &wrongClusterError{got, p.cluster}
 		}
 		p.config.Logger.Warn("etcd: the cluster was replaced by another", "was", fmt.Sprintf("%x", p.cluster), "now",
 			fmt.Sprintf("%x", got))
@@ -52,12 +52,12 @@ func (e *endpoint) identify(conn *grpc.ClientConn, header *pb.ResponseHeader) er
 		clear(p.behind)
 	}
 	delete(p.foreign, e)
-	e.works, e.known = true, conn
+	e.responded, e.known = true, conn
 	return nil
 }
 
-// verify makes sure, before the first use of a connection, that it leads to the same cluster as those before. The very
-// first connection needs no such question.
+// verify checks, before a connection is first used, that it leads to the expected cluster. The very first connection
+// needs no check.
 func (e *endpoint) verify(ctx context.Context, cl *clientv3.Client) error {
 	e.pool.mu.Lock()
 	known := e.pool.cluster == 0 || e.known == cl.ActiveConnection()
@@ -72,8 +72,8 @@ func (e *endpoint) verify(ctx context.Context, cl *clientv3.Client) error {
 	return e.identify(cl.ActiveConnection(), resp.Header)
 }
 
-// unary is around every request: it fails when there is no connection (the etcd client would have it wait for one, also
-// when there are other endpoints), and its answer must come from the right cluster and not from its past.
+// unary intercepts every request. It fails fast without a connection, whereas the etcd client would wait even if other
+// endpoints are available. It rejects responses from the wrong cluster and stale responses.
 func (e *endpoint) unary(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn,
 	invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	seen := e.pool.newest()
@@ -90,8 +90,7 @@ func (e *endpoint) unary(ctx context.Context, method string, req, reply any, cc 
 	return e.advance(seen, r.GetHeader().GetRevision())
 }
 
-// linearizable reports whether the answer to a request is as new as anything that was answered before the request was
-// sent.
+// linearizable reports whether the response to req must reflect every response received before req was sent.
 func linearizable(req any) bool {
 	switch r := req.(type) {
 	case *pb.RangeRequest:
@@ -102,16 +101,16 @@ func linearizable(req any) bool {
 	return false
 }
 
-// newest is the newest revision of all answers.
+// newest returns the highest revision seen in any response.
 func (p *pool) newest() int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.revision
 }
 
-// advance checks the revision of an answer to a request; seen is newest when it was sent. One that goes back is
-// accepted only when all the endpoints of the configuration have insisted, twice each: then the cluster has lost data,
-// and it does not help to go on without it.
+// advance checks the revision of a response. seen is the result of newest when the request was sent. A lower revision
+// is accepted only after every configured endpoint has returned one twice: the cluster has then lost data, and
+// rejecting its responses would not help.
 func (e *endpoint) advance(seen, got int64) error {
 	p := e.pool
 	p.mu.Lock()
@@ -131,7 +130,7 @@ func (e *endpoint) advance(seen, got int64) error {
 	return nil
 }
 
-// stream is around the beginning of every stream, which fails when there is no connection.
+// stream intercepts the creation of every stream, so that it fails fast without a connection.
 func stream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, streamer grpc.Streamer,
 	opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	return streamer(ctx, desc, cc, method, append(opts, grpc.WaitForReady(false))...)

@@ -14,30 +14,29 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// renewals is a stream on which leases are renewed, one at a time. It stays open between two renewals, so that each
-// costs the server one message instead of a stream's beginning, message and end.
-type renewals struct {
+// keepAliveStream renews leases, one at a time. It stays open between renewals, so that each costs the server one
+// message instead of a new stream.
+type keepAliveStream struct {
 	conn   *grpc.ClientConn
 	stream pb.Lease_LeaseKeepAliveClient
 	cancel context.CancelFunc
 }
 
-// keepAlive renews a lease once. Client.KeepAliveOnce does the same on a stream of its own, and tries again for ever,
-// without a pause, when the server is unavailable.
+// keepAlive renews a lease once. Client.KeepAliveOnce would open a new stream each time, and retries forever without
+// backoff while the server is unavailable.
 //
-// A stream that broke since its last use says nothing about the server as it is now, so that the renewal goes over a
-// new one.
+// The cached stream may have broken since its last use, so a failure on it is retried on a new stream.
 func (e *endpoint) keepAlive(ctx context.Context, conn *grpc.ClientConn, lease clientv3.LeaseID) error {
-	if r := e.takeRenewals(conn); r != nil {
+	if r := e.takeKeepAliveStream(conn); r != nil {
 		if resp, err := r.renew(ctx, lease); err == nil {
-			e.returnRenewals(r)
-			return e.renewed(conn, resp)
+			e.returnKeepAliveStream(r)
+			return e.checkKeepAlive(conn, resp)
 		}
 		if err := ctx.Err(); err != nil {
 			return status.FromContextError(err).Err()
 		}
 	}
-	r, err := begin(ctx, conn)
+	r, err := openKeepAliveStream(ctx, conn)
 	if err != nil {
 		return err
 	}
@@ -45,14 +44,14 @@ func (e *endpoint) keepAlive(ctx context.Context, conn *grpc.ClientConn, lease c
 	if err != nil {
 		return err
 	}
-	e.returnRenewals(r)
-	return e.renewed(conn, resp)
+	e.returnKeepAliveStream(r)
+	return e.checkKeepAlive(conn, resp)
 }
 
-// renewed judges the server's answer.
-func (e *endpoint) renewed(conn *grpc.ClientConn, resp *pb.LeaseKeepAliveResponse) error {
+// checkKeepAlive validates the response to a renewal.
+func (e *endpoint) checkKeepAlive(conn *grpc.ClientConn, resp *pb.LeaseKeepAliveResponse) error {
 	if err := e.identify(conn, resp.Header); err != nil {
-		return err // another cluster does not know the lease, which says nothing
+		return err // another cluster's response says nothing about the lease
 	}
 	if resp.TTL <= 0 {
 		return dcs.ErrSessionLost
@@ -60,21 +59,22 @@ func (e *endpoint) renewed(conn *grpc.ClientConn, resp *pb.LeaseKeepAliveRespons
 	return nil
 }
 
-// begin opens a stream. It outlives ctx, as long as no renewal fails on it, and ends with the connection at the latest.
-func begin(ctx context.Context, conn *grpc.ClientConn) (*renewals, error) {
-	life, cancel := context.WithCancel(context.WithoutCancel(ctx))
+// openKeepAliveStream opens a stream that outlives ctx. It is closed when a renewal on it fails or the connection
+// closes.
+func openKeepAliveStream(ctx context.Context, conn *grpc.ClientConn) (*keepAliveStream, error) {
+	streamCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer context.AfterFunc(ctx, cancel)() // while it is being opened
-	stream, err := pb.NewLeaseClient(conn).LeaseKeepAlive(life)
+	stream, err := pb.NewLeaseClient(conn).LeaseKeepAlive(streamCtx)
 	if err != nil {
 		cancel()
 		return nil, err
 	}
-	return &renewals{conn: conn, stream: stream, cancel: cancel}, nil
+	return &keepAliveStream{conn: conn, stream: stream, cancel: cancel}, nil
 }
 
-// renew sends one renewal and waits for its answer. After an error, or the end of ctx, the stream is closed: an answer
-// that comes late must not be taken for that to the next one.
-func (r *renewals) renew(ctx context.Context, lease clientv3.LeaseID) (*pb.LeaseKeepAliveResponse, error) {
+// renew sends one renewal and waits for the response. On an error or when ctx is done it closes the stream, so that a
+// late response cannot be mistaken for that of the next renewal.
+func (r *keepAliveStream) renew(ctx context.Context, lease clientv3.LeaseID) (*pb.LeaseKeepAliveResponse, error) {
 	stop := context.AfterFunc(ctx, r.cancel)
 	resp, err := r.exchange(lease)
 	if !stop() {
@@ -87,9 +87,9 @@ func (r *renewals) renew(ctx context.Context, lease clientv3.LeaseID) (*pb.Lease
 	return resp, nil
 }
 
-func (r *renewals) exchange(lease clientv3.LeaseID) (*pb.LeaseKeepAliveResponse, error) {
+func (r *keepAliveStream) exchange(lease clientv3.LeaseID) (*pb.LeaseKeepAliveResponse, error) {
 	if err := r.stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(lease)}); err != nil && !errors.Is(err, io.EOF) {
-		return nil, err // at io.EOF the reason comes from Recv
+		return nil, err // after io.EOF, Recv returns the actual error
 	}
 	resp, err := r.stream.Recv()
 	if errors.Is(err, io.EOF) {
@@ -101,8 +101,8 @@ func (r *renewals) exchange(lease clientv3.LeaseID) (*pb.LeaseKeepAliveResponse,
 	return resp, err
 }
 
-// takeRenewals is the stream that is open over a connection, for the caller alone; nil: there is none.
-func (e *endpoint) takeRenewals(conn *grpc.ClientConn) *renewals {
+// takeKeepAliveStream returns the idle stream on conn for the caller's exclusive use, or nil.
+func (e *endpoint) takeKeepAliveStream(conn *grpc.ClientConn) *keepAliveStream {
 	e.pool.mu.Lock()
 	defer e.pool.mu.Unlock()
 	r := e.idle
@@ -114,8 +114,8 @@ func (e *endpoint) takeRenewals(conn *grpc.ClientConn) *renewals {
 	return r
 }
 
-// returnRenewals keeps a stream for the next renewal. One is enough: those of two sessions at once are rare.
-func (e *endpoint) returnRenewals(r *renewals) {
+// returnKeepAliveStream caches a stream for the next renewal. One is enough, because concurrent renewals are rare.
+func (e *endpoint) returnKeepAliveStream(r *keepAliveStream) {
 	e.pool.mu.Lock()
 	defer e.pool.mu.Unlock()
 	if e.idle != nil || e.pool.closed {

@@ -15,31 +15,31 @@ import (
 )
 
 const (
-	discoverEvery = 5 * time.Minute
-	discoverLimit = 10 * time.Second
+	discoveryInterval = 5 * time.Minute
+	discoveryTimeout  = 10 * time.Second
 )
 
-// discoverSometimes asks for the members after a call that succeeded, when that was long ago. An idle Store asks
+// discoverIfDue refreshes the member list if it is old. It is called after a successful call, so an idle Store sends
 // nothing.
-func (s *Store) discoverSometimes() {
-	if s.pool.keepsToGiven() {
+func (s *Store) discoverIfDue() {
+	if s.pool.discoveryDisabled() {
 		return
 	}
 	now, last := int64(time.Since(s.started)), s.discovered.Load()
-	if now-last < int64(discoverEvery) || !s.discovered.CompareAndSwap(last, now) {
+	if now-last < int64(discoveryInterval) || !s.discovered.CompareAndSwap(last, now) {
 		return
 	}
 	go func() {
-		ctx, cancel := context.WithTimeout(s.ctx, discoverLimit)
+		ctx, cancel := context.WithTimeout(s.ctx, discoveryTimeout)
 		defer cancel()
 		if err := s.discover(ctx); err != nil && s.ctx.Err() == nil {
-			s.config.Logger.InfoContext(ctx, "etcd: the members cannot be listed", slog.Any("error", err))
+			s.config.Logger.InfoContext(ctx, "etcd: failed to list members", slog.Any("error", err))
 		}
 	}()
 }
 
-// discover adds the client URLs of the members to the endpoints. Those that nobody else can reach do no harm, because
-// the given ones stay before them.
+// discover adds the members' client URLs to the endpoints. Unreachable ones are harmless, because the configured
+// endpoints come first.
 func (s *Store) discover(ctx context.Context) error {
 	urls, err := run(ctx, s, hedged.Reading,
 		func(ctx context.Context, _ *endpoint, cl *clientv3.Client) ([]string, error) {
@@ -58,20 +58,19 @@ func (s *Store) discover(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	probe := Config{} // brings URLs into the form of the others
+	probe := Config{} // normalizes the URLs
 	for _, u := range urls {
 		if err := probe.addEndpoint(u); err != nil {
-			s.config.Logger.InfoContext(ctx, "etcd: a member advertises what cannot be used", slog.Any("error", err))
+			s.config.Logger.InfoContext(ctx, "etcd: a member advertises an invalid client URL", slog.Any("error", err))
 		}
 	}
 	s.pool.members(probe.Endpoints)
 	return nil
 }
 
-// Warnings asks each endpoint for its version and returns a sentence for each that has a bug which matters here
-// (hazards A7, A8, A13). The lease protocol does not depend on the server's leases, so such a server is no reason to
-// stop; with Patroni members in the cluster, which do, it is a reason to upgrade. Endpoints that do not answer are left
-// out.
+// Warnings queries each endpoint's version and returns a message for each one with a known bug that affects leases or
+// reads. Endpoints that do not respond are skipped. pgregent's lease protocol does not depend on etcd leases, so it can
+// keep using such a server. Patroni does, so upgrade it if the cluster has Patroni members.
 func (s *Store) Warnings(ctx context.Context) []string {
 	list := s.pool.list()
 	found := make([]string, len(list))
@@ -89,7 +88,7 @@ func (s *Store) Warnings(ctx context.Context) []string {
 	return all
 }
 
-// warning is what is known of the version of the member at an endpoint; empty when that is nothing, or it does not say.
+// warning describes the known bugs of the endpoint's version. It returns "" if there are none or it does not respond.
 func (e *endpoint) warning(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -100,7 +99,7 @@ func (e *endpoint) warning(ctx context.Context) string {
 	resp, err := pb.NewMaintenanceClient(cl.ActiveConnection()).Status(ctx, &pb.StatusRequest{})
 	if err != nil {
 		if first, _ := e.pool.first(); first != e {
-			e.drop(cl) // or gRPC would go on trying to connect
+			e.drop(cl) // otherwise gRPC would keep reconnecting
 		}
 		return ""
 	}
@@ -111,8 +110,8 @@ func (e *endpoint) warning(ctx context.Context) string {
 	return ""
 }
 
-// knownBugs are those of a version, from hazards A7, A8 and A13: the first patch release of 3.4, 3.5 and 3.6 without
-// it.
+// knownBugs returns the bugs of a version (hazards A7, A8, A13). fixed holds the first fixed patch release of 3.4, 3.5
+// and 3.6.
 func knownBugs(version string) []string {
 	var major, minor, patch int
 	if _, err := fmt.Sscanf(version, "%d.%d.%d", &major, &minor, &patch); err != nil {

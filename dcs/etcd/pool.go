@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// pool is the endpoints, the preferred one first.
+// pool holds the endpoints in order of preference.
 type pool struct {
 	config Config
 	tokens *tokens
@@ -23,25 +23,25 @@ type pool struct {
 	order  []*endpoint
 	closed bool
 
-	cluster uint64               // the ID of the etcd cluster; 0 before the first answer
-	foreign map[*endpoint]uint64 // of those that last answered for another cluster
+	cluster uint64               // the expected cluster ID; 0 before the first response
+	foreign map[*endpoint]uint64 // endpoints that last reported another cluster ID
 
-	revision int64             // the newest of all answers
-	behind   map[*endpoint]int // how often in a row an endpoint's answers were older
+	revision int64             // the highest revision seen
+	behind   map[*endpoint]int // consecutive stale responses per endpoint
 }
 
-// endpoint is one URL and the connection to it.
+// endpoint is a client URL and its connection.
 type endpoint struct {
 	pool  *pool
 	url   string
-	given bool // by the configuration, not by a member
+	given bool // configured, as opposed to discovered
 
 	// Guarded by pool.mu.
-	client *clientv3.Client // nil when there is no connection
-	known  *grpc.ClientConn // that over which the endpoint has answered for the right cluster
-	works  bool             // it has answered since it was left
-	idle   *renewals        // a stream for renewals that nobody uses at the moment; nil: there is none
-	left   chan struct{}    // closed when another endpoint became preferred to this one; then a new one
+	client    *clientv3.Client // nil when there is no connection
+	known     *grpc.ClientConn // the connection whose cluster ID was verified
+	responded bool             // it has responded since it last lost its preference
+	idle      *keepAliveStream // an idle stream, or nil
+	left      chan struct{}    // closed and replaced when the endpoint loses its preference
 }
 
 // String implements fmt.Stringer.
@@ -56,21 +56,21 @@ func newPool(c Config) *pool {
 	return p
 }
 
-// list is the endpoints in the order in which to try them.
+// list returns the endpoints in order of preference.
 func (p *pool) list() []*endpoint {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Clone(p.order)
 }
 
-// first is the preferred endpoint, and a channel that is closed when it is left.
+// first returns the preferred endpoint and a channel that is closed when it loses its preference.
 func (p *pool) first() (*endpoint, <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.order[0], p.order[0].left
 }
 
-// leave puts an endpoint behind the others, because it failed or did not answer.
+// leave moves an endpoint that failed or timed out to the end of the list.
 func (p *pool) leave(e *endpoint, why error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -81,15 +81,15 @@ func (p *pool) leave(e *endpoint, why error) {
 	p.order = append(slices.Delete(p.order, i, i+1), e)
 	close(e.left)
 	e.left = make(chan struct{})
-	if i == 0 && e.works {
+	if i == 0 && e.responded {
 		p.config.Logger.Warn("etcd: leaving an endpoint", slog.String("endpoint", e.url),
 			slog.String("next", p.order[0].url), slog.Any("error", why))
 	}
-	e.works = false
+	e.responded = false
 }
 
-// members replaces the endpoints that members named by others. Those of the configuration stay: what members advertise
-// may be of no use from here, such as etcd's default http://localhost:2379.
+// members replaces the discovered endpoints. Configured ones stay, because advertised URLs, such as etcd's default
+// http://localhost:2379, may be unusable from this host.
 func (p *pool) members(urls []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -115,7 +115,7 @@ func (p *pool) members(urls []string) {
 	}
 }
 
-// close closes all connections, for good.
+// close closes all connections permanently.
 func (p *pool) close() {
 	p.mu.Lock()
 	p.closed = true
@@ -128,12 +128,11 @@ func (p *pool) close() {
 	}
 	p.mu.Unlock()
 	for _, cl := range all {
-		_ = cl.Close() // the error is that its context has ended
+		_ = cl.Close() // it only reports the canceled context
 	}
 }
 
-// connect returns the connection, which may have to be made still: gRPC makes it when it is used. fresh says that
-// nobody had asked for it before.
+// connect returns the endpoint's client; gRPC connects on first use. fresh reports whether the client was just created.
 func (e *endpoint) connect() (cl *clientv3.Client, fresh bool, err error) {
 	e.pool.mu.Lock()
 	defer e.pool.mu.Unlock()
@@ -147,15 +146,15 @@ func (e *endpoint) connect() (cl *clientv3.Client, fresh bool, err error) {
 		return nil, true, err
 	}
 	e.client = cl
-	if !slices.Contains(e.pool.order, e) { // a call that was under way when the endpoint was taken out
+	if !slices.Contains(e.pool.order, e) { // the endpoint was removed while the call was in flight
 		e.client = nil
 		closeLater(e.pool.config.Timeout, cl)
 	}
 	return cl, true, nil
 }
 
-// drop gives up a connection that could not be made, unless that happened already. The next connect tries at once, with
-// the certificates as they are then, where gRPC would wait for longer and longer.
+// drop discards a client that failed to connect. The next connect then retries immediately, with the current
+// certificates, instead of waiting for gRPC's backoff.
 func (e *endpoint) drop(cl *clientv3.Client) {
 	e.pool.mu.Lock()
 	same := cl != nil && e.client == cl
@@ -164,14 +163,14 @@ func (e *endpoint) drop(cl *clientv3.Client) {
 	}
 	e.pool.mu.Unlock()
 	if same {
-		_ = cl.Close() // the error is that its context has ended
+		_ = cl.Close() // it only reports the canceled context
 	}
 }
 
-// dial makes a client for one endpoint. It does not connect yet.
+// dial creates a client for the endpoint without connecting.
 //
-// PermitWithoutStream stays off: etcd takes pings on a connection without a request or watch for an attack, and closes
-// it after the third. With requests to send, a dead connection is noticed by their own deadlines.
+// PermitWithoutStream stays off: etcd treats pings on an idle connection as abuse and closes it after the third.
+// Requests detect a dead connection through their own deadlines.
 func (e *endpoint) dial() (*clientv3.Client, error) {
 	tlsConf, err := e.pool.config.tlsConfig()
 	if err != nil {
@@ -180,12 +179,12 @@ func (e *endpoint) dial() (*clientv3.Client, error) {
 	conf := clientv3.Config{
 		Endpoints:            []string{e.url},
 		TLS:                  tlsConf,          // not used when the URL is http
-		DialKeepAliveTime:    10 * time.Second, // gRPC's least
-		DialKeepAliveTimeout: 3 * time.Second,  // and, as TCP_USER_TIMEOUT, for what the peer's kernel does not take
-		MaxUnaryRetries:      1,                // one attempt: trying again is decided in package hedged
+		DialKeepAliveTime:    10 * time.Second, // gRPC's minimum
+		DialKeepAliveTimeout: 3 * time.Second,  // also sets TCP_USER_TIMEOUT for unacknowledged data
+		MaxUnaryRetries:      1,                // package hedged decides about retries
 		Logger:               zap.NewNop(),
 		DialOptions: []grpc.DialOption{
-			grpc.WithNoProxy(), // HTTPS_PROXY in the environment is not meant for this
+			grpc.WithNoProxy(), // ignore HTTPS_PROXY
 			grpc.WithConnectParams(grpc.ConnectParams{
 				Backoff: backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2,
 					MaxDelay: time.Second},
@@ -196,7 +195,7 @@ func (e *endpoint) dial() (*clientv3.Client, error) {
 			grpc.WithStatsHandler(sentHandler{}),
 		},
 	}
-	if e.pool.tokens.wanted() {
+	if e.pool.tokens.enabled() {
 		conf.DialOptions = append(conf.DialOptions, grpc.WithPerRPCCredentials(e.pool.tokens))
 	}
 	return clientv3.New(conf)

@@ -10,18 +10,18 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// reconfigureLimit is how long Reconfigure tries when its context allows for more.
-const reconfigureLimit = 3 * time.Second
+// reconfigureTimeout limits the test connection of Reconfigure.
+const reconfigureTimeout = 3 * time.Second
 
-// Reconfigure puts other endpoints, users, passwords and certificates in force while the Store is in use: sessions and
-// watches live on, calls that are under way end as they would have. What is new is tried first; after an error
-// everything is as it was. Prefix, Timeout and Logger stay. Endpoints of another etcd cluster are refused: its leases
-// would be second ones.
+// Reconfigure applies new endpoints, credentials and certificates without interrupting sessions, watches or calls in
+// flight. It tests the new configuration first, and changes nothing if it returns an error. Prefix, Timeout and Logger
+// cannot be changed. Endpoints of another etcd cluster are rejected, because that would create a second leader lease.
 //
-// A new password may come before etcd knows it: until then the one before is used, and Problems says so.
+// A new password may be configured before it is set in etcd. Until then the previous one is used, and Problems reports
+// it.
 func (s *Store) Reconfigure(ctx context.Context, config Config) error {
 	config.Prefix, config.Timeout, config.Logger = s.config.Prefix, s.config.Timeout, s.config.Logger
-	config, err := config.normal(ctx)
+	config, err := config.normalize(ctx)
 	if err == nil {
 		_, err = config.tlsConfig()
 	}
@@ -29,37 +29,37 @@ func (s *Store) Reconfigure(ctx context.Context, config Config) error {
 		return fmt.Errorf("etcd: %w", err)
 	}
 	user := login{config.Username, config.Password}
-	trial := newStore(config)
-	defer func() { _ = trial.Close() }()
+	probe := newStore(config)
+	defer func() { _ = probe.Close() }()
 	s.pool.tokens.mu.Lock()
-	for _, before := range []login{s.pool.tokens.former, s.pool.tokens.user} {
+	for _, before := range []login{s.pool.tokens.previous, s.pool.tokens.user} {
 		if before.name == user.name && before != user {
-			trial.pool.tokens.former = before
+			probe.pool.tokens.previous = before
 		}
 	}
 	s.pool.tokens.mu.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, reconfigureLimit)
+	ctx, cancel := context.WithTimeout(ctx, reconfigureTimeout)
 	defer cancel()
-	if err := trial.greet(ctx); err != nil {
+	if err := probe.checkConnection(ctx); err != nil {
 		return fmt.Errorf("etcd: cannot use %s: %w", strings.Join(config.Endpoints, ", "), err)
 	}
 	s.pool.mu.Lock()
-	was := s.pool.cluster
+	oldID := s.pool.cluster
 	s.pool.mu.Unlock()
-	trial.pool.mu.Lock()
-	is := trial.pool.cluster
-	trial.pool.mu.Unlock()
-	if was != 0 && is != was {
-		return fmt.Errorf("etcd: %s: %w", strings.Join(config.Endpoints, ", "), &foreignError{is, was})
+	probe.pool.mu.Lock()
+	newID := probe.pool.cluster
+	probe.pool.mu.Unlock()
+	if oldID != 0 && newID != oldID {
+		return fmt.Errorf("etcd: %s: %w", strings.Join(config.Endpoints, ", "), &wrongClusterError{newID, oldID})
 	}
 	s.pool.tokens.replace(user)
-	s.pool.tokens.learn(trial.pool.tokens)
+	s.pool.tokens.copyStateFrom(probe.pool.tokens)
 	s.pool.reconfigure(config)
-	s.discovered.Store(-int64(discoverEvery)) // the next call asks for the members
+	s.discovered.Store(-int64(discoveryInterval)) // the next call refreshes the member list
 	return nil
 }
 
-// Problems says what an operator should do about the user and password, by subject.
+// Problems returns the authentication problems that need an operator's attention, keyed by subject.
 func (s *Store) Problems() map[string]string {
 	t := s.pool.tokens
 	t.mu.Lock()
@@ -70,24 +70,24 @@ func (s *Store) Problems() map[string]string {
 	return map[string]string{"password": t.problem}
 }
 
-// learn takes over what another one has found out about the same user.
-func (t *tokens) learn(from *tokens) {
+// copyStateFrom copies the problem and the previous password from another instance for the same user.
+func (t *tokens) copyStateFrom(from *tokens) {
 	from.mu.Lock()
-	problem, former := from.problem, from.former
+	problem, previous := from.problem, from.previous
 	from.mu.Unlock()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.problem, t.former = problem, former
+	t.problem, t.previous = problem, previous
 }
 
-// keepsToGiven reports whether the members are not asked for.
-func (p *pool) keepsToGiven() bool {
+// discoveryDisabled reports whether only the configured endpoints are used.
+func (p *pool) discoveryDisabled() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.config.UseProxies
 }
 
-// reconfigure replaces the given endpoints and all connections. What uses one of the old ones has time to end.
+// reconfigure replaces the configured endpoints and all connections. Calls on the old connections get time to finish.
 func (p *pool) reconfigure(c Config) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -102,7 +102,7 @@ func (p *pool) reconfigure(c Config) {
 			old = append(old, e.client)
 			e.client, e.known = nil, nil
 		}
-		close(e.left) // watches are set up anew
+		close(e.left) // reestablish the watches
 		e.left = make(chan struct{})
 		if i := slices.Index(c.Endpoints, e.url); i >= 0 {
 			e.given, given[i] = true, e
@@ -122,11 +122,11 @@ func (p *pool) reconfigure(c Config) {
 	closeLater(c.Timeout, old...)
 }
 
-// closeLater closes connections that calls may still be using.
+// closeLater closes connections after a delay, because calls may still be using them.
 func closeLater(limit time.Duration, all ...*clientv3.Client) {
 	time.AfterFunc(limit, func() {
 		for _, cl := range all {
-			_ = cl.Close() // the error is that its context has ended
+			_ = cl.Close() // it only reports the canceled context
 		}
 	})
 }

@@ -229,9 +229,9 @@ func TestTLS(t *testing.T) {
 		c.Endpoints = []string{strings.Replace(good.Endpoints[0], "https", "http", 1)}
 	}), "if it uses TLS, set protocol to https")
 
-	plain := etcdserver.Start(t, 1)
+	unwrapGRPCMessage := etcdserver.Start(t, 1)
 	cannotOpenIn(t, time.Second, "TLS where there is none", with(func(e *etcd.Config) {
-		e.Endpoints = []string{strings.Replace(plain.URLs()[0], "http", "https", 1)}
+		e.Endpoints = []string{strings.Replace(unwrapGRPCMessage.URLs()[0], "http", "https", 1)}
 	}), "if it does not use TLS, set protocol to http")
 }
 
@@ -437,7 +437,7 @@ func TestPasswordReplaced(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	works := func(when string) {
+	responded := func(when string) {
 		t.Helper()
 		if err := everything(s, ses); err != nil {
 			t.Errorf("%s: %v", when, err)
@@ -453,9 +453,9 @@ func TestPasswordReplaced(t *testing.T) {
 	if p := s.Problems()["password"]; !strings.Contains(p, "the one before still works") {
 		t.Errorf("etcd does not have the password yet: %q", p)
 	}
-	works("with the password before")
+	responded("with the password before")
 	passwd("second")
-	works("with the second password")
+	responded("with the second password")
 	if p := s.Problems(); len(p) > 0 {
 		t.Errorf("etcd has the password: %q", p)
 	}
@@ -475,7 +475,7 @@ func TestPasswordReplaced(t *testing.T) {
 	if err := s.Reconfigure(t.Context(), app); err != nil {
 		t.Fatal(err)
 	}
-	works("with the third password")
+	responded("with the third password")
 	awaken(t, ch, 5*time.Second, "the watch lives")
 }
 

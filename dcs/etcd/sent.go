@@ -7,17 +7,17 @@ import (
 	"google.golang.org/grpc/stats"
 )
 
-// sentKey is the key, in a request's context, of what tells whether the request may have reached the server: gRPC
-// reports, before the call returns, that it has put the request's message into the connection. Without that report the
-// server cannot have it, whatever the error is.
+// sentKey is the context key of the flag that says whether a request may have reached the server. gRPC reports, before
+// the call returns, that it has written the request to the connection. Without that report the server cannot have
+// received it, whatever the error.
 type sentKey struct{}
 
-// watchSent returns a context for one request, from which sent learns whether it was.
-func watchSent(ctx context.Context, sent *atomic.Bool) context.Context {
+// trackSent returns a context that sets sent when its request is written.
+func trackSent(ctx context.Context, sent *atomic.Bool) context.Context {
 	return context.WithValue(ctx, sentKey{}, sent)
 }
 
-// sentHandler brings gRPC's report to that in the request's context.
+// sentHandler sets the flag in a request's context when gRPC reports the write.
 type sentHandler struct{}
 
 var _ stats.Handler = sentHandler{}

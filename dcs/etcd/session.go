@@ -14,19 +14,18 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/hedged"
 )
 
-// session is a lease.
+// session is an etcd lease.
 type session struct {
 	store *Store
 	lease clientv3.LeaseID
 	ttl   time.Duration
-	ended atomic.Bool // the server said so; a lease never comes back
+	ended atomic.Bool // confirmed by the server; a lease is never revived
 }
 
 var _ dcs.Session = (*session)(nil)
 
-// OpenSession implements dcs.Store. The TTL is rounded up to whole seconds; the server makes it longer when it is less
-// than one and a half of its election time-outs. An unknown outcome leaves at most a lease without keys, which ends by
-// itself.
+// OpenSession implements dcs.Store. The TTL is rounded up to whole seconds, and the server raises it to at least 1.5
+// election timeouts. An unknown outcome leaves at most a lease without keys, which expires.
 func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
 	seconds := max(int64(math.Ceil(ttl.Seconds())), s.minTTL.Load())
 	resp, err := run(ctx, s, hedged.Again, func(ctx context.Context, _ *endpoint,
@@ -43,13 +42,13 @@ func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session
 	return &session{store: s, lease: resp.ID, ttl: time.Duration(resp.TTL) * time.Second}, nil
 }
 
-// ID implements dcs.Session: the lease in 16 hexadecimal digits.
+// ID implements dcs.Session. It returns the lease ID in 16 hexadecimal digits.
 func (n *session) ID() string { return sessionID(int64(n.lease)) }
 
 // TTL implements dcs.Session.
 func (n *session) TTL() time.Duration { return n.ttl }
 
-// Renew implements dcs.Session. It proves that the lease lives and nothing about its keys (hazard A7).
+// Renew implements dcs.Session. Success proves that the lease exists, but nothing about its keys.
 func (n *session) Renew(ctx context.Context) error {
 	if n.ended.Load() {
 		return dcs.ErrSessionLost
@@ -64,7 +63,7 @@ func (n *session) Renew(ctx context.Context) error {
 	return err
 }
 
-// Close implements dcs.Session, by revoking the lease.
+// Close implements dcs.Session by revoking the lease.
 func (n *session) Close(ctx context.Context) error {
 	if n.ended.Load() {
 		return nil
@@ -73,7 +72,7 @@ func (n *session) Close(ctx context.Context) error {
 		func(ctx context.Context, _ *endpoint, cl *clientv3.Client) (struct{}, error) {
 			_, err := cl.Revoke(ctx, n.lease)
 			if errors.Is(err, rpctypes.ErrLeaseNotFound) {
-				err = nil // it has ended already
+				err = nil // already expired or revoked
 			}
 			return struct{}{}, err
 		})

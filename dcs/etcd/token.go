@@ -12,30 +12,30 @@ import (
 	"google.golang.org/grpc/credentials"
 )
 
-// tokens keeps the token that stands for user and password. Every member takes the same one. The etcd client could do
-// this, but asks for a new token, an expensive request, for each stream, and a renewal is a stream.
+// tokens caches the authentication token, which is valid on all members. The etcd client would request a new token,
+// which is expensive, for every stream, including those of renewals.
 type tokens struct {
-	asking chan struct{} // holds one value while somebody asks for a new one
+	authLock chan struct{} // held while a new token is requested
 
-	mu      sync.Mutex
-	user    login
-	former  login // of the same user, before the last Reconfigure; zero: none
-	problem string
-	token   string
-	asked   int // how many answers there were
+	mu        sync.Mutex
+	user      login
+	previous  login // the same user's password before the last Reconfigure; zero if none
+	problem   string
+	token     string
+	responses int // see generation
 }
 
-// login is a user of etcd.
+// login is an etcd user name and password.
 type login struct{ name, password string }
 
 var _ credentials.PerRPCCredentials = (*tokens)(nil)
 
 func newTokens(user, password string) *tokens {
-	return &tokens{user: login{user, password}, asking: make(chan struct{}, 1)}
+	return &tokens{user: login{user, password}, authLock: make(chan struct{}, 1)}
 }
 
-// GetRequestMetadata implements credentials.PerRPCCredentials. The request for a token goes without one: etcd 3.4
-// refuses it with one that is void, and nothing would ever be allowed again.
+// GetRequestMetadata implements credentials.PerRPCCredentials. Authentication requests carry no token: etcd 3.4 rejects
+// them if the token has expired, which would lock the client out permanently.
 func (t *tokens) GetRequestMetadata(_ context.Context, service ...string) (map[string]string, error) {
 	if len(service) > 0 && strings.HasSuffix(service[0], "/etcdserverpb.Auth") {
 		return nil, nil
@@ -48,18 +48,17 @@ func (t *tokens) GetRequestMetadata(_ context.Context, service ...string) (map[s
 	return map[string]string{rpctypes.TokenFieldNameGRPC: t.token}, nil
 }
 
-// RequireTransportSecurity implements credentials.PerRPCCredentials. Whether to use TLS is for the configuration to
-// say.
+// RequireTransportSecurity implements credentials.PerRPCCredentials. The configuration decides whether TLS is used.
 func (t *tokens) RequireTransportSecurity() bool { return false }
 
-// generation counts the answers to a request for a token; 0 means that there was none yet.
+// generation returns the number of completed token requests.
 func (t *tokens) generation() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.asked
+	return t.responses
 }
 
-// first gets the first token, unless there was an answer already, and returns the generation.
+// first requests the initial token if necessary, and returns the generation.
 func (t *tokens) first(ctx context.Context, cl *clientv3.Client) (known int, err error) {
 	if known = t.generation(); known == 0 {
 		err = t.renew(ctx, cl, known)
@@ -68,15 +67,14 @@ func (t *tokens) first(ctx context.Context, cl *clientv3.Client) (known int, err
 	return known, err
 }
 
-// wanted reports whether there is a user.
-func (t *tokens) wanted() bool {
+// enabled reports whether a user is configured.
+func (t *tokens) enabled() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.user.name != ""
 }
 
-// replace puts another user or password in force. A token stays good until etcd refuses it, unless it is another
-// user's.
+// replace switches to another user or password. For the same user, the current token is kept until etcd rejects it.
 func (t *tokens) replace(user login) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -84,25 +82,25 @@ func (t *tokens) replace(user login) {
 	case t.user == user:
 		return
 	case t.user.name == user.name:
-		t.former = t.user
+		t.previous = t.user
 	default:
-		t.former, t.token, t.asked = login{}, "", 0
+		t.previous, t.token, t.responses = login{}, "", 0
 	}
 	t.user, t.problem = user, ""
 }
 
-// authenticate logs in. An operator replaces a password in etcd and in the configuration, one after the other: until
-// etcd has the new one, the one before is used.
+// authenticate requests a token. An operator cannot change a password in etcd and in the configuration at once, so it
+// falls back to the previous password until etcd accepts the new one.
 func (t *tokens) authenticate(ctx context.Context, cl *clientv3.Client) (string, error) {
 	t.mu.Lock()
-	user, former := t.user, t.former
+	user, previous := t.user, t.previous
 	t.mu.Unlock()
 	resp, err := cl.Authenticate(ctx, user.name, user.password)
 	problem := ""
 	if errors.Is(err, rpctypes.ErrAuthFailed) {
 		problem = fmt.Sprintf("etcd refuses the password of user %q in the configuration: correct it there and reload, or set it in etcd", user.name)
-		if former != (login{}) {
-			if again, formerErr := cl.Authenticate(ctx, former.name, former.password); formerErr == nil {
+		if previous != (login{}) {
+			if again, formerErr := cl.Authenticate(ctx, previous.name, previous.password); formerErr == nil {
 				resp, err = again, nil
 				problem = fmt.Sprintf("etcd refuses the new password of user %q: the one before still works and is used until etcd has the new one", user.name)
 			}
@@ -121,15 +119,15 @@ func (t *tokens) authenticate(ctx context.Context, cl *clientv3.Client) (string,
 	return resp.Token, nil
 }
 
-// renew gets a new token from the endpoint behind cl, unless somebody else got one since the generation known. When
-// authentication is off, no token is needed.
+// renew requests a new token through cl, unless another goroutine has done so since generation known. It succeeds
+// without a token if authentication is disabled.
 func (t *tokens) renew(ctx context.Context, cl *clientv3.Client, known int) error {
-	if !t.wanted() {
+	if !t.enabled() {
 		return nil
 	}
 	select {
-	case t.asking <- struct{}{}:
-		defer func() { <-t.asking }()
+	case t.authLock <- struct{}{}:
+		defer func() { <-t.authLock }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -142,12 +140,12 @@ func (t *tokens) renew(ctx context.Context, cl *clientv3.Client, known int) erro
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.asked++
+	t.responses++
 	t.token = token
 	return nil
 }
 
-// tokenRefused reports whether the server did nothing because it wants another token.
+// tokenRefused reports whether the server rejected a request, without applying it, because it needs a new token.
 func tokenRefused(err error) bool {
 	err = rpctypes.Error(err)
 	return errors.Is(err, rpctypes.ErrInvalidAuthToken) || errors.Is(err, rpctypes.ErrUserEmpty) ||

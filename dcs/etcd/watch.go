@@ -20,21 +20,20 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/hedged"
 )
 
-const watchSetUp = 3 * time.Second // the longest that a member may take to confirm a watch
+const watchSetupTimeout = 3 * time.Second // for a member to confirm a watch
 
-// watch is one call of Watch. It has one stream at a time, with one watcher on it for each key. The stream begins with
-// whatever happens after the server confirmed it, and one wake-up stands for all that was before: so there is no
-// revision to resume from, and none that a compaction could have removed.
+// watch implements one call of Watch. It uses one stream at a time, with one watcher per key. A stream starts at the
+// current revision and triggers one notification for all earlier changes, so there is no revision to resume from and
+// compaction does not matter.
 type watch struct {
 	store *Store
-	keys  []string // full names; none for all below the prefix
+	keys  []string // full names; empty for the whole prefix
 	ch    chan struct{}
 
-	seen atomic.Int64 // the newest revision that the stream has shown, or began with; 0 while there is none
+	seen atomic.Int64 // the stream's latest or starting revision; 0 without a stream
 }
 
-// Watch implements dcs.Store. It does not wait for the server: one wake-up follows when the watch is set up, now or
-// later.
+// Watch implements dcs.Store. It does not wait for the server; a notification is sent once the watch is established.
 func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -52,19 +51,19 @@ func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, err
 	go func() {
 		defer close(w.ch)
 		s.watches.Keep(ctx, w, w.stream)
-		<-ctx.Done() // after Close of the Store, the channel stays open until then
+		<-ctx.Done() // the channel stays open until then, even after Store.Close
 	}()
 	return w.ch, nil
 }
 
-var errSetUp = errors.New("the watch was not confirmed in time")
+var errWatchSetupTimeout = errors.New("the watch was not confirmed in time")
 
-// stream watches at one endpoint until that breaks. worked says whether it was set up.
-func (w *watch) stream(ctx context.Context, e *endpoint) (worked bool, err error) {
+// stream runs the watch at one endpoint until it fails, and reports whether it was established.
+func (w *watch) stream(ctx context.Context, e *endpoint) (established bool, err error) {
 	defer w.seen.Store(0)
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	limit := time.AfterFunc(watchSetUp, func() { cancel(errSetUp) })
+	limit := time.AfterFunc(watchSetupTimeout, func() { cancel(errWatchSetupTimeout) })
 	defer limit.Stop()
 	cl, _, err := e.connect()
 	if err != nil {
@@ -75,7 +74,7 @@ func (w *watch) stream(ctx context.Context, e *endpoint) (worked bool, err error
 		return false, err
 	}
 	if err = e.verify(ctx, cl); err == nil {
-		worked, err = w.receive(ctx, cl, limit)
+		established, err = w.receive(ctx, cl, limit)
 	}
 	switch {
 	case ctx.Err() != nil:
@@ -84,15 +83,15 @@ func (w *watch) stream(ctx context.Context, e *endpoint) (worked bool, err error
 		}
 	case tokenRefused(err):
 		err = errors.Join(err, e.pool.tokens.renew(ctx, cl, known))
-	case status.Code(err) == codes.Unavailable && !worked:
+	case status.Code(err) == codes.Unavailable && !established:
 		e.drop(cl)
 	}
-	return worked, err
+	return established, err
 }
 
-// receive sets a stream up, within the limit, and turns what comes into wake-ups.
-func (w *watch) receive(ctx context.Context, cl *clientv3.Client, limit *time.Timer) (worked bool, err error) {
-	// A member without a leader ends the stream, so that it can be made at another.
+// receive establishes a stream before limit fires, and turns its events into notifications.
+func (w *watch) receive(ctx context.Context, cl *clientv3.Client, limit *time.Timer) (established bool, err error) {
+	// A member without a leader closes the stream, so that the watch moves to another member.
 	stream, err := pb.NewWatchClient(cl.ActiveConnection()).Watch(clientv3.WithRequireLeader(ctx))
 	if err != nil {
 		return false, err
@@ -101,7 +100,7 @@ func (w *watch) receive(ctx context.Context, cl *clientv3.Client, limit *time.Ti
 	for _, r := range requests {
 		err := stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: r}})
 		if err != nil && !errors.Is(err, io.EOF) {
-			return false, err // at io.EOF the reason comes from Recv
+			return false, err // after io.EOF, Recv returns the actual error
 		}
 	}
 	for missing := len(requests); ; {
@@ -121,15 +120,15 @@ func (w *watch) receive(ctx context.Context, cl *clientv3.Client, limit *time.Ti
 		if missing > 0 || !resp.Created && len(resp.Events) == 0 {
 			continue
 		}
-		w.saw(resp)
+		w.recordRevision(resp)
 		select {
 		case w.ch <- struct{}{}:
-		default: // there is a wake-up already
+		default: // a notification is already pending
 		}
 	}
 }
 
-// requests are what to watch.
+// requests returns the watchers to create.
 func (w *watch) requests() []*pb.WatchCreateRequest {
 	if len(w.keys) == 0 {
 		prefix := w.store.prefix
@@ -142,7 +141,7 @@ func (w *watch) requests() []*pb.WatchCreateRequest {
 	return all
 }
 
-// canceled is why the server ended a watch.
+// canceled returns the reason why the server canceled a watch.
 func canceled(resp *pb.WatchResponse) error {
 	if resp.CompactRevision != 0 {
 		return fmt.Errorf("it fell behind: %w", rpctypes.ErrCompacted)
@@ -153,11 +152,11 @@ func canceled(resp *pb.WatchResponse) error {
 			return known
 		}
 	}
-	return fmt.Errorf("the server ended it: %s", resp.CancelReason)
+	return fmt.Errorf("the server canceled the watch: %s", resp.CancelReason)
 }
 
-// saw notes what the stream has shown.
-func (w *watch) saw(resp *pb.WatchResponse) {
+// recordRevision records the latest revision that the stream has delivered.
+func (w *watch) recordRevision(resp *pb.WatchResponse) {
 	newest := w.seen.Load()
 	if newest == 0 {
 		newest = resp.Header.GetRevision()
@@ -168,8 +167,8 @@ func (w *watch) saw(resp *pb.WatchResponse) {
 	w.seen.Store(newest)
 }
 
-// compare looks for watches that have not shown what a Read has: etcd has lost events and stalled streams while all
-// else went on (hazard C4).
+// compare detects watches that lag behind a Read. etcd is known to lose events and stall streams while other requests
+// work (hazard C4).
 func (s *Store) compare(read *clientv3.GetResponse) {
 	s.watches.Compare(func(w *watch) (seen int64, behind bool) {
 		seen = w.seen.Load()
@@ -177,7 +176,7 @@ func (s *Store) compare(read *clientv3.GetResponse) {
 	})
 }
 
-// newest is the newest revision of the watched keys.
+// newest returns the highest revision among the watched keys.
 func (w *watch) newest(kvs []*mvccpb.KeyValue) int64 {
 	var newest int64
 	for _, kv := range kvs {

@@ -1,5 +1,5 @@
-// Package threemembers runs the conformance suite over three etcd members of which one is lost, apart from the other
-// tests of the store, so that they run side by side. It holds nothing else.
+// Package threemembers runs the conformance suite against three etcd members, one of which fails. It is a separate
+// package so that it runs in parallel with the backend's other tests.
 package threemembers
 
 import (
@@ -16,7 +16,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/etcd"
 )
 
-// Through a Client, as the loop uses it. The leader is killed and frozen in turn.
+// The suite runs through a Client, like the HA loop. The leader is alternately killed and frozen.
 func TestConformance(t *testing.T) {
 	const members = 3
 	c := etcdserver.Start(t, members)
@@ -28,7 +28,7 @@ func TestConformance(t *testing.T) {
 		t.Helper()
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 		defer cancel()
-		// The members would name addresses that lead past the proxies.
+		// The members' advertised addresses would bypass the proxies.
 		s, err := etcd.Open(ctx, etcd.Config{Endpoints: addrs, Prefix: prefix, UseProxies: true,
 			Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
 		if err != nil {
@@ -58,7 +58,7 @@ func TestConformance(t *testing.T) {
 	}
 }
 
-// leader is the number of the member that leads.
+// leader returns the index of the etcd leader.
 func leader(t testing.TB, c *etcdserver.Cluster) int {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
@@ -73,6 +73,6 @@ func leader(t testing.TB, c *etcdserver.Cluster) int {
 			return i
 		}
 	}
-	t.Fatal("no member leads")
+	t.Fatal("the etcd cluster has no leader")
 	return 0
 }
