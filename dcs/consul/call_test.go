@@ -89,7 +89,7 @@ func faked(t *testing.T, c Config, fakes ...*fake) *Store {
 		t.Cleanup(server.Close)
 		c.Addresses = append(c.Addresses, server.URL)
 	}
-	c, err := c.normal()
+	c, err := c.normalize()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -156,7 +156,7 @@ func TestCommitOutcomes(t *testing.T) {
 		{name: "no rights", txn: putOnce, list: []answer{say(403, "Permission denied")}, want: errAny,
 			never: dcs.ErrUnknown, times: 1},
 		{name: "no rights, in the transaction", txn: putOnce,
-			list: []answer{say(409, rolledBack(0, "Permission denied"))}, want: errNever, never: dcs.ErrUnknown,
+			list: []answer{say(409, rolledBack(0, "Permission denied"))}, want: errRejected, never: dcs.ErrUnknown,
 			times: 1},
 		{name: "too large", txn: putOnce, list: []answer{say(413, "too large")}, want: dcs.ErrTooLarge,
 			never: dcs.ErrUnknown, times: 1},
@@ -329,7 +329,7 @@ func TestReadDoubtful(t *testing.T) {
 		answer answer
 		want   error
 	}{
-		"filtered":     {filtered, errNever},
+		"filtered":     {filtered, errRejected},
 		"no index":     {func(w http.ResponseWriter) { w.WriteHeader(http.StatusNotFound) }, errNotConsul},
 		"another page": {say(200, "<html>"), errAny},
 		"half":         {say(200, `[{"Key":"service/x/k",`), errAny},

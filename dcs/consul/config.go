@@ -13,66 +13,64 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/settings"
 )
 
-// Config says which Consul to use and how. Prefix is required. The fields named like settings of Patroni's section
-// consul mean what they mean there (reference section 4.2); its consistency has no field, as reads are always
-// consistent.
+// Config configures the connection to Consul. Only Prefix is required. Fields named like settings in Patroni's consul
+// section have the same meaning. There is no field for consistency, because reads are always consistent.
 type Config struct {
-	// Prefix is the path above all keys, "/service/orders": it begins with '/' and does not end with it.
+	// Prefix is the path under which all keys are stored, such as "/service/orders". It must begin with '/' and must
+	// not end with it.
 	Prefix string
 
-	// Addresses are agents or servers, as URLs or host:port, the preferred one first. It is for programs; the settings
-	// below are for files, and may not be given beside it. Consul drops sessions of an agent that leaves the cluster; a
-	// Store that has several addresses opens a session at whichever answers.
+	// Addresses are agents or servers, as URLs or host:port, in order of preference. It is meant for programs, and must
+	// not be combined with URL or Host, which mirror the configuration file. Consul invalidates the sessions of an
+	// agent that leaves the cluster. With several addresses, a session is opened at whichever responds.
 	Addresses []string
 
-	// URL is the agent's URL, "https://127.0.0.1:8501". Host is host or host:port; empty means 127.0.0.1. Port is the
-	// port of Host when that names none; 0 means 8500. Scheme is "http" (also when empty) or "https".
+	// URL is the agent's URL, such as "https://127.0.0.1:8501". Host is host or host:port (default 127.0.0.1). Port
+	// applies if Host has no port (default 8500). Scheme is "http" (the default) or "https".
 	URL    string
 	Host   string
 	Port   int
 	Scheme string
 
-	// Token is the ACL token. It needs key and session rights to write, for Service those to write the service, and
-	// those to read the service "consul" and the nodes, so that a session can be opened while the agent's node is not
-	// in the catalog.
+	// Token is the ACL token. It needs write access to the keys and to sessions, and to the service if a Registrar is
+	// used. To open a session while the agent's node is not in the catalog, it also needs read access to the service
+	// "consul" and to nodes.
 	Token string
 
-	// Datacenter is whose keys are used (Patroni's dc); empty means the agent's own.
+	// Datacenter is the datacenter that holds the keys (Patroni's dc). The default is the agent's.
 	Datacenter string
 
-	// CACert is a PEM file with the authorities that the agent's certificate is checked against; empty means those of
-	// the system. Cert and Key are PEM files of the client's certificate and its key; when Key is empty, Cert holds
-	// both. The client's files are read again for each new connection. SkipVerify accepts any certificate (Patroni's
-	// verify: false) when CACert is empty.
+	// CACert is a PEM file with the CA certificates for verifying the agent; the default is the system's. Cert and Key
+	// are PEM files with the client certificate and key; if Key is empty, Cert contains both. They are read again for
+	// each new connection. SkipVerify disables verification (Patroni's verify: false) if CACert is empty.
 	CACert     string
 	Cert       string
 	Key        string
 	SkipVerify bool
 
-	// Checks are health checks of the agent's node whose failure ends the sessions, such as serfHealth. Empty means
-	// none, which is what a store for leaders wants.
+	// Checks are health checks of the agent's node, such as serfHealth, whose failure invalidates the sessions. The
+	// default, none, is recommended for leader election.
 	Checks []string
 
-	// SessionName is shown by Consul beside the sessions; Patroni writes <scope>-<member>.
+	// SessionName is the name that Consul shows for the sessions. Patroni uses <scope>-<member>.
 	SessionName string
 
-	// SessionTTLMin is the servers' session_ttl_min, when that is not Consul's default of 10 s. What ends with a
-	// session, such as the key of a member that died, then ends sooner. 0 means the default; a longer one of the
-	// servers is found out.
+	// SessionTTLMin is the servers' session_ttl_min. Zero means Consul's default of 10 s. Set it if the servers allow
+	// less, so that the keys of a dead member expire sooner. A higher minimum is detected automatically.
 	SessionTTLMin time.Duration
 
-	// Timeout limits a call whose context has no deadline; 0 means 10 s.
+	// Timeout applies to calls whose context has no deadline. Zero means 10 s.
 	Timeout time.Duration
 
-	// Logger gets what happens beside the calls. Nil discards.
+	// Logger receives background events. If it is nil, they are discarded.
 	Logger *slog.Logger
 }
 
 const defaultPort = 8500
 
-// normal checks c and brings it into the form that the rest of the package uses: Addresses are URLs, all that only
-// leads to them is empty, and no default is left open.
-func (c Config) normal() (Config, error) {
+// normalize validates c and applies the defaults. In the result, Addresses holds URLs, and URL, Host, Port and Scheme
+// are cleared.
+func (c Config) normalize() (Config, error) {
 	if err := settings.Common(c.Prefix, &c.Logger, &c.Timeout); err != nil {
 		return c, err
 	}
@@ -91,7 +89,7 @@ func (c Config) normal() (Config, error) {
 	given := c.Addresses
 	switch {
 	case len(given) > 0 && (c.URL != "" || c.Host != ""):
-		return c, errors.New("url or host is given beside addresses; keep one")
+		return c, errors.New("url or host cannot be combined with addresses")
 	case len(given) > 0:
 	case c.URL != "":
 		if !strings.Contains(c.URL, "://") {
@@ -120,11 +118,11 @@ func (c Config) normal() (Config, error) {
 	return c, nil
 }
 
-// tlsConfig is what connections with TLS are made with.
+// tlsConfig returns the configuration for a new TLS connection.
 func (c Config) tlsConfig() (*tls.Config, error) {
 	t, err := settings.TLS(settings.Files{CACert: c.CACert, Cert: c.Cert, Key: c.Key})
 	if err == nil {
-		t.InsecureSkipVerify = c.SkipVerify && c.CACert == "" //nolint:gosec // somebody asked for it by verify: false
+		t.InsecureSkipVerify = c.SkipVerify && c.CACert == "" //nolint:gosec // requested with verify: false
 	}
 	return t, err
 }

@@ -28,7 +28,7 @@ func TestConfigAddresses(t *testing.T) {
 		{Config{Addresses: []string{"a:1", "https://b:2", "a:1"}}, "http://a:1 https://b:2"},
 	} {
 		c.give.Prefix = "/service/x"
-		got, err := c.give.normal()
+		got, err := c.give.normalize()
 		if err != nil || strings.Join(got.Addresses, " ") != c.want {
 			t.Errorf("%+v: %q, %v, want %s", c.give, got.Addresses, err, c.want)
 		}
@@ -44,7 +44,7 @@ func TestConfigRefused(t *testing.T) {
 		`scheme is "ftp"`:                 {Prefix: "/x", Scheme: "ftp"},
 		"port is 70000":                   {Prefix: "/x", Port: 70000},
 		"checks holds":                    {Prefix: "/x", Checks: []string{"a", ""}},
-		"keep one":                        {Prefix: "/x", Addresses: []string{"a"}, Host: "b"},
+		"cannot be combined":                        {Prefix: "/x", Addresses: []string{"a"}, Host: "b"},
 		`url is "consul:8500"`:            {Prefix: "/x", URL: "consul:8500"},
 		"has the scheme":                  {Prefix: "/x", URL: "unix://socket"},
 		"has a path":                      {Prefix: "/x", URL: "http://consul/v1"},
@@ -57,7 +57,7 @@ func TestConfigRefused(t *testing.T) {
 		"cert is empty":                   {Prefix: "/x", Key: "key.pem"},
 		"cert /nowhere with key /nowhere": {Prefix: "/x", Cert: "/nowhere"},
 	} {
-		n, err := c.normal()
+		n, err := c.normalize()
 		if err == nil {
 			_, err = n.tlsConfig()
 		}

@@ -18,10 +18,10 @@ import (
 // Store is a dcs.Store on Consul. It is safe for concurrent use.
 type Store struct {
 	config Config
-	prefix string // Config.Prefix without its first '/', and '/'
+	prefix string // Config.Prefix without the leading '/', with a trailing '/'
 	pool   *pool
 
-	ctx   context.Context // ends with Close
+	ctx   context.Context // canceled by Close
 	close context.CancelFunc
 
 	minTTL  atomic.Int64 // the server's session_ttl_min, in nanoseconds
@@ -30,23 +30,23 @@ type Store struct {
 
 var _ dcs.Store = (*Store)(nil)
 
-// What a Consul takes that runs with its defaults: 64 operations of a transaction (128 in newer versions), of which a
-// put needs two; 512 KiB for a transaction in JSON (txn_max_req_len), where a value needs four thirds of its size; 10 s
-// for a session (session_ttl_min), which ends after twice its time, counted by a timer on the leader.
+// Limits of Consul's default configuration. A transaction has at most 64 operations (128 in newer versions), and a put
+// needs two. Its JSON encoding is limited to 512 KiB (txn_max_req_len), and base64 expands values by a third. The
+// minimum session TTL is 10 s (session_ttl_min); a timer on the leader expires a session after twice its TTL.
 const (
 	maxOps   = 32
 	maxValue = 256 << 10
 
 	defaultSessionTTLMin = 10 * time.Second
 
-	sessionSlack = 3 * time.Second // beside the minimum
+	sessionSlack = 3 * time.Second // in addition to the minimum TTL
 )
 
-// Open connects to Consul and reads the prefix once, so that wrong settings are found now: an error names the
-// addresses, and what each of them said. It tries until ctx ends, or for Config.Timeout when that has no deadline; an
-// error that only other settings can mend is returned at once.
+// Open connects to Consul and reads the prefix once to detect wrong settings. It retries until ctx is done, or for
+// Config.Timeout if ctx has no deadline, but returns configuration errors immediately. The error lists each address
+// with its failure.
 func Open(ctx context.Context, config Config) (*Store, error) {
-	config, err := config.normal()
+	config, err := config.normalize()
 	if err != nil {
 		return nil, fmt.Errorf("consul: %w", err)
 	}
@@ -61,46 +61,45 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	return s, nil
 }
 
-// newStore makes a Store without asking anybody for anything. The configuration is a normal one.
+// newStore returns a Store without connecting. config must be normalized.
 func newStore(config Config) (*Store, error) {
 	p, err := newPool(config)
 	if err != nil {
 		return nil, err
 	}
 	s := &Store{config: config, prefix: config.Prefix[1:] + "/", pool: p}
-	s.ctx, s.close = context.WithCancel(context.Background()) //nolint:forbidigo // ends with Close, not with the context of Open
+	s.ctx, s.close = context.WithCancel(context.Background()) //nolint:forbidigo // canceled by Close, not by the context of Open
 	s.watches = hedged.Watches[*endpoint, *target]{First: p.First, Leave: p.Leave, Logger: config.Logger,
 		Name: "consul", Closed: s.ctx}
 	s.minTTL.Store(int64(config.SessionTTLMin))
 	return s, nil
 }
 
-// Close implements dcs.Store. Calls that are under way end with dcs.ErrClosed, or dcs.ErrUnknown if they change
-// something.
+// Close implements dcs.Store. Calls in flight fail with dcs.ErrClosed; writes may also match dcs.ErrUnknown.
 func (s *Store) Close() error {
 	s.close()
 	s.pool.close()
 	return nil
 }
 
-// Limits implements dcs.Store. MinTTL grows when the servers refuse a session because their session_ttl_min is longer.
+// Limits implements dcs.Store. MinTTL increases if the servers reject a session because of their session_ttl_min.
 func (s *Store) Limits() dcs.Limits {
-	least := time.Duration(s.minTTL.Load())
-	return dcs.Limits{MinTTL: least, MaxValue: maxValue, MaxOps: maxOps, SessionSlack: least + sessionSlack}
+	minTTL := time.Duration(s.minTTL.Load())
+	return dcs.Limits{MinTTL: minTTL, MaxValue: maxValue, MaxOps: maxOps, SessionSlack: minTTL + sessionSlack}
 }
 
-// Read implements dcs.Store, by one recursive listing. The leader makes sure that it still is the leader before it
-// answers.
+// Read implements dcs.Store with one recursive listing in consistent mode, in which the leader confirms its leadership
+// before it responds.
 //
-// An empty answer is proved by a second question: to whom has no token, Consul does not tell that it left out what may
-// not be read. A single key that may not be read is refused.
+// An empty result is verified with a second request. Consul does not tell a client without a token that ACLs filtered a
+// listing, but it does reject the read of a single key.
 func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
 	pairs, err := run(ctx, s, hedged.Reading, func(ctx context.Context, cl *api.Client) (api.KVPairs, error) {
 		pairs, meta, err := cl.KV().List(s.prefix, (&api.QueryOptions{RequireConsistent: true}).WithContext(ctx))
 		if err != nil {
 			return nil, err
 		}
-		if err := trustworthy(meta); err != nil || len(pairs) > 0 {
+		if err := checkResponseMeta(meta); err != nil || len(pairs) > 0 {
 			return pairs, err
 		}
 		_, _, err = cl.KV().Get(s.prefix, new(api.QueryOptions).WithContext(ctx))
@@ -112,7 +111,7 @@ func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
 	snap := dcs.Snapshot{Items: make([]dcs.Item, 0, len(pairs))}
 	for _, kv := range pairs {
 		key, ok := strings.CutPrefix(kv.Key, s.prefix)
-		if !ok || key == "" { // the folder itself, as the web interface makes it
+		if !ok || key == "" { // the directory entry that the web UI creates
 			continue
 		}
 		snap.Items = append(snap.Items, dcs.Item{Key: key, Value: kv.Value, Version: dcs.Version(kv.ModifyIndex),
@@ -123,19 +122,18 @@ func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
 	return snap, nil
 }
 
-// trustworthy tells an answer of Consul from one of somebody else, and a whole one from one that lacks what the token
-// may not see.
-func trustworthy(meta *api.QueryMeta) error {
+// checkResponseMeta rejects a response that is not from Consul or was filtered by ACLs.
+func checkResponseMeta(meta *api.QueryMeta) error {
 	switch {
-	case meta.LastIndex == 0: // Consul sends one with every answer, "not found" included
+	case meta.LastIndex == 0: // Consul sets the index in every response, including "not found"
 		return fmt.Errorf("%w: its answer has no X-Consul-Index", errNotConsul)
 	case meta.ResultsFilteredByACLs:
-		return fmt.Errorf("%w: the token may not read every key below the prefix (set token)", errNever)
+		return fmt.Errorf("%w: the token may not read every key below the prefix (set token)", errRejected)
 	}
 	return nil
 }
 
-// Commit implements dcs.Store, by one transaction.
+// Commit implements dcs.Store with one Consul transaction.
 func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	if err := s.Limits().Check(txn); err != nil {
 		return dcs.Result{}, err
@@ -145,13 +143,13 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 		return dcs.Result{}, err
 	}
 	resp, err := run(ctx, s, hedged.MannerOf(txn), func(ctx context.Context, cl *api.Client) (*api.TxnResponse, error) {
-		// Without operations that write it is a read for Consul, and must be a consistent one: a server that has just
-		// been elected answers others from what it has applied so far. What the txn asks for does not tell: of a key
-		// that has to be absent there is nothing to delete.
+		// Consul treats a transaction without writes as a read, which must be consistent: otherwise a newly elected
+		// leader responds from what it has applied so far. Check ops rather than txn.Then, because the delete of a key
+		// that must be absent is omitted.
 		options := &api.QueryOptions{RequireConsistent: len(ops) == len(txn.If)}
 		ok, resp, _, err := cl.Txn().Txn(ops, options.WithContext(ctx))
 		if err == nil && !ok {
-			err = judgeTxn(resp.Errors, len(txn.If))
+			err = classifyTxnErrors(resp.Errors, len(txn.If))
 		}
 		return resp, err
 	})
@@ -161,13 +159,13 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	return s.result(txn, resp)
 }
 
-// result is what a transaction left. Its puts have one version.
+// result extracts the new versions. All puts of a transaction have the same one.
 func (s *Store) result(txn dcs.Txn, resp *api.TxnResponse) (dcs.Result, error) {
 	result := dcs.Result{Versions: make(map[string]dcs.Version)}
 	versions := make(map[string]uint64)
 	for _, r := range resp.Results {
 		if r != nil && r.KV != nil {
-			versions[r.KV.Key] = r.KV.ModifyIndex // that of a condition comes before
+			versions[r.KV.Key] = r.KV.ModifyIndex // overwrites the earlier result of a condition on the same key
 		}
 	}
 	for _, o := range txn.Then {
@@ -176,15 +174,15 @@ func (s *Store) result(txn dcs.Txn, resp *api.TxnResponse) (dcs.Result, error) {
 		}
 		v := versions[s.prefix+o.Key]
 		if v == 0 {
-			return dcs.Result{}, fmt.Errorf("%w: the answer does not tell the version of %q", dcs.ErrUnknown, o.Key)
+			return dcs.Result{}, fmt.Errorf("%w: the response lacks the version of %q", dcs.ErrUnknown, o.Key)
 		}
 		result.Versions[o.Key] = dcs.Version(v)
 	}
 	return result, nil
 }
 
-// operations are those of a transaction in Consul's words, the conditions first. Consul performs them in order, and all
-// of them at one index.
+// operations translates a transaction to Consul operations, conditions first. Consul applies them in order, all at one
+// index.
 func (s *Store) operations(txn dcs.Txn) (api.TxnOps, error) {
 	var ops api.TxnOps
 	add := func(op api.KVTxnOp) { ops = append(ops, &api.TxnOp{KV: &op}) }
@@ -204,7 +202,7 @@ func (s *Store) operations(txn dcs.Txn) (api.TxnOps, error) {
 		if !utf8.ValidString(o.Key) {
 			return nil, fmt.Errorf("%w: the key %q is not UTF-8", dcs.ErrMalformed, o.Key)
 		}
-		if !absent[o.Key] { // see the package's documentation
+		if !absent[o.Key] { // a put deletes the key first; see the package comment
 			add(api.KVTxnOp{Verb: api.KVDelete, Key: s.prefix + o.Key})
 		}
 		switch {
@@ -215,7 +213,7 @@ func (s *Store) operations(txn dcs.Txn) (api.TxnOps, error) {
 			add(api.KVTxnOp{Verb: api.KVLock, Key: s.prefix + o.Key, Value: o.Value, Session: o.Session})
 		}
 	}
-	if len(ops) == 0 { // nothing to ask for and nothing to do; there must be an answer all the same
+	if len(ops) == 0 { // an empty transaction still needs a response
 		add(api.KVTxnOp{Verb: api.KVGetTree, Key: s.prefix + "\x00"})
 	}
 	return ops, nil

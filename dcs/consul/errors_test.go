@@ -21,7 +21,7 @@ import (
 )
 
 func TestJudge(t *testing.T) {
-	said := func(code int, body string) error { return api.StatusError{Code: code, Body: body} }
+	serverErr := func(code int, body string) error { return api.StatusError{Code: code, Body: body} }
 	for _, c := range []struct {
 		name   string
 		err    error
@@ -36,7 +36,7 @@ func TestJudge(t *testing.T) {
 			kind: dcs.ErrConflict},
 		{name: "session lost", err: dcs.ErrSessionLost, sent: true, status: 404, want: hedged.Refused,
 			kind: dcs.ErrSessionLost},
-		{name: "lock delay", err: later("lock delay"), sent: true, status: 409, want: hedged.Failed},
+		{name: "lock delay", err: retryable("lock delay"), sent: true, status: 409, want: hedged.Failed},
 		{name: "connection refused", err: &net.OpError{Op: "dial", Err: errors.New("connection refused")},
 			want: hedged.Failed},
 		{name: "deadline before sending", err: context.DeadlineExceeded, want: hedged.Failed},
@@ -49,48 +49,48 @@ func TestJudge(t *testing.T) {
 		{name: "reset after sending", err: io.ErrUnexpectedEOF, sent: true, want: hedged.Unknown},
 		{name: "reply cut off", err: io.ErrUnexpectedEOF, sent: true, status: 200, want: hedged.Unknown},
 		{name: "rollback cut off", err: io.ErrUnexpectedEOF, sent: true, status: 409, want: hedged.Unknown},
-		{name: "no leader", err: said(500, "No cluster leader"), sent: true, status: 500, want: hedged.Failed},
-		{name: "no leader, forwarded", err: said(500, "rpc error making call: No cluster leader"), sent: true,
+		{name: "no leader", err: serverErr(500, "No cluster leader"), sent: true, status: 500, want: hedged.Failed},
+		{name: "no leader, forwarded", err: serverErr(500, "rpc error making call: No cluster leader"), sent: true,
 			status: 500, want: hedged.Failed},
 		{name: "no leader, from a transaction", err: errors.New("Failed request: No cluster leader"), sent: true,
 			status: 500, want: hedged.Failed},
-		{name: "not the leader", err: said(500, "node is not the leader"), sent: true, status: 500,
+		{name: "not the leader", err: serverErr(500, "node is not the leader"), sent: true, status: 500,
 			want: hedged.Failed},
-		{name: "no connection to the leader", err: said(500, "rpc error getting client: failed to get conn"),
+		{name: "no connection to the leader", err: serverErr(500, "rpc error getting client: failed to get conn"),
 			sent: true, status: 500, want: hedged.Failed},
-		{name: "leadership lost", err: said(500, "leadership lost while committing log"), sent: true, status: 500,
+		{name: "leadership lost", err: serverErr(500, "leadership lost while committing log"), sent: true, status: 500,
 			want: hedged.Unknown},
-		{name: "connection to the leader broke", err: said(500, "rpc error making call: EOF"), sent: true, status: 500,
+		{name: "connection to the leader broke", err: serverErr(500, "rpc error making call: EOF"), sent: true, status: 500,
 			want: hedged.Unknown},
 		{name: "the client hides the text", err: errors.New("Unexpected response code: 500"), sent: true, status: 500,
 			want: hedged.Unknown},
-		{name: "rate limit", err: said(503, "rate limit reached, try again later"), sent: true, status: 503,
+		{name: "rate limit", err: serverErr(503, "rate limit reached, try again later"), sent: true, status: 503,
 			want: hedged.Failed},
-		{name: "a proxy's 502", err: said(502, "<html>"), sent: true, status: 502, want: hedged.Unknown},
-		{name: "a proxy's 503", err: said(503, "upstream is down"), sent: true, status: 503, want: hedged.Unknown},
-		{name: "a proxy's 504", err: said(504, ""), sent: true, status: 504, want: hedged.Unknown},
-		{name: "no right", err: said(403, "Permission denied: token with AccessorID 'x' lacks permission"), sent: true,
+		{name: "a proxy's 502", err: serverErr(502, "<html>"), sent: true, status: 502, want: hedged.Unknown},
+		{name: "a proxy's 503", err: serverErr(503, "upstream is down"), sent: true, status: 503, want: hedged.Unknown},
+		{name: "a proxy's 504", err: serverErr(504, ""), sent: true, status: 504, want: hedged.Unknown},
+		{name: "no right", err: serverErr(403, "Permission denied: token with AccessorID 'x' lacks permission"), sent: true,
 			status: 403, want: hedged.Refused, words: "set token"},
-		{name: "no such token", err: said(403, "ACL not found"), sent: true, status: 403, want: hedged.Refused,
+		{name: "no such token", err: serverErr(403, "ACL not found"), sent: true, status: 403, want: hedged.Refused,
 			words: "set token"},
 		{name: "no right to renew", err: errors.New("Unexpected response code: 403"), sent: true, status: 403,
 			want: hedged.Refused, words: "set token"},
-		{name: "a proxy's 403", err: said(403, "<html>go away"), sent: true, status: 403, want: hedged.Unknown},
+		{name: "a proxy's 403", err: serverErr(403, "<html>go away"), sent: true, status: 403, want: hedged.Unknown},
 		{name: "a proxy's 403 to a transaction", err: errors.New("Failed request: <html>go away"), sent: true,
 			status: 403, want: hedged.Unknown},
 		{name: "too large", err: errors.New("Failed request: Request body too large"), sent: true, status: 413,
 			want: hedged.Refused, kind: dcs.ErrTooLarge},
 		{name: "bad request", err: errors.New("Failed request: Failed to parse body"), sent: true, status: 400,
 			want: hedged.Refused},
-		{name: "wants TLS", err: said(400, "Client sent an HTTP request to an HTTPS server."), sent: true, status: 400,
+		{name: "wants TLS", err: serverErr(400, "Client sent an HTTP request to an HTTPS server."), sent: true, status: 400,
 			want: hedged.Barred, words: "https"},
 		{name: "another server", err: errors.New("Failed request: 404 page not found"), sent: true, status: 404,
 			want: hedged.Barred, kind: errNotConsul},
-		{name: "a redirect", err: said(301, ""), sent: true, status: 301, want: hedged.Barred, kind: errNotConsul},
-		{name: "no datacenter", err: said(500, "No path to datacenter"), sent: true, status: 500, want: hedged.Barred,
+		{name: "a redirect", err: serverErr(301, ""), sent: true, status: 301, want: hedged.Barred, kind: errNotConsul},
+		{name: "no datacenter", err: serverErr(500, "No path to datacenter"), sent: true, status: 500, want: hedged.Barred,
 			words: "dc"},
 	} {
-		v, err := judge(c.err, c.sent, c.status)
+		v, err := classify(c.err, c.sent, c.status)
 		if v != c.want || (err == nil) != (c.err == nil) || c.kind != nil && !errors.Is(err, c.kind) {
 			t.Errorf("%s: verdict %d with the error %v, want %d of the kind %v", c.name, v, err, c.want, c.kind)
 		}
@@ -105,13 +105,13 @@ func TestJudge(t *testing.T) {
 
 func TestJudgeTxn(t *testing.T) {
 	const (
-		stale   = `failed index check for key "service/x/k", current modify index 12 != 11`
-		gone    = `failed to check index, key "service/x/k" doesn't exist`
-		there   = `key "service/x/k" exists`
-		session = `invalid session "7d2a"`
-		held    = `failed to lock key "service/x/k", lock is already held`
-		delay   = `failed to lock key "service/x/k" due to lock delay`
-		denied  = "Permission denied"
+		stale    = `failed index check for key "service/x/k", current modify index 12 != 11`
+		gone     = `failed to check index, key "service/x/k" doesn't exist`
+		keyCount = `key "service/x/k" exists`
+		session  = `invalid session "7d2a"`
+		held     = `failed to lock key "service/x/k", lock is already held`
+		delay    = `failed to lock key "service/x/k" due to lock delay`
+		denied   = "Permission denied"
 	)
 	for _, c := range []struct {
 		list api.TxnErrors
@@ -119,21 +119,21 @@ func TestJudgeTxn(t *testing.T) {
 	}{
 		{api.TxnErrors{{OpIndex: 0, What: stale}}, dcs.ErrConflict},
 		{api.TxnErrors{{OpIndex: 1, What: gone}}, dcs.ErrConflict},
-		{api.TxnErrors{{OpIndex: 1, What: there}, {OpIndex: 2, What: held}}, dcs.ErrConflict},
+		{api.TxnErrors{{OpIndex: 1, What: keyCount}, {OpIndex: 2, What: held}}, dcs.ErrConflict},
 		{api.TxnErrors{{OpIndex: 0, What: stale}, {OpIndex: 3, What: session}}, dcs.ErrConflict},
 		{api.TxnErrors{{OpIndex: 3, What: session}}, dcs.ErrSessionLost},
-		{api.TxnErrors{{OpIndex: 2, What: delay}}, errLater},
-		{api.TxnErrors{{OpIndex: 0, What: denied}}, errNever},
-		{api.TxnErrors{{OpIndex: 0, What: "failed kvs lookup: x"}}, errNever},
-		{api.TxnErrors{{OpIndex: 2, What: there}}, errNever}, // no condition
-		{api.TxnErrors{nil}, errLater},
-		{nil, errLater},
+		{api.TxnErrors{{OpIndex: 2, What: delay}}, errRetryable},
+		{api.TxnErrors{{OpIndex: 0, What: denied}}, errRejected},
+		{api.TxnErrors{{OpIndex: 0, What: "failed kvs lookup: x"}}, errRejected},
+		{api.TxnErrors{{OpIndex: 2, What: keyCount}}, errRejected}, // no condition
+		{api.TxnErrors{nil}, errRetryable},
+		{nil, errRetryable},
 	} {
-		err := judgeTxn(c.list, 2)
+		err := classifyTxnErrors(c.list, 2)
 		if !errors.Is(err, c.want) {
 			t.Errorf("%+v: %v, want the kind %v", c.list, err, c.want)
 		}
-		if v, _ := judge(err, true, http.StatusConflict); v != hedged.Refused && v != hedged.Failed {
+		if v, _ := classify(err, true, http.StatusConflict); v != hedged.Refused && v != hedged.Failed {
 			t.Errorf("%+v: verdict %d; it was rolled back", c.list, v)
 		}
 	}
@@ -149,7 +149,7 @@ func TestShortest(t *testing.T) {
 		"must be between [15s=24h0m0s]":               0,
 		"Invalid Session TTL 'x', must be between [=": 0,
 	} {
-		got, ok := shortest(errors.New(text))
+		got, ok := parseMinTTL(errors.New(text))
 		if !ok {
 			got = 0
 		}
@@ -163,7 +163,7 @@ func FuzzShortest(f *testing.F) {
 	f.Add("Invalid Session TTL '10000000000', must be between [15s=24h0m0s]")
 	f.Add("Invalid Session TTL '', must be between [1h2m3.5s=")
 	f.Fuzz(func(t *testing.T, text string) {
-		if d, ok := shortest(errors.New(text)); ok && (d <= 0 || d > 24*time.Hour) {
+		if d, ok := parseMinTTL(errors.New(text)); ok && (d <= 0 || d > 24*time.Hour) {
 			t.Errorf("%q: %v", text, d)
 		}
 	})
@@ -173,8 +173,8 @@ func FuzzJudgeTxn(f *testing.F) {
 	f.Add(0, `key "k" exists`, 1, "invalid session")
 	f.Add(-1, "", 99, "key \xff exists")
 	f.Fuzz(func(t *testing.T, i int, a string, j int, b string) {
-		err := judgeTxn(api.TxnErrors{{OpIndex: i, What: a}, {OpIndex: j, What: b}}, 1)
-		v, _ := judge(err, true, http.StatusConflict)
+		err := classifyTxnErrors(api.TxnErrors{{OpIndex: i, What: a}, {OpIndex: j, What: b}}, 1)
+		v, _ := classify(err, true, http.StatusConflict)
 		switch {
 		case v != hedged.Refused && v != hedged.Failed:
 			t.Errorf("verdict %d of %v", v, err)

@@ -12,7 +12,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/hedged"
 )
 
-// pool is the endpoints of a Store, one of them the preferred one, and the connections to them.
+// pool holds a Store's endpoints, in order of preference, and their connections.
 type pool struct {
 	*hedged.Order[*endpoint]
 	transport atomic.Pointer[http.Transport]
@@ -27,27 +27,27 @@ type endpoint struct {
 // String implements fmt.Stringer.
 func (e *endpoint) String() string { return e.url }
 
-// newPool makes the clients, and no connection. The configuration is a normal one.
+// newPool creates the clients without connecting. c must be normalized.
 func newPool(c Config) (*pool, error) {
 	var list []*endpoint
 	for _, url := range c.Addresses {
 		list = append(list, &endpoint{url: url})
 	}
 	p := &pool{Order: hedged.NewOrder(list)}
-	return p, p.dress(c)
+	return p, p.applyCredentials(c)
 }
 
-// dress gives the endpoints the token and the certificates of a configuration that has the same addresses. Calls that
-// are under way end with those that they began with.
-func (p *pool) dress(c Config) error {
+// applyCredentials switches the endpoints to the token and certificates of c, which must have the same addresses. Calls
+// in flight keep the old ones.
+func (p *pool) applyCredentials(c Config) error {
 	if _, err := c.tlsConfig(); err != nil {
 		return err
 	}
 	transport := hedged.Transport(c.tlsConfig)
 	transport.MaxIdleConnsPerHost, transport.DisableCompression = 64, true
 	client := &http.Client{
-		Transport: noting{transport},
-		// A redirect would carry a write to somebody else, perhaps a second time.
+		Transport: statusRecorder{transport},
+		// A redirect could send a write to another server, possibly a second time.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	var clients []*api.Client
@@ -70,32 +70,32 @@ func (p *pool) dress(c Config) error {
 	return nil
 }
 
-// close closes the connections that nobody uses; the others end with their calls.
+// close closes idle connections. The others close when their calls finish.
 func (p *pool) close() { p.transport.Load().CloseIdleConnections() }
 
-// note is what the transport saw of one call: whether a server may have got the request, and the status of the answer.
-type note struct {
+// requestTrace records whether a server may have received a request, and the response status.
+type requestTrace struct {
 	sent   *atomic.Bool
-	status atomic.Int32 // 0 while there is none
+	status atomic.Int32 // 0 until there is a response
 }
 
-type noteKey struct{}
+type requestTraceKey struct{}
 
-// watch returns a context in which n sees what is sent.
-func (n *note) watch(ctx context.Context) context.Context {
+// watch returns a context whose requests are recorded in n.
+func (n *requestTrace) watch(ctx context.Context) context.Context {
 	n.sent.Store(false)
 	n.status.Store(0)
-	return httptrace.WithClientTrace(context.WithValue(ctx, noteKey{}, n),
+	return httptrace.WithClientTrace(context.WithValue(ctx, requestTraceKey{}, n),
 		&httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { n.sent.Store(true) }})
 }
 
-// noting is a transport that notes the status, which the client's error texts do not always tell.
-type noting struct{ base http.RoundTripper }
+// statusRecorder is a transport that records the HTTP status, which the client library's errors sometimes omit.
+type statusRecorder struct{ base http.RoundTripper }
 
 // RoundTrip implements http.RoundTripper.
-func (t noting) RoundTrip(req *http.Request) (*http.Response, error) {
+func (t statusRecorder) RoundTrip(req *http.Request) (*http.Response, error) {
 	resp, err := t.base.RoundTrip(req)
-	if n, ok := req.Context().Value(noteKey{}).(*note); ok && err == nil {
+	if n, ok := req.Context().Value(requestTraceKey{}).(*requestTrace); ok && err == nil {
 		n.status.Store(int32(resp.StatusCode))
 	}
 	return resp, err

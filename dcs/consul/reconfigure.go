@@ -9,30 +9,30 @@ import (
 	"time"
 )
 
-// reconfigureLimit is how long Reconfigure tries when its context allows for more.
-const reconfigureLimit = 3 * time.Second
+// reconfigureTimeout limits the test connection of Reconfigure.
+const reconfigureTimeout = 3 * time.Second
 
-// Reconfigure puts another token and other certificates in force while the Store is in use: sessions and watches live
-// on. They are tried first; after an error everything is as it was. Addresses and datacenter cannot be changed: nothing
-// would tell another cluster from this.
+// Reconfigure applies a new token and new certificates without interrupting sessions and watches. It tests them first,
+// and changes nothing if it returns an error. Addresses and datacenter cannot be changed, because a different cluster
+// could not be detected.
 func (s *Store) Reconfigure(ctx context.Context, config Config) error {
 	config.Prefix, config.Timeout, config.Logger = s.config.Prefix, s.config.Timeout, s.config.Logger
-	config, err := config.normal()
+	config, err := config.normalize()
 	if err != nil {
 		return fmt.Errorf("consul: %w", err)
 	}
 	if !slices.Equal(config.Addresses, s.config.Addresses) || config.Datacenter != s.config.Datacenter {
 		return errors.New("consul: addresses and datacenter cannot be changed while the store is in use")
 	}
-	trial, err := newStore(config)
+	probe, err := newStore(config)
 	if err != nil {
 		return fmt.Errorf("consul: %w", err)
 	}
-	defer func() { _ = trial.Close() }()
-	ctx, cancel := context.WithTimeout(ctx, reconfigureLimit)
+	defer func() { _ = probe.Close() }()
+	ctx, cancel := context.WithTimeout(ctx, reconfigureTimeout)
 	defer cancel()
-	if _, err := trial.Read(ctx); err != nil {
+	if _, err := probe.Read(ctx); err != nil {
 		return fmt.Errorf("consul: cannot use %s: %w", strings.Join(config.Addresses, ", "), err)
 	}
-	return s.pool.dress(config)
+	return s.pool.applyCredentials(config)
 }

@@ -17,63 +17,62 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/hedged"
 )
 
-// Service is what Consul's catalog tells of a member (Patroni's register_service, reference section 1.8), so that
-// clients find the primary by DNS: primary.orders.service.consul.
+// Service is a member's entry in Consul's catalog (Patroni's register_service). It lets clients find the primary
+// through DNS, for example as primary.orders.service.consul.
 type Service struct {
-	// Scope and Member name the cluster and the member; the service's ID is <scope>/<member>, its name is the scope
-	// with all that DNS does not take replaced.
+	// Scope and Member name the cluster and the member. The service ID is <scope>/<member>. The service name is the
+	// scope, with characters that are invalid in DNS replaced.
 	Scope, Member string
 
-	// ConnURL is the URL of the server, "postgres://10.0.0.5:5432/postgres"; host and port are shown. APIURL is that of
-	// the member's REST API, "http://10.0.0.5:8008/patroni"; its scheme and host are asked for the role by the health
-	// check.
+	// ConnURL is the PostgreSQL URL, such as "postgres://10.0.0.5:5432/postgres"; its host and port are registered.
+	// APIURL is the URL of the member's REST API, such as "http://10.0.0.5:8008/patroni"; the health check requests the
+	// role's endpoint from its scheme and host.
 	ConnURL, APIURL string
 
-	// Role is primary, replica or standby_leader. The first becomes the tags primary and master, standby_leader the tag
-	// standby-leader.
+	// Role is primary, replica or standby_leader. primary is registered with the tags primary and master, and
+	// standby_leader with the tag standby-leader.
 	Role string
 
-	// Stopped reports whether the server does not run: then there is no entry.
+	// Stopped means that the server is not running, so the entry is removed.
 	Stopped bool
 
-	// Tags are shown beside that of the role.
+	// Tags are registered in addition to the role's.
 	Tags []string
 
-	// CheckInterval is the time between two health checks; 0 means 5 s. TLSServerName is the name that the check
-	// expects in the API's certificate; empty means the host.
+	// CheckInterval is the time between health checks; zero means 5 s. TLSServerName is the name that the check expects
+	// in the API's certificate; the default is the host.
 	CheckInterval time.Duration
 	TLSServerName string
 
-	// TTL is that of the cluster; an entry whose check fails for five times that long is removed by Consul. 0 means 30
-	// s.
+	// TTL is the cluster's ttl; zero means 30 s. Consul removes an entry whose check has failed for five times as long.
 	TTL time.Duration
 }
 
-// Registrar keeps the entry of one member in the catalog of the agent that the Store uses. The daemon calls Update
-// after every decision: it asks Consul for nothing as long as nothing changes. An agent that lost the entry (it left
-// the cluster, or its data is gone) gets it again with the next change, or after Forget.
+// Registrar maintains one member's entry in the catalog of the Store's agent. The daemon calls Update after every HA
+// cycle; it sends no request unless something changed. If the agent loses the entry, because it left the cluster or
+// lost its data, the entry is restored at the next change or after Forget.
 //
-// It is for use beside the loop, and never in it: its calls go to the local agent, which may hang, and no safety
-// depends on what the catalog says. It is safe for concurrent use.
+// Do not call a Registrar from the HA loop: the local agent may hang, and safety does not depend on the catalog. It is
+// safe for concurrent use.
 type Registrar struct {
 	store *Store
 
 	mu   sync.Mutex
-	last *Service // what the catalog has; nil: unknown
+	last *Service // the registered entry; nil if unknown
 }
 
-// NewRegistrar returns a Registrar that talks to the Store's Consul. Closing the Store ends its calls.
+// NewRegistrar returns a Registrar that uses the Store's connection. Closing the Store cancels its calls.
 func NewRegistrar(s *Store) *Registrar { return &Registrar{store: s} }
 
-// Forget makes the next Update write, whatever was written before.
+// Forget forces the next Update to write the entry.
 func (r *Registrar) Forget() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.last = nil
 }
 
-// Update makes the entry as v says, if it is not so already. An error leaves what is there, and the next Update tries
-// again. A role that has no entry, as of a member that is about to be cloned, is an error and changes nothing.
+// Update registers v if it differs from the last entry written. After an error, the next Update tries again. A role
+// that has no entry, such as that of a member about to be cloned, is an error and changes nothing.
 func (r *Registrar) Update(ctx context.Context, v Service) error {
 	v.Tags = slices.Clone(v.Tags)
 	r.mu.Lock()
@@ -98,7 +97,7 @@ func (r *Registrar) Update(ctx context.Context, v Service) error {
 	return nil
 }
 
-// Remove deletes the entry, as at a planned end of the member. One that is not there is no error.
+// Remove deletes the entry, for example when the member shuts down. A missing entry is not an error.
 func (r *Registrar) Remove(ctx context.Context, scope, member string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -110,8 +109,8 @@ func (r *Registrar) remove(ctx context.Context, v Service) error {
 	id := v.Scope + "/" + v.Member
 	err := r.call(ctx, func(agent *api.Agent, ctx context.Context) error {
 		err := agent.ServiceDeregisterOpts(id, new(api.QueryOptions).WithContext(ctx))
-		var said api.StatusError
-		if errors.As(err, &said) && strings.Contains(said.Body, "Unknown service") {
+		var serverErr api.StatusError
+		if errors.As(err, &serverErr) && strings.Contains(serverErr.Body, "Unknown service") {
 			err = nil
 		}
 		return err
@@ -123,7 +122,7 @@ func (r *Registrar) remove(ctx context.Context, v Service) error {
 	return nil
 }
 
-// call asks the agent. Twice is as good as once.
+// call sends an idempotent request to the agent.
 func (r *Registrar) call(ctx context.Context, do func(*api.Agent, context.Context) error) error {
 	_, err := run(ctx, r.store, hedged.Again, func(ctx context.Context, cl *api.Client) (struct{}, error) {
 		return struct{}{}, do(cl.Agent(), ctx)
@@ -131,7 +130,7 @@ func (r *Registrar) call(ctx context.Context, do func(*api.Agent, context.Contex
 	return err
 }
 
-// registration is v in Consul's words.
+// registration converts v to Consul's representation.
 func (v Service) registration() (*api.AgentServiceRegistration, error) {
 	switch v.Role {
 	case "primary", "replica", "standby_leader":
@@ -177,8 +176,9 @@ func (v Service) registration() (*api.AgentServiceRegistration, error) {
 	}, nil
 }
 
-// serviceName is the scope in small letters, with '-' for '.', '_' and ' ', and uNNNN, the code point in decimal
-// digits, for what else DNS does not take; 230 characters at most: 253 without "replica." and ".service.consul".
+// serviceName returns the scope in lowercase, with '.', '_' and ' ' replaced by '-', and other characters that are
+// invalid in DNS by uNNNN, the decimal code point. It is truncated to 230 characters: 253 minus "replica." and
+// ".service.consul".
 func serviceName(scope string) string {
 	var b strings.Builder
 	for _, r := range strings.ToLower(scope) {

@@ -14,28 +14,27 @@ import (
 )
 
 const (
-	pollFor   = 20 * time.Second // how long the server may hold a question, after which a silent one is noticed
-	pollLimit = 24 * time.Second // how long it may take: the server adds up to a sixteenth
-	// after an answer that tells nothing new: the index of an absent key moves with others
-	pollPause   = 100 * time.Millisecond
-	mostTargets = 16 // of one watch; above that all of the prefix is watched
+	pollWait    = 20 * time.Second // how long the server may block a query; a dead server is noticed after that
+	pollTimeout = 24 * time.Second // the server adds up to a sixteenth of pollWait
+	// pollBackoff follows a response without a change: the index of an absent key advances with other keys.
+	pollBackoff = 100 * time.Millisecond
+	maxTargets  = 16 // keys per watch; above that, the whole prefix is watched
 )
 
-// target is one blocking query, asked again and again: one key, or all below the prefix. Its first question is answered
-// at once, and one wake-up stands for all that was before, so there is no index to resume from after an error.
+// target is a repeated blocking query for one key or the whole prefix. The first query returns immediately and triggers
+// one notification for all earlier changes, so no index has to be kept across errors.
 type target struct {
 	store *Store
-	key   string // relative; empty for all below the prefix
+	key   string // relative; empty for the whole prefix
 	ch    chan struct{}
 
-	index uint64 // of the last answer; 0 while there is none
+	index uint64 // index of the last response; 0 before the first
 
-	seen  atomic.Uint64 // the newest ModifyIndex that an answer has covered; 0 while there is none
-	there atomic.Int64  // how many keys there were
+	seen     atomic.Uint64 // highest ModifyIndex covered by a response; 0 before the first
+	keyCount atomic.Int64  // number of keys in the last response
 }
 
-// Watch implements dcs.Store. It does not wait for the server: one wake-up follows when the watch is set up, now or
-// later.
+// Watch implements dcs.Store. It does not wait for the server; a notification is sent once the watch is established.
 func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -43,7 +42,7 @@ func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, err
 	if s.ctx.Err() != nil {
 		return nil, dcs.ErrClosed
 	}
-	if len(keys) > mostTargets {
+	if len(keys) > maxTargets {
 		keys = nil
 	}
 	for _, k := range keys {
@@ -63,39 +62,39 @@ func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, err
 	}
 	go func() {
 		all.Wait()
-		<-ctx.Done() // after Close of the Store, the channel stays open until then
+		<-ctx.Done() // the channel stays open until then, even after Store.Close
 		close(ch)
 	}()
 	return ch, nil
 }
 
-// poll asks one endpoint again and again, until an error. worked says whether there was an answer.
-func (t *target) poll(ctx context.Context, e *endpoint) (worked bool, err error) {
+// poll queries one endpoint until an error occurs. established reports whether it got any response.
+func (t *target) poll(ctx context.Context, e *endpoint) (established bool, err error) {
 	t.index = 0
 	defer t.seen.Store(0)
 	for {
-		news, err := t.ask(ctx, e)
+		changed, err := t.ask(ctx, e)
 		if err != nil {
-			return worked, err
+			return established, err
 		}
-		worked = true
-		if !news {
-			hedged.Pause(ctx, pollPause)
+		established = true
+		if !changed {
+			hedged.Pause(ctx, pollBackoff)
 			continue
 		}
 		select {
 		case t.ch <- struct{}{}:
-		default: // there is a wake-up already
+		default: // a notification is already pending
 		}
 	}
 }
 
-// ask asks once, at one endpoint, and says whether the answer tells something new.
-func (t *target) ask(ctx context.Context, e *endpoint) (news bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, pollLimit)
+// ask sends one blocking query and reports whether the response shows a change.
+func (t *target) ask(ctx context.Context, e *endpoint) (changed bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	q := (&api.QueryOptions{WaitIndex: t.index, WaitTime: pollFor}).WithContext(ctx)
-	there, modified, meta, err := t.query(e.client.Load(), q)
+	q := (&api.QueryOptions{WaitIndex: t.index, WaitTime: pollWait}).WithContext(ctx)
+	keyCount, modified, meta, err := t.query(e.client.Load(), q)
 	if err != nil {
 		if ctx.Err() != nil {
 			err = context.Cause(ctx)
@@ -105,35 +104,35 @@ func (t *target) ask(ctx context.Context, e *endpoint) (news bool, err error) {
 	if meta.LastIndex == 0 {
 		return false, errNotConsul
 	}
-	before, wasThere, first := t.seen.Load(), t.there.Load(), t.index == 0
-	if meta.LastIndex < t.index { // the state was restored: from the beginning, as Consul asks for
+	before, oldCount, first := t.seen.Load(), t.keyCount.Load(), t.index == 0
+	if meta.LastIndex < t.index { // the state was restored; Consul requires a reset of the index
 		t.index = 0
 	} else {
 		t.index = meta.LastIndex
 	}
-	t.there.Store(there)
+	t.keyCount.Store(keyCount)
 	t.seen.Store(max(meta.LastIndex, modified))
 	switch {
-	case first, t.index == 0, there != wasThere:
+	case first, t.index == 0, keyCount != oldCount:
 		return true, nil
-	case there == 0:
+	case keyCount == 0:
 		return false, nil
 	default:
 		return meta.LastIndex != before, nil
 	}
 }
 
-// query asks for one key, or for the names of all.
-func (t *target) query(cl *api.Client, q *api.QueryOptions) (there int64, modified uint64, meta *api.QueryMeta,
+// query reads one key, or lists the keys under the prefix.
+func (t *target) query(cl *api.Client, q *api.QueryOptions) (keyCount int64, modified uint64, meta *api.QueryMeta,
 	err error) {
 	if t.key == "" {
 		names, meta, err := cl.KV().Keys(t.store.prefix, "", q)
 		for _, name := range names {
 			if name != t.store.prefix { // see Read
-				there++
+				keyCount++
 			}
 		}
-		return there, 0, meta, err
+		return keyCount, 0, meta, err
 	}
 	pair, meta, err := cl.KV().Get(t.store.prefix+t.key, q)
 	if pair != nil {
@@ -142,23 +141,23 @@ func (t *target) query(cl *api.Client, q *api.QueryOptions) (there int64, modifi
 	return 0, 0, meta, err
 }
 
-// compare looks for watches that have not shown what a Read has: a question may hang at a server that is frozen or cut
-// off, while all else goes on at another (hazard C4). It costs no request.
+// compare detects watches that lag behind a Read: a query may hang at a frozen or partitioned server while other calls
+// use another one (hazard C4). It sends no request.
 func (s *Store) compare(read dcs.Snapshot) {
 	s.watches.Compare(func(t *target) (seen int64, behind bool) {
-		newest, there := t.newest(read)
+		newest, keyCount := t.newest(read)
 		covered := t.seen.Load()
-		return int64(covered), covered != 0 && (newest > covered || there != t.there.Load())
+		return int64(covered), covered != 0 && (newest > covered || keyCount != t.keyCount.Load())
 	})
 }
 
-// newest is the newest version of the keys of the target, and how many there are.
-func (t *target) newest(read dcs.Snapshot) (newest uint64, there int64) {
+// newest returns the highest version among the target's keys, and their number.
+func (t *target) newest(read dcs.Snapshot) (newest uint64, keyCount int64) {
 	for _, it := range read.Items {
 		if t.key == "" || t.key == it.Key {
 			newest = max(newest, uint64(it.Version))
-			there++
+			keyCount++
 		}
 	}
-	return newest, there
+	return newest, keyCount
 }

@@ -1,5 +1,5 @@
-// Package threeservers runs the conformance suite over three Consul servers of which one is lost, apart from the other
-// tests of the store, so that they run side by side. It holds nothing else.
+// Package threeservers runs the conformance suite against three Consul servers, one of which fails. It is a separate
+// package so that it runs in parallel with the backend's other tests.
 package threeservers
 
 import (
@@ -14,13 +14,13 @@ import (
 	"github.com/pgregent/pgregent/dcs/dcstest/consulserver"
 )
 
-// Through a Client, as the loop uses it. The leader is killed and frozen in turn.
+// The suite runs through a Client, like the HA loop. The leader is alternately killed and frozen.
 func TestConformance(t *testing.T) {
 	const servers = 3
-	// of a session: the cases that wait for the end of one would take minutes with Consul's 10 s
-	const least = 2 * time.Second
+	// With Consul's default of 10 s, the cases that wait for a session to expire would take minutes.
+	const minTTL = 2 * time.Second
 	c := consulserver.StartWith(t, consulserver.Options{Servers: servers,
-		Config: map[string]any{"session_ttl_min": least.String()}})
+		Config: map[string]any{"session_ttl_min": minTTL.String()}})
 	var addrs []string
 	for i := range servers {
 		addrs = append(addrs, c.Addr(i))
@@ -30,7 +30,7 @@ func TestConformance(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 		defer cancel()
 		s, err := consul.Open(ctx, consul.Config{
-			Addresses: addrs, Prefix: prefix, SessionTTLMin: least,
+			Addresses: addrs, Prefix: prefix, SessionTTLMin: minTTL,
 			Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
 		})
 		if err != nil {
@@ -43,7 +43,7 @@ func TestConformance(t *testing.T) {
 			c.Restart(i)
 		}
 	}
-	// A server that comes back waits for its old term to pass before it leads, or believes another.
+	// A restarted server waits for its old term to pass before it becomes the leader or follows one.
 	h.RestartPatience = 30 * time.Second
 	h.Sessions = 1000
 	losses := 0
