@@ -53,9 +53,9 @@ func TestReplacedDuringCommit(t *testing.T) {
 				txn.If[i].Version = must(put)
 			}
 		}
-		prefix, nodes, err := w.look(ctx, l)
-		if err != nil || w.unmet(nodes) != nil {
-			t.Fatalf("%s: %v, %v", name, err, w.unmet(nodes))
+		prefix, nodes, err := w.readNodes(ctx, l)
+		if err != nil || w.failedCondition(nodes) != nil {
+			t.Fatalf("%s: %v, %v", name, err, w.failedCondition(nodes))
 		}
 		counter := nodes["k"].stat.Version
 		must(dcs.Txn{Then: []dcs.Op{dcs.Delete("k")}})
@@ -147,9 +147,9 @@ func TestFolderAgain(t *testing.T) {
 			t.Errorf("%+v: %v, and the keys are %q, want %d", step.op, err, keys(), step.want)
 		}
 	}
-	_, err = s.Commit(ctx, dcs.Txn{Then: []dcs.Op{dcs.Put("x", []byte(folderMark))}})
+	_, err = s.Commit(ctx, dcs.Txn{Then: []dcs.Op{dcs.Put("x", []byte(dirMarker))}})
 	if !errors.Is(err, dcs.ErrMalformed) {
-		t.Errorf("a value that is the mark of a folder: %v", err)
+		t.Errorf("a value that is reserved as the directory marker: %v", err)
 	}
 	// Below a key that is bound to a session there is nothing.
 	ses, err := s.OpenSession(ctx, 10*time.Second)

@@ -9,7 +9,7 @@ import (
 	"github.com/go-zookeeper/zk"
 )
 
-// acls is what nodes are created with: Config.SetACLs, or that everybody may do everything.
+// acls returns the ACL for new nodes: Config.SetACLs, or full access for everyone.
 func (c Config) acls() ([]zk.ACL, error) {
 	if len(c.SetACLs) == 0 {
 		return zk.WorldACL(zk.PermAll), nil

@@ -11,30 +11,31 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/hedged"
 )
 
-// write is one call of Commit.
+// write is the state of one Commit.
 //
-// # Why a version is not taken for another
+// # Avoiding the ABA problem
 //
-// A condition names an mzxid, and a multi can only ask for a node's counter. The look before it finds the counter that
-// goes with the mzxid. Let g be the counter of the prefix, read before the look, and checked or written by the multi.
-// Every Commit that creates or deletes a node writes the prefix in the same multi. So if the multi succeeds, no Commit
-// has created or deleted a node since the look: a node with the counter that was seen is the node that was seen, at the
-// mzxid that was seen, and a node that was absent is absent. The counter of the prefix itself only grows while it
-// exists; whoever deletes the prefix ("patronictl remove") deletes all keys with it.
+// A condition refers to an mzxid, but a multi can only check a node's version counter. Commit therefore first reads the
+// node to find the counter that goes with the mzxid. It reads the counter of the prefix before that, and the multi
+// checks or increments it. Every Commit that creates or deletes a node writes the prefix in the same multi. So if the
+// multi succeeds, no Commit has created or deleted a node since the read: a node with the same counter is the same node
+// at the same mzxid, and an absent node is still absent. The prefix's own counter only increases while it exists, and
+// deleting the prefix ("patronictl remove") deletes all keys.
 //
-// Other software does not write the prefix. That Patroni deletes a node and creates it again between the look and the
-// multi (a round trip) is seen when the counters differ: it creates at 0, and each key that a Commit has put is at 1 or
-// more, so for leader, which Patroni only creates, they differ always. A key that Patroni creates in that time is seen
-// when the Txn puts it, and when it only asks that it is absent, it may be taken for one that was created just after.
+// Other software does not write the prefix. If Patroni deletes and recreates a node within the round trip between the
+// read and the multi, this is detected if the counters differ. Patroni creates nodes at 0 and a key put by Commit is at
+// 1 or more, so they always differ for the leader key, which Patroni only creates. A key that Patroni creates in that
+// interval is detected if the Txn puts it. If the Txn only requires it to be absent, it may be treated as if it had
+// been created just after the Commit.
 type write struct {
 	store   *Store
 	txn     dcs.Txn
-	session *session // that keys are bound to; nil when there is none
+	session *session // the session that keys are bound to, or nil
 	paths   map[string]string
 
-	blind bool  // the next attempt needs no look
-	fresh *link // the link whose server is known to be new enough for a refusal
-	maybe error // why an attempt may have happened, when it may
+	skipRead     bool  // the next attempt need not read the nodes first
+	syncedLink   *link // the link whose server is current enough to justify a conflict
+	unknownCause error // non-nil if an earlier attempt may have been applied
 }
 
 // Commit implements dcs.Store.
@@ -42,7 +43,7 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	if err := s.usable(ctx); err != nil {
 		return dcs.Result{}, err
 	}
-	ctx, cancel := s.limit(ctx)
+	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
 	w, err := s.prepare(txn)
 	if err != nil {
@@ -59,7 +60,7 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	}
 }
 
-// prepare checks a transaction as far as that needs no server.
+// prepare validates a transaction without contacting a server.
 func (s *Store) prepare(txn dcs.Txn) (*write, error) {
 	if err := s.Limits().Check(txn); err != nil {
 		return nil, err
@@ -75,8 +76,8 @@ func (s *Store) prepare(txn dcs.Txn) (*write, error) {
 		if err := w.add(o.Key); err != nil {
 			return nil, err
 		}
-		if string(o.Value) == folderMark {
-			return nil, fmt.Errorf("%w: the value of %q is the mark of a folder", dcs.ErrMalformed, o.Key)
+		if string(o.Value) == dirMarker {
+			return nil, fmt.Errorf("%w: the value of %q is reserved as the directory marker", dcs.ErrMalformed, o.Key)
 		}
 		bytes += len(o.Value)
 		if o.Session == "" {
@@ -92,7 +93,7 @@ func (s *Store) prepare(txn dcs.Txn) (*write, error) {
 		}
 		w.session = n
 	}
-	w.blind = creates(txn)
+	w.skipRead = onlyCreates(txn)
 	if bytes > maxBytes {
 		return nil, fmt.Errorf("%w: the values have %d bytes together, at most %d", dcs.ErrTooLarge, bytes, maxBytes)
 	}
@@ -104,7 +105,7 @@ func (w *write) add(key string) (err error) {
 	return err
 }
 
-// check is a transaction that only asks.
+// check evaluates a transaction that has only conditions.
 func (s *Store) check(ctx context.Context, list []dcs.Cond) error {
 	snap, err := s.Read(ctx)
 	if err != nil {
@@ -119,16 +120,16 @@ func (s *Store) check(ctx context.Context, list []dcs.Cond) error {
 	return nil
 }
 
-// outcome is the error of the call: after an attempt that may have happened, nothing is certain.
+// outcome returns the error of the call. It is unknown if an earlier attempt may have been applied.
 func (w *write) outcome(err error) error {
-	if err == nil || w.maybe == nil {
+	if err == nil || w.unknownCause == nil {
 		return err
 	}
 	if errors.Is(err, dcs.ErrUnknown) {
 		return err
 	}
-	// In words only: this is not the refusal that errors.Is would take it for.
-	return fmt.Errorf("%w: %w; then: %s", dcs.ErrUnknown, w.maybe, err.Error())
+	// Do not wrap err: errors.Is must not treat it as a definite rejection.
+	return fmt.Errorf("%w: %w; then: %s", dcs.ErrUnknown, w.unknownCause, err.Error())
 }
 
 // connect waits for the connection that the transaction needs.
@@ -142,126 +143,127 @@ func (w *write) connect(ctx context.Context) (*link, error) {
 	return w.session.link, nil
 }
 
-// attempt looks, and then does what the look allows. It is to be called again when it is neither done nor has failed.
+// attempt reads the nodes and commits if the conditions hold. The caller retries if it returns neither done nor an
+// error.
 func (w *write) attempt(ctx context.Context) (r dcs.Result, done bool, err error) {
 	l, err := w.connect(ctx)
 	if err != nil {
 		return r, false, err
 	}
-	if w.blind {
-		w.blind = false
+	if w.skipRead {
+		w.skipRead = false
 		return w.commit(ctx, l, nil, nil)
 	}
-	prefix, nodes, err := w.look(ctx, l)
+	prefix, nodes, err := w.readNodes(ctx, l)
 	if err != nil {
-		return r, false, w.trouble(ctx, l, err)
+		return r, false, w.handleError(ctx, l, err)
 	}
-	if err := w.unmet(nodes); err != nil || prefix == nil {
-		if prefix == nil { // its counter is needed
-			return r, false, w.makeFolders(ctx, l)
+	if err := w.failedCondition(nodes); err != nil || prefix == nil {
+		if prefix == nil { // the multi needs the prefix's counter
+			return r, false, w.createParents(ctx, l)
 		}
-		if w.fresh == l {
+		if w.syncedLink == l {
 			return r, false, err
 		}
-		// It may be the server that lags behind.
+		// The server may be lagging.
 		if err := w.store.barrier(ctx, l); err != nil {
-			return r, false, w.trouble(ctx, l, err)
+			return r, false, w.handleError(ctx, l, err)
 		}
-		w.fresh = l
+		w.syncedLink = l
 		return r, false, nil
 	}
 	return w.commit(ctx, l, prefix, nodes)
 }
 
-// commit sends the multi for the nodes as they were seen, and judges what comes of it, as attempt does.
+// commit sends the multi for the nodes as they were read. Its results are those of attempt.
 func (w *write) commit(ctx context.Context, l *link, prefix *node, nodes map[string]*node) (r dcs.Result, done bool,
 	err error) {
 	ops, puts, err := w.plan(prefix, nodes)
 	if err != nil {
 		return r, false, err
 	}
-	answers, err := w.send(ctx, l, ops)
+	responses, err := w.send(ctx, l, ops)
 	switch {
 	case err == nil:
 		r.Versions = make(map[string]dcs.Version)
 		for key, i := range puts {
-			r.Versions[key] = dcs.Version(answers[i].Stat.Mzxid)
+			r.Versions[key] = dcs.Version(responses[i].Stat.Mzxid)
 		}
 		return r, true, nil
 	case errors.Is(err, zk.ErrBadVersion), errors.Is(err, zk.ErrNodeExists), errors.Is(err, zk.ErrNotEmpty):
-		w.fresh = l // a refusal is a transaction, which this server now has
+		w.syncedLink = l // a rejected multi is a transaction too, so this server is now current
 		return r, false, nil
 	case errors.Is(err, zk.ErrNoNode):
-		w.fresh = l
-		return r, false, w.makeFolders(ctx, l)
-	case lost(err):
-		w.maybe = err
+		w.syncedLink = l
+		return r, false, w.createParents(ctx, l)
+	case isNoResponse(err):
+		w.unknownCause = err
 		if hedged.MannerOf(w.txn) != hedged.Fenced {
-			return r, false, fmt.Errorf("%w: %w", dcs.ErrUnknown, w.maybe)
+			return r, false, fmt.Errorf("%w: %w", dcs.ErrUnknown, w.unknownCause)
 		}
 		w.leave(ctx, l, err)
 		return r, false, nil
-	case !decided(err):
+	case !isRejection(err):
 		return r, false, fmt.Errorf("%w: %s: %w", dcs.ErrUnknown, l.server(), err)
 	}
-	return r, false, w.trouble(ctx, l, err)
+	return r, false, w.handleError(ctx, l, err)
 }
 
-// decided reports whether the servers have refused a multi, by one of the codes that they give before it is performed.
-// When in doubt, as about an answer that cannot be read, the outcome is unknown.
-func decided(err error) bool {
-	return is(err, zk.ErrNoNode, zk.ErrNodeExists, zk.ErrBadVersion, zk.ErrNotEmpty, zk.ErrNoAuth, zk.ErrInvalidACL,
+// isRejection reports whether the servers rejected a multi without applying it. Any other error, such as an unreadable
+// response, is an unknown outcome.
+func isRejection(err error) bool {
+	return isAny(err, zk.ErrNoNode, zk.ErrNodeExists, zk.ErrBadVersion, zk.ErrNotEmpty, zk.ErrNoAuth, zk.ErrInvalidACL,
 		zk.ErrAuthFailed, zk.ErrBadArguments, zk.ErrNoChildrenForEphemerals, zk.ErrSessionExpired)
 }
 
-// send commits the multi. One that may be sent again waits for a share of the time only.
+// send commits the multi. If it may be repeated, it gets only a share of the remaining time.
 func (w *write) send(ctx context.Context, l *link, ops []any) ([]zk.MultiResponse, error) {
-	limit := on[[]zk.MultiResponse]
+	do := request[[]zk.MultiResponse]
 	if hedged.MannerOf(w.txn) == hedged.Fenced {
-		limit = asks[[]zk.MultiResponse]
+		do = hedgedRequest[[]zk.MultiResponse]
 	}
-	return limit(ctx, l, func(c *zk.Conn) ([]zk.MultiResponse, error) {
-		answers, err := c.Multi(ops...)
-		if err == nil && len(answers) != len(ops) {
-			err = fmt.Errorf("%d answers to %d operations", len(answers), len(ops))
+	return do(ctx, l, func(c *zk.Conn) ([]zk.MultiResponse, error) {
+		responses, err := c.Multi(ops...)
+		if err == nil && len(responses) != len(ops) {
+			err = fmt.Errorf("%d responses to %d operations", len(responses), len(ops))
 		}
-		return answers, err
+		return responses, err
 	})
 }
 
-// trouble is what a failed request means for the call: nil when it is worth another attempt.
-func (w *write) trouble(ctx context.Context, l *link, err error) error {
+// handleError converts a failed request to the error of the call, or returns nil if it should be retried.
+func (w *write) handleError(ctx context.Context, l *link, err error) error {
 	switch {
 	case errors.Is(err, zk.ErrSessionExpired) && w.session != nil:
 		l.stop(dcs.ErrSessionLost)
 		return dcs.ErrSessionLost
-	case retry(err):
+	case isRetryable(err):
 		w.leave(ctx, l, err)
 		if ctx.Err() != nil {
 			return fmt.Errorf("nothing was written: %w", err)
 		}
 		return nil
 	case errors.Is(err, zk.ErrNoChildrenForEphemerals):
-		return fmt.Errorf("%w: a key lies below one that is bound to a session, which ZooKeeper does not take",
+		return fmt.Errorf("%w: ZooKeeper does not allow a key below one that is bound to a session",
 			dcs.ErrMalformed)
 	}
 	return fmt.Errorf("%s: %w", l.server(), err)
 }
 
-// leave gives a connection up that does not answer; see on for a caller that has gone away.
+// leave abandons an unresponsive connection. For a canceled context, see request.
 func (w *write) leave(ctx context.Context, l *link, err error) {
-	w.fresh = nil
+	w.syncedLink = nil
 	switch {
 	case cancelled(ctx):
-	case l.keep:
+	case l.reconnect:
 		l.cut(l.connection())
 	default:
 		l.stop(err)
 	}
 }
 
-// look reads the prefix, and then the nodes that the transaction is about; nil for those that are absent.
-func (w *write) look(ctx context.Context, l *link) (prefix *node, nodes map[string]*node, err error) {
+// readNodes reads the prefix and then the transaction's nodes. Absent nodes are nil.
+func (w *write) readNodes(ctx context.Context, l *link) (prefix *node, nodes map[string]*node, err error) {
 	if prefix, err = get(ctx, l, w.store.prefix); err != nil {
 		return nil, nil, err
 	}
@@ -282,8 +284,8 @@ func (w *write) look(ctx context.Context, l *link) (prefix *node, nodes map[stri
 	return prefix, nodes, nil
 }
 
-// unmet is the first condition that does not hold.
-func (w *write) unmet(nodes map[string]*node) error {
+// failedCondition returns the error of the first condition that does not hold.
+func (w *write) failedCondition(nodes map[string]*node) error {
 	for _, c := range w.txn.If {
 		if err := c.Check(nodes[c.Key].version()); err != nil {
 			return err
@@ -292,15 +294,16 @@ func (w *write) unmet(nodes map[string]*node) error {
 	return nil
 }
 
-// makeFolders makes the prefix and what its keys lie in. That is outside of the transaction: a folder is no key.
-func (w *write) makeFolders(ctx context.Context, l *link) error {
-	dirs := append(foldersOf(w.store.prefix), w.store.prefix)
+// createParents creates the prefix and the parents of the keys. This happens outside the transaction, because
+// directories are not keys.
+func (w *write) createParents(ctx context.Context, l *link) error {
+	dirs := append(parentsOf(w.store.prefix), w.store.prefix)
 	seen := make(map[string]bool)
 	for _, o := range w.txn.Then {
 		if o.Delete {
 			continue
 		}
-		for _, dir := range foldersOf(w.paths[o.Key]) {
+		for _, dir := range parentsOf(w.paths[o.Key]) {
 			if len(dir) > len(w.store.prefix) && !seen[dir] {
 				seen[dir] = true
 				dirs = append(dirs, dir)
@@ -308,7 +311,7 @@ func (w *write) makeFolders(ctx context.Context, l *link) error {
 		}
 	}
 	if err := w.store.mkdirs(ctx, l, dirs); err != nil {
-		return w.trouble(ctx, l, err)
+		return w.handleError(ctx, l, err)
 	}
 	return nil
 }

@@ -14,51 +14,51 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/settings"
 )
 
-// Config says which ensemble to use and how. Prefix is required, and either Hosts or Exhibitor. The fields named like
-// settings of Patroni's section zookeeper mean what they mean there (reference sections 1.9 and 4.2).
+// Config configures the connection to ZooKeeper. Prefix is required, as is either Hosts or Exhibitor. Fields named like
+// settings in Patroni's zookeeper section have the same meaning.
 type Config struct {
-	// Prefix is the path above all keys, "/service/orders": it begins with '/' and does not end with it.
+	// Prefix is the path under which all keys are stored, such as "/service/orders". It must begin with '/' and must
+	// not end with it.
 	Prefix string
 
-	// Hosts are host:port or host, for port 2181; an element may hold several, separated by commas.
+	// Hosts are host:port or host (port 2181) entries; an element may be a comma-separated list.
 	Hosts []string
 
-	// Exhibitor finds the hosts when Hosts is empty.
+	// Exhibitor discovers the hosts if Hosts is empty.
 	Exhibitor Exhibitor
 
-	// UseSSL connects with TLS, at the server's secureClientPort.
+	// UseSSL connects with TLS, to the server's secureClientPort.
 	UseSSL bool
 
-	// CACert is a PEM file with the authorities that the servers' certificates are checked against; empty means those
-	// of the system. Cert and Key are PEM files of the client's certificate and its key; when Key is empty, Cert holds
-	// both. KeyPassword decrypts a key in the traditional form of OpenSSL ("Proc-Type: 4,ENCRYPTED"). Cert and Key are
-	// read again for each new connection.
+	// CACert is a PEM file with the CA certificates for verifying the servers; the default is the system's. Cert and
+	// Key are PEM files with the client certificate and key; if Key is empty, Cert contains both. They are read again
+	// for each new connection. KeyPassword decrypts a key in OpenSSL's traditional format ("Proc-Type: 4,ENCRYPTED").
 	CACert, Cert, Key, KeyPassword string
 
-	// Insecure accepts any certificate of a server; it is the opposite of Patroni's verify. Otherwise the certificate
-	// must also name the host as it is given here, which Patroni does not ask for.
+	// Insecure disables verification of the server certificate; it is the opposite of Patroni's verify. Unlike in
+	// Patroni, verification also checks the host name.
 	Insecure bool
 
-	// SetACLs are the permissions on nodes that are created, by principal: {"CN=pg1": {"CREATE", "READ"}}. A principal
-	// is scheme:id, or an id of the scheme x509. Empty means that everybody may do everything.
+	// SetACLs are the permissions of new nodes, by principal: {"CN=pg1": {"CREATE", "READ"}}. A principal is scheme:id,
+	// or an id in the x509 scheme. The default is full access for everyone.
 	SetACLs map[string][]string
 
 	// AuthData are credentials by scheme: {"digest": "user:password"}.
 	AuthData map[string]string
 
-	// Timeout limits a call whose context has no deadline; 0 means 10 s.
+	// Timeout applies to calls whose context has no deadline. Zero means 10 s.
 	Timeout time.Duration
 
-	// Logger gets what happens beside the calls. Nil discards.
+	// Logger receives background events. If it is nil, they are discarded.
 	Logger *slog.Logger
 
-	acl []zk.ACL // made by normal
+	acl []zk.ACL // set by normalize
 }
 
 const defaultPort = 2181
 
-// normal checks c and leaves no default open: Hosts are host:port.
-func (c Config) normal() (Config, error) {
+// normalize validates c and applies the defaults. In the result, Hosts are host:port.
+func (c Config) normalize() (Config, error) {
 	if err := settings.Common(c.Prefix, &c.Logger, &c.Timeout); err != nil {
 		return c, err
 	}
@@ -80,13 +80,13 @@ func (c Config) normal() (Config, error) {
 	case len(c.Hosts) > 0 && len(c.Exhibitor.Hosts) > 0:
 		return c, errors.New("hosts are given and Exhibitor is to find them; keep one")
 	}
-	if c.Exhibitor, err = c.Exhibitor.normal(); err == nil && c.UseSSL {
+	if c.Exhibitor, err = c.Exhibitor.normalize(); err == nil && c.UseSSL {
 		_, err = c.tlsConfig()
 	}
 	return c, err
 }
 
-// dial makes a connection.
+// dial connects to a host.
 func (c Config) dial(ctx context.Context, host string) (net.Conn, error) {
 	if !c.UseSSL {
 		return new(net.Dialer).DialContext(ctx, "tcp", host)
@@ -98,7 +98,7 @@ func (c Config) dial(ctx context.Context, host string) (net.Conn, error) {
 	return (&tls.Dialer{Config: t}).DialContext(ctx, "tcp", host)
 }
 
-// splitHosts separates what commas separate and adds the port where none is.
+// splitHosts splits comma-separated hosts and adds the default port.
 func splitHosts(list []string, port int) ([]string, error) {
 	var all []string
 	for _, text := range settings.SplitList(list) {

@@ -1,48 +1,44 @@
-// Package zookeeper is a dcs.Store on a ZooKeeper ensemble, 3.5 and newer.
+// Package zookeeper implements dcs.Store on a ZooKeeper ensemble, version 3.5 or later.
 //
 //	store, err := zookeeper.Open(ctx, zookeeper.Config{Hosts: []string{"10.0.0.1:2181", "10.0.0.2"}, Prefix: "/service/orders"})
 //
-// Keys are nodes at Prefix + "/" + key, which is how Patroni stores them (reference section 1.1 and 1.9), and values
-// are stored as they are. A version is the zxid of the node's last change (mzxid), which no other change ever has.
-// Sessions are ZooKeeper sessions with a connection of their own, and their keys are ephemeral nodes. A Txn is one
-// multi.
+// As in Patroni, a key is the node Prefix + "/" + key, and values are stored unchanged. A version is the zxid of the
+// node's last change (mzxid), which is unique. Sessions are ZooKeeper sessions, each with its own connection, and their
+// keys are ephemeral nodes. A Txn is one multi.
 //
-// # What is a key
+// # Keys and directories
 //
-// ZooKeeper has no difference between folder and file. A node is a key when it has data or was written after it was
-// created: this package writes each key that it creates, in the same multi, so that its version is at least 1 (and
-// never the 0 of a node that Patroni has just created, which makes no second write). Empty nodes at version 0 are the
-// folders that clients make on the way. A key that is deleted while it has children becomes a folder again by a mark in
-// its data.
+// ZooKeeper does not distinguish directories from files. A node counts as a key if it has data or was written after its
+// creation. This package writes every key in the multi that creates it, so its version counter is at least 1, unlike
+// that of a node that Patroni has just created. Empty nodes with a counter of 0 are directories. Deleting a key that
+// has children turns it into a directory by writing a marker.
 //
 // # Transactions
 //
-// The conditions of a multi are on a node's version, a counter that begins at 0 again when the node is deleted and
-// created. So a Commit first looks which counter belongs to the version it is asked for, and then there are two dangers
-// between that look and the multi: the node is replaced by one that has the same counter, and a key appears that had to
-// be absent. Both are closed by the node of the prefix: every Commit that creates or deletes a node writes it, and
-// every other one checks its counter, in the same multi. Whoever loses looks again. Other software does not write it;
-// what that leaves open is told in commit.go.
+// A multi can only check a node's version counter, which restarts at 0 when the node is recreated. Commit therefore
+// first reads the counter that corresponds to the requested version. Between that read and the multi, the node could be
+// replaced by one with the same counter, or a key that must be absent could appear. The prefix node prevents both:
+// every Commit that creates or deletes a node writes it, and every other Commit checks its counter, in the same multi.
+// The loser of a race reads again. Other software does not write the prefix; commit.go describes the consequences.
 //
 // # Reads
 //
-// A server answers reads from its own copy. Read first commits a multi that does nothing but check the prefix, which
-// goes through the quorum like any write (sync does not, and a deposed leader answers it); the server then has all that
-// was acknowledged before. It then collects the nodes. When none has changed since, that is what was true at the check;
-// otherwise it looks at all of them again until nothing has changed in between, so that there was a moment at which all
-// of it was true.
+// A server serves reads from its local copy. Read first commits a multi that only checks the prefix. It goes through
+// the quorum like a write, whereas a deposed leader can respond to sync. After that, the server has every write that
+// was acknowledged earlier. Read then collects the nodes. If none has changed since the multi, they form a snapshot at
+// that point. Otherwise it reads them again until two passes agree.
 //
 // # Connections
 //
-// The client library has no contexts, and a request that it has taken can only be ended with its connection. So a call
-// whose time is over closes the connection that it used, other calls on it start again where that is harmless, and the
-// next connection goes to another server. One that is cancelled before does so a second later, if the server is still
-// silent. Reads, watches and permanent keys share one connection; its session holds nothing.
+// The client library does not support contexts, and a request can only be aborted by closing its connection. A call
+// that times out therefore closes its connection. Other calls on it are retried where that is safe, and the next
+// connection goes to another server. A call that is canceled does the same one second later, if the server still has
+// not responded. Reads, watches and permanent keys share one connection, whose session owns no keys.
 //
-// # What it does not do
+// # Limitations
 //
-// It does not renew sessions: the library pings by itself, which keeps a session alive, so a session is closed when
-// Session.Renew was not called for its TTL (hazard A2). It has no SASL, and cannot bind keys of one Txn to several
-// sessions, put a key below one that is bound to a session, or hold keys with empty parts ("a//b"). Versions are only
-// as unique as the ensemble's zxid: one that was restored from a backup gives some of them out again.
+// The library's pings would keep a session alive indefinitely, so this package closes a session if Session.Renew is not
+// called for its TTL. SASL is not supported. A Txn cannot bind keys to more than one session, a key cannot be below one
+// that is bound to a session, and keys cannot have empty components ("a//b"). Versions are only as unique as the
+// ensemble's zxids, which are reused after a restore from a backup.
 package zookeeper

@@ -13,25 +13,25 @@ import (
 	"time"
 )
 
-// Exhibitor finds the hosts by asking Netflix's Exhibitor, which supervises an ensemble (reference section 1.9). The
-// zero value is not in use.
+// Exhibitor configures host discovery through Netflix's Exhibitor, a supervisor for ZooKeeper. The zero value disables
+// it.
 type Exhibitor struct {
-	// Hosts are the names of machines that run it, without a port.
+	// Hosts are the names of the Exhibitor hosts, without a port.
 	Hosts []string
-	// Port is where it listens.
+	// Port is the port of Exhibitor's REST API.
 	Port int
-	// PollInterval is how often it is asked again; 0 means 300 s. When nobody answers, the hosts stay as they are.
+	// PollInterval is the time between refreshes; zero means 300 s. If no host responds, the current list is kept.
 	PollInterval time.Duration
 }
 
 const (
 	exhibitorPath     = "/exhibitor/v1/cluster/list"
 	exhibitorInterval = 300 * time.Second
-	exhibitorLimit    = 3 * time.Second // for one host to answer
-	exhibitorBytes    = 1 << 20         // of an answer
+	exhibitorTimeout  = 3 * time.Second // per host
+	exhibitorMaxBytes = 1 << 20         // of a response
 )
 
-func (e Exhibitor) normal() (Exhibitor, error) {
+func (e Exhibitor) normalize() (Exhibitor, error) {
 	if len(e.Hosts) == 0 {
 		return e, nil
 	}
@@ -44,7 +44,7 @@ func (e Exhibitor) normal() (Exhibitor, error) {
 	return e, nil
 }
 
-// find asks the hosts one after the other, until one tells the servers, sorted.
+// find queries the hosts in turn and returns the first list of servers, sorted.
 func (e Exhibitor) find(ctx context.Context) ([]string, error) {
 	var failures []error
 	for _, host := range e.Hosts {
@@ -57,31 +57,31 @@ func (e Exhibitor) find(ctx context.Context) ([]string, error) {
 			break
 		}
 	}
-	return nil, fmt.Errorf("exhibitor: no host tells the servers: %w", errors.Join(failures...))
+	return nil, fmt.Errorf("exhibitor: no host returned the list of servers: %w", errors.Join(failures...))
 }
 
 func (e Exhibitor) ask(ctx context.Context, url string) ([]string, error) {
-	ctx, cancel := context.WithTimeout(ctx, exhibitorLimit)
+	ctx, cancel := context.WithTimeout(ctx, exhibitorTimeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, http.NoBody)
 	if err != nil {
 		return nil, err
 	}
-	req.Close = true // it is minutes until the next
+	req.Close = true // the next request is minutes away
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = resp.Body.Close() }()
 	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s answers %s", url, resp.Status)
+		return nil, fmt.Errorf("%s returned %s", url, resp.Status)
 	}
 	var answer struct {
 		Servers []string `json:"servers"`
 		Port    int      `json:"port"`
 	}
-	if err := json.NewDecoder(io.LimitReader(resp.Body, exhibitorBytes)).Decode(&answer); err != nil {
-		return nil, fmt.Errorf("%s: the answer is not what was expected: %w", url, err)
+	if err := json.NewDecoder(io.LimitReader(resp.Body, exhibitorMaxBytes)).Decode(&answer); err != nil {
+		return nil, fmt.Errorf("%s: invalid response: %w", url, err)
 	}
 	if len(answer.Servers) == 0 || answer.Port < 1 || answer.Port > 65535 {
 		return nil, fmt.Errorf("%s names %d servers and the port %d", url, len(answer.Servers), answer.Port)
@@ -91,7 +91,7 @@ func (e Exhibitor) ask(ctx context.Context, url string) ([]string, error) {
 	return all, err
 }
 
-// poll asks again and again, and tells what has changed, until ctx ends.
+// poll refreshes the Store's hosts until ctx is done.
 func (e Exhibitor) poll(ctx context.Context, s *Store) {
 	tick := time.NewTicker(e.PollInterval)
 	defer tick.Stop()

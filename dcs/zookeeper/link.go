@@ -17,25 +17,25 @@ import (
 )
 
 const (
-	dialLimit  = 750 * time.Millisecond // for a TCP connection, TLS included,
-	helloLimit = 750 * time.Millisecond // and then for the server to give a session
-	firstPause = 50 * time.Millisecond  // after every host has failed
-	mostPause  = 500 * time.Millisecond
+	dialTimeout      = 750 * time.Millisecond // for a TCP connection, including TLS
+	handshakeTimeout = 750 * time.Millisecond // for the server to grant a session
+	initialBackoff   = 50 * time.Millisecond  // after every host has failed
+	maxBackoff       = 500 * time.Millisecond
 )
 
-// link is a client of the library and what is known about it. It has at most one connection at a time. Either that
-// connection is its whole life, or it makes new ones, one host after the other, for as long as the session lives.
+// link is a client of the library with its state. It has at most one connection at a time. It either stops with its
+// first connection, or reconnects to the hosts in turn for as long as its session exists.
 type link struct {
-	zk   *zk.Conn
-	keep bool // make new connections, for the same session and for no other
+	zk        *zk.Conn
+	reconnect bool // reconnect, but only to the same session
 
 	config Config
-	hosts  func() []string // the first is to be tried first
-	event  func(zk.Event)  // of nodes; nil when nobody watches
+	hosts  func() []string // in order of preference
+	event  func(zk.Event)  // receives node events; may be nil
 
-	ctx  context.Context // ends with the link
+	ctx  context.Context // canceled when the link stops
 	stop context.CancelCauseFunc
-	gone chan struct{} // closed when the library's goroutines have ended
+	gone chan struct{} // closed when the library's goroutines have exited
 
 	mu       sync.Mutex
 	wire     *wire
@@ -43,56 +43,56 @@ type link struct {
 	changed  chan struct{} // closed, and replaced, when up changes
 	session  int64
 	ttl      time.Duration
-	closed   chan struct{} // closed when the server has answered that it ended the session
+	closed   chan struct{} // closed when the server confirms that it closed the session
 	order    []string      // the hosts of the current round
-	failures int           // connections in a row that led to no session
+	failures int           // consecutive connections that yielded no session
 	last     map[string]error
 }
 
-// newLink starts a link. Its session has the TTL that the server makes of ttl.
-func newLink(s *Store, ttl time.Duration, keep bool, hosts func() []string, event func(zk.Event)) (*link, error) {
-	l := &link{keep: keep, config: s.config, hosts: hosts, event: event,
+// newLink starts a link. The server may adjust ttl.
+func newLink(s *Store, ttl time.Duration, reconnect bool, hosts func() []string, event func(zk.Event)) (*link, error) {
+	l := &link{reconnect: reconnect, config: s.config, hosts: hosts, event: event,
 		gone: make(chan struct{}), changed: make(chan struct{}), closed: make(chan struct{}),
 		last: make(map[string]error)}
 	l.ctx, l.stop = context.WithCancelCause(s.ctx)
-	conn, events, err := zk.Connect([]string{"127.0.0.1:1"}, ttl, zk.WithHostProvider(provider{l}),
+	conn, events, err := zk.Connect([]string{"127.0.0.1:1"}, ttl, zk.WithHostProvider(hostProvider{l}),
 		zk.WithDialer(l.connect),
-		zk.WithEventCallback(l.heard), zk.WithLogger(quiet{l}), zk.WithLogInfo(false))
+		zk.WithEventCallback(l.onEvent), zk.WithLogger(debugLogger{l}), zk.WithLogInfo(false))
 	if err != nil {
 		l.stop(err)
 		return nil, err
 	}
 	l.zk = conn
 	go func() {
-		for range events { // it is closed when the library has ended
+		for range events { // closed when the library exits
 		}
 		close(l.gone)
 	}()
 	context.AfterFunc(l.ctx, func() {
 		l.cut(l.connection())
-		l.zk.Close() // within a second: there is nobody left to answer
+		l.zk.Close() // returns within a second, because the connection is closed
 	})
 	return l, nil
 }
 
-// quiet hands the library's log on. What it says is told by the errors of calls, too.
-type quiet struct{ l *link }
+// debugLogger forwards the library's log at debug level. Calls return the same information as errors.
+type debugLogger struct{ l *link }
 
 // Printf implements zk.Logger.
-func (q quiet) Printf(format string, args ...any) {
+func (q debugLogger) Printf(format string, args ...any) {
 	q.l.config.Logger.DebugContext(q.l.ctx, "zookeeper: the client library", "says", fmt.Sprintf(format, args...))
 }
 
-// provider tells the library the next host. Its own ones wait a second after each round.
-type provider struct{ l *link }
+// hostProvider supplies the next host. The library's own providers wait a second after each round.
+type hostProvider struct{ l *link }
 
-func (p provider) Init([]string) error { return nil }
-func (p provider) Len() int            { return len(p.l.hosts()) }
-func (p provider) Connected()          {}
+func (p hostProvider) Init([]string) error { return nil }
+func (p hostProvider) Len() int            { return len(p.l.hosts()) }
+func (p hostProvider) Connected()          {}
 
-// Next implements zk.HostProvider. The second result makes the library give up requests that wait to be sent, and end
-// if it was told to, which it looks for nowhere else.
-func (p provider) Next() (string, bool) {
+// Next implements zk.HostProvider. If the second result is true, the library fails its unsent requests and checks
+// whether it was closed, which it does nowhere else.
+func (p hostProvider) Next() (string, bool) {
 	l := p.l
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -107,7 +107,7 @@ func (p provider) Next() (string, bool) {
 	return host, false
 }
 
-// round is the hosts for the next attempts: the one that was left last comes last.
+// round returns the hosts for the next attempts, with the most recently used one last.
 func (l *link) round() []string {
 	all := l.hosts()
 	if l.wire != nil {
@@ -118,20 +118,20 @@ func (l *link) round() []string {
 	return all
 }
 
-// connect is the library's dialer. It fails for good when the link has ended: no connection means no new session.
+// connect is the library's dialer. It always fails once the link has stopped, so that no new session is created.
 func (l *link) connect(_, host string, _ time.Duration) (net.Conn, error) {
-	if err := l.breathe(); err != nil {
+	if err := l.backOff(); err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(l.ctx, dialLimit)
+	ctx, cancel := context.WithTimeout(l.ctx, dialTimeout)
 	defer cancel()
 	c, err := l.config.dial(ctx, host)
 	if err != nil {
 		l.failed(host, err)
 		return nil, err
 	}
-	w := &wire{Conn: c, server: host, until: time.Now().Add(helloLimit), broken: make(chan struct{}),
-		greeted: l.greeted, closed: sync.OnceFunc(func() { close(l.closed) })}
+	w := &wire{Conn: c, server: host, until: time.Now().Add(handshakeTimeout), broken: make(chan struct{}),
+		onHandshake: l.onHandshake, closed: sync.OnceFunc(func() { close(l.closed) })}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.ctx.Err() != nil {
@@ -139,64 +139,66 @@ func (l *link) connect(_, host string, _ time.Duration) (net.Conn, error) {
 		return nil, context.Cause(l.ctx)
 	}
 	if l.wire != nil {
-		_ = l.wire.Close() // the library leaves some open
+		_ = l.wire.Close() // the library does not close all of them
 	}
 	l.wire = w
 	return w, nil
 }
 
-// breathe waits when all hosts have failed, longer each time.
-func (l *link) breathe() error {
+// backOff waits after all hosts have failed, longer with each round.
+func (l *link) backOff() error {
 	l.mu.Lock()
 	rounds := l.failures / max(len(l.hosts()), 1)
 	begin := l.failures%max(len(l.hosts()), 1) == 0
 	l.mu.Unlock()
 	if rounds > 0 && begin {
-		hedged.Pause(l.ctx, min(firstPause<<min(rounds-1, 8), mostPause))
+		hedged.Pause(l.ctx, min(initialBackoff<<min(rounds-1, 8), maxBackoff))
 	}
 	return context.Cause(l.ctx)
 }
 
-// failed notes that a host gave no session. It is the end of a link that has one connection.
+// failed records that a host granted no session. It stops a link that does not reconnect.
 func (l *link) failed(host string, err error) {
 	l.mu.Lock()
 	l.failures++
 	l.last[host] = fmt.Errorf("%s: %w", host, err)
 	l.mu.Unlock()
-	if !l.keep {
+	if !l.reconnect {
 		l.stop(fmt.Errorf("%s: %w", host, err))
 	}
 }
 
-// greeted is called when the server has answered the first message. The session 0 says that the one asked for has
-// ended.
-func (l *link) greeted(ttl time.Duration, session int64) {
+// onHandshake handles the server's connect response. A session ID of 0 means that the session has expired.
+func (l *link) onHandshake(ttl time.Duration, session int64) {
 	if session == 0 {
 		l.stop(dcs.ErrSessionLost)
 		return
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.session, l.ttl, l.failures, l.order = session, ttl, 0, nil
+	l.session = session
+	l.ttl = ttl
+	l.failures = 0
+	l.order = nil
 	clear(l.last)
 }
 
-// heard is called by the library for everything that happens.
-func (l *link) heard(e zk.Event) {
+// onEvent is the library's event callback.
+func (l *link) onEvent(e zk.Event) {
 	switch {
 	case e.Type != zk.EventSession:
 		if l.event != nil {
 			l.event(e)
 		}
 	case e.State == zk.StateHasSession:
-		l.setUp(true)
+		l.setConnected(true)
 	case e.State == zk.StateDisconnected:
-		l.dropped()
+		l.onDisconnect()
 	}
 }
 
-// dropped is the end of a connection.
-func (l *link) dropped() {
+// onDisconnect handles a closed connection.
+func (l *link) onDisconnect() {
 	l.mu.Lock()
 	w := l.wire
 	served := w != nil && w.served
@@ -205,19 +207,19 @@ func (l *link) dropped() {
 	case w == nil:
 	case !served:
 		l.failed(w.server, errNoSession)
-	case !l.keep:
-		l.stop(fmt.Errorf("%s: %w", w.server, errCut))
+	case !l.reconnect:
+		l.stop(fmt.Errorf("%s: %w", w.server, errConnClosed))
 	}
-	l.setUp(false)
+	l.setConnected(false)
 }
 
-func (l *link) setUp(up bool) {
+func (l *link) setConnected(up bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.setUpLocked(up)
+	l.setConnectedLocked(up)
 }
 
-func (l *link) setUpLocked(up bool) {
+func (l *link) setConnectedLocked(up bool) {
 	if up {
 		l.wire.served = true
 	}
@@ -228,14 +230,14 @@ func (l *link) setUpLocked(up bool) {
 	}
 }
 
-// Why a call got no answer.
+// Reasons why a call got no response.
 var (
-	errNoSession = errors.New("the server closed the connection, or did not answer in time, before it gave a session")
-	errCut       = errors.New("the connection was closed")
-	errNoAnswer  = errors.New("no answer in time")
+	errNoSession  = errors.New("the server closed the connection, or did not answer in time, before it gave a session")
+	errConnClosed = errors.New("the connection was closed")
+	errTimeout    = errors.New("no answer in time")
 )
 
-// await waits until there is a connection. When the link has ended, or ctx, it says why.
+// await waits for a connection. It returns the cause if the link stops or ctx is done first.
 func (l *link) await(ctx context.Context) error {
 	for {
 		l.mu.Lock()
@@ -249,15 +251,15 @@ func (l *link) await(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-			return hedged.Failures(append([]error{context.Cause(ctx)}, l.failing()...))
+			return hedged.Failures(append([]error{context.Cause(ctx)}, l.lastErrors()...))
 		case <-l.ctx.Done():
 		case <-changed:
 		}
 	}
 }
 
-// failing is what the hosts said last.
-func (l *link) failing() (all []error) {
+// lastErrors returns the last error of each host.
+func (l *link) lastErrors() (all []error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, host := range slices.Sorted(maps.Keys(l.last)) {
@@ -268,25 +270,25 @@ func (l *link) failing() (all []error) {
 	return all
 }
 
-// cut closes a connection, which ends every call on it, unless there is another one by now: nothing is to be sent from
-// now on until there is.
+// cut closes w, which fails all its calls, and marks the link as disconnected. It does nothing if w is no longer the
+// current connection.
 func (l *link) cut(w *wire) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if w != nil && w == l.wire {
 		_ = w.Close()
-		l.setUpLocked(false)
+		l.setConnectedLocked(false)
 	}
 }
 
-// connection is the last one that was made; nil when there was none.
+// connection returns the most recent connection, or nil.
 func (l *link) connection() *wire {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.wire
 }
 
-// zxid is the newest change that the server is known to have.
+// zxid returns the latest transaction that the server is known to have.
 func (l *link) zxid() int64 {
 	w := l.connection()
 	w.mu.Lock()
@@ -294,7 +296,7 @@ func (l *link) zxid() int64 {
 	return w.zxid
 }
 
-// server is the host of the connection.
+// server returns the host of the connection.
 func (l *link) server() string {
 	if w := l.connection(); w != nil {
 		return w.server
@@ -302,10 +304,10 @@ func (l *link) server() string {
 	return ""
 }
 
-// on makes one request, or several in a row. It returns by the end of ctx. A request that was not answered by then ends
-// with the connection: the library cannot take it back. When ctx was cancelled, which says nothing about the server,
-// the connection has as long as any other call would give it: it serves others, too.
-func on[R any](ctx context.Context, l *link, f func(*zk.Conn) (R, error)) (R, error) {
+// request runs f and returns by the time ctx is done. On a timeout it closes the connection, because the library cannot
+// abort a request. A cancellation says nothing about the server, so the shared connection then gets maxAttemptTimeout
+// to respond before it is closed.
+func request[R any](ctx context.Context, l *link, f func(*zk.Conn) (R, error)) (R, error) {
 	type reply struct {
 		r   R
 		err error
@@ -322,7 +324,7 @@ func on[R any](ctx context.Context, l *link, f func(*zk.Conn) (R, error)) (R, er
 	case <-ctx.Done():
 		if cancelled(ctx) {
 			go func() {
-				timer := time.NewTimer(mostShare)
+				timer := time.NewTimer(maxAttemptTimeout)
 				defer timer.Stop()
 				select {
 				case <-replies:
@@ -335,19 +337,19 @@ func on[R any](ctx context.Context, l *link, f func(*zk.Conn) (R, error)) (R, er
 			l.cut(w)
 		}
 		var none R
-		return none, fmt.Errorf("%s: %w: %w", l.server(), errNoAnswer, context.Cause(ctx))
+		return none, fmt.Errorf("%s: %w: %w", l.server(), errTimeout, context.Cause(ctx))
 	}
 }
 
-// cancelled reports whether a caller has gone away before its time was over.
+// cancelled reports whether ctx was canceled before its deadline.
 func cancelled(ctx context.Context) bool { return errors.Is(ctx.Err(), context.Canceled) }
 
-// lost reports whether a request got no answer, so that nobody knows what became of it.
-func lost(err error) bool {
-	return is(err, zk.ErrConnectionClosed, zk.ErrClosing, zk.ErrNoServer, zk.ErrSessionMoved, errNoAnswer, errCut)
+// isNoResponse reports whether a request got no response, so that its outcome is unknown.
+func isNoResponse(err error) bool {
+	return isAny(err, zk.ErrConnectionClosed, zk.ErrClosing, zk.ErrNoServer, zk.ErrSessionMoved, errTimeout, errConnClosed)
 }
 
-// is reports whether an error is of one of the kinds.
-func is(err error, kinds ...error) bool {
+// isAny reports whether err matches one of kinds.
+func isAny(err error, kinds ...error) bool {
 	return slices.ContainsFunc(kinds, func(kind error) bool { return errors.Is(err, kind) })
 }

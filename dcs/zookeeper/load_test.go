@@ -16,10 +16,10 @@ import (
 
 // tally is what several clients did to one counter.
 type tally struct {
-	acked atomic.Int64 // the highest value that a Commit was acknowledged for
-	done  atomic.Int64 // acknowledged
-	maybe atomic.Int64 // unknown
-	wins  sync.Map     // value to who was told that it wrote it
+	acked        atomic.Int64 // the highest value that a Commit was acknowledged for
+	done         atomic.Int64 // acknowledged
+	unknownCause atomic.Int64 // unknown
+	wins         sync.Map     // value to who was told that it wrote it
 }
 
 // step reads the counter, checks that no acknowledged value is missing, and counts it up.
@@ -47,7 +47,7 @@ func (y *tally) step(s dcs.Store, who int) error {
 		for old := y.acked.Load(); old < n && !y.acked.CompareAndSwap(old, n); old = y.acked.Load() {
 		}
 	case errors.Is(err, dcs.ErrUnknown):
-		y.maybe.Add(1)
+		y.unknownCause.Add(1)
 	}
 	return nil
 }
@@ -101,9 +101,9 @@ func TestLeaderLostUnderLoad(t *testing.T) {
 	s := open(t, zookeeper.Config{Hosts: e.Addrs()})
 	it, err := item(s, "n")
 	n, _ := strconv.ParseInt(string(it.Value), 10, 64)
-	if err != nil || n < y.done.Load() || n > y.done.Load()+y.maybe.Load() {
+	if err != nil || n < y.done.Load() || n > y.done.Load()+y.unknownCause.Load() {
 		t.Errorf("the counter is %d (%v) after %d writes that were acknowledged and %d that may have happened", n, err,
-			y.done.Load(), y.maybe.Load())
+			y.done.Load(), y.unknownCause.Load())
 	}
-	t.Logf("%d writes acknowledged, %d unknown, the counter is %d", y.done.Load(), y.maybe.Load(), n)
+	t.Logf("%d writes acknowledged, %d unknown, the counter is %d", y.done.Load(), y.unknownCause.Load(), n)
 }

@@ -10,19 +10,19 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// pathOf is the node of a key. Each part between slashes is the same as in the key, except for what ZooKeeper does not
-// take: such bytes become %XX, and so does a '%' that would otherwise read as the beginning of one.
+// pathOf returns the node path of a key. Bytes that ZooKeeper rejects are escaped as %XX, as is a '%' that would look
+// like such an escape.
 func (s *Store) pathOf(key string) (string, error) {
 	if strings.Contains("/"+key+"/", "//") {
-		return "", fmt.Errorf("%w: the key %q has an empty part, which ZooKeeper does not take", dcs.ErrMalformed, key)
+		return "", fmt.Errorf("%w: the key %q has an empty component, which ZooKeeper does not allow", dcs.ErrMalformed, key)
 	}
 	return s.prefix + "/" + encode(key), nil
 }
 
-// keyOf is the reverse of pathOf, for a node below the prefix.
+// keyOf is the inverse of pathOf.
 func (s *Store) keyOf(node string) string { return decode(strings.TrimPrefix(node, s.prefix+"/")) }
 
-// encode is the path of a node, for a key or a prefix.
+// encode escapes a key or a prefix.
 func encode(path string) string {
 	parts := strings.Split(path, "/")
 	for i, p := range parts {
@@ -39,7 +39,7 @@ func encodePart(part string) string {
 	for i := 0; i < len(part); {
 		r, n := utf8.DecodeRuneInString(part[i:])
 		_, escape := unhex(part[i:])
-		if escape || !taken(r, n) {
+		if escape || !isValidRune(r, n) {
 			for _, c := range []byte(part[i : i+n]) {
 				fmt.Fprintf(&b, "%%%02X", c)
 			}
@@ -51,9 +51,9 @@ func encodePart(part string) string {
 	return b.String()
 }
 
-// taken reports whether ZooKeeper takes a character. The server looks at UTF-16: what lies above 0xffff is made of
-// surrogates there, which it refuses (org.apache.zookeeper.common.PathUtils).
-func taken(r rune, bytes int) bool {
+// isValidRune reports whether ZooKeeper accepts a character in a path. The server validates UTF-16, so it rejects
+// characters above 0xffff as surrogates (org.apache.zookeeper.common.PathUtils).
+func isValidRune(r rune, bytes int) bool {
 	switch {
 	case r == utf8.RuneError && bytes <= 1,
 		r <= 0x1f, r >= 0x7f && r <= 0x9f, r >= 0xd800 && r <= 0xf8ff, r >= 0xfff0:
@@ -75,7 +75,7 @@ func decode(path string) string {
 	return b.String()
 }
 
-// unhex is the byte that a text begins with in the form %XX.
+// unhex decodes a %XX escape at the start of text.
 func unhex(text string) (byte, bool) {
 	if len(text) < 3 || text[0] != '%' {
 		return 0, false
@@ -87,8 +87,8 @@ func unhex(text string) (byte, bool) {
 	return c[0], true
 }
 
-// foldersOf are the folders that a node lies in, the outermost first, without the root.
-func foldersOf(node string) []string {
+// parentsOf returns the ancestors of a node, outermost first, excluding the root.
+func parentsOf(node string) []string {
 	var all []string
 	for dir := path.Dir(node); dir != "/"; dir = path.Dir(dir) {
 		all = append([]string{dir}, all...)

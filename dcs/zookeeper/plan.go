@@ -8,9 +8,9 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// plan is a transaction as operations of one multi, for the nodes as they were seen, or for absent ones when nobody has
-// looked: then nothing is known of the prefix, which is only to be counted up. puts tells for each key that is
-// put which operation's answer has its version.
+// plan translates the transaction into the operations of one multi, for the nodes as they were read. Without a read,
+// all nodes are assumed to be absent and the prefix's counter is incremented unconditionally. puts maps each key that
+// is put to the operation whose response has its version.
 func (w *write) plan(prefix *node, nodes map[string]*node) (ops []any, puts map[string]int, err error) {
 	p := planner{acl: w.store.config.acl, puts: make(map[string]int)}
 	if w.session != nil {
@@ -24,7 +24,7 @@ func (w *write) plan(prefix *node, nodes map[string]*node) (ops []any, puts map[
 		}
 	}
 	for _, c := range w.txn.If {
-		// A key that is changed is checked there. An absent one without a node is what the prefix vouches for.
+		// A changed key is checked by its operation. The prefix's counter covers absent nodes.
 		if n := nodes[c.Key]; n != nil && !changed[c.Key] {
 			p.add(&zk.CheckVersionRequest{Path: n.path, Version: n.stat.Version})
 		}
@@ -33,17 +33,17 @@ func (w *write) plan(prefix *node, nodes map[string]*node) (ops []any, puts map[
 	if prefix != nil {
 		version = prefix.stat.Version
 	}
-	if p.moved {
-		p.add(&zk.SetDataRequest{Path: w.store.prefix, Data: []byte(folderMark), Version: version})
+	if p.structural {
+		p.add(&zk.SetDataRequest{Path: w.store.prefix, Data: []byte(dirMarker), Version: version})
 	} else {
 		p.add(&zk.CheckVersionRequest{Path: w.store.prefix, Version: version})
 	}
 	return p.ops, p.puts, nil
 }
 
-// creates reports whether a transaction does nothing but put keys that it wants to be absent. That can be asked for
-// without a look: ZooKeeper creates no node that is there.
-func creates(txn dcs.Txn) bool {
+// onlyCreates reports whether a transaction only puts keys that it requires to be absent. It needs no prior read,
+// because a create fails if the node exists.
+func onlyCreates(txn dcs.Txn) bool {
 	absent := make(map[string]bool)
 	for _, c := range txn.If {
 		absent[c.Key] = c.Version == dcs.Absent
@@ -56,18 +56,18 @@ func creates(txn dcs.Txn) bool {
 	return len(txn.If) == len(txn.Then)
 }
 
-// planner collects operations.
+// planner collects the operations of a multi.
 type planner struct {
-	acl   []zk.ACL
-	owner int64 // of keys that are bound
-	ops   []any
-	puts  map[string]int
-	moved bool // a node is created or deleted
+	acl        []zk.ACL
+	owner      int64 // the session of bound keys
+	ops        []any
+	puts       map[string]int
+	structural bool // a node is created or deleted
 }
 
 func (p *planner) add(op any) { p.ops = append(p.ops, op) }
 
-// change adds one operation of a transaction.
+// change adds the requests for one operation.
 func (p *planner) change(o dcs.Op, path string, n *node) error {
 	if o.Delete {
 		p.remove(path, n)
@@ -83,28 +83,28 @@ func (p *planner) change(o dcs.Op, path string, n *node) error {
 	case n != nil && n.stat.EphemeralOwner == owner:
 		version = n.stat.Version
 	case n != nil && n.stat.NumChildren > 0:
-		return fmt.Errorf("%w: %q is bound to a session, and there are keys below it, which ZooKeeper does not take",
+		return fmt.Errorf("%w: %q is bound to a session and has keys below it, which ZooKeeper does not allow",
 			dcs.ErrMalformed, o.Key)
 	default:
-		if n != nil { // what it is bound to cannot be changed
+		if n != nil { // a node's owner cannot be changed
 			p.add(&zk.DeleteRequest{Path: path, Version: n.stat.Version})
 		}
 		p.add(&zk.CreateRequest{Path: path, Acl: p.acl, Flags: flags})
-		p.moved = true
+		p.structural = true
 	}
 	p.puts[o.Key] = len(p.ops)
 	p.add(&zk.SetDataRequest{Path: path, Data: o.Value, Version: version})
 	return nil
 }
 
-// remove deletes a key that is there. One with children becomes a folder.
+// remove deletes an existing key. A key with children becomes a directory.
 func (p *planner) remove(path string, n *node) {
 	switch {
 	case !n.isKey():
 	case n.stat.NumChildren > 0:
-		p.add(&zk.SetDataRequest{Path: path, Data: []byte(folderMark), Version: n.stat.Version})
+		p.add(&zk.SetDataRequest{Path: path, Data: []byte(dirMarker), Version: n.stat.Version})
 	default:
 		p.add(&zk.DeleteRequest{Path: path, Version: n.stat.Version})
-		p.moved = true
+		p.structural = true
 	}
 }

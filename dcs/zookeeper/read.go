@@ -15,22 +15,22 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/hedged"
 )
 
-// folderMark is the data of a node that is a folder and no key, although it was written.
-const folderMark = "pgregent: this node is a folder\n"
+// dirMarker is the data of a node that was written but is a directory. It is stored in the DCS, so it must not change.
+const dirMarker = "pgregent: this node is a folder\n"
 
-// node is a node as read.
+// node is a znode with its data and metadata.
 type node struct {
 	path string
 	data []byte
 	stat zk.Stat
 }
 
-// isKey reports whether a node is a key, see the package comment. A nil node is absent.
+// isKey reports whether a node is a key; see the package comment. A nil node is absent.
 func (n *node) isKey() bool {
-	return n != nil && (n.stat.Version > 0 || len(n.data) > 0) && string(n.data) != folderMark
+	return n != nil && (n.stat.Version > 0 || len(n.data) > 0) && string(n.data) != dirMarker
 }
 
-// version is that of the key, or Absent.
+// version returns the key's version, or dcs.Absent.
 func (n *node) version() dcs.Version {
 	if !n.isKey() {
 		return dcs.Absent
@@ -40,13 +40,13 @@ func (n *node) version() dcs.Version {
 
 // Read implements dcs.Store.
 func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
-	ctx, cancel := s.limit(ctx)
+	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
 	var last error
 	for {
 		l, err := s.acquire(ctx)
 		if err != nil {
-			return dcs.Snapshot{}, because(err, last)
+			return dcs.Snapshot{}, withLastError(err, last)
 		}
 		if err = s.barrier(ctx, l); err == nil {
 			var nodes []*node
@@ -54,21 +54,21 @@ func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
 				return s.snapshot(nodes), nil
 			}
 		}
-		if !retry(err) || errors.Is(err, errChanged) {
+		if !isRetryable(err) || errors.Is(err, errChanged) {
 			return dcs.Snapshot{}, fmt.Errorf("%s: %w", l.server(), err)
 		}
 		if !cancelled(ctx) {
-			l.stop(err) // and the next connection is to another server
+			l.stop(err) // the next connection goes to another server
 		}
 		last = err
 	}
 }
 
-// retry reports whether another connection may lead to an answer.
-func retry(err error) bool { return lost(err) || errors.Is(err, zk.ErrSessionExpired) }
+// isRetryable reports whether the request may succeed on another connection.
+func isRetryable(err error) bool { return isNoResponse(err) || errors.Is(err, zk.ErrSessionExpired) }
 
-// because adds what went wrong before to what ended a call.
-func because(err, last error) error {
+// withLastError adds the error of the previous attempt to the error that ended a call.
+func withLastError(err, last error) error {
 	if last == nil || errors.Is(err, dcs.ErrClosed) {
 		return err
 	}
@@ -91,40 +91,40 @@ func (s *Store) snapshot(nodes []*node) dcs.Snapshot {
 	return snap
 }
 
-// errChanged says that something changed while it was looked at.
+// errChanged reports that the tree changed while it was being read.
 var errChanged = errors.New("it changed while it was read")
 
-// collect returns every node from the prefix down, all of them as they were at one moment. A node's mzxid is its last
-// change, its czxid its creation, and its pzxid the last creation or end of a child.
+// collect returns a consistent snapshot of the prefix and all nodes under it. A node's mzxid is its last change, its
+// czxid its creation, and its pzxid the last creation or deletion of a child.
 //
-// Mostly that moment is the zxid that the server was known to have before the first look: a node that was read later,
-// and whose three are no newer, was at that zxid what it is now. If something changed meanwhile, all nodes are looked
-// at again: what is the same twice was the same between the first look at all of them and the second.
+// Usually the snapshot is at the zxid that the server was known to have before the first read: a node whose three zxids
+// are not newer has not changed since. Otherwise all nodes are read again. If both passes agree, the snapshot was valid
+// between them.
 func (s *Store) collect(ctx context.Context, l *link) ([]*node, error) {
 	for {
 		z := l.zxid()
 		nodes, err := s.walk(ctx, l)
-		if err == nil && !older(nodes, z) {
+		if err == nil && !unchangedSince(nodes, z) {
 			err = s.verify(ctx, l, nodes)
 		}
 		if !errors.Is(err, errChanged) {
 			return nodes, err
 		}
 		if err := ctx.Err(); err != nil {
-			return nil, fmt.Errorf("%w: %w: %w", errNoAnswer, errChanged, context.Cause(ctx))
+			return nil, fmt.Errorf("%w: %w: %w", errTimeout, errChanged, context.Cause(ctx))
 		}
 	}
 }
 
-// older reports whether no node has changed after z.
-func older(nodes []*node, z int64) bool {
+// unchangedSince reports whether no node has changed after z.
+func unchangedSince(nodes []*node, z int64) bool {
 	return !slices.ContainsFunc(nodes, func(n *node) bool { return max(n.stat.Czxid, n.stat.Mzxid, n.stat.Pzxid) > z })
 }
 
-// walk reads the tree, level by level. What was there the last time is asked for in advance and all at once, so that
-// the levels cost no more round trips as long as nothing comes or goes.
+// walk reads the tree level by level. The nodes of the previous Read are prefetched concurrently, so the levels cost no
+// extra round trips unless nodes were created or deleted.
 func (s *Store) walk(ctx context.Context, l *link) (all []*node, err error) {
-	known, err := s.ahead(ctx, l)
+	known, err := s.prefetch(ctx, l)
 	if err != nil {
 		return nil, err
 	}
@@ -142,7 +142,7 @@ func (s *Store) walk(ctx context.Context, l *link) (all []*node, err error) {
 		for _, n := range nodes {
 			switch {
 			case n == nil && len(all) == 0:
-				return nil, nil // there is no prefix
+				return nil, nil // the prefix does not exist
 			case n == nil:
 				return nil, errChanged
 			case n.stat.NumChildren > 0:
@@ -158,7 +158,7 @@ func (s *Store) walk(ctx context.Context, l *link) (all []*node, err error) {
 					return nil, err
 				}
 			}
-			if c.pzxid != n.stat.Pzxid { // they are not those that belong to the node
+			if c.pzxid != n.stat.Pzxid { // the children were listed at a different time
 				return nil, errChanged
 			}
 			return c.paths, nil
@@ -172,7 +172,7 @@ func (s *Store) walk(ctx context.Context, l *link) (all []*node, err error) {
 	return all, nil
 }
 
-// verify looks at all nodes again.
+// verify returns errChanged if any node has changed since it was read.
 func (s *Store) verify(ctx context.Context, l *link, nodes []*node) error {
 	_, err := gather(ctx, nodes, func(ctx context.Context, n *node) (struct{}, error) {
 		stat, err := exists(ctx, l, n.path)
@@ -185,9 +185,9 @@ func (s *Store) verify(ctx context.Context, l *link, nodes []*node) error {
 	return err
 }
 
-// get reads one node; nil when it does not exist.
+// get reads one node. It returns nil if the node does not exist.
 func get(ctx context.Context, l *link, path string) (*node, error) {
-	n, err := asks(ctx, l, func(c *zk.Conn) (*node, error) {
+	n, err := hedgedRequest(ctx, l, func(c *zk.Conn) (*node, error) {
 		data, stat, err := c.Get(path)
 		if err != nil {
 			return nil, err
@@ -200,14 +200,14 @@ func get(ctx context.Context, l *link, path string) (*node, error) {
 	return n, err
 }
 
-// listing is the paths of a node's children, when its pzxid was that.
+// listing holds the paths of a node's children at a given pzxid.
 type listing struct {
 	paths []string
 	pzxid int64
 }
 
 func list(ctx context.Context, l *link, path string) (*listing, error) {
-	c, err := asks(ctx, l, func(c *zk.Conn) (*listing, error) {
+	c, err := hedgedRequest(ctx, l, func(c *zk.Conn) (*listing, error) {
 		names, stat, err := c.Children(path)
 		if err != nil {
 			return nil, err
@@ -223,28 +223,28 @@ func list(ctx context.Context, l *link, path string) (*listing, error) {
 	return c, err
 }
 
-// answer is what a question about one path brought.
-type answer struct {
+// prefetched is the result of prefetching one path.
+type prefetched struct {
 	node     *node
-	children *listing // nil when they were not asked for, or the node is gone
+	children *listing // nil if not requested or the node is gone
 }
 
-// ahead asks for everything that was there the last time.
-func (s *Store) ahead(ctx context.Context, l *link) (map[string]answer, error) {
-	type question struct {
+// prefetch reads all nodes of the previous Read concurrently.
+func (s *Store) prefetch(ctx context.Context, l *link) (map[string]prefetched, error) {
+	type query struct {
 		path     string
 		children bool
 	}
-	var questions []question
+	var queries []query
 	s.mu.Lock()
 	for path, parent := range s.seen {
-		questions = append(questions, question{path, false})
+		queries = append(queries, query{path, false})
 		if parent {
-			questions = append(questions, question{path, true})
+			queries = append(queries, query{path, true})
 		}
 	}
 	s.mu.Unlock()
-	answers, err := gather(ctx, questions, func(ctx context.Context, q question) (a answer, err error) {
+	answers, err := gather(ctx, queries, func(ctx context.Context, q query) (a prefetched, err error) {
 		if !q.children {
 			a.node, err = get(ctx, l, q.path)
 		} else if a.children, err = list(ctx, l, q.path); errors.Is(err, errChanged) {
@@ -252,9 +252,9 @@ func (s *Store) ahead(ctx context.Context, l *link) (map[string]answer, error) {
 		}
 		return a, err
 	})
-	known := map[string]answer{}
+	known := map[string]prefetched{}
 	for i, a := range answers {
-		q := questions[i]
+		q := queries[i]
 		k := known[q.path]
 		if q.children {
 			k.children = a.children
@@ -276,7 +276,7 @@ func (s *Store) remember(all []*node) {
 	s.seen = seen
 }
 
-// gather asks for all of list at the same time, and returns the first error.
+// gather calls ask concurrently for all elements. It returns the first error, preferring others to errChanged.
 func gather[T, R any](ctx context.Context, list []T, ask func(context.Context, T) (R, error)) ([]R, error) {
 	results := make([]R, len(list))
 	errs := make([]error, len(list))

@@ -15,37 +15,37 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/hedged"
 )
 
-// session is a session with a connection of its own, through which the puts bound to it go.
+// session is a ZooKeeper session with its own connection, which carries the puts bound to it.
 type session struct {
 	store *Store
 	link  *link
 	id    int64
 	ttl   time.Duration
-	timer *time.Timer // ends it when Renew was not called for the TTL
+	timer *time.Timer // closes the session if Renew is not called for the TTL
 
-	closing chan struct{} // holds one value during Close
+	closing chan struct{} // held during Close
 
 	mu       sync.Mutex
-	renewing int       // calls of Renew under way
-	renewed  time.Time // when the last of them succeeded
+	renewing int       // calls of Renew in flight
+	renewed  time.Time // time of the last successful Renew
 	expired  bool      // by the timer
 }
 
 var _ dcs.Session = (*session)(nil)
 
-const renewPause = 50 * time.Millisecond // until the timer looks again for a Renew that is late
+const expiryRecheckInterval = 50 * time.Millisecond // while a late Renew is in flight
 
-// errUnrenewed is why a session was closed by this side.
+// errUnrenewed is the error of a session that the client closed because it was not renewed.
 var errUnrenewed = fmt.Errorf("%w: it was not renewed for its TTL", dcs.ErrSessionLost)
 
-// errUnconfirmed is why a session cannot be used after a Close that the servers did not answer.
+// errUnconfirmed is the error of a session whose Close got no response.
 var errUnconfirmed = errors.New("the session was closed, and no server has confirmed it")
 
-// OpenSession implements dcs.Store. A TTL below Limits.MinTTL is raised; one above what the servers allow (by default
-// 20 of their ticks, 40 s) is an error, as they would make it shorter. An unknown outcome leaves at most a session
-// without keys.
+// OpenSession implements dcs.Store. A TTL below Limits.MinTTL is raised. A TTL above the servers' maximum (by default
+// 20 ticks, or 40 s) is an error, because they would shorten it. An unknown outcome leaves at most a session without
+// keys.
 func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
-	ctx, cancel := s.limit(ctx)
+	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
 	if err := s.usable(ctx); err != nil {
 		return nil, err
@@ -75,7 +75,7 @@ func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session
 	n.id, n.ttl = n.link.session, n.link.ttl
 	n.link.mu.Unlock()
 	if n.ttl < ttl {
-		n.link.bye(time.Second)
+		n.link.closeGracefully(time.Second)
 		s.maxTTL.Store(int64(n.ttl))
 		return nil, fmt.Errorf("%s keeps no session longer than %v, and one of %v is needed; raise maxSessionTimeout or tickTime of the servers", n.link.server(), n.ttl, ttl)
 	}
@@ -100,16 +100,16 @@ func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session
 	return n, nil
 }
 
-// expire closes a session that its owner has forgotten. Without it, the library's pings would keep it for ever.
+// expire closes a session that was not renewed. The library's pings would otherwise keep it alive forever.
 func (n *session) expire() {
 	n.mu.Lock()
-	if n.link.ctx.Err() != nil { // it has ended, of whatever
+	if n.link.ctx.Err() != nil { // already closed
 		n.mu.Unlock()
 		return
 	}
 	left := n.ttl - time.Since(n.renewed)
-	if n.renewing > 0 { // it is not forgotten, but perhaps beyond help
-		left = max(left, renewPause)
+	if n.renewing > 0 { // wait for the outcome of the Renew in flight
+		left = max(left, expiryRecheckInterval)
 	}
 	if left > 0 {
 		n.timer.Reset(left)
@@ -121,21 +121,21 @@ func (n *session) expire() {
 	n.link.end(errUnrenewed, time.Second)
 }
 
-// ID implements dcs.Session: ZooKeeper's session in 16 hexadecimal digits.
+// ID implements dcs.Session. It returns ZooKeeper's session ID in 16 hexadecimal digits.
 func (n *session) ID() string { return sessionID(n.id) }
 
 // TTL implements dcs.Session.
 func (n *session) TTL() time.Duration { return n.ttl }
 
-// Renew implements dcs.Session. It is a transaction of this session that changes nothing and is committed by the
-// quorum; answers to pings come from the connected server alone and prove nothing (hazard A11).
+// Renew implements dcs.Session with a no-op transaction that the quorum must commit. A ping would prove nothing,
+// because only the connected server responds to it.
 func (n *session) Renew(ctx context.Context) error {
 	n.mu.Lock()
 	if n.expired {
 		n.mu.Unlock()
 		return errUnrenewed
 	}
-	n.renewing++ // from now on the timer does not overtake it
+	n.renewing++ // keeps the timer from expiring the session meanwhile
 	n.mu.Unlock()
 	err := n.renew(ctx)
 	n.mu.Lock()
@@ -148,12 +148,12 @@ func (n *session) Renew(ctx context.Context) error {
 }
 
 func (n *session) renew(ctx context.Context) error {
-	ctx, cancel := n.store.limit(ctx)
+	ctx, cancel := n.store.withTimeout(ctx)
 	defer cancel()
 	var last error
 	for {
 		if err := n.usable(ctx); err != nil {
-			return unknown(err, last)
+			return unknownOutcome(err, last)
 		}
 		err := n.store.touch(ctx, n.link)
 		switch {
@@ -162,11 +162,11 @@ func (n *session) renew(ctx context.Context) error {
 		case errors.Is(err, zk.ErrSessionExpired):
 			n.link.stop(dcs.ErrSessionLost)
 		case errors.Is(err, zk.ErrNoNode):
-			if err = n.store.mkdirs(ctx, n.link, append(foldersOf(n.store.prefix), n.store.prefix)); err != nil &&
-				!lost(err) {
+			if err = n.store.mkdirs(ctx, n.link, append(parentsOf(n.store.prefix), n.store.prefix)); err != nil &&
+				!isNoResponse(err) {
 				return err
 			}
-		case err != nil && !lost(err):
+		case err != nil && !isNoResponse(err):
 			return fmt.Errorf("%s: %w", n.link.server(), err)
 		}
 		if err != nil {
@@ -175,7 +175,7 @@ func (n *session) renew(ctx context.Context) error {
 	}
 }
 
-// usable waits for the session's connection, and says why there is none.
+// usable waits for the session's connection, or returns the reason why there is none.
 func (n *session) usable(ctx context.Context) error {
 	if n.store.closing.Load() {
 		return dcs.ErrClosed
@@ -190,8 +190,8 @@ func (n *session) usable(ctx context.Context) error {
 	return err
 }
 
-// unknown is the error of a call that may have happened when one of its attempts, last, may.
-func unknown(err, last error) error {
+// unknownOutcome returns the error of a call. It wraps dcs.ErrUnknown if an earlier attempt failed with last.
+func unknownOutcome(err, last error) error {
 	switch {
 	case errors.Is(err, dcs.ErrSessionLost) || last == nil:
 		return err
@@ -200,10 +200,10 @@ func unknown(err, last error) error {
 	}
 }
 
-// Close implements dcs.Session. When the servers do not answer, the session ends by itself after its TTL, as this side
-// drops its connection.
+// Close implements dcs.Session. If the servers do not respond, the connection is dropped and the session expires after
+// its TTL.
 func (n *session) Close(ctx context.Context) error {
-	ctx, cancel := n.store.limit(ctx)
+	ctx, cancel := n.store.withTimeout(ctx)
 	defer cancel()
 	select {
 	case n.closing <- struct{}{}:
@@ -229,11 +229,11 @@ func (n *session) Close(ctx context.Context) error {
 	return nil
 }
 
-// bye ends the session of a link, if that takes no longer than limit, and the link in any case. It says whether the
-// server has confirmed it.
-func (l *link) bye(limit time.Duration) bool { return l.end(dcs.ErrClosed, limit) }
+// closeGracefully closes the link's session, waiting up to limit, and then stops the link. It reports whether the
+// server confirmed.
+func (l *link) closeGracefully(limit time.Duration) bool { return l.end(dcs.ErrClosed, limit) }
 
-// end is bye with the reason that calls get from now on when the server has not confirmed it.
+// end is like closeGracefully. If the server does not confirm, later calls fail with reason.
 func (l *link) end(reason error, limit time.Duration) (confirmed bool) {
 	defer func() {
 		if confirmed {
@@ -247,7 +247,7 @@ func (l *link) end(reason error, limit time.Duration) (confirmed bool) {
 	if !up {
 		return false
 	}
-	go l.zk.Close() // a second at most; the link's own end makes it shorter
+	go l.zk.Close() // takes at most a second, or less once the link stops
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
 	select {
@@ -265,10 +265,10 @@ func (l *link) end(reason error, limit time.Duration) (confirmed bool) {
 	}
 }
 
-// sessionID is a session as ZooKeeper's tools print it, in 16 digits.
+// sessionID formats a session ID in 16 hexadecimal digits, like ZooKeeper's tools.
 func sessionID(id int64) string { return fmt.Sprintf("%016x", uint64(id)) }
 
-// sessionOf finds an open session of this Store.
+// sessionOf returns the open session of this Store with the given ID.
 func (s *Store) sessionOf(id string) (*session, error) {
 	if n, err := strconv.ParseUint(id, 16, 64); err != nil || n == 0 || len(id) != 16 {
 		return nil, fmt.Errorf("%w: %q is not a session ID: must be 16 hexadecimal digits", dcs.ErrMalformed, id)

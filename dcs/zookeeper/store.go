@@ -19,20 +19,20 @@ import (
 // Store is a dcs.Store on a ZooKeeper ensemble. It is safe for concurrent use.
 type Store struct {
 	config Config
-	prefix string // the node of Config.Prefix
+	prefix string // node path of Config.Prefix
 	hub    *hub
 
-	ctx     context.Context // ends with Close
+	ctx     context.Context // canceled by Close
 	close   context.CancelFunc
 	running sync.WaitGroup
 	closing atomic.Bool // Close was called
 
 	minTTL atomic.Int64
-	maxTTL atomic.Int64 // 0: no session was refused yet
+	maxTTL atomic.Int64 // 0 until a session has been rejected as too long
 
 	mu       sync.Mutex
 	hosts    []string
-	current  *link         // what carries all but sessions; nil while there is none
+	current  *link         // shared by everything except sessions; nil while disconnected
 	changed  chan struct{} // closed, and replaced, when current changes
 	last     map[string]error
 	sessions map[string]*session
@@ -42,34 +42,34 @@ type Store struct {
 var _ dcs.Store = (*Store)(nil)
 
 const (
-	// What a server takes with its default of jute.maxbuffer, 0xfffff bytes for a request; the rest is for names.
+	// The default jute.maxbuffer limits a request to 0xfffff bytes. The remainder is left for paths.
 	maxValue = 1_000_000
 	maxBytes = 1_040_000 // of all values of a transaction
 	maxOps   = 128
 
-	// minTTL is the shortest session that is asked for. A server keeps none shorter than two of its ticks, which are 2
-	// s by default; Open finds out.
+	// minTTL is the lowest TTL requested. A server's minimum is two ticks, of 2 s each by default; Open detects it.
 	minTTL = time.Second
 
-	// The end of a session is rounded up to a tick, and a follower tells the leader every half a tick who was heard of.
+	// Expiry is rounded up to a tick, and followers report active sessions to the leader every half tick.
 	sessionSlack = 2 * time.Second
 
-	// mainTTL is the time-out of the shared connection: after two thirds without an answer it is given up.
-	mainTTL = 4 * time.Second
+	// sharedSessionTTL is the session timeout of the shared connection, which is dropped after two thirds of it without
+	// a response.
+	sharedSessionTTL = 4 * time.Second
 )
 
-// Open connects to the ensemble and reads the prefix once, so that wrong settings are found now: an error names the
-// hosts, and what each of them said. It tries until ctx ends, or for Config.Timeout when that has no deadline.
+// Open connects to the ensemble and reads the prefix once to detect wrong settings. It retries until ctx is done, or
+// for Config.Timeout if ctx has no deadline. The error lists each host with its failure.
 func Open(ctx context.Context, config Config) (*Store, error) {
-	config, err := config.normal()
+	config, err := config.normalize()
 	if err != nil {
 		return nil, fmt.Errorf("zookeeper: %w", err)
 	}
 	s := &Store{config: config, prefix: encode(config.Prefix), hosts: config.Hosts, changed: make(chan struct{}),
 		last: make(map[string]error), sessions: make(map[string]*session)}
-	ctx, cancel := s.limit(ctx)
+	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
-	s.ctx, s.close = context.WithCancel(context.Background()) //nolint:forbidigo // ends with Close, not with the context of Open
+	s.ctx, s.close = context.WithCancel(context.Background()) //nolint:forbidigo // canceled by Close, not by the context of Open
 	s.minTTL.Store(int64(minTTL))
 	s.hub = newHub(s)
 	if len(s.hosts) == 0 {
@@ -81,11 +81,11 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 		s.setHosts(found)
 		s.running.Go(func() { config.Exhibitor.poll(s.ctx, s) })
 	}
-	s.running.Go(s.keep)
+	s.running.Go(s.maintainConnection)
 	s.running.Go(s.hub.run)
-	if err := s.greet(ctx); err != nil {
+	if err := s.checkConnection(ctx); err != nil {
 		_ = s.Close()
-		if !is(err, zk.ErrNoAuth, zk.ErrAuthFailed, zk.ErrInvalidACL, zk.ErrBadArguments) {
+		if !isAny(err, zk.ErrNoAuth, zk.ErrAuthFailed, zk.ErrInvalidACL, zk.ErrBadArguments) {
 			err = hedged.Unavailable(err)
 		}
 		return nil, fmt.Errorf("zookeeper: cannot use %s: %w", strings.Join(s.Hosts(), ", "), err)
@@ -93,8 +93,8 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 	return s, nil
 }
 
-// greet is the first conversation: whether the prefix can be read, and how short a session may be.
-func (s *Store) greet(ctx context.Context) error {
+// checkConnection verifies that the prefix is readable and detects the minimum session TTL.
+func (s *Store) checkConnection(ctx context.Context) error {
 	if _, err := s.Read(ctx); err != nil {
 		return err
 	}
@@ -102,25 +102,24 @@ func (s *Store) greet(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	_ = probe.Close(ctx) // if this fails, it ends by itself, and holds nothing
+	_ = probe.Close(ctx) // it owns no keys and expires if this fails
 	return nil
 }
 
-// Close implements dcs.Store. Calls that are under way end with dcs.ErrClosed, or dcs.ErrUnknown if they change
-// something.
+// Close implements dcs.Store. Calls in flight fail with dcs.ErrClosed; writes may also match dcs.ErrUnknown.
 func (s *Store) Close() error {
 	s.mu.Lock()
 	l := s.current
 	s.mu.Unlock()
 	if !s.closing.Swap(true) && l != nil {
-		l.bye(100 * time.Millisecond)
+		l.closeGracefully(100 * time.Millisecond)
 	}
 	s.close()
 	s.running.Wait()
 	return nil
 }
 
-// Hosts are the hosts as they are known now.
+// Hosts returns the current list of hosts.
 func (s *Store) Hosts() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -133,7 +132,7 @@ func (s *Store) setHosts(hosts []string) {
 	s.hosts = hosts
 }
 
-// rotation is the hosts with the one that works first.
+// rotation returns the hosts, starting with the connected one.
 func (s *Store) rotation() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -146,23 +145,23 @@ func (s *Store) rotation() []string {
 	return all
 }
 
-// Limits implements dcs.Store. MinTTL is what the servers granted when less was asked for, MaxTTL when more was.
+// Limits implements dcs.Store. MinTTL and MaxTTL are learned when the servers adjust a requested TTL.
 func (s *Store) Limits() dcs.Limits {
-	least := time.Duration(s.minTTL.Load())
-	return dcs.Limits{MinTTL: least, MaxTTL: time.Duration(s.maxTTL.Load()), MaxValue: maxValue, MaxOps: maxOps,
-		SessionSlack: max(sessionSlack, least)}
+	shortest := time.Duration(s.minTTL.Load())
+	return dcs.Limits{MinTTL: shortest, MaxTTL: time.Duration(s.maxTTL.Load()), MaxValue: maxValue, MaxOps: maxOps,
+		SessionSlack: max(sessionSlack, shortest)}
 }
 
-// limit sees to it that a call ends.
-func (s *Store) limit(ctx context.Context) (context.Context, context.CancelFunc) {
+// withTimeout applies Config.Timeout to a context without a deadline.
+func (s *Store) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, limited := ctx.Deadline(); limited {
 		return ctx, func() {}
 	}
 	return context.WithTimeout(ctx, s.config.Timeout)
 }
 
-// keep keeps the shared connection, until Close.
-func (s *Store) keep() {
+// maintainConnection keeps the shared link connected until Close.
+func (s *Store) maintainConnection() {
 	var order []string
 	for failed := 0; !s.closing.Load(); {
 		if len(order) == 0 {
@@ -175,7 +174,7 @@ func (s *Store) keep() {
 		if err != nil {
 			failed++
 			if n := len(s.Hosts()); failed%n == 0 {
-				hedged.Pause(s.ctx, min(firstPause<<min(failed/n-1, 8), mostPause))
+				hedged.Pause(s.ctx, min(initialBackoff<<min(failed/n-1, 8), maxBackoff))
 			}
 			continue
 		}
@@ -183,7 +182,7 @@ func (s *Store) keep() {
 		s.hub.use(l)
 		<-l.ctx.Done()
 		if !s.closing.Load() {
-			s.config.Logger.InfoContext(s.ctx, "zookeeper: the connection is lost", "host", host, "error",
+			s.config.Logger.InfoContext(s.ctx, "zookeeper: connection lost", "host", host, "error",
 				context.Cause(l.ctx))
 		}
 		s.publish(nil, host, context.Cause(l.ctx))
@@ -207,11 +206,11 @@ func (s *Store) publish(l *link, host string, err error) {
 
 // open connects to one host for the shared link.
 func (s *Store) open(ctx context.Context, host string) (*link, error) {
-	l, err := newLink(s, mainTTL, false, func() []string { return []string{host} }, s.hub.heard)
+	l, err := newLink(s, sharedSessionTTL, false, func() []string { return []string{host} }, s.hub.onEvent)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, dialLimit+2*helloLimit)
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout+2*handshakeTimeout)
 	defer cancel()
 	if err = l.await(ctx); err == nil {
 		err = s.authenticate(ctx, l)
@@ -224,10 +223,10 @@ func (s *Store) open(ctx context.Context, host string) (*link, error) {
 	return l, nil
 }
 
-// authenticate sends the credentials. The library sends them again on each connection that the link makes.
+// authenticate sends the credentials. The library resends them after each reconnect.
 func (s *Store) authenticate(ctx context.Context, l *link) error {
 	for scheme, credential := range s.config.AuthData {
-		_, err := on(ctx, l, func(c *zk.Conn) (struct{}, error) {
+		_, err := request(ctx, l, func(c *zk.Conn) (struct{}, error) {
 			return struct{}{}, c.AddAuth(scheme, []byte(credential))
 		})
 		if err != nil {
@@ -257,7 +256,7 @@ func (s *Store) acquire(ctx context.Context) (*link, error) {
 	}
 }
 
-// usable says why a call must end now, with what the hosts said when it had to wait for them.
+// usable returns an error if the Store is closed or ctx is done. In the latter case it includes the hosts' last errors.
 func (s *Store) usable(ctx context.Context) error {
 	switch {
 	case s.closing.Load():
@@ -277,28 +276,28 @@ func (s *Store) usable(ctx context.Context) error {
 }
 
 const (
-	mostShare  = time.Second // the longest that one server is waited for when another could be asked
-	leastShare = 50 * time.Millisecond
+	maxAttemptTimeout = time.Second // maximum wait for one server when another can be tried
+	minAttemptTimeout = 50 * time.Millisecond
 )
 
-// share is a third of the time that is left, so that three servers can be tried.
-func share(ctx context.Context) (context.Context, context.CancelFunc) {
-	d := mostShare
+// attemptContext limits an attempt to a third of the remaining time, so that three servers can be tried.
+func attemptContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	d := maxAttemptTimeout
 	if end, limited := ctx.Deadline(); limited {
-		d = min(max(time.Until(end)/3, leastShare), mostShare)
+		d = min(max(time.Until(end)/3, minAttemptTimeout), maxAttemptTimeout)
 	}
 	return context.WithTimeout(ctx, d)
 }
 
-// asks makes a request that may be made again.
-func asks[R any](ctx context.Context, l *link, f func(*zk.Conn) (R, error)) (R, error) {
-	ctx, cancel := share(ctx)
+// hedgedRequest makes a repeatable request, leaving time to retry it at other servers.
+func hedgedRequest[R any](ctx context.Context, l *link, f func(*zk.Conn) (R, error)) (R, error) {
+	ctx, cancel := attemptContext(ctx)
 	defer cancel()
-	return on(ctx, l, f)
+	return request(ctx, l, f)
 }
 
-// barrier returns when the link's server has all that was acknowledged to anybody before the call. The check changes
-// nothing, and is committed by the quorum like every multi, also when it fails: a refusal is a transaction, too.
+// barrier waits until the link's server has every write that was acknowledged before the call. It uses a no-op multi,
+// which the quorum commits even if its check fails.
 func (s *Store) barrier(ctx context.Context, l *link) error {
 	if err := s.touch(ctx, l); !errors.Is(err, zk.ErrNoNode) {
 		return err
@@ -306,34 +305,34 @@ func (s *Store) barrier(ctx context.Context, l *link) error {
 	return nil
 }
 
-// touch commits a multi that does nothing but look whether the prefix is there.
+// touch commits a multi that only checks that the prefix exists.
 func (s *Store) touch(ctx context.Context, l *link) error {
-	_, err := asks(ctx, l, func(c *zk.Conn) ([]zk.MultiResponse, error) {
+	_, err := hedgedRequest(ctx, l, func(c *zk.Conn) ([]zk.MultiResponse, error) {
 		return c.Multi(&zk.CheckVersionRequest{Path: s.prefix, Version: -1})
 	})
 	return err
 }
 
-// mkdirs makes folders, the outermost first. Those that are there already stay.
+// mkdirs creates the missing directories, in order.
 func (s *Store) mkdirs(ctx context.Context, l *link, dirs []string) error {
 	for _, dir := range dirs {
-		_, err := asks(ctx, l, func(c *zk.Conn) (string, error) { return c.Create(dir, nil, 0, s.config.acl) })
+		_, err := hedgedRequest(ctx, l, func(c *zk.Conn) (string, error) { return c.Create(dir, nil, 0, s.config.acl) })
 		if err != nil && !errors.Is(err, zk.ErrNodeExists) {
-			// Whoever may not create what is there already is told so first.
+			// ZooKeeper checks permissions before existence.
 			if stat, _ := exists(ctx, l, dir); stat != nil {
 				continue
 			}
-			return fmt.Errorf("the folder %s: %w", dir, err)
+			return fmt.Errorf("create the directory %s: %w", dir, err)
 		}
 	}
 	return nil
 }
 
-// exists is the state of a node; nil when there is none.
+// exists returns the metadata of a node, or nil if it does not exist.
 func exists(ctx context.Context, l *link, path string) (*zk.Stat, error) {
-	return asks(ctx, l, func(c *zk.Conn) (*zk.Stat, error) {
-		there, stat, err := c.Exists(path)
-		if !there {
+	return hedgedRequest(ctx, l, func(c *zk.Conn) (*zk.Stat, error) {
+		found, stat, err := c.Exists(path)
+		if !found {
 			return nil, err
 		}
 		return stat, err

@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/settings"
 )
 
-// tlsConfig is what connections with TLS are made with. The files are read now, Cert and Key again for each connection.
+// tlsConfig returns the configuration for a new TLS connection. It reads the files each time.
 func (c Config) tlsConfig() (*tls.Config, error) {
 	t, err := settings.TLS(settings.Files{CACert: c.CACert, Cert: c.Cert, Key: c.Key,
 		Decrypt: func(key []byte) ([]byte, error) { return decrypt(key, c.KeyPassword) }})

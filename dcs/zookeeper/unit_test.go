@@ -60,7 +60,7 @@ func FuzzPaths(f *testing.F) {
 
 func TestWrongConfig(t *testing.T) {
 	good := Config{Prefix: "/service/x", Hosts: []string{"a"}}
-	if got, err := good.normal(); err != nil || !slices.Equal(got.Hosts, []string{"a:2181"}) {
+	if got, err := good.normalize(); err != nil || !slices.Equal(got.Hosts, []string{"a:2181"}) {
 		t.Errorf("%v, %v", got.Hosts, err)
 	}
 	for want, change := range map[string]func(*Config){
@@ -112,41 +112,41 @@ func TestKinds(t *testing.T) {
 		return l
 	}
 	for _, err := range []error{zk.ErrConnectionClosed, zk.ErrClosing, zk.ErrNoServer, zk.ErrSessionMoved,
-		fmt.Errorf("x: %w", errNoAnswer)} {
-		if !lost(err) || !retry(err) {
+		fmt.Errorf("x: %w", errTimeout)} {
+		if !isNoResponse(err) || !isRetryable(err) {
 			t.Errorf("%v is not taken for a lost connection", err)
 		}
 	}
 	for _, err := range []error{zk.ErrBadVersion, zk.ErrNodeExists, zk.ErrNoNode, zk.ErrNotEmpty, zk.ErrNoAuth} {
-		if lost(err) || retry(err) {
+		if isNoResponse(err) || isRetryable(err) {
 			t.Errorf("%v is taken for a lost connection", err)
 		}
-		if !decided(err) {
+		if !isRejection(err) {
 			t.Errorf("%v is not taken for a refusal", err)
 		}
 	}
 	for _, err := range []error{zk.ErrAPIError, zk.ErrShortBuffer, errors.New("unknown error: -7"),
 		errors.New("1 answers to 2 operations")} {
-		if decided(err) {
+		if isRejection(err) {
 			t.Errorf("%v is taken for a refusal", err)
 		}
 	}
 	w := &write{store: s, session: &session{}}
 	l := newLink()
-	if err := w.trouble(ctx, l, zk.ErrSessionExpired); !errors.Is(err, dcs.ErrSessionLost) || l.ctx.Err() == nil {
+	if err := w.handleError(ctx, l, zk.ErrSessionExpired); !errors.Is(err, dcs.ErrSessionLost) || l.ctx.Err() == nil {
 		t.Errorf("an expired session: %v", err)
 	}
 	w.session = nil
-	if err := w.trouble(ctx, newLink(), zk.ErrSessionExpired); err != nil {
+	if err := w.handleError(ctx, newLink(), zk.ErrSessionExpired); err != nil {
 		t.Errorf("the expired session of the shared connection, which holds nothing: %v", err)
 	}
-	if err := w.trouble(ctx, newLink(), zk.ErrNoAuth); !errors.Is(err, zk.ErrNoAuth) || errors.Is(err, dcs.ErrUnknown) {
+	if err := w.handleError(ctx, newLink(), zk.ErrNoAuth); !errors.Is(err, zk.ErrNoAuth) || errors.Is(err, dcs.ErrUnknown) {
 		t.Errorf("no permission: %v", err)
 	}
 	if err := w.outcome(dcs.ErrConflict); !errors.Is(err, dcs.ErrConflict) {
 		t.Errorf("a refusal: %v", err)
 	}
-	w.maybe = zk.ErrConnectionClosed
+	w.unknownCause = zk.ErrConnectionClosed
 	for _, err := range []error{dcs.ErrConflict, dcs.ErrSessionLost, context.DeadlineExceeded} {
 		got := w.outcome(err)
 		if !errors.Is(got, dcs.ErrUnknown) || errors.Is(got, dcs.ErrConflict) || errors.Is(got, dcs.ErrSessionLost) {
@@ -169,11 +169,11 @@ func TestWire(t *testing.T) {
 		var ttl time.Duration
 		var id int64
 		closed := 0
-		w := &wire{greeted: func(d time.Duration, session int64) {
+		w := &wire{onHandshake: func(d time.Duration, session int64) {
 			ttl, id = d, session
 		}, closed: func() { closed++ }, closing: true, closeXid: 9}
 		for part := range slices.Chunk(stream, size) {
-			w.look(part)
+			w.scan(part)
 		}
 		if ttl != 4*time.Second || id != 7 || closed != 1 || w.zxid != 300 {
 			t.Errorf("in pieces of %d: ttl %v, session %d, closed %d times", size, ttl, id, closed)
@@ -202,7 +202,7 @@ func TestExhibitor(t *testing.T) {
 		t.Fatalf("%q, %v; want %q", got, err, want)
 	}
 	s := &Store{hosts: got}
-	s.config, _ = Config{Prefix: "/p", Hosts: got}.normal()
+	s.config, _ = Config{Prefix: "/p", Hosts: got}.normalize()
 	polls, stop := context.WithCancel(ctx)
 	done := make(chan struct{})
 	go func() {

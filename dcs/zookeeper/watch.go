@@ -15,39 +15,38 @@ import (
 )
 
 const (
-	maxWatched   = 128         // keys of one Watch
-	watchPause   = time.Second // after a server refused to be watched
-	watchedData  = 1           // a node's value, creation and end
+	maxWatched   = 128         // keys per Watch
+	watchBackoff = time.Second // after a server rejected a watch
+	watchedData  = 1           // a node's value, creation and deletion
 	watchedChild = 2           // its children
 )
 
-// watch is one call of Watch.
+// watch is the state of one call of Watch.
 type watch struct {
-	paths map[string]bool // nil for all below the prefix
+	paths map[string]bool // nil for the whole prefix
 	ch    chan struct{}
-	due   bool // a wake-up is owed, guarded by hub.mu
+	due   bool // a notification is owed; guarded by hub.mu
 }
 
-// hub sets ZooKeeper's watches, which fire once, for all calls of Watch. A watch is first set again and then its
-// callers are woken, so that what happens while they read fires it again. A new connection has no watches: all are set
-// again, and one wake-up stands for what was missed.
+// hub maintains ZooKeeper's one-shot watches for all calls of Watch. It resets a watch before it notifies the callers,
+// so that a change during their Read fires it again. On a new connection it sets all watches again and sends one
+// notification for anything missed.
 type hub struct {
 	store *Store
-	kick  chan struct{} // something is to be set, or somebody to be woken
+	kick  chan struct{} // signals that watches must be set or callers notified
 
-	mu      sync.Mutex
-	watches map[*watch]struct{}
-	link    *link
-	set     map[string]int      // by path, what is watched on the current link
-	inside  map[string][]string // by path of a folder, its children when they were last seen
+	mu       sync.Mutex
+	watches  map[*watch]struct{}
+	link     *link
+	set      map[string]int      // watches set on the current link, by path
+	children map[string][]string // last known children, by path
 }
 
 func newHub(s *Store) *hub {
 	return &hub{store: s, kick: make(chan struct{}, 1), watches: make(map[*watch]struct{})}
 }
 
-// Watch implements dcs.Store. It does not wait for the server: one wake-up follows when the watch is set up, now or
-// later.
+// Watch implements dcs.Store. It does not wait for the server; a notification is sent once the watch is established.
 func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, error) {
 	if err := s.usable(ctx); err != nil {
 		return nil, err
@@ -75,7 +74,7 @@ func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, err
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		delete(h.watches, w)
-		close(w.ch) // nobody sends: that needs the lock, and the watch to be there
+		close(w.ch) // safe: senders hold the lock and check h.watches
 	})
 	return w.ch, nil
 }
@@ -87,10 +86,10 @@ func (h *hub) wake() {
 	}
 }
 
-// use begins anew on another connection.
+// use switches to a new connection.
 func (h *hub) use(l *link) {
 	h.mu.Lock()
-	h.link, h.set, h.inside = l, make(map[string]int), make(map[string][]string)
+	h.link, h.set, h.children = l, make(map[string]int), make(map[string][]string)
 	for w := range h.watches {
 		w.due = true
 	}
@@ -98,9 +97,9 @@ func (h *hub) use(l *link) {
 	h.wake()
 }
 
-// heard is told by the library what has fired. It must not block. Events of a connection that was left do no harm: a
-// watch that is set twice fires twice at worst.
-func (h *hub) heard(e zk.Event) {
+// onEvent handles a fired watch and must not block. Events from an old connection are harmless: at worst a watch is set
+// twice and fires twice.
+func (h *hub) onEvent(e zk.Event) {
 	fired := watchedData
 	switch e.Type {
 	case zk.EventNodeChildrenChanged:
@@ -118,7 +117,7 @@ func (h *hub) heard(e zk.Event) {
 	}
 	h.set[e.Path] &^= fired
 	if e.Type == zk.EventNodeDeleted {
-		delete(h.inside, e.Path)
+		delete(h.children, e.Path)
 		delete(h.set, e.Path)
 	}
 	below := e.Path == h.store.prefix || strings.HasPrefix(e.Path, h.store.prefix+"/")
@@ -128,7 +127,7 @@ func (h *hub) heard(e zk.Event) {
 	h.wake()
 }
 
-// run sets and wakes until the Store is closed.
+// run sets watches and notifies callers until the Store is closed.
 func (h *hub) run() {
 	for {
 		select {
@@ -136,15 +135,16 @@ func (h *hub) run() {
 			return
 		case <-h.kick:
 		}
-		if err := h.round(); err != nil && !retry(err) && h.store.ctx.Err() == nil {
+		if err := h.round(); err != nil && !isRetryable(err) && h.store.ctx.Err() == nil {
 			h.store.config.Logger.WarnContext(h.store.ctx, "zookeeper: the watches cannot be set", "error", err)
-			hedged.Pause(h.store.ctx, watchPause)
+			hedged.Pause(h.store.ctx, watchBackoff)
 			h.wake()
 		}
 	}
 }
 
-// round sets what is not set, and then wakes who is owed it. After an error that ends the connection, use begins anew.
+// round sets the missing watches and then sends the notifications that are due. After a connection error, use starts
+// over.
 func (h *hub) round() error {
 	h.mu.Lock()
 	l := h.link
@@ -174,16 +174,16 @@ func (h *hub) round() error {
 		}
 		select {
 		case w.ch <- struct{}{}:
-		default: // there is a wake-up already
+		default: // a notification is already pending
 		}
 	}
 	return err
 }
 
-// arm sets what is not set.
+// arm sets the missing watches.
 func (h *hub) arm(l *link, all bool, paths map[string]bool) error {
 	if l == nil || l.ctx.Err() != nil {
-		return errCut
+		return errConnClosed
 	}
 	for p := range paths {
 		if err := h.armData(l, p); err != nil {
@@ -194,22 +194,22 @@ func (h *hub) arm(l *link, all bool, paths map[string]bool) error {
 		return nil
 	}
 	for level := []string{h.store.prefix}; len(level) > 0; {
-		inside, err := gather(h.store.ctx, level, func(_ context.Context, p string) ([]string, error) {
+		children, err := gather(h.store.ctx, level, func(_ context.Context, p string) ([]string, error) {
 			return h.armNode(l, p)
 		})
 		if err != nil {
 			return err
 		}
 		level = nil
-		for _, paths := range inside {
+		for _, paths := range children {
 			level = append(level, paths...)
 		}
 	}
 	return nil
 }
 
-// armNode watches a node and its children, whose paths it returns. Keys below the prefix have data to watch; the prefix
-// is waited for, when it does not exist, and otherwise only its children matter.
+// armNode watches a node and its children, and returns their paths. For the prefix itself, it watches only the children
+// or, if it does not exist, its creation.
 func (h *hub) armNode(l *link, path string) ([]string, error) {
 	if path != h.store.prefix {
 		if err := h.armData(l, path); err != nil {
@@ -218,22 +218,22 @@ func (h *hub) armNode(l *link, path string) ([]string, error) {
 	}
 	h.mu.Lock()
 	set := h.set[path]&watchedChild != 0
-	known := h.inside[path]
+	known := h.children[path]
 	if !set {
-		h.set[path] |= watchedChild // before the request: it may fire before the answer is looked at
+		h.set[path] |= watchedChild // before the request, because the watch may fire before the response is processed
 	}
 	h.mu.Unlock()
 	if set {
 		return known, nil
 	}
-	names, err := asks(h.store.ctx, l, func(c *zk.Conn) ([]string, error) {
+	names, err := hedgedRequest(h.store.ctx, l, func(c *zk.Conn) ([]string, error) {
 		names, _, _, err := c.ChildrenW(path)
 		return names, err
 	})
 	if errors.Is(err, zk.ErrNoNode) {
 		h.unset(path, watchedChild)
 		if path != h.store.prefix {
-			return nil, nil // its end has been told, or will be by the watch on its data
+			return nil, nil // the data watch reports the deletion
 		}
 		return nil, h.armData(l, path)
 	}
@@ -246,7 +246,7 @@ func (h *hub) armNode(l *link, path string) ([]string, error) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.inside[path] = names
+	h.children[path] = names
 	return names, nil
 }
 
@@ -256,16 +256,16 @@ func (h *hub) unset(path string, what int) {
 	h.set[path] &^= what
 }
 
-// armData watches the value, the creation and the end of a node.
+// armData watches the value, creation and deletion of a node.
 func (h *hub) armData(l *link, path string) error {
 	h.mu.Lock()
 	set := h.set[path]&watchedData != 0
-	h.set[path] |= watchedData // before the request: it may fire before the answer is looked at
+	h.set[path] |= watchedData // before the request, because the watch may fire before the response is processed
 	h.mu.Unlock()
 	if set {
 		return nil
 	}
-	stat, err := asks(h.store.ctx, l, func(c *zk.Conn) (*zk.Stat, error) {
+	stat, err := hedgedRequest(h.store.ctx, l, func(c *zk.Conn) (*zk.Stat, error) {
 		_, stat, _, err := c.ExistsW(path)
 		return stat, err
 	})
@@ -273,7 +273,7 @@ func (h *hub) armData(l *link, path string) error {
 		h.unset(path, watchedData)
 		return err
 	}
-	if stat != nil && stat.EphemeralOwner != 0 { // it has no children as long as it lives
+	if stat != nil && stat.EphemeralOwner != 0 { // an ephemeral node has no children
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		h.set[path] |= watchedChild

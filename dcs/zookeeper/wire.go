@@ -7,41 +7,41 @@ import (
 	"time"
 )
 
-// Of ZooKeeper's protocol (jute), what the library does not tell: the answer to the first message holds the TTL that
-// the server grants, and that a request to close was answered.
+// The parts of ZooKeeper's wire protocol (jute) needed to learn what the library does not expose: the TTL that the
+// server granted, and whether a close request was acknowledged.
 const (
-	headBytes = 20  // of a message: its length, and the 16 bytes that each has at least
-	opClose   = -11 // the operation that ends a session
+	headBytes = 20  // a message's length prefix and its first 16 bytes
+	opClose   = -11 // closeSession
 )
 
-// wire is one TCP connection under the library. It limits the first conversation, which the library gives ten times as
-// long as later ones, and looks at what passes.
+// wire wraps a TCP connection of the library. It limits the handshake, for which the library allows ten times the
+// normal timeout, and inspects the message headers.
 type wire struct {
 	net.Conn
 	server string
-	until  time.Time // the first conversation must be over by then
+	until  time.Time // deadline of the handshake
 
-	greeted func(ttl time.Duration, session int64)
-	closed  func() // the server has answered the request to end the session
+	onHandshake func(ttl time.Duration, session int64)
+	closed      func() // called when the server acknowledges the close request
 
-	broken chan struct{} // closed with the connection, on this side
+	broken chan struct{} // closed by Close
 	once   sync.Once
-	served bool // there was a session; guarded by link.mu
+	served bool // a session was established; guarded by link.mu
 
-	mu       sync.Mutex
-	hello    bool  // the first message has come
-	closing  bool  // the request to end the session was sent,
-	closeXid int32 // with this number
-	head     []byte
-	zxid     int64 // the newest that an answer has named: the server has all up to it
-	skip     int   // bytes of the current message that are of no interest
+	mu            sync.Mutex
+	handshakeDone bool  // the connect response has arrived
+	closing       bool  // the close request was sent
+	closeXid      int32 // its xid
+	head          []byte
+	zxid          int64 // highest zxid in a response; the server has everything up to it
+	skip          int   // remaining bytes of the current message
 }
 
 // SetReadDeadline implements net.Conn.
 func (w *wire) SetReadDeadline(t time.Time) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if !w.hello {
+	if !w.handshakeDone {
 		t = w.until
 	}
 	return w.Conn.SetReadDeadline(t)
@@ -53,9 +53,9 @@ func (w *wire) Close() error {
 	return w.Conn.Close()
 }
 
-// Write implements net.Conn. The library writes each request as a whole. A failure closes the connection and is not
-// told: the library finds out when it reads. Told of it here, it would answer the request twice, and a request that was
-// made while its client was being closed three times, for which there is no room: its goroutine would hang for good.
+// Write implements net.Conn. The library writes one whole request per call. A failure closes the connection but is not
+// returned; the library notices when it reads. After a write error it would complete the request twice, or three times
+// during Close, which overflows the response channel and blocks its goroutine forever.
 func (w *wire) Write(b []byte) (int, error) {
 	if len(b) >= 12 && int32(binary.BigEndian.Uint32(b[8:])) == opClose {
 		w.mu.Lock()
@@ -71,12 +71,12 @@ func (w *wire) Write(b []byte) (int, error) {
 // Read implements net.Conn.
 func (w *wire) Read(b []byte) (int, error) {
 	n, err := w.Conn.Read(b)
-	w.look(b[:n])
+	w.scan(b[:n])
 	return n, err
 }
 
-// look follows the messages.
-func (w *wire) look(b []byte) {
+// scan tracks the message boundaries in received bytes.
+func (w *wire) scan(b []byte) {
 	for len(b) > 0 {
 		if n := min(w.skip, len(b)); n > 0 {
 			w.skip -= n
@@ -94,12 +94,12 @@ func (w *wire) look(b []byte) {
 	}
 }
 
-// message is told of each message when its head is there.
+// message processes the header of a received message.
 func (w *wire) message(head []byte) {
 	w.mu.Lock()
-	first := !w.hello
-	w.hello = true
-	// otherwise no answer, but a ping or an event
+	first := !w.handshakeDone
+	w.handshakeDone = true
+	// Pings and events have a negative xid.
 	if xid := int32(binary.BigEndian.Uint32(head[4:])); !first && xid > 0 {
 		w.zxid = max(w.zxid, int64(binary.BigEndian.Uint64(head[8:])))
 	}
@@ -108,7 +108,7 @@ func (w *wire) message(head []byte) {
 	switch {
 	case first:
 		ttl := time.Duration(int32(binary.BigEndian.Uint32(head[8:]))) * time.Millisecond
-		w.greeted(ttl, int64(binary.BigEndian.Uint64(head[12:])))
+		w.onHandshake(ttl, int64(binary.BigEndian.Uint64(head[12:])))
 	case answered:
 		w.closed()
 	}

@@ -1,5 +1,5 @@
-// Package threeservers runs the conformance suite over three ZooKeeper servers of which one is lost, apart from the
-// other tests of the store, so that they run side by side. It holds nothing else.
+// Package threeservers runs the conformance suite against three ZooKeeper servers, one of which fails. It is a separate
+// package so that it runs in parallel with the backend's other tests.
 package threeservers
 
 import (
@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/zookeeper"
 )
 
-// Through a Client, as the loop uses it. The leader is killed and frozen in turn.
+// The suite runs through a Client, like the HA loop. The leader is alternately killed and frozen.
 func TestConformance(t *testing.T) {
 	const servers = 3
 	e := zookeeperserver.Start(t, servers)
