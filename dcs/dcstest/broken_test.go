@@ -7,7 +7,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// broken is a Store with one or more methods replaced; nil ones are those of the Store below.
+// broken is a Store with some methods replaced. Nil fields delegate to the embedded Store.
 type broken struct {
 	dcs.Store
 	read    func(ctx context.Context) (dcs.Snapshot, error)
@@ -97,15 +97,15 @@ func (b *brokenSession) Close(ctx context.Context) error {
 	return b.Session.Close(ctx)
 }
 
-// mistake is one way to get the contract wrong, and the cases that must report it.
-type mistake struct {
+// bug is an injected violation of the contract, with the cases that must detect it.
+type bug struct {
 	name  string
 	make  func(w *world)
 	cases []string
-	tries int // a race may go well by luck: how often to try; 0 means once
+	tries int // attempts, because a race may pass by chance; 0 means one
 }
 
-// each breaks every Store on its own.
+// each applies f to every Store separately.
 func each(f func(s dcs.Store, b *broken)) func(*world) {
 	return func(w *world) {
 		w.wrap(func(s dcs.Store, _ string) dcs.Store {
@@ -149,39 +149,39 @@ func onSession(f func(b *brokenSession)) func(*world) {
 	})
 }
 
-// onTTL breaks the time-out: asked for, told.
-func onTTL(asked, told func(ttl time.Duration) time.Duration) func(*world) {
+// onTTL changes the TTL that is requested and the one that is reported.
+func onTTL(asked, reported func(ttl time.Duration) time.Duration) func(*world) {
 	return each(func(s dcs.Store, b *broken) {
 		b.session = func(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
 			ses, err := s.OpenSession(ctx, asked(ttl))
 			if err != nil {
 				return nil, err
 			}
-			return &brokenSession{Session: ses, ttl: told(ttl)}, nil
+			return &brokenSession{Session: ses, ttl: reported(ttl)}, nil
 		}
 	})
 }
 
-// onWake breaks watches: wakes says how many wake-ups to make of one.
-func onWake(wakes func(s dcs.Store) func() int) func(*world) {
+// onWake replaces each notification by the number that notifications returns.
+func onWake(notifications func(s dcs.Store) func() int) func(*world) {
 	return each(func(s dcs.Store, b *broken) {
 		b.watch = func(ctx context.Context, keys ...string) (<-chan struct{}, error) {
 			in, err := s.Watch(ctx, keys...)
 			if err != nil {
 				return nil, err
 			}
-			return relay(in, wakes(s)), nil
+			return relay(in, notifications(s)), nil
 		}
 	})
 }
 
-// relay passes wake-ups on until in is closed.
-func relay(in <-chan struct{}, wakes func() int) <-chan struct{} {
+// relay forwards notifications until in is closed.
+func relay(in <-chan struct{}, notifications func() int) <-chan struct{} {
 	out := make(chan struct{}, 10000)
 	go func() {
 		defer close(out)
 		for range in {
-			for range wakes() {
+			for range notifications() {
 				out <- struct{}{}
 			}
 		}

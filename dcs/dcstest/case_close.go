@@ -9,22 +9,22 @@ import (
 
 func closeTwice(e *env) {
 	s := e.open()
-	ses := e.lasting(s)
+	ses := e.longSession(s)
 	e.put(s, "k", "v")
 	for _, which := range []string{"first", "second"} {
 		if err := s.Close(); err != nil {
 			e.Errorf("the %s Close: %v", which, err)
 		}
 	}
-	ctx, cancel := e.patient()
+	ctx, cancel := e.callContext()
 	defer cancel()
 	for _, c := range calls(s, ses) {
 		switch err := c.do(ctx); c.name {
 		case "Read", "Commit", "Watch", "OpenSession":
 			e.wantKind(c.name+" after Close", err, dcs.ErrClosed)
-		default: // a session may have a connection of its own, but must not lie
-			if refused(err) {
-				e.Errorf("%s after Close of the store claims a refusal: %v", c.name, err)
+		default: // a session may have its own connection, but must not report a rejection
+			if isRejection(err) {
+				e.Errorf("%s after Store.Close reports a rejection: %v", c.name, err)
 			}
 		}
 	}
@@ -36,16 +36,16 @@ func closeTwice(e *env) {
 func closeOthers(e *env) {
 	s, other := e.open(), e.open()
 	ch := e.watch(e.watchContext(), other, "k")
-	ses := e.lasting(other)
+	ses := e.longSession(other)
 	if err := s.Close(); err != nil {
 		e.Fatalf("Close: %v", err)
 	}
 	e.bind(other, "k", "v", ses)
-	e.wakes(ch, e.h.Patience, "a put, after another client was closed")
-	e.renews(ses, "after another client was closed")
+	e.wantNotification(ch, e.h.Patience, "a put, after another client was closed")
+	e.mustRenew(ses, "after another client was closed")
 }
 
-// use does a bit of everything with a client and closes it. The watches end before and after Close.
+// use exercises every method of a new client and closes it. One watch is canceled before Close and one after.
 func (e *env) use() {
 	e.Helper()
 	s := e.h.Open(e.TB, e.prefix)
@@ -54,63 +54,63 @@ func (e *env) use() {
 	defer endEarly()
 	defer endLate()
 	first, second := e.watch(early, s), e.watch(late, s, "k")
-	ctx, cancel := e.patient()
+	ctx, cancel := e.callContext()
 	defer cancel()
 	ses, err := s.OpenSession(ctx, max(30*time.Second, s.Limits().MinTTL))
 	if err != nil {
 		e.Fatalf("OpenSession: %v", err)
 	}
 	e.bind(s, "k", "v", ses)
-	e.renews(ses, "at once")
+	e.mustRenew(ses, "at once")
 	e.read(s)
-	e.ends(ses, "at once")
+	e.mustCloseSession(ses, "at once")
 	endEarly()
-	e.closes(first)
+	e.wantClosed(first)
 	if err := s.Close(); err != nil {
 		e.Errorf("Close: %v", err)
 	}
 	endLate()
-	e.closes(second)
+	e.wantClosed(second)
 }
 
 func closeLeavesNothing(e *env) {
-	e.use() // whatever is started once and for good is started now
+	e.use() // start any one-time background goroutines
 	before := e.goroutines()
 	for range 3 {
 		e.use()
 	}
-	e.noneLeft(before)
+	e.wantNoNewGoroutines(before)
 }
 
-// closeAfterSilence: calls that were given up, and a Close while the server does not answer.
-func closeAfterSilence(e *env) {
+// closeAfterOutage checks for leaks after abandoned calls and a Close while the server does not respond.
+func closeAfterOutage(e *env) {
 	e.use()
 	before := e.goroutines()
 	s := e.h.Open(e.TB, e.prefix)
 	e.put(s, "k", "v")
-	ctx, cancel := e.patient()
+	ctx, cancel := e.callContext()
 	ses, err := s.OpenSession(ctx, max(30*time.Second, s.Limits().MinTTL))
 	if err != nil {
 		e.Fatalf("OpenSession: %v", err)
 	}
 	cancel()
 	unblock := e.disturb(e.h.Block)
-	e.returnsWithin(200*time.Millisecond, s, ses)
+	e.wantReturnWithin(200*time.Millisecond, s, ses)
 	closed := make(chan error, 1)
 	go func() { closed <- s.Close() }()
 	select {
 	case err := <-closed:
 		if err != nil {
-			e.Logf("Close while the server is silent: %v", err)
+			e.Logf("Close during the outage: %v", err)
 		}
 	case <-time.After(e.h.Patience):
-		e.Errorf("Close did not return within %v while the server is silent", e.h.Patience)
+		e.Errorf("Close did not return within %v during the outage", e.h.Patience)
 	}
 	unblock()
-	e.noneLeft(before)
+	e.wantNoNewGoroutines(before)
 }
 
-// closeConnections: a closed client has no connection, whether the server ended it or not.
+// closeConnections checks that a closed client leaves no connection open.
 func closeConnections(e *env) {
 	none := func() bool { return e.h.Connections() == 0 }
 	e.eventually(e.h.Patience, "the connections of earlier cases are gone", none)

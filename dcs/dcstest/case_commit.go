@@ -29,18 +29,18 @@ func commitConditions(e *env) {
 		}
 	}
 	fails := map[string][]dcs.Cond{
-		"absent, but it is there":    {{Key: "there"}},
-		"old version":                {{Key: "there", Version: old}},
-		"a version nobody gave":      {{Key: "there", Version: at + 1<<40}},
-		"at version, but absent":     {{Key: "gone", Version: at}},
-		"the first of two":           {{Key: "there", Version: old}, {Key: "gone"}},
-		"the second of two":          {{Key: "there", Version: at}, {Key: "gone", Version: at}},
-		"one on a key that is put":   {{Key: "undone"}, {Key: "there"}},
-		"version of a different key": {{Key: "done", Version: at}},
+		"absent, but it exists":           {{Key: "there"}},
+		"old version":                     {{Key: "there", Version: old}},
+		"a version that was never issued": {{Key: "there", Version: at + 1<<40}},
+		"at version, but absent":          {{Key: "gone", Version: at}},
+		"the first of two":                {{Key: "there", Version: old}, {Key: "gone"}},
+		"the second of two":               {{Key: "there", Version: at}, {Key: "gone", Version: at}},
+		"one on a key that is put":        {{Key: "undone"}, {Key: "there"}},
+		"version of a different key":      {{Key: "done", Version: at}},
 	}
 	for name, conds := range fails {
-		e.refuses(s, dcs.Txn{If: conds, Then: []dcs.Op{dcs.Put("undone", nil)}}, dcs.ErrConflict, name)
-		e.refuses(s, dcs.Txn{If: conds}, dcs.ErrConflict, name+", without operations")
+		e.wantCommitError(s, dcs.Txn{If: conds, Then: []dcs.Op{dcs.Put("undone", nil)}}, dcs.ErrConflict, name)
+		e.wantCommitError(s, dcs.Txn{If: conds}, dcs.ErrConflict, name+", without operations")
 	}
 	e.wantAbsent(s, "undone", "every transaction that would put it was refused")
 }
@@ -49,16 +49,16 @@ func commitAllOrNothing(e *env) {
 	s := e.open()
 	e.put(s, "old", "v")
 	at := e.put(s, "kept", "v")
-	ended := e.lasting(s)
-	e.ends(ended, "at once")
+	ended := e.longSession(s)
+	e.mustCloseSession(ended, "at once")
 	ops := []dcs.Op{dcs.Put("new", nil), dcs.Put("kept", []byte("w")), dcs.Delete("old")}
 	conds := cond("kept", at)
-	e.refuses(s, dcs.Txn{If: append(conds, dcs.Cond{Key: "old"}), Then: ops}, dcs.ErrConflict,
+	e.wantCommitError(s, dcs.Txn{If: append(conds, dcs.Cond{Key: "old"}), Then: ops}, dcs.ErrConflict,
 		"with a condition that fails")
 	unbound := append(slices.Clone(ops), dcs.PutSession("bound", nil, ended.ID()))
-	e.refuses(s, dcs.Txn{If: conds, Then: unbound}, dcs.ErrSessionLost, "with a put bound to an ended session")
+	e.wantCommitError(s, dcs.Txn{If: conds, Then: unbound}, dcs.ErrSessionLost, "with a put bound to an ended session")
 	slices.Reverse(unbound)
-	e.refuses(s, dcs.Txn{Then: unbound}, dcs.ErrSessionLost, "with a put bound to an ended session, first")
+	e.wantCommitError(s, dcs.Txn{Then: unbound}, dcs.ErrSessionLost, "with a put bound to an ended session, first")
 	if it, _ := e.read(s).Item("kept"); len(e.read(s).Items) != 2 || it.Version != at {
 		e.Errorf("refused transactions left %+v", e.read(s).Items)
 	}
@@ -71,7 +71,7 @@ func commitAllOrNothing(e *env) {
 func commitResult(e *env) {
 	s := e.open()
 	e.put(s, "deleted", "v")
-	ses := e.lasting(s)
+	ses := e.longSession(s)
 	r := e.commit(s, dcs.Txn{Then: []dcs.Op{
 		dcs.Put("a", []byte("v")), dcs.Delete("deleted"), dcs.PutSession("b", []byte("v"), ses.ID()),
 		dcs.Delete("absent"),
@@ -100,7 +100,7 @@ func commitDeleteAbsent(e *env) {
 	}
 }
 
-// commitVersions: no version of a key comes back, so that a condition on a value seen long ago cannot hold by accident.
+// commitVersions checks that versions are never reused, so that an old condition cannot hold by accident.
 func commitVersions(e *env) {
 	s, other := e.open(), e.open()
 	seen := make(map[dcs.Version]string)
@@ -117,43 +117,43 @@ func commitVersions(e *env) {
 		e.remove(s, "k")
 		note(fmt.Sprintf("after a delete, round %d", i), e.put(other, "k", "same"))
 		e.commit(s, dcs.Txn{Then: []dcs.Op{dcs.Delete("k"), dcs.Put("else", nil)}})
-		ses := e.lasting(s)
+		ses := e.longSession(s)
 		note(fmt.Sprintf("bound to a session, round %d", i), e.bind(s, "k", "same", ses))
-		e.ends(ses, "at once")
-		note(fmt.Sprintf("after a session took the key along, round %d", i), e.put(s, "k", "same"))
+		e.mustCloseSession(ses, "at once")
+		note(fmt.Sprintf("after the key was deleted with its session, round %d", i), e.put(s, "k", "same"))
 		e.remove(other, "k")
 	}
 	e.put(s, "k", "same")
 	for v, how := range seen {
-		e.refuses(s, dcs.Txn{If: cond("k", v), Then: []dcs.Op{dcs.Delete("k")}}, dcs.ErrConflict,
+		e.wantCommitError(s, dcs.Txn{If: cond("k", v), Then: []dcs.Op{dcs.Delete("k")}}, dcs.ErrConflict,
 			"a condition on the version of a put "+how)
 	}
 }
 
-// commitEndedContext: a call with a context that has ended already is an error and nothing is sent.
+// commitEndedContext checks that a call with a canceled context fails and sends nothing.
 func commitEndedContext(e *env) {
 	s := e.open()
-	ses := e.lasting(s)
+	ses := e.longSession(s)
 	ctx, cancel := context.WithCancel(e.base())
 	cancel()
 	for _, c := range calls(s, ses) {
 		if err := c.do(ctx); err == nil && c.name != "Watch" {
-			e.Errorf("%s with an ended context returned no error", c.name)
-		} else if refused(err) {
-			e.Errorf("%s with an ended context was refused: %v", c.name, err)
+			e.Errorf("%s with a canceled context returned no error", c.name)
+		} else if isRejection(err) {
+			e.Errorf("%s with a canceled context reports a rejection: %v", c.name, err)
 		}
 	}
-	e.renews(ses, "after a Close with an ended context")
-	e.wantAbsent(s, "k", "the context of its Commit had ended before")
+	e.mustRenew(ses, "after a Close with a canceled context")
+	e.wantAbsent(s, "k", "the context of its Commit was already canceled")
 }
 
-// commitBesideCancelled: callers that go away in the middle of a call, as whoever asks over HTTP may, do not disturb
-// the calls of others, also where all share a connection. Nor may the session suffer.
-func commitBesideCancelled(e *env) {
+// commitDuringCancellations checks that canceled calls, such as those of an HTTP client that disconnects, affect
+// neither other calls nor the session, even on a shared connection.
+func commitDuringCancellations(e *env) {
 	s := e.open()
-	ses := e.lasting(s)
+	ses := e.longSession(s)
 	done := make(chan struct{})
-	e.together(2, func(i int) error {
+	e.concurrently(2, func(i int) error {
 		if i == 0 {
 			return e.busy(s, "busy", done)
 		}
@@ -170,5 +170,5 @@ func commitBesideCancelled(e *env) {
 		}
 		return nil
 	})
-	e.renews(ses, "after others have cancelled their calls")
+	e.mustRenew(ses, "after others have cancelled their calls")
 }

@@ -28,7 +28,7 @@ func keysOddNames(e *env) {
 	for _, name := range names {
 		it, ok := snap.Item(name)
 		if !ok || string(it.Value) != "value of "+name {
-			e.Errorf("the key %q reads as %q (there: %v)", name, it.Value, ok)
+			e.Errorf("the key %q reads as %q (exists: %v)", name, it.Value, ok)
 			continue
 		}
 		_, err := e.tryCommit(other, dcs.Txn{If: cond(name, it.Version), Then: []dcs.Op{dcs.Delete(name)}})
@@ -59,18 +59,19 @@ func keysOddValues(e *env) {
 		e.commit(s, dcs.Txn{Then: []dcs.Op{dcs.Put("k", v)}})
 		it, ok := e.read(other).Item("k")
 		if !ok || !bytes.Equal(it.Value, v) {
-			e.Errorf("%s: %d bytes were put, %d came back (there: %v), equal: %v", name, len(v), len(it.Value), ok,
+			e.Errorf("%s: %d bytes were put, %d came back (exists: %v), equal: %v", name, len(v), len(it.Value), ok,
 				bytes.Equal(it.Value, v))
 		}
 	}
-	ses := e.lasting(s)
+	ses := e.longSession(s)
 	e.bind(s, "k", "", ses)
 	if it, ok := e.read(other).Item("k"); !ok || len(it.Value) != 0 || it.Session != ses.ID() {
-		e.Errorf("an empty value bound to a session reads as %+v (there: %v)", it, ok)
+		e.Errorf("an empty value bound to a session reads as %+v (exists: %v)", it, ok)
 	}
 }
 
-// keysLimits: what Limits states is taken, one more is refused with ErrTooLarge and changes nothing.
+// keysLimits checks that the stated limits are accepted, and that exceeding one returns ErrTooLarge and changes
+// nothing.
 func keysLimits(e *env) {
 	s := e.open()
 	l := s.Limits()
@@ -79,7 +80,7 @@ func keysLimits(e *env) {
 	}
 	if l.MaxValue > 0 {
 		e.put(s, "k", strings.Repeat("x", l.MaxValue))
-		e.refuses(s, dcs.Txn{Then: []dcs.Op{dcs.Put("k", make([]byte, l.MaxValue+1))}}, dcs.ErrTooLarge,
+		e.wantCommitError(s, dcs.Txn{Then: []dcs.Op{dcs.Put("k", make([]byte, l.MaxValue+1))}}, dcs.ErrTooLarge,
 			"a value of MaxValue+1 bytes")
 		if it, _ := e.read(s).Item("k"); len(it.Value) != l.MaxValue {
 			e.Errorf("a value of MaxValue = %d bytes reads as %d bytes", l.MaxValue, len(it.Value))
@@ -101,7 +102,7 @@ func keysLimits(e *env) {
 		for i := range txn.Then {
 			txn.Then[i].Value = []byte("w")
 		}
-		e.refuses(s, txn, dcs.ErrTooLarge, "a transaction of MaxOps+1")
+		e.wantCommitError(s, txn, dcs.ErrTooLarge, "a transaction of MaxOps+1")
 		e.wantValue(s, txn.Then[0].Key, "v")
 	}
 }
@@ -119,10 +120,10 @@ func keysPrefixes(e *env) {
 			e.Errorf("the prefix %q shows %d keys, want its one: %+v", name, len(items), items)
 		}
 	}
-	ses := e.lasting(stores[0])
+	ses := e.longSession(stores[0])
 	e.bind(stores[0], "bound", "v", ses)
 	e.remove(stores[0], "k")
-	e.ends(ses, "beside others below other prefixes")
+	e.mustCloseSession(ses, "while other prefixes have keys")
 	for i := range names {
 		if got := len(e.read(stores[i]).Items); (got == 1) != (i > 0) || got > 1 {
 			e.Errorf("after the first prefix was emptied, the prefix %q shows %d keys", names[i], got)
@@ -133,17 +134,17 @@ func keysPrefixes(e *env) {
 	}
 }
 
-// keysParallel: several clusters on one store, all busy with keys of the same name, meet no conflict.
+// keysParallel checks that clusters with different prefixes can write keys of the same name without conflicts.
 func keysParallel(e *env) {
 	names := []string{"/a", "/ab", "/a/b", "/b"}
 	stores := e.openEach(names)
-	e.together(len(names), func(i int) error {
+	e.concurrently(len(names), func(i int) error {
 		var at dcs.Version
 		for n := range 25 {
 			r, err := e.tryCommit(stores[i], dcs.Txn{If: cond("k", at),
 				Then: []dcs.Op{dcs.Put("k", fmt.Append(nil, n))}})
 			if err != nil {
-				return fmt.Errorf("write %d below %q, where nobody else writes: %w", n+1, names[i], err)
+				return fmt.Errorf("write %d under %q, which has no other writer: %w", n+1, names[i], err)
 			}
 			at = r.Versions["k"]
 		}
@@ -151,19 +152,19 @@ func keysParallel(e *env) {
 	})
 	for i, name := range names {
 		if it, ok := e.read(stores[i]).Item("k"); !ok || string(it.Value) != "24" {
-			e.Errorf("below %q the key has the value %q (there: %v), want 24", name, it.Value, ok)
+			e.Errorf("below %q the key has the value %q (exists: %v), want 24", name, it.Value, ok)
 		}
 	}
 }
 
-// keysMany: Read shows all of a prefix, however many keys that are.
+// keysMany checks that Read returns all keys of a large prefix.
 func keysMany(e *env) {
 	s := e.open()
-	const keys, together = 320, 8
+	const keys, batch = 320, 8
 	value := strings.Repeat("v", 1000)
-	for from := 0; from < keys; from += together {
+	for from := 0; from < keys; from += batch {
 		var txn dcs.Txn
-		for i := from; i < from+together; i++ {
+		for i := from; i < from+batch; i++ {
 			txn.Then = append(txn.Then, dcs.Put(fmt.Sprintf("members/%03d", i), []byte(value)))
 		}
 		e.commit(s, txn)

@@ -6,31 +6,31 @@ import (
 
 func leaderCalls(e *env) {
 	s := e.open()
-	e.pace(s) // before anything is lost
+	e.writeLatency(s) // measure while all servers are up
 	old := e.put(s, "k", "1")
 	at := e.put(s, "k", "2")
 	restore := e.disturb(e.h.LoseLeader)
-	e.recoversWithin(s, e.h.RestartPatience, "works again without the servers' leader")
+	e.waitForRecoveryWithin(s, e.h.RestartPatience, "works again without the servers' leader")
 	if it, _ := e.read(s).Item("k"); string(it.Value) != "2" || it.Version != at {
 		e.Errorf("the key was put as 2 at version %d, and without that leader is %+v", at, it)
 	}
-	e.refuses(s, dcs.Txn{If: cond("k", old)}, dcs.ErrConflict, "a condition on a version of the former leader")
+	e.wantCommitError(s, dcs.Txn{If: cond("k", old)}, dcs.ErrConflict, "a condition on a version of the former leader")
 	if now := e.put(s, "k", "2"); now == at || now == old {
 		e.Errorf("version %d was used again by the new leader", now)
 	}
 	restore()
-	e.recovers(s)
+	e.waitForRecovery(s)
 	e.wantValue(s, "k", "2")
 }
 
-// leaderSessions: a new leader may give a session more time, never less.
+// leaderSessions checks that a change of the DCS leader may extend a session but never shortens it.
 func leaderSessions(e *env) {
 	s := e.open()
-	lasting, short := e.lasting(s), e.session(s, e.ttl(s))
-	e.bind(s, "lasting", "v", lasting)
+	long, short := e.longSession(s), e.session(s, e.ttl(s))
+	e.bind(s, "lasting", "v", long)
 	e.bind(s, "short", "v", short)
 	sent := e.now()
-	e.renews(short, "before the leader is lost")
+	e.mustRenew(short, "before the leader is lost")
 	restore := e.disturb(e.h.LoseLeader)
 	for {
 		snap, err := e.tryRead(s)
@@ -45,16 +45,16 @@ func leaderSessions(e *env) {
 		e.pass(short.TTL() / 20)
 	}
 	e.eventually(e.h.RestartPatience, "Renew succeeds under the new leader", func() bool {
-		return e.renew(lasting) == nil
+		return e.renew(long) == nil
 	})
 	e.wantValue(s, "lasting", "v")
 	restore()
-	e.recovers(s)
-	e.renews(lasting, "when the former leader is back")
+	e.waitForRecovery(s)
+	e.mustRenew(long, "when the former leader is back")
 	e.wantValue(s, "lasting", "v")
 }
 
 func leaderWatch(e *env) {
 	var restore func()
-	e.hearsAfterEach(func() { restore = e.disturb(e.h.LoseLeader) }, func() { restore() })
+	e.wantNotificationAfterEach(func() { restore = e.disturb(e.h.LoseLeader) }, func() { restore() })
 }

@@ -14,9 +14,9 @@ const (
 	rounds = 20
 )
 
-// together calls f once for each of n, all at the same time, and waits for them. f returns what went wrong, or nil:
-// only the goroutine of the case may fail it.
-func (e *env) together(n int, f func(i int) error) {
+// concurrently runs f(0) to f(n-1) in parallel and waits for them. f returns an error, because only the case's own
+// goroutine may fail the test.
+func (e *env) concurrently(n int, f func(i int) error) {
 	e.Helper()
 	errs := make([]error, n)
 	start := make(chan struct{})
@@ -34,13 +34,13 @@ func (e *env) together(n int, f func(i int) error) {
 	}
 }
 
-// race lets every store try its transaction at the same time and asserts that one is done and all others are refused.
-// It returns the winner and what it got.
+// race commits one transaction per store concurrently, and asserts that exactly one succeeds and the others conflict.
+// It returns the winner and its result.
 func (e *env) race(what string, stores []dcs.Store, txn func(i int) dcs.Txn) (winner int, r dcs.Result) {
 	e.Helper()
 	results := make([]dcs.Result, len(stores))
 	won := make([]bool, len(stores))
-	e.together(len(stores), func(i int) error {
+	e.concurrently(len(stores), func(i int) error {
 		var err error
 		results[i], err = e.tryCommit(stores[i], txn(i))
 		won[i] = err == nil
@@ -79,13 +79,13 @@ func raceCreate(e *env) {
 
 func raceUpdate(e *env) { e.raceUpdates(racers, func(round int) bool { return round < rounds }) }
 
-// raceLong: two racers, a thousand rounds or as many as the effort allows.
+// raceLong runs two racers for a thousand rounds, or as many as Harness.Effort allows.
 func raceLong(e *env) {
 	end := time.Now().Add(e.h.Effort)
 	e.raceUpdates(2, func(round int) bool { return round < 1000 && (round < 50 || time.Now().Before(end)) })
 }
 
-// raceUpdates lets n racers replace the value that all of them know, in one round after the other.
+// raceUpdates lets n racers compare-and-swap the same version, round after round.
 func (e *env) raceUpdates(n int, more func(round int) bool) {
 	e.Helper()
 	stores := e.openMany(n)
@@ -116,7 +116,7 @@ func raceTwoKeys(e *env) {
 			value := fmt.Appendf(nil, "racer %d", i)
 			conds := []dcs.Cond{{Key: "lease", Version: lease}, {Key: "leader", Version: leader}}
 			ops := []dcs.Op{dcs.Put("lease", value), dcs.Put("leader", value)}
-			if i%2 == 1 { // the order of keys must not matter, for a deadlock neither
+			if i%2 == 1 { // the order of keys must not matter or cause a deadlock
 				conds[0], conds[1], ops[0], ops[1] = conds[1], conds[0], ops[1], ops[0]
 			}
 			return dcs.Txn{If: conds, Then: ops}
@@ -130,7 +130,7 @@ func raceSessions(e *env) {
 	for round := range rounds / 4 {
 		sessions := make([]dcs.Session, racers)
 		for i, s := range stores {
-			sessions[i] = e.lasting(s)
+			sessions[i] = e.longSession(s)
 		}
 		what := fmt.Sprintf("round %d", round+1)
 		winner, _ := e.race(what, stores, func(i int) dcs.Txn {
@@ -140,13 +140,13 @@ func raceSessions(e *env) {
 			e.Errorf("%s: the key is bound to %q, want the winner's %q", what, it.Session, sessions[winner].ID())
 		}
 		for _, ses := range sessions {
-			e.ends(ses, "after "+what)
+			e.mustCloseSession(ses, "after "+what)
 		}
 	}
 }
 
-// raceSkew: each of two transactions changes a key that the other only has a condition on. After one of them, the
-// other's condition fails, so both may not be done: snapshot isolation is not enough.
+// raceSkew checks for write skew: each of two transactions changes a key that the other only checks. At most one may
+// succeed, so snapshot isolation is not enough.
 func raceSkew(e *env) {
 	stores := e.openMany(2)
 	keys := []string{"a", "b"}
@@ -169,8 +169,8 @@ func raceSkew(e *env) {
 	}
 }
 
-// raceCuts: writers keep two keys equal and move them together; a reader never sees them differ, nor go back.
-func raceCuts(e *env) {
+// raceSnapshots updates several keys atomically, and checks that readers never see them differ or go backward.
+func raceSnapshots(e *env) {
 	stores := e.openMany(4)
 	txn := func(n byte) dcs.Txn {
 		value := []byte{n}
@@ -178,7 +178,7 @@ func raceCuts(e *env) {
 	}
 	e.commit(stores[0], txn(0))
 	done := make(chan struct{})
-	e.together(len(stores), func(i int) error {
+	e.concurrently(len(stores), func(i int) error {
 		if i == 0 {
 			defer close(done)
 			for n := range byte(60) {

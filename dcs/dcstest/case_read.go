@@ -19,7 +19,7 @@ func readOwnWrite(e *env) {
 		version := e.put(s, "k", value)
 		it, ok := e.read(s).Item("k")
 		if !ok || string(it.Value) != value || it.Version != version || it.Session != "" || it.Key != "k" {
-			e.Errorf("after a put of %q, which returned version %d, Read shows %+v (there: %v)", value, version, it, ok)
+			e.Errorf("after a put of %q, which returned version %d, Read shows %+v (exists: %v)", value, version, it, ok)
 		}
 	}
 	e.remove(s, "k")
@@ -32,7 +32,7 @@ func readOthersWrite(e *env) {
 		writer, reader := stores[i%2], stores[1-i%2]
 		version := e.put(writer, "k", "v")
 		if it, _ := e.read(reader).Item("k"); it.Version != version {
-			e.Fatalf("round %d: a client was told version %d, then another client read %d", i+1, version, it.Version)
+			e.Fatalf("round %d: one client committed version %d, then another client read %d", i+1, version, it.Version)
 		}
 	}
 }

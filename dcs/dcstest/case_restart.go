@@ -6,12 +6,12 @@ import (
 
 func restartStays(e *env) {
 	s := e.open()
-	ses := e.lasting(s)
+	ses := e.longSession(s)
 	seen := []dcs.Version{e.put(s, "k", "1"), e.put(s, "k", "2")}
 	e.bind(s, "bound", "v", ses)
 	before := e.read(s)
 	e.h.Restart(e.TB)
-	e.recoversWithin(s, e.h.RestartPatience, "works again after a restart")
+	e.waitForRecoveryWithin(s, e.h.RestartPatience, "works again after a restart")
 	after := e.read(s)
 	for _, key := range []string{"k", "bound"} {
 		was, _ := before.Item(key)
@@ -28,25 +28,25 @@ func restartStays(e *env) {
 		if now == version {
 			e.Errorf("version %d was used again after the restart", version)
 		}
-		e.refuses(s, dcs.Txn{If: cond("k", version)}, dcs.ErrConflict,
+		e.wantCommitError(s, dcs.Txn{If: cond("k", version)}, dcs.ErrConflict,
 			"a condition on a version from before the restart")
 	}
 }
 
-// restartWatch: nobody tells the client that its stream is gone; it still hears of what changes from then on.
+// restartWatch checks that a watch survives a server restart that silently breaks its stream.
 func restartWatch(e *env) {
 	restart := func() { e.h.Restart(e.TB) }
-	e.hearsAfterEach(restart, restart)
+	e.wantNotificationAfterEach(restart, restart)
 }
 
-// restartUnrenewed: a restart may give every session its whole time again, but not more.
+// restartUnrenewed checks that a restart gives a session at most one more TTL.
 func restartUnrenewed(e *env) {
 	s := e.open()
 	ses := e.session(s, e.ttl(s))
 	e.bind(s, "k", "v", ses)
 	e.h.Restart(e.TB)
-	e.recovers(s)
-	e.eventually(e.abandon(s, ses), "a session that nobody renewed has ended", func() bool {
+	e.waitForRecovery(s)
+	e.eventually(e.abandon(s, ses), "a session that was not renewed has expired", func() bool {
 		snap, err := e.tryRead(s)
 		_, there := snap.Item("k")
 		return err == nil && !there

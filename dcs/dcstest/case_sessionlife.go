@@ -9,8 +9,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// sessionVanished: a client that is gone, and did not end its session, leaves its keys until the session's time is
-// over.
+// sessionVanished checks that the keys of a client that disappears remain until its session expires.
 func sessionVanished(e *env) {
 	s, other := e.open(), e.open()
 	sent := e.now()
@@ -19,29 +18,29 @@ func sessionVanished(e *env) {
 	if err := s.Close(); err != nil {
 		e.Errorf("Close of the store: %v", err)
 	}
-	e.expires(other, ses, sent, func() {})
+	e.wantExpiry(other, ses, sent, func() {})
 }
 
-// sessionLoad: renewals arrive in time although the same client and others keep the server busy.
+// sessionLoad checks that renewals succeed in time while this client and others load the server.
 func sessionLoad(e *env) {
 	stores := e.openMany(3)
 	s := stores[0]
 	ses := e.session(s, e.ttl(s))
 	e.bind(s, "k", "v", ses)
 	done := make(chan struct{})
-	e.together(len(stores)+1, func(i int) error {
+	e.concurrently(len(stores)+1, func(i int) error {
 		if i < len(stores) {
 			return e.busy(stores[i], fmt.Sprintf("busy %d", i), done)
 		}
 		defer close(done)
 		for end := e.now() + 2*ses.TTL() + s.Limits().SessionSlack; e.now() < end; {
 			e.pass(ses.TTL() / 4)
-			wait(time.Millisecond) // for a clock that moves by hand: let the others have their turn
+			wait(time.Millisecond) // with a manual clock, let the other goroutines run
 			if err := e.renew(ses); err != nil {
 				return fmt.Errorf("the store is busy; Renew every quarter of the TTL of %v: %w", ses.TTL(), err)
 			}
 		}
-		snap, err := e.tryRead(s) // now: the others may go on for longer than the session lasts
+		snap, err := e.tryRead(s) // read now: the load may outlast the session
 		if _, there := snap.Item("k"); err == nil && !there {
 			err = errors.New("the store is busy, and has ended a session that was renewed every quarter of its TTL")
 		}
@@ -49,7 +48,7 @@ func sessionLoad(e *env) {
 	})
 }
 
-// busy writes and reads without a pause until done is closed, 100 times at least, or as long as the effort allows.
+// busy writes and reads continuously until done is closed and it has made 100 rounds or used up Harness.Effort.
 func (e *env) busy(s dcs.Store, key string, done <-chan struct{}) error {
 	end := time.Now().Add(e.h.Effort)
 	for n := 0; ; n++ {
@@ -69,13 +68,13 @@ func (e *env) busy(s dcs.Store, key string, done <-chan struct{}) error {
 	}
 }
 
-// sessionMany: each of many sessions has its own key, and takes no other along.
+// sessionMany checks that closing one of many sessions deletes only its own key.
 func sessionMany(e *env) {
 	s, other := e.open(), e.open()
 	sessions := make([]dcs.Session, e.h.Sessions)
 	key := func(i int) string { return fmt.Sprintf("members/%05d", i) }
 	e.eachSession(len(sessions), func(i int) (err error) {
-		ctx, cancel := e.patient()
+		ctx, cancel := e.callContext()
 		defer cancel()
 		if sessions[i], err = s.OpenSession(ctx, max(time.Minute, s.Limits().MinTTL)); err != nil {
 			return err
@@ -92,7 +91,7 @@ func sessionMany(e *env) {
 	}
 	for i := 0; i < len(sessions); i += 2 {
 		if it, ok := snap.Item(key(i)); !ok || it.Session != sessions[i].ID() {
-			e.Fatalf("the key of session %d is bound to %q (there: %v), want %q", i+1, it.Session, ok, sessions[i].ID())
+			e.Fatalf("the key of session %d is bound to %q (exists: %v), want %q", i+1, it.Session, ok, sessions[i].ID())
 		}
 	}
 	e.eachSession(len(sessions), func(i int) error { return e.closeSession(sessions[i]) })
@@ -101,11 +100,11 @@ func sessionMany(e *env) {
 	}
 }
 
-// eachSession calls f for each of n sessions, for a few at the same time.
+// eachSession calls f for n sessions, a few at a time.
 func (e *env) eachSession(n int, f func(i int) error) {
 	e.Helper()
 	const workers = 8
-	e.together(workers, func(w int) error {
+	e.concurrently(workers, func(w int) error {
 		for i := w; i < n; i += workers {
 			if err := f(i); err != nil {
 				return fmt.Errorf("session %d of %d: %w", i+1, n, err)
@@ -115,32 +114,32 @@ func (e *env) eachSession(n int, f func(i int) error) {
 	})
 }
 
-// sessionShortSilence: a renewal that was not answered ends nothing while the session's time lasts.
-func sessionShortSilence(e *env) {
-	s, _ := e.warm()
-	ses := e.lasting(s)
+// sessionShortOutage checks that a renewal that times out does not end the session before its TTL.
+func sessionShortOutage(e *env) {
+	s, _ := e.openConnected()
+	ses := e.longSession(s)
 	e.bind(s, "k", "v", ses)
 	unblock := e.disturb(e.h.Block)
 	for range 3 {
 		ctx, cancel := context.WithTimeout(e.base(), 200*time.Millisecond)
-		if err := ses.Renew(ctx); err == nil || refused(err) {
-			e.Errorf("Renew while the server is silent: %v; want an error that claims no refusal", err)
+		if err := ses.Renew(ctx); err == nil || isRejection(err) {
+			e.Errorf("Renew during the outage: %v; want an error that is not a rejection", err)
 		}
 		cancel()
 	}
 	unblock()
-	e.recovers(s)
-	e.eventually(e.h.RestartPatience, "Renew succeeds after the silence", func() bool { return e.renew(ses) == nil })
+	e.waitForRecovery(s)
+	e.eventually(e.h.RestartPatience, "Renew succeeds after the outage", func() bool { return e.renew(ses) == nil })
 	if it, ok := e.read(s).Item("k"); !ok || it.Session != ses.ID() {
-		e.Errorf("after a silence shorter than the TTL the key is bound to %q (there: %v)", it.Session, ok)
+		e.Errorf("after an outage shorter than the TTL the key is bound to %q (exists: %v)", it.Session, ok)
 	}
 }
 
-// sessionLongSilence: a client that was cut off for too long finds its session lost. It does not get a new one under
-// the same ID, and its keys do not come back.
-func sessionLongSilence(e *env) {
+// sessionLongOutage checks that a client that was partitioned for too long finds its session lost. The session and its
+// keys must not be recreated.
+func sessionLongOutage(e *env) {
 	direct := e.direct()
-	s, _ := e.warm()
+	s, _ := e.openConnected()
 	ses := e.session(s, e.ttl(s))
 	e.bind(s, "k", "v", ses)
 	unblock := e.disturb(e.h.Block)
@@ -148,7 +147,7 @@ func sessionLongSilence(e *env) {
 		return !e.has(direct, "k")
 	})
 	unblock()
-	e.recovers(s)
-	e.wantGone(s, ses, "after a silence longer than the TTL")
+	e.waitForRecovery(s)
+	e.wantGone(s, ses, "after an outage longer than the TTL")
 	e.wantAbsent(direct, "k", "nothing recreates it")
 }

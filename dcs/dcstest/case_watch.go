@@ -10,7 +10,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// watch must set one up that lives until ctx ends.
+// watch sets up a watch that lasts until ctx is done, or fails the case.
 func (e *env) watch(ctx context.Context, s dcs.Store, keys ...string) <-chan struct{} {
 	e.Helper()
 	ch, err := s.Watch(ctx, keys...)
@@ -20,15 +20,15 @@ func (e *env) watch(ctx context.Context, s dcs.Store, keys ...string) <-chan str
 	return ch
 }
 
-// watchContext ends with the case.
+// watchContext returns a context that is canceled when the case finishes.
 func (e *env) watchContext() context.Context {
 	ctx, cancel := context.WithCancel(e.base())
 	e.Cleanup(cancel)
 	return ctx
 }
 
-// quiet receives until nothing came for a while: what was on its way has arrived. It returns how much that was.
-func (e *env) quiet(chans ...<-chan struct{}) (n int) {
+// drain receives notifications until none has arrived for a while, and returns their number.
+func (e *env) drain(chans ...<-chan struct{}) (n int) {
 	e.Helper()
 	for idle := time.Now(); time.Since(idle) < 100*time.Millisecond; wait(2 * time.Millisecond) {
 		for _, ch := range chans {
@@ -46,32 +46,31 @@ func (e *env) quiet(chans ...<-chan struct{}) (n int) {
 	return n
 }
 
-// wakes asserts that a watch wakes within limit.
-func (e *env) wakes(ch <-chan struct{}, limit time.Duration, why string) {
+// wantNotification asserts that a watch sends a notification within limit.
+func (e *env) wantNotification(ch <-chan struct{}, limit time.Duration, why string) {
 	e.Helper()
 	select {
 	case _, ok := <-ch:
 		if !ok {
-			e.Fatalf("the channel of a watch was closed, its context has not ended (waiting for: %s)", why)
+			e.Fatalf("the channel of a watch was closed before its context was done (waiting for: %s)", why)
 		}
 	case <-time.After(limit):
 		e.Fatalf("a watch did not wake within %v: %s", limit, why)
 	}
 }
 
-// hears sets up a watch of s on the key k that has proved to hear of what writer does, and of which nothing is left to
-// receive.
-func (e *env) hears(s, writer dcs.Store) <-chan struct{} {
+// verifiedWatch returns a drained watch of s on the key k that has reported a change by writer.
+func (e *env) verifiedWatch(s, writer dcs.Store) <-chan struct{} {
 	e.Helper()
 	ch := e.watch(e.watchContext(), s, "k")
 	e.put(writer, "k", "before")
-	e.wakes(ch, e.h.Patience, "a put before any trouble")
-	e.quiet(ch)
+	e.wantNotification(ch, e.h.Patience, "a put before any trouble")
+	e.drain(ch)
 	return ch
 }
 
-// hearsAfterEach asserts that watches hear of what another client changes, before and after each of some disturbances.
-func (e *env) hearsAfterEach(disturbances ...func()) {
+// wantNotificationAfterEach asserts that watches report another client's changes before and after each disturbance.
+func (e *env) wantNotificationAfterEach(disturbances ...func()) {
 	e.Helper()
 	s, other := e.open(), e.open()
 	ctx := e.watchContext()
@@ -83,15 +82,15 @@ func (e *env) hearsAfterEach(disturbances ...func()) {
 			return e.tryPut(other, "k", value) == nil
 		})
 		start := time.Now()
-		e.learns(s, all, value, e.h.RestartPatience)
-		e.learns(s, one, value, e.h.RestartPatience)
+		e.wantWatchedValue(s, all, value, e.h.RestartPatience)
+		e.wantWatchedValue(s, one, value, e.h.RestartPatience)
 		e.report.measured("wakes a watch after the loss of a server", time.Since(start))
 	}
 }
 
 func watchChanges(e *env) {
 	s, other := e.open(), e.open()
-	ses := e.lasting(other)
+	ses := e.longSession(other)
 	e.put(s, "there", "v")
 	ctx := e.watchContext()
 	watches := map[string]<-chan struct{}{
@@ -115,10 +114,10 @@ func watchChanges(e *env) {
 				Then: []dcs.Op{dcs.Put("a", nil), dcs.Put("k", nil), dcs.Put("z", nil)}})
 		}},
 	} {
-		e.quiet(slices.Collect(maps.Values(watches))...)
+		e.drain(slices.Collect(maps.Values(watches))...)
 		step.do()
 		for name, ch := range watches {
-			e.wakes(ch, e.h.Patience, step.what+", watching "+name)
+			e.wantNotification(ch, e.h.Patience, step.what+", watching "+name)
 		}
 	}
 }
@@ -129,15 +128,15 @@ func watchExpiry(e *env) {
 	e.bind(other, "k", "v", ses)
 	ctx := e.watchContext()
 	all, one := e.watch(ctx, s), e.watch(ctx, s, "k")
-	e.quiet(all, one)
+	e.drain(all, one)
 	limit := e.abandon(s, ses)
-	e.wakes(all, limit, "the key's session expired, watching all keys")
-	e.wakes(one, limit, "the key's session expired, watching the key")
-	// A spurious wake-up would be allowed, so look for the truth until it is there.
+	e.wantNotification(all, limit, "the key's session expired, watching all keys")
+	e.wantNotification(one, limit, "the key's session expired, watching the key")
+	// Spurious notifications are allowed, so read until the key is gone.
 	e.eventually(e.h.Patience+s.Limits().SessionSlack, "the key is gone", func() bool { return !e.has(s, "k") })
 }
 
-// watchKeys: each of several watches on one Store hears of its own keys, whatever the others do.
+// watchKeys checks that several watches on one Store each report their own keys.
 func watchKeys(e *env) {
 	s := e.open()
 	ctx, end := context.WithCancel(e.base())
@@ -149,16 +148,16 @@ func watchKeys(e *env) {
 	short, cancel := context.WithCancel(ctx)
 	gone := e.watch(short, s, "k0")
 	cancel()
-	e.closes(gone)
+	e.wantClosed(gone)
 	for i, ch := range chans {
-		e.quiet(ch)
+		e.drain(ch)
 		e.put(s, fmt.Sprintf("k%d", i), "v")
-		e.wakes(ch, e.h.Patience, "a put of its key, after another watch ended")
+		e.wantNotification(ch, e.h.Patience, "a put of its key, after another watch ended")
 	}
 }
 
-// watchCoalesces: nobody receives while much changes. That blocks nobody, leaves few wake-ups behind, and does not make
-// the watch deaf.
+// watchCoalesces makes many changes while nothing receives. That must block no call, queue few notifications, and leave
+// the watch working.
 func watchCoalesces(e *env) {
 	s, other := e.open(), e.open()
 	ch := e.watch(e.watchContext(), s)
@@ -167,26 +166,26 @@ func watchCoalesces(e *env) {
 		e.put(other, "k", fmt.Sprint(i))
 	}
 	wait(100 * time.Millisecond)
-	if n := e.quiet(ch); n == 0 || n > changes/4 {
+	if n := e.drain(ch); n == 0 || n > changes/4 {
 		e.Errorf("%d changes in a row left %d wake-ups; want few, and at least one", changes, n)
 	}
 	e.put(other, "k", "once more")
-	e.wakes(ch, e.h.Patience, "a put after many that nobody received")
+	e.wantNotification(ch, e.h.Patience, "a put after many that nobody received")
 }
 
-// watchLosesNothing: who reads after each wake-up, and only then, learns of the last change.
+// watchLosesNothing checks that a client that reads only when notified sees the last change.
 func watchLosesNothing(e *env) {
 	s, other := e.open(), e.open()
 	ch := e.watch(e.watchContext(), s, "k")
 	for round := range 25 {
 		want := fmt.Sprint("round ", round)
 		e.put(other, "k", want)
-		e.learns(s, ch, want, e.h.Patience)
+		e.wantWatchedValue(s, ch, want, e.h.Patience)
 	}
 }
 
-// closes asserts that the channel is closed soon.
-func (e *env) closes(ch <-chan struct{}) {
+// wantClosed asserts that the channel is closed soon.
+func (e *env) wantClosed(ch <-chan struct{}) {
 	e.Helper()
 	for end := time.After(e.h.Patience); ; {
 		select {
@@ -207,18 +206,18 @@ func watchCloses(e *env) {
 	defer cancel()
 	idle, busy := e.watch(ctx, s, "k"), e.watch(ctx, s)
 	e.put(other, "k", "v")
-	e.quiet(idle, busy)
-	e.put(other, "k", "w") // left in the channel when the context ends
+	e.drain(idle, busy)
+	e.put(other, "k", "w") // still in the channel when the context is canceled
 	cancel()
-	e.closes(idle)
-	e.closes(busy)
+	e.wantClosed(idle)
+	e.wantClosed(busy)
 	deadline, cancel := context.WithTimeout(e.base(), 50*time.Millisecond)
 	defer cancel()
 	if ch, err := s.Watch(deadline, "k"); err == nil {
 		<-deadline.Done()
-		e.closes(ch)
+		e.wantClosed(ch)
 	}
 	again := e.watch(e.watchContext(), s)
 	e.put(other, "k", "x")
-	e.wakes(again, e.h.Patience, "a put, on a watch that was set up after others ended")
+	e.wantNotification(again, e.h.Patience, "a put, on a watch that was set up after others ended")
 }

@@ -1,49 +1,49 @@
 package dcstest
 
-// group is the cases about one promise of the contract.
+// group holds the cases for one aspect of the contract.
 type group struct {
 	name  string
 	cases []testCase
 }
 
-// testCase is one case. run gets a testing.TB (in env) and not a *testing.T so that the suite itself can be tested:
-// against a broken store a case must fail, and a recorder then catches that.
+// testCase is one case. run gets a testing.TB (in env) instead of a *testing.T, so that the suite's own tests can
+// record that a case fails against a broken store.
 type testCase struct {
 	name  string
 	run   func(e *env)
-	needs string // the hooks without which it cannot run, separated by spaces; empty for none
-	waits bool   // it waits for a session's end and disturbs nobody: it may run beside its like
+	needs string // required hooks, separated by spaces
+	waits bool   // it only waits for a session to expire, so it may run in parallel with similar cases
 }
 
-// groups is the whole suite.
+// groups returns the whole suite.
 func groups() []group { return append(callGroups(), eventGroups()...) }
 
-// callGroups are about single calls, and about many at one time.
+// callGroups returns the cases about single and concurrent calls.
 func callGroups() []group {
 	return []group{
 		{"Read", []testCase{
-			{name: "NothingThere", run: readNothing},
-			{name: "OwnWriteAtOnce", run: readOwnWrite},
-			{name: "OthersAcknowledgedWriteAtOnce", run: readOthersWrite},
+			{name: "EmptyPrefix", run: readNothing},
+			{name: "SeesOwnWrite", run: readOwnWrite},
+			{name: "SeesOthersAcknowledgedWrite", run: readOthersWrite},
 			{name: "SortedByKey", run: readSorted},
-			{name: "SnapshotIsTheCallers", run: readIsACopy},
+			{name: "SnapshotIsACopy", run: readIsACopy},
 		}},
 		{"Keys", []testCase{
 			{name: "OddNames", run: keysOddNames},
 			{name: "OddValues", run: keysOddValues},
-			{name: "LimitsAreTrue", run: keysLimits},
-			{name: "PrefixesDoNotMeet", run: keysPrefixes},
-			{name: "PrefixesDoNotDisturbEachOther", run: keysParallel},
+			{name: "LimitsAreAccurate", run: keysLimits},
+			{name: "PrefixesAreIsolated", run: keysPrefixes},
+			{name: "PrefixesDoNotConflict", run: keysParallel},
 			{name: "ManyKeys", run: keysMany},
 		}},
 		{"Commit", []testCase{
 			{name: "Conditions", run: commitConditions},
 			{name: "AllOrNothing", run: commitAllOrNothing},
-			{name: "ResultNamesWhatWasPut", run: commitResult},
+			{name: "ResultHasPutVersions", run: commitResult},
 			{name: "DeleteOfAbsentKey", run: commitDeleteAbsent},
-			{name: "VersionsAreNeverUsedAgain", run: commitVersions},
-			{name: "EndedContext", run: commitEndedContext},
-			{name: "CancelledCallsSpareOthers", run: commitBesideCancelled},
+			{name: "VersionsAreNeverReused", run: commitVersions},
+			{name: "CanceledContext", run: commitEndedContext},
+			{name: "CanceledCallsDoNotAffectOthers", run: commitDuringCancellations},
 		}},
 		{"Races", []testCase{
 			{name: "OneWinsTheCreation", run: raceCreate},
@@ -52,28 +52,28 @@ func callGroups() []group {
 			{name: "OneWinsWithSessions", run: raceSessions},
 			{name: "OneOfTwoWinsEachTime", run: raceLong},
 			{name: "NoWriteSkew", run: raceSkew},
-			{name: "SnapshotsAreConsistentCuts", run: raceCuts},
-			{name: "HistoryIsLinearizable", run: historyQuiet},
+			{name: "SnapshotsAreConsistent", run: raceSnapshots},
+			{name: "HistoryIsLinearizable", run: historyNoFaults},
 			{name: "HistoryWithLostRepliesIsLinearizable", run: historyMuted, needs: "Mute"},
 		}},
 		{"Sessions", []testCase{
 			{name: "IDAndTTL", run: sessionIdentity},
 			{name: "BindAndUnbind", run: sessionBind},
-			{name: "CloseDeletesAtOnce", run: sessionClose},
-			{name: "StoreCloseEndsNone", run: sessionStoreClose},
+			{name: "CloseDeletesKeys", run: sessionClose},
+			{name: "SurviveStoreClose", run: sessionStoreClose},
 			{name: "RenewKeepsAlive", run: sessionRenew, waits: true},
 			{name: "ExpireNeitherEarlyNorLate", run: sessionExpire, waits: true},
-			{name: "EndedIsNotRevived", run: sessionEnded, waits: true},
-			{name: "ClientThatVanished", run: sessionVanished, waits: true},
-			{name: "LivesUnderLoad", run: sessionLoad},
+			{name: "ExpiredIsNotRevived", run: sessionEnded, waits: true},
+			{name: "ExpireAfterClientLoss", run: sessionVanished, waits: true},
+			{name: "SurviveLoad", run: sessionLoad},
 			{name: "ManyAtOnce", run: sessionMany},
-			{name: "ShortSilenceEndsNone", run: sessionShortSilence, needs: "Block"},
-			{name: "LongSilenceEndsIt", run: sessionLongSilence, needs: "Block Direct"},
+			{name: "SurviveShortOutage", run: sessionShortOutage, needs: "Block"},
+			{name: "ExpireInLongOutage", run: sessionLongOutage, needs: "Block Direct"},
 		}},
 	}
 }
 
-// eventGroups are about what happens meanwhile: changes, silence, and what the harness can do to servers and network.
+// eventGroups returns the cases about watches, outages, and server and network faults.
 func eventGroups() []group {
 	return []group{
 		{"Watch", []testCase{
@@ -84,22 +84,22 @@ func eventGroups() []group {
 			{name: "LosesNothing", run: watchLosesNothing},
 			{name: "ClosesOnlyWithItsContext", run: watchCloses},
 		}},
-		{"Silence", []testCase{
-			{name: "NoCallOutlivesItsDeadline", run: silenceDeadline, needs: "Block"},
-			{name: "NoCallOutlivesItsCancellation", run: silenceCancel, needs: "Block"},
-			{name: "CommitIsUnknownOrNotSent", run: silenceCommit, needs: "Block"},
-			{name: "WatchWakesAfterSilence", run: silenceWatch, needs: "Block"},
-			{name: "ChangeDuringSilenceWakes", run: silenceChange, needs: "Block Direct"},
-			{name: "UnknownIsSettledByTheNextWrite", run: silenceSettled, needs: "Block"},
-			{name: "LostReplyIsUnknown", run: silenceMuted, needs: "Mute"},
-			{name: "ReplyCutOffIsNotAConflict", run: silenceCutOff, needs: "Mute"},
-			{name: "RefusedConnectionIsNoLie", run: silenceRefused, needs: "Refuse"},
+		{"Outage", []testCase{
+			{name: "NoCallOutlivesItsDeadline", run: outageDeadline, needs: "Block"},
+			{name: "NoCallOutlivesItsCancellation", run: outageCancel, needs: "Block"},
+			{name: "CommitIsUnknownOrNotSent", run: outageCommit, needs: "Block"},
+			{name: "WatchWakesAfterOutage", run: outageWatch, needs: "Block"},
+			{name: "ChangeDuringOutageWakes", run: outageChange, needs: "Block Direct"},
+			{name: "UnknownIsSettledByTheNextWrite", run: outageSettled, needs: "Block"},
+			{name: "LostReplyIsUnknown", run: outageLostReply, needs: "Mute"},
+			{name: "ReplyCutOffIsNotAConflict", run: outageReplyCutOff, needs: "Mute"},
+			{name: "RefusedConnectionIsReportedAccurately", run: outageRefused, needs: "Refuse"},
 		}},
 		{"Network", []testCase{
-			{name: "SlowAnswersAreAnswers", run: networkSlow, needs: "Disturb"},
-			{name: "TooSlowAnswersAreUnknown", run: networkTooSlow, needs: "Disturb"},
-			{name: "LargeValuesOnAThinLine", run: networkThin, needs: "Disturb"},
-			{name: "LostRequestsAreNoLie", run: networkDeaf, needs: "Disturb"},
+			{name: "SlowResponsesSucceed", run: networkSlow, needs: "Disturb"},
+			{name: "LateResponsesAreUnknown", run: networkTooSlow, needs: "Disturb"},
+			{name: "LargeValuesAtLowBandwidth", run: networkThin, needs: "Disturb"},
+			{name: "LostRequestsAreReportedAccurately", run: networkDeaf, needs: "Disturb"},
 			{name: "StalledConnectionIsReplaced", run: networkStalled, needs: "Disturb Direct"},
 			{name: "HalfClosedConnectionIsReplaced", run: networkHalfClosed, needs: "Disturb Direct"},
 			{name: "HistoryWithCutConnectionsIsLinearizable", run: historyLossy, needs: "Disturb"},
@@ -110,17 +110,17 @@ func eventGroups() []group {
 			{name: "HistoryIsLinearizable", run: historyRestart, needs: "Restart"},
 			{name: "UnrenewedSessionEnds", run: restartUnrenewed, needs: "Restart"},
 		}},
-		{"Leader", []testCase{ // the loss of one of several servers, the one that leads them
-			{name: "CallsGoOn", run: leaderCalls, needs: "LoseLeader"},
-			{name: "SessionsLiveOn", run: leaderSessions, needs: "LoseLeader"},
-			{name: "WatchGoesOn", run: leaderWatch, needs: "LoseLeader"},
+		{"Leader", []testCase{ // the leader of a multi-server DCS fails
+			{name: "CallsContinue", run: leaderCalls, needs: "LoseLeader"},
+			{name: "SessionsSurvive", run: leaderSessions, needs: "LoseLeader"},
+			{name: "WatchContinues", run: leaderWatch, needs: "LoseLeader"},
 			{name: "HistoryIsLinearizable", run: historyLeader, needs: "LoseLeader"},
 		}},
 		{"Close", []testCase{
 			{name: "Twice", run: closeTwice},
-			{name: "OthersGoOn", run: closeOthers},
+			{name: "OtherClientsContinue", run: closeOthers},
 			{name: "NoGoroutineLeft", run: closeLeavesNothing},
-			{name: "NoGoroutineLeftAfterSilence", run: closeAfterSilence, needs: "Block"},
+			{name: "NoGoroutineLeftAfterOutage", run: closeAfterOutage, needs: "Block"},
 			{name: "NoConnectionLeft", run: closeConnections, needs: "Connections"},
 		}},
 	}

@@ -14,19 +14,18 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// env is what one case works with.
+// env is the environment of one case.
 type env struct {
 	testing.TB
-	h      Harness
-	prefix string
-	start  time.Time
-	moved  time.Duration // by Advance
-	answer time.Duration // see pace
-	report *report
+	h       Harness
+	prefix  string
+	start   time.Time
+	moved   time.Duration // total passed to Harness.Advance
+	latency time.Duration // see writeLatency
+	report  *report
 }
 
-// newEnv fills in the defaults of h and chooses a prefix that no other case has, also not in an earlier run on the same
-// server.
+// newEnv applies the defaults of h and chooses a prefix that is unique, even across runs on the same server.
 func newEnv(t testing.TB, h Harness) *env {
 	t.Helper()
 	h.Patience = cmp.Or(h.Patience, 5*time.Second)
@@ -34,7 +33,7 @@ func newEnv(t testing.TB, h Harness) *env {
 	h.StallPatience = cmp.Or(h.StallPatience, 30*time.Second)
 	h.Effort = cmp.Or(h.Effort, 5*time.Second)
 	h.Sessions = cmp.Or(h.Sessions, 30)
-	h = h.filled()
+	h = h.withProxyHooks()
 	now := time.Now()
 	prefix := fmt.Sprintf("/dcstest/%x-%x-%d", os.Getpid(), now.UnixNano(), prefixes.Add(1))
 	return &env{TB: t, h: h, prefix: prefix, start: now, report: newReport()}
@@ -42,13 +41,13 @@ func newEnv(t testing.TB, h Harness) *env {
 
 var prefixes atomic.Int32
 
-// open returns a new client for the keys below the prefix of this case, closed when the case ends.
+// open returns a new client for the case's prefix. It is closed when the case finishes.
 func (e *env) open() dcs.Store {
 	e.Helper()
 	return e.openAt("")
 }
 
-// openAt is open for a prefix that is that of the case and more.
+// openAt is like open, with a suffix appended to the prefix.
 func (e *env) openAt(more string) dcs.Store {
 	e.Helper()
 	s := e.h.Open(e.TB, e.prefix+more)
@@ -57,7 +56,7 @@ func (e *env) openAt(more string) dcs.Store {
 	return s
 }
 
-// direct returns a client that no disturbance touches.
+// direct returns a client that is not affected by disturbances.
 func (e *env) direct() dcs.Store {
 	e.Helper()
 	s := e.h.Direct(e.TB, e.prefix)
@@ -71,7 +70,7 @@ func (e *env) openMany(n int) []dcs.Store {
 	return e.openEach(make([]string, n))
 }
 
-// openEach is openAt for several.
+// openEach calls openAt for each suffix.
 func (e *env) openEach(more []string) []dcs.Store {
 	e.Helper()
 	stores := make([]dcs.Store, len(more))
@@ -81,22 +80,23 @@ func (e *env) openEach(more []string) []dcs.Store {
 	return stores
 }
 
-// base is the context of all others. It never ends: sessions and stores are closed after e.Context() did.
+// base returns the parent of all contexts. It is never canceled, because sessions and stores are closed after
+// e.Context() is.
 func (e *env) base() context.Context { return context.WithoutCancel(e.Context()) }
 
-// patient returns a context for one call to a healthy server.
-func (e *env) patient() (context.Context, context.CancelFunc) {
+// callContext returns a context for one call to a healthy server.
+func (e *env) callContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(e.base(), e.h.Patience)
 }
 
-// tryCommit is Commit with patience. It may be called from any goroutine.
+// tryCommit calls Commit with the default timeout. It may be called from any goroutine.
 func (e *env) tryCommit(s dcs.Store, txn dcs.Txn) (dcs.Result, error) {
-	ctx, cancel := e.patient()
+	ctx, cancel := e.callContext()
 	defer cancel()
 	return s.Commit(ctx, txn)
 }
 
-// commit must succeed.
+// commit commits txn or fails the case.
 func (e *env) commit(s dcs.Store, txn dcs.Txn) dcs.Result {
 	e.Helper()
 	r, err := e.tryCommit(s, txn)
@@ -106,39 +106,39 @@ func (e *env) commit(s dcs.Store, txn dcs.Txn) dcs.Result {
 	return r
 }
 
-// refuses asserts that a transaction fails with an error of a kind.
-func (e *env) refuses(s dcs.Store, txn dcs.Txn, kind error, what string) {
+// wantCommitError asserts that a transaction fails with an error that matches kind.
+func (e *env) wantCommitError(s dcs.Store, txn dcs.Txn, kind error, what string) {
 	e.Helper()
 	_, err := e.tryCommit(s, txn)
 	e.wantKind(what, err, kind)
 }
 
-// tryPut is a Commit of one value without a condition.
+// tryPut puts one value unconditionally.
 func (e *env) tryPut(s dcs.Store, key, value string) error {
 	_, err := e.tryCommit(s, dcs.Txn{Then: []dcs.Op{dcs.Put(key, []byte(value))}})
 	return err
 }
 
-// put must succeed, and returns the new version.
+// put puts one value and returns its version, or fails the case.
 func (e *env) put(s dcs.Store, key, value string) dcs.Version {
 	e.Helper()
 	return e.commit(s, dcs.Txn{Then: []dcs.Op{dcs.Put(key, []byte(value))}}).Versions[key]
 }
 
-// remove must succeed.
+// remove deletes a key or fails the case.
 func (e *env) remove(s dcs.Store, key string) {
 	e.Helper()
 	e.commit(s, dcs.Txn{Then: []dcs.Op{dcs.Delete(key)}})
 }
 
-// tryRead is Read with patience. It may be called from any goroutine.
+// tryRead calls Read with the default timeout. It may be called from any goroutine.
 func (e *env) tryRead(s dcs.Store) (dcs.Snapshot, error) {
-	ctx, cancel := e.patient()
+	ctx, cancel := e.callContext()
 	defer cancel()
 	return s.Read(ctx)
 }
 
-// read must succeed.
+// read returns a snapshot or fails the case.
 func (e *env) read(s dcs.Store) dcs.Snapshot {
 	e.Helper()
 	snap, err := e.tryRead(s)
@@ -148,14 +148,14 @@ func (e *env) read(s dcs.Store) dcs.Snapshot {
 	return snap
 }
 
-// has must read whether key is there.
+// has reports whether key exists. It fails the case if Read fails.
 func (e *env) has(s dcs.Store, key string) bool {
 	e.Helper()
 	_, ok := e.read(s).Item(key)
 	return ok
 }
 
-// wantValue asserts what s reads under key.
+// wantValue asserts that key has the value want.
 func (e *env) wantValue(s dcs.Store, key, want string) {
 	e.Helper()
 	it, ok := e.read(s).Item(key)
@@ -167,15 +167,15 @@ func (e *env) wantValue(s dcs.Store, key, want string) {
 	}
 }
 
-// wantAbsent asserts that s reads nothing under key.
+// wantAbsent asserts that key does not exist.
 func (e *env) wantAbsent(s dcs.Store, key, why string) {
 	e.Helper()
 	if it, ok := e.read(s).Item(key); ok {
-		e.Errorf("the key %q is there with the value %q: %s", key, it.Value, why)
+		e.Errorf("the key %q exists with the value %q: %s", key, it.Value, why)
 	}
 }
 
-// wantKind asserts the kind of an error.
+// wantKind asserts that err matches want.
 func (e *env) wantKind(what string, err, want error) {
 	e.Helper()
 	if !errors.Is(err, want) {
@@ -183,36 +183,36 @@ func (e *env) wantKind(what string, err, want error) {
 	}
 }
 
-// ttl is the time-out for sessions that are left to expire. A renewal has to arrive in it after other calls, also when
-// others keep the store busy.
+// ttl returns the TTL for sessions that are left to expire. It is long enough for a renewal after other calls, even
+// under load.
 func (e *env) ttl(s dcs.Store) time.Duration {
 	if e.h.TTL > 0 {
 		return e.h.TTL
 	}
-	return max(time.Second, s.Limits().MinTTL, 10*e.pace(s))
+	return max(time.Second, s.Limits().MinTTL, 10*e.writeLatency(s))
 }
 
-// pace is how long the store takes for a call that changes something, as it was when the case first asked. A slow store
-// gets sessions that last as much longer: it is not to lose them because its answers take their time.
-func (e *env) pace(s dcs.Store) time.Duration {
+// writeLatency returns the duration of a write, measured once per case. Session TTLs are scaled by it, so that a slow
+// store does not lose sessions because of its latency.
+func (e *env) writeLatency(s dcs.Store) time.Duration {
 	e.Helper()
-	if e.answer > 0 || e.h.Advance != nil { // on a clock that is moved by hand no call takes any time
-		return e.answer
+	if e.latency > 0 || e.h.Advance != nil { // calls take no time on a manual clock
+		return e.latency
 	}
-	e.answer = 1
+	e.latency = 1
 	for range 2 {
 		began := time.Now()
 		e.put(s, "pace", "")
 		e.remove(s, "pace")
-		e.answer = max(e.answer, time.Since(began)/2)
+		e.latency = max(e.latency, time.Since(began)/2)
 	}
-	return e.answer
+	return e.latency
 }
 
-// session must open one. It is closed when the case ends.
+// session opens a session or fails the case. The session is closed when the case finishes.
 func (e *env) session(s dcs.Store, ttl time.Duration) dcs.Session {
 	e.Helper()
-	ctx, cancel := e.patient()
+	ctx, cancel := e.callContext()
 	defer cancel()
 	ses, err := s.OpenSession(ctx, ttl)
 	if err != nil {
@@ -222,49 +222,49 @@ func (e *env) session(s dcs.Store, ttl time.Duration) dcs.Session {
 	return ses
 }
 
-// lasting is a session that does not expire during a case.
-func (e *env) lasting(s dcs.Store) dcs.Session {
+// longSession opens a session that does not expire during a case.
+func (e *env) longSession(s dcs.Store) dcs.Session {
 	e.Helper()
-	return e.session(s, max(30*time.Second, s.Limits().MinTTL, 60*e.pace(s)))
+	return e.session(s, max(30*time.Second, s.Limits().MinTTL, 60*e.writeLatency(s)))
 }
 
-// bind must put key, bound to ses.
+// bind puts a key bound to ses, or fails the case.
 func (e *env) bind(s dcs.Store, key, value string, ses dcs.Session) dcs.Version {
 	e.Helper()
 	return e.commit(s, dcs.Txn{Then: []dcs.Op{dcs.PutSession(key, []byte(value), ses.ID())}}).Versions[key]
 }
 
-// renew is Session.Renew with patience.
+// renew calls Session.Renew with the default timeout.
 func (e *env) renew(ses dcs.Session) error {
-	ctx, cancel := e.patient()
+	ctx, cancel := e.callContext()
 	defer cancel()
 	return ses.Renew(ctx)
 }
 
-// renews asserts that Renew succeeds.
-func (e *env) renews(ses dcs.Session, when string) {
+// mustRenew renews a session or fails the case.
+func (e *env) mustRenew(ses dcs.Session, when string) {
 	e.Helper()
 	if err := e.renew(ses); err != nil {
 		e.Fatalf("Renew %s (the TTL is %v): %v", when, ses.TTL(), err)
 	}
 }
 
-// closeSession is Session.Close with patience.
+// closeSession calls Session.Close with the default timeout.
 func (e *env) closeSession(ses dcs.Session) error {
-	ctx, cancel := e.patient()
+	ctx, cancel := e.callContext()
 	defer cancel()
 	return ses.Close(ctx)
 }
 
-// ends asserts that Close of a session succeeds.
-func (e *env) ends(ses dcs.Session, when string) {
+// mustCloseSession closes a session or fails the case.
+func (e *env) mustCloseSession(ses dcs.Session, when string) {
 	e.Helper()
 	if err := e.closeSession(ses); err != nil {
 		e.Fatalf("Close of the session %s: %v", when, err)
 	}
 }
 
-// now is the time on which sessions expire, since the case began.
+// now returns the time since the case began, on the clock on which sessions expire.
 func (e *env) now() time.Duration {
 	if e.h.Advance != nil {
 		return e.moved
@@ -272,7 +272,7 @@ func (e *env) now() time.Duration {
 	return time.Since(e.start)
 }
 
-// pass lets d pass on the clock on which sessions expire.
+// pass advances the clock on which sessions expire by d, or waits for d.
 func (e *env) pass(d time.Duration) {
 	if e.h.Advance != nil {
 		e.moved += d
@@ -282,7 +282,8 @@ func (e *env) pass(d time.Duration) {
 	wait(d)
 }
 
-// abandon lets the time of a session pass that nobody renews, and returns how long its end may still take.
+// abandon advances a manual clock past the expiry of a session, and returns how much real time the expiry may still
+// take.
 func (e *env) abandon(s dcs.Store, ses dcs.Session) time.Duration {
 	limit := ses.TTL() + s.Limits().SessionSlack
 	if e.h.Advance == nil {
@@ -292,29 +293,29 @@ func (e *env) abandon(s dcs.Store, ses dcs.Session) time.Duration {
 	return e.h.Patience
 }
 
-// wait lets real time pass.
+// wait sleeps for d.
 func wait(d time.Duration) {
 	if d > 0 {
 		<-time.After(d)
 	}
 }
 
-// eventually asks until yes says so, at most for the time limit.
-func (e *env) eventually(limit time.Duration, what string, yes func() bool) {
+// eventually polls cond until it is true, and fails the case after limit.
+func (e *env) eventually(limit time.Duration, what string, cond func() bool) {
 	e.Helper()
-	for end := time.Now().Add(limit); !yes(); wait(10 * time.Millisecond) {
+	for end := time.Now().Add(limit); !cond(); wait(10 * time.Millisecond) {
 		if time.Now().After(end) {
 			e.Fatalf("not within %v: %s", limit, what)
 		}
 	}
 }
 
-// in is the hook of one trouble, for disturb.
+// in returns the hook that causes a trouble, for disturb.
 func (e *env) in(trouble Trouble) func(testing.TB) func() {
 	return func(t testing.TB) func() { return e.h.Disturb(t, trouble) }
 }
 
-// disturb calls a hook that makes the server misbehave, and sees to it that the effect ends.
+// disturb calls a fault hook and ensures that it is undone, at the latest when the case finishes.
 func (e *env) disturb(hook func(testing.TB) func()) (undo func()) {
 	e.Helper()
 	undo = sync.OnceFunc(hook(e.TB))
@@ -322,12 +323,12 @@ func (e *env) disturb(hook func(testing.TB) func()) (undo func()) {
 	return undo
 }
 
-// cond is the one condition that key is at version.
+// cond returns the single condition that key is at version.
 func cond(key string, version dcs.Version) []dcs.Cond {
 	return []dcs.Cond{{Key: key, Version: version}}
 }
 
-// describe is a Txn in few words: values may be long.
+// describe summarizes a Txn, omitting the values.
 func describe(txn dcs.Txn) string {
 	var s string
 	for _, c := range txn.If {

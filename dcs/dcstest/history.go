@@ -12,7 +12,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// historyClient works on the keys of a history and records what it does and hears.
+// historyClient makes random calls and records them with their results.
 type historyClient struct {
 	e      *env
 	id     int
@@ -22,14 +22,13 @@ type historyClient struct {
 	random *rand.Rand
 	calls  int // made so far
 	seen   historyState
-	at     [len(historyKeys)]dcs.Version // of what was seen
+	at     [len(historyKeys)]dcs.Version // versions of the values in seen
 }
 
-// step makes one call, chosen at random: mostly a transaction over one to three keys with conditions on what was seen
-// last, in between reads. The keys that are changed need not be those that conditions are on; one in ten has no
-// condition.
+// step makes one random call: a Read, or more often a transaction on one to three keys with conditions on the last
+// values seen. The changed keys may differ from the checked ones, and one in ten transactions has no condition.
 //
-// An error means that nothing happened, as far as the client was told, and that it is not part of the history.
+// An error means that the failed call was reported as not applied, and is not part of the history.
 func (c *historyClient) step() error {
 	c.calls++
 	ctx, cancel := context.WithTimeout(c.e.base(), c.limit)
@@ -59,7 +58,7 @@ func (c *historyClient) step() error {
 	return c.read(ctx, time.Since(c.rec.start))
 }
 
-// transaction draws one.
+// transaction returns a random transaction.
 func (c *historyClient) transaction() (dcs.Txn, historyInput) {
 	var txn dcs.Txn
 	var in historyInput
@@ -94,7 +93,7 @@ func (c *historyClient) read(ctx context.Context, call time.Duration) error {
 	return nil
 }
 
-// clients opens n of them over one recording.
+// clients opens n clients that share a recording.
 func (e *env) clients(n int, limit time.Duration) ([]*historyClient, *recording) {
 	rec := &recording{start: time.Now()}
 	list := make([]*historyClient, n)
@@ -105,9 +104,9 @@ func (e *env) clients(n int, limit time.Duration) ([]*historyClient, *recording)
 	return list, rec
 }
 
-func historyQuiet(e *env) {
+func historyNoFaults(e *env) {
 	clients, rec := e.clients(4, e.h.Patience)
-	e.together(len(clients), func(i int) error {
+	e.concurrently(len(clients), func(i int) error {
 		for range 60 {
 			if err := clients[i].step(); err != nil {
 				return fmt.Errorf("client %d, call %d: %w", i, clients[i].calls, err)
@@ -118,8 +117,7 @@ func historyQuiet(e *env) {
 	e.check(rec)
 }
 
-// steps lets every client make calls at the same time as the others, whatever becomes of them: some until done is
-// closed, and n more.
+// steps runs all clients concurrently, ignoring errors, until done is closed and each has made n more calls.
 func steps(clients []*historyClient, n int, done <-chan struct{}) *sync.WaitGroup {
 	var wg sync.WaitGroup
 	for _, c := range clients {
@@ -130,7 +128,7 @@ func steps(clients []*historyClient, n int, done <-chan struct{}) *sync.WaitGrou
 				case <-done:
 					left--
 				default:
-					wait(20 * time.Millisecond) // not more calls than porcupine can order
+					wait(20 * time.Millisecond) // keep the history small enough for porcupine
 				}
 			}
 		})
@@ -138,14 +136,13 @@ func steps(clients []*historyClient, n int, done <-chan struct{}) *sync.WaitGrou
 	return &wg
 }
 
-// historyThrough records what clients do and hear before, while and after each of several disturbances, each of a
-// length.
+// historyThrough records and checks a history across one disturbance for each of the given lengths.
 func (e *env) historyThrough(hook func(testing.TB) func(), limit time.Duration, lengths ...time.Duration) {
 	e.Helper()
 	const calls = 8
 	clients, rec := e.clients(3, limit)
 	for _, c := range clients {
-		c.limit = max(limit, 4*e.pace(c.store))
+		c.limit = max(limit, 4*e.writeLatency(c.store))
 	}
 	for _, length := range lengths {
 		done := make(chan struct{})
@@ -165,27 +162,26 @@ func (e *env) historyThrough(hook func(testing.TB) func(), limit time.Duration, 
 	e.check(rec)
 }
 
-// historyMuted: the replies of some calls are lost. What such a client then reports must not contradict what happened:
-// above all, an own write that got through is not a conflict.
+// historyMuted drops some responses. Errors must remain accurate; in particular, a client's own successful write must
+// not be reported as a conflict.
 func historyMuted(e *env) {
-	// Shorter than a call's limit: it ends with the connection; longer: with its context.
+	// After a short disturbance, a call fails with its connection. During a long one, it times out.
 	const short, long = 150 * time.Millisecond, 400 * time.Millisecond
 	e.historyThrough(e.h.Mute, 300*time.Millisecond, short, long, short, short, short)
 }
 
-// historyLossy: connections end in the middle of calls, again and again.
+// historyLossy repeatedly cuts connections in the middle of calls.
 func historyLossy(e *env) {
 	e.historyThrough(e.in(Lossy), min(2*time.Second, e.h.Patience), time.Second, time.Second)
 }
 
-// historyRestart: the server restarts in the middle of calls, and forgets nothing that it acknowledged.
+// historyRestart restarts the server in the middle of calls. No acknowledged write may be lost.
 func historyRestart(e *env) {
 	restart := func(t testing.TB) func() { e.h.Restart(t); return func() {} }
 	e.historyThrough(restart, min(time.Second, e.h.Patience), 0, 0)
 }
 
-// historyLeader: the leader goes and comes back in the middle of calls. One that was frozen or cut off answers nothing
-// from the time before.
+// historyLeader removes and restores the DCS leader in the middle of calls. A former leader must not serve stale data.
 func historyLeader(e *env) {
 	e.historyThrough(e.h.LoseLeader, min(time.Second, e.h.Patience), 2*time.Second, time.Second)
 }

@@ -9,25 +9,24 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// A history is what several clients did to a few keys, with the time each call took. porcupine looks for an order of
-// the calls, each somewhere within its time, in which one copy of the keys would have answered the same.
+// A history is the calls of several clients, with their start and end times. porcupine checks that it is linearizable:
+// that a single copy of the keys would give the same results for some order of the calls that respects those times.
 //
-// Every put writes a value of its own. So a version stands for a value, and the model needs no versions: a condition on
-// the version that came with value x holds exactly while the value is x. A store that gives a version out twice, checks
-// conditions on an old copy, or does half of a transaction does something that no order explains.
+// Every put writes a unique value, so the model needs no versions: a condition on the version of value x holds exactly
+// while the value is x. A store that reuses a version, checks conditions against stale data or applies half a
+// transaction produces a history that no order explains.
 
-// historyKeys are the keys.
+// historyKeys are the keys that a history uses.
 var historyKeys = [...]string{"a", "members/b", "z"}
 
 // historyState is the value of each key, "" for absent.
 type historyState [len(historyKeys)]string
 
-// historyInput is one call: a Read, or a Commit with a condition on each key that is asked and an operation on each
-// that is changed.
+// historyInput is one call: a Read, or a Commit with conditions on the asked keys and operations on the changed keys.
 type historyInput struct {
 	read           bool
 	asked, changed [len(historyKeys)]bool
-	want           historyState // what conditions ask for, "" for absent
+	want           historyState // the value that each condition requires, "" for absent
 	put            historyState // the new value, "" for a delete
 }
 
@@ -47,7 +46,7 @@ func (in historyInput) String() string {
 	return s
 }
 
-// holds reports whether all conditions do.
+// holds reports whether all conditions hold in s.
 func (in historyInput) holds(s historyState) bool {
 	for i := range s {
 		if in.asked[i] && s[i] != in.want[i] {
@@ -57,7 +56,7 @@ func (in historyInput) holds(s historyState) bool {
 	return true
 }
 
-// after is what the call leaves.
+// after returns the state after the call is applied.
 func (in historyInput) after(s historyState) historyState {
 	for i := range s {
 		if in.changed[i] {
@@ -67,8 +66,7 @@ func (in historyInput) after(s historyState) historyState {
 	return s
 }
 
-// historyOutput is its answer. An unknown outcome matches anything: the call may have happened, at any time from then
-// on.
+// historyOutput is the result of a call. A call with an unknown outcome may take effect at any later time.
 type historyOutput struct {
 	seen     historyState // by a Read
 	conflict bool
@@ -102,7 +100,7 @@ type recording struct {
 	ops   []porcupine.Operation
 }
 
-// note records a call that began at call.
+// note records a call that started at the time call and has just returned.
 func (r *recording) note(client int, call time.Duration, in historyInput, out historyOutput) {
 	end := int64(time.Since(r.start))
 	if out.unknown {
@@ -113,7 +111,7 @@ func (r *recording) note(client int, call time.Duration, in historyInput, out hi
 	r.ops = append(r.ops, porcupine.Operation{ClientId: client, Input: in, Call: int64(call), Output: out, Return: end})
 }
 
-// check asks porcupine.
+// check fails the case unless the history is linearizable.
 func (e *env) check(rec *recording) {
 	e.Helper()
 	switch porcupine.CheckOperationsTimeout(historyModel(), rec.ops, 30*time.Second) {

@@ -5,10 +5,10 @@ import (
 	"strings"
 )
 
-// goroutines returns the stack of every goroutine that is not known to belong to somebody else, by its number.
+// goroutines returns the stacks of all goroutines that may belong to a Store, keyed by goroutine ID.
 func (e *env) goroutines() map[string]string {
 	var stacks strings.Builder
-	_ = pprof.Lookup("goroutine").WriteTo(&stacks, 2) // a Builder takes everything
+	_ = pprof.Lookup("goroutine").WriteTo(&stacks, 2) // writing to a Builder cannot fail
 	all := make(map[string]string)
 	for stack := range strings.SplitSeq(stacks.String(), "\n\n") {
 		head, _, _ := strings.Cut(stack, " [") // "goroutine 12"
@@ -30,8 +30,8 @@ func (e *env) foreign(stack string) bool {
 	return false
 }
 
-// noneLeft asserts that soon there is no goroutine that was not there before.
-func (e *env) noneLeft(before map[string]string) {
+// wantNoNewGoroutines asserts that all goroutines that are not in before exit soon.
+func (e *env) wantNoNewGoroutines(before map[string]string) {
 	e.Helper()
 	var left []string
 	gone := func() bool {

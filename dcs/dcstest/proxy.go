@@ -12,35 +12,33 @@ import (
 	"time"
 )
 
-// Mode is what a Proxy does with what passes through it.
+// Mode determines how a Proxy treats traffic.
 type Mode int
 
-// Modes.
+// The modes of a Proxy.
 const (
-	// Pass passes everything on.
+	// Pass forwards all traffic.
 	Pass Mode = iota
-	// BlackHole accepts connections and bytes and lets nothing through, in neither direction: the server seems to
-	// accept and never answers.
+	// BlackHole accepts connections and drops all traffic in both directions.
 	BlackHole
-	// DropReplies passes on what clients send and loses what the server answers. Only on connections that were made
-	// before: a new one has its handshake lost too.
+	// DropReplies forwards requests and drops responses. It is useful only for existing connections, because a new one
+	// loses its handshake too.
 	DropReplies
-	// DropRequests loses what clients send and passes on what the server says: a loss in the other direction.
-	// Connections are made, and nothing that is asked arrives.
+	// DropRequests accepts connections, drops requests and forwards what the server sends.
 	DropRequests
-	// Stall makes the connections that are open lose everything, in both directions, for as long as the mode stays, and
-	// ends none of them; new connections work. So does a firewall that forgot its flows: no reset, no end.
+	// Stall drops all traffic on existing connections without closing them, like a firewall that has lost its state.
+	// New connections work.
 	Stall
-	// HalfClose ends what the server sends on the connections that are open, in order, as a server does that shuts its
-	// side down; what their clients send still arrives. New connections work.
+	// HalfClose shuts down the server-to-client direction of existing connections gracefully. Their requests still
+	// arrive, and new connections work.
 	HalfClose
-	// Refuse cuts all connections and refuses new ones.
+	// Refuse resets all connections and refuses new ones.
 	Refuse
 )
 
-// Proxy is a TCP proxy whose network can break. It knows nothing of what it carries, TLS included.
+// Proxy is a TCP proxy that injects network faults. It does not interpret the traffic, so it also works with TLS.
 //
-// A connection on which bytes were lost is cut when the mode changes to another: no stream goes on with a hole in it.
+// A connection that has lost bytes is reset when the mode changes, so that no stream continues with a gap.
 type Proxy struct {
 	t      testing.TB
 	target string
@@ -63,10 +61,10 @@ type link struct {
 	client net.Conn
 
 	// Guarded by proxy.mu.
-	server net.Conn // nil until it was made; never made in BlackHole
-	left   bool     // the client has ended its side
-	lossy  [2]bool  // bytes were lost in this direction: nothing must follow them
-	held   bool     // stalled: it stays open, whatever its server does
+	server       net.Conn // nil until connected; always nil in BlackHole
+	clientClosed bool     // the client has closed its side
+	lossy        [2]bool  // bytes were lost in this direction, so nothing may follow
+	held         bool     // stalled: stays open even if the server closes
 }
 
 // Directions.
@@ -75,8 +73,7 @@ const (
 	replies
 )
 
-// NewProxy starts a proxy to the TCP address target, in the mode Pass. It is closed when the test ends, before what was
-// registered for clean-up earlier.
+// NewProxy starts a proxy to the TCP address target, in the mode Pass. It is closed by t.Cleanup.
 func NewProxy(t testing.TB, target string) *Proxy {
 	t.Helper()
 	p := &Proxy{t: t, target: target, addr: "127.0.0.1:0", links: make(map[*link]struct{})}
@@ -87,18 +84,18 @@ func NewProxy(t testing.TB, target string) *Proxy {
 	return p
 }
 
-// base never ends: Close ends everything.
+// base returns a context that is never canceled; Close stops everything.
 func (p *Proxy) base() context.Context { return context.WithoutCancel(p.t.Context()) }
 
-// Addr is the host:port for clients to connect to. It does not change.
+// Addr returns the host:port for clients to connect to. It does not change.
 func (p *Proxy) Addr() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.addr
 }
 
-// SetMode changes the mode, for open connections and new ones. When it returns, the mode is in effect, except for bytes
-// that were already on their way.
+// SetMode changes the mode for existing and new connections. It takes effect immediately, except for bytes already in
+// flight.
 func (p *Proxy) SetMode(m Mode) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -128,26 +125,26 @@ func (p *Proxy) SetMode(m Mode) {
 	}
 }
 
-// Connections is how many connections clients have open now. One that the client has ended does not count, though its
-// server may keep the other side for long: Consul does until the question would have been answered, and ZooKeeper does
-// not read, so does not see the end, while it makes a session.
+// Connections returns the number of connections that clients have open. One that the client has closed does not count,
+// although the server may keep its side open: Consul does until a blocking query returns, and ZooKeeper while it
+// creates a session.
 func (p *Proxy) Connections() (n int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for l := range p.links {
-		if !l.left {
+		if !l.clientClosed {
 			n++
 		}
 	}
 	return n
 }
 
-// Traffic is how many bytes clients and the server have sent through the proxy, TLS included.
+// Traffic returns the bytes forwarded from clients and from the server, including TLS overhead.
 func (p *Proxy) Traffic() (sent, answered int64) {
 	return p.passed[requests].Load(), p.passed[replies].Load()
 }
 
-// Close cuts all connections and waits until every goroutine of the proxy has ended.
+// Close resets all connections and waits for the proxy's goroutines to exit.
 func (p *Proxy) Close() {
 	p.mu.Lock()
 	p.closed = true
@@ -162,7 +159,7 @@ func (p *Proxy) Close() {
 	p.running.Wait()
 }
 
-// listen starts to accept at addr, and remembers the port that it got.
+// listen starts accepting connections at p.addr and records the assigned port.
 func (p *Proxy) listen() error {
 	l, err := new(net.ListenConfig).Listen(p.base(), "tcp", p.addr)
 	if err != nil {
@@ -174,7 +171,7 @@ func (p *Proxy) listen() error {
 	return nil
 }
 
-// listenAgain takes the port again that was left for Refuse. Somebody's outgoing connection may have it for a moment.
+// listenAgain reopens the port after Refuse. It retries, because an outgoing connection may be using the port briefly.
 func (p *Proxy) listenAgain() {
 	for end := time.Now().Add(10 * time.Second); ; wait(10 * time.Millisecond) {
 		err := p.listen()
@@ -208,7 +205,7 @@ func (p *Proxy) accept(l net.Listener) {
 	}
 }
 
-// cut ends a link with a reset, so that nobody takes it for a regular end. The lock is held.
+// cut resets the link, so that neither side sees a graceful close. proxy.mu must be held.
 func (l *link) cut() {
 	for _, c := range []net.Conn{l.client, l.server} {
 		if tcp, ok := c.(*net.TCPConn); ok {
@@ -242,7 +239,7 @@ func (l *link) run() {
 	<-done
 }
 
-// connect makes the connection to the server, unless the mode forbids that.
+// connect connects to the server, unless the mode forbids it.
 func (l *link) connect() bool {
 	p := l.proxy
 	p.mu.Lock()
@@ -256,7 +253,7 @@ func (l *link) connect() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err != nil {
-		l.cut() // the server is down: the client's connection ends as well
+		l.cut() // the server is down, so close the client's connection too
 		return false
 	}
 	l.server = server
@@ -266,21 +263,21 @@ func (l *link) connect() bool {
 	return true
 }
 
-// copy passes bytes on in one direction, or loses them, until from ends; then to ends in the same way.
+// copy forwards or drops the bytes of one direction until from is closed, and then closes to in the same way.
 func (l *link) copy(to, from net.Conn, direction int) {
 	buf := make([]byte, 32<<10)
-	late := &late{link: l, to: to, direction: direction}
-	defer late.end()
+	delayed := &delayQueue{link: l, to: to, direction: direction}
+	defer delayed.end()
 	for {
 		n, err := from.Read(buf)
 		if err != nil && direction == requests {
 			l.proxy.mu.Lock()
-			l.left = true
+			l.clientClosed = true
 			l.proxy.mu.Unlock()
 		}
 		if n > 0 && l.passes(direction) {
 			l.proxy.passed[direction].Add(int64(n))
-			if writeErr := l.forward(to, buf[:n], direction, late); writeErr != nil {
+			if writeErr := l.forward(to, buf[:n], direction, delayed); writeErr != nil {
 				err = writeErr
 			}
 		}
@@ -288,12 +285,12 @@ func (l *link) copy(to, from net.Conn, direction int) {
 			continue
 		}
 		if tcp, ok := to.(*net.TCPConn); ok && errors.Is(err, io.EOF) && l.whole(direction) {
-			late.end()
-			_ = tcp.CloseWrite() // a regular end; the other direction may go on
+			delayed.end()
+			_ = tcp.CloseWrite() // a graceful close; the other direction may continue
 			return
 		}
 		l.proxy.mu.Lock()
-		if !l.held || direction == requests { // the client does not hear of the end of a server that it cannot hear
+		if !l.held || direction == requests { // a stalled client does not learn that the server has closed
 			l.cut()
 		}
 		l.proxy.mu.Unlock()
@@ -301,12 +298,12 @@ func (l *link) copy(to, from net.Conn, direction int) {
 	}
 }
 
-// passes reports whether bytes go through now, and notes it when they do not.
+// passes reports whether bytes are currently forwarded, and records a loss if they are not.
 func (l *link) passes(direction int) bool {
 	l.proxy.mu.Lock()
 	defer l.proxy.mu.Unlock()
 	switch l.proxy.mode {
-	case Pass, Stall, HalfClose: // which look at each link once, when they begin
+	case Pass, Stall, HalfClose: // SetMode has already marked the affected links
 		return !l.lossy[direction]
 	case DropReplies:
 		l.lossy[direction] = l.lossy[direction] || direction == replies

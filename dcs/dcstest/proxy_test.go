@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// echo serves lines back, and counts those that arrived.
+// echo starts a line echo server and counts the lines that it receives.
 func echo(t *testing.T) (addr string, lines *atomic.Int64) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -135,7 +135,7 @@ func TestProxyModes(t *testing.T) {
 	expect("pass after refuse", ask(t, dial(t, p.Addr()), "7", long), "7")
 }
 
-// connections waits until clients have so many connections.
+// connections waits until the proxy has the given number of client connections.
 func connections(t *testing.T, p *Proxy, want int) {
 	t.Helper()
 	for end := time.Now().Add(long); p.Connections() != want; wait(time.Millisecond) {
@@ -145,8 +145,8 @@ func connections(t *testing.T, p *Proxy, want int) {
 	}
 }
 
-// A connection counts for as long as its client has it, whatever the server does: one server here never reads, so never
-// sees the end of a client, and the other ends each connection at once.
+// A connection counts until its client closes it, whatever the server does. One server here never reads, and the other
+// closes every connection immediately.
 func TestProxyConnections(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -189,7 +189,7 @@ func TestProxyServerDown(t *testing.T) {
 	p := NewProxy(t, addr)
 	c, err := net.DialTimeout("tcp", p.Addr(), long)
 	if err != nil {
-		return // cut before the dialer had a look
+		return // reset before Dial returned
 	}
 	defer c.Close()
 	if got := ask(t, c, "x", long); got != "cut" {
@@ -206,7 +206,7 @@ func TestProxyCloseEndsEverything(t *testing.T) {
 	}
 	p.SetMode(BlackHole)
 	ask(t, dial(t, p.Addr()), "x", short)
-	p.Close() // returns only when all goroutines have ended
+	p.Close() // waits for all goroutines
 	p.Close()
 	if got := answer(t, c, long); got != "cut" {
 		t.Errorf("after Close: %q", got)

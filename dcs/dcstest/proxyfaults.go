@@ -7,21 +7,21 @@ import (
 	"time"
 )
 
-// Faults are what a Proxy does to what its mode lets through. Clients cannot tell them from a bad network.
+// Faults degrade the traffic that a Proxy's mode forwards.
 type Faults struct {
-	// RequestDelay holds what clients send for this long.
+	// RequestDelay delays what clients send.
 	RequestDelay time.Duration
-	// ReplyDelay holds what the server sends for this long. Order and content stay; what is held when the delay becomes
-	// shorter keeps its own.
+	// ReplyDelay delays what the server sends, preserving its order. Lowering it does not affect data that is already
+	// queued.
 	ReplyDelay time.Duration
-	// ReplyLoss is the chance, 0 to 1, that a piece of what the server sends is lost. The connection is cut with it, as
-	// no stream goes on with a hole in it: the request was performed, and its sender does not know.
+	// ReplyLoss is the probability, from 0 to 1, that a chunk of a response is lost and the connection is reset. The
+	// request has then been applied, but its sender does not know.
 	ReplyLoss float64
-	// Rate is how many bytes a second a connection carries in each direction; 0 means as many as it can.
+	// Rate limits each direction of a connection, in bytes per second. Zero means no limit.
 	Rate int
 }
 
-// SetFaults changes the faults, for open connections and new ones.
+// SetFaults changes the faults for existing and new connections.
 func (p *Proxy) SetFaults(f Faults) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -30,8 +30,8 @@ func (p *Proxy) SetFaults(f Faults) {
 
 var errLost = errors.New("the proxy lost a reply")
 
-// forward writes b to its receiver, or does to it what the faults say. late belongs to the caller's direction.
-func (l *link) forward(to net.Conn, b []byte, direction int, late *late) error {
+// forward writes b to its receiver, subject to the faults. delayed is the queue for this direction.
+func (l *link) forward(to net.Conn, b []byte, direction int, delayed *delayQueue) error {
 	l.proxy.mu.Lock()
 	f := l.proxy.faults
 	l.proxy.mu.Unlock()
@@ -41,34 +41,33 @@ func (l *link) forward(to net.Conn, b []byte, direction int, late *late) error {
 			return errLost
 		}
 	}
-	if delay > 0 || f.Rate > 0 || late.queue != nil {
-		late.write(b, delay, f.Rate)
+	if delay > 0 || f.Rate > 0 || delayed.queue != nil {
+		delayed.write(b, delay, f.Rate)
 		return nil
 	}
 	_, err := to.Write(b)
 	return err
 }
 
-// late is the queue of what a connection's receiver gets later. Once used, all goes through it, so that nothing
-// overtakes.
-type late struct {
+// delayQueue delays the data of one direction. Once it is used, all data goes through it to preserve the order.
+type delayQueue struct {
 	link      *link
 	to        net.Conn
 	direction int
-	last      time.Time // when the piece before is due
-	queue     chan piece
+	last      time.Time // when the previous chunk is due
+	queue     chan chunk
 	done      chan struct{}
 }
 
-type piece struct {
+type chunk struct {
 	data []byte
 	due  time.Time
 }
 
-// write queues b, to be delivered after the delay and as fast as rate allows.
-func (q *late) write(b []byte, delay time.Duration, rate int) {
+// write queues b for delivery after delay, limited by rate.
+func (q *delayQueue) write(b []byte, delay time.Duration, rate int) {
 	if q.queue == nil {
-		q.queue, q.done = make(chan piece, 4096), make(chan struct{})
+		q.queue, q.done = make(chan chunk, 4096), make(chan struct{})
 		go q.run(q.queue)
 	}
 	due := time.Now().Add(delay)
@@ -79,22 +78,22 @@ func (q *late) write(b []byte, delay time.Duration, rate int) {
 		due = due.Add(time.Duration(len(b)) * time.Second / time.Duration(rate))
 		q.last = due
 	}
-	q.queue <- piece{data: append([]byte(nil), b...), due: due}
+	q.queue <- chunk{data: append([]byte(nil), b...), due: due}
 }
 
-// run writes each piece when it is due, unless the mode loses it by then.
-func (q *late) run(queue <-chan piece) {
+// run writes each chunk when it is due, unless the mode drops it by then.
+func (q *delayQueue) run(queue <-chan chunk) {
 	defer close(q.done)
 	for p := range queue {
 		wait(time.Until(p.due))
 		if q.link.passes(q.direction) {
-			_, _ = q.to.Write(p.data) // when it is cut, the reader finds that out by itself
+			_, _ = q.to.Write(p.data) // the reader detects a closed connection itself
 		}
 	}
 }
 
-// end returns when everything that was written has been delivered, or could not be.
-func (q *late) end() {
+// end waits until all queued data has been delivered or dropped.
+func (q *delayQueue) end() {
 	if q.queue != nil {
 		close(q.queue)
 		q.queue = nil

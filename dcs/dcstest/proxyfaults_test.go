@@ -24,7 +24,7 @@ func TestProxyHoldsRepliesBack(t *testing.T) {
 	if lines.Load() != 2 {
 		t.Fatalf("the server got %d requests, not 2", lines.Load())
 	}
-	p.SetFaults(Faults{}) // what is held stays held, and nothing overtakes it
+	p.SetFaults(Faults{}) // queued data keeps its delay and its order
 	if got := ask(t, c, "three", 5*time.Second); got != "two" {
 		t.Fatalf("later: %q", got)
 	}

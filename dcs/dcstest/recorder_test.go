@@ -8,9 +8,9 @@ import (
 	"testing"
 )
 
-// recorder is a testing.TB whose failures are kept and fail nothing: the suite under test reports to it.
+// recorder is a testing.TB that records the failures of the suite instead of failing the test.
 type recorder struct {
-	// the real one, for everything that is not about failing; embedding it is the only way to be a testing.TB
+	// The real TB handles everything except failures. testing.TB can only be implemented by embedding.
 	testing.TB
 
 	mu       sync.Mutex
@@ -19,7 +19,7 @@ type recorder struct {
 	cleanups []func()
 }
 
-// record runs one case against h and returns what it reported. With no failure it returns nil.
+// record runs one case against h and returns its failures.
 func record(t testing.TB, h Harness, c testCase) []string {
 	t.Helper()
 	r := &recorder{TB: t}

@@ -11,20 +11,20 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// Report is what a run of the suite found out about a store besides passing or failing.
+// Report summarizes a run of the suite.
 type Report struct {
-	// Limits is what the store says of itself; the cases hold it to that.
+	// Limits are the limits that the store reported, which the cases verify.
 	Limits dcs.Limits
-	// Cases is how many ran.
+	// Cases is the number of cases that ran.
 	Cases int
-	// NotRun is the cases that could not run, by the first hook that the harness lacks. Those that do not apply to a
-	// store of one server (Harness.Alone) or without a network (Harness.NoNetwork) are not among them.
+	// NotRun lists the cases that could not run, keyed by the first missing hook. It excludes cases that do not apply
+	// because of Harness.Alone or Harness.NoNetwork.
 	NotRun map[string][]string
-	// Measured is the longest time that something took, in real time unless Harness.Advance is set.
+	// Measured holds the maximum of each measured duration, in real time unless Harness.Advance is set.
 	Measured map[string]time.Duration
 }
 
-// report is a Report that several cases write to at once.
+// report is a Report that is safe for concurrent use.
 type report struct {
 	mu sync.Mutex
 	Report
@@ -40,14 +40,14 @@ func (r *report) keep(l dcs.Limits) {
 	r.Limits = l
 }
 
-// measured notes how long something took; the longest counts.
+// measured records a duration, keeping the maximum.
 func (r *report) measured(what string, d time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.Measured[what] = max(r.Measured[what], d)
 }
 
-// String is the report in a few lines.
+// String formats the report in a few lines.
 func (r Report) String() string {
 	var b strings.Builder
 	l := r.Limits

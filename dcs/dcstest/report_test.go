@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/memory"
 )
 
-// A harness with nothing but Open: the report names every case that a hook is missing for, and the hook.
+// With only Open, the report lists every case that cannot run and its missing hook.
 func TestReportOfASmallHarness(t *testing.T) {
 	clock := memory.NewManualClock()
 	srv := memory.NewServer(clock)
@@ -39,7 +39,7 @@ func TestReportOfASmallHarness(t *testing.T) {
 	}
 }
 
-// A store without a network has nothing that is not run, if it can be restarted. What hooks it has are used.
+// A restartable store without a network has no missing cases. Hooks that it does provide are used.
 func TestReportWithoutANetwork(t *testing.T) {
 	clock := memory.NewManualClock()
 	srv := memory.NewServer(clock)
@@ -54,9 +54,9 @@ func TestReportWithoutANetwork(t *testing.T) {
 	}
 }
 
-// Proxies are enough for every hook of the network.
+// Proxies provide all network hooks.
 func TestProxiesFillTheHarness(t *testing.T) {
-	h := Harness{Proxies: []*Proxy{NewProxy(t, "127.0.0.1:1")}}.filled()
+	h := Harness{Proxies: []*Proxy{NewProxy(t, "127.0.0.1:1")}}.withProxyHooks()
 	if got := h.missing("Block Mute Refuse Disturb Connections"); got != "" {
 		t.Errorf("a proxy does not provide %s", got)
 	}

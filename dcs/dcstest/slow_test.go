@@ -10,11 +10,10 @@ import (
 	"github.com/pgregent/pgregent/dcs/memory"
 )
 
-// A store whose every answer takes almost a second keeps its promises all the same: no case takes the time that its
-// answers need for sessions that it has lost.
-func TestSlowStoreIsNotBlamed(t *testing.T) {
+// A store that takes almost a second per call still conforms: no case mistakes latency for a lost session.
+func TestSlowStoreConforms(t *testing.T) {
 	for name, c := range allCases() {
-		if strings.HasPrefix(name, "Close/") { // which counts goroutines
+		if strings.HasPrefix(name, "Close/") { // these count goroutines
 			continue
 		}
 		t.Run(name, func(t *testing.T) {

@@ -7,32 +7,31 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// Trouble is a network that works badly, in a way that Harness.Disturb can bring about.
+// Trouble is a network fault for Harness.Disturb.
 type Trouble int
 
-// Troubles.
+// The network faults.
 const (
-	// Slow: every answer comes 200 ms late.
+	// Slow delays every response by 200 ms.
 	Slow Trouble = iota + 1
-	// Thin: a connection carries 200 kB a second in each direction.
+	// Thin limits each direction of a connection to 200 kB per second.
 	Thin
-	// Deaf: nothing that clients send arrives; what the server says does.
+	// Deaf drops what clients send and forwards what the server sends.
 	Deaf
-	// Lossy: one answer in ten is lost, and the connection with it.
+	// Lossy drops one in ten responses and resets its connection.
 	Lossy
-	// Stalled: the connections that are open carry nothing any more and do not end; new ones work.
+	// Stalled drops all traffic on existing connections without closing them. New connections work.
 	Stalled
-	// HalfClosed: the server ends its side of the connections that are open, and still hears; new ones work.
+	// HalfClosed shuts down the server-to-client direction of existing connections. New connections work.
 	HalfClosed
 )
 
-// slowness is how late answers are in Slow.
-const slowness = 200 * time.Millisecond
+// slowDelay is the response delay of Slow.
+const slowDelay = 200 * time.Millisecond
 
-// Through returns a harness for the servers at the TCP addresses targets. open makes a client that connects to addrs,
-// and nowhere else: a client that asks the servers for their addresses must be told not to. Open's clients go through a
-// Proxy for each server, Direct's straight to the servers, and every hook that a network can provide is there. What is
-// left to the caller is Restart, and LoseLeader or Alone.
+// Through returns a Harness for the servers at the TCP addresses targets. open must create a client that connects only
+// to addrs, with endpoint discovery disabled. Open's clients connect through a Proxy per server, and Direct's connect
+// directly. All network hooks are set; the caller must add Restart, and either LoseLeader or Alone.
 func Through(t testing.TB, targets []string, open func(t testing.TB, addrs []string, prefix string) dcs.Store) Harness {
 	t.Helper()
 	h := Harness{Direct: func(t testing.TB, prefix string) dcs.Store {
@@ -48,11 +47,11 @@ func Through(t testing.TB, targets []string, open func(t testing.TB, addrs []str
 		t.Helper()
 		return open(t, addrs, prefix)
 	}
-	return h.filled()
+	return h.withProxyHooks()
 }
 
-// filled makes the hooks that are nil and that proxies can provide.
-func (h Harness) filled() Harness {
+// withProxyHooks fills the nil hooks that the proxies can provide.
+func (h Harness) withProxyHooks() Harness {
 	if len(h.Proxies) == 0 {
 		return h
 	}
@@ -83,12 +82,12 @@ func (h Harness) filled() Harness {
 	return h
 }
 
-// network is how a proxy brings a trouble about.
+// network returns the proxy settings that cause a trouble.
 func network(t testing.TB, trouble Trouble) (Mode, Faults) {
 	t.Helper()
 	switch trouble {
 	case Slow:
-		return Pass, Faults{ReplyDelay: slowness}
+		return Pass, Faults{ReplyDelay: slowDelay}
 	case Thin:
 		return Pass, Faults{Rate: 200_000}
 	case Deaf:
@@ -100,12 +99,12 @@ func network(t testing.TB, trouble Trouble) (Mode, Faults) {
 	case HalfClosed:
 		return HalfClose, Faults{}
 	default:
-		t.Fatalf("dcstest: there is no trouble %d", trouble)
+		t.Fatalf("dcstest: unknown trouble %d", trouble)
 		return Pass, Faults{}
 	}
 }
 
-// disturbed sets all proxies, and back.
+// disturbed applies a mode and faults to all proxies, and returns a function that restores them.
 func disturbed(all []*Proxy, m Mode, f Faults) (undo func()) {
 	for _, p := range all {
 		p.SetFaults(f)

@@ -11,17 +11,17 @@ import (
 	"github.com/pgregent/pgregent/dcs/memory"
 )
 
-// world is one memory server for one case, and the harness for it. Its network is made of the faults of its Stores.
+// world is a memory server and its harness, for one case. Injected faults simulate the network.
 type world struct {
 	srv   *memory.Server
 	clock *memory.ManualClock
 	h     Harness
 
 	mu     sync.Mutex
-	stores map[*memory.Store]bool // that Open made and nobody closed
-	fault  func(*memory.Store)    // what newly opened ones get; nil for nothing
+	stores map[*memory.Store]bool // opened by Open and not yet closed
+	fault  func(*memory.Store)    // applied to newly opened Stores; may be nil
 	slow   time.Duration
-	lossy  bool // one answer to a Commit in five is lost
+	lossy  bool // one in five Commit responses is lost
 }
 
 func newWorld() *world {
@@ -82,9 +82,9 @@ func (w *world) disturb(_ testing.TB, trouble Trouble) (undo func()) {
 	}
 	switch trouble {
 	case Slow:
-		return slowly(slowness)
+		return slowly(slowDelay)
 	case Thin:
-		return slowly(slowness / 4)
+		return slowly(slowDelay / 4)
 	case Deaf:
 		return w.inject(memory.Hang, 0)
 	case Lossy:
@@ -103,7 +103,7 @@ func (w *world) setSlow(d time.Duration) {
 	w.slow = d
 }
 
-// open makes a Store whose answers may be slow.
+// open returns a Store whose responses may be delayed.
 func (w *world) open(prefix string) dcs.Store {
 	s := w.srv.Open(prefix)
 	w.mu.Lock()
@@ -159,7 +159,7 @@ func (w *world) loses() bool {
 
 func unknown() error { return dcs.ErrUnknown }
 
-// late holds an answer back. When ctx ends before, the answer is what gaveUp says.
+// late delays a response. If ctx is done first, it returns the result of gaveUp.
 func (w *world) late(ctx context.Context, err error, gaveUp func() error) error {
 	w.mu.Lock()
 	d := w.slow

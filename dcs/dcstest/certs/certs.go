@@ -1,5 +1,5 @@
-// Package certs makes certificates for tests of TLS: an authority, and what it signs, as PEM files in a folder of the
-// test. They are valid for an hour. It is for tests only.
+// Package certs generates a CA and certificates for TLS tests, as PEM files in a temporary directory. They are valid
+// for one hour.
 package certs
 
 import (
@@ -17,7 +17,7 @@ import (
 	"time"
 )
 
-// Authority signs certificates.
+// Authority is a certificate authority for one test.
 type Authority struct {
 	t    testing.TB
 	dir  string
@@ -25,7 +25,7 @@ type Authority struct {
 	key  *ecdsa.PrivateKey
 }
 
-// New makes an authority, whose own certificate is File("ca.crt").
+// New creates a CA. Its certificate is File("ca.crt").
 func New(t testing.TB) *Authority {
 	t.Helper()
 	a := &Authority{t: t, dir: t.TempDir()}
@@ -34,21 +34,21 @@ func New(t testing.TB) *Authority {
 	return a
 }
 
-// Server writes a certificate for 127.0.0.1, as Sign does.
+// Server writes a certificate for 127.0.0.1, in the same files as Client.
 func (a *Authority) Server(name string) {
 	a.t.Helper()
 	a.sign(name, &x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}})
 }
 
-// Client writes a client's certificate with the name as its common name: name.pem holds the key and the certificate,
-// name.crt the certificate alone, name.key the key alone.
+// Client writes a client certificate with the given common name: name.crt holds the certificate, name.key the key, and
+// name.pem both.
 func (a *Authority) Client(name string) {
 	a.t.Helper()
 	a.sign(name, &x509.Certificate{ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}})
 }
 
-// File is the path of a file that was written.
+// File returns the path of a generated file.
 func (a *Authority) File(name string) string { return filepath.Join(a.dir, name) }
 
 func (a *Authority) sign(name string, c *x509.Certificate) (*x509.Certificate, *ecdsa.PrivateKey) {

@@ -1,12 +1,12 @@
-// Package consulserver starts real Consul servers for tests: one or several, and client agents beside them, on free
-// ports, with their data in a folder of the test, and gone when the test ends, also when it fails.
+// Package consulserver runs real Consul servers and client agents for tests. They use free ports and a temporary
+// directory, and are stopped when the test finishes.
 //
 //	cluster := consulserver.Start(t, 3)
 //	store, err := consul.Open(ctx, consul.Config{Addresses: cluster.URLs(), Prefix: "/service/orders"})
 //	...
 //	cluster.Freeze(cluster.Leader())
 //
-// It uses no Consul client and builds nothing: .ci/consul.sh does that. It is for Linux and for tests only.
+// The package requires Linux and does not depend on the Consul client library. .ci/consul.sh builds the server.
 package consulserver
 
 import (
@@ -26,33 +26,32 @@ import (
 	"github.com/pgregent/pgregent/dcs/dcstest/internal/process"
 )
 
-// Options changes what Start does. The zero value is one server.
+// Options configure StartWith. The zero value starts one server.
 type Options struct {
 	// Servers is the number of servers; 0 means 1.
 	Servers int
 
-	// Agents is the number of client agents that join them, as they run on the machines of clients. Their numbers
-	// follow those of the servers.
+	// Agents is the number of client agents. Their indexes follow those of the servers.
 	Agents int
 
-	// Config is laid over the configuration of every member, by the names of Consul's configuration files, such as
+	// Config overrides the configuration of every member. Its keys are those of Consul's configuration file, such as
 	// "session_ttl_min" or "acl".
 	Config map[string]any
 
-	// HTTPS gives every member a second port for clients, with TLS, which SecureAddr tells. Config must then hold its
-	// certificate, as "tls".
+	// HTTPS gives every member an additional TLS port; see SecureAddr. Config must then provide the certificate under
+	// "tls".
 	HTTPS bool
 }
 
-// Cluster is running members, by their number: the servers first. Beside the methods below it has Kill, Freeze and
-// Thaw.
+// Cluster is a running Consul cluster. Members are identified by index, servers first. It also has the methods Kill,
+// Freeze and Thaw.
 type Cluster struct {
 	process.Cluster
 	options Options
 	binary  string
 }
 
-// The addresses of a member.
+// Indexes into a member's addresses.
 const (
 	plain = iota // HTTP
 	secure
@@ -61,8 +60,8 @@ const (
 	ports
 )
 
-// Start starts so many servers and waits until they are healthy. When there is no consul program (see Binary), the test
-// is skipped, or fails if the environment variable PGREGENT_REQUIRE is 1.
+// Start starts the given number of servers and waits until they are healthy. If Consul is not installed (see Binary),
+// the test is skipped, or fails if the environment variable PGREGENT_REQUIRE is 1.
 func Start(t testing.TB, servers int) *Cluster {
 	t.Helper()
 	return StartWith(t, Options{Servers: servers})
@@ -80,10 +79,10 @@ func StartWith(t testing.TB, o Options) *Cluster {
 	return c
 }
 
-// servers are the members that are no agents.
+// servers returns the members that are not client agents.
 func (c *Cluster) servers() []*process.Member { return c.Members[:c.options.Servers] }
 
-// URLs are the URLs of the servers, also of those that do not run, by their number.
+// URLs returns the URLs of all servers, running or not, by index.
 func (c *Cluster) URLs() []string {
 	var urls []string
 	for _, m := range c.servers() {
@@ -92,18 +91,18 @@ func (c *Cluster) URLs() []string {
 	return urls
 }
 
-// Addr is the host:port of a member's HTTP API, for a proxy in front of it.
+// Addr returns the host:port of a member's HTTP API.
 func (c *Cluster) Addr(i int) string { return c.Members[i].Addrs[plain] }
 
-// SecureAddr is that with TLS.
+// SecureAddr returns the host:port of a member's HTTPS API.
 func (c *Cluster) SecureAddr(i int) string { return c.Members[i].Addrs[secure] }
 
-// Leader is the number of the server that a majority of the running servers takes for the leader. It waits until there
-// is one, and fails the test when there is none for the patience.
+// Leader waits until a majority of the servers agree on a leader, and returns its index. It fails the test after one
+// minute.
 func (c *Cluster) Leader() int {
 	c.T.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(),
-		process.Patience) //nolint:forbidigo // of a test, which has none that outlives its clean-up
+		process.Patience) //nolint:forbidigo // the test's context is canceled before cleanup
 	defer cancel()
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
@@ -111,7 +110,7 @@ func (c *Cluster) Leader() int {
 		votes := map[string]int{}
 		for _, m := range c.servers() {
 			var leader string
-			if ask(ctx, "http://"+m.Addrs[plain]+"/v1/status/leader", &leader) == nil {
+			if getJSON(ctx, "http://"+m.Addrs[plain]+"/v1/status/leader", &leader) == nil {
 				votes[leader]++
 			}
 		}
@@ -128,18 +127,18 @@ func (c *Cluster) Leader() int {
 	}
 }
 
-// Restart stops a member with SIGTERM if it runs, and kills it if it has not ended within a while. A client agent
-// leaves the cluster then, which ends the sessions that were opened at it. Then Restart starts the member again on its
-// data and ports, and waits until it is healthy, for which a majority of the servers must run.
+// Restart stops a member with SIGTERM, or SIGKILL after a timeout, and starts it again with the same data and ports. It
+// waits until the member is healthy, which requires a quorum. A client agent leaves the cluster when it stops, which
+// invalidates its sessions.
 func (c *Cluster) Restart(i int) {
 	limit := 2 * time.Second
 	if i >= c.options.Servers {
-		limit = 20 * time.Second // it tells the others
+		limit = 20 * time.Second // leaving the cluster takes time
 	}
 	c.RestartWithin(limit, i)
 }
 
-// config is the configuration of a member. Elections are as fast as Consul allows.
+// config returns a member's configuration, with the fastest elections that Consul allows.
 func (c *Cluster) config(m *process.Member) map[string]any {
 	port := func(address string) int {
 		var n int
@@ -163,8 +162,8 @@ func (c *Cluster) config(m *process.Member) map[string]any {
 			"dns":    -1, "serf_wan": -1, "grpc": -1, "grpc_tls": -1},
 		"retry_join": join, "retry_interval": "1s", "performance": map[string]any{"raft_multiplier": 1},
 		"disable_update_check": true, "log_level": "WARN",
-		// Otherwise a server that was lost for a while is thrown out, and has no vote for 10 s when it is back: until
-		// then the others can lose nobody.
+		// Otherwise autopilot removes a failed server, which has no vote for 10 s after it returns. The cluster could
+		// not tolerate another failure in that time.
 		"autopilot": map[string]any{"cleanup_dead_servers": false, "server_stabilization_time": "1s"},
 	}
 	if server {
@@ -174,7 +173,7 @@ func (c *Cluster) config(m *process.Member) map[string]any {
 	return config
 }
 
-// command is what starts a member.
+// command returns the command line of a member.
 func (c *Cluster) command(m *process.Member) (program string, args []string, err error) {
 	text, err := json.Marshal(c.config(m))
 	if err != nil {
@@ -184,36 +183,36 @@ func (c *Cluster) command(m *process.Member) (program string, args []string, err
 	return c.binary, []string{"agent", "-config-file=" + file}, os.WriteFile(file, text, 0o600)
 }
 
-// healthy is nil when a member answers a consistent read, which needs a leader.
+// healthy checks that a member serves a consistent read, which requires a leader.
 func healthy(ctx context.Context, m *process.Member) error {
-	err := ask(ctx, "http://"+m.Addrs[plain]+"/v1/kv/consulserver/healthy?consistent", nil)
-	if errors.Is(err, errForbidden) { // with ACLs a leader says so
+	err := getJSON(ctx, "http://"+m.Addrs[plain]+"/v1/kv/consulserver/healthy?consistent", nil)
+	if errors.Is(err, errForbidden) { // with ACLs, only a leader returns this
 		return nil
 	}
 	return err
 }
 
-var errForbidden = errors.New("the member answers, and wants a token")
+var errForbidden = errors.New("the member responds but requires a token")
 
-// ask makes a request that may find nothing, and decodes what it finds into into, unless that is nil.
-func ask(ctx context.Context, url string, into any) error {
+// getJSON sends a GET request, accepting "not found", and decodes the response into into unless it is nil.
+func getJSON(ctx context.Context, url string, into any) error {
 	status, body, err := process.Get(ctx, url)
 	switch {
 	case err != nil:
 		return err
-	// which a leader says before it has made its first tokens
+	// A leader returns "ACL not found" until it has created its initial tokens.
 	case status == http.StatusForbidden && !strings.Contains(string(body), "ACL not found"):
 		return errForbidden
 	case status != http.StatusOK && status != http.StatusNotFound:
-		return fmt.Errorf("%s answers %d %s", url, status, http.StatusText(status))
+		return fmt.Errorf("%s returned %d %s", url, status, http.StatusText(status))
 	case into == nil:
 		return nil
 	}
 	return json.Unmarshal(body, into)
 }
 
-// Binary is the consul program: the one that PGREGENT_CONSUL names, else the one that .ci/consul.sh put into the cache,
-// else consul in the PATH.
+// Binary returns the path of the consul executable: PGREGENT_CONSUL, the one that .ci/consul.sh cached, or consul in
+// PATH, in that order.
 func Binary() (string, error) {
 	return process.Program("consul", "PGREGENT_CONSUL", ".ci/consul.sh")
 }

@@ -1,13 +1,13 @@
-// Package etcdserver starts real etcd servers for tests: one or several members, on free ports, with their data in a
-// folder of the test, and gone when the test ends, also when it fails.
+// Package etcdserver runs real etcd clusters for tests. They use free ports and a temporary directory, and are stopped
+// when the test finishes.
 //
 //	cluster := etcdserver.Start(t, 3)
 //	store, err := etcd.Open(ctx, etcd.Config{Endpoints: cluster.URLs(), Prefix: "/service/orders"})
 //	...
 //	cluster.Freeze(0)
 //
-// It uses no etcd client and builds nothing: .ci/etcd.sh does that. It is for Linux and for tests only; data is not
-// synced to disk, which survives the death of a server and not that of the machine.
+// The package requires Linux and does not depend on the etcd client library. .ci/etcd.sh builds the server. fsync is
+// disabled, so data survives a server crash but not a host crash.
 package etcdserver
 
 import (
@@ -23,16 +23,16 @@ import (
 	"github.com/pgregent/pgregent/dcs/dcstest/internal/process"
 )
 
-// Options changes what Start does. The zero value is one member without TLS.
+// Options configure StartWith. The zero value starts one member without TLS.
 type Options struct {
 	// Members is the number of members; 0 means 1.
 	Members int
 
-	// HTTPS makes the members serve clients with TLS; Args must then hold --cert-file and --key-file.
+	// HTTPS enables TLS for clients. Args must then include --cert-file and --key-file.
 	HTTPS bool
 
-	// Host is the address that the members listen on; empty: 127.0.0.1. Enter is called on the thread that starts one,
-	// and may change that thread's network namespace; nil: nothing.
+	// Host is the listen address; the default is 127.0.0.1. Enter, if not nil, is called on the thread that starts a
+	// member, and may change its network namespace.
 	Host  string
 	Enter func() error
 
@@ -41,14 +41,14 @@ type Options struct {
 	Args []string
 }
 
-// Cluster is running members, by their number. Beside the methods below it has Kill, Freeze and Thaw.
+// Cluster is a running etcd cluster. Members are identified by index. It also has the methods Kill, Freeze and Thaw.
 type Cluster struct {
 	process.Cluster
 	options Options
 	binary  string
 }
 
-// The addresses of a member.
+// Indexes into a member's addresses.
 const (
 	client = iota
 	peer
@@ -56,8 +56,8 @@ const (
 	ports
 )
 
-// Start starts a cluster of so many members and waits until it is healthy. When there is no etcd program (see Binary),
-// the test is skipped, or fails if the environment variable PGREGENT_REQUIRE is 1.
+// Start starts a cluster with the given number of members and waits until it is healthy. If etcd is not installed (see
+// Binary), the test is skipped, or fails if the environment variable PGREGENT_REQUIRE is 1.
 func Start(t testing.TB, members int) *Cluster {
 	t.Helper()
 	return StartWith(t, Options{Members: members})
@@ -75,7 +75,7 @@ func StartWith(t testing.TB, o Options) *Cluster {
 	return c
 }
 
-// URLs are the client URLs of all members, also of those that do not run, by their number.
+// URLs returns the client URLs of all members, running or not, by index.
 func (c *Cluster) URLs() []string {
 	urls := make([]string, len(c.Members))
 	for i, m := range c.Members {
@@ -84,13 +84,13 @@ func (c *Cluster) URLs() []string {
 	return urls
 }
 
-// Addr is the host:port at which a member serves clients, for a proxy in front of it.
+// Addr returns the host:port at which a member serves clients.
 func (c *Cluster) Addr(i int) string { return c.Members[i].Addrs[client] }
 
-// MetricsURL is where a member tells its metrics and its health, without TLS and authentication.
+// MetricsURL returns the base URL of a member's metrics and health endpoints, which need no TLS or authentication.
 func (c *Cluster) MetricsURL(i int) string { return "http://" + c.Members[i].Addrs[metrics] }
 
-// Wipe is Kill, and the member's data is lost, too. The member of a cluster of one can be restarted then, and is empty.
+// Wipe kills a member and deletes its data. A single-member cluster can then be restarted empty.
 func (c *Cluster) Wipe(i int) {
 	c.Kill(i)
 	if err := os.RemoveAll(filepath.Join(c.Members[i].Dir, "data")); err != nil {
@@ -98,9 +98,8 @@ func (c *Cluster) Wipe(i int) {
 	}
 }
 
-// Restart stops a member in good order if it runs, and kills it if it has not ended within a second (it is frozen, or
-// waits for the watches of its clients to end). Then it starts the member again on its data and ports, and waits until
-// it is healthy, for which a majority of the members must run.
+// Restart stops a member with SIGTERM, or SIGKILL after a second if it is frozen or waiting for watches to close, and
+// starts it again with the same data and ports. It waits until the member is healthy, which requires a quorum.
 func (c *Cluster) Restart(i int) { c.RestartWithin(time.Second, i) }
 
 func (c *Cluster) scheme() string {
@@ -110,7 +109,7 @@ func (c *Cluster) scheme() string {
 	return "http://"
 }
 
-// command is what starts a member.
+// command returns the command line of a member.
 func (c *Cluster) command(m *process.Member) (program string, args []string, err error) {
 	var initial []string
 	for _, o := range c.Members {
@@ -127,18 +126,18 @@ func (c *Cluster) command(m *process.Member) (program string, args []string, err
 	}, c.options.Args...), nil
 }
 
-// healthy is nil when a member says that it is, which needs a leader.
+// healthy queries a member's health endpoint, which requires a leader.
 func healthy(ctx context.Context, m *process.Member) error {
 	url := "http://" + m.Addrs[metrics] + "/health"
 	status, _, err := process.Get(ctx, url)
 	if err == nil && status != http.StatusOK {
-		err = fmt.Errorf("%s answers %d %s", url, status, http.StatusText(status))
+		err = fmt.Errorf("%s returned %d %s", url, status, http.StatusText(status))
 	}
 	return err
 }
 
-// Binary is the etcd program: the one that PGREGENT_ETCD names, else the one that .ci/etcd.sh put into the cache, else
-// etcd in the PATH.
+// Binary returns the path of the etcd executable: PGREGENT_ETCD, the one that .ci/etcd.sh cached, or etcd in PATH, in
+// that order.
 func Binary() (string, error) {
 	return process.Program("etcd", "PGREGENT_ETCD", ".ci/etcd.sh")
 }

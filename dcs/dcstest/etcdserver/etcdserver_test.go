@@ -48,7 +48,7 @@ func TestThreeMembers(t *testing.T) {
 		t.Errorf("a thawed member: %v", err)
 	}
 	c.Kill(1)
-	c.Kill(1) // no harm
+	c.Kill(1) // idempotent
 	if conn, err := net.DialTimeout("tcp", c.Addr(1), time.Second); err == nil {
 		conn.Close()
 		t.Error("a killed member still listens")
@@ -64,8 +64,8 @@ func TestThreeMembers(t *testing.T) {
 	}
 }
 
-// All that was started is gone when the test has ended, also what was frozen.
-func TestNothingIsLeft(t *testing.T) {
+// All servers, including frozen ones, are gone after the test.
+func TestCleanupStopsServers(t *testing.T) {
 	var urls []string
 	t.Run("inner", func(t *testing.T) {
 		c := etcdserver.Start(t, 1)

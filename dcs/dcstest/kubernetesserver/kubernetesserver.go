@@ -1,13 +1,13 @@
-// Package kubernetesserver starts real API servers of Kubernetes for tests, over an etcd of their own: on free ports,
-// with their data in a folder of the test, and gone when the test ends, also when it fails.
+// Package kubernetesserver runs real Kubernetes API servers for tests, backed by their own etcd. They use free ports
+// and a temporary directory, and are stopped when the test finishes.
 //
 //	cluster := kubernetesserver.Start(t, 1)
 //	cluster.Namespace("demo")
 //	store, err := kubernetes.Open(ctx, kubernetes.Config{Addresses: cluster.URLs(), CACert: cluster.CACert(),
 //		Token: kubernetesserver.Member, Prefix: "/demo/orders"})
 //
-// There are no nodes and no controllers: a Pod is an object that nobody runs. It builds nothing: .ci/kubernetes.sh does
-// that. It is for Linux and for tests only.
+// There are no nodes or controllers, so Pods are never run. The package requires Linux. .ci/kubernetes.sh provides the
+// server.
 package kubernetesserver
 
 import (
@@ -30,13 +30,13 @@ import (
 	"github.com/pgregent/pgregent/dcs/dcstest/internal/process"
 )
 
-// The bearer tokens that the servers know.
+// The bearer tokens that the servers accept.
 const (
-	Admin  = "admin-of-the-test"  // may do everything
-	Member = "member-of-the-test" // may do what Namespace allows
+	Admin  = "admin-of-the-test"  // has all permissions
+	Member = "member-of-the-test" // has the permissions granted by Namespace
 )
 
-// Cluster is running API servers, by their number. Beside the methods below it has Kill, Freeze and Thaw.
+// Cluster is a set of running API servers, identified by index. It also has the methods Kill, Freeze and Thaw.
 type Cluster struct {
 	process.Cluster
 	binary string
@@ -45,8 +45,8 @@ type Cluster struct {
 	client *http.Client
 }
 
-// Start starts so many API servers and waits until they are ready. When there is no program kube-apiserver (see
-// Binary), or none of etcd, the test is skipped, or fails if the environment variable PGREGENT_REQUIRE is 1.
+// Start starts the given number of API servers and waits until they are ready. If kube-apiserver (see Binary) or etcd
+// is not installed, the test is skipped, or fails if the environment variable PGREGENT_REQUIRE is 1.
 func Start(t testing.TB, servers int) *Cluster {
 	t.Helper()
 	binary, err := Binary()
@@ -65,7 +65,7 @@ func Start(t testing.TB, servers int) *Cluster {
 	return c
 }
 
-// URLs are the URLs of the servers, also of those that do not run, by their number.
+// URLs returns the URLs of all servers, running or not, by index.
 func (c *Cluster) URLs() []string {
 	var urls []string
 	for i := range c.Members {
@@ -74,20 +74,19 @@ func (c *Cluster) URLs() []string {
 	return urls
 }
 
-// Addr is the host:port of a server, for a proxy in front of it.
+// Addr returns the host:port of a server.
 func (c *Cluster) Addr(i int) string { return c.Members[i].Addrs[0] }
 
-// CACert is the file with the authority of the servers' certificates.
+// CACert returns the path of the CA certificate for the servers.
 func (c *Cluster) CACert() string { return c.certs.File("ca.crt") }
 
-// Etcd is where the servers keep everything.
+// Etcd returns the servers' etcd cluster.
 func (c *Cluster) Etcd() *etcdserver.Cluster { return c.etcd }
 
-// Restart stops a server with SIGTERM if it runs, and kills it if it has not ended within a second. Then it starts the
-// server again and waits until it is ready.
+// Restart stops a server with SIGTERM, or SIGKILL after a second, starts it again and waits until it is ready.
 func (c *Cluster) Restart(i int) { c.RestartWithin(time.Second, i) }
 
-// command is what starts a server.
+// command returns the command line of a server.
 func (c *Cluster) command(m *process.Member) (program string, args []string, err error) {
 	host, port, _ := strings.Cut(m.Addrs[0], ":")
 	tokens := filepath.Join(m.Dir, "tokens.csv")
@@ -103,13 +102,13 @@ func (c *Cluster) command(m *process.Member) (program string, args []string, err
 	}, os.WriteFile(tokens, []byte(Admin+",admin,1,system:masters\n"+Member+",member,2\n"), 0o600)
 }
 
-// ready is nil when a server says so.
+// ready queries a server's readiness endpoint.
 func (c *Cluster) ready(ctx context.Context, m *process.Member) error {
 	return c.ask(ctx, http.MethodGet, "https://"+m.Addrs[0]+"/readyz", nil, nil)
 }
 
-// Do makes a request of the administrator at the first server, below /api/v1/ unless path begins with '/', and fails
-// the test when it is refused. body is sent as JSON, and the answer decoded into into, unless that is nil.
+// Do sends a request as Admin to the first server, and fails the test on an error. path is relative to /api/v1/ unless
+// it begins with '/'. body is sent as JSON, and the response is decoded into into unless it is nil.
 func (c *Cluster) Do(method, path string, body, into any) {
 	c.T.Helper()
 	if err := c.Try(method, path, body, into); err != nil {
@@ -117,21 +116,21 @@ func (c *Cluster) Do(method, path string, body, into any) {
 	}
 }
 
-// Try is Do, and returns what goes wrong.
+// Try is like Do but returns the error.
 func (c *Cluster) Try(method, path string, body, into any) error {
 	if !strings.HasPrefix(path, "/") {
 		path = "/api/v1/" + path
 	}
 	ctx, cancel := context.WithTimeout(context.Background(),
-		process.Patience) //nolint:forbidigo // of a test, which has none that outlives its clean-up
+		process.Patience) //nolint:forbidigo // the test's context is canceled before cleanup
 	defer cancel()
 	return c.ask(ctx, method, c.URLs()[0]+path, body, into)
 }
 
-// Text is what a server answers the administrator to a GET.
+// Text sends a GET request as Admin to a server and returns the response body.
 func (c *Cluster) Text(i int, path string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(),
-		process.Patience) //nolint:forbidigo // of a test, which has none that outlives its clean-up
+		process.Patience) //nolint:forbidigo // the test's context is canceled before cleanup
 	defer cancel()
 	answer, err := c.send(ctx, http.MethodGet, c.URLs()[i]+path, nil)
 	return string(answer), err
@@ -166,13 +165,13 @@ func (c *Cluster) send(ctx context.Context, method, url string, body any) ([]byt
 	defer func() { _ = resp.Body.Close() }()
 	answer, err := io.ReadAll(resp.Body)
 	if err == nil && resp.StatusCode >= 300 {
-		err = fmt.Errorf("%s %s answers %d: %s", method, url, resp.StatusCode, answer)
+		err = fmt.Errorf("%s %s returned %d: %s", method, url, resp.StatusCode, answer)
 	}
 	return answer, err
 }
 
-// Namespace makes a namespace, unless it is there, in which Member may do what Patroni's documentation allows to its
-// Pods, and no more.
+// Namespace creates a namespace if necessary, and grants Member exactly the permissions that Patroni's documentation
+// gives its Pods.
 func (c *Cluster) Namespace(name string) {
 	c.T.Helper()
 	meta := func(name string) map[string]any { return map[string]any{"name": name} }
@@ -192,8 +191,8 @@ func (c *Cluster) Namespace(name string) {
 		"roleRef":  map[string]any{"kind": "Role", "name": "member", "apiGroup": "rbac.authorization.k8s.io"}}, nil)
 }
 
-// Binary is the API server's program: the one that PGREGENT_KUBERNETES names, else the one that .ci/kubernetes.sh put
-// into the cache, else kube-apiserver in the PATH.
+// Binary returns the path of the API server: PGREGENT_KUBERNETES, the one that .ci/kubernetes.sh cached, or
+// kube-apiserver in PATH, in that order.
 func Binary() (string, error) {
 	return process.Program("kube-apiserver", "PGREGENT_KUBERNETES", ".ci/kubernetes.sh")
 }

@@ -1,14 +1,14 @@
-// Package zookeeperserver starts real ZooKeeper servers for tests: one or an ensemble, on free ports, with their data
-// in a folder of the test, and gone when the test ends, also when it fails.
+// Package zookeeperserver runs real ZooKeeper ensembles for tests. They use free ports and a temporary directory, and
+// are stopped when the test finishes.
 //
 //	ensemble := zookeeperserver.Start(t, 3)
 //	store, err := zookeeper.Open(ctx, zookeeper.Config{Hosts: ensemble.Addrs(), Prefix: "/service/orders"})
 //	...
 //	ensemble.Freeze(ensemble.Leader())
 //
-// It uses no ZooKeeper client and installs nothing: .ci/deps does that. It is for Linux and for tests only; data is not
-// synced to disk, which survives the death of a server and not that of the machine. A server is a Java process that
-// takes about a second to start and 100 MB.
+// The package requires Linux and does not depend on a ZooKeeper client library. .ci/deps installs the server. fsync is
+// disabled, so data survives a server crash but not a host crash. Each server is a Java process that needs about a
+// second to start and 100 MB of memory.
 package zookeeperserver
 
 import (
@@ -28,24 +28,23 @@ import (
 	"github.com/pgregent/pgregent/dcs/dcstest/internal/process"
 )
 
-// Options changes what Start does. The zero value is one server without TLS.
+// Options configure StartWith. The zero value starts one server without TLS.
 type Options struct {
 	// Servers is the number of servers; 0 means 1.
 	Servers int
 
-	// Tick is tickTime, by which the servers count: the shortest session is two of them, an election takes a few. 0
-	// means 200 ms.
+	// Tick is tickTime; zero means 200 ms. The minimum session timeout is two ticks, and an election takes a few.
 	Tick time.Duration
 
 	// Config is added to every server's zoo.cfg, such as "ssl.keyStore.location=/tmp/server.pem".
 	Config []string
 
-	// TLS gives every server a second port for clients, with TLS, which SecureAddrs tells. Config must then hold the
-	// key and trust stores. It chooses the Netty connection factory, the only one that has TLS.
+	// TLS gives every server an additional TLS port; see SecureAddrs. Config must then provide the key and trust
+	// stores. It selects the Netty connection factory, the only one that supports TLS.
 	TLS bool
 }
 
-// Ensemble is running servers, by their number. Beside the methods below it has Kill, Freeze and Thaw.
+// Ensemble is a set of running servers, identified by index. It also has the methods Kill, Freeze and Thaw.
 type Ensemble struct {
 	process.Cluster
 	options Options
@@ -53,7 +52,7 @@ type Ensemble struct {
 	jars    string
 }
 
-// The addresses of a server.
+// Indexes into a server's addresses.
 const (
 	client = iota
 	secure
@@ -62,8 +61,8 @@ const (
 	ports
 )
 
-// Start starts so many servers and waits until they serve. When there is no ZooKeeper (see Classpath), the test is
-// skipped, or fails if the environment variable PGREGENT_REQUIRE is 1.
+// Start starts the given number of servers and waits until they serve requests. If ZooKeeper is not installed (see
+// Classpath), the test is skipped, or fails if the environment variable PGREGENT_REQUIRE is 1.
 func Start(t testing.TB, servers int) *Ensemble {
 	t.Helper()
 	return StartWith(t, Options{Servers: servers})
@@ -87,10 +86,10 @@ func StartWith(t testing.TB, o Options) *Ensemble {
 	return e
 }
 
-// Addrs are the host:port of all servers, also of those that do not run, by their number.
+// Addrs returns the host:port of all servers, running or not, by index.
 func (e *Ensemble) Addrs() []string { return e.list(client) }
 
-// SecureAddrs are those with TLS.
+// SecureAddrs is like Addrs for the TLS ports.
 func (e *Ensemble) SecureAddrs() []string { return e.list(secure) }
 
 func (e *Ensemble) list(which int) []string {
@@ -101,7 +100,8 @@ func (e *Ensemble) list(which int) []string {
 	return all
 }
 
-// Leader is the number of the server that leads, or -1 when none says so within a minute. A single server leads itself.
+// Leader returns the index of the leader or standalone server. If there is none within a minute, it fails the test and
+// returns -1.
 func (e *Ensemble) Leader() int {
 	for end := time.Now().Add(process.Patience); time.Now().Before(end); <-time.After(50 * time.Millisecond) {
 		for i, m := range e.Members {
@@ -110,12 +110,12 @@ func (e *Ensemble) Leader() int {
 			}
 		}
 	}
-	e.T.Errorf("zookeeperserver: no server leads")
+	e.T.Errorf("zookeeperserver: the ensemble has no leader")
 	return -1
 }
 
-// Restart kills a server if it runs, starts it again on its data and ports, and waits until it serves, for which a
-// majority must run.
+// Restart kills a server and starts it again with the same data and ports. It waits until the server serves requests,
+// which requires a quorum.
 func (e *Ensemble) Restart(i int) { e.RestartWithin(0, i) }
 
 // prepare writes a server's configuration.
@@ -147,17 +147,17 @@ func (e *Ensemble) prepare(m *process.Member) error {
 	return os.WriteFile(filepath.Join(m.Dir, "zoo.cfg"), []byte(strings.Join(lines, "\n")+"\n"), 0o600)
 }
 
-// command is what starts a server.
+// command returns the command line of a server.
 func (e *Ensemble) command(m *process.Member) (program string, args []string, err error) {
 	return e.java, []string{
-		// it starts in a second
+		// These options cut the startup time to about a second.
 		"-Xmx96m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto", "-XX:-UsePerfData",
 		"-Dzookeeper.forceSync=no", "-Dzookeeper.cnxTimeout=1000", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
 		"-cp", e.jars, "org.apache.zookeeper.server.quorum.QuorumPeerMain", filepath.Join(m.Dir, "zoo.cfg"),
 	}, e.prepare(m)
 }
 
-// serves is nil when a server serves, which needs a leader.
+// serves checks that a server serves requests, which requires a leader.
 func serves(_ context.Context, m *process.Member) error {
 	if modeOf(m) == "" {
 		return errors.New("it does not serve")
@@ -165,14 +165,14 @@ func serves(_ context.Context, m *process.Member) error {
 	return nil
 }
 
-// modeOf is what a server says that it is: leader, follower or standalone; empty when it does not serve.
+// modeOf returns a server's mode (leader, follower or standalone), or "" if it is not serving.
 func modeOf(m *process.Member) string {
-	c, err := net.DialTimeout("tcp", m.Addrs[client], time.Second) //nolint:noctx // it is limited
+	c, err := net.DialTimeout("tcp", m.Addrs[client], time.Second) //nolint:noctx // has a timeout
 	if err != nil {
 		return ""
 	}
 	defer func() { _ = c.Close() }()
-	_ = c.SetDeadline(time.Now().Add(time.Second)) // a TCP connection takes one
+	_ = c.SetDeadline(time.Now().Add(time.Second))
 	if _, err := c.Write([]byte("srvr")); err != nil {
 		return ""
 	}
@@ -185,8 +185,8 @@ func modeOf(m *process.Member) string {
 	return mode
 }
 
-// Classpath is what java is to be started with: the variable PGREGENT_ZOOKEEPER, else the jars of Debian's packages
-// zookeeper and libslf4j-java. zookeeper.jar names what it needs, and forgets some of what it needs for TLS.
+// Classpath returns the Java class path: PGREGENT_ZOOKEEPER, or the jars of Debian's packages zookeeper and
+// libslf4j-java. The manifest of zookeeper.jar omits some of the jars needed for TLS.
 func Classpath() (string, error) {
 	if named := os.Getenv("PGREGENT_ZOOKEEPER"); named != "" {
 		return named, nil

@@ -8,8 +8,8 @@ import (
 	"github.com/pgregent/pgregent/dcs/dcstest/zookeeperserver"
 )
 
-// answers reports whether a server answers within half a second.
-func answers(t *testing.T, addr string) bool {
+// responds reports whether a server responds within half a second.
+func responds(t *testing.T, addr string) bool {
 	t.Helper()
 	c, err := net.Dial("tcp", addr)
 	if err != nil {
@@ -27,32 +27,32 @@ func answers(t *testing.T, addr string) bool {
 	return string(b[:n]) == "imok"
 }
 
-// A server does what the methods say, and the others elect another leader.
+// Freeze, Thaw, Kill and Restart take effect, and the remaining servers elect a new leader.
 func TestEnsemble(t *testing.T) {
 	e := zookeeperserver.Start(t, 3)
 	leader := e.Leader()
 	e.Freeze(leader)
-	if answers(t, e.Addrs()[leader]) {
-		t.Error("a frozen server answers")
+	if responds(t, e.Addrs()[leader]) {
+		t.Error("a frozen server responds")
 	}
 	if next := e.Leader(); next == leader {
-		t.Error("a frozen server leads")
+		t.Error("a frozen server is the leader")
 	}
 	e.Thaw(leader)
 	second := e.Leader()
 	e.Kill(second)
-	if answers(t, e.Addrs()[second]) {
-		t.Error("a killed server answers")
+	if responds(t, e.Addrs()[second]) {
+		t.Error("a killed server responds")
 	}
-	e.Kill(second) // again is no error
+	e.Kill(second) // idempotent
 	e.Restart(second)
 	for i, addr := range e.Addrs() {
-		if end := time.Now().Add(5 * time.Second); !answers(t, addr) {
-			for !answers(t, addr) && time.Now().Before(end) {
+		if end := time.Now().Add(5 * time.Second); !responds(t, addr) {
+			for !responds(t, addr) && time.Now().Before(end) {
 				<-time.After(20 * time.Millisecond)
 			}
 			if time.Now().After(end) {
-				t.Errorf("server %d does not answer with all of them up", i)
+				t.Errorf("server %d does not respond although all are up", i)
 			}
 		}
 	}

@@ -10,39 +10,39 @@ import (
 	"time"
 )
 
-// Patience is the longest until the servers are ready, at the start and when one was restarted.
+// Patience is the timeout for servers to become ready after a start or restart.
 const Patience = 60 * time.Second
 
-// Kind is what the package of a store says of its servers.
+// Kind describes the servers of one DCS.
 type Kind struct {
-	// Name is that of the package, for messages.
+	// Name is the name of the calling package, for messages.
 	Name string
 
-	// Ports is how many a server needs.
+	// Ports is the number of ports per server.
 	Ports int
 
-	// Command is what starts a server, whose folder is there for a configuration.
+	// Command returns a server's command line. It may write configuration files to m.Dir.
 	Command func(m *Member) (program string, args []string, err error)
 
-	// Host is the address that they listen on; empty: 127.0.0.1.
+	// Host is the listen address; the default is 127.0.0.1.
 	Host string
 
-	// Enter is called on the thread that starts a server, which ends with it: see Member. nil: nothing.
+	// Enter is passed on as Member.Enter.
 	Enter func() error
 
-	// Ready says why a server does not serve yet, or nil.
+	// Ready returns nil once the server is ready.
 	Ready func(ctx context.Context, m *Member) error
 }
 
-// Cluster is running servers. Its methods may be called from any goroutine; they report what goes wrong by T.Errorf, so
-// that they may be used beside the test's own goroutine, too.
+// Cluster is a set of running servers. Its methods report failures with T.Errorf, so they may be called from any
+// goroutine.
 type Cluster struct {
 	T       testing.TB
 	Members []*Member
 	kind    Kind
 }
 
-// Start starts so many servers, waits until they are ready, and sees to it that they are gone when the test ends.
+// Start starts the given number of servers, waits until they are ready, and kills them when the test finishes.
 func (c *Cluster) Start(t testing.TB, k Kind, servers int) {
 	t.Helper()
 	c.T, c.kind = t, k
@@ -104,19 +104,18 @@ func (c *Cluster) stop() {
 	}
 }
 
-// Kill ends a server with SIGKILL, and returns when it is gone. Its data stays. One that does not run is left alone.
+// Kill sends SIGKILL to a server, if it is running, and waits for it to exit. Its data is kept.
 func (c *Cluster) Kill(i int) { c.Members[i].Kill() }
 
-// Freeze stops a server with SIGSTOP, and returns when all of its threads have stopped: the kernel goes on accepting
-// connections and bytes for it, and nothing is answered.
+// Freeze sends SIGSTOP to a server and waits until all its threads have stopped. The kernel still accepts connections
+// and data for it, but it does not respond.
 func (c *Cluster) Freeze(i int) { c.check("freeze", i, c.Members[i].Freeze()) }
 
-// Thaw lets a frozen server go on.
+// Thaw resumes a frozen server.
 func (c *Cluster) Thaw(i int) { c.check("thaw", i, c.Members[i].Thaw()) }
 
-// RestartWithin stops a server with SIGTERM if it runs, and kills it if it has not ended within the limit. Then it
-// starts the server again on its data and ports, and waits until it is ready, for which a majority of the servers must
-// run.
+// RestartWithin stops a server with SIGTERM, or SIGKILL after limit, and starts it again with the same data and ports.
+// It waits until the server is ready, which requires a quorum.
 func (c *Cluster) RestartWithin(limit time.Duration, i int) {
 	m := c.Members[i]
 	c.check("restart", i, m.Restart(limit, func() error {

@@ -1,6 +1,6 @@
-// Package process is what the servers of tests have in common as processes: finding the program, ports for it, starting
-// it, freezing and killing it, and the end of its log when it does not do what it should. What a server is told, and
-// when it is healthy, is said by the package of that server. It is for Linux.
+// Package process manages the server processes of tests on Linux: it finds executables, allocates ports, starts,
+// freezes and kills servers, and shows their logs on failure. Each server's package provides its configuration and
+// health check.
 package process
 
 import (
@@ -18,27 +18,26 @@ import (
 	"time"
 )
 
-// Member is one server and where it lives. Dir stays the same when the server is started again. The methods may be
-// called from any goroutine, except that Launch is for one at a time.
+// Member is one server. Dir stays the same across restarts. The methods are safe for concurrent use, except that calls
+// of Launch must not overlap.
 type Member struct {
-	// Dir is the server's folder, which the caller makes. The log is in it.
+	// Dir is the server's directory, which contains its log. The caller creates it.
 	Dir string
 
-	// Name and Addrs are the server's name and its host:port, as a Cluster gives them; a Member alone has no use for
-	// them.
+	// Name and Addrs (host:port) are assigned by Cluster. Member itself does not use them.
 	Name  string
 	Addrs []string
 
-	// Enter is called on the thread that starts the server, and may change what is that thread's own, such as its
-	// network namespace. nil: nothing.
+	// Enter, if not nil, is called on the thread that starts the server. It may change thread state such as the network
+	// namespace; the thread is not reused.
 	Enter func() error
 
-	mu  sync.Mutex          // held by whoever ends or signals a run, and until a restart is complete
-	run atomic.Pointer[run] // nil when it does not run; not below mu, because a restart waits for the new run meanwhile
+	mu  sync.Mutex          // held while signaling the process and throughout a restart
+	run atomic.Pointer[run] // nil if not running; not guarded by mu, because a restart awaits the new run
 }
 
-// Launch starts a program that appends what it writes to the member's log. The one before must have ended: see Kill and
-// Restart.
+// Launch starts a program with its output appended to the member's log. The previous process must have exited; see Kill
+// and Restart.
 func (m *Member) Launch(program string, args []string) error {
 	r, err := launch(program, args, m.logFile(), m.Enter)
 	if err != nil {
@@ -48,7 +47,7 @@ func (m *Member) Launch(program string, args []string) error {
 	return nil
 }
 
-// Kill ends the server with SIGKILL, and returns when it is gone. One that does not run is left alone.
+// Kill sends SIGKILL to the server, if it is running, and waits for it to exit.
 func (m *Member) Kill() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -56,8 +55,8 @@ func (m *Member) Kill() {
 	m.run.Store(nil)
 }
 
-// Freeze stops the server with SIGSTOP, and returns when all of its threads have stopped: the kernel goes on accepting
-// connections and bytes for it, and nothing is answered.
+// Freeze sends SIGSTOP to the server and waits until all its threads have stopped. The kernel still accepts connections
+// and data for it, but it does not respond.
 func (m *Member) Freeze() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -68,15 +67,15 @@ func (m *Member) Freeze() error {
 	return r.stopped(5 * time.Second)
 }
 
-// Thaw lets a frozen server go on.
+// Thaw resumes a frozen server.
 func (m *Member) Thaw() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.run.Load().signal(syscall.SIGCONT)
 }
 
-// Restart asks the server to end with SIGTERM if it runs, kills it when it has not within the limit, and calls start,
-// which is to Launch it again and may Await it. A Kill, Freeze or Thaw from elsewhere waits until start has returned.
+// Restart stops the server with SIGTERM, or SIGKILL after limit, and calls start, which must Launch it and may Await
+// it. Concurrent calls of Kill, Freeze and Thaw wait until start has returned.
 func (m *Member) Restart(limit time.Duration, start func() error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -85,17 +84,17 @@ func (m *Member) Restart(limit time.Duration, start func() error) error {
 	return start()
 }
 
-// Await asks again and again, with a pause between, until ready returns nil, the server has ended, or the limit is
-// over. The error has the last lines of the log in it. The context that ready gets ends with the limit.
-func (m *Member) Await(pause, limit time.Duration, ready func(context.Context) error) error {
+// Await polls ready at the given interval until it returns nil, the server exits or limit passes. The error includes
+// the end of the log. The context passed to ready expires with limit.
+func (m *Member) Await(interval, limit time.Duration, ready func(context.Context) error) error {
 	r := m.run.Load()
 	if r == nil {
 		return errNotRunning
 	}
 	ctx, cancel := context.WithTimeout(context.Background(),
-		limit) //nolint:forbidigo // of a test, which has none that outlives its clean-up
+		limit) //nolint:forbidigo // the test's context is canceled before cleanup
 	defer cancel()
-	tick := time.NewTicker(pause)
+	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for {
 		err := ready(ctx)
@@ -104,7 +103,7 @@ func (m *Member) Await(pause, limit time.Duration, ready func(context.Context) e
 		}
 		select {
 		case <-r.gone:
-			return fmt.Errorf("it has ended (%w):\n%s", r.err, m.Tail(20))
+			return fmt.Errorf("it exited (%w):\n%s", r.err, m.Tail(20))
 		case <-ctx.Done():
 			return fmt.Errorf("not healthy within %v (%w):\n%s", limit, err, m.Tail(20))
 		case <-tick.C:
@@ -112,7 +111,7 @@ func (m *Member) Await(pause, limit time.Duration, ready func(context.Context) e
 	}
 }
 
-// Tail is the end of what the server wrote.
+// Tail returns the last lines of the server's log.
 func (m *Member) Tail(lines int) string {
 	data, err := os.ReadFile(m.logFile())
 	if err != nil {
@@ -124,24 +123,24 @@ func (m *Member) Tail(lines int) string {
 
 func (m *Member) logFile() string { return filepath.Join(m.Dir, "log") }
 
-var errNotRunning = errors.New("it does not run")
+var errNotRunning = errors.New("it is not running")
 
-// run is one run of a server. A nil run has ended.
+// run is one process of a server. A nil run is not running.
 type run struct {
 	os   *os.Process
-	gone chan struct{} // closed when it has ended and was waited for
-	err  error         // how it ended; read after gone
+	gone chan struct{} // closed when the process has been reaped
+	err  error         // exit status; valid once gone is closed
 }
 
-// launch starts a program that writes to logFile. The kernel kills it when this process dies, which no clean-up
-// function can promise: a test binary that runs into its time-out runs none. That signal comes when the thread ends
-// that started the program, so the thread belongs to it until it is gone.
+// launch starts a program that writes to logFile. A parent-death signal kills it if the test binary dies, which skips
+// cleanup functions on a timeout. That signal is tied to the starting thread, so the thread stays locked until the
+// program exits.
 func launch(program string, args []string, logFile string, enter func() error) (*run, error) {
 	log, err := os.OpenFile(logFile, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return nil, err
 	}
-	cmd := exec.Command(program, args...) //nolint:noctx // it ends by the methods below, or with the test
+	cmd := exec.Command(program, args...) //nolint:noctx // stopped by the methods below, or when the test exits
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 	r := &run{gone: make(chan struct{})}
@@ -152,7 +151,7 @@ func launch(program string, args []string, logFile string, enter func() error) (
 		if enter == nil {
 			defer runtime.UnlockOSThread()
 		} else {
-			err = enter() // and the thread ends with this goroutine
+			err = enter() // the thread stays locked, so it exits with this goroutine
 		}
 		if err == nil {
 			err = cmd.Start()
@@ -174,7 +173,6 @@ func launch(program string, args []string, logFile string, enter func() error) (
 	return r, nil
 }
 
-// signal sends a signal.
 func (r *run) signal(sig os.Signal) error {
 	if r == nil {
 		return errNotRunning
@@ -182,16 +180,16 @@ func (r *run) signal(sig os.Signal) error {
 	return r.os.Signal(sig)
 }
 
-// kill ends it, and returns when it is gone.
+// kill kills the process and waits for it to exit.
 func (r *run) kill() {
 	if r == nil {
 		return
 	}
-	_ = r.os.Kill() // it may have ended by itself
+	_ = r.os.Kill() // it may have exited already
 	<-r.gone
 }
 
-// terminate asks it to end, and kills it when it has not within the limit.
+// terminate sends SIGTERM, and kills the process if it has not exited within limit.
 func (r *run) terminate(limit time.Duration) {
 	if r == nil {
 		return
@@ -206,8 +204,7 @@ func (r *run) terminate(limit time.Duration) {
 	r.kill()
 }
 
-// stopped waits until every thread has stopped: the signal comes to them one by one, and one may answer a request
-// meanwhile.
+// stopped waits until every thread has stopped. Threads stop one by one, and the last may still respond to a request.
 func (r *run) stopped(limit time.Duration) error {
 	for end := time.Now().Add(limit); ; <-time.After(time.Millisecond) {
 		running, err := r.runningThreads()
@@ -215,7 +212,7 @@ func (r *run) stopped(limit time.Duration) error {
 			return err
 		}
 		if time.Now().After(end) {
-			return fmt.Errorf("%d threads run on after %v", running, limit)
+			return fmt.Errorf("%d threads are still running after %v", running, limit)
 		}
 	}
 }
@@ -229,7 +226,7 @@ func (r *run) runningThreads() (n int, err error) {
 	for _, f := range files {
 		text, err := os.ReadFile(f)
 		if err != nil {
-			continue // it has ended
+			continue // the thread has exited
 		}
 		// The state is the first letter after the name, which is in parentheses.
 		if _, after, found := strings.Cut(string(text), ") "); found && after[0] != 'T' && after[0] != 't' {

@@ -18,19 +18,19 @@ import (
 	"github.com/pgregent/pgregent/dcs/dcstest/internal/process"
 )
 
-// ended is a test that keeps how it was ended.
-type ended struct {
+// exitRecorder is a testing.TB that records whether the test failed or was skipped.
+type exitRecorder struct {
 	testing.TB
 	how string
 }
 
-func (e *ended) Fatalf(string, ...any) { e.how = "failed"; runtime.Goexit() }
-func (e *ended) Skipf(string, ...any)  { e.how = "skipped"; runtime.Goexit() }
+func (e *exitRecorder) Fatalf(string, ...any) { e.how = "failed"; runtime.Goexit() }
+func (e *exitRecorder) Skipf(string, ...any)  { e.how = "skipped"; runtime.Goexit() }
 
-// outcome is how a test ended that consists of f: failed, skipped, or empty.
+// outcome runs f as a test and returns "failed", "skipped" or "".
 func outcome(t *testing.T, f func(testing.TB)) string {
 	t.Helper()
-	e := &ended{TB: t}
+	e := &exitRecorder{TB: t}
 	done := make(chan struct{})
 	go func() { defer close(done); f(e) }()
 	<-done
@@ -50,7 +50,7 @@ func TestRequire(t *testing.T) {
 	}
 }
 
-// A taken port is no reason to fail at once, and everything else is.
+// Start retries if a port is in use, and fails immediately on any other error.
 func TestStart(t *testing.T) {
 	taken := errors.New("java.net.BindException: Address already in use")
 	for _, c := range []struct {
@@ -79,7 +79,7 @@ func TestStart(t *testing.T) {
 }
 
 func TestPorts(t *testing.T) {
-	const lowest = 32768 // of connections, unless the machine is set up otherwise
+	const lowest = 32768 // default start of the ephemeral port range
 	given := map[string]bool{}
 	for range 20 {
 		addrs, err := process.Ports(20)
@@ -96,8 +96,8 @@ func TestPorts(t *testing.T) {
 	}
 }
 
-// said is ready when the log has a text that often.
-func said(m *process.Member, text string, times int) func(context.Context) error {
+// logContains returns a readiness check that waits for text to appear the given number of times.
+func logContains(m *process.Member, text string, times int) func(context.Context) error {
 	return func(context.Context) error {
 		if strings.Count(m.Tail(20), text) < times {
 			return errors.New("not yet")
@@ -109,14 +109,14 @@ func said(m *process.Member, text string, times int) func(context.Context) error
 func TestMember(t *testing.T) {
 	m := &process.Member{Dir: t.TempDir()}
 	t.Cleanup(m.Kill)
-	if m.Freeze() == nil || m.Thaw() == nil || m.Await(time.Millisecond, time.Second, said(m, "up", 1)) == nil {
+	if m.Freeze() == nil || m.Thaw() == nil || m.Await(time.Millisecond, time.Second, logContains(m, "up", 1)) == nil {
 		t.Error("a member that does not run was frozen, thawed or waited for")
 	}
 	run := func(times int) error {
 		if err := m.Launch("/bin/sh", []string{"-c", "echo up $$; exec sleep 600"}); err != nil {
 			return err
 		}
-		return m.Await(time.Millisecond, 10*time.Second, said(m, "up", times))
+		return m.Await(time.Millisecond, 10*time.Second, logContains(m, "up", times))
 	}
 	if err := run(1); err != nil {
 		t.Fatal(err)
@@ -124,7 +124,7 @@ func TestMember(t *testing.T) {
 	if err := m.Freeze(); err != nil {
 		t.Errorf("freeze: %v", err)
 	}
-	// A frozen one does not hear that it should end.
+	// A frozen process does not handle SIGTERM.
 	if err := m.Restart(10*time.Millisecond, func() error { return run(2) }); err != nil {
 		t.Errorf("restart of a frozen member: %v", err)
 	}
@@ -144,12 +144,12 @@ func TestMember(t *testing.T) {
 			t.Errorf("run %d of 3: %v, want the last one alone", i+1, runs)
 		}
 	}
-	if err := m.Await(time.Millisecond, 20*time.Millisecond, said(m, "up", 4)); err == nil ||
+	if err := m.Await(time.Millisecond, 20*time.Millisecond, logContains(m, "up", 4)); err == nil ||
 		!strings.Contains(err.Error(), "not yet") {
 		t.Errorf("a member that is never ready: %v", err)
 	}
 	m.Kill()
-	m.Kill() // no harm
+	m.Kill() // idempotent
 	if err := m.Launch("/bin/sh", []string{"-c", "echo the reason; exit 3"}); err != nil {
 		t.Fatal(err)
 	}

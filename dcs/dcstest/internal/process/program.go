@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// Program is a server's program of this name: the one that the environment variable names, else the one that the script
-// put into the cache, else that of the PATH. An error says what to do: run the script, or set the variable.
+// Program returns the path of a server executable: the value of the environment variable, the one that script cached,
+// or the one in PATH, in that order. The error explains how to provide it.
 func Program(name, variable, script string) (string, error) {
 	if named := os.Getenv(variable); named != "" {
 		if _, err := exec.LookPath(named); err != nil {
@@ -28,7 +28,7 @@ func Program(name, variable, script string) (string, error) {
 	return found, nil
 }
 
-// cached is the newest program of this name in the cache, or empty. The folder is that of .ci/env.
+// cached returns the newest cached executable with this name, or "". It uses the same directory as .ci/env.
 func cached(name string) string {
 	cache := os.Getenv("PGREGENT_CACHE")
 	if cache == "" && os.Getuid() == 0 {

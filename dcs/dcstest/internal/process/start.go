@@ -16,8 +16,8 @@ import (
 	"time"
 )
 
-// Require does nothing when err is nil, which is why a server cannot be started at all. Otherwise it skips the test, or
-// fails it when PGREGENT_REQUIRE is 1, as "make test" sets it. The name is that of the caller's package.
+// Require skips the test if err, the reason why a server is unavailable, is not nil. If PGREGENT_REQUIRE is 1, as under
+// "make test", it fails the test instead. name is the calling package.
 func Require(t testing.TB, name string, err error) {
 	t.Helper()
 	switch {
@@ -29,13 +29,12 @@ func Require(t testing.TB, name string, err error) {
 	}
 }
 
-// Start calls start with a folder of the test, and arranges that stop is called when the test ends. A port that is free
-// now may be taken before a server listens on it: when the error says so, everything is stopped and tried again in
-// another folder, with ports that start is to draw anew, three times in all. Any other error fails the test. The name
-// is that of the caller's package.
+// Start calls start with a temporary directory and registers stop as a cleanup function. If start fails because a port
+// was taken meanwhile, Start calls stop and retries in a new directory, up to three attempts in total; start must
+// allocate new ports each time. Any other error fails the test. name is the calling package.
 func Start(t testing.TB, name string, start func(dir string) error, stop func()) {
 	t.Helper()
-	dir := t.TempDir() // before the clean-up below, and so removed after it
+	dir := t.TempDir() // registered before stop, so it is removed after stop has run
 	t.Cleanup(stop)
 	for try := 1; ; try++ {
 		err := start(filepath.Join(dir, fmt.Sprintf("try%d", try)))
@@ -43,20 +42,19 @@ func Start(t testing.TB, name string, start func(dir string) error, stop func())
 			return
 		}
 		stop()
-		// Java writes it with a capital letter.
+		// Java capitalizes the message.
 		if try == 3 || !strings.Contains(strings.ToLower(err.Error()), "address already in use") {
 			t.Fatalf("%s: %v", name, err)
 		}
 	}
 }
 
-// Ports returns n addresses of 127.0.0.1 on which nobody listens. Their ports lie below those that the kernel gives to
-// connections (net.ipv4.ip_local_port_range), any of which may be taken before a server listens on it, or while it is
-// down to be started again. Nobody else gets them while this process lives: each is claimed by a socket of that name in
-// Linux's abstract namespace, which ends with the process.
+// Ports returns n unused addresses on 127.0.0.1. The ports are below the ephemeral range
+// (net.ipv4.ip_local_port_range), where an outgoing connection could take them before a server starts or during its
+// restart. Each port is reserved for the life of this process by an abstract Unix socket.
 //
-// The rule and the names are those of postgrestest.FreePort. It is written twice because a store's packages do not
-// import those of the server.
+// postgrestest.FreePort uses the same scheme and socket names. The code is duplicated because DCS packages must not
+// import PostgreSQL packages.
 func Ports(n int) ([]string, error) {
 	addrs := make([]string, n)
 	for i := range addrs {
@@ -71,7 +69,7 @@ func Ports(n int) ([]string, error) {
 const lowestPort, endOfPorts = 10240, 32768
 
 func freeAddr() (string, error) {
-	last := errors.New("all of them were given before")
+	last := errors.New("all ports are reserved")
 	for range 100 {
 		port := lowestPort + rand.IntN(endOfPorts-lowestPort)
 		claim, err := net.Listen("unix", fmt.Sprintf("@pgregent-test-port-%d", port)) //nolint:noctx // it does not wait
@@ -79,7 +77,7 @@ func freeAddr() (string, error) {
 			last = err
 			continue
 		}
-		givenAddrs.Store(port, claim) // a listener without a reference would be closed by a collection
+		reservations.Store(port, claim) // keep a reference, or the finalizer would close the listener
 		addr := fmt.Sprintf("127.0.0.1:%d", port)
 		l, err := net.Listen("tcp", addr) //nolint:noctx // it does not wait
 		if err == nil {
@@ -88,13 +86,13 @@ func freeAddr() (string, error) {
 		}
 		last = err
 	}
-	return "", fmt.Errorf("no free port in 100 draws, the last error is %w", last)
+	return "", fmt.Errorf("no free port after 100 attempts: %w", last)
 }
 
-// givenAddrs are the claims to those that Ports has drawn in this process.
-var givenAddrs sync.Map //nolint:gochecknoglobals // of the process
+// reservations holds the sockets that reserve this process's ports.
+var reservations sync.Map //nolint:gochecknoglobals // process-wide state
 
-// Get makes a GET request, which may take 2 s, and returns the status code and the body of the answer.
+// Get sends a GET request with a timeout of 2 s and returns the status code and body.
 func Get(ctx context.Context, url string) (status int, body []byte, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
@@ -102,7 +100,7 @@ func Get(ctx context.Context, url string) (status int, body []byte, err error) {
 	if err != nil {
 		return 0, nil, err
 	}
-	req.Close = true // no idle connection, and no goroutine of one, that a test would find
+	req.Close = true // leave no idle connection for a goroutine leak check to find
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return 0, nil, err

@@ -13,11 +13,11 @@ import (
 	"github.com/pgregent/pgregent/dcs/memory"
 )
 
-func lifeMistakes() []mistake {
-	return []mistake{
+func lifecycleBugs() []bug {
+	return []bug{
 		{name: "somebody renews for a closed client", make: renewsAfterClose,
-			cases: []string{"Sessions/ClientThatVanished"}},
-		{name: "store close ends its sessions, too", cases: []string{"Sessions/ClientThatVanished"},
+			cases: []string{"Sessions/ExpireAfterClientLoss"}},
+		{name: "store close ends its sessions, too", cases: []string{"Sessions/ExpireAfterClientLoss"},
 			make: func(w *world) {
 				onOpened(w, func(s dcs.Store, b *broken, opened func() []dcs.Session) {
 					b.closing = func() error {
@@ -28,7 +28,7 @@ func lifeMistakes() []mistake {
 					}
 				})
 			}},
-		{name: "load ends sessions", cases: []string{"Sessions/LivesUnderLoad"}, make: func(w *world) {
+		{name: "load ends sessions", cases: []string{"Sessions/SurviveLoad"}, make: func(w *world) {
 			var commits atomic.Int64
 			onOpened(w, func(s dcs.Store, b *broken, opened func() []dcs.Session) {
 				b.commit = func(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
@@ -52,7 +52,7 @@ func lifeMistakes() []mistake {
 				}
 			})
 		}},
-		{name: "an unanswered renewal loses the session", cases: []string{"Sessions/ShortSilenceEndsNone"},
+		{name: "an unanswered renewal loses the session", cases: []string{"Sessions/SurviveShortOutage"},
 			make: onSession(func(b *brokenSession) {
 				lost := false
 				b.renew = func(ctx context.Context) error {
@@ -64,7 +64,7 @@ func lifeMistakes() []mistake {
 					return err
 				}
 			})},
-		{name: "a session is opened anew after silence", make: reopens, cases: []string{"Sessions/LongSilenceEndsIt"}},
+		{name: "a session is opened anew after silence", make: reopens, cases: []string{"Sessions/ExpireInLongOutage"}},
 		{name: "restart makes sessions immortal", cases: []string{"Restart/UnrenewedSessionEnds"},
 			make: func(w *world) {
 				limits := dcs.Limits{MinTTL: time.Millisecond}
@@ -79,7 +79,7 @@ func lifeMistakes() []mistake {
 	}
 }
 
-// breaksOthers lets a call that its caller gives up close the connection that all share.
+// breaksOthers closes the shared connection when a call is canceled.
 func breaksOthers(w *world) {
 	each(func(s dcs.Store, b *broken) {
 		var closed atomic.Bool
@@ -100,7 +100,7 @@ func breaksOthers(w *world) {
 	})(w)
 }
 
-// onOpened breaks every Store, which knows the sessions that it opened.
+// onOpened applies f to every Store, with access to the sessions that it opened.
 func onOpened(w *world, f func(s dcs.Store, b *broken, opened func() []dcs.Session)) {
 	each(func(s dcs.Store, b *broken) {
 		var mu sync.Mutex
@@ -122,7 +122,7 @@ func onOpened(w *world, f func(s dcs.Store, b *broken, opened func() []dcs.Sessi
 	})(w)
 }
 
-// renewsAfterClose is a client whose Close leaves something behind that renews.
+// renewsAfterClose keeps renewing sessions after Close.
 func renewsAfterClose(w *world) {
 	var left []dcs.Session
 	onOpened(w, func(_ dcs.Store, b *broken, opened func() []dcs.Session) {
@@ -156,8 +156,8 @@ func reopens(w *world) {
 	})(w)
 }
 
-func transactionMistakes() []mistake {
-	return []mistake{
+func transactionBugs() []bug {
+	return []bug{
 		{name: "snapshot isolation", make: onCommit(writeSkew), tries: 8,
 			cases: []string{"Races/NoWriteSkew", "Races/HistoryIsLinearizable"}},
 		{name: "check then act between two", make: onCommit(checkThenAct), tries: 5,
@@ -165,7 +165,7 @@ func transactionMistakes() []mistake {
 		{name: "Read shows one page", cases: []string{"Keys/ManyKeys"},
 			make: onRead(func(items []dcs.Item) []dcs.Item { return items[:min(len(items), 256)] })},
 		{name: "an unanswered commit is repeated without its condition", make: repeatsLater,
-			cases: []string{"Silence/UnknownIsSettledByTheNextWrite"}},
+			cases: []string{"Outage/UnknownIsSettledByTheNextWrite"}},
 		{name: "reads are stale after a restart", cases: []string{"Restart/HistoryIsLinearizable"},
 			make: func(w *world) {
 				w.h.Restart = func(testing.TB) { w.inject(memory.Stale, 20) }
@@ -173,7 +173,7 @@ func transactionMistakes() []mistake {
 	}
 }
 
-// writeSkew checks all conditions on a copy, and those on the keys that change once more in the end.
+// writeSkew checks all conditions against a snapshot, and rechecks only those on changed keys.
 func writeSkew(ctx context.Context, s dcs.Store, txn dcs.Txn) (dcs.Result, error) {
 	snap, err := s.Read(ctx)
 	if err != nil {
@@ -192,7 +192,7 @@ func writeSkew(ctx context.Context, s dcs.Store, txn dcs.Txn) (dcs.Result, error
 	return s.Commit(ctx, dcs.Txn{If: kept, Then: txn.Then})
 }
 
-// repeatsLater sends a Commit whose outcome is unknown once more, some time after the silence and without conditions.
+// repeatsLater resends a Commit with an unknown outcome after the outage, without its conditions.
 func repeatsLater(w *world) {
 	var mu sync.Mutex
 	var late []func()
@@ -205,7 +205,7 @@ func repeatsLater(w *world) {
 		}
 		return r, err
 	})(w)
-	afterSilence(w, func() {
+	afterOutage(w, func() {
 		mu.Lock()
 		defer mu.Unlock()
 		for _, f := range late {
@@ -215,14 +215,14 @@ func repeatsLater(w *world) {
 	})
 }
 
-func networkMistakes() []mistake {
-	return []mistake{
+func networkBugs() []bug {
+	return []bug{
 		{name: "gives up before its caller", make: impatient,
-			cases: []string{"Network/SlowAnswersAreAnswers", "Network/LargeValuesOnAThinLine"}},
+			cases: []string{"Network/SlowResponsesSucceed", "Network/LargeValuesAtLowBandwidth"}},
 		{name: "a late answer is called a failure", make: onError(dcs.ErrUnknown, errors.New("time-out")),
-			cases: []string{"Network/TooSlowAnswersAreUnknown"}},
+			cases: []string{"Network/LateResponsesAreUnknown"}},
 		{name: "a lost request is called done", make: onError(dcs.ErrUnknown, nil),
-			cases: []string{"Network/LostRequestsAreNoLie"}},
+			cases: []string{"Network/LostRequestsAreReportedAccurately"}},
 		{name: "keeps a dead connection", make: keepsDead,
 			cases: []string{"Network/StalledConnectionIsReplaced", "Network/HalfClosedConnectionIsReplaced"}},
 		{name: "watch keeps a dead connection", cases: []string{"Network/StalledConnectionIsReplaced",
@@ -241,7 +241,7 @@ func networkMistakes() []mistake {
 				}
 				return r, err
 			})},
-		{name: "a watch looks away during silence", cases: []string{"Silence/ChangeDuringSilenceWakes"},
+		{name: "a watch looks away during silence", cases: []string{"Outage/ChangeDuringOutageWakes"},
 			make: func(w *world) {
 				var silent atomic.Bool
 				deafAfter(&silent)(w)
@@ -288,7 +288,7 @@ func onTrouble(w *world, f func(on bool)) {
 	}
 }
 
-// keepsDead reads nothing more from a connection that was in trouble, as long as nobody ends it.
+// keepsDead never replaces a failed connection that stays open.
 func keepsDead(w *world) {
 	var dead atomic.Bool
 	each(func(s dcs.Store, b *broken) {
@@ -303,7 +303,7 @@ func keepsDead(w *world) {
 	onTrouble(w, dead.Store)
 }
 
-func leaderMistakes() []mistake {
+func leaderBugs() []bug {
 	lose := func(before func(w *world, t testing.TB)) func(*world) {
 		return func(w *world) {
 			next := w.h.LoseLeader
@@ -314,10 +314,10 @@ func leaderMistakes() []mistake {
 			}
 		}
 	}
-	return []mistake{
-		{name: "the new leader gives versions out again", cases: []string{"Leader/CallsGoOn"},
+	return []bug{
+		{name: "the new leader gives versions out again", cases: []string{"Leader/CallsContinue"},
 			make: each(versionsOfValues)},
-		{name: "reads end with the leader", cases: []string{"Leader/CallsGoOn"}, make: func(w *world) {
+		{name: "reads end with the leader", cases: []string{"Leader/CallsContinue"}, make: func(w *world) {
 			var dead atomic.Bool
 			onRead(func(items []dcs.Item) []dcs.Item {
 				if dead.Load() {
@@ -327,7 +327,7 @@ func leaderMistakes() []mistake {
 			})(w)
 			lose(func(*world, testing.TB) { dead.Store(true) })(w)
 		}},
-		{name: "the new leader knows no sessions", cases: []string{"Leader/SessionsLiveOn"}, make: func(w *world) {
+		{name: "the new leader knows no sessions", cases: []string{"Leader/SessionsSurvive"}, make: func(w *world) {
 			var all []func() []dcs.Session
 			onOpened(w, func(_ dcs.Store, _ *broken, opened func() []dcs.Session) { all = append(all, opened) })
 			lose(func(w *world, _ testing.TB) {
@@ -338,7 +338,7 @@ func leaderMistakes() []mistake {
 				}
 			})(w)
 		}},
-		{name: "watch ends with the leader", cases: []string{"Leader/WatchGoesOn"}, make: func(w *world) {
+		{name: "watch ends with the leader", cases: []string{"Leader/WatchContinues"}, make: func(w *world) {
 			var gone atomic.Bool
 			deafAfter(&gone)(w)
 			lose(func(*world, testing.TB) { gone.Store(true) })(w)

@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// checkThenAct looks at the conditions first and puts later.
+// checkThenAct checks the conditions and applies the operations non-atomically.
 func checkThenAct(ctx context.Context, s dcs.Store, txn dcs.Txn) (dcs.Result, error) {
 	snap, err := s.Read(ctx)
 	if err != nil {
@@ -47,7 +47,7 @@ func oneByOne(ctx context.Context, s dcs.Store, txn dcs.Txn) (dcs.Result, error)
 	return all, nil
 }
 
-// hashed is a version made of the value, so that it comes back with the value.
+// hashed derives a version from the value, so that versions repeat.
 func hashed(value []byte) dcs.Version {
 	h := fnv.New64a()
 	_, _ = h.Write(value)
@@ -95,8 +95,8 @@ func onError(from, to error) func(*world) {
 	})
 }
 
-// afterSilence calls broke when the server has been silent once.
-func afterSilence(w *world, broke func()) {
+// afterOutage calls broke after the first outage.
+func afterOutage(w *world, broke func()) {
 	block := w.h.Block
 	w.h.Block = func(t testing.TB) func() {
 		t.Helper()
@@ -108,7 +108,7 @@ func afterSilence(w *world, broke func()) {
 	}
 }
 
-// deafAfter returns a wrapper whose watches hear nothing more once gone is set.
+// deafAfter makes watches stop reporting changes once gone is set.
 func deafAfter(gone *atomic.Bool) func(*world) {
 	return onWake(func(dcs.Store) func() int {
 		return func() int {
@@ -120,7 +120,7 @@ func deafAfter(gone *atomic.Bool) func(*world) {
 	})
 }
 
-// sharedWatches ends all watches of a Store with the first that ends.
+// sharedWatches closes all watches of a Store when the first is canceled.
 func sharedWatches(s dcs.Store, b *broken) {
 	var gone atomic.Bool
 	b.watch = func(ctx context.Context, keys ...string) (<-chan struct{}, error) {
@@ -159,7 +159,7 @@ func renewsByItself(s dcs.Store, b *broken) {
 	}
 }
 
-// keepsBinding leaves a key bound to its session when it is put for good.
+// keepsBinding leaves a key bound to its session after a permanent put.
 func keepsBinding(ctx context.Context, s dcs.Store, txn dcs.Txn) (dcs.Result, error) {
 	snap, err := s.Read(ctx)
 	if err != nil {
@@ -174,7 +174,7 @@ func keepsBinding(ctx context.Context, s dcs.Store, txn dcs.Txn) (dcs.Result, er
 	return s.Commit(ctx, txn)
 }
 
-// onlyPuts is a watch that sees no key vanish.
+// onlyPuts makes watches miss deletions.
 func onlyPuts(s dcs.Store) func() int {
 	var newest dcs.Version
 	return func() int {
@@ -192,7 +192,7 @@ func onlyPuts(s dcs.Store) func() int {
 	}
 }
 
-// previous is a Read that returns what the one before saw.
+// previous makes Read return the result of the previous Read.
 func previous(s dcs.Store, b *broken) {
 	var mu sync.Mutex
 	var last *dcs.Snapshot
@@ -212,7 +212,7 @@ func previous(s dcs.Store, b *broken) {
 	}
 }
 
-// oneSnapshot is a Read that hands the same memory out as long as nothing changes.
+// oneSnapshot makes Read return the same memory until something changes.
 func oneSnapshot(s dcs.Store, b *broken) {
 	var mu sync.Mutex
 	var last dcs.Snapshot

@@ -14,11 +14,11 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// The cases pass on a sound store, also when they report to a recorder.
+// The cases pass on a correct store when they report to a recorder.
 func TestCasesPassOnMemory(t *testing.T) {
 	for name, c := range allCases() {
 		t.Run(name, func(t *testing.T) {
-			// which counts goroutines, and so runs alone, before the others go on
+			// it counts goroutines, so it runs before the parallel cases
 			if !strings.HasPrefix(name, "Close/") {
 				t.Parallel()
 			}
@@ -31,11 +31,11 @@ func TestCasesPassOnMemory(t *testing.T) {
 	}
 }
 
-// The suite can fail: each mistake is reported by the cases that are there for it, and each case reports some mistake.
-func TestMistakesAreReported(t *testing.T) {
+// Every injected bug is detected by its cases, and every case detects some bug.
+func TestInjectedBugsAreDetected(t *testing.T) {
 	cases := allCases()
 	shown := make(map[string]bool)
-	for _, m := range mistakes() {
+	for _, m := range bugs() {
 		for _, name := range m.cases {
 			shown[name] = true
 		}
@@ -64,28 +64,28 @@ func TestMistakesAreReported(t *testing.T) {
 	}
 	for name := range cases {
 		if !shown[name] {
-			t.Errorf("no mistake shows that %s can fail", name)
+			t.Errorf("no injected bug shows that %s can fail", name)
 		}
 	}
 }
 
-// mistakes is the list, in the order of the groups.
-func mistakes() []mistake {
-	return slices.Concat(readMistakes(), commitMistakes(), sessionMistakes(), watchMistakes(), silenceMistakes(),
-		otherMistakes(),
-		lifeMistakes(), transactionMistakes(), networkMistakes(), leaderMistakes())
+// bugs returns all injected bugs, in the order of the groups.
+func bugs() []bug {
+	return slices.Concat(readBugs(), commitBugs(), sessionBugs(), watchBugs(), outageBugs(),
+		otherBugs(),
+		lifecycleBugs(), transactionBugs(), networkBugs(), leaderBugs())
 }
 
-func readMistakes() []mistake {
-	return []mistake{
-		{name: "a phantom key", cases: []string{"Read/NothingThere", "Keys/PrefixesDoNotMeet"},
+func readBugs() []bug {
+	return []bug{
+		{name: "a phantom key", cases: []string{"Read/EmptyPrefix", "Keys/PrefixesAreIsolated"},
 			make: onRead(func(items []dcs.Item) []dcs.Item { return append(items, dcs.Item{Key: "zz", Version: 1}) })},
 		{name: "stale reads", make: each(previous), cases: []string{
-			"Read/OwnWriteAtOnce", "Read/OthersAcknowledgedWriteAtOnce", "Races/HistoryIsLinearizable",
+			"Read/SeesOwnWrite", "Read/SeesOthersAcknowledgedWrite", "Races/HistoryIsLinearizable",
 			"Watch/LosesNothing"}},
 		{name: "unsorted", cases: []string{"Read/SortedByKey"},
 			make: onRead(func(items []dcs.Item) []dcs.Item { slices.Reverse(items); return items })},
-		{name: "shared memory", make: each(oneSnapshot), cases: []string{"Read/SnapshotIsTheCallers"}},
+		{name: "shared memory", make: each(oneSnapshot), cases: []string{"Read/SnapshotIsACopy"}},
 		{name: "names are decoded", cases: []string{"Keys/OddNames"}, make: onRead(func(items []dcs.Item) []dcs.Item {
 			for i := range items {
 				items[i].Key = strings.ReplaceAll(items[i].Key, "%2F", "/")
@@ -103,21 +103,21 @@ func readMistakes() []mistake {
 			make: onRead(func(items []dcs.Item) []dcs.Item {
 				return slices.DeleteFunc(items, func(it dcs.Item) bool { return len(it.Value) == 0 })
 			})},
-		{name: "limits promise too much", cases: []string{"Keys/LimitsAreTrue"},
+		{name: "limits promise too much", cases: []string{"Keys/LimitsAreAccurate"},
 			make: each(func(s dcs.Store, b *broken) {
 				b.limits = func() dcs.Limits { l := s.Limits(); l.MaxOps++; return l }
 			})},
-		{name: "limits promise too little", cases: []string{"Keys/LimitsAreTrue"},
+		{name: "limits promise too little", cases: []string{"Keys/LimitsAreAccurate"},
 			make: each(func(s dcs.Store, b *broken) {
 				b.limits = func() dcs.Limits { l := s.Limits(); l.MaxValue--; return l }
 			})},
 		{name: "one prefix shows another", make: shortPrefix,
-			cases: []string{"Keys/PrefixesDoNotMeet", "Keys/PrefixesDoNotDisturbEachOther"}},
+			cases: []string{"Keys/PrefixesAreIsolated", "Keys/PrefixesDoNotConflict"}},
 	}
 }
 
-func commitMistakes() []mistake {
-	return []mistake{
+func commitBugs() []bug {
+	return []bug{
 		{name: "conditions are ignored", cases: []string{"Commit/Conditions", "Commit/AllOrNothing"},
 			make: onCommit(func(ctx context.Context, s dcs.Store, txn dcs.Txn) (dcs.Result, error) {
 				return s.Commit(ctx, dcs.Txn{Then: txn.Then})
@@ -128,17 +128,17 @@ func commitMistakes() []mistake {
 				return s.Commit(ctx, txn)
 			})},
 		{name: "operations one by one", make: onCommit(oneByOne), tries: 5,
-			cases: []string{"Commit/AllOrNothing", "Races/SnapshotsAreConsistentCuts"}},
+			cases: []string{"Commit/AllOrNothing", "Races/SnapshotsAreConsistent"}},
 		{name: "check then act", make: onCommit(checkThenAct), tries: 5, cases: []string{
 			"Races/OneWinsTheCreation", "Races/OneWinsTheUpdate", "Races/OneWinsTwoKeys", "Races/OneWinsWithSessions",
 			"Races/HistoryIsLinearizable"}},
-		{name: "no versions in the result", cases: []string{"Commit/ResultNamesWhatWasPut", "Read/OwnWriteAtOnce"},
+		{name: "no versions in the result", cases: []string{"Commit/ResultHasPutVersions", "Read/SeesOwnWrite"},
 			make: onCommit(func(ctx context.Context, s dcs.Store, txn dcs.Txn) (dcs.Result, error) {
 				_, err := s.Commit(ctx, txn)
 				return dcs.Result{}, err
 			})},
 		{name: "versions come back with values", make: each(versionsOfValues),
-			cases: []string{"Commit/VersionsAreNeverUsedAgain", "Restart/DataAndSessionsStay"}},
+			cases: []string{"Commit/VersionsAreNeverReused", "Restart/DataAndSessionsStay"}},
 		{name: "delete of an absent key fails", cases: []string{"Commit/DeleteOfAbsentKey"},
 			make: onCommit(func(ctx context.Context, s dcs.Store, txn dcs.Txn) (dcs.Result, error) {
 				snap, err := s.Read(ctx)
@@ -152,22 +152,22 @@ func commitMistakes() []mistake {
 				}
 				return s.Commit(ctx, txn)
 			})},
-		{name: "context is ignored", cases: []string{"Commit/EndedContext"},
+		{name: "context is ignored", cases: []string{"Commit/CanceledContext"},
 			make: onCommit(func(ctx context.Context, s dcs.Store, txn dcs.Txn) (dcs.Result, error) {
 				return s.Commit(context.WithoutCancel(ctx), txn)
 			})},
 		{name: "a cancelled call ends those beside it", make: breaksOthers,
-			cases: []string{"Commit/CancelledCallsSpareOthers"}},
+			cases: []string{"Commit/CanceledCallsDoNotAffectOthers"}},
 		{name: "conflict is called a lost session", make: onError(dcs.ErrConflict, dcs.ErrSessionLost),
 			cases: []string{"Commit/Conditions"}},
 		{name: "lost session is called a conflict", make: onError(dcs.ErrSessionLost, dcs.ErrConflict),
-			cases: []string{"Commit/AllOrNothing", "Sessions/CloseDeletesAtOnce"}},
+			cases: []string{"Commit/AllOrNothing", "Sessions/CloseDeletesKeys"}},
 	}
 }
 
-func sessionMistakes() []mistake {
+func sessionBugs() []bug {
 	same := func(ttl time.Duration) time.Duration { return ttl }
-	return []mistake{
+	return []bug{
 		{name: "ttl is rounded down", make: onTTL(same, func(ttl time.Duration) time.Duration {
 			return max(ttl.Truncate(time.Second), time.Millisecond)
 		}),
@@ -183,8 +183,8 @@ func sessionMistakes() []mistake {
 		{name: "close only forgets", make: onSession(func(b *brokenSession) {
 			b.closing = func(context.Context) error { return nil }
 		}),
-			cases: []string{"Sessions/CloseDeletesAtOnce", "Sessions/BindAndUnbind"}},
-		{name: "store close ends sessions", cases: []string{"Sessions/StoreCloseEndsNone"}, make: func(w *world) {
+			cases: []string{"Sessions/CloseDeletesKeys", "Sessions/BindAndUnbind"}},
+		{name: "store close ends sessions", cases: []string{"Sessions/SurviveStoreClose"}, make: func(w *world) {
 			each(func(s dcs.Store, b *broken) {
 				var ids []string
 				b.session = func(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
@@ -206,13 +206,13 @@ func sessionMistakes() []mistake {
 			b.renew = func(context.Context) error { return nil }
 		}),
 			cases: []string{"Sessions/RenewKeepsAlive", "Sessions/ExpireNeitherEarlyNorLate",
-				"Sessions/CloseDeletesAtOnce"}},
+				"Sessions/CloseDeletesKeys"}},
 		{name: "early expiry", make: onTTL(func(ttl time.Duration) time.Duration { return ttl - ttl/10 }, same),
 			cases: []string{"Sessions/ExpireNeitherEarlyNorLate"}},
 		{name: "late expiry", make: onTTL(func(ttl time.Duration) time.Duration { return ttl + ttl/10 }, same),
 			cases: []string{"Sessions/ExpireNeitherEarlyNorLate"}},
 		{name: "renews by itself", make: each(renewsByItself), cases: []string{"Sessions/ExpireNeitherEarlyNorLate"}},
-		{name: "renew revives", cases: []string{"Sessions/EndedIsNotRevived", "Sessions/ExpireNeitherEarlyNorLate"},
+		{name: "renew revives", cases: []string{"Sessions/ExpiredIsNotRevived", "Sessions/ExpireNeitherEarlyNorLate"},
 			make: onSession(func(b *brokenSession) {
 				b.renew = func(ctx context.Context) error {
 					err := b.Session.Renew(ctx)
@@ -225,8 +225,8 @@ func sessionMistakes() []mistake {
 	}
 }
 
-func watchMistakes() []mistake {
-	return []mistake{
+func watchBugs() []bug {
+	return []bug{
 		{name: "misses deletes", make: onWake(onlyPuts),
 			cases: []string{"Watch/WakesOnEveryChange", "Watch/WakesOnExpiry"}},
 		{name: "one ends all", make: each(sharedWatches),
@@ -260,27 +260,27 @@ func watchMistakes() []mistake {
 	}
 }
 
-func silenceMistakes() []mistake {
-	return []mistake{
-		{name: "reads ignore the context", cases: []string{"Silence/NoCallOutlivesItsDeadline",
-			"Silence/NoCallOutlivesItsCancellation"},
+func outageBugs() []bug {
+	return []bug{
+		{name: "reads ignore the context", cases: []string{"Outage/NoCallOutlivesItsDeadline",
+			"Outage/NoCallOutlivesItsCancellation"},
 			make: each(func(s dcs.Store, b *broken) {
 				b.read = func(ctx context.Context) (dcs.Snapshot, error) { return s.Read(context.WithoutCancel(ctx)) }
 			})},
-		{name: "renew ignores the context", cases: []string{"Silence/NoCallOutlivesItsDeadline",
-			"Silence/NoCallOutlivesItsCancellation"},
+		{name: "renew ignores the context", cases: []string{"Outage/NoCallOutlivesItsDeadline",
+			"Outage/NoCallOutlivesItsCancellation"},
 			make: onSession(func(b *brokenSession) {
 				b.renew = func(ctx context.Context) error { return b.Session.Renew(context.WithoutCancel(ctx)) }
 			})},
 		{name: "unknown is called done", make: onError(dcs.ErrUnknown, nil), cases: []string{
-			"Silence/CommitIsUnknownOrNotSent", "Silence/NoCallOutlivesItsDeadline", "Silence/LostReplyIsUnknown"}},
+			"Outage/CommitIsUnknownOrNotSent", "Outage/NoCallOutlivesItsDeadline", "Outage/LostReplyIsUnknown"}},
 		{name: "unknown is called failed", make: onError(dcs.ErrUnknown, errors.New("time-out")), tries: 8,
 			cases: []string{
-				"Silence/LostReplyIsUnknown", "Silence/ReplyCutOffIsNotAConflict",
+				"Outage/LostReplyIsUnknown", "Outage/ReplyCutOffIsNotAConflict",
 				"Races/HistoryWithLostRepliesIsLinearizable"}},
-		{name: "performed late and said to be refused", cases: []string{"Silence/CommitIsUnknownOrNotSent"},
+		{name: "performed late and said to be refused", cases: []string{"Outage/CommitIsUnknownOrNotSent"},
 			make: performedLate},
-		{name: "refused connection is called a conflict", cases: []string{"Silence/RefusedConnectionIsNoLie"},
+		{name: "refused connection is called a conflict", cases: []string{"Outage/RefusedConnectionIsReportedAccurately"},
 			make: onCommit(func(ctx context.Context, s dcs.Store, txn dcs.Txn) (dcs.Result, error) {
 				r, err := s.Commit(ctx, txn)
 				if err != nil && !errors.Is(err, dcs.ErrUnknown) {
@@ -289,7 +289,7 @@ func silenceMistakes() []mistake {
 				return r, err
 			})},
 		{name: "tries again by itself", tries: 8,
-			cases: []string{"Silence/ReplyCutOffIsNotAConflict", "Races/HistoryWithLostRepliesIsLinearizable"},
+			cases: []string{"Outage/ReplyCutOffIsNotAConflict", "Races/HistoryWithLostRepliesIsLinearizable"},
 			make: onCommit(func(ctx context.Context, s dcs.Store, txn dcs.Txn) (dcs.Result, error) {
 				r, err := s.Commit(ctx, txn)
 				if errors.Is(err, dcs.ErrUnknown) && ctx.Err() == nil {
@@ -297,15 +297,15 @@ func silenceMistakes() []mistake {
 				}
 				return r, err
 			})},
-		{name: "watch is deaf after silence", cases: []string{"Silence/WatchWakesAfterSilence"}, make: func(w *world) {
+		{name: "watch is deaf after silence", cases: []string{"Outage/WatchWakesAfterOutage"}, make: func(w *world) {
 			var gone atomic.Bool
 			deafAfter(&gone)(w)
-			afterSilence(w, func() { gone.Store(true) })
+			afterOutage(w, func() { gone.Store(true) })
 		}},
 	}
 }
 
-// performedLate keeps what a silent server did not answer and does it afterwards, having said that it failed.
+// performedLate reports a request during an outage as failed and applies it afterward.
 func performedLate(w *world) {
 	var mu sync.Mutex
 	var late []func()
@@ -334,8 +334,8 @@ func performedLate(w *world) {
 	}
 }
 
-func otherMistakes() []mistake {
-	return []mistake{
+func otherBugs() []bug {
+	return []bug{
 		{name: "restart loses sessions", cases: []string{"Restart/DataAndSessionsStay"}, make: func(w *world) {
 			var ids []string
 			onSession(func(b *brokenSession) { ids = append(ids, b.Session.ID()) })(w)
@@ -363,7 +363,7 @@ func otherMistakes() []mistake {
 		{name: "close closes nothing", cases: []string{"Close/Twice"}, make: each(func(_ dcs.Store, b *broken) {
 			b.closing = func() error { return nil }
 		})},
-		{name: "close closes others", cases: []string{"Close/OthersGoOn"}, make: func(w *world) {
+		{name: "close closes others", cases: []string{"Close/OtherClientsContinue"}, make: func(w *world) {
 			var all []dcs.Store
 			each(func(s dcs.Store, b *broken) {
 				all = append(all, s)
@@ -375,7 +375,7 @@ func otherMistakes() []mistake {
 				}
 			})(w)
 		}},
-		{name: "goroutine is left", cases: []string{"Close/NoGoroutineLeft", "Close/NoGoroutineLeftAfterSilence"},
+		{name: "goroutine is left", cases: []string{"Close/NoGoroutineLeft", "Close/NoGoroutineLeftAfterOutage"},
 			make: func(w *world) {
 				each(func(dcs.Store, *broken) {
 					go func() { <-time.After(5 * time.Second) }()

@@ -10,17 +10,17 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// overrun is how long after the end of its context a call may return, on a busy machine.
+// overrun is how long a call may take to return after its context is done, on a busy machine.
 const overrun = time.Second
 
-// call is one method with everything but the context.
+// call is a method with all arguments bound except the context.
 type call struct {
 	name    string
 	changes bool // it changes something on the server
 	do      func(ctx context.Context) error
 }
 
-// calls is every method of a Store and a Session that takes a context; Commit puts the key k.
+// calls returns every method of Store and Session that takes a context. Commit puts the key k.
 func calls(s dcs.Store, ses dcs.Session) []call {
 	const key = "k"
 	return []call{
@@ -39,14 +39,14 @@ func calls(s dcs.Store, ses dcs.Session) []call {
 	}
 }
 
-// refused reports whether an error claims that the server refused.
-func refused(err error) bool {
+// isRejection reports whether err claims that the server rejected the request.
+func isRejection(err error) bool {
 	return errors.Is(err, dcs.ErrConflict) || errors.Is(err, dcs.ErrSessionLost)
 }
 
-// returns calls all methods at once, each in a goroutine, and asserts that each returns until the overrun after end,
-// and with an error that a silent server allows.
-func (e *env) returns(ctx context.Context, end time.Time, list []call) {
+// wantReturn calls all methods concurrently against an unresponsive server. It asserts that each returns within overrun
+// of end, with an error that is not a rejection.
+func (e *env) wantReturn(ctx context.Context, end time.Time, list []call) {
 	e.Helper()
 	type result struct {
 		err  error
@@ -66,11 +66,11 @@ func (e *env) returns(ctx context.Context, end time.Time, list []call) {
 			e.report.measured("returns after its deadline", r.late)
 			switch {
 			case r.late > overrun:
-				e.Errorf("%s returned %v after its context had ended", c.name, r.late)
-			case r.err == nil && c.name != "Watch": // a watch may be mended later
-				e.Errorf("%s returned no error, and the server never answered", c.name)
-			case refused(r.err):
-				e.Errorf("%s claims a refusal, and the server never answered: %v", c.name, r.err)
+				e.Errorf("%s returned %v after its context was done", c.name, r.late)
+			case r.err == nil && c.name != "Watch": // a watch may be established later
+				e.Errorf("%s returned no error although the server never responded", c.name)
+			case isRejection(r.err):
+				e.Errorf("%s reports a rejection although the server never responded: %v", c.name, r.err)
 			}
 		case <-time.After(time.Until(end) + overrun + e.h.Patience):
 			e.Errorf("%s did not return", c.name)
@@ -78,34 +78,35 @@ func (e *env) returns(ctx context.Context, end time.Time, list []call) {
 	}
 }
 
-// returnsWithin is returns with a context that ends after the limit.
-func (e *env) returnsWithin(limit time.Duration, s dcs.Store, ses dcs.Session) {
+// wantReturnWithin calls wantReturn with a timeout of limit.
+func (e *env) wantReturnWithin(limit time.Duration, s dcs.Store, ses dcs.Session) {
 	e.Helper()
 	end := time.Now().Add(limit)
 	ctx, cancel := context.WithDeadline(e.base(), end)
 	defer cancel()
-	e.returns(ctx, end, calls(s, ses))
+	e.wantReturn(ctx, end, calls(s, ses))
 }
 
-// warm makes a client whose connection is in use.
-func (e *env) warm() (dcs.Store, dcs.Session) {
+// openConnected returns a client whose connection has been used, and a session.
+func (e *env) openConnected() (dcs.Store, dcs.Session) {
 	e.Helper()
 	s := e.open()
 	e.put(s, "warm", "v")
 	e.read(s)
-	return s, e.lasting(s)
+	return s, e.longSession(s)
 }
 
-// recovers waits until a client works again.
-func (e *env) recovers(s dcs.Store) {
+// waitForRecovery waits until a client works again.
+func (e *env) waitForRecovery(s dcs.Store) {
 	e.Helper()
-	e.recoversWithin(s, e.h.RestartPatience, "works again after a disturbance")
+	e.waitForRecoveryWithin(s, e.h.RestartPatience, "works again after a disturbance")
 }
 
-// recoversWithin tries for at most limit, a second at a time, more with a slow store, and measures how long that took.
-func (e *env) recoversWithin(s dcs.Store, limit time.Duration, what string) {
+// waitForRecoveryWithin retries for at most limit and reports the time taken. Each attempt gets one second, or more
+// with a slow store.
+func (e *env) waitForRecoveryWithin(s dcs.Store, limit time.Duration, what string) {
 	e.Helper()
-	start, try := time.Now(), min(max(time.Second, 4*e.answer), e.h.Patience)
+	start, try := time.Now(), min(max(time.Second, 4*e.latency), e.h.Patience)
 	e.eventually(limit, "Read and Commit succeed again", func() bool {
 		ctx, cancel := context.WithTimeout(e.base(), try)
 		defer cancel()
@@ -118,36 +119,36 @@ func (e *env) recoversWithin(s dcs.Store, limit time.Duration, what string) {
 	e.report.measured(what, time.Since(start))
 }
 
-func silenceDeadline(e *env) {
-	s, ses := e.warm()
+func outageDeadline(e *env) {
+	s, ses := e.openConnected()
 	unblock := e.disturb(e.h.Block)
-	for range 2 { // a client may have noticed the first time, and behave differently the second
-		e.returnsWithin(300*time.Millisecond, s, ses)
+	for range 2 { // a client may behave differently once it has noticed the outage
+		e.wantReturnWithin(300*time.Millisecond, s, ses)
 	}
 	unblock()
-	e.recovers(s)
+	e.waitForRecovery(s)
 }
 
-func silenceCancel(e *env) {
-	s, ses := e.warm()
+func outageCancel(e *env) {
+	s, ses := e.openConnected()
 	unblock := e.disturb(e.h.Block)
 	ctx, cancel := context.WithCancel(e.base())
 	end := time.Now().Add(200 * time.Millisecond)
 	time.AfterFunc(time.Until(end), cancel)
-	e.returns(ctx, end, calls(s, ses))
+	e.wantReturn(ctx, end, calls(s, ses))
 	unblock()
-	e.recovers(s)
+	e.waitForRecovery(s)
 }
 
-// silenceCommit: a Commit that was not answered is unknown. Any other error says that nothing happened, and then
-// nothing must have.
-func silenceCommit(e *env) { e.tellsNoLie(e.h.Block, 200*time.Millisecond) }
+// outageCommit checks that a Commit without a response returns ErrUnknown. Any other error claims that nothing was
+// applied, which must then be true.
+func outageCommit(e *env) { e.wantAccurateErrors(e.h.Block, 200*time.Millisecond) }
 
-// tellsNoLie makes all calls while no answer can come in time, and asserts that what they report is true. It returns a
-// client and the keys that were to be put, the first one first.
-func (e *env) tellsNoLie(hook func(testing.TB) func(), limit time.Duration) (dcs.Store, []string) {
+// wantAccurateErrors makes all calls while no response can arrive in time, and asserts that their errors are accurate.
+// It returns a client and the keys that it tried to put, in order.
+func (e *env) wantAccurateErrors(hook func(testing.TB) func(), limit time.Duration) (dcs.Store, []string) {
 	e.Helper()
-	s, ses := e.warm()
+	s, ses := e.openConnected()
 	other := e.open()
 	e.read(other)
 	undo := e.disturb(hook)
@@ -156,15 +157,15 @@ func (e *env) tellsNoLie(hook func(testing.TB) func(), limit time.Duration) (dcs
 	for _, key := range keys {
 		unknown[key] = e.lostCommit(s, key, limit)
 	}
-	e.returnsWithin(limit, s, ses)
+	e.wantReturnWithin(limit, s, ses)
 	undo()
-	e.recovers(s)
-	e.recovers(other)
+	e.waitForRecovery(s)
+	e.waitForRecovery(other)
 	e.checkLost(other, unknown)
 	return other, keys
 }
 
-// lostCommit commits while no answer can come, and says whether the outcome is said to be unknown.
+// lostCommit commits while no response can arrive, and reports whether the error was ErrUnknown.
 func (e *env) lostCommit(s dcs.Store, key string, limit time.Duration) (unknown bool) {
 	e.Helper()
 	ctx, cancel := context.WithTimeout(e.base(), limit)
@@ -172,16 +173,16 @@ func (e *env) lostCommit(s dcs.Store, key string, limit time.Duration) (unknown 
 	_, err := s.Commit(ctx, dcs.Txn{If: []dcs.Cond{{Key: key}}, Then: []dcs.Op{dcs.Put(key, []byte("v"))}})
 	switch {
 	case err == nil:
-		e.Errorf("Commit of %q returned no error, and the server never answered", key)
-	case refused(err):
-		e.Errorf("Commit of %q claims a refusal, and the server never answered: %v", key, err)
+		e.Errorf("Commit of %q returned no error although the server never responded", key)
+	case isRejection(err):
+		e.Errorf("Commit of %q reports a rejection although the server never responded: %v", key, err)
 	case errors.Is(err, dcs.ErrUnknown):
 		return true
 	}
 	return false
 }
 
-// checkLost asserts that what is there was not said to have failed, now and a little later.
+// checkLost asserts, over a short period, that no commit was applied whose error said otherwise.
 func (e *env) checkLost(s dcs.Store, unknown map[string]bool) {
 	e.Helper()
 	for range 3 {
@@ -195,47 +196,47 @@ func (e *env) checkLost(s dcs.Store, unknown map[string]bool) {
 	}
 }
 
-// silenceWatch: the stream of a watch may have died while the server was silent.
-func silenceWatch(e *env) {
-	s, _ := e.warm()
+// outageWatch checks that a watch works after an outage that may have broken its stream.
+func outageWatch(e *env) {
+	s, _ := e.openConnected()
 	other := e.open()
-	ch := e.hears(s, other)
+	ch := e.verifiedWatch(s, other)
 	unblock := e.disturb(e.h.Block)
 	wait(300 * time.Millisecond)
 	unblock()
-	e.recovers(other)
+	e.waitForRecovery(other)
 	e.put(other, "k", "after")
-	e.learns(s, ch, "after", e.h.RestartPatience)
+	e.wantWatchedValue(s, ch, "after", e.h.RestartPatience)
 }
 
-// silenceChange: something changes while a client hears nothing, and nothing does afterwards. Its watch wakes for that.
-func silenceChange(e *env) {
+// outageChange checks that a watch reports a change made during an outage, even if nothing changes afterward.
+func outageChange(e *env) {
 	direct := e.direct()
-	s, _ := e.warm()
-	ch := e.hears(s, direct)
+	s, _ := e.openConnected()
+	ch := e.verifiedWatch(s, direct)
 	unblock := e.disturb(e.h.Block)
 	wait(300 * time.Millisecond)
 	e.put(direct, "k", "during")
 	wait(300 * time.Millisecond)
 	unblock()
-	e.learns(s, ch, "during", e.h.RestartPatience)
+	e.wantWatchedValue(s, ch, "during", e.h.RestartPatience)
 }
 
-// silenceSettled: what became of a Commit is unknown. Once its key was written by somebody who had read it, it can not
-// happen any more: its condition fails, whenever it arrives.
-func silenceSettled(e *env) {
+// outageSettled checks that a Commit with an unknown outcome cannot take effect after a later conditional write to its
+// key, however late it arrives.
+func outageSettled(e *env) {
 	for i := range 3 {
-		s, _ := e.warm()
+		s, _ := e.openConnected()
 		at := e.put(s, "k", "begin")
 		unblock := e.disturb(e.h.Block)
 		ctx, cancel := context.WithTimeout(e.base(), 200*time.Millisecond)
 		_, err := s.Commit(ctx, dcs.Txn{If: cond("k", at), Then: []dcs.Op{dcs.Put("k", []byte("late"))}})
 		cancel()
-		if err == nil || refused(err) {
-			e.Fatalf("round %d: Commit while the server is silent: %v", i+1, err)
+		if err == nil || isRejection(err) {
+			e.Fatalf("round %d: Commit during the outage: %v", i+1, err)
 		}
 		unblock()
-		e.recovers(s)
+		e.waitForRecovery(s)
 		e.eventually(e.h.RestartPatience, "a write at the version read succeeds", func() bool {
 			it, _ := e.read(s).Item("k")
 			_, err := e.tryCommit(s, dcs.Txn{If: cond("k", it.Version),
@@ -249,12 +250,12 @@ func silenceSettled(e *env) {
 	}
 }
 
-// learns asserts that who reads on wake-ups only, and again when a Read fails, sees the value of the key k within the
-// limit.
-func (e *env) learns(s dcs.Store, ch <-chan struct{}, want string, limit time.Duration) {
+// wantWatchedValue asserts that a client that reads only when notified, retrying failed reads, sees the value of the
+// key k within limit.
+func (e *env) wantWatchedValue(s dcs.Store, ch <-chan struct{}, want string, limit time.Duration) {
 	e.Helper()
 	for end := time.Now().Add(limit); ; {
-		e.wakes(ch, time.Until(end), "Read does not show "+want+" yet")
+		e.wantNotification(ch, time.Until(end), "Read does not show "+want+" yet")
 		var snap dcs.Snapshot
 		e.eventually(limit, "Read succeeds", func() bool {
 			var err error
@@ -267,18 +268,18 @@ func (e *env) learns(s dcs.Store, ch <-chan struct{}, want string, limit time.Du
 	}
 }
 
-// silenceMuted: the server does everything, and no reply arrives.
-func silenceMuted(e *env) {
-	if s, keys := e.tellsNoLie(e.h.Mute, 300*time.Millisecond); !e.has(s, keys[0]) {
+// outageLostReply lets the server apply every request and drops the responses.
+func outageLostReply(e *env) {
+	if s, keys := e.wantAccurateErrors(e.h.Mute, 300*time.Millisecond); !e.has(s, keys[0]) {
 		e.Errorf("the first Commit did not happen: the harness's Mute does not let requests through")
 	}
 }
 
-// silenceCutOff: the connection is cut while a Commit waits for its reply. A client that then tries again by itself
-// meets its own write, and must not call that a conflict.
-func silenceCutOff(e *env) {
+// outageReplyCutOff cuts the connection while a Commit waits for its response. A client that retries runs into its own
+// write, and must not report that as a conflict.
+func outageReplyCutOff(e *env) {
 	for i := range 3 {
-		s, _ := e.warm()
+		s, _ := e.openConnected()
 		unmute := e.disturb(e.h.Mute)
 		time.AfterFunc(200*time.Millisecond, unmute)
 		key := fmt.Sprintf("cut %d", i)
@@ -286,7 +287,7 @@ func silenceCutOff(e *env) {
 		_, err := s.Commit(ctx, dcs.Txn{If: []dcs.Cond{{Key: key}}, Then: []dcs.Op{dcs.Put(key, []byte("v"))}})
 		cancel()
 		unmute()
-		e.recovers(s)
+		e.waitForRecovery(s)
 		switch there := e.has(s, key); {
 		case there && err != nil && !errors.Is(err, dcs.ErrUnknown):
 			e.Errorf("the Commit happened, and reported: %v", err)
@@ -296,5 +297,5 @@ func silenceCutOff(e *env) {
 	}
 }
 
-// silenceRefused: no connection can be made. Whatever is reported must be true.
-func silenceRefused(e *env) { e.tellsNoLie(e.h.Refuse, 300*time.Millisecond) }
+// outageRefused checks that errors are accurate while connections are refused.
+func outageRefused(e *env) { e.wantAccurateErrors(e.h.Refuse, 300*time.Millisecond) }
