@@ -14,8 +14,8 @@ import (
 	"github.com/pgregent/pgregent/dcs/dcstest/consulserver"
 )
 
-// TestTokens: the rights that docs/consul.md names are enough for everything, and a token that lacks them is told so,
-// as refused and not as unknown.
+// The permissions listed in docs/consul.md are sufficient. A token without them gets a rejection, not an unknown
+// outcome.
 func TestTokens(t *testing.T) {
 	const root = "11111111-2222-3333-4444-555555555555"
 	c := consulserver.StartWith(t, consulserver.Options{Servers: 1, Agents: 1, Config: map[string]any{
@@ -48,7 +48,7 @@ func TestTokens(t *testing.T) {
 	with := func(token string) *consul.Store { t.Helper(); c := config; c.Token = token; return open(t, c) }
 
 	s := with(reader)
-	ctx, cancel := within(limited)
+	ctx, cancel := within(callTimeout)
 	defer cancel()
 	if err := put(s, "config", "{}"); err == nil {
 		t.Error("the token reader may write")
@@ -56,7 +56,7 @@ func TestTokens(t *testing.T) {
 	replaced := config
 	replaced.Token = "99999999-2222-3333-4444-555555555555"
 	if err := s.Reconfigure(ctx, replaced); err == nil {
-		t.Error("a token that nobody knows is taken over")
+		t.Error("Reconfigure accepted an unknown token")
 	}
 	replaced.Token = member
 	if err := s.Reconfigure(ctx, replaced); err != nil {
@@ -113,9 +113,9 @@ func TestTokens(t *testing.T) {
 	if err := ses.Close(ctx); err != nil {
 		t.Fatal(err)
 	}
-	awaken(t, wake, limited, "the end of the session")
+	waitForNotification(t, wake, callTimeout, "the end of the session")
 
-	// Of a node that has left the catalog, until its agent is registered again.
+	// The agent's node has left the catalog and is not registered again yet.
 	agent, err := api.NewClient(&api.Config{Address: c.Addr(1), Token: root})
 	if err != nil {
 		t.Fatal(err)
@@ -143,7 +143,7 @@ func TestTokens(t *testing.T) {
 	}
 }
 
-// TestCertificates: agents that demand a certificate of the client.
+// TestCertificates uses agents that require a client certificate.
 func TestCertificates(t *testing.T) {
 	ours, foreign := certs.New(t), certs.New(t)
 	ours.Server("server")
@@ -161,7 +161,7 @@ func TestCertificates(t *testing.T) {
 	bad := good
 	bad.Cert = foreign.File("client.pem")
 	if err := s.Reconfigure(t.Context(), bad); err == nil {
-		t.Error("certificates that are refused are taken over")
+		t.Error("Reconfigure accepted certificates that the agent rejects")
 	}
 	if err := put(s, "config", "{}"); err != nil {
 		t.Error(err)
@@ -193,12 +193,12 @@ func TestCertificates(t *testing.T) {
 	}
 }
 
-// The servers keep no session as short as is asked for. Who uses the Store through a Client, as the loop does, learns
-// how long they are, or would take the session for one that is to be replaced, again and again.
+// If the servers' minimum TTL exceeds the requested one, a Client must report it. Otherwise the HA loop would keep
+// replacing the session.
 func TestLongestMinimum(t *testing.T) {
 	c := consulserver.StartWith(t, consulserver.Options{Servers: 1, Config: map[string]any{"session_ttl_min": "30s"}})
 	s := dcs.NewClient(open(t, consul.Config{Addresses: c.URLs()}), nil)
-	ctx, cancel := within(limited)
+	ctx, cancel := within(callTimeout)
 	defer cancel()
 	ses, err := s.OpenSession(ctx, ttl)
 	if err != nil {

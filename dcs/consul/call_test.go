@@ -21,7 +21,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// authority is the certificate that httptest's servers show, which signed itself.
+// authority returns the self-signed certificate of httptest's servers.
 func authority(t *testing.T) []byte {
 	t.Helper()
 	s := httptest.NewTLSServer(http.NotFoundHandler())
@@ -29,10 +29,10 @@ func authority(t *testing.T) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw})
 }
 
-// answer is what a fake Consul says to one request; nil says nothing until the client hangs up.
-type answer func(w http.ResponseWriter)
+// response is a fake Consul's response to one request. A nil response blocks until the client disconnects.
+type response func(w http.ResponseWriter)
 
-func say(status int, body string) answer {
+func respond(status int, body string) response {
 	return func(w http.ResponseWriter) {
 		w.Header().Set("X-Consul-Index", "7")
 		w.Header().Set("X-Consul-LastContact", "0")
@@ -41,16 +41,15 @@ func say(status int, body string) answer {
 	}
 }
 
-// hangUp is a connection that breaks after the request.
+// hangUp breaks the connection after the request.
 func hangUp(http.ResponseWriter) { panic(http.ErrAbortHandler) }
 
-// fake answers the requests to one path by the list given, the last of it again and again, and all else as an empty
-// Consul.
+// fake serves the given responses for one path, repeating the last. For other paths it acts like an empty Consul.
 type fake struct {
 	path string
 
 	mu    sync.Mutex
-	list  []answer
+	list  []response
 	count int
 	last  *http.Request
 	body  string
@@ -59,7 +58,7 @@ type fake struct {
 func (f *fake) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	body, _ := io.ReadAll(req.Body)
 	if !strings.HasPrefix(req.URL.Path, f.path) {
-		say(http.StatusNotFound, "")(w)
+		respond(http.StatusNotFound, "")(w)
 		return
 	}
 	f.mu.Lock()
@@ -74,14 +73,14 @@ func (f *fake) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	a(w)
 }
 
-func (f *fake) asked() int {
+func (f *fake) requestCount() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.count
 }
 
-// faked is a Store on fakes, one for each.
-func faked(t *testing.T, c Config, fakes ...*fake) *Store {
+// openFake returns a Store with one endpoint per fake.
+func openFake(t *testing.T, c Config, fakes ...*fake) *Store {
 	t.Helper()
 	c.Prefix = "/service/x"
 	for _, f := range fakes {
@@ -120,56 +119,56 @@ var (
 	putBound  = dcs.Txn{Then: []dcs.Op{dcs.PutSession("k", nil, "s")}}
 )
 
-// A Commit at a Consul that answers as listed: what is reported, and how often it was sent.
+// For each sequence of responses, check the result of a Commit and how often it was sent.
 func TestCommitOutcomes(t *testing.T) {
 	const stale = `failed index check for key "service/x/k", current modify index 9 != 5`
 	for _, c := range []struct {
 		name  string
 		txn   dcs.Txn
-		list  []answer
+		list  []response
 		want  error // nil: done
 		never error // a kind that the error must not have
 		times int
 	}{
-		{name: "done", txn: putOnce, list: []answer{say(200, committed)}, times: 1},
-		{name: "conflict", txn: putFenced, list: []answer{say(409, rolledBack(0, stale))}, want: dcs.ErrConflict,
+		{name: "done", txn: putOnce, list: []response{respond(200, committed)}, times: 1},
+		{name: "conflict", txn: putFenced, list: []response{respond(409, rolledBack(0, stale))}, want: dcs.ErrConflict,
 			times: 1},
-		{name: "session lost", txn: putBound, list: []answer{say(409, rolledBack(1, "invalid session \"s\""))},
+		{name: "session lost", txn: putBound, list: []response{respond(409, rolledBack(1, "invalid session \"s\""))},
 			want: dcs.ErrSessionLost, times: 1},
 		{name: "lock delay, then done", txn: putBound,
-			list:  []answer{say(409, rolledBack(1, "failed to lock key \"k\" due to lock delay")), say(200, committed)},
+			list:  []response{respond(409, rolledBack(1, "failed to lock key \"k\" due to lock delay")), respond(200, committed)},
 			times: 2},
 		{name: "no leader, then done", txn: putOnce,
-			list:  []answer{say(500, "No cluster leader"), say(500, "No cluster leader"), say(200, committed)},
+			list:  []response{respond(500, "No cluster leader"), respond(500, "No cluster leader"), respond(200, committed)},
 			times: 3},
-		{name: "cut off once", txn: putOnce, list: []answer{hangUp, say(200, committed)}, want: dcs.ErrUnknown,
+		{name: "cut off once", txn: putOnce, list: []response{hangUp, respond(200, committed)}, want: dcs.ErrUnknown,
 			times: 1},
-		{name: "leadership lost", txn: putOnce, list: []answer{say(500, "leadership lost while committing log"),
-			say(200, committed)}, want: dcs.ErrUnknown, times: 1},
-		{name: "cut off, then done", txn: putFenced, list: []answer{hangUp, say(200, committed)}, times: 2},
-		{name: "cut off, then refused", txn: putFenced, list: []answer{hangUp, say(409, rolledBack(0, stale))},
+		{name: "leadership lost", txn: putOnce, list: []response{respond(500, "leadership lost while committing log"),
+			respond(200, committed)}, want: dcs.ErrUnknown, times: 1},
+		{name: "cut off, then done", txn: putFenced, list: []response{hangUp, respond(200, committed)}, times: 2},
+		{name: "cut off, then refused", txn: putFenced, list: []response{hangUp, respond(409, rolledBack(0, stale))},
 			want: dcs.ErrUnknown, never: dcs.ErrConflict, times: 2},
-		{name: "silent, then done", txn: putFenced, list: []answer{nil, say(200, committed)}, times: 2},
-		{name: "half a reply", txn: putOnce, list: []answer{say(200, committed[:20])}, want: dcs.ErrUnknown, times: 1},
-		{name: "no version in the reply", txn: putOnce, list: []answer{say(200, `{"Results":[]}`)},
+		{name: "silent, then done", txn: putFenced, list: []response{nil, respond(200, committed)}, times: 2},
+		{name: "half a reply", txn: putOnce, list: []response{respond(200, committed[:20])}, want: dcs.ErrUnknown, times: 1},
+		{name: "no version in the reply", txn: putOnce, list: []response{respond(200, `{"Results":[]}`)},
 			want: dcs.ErrUnknown, times: 1},
-		{name: "no rights", txn: putOnce, list: []answer{say(403, "Permission denied")}, want: errAny,
+		{name: "no rights", txn: putOnce, list: []response{respond(403, "Permission denied")}, want: errAny,
 			never: dcs.ErrUnknown, times: 1},
 		{name: "no rights, in the transaction", txn: putOnce,
-			list: []answer{say(409, rolledBack(0, "Permission denied"))}, want: errRejected, never: dcs.ErrUnknown,
+			list: []response{respond(409, rolledBack(0, "Permission denied"))}, want: errRejected, never: dcs.ErrUnknown,
 			times: 1},
-		{name: "too large", txn: putOnce, list: []answer{say(413, "too large")}, want: dcs.ErrTooLarge,
+		{name: "too large", txn: putOnce, list: []response{respond(413, "too large")}, want: dcs.ErrTooLarge,
 			never: dcs.ErrUnknown, times: 1},
-		{name: "not Consul", txn: putOnce, list: []answer{say(404, "404 page not found")}, want: errNotConsul,
+		{name: "not Consul", txn: putOnce, list: []response{respond(404, "404 page not found")}, want: errNotConsul,
 			never: dcs.ErrUnknown, times: 1},
-		{name: "redirected", txn: putOnce, list: []answer{func(w http.ResponseWriter) {
+		{name: "redirected", txn: putOnce, list: []response{func(w http.ResponseWriter) {
 			w.Header().Set("Location", "/v1/txn/")
 			w.WriteHeader(http.StatusTemporaryRedirect)
 		}}, want: errNotConsul, never: dcs.ErrUnknown, times: 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			f := &fake{path: "/v1/txn", list: c.list}
-			_, err := faked(t, Config{}, f).Commit(within(t, 3*time.Second), c.txn)
+			_, err := openFake(t, Config{}, f).Commit(within(t, 3*time.Second), c.txn)
 			switch {
 			case c.want == nil && err != nil, c.want == errAny && err == nil, //nolint:errorlint // a mark
 				c.want != nil && c.want != errAny && !errors.Is(err, c.want): //nolint:errorlint // a mark
@@ -177,8 +176,8 @@ func TestCommitOutcomes(t *testing.T) {
 			case c.never != nil && errors.Is(err, c.never):
 				t.Errorf("%v must not be %v", err, c.never)
 			}
-			if f.asked() != c.times {
-				t.Errorf("it was sent %d times, want %d", f.asked(), c.times)
+			if f.requestCount() != c.times {
+				t.Errorf("it was sent %d times, want %d", f.requestCount(), c.times)
 			}
 		})
 	}
@@ -186,18 +185,18 @@ func TestCommitOutcomes(t *testing.T) {
 
 var errAny = errors.New("any error")
 
-// A Consul that never answers: every call ends with its context, and says what it must.
-func TestSilent(t *testing.T) {
-	f := &fake{path: "/", list: []answer{nil}}
-	s := faked(t, Config{}, f)
+// If Consul never responds, every call returns with its context and with the right error.
+func TestUnresponsive(t *testing.T) {
+	f := &fake{path: "/", list: []response{nil}}
+	s := openFake(t, Config{}, f)
 	const limit = 150 * time.Millisecond
 	start := time.Now()
 	if _, err := s.Commit(within(t, limit), putOnce); !errors.Is(err, dcs.ErrUnknown) ||
 		!errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("Commit: %v", err)
 	}
-	if f.asked() != 1 {
-		t.Errorf("a Commit that may not be repeated was sent %d times", f.asked())
+	if f.requestCount() != 1 {
+		t.Errorf("a Commit that may not be repeated was sent %d times", f.requestCount())
 	}
 	if _, err := s.Read(within(t, limit)); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, dcs.ErrUnknown) {
 		t.Errorf("Read: %v", err)
@@ -214,13 +213,12 @@ func TestSilent(t *testing.T) {
 	}
 }
 
-// The first of two endpoints never answers, or is not there: the other one is asked in time, and preferred from then
-// on.
+// If the first of two endpoints is unresponsive or down, the second is tried in time and then preferred.
 func TestSecondEndpoint(t *testing.T) {
-	for _, first := range []answer{nil, hangUp, say(500, "No cluster leader")} {
-		a, b := &fake{path: "/v1/txn", list: []answer{first}},
-			&fake{path: "/v1/txn", list: []answer{say(200, committed)}}
-		s := faked(t, Config{}, a, b)
+	for _, first := range []response{nil, hangUp, respond(500, "No cluster leader")} {
+		a, b := &fake{path: "/v1/txn", list: []response{first}},
+			&fake{path: "/v1/txn", list: []response{respond(200, committed)}}
+		s := openFake(t, Config{}, a, b)
 		start := time.Now()
 		if _, err := s.Commit(within(t, 3*time.Second), putFenced); err != nil {
 			t.Errorf("Commit: %v", err)
@@ -228,27 +226,27 @@ func TestSecondEndpoint(t *testing.T) {
 		if took := time.Since(start); took > 2*time.Second {
 			t.Errorf("Commit took %v", took)
 		}
-		if _, err := s.Commit(within(t, 3*time.Second), putFenced); err != nil || a.asked() != 1 || b.asked() != 2 {
-			t.Errorf("another Commit: %v; the endpoints were asked %d and %d times", err, a.asked(), b.asked())
+		if _, err := s.Commit(within(t, 3*time.Second), putFenced); err != nil || a.requestCount() != 1 || b.requestCount() != 2 {
+			t.Errorf("another Commit: %v; the endpoints were asked %d and %d times", err, a.requestCount(), b.requestCount())
 		}
 	}
 }
 
-// What "not found" means depends on who says it.
+// "Not found" from a renewal is verified before the session counts as lost.
 func TestRenewNotFound(t *testing.T) {
 	infos := map[string]struct {
-		info answer
+		info response
 		want error
 	}{
-		"gone":                {say(200, "[]"), dcs.ErrSessionLost},
-		"the leader knows it": {say(200, `[{"ID":"x"}]`), dcs.ErrUnknown},
-		"no leader":           {say(500, "No cluster leader"), dcs.ErrUnknown},
+		"gone":                {respond(200, "[]"), dcs.ErrSessionLost},
+		"the leader knows it": {respond(200, `[{"ID":"x"}]`), dcs.ErrUnknown},
+		"no leader":           {respond(500, "No cluster leader"), dcs.ErrUnknown},
 		"not Consul":          {func(w http.ResponseWriter) { _, _ = io.WriteString(w, "[]") }, errNotConsul},
 	}
 	for name, c := range infos {
-		// Renew asks for the session when it is told that there is none.
-		f := &fake{path: "/v1/session/info/x", list: []answer{c.info}}
-		ses := &session{store: faked(t, Config{}, f), id: "x"}
+		// Renew looks the session up after a "not found".
+		f := &fake{path: "/v1/session/info/x", list: []response{c.info}}
+		ses := &session{store: openFake(t, Config{}, f), id: "x"}
 		err := ses.Renew(within(t, 300*time.Millisecond))
 		if name == "the leader knows it" || name == "no leader" {
 			if err == nil || errors.Is(err, dcs.ErrSessionLost) {
@@ -267,11 +265,11 @@ func TestRenewNotFound(t *testing.T) {
 	}
 }
 
-// A session as it goes over the wire; a minimum of the servers that is longer than Consul's own is learned.
+// TestOpenSessionRequest checks the request body, and that a higher server minimum is learned.
 func TestOpenSessionRequest(t *testing.T) {
-	f := &fake{path: "/v1/session/create", list: []answer{
-		say(500, "Invalid Session TTL '10000000000', must be between [20s=24h0m0s]"), say(200, `{"ID":"abc"}`)}}
-	s := faked(t, Config{SessionName: "x-pg1", Token: "t", Datacenter: "east"}, f)
+	f := &fake{path: "/v1/session/create", list: []response{
+		respond(500, "Invalid Session TTL '10000000000', must be between [20s=24h0m0s]"), respond(200, `{"ID":"abc"}`)}}
+	s := openFake(t, Config{SessionName: "x-pg1", Token: "t", Datacenter: "east"}, f)
 	ses, err := s.OpenSession(within(t, 3*time.Second), 8*time.Second)
 	if err != nil {
 		t.Fatal(err)
@@ -290,15 +288,14 @@ func TestOpenSessionRequest(t *testing.T) {
 	if f.last.Header.Get("X-Consul-Token") != "t" || f.last.URL.Query().Get("dc") != "east" {
 		t.Errorf("the request is %v with %v", f.last.URL, f.last.Header)
 	}
-	// 60 s: the server ends it after twice what it is told.
+	// 60 s: the server expires a session after twice its TTL.
 	if ses, err = s.OpenSession(within(t, 3*time.Second), 60*time.Second); err != nil || ses.TTL() != time.Minute ||
 		!strings.Contains(f.body, `"TTL":"30s"`) {
 		t.Errorf("%v, %s", err, f.body)
 	}
 }
 
-// TestCheckIsConsistent: a transaction that Consul is asked to write nothing by is a read to it, and has to be a
-// consistent one, also when it would have deleted what has to be absent.
+// A transaction without writes must be a consistent read, including one that only deletes a key that must be absent.
 func TestCheckIsConsistent(t *testing.T) {
 	absent := dcs.Cond{Key: "k", Version: dcs.Absent}
 	for name, c := range map[string]struct {
@@ -309,8 +306,8 @@ func TestCheckIsConsistent(t *testing.T) {
 		"deletes the absent": {dcs.Txn{If: []dcs.Cond{absent}, Then: []dcs.Op{dcs.Delete("k")}}, true},
 		"deletes another":    {dcs.Txn{If: []dcs.Cond{absent}, Then: []dcs.Op{dcs.Delete("l")}}, false},
 	} {
-		f := &fake{path: "/v1/txn", list: []answer{say(200, `{"Results":[],"Errors":null}`)}}
-		if _, err := faked(t, Config{}, f).Commit(within(t, 3*time.Second), c.txn); err != nil {
+		f := &fake{path: "/v1/txn", list: []response{respond(200, `{"Results":[],"Errors":null}`)}}
+		if _, err := openFake(t, Config{}, f).Commit(within(t, 3*time.Second), c.txn); err != nil {
 			t.Fatal(err)
 		}
 		if got := f.last.URL.Query().Has("consistent"); got != c.want {
@@ -319,28 +316,28 @@ func TestCheckIsConsistent(t *testing.T) {
 	}
 }
 
-// What may be missing from a Read makes it an error.
-func TestReadDoubtful(t *testing.T) {
+// A Read whose result may be incomplete fails.
+func TestReadIncomplete(t *testing.T) {
 	filtered := func(w http.ResponseWriter) {
 		w.Header().Set("X-Consul-Results-Filtered-By-ACLs", "true")
-		say(200, `[]`)(w)
+		respond(200, `[]`)(w)
 	}
 	for name, c := range map[string]struct {
-		answer answer
-		want   error
+		response response
+		want     error
 	}{
 		"filtered":     {filtered, errRejected},
 		"no index":     {func(w http.ResponseWriter) { w.WriteHeader(http.StatusNotFound) }, errNotConsul},
-		"another page": {say(200, "<html>"), errAny},
-		"half":         {say(200, `[{"Key":"service/x/k",`), errAny},
+		"another page": {respond(200, "<html>"), errAny},
+		"half":         {respond(200, `[{"Key":"service/x/k",`), errAny},
 	} {
-		s := faked(t, Config{}, &fake{path: "/v1/kv/", list: []answer{c.answer}})
+		s := openFake(t, Config{}, &fake{path: "/v1/kv/", list: []response{c.response}})
 		if _, err := s.Read(within(t, 300*time.Millisecond)); err == nil ||
 			c.want != errAny && !errors.Is(err, c.want) { //nolint:errorlint // a mark
 			t.Errorf("%s: %v, want %v", name, err, c.want)
 		}
 	}
-	s := faked(t, Config{}, &fake{path: "/v1/kv/service/x/", list: []answer{say(200,
+	s := openFake(t, Config{}, &fake{path: "/v1/kv/service/x/", list: []response{respond(200,
 		`[{"Key":"service/x/","ModifyIndex":1},{"Key":"service/x/k","Value":"dg==","ModifyIndex":2,"Session":"s"}]`)}})
 	snap, err := s.Read(within(t, 3*time.Second))
 	if err != nil || len(snap.Items) != 1 || snap.Items[0].Key != "k" || string(snap.Items[0].Value) != "v" ||
@@ -349,9 +346,9 @@ func TestReadDoubtful(t *testing.T) {
 	}
 }
 
-// TLS, with an authority, without one, and without verification.
+// TLS with a CA, without one, and without verification.
 func TestTLS(t *testing.T) {
-	server := httptest.NewTLSServer(&fake{path: "/v1/kv/", list: []answer{say(404, "")}})
+	server := httptest.NewTLSServer(&fake{path: "/v1/kv/", list: []response{respond(404, "")}})
 	defer server.Close()
 	server.Config.ErrorLog = nil
 	file := filepath.Join(t.TempDir(), "ca.pem")
@@ -377,37 +374,37 @@ func TestTLS(t *testing.T) {
 			t.Errorf("%+v: %v, want %q", c.give, err, c.want)
 		}
 		if took := time.Since(start); took > 3*time.Second {
-			t.Errorf("%+v: %v; nothing but another setting mends it", c.give, took)
+			t.Errorf("%+v: %v; a configuration error must be returned immediately", c.give, took)
 		}
 	}
 }
 
-// A watch whose questions fail, or are answered with nonsense, asks on without haste.
-func TestWatchPatience(t *testing.T) {
-	f := &fake{path: "/v1/kv/service/x/k", list: []answer{say(500, "rpc error making call: EOF")}}
-	s := faked(t, Config{}, f)
+// A watch backs off when its queries fail or return useless responses.
+func TestWatchBackoff(t *testing.T) {
+	f := &fake{path: "/v1/kv/service/x/k", list: []response{respond(500, "rpc error making call: EOF")}}
+	s := openFake(t, Config{}, f)
 	ctx, cancel := context.WithCancel(t.Context())
 	ch, err := s.Watch(ctx, "k")
 	if err != nil {
 		t.Fatal(err)
 	}
 	<-time.After(time.Second)
-	if n := f.asked(); n < 2 || n > 10 {
+	if n := f.requestCount(); n < 2 || n > 10 {
 		t.Errorf("%d questions in a second", n)
 	}
-	// An absent key, and an index that moves with other keys: nothing new after the first answer.
+	// The key is absent and the index advances with other keys, so nothing changes after the first response.
 	f.mu.Lock()
-	f.list = []answer{say(404, "")}
+	f.list = []response{respond(404, "")}
 	f.mu.Unlock()
 	select {
 	case <-ch:
 	case <-time.After(5 * time.Second):
 		t.Fatal("no wake-up when it was set up")
 	}
-	before := f.asked()
+	before := f.requestCount()
 	<-time.After(time.Second)
-	if n := f.asked() - before; n > 15 {
-		t.Errorf("%d questions in a second that tell nothing new", n)
+	if n := f.requestCount() - before; n > 15 {
+		t.Errorf("%d queries per second without a change", n)
 	}
 	cancel()
 	for range ch { //nolint:revive // until it is closed

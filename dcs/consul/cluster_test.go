@@ -19,9 +19,9 @@ import (
 
 // Patroni's settings at ttl 8.
 const (
-	ttl      = 8 * time.Second
-	loopWait = time.Second     // twice as often as the loop
-	limited  = 3 * time.Second // retry_timeout
+	ttl         = 8 * time.Second
+	loopWait    = time.Second     // twice as often as the loop
+	callTimeout = 3 * time.Second // retry_timeout
 )
 
 func within(d time.Duration) (context.Context, context.CancelFunc) {
@@ -29,14 +29,13 @@ func within(d time.Duration) (context.Context, context.CancelFunc) {
 }
 
 func put(s dcs.Store, key, value string) error {
-	ctx, cancel := within(limited)
+	ctx, cancel := within(callTimeout)
 	defer cancel()
 	_, err := s.Commit(ctx, dcs.Txn{Then: []dcs.Op{dcs.Put(key, []byte(value))}})
 	return err
 }
 
-// awaken waits for a wake-up.
-func awaken(t *testing.T, ch <-chan struct{}, limit time.Duration, why string) {
+func waitForNotification(t *testing.T, ch <-chan struct{}, limit time.Duration, why string) {
 	t.Helper()
 	select {
 	case <-ch:
@@ -45,8 +44,8 @@ func awaken(t *testing.T, ch <-chan struct{}, limit time.Duration, why string) {
 	}
 }
 
-// still receives until there was no wake-up for a while.
-func still(ch <-chan struct{}) {
+// drain receives until no notification has arrived for a while.
+func drain(ch <-chan struct{}) {
 	for {
 		select {
 		case <-ch:
@@ -56,8 +55,8 @@ func still(ch <-chan struct{}) {
 	}
 }
 
-// holder does what the loop of a leader does: it renews session and lease, opens another session when that is lost, and
-// notes how close it came to its deadline.
+// holder imitates a leader's HA loop: it renews the session and the lease, replaces a lost session, and records how
+// close it came to its deadline.
 type holder struct {
 	t     *testing.T
 	store dcs.Store
@@ -67,13 +66,13 @@ type holder struct {
 
 	mu       sync.Mutex
 	sessions int
-	failures int           // loops that renewed nothing
-	least    time.Duration // the shortest that was left of a deadline when it was renewed
+	failures int           // cycles without a renewal
+	least    time.Duration // minimum time left until the deadline at a renewal
 	worst    time.Duration // the longest time between two renewals
 	lost     error
 }
 
-// hold makes s the leader's, and keeps it so until stop is called, which returns when the loop has ended.
+// hold acquires the lease through s and renews it until stop is called. stop waits for the loop to exit.
 func hold(t *testing.T, s dcs.Store) (h *holder, stop func()) {
 	t.Helper()
 	h = &holder{t: t, store: dcs.NewClient(s, nil), clock: dcs.ProcessClock(), least: time.Hour,
@@ -113,9 +112,9 @@ func hold(t *testing.T, s dcs.Store) (h *holder, stop func()) {
 	return h, stop
 }
 
-// step is one loop.
+// step runs one cycle.
 func (h *holder) step() error {
-	ctx, cancel := within(limited)
+	ctx, cancel := within(callTimeout)
 	defer cancel()
 	snap, err := h.store.Read(ctx)
 	if err != nil {
@@ -164,15 +163,15 @@ func (h *holder) keepSession(ctx context.Context) error {
 	return err
 }
 
-// prompt is the longest time between renewals that the guard does not notice. An election of Consul may take longer;
-// then failsafe mode has to answer for the leader, and nobody else can take the lease as long as it is renewed within
-// its ttl.
-func prompt() time.Duration { return lease.Validity(ttl) - lease.FenceHeadStart(ttl) }
+// maxUnnoticedGap is the longest time between renewals before the guard starts fencing. A Consul election may take
+// longer. Failsafe mode must then keep the leader running, and no other member can acquire the lease if it is renewed
+// within its TTL.
+func maxUnnoticedGap() time.Duration { return lease.Validity(ttl) - lease.FenceHeadStart(ttl) }
 
-// wants asserts that the lease was renewed at least so often and could be nobody else's, and is what the store says.
-func (h *holder) wants(t *testing.T, s dcs.Store, sessions int, often time.Duration) {
+// check asserts that the lease was renewed at the given interval, was never available to others, and matches the DCS.
+func (h *holder) check(t *testing.T, s dcs.Store, sessions int, often time.Duration) {
 	t.Helper()
-	ctx, cancel := within(limited)
+	ctx, cancel := within(callTimeout)
 	defer cancel()
 	snap, err := s.Read(ctx)
 	if err != nil {
@@ -199,11 +198,11 @@ func (h *holder) wants(t *testing.T, s dcs.Store, sessions int, often time.Durat
 		h.worst, h.least, h.failures)
 }
 
-// waits lets the holder go on for a while.
+// waits lets the holder run for d.
 func waits(d time.Duration) { <-time.After(d) }
 
-// The leader of the servers is killed, frozen, restarted: no session ends, no leadership is in danger. The Store knows
-// one server, which is not the leader, as it would know the agent of its machine.
+// Sessions and the lease survive when the Consul leader is killed, frozen or restarted. The Store uses a single
+// follower, as it would use a local agent.
 func TestServerLeaderLost(t *testing.T) {
 	for _, how := range []string{"killed", "frozen", "restarted"} {
 		t.Run(how, func(t *testing.T) {
@@ -231,12 +230,12 @@ func TestServerLeaderLost(t *testing.T) {
 			}
 			waits(3 * time.Second)
 			stop()
-			h.wants(t, s, 1, ttl)
+			h.check(t, s, 1, ttl)
 		})
 	}
 }
 
-// The Store knows all servers, and the one that it uses stops: it goes on at another.
+// With several addresses, the Store fails over when its server stops.
 func TestServerLost(t *testing.T) {
 	t.Parallel()
 	c := consulserver.Start(t, 3)
@@ -250,13 +249,13 @@ func TestServerLost(t *testing.T) {
 		c.Thaw(i)
 		waits(2 * time.Second)
 		stop()
-		h.wants(t, s, 1, ttl)
+		h.check(t, s, 1, ttl)
 	}
 }
 
-// The agent of the machine is restarted: it leaves the cluster, which ends the sessions opened at it at once (hazard
-// A8). Or an operator ends the session (A10). Either way another is opened, and the leader stays.
-func TestSessionTaken(t *testing.T) {
+// The session is invalidated by a restart of the local agent (hazard A8) or by an operator (A10). Either way a new one
+// is opened and the leader keeps its lease.
+func TestSessionInvalidated(t *testing.T) {
 	t.Parallel()
 	c := consulserver.StartWith(t, consulserver.Options{Servers: 1, Agents: 1})
 	const agent = 1
@@ -275,16 +274,16 @@ func TestSessionTaken(t *testing.T) {
 		t.Fatal(err)
 	}
 	waits(3 * time.Second)
-	h.wants(t, direct, 2, prompt())
+	h.check(t, direct, 2, maxUnnoticedGap())
 	start := time.Now()
 	c.Restart(agent)
 	t.Logf("the agent was restarted in %v", time.Since(start))
 	waits(5 * time.Second)
 	stop()
-	h.wants(t, direct, 3, prompt())
+	h.check(t, direct, 3, maxUnnoticedGap())
 }
 
-// A question that hangs at a frozen leader does not keep a watch from waking, because the loop reads.
+// A query that hangs at a frozen leader does not block the watch, because Read detects the lag.
 func TestWatchLeavesFrozenLeader(t *testing.T) {
 	t.Parallel()
 	c := consulserver.Start(t, 3)
@@ -301,10 +300,10 @@ func TestWatchLeavesFrozenLeader(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	awaken(t, one, 5*time.Second, "it was set up")
-	awaken(t, all, 5*time.Second, "it was set up")
-	still(one)
-	still(all)
+	waitForNotification(t, one, 5*time.Second, "it was set up")
+	waitForNotification(t, all, 5*time.Second, "it was set up")
+	drain(one)
+	drain(all)
 	c.Freeze(leader)
 	start := time.Now()
 	for put(other, "k", "v") != nil {
@@ -321,20 +320,20 @@ func TestWatchLeavesFrozenLeader(t *testing.T) {
 			case <-stopReading:
 				return
 			case <-time.After(500 * time.Millisecond):
-				ctx, cancel := within(limited)
+				ctx, cancel := within(callTimeout)
 				_, _ = s.Read(ctx)
 				cancel()
 			}
 		}
 	})
-	awaken(t, one, 15*time.Second, "a put after the election")
-	awaken(t, all, 15*time.Second, "a put after the election")
+	waitForNotification(t, one, 15*time.Second, "a put after the election")
+	waitForNotification(t, all, 15*time.Second, "a put after the election")
 	t.Logf("both watches woke after %v", time.Since(start))
 	close(stopReading)
 	reading.Wait()
 }
 
-// The catalog shows what Update said, and nothing is asked when nothing changes.
+// The catalog reflects Update, which sends no request if nothing changed.
 func TestRegistrar(t *testing.T) {
 	c := consulserver.StartWith(t, consulserver.Options{Servers: 1, Agents: 1})
 	proxy := dcstest.NewProxy(t, c.Addr(1))
@@ -348,7 +347,7 @@ func TestRegistrar(t *testing.T) {
 		APIURL: "http://10.0.0.5:8008/patroni",
 		Role:   "replica", Tags: []string{"blue"}}
 	update := func(v consul.Service) error {
-		ctx, cancel := within(limited)
+		ctx, cancel := within(callTimeout)
 		defer cancel()
 		return r.Update(ctx, v)
 	}
@@ -393,7 +392,7 @@ func TestRegistrar(t *testing.T) {
 	}
 }
 
-// entry is what an agent's catalog has under a service ID; nil for nothing.
+// entry returns the agent's catalog entry for a service ID, or nil.
 func entry(t *testing.T, agent *api.Client, id string) *api.AgentService {
 	t.Helper()
 	all, err := agent.Agent().Services()

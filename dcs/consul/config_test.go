@@ -44,7 +44,7 @@ func TestConfigRefused(t *testing.T) {
 		`scheme is "ftp"`:                 {Prefix: "/x", Scheme: "ftp"},
 		"port is 70000":                   {Prefix: "/x", Port: 70000},
 		"checks holds":                    {Prefix: "/x", Checks: []string{"a", ""}},
-		"cannot be combined":                        {Prefix: "/x", Addresses: []string{"a"}, Host: "b"},
+		"cannot be combined":              {Prefix: "/x", Addresses: []string{"a"}, Host: "b"},
 		`url is "consul:8500"`:            {Prefix: "/x", URL: "consul:8500"},
 		"has the scheme":                  {Prefix: "/x", URL: "unix://socket"},
 		"has a path":                      {Prefix: "/x", URL: "http://consul/v1"},
@@ -67,7 +67,7 @@ func TestConfigRefused(t *testing.T) {
 	}
 }
 
-// As with Patroni, an authority is asked for its opinion also when verify is false.
+// As in Patroni, a configured CA is used for verification even if verify is false.
 func TestConfigVerify(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "ca.pem")
 	if err := os.WriteFile(file, authority(t), 0o600); err != nil {

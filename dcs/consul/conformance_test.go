@@ -37,10 +37,9 @@ func logger(t testing.TB) *slog.Logger {
 	return slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelInfo}))
 }
 
-// The suite over three servers is in the package threeservers: both take minutes, most of them waiting, and run side by
-// side.
+// The three-server suite is in package threeservers, so that both slow suites run in parallel.
 func TestConformanceOneServer(t *testing.T) {
-	// of a session: the cases that wait for the end of one would take minutes with Consul's 10 s
+	// With Consul's default of 10 s, the cases that wait for a session to expire would take minutes.
 	const least = 2 * time.Second
 	c := consulserver.StartWith(t, consulserver.Options{Config: map[string]any{"session_ttl_min": least.String()}})
 	h := dcstest.Through(t, []string{c.Addr(0)}, func(t testing.TB, addrs []string, prefix string) dcs.Store {

@@ -20,8 +20,8 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/hedged"
 )
 
-func TestJudge(t *testing.T) {
-	serverErr := func(code int, body string) error { return api.StatusError{Code: code, Body: body} }
+func TestClassify(t *testing.T) {
+	statusError := func(code int, body string) error { return api.StatusError{Code: code, Body: body} }
 	for _, c := range []struct {
 		name   string
 		err    error
@@ -49,45 +49,45 @@ func TestJudge(t *testing.T) {
 		{name: "reset after sending", err: io.ErrUnexpectedEOF, sent: true, want: hedged.Unknown},
 		{name: "reply cut off", err: io.ErrUnexpectedEOF, sent: true, status: 200, want: hedged.Unknown},
 		{name: "rollback cut off", err: io.ErrUnexpectedEOF, sent: true, status: 409, want: hedged.Unknown},
-		{name: "no leader", err: serverErr(500, "No cluster leader"), sent: true, status: 500, want: hedged.Failed},
-		{name: "no leader, forwarded", err: serverErr(500, "rpc error making call: No cluster leader"), sent: true,
+		{name: "no leader", err: statusError(500, "No cluster leader"), sent: true, status: 500, want: hedged.Failed},
+		{name: "no leader, forwarded", err: statusError(500, "rpc error making call: No cluster leader"), sent: true,
 			status: 500, want: hedged.Failed},
 		{name: "no leader, from a transaction", err: errors.New("Failed request: No cluster leader"), sent: true,
 			status: 500, want: hedged.Failed},
-		{name: "not the leader", err: serverErr(500, "node is not the leader"), sent: true, status: 500,
+		{name: "not the leader", err: statusError(500, "node is not the leader"), sent: true, status: 500,
 			want: hedged.Failed},
-		{name: "no connection to the leader", err: serverErr(500, "rpc error getting client: failed to get conn"),
+		{name: "no connection to the leader", err: statusError(500, "rpc error getting client: failed to get conn"),
 			sent: true, status: 500, want: hedged.Failed},
-		{name: "leadership lost", err: serverErr(500, "leadership lost while committing log"), sent: true, status: 500,
+		{name: "leadership lost", err: statusError(500, "leadership lost while committing log"), sent: true, status: 500,
 			want: hedged.Unknown},
-		{name: "connection to the leader broke", err: serverErr(500, "rpc error making call: EOF"), sent: true, status: 500,
+		{name: "connection to the leader broke", err: statusError(500, "rpc error making call: EOF"), sent: true, status: 500,
 			want: hedged.Unknown},
 		{name: "the client hides the text", err: errors.New("Unexpected response code: 500"), sent: true, status: 500,
 			want: hedged.Unknown},
-		{name: "rate limit", err: serverErr(503, "rate limit reached, try again later"), sent: true, status: 503,
+		{name: "rate limit", err: statusError(503, "rate limit reached, try again later"), sent: true, status: 503,
 			want: hedged.Failed},
-		{name: "a proxy's 502", err: serverErr(502, "<html>"), sent: true, status: 502, want: hedged.Unknown},
-		{name: "a proxy's 503", err: serverErr(503, "upstream is down"), sent: true, status: 503, want: hedged.Unknown},
-		{name: "a proxy's 504", err: serverErr(504, ""), sent: true, status: 504, want: hedged.Unknown},
-		{name: "no right", err: serverErr(403, "Permission denied: token with AccessorID 'x' lacks permission"), sent: true,
+		{name: "a proxy's 502", err: statusError(502, "<html>"), sent: true, status: 502, want: hedged.Unknown},
+		{name: "a proxy's 503", err: statusError(503, "upstream is down"), sent: true, status: 503, want: hedged.Unknown},
+		{name: "a proxy's 504", err: statusError(504, ""), sent: true, status: 504, want: hedged.Unknown},
+		{name: "no right", err: statusError(403, "Permission denied: token with AccessorID 'x' lacks permission"), sent: true,
 			status: 403, want: hedged.Refused, words: "set token"},
-		{name: "no such token", err: serverErr(403, "ACL not found"), sent: true, status: 403, want: hedged.Refused,
+		{name: "no such token", err: statusError(403, "ACL not found"), sent: true, status: 403, want: hedged.Refused,
 			words: "set token"},
 		{name: "no right to renew", err: errors.New("Unexpected response code: 403"), sent: true, status: 403,
 			want: hedged.Refused, words: "set token"},
-		{name: "a proxy's 403", err: serverErr(403, "<html>go away"), sent: true, status: 403, want: hedged.Unknown},
+		{name: "a proxy's 403", err: statusError(403, "<html>go away"), sent: true, status: 403, want: hedged.Unknown},
 		{name: "a proxy's 403 to a transaction", err: errors.New("Failed request: <html>go away"), sent: true,
 			status: 403, want: hedged.Unknown},
 		{name: "too large", err: errors.New("Failed request: Request body too large"), sent: true, status: 413,
 			want: hedged.Refused, kind: dcs.ErrTooLarge},
 		{name: "bad request", err: errors.New("Failed request: Failed to parse body"), sent: true, status: 400,
 			want: hedged.Refused},
-		{name: "wants TLS", err: serverErr(400, "Client sent an HTTP request to an HTTPS server."), sent: true, status: 400,
+		{name: "wants TLS", err: statusError(400, "Client sent an HTTP request to an HTTPS server."), sent: true, status: 400,
 			want: hedged.Barred, words: "https"},
 		{name: "another server", err: errors.New("Failed request: 404 page not found"), sent: true, status: 404,
 			want: hedged.Barred, kind: errNotConsul},
-		{name: "a redirect", err: serverErr(301, ""), sent: true, status: 301, want: hedged.Barred, kind: errNotConsul},
-		{name: "no datacenter", err: serverErr(500, "No path to datacenter"), sent: true, status: 500, want: hedged.Barred,
+		{name: "a redirect", err: statusError(301, ""), sent: true, status: 301, want: hedged.Barred, kind: errNotConsul},
+		{name: "no datacenter", err: statusError(500, "No path to datacenter"), sent: true, status: 500, want: hedged.Barred,
 			words: "dc"},
 	} {
 		v, err := classify(c.err, c.sent, c.status)
@@ -103,15 +103,15 @@ func TestJudge(t *testing.T) {
 	}
 }
 
-func TestJudgeTxn(t *testing.T) {
+func TestClassifyTxnErrors(t *testing.T) {
 	const (
-		stale    = `failed index check for key "service/x/k", current modify index 12 != 11`
-		gone     = `failed to check index, key "service/x/k" doesn't exist`
-		keyCount = `key "service/x/k" exists`
-		session  = `invalid session "7d2a"`
-		held     = `failed to lock key "service/x/k", lock is already held`
-		delay    = `failed to lock key "service/x/k" due to lock delay`
-		denied   = "Permission denied"
+		stale     = `failed index check for key "service/x/k", current modify index 12 != 11`
+		gone      = `failed to check index, key "service/x/k" doesn't exist`
+		keyExists = `key "service/x/k" exists`
+		session   = `invalid session "7d2a"`
+		held      = `failed to lock key "service/x/k", lock is already held`
+		delay     = `failed to lock key "service/x/k" due to lock delay`
+		denied    = "Permission denied"
 	)
 	for _, c := range []struct {
 		list api.TxnErrors
@@ -119,13 +119,13 @@ func TestJudgeTxn(t *testing.T) {
 	}{
 		{api.TxnErrors{{OpIndex: 0, What: stale}}, dcs.ErrConflict},
 		{api.TxnErrors{{OpIndex: 1, What: gone}}, dcs.ErrConflict},
-		{api.TxnErrors{{OpIndex: 1, What: keyCount}, {OpIndex: 2, What: held}}, dcs.ErrConflict},
+		{api.TxnErrors{{OpIndex: 1, What: keyExists}, {OpIndex: 2, What: held}}, dcs.ErrConflict},
 		{api.TxnErrors{{OpIndex: 0, What: stale}, {OpIndex: 3, What: session}}, dcs.ErrConflict},
 		{api.TxnErrors{{OpIndex: 3, What: session}}, dcs.ErrSessionLost},
 		{api.TxnErrors{{OpIndex: 2, What: delay}}, errRetryable},
 		{api.TxnErrors{{OpIndex: 0, What: denied}}, errRejected},
 		{api.TxnErrors{{OpIndex: 0, What: "failed kvs lookup: x"}}, errRejected},
-		{api.TxnErrors{{OpIndex: 2, What: keyCount}}, errRejected}, // no condition
+		{api.TxnErrors{{OpIndex: 2, What: keyExists}}, errRejected}, // no condition
 		{api.TxnErrors{nil}, errRetryable},
 		{nil, errRetryable},
 	} {
@@ -139,7 +139,7 @@ func TestJudgeTxn(t *testing.T) {
 	}
 }
 
-func TestShortest(t *testing.T) {
+func TestParseMinTTL(t *testing.T) {
 	for text, want := range map[string]time.Duration{
 		"Unexpected response code: 500 (Invalid Session TTL '10000000000', must be between [15s=24h0m0s])": 15 * time.Second,
 		"rpc error making call: Invalid Session TTL '1', must be between [1m0s=24h0m0s]":                   time.Minute,

@@ -20,42 +20,42 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/hedged"
 )
 
-// behaviour is what an endpoint does with one call. It may use sending to say that the server has the request.
-type behaviour func(ctx context.Context) (string, error)
+// behavior is how a fake endpoint handles a call. It calls markSent once the server has received the request.
+type behavior func(ctx context.Context) (string, error)
 
-// sending marks the request of ctx as sent.
-func sending(ctx context.Context) {
+// markSent marks the request of ctx as sent.
+func markSent(ctx context.Context) {
 	if s, ok := ctx.Value(sentKey{}).(*atomic.Bool); ok {
 		s.Store(true)
 	}
 }
 
-func answers(text string) behaviour {
-	return func(ctx context.Context) (string, error) { sending(ctx); return text, nil }
+func responds(text string) behavior {
+	return func(ctx context.Context) (string, error) { markSent(ctx); return text, nil }
 }
 
-// fails fails before it is sent.
+// fails fails before the request is sent.
 func fails(context.Context) (string, error) { return "", status.Error(codes.Unavailable, "fake") }
 
-// breaks fails after it was sent.
-func breaks(err error) behaviour {
-	return func(ctx context.Context) (string, error) { sending(ctx); return "", err }
+// breaks fails after the request was sent.
+func breaks(err error) behavior {
+	return func(ctx context.Context) (string, error) { markSent(ctx); return "", err }
 }
 
-// silent has the request and never answers.
-func silent(ctx context.Context) (string, error) { sending(ctx); <-ctx.Done(); return "", ctx.Err() }
+// hangs receives the request and never responds.
+func hangs(ctx context.Context) (string, error) { markSent(ctx); <-ctx.Done(); return "", ctx.Err() }
 
-// hole does not even take the request.
-func hole(ctx context.Context) (string, error) { <-ctx.Done(); return "", ctx.Err() }
+// blackHole never receives the request.
+func blackHole(ctx context.Context) (string, error) { <-ctx.Done(); return "", ctx.Err() }
 
-// fake is a Store whose endpoints behave as said. Nothing listens there.
-func fake(t *testing.T, behave ...behaviour) (s *Store,
+// fake returns a Store whose endpoints have the given behaviors. No server is involved.
+func fake(t *testing.T, behave ...behavior) (s *Store,
 	do func(context.Context, *endpoint, *clientv3.Client) (string, error), calls *[8]atomic.Int64) {
 	t.Helper()
 	var c Config
 	c.Prefix, c.UseProxies = "/x", true
 	for i := range behave {
-		c.Endpoints = append(c.Endpoints, fmt.Sprintf("127.0.0.1:%d", i+1)) // ports of nobody
+		c.Endpoints = append(c.Endpoints, fmt.Sprintf("127.0.0.1:%d", i+1)) // unused ports
 	}
 	c, err := c.normalize(context.Background())
 	if err != nil {
@@ -74,41 +74,40 @@ func fake(t *testing.T, behave ...behaviour) (s *Store,
 	}, calls
 }
 
-// How gRPC's errors are judged, and what is noted as sent, decides what becomes of a call; the rest is package
-// hedged's.
+// TestRun covers the classification of gRPC errors and the tracking of sent requests. Package hedged tests the rest.
 func TestRun(t *testing.T) {
 	gone := status.Error(codes.Unavailable, "the connection broke")
 	http := status.Error(codes.Unimplemented, "HTTP")
 	for _, c := range []struct {
 		name   string
 		manner hedged.Manner
-		behave []behaviour
+		behave []behavior
 		want   string
 		kind   error  // of the error; nil for none
 		not    error  // what the error must not be
 		words  string // in the error
 		calls  []int64
 	}{
-		{name: "the first answers", manner: hedged.Once, behave: []behaviour{answers("a"), answers("b")}, want: "a",
+		{name: "the first answers", manner: hedged.Once, behave: []behavior{responds("a"), responds("b")}, want: "a",
 			calls: []int64{1, 0}},
-		{name: "the first refuses connections", manner: hedged.Once, behave: []behaviour{fails, answers("b")},
+		{name: "the first refuses connections", manner: hedged.Once, behave: []behavior{fails, responds("b")},
 			want: "b", calls: []int64{1, 1}},
 		{name: "once, the first breaks after sending", manner: hedged.Once,
-			behave: []behaviour{breaks(gone), answers("b")}, kind: dcs.ErrUnknown,
+			behave: []behavior{breaks(gone), responds("b")}, kind: dcs.ErrUnknown,
 			words: "the connection broke", calls: []int64{1, 0}},
-		{name: "once, the first is dead after sending", manner: hedged.Once, behave: []behaviour{silent, answers("b")},
+		{name: "once, the first is dead after sending", manner: hedged.Once, behave: []behavior{hangs, responds("b")},
 			kind: dcs.ErrUnknown, calls: []int64{1, 0}},
-		{name: "once, the first takes no connection", manner: hedged.Once, behave: []behaviour{hole, answers("b")},
+		{name: "once, the first takes no connection", manner: hedged.Once, behave: []behavior{blackHole, responds("b")},
 			want: "b", calls: []int64{1, 1}},
 		{name: "fenced, refused at once", manner: hedged.Fenced,
-			behave: []behaviour{breaks(dcs.ErrConflict), answers("b")}, kind: dcs.ErrConflict, not: dcs.ErrUnknown,
+			behave: []behavior{breaks(dcs.ErrConflict), responds("b")}, kind: dcs.ErrConflict, not: dcs.ErrUnknown,
 			words: "http://127.0.0.1:1", calls: []int64{1, 0}},
 		{name: "fenced, the first breaks, the second meets it", manner: hedged.Fenced,
-			behave: []behaviour{breaks(gone), breaks(dcs.ErrConflict)}, kind: dcs.ErrUnknown,
+			behave: []behavior{breaks(gone), breaks(dcs.ErrConflict)}, kind: dcs.ErrUnknown,
 			not: dcs.ErrConflict, words: "perhaps because of the first attempt", calls: []int64{1, 1}},
-		{name: "barred everywhere", manner: hedged.Reading, behave: []behaviour{breaks(http), breaks(http)},
+		{name: "barred everywhere", manner: hedged.Reading, behave: []behavior{breaks(http), breaks(http)},
 			words: "does not speak the API of etcd", calls: []int64{1, 1}},
-		{name: "barred at one", manner: hedged.Reading, behave: []behaviour{breaks(http), answers("b")}, want: "b"},
+		{name: "barred at one", manner: hedged.Reading, behave: []behavior{breaks(http), responds("b")}, want: "b"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s, do, calls := fake(t, c.behave...)
@@ -135,7 +134,7 @@ func TestRun(t *testing.T) {
 }
 
 func TestMembers(t *testing.T) {
-	s, _, _ := fake(t, silent, silent)
+	s, _, _ := fake(t, hangs, hangs)
 	p := s.pool
 	urls := func() string {
 		var all []string
@@ -164,13 +163,13 @@ func TestMembers(t *testing.T) {
 	select {
 	case <-left:
 	default:
-		t.Error("who watches at an endpoint does not learn that it is left")
+		t.Error("a watch is not notified when its endpoint loses its preference")
 	}
 }
 
-// Another cluster is refused, unless all endpoints of the configuration are of it.
+// A different cluster ID is rejected unless all configured endpoints report it.
 func TestIdentify(t *testing.T) {
-	s, _, _ := fake(t, silent, silent)
+	s, _, _ := fake(t, hangs, hangs)
 	s.pool.members([]string{"http://127.0.0.1:3"})
 	list := s.pool.list()
 	one, two, found := list[0], list[1], list[2]
@@ -197,9 +196,9 @@ func TestIdentify(t *testing.T) {
 	}
 }
 
-// An answer from the past is refused, unless all endpoints of the configuration insist.
+// A stale response is rejected unless all configured endpoints keep returning one.
 func TestAdvance(t *testing.T) {
-	s, _, _ := fake(t, silent, silent)
+	s, _, _ := fake(t, hangs, hangs)
 	s.pool.members([]string{"http://127.0.0.1:3"})
 	list := s.pool.list()
 	one, two, found := list[0], list[1], list[2]
@@ -210,9 +209,9 @@ func TestAdvance(t *testing.T) {
 		newest    int64
 	}{
 		{one, 0, 5, true, 5}, {two, 5, 5, true, 5}, {two, 5, 9, true, 9},
-		{one, 5, 6, true, 9}, // asked before 9 was known
+		{one, 5, 6, true, 9}, // sent before revision 9 was seen
 		{one, 9, 8, false, 9}, {one, 9, 8, false, 9}, {two, 9, 10, true, 10}, {one, 10, 8, false, 10},
-		{two, 10, 8, false, 10}, {one, 10, 11, true, 11}, // one is well again
+		{two, 10, 8, false, 10}, {one, 10, 11, true, 11}, // endpoint one has recovered
 		{two, 11, 8, false, 11}, {one, 11, 3, false, 11}, {found, 11, 3, false, 11}, {found, 11, 3, false, 11},
 		{one, 11, 3, true, 3},
 		{two, 3, 3, true, 3}, {one, 3, 2, false, 3},

@@ -18,16 +18,16 @@ import (
 	"github.com/pgregent/pgregent/dcs/etcd"
 )
 
-// limited is the time-out of calls that must succeed although members are missing: Patroni's retry_timeout at ttl 8,
-// and more than an election takes.
-const limited = 3 * time.Second
+// callTimeout applies to calls that must succeed despite failed members. It is Patroni's retry_timeout at ttl 8, and
+// longer than an election.
+const callTimeout = 3 * time.Second
 
 func within(d time.Duration) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.Background(), d)
 }
 
 func put(s dcs.Store, key, value string, at dcs.Version) (dcs.Version, error) {
-	ctx, cancel := within(limited)
+	ctx, cancel := within(callTimeout)
 	defer cancel()
 	txn := dcs.Txn{Then: []dcs.Op{dcs.Put(key, []byte(value))}}
 	if at != dcs.Absent {
@@ -38,7 +38,7 @@ func put(s dcs.Store, key, value string, at dcs.Version) (dcs.Version, error) {
 }
 
 func value(s dcs.Store, key string) (string, error) {
-	ctx, cancel := within(limited)
+	ctx, cancel := within(callTimeout)
 	defer cancel()
 	snap, err := s.Read(ctx)
 	it, _ := snap.Item(key)
@@ -47,7 +47,7 @@ func value(s dcs.Store, key string) (string, error) {
 
 func session(t *testing.T, s dcs.Store, ttl time.Duration) dcs.Session {
 	t.Helper()
-	ctx, cancel := within(limited)
+	ctx, cancel := within(callTimeout)
 	defer cancel()
 	ses, err := s.OpenSession(ctx, ttl)
 	if err != nil {
@@ -56,13 +56,12 @@ func session(t *testing.T, s dcs.Store, ttl time.Duration) dcs.Session {
 	return ses
 }
 
-// rotated is the URLs with the i-th first.
+// rotated returns the URLs starting with the i-th.
 func rotated(urls []string, i int) []string {
 	return append(append([]string{}, urls[i:]...), urls[:i]...)
 }
 
-// awaken waits for a wake-up.
-func awaken(t *testing.T, ch <-chan struct{}, limit time.Duration, why string) {
+func waitForNotification(t *testing.T, ch <-chan struct{}, limit time.Duration, why string) {
 	t.Helper()
 	select {
 	case <-ch:
@@ -71,8 +70,8 @@ func awaken(t *testing.T, ch <-chan struct{}, limit time.Duration, why string) {
 	}
 }
 
-// still receives until there was no wake-up for a while.
-func still(ch <-chan struct{}) {
+// drain receives until no notification has arrived for a while.
+func drain(ch <-chan struct{}) {
 	for {
 		select {
 		case <-ch:
@@ -82,8 +81,8 @@ func still(ch <-chan struct{}) {
 	}
 }
 
-// Each member in turn, so also the leader, is the preferred one and stops: what may be repeated succeeds within one
-// time-out, all else the next time.
+// Each member in turn, including the leader, fails while it is the preferred endpoint. Repeatable calls succeed within
+// one timeout, and the others on the next try.
 func TestMemberLost(t *testing.T) {
 	for _, how := range []string{"frozen", "killed"} {
 		t.Run(how, func(t *testing.T) {
@@ -101,7 +100,7 @@ func TestMemberLost(t *testing.T) {
 					c.Kill(i)
 				}
 				start := time.Now()
-				ctx, cancel := within(limited)
+				ctx, cancel := within(callTimeout)
 				err = ses.Renew(ctx)
 				cancel()
 				renewed := time.Since(start)
@@ -129,7 +128,8 @@ func TestMemberLost(t *testing.T) {
 	}
 }
 
-// A Commit that may not be repeated, while the preferred member is frozen: at worst unknown, soon, and then true.
+// If the preferred member is frozen, a Commit that cannot be repeated returns promptly, at worst with an unknown
+// outcome, and later results are accurate.
 func TestMemberLostDuringCommit(t *testing.T) {
 	c := etcdserver.Start(t, 3)
 	for i := range 3 {
@@ -145,8 +145,8 @@ func TestMemberLostDuringCommit(t *testing.T) {
 			t.Errorf("member %d: the frozen endpoint was waited for for %v", i, took)
 		}
 		t.Logf("member %d: %v after %v", i, err, took)
-		// the first may still meet a follower that trusts in the frozen leader
-		for end := time.Now().Add(2 * limited); ; {
+		// the first attempt may reach a follower that still follows the frozen leader
+		for end := time.Now().Add(2 * callTimeout); ; {
 			_, err = put(s, "k", "2", dcs.Absent)
 			if err == nil || !errors.Is(err, dcs.ErrUnknown) || time.Now().After(end) {
 				break
@@ -156,7 +156,7 @@ func TestMemberLostDuringCommit(t *testing.T) {
 			t.Errorf("member %d, another Commit: %v", i, err)
 		}
 		c.Thaw(i)
-		// When it thaws, the member may still perform the Commit whose outcome was unknown: that is what unknown means.
+		// After it resumes, the member may still apply the Commit whose outcome was unknown.
 		if got, err := value(s, "k"); got != "1" && got != "2" || err != nil {
 			t.Errorf("member %d thawed: reads %q, %v", i, got, err)
 		}
@@ -164,7 +164,7 @@ func TestMemberLostDuringCommit(t *testing.T) {
 	}
 }
 
-// The first endpoint takes connections and never answers, or nobody is there at all.
+// The first endpoint accepts connections and never responds, or is not listening.
 func TestDeadEndpointFirst(t *testing.T) {
 	c := etcdserver.Start(t, 1)
 	hole := dcstest.NewProxy(t, c.Addr(0))
@@ -185,7 +185,7 @@ func TestDeadEndpointFirst(t *testing.T) {
 		if _, err := value(s, "k"); err != nil {
 			t.Error(err)
 		}
-		ctx, cancel := within(limited)
+		ctx, cancel := within(callTimeout)
 		if err := ses.Renew(ctx); err != nil {
 			t.Error(err)
 		}
@@ -196,7 +196,7 @@ func TestDeadEndpointFirst(t *testing.T) {
 	}
 }
 
-// Members that were not given are found and used.
+// Members that were not configured are discovered and used.
 func TestDiscovery(t *testing.T) {
 	c := etcdserver.Start(t, 3)
 	s := open(t, etcd.Config{Endpoints: c.URLs()[:1]})
@@ -222,13 +222,13 @@ func TestDiscovery(t *testing.T) {
 	}
 }
 
-// An endpoint that belongs to another cluster is not used, neither at first nor when it is the only one left.
+// An endpoint of another cluster is never used, even if it is the only one left.
 func TestForeignCluster(t *testing.T) {
 	mine, other := etcdserver.Start(t, 1), etcdserver.Start(t, 1)
 	s := open(t, etcd.Config{Endpoints: []string{mine.URLs()[0], other.URLs()[0]}, UseProxies: true})
 	ses := session(t, s, 30*time.Second)
 	mine.Kill(0)
-	// A Commit on the connection that is just breaking would have an unknown outcome; a Read goes on to the other one.
+	// A Commit on the failing connection would have an unknown outcome, whereas a Read moves on to the other endpoint.
 	ctx, cancel := within(300 * time.Millisecond)
 	defer cancel()
 	_, _ = s.Read(ctx)
@@ -253,7 +253,7 @@ func TestForeignCluster(t *testing.T) {
 	}
 }
 
-// A cluster that comes back without its data: that is noticed, and when it insists, accepted.
+// A cluster that returns without its data is detected, and accepted after repeated responses.
 func TestDataLost(t *testing.T) {
 	c := etcdserver.Start(t, 1)
 	s := open(t, etcd.Config{Endpoints: c.URLs()})
@@ -265,14 +265,14 @@ func TestDataLost(t *testing.T) {
 	}
 	c.Wipe(0)
 	c.Restart(0)
-	ctx, cancel := within(limited)
+	ctx, cancel := within(callTimeout)
 	defer cancel()
 	if err := ses.Renew(ctx); !errors.Is(err, dcs.ErrSessionLost) {
-		t.Errorf("Renew: %v, want that the session is lost", err)
+		t.Errorf("Renew: %v, want ErrSessionLost", err)
 	}
 	_, err := s.Commit(ctx, dcs.Txn{Then: []dcs.Op{dcs.Put("l", nil)}})
 	if err == nil || !errors.Is(err, dcs.ErrUnknown) || !strings.Contains(err.Error(), "restored from a backup") {
-		t.Errorf("the first Commit: %v, want a word on what happened", err)
+		t.Errorf("the first Commit: %v, want an error that explains the data loss", err)
 	}
 	if got, err := value(s, "k"); got != "" || err != nil {
 		t.Errorf("Read: %q, %v, want nothing", got, err)
@@ -282,7 +282,7 @@ func TestDataLost(t *testing.T) {
 	}
 }
 
-// What is too large is refused, by this side or by the server, and disturbs nothing else.
+// An oversized request is rejected by the client or the server, without affecting other calls.
 func TestTooLarge(t *testing.T) {
 	s := open(t, etcd.Config{Endpoints: etcdserver.Start(t, 1).URLs()})
 	ctx, cancel := within(10 * time.Second)
@@ -291,7 +291,7 @@ func TestTooLarge(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	awaken(t, ch, limited, "it was set up")
+	waitForNotification(t, ch, callTimeout, "it was set up")
 	for _, bytes := range []int{600_000, 800_000, 1_048_576} {
 		var txn dcs.Txn
 		for i := range 3 {
@@ -308,7 +308,7 @@ func TestTooLarge(t *testing.T) {
 	}
 }
 
-// A wake-up stands for what was missed while the stream was cut, also when the history of that time is gone.
+// Changes missed while the stream was down cause a notification, even if they have been compacted.
 func TestWatchAfterCompaction(t *testing.T) {
 	c := etcdserver.Start(t, 1)
 	proxy := dcstest.NewProxy(t, c.Addr(0))
@@ -320,8 +320,8 @@ func TestWatchAfterCompaction(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	awaken(t, ch, 5*time.Second, "it was set up")
-	still(ch)
+	waitForNotification(t, ch, 5*time.Second, "it was set up")
+	drain(ch)
 	proxy.SetMode(dcstest.Refuse)
 	var at dcs.Version
 	for i := range 10 {
@@ -334,21 +334,21 @@ func TestWatchAfterCompaction(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer raw.Close()
-	limit, stop := within(limited)
+	limit, stop := within(callTimeout)
 	defer stop()
 	if _, err := raw.Compact(limit, int64(at), clientv3.WithCompactPhysical()); err != nil {
 		t.Fatal(err)
 	}
 	proxy.SetMode(dcstest.Pass)
-	awaken(t, ch, 10*time.Second, "the stream was made again after a compaction")
-	still(ch)
+	waitForNotification(t, ch, 10*time.Second, "the stream was made again after a compaction")
+	drain(ch)
 	if _, err := put(direct, "k", "after", dcs.Absent); err != nil {
 		t.Fatal(err)
 	}
-	awaken(t, ch, 5*time.Second, "a put after the compaction")
+	waitForNotification(t, ch, 5*time.Second, "a put after the compaction")
 }
 
-// A watch leaves a member that is frozen, or that has lost the leader.
+// A watch moves away from a member that is frozen or has no leader.
 func TestWatchLeavesMember(t *testing.T) {
 	c := etcdserver.Start(t, 3)
 	s := open(t, etcd.Config{Endpoints: c.URLs()})
@@ -359,40 +359,40 @@ func TestWatchLeavesMember(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	awaken(t, ch, 5*time.Second, "it was set up")
-	still(ch)
+	waitForNotification(t, ch, 5*time.Second, "it was set up")
+	drain(ch)
 	c.Freeze(0)
 	start := time.Now()
-	// The loop reads; that is how it learns that the member is gone, and the watch with it.
+	// A Read, as in the HA loop, detects the failed member and moves the watch.
 	if _, err := value(s, "k"); err != nil {
 		t.Errorf("Read: %v", err)
 	}
-	awaken(t, ch, 5*time.Second, "the watch moved to another member")
+	waitForNotification(t, ch, 5*time.Second, "the watch moved to another member")
 	t.Logf("moved after %v", time.Since(start))
-	still(ch)
+	drain(ch)
 	if _, err := put(other, "k", "v", dcs.Absent); err != nil {
 		t.Errorf("Commit: %v", err)
 	}
-	awaken(t, ch, 5*time.Second, "a put, while a member is frozen")
+	waitForNotification(t, ch, 5*time.Second, "a put, while a member is frozen")
 	c.Thaw(0)
 
 	c.Kill(1)
 	c.Kill(2) // the last one has no majority and no leader
-	still(ch)
+	drain(ch)
 	c.Restart(1)
 	if _, err := put(other, "k", "w", dcs.Absent); err != nil {
 		t.Errorf("Commit after the majority is back: %v", err)
 	}
-	awaken(t, ch, 10*time.Second, "a put after the majority is back")
+	waitForNotification(t, ch, 10*time.Second, "a put after the majority is back")
 }
 
-// No member answers.
+// No member responds.
 func TestOpenUnreachable(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	silent := l.Addr().String() // accepts, by the kernel, and never answers
+	silent := l.Addr().String() // the kernel accepts connections, but nothing responds
 	defer l.Close()
 	closed := dcstest.NewProxy(t, silent)
 	closed.SetMode(dcstest.Refuse)
@@ -413,7 +413,7 @@ func TestOpenUnreachable(t *testing.T) {
 	}
 }
 
-// Something answers that is not etcd: that is an answer, and Open does not try on.
+// Open does not retry a server that is not etcd.
 func TestOpenNotEtcd(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

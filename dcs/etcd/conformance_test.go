@@ -37,14 +37,14 @@ func logger(t testing.TB) *slog.Logger {
 	return slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelInfo}))
 }
 
-// The suite over three members is in the package threemembers: both take minutes, and run side by side.
+// The three-member suite is in package threemembers, so that both slow suites run in parallel.
 //
 //make:test
 func TestConformanceOneMember(t *testing.T) {
 	c := etcdserver.Start(t, 1)
 	h := dcstest.Through(t, []string{c.Addr(0)}, func(t testing.TB, addrs []string, prefix string) dcs.Store {
 		t.Helper()
-		// The member would name an address that leads past the proxy.
+		// The member's advertised address would bypass the proxy.
 		return open(t, etcd.Config{Endpoints: addrs, Prefix: prefix, UseProxies: true})
 	})
 	h.Restart = func(testing.TB) { c.Restart(0) }

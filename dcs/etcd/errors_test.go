@@ -16,8 +16,8 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/hedged"
 )
 
-// Every code that gRPC has, from somebody who is not etcd: what was sent may have happened, what was not has not.
-func TestJudgeEveryCode(t *testing.T) {
+// For any gRPC code that does not come from etcd, a sent request has an unknown outcome and an unsent one has failed.
+func TestClassifyGRPCCodes(t *testing.T) {
 	for code := codes.Canceled; code <= codes.Unauthenticated; code++ {
 		err := status.Error(code, "somebody says")
 		want := hedged.Unknown
@@ -38,8 +38,8 @@ func TestJudgeEveryCode(t *testing.T) {
 	}
 }
 
-// Every error that etcd has. Those not listed as definite must be unknown when the request was sent.
-func TestJudgeEveryErrorOfEtcd(t *testing.T) {
+// Every etcd error that is not listed as definite is an unknown outcome if the request was sent.
+func TestClassifyEtcdErrors(t *testing.T) {
 	definite := map[error]hedged.Verdict{
 		rpctypes.ErrGRPCInvalidAuthToken: hedged.Failed, rpctypes.ErrGRPCAuthOldRevision: hedged.Failed,
 		rpctypes.ErrGRPCRequestTooManyRequests: hedged.Failed, rpctypes.ErrGRPCNotCapable: hedged.Failed,
@@ -79,7 +79,7 @@ func TestJudgeEveryErrorOfEtcd(t *testing.T) {
 	}
 }
 
-func TestJudgeKinds(t *testing.T) {
+func TestClassifyKinds(t *testing.T) {
 	for _, c := range []struct {
 		err  error
 		kind error
@@ -95,14 +95,14 @@ func TestJudgeKinds(t *testing.T) {
 			t.Errorf("%v becomes %v, which is not of the kind %v", c.err, why, c.kind)
 		}
 	}
-	// Missing rights are no loss of the session (hazard C11).
+	// Missing permissions do not mean that the session is lost (hazard C11).
 	for _, err := range []error{rpctypes.ErrGRPCPermissionDenied, rpctypes.ErrGRPCInvalidAuthToken,
 		rpctypes.ErrGRPCUserEmpty, rpctypes.ErrGRPCAuthFailed} {
 		if _, why := classify(err, true); errors.Is(why, dcs.ErrSessionLost) {
 			t.Errorf("%v becomes %v", err, why)
 		}
 	}
-	// What something between client and server says is no refusal.
+	// An error from a proxy is not a rejection.
 	for _, text := range []string{"etcdserver: requested lease not found, said the proxy", "lease not found"} {
 		if v, _ := classify(status.Error(codes.NotFound, text), true); v != hedged.Unknown {
 			t.Errorf("%q: verdict %d, want unknown", text, v)
@@ -110,7 +110,7 @@ func TestJudgeKinds(t *testing.T) {
 	}
 }
 
-func TestExplain(t *testing.T) {
+func TestExplainDialError(t *testing.T) {
 	for _, c := range []struct {
 		text, want string
 		setting    bool

@@ -17,7 +17,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/etcd"
 )
 
-// oldServer answers as an etcd of another version would.
+// oldServer imitates an etcd server of a given version.
 type oldServer struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedMaintenanceServer
@@ -36,7 +36,7 @@ func (s *oldServer) Status(context.Context, *pb.StatusRequest) (*pb.StatusRespon
 	return &pb.StatusResponse{Header: s.header(), Version: s.version}, nil
 }
 
-// serve starts one that ends with the test, and returns its address.
+// serve starts the server for the duration of the test and returns its address.
 func (s *oldServer) serve(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -69,7 +69,7 @@ func (l *lines) String() string {
 	return l.text.String()
 }
 
-// Versions with known bugs are named when the Store is opened, and for all endpoints on request.
+// Known bugs are logged by Open, and reported for all endpoints by Warnings.
 func TestOldVersions(t *testing.T) {
 	first, second, newest := &oldServer{version: "3.5.9"}, &oldServer{version: "3.4.40"}, &oldServer{version: "3.6.16"}
 	addrs := []string{first.serve(t), newest.serve(t), second.serve(t)}

@@ -56,7 +56,7 @@ func (e *endpoint) identify(conn *grpc.ClientConn, header *pb.ResponseHeader) er
 	return nil
 }
 
-// verify checks, before a connection is first used, that it leads to the expected cluster. The very first connection
+// verify checks, before a connection is first used, that it reaches the expected cluster. The very first connection
 // needs no check.
 func (e *endpoint) verify(ctx context.Context, cl *clientv3.Client) error {
 	e.pool.mu.Lock()

@@ -13,7 +13,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/dcstest/etcdserver"
 )
 
-func openFor(t *testing.T, c *etcdserver.Cluster) *Store {
+func openCluster(t *testing.T, c *etcdserver.Cluster) *Store {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
@@ -43,8 +43,8 @@ func mustRead(t *testing.T, s *Store) {
 	}
 }
 
-// wakes waits for a wake-up, or for the time in which there should be none.
-func wakes(ch <-chan struct{}, d time.Duration) bool {
+// notified reports whether a notification arrives within d.
+func notified(ch <-chan struct{}, d time.Duration) bool {
 	select {
 	case <-ch:
 		return true
@@ -53,10 +53,10 @@ func wakes(ch <-chan struct{}, d time.Duration) bool {
 	}
 }
 
-// A watch that has not shown what reads show is set up again; one that is only a little late, or does not watch the
-// key, is left alone (hazard C4).
+// A watch that lags behind Read is reestablished. One that is only slightly late, or watches other keys, is not (hazard
+// C4).
 func TestLaggingWatch(t *testing.T) {
-	s := openFor(t, etcdserver.Start(t, 1))
+	s := openCluster(t, etcdserver.Start(t, 1))
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	ch, err := s.Watch(ctx, "k")
@@ -67,38 +67,38 @@ func TestLaggingWatch(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !wakes(ch, 5*time.Second) || !wakes(other, 5*time.Second) {
+	if !notified(ch, 5*time.Second) || !notified(other, 5*time.Second) {
 		t.Fatal("the watches are not set up")
 	}
 	mustPut(t, s, "k")
-	if !wakes(ch, 5*time.Second) {
+	if !notified(ch, 5*time.Second) {
 		t.Fatal("no wake-up for the put")
 	}
-	// As if the stream had lost the event.
+	// Simulate a lost event.
 	s.watches.Compare(func(w *watch) (int64, bool) { w.seen.Store(1); return 1, false })
 	mustRead(t, s)
 	mustRead(t, s)
-	const patience = 2 * time.Second // that of package hedged
-	if wakes(ch, patience/2) {
+	const patience = 2 * time.Second // maxWatchLag of package hedged
+	if notified(ch, patience/2) {
 		t.Error("the watch was set up again although it may just be late")
 	}
-	if wakes(ch, patience) {
-		t.Error("the watch was set up again, and nobody has read")
+	if notified(ch, patience) {
+		t.Error("the watch was reestablished without a Read")
 	}
 	mustRead(t, s)
-	if !wakes(ch, 5*time.Second) {
+	if !notified(ch, 5*time.Second) {
 		t.Error("the watch that lost an event was not set up again")
 	}
-	if wakes(other, 300*time.Millisecond) {
+	if notified(other, 300*time.Millisecond) {
 		t.Error("the watch of another key was set up again")
 	}
 	mustPut(t, s, "k")
-	if !wakes(ch, 5*time.Second) {
+	if !notified(ch, 5*time.Second) {
 		t.Error("no wake-up for a put after it was set up again")
 	}
 }
 
-// started is how many requests and streams of clients a member has begun to serve, by method.
+// started returns the number of requests and streams that a member has received, by method.
 func started(t *testing.T, c *etcdserver.Cluster) map[string]int {
 	t.Helper()
 	req, err := http.NewRequestWithContext(context.Background(), http.MethodGet, c.MetricsURL(0)+"/metrics",
@@ -126,17 +126,17 @@ func started(t *testing.T, c *etcdserver.Cluster) map[string]int {
 	return all
 }
 
-// What each call costs the server, and that an idle Store costs nothing.
+// TestRequests counts the requests of each call. An idle Store sends none.
 func TestRequests(t *testing.T) {
 	c := etcdserver.Start(t, 1)
-	s := openFor(t, c)
+	s := openCluster(t, c)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	ch, err := s.Watch(ctx, "a", "b", "c")
 	if err != nil {
 		t.Fatal(err)
 	}
-	wakes(ch, 5*time.Second)
+	notified(ch, 5*time.Second)
 	ses, err := s.OpenSession(ctx, 30*time.Second)
 	if err != nil {
 		t.Fatal(err)
@@ -184,7 +184,7 @@ func TestRequests(t *testing.T) {
 
 // The current version has none of the bugs.
 func TestWarnings(t *testing.T) {
-	s := openFor(t, etcdserver.Start(t, 1))
+	s := openCluster(t, etcdserver.Start(t, 1))
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	if got := s.Warnings(ctx); len(got) != 0 {

@@ -44,7 +44,7 @@ func newAuthority(t *testing.T, name string) *authority {
 	return a
 }
 
-// issue makes a certificate for a server at 127.0.0.1 and for clients, changed as the caller likes.
+// issue creates a server and client certificate for 127.0.0.1, modified by change.
 func (a *authority) issue(t *testing.T, name string, change func(*x509.Certificate)) (cert, key string) {
 	t.Helper()
 	template := &x509.Certificate{
@@ -96,18 +96,18 @@ func writePEM(t *testing.T, file, kind string, der []byte) {
 	}
 }
 
-// cannotOpen asserts that Open fails at once, with a sentence that has the words.
-func cannotOpen(t *testing.T, name string, c etcd.Config, words ...string) {
+// wantOpenError asserts that Open fails immediately with an error that contains words.
+func wantOpenError(t *testing.T, name string, c etcd.Config, words ...string) {
 	t.Helper()
 	start := time.Now()
-	cannotOpenIn(t, 5*time.Second, name, c, words...)
+	wantOpenErrorWithin(t, 5*time.Second, name, c, words...)
 	if took := time.Since(start); took > 3*time.Second {
 		t.Errorf("%s: Open fails after %v only", name, took)
 	}
 }
 
-// cannotOpenIn is cannotOpen for what may end by itself, so that Open tries for as long as it is let.
-func cannotOpenIn(t *testing.T, limit time.Duration, name string, c etcd.Config, words ...string) {
+// wantOpenErrorWithin is for errors that may be temporary, which Open retries until limit.
+func wantOpenErrorWithin(t *testing.T, limit time.Duration, name string, c etcd.Config, words ...string) {
 	t.Helper()
 	c.Prefix = "/service/x"
 	ctx, cancel := within(limit)
@@ -126,11 +126,10 @@ func cannotOpenIn(t *testing.T, limit time.Duration, name string, c etcd.Config,
 	t.Logf("%s: %v", name, err)
 }
 
-// clientRefused is cannotOpen for a client certificate that the server does not take. With TLS 1.3 it says so after the
-// client has finished its side of the handshake and may be writing already; then the connection's reset can overtake
-// the alert, and the client only knows that the server hung up. Of several tries one must have heard the reason, and
-// the others must name the certificate as a possible one.
-func clientRefused(t *testing.T, name string, c etcd.Config, want string) {
+// wantClientCertRejected asserts that Open fails because the server rejects the client certificate. With TLS 1.3 the
+// alert follows the client's side of the handshake, and the connection reset can overtake it. At least one of several
+// attempts must therefore report the reason, and the others must mention the certificate as a possible cause.
+func wantClientCertRejected(t *testing.T, name string, c etcd.Config, want string) {
 	t.Helper()
 	c.Prefix = "/service/x"
 	var last error
@@ -165,7 +164,7 @@ func TestTLS(t *testing.T) {
 		t.Error(err)
 	}
 	ses := session(t, s, 10*time.Second)
-	ctx, cancel := within(limited)
+	ctx, cancel := within(callTimeout)
 	defer cancel()
 	if err := ses.Renew(ctx); err != nil {
 		t.Error(err)
@@ -174,7 +173,7 @@ func TestTLS(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	awaken(t, ch, limited, "it was set up")
+	waitForNotification(t, ch, callTimeout, "it was set up")
 
 	with := func(change func(*etcd.Config)) etcd.Config {
 		c := good
@@ -201,41 +200,41 @@ func TestTLS(t *testing.T) {
 
 	strangeCert, strangeKey := stranger.issue(t, "client", nil)
 	oldCert, oldKey := ca.issue(t, "old", func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) })
-	cannotOpen(t, "the system's authorities", with(func(c *etcd.Config) {
+	wantOpenError(t, "the system's authorities", with(func(c *etcd.Config) {
 		c.CACert = ""
 	}), "authority that is not trusted here; check cacert", c.URLs()[0])
-	cannotOpen(t, "a wrong authority", with(func(c *etcd.Config) {
+	wantOpenError(t, "a wrong authority", with(func(c *etcd.Config) {
 		c.CACert = stranger.file
 	}), "authority that is not trusted here; check cacert")
-	clientRefused(t, "no client certificate", with(func(c *etcd.Config) {
+	wantClientCertRejected(t, "no client certificate", with(func(c *etcd.Config) {
 		c.Cert, c.Key = "", ""
 	}), "asks for a client certificate; set cert and key")
-	clientRefused(t, "a stranger's certificate", with(func(c *etcd.Config) {
+	wantClientCertRejected(t, "a stranger's certificate", with(func(c *etcd.Config) {
 		c.Cert, c.Key = strangeCert, strangeKey
 	}), "client certificate")
-	clientRefused(t, "an old certificate", with(func(c *etcd.Config) {
+	wantClientCertRejected(t, "an old certificate", with(func(c *etcd.Config) {
 		c.Cert, c.Key = oldCert, oldKey
 	}), "client certificate")
-	cannotOpen(t, "the server's other name", with(func(c *etcd.Config) {
+	wantOpenError(t, "the server's other name", with(func(c *etcd.Config) {
 		c.Endpoints = []string{strings.Replace(good.Endpoints[0], "127.0.0.1", "localhost", 1)}
 	}), "certificate")
-	cannotOpen(t, "cacert is not there", with(func(c *etcd.Config) {
+	wantOpenError(t, "cacert is not there", with(func(c *etcd.Config) {
 		c.CACert = "/nonexistent/ca"
 	}), "cacert", "/nonexistent/ca")
-	cannotOpen(t, "cacert is no certificate", with(func(c *etcd.Config) { c.CACert = key }), "holds no certificate")
-	cannotOpen(t, "cert without key", with(func(c *etcd.Config) { c.Key = "" }), "cert "+cert)
-	cannotOpen(t, "key without cert", with(func(c *etcd.Config) { c.Cert = "" }), "cert is empty")
-	cannotOpenIn(t, time.Second, "no TLS", with(func(c *etcd.Config) {
+	wantOpenError(t, "cacert is no certificate", with(func(c *etcd.Config) { c.CACert = key }), "holds no certificate")
+	wantOpenError(t, "cert without key", with(func(c *etcd.Config) { c.Key = "" }), "cert "+cert)
+	wantOpenError(t, "key without cert", with(func(c *etcd.Config) { c.Cert = "" }), "cert is empty")
+	wantOpenErrorWithin(t, time.Second, "no TLS", with(func(c *etcd.Config) {
 		c.Endpoints = []string{strings.Replace(good.Endpoints[0], "https", "http", 1)}
 	}), "if it uses TLS, set protocol to https")
 
 	unwrapGRPCMessage := etcdserver.Start(t, 1)
-	cannotOpenIn(t, time.Second, "TLS where there is none", with(func(e *etcd.Config) {
+	wantOpenErrorWithin(t, time.Second, "TLS where there is none", with(func(e *etcd.Config) {
 		e.Endpoints = []string{strings.Replace(unwrapGRPCMessage.URLs()[0], "http", "https", 1)}
 	}), "if it does not use TLS, set protocol to http")
 }
 
-// Certificates are replaced while the Store is in use, by others of a new authority.
+// Certificates are replaced by those of a new CA while the Store is in use.
 func TestCertificatesReplaced(t *testing.T) {
 	ca := newAuthority(t, "ca")
 	serverCert, serverKey := ca.issue(t, "server", nil)
@@ -264,7 +263,7 @@ func TestCertificatesReplaced(t *testing.T) {
 	}
 }
 
-// secured is a cluster with authentication, where user app may do everything below /service/app/.
+// secured starts a cluster with authentication, in which the user app has full access to /service/app/.
 func secured(t *testing.T, args ...string) (*etcdserver.Cluster, *clientv3.Client) {
 	t.Helper()
 	c := etcdserver.StartWith(t, etcdserver.Options{Args: append([]string{"--bcrypt-cost=4"}, args...)})
@@ -297,9 +296,9 @@ func secured(t *testing.T, args ...string) (*etcdserver.Cluster, *clientv3.Clien
 	return c, root
 }
 
-// everything does one of each call.
-func everything(s dcs.Store, ses dcs.Session) error {
-	ctx, cancel := within(limited)
+// callAll makes one call of each kind.
+func callAll(s dcs.Store, ses dcs.Session) error {
+	ctx, cancel := within(callTimeout)
 	defer cancel()
 	_, err := put(s, "k", "v", dcs.Absent)
 	if err == nil {
@@ -322,7 +321,7 @@ func TestAuth(t *testing.T) {
 	app := etcd.Config{Endpoints: c.URLs(), Prefix: "/service/app", Username: "app", Password: "apppw"}
 	s := open(t, app)
 	ses := session(t, s, 60*time.Second)
-	if err := everything(s, ses); err != nil {
+	if err := callAll(s, ses); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -331,29 +330,29 @@ func TestAuth(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	awaken(t, ch, limited, "it was set up")
+	waitForNotification(t, ch, callTimeout, "it was set up")
 
-	cannotOpen(t, "a wrong password", etcd.Config{Endpoints: c.URLs(), Username: "app", Password: "x"},
+	wantOpenError(t, "a wrong password", etcd.Config{Endpoints: c.URLs(), Username: "app", Password: "x"},
 		"check username and password", c.URLs()[0])
-	cannotOpen(t, "an unknown user", etcd.Config{Endpoints: c.URLs(), Username: "x", Password: "x"},
+	wantOpenError(t, "an unknown user", etcd.Config{Endpoints: c.URLs(), Username: "x", Password: "x"},
 		"check username and password")
-	cannotOpen(t, "no user", etcd.Config{Endpoints: c.URLs()}, "set username and password")
-	cannotOpen(t, "a prefix of others", etcd.Config{Endpoints: c.URLs(), Username: "app", Password: "apppw"},
+	wantOpenError(t, "no user", etcd.Config{Endpoints: c.URLs()}, "set username and password")
+	wantOpenError(t, "a prefix of others", etcd.Config{Endpoints: c.URLs(), Username: "app", Password: "apppw"},
 		"lacks a role")
 
-	still(ch)
-	c.Restart(0) // it forgets the tokens
-	if err := everything(s, ses); err != nil {
+	drain(ch)
+	c.Restart(0) // invalidates the tokens
+	if err := callAll(s, ses); err != nil {
 		t.Errorf("after a restart, which makes the token void: %v", err)
 	}
-	awaken(t, ch, 5*time.Second, "the watch is set up again, with a new token")
-	still(ch)
+	waitForNotification(t, ch, 5*time.Second, "the watch is set up again, with a new token")
+	drain(ch)
 	if _, err := put(s, "k", "w", dcs.Absent); err != nil {
 		t.Error(err)
 	}
-	awaken(t, ch, 5*time.Second, "a put after the restart")
+	waitForNotification(t, ch, 5*time.Second, "a put after the restart")
 
-	limit, stop := within(limited)
+	limit, stop := within(callTimeout)
 	defer stop()
 	if _, err := root.UserRevokeRole(limit, "app", "app"); err != nil {
 		t.Fatal(err)
@@ -368,12 +367,12 @@ func TestAuth(t *testing.T) {
 	if _, err := root.UserGrantRole(limit, "app", "app"); err != nil {
 		t.Fatal(err)
 	}
-	if err := everything(s, ses); err != nil {
+	if err := callAll(s, ses); err != nil {
 		t.Errorf("with the role again: %v", err)
 	}
 }
 
-// A token that nobody used for a while is void.
+// An idle token expires and is replaced.
 //
 //make:test
 func TestTokenExpires(t *testing.T) {
@@ -382,18 +381,18 @@ func TestTokenExpires(t *testing.T) {
 	ses := session(t, s, 60*time.Second)
 	for range 2 {
 		<-time.After(3 * time.Second)
-		if err := everything(s, ses); err != nil {
+		if err := callAll(s, ses); err != nil {
 			t.Errorf("after a pause: %v", err)
 		}
 	}
 }
 
-// User and password in the configuration, and a cluster without authentication, which is then turned on.
+// Credentials are configured before authentication is enabled in the cluster.
 func TestAuthTurnedOn(t *testing.T) {
 	c := etcdserver.StartWith(t, etcdserver.Options{Args: []string{"--bcrypt-cost=4"}})
 	s := open(t, etcd.Config{Endpoints: c.URLs(), Username: "root", Password: "pw"})
 	ses := session(t, s, 60*time.Second)
-	if err := everything(s, ses); err != nil {
+	if err := callAll(s, ses); err != nil {
 		t.Fatal(err)
 	}
 	raw, err := clientv3.New(clientv3.Config{Endpoints: c.URLs()})
@@ -401,7 +400,7 @@ func TestAuthTurnedOn(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer raw.Close()
-	ctx, cancel := within(limited)
+	ctx, cancel := within(callTimeout)
 	defer cancel()
 	for _, do := range []func() error{
 		func() error { _, err := raw.UserAdd(ctx, "root", "pw"); return err },
@@ -412,12 +411,12 @@ func TestAuthTurnedOn(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := everything(s, ses); err != nil {
+	if err := callAll(s, ses); err != nil {
 		t.Errorf("after authentication was turned on: %v", err)
 	}
 }
 
-// A new password comes to the configuration first, or to etcd first; sessions and watches live on either way.
+// Sessions and watches survive a password change, whether the configuration or etcd gets it first.
 func TestPasswordReplaced(t *testing.T) {
 	c, root := secured(t)
 	app := etcd.Config{Endpoints: c.URLs(), Prefix: "/service/app", Username: "app", Password: "apppw"}
@@ -429,9 +428,9 @@ func TestPasswordReplaced(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	awaken(t, ch, limited, "it was set up")
+	waitForNotification(t, ch, callTimeout, "it was set up")
 	passwd := func(to string) {
-		limit, stop := within(limited)
+		limit, stop := within(callTimeout)
 		defer stop()
 		if _, err := root.UserChangePassword(limit, "app", to); err != nil {
 			t.Fatal(err)
@@ -439,7 +438,7 @@ func TestPasswordReplaced(t *testing.T) {
 	}
 	responded := func(when string) {
 		t.Helper()
-		if err := everything(s, ses); err != nil {
+		if err := callAll(s, ses); err != nil {
 			t.Errorf("%s: %v", when, err)
 		}
 		if _, err := s.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Delete("k")}}); err != nil {
@@ -476,10 +475,10 @@ func TestPasswordReplaced(t *testing.T) {
 		t.Fatal(err)
 	}
 	responded("with the third password")
-	awaken(t, ch, 5*time.Second, "the watch lives")
+	waitForNotification(t, ch, 5*time.Second, "the watch lives")
 }
 
-// The servers get other addresses: what was there lives on. Those of another cluster are refused.
+// Sessions and watches survive a change of endpoints. Endpoints of another cluster are rejected.
 func TestEndpointsReplaced(t *testing.T) {
 	c, other := etcdserver.Start(t, 1), etcdserver.Start(t, 1)
 	s := open(t, etcd.Config{Endpoints: c.URLs(), Prefix: "/service/x", UseProxies: true})
@@ -498,7 +497,7 @@ func TestEndpointsReplaced(t *testing.T) {
 	if got := s.Endpoints(); len(got) != 1 || got[0] != moved {
 		t.Errorf("endpoints %q", got)
 	}
-	if err := everything(s, ses); err != nil {
+	if err := callAll(s, ses); err != nil {
 		t.Error(err)
 	}
 }

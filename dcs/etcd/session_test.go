@@ -12,7 +12,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/etcd"
 )
 
-// A TTL is rounded up to whole seconds, and to what the servers keep.
+// A TTL is rounded up to whole seconds and to the servers' minimum.
 func TestTTL(t *testing.T) {
 	c := etcdserver.Start(t, 1)
 	s := open(t, etcd.Config{Endpoints: c.URLs()})
@@ -34,7 +34,7 @@ func TestTTL(t *testing.T) {
 	}
 }
 
-// When sessions end, measured from outside: not before their TTL, and within the slack after it.
+// Sessions expire no earlier than their TTL and within the slack after it.
 func TestExpiry(t *testing.T) {
 	s := open(t, etcd.Config{Endpoints: etcdserver.Start(t, 1).URLs()})
 	slack := s.Limits().SessionSlack
@@ -53,13 +53,13 @@ func TestExpiry(t *testing.T) {
 				if err != nil {
 					return lived{err: err}
 				}
-				// so that they end at different moments of the server's round
+				// Stagger the sessions relative to the server's expiry checks.
 				<-time.After(time.Duration(i) * 130 * time.Millisecond)
 				sent := time.Now()
 				if err := ses.Renew(ctx); err != nil {
 					return lived{err: err}
 				}
-				// A put that is bound to it, again and again: nothing else tells, and that does not renew it.
+				// Poll with a bound put, the only call that detects expiry without renewing the session.
 				for {
 					_, err := s.Commit(ctx, dcs.Txn{Then: []dcs.Op{dcs.PutSession("k"+ses.ID(), nil, ses.ID())}})
 					if errors.Is(err, dcs.ErrSessionLost) {
@@ -87,8 +87,8 @@ func TestExpiry(t *testing.T) {
 	}
 }
 
-// The stream of the renewals may break, or be given up in the middle of one: the next renewal goes over a new stream,
-// and takes no late answer for its own.
+// After the keepalive stream breaks or a renewal is abandoned, the next renewal uses a new stream and does not accept a
+// late response.
 func TestRenewalStream(t *testing.T) {
 	c := etcdserver.Start(t, 1)
 	s := open(t, etcd.Config{Endpoints: c.URLs()})
@@ -99,7 +99,7 @@ func TestRenewalStream(t *testing.T) {
 		return ses.Renew(ctx)
 	}
 	for range 2 {
-		if err := errors.Join(renew(long, limited), renew(short, limited)); err != nil {
+		if err := errors.Join(renew(long, callTimeout), renew(short, callTimeout)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -108,12 +108,12 @@ func TestRenewalStream(t *testing.T) {
 		t.Errorf("renewed by a server that is frozen: %v", err)
 	}
 	c.Thaw(0)
-	if err := renew(short, limited); err != nil {
+	if err := renew(short, callTimeout); err != nil {
 		t.Errorf("after the server was frozen: %v", err)
 	}
 	c.Kill(0)
 	c.Restart(0)
-	if err := errors.Join(renew(long, limited), renew(short, limited)); err != nil {
+	if err := errors.Join(renew(long, callTimeout), renew(short, callTimeout)); err != nil {
 		t.Errorf("after the server was restarted: %v", err)
 	}
 	if err := short.Close(t.Context()); err != nil {
@@ -123,14 +123,14 @@ func TestRenewalStream(t *testing.T) {
 	if err := other.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if err := renew(other, limited); !errors.Is(err, dcs.ErrSessionLost) {
+	if err := renew(other, callTimeout); !errors.Is(err, dcs.ErrSessionLost) {
 		t.Errorf("a session that was closed: %v", err)
 	}
 	var wg sync.WaitGroup
 	for range 8 {
 		wg.Go(func() {
 			for range 20 {
-				if err := renew(long, limited); err != nil {
+				if err := renew(long, callTimeout); err != nil {
 					t.Error(err)
 				}
 			}
@@ -139,7 +139,7 @@ func TestRenewalStream(t *testing.T) {
 	wg.Wait()
 }
 
-// After Close of the Store the channel of a watch is as silent as any, and not closed.
+// Store.Close does not close the channel of a watch.
 func TestWatchOutlivesStore(t *testing.T) {
 	s := open(t, etcd.Config{Endpoints: etcdserver.Start(t, 1).URLs()})
 	ctx, cancel := context.WithCancel(context.Background())
@@ -148,7 +148,7 @@ func TestWatchOutlivesStore(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	awaken(t, ch, limited, "it was set up")
+	waitForNotification(t, ch, callTimeout, "it was set up")
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -165,7 +165,7 @@ func TestWatchOutlivesStore(t *testing.T) {
 		if open {
 			t.Error("a wake-up after Close")
 		}
-	case <-time.After(limited):
+	case <-time.After(callTimeout):
 		t.Error("the channel is open after its context has ended")
 	}
 }

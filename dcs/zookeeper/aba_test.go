@@ -12,8 +12,8 @@ import (
 	"github.com/pgregent/pgregent/dcs/dcstest/zookeeperserver"
 )
 
-// Between the look and the multi of a Commit the key is deleted and created again, so that its counter is what it was;
-// and a key appears that had to be absent. Neither is overlooked.
+// Commit detects a key that is recreated with the same counter between its read and its multi, and a key that appears
+// although it must be absent.
 func TestReplacedDuringCommit(t *testing.T) {
 	e := zookeeperserver.Start(t, 1)
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
@@ -48,7 +48,7 @@ func TestReplacedDuringCommit(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for i := range txn.If { // the version that the key has now, for each of them
+		for i := range txn.If { // use each key's current version
 			if txn.If[i].Version != dcs.Absent {
 				txn.If[i].Version = must(put)
 			}
@@ -60,7 +60,7 @@ func TestReplacedDuringCommit(t *testing.T) {
 		counter := nodes["k"].stat.Version
 		must(dcs.Txn{Then: []dcs.Op{dcs.Delete("k")}})
 		must(dcs.Txn{Then: []dcs.Op{dcs.Put("l", nil), dcs.Put("n", nil)}})
-		for range counter { // the first creates, at 1
+		for range counter { // the first put creates the key, with a counter of 1
 			must(put)
 		}
 		now, err := get(ctx, l, nodes["k"].path)
@@ -68,7 +68,7 @@ func TestReplacedDuringCommit(t *testing.T) {
 			t.Fatalf("%s: the counter is %+v (%v), want %d again", name, now, err, counter)
 		}
 		if _, done, err := w.commit(ctx, l, prefix, nodes); done || err != nil {
-			t.Errorf("%s: done %v, %v; want that it must look again", name, done, err)
+			t.Errorf("%s: done %v, %v; want a retry", name, done, err)
 		}
 		for {
 			_, done, err := w.attempt(ctx)
@@ -86,8 +86,7 @@ func TestReplacedDuringCommit(t *testing.T) {
 	}
 }
 
-// The server that is asked may lag behind what the condition is about. So a condition that does not hold at the first
-// look is looked at again when the server has all that was acknowledged.
+// The server may be lagging, so a failed condition is checked again after a barrier.
 func TestConflictIsFresh(t *testing.T) {
 	e := zookeeperserver.Start(t, 1)
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
@@ -105,15 +104,15 @@ func TestConflictIsFresh(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, done, err := w.attempt(ctx); done || err != nil {
-		t.Errorf("at the first look: done %v, %v; want another", done, err)
+		t.Errorf("first attempt: done %v, %v; want a retry", done, err)
 	}
 	if _, done, err := w.attempt(ctx); done || !errors.Is(err, dcs.ErrConflict) {
-		t.Errorf("at the second look: done %v, %v; want that it is refused", done, err)
+		t.Errorf("second attempt: done %v, %v; want a conflict", done, err)
 	}
 }
 
-// A key with others below it can be deleted: it becomes a folder, and again a key.
-func TestFolderAgain(t *testing.T) {
+// A deleted key with children becomes a directory, and can become a key again.
+func TestDeleteKeyWithChildren(t *testing.T) {
 	e := zookeeperserver.Start(t, 1)
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
@@ -151,7 +150,7 @@ func TestFolderAgain(t *testing.T) {
 	if !errors.Is(err, dcs.ErrMalformed) {
 		t.Errorf("a value that is reserved as the directory marker: %v", err)
 	}
-	// Below a key that is bound to a session there is nothing.
+	// A key that is bound to a session cannot have children.
 	ses, err := s.OpenSession(ctx, 10*time.Second)
 	if err != nil {
 		t.Fatal(err)

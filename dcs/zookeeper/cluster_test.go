@@ -13,10 +13,10 @@ import (
 	"github.com/pgregent/pgregent/dcs/zookeeper"
 )
 
-// limited is the time-out of one call: Patroni's retry_timeout at ttl 8.
-const limited = 3 * time.Second
+// callTimeout is Patroni's retry_timeout at ttl 8.
+const callTimeout = 3 * time.Second
 
-// outage is how long calls may fail in a row while the ensemble elects a leader: less than the lease lasts at ttl 8.
+// outage is how long calls may fail during an election. It is less than the lease lasts at ttl 8.
 const outage = 5 * time.Second
 
 func within(d time.Duration) (context.Context, context.CancelFunc) {
@@ -24,7 +24,7 @@ func within(d time.Duration) (context.Context, context.CancelFunc) {
 }
 
 func put(s dcs.Store, key, value string, at dcs.Version) (dcs.Version, error) {
-	ctx, cancel := within(limited)
+	ctx, cancel := within(callTimeout)
 	defer cancel()
 	txn := dcs.Txn{Then: []dcs.Op{dcs.Put(key, []byte(value))}}
 	if at != dcs.Absent {
@@ -35,7 +35,7 @@ func put(s dcs.Store, key, value string, at dcs.Version) (dcs.Version, error) {
 }
 
 func item(s dcs.Store, key string) (dcs.Item, error) {
-	ctx, cancel := within(limited)
+	ctx, cancel := within(callTimeout)
 	defer cancel()
 	snap, err := s.Read(ctx)
 	it, _ := snap.Item(key)
@@ -44,7 +44,7 @@ func item(s dcs.Store, key string) (dcs.Item, error) {
 
 func session(t *testing.T, s dcs.Store, ttl time.Duration) dcs.Session {
 	t.Helper()
-	ctx, cancel := within(limited)
+	ctx, cancel := within(callTimeout)
 	defer cancel()
 	ses, err := s.OpenSession(ctx, ttl)
 	if err != nil {
@@ -53,7 +53,7 @@ func session(t *testing.T, s dcs.Store, ttl time.Duration) dcs.Session {
 	return ses
 }
 
-// recovers calls until it works, and returns how long that took.
+// recovers retries f until it succeeds and returns the time taken.
 func recovers(t *testing.T, what string, f func() error) time.Duration {
 	t.Helper()
 	for start := time.Now(); ; <-time.After(10 * time.Millisecond) {
@@ -68,8 +68,8 @@ func recovers(t *testing.T, what string, f func() error) time.Duration {
 	}
 }
 
-// The leader, and then a follower that the store is connected to, is killed or frozen. Within the time that a lease
-// lasts, a renewal, a write at a version, a read, and a plain write succeed, and the session lives.
+// The leader, and then the connected follower, is killed or frozen. A renewal, a conditional write, a read and a plain
+// write all succeed within the lease's duration, and the session survives.
 func TestServerLost(t *testing.T) {
 	for _, how := range []string{"frozen", "killed"} {
 		for _, who := range []string{"leader", "follower"} {
@@ -82,7 +82,7 @@ func TestServerLost(t *testing.T) {
 				addrs := append(append([]string{}, e.Addrs()[i:]...), e.Addrs()[:i]...)
 				s := open(t, zookeeper.Config{Hosts: addrs})
 				ses := session(t, s, 8*time.Second)
-				ctx, cancel := within(limited)
+				ctx, cancel := within(callTimeout)
 				defer cancel()
 				r, err := s.Commit(ctx, dcs.Txn{Then: []dcs.Op{dcs.Put("lease", []byte("1")),
 					dcs.PutSession("leader", []byte("pg1"), ses.ID())}})
@@ -96,7 +96,7 @@ func TestServerLost(t *testing.T) {
 				}
 				start := time.Now()
 				renewed := recovers(t, "Renew", func() error {
-					ctx, cancel := within(limited)
+					ctx, cancel := within(callTimeout)
 					defer cancel()
 					return ses.Renew(ctx)
 				})
@@ -104,9 +104,9 @@ func TestServerLost(t *testing.T) {
 				recovers(t, "Commit at a version", func() error {
 					version, err := put(s, "lease", "2", at)
 					if errors.Is(err, dcs.ErrConflict) {
-						t.Fatalf("nobody else writes, and a Commit is refused: %v", err)
+						t.Fatalf("a Commit conflicts although there is no other writer: %v", err)
 					}
-					if errors.Is(err, dcs.ErrUnknown) { // it may have happened: read before acting
+					if errors.Is(err, dcs.ErrUnknown) { // it may have been applied, so read first
 						it, readErr := item(s, "lease")
 						if readErr == nil && string(it.Value) == "2" {
 							return nil
@@ -139,12 +139,12 @@ func TestServerLost(t *testing.T) {
 	}
 }
 
-// A server that has lost the majority answers reads and pings from what it knows. Neither Read nor Renew, nor a
-// refused Commit, may believe it (hazard A11).
+// A server without a quorum still serves reads and pings. Read, Renew and a conflicting Commit must not trust it
+// (hazard A11).
 func TestNoMajority(t *testing.T) {
 	for _, who := range []string{"leader", "follower"} {
 		t.Run(who, func(t *testing.T) {
-			// Long ticks: the one that is left waits 10 s before it gives up, and serves until then.
+			// With long ticks, the remaining server keeps serving for 10 s.
 			e := zookeeperserver.StartWith(t, zookeeperserver.Options{Servers: 3, Tick: 2 * time.Second})
 			i := e.Leader()
 			if who == "follower" {
@@ -177,7 +177,7 @@ func TestNoMajority(t *testing.T) {
 			e.Thaw((i + 1) % 3)
 			e.Thaw((i + 2) % 3)
 			recovers(t, "Renew with all servers", func() error {
-				ctx, cancel := within(limited)
+				ctx, cancel := within(callTimeout)
 				defer cancel()
 				return ses.Renew(ctx)
 			})
@@ -185,7 +185,7 @@ func TestNoMajority(t *testing.T) {
 	}
 }
 
-// Hosts of which some are dead: nobody waits for them for long.
+// Dead hosts do not delay calls for long.
 func TestDeadHostFirst(t *testing.T) {
 	e := zookeeperserver.Start(t, 1)
 	hole, none := dcstest.NewProxy(t, e.Addrs()[0]), dcstest.NewProxy(t, e.Addrs()[0])
@@ -198,7 +198,7 @@ func TestDeadHostFirst(t *testing.T) {
 	}
 	start = time.Now()
 	ses := session(t, s, 10*time.Second)
-	ctx, cancel := within(limited)
+	ctx, cancel := within(callTimeout)
 	defer cancel()
 	if err := ses.Renew(ctx); err != nil {
 		t.Error(err)
@@ -211,7 +211,7 @@ func TestDeadHostFirst(t *testing.T) {
 	}
 }
 
-// No host answers: the error names each of them, and is in time.
+// If no host responds, Open returns on time with an error that names each host.
 func TestOpenUnreachable(t *testing.T) {
 	e := zookeeperserver.Start(t, 1)
 	hole, none := dcstest.NewProxy(t, e.Addrs()[0]), dcstest.NewProxy(t, e.Addrs()[0])
@@ -234,11 +234,11 @@ func TestOpenUnreachable(t *testing.T) {
 	}
 }
 
-// A session longer than the servers keep would be shortened by them: it is refused.
+// A TTL above the servers' maximum is rejected, because they would shorten it.
 func TestSessionTooLong(t *testing.T) {
 	e := zookeeperserver.StartWith(t, zookeeperserver.Options{Config: []string{"maxSessionTimeout=10000"}})
 	s := open(t, zookeeper.Config{Hosts: e.Addrs()})
-	ctx, cancel := within(limited)
+	ctx, cancel := within(callTimeout)
 	defer cancel()
 	_, err := s.OpenSession(ctx, 11*time.Second)
 	if err == nil || errors.Is(err, dcs.ErrUnknown) || !contains(err.Error(), "raise maxSessionTimeout") {
@@ -258,7 +258,7 @@ func TestMinTTL(t *testing.T) {
 	}
 }
 
-// What is too large is refused before it is sent.
+// An oversized transaction is rejected before it is sent.
 func TestTooLarge(t *testing.T) {
 	s := open(t, zookeeper.Config{Hosts: zookeeperserver.Start(t, 1).Addrs()})
 	for _, bytes := range []int{340_000, 360_000} {
@@ -266,7 +266,7 @@ func TestTooLarge(t *testing.T) {
 		for i := range 3 {
 			txn.Then = append(txn.Then, dcs.Put(fmt.Sprint(i), make([]byte, bytes)))
 		}
-		ctx, cancel := within(limited)
+		ctx, cancel := within(callTimeout)
 		_, err := s.Commit(ctx, txn)
 		cancel()
 		if large := 3*bytes > 1_040_000; large != errors.Is(err, dcs.ErrTooLarge) || !large && err != nil {
@@ -275,8 +275,8 @@ func TestTooLarge(t *testing.T) {
 	}
 }
 
-// Two that close a session at the same time each have their own time.
-func TestCloseAtOnce(t *testing.T) {
+// Concurrent calls of Session.Close each honor their own deadline.
+func TestConcurrentSessionClose(t *testing.T) {
 	e := zookeeperserver.Start(t, 1)
 	proxy := dcstest.NewProxy(t, e.Addrs()[0])
 	s := open(t, zookeeper.Config{Hosts: []string{proxy.Addr()}})
@@ -292,11 +292,11 @@ func TestCloseAtOnce(t *testing.T) {
 		start := time.Now()
 		err := ses.Close(brief)
 		if took := time.Since(start); err == nil || took > time.Second {
-			t.Errorf("Close of a session that nobody answers for: %v after %v; it had 200ms", err, took)
+			t.Errorf("Close without a response: %v after %v; the timeout was 200ms", err, took)
 		}
 		cancel()
 	}
 	if err := <-first; err == nil {
-		t.Error("a Close that nobody answered returned no error")
+		t.Error("a Close without a response returned no error")
 	}
 }

@@ -15,7 +15,7 @@ import (
 
 func contains(s, sub string) bool { return strings.Contains(s, sub) }
 
-// raw is a client of ZooKeeper without this package.
+// raw returns a plain ZooKeeper client.
 func raw(t *testing.T, addrs []string) *zk.Conn {
 	t.Helper()
 	c, events, err := zk.Connect(addrs, 10*time.Second, zk.WithLogInfo(false))
@@ -35,8 +35,8 @@ func raw(t *testing.T, addrs []string) *zk.Conn {
 	}
 }
 
-// Patroni's layout: its nodes are keys, its folders are none, ours are where it looks, with nothing added, and its
-// leader is never taken for ours.
+// The layout is compatible with Patroni: its nodes are keys and its directories are not, our keys are stored unchanged
+// where it expects them, and its leader key is never mistaken for ours.
 func TestPatroniLayout(t *testing.T) {
 	e := zookeeperserver.Start(t, 1)
 	p := raw(t, e.Addrs())
@@ -53,7 +53,7 @@ func TestPatroniLayout(t *testing.T) {
 		}
 	}
 	s := open(t, zookeeper.Config{Hosts: e.Addrs()})
-	ctx, cancel := within(limited)
+	ctx, cancel := within(callTimeout)
 	defer cancel()
 	snap, err := s.Read(ctx)
 	if err != nil || len(snap.Items) != 3 || snap.Items[0].Key != "config" || snap.Items[1].Session == "" ||
@@ -96,14 +96,14 @@ func sixteen(id int64) string {
 	return b.String()
 }
 
-// With set_acls, only who has auth_data may touch the keys; the others are told so, and nothing else.
+// With set_acls, clients without auth_data get a permission error.
 func TestACLs(t *testing.T) {
 	e := zookeeperserver.Start(t, 1)
 	owner := zookeeper.Config{Hosts: e.Addrs(), AuthData: map[string]string{"digest": "user:canary"},
 		SetACLs: map[string][]string{"digest:" + zk.DigestACL(zk.PermAll, "user", "canary")[0].ID: {"ALL"}}}
 	s := open(t, owner)
 	ses := session(t, s, 10*time.Second)
-	ctx, cancel := within(limited)
+	ctx, cancel := within(callTimeout)
 	defer cancel()
 	_, err := s.Commit(ctx, dcs.Txn{Then: []dcs.Op{dcs.Put("config", []byte("v")),
 		dcs.PutSession("leader", []byte("pg1"), ses.ID())}})

@@ -37,7 +37,7 @@ func logger(t testing.TB) *slog.Logger {
 	return slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelInfo}))
 }
 
-// The suite over three servers is in the package threeservers: both take minutes, and run side by side.
+// The three-server suite is in package threeservers, so that both slow suites run in parallel.
 func TestConformanceOneServer(t *testing.T) {
 	e := zookeeperserver.Start(t, 1)
 	h := dcstest.Through(t, e.Addrs(), func(t testing.TB, addrs []string, prefix string) dcs.Store {

@@ -14,15 +14,15 @@ import (
 	"github.com/pgregent/pgregent/dcs/zookeeper"
 )
 
-// tally is what several clients did to one counter.
+// tally records the increments of one counter by several clients.
 type tally struct {
-	acked        atomic.Int64 // the highest value that a Commit was acknowledged for
-	done         atomic.Int64 // acknowledged
-	unknownCause atomic.Int64 // unknown
-	wins         sync.Map     // value to who was told that it wrote it
+	acked   atomic.Int64 // the highest acknowledged value
+	done    atomic.Int64 // acknowledged commits
+	unknown atomic.Int64 // commits with an unknown outcome
+	wins    sync.Map     // maps each value to the client whose commit of it was acknowledged
 }
 
-// step reads the counter, checks that no acknowledged value is missing, and counts it up.
+// step reads the counter, checks that no acknowledged value is lost, and increments it.
 func (y *tally) step(s dcs.Store, who int) error {
 	before := y.acked.Load()
 	it, err := item(s, "n")
@@ -33,7 +33,7 @@ func (y *tally) step(s dcs.Store, who int) error {
 	if n < before {
 		return fmt.Errorf("client %d reads %d, and %d was acknowledged before", who, n, before)
 	}
-	ctx, cancel := within(limited)
+	ctx, cancel := within(callTimeout)
 	defer cancel()
 	n++
 	_, err = s.Commit(ctx, dcs.Txn{If: []dcs.Cond{{Key: "n", Version: it.Version}},
@@ -41,19 +41,19 @@ func (y *tally) step(s dcs.Store, who int) error {
 	switch {
 	case err == nil:
 		if other, twice := y.wins.LoadOrStore(n, who); twice {
-			return fmt.Errorf("clients %d and %v were both told that they wrote %d", who, other, n)
+			return fmt.Errorf("clients %d and %v both got an acknowledgement for %d", who, other, n)
 		}
 		y.done.Add(1)
 		for old := y.acked.Load(); old < n && !y.acked.CompareAndSwap(old, n); old = y.acked.Load() {
 		}
 	case errors.Is(err, dcs.ErrUnknown):
-		y.unknownCause.Add(1)
+		y.unknown.Add(1)
 	}
 	return nil
 }
 
-// Several clients count up one key by compare-and-swap while the leader is killed and frozen, again and again: nobody
-// is told of a write that another made, no acknowledged write is missing in any later read.
+// Several clients increment a key by compare-and-swap while the leader is repeatedly killed and frozen. No value is
+// acknowledged twice, and no acknowledged write is lost.
 func TestLeaderLostUnderLoad(t *testing.T) {
 	e := zookeeperserver.Start(t, 3)
 	var y tally
@@ -75,7 +75,7 @@ func TestLeaderLostUnderLoad(t *testing.T) {
 			}
 		})
 	}
-	more := func(n int64) { // until so many more writes were acknowledged
+	more := func(n int64) { // wait for n more acknowledged writes
 		for start, end := y.done.Load(), time.Now().Add(20*time.Second); y.done.Load() < start+
 			n; <-time.After(time.Millisecond) {
 			if time.Now().After(end) {
@@ -101,9 +101,9 @@ func TestLeaderLostUnderLoad(t *testing.T) {
 	s := open(t, zookeeper.Config{Hosts: e.Addrs()})
 	it, err := item(s, "n")
 	n, _ := strconv.ParseInt(string(it.Value), 10, 64)
-	if err != nil || n < y.done.Load() || n > y.done.Load()+y.unknownCause.Load() {
+	if err != nil || n < y.done.Load() || n > y.done.Load()+y.unknown.Load() {
 		t.Errorf("the counter is %d (%v) after %d writes that were acknowledged and %d that may have happened", n, err,
-			y.done.Load(), y.unknownCause.Load())
+			y.done.Load(), y.unknown.Load())
 	}
-	t.Logf("%d writes acknowledged, %d unknown, the counter is %d", y.done.Load(), y.unknownCause.Load(), n)
+	t.Logf("%d writes acknowledged, %d unknown, the counter is %d", y.done.Load(), y.unknown.Load(), n)
 }

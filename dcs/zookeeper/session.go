@@ -218,7 +218,7 @@ func (n *session) Close(ctx context.Context) error {
 		return err
 	}
 	limit := n.store.config.Timeout
-	if end, limited := ctx.Deadline(); limited {
+	if end, callTimeout := ctx.Deadline(); callTimeout {
 		limit = time.Until(end)
 	}
 	stop := context.AfterFunc(ctx, func() { n.link.cut(n.link.connection()) })

@@ -154,7 +154,7 @@ func (s *Store) Limits() dcs.Limits {
 
 // withTimeout applies Config.Timeout to a context without a deadline.
 func (s *Store) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
-	if _, limited := ctx.Deadline(); limited {
+	if _, callTimeout := ctx.Deadline(); callTimeout {
 		return ctx, func() {}
 	}
 	return context.WithTimeout(ctx, s.config.Timeout)
@@ -283,7 +283,7 @@ const (
 // attemptContext limits an attempt to a third of the remaining time, so that three servers can be tried.
 func attemptContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	d := maxAttemptTimeout
-	if end, limited := ctx.Deadline(); limited {
+	if end, callTimeout := ctx.Deadline(); callTimeout {
 		d = min(max(time.Until(end)/3, minAttemptTimeout), maxAttemptTimeout)
 	}
 	return context.WithTimeout(ctx, d)

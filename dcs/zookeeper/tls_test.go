@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/zookeeper"
 )
 
-// The servers demand a certificate of the client and have one of their own; both are checked.
+// Client and server certificates are both verified.
 func TestTLS(t *testing.T) {
 	ours, foreign := certs.New(t), certs.New(t)
 	ours.Server("server")
@@ -27,7 +27,7 @@ func TestTLS(t *testing.T) {
 		SetACLs: map[string][]string{"CN=client": {"ALL"}}}
 	s := open(t, good)
 	ses := session(t, s, 10*time.Second)
-	ctx, cancel := within(limited)
+	ctx, cancel := within(callTimeout)
 	defer cancel()
 	if _, err := s.Commit(ctx, dcs.Txn{Then: []dcs.Op{dcs.PutSession("leader", []byte("pg1"), ses.ID())}}); err != nil {
 		t.Fatal(err)

@@ -102,7 +102,7 @@ func TestHosts(t *testing.T) {
 	}
 }
 
-// What an error of the library means for a Commit.
+// TestKinds checks how a Commit classifies the library's errors.
 func TestKinds(t *testing.T) {
 	s := &Store{last: map[string]error{}}
 	ctx := context.Background()
@@ -155,7 +155,7 @@ func TestKinds(t *testing.T) {
 	}
 }
 
-// The head of each message is seen, however the bytes come.
+// Every message header is parsed, however the stream is fragmented.
 func TestWire(t *testing.T) {
 	message := func(length int, rest ...byte) []byte {
 		b := append([]byte{0, 0, byte(length >> 8), byte(length)}, rest...)
