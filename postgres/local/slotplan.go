@@ -163,14 +163,13 @@ func (r *slotRow) matches(m postgres.SlotMatch) bool {
 
 // physical makes a slot usable, and no further behind than it has to be.
 func (v *slotView) physical(w postgres.SlotWish, slot *slotRow) (slotAction, string) {
+	mayDrop := v.Settled && !v.Keep
 	switch {
 	case slot.RestartLSN == 0:
 		return slotMadeAnew, "it holds no WAL back"
-	case slot.HasXmin && !w.Used:
-		if v.Settled && !v.Keep {
-			return slotMadeAnew, "it holds back dead rows for a standby that streams from somewhere else"
-		}
-	case !w.Used && w.At > slot.RestartLSN:
+	case slot.HasXmin && !w.Used && mayDrop:
+		return slotMadeAnew, "it holds back dead rows for a standby that streams from somewhere else"
+	case !w.Used && w.At > slot.RestartLSN: // Also with an xmin that cannot be removed yet, or it retains all WAL.
 		return slotAdvanced, ""
 	}
 	return slotStays, ""

@@ -1,0 +1,34 @@
+package local
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// A physical slot whose standby now streams from another member keeps its xmin. It is recreated when that is allowed.
+// Otherwise, as during a DCS outage or a pause, it must still advance, or it retains all WAL.
+func TestAbandonedSlotWithXmin(t *testing.T) {
+	for name, c := range map[string]struct {
+		keep, settled bool
+		want          slotAction
+	}{
+		"normal operation":    {settled: true, want: slotMadeAnew},
+		"DCS outage or pause": {settled: true, keep: true, want: slotAdvanced},
+		"no leader":           {want: slotAdvanced},
+	} {
+		t.Run(name, func(t *testing.T) {
+			v := slotView{
+				SlotWishes: postgres.SlotWishes{Keep: c.keep, Settled: c.settled,
+					Wanted: map[string]postgres.SlotWish{"b": {At: 200}}},
+				have: map[string]*slotRow{
+					"b": {Slot: postgres.Slot{Name: "b", Type: "physical", RestartLSN: 100, HasXmin: true}}},
+			}
+			steps := v.steps()
+			require.Len(t, steps, 1)
+			require.Equal(t, c.want, steps[0].do)
+		})
+	}
+}
