@@ -27,6 +27,8 @@ type failsafe struct {
 
 	voter atomic.Pointer[voter] // nil before Run has loaded it
 
+	filter atomic.Pointer[requestFilter] // set before voter
+
 	round  *lease.Round  // the last one
 	asked  time.Duration // when it began
 	asking bool
@@ -45,22 +47,48 @@ var _ rest.Voter = (*Node)(nil)
 
 // Promise, Vote and Accept answer other members, from any goroutine and without the loop.
 func (n *Node) Promise(q lease.PromiseRequest) lease.VoterAnswer {
-	return n.failsafe.memory().Promise(q)
+	v := n.failsafe.memory()
+	if v.serving() {
+		if err := n.failsafe.requestFilter().checkGrant(q); err != nil {
+			return v.refuse(err)
+		}
+	}
+	return v.Promise(q)
 }
 
 // Vote is rule R13; see Promise.
-func (n *Node) Vote(q lease.VoteRequest) lease.VoterAnswer { return n.failsafe.memory().Vote(q) }
+func (n *Node) Vote(q lease.VoteRequest) lease.VoterAnswer {
+	v := n.failsafe.memory()
+	if v.serving() {
+		if err := n.failsafe.requestFilter().checkVote(q); err != nil {
+			return v.refuse(err)
+		}
+	}
+	return v.Vote(q)
+}
 
 // Accept answers a Patroni leader; see Promise.
-func (n *Node) Accept(leader string) (wal.LSN, error) { return n.failsafe.memory().Accept(leader) }
+func (n *Node) Accept(leader string) (wal.LSN, error) {
+	v := n.failsafe.memory()
+	if v.serving() && !v.primary.Load() { // A primary refuses every sender, in Patroni's words.
+		if err := n.failsafe.requestFilter().checkPatroniLeader(leader); err != nil {
+			return 0, err
+		}
+	}
+	return v.Accept(leader)
+}
 
 // open loads what this member has promised.
 func (f *failsafe) open() {
+	f.filter.Store(openRequestFilter(f.around.Votes, f.host, f.log, f.config.TTL))
 	f.voter.Store(openVoter(f.around.Votes, f.guard.BootID, f.host, f.log, f.config.TTL))
 }
 
 // memory is that; nil before it is loaded.
 func (f *failsafe) memory() *voter { return f.voter.Load() }
+
+// requestFilter returns the filter for other members' requests. It is not nil once the voter is loaded.
+func (f *failsafe) requestFilter() *requestFilter { return f.filter.Load() }
 
 // observeFailsafe takes in what a read of the store says about failsafe mode.
 func (f *failsafe) observeFailsafe() {
@@ -71,6 +99,11 @@ func (f *failsafe) observeFailsafe() {
 	}
 	r, _, ok, _ := f.lease.Record()
 	v := f.memory()
+	if on {
+		filter := f.filter.Load()
+		filter.update(f.nextFilterState(filter.state.Load()))
+		f.announceVoteAhead()
+	}
 	v.enabled.Store(on)
 	v.ttl.Store(int64(f.config.TTL))
 	if ok {

@@ -93,6 +93,11 @@ func (w *future) run() (next *survivor, at time.Duration) {
 	}
 	// Longer than anybody leaves the lease to somebody else.
 	end := 2*(d.TTL+d.RetryTimeout+d.LoopWait) + 15*time.Second
+	var longestGrant time.Duration
+	for _, s := range w.left {
+		longestGrant = max(longestGrant, s.grantLeft(0))
+	}
+	end += longestGrant * 101 / 100 // The steps below grow with end.
 	for ; at <= end; at += max(end/500, 50*time.Millisecond) {
 		for _, s := range w.left {
 			if w.leads(s, at) {
@@ -134,7 +139,7 @@ func (w *future) view(s *survivor, at time.Duration) policy.View {
 	}
 	c.Failover, c.Config.Dynamic = w.request, w.rules.Dynamic
 	s.lease.TakeEndless(w.request.Candidate == s.Member)
-	v := policy.View{Now: at, Store: policy.Store{Known: true}, Cluster: c, Failsafe: w.votes(s),
+	v := policy.View{Now: at, Store: policy.Store{Known: true}, Cluster: c, Failsafe: w.votes(s, at),
 		Lease: judged(s.lease, s.session, at, !c.Initialize.Present), Server: s.server(w.now.Leader.Name),
 		Self: policy.Self{Name: s.Member, Session: s.session, Tags: s.peer.Tags,
 			FencePause: lease.FenceHeadStart(w.rules.Dynamic.TTL)}}
@@ -170,9 +175,14 @@ func (w *future) view(s *survivor, at time.Duration) policy.View {
 }
 
 // votes has everybody who is left vote for a taker, if it needs that.
-func (w *future) votes(s *survivor) policy.Failsafe {
+func (w *future) votes(s *survivor, at time.Duration) policy.Failsafe {
 	r, _, _, _ := s.lease.Record()
 	f := policy.Failsafe{List: r.Members, Voteless: w.rules.Dynamic.FailsafeMode && s.peer.Voteless}
+	if left := s.grantLeft(at); left > 0 {
+		f.PromisedTo = s.failsafe().PromisedTo
+		f.PromisedFor = left
+		f.Accepted = s.failsafe().PromisedToPatroni
+	}
 	b, needed := s.lease.Ballot(!w.now.Initialize.Present)
 	if !needed {
 		return f
@@ -180,7 +190,8 @@ func (w *future) votes(s *survivor) policy.Failsafe {
 	f.Ballot, f.Polled, f.Voted = b.Members, true, time.Hour
 	for _, m := range b.Members {
 		if slices.Contains(w.voters, m) || slices.ContainsFunc(w.left, func(o *survivor) bool {
-			return o.Member == m && !o.peer.Patroni && !o.peer.Voteless
+			votes := !o.peer.Patroni && !o.peer.Voteless && o.grantLeft(at) == 0
+			return o.Member == m && votes
 		}) {
 			s.lease.Voted(b.Version, m)
 		} else {

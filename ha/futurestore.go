@@ -83,7 +83,7 @@ func (w *future) promised(s *survivor) bool {
 		switch {
 		case o.peer.Patroni:
 			round.Accepted(o.Member)
-		case !o.peer.Voteless:
+		case o.grantsToHolder():
 			round.Promised(o.Member)
 		}
 	}
@@ -97,7 +97,7 @@ func (w *future) unpromised() string {
 	l := r.List()
 	here := func(name string) bool {
 		return slices.ContainsFunc(w.left, func(s *survivor) bool {
-			return s.Member == name && (s.peer.Patroni || !s.peer.Voteless)
+			return s.Member == name && (s.peer.Patroni || s.grantsToHolder())
 		})
 	}
 	missing := slices.DeleteFunc(slices.Clone(l.Members), here)

@@ -124,6 +124,12 @@ func (n *Node) mayReinitialize(r rest.ReinitializeRequest) error {
 		return &rest.Refusal{Text: textNoLeader}
 	case open || leader == n.cfg.Name:
 		return &rest.Refusal{Text: textLeader}
+	case n.stopping:
+		return &rest.Refusal{Text: "can not reinitialize: the agent is stopping"}
+	case n.store.Err != nil:
+		return &rest.Refusal{Text: "can not reinitialize while the DCS is unreachable: " + n.store.silence()}
+	case n.Report().Reason == string(policy.ReasonForeignData):
+		return &rest.Refusal{Text: "can not reinitialize: " + n.Report().Detail}
 	case n.wishes.Reinit != nil && !r.Force:
 		return &rest.Refusal{Text: string(policy.RequestReinit) + textInProgress}
 	case n.tasks.Current != nil && !r.Force:

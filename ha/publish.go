@@ -201,6 +201,7 @@ func (n *Node) member() cluster.Member {
 		State: state, Role: role, Version: cluster.ProtocolVersion, Pgregent: n.cfg.Version,
 		NoVote:               n.failsafe.voteless(),
 		Incomplete:           s.Incomplete != "",
+		Stopping:             n.stopping && !leads && n.config.FailsafeMode,
 		LeaseSeen:            n.lease.outdated(),
 		Unwaited:             role == cluster.RolePrimary && !cluster.WaitsForStandbys(s.SyncCommit),
 		CheckpointAfterPromo: n.server.Checkpointed || !leads || role != cluster.RolePrimary,

@@ -48,6 +48,7 @@ func (n *Node) sendReport(v policy.View, d policy.Decision) {
 	n.problems.from("callback", n.told.problems())
 	n.showWarnings()
 	n.problems.set("log", logProblem(n.log))
+	n.failsafe.reportUnexpectedGrant(v.Failsafe)
 	slots, archived := n.slots.shown()
 	r := &rest.Report{
 		PgregentStatus: rest.PgregentStatus{
@@ -73,11 +74,7 @@ func (n *Node) sendReport(v policy.View, d policy.Decision) {
 	if v.Server.Barred {
 		r.Barred = n.revocation.Barred
 	}
-	if rec, _, ok, _ := n.lease.Record(); ok && len(rec.Members) > 0 {
-		l := rec.List()
-		r.Failsafe = &rest.FailsafeStatus{List: l.Members, All: l.Unanimous, Promises: l.Promises(), Votes: l.Votes(),
-			PromisedTo: v.Failsafe.PromisedTo, NoVote: v.Failsafe.Voteless}
-	}
+	r.Failsafe = n.failsafe.status(v.Failsafe)
 	r.FailsafeActive = v.Failsafe.Enough && (v.Store.Failed || policy.Overdue(v)) || v.Failsafe.PromisedTo != ""
 	if r.SystemID == "" {
 		r.SystemID = s.Control.SystemID

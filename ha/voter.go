@@ -110,6 +110,14 @@ func (v *voter) save() error {
 
 var errStarting = errors.New("this member is starting")
 
+// serving reports whether the voter is loaded and failsafe mode is on. Otherwise it refuses every request.
+func (v *voter) serving() bool { return v != nil && v.enabled.Load() }
+
+// refuse returns a negative answer without changing any state.
+func (v *voter) refuse(err error) lease.VoterAnswer {
+	return lease.VoterAnswer{Why: err.Error(), Known: v.snapshot.Load().State().Known}
+}
+
 func (v *voter) answer(f func(now time.Duration) lease.VoterAnswer) lease.VoterAnswer {
 	if v == nil {
 		return lease.VoterAnswer{Why: errStarting.Error()}

@@ -19,6 +19,8 @@ type wishes struct {
 	Scheduled  *scheduledWish
 	Reinit     *reinitWish
 	StartLimit time.Duration // of the restart that PostgreSQL has not come back from; 0: primary_start_timeout
+
+	droppedAt time.Duration // when an accepted request was last reported as dropped
 }
 
 type restartWish struct {
@@ -131,13 +133,20 @@ func (w *wishes) refuse(a policy.Refuse) {
 		w.answer(&rest.Refusal{Text: a.Why})
 	case policy.RequestScheduled:
 		w.Scheduled = nil
+		if !a.Unneeded {
+			w.reportDropped("the scheduled restart was not carried out: ", a.Why)
+		}
 	case policy.RequestReinit:
 		w.Reinit = nil
+		w.reportDropped(rest.ReinitDropped, a.Why)
 	}
 }
 
 // expire refuses a restart that the situation has not let begin: somebody waits for an answer.
 func (w *wishes) expire(d policy.Decision) {
+	if w.host.Now()-w.droppedAt > droppedRequestRetention {
+		w.clearDropped()
+	}
 	r := w.restart
 	switch {
 	case r == nil:
@@ -152,6 +161,7 @@ func (w *wishes) expire(d policy.Decision) {
 func (w *wishes) schedule(r *rest.RestartRequest) (had bool) {
 	had, w.Scheduled = w.Scheduled != nil, nil
 	if r != nil {
+		w.clearDropped()
 		w.Scheduled = &scheduledWish{RestartRequest: *r, started: w.server.PostmasterStart}
 	}
 	return had
@@ -160,6 +170,7 @@ func (w *wishes) schedule(r *rest.RestartRequest) (had bool) {
 // reinitialize notes that the data is to be copied anew; nil: it is not, any more.
 func (w *wishes) reinitialize(r *rest.ReinitializeRequest) {
 	if w.Reinit = nil; r != nil {
+		w.clearDropped()
 		w.Reinit = &reinitWish{ReinitializeRequest: *r}
 	}
 }

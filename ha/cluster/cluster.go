@@ -124,6 +124,8 @@ type Member struct {
 	Pgregent        string // our own version; empty: a Patroni member
 	// `no_vote`: it lost its memory of promises and must be taken into the failsafe list anew
 	NoVote bool
+	// `stopping`: in failsafe mode, the agent is shutting down gracefully, so the leader removes it from the list
+	Stopping bool
 	// `unwaited`: synchronous_commit has the commits of this primary wait for no standby; a pgregent member's
 	Unwaited bool
 	// Incomplete reports whether a part of its data directory is unavailable. Such a member is neither a synchronous

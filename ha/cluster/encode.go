@@ -107,6 +107,7 @@ type memberJSON struct {
 	Version              string                   `json:"version,omitempty"`
 	Pgregent             string                   `json:"pgregent,omitempty"`
 	NoVote               bool                     `json:"no_vote,omitempty"`
+	Stopping             bool                     `json:"stopping,omitempty"`
 	Unwaited             bool                     `json:"unwaited,omitempty"`
 	Incomplete           bool                     `json:"incomplete,omitempty"`
 	LeaseSeen            string                   `json:"lease_seen,omitempty"`
@@ -134,6 +135,7 @@ func EncodeMember(m Member) []byte {
 		ConnURL: m.ConnURL, APIURL: m.APIURL, State: m.State, Role: m.Role, Version: m.Version, Pgregent: m.Pgregent,
 		NoVote: m.NoVote, Unwaited: m.Unwaited, LeaseSeen: m.LeaseSeen,
 		Incomplete: m.Incomplete,
+		Stopping:   m.Stopping,
 		Problems:   m.Problems, Unreached: m.Unreached, Outside: m.Outside, ProxyURL: m.ProxyURL,
 		Tags:           plain(m.Tags).(map[string]any),
 		PendingRestart: m.PendingRestart, Location: uint64(m.Location),

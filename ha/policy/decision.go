@@ -145,8 +145,10 @@ const (
 
 // Refuse ends a request that is not carried out. Why is for the operator.
 type Refuse struct {
-	Request Request
-	Why     string
+	// Unneeded reports whether a scheduled restart is dropped because its own conditions make it unnecessary.
+	Unneeded bool
+	Request  Request
+	Why      string
 }
 
 func (Take) action()            {}

@@ -74,6 +74,8 @@ type ListHolder struct {
 // FailsafeList is the list that the leader wants (R12): itself, and every member whose key is there and that can be
 // asked; without failsafe mode nobody. Whether all of it must promise depends on whether one of it is a Patroni member.
 //
+// A member that stops gracefully leaves the list at once, although its key remains until its session expires.
+//
 // A leader without a memory of promises leaves the list, too: once it has read a record that lacks it, it begins anew
 // (R14).
 func FailsafeList(c cluster.Cluster, d cluster.Dynamic, h ListHolder) (members []string, unanimous bool) {
@@ -91,7 +93,8 @@ func FailsafeList(c cluster.Cluster, d cluster.Dynamic, h ListHolder) (members [
 	self := h.Self
 	for i := range c.Members {
 		m := &c.Members[i]
-		if m.Name == self || m.APIURL == "" || m.NoVote {
+		canVote := m.APIURL != "" && !m.NoVote && !m.Stopping
+		if m.Name == self || !canVote {
 			continue
 		}
 		members = append(members, m.Name)

@@ -159,7 +159,8 @@ func scheduledRestart(v View, c Config, d Decision) Decision {
 		return d
 	}
 	forget := func(why string) Decision {
-		d.Actions = append(d.Actions, Refuse{Request: RequestScheduled, Why: why})
+		unneeded := r.Happened || unmet(v, *r) != ""
+		d.Actions = append(d.Actions, Refuse{Request: RequestScheduled, Why: why, Unneeded: unneeded})
 		return d
 	}
 	late := -r.In

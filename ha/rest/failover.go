@@ -33,6 +33,8 @@ func (a *API) failover(x *exchange, action string) *words {
 		if text := a.possible(x.req.Context(), c, f, action); text != "" {
 			return &words{http.StatusPreconditionFailed, text}
 		}
+	} else if f.Leader != c.Leader.Name { // The leader would discard the request at once.
+		return &words{http.StatusPreconditionFailed, "leader name does not match"}
 	}
 	if no := a.writeFailover(x, f, nil); no != nil {
 		return no
@@ -146,6 +148,11 @@ func (a *API) possible(ctx context.Context, c cluster.Cluster, f cluster.Failove
 	if f.Candidate != "" && f.Candidate == c.Leader.Name {
 		return "" // Patroni takes a failover to the leader itself, and says later that it failed
 	}
+	if c.Leader.Name == "" && c.Config.FailsafeMode {
+		if why := MissingVotes(c, f.Candidate, a.node.Ask(ctx, c.Known(true))); why != "" {
+			return action + " is not possible: " + why
+		}
+	}
 	var why []string
 	for _, p := range Promotable(c, f, a.node.Ask(ctx, ask)) {
 		if p.May || p.Soon { // the leader waits a little for it
@@ -160,6 +167,9 @@ func (a *API) possible(ctx context.Context, c cluster.Cluster, f cluster.Failove
 // that the request was dropped.
 func (a *API) awaitFailover(ctx context.Context, r *Report, old, candidate, action string) *words {
 	limit := 2 * max(10*time.Second, r.LoopWait)
+	if old == "" { // The candidate may have to wait for the lease to expire.
+		limit = max(limit, min(r.TTL+10*time.Second, time.Minute))
+	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	did := map[string]string{"switchover": "switched over", "failover": "failed over"}[action]
@@ -177,7 +187,7 @@ func (a *API) awaitFailover(ctx context.Context, r *Report, old, candidate, acti
 			return &words{http.StatusOK, fmt.Sprintf("Successfully %s to %q", did, now)}
 		case moved:
 			return &words{http.StatusOK, fmt.Sprintf("%s to %q instead of %q", capital(did), now, candidate)}
-		case now == old && !c.Failover.Requested():
+		case !c.Failover.Requested() && (now == old || c.Failover.Refused != ""):
 			text := capital(action) + " failed"
 			if why := c.Failover.Refused; why != "" {
 				text += ": " + why

@@ -53,3 +53,7 @@ type Refusal struct {
 
 // Error is the text.
 func (r *Refusal) Error() string { return r.Text }
+
+// ReinitDropped begins the entry of PgregentStatus.Problems that reports a reinitialization which was accepted and then
+// could not be started.
+const ReinitDropped = "the requested reinitialization was not carried out: "

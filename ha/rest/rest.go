@@ -186,6 +186,17 @@ type FailsafeStatus struct {
 	Votes      int      `json:"votes"`                 // how many a taker needs, itself included
 	PromisedTo string   `json:"promised_to,omitempty"` // whom this node leaves alone
 	NoVote     bool     `json:"no_vote,omitempty"`     // this node lost its memory of promises
+
+	// PromisedFor is the number of seconds until the grant to PromisedTo expires. The member does not vote until then.
+	PromisedFor float64 `json:"promised_for,omitempty"`
+	// PromisedToPatroni reports whether that grant was requested with POST /failsafe.
+	PromisedToPatroni bool `json:"promised_to_patroni,omitempty"`
+	// RefusesHolder reports whether an outstanding grant or vote keeps the member from giving the lease holder a grant.
+	RefusesHolder bool `json:"refuses_holder,omitempty"`
+	// Ballot lists the members that this member would ask for votes to acquire the lease now, and BallotVotes is how
+	// many votes it would need. Both are empty if it needs none.
+	Ballot      []string `json:"ballot,omitempty"`
+	BallotVotes int      `json:"ballot_votes,omitempty"`
 }
 
 // Answer is what asking one member brought.

@@ -343,6 +343,11 @@ func TestSwitchover(t *testing.T) {
 		{"/failover", `{"leader":""}`, nil, nil, 400, "only to a specific candidate", 0},
 		{"/failover", `{"candidate":"b","scheduled_at":"` + later + `"}`, nil, nil, 400, "can't be scheduled", 0},
 		{"/switchover", `{"leader":"a","candidate":"a"}`, nil, nil, 400, "source are the same", 0},
+		{"/switchover", `{"leader":"x","scheduled_at":"` + later + `"}`, nil, nil, 412, "leader name does not match", 0},
+		{"/failover", `{"candidate":"b"}`, func(n *fakeNode) { // The leader's key expires before the candidate refuses.
+			n.cluster.Leader = cluster.Leader{}
+			n.cluster.Failover = cluster.Failover{Refused: "no votes"}
+		}, nil, 503, "Failover failed: no votes", 1},
 		{"/switchover", `{"leader":"x"}`, nil, nil, 412, "leader name does not match", 0},
 		{"/switchover", `{"leader":"a","candidate":"x"}`, nil, nil, 412, "candidate does not exists", 0},
 		{"/switchover", `{"leader":"a","scheduled_at":"2020-01-01T00:00:00Z"}`, nil, nil, 422, "in the past", 0},

@@ -68,7 +68,17 @@ func (s *session) move(ctx context.Context, m move) error {
 		when = cluster.ISOFormat(at)
 		body["scheduled_at"] = when
 	}
-	s.sayGivenUp(m)
+	if s.state.Leader.Name == "" {
+		var answers []rest.Answer
+		if !a.classic { // patronictl uses the member keys alone.
+			answers = s.answers(ctx, s.state.Known(s.state.Config.FailsafeMode))
+		}
+		s.announceLoss(m.candidate, answers)
+		if why := rest.MissingVotes(s.state, m.candidate, answers); why != "" && m.dry {
+			a.say("Would refuse the %s: %s", m.action, why)
+			return nil
+		}
+	}
 	if m.dry {
 		s.wouldMove(ctx, m, when)
 		return nil
@@ -105,6 +115,9 @@ func (s *session) askToMove(ctx context.Context, by cluster.Member, m move, at t
 		a.say("%s Could not %s using Patroni api, falling back to DCS", now(), m.action)
 		err := s.writeFailover(ctx, cluster.Failover{Leader: m.leader, Candidate: m.candidate, ScheduledAt: at},
 			s.state.Failover.Version)
+		if err == nil && at.IsZero() && !a.classic {
+			err = s.awaitMove(ctx, m)
+		}
 		return err == nil, err
 	case code == http.StatusOK || code == http.StatusAccepted:
 		a.say("%s %s", now(), text)
@@ -120,17 +133,6 @@ func (s *session) askToMove(ctx context.Context, by cluster.Member, m move, at t
 		return false, fmt.Errorf("%s %s", m.action, result)
 	}
 	return true, nil
-}
-
-// sayGivenUp tells the operator of a failover without a leader what it costs, by what the members wrote last.
-func (s *session) sayGivenUp(m move) {
-	to, ok := s.state.Member(m.candidate)
-	has, last := max(to.ReceiveLSN, to.ReplayLSN, to.Location), s.state.Status.Optime
-	if s.state.Leader.Name != "" || !ok || has >= last {
-		return
-	}
-	s.app.say("The last leader's WAL reached %v, that of %s %v: a failover gives up %d bytes, and the commits in them",
-		last, m.candidate, has, last-has)
 }
 
 // complete fills in who leads and who is to lead, and refuses what cannot be.

@@ -3,6 +3,8 @@ package ctl
 import (
 	"context"
 	"encoding/json"
+	"errors"
+	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -11,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/rest"
 )
 
 func (a *app) reinit() *cobra.Command {
@@ -72,6 +75,7 @@ func (s *session) reinitOne(ctx context.Context, m cluster.Member, force, fromLe
 // awaitCopies waits until no member is made anew any more.
 func (s *session) awaitCopies(ctx context.Context, members []cluster.Member) error {
 	said := 0
+	var dropped []error
 	tick := time.NewTicker(2 * time.Second)
 	defer tick.Stop()
 	for len(members) > 0 {
@@ -89,7 +93,8 @@ func (s *session) awaitCopies(ctx context.Context, members []cluster.Member) err
 			var body struct {
 				State    string `json:"state"`
 				Pgregent *struct {
-					Task string `json:"task"`
+					Task     string   `json:"task"`
+					Problems []string `json:"problems"`
 				} `json:"pgregent"`
 			}
 			if err != nil || json.Unmarshal([]byte(text), &body) != nil || body.State == cluster.StateCreatingReplica {
@@ -98,9 +103,17 @@ func (s *session) awaitCopies(ctx context.Context, members []cluster.Member) err
 			if body.Pgregent != nil && body.Pgregent.Task != "" {
 				return false // it is being stopped before the copy, or started after it
 			}
+			if body.Pgregent != nil {
+				for _, problem := range body.Pgregent.Problems {
+					if strings.HasPrefix(problem, rest.ReinitDropped) {
+						dropped = append(dropped, fmt.Errorf("%s: %s", m.Name, problem))
+						return true
+					}
+				}
+			}
 			s.app.say("Reinitialize is completed on: %s", m.Name)
 			return true
 		})
 	}
-	return nil
+	return errors.Join(dropped...)
 }

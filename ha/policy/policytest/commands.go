@@ -74,6 +74,8 @@ func (s *Story) nodeCommands() map[string]func(*words) {
 		"demote-outside":    demoteOutside,
 		"restart-postgres":  restartPostgres,
 		"schedule-restart":  scheduleRestart,
+		"forge":             s.forge,
+		"problems":          each(s.showProblems),
 		"reinit":            reinit,
 		"cancel-reinit": each(func(n *Node) {
 			n.do(func(_ context.Context, m *ha.Node) { m.CancelReinitialize() })

@@ -129,6 +129,9 @@
 //	schedule-restart 30s a     the same in 30 s
 //	reinit a                   an operator asks to make a's data anew; further: force, from-leader
 //	cancel-reinit a            ... and thinks better of it
+//	forge grant b x 2.1 8s     b receives a request for a failsafe grant in the name of x, with that stamp and ttl, and
+//	                           prints its answer; also "forge vote b x 2.1", and "forge failsafe b x" for Patroni's request
+//	problems a                 prints the problems that a reports
 //	pending-restart a          a parameter waits for a restart
 //	wal-removed a              the WAL that this replica needs next is gone everywhere, until it is copied anew
 //	parameter-too-low a        a parameter is lower than on the primary: the replay is paused until a restart

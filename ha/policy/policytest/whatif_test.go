@@ -37,6 +37,7 @@ func situations() []situation {
 		{"failsafe, two of five", "cluster a b c d e failsafe=on", "a b"},
 		{"failsafe, three of five", "cluster a b c d e failsafe=on", "a b c"},
 		{"failsafe, one was lost before", "cluster a b c failsafe=on; kill b; run 30s", "a"},
+		{"failsafe, one was stopped before", "cluster a b c failsafe=on; stop b; run 3s", "a"},
 		{"synchronous", "cluster a b c synchronous_mode=on; run 10s", "a"},
 		{"synchronous, the standby", "cluster a b c synchronous_mode=on; run 10s", "b"},
 		{"synchronous, both", "cluster a b c synchronous_mode=on; run 10s", "a b"},

@@ -1,0 +1,66 @@
+package policy
+
+import (
+	"fmt"
+	"strings"
+	"time"
+)
+
+// failoverPatience is how long a candidate may be ineligible before it refuses the request that names it.
+const failoverPatience = 5 * time.Second
+
+// FailsafeRemedy tells an operator what to do when a failover lacks the votes of the failsafe list (R13).
+const FailsafeRemedy = "start the missing members; or, only if you are certain that the previous leader is down " +
+	"(otherwise both accept writes), run `pgregent edit-config --force -s failsafe_mode=false`, wait one ttl, " +
+	"and repeat the failover if there is still no leader"
+
+// refuseFailover removes a request that names this member and that it cannot carry out, and leaves the reason for the
+// operator. While the cluster has a leader, the leader does that (see switchover). d is the decision without a refusal.
+func refuseFailover(v View, c Config, d Decision) Decision {
+	leaderless := v.Cluster.Leader.Name == "" || v.Lease.mayTake()
+	idle := len(d.Actions) == 0 && !v.Lease.Open && !v.Stop
+	if !namesThisNode(v) || !leaderless || !idle || v.Store.Failed {
+		return d
+	}
+	why := failoverObstacle(v, c, d)
+	if why == "" {
+		return d
+	}
+	why = fmt.Sprintf("%s cannot become the leader: %s", v.Self.Name, why)
+	return Decision{Reason: ReasonRequestRefused, Detail: why, Actions: []Action{ClearFailover{Why: why}},
+		Wake: lookSoon}
+}
+
+// failoverObstacle returns why the request has to be refused, or "" if it may still succeed.
+func failoverObstacle(v View, c Config, d Decision) string {
+	f := v.Failsafe
+	if why := f.whyNoVote(v.Self.Name, f.Voteless); why != "" {
+		return why + "; " + FailsafeRemedy
+	}
+	polledSinceRequest := f.Polled && !f.Voting && f.Voted <= v.RequestedFor
+	if d.Reason == ReasonWaitVotes && polledSinceRequest {
+		refusals := make([]string, len(f.Refused))
+		for i, r := range f.Refused {
+			refusals[i] = r.Member + ": " + r.Why
+		}
+		return fmt.Sprintf("votes of the failsafe list are missing (%s); %s", strings.Join(refusals, "; "),
+			FailsafeRemedy)
+	}
+	// A grant to a leader that has died expires within a ttl, like its lease. One that lasts longer was renewed.
+	granted := f.PromisedTo != "" && (!v.Lease.Takeable || f.Accepted)
+	if granted && v.RequestedFor+f.PromisedFor > c.Dynamic.TTL {
+		return fmt.Sprintf("%s is running on a failsafe grant of this member; restore its access to the DCS or stop "+
+			"it, then repeat the failover", f.PromisedTo)
+	}
+
+	// After a release, the candidate and then the previous leader each have waitTarget to acquire the lease.
+	handingOver := v.Lease.Present && !v.Lease.Held && v.releasedFor() <= 2*waitTarget(c)
+	if v.RequestedFor <= failoverPatience || handingOver {
+		return ""
+	}
+	switch d.Reason {
+	case ReasonNotEligible, ReasonWaitTarget, ReasonRestored, ReasonForeignData, ReasonDataProblem:
+		return d.Detail
+	}
+	return ""
+}
