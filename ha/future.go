@@ -27,6 +27,9 @@ type future struct {
 	voters  []string      // who votes, too, and of whom nothing else is known
 	silent  bool          // the store is lost, too
 	at      time.Duration // when somebody led, or until when nobody did
+
+	// dcsFailure is why silent is set although the DCS was not named as lost; see noteDCSFailures.
+	dcsFailure string
 }
 
 // survivor is a member that is left, and the lease as it sees it.
@@ -37,6 +40,8 @@ type survivor struct {
 	session string
 	said    policy.Decision // the last one
 	early   bool            // it need not wait for the lease of the one who is lost
+
+	dcsFailure string // why it can neither renew nor acquire the lease; empty: it can
 }
 
 func newFuture(snap dcs.Snapshot, answers []rest.Answer, lost []string) *future {
@@ -60,6 +65,7 @@ func newFuture(snap dcs.Snapshot, answers []rest.Answer, lost []string) *future 
 	slices.SortFunc(w.left, func(a, b *survivor) int { // who decides by Patroni's rules waits a little longer
 		return cmp.Or(boolLast(a.peer.Patroni, b.peer.Patroni), strings.Compare(a.Member, b.Member))
 	})
+	w.noteDCSFailures()
 	return w
 }
 
@@ -127,8 +133,9 @@ func (w *future) leads(s *survivor, at time.Duration) bool {
 		}
 		return false
 	}
-	return v.Lease.Open && !slices.ContainsFunc(s.said.Actions, gone) ||
-		slices.ContainsFunc(s.said.Actions, func(a policy.Action) bool { _, take := a.(policy.Take); return take })
+	keeps := v.Lease.Open && !slices.ContainsFunc(s.said.Actions, gone)
+	tries := slices.ContainsFunc(s.said.Actions, func(a policy.Action) bool { _, take := a.(policy.Take); return take })
+	return keeps || tries && s.dcsFailure == ""
 }
 
 // view is what a member sees at that time. All members were asked a moment ago.
@@ -237,6 +244,10 @@ func (w *future) why(next *survivor) string {
 	switch {
 	case len(w.left) == 0:
 		return "no other member answers"
+	case w.dcsFailure != "":
+		outage := *w
+		outage.dcsFailure = ""
+		return w.dcsFailure + ", and " + outage.why(nil)
 	case w.silent && !w.rules.Dynamic.FailsafeMode &&
 		slices.ContainsFunc(w.left, func(s *survivor) bool { return s.Member == w.now.Leader.Name }):
 		return "without the store the leader stops when its lease ends, because failsafe_mode is off"
@@ -245,7 +256,7 @@ func (w *future) why(next *survivor) string {
 	}
 	var all []string
 	for _, s := range w.left {
-		all = append(all, s.Member+": "+s.said.Detail)
+		all = append(all, s.Member+": "+cmp.Or(s.dcsFailure, s.said.Detail))
 	}
 	return strings.Join(all, "; ")
 }
@@ -253,13 +264,22 @@ func (w *future) why(next *survivor) string {
 // remedies are what somebody could do so that one leads. Each is tried.
 func (w *future) remedies(snap dcs.Snapshot, answers []rest.Answer) (all []string) {
 	try := func(text string, lost []string, change func(*future)) {
-		other := newFuture(snap, answers, lost)
+		other := newFutureWithDCS(snap, answers, lost)
 		change(other)
 		if next, _ := other.run(); next != nil && next.runs() {
 			all = append(all, text)
 		}
 	}
+	if slices.ContainsFunc(w.left, func(s *survivor) bool { return s.dcsFailure != "" }) {
+		if next, _ := newFuture(snap, withoutDCSFailures(answers), w.lost).run(); next != nil && next.runs() {
+			all = append(all, dcsRepaired)
+		}
+	}
+	if w.dcsFailure != "" {
+		return all
+	}
 	if w.silent { // later nothing else helps: the leader has stopped, and nobody can ask for anything
+		answers = withoutDCSFailures(answers)
 		try(storeBack, slices.DeleteFunc(slices.Clone(w.lost), func(n string) bool { return n == LostStore }),
 			func(*future) {})
 		return all

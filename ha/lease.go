@@ -30,6 +30,7 @@ type held struct {
 	parsed  cluster.Note
 	noteErr error
 	takes   backoff
+	writes  dcsWrites
 }
 
 // One limit has two names, because package cluster knows of no store: this compiles only while they say the same.
@@ -181,6 +182,7 @@ func (l *held) send(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	began := l.host.Now()
 	res, err := l.store.Commit(call, txn)
 	l.took = l.host.Now() - began
+	l.writes.committed(txn, err, l.host.Now())
 	if err != nil {
 		l.store.rest(false)
 	}
@@ -199,7 +201,8 @@ func (l *held) canBeShort() bool { return !l.unbounded() && l.took <= waitedTTL/
 
 // keepSession opens or renews the session that our keys hang on. Its ttl is never shorter than the lease record's
 // (rule R1): raising comes before the record, lowering after it.
-func (l *held) keepSession(ctx context.Context) error {
+func (l *held) keepSession(ctx context.Context) (err error) {
+	defer func() { l.writes.session.record(err, l.host.Now()) }()
 	call, cancel := l.host.Within(ctx, max(l.callLimit(), time.Millisecond))
 	defer cancel()
 	ttl := l.sessionFor()

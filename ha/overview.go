@@ -125,6 +125,11 @@ func (s *sight) member(m cluster.Member) rest.MemberOverview {
 		}
 		if p := st.Pgregent; p != nil {
 			o.Version, o.Detail, o.Problems = p.Version, p.Detail, p.Problems
+			if p.DCSReadError != "" && !s.silent {
+				o.Problems = append(slices.Clone(o.Problems), "this member cannot read the DCS ("+p.DCSReadError+
+					"): it cannot renew or acquire the lease, and its role and position in the DCS are out of date; "+
+					"check its connection to the DCS and its permissions")
+			}
 			o.LeaseLeft, o.Bounded, o.Rungs = p.LeaseLeft, p.Fence.Bounded && !s.Config.Pause, p.Fence.Rungs
 		}
 	}
@@ -211,6 +216,9 @@ func (s *sight) troubles(o rest.Overview) (wrong []string, able int) {
 	}
 	if s.silent {
 		wrong = append(wrong, s.alone())
+	}
+	if p := s.answer(o.Leader).Status.Pgregent; p != nil && p.DCSWriteError != "" && !s.silent {
+		wrong = append(wrong, "the DCS does not accept its writes")
 	}
 	if len(mute) > 0 {
 		wrong = append(wrong, "nothing is heard from "+strings.Join(mute, ", "))

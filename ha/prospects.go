@@ -26,6 +26,9 @@ func (w *future) prospects() map[string]prospect {
 		if !p.May {
 			p.needs = w.needs(v, s)
 		}
+		if s.dcsFailure != "" {
+			p = prospect{Candidate: policy.Candidate{Peer: p.Peer, Why: s.dcsFailure}}
+		}
 		all[s.Member] = p
 	}
 	return all

@@ -3,10 +3,8 @@ package ha
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 
-	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/lease"
 	"github.com/pgregent/pgregent/ha/policy"
@@ -45,7 +43,6 @@ func (n *Node) renew(ctx context.Context, a policy.Renew) error {
 	res, err := n.lease.send(ctx, step.Txn)
 	deadline := n.lease.Settle(step, res, err)
 	n.counters.timed("renewals_total", "renewal_seconds_total", "renewals_failed_total", n.host.Now()-sent, err)
-	n.lease.sayRefused(err)
 	if err != nil {
 		return err
 	}
@@ -76,20 +73,6 @@ func (n *Node) askToWait(ctx context.Context) {
 		n.log.Warn("the lease was not made short before clients are to wait", "error", err)
 	}
 	n.scripts.beforeDemotion(ctx)
-}
-
-// sayRefused tells the operator of a store that answers and takes no renewal: one that is full or read-only, or a
-// permission that is gone.
-func (l *held) sayRefused(err error) {
-	text := ""
-	switch {
-	case errors.Is(err, dcs.ErrConflict), errors.Is(err, dcs.ErrUnknown), errors.Is(err, context.DeadlineExceeded),
-		l.store.Err != nil:
-		return // which says nothing of the kind
-	case err != nil:
-		text = fmt.Sprintf("the store answers, and refuses to renew the lease (%v): mend that; in failsafe mode this node leads as long as the others promise to let it, without it its PostgreSQL is stopped", root(err))
-	}
-	l.problems.set("renewal", text)
 }
 
 // leaderNote is the record's note as it should be, or nil when it need not change: it names the promotion that this

@@ -44,6 +44,7 @@ func (n *Node) Decisions() []rest.DecisionRecord { return n.report.all() }
 func (n *Node) sendReport(v policy.View, d policy.Decision) {
 	state, role := n.stateAndRole()
 	s := n.server.Status
+	n.lease.reportWrites()
 	n.problems.from("store", n.store.Problems())
 	n.problems.from("callback", n.told.problems())
 	n.showWarnings()
@@ -70,6 +71,7 @@ func (n *Node) sendReport(v policy.View, d policy.Decision) {
 		Operations: n.trace.Operations, Histograms: n.trace.Histograms,
 	}
 	r.CertificateExpiry = n.cfg.CertificateExpiry
+	n.lease.describeWrites(r)
 	r.MissesLeader, r.LeaderHeard = v.Lease.HolderSilent > 0, n.diary.heardOf(n.store.Leader.Name)
 	if v.Server.Barred {
 		r.Barred = n.revocation.Barred

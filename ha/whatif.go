@@ -55,7 +55,7 @@ func WhatIf(snap dcs.Snapshot, answers []rest.Answer, lost ...string) (Forecast,
 // foresee makes a forecast, and returns what it is made from: the cluster at that time, and who leads then.
 func foresee(snap dcs.Snapshot, answers []rest.Answer, lost []string) (f Forecast, w *future, next *survivor) {
 	f.Lost = slices.Compact(slices.Sorted(slices.Values(lost)))
-	w = newFuture(snap, answers, f.Lost)
+	w = newFutureWithDCS(snap, answers, f.Lost)
 	now := w.now
 	next, after := w.run()
 	if next == nil || !next.runs() {

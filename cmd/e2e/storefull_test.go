@@ -33,6 +33,11 @@ func TestStoreFull(t *testing.T) {
 		_, body := leader.Get("/patroni")
 		return body["failsafe_mode_is_active"] == true
 	})
+	rig.Eventually(t, time.Minute, "list and whatif show etcd's error", func() bool {
+		list, _, _ := tool("", rig.Program("pgregent"), "list", "-c", leader.File)
+		whatIf, _, _ := tool("", rig.Program("pgregent"), "whatif", "-c", leader.File, "--lost", leader.Name)
+		return strings.Contains(list, "database space exceeded") && strings.Contains(whatIf, "database space exceeded")
+	})
 	acked := w.Acked()
 	rig.Eventually(t, 60*time.Second, "writes for more than two ttl", func() bool {
 		return time.Since(began) > 20*time.Second && w.Acked() > acked+100
@@ -46,6 +51,10 @@ func TestStoreFull(t *testing.T) {
 		return leader.Primary() && body["failsafe_mode_is_active"] != true
 	})
 	c.AwaitHealthy(30 * time.Second)
+	rig.Eventually(t, time.Minute, "the problem clears", func() bool {
+		list, _, err := tool("", rig.Program("pgregent"), "list", "-c", leader.File)
+		return err == nil && !strings.Contains(list, "database space exceeded")
+	})
 	require.Less(t, w.Outage(began, 20*time.Second), hindered)
 	require.Zero(t, w.Lost())
 }

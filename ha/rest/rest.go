@@ -72,6 +72,10 @@ type Report struct {
 	LoopWait   time.Duration
 	MaxLag     int64 // maximum_lag_on_failover
 
+	// WroteAt is when a write to the DCS last succeeded, and WritesFailingSince when DCSWriteError first occurred.
+	// Each is zero if there was no such event.
+	WroteAt, WritesFailingSince time.Time
+
 	// IsLeader reports whether this node holds the lease and `leader`, with time left. LeaderUntil bounds it: after
 	// this moment the answer is no, also when the loop hangs (hazard A6).
 	IsLeader    bool
@@ -176,6 +180,14 @@ type PgregentStatus struct {
 	// LeaderHeard is when this node last heard of the one that leads now: a renewal of its lease, a commit that was
 	// replicated, or a question for a promise; zero: not yet, or it leads itself.
 	LeaderHeard time.Time `json:"leader_heard,omitzero"`
+
+	// DCSReadError is why the last read of the DCS failed. DCSWriteError is why writes fail although reads succeed,
+	// and DCSFailingFor for how many seconds they have. A member with either error cannot renew or acquire the lease.
+	DCSReadError  string  `json:"dcs_read_error,omitempty"`
+	DCSWriteError string  `json:"dcs_write_error,omitempty"`
+	DCSFailingFor float64 `json:"dcs_failing_for,omitempty"`
+	// DCSWriteAge is the number of seconds since a write to the DCS last succeeded; 0: none has.
+	DCSWriteAge float64 `json:"dcs_write_age,omitempty"`
 }
 
 // FailsafeStatus is what a node knows of failsafe mode (lease rules R12 to R14).

@@ -156,6 +156,13 @@ func pgregentStatus(r *Report, now time.Time) *PgregentStatus {
 	if !r.ClusterAt.IsZero() {
 		p.StoreAge = now.Sub(r.ClusterAt).Seconds()
 	}
+	p.DCSReadError = r.StoreError
+	if !r.WritesFailingSince.IsZero() {
+		p.DCSFailingFor = now.Sub(r.WritesFailingSince).Seconds()
+	}
+	if !r.WroteAt.IsZero() {
+		p.DCSWriteAge = max(now.Sub(r.WroteAt), time.Millisecond).Seconds()
+	}
 	if r.IsLeader && !r.Paused {
 		p.LeaseLeft = max(r.LeaderUntil.Sub(now), 0).Seconds()
 	}

@@ -75,11 +75,16 @@ func (a *app) list() *cobra.Command {
 			}
 			return a.eachSeen(c.Context(), args, func(s *session) error {
 				err := s.members(extended, format)
-				if err != nil || a.classic || format != "pretty" || len(s.state.Members) == 0 {
+				if err != nil || a.classic || format != "pretty" {
 					return err
+				}
+				if len(s.state.Members) == 0 {
+					s.printUnlistedProblems(c.Context())
+					return nil
 				}
 				s.copies(c.Context())
 				o, err := s.overview(c.Context(), false)
+				s.printCurrentProblems(c.Context(), o)
 				if err != nil && s.held != nil && !verbose { // the table is what can be had
 					return nil
 				}
@@ -142,7 +147,9 @@ func (s *session) members(extended bool, format string) error {
 			if text := givesUp(s.state); text != "" {
 				fmt.Fprintln(s.app.Out, " "+text)
 			}
-			printProblems(s.app.Out, s.state.Members)
+			if format == "topology" { // list asks the members first
+				printProblems(s.app.Out, s.state.Members)
+			}
 		}
 	}
 	return nil
