@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"time"
 
@@ -31,6 +32,8 @@ type controller struct {
 	pause   time.Duration
 
 	certificateChanges uint64 // the last value of postgres.Status.CertificateChanges
+
+	unknown []string // parameters that warnUnknown has logged
 }
 
 // configure hands settings to the Controller, and shows which of them are not used.
@@ -40,9 +43,25 @@ func (p *controller) configure(ctx context.Context, s postgres.Settings, role po
 	if err != nil {
 		return done, err
 	}
-	p.refused = len(done.Refused) > 0
-	p.problems.set("settings", refusedText(done.Refused))
+	refused := p.warnUnknown(done.Refused)
+	p.refused = len(refused) > 0
+	p.problems.set("settings", refusedText(refused))
 	return done, nil
+}
+
+// warnUnknown logs each parameter that PostgreSQL does not recognize once, and returns the other refused settings. An
+// unknown parameter is not a problem: it is often meant for another major version, and the server runs without it.
+func (p *controller) warnUnknown(all []postgres.Refused) (others []postgres.Refused) {
+	for _, r := range all {
+		switch {
+		case !r.Unknown:
+			others = append(others, r)
+		case !slices.Contains(p.unknown, r.Setting):
+			p.unknown = append(p.unknown, r.Setting)
+			p.log.Warn("ignoring a parameter that this version of PostgreSQL does not recognize", "parameter", r.Setting)
+		}
+	}
+	return others
 }
 
 // tendSettings applies a changed configuration to the running server, also when it does not answer: what keeps it from

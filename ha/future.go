@@ -218,7 +218,7 @@ func (s *survivor) server(leader string) policy.Server {
 	case s.Status.Role == cluster.RoleUninitialized:
 		v.Data = policy.DataEmpty
 		fallthrough
-	case !p.Running && s.Status.State != cluster.StateStarting:
+	case !s.runs() && s.Status.State != cluster.StateStarting:
 		v.Process = policy.ProcessNone
 	default:
 		v.Process, v.Answers, v.Starting = policy.ProcessRunning, p.Running, !p.Running
@@ -234,7 +234,7 @@ func (s *survivor) server(leader string) policy.Server {
 }
 
 // runs reports whether its PostgreSQL runs: one that does not is started again and again, so something is wrong there.
-func (s *survivor) runs() bool { return s.peer.Running }
+func (s *survivor) runs() bool { return s.peer.Running || takesWrites(s.Answer) }
 
 // why says why nobody leads, in the words of those who are left.
 func (w *future) why(next *survivor) string {

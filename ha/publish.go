@@ -237,7 +237,7 @@ func (n *Node) stateAndRole() (state, role string) {
 	switch {
 	case s.Data == postgres.DataEmpty || s.Data == postgres.DataInterrupted:
 		role = cluster.RoleUninitialized
-	case s.Answered && s.Role == postgres.RolePrimary:
+	case s.RunsAsPrimary():
 		role = cluster.RolePrimary
 	case !s.Answered && (s.Control.State == postgres.ControlShutDown ||
 		s.Control.State == postgres.ControlInProduction):
@@ -264,8 +264,10 @@ func (n *Node) stateAndRole() (state, role string) {
 		return cluster.StateStopping, role
 	}
 	switch {
-	case s.Answered:
+	case s.Answered, s.RunsAsPrimary():
 		return cluster.StateRunning, role
+	case s.LockedOut != "":
+		return cluster.StateUnknown, role
 	case isStarting(s) || kind == policy.TaskStartPrimary || kind == policy.TaskStartReplica:
 		return cluster.StateStarting, role
 	case n.guard.Postmaster.Running:

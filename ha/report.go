@@ -13,7 +13,6 @@ import (
 	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/logqueue"
-	"github.com/pgregent/pgregent/postgres"
 )
 
 // report is what others may see of this node, from any goroutine.
@@ -98,7 +97,7 @@ func (n *Node) sendReport(v policy.View, d policy.Decision) {
 		if n.config.Pause {
 			r.LeaderUntil = n.host.Date().Add(time.Hour)
 		}
-		r.Writable = s.Answered && s.Role == postgres.RolePrimary
+		r.Writable = s.RunsAsPrimary()
 	}
 	n.report.Store(r)
 }

@@ -264,7 +264,7 @@ func (s *server) observe(ctx context.Context) {
 // materially reports whether a decision may depend on the difference.
 func materially(a, b postgres.Status) bool {
 	return a.Answered != b.Answered || a.Role != b.Role || a.Data != b.Data || a.Timeline != b.Timeline ||
-		a.Streaming != b.Streaming || a.Incomplete != b.Incomplete
+		a.Streaming != b.Streaming || a.Incomplete != b.Incomplete || a.LockedOut != b.LockedOut
 }
 
 // standbysOf counts those who stream from there.

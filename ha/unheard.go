@@ -53,6 +53,9 @@ func (s *sight) unheard(by string, now time.Time) (u events.Unheard, ok bool) {
 
 // takesWrites reports whether a member says that it does.
 func takesWrites(a rest.Answer) bool {
+	if own := a.Status.Pgregent; a.Err == nil && own != nil && own.Writable {
+		return true // also while the agent is locked out and knows no position
+	}
 	return a.Err == nil && !a.Status.InRecovery && a.Status.HasPosition
 }
 

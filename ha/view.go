@@ -83,6 +83,7 @@ func (n *Node) serverView(now time.Duration) policy.Server {
 		DownFor: n.server.downFor(now), Due: n.past.Due, StartLimit: n.wishes.StartLimit,
 		Restore: n.past.restoreView(), Outside: n.past.Outside,
 	}
+	v.LockedOut = s.LockedOut
 	if at := n.server.StandbyLost; at > 0 {
 		v.StandbyLost = max(now-at, 1)
 	}

@@ -109,6 +109,9 @@ type Status struct {
 	// ErrNotRunning, ErrStarting, or something else.
 	Answered bool
 	Err      error
+	// LockedOut is the error with which a running server rejects the agent's login, for example because of pg_hba.conf,
+	// TLS or max_connections. Answered is false then, but other clients may be unaffected. Empty: it does not.
+	LockedOut string
 	// Ended is why the server that ran here last has ended, in its own words, which are meant for people. It is empty
 	// while one runs, when it was stopped in order, and when it did not say.
 	Ended string
@@ -186,6 +189,14 @@ func (s Status) Position() wal.Position {
 	return p
 }
 
+// RunsAsPrimary reports whether the server is running as a primary. If the agent is locked out, pg_control tells.
+func (s Status) RunsAsPrimary() bool {
+	if s.Answered {
+		return s.Role == RolePrimary
+	}
+	return s.LockedOut != "" && s.Data == DataReady && s.Control.State == ControlInProduction
+}
+
 // Command is how a postmaster is started. The guard starts it; nobody else does (rule R7).
 type Command struct {
 	Path string
@@ -219,6 +230,9 @@ type Configured struct {
 type Refused struct {
 	Setting string
 	Reason  string // PostgreSQL's own words, as a rule
+	// Unknown reports whether this version of PostgreSQL has no such parameter. Templates that serve several versions
+	// often contain some.
+	Unknown bool
 }
 
 // Source is a server that data is copied from: by base backup, by pg_rewind, or to ask for its history.

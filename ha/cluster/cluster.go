@@ -103,7 +103,7 @@ const (
 	StateStopping          = "stopping"
 	StateStopped           = "stopped"
 	StateCrashed           = "crashed"
-	StateUnknown           = "unknown" // REST only
+	StateUnknown           = "unknown" // PostgreSQL is running, but the agent cannot query it
 	RolePrimary            = "primary"
 	RoleReplica            = "replica"
 	RoleStandbyLeader      = "standby_leader"

@@ -272,6 +272,9 @@ func followerSilent(v View, c Config, name string) Decision {
 	d := Decision{Reason: ReasonStarting, Detail: "PostgreSQL is starting up", Wake: time.Second}
 	if !v.Server.Starting {
 		d.Reason, d.Detail = ReasonNotAnswering, "PostgreSQL runs and does not answer"
+		if v.Server.LockedOut != "" {
+			d.Detail = "PostgreSQL rejects the agent's login: " + v.Server.LockedOut
+		}
 		return d
 	}
 	want := upstream(v, name)

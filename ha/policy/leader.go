@@ -173,6 +173,11 @@ func leaderSilent(v View, c Config) Decision {
 	limit := startLimit(v, c)
 	d := Decision{Reason: ReasonStarting, Detail: fmt.Sprintf("PostgreSQL has not answered for %v (limit %v)",
 		round(v.Server.DownFor), limit), Wake: time.Second}
+	if v.Server.LockedOut != "" {
+		d.Reason = ReasonNotAnswering
+		d.Detail = fmt.Sprintf("PostgreSQL has rejected the agent's login for %v (primary_start_timeout is %v): %s",
+			round(v.Server.DownFor), limit, v.Server.LockedOut)
+	}
 	overdue := v.Server.DownFor > cmp.Or(limit, silentPatience)
 	if overdue || v.Self.Yields != "" && v.Server.DownFor > silentPatience {
 		d.Reason = ReasonStartTimeout

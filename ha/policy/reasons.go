@@ -82,7 +82,7 @@ func Explain() []Explanation {
 		{ReasonStarting, "PostgreSQL runs and is starting up or recovering. It is waited for; on the leader up to primary_start_timeout."},
 		{ReasonStartTimeout, "The leader's PostgreSQL has been down or silent for longer than primary_start_timeout. If another member can lead, the lease is given up; if none can, it goes on."},
 		{ReasonStartFailed, "This node leads, and its PostgreSQL does not start for a reason that does not pass by itself. The lease is given back at once if another member can lead; if none can, starting it is tried again after growing pauses."},
-		{ReasonNotAnswering, "A replica's PostgreSQL runs, does not start up, and answers nothing. It is left alone and reported."},
+		{ReasonNotAnswering, "PostgreSQL is running but rejects the agent's login or, on a replica, does not respond. A replica is left alone and reported. A leader keeps the lease for up to primary_start_timeout."},
 		{ReasonUnfit, "This node must not lead, because it does not support a setting that changes safety, or is to leave that to others, because its disk is full. A leader hands over as soon as another member can."},
 		{ReasonSwitchover, "The key failover holds a request and this node leads. The members are asked, the target is chosen, and PostgreSQL is checkpointed and stopped for it."},
 		{ReasonScheduled, "A switchover is scheduled and not due yet."},

@@ -167,6 +167,8 @@ type Server struct {
 	SystemID  string // from pg_control; empty when unknown
 	// Incomplete describes the unavailable parts of a data directory that is DataReady; empty: there are none.
 	Incomplete string
+	// LockedOut is the error with which the running server rejects the agent's login; empty: it does not.
+	LockedOut string
 
 	// Branch is this node's WAL: its history, its end, the identities of its promotions. End is 0 when unknown, as it
 	// is for a crashed server whose WAL was not read yet.

@@ -37,7 +37,7 @@ func health(r *Report, path string, query url.Values, now time.Time) int {
 	case has("read-only") && !has("sync", "quorum"):
 		return tagged(h.primary || h.standbyLeader || h.replica)
 	case has("health"):
-		return tagged(r.State == cluster.StateRunning && r.Server.Answered)
+		return tagged(r.State == cluster.StateRunning && (r.Server.Answered || r.Server.RunsAsPrimary()))
 	case !r.ClusterFresh:
 		return code(false)
 	}
@@ -72,7 +72,7 @@ func judge(r *Report, query url.Values, now time.Time) judgement {
 	j.sync, j.quorum = syncRole(r)
 	standby := r.Cluster.Config.StandbyCluster
 	leads := r.IsLeader && now.Before(r.LeaderUntil)
-	isPrimary := s.Answered && s.Role == postgres.RolePrimary
+	isPrimary := s.RunsAsPrimary()
 	isReplica := s.Answered && s.Role == postgres.RoleReplica
 	switch {
 	case !r.ClusterFresh && r.Paused:

@@ -10,7 +10,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-func isPrimary(r *Report) bool { return r.Server.Answered && r.Server.Role == postgres.RolePrimary }
+func isPrimary(r *Report) bool { return r.Server.RunsAsPrimary() }
 func isReplica(r *Report) bool { return r.Server.Answered && r.Server.Role == postgres.RoleReplica }
 
 func isStandbyLeader(r *Report) bool {
@@ -25,7 +25,9 @@ func patroniMetrics() []Metric {
 	return append([]Metric{
 		version,
 		truth("patroni_postgres_running", "Value is 1 if Postgres is running, 0 otherwise.",
-			func(r *Report) bool { return r.State == cluster.StateRunning && r.Server.Answered }),
+			func(r *Report) bool {
+				return r.State == cluster.StateRunning && (r.Server.Answered || r.Server.RunsAsPrimary())
+			}),
 		gauge("patroni_postmaster_start_time", "Epoch seconds since Postgres started.",
 			func(r *Report) float64 { return epoch(r.Server.PostmasterStart) }),
 		truth("patroni_primary", "Value is 1 if this node is the leader, 0 otherwise.", isPrimary),
@@ -137,7 +139,7 @@ func stateNumbers() string {
 // stateNumber is the number of the member's state; -1: it has none.
 func stateNumber(r *Report) float64 {
 	for i, s := range states() {
-		if s[0] == r.State && (r.Server.Answered || r.State != cluster.StateRunning) {
+		if s[0] == r.State && (r.Server.Answered || r.Server.RunsAsPrimary() || r.State != cluster.StateRunning) {
 			return float64(i)
 		}
 	}

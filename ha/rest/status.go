@@ -87,7 +87,7 @@ func status(r *Report, now time.Time) statusJSON {
 		b.Scheduled = r.ScheduledRestart.Published()
 	}
 	if !s.Answered {
-		if r.State == cluster.StateRunning {
+		if r.State == cluster.StateRunning && !s.RunsAsPrimary() {
 			b.State = cluster.StateUnknown
 		}
 		return b

@@ -142,7 +142,8 @@ func (s *Server) told(c *change, refused []refusal) []postgres.Refused {
 			_, own := s.accessFile(r.Part)
 			r.Reason += "; what you wrote there is kept in " + own + refusedSuffix
 		}
-		out = append(out, postgres.Refused{Setting: s.title(r.Part), Reason: r.Reason})
+		out = append(out, postgres.Refused{Setting: s.title(r.Part), Reason: r.Reason,
+			Unknown: isUnknownParameter(strings.TrimPrefix(r.Part, partRecovery), r.Reason)})
 	}
 	return out
 }

@@ -89,6 +89,7 @@ func (s *Server) lookAfter(st postgres.Status) postgres.Status {
 	if st.Data == postgres.DataReady { // before that the cluster may still be about to make its users
 		st.Problems = s.problems()
 	}
+	s.addConnectionProblems(&st)
 	for i, slot := range st.Slots {
 		if slot.Unready != "" {
 			st.Slots[i].Unready = s.unready(slot.Name)
@@ -140,12 +141,16 @@ func (s *Server) observe(ctx context.Context, known *knownFiles) postgres.Status
 	if err != nil {
 		st = postgres.Status{At: st.At, Data: st.Data, DataErr: st.DataErr, Control: st.Control, Err: err,
 			Ended: seen.ended, Disks: seen.disks, Incomplete: seen.missing}
+		s.noteLockout(&st, s.isReady(context.WithoutCancel(ctx)))
+		s.noteStreaming(ctx, st)
 		return st
 	}
 	if st.Timeline != 0 && st.Data == postgres.DataReady {
 		s.known.Store(&knownFiles{seen, life{st.PostmasterStart, st.Role, st.Timeline}})
 	}
 	st.Answered = true
+	s.noteLockout(&st, true)
+	s.noteStreaming(ctx, st)
 	if st.Role == postgres.RoleReplica {
 		st.TooLow = tooLow(inForce, st.Control.Settings)
 	}

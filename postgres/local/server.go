@@ -55,6 +55,10 @@ type Server struct {
 	serverLog serverLog
 	slots     slotMemory
 
+	lockout     lockout
+	streamError streamError
+	streamGrace time.Duration // the constant of that name; shorter in tests
+
 	alike      atomic.Pointer[compared] // see otherWAL
 	mu         sync.Mutex
 	configured *configured       // what the last Configure wrote
@@ -90,6 +94,7 @@ func Open(cfg Config) (*Server, error) {
 		return nil, errors.New("local: PostgreSQL does not run as root: run this program as the user that owns the data directory")
 	}
 	s := &Server{cfg: cfg, log: cfg.Log, stale: true, programs: map[string]string{}, trialLimit: rehearsalLimit}
+	s.streamGrace = streamGrace
 	s.hosts, s.port, _ = splitListen(cfg.Listen) // withDefaults has tried both
 	s.peerHost, s.peerPort, _ = splitHostPort(cfg.Connect)
 	if err := s.findPrograms(); err != nil {

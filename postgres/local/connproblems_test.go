@@ -1,0 +1,147 @@
+package local
+
+import (
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+)
+
+// awaitStatus observes the server with a new connection each time until the condition holds.
+func (r *rig) awaitStatus(what string, ok func(postgres.Status) bool) (st postgres.Status) {
+	r.t.Helper()
+	require.Eventually(r.t, func() bool {
+		r.look.drop()
+		st = r.Observe(r.t.Context())
+		return ok(st)
+	}, time.Minute, 50*time.Millisecond, what)
+	return st
+}
+
+// replaceFile edits a file in the data directory behind the agent's back, and returns a function that restores it.
+func (r *rig) replaceFile(name, content string) (restore func()) {
+	write := func(content []byte) {
+		r.must(os.WriteFile(r.data(name), content, 0o600))
+		r.must(r.Reload(r.t.Context()))
+	}
+	original, err := os.ReadFile(r.data(name))
+	r.must(err)
+	write([]byte(content))
+	return func() { write(original) }
+}
+
+//make:test
+func TestLockoutIsReported(t *testing.T) {
+	r := newRig(t, postgrestest.Newest(), nil)
+	r.must(r.Initdb(t.Context(), nil))
+	r.start(postgres.RolePrimary, with(r.settings(), "max_connections", "25"), postgres.Upstream{})
+	r.must(r.PrepareCluster(t.Context()))
+	account := func(change func(*Credentials)) (restore func()) {
+		original := r.accounts.get(superuser)
+		set := func(a account) {
+			r.accounts.mu.Lock()
+			defer r.accounts.mu.Unlock()
+			r.accounts.list[superuser] = a
+		}
+		changed := original
+		change(&changed.now)
+		set(changed)
+		return func() { set(original) }
+	}
+	for want, provoke := range map[string]func() (restore func()){
+		"pg_hba.conf rejects": func() func() { return r.replaceFile("pg_hba.conf", "host all all all reject\n") },
+		"password authentication failed": func() func() {
+			return account(func(c *Credentials) { c.Password = "wrong" })
+		},
+		"refused TLS": func() func() { return account(func(c *Credentials) { c.SSLMode = "require" }) },
+		"/missing.crt": func() func() {
+			return account(func(c *Credentials) { c.SSLMode, c.SSLRootCert = "verify-ca", "/missing.crt" })
+		},
+		"too many clients": func() func() {
+			var sessions []*pgconn.PgConn
+			r.look.drop()
+			r.awaitStatus("all slots are used", func(st postgres.Status) bool {
+				r.look.drop()
+				for {
+					conn, err := r.connectLocal(t.Context(), nil)
+					if err != nil {
+						return len(sessions) == 25
+					}
+					sessions = append(sessions, conn)
+				}
+			})
+			return func() {
+				for _, conn := range sessions {
+					closeConn(conn)
+				}
+			}
+		},
+	} {
+		restore := provoke()
+		st := r.awaitStatus(want, func(st postgres.Status) bool {
+			return strings.Contains(st.LockedOut, want) && len(st.Problems) == 1
+		})
+		require.True(t, st.RunsAsPrimary(), want)
+		restore()
+		r.awaitStatus("cleared: "+want, func(st postgres.Status) bool { return st.Answered && len(st.Problems) == 0 })
+	}
+}
+
+// The data directory is not ready during bootstrap, which must not hide the problem.
+//
+//make:test
+func TestLockoutDuringBootstrapIsReported(t *testing.T) {
+	r := newRig(t, postgrestest.Newest(), func(c *Config) { c.Superuser.SSLMode = "require" })
+	r.must(r.Initdb(t.Context(), nil))
+	_, err := r.Configure(t.Context(), r.settings(), postgres.RolePrimary, postgres.Upstream{})
+	r.must(err)
+	command, err := r.Command(t.Context(), postgres.RolePrimary)
+	r.must(err)
+	postgrestest.Start(t, command)
+	r.awaitStatus("reported", func(st postgres.Status) bool {
+		return strings.Contains(st.Problems[subjectConnection], "refused TLS")
+	})
+}
+
+//make:test
+func TestStreamErrorIsReported(t *testing.T) {
+	primary := newRig(t, postgrestest.Newest(), nil).primary()
+	replica := newRig(t, postgrestest.Newest(), nil)
+	replica.streamGrace = 0
+	replica.must(replica.Clone(t.Context(), primary.source(), nil))
+	restore := primary.replaceFile("pg_hba.conf", "host all all all scram-sha-256\n")
+	replica.start(postgres.RoleReplica, replica.settings(),
+		postgres.Upstream{Name: "source", Host: "127.0.0.1", Port: primary.port, Slot: "replica"})
+	reports := func(want string) {
+		replica.awaitStatus(want, func(st postgres.Status) bool {
+			return strings.Contains(st.Problems[subjectStreaming], want)
+		})
+	}
+
+	reports("no pg_hba.conf entry for replication connection")
+	restore()
+	reports(`replication slot "replica" does not exist`)
+	primary.sql("SELECT pg_create_physical_replication_slot('replica')")
+	replica.awaitStatus("cleared", func(st postgres.Status) bool { return st.Streaming && len(st.Problems) == 0 })
+}
+
+//make:test
+func TestUnknownParameters(t *testing.T) {
+	r := newRig(t, postgrestest.Newest(), nil).primary()
+	unknown := map[string]bool{}
+	for _, refused := range r.configure(with(r.settings(), "no_such", "1", "no_such_either", "1", "work_mem", "x")).Refused {
+		unknown[refused.Setting] = refused.Unknown
+	}
+	require.Equal(t, map[string]bool{"no_such": true, "no_such_either": true, "work_mem": false}, unknown)
+
+	names, err := CheckPrograms(t.Context(), r.cfg,
+		[]string{"Work_Mem", "archive_mode", "no_such", "zero_damaged_pages", "auto_explain.x", "wal_keep_segments"})
+	require.NoError(t, err)
+	require.Equal(t, []string{"no_such"}, names)
+}

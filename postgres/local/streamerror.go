@@ -1,0 +1,143 @@
+package local
+
+import (
+	"context"
+	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres"
+)
+
+const (
+	// streamGrace is how long a replica may be disconnected before that is reported. A restart or promotion of its
+	// upstream usually takes less.
+	streamGrace = 10 * time.Second
+	// streamLogTail is how much of a log file is searched for the WAL receiver's error, in bytes.
+	streamLogTail = 64 << 10
+)
+
+// receiverError matches the messages with which PostgreSQL gives up an attempt to stream.
+var receiverError = regexp.MustCompile(`^(streaming replication receiver .*could not connect|` +
+	`could not connect to the primary server|could not start WAL streaming|could not receive (data from WAL stream|` +
+	`database system identifier|timeline history)|database system identifier differs|highest timeline |` +
+	`terminating walreceiver due to timeout|new timeline \d+ (forked off|is not a child))`)
+
+// streamError finds out why a replica does not stream. PostgreSQL reports that only in its log.
+type streamError struct {
+	mu        sync.Mutex
+	upstream  upstreamAddress
+	streaming bool             // at the previous observation
+	since     time.Duration    // when the replica was first seen disconnected
+	offsets   map[string]int64 // sizes of the log files at that time; nil: it is not disconnected
+	message   string           // the last error that was logged since
+}
+
+type upstreamAddress struct {
+	host string
+	port int
+}
+
+// noteStreaming updates the state from an observation.
+func (s *Server) noteStreaming(ctx context.Context, st postgres.Status) {
+	e := &s.streamError
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	upstream := upstreamAddress{st.FollowsHost, st.FollowsPort}
+	expected := st.Answered && st.Role == postgres.RoleReplica && upstream.host != ""
+	// A receiver that fails right after connecting appears to stream for a moment.
+	steady := st.Streaming && e.streaming
+	e.streaming = st.Streaming
+	if !expected || steady || upstream != e.upstream {
+		e.upstream = upstream
+		e.offsets = nil
+		e.message = ""
+	}
+	switch {
+	case !expected || st.Streaming:
+	case e.offsets == nil:
+		e.since = st.At
+		e.offsets, _ = beside(ctx, s.serverLog.sizes)
+	case st.At-e.since >= s.streamGrace:
+		offsets := e.offsets
+		if message, _ := beside(ctx, func() string { return s.serverLog.lastReceiverError(offsets) }); message != "" {
+			e.message = message
+		}
+	}
+}
+
+// problem returns the text for Status.Problems, or "".
+func (e *streamError) problem() string {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	remedy := "check the upstream server and the network"
+	switch {
+	case e.message == "", strings.Contains(e.message, "has already been removed"): // the HA loop reports missing WAL
+		return ""
+	case strings.Contains(e.message, "pg_hba.conf"), strings.Contains(e.message, "authentication failed"):
+		remedy = "check pg_hba on the upstream server and postgresql.authentication.replication"
+	case strings.Contains(e.message, "max_wal_senders"):
+		remedy = "raise max_wal_senders"
+	case strings.Contains(e.message, "replication slot"):
+		remedy = "check the replication slots and max_replication_slots on the upstream server"
+	case strings.Contains(e.message, "SSL"), strings.Contains(e.message, "certificate"):
+		remedy = "check the ssl settings in postgresql.authentication.replication and on the upstream server"
+	case strings.Contains(e.message, "timeline"), strings.Contains(e.message, "identifier differs"):
+		remedy = "if it persists, run `pgregent reinit`"
+	}
+	return "this replica cannot stream (" + e.message + "): " + remedy
+}
+
+// sizes returns the current size of each file that the server logs to.
+func (l *serverLog) sizes() map[string]int64 {
+	sizes := map[string]int64{l.path: size(l.path)}
+	for _, file := range l.collected() {
+		sizes[file] = size(file)
+	}
+	return sizes
+}
+
+// lastReceiverError returns the last error of the WAL receiver that was logged after the offsets, or "".
+func (l *serverLog) lastReceiverError(offsets map[string]int64) string {
+	for _, file := range append(l.collected(), l.path) {
+		parse := parseText
+		switch filepath.Ext(file) {
+		case ".csv":
+			parse = parseCSV
+		case ".json":
+			parse = parseJSON
+		}
+		for _, entry := range slices.Backward(parse(readTail(file, offsets[file]))) {
+			if entry.Severity != "" && receiverError.MatchString(entry.Message) {
+				entry.Message, _, _ = strings.Cut(entry.Message, "\n")
+				return entry.text()
+			}
+		}
+	}
+	return ""
+}
+
+// readTail returns the complete lines of a file after an offset, at most the last streamLogTail bytes.
+func readTail(path string, offset int64) string {
+	f, err := os.Open(path)
+	if err != nil {
+		return ""
+	}
+	defer func() { _ = f.Close() }()
+	end := size(path)
+	if offset > end { // the file was truncated
+		offset = 0
+	}
+	start := max(offset, end-streamLogTail)
+	b, _ := io.ReadAll(io.NewSectionReader(f, start, end-start))
+	text := string(b)
+	if start > offset {
+		_, text, _ = strings.Cut(text, "\n")
+	}
+	return text[:strings.LastIndexByte(text, '\n')+1]
+}
