@@ -43,7 +43,7 @@ func mergeSettings(local postgres.Settings, dynamic map[string]any) postgres.Set
 	if v, ok := dynamic["use_slots"]; ok {
 		s.UseSlots = cluster.ParseBool(v)
 	}
-	if v, ok := dynamic["use_pg_rewind"]; ok && !local.UseRewind {
+	if v, ok := dynamic["use_pg_rewind"]; ok && !local.UseRewind && !local.NoRewind {
 		s.UseRewind = cluster.ParseBool(v)
 	}
 	return s

@@ -12,6 +12,7 @@ type Settings struct {
 	UseSlots     bool
 	Slots        SlotSettings
 	UseRewind    bool
+	NoRewind     bool    // in local settings: do not rewind, whatever the dynamic configuration says
 	Methods      Methods // how replicas get their data; see Source.Methods
 	// ClientsOut lets in nobody but the accounts of the cluster itself, by what pg_hba.conf asks of them. Sessions that
 	// are open go on.

@@ -6,12 +6,24 @@ import (
 	"io"
 	"os"
 
+	"github.com/spf13/cobra"
+
 	"github.com/pgregent/pgregent/cmd/pgregent/config"
 )
 
+// validateCommand returns the validate command.
+func validateCommand(in io.Reader) *cobra.Command {
+	var syntaxOnly bool
+	c := daemonCommand("validate", "Check a configuration file; - is the input", validate(in, &syntaxOnly))
+	c.Flags().BoolVar(&syntaxOnly, "syntax-only", false,
+		"do not check certificate files and programs; for a configuration of another machine")
+	return c
+}
+
 // validate is `pgregent validate FILE.yml`. The file may also be that of vip-manager, which becomes a section of ours.
-func validate(in io.Reader) func(_ context.Context, path string, environ []string, out, errOut io.Writer) error {
-	return func(_ context.Context, path string, environ []string, out, errOut io.Writer) error {
+// Unless *syntaxOnly is set, it also checks the files and programs that the configuration refers to.
+func validate(in io.Reader, syntaxOnly *bool) func(_ context.Context, path string, environ []string, out, errOut io.Writer) error {
+	return func(ctx context.Context, path string, environ []string, out, errOut io.Writer) error {
 		path, text, err := content(path, in)
 		if err != nil {
 			return fmt.Errorf("the configuration cannot be read: %w", err)
@@ -23,6 +35,11 @@ func validate(in io.Reader) func(_ context.Context, path string, environ []strin
 		}
 		if c != nil {
 			warnings = append(warnings, c.SecurityWarnings()...)
+		}
+		if c != nil && err == nil && !*syntaxOnly {
+			var more []string
+			more, err = checkMachine(ctx, c)
+			warnings = append(warnings, more...)
 		}
 		for _, w := range warnings {
 			fmt.Fprintln(errOut, "warning:", w)

@@ -18,8 +18,6 @@ import (
 )
 
 // TestOpenErrorsAreClassified checks that every backend distinguishes an outage from a configuration error.
-//
-//make:test
 func TestOpenErrorsAreClassified(t *testing.T) {
 	t.Setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
 	t.Setenv("KUBERNETES_SERVICE_PORT", "1")
@@ -56,7 +54,6 @@ postgresql: {listen: "127.0.0.1:5432", data_dir: /data}`})
 	}
 }
 
-//make:test
 func TestConnectingStoreRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var up atomic.Bool
@@ -80,7 +77,6 @@ func TestConnectingStoreRetries(t *testing.T) {
 	})
 }
 
-//make:test
 func TestConnectingStoreReportsConfigurationErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rejected := errors.New("wrong password")

@@ -95,7 +95,7 @@ func commands(classic bool, in io.Reader, out, errOut io.Writer) *cobra.Command 
 		}
 		root.AddCommand(
 			daemonCommand("run", "Run this node", runDaemon),
-			daemonCommand("validate", "Check a configuration file; - is the input", validate(in)),
+			validateCommand(in),
 			daemonCommand("detach", "End the daemon of this node and nothing else, for an upgrade", runDetach),
 			hidden(daemonCommand(releaseName, "Give back the lease of a daemon that was killed", runRelease)),
 		)

@@ -60,6 +60,7 @@ func ParseDynamic(raw map[string]any) Dynamic {
 	}
 	d.PostgreSQL, _ = raw["postgresql"].(map[string]any)
 	p.timing(&d)
+	p.warnIgnored(d)
 	d.Unusable = faults
 	d.Unsupported = unsupported(raw, d)
 	d.Warnings = p.warnings

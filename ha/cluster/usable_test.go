@@ -67,12 +67,15 @@ func TestTaken(t *testing.T) {
 		`{"postgresql":{"parameters":{"a":1,"b":true,"c.d":"x","e":null,"f":1.5}}}`,
 		`{"slots":{"a":null,"b":{"type":"physical"}}}`, `{"synchronous_mode":"QUORUM"}`,
 		`{"maximum_lag_on_syncnode":-1,"member_slots_ttl":"10min"}`,
-		`{"postgresql":{"create_replica_methods":["pgbackrest"],"pgbackrest":{"command":"x","keep_data":true}}}`,
-		`{"postgresql":{"remove_data_directory_on_rewind_failure":true,"pg_ctl_timeout":60,"basebackup":[{"checkpoint":"fast"}]}}`} {
+		`{"postgresql":{"create_replica_methods":["pgbackrest"],"pgbackrest":{"command":"x","keep_data":true}}}`} {
 		d := ParseDynamic(config(t, text))
 		require.Empty(t, d.Unusable, text)
 		require.Empty(t, d.Warnings, text)
 	}
+	d := ParseDynamic(config(t,
+		`{"postgresql":{"remove_data_directory_on_rewind_failure":true,"pg_ctl_timeout":60,"basebackup":[{"checkpoint":"fast"}]}}`))
+	require.Empty(t, d.Unusable)
+	require.Len(t, d.Warnings, 3, "accepted, but without effect")
 }
 
 // TestUnknownNames: a name that means nothing is kept, as by Patroni, and said, with the one that was meant.

@@ -123,7 +123,7 @@ func readFile(path string, text []byte, environ []string, all bool) (c *Config, 
 	if len(errs) == 0 {
 		c, errs = build(tree)
 		errs = append(errs, refuse(tree)...)
-		warnings = slices.Concat(warnings, c.peerWarnings(), c.Tags.Conflicts(), c.remarks)
+		warnings = slices.Concat(warnings, c.peerWarnings(), c.Tags.Warnings(), c.remarks)
 		c.weaknesses = c.findWeaknesses(path)
 	}
 	if all {
@@ -271,6 +271,7 @@ func build(tree map[string]any) (*Config, []error) {
 		Ident:        r.List("postgresql.pg_ident"),
 		RecoveryConf: r.texts("postgresql.recovery_conf"), UseSlots: true,
 		UseRewind: r.Bool("postgresql.use_pg_rewind"),
+		NoRewind:  r.Refused("postgresql.use_pg_rewind"),
 		Roles:     roles(r),
 		Methods:   replicaMethods(r),
 	}
@@ -282,6 +283,7 @@ func build(tree map[string]any) (*Config, []error) {
 	c.DNS = dnsNames(r)
 	c.Scripts = buildScripts(r)
 	c.PostgreSQL.PostBootstrapTimeout = r.seconds("pgregent.timeouts.post_bootstrap", postBootstrapTimeout)
+	warnIgnored(r)
 	c.remarks = r.remarks
 	return c, append(r.errs, c.checkStore())
 }

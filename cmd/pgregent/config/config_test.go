@@ -160,7 +160,7 @@ func TestStores(t *testing.T) {
 		"etcd3": etcd, "zookeeper": "zookeeper: {hosts: '10.0.0.1,10.0.0.2:2182', verify: off, set_acls: {CN=pg1: [ALL]}, auth_data: {digest: 'u:canary'}}\n",
 		"exhibitor":  "exhibitor: {hosts: [a, b], port: 8181, poll_interval: 60}\n",
 		"kubernetes": "kubernetes: {labels: {application: spilo}, use_endpoints: true, ports: [{port: 5432}], pod_ip: 10.0.0.1}\n",
-		"consul":     "consul: {url: 'https://a:8501', token: canary, verify: off, dc: x, consistency: stale, checks: [], register_service: on, service_tags: [t]}\n",
+		"consul":     "consul: {url: 'https://a:8501', token: canary, verify: off, dc: x, consistency: consistent, checks: [], register_service: on, service_tags: [t]}\n",
 	} {
 		c, warnings, err := load(t, strings.Replace(full, etcd, text, 1))
 		require.NoError(t, err)

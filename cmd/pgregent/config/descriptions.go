@@ -5,9 +5,9 @@ const descriptions = `
 name | a text | aq | - | The member's name, unique in the cluster.
 scope | a text | aq | - | The cluster's name. PostgreSQL gets it as cluster_name.
 namespace | a text | a | service | The first part of the keys' path in the store: /namespace/scope/.
-thread_pool_size | a whole number | i | - | Patroni's threads.
-thread_stack_size | anything | i | - | Patroni's threads.
-log | a mapping | r | - | The log: type (plain or json), level (DEBUG, INFO, WARNING, ERROR), dir (a folder, where the file pgregent.log is written; without it standard error). Patroni's other settings are accepted and have no effect.
+thread_pool_size | a whole number | i | - | It configures Patroni's threads.
+thread_stack_size | anything | i | - | It configures Patroni's threads.
+log | a mapping | r | - | The log: type (plain or json), level (DEBUG, INFO, WARNING, ERROR), dir (a folder, where the file pgregent.log is written; without it standard error). Patroni's other settings are ignored with a warning.
 tags | a mapping | r | - | The member's tags: nofailover, failover_priority, noloadbalance, clonefrom, replicatefrom, nosync, sync_priority, nostream, and any of your own.
 bootstrap.dcs | a mapping | b | ttl 8, loop_wait 2, retry_timeout 3, failsafe_mode on | The dynamic configuration that a new cluster begins with.
 bootstrap.method | a text | b | initdb | How a new cluster is made: initdb, pgbackrest, or the name of a section of bootstrap with a command, which fills the data directory from a backup. See docs/operating.md.
@@ -41,8 +41,8 @@ restapi.allowlist_include_members | true or false | r | off | Adds the members o
 restapi.http_extra_headers | a mapping | r | - | Headers of every answer.
 restapi.https_extra_headers | a mapping | r | - | Headers of every answer with TLS.
 restapi.server_tokens | a text | r | original | What the header Server says: original, minimal, productonly.
-restapi.request_queue_size | a whole number | i | - | Patroni's web server.
-restapi.thread_pool_size | a whole number | i | - | Patroni's web server.
+restapi.request_queue_size | a whole number | i | - | It configures Patroni's web server.
+restapi.thread_pool_size | a whole number | i | - | It configures Patroni's web server.
 restapi.access.credentials | a list | ro | - | Further users: a list of name, role (read, operator, admin), and password or password_file.
 restapi.access.certificates | a mapping | ro | - | Common names of client certificates, and their roles.
 restapi.access.protect_reads | true or false | ro | off | Asks for a role for reading too; health checks stay open, without a body.
@@ -82,7 +82,7 @@ consul.cacert | a text | r | - | Certificates of those who sign it.
 consul.cert | a text | r | - | Client certificate.
 consul.key | a text | r | - | Its key.
 consul.dc | a text | a | the agent's | Datacenter.
-consul.consistency | a text | a | consistent | What reads ask for.
+consul.consistency | a text | a | consistent | Reads are always consistent; other values are ignored with a warning.
 consul.checks | a text or a list | a | - | Health checks that end the session.
 consul.register_service | true or false | a | off | Registers the member as a service, with its role as a tag.
 consul.service_tags | a text or a list | a | - | Further tags of the service.
@@ -116,8 +116,8 @@ kubernetes.tmp_role_label | a text | a | - | A second label with the role, with 
 kubernetes.bootstrap_labels | a mapping | a | - | Labels of a Pod while its data is made.
 kubernetes.cacert | a text | a | the Pod's | Certificates of those who sign the API server's, in a Pod.
 kubernetes.context | a text | a | the current one | The context of the file that KUBECONFIG names, outside of Pods.
-kubernetes.retriable_http_codes | anything | i | - | Patroni's retries.
-kubernetes.bypass_api_service | true or false | i | off | Patroni's way to the API servers.
+kubernetes.retriable_http_codes | anything | i | - | It configures Patroni's retries.
+kubernetes.bypass_api_service | true or false | i | off | The API server is always reached through its Service.
 postgresql.listen | a text | aq | - | Addresses and port where PostgreSQL listens.
 postgresql.connect_address | a text | a | from listen | host:port where clients and replicas reach it.
 postgresql.proxy_address | a text | a | - | host:port of a proxy in front of it, published for discovery only.
@@ -133,7 +133,7 @@ postgresql.krbsrvname | a text | a | - | krbsrvname in connection strings.
 postgresql.use_unix_socket | true or false | a | off | Own connections go through the socket.
 postgresql.use_unix_socket_repl | true or false | a | off | Own replication connections too.
 postgresql.use_pg_rewind | true or false | rd | off | Rewinds a former leader that has diverged. Without it, or when it cannot be rewound, it is copied anew; what is replaced is set aside.
-postgresql.use_slots | true or false | id | on | Only the dynamic configuration's counts.
+postgresql.use_slots | true or false | id | on | Set it in the dynamic configuration.
 postgresql.parameters | a mapping | rd | - | PostgreSQL's settings. The file wins one by one, but for those that all members must agree on, which only the dynamic configuration sets.
 postgresql.parameters_primary | a mapping | rd | - | The same on the primary only, over parameters.
 postgresql.parameters_replica | a mapping | rd | - | The same on replicas only.

@@ -41,7 +41,7 @@ func TestRestAPI(t *testing.T) {
     audit_log: stderr
 `))
 	require.NoError(t, err)
-	require.Empty(t, warnings)
+	require.Len(t, warnings, 2, "request_queue_size and thread_pool_size are ignored")
 	require.Equal(t, rest.Options{
 		Username: "u", Password: "p", ClientCert: true, ProtectReads: true,
 		Allow: []string{"10.0.0.0/8", "backup.example"}, AllowMembers: true,

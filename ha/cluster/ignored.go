@@ -1,0 +1,184 @@
+package cluster
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// warnIgnored warns about settings that are valid, but have no effect or another one than they suggest.
+func (p *dynamicParser) warnIgnored(d Dynamic) {
+	p.warnUnimplemented(d.PostgreSQL)
+	p.warnShadowed("", p.raw, "primary_start_timeout", "master_start_timeout")
+	p.warnShadowed("", p.raw, "primary_stop_timeout", "master_stop_timeout")
+	p.warnShadowed("", p.raw, "permanent_replication_slots", "permanent_slots", "slots")
+	p.warnShadowed("postgresql.", d.PostgreSQL, "create_replica_methods", "create_replica_method")
+	p.warnOverridden(d)
+	p.warnSlotOptions()
+	p.warnings = append(p.warnings, IgnoredParameters(d.PostgreSQL)...)
+}
+
+// warnUnimplemented warns about settings that Patroni takes from the dynamic configuration and pgregent does not.
+func (p *dynamicParser) warnUnimplemented(pg map[string]any) {
+	if p.int("primary_race_backoff", 0) != 0 {
+		p.warn("primary_race_backoff is ignored: a failover is not delayed; raise ttl to wait longer for a leader")
+	}
+	if value, ok := Switch(p.raw["check_timeline"]); ok && !value {
+		p.warn("check_timeline is ignored: timelines are always compared")
+	}
+	for _, name := range slices.Sorted(maps.Keys(pg)) {
+		switch {
+		case pg[name] == nil:
+		case silent(name):
+			p.warn("postgresql.%s is ignored in the dynamic configuration: set it in each member's file", name)
+		case name == "pg_ctl_timeout":
+			p.warn("postgresql.pg_ctl_timeout is ignored: pg_ctl is not used; see primary_start_timeout and primary_stop_timeout")
+		case name == "remove_data_directory_on_rewind_failure", name == "remove_data_directory_on_diverged_timelines":
+			p.warn("postgresql.%s is ignored: a data directory that cannot be rewound is always preserved and cloned again", name)
+		}
+	}
+}
+
+// warnShadowed warns if several names of one setting have different values. The first name takes precedence.
+func (p *dynamicParser) warnShadowed(prefix string, section map[string]any, names ...string) {
+	used := ""
+	for _, name := range names {
+		value := section[name]
+		_, isNumber := parseInt(value)
+		switch {
+		case !truthy(value) && !isNumber:
+		case used == "":
+			used = name
+		case !sameShown(section[used], value):
+			p.warn("%s%s is ignored because %s%s is set", prefix, name, prefix, used)
+		}
+	}
+}
+
+// warnOverridden warns about values that are replaced, or that another setting disables.
+func (p *dynamicParser) warnOverridden(d Dynamic) {
+	requested := p.synchronousMode() != ""
+	if requested && d.StandbyCluster {
+		p.warn("synchronous_mode has no effect while standby_cluster is set")
+	}
+	if d.SynchronousModeStrict && !requested {
+		p.warn("synchronous_mode_strict has no effect while synchronous_mode is off")
+	}
+	if d.SynchronousModeStrict && p.int("synchronous_node_count", 1) == 0 {
+		p.warn("synchronous_node_count is 0; 1 is used because synchronous_mode_strict is on")
+	}
+	if seconds, ok := ParseSeconds(p.raw["member_slots_ttl"]); ok && seconds < 0 {
+		p.warn("member_slots_ttl is negative; 0 is used, so the slot of an absent member is dropped immediately")
+	}
+	if section, _ := p.raw["standby_cluster"].(map[string]any); len(section) > 0 && !d.StandbyCluster {
+		if slices.ContainsFunc(slices.Collect(maps.Values(section)), truthy) {
+			p.warn("standby_cluster is ignored because it has none of host, port and restore_command")
+		}
+	}
+	if value, present := d.PostgreSQL["use_slots"]; present && value == nil {
+		p.warn("postgresql.use_slots is null, which means off, as in Patroni; remove it to use slots")
+	}
+}
+
+// warnSlotOptions warns about options of slots and ignore_slots that are not used.
+func (p *dynamicParser) warnSlotOptions() {
+	warnUnknown := func(path string, options map[string]any, known ...string) {
+		for _, option := range slices.Sorted(maps.Keys(options)) {
+			if !slices.Contains(known, option) {
+				p.warn("%s: %s is ignored; the options are %s", path, short(option), strings.Join(known, ", "))
+			}
+		}
+	}
+	for _, key := range [...]string{"permanent_replication_slots", "permanent_slots", "slots"} {
+		slots, _ := p.raw[key].(map[string]any)
+		for _, name := range slices.Sorted(maps.Keys(slots)) {
+			options, _ := slots[name].(map[string]any)
+			slot, ok := permanentSlot(slots[name])
+			if !ok || !IsSlotName(name) {
+				continue // permanentSlots warns
+			}
+			path := key + "." + name
+			warnUnknown(path, options, "type", "database", "plugin", "cluster_type")
+			if !slot.Logical() && (truthy(options["database"]) || truthy(options["plugin"])) {
+				p.warn("%s is a physical slot; a logical one needs type: logical, database and plugin", path)
+			}
+			if !slices.Contains([]string{"", "primary", "standby"}, slot.ClusterType) {
+				p.warn("%s: cluster_type is neither primary nor standby, so it is ignored", path)
+			}
+		}
+	}
+	entries, _ := p.raw["ignore_slots"].([]any)
+	for i, entry := range entries {
+		options, _ := entry.(map[string]any)
+		warnUnknown(fmt.Sprintf("ignore_slots[%d]", i), options, "name", "type", "database", "plugin")
+	}
+}
+
+// ParameterSections returns the names of the mappings below postgresql that hold PostgreSQL parameters.
+func ParameterSections() []string {
+	return []string{"parameters", "parameters_" + RolePrimary, "parameters_" + RoleReplica,
+		"parameters_" + RoleStandbyLeader, "recovery_conf"}
+}
+
+// IgnoredParameters returns a warning for each parameter in a postgresql section, dynamic or local, that the agent sets
+// itself.
+func IgnoredParameters(pg map[string]any) (warnings []string) {
+	for _, section := range ParameterSections() {
+		parameters, _ := pg[section].(map[string]any)
+		for _, name := range slices.Sorted(maps.Keys(parameters)) {
+			if why := whyManaged(strings.ToLower(name), parameters[name]); why != "" {
+				warnings = append(warnings, fmt.Sprintf("postgresql.%s.%s is ignored: %s", section, short(name), why))
+			}
+		}
+	}
+	return warnings
+}
+
+// whyManaged returns why a value of a parameter is not used, or "".
+func whyManaged(name string, value any) string {
+	switch {
+	case value == nil, name == "recovery_target_timeline" && value == "latest":
+		return ""
+	case name == "listen_addresses", name == "port":
+		return "it is taken from postgresql.listen"
+	case name == "cluster_name":
+		return "it is taken from scope"
+	case name == "primary_conninfo", name == "primary_slot_name", name == "standby_mode":
+		return "the agent configures replication"
+	case strings.HasPrefix(name, "recovery_target"), name == "trigger_file":
+		return "only the agent ends the recovery of a replica"
+	}
+	return ""
+}
+
+// Warnings returns a warning for each tag that is probably not read as intended, including those of Conflicts.
+func (t Tags) Warnings() []string {
+	warnings := t.Conflicts()
+	warn := func(format string, args ...any) { warnings = append(warnings, fmt.Sprintf(format, args...)) }
+	switches := []string{"nofailover", "noloadbalance", "clonefrom", "nosync"}
+	priorities := []string{"failover_priority", "sync_priority"}
+	known := slices.Concat(switches, priorities, []string{"nostream", "replicatefrom"})
+	for _, name := range slices.Sorted(maps.Keys(t)) {
+		value := t[name]
+		on, isSwitch := Switch(value)
+		_, isNumber := parseInt(value)
+		_, isText := value.(string)
+		switch {
+		case value == nil:
+		case slices.Contains(switches, name) && truthy(value) && !on:
+			warn("tags.%s is %q, which means true, as in Patroni; write true or false without quotes", name, short(pyText(value)))
+		case name == "nostream" && !isSwitch:
+			warn("tags.nostream is ignored: expected true or false")
+		case slices.Contains(priorities, name) && !isNumber:
+			warn("tags.%s is ignored: expected a whole number", name)
+		case name == "replicatefrom" && !isText:
+			warn("tags.replicatefrom is ignored: expected a member name in quotes")
+		case !slices.Contains(known, name):
+			if near := Nearest(name, known); near != "" {
+				warn("tags.%s is a custom tag without an effect; did you mean %s?", short(name), near)
+			}
+		}
+	}
+	return warnings
+}
