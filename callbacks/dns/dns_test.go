@@ -337,7 +337,7 @@ func TestRefused(t *testing.T) {
 		{"unsigned", func(o *Options) { o.Servers = []string{misbehaving.PacketConn.LocalAddr().String()} }, 0, "the answer is not signed with the key pgregent"},
 		{"signature", func(o *Options) {
 			o.Servers, o.Name = []string{misbehaving.PacketConn.LocalAddr().String()}, "powerdns.example.com"
-		}, 0, "NOTAUTH: it does not take the signature"},
+		}, 0, "NOTAUTH: it rejected the signature"},
 		{"resolver", func(o *Options) {
 			o.Servers, o.Name = []string{misbehaving.PacketConn.LocalAddr().String()}, "resolver.example.com"
 		}, 0, "does not have the zone example.com. itself"},

@@ -29,14 +29,14 @@ func parseKey(s string) (key, error) {
 		parts = append([]string{"hmac-sha256"}, parts...)
 	}
 	if len(parts) != 3 || parts[1] == "" {
-		return key{}, errors.New("Key is not name:secret or algorithm:name:secret: take it from the output of tsig-keygen")
+		return key{}, errors.New("Key is not name:secret or algorithm:name:secret: use the output of tsig-keygen")
 	}
 	algorithm := strings.ToLower(strings.TrimSuffix(parts[0], "."))
 	if !slices.Contains(algorithms, algorithm) {
 		return key{}, fmt.Errorf("Key has an unknown algorithm: expected one of %s", strings.Join(algorithms, ", "))
 	}
 	if secret, err := base64.StdEncoding.DecodeString(parts[2]); err != nil || len(secret) == 0 {
-		return key{}, errors.New("Key has a secret that is not in base64: take it as tsig-keygen writes it")
+		return key{}, errors.New("Key has a secret that is not in base64: use the output of tsig-keygen")
 	}
 	return key{dns.CanonicalName(parts[1]), algorithm + ".", parts[2]}, nil
 }

@@ -127,7 +127,7 @@ func (n *updater) explainRcode(m *dns.Msg, code int) error {
 			strings.TrimSuffix(n.key.name, "."), n.name, n.claimName)
 	case dns.RcodeNotAuth, dns.RcodeNotZone:
 		if m.Opcode == dns.OpcodeQuery { // PowerDNS does not say why it rejects a signature
-			remedy = fmt.Sprintf("it does not take the signature: see that it has the key %s, with this secret, and that the clocks agree",
+			remedy = fmt.Sprintf("it rejected the signature: check that it has the key %s with this secret, and that the clocks agree",
 				strings.TrimSuffix(n.key.name, "."))
 			break
 		}

@@ -100,9 +100,9 @@ func (p pauseAttempt) pauseClients(limit time.Duration) error {
 		case t.transactions+t.sessions == 0 && already:
 			return nil
 		case t.transactions == 0 && t.sessions > 0:
-			return fmt.Errorf("%d sessions end with the change: their pool_mode is session, so they keep their connections", t.sessions)
+			return fmt.Errorf("%d sessions will be disconnected: their pool_mode is session, so they keep their server connections", t.sessions)
 		case time.Since(began) >= limit:
-			return fmt.Errorf("%d transactions have not ended within %v, and are cut off", t.transactions, limit)
+			return fmt.Errorf("%d transactions did not finish within %v and will be aborted", t.transactions, limit)
 		}
 	}
 	return unresponsiveError(err)

@@ -108,7 +108,7 @@ func (b *pooler) address() string {
 }
 
 // cannotResumeFormat suits both a replica and a primary whose callbacks have not yet received the promotion.
-const cannotResumeFormat = "this member cannot let its clients go on: %w"
+const cannotResumeFormat = "this member cannot resume its clients: %w"
 
 // apply resumes the pooler for a new primary.
 func (b *pooler) apply(ctx context.Context, e callbacks.Event, server string) error {

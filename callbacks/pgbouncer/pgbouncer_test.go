@@ -118,7 +118,7 @@ func TestLongTransaction(t *testing.T) {
 	inTxn, other := dial(t, s.DSN()), dial(t, s.DSN())
 	inTxn.must("BEGIN")
 	began := time.Now()
-	require.ErrorContains(t, m.Pause(t.Context()), "1 transactions have not ended within 200ms")
+	require.ErrorContains(t, m.Pause(t.Context()), "1 transactions did not finish within 200ms")
 	require.Less(t, time.Since(began), 2*time.Second)
 	require.ErrorContains(t, m.Pause(t.Context()), "1 transactions", "Pause waits even if the pooler is already paused")
 	asked := other.ask()
@@ -133,7 +133,7 @@ func TestSessionPooling(t *testing.T) {
 	m := join(t, 10*time.Second, s)
 	dial(t, s.DSN()).must("SELECT")
 	began := time.Now()
-	require.ErrorContains(t, m.Pause(t.Context()), "1 sessions end with the change: their pool_mode is session")
+	require.ErrorContains(t, m.Pause(t.Context()), "1 sessions will be disconnected: their pool_mode is session")
 	require.Less(t, time.Since(began), 5*time.Second)
 }
 
@@ -208,7 +208,7 @@ func TestFrozen(t *testing.T) {
 
 	errs := m.becomePrimary(0)
 	require.NoError(t, errs[0])
-	require.ErrorContains(t, errs[1], "this member cannot let its clients go on")
+	require.ErrorContains(t, errs[1], "this member cannot resume its clients")
 	frozen.Signal(syscall.SIGCONT)
 	require.Equal(t, []error{nil, nil}, m.renewed())
 	requireCompletes(t, theirs.ask(), time.Second)
@@ -322,5 +322,5 @@ func TestReplica(t *testing.T) {
 	requireCompletes(t, asked, time.Second)
 
 	s.Kill()
-	require.ErrorContains(t, m.renewed()[0], "this member cannot let its clients go on")
+	require.ErrorContains(t, m.renewed()[0], "this member cannot resume its clients")
 }

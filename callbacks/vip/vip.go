@@ -54,7 +54,7 @@ func lifetime(e callbacks.Event, now time.Time) (seconds int, err error) {
 	}
 	left := e.Until.Sub(now)
 	if left < time.Second {
-		return 0, fmt.Errorf("the lease ends in %v: the address waits for its renewal", left.Round(time.Millisecond))
+		return 0, fmt.Errorf("the lease expires in %v: waiting for a renewal before adding the address", left.Round(time.Millisecond))
 	}
 	return int(left / time.Second), nil
 }

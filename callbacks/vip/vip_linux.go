@@ -58,7 +58,7 @@ func (a *address) Apply(ctx context.Context, e callbacks.Event) error {
 // may have the address, so it is removed instead.
 func (a *address) announceIfLeased(link netlink.Link, addr *netlink.Addr, e callbacks.Event) error {
 	if !e.Until.IsZero() && !time.Now().Before(e.Until) {
-		return errors.Join(errors.New("the lease has ended meanwhile: the address waits for its renewal"),
+		return errors.Join(errors.New("the lease has expired: waiting for a renewal before adding the address"),
 			a.remove(link, addr))
 	}
 	if err := announce(link.Attrs(), a.prefix.Addr()); err != nil {

@@ -274,7 +274,7 @@ func TestStalledPrimaryDoesNotAnnounce(t *testing.T) {
 			close(resume)
 			err = <-woke
 			require.Equal(t, "b", client.responder(ip))
-			require.ErrorContains(t, err, "the lease has ended meanwhile")
+			require.ErrorContains(t, err, "the lease has expired")
 			var has []net.Addr
 			require.NoError(t, a.in(func() (err error) { has, err = net.InterfaceAddrs(); return err }))
 			require.NotContains(t, fmt.Sprint(has), text)
@@ -308,5 +308,5 @@ func TestLifetime(t *testing.T) {
 		require.Equal(t, want, got)
 	}
 	_, err := lifetime(callbacks.Event{Until: now.Add(900 * time.Millisecond)}, now)
-	require.ErrorContains(t, err, "the lease ends in 900ms")
+	require.ErrorContains(t, err, "the lease expires in 900ms")
 }

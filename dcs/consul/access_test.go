@@ -104,7 +104,7 @@ func TestTokens(t *testing.T) {
 	wrong := config
 	wrong.Token = "99999999-2222-3333-4444-555555555555"
 	_, err = consul.Open(short, wrong)
-	refused("a token that nobody gave", err)
+	refused("an unknown token", err)
 	none := config
 	none.Token = ""
 	_, err = consul.Open(short, none)
@@ -133,7 +133,7 @@ func TestTokens(t *testing.T) {
 		_, err := poor.OpenSession(brief, 10*time.Second)
 		cancel3()
 		if err != nil && !strings.Contains(err.Error(), "node_prefix") {
-			t.Errorf("a token that may not look for another node is told %v", err)
+			t.Errorf("a token that may not look up another node gets %v", err)
 		}
 		brief, cancel3 = within(300 * time.Millisecond)
 		if _, err := s.OpenSession(brief, 10*time.Second); err != nil {

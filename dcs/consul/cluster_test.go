@@ -78,7 +78,7 @@ func hold(t *testing.T, s dcs.Store) (h *holder, stop func()) {
 	h = &holder{t: t, store: dcs.NewClient(s, nil), clock: dcs.ProcessClock(), least: time.Hour,
 		lease: lease.NewLease(lease.Identity{Name: "pg1", Instance: "test", Nonce: "nonce-1"})}
 	if err := h.step(); err != nil {
-		t.Fatalf("the lease was not taken: %v", err)
+		t.Fatalf("the lease was not acquired: %v", err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})

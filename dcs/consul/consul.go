@@ -126,7 +126,7 @@ func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
 func checkResponseMeta(meta *api.QueryMeta) error {
 	switch {
 	case meta.LastIndex == 0: // Consul sets the index in every response, including "not found"
-		return fmt.Errorf("%w: its answer has no X-Consul-Index", errNotConsul)
+		return fmt.Errorf("%w: the response has no X-Consul-Index", errNotConsul)
 	case meta.ResultsFilteredByACLs:
 		return fmt.Errorf("%w: the token may not read every key below the prefix (set token)", errRejected)
 	}

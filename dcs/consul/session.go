@@ -72,7 +72,7 @@ func (s *Store) create(ctx context.Context, cl *api.Client, ttl time.Duration) (
 	case bound:
 		return "", fmt.Errorf("%w: %w", errRejected, err)
 	case err == nil && id == "":
-		return "", fmt.Errorf("%w: its answer names no session", errNotConsul)
+		return "", fmt.Errorf("%w: the response has no session ID", errNotConsul)
 	}
 	return id, err
 }

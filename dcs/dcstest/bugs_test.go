@@ -156,7 +156,7 @@ func commitBugs() []bug {
 			make: onCommit(func(ctx context.Context, s dcs.Store, txn dcs.Txn) (dcs.Result, error) {
 				return s.Commit(context.WithoutCancel(ctx), txn)
 			})},
-		{name: "a cancelled call ends those beside it", make: breaksOthers,
+		{name: "a canceled call aborts concurrent calls", make: breaksOthers,
 			cases: []string{"Commit/CanceledCallsDoNotAffectOthers"}},
 		{name: "conflict is called a lost session", make: onError(dcs.ErrConflict, dcs.ErrSessionLost),
 			cases: []string{"Commit/Conditions"}},
@@ -229,11 +229,11 @@ func watchBugs() []bug {
 	return []bug{
 		{name: "misses deletes", make: onWake(onlyPuts),
 			cases: []string{"Watch/WakesOnEveryChange", "Watch/WakesOnExpiry"}},
-		{name: "one ends all", make: each(sharedWatches),
+		{name: "one canceled watch closes all", make: each(sharedWatches),
 			cases: []string{"Watch/WakesForItsKeys", "Watch/ClosesOnlyWithItsContext"}},
 		{name: "does not coalesce", make: onWake(func(dcs.Store) func() int { return func() int { return 50 } }),
 			cases: []string{"Watch/Coalesces"}},
-		{name: "deaf when nobody receives", cases: []string{"Watch/Coalesces"},
+		{name: "watch stops when the channel is full", cases: []string{"Watch/Coalesces"},
 			make: onWake(func(dcs.Store) func() int {
 				n := 0
 				return func() int { n++; return max(0, 2-n) }
@@ -278,7 +278,7 @@ func outageBugs() []bug {
 			cases: []string{
 				"Outage/LostReplyIsUnknown", "Outage/ReplyCutOffIsNotAConflict",
 				"Races/HistoryWithLostRepliesIsLinearizable"}},
-		{name: "performed late and said to be refused", cases: []string{"Outage/CommitIsUnknownOrNotSent"},
+		{name: "applied late but reported as failed", cases: []string{"Outage/CommitIsUnknownOrNotSent"},
 			make: performedLate},
 		{name: "refused connection is called a conflict", cases: []string{"Outage/RefusedConnectionIsReportedAccurately"},
 			make: onCommit(func(ctx context.Context, s dcs.Store, txn dcs.Txn) (dcs.Result, error) {
@@ -297,7 +297,7 @@ func outageBugs() []bug {
 				}
 				return r, err
 			})},
-		{name: "watch is deaf after silence", cases: []string{"Outage/WatchWakesAfterOutage"}, make: func(w *world) {
+		{name: "watch stops after an outage", cases: []string{"Outage/WatchWakesAfterOutage"}, make: func(w *world) {
 			var gone atomic.Bool
 			deafAfter(&gone)(w)
 			afterOutage(w, func() { gone.Store(true) })
@@ -345,7 +345,7 @@ func otherBugs() []bug {
 				}
 			}
 		}},
-		{name: "watch is deaf after a restart", cases: []string{"Restart/WatchWakes"}, make: func(w *world) {
+		{name: "watch stops after a restart", cases: []string{"Restart/WatchWakes"}, make: func(w *world) {
 			var gone atomic.Bool
 			deafAfter(&gone)(w)
 			w.h.Restart = func(testing.TB) { gone.Store(true) }

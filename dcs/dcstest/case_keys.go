@@ -53,7 +53,7 @@ func keysOddValues(e *env) {
 	}
 	for name, v := range values {
 		if limit := s.Limits().MaxValue; limit > 0 && len(v) > limit {
-			e.Errorf("Limits().MaxValue is %d; a store for pgregent must take 100 kB", limit)
+			e.Errorf("Limits().MaxValue is %d; a store for pgregent must accept 100 kB", limit)
 			continue
 		}
 		e.commit(s, dcs.Txn{Then: []dcs.Op{dcs.Put("k", v)}})

@@ -170,7 +170,7 @@ func watchCoalesces(e *env) {
 		e.Errorf("%d changes in a row left %d wake-ups; want few, and at least one", changes, n)
 	}
 	e.put(other, "k", "once more")
-	e.wantNotification(ch, e.h.Patience, "a put after many that nobody received")
+	e.wantNotification(ch, e.h.Patience, "a put after many unread notifications")
 }
 
 // watchLosesNothing checks that a client that reads only when notified sees the last change.

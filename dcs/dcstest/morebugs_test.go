@@ -15,7 +15,7 @@ import (
 
 func lifecycleBugs() []bug {
 	return []bug{
-		{name: "somebody renews for a closed client", make: renewsAfterClose,
+		{name: "a closed client keeps renewing", make: renewsAfterClose,
 			cases: []string{"Sessions/ExpireAfterClientLoss"}},
 		{name: "store close ends its sessions, too", cases: []string{"Sessions/ExpireAfterClientLoss"},
 			make: func(w *world) {
@@ -64,7 +64,7 @@ func lifecycleBugs() []bug {
 					return err
 				}
 			})},
-		{name: "a session is opened anew after silence", make: reopens, cases: []string{"Sessions/ExpireInLongOutage"}},
+		{name: "a session is reopened after an outage", make: reopens, cases: []string{"Sessions/ExpireInLongOutage"}},
 		{name: "restart makes sessions immortal", cases: []string{"Restart/UnrenewedSessionEnds"},
 			make: func(w *world) {
 				limits := dcs.Limits{MinTTL: time.Millisecond}
@@ -241,7 +241,7 @@ func networkBugs() []bug {
 				}
 				return r, err
 			})},
-		{name: "a watch looks away during silence", cases: []string{"Outage/ChangeDuringOutageWakes"},
+		{name: "a watch misses changes during an outage", cases: []string{"Outage/ChangeDuringOutageWakes"},
 			make: func(w *world) {
 				var silent atomic.Bool
 				deafAfter(&silent)(w)
@@ -343,7 +343,7 @@ func leaderBugs() []bug {
 			deafAfter(&gone)(w)
 			lose(func(*world, testing.TB) { gone.Store(true) })(w)
 		}},
-		{name: "the former leader answers reads", cases: []string{"Leader/HistoryIsLinearizable"},
+		{name: "the former leader serves reads", cases: []string{"Leader/HistoryIsLinearizable"},
 			make: func(w *world) {
 				w.h.LoseLeader = func(testing.TB) func() { return w.inject(memory.Stale, 20) }
 			}},

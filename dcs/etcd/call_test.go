@@ -102,12 +102,12 @@ func TestRun(t *testing.T) {
 		{name: "fenced, refused at once", manner: hedged.Fenced,
 			behave: []behavior{breaks(dcs.ErrConflict), responds("b")}, kind: dcs.ErrConflict, not: dcs.ErrUnknown,
 			words: "http://127.0.0.1:1", calls: []int64{1, 0}},
-		{name: "fenced, the first breaks, the second meets it", manner: hedged.Fenced,
+		{name: "fenced, the first breaks, the second conflicts with it", manner: hedged.Fenced,
 			behave: []behavior{breaks(gone), breaks(dcs.ErrConflict)}, kind: dcs.ErrUnknown,
 			not: dcs.ErrConflict, words: "perhaps because of the first attempt", calls: []int64{1, 1}},
-		{name: "barred everywhere", manner: hedged.Reading, behave: []behavior{breaks(http), breaks(http)},
+		{name: "all endpoints are misconfigured", manner: hedged.Reading, behave: []behavior{breaks(http), breaks(http)},
 			words: "does not speak the API of etcd", calls: []int64{1, 1}},
-		{name: "barred at one", manner: hedged.Reading, behave: []behavior{breaks(http), responds("b")}, want: "b"},
+		{name: "one endpoint is misconfigured", manner: hedged.Reading, behave: []behavior{breaks(http), responds("b")}, want: "b"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s, do, calls := fake(t, c.behave...)

@@ -129,7 +129,7 @@ func TestSRV(t *testing.T) {
 	}
 	_, err := Config{Prefix: "/x", SRV: "broken", lookup: lookup}.normalize(context.Background())
 	if !errors.Is(err, broken) {
-		t.Errorf("DNS is silent: %v", err)
+		t.Errorf("DNS fails: %v", err)
 	}
 	_, err = Config{Prefix: "/x", SRV: "none", SRVSuffix: "red", lookup: lookup}.normalize(context.Background())
 	if err == nil || !strings.Contains(err.Error(),

@@ -70,7 +70,7 @@ func classifyEtcdError(serverErr rpctypes.EtcdError, sent bool) (hedged.Verdict,
 			serverErr)
 	case errors.Is(serverErr, rpctypes.ErrNoSpace):
 		return hedged.Refused, fmt.Errorf(
-			"etcd is full and takes no writes; compact and defragment it, then disarm the alarm: %w", serverErr)
+			"etcd is full and rejects writes; compact and defragment it, then disarm the alarm: %w", serverErr)
 	// These can come from a lagging member.
 	case errors.Is(serverErr, rpctypes.ErrInvalidAuthToken), errors.Is(serverErr, rpctypes.ErrAuthOldRevision),
 		errors.Is(serverErr, rpctypes.ErrTooManyRequests), errors.Is(serverErr, rpctypes.ErrNotCapable),

@@ -19,7 +19,7 @@ import (
 // For any gRPC code that does not come from etcd, a sent request has an unknown outcome and an unsent one has failed.
 func TestClassifyGRPCCodes(t *testing.T) {
 	for code := codes.Canceled; code <= codes.Unauthenticated; code++ {
-		err := status.Error(code, "somebody says")
+		err := status.Error(code, "from a proxy")
 		want := hedged.Unknown
 		if code == codes.Unimplemented {
 			want = hedged.Barred

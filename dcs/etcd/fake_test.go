@@ -82,8 +82,8 @@ func TestOldVersions(t *testing.T) {
 	ctx, cancel := within(5 * time.Second)
 	defer cancel()
 	got := s.Warnings(ctx)
-	if len(got) != 2 || !strings.Contains(got[0], "3.5.9") || !strings.Contains(got[0], "revoke leases that live") ||
-		!strings.Contains(got[1], "3.4.40") || strings.Contains(got[1], "revoke leases that live") {
+	if len(got) != 2 || !strings.Contains(got[0], "3.5.9") || !strings.Contains(got[0], "revoke live leases") ||
+		!strings.Contains(got[1], "3.4.40") || strings.Contains(got[1], "revoke live leases") {
 		t.Errorf("warnings: %q", got)
 	}
 }

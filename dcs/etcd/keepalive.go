@@ -93,10 +93,10 @@ func (r *keepAliveStream) exchange(lease clientv3.LeaseID) (*pb.LeaseKeepAliveRe
 	}
 	resp, err := r.stream.Recv()
 	if errors.Is(err, io.EOF) {
-		return nil, fmt.Errorf("the renewal was not answered: %w", io.ErrUnexpectedEOF)
+		return nil, fmt.Errorf("the stream closed before the renewal was acknowledged: %w", io.ErrUnexpectedEOF)
 	}
 	if err == nil && resp.ID != int64(lease) {
-		return nil, fmt.Errorf("etcd answered for the lease %x when it was asked to renew %x", resp.ID, int64(lease))
+		return nil, fmt.Errorf("etcd responded for lease %x to a renewal of lease %x", resp.ID, int64(lease))
 	}
 	return resp, err
 }

@@ -122,9 +122,9 @@ func knownBugs(version string) []string {
 		fixed [3]int
 		what  string
 	}{
-		{[3]int{31, 13, 0}, "lets a former leader that is stuck on its disk revoke leases that live (etcd issue 15247)"},
-		{[3]int{38, 23, 5}, "may answer that a lease was renewed which was revoked (etcd pull request 20590)"},
-		{[3]int{42, 28, 9}, "may answer with old data after it was paused (etcd issue 20418)"},
+		{[3]int{31, 13, 0}, "can let a former leader with a stalled disk revoke live leases (etcd issue 15247)"},
+		{[3]int{38, 23, 5}, "may report a revoked lease as renewed (etcd pull request 20590)"},
+		{[3]int{42, 28, 9}, "may return stale data after it was paused (etcd issue 20418)"},
 	} {
 		if major < 3 || major == 3 && (minor < 4 || minor <= 6 && patch < bug.fixed[minor-4]) {
 			found = append(found, bug.what)

@@ -362,7 +362,7 @@ func TestAuth(t *testing.T) {
 		t.Errorf("Commit without the role: %v", err)
 	}
 	if err := ses.Renew(limit); errors.Is(err, dcs.ErrSessionLost) {
-		t.Errorf("Renew without the role: %v; that is no loss (hazard C11)", err)
+		t.Errorf("Renew without the role: %v; the session is not lost (hazard C11)", err)
 	}
 	if _, err := root.UserGrantRole(limit, "app", "app"); err != nil {
 		t.Fatal(err)
@@ -468,7 +468,7 @@ func TestPasswordReplaced(t *testing.T) {
 	}
 	app.Password = "wrong"
 	if err := s.Reconfigure(t.Context(), app); err == nil {
-		t.Error("a wrong password is taken over")
+		t.Error("Reconfigure accepted a wrong password")
 	}
 	app.Password = "third"
 	if err := s.Reconfigure(t.Context(), app); err != nil {
@@ -488,7 +488,7 @@ func TestEndpointsReplaced(t *testing.T) {
 		t.Errorf("another cluster: %v", err)
 	}
 	if err := s.Reconfigure(t.Context(), etcd.Config{Endpoints: []string{"http://127.0.0.1:1"}}); err == nil {
-		t.Error("nobody is there")
+		t.Error("Reconfigure accepted an unreachable endpoint")
 	}
 	moved := strings.Replace(c.URLs()[0], "127.0.0.1", "localhost", 1)
 	if err := s.Reconfigure(t.Context(), etcd.Config{Endpoints: []string{moved}, UseProxies: true}); err != nil {

@@ -115,7 +115,7 @@ func TestACLs(t *testing.T) {
 	}
 	acl, _, err := raw(t, e.Addrs()).GetACL("/service/test")
 	if err == nil && (len(acl) != 1 || acl[0].Scheme != "digest") {
-		t.Errorf("the folder has %v", acl)
+		t.Errorf("the directory has %v", acl)
 	}
 	_, err = zookeeper.Open(ctx, zookeeper.Config{Hosts: e.Addrs(), Prefix: "/service/test"})
 	if err == nil || !errors.Is(err, zk.ErrNoAuth) || contains(err.Error(), "canary") {

@@ -232,7 +232,7 @@ func (l *link) setConnectedLocked(up bool) {
 
 // Reasons why a call got no response.
 var (
-	errNoSession  = errors.New("the server closed the connection, or did not answer in time, before it gave a session")
+	errNoSession  = errors.New("the server closed the connection or timed out before it granted a session")
 	errConnClosed = errors.New("the connection was closed")
 	errTimeout    = errors.New("no answer in time")
 )

@@ -139,7 +139,7 @@ func (a *admission) send(batch [][]byte) error {
 	for range batch {
 		n, _, err := unix.Recvfrom(a.socket, buf[:], 0)
 		if err != nil {
-			return fmt.Errorf("admission: the kernel did not answer: %w", err)
+			return fmt.Errorf("admission: no response from the kernel: %w", err)
 		}
 		if err := acknowledged(buf[:n]); err != nil {
 			a.drain(buf[:])
@@ -161,7 +161,7 @@ func (a *admission) drain(buf []byte) {
 func acknowledged(b []byte) error {
 	const header = unix.SizeofNlMsghdr
 	if len(b) < header+4 || binary.NativeEndian.Uint16(b[4:]) != unix.NLMSG_ERROR {
-		return errors.New("the kernel's answer is not an acknowledgement")
+		return errors.New("the kernel's response is not an acknowledgement")
 	}
 	if code := int32(binary.NativeEndian.Uint32(b[header:])); code != 0 {
 		return syscall.Errno(-code)

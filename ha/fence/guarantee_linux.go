@@ -28,9 +28,9 @@ func (g *guard) updateGuarantee() {
 	case unguarded:
 		s.Guarantee = "none: this guard was built without its fence, for tests"
 	case foreign:
-		s.Guarantee = "a primary ends by the deadline as long as the guard runs; PostgreSQL was not started by the guard, so nothing ends it when the guard is killed or frozen"
+		s.Guarantee = "a primary stops by the deadline as long as the guard runs; the guard did not start PostgreSQL, so nothing stops it if the guard is killed or frozen"
 	case !g.kernel.ready:
-		s.Guarantee = "a primary ends by the deadline as long as the guard runs; the kernel's timer is missing, so a frozen guard ends nothing"
+		s.Guarantee = "a primary stops by the deadline as long as the guard runs; the kernel timer is unavailable, so nothing stops it if the guard is frozen"
 	case namespace:
 		s.Guarantee = "nothing is acknowledged after the deadline, whatever is killed or frozen"
 	case g.admission.active():

@@ -29,7 +29,7 @@ func (k *kernelTimer) create() error {
 	_, _, errno := unix.RawSyscall(unix.SYS_TIMER_CREATE, uintptr(unix.CLOCK_BOOTTIME), uintptr(unsafe.Pointer(&ev)),
 		uintptr(unsafe.Pointer(&k.id)))
 	if errno != 0 {
-		return fmt.Errorf("the kernel's timer cannot be made, so a frozen guard is not ended: %w", errno)
+		return fmt.Errorf("failed to create the kernel timer, so a frozen guard will not be killed: %w", errno)
 	}
 	k.ready = true
 	return nil

@@ -94,7 +94,7 @@ func parseRequest(b []byte) (request, error) {
 		}
 	case opStop:
 		if _, ok := signalOf(r.Mode); !ok {
-			return r, fmt.Errorf("there is no stop mode %q", r.Mode)
+			return r, fmt.Errorf("unknown stop mode %q", r.Mode)
 		}
 	case opOpen, opExtend:
 		if err := checkTerm(r.Term); err != nil {
@@ -102,7 +102,7 @@ func parseRequest(b []byte) (request, error) {
 		}
 	case opAdopt:
 		if r.PID <= 1 {
-			return r, fmt.Errorf("there is no process %d to adopt", r.PID)
+			return r, fmt.Errorf("invalid process ID %d to adopt", r.PID)
 		}
 	case opPromote, opClose, opRetire:
 		if r.Epoch == 0 {

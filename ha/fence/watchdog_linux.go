@@ -66,7 +66,7 @@ func (c Watchdog) timeout(ttl, loopWait time.Duration) (time.Duration, error) {
 	fence := lease.Validity(ttl) + lease.FenceBound + time.Second - 1 // the device takes whole seconds
 	timeout = max(timeout, fence).Truncate(time.Second)
 	if timeout < max(loopWait, time.Second) {
-		return 0, fmt.Errorf("the watchdog's time-out would be %v at ttl %v, and must not be less than loop_wait (%v) or 1s: raise ttl", timeout, ttl, loopWait)
+		return 0, fmt.Errorf("the watchdog timeout would be %v at ttl %v, and must not be less than loop_wait (%v) or 1s: raise ttl", timeout, ttl, loopWait)
 	}
 	return timeout, nil
 }
@@ -120,15 +120,15 @@ func (w *watchdog) setTimeout(timeout time.Duration, t Term) error {
 	device := int(w.file.Fd())
 	err := unix.IoctlSetPointerInt(device, unix.WDIOC_SETTIMEOUT, int(timeout.Seconds()))
 	if err != nil && !errors.Is(err, unix.EOPNOTSUPP) && !errors.Is(err, unix.ENOTTY) {
-		return fmt.Errorf("the watchdog's time-out cannot be set: %w", err)
+		return fmt.Errorf("failed to set the watchdog timeout: %w", err)
 	}
 	seconds, err := unix.IoctlGetInt(device, unix.WDIOC_GETTIMEOUT)
 	if err != nil {
-		return fmt.Errorf("the watchdog's time-out is not known: %w", err)
+		return fmt.Errorf("failed to read the watchdog timeout: %w", err)
 	}
 	have := time.Duration(seconds) * time.Second // drivers round
 	if have > timeout || have < t.LoopWait {
-		return fmt.Errorf("the watchdog has a time-out of %v and takes no other; it should be between loop_wait (%v) and %v", have, t.LoopWait, timeout)
+		return fmt.Errorf("the watchdog has a fixed timeout of %v; it must be between loop_wait (%v) and %v", have, t.LoopWait, timeout)
 	}
 	w.timeout = timeout
 	return nil

@@ -137,7 +137,7 @@ func TestNewIsIdempotent(t *testing.T) {
 	require.Same(t, log, logqueue.New(log))
 	derived := log.With("a", 1).WithGroup("b")
 	require.Same(t, derived, logqueue.New(derived))
-	logqueue.New(nil).Info("nobody reads this")
+	logqueue.New(nil).Info("discarded")
 	logqueue.Flush(logqueue.New(nil), time.Hour)
 	require.False(t, logqueue.Stuck(logqueue.New(nil)))
 }

@@ -22,7 +22,7 @@ type behavior func(ctx context.Context, sent *atomic.Bool) (string, error)
 // Errors of the fake endpoints; see classify.
 var (
 	errGone          = errors.New("the connection broke")
-	errNoListener    = errors.New("nobody listens")
+	errNoListener    = errors.New("connection refused")
 	errWrongProtocol = errors.New("it does not speak this protocol")
 )
 
@@ -158,12 +158,12 @@ func TestDo(t *testing.T) {
 		{name: "all refuse connections for a while", manner: hedged.Once, want: "b", within: limit,
 			calls:  []int64{2, 2},
 			behave: []behavior{sequence(fails), sequence(fails, responds("b"))}},
-		{name: "reading, the first is silent", manner: hedged.Reading, behave: []behavior{hangs, responds("b")},
+		{name: "reading, the first is unresponsive", manner: hedged.Reading, behave: []behavior{hangs, responds("b")},
 			want:  "b",
 			after: 150 * time.Millisecond, within: 350 * time.Millisecond, calls: []int64{1, 1}},
-		{name: "reading, two are silent", manner: hedged.Reading, behave: []behavior{hangs, hangs, responds("c")},
+		{name: "reading, two are unresponsive", manner: hedged.Reading, behave: []behavior{hangs, hangs, responds("c")},
 			want: "c", within: 550 * time.Millisecond, calls: []int64{1, 1, 1}},
-		{name: "reading, all are silent", manner: hedged.Reading, behave: []behavior{hangs, hangs},
+		{name: "reading, all are unresponsive", manner: hedged.Reading, behave: []behavior{hangs, hangs},
 			kind: context.DeadlineExceeded, not: dcs.ErrUnknown,
 			words: "http://127.0.0.1:2: no answer", after: limit, within: limit + 50*time.Millisecond,
 			calls: []int64{-1, -1}},
@@ -179,10 +179,10 @@ func TestDo(t *testing.T) {
 			kind: dcs.ErrUnknown, within: 450 * time.Millisecond, calls: []int64{1, 0}},
 		{name: "once, the first takes no connection", manner: hedged.Once, behave: []behavior{blackHole, responds("b")},
 			want: "b", within: 350 * time.Millisecond, calls: []int64{1, 1}},
-		{name: "once, nobody takes a connection", manner: hedged.Once, behave: []behavior{blackHole},
+		{name: "once, no endpoint accepts a connection", manner: hedged.Once, behave: []behavior{blackHole},
 			kind: context.DeadlineExceeded, not: dcs.ErrUnknown, within: limit + 50*time.Millisecond,
 			calls: []int64{-1}},
-		{name: "again, the first is silent", manner: hedged.Again, behave: []behavior{hangs, responds("b")}, want: "b",
+		{name: "again, the first is unresponsive", manner: hedged.Again, behave: []behavior{hangs, responds("b")}, want: "b",
 			within: 350 * time.Millisecond, calls: []int64{1, 1}},
 		{name: "again, all break", manner: hedged.Again, behave: []behavior{breaks(errGone), breaks(errGone)},
 			kind: dcs.ErrUnknown, within: limit + 50*time.Millisecond, calls: []int64{-1, -1}},
@@ -192,18 +192,18 @@ func TestDo(t *testing.T) {
 		{name: "fenced, refused at once", manner: hedged.Fenced,
 			behave: []behavior{breaks(dcs.ErrConflict), responds("b")}, kind: dcs.ErrConflict, not: dcs.ErrUnknown,
 			words: "http://127.0.0.1:1", within: 100 * time.Millisecond, calls: []int64{1, 0}},
-		{name: "fenced, the first is silent", manner: hedged.Fenced, behave: []behavior{hangs, responds("b")},
+		{name: "fenced, the first is unresponsive", manner: hedged.Fenced, behave: []behavior{hangs, responds("b")},
 			want: "b", within: 350 * time.Millisecond},
-		{name: "fenced, the first breaks, the second meets it", manner: hedged.Fenced,
+		{name: "fenced, the first breaks, the second conflicts with it", manner: hedged.Fenced,
 			behave: []behavior{breaks(errGone), breaks(dcs.ErrConflict)}, kind: dcs.ErrUnknown, not: dcs.ErrConflict,
 			words: "perhaps because of the first attempt", within: 100 * time.Millisecond, calls: []int64{1, 1}},
-		{name: "fenced, the first is silent, the second meets it", manner: hedged.Fenced,
+		{name: "fenced, the first is unresponsive, the second conflicts with it", manner: hedged.Fenced,
 			behave: []behavior{hangs, breaks(dcs.ErrConflict)}, kind: dcs.ErrUnknown, not: dcs.ErrConflict,
 			within: limit + 50*time.Millisecond, calls: []int64{1, 1}},
-		{name: "fenced, the second meets the first, which then answers", manner: hedged.Fenced, want: "a",
+		{name: "fenced, the second conflicts with the first, which then answers", manner: hedged.Fenced, want: "a",
 			within: 450 * time.Millisecond,
 			behave: []behavior{slow(300*time.Millisecond, responds("a")), breaks(dcs.ErrConflict)}},
-		{name: "fenced, the second meets the first, which then breaks", manner: hedged.Fenced, kind: dcs.ErrUnknown,
+		{name: "fenced, the second conflicts with the first, which then breaks", manner: hedged.Fenced, kind: dcs.ErrUnknown,
 			not:    dcs.ErrConflict,
 			behave: []behavior{slow(300*time.Millisecond, breaks(errGone)), breaks(dcs.ErrConflict)},
 			within: 350 * time.Millisecond, calls: []int64{1, 1}},
@@ -211,12 +211,12 @@ func TestDo(t *testing.T) {
 			not:    dcs.ErrUnknown,
 			behave: []behavior{slow(300*time.Millisecond, breaks(dcs.ErrConflict)), breaks(dcs.ErrConflict)},
 			within: 350 * time.Millisecond, calls: []int64{1, 1}},
-		{name: "reading, the first is silent, the second comes back", manner: hedged.Reading,
+		{name: "reading, the first is unresponsive, the second comes back", manner: hedged.Reading,
 			behave: []behavior{hangs, sequence(fails, responds("b"))},
 			want:   "b", after: 350 * time.Millisecond, within: 550 * time.Millisecond, calls: []int64{1, 2}},
-		{name: "barred everywhere", manner: hedged.Reading, behave: []behavior{breaks(errWrongProtocol), breaks(errWrongProtocol)},
+		{name: "all endpoints are misconfigured", manner: hedged.Reading, behave: []behavior{breaks(errWrongProtocol), breaks(errWrongProtocol)},
 			words: "does not speak this protocol", within: 100 * time.Millisecond, calls: []int64{1, 1}},
-		{name: "barred at one", manner: hedged.Reading, behave: []behavior{breaks(errWrongProtocol), responds("b")},
+		{name: "one endpoint is misconfigured", manner: hedged.Reading, behave: []behavior{breaks(errWrongProtocol), responds("b")},
 			want: "b", within: 100 * time.Millisecond},
 	} {
 		bubble(t, c.name, func(t *testing.T) {
@@ -260,7 +260,7 @@ func TestDoPrefersResponsiveEndpoint(t *testing.T) {
 			cancel()
 		}
 		if n := s.calls[0].Load(); n != 1 {
-			t.Errorf("the silent endpoint got %d calls, want 1", n)
+			t.Errorf("the unresponsive endpoint got %d calls, want 1", n)
 		}
 	})
 }
