@@ -148,6 +148,9 @@ func (n *Node) begin(ctx context.Context, v policy.View, a policy.Action) error 
 	case policy.Fence:
 		n.server.expectEnd(true)
 		n.log.Warn("fencing PostgreSQL", "why", a.Why)
+		if a.StepDown != "" {
+			n.tasks.stepDown(a.StepDown)
+		}
 		epoch, head := n.lease.epoch(), n.lease.Deadline()-n.host.Now()
 		n.tasks.start(ctx, policy.TaskFence, "", func(ctx context.Context, _ *task) error {
 			return n.fence(ctx, epoch, head)

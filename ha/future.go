@@ -213,6 +213,7 @@ func (s *survivor) server(leader string) policy.Server {
 	p, own := s.peer, s.Status.Pgregent
 	v := policy.Server{Data: policy.DataReady, SystemID: s.Status.SystemID,
 		Branch: cluster.Branch{History: p.History, End: p.End, Promotions: p.Promotions}}
+	v.Replayed = p.Replayed
 	v.WasPrimary = !p.InRecovery || own != nil && own.WasPrimary
 	switch {
 	case s.Status.Role == cluster.RoleUninitialized:

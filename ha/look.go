@@ -39,7 +39,7 @@ func (n *Node) look(ctx context.Context) policy.View {
 	n.tasks.noteOutage()
 	n.tasks.reportDataProblems()
 	n.reportAbandonedBootstrap()
-	n.tasks.noteLate()
+	n.tasks.trackPromotion()
 	// it is back from an operator's request
 	if n.guard.Postmaster.Running && n.server.Answered && n.tasks.Current == nil && n.wishes.Reinit == nil {
 		n.wishes.back()

@@ -225,7 +225,7 @@ func (n *Node) turns(life context.Context) error {
 		}
 		if n.stopping && d.Reason == policy.ReasonStopped {
 			if n.config.Pause && n.cfg.TakesAll {
-				return n.guard.stopServer(life)
+				return n.stopPostgres(life, n.server.planShutdown(life, ""))
 			}
 			if !n.config.Pause {
 				n.guard.end(life)

@@ -323,6 +323,15 @@ func (c outerPostgres) Promote(ctx context.Context) error {
 	return tried(c.host, func() error { return c.pg.Promote(ctx) })
 }
 
+func (c outerPostgres) UnblockReplay(ctx context.Context) {
+	c.host.Call(func() { c.pg.UnblockReplay(ctx) })
+}
+
+func (c outerPostgres) ExpediteShutdown(ctx context.Context, plan postgres.Shutdown) (lingering []string) {
+	c.host.Call(func() { lingering = c.pg.ExpediteShutdown(ctx, plan) })
+	return lingering
+}
+
 func (c outerPostgres) Reload(ctx context.Context) error {
 	return tried(c.host, func() error { return c.pg.Reload(ctx) })
 }

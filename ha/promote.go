@@ -36,10 +36,40 @@ func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote
 		if err := n.postgres.Promote(ctx); err != nil {
 			return err
 		}
+		n.tasks.endStepDown()
 		n.spells.accepts(n.host.Now())
 		n.told.call(callbacks.OnRoleChange, cluster.RolePrimary, epoch)
 		return nil
 	})
+}
+
+// trackPromotion records the replay progress of a running promotion, and reports one that is slow or stalled.
+func (t *tasks) trackPromotion() {
+	problem := ""
+	if c := t.Current; c != nil && c.kind == policy.TaskPromote && !c.over && c.intended {
+		now := t.host.Now()
+		if c.replayedAt == 0 || t.server.Replayed > c.replayed {
+			c.replayed = t.server.Replayed
+			c.replayedAt = now
+		}
+		timeout := policy.PromotionTimeout(policy.Config{Dynamic: t.config.Dynamic})
+		switch {
+		case c.stalledFor(now) > timeout/2:
+			problem = "promotion is not making progress: check the PostgreSQL log, restore_command and recovery_end_command"
+		case now-c.since > timeout:
+			problem = "promotion is waiting for WAL replay, which is making progress"
+		}
+	}
+	t.problems.set("promotion", problem)
+}
+
+// stalledFor returns how long a promotion has made no progress. The time of pre_promote, which has its own timeout,
+// does not count.
+func (t *task) stalledFor(now time.Duration) time.Duration {
+	if t.over || t.replayedAt == 0 {
+		return 0
+	}
+	return now - t.replayedAt
 }
 
 // errReplaced ends a promotion whose task another one has replaced.

@@ -152,6 +152,7 @@ func (n *Node) publish(ctx context.Context) {
 	if _, leads := n.lease.Open(); leads {
 		n.server.tendCheckpoint(ctx)
 	}
+	n.unblockStreaming(ctx)
 	n.former.tend(ctx)
 	n.reach.tend(ctx)
 }

@@ -56,7 +56,7 @@ func (n *Node) sendReport(v policy.View, d policy.Decision) {
 			Unfit: cmp.Or(v.Self.Unfit, v.Self.Yields), Yields: v.Self.Unfit == "" && v.Self.Yields != "",
 			Problems: n.problems.all(), Epoch: v.Lease.Epoch,
 			Promotions: v.Server.Branch.Promotions, End: v.Server.Branch.End, WasPrimary: v.Server.WasPrimary,
-			Reading: s.Reading, Slots: slots, Archived: archived, Fence: n.guard.fenceReport(),
+			Replayed: s.Replayed, Reading: s.Reading, Slots: slots, Archived: archived, Fence: n.guard.fenceReport(),
 		},
 		Name: n.cfg.Name, Scope: n.cfg.Scope, Tags: n.cfg.Tags,
 		State: state, Role: role, Server: s, LookedAt: n.host.Date().Add(-n.server.age()),

@@ -45,6 +45,8 @@ type server struct {
 
 	Checkpointed, checkpointing bool // the checkpoint after a promotion: done, and running
 
+	replay replayWatch
+
 	Full string          // why another member is to lead: PostgreSQL cannot write; empty: there is room
 	full map[string]bool // by postgres.Disk.Name
 }
@@ -165,8 +167,8 @@ func trouble(d postgres.Disk, before bool) string {
 	switch {
 	case d.ReadOnly:
 		return "is mounted read-only"
-	case d.NoFiles:
-		return "takes no further file (no inodes are left)"
+	case d.NoFiles, before && d.FewFiles:
+		return "is running out of inodes"
 	case d.Free < need:
 		return "is full"
 	}

@@ -230,7 +230,7 @@ func (n *Node) restartServer(ctx context.Context, r restart) error {
 		n.askToWait(ctx)
 	}
 	n.trace.step(stepStop)
-	if err := n.guard.stopServer(ctx); err != nil {
+	if err := n.stopPostgres(ctx, n.server.planShutdown(ctx, "")); err != nil {
 		return err
 	}
 	if r.role == postgres.RoleReplica {

@@ -44,6 +44,8 @@ type demotion struct {
 	waits     cluster.Member
 	to        cluster.Member
 	consumers map[string]wal.LSN // of logical slots, where they are
+	// unhealthy is why this primary is expected to fail, such as a full disk. It is empty for a healthy one.
+	unhealthy string
 }
 
 func (n *Node) beginDemote(ctx context.Context, a policy.Demote) {
@@ -57,6 +59,7 @@ func (n *Node) beginDemote(ctx context.Context, a policy.Demote) {
 		d.waits = d.to
 	}
 	d.consumers = n.slots.consumers()
+	d.unhealthy = n.yields()
 	n.tasks.start(ctx, policy.TaskDemote, a.Target, func(ctx context.Context, _ *task) error {
 		return n.demote(ctx, d)
 	})
@@ -70,7 +73,9 @@ func (n *Node) demote(ctx context.Context, d demotion) error {
 		return err
 	}
 	n.trace.step(stepStop)
+	plan := n.server.planShutdown(ctx, d.target)
 	stop, cancel := n.host.Within(ctx, d.limit)
+	n.server.expediteShutdown(stop, plan, func([]string) {}) // Retire returns at the checkpoint; see stopRest.
 	n.spells.stops(n.host.Now())
 	proof, err := n.guard.Retire(stop, d.epoch)
 	cancel()
@@ -87,6 +92,10 @@ func (n *Node) demote(ctx context.Context, d demotion) error {
 	n.told.call(callbacks.OnStop, cluster.RoleDemoted, d.epoch)
 	status := n.server.now(ctx)
 	clean := err == nil && status.Control.State == postgres.ControlShutDown
+	if err == nil && !clean && d.unhealthy != "" {
+		// PostgreSQL crashed in its shutdown checkpoint. Starting it again here would only repeat that.
+		n.tasks.stepDown(d.unhealthy)
+	}
 	kept := error(nil)
 	if clean {
 		kept = n.peers.patroniHas(ctx, d.waits, status.Control.Checkpoint.LSN)
@@ -129,13 +138,18 @@ func (n *Node) beforeDemotion(ctx context.Context, d *demotion) error {
 	n.trace.step(stepCheckpoint)
 	n.slots.follow(ctx, d.to, d.consumers)
 	why := n.server.receives(ctx, d.target) // before the checkpoint, which may take long
-	if why == nil || d.anyway {
+	// On an unhealthy primary the checkpoint may panic, and that would call the handover off.
+	if (why == nil || d.anyway) && d.unhealthy == "" {
 		if err := n.within(ctx, d.limit, n.postgres.Checkpoint); err != nil {
 			n.log.Warn("the checkpoint before the demotion failed", "error", err)
 		}
 	}
 	if why == nil {
 		why = n.server.receives(ctx, d.target)
+	}
+	// A primary that must stop in any case does not wait: the promotion terminates whatever blocks replay.
+	if mustStop := d.anyway || d.unhealthy != ""; why == nil && !mustStop {
+		why = n.server.awaitReplay(ctx, d.target)
 	}
 	switch {
 	case ctx.Err() != nil:
@@ -230,13 +244,20 @@ func (n *Node) stopRest(ctx context.Context) error {
 	if err := n.guard.stop(ctx, takeLimit, fence.ModeFast); err == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
-	if n.store.taker(ctx) == "" {
+	taker := n.store.taker(ctx)
+	if taker == "" {
 		n.log.Warn("nobody has taken the lease over: what is left of PostgreSQL is ended, so that this node can go on",
 			"after", takeLimit)
 		return n.guard.stopHard(ctx)
 	}
-	return n.guard.stopServer(ctx)
+	if taker == unknownTaker { // The candidate may still need the rest of the WAL.
+		return n.guard.stopServer(ctx)
+	}
+	return n.stopPostgres(ctx, postgres.Shutdown{})
 }
+
+// unknownTaker is the result of taker while the DCS is unreachable.
+const unknownTaker = "?"
 
 // taker is who has taken the lease since this node's epoch ended; empty: nobody. A store that does not answer counts as
 // somebody.
@@ -245,7 +266,7 @@ func (s *store) taker(ctx context.Context) string {
 	defer cancel()
 	snap, err := s.Read(call)
 	if err != nil {
-		return "?"
+		return unknownTaker
 	}
 	leader, _ := snap.Item(lease.KeyLeader)
 	if string(leader.Value) == s.cfg.Name {
@@ -276,7 +297,7 @@ func (n *Node) stopReplica(ctx context.Context, _ *task) error {
 		n.commits.stepOut(ctx)
 	}
 	n.scripts.beforeStop(ctx, replicaLimit)
-	err := n.guard.stopServer(ctx)
+	err := n.stopPostgres(ctx, n.server.planShutdown(ctx, ""))
 	if err == nil {
 		n.told.call(callbacks.OnStop, cluster.RoleReplica, 0)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // tasks are the long action that runs, and how the last one ended.
@@ -18,6 +19,8 @@ type tasks struct {
 	*base
 	Current *task // nil: none runs
 	Last    outcome
+
+	steppedDown stepDown
 }
 
 // task is the long action that runs beside the loop.
@@ -34,6 +37,10 @@ type task struct {
 	failed   error
 	done     func(error) // told how it ended, on the loop's goroutine; may be nil
 	progress atomic.Pointer[postgres.Progress]
+
+	// replayed is the replay position of a promotion, and replayedAt is when it last changed.
+	replayed   wal.LSN
+	replayedAt time.Duration
 }
 
 // outcome is how the last task ended.
@@ -161,14 +168,4 @@ func (t *tasks) noteOutage() {
 	if t.server.noteDisks() {
 		t.Last.tries = nil // what failed for want of room is tried at once
 	}
-}
-
-// noteLate shows a promotion that has not come about for longer than a failover takes. It is left to go on: the server
-// may be replaying WAL, which another member would have to do, too.
-func (t *tasks) noteLate() {
-	text := ""
-	if c := t.Current; c != nil && c.kind == policy.TaskPromote && !c.over && t.host.Now()-c.since > 2*t.config.TTL {
-		text = "this node has the lease, and its PostgreSQL was told to take writes but does not: it replays WAL, or hangs; look at its log, and if nothing moves there, stop this node, so that another one leads"
-	}
-	t.problems.set("promotion", text)
 }

@@ -72,7 +72,7 @@ func TestPromotionThatNeverEnds(t *testing.T) {
 		b.until("healthy", 20*time.Second, b.healthy)
 		next := b.replica()
 		b.leader().node.Stop()
-		b.until("it is shown", time.Minute, func() bool { return next.says("was told to take writes") })
+		b.until("it is shown", time.Minute, func() bool { return next.says("promotion is not making progress") })
 	})
 }
 

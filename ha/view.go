@@ -55,7 +55,7 @@ func (n *Node) view() policy.View {
 	v.Cluster.Config.Dynamic = n.config.Dynamic
 	if n.tasks.Current != nil {
 		v.Task = policy.Task{Kind: n.tasks.Current.kind, Member: n.tasks.Current.member,
-			For: now - n.tasks.Current.since}
+			For: now - n.tasks.Current.since, StalledFor: n.tasks.Current.stalledFor(now)}
 	}
 	if at := n.store.Failover.ScheduledAt; !at.IsZero() {
 		v.ScheduledIn = at.Sub(n.host.Date())
@@ -78,7 +78,7 @@ func (n *Node) serverView(now time.Duration) policy.Server {
 		Upstream:   n.server.upstream(),
 		Streaming:  s.Streaming && n.supply.Missing == "", Lost: n.server.Lost, Alone: n.server.Alone,
 		Missing: n.supply.Missing, NoCopy: n.supply.NoCopy,
-		ReplayPaused: s.ReplayPaused, Slots: n.slots.Waits(),
+		Replayed: s.Replayed, ReplayPaused: s.ReplayPaused, Slots: n.slots.Waits(),
 		Version: s.Version, PendingRestart: len(s.PendingRestart) > 0, TooLow: s.TooLow,
 		DownFor: n.server.downFor(now), Due: n.past.Due, StartLimit: n.wishes.StartLimit,
 		Restore: n.past.restoreView(), Outside: n.past.Outside,
@@ -156,6 +156,9 @@ func (n *Node) yields() string {
 		if text := n.server.restless(); text != "" {
 			return text
 		}
+	}
+	if why := n.tasks.stepDownReason(); why != "" {
+		return why
 	}
 	return n.tasks.Last.tries.Unstartable(n.host.Now(), n.config.TTL)
 }

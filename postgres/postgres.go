@@ -88,6 +88,7 @@ type Walsender struct {
 	SyncState                        string
 	SyncPriority                     int
 	Sent, Written, Flushed, Replayed wal.LSN
+	Logical                          bool // it streams from a logical replication slot
 }
 
 // Status is what was seen of a server in one look. Fields that could not be seen are zero; what a zero means is told by
@@ -170,7 +171,8 @@ type Disk struct {
 	Size     uint64 `json:"size"`
 	Need     uint64 `json:"need"`
 	ReadOnly bool   `json:"read_only,omitempty"` // mounted so, by hand or by the kernel after an error
-	NoFiles  bool   `json:"no_files,omitempty"`  // it takes no further file, whatever is free (inodes)
+	NoFiles  bool   `json:"no_files,omitempty"`  // too few inodes are free for PostgreSQL to keep running
+	FewFiles bool   `json:"few_files,omitempty"` // fewer than twice that many inodes are free
 }
 
 // Change is a parameter that waits for a restart.
@@ -360,8 +362,19 @@ type Controller interface {
 	// Rewind runs pg_rewind against from. The server is stopped. ErrRewindImpossible means: clone instead.
 	Rewind(ctx context.Context, from Source) error
 
-	// Promote makes a running replica a primary and returns when it accepts writes, or with ctx.
+	// Promote makes a running replica a primary and returns when it accepts writes, or with ctx. It terminates
+	// sessions that block WAL replay.
 	Promote(ctx context.Context) error
+
+	// UnblockReplay terminates and logs the sessions that block WAL replay on a standby, until ctx ends. It may be called
+	// at any time from any goroutine.
+	UnblockReplay(ctx context.Context)
+
+	// ExpediteShutdown runs concurrently with a fast shutdown that the guard performs, and terminates the backends and
+	// expendable WAL senders that delay the shutdown checkpoint. It logs each of them and never makes the shutdown
+	// unclean. It returns nil when ctx ends. If processes linger after the checkpoint, such as the archiver, it leaves
+	// them running and returns their names. It may be called at any time from any goroutine.
+	ExpediteShutdown(ctx context.Context, plan Shutdown) (lingering []string)
 
 	// Reload makes a running server read its configuration again.
 	Reload(ctx context.Context) error
@@ -391,8 +404,8 @@ type Controller interface {
 	SetSyncStandbys(ctx context.Context, names string) (from wal.LSN, err error)
 
 	// StopReceiving returns when a running replica receives no WAL any more, and acknowledges none, after Configure has
-	// taken its upstream away: also when it has much to read before it would notice. It fails while the replay is
-	// paused.
+	// taken its upstream away: also when it has much to read before it would notice. It terminates sessions that block
+	// WAL replay. It fails while replay is paused or waits for recovery_min_apply_delay.
 	StopReceiving(ctx context.Context) error
 
 	// WaitAccepting returns when the server answers SQL, or with ctx, or with ErrNotRunning when it is gone: with a

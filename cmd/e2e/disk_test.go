@@ -35,7 +35,7 @@ func mountSmallDisk() error {
 	if err != nil {
 		return err
 	}
-	if err := unix.Mount("tmpfs", dir, "tmpfs", 0, "size=400m,mode=1777"); err != nil {
+	if err := unix.Mount("tmpfs", dir, "tmpfs", 0, "size=400m,nr_inodes=10000,mode=1777"); err != nil {
 		return err
 	}
 	return os.Setenv(smallDisk, dir)

@@ -82,20 +82,22 @@ func session(ctx context.Context, t *testing.T, d *rig.Node) *pgx.Conn {
 	return conn
 }
 
-// TestSwitchoverGivenUp: a backend that does not end when it is told to holds the shutdown up. After
+// TestSwitchoverGivenUp: a stopped postmaster does not act on the shutdown request. After
 // primary_stop_timeout PostgreSQL is stopped the hard way, and leads again in place: what it has not sent must not be
 // lost. The request is answered as failed.
 func TestSwitchoverGivenUp(t *testing.T) {
 	const limit = 2 * time.Second
-	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig + "\n    primary_stop_timeout: 2"})
+	dir := t.TempDir()
+	pid := filepath.Join(dir, "pid")
+	script := filepath.Join(dir, "before_stop")
+	text := "#!/bin/sh\ntest -s " + pid + " && kill -STOP $(cat " + pid + ") && rm " + pid + "\nexit 0\n"
+	require.NoError(t, os.WriteFile(script, []byte(text), 0o755)) //nolint:gosec // it is run
+	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig + "\n    primary_stop_timeout: 2",
+		Extra: "  before_stop: " + script + "\n"})
 	c.StartAll()
 	w := c.StartWriter()
 	old := c.Leader()
-	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
-	defer cancel()
-	conn := session(ctx, t, old)
-	defer func() { _ = conn.Close(ctx) }()
-	require.NoError(t, syscall.Kill(int(conn.PgConn().PID()), syscall.SIGSTOP))
+	require.NoError(t, os.WriteFile(pid, []byte(fmt.Sprint(old.Postmaster())), 0o600))
 
 	began := time.Now()
 	code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q}`, old.Name))
@@ -104,7 +106,7 @@ func TestSwitchoverGivenUp(t *testing.T) {
 	require.Contains(t, text, "Switchover failed")
 	outage := w.Outage(began, 40*time.Second)
 	t.Logf("outage %v", outage)
-	require.GreaterOrEqual(t, outage, limit)
+	require.GreaterOrEqual(t, time.Since(began), limit) // The sessions keep writing until they are killed.
 	require.Less(t, outage, limit+3*time.Second)
 	rig.Eventually(t, 5*time.Second, "it leads again in place", old.Primary)
 	c.AwaitHealthy(30 * time.Second)

@@ -52,6 +52,9 @@ func situation(v View, c Config) Decision {
 	if d, ok := fenceFirst(v, c); ok {
 		return d
 	}
+	if d, ok := stalledPromotion(v, c); ok {
+		return d
+	}
 	if v.Task.Kind != TaskNone {
 		return busy(v)
 	}

@@ -114,7 +114,11 @@ type (
 	}
 	// Fence is the forced way down, by the guard's ladder: fast stop, at the deadline immediate, then kill, until
 	// nothing is left; then the guard closes the epoch. It needs no store, SQL or disk (invariant I21).
-	Fence struct{ Why string }
+	// If StepDown is not empty, it is the reason why this member then leaves the lease to others for a while.
+	Fence struct {
+		Why      string
+		StepDown string
+	}
 	// Stop stops a replica (fast).
 	Stop struct{}
 	// Bar has this replica receive nothing from the holder of the lease any more, until the record has changed (R15).

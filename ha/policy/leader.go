@@ -136,7 +136,7 @@ func promoting(v View, c Config) Decision {
 	d = attempt(v, TaskPromote, d, Promote{Promotion: p})
 	if v.Last.Kind == TaskPromote && v.Last.Failed != "" && v.Last.Times >= 3 && !c.Dynamic.Pause {
 		d.Detail = fmt.Sprintf("promotion failed %d times (%s): another member should try", v.Last.Times, v.Last.Failed)
-		d.Actions = []Action{Fence{Why: d.Detail}}
+		d.Actions = []Action{Fence{Why: d.Detail, StepDown: "its promotion failed: " + v.Last.Failed}}
 		return d
 	}
 	return d

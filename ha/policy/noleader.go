@@ -184,7 +184,7 @@ const measureTime = 4 * time.Second
 func thisNode(v View) Peer {
 	s := v.Server
 	return Peer{Name: v.Self.Name, End: s.Branch.End, Tags: v.Self.Tags, Running: s.Process == ProcessRunning,
-		InRecovery: s.Process == ProcessRunning || !s.WasPrimary}
+		Replayed: s.Replayed, InRecovery: s.Process == ProcessRunning || !s.WasPrimary}
 }
 
 func answered(v View) int {

@@ -132,16 +132,18 @@ func whyNot(v View, c Config, p Peer) (why string, soon bool) {
 
 // order is the one order of those who may be promoted: a total one, so that every node that knows the same comes to the
 // same winner. More WAL first, a later timeline before an earlier one (all of them are on the cluster's line, which was
-// checked before); then who runs; then the configured priority; then the name, so that there is always one. Among
-// members that stream from the leader that is to be stopped, the priority comes before the WAL: it sends them the rest,
-// and their positions were read while it was flowing.
+// checked before); then who runs; then the configured priority; then who has replayed more, because a promotion must
+// replay the rest; then the name, so that there is always one. Among members that stream from the leader that is to be
+// stopped, priority and replay come before the received WAL: the leader sends them the rest, and their positions were
+// read while it was flowing.
 func order(a, b Peer) int {
 	far, wanted := b.End.Compare(a.End), cmp.Compare(b.Tags.FailoverPriority(), a.Tags.FailoverPriority())
+	replayed := cmp.Compare(b.Replayed, a.Replayed)
 	if a.Connected && b.Connected {
-		far, wanted = wanted, far
+		far, wanted = cmp.Or(wanted, replayed), far
 	}
 	return cmp.Or(boolFirst(a.Connected, b.Connected), far, boolFirst(a.Running, b.Running), wanted,
-		boolFirst(!a.InRecovery, !b.InRecovery), cmp.Compare(a.Name, b.Name))
+		boolFirst(!a.InRecovery, !b.InRecovery), replayed, cmp.Compare(a.Name, b.Name))
 }
 
 func boolFirst(a, b bool) int {
@@ -156,12 +158,15 @@ func boolFirst(a, b bool) int {
 
 // ahead says in words why one member comes before another, who is called as given.
 func ahead(a, b Peer, called string) string {
+	samePriority := a.Tags.FailoverPriority() == b.Tags.FailoverPriority()
 	switch {
 	case a.Connected && !b.Connected:
 		return fmt.Sprintf("%s streams from the leader, and %s does not", a.Name, called)
 	case a.End == b.End && a.Running && !b.Running:
 		return fmt.Sprintf("%s is as far (%v) and its PostgreSQL runs", a.Name, a.End)
-	case a.End == b.End && a.Tags.FailoverPriority() == b.Tags.FailoverPriority() && a.InRecovery == b.InRecovery:
+	case (a.End == b.End || b.Connected) && samePriority && a.Replayed > b.Replayed:
+		return fmt.Sprintf("%s has replayed more WAL (%v) than %s (%v)", a.Name, a.Replayed, called, b.Replayed)
+	case a.End == b.End && samePriority && a.InRecovery == b.InRecovery:
 		return fmt.Sprintf("%s is as far (%v), and the first by name", a.Name, a.End)
 	}
 	return fmt.Sprintf("%s is at %v with priority %d, %s at %v with priority %d",

@@ -10,6 +10,7 @@ const (
 	ReasonFollower       Reason = "follower"
 	ReasonBusy           Reason = "busy"
 	ReasonPromoting      Reason = "promoting"
+	ReasonPromoteTimeout Reason = "promote-timeout"
 	ReasonRestarting     Reason = "restarting"
 	ReasonStarting       Reason = "starting"
 	ReasonStartTimeout   Reason = "start-timeout"
@@ -78,6 +79,7 @@ func Explain() []Explanation {
 		{ReasonFollower, "Another member leads, and this node's PostgreSQL streams from where it should. Nothing is done."},
 		{ReasonBusy, "A long action is running. It is left to run; a leader goes on renewing meanwhile."},
 		{ReasonPromoting, "This node has just taken the lease and its PostgreSQL is a replica. It is promoted once enough of the lease is left; after three failures the lease goes back."},
+		{ReasonPromoteTimeout, "The promotion has made no replay progress for a ttl (at least 10 seconds, at most primary_start_timeout). If another member can take over, PostgreSQL is stopped and the lease is released. Otherwise that happens after primary_start_timeout."},
 		{ReasonRestarting, "This node leads and its PostgreSQL is down. It is started again in place: as primary when the directory is certainly the cluster's last primary, else as a replica to be promoted."},
 		{ReasonStarting, "PostgreSQL runs and is starting up or recovering. It is waited for; on the leader up to primary_start_timeout."},
 		{ReasonStartTimeout, "The leader's PostgreSQL has been down or silent for longer than primary_start_timeout. If another member can lead, the lease is given up; if none can, it goes on."},

@@ -185,6 +185,7 @@ type Server struct {
 	// known. NoCopy is why no new copy can be made either; empty: one can.
 	Missing, NoCopy string
 	ReplayPaused    bool
+	Replayed        wal.LSN // replay position of a running standby; otherwise 0
 	// Barred reports whether this replica receives nothing from the lease's holder since Branch.End was read, and will
 	// not before the record has changed (rule R15).
 	Barred bool
@@ -250,6 +251,7 @@ type Peer struct {
 	InRecovery bool
 	Running    bool // its PostgreSQL answered it
 	End        wal.Position
+	Replayed   wal.LSN // replay position of a running standby; 0 if unknown
 	Tags       cluster.Tags
 	Unfit      bool          // it says that it cannot lead (watchdog_failed, an unsupported setting)
 	EndAge     time.Duration // how old End was when it answered; only pgregent members say; 0 otherwise
@@ -290,6 +292,8 @@ type Task struct {
 	Kind   TaskKind
 	Member string // clone, rewind, start replica: the other side; demote: the target
 	For    time.Duration
+	// StalledFor is how long a promotion has gone without replay progress. It is 0 for other tasks.
+	StalledFor time.Duration
 }
 
 // Outcome is how the last task ended; it stays until another one ends.

@@ -59,6 +59,7 @@ func (a Answer) Peer(m cluster.Member) policy.Peer {
 	g := s.Pgregent
 	p.Patroni = g == nil
 	if g == nil {
+		p.Replayed = s.Replayed
 		if p.Unfit = s.WatchdogFailed; p.Unfit {
 			p.Says = "its watchdog failed"
 		}
@@ -75,6 +76,7 @@ func (a Answer) Peer(m cluster.Member) policy.Peer {
 	}
 	p.EndAge, p.Reading = time.Duration(g.EndAge*float64(time.Second)), g.Reading
 	p.MissesLeader = g.MissesLeader
+	p.Replayed = g.Replayed
 	if g.End.LSN > p.End.LSN {
 		p.End = g.End
 	}

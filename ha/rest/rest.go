@@ -164,6 +164,9 @@ type PgregentStatus struct {
 	EndAge     float64            `json:"end_age"`               // seconds since it was looked
 	Reading    bool               `json:"reading_wal,omitempty"` // a replica still reads its own WAL, which may end later
 	WasPrimary bool               `json:"was_primary,omitempty"` // pg_control was last written by a primary
+	// Replayed is a standby's replay position. It repeats xlog.replayed_location to show that this member uses it in
+	// elections: a member that deferred to one that does not could wait forever.
+	Replayed wal.LSN `json:"replayed,omitempty"`
 	// Barred is the stamp of the lease record from whose holder this replica receives nothing since End was read (rule
 	// R15); MissesLeader says that the holder's machine answers this node nothing.
 	Barred       lease.Stamp         `json:"barred,omitzero"`

@@ -10,6 +10,11 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
+// minFreeInodes is the number of free inodes below which a file system counts as full. Every checkpoint creates files
+// and panics if it cannot, so a primary must hand over while some are left. The margin also covers the few files that
+// PostgreSQL removes when it exits, which must not make the file system look healthy again.
+const minFreeInodes = 64
+
 // disks looks at the file systems below the data directory and, when it has one of its own, below the WAL. Tablespaces
 // are left out: one that is full refuses its own statements, and the server goes on.
 func (s *Server) disks(segment uint64) []postgres.Disk {
@@ -48,8 +53,11 @@ func diskOf(name, path string) (postgres.Disk, bool) {
 		return postgres.Disk{}, false
 	}
 	block := uint64(cmp.Or(st.Frsize, st.Bsize))
+	limited := st.Files > 0 // Some file systems have no inode limit.
 	return postgres.Disk{
 		Name: name, Path: path, Free: st.Bavail * block, Size: st.Blocks * block,
-		ReadOnly: st.Flags&unix.ST_RDONLY != 0, NoFiles: st.Files > 0 && st.Ffree == 0, // 0 files: it has no such limit
+		ReadOnly: st.Flags&unix.ST_RDONLY != 0,
+		NoFiles:  limited && st.Ffree < minFreeInodes,
+		FewFiles: limited && st.Ffree < 2*minFreeInodes,
 	}, true
 }

@@ -25,7 +25,8 @@ const lookSQL = `SELECT json_build_object(
 	'UpstreamHost', w.sender_host, 'UpstreamPort', w.sender_port,
 	'Walsenders', (SELECT json_agg(json_build_object('PID', pid, 'User', usename, 'ApplicationName', application_name,
 		'ClientAddr', host(client_addr), 'State', state, 'SyncState', sync_state, 'SyncPriority', sync_priority,
-		'Sent', sent_lsn, 'Written', write_lsn, 'Flushed', flush_lsn, 'Replayed', replay_lsn) ORDER BY pid)
+		'Sent', sent_lsn, 'Written', write_lsn, 'Flushed', flush_lsn, 'Replayed', replay_lsn,
+		'Logical', pid IN (SELECT active_pid FROM pg_replication_slots WHERE slot_type = 'logical')) ORDER BY pid)
 		FROM pg_stat_replication WHERE NOT (state = 'startup' AND application_name = 'pgregent')),
 	'Slots', (SELECT json_agg(json_build_object('Name', slot_name, 'Type', slot_type, 'Active', active, 'RestartLSN', restart_lsn,
 		'HasXmin', xmin IS NOT NULL OR catalog_xmin IS NOT NULL, 'WALStatus', wal_status, 'Database', database, 'Plugin', plugin,

@@ -51,6 +51,7 @@ func (s *Server) Promote(ctx context.Context) (err error) {
 	if err := s.orderPromotion(ctx, pid); err != nil {
 		return err
 	}
+	defer s.startUnblockingReplay(ctx)()
 	for again := time.Now().Add(promoteAgain); !s.isPrimary(); {
 		if isGone(pid) {
 			return postgres.ErrNotRunning

@@ -29,6 +29,7 @@ func (s *Server) StopReceiving(ctx context.Context) (err error) {
 	if to != "" {
 		return errors.New("the configuration names an upstream")
 	}
+	defer s.startUnblockingReplay(ctx)()
 	if _, err := queryText(ctx, conn, passPause); err != nil {
 		return fmt.Errorf("the startup process does not read its settings: %w", err)
 	}

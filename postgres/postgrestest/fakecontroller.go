@@ -246,6 +246,12 @@ func (f *Fake) SetSyncStandbys(ctx context.Context, names string) (from wal.LSN,
 // StopReceiving implements postgres.Controller.
 func (f *Fake) StopReceiving(ctx context.Context) error { return f.enter(ctx, "StopReceiving", "") }
 
+// UnblockReplay implements postgres.Controller: a Fake has no sessions.
+func (f *Fake) UnblockReplay(context.Context) {}
+
+// ExpediteShutdown implements postgres.Controller: a Fake has no processes that could delay a shutdown.
+func (f *Fake) ExpediteShutdown(context.Context, postgres.Shutdown) []string { return nil }
+
 // CheckWAL implements postgres.Controller: a Fake removes no WAL, unless Fail says so.
 func (f *Fake) CheckWAL(ctx context.Context, from postgres.Source, _ wal.Position) error {
 	return f.enter(ctx, "CheckWAL", from.Name)

@@ -49,6 +49,10 @@ func (s *Story) nodeCommands() map[string]func(*words) {
 		"freeze-postmaster": lasting((*Node).FreezePostmaster),
 		"pause-node":        lasting((*Node).Pause),
 		"freeze-receiver":   lasting((*Node).FreezeReceiver),
+		"block-replay":      each(func(n *Node) { n.holdReplay(replayBlocked) }),
+		"slow-replay":       each(func(n *Node) { n.holdReplay(replaySlow) }),
+		"hang-replay":       each(func(n *Node) { n.holdReplay(replayHung) }),
+		"break-checkpoints": each(func(n *Node) { n.checkpointPanics = true }),
 		"slow-store":        lasting(func(n *Node, d time.Duration) { n.slowStore = d }),
 		"slow-wal":          lasting(func(n *Node, d time.Duration) { n.walDelay = d }),
 		"lose-reply":        each(func(n *Node) { n.loseReply++ }),
@@ -61,7 +65,7 @@ func (s *Story) nodeCommands() map[string]func(*words) {
 		"tag":               tag,
 		"fail":              fail,
 		"break":             breakServer,
-		"mend":              each(func(n *Node) { n.broken = 0 }),
+		"mend":              each(mend),
 		"fill":              each(func(n *Node) { n.broken = brokenFull; n.wake() }),
 		"unmount":           each(func(n *Node) { n.unmounted = true; n.wake() }),
 		"mount":             each(func(n *Node) { n.unmounted = false; n.wake() }),
@@ -201,6 +205,12 @@ func fail(a *words) {
 	n := a.node()
 	want(a.more())
 	n.fail = append(n.fail, a.all()...)
+}
+
+// mend ends the faults of break, fill and break-checkpoints.
+func mend(n *Node) {
+	n.broken = 0
+	n.checkpointPanics = false
 }
 
 // breakServer makes a node's PostgreSQL impossible to start, or end by itself soon after each start.

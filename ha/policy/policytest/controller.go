@@ -70,7 +70,7 @@ func (n *Node) observe(silent error) postgres.Status {
 		s.SyncNames = n.pg.text
 		return s
 	}
-	s.Received, s.Replayed, s.Streaming, s.FollowsHost = tip.lsn, tip.lsn, n.pg.streaming, n.disk.host
+	s.Received, s.Replayed, s.Streaming, s.FollowsHost = tip.lsn, n.replayed(), n.pg.streaming, n.disk.host
 	s.FollowsPort = n.disk.port
 	s.ReplayPaused = s.Control.Restore.Prepared && s.Control.Restore.Target != ""
 	if n.tooLow {
@@ -117,7 +117,7 @@ func (n *Node) walsenders() (out []postgres.Walsender) {
 	for _, o := range n.w.nodes {
 		if o.pg.streaming && o.pg.source == n {
 			out = append(out, postgres.Walsender{ApplicationName: o.name, State: "streaming", Flushed: o.disk.tip.lsn,
-				Replayed: o.disk.tip.lsn})
+				Replayed: o.replayed()})
 		}
 	}
 	return out
@@ -343,7 +343,13 @@ func (c *controller) Rewind(ctx context.Context, from postgres.Source) error {
 	})
 }
 
+// ExpediteShutdown returns at once: the model has no processes that could delay a shutdown.
+func (c *controller) ExpediteShutdown(context.Context, postgres.Shutdown) []string { return nil }
+
 func (c *controller) Promote(ctx context.Context) error {
+	if err := c.finishReplay(ctx); err != nil {
+		return err
+	}
 	return c.a.server(ctx, func(done func(error)) { c.n.pgPromote(c.n.pg.epoch, false, done) })
 }
 
@@ -355,6 +361,10 @@ func (c *controller) Checkpoint(ctx context.Context) error {
 	}
 	if n.pg.life != life || n.pg.state != pgRunning {
 		return postgres.ErrNotRunning
+	}
+	if n.checkpointPanics {
+		n.endByItself(life)
+		return errBroken
 	}
 	n.disk.control = n.disk.tip.branch.tli
 	return nil

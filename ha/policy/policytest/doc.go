@@ -25,8 +25,8 @@
 //
 // The model leaves out the optional rungs (cgroup, PID namespace, admission, watchdog device), the pidfd and the
 // socket, servers with more sessions than can end in time, and wall clocks that jump. The package does not test what
-// carries the guard's rules out (package fence), a backend or real PostgreSQL, and it does not model replay that lags
-// behind what was received, or an archive. In the synchronous modes commits wait for standbys as they do in PostgreSQL;
+// carries the guard's rules out (package fence), a backend or real PostgreSQL, and it does not model an archive. Replay
+// lags behind what was received only where a scenario says so. In the synchronous modes commits wait for standbys as they do in PostgreSQL;
 // the model's Patroni members keep the key `sync`, vote and are elected by it.
 //
 // # Stories
@@ -108,6 +108,9 @@
 //	freeze-guard a 5s          the guard stands still; the kernel's timer works
 //	freeze-postmaster a 5s     the postmaster stands still; its sessions go on
 //	freeze-receiver a 5s       a's walreceiver stands still: connected, and it receives nothing
+//	block-replay a             a query blocks a's WAL replay until a promotion terminates it
+//	slow-replay a              a's replay falls behind; a promotion then replays 100 bytes per second
+//	hang-replay a              a's replay hangs, and so does a promotion, until PostgreSQL is restarted
 //	pause-node a 5s            agent, guard and the whole server stand still; the kernel's timer works
 //	busy a 2s                  a client's statement is in flight at a, and acknowledged in two seconds
 //	wipe a                     the data directory is lost
@@ -121,6 +124,7 @@
 //	fail a promote             the next operation of this kind fails: initdb, start, promote, stop (in a demotion), clone, rewind
 //	break a                    a's PostgreSQL cannot be started from now on; break a soon: it ends by itself now, and soon after each
 //	                           start; mend a ends that
+//	break-checkpoints a        every checkpoint of a's primary panics, including the shutdown checkpoint; mend a ends that
 //	fill a                     a's disk is nearly full; mend a makes room
 //	unmount a                  a tablespace of a is unavailable until mount a
 //	write a 100                a client writes 100 bytes of WAL at a; prints "a acknowledges 1@0/30000C4", "a waits for a

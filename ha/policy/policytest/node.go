@@ -54,9 +54,11 @@ type Node struct {
 	fail      []string
 	broken    broken
 
-	pendingRestart bool // a parameter waits for a restart
-	starved        bool // the WAL that it needs next is gone
-	tooLow         bool // a parameter is lower than the primary's: the replay is paused
+	pendingRestart   bool // a parameter waits for a restart
+	starved          bool // the WAL that it needs next is gone
+	tooLow           bool // a parameter is lower than the primary's: the replay is paused
+	checkpointPanics bool // every checkpoint crashes the server
+	replay           replayFault
 
 	// For the invariants.
 	believed      belief

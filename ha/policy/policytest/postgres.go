@@ -279,6 +279,10 @@ func (n *Node) shutdown(life int) {
 	if n.pg.life != life || n.pg.state == pgStopping {
 		return
 	}
+	if n.checkpointPanics && n.pg.primary {
+		n.endByItself(life)
+		return
+	}
 	w := n.w
 	starting := n.pg.state == pgStarting
 	w.past.closed(n)

@@ -20,6 +20,10 @@ func (n *Node) connect() {
 		return
 	}
 	up := w.nodeOf(n.pg.upstream)
+	if n.replayed() < n.disk.tip.lsn { // The startup process starts a receiver only when it needs more WAL.
+		n.retry()
+		return
+	}
 	if up == nil || up == n || !up.accepts() || n.pg.master.still() || !w.link(n, up) {
 		n.retry()
 		return

@@ -1,0 +1,53 @@
+package policy
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+)
+
+const (
+	// minPromotionTimeout keeps a short ttl from aborting a promotion on a busy machine.
+	minPromotionTimeout = 10 * time.Second
+	// lastResortTimeout replaces a primary_start_timeout of 0 for a promotion that no other member can take over.
+	lastResortTimeout = 5 * time.Minute
+)
+
+// PromotionTimeout returns how long a promotion may go without replay progress before another member gets its chance:
+// the ttl but at least 10 seconds, or primary_start_timeout if that is shorter and not 0.
+func PromotionTimeout(c Config) time.Duration {
+	timeout := max(c.Dynamic.TTL, minPromotionTimeout)
+	return min(timeout, cmp.Or(c.Dynamic.PrimaryStartTimeout, timeout))
+}
+
+// stalledPromotion aborts a promotion that makes no progress. Replay that advances is never interrupted, however long
+// it takes. If no other member can take over, aborting only restarts PostgreSQL, and a single slow WAL record would
+// then never finish. That case waits for primary_start_timeout.
+//
+// Safety: the promotion may still complete at any moment, so the lease is not released here. Fence stops PostgreSQL
+// and closes the epoch, and a later decision releases the lease (rule R8).
+func stalledPromotion(v View, c Config) (Decision, bool) {
+	promoting := v.Task.Kind == TaskPromote && v.Lease.Open && v.Server.Role != RolePrimary
+	if !promoting || v.Task.StalledFor < PromotionTimeout(c) || c.Dynamic.Pause {
+		return Decision{}, false
+	}
+	const why = "its promotion made no progress and was aborted"
+	d := refuseBusy(v, Decision{Reason: ReasonPromoteTimeout, Wake: time.Second,
+		Detail: fmt.Sprintf("promotion has made no progress for %v", round(v.Task.StalledFor))})
+	overdue := v.Task.StalledFor >= cmp.Or(c.Dynamic.PrimaryStartTimeout, lastResortTimeout)
+	successor, replaceable := replacement(v, c, true)
+	switch {
+	case v.Stop || overdue:
+		d.Detail += "; stopping PostgreSQL"
+	case !peersFresh(v):
+		d.Ask = true
+		return d, true
+	case replaceable && !v.Store.Failed:
+		d.Detail += "; stopping PostgreSQL so that " + successor + " can take over"
+	default:
+		d.Detail += "; no other member can take over, waiting for primary_start_timeout"
+		return d, true
+	}
+	d.Actions = append(d.Actions, Fence{Why: d.Detail, StepDown: why})
+	return d, true
+}

@@ -1,0 +1,127 @@
+package local
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+)
+
+// childProcess is a process below the postmaster. It is read from /proc, because a server that is shutting down
+// accepts no SQL connections.
+type childProcess struct {
+	pid      int
+	innerPID int    // the process ID that PostgreSQL reports; differs from pid in a PID namespace
+	title    string // as shown by ps
+	stopped  bool   // by SIGSTOP
+	programs []int  // descendants, such as the command of COPY ... PROGRAM
+}
+
+// childrenOf lists the live children of a postmaster.
+func childrenOf(postmaster int) []childProcess {
+	byParent := map[int][]int{}
+	stopped := map[int]bool{}
+	entries, _ := os.ReadDir("/proc")
+	for _, entry := range entries {
+		pid, err := strconv.Atoi(entry.Name())
+		if err != nil {
+			continue
+		}
+		stat, _ := os.ReadFile(procFile(pid, "stat"))
+		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
+		if len(fields) < 2 || isZombie(stat) {
+			continue
+		}
+		parent, _ := strconv.Atoi(fields[1])
+		byParent[parent] = append(byParent[parent], pid)
+		stopped[pid] = fields[0] == "T"
+	}
+	var children []childProcess
+	for _, pid := range byParent[postmaster] {
+		cmdline, _ := os.ReadFile(procFile(pid, "cmdline"))
+		title := strings.TrimSpace(strings.ReplaceAll(string(cmdline), "\x00", " "))
+		if title == "" { // The process is exiting.
+			continue
+		}
+		programs := slices.Clone(byParent[pid])
+		for i := 0; i < len(programs) && len(programs) <= len(entries); i++ {
+			programs = append(programs, byParent[programs[i]]...)
+		}
+		children = append(children, childProcess{pid: pid, innerPID: innerPID(pid), title: title,
+			stopped: stopped[pid], programs: programs})
+	}
+	return children
+}
+
+func procFile(pid int, name string) string { return filepath.Join("/proc", strconv.Itoa(pid), name) }
+
+// innerPID returns the ID that a process has in its own PID namespace.
+func innerPID(pid int) int {
+	status, _ := os.ReadFile(procFile(pid, "status"))
+	_, line, _ := strings.Cut(string(status), "\nNSpid:")
+	line, _, _ = strings.Cut(line, "\n")
+	if ids := strings.Fields(line); len(ids) > 0 {
+		if inner, err := strconv.Atoi(ids[len(ids)-1]); err == nil {
+			return inner
+		}
+	}
+	return pid
+}
+
+// is reports whether the process title names one of the given process types.
+func (c childProcess) is(types ...string) bool {
+	return slices.ContainsFunc(types, func(name string) bool { return strings.Contains(c.title+" ", ": "+name+" ") })
+}
+
+// terminate does what pg_terminate_backend does, and also kills the programs that the process may be waiting for.
+// It never sends SIGKILL to a server process: the postmaster would treat that as a crash.
+func (c childProcess) terminate() {
+	_ = syscall.Kill(c.pid, syscall.SIGTERM)
+	for _, pid := range c.programs {
+		_ = syscall.Kill(pid, syscall.SIGKILL)
+	}
+}
+
+// maxResumed limits how many stopped processes are resumed. The guard stops all sessions on purpose when there are too
+// many to exit before the lease deadline, and they must stay stopped until it kills them.
+const maxResumed = 16
+
+// resumeStopped sends SIGCONT to the stopped processes, which cannot act on any other signal, and returns them.
+func resumeStopped(children []childProcess) []childProcess {
+	stopped := slices.DeleteFunc(slices.Clone(children), func(c childProcess) bool { return !c.stopped })
+	if len(stopped) > maxResumed {
+		return nil
+	}
+	for _, c := range stopped {
+		_ = syscall.Kill(c.pid, syscall.SIGCONT)
+	}
+	return stopped
+}
+
+// sendQueue returns the number of bytes that the peer of a process's TCP connection has not acknowledged. ok is false
+// if the process has no TCP connection.
+func (c childProcess) sendQueue() (queued uint64, ok bool) {
+	sockets := map[string]bool{}
+	descriptors, _ := filepath.Glob(procFile(c.pid, "fd/*"))
+	for _, fd := range descriptors {
+		target, _ := os.Readlink(fd)
+		if inode, isSocket := strings.CutPrefix(target, "socket:["); isSocket {
+			sockets[strings.TrimSuffix(inode, "]")] = true
+		}
+	}
+	for _, table := range []string{"net/tcp", "net/tcp6"} {
+		text, _ := os.ReadFile(procFile(c.pid, table))
+		for line := range strings.Lines(string(text)) {
+			// See proc_net(5): the fifth field is tx_queue:rx_queue, and the tenth is the inode.
+			if fields := strings.Fields(line); len(fields) > 9 && sockets[fields[9]] {
+				tx, _, _ := strings.Cut(fields[4], ":")
+				queued, err := strconv.ParseUint(tx, 16, 64)
+				return queued, err == nil
+			}
+		}
+	}
+	return 0, false
+}
