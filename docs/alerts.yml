@@ -120,6 +120,15 @@ groups:
             Every tenth call takes longer than half a second, or none has been answered for a minute. No failover is possible without the store. Look at the disks
             of its servers, which have to be fast at fsync, and at what else uses them; docs/etcd.md, consul.md, zookeeper.md and kubernetes.md say what to set.
 
+      - alert: PgregentCertificateExpires
+        expr: pgregent_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: the certificate in {{ $labels.certificate }} of {{ $labels.name }} expires within two weeks"
+          description: >-
+            Clients and members that verify the certificate cannot connect once it has expired. Replace it as described in docs/tasks/tls.md.
+
       - alert: PgregentNeedsYou
         expr: pgregent_problems > 0
         for: 15m

@@ -74,6 +74,16 @@ tests:
         expr: 'group by (alertname) (ALERTS{alertstate="firing"})'
         exp_samples: [{labels: '{alertname="PgregentDiskFillsUp"}', value: 1}]
 
+  - name: a certificate whose last two weeks begin after half an hour
+    interval: 1m
+    input_series:
+      - {series: 'pgregent_certificate_expiry_timestamp_seconds{scope="orders",name="pg1",certificate="ssl_cert_file"}', values: '1211400x60'}
+    promql_expr_test:
+      - {eval_time: 30m, expr: 'ALERTS{alertstate="firing"}', exp_samples: []}
+      - eval_time: 60m
+        expr: 'group by (alertname) (ALERTS{alertstate="firing"})'
+        exp_samples: [{labels: '{alertname="PgregentCertificateExpires"}', value: 1}]
+
   - name: a store that takes 0.8 s for each call, and renewals that take 4 s
     interval: 15s
     input_series:

@@ -69,3 +69,18 @@ func TestCertificateWatcher(t *testing.T) {
 	files = tlsFiles{}
 	check("ssl is off", false, false, time.Time{})
 }
+
+// PostgreSQL repeats a command that failed, and its messages are published in the member's status.
+//
+//make:test
+func TestFailedCommandsAreNotPublished(t *testing.T) {
+	for _, log := range []string{
+		`FATAL:  command "echo "canary" | unlock" failed`,
+		`FATAL:  recovery_end_command "notify canary": command not found`,
+		"FATAL:  archive command failed with exit code 127\nDETAIL:  The failed archive command was: put canary",
+	} {
+		reason := lastWords(parseText(log), false)
+		require.Contains(t, reason, "command")
+		require.NotContains(t, reason, "canary")
+	}
+}

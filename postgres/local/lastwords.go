@@ -148,8 +148,15 @@ var passing = regexp.MustCompile(` \(PID \d+\)|(xlogtemp)\.\d+`)
 // for LDAP or RADIUS.
 var quotedAccess = regexp.MustCompile(`(authentication option not in name=value format|could not parse RADIUS secret list).*`)
 
+// quotedCommand matches the command line in messages about a failed ssl_passphrase_command, archive_command,
+// archive_cleanup_command or recovery_end_command. Command lines often contain credentials.
+var quotedCommand = regexp.MustCompile(`(command) ".*"|(command was:) .*`)
+
 // withoutSecrets is a message as everybody may read it: reasons stand in the store and in GET /patroni.
-func withoutSecrets(message string) string { return quotedAccess.ReplaceAllString(message, "$1") }
+func withoutSecrets(message string) string {
+	message = quotedCommand.ReplaceAllString(message, "$1$2 <redacted>")
+	return quotedAccess.ReplaceAllString(message, "$1")
+}
 
 // causeOf is the message that was logged before a FATAL that only sums up.
 func causeOf(before []logEntry, e logEntry) string {

@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+	"unicode"
 
 	"github.com/spf13/cobra"
 
@@ -22,7 +23,11 @@ func (a *app) configHAProxy() *cobra.Command {
 	var primary, replicas string
 	c := a.onSeen("haproxy", "Write a configuration of HAProxy: a port for the primary, and one for the replicas",
 		func(_ context.Context, s *session) error {
-			text, err := haproxy(s.config.Scope, s.state.Members, primary, replicas)
+			caFile := s.config.Ctl.CACert
+			if s.config.Ctl.Insecure {
+				caFile = ""
+			}
+			text, err := haproxy(s.config.Scope, s.state.Members, primary, replicas, caFile)
 			if err == nil {
 				fmt.Fprint(a.Out, text)
 			}
@@ -61,7 +66,13 @@ listen %s
     default-server inter 300ms fastinter 150ms downinter 150ms fall 3 rise 1 on-marked-down shutdown-sessions
 `
 
-func haproxy(scope string, members []cluster.Member, primary, replicas string) (string, error) {
+// haproxy returns the configuration. Health checks over TLS verify the members' certificates against caFile, unless it
+// is empty.
+func haproxy(scope string, members []cluster.Member, primary, replicas, caFile string) (string, error) {
+	verify := "verify none"
+	if caFile != "" {
+		verify = fmt.Sprintf("verify required ca-file %q", caFile)
+	}
 	servers := ""
 	for _, m := range members {
 		host, port := m.HostPort()
@@ -70,12 +81,16 @@ func haproxy(scope string, members []cluster.Member, primary, replicas string) (
 			return "", fmt.Errorf("member %s does not publish where PostgreSQL and its API are (conn_url %q, api_url %q)", m.Name,
 				m.ConnURL, m.APIURL)
 		}
+		// These values come from the DCS. White space in one would add directives to the configuration.
+		if strings.ContainsFunc(m.Name+host+api.Hostname(), unicode.IsSpace) {
+			return "", fmt.Errorf("member %q has white space in its name or address, which HAProxy does not allow", m.Name)
+		}
 		servers += fmt.Sprintf("    server %s %s check port %s", m.Name, address(host, port), api.Port())
 		if api.Hostname() != host {
 			servers += " addr " + api.Hostname()
 		}
 		if api.Scheme == "https" { // add "crt FILE" where restapi.verify_client is required
-			servers += " check-ssl verify none"
+			servers += " check-ssl " + verify
 		}
 		servers += "\n"
 	}
