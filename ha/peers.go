@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
@@ -337,6 +338,12 @@ func (p *peers) nameTaken(ctx context.Context, c cluster.Cluster) error {
 	m, ok := c.Member(p.cfg.Name)
 	if !ok || m.APIURL == "" {
 		return nil
+	}
+	// After a restart that turned TLS on or off, the key still has the previous scheme. This node would fail to
+	// understand its own response and take itself for another.
+	_, published, _ := strings.Cut(m.APIURL, "://")
+	if _, current, _ := strings.Cut(p.cfg.APIURL, "://"); current != "" && current == published {
+		m.APIURL = p.cfg.APIURL
 	}
 	call, cancel := p.host.Within(ctx, askLimit)
 	defer cancel()
