@@ -70,6 +70,9 @@ func (n *Node) clone(ctx context.Context, t *task, src postgres.Source, note clu
 	return n.inLoop(ctx, func() error {
 		n.problems.set(subjectCopy, failed)
 		n.supply.renewed()
+		if src.SystemID != "" {
+			n.past.is(src.SystemID) // Otherwise the next observation discards the lineage, and a new member clones twice.
+		}
 		if src.Outside && src.Host != "" {
 			n.peers.forgetLine()
 			n.told.dataCopied()
