@@ -32,6 +32,7 @@ type commits struct {
 	// unsure reports whether a change of the key `sync` may still be on its way, whose outcome nobody here knows: what
 	// commits wait for must not change by what the key says before.
 	unsure bool
+	checks map[string]*senderCheck // by member name
 }
 
 // holdClients is asked before a server takes writes. again: this node was the last to do so, and may have commits that
@@ -71,6 +72,8 @@ func (n *Node) tendCommits(ctx context.Context) {
 	on := n.config.SynchronousMode != ""
 	if !leads || !on {
 		n.problems.set(subjectCommits, "")
+		n.problems.set(subjectImpostor, "")
+		n.problems.set(subjectSyncNames, "")
 	}
 	if !leads || !s.Answered || s.Role != postgres.RolePrimary {
 		c.began = time.Time{}
@@ -103,12 +106,23 @@ func (n *Node) tendCommits(ctx context.Context) {
 }
 
 func (n *Node) stepCommits(ctx context.Context, state syncrep.State) {
-	c, wanted := &n.commits, n.commits.wanted()
+	c := &n.commits
+	if c.verifySenders() {
+		c.known = false // Applying synchronous_standby_names again writes a WAL record.
+		c.lookSoon(ctx)
+	}
+	c.problems.set(subjectSyncNames, c.unusableNames())
+	wanted := c.wanted()
 	n.letIn(wanted.Ready)
 	if len(wanted.Active) > 0 {
 		c.seen = n.host.Now()
 	}
 	c.tell(wanted)
+	if len(wanted.Active) == 0 && c.trustsSuspect(state.Votes) {
+		// Strict mode would keep waiting for the voters, and so keep accepting the suspect's acknowledgements.
+		n.writeVotes(ctx, putVotes(syncrep.Votes{Leader: n.cfg.Name}))
+		return
+	}
 	if len(wanted.Active) == 0 && !wanted.Strict && n.host.Now()-c.seen < n.config.LoopWait {
 		c.lookSoon(ctx) // after a change of the leader, or a restart, they are about to come
 		return
@@ -118,7 +132,7 @@ func (n *Node) stepCommits(ctx context.Context, state syncrep.State) {
 		n.writeVotes(ctx, putVotes(step.Votes))
 	case step.Kind == syncrep.StepAcks:
 		c.ask(ctx, step.Acks)
-	case c.acks.Text(wanted.All) != c.text:
+	case syncStandbyNames(c.acks, wanted.All) != c.text:
 		c.ask(ctx, c.acks) // the mode has changed, and with it the form
 	case len(wanted.Ready) < len(wanted.Active):
 		c.lookSoon(ctx)
@@ -126,6 +140,8 @@ func (n *Node) stepCommits(ctx context.Context, state syncrep.State) {
 }
 
 const subjectCommits = "commits"
+
+const subjectSyncNames = "member names"
 
 // tell shows what makes commits less than synchronous_mode promises, until it is over. A standby that is away for a
 // moment is nothing.
@@ -154,8 +170,9 @@ func (c *commits) tell(w syncrep.Wanted) {
 func (c *commits) begin(s postgres.Status) {
 	*c = commits{base: c.base, server: c.server, began: s.PostmasterStart, text: s.SyncNames, seen: c.host.Now(),
 		unsure: true} // an earlier agent may have left one
+	c.checks = map[string]*senderCheck{}
 	var err error
-	if c.acks, err = syncrep.ParseAcks(s.SyncNames); err != nil {
+	if c.acks, err = c.store.parseSyncStandbyNames(s.SyncNames); err != nil {
 		c.log.Warn("synchronous_standby_names is not understood, and replaced", "value", s.SyncNames, "error", err)
 	}
 }
@@ -172,7 +189,7 @@ func (c *commits) overruled(names string) bool {
 // ask changes synchronous_standby_names beside the loop.
 func (c *commits) ask(ctx context.Context, acks syncrep.Acks) {
 	c.next = &acks
-	text, began := acks.Text(c.config.SynchronousMode == "on"), c.began
+	text, began := syncStandbyNames(acks, c.config.SynchronousMode == "on"), c.began
 	begun := c.postgres.aside(ctx, "synchronous_standby_names", 10*time.Second, func(ctx context.Context) error {
 		from, err := c.postgres.SetSyncStandbys(ctx, text)
 		if err != nil || from == 0 || !c.began.Equal(began) {
@@ -266,7 +283,8 @@ func (c *commits) standbys() []standby {
 	for _, s := range c.server.Walsenders {
 		m, ok := c.memberOf(s.ApplicationName)
 		eligible := ok && !m.Tags.NoSync() && !m.Incomplete && m.Name != c.cfg.Name
-		if eligible && s.State == "streaming" && s.Flushed != 0 {
+		identified := ok && !c.isSuspect(m.Name) && whyNameNotSynchronous(c.store.Members, m) == ""
+		if eligible && identified && s.State == "streaming" && s.Flushed != 0 {
 			all = append(all, standby{m.Name, m.Tags, s})
 			most = max(most, at(s))
 		}
@@ -352,7 +370,7 @@ func (n *Node) waitForVoters(ctx context.Context) error {
 	if acks.Count == 0 && (d.SynchronousModeStrict || key.Leader == "" && n.commits.others(n.cfg.Name)) {
 		acks = syncrep.Acks{Count: 1, Members: syncrep.Names{syncrep.Nobody}}
 	}
-	_, err := n.postgres.SetSyncStandbys(ctx, acks.Text(d.SynchronousMode == "on"))
+	_, err := n.postgres.SetSyncStandbys(ctx, syncStandbyNames(acks, d.SynchronousMode == "on"))
 	return err
 }
 

@@ -335,6 +335,10 @@ func (p *peers) checkName(ctx context.Context) error {
 // nameTaken asks whoever answers at the address of the member with our name whether it is that member, and not this
 // very node.
 func (p *peers) nameTaken(ctx context.Context, c cluster.Cluster) error {
+	if twin := caseTwin(c.Members, p.cfg.Name); twin != "" {
+		return fmt.Errorf("ha: %w: %q differs from the member %q only in case, which PostgreSQL ignores; "+
+			"give this node another name", ErrNameTaken, p.cfg.Name, twin)
+	}
 	m, ok := c.Member(p.cfg.Name)
 	if !ok || m.APIURL == "" {
 		return nil

@@ -236,7 +236,7 @@ func (s *server) observe(ctx context.Context) {
 		s.Looks++
 		nth := s.Looks
 		call, cancel := s.host.Within(ctx, observeLimit)
-		seen := look(call)
+		seen := s.store.withMemberNames(look(call))
 		cancel()
 		if ctx.Err() != nil {
 			return
@@ -305,7 +305,7 @@ func (s *server) age() time.Duration { return s.host.Now() - s.begun }
 func (s *server) now(ctx context.Context) postgres.Status {
 	call, cancel := s.host.Within(ctx, observeLimit)
 	defer cancel()
-	return s.postgres.Observe(call)
+	return s.store.withMemberNames(s.postgres.Observe(call))
 }
 
 // saw takes over what a task has seen.

@@ -10,7 +10,7 @@ import (
 // Config says where one PostgreSQL server lives and who may log in to it. Fields without "optional" are required.
 // The comments name the setting of Patroni's configuration file that means the same (reference section 4.2).
 type Config struct {
-	// Name is this member's name: application_name of its replication connection (`name`).
+	// Name is this member's name (`name`). Its replication connection uses postgres.ApplicationName of it.
 	Name string
 	// Scope is the cluster's name, which becomes cluster_name (`scope`).
 	Scope string

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/pgregent/pgregent/postgres"
 )
 
 // keyword is one entry of a libpq connection string.
@@ -39,7 +41,7 @@ func (s *Server) login(a Credentials, host string, port int, passfile string) co
 		{"sslmode", cmp.Or(a.SSLMode, "prefer")}, {"sslcert", a.SSLCert}, {"sslkey", a.SSLKey},
 		{"sslpassword", a.SSLPassword}, {"sslrootcert", a.SSLRootCert}, {"sslcrl", a.SSLCRL},
 		{"sslcrldir", a.SSLCRLDir},
-		{"application_name", s.cfg.Name}, {"krbsrvname", s.cfg.KerberosService},
+		{"application_name", postgres.ApplicationName(s.cfg.Name)}, {"krbsrvname", s.cfg.KerberosService},
 		{"gssencmode", cmp.Or(a.GSSEncMode, "prefer")}, {"channel_binding", cmp.Or(a.ChannelBinding, "prefer")},
 	}
 	if s.version >= 17 { // libpq is of the same version

@@ -52,7 +52,7 @@ func (f *Fake) walsenders() []postgres.Walsender {
 		at := peer.state.LSN
 		peer.mu.Unlock()
 		if ok {
-			out = append(out, postgres.Walsender{User: "replicator", ApplicationName: name, State: "streaming",
+			out = append(out, postgres.Walsender{User: "replicator", ApplicationName: postgres.ApplicationName(name), State: "streaming",
 				Sent: at, Written: at, Flushed: at, Replayed: at})
 		}
 	}

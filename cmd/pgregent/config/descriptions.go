@@ -2,7 +2,7 @@ package config
 
 // descriptions has a line for each setting that the file may have; schema says how it is read.
 const descriptions = `
-name | a text | aq | - | The member's name, unique in the cluster.
+name | a text | aq | - | The member's name, unique in the cluster regardless of case. A name that is longer than 63 bytes or not printable ASCII is shortened to a prefix and a hash in application_name.
 scope | a text | aq | - | The cluster's name. PostgreSQL gets it as cluster_name.
 namespace | a text | a | service | The first part of the keys' path in the store: /namespace/scope/.
 thread_pool_size | a whole number | i | - | It configures Patroni's threads.
