@@ -77,7 +77,8 @@ func run(t *testing.T, settings map[string]any, incident func(c *trio)) series {
 			n.Node, err = ha.New(ha.Config{Name: name, Scope: "orders", JoinAnyway: true, StateDir: inMemory(t),
 				APIURL: "http://" + name + "/patroni", ConnURL: "postgres://" + name + ":5432/postgres",
 				Store: n.store, Postgres: fake, Guard: n.guard, Peers: network{c, n}, Clock: clock, Bootstrap: settings,
-				Log: slog.New(slog.DiscardHandler)})
+				CertificateExpiry: map[string]time.Time{"restapi.certfile": time.Now().AddDate(1, 0, 0)},
+				Log:               slog.New(slog.DiscardHandler)})
 			require.NoError(t, err)
 			c.nodes[name], fakes[name] = n, fake
 		}

@@ -79,7 +79,7 @@ func TestConfig(t *testing.T) {
 		if c.stored != "" {
 			n.config = json.RawMessage(c.stored)
 		}
-		code, body, _ := call(n, Options{}, c.method, "/config", c.body)
+		code, body, _ := call(n, roles(), c.method, "/config", c.body, "dba", "dba-secret") // who sees commands
 		what := c.method + " " + c.body + ": " + body
 		require.Equal(t, c.code, code, what)
 		if code != 200 {
