@@ -26,7 +26,7 @@ func (n *Node) act(ctx context.Context, v policy.View, d policy.Decision) (faile
 	}
 	if d.Probe != "" {
 		note, _ := n.lease.note()
-		n.peers.probe(ctx, d.Probe, n.past.lacks(note.Promotion))
+		n.peers.probe(ctx, d.Probe, n.past.lacks(note.Promotion), v.Server.Branch.End)
 	}
 	if d.Promises {
 		n.failsafe.askPromises(ctx)

@@ -73,6 +73,7 @@ func (n *Node) clone(ctx context.Context, t *task, src postgres.Source, note clu
 		if src.SystemID != "" {
 			n.past.is(src.SystemID) // Otherwise the next observation discards the lineage, and a new member clones twice.
 		}
+		n.peers.dataReplaced()
 		if src.Outside && src.Host != "" {
 			n.peers.forgetLine()
 			n.told.dataCopied()

@@ -42,7 +42,8 @@ func Release(ctx context.Context, store interface {
 	var b json.RawMessage // it stays as it is
 	if err == nil {
 		note.Target, note.End = "", wal.Position{}
-		if control.State == postgres.ControlShutDown {
+		rolledBack := endsBeforeFlushed(control.Checkpoint, note.Flushed.For(control.SystemID), record.Holder)
+		if control.State == postgres.ControlShutDown && !rolledBack {
 			note.End = control.Checkpoint
 		}
 		if b, err = json.Marshal(note); err != nil {

@@ -208,6 +208,7 @@ func (r *recorder) acts(m moment, a policy.Action) {
 		has := policy.Inherits(m.View, m.Config)
 		last.Complete = has.Complete && last.Member == m.record.Holder && last.Epoch == m.record.Epoch
 		last.Kept, last.Lacked = has.Kept, has.Lacks
+		last.RolledBack = has.RolledBack
 		last.Synchronous = m.Dynamic.SynchronousMode
 		last.Patroni = m.date.Sub(r.Patroni) < time.Hour
 		order.Last, order.Other, order.Epoch = &last, last.Member, m.record.Epoch

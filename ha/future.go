@@ -214,6 +214,8 @@ func (s *survivor) server(leader string) policy.Server {
 	v := policy.Server{Data: policy.DataReady, SystemID: s.Status.SystemID,
 		Branch: cluster.Branch{History: p.History, End: p.End, Promotions: p.Promotions}}
 	v.Replayed = p.Replayed
+	// The member has compared itself with its recorded position; p.End may be older than the DCS snapshot.
+	v.Rollback.Verified = !p.RolledBack
 	v.WasPrimary = !p.InRecovery || own != nil && own.WasPrimary
 	switch {
 	case s.Status.Role == cluster.RoleUninitialized:

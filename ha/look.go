@@ -47,6 +47,7 @@ func (n *Node) look(ctx context.Context) policy.View {
 	}
 	note, _ := n.lease.note()
 	n.past.learn(leads, note, n.peers.shares(note.Promotion))
+	n.rollback.observe()
 	return n.view()
 }
 

@@ -43,6 +43,7 @@ type Node struct {
 	diary     diary
 
 	revocation revocation
+	rollback   rollback
 
 	stopping  bool
 	stopAt    time.Duration // when it was asked to end
@@ -77,6 +78,7 @@ func (n *Node) assemble() {
 	n.former.base, n.former.past = b, &n.past
 	n.reach.base, n.reach.peers = b, &n.peers
 	n.diary.base = b
+	n.rollback = rollback{base: b, past: &n.past, peers: &n.peers}
 	n.told.common, n.report.common = c, c
 	n.revocation.base, n.revocation.peers, n.revocation.report = b, &n.peers, &n.report
 }
@@ -284,6 +286,7 @@ func (n *Node) turn(ctx context.Context) (d policy.Decision, again bool) {
 	n.store.rest(goesOn(d)) // until a write fails
 	n.report.announce(v, d)
 	n.tellRestore(v, d)
+	n.rollback.record(v, d)
 	n.report.tellVacancy(d, n.store.Seen && n.store.Err == nil, n.store.Leader.Name != "" || n.config.Pause,
 		n.config.TTL)
 	ended := n.traced(v, d)

@@ -266,6 +266,10 @@ func (c outerPostgres) WALEnd(ctx context.Context) (wal.Position, error) {
 	return calling(c.host, func() (wal.Position, error) { return c.pg.WALEnd(ctx) })
 }
 
+func (c outerPostgres) FlushEnd(ctx context.Context, end wal.Position) (wal.LSN, error) {
+	return calling(c.host, func() (wal.LSN, error) { return c.pg.FlushEnd(ctx, end) })
+}
+
 func (c outerPostgres) Identify(ctx context.Context, from postgres.Source) (postgres.Line, error) {
 	return calling(c.host, func() (postgres.Line, error) { return c.pg.Identify(ctx, from) })
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // peers are the other members, and what they said last.
@@ -170,6 +171,8 @@ type line struct {
 	compared bool
 	// shares is the promotion that has made it, if it is; else empty.
 	shares string
+	// ahead is policy.Line.Ahead.
+	ahead bool
 }
 
 // question is one for a member's account of its WAL.
@@ -180,8 +183,9 @@ type question struct {
 
 // probe asks a member over the replication protocol where its WAL comes from and ends. It is not asked again at once,
 // unless the lease was written since the last question was sent: that may have been its word that it takes writes now.
-// made is a promotion of which it is to be found out whether the WAL here has come along it; zero: none.
-func (p *peers) probe(ctx context.Context, member string, made cluster.Promotion) {
+// made is a promotion of which it is to be found out whether the WAL here has come along it; zero: none. end is where
+// the local WAL is known to end before the question is sent.
+func (p *peers) probe(ctx context.Context, member string, made cluster.Promotion, end wal.Position) {
 	recent := p.line.asked && p.line.member == member && p.host.Now()-p.line.sent < askPause
 	if p.probing.member == member || recent && p.line.sent >= p.store.LeaseAt {
 		return
@@ -214,6 +218,7 @@ func (p *peers) probe(ctx context.Context, member string, made cluster.Promotion
 			p.probing = question{}
 			p.line = line{member: member, sent: sent, limit: limit, got: got, err: err, asked: true,
 				compared: from.Compare}
+			p.line.ahead = err == nil && !got.Replica && end.Timeline == got.Position.Timeline && end.LSN > got.Position.LSN
 			if from.Compare && err == nil && !got.Replica && got.Same == made.Timeline {
 				p.line.shares = made.ID
 			}
@@ -234,6 +239,9 @@ func (p *peers) said() postgres.Line { return p.line.got }
 // forgetLine forgets it, and what is under way: it was compared with data that is not here any more, or is another
 // server's than the one to follow now.
 func (p *peers) forgetLine() { p.line, p.probing = line{}, question{} }
+
+// dataReplaced forgets that the previous data directory was ahead of the primary.
+func (p *peers) dataReplaced() { p.line.ahead = false }
 
 // heardOutside keeps what a promotion would be measured by.
 func (p *peers) heardOutside(got postgres.Line, err error) {
@@ -272,6 +280,7 @@ func (p *peers) lineView(now time.Duration) policy.Line {
 		v.Problem = l.err.Error()
 		return v
 	}
+	v.Ahead = l.ahead
 	v.SystemID, v.Replica = l.got.SystemID, l.got.Replica
 	v.Branch, v.Other = cluster.Branch{History: l.got.History, End: l.got.Position}, l.got.Other
 	// The identities of its promotions stand in the lease record when it is the holder.

@@ -203,6 +203,7 @@ func (n *Node) member() cluster.Member {
 		NoVote:               n.failsafe.voteless(),
 		Incomplete:           s.Incomplete != "",
 		Stopping:             n.stopping && !leads && n.config.FailsafeMode,
+		AheadOfEpoch:         n.rollback.AheadOfEpoch,
 		LeaseSeen:            n.lease.outdated(),
 		Unwaited:             role == cluster.RolePrimary && !cluster.WaitsForStandbys(s.SyncCommit),
 		CheckpointAfterPromo: n.server.Checkpointed || !leads || role != cluster.RolePrimary,

@@ -41,6 +41,7 @@ func (n *Node) release(ctx context.Context, a policy.Release, proof fence.Proof)
 	if n.server.Control.State == postgres.ControlShutDown && note.End.LSN == 0 && !a.Unable {
 		note.End = n.server.Control.Checkpoint
 	}
+	note = n.rollback.releasedNote(note, policy.RolledBack(n.view()))
 	b, err := json.Marshal(note)
 	if err != nil {
 		return err

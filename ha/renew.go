@@ -97,6 +97,11 @@ func (n *Node) leaderNote(announce cluster.Promotion) json.RawMessage {
 			}
 		}
 	}
+	if flushed := n.rollback.flushedWAL(note, announce); note.RolledBack || !flushed.Equal(note.Flushed) {
+		note.Flushed = flushed
+		note.RolledBack = false
+		changed = true
+	}
 	if !changed {
 		return nil
 	}

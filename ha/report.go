@@ -72,6 +72,7 @@ func (n *Node) sendReport(v policy.View, d policy.Decision) {
 	r.CertificateExpiry = n.cfg.CertificateExpiry
 	n.lease.describeWrites(r)
 	r.MissesLeader, r.LeaderHeard = v.Lease.HolderSilent > 0, n.diary.heardOf(n.store.Leader.Name)
+	r.RolledBack = policy.RolledBack(v)
 	if v.Server.Barred {
 		r.Barred = n.revocation.Barred
 	}

@@ -26,6 +26,11 @@ func (n *Node) startPrimary(ctx context.Context, epoch uint64, limit time.Durati
 			return err
 		}
 	}
+	if n.bootstrap.Epoch != epoch || !n.past.Unprepared { // A cluster that was just created has no WAL to lose.
+		if err := n.rollback.checkWAL(ctx); err != nil {
+			return err
+		}
+	}
 	if err := n.startWithin(ctx, limit, postgres.RolePrimary, settings, postgres.Upstream{}, epoch); err != nil {
 		return err
 	}
@@ -239,6 +244,11 @@ func (n *Node) restartServer(ctx context.Context, r restart) error {
 	settings := n.loopSettings(ctx, r.role, true)
 	if err := ctx.Err(); err != nil {
 		return err
+	}
+	if r.role == postgres.RolePrimary {
+		if err := n.rollback.checkRestart(ctx); err != nil {
+			return err
+		}
 	}
 	if err := n.startWithin(ctx, r.start, r.role, settings, r.up, r.epoch); err != nil {
 		return err

@@ -34,6 +34,11 @@ type state struct {
 	// Restored reports whether somebody restored the data here from a backup, and that it has neither led nor followed
 	// since.
 	Restored bool `json:"restored,omitempty"`
+	// AheadOn is the timeline on which the data here was found ahead of its primary; 0 if it was not. It is kept
+	// because positions no longer show that once the primary has written more.
+	AheadOn wal.Timeline `json:"ahead_on,omitempty"`
+	// OverwroteOn is the timeline on which the server here ran as primary after it had lost WAL; 0 if it did not.
+	OverwroteOn wal.Timeline `json:"overwrote_on,omitempty"`
 	// Outside reports whether the data here was copied from another cluster, or rewound to it, and that no promotion of
 	// this one has come along since: the lease record is to say so.
 	Outside bool `json:"outside,omitempty"`
@@ -107,6 +112,8 @@ func (s *state) isOn(p cluster.Promotion) bool {
 // replace takes over the promotions of the server that the data directory was copied from, or rewound to.
 func (s *state) replace(all []cluster.Promotion) {
 	s.Promotions, s.Intent, s.Unprepared, s.Restored, s.Outside = all, nil, false, false, false
+	s.AheadOn = 0
+	s.OverwroteOn = 0
 }
 
 // is empties everything that is said of another cluster. It says whether it did.
@@ -115,6 +122,8 @@ func (s *state) is(systemID string) bool {
 		return false
 	}
 	s.SystemID, s.Promotions, s.Intent, s.Unprepared, s.Outside = systemID, nil, nil, false, false
+	s.AheadOn = 0
+	s.OverwroteOn = 0
 	return true
 }
 

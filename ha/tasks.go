@@ -126,7 +126,8 @@ func (t *tasks) settle(look uint64) *task {
 			next.Impossible, next.Damaged = true, start.Damaged
 		}
 	}
-	if !errors.Is(old.failed, context.Canceled) { // which says nothing of what a next try would come to
+	// Neither says anything about the outcome of a next try.
+	if !errors.Is(old.failed, context.Canceled) && !errors.Is(old.failed, errStartDeclined) {
 		next.tries = next.tries.Ended(next.Outcome, next.at)
 	}
 	t.reportDataTask(old)

@@ -84,6 +84,8 @@ func (n *Node) serverView(now time.Duration) policy.Server {
 		Restore: n.past.restoreView(), Outside: n.past.Outside,
 	}
 	v.LockedOut = s.LockedOut
+	v.Reading = s.Answered && s.Reading
+	v.Rollback = n.rollback.view()
 	if at := n.server.StandbyLost; at > 0 {
 		v.StandbyLost = max(now-at, 1)
 	}

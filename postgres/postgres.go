@@ -313,6 +313,10 @@ type Controller interface {
 	// is how far a crashed primary's directory really reaches.
 	WALEnd(ctx context.Context) (wal.Position, error)
 
+	// FlushEnd returns how far the WAL of a stopped server was written, given the result of WALEnd. That is end.LSN,
+	// unless the server crashed after it had flushed the first pages of a record. A standby can have received those.
+	FlushEnd(ctx context.Context, end wal.Position) (wal.LSN, error)
+
 	// Identify asks another server for its system identifier, position and history. One of another major version, which
 	// this server can neither follow nor copy, is ErrMajor. Like Observe it may be called at any time from any
 	// goroutine.

@@ -131,6 +131,8 @@ type Member struct {
 	// Incomplete reports whether a part of its data directory is unavailable. Such a member is neither a synchronous
 	// standby nor the source of a rewind or clone.
 	Incomplete bool
+	// `ahead_of_epoch`: this standby has WAL that the primary of that epoch has lost; a pgregent member's
+	AheadOfEpoch uint64
 	// `lease_seen`: the newest write of the lease record that this member knows of, as epoch.counter, while the store has
 	// an older one; a pgregent member's
 	LeaseSeen string
@@ -248,6 +250,10 @@ type Note struct {
 	// line still if it turns out that Promotion was never made. Nil: Promotion goes on with that line, or is known to
 	// be made.
 	Before *Note `json:"before,omitempty"`
+	// RolledBack reports whether the holder released the lease because it had lost WAL.
+	RolledBack bool `json:"rolled_back,omitempty"`
+	// Flushed is how far the primary and its standbys have flushed WAL.
+	Flushed FlushedWAL `json:"flushed,omitzero"`
 }
 
 // maxBefore bounds how many announcements in a row are remembered of which nobody could say yet whether they were made.

@@ -110,6 +110,7 @@ type memberJSON struct {
 	Stopping             bool                     `json:"stopping,omitempty"`
 	Unwaited             bool                     `json:"unwaited,omitempty"`
 	Incomplete           bool                     `json:"incomplete,omitempty"`
+	AheadOfEpoch         uint64                   `json:"ahead_of_epoch,omitempty"`
 	LeaseSeen            string                   `json:"lease_seen,omitempty"`
 	Problems             []string                 `json:"problems,omitempty"`
 	Unreached            map[string]string        `json:"unreached,omitempty"`
@@ -137,6 +138,7 @@ func EncodeMember(m Member) []byte {
 		Incomplete: m.Incomplete,
 		Stopping:   m.Stopping,
 		Problems:   m.Problems, Unreached: m.Unreached, Outside: m.Outside, ProxyURL: m.ProxyURL,
+		AheadOfEpoch:   m.AheadOfEpoch,
 		Tags:           plain(m.Tags).(map[string]any),
 		PendingRestart: m.PendingRestart, Location: uint64(m.Location),
 		ReplayLSN: uint64(m.ReplayLSN), ReceiveLSN: uint64(m.ReceiveLSN), ReplicationState: m.ReplicationState,

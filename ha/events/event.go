@@ -86,6 +86,8 @@ type Last struct {
 	// because it was stopped in order and said where its WAL ends.
 	Lacked   int64 `json:"lacked,omitempty"`
 	Complete bool  `json:"complete,omitempty"`
+	// RolledBack names a member whose data directory had been rolled back: the next leader, or else the last one.
+	RolledBack string `json:"rolled_back,omitempty"`
 	// Synchronous is the synchronous mode in force; empty: none. Kept reports whether by it no commit can have been
 	// missing that was acknowledged.
 	Synchronous string `json:"synchronous,omitempty"`

@@ -110,10 +110,27 @@ func (a *Aside) beyond(from wal.Position) int64 {
 	return int64(a.End.LSN - from.LSN)
 }
 
+// rollbackLoss is the loss of a leader change that involved a rolled-back data directory. What such a member has
+// afterwards says nothing about what it had written.
+func rollbackLoss(last, next term) (Loss, bool) {
+	l := inherited(last, next)
+	switch {
+	case l.RolledBack == "" || l.Kept || l.Complete:
+		return Loss{}, false
+	case l.Lacked > 0:
+		return Loss{Bytes: l.Lacked, Text: fmt.Sprintf("at least %d bytes of WAL, with the commits in them: the data "+
+			"directory of %s was rolled back", l.Lacked, l.RolledBack)}, true
+	}
+	return Loss{Text: fmt.Sprintf("not known: the data directory of %s was rolled back", l.RolledBack)}, true
+}
+
 // loss is what is known of commits that the next leader lacked.
 func (h *history) loss(last, next term) Loss {
 	if n := h.unknown(last, next); n > 0 {
 		return Loss{Text: fmt.Sprintf("not known: the lease was taken %d times in between, by members that have left no word of it", n)}
+	}
+	if loss, ok := rollbackLoss(last, next); ok {
+		return loss
 	}
 	if last.member == next.member {
 		return Loss{Certain: true, Text: fmt.Sprintf("nothing: %s went on with its own data", next.member)}

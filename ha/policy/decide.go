@@ -139,6 +139,8 @@ func fenceFirst(v View, c Config) (Decision, bool) {
 		}
 		return fence(ReasonDeadline, "the lease was not renewed %s and %v are left, which the fence needs", since,
 			round(v.Lease.Left))
+	case !pause && whyPrimaryLostWAL(v) != "":
+		return fence(ReasonRolledBack, "%s", whyPrimaryLostWAL(v))
 	case primary && v.Self.Unfenced != "" && !pause:
 		return fence(ReasonUnfit, "PostgreSQL runs as primary and must not: %s", v.Self.Unfenced)
 	case primary && !v.Lease.Open && v.Task.Kind != TaskDemote &&
@@ -231,6 +233,9 @@ func tidyLease(v View) (Decision, bool) {
 	case v.Lease.Unreleased && v.Server.Role != RolePrimary && v.Server.Process != ProcessUnknown &&
 		v.Server.Process != ProcessOrphans &&
 		(v.Server.Process != ProcessRunning || v.Server.StartedAs != RolePrimary):
+		if d, ok := measureOverwritten(v); ok {
+			return d, true
+		}
 		if followsNow(v) {
 			return Decision{Reason: ReasonTaking, Wake: lookSoon, Actions: []Action{Take{}},
 				Detail: "PostgreSQL is shut down to follow another cluster: this node takes the lease again, and leads on"}, true

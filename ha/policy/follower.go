@@ -95,6 +95,9 @@ func following(v View, c Config, name string) Decision {
 		}
 		return detach(v, d, want)
 	}
+	if d, ok := aheadOfPrimary(v, name); ok {
+		return d
+	}
 	if want != name && unnamed(v, name) {
 		d.Detail, d.Probe, d.Wake = d.Detail+": finding out whether it has made the timeline here", name, time.Second
 		return detach(v, d, want)
@@ -158,9 +161,12 @@ func starved(v View, c Config, name string) Decision {
 		d.Wake = time.Second
 		return asking(v, d, name, why)
 	}
+	if d, ok := aheadOfPrimary(v, name); ok {
+		return d
+	}
 	if rel, fork := compareLine(v); rel != cluster.RelationBehind {
 		d.Detail = divergence(v, name, rel, fork)
-		if rel == cluster.RelationDiverged || rel == cluster.RelationOtherPromotion {
+		if rel != cluster.RelationUnknown {
 			d.Reason, d.Detail, d.Actions = ReasonDiverged, d.Detail+": PostgreSQL is stopped first", []Action{Stop{}}
 			return d
 		}
@@ -234,7 +240,12 @@ func awaitHistory(v View, d Decision, name string) Decision {
 
 // compareLine compares the own WAL with the leader's. A leader that does not hold the lease record is a Patroni member:
 // it has no identities to tell, so that only switch points are left to compare, as it does itself.
-func compareLine(v View) (cluster.Relation, wal.Position) { return cluster.Compare(lines(v)) }
+func compareLine(v View) (cluster.Relation, wal.Position) {
+	if mayHaveOtherVersion(v) {
+		return cluster.RelationRestored, wal.Position{}
+	}
+	return cluster.Compare(lines(v))
+}
 
 // lines are the two.
 func lines(v View) (mine, theirs cluster.Branch) {
@@ -326,6 +337,9 @@ func rejoining(v View, c Config, name string) Decision {
 	if ok, why := lineKnown(v, name); !ok {
 		return asking(v, d, name, why)
 	}
+	if d, ok := aheadOfPrimary(v, name); ok {
+		return d
+	}
 	rel, fork := compareLine(v)
 	switch rel {
 	case cluster.RelationBehind:
@@ -343,12 +357,16 @@ func rejoining(v View, c Config, name string) Decision {
 	case cluster.RelationOtherPromotion:
 		return cloning(v, c, name, divergence(v, name, rel, fork)+", which pg_rewind cannot tell apart", false)
 	case cluster.RelationRestored:
-		return cloning(v, c, name, divergence(v, name, rel, fork), false)
+		return cloning(v, c, name, divergence(v, name, rel, fork), mayHaveOtherVersion(v))
 	}
 	return awaitHistory(v, d, name)
 }
 
 func divergence(v View, name string, rel cluster.Relation, fork any) string {
+	if mayHaveOtherVersion(v) {
+		return fmt.Sprintf("timeline %d exists in two versions since a rollback, and %s may have the other one",
+			v.Server.Branch.End.Timeline, name)
+	}
 	switch rel {
 	case cluster.RelationRestored:
 		return fmt.Sprintf("%s was restored to a point in time, and the local data is not from after that", name)

@@ -39,6 +39,8 @@ func lackingAt(v View, at wal.LSN) int64 {
 func handBack(v View) Release {
 	b, last := v.Server.Branch, v.Last
 	switch {
+	case RolledBack(v):
+		return Release{Unable: true}
 	case last.Kind == TaskDemote && last.Failed == "" && last.Ago < 30*time.Second:
 		return Release{Target: last.Member, End: b.End}
 	case v.Server.Incomplete != "":
@@ -56,6 +58,9 @@ func handBack(v View) Release {
 func awaited(v View, c Config) string {
 	m, ok := v.Cluster.Member(v.Lease.Holder)
 	if !ok || m.Name == v.Self.Name || m.Role == cluster.RoleUninitialized {
+		return ""
+	}
+	if p, _ := peer(v, m.Name); p.RolledBack {
 		return ""
 	}
 	had := v.releasedFor()

@@ -3,6 +3,7 @@ package policy
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/pgregent/pgregent/ha/cluster"
@@ -94,6 +95,9 @@ func lostData(v View) Decision {
 
 // promoting makes the replica a primary, under a lease with room left (invariant I12).
 func promoting(v View, c Config) Decision {
+	if d, ok := releaseRolledBack(v, c); ok {
+		return d
+	}
 	d := Decision{Reason: ReasonPromoting, Detail: fmt.Sprintf("this node took the lease (epoch %d): promoting from %v",
 		v.Lease.Epoch, v.Server.Branch.End)}
 	// The identity is what tells this promotion from another one to the same timeline number (hazard B10). It stands in
@@ -101,6 +105,11 @@ func promoting(v View, c Config) Decision {
 	// WAL that nobody can tell from the next one's.
 	p := nextPromotion(v)
 	p.ID = cluster.PromotionID(v.Lease.Epoch, v.Self.Name, v.Self.Session)
+	if slices.ContainsFunc(v.Server.Branch.Promotions, func(made cluster.Promotion) bool {
+		return made.ID == p.ID && made.Timeline < p.Timeline
+	}) {
+		p.ID += fmt.Sprintf("+%d", p.Timeline) // A further promotion in the same epoch needs its own identity.
+	}
 	announced := v.Lease.Note.Promotion.ID == p.ID
 	if v.Last.Kind == TaskPromote && v.Last.Impossible && v.Last.Ago < c.Dynamic.TTL {
 		return refusedPromotion(v, c, d)
@@ -208,6 +217,9 @@ func startLimit(v View, c Config) time.Duration {
 
 // leaderDown starts PostgreSQL again in place, or gives the lease back.
 func leaderDown(v View, c Config) Decision {
+	if d, ok := releaseRolledBack(v, c); ok {
+		return d
+	}
 	limit := startLimit(v, c)
 	// Only for a failure that keeps this node from taking the lease back at once: without a new try there is no other
 	// hand-over.

@@ -134,7 +134,9 @@ func cameAbout(v View, made cluster.Promotion) bool {
 func leftNote(note cluster.Note, h wal.History, end wal.Position, mine []cluster.Promotion, from string) string {
 	line, sure := note.Line(), wal.Timeline(0)
 	for _, p := range slices.Backward(line) {
-		if slices.ContainsFunc(mine, func(m cluster.Promotion) bool { return m.ID == p.ID }) {
+		// The state directory can name a promotion that a rolled-back data directory has not reached.
+		reached := func(m cluster.Promotion) bool { return m.ID == p.ID && (end.LSN == 0 || m.Timeline <= end.Timeline) }
+		if slices.ContainsFunc(mine, reached) {
 			sure = p.Timeline
 			break // under whatever number it came about; it vouches for what was before
 		}
@@ -190,6 +192,10 @@ func tip(v View) wal.Timeline { return v.Server.Branch.History.Tip }
 // (hazards B9, B10). In doubt the answer is no: then it starts as a replica and gets a timeline of its own.
 func sameLine(v View) bool {
 	if !v.Server.WasPrimary || v.Server.Restore.Prepared {
+		return false
+	}
+	overwritten := flushedWAL(v).Overwritten.Timeline
+	if v.Server.Rollback.Unconfirmed || overwritten != 0 && overwritten == tip(v) {
 		return false
 	}
 	last := v.Lease.Note.Promotion

@@ -18,6 +18,9 @@ func noLeader(v View, c Config) Decision {
 		return attempt(v, TaskClone, Decision{Reason: ReasonCloning, Wake: lookSoon,
 			Detail: "nobody leads, and this node has no data: getting it from a backup"}, Clone{})
 	}
+	if RolledBack(v) && (!v.Server.Restore.Here || v.Server.Process == ProcessNone) {
+		return rolledBack(v, c)
+	}
 	if v.Server.Restore.Here {
 		return restored(v, c)
 	}
@@ -171,7 +174,7 @@ func measuring(v View, c Config) func(Candidate) bool {
 		free = min(v.Lease.SeenFor-v.Lease.TTL, free)
 	}
 	return func(p Candidate) bool {
-		unknown := p.Soon && p.End.LSN == 0 && !p.Running || p.May && p.Reading
+		unknown := p.Soon && p.End.LSN == 0 && !p.Running || (p.May || p.RolledBack) && p.Reading
 		return free <= measureTime && unknown && !p.Patroni && p.History.Known() && p.StoreAge <= c.Dynamic.LoopWait
 	}
 }

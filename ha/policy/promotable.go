@@ -116,6 +116,9 @@ func whyNot(v View, c Config, p Peer) (why string, soon bool) {
 	asked := r.Err == nil && r.Candidate == p.Name && (r.Leader == "" || !planned) // by an operator who takes the loss
 	// A switchover, or a failover that was asked for before the leader went, gives up no commits.
 	accepted := asked && r.Leader == "" && (planned || overrules(v, c))
+	if p.RolledBack && !accepted {
+		return "it has lost WAL that it had flushed, and has not received it again", true
+	}
 	if why := whyAsync(v, c, p.Name, p.End.LSN); why != "" && !accepted {
 		return why, false
 	}
@@ -219,6 +222,12 @@ func whyNotSelf(v View, c Config, asked bool) string {
 	}
 	if s.Restore.Here {
 		return whyRestoredWaits(v)
+	}
+	if why := whyRolledBack(v); why != "" {
+		if acceptsLoss(v) {
+			return ""
+		}
+		return why
 	}
 	if why := leftLine(v); why != "" {
 		return why

@@ -50,6 +50,8 @@ const (
 	ReasonWaitTarget     Reason = "wait-target"
 	ReasonNotEligible    Reason = "not-eligible"
 	ReasonRestored       Reason = "restored"
+	ReasonRolledBack     Reason = "rolled-back"
+	ReasonAheadOfPrimary Reason = "ahead-of-primary"
 	ReasonNotBest        Reason = "not-best"
 	ReasonTaking         Reason = "taking"
 	ReasonBootstrapRace  Reason = "bootstrap-race"
@@ -119,6 +121,8 @@ func Explain() []Explanation {
 		{ReasonWaitTarget, "The lease was released for another member, or the last leader's WAL ends beyond this node's. Who has all of it may lead, the last leader included."},
 		{ReasonNotEligible, "This node must not lead; the detail says why."},
 		{ReasonRestored, "The data directory holds a backup that was restored, and only an operator can say whether the cluster is to go on with it. The detail says how."},
+		{ReasonRolledBack, "The local WAL ends before a position that this member had already flushed, for example after a rollback to a disk snapshot. The member releases the lease and runs read-only. It becomes the primary only by a forced failover, on a new timeline."},
+		{ReasonAheadOfPrimary, "This standby has more WAL than its primary on the same timeline, which proves that the primary has lost WAL. The standby disconnects, keeps its data, and tells the leader to step down."},
 		{ReasonNotBest, "Another member that can act has more WAL, a higher priority, or is named by a request. It is to take the lease; if it does not, the next look decides anew."},
 		{ReasonTaking, "This node is the best candidate and rule R4 allows it: it takes the lease."},
 		{ReasonBootstrapRace, "The cluster does not exist. This node claims to create it; one claim wins."},

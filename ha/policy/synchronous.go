@@ -30,6 +30,8 @@ type Inheritance struct {
 	Kept bool
 	// Lacks is how many bytes of the WAL are known to be missing.
 	Lacks int64
+	// RolledBack names a member that has lost WAL: this node, or else the last primary. It is empty if neither has.
+	RolledBack string
 }
 
 // Inherits says what this node has when it takes the lease now.
@@ -38,6 +40,13 @@ func Inherits(v View, c Config) Inheritance {
 	i := Inheritance{Complete: hasAll(v, end), Lacks: max(lacking(v), lagBehind(v, end))}
 	i.Kept = c.Dynamic.SynchronousMode != "" && v.Cluster.Sync.Leader != "" && !i.Complete &&
 		whyAsync(v, c, v.Self.Name, end) == "" && whyFewVoters(v, c) == ""
+	if RolledBack(v) {
+		return Inheritance{Lacks: max(i.Lacks, lostBytes(v)), RolledBack: v.Self.Name}
+	}
+	last := flushedWAL(v).Primary
+	if p, _ := peer(v, last); p.RolledBack || last == v.Lease.Holder && v.Lease.Note.RolledBack {
+		i.RolledBack = last
+	}
 	return i
 }
 
@@ -68,6 +77,9 @@ func whyFewVoters(v View, c Config) string {
 	have := 0
 	for _, p := range v.Peers {
 		no := p.End.LSN <= mine.LSN && p.End.Timeline <= mine.Timeline && endsThere(v, p) || strayed(v, p)
+		if p.RolledBack {
+			continue // It may have acknowledged commits beyond the position that it reports.
+		}
 		if p.Answered && p.End.LSN != 0 && no && (s.Votes(p.Name) || strings.EqualFold(s.Leader, p.Name)) {
 			have++
 		}
@@ -88,7 +100,7 @@ func voterless(v View, c Config, p Peer) bool {
 	}
 	for _, o := range append(slices.Clip(v.Peers), Peer{Name: v.Self.Name, Answered: true, End: v.Server.Branch.End}) {
 		votes := s.Votes(o.Name) || strings.EqualFold(s.Leader, o.Name)
-		if o.Name != p.Name && o.Answered && votes && o.End.LSN <= p.End.LSN {
+		if o.Name != p.Name && o.Answered && !o.RolledBack && votes && o.End.LSN <= p.End.LSN {
 			have++
 		}
 	}

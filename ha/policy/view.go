@@ -195,6 +195,11 @@ type Server struct {
 	// DownFor is how long PostgreSQL has not been running or answering while this node leads; 0 when it is well.
 	DownFor time.Duration
 
+	// Reading reports whether this standby is still replaying the WAL that it was started with, which may end beyond
+	// Branch.End.
+	Reading  bool
+	Rollback Rollback
+
 	Restore Restore
 	Outside bool // the data is another cluster's, and no promotion of this one has come along since
 
@@ -238,6 +243,8 @@ type Line struct {
 	SystemID string
 	Replica  bool // it is in recovery: not promoted yet
 	Branch   cluster.Branch
+	// Ahead reports whether this node had more WAL on the primary's timeline before it asked than the primary reported.
+	Ahead    bool
 	Compared bool         // it was looked whether its timeline begins with the record that it begins with here
 	Other    wal.Timeline // of another cluster: a promotion under a number that this node's WAL has for another one
 }
@@ -260,6 +267,7 @@ type Peer struct {
 	Patroni    bool          // not a pgregent member
 	Says       string        // why it is unfit, or does not answer, for people; empty: not known
 	Voteless   bool          // it lost its memory of promises (lease rule R14)
+	RolledBack bool          // it reports that it has lost WAL; see RolledBack
 	// Barred and MissesLeader are what Server.Barred and Lease.HolderSilent say there.
 	Barred, MissesLeader bool
 	Connected            bool // it streams from this node's PostgreSQL right now

@@ -77,6 +77,7 @@ func (a Answer) Peer(m cluster.Member) policy.Peer {
 	p.EndAge, p.Reading = time.Duration(g.EndAge*float64(time.Second)), g.Reading
 	p.MissesLeader = g.MissesLeader
 	p.Replayed = g.Replayed
+	p.RolledBack = g.RolledBack
 	if g.End.LSN > p.End.LSN {
 		p.End = g.End
 	}

@@ -167,6 +167,8 @@ type PgregentStatus struct {
 	// Replayed is a standby's replay position. It repeats xlog.replayed_location to show that this member uses it in
 	// elections: a member that deferred to one that does not could wait forever.
 	Replayed wal.LSN `json:"replayed,omitempty"`
+	// RolledBack reports whether the member has lost WAL that it had flushed; see policy.RolledBack.
+	RolledBack bool `json:"rolled_back,omitempty"`
 	// Barred is the stamp of the lease record from whose holder this replica receives nothing since End was read (rule
 	// R15); MissesLeader says that the holder's machine answers this node nothing.
 	Barred       lease.Stamp         `json:"barred,omitzero"`

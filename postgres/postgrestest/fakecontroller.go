@@ -120,6 +120,11 @@ func (f *Fake) fill(st *postgres.Status, streaming bool) {
 	}
 }
 
+// FlushEnd implements postgres.Controller. The WAL of a Fake has no incomplete records.
+func (f *Fake) FlushEnd(ctx context.Context, end wal.Position) (wal.LSN, error) {
+	return end.LSN, f.enter(ctx, "FlushEnd", "")
+}
+
 // WALEnd implements postgres.Controller.
 func (f *Fake) WALEnd(ctx context.Context) (wal.Position, error) {
 	if err := f.enter(ctx, "WALEnd", ""); err != nil {

@@ -93,6 +93,7 @@ func (w *World) checkStartPrimary(n *Node, s start) {
 		return
 	}
 	w.checkEpoch(n, "starts a primary")
+	w.checkContinues(n)
 	w.checkLineage(n)
 }
 
@@ -178,6 +179,9 @@ func (w *World) copied(n, src *Node) {
 // One that lets nobody in on a full disk is not.
 func (w *World) checkFence(a *agent, why string) {
 	n, g := a.n, a.guard
+	if n.runsRolledBack == n.pg.life {
+		return
+	}
 	if !n.Writable() || w.now-g.frozen < 10*time.Second && g.frozen > 0 || g.dead || !g.open() || a.stop ||
 		w.truth.deleted || w.opt.Dishonest || n.broken == brokenFull && !n.accepts() {
 		return

@@ -41,6 +41,8 @@ func (s *Story) nodeCommands() map[string]func(*words) {
 		"restart":           each((*Node).Start),
 		"stop":              each((*Node).Stop),
 		"wipe":              each((*Node).Wipe),
+		"snapshot":          each((*Node).takeSnapshot),
+		"roll-back":         rollBack,
 		"restore-backup":    restoreBackup,
 		"forget":            each(func(n *Node) { delete(n.files, "voter.json") }),
 		"lose-events":       each((*Node).LoseEvents),

@@ -137,6 +137,10 @@ func (c *controller) WALEnd(ctx context.Context) (wal.Position, error) {
 	return c.n.disk.tip.position(), nil
 }
 
+func (c *controller) FlushEnd(_ context.Context, end wal.Position) (wal.LSN, error) {
+	return end.LSN, nil
+}
+
 // source is the node at an address, when it takes a connection from here.
 func (c *controller) source(from postgres.Source) (*Node, error) {
 	to := c.n.w.Node(from.Host)

@@ -117,6 +117,9 @@
 //	restore-backup a 0/3000064 pause
 //	                           after kill or stop: a backup is restored at a, to a position and with an action, or whole when
 //	                           both are left out
+//	snapshot a                 an atomic snapshot of a's data directory and state directory is taken
+//	roll-back a                the data directory returns to the snapshot, and PostgreSQL crashes; roll-back a state: the machine
+//	                           is lost and both directories return; roll-back a running: the WAL returns and the primary goes on
 //	forget a                   after kill: the disk's memory of promises is lost
 //	swap a patroni             the other program is started on the node's data directory, under its name (or pgregent)
 //	drift a 1.1                the node's clock runs at this rate from now on

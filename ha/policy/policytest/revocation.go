@@ -11,7 +11,10 @@ import (
 // R15).
 func (n *Node) cannotAcknowledge(stamp lease.Stamp) bool {
 	waitFor := []syncNames{n.disk.syncNames}
-	if n.pg.state == pgRunning {
+	if n.namesBeforeRollback != nil && !n.pg.asPrimary {
+		// The agent sets the names again before it starts or promotes a primary; isRevoked checks the result.
+		waitFor = []syncNames{*n.namesBeforeRollback}
+	} else if n.pg.state == pgRunning {
 		waitFor = append(waitFor, n.pg.syncNames)
 	}
 	for _, names := range waitFor {

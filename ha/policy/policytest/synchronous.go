@@ -31,6 +31,7 @@ func (c *controller) SetSyncStandbys(ctx context.Context, names string) (wal.LSN
 		return 0, postgres.ErrDataDir
 	}
 	n.disk.syncNames = syncNames{acks, names}
+	n.namesBeforeRollback = nil
 	life := n.pg.life
 	if err := c.span(ctx, time.Millisecond, 5*time.Millisecond, 50*time.Millisecond); err != nil {
 		return 0, err

@@ -35,6 +35,8 @@ func faults() []fault {
 	behind.Focus = []string{"cut-members", "slow-store"}
 	soon := early
 	soon.Focus = []string{"back-soon"}
+	rollback := sim.Options{Synchronous: "synchronous_mode=on synchronous_mode_strict=true", Honest: true, Plain: true,
+		Only: true, Focus: []string{"roll-back"}}
 	return []fault{
 		{"no second look before data is replaced", "ha/node.go",
 			"(destructive(d) && !once ||", "(false && !once ||", honest("cut", "kill-new")},
@@ -47,6 +49,12 @@ func faults() []fault {
 		{"the intent of a promotion is forgotten", "ha/state.go",
 			"if in == nil || h.Tip <= in.From.Timeline || s.named(h.Tip) {", "if true {",
 			sim.Options{Honest: true, Focus: []string{"kill-new"}, Only: true}},
+		{"a primary restarts without checking its WAL", "ha/start.go", "if err := n.rollback.checkWAL(ctx); err != nil {",
+			"if err := error(nil); err != nil {", rollback},
+		{"a primary ignores the positions of its standbys", "ha/rollback.go", "standbys := r.standbyPositions(ctx)",
+			"var standbys []standbyPosition", rollback},
+		{"a rolled-back synchronous standby is promoted", "ha/policy/rollback.go", "(wasPrimary || synchronous) &&",
+			"(wasPrimary || synchronous && false) &&", rollback},
 		{"a promotion is not announced", "ha/renew.go", "if announce.ID != \"\" {", "if false {", honest("kill-new")},
 		{"a vote does not bind", "ha/lease/voter.go", "v.s.Closed = newer(v.s.Closed, q.Stamp)\n", "",
 			failsafe("voter-flip")},

@@ -82,7 +82,7 @@ func draw(r *rand.Rand, seed uint64, o Options) profile {
 // alone, so that the seeds of the other runs stay what they are.
 func operatorKinds() []string {
 	return []string{"restart-postgres", "schedule-restart", "reinit", "cancel-reinit", "parameter-too-low",
-		"freeze-receiver", "break", "follow", "lose-events", "cut-members", "back-soon", "restore-lease"}
+		"freeze-receiver", "break", "follow", "lose-events", "cut-members", "back-soon", "restore-lease", "roll-back"}
 }
 
 func drawKinds(r *rand.Rand, o Options) []string {

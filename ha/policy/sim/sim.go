@@ -191,6 +191,8 @@ func (g *generator) kind(kind string, n, m *policytest.Node) {
 		g.do("drift %s %.3f", a, 0.9+0.2*r.Float64())
 	case "swap":
 		g.swap(n)
+	case "roll-back":
+		g.rollBack(n)
 	case "wipe":
 		g.wipe(n)
 	case "fail":
