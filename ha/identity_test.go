@@ -103,3 +103,35 @@ func TestNamesThatDifferInCase(t *testing.T) {
 		require.ErrorIs(t, <-other.nodes["B"].done, ha.ErrNameTaken)
 	})
 }
+
+// shutdownRecorder keeps the plan of the last planned shutdown.
+type shutdownRecorder struct {
+	*postgrestest.Fake
+	plan atomic.Pointer[postgres.Shutdown]
+}
+
+func (s *shutdownRecorder) ExpediteShutdown(ctx context.Context, plan postgres.Shutdown) []string {
+	s.plan.Store(&plan)
+	return s.Fake.ExpediteShutdown(ctx, plan)
+}
+
+// A switchover recognizes the WAL sender of a candidate whose application_name is not its name.
+func TestSwitchoverToLongName(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubbleWith(t, nil)
+		defer b.stop()
+		first := strings.Repeat("n", 63) + "1"
+		second := strings.Repeat("n", 63) + "2"
+		b.join(first, second)
+		for name, n := range b.nodes {
+			n.control = &shutdownRecorder{Fake: n.fake}
+			b.start(name)
+		}
+		b.until("healthy", 20*time.Second, b.healthy)
+		leader := b.leader()
+		candidate := b.nodes[map[string]string{first: second, second: first}[leader.name]]
+		b.ask(leader.name, candidate.name)
+		b.until("the candidate is the leader", 20*time.Second, func() bool { return b.leader() == candidate })
+		require.Len(t, leader.control.(*shutdownRecorder).plan.Load().Protected, 1)
+	})
+}

@@ -20,7 +20,7 @@ const walsendersTimeout = 250 * time.Millisecond
 func (s *server) planShutdown(ctx context.Context, candidate string) postgres.Shutdown {
 	call, cancel := s.host.Within(ctx, walsendersTimeout)
 	defer cancel()
-	status := s.postgres.Glance(call)
+	status := s.store.withMemberNames(s.postgres.Glance(call))
 	if !status.Answered {
 		status = s.Status
 	}
