@@ -29,7 +29,7 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	defer queue(ctx, s.turn)()
 	for c := s.known(txn); ; c = nil {
 		if c == nil {
-			c, err = s.look(ctx)
+			c, err = s.lookFor(ctx, txn)
 		}
 		if err == nil {
 			err = c.allows(txn)
@@ -173,28 +173,13 @@ func (s *Store) decide(ctx context.Context, c *cut, txn dcs.Txn) (map[string]uin
 	}
 	after := c
 	if len(rest) > 0 {
-		next, change := s.plan(c, rest, versions)
-		c, err := s.prepare(ctx, c, next)
-		if err != nil {
+		var err error
+		if after, err = s.commitRoot(ctx, c, rest, versions); err != nil {
 			return nil, err
 		}
-		change[bookName] = new(next.encode())
-		o, err := s.write(ctx, root, c.objects[root], change, s.addresses(c, next, rest))
-		if err != nil {
-			return nil, err
-		}
-		if _, sign := change[renewed]; sign {
-			s.shown(next.Keys[leader].Session, sent)
-		}
-		s.point(next)
-		after = c.with(root, o)
-		after.book = next
-		if after, err = s.finish(ctx, after); err != nil {
-			return nil, err
-		}
-		after.read(s.silent)
 	}
 	for i, o := range pods {
+		joins := s.beginJoin(after, o)
 		pod, err := s.writeMember(ctx, after, o, versions)
 		if err != nil {
 			if len(rest) > 0 || i > 0 { // the others are done
@@ -204,10 +189,42 @@ func (s *Store) decide(ctx context.Context, c *cut, txn dcs.Txn) (map[string]uin
 		}
 		s.shown(o.Session, sent)
 		after = after.withPod(pod)
+		if joins {
+			if after, err = s.finishJoin(ctx, after, o.Key); err != nil {
+				return nil, err
+			}
+		}
 	}
 	after.read(s.silent)
 	s.remember(after)
 	return versions, nil
+}
+
+// commitRoot writes ops, none of which is stored in a Pod, provided that the root is still as in c. It adds the new
+// versions to versions and returns the resulting cut.
+func (s *Store) commitRoot(ctx context.Context, c *cut, ops []dcs.Op, versions map[string]uint64) (*cut, error) {
+	sent := s.clock.Now()
+	next, change := s.plan(c, ops, versions)
+	c, err := s.prepare(ctx, c, next)
+	if err != nil {
+		return nil, err
+	}
+	change[bookName] = new(next.encode())
+	o, err := s.write(ctx, root, c.objects[root], change, s.addresses(c, next, ops))
+	if err != nil {
+		return nil, err
+	}
+	if _, sign := change[renewed]; sign {
+		s.shown(next.Keys[leader].Session, sent)
+	}
+	s.point(next)
+	after := c.with(root, o)
+	after.book = next
+	if after, err = s.finish(ctx, after); err != nil {
+		return nil, err
+	}
+	after.read(s.silent)
+	return after, nil
 }
 
 // finish is settle for a transaction that was decided a moment ago: it has happened, whatever becomes of the rest.

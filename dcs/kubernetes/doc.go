@@ -11,7 +11,8 @@
 // One object changes atomically, if it is at the version that was read. So every transaction is one write of the object
 // with the leader, and what it changes in other objects is in the book first: from then on it holds for everybody who
 // reads the book, and whoever meets it there writes it to its place. The keys of Pods are written last and on their
-// own: who puts a condition on one learns of changes with the next look.
+// own. Creating one also writes the object with the leader, so a condition that a member is absent is atomic. A
+// condition on the version of a member's key is checked against the last list of Pods, and is not.
 //
 // # Sessions
 //

@@ -40,6 +40,8 @@ type Store struct {
 	// when a transaction met that of another Store; 0: never
 	conflict time.Duration
 
+	joining sync.Map // member keys that were created in a Pod while the root is not written yet; see finishJoin
+
 	turn    chan struct{} // holds one value while a transaction is under way
 	signing chan struct{} // ... while a session is opened, renewed or closed
 }

@@ -1,0 +1,64 @@
+package kubernetes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/pgregent/pgregent/dcs"
+)
+
+// A member's key is stored in its Pod, but a transaction is a compare-and-swap on the root. Two rules make a condition
+// that such a key is absent hold when the root is written:
+//
+//   - A Commit that creates the key writes the Pod, and then the root, before it returns.
+//   - A Commit with the condition reads the root, and then the Pods, and writes the root at the version that it read.
+//
+// If the second does not see the key, it has read the root before the first wrote the Pod. Its write then either fails,
+// or precedes the first one's write of the root, and so the return of the Commit that creates the key.
+
+// lookFor returns a cut in which the conditions of txn can be checked.
+func (s *Store) lookFor(ctx context.Context, txn dcs.Txn) (*cut, error) {
+	needsAbsent := slices.ContainsFunc(txn.If, func(c dcs.Cond) bool { return isMember(c.Key) && c.Version == dcs.Absent })
+	c, err := s.look(ctx)
+	// One look lists the root and the Pods concurrently. The next one lists the Pods after that.
+	for needsAbsent && err == nil {
+		version := c.objects[root].Metadata.Version
+		c, err = s.look(ctx)
+		if err == nil && c.objects[root].Metadata.Version == version {
+			break
+		}
+	}
+	return c, err
+}
+
+// beginJoin reports whether finishJoin has to follow op, which writes to a Pod. That is the case if op may create the
+// key, and if an earlier Commit created it and failed before finishJoin succeeded.
+func (s *Store) beginJoin(c *cut, op dcs.Op) bool {
+	if op.Delete {
+		return false
+	}
+	if item, present := c.items[op.Key]; !present || item.Session != op.Session {
+		s.joining.Store(op.Key, true)
+	}
+	_, pending := s.joining.Load(op.Key)
+	return pending
+}
+
+// finishJoin changes the root's version after the key of a member was created, and returns the resulting cut.
+func (s *Store) finishJoin(ctx context.Context, c *cut, key string) (*cut, error) {
+	for {
+		after, err := s.commitRoot(ctx, c, nil, map[string]uint64{})
+		if err == nil {
+			s.joining.Delete(key)
+			return after, nil
+		}
+		if errors.Is(err, errStale) {
+			c, err = s.look(ctx)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%w: the member key was written, but the leader object was not: %w", dcs.ErrUnknown, err)
+		}
+	}
+}
