@@ -96,6 +96,8 @@ func (f *failsafe) observeFailsafe() {
 	f.lease.SetFailsafe(on, now)
 	if m := f.store.Failsafe.Members; len(m) > 0 {
 		f.lease.KnowMembers(slices.Sorted(maps.Keys(m)))
+	} else if on && !f.store.Initialize.Valid() { // The DCS has lost its keys.
+		f.lease.KnowMembers(f.store.Tracker.failsafeMembers())
 	}
 	r, _, ok, _ := f.lease.Record()
 	v := f.memory()

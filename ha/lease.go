@@ -31,6 +31,8 @@ type held struct {
 	noteErr error
 	takes   backoff
 	writes  dcsWrites
+
+	confirmation confirmation
 }
 
 // One limit has two names, because package cluster knows of no store: this compiles only while they say the same.
@@ -60,6 +62,10 @@ func (l *held) observe(snap dcs.Snapshot, sent time.Duration, promised lease.Sta
 	l.KnowStamp(promised, now)
 	for _, p := range made {
 		l.KnowStamp(lease.Stamp{Epoch: p.Epoch()}, now)
+	}
+	l.KnowStamp(parseRestoreMarker(keyValue(snap, cluster.KeyRestored)).Stamp, now)
+	if l.Stored().Epoch == 0 { // The next epoch must be greater than those that the DCS has lost.
+		l.KnowStamp(l.store.Tracker.Stamp, now)
 	}
 	for _, m := range l.store.Members {
 		if s, err := lease.ParseStamp(m.LeaseSeen); err == nil {

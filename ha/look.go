@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -18,6 +19,7 @@ func (n *Node) look(ctx context.Context) policy.View {
 	if snap, sent, ok := n.store.look(ctx, n.lease.callLimit(), n.config.LoopWait*3/2); ok {
 		n.observed(snap, sent)
 	}
+	n.server.noteStall()
 	after := uint64(0)
 	if n.tasks.Current != nil && n.tasks.Current.over {
 		after = n.tasks.Current.looks
@@ -105,5 +107,11 @@ func (n *Node) observed(snap dcs.Snapshot, sent time.Duration) {
 		n.lease.KnowTTL(n.config.TTL)
 		n.scripts.configureScripts()
 	}
+	confirmed := n.lease.confirm(snap)
+	n.server.checkLineageAfterStall(sent, n.store.Tracker.walMayBeReplaced(n.lease.Stored()))
+	if keyValue(snap, cluster.KeyRestored) != n.store.Tracker.Keys[cluster.KeyRestored] {
+		n.told.forgetKeys() // The restore has reverted what this member had published.
+	}
+	n.store.Tracker.observe(snap, &n.store.Cluster, n.lease.Stored(), confirmed)
 	n.failsafe.observeFailsafe()
 }

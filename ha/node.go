@@ -66,6 +66,7 @@ type base struct {
 func (n *Node) assemble() {
 	b, c := n.base, n.common
 	b.store.common, b.guard.common, b.postgres.common = c, c, c
+	b.store.Tracker.common = c
 	b.config.common, b.config.store = c, &b.store
 	b.lease.common, b.lease.store, b.lease.config, b.lease.guard = c, &b.store, &b.config, &b.guard
 	b.server.common, b.server.store, b.server.config, b.server.postgres = c, &b.store, &b.config, &b.postgres
@@ -182,6 +183,7 @@ func (n *Node) work(ctx context.Context) error {
 	n.host.Call(watched)
 	n.host.Await(context.WithoutCancel(ctx), forever, func() bool { return n.server.Blind })
 	n.config.awaitCopy()
+	n.store.Tracker.awaitSave(context.WithoutCancel(ctx))
 	n.host.Call(n.told.close) // an address that moves is theirs until the guard is left
 	_ = n.guard.Close()
 	return err
@@ -194,6 +196,7 @@ func (n *Node) open(ctx, life context.Context) error {
 	}
 	n.diary.open(n.past.SystemID != "")
 	n.config.load()
+	n.store.Tracker.load()
 	n.scripts.configureScripts()
 	if err := n.guard.open(ctx, life, n.onGuard); err != nil {
 		return err
@@ -295,6 +298,7 @@ func (n *Node) turn(ctx context.Context) (d policy.Decision, again bool) {
 	outcome, again := n.act(ctx, v, d)
 	n.wishes.expire(d)
 	n.forget()
+	n.store.Tracker.save(ctx)
 	// a promotion waits for this turn's end; the others can wait for the next one's
 	if t := n.tasks.Current; !n.store.Taken && (t == nil || t == last || t.kind != policy.TaskPromote) {
 		n.publish(ctx)

@@ -38,6 +38,9 @@ func (t *told) wrote(ops []dcs.Op) {
 	}
 }
 
+// forgetKeys makes this member publish its keys again.
+func (t *told) forgetKeys() { clear(t.keys) }
+
 // callbackGrace is how long a callback may go on when Run ends.
 const callbackGrace = 5 * time.Second
 

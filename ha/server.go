@@ -32,6 +32,7 @@ type server struct {
 	// timeline on which it was then, the last time.
 	Lost, Alone bool
 	lostOn      wal.Timeline
+	stall       stall
 	looks       looks
 	Looks       uint64 // how many were begun
 	Blind       bool   // there will be none any more

@@ -31,6 +31,7 @@ type store struct {
 	// OldStatus is the version of the key status when the present leader was seen first: another one wrote that.
 	OldStatus uint64
 	decode    func(dcs.Snapshot) cluster.Cluster
+	Tracker   stateTracker // the newest content that this member has read
 
 	// Taken reports whether what the store holds is known from its answer to our take, which wrote lease and leader at
 	// once (rule R7): the next turn need not read it.
@@ -71,7 +72,7 @@ func (s *store) look(ctx context.Context, limit, fresh time.Duration) (snap dcs.
 	if f, follows := s.Store.(dcs.Follower); follows && s.calm && s.Seen && s.Err == nil {
 		// Nothing is decided on that but to go on: see Node.turn. When the lease is not renewed in time, the store is
 		// asked.
-		if shown, age, up := f.Followed(); up && age < fresh {
+		if shown, age, up := f.Followed(); up && age < fresh && s.Tracker.planRepair(shown) == nil {
 			s.Shown = true
 			return shown, s.host.Now() - age, true
 		}
@@ -79,7 +80,7 @@ func (s *store) look(ctx context.Context, limit, fresh time.Duration) (snap dcs.
 	sent = s.host.Now()
 	call, cancel := s.host.Within(ctx, limit)
 	defer cancel()
-	snap, err := s.Store.Read(call)
+	snap, err := s.readRepaired(call)
 	if err != nil {
 		if s.Err == nil && ctx.Err() == nil {
 			s.log.Warn("the store does not answer", "error", err)

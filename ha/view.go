@@ -40,6 +40,9 @@ func (n *Node) view() policy.View {
 		Stop:     n.stopping,
 	}
 	n.wishes.view(&v)
+	if n.store.Tracker.describes(v.Server.SystemID) {
+		v.Store.LastHolder = n.store.Tracker.Holder
+	}
 	if v.Last.Kind != policy.TaskNone {
 		v.Last.Ago = now - n.tasks.Last.at
 	}
@@ -61,6 +64,7 @@ func (n *Node) view() policy.View {
 		v.ScheduledIn = at.Sub(n.host.Date())
 	}
 	n.revocation.judge(&v, policy.Config{Dynamic: n.config.Dynamic})
+	v.Lease.Unconfirmed = n.lease.unconfirmed(now, v.Server.SystemID)
 	return v
 }
 

@@ -26,6 +26,7 @@ const (
 	KeyOptime       = "optime/leader"
 	KeyHistory      = "history"
 	KeyFailsafe     = "failsafe"
+	KeyRestored     = "restored" // written by pgregent after the DCS was restored from a backup
 	MembersPrefix   = "members/"
 	ProtocolVersion = "4.1.0" // the Patroni protocol level that we speak, as `version` of a member
 )

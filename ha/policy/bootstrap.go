@@ -133,9 +133,17 @@ func adopting(v View, c Config) Decision {
 	if why := whyRestoredWaits(v); v.Server.Restore.Here && why != "" {
 		return stayOut(v, ReasonRestored, why)
 	}
-	if !v.Server.WasPrimary && !v.Server.Restore.Here && !c.Dynamic.StandbyCluster {
+	// A primary that was fenced during the DCS outage has been restarted read-only.
+	wasLeader := v.Server.WasPrimary || v.Store.LastHolder == v.Self.Name
+	if !wasLeader && !v.Server.Restore.Here && !c.Dynamic.StandbyCluster {
 		return Decision{Reason: ReasonNotEligible, Wake: time.Second,
 			Detail: "the key initialize is missing and this directory is a replica's: start the member whose directory is the primary's first"}
+	}
+	superseded := v.Store.LastHolder != "" && v.Store.LastHolder != v.Self.Name && !v.Server.Restore.Here
+	if superseded && c.Dynamic.SynchronousMode != "" && !chosen(v) {
+		return Decision{Reason: ReasonNotEligible, Wake: time.Second, Detail: fmt.Sprintf(
+			"the DCS has lost its keys, and %s was the last leader and may have acknowledged commits that are missing here: "+
+				"start it, or accept the loss with pgregent failover --candidate %s --force", v.Store.LastHolder, v.Self.Name)}
 	}
 	if why := whyNotSelf(v, c, false); why != "" {
 		return Decision{Reason: ReasonNotEligible,

@@ -23,7 +23,7 @@ const (
 // Decide is the whole of the decision making. What is urgent comes first: ending a primary that may not run. Then what
 // is running is left to run, and then the situation decides.
 func Decide(v View, c Config) Decision {
-	d := holdTake(v, keepLease(v, c, refuseFailover(v, c, situation(v, c))))
+	d := holdTake(v, awaitConfirmation(v, keepLease(v, c, refuseFailover(v, c, situation(v, c)))))
 	if d.Wake <= 0 {
 		d.Wake = c.Dynamic.LoopWait
 	}

@@ -86,7 +86,7 @@ func offHistory(lines []cluster.HistoryLine, h wal.History, end wal.Position) st
 // is the cluster's line again.
 func knownNote(v View) cluster.Note {
 	n := v.Lease.Note
-	for n.Promotion.ID != "" && neverMade(v, n.Promotion) {
+	for n.Promotion.ID != "" && (neverMade(v, n.Promotion) || neverMadeHere(v, n.Promotion)) {
 		if n.Before == nil { // those before it were made: the announcement went on with them
 			return n.Without()
 		}
@@ -111,6 +111,21 @@ func neverMade(v View, announced cluster.Promotion) bool {
 		end, primary, none = p.End, p.Running && !p.InRecovery, noData(v, p)
 	}
 	return none || end.LSN != 0 && end.Timeline != 0 && end.Timeline < announced.Timeline && !primary
+}
+
+// neverMadeHere reports whether this member announced a promotion and did not make it, although its WAL may be on that
+// timeline: the leader of a standby cluster that is stalled after the announcement can receive the timeline from the
+// remote cluster. A member records a promotion before it makes it, so one that has kept its state knows.
+func neverMadeHere(v View, announced cluster.Promotion) bool {
+	s := v.Server
+	keptState := v.Store.LastHolder == v.Self.Name && !s.Restore.Here
+	leaseFree := v.Lease.mayTake() || v.Lease.Open
+	if announced.Maker() != v.Self.Name || !keptState || !leaseFree || cameAbout(v, announced) {
+		return false
+	}
+	made := slices.ContainsFunc(s.Branch.Promotions, func(p cluster.Promotion) bool { return p.ID == announced.ID })
+	neverPrimary := !s.WasPrimary && s.StartedAs != RolePrimary && s.Role != RolePrimary
+	return s.Branch.End.LSN != 0 && neverPrimary && !made
 }
 
 // noData reports whether a member that answers has none. Its key has to say so, too: one that has just started knows

@@ -64,6 +64,9 @@ type Store struct {
 	Failed bool          // the read of this very look failed
 	// Refused reports whether it failed at once: somebody is there, and may take a write.
 	Refused bool
+	// LastHolder is the holder in the newest lease record that this member has read for the cluster of the local data,
+	// even if the DCS has lost that record since. It is empty if unknown.
+	LastHolder string
 }
 
 // Verdict is what the lease record says of this node's open epoch (lease rule R2).
@@ -119,6 +122,8 @@ type Lease struct {
 	TakeFailed string
 	// NeedVotes reports whether only votes of the failsafe list are missing for a take (R13); TakeWhy says which.
 	NeedVotes bool
+	// Unconfirmed is what an acquisition has to wait for because the record may come from a backup (R17).
+	Unconfirmed Unconfirmed
 }
 
 // Role is a PostgreSQL server's role, seen or asked for.
@@ -266,6 +271,7 @@ type Peer struct {
 	StoreAge   time.Duration // since it last heard from the store; only pgregent members say; 0 otherwise
 	Patroni    bool          // not a pgregent member
 	Says       string        // why it is unfit, or does not answer, for people; empty: not known
+	HoldsLease bool          // it reports an open epoch; only pgregent members say
 	Voteless   bool          // it lost its memory of promises (lease rule R14)
 	RolledBack bool          // it reports that it has lost WAL; see RolledBack
 	// Barred and MissesLeader are what Server.Barred and Lease.HolderSilent say there.

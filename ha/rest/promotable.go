@@ -78,6 +78,7 @@ func (a Answer) Peer(m cluster.Member) policy.Peer {
 	p.MissesLeader = g.MissesLeader
 	p.Replayed = g.Replayed
 	p.RolledBack = g.RolledBack
+	p.HoldsLease = g.LeaseLeft > 0
 	if g.End.LSN > p.End.LSN {
 		p.End = g.End
 	}

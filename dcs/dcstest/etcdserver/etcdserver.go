@@ -102,6 +102,25 @@ func (c *Cluster) Wipe(i int) {
 // starts it again with the same data and ports. It waits until the member is healthy, which requires a quorum.
 func (c *Cluster) Restart(i int) { c.RestartWithin(time.Second, i) }
 
+// Snapshot copies the data of the only member of a cluster, which is restarted for that. The returned function restarts
+// the member on the copy, so that its keys, leases and revision go backwards.
+func (c *Cluster) Snapshot(i int) (restore func()) {
+	data := filepath.Join(c.Members[i].Dir, "data")
+	saved := data + ".snapshot"
+	c.Kill(i)
+	if err := os.CopyFS(saved, os.DirFS(data)); err != nil {
+		c.T.Fatalf("etcdserver: copy the data of member %d: %v", i, err)
+	}
+	c.Restart(i)
+	return func() {
+		c.Wipe(i)
+		if err := os.Rename(saved, data); err != nil {
+			c.T.Fatalf("etcdserver: restore the data of member %d: %v", i, err)
+		}
+		c.Restart(i)
+	}
+}
+
 func (c *Cluster) scheme() string {
 	if c.options.HTTPS {
 		return "https://"

@@ -44,6 +44,7 @@ func (s *Story) nodeCommands() map[string]func(*words) {
 		"snapshot":          each((*Node).takeSnapshot),
 		"roll-back":         rollBack,
 		"restore-backup":    restoreBackup,
+		"lose-state":        each(func(n *Node) { clear(n.files) }),
 		"forget":            each(func(n *Node) { delete(n.files, "voter.json") }),
 		"lose-events":       each((*Node).LoseEvents),
 		"freeze":            lasting((*Node).Freeze),

@@ -121,6 +121,7 @@
 //	roll-back a                the data directory returns to the snapshot, and PostgreSQL crashes; roll-back a state: the machine
 //	                           is lost and both directories return; roll-back a running: the WAL returns and the primary goes on
 //	forget a                   after kill: the disk's memory of promises is lost
+//	lose-state a               after kill or stop: all files that the agent keeps are lost
 //	swap a patroni             the other program is started on the node's data directory, under its name (or pgregent)
 //	drift a 1.1                the node's clock runs at this rate from now on
 //	tag a nofailover=true      sets tags
@@ -174,6 +175,9 @@
 //	put KEY VALUE              an operator writes anything
 //	back-up-lease              the store's record of the lease is backed up
 //	restore-lease              ... and comes back
+//	back-up-dcs                takes a snapshot of all keys that are not bound to a session
+//	restore-dcs                replaces all keys by that snapshot, with their old versions, and ends all sessions
+//	empty-dcs                  the same with an empty snapshot
 //	end-session a              the store ends the session of a early
 //	store                      prints "KEY = VALUE" for every key, " (session)" after those bound to one
 package policytest

@@ -81,6 +81,7 @@ type World struct {
 	zero       time.Duration   // what printed times count from
 	quiet      time.Duration   // when something was last printed
 	backup     []byte          // of the lease's record
+	dcsBackup  []dcs.Item      // of all permanent keys
 }
 
 type event struct {

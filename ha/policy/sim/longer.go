@@ -26,6 +26,25 @@ func (g *generator) restoreLease(to string) {
 	g.do("restore-lease")
 }
 
+// restoreDCS restores all keys from a snapshot that may be a leader older. One agent may be down in between.
+func (g *generator) restoreDCS(down, to string) {
+	r := g.r
+	action := pick(r, "", "stop", "kill-agent")
+	if action != "" {
+		g.do("%s %s", action, down)
+		g.do("run %v", between(r, 0, 2*time.Second))
+	}
+	g.do("back-up-dcs")
+	if p := g.primary(); p != "" && p != to && r.IntN(2) == 0 {
+		g.do("switchover %s %s", p, to)
+	}
+	g.do("run %v", between(r, time.Second, 20*time.Second))
+	g.do("restore-dcs")
+	if action != "" {
+		g.do("restart %s", down)
+	}
+}
+
 // follow has a cluster outside take the writes for a while.
 func (g *generator) follow() {
 	r := g.r

@@ -43,7 +43,7 @@ func allKinds() []kind {
 // early are the kinds with which a store or an operator lets a Patroni member in beside a pgregent that still holds.
 func early(name string) bool {
 	switch name {
-	case "delete-leader", "end-session", "delete-lease", "garbage", "restore-lease":
+	case "delete-leader", "end-session", "delete-lease", "garbage", "restore-lease", "restore-dcs":
 		return true
 	}
 	return false
@@ -82,7 +82,7 @@ func draw(r *rand.Rand, seed uint64, o Options) profile {
 // alone, so that the seeds of the other runs stay what they are.
 func operatorKinds() []string {
 	return []string{"restart-postgres", "schedule-restart", "reinit", "cancel-reinit", "parameter-too-low",
-		"freeze-receiver", "break", "follow", "lose-events", "cut-members", "back-soon", "restore-lease", "roll-back"}
+		"freeze-receiver", "break", "follow", "lose-events", "cut-members", "back-soon", "restore-lease", "restore-dcs", "roll-back"}
 }
 
 func drawKinds(r *rand.Rand, o Options) []string {

@@ -259,6 +259,8 @@ func (g *generator) operate(kind, a, b string) {
 		g.do("delete %s", strings.TrimPrefix(kind, "delete-"))
 	case "restore-lease":
 		g.restoreLease(b)
+	case "restore-dcs":
+		g.restoreDCS(a, b)
 	case "garbage":
 		g.do("put %s %s", pick(r, "lease", "failover", "config", "members/a", "history", "status", "sync"),
 			pick(r, "{", "[]", "null", "nonsense", `{"epoch":"x"}`, "0", "{}"))

@@ -80,6 +80,9 @@ func TestStandbyClusters(t *testing.T) {
 		"kill", "kill-agent", "kill-postgres", "freeze", "cut", "cut-store", "cut-pair", "switchover", "stop", "pause",
 		"restart-postgres", "lose-reply"}}
 	holds(t, seeds, o)
+	o.Synchronous = "synchronous_mode=on"
+	o.Focus = []string{"follow", "freeze"}
+	holds(t, count(t, 30, 2500), o)
 }
 
 // each runs do for the seeds 1 to n, on every core, until it says false.

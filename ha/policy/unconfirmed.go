@@ -1,0 +1,69 @@
+package policy
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+// Unconfirmed says that this process has not seen a member write the lease record. The record may come from a backup
+// of the DCS, and a leader that it does not name may still accept writes (rule R17). The zero value means confirmed.
+type Unconfirmed struct {
+	// Left is the time until such a leader would have renewed its lease or stopped.
+	Left time.Duration
+	// Members are all members that this one has known. It is empty if this member has no saved state.
+	Members []string
+}
+
+// awaitConfirmation delays an acquisition until no leader that the DCS has forgotten can accept writes: every member
+// has responded that it is not the leader, or a ttl has passed. It delays a release in the same way, because the other
+// members take any write of the record for a confirmation.
+func awaitConfirmation(v View, d Decision) Decision {
+	u := v.Lease.Unconfirmed
+	i := slices.IndexFunc(d.Actions, func(a Action) bool {
+		switch a.(type) {
+		case Take, Release:
+			return true
+		}
+		return false
+	})
+	if i < 0 || u.Left <= 0 || v.Lease.Open { // A release that closes an open epoch never waits.
+		return d
+	}
+	why := whyUnconfirmed(v)
+	if why == "" {
+		return d
+	}
+	d.Reason = ReasonWaitLease
+	d.Detail = fmt.Sprintf("no leader: waiting up to %v in case the DCS was restored from a backup: %s",
+		round(u.Left), why)
+	d.Actions = d.Actions[:i]
+	d.Ask = true
+	d.Wake = min(u.Left, lookSoon)
+	return d
+}
+
+// whyUnconfirmed says why another member could be the leader. It returns "" if none can.
+func whyUnconfirmed(v View) string {
+	names := slices.Clone(v.Lease.Unconfirmed.Members)
+	if len(names) == 0 {
+		return "this member has no saved state"
+	}
+	names = append(names, v.Lease.Holder)
+	for _, p := range v.Peers {
+		names = append(names, p.Name)
+	}
+	for _, name := range names {
+		if name == "" || name == v.Self.Name {
+			continue
+		}
+		p, _ := peer(v, name)
+		switch {
+		case !p.Answered || p.Age > peerFresh:
+			return name + " has not responded"
+		case p.HoldsLease || p.Running && !p.InRecovery:
+			return name + " reports that it is the leader"
+		}
+	}
+	return ""
+}
