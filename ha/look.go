@@ -48,6 +48,9 @@ func (n *Node) look(ctx context.Context) policy.View {
 		n.past.back()
 	}
 	note, _ := n.lease.note()
+	if n.lease.outdated() != "" { // The DCS was restored. As during an outage, the last record that was read counts.
+		note, _ = cluster.ParseNote([]byte(n.store.Tracker.Note))
+	}
 	n.past.learn(leads, note, n.peers.shares(note.Promotion))
 	n.rollback.observe()
 	return n.view()
