@@ -2,23 +2,23 @@ package cluster
 
 import "github.com/pgregent/pgregent/postgres/wal"
 
-// Branch is one server's WAL as others can compare it: the way it has come, where it ends, and the identities of the
-// promotions on that way as far as they are known.
+// Branch describes a server's WAL for comparison with another's: its timeline history, its end, and the known
+// identities of the promotions in that history.
 type Branch struct {
 	History    wal.History
-	End        wal.Position // LSN 0: not known
+	End        wal.Position // the LSN is 0 if unknown
 	Promotions []Promotion
 }
 
-// Relation is how one branch stands to another; see Compare.
+// Relation is the result of comparing two branches; see [Compare].
 type Relation int
 
-// Relations.
+// Results of Compare(mine, theirs).
 const (
-	RelationUnknown        Relation = iota // not enough is known
-	RelationBehind                         // all of mine is on theirs: I can stream from them
-	RelationDiverged                       // mine has WAL after the fork that theirs lacks: rewind
-	RelationOtherPromotion                 // the same timeline number, another promotion: pg_rewind cannot tell; clone
-	// a restore lies between the two: neither streaming nor pg_rewind can be trusted; clone
+	RelationUnknown        Relation = iota // not enough information
+	RelationBehind                         // theirs contains all of mine: streaming is possible
+	RelationDiverged                       // mine has WAL past the fork point: rewind
+	RelationOtherPromotion                 // same timeline ID, different promotion: pg_rewind cannot detect it; re-clone
+	// RelationRestored means that a restore separates the branches. Neither streaming nor pg_rewind is safe: re-clone.
 	RelationRestored
 )

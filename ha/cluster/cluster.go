@@ -1,9 +1,9 @@
-// Package cluster holds the records that members share through the store: Patroni 4's keys and JSON, byte for byte
-// (reference section 1), and the note in our own lease record.
+// Package cluster defines the records that members share through the DCS: the keys and JSON values of Patroni 4, byte
+// for byte, and the metadata in pgregent's lease record.
 //
-// Decoding is tolerant where the reference says so, and never panics: a key that holds garbage becomes an error value
-// beside an empty record, so that a decision can tell "absent" from "unreadable". The package does no I/O, knows no
-// store client, and decides nothing.
+// Decoding is as tolerant as Patroni's and never panics. A malformed value yields an empty record with an error, so
+// that callers can distinguish an absent key from an unreadable one. The package performs no I/O, does not depend on a
+// DCS client and makes no HA decisions.
 package cluster
 
 import (
@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Keys below /<namespace>/<scope>/ (reference section 1.2), and our own lease record.
+// Keys under /<namespace>/<scope>/. KeyLease is specific to pgregent; the others are Patroni's.
 const (
 	KeyLeader       = "leader"
 	KeyLease        = "lease"
@@ -28,18 +28,18 @@ const (
 	KeyFailsafe     = "failsafe"
 	KeyRestored     = "restored" // written by pgregent after the DCS was restored from a backup
 	MembersPrefix   = "members/"
-	ProtocolVersion = "4.1.0" // the Patroni protocol level that we speak, as `version` of a member
+	ProtocolVersion = "4.1.0" // the Patroni version that a member reports as `version`
 )
 
-// Key is what every decoded record carries of the key it came from.
+// Key holds the metadata of the DCS key that a record was decoded from.
 type Key struct {
 	Present bool
-	Version uint64 // the store's version of the value; 0 when absent
+	Version uint64 // the version in the DCS; 0 if absent
 	Session string // the session the key is bound to
-	Err     error  // why the value could not be read; the record is then empty
+	Err     error  // the decoding error; if set, the record is empty
 }
 
-// Cluster is everything the members share, decoded from one consistent cut of the store.
+// Cluster is the shared cluster state, decoded from one consistent snapshot of the DCS.
 type Cluster struct {
 	Leader     Leader
 	Initialize Initialize
@@ -49,10 +49,10 @@ type Cluster struct {
 	Status     LeaderStatus
 	History    History
 	Failsafe   Failsafe
-	Members    []Member // ascending by name
+	Members    []Member // sorted by name
 }
 
-// Member returns the member called name, and whether it is there.
+// Member returns the member with the given name and reports whether it exists.
 func (c *Cluster) Member(name string) (Member, bool) {
 	for i := range c.Members {
 		if c.Members[i].Name == name {
@@ -62,8 +62,8 @@ func (c *Cluster) Member(name string) (Member, bool) {
 	return Member{}, false
 }
 
-// Known are the members, ascending by name, and with failsafe mode those that only the key failsafe names any more:
-// their own keys went with their sessions, and their WAL counts in an election all the same (reference section 5.7.2).
+// Known returns the members sorted by name. If failsafe is true, it includes members that are listed only in the
+// `failsafe` key: their member keys have expired, but their WAL positions still count in an election, as in Patroni.
 func (c *Cluster) Known(failsafe bool) []Member {
 	known := c.Members
 	for name, url := range c.Failsafe.Members {
@@ -77,24 +77,24 @@ func (c *Cluster) Known(failsafe bool) []Member {
 	return known
 }
 
-// Leader is the key `leader`: the plain name of the leading member.
+// Leader is the `leader` key, which holds the leader's name.
 type Leader struct {
 	Key
 	Name string
 }
 
-// Initialize is the key `initialize`: empty while somebody bootstraps, the system identifier afterwards.
+// Initialize is the `initialize` key. It is empty during bootstrap and holds the system identifier afterward.
 type Initialize struct {
 	Key
 	SystemID string
 }
 
-// Valid reports whether the key holds a system identifier: all digits, at least ten (reference section 1.3).
+// Valid reports whether the key holds a system identifier, that is, ten or more digits.
 func (i Initialize) Valid() bool {
 	return len(i.SystemID) >= 10 && strings.Trim(i.SystemID, "0123456789") == ""
 }
 
-// Member state and role values (reference section 1.5).
+// Values of a member's state, role and replication state, as in Patroni.
 const (
 	StateInitializing      = "initializing new cluster"
 	StateCreatingReplica   = "creating replica"
@@ -114,38 +114,40 @@ const (
 	ReplicationFromArchive = "in archive recovery"
 )
 
-// Member is one key `members/<name>` (reference section 1.4). Fields that the JSON lacks are zero.
+// Member is a `members/<name>` key. Fields that are missing from the JSON value are zero.
 type Member struct {
 	Key
 	Name            string
 	ConnURL, APIURL string
 	ProxyURL        string
 	State, Role     string
-	Version         string // Patroni protocol level
-	Pgregent        string // our own version; empty: a Patroni member
-	// `no_vote`: it lost its memory of promises and must be taken into the failsafe list anew
+	Version         string // Patroni protocol version
+	Pgregent        string // pgregent version; empty for a Patroni member
+	// NoVote reports that the member lost its record of failsafe grants and must be added to the failsafe list again.
 	NoVote bool
-	// `stopping`: in failsafe mode, the agent is shutting down gracefully, so the leader removes it from the list
+	// Stopping reports, in failsafe mode, that the agent is shutting down gracefully. The leader then removes the
+	// member from the failsafe list.
 	Stopping bool
-	// `unwaited`: synchronous_commit has the commits of this primary wait for no standby; a pgregent member's
+	// Unwaited reports that synchronous_commit on this primary lets commits return without waiting for a standby.
+	// Patroni does not set it.
 	Unwaited bool
 	// Incomplete reports whether a part of its data directory is unavailable. Such a member is neither a synchronous
 	// standby nor the source of a rewind or clone.
 	Incomplete bool
-	// `ahead_of_epoch`: this standby has WAL that the primary of that epoch has lost; a pgregent member's
+	// AheadOfEpoch is the epoch whose primary has lost WAL that this standby has. Patroni does not set it.
 	AheadOfEpoch uint64
-	// `lease_seen`: the newest write of the lease record that this member knows of, as epoch.counter, while the store has
-	// an older one; a pgregent member's
+	// LeaseSeen is the newest version of the lease record that the member has seen, as epoch.counter. It is set only
+	// while the DCS holds an older version. Patroni does not set it.
 	LeaseSeen string
-	Problems  []string // `problems`: what needs an operator's eye, a sentence each; a pgregent member's
-	// `unreached`: the members whose REST API this one does not reach, and why; a pgregent member's
+	Problems  []string // conditions that need an operator's attention, one sentence each; pgregent only
+	// Unreached maps each member whose REST API this member cannot reach to the reason. Patroni does not set it.
 	Unreached             map[string]string
-	Outside               Outside // `outside`: what the leader of a standby cluster follows; a pgregent member's
-	CheckpointAfterPromo  bool    // `checkpoint_after_promote: false` is absent: rewinding from this primary is safe
+	Outside               Outside // the remote server that a standby leader follows; pgregent only
+	CheckpointAfterPromo  bool    // rewinding from this primary is safe (`checkpoint_after_promote` is not false)
 	Tags                  Tags
 	PendingRestart        bool
 	PendingRestartReason  map[string]PendingChange
-	Location              wal.LSN // xlog_location; 0 unknown
+	Location              wal.LSN // xlog_location; 0 if unknown
 	ReplayLSN, ReceiveLSN wal.LSN
 	ReplicationState      string
 	Timeline              wal.Timeline
@@ -159,21 +161,21 @@ type PendingChange struct {
 	New string `json:"new_value"`
 }
 
-// Failover is the key `failover` (reference section 1.3). An empty object is no request.
+// Failover is the `failover` key. An empty object means that there is no request.
 type Failover struct {
 	Key
-	Leader      string    // present: a switchover from this leader
+	Leader      string    // if set, the request is a switchover from this leader
 	Candidate   string    // JSON field `member`
-	ScheduledAt time.Time // zero: now
-	// Refused is why the last request was not carried out. It stands in the place of a request, for whoever made that
-	// one; to Patroni it is no request.
+	ScheduledAt time.Time // zero means immediately
+	// Refused tells the requester why the last request was rejected. It replaces the request; Patroni treats such a
+	// value as no request.
 	Refused string
 }
 
-// Requested reports whether there is a request at all: a leader or a candidate is named.
+// Requested reports whether f is a request, that is, whether it names a leader or a candidate.
 func (f Failover) Requested() bool { return f.Leader != "" || f.Candidate != "" }
 
-// Sync is the key `sync`.
+// Sync is the `sync` key, which holds the state of synchronous replication.
 type Sync struct {
 	Key
 	Leader   string
@@ -181,26 +183,28 @@ type Sync struct {
 	Quorum   int
 }
 
-// LeaderStatus is the key `status`.
+// LeaderStatus is the `status` key, which the leader maintains.
 type LeaderStatus struct {
 	Key
 	Optime      wal.LSN
 	Slots       map[string]wal.LSN
 	RetainSlots []string
-	Archive     Archive // our own: Patroni does not write it
+	Archive     Archive // pgregent only
 }
 
-// Archive is what the leader says of the archive of WAL.
+// Archive is the state of the WAL archive as reported by the leader.
 type Archive struct {
-	// Until is where the first WAL file begins that is not archived yet; 0: there is no archive, or nobody says.
+	// Until is the start of the first WAL segment that is not archived yet. It is 0 if archiving is off or the position
+	// is not reported.
 	Until wal.LSN
-	// Timeline is the leader's own, once it has seen to what the leaders before it had not archived; else an older one.
+	// Timeline is the leader's timeline once it has handled the WAL that earlier leaders left unarchived, and an older
+	// timeline until then.
 	Timeline wal.Timeline
-	// Missing are the first and the last file that it could not get into the archive; none: nothing is missing.
+	// Missing holds the first and last WAL file that the leader could not archive. It is empty if there is no gap.
 	Missing []string
 }
 
-// Gap says what is missing, and what that means; empty: nothing.
+// Gap describes the missing WAL and its consequence. It returns "" if nothing is missing.
 func (a Archive) Gap() string {
 	if len(a.Missing) == 0 {
 		return ""
@@ -209,7 +213,7 @@ func (a Archive) Gap() string {
 		"far as is known, in the archive: no restore gets beyond it from an earlier backup, so make a new one"
 }
 
-// HistoryLine is one switch in the key `history`.
+// HistoryLine is one timeline switch in the `history` key.
 type HistoryLine struct {
 	Timeline  wal.Timeline // the timeline that ended
 	LSN       wal.LSN
@@ -218,38 +222,39 @@ type HistoryLine struct {
 	NewLeader string
 }
 
-// History is the key `history`.
+// History is the `history` key, which lists timeline switches.
 type History struct {
 	Key
 	Lines []HistoryLine
 }
 
-// Failsafe is the key `failsafe`: member name to API URL.
+// Failsafe is the `failsafe` key, which maps member names to API URLs.
 type Failsafe struct {
 	Key
 	Members map[string]string
 }
 
-// Note is what a pgregent holder writes into the opaque note of the lease record (hazard B10).
+// Note is the lease metadata: the data that a pgregent leader stores in the opaque part of the lease record. It
+// identifies promotions, which timeline IDs alone cannot do.
 type Note struct {
-	// Promotion is the last promotion that this cluster knows. The holder announces it before it promotes, with the
-	// lowest number that PostgreSQL can choose, and corrects it once it is primary on its own timeline.
+	// Promotion is the cluster's latest known promotion. The holder announces it before promoting, with the lowest
+	// timeline ID that PostgreSQL can choose, and corrects it once it runs as primary on its new timeline.
 	Promotion Promotion `json:"promotion,omitzero"`
-	// Promotions are the earlier ones, newest last, at most MaxPromotions.
+	// Promotions holds at most MaxPromotions earlier promotions, oldest first.
 	Promotions []Promotion `json:"promotions,omitempty"`
-	// End is where the WAL ended when the lease was released after a clean shutdown.
+	// End is the end of WAL if the lease was released after a clean shutdown.
 	End wal.Position `json:"end,omitzero"`
-	// Target is the member a switchover was made for: only it takes this release, for a while.
+	// Target is the switchover candidate. For a limited time, only it may acquire the released lease.
 	Target string `json:"target,omitempty"`
-	// Follows reports whether the holder followed another cluster when it wrote this: its server has made no promotion,
-	// and may have lost those that are named here since.
+	// Follows reports whether the holder was a standby leader when it wrote the metadata. Its server made no promotion,
+	// and may since have lost the promotions listed here.
 	Follows bool `json:"follows,omitempty"`
-	// Outside are promotions that other clusters made, and which this one's data has come along since it followed them:
-	// without IDs, newest last, at most maxOutside. Data from before that is not this cluster's any more.
+	// Outside holds the latest promotions that remote clusters made and that this cluster replayed while following
+	// them. They have no IDs and are sorted oldest first. Data from before them no longer belongs to this cluster.
 	Outside []Promotion `json:"outside,omitempty"`
-	// Before is the note that Promotion has replaced when it was announced, without End and Target. It is the cluster's
-	// line still if it turns out that Promotion was never made. Nil: Promotion goes on with that line, or is known to
-	// be made.
+	// Before is the metadata that was replaced when Promotion was announced, without End and Target. It still describes
+	// the cluster's lineage if Promotion turns out never to have happened. It is nil if Promotion continues that
+	// lineage or is known to have happened.
 	Before *Note `json:"before,omitempty"`
 	// RolledBack reports whether the holder released the lease because it had lost WAL.
 	RolledBack bool `json:"rolled_back,omitempty"`
@@ -257,44 +262,46 @@ type Note struct {
 	Flushed FlushedWAL `json:"flushed,omitzero"`
 }
 
-// maxBefore bounds how many announcements in a row are remembered of which nobody could say yet whether they were made.
+// maxBefore limits the length of the Before chain, that is, the number of consecutive announced promotions whose
+// outcome is unknown.
 const maxBefore = 4
 
-// maxOutside bounds Note.Outside: a member may be that many promotions late.
+// maxRemotePromotions limits the number of remote promotions in the lease metadata, and thus how many of them a member
+// may miss.
 const maxOutside = 8
 
-// MaxPromotions bounds Note.Promotions.
+// MaxPromotions is the maximum number of earlier promotions in the lease metadata.
 const MaxPromotions = 32
 
-// Promotion is one change of timeline with an identity of its own: two promotions that chose the same timeline number
-// have different IDs (hazards B9, B10).
+// Promotion is a timeline switch with a unique identity. Two promotions that chose the same timeline ID have different
+// values of ID.
 type Promotion struct {
 	Timeline wal.Timeline `json:"timeline"`
 	LSN      wal.LSN      `json:"lsn"` // where Timeline begins
 	ID       string       `json:"id"`
 }
 
-// Tags are a member's tags as configured (reference section 4.8); values keep their YAML or JSON type.
+// Tags holds a member's configured tags. Values keep their YAML or JSON type.
 type Tags map[string]any
 
-// Config is the key `config`: the dynamic configuration (reference section 4.4). Raw keeps every key as it came.
+// Config is the `config` key, which holds the dynamic configuration. Raw contains every setting unmodified.
 type Config struct {
 	Key
 	Raw map[string]any
 	Dynamic
 }
 
-// Dynamic is the part of the dynamic configuration that the loop uses, after defaults and clamps.
+// Dynamic is the part of the dynamic configuration that the HA loop uses, with defaults and limits applied.
 type Dynamic struct {
 	TTL, LoopWait, RetryTimeout time.Duration
 	MaximumLagOnFailover        int64 // bytes
-	MaxTimelinesHistory         int   // 0: unlimited
+	MaxTimelinesHistory         int   // 0 means unlimited
 	PrimaryStartTimeout         time.Duration
 	PrimaryStopTimeout          time.Duration
 	SynchronousMode             string // "", "on", "quorum"
 	SynchronousModeStrict       bool
 	SynchronousNodeCount        int
-	MaximumLagOnSyncNode        int64 // bytes; 0 or less: any
+	MaximumLagOnSyncNode        int64 // bytes; 0 or less means unlimited
 	FailsafeMode                bool
 	EarlyFailover               bool
 	CheckTimeline               bool
@@ -302,14 +309,14 @@ type Dynamic struct {
 	MemberSlotsTTL              time.Duration
 	Slots                       map[string]PermanentSlot // by name
 	IgnoreSlots                 []SlotMatch
-	StandbyCluster              bool // a standby_cluster section is active: this cluster follows another one
+	StandbyCluster              bool // standby_cluster is in effect: this cluster follows a remote one
 	Remote                      Remote
 	PostgreSQL                  map[string]any
-	// Warnings are clamps and names that mean nothing, one sentence each.
+	// Warnings describes clamped values and ignored settings, one sentence each.
 	Warnings []string
-	// Unusable are values that were not understood: their defaults count, or what Usable has instead.
+	// Unusable lists invalid values. Each is replaced by its default, or by the previous value; see [EffectiveConfig].
 	Unusable []Fault
-	// Unsupported are settings that change safety and are not implemented: the node does not take the lease,
-	// and says why; one sentence each, naming the key.
+	// Unsupported describes settings that affect safety but are not implemented, one sentence each, naming the key. A
+	// member does not acquire the lease while there are any.
 	Unsupported []string
 }

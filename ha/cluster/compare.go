@@ -10,21 +10,21 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Compare says how my WAL stands to theirs, and where they part (or, when mine is all on theirs, where mine ends).
+// Compare returns the relation of mine to theirs and the position at which they fork. If theirs contains all of mine,
+// the position is the end of mine.
 //
-// It is the rule that keeps a node from streaming from, or rewinding onto, a server that is on another promotion of the
-// same timeline number (hazards B9, B10): PostgreSQL itself chooses 1 + the highest history file that a server sees, so
-// two servers that were promoted apart from each other get the same number, often at the same LSN, and pg_rewind then
-// says "no rewind required".
+// Compare prevents streaming from, or rewinding to, a server whose timeline has the same ID but comes from a different
+// promotion. PostgreSQL chooses the ID after the highest history file that the server sees, so two servers promoted
+// independently get the same ID, often at the same LSN, and pg_rewind then reports "no rewind required".
 //
-// The latest timeline on which both identities are known and agree vouches for everything before it. After it, a
-// timeline counts as the same only when it begins at the same LSN, after the same timeline, and
-//   - both identities are known and agree, or
-//   - neither is known, as for promotions by Patroni members: then the switch point alone decides, as it does there.
+// The latest timeline whose promotion ID is known and equal on both sides proves that all earlier timelines match. A
+// later timeline matches only if it starts at the same LSN, has the same parent, and
+//   - both promotion IDs are known and equal, or
+//   - neither is known, as for promotions by Patroni members; the switch point alone then decides, as in Patroni.
 //
-// One known and the other not is no agreement: a node may have its timeline from a primary that died before it told
-// anybody. It is RelationUnknown while that can change, because a leader that was promoted just now names the promotion
-// of its tip with its next renewal, and RelationOtherPromotion otherwise.
+// An ID that only one side knows is not a match, because a member may have received its timeline from a primary that
+// crashed before publishing the promotion. The result is RelationUnknown while the ID may still appear (a newly
+// promoted leader publishes it with its next renewal), and RelationOtherPromotion otherwise.
 func Compare(mine, theirs Branch) (Relation, wal.Position) {
 	if !mine.History.Known() || !theirs.History.Known() || mine.End.LSN == 0 || mine.End.Timeline == 0 {
 		return RelationUnknown, wal.Position{}
@@ -35,7 +35,7 @@ func Compare(mine, theirs Branch) (Relation, wal.Position) {
 	if _, on := mine.History.Begin(mine.End.Timeline); !on {
 		return compareUnread(mine, theirs)
 	}
-	// The first of my timelines, in order, that is another promotion than theirs of that number.
+	// Find the first timeline of mine that comes from a different promotion than their timeline with the same ID.
 	vouched := vouchedFor(mine, theirs)
 	for _, tl := range written(mine) {
 		if _, on := theirs.History.Begin(tl); !on {
@@ -53,54 +53,54 @@ func Compare(mine, theirs Branch) (Relation, wal.Position) {
 	}
 	fork, ok := mine.History.Fork(theirs.History, mine.End)
 	if !ok {
-		return RelationUnknown, wal.Position{} // no timeline in common: not even the same cluster, as far as this goes
+		return RelationUnknown, wal.Position{} // no common timeline; possibly not the same cluster
 	}
 	if fork != mine.End && mine.End.Timeline == theirs.History.Tip {
-		return RelationOtherPromotion, fork // they came to the number on different ways
+		return RelationOtherPromotion, fork // the same timeline ID through different histories
 	}
 	if fork != mine.End {
 		return RelationDiverged, fork
 	}
-	// On their tip no end is compared: theirs was looked at before mine and has grown since, and a primary sends only
-	// what it has flushed, so nothing on its own timeline can be ahead of it.
+	// The ends are not compared on their current timeline. Theirs was observed earlier and may have advanced, and a
+	// primary sends only flushed WAL, so no standby on its timeline can be ahead of it.
 	return RelationBehind, mine.End
 }
 
-// apart reports whether b is not on the last restore that a history went through: it is from the time before it, or
-// from another life.
+// missesRestore reports whether b does not descend from the latest restore in h: it predates the restore or belongs to
+// another lineage.
 //
-// Such a member is copied anew, also where its WAL ends before the place that the restore went back to. After "1 ended
-// at 0/5000000, 2 ended at 0/3000000" in the history file, PostgreSQL believes the first number: a primary sends a
-// standby that is behind what it still has of timeline 1 beyond 0/3000000, which is what the restore has undone, and
-// pg_rewind takes a former primary of timeline 1 back to 0/5000000 and no further.
+// Such a member is re-cloned even if its WAL ends before the restore target. If the history file says "1 ended at
+// 0/5000000, 2 ended at 0/3000000", PostgreSQL trusts the first entry. A primary then sends a lagging standby its
+// remaining WAL of timeline 1 past 0/3000000, which the restore undid, and pg_rewind rewinds a former primary of
+// timeline 1 only to 0/5000000.
 func apart(b Branch, h wal.History) bool {
 	r := h.Restored
 	if r == 0 || b.End.Timeline >= r && r > b.History.Tip {
-		return false // in the latter case b's own history is not read yet
+		return false // in the second case, b's history has not been read yet
 	}
 	_, on := b.History.Begin(r)
 	return !on || b.History.From(r) != h.From(r)
 }
 
-// compareUnread compares WAL that ends on a timeline which the own history does not reach: pg_control is older than the
-// last change of timeline, as after a crash soon after it. Where that timeline begins is not known, so only its
-// identity can say that it is theirs; the fork that is returned otherwise is a lower bound.
+// compareBeyondHistory compares WAL that ends on a timeline missing from mine.History. This happens when pg_control
+// predates the last timeline switch, for example after a crash shortly after it. The start of that timeline is unknown,
+// so only its promotion ID can prove a match. Without a match, the returned fork point is a lower bound.
 func compareUnread(mine, theirs Branch) (Relation, wal.Position) {
 	tip, end := mine.History.Tip, mine.End.Timeline
 	if end < tip {
-		return RelationUnknown, wal.Position{} // the own history contradicts where the WAL ends
+		return RelationUnknown, wal.Position{} // the history contradicts the end of WAL
 	}
 	_, on := theirs.History.Begin(end)
 	x, known := identity(mine, end)
 	y, told := identity(theirs, end)
-	if on && known && told && x == y { // their history is mine too, as far as it goes to that timeline
+	if on && known && told && x == y { // their history up to that timeline is also mine
 		if theirs.History.Contains(mine.End) {
 			return RelationBehind, mine.End
 		}
 		i := slices.IndexFunc(theirs.History.Switches, func(s wal.Switch) bool { return s.Timeline == end })
 		return RelationDiverged, wal.Position{Timeline: end, LSN: theirs.History.Switches[i].LSN}
 	}
-	// What is known of my way ends where my tip begins.
+	// The known part of mine ends at the start of its last known timeline.
 	var fork wal.Position
 	if begin, _ := mine.History.Begin(tip); begin != 0 {
 		var rel Relation
@@ -109,7 +109,7 @@ func compareUnread(mine, theirs Branch) (Relation, wal.Position) {
 			return rel, fork
 		}
 	}
-	// Any of their later numbers, up to mine, may be one that my way has come along too.
+	// Any of their later timeline IDs, up to end, may also occur in the unknown part of mine.
 	for _, tl := range timelines(theirs) {
 		if tl > tip && tl <= end {
 			return RelationOtherPromotion, fork
@@ -118,7 +118,7 @@ func compareUnread(mine, theirs Branch) (Relation, wal.Position) {
 	return RelationDiverged, fork
 }
 
-// timelines are those of a branch in order.
+// timelines returns the timelines of b in order.
 func timelines(b Branch) []wal.Timeline {
 	var out []wal.Timeline
 	for _, s := range b.History.Switches {
@@ -127,7 +127,7 @@ func timelines(b Branch) []wal.Timeline {
 	return append(out, b.History.Tip)
 }
 
-// written are the timelines of a branch in order, up to the one that its WAL ends on.
+// timelinesWithWAL returns the timelines of b in order, up to the one on which its WAL ends.
 func written(b Branch) []wal.Timeline {
 	out := timelines(b)
 	if i := slices.Index(out, b.End.Timeline); i >= 0 {
@@ -136,7 +136,8 @@ func written(b Branch) []wal.Timeline {
 	return out
 }
 
-// forkBefore is the last position that two histories share before timeline tl of mine; zero when that is the first one.
+// forkBefore returns the last position that both histories share before timeline tl of mine. It returns zero if tl is
+// the first timeline.
 func forkBefore(mine, theirs wal.History, tl wal.Timeline) wal.Position {
 	i := slices.IndexFunc(mine.Switches, func(s wal.Switch) bool { return s.Timeline >= tl })
 	if i < 0 {
@@ -151,7 +152,7 @@ func forkBefore(mine, theirs wal.History, tl wal.Timeline) wal.Position {
 	return at
 }
 
-// vouchedFor is the latest timeline that both branches know to be the same promotion; 0: none.
+// lastCommonPromotion returns the latest timeline that has the same promotion ID in both branches, or 0.
 func vouchedFor(a, b Branch) wal.Timeline {
 	for _, tl := range slices.Backward(written(a)) {
 		x, ok1 := identity(a, tl)
@@ -168,10 +169,10 @@ type sameness int
 const (
 	same sameness = iota
 	different
-	untold // the other side has not said it yet
+	untold // the other side has not published its promotion ID yet
 )
 
-// samePromotion says whether timeline tl of mine is theirs of that number; every earlier one of mine is.
+// matchPromotion compares timeline tl in the two branches. All earlier timelines of mine must already match.
 func samePromotion(mine, theirs Branch, tl wal.Timeline) sameness {
 	x, known := identity(mine, tl)
 	y, told := identity(theirs, tl)
@@ -194,8 +195,8 @@ func identity(b Branch, tl wal.Timeline) (string, bool) {
 	return "", false
 }
 
-// Line is the promotions that the cluster's line of WAL has come along, ascending by timeline. A promotion that a later
-// one replaced, because it was made from WAL that does not contain it, is not among them: it is on a dead branch.
+// Line returns the promotions in the cluster's WAL lineage, sorted by timeline. It omits promotions on abandoned
+// branches, that is, those followed by a promotion from WAL that does not contain them.
 func (n Note) Line() []Promotion {
 	var line []Promotion
 	for _, p := range append(slices.Clip(n.Promotions), n.Promotion) {
@@ -210,10 +211,10 @@ func (n Note) Line() []Promotion {
 	return line
 }
 
-// With returns the note after promotion p was made, or announced, by a server whose WAL is mine: p is its Promotion,
-// and Promotions are those before it that mine has come along. Whatever else the note named is on a dead branch, and
-// what the note forgot, because somebody deleted the record, is added as far as mine knows it. The dead branch is kept
-// in Before, for the case that p is announced and never made.
+// With returns the metadata after a server with the WAL mine has made or announced promotion p. Promotion becomes p,
+// and Promotions becomes the earlier promotions in the history of mine. Promotions that n lacks because the lease
+// record was deleted are restored from mine. All other promotions in n are on an abandoned branch, which is kept in
+// Before in case p is announced but never happens.
 func (n Note) With(p Promotion, mine Branch) Note {
 	var line []Promotion
 	add := func(old Promotion) {
@@ -249,7 +250,7 @@ func (n Note) With(p Promotion, mine Branch) Note {
 	return n
 }
 
-// madeOutside are the last promotions in a history that are not among this cluster's.
+// remotePromotions returns the latest promotions in h that are not in own.
 func madeOutside(h wal.History, own []Promotion) (all []Promotion) {
 	for i := range h.Switches {
 		tl := h.Tip
@@ -263,15 +264,15 @@ func madeOutside(h wal.History, own []Promotion) (all []Promotion) {
 	return all[max(0, len(all)-maxOutside):]
 }
 
-// SameLine reports whether two notes name the same line of WAL.
+// SameLine reports whether n and other describe the same WAL lineage.
 func (n Note) SameLine(other Note) bool {
 	return slices.Equal(n.Line(), other.Line()) && slices.Equal(n.Outside, other.Outside)
 }
 
-// Of returns the note of a leader that follows another cluster with a server whose WAL is mine: it has made none of its
-// last promotions, and names those of this cluster that mine has come along. The others have no identity here. Until
-// receives is true, which says that the server gets its WAL from that cluster, mine may still be what it had before:
-// then Outside stays as it is.
+// Of returns the metadata for a standby leader whose server has the WAL mine. It lists this cluster's promotions that
+// are in the history of mine; promotions by the remote cluster have no ID. The argument receives reports whether the
+// server receives WAL from the remote cluster. Until it does, mine may still be the server's previous WAL, so the list
+// of remote promotions is left unchanged.
 func (n Note) Of(mine Branch, receives bool) Note {
 	if n.Follows = true; !mine.History.Known() {
 		return n
@@ -286,8 +287,8 @@ func (n Note) Of(mine Branch, receives bool) Note {
 	return n.last()
 }
 
-// last is the note with the last of its earlier promotions as Promotion, in the place of the one that is there: members
-// are compared with that one first.
+// popPromotion returns n with Promotion replaced by the last element of Promotions. Members are compared with Promotion
+// first.
 func (n Note) last() Note {
 	n.Promotion = Promotion{}
 	if k := len(n.Promotions); k > 0 {
@@ -296,7 +297,7 @@ func (n Note) last() Note {
 	return n
 }
 
-// shorter is the note with at most so many notes in a row, itself counted.
+// truncateChain returns a copy of n whose Before chain has at most the given length, including n itself.
 func (n *Note) shorter(most int) *Note {
 	if n == nil || most <= 0 {
 		return nil
@@ -305,9 +306,9 @@ func (n *Note) shorter(most int) *Note {
 		Before: n.Before.shorter(most - 1)}
 }
 
-// Without is the note as it was before its Promotion was announced: that was never made.
+// Without returns the metadata as it was before Promotion was announced. Use it if that promotion never happened.
 func (n Note) Without() Note {
-	if n.Before == nil { // it went on with the line that is here
+	if n.Before == nil { // the promotion continued the current lineage
 		return n.last()
 	}
 	n.Promotion, n.Promotions, n.Follows, n.Outside, n.Before = n.Before.Promotion, n.Before.Promotions,
@@ -315,7 +316,7 @@ func (n Note) Without() Note {
 	return n
 }
 
-// Maker is the member that made the promotion; empty when its ID does not say.
+// Maker returns the name of the promoted member, or "" if the ID does not contain it.
 func (p Promotion) Maker() string {
 	_, rest, _ := strings.Cut(p.ID, "-")
 	name, _, ok := strings.Cut(rest, "/")
@@ -325,20 +326,20 @@ func (p Promotion) Maker() string {
 	return name
 }
 
-// Epoch is that of the lease under which the promotion was made; 0 when its ID does not say.
+// Epoch returns the lease epoch of the promotion, or 0 if the ID does not contain it.
 func (p Promotion) Epoch() uint64 {
 	epoch, _, _ := strings.Cut(p.ID, "-")
 	n, _ := strconv.ParseUint(epoch, 10, 64)
 	return n
 }
 
-// By reports whether a member announced the promotion in that epoch.
+// By reports whether member announced the promotion in the given epoch.
 func (p Promotion) By(epoch uint64, member string) bool {
 	return strings.HasPrefix(p.ID, PromotionID(epoch, member, ""))
 }
 
-// PromotionID is the identity of the promotion that a member makes in an epoch. The session makes it unique even when
-// an operator deleted the lease record, so that epochs begin anew; a member's name contains no slash.
+// PromotionID returns the ID of the promotion that member makes in epoch. The session keeps the ID unique even if
+// epochs restart because an operator deleted the lease record. Member names contain no slash.
 func PromotionID(epoch uint64, member, session string) string {
 	return strconv.FormatUint(epoch, 10) + "-" + member + "/" + session
 }

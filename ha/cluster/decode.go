@@ -16,7 +16,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Item is one key of the store, relative to the cluster's prefix.
+// Item is a DCS key with its value. Key is relative to the cluster's prefix.
 type Item struct {
 	Key     string
 	Value   []byte
@@ -24,7 +24,7 @@ type Item struct {
 	Session string
 }
 
-// parse reads one JSON value with its numbers kept exact.
+// parse decodes a single JSON value, keeping numbers exact.
 func parse[T any](value []byte) (v T, err error) {
 	d := json.NewDecoder(bytes.NewReader(value))
 	d.UseNumber()
@@ -45,7 +45,7 @@ func object(value []byte) (map[string]any, error) {
 	return m, nil
 }
 
-// object reads a value as a JSON object. One that is none leaves the record empty, and its key says why.
+// object decodes value as a JSON object. On failure it sets k.Err and returns nil.
 func (k *Key) object(name string, value []byte) map[string]any {
 	m, err := object(value)
 	if err != nil {
@@ -69,7 +69,7 @@ func str(v any) string {
 	return ""
 }
 
-// number reads an integer, also from a text.
+// number converts a JSON number or a numeric string to an integer.
 func number(v any) (int64, bool) {
 	switch v := v.(type) {
 	case json.Number:
@@ -97,8 +97,8 @@ func decodeConfig(k Key, value []byte) Config {
 	return Config{Key: k, Raw: m, Dynamic: ParseDynamic(m)}
 }
 
-// decodeFailover also reads the legacy form leader:candidate. null and nothing are no request. Anything else that is
-// not an object is no request either, with an error that says so.
+// decodeFailover also accepts the legacy form leader:candidate. An empty value or null means no request. Any other
+// value that is not an object yields no request and an error.
 func decodeFailover(k Key, value []byte) Failover {
 	text := strings.TrimSpace(string(value))
 	if text == "" || text == "null" {
@@ -121,9 +121,9 @@ func decodeFailover(k Key, value []byte) Failover {
 	return f
 }
 
-// ParseTime reads ISO 8601 with an offset: with T or a space between day and time, with or without seconds and their
-// fraction, the offset as Z, +02, +0200, +02:00, also after a space. A moment without an offset is an error: nobody can
-// know what it means on another machine.
+// ParseTime parses an ISO 8601 timestamp with a UTC offset. The date and time may be separated by T or a space, and
+// seconds and their fraction are optional. The offset is Z, +02, +0200 or +02:00, optionally after a space. A timestamp
+// without an offset is an error, because it is ambiguous across machines.
 func ParseTime(s string) (time.Time, error) {
 	text := strings.TrimSpace(s)
 	if len(text) > len("2006-01-02") && text[10] == ' ' {
@@ -140,7 +140,7 @@ func ParseTime(s string) (time.Time, error) {
 	return time.Time{}, fmt.Errorf("%q is not a time with its zone, such as 2036-01-01T00:00:00+00:00", s)
 }
 
-// decodeSync: without a leader synchronous replication is not active, and nobody votes, whoever is listed.
+// decodeSync ignores the listed standbys if there is no leader, because synchronous replication is then inactive.
 func decodeSync(k Key, value []byte) Sync {
 	if string(bytes.TrimSpace(value)) == "null" {
 		return Sync{Key: k}
@@ -162,7 +162,7 @@ func decodeSync(k Key, value []byte) Sync {
 	return s
 }
 
-// decodeStatus also reads a bare integer, and objects inside texts.
+// decodeStatus also accepts a bare integer, and objects that are encoded as JSON strings.
 func decodeStatus(k Key, value []byte) LeaderStatus {
 	if _, ok := number(string(value)); ok {
 		return LeaderStatus{Key: k, Optime: lsn(string(value))}
@@ -189,7 +189,7 @@ func decodeStatus(k Key, value []byte) LeaderStatus {
 	return s
 }
 
-// nested is v, or what the JSON in it says when it is a text.
+// decodeEmbedded decodes v as JSON if it is a string, and returns it unchanged otherwise.
 func nested(v any) any {
 	s, ok := v.(string)
 	if !ok {
@@ -303,7 +303,7 @@ func decodeMember(k Key, name string, value []byte) Member {
 	return m
 }
 
-// plainNumbers turns exact numbers into int or float64, as YAML gives them.
+// plainNumbers converts json.Number values to int or float64, the types that the YAML decoder produces.
 func plainNumbers(m map[string]any) Tags {
 	t := Tags{}
 	for k, v := range m {

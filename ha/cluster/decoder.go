@@ -6,22 +6,22 @@ import (
 	"strings"
 )
 
-// Decode reads every record that the items hold. Unknown keys are ignored; a value that cannot be read leaves an empty
-// record with its error. It never panics, whatever the store holds (hazard E3).
+// Decode decodes the items into a Cluster. It ignores unknown keys. A malformed value yields an empty record with an
+// error. Decode does not panic on any input.
 func Decode(items []Item) Cluster { return new(Decoder).Decode(items) }
 
-// Decoder decodes one snapshot of a store after the other, each as Decode would. A record whose item is the one of last
-// time is not decoded again but shared with the clusters before: most of them, most of the time. So a Cluster is read
-// and never written to. The zero Decoder is ready; it is not safe for concurrent use.
+// Decoder decodes successive DCS snapshots like [Decode], but reuses the records of unchanged items. The returned
+// clusters share those records and must not be modified. The zero value is ready to use. A Decoder is not safe for
+// concurrent use.
 type Decoder struct{ last map[string]decoded }
 
-// decoded is an item and what puts its record into a Cluster; nil for a key that holds none.
+// cachedItem is an item with the function that stores its record in a Cluster. The function is nil for unknown keys.
 type decoded struct {
 	item Item
 	into func(*Cluster)
 }
 
-// Decode reads every record that the items hold, as the function Decode does.
+// Decode is like the function [Decode], but reuses records from the previous call.
 func (d *Decoder) Decode(items []Item) Cluster {
 	var c Cluster
 	seen := make(map[string]decoded, len(items))
@@ -43,12 +43,12 @@ func (d *Decoder) Decode(items []Item) Cluster {
 	return c
 }
 
-// equal compares the values, too: a store that was restored from a backup gives out versions again.
+// equal also compares the values, because a DCS that was restored from a backup reuses versions.
 func (it Item) equal(o Item) bool {
 	return it.Key == o.Key && it.Version == o.Version && it.Session == o.Session && bytes.Equal(it.Value, o.Value)
 }
 
-// decodeItem decodes one item; nil says that its key is not known.
+// decodeItem decodes one item. It returns nil for an unknown key.
 func decodeItem(it Item) func(*Cluster) {
 	k := Key{Present: true, Version: it.Version, Session: it.Session}
 	switch it.Key {
@@ -68,7 +68,7 @@ func decodeItem(it Item) func(*Cluster) {
 	case KeyStatus:
 		v := decodeStatus(k, it.Value)
 		return func(c *Cluster) { c.Status = v }
-	case KeyOptime: // legacy: only the position, under a key of its own
+	case KeyOptime: // legacy key that holds only the LSN
 		v := decodeStatus(k, it.Value)
 		return func(c *Cluster) {
 			if !c.Status.Present {

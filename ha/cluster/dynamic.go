@@ -7,29 +7,31 @@ import (
 	"time"
 )
 
-// DefaultDynamic is the dynamic configuration that a cluster bootstrapped by pgregent begins with: a lost node is
-// replaced in under ten seconds without tuning the store, and a store that is silent does not end a
-// healthy primary. Failsafe mode is off where the key config does not have it, as Patroni wrote it.
+// DefaultDynamic returns the initial dynamic configuration of a cluster that pgregent bootstraps. With it, failover
+// takes less than ten seconds without tuning the DCS, and a DCS outage does not demote a healthy primary. In a
+// configuration without failsafe_mode, such as one written by Patroni, failsafe mode is off.
 func DefaultDynamic() map[string]any {
 	return map[string]any{"ttl": 8, "loop_wait": 2, "retry_timeout": 3, "failsafe_mode": true}
 }
 
-// Limits of the timing settings. Patroni's minimum of ttl is 20, because nothing fences there when an agent hangs; our
-// deadline is the guard's (hazard A2). Below fastTTL a warning says what the store must keep.
+// Limits of the timing settings, in seconds. Patroni requires a ttl of at least 20 because nothing fences a primary
+// whose agent hangs; here the guard enforces the deadline (hazard A2). A ttl below fastTTL causes a warning about the
+// requirements on the DCS.
 const (
 	minTTL       = 3
 	minLoopWait  = 1
 	minRetry     = 3
-	minRetryFast = 1 // when ttl is below 2*minRetry+minLoopWait: retry_timeout must fit in
+	minRetryFast = 1 // applies if ttl < 2*minRetry+minLoopWait, so that retry_timeout fits
 	fastTTL      = 7
 )
 
-// MaxTTL is lease.MaxTTL, which package ha makes sure of; the records know of no store.
+// MaxTTL is the largest allowed ttl. It duplicates lease.MaxTTL to avoid a dependency on the DCS; package ha checks
+// that they are equal.
 const MaxTTL = time.Hour
 
-// ParseDynamic reads the key `config`: types, defaults, aliases and clamps of reference section 4.4. A map without the
-// timing keys was written by Patroni: 30, 10, 10. It never fails: what cannot be understood is in Unusable, and its
-// default counts; what must not be ignored is in Unsupported.
+// ParseDynamic parses the `config` key with Patroni's types, defaults, aliases and limits. Missing values of ttl,
+// loop_wait and retry_timeout default to 30, 10 and 10, as in Patroni. ParseDynamic never fails: it replaces invalid
+// values with their defaults and lists them in the result, along with unsupported settings that must not be ignored.
 func ParseDynamic(raw map[string]any) Dynamic {
 	p := dynamicParser{raw: raw}
 	faults, warnings := check(raw)
@@ -85,7 +87,7 @@ func (p *dynamicParser) int(key string, def int64) int64 {
 
 func (p *dynamicParser) bool(key string) bool { return ParseBool(p.raw[key]) }
 
-// synchronousMode is "", "on" or "quorum".
+// synchronousMode returns "", "on" or "quorum".
 func (p *dynamicParser) synchronousMode() string {
 	const key = "synchronous_mode"
 	switch v := p.raw[key]; {
@@ -97,7 +99,7 @@ func (p *dynamicParser) synchronousMode() string {
 	return ""
 }
 
-// timeout reads seconds under the first of the keys that is there, also when its value is null, as Patroni does.
+// timeout returns the seconds under the first key that is present, even if its value is null, as Patroni does.
 func (p *dynamicParser) timeout(def int64, keys ...string) time.Duration {
 	for _, k := range keys {
 		if _, there := p.raw[k]; there {
@@ -111,7 +113,7 @@ func (p *dynamicParser) timeout(def int64, keys ...string) time.Duration {
 	return time.Duration(def) * time.Second
 }
 
-// memberSlotsTTL is the one setting that takes a unit.
+// memberSlotsTTL parses member_slots_ttl, which unlike the timeouts accepts a unit.
 func (p *dynamicParser) memberSlotsTTL() time.Duration {
 	const def = 30 * time.Minute
 	v := p.raw["member_slots_ttl"]
@@ -125,9 +127,9 @@ func (p *dynamicParser) memberSlotsTTL() time.Duration {
 	return time.Duration(max(s, 0)) * time.Second
 }
 
-// timing clamps ttl, loop_wait and retry_timeout, so that loop_wait + 2*retry_timeout <= ttl. It is Patroni's rule with
-// two lower limits: ttl may be 3, and below ttl 7, where Patroni's least retry_timeout of 3 does not
-// fit beside the least loop_wait, retry_timeout may be 1.
+// timing clamps ttl, loop_wait and retry_timeout so that loop_wait + 2*retry_timeout <= ttl. This is Patroni's rule
+// with two lower minimums: ttl may be 3, and retry_timeout may be 1 if ttl is below 7, where Patroni's minimum of 3
+// does not fit.
 func (p *dynamicParser) timing(d *Dynamic) {
 	clamp := func(key string, v, least int64) int64 {
 		if v < least {
@@ -165,8 +167,8 @@ func (p *dynamicParser) timing(d *Dynamic) {
 		time.Duration(retry)*time.Second
 }
 
-// unsupported lists the settings that change safety and that this version does not implement: a node that sees one
-// follows but does not take the lease: a leader that ignored it would break what the setting promises.
+// unsupported lists settings that affect safety but are not implemented. A member that sees one runs as a replica but
+// does not acquire the lease, because a leader that ignored the setting would break its guarantee.
 func unsupported(raw map[string]any, d Dynamic) []string {
 	var out []string
 	no := func(key, why string) {

@@ -14,9 +14,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// encode writes a value as Patroni does: compact, ASCII only, keys in its order (reference section 1.2), so that
-// neither program sees a change where there is none. Where Patroni's order is the one in which an operator or a query
-// happened to name things (tags, slots, the keys of config), names are sorted: readers do not depend on an order.
+// encode serializes v as Patroni does (compact, ASCII only, same key order), so that neither program detects a spurious
+// change. Keys are sorted where Patroni's order depends on its input (tags, slots, config); readers do not depend on
+// the order.
 func encode(v any) []byte {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
@@ -43,8 +43,8 @@ func encode(v any) []byte {
 	return out
 }
 
-// plain turns what YAML or JSON was decoded to into what Python would write: a mapping's keys are texts, a float has a
-// point or an exponent, a moment is a text, and what JSON does not know, such as infinity, is null.
+// normalize converts decoded YAML or JSON so that it encodes as in Python: map keys and timestamps become strings,
+// floats have a decimal point or an exponent, and values that JSON cannot represent, such as infinity, become null.
 func plain(v any) any {
 	switch v := v.(type) {
 	case Tags:
@@ -79,7 +79,7 @@ func plain(v any) any {
 	return v
 }
 
-// jsonKey is a mapping's key as Python's json.dumps writes it.
+// jsonKey formats a map key like Python's json.dumps.
 func jsonKey(k any) string {
 	switch k := k.(type) {
 	case nil:
@@ -90,7 +90,7 @@ func jsonKey(k any) string {
 	return pyText(k)
 }
 
-// ISOFormat is a moment as Python's datetime.isoformat() has it: with microseconds, if there are any.
+// ISOFormat formats t like Python's datetime.isoformat, with microseconds only if they are nonzero.
 func ISOFormat(t time.Time) string {
 	if t.Nanosecond()/1000 == 0 {
 		return t.Format("2006-01-02T15:04:05-07:00")
@@ -129,8 +129,9 @@ type memberJSON struct {
 	Pause                bool                     `json:"pause,omitempty"`
 }
 
-// EncodeMember is the value of members/<name>. CheckpointAfterPromo must be true unless this member leads and its
-// checkpoint after the promotion is not done: false is written, and keeps others from rewinding from it.
+// EncodeMember returns the value of a `members/<name>` key. The field for `checkpoint_after_promote` must be true
+// unless the member is the leader and has not completed its first checkpoint after promotion: false is written to the
+// key and prevents others from rewinding from the member.
 func EncodeMember(m Member) []byte {
 	j := memberJSON{
 		ConnURL: m.ConnURL, APIURL: m.APIURL, State: m.State, Role: m.Role, Version: m.Version, Pgregent: m.Pgregent,
@@ -154,11 +155,11 @@ func EncodeMember(m Member) []byte {
 	return encode(j)
 }
 
-// scheduledRestart has the moment first and the postmaster that it is meant for last, as Patroni adds them to the
-// filters of the request.
+// scheduledRestart encodes schedule first and postmaster_start_time last, around the request's filters, as Patroni
+// does.
 type scheduledRestart map[string]any
 
-// MarshalJSON writes it in this order.
+// MarshalJSON implements json.Marshaler.
 func (s scheduledRestart) MarshalJSON() ([]byte, error) {
 	const first, last = "schedule", "postmaster_start_time"
 	names := slices.DeleteFunc(slices.Sorted(maps.Keys(s)), func(k string) bool { return k == first || k == last })
@@ -171,8 +172,8 @@ func (s scheduledRestart) MarshalJSON() ([]byte, error) {
 	return slices.Concat([]byte("{"), bytes.Join(fields, []byte(",")), []byte("}")), nil
 }
 
-// EncodeFailover is the value of `failover`; no request is {}, perhaps with why the
-// last one was refused, never an absent key (reference section 1.3).
+// EncodeFailover returns the value of the `failover` key. As in Patroni, the absence of a request is an empty object,
+// not a deleted key. The object may hold the reason why the last request was rejected.
 func EncodeFailover(f Failover) []byte {
 	var j struct {
 		Leader      string `json:"leader,omitempty"`
@@ -191,7 +192,7 @@ func EncodeFailover(f Failover) []byte {
 	return encode(j)
 }
 
-// EncodeSync is the value of `sync`.
+// EncodeSync returns the value of the `sync` key.
 func EncodeSync(s Sync) []byte {
 	var standbys *string
 	if len(s.Standbys) > 0 {
@@ -205,14 +206,14 @@ func EncodeSync(s Sync) []byte {
 	}{s.Leader, s.Quorum, standbys})
 }
 
-// archiveRecord is an Archive in the key `status`.
+// archiveRecord is the JSON form of Archive in the `status` key.
 type archiveRecord struct {
 	Until    uint64 `json:"until,omitempty"`
 	Timeline uint64 `json:"timeline,omitempty"`
 	Missing  string `json:"missing,omitempty"`
 }
 
-// EncodeStatus is the value of `status`.
+// EncodeStatus returns the value of the `status` key.
 func EncodeStatus(s LeaderStatus) []byte {
 	slots := make(map[string]uint64, len(s.Slots))
 	for name, at := range s.Slots {
@@ -227,8 +228,8 @@ func EncodeStatus(s LeaderStatus) []byte {
 		uint64(s.Archive.Until), uint64(s.Archive.Timeline), strings.Join(s.Archive.Missing, " ")}})
 }
 
-// Row is the line as lists show it. It keeps the length that it had: three elements without moment and leader, four
-// without leader.
+// Row returns the entry as a JSON array of its original length: three elements without timestamp and leader, four
+// without leader, and five otherwise.
 func (l HistoryLine) Row() []any {
 	row := []any{l.Timeline, uint64(l.LSN), l.Reason}
 	if l.At != "" || l.NewLeader != "" {
@@ -240,7 +241,7 @@ func (l HistoryLine) Row() []any {
 	return row
 }
 
-// EncodeHistory is the value of `history`; no lines are [], which readers take for timeline 1.
+// EncodeHistory returns the value of the `history` key. An empty history is [], which readers interpret as timeline 1.
 func EncodeHistory(lines []HistoryLine) []byte {
 	rows := make([][]any, len(lines))
 	for i, l := range lines {
@@ -249,7 +250,7 @@ func EncodeHistory(lines []HistoryLine) []byte {
 	return encode(rows)
 }
 
-// EncodeFailsafe is the value of `failsafe`.
+// EncodeFailsafe returns the value of the `failsafe` key.
 func EncodeFailsafe(members map[string]string) []byte {
 	if members == nil {
 		members = map[string]string{}
@@ -257,8 +258,9 @@ func EncodeFailsafe(members map[string]string) []byte {
 	return encode(members)
 }
 
-// EncodeConfig is the value of `config`, keys sorted at every level; numbers that were decoded keep their spelling.
+// EncodeConfig returns the value of the `config` key, with keys sorted at every level. Decoded numbers keep their
+// original text.
 func EncodeConfig(raw map[string]any) []byte { return JSON(raw) }
 
-// JSON is a value as Python writes it, without spaces.
+// JSON encodes v as Python does, without spaces.
 func JSON(v any) []byte { return encode(plain(v)) }

@@ -10,7 +10,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// HostPort is where conn_url points; the port is 5432 when it names none. Empty when it cannot be read.
+// HostPort returns the host and port of conn_url. The port defaults to 5432. Both are zero if the URL is invalid.
 func (m Member) HostPort() (host string, port int) {
 	u, err := url.Parse(m.ConnURL)
 	if err != nil || u.Hostname() == "" {
@@ -26,8 +26,8 @@ func (m Member) HostPort() (host string, port int) {
 	return u.Hostname(), int(p)
 }
 
-// Timeline is the timeline that the cluster is on by the key: one more than the last that ended, 1 when there are no
-// lines in a key that is there, 0 when the key says nothing.
+// Timeline returns the cluster's current timeline according to the key: the last ended timeline plus one, 1 if the
+// history is empty, or 0 if the key is absent or unreadable.
 func (h History) Timeline() wal.Timeline {
 	switch {
 	case !h.Present || h.Err != nil:
@@ -38,11 +38,12 @@ func (h History) Timeline() wal.Timeline {
 	return h.Lines[len(h.Lines)-1].Timeline + 1
 }
 
-// Upstream is the member that one with these tags cascades from; empty: it follows the leader, as it does while the
-// other one is no replica that runs.
+// Upstream returns the member that a member with the given name and tags cascades from. It returns "" if the member
+// follows the leader, which is also the case while the replicatefrom member is not a running replica.
 //
-// Safety: a leader that was replaced before its deadline may still run as primary, and acknowledge a commit as soon as
-// a standby receives it (rule R15). Its key says so until it has seen the store again.
+// The role check is needed for safety. A leader that was replaced before its deadline may still run as primary and
+// acknowledge a commit as soon as a standby receives it. Its member key shows it as primary until it reaches the DCS
+// again.
 func (c *Cluster) Upstream(name string, tags Tags) string {
 	from := tags.ReplicateFrom()
 	if m, ok := c.Member(from); from == name || !ok || m.State != StateRunning || m.Role != RoleReplica {
@@ -51,12 +52,12 @@ func (c *Cluster) Upstream(name string, tags Tags) string {
 	return from
 }
 
-// Votes reports whether a member is the leader's voter in synchronous mode; names compare case-insensitively.
+// Votes reports whether name is one of the synchronous standbys in the key. The comparison is case-insensitive.
 func (s Sync) Votes(name string) bool {
 	return slices.ContainsFunc(s.Standbys, func(n string) bool { return strings.EqualFold(n, name) })
 }
 
-// WaitsForStandbys reports whether commits with this value of synchronous_commit do, where there are synchronous ones.
+// WaitsForStandbys reports whether commits wait for synchronous standbys under the given value of synchronous_commit.
 func WaitsForStandbys(synchronousCommit any) bool {
 	switch strings.ToLower(fmt.Sprint(synchronousCommit)) {
 	case "off", "local", "false", "no", "0":

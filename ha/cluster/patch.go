@@ -5,11 +5,11 @@ import (
 	"slices"
 )
 
-// sameObject is Patroni's rule for skipping a write: two objects are the same when they have the same keys at every
-// level and their leaves are the same as texts, so that 1 equals "1" and true equals "True" (reference section 1.4).
+// sameObject implements Patroni's test for skipping a write. Two objects are equal if they have the same keys at every
+// level and their leaves are equal as strings, so that 1 equals "1" and true equals "True".
 func sameObject(a, b map[string]any) bool { return maps.EqualFunc(a, b, sameValue) }
 
-// sameValue compares two values of mappings.
+// sameValue compares two map values.
 func sameValue(a, b any) bool {
 	x, ok1 := a.(map[string]any)
 	y, ok2 := b.(map[string]any)
@@ -26,8 +26,8 @@ func sameValue(a, b any) bool {
 
 func isList(v any) bool { _, ok := v.([]any); return ok }
 
-// sameShown compares what stands inside a list. The text of a list shows its elements with their types: [1] is not the
-// same as ["1"].
+// sameRepr compares values like Python's repr, which Patroni applies to list elements. Types matter: [1] differs from
+// ["1"].
 func sameShown(a, b any) bool {
 	switch x := a.(type) {
 	case string:
@@ -47,10 +47,10 @@ func sameShown(a, b any) bool {
 	return pyText(a) == pyText(b)
 }
 
-// Patch merges patch into base as PATCH /config does (reference section 2.7): null deletes an existing key, mappings
-// merge, other values replace when their text differs. A key that base lacks is stored as it is, nulls inside included,
-// which is how {"slots":{"x":null}} makes a permanent slot. Base then shares those values with patch. It says whether
-// base has changed in a way that readers see; a nil base takes nothing and never changes.
+// Patch merges patch into base as PATCH /config does, and reports whether base changed visibly. A null deletes an
+// existing key, mappings are merged, and other values are replaced if they differ as strings. A key that base lacks is
+// stored unmodified, including nested nulls, which is how {"slots":{"x":null}} creates a permanent slot. Afterward base
+// shares such values with patch. A nil base is left unchanged.
 func Patch(base, patch map[string]any) (changed bool) {
 	if base == nil {
 		return false

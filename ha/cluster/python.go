@@ -11,10 +11,10 @@ import (
 	"strings"
 )
 
-// Patroni reads values the way Python and PostgreSQL do. These are its rules where they decide something: when a text
-// is a number, when it is true, and when two values look the same.
+// This file reproduces the Python and PostgreSQL rules that Patroni uses to parse numbers, evaluate truth and compare
+// values.
 
-// pyText is str(v) of a leaf: what Patroni's comparisons and parsers see.
+// pyStr returns Python's str(v) for a scalar, which is what Patroni compares and parses.
 func pyText(v any) string {
 	switch v := v.(type) {
 	case nil:
@@ -44,7 +44,7 @@ func pyText(v any) string {
 	return fmt.Sprint(v)
 }
 
-// PythonFloat is repr() of a float: the shortest digits that read back, with a point or an exponent.
+// PythonFloat formats f like Python's repr: the shortest form that round-trips, with a decimal point or an exponent.
 func PythonFloat(f float64) string {
 	switch {
 	case math.IsNaN(f):
@@ -64,7 +64,7 @@ func PythonFloat(f float64) string {
 	return s
 }
 
-// truthy is bool(v): a text that is not empty counts, also "false" (reference section 4.8).
+// truthy returns Python's bool(v). Any nonempty string is true, including "false".
 func truthy(v any) bool {
 	switch v := v.(type) {
 	case nil:
@@ -79,17 +79,16 @@ func truthy(v any) bool {
 		return len(v) > 0
 	}
 	f, err := strconv.ParseFloat(pyText(v), 64)
-	return err != nil || f != 0 // what is no number is something
+	return err != nil || f != 0 // any other object is true
 }
 
-// ParseBool reads a boolean in the forms that the dynamic configuration takes: on, true, yes, 1 in any case; everything
-// else is false (reference section 4.4).
+// ParseBool reports whether v is on, true, yes or 1, ignoring case, as Patroni does for the dynamic configuration.
 func ParseBool(v any) bool {
 	b, _ := Switch(v)
 	return b
 }
 
-// Switch is ParseBool, and whether v is one of the forms at all, of which off, false, no, 0 are the others.
+// Switch is like ParseBool but also reports whether v is a valid boolean. The false values are off, false, no and 0.
 func Switch(v any) (value, ok bool) {
 	switch strings.ToLower(pyText(v)) {
 	case "on", "true", "yes", "1":
@@ -100,10 +99,10 @@ func Switch(v any) (value, ok bool) {
 	return false, false
 }
 
-// parseInt reads an integer C-style: 0x for hexadecimal, a leading 0 for octal, fractions rounded (reference section
-// 4.4). What is left over makes it no integer: there are no units. Beyond int64 it is cut to that.
+// parseInt parses a C-style integer as Patroni does: 0x means hexadecimal, a leading 0 means octal, and fractions are
+// rounded. Trailing text, including a unit, is an error. The result is clamped to int64.
 func parseInt(v any) (int64, bool) {
-	switch v := v.(type) { // what is read most, at each turn of the loop
+	switch v := v.(type) { // fast path: this runs in every HA cycle
 	case nil:
 		return 0, false
 	case int:
@@ -120,8 +119,8 @@ func parseInt(v any) (int64, bool) {
 	return roundInt(f), ok
 }
 
-// ParseSeconds reads whole seconds, from a number of them or from a duration with one of PostgreSQL's units. What
-// is not a whole number of the next smaller unit is rounded to it first, as PostgreSQL does.
+// ParseSeconds parses a number of seconds, or a duration with a PostgreSQL unit, into whole seconds. As in PostgreSQL,
+// a fractional value is first rounded to the next smaller unit.
 func ParseSeconds(v any) (int64, bool) {
 	number, unit := cutNumber(strings.TrimSpace(pyText(v)))
 	f, ok := floatOf(number)
@@ -147,8 +146,8 @@ func ParseSeconds(v any) (int64, bool) {
 	return 0, false
 }
 
-// ParseBytes reads a number of bytes, or one with a unit of PostgreSQL's. What is not a whole number of the next
-// smaller unit is rounded to it first.
+// ParseBytes parses a number of bytes, or a size with a PostgreSQL unit. A fractional value is first rounded to the
+// next smaller unit.
 func ParseBytes(v any) (int64, bool) {
 	number, unit := cutNumber(strings.TrimSpace(pyText(v)))
 	f, ok := floatOf(number)
@@ -162,14 +161,13 @@ func ParseBytes(v any) (int64, bool) {
 	return roundInt(math.RoundToEven(f*1024) * math.Pow(1024, float64(at-1))), true
 }
 
-// What a text can begin with: strtol's forms of a whole number, and strtod's of any other.
+// The numeric prefixes that strtol and strtod accept.
 var (
 	whole    = regexp.MustCompile(`^[-+]?(0x[0-9a-fA-F]+|0[0-7]*|[1-9][0-9]*)`)
 	fraction = regexp.MustCompile(`^[-+]?([0-9]+(\.[0-9]+)?|\.[0-9]+)([eE][-+]?[0-9]+)?`)
 )
 
-// cutNumber splits a text after the number that it begins with: a whole one, unless that goes on as a fraction or with
-// an exponent.
+// cutNumber splits s after its leading number, which is an integer unless a fraction or an exponent follows.
 func cutNumber(s string) (number, rest string) {
 	number = whole.FindString(s)
 	if rest = s[len(number):]; number == "" || strings.IndexAny(rest, ".eE") == 0 && !strings.Contains(number, "x") {
@@ -178,7 +176,7 @@ func cutNumber(s string) (number, rest string) {
 	return number, strings.TrimSpace(s[len(number):])
 }
 
-// intOf reads what cutNumber cut, when it is an integer; cut to int64.
+// intOf parses a result of cutNumber as an integer, clamped to int64.
 func intOf(number string) (int64, bool) {
 	i, err := strconv.ParseInt(number, 0, 64)
 	return i, err == nil || errors.Is(err, strconv.ErrRange)
@@ -195,7 +193,7 @@ func floatOf(number string) (float64, bool) {
 	return f, err == nil || math.IsInf(f, 0)
 }
 
-// roundInt rounds half to even, as Python does, and cuts to int64.
+// roundInt rounds half to even, as Python does, and clamps to int64.
 func roundInt(f float64) int64 {
 	switch f = math.RoundToEven(f); {
 	case math.IsNaN(f):

@@ -8,26 +8,26 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// RemotePrimary is the name under which the leader of a standby cluster follows the server outside, where members have
-// theirs. No member can have it: names contain no slash.
+// RemotePrimary is the placeholder member name of the remote server that a standby leader follows. It cannot collide
+// with a real member, because member names contain no slash.
 const RemotePrimary = "remote/primary"
 
-// Remote is what the section standby_cluster says of the cluster that this one follows (reference section 5.16). Zero
-// where there is none.
+// Remote is the standby_cluster section, which describes the cluster that this one follows. It is zero if this is not a
+// standby cluster.
 type Remote struct {
-	// Host is an address, or several with commas, of which the one counts that takes writes. Empty: nothing is
-	// streamed, and WAL comes through RestoreCommand.
+	// Host is an address or a comma-separated list, of which the server that accepts writes is used. If Host is empty,
+	// WAL comes only from RestoreCommand.
 	Host string
 	Port int
-	Slot string // primary_slot_name: a slot that exists there; empty: none
-	// Every member gets these, in the place of its own settings.
+	Slot string // primary_slot_name: an existing slot on the remote server, or empty
+	// RestoreCommand and ArchiveCleanupCommand override the corresponding settings on every member.
 	RestoreCommand, ArchiveCleanupCommand string
-	// The leader alone gets this: recovery_min_apply_delay. The others delay nothing more.
+	// MinApplyDelay is recovery_min_apply_delay. It applies only to the standby leader; replicas add no further delay.
 	MinApplyDelay string
-	Methods       []string // how the leader's data is copied: create_replica_methods; nil: basebackup
+	Methods       []string // create_replica_methods for the standby leader; nil means basebackup
 }
 
-// remote reads the section; ok: it is active.
+// parseRemote parses the standby_cluster section and reports whether it is in effect.
 func remote(section map[string]any) (r Remote, ok bool) {
 	if !truthy(section["host"]) && !truthy(section["port"]) && !truthy(section["restore_command"]) {
 		return r, false
@@ -56,16 +56,17 @@ func remote(section map[string]any) (r Remote, ok bool) {
 	return r, true
 }
 
-// Outside is what the leader of a standby cluster last heard of the server that it follows.
+// Outside is the standby leader's last observation of the remote server that it follows.
 type Outside struct {
-	End     wal.LSN `json:"end,omitempty"`     // where its WAL ended; 0: it has not answered yet
-	Replica bool    `json:"replica,omitempty"` // it takes no writes
-	// Silent is since when it has not answered; zero: it does.
+	End     wal.LSN `json:"end,omitempty"`     // its end of WAL; 0 until it first responds
+	Replica bool    `json:"replica,omitempty"` // it does not accept writes
+	// Silent is the time since which the server has been unreachable, or zero if it responds.
 	Silent time.Time `json:"silent,omitzero"`
 }
 
-// Address is how another cluster follows this one, which may change its leader: all of its members, as Remote has them.
-// ok: they all have the same port, since Remote has one.
+// Address returns the standby_cluster host and port with which another cluster can follow this one across leader
+// changes. The host is a comma-separated list of all members. The result ok is false if the members use different
+// ports, because standby_cluster has only one.
 func (c Cluster) Address() (host string, port int, ok bool) {
 	var hosts []string
 	ok = true

@@ -2,37 +2,37 @@ package cluster
 
 import "slices"
 
-// Type is what the value of a setting of the dynamic configuration has to be.
+// Type is the value type of a setting in the dynamic configuration.
 type Type string
 
-// Types.
+// Setting types.
 const (
-	TypeSeconds    Type = "seconds"  // a whole number without a unit
-	TypeBytes      Type = "bytes"    // a whole number without a unit
-	TypeNumber     Type = "number"   // a whole number
-	TypeDuration   Type = "duration" // seconds, or a number with one of PostgreSQL's units
-	TypeBool       Type = "bool"     // on, true, yes, 1 and their opposites, in any case
+	TypeSeconds    Type = "seconds"  // an integer without a unit
+	TypeBytes      Type = "bytes"    // an integer without a unit
+	TypeNumber     Type = "number"   // an integer
+	TypeDuration   Type = "duration" // seconds, or a number with a PostgreSQL unit
+	TypeBool       Type = "bool"     // on, true, yes, 1 or their opposites, ignoring case
 	TypeSync       Type = "bool or quorum"
 	TypeText       Type = "text"
-	TypeMapping    Type = "mapping"    // of anything
-	TypeParameters Type = "parameters" // a mapping of parameters of PostgreSQL to plain values
-	TypeList       Type = "list"       // of texts
+	TypeMapping    Type = "mapping"    // a mapping with arbitrary values
+	TypeParameters Type = "parameters" // a mapping of PostgreSQL parameters to scalars
+	TypeList       Type = "list"       // a list of strings
 	TypeMappings   Type = "list of mappings"
 	TypeMethods    Type = "text or list"
 )
 
-// Setting is one key of the dynamic configuration: the rule that the parser, the API, the tools and the reference
-// documentation share.
+// Setting describes one key of the dynamic configuration. The parser, the REST API, the command-line tools and the
+// reference documentation share these descriptions.
 type Setting struct {
-	Name    string // dotted
+	Name    string // dot-separated path
 	Type    Type
 	Default string
-	Refused bool // a node that sees it set does not lead, see Dynamic.Unsupported
+	Refused bool // if the key is set, no member acquires the lease; see Dynamic.Unsupported
 	Text    string
 }
 
-// Settings are the keys of the dynamic configuration that ParseDynamic reads, in the order of the documentation. All of
-// them count at once, on every member, when the key config is written.
+// Settings returns the keys that ParseDynamic reads, in documentation order. Each takes effect on every member as soon
+// as the `config` key is written.
 func Settings() []Setting {
 	return []Setting{
 		{"ttl", TypeSeconds, "30", false, "How long the lease of a leader that is silent lasts. From 3 on; below 7 the store's own elections must be over in 300 ms. A cluster that pgregent creates begins with 8."},
@@ -94,8 +94,8 @@ func Settings() []Setting {
 	}
 }
 
-// known is the type of every key that has one: those of Settings, their other names and their forms for one role, and
-// what Patroni knows and this version has no use for.
+// settingTypes maps each typed key to its type. It covers Settings, their aliases and per-role variants, and Patroni
+// settings that pgregent ignores.
 var known = func() map[string]Type { //nolint:gochecknoglobals // never written again
 	m := map[string]Type{
 		"master_start_timeout": TypeSeconds, "master_stop_timeout": TypeSeconds, "primary_race_backoff": TypeSeconds,
@@ -115,14 +115,16 @@ var known = func() map[string]Type { //nolint:gochecknoglobals // never written 
 	return m
 }()
 
-// silent are keys below postgresql that Patroni takes from here and that have no type of ours.
+// isPatroniOnly reports whether name is a key under postgresql that Patroni reads from the dynamic configuration and
+// that has no entry in settingTypes.
 func silent(name string) bool {
 	return slices.Contains([]string{"basebackup", "rewind", "bin_name", "bin_dir", "config_base_name", "custom_conf",
 		"database", "krbsrvname",
 		"use_unix_socket", "use_unix_socket_repl"}, name)
 }
 
-// local are keys that count in each member's own file alone, at the top and below postgresql.
+// isLocalOnly reports whether a key, at the top level or under postgresql, is valid only in a member's local
+// configuration file.
 func local(below, name string) bool {
 	if below == "postgresql" {
 		return slices.Contains([]string{"listen", "connect_address", "proxy_address", "config_dir", "data_dir",

@@ -7,26 +7,27 @@ import (
 	"strings"
 )
 
-// PermanentSlot is a replication slot of the configuration, which is there whether anybody uses it or not (reference
-// section 5.14.2).
+// PermanentSlot is a configured replication slot that exists whether or not it has a consumer.
 type PermanentSlot struct {
-	Database, Plugin string // of a logical slot; empty: a physical one
-	ClusterType      string // primary, standby; empty: in either kind of cluster
+	Database, Plugin string // empty for a physical slot
+	ClusterType      string // "primary", "standby", or empty for both kinds of cluster
 }
 
 // Logical reports whether it is a logical slot.
 func (s PermanentSlot) Logical() bool { return s.Plugin != "" }
 
-// SlotMatch names slots that are left alone: those that have everything that is not empty here. An empty one names all.
+// SlotMatch is an entry of ignore_slots. It matches slots that equal all of its nonempty fields, so the zero value
+// matches every slot.
 type SlotMatch struct{ Name, Type, Database, Plugin string }
 
-// IsSlotName reports whether PostgreSQL takes the name for a replication slot.
+// IsSlotName reports whether name is a valid replication slot name in PostgreSQL.
 func IsSlotName(name string) bool {
 	return name != "" && len(name) <= 63 && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789_") == ""
 }
 
-// permanentSlots reads `slots`, under the first of its names that has any. What cannot be one is left out, and told. The
-// slot of that name is left alone: it may be there since before a slip, and have a consumer.
+// permanentSlots parses `slots`, using the first of its aliases that is not empty. It skips invalid entries with a
+// warning. A slot with an invalid definition is returned as one to ignore, because it may predate the mistake and have
+// a consumer.
 func (p *dynamicParser) permanentSlots() (slots map[string]PermanentSlot, unclear []SlotMatch) {
 	for _, key := range [...]string{"permanent_replication_slots", "permanent_slots", "slots"} {
 		all, _ := p.raw[key].(map[string]any)
@@ -51,7 +52,7 @@ func (p *dynamicParser) permanentSlots() (slots map[string]PermanentSlot, unclea
 	return nil, nil
 }
 
-// permanentSlot reads one value: nothing stands for a physical slot.
+// permanentSlot parses one slot definition. An empty value means a physical slot.
 func permanentSlot(v any) (slot PermanentSlot, ok bool) {
 	m, isMap := v.(map[string]any)
 	if !truthy(v) {
@@ -74,14 +75,14 @@ func permanentSlot(v any) (slot PermanentSlot, ok bool) {
 	return PermanentSlot{ClusterType: text("cluster_type")}, kind == nil || kind == "physical"
 }
 
-// ignoredSlots reads `ignore_slots`.
+// ignoredSlots parses `ignore_slots`.
 func (p *dynamicParser) ignoredSlots() []SlotMatch {
 	all, _ := p.raw["ignore_slots"].([]any)
 	var out []SlotMatch
 	for _, v := range all {
 		m, ok := v.(map[string]any)
 		if !ok {
-			continue // check has said so
+			continue // validate reports it
 		}
 		text := func(key string) string {
 			if !truthy(m[key]) {

@@ -8,22 +8,23 @@ import (
 	"unicode"
 )
 
-// NoFailover reports whether this member must never lead: the tag nofailover, or without it a failover_priority of 0 or
-// less.
+// NoFailover reports whether the member must never become the leader: nofailover is true, or it is unset and
+// failover_priority is 0 or less.
 func (t Tags) NoFailover() bool { return t.excluded("nofailover", "failover_priority") }
 
-// FailoverPriority breaks ties between equally advanced members; more wins. It is 0 with the tag nofailover, and 1 when
-// nothing is configured. A member may lead with priority 0 when nofailover: false stands beside it; ask NoFailover.
+// FailoverPriority returns the priority that breaks ties between members with the same WAL position; the higher wins.
+// It is 0 with nofailover and 1 by default. A member with priority 0 and an explicit nofailover: false is still
+// eligible, so use NoFailover to test eligibility.
 func (t Tags) FailoverPriority() int { return t.priority("nofailover", "failover_priority") }
 
-// NoSync reports whether this member is never a synchronous standby: the tag nosync, or without it a sync_priority of 0
-// or less.
+// NoSync reports whether the member must never be a synchronous standby: nosync is true, or it is unset and
+// sync_priority is 0 or less.
 func (t Tags) NoSync() bool { return t.excluded("nosync", "sync_priority") }
 
-// SyncPriority orders the members that can be synchronous standbys, as FailoverPriority does for leading.
+// SyncPriority is like FailoverPriority, for the choice of synchronous standbys.
 func (t Tags) SyncPriority() int { return t.priority("nosync", "sync_priority") }
 
-// excluded is the flag, or what the priority says where the flag is missing or null.
+// excluded returns the flag, or whether the priority is 0 or less if the flag is missing or null.
 func (t Tags) excluded(flag, priority string) bool {
 	if v := t[flag]; v != nil {
 		return truthy(v)
@@ -43,7 +44,7 @@ func (t Tags) priority(flag, priority string) int {
 	return int(max(min(n, math.MaxInt32), math.MinInt32))
 }
 
-// Conflicts says where a flag and its priority contradict each other, in Patroni's words. The flag counts.
+// Conflicts returns Patroni's warning for each flag that contradicts its priority tag. The flag takes precedence.
 func (t Tags) Conflicts() (all []string) {
 	for _, names := range [][2]string{{"nofailover", "failover_priority"}, {"nosync", "sync_priority"}} {
 		flag, value := names[0], t[names[0]]
@@ -65,10 +66,10 @@ func (t Tags) CloneFrom() bool { return truthy(t["clonefrom"]) }
 // NoStream reports whether this member does not stream and needs no slot.
 func (t Tags) NoStream() bool { return ParseBool(t["nostream"]) }
 
-// ReplicateFrom is the member that this one cascades from; empty: the leader.
+// ReplicateFrom returns the member to cascade from, or "" for the leader.
 func (t Tags) ReplicateFrom() string { s, _ := t["replicatefrom"].(string); return s }
 
-// Published are the tags as the member key and the REST API show them: switches that are off are left out.
+// Published returns the tags as shown in the member key and the REST API, which omit flags that are false.
 func (t Tags) Published() Tags {
 	out := maps.Clone(t)
 	for flag, priority := range map[string]string{"clonefrom": "", "noloadbalance": "", "nostream": "",
@@ -83,9 +84,9 @@ func (t Tags) Published() Tags {
 	return out
 }
 
-// SlotName is the name of a member's physical replication slot (reference section 5.14.1): lower case, - and . become
-// _, what PostgreSQL does not take becomes u and its code point in at least four decimal digits, at most 63 bytes. Two
-// members can share a name; nothing here prevents it.
+// SlotName returns the name of a member's physical replication slot, as in Patroni. The name is lowercased, - and .
+// become _, any other invalid character becomes u followed by its code point in at least four decimal digits, and the
+// result is truncated to 63 bytes. Different members can map to the same slot name.
 func SlotName(member string) string {
 	var b strings.Builder
 	name := []rune(member)
@@ -93,7 +94,7 @@ func SlotName(member string) string {
 		switch r = unicode.ToLower(r); {
 		case r == '-' || r == '.':
 			b.WriteByte('_')
-		case name[i] == 'İ': // Unicode's full mapping, as Python has it: i and a combining dot above
+		case name[i] == 'İ': // Python uses Unicode's full case mapping: i and a combining dot above
 			b.WriteString("iu0775")
 		case name[i] == 'Σ' && endsWord(name, i):
 			b.WriteString("u0962") // ς
@@ -106,7 +107,8 @@ func SlotName(member string) string {
 	return b.String()[:min(b.Len(), 63)]
 }
 
-// endsWord is Unicode's condition for a final sigma: a letter with case before it, none after it, not counting marks.
+// endsWord implements Unicode's Final_Sigma condition: a cased letter precedes position i and none follows it, skipping
+// case-ignorable characters.
 func endsWord(name []rune, i int) bool {
 	cased := func(r rune) bool {
 		return unicode.In(r, unicode.Lu, unicode.Ll, unicode.Lt, unicode.Other_Lowercase, unicode.Other_Uppercase)

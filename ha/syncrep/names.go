@@ -5,11 +5,11 @@ import (
 	"strings"
 )
 
-// Names is a set of members, in order and without repetition. Case does not matter, as PostgreSQL and Patroni have it.
-// Make one with Set; every method returns a new one.
+// Names is a sorted set of member names. Names are case-insensitive, as in PostgreSQL and Patroni. Create one with Set.
+// Methods do not modify the receiver.
 type Names []string
 
-// Set makes a set of names.
+// Set returns the set of the given names.
 func Set(names ...string) Names {
 	s := Names(slices.Clone(names))
 	slices.SortFunc(s, compare)
@@ -18,7 +18,7 @@ func Set(names ...string) Names {
 
 func compare(a, b string) int { return strings.Compare(strings.ToLower(a), strings.ToLower(b)) }
 
-// Has reports whether name is one of them.
+// Has reports whether s contains name.
 func (s Names) Has(name string) bool {
 	return slices.ContainsFunc(s, func(n string) bool { return strings.EqualFold(n, name) })
 }
@@ -26,7 +26,7 @@ func (s Names) Has(name string) bool {
 // Equal reports whether both sets have the same names.
 func (s Names) Equal(t Names) bool { return slices.EqualFunc(s, t, strings.EqualFold) }
 
-// Within reports whether t has all of them.
+// Within reports whether s is a subset of t.
 func (s Names) Within(t Names) bool { return len(s.minus(t)) == 0 }
 
 func (s Names) plus(t ...string) Names { return Set(append(slices.Clone(s), t...)...) }

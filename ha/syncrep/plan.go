@@ -6,9 +6,9 @@ import (
 	"slices"
 )
 
-// Plan is how the state becomes what is wanted, step by step. Only the first step may be carried out: what comes after
-// it depends on how the world looks once it is in force, so Plan is asked again then. An empty plan: nothing is to be
-// done. With ErrState the steps lead on as far as they go.
+// Plan returns the steps that lead from s to w, or none if there is nothing to do. Execute only the first step and then
+// call Plan again, because later steps depend on the state observed after it. If the error wraps ErrState, the returned
+// steps are the safe prefix of the plan.
 func Plan(s State, w Wanted) ([]Step, error) {
 	s.Acks.Count = min(s.Acks.Count, len(s.Acks.Members))
 	p := &planner{State: s, Wanted: w, confirmed: len(w.Ready.both(s.Acks.Members))}
@@ -19,18 +19,18 @@ func Plan(s State, w Wanted) ([]Step, error) {
 	return p.merged(), nil
 }
 
-// ErrState is the error for a state from which no safe step leads on.
+// ErrState indicates a state from which there is no safe step.
 var ErrState = errors.New("the state of synchronous replication makes no sense")
 
 type planner struct {
 	State
 	Wanted
-	confirmed int // standbys
+	confirmed int // number of synchronous standbys known to have every commit
 	steps     []Step
-	err       error // ends the plan
+	err       error // the first error; it stops planning
 }
 
-// merged joins steps of one kind that follow each other: nobody would see what is between them.
+// merged collapses consecutive steps of the same kind, whose intermediate states nobody would observe.
 func (p *planner) merged() (out []Step) {
 	for i, s := range p.steps {
 		if i+1 < len(p.steps) && p.steps[i+1].Kind == s.Kind {
@@ -50,15 +50,15 @@ func (p *planner) fail(format string, args ...any) {
 	}
 }
 
-// vote changes who may be promoted. As long as fewer standbys than a commit needs are known to have everything, more of
-// them must be asked before a promotion: pending says to count that.
+// vote plans a change of the `sync` key. While fewer standbys are confirmed than a commit needs, an election must
+// involve more voters; if pending is true, the shortfall is added to quorum.
 func (p *planner) vote(quorum int, voters Names, pending bool) {
 	switch {
 	case quorum < 0 || quorum > 0 && quorum >= len(voters):
 		p.fail("a quorum of %d among %d voters", quorum, len(voters))
 		return
 	case p.confirmed == 0 && len(p.Votes.Voters) == 0:
-		quorum, voters = 0, nil // nobody is known to have anything: nobody votes
+		quorum, voters = 0, nil // no standby is confirmed, so there are no voters
 	case pending:
 		quorum += max(p.Acks.Count-p.confirmed, 0)
 	}
@@ -90,7 +90,7 @@ func (p *planner) setVotes(next Votes) {
 	p.steps = append(p.steps, Step{Kind: StepVotes, Votes: next})
 }
 
-// acknowledge changes what a commit waits for.
+// acknowledge plans a change of synchronous_standby_names.
 func (p *planner) acknowledge(count int, members Names) {
 	if p.err != nil {
 		return
@@ -109,14 +109,14 @@ func (p *planner) all() {
 	if p.Votes.Leader != p.Leader {
 		p.takeOver()
 		if p.Safe(p.Leader) == nil && len(p.Acks.Members.both(p.Active)) == 0 {
-			return // the standbys are about to connect: they are not dropped for that
+			return // the standbys are about to connect; do not drop them yet
 		}
 	}
 	if p.Safe(p.Leader) != nil {
 		p.vote(len(p.Acks.Members)-p.Acks.Count, p.Acks.Members, true)
 	}
 	if here := p.Acks.Members.both(p.Active); p.confirmed == 0 && len(here) > 0 {
-		p.confirmed = min(len(here), len(p.Votes.Voters)-p.Votes.Quorum) // as many as the votes count on
+		p.confirmed = min(len(here), len(p.Votes.Voters)-p.Votes.Quorum) // the number that the quorum already relies on
 	}
 	for _, phase := range []func(){p.finish, p.settleCount, p.dropGone, p.addNew, p.resize} {
 		if phase(); p.err != nil {
@@ -125,7 +125,7 @@ func (p *planner) all() {
 	}
 }
 
-// takeOver has a new leader's commits wait for the former leader, too, which now votes like the others.
+// takeOver turns the former leader into a voter. If no synchronous standbys are set, commits first wait for the voters.
 func (p *planner) takeOver() {
 	voters := p.Votes.Voters.minus(Names{p.Leader}).plus(p.Votes.Leader)
 	if len(p.Acks.Members) == 0 {
@@ -134,7 +134,7 @@ func (p *planner) takeOver() {
 	p.setVotes(Votes{Leader: p.Leader, Quorum: p.Votes.Quorum, Voters: voters})
 }
 
-// finish ends a change that was interrupted between its two halves: the acknowledging members and the voters differ.
+// finishInterrupted completes a change that was interrupted halfway, leaving Acks.Members and the voters different.
 func (p *planner) finish() {
 	acks, voters := p.Acks.Members, p.Votes.Voters
 	switch {
@@ -154,7 +154,7 @@ func (p *planner) finish() {
 	}
 }
 
-// finishGrowth: more members acknowledge commits than vote.
+// finishGrowth completes an interrupted change in which the voters are a proper subset of Acks.Members.
 func (p *planner) finishGrowth() {
 	gone := p.Acks.Members.minus(p.Active)
 	if left := p.Acks.Members.minus(gone); len(gone) > 0 && len(left) > 0 &&
@@ -171,7 +171,7 @@ func (p *planner) finishGrowth() {
 	}
 }
 
-// settleCount ends a change of how many must acknowledge that was interrupted: then more members are asked than needed.
+// finishCountChange completes an interrupted change of Acks.Count, which leaves the quorum larger than necessary.
 func (p *planner) settleCount() {
 	all := len(p.Acks.Members)
 	switch margin := p.Votes.Quorum + min(p.Acks.Count, p.confirmed) - all; {
@@ -184,7 +184,8 @@ func (p *planner) settleCount() {
 	}
 }
 
-// dropGone drops standbys that are gone: first as many as the votes can do without, then with fewer acknowledgements.
+// removeInactive removes standbys that are no longer active: first as many as the quorum can spare, then the rest by
+// lowering Acks.Count.
 func (p *planner) dropGone() {
 	gone := p.Acks.Members.minus(p.Active)
 	if len(gone) == 0 {
@@ -216,7 +217,7 @@ func (p *planner) dropGone() {
 	}
 }
 
-// addNew takes in standbys that have come.
+// addNew adds standbys that have become active.
 func (p *planner) addNew() {
 	add := p.Active.minus(p.Acks.Members)
 	if len(add) == 0 {
@@ -224,7 +225,7 @@ func (p *planner) addNew() {
 	}
 	if missing := p.Count - p.Acks.Count; missing > 0 {
 		some := add
-		if len(p.Acks.Members) > 0 { // else there is only the leader, and all can come at once
+		if len(p.Acks.Members) > 0 { // otherwise there is only the leader, and all can be added at once
 			some = add[:min(missing, len(add))]
 		}
 		p.acknowledge(p.Acks.Count+min(missing, len(some)), p.Acks.Members.plus(some...))
@@ -239,7 +240,7 @@ func (p *planner) addNew() {
 	}
 }
 
-// resize changes how many must acknowledge a commit.
+// resize changes the number of standbys that must acknowledge a commit.
 func (p *planner) resize() {
 	more := min(p.Count, len(p.Acks.Members)) - p.Acks.Count
 	switch {

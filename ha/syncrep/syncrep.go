@@ -1,10 +1,10 @@
-// Package syncrep decides how synchronous replication changes while it runs: which standbys a commit waits for, and who
-// may be promoted by whose leave. It is pure.
+// Package syncrep plans changes to synchronous replication: which standbys must acknowledge a commit, and which members
+// may be promoted. It performs no I/O.
 //
-// Two places say it, and nothing changes both at once: PostgreSQL's synchronous_standby_names (Acks) and the store's
-// key `sync` (Votes). The leader may die between any two steps. So each step keeps the promise by itself (State.Safe):
-// every set of standbys that can acknowledge a commit has a member in common with every set that can promote a new
-// leader.
+// The state lives in two places that cannot be updated atomically: PostgreSQL's synchronous_standby_names ([Acks]) and
+// the `sync` key in the DCS ([Votes]). The leader may crash between any two steps, so every step preserves the
+// invariant that [State.Safe] checks: each set of standbys that can acknowledge a commit intersects each set that can
+// elect a new leader.
 package syncrep
 
 import (
@@ -12,14 +12,14 @@ import (
 	"slices"
 )
 
-// Acks is what a commit waits for: Count of Members must have it (synchronous_standby_names).
+// Acks represents synchronous_standby_names: Count of Members must acknowledge each commit.
 type Acks struct {
 	Count   int
 	Members Names
 }
 
-// Votes says who may be promoted when Leader is gone: one of Voters that has as much as Quorum others of them (the key
-// `sync`). Without Voters nobody is known to have every commit.
+// Votes represents the `sync` key. When Leader fails, a voter may be promoted if it has at least as much WAL as Quorum
+// other voters. If Voters is empty, no standby is known to have every commit.
 type Votes struct {
 	Leader string
 	Quorum int
@@ -30,44 +30,46 @@ func (v Votes) equal(o Votes) bool {
 	return v.Leader == o.Leader && v.Quorum == o.Quorum && v.Voters.Equal(o.Voters)
 }
 
-// State is both of them, as they are in force.
+// State holds the values of synchronous_standby_names and the `sync` key that are in effect.
 type State struct {
 	Acks  Acks
 	Votes Votes
 }
 
-// Wanted is what the leader sees and wants.
+// Wanted holds the configuration and the leader's observations, which together determine the target state.
 type Wanted struct {
-	All    bool   // every one of Active must acknowledge (synchronous_mode on); otherwise Count of them (quorum)
-	Strict bool   // commits wait when nobody is Active (synchronous_mode_strict)
-	Leader string // who leads now
+	All    bool   // all of Active must acknowledge (synchronous_mode on); otherwise Count of them (quorum)
+	Strict bool   // commits block while Active is empty (synchronous_mode_strict)
+	Leader string // the current leader
 	Count  int    // synchronous_node_count
-	Active Names  // the standbys that stream and may be synchronous
-	Ready  Names  // those that have everything that was acknowledged before the present Acks were in force
+	Active Names  // streaming standbys that are eligible to be synchronous
+	Ready  Names  // standbys that have every commit acknowledged before the current Acks took effect
 }
 
-// StepKind says what a step changes.
+// StepKind identifies what a Step changes.
 type StepKind int
 
 // Kinds of steps.
 const (
 	StepNone  StepKind = iota
-	StepVotes          // the key `sync` becomes Votes
-	StepAcks           // synchronous_standby_names becomes Acks
-	StepLook           // nothing can be said before PostgreSQL was asked again
+	StepVotes          // write Votes to the `sync` key
+	StepAcks           // set synchronous_standby_names to Acks
+	StepLook           // query PostgreSQL again before planning further
 )
 
-// Step is one change. It is in force when the store has taken it, or when commits wait by it; only then comes the next.
+// Step is a single change. It takes effect when the DCS has accepted the write, or when PostgreSQL applies the new
+// setting to commits. The next step must not start before then.
 type Step struct {
 	Kind  StepKind
 	Acks  Acks
 	Votes Votes
 }
 
-// Safe returns why an acknowledged commit could be lost if leader died now, or nil.
+// Safe returns an error if an acknowledged commit could be lost should leader fail now.
 //
-// Any Count of Acks.Members can acknowledge a commit, and the leader has it. Any Quorum+1 of the voters and the former
-// leader can promote one of themselves. If both together are more than all there are, one is in both.
+// Any Count of Acks.Members can acknowledge a commit, which the leader also has. Any Quorum+1 among the voters and the
+// former leader can elect one of themselves. The two sets intersect if their sizes add up to more than the number of
+// members.
 func (s State) Safe(leader string) error {
 	voters, members := s.Votes.Voters.plus(s.Votes.Leader), s.Acks.Members.plus(leader)
 	all := len(voters.plus(members...))
@@ -82,9 +84,8 @@ func (s State) Safe(leader string) error {
 	return nil
 }
 
-// Next is the next step towards what is wanted; StepNone: nothing is to be done, or not before more standbys are known
-// to have everything. It may be called again when the step is in force, or when anything has happened in the place of
-// it.
+// Next returns the next step from s toward w. Its kind is StepNone if there is nothing to do, or if more standbys must
+// catch up first. Call Next again after the step has taken effect or failed.
 func Next(s State, w Wanted) Step {
 	switch {
 	case w.Strict && len(w.Active) == 0:
@@ -92,7 +93,7 @@ func Next(s State, w Wanted) Step {
 	case w.All:
 		return s.nextOfAll(w)
 	}
-	steps, err := Plan(s, w) // an error is about what comes after them
+	steps, err := Plan(s, w) // an error concerns only what follows the returned steps
 	if len(steps) == 0 && err != nil {
 		steps = s.begin(w)
 	}
@@ -108,12 +109,12 @@ func Next(s State, w Wanted) Step {
 	return Step{}
 }
 
-// Nobody is the name of a standby that never comes: commits that wait for it wait until there is another one. It is
-// Patroni's.
+// Nobody is Patroni's placeholder name for a standby that never connects. In strict mode it blocks commits until a real
+// standby is available.
 const Nobody = "__patroni_strict_sync_replica_placeholder__"
 
-// wait has commits wait for those who vote; without any, for ever. After a change of the leader the last one votes,
-// too.
+// blockCommits returns the step that makes commits wait for the voters, or indefinitely if there are none. After a
+// leader change, the former leader becomes a voter.
 func (s State) wait(leader string) Step {
 	members := s.Votes.Voters.plus(s.Votes.Leader).minus(Names{leader})
 	if s.Votes.Leader != leader && len(s.Votes.Voters) > 0 {
@@ -129,8 +130,8 @@ func (s State) wait(leader string) Step {
 	return Step{Kind: StepAcks, Acks: next}
 }
 
-// nextOfAll is Next where every synchronous standby acknowledges each commit, so that each of them may be promoted: the
-// voters are always among the members, and the quorum is 0.
+// nextRequiringAll implements Next for the mode in which every synchronous standby acknowledges every commit, so that
+// any of them may be promoted. The voters are always a subset of Acks.Members, and the quorum is 0.
 func (s State) nextOfAll(w Wanted) Step {
 	keep, all := s.Votes.Voters.both(w.Active).minus(Names{w.Leader}), s.Acks.Count == len(s.Acks.Members)
 	if s.Votes.Leader != w.Leader || s.Votes.Quorum != 0 || !keep.Equal(s.Votes.Voters) {
@@ -151,18 +152,18 @@ func (s State) nextOfAll(w Wanted) Step {
 	return Step{}
 }
 
-// to is next with a quorum that finds somebody who has every commit. Among the voters of today it is enough to ask as
-// many as today; otherwise more must be asked than are not ready.
+// withSafeQuorum returns next with a quorum large enough to include a member that has every commit. The current quorum
+// suffices for a subset of the current voters. Otherwise an election must involve more voters than are not ready.
 func (v Votes) to(next Votes, ready Names) Votes {
 	if next.Quorum < v.Quorum || !next.Voters.Within(v.Voters.plus(v.Leader)) || len(v.Voters) == 0 {
 		next.Quorum = max(next.Quorum, len(next.Voters.minus(ready)))
 	}
-	next.Quorum = min(next.Quorum, len(next.Voters)) // more than all cannot be asked
+	next.Quorum = min(next.Quorum, len(next.Voters)) // a quorum cannot exceed the number of voters
 	return next
 }
 
-// begin leads on from where Plan does not, after standbys were lost in the middle of a change: those vote that
-// acknowledge commits and are here, as many at a time that one of them has everything.
+// recoverySteps handles states for which Plan has no step because standbys were lost in the middle of a change. The
+// active members of Acks become the voters, with a quorum that includes one that has every commit.
 func (s State) begin(w Wanted) []Step {
 	here := s.Acks.Members.both(w.Active)
 	next := s
@@ -174,7 +175,7 @@ func (s State) begin(w Wanted) []Step {
 	return []Step{{Kind: StepVotes, Votes: next.Votes}}
 }
 
-// after is the state once the step is in force.
+// apply returns the state after step has taken effect.
 func (s State) after(step Step) State {
 	switch step.Kind {
 	case StepVotes:
@@ -185,9 +186,9 @@ func (s State) after(step Step) State {
 	return s
 }
 
-// Settled is the state at which Next arrives if nothing else changes.
+// Settled returns the state that repeated calls to Next converge to if w does not change.
 func (s State) Settled(w Wanted) State {
-	for range 20 { // more than any way is long
+	for range 20 { // longer than any plan
 		step := Next(s, w)
 		if step.Kind == StepNone {
 			break
@@ -197,15 +198,16 @@ func (s State) Settled(w Wanted) State {
 	return s
 }
 
-// Waits reports whether a commit waits for more standbys than are here.
+// Waits reports whether commits need more acknowledgments than the connected standbys can give.
 func (s State) Waits(here Names) bool { return len(s.Acks.Members.both(here)) < s.Acks.Count }
 
-// Taken is who may be promoted from the moment on in which next takes over from the leader. Next has what it received
-// last, and so has the leader; no standby need have acknowledged that, and yet everybody reads it as soon as next is
-// promoted. So whoever comes after next asks so many that one of these two is among them, until more standbys have it.
+// Taken returns the votes that apply once next takes over from the leader. The last WAL that next received may exist
+// only on next and the former leader: no standby need have acknowledged it, yet clients can read it as soon as next is
+// promoted. The quorum is therefore raised so that any later election includes one of the two, until more standbys have
+// that WAL.
 //
-// Whoever has no vote takes over when last, who led without having written votes of its own, was stopped in order, and
-// next has all of its WAL: then only these two are known to have everything. Empty: that is not so.
+// A member that is not a voter can take over if last, a leader that never wrote the `sync` key, shut down cleanly and
+// next has all of its WAL. Only these two are then known to have every commit. In all other cases last is empty.
 func (v Votes) Taken(next, last string) Votes {
 	switch all := v.Voters.plus(v.Leader); {
 	case v.Leader == "":
@@ -217,9 +219,9 @@ func (v Votes) Taken(next, last string) Votes {
 	return v
 }
 
-// Promoted is the state in which next may begin to take writes when the leader is gone: its commits wait for so many of
-// the others that whoever is elected by the votes as they stand has them, and for no fewer than count. Without voters
-// only the leader itself may be promoted, or somebody whom an operator names.
+// Promoted returns the state in which next may start to accept writes after a failover. Its commits wait for enough of
+// the other members that any winner of an election under the current votes has them, and for at least count. If there
+// are no voters, only the leader itself or a candidate named by an operator may be promoted.
 func (s State) Promoted(next string, count int) State {
 	s.Acks.Members = s.Votes.Voters.plus(s.Votes.Leader).minus(Names{next})
 	all := len(s.Acks.Members)

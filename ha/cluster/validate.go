@@ -10,20 +10,19 @@ import (
 	"strings"
 )
 
-// Fault is a value of the dynamic configuration that cannot be used.
+// Fault describes an invalid value in the dynamic configuration.
 type Fault struct {
 	Path []string
-	// Text names the setting, what was given and what is expected. It never shows what could hold a password.
+	// Text names the setting, the given value and the expected one. It omits values that could contain a password.
 	Text string
 }
 
-// String is the text.
+// String returns Text.
 func (f Fault) String() string { return f.Text }
 
-// Usable is the configuration that counts when raw is what the store holds: raw, and instead of each value that cannot
-// be used the one that last has there. Without one the setting is left out, and its default counts. last is what this
-// function gave before, or nil. So a mistake in one setting costs nothing of the others, and nothing of what was in
-// force.
+// Usable returns the effective configuration for raw, the value in the DCS. Each invalid value is replaced by its value
+// in last, or removed so that its default applies. The argument last is the previous result, or nil. A mistake in one
+// setting therefore affects neither other settings nor the value that was in effect.
 func Usable(raw, last map[string]any) map[string]any {
 	faults, _ := check(raw)
 	for _, f := range faults {
@@ -33,8 +32,8 @@ func Usable(raw, last map[string]any) map[string]any {
 	return raw
 }
 
-// Refused are the faults that a change of the configuration would bring in. What is wrong already and stays as it is
-// hinders no other change: pausing the cluster, or mending one setting after the other.
+// Refused returns the invalid values that a change from before to after would introduce. Invalid values that stay
+// unchanged are not reported, so that an operator can still pause the cluster or fix settings one at a time.
 func Refused(before, after map[string]any) []Fault {
 	faults, _ := check(after)
 	return slices.DeleteFunc(faults, func(f Fault) bool {
@@ -44,7 +43,7 @@ func Refused(before, after map[string]any) []Fault {
 	})
 }
 
-// valueAt is the value at a path, and whether there is one.
+// valueAt returns the value at path and reports whether it exists.
 func valueAt(m map[string]any, path []string) (v any, ok bool) {
 	for i, name := range path {
 		if v, ok = m[name]; !ok || i == len(path)-1 {
@@ -55,7 +54,7 @@ func valueAt(m map[string]any, path []string) (v any, ok bool) {
 	return nil, false
 }
 
-// replaced is m with another value at the path, or with none there. m itself stays as it is.
+// withValue returns a copy of m with v at path, or without that path if keep is false.
 func replaced(m map[string]any, path []string, v any, keep bool) map[string]any {
 	m = maps.Clone(m)
 	if len(path) > 1 {
@@ -69,8 +68,7 @@ func replaced(m map[string]any, path []string, v any, keep bool) map[string]any 
 	return m
 }
 
-// check looks for values that cannot be used, and for names that mean nothing. null is always right: it stands for
-// nothing.
+// validate returns the invalid values in raw and warnings about unknown keys. A null is always valid and means unset.
 func check(raw map[string]any) (faults []Fault, warnings []string) {
 	for _, below := range []string{"", "postgresql", "standby_cluster"} {
 		in, path := raw, []string{}
@@ -90,7 +88,7 @@ func check(raw map[string]any) (faults []Fault, warnings []string) {
 	return faults, warnings
 }
 
-// unknown says what is the matter with a name that has no type.
+// unknownKeyWarnings returns the warning, if any, for a key that is not in settingTypes.
 func unknown(below, name string, in map[string]any) []string {
 	path := strings.TrimPrefix(below+"."+name, ".")
 	said := path + " is not a known setting and is ignored"
@@ -102,7 +100,7 @@ func unknown(below, name string, in map[string]any) []string {
 		return []string{path + " is ignored: it counts in each member's own file alone"}
 	case below == "" && (inside || silent(name)):
 		return []string{said + "; it belongs into postgresql"}
-	case below == "" && known[name] != "": // postgresql.parameters as one word
+	case below == "" && known[name] != "": // a dotted name such as postgresql.parameters used as one key
 		return []string{said + "; it belongs into postgresql, as " + strings.TrimPrefix(name, "postgresql.")}
 	case below != "" && known[name] != "":
 		return []string{said + "; it belongs to the top, not into " + below}
@@ -113,14 +111,14 @@ func unknown(below, name string, in map[string]any) []string {
 	return []string{said}
 }
 
-// ownMethod reports whether a mapping below postgresql describes a way to make replicas.
+// isCustomMethod reports whether a mapping under postgresql defines a replica creation method.
 func ownMethod(pg map[string]any, name string) bool {
 	m, ok := pg[name].(map[string]any)
 	_, command := m["command"]
 	return ok && (command || name == "pgbackrest" || slices.Contains(ReplicaMethods(pg), name))
 }
 
-// faults are what is wrong with a value of the type.
+// validate checks v against the type.
 func (t Type) faults(path []string, v any) []Fault {
 	if v == nil {
 		return nil
@@ -149,7 +147,7 @@ func (t Type) faults(path []string, v any) []Fault {
 	return out
 }
 
-// expects is what would be right where v is not; empty: it is.
+// expects describes the expected value if v is invalid, and returns "" otherwise.
 func (t Type) expects(name string, v any) string {
 	_, isMap := v.(map[string]any)
 	list, isList := v.([]any)
@@ -197,7 +195,8 @@ func (t Type) expects(name string, v any) string {
 	return ""
 }
 
-// expectsNumber is expects for whole numbers. Patroni takes a value with a unit for none at all, and uses the default.
+// expectsNumber implements expects for integers. Units are rejected because Patroni ignores a value with a unit and
+// uses the default.
 func (t Type) expectsNumber(name string, v any) string {
 	least, most := limits(name)
 	n, ok := parseInt(v)
@@ -224,8 +223,8 @@ func (t Type) expectsNumber(name string, v any) string {
 	return want
 }
 
-// limits of whole numbers. Those of timing are not here: they are moved to the nearest that is allowed, as Patroni
-// does.
+// intRange returns the valid range of an integer setting. Timing settings are unrestricted here because they are
+// clamped instead, as in Patroni.
 func limits(name string) (least, most int64) {
 	switch name {
 	case "ttl", "loop_wait", "retry_timeout":
@@ -240,7 +239,7 @@ func limits(name string) (least, most int64) {
 	return 0, math.MaxInt32
 }
 
-// given describes a value: itself only where the type leaves no room for a secret.
+// describe describes v for an error message. It includes the value only if it cannot be a secret.
 func (t Type) given(v any) string {
 	switch v.(type) {
 	case map[string]any:
@@ -266,10 +265,10 @@ func (t Type) given(v any) string {
 	return short(strings.ToLower(pyText(v)))
 }
 
-// harmless is a text that is a mistaken number or switch, and nobody's password.
+// harmless matches strings that look like a mistyped number or boolean rather than a password.
 var harmless = regexp.MustCompile(`^(?:[-+]?[0-9][0-9. ]{0,20}[A-Za-z]{0,8}|[A-Za-z]{0,12})$`)
 
-// short bounds somebody else's words, and keeps them on one line.
+// sanitize truncates untrusted text and replaces unprintable characters, so that it stays on one line.
 func short(s string) string {
 	if r := []rune(s); len(r) > 60 {
 		s = string(r[:60]) + "..."
@@ -282,5 +281,5 @@ func short(s string) string {
 	}, s)
 }
 
-// parameterName is a name that can stand in postgresql.conf, so that no other line hides in it.
+// parameterName matches valid names in postgresql.conf, which prevents the injection of other lines.
 var parameterName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.$-]*$`)

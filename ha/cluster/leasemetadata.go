@@ -5,9 +5,8 @@ import (
 	"fmt"
 )
 
-// ParseNote reads the note of a lease record; nothing is an empty note, and fields that this version does not know are
-// passed over. A note that cannot be read is an error and never half a note: an identity that is taken for missing
-// would make two promotions look like one.
+// ParseNote decodes lease metadata. Empty input yields the zero value, and unknown fields are ignored. Malformed input
+// yields an error and never a partial result, because a missing promotion ID could make two promotions look identical.
 func ParseNote(b []byte) (Note, error) {
 	var n Note
 	if len(b) == 0 {

@@ -14,7 +14,7 @@ var (
 	oneName   = regexp.MustCompile(`\s*(?:"((?:[^"]|"")*)"|([^\s,"]+))\s*(,|$)`)
 )
 
-// Text is what synchronous_standby_names says, as Patroni writes it (reference section 5.9.7). all: every member must
+// Text formats a as a value of synchronous_standby_names, as Patroni does. If all is true, every member must
 // acknowledge a commit; otherwise any Count of them.
 func (a Acks) Text(all bool) string {
 	names := make([]string, len(a.Members))
@@ -36,8 +36,9 @@ func (a Acks) Text(all bool) string {
 	return fmt.Sprintf("%d (%s)", a.Count, list)
 }
 
-// ParseAcks reads synchronous_standby_names. "*", anybody, is an error: it names nobody who has the commits. With
-// FIRST, any Count of the members may be the ones that are connected, so that it says no more than ANY.
+// ParseAcks parses a value of synchronous_standby_names. It returns an error for "*", which does not identify the
+// standbys that have the commits. FIRST is treated like ANY, because any Count of the members may be the connected
+// ones.
 func ParseAcks(text string) (Acks, error) {
 	a := Acks{Count: 1}
 	if m := counted.FindStringSubmatch(text); m != nil {

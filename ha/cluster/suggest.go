@@ -2,14 +2,14 @@ package cluster
 
 import "strings"
 
-// Nearest is the name that a misspelt one was probably meant to be: the known one that takes the fewest changes of
-// single letters, if these are few for its length. Empty: none is near.
+// Nearest suggests a correction for a misspelled name. It returns the known name with the smallest edit distance, or ""
+// if no distance is small relative to the name's length.
 func Nearest(name string, known []string) string {
 	name = strings.ToLower(name)
 	if len(name) > 200 {
 		return ""
 	}
-	// A name of one to three letters is near to nearly everything.
+	// Scale the threshold, because a very short name is close to almost anything.
 	last := name[strings.LastIndexByte(name, '.')+1:]
 	best, at := "", 1+min(len(last)/2, max(2, len(last)/4))
 	for _, k := range known {
@@ -20,10 +20,10 @@ func Nearest(name string, known []string) string {
 	if best != "" {
 		return best
 	}
-	for _, k := range known { // it may stand in the wrong section
+	for _, k := range known { // the setting may be in the wrong section
 		if strings.HasSuffix(k, "."+last) && len(last) > 3 {
 			if best != "" {
-				return "" // or in one of several
+				return "" // ambiguous
 			}
 			best = k
 		}
@@ -31,7 +31,7 @@ func Nearest(name string, known []string) string {
 	return best
 }
 
-// distance is the number of single-letter edits between two short texts.
+// editDistance returns the Levenshtein distance between a and b.
 func distance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {

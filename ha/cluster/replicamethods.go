@@ -2,8 +2,7 @@ package cluster
 
 import "fmt"
 
-// ReplicaMethods are the names in create_replica_methods of a section `postgresql`, a list or a single one (reference
-// section 5.4).
+// ReplicaMethods returns create_replica_methods from a `postgresql` section. The setting is a list or a single name.
 func ReplicaMethods(pg map[string]any) []string {
 	for _, key := range [...]string{"create_replica_methods", "create_replica_method"} {
 		switch v := pg[key].(type) {
@@ -25,8 +24,8 @@ func ReplicaMethods(pg map[string]any) []string {
 	return nil
 }
 
-// MethodSections are the mappings of a section `postgresql` that describe ways to get data: all that have no other
-// meaning there. nil: there are none.
+// MethodSections returns the mappings in a `postgresql` section that define replica creation methods, that is, all that
+// are not known settings. It returns nil if there are none.
 func MethodSections(pg map[string]any) map[string]map[string]any {
 	var out map[string]map[string]any
 	for name, v := range pg {
