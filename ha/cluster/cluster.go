@@ -268,7 +268,7 @@ const maxBefore = 4
 
 // maxRemotePromotions limits the number of remote promotions in the lease metadata, and thus how many of them a member
 // may miss.
-const maxOutside = 8
+const maxRemotePromotions = 8
 
 // MaxPromotions is the maximum number of earlier promotions in the lease metadata.
 const MaxPromotions = 32

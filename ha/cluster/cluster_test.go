@@ -147,7 +147,7 @@ func TestYAMLValues(t *testing.T) {
 		2.5: 2, 3.5: 4} {
 		require.Equal(t, want, roundInt(in), "%v", in)
 	}
-	require.Equal(t, "nan inf -inf", pyText(math.NaN())+" "+pyText(math.Inf(1))+" "+pyText(math.Inf(-1)))
+	require.Equal(t, "nan inf -inf", pyStr(math.NaN())+" "+pyStr(math.Inf(1))+" "+pyStr(math.Inf(-1)))
 }
 
 // TestNoteLine: of what a note names, the line is what a promotion made from WAL that contains it left standing.

@@ -29,25 +29,25 @@ func Compare(mine, theirs Branch) (Relation, wal.Position) {
 	if !mine.History.Known() || !theirs.History.Known() || mine.End.LSN == 0 || mine.End.Timeline == 0 {
 		return RelationUnknown, wal.Position{}
 	}
-	if apart(mine, theirs.History) || mine.End.Timeline <= mine.History.Tip && apart(theirs, mine.History) {
+	if missesRestore(mine, theirs.History) || mine.End.Timeline <= mine.History.Tip && missesRestore(theirs, mine.History) {
 		return RelationRestored, wal.Position{}
 	}
 	if _, on := mine.History.Begin(mine.End.Timeline); !on {
-		return compareUnread(mine, theirs)
+		return compareBeyondHistory(mine, theirs)
 	}
 	// Find the first timeline of mine that comes from a different promotion than their timeline with the same ID.
-	vouched := vouchedFor(mine, theirs)
-	for _, tl := range written(mine) {
+	common := lastCommonPromotion(mine, theirs)
+	for _, tl := range timelinesWithWAL(mine) {
 		if _, on := theirs.History.Begin(tl); !on {
 			break
 		}
-		if tl <= vouched {
+		if tl <= common {
 			continue
 		}
-		switch samePromotion(mine, theirs, tl) {
-		case different:
+		switch matchPromotion(mine, theirs, tl) {
+		case matchDifferent:
 			return RelationOtherPromotion, forkBefore(mine.History, theirs.History, tl)
-		case untold:
+		case matchUnpublished:
 			return RelationUnknown, wal.Position{}
 		}
 	}
@@ -73,7 +73,7 @@ func Compare(mine, theirs Branch) (Relation, wal.Position) {
 // 0/5000000, 2 ended at 0/3000000", PostgreSQL trusts the first entry. A primary then sends a lagging standby its
 // remaining WAL of timeline 1 past 0/3000000, which the restore undid, and pg_rewind rewinds a former primary of
 // timeline 1 only to 0/5000000.
-func apart(b Branch, h wal.History) bool {
+func missesRestore(b Branch, h wal.History) bool {
 	r := h.Restored
 	if r == 0 || b.End.Timeline >= r && r > b.History.Tip {
 		return false // in the second case, b's history has not been read yet
@@ -85,15 +85,15 @@ func apart(b Branch, h wal.History) bool {
 // compareBeyondHistory compares WAL that ends on a timeline missing from mine.History. This happens when pg_control
 // predates the last timeline switch, for example after a crash shortly after it. The start of that timeline is unknown,
 // so only its promotion ID can prove a match. Without a match, the returned fork point is a lower bound.
-func compareUnread(mine, theirs Branch) (Relation, wal.Position) {
+func compareBeyondHistory(mine, theirs Branch) (Relation, wal.Position) {
 	tip, end := mine.History.Tip, mine.End.Timeline
 	if end < tip {
 		return RelationUnknown, wal.Position{} // the history contradicts the end of WAL
 	}
 	_, on := theirs.History.Begin(end)
-	x, known := identity(mine, end)
-	y, told := identity(theirs, end)
-	if on && known && told && x == y { // their history up to that timeline is also mine
+	x, known := promotionIDAt(mine, end)
+	y, theirsKnown := promotionIDAt(theirs, end)
+	if on && known && theirsKnown && x == y { // their history up to that timeline is also mine
 		if theirs.History.Contains(mine.End) {
 			return RelationBehind, mine.End
 		}
@@ -128,7 +128,7 @@ func timelines(b Branch) []wal.Timeline {
 }
 
 // timelinesWithWAL returns the timelines of b in order, up to the one on which its WAL ends.
-func written(b Branch) []wal.Timeline {
+func timelinesWithWAL(b Branch) []wal.Timeline {
 	out := timelines(b)
 	if i := slices.Index(out, b.End.Timeline); i >= 0 {
 		out = out[:i+1]
@@ -147,16 +147,16 @@ func forkBefore(mine, theirs wal.History, tl wal.Timeline) wal.Position {
 		return wal.Position{}
 	}
 	last := mine.Switches[i-1]
-	way := wal.History{Tip: last.Timeline, Switches: mine.Switches[:i-1]}
-	at, _ := way.Fork(theirs, wal.Position{Timeline: last.Timeline, LSN: last.LSN})
+	prefix := wal.History{Tip: last.Timeline, Switches: mine.Switches[:i-1]}
+	at, _ := prefix.Fork(theirs, wal.Position{Timeline: last.Timeline, LSN: last.LSN})
 	return at
 }
 
 // lastCommonPromotion returns the latest timeline that has the same promotion ID in both branches, or 0.
-func vouchedFor(a, b Branch) wal.Timeline {
-	for _, tl := range slices.Backward(written(a)) {
-		x, ok1 := identity(a, tl)
-		y, ok2 := identity(b, tl)
+func lastCommonPromotion(a, b Branch) wal.Timeline {
+	for _, tl := range slices.Backward(timelinesWithWAL(a)) {
+		x, ok1 := promotionIDAt(a, tl)
+		y, ok2 := promotionIDAt(b, tl)
 		if _, on := b.History.Begin(tl); on && ok1 && ok2 && x == y && a.History.From(tl) == b.History.From(tl) {
 			return tl
 		}
@@ -164,29 +164,29 @@ func vouchedFor(a, b Branch) wal.Timeline {
 	return 0
 }
 
-type sameness int
+type promotionMatch int
 
 const (
-	same sameness = iota
-	different
-	untold // the other side has not published its promotion ID yet
+	matchSame promotionMatch = iota
+	matchDifferent
+	matchUnpublished // the other side has not published its promotion ID yet
 )
 
 // matchPromotion compares timeline tl in the two branches. All earlier timelines of mine must already match.
-func samePromotion(mine, theirs Branch, tl wal.Timeline) sameness {
-	x, known := identity(mine, tl)
-	y, told := identity(theirs, tl)
-	sameWay := mine.History.From(tl) == theirs.History.From(tl)
+func matchPromotion(mine, theirs Branch, tl wal.Timeline) promotionMatch {
+	x, known := promotionIDAt(mine, tl)
+	y, theirsKnown := promotionIDAt(theirs, tl)
+	sameParent := mine.History.From(tl) == theirs.History.From(tl)
 	switch {
-	case sameWay && known == told && x == y:
-		return same
-	case sameWay && known && !told && tl == theirs.History.Tip:
-		return untold
+	case sameParent && known == theirsKnown && x == y:
+		return matchSame
+	case sameParent && known && !theirsKnown && tl == theirs.History.Tip:
+		return matchUnpublished
 	}
-	return different
+	return matchDifferent
 }
 
-func identity(b Branch, tl wal.Timeline) (string, bool) {
+func promotionIDAt(b Branch, tl wal.Timeline) (string, bool) {
 	for _, p := range slices.Backward(b.Promotions) {
 		if p.Timeline == tl && p.ID != "" {
 			return p.ID, true
@@ -219,7 +219,7 @@ func (n Note) With(p Promotion, mine Branch) Note {
 	var line []Promotion
 	add := func(old Promotion) {
 		at, on := mine.History.Begin(old.Timeline)
-		id, known := identity(mine, old.Timeline)
+		id, known := promotionIDAt(mine, old.Timeline)
 		known = known && id != old.ID || slices.ContainsFunc(line, func(l Promotion) bool {
 			return l.Timeline == old.Timeline
 		})
@@ -238,20 +238,20 @@ func (n Note) With(p Promotion, mine Branch) Note {
 		line = line[k-MaxPromotions:]
 	}
 	replaced := n.Promotion.ID != "" && n.Promotion.ID != p.ID && !slices.Contains(line, n.Promotion)
-	before := n.Before.shorter(maxBefore - 1)
+	before := n.Before.truncateChain(maxBefore - 1)
 	if n.Before = nil; replaced {
 		n.Before = &Note{Promotion: n.Promotion, Promotions: n.Promotions, Follows: n.Follows, Outside: n.Outside,
 			Before: before}
 	}
 	if n.Follows || len(n.Outside) > 0 {
-		n.Outside = madeOutside(mine.History, append(slices.Clip(line), p))
+		n.Outside = remotePromotions(mine.History, append(slices.Clip(line), p))
 	}
 	n.Promotions, n.Promotion, n.Follows = line, p, false
 	return n
 }
 
 // remotePromotions returns the latest promotions in h that are not in own.
-func madeOutside(h wal.History, own []Promotion) (all []Promotion) {
+func remotePromotions(h wal.History, own []Promotion) (all []Promotion) {
 	for i := range h.Switches {
 		tl := h.Tip
 		if i+1 < len(h.Switches) {
@@ -261,7 +261,7 @@ func madeOutside(h wal.History, own []Promotion) (all []Promotion) {
 			all = append(all, Promotion{Timeline: tl, LSN: h.Switches[i].LSN})
 		}
 	}
-	return all[max(0, len(all)-maxOutside):]
+	return all[max(0, len(all)-maxRemotePromotions):]
 }
 
 // SameLine reports whether n and other describe the same WAL lineage.
@@ -284,12 +284,12 @@ func (n Note) Of(mine Branch, receives bool) Note {
 	if !receives {
 		n.Outside = outside
 	}
-	return n.last()
+	return n.popPromotion()
 }
 
 // popPromotion returns n with Promotion replaced by the last element of Promotions. Members are compared with Promotion
 // first.
-func (n Note) last() Note {
+func (n Note) popPromotion() Note {
 	n.Promotion = Promotion{}
 	if k := len(n.Promotions); k > 0 {
 		n.Promotion, n.Promotions = n.Promotions[k-1], slices.Clip(n.Promotions[:k-1])
@@ -298,18 +298,18 @@ func (n Note) last() Note {
 }
 
 // truncateChain returns a copy of n whose Before chain has at most the given length, including n itself.
-func (n *Note) shorter(most int) *Note {
-	if n == nil || most <= 0 {
+func (n *Note) truncateChain(maximum int) *Note {
+	if n == nil || maximum <= 0 {
 		return nil
 	}
 	return &Note{Promotion: n.Promotion, Promotions: n.Promotions, Follows: n.Follows, Outside: n.Outside,
-		Before: n.Before.shorter(most - 1)}
+		Before: n.Before.truncateChain(maximum - 1)}
 }
 
 // Without returns the metadata as it was before Promotion was announced. Use it if that promotion never happened.
 func (n Note) Without() Note {
 	if n.Before == nil { // the promotion continued the current lineage
-		return n.last()
+		return n.popPromotion()
 	}
 	n.Promotion, n.Promotions, n.Follows, n.Outside, n.Before = n.Before.Promotion, n.Before.Promotions,
 		n.Before.Follows, n.Before.Outside, n.Before.Before

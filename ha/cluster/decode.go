@@ -49,12 +49,12 @@ func object(value []byte) (map[string]any, error) {
 func (k *Key) object(name string, value []byte) map[string]any {
 	m, err := object(value)
 	if err != nil {
-		*k = k.failed(name, err)
+		*k = k.withError(name, err)
 	}
 	return m
 }
 
-func (k Key) failed(name string, err error) Key {
+func (k Key) withError(name string, err error) Key {
 	k.Err = fmt.Errorf("cluster: the key %s cannot be read: %w", name, err)
 	return k
 }
@@ -108,14 +108,14 @@ func decodeFailover(k Key, value []byte) Failover {
 	if err != nil {
 		parts := strings.Split(text, ":")
 		if len(parts) < 2 || strings.ContainsAny(text, `{}[]"`) || !utf8.ValidString(text) {
-			return Failover{Key: k.failed(KeyFailover, err)}
+			return Failover{Key: k.withError(KeyFailover, err)}
 		}
 		return Failover{Key: k, Leader: strings.TrimSpace(parts[0]), Candidate: strings.TrimSpace(parts[1])}
 	}
 	f := Failover{Key: k, Leader: str(m["leader"]), Candidate: str(m["member"]), Refused: str(m["refused"])}
 	if at := str(m["scheduled_at"]); at != "" {
 		if f.ScheduledAt, err = ParseTime(at); err != nil {
-			f = Failover{Key: k.failed(KeyFailover, err)}
+			f = Failover{Key: k.withError(KeyFailover, err)}
 		}
 	}
 	return f
@@ -169,13 +169,13 @@ func decodeStatus(k Key, value []byte) LeaderStatus {
 	}
 	m := k.object(KeyStatus, value)
 	s := LeaderStatus{Key: k, Optime: lsn(m["optime"])}
-	if slots, ok := nested(m["slots"]).(map[string]any); ok {
+	if slots, ok := decodeEmbedded(m["slots"]).(map[string]any); ok {
 		s.Slots = map[string]wal.LSN{}
 		for name, v := range slots {
 			s.Slots[name] = lsn(v)
 		}
 	}
-	if names, ok := nested(m["retain_slots"]).([]any); ok {
+	if names, ok := decodeEmbedded(m["retain_slots"]).([]any); ok {
 		for _, n := range names {
 			if name := str(n); name != "" {
 				s.RetainSlots = append(s.RetainSlots, name)
@@ -190,7 +190,7 @@ func decodeStatus(k Key, value []byte) LeaderStatus {
 }
 
 // decodeEmbedded decodes v as JSON if it is a string, and returns it unchanged otherwise.
-func nested(v any) any {
+func decodeEmbedded(v any) any {
 	s, ok := v.(string)
 	if !ok {
 		return v
@@ -208,7 +208,7 @@ func decodeHistory(k Key, value []byte) History {
 		err = errors.New("null is no list")
 	}
 	if err != nil {
-		return History{Key: k.failed(KeyHistory, err)}
+		return History{Key: k.withError(KeyHistory, err)}
 	}
 	h := History{Key: k}
 	for _, l := range lines {
@@ -217,7 +217,7 @@ func decodeHistory(k Key, value []byte) History {
 		}
 		tl, ok := number(l[0])
 		if !ok || tl <= 0 || tl > math.MaxUint32 {
-			return History{Key: k.failed(KeyHistory, fmt.Errorf("%v is not a timeline", l[0]))}
+			return History{Key: k.withError(KeyHistory, fmt.Errorf("%v is not a timeline", l[0]))}
 		}
 		line := HistoryLine{Timeline: wal.Timeline(tl), LSN: lsn(l[1]), Reason: str(l[2])}
 		if len(l) > 3 {
@@ -245,7 +245,7 @@ func decodeMember(k Key, name string, value []byte) Member {
 	if bytes.HasPrefix(value, []byte("postgres")) { // legacy: a URL with the api_url as application_name
 		u, err := url.Parse(string(value))
 		if err != nil {
-			m.Key = k.failed(MembersPrefix+name, err)
+			m.Key = k.withError(MembersPrefix+name, err)
 			return m
 		}
 		m.APIURL = u.Query().Get("application_name")

@@ -13,26 +13,26 @@ func Decode(items []Item) Cluster { return new(Decoder).Decode(items) }
 // Decoder decodes successive DCS snapshots like [Decode], but reuses the records of unchanged items. The returned
 // clusters share those records and must not be modified. The zero value is ready to use. A Decoder is not safe for
 // concurrent use.
-type Decoder struct{ last map[string]decoded }
+type Decoder struct{ last map[string]cachedItem }
 
 // cachedItem is an item with the function that stores its record in a Cluster. The function is nil for unknown keys.
-type decoded struct {
-	item Item
-	into func(*Cluster)
+type cachedItem struct {
+	item  Item
+	apply func(*Cluster)
 }
 
 // Decode is like the function [Decode], but reuses records from the previous call.
 func (d *Decoder) Decode(items []Item) Cluster {
 	var c Cluster
-	seen := make(map[string]decoded, len(items))
+	seen := make(map[string]cachedItem, len(items))
 	for _, it := range items {
 		now, ok := d.last[it.Key]
 		if !ok || !now.item.equal(it) {
-			now = decoded{it, decodeItem(it)}
+			now = cachedItem{it, decodeItem(it)}
 		}
 		seen[it.Key] = now
-		if now.into != nil {
-			now.into(&c)
+		if now.apply != nil {
+			now.apply(&c)
 		}
 	}
 	d.last = seen

@@ -34,7 +34,7 @@ const MaxTTL = time.Hour
 // values with their defaults and lists them in the result, along with unsupported settings that must not be ignored.
 func ParseDynamic(raw map[string]any) Dynamic {
 	p := dynamicParser{raw: raw}
-	faults, warnings := check(raw)
+	faults, warnings := validate(raw)
 	p.warnings = warnings
 	d := Dynamic{
 		MaximumLagOnFailover:  p.int("maximum_lag_on_failover", 1<<20),
@@ -53,7 +53,7 @@ func ParseDynamic(raw map[string]any) Dynamic {
 	d.IgnoreSlots = append(d.IgnoreSlots, p.ignoredSlots()...)
 	d.SynchronousMode = p.synchronousMode()
 	section, _ := raw["standby_cluster"].(map[string]any)
-	if d.Remote, d.StandbyCluster = remote(section); d.StandbyCluster {
+	if d.Remote, d.StandbyCluster = parseRemote(section); d.StandbyCluster {
 		d.SynchronousMode = ""
 	}
 	d.SynchronousNodeCount = int(max(0, min(p.int("synchronous_node_count", 1), math.MaxInt32)))
@@ -91,7 +91,7 @@ func (p *dynamicParser) bool(key string) bool { return ParseBool(p.raw[key]) }
 func (p *dynamicParser) synchronousMode() string {
 	const key = "synchronous_mode"
 	switch v := p.raw[key]; {
-	case strings.EqualFold(pyText(v), "quorum"):
+	case strings.EqualFold(pyStr(v), "quorum"):
 		return "quorum"
 	case p.bool(key):
 		return "on"
@@ -102,7 +102,7 @@ func (p *dynamicParser) synchronousMode() string {
 // timeout returns the seconds under the first key that is present, even if its value is null, as Patroni does.
 func (p *dynamicParser) timeout(def int64, keys ...string) time.Duration {
 	for _, k := range keys {
-		if _, there := p.raw[k]; there {
+		if _, present := p.raw[k]; present {
 			s := p.int(k, def)
 			if s < 0 || s > math.MaxInt32 {
 				s = def
@@ -131,24 +131,24 @@ func (p *dynamicParser) memberSlotsTTL() time.Duration {
 // with two lower minimums: ttl may be 3, and retry_timeout may be 1 if ttl is below 7, where Patroni's minimum of 3
 // does not fit.
 func (p *dynamicParser) timing(d *Dynamic) {
-	clamp := func(key string, v, least int64) int64 {
-		if v < least {
-			p.warn("%s is %d; %d is used, the least allowed", key, v, least)
-			return least
+	clamp := func(key string, v, minimum int64) int64 {
+		if v < minimum {
+			p.warn("%s is %d; %d is used, the least allowed", key, v, minimum)
+			return minimum
 		}
 		return min(v, math.MaxInt32)
 	}
 	ttl := clamp("ttl", p.int("ttl", 30), minTTL)
-	if most := int64(MaxTTL / time.Second); ttl > most {
-		p.warn("ttl is %d; %d is used, the most allowed: a lost leader is replaced after this time", ttl, most)
-		ttl = most
+	if maximum := int64(MaxTTL / time.Second); ttl > maximum {
+		p.warn("ttl is %d; %d is used, the most allowed: a lost leader is replaced after this time", ttl, maximum)
+		ttl = maximum
 	}
 	loop := clamp("loop_wait", p.int("loop_wait", 10), minLoopWait)
-	leastRetry := int64(minRetry)
+	retryFloor := int64(minRetry)
 	if ttl < 2*minRetry+minLoopWait {
-		leastRetry = minRetryFast
+		retryFloor = minRetryFast
 	}
-	retry := clamp("retry_timeout", p.int("retry_timeout", 10), leastRetry)
+	retry := clamp("retry_timeout", p.int("retry_timeout", 10), retryFloor)
 	switch {
 	case minLoopWait+2*retry > ttl:
 		newRetry := (ttl - minLoopWait) / 2

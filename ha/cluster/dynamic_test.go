@@ -116,14 +116,14 @@ func TestTimingRule(t *testing.T) {
 		for loop := range int64(20) {
 			for retry := range int64(18) {
 				d := ParseDynamic(map[string]any{"ttl": ttl, "loop_wait": loop, "retry_timeout": retry})
-				least := time.Duration(minRetry) * time.Second
+				minimum := time.Duration(minRetry) * time.Second
 				if d.TTL < fastTTL*time.Second {
-					least = time.Second
+					minimum = time.Second
 				}
 				require.LessOrEqual(t, d.LoopWait+2*d.RetryTimeout, d.TTL, "%d %d %d", ttl, loop, retry)
 				require.GreaterOrEqual(t, d.TTL, 3*time.Second)
 				require.GreaterOrEqual(t, d.LoopWait, time.Second)
-				require.GreaterOrEqual(t, d.RetryTimeout, least, "%d %d %d", ttl, loop, retry)
+				require.GreaterOrEqual(t, d.RetryTimeout, minimum, "%d %d %d", ttl, loop, retry)
 				if ttl >= fastTTL && loop >= 1 && retry >= 3 && loop+2*retry <= ttl {
 					require.Empty(t, d.Warnings)
 					require.Equal(t, []time.Duration{time.Duration(ttl), time.Duration(loop), time.Duration(retry)},

@@ -45,30 +45,30 @@ func encode(v any) []byte {
 
 // normalize converts decoded YAML or JSON so that it encodes as in Python: map keys and timestamps become strings,
 // floats have a decimal point or an exponent, and values that JSON cannot represent, such as infinity, become null.
-func plain(v any) any {
+func normalize(v any) any {
 	switch v := v.(type) {
 	case Tags:
-		return plain(map[string]any(v))
+		return normalize(map[string]any(v))
 	case map[string]any:
 		m := make(map[string]any, len(v))
 		for k, e := range v {
-			m[k] = plain(e)
+			m[k] = normalize(e)
 		}
 		return m
 	case map[any]any:
 		m := make(map[string]any, len(v))
 		for k, e := range v {
-			m[jsonKey(k)] = plain(e)
+			m[jsonKey(k)] = normalize(e)
 		}
 		return m
 	case []any:
 		list := make([]any, len(v))
 		for i, e := range v {
-			list[i] = plain(e)
+			list[i] = normalize(e)
 		}
 		return list
 	case float64:
-		return plain(json.Number(PythonFloat(v)))
+		return normalize(json.Number(PythonFloat(v)))
 	case json.Number:
 		if !json.Valid([]byte(v)) {
 			return nil
@@ -87,7 +87,7 @@ func jsonKey(k any) string {
 	case bool:
 		return strconv.FormatBool(k)
 	}
-	return pyText(k)
+	return pyStr(k)
 }
 
 // ISOFormat formats t like Python's datetime.isoformat, with microseconds only if they are nonzero.
@@ -140,7 +140,7 @@ func EncodeMember(m Member) []byte {
 		Stopping:   m.Stopping,
 		Problems:   m.Problems, Unreached: m.Unreached, Outside: m.Outside, ProxyURL: m.ProxyURL,
 		AheadOfEpoch:   m.AheadOfEpoch,
-		Tags:           plain(m.Tags).(map[string]any),
+		Tags:           normalize(m.Tags).(map[string]any),
 		PendingRestart: m.PendingRestart, Location: uint64(m.Location),
 		ReplayLSN: uint64(m.ReplayLSN), ReceiveLSN: uint64(m.ReceiveLSN), ReplicationState: m.ReplicationState,
 		Timeline:         m.Timeline,
@@ -166,7 +166,7 @@ func (s scheduledRestart) MarshalJSON() ([]byte, error) {
 	var fields [][]byte
 	for _, k := range slices.Concat([]string{first}, names, []string{last}) {
 		if v, ok := s[k]; ok {
-			fields = append(fields, slices.Concat(encode(k), []byte(":"), encode(plain(v))))
+			fields = append(fields, slices.Concat(encode(k), []byte(":"), encode(normalize(v))))
 		}
 	}
 	return slices.Concat([]byte("{"), bytes.Join(fields, []byte(",")), []byte("}")), nil
@@ -263,4 +263,4 @@ func EncodeFailsafe(members map[string]string) []byte {
 func EncodeConfig(raw map[string]any) []byte { return JSON(raw) }
 
 // JSON encodes v as Python does, without spaces.
-func JSON(v any) []byte { return encode(plain(v)) }
+func JSON(v any) []byte { return encode(normalize(v)) }

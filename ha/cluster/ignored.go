@@ -30,7 +30,7 @@ func (p *dynamicParser) warnUnimplemented(pg map[string]any) {
 	for _, name := range slices.Sorted(maps.Keys(pg)) {
 		switch {
 		case pg[name] == nil:
-		case silent(name):
+		case isPatroniOnly(name):
 			p.warn("postgresql.%s is ignored in the dynamic configuration: set it in each member's file", name)
 		case name == "pg_ctl_timeout":
 			p.warn("postgresql.pg_ctl_timeout is ignored: pg_ctl is not used; see primary_start_timeout and primary_stop_timeout")
@@ -50,7 +50,7 @@ func (p *dynamicParser) warnShadowed(prefix string, section map[string]any, name
 		case !truthy(value) && !isNumber:
 		case used == "":
 			used = name
-		case !sameShown(section[used], value):
+		case !sameRepr(section[used], value):
 			p.warn("%s%s is ignored because %s%s is set", prefix, name, prefix, used)
 		}
 	}
@@ -86,7 +86,7 @@ func (p *dynamicParser) warnSlotOptions() {
 	warnUnknown := func(path string, options map[string]any, known ...string) {
 		for _, option := range slices.Sorted(maps.Keys(options)) {
 			if !slices.Contains(known, option) {
-				p.warn("%s: %s is ignored; the options are %s", path, short(option), strings.Join(known, ", "))
+				p.warn("%s: %s is ignored; the options are %s", path, sanitize(option), strings.Join(known, ", "))
 			}
 		}
 	}
@@ -128,7 +128,7 @@ func IgnoredParameters(pg map[string]any) (warnings []string) {
 		parameters, _ := pg[section].(map[string]any)
 		for _, name := range slices.Sorted(maps.Keys(parameters)) {
 			if why := whyManaged(strings.ToLower(name), parameters[name]); why != "" {
-				warnings = append(warnings, fmt.Sprintf("postgresql.%s.%s is ignored: %s", section, short(name), why))
+				warnings = append(warnings, fmt.Sprintf("postgresql.%s.%s is ignored: %s", section, sanitize(name), why))
 			}
 		}
 	}
@@ -167,7 +167,7 @@ func (t Tags) Warnings() []string {
 		switch {
 		case value == nil:
 		case slices.Contains(switches, name) && truthy(value) && !on:
-			warn("tags.%s is %q, which means true, as in Patroni; write true or false without quotes", name, short(pyText(value)))
+			warn("tags.%s is %q, which means true, as in Patroni; write true or false without quotes", name, sanitize(pyStr(value)))
 		case name == "nostream" && !isSwitch:
 			warn("tags.nostream is ignored: expected true or false")
 		case slices.Contains(priorities, name) && !isNumber:
@@ -176,7 +176,7 @@ func (t Tags) Warnings() []string {
 			warn("tags.replicatefrom is ignored: expected a member name in quotes")
 		case !slices.Contains(known, name):
 			if near := Nearest(name, known); near != "" {
-				warn("tags.%s is a custom tag without an effect; did you mean %s?", short(name), near)
+				warn("tags.%s is a custom tag without an effect; did you mean %s?", sanitize(name), near)
 			}
 		}
 	}

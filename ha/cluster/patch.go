@@ -19,32 +19,32 @@ func sameValue(a, b any) bool {
 	case ok1 || ok2:
 		return false
 	case isList(a) || isList(b):
-		return sameShown(a, b)
+		return sameRepr(a, b)
 	}
-	return pyText(a) == pyText(b)
+	return pyStr(a) == pyStr(b)
 }
 
 func isList(v any) bool { _, ok := v.([]any); return ok }
 
 // sameRepr compares values like Python's repr, which Patroni applies to list elements. Types matter: [1] differs from
 // ["1"].
-func sameShown(a, b any) bool {
+func sameRepr(a, b any) bool {
 	switch x := a.(type) {
 	case string:
 		y, ok := b.(string)
 		return ok && x == y
 	case []any:
 		y, ok := b.([]any)
-		return ok && slices.EqualFunc(x, y, sameShown)
+		return ok && slices.EqualFunc(x, y, sameRepr)
 	case map[string]any:
 		y, ok := b.(map[string]any)
-		return ok && maps.EqualFunc(x, y, sameShown)
+		return ok && maps.EqualFunc(x, y, sameRepr)
 	}
 	switch b.(type) {
 	case string, []any, map[string]any:
 		return false
 	}
-	return pyText(a) == pyText(b)
+	return pyStr(a) == pyStr(b)
 }
 
 // Patch merges patch into base as PATCH /config does, and reports whether base changed visibly. A null deletes an

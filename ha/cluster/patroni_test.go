@@ -72,7 +72,7 @@ func answer(t *testing.T, v vector) any {
 	case "dynamic":
 		return dynamicAnswer(ParseDynamic(object))
 	case "json":
-		return string(encode(plain(v.In)))
+		return string(encode(normalize(v.In)))
 	}
 	return recordAnswer(t, v.What, text)
 }
@@ -136,7 +136,7 @@ func orEmpty(t Tags) Tags {
 // differs are questions that are answered differently on purpose: beyond int64, where Python counts on, a number is
 // cut.
 func differs(v vector) bool {
-	return (v.What == "int" || v.What == "seconds") && pyText(v.In) == "1e+20"
+	return (v.What == "int" || v.What == "seconds") && pyStr(v.In) == "1e+20"
 }
 
 // TestPatroniVectors compares the answers of this package with Patroni's. Each kind of question must occur.

@@ -22,7 +22,7 @@ func RunsCode(path []string) bool {
 	default:
 		return false
 	}
-	switch kind, isKnown := known["postgresql."+name]; {
+	switch kind, isKnown := settingTypes["postgresql."+name]; {
 	case kind == TypeParameters:
 		return len(path) > 2 && parameterRunsCode(path[2])
 	case kind == TypeList, isMethodList(name): // pg_hba and pg_ident are the lists
@@ -46,10 +46,10 @@ func RequiresAdmin(path []string) bool {
 	if len(path) < 2 || path[0] != "postgresql" {
 		return false
 	}
-	if known["postgresql."+path[1]] == TypeParameters {
+	if settingTypes["postgresql."+path[1]] == TypeParameters {
 		return len(path) > 2 && parameterAffectsSecurity(path[2])
 	}
-	return local("postgresql", path[1]) || path[1] == "krbsrvname"
+	return isLocalOnly("postgresql", path[1]) || path[1] == "krbsrvname"
 }
 
 func isMethodList(name string) bool {
@@ -118,7 +118,7 @@ func (d Dynamic) WithoutCode(localMethods []string) (_ Dynamic, removed []string
 			case len(at) == 2 && isMethodList(name) && allLocal(ReplicaMethods(map[string]any{name: value})):
 			case RunsCode(at):
 				delete(kept, name)
-				removed = append(removed, short(strings.Join(at, ".")))
+				removed = append(removed, sanitize(strings.Join(at, ".")))
 			case isMap:
 				kept[name] = filter(at, inner)
 			}

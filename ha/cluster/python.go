@@ -15,7 +15,7 @@ import (
 // values.
 
 // pyStr returns Python's str(v) for a scalar, which is what Patroni compares and parses.
-func pyText(v any) string {
+func pyStr(v any) string {
 	switch v := v.(type) {
 	case nil:
 		return "None"
@@ -78,7 +78,7 @@ func truthy(v any) bool {
 	case []any:
 		return len(v) > 0
 	}
-	f, err := strconv.ParseFloat(pyText(v), 64)
+	f, err := strconv.ParseFloat(pyStr(v), 64)
 	return err != nil || f != 0 // any other object is true
 }
 
@@ -90,7 +90,7 @@ func ParseBool(v any) bool {
 
 // Switch is like ParseBool but also reports whether v is a valid boolean. The false values are off, false, no and 0.
 func Switch(v any) (value, ok bool) {
-	switch strings.ToLower(pyText(v)) {
+	switch strings.ToLower(pyStr(v)) {
 	case "on", "true", "yes", "1":
 		return true, true
 	case "off", "false", "no", "0":
@@ -108,7 +108,7 @@ func parseInt(v any) (int64, bool) {
 	case int:
 		return int64(v), true
 	}
-	number, unit := cutNumber(strings.TrimSpace(pyText(v)))
+	number, unit := cutNumber(strings.TrimSpace(pyStr(v)))
 	if unit != "" {
 		return 0, false
 	}
@@ -122,7 +122,7 @@ func parseInt(v any) (int64, bool) {
 // ParseSeconds parses a number of seconds, or a duration with a PostgreSQL unit, into whole seconds. As in PostgreSQL,
 // a fractional value is first rounded to the next smaller unit.
 func ParseSeconds(v any) (int64, bool) {
-	number, unit := cutNumber(strings.TrimSpace(pyText(v)))
+	number, unit := cutNumber(strings.TrimSpace(pyStr(v)))
 	f, ok := floatOf(number)
 	if !ok {
 		return 0, false
@@ -149,7 +149,7 @@ func ParseSeconds(v any) (int64, bool) {
 // ParseBytes parses a number of bytes, or a size with a PostgreSQL unit. A fractional value is first rounded to the
 // next smaller unit.
 func ParseBytes(v any) (int64, bool) {
-	number, unit := cutNumber(strings.TrimSpace(pyText(v)))
+	number, unit := cutNumber(strings.TrimSpace(pyStr(v)))
 	f, ok := floatOf(number)
 	at := slices.Index([]string{"B", "kB", "MB", "GB", "TB"}, unit)
 	switch {
@@ -163,15 +163,15 @@ func ParseBytes(v any) (int64, bool) {
 
 // The numeric prefixes that strtol and strtod accept.
 var (
-	whole    = regexp.MustCompile(`^[-+]?(0x[0-9a-fA-F]+|0[0-7]*|[1-9][0-9]*)`)
-	fraction = regexp.MustCompile(`^[-+]?([0-9]+(\.[0-9]+)?|\.[0-9]+)([eE][-+]?[0-9]+)?`)
+	integerPrefix = regexp.MustCompile(`^[-+]?(0x[0-9a-fA-F]+|0[0-7]*|[1-9][0-9]*)`)
+	floatPrefix   = regexp.MustCompile(`^[-+]?([0-9]+(\.[0-9]+)?|\.[0-9]+)([eE][-+]?[0-9]+)?`)
 )
 
 // cutNumber splits s after its leading number, which is an integer unless a fraction or an exponent follows.
 func cutNumber(s string) (number, rest string) {
-	number = whole.FindString(s)
+	number = integerPrefix.FindString(s)
 	if rest = s[len(number):]; number == "" || strings.IndexAny(rest, ".eE") == 0 && !strings.Contains(number, "x") {
-		number = fraction.FindString(s)
+		number = floatPrefix.FindString(s)
 	}
 	return number, strings.TrimSpace(s[len(number):])
 }

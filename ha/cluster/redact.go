@@ -77,7 +77,7 @@ func hasSecretName(path []string) bool {
 // isCommandText reports whether the string at path is a command line, an argument of one, or a connection string.
 // It also matches misplaced and misspelled settings, which have no effect but hold the same secrets.
 func isCommandText(path []string) bool {
-	isMethodOption := len(path) > 2 && path[0] == "postgresql" && known["postgresql."+path[1]] != TypeParameters
+	isMethodOption := len(path) > 2 && path[0] == "postgresql" && settingTypes["postgresql."+path[1]] != TypeParameters
 	return isMethodOption || slices.ContainsFunc(path, func(name string) bool {
 		name = strings.ToLower(name)
 		return strings.Contains(name, "command") || hasAnySuffix(name, []string{
@@ -129,7 +129,7 @@ func unredact(path []string, next, current any) (_ any, err error) {
 		}
 		return out, nil
 	}
-	return nil, fmt.Errorf("%s contains %s; supply the actual value", short(strings.Join(path, ".")), Redacted)
+	return nil, fmt.Errorf("%s contains %s; supply the actual value", sanitize(strings.Join(path, ".")), Redacted)
 }
 
 func containsRedacted(value any) bool { return strings.Contains(jsonText(value), Redacted) }

@@ -28,7 +28,7 @@ type Remote struct {
 }
 
 // parseRemote parses the standby_cluster section and reports whether it is in effect.
-func remote(section map[string]any) (r Remote, ok bool) {
+func parseRemote(section map[string]any) (r Remote, ok bool) {
 	if !truthy(section["host"]) && !truthy(section["port"]) && !truthy(section["restore_command"]) {
 		return r, false
 	}
@@ -36,7 +36,7 @@ func remote(section map[string]any) (r Remote, ok bool) {
 		if !truthy(section[key]) {
 			return ""
 		}
-		return pyText(section[key])
+		return pyStr(section[key])
 	}
 	r = Remote{Host: text("host"), Slot: text("primary_slot_name"), RestoreCommand: text("restore_command"),
 		ArchiveCleanupCommand: text("archive_cleanup_command"), MinApplyDelay: text("recovery_min_apply_delay")}

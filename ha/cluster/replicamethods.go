@@ -30,7 +30,7 @@ func MethodSections(pg map[string]any) map[string]map[string]any {
 	var out map[string]map[string]any
 	for name, v := range pg {
 		m, ok := v.(map[string]any)
-		if _, means := known["postgresql."+name]; !ok || means || silent(name) || local("postgresql", name) {
+		if _, isSetting := settingTypes["postgresql."+name]; !ok || isSetting || isPatroniOnly(name) || isLocalOnly("postgresql", name) {
 			continue
 		}
 		if out == nil {

@@ -96,7 +96,7 @@ func Settings() []Setting {
 
 // settingTypes maps each typed key to its type. It covers Settings, their aliases and per-role variants, and Patroni
 // settings that pgregent ignores.
-var known = func() map[string]Type { //nolint:gochecknoglobals // never written again
+var settingTypes = func() map[string]Type { //nolint:gochecknoglobals // never written again
 	m := map[string]Type{
 		"master_start_timeout": TypeSeconds, "master_stop_timeout": TypeSeconds, "primary_race_backoff": TypeSeconds,
 		"permanent_slots": TypeMapping, "permanent_replication_slots": TypeMapping,
@@ -117,7 +117,7 @@ var known = func() map[string]Type { //nolint:gochecknoglobals // never written 
 
 // isPatroniOnly reports whether name is a key under postgresql that Patroni reads from the dynamic configuration and
 // that has no entry in settingTypes.
-func silent(name string) bool {
+func isPatroniOnly(name string) bool {
 	return slices.Contains([]string{"basebackup", "rewind", "bin_name", "bin_dir", "config_base_name", "custom_conf",
 		"database", "krbsrvname",
 		"use_unix_socket", "use_unix_socket_repl"}, name)
@@ -125,12 +125,12 @@ func silent(name string) bool {
 
 // isLocalOnly reports whether a key, at the top level or under postgresql, is valid only in a member's local
 // configuration file.
-func local(below, name string) bool {
-	if below == "postgresql" {
+func isLocalOnly(parent, name string) bool {
+	if parent == "postgresql" {
 		return slices.Contains([]string{"listen", "connect_address", "proxy_address", "config_dir", "data_dir",
 			"pgpass", "authentication"}, name)
 	}
-	return below == "" && slices.Contains([]string{"scope", "name", "namespace", "log", "ctl", "restapi", "tags",
+	return parent == "" && slices.Contains([]string{"scope", "name", "namespace", "log", "ctl", "restapi", "tags",
 		"watchdog", "bootstrap", "etcd", "etcd3",
 		"consul", "zookeeper", "exhibitor", "kubernetes", "raft", "fence", "pgregent"}, name)
 }

@@ -28,7 +28,7 @@ func IsSlotName(name string) bool {
 // permanentSlots parses `slots`, using the first of its aliases that is not empty. It skips invalid entries with a
 // warning. A slot with an invalid definition is returned as one to ignore, because it may predate the mistake and have
 // a consumer.
-func (p *dynamicParser) permanentSlots() (slots map[string]PermanentSlot, unclear []SlotMatch) {
+func (p *dynamicParser) permanentSlots() (slots map[string]PermanentSlot, ignored []SlotMatch) {
 	for _, key := range [...]string{"permanent_replication_slots", "permanent_slots", "slots"} {
 		all, _ := p.raw[key].(map[string]any)
 		if len(all) == 0 {
@@ -39,15 +39,15 @@ func (p *dynamicParser) permanentSlots() (slots map[string]PermanentSlot, unclea
 			slot, ok := permanentSlot(all[name])
 			switch {
 			case !IsSlotName(name):
-				p.warn("%s: %s is no name for a slot: it has 1 to 63 of a-z, 0-9 and _", key, short(name))
+				p.warn("%s: %s is no name for a slot: it has 1 to 63 of a-z, 0-9 and _", key, sanitize(name))
 			case !ok:
-				unclear = append(unclear, SlotMatch{Name: name})
+				ignored = append(ignored, SlotMatch{Name: name})
 				p.warn("%s.%s is left out: a physical slot is {type: physical}, a logical one {type: logical, database: ..., plugin: ...}", key, name)
 			default:
 				out[name] = slot
 			}
 		}
-		return out, unclear
+		return out, ignored
 	}
 	return nil, nil
 }

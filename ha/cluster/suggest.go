@@ -13,7 +13,7 @@ func Nearest(name string, known []string) string {
 	last := name[strings.LastIndexByte(name, '.')+1:]
 	best, at := "", 1+min(len(last)/2, max(2, len(last)/4))
 	for _, k := range known {
-		if d := distance(name, k); d < at {
+		if d := editDistance(name, k); d < at {
 			best, at = k, d
 		}
 	}
@@ -32,7 +32,7 @@ func Nearest(name string, known []string) string {
 }
 
 // editDistance returns the Levenshtein distance between a and b.
-func distance(a, b string) int {
+func editDistance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {
 		row[j] = j

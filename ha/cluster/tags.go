@@ -51,7 +51,7 @@ func (t Tags) Conflicts() (all []string) {
 		n, ok := parseInt(t[names[1]])
 		if ok && value != nil && truthy(value) == (n > 0) {
 			all = append(all, fmt.Sprintf("Conflicting configuration between %s: %s and %s: %d. Defaulting to %s: %s",
-				flag, pyText(value), names[1], n, flag, pyText(value)))
+				flag, pyStr(value), names[1], n, flag, pyStr(value)))
 		}
 	}
 	return all
@@ -113,15 +113,15 @@ func endsWord(name []rune, i int) bool {
 	cased := func(r rune) bool {
 		return unicode.In(r, unicode.Lu, unicode.Ll, unicode.Lt, unicode.Other_Lowercase, unicode.Other_Uppercase)
 	}
-	passed := func(r rune) bool {
+	ignorable := func(r rune) bool {
 		return unicode.In(r, unicode.Mn, unicode.Me, unicode.Cf, unicode.Lm, unicode.Sk) ||
 			strings.ContainsRune(".:'’·", r)
 	}
 	before, after := i-1, i+1
-	for before >= 0 && passed(name[before]) {
+	for before >= 0 && ignorable(name[before]) {
 		before--
 	}
-	for after < len(name) && passed(name[after]) {
+	for after < len(name) && ignorable(name[after]) {
 		after++
 	}
 	return before >= 0 && cased(name[before]) && (after == len(name) || !cased(name[after]))

@@ -24,10 +24,10 @@ func (f Fault) String() string { return f.Text }
 // in last, or removed so that its default applies. The argument last is the previous result, or nil. A mistake in one
 // setting therefore affects neither other settings nor the value that was in effect.
 func Usable(raw, last map[string]any) map[string]any {
-	faults, _ := check(raw)
+	faults, _ := validate(raw)
 	for _, f := range faults {
 		value, ok := valueAt(last, f.Path)
-		raw = replaced(raw, f.Path, value, ok)
+		raw = withValue(raw, f.Path, value, ok)
 	}
 	return raw
 }
@@ -35,11 +35,11 @@ func Usable(raw, last map[string]any) map[string]any {
 // Refused returns the invalid values that a change from before to after would introduce. Invalid values that stay
 // unchanged are not reported, so that an operator can still pause the cluster or fix settings one at a time.
 func Refused(before, after map[string]any) []Fault {
-	faults, _ := check(after)
+	faults, _ := validate(after)
 	return slices.DeleteFunc(faults, func(f Fault) bool {
 		is, _ := valueAt(after, f.Path)
 		was, ok := valueAt(before, f.Path)
-		return ok && sameShown(was, is)
+		return ok && sameRepr(was, is)
 	})
 }
 
@@ -55,11 +55,11 @@ func valueAt(m map[string]any, path []string) (v any, ok bool) {
 }
 
 // withValue returns a copy of m with v at path, or without that path if keep is false.
-func replaced(m map[string]any, path []string, v any, keep bool) map[string]any {
+func withValue(m map[string]any, path []string, v any, keep bool) map[string]any {
 	m = maps.Clone(m)
 	if len(path) > 1 {
 		inner, _ := m[path[0]].(map[string]any)
-		m[path[0]] = replaced(inner, path[1:], v, keep)
+		m[path[0]] = withValue(inner, path[1:], v, keep)
 		return m
 	}
 	if delete(m, path[0]); keep {
@@ -69,19 +69,19 @@ func replaced(m map[string]any, path []string, v any, keep bool) map[string]any 
 }
 
 // validate returns the invalid values in raw and warnings about unknown keys. A null is always valid and means unset.
-func check(raw map[string]any) (faults []Fault, warnings []string) {
-	for _, below := range []string{"", "postgresql", "standby_cluster"} {
+func validate(raw map[string]any) (faults []Fault, warnings []string) {
+	for _, parent := range []string{"", "postgresql", "standby_cluster"} {
 		in, path := raw, []string{}
-		if below != "" {
-			in, _ = raw[below].(map[string]any)
-			path = append(path, below)
+		if parent != "" {
+			in, _ = raw[parent].(map[string]any)
+			path = append(path, parent)
 		}
 		for _, name := range slices.Sorted(maps.Keys(in)) {
 			at := append(slices.Clone(path), name)
-			if t, ok := known[strings.Join(at, ".")]; ok && !strings.Contains(name, ".") {
-				faults = append(faults, t.faults(at, in[name])...)
+			if t, ok := settingTypes[strings.Join(at, ".")]; ok && !strings.Contains(name, ".") {
+				faults = append(faults, t.validate(at, in[name])...)
 			} else {
-				warnings = append(warnings, unknown(below, name, in)...)
+				warnings = append(warnings, unknownKeyWarnings(parent, name, in)...)
 			}
 		}
 	}
@@ -89,43 +89,43 @@ func check(raw map[string]any) (faults []Fault, warnings []string) {
 }
 
 // unknownKeyWarnings returns the warning, if any, for a key that is not in settingTypes.
-func unknown(below, name string, in map[string]any) []string {
-	path := strings.TrimPrefix(below+"."+name, ".")
-	said := path + " is not a known setting and is ignored"
-	names := slices.Sorted(maps.Keys(known))
-	switch _, inside := known["postgresql."+name]; {
-	case below != "" && (silent(name) || ownMethod(in, name)):
+func unknownKeyWarnings(parent, name string, in map[string]any) []string {
+	path := strings.TrimPrefix(parent+"."+name, ".")
+	msg := path + " is not a known setting and is ignored"
+	names := slices.Sorted(maps.Keys(settingTypes))
+	switch _, inside := settingTypes["postgresql."+name]; {
+	case parent != "" && (isPatroniOnly(name) || isCustomMethod(in, name)):
 		return nil
-	case local(below, name):
+	case isLocalOnly(parent, name):
 		return []string{path + " is ignored: it counts in each member's own file alone"}
-	case below == "" && (inside || silent(name)):
-		return []string{said + "; it belongs into postgresql"}
-	case below == "" && known[name] != "": // a dotted name such as postgresql.parameters used as one key
-		return []string{said + "; it belongs into postgresql, as " + strings.TrimPrefix(name, "postgresql.")}
-	case below != "" && known[name] != "":
-		return []string{said + "; it belongs to the top, not into " + below}
+	case parent == "" && (inside || isPatroniOnly(name)):
+		return []string{msg + "; it belongs into postgresql"}
+	case parent == "" && settingTypes[name] != "": // a dotted name such as postgresql.parameters used as one key
+		return []string{msg + "; it belongs into postgresql, as " + strings.TrimPrefix(name, "postgresql.")}
+	case parent != "" && settingTypes[name] != "":
+		return []string{msg + "; it belongs to the top, not into " + parent}
 	}
 	if near := Nearest(path, names); near != "" {
-		said += "; did you mean " + near + "?"
+		msg += "; did you mean " + near + "?"
 	}
-	return []string{said}
+	return []string{msg}
 }
 
 // isCustomMethod reports whether a mapping under postgresql defines a replica creation method.
-func ownMethod(pg map[string]any, name string) bool {
+func isCustomMethod(pg map[string]any, name string) bool {
 	m, ok := pg[name].(map[string]any)
 	_, command := m["command"]
 	return ok && (command || name == "pgbackrest" || slices.Contains(ReplicaMethods(pg), name))
 }
 
 // validate checks v against the type.
-func (t Type) faults(path []string, v any) []Fault {
+func (t Type) validate(path []string, v any) []Fault {
 	if v == nil {
 		return nil
 	}
 	name := strings.Join(path, ".")
 	if want := t.expects(name, v); want != "" {
-		return []Fault{{path, fmt.Sprintf("%s is %s, expected %s", name, t.given(v), want)}}
+		return []Fault{{path, fmt.Sprintf("%s is %s, expected %s", name, t.describe(v), want)}}
 	}
 	m, _ := v.(map[string]any)
 	if t != TypeParameters {
@@ -133,13 +133,13 @@ func (t Type) faults(path []string, v any) []Fault {
 	}
 	var out []Fault
 	for _, p := range slices.Sorted(maps.Keys(m)) {
-		at, full := append(slices.Clone(path), p), name+"."+short(p)
+		at, full := append(slices.Clone(path), p), name+"."+sanitize(p)
 		switch _, isMap := m[p].(map[string]any); {
 		case len(p) > 127 || !parameterName.MatchString(p):
 			out = append(out, Fault{at, full + " is not the name of a parameter"})
 		case isMap || isList(m[p]):
 			out = append(out, Fault{at, fmt.Sprintf("%s is %s, expected a text, a number or a switch", full,
-				t.given(m[p]))})
+				t.describe(m[p]))})
 		case strings.EqualFold(p, "promote_trigger_file") && m[p] != nil:
 			out = append(out, Fault{at, full + " would promote every replica beside the leader; ask for a switchover instead"})
 		}
@@ -164,7 +164,7 @@ func (t Type) expects(name string, v any) string {
 			return "on or off"
 		}
 	case TypeSync:
-		if _, ok := Switch(v); !ok && !strings.EqualFold(pyText(v), "quorum") {
+		if _, ok := Switch(v); !ok && !strings.EqualFold(pyStr(v), "quorum") {
 			return "on, off or quorum"
 		}
 	case TypeText:
@@ -198,34 +198,34 @@ func (t Type) expects(name string, v any) string {
 // expectsNumber implements expects for integers. Units are rejected because Patroni ignores a value with a unit and
 // uses the default.
 func (t Type) expectsNumber(name string, v any) string {
-	least, most := limits(name)
+	minimum, maximum := intRange(name)
 	n, ok := parseInt(v)
-	if ok && n >= least && n <= most {
+	if ok && n >= minimum && n <= maximum {
 		return ""
 	}
 	want := "a whole number"
 	if t != TypeNumber {
 		want += " of " + string(t) + " without a unit"
 	}
-	if ok && n < least {
-		return fmt.Sprintf("%s from %d on", want, least)
+	if ok && n < minimum {
+		return fmt.Sprintf("%s from %d on", want, minimum)
 	}
 	if ok {
-		return fmt.Sprintf("%s up to %d", want, most)
+		return fmt.Sprintf("%s up to %d", want, maximum)
 	}
-	meant, ok := ParseSeconds(v)
+	suggested, ok := ParseSeconds(v)
 	if t == TypeBytes {
-		meant, ok = ParseBytes(v)
+		suggested, ok = ParseBytes(v)
 	}
-	if ok && t != TypeNumber && meant >= least && meant <= most {
-		want += fmt.Sprintf(": %d", meant)
+	if ok && t != TypeNumber && suggested >= minimum && suggested <= maximum {
+		want += fmt.Sprintf(": %d", suggested)
 	}
 	return want
 }
 
 // intRange returns the valid range of an integer setting. Timing settings are unrestricted here because they are
 // clamped instead, as in Patroni.
-func limits(name string) (least, most int64) {
+func intRange(name string) (minimum, maximum int64) {
 	switch name {
 	case "ttl", "loop_wait", "retry_timeout":
 		return math.MinInt64, math.MaxInt64
@@ -240,7 +240,7 @@ func limits(name string) (least, most int64) {
 }
 
 // describe describes v for an error message. It includes the value only if it cannot be a secret.
-func (t Type) given(v any) string {
+func (t Type) describe(v any) string {
 	switch v.(type) {
 	case map[string]any:
 		return "a mapping"
@@ -262,14 +262,14 @@ func (t Type) given(v any) string {
 	} else if ok {
 		return strconv.Quote(s)
 	}
-	return short(strings.ToLower(pyText(v)))
+	return sanitize(strings.ToLower(pyStr(v)))
 }
 
 // harmless matches strings that look like a mistyped number or boolean rather than a password.
 var harmless = regexp.MustCompile(`^(?:[-+]?[0-9][0-9. ]{0,20}[A-Za-z]{0,8}|[A-Za-z]{0,12})$`)
 
 // sanitize truncates untrusted text and replaces unprintable characters, so that it stays on one line.
-func short(s string) string {
+func sanitize(s string) string {
 	if r := []rune(s); len(r) > 60 {
 		s = string(r[:60]) + "..."
 	}

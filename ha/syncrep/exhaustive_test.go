@@ -126,10 +126,10 @@ func (w *walk) observe(v *visit) {
 		for count := 1; count <= len(others) && (count == 1 || !w.mode.All); count++ {
 			wanted := Wanted{All: w.mode.All, Strict: w.mode.Strict, Leader: "a", Count: count, Active: active}
 			w.converge(v, wanted)
-			for _, wanted.Ready = range subsets(active.both(v.Acks.Members).both(v.old)) {
+			for _, wanted.Ready = range subsets(active.intersect(v.Acks.Members).intersect(v.old)) {
 				w.steps++
 				next := v.world
-				next.State = v.after(Next(v.State, wanted))
+				next.State = v.apply(Next(v.State, wanted))
 				if w.mode.Strict && v.Acks.Count > 0 && next.Acks.Count == 0 {
 					w.t.Fatalf("commits wait for nobody: %+v%v", next, v)
 				}
@@ -190,7 +190,7 @@ func (w *walk) elect(v *visit) {
 		if len(electing) != v.Votes.Quorum+1 {
 			continue
 		}
-		best := electing.both(most)
+		best := electing.intersect(most)
 		if len(best) == 0 {
 			w.t.Fatalf("%v promote one of themselves, and %v have every commit%v", electing, have, v)
 		}
@@ -236,12 +236,12 @@ func (w *walk) revoke(v *visit) {
 func (w *walk) converge(v *visit, want Wanted) {
 	s := v.State
 	for range 20 {
-		want.Ready = want.Active.both(s.Acks.Members)
+		want.Ready = want.Active.intersect(s.Acks.Members)
 		step := Next(s, want)
 		if step.Kind == StepNone {
 			break
 		}
-		s = s.after(step)
+		s = s.apply(step)
 	}
 	n := min(want.Count, len(want.Active))
 	if want.All {

@@ -33,7 +33,7 @@ func (s Names) plus(t ...string) Names { return Set(append(slices.Clone(s), t...
 
 func (s Names) minus(t Names) Names { return s.filter(func(n string) bool { return !t.Has(n) }) }
 
-func (s Names) both(t Names) Names { return s.filter(t.Has) }
+func (s Names) intersect(t Names) Names { return s.filter(t.Has) }
 
 func (s Names) filter(keep func(string) bool) Names {
 	var out Names

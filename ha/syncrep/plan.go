@@ -11,8 +11,8 @@ import (
 // steps are the safe prefix of the plan.
 func Plan(s State, w Wanted) ([]Step, error) {
 	s.Acks.Count = min(s.Acks.Count, len(s.Acks.Members))
-	p := &planner{State: s, Wanted: w, confirmed: len(w.Ready.both(s.Acks.Members))}
-	p.all()
+	p := &planner{State: s, Wanted: w, confirmed: len(w.Ready.intersect(s.Acks.Members))}
+	p.run()
 	if p.err != nil {
 		return p.merged(), fmt.Errorf("%w: %w", ErrState, p.err)
 	}
@@ -105,20 +105,20 @@ func (p *planner) acknowledge(count int, members Names) {
 	}
 }
 
-func (p *planner) all() {
+func (p *planner) run() {
 	if p.Votes.Leader != p.Leader {
 		p.takeOver()
-		if p.Safe(p.Leader) == nil && len(p.Acks.Members.both(p.Active)) == 0 {
+		if p.Safe(p.Leader) == nil && len(p.Acks.Members.intersect(p.Active)) == 0 {
 			return // the standbys are about to connect; do not drop them yet
 		}
 	}
 	if p.Safe(p.Leader) != nil {
 		p.vote(len(p.Acks.Members)-p.Acks.Count, p.Acks.Members, true)
 	}
-	if here := p.Acks.Members.both(p.Active); p.confirmed == 0 && len(here) > 0 {
-		p.confirmed = min(len(here), len(p.Votes.Voters)-p.Votes.Quorum) // the number that the quorum already relies on
+	if connected := p.Acks.Members.intersect(p.Active); p.confirmed == 0 && len(connected) > 0 {
+		p.confirmed = min(len(connected), len(p.Votes.Voters)-p.Votes.Quorum) // the number that the quorum already relies on
 	}
-	for _, phase := range []func(){p.finish, p.settleCount, p.dropGone, p.addNew, p.resize} {
+	for _, phase := range []func(){p.finishInterrupted, p.finishCountChange, p.removeInactive, p.addNew, p.resize} {
 		if phase(); p.err != nil {
 			return
 		}
@@ -135,15 +135,15 @@ func (p *planner) takeOver() {
 }
 
 // finishInterrupted completes a change that was interrupted halfway, leaving Acks.Members and the voters different.
-func (p *planner) finish() {
+func (p *planner) finishInterrupted() {
 	acks, voters := p.Acks.Members, p.Votes.Voters
 	switch {
 	case acks.Equal(voters):
 	case acks.Within(voters):
-		if gone := voters.minus(acks).minus(p.Active); len(gone) > 0 {
-			p.vote(len(voters)-len(gone)-p.Acks.Count, voters.minus(gone), len(acks.minus(p.Active)) == 0)
+		if inactive := voters.minus(acks).minus(p.Active); len(inactive) > 0 {
+			p.vote(len(voters)-len(inactive)-p.Acks.Count, voters.minus(inactive), len(acks.minus(p.Active)) == 0)
 		}
-		if back := p.Votes.Voters.both(p.Active).minus(acks); len(back) > 0 {
+		if back := p.Votes.Voters.intersect(p.Active).minus(acks); len(back) > 0 {
 			p.acknowledge(p.Acks.Count, acks.plus(back...))
 		}
 	case voters.Within(acks):
@@ -156,12 +156,12 @@ func (p *planner) finish() {
 
 // finishGrowth completes an interrupted change in which the voters are a proper subset of Acks.Members.
 func (p *planner) finishGrowth() {
-	gone := p.Acks.Members.minus(p.Active)
-	if left := p.Acks.Members.minus(gone); len(gone) > 0 && len(left) > 0 &&
-		(len(p.Votes.Voters) == 0 || len(left.both(p.Votes.Voters)) > 0) {
+	inactive := p.Acks.Members.minus(p.Active)
+	if left := p.Acks.Members.minus(inactive); len(inactive) > 0 && len(left) > 0 &&
+		(len(p.Votes.Voters) == 0 || len(left.intersect(p.Votes.Voters)) > 0) {
 		p.acknowledge(min(p.Acks.Count, len(left)), left)
 	}
-	if add := p.Acks.Members.minus(p.Votes.Voters).both(p.Active); len(add) > 0 {
+	if add := p.Acks.Members.minus(p.Votes.Voters).intersect(p.Active); len(add) > 0 {
 		voters := p.Votes.Voters.plus(add...)
 		p.vote(len(voters)-p.Acks.Count, voters, true)
 	}
@@ -172,7 +172,7 @@ func (p *planner) finishGrowth() {
 }
 
 // finishCountChange completes an interrupted change of Acks.Count, which leaves the quorum larger than necessary.
-func (p *planner) settleCount() {
+func (p *planner) finishCountChange() {
 	all := len(p.Acks.Members)
 	switch margin := p.Votes.Quorum + min(p.Acks.Count, p.confirmed) - all; {
 	case margin > 0 && p.Acks.Count > p.Count:
@@ -186,28 +186,28 @@ func (p *planner) settleCount() {
 
 // removeInactive removes standbys that are no longer active: first as many as the quorum can spare, then the rest by
 // lowering Acks.Count.
-func (p *planner) dropGone() {
-	gone := p.Acks.Members.minus(p.Active)
-	if len(gone) == 0 {
+func (p *planner) removeInactive() {
+	inactive := p.Acks.Members.minus(p.Active)
+	if len(inactive) == 0 {
 		return
 	}
-	if len(gone) == len(p.Acks.Members) {
+	if len(inactive) == len(p.Acks.Members) {
 		p.vote(0, nil, false)
 		p.acknowledge(0, nil)
 		return
 	}
 	if spare := p.Votes.Quorum; spare > 0 {
-		drop := slices.Clone(gone)
+		drop := slices.Clone(inactive)
 		slices.Reverse(drop)
 		drop = drop[:min(spare, len(drop))]
 		members := p.Acks.Members.minus(drop)
 		p.acknowledge(min(max(p.Acks.Count, p.Count), len(members)), members)
 		voters := p.Votes.Voters.minus(drop)
-		gone = gone.both(p.Acks.Members)
-		p.vote(len(voters)-p.Acks.Count, voters, len(gone) == 0)
+		inactive = inactive.intersect(p.Acks.Members)
+		p.vote(len(voters)-p.Acks.Count, voters, len(inactive) == 0)
 	}
-	if len(gone) > 0 && p.err == nil {
-		members, voters, count := p.Acks.Members.minus(gone), p.Votes.Voters.minus(gone), p.Acks.Count-len(gone)
+	if len(inactive) > 0 && p.err == nil {
+		members, voters, count := p.Acks.Members.minus(inactive), p.Votes.Voters.minus(inactive), p.Acks.Count-len(inactive)
 		quorum := 0
 		if fewer := count - min(p.Count, len(members)); fewer != 0 {
 			quorum = min(fewer, len(voters)-1)

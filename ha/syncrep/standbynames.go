@@ -9,9 +9,9 @@ import (
 )
 
 var (
-	plainName = regexp.MustCompile(`^[A-Za-z_][A-Za-z_0-9$]*$`)
-	counted   = regexp.MustCompile(`(?is)^\s*(?:(any|first)\s+)?(\d+)\s*\((.*)\)\s*$`)
-	oneName   = regexp.MustCompile(`\s*(?:"((?:[^"]|"")*)"|([^\s,"]+))\s*(,|$)`)
+	plainName   = regexp.MustCompile(`^[A-Za-z_][A-Za-z_0-9$]*$`)
+	countedList = regexp.MustCompile(`(?is)^\s*(?:(any|first)\s+)?(\d+)\s*\((.*)\)\s*$`)
+	listElement = regexp.MustCompile(`\s*(?:"((?:[^"]|"")*)"|([^\s,"]+))\s*(,|$)`)
 )
 
 // Text formats a as a value of synchronous_standby_names, as Patroni does. If all is true, every member must
@@ -41,7 +41,7 @@ func (a Acks) Text(all bool) string {
 // ones.
 func ParseAcks(text string) (Acks, error) {
 	a := Acks{Count: 1}
-	if m := counted.FindStringSubmatch(text); m != nil {
+	if m := countedList.FindStringSubmatch(text); m != nil {
 		a.Count, _ = strconv.Atoi(m[2])
 		text = m[3]
 	}
@@ -50,7 +50,7 @@ func ParseAcks(text string) (Acks, error) {
 	}
 	var names []string
 	for text != "" {
-		m := oneName.FindStringSubmatchIndex(text)
+		m := listElement.FindStringSubmatchIndex(text)
 		if m == nil || m[0] != 0 {
 			return Acks{}, errors.New("synchronous_standby_names is not a list of names")
 		}

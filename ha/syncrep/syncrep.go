@@ -89,17 +89,17 @@ func (s State) Safe(leader string) error {
 func Next(s State, w Wanted) Step {
 	switch {
 	case w.Strict && len(w.Active) == 0:
-		return s.wait(w.Leader)
+		return s.blockCommits(w.Leader)
 	case w.All:
-		return s.nextOfAll(w)
+		return s.nextRequiringAll(w)
 	}
 	steps, err := Plan(s, w) // an error concerns only what follows the returned steps
 	if len(steps) == 0 && err != nil {
-		steps = s.begin(w)
+		steps = s.recoverySteps(w)
 	}
 	for _, step := range steps {
 		if step.Kind == StepVotes {
-			step.Votes = s.Votes.to(step.Votes, w.Ready)
+			step.Votes = s.Votes.withSafeQuorum(step.Votes, w.Ready)
 			if step.Votes.equal(s.Votes) {
 				continue
 			}
@@ -115,7 +115,7 @@ const Nobody = "__patroni_strict_sync_replica_placeholder__"
 
 // blockCommits returns the step that makes commits wait for the voters, or indefinitely if there are none. After a
 // leader change, the former leader becomes a voter.
-func (s State) wait(leader string) Step {
+func (s State) blockCommits(leader string) Step {
 	members := s.Votes.Voters.plus(s.Votes.Leader).minus(Names{leader})
 	if s.Votes.Leader != leader && len(s.Votes.Voters) > 0 {
 		return Step{Kind: StepVotes, Votes: Votes{Leader: leader, Quorum: s.Votes.Quorum, Voters: members}}
@@ -132,21 +132,21 @@ func (s State) wait(leader string) Step {
 
 // nextRequiringAll implements Next for the mode in which every synchronous standby acknowledges every commit, so that
 // any of them may be promoted. The voters are always a subset of Acks.Members, and the quorum is 0.
-func (s State) nextOfAll(w Wanted) Step {
-	keep, all := s.Votes.Voters.both(w.Active).minus(Names{w.Leader}), s.Acks.Count == len(s.Acks.Members)
+func (s State) nextRequiringAll(w Wanted) Step {
+	keep, all := s.Votes.Voters.intersect(w.Active).minus(Names{w.Leader}), s.Acks.Count == len(s.Acks.Members)
 	if s.Votes.Leader != w.Leader || s.Votes.Quorum != 0 || !keep.Equal(s.Votes.Voters) {
 		if !all || !keep.Within(s.Acks.Members) {
 			keep = nil
 		}
 		if s.Votes.Quorum != 0 {
-			keep = keep.both(w.Ready)
+			keep = keep.intersect(w.Ready)
 		}
 		return Step{Kind: StepVotes, Votes: Votes{Leader: w.Leader, Voters: keep}}
 	}
 	if !all || !s.Acks.Members.Equal(w.Active) {
 		return Step{Kind: StepAcks, Acks: Acks{Count: len(w.Active), Members: w.Active}}
 	}
-	if voters := keep.plus(w.Active.both(w.Ready)...); !voters.Equal(keep) {
+	if voters := keep.plus(w.Active.intersect(w.Ready)...); !voters.Equal(keep) {
 		return Step{Kind: StepVotes, Votes: Votes{Leader: w.Leader, Voters: voters}}
 	}
 	return Step{}
@@ -154,7 +154,7 @@ func (s State) nextOfAll(w Wanted) Step {
 
 // withSafeQuorum returns next with a quorum large enough to include a member that has every commit. The current quorum
 // suffices for a subset of the current voters. Otherwise an election must involve more voters than are not ready.
-func (v Votes) to(next Votes, ready Names) Votes {
+func (v Votes) withSafeQuorum(next Votes, ready Names) Votes {
 	if next.Quorum < v.Quorum || !next.Voters.Within(v.Voters.plus(v.Leader)) || len(v.Voters) == 0 {
 		next.Quorum = max(next.Quorum, len(next.Voters.minus(ready)))
 	}
@@ -164,10 +164,10 @@ func (v Votes) to(next Votes, ready Names) Votes {
 
 // recoverySteps handles states for which Plan has no step because standbys were lost in the middle of a change. The
 // active members of Acks become the voters, with a quorum that includes one that has every commit.
-func (s State) begin(w Wanted) []Step {
-	here := s.Acks.Members.both(w.Active)
+func (s State) recoverySteps(w Wanted) []Step {
+	connected := s.Acks.Members.intersect(w.Active)
 	next := s
-	next.Votes = Votes{Leader: w.Leader, Voters: here,
+	next.Votes = Votes{Leader: w.Leader, Voters: connected,
 		Quorum: len(s.Acks.Members) - s.Acks.Count}
 	if next.Safe(w.Leader) != nil {
 		return nil
@@ -176,7 +176,7 @@ func (s State) begin(w Wanted) []Step {
 }
 
 // apply returns the state after step has taken effect.
-func (s State) after(step Step) State {
+func (s State) apply(step Step) State {
 	switch step.Kind {
 	case StepVotes:
 		s.Votes = step.Votes
@@ -193,13 +193,15 @@ func (s State) Settled(w Wanted) State {
 		if step.Kind == StepNone {
 			break
 		}
-		s = s.after(step)
+		s = s.apply(step)
 	}
 	return s
 }
 
 // Waits reports whether commits need more acknowledgments than the connected standbys can give.
-func (s State) Waits(here Names) bool { return len(s.Acks.Members.both(here)) < s.Acks.Count }
+func (s State) Waits(connected Names) bool {
+	return len(s.Acks.Members.intersect(connected)) < s.Acks.Count
+}
 
 // Taken returns the votes that apply once next takes over from the leader. The last WAL that next received may exist
 // only on next and the former leader: no standby need have acknowledged it, yet clients can read it as soon as next is
