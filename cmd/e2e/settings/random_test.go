@@ -46,7 +46,7 @@ func changes() []change {
 		bad("superuser_reserved_connections", 1000),
 		bad("max_connections", 200000000), bad("bonjour", "on"), bad("default_with_oids", "on"),
 		bad("work_mem", "lots"),
-		bad("wal_buffers", "-7"), bad("no_such_parameter", "x"), bad("max_connections", 3),
+		bad("wal_buffers", "-7"), {names: "log", values: map[string]any{"no_such_parameter": "x"}}, bad("max_connections", 3),
 		bad("max_locks_per_transaction", 1000000000),
 		// only a real start finds it
 		{names: "log", values: map[string]any{"logging_collector": "on", "log_directory": "/proc/no/such/folder"}},
