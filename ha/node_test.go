@@ -136,7 +136,8 @@ func (b *bubble) Status(_ context.Context, apiURL string) (rest.Status, error) {
 		InRecovery: s.Role != postgres.RolePrimary, Timeline: s.Timeline,
 		Location: s.Current, Received: s.Received, Replayed: s.Replayed,
 		Pgregent: &rest.PgregentStatus{Instance: r.Instance, StoreAge: time.Since(r.ClusterAt).Seconds(), End: r.End,
-			WasPrimary: r.WasPrimary, Promotions: r.Promotions, Unfit: r.Unfit, Slots: r.Slots, Archived: r.Archived},
+			WasPrimary: r.WasPrimary, Promotions: r.Promotions, Unfit: r.Unfit, Slots: r.Slots, Archived: r.Archived,
+			Replayed: r.Replayed},
 	}, nil
 }
 
