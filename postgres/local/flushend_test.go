@@ -15,7 +15,9 @@ func TestFlushEnd(t *testing.T) {
 	r := newRig(t, postgrestest.Newest(), func(c *Config) {
 		c.InitdbOptions = append(c.InitdbOptions, "wal-segsize=1")
 	}).primary()
-	flushed := r.flushed("SELECT pg_logical_emit_message(true, 'test', repeat('x', 10 * 8192))")
+	messageEnd, err := wal.ParseLSN(r.sql("SELECT pg_logical_emit_message(true, 'test', repeat('x', 10 * 8192))"))
+	r.must(err)
+	flushed := r.flushed("SELECT 1")
 	r.proc.Kill()
 	ends := func() (records, written wal.LSN) {
 		end, err := r.WALEnd(t.Context())
@@ -29,7 +31,7 @@ func TestFlushEnd(t *testing.T) {
 	}
 
 	// Erase a page in the middle of the long record, as if the server had crashed before writing it.
-	missing := flushed - flushed%pageSize - 4*pageSize
+	missing := messageEnd - messageEnd%pageSize - 4*pageSize
 	f, err := os.OpenFile(r.walFile(wal.SegmentName(1, missing, segmentSize)), os.O_WRONLY, 0)
 	r.must(err)
 	_, err = f.WriteAt(make([]byte, pageSize), int64(missing%segmentSize))
