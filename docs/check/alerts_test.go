@@ -19,14 +19,14 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// TestAlerts has real nodes go through incidents, and Prometheus' own rule tests say which alerts fire over what was
-// scraped: those that the incident is about, and no other.
+// TestAlerts runs real nodes through incidents and evaluates the alert rules over the scraped metrics with promtool.
+// Each incident must fire exactly the expected alerts.
 func TestAlerts(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		settings map[string]any
 		incident func(c *trio)
-		fire     map[string]int // the alerts that fired at any time, and for how many members
+		fire     map[string]int // number of members for which each alert fired
 	}{
 		{"ordinary work", nil, func(c *trio) { c.live(20 * time.Minute) }, nil},
 		{"a switchover", nil, func(c *trio) {
@@ -88,7 +88,7 @@ func TestAlerts(t *testing.T) {
 	}
 }
 
-// silence is that of the store.
+// silence simulates a DCS outage.
 func silence(c *trio) {
 	c.live(5 * time.Minute)
 	for _, n := range c.nodes {
@@ -97,14 +97,14 @@ func silence(c *trio) {
 	c.live(10 * time.Minute)
 }
 
-// TestAlertsByHand is for what does not happen to real nodes, or takes too long.
+// TestAlertsByHand runs the handwritten rule tests, which cover conditions that are impossible or too slow to simulate.
 func TestAlertsByHand(t *testing.T) {
 	t.Parallel()
 	promtool(t, "test", "rules", "../alerts_test.yml")
 	promtool(t, "check", "rules", "../alerts.yml")
 }
 
-// promtool runs it. Without the program the test is skipped, or fails if PGREGENT_REQUIRE is 1.
+// promtool runs promtool. If it is not installed, the test is skipped, or fails when PGREGENT_REQUIRE is 1.
 func promtool(t *testing.T, args ...string) {
 	program := os.Getenv("PGREGENT_PROMTOOL")
 	if program == "" {
@@ -114,7 +114,7 @@ func promtool(t *testing.T, args ...string) {
 	require.NoError(t, err, "%s", out)
 }
 
-// requireFired fails when other alerts than these fired over the series.
+// requireFired fails the test unless exactly the given alerts fire over the series.
 func requireFired(t *testing.T, all series, fire map[string]int) {
 	rules, err := filepath.Abs("../alerts.yml")
 	require.NoError(t, err)
@@ -131,7 +131,7 @@ func requireFired(t *testing.T, all series, fire map[string]int) {
 	promtool(t, "test", "rules", file)
 }
 
-// used are the metrics that the rules ask for.
+// used returns the names of the metrics that the alert rules query.
 func used(t *testing.T) map[string]bool {
 	names := map[string]bool{}
 	for _, r := range rules(t) {
@@ -156,7 +156,7 @@ func rules(t *testing.T) []rule {
 	return file.Groups[0].Rules
 }
 
-// selectors are the metrics that a query asks for, with what it says of their labels.
+// selectors returns the vector selectors of a PromQL query.
 func selectors(t *testing.T, query string) []*parser.VectorSelector {
 	expr, err := parser.ParseExpr(query)
 	require.NoError(t, err, query)

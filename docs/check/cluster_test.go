@@ -28,7 +28,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// trio is three real nodes over servers that are none, in a bubble in which hours take a second.
+// trio is a cluster of three real nodes with fake PostgreSQL servers. It runs in a synctest bubble.
 type trio struct {
 	t      *testing.T
 	nodes  map[string]*node
@@ -41,12 +41,12 @@ type node struct {
 	fake   *postgrestest.Fake
 	guard  *guard
 	store  *memory.Store
-	lost   bool // its machine
+	lost   bool // the machine has failed
 	cancel context.CancelFunc
 	done   chan error
 }
 
-// guard says that it can keep its promise.
+// guard is a fake guard that can report whether its fencing time is bounded.
 type guard struct {
 	*fencetest.Guard
 	unbounded bool
@@ -58,7 +58,7 @@ func (g *guard) State(ctx context.Context) (fence.State, error) {
 	return s, err
 }
 
-// run has a cluster live through an incident, while it is scraped.
+// run runs an incident on a new cluster and returns the scraped metrics.
 func run(t *testing.T, settings map[string]any, incident func(c *trio)) series {
 	c := &trio{nodes: map[string]*node{}, series: series{}}
 	synctest.Test(t, func(t *testing.T) {
@@ -104,7 +104,7 @@ func (c *trio) stop() {
 	}
 }
 
-// led fails when nobody leads.
+// led returns the leader. It fails the test if there is none.
 func (c *trio) led() *node {
 	if n := c.leader(); n != nil {
 		return n
@@ -116,7 +116,8 @@ func (c *trio) led() *node {
 	return nil
 }
 
-// inMemory is a folder that no disk holds up: a bubble's time stands still while a node waits for one.
+// inMemory returns a temporary directory, on tmpfs if possible: time in a synctest bubble does not advance during disk
+// I/O.
 func inMemory(t *testing.T) string {
 	dir, err := os.MkdirTemp("/dev/shm", "pgregent-check-")
 	if err != nil {
@@ -126,10 +127,10 @@ func inMemory(t *testing.T) string {
 	return dir
 }
 
-// interval is that of the scrapes.
+// interval is the scrape interval.
 const interval = 15 * time.Second
 
-// live lets the time pass in which the cluster is scraped. Clients write meanwhile.
+// live advances time by d, scraping the nodes and writing to the primary at every interval.
 func (c *trio) live(d time.Duration) {
 	for end := time.Now().Add(d); time.Now().Before(end); <-time.After(interval) {
 		synctest.Wait()
@@ -152,7 +153,7 @@ func scrape(t *testing.T, n *node) []byte {
 	return w.Body.Bytes()
 }
 
-// leader is who takes writes; nil: nobody does.
+// leader returns the node that accepts writes, or nil.
 func (c *trio) leader() *node {
 	for _, n := range c.nodes {
 		if r := n.Report(); !n.lost && r.Writable && time.Now().Before(r.LeaderUntil) {
@@ -162,7 +163,7 @@ func (c *trio) leader() *node {
 	return nil
 }
 
-// replica is one of those that do not lead.
+// replica returns the first live node that is not the leader.
 func (c *trio) replica() *node {
 	names := slices.DeleteFunc(slices.Sorted(maps.Keys(c.nodes)), func(name string) bool {
 		return c.nodes[name] == c.leader() || c.nodes[name].lost
@@ -170,14 +171,14 @@ func (c *trio) replica() *node {
 	return c.nodes[names[0]]
 }
 
-// lose has a machine fail, with all that is on it.
+// lose simulates the failure of a node's machine.
 func (c *trio) lose(n *node) {
 	n.lost = true
 	n.store.Inject(memory.Hang, 0)
 	n.fake.Update(func(s *postgrestest.FakeState) { s.Cut, s.Hung = true, true })
 }
 
-// network is what one of them reaches the others by. A real one would not stand still in a bubble.
+// network implements ha.Peers in memory, because real network I/O does not work with synctest.
 type network struct {
 	*trio
 	from *node

@@ -36,8 +36,8 @@ type panel struct {
 	}
 }
 
-// TestDashboard imports it for a cluster that has changed its leader and lost a machine: every panel shows something,
-// from whatever data source and cluster are chosen, and says in words what that is.
+// TestDashboard evaluates the dashboard for a cluster that had a leader change and lost a machine. Every panel must
+// return data, respect the selected data source and cluster, and have a description.
 func TestDashboard(t *testing.T) {
 	t.Parallel()
 	text, err := os.ReadFile("../grafana.json")
@@ -77,12 +77,12 @@ func TestDashboard(t *testing.T) {
 	requireAnswers(t, seen, queries)
 }
 
-// chosen puts in what Grafana would.
+// chosen substitutes the dashboard variables as Grafana does.
 func chosen() *strings.Replacer {
 	return strings.NewReplacer("$scope", "orders", "$__rate_interval", "1m", "$__range_s", "900", "$__range", "15m")
 }
 
-// requireAnswers fails when a query finds nothing.
+// requireAnswers fails the test if a query returns no data.
 func requireAnswers(t *testing.T, seen series, queries []string) {
 	names := map[string]bool{}
 	for key := range seen {
@@ -99,7 +99,8 @@ func requireAnswers(t *testing.T, seen series, queries []string) {
 	promtool(t, "test", "rules", file)
 }
 
-// TestAlertsAskForWhatIsThere: an alert whose metric was renamed would be silent for ever.
+// TestAlertsAskForWhatIsThere checks that the alerts use existing metrics. An alert on a renamed metric would never
+// fire.
 func TestAlertsAskForWhatIsThere(t *testing.T) {
 	t.Parallel()
 	seen := run(t, nil, func(c *trio) { c.live(time.Minute) })
@@ -118,9 +119,9 @@ func TestAlertsAskForWhatIsThere(t *testing.T) {
 	require.Equal(t, []string{"no label member"}, seen.lacks(t, "pgregent_unfit", "{{member}}"))
 }
 
-// lacks says what a query, or the text that goes with its answer, asks for and no member shows.
+// lacks returns the metrics and labels that a query or its legend uses but no member exports.
 func (s series) lacks(t *testing.T, query, legend string) (missing []string) {
-	all := map[string]bool{} // the labels of all metrics in it
+	all := map[string]bool{} // labels of all metrics in the query
 	for _, selector := range selectors(t, query) {
 		labels := s.labels(selector.Name)
 		if len(labels) == 0 {
@@ -164,7 +165,7 @@ func (s series) lacks(t *testing.T, query, legend string) (missing []string) {
 	return missing
 }
 
-// labels are those of a metric, each with its values.
+// labels returns the values of each label of a metric.
 func (s series) labels(name string) map[string][]string {
 	all := map[string][]string{}
 	for key := range s {

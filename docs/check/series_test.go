@@ -8,10 +8,10 @@ import (
 	"strings"
 )
 
-// series are the samples of a cluster's metrics by their names and labels, one for each scrape; empty: none.
+// series maps a metric name with labels to its samples, one per scrape. An empty string is a missing sample.
 type series map[string][]string
 
-// add takes over an answer of GET /metrics, as Prometheus would: with the labels job and instance.
+// add records a GET /metrics response, adding the job and instance labels as Prometheus does.
 func (s series) add(at int, name string, text []byte) {
 	for line := range bytes.Lines(text) {
 		line := strings.TrimSpace(string(line))
@@ -34,7 +34,7 @@ func (s series) scrapes() (n int) {
 	return n
 }
 
-// yaml writes them as promtool reads them. Of a target that is not there any more Prometheus knows at the next scrape.
+// yaml formats the named metrics as promtool input series. A series that disappears is marked stale at the next scrape.
 func (s series) yaml(names map[string]bool) string {
 	var b strings.Builder
 	for _, key := range slices.Sorted(maps.Keys(s)) {

@@ -16,38 +16,38 @@ import (
 // bench runs scenarios.
 type bench struct {
 	options
-	dir    string // of everything
+	dir    string // root directory for all files
 	rec    *record
-	base   *record // of another daemon; nil: none
+	base   *record // results of another daemon, or nil
 	held   *cluster
 	failed []string
 	traced map[string][]event
 }
 
-// scenario is one thing that is measured.
+// scenario is one benchmark.
 type scenario struct {
 	name  string
 	times times
-	once  bool        // measured once, because it takes long
+	once  bool        // too slow to repeat
 	bare  []bareSteps // measured before each repetition
-	// rep is one repetition on a healthy cluster under a writer; on none when cold.
+	// rep runs one repetition on a healthy cluster under write load. If cold is set, the cluster is not started yet.
 	rep  func(ctx context.Context, b *bench, name string, c *cluster) error
 	cold bool
 }
 
-// bareSteps are the same steps without a daemon.
+// bareSteps is a baseline measurement: the scenario's steps without a daemon.
 type bareSteps struct {
 	name, note string
 	measure    func(ctx context.Context, b *bench) (seconds float64, err error)
 }
 
-// errNotAvailable is returned by a scenario that the daemon has no means for.
+// errNotAvailable reports that the daemon does not support a scenario.
 var errNotAvailable = errors.New("not available")
 
-// unknown is the value of what cannot be told.
+// unknown returns NaN, which stands for a value that could not be measured.
 func unknown() float64 { return math.NaN() }
 
-// daemon is the command line that runs a daemon with a file.
+// daemon returns the command line that runs the daemon with a configuration file.
 func (b *bench) daemon(file string) []string {
 	if b.against == "" {
 		return []string{filepath.Join(b.bin, "pgregent"), "run", file}
@@ -58,7 +58,7 @@ func (b *bench) daemon(file string) []string {
 	return strings.Fields(strings.ReplaceAll(b.against, "{config}", file))
 }
 
-// measure runs the scenarios one after the other. A repetition that fails is told and left out.
+// measure runs the scenarios in sequence. Failed repetitions are reported and excluded from the results.
 func (b *bench) measure(ctx context.Context, chosen []scenario) {
 	b.traced = map[string][]event{}
 	for _, s := range chosen {
@@ -91,7 +91,7 @@ func (b *bench) measure(ctx context.Context, chosen []scenario) {
 	}
 }
 
-// repeat is one repetition.
+// repeat runs one repetition of a scenario.
 func (b *bench) repeat(ctx context.Context, s scenario) error {
 	for _, bare := range s.bare {
 		v, err := bare.measure(ctx, b)
@@ -116,7 +116,7 @@ func (b *bench) repeat(ctx context.Context, s scenario) error {
 	return s.rep(ctx, b, s.name, c)
 }
 
-// ready is a healthy cluster with those times under a new writer, the last one if it is still one.
+// ready returns a healthy cluster with the given timings and a new writer. It reuses the previous cluster if possible.
 func (b *bench) ready(ctx context.Context, t times) (*cluster, error) {
 	if c := b.held; c != nil && c.times == t {
 		if c.writer != nil {
@@ -135,11 +135,11 @@ func (b *bench) ready(ctx context.Context, t times) (*cluster, error) {
 	if _, err := c.start(ctx); err != nil {
 		return nil, err
 	}
-	lab.Pause(ctx, time.Second) // what follows a start is not measured
+	lab.Pause(ctx, time.Second) // let the cluster settle
 	return c, nil
 }
 
-// release ends the cluster that is held.
+// release shuts down the cluster that was kept for reuse.
 func (b *bench) release() {
 	if b.held != nil {
 		b.held.close()
@@ -147,7 +147,7 @@ func (b *bench) release() {
 	}
 }
 
-// trace keeps what the daemons logged in the first repetition, and in the last one that took remarkably long.
+// trace keeps the daemons' log events of the first repetition, or of the latest unusually slow one.
 func (b *bench) trace(name string, since time.Time, events []event, long bool) {
 	if _, ok := b.traced[name]; ok && !long {
 		return

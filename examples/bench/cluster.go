@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/examples/internal/lab"
 )
 
-// times are the cluster's three, in seconds.
+// times holds ttl, loop_wait and retry_timeout, in seconds.
 type times struct{ ttl, loopWait, retry int }
 
 // cluster is three daemons with a writer and a probe per node.
@@ -24,7 +24,7 @@ type cluster struct {
 	writer *writer
 }
 
-// newCluster makes a store and the files of three nodes, and starts none of them.
+// newCluster starts etcd and writes the configuration of three nodes. It does not start the nodes.
 func (b *bench) newCluster(t times) (*cluster, error) {
 	dir, err := os.MkdirTemp(b.dir, "c")
 	if err != nil {
@@ -48,8 +48,7 @@ func (b *bench) newCluster(t times) (*cluster, error) {
 	return c, nil
 }
 
-// start starts the daemons and waits until one takes writes and the others stream from it; it returns how long that
-// took.
+// start starts the daemons and returns the time until the cluster is healthy.
 func (c *cluster) start(ctx context.Context) (time.Duration, error) {
 	began := time.Now()
 	for _, n := range c.nodes {
@@ -65,7 +64,7 @@ func (c *cluster) start(ctx context.Context) (time.Duration, error) {
 	return at.Sub(began), c.startWriter(ctx)
 }
 
-// close ends everything, and leaves nothing behind.
+// close stops all processes and removes the cluster's files.
 func (c *cluster) close() {
 	if c.writer != nil {
 		c.writer.Stop()
@@ -82,7 +81,7 @@ func (c *cluster) close() {
 	_ = os.RemoveAll(c.dir)
 }
 
-// leader is the node that takes writes, nil when none does.
+// leader returns the node that accepts writes, or nil.
 func (c *cluster) leader() *node {
 	for _, n := range c.nodes {
 		if n.probe.now().role == rolePrimary {
@@ -92,7 +91,7 @@ func (c *cluster) leader() *node {
 	return nil
 }
 
-// others are all nodes but one.
+// others returns all nodes except n.
 func (c *cluster) others(n *node) (out []*node) {
 	for _, o := range c.nodes {
 		if o != n {
@@ -102,8 +101,8 @@ func (c *cluster) others(n *node) (out []*node) {
 	return out
 }
 
-// healthySince says when the cluster became what it is, if that is healthy: one primary, and the others stream on its
-// timeline.
+// healthySince reports whether the cluster is healthy, and since when. It is healthy if there is one primary and the
+// other nodes stream on its timeline.
 func (c *cluster) healthySince() (at time.Time, ok bool) {
 	l := c.leader()
 	if l == nil {
@@ -123,7 +122,7 @@ func (c *cluster) healthySince() (at time.Time, ok bool) {
 	return at, true
 }
 
-// overlap is how long two servers answered as a primary at the same time since a moment.
+// overlap returns for how long two servers were primaries simultaneously after since.
 func (c *cluster) overlap(since time.Time) (sum time.Duration) {
 	for i, n := range c.nodes {
 		for _, o := range c.nodes[:i] {
@@ -144,12 +143,12 @@ func (c *cluster) overlap(since time.Time) (sum time.Duration) {
 	return sum
 }
 
-// single adds whether there was one primary at a time since a moment.
+// single records the time with two simultaneous primaries, which must be zero.
 func (b *bench) single(name string, c *cluster, since time.Time) {
 	b.rec.add(name, "two primaries at the same time", kindResult, "s", c.overlap(since).Seconds()).never(0)
 }
 
-// awaitHealthy waits until the cluster is healthy, and returns since when it is.
+// awaitHealthy waits until the cluster is healthy and returns the time at which it became healthy.
 func (c *cluster) awaitHealthy(ctx context.Context, within time.Duration) (at time.Time, err error) {
 	err = lab.Await(ctx, within, "one primary and two streaming replicas", func() (ok bool) {
 		at, ok = c.healthySince()

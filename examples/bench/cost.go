@@ -15,12 +15,12 @@ import (
 	"github.com/pgregent/pgregent/examples/internal/lab"
 )
 
-// idle watches a cluster that has nothing to do: no writer, no probes.
+// idle measures the resource usage of a cluster without writers or probes.
 func idle(ctx context.Context, b *bench, name string, c *cluster) error {
 	return b.watch(ctx, name, c, b.idle, true)
 }
 
-// soak is as many turns as an hour at loop_wait 10 has: nothing may grow.
+// soak checks for resource leaks over as many HA cycles as run in one hour with loop_wait 10.
 func soak(ctx context.Context, b *bench, name string, c *cluster) error {
 	return b.watch(ctx, name, c, time.Duration(c.times.loopWait)*time.Hour/10, false)
 }
@@ -35,7 +35,7 @@ func (b *bench) watch(ctx context.Context, name string, c *cluster, during time.
 	if err != nil {
 		return err
 	}
-	// What is counted over the time comes last before it and first after it: asking for the rest is work, too.
+	// Sample the rate counters directly before and after the interval, because collecting the other values causes load.
 	requests, methods, err := c.etcd.Requests(ctx)
 	if err != nil {
 		return err
@@ -78,11 +78,10 @@ func (b *bench) watch(ctx context.Context, name string, c *cluster, during time.
 	return nil
 }
 
-// grown is how much more memory a node may use after the hour: the runtime keeps what it collects, in steps.
+// grown is the memory growth allowed during the soak test. The Go runtime retains freed memory in chunks.
 const grown = 1.0 // MB
 
-// nodeCost adds what one node used. With rates it is idle's, without it is the hour's, after which nothing may have
-// grown.
+// nodeCost records one node's resource usage: as rates for the idle scenario, or else as growth for the soak test.
 func (b *bench) nodeCost(name string, x, y used, took float64, rates bool) {
 	perMinute := func(d time.Duration) float64 { return d.Seconds() * 60 / took }
 	if rates {
@@ -122,13 +121,14 @@ func (b *bench) nodeCost(name string, x, y used, took float64, rates bool) {
 
 func mb(bytes uint64) float64 { return float64(bytes) / 1e6 }
 
-// used is what a node's processes use, and what the daemon says of itself.
+// used holds the resource usage of a node's processes and the daemon's own metrics.
 type used struct {
 	agent, guard      lab.Usage
-	goroutines, turns float64 // unknown when it does not say
+	goroutines, turns float64 // NaN if not exported
 }
 
-// usage asks each daemon a few times: of what comes and goes, such as the goroutine that answers, the least counts.
+// usage samples each daemon several times and keeps the minimum, to exclude transient resources such as the goroutine
+// that serves the request.
 func (c *cluster) usage(ctx context.Context) ([]used, error) {
 	out := make([]used, len(c.nodes))
 	for try := range 5 {
@@ -148,7 +148,7 @@ func (c *cluster) usage(ctx context.Context) ([]used, error) {
 	return out, nil
 }
 
-// processors writes down how much processor time each node has used.
+// processors stores each node's CPU time in into.
 func (c *cluster) processors(into []used) error {
 	for i, n := range c.nodes {
 		agent, err := together(n.agents())
@@ -165,7 +165,7 @@ func (c *cluster) processors(into []used) error {
 }
 
 func (n *node) usage(ctx context.Context) (u used, err error) {
-	_, text, err := n.Request(ctx, http.MethodGet, "/metrics", "") // first: it may open a connection that stays
+	_, text, err := n.Request(ctx, http.MethodGet, "/metrics", "") // first, because it may open a persistent connection
 	if err != nil {
 		return u, err
 	}
@@ -186,7 +186,7 @@ func (n *node) usage(ctx context.Context) (u used, err error) {
 	return u, nil
 }
 
-// together adds up what processes use.
+// together returns the total resource usage of the processes.
 func together(pids []int) (sum lab.Usage, err error) {
 	for _, pid := range pids {
 		u, err := lab.Use(pid)
@@ -199,7 +199,7 @@ func together(pids []int) (sum lab.Usage, err error) {
 	return sum, nil
 }
 
-// restLoad asks the leader for GET /patroni as fast as it answers.
+// restLoad measures the throughput and latency of GET /patroni on the leader.
 func restLoad(ctx context.Context, b *bench, name string, c *cluster) error {
 	c.writer.Stop()
 	l := c.leader()
@@ -228,8 +228,7 @@ func restLoad(ctx context.Context, b *bench, name string, c *cluster) error {
 	return nil
 }
 
-// hammer sends requests from so many clients, each on a connection that it keeps while the server does, and returns how
-// many milliseconds each took.
+// hammer sends requests from concurrent clients over keep-alive connections and returns the latencies in milliseconds.
 func hammer(ctx context.Context, port int, path string, clients int, during time.Duration) ([]float64, error) {
 	until := time.Now().Add(during)
 	request := fmt.Sprintf("GET %s HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n", path)
@@ -270,7 +269,7 @@ func hammer(ctx context.Context, port int, path string, clients int, during time
 	return took, nil
 }
 
-// ask sends one request and reads the answer; keep says that the connection can be used again.
+// ask sends one request and reads the response. keep reports whether the connection can be reused.
 func ask(conn net.Conn, answers *bufio.Reader, request string) (keep bool, err error) {
 	if _, err := io.WriteString(conn, request); err != nil {
 		return false, err

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// event is a line of a daemon's log. Only ours have a reason: of another program nothing is known but what probes and
-// writer see.
+// event is a line of a daemon's log. Only pgregent logs reason codes; other daemons are measured by probes and writer
+// alone.
 type event struct {
 	At   time.Time `json:"at"`
 	Node string    `json:"node"`
@@ -18,7 +18,7 @@ type event struct {
 
 var logTime = regexp.MustCompile(`^(\d{4}-\d\d-\d\d [\d:]+,\d{3}) ([A-Z]+): (.*)$`)
 
-// events are all nodes' lines since a moment, in the order of their times.
+// events returns the log lines of all nodes after since, in chronological order.
 func (c *cluster) events(since time.Time) []event {
 	var all []event
 	for _, n := range c.nodes {
@@ -29,7 +29,7 @@ func (c *cluster) events(since time.Time) []event {
 				continue
 			}
 			at, err := time.ParseInLocation("2006-01-02 15:04:05,000", m[1], time.Local)
-			// The log has milliseconds: what happened right after the moment may seem to be before it.
+			// Log timestamps are truncated to milliseconds, so truncate since as well.
 			if err == nil && !at.Before(since.Truncate(time.Millisecond)) {
 				all = append(all, event{At: at, Node: n.Name, Text: m[3]})
 			}
@@ -39,7 +39,8 @@ func (c *cluster) events(since time.Time) []event {
 	return all
 }
 
-// when is the first event of a node whose text has all the parts; zero: there is none. Any node when name is empty.
+// when returns the time of the named node's first event that contains all parts, or the zero time. An empty name
+// matches any node.
 func when(events []event, name string, parts ...string) time.Time {
 	for _, e := range events {
 		if name != "" && e.Node != name {
@@ -52,7 +53,7 @@ func when(events []event, name string, parts ...string) time.Time {
 	return time.Time{}
 }
 
-// changed is the first event of a node that names a reason other than those; zero: there is none.
+// changed returns the time of the node's first event with a reason code not in usual, or the zero time.
 func changed(events []event, name string, usual ...string) time.Time {
 	for _, e := range events {
 		_, reason, ok := strings.Cut(e.Text, " reason=")
@@ -64,14 +65,14 @@ func changed(events []event, name string, usual ...string) time.Time {
 	return time.Time{}
 }
 
-// mark is the end of a phase; a zero time is not known.
+// mark is the end of a phase. A zero time means unknown.
 type mark struct {
 	phase string
 	at    time.Time
 }
 
-// phases adds the phases between a beginning and the marks after it. A phase whose end is not known, and the one after
-// it, are unknown. Marks that lie before their predecessor by the milliseconds that logs and probes are late count 0.
+// phases records the durations between began and the successive marks. An unknown mark makes both adjacent phases
+// unknown. Logs and probes lag by milliseconds, so a mark that precedes the previous one counts as zero.
 func (r *record) phases(scenario string, began time.Time, marks ...mark) {
 	last := began
 	for _, m := range marks {

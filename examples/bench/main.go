@@ -1,7 +1,7 @@
-// Command pgregent-bench measures what a cluster of three nodes costs and how fast it is: an etcd server, three daemons
-// with real PostgreSQL, a writer, and a probe per server. Every scenario is measured beside the same steps done by
-// PostgreSQL's own programs on the same machine in the same run, and compared with the project's budgets. With -against
-// it measures another daemon that reads a Patroni configuration file.
+// Command pgregent-bench measures the speed and resource usage of a three-node cluster. It runs etcd, three daemons
+// with real PostgreSQL servers, a writer, and one probe per server. Each scenario is compared with the project's
+// performance budgets and with a baseline: the same steps performed by PostgreSQL's own tools in the same run. With
+// -against it measures another daemon that reads a Patroni configuration file.
 package main
 
 import (
@@ -23,12 +23,12 @@ import (
 	"github.com/pgregent/pgregent/examples/internal/lab"
 )
 
-// options are the command line.
+// options holds the command-line flags.
 type options struct {
 	bin, pg, dir, against, run, json, base string
 	n, load                                int
 	idle                                   time.Duration
-	times                                  times // zero: each scenario's own
+	times                                  times // zero uses each scenario's default
 	traces, soak                           bool
 }
 
@@ -85,7 +85,7 @@ func run() (int, error) {
 	if err := lab.Adopt(); err != nil {
 		return 1, err
 	}
-	if err := os.Setenv("LC_ALL", "C.UTF-8"); err != nil { // of all servers
+	if err := os.Setenv("LC_ALL", "C.UTF-8"); err != nil { // inherited by all servers
 		return 1, err
 	}
 	b := &bench{options: o, rec: &record{}}
@@ -106,7 +106,7 @@ func run() (int, error) {
 	return b.report(began, load)
 }
 
-// asUser runs all this again as an unprivileged user. Files are opened here, where the caller's rights are.
+// asUser re-executes the command as an unprivileged user. It opens the files first, with the caller's privileges.
 func asUser(o options) (int, error) {
 	var files []*os.File
 	var extra []string
@@ -131,12 +131,12 @@ func asUser(o options) (int, error) {
 		programs = lab.Programs(o.bin)
 	}
 	return lab.AsUser(programs, func(dir string) []string {
-		// the last one counts
+		// Later flags override earlier ones.
 		return append(append(append([]string{}, os.Args[1:]...), "-bin="+dir, "-pg="+o.pg, "-dir="+o.dir), extra...)
 	}, files...)
 }
 
-// openFile opens a file by its name, or one that was inherited: "fd:3".
+// openFile opens a file by name, or an inherited descriptor given as "fd:3".
 func openFile(name string, mode int) (*os.File, error) {
 	var fd uintptr
 	if _, err := fmt.Sscanf(name, "fd:%d", &fd); err == nil {
@@ -161,7 +161,7 @@ func readBase(name string) (*record, error) {
 	return r, nil
 }
 
-// document is what -json writes.
+// document is the output of -json.
 type document struct {
 	Date    string   `json:"date"`
 	Machine string   `json:"machine"`
@@ -173,7 +173,7 @@ type document struct {
 	Traces map[string][]event `json:"traces,omitempty"`
 }
 
-// report prints the results. Its code is 1 when a repetition failed.
+// report prints the results and returns the exit code, which is 1 if a repetition failed.
 func (b *bench) report(began time.Time, load float64) (int, error) {
 	daemon := "pgregent"
 	if b.against != "" {
@@ -211,7 +211,7 @@ func (b *bench) report(began time.Time, load float64) (int, error) {
 	return code, errors.Join(e.Encode(doc), f.Close())
 }
 
-// choose picks the scenarios that the expression matches.
+// choose validates the options and returns the scenarios that match -run.
 func choose(o options) ([]scenario, error) {
 	match, err := regexp.Compile(o.run)
 	if err != nil {

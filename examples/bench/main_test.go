@@ -12,7 +12,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// asProgram makes this test binary the program itself; programs is where TestMain built what it measures.
+// Environment variables: asProgram makes the test binary run main, and programs is the directory of the binaries that
+// TestMain built.
 const (
 	asProgram = "PGREGENT_TEST_BENCH"
 	programs  = "PGREGENT_TEST_BENCH_BIN"
@@ -26,7 +27,7 @@ func TestMain(m *testing.M) {
 	os.Exit(withPrograms(func() int { return postgrestest.Main(m) }))
 }
 
-// withPrograms builds the daemon and its guard before the user is changed, who may have no Go.
+// withPrograms builds the daemon and the guard before the test switches to a user that may have no Go toolchain.
 func withPrograms(run func() int) int {
 	if os.Getenv(programs) != "" {
 		return run()
@@ -51,7 +52,7 @@ func withPrograms(run func() int) int {
 	return run()
 }
 
-// TestOneSwitchover measures for real, once: what is reported must be there. How fast it is is not judged here.
+// TestOneSwitchover runs one real measurement and checks that the report is complete. It does not check the timings.
 func TestOneSwitchover(t *testing.T) {
 	if _, err := lab.EtcdProgram(); err != nil {
 		postgrestest.Require(t, err.Error())

@@ -6,7 +6,7 @@ import (
 	"github.com/pgregent/pgregent/examples/internal/lab"
 )
 
-// serverSettings are postgresql.conf of the nodes and of the bare servers, so that both do the same work.
+// serverSettings are the PostgreSQL parameters shared by the nodes and the baseline servers.
 var serverSettings = [][2]string{{"shared_buffers", "32MB"}, {"max_connections", "50"}, {"wal_log_hints", "on"}}
 
 // node is one daemon.
@@ -15,7 +15,7 @@ type node struct {
 	probe *probe
 }
 
-// agents are the daemon and what it started beside PostgreSQL and the guard.
+// agents returns the PIDs of the daemon and its children, except PostgreSQL and the guard.
 func (n *node) agents() []int {
 	top := n.PID()
 	if top == 0 {

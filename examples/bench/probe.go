@@ -15,25 +15,25 @@ import (
 	"github.com/pgregent/pgregent/examples/internal/lab"
 )
 
-// role is what a probe sees of a server from outside, whoever runs it.
+// role is a server's role as observed over SQL.
 type role string
 
 const (
-	roleDown      role = "down"      // no SQL: it does not run, starts, or shuts down
-	roleReplica   role = "replica"   // in recovery, and receives nothing
-	roleStreaming role = "streaming" // in recovery, with a receiver that streams
+	roleDown      role = "down"      // stopped, starting or shutting down
+	roleReplica   role = "replica"   // in recovery, not streaming
+	roleStreaming role = "streaming" // in recovery and streaming
 	rolePrimary   role = "primary"
 )
 
-// seen is a change that a probe saw.
+// seen is a server state that a probe observed.
 type seen struct {
 	at       time.Time
 	role     role
 	timeline int
-	last     time.Time // when the server last answered that it is still so
+	last     time.Time // last time this state was confirmed
 }
 
-// probe asks one server again and again, and remembers the changes.
+// probe polls one server and records its state changes.
 type probe struct {
 	dsn    string
 	data   string // the server's data directory
@@ -44,7 +44,7 @@ type probe struct {
 	changes []seen
 }
 
-// probeEvery is the resolution of what probes say.
+// probeEvery is the polling interval, and thus the resolution of the measurements.
 const probeEvery = 4 * time.Millisecond
 
 const probeQuery = `select case when not pg_is_in_recovery() then 'primary'
@@ -52,7 +52,7 @@ const probeQuery = `select case when not pg_is_in_recovery() then 'primary'
   case when not pg_is_in_recovery() then ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::int
   else coalesce((select received_tli from pg_stat_wal_receiver), 0) end`
 
-// watchServer begins to watch the server with its data in a directory and its socket in dir.
+// watchServer starts a probe for the server with data directory data and socket directory dir.
 func watchServer(dir, data string, port int) *probe {
 	ctx, cancel := context.WithCancel(context.Background())
 	p := &probe{dsn: fmt.Sprintf("host=%s port=%d user=postgres dbname=postgres", dir, port), data: data,
@@ -63,11 +63,12 @@ func watchServer(dir, data string, port int) *probe {
 
 var errClosed = errors.New("the server lets nobody in")
 
-// connect opens a session. A server that starts or stops is left alone: each refusal would cost it a process.
+// connect opens a session. It does not try while the server starts or stops, because every rejected connection forks a
+// process.
 func (p *probe) connect(ctx context.Context) (*pgx.Conn, error) {
 	b, _ := os.ReadFile(filepath.Join(p.data, "postmaster.pid"))
 	lines := strings.Split(string(b), "\n")
-	if len(lines) < 8 || strings.TrimSpace(lines[7]) != "ready" { // of a standby, too
+	if len(lines) < 8 || strings.TrimSpace(lines[7]) != "ready" { // also applies to standbys
 		return nil, errClosed
 	}
 	return pgx.Connect(ctx, p.dsn+" application_name=probe")
@@ -114,7 +115,7 @@ func (p *probe) note(s seen) {
 	p.changes = append(p.changes, s)
 }
 
-// primaries are the times in which the server answered as a primary, which takes writes, that ended after a moment.
+// primaries returns the intervals in which the server was a primary and that ended after the given time.
 func (p *probe) primaries(after time.Time) (out []seen) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -131,14 +132,14 @@ func (p *probe) stop() {
 	p.done.Wait()
 }
 
-// now is what the server is at the moment, and since when.
+// now returns the server's current state.
 func (p *probe) now() seen {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.changes[len(p.changes)-1]
 }
 
-// first is when the server became so after a moment; zero: it did not.
+// first returns when the server first assumed role r after the given time, or the zero time.
 func (p *probe) first(after time.Time, r role) time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -12,14 +12,14 @@ import (
 	"github.com/pgregent/pgregent/examples/internal/lab"
 )
 
-// The times that are measured: the project's default, its fastest, and Patroni's default for what idling costs.
+// Timings to measure: pgregent's defaults, its fastest, and Patroni's defaults (for idle resource usage).
 var (
 	defaultTimes = times{8, 2, 3}
 	fastestTimes = times{4, 1, 1}
 	idleTimes    = times{30, 10, 10}
 )
 
-// scenarios is everything that can be measured, in the order of a run.
+// scenarios returns all scenarios in execution order.
 func scenarios(o options) []scenario {
 	all := []scenario{
 		{name: "cold start", times: defaultTimes, cold: true, rep: coldStart, bare: []bareSteps{
@@ -45,7 +45,7 @@ func scenarios(o options) []scenario {
 	if o.soak {
 		all = append(all, scenario{name: "accelerated hour", times: fastestTimes, once: true, rep: soak})
 	}
-	if o.times != (times{}) { // one set of times for all
+	if o.times != (times{}) { // the flags override all timings
 		all = slices.DeleteFunc(all, func(s scenario) bool { return s.name == "node lost, fastest" })
 	}
 	return all
@@ -82,7 +82,7 @@ func coldStart(ctx context.Context, b *bench, name string, c *cluster) error {
 	return nil
 }
 
-// switchover measures the write outage of a switchover that the API is asked for.
+// switchover measures the write outage of a switchover requested through the REST API.
 func switchover(ctx context.Context, b *bench, name string, c *cluster) error {
 	old := c.leader()
 	if old == nil {
@@ -128,7 +128,7 @@ func switchover(ctx context.Context, b *bench, name string, c *cluster) error {
 	return nil
 }
 
-// postmasterKilled kills the primary's postmaster alone: the daemon is to see it and to start it again in place.
+// postmasterKilled kills the primary's postmaster and measures how fast the daemon restarts it in place.
 func postmasterKilled(ctx context.Context, b *bench, name string, c *cluster) error {
 	l := c.leader()
 	pid := lab.Postmaster(l.Data)
@@ -169,7 +169,7 @@ func postmasterKilled(ctx context.Context, b *bench, name string, c *cluster) er
 	return err
 }
 
-// replicaLost kills a replica's machine: nobody may notice. Then it comes back.
+// replicaLost kills a replica's machine, which must not interrupt writes, and then restarts it.
 func replicaLost(ctx context.Context, b *bench, name string, c *cluster) error {
 	r := c.others(c.leader())[0]
 	began := time.Now()
@@ -183,7 +183,7 @@ func replicaLost(ctx context.Context, b *bench, name string, c *cluster) error {
 	return b.comeBack(ctx, name, c, r, "back to streaming", nil)
 }
 
-// comeBack starts a lost node again and measures until it streams. limit is the budget, nil: there is none.
+// comeBack restarts a failed node and measures the time until it streams. limit is the budget, or nil.
 func (b *bench) comeBack(ctx context.Context, name string, c *cluster, n *node, what string, limit *float64) error {
 	began := time.Now()
 	if err := n.Start(); err != nil {
@@ -215,7 +215,7 @@ func (b *bench) comeBack(ctx context.Context, name string, c *cluster, n *node, 
 	return nil
 }
 
-// restart asks for a restart, and again for a while when the daemon has something else to do just then.
+// restart requests a restart, retrying for a while if the daemon is busy.
 func restart(ctx context.Context, n *node) (code int, body []byte, err error) {
 	err = lab.Await(ctx, 10*time.Second, "a restart is accepted", func() bool {
 		var e error
@@ -228,7 +228,7 @@ func restart(ctx context.Context, n *node) (code int, body []byte, err error) {
 	return code, body, err
 }
 
-// rollingRestart restarts the replicas, then the leader, by the API.
+// rollingRestart restarts the replicas and then the leader through the REST API.
 func rollingRestart(ctx context.Context, b *bench, name string, c *cluster) error {
 	l := c.leader()
 	began := time.Now()

@@ -7,13 +7,13 @@ import (
 	"strings"
 )
 
-// kind says what a figure is.
+// kind classifies a figure.
 type kind string
 
 const (
-	kindResult kind = "result" // what a budget is about
-	kindPhase  kind = "phase"  // a part of the result before it
-	kindBare   kind = "bare"   // the same by bare commands of PostgreSQL
+	kindResult kind = "result" // a value that can have a budget
+	kindPhase  kind = "phase"  // a part of the preceding result
+	kindBare   kind = "bare"   // a baseline without a daemon
 )
 
 // figure is one measured quantity of one scenario, over the repetitions.
@@ -23,20 +23,20 @@ type figure struct {
 	Kind     kind      `json:"kind"`
 	Unit     string    `json:"unit"`
 	Values   []float64 `json:"values"`
-	Unknown  int       `json:"unknown,omitempty"` // repetitions in which it could not be told
+	Unknown  int       `json:"unknown,omitempty"` // repetitions without a value
 
 	Median  float64  `json:"median"`
 	Min     float64  `json:"min"`
 	Max     float64  `json:"max"`
-	Bare    float64  `json:"bare,omitempty"`   // median of the bare figure that it is compared with
-	Ratio   float64  `json:"ratio,omitempty"`  // Median by Bare
-	Budget  *float64 `json:"budget,omitempty"` // the project's (docs/performance.md); for the median, or for all values
+	Bare    float64  `json:"bare,omitempty"`   // median of the baseline figure
+	Ratio   float64  `json:"ratio,omitempty"`  // Median / Bare
+	Budget  *float64 `json:"budget,omitempty"` // from docs/performance.md
 	AtLeast bool     `json:"at_least,omitempty"`
-	All     bool     `json:"all,omitempty"`     // the budget is for every single value
+	All     bool     `json:"all,omitempty"`     // the budget applies to every value, not the median
 	Verdict string   `json:"verdict,omitempty"` // ok, over, or empty without a budget
 	Note    string   `json:"note,omitempty"`
 
-	against string // the bare figure's name
+	against string // name of the baseline figure
 }
 
 // record collects figures in the order in which they first appear.
@@ -54,7 +54,7 @@ func (r *record) find(scenario, name string) *figure {
 	return nil
 }
 
-// add adds a repetition's value. NaN is a value that is not known.
+// add records the value of one repetition. NaN means unknown.
 func (r *record) add(scenario, name string, k kind, unit string, value float64) *figure {
 	f := r.find(scenario, name)
 	if f == nil {
@@ -69,21 +69,21 @@ func (r *record) add(scenario, name string, k kind, unit string, value float64) 
 	return f
 }
 
-// most gives the figure a budget that its median must not exceed.
+// most sets an upper bound for the median.
 func (f *figure) most(limit float64) *figure { f.Budget = &limit; return f }
 
-// never gives it one that no value may exceed.
+// never sets an upper bound for every value.
 func (f *figure) never(limit float64) *figure { f.Budget, f.All = &limit, true; return f }
 
-// least gives it one that its median must reach.
+// least sets a lower bound for the median.
 func (f *figure) least(limit float64) *figure { f.Budget, f.AtLeast = &limit, true; return f }
 
-// by compares the figure with a bare one of the same scenario.
+// by selects the baseline figure of the same scenario to compare with.
 func (f *figure) by(name string) *figure { f.against = name; return f }
 
-// finish computes what depends on all values.
+// finish computes the statistics and verdicts.
 func (r *record) finish() {
-	first := map[string]int{} // what belongs together stands together
+	first := map[string]int{} // to group the figures by scenario
 	for i, f := range r.Figures {
 		if _, ok := first[f.Scenario]; !ok {
 			first[f.Scenario] = i
@@ -113,7 +113,7 @@ func (r *record) finish() {
 	}
 }
 
-// median of no values is 0.
+// median returns the median, or 0 if there are no values.
 func median(values []float64) float64 {
 	s := slices.Sorted(slices.Values(values))
 	switch n := len(s); {
@@ -126,7 +126,7 @@ func median(values []float64) float64 {
 	}
 }
 
-// percentile is the smallest value that at least the share p of all is not above (nearest rank).
+// percentile returns the p-quantile (0 to 1) by the nearest-rank method.
 func percentile(values []float64, p float64) float64 {
 	s := slices.Sorted(slices.Values(values))
 	if len(s) == 0 {
@@ -136,7 +136,7 @@ func percentile(values []float64, p float64) float64 {
 	return s[min(max(rank, 1), len(s))-1]
 }
 
-// over lists the figures that miss their budgets.
+// over returns the figures that miss their budgets.
 func (r *record) over() []*figure {
 	var out []*figure
 	for _, f := range r.Figures {
@@ -147,7 +147,7 @@ func (r *record) over() []*figure {
 	return out
 }
 
-// table is the record for people.
+// table formats the results as a text table.
 func (r *record) table() string {
 	rows := [][]string{{"scenario", "figure", "n", "median", "min", "max", "bare", "ratio", "budget", ""}}
 	last := ""
@@ -194,7 +194,7 @@ func (r *record) table() string {
 	return text
 }
 
-// align pads the columns. Numbers stand at the right.
+// align pads the columns and right-aligns numbers.
 func align(rows [][]string) string {
 	width := map[int]int{}
 	for _, row := range rows {
@@ -217,7 +217,7 @@ func align(rows [][]string) string {
 	return b.String()
 }
 
-// format writes a value with as many digits as mean something.
+// format formats a value with a precision that suits its unit.
 func format(v float64, unit string) string {
 	switch {
 	case unit == "s" && math.Abs(v) < 10:

@@ -53,7 +53,7 @@ func TestBudgetsAndTable(t *testing.T) {
 	if over := r.over(); len(over) != 1 || over[0] != f {
 		t.Errorf("over: %v", over)
 	}
-	text := strings.Join(strings.Fields(r.table()), " ") // how wide the columns are does not matter
+	text := strings.Join(strings.Fields(r.table()), " ") // ignore column widths
 	for _, want := range []string{
 		"switchover write outage 3 0.300 s 0.200 s 0.600 s 0.150 s 2.0x <= 0.250 s over",
 		"stop 3 0.150 s 0.100 s 0.300 s", "[pg_ctl] 1 0.150 s", "catch up 0 unknown", ">= 8780 1/s ok",

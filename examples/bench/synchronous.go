@@ -13,21 +13,21 @@ import (
 	"github.com/pgregent/pgregent/examples/internal/lab"
 )
 
-// Sessions that write back to back, and how long each of them is counted with the daemons and without.
+// Number of sessions that write back to back, and duration and number of the measurements with and without daemons.
 const (
 	hurried = 20
 	counted = 2 * time.Second
 	turns   = 3
 )
 
-// synchronous measures what quorum replication costs beside PostgreSQL's own, with the same standbys, and for how long
-// a change of the set of standbys stops writes.
+// synchronous measures the overhead of managed quorum replication over plain PostgreSQL with the same standbys, and the
+// write outage when the set of standbys changes.
 func synchronous(ctx context.Context, b *bench, name string, c *cluster) error {
 	if err := c.configure(ctx, `{"synchronous_mode":"quorum","synchronous_node_count":1}`, "ANY 1 ("); err != nil {
 		return err
 	}
 	c.writer.Stop()
-	defer func() { // the scenarios behind this one are asynchronous
+	defer func() { // later scenarios use asynchronous replication
 		_ = c.configure(context.WithoutCancel(ctx), `{"synchronous_mode":null,"synchronous_node_count":null}`, "")
 	}()
 	var servers []*probe
@@ -69,7 +69,7 @@ func synchronous(ctx context.Context, b *bench, name string, c *cluster) error {
 	return nil
 }
 
-// configure changes the dynamic configuration, and returns when the primary has such synchronous_standby_names.
+// configure patches the dynamic configuration and waits until the primary's synchronous_standby_names matches names.
 func (c *cluster) configure(ctx context.Context, settings, names string) error {
 	l := c.leader()
 	if l == nil {
@@ -91,7 +91,8 @@ func (c *cluster) configure(ctx context.Context, settings, names string) error {
 	}), err)
 }
 
-// withoutDaemons does something while the agents and their guards stand still, in a pause: nothing ends then.
+// withoutDaemons calls do while the agents and guards are suspended. It pauses the cluster first so that nothing is
+// fenced.
 func (c *cluster) withoutDaemons(ctx context.Context, do func()) error {
 	if err := c.pause(ctx, true); err != nil {
 		return err
@@ -109,7 +110,7 @@ func (c *cluster) withoutDaemons(ctx context.Context, do func()) error {
 	return c.pause(ctx, false)
 }
 
-// pause begins a pause, or ends it, and returns when every member has seen that.
+// pause enters or leaves maintenance mode and waits until every member reports the change.
 func (c *cluster) pause(ctx context.Context, on bool) error {
 	code, body, err := c.nodes[0].Request(ctx, http.MethodPatch, "/config", fmt.Sprintf(`{"pause":%t}`, on))
 	if err != nil || code != http.StatusOK {
@@ -126,7 +127,7 @@ func (c *cluster) pause(ctx context.Context, on bool) error {
 	})
 }
 
-// rate counts the writes of a while, per second.
+// rate measures the total writes per second.
 func rate(ctx context.Context, all []*lab.Writer) float64 {
 	sum, began := 0, time.Now()
 	for _, w := range all {
@@ -139,7 +140,7 @@ func rate(ctx context.Context, all []*lab.Writer) float64 {
 	return float64(sum) / time.Since(began).Seconds()
 }
 
-// silence is the longest time since a moment in which no session's write was acknowledged.
+// silence returns the longest period after since in which no session had a write acknowledged.
 func silence(all []*lab.Writer, since time.Time) (longest time.Duration) {
 	var acks []time.Time
 	for _, w := range all {

@@ -11,21 +11,21 @@ import (
 	"github.com/pgregent/pgregent/examples/internal/lab"
 )
 
-// writer inserts all the time, and measures the gaps between acknowledgements.
+// writer inserts rows continuously and measures the gaps between acknowledgements.
 type writer struct {
 	*lab.Writer
-	load []*lab.Writer // more sessions beside it, each with a table of its own; nobody measures their gaps
+	load []*lab.Writer // background sessions with their own tables; their gaps are not measured
 }
 
-// How long a session waits after each write, and after one that failed or found nobody who takes it. The measured one
-// looks again at once, so that little of an outage is its own; those of the load do as applications do.
+// Delays after a successful and after a failed write. The measured session retries at once so that it adds little to an
+// outage. Background sessions behave like typical applications.
 const (
 	pace, again         = time.Millisecond, time.Millisecond
 	loadPace, loadAgain = 5 * time.Millisecond, 50 * time.Millisecond
 )
 
-// startWriter begins to write to whichever of the servers takes writes, with so many sessions of load beside it, and
-// returns when writes flow.
+// startWriter starts the measured session and load background sessions on the current primary. It returns once writes
+// succeed.
 func startWriter(ctx context.Context, load int, servers ...*probe) (*writer, error) {
 	w := &writer{}
 	for i := range load {
@@ -47,9 +47,8 @@ func startWriter(ctx context.Context, load int, servers ...*probe) (*writer, err
 
 var errNoPrimary = errors.New("no server takes writes")
 
-// primaryOf dials the server that its probe sees as the primary, as a proxy in front of the servers does. A session
-// that tried them all by itself would begin a backend on each replica, again and again, and where a new process is dear
-// that is most of what is measured.
+// primaryOf dials the server that the probes report as primary, like a proxy. Trying every server would repeatedly fork
+// backends on the replicas, which dominates the measurement where forking is expensive.
 func primaryOf(servers []*probe) lab.Dial {
 	return func(ctx context.Context) (*pgx.Conn, error) {
 		for _, p := range servers {
@@ -67,7 +66,7 @@ func (w *writer) stopLoad() {
 	}
 }
 
-// Stop ends all sessions.
+// Stop stops all sessions.
 func (w *writer) Stop() {
 	w.Writer.Stop()
 	w.stopLoad()
@@ -96,8 +95,7 @@ func (c *cluster) startWriter(ctx context.Context) (err error) {
 	return err
 }
 
-// gap is the longest time without an acknowledgement that ended after a moment: from the last before it to the first
-// after it.
+// gap returns the longest interval between two acknowledgements that ended after since.
 func (w *writer) gap(since time.Time) (from, to time.Time) {
 	acks := w.Acks()
 	for i := 1; i < len(acks); i++ {
@@ -108,7 +106,7 @@ func (w *writer) gap(since time.Time) (from, to time.Time) {
 	return from, to
 }
 
-// flowing waits until many writes have been acknowledged after a moment, so that no gap that it began is still open.
+// flowing waits until enough writes were acknowledged after since to consider an outage over.
 func (w *writer) flowing(ctx context.Context, since time.Time, within time.Duration) error {
 	return lab.Await(ctx, within, "writes flow again", func() bool { return w.Flowing(since) })
 }

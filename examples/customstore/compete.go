@@ -12,7 +12,7 @@ import (
 	"github.com/pgregent/pgregent/ha/lease"
 )
 
-// member is one who wants the lease. What it prints, a program that serves would act upon.
+// member competes for the lease. It prints the state changes that a real service would act on.
 type member struct {
 	store dcs.Store
 	lease *lease.Lease
@@ -23,7 +23,7 @@ type member struct {
 	said  string
 }
 
-// compete takes the lease when the rules allow it, renews it, and releases it when ctx ends.
+// compete acquires the lease when the protocol allows it, renews it, and releases it when ctx is done.
 func compete(ctx context.Context, store dcs.Store, name string, ttl time.Duration, out io.Writer) error {
 	nonce := fmt.Sprintf("%s-%d-%d", name, os.Getpid(), time.Now().UnixNano())
 	m := &member{store: store, clock: dcs.Boottime(), ttl: ttl, out: out}
@@ -38,11 +38,11 @@ func compete(ctx context.Context, store dcs.Store, name string, ttl time.Duratio
 	return m.leave(last)
 }
 
-// round is one look and one step.
+// round reads the store and performs one protocol step.
 func (m *member) round(ctx context.Context) {
-	sent := m.clock.Now() // before anything is sent: the deadline counts from here
+	sent := m.clock.Now() // the deadline counts from before the first request
 	if epoch, open := m.lease.Open(); open && sent >= m.lease.Deadline() {
-		m.lease.Close() // by now nothing may be served any more; here nothing ever was
+		m.lease.Close() // a real service must have stopped serving by now
 		m.say("epoch %d is over, it was not renewed in time", epoch)
 	}
 	err := m.step(ctx, sent)
@@ -63,7 +63,7 @@ func (m *member) step(ctx context.Context, sent time.Duration) (err error) {
 			return err
 		}
 	} else if err = m.ses.Renew(ctx); errors.Is(err, dcs.ErrSessionLost) {
-		m.ses = nil // a new one next time; the lease does not depend on it
+		m.ses = nil // reopen next time; the lease does not depend on the session
 		return err
 	} else if err != nil {
 		return err
@@ -88,7 +88,7 @@ func (m *member) step(ctx context.Context, sent time.Duration) (err error) {
 	return err
 }
 
-// leave releases the lease, so that nobody has to wait for its ttl, and ends the session.
+// leave releases the lease, so that other members need not wait for it to expire, and closes the session.
 func (m *member) leave(ctx context.Context) error {
 	if _, open := m.lease.Open(); open {
 		snap, err := m.store.Read(ctx)
@@ -114,7 +114,7 @@ func (m *member) leave(ctx context.Context) error {
 	return m.ses.Close(ctx)
 }
 
-// say prints what is new.
+// say prints a message unless it repeats the previous one.
 func (m *member) say(format string, args ...any) {
 	if text := fmt.Sprintf(format, args...); text != m.said {
 		m.said = text

@@ -1,23 +1,24 @@
-// Command customstore shows how a store of one's own is written and used: a table in PostgreSQL. Start it twice, with
-// different names, and stop either of them:
+// Command customstore shows how to implement and use a custom DCS backend, here a PostgreSQL table. Start two instances
+// with different names, then stop either one:
 //
 //	customstore -dsn 'host=10.0.0.9 dbname=lease' -name a
 //
-// It keeps the lease protocol of package lease without PostgreSQL to fence: who holds the lease prints so. A program
-// that runs a node gives the same Store to ha.Config, as examples/embed does with etcd:
+// The command runs the lease protocol of package lease without a PostgreSQL server to fence, and prints who holds the
+// lease. To run a full node, pass the same Store to ha.Config, as examples/embed does with etcd:
 //
 //	store, err := Open(ctx, dsn, "/service/orders")
 //	node, err := ha.New(ha.Config{Store: dcs.NewClient(store, nil), ...})
 //
-// # What it is for
+// # Limitations
 //
-// For reading, and for a small site that has one PostgreSQL server outside of its clusters and nothing else. That
-// server is one: while it is down, the clusters have no store, and each of them has failsafe mode or is read-only after
-// the ttl. It must not be a member of a cluster that it is the store of. A stand-by that is promoted by hand may lack
-// the last writes, so only after all who use the store were stopped. Sessions end by the server's wall clock: a step of
-// it ends them early or late, which costs time and is no danger, since the lease does not depend on them.
+// This backend is meant as an example, or for a small site whose only option is one PostgreSQL server outside its
+// clusters. That server is a single point of failure: while it is down, each cluster either runs in failsafe mode or
+// becomes read-only after ttl. It must not be a member of a cluster that uses it as DCS. A manually promoted standby
+// of it may lack the latest writes, so stop all DCS clients before promoting one. Sessions expire by the server's wall
+// clock. A clock step expires them early or late, which causes delays but is safe, because the lease does not depend
+// on sessions.
 //
-// The conformance test beside this file runs the whole suite of dcs/dcstest on it.
+// TestConformance runs the full dcs/dcstest suite against this backend.
 package main
 
 import (

@@ -82,7 +82,7 @@ func open(t testing.TB, addrs []string, prefix string) dcs.Store {
 	return s
 }
 
-// The whole suite: restarts are crashes.
+// TestConformance runs the full conformance suite. Restarts are immediate shutdowns.
 func TestConformance(t *testing.T) {
 	d := startDatabase(t)
 	h := dcstest.Through(t, []string{d.addr}, open)
@@ -96,7 +96,7 @@ func TestConformance(t *testing.T) {
 	}
 }
 
-// Two members: one holds the lease, the other takes it over as soon as it is released, and not before.
+// TestCompete checks that a second member acquires the lease as soon as the holder releases it, and not earlier.
 func TestCompete(t *testing.T) {
 	d := startDatabase(t)
 	const ttl = 2 * time.Second

@@ -9,7 +9,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// pool keeps the connections that nobody uses at the moment. Each call has one to itself.
+// pool is a connection pool. Each call uses a connection exclusively.
 type pool struct {
 	config *pgx.ConnConfig
 
@@ -30,8 +30,8 @@ func (p *pool) usable() error {
 	return nil
 }
 
-// do calls f with a connection, which it keeps when f leaves it open. An error of do itself means that nothing was
-// sent.
+// do calls f with a connection and returns it to the pool if it is still open. If do fails before calling f, nothing
+// was sent.
 func (p *pool) do(ctx context.Context, f func(*pgx.Conn) error) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -45,7 +45,7 @@ func (p *pool) do(ctx context.Context, f func(*pgx.Conn) error) error {
 	defer p.mu.Unlock()
 	if p.closed || conn.IsClosed() {
 		drop(conn)
-		p.dropIdle() // what ended this connection has probably ended the others, too
+		p.dropIdle() // the other connections are probably broken too
 		return err
 	}
 	p.idle = append(p.idle, conn)
@@ -68,7 +68,7 @@ func (p *pool) take(ctx context.Context) (*pgx.Conn, error) {
 	return pgx.ConnectConfig(ctx, p.config)
 }
 
-// close ends all connections: those in use when their call has returned, which its context limits.
+// close closes the idle connections. Connections in use are closed when their calls return.
 func (p *pool) close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -83,8 +83,8 @@ func (p *pool) dropIdle() {
 	p.idle = nil
 }
 
-// drop ends a connection without a good-bye, which a server that does not answer would not hear.
+// drop closes a connection without the termination message, which could block on an unresponsive server.
 func drop(conn *pgx.Conn) {
 	_ = conn.PgConn().Conn().Close()
-	_ = conn.Close(context.Background()) // which only notes it
+	_ = conn.Close(context.Background()) // only updates pgx's state
 }

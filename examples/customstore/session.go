@@ -10,17 +10,17 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// session is a row of the table of sessions.
+// session is a row in the session table.
 type session struct {
 	store *Store
 	id    int64
 	ttl   time.Duration
 }
 
-// sessionID is how a session is named outside.
+// sessionID formats a row ID as a session ID.
 func sessionID(id int64) string { return "session-" + strconv.FormatInt(id, 10) }
 
-// parseSession is the way back. Nothing is 0.
+// parseSession is the inverse of sessionID. It returns 0 for an empty ID.
 func parseSession(id string) (int64, error) {
 	if id == "" {
 		return 0, nil
@@ -34,7 +34,7 @@ func parseSession(id string) (int64, error) {
 
 // OpenSession implements dcs.Store.
 func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
-	// the server counts in microseconds
+	// Round up: the server has only microsecond precision.
 	ttl = (max(ttl, s.Limits().MinTTL) + time.Millisecond - 1).Truncate(time.Millisecond)
 	ses := &session{store: s, ttl: ttl}
 	const sql = "INSERT INTO pgregent_store.session (ttl, ends) VALUES ($1, clock_timestamp() + $1) RETURNING id"
@@ -50,7 +50,7 @@ func (s *session) ID() string { return sessionID(s.id) }
 // TTL implements dcs.Session.
 func (s *session) TTL() time.Duration { return s.ttl }
 
-// Renew implements dcs.Session. It finds no row when the time was over, whether or not somebody has ended the session.
+// Renew implements dcs.Session. It fails once the TTL has elapsed, even if the row has not been deleted yet.
 func (s *session) Renew(ctx context.Context) error {
 	const sql = "UPDATE pgregent_store.session SET ends = clock_timestamp() + ttl WHERE id = $1 AND ends > clock_timestamp() RETURNING id"
 	var id int64

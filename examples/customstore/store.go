@@ -16,7 +16,7 @@ import (
 //go:embed schema.sql
 var schema string
 
-// Store is a dcs.Store in a table of a PostgreSQL server: one prefix of it. It is safe for concurrent use.
+// Store implements dcs.Store for one key prefix in a PostgreSQL table. It is safe for concurrent use.
 type Store struct {
 	pool   *pool
 	prefix string
@@ -24,15 +24,15 @@ type Store struct {
 
 var _ dcs.Store = (*Store)(nil)
 
-// Open connects to dsn, a connection string as pgx and libpq take it, and makes the tables when they are not there. The
-// role needs CREATE on the database, or on the schema pgregent_store when that exists.
+// Open connects to dsn, a libpq connection string, and creates the tables if needed. The role needs CREATE on the
+// database, or on the schema pgregent_store if it exists.
 func Open(ctx context.Context, dsn, prefix string) (*Store, error) {
 	c, err := pgx.ParseConfig(dsn)
 	if err != nil {
 		return nil, fmt.Errorf("customstore: %w", err)
 	}
-	c.RuntimeParams["default_transaction_isolation"] = "read committed" // schema.sql says why
-	c.RuntimeParams["synchronous_commit"] = "on"                        // what was acknowledged is on disk
+	c.RuntimeParams["default_transaction_isolation"] = "read committed" // see schema.sql
+	c.RuntimeParams["synchronous_commit"] = "on"                        // acknowledged writes must be durable
 	s := &Store{pool: newPool(c), prefix: prefix + "/"}
 	if err := s.pool.do(ctx, func(conn *pgx.Conn) error {
 		return conn.PgConn().Exec(ctx, schema).Close()
@@ -43,7 +43,7 @@ func Open(ctx context.Context, dsn, prefix string) (*Store, error) {
 	return s, nil
 }
 
-// call runs one statement that changes something, and says which of the three kinds its failure is.
+// call runs a modifying statement and classifies its error as package dcs requires.
 func (s *Store) call(ctx context.Context, result any, sql string, args ...any) error {
 	sent := false
 	err := s.pool.do(ctx, func(conn *pgx.Conn) error {
@@ -58,13 +58,13 @@ func (s *Store) call(ctx context.Context, result any, sql string, args ...any) e
 	switch {
 	case err == nil:
 		return nil
-	case errors.Is(err, pgx.ErrNoRows): // a renewal found nothing
+	case errors.Is(err, pgx.ErrNoRows): // the renewal found no live session
 		return dcs.ErrSessionLost
 	case errors.As(err, &refusal) && refusal.Code == "DC001":
 		return fmt.Errorf("%w: %s", dcs.ErrConflict, refusal.Message)
-	case errors.As(err, &refusal) && refusal.Code == "23503": // foreign key: there is no such session
+	case errors.As(err, &refusal) && refusal.Code == "23503": // foreign key violation: no such session
 		return fmt.Errorf("%w: %s", dcs.ErrSessionLost, refusal.Detail)
-	case errors.As(err, &refusal) && refusal.Code[:2] != "57": // it was rolled back; 57 is a server that shuts down
+	case errors.As(err, &refusal) && refusal.Code[:2] != "57": // rolled back; class 57 is a server shutdown
 		return err
 	case !sent || pgconn.SafeToRetry(err):
 		return err
@@ -72,7 +72,7 @@ func (s *Store) call(ctx context.Context, result any, sql string, args ...any) e
 	return fmt.Errorf("%w: %w", dcs.ErrUnknown, err)
 }
 
-// Read implements dcs.Store. The server is one, and shows what it has acknowledged: every read is fresh.
+// Read implements dcs.Store. There is a single server, so reads are never stale.
 func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
 	var snap dcs.Snapshot
 	high := s.prefix[:len(s.prefix)-1] + "0" // the byte after '/'
@@ -135,8 +135,8 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	return r, nil
 }
 
-// Limits implements dcs.Store. Every Read and Commit ends the sessions whose time has come, and every watch does twice
-// a second, so that the slack is what that may take on a busy server.
+// Limits implements dcs.Store. Sessions are expired by every Read and Commit, and twice a second by every watch. The
+// allowed expiry delay leaves room for a busy server.
 func (s *Store) Limits() dcs.Limits {
 	return dcs.Limits{MinTTL: time.Second, MaxValue: 1 << 20, MaxOps: 256, SessionSlack: 2 * time.Second}
 }

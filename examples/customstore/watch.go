@@ -7,8 +7,8 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// Watch implements dcs.Store. It has a connection of its own, and a goroutine that ends with ctx. It wakes for every
-// change of every key.
+// Watch implements dcs.Store. It uses a dedicated connection and a goroutine that exits when ctx is done. It signals
+// changes to any key.
 func (s *Store) Watch(ctx context.Context, _ ...string) (<-chan struct{}, error) {
 	if err := s.pool.usable(); err != nil {
 		return nil, err
@@ -28,7 +28,7 @@ func (s *Store) Watch(ctx context.Context, _ ...string) (<-chan struct{}, error)
 				pause(ctx, beat/2)
 				continue
 			}
-			wake(ch) // for whatever was missed in between
+			wake(ch) // changes may have been missed
 		}
 		if conn != nil {
 			drop(conn)
@@ -37,11 +37,11 @@ func (s *Store) Watch(ctx context.Context, _ ...string) (<-chan struct{}, error)
 	return ch, nil
 }
 
-// beat is how often a watch asks whether its connection lives, and ends the sessions whose time has come. It waits for
-// the answer twice as long.
+// beat is the interval at which a watch checks its connection and expires sessions. The check times out after two
+// intervals.
 const beat = 500 * time.Millisecond
 
-// listen makes a connection that hears of changes.
+// listen opens a connection that receives change notifications.
 func listen(ctx context.Context, config *pgx.ConnConfig) (*pgx.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, 4*beat)
 	defer cancel()
@@ -56,7 +56,7 @@ func listen(ctx context.Context, config *pgx.ConnConfig) (*pgx.Conn, error) {
 	return conn, nil
 }
 
-// follow passes notifications on until ctx ends or the connection fails, and closes it.
+// follow forwards notifications to ch until ctx is done or the connection fails, and then closes the connection.
 func follow(ctx context.Context, conn *pgx.Conn, ch chan<- struct{}) {
 	defer drop(conn)
 	for {
@@ -68,7 +68,7 @@ func follow(ctx context.Context, conn *pgx.Conn, ch chan<- struct{}) {
 			wake(ch)
 		case ctx.Err() != nil || conn.IsClosed():
 			return
-		default: // nothing for a while: is anybody there?
+		default: // idle: check the connection
 			alive, cancel := context.WithTimeout(ctx, 2*beat)
 			_, err := conn.Exec(alive, "SELECT pgregent_store.expire()")
 			cancel()
@@ -79,7 +79,7 @@ func follow(ctx context.Context, conn *pgx.Conn, ch chan<- struct{}) {
 	}
 }
 
-// wake leaves one value in the channel, also when one is there already.
+// wake signals ch without blocking.
 func wake(ch chan<- struct{}) {
 	select {
 	case ch <- struct{}{}:

@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// cluster is what the demo made: a store, three nodes, a writer.
+// cluster is the demo's etcd server, three nodes and writer.
 type cluster struct {
 	etcd   *lab.Etcd
 	conf   lab.Config
@@ -57,12 +57,12 @@ func send(n *lab.Node, s syscall.Signal) {
 	for _, pid := range append(n.Servers(), n.Guards()...) {
 		_ = syscall.Kill(pid, s)
 	}
-	if pid := n.PID(); pid != 0 { // 0 would be this process and its group
+	if pid := n.PID(); pid != 0 { // 0 would signal our own process group
 		_ = syscall.Kill(pid, s)
 	}
 }
 
-// close leaves nothing behind.
+// close stops all processes.
 func (c *cluster) close() {
 	if c.writer != nil {
 		c.writer.Stop()
@@ -73,7 +73,7 @@ func (c *cluster) close() {
 	c.etcd.Kill()
 }
 
-// status is a node's answer to GET /patroni.
+// status returns a node's response to GET /patroni.
 func (c *cluster) status(ctx context.Context, n *lab.Node) (s rest.Status, ok bool) {
 	ctx, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 	defer cancel()
@@ -81,7 +81,7 @@ func (c *cluster) status(ctx context.Context, n *lab.Node) (s rest.Status, ok bo
 	return s, err == nil && s.Pgregent != nil
 }
 
-// leader is the node that takes writes, or nil.
+// leader returns the node that accepts writes, or nil.
 func (c *cluster) leader(ctx context.Context) *lab.Node {
 	for _, n := range c.nodes {
 		if s, ok := c.status(ctx, n); ok && s.Pgregent.Writable {
@@ -91,7 +91,7 @@ func (c *cluster) leader(ctx context.Context) *lab.Node {
 	return nil
 }
 
-// awaitHealthy waits until one node takes writes and the others stream.
+// awaitHealthy waits until one node accepts writes and the others are streaming.
 func (c *cluster) awaitHealthy(ctx context.Context, within time.Duration) error {
 	return lab.Await(ctx, within, "one leader and two replicas that stream", func() bool {
 		writable, streaming := 0, 0
@@ -108,7 +108,7 @@ func (c *cluster) awaitHealthy(ctx context.Context, within time.Duration) error 
 	})
 }
 
-// switchover asks the leader to hand over to whoever is best.
+// switchover requests a switchover to the best candidate.
 func switchover(ctx context.Context, l *lab.Node) error {
 	code, b, err := l.Request(ctx, http.MethodPost, "/switchover", fmt.Sprintf(`{"leader":%q}`, l.Name))
 	if err == nil && code != http.StatusOK {
@@ -117,7 +117,7 @@ func switchover(ctx context.Context, l *lab.Node) error {
 	return err
 }
 
-// tails prints the ends of the daemons' logs.
+// tails prints the last lines of each daemon's log.
 func (c *cluster) tails(w io.Writer) {
 	for _, n := range c.nodes {
 		fmt.Fprintf(w, "--- log of %s\n%s\n", n.Name, n.Tail(25))

@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// live shows the cluster as it is, and takes keys.
+// live displays the cluster's state and handles key presses.
 func (c *cluster) live(ctx context.Context) error {
 	fmt.Println("three nodes are starting ...")
 	began := time.Now()
@@ -61,7 +61,7 @@ func (c *cluster) live(ctx context.Context) error {
 	}
 }
 
-// key does what a key asks for, beside the drawing.
+// key runs the command for a key press, concurrently with drawing, and returns a status message.
 func (c *cluster) key(ctx context.Context, k byte) string {
 	l := c.leader(ctx)
 	if l == nil && strings.ContainsRune("kpfs", rune(k)) {

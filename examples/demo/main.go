@@ -1,6 +1,6 @@
-// Command pgregent-demo shows a cluster surviving: an etcd, three pgregent nodes with real PostgreSQL, and a
-// writer that inserts all the time. On a terminal it shows a live table and takes keys; otherwise it runs a tour and
-// prints each step with its measured write outage. Everything it made is gone afterwards.
+// Command pgregent-demo demonstrates failover with etcd, three pgregent nodes with real PostgreSQL servers, and a
+// client that writes continuously. On a terminal it shows a live table and accepts key commands. Otherwise it runs a
+// scripted tour and prints the write outage of each step. It cleans up on exit.
 package main
 
 import (
@@ -38,7 +38,7 @@ func run() error {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
-	// Servers whose parents are killed become children of this process, which waits for them.
+	// Become a subreaper, so that servers orphaned by a killed daemon are reaped.
 	if err := lab.Adopt(); err != nil {
 		return err
 	}
@@ -62,7 +62,7 @@ func run() error {
 	return err
 }
 
-// asUser runs all this again as an unprivileged user.
+// asUser re-executes the command as an unprivileged user.
 func asUser(bin, pg string) error {
 	code, err := lab.AsUser(lab.Programs(bin), func(dir string) []string { return []string{"-bin", dir, "-pg", pg} })
 	if err == nil && code != 0 {

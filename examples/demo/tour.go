@@ -11,14 +11,14 @@ import (
 	"github.com/pgregent/pgregent/examples/internal/lab"
 )
 
-// step is something that happens to the leader, OLD. NEW is who leads afterwards.
+// step is an action on the leader. In its description, OLD and NEW stand for the leader before and after.
 type step struct {
 	name, what string
-	limit      time.Duration // of the write outage
+	limit      time.Duration // maximum write outage
 	do         func(l *lab.Node) error
 }
 
-// tour shows what a cluster survives, step by step. It fails when a step does not go well.
+// tour runs the scripted failures in order. It returns an error if a step fails.
 func (c *cluster) tour(ctx context.Context) error {
 	began := time.Now()
 	fmt.Println("three pgregent nodes, one etcd, a writer that inserts all the time; ttl 8 s, asynchronous replication")
@@ -96,7 +96,7 @@ func say(step, format string, args ...any) {
 
 func short(d time.Duration) time.Duration { return d.Round(10 * time.Millisecond) }
 
-// take takes a step and waits until writes flow again. It returns who led before, and what happened.
+// take runs a step and waits until writes resume. It returns the previous leader and a description of the outcome.
 func (c *cluster) take(ctx context.Context, s step) (l *lab.Node, text string, err error) {
 	began := time.Now()
 	if l = c.leader(ctx); l == nil {
@@ -123,7 +123,7 @@ func (c *cluster) take(ctx context.Context, s step) (l *lab.Node, text string, e
 		short(outage)), nil
 }
 
-// back starts a node that has ended, and waits until everybody streams; it returns how long that took.
+// back restarts a node if it has exited and returns the time until the cluster is healthy.
 func (c *cluster) back(ctx context.Context, n *lab.Node) (time.Duration, error) {
 	began := time.Now()
 	if n.PID() == 0 {

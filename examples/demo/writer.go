@@ -7,10 +7,10 @@ import (
 	"github.com/pgregent/pgregent/examples/internal/lab"
 )
 
-// writer inserts all the time; what it says is for people who look at a cluster right now.
+// writer inserts rows continuously and provides live statistics.
 type writer struct{ *lab.Writer }
 
-// startWriter begins to write to whichever node takes writes.
+// startWriter starts writing to the current primary.
 func (c *cluster) startWriter(ctx context.Context) error {
 	var ports []int
 	for _, n := range c.nodes {
@@ -24,7 +24,7 @@ func (c *cluster) startWriter(ctx context.Context) error {
 	return err
 }
 
-// outage is the longest time without an acknowledgement since a moment, the running one included.
+// outage returns the longest period without an acknowledgement after since, including an ongoing one.
 func (w *writer) outage(since time.Time) time.Duration {
 	acks := w.Acks()
 	last, longest := since, time.Duration(0)
@@ -37,7 +37,7 @@ func (w *writer) outage(since time.Time) time.Duration {
 	return max(longest, time.Since(last))
 }
 
-// rate is the number of writes acknowledged in the last second.
+// rate returns the number of writes acknowledged in the last second.
 func (w *writer) rate() int {
 	acks := w.Acks()
 	n := 0

@@ -16,7 +16,7 @@ func TestMain(m *testing.M) {
 	os.Exit(postgrestest.Main(m))
 }
 
-// TestName has a real name server learn of the primary.
+// TestName checks that a real name server receives the primary's address.
 func TestName(t *testing.T) {
 	server := bindserver.Start(t)
 	t.Setenv("TSIG_KEY", bindserver.Key)

@@ -1,10 +1,10 @@
-// Command embed runs one member of a cluster within a Go program. Start it on three machines, with the same password:
+// Command embed runs a cluster member inside a Go program. Start it on three machines with the same passwords:
 //
 //	PGPASSWORD=... API_PASSWORD=... embed pg1 /srv/pg1 10.0.0.1:5432 10.0.0.1:8008 10.0.0.9:2379
 //
-// The arguments are its name, its data directory, the addresses of PostgreSQL and of the REST API, and etcd's.
-// PostgreSQL's programs are found by PATH. The REST API has the node's metrics, too; package ha/metrics puts them
-// into a Prometheus registry of the program's own.
+// The arguments are the member name, the data directory, and the addresses of PostgreSQL, the REST API and etcd. The
+// PostgreSQL binaries must be in PATH. The REST API also serves the node's metrics; use package ha/metrics to add them
+// to your own Prometheus registry.
 package main
 
 import (
@@ -25,7 +25,7 @@ import (
 )
 
 func main() {
-	fence.Main() // first: serves as the guard when this program is started as one
+	fence.Main() // must be first: runs the guard if this process was started as one
 	name, data, listen, api, endpoint := os.Args[1], os.Args[2], os.Args[3], os.Args[4], os.Args[5]
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
@@ -38,7 +38,7 @@ func main() {
 	must(err)
 	changed := callbacks.Func(func(_ context.Context, e callbacks.Event) error {
 		log.Printf("%s is %s now (epoch %d)", e.Member, e.Role, e.Epoch)
-		return nil // an error: call it again
+		return nil // returning an error retries the callback
 	})
 	password := os.Getenv("API_PASSWORD") // the same on all members
 	if password == "" {
@@ -50,7 +50,7 @@ func main() {
 	must(err)
 	handler := rest.NewHandler(node, rest.Options{Username: "admin", Password: password})
 	go func() { must(http.ListenAndServe(api, handler)) }()
-	must(node.Run(ctx)) // until ctx ends: hands the leadership over, then returns
+	must(node.Run(ctx)) // when ctx is done, hands over leadership and returns
 }
 
 func must(err error) {

@@ -14,7 +14,7 @@ func TestMain(m *testing.M) {
 	os.Exit(postgrestest.Main(m))
 }
 
-// TestEmbed has two members, of which one takes over when the other is stopped.
+// TestEmbed checks that the replica takes over when the primary is stopped.
 func TestEmbed(t *testing.T) {
 	endpoint := etcdserver.Start(t, 1).URLs()[0]
 	first := program.Member(t, "pg1", endpoint)

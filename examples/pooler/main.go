@@ -1,6 +1,6 @@
-// Command pooler runs a member of a cluster, as examples/embed does, with a service and a pool of its own: POST /order
-// makes an order. Those at the primary wait while the leadership moves, so that a planned change fails none. One more
-// argument is a connection string that names all members, as "pgregent config dsn" prints it.
+// Command pooler runs a cluster member, like examples/embed, together with a service that has its own connection pool.
+// POST /order creates an order. Requests on the primary wait during a switchover instead of failing. The additional
+// argument is a connection string that lists all members, as printed by "pgregent config dsn".
 package main
 
 import (
@@ -18,18 +18,18 @@ import (
 )
 
 func main() {
-	var orders sync.RWMutex // each order holds it for reading
+	var orders sync.RWMutex // read-locked by each request
 	moved := make(chan struct{})
 	member.Run(func(c *ha.Config) {
 		pool, err := pgxpool.New(context.Background(), os.Args[6])
 		member.Must(err)
 		c.BeforeDemotion = func(context.Context) error {
-			orders.Lock() // once those that have begun are done; the next ones wait
+			orders.Lock() // drain running requests and block new ones
 			go func() {
 				defer orders.Unlock()
 				select {
 				case <-moved:
-				case <-time.After(10 * time.Second): // nothing has come of it
+				case <-time.After(10 * time.Second): // the leader did not change
 				}
 				pool.Reset()
 				for pool.Ping(context.Background()) != nil { // until there is a primary
@@ -41,7 +41,7 @@ func main() {
 		c.Callbacks = []callbacks.Callback{callbacks.Func(func(context.Context, callbacks.Event) error {
 			select {
 			case moved <- struct{}{}:
-			default: // no order waits
+			default: // no requests are blocked
 			}
 			return nil
 		})}

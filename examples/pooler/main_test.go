@@ -25,7 +25,7 @@ func TestMain(m *testing.M) {
 	os.Exit(postgrestest.Main(m))
 }
 
-// TestOrdersWait moves the leadership while orders are made, and none fails.
+// TestOrdersWait checks that no order fails during a switchover.
 func TestOrdersWait(t *testing.T) {
 	endpoint := etcdserver.Start(t, 1).URLs()[0]
 	a, b := program.Address(t), program.Address(t)
@@ -70,7 +70,7 @@ func TestOrdersWait(t *testing.T) {
 	t.Logf("%d orders", made.Load())
 }
 
-// post returns an error for every answer that is none of success.
+// post sends a POST request and returns an error unless the status is 200.
 func post(url, body string) (text string, err error) {
 	res, err := http.Post(url, "application/json", strings.NewReader(body))
 	if err != nil {

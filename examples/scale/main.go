@@ -1,6 +1,6 @@
-// Command pgregent-scale finds out how many clusters one etcd carries: it runs clusters of three members in one
-// process, with the real loop and the real store client but simulated PostgreSQL, against a real etcd server, and
-// reports what a cluster costs the store and this process, and how late the loops are.
+// Command pgregent-scale estimates how many clusters one etcd server can support. It runs many three-member clusters in
+// one process, with the real HA loop and DCS client but simulated PostgreSQL, against a real etcd server. It reports
+// the load per cluster on etcd and on this process, and the delay of the HA loops.
 package main
 
 import (
@@ -61,7 +61,7 @@ func run(ctx context.Context, sizes, dir string, during time.Duration, times map
 	return nil
 }
 
-// result is what a run with so many clusters measured.
+// result holds the measurements of one run.
 type result struct {
 	clusters                          int
 	healthyAfter, during              time.Duration
@@ -73,10 +73,10 @@ type result struct {
 	late, calls                       []float64
 	failovers                         uint64
 	unhealthy                         int
-	capacity, commitCPU               float64 // commits per second that the store can do alone, and the cores it took
+	capacity, commitCPU               float64 // peak commits per second of an otherwise idle etcd, and the cores used
 }
 
-// one runs n clusters on a store of their own.
+// one measures n clusters on a new etcd server.
 func one(ctx context.Context, parent string, n int, during time.Duration, times map[string]any) (*result, error) {
 	dir, err := os.MkdirTemp(parent, "pgregent-scale")
 	if err != nil {
@@ -98,7 +98,7 @@ func one(ctx context.Context, parent string, n int, during time.Duration, times 
 		return nil, errors.Join(fmt.Errorf("%d of %d clusters are healthy after 2 min", w.healthy(), n), w.stop())
 	}
 	r.healthyAfter = time.Since(began)
-	w.await(ctx, 2*w.loopWait, func() bool { return false }) // what follows a start is not measured
+	w.await(ctx, 2*w.loopWait, func() bool { return false }) // let the clusters settle
 	if err := r.watch(ctx, w, store); err != nil {
 		return nil, errors.Join(err, w.stop())
 	}
@@ -109,7 +109,7 @@ func one(ctx context.Context, parent string, n int, during time.Duration, times 
 	return r, r.hammer(ctx, store)
 }
 
-// await lets the leaders write until ok, or for so long.
+// await generates writes until ok returns true, and reports whether that happened in time.
 func (w *world) await(ctx context.Context, within time.Duration, ok func() bool) bool {
 	tick := time.NewTicker(200 * time.Millisecond)
 	defer tick.Stop()
@@ -122,7 +122,7 @@ func (w *world) await(ctx context.Context, within time.Duration, ok func() bool)
 	return true
 }
 
-// watch measures for a while.
+// watch collects the steady-state measurements.
 func (r *result) watch(ctx context.Context, w *world, store *lab.Etcd) error {
 	before, err := store.Metrics(ctx)
 	if err != nil {
@@ -169,7 +169,7 @@ func (r *result) watch(ctx context.Context, w *world, store *lab.Etcd) error {
 	return ctx.Err()
 }
 
-// hammer measures how many commits the store can do, from many clients at once, with nothing else to do.
+// hammer measures the peak commit rate of an otherwise idle etcd with many concurrent clients.
 func (r *result) hammer(ctx context.Context, store *lab.Etcd) error {
 	const clients, during = 64, 5 * time.Second
 	call, cancel := context.WithTimeout(ctx, during)
@@ -188,8 +188,8 @@ func (r *result) hammer(ctx context.Context, store *lab.Etcd) error {
 		done.Go(func() {
 			defer s.Close()
 			for call.Err() == nil {
-				// Not by call: a commit that its deadline cuts short fails a moment before the deadline, which is no
-				// fault of the store.
+				// Use ctx, not call: a commit cut short by the deadline fails just before it, and would count as an
+				// etcd error.
 				_, err := s.Commit(ctx, dcs.Txn{Then: []dcs.Op{dcs.Put("status", make([]byte, 256)),
 					dcs.Put("lease", make([]byte, 512))}})
 				if err != nil {
@@ -237,7 +237,7 @@ func (r *result) print() {
 	fmt.Printf("  this store alone does %.0f commits per second with %.2f cores\n", r.capacity, r.commitCPU)
 }
 
-// predict says how many clusters of this cost one store carries.
+// predict prints the extrapolated number of clusters that one etcd server supports.
 func (r *result) predict() {
 	n := float64(r.clusters)
 	byCPU, byCommits := n/max(r.storeCPU, 1e-9), r.capacity*n/max(r.commits, 1e-9)
@@ -245,7 +245,7 @@ func (r *result) predict() {
 		r.clusters, byCPU, byCommits)
 }
 
-// spread is the distribution of values in one line.
+// spread formats the percentiles of values on one line.
 func spread(values []float64) string {
 	if len(values) == 0 {
 		return "none"

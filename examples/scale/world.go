@@ -20,7 +20,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// world is many clusters in this process: real loops and real store clients over simulated servers.
+// world is a set of clusters in this process, with real HA loops and DCS clients and simulated PostgreSQL servers.
 type world struct {
 	loopWait time.Duration
 	members  map[string]*member
@@ -40,10 +40,10 @@ type member struct {
 	fake  *postgrestest.Fake
 	store dcs.Store
 	node  *ha.Node
-	err   error // of its Run, once it has ended
+	err   error // result of Run
 }
 
-// newWorld makes n clusters of three and starts them.
+// newWorld creates and starts n three-member clusters.
 func newWorld(ctx context.Context, addr, dir string, n int, times map[string]any) (*world, error) {
 	w := &world{members: map[string]*member{}, watched: &delays{},
 		loopWait: time.Duration(times["loop_wait"].(int)) * time.Second}
@@ -90,7 +90,7 @@ func (w *world) open(ctx context.Context, m *member, addr, prefix, dir string, t
 	return err
 }
 
-// Status asks another member's report directly; there is no network between members.
+// Status implements ha.Peers by reading the other member's report directly.
 func (w *world) Status(_ context.Context, apiURL string) (rest.Status, error) {
 	u, err := url.Parse(apiURL)
 	if err != nil {
@@ -103,7 +103,7 @@ func (w *world) Status(_ context.Context, apiURL string) (rest.Status, error) {
 	return m.node.Report().Seen(time.Now()), nil
 }
 
-// Post hands a request to another member's handler.
+// Post implements ha.Peers by calling the other member's handler directly.
 func (w *world) Post(ctx context.Context, to string, body []byte) (string, int, error) {
 	req := httptest.NewRequestWithContext(ctx, http.MethodPost, to, bytes.NewReader(body))
 	m := w.members[req.URL.Hostname()]
@@ -115,7 +115,7 @@ func (w *world) Post(ctx context.Context, to string, body []byte) (string, int, 
 	return rec.Body.String(), rec.Code, nil
 }
 
-// leader is the member that takes writes, nil when none does.
+// leader returns the member that accepts writes, or nil.
 func (g *group) leader() *member {
 	for _, m := range g.members {
 		if r := m.node.Report(); r.Writable && time.Now().Before(r.LeaderUntil) {
@@ -125,7 +125,7 @@ func (g *group) leader() *member {
 	return nil
 }
 
-// healthy counts the clusters with one leader and two replicas that stream.
+// healthy counts the clusters with a leader and two streaming replicas.
 func (w *world) healthy() int {
 	n := 0
 	for _, g := range w.clusters {
@@ -140,7 +140,7 @@ func (w *world) healthy() int {
 	return n
 }
 
-// write lets every leader write, so that positions in the store change as they do in life.
+// write advances every leader's WAL position, so that the positions in the DCS change as in production.
 func (w *world) write() {
 	for _, g := range w.clusters {
 		if l := g.leader(); l != nil {
@@ -149,7 +149,7 @@ func (w *world) write() {
 	}
 }
 
-// epochs adds up the epochs of all leases: it grows with every change of a leader.
+// epochs returns the sum of all lease epochs, which grows with every leader change.
 func (w *world) epochs() (sum uint64) {
 	for _, g := range w.clusters {
 		var epoch uint64
@@ -161,7 +161,7 @@ func (w *world) epochs() (sum uint64) {
 	return sum
 }
 
-// loops adds up a counter of all members.
+// counter returns the sum of a counter over all members.
 func (w *world) counter(name string) (sum float64) {
 	for _, m := range w.members {
 		sum += m.node.Report().Counters[name]
@@ -169,7 +169,7 @@ func (w *world) counter(name string) (sum float64) {
 	return sum
 }
 
-// stop ends all members in order.
+// stop shuts all members down gracefully.
 func (w *world) stop() error {
 	w.cancel()
 	w.done.Wait()
@@ -183,7 +183,7 @@ func (w *world) stop() error {
 	return errors.Join(errs...)
 }
 
-// delays collects how late turns began, and how long store calls took.
+// delays collects HA cycle delays and DCS call latencies.
 type delays struct {
 	mu          sync.Mutex
 	on          bool
@@ -199,20 +199,20 @@ func (d *delays) note(f func()) {
 	}
 }
 
-// begin forgets what was collected, and collects from now on.
+// begin discards earlier samples and starts collecting.
 func (d *delays) begin() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.on, d.late, d.calls, d.commits = true, nil, nil, 0
 }
 
-// timed is a store that is watched. The loop reads once in every turn, so two reads are never more than a loop_wait and
-// a turn apart; what is more than a loop_wait is the delay of the loop.
+// timed wraps a dcs.Store and records timings. The HA loop reads once per cycle, so any time between two reads beyond
+// loop_wait is the loop's delay.
 type timed struct {
 	dcs.Store
 	delays   *delays
 	loopWait time.Duration
-	last     time.Time // of the loop's goroutine
+	last     time.Time // accessed only by the HA loop
 }
 
 // Read implements dcs.Store.

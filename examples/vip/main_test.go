@@ -24,7 +24,8 @@ func TestMain(m *testing.M) {
 	os.Exit(postgrestest.Main(m))
 }
 
-// TestPrivilegedAddress has the address while the member leads, in a network of its own.
+// TestPrivilegedAddress checks, in a private network namespace, that the address is assigned while the member is the
+// leader.
 func TestPrivilegedAddress(t *testing.T) {
 	const address = "10.99.0.9/32"
 	has := func() bool {

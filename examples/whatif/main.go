@@ -1,5 +1,5 @@
-// Command whatif says what would become of a cluster if members were lost: for a dashboard, or an alert before anything
-// breaks. It is no member, and needs the store and the members' REST API:
+// Command whatif forecasts what would happen to a cluster if the given members failed, for use in a dashboard or an
+// early alert. It does not join the cluster, but needs access to the DCS and the members' REST APIs:
 //
 //	whatif 10.0.0.9:2379 /service/orders pg1 pg2
 package main
@@ -26,7 +26,7 @@ func main() {
 	client := rest.NewClient(rest.ClientOptions{})
 	var answers []rest.Answer
 	for _, m := range ha.Decode(snapshot).Members {
-		status, err := client.Status(ctx, m.APIURL) // who does not answer counts as lost
+		status, err := client.Status(ctx, m.APIURL) // an unreachable member counts as failed
 		answers = append(answers, rest.Answer{Member: m.Name, Status: status, Err: err})
 	}
 	f, err := ha.WhatIf(snapshot, answers, os.Args[3:]...)

@@ -18,12 +18,12 @@ func TestMain(m *testing.M) {
 			main()
 			return
 		}
-		member.Run(func(*ha.Config) {}) // one that it asks
+		member.Run(func(*ha.Config) {}) // a member for whatif to query
 	})
 	os.Exit(postgrestest.Main(m))
 }
 
-// TestWhatIf asks about a cluster of two.
+// TestWhatIf checks the forecasts for a two-member cluster.
 func TestWhatIf(t *testing.T) {
 	endpoint := etcdserver.Start(t, 1).URLs()[0]
 	first := program.Member(t, "pg1", endpoint)

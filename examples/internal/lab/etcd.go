@@ -14,14 +14,14 @@ import (
 	"time"
 )
 
-// Etcd is a running etcd server of one member.
+// Etcd is a running single-member etcd server.
 type Etcd struct {
 	*Program
 	Addr    string // host:port for clients
 	metrics string
 }
 
-// EtcdProgram is the etcd server that PGREGENT_ETCD names (.ci/env prints it), else the one in the PATH.
+// EtcdProgram returns the path of the etcd binary: PGREGENT_ETCD (see .ci/env) if set, otherwise etcd in PATH.
 func EtcdProgram() (string, error) {
 	if p := os.Getenv("PGREGENT_ETCD"); p != "" {
 		return p, nil
@@ -33,8 +33,7 @@ func EtcdProgram() (string, error) {
 	return p, nil
 }
 
-// StartEtcd starts a server with its data below dir, and waits until it is healthy. Its writes are synced to disk, as
-// an operator's are.
+// StartEtcd starts a server with its data under dir and waits until it is healthy. It uses fsync, as in production.
 func StartEtcd(dir string) (*Etcd, error) {
 	program, err := EtcdProgram()
 	if err != nil {
@@ -73,7 +72,7 @@ func StartEtcd(dir string) (*Etcd, error) {
 	return e, nil
 }
 
-// Metrics are the server's metrics by name, the values of all labels added up; labelled ones also by name{labels}.
+// Metrics returns the server's metrics, both by name{labels} and by name summed over all labels.
 func (e *Etcd) Metrics(ctx context.Context) (map[string]float64, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, e.metrics+"/metrics", nil)
 	if err != nil {
@@ -88,7 +87,7 @@ func (e *Etcd) Metrics(ctx context.Context) (map[string]float64, error) {
 	return ParseMetrics(string(text)), err
 }
 
-// ParseMetrics reads Prometheus' text format as Metrics has it.
+// ParseMetrics parses the Prometheus text format into the form that Metrics returns.
 func ParseMetrics(text string) map[string]float64 {
 	out := map[string]float64{}
 	for line := range strings.Lines(text) {
@@ -110,9 +109,9 @@ func ParseMetrics(text string) map[string]float64 {
 	return out
 }
 
-// Requests are what the server counts as messages from clients so far, and those of each method: one for each call of
-// one request, and for a stream one for each request on it and one more when its client ends it, because the end is
-// counted like a message. A stream that is opened for one request, as a LeaseKeepAlive may be, counts twice.
+// Requests returns the number of gRPC messages the server has received, in total and per method. A unary call counts
+// once. A stream counts once per request and once more when the client closes it, so a single-request stream such as a
+// LeaseKeepAlive counts twice.
 func (e *Etcd) Requests(ctx context.Context) (all float64, methods map[string]float64, err error) {
 	m, err := e.Metrics(ctx)
 	methods = map[string]float64{}

@@ -1,5 +1,5 @@
-// Package lab is what the demo and the measuring examples share: an etcd server of their own, an unprivileged user to
-// run PostgreSQL as, and what /proc says about a process. It is for Linux.
+// Package lab provides helpers for the demo and the benchmarks: a private etcd server, an unprivileged user for
+// PostgreSQL, and process statistics from /proc. It requires Linux.
 package lab
 
 import (
@@ -21,8 +21,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// FreePort is a TCP port of 127.0.0.1 that nobody listens on at the moment. It lies below those that the kernel gives
-// to connections (net.ipv4.ip_local_port_range): one of these may be taken before a server listens on it.
+// FreePort returns an unused TCP port on 127.0.0.1. The port is below the ephemeral range
+// (net.ipv4.ip_local_port_range), so that an outgoing connection cannot occupy it before the server listens.
 func FreePort() (port int, err error) {
 	for range 100 {
 		port = 10240 + rand.IntN(32768-10240)
@@ -34,7 +34,7 @@ func FreePort() (port int, err error) {
 	return 0, err
 }
 
-// PostgreSQL is the folder with the programs of the highest version that Debian has installed.
+// PostgreSQL returns the bin directory of the newest installed Debian PostgreSQL package.
 func PostgreSQL() (string, error) {
 	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/postgres")
 	if len(found) == 0 {
@@ -47,7 +47,7 @@ func PostgreSQL() (string, error) {
 	return filepath.Dir(slices.MaxFunc(found, func(a, b string) int { return version(a) - version(b) })), nil
 }
 
-// Programs are the daemon and its guard in a folder, as AsUser takes them.
+// Programs returns the paths of the daemon and the guard in bin, in the form that AsUser expects.
 func Programs(bin string) map[string]string {
 	programs := map[string]string{}
 	for _, p := range []string{"pgregent", "pgregent-guard"} {
@@ -56,10 +56,10 @@ func Programs(bin string) map[string]string {
 	return programs
 }
 
-// AsUser runs this program again as the user postgres, because PostgreSQL refuses to run as root, and returns its exit
-// code. programs are copied, under their names, to a folder that this user can read; args makes the arguments from it.
-// The other run has files open as its descriptors 3 and up, and that folder as its home and for what is temporary: it
-// is removed afterwards, also when the other run was killed.
+// AsUser re-executes the current program as the user postgres, because PostgreSQL refuses to run as root, and returns
+// its exit code. It copies programs to a directory that this user can read and passes that directory to args to build
+// the arguments. The child inherits files as descriptors 3 and up, and uses the directory as its home and temporary
+// directory. The directory is removed afterwards, even if the child is killed.
 func AsUser(programs map[string]string, args func(dir string) []string, files ...*os.File) (int, error) {
 	u, err := user.Lookup("postgres")
 	if err != nil {
@@ -88,7 +88,7 @@ func AsUser(programs map[string]string, args func(dir string) []string, files ..
 		return 0, err
 	}
 	cmd := exec.Command(filepath.Join(dir, "self"),
-		args(dir)...) //nolint:noctx // it ends by the signals that it gets itself
+		args(dir)...) //nolint:noctx // the child receives signals directly
 	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = os.Stdin, os.Stdout, os.Stderr, files
 	cmd.Env = append(os.Environ(), "HOME="+dir, "TMPDIR="+dir)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}}
@@ -125,8 +125,8 @@ func copyProgram(from, to string) error {
 	return errors.Join(err, out.Close())
 }
 
-// Adopt makes this process the parent of orphans, and waits for servers and guards among them for ever: a process that
-// nobody waits for looks alive.
+// Adopt makes this process a subreaper and reaps orphaned servers and guards in the background. Otherwise they would
+// remain as zombies and appear to be alive.
 func Adopt() error {
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return fmt.Errorf("child subreaper: %w", err)
@@ -141,8 +141,8 @@ func Adopt() error {
 	return nil
 }
 
-// reap waits for orphans that have ended. A child that was started here is of this process's session and is waited for
-// by whoever started it, servers and guards apart: nobody needs their exit status.
+// reap reaps exited orphans. It leaves other children in this process's session to the code that started them, except
+// for servers and guards, whose exit status is not needed.
 func reap() {
 	own := stat(os.Getpid())
 	tasks, _ := filepath.Glob("/proc/self/task/*/children")

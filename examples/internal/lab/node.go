@@ -13,29 +13,29 @@ import (
 	"time"
 )
 
-// Node is one daemon with its server. One goroutine at a time starts, stops or loses it.
+// Node is one daemon and its PostgreSQL server. Start, Stop and Lose must not be called concurrently.
 type Node struct {
 	Name      string
-	Data      string // the data directory; file, log and passwords are beside it, and the sockets are in its parent
-	Port, API int    // of 127.0.0.1, of PostgreSQL and of the REST API
+	Data      string // data directory; its parent holds the configuration, log, passwords and sockets
+	Port, API int    // PostgreSQL and REST API ports on 127.0.0.1
 
-	*Program          // the daemon's last run
-	command  []string // that runs it
+	*Program          // most recent daemon process
+	command  []string // daemon command line
 }
 
-// Config is what the files of a cluster's nodes have in common.
+// Config holds the settings common to all nodes of a cluster.
 type Config struct {
-	Scope, Etcd, PG      string      // Etcd is its host:port, PG the folder with PostgreSQL's programs
+	Scope, Etcd, PG      string      // Etcd is host:port; PG is PostgreSQL's bin directory
 	TTL, LoopWait, Retry int         // seconds
 	Parameters           [][2]string // postgresql.conf of all nodes
-	// Command is the command line that runs a daemon with its file.
+	// Command returns the command line that runs a daemon with a configuration file.
 	Command func(file string) []string
 }
 
-// Password is the superuser's.
+// Password returns the superuser password.
 func (c Config) Password() string { return c.Scope + "-superuser" }
 
-// NewNodes makes the files of three nodes below dir, and starts none of them.
+// NewNodes writes the configuration files of three nodes under dir. It does not start them.
 func NewNodes(dir string, c Config) ([]*Node, error) {
 	var all []*Node
 	for _, name := range []string{"pg1", "pg2", "pg3"} {
@@ -55,10 +55,10 @@ func NewNodes(dir string, c Config) ([]*Node, error) {
 	return all, nil
 }
 
-// File is the node's Patroni file.
+// File returns the path of the node's Patroni configuration file.
 func (n *Node) File() string { return n.Data + ".yml" }
 
-// LogFile is what the daemon wrote, of all its runs.
+// LogFile returns the path of the daemon's log, which is appended to across restarts.
 func (n *Node) LogFile() string { return n.Data + ".log" }
 
 // write writes the node's Patroni file.
@@ -99,7 +99,7 @@ func (n *Node) Start() (err error) {
 	return err
 }
 
-// Stop ends the daemon in order.
+// Stop shuts the daemon down gracefully. It returns an error if that takes longer than limit.
 func (n *Node) Stop(limit time.Duration) error {
 	if n.PID() == 0 {
 		return nil
@@ -113,7 +113,8 @@ func (n *Node) Stop(limit time.Duration) error {
 	}
 }
 
-// Lose kills agent, guard and PostgreSQL at once, as a lost machine, and returns when nothing is left. It needs Adopt.
+// Lose simulates a machine failure: it kills the agent, the guard and PostgreSQL and waits until they are gone. It
+// requires Adopt.
 func (n *Node) Lose() {
 	if n.Program == nil {
 		return
@@ -122,10 +123,10 @@ func (n *Node) Lose() {
 	KillAll(func() []int { return append(n.Guards(), n.Servers()...) })
 }
 
-// Servers are the processes that run in the data directory.
+// Servers returns the PIDs of the node's PostgreSQL processes.
 func (n *Node) Servers() []int { return ServersIn(n.Data) }
 
-// Guards are the processes of the daemon that outlive it.
+// Guards returns the PIDs of the node's guard processes, which outlive the daemon.
 func (n *Node) Guards() []int {
 	return Processes(func(_ int, dir string) bool {
 		cwd, _ := os.Readlink(dir + "/cwd")
@@ -134,14 +135,14 @@ func (n *Node) Guards() []int {
 	})
 }
 
-// Tail is the end of the daemon's log.
+// Tail returns the last lines of the daemon's log.
 func (n *Node) Tail(lines int) string {
 	b, _ := os.ReadFile(n.LogFile())
 	all := strings.Split(strings.TrimSpace(string(b)), "\n")
 	return strings.Join(all[max(0, len(all)-lines):], "\n")
 }
 
-// Request asks the node's REST API.
+// Request sends a request to the node's REST API and returns the status code and body.
 func (n *Node) Request(ctx context.Context, method, path, body string) (int, []byte, error) {
 	req, err := http.NewRequestWithContext(ctx, method, fmt.Sprintf("http://127.0.0.1:%d%s", n.API, path),
 		strings.NewReader(body))

@@ -11,17 +11,17 @@ import (
 	"time"
 )
 
-// clockTick is what the kernel counts CPU time in (USER_HZ), which is 100 on every Linux that Go runs on.
+// clockTick is the kernel's unit of CPU time. USER_HZ is 100 on every Linux platform that Go supports.
 const clockTick = 10 * time.Millisecond
 
-// Usage is what a process uses.
+// Usage is the resource usage of a process.
 type Usage struct {
 	CPU      time.Duration // user and system, since its start
 	RSS, PSS uint64        // bytes; a page that n processes share counts 1/n in PSS
 	FDs      int           // open descriptors
 }
 
-// stat is /proc/PID/stat after the name: state, parent, group, session, ...; nil when there is none.
+// stat returns the fields of /proc/PID/stat after the name (state, parent, group, session, ...), or nil.
 func stat(pid int) []string {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
@@ -30,7 +30,7 @@ func stat(pid int) []string {
 	return strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:]))
 }
 
-// Parent is the process id of a process's parent, 0 when there is no such process.
+// Parent returns the parent PID of a process, or 0 if the process does not exist.
 func Parent(pid int) int {
 	s := stat(pid)
 	if len(s) < 2 {
@@ -40,8 +40,8 @@ func Parent(pid int) int {
 	return n
 }
 
-// Command is the base name of what a process executes, as its command line says: "postgres" for a postmaster and
-// "postgres: what it does" for what that forked. Empty: there is none, or it has ended.
+// Command returns the base name of a process's argv[0], such as "postgres" for a postmaster, or the full title
+// ("postgres: ...") of a postmaster child.
 func Command(pid int) string {
 	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 	first, _, _ := bytes.Cut(b, []byte{0})
@@ -51,7 +51,7 @@ func Command(pid int) string {
 	return filepath.Base(string(first))
 }
 
-// Processes are the ids of the processes that match says yes to, this one apart. dir is /proc/PID.
+// Processes returns the PIDs of all other processes for which match returns true. dir is /proc/PID.
 func Processes(match func(pid int, dir string) bool) []int {
 	entries, _ := os.ReadDir("/proc")
 	var pids []int
@@ -64,7 +64,7 @@ func Processes(match func(pid int, dir string) bool) []int {
 	return pids
 }
 
-// ServersIn are the processes that run in a data directory.
+// ServersIn returns the PIDs of the processes whose working directory is data.
 func ServersIn(data string) []int {
 	return Processes(func(_ int, dir string) bool {
 		cwd, _ := os.Readlink(dir + "/cwd")
@@ -72,7 +72,7 @@ func ServersIn(data string) []int {
 	})
 }
 
-// Postmaster is the first process of the server in a data directory, 0 when there is none.
+// Postmaster returns the PID of the postmaster in a data directory, or 0.
 func Postmaster(data string) int {
 	for _, pid := range ServersIn(data) {
 		if Command(pid) == "postgres" {
@@ -82,7 +82,7 @@ func Postmaster(data string) int {
 	return 0
 }
 
-// KillAll kills what it finds until there is nothing. Somebody has to wait for those processes: see Adopt.
+// KillAll kills the processes that find returns until there are none. They must be reaped; see Adopt.
 func KillAll(find func() []int) {
 	for pids := find(); len(pids) > 0; pids = find() {
 		for _, pid := range pids {
@@ -92,7 +92,7 @@ func KillAll(find func() []int) {
 	}
 }
 
-// Use measures a process.
+// Use returns the resource usage of a process.
 func Use(pid int) (Usage, error) {
 	s := stat(pid)
 	if len(s) < 22 {
@@ -122,7 +122,7 @@ func Use(pid int) (Usage, error) {
 	return u, err
 }
 
-// Machine describes where something is measured, without names: processors, memory, kernel.
+// Machine describes the CPUs, memory and kernel. It includes no host names.
 func Machine(cpus int) string {
 	mem, _ := os.ReadFile("/proc/meminfo")
 	kb := 0.0
@@ -143,7 +143,7 @@ func Machine(cpus int) string {
 	return fmt.Sprintf("%d cores (%s), %.0f GB, Linux %s", cpus, model, kb/1e6, strings.TrimSpace(string(kernel)))
 }
 
-// Load is the load average of the last minute: what else runs spoils a measurement.
+// Load returns the one-minute load average, which shows whether other work disturbs a measurement.
 func Load() float64 {
 	b, _ := os.ReadFile("/proc/loadavg")
 	first, _, _ := strings.Cut(string(b), " ")

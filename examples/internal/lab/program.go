@@ -10,21 +10,21 @@ import (
 	"time"
 )
 
-// Program is a program that was started here; nil: none was.
+// Program is a child process. A nil *Program has not been started.
 type Program struct {
-	Done <-chan struct{} // closed when it has ended
+	Done <-chan struct{} // closed on exit
 	cmd  *exec.Cmd
 }
 
-// Start starts a program in a folder (empty: this one) and a process group of its own: Ctrl-C is for who started it.
-// Its output is appended to log.
+// Start starts a program in dir (the current directory if empty) and appends its output to log. The program gets its
+// own process group, so Ctrl-C does not reach it.
 func Start(log, dir, name string, args ...string) (*Program, error) {
 	out, err := os.OpenFile(log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return nil, err
 	}
 	defer out.Close()
-	cmd := exec.Command(name, args...) //nolint:noctx // Kill ends it
+	cmd := exec.Command(name, args...) //nolint:noctx // stopped by Kill
 	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, out, out
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := cmd.Start(); err != nil {
@@ -35,7 +35,7 @@ func Start(log, dir, name string, args ...string) (*Program, error) {
 	return &Program{Done: done, cmd: cmd}, nil
 }
 
-// PID is the program's process id, 0 when it does not run.
+// PID returns the process ID, or 0 if the program is not running.
 func (p *Program) PID() int {
 	if p == nil {
 		return 0
@@ -48,13 +48,13 @@ func (p *Program) PID() int {
 	}
 }
 
-// Kill ends the program at once, and returns when it has ended.
+// Kill kills the program and waits for it to exit.
 func (p *Program) Kill() {
 	_ = p.cmd.Process.Kill()
 	<-p.Done
 }
 
-// Await looks every few milliseconds until ok, or for too long.
+// Await polls ok every 5 ms until it returns true. It fails on timeout or when ctx is done.
 func Await(ctx context.Context, within time.Duration, what string, ok func() bool) error {
 	for began := time.Now(); !ok(); Pause(ctx, 5*time.Millisecond) {
 		if ctx.Err() != nil {

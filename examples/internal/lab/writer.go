@@ -11,8 +11,8 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// Writer inserts all the time on one session that reconnects to whichever server takes writes, and remembers what was
-// acknowledged and when.
+// Writer inserts rows continuously on one session, reconnecting to the current primary as needed. It records which
+// writes were acknowledged and when.
 type Writer struct {
 	dial        Dial
 	table       string
@@ -25,11 +25,11 @@ type Writer struct {
 	acked []int
 }
 
-// Dial opens a session with the server that takes writes, or says why it cannot.
+// Dial opens a session on the server that accepts writes.
 type Dial func(context.Context) (*pgx.Conn, error)
 
-// AnyOf tries several servers of one host, or of one folder of sockets, one after the other; libpq's rule picks the one
-// that takes writes. more are further parameters.
+// AnyOf returns a Dial that tries each port on a host or socket directory with target_session_attrs=read-write. more
+// holds additional connection parameters.
 func AnyOf(host string, ports []int, more string) Dial {
 	var hosts, names []string
 	for _, p := range ports {
@@ -40,8 +40,8 @@ func AnyOf(host string, ports []int, more string) Dial {
 	return func(ctx context.Context) (*pgx.Conn, error) { return pgx.Connect(ctx, dsn) }
 }
 
-// StartWriter makes the table unless it is there, and begins to write after its last row, until Stop. It waits for pace
-// after each write that was acknowledged, and for again after one that failed.
+// StartWriter creates the table if needed and appends rows until Stop is called. It waits for pace after a successful
+// write and for again after a failed one.
 func StartWriter(ctx context.Context, dial Dial, table string, pace, again time.Duration) (*Writer, error) {
 	conn, err := dial(ctx)
 	if err != nil {
@@ -92,21 +92,20 @@ func (w *Writer) run(ctx context.Context, id int) {
 	}
 }
 
-// Stop ends the writer, and returns when it has ended.
+// Stop stops the writer and waits for it to finish.
 func (w *Writer) Stop() {
 	w.cancel()
 	w.done.Wait()
 }
 
-// Acks are the moments of all acknowledgements so far, the oldest first. They are not to be changed.
+// Acks returns the times of all acknowledgements, oldest first. The caller must not modify the slice.
 func (w *Writer) Acks() []time.Time {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.acks[:len(w.acks):len(w.acks)]
 }
 
-// Flowing reports whether writes have been acknowledged again since a moment, so many that no gap which it began is
-// still open.
+// Flowing reports whether enough writes were acknowledged after since to consider an outage over.
 func (w *Writer) Flowing(since time.Time) bool {
 	acks := w.Acks()
 	n := len(acks)
@@ -146,7 +145,7 @@ func (w *Writer) Lost(ctx context.Context) (int, error) {
 	return lost, nil
 }
 
-// Pause waits, or until ctx ends.
+// Pause sleeps for d or until ctx is done.
 func Pause(ctx context.Context, d time.Duration) {
 	select {
 	case <-ctx.Done():

@@ -1,5 +1,4 @@
-// Package member runs a member of a cluster as examples/embed does, which has in one place what the other examples
-// leave out.
+// Package member holds the setup code that the examples share. See examples/embed for a self-contained version.
 package member
 
 import (
@@ -19,8 +18,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
-// Run runs a member until the program is asked to end. The arguments are those of examples/embed; change completes the
-// configuration.
+// Run runs a member until SIGINT or SIGTERM. It takes the command-line arguments of examples/embed and calls change to
+// adjust the configuration.
 func Run(change func(*ha.Config)) {
 	fence.Main()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
@@ -31,7 +30,7 @@ func Run(change func(*ha.Config)) {
 	machine, _, err := net.SplitHostPort(api)
 	Must(err)
 	server, err := local.Open(local.Config{Name: name, Scope: "orders", DataDir: data, Listen: listen,
-		Connect:     net.JoinHostPort(machine, strconv.Itoa(local.Port(listen))), // Listen may be all addresses
+		Connect:     net.JoinHostPort(machine, strconv.Itoa(local.Port(listen))), // Listen may be a wildcard address
 		Superuser:   local.Credentials{Username: "postgres", Password: os.Getenv("PGPASSWORD")},
 		Replication: local.Credentials{Username: "replicator", Password: os.Getenv("PGPASSWORD")}})
 	Must(err)
@@ -49,7 +48,7 @@ func Run(change func(*ha.Config)) {
 	Must(node.Run(ctx))
 }
 
-// Must ends the program on an error.
+// Must exits the program if err is not nil.
 func Must(err error) {
 	if err != nil {
 		log.Fatal(err)

@@ -1,4 +1,4 @@
-// Package program runs the examples as programs of their own, for their tests.
+// Package program runs the examples as subprocesses in their tests.
 package program
 
 import (
@@ -17,11 +17,10 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// asProgram makes the test binary the example itself.
+// asProgram is the environment variable that makes the test binary run the example's main.
 const asProgram = "PGREGENT_TEST_EXAMPLE"
 
-// Main runs main where the test binary was started as the example, and does not return then. It is the first line of
-// TestMain.
+// Main runs main and exits if the test binary was started as the example. Call it first in TestMain.
 func Main(main func()) {
 	fence.Main()
 	if os.Getenv(asProgram) != "" {
@@ -30,18 +29,18 @@ func Main(main func()) {
 	}
 }
 
-// Program is an example that was started.
+// Program is a running example.
 type Program struct {
-	API string // its REST API, if it is a member
+	API string // REST API URL, for members only
 
 	t    testing.TB
 	cmd  *exec.Cmd
-	out  string // the file with what it says
+	out  string // output file
 	done chan error
 	once sync.Once
 }
 
-// Start starts the example that is tested, and ends it with the test. PostgreSQL's programs are in its PATH.
+// Start starts the example under test with the PostgreSQL binaries in its PATH, and stops it when the test ends.
 func Start(t testing.TB, args ...string) *Program {
 	t.Helper()
 	self, err := os.Executable()
@@ -70,13 +69,13 @@ func Start(t testing.TB, args ...string) *Program {
 	return p
 }
 
-// Member starts an example that is a member of a cluster, with its usual arguments and more.
+// Member starts an example that runs a cluster member. more is appended to the standard arguments.
 func Member(t testing.TB, name, endpoint string, more ...string) *Program {
 	t.Helper()
 	return MemberAt(t, Address(t), name, endpoint, more...)
 }
 
-// MemberAt is Member with the address of its PostgreSQL.
+// MemberAt is like Member but takes PostgreSQL's listen address.
 func MemberAt(t testing.TB, listen, name, endpoint string, more ...string) *Program {
 	t.Helper()
 	api := Address(t)
@@ -85,7 +84,7 @@ func MemberAt(t testing.TB, listen, name, endpoint string, more ...string) *Prog
 	return p
 }
 
-// Address is one that is free.
+// Address returns an unused local TCP address.
 func Address(t testing.TB) string {
 	t.Helper()
 	return fmt.Sprintf("127.0.0.1:%d", postgrestest.FreePort(t))
@@ -94,7 +93,7 @@ func Address(t testing.TB) string {
 // Leads reports whether the program's member is the primary.
 func (p *Program) Leads() bool { return p.get("/primary") }
 
-// Follows reports whether it is a replica that streams.
+// Follows reports whether the program's member is a streaming replica.
 func (p *Program) Follows() bool { return p.get("/readiness") && !p.Leads() }
 
 func (p *Program) get(path string) bool {
@@ -106,7 +105,7 @@ func (p *Program) get(path string) bool {
 	return res.StatusCode == http.StatusOK
 }
 
-// Until waits until something is so.
+// Until polls a condition and fails the test if it is not met within a minute.
 func Until(t testing.TB, what string, so func() bool) {
 	t.Helper()
 	tick := time.NewTicker(20 * time.Millisecond)
@@ -118,26 +117,26 @@ func Until(t testing.TB, what string, so func() bool) {
 	}
 }
 
-// Said is all that the program has printed.
+// Said returns the program's output so far.
 func (p *Program) Said() string {
 	b, _ := os.ReadFile(p.out)
 	return string(b)
 }
 
-// Await waits until the program has said something.
+// Await waits until the program's output contains text.
 func (p *Program) Await(text string) {
 	p.t.Helper()
 	Until(p.t, "it says "+text, func() bool { return strings.Contains(p.Said(), text) })
 }
 
-// Stop ends the program in order, if it runs. It fails the test when the program has failed.
+// Stop shuts the program down gracefully. It fails the test if the program exits with an error.
 func (p *Program) Stop() {
 	p.t.Helper()
 	_ = p.cmd.Process.Signal(syscall.SIGTERM)
 	p.Wait()
 }
 
-// Wait waits until the program has ended.
+// Wait waits for the program to exit.
 func (p *Program) Wait() {
 	p.t.Helper()
 	p.once.Do(func() {

@@ -20,8 +20,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// lookedAt watches an idle cluster with a past as long as its members remember, while somebody has the page of each of
-// them open, and afterwards.
+// lookedAt measures an idle cluster with a full event log, while each member's status page is open and afterwards.
 func lookedAt(ctx context.Context, b *bench, name string, c *cluster) error {
 	if err := c.remember(); err != nil {
 		return err
@@ -55,7 +54,7 @@ func lookedAt(ctx context.Context, b *bench, name string, c *cluster) error {
 	return b.sizes(ctx, name, "afterwards", c, time.Second)
 }
 
-// sizes adds how much memory each node uses at the end of a time, and at most in it.
+// sizes records each node's final and peak memory usage over a period.
 func (b *bench) sizes(ctx context.Context, name, when string, c *cluster, during time.Duration) error {
 	agent, guard, most := make([]float64, len(c.nodes)), make([]float64, len(c.nodes)), make([]float64, len(c.nodes))
 	for until := time.Now().Add(during); time.Now().Before(until) && ctx.Err() == nil; lab.Pause(ctx, time.Second/4) {
@@ -81,8 +80,8 @@ func (b *bench) sizes(ctx context.Context, name, when string, c *cluster, during
 	return ctx.Err()
 }
 
-// look opens the page's events until ctx ends, and returns how long it took until all was there that has happened, and
-// how much that is.
+// look subscribes to the status page's event stream until ctx is done. It returns the load time and size of the initial
+// history.
 func (n *node) look(ctx context.Context) (took time.Duration, size int, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprintf("http://127.0.0.1:%d/ui", n.API), nil)
 	if err != nil {
@@ -117,16 +116,16 @@ func (n *node) look(ctx context.Context) (took time.Duration, size int, err erro
 	return took, size, nil
 }
 
-// What a node keeps of the past: so many files of such a size.
+// Number and size of the event log files that a node retains.
 const (
 	pastFiles = 32
 	pastRoom  = 32 << 10
 )
 
-// remember gives the nodes a past as long as they keep it, in the files in which they do.
+// remember fills the nodes' event logs up to their retention limit.
 func (c *cluster) remember() error {
 	told := map[string][][]byte{}
-	for i := range 1500 { // one leader after the other, which is more than is kept
+	for i := range 1500 { // more leader changes than are retained
 		for _, e := range c.change(i, time.Now().Add(time.Duration(i-1500)*6*time.Hour).Round(time.Millisecond)) {
 			line, err := json.Marshal(e)
 			if err != nil {
@@ -162,7 +161,7 @@ func (c *cluster) remember() error {
 	return nil
 }
 
-// change is what the members write down when the leader is lost, or hands over, and another one takes over.
+// change returns the events that the members log for one failover or switchover.
 func (c *cluster) change(i int, at time.Time) (all []events.Event) {
 	name := func(k int) string { return c.nodes[k%len(c.nodes)].Name }
 	last, next, other := name(i), name(i+1), name(i+2)

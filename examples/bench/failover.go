@@ -35,7 +35,7 @@ func nodeLost(ctx context.Context, b *bench, name string, c *cluster) error {
 	return err
 }
 
-// failover loses the leader and measures until another takes writes.
+// failover kills the leader and measures the time until another node accepts writes.
 func (b *bench) failover(ctx context.Context, name string, c *cluster, l *node) (*node, error) {
 	began := time.Now()
 	l.Lose()
@@ -70,8 +70,8 @@ func (b *bench) failover(ctx context.Context, name string, c *cluster, l *node) 
 	return next, nil
 }
 
-// bareRewind runs pg_rewind alone on a copy of the data of a node that was lost: on fresh servers it has less to do, as
-// it copies all the WAL that the new leader keeps.
+// bareRewind times pg_rewind on a copy of a failed node's data directory. Fresh servers would be an unfair baseline,
+// because pg_rewind copies all WAL that the new leader retains.
 func (b *bench) bareRewind(ctx context.Context, c *cluster, lost *node) (float64, error) {
 	tools, data := &bare{b: b, dir: c.dir}, lost.Data+".bare"
 	if err := os.CopyFS(data, os.DirFS(lost.Data)); err != nil {
@@ -80,7 +80,7 @@ func (b *bench) bareRewind(ctx context.Context, c *cluster, lost *node) (float64
 	if err := errors.Join(os.Chmod(data, 0o700), os.RemoveAll(filepath.Join(data, "standby.signal"))); err != nil {
 		return 0, err
 	}
-	syscall.Sync() // nobody who syncs later is to pay for the copy
+	syscall.Sync() // keep the cost of the copy out of later fsyncs
 	began := time.Now()
 	err := tools.command(ctx, "pg_rewind", "-D", data, "--source-server",
 		fmt.Sprintf("host=%s port=%d user=postgres dbname=postgres", c.dir, c.leader().Port))
@@ -90,8 +90,8 @@ func (b *bench) bareRewind(ctx context.Context, c *cluster, lost *node) (float64
 	return took, err
 }
 
-// rejoin brings a lost leader back: diverged is one that had acknowledged what nobody received, others had nothing that
-// the new one lacks.
+// rejoin measures the return of a failed leader. If diverged is set, it has acknowledged writes that no replica
+// received.
 func rejoin(diverged bool) func(context.Context, *bench, string, *cluster) error {
 	return func(ctx context.Context, b *bench, name string, c *cluster) error {
 		return b.rejoin(ctx, name, c, diverged)
@@ -128,7 +128,7 @@ func (b *bench) rejoin(ctx context.Context, name string, c *cluster, diverged bo
 	}); err != nil {
 		return err
 	}
-	lab.Pause(ctx, 500*time.Millisecond) // the checkpoint after the promotion
+	lab.Pause(ctx, 500*time.Millisecond) // wait for the post-promotion checkpoint
 	if diverged {
 		took, err := b.bareRewind(ctx, c, l)
 		if err != nil {

@@ -17,12 +17,12 @@ import (
 	"github.com/pgregent/pgregent/examples/internal/lab"
 )
 
-// bare is three servers that nobody watches over: a primary and two replicas, driven by PostgreSQL's own programs.
+// bare is the baseline: a primary and two replicas managed with PostgreSQL's own tools, without an HA daemon.
 type bare struct {
 	b       *bench
 	dir     string
-	took    time.Duration // until all of them stream
-	servers []*bareServer // the primary is the first
+	took    time.Duration // time until both replicas were streaming
+	servers []*bareServer // primary first
 	writer  *writer
 }
 
@@ -34,7 +34,7 @@ type bareServer struct {
 	*lab.Program
 }
 
-// newBare makes the servers: initdb, postgres, two times pg_basebackup, postgres.
+// newBare creates and starts the servers with initdb and pg_basebackup.
 func (b *bench) newBare(ctx context.Context) (*bare, error) {
 	dir, err := os.MkdirTemp(b.dir, "b")
 	if err != nil {
@@ -66,8 +66,8 @@ func (s *bare) create(ctx context.Context) error {
 		return err
 	}
 	conf := fmt.Sprintf("\nlisten_addresses = '127.0.0.1'\nunix_socket_directories = '%s'\nhot_standby = on\nwal_level = replica\n"+
-		// A startup process that has just failed to stream sleeps this long, and a promotion may have to wait for it:
-		// that is chance, not the floor. The default is 5 s.
+		// After a streaming failure the startup process sleeps this long (5 s by default), which can delay a promotion
+		// and would add noise to the baseline.
 		"wal_retrieve_retry_interval = 10ms\n"+
 		"wal_keep_size = 128MB\n", s.dir) // pg_rewind needs the WAL back to the last common checkpoint
 	for _, set := range serverSettings {
@@ -103,7 +103,7 @@ func (s *bare) close() {
 	_ = os.RemoveAll(s.dir)
 }
 
-// command runs one of PostgreSQL's programs.
+// command runs a PostgreSQL program.
 func (s *bare) command(ctx context.Context, name string, args ...string) error {
 	cmd := exec.CommandContext(ctx, filepath.Join(s.b.pg, name), args...)
 	log, err := os.OpenFile(filepath.Join(s.dir, "commands.log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
@@ -128,7 +128,7 @@ func appendTo(file, text string) error {
 	return errors.Join(err, f.Close())
 }
 
-// start starts the postmaster itself: pg_ctl looks only ten times a second whether it is there.
+// start runs the postmaster directly, because pg_ctl polls for readiness only every 100 ms.
 func (v *bareServer) start() (err error) {
 	v.Program, err = lab.Start(v.data+".log", v.data, filepath.Join(v.b.b.pg, "postgres"), "-D", v.data, "-p",
 		fmt.Sprint(v.port))
@@ -144,7 +144,7 @@ func (v *bareServer) await(ctx context.Context, r role) error {
 	return err
 }
 
-// kill ends the postmaster and everything below it, as a loss of power.
+// kill kills the postmaster and all its children, like a power failure.
 func (v *bareServer) kill() { lab.KillAll(func() []int { return lab.ServersIn(v.data) }) }
 
 // exec runs a statement.
@@ -158,7 +158,7 @@ func (v *bareServer) exec(ctx context.Context, sql string) error {
 	return err
 }
 
-// withBare measures something on fresh servers under a writer.
+// withBare runs measure on new servers under write load.
 func (b *bench) withBare(ctx context.Context, measure func(s *bare) (float64, error)) (float64, error) {
 	s, err := b.newBare(ctx)
 	if err != nil {
@@ -197,7 +197,7 @@ func bareOutage(action func(ctx context.Context, s *bare) error) func(context.Co
 	}
 }
 
-// byPgCtl is a switchover by two commands, after a checkpoint while writes flow.
+// byPgCtl performs a switchover with pg_ctl stop and pg_ctl promote, after a checkpoint.
 func byPgCtl(ctx context.Context, s *bare) error {
 	if err := s.servers[0].exec(ctx, "checkpoint"); err != nil {
 		return err
@@ -206,7 +206,7 @@ func byPgCtl(ctx context.Context, s *bare) error {
 		s.command(ctx, "pg_ctl", "-D", s.servers[1].data, "promote"))
 }
 
-// bySignals is the same without pg_ctl, which looks only ten times a second.
+// bySignals is like byPgCtl but sends signals, which avoids pg_ctl's 100 ms polling.
 func bySignals(ctx context.Context, s *bare) error {
 	old, next := s.servers[0], s.servers[1]
 	if err := old.exec(ctx, "checkpoint"); err != nil {
@@ -221,7 +221,7 @@ func bySignals(ctx context.Context, s *bare) error {
 	return syscall.Kill(target, syscall.SIGUSR1)
 }
 
-// crashRestart kills the postmaster alone and starts another as soon as nothing of it is left.
+// crashRestart kills the postmaster and restarts it as soon as its children have exited.
 func crashRestart(ctx context.Context, s *bare) error {
 	p := s.servers[0]
 	_ = syscall.Kill(lab.Postmaster(p.data), syscall.SIGKILL)
@@ -233,8 +233,8 @@ func crashRestart(ctx context.Context, s *bare) error {
 	return errors.Join(p.start(), p.await(ctx, rolePrimary))
 }
 
-// bareRejoin brings a crashed primary back as a standby of another that was promoted: with writes that the other lacks
-// by pg_rewind. It measures how long that takes.
+// bareRejoin measures how long a crashed primary takes to rejoin as a standby of the promoted server. If diverged is
+// set, it needs pg_rewind.
 func bareRejoin(diverged bool) func(context.Context, *bench) (float64, error) {
 	return func(ctx context.Context, b *bench) (float64, error) {
 		return b.withBare(ctx, func(s *bare) (float64, error) { return s.rejoin(ctx, diverged) })
@@ -269,15 +269,15 @@ func (s *bare) rejoin(ctx context.Context, diverged bool) (float64, error) {
 	return old.probe.now().at.Sub(began).Seconds(), err
 }
 
-// diverge makes a primary have writes that nobody has received, or makes sure that it has none.
+// diverge ensures that the primary has unreplicated writes if diverged is set, and none otherwise.
 func diverge(ctx context.Context, data string, w *writer, diverged bool) error {
 	if !diverged {
 		w.Stop()
-		lab.Pause(ctx, 500*time.Millisecond) // what was written last is received
+		lab.Pause(ctx, 500*time.Millisecond) // let the last writes replicate
 		return ctx.Err()
 	}
 	for _, pid := range lab.ServersIn(data) {
-		// With a cluster_name, which every node has, it is "postgres: NAME: walsender ...".
+		// Every node sets cluster_name, so the process title is "postgres: NAME: walsender ...".
 		if strings.Contains(lab.Command(pid), ": walsender ") {
 			_ = syscall.Kill(pid, syscall.SIGSTOP)
 		}
