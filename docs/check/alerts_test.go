@@ -25,60 +25,60 @@ func TestAlerts(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		settings map[string]any
-		incident func(c *trio)
+		incident func(c *testCluster)
 		fire     map[string]int // number of members for which each alert fired
 	}{
-		{"ordinary work", nil, func(c *trio) { c.live(20 * time.Minute) }, nil},
-		{"a switchover", nil, func(c *trio) {
-			c.live(5 * time.Minute)
-			before := c.led()
+		{"ordinary work", nil, func(c *testCluster) { c.advance(20 * time.Minute) }, nil},
+		{"a switchover", nil, func(c *testCluster) {
+			c.advance(5 * time.Minute)
+			before := c.requireLeader()
 			request := cluster.Failover{Leader: before.Report().Name}
 			require.NoError(c.t, before.WriteFailover(c.t.Context(), request, nil))
-			c.live(5 * time.Minute)
-			require.NotSame(c.t, before, c.led())
+			c.advance(5 * time.Minute)
+			require.NotSame(c.t, before, c.requireLeader())
 		}, nil},
-		{"the leader's machine is lost", nil, func(c *trio) {
-			c.live(5 * time.Minute)
-			c.lose(c.led())
-			c.live(5 * time.Minute)
-			c.led()
+		{"the leader's machine is lost", nil, func(c *testCluster) {
+			c.advance(5 * time.Minute)
+			c.lose(c.requireLeader())
+			c.advance(5 * time.Minute)
+			c.requireLeader()
 		}, map[string]int{"PgregentMemberSilent": 1}},
-		{"two machines are lost", nil, func(c *trio) {
-			c.live(5 * time.Minute)
-			c.lose(c.led())
+		{"two machines are lost", nil, func(c *testCluster) {
+			c.advance(5 * time.Minute)
+			c.lose(c.requireLeader())
 			c.lose(c.replica())
-			c.live(10 * time.Minute)
+			c.advance(10 * time.Minute)
 		}, map[string]int{"PgregentMemberSilent": 2, "PgregentNobodyTakesWrites": 1}},
-		{"the store is silent", map[string]any{"failsafe_mode": false}, silence,
+		{"the store is silent", map[string]any{"failsafe_mode": false}, dcsOutage,
 			map[string]int{"PgregentNobodyTakesWrites": 1, "PgregentStoreSlow": 3}},
-		{"the store is silent, and failsafe mode carries the leader", nil, silence,
+		{"the store is silent, and failsafe mode carries the leader", nil, dcsOutage,
 			map[string]int{"PgregentStoreSlow": 3}},
-		{"the store takes no writes", nil, func(c *trio) {
-			c.live(5 * time.Minute)
+		{"the store takes no writes", nil, func(c *testCluster) {
+			c.advance(5 * time.Minute)
 			for _, n := range c.nodes {
 				n.store.Inject(memory.LoseRequest, 0, dcs.CallCommit)
 			}
-			c.live(5 * time.Minute)
+			c.advance(5 * time.Minute)
 		}, map[string]int{"PgregentRenewalsFail": 1}},
-		{"a disk fills up", nil, func(c *trio) {
-			c.live(5 * time.Minute)
+		{"a disk fills up", nil, func(c *testCluster) {
+			c.advance(5 * time.Minute)
 			c.replica().fake.Update(func(s *postgrestest.FakeState) {
 				s.Disks = []postgres.Disk{{Name: "data", Free: 20e6, Size: 100e9, Need: 32e6}}
 			})
-			c.live(20 * time.Minute)
+			c.advance(20 * time.Minute)
 		}, map[string]int{"PgregentDiskFillsUp": 1, "PgregentMemberWillNotLead": 1, "PgregentNeedsYou": 1}},
-		{"no standby is left", map[string]any{"synchronous_mode": true}, func(c *trio) {
-			c.live(5 * time.Minute)
+		{"no standby is left", map[string]any{"synchronous_mode": true}, func(c *testCluster) {
+			c.advance(5 * time.Minute)
 			for _, n := range c.nodes {
 				if n != c.leader() {
 					n.fake.Update(func(s *postgrestest.FakeState) { s.Cut = true })
 				}
 			}
-			c.live(10 * time.Minute)
+			c.advance(10 * time.Minute)
 		}, map[string]int{"PgregentCommitsOnOneMachine": 1, "PgregentReplicaLags": 2}},
-		{"a fence that is none", nil, func(c *trio) {
+		{"a fence that is none", nil, func(c *testCluster) {
 			c.replica().guard.unbounded = true
-			c.live(10 * time.Minute)
+			c.advance(10 * time.Minute)
 		}, map[string]int{"PgregentFenceNotBounded": 1}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -88,13 +88,13 @@ func TestAlerts(t *testing.T) {
 	}
 }
 
-// silence simulates a DCS outage.
-func silence(c *trio) {
-	c.live(5 * time.Minute)
+// dcsOutage simulates a DCS outage.
+func dcsOutage(c *testCluster) {
+	c.advance(5 * time.Minute)
 	for _, n := range c.nodes {
 		n.store.Inject(memory.Hang, 0)
 	}
-	c.live(10 * time.Minute)
+	c.advance(10 * time.Minute)
 }
 
 // TestAlertsByHand runs the handwritten rule tests, which cover conditions that are impossible or too slow to simulate.
@@ -120,7 +120,7 @@ func requireFired(t *testing.T, all series, fire map[string]int) {
 	require.NoError(t, err)
 	end := time.Duration(all.scrapes()-1) * interval
 	text := fmt.Sprintf("rule_files: [%s]\nevaluation_interval: %v\ntests:\n  - interval: %v\n    input_series:\n%s", rules, interval, interval,
-		all.yaml(used(t)))
+		all.yaml(usedMetrics(t)))
 	text += fmt.Sprintf("    promql_expr_test:\n      - eval_time: %v\n        expr: '%s'\n        exp_samples:\n", end,
 		`count by (alertname) (last_over_time(ALERTS{alertstate="firing"}[1d]))`)
 	for name, n := range fire {
@@ -131,8 +131,8 @@ func requireFired(t *testing.T, all series, fire map[string]int) {
 	promtool(t, "test", "rules", file)
 }
 
-// used returns the names of the metrics that the alert rules query.
-func used(t *testing.T) map[string]bool {
+// usedMetrics returns the names of the metrics that the alert rules query.
+func usedMetrics(t *testing.T) map[string]bool {
 	names := map[string]bool{}
 	for _, r := range rules(t) {
 		for _, s := range selectors(t, r.Expr) {

@@ -28,8 +28,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// trio is a cluster of three real nodes with fake PostgreSQL servers. It runs in a synctest bubble.
-type trio struct {
+// testCluster is a cluster of three real nodes with fake PostgreSQL servers. It runs in a synctest bubble.
+type testCluster struct {
 	t      *testing.T
 	nodes  map[string]*node
 	began  time.Time
@@ -59,8 +59,8 @@ func (g *guard) State(ctx context.Context) (fence.State, error) {
 }
 
 // run runs an incident on a new cluster and returns the scraped metrics.
-func run(t *testing.T, settings map[string]any, incident func(c *trio)) series {
-	c := &trio{nodes: map[string]*node{}, series: series{}}
+func run(t *testing.T, settings map[string]any, incident func(c *testCluster)) series {
+	c := &testCluster{nodes: map[string]*node{}, series: series{}}
 	synctest.Test(t, func(t *testing.T) {
 		clock, fakes := dcs.ProcessClock(), map[string]*postgrestest.Fake{}
 		server := memory.NewServer(clock)
@@ -74,7 +74,7 @@ func run(t *testing.T, settings map[string]any, incident func(c *trio)) series {
 			n := &node{fake: fake, guard: &guard{Guard: fencetest.New(fake, clock, "guard of "+name)},
 				store: server.Open("/service/orders"), done: make(chan error, 1)}
 			var err error
-			n.Node, err = ha.New(ha.Config{Name: name, Scope: "orders", JoinAnyway: true, StateDir: inMemory(t),
+			n.Node, err = ha.New(ha.Config{Name: name, Scope: "orders", JoinAnyway: true, StateDir: tmpfsDir(t),
 				APIURL: "http://" + name + "/patroni", ConnURL: "postgres://" + name + ":5432/postgres",
 				Store: n.store, Postgres: fake, Guard: n.guard, Peers: network{c, n}, Clock: clock, Bootstrap: settings,
 				CertificateExpiry: map[string]time.Time{"restapi.certfile": time.Now().AddDate(1, 0, 0)},
@@ -94,7 +94,7 @@ func run(t *testing.T, settings map[string]any, incident func(c *trio)) series {
 	return c.series
 }
 
-func (c *trio) stop() {
+func (c *testCluster) stop() {
 	for _, n := range c.nodes {
 		n.store.Clear()
 		n.cancel()
@@ -104,8 +104,8 @@ func (c *trio) stop() {
 	}
 }
 
-// led returns the leader. It fails the test if there is none.
-func (c *trio) led() *node {
+// requireLeader returns the leader. It fails the test if there is none.
+func (c *testCluster) requireLeader() *node {
 	if n := c.leader(); n != nil {
 		return n
 	}
@@ -116,9 +116,9 @@ func (c *trio) led() *node {
 	return nil
 }
 
-// inMemory returns a temporary directory, on tmpfs if possible: time in a synctest bubble does not advance during disk
+// tmpfsDir returns a temporary directory, on tmpfs if possible: time in a synctest bubble does not advance during disk
 // I/O.
-func inMemory(t *testing.T) string {
+func tmpfsDir(t *testing.T) string {
 	dir, err := os.MkdirTemp("/dev/shm", "pgregent-check-")
 	if err != nil {
 		return t.TempDir()
@@ -130,8 +130,8 @@ func inMemory(t *testing.T) string {
 // interval is the scrape interval.
 const interval = 15 * time.Second
 
-// live advances time by d, scraping the nodes and writing to the primary at every interval.
-func (c *trio) live(d time.Duration) {
+// advance advances time by d, scraping the nodes and writing to the primary at every interval.
+func (c *testCluster) advance(d time.Duration) {
 	for end := time.Now().Add(d); time.Now().Before(end); <-time.After(interval) {
 		synctest.Wait()
 		for _, name := range slices.Sorted(maps.Keys(c.nodes)) {
@@ -154,7 +154,7 @@ func scrape(t *testing.T, n *node) []byte {
 }
 
 // leader returns the node that accepts writes, or nil.
-func (c *trio) leader() *node {
+func (c *testCluster) leader() *node {
 	for _, n := range c.nodes {
 		if r := n.Report(); !n.lost && r.Writable && time.Now().Before(r.LeaderUntil) {
 			return n
@@ -164,7 +164,7 @@ func (c *trio) leader() *node {
 }
 
 // replica returns the first live node that is not the leader.
-func (c *trio) replica() *node {
+func (c *testCluster) replica() *node {
 	names := slices.DeleteFunc(slices.Sorted(maps.Keys(c.nodes)), func(name string) bool {
 		return c.nodes[name] == c.leader() || c.nodes[name].lost
 	})
@@ -172,7 +172,7 @@ func (c *trio) replica() *node {
 }
 
 // lose simulates the failure of a node's machine.
-func (c *trio) lose(n *node) {
+func (c *testCluster) lose(n *node) {
 	n.lost = true
 	n.store.Inject(memory.Hang, 0)
 	n.fake.Update(func(s *postgrestest.FakeState) { s.Cut, s.Hung = true, true })
@@ -180,7 +180,7 @@ func (c *trio) lose(n *node) {
 
 // network implements ha.Peers in memory, because real network I/O does not work with synctest.
 type network struct {
-	*trio
+	*testCluster
 	from *node
 }
 

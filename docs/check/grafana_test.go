@@ -46,13 +46,13 @@ func TestDashboard(t *testing.T) {
 	require.NoError(t, json.Unmarshal(text, &d))
 	require.Greater(t, len(d.Panels), 10)
 
-	seen := run(t, nil, func(c *trio) {
-		c.live(5 * time.Minute)
-		request := cluster.Failover{Leader: c.led().Report().Name}
-		require.NoError(t, c.led().WriteFailover(c.t.Context(), request, nil))
-		c.live(5 * time.Minute)
-		c.lose(c.led())
-		c.live(5 * time.Minute)
+	seen := run(t, nil, func(c *testCluster) {
+		c.advance(5 * time.Minute)
+		request := cluster.Failover{Leader: c.requireLeader().Report().Name}
+		require.NoError(t, c.requireLeader().WriteFailover(c.t.Context(), request, nil))
+		c.advance(5 * time.Minute)
+		c.lose(c.requireLeader())
+		c.advance(5 * time.Minute)
 	})
 	for _, v := range d.Templating.List {
 		if v.Type == "query" {
@@ -68,22 +68,22 @@ func TestDashboard(t *testing.T) {
 		for _, q := range p.Targets {
 			require.Equal(t, "${datasource}", q.Datasource.UID, p.Title)
 			require.Contains(t, q.Expr, `scope="$scope"`, p.Title)
-			query := chosen().Replace(q.Expr)
-			require.Empty(t, seen.lacks(t, query, q.LegendFormat), "%s: %s", p.Title, query)
+			query := dashboardVariables().Replace(q.Expr)
+			require.Empty(t, seen.missing(t, query, q.LegendFormat), "%s: %s", p.Title, query)
 			all = append(all, "group("+query+")")
 		}
 		queries = append(queries, strings.Join(all, " or "))
 	}
-	requireAnswers(t, seen, queries)
+	requireResults(t, seen, queries)
 }
 
-// chosen substitutes the dashboard variables as Grafana does.
-func chosen() *strings.Replacer {
+// dashboardVariables substitutes the dashboard variables as Grafana does.
+func dashboardVariables() *strings.Replacer {
 	return strings.NewReplacer("$scope", "orders", "$__rate_interval", "1m", "$__range_s", "900", "$__range", "15m")
 }
 
-// requireAnswers fails the test if a query returns no data.
-func requireAnswers(t *testing.T, seen series, queries []string) {
+// requireResults fails the test if a query returns no data.
+func requireResults(t *testing.T, seen series, queries []string) {
 	names := map[string]bool{}
 	for key := range seen {
 		name, _, _ := strings.Cut(key, "{")
@@ -103,10 +103,10 @@ func requireAnswers(t *testing.T, seen series, queries []string) {
 // fire.
 func TestAlertsAskForWhatIsThere(t *testing.T) {
 	t.Parallel()
-	seen := run(t, nil, func(c *trio) { c.live(time.Minute) })
+	seen := run(t, nil, func(c *testCluster) { c.advance(time.Minute) })
 	for _, r := range rules(t) {
 		legend := r.Annotations["summary"] + r.Annotations["description"]
-		require.Empty(t, seen.lacks(t, r.Expr, strings.ReplaceAll(legend, "$labels.", "")), r.Alert)
+		require.Empty(t, seen.missing(t, r.Expr, strings.ReplaceAll(legend, "$labels.", "")), r.Alert)
 	}
 	for query, lacks := range map[string]string{
 		"pgregent_gone > 1":                       "pgregent_gone",
@@ -114,13 +114,13 @@ func TestAlertsAskForWhatIsThere(t *testing.T) {
 		"sum by (cluster) (pgregent_unfit)":       "no label cluster",
 		`pgregent_store_calls_total{call="reed"}`: `pgregent_store_calls_total has no call="reed"`,
 	} {
-		require.Equal(t, []string{lacks}, seen.lacks(t, query, ""), query)
+		require.Equal(t, []string{lacks}, seen.missing(t, query, ""), query)
 	}
-	require.Equal(t, []string{"no label member"}, seen.lacks(t, "pgregent_unfit", "{{member}}"))
+	require.Equal(t, []string{"no label member"}, seen.missing(t, "pgregent_unfit", "{{member}}"))
 }
 
-// lacks returns the metrics and labels that a query or its legend uses but no member exports.
-func (s series) lacks(t *testing.T, query, legend string) (missing []string) {
+// missing returns the metrics and labels that a query or its legend uses but no member exports.
+func (s series) missing(t *testing.T, query, legend string) (missing []string) {
 	all := map[string]bool{} // labels of all metrics in the query
 	for _, selector := range selectors(t, query) {
 		labels := s.labels(selector.Name)

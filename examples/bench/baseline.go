@@ -17,30 +17,30 @@ import (
 	"github.com/pgregent/pgregent/examples/internal/lab"
 )
 
-// bare is the baseline: a primary and two replicas managed with PostgreSQL's own tools, without an HA daemon.
-type bare struct {
+// baseline is the baseline: a primary and two replicas managed with PostgreSQL's own tools, without an HA daemon.
+type baseline struct {
 	b       *bench
 	dir     string
-	took    time.Duration // time until both replicas were streaming
-	servers []*bareServer // primary first
+	took    time.Duration     // time until both replicas were streaming
+	servers []*baselineServer // primary first
 	writer  *writer
 }
 
-type bareServer struct {
-	b     *bare
+type baselineServer struct {
+	b     *baseline
 	data  string
 	port  int
 	probe *probe
 	*lab.Program
 }
 
-// newBare creates and starts the servers with initdb and pg_basebackup.
-func (b *bench) newBare(ctx context.Context) (*bare, error) {
+// newBaseline creates and starts the servers with initdb and pg_basebackup.
+func (b *bench) newBaseline(ctx context.Context) (*baseline, error) {
 	dir, err := os.MkdirTemp(b.dir, "b")
 	if err != nil {
 		return nil, err
 	}
-	s := &bare{b: b, dir: dir}
+	s := &baseline{b: b, dir: dir}
 	for i := range 3 {
 		port, err := lab.FreePort()
 		if err != nil {
@@ -48,7 +48,7 @@ func (b *bench) newBare(ctx context.Context) (*bare, error) {
 			return nil, err
 		}
 		data := filepath.Join(dir, fmt.Sprint("s", i))
-		s.servers = append(s.servers, &bareServer{b: s, data: data, port: port, probe: watchServer(dir, data, port)})
+		s.servers = append(s.servers, &baselineServer{b: s, data: data, port: port, probe: watchServer(dir, data, port)})
 	}
 	began := time.Now()
 	if err := s.create(ctx); err != nil {
@@ -59,7 +59,7 @@ func (b *bench) newBare(ctx context.Context) (*bare, error) {
 	return s, nil
 }
 
-func (s *bare) create(ctx context.Context) error {
+func (s *baseline) create(ctx context.Context) error {
 	p := s.servers[0]
 	if err := s.command(ctx, "initdb", "-D", p.data, "-U", "postgres", "-A", "trust", "-E", "UTF8",
 		"--data-checksums"); err != nil {
@@ -92,7 +92,7 @@ func (s *bare) create(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-func (s *bare) close() {
+func (s *baseline) close() {
 	if s.writer != nil {
 		s.writer.Stop()
 	}
@@ -104,7 +104,7 @@ func (s *bare) close() {
 }
 
 // command runs a PostgreSQL program.
-func (s *bare) command(ctx context.Context, name string, args ...string) error {
+func (s *baseline) command(ctx context.Context, name string, args ...string) error {
 	cmd := exec.CommandContext(ctx, filepath.Join(s.b.pg, name), args...)
 	log, err := os.OpenFile(filepath.Join(s.dir, "commands.log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -113,8 +113,8 @@ func (s *bare) command(ctx context.Context, name string, args ...string) error {
 	defer log.Close()
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := cmd.Run(); err != nil {
-		said, _ := os.ReadFile(log.Name())
-		return fmt.Errorf("%s: %w: %s", name, err, said[max(0, len(said)-1000):])
+		output, _ := os.ReadFile(log.Name())
+		return fmt.Errorf("%s: %w: %s", name, err, output[max(0, len(output)-1000):])
 	}
 	return nil
 }
@@ -129,26 +129,26 @@ func appendTo(file, text string) error {
 }
 
 // start runs the postmaster directly, because pg_ctl polls for readiness only every 100 ms.
-func (v *bareServer) start() (err error) {
+func (v *baselineServer) start() (err error) {
 	v.Program, err = lab.Start(v.data+".log", v.data, filepath.Join(v.b.b.pg, "postgres"), "-D", v.data, "-p",
 		fmt.Sprint(v.port))
 	return err
 }
 
-func (v *bareServer) await(ctx context.Context, r role) error {
-	err := lab.Await(ctx, 30*time.Second, "a bare server is "+string(r), func() bool { return v.probe.now().role == r })
+func (v *baselineServer) await(ctx context.Context, r role) error {
+	err := lab.Await(ctx, 30*time.Second, "a bare server is "+string(r), func() bool { return v.probe.current().role == r })
 	if err != nil {
-		said, _ := os.ReadFile(v.data + ".log")
-		err = fmt.Errorf("%w: %s", err, said[max(0, len(said)-1500):])
+		output, _ := os.ReadFile(v.data + ".log")
+		err = fmt.Errorf("%w: %s", err, output[max(0, len(output)-1500):])
 	}
 	return err
 }
 
 // kill kills the postmaster and all its children, like a power failure.
-func (v *bareServer) kill() { lab.KillAll(func() []int { return lab.ServersIn(v.data) }) }
+func (v *baselineServer) kill() { lab.KillAll(func() []int { return lab.ServersIn(v.data) }) }
 
 // exec runs a statement.
-func (v *bareServer) exec(ctx context.Context, sql string) error {
+func (v *baselineServer) exec(ctx context.Context, sql string) error {
 	conn, err := pgx.Connect(ctx, fmt.Sprintf("host=%s port=%d user=postgres dbname=postgres", v.b.dir, v.port))
 	if err != nil {
 		return err
@@ -158,9 +158,9 @@ func (v *bareServer) exec(ctx context.Context, sql string) error {
 	return err
 }
 
-// withBare runs measure on new servers under write load.
-func (b *bench) withBare(ctx context.Context, measure func(s *bare) (float64, error)) (float64, error) {
-	s, err := b.newBare(ctx)
+// withBaseline runs measure on new servers under write load.
+func (b *bench) withBaseline(ctx context.Context, measure func(s *baseline) (float64, error)) (float64, error) {
+	s, err := b.newBaseline(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -171,8 +171,8 @@ func (b *bench) withBare(ctx context.Context, measure func(s *bare) (float64, er
 	return measure(s)
 }
 
-func bareColdStart(ctx context.Context, b *bench) (float64, error) {
-	s, err := b.newBare(ctx)
+func baselineColdStart(ctx context.Context, b *bench) (float64, error) {
+	s, err := b.newBaseline(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -180,15 +180,15 @@ func bareColdStart(ctx context.Context, b *bench) (float64, error) {
 	return s.took.Seconds(), nil
 }
 
-// bareOutage measures the write outage that an action causes.
-func bareOutage(action func(ctx context.Context, s *bare) error) func(context.Context, *bench) (float64, error) {
+// baselineOutage measures the write outage that an action causes.
+func baselineOutage(action func(ctx context.Context, s *baseline) error) func(context.Context, *bench) (float64, error) {
 	return func(ctx context.Context, b *bench) (float64, error) {
-		return b.withBare(ctx, func(s *bare) (float64, error) {
+		return b.withBaseline(ctx, func(s *baseline) (float64, error) {
 			began := time.Now()
 			if err := action(ctx, s); err != nil {
 				return 0, err
 			}
-			if err := s.writer.flowing(ctx, time.Now(), 30*time.Second); err != nil {
+			if err := s.writer.awaitWrites(ctx, time.Now(), 30*time.Second); err != nil {
 				return 0, err
 			}
 			from, to := s.writer.gap(began)
@@ -198,7 +198,7 @@ func bareOutage(action func(ctx context.Context, s *bare) error) func(context.Co
 }
 
 // byPgCtl performs a switchover with pg_ctl stop and pg_ctl promote, after a checkpoint.
-func byPgCtl(ctx context.Context, s *bare) error {
+func byPgCtl(ctx context.Context, s *baseline) error {
 	if err := s.servers[0].exec(ctx, "checkpoint"); err != nil {
 		return err
 	}
@@ -207,7 +207,7 @@ func byPgCtl(ctx context.Context, s *bare) error {
 }
 
 // bySignals is like byPgCtl but sends signals, which avoids pg_ctl's 100 ms polling.
-func bySignals(ctx context.Context, s *bare) error {
+func bySignals(ctx context.Context, s *baseline) error {
 	old, next := s.servers[0], s.servers[1]
 	if err := old.exec(ctx, "checkpoint"); err != nil {
 		return err
@@ -222,7 +222,7 @@ func bySignals(ctx context.Context, s *bare) error {
 }
 
 // crashRestart kills the postmaster and restarts it as soon as its children have exited.
-func crashRestart(ctx context.Context, s *bare) error {
+func crashRestart(ctx context.Context, s *baseline) error {
 	p := s.servers[0]
 	_ = syscall.Kill(lab.Postmaster(p.data), syscall.SIGKILL)
 	if err := lab.Await(ctx, 10*time.Second, "the backends end", func() bool {
@@ -233,15 +233,15 @@ func crashRestart(ctx context.Context, s *bare) error {
 	return errors.Join(p.start(), p.await(ctx, rolePrimary))
 }
 
-// bareRejoin measures how long a crashed primary takes to rejoin as a standby of the promoted server. If diverged is
+// baselineRejoin measures how long a crashed primary takes to rejoin as a standby of the promoted server. If diverged is
 // set, it needs pg_rewind.
-func bareRejoin(diverged bool) func(context.Context, *bench) (float64, error) {
+func baselineRejoin(diverged bool) func(context.Context, *bench) (float64, error) {
 	return func(ctx context.Context, b *bench) (float64, error) {
-		return b.withBare(ctx, func(s *bare) (float64, error) { return s.rejoin(ctx, diverged) })
+		return b.withBaseline(ctx, func(s *baseline) (float64, error) { return s.rejoin(ctx, diverged) })
 	}
 }
 
-func (s *bare) rejoin(ctx context.Context, diverged bool) (float64, error) {
+func (s *baseline) rejoin(ctx context.Context, diverged bool) (float64, error) {
 	old, next := s.servers[0], s.servers[1]
 	if err := diverge(ctx, old.data, s.writer, diverged); err != nil {
 		return 0, err
@@ -266,14 +266,14 @@ func (s *bare) rejoin(ctx context.Context, diverged bool) (float64, error) {
 	if err == nil {
 		err = old.await(ctx, roleStreaming)
 	}
-	return old.probe.now().at.Sub(began).Seconds(), err
+	return old.probe.current().at.Sub(began).Seconds(), err
 }
 
 // diverge ensures that the primary has unreplicated writes if diverged is set, and none otherwise.
 func diverge(ctx context.Context, data string, w *writer, diverged bool) error {
 	if !diverged {
 		w.Stop()
-		lab.Pause(ctx, 500*time.Millisecond) // let the last writes replicate
+		lab.Sleep(ctx, 500*time.Millisecond) // let the last writes replicate
 		return ctx.Err()
 	}
 	for _, pid := range lab.ServersIn(data) {
@@ -283,5 +283,5 @@ func diverge(ctx context.Context, data string, w *writer, diverged bool) error {
 		}
 	}
 	since := time.Now()
-	return w.flowing(ctx, since, 5*time.Second)
+	return w.awaitWrites(ctx, since, 5*time.Second)
 }

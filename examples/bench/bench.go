@@ -28,15 +28,15 @@ type bench struct {
 type scenario struct {
 	name  string
 	times times
-	once  bool        // too slow to repeat
-	bare  []bareSteps // measured before each repetition
+	once  bool            // too slow to repeat
+	bare  []baselineSteps // measured before each repetition
 	// rep runs one repetition on a healthy cluster under write load. If cold is set, the cluster is not started yet.
 	rep  func(ctx context.Context, b *bench, name string, c *cluster) error
 	cold bool
 }
 
-// bareSteps is a baseline measurement: the scenario's steps without a daemon.
-type bareSteps struct {
+// baselineSteps is a baseline measurement: the scenario's steps without a daemon.
+type baselineSteps struct {
 	name, note string
 	measure    func(ctx context.Context, b *bench) (seconds float64, err error)
 }
@@ -98,7 +98,7 @@ func (b *bench) repeat(ctx context.Context, s scenario) error {
 		if err != nil {
 			return fmt.Errorf("the bare commands: %w", err)
 		}
-		b.rec.add(s.name, bare.name, kindBare, "s", v).Note = bare.note
+		b.rec.add(s.name, bare.name, kindBaseline, "s", v).Note = bare.note
 	}
 	if s.cold {
 		b.release()
@@ -135,7 +135,7 @@ func (b *bench) ready(ctx context.Context, t times) (*cluster, error) {
 	if _, err := c.start(ctx); err != nil {
 		return nil, err
 	}
-	lab.Pause(ctx, time.Second) // let the cluster settle
+	lab.Sleep(ctx, time.Second) // let the cluster settle
 	return c, nil
 }
 

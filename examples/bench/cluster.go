@@ -84,7 +84,7 @@ func (c *cluster) close() {
 // leader returns the node that accepts writes, or nil.
 func (c *cluster) leader() *node {
 	for _, n := range c.nodes {
-		if n.probe.now().role == rolePrimary {
+		if n.probe.current().role == rolePrimary {
 			return n
 		}
 	}
@@ -108,10 +108,10 @@ func (c *cluster) healthySince() (at time.Time, ok bool) {
 	if l == nil {
 		return at, false
 	}
-	p := l.probe.now()
+	p := l.probe.current()
 	at = p.at
 	for _, n := range c.others(l) {
-		s := n.probe.now()
+		s := n.probe.current()
 		if s.role != roleStreaming || s.timeline != p.timeline {
 			return at, false
 		}
@@ -143,9 +143,9 @@ func (c *cluster) overlap(since time.Time) (sum time.Duration) {
 	return sum
 }
 
-// single records the time with two simultaneous primaries, which must be zero.
-func (b *bench) single(name string, c *cluster, since time.Time) {
-	b.rec.add(name, "two primaries at the same time", kindResult, "s", c.overlap(since).Seconds()).never(0)
+// recordOverlap records the time with two simultaneous primaries, which must be zero.
+func (b *bench) recordOverlap(name string, c *cluster, since time.Time) {
+	b.rec.add(name, "two primaries at the same time", kindResult, "s", c.overlap(since).Seconds()).allAtMost(0)
 }
 
 // awaitHealthy waits until the cluster is healthy and returns the time at which it became healthy.
@@ -163,7 +163,7 @@ func (c *cluster) awaitHealthy(ctx context.Context, within time.Duration) (at ti
 func (c *cluster) describe() string {
 	var b strings.Builder
 	for _, n := range c.nodes {
-		s := n.probe.now()
+		s := n.probe.current()
 		fmt.Fprintf(&b, "%s: %s, timeline %d; log:\n%s\n", n.Name, s.role, s.timeline, n.Tail(15))
 	}
 	return b.String()

@@ -30,7 +30,7 @@ func (b *bench) watch(ctx context.Context, name string, c *cluster, during time.
 	for _, n := range c.nodes {
 		n.probe.stop()
 	}
-	lab.Pause(ctx, 3*time.Duration(c.times.loopWait)*time.Second/2)
+	lab.Sleep(ctx, 3*time.Duration(c.times.loopWait)*time.Second/2)
 	before, err := c.usage(ctx)
 	if err != nil {
 		return err
@@ -40,18 +40,18 @@ func (b *bench) watch(ctx context.Context, name string, c *cluster, during time.
 	if err != nil {
 		return err
 	}
-	if err := c.processors(before); err != nil {
+	if err := c.sampleCPU(before); err != nil {
 		return err
 	}
 	began := time.Now()
-	lab.Pause(ctx, during)
+	lab.Sleep(ctx, during)
 	took := time.Since(began).Seconds()
 	now, methodsNow, err := c.etcd.Requests(ctx)
 	if err != nil {
 		return err
 	}
-	spent := make([]used, len(c.nodes))
-	if err := c.processors(spent); err != nil {
+	spent := make([]nodeUsage, len(c.nodes))
+	if err := c.sampleCPU(spent); err != nil {
 		return err
 	}
 	after, err := c.usage(ctx)
@@ -62,7 +62,7 @@ func (b *bench) watch(ctx context.Context, name string, c *cluster, during time.
 		after[i].agent.CPU, after[i].guard.CPU = spent[i].agent.CPU, spent[i].guard.CPU
 	}
 	if rates {
-		b.rec.add(name, "store requests, all nodes", kindResult, "/s", (now-requests)/took).most(0.9)
+		b.rec.add(name, "store requests, all nodes", kindResult, "/s", (now-requests)/took).medianAtMost(0.9)
 		for _, method := range slices.Sorted(maps.Keys(methodsNow)) {
 			if v := methodsNow[method] - methods[method]; v > 0 {
 				b.rec.add(name, method, kindPhase, "/s", v/took)
@@ -78,20 +78,20 @@ func (b *bench) watch(ctx context.Context, name string, c *cluster, during time.
 	return nil
 }
 
-// grown is the memory growth allowed during the soak test. The Go runtime retains freed memory in chunks.
-const grown = 1.0 // MB
+// maxMemoryGrowth is the memory growth allowed during the soak test. The Go runtime retains freed memory in chunks.
+const maxMemoryGrowth = 1.0 // MB
 
 // nodeCost records one node's resource usage: as rates for the idle scenario, or else as growth for the soak test.
-func (b *bench) nodeCost(name string, x, y used, took float64, rates bool) {
+func (b *bench) nodeCost(name string, x, y nodeUsage, took float64, rates bool) {
 	perMinute := func(d time.Duration) float64 { return d.Seconds() * 60 / took }
 	if rates {
-		b.rec.add(name, "agent CPU per minute", kindResult, "s", perMinute(y.agent.CPU-x.agent.CPU)).most(0.09)
+		b.rec.add(name, "agent CPU per minute", kindResult, "s", perMinute(y.agent.CPU-x.agent.CPU)).medianAtMost(0.09)
 		b.rec.add(name, "guard CPU per minute", kindPhase, "s", perMinute(y.guard.CPU-x.guard.CPU))
-		b.rec.add(name, "turns of the loop per minute", kindPhase, "", (y.turns-x.turns)*60/took)
+		b.rec.add(name, "turns of the loop per minute", kindPhase, "", (y.cycles-x.cycles)*60/took)
 	} else {
-		b.rec.add(name, "turns of the loop", kindPhase, "", y.turns-x.turns)
+		b.rec.add(name, "turns of the loop", kindPhase, "", y.cycles-x.cycles)
 	}
-	b.rec.add(name, "memory per node, PSS", kindResult, "MB", mb(y.agent.PSS+y.guard.PSS)).never(20)
+	b.rec.add(name, "memory per node, PSS", kindResult, "MB", mb(y.agent.PSS+y.guard.PSS)).allAtMost(20)
 	b.rec.add(name, "agent PSS", kindPhase, "MB", mb(y.agent.PSS))
 	b.rec.add(name, "agent RSS", kindPhase, "MB", mb(y.agent.RSS))
 	b.rec.add(name, "guard PSS", kindPhase, "MB", mb(y.guard.PSS))
@@ -113,24 +113,24 @@ func (b *bench) nodeCost(name string, x, y used, took float64, rates bool) {
 	}
 	for what, f := range more {
 		f.Kind = kindResult
-		if f.never(0); what == "PSS" {
-			f.never(grown)
+		if f.allAtMost(0); what == "PSS" {
+			f.allAtMost(maxMemoryGrowth)
 		}
 	}
 }
 
 func mb(bytes uint64) float64 { return float64(bytes) / 1e6 }
 
-// used holds the resource usage of a node's processes and the daemon's own metrics.
-type used struct {
-	agent, guard      lab.Usage
-	goroutines, turns float64 // NaN if not exported
+// nodeUsage holds the resource usage of a node's processes and the daemon's own metrics.
+type nodeUsage struct {
+	agent, guard       lab.Usage
+	goroutines, cycles float64 // NaN if not exported
 }
 
 // usage samples each daemon several times and keeps the minimum, to exclude transient resources such as the goroutine
 // that serves the request.
-func (c *cluster) usage(ctx context.Context) ([]used, error) {
-	out := make([]used, len(c.nodes))
+func (c *cluster) usage(ctx context.Context) ([]nodeUsage, error) {
+	out := make([]nodeUsage, len(c.nodes))
 	for try := range 5 {
 		for i, n := range c.nodes {
 			u, err := n.usage(ctx)
@@ -143,19 +143,19 @@ func (c *cluster) usage(ctx context.Context) ([]used, error) {
 			}
 			out[i] = u
 		}
-		lab.Pause(ctx, 200*time.Millisecond)
+		lab.Sleep(ctx, 200*time.Millisecond)
 	}
 	return out, nil
 }
 
-// processors stores each node's CPU time in into.
-func (c *cluster) processors(into []used) error {
+// sampleCPU stores each node's CPU time in into.
+func (c *cluster) sampleCPU(into []nodeUsage) error {
 	for i, n := range c.nodes {
-		agent, err := together(n.agents())
+		agent, err := totalUsage(n.agents())
 		if err != nil {
 			return err
 		}
-		guard, err := together(n.Guards())
+		guard, err := totalUsage(n.Guards())
 		if err != nil {
 			return err
 		}
@@ -164,32 +164,32 @@ func (c *cluster) processors(into []used) error {
 	return nil
 }
 
-func (n *node) usage(ctx context.Context) (u used, err error) {
+func (n *node) usage(ctx context.Context) (u nodeUsage, err error) {
 	_, text, err := n.Request(ctx, http.MethodGet, "/metrics", "") // first, because it may open a persistent connection
 	if err != nil {
 		return u, err
 	}
-	if u.agent, err = together(n.agents()); err != nil {
+	if u.agent, err = totalUsage(n.agents()); err != nil {
 		return u, err
 	}
-	if u.guard, err = together(n.Guards()); err != nil {
+	if u.guard, err = totalUsage(n.Guards()); err != nil {
 		return u, err
 	}
-	u.goroutines, u.turns = unknown(), unknown()
+	u.goroutines, u.cycles = unknown(), unknown()
 	metrics := lab.ParseMetrics(string(text))
 	if v, ok := metrics["go_goroutines"]; ok {
 		u.goroutines = v
 	}
 	if v, ok := metrics["pgregent_loop_turns_total"]; ok {
-		u.turns = v
+		u.cycles = v
 	}
 	return u, nil
 }
 
-// together returns the total resource usage of the processes.
-func together(pids []int) (sum lab.Usage, err error) {
+// totalUsage returns the total resource usage of the processes.
+func totalUsage(pids []int) (sum lab.Usage, err error) {
 	for _, pid := range pids {
-		u, err := lab.Use(pid)
+		u, err := lab.ProcessUsage(pid)
 		if err != nil {
 			return sum, err
 		}
@@ -219,10 +219,10 @@ func restLoad(ctx context.Context, b *bench, name string, c *cluster) error {
 			continue
 		}
 		if o := b.base.find(name, rate.Name); o != nil {
-			rate.least(10 * o.Median)
+			rate.medianAtLeast(10 * o.Median)
 		}
 		if o := b.base.find(name, p99.Name); o != nil {
-			p99.most(o.Median / 10)
+			p99.medianAtMost(o.Median / 10)
 		}
 	}
 	return nil
@@ -237,17 +237,17 @@ func hammer(ctx context.Context, port int, path string, clients int, during time
 	for i := range clients {
 		running.Go(func() {
 			var conn net.Conn
-			var answers *bufio.Reader
+			var responses *bufio.Reader
 			for ctx.Err() == nil && time.Now().Before(until) && errs[i] == nil {
 				began := time.Now()
 				if conn == nil {
 					if conn, errs[i] = net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", port)); errs[i] != nil {
 						return
 					}
-					answers = bufio.NewReader(conn)
+					responses = bufio.NewReader(conn)
 				}
 				var keep bool
-				if keep, errs[i] = ask(conn, answers, request); !keep {
+				if keep, errs[i] = roundTrip(conn, responses, request); !keep {
 					_ = conn.Close()
 					conn = nil
 				}
@@ -269,12 +269,12 @@ func hammer(ctx context.Context, port int, path string, clients int, during time
 	return took, nil
 }
 
-// ask sends one request and reads the response. keep reports whether the connection can be reused.
-func ask(conn net.Conn, answers *bufio.Reader, request string) (keep bool, err error) {
+// roundTrip sends one request and reads the response. keep reports whether the connection can be reused.
+func roundTrip(conn net.Conn, responses *bufio.Reader, request string) (keep bool, err error) {
 	if _, err := io.WriteString(conn, request); err != nil {
 		return false, err
 	}
-	res, err := http.ReadResponse(answers, nil)
+	res, err := http.ReadResponse(responses, nil)
 	if err != nil {
 		return false, err
 	}

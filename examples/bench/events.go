@@ -39,9 +39,9 @@ func (c *cluster) events(since time.Time) []event {
 	return all
 }
 
-// when returns the time of the named node's first event that contains all parts, or the zero time. An empty name
+// firstEvent returns the time of the named node's first event that contains all parts, or the zero time. An empty name
 // matches any node.
-func when(events []event, name string, parts ...string) time.Time {
+func firstEvent(events []event, name string, parts ...string) time.Time {
 	for _, e := range events {
 		if name != "" && e.Node != name {
 			continue
@@ -53,8 +53,8 @@ func when(events []event, name string, parts ...string) time.Time {
 	return time.Time{}
 }
 
-// changed returns the time of the node's first event with a reason code not in usual, or the zero time.
-func changed(events []event, name string, usual ...string) time.Time {
+// firstReasonChange returns the time of the node's first event with a reason code not in usual, or the zero time.
+func firstReasonChange(events []event, name string, usual ...string) time.Time {
 	for _, e := range events {
 		_, reason, ok := strings.Cut(e.Text, " reason=")
 		reason, _, _ = strings.Cut(reason, " ")

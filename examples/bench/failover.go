@@ -48,7 +48,7 @@ func (b *bench) failover(ctx context.Context, name string, c *cluster, l *node) 
 	if err != nil {
 		return nil, errors.Join(err, errors.New(c.describe()))
 	}
-	if err := c.writer.flowing(ctx, time.Now(), 30*time.Second); err != nil {
+	if err := c.writer.awaitWrites(ctx, time.Now(), 30*time.Second); err != nil {
 		return nil, err
 	}
 	from, to := c.writer.gap(began)
@@ -56,24 +56,24 @@ func (b *bench) failover(ctx context.Context, name string, c *cluster, l *node) 
 	b.trace(name, began, events, false)
 	f := b.rec.add(name, "write outage", kindResult, "s", to.Sub(from).Seconds())
 	if b.against == "" {
-		f.most(float64(c.times.ttl) + 0.5)
+		f.medianAtMost(float64(c.times.ttl) + 0.5)
 		b.rec.add(name, "write outage, the longest", kindResult, "s",
-			to.Sub(from).Seconds()).never(float64(c.times.ttl + max(c.times.loopWait, 1)))
+			to.Sub(from).Seconds()).allAtMost(float64(c.times.ttl + max(c.times.loopWait, 1)))
 	}
-	b.single(name, c, began)
+	b.recordOverlap(name, c, began)
 	b.rec.phases(name, from,
-		mark{"detect", changed(events, next.Name, "follower")},
-		mark{"wait for the lease, decide", when(events, next.Name, "took the lease")},
-		mark{"check the line", when(events, next.Name, "task begins", "task=promote")},
+		mark{"detect", firstReasonChange(events, next.Name, "follower")},
+		mark{"wait for the lease, decide", firstEvent(events, next.Name, "took the lease")},
+		mark{"check the line", firstEvent(events, next.Name, "task begins", "task=promote")},
 		mark{"promote", next.probe.first(began, rolePrimary)},
 		mark{"first write", to})
 	return next, nil
 }
 
-// bareRewind times pg_rewind on a copy of a failed node's data directory. Fresh servers would be an unfair baseline,
+// baselineRewind times pg_rewind on a copy of a failed node's data directory. Fresh servers would be an unfair baseline,
 // because pg_rewind copies all WAL that the new leader retains.
-func (b *bench) bareRewind(ctx context.Context, c *cluster, lost *node) (float64, error) {
-	tools, data := &bare{b: b, dir: c.dir}, lost.Data+".bare"
+func (b *bench) baselineRewind(ctx context.Context, c *cluster, lost *node) (float64, error) {
+	tools, data := &baseline{b: b, dir: c.dir}, lost.Data+".bare"
 	if err := os.CopyFS(data, os.DirFS(lost.Data)); err != nil {
 		return 0, err
 	}
@@ -119,8 +119,8 @@ func (b *bench) rejoin(ctx context.Context, name string, c *cluster, diverged bo
 	if err := lab.Await(ctx, 30*time.Second, "the other replica streams", func() bool {
 		n := c.leader()
 		for _, o := range c.others(l) {
-			if n == nil || o != n && (o.probe.now().role != roleStreaming ||
-				o.probe.now().timeline != n.probe.now().timeline) {
+			if n == nil || o != n && (o.probe.current().role != roleStreaming ||
+				o.probe.current().timeline != n.probe.current().timeline) {
 				return false
 			}
 		}
@@ -128,21 +128,21 @@ func (b *bench) rejoin(ctx context.Context, name string, c *cluster, diverged bo
 	}); err != nil {
 		return err
 	}
-	lab.Pause(ctx, 500*time.Millisecond) // wait for the post-promotion checkpoint
+	lab.Sleep(ctx, 500*time.Millisecond) // wait for the post-promotion checkpoint
 	if diverged {
-		took, err := b.bareRewind(ctx, c, l)
+		took, err := b.baselineRewind(ctx, c, l)
 		if err != nil {
 			return err
 		}
-		f := b.rec.add(name, "bare pg_rewind", kindBare, "s", took)
+		f := b.rec.add(name, "bare pg_rewind", kindBaseline, "s", took)
 		f.Note = "of a copy of the same data"
 		limit = median(f.Values) + 0.6
 	}
-	if err := b.comeBack(ctx, name, c, l, "back to streaming", &limit); err != nil {
+	if err := b.restartNode(ctx, name, c, l, "back to streaming", &limit); err != nil {
 		return err
 	}
 	if f := b.rec.find(name, "back to streaming"); f != nil {
-		f.by("bare")
+		f.compareWith("bare")
 	}
 	return nil
 }

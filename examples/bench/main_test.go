@@ -65,9 +65,9 @@ func TestOneSwitchover(t *testing.T) {
 	cmd := exec.Command(self, "-n", "1", "-run", "^switchover$", "-bin", os.Getenv(programs), "-pg",
 		postgrestest.Binaries(t, "15"), "-json", out)
 	cmd.Env = append(os.Environ(), asProgram+"=1")
-	said, err := cmd.CombinedOutput()
+	output, err := cmd.CombinedOutput()
 	if err != nil {
-		t.Fatalf("%v\n%s", err, said)
+		t.Fatalf("%v\n%s", err, output)
 	}
 	b, err := os.ReadFile(out)
 	if err != nil {
@@ -80,10 +80,10 @@ func TestOneSwitchover(t *testing.T) {
 	for _, name := range []string{"write outage", "pg_ctl stop, promote", "by signals", "stop", "take the lease",
 		"promote", "first write"} {
 		if f := d.find("switchover", name); f == nil || len(f.Values) != 1 || f.Values[0] < 0 {
-			t.Errorf("%s was not measured:\n%s", name, said)
+			t.Errorf("%s was not measured:\n%s", name, output)
 		}
 	}
 	if f := d.find("switchover", "acknowledged writes lost"); f == nil || len(f.Values) != 1 || f.Values[0] != 0 {
-		t.Errorf("writes were lost:\n%s", said)
+		t.Errorf("writes were lost:\n%s", output)
 	}
 }

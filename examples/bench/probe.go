@@ -25,8 +25,8 @@ const (
 	rolePrimary   role = "primary"
 )
 
-// seen is a server state that a probe observed.
-type seen struct {
+// observation is a server state that a probe observed.
+type observation struct {
 	at       time.Time
 	role     role
 	timeline int
@@ -41,11 +41,11 @@ type probe struct {
 	done   sync.WaitGroup
 
 	mu      sync.Mutex
-	changes []seen
+	changes []observation
 }
 
-// probeEvery is the polling interval, and thus the resolution of the measurements.
-const probeEvery = 4 * time.Millisecond
+// probeInterval is the polling interval, and thus the resolution of the measurements.
+const probeInterval = 4 * time.Millisecond
 
 const probeQuery = `select case when not pg_is_in_recovery() then 'primary'
   when exists (select from pg_stat_wal_receiver where status = 'streaming') then 'streaming' else 'replica' end,
@@ -56,7 +56,7 @@ const probeQuery = `select case when not pg_is_in_recovery() then 'primary'
 func watchServer(dir, data string, port int) *probe {
 	ctx, cancel := context.WithCancel(context.Background())
 	p := &probe{dsn: fmt.Sprintf("host=%s port=%d user=postgres dbname=postgres", dir, port), data: data,
-		cancel: cancel, changes: []seen{{at: time.Now(), role: roleDown}}}
+		cancel: cancel, changes: []observation{{at: time.Now(), role: roleDown}}}
 	p.done.Go(func() { p.run(ctx) })
 	return p
 }
@@ -76,26 +76,26 @@ func (p *probe) connect(ctx context.Context) (*pgx.Conn, error) {
 
 func (p *probe) run(ctx context.Context) {
 	var conn *pgx.Conn
-	for ; ctx.Err() == nil; lab.Pause(ctx, probeEvery) {
+	for ; ctx.Err() == nil; lab.Sleep(ctx, probeInterval) {
 		call, cancel := context.WithTimeout(ctx, time.Second)
 		var err error
 		if conn == nil {
 			conn, err = p.connect(call)
 		}
-		s := seen{role: roleDown}
+		s := observation{role: roleDown}
 		if err == nil {
 			err = conn.QueryRow(call, probeQuery).Scan(&s.role, &s.timeline)
 		}
 		cancel()
 		if err != nil {
-			s = seen{role: roleDown}
+			s = observation{role: roleDown}
 			if conn != nil {
 				_ = conn.Close(context.Background())
 				conn = nil
 			}
 		}
 		if ctx.Err() == nil {
-			p.note(s)
+			p.record(s)
 		}
 	}
 	if conn != nil {
@@ -103,7 +103,7 @@ func (p *probe) run(ctx context.Context) {
 	}
 }
 
-func (p *probe) note(s seen) {
+func (p *probe) record(s observation) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
@@ -116,7 +116,7 @@ func (p *probe) note(s seen) {
 }
 
 // primaries returns the intervals in which the server was a primary and that ended after the given time.
-func (p *probe) primaries(after time.Time) (out []seen) {
+func (p *probe) primaries(after time.Time) (out []observation) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, s := range p.changes {
@@ -132,8 +132,8 @@ func (p *probe) stop() {
 	p.done.Wait()
 }
 
-// now returns the server's current state.
-func (p *probe) now() seen {
+// current returns the server's current state.
+func (p *probe) current() observation {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.changes[len(p.changes)-1]

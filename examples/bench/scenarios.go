@@ -22,24 +22,24 @@ var (
 // scenarios returns all scenarios in execution order.
 func scenarios(o options) []scenario {
 	all := []scenario{
-		{name: "cold start", times: defaultTimes, cold: true, rep: coldStart, bare: []bareSteps{
+		{name: "cold start", times: defaultTimes, cold: true, rep: coldStart, bare: []baselineSteps{
 			{"bare", "initdb, postgres, 2 pg_basebackup -c fast beside each other, postgres, both stream",
-				bareColdStart}}},
-		{name: "switchover", times: defaultTimes, rep: switchover, bare: []bareSteps{
-			{"pg_ctl stop, promote", "", bareOutage(byPgCtl)}, {"by signals", "", bareOutage(bySignals)}}},
-		{name: "postmaster killed", times: defaultTimes, rep: postmasterKilled, bare: []bareSteps{
-			{"bare crash restart", "", bareOutage(crashRestart)}}},
+				baselineColdStart}}},
+		{name: "switchover", times: defaultTimes, rep: switchover, bare: []baselineSteps{
+			{"pg_ctl stop, promote", "", baselineOutage(byPgCtl)}, {"by signals", "", baselineOutage(bySignals)}}},
+		{name: "postmaster killed", times: defaultTimes, rep: postmasterKilled, bare: []baselineSteps{
+			{"bare crash restart", "", baselineOutage(crashRestart)}}},
 		{name: "replica lost", times: defaultTimes, rep: replicaLost},
 		{name: "synchronous", times: defaultTimes, rep: synchronous},
 		{name: "rolling restart", times: defaultTimes, rep: rollingRestart},
 		{name: "node lost", times: defaultTimes, rep: nodeLost},
-		{name: "rejoin", times: defaultTimes, rep: rejoin(false), bare: []bareSteps{
-			{"bare", "a crashed primary started as a standby, until it streams", bareRejoin(false)}}},
-		{name: "rejoin diverged", times: defaultTimes, rep: rejoin(true), bare: []bareSteps{
-			{"bare", "pg_rewind, start, until it streams; fresh servers", bareRejoin(true)}}},
+		{name: "rejoin", times: defaultTimes, rep: rejoin(false), bare: []baselineSteps{
+			{"bare", "a crashed primary started as a standby, until it streams", baselineRejoin(false)}}},
+		{name: "rejoin diverged", times: defaultTimes, rep: rejoin(true), bare: []baselineSteps{
+			{"bare", "pg_rewind, start, until it streams; fresh servers", baselineRejoin(true)}}},
 		{name: "node lost, fastest", times: fastestTimes, rep: nodeLost},
 		{name: "idle", times: idleTimes, once: true, rep: idle},
-		{name: "looked at", times: idleTimes, once: true, cold: true, rep: lookedAt},
+		{name: "looked at", times: idleTimes, once: true, cold: true, rep: statusPageOpen},
 		{name: "REST load", times: idleTimes, rep: restLoad},
 	}
 	if o.soak {
@@ -60,23 +60,23 @@ func coldStart(ctx context.Context, b *bench, name string, c *cluster) error {
 	}
 	events := c.events(began)
 	b.trace(name, began, events, false)
-	b.rec.add(name, "until healthy", kindResult, "s", took.Seconds()).most(4).by("bare")
+	b.rec.add(name, "until healthy", kindResult, "s", took.Seconds()).medianAtMost(4).compareWith("bare")
 	l := c.leader()
 	if l == nil {
 		return errors.New("nobody leads any more")
 	}
-	cloned := func(n *node) time.Time { return when(events, n.Name, "task done", "task=clone") }
+	cloned := func(n *node) time.Time { return firstEvent(events, n.Name, "task done", "task=clone") }
 	copies := [2]time.Time{cloned(c.others(l)[0]), cloned(c.others(l)[1])}
 	last := copies[0]
 	if copies[1].After(last) {
 		last = copies[1]
 	}
 	b.rec.phases(name, began,
-		mark{"until initdb begins", when(events, l.Name, "task begins", "task=initdb")},
-		mark{"initdb", when(events, l.Name, "task done", "task=initdb")},
-		mark{"take the lease", when(events, l.Name, "took the lease")},
+		mark{"until initdb begins", firstEvent(events, l.Name, "task begins", "task=initdb")},
+		mark{"initdb", firstEvent(events, l.Name, "task done", "task=initdb")},
+		mark{"take the lease", firstEvent(events, l.Name, "took the lease")},
 		mark{"start, primary", l.probe.first(began, rolePrimary)},
-		mark{"until a copy begins", when(events, "", "task begins", "task=clone")},
+		mark{"until a copy begins", firstEvent(events, "", "task begins", "task=clone")},
 		mark{"base backups", last},
 		mark{"start, streaming", began.Add(took)})
 	return nil
@@ -93,7 +93,7 @@ func switchover(ctx context.Context, b *bench, name string, c *cluster) error {
 	if err != nil || code != http.StatusOK {
 		return errors.Join(err, fmt.Errorf("POST /switchover: %d %s", code, body))
 	}
-	if err := c.writer.flowing(ctx, time.Now(), 30*time.Second); err != nil {
+	if err := c.writer.awaitWrites(ctx, time.Now(), 30*time.Second); err != nil {
 		return err
 	}
 	from, to := c.writer.gap(began)
@@ -111,20 +111,20 @@ func switchover(ctx context.Context, b *bench, name string, c *cluster) error {
 	}
 	events := c.events(began)
 	b.trace(name, began, events, healthy.Sub(from) > time.Second || to.Sub(from) > 400*time.Millisecond)
-	b.rec.add(name, "write outage", kindResult, "s", to.Sub(from).Seconds()).most(0.25).by("pg_ctl stop, promote")
-	b.rec.add(name, "write outage, the longest", kindResult, "s", to.Sub(from).Seconds()).never(0.5)
-	begun := when(events, old.Name, "task begins", "task=demote")
+	b.rec.add(name, "write outage", kindResult, "s", to.Sub(from).Seconds()).medianAtMost(0.25).compareWith("pg_ctl stop, promote")
+	b.rec.add(name, "write outage, the longest", kindResult, "s", to.Sub(from).Seconds()).allAtMost(0.5)
+	begun := firstEvent(events, old.Name, "task begins", "task=demote")
 	b.rec.phases(name, from,
-		mark{"stop", when(events, old.Name, "released the lease")},
-		mark{"take the lease", when(events, next.Name, "took the lease")},
-		mark{"catch up and decide", when(events, next.Name, "task begins", "task=promote")},
+		mark{"stop", firstEvent(events, old.Name, "released the lease")},
+		mark{"take the lease", firstEvent(events, next.Name, "took the lease")},
+		mark{"catch up and decide", firstEvent(events, next.Name, "task begins", "task=promote")},
 		mark{"promote", next.probe.first(began, rolePrimary)},
 		mark{"first write", to})
 	b.rec.phases(name, began, mark{"(before) decide", begun}, mark{"(before) checkpoint", from})
 	b.rec.add(name, "replicas stream after the first write", kindResult, "s",
-		max(healthy.Sub(to).Seconds(), 0)).never(1)
-	b.rec.add(name, "acknowledged writes lost", kindResult, "", float64(lost)).never(0)
-	b.single(name, c, began)
+		max(healthy.Sub(to).Seconds(), 0)).allAtMost(1)
+	b.rec.add(name, "acknowledged writes lost", kindResult, "", float64(lost)).allAtMost(0)
+	b.recordOverlap(name, c, began)
 	return nil
 }
 
@@ -138,11 +138,11 @@ func postmasterKilled(ctx context.Context, b *bench, name string, c *cluster) er
 	}
 	if err := lab.Await(ctx, time.Minute, "a primary again", func() bool {
 		s := c.leader()
-		return s != nil && s.probe.now().at.After(began)
+		return s != nil && s.probe.current().at.After(began)
 	}); err != nil {
 		return err
 	}
-	if err := c.writer.flowing(ctx, time.Now(), 30*time.Second); err != nil {
+	if err := c.writer.awaitWrites(ctx, time.Now(), 30*time.Second); err != nil {
 		return err
 	}
 	from, to := c.writer.gap(began)
@@ -156,15 +156,15 @@ func postmasterKilled(ctx context.Context, b *bench, name string, c *cluster) er
 	}
 	events := c.events(began)
 	b.trace(name, began, events, false)
-	f := b.rec.add(name, "write outage", kindResult, "s", to.Sub(from).Seconds()).most(0.4).by("bare crash restart")
+	f := b.rec.add(name, "write outage", kindResult, "s", to.Sub(from).Seconds()).medianAtMost(0.4).compareWith("bare crash restart")
 	if next != l {
 		f.Note = "another node took over in some repetition"
 	}
 	b.rec.phases(name, from,
-		mark{"detect and decide", when(events, next.Name, "task begins", "task=\"start primary\"")},
+		mark{"detect and decide", firstEvent(events, next.Name, "task begins", "task=\"start primary\"")},
 		mark{"start and recover", next.probe.first(began, rolePrimary)},
 		mark{"first write", to})
-	b.rec.add(name, "acknowledged writes lost", kindResult, "", float64(lost)).never(0)
+	b.rec.add(name, "acknowledged writes lost", kindResult, "", float64(lost)).allAtMost(0)
 	_, err = c.awaitHealthy(ctx, time.Minute)
 	return err
 }
@@ -174,17 +174,17 @@ func replicaLost(ctx context.Context, b *bench, name string, c *cluster) error {
 	r := c.others(c.leader())[0]
 	began := time.Now()
 	r.Lose()
-	lab.Pause(ctx, 3*time.Second)
-	if err := c.writer.flowing(ctx, time.Now(), 30*time.Second); err != nil {
+	lab.Sleep(ctx, 3*time.Second)
+	if err := c.writer.awaitWrites(ctx, time.Now(), 30*time.Second); err != nil {
 		return err
 	}
 	from, to := c.writer.gap(began)
 	b.rec.add(name, "longest time between two writes", kindResult, "s", to.Sub(from).Seconds())
-	return b.comeBack(ctx, name, c, r, "back to streaming", nil)
+	return b.restartNode(ctx, name, c, r, "back to streaming", nil)
 }
 
-// comeBack restarts a failed node and measures the time until it streams. limit is the budget, or nil.
-func (b *bench) comeBack(ctx context.Context, name string, c *cluster, n *node, what string, limit *float64) error {
+// restartNode restarts a failed node and measures the time until it streams. limit is the budget, or nil.
+func (b *bench) restartNode(ctx context.Context, name string, c *cluster, n *node, what string, limit *float64) error {
 	began := time.Now()
 	if err := n.Start(); err != nil {
 		return err
@@ -197,19 +197,19 @@ func (b *bench) comeBack(ctx context.Context, name string, c *cluster, n *node, 
 	b.trace(name, began, events, false)
 	f := b.rec.add(name, what, kindResult, "s", at.Sub(began).Seconds())
 	if limit != nil {
-		f.most(*limit)
+		f.medianAtMost(*limit)
 	}
-	rewound := when(events, n.Name, "task begins", "task=rewind")
-	marks := []mark{{"until something begins", when(events, n.Name, "task begins")}}
+	rewound := firstEvent(events, n.Name, "task begins", "task=rewind")
+	marks := []mark{{"until something begins", firstEvent(events, n.Name, "task begins")}}
 	if !rewound.IsZero() {
 		marks = append(marks, mark{"before the rewind", rewound},
-			mark{"set aside and rewind", when(events, n.Name, "task done", "task=rewind")})
+			mark{"set aside and rewind", firstEvent(events, n.Name, "task done", "task=rewind")})
 	}
-	marks = append(marks, mark{"until the start", when(events, n.Name, "task begins", `task="start replica"`)},
+	marks = append(marks, mark{"until the start", firstEvent(events, n.Name, "task begins", `task="start replica"`)},
 		mark{"start, streaming", at})
 	b.rec.phases(name, began, marks...)
 	b.rec.add(name, "rewound", kindPhase, "", map[bool]float64{true: 1}[!rewound.IsZero()])
-	if copied := when(events, n.Name, "task begins", "task=clone"); !copied.IsZero() {
+	if copied := firstEvent(events, n.Name, "task begins", "task=clone"); !copied.IsZero() {
 		f.Note = "copied anew in some repetition"
 	}
 	return nil
@@ -248,7 +248,7 @@ func rollingRestart(ctx context.Context, b *bench, name string, c *cluster) erro
 		}
 	}
 	took := time.Since(began)
-	if err := c.writer.flowing(ctx, time.Now(), 30*time.Second); err != nil {
+	if err := c.writer.awaitWrites(ctx, time.Now(), 30*time.Second); err != nil {
 		return err
 	}
 	from, to := c.writer.gap(began)

@@ -11,9 +11,9 @@ import (
 type kind string
 
 const (
-	kindResult kind = "result" // a value that can have a budget
-	kindPhase  kind = "phase"  // a part of the preceding result
-	kindBare   kind = "bare"   // a baseline without a daemon
+	kindResult   kind = "result" // a value that can have a budget
+	kindPhase    kind = "phase"  // a part of the preceding result
+	kindBaseline kind = "bare"   // a baseline without a daemon
 )
 
 // figure is one measured quantity of one scenario, over the repetitions.
@@ -69,17 +69,17 @@ func (r *record) add(scenario, name string, k kind, unit string, value float64) 
 	return f
 }
 
-// most sets an upper bound for the median.
-func (f *figure) most(limit float64) *figure { f.Budget = &limit; return f }
+// medianAtMost sets an upper bound for the median.
+func (f *figure) medianAtMost(limit float64) *figure { f.Budget = &limit; return f }
 
-// never sets an upper bound for every value.
-func (f *figure) never(limit float64) *figure { f.Budget, f.All = &limit, true; return f }
+// allAtMost sets an upper bound for every value.
+func (f *figure) allAtMost(limit float64) *figure { f.Budget, f.All = &limit, true; return f }
 
-// least sets a lower bound for the median.
-func (f *figure) least(limit float64) *figure { f.Budget, f.AtLeast = &limit, true; return f }
+// medianAtLeast sets a lower bound for the median.
+func (f *figure) medianAtLeast(limit float64) *figure { f.Budget, f.AtLeast = &limit, true; return f }
 
-// by selects the baseline figure of the same scenario to compare with.
-func (f *figure) by(name string) *figure { f.against = name; return f }
+// compareWith selects the baseline figure of the same scenario to compare with.
+func (f *figure) compareWith(name string) *figure { f.against = name; return f }
 
 // finish computes the statistics and verdicts.
 func (r *record) finish() {
@@ -162,7 +162,7 @@ func (r *record) table() string {
 		switch f.Kind {
 		case kindPhase:
 			name = "  " + name
-		case kindBare:
+		case kindBaseline:
 			name = "[" + name + "]"
 		}
 		row := []string{scenario, name, fmt.Sprint(len(f.Values)), "unknown", "", "", "", "", "", f.Verdict}

@@ -31,12 +31,12 @@ func TestMedianAndPercentile(t *testing.T) {
 func TestBudgetsAndTable(t *testing.T) {
 	r := &record{}
 	for _, v := range []float64{0.3, 0.2, 0.6} {
-		r.add("switchover", "write outage", kindResult, "s", v).by("pg_ctl").most(0.25)
+		r.add("switchover", "write outage", kindResult, "s", v).compareWith("pg_ctl").medianAtMost(0.25)
 		r.add("switchover", "stop", kindPhase, "s", v/2)
 	}
-	r.add("switchover", "pg_ctl", kindBare, "s", 0.15)
+	r.add("switchover", "pg_ctl", kindBaseline, "s", 0.15)
 	r.add("switchover", "catch up", kindPhase, "s", math.NaN())
-	r.add("rest", "1 client", kindResult, "1/s", 9000).least(8780)
+	r.add("rest", "1 client", kindResult, "1/s", 9000).medianAtLeast(8780)
 	r.Missing = append(r.Missing, "rolling restart: POST /restart answered 501")
 	r.finish()
 

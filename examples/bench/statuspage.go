@@ -20,9 +20,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// lookedAt measures an idle cluster with a full event log, while each member's status page is open and afterwards.
-func lookedAt(ctx context.Context, b *bench, name string, c *cluster) error {
-	if err := c.remember(); err != nil {
+// statusPageOpen measures an idle cluster with a full event log, while each member's status page is open and afterwards.
+func statusPageOpen(ctx context.Context, b *bench, name string, c *cluster) error {
+	if err := c.fillEventLogs(); err != nil {
 		return err
 	}
 	if _, err := c.start(ctx); err != nil {
@@ -32,38 +32,38 @@ func lookedAt(ctx context.Context, b *bench, name string, c *cluster) error {
 	for _, n := range c.nodes {
 		n.probe.stop()
 	}
-	lab.Pause(ctx, 3*time.Duration(c.times.loopWait)*time.Second/2)
-	if err := b.sizes(ctx, name, "before", c, time.Second); err != nil {
+	lab.Sleep(ctx, 3*time.Duration(c.times.loopWait)*time.Second/2)
+	if err := b.recordMemory(ctx, name, "before", c, time.Second); err != nil {
 		return err
 	}
 	looks, leave := context.WithCancel(ctx)
 	defer leave()
 	for _, n := range c.nodes {
-		took, bytes, err := n.look(looks)
+		took, bytes, err := n.openStatusPage(looks)
 		if err != nil {
 			return err
 		}
-		b.rec.add(name, "until the page shows everything", kindResult, "s", took.Seconds()).never(0.2)
+		b.rec.add(name, "until the page shows everything", kindResult, "s", took.Seconds()).allAtMost(0.2)
 		b.rec.add(name, "the past, as it is sent", kindPhase, "MB", mb(uint64(bytes)))
 	}
-	if err := b.sizes(ctx, name, "while somebody looks", c, b.idle); err != nil {
+	if err := b.recordMemory(ctx, name, "while somebody looks", c, b.idle); err != nil {
 		return err
 	}
 	leave()
-	lab.Pause(ctx, b.idle)
-	return b.sizes(ctx, name, "afterwards", c, time.Second)
+	lab.Sleep(ctx, b.idle)
+	return b.recordMemory(ctx, name, "afterwards", c, time.Second)
 }
 
-// sizes records each node's final and peak memory usage over a period.
-func (b *bench) sizes(ctx context.Context, name, when string, c *cluster, during time.Duration) error {
+// recordMemory records each node's final and peak memory usage over a period.
+func (b *bench) recordMemory(ctx context.Context, name, when string, c *cluster, during time.Duration) error {
 	agent, guard, most := make([]float64, len(c.nodes)), make([]float64, len(c.nodes)), make([]float64, len(c.nodes))
-	for until := time.Now().Add(during); time.Now().Before(until) && ctx.Err() == nil; lab.Pause(ctx, time.Second/4) {
+	for until := time.Now().Add(during); time.Now().Before(until) && ctx.Err() == nil; lab.Sleep(ctx, time.Second/4) {
 		for i, n := range c.nodes {
-			a, err := together(n.agents())
+			a, err := totalUsage(n.agents())
 			if err != nil {
 				return err
 			}
-			g, err := together(n.Guards())
+			g, err := totalUsage(n.Guards())
 			if err != nil {
 				return err
 			}
@@ -72,7 +72,7 @@ func (b *bench) sizes(ctx context.Context, name, when string, c *cluster, during
 		}
 	}
 	for i := range c.nodes {
-		b.rec.add(name, "memory per node, PSS, "+when, kindResult, "MB", agent[i]+guard[i]).never(20)
+		b.rec.add(name, "memory per node, PSS, "+when, kindResult, "MB", agent[i]+guard[i]).allAtMost(20)
 		b.rec.add(name, "at most, "+when, kindPhase, "MB", most[i])
 		b.rec.add(name, "agent PSS, "+when, kindPhase, "MB", agent[i])
 		b.rec.add(name, "guard PSS, "+when, kindPhase, "MB", guard[i])
@@ -80,9 +80,9 @@ func (b *bench) sizes(ctx context.Context, name, when string, c *cluster, during
 	return ctx.Err()
 }
 
-// look subscribes to the status page's event stream until ctx is done. It returns the load time and size of the initial
+// openStatusPage subscribes to the status page's event stream until ctx is done. It returns the load time and size of the initial
 // history.
-func (n *node) look(ctx context.Context) (took time.Duration, size int, err error) {
+func (n *node) openStatusPage(ctx context.Context) (took time.Duration, size int, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprintf("http://127.0.0.1:%d/ui", n.API), nil)
 	if err != nil {
 		return 0, 0, err
@@ -118,20 +118,20 @@ func (n *node) look(ctx context.Context) (took time.Duration, size int, err erro
 
 // Number and size of the event log files that a node retains.
 const (
-	pastFiles = 32
-	pastRoom  = 32 << 10
+	eventLogFiles    = 32
+	eventLogFileSize = 32 << 10
 )
 
-// remember fills the nodes' event logs up to their retention limit.
-func (c *cluster) remember() error {
-	told := map[string][][]byte{}
+// fillEventLogs fills the nodes' event logs up to their retention limit.
+func (c *cluster) fillEventLogs() error {
+	lines := map[string][][]byte{}
 	for i := range 1500 { // more leader changes than are retained
-		for _, e := range c.change(i, time.Now().Add(time.Duration(i-1500)*6*time.Hour).Round(time.Millisecond)) {
+		for _, e := range c.leaderChangeEvents(i, time.Now().Add(time.Duration(i-1500)*6*time.Hour).Round(time.Millisecond)) {
 			line, err := json.Marshal(e)
 			if err != nil {
 				return err
 			}
-			told[e.Member] = append(told[e.Member], append(line, '\n'))
+			lines[e.Member] = append(lines[e.Member], append(line, '\n'))
 		}
 	}
 	for _, n := range c.nodes {
@@ -139,15 +139,15 @@ func (c *cluster) remember() error {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return err
 		}
-		lines := told[n.Name]
-		for file := pastFiles; file > 0 && len(lines) > 0; file-- {
+		lines := lines[n.Name]
+		for file := eventLogFiles; file > 0 && len(lines) > 0; file-- {
 			text, from := 0, len(lines)
-			for from > 0 && text+len(lines[from-1]) < pastRoom {
+			for from > 0 && text+len(lines[from-1]) < eventLogFileSize {
 				from--
 				text += len(lines[from])
 			}
 			name := "events.json"
-			if file < pastFiles {
+			if file < eventLogFiles {
 				name += fmt.Sprintf(".%d", file)
 			}
 			head := fmt.Appendf(nil, `{"file":%d,"over":true}`+"\n", file)
@@ -161,13 +161,13 @@ func (c *cluster) remember() error {
 	return nil
 }
 
-// change returns the events that the members log for one failover or switchover.
-func (c *cluster) change(i int, at time.Time) (all []events.Event) {
+// leaderChangeEvents returns the events that the members log for one failover or switchover.
+func (c *cluster) leaderChangeEvents(i int, at time.Time) (all []events.Event) {
 	name := func(k int) string { return c.nodes[k%len(c.nodes)].Name }
 	last, next, other := name(i), name(i+1), name(i+2)
 	epoch, line := uint64(i+2), wal.Timeline(i+2)
 	end := wal.Position{Timeline: line - 1, LSN: wal.LSN(i+1) << 24}
-	tell := func(after time.Duration, e events.Event) {
+	emit := func(after time.Duration, e events.Event) {
 		e.At = at.Add(after)
 		all = append(all, e)
 	}
@@ -175,31 +175,31 @@ func (c *cluster) change(i int, at time.Time) (all []events.Event) {
 		Version: uint64(i), Taken: at.Add(-100 * time.Millisecond), From: end}
 	if i%2 == 0 {
 		was.Released, was.Complete = true, true
-		tell(-time.Second, events.Event{Member: last, What: events.Stops, Epoch: epoch - 1, Planned: true, Other: next,
+		emit(-time.Second, events.Event{Member: last, What: events.Stops, Epoch: epoch - 1, Planned: true, Other: next,
 			Reason: "switchover", Detail: "a switchover from " + last + " to " + next + " was asked for"})
 	} else {
-		tell(time.Minute, events.Event{Member: last, What: events.Started, Detail: "the agent's last life had ended without a word",
+		emit(time.Minute, events.Event{Member: last, What: events.Started, Detail: "the agent's last life had ended without a word",
 			Last: &events.Last{Member: last, Epoch: epoch - 1, Heard: at.Add(-30 * time.Second)}})
 	}
 	for _, who := range []string{next, other} {
-		tell(-200*time.Millisecond, events.Event{Member: who, What: events.Vacant, Other: last, Epoch: epoch - 1,
+		emit(-200*time.Millisecond, events.Event{Member: who, What: events.Vacant, Other: last, Epoch: epoch - 1,
 			Last: &was})
-		tell(-200*time.Millisecond, events.Event{Member: who, What: events.Decided, Reason: "no-leader",
+		emit(-200*time.Millisecond, events.Event{Member: who, What: events.Decided, Reason: "no-leader",
 			Epoch:  epoch - 1,
 			Detail: "nobody leads: this node asks the others how far their WAL goes"})
 	}
-	tell(-100*time.Millisecond, events.Event{Member: next, What: events.Decided, Reason: "promoting", Epoch: epoch,
+	emit(-100*time.Millisecond, events.Event{Member: next, What: events.Decided, Reason: "promoting", Epoch: epoch,
 		Detail: "this node takes the lease: it is the best of 2 that could lead, and has all of the last leader's WAL"})
-	tell(0, events.Event{Member: next, What: events.Leads, Epoch: epoch, Timeline: line, Other: last, Last: &was,
+	emit(0, events.Event{Member: next, What: events.Leads, Epoch: epoch, Timeline: line, Other: last, Last: &was,
 		Reason: "promoting", Detail: "this node is the best of 2 that could lead"})
-	tell(time.Second, events.Event{Member: next, What: events.Operation, Reason: "promote", Epoch: epoch,
+	emit(time.Second, events.Event{Member: next, What: events.Operation, Reason: "promote", Epoch: epoch,
 		Took: lease.Seconds(1100 * time.Millisecond), Phases: []events.Phase{
 			{Name: "take the lease", Took: lease.Seconds(13 * time.Millisecond)},
 			{Name: "promote", Took: lease.Seconds(87 * time.Millisecond)},
 			{Name: "prepare", Took: lease.Seconds(time.Second)}}})
-	tell(2*time.Second, events.Event{Member: other, What: events.Follows, Other: next, Epoch: epoch, Timeline: line,
+	emit(2*time.Second, events.Event{Member: other, What: events.Follows, Other: next, Epoch: epoch, Timeline: line,
 		Began: at, Since: at.Add(-50 * time.Millisecond)})
-	tell(time.Minute+time.Second, events.Event{Member: last, What: events.Follows, Other: next, Epoch: epoch,
+	emit(time.Minute+time.Second, events.Event{Member: last, What: events.Follows, Other: next, Epoch: epoch,
 		Timeline: line, Began: at, Aside: &events.Aside{Fork: end, End: end}})
 	slices.SortStableFunc(all, func(a, b events.Event) int { return a.At.Compare(b.At) })
 	return all

@@ -15,9 +15,9 @@ import (
 
 // Number of sessions that write back to back, and duration and number of the measurements with and without daemons.
 const (
-	hurried = 20
-	counted = 2 * time.Second
-	turns   = 3
+	busySessions   = 20
+	sampleDuration = 2 * time.Second
+	sampleRounds   = 3
 )
 
 // synchronous measures the overhead of managed quorum replication over plain PostgreSQL with the same standbys, and the
@@ -40,31 +40,31 @@ func synchronous(ctx context.Context, b *bench, name string, c *cluster) error {
 			w.Stop()
 		}
 	}()
-	for i := range hurried {
-		w, err := lab.StartWriter(ctx, primaryOf(servers), fmt.Sprintf("hurried%d", i+1), 0, again)
+	for i := range busySessions {
+		w, err := lab.StartWriter(ctx, primaryOf(servers), fmt.Sprintf("hurried%d", i+1), 0, retryDelay)
 		if err != nil {
 			return err
 		}
 		all = append(all, w)
 	}
-	lab.Pause(ctx, time.Second)
+	lab.Sleep(ctx, time.Second)
 	var with, alone float64
-	for range turns {
+	for range sampleRounds {
 		with += rate(ctx, all)
 		if err := c.withoutDaemons(ctx, func() { alone += rate(ctx, all) }); err != nil {
 			return err
 		}
 	}
-	b.rec.add(name, "bare", kindBare, "/s", alone/turns).Note = "the daemons frozen, the same synchronous_standby_names"
-	b.rec.add(name, "transactions", kindResult, "/s", with/turns).by("bare")
-	b.rec.add(name, "of the bare rate", kindResult, "%", 100*with/alone).least(95)
+	b.rec.add(name, "bare", kindBaseline, "/s", alone/sampleRounds).Note = "the daemons frozen, the same synchronous_standby_names"
+	b.rec.add(name, "transactions", kindResult, "/s", with/sampleRounds).compareWith("bare")
+	b.rec.add(name, "of the bare rate", kindResult, "%", 100*with/alone).medianAtLeast(95)
 	for _, count := range []string{"2", "1"} {
 		began := time.Now()
 		if err := c.configure(ctx, `{"synchronous_node_count":`+count+`}`, "ANY "+count+" ("); err != nil {
 			return err
 		}
-		lab.Pause(ctx, time.Second)
-		b.rec.add(name, "no writes while the set changes", kindResult, "s", silence(all, began).Seconds()).most(0.1)
+		lab.Sleep(ctx, time.Second)
+		b.rec.add(name, "no writes while the set changes", kindResult, "s", longestGap(all, began).Seconds()).medianAtMost(0.1)
 	}
 	return nil
 }
@@ -133,15 +133,15 @@ func rate(ctx context.Context, all []*lab.Writer) float64 {
 	for _, w := range all {
 		sum -= len(w.Acks())
 	}
-	lab.Pause(ctx, counted)
+	lab.Sleep(ctx, sampleDuration)
 	for _, w := range all {
 		sum += len(w.Acks())
 	}
 	return float64(sum) / time.Since(began).Seconds()
 }
 
-// silence returns the longest period after since in which no session had a write acknowledged.
-func silence(all []*lab.Writer, since time.Time) (longest time.Duration) {
+// longestGap returns the longest period after since in which no session had a write acknowledged.
+func longestGap(all []*lab.Writer, since time.Time) (longest time.Duration) {
 	var acks []time.Time
 	for _, w := range all {
 		mine := w.Acks()

@@ -20,8 +20,8 @@ type writer struct {
 // Delays after a successful and after a failed write. The measured session retries at once so that it adds little to an
 // outage. Background sessions behave like typical applications.
 const (
-	pace, again         = time.Millisecond, time.Millisecond
-	loadPace, loadAgain = 5 * time.Millisecond, 50 * time.Millisecond
+	pace, retryDelay         = time.Millisecond, time.Millisecond
+	loadPace, loadRetryDelay = 5 * time.Millisecond, 50 * time.Millisecond
 )
 
 // startWriter starts the measured session and load background sessions on the current primary. It returns once writes
@@ -29,14 +29,14 @@ const (
 func startWriter(ctx context.Context, load int, servers ...*probe) (*writer, error) {
 	w := &writer{}
 	for i := range load {
-		l, err := lab.StartWriter(ctx, primaryOf(servers), fmt.Sprintf("load%d", i+1), loadPace, loadAgain)
+		l, err := lab.StartWriter(ctx, primaryOf(servers), fmt.Sprintf("load%d", i+1), loadPace, loadRetryDelay)
 		if err != nil {
 			w.stopLoad()
 			return nil, err
 		}
 		w.load = append(w.load, l)
 	}
-	l, err := lab.StartWriter(ctx, primaryOf(servers), "bench", pace, again)
+	l, err := lab.StartWriter(ctx, primaryOf(servers), "bench", pace, retryDelay)
 	if err != nil {
 		w.stopLoad()
 		return nil, err
@@ -52,7 +52,7 @@ var errNoPrimary = errors.New("no server takes writes")
 func primaryOf(servers []*probe) lab.Dial {
 	return func(ctx context.Context) (*pgx.Conn, error) {
 		for _, p := range servers {
-			if p.now().role == rolePrimary {
+			if p.current().role == rolePrimary {
 				return pgx.Connect(ctx, p.dsn+" application_name=writer")
 			}
 		}
@@ -106,7 +106,7 @@ func (w *writer) gap(since time.Time) (from, to time.Time) {
 	return from, to
 }
 
-// flowing waits until enough writes were acknowledged after since to consider an outage over.
-func (w *writer) flowing(ctx context.Context, since time.Time, within time.Duration) error {
+// awaitWrites waits until enough writes were acknowledged after since to consider an outage over.
+func (w *writer) awaitWrites(ctx context.Context, since time.Time, within time.Duration) error {
 	return lab.Await(ctx, within, "writes flow again", func() bool { return w.Flowing(since) })
 }

@@ -14,13 +14,13 @@ import (
 
 // member competes for the lease. It prints the state changes that a real service would act on.
 type member struct {
-	store dcs.Store
-	lease *lease.Lease
-	clock dcs.Clock
-	ttl   time.Duration
-	out   io.Writer
-	ses   dcs.Session
-	said  string
+	store       dcs.Store
+	lease       *lease.Lease
+	clock       dcs.Clock
+	ttl         time.Duration
+	out         io.Writer
+	ses         dcs.Session
+	lastMessage string
 }
 
 // compete acquires the lease when the protocol allows it, renews it, and releases it when ctx is done.
@@ -31,7 +31,7 @@ func compete(ctx context.Context, store dcs.Store, name string, ttl time.Duratio
 	m.lease.KnowTTL(ttl)
 	for ctx.Err() == nil {
 		m.round(ctx)
-		pause(ctx, ttl/4)
+		sleep(ctx, ttl/4)
 	}
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), ttl)
 	defer cancel()
@@ -43,17 +43,17 @@ func (m *member) round(ctx context.Context) {
 	sent := m.clock.Now() // the deadline counts from before the first request
 	if epoch, open := m.lease.Open(); open && sent >= m.lease.Deadline() {
 		m.lease.Close() // a real service must have stopped serving by now
-		m.say("epoch %d is over, it was not renewed in time", epoch)
+		m.printChange("epoch %d is over, it was not renewed in time", epoch)
 	}
 	err := m.step(ctx, sent)
 	record, _, _, _ := m.lease.Record()
 	switch {
 	case err == nil:
-		m.say("holds the lease, epoch %d", record.Epoch)
+		m.printChange("holds the lease, epoch %d", record.Epoch)
 	case errors.Is(err, lease.ErrMayNotTake):
-		m.say("waits, %s holds the lease", record.Holder)
+		m.printChange("waits, %s holds the lease", record.Holder)
 	default:
-		m.say("%v", err)
+		m.printChange("%v", err)
 	}
 }
 
@@ -106,7 +106,7 @@ func (m *member) leave(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		m.say("released the lease")
+		m.printChange("released the lease")
 	}
 	if m.ses == nil {
 		return nil
@@ -114,10 +114,10 @@ func (m *member) leave(ctx context.Context) error {
 	return m.ses.Close(ctx)
 }
 
-// say prints a message unless it repeats the previous one.
-func (m *member) say(format string, args ...any) {
-	if text := fmt.Sprintf(format, args...); text != m.said {
-		m.said = text
+// printChange prints a message unless it repeats the previous one.
+func (m *member) printChange(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); text != m.lastMessage {
+		m.lastMessage = text
 		fmt.Fprintln(m.out, text)
 	}
 }

@@ -25,7 +25,7 @@ func (s *Store) Watch(ctx context.Context, _ ...string) (<-chan struct{}, error)
 				follow(ctx, conn, ch)
 			}
 			if conn, err = listen(ctx, s.pool.config); err != nil {
-				pause(ctx, beat/2)
+				sleep(ctx, heartbeatInterval/2)
 				continue
 			}
 			wake(ch) // changes may have been missed
@@ -37,13 +37,13 @@ func (s *Store) Watch(ctx context.Context, _ ...string) (<-chan struct{}, error)
 	return ch, nil
 }
 
-// beat is the interval at which a watch checks its connection and expires sessions. The check times out after two
+// heartbeatInterval is the interval at which a watch checks its connection and expires sessions. The check times out after two
 // intervals.
-const beat = 500 * time.Millisecond
+const heartbeatInterval = 500 * time.Millisecond
 
 // listen opens a connection that receives change notifications.
 func listen(ctx context.Context, config *pgx.ConnConfig) (*pgx.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, 4*beat)
+	ctx, cancel := context.WithTimeout(ctx, 4*heartbeatInterval)
 	defer cancel()
 	conn, err := pgx.ConnectConfig(ctx, config)
 	if err != nil {
@@ -60,7 +60,7 @@ func listen(ctx context.Context, config *pgx.ConnConfig) (*pgx.Conn, error) {
 func follow(ctx context.Context, conn *pgx.Conn, ch chan<- struct{}) {
 	defer drop(conn)
 	for {
-		quiet, cancel := context.WithTimeout(ctx, beat)
+		quiet, cancel := context.WithTimeout(ctx, heartbeatInterval)
 		_, err := conn.WaitForNotification(quiet)
 		cancel()
 		switch {
@@ -69,7 +69,7 @@ func follow(ctx context.Context, conn *pgx.Conn, ch chan<- struct{}) {
 		case ctx.Err() != nil || conn.IsClosed():
 			return
 		default: // idle: check the connection
-			alive, cancel := context.WithTimeout(ctx, 2*beat)
+			alive, cancel := context.WithTimeout(ctx, 2*heartbeatInterval)
 			_, err := conn.Exec(alive, "SELECT pgregent_store.expire()")
 			cancel()
 			if err != nil {
@@ -87,7 +87,7 @@ func wake(ch chan<- struct{}) {
 	}
 }
 
-func pause(ctx context.Context, d time.Duration) {
+func sleep(ctx context.Context, d time.Duration) {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {

@@ -117,8 +117,8 @@ func switchover(ctx context.Context, l *lab.Node) error {
 	return err
 }
 
-// tails prints the last lines of each daemon's log.
-func (c *cluster) tails(w io.Writer) {
+// printLogTails prints the last lines of each daemon's log.
+func (c *cluster) printLogTails(w io.Writer) {
 	for _, n := range c.nodes {
 		fmt.Fprintf(w, "--- log of %s\n%s\n", n.Name, n.Tail(25))
 	}

@@ -41,11 +41,11 @@ func (c *cluster) live(ctx context.Context) error {
 			keys <- b[0]
 		}
 	}()
-	said, last := fmt.Sprintf("healthy from empty in %v", short(time.Since(began))), time.Now()
+	message, last := fmt.Sprintf("healthy from empty in %v", short(time.Since(began))), time.Now()
 	tick := time.NewTicker(200 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		c.draw(ctx, said, last)
+		c.draw(ctx, message, last)
 		select {
 		case <-ctx.Done():
 			return nil
@@ -54,15 +54,15 @@ func (c *cluster) live(ctx context.Context) error {
 			if !ok || k == 'q' || k == 3 { // Ctrl-C arrives as a key in raw mode
 				return nil
 			}
-			if text := c.key(ctx, k); text != "" {
-				said, last = text, time.Now()
+			if text := c.handleKey(ctx, k); text != "" {
+				message, last = text, time.Now()
 			}
 		}
 	}
 }
 
-// key runs the command for a key press, concurrently with drawing, and returns a status message.
-func (c *cluster) key(ctx context.Context, k byte) string {
+// handleKey runs the command for a key press, concurrently with drawing, and returns a status message.
+func (c *cluster) handleKey(ctx context.Context, k byte) string {
 	l := c.leader(ctx)
 	if l == nil && strings.ContainsRune("kpfs", rune(k)) {
 		return "nobody leads right now"
@@ -95,7 +95,7 @@ func (c *cluster) key(ctx context.Context, k byte) string {
 	return ""
 }
 
-func (c *cluster) draw(ctx context.Context, said string, since time.Time) {
+func (c *cluster) draw(ctx context.Context, message string, since time.Time) {
 	var b strings.Builder
 	b.WriteString("\x1b[H\x1b[2J\x1b[1mpgregent\x1b[0m: three nodes, an etcd, a writer\r\n\r\n")
 	fmt.Fprintf(&b, "  %-8s %-10s %-12s %-4s %-10s %s\r\n", "member", "role", "state", "TL", "lag", "why")
@@ -125,7 +125,7 @@ func (c *cluster) draw(ctx context.Context, said string, since time.Time) {
 		fmt.Fprintf(&b, "  %-8s %-10s %-12s %-4d %-10s %s\r\n", n.Name, role, state, s.Timeline, lag, s.Pgregent.Reason)
 	}
 	fmt.Fprintf(&b, "\r\n  writes %4d/s   longest outage since the last key: %v\r\n\r\n  %s\r\n", c.writer.rate(),
-		short(c.writer.outage(since)), said)
+		short(c.writer.outage(since)), message)
 	fmt.Fprintf(&b, "  in a browser: http://127.0.0.1:%d/ui, and the same on every other member\r\n", c.nodes[0].API)
 	b.WriteString("\r\n  k kill the leader's machine   p kill its PostgreSQL   f freeze it   r restart what is down   s switch over   q quit\r\n")
 	_, _ = os.Stdout.WriteString(b.String())

@@ -57,7 +57,7 @@ func run() error {
 	}
 	err = c.tour(ctx)
 	if err != nil {
-		c.tails(os.Stderr)
+		c.printLogTails(os.Stderr)
 	}
 	return err
 }

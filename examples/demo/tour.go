@@ -14,7 +14,7 @@ import (
 // step is an action on the leader. In its description, OLD and NEW stand for the leader before and after.
 type step struct {
 	name, what string
-	limit      time.Duration // maximum write outage
+	maxOutage  time.Duration // maximum write outage
 	do         func(l *lab.Node) error
 }
 
@@ -37,19 +37,19 @@ func (c *cluster) tour(ctx context.Context) error {
 	for _, s := range []step{
 		{"switchover", "from OLD to NEW", 2 * time.Second, func(l *lab.Node) error { return switchover(ctx, l) }},
 		{"PostgreSQL killed", "on OLD, which starts it again in place", 3 * time.Second, func(l *lab.Node) error {
-			defer lab.Pause(ctx, 50*time.Millisecond)
+			defer lab.Sleep(ctx, 50*time.Millisecond)
 			return syscall.Kill(lab.Postmaster(l.Data), syscall.SIGKILL)
 		}},
 		{"leader stopped", "OLD ended in order and handed over", 3 * time.Second, func(l *lab.Node) error {
 			return l.Stop(30 * time.Second)
 		}},
 	} {
-		l, text, err := c.take(ctx, s)
+		l, text, err := c.runStep(ctx, s)
 		if err != nil {
 			return err
 		}
 		say(s.name, "%s", text)
-		if _, err := c.back(ctx, l); err != nil {
+		if _, err := c.restartNode(ctx, l); err != nil {
 			return err
 		}
 	}
@@ -69,7 +69,7 @@ func (c *cluster) tour(ctx context.Context) error {
 }
 
 func (c *cluster) loseMachine(ctx context.Context) error {
-	l, text, err := c.take(ctx, step{"machine lost", "OLD with agent, guard and PostgreSQL; NEW took over",
+	l, text, err := c.runStep(ctx, step{"machine lost", "OLD with agent, guard and PostgreSQL; NEW took over",
 		10 * time.Second, func(l *lab.Node) error {
 			l.Lose()
 			return nil
@@ -82,7 +82,7 @@ func (c *cluster) loseMachine(ctx context.Context) error {
 		return err
 	}
 	say("machine lost", "%s; acknowledged and not replicated yet: %d writes", text, missing)
-	took, err := c.back(ctx, l)
+	took, err := c.restartNode(ctx, l)
 	if err != nil {
 		return err
 	}
@@ -96,8 +96,8 @@ func say(step, format string, args ...any) {
 
 func short(d time.Duration) time.Duration { return d.Round(10 * time.Millisecond) }
 
-// take runs a step and waits until writes resume. It returns the previous leader and a description of the outcome.
-func (c *cluster) take(ctx context.Context, s step) (l *lab.Node, text string, err error) {
+// runStep runs a step and waits until writes resume. It returns the previous leader and a description of the outcome.
+func (c *cluster) runStep(ctx context.Context, s step) (l *lab.Node, text string, err error) {
 	began := time.Now()
 	if l = c.leader(ctx); l == nil {
 		return nil, "", errors.New("nobody leads")
@@ -106,14 +106,14 @@ func (c *cluster) take(ctx context.Context, s step) (l *lab.Node, text string, e
 		return nil, "", err
 	}
 	again := time.Now()
-	if err := lab.Await(ctx, s.limit+20*time.Second, "writes flow again", func() bool {
+	if err := lab.Await(ctx, s.maxOutage+20*time.Second, "writes flow again", func() bool {
 		return c.writer.Flowing(again)
 	}); err != nil {
 		return nil, "", err
 	}
 	outage := c.writer.outage(began)
-	if outage > s.limit {
-		return nil, "", fmt.Errorf("the write outage was %v, more than %v", short(outage), s.limit)
+	if outage > s.maxOutage {
+		return nil, "", fmt.Errorf("the write outage was %v, more than %v", short(outage), s.maxOutage)
 	}
 	next := c.leader(ctx)
 	if next == nil {
@@ -123,8 +123,8 @@ func (c *cluster) take(ctx context.Context, s step) (l *lab.Node, text string, e
 		short(outage)), nil
 }
 
-// back restarts a node if it has exited and returns the time until the cluster is healthy.
-func (c *cluster) back(ctx context.Context, n *lab.Node) (time.Duration, error) {
+// restartNode restarts a node if it has exited and returns the time until the cluster is healthy.
+func (c *cluster) restartNode(ctx context.Context, n *lab.Node) (time.Duration, error) {
 	began := time.Now()
 	if n.PID() == 0 {
 		if err := n.Start(); err != nil {

@@ -34,9 +34,9 @@ func TestOrdersWait(t *testing.T) {
 	dsn := fmt.Sprintf("host=127.0.0.1,127.0.0.1 port=%s,%s user=postgres password=secret dbname=postgres "+
 		"sslmode=disable target_session_attrs=read-write connect_timeout=2", portA, portB)
 	first := program.MemberAt(t, a, "pg1", endpoint, dsn)
-	program.Until(t, "pg1 leads", first.Leads)
+	program.Until(t, "pg1 leads", first.IsPrimary)
 	second := program.MemberAt(t, b, "pg2", endpoint, dsn)
-	program.Until(t, "pg2 streams", second.Follows)
+	program.Until(t, "pg2 streams", second.IsStreaming)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	conn, err := pgx.Connect(ctx, dsn)
@@ -55,7 +55,7 @@ func TestOrdersWait(t *testing.T) {
 			for ctx.Err() == nil && !t.Failed() {
 				if text, err := post(first.API+"/order", ""); err != nil {
 					t.Errorf("after %d orders: %s %v", made.Load(), text, err)
-				} else if made.Add(1); second.Leads() && made.Load() > 1000 {
+				} else if made.Add(1); second.IsPrimary() && made.Load() > 1000 {
 					return
 				}
 			}

@@ -52,7 +52,7 @@ func run(ctx context.Context, sizes, dir string, during time.Duration, times map
 		if err != nil || n < 1 {
 			return fmt.Errorf("-clusters: %q is not a number of clusters", word)
 		}
-		if last, err = one(ctx, dir, n, during, times); err != nil {
+		if last, err = runOnce(ctx, dir, n, during, times); err != nil {
 			return err
 		}
 		last.print()
@@ -69,15 +69,15 @@ type result struct {
 	storeCPU, ownCPU                  float64 // cores
 	storeRSS, ownRSS                  uint64
 	goroutines                        int
-	turns, turnMean                   float64 // per second; ms
+	cycles, cycleMean                 float64 // per second; ms
 	late, calls                       []float64
 	failovers                         uint64
 	unhealthy                         int
 	capacity, commitCPU               float64 // peak commits per second of an otherwise idle etcd, and the cores used
 }
 
-// one measures n clusters on a new etcd server.
-func one(ctx context.Context, parent string, n int, during time.Duration, times map[string]any) (*result, error) {
+// runOnce measures n clusters on a new etcd server.
+func runOnce(ctx context.Context, parent string, n int, during time.Duration, times map[string]any) (*result, error) {
 	dir, err := os.MkdirTemp(parent, "pgregent-scale")
 	if err != nil {
 		return nil, err
@@ -128,11 +128,11 @@ func (r *result) watch(ctx context.Context, w *world, store *lab.Etcd) error {
 	if err != nil {
 		return err
 	}
-	etcdBefore, err := lab.Use(store.PID())
+	etcdBefore, err := lab.ProcessUsage(store.PID())
 	if err != nil {
 		return err
 	}
-	ownBefore, err := lab.Use(os.Getpid())
+	ownBefore, err := lab.ProcessUsage(os.Getpid())
 	if err != nil {
 		return err
 	}
@@ -149,11 +149,11 @@ func (r *result) watch(ctx context.Context, w *world, store *lab.Etcd) error {
 	if err != nil {
 		return err
 	}
-	etcdAfter, err := lab.Use(store.PID())
+	etcdAfter, err := lab.ProcessUsage(store.PID())
 	if err != nil {
 		return err
 	}
-	ownAfter, err := lab.Use(os.Getpid())
+	ownAfter, err := lab.ProcessUsage(os.Getpid())
 	if err != nil {
 		return err
 	}
@@ -164,7 +164,7 @@ func (r *result) watch(ctx context.Context, w *world, store *lab.Etcd) error {
 	r.storeCPU, r.ownCPU = (etcdAfter.CPU-etcdBefore.CPU).Seconds()/took, (ownAfter.CPU-ownBefore.CPU).Seconds()/took
 	r.storeRSS, r.ownRSS, r.goroutines = etcdAfter.RSS, ownAfter.RSS, runtime.NumGoroutine()
 	did := w.counter("loop_turns_total") - turns
-	r.turns, r.turnMean = did/took, (w.counter("loop_seconds_total")-seconds)/max(did, 1)*1e3
+	r.cycles, r.cycleMean = did/took, (w.counter("loop_seconds_total")-seconds)/max(did, 1)*1e3
 	r.failovers, r.unhealthy = w.epochs()-epochs, r.clusters-w.healthy()
 	return ctx.Err()
 }
@@ -176,7 +176,7 @@ func (r *result) hammer(ctx context.Context, store *lab.Etcd) error {
 	defer cancel()
 	var done sync.WaitGroup
 	counts, errs := make([]int, clients), make([]error, clients)
-	before, err := lab.Use(store.PID())
+	before, err := lab.ProcessUsage(store.PID())
 	if err != nil {
 		return err
 	}
@@ -203,7 +203,7 @@ func (r *result) hammer(ctx context.Context, store *lab.Etcd) error {
 		})
 	}
 	done.Wait()
-	after, err := lab.Use(store.PID())
+	after, err := lab.ProcessUsage(store.PID())
 	if err := errors.Join(append(errs, err)...); err != nil {
 		return err
 	}
@@ -230,9 +230,9 @@ func (r *result) print() {
 	row("RSS of the store, MB", "%10.2f", float64(r.storeRSS)/1e6, float64(r.storeRSS)/1e6/n)
 	row("RSS of the members, MB", "%10.2f", float64(r.ownRSS)/1e6, float64(r.ownRSS)/1e6/n)
 	row("goroutines", "%10.0f", float64(r.goroutines), float64(r.goroutines)/n)
-	row("turns per second", "%10.2f", r.turns, r.turns/n)
-	fmt.Printf("  a turn takes %.2f ms on average; store call, ms: %s\n", r.turnMean, spread(r.calls))
-	fmt.Printf("  loop later than loop_wait, ms: %s\n", spread(r.late))
+	row("turns per second", "%10.2f", r.cycles, r.cycles/n)
+	fmt.Printf("  a turn takes %.2f ms on average; store call, ms: %s\n", r.cycleMean, formatPercentiles(r.calls))
+	fmt.Printf("  loop later than loop_wait, ms: %s\n", formatPercentiles(r.late))
 	fmt.Printf("  changes of a leader: %d; clusters not healthy at the end: %d\n", r.failovers, r.unhealthy)
 	fmt.Printf("  this store alone does %.0f commits per second with %.2f cores\n", r.capacity, r.commitCPU)
 }
@@ -245,8 +245,8 @@ func (r *result) predict() {
 		r.clusters, byCPU, byCommits)
 }
 
-// spread formats the percentiles of values on one line.
-func spread(values []float64) string {
+// formatPercentiles formats the percentiles of values on one line.
+func formatPercentiles(values []float64) string {
 	if len(values) == 0 {
 		return "none"
 	}

@@ -79,7 +79,7 @@ func (w *world) open(ctx context.Context, m *member, addr, prefix, dir string, t
 	if err != nil {
 		return err
 	}
-	m.store = &timed{Store: dcs.NewClient(store, nil), delays: w.watched, loopWait: w.loopWait}
+	m.store = &timedStore{Store: dcs.NewClient(store, nil), delays: w.watched, loopWait: w.loopWait}
 	clock := dcs.Boottime()
 	m.node, err = ha.New(ha.Config{
 		Name: m.name, Scope: prefix, APIURL: "http://" + m.name + "/patroni",
@@ -206,9 +206,9 @@ func (d *delays) begin() {
 	d.on, d.late, d.calls, d.commits = true, nil, nil, 0
 }
 
-// timed wraps a dcs.Store and records timings. The HA loop reads once per cycle, so any time between two reads beyond
+// timedStore wraps a dcs.Store and records timings. The HA loop reads once per cycle, so any time between two reads beyond
 // loop_wait is the loop's delay.
-type timed struct {
+type timedStore struct {
 	dcs.Store
 	delays   *delays
 	loopWait time.Duration
@@ -216,7 +216,7 @@ type timed struct {
 }
 
 // Read implements dcs.Store.
-func (t *timed) Read(ctx context.Context) (dcs.Snapshot, error) {
+func (t *timedStore) Read(ctx context.Context) (dcs.Snapshot, error) {
 	began := time.Now()
 	late := began.Sub(t.last) - t.loopWait
 	first := t.last.IsZero()
@@ -232,7 +232,7 @@ func (t *timed) Read(ctx context.Context) (dcs.Snapshot, error) {
 }
 
 // Commit implements dcs.Store.
-func (t *timed) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
+func (t *timedStore) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	began := time.Now()
 	r, err := t.Store.Commit(ctx, txn)
 	t.delays.note(func() {

@@ -27,15 +27,15 @@ func TestMain(m *testing.M) {
 func TestWhatIf(t *testing.T) {
 	endpoint := etcdserver.Start(t, 1).URLs()[0]
 	first := program.Member(t, "pg1", endpoint)
-	program.Until(t, "pg1 leads", first.Leads)
-	program.Until(t, "pg2 streams", program.Member(t, "pg2", endpoint).Follows)
+	program.Until(t, "pg1 leads", first.IsPrimary)
+	program.Until(t, "pg2 streams", program.Member(t, "pg2", endpoint).IsStreaming)
 	for lost, want := range map[string]string{
 		"pg2": "pg1 would lead after 0s at most; commits may be lost: false\n",
 		"pg1": "pg2 would lead after 8.5s at most; commits may be lost: true\n",
 	} {
 		asked := program.Start(t, endpoint, "/service/orders", lost)
-		if asked.Wait(); asked.Said() != want {
-			t.Errorf("without %s: %q, want %q", lost, asked.Said(), want)
+		if asked.Wait(); asked.Output() != want {
+			t.Errorf("without %s: %q, want %q", lost, asked.Output(), want)
 		}
 	}
 }

@@ -92,8 +92,8 @@ func KillAll(find func() []int) {
 	}
 }
 
-// Use returns the resource usage of a process.
-func Use(pid int) (Usage, error) {
+// ProcessUsage returns the resource usage of a process.
+func ProcessUsage(pid int) (Usage, error) {
 	s := stat(pid)
 	if len(s) < 22 {
 		return Usage{}, fmt.Errorf("process %d has ended", pid)

@@ -56,7 +56,7 @@ func (p *Program) Kill() {
 
 // Await polls ok every 5 ms until it returns true. It fails on timeout or when ctx is done.
 func Await(ctx context.Context, within time.Duration, what string, ok func() bool) error {
-	for began := time.Now(); !ok(); Pause(ctx, 5*time.Millisecond) {
+	for began := time.Now(); !ok(); Sleep(ctx, 5*time.Millisecond) {
 		if ctx.Err() != nil {
 			return errors.New("interrupted")
 		}

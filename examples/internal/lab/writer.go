@@ -79,13 +79,13 @@ func (w *Writer) run(ctx context.Context, id int) {
 				_ = conn.Close(context.Background())
 				conn = nil
 			}
-			Pause(ctx, w.again)
+			Sleep(ctx, w.again)
 			continue
 		}
 		w.mu.Lock()
 		w.acks, w.acked = append(w.acks, time.Now()), append(w.acked, id)
 		w.mu.Unlock()
-		Pause(ctx, w.pace)
+		Sleep(ctx, w.pace)
 	}
 	if conn != nil {
 		_ = conn.Close(context.Background())
@@ -145,8 +145,8 @@ func (w *Writer) Lost(ctx context.Context) (int, error) {
 	return lost, nil
 }
 
-// Pause sleeps for d or until ctx is done.
-func Pause(ctx context.Context, d time.Duration) {
+// Sleep sleeps for d or until ctx is done.
+func Sleep(ctx context.Context, d time.Duration) {
 	select {
 	case <-ctx.Done():
 	case <-time.After(d):

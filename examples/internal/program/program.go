@@ -63,7 +63,7 @@ func Start(t testing.TB, args ...string) *Program {
 	t.Cleanup(func() {
 		p.Stop()
 		if t.Failed() {
-			t.Logf("%v said:\n%s", args, p.Said())
+			t.Logf("%v said:\n%s", args, p.Output())
 		}
 	})
 	return p
@@ -90,11 +90,11 @@ func Address(t testing.TB) string {
 	return fmt.Sprintf("127.0.0.1:%d", postgrestest.FreePort(t))
 }
 
-// Leads reports whether the program's member is the primary.
-func (p *Program) Leads() bool { return p.get("/primary") }
+// IsPrimary reports whether the program's member is the primary.
+func (p *Program) IsPrimary() bool { return p.get("/primary") }
 
-// Follows reports whether the program's member is a streaming replica.
-func (p *Program) Follows() bool { return p.get("/readiness") && !p.Leads() }
+// IsStreaming reports whether the program's member is a streaming replica.
+func (p *Program) IsStreaming() bool { return p.get("/readiness") && !p.IsPrimary() }
 
 func (p *Program) get(path string) bool {
 	res, err := http.Get(p.API + path)
@@ -106,19 +106,19 @@ func (p *Program) get(path string) bool {
 }
 
 // Until polls a condition and fails the test if it is not met within a minute.
-func Until(t testing.TB, what string, so func() bool) {
+func Until(t testing.TB, what string, condition func() bool) {
 	t.Helper()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
-	for end := time.Now().Add(time.Minute); !so(); <-tick.C {
+	for end := time.Now().Add(time.Minute); !condition(); <-tick.C {
 		if time.Now().After(end) {
 			t.Fatalf("not within a minute: %s", what)
 		}
 	}
 }
 
-// Said returns the program's output so far.
-func (p *Program) Said() string {
+// Output returns the program's output so far.
+func (p *Program) Output() string {
 	b, _ := os.ReadFile(p.out)
 	return string(b)
 }
@@ -126,7 +126,7 @@ func (p *Program) Said() string {
 // Await waits until the program's output contains text.
 func (p *Program) Await(text string) {
 	p.t.Helper()
-	Until(p.t, "it says "+text, func() bool { return strings.Contains(p.Said(), text) })
+	Until(p.t, "it says "+text, func() bool { return strings.Contains(p.Output(), text) })
 }
 
 // Stop shuts the program down gracefully. It fails the test if the program exits with an error.
@@ -143,11 +143,11 @@ func (p *Program) Wait() {
 		select {
 		case err := <-p.done:
 			if err != nil {
-				p.t.Errorf("%v\n%s", err, p.Said())
+				p.t.Errorf("%v\n%s", err, p.Output())
 			}
 		case <-time.After(time.Minute):
 			_ = p.cmd.Process.Kill()
-			p.t.Errorf("it does not end:\n%s", p.Said())
+			p.t.Errorf("it does not end:\n%s", p.Output())
 		}
 	})
 }
