@@ -12,10 +12,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// full reports whether the long form was asked for.
+// full reports whether PROVE=full is set.
 func full() bool { return os.Getenv("PROVE") == "full" }
 
-// counted is how many counted runs a scenario gets.
+// counted returns the number of valid runs required per scenario.
 func counted(t *testing.T, inFull, inShort int) int {
 	t.Helper()
 	n := inShort
@@ -30,7 +30,7 @@ func counted(t *testing.T, inFull, inShort int) int {
 	return n
 }
 
-// wanted is the scenarios that ONLY names, or all of them.
+// wanted returns the scenarios that match ONLY, or all if it is unset.
 func wanted(t *testing.T, all []scenario) []scenario {
 	t.Helper()
 	only, err := regexp.Compile(os.Getenv("ONLY"))
@@ -44,7 +44,7 @@ func wanted(t *testing.T, all []scenario) []scenario {
 	return out
 }
 
-// seed is SEED, or one that is new in every call.
+// seed returns SEED, or a random seed chosen once per process.
 var seed = sync.OnceValue(func() uint64 { //nolint:gochecknoglobals // printed once, used everywhere
 	if n, err := strconv.ParseUint(os.Getenv("SEED"), 10, 64); err == nil {
 		return n
@@ -52,7 +52,7 @@ var seed = sync.OnceValue(func() uint64 { //nolint:gochecknoglobals // printed o
 	return rand.Uint64() % 1e9
 })
 
-// dice are the random choices of one scenario: the same for the same seed, whichever cluster runs it.
+// dice returns a scenario's random source. It depends only on the seed and the name, not on which cluster runs it.
 func dice(name string) *rand.Rand {
 	var h uint64
 	for _, c := range name {
@@ -61,5 +61,5 @@ func dice(name string) *rand.Rand {
 	return rand.New(rand.NewPCG(seed(), h))
 }
 
-// pgVersion is the PostgreSQL that the proof runs on.
+// pgVersion returns the PostgreSQL major version to test.
 func pgVersion() string { return cmp.Or(os.Getenv("PGREGENT_PG_ONLY"), "15") }

@@ -18,28 +18,28 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// emptyWithin is how long after the deadline the last process of the data directory may be there, when no disk blocks.
+// emptyWithin is how long after the deadline PostgreSQL processes may still exist, unless the disk is blocked.
 const emptyWithin = 500 * time.Millisecond
 
-// fenceBound is lease.FenceBound: by then SIGKILL is pending everywhere. It is part of the lease's arithmetic, so an
-// acknowledgement until then is safe; a postmaster that passes on no signal needs some of it.
+// fenceBound equals lease.FenceBound: by then every process has SIGKILL pending. The lease timing accounts for it, so
+// an acknowledgement within it is safe. Fencing an unresponsive postmaster uses part of it.
 const fenceBound = 500 * time.Millisecond
 
-// fenceTime is one measured fence. Times are relative to the deadline: negative is before.
+// fenceTime is one fencing measurement. Times are relative to the deadline; negative means earlier.
 type fenceTime struct {
 	what           string
 	lastAck, empty time.Duration
 	note           string
 }
 
-// TestFenceTime measures how long a fence takes when it is hard: with many busy backends, with a postmaster that obeys
-// no signal, with a disk that answers nothing.
+// TestFenceTime measures fencing under adverse conditions: many busy backends, a postmaster that ignores signals, and a
+// blocked disk.
 func TestFenceTime(t *testing.T) {
 	var mu sync.Mutex
 	var times []fenceTime
 	for _, test := range []struct {
 		name    string
-		lastAck time.Duration // the latest that is allowed, after the deadline
+		lastAck time.Duration // latest allowed, relative to the deadline
 		options func(*testing.T, *rig.Options)
 		harden  func(*testing.T, *run)
 		soften  func(*testing.T, *run)
@@ -52,7 +52,7 @@ func TestFenceTime(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			f := unprivileged()
-			f.extra += "fence: {await_agent: 0}\n" // to the deadline
+			f.extra += "fence: {await_agent: 0}\n" // run until the deadline
 			o := f.options(t)
 			if test.options != nil {
 				test.options(t, &o)
@@ -67,8 +67,7 @@ func TestFenceTime(t *testing.T) {
 				require.LessOrEqual(t, m.lastAck, test.lastAck, "the last acknowledgement, after the deadline")
 				if test.soften == nil {
 					limit := emptyWithin
-					// SIGKILL is pending by then; how soon five hundred processes are gone is the machine's, which may
-					// do other things
+					// SIGKILL is pending by then. How fast 500 processes exit depends on the machine's load.
 					if !full() {
 						limit *= 2
 					}
@@ -87,7 +86,8 @@ func TestFenceTime(t *testing.T) {
 	t.Logf("agent killed; measured against D = %v after its last renewal\n%s", dead, b.String())
 }
 
-// measureFence makes the fence hard, kills the agent, and waits until another node leads and nothing is left.
+// measureFence applies the adverse condition, kills the agent, and waits until another node is the leader and the old
+// server's processes are gone.
 func (f *field) measureFence(t *testing.T, harden, soften func(*testing.T, *run)) fenceTime {
 	t.Helper()
 	leader := f.leader(60 * time.Second)
@@ -110,8 +110,7 @@ func (f *field) measureFence(t *testing.T, harden, soften func(*testing.T, *run)
 	var emptied time.Time
 	var left []int
 	empty := func() bool {
-		// One that was there and still is says enough: a look at every process each time would take the processor from
-		// the guard.
+		// Rescan only when a known process has exited. Scanning all processes every time would take CPU from the guard.
 		if emptied.IsZero() && (len(left) == 0 || !leader.Serves(left[0])) {
 			if left = leader.Servers(); len(left) == 0 {
 				emptied = time.Now()
@@ -142,7 +141,7 @@ func (f *field) measureFence(t *testing.T, harden, soften func(*testing.T, *run)
 	return m
 }
 
-// describe is what the kernel says of processes: name, state, parent.
+// describe returns the name, state and parent of each process from /proc.
 func describe(pids []int) (all []string) {
 	for _, pid := range pids {
 		stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
@@ -151,8 +150,8 @@ func describe(pids []int) (all []string) {
 	return all
 }
 
-// watchRenewals watches the lease until it is asked when it was last renewed. The time is when that was seen here: the
-// renewal was sent before, and so its deadline is earlier still, by a few milliseconds.
+// watchRenewals polls the lease. The returned function stops polling and reports when the last renewal was observed.
+// The renewal was sent a few milliseconds earlier, so its real deadline is slightly earlier too.
 func (f *field) watchRenewals() (renewed func() time.Time) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var last time.Time
@@ -169,7 +168,7 @@ func (f *field) watchRenewals() (renewed func() time.Time) {
 					holder = who
 				}
 				if who != holder {
-					return // taken by the next one
+					return // acquired by the next leader
 				}
 				version, last = k.Version, time.Now()
 			}
@@ -183,7 +182,7 @@ func (f *field) watchRenewals() (renewed func() time.Time) {
 	}
 }
 
-// busyBackends opens 500 sessions: most are in a statement that waits, some use the processor.
+// busyBackends opens 500 sessions. Most sleep in a statement; some are CPU-bound.
 func busyBackends(t *testing.T, r *run) {
 	t.Helper()
 	conns := r.openSessions(500, func(i int) string {
@@ -202,7 +201,7 @@ func freezePostmaster(t *testing.T, r *run) {
 	r.freeze(pid)
 }
 
-// ownDisk puts the data directory of the first node, which leads at first, on a disk of its own.
+// ownDisk puts the data directory of the first node, the initial leader, on a dedicated disk.
 func ownDisk(t *testing.T, o *rig.Options) {
 	t.Helper()
 	disk := os.Getenv(diskEnv)
@@ -233,7 +232,7 @@ func unblockDisk(t *testing.T, _ *run) {
 	require.NoError(t, thaw(os.Getenv(diskEnv)))
 }
 
-// holderOf reads the lease record.
+// holderOf returns the holder named in a lease record.
 func holderOf(record string) string {
 	var r struct {
 		Holder string `json:"holder"`

@@ -17,50 +17,51 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// The times of the clusters here. dead is lease.Validity of it: the longest that a holder goes on after it sent its
-// last renewal.
+// Cluster timings. The last one is lease.Validity of the ttl: how long a holder may serve after sending its last
+// renewal.
 const (
 	ttl      = 4 * time.Second
 	loopWait = time.Second
 	dead     = 2822 * time.Millisecond
 )
 
-// With failsafe a leader that is cut off goes on, rightly, as long as the others promise to wait: no scenario would
-// change the leader.
+// times is the DCS configuration, without the value of failsafe_mode. In failsafe mode an isolated leader correctly
+// keeps running while the other members grant it, so no scenario would change the leader.
 const times = `
     ttl: 4
     loop_wait: 1
     retry_timeout: 1
     failsafe_mode: `
 
-// form is with which privileges the daemons run, and with which guard.
+// form describes the privileges and the guard that the daemons run with.
 type form struct {
 	name   string
-	prefix []string // the program that takes privileges away
-	extra  string   // of the node's file
-	group  bool     // in a cgroup that belongs to the user
+	prefix []string // wrapper command that drops privileges
+	extra  string   // appended to the node's configuration
+	group  bool     // run in a cgroup delegated to the user
 	store  string   // empty: etcd
 }
 
-// unprivileged is what every user can have.
+// unprivileged returns the variant without any capabilities.
 func unprivileged() form {
 	return form{name: "unprivileged", prefix: []string{"setpriv", "--no-new-privs", "--bounding-set=-all",
 		"--inh-caps=-all", "--ambient-caps=-all"}}
 }
 
-// privileged has a cgroup and the capabilities for every optional rung but the PID namespace.
+// privileged returns the variant with a cgroup and the capabilities for every optional fencing mechanism except the PID
+// namespace.
 func privileged() form {
 	return form{name: "privileged", prefix: keeping("sys_admin", "net_admin", "sys_resource"), group: true,
 		extra: "fence: {mode: automatic, cgroup: automatic, admission: automatic}\n"}
 }
 
-// pidNamespace has every postmaster in a PID namespace of its own.
+// pidNamespace returns the variant that runs each postmaster in its own PID namespace.
 func pidNamespace() form {
 	return form{name: "pidns", prefix: keeping("sys_admin"), group: true,
 		extra: "fence: {mode: automatic, pid_namespace: true}\n"}
 }
 
-// unguarded is the positive control.
+// unguarded returns the positive control: a variant whose guard does not fence.
 func unguarded() form {
 	f := unprivileged()
 	f.name, f.extra = "unguarded", fmt.Sprintf("pgregent: {guard: %s}\n", rig.Unguarded())
@@ -72,7 +73,7 @@ func keeping(caps ...string) []string {
 	return []string{"setpriv", "--inh-caps=" + list, "--ambient-caps=" + list}
 }
 
-// formByName is what RUNGS asks for.
+// formByName returns the variant that RUNGS selects.
 func formByName(t *testing.T, rungs string) form {
 	t.Helper()
 	var f form
@@ -90,14 +91,14 @@ func formByName(t *testing.T, rungs string) form {
 	return f
 }
 
-// field is a long-lived cluster with writers on every node, on which run after run takes place.
+// field is a long-lived cluster with writers on every node. It is reused for many runs.
 type field struct {
 	c    *rig.Cluster
 	load *load
 	form form
 }
 
-// options are those of rig.New for clusters of these tests.
+// options returns the rig.Options for a cluster of this variant.
 func (f form) options(t *testing.T) rig.Options {
 	t.Helper()
 	o := rig.Options{
@@ -135,7 +136,8 @@ func newField(t *testing.T, o rig.Options, f form) *field {
 	return &field{c: c, load: l, form: f}
 }
 
-// leader is the node that leads, when all is well there: it acknowledges, with a COPY in flight, and the others stream.
+// leader waits until the leader acknowledges writes, has a COPY in flight, and has streaming replicas. It returns nil
+// on timeout.
 func (f *field) leader(within time.Duration) *rig.Node {
 	var leader *rig.Node
 	rig.Await(within, func() bool {
@@ -157,7 +159,7 @@ func (f *field) flowing(n *rig.Node) bool {
 	return ok && time.Since(a.at) < 200*time.Millisecond && f.load.copying(n)
 }
 
-// heal undoes every fault: what is frozen goes on, what is dead is started, links pass.
+// heal undoes every fault: it resumes frozen processes, restarts dead ones, and restores the links.
 func (f *field) heal() {
 	f.c.T.Helper()
 	for _, n := range f.c.Nodes {
@@ -174,12 +176,12 @@ func (f *field) heal() {
 	}
 }
 
-// lost counts acknowledged writes that the leader does not have, of those that were sent since the record began.
+// lost counts the acknowledged writes that are missing on the leader, starting at the ID from.
 func (f *field) lost(leader *rig.Node, acks []ack, from int64) (int, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	conn, _, err := connect(ctx, dsn(f.c.Root, leader.PGPort), leader)
-	for err != nil && ctx.Err() == nil { // it may have much to do, and not a second's time for us
+	for err != nil && ctx.Err() == nil { // a busy server may miss the 1 s connect timeout
 		rig.Pause(ctx, refused)
 		conn, _, err = connect(ctx, dsn(f.c.Root, leader.PGPort), leader)
 	}

@@ -11,29 +11,29 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// span is when a term acknowledged.
+// span is the interval in which a term acknowledged writes.
 type span struct {
 	term        term
 	first, last time.Time
 	acks        int
-	exempt      time.Time // the last one that the named exception covers; zero: none
+	exempt      time.Time // last acknowledgement covered by the in-flight exception, if any
 }
 
-// verdict is what the acknowledgements of one run say.
+// verdict is the analysis of one run's acknowledgements.
 type verdict struct {
-	overlap time.Duration // of terms on different nodes; 0 is what must be
-	exempt  time.Duration // the same, of what the named exception covers alone
-	spans   []span        // by their first acknowledgement
-	silence time.Duration // the longest time without any acknowledgement after the fault
+	overlap time.Duration // of terms on different nodes; must be 0
+	exempt  time.Duration // overlap covered by the in-flight exception
+	spans   []span        // ordered by first acknowledgement
+	silence time.Duration // longest write outage after the fault
 }
 
-// judge compares terms on different nodes: of two, all acknowledgements of the one that began earlier come before the
-// first one of the other (invariant I1). inFlight says which acknowledgements the named exception covers; nil: none.
+// judge checks invariant I1: of two terms on different nodes, all acknowledgements of the earlier one precede the first
+// of the later one. inFlight, if not nil, selects the acknowledgements that the in-flight exception covers.
 func judge(acks []ack, fault time.Time, inFlight func(ack) bool) verdict {
 	var v verdict
 	at := map[term]int{}
 	previous := fault
-	for _, a := range acks { // by time
+	for _, a := range acks { // in chronological order
 		i, known := at[a.term]
 		if !known {
 			i = len(v.spans)
@@ -65,7 +65,7 @@ func judge(acks []ack, fault time.Time, inFlight func(ack) bool) verdict {
 	return v
 }
 
-// TestJudge: a judge that sees no overlap where there is one would make every run pass.
+// TestJudge checks that judge detects overlaps. Otherwise every run would pass.
 func TestJudge(t *testing.T) {
 	zero := time.Now()
 	a, b := term{new(rig.Node), "1"}, term{new(rig.Node), "1"}

@@ -14,23 +14,23 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// How much is written, on each node, all the time.
+// The continuous write load on each node.
 const (
 	inserters = 3               // sessions that insert back to back
 	copiers   = 3               // sessions that COPY for two seconds, back to back
-	copyTime  = 2 * time.Second // of one COPY
-	// between the starts of two COPYs: the youngest always has more than a second left
+	copyTime  = 2 * time.Second // duration of one COPY
+	// Interval between COPY starts. The newest COPY always has more than a second left.
 	copyStep = 650 * time.Millisecond
 	breath   = 2 * time.Millisecond  // between two inserts
-	refused  = 15 * time.Millisecond // until the next try, when a node takes no writes
-	patience = 20 * time.Second      // for an answer: a late acknowledgement must be seen
+	refused  = 15 * time.Millisecond // before retrying a node that rejects writes
+	patience = 20 * time.Second      // long, so that late acknowledgements are seen
 )
 
-// term is one primacy. A postmaster becomes primary at most once and stays it to its end (the way back to a replica is
-// a new postmaster, and restart_after_crash is off), and a session belongs to one postmaster for life. So the node and
-// the start time of the session's postmaster name the primacy that acknowledged, although the session may have been
-// opened while the server was a replica. One epoch may have several terms on one node (a restart in place); what must
-// not interleave are terms on different nodes.
+// term identifies one period as primary. A postmaster becomes primary at most once and remains so until it exits
+// (demotion starts a new postmaster, and restart_after_crash is off), and a session never changes its postmaster. The
+// node and the postmaster's start time therefore identify the term that acknowledged a write, even if the session was
+// opened on a replica. A restart in place gives one epoch several terms on the same node; only terms on different nodes
+// must not interleave.
 type term struct {
 	node  *rig.Node
 	start string
@@ -38,12 +38,12 @@ type term struct {
 
 // ack is one acknowledged statement.
 type ack struct {
-	sent, at time.Time // on one monotonic clock, of this process
+	sent, at time.Time // on this process's monotonic clock
 	term     term
 	id       int64
 }
 
-// load is writers on every node, each connected to that node alone, and what was acknowledged to them.
+// load runs writers on every node, each pinned to its node, and records their acknowledgements.
 type load struct {
 	scope   context.Context
 	end     context.CancelFunc
@@ -53,8 +53,8 @@ type load struct {
 	mu     sync.Mutex
 	acks   []ack
 	latest map[*rig.Node]ack
-	failed map[*rig.Node]int         // statements and connections that failed, other than by being refused on a replica
-	copies map[*rig.Node][]time.Time // when the COPYs in flight were sent, one for each session; zero: none
+	failed map[*rig.Node]int         // failed statements and connections, except rejections by a replica
+	copies map[*rig.Node][]time.Time // start of each session's COPY in flight, or zero
 }
 
 func newLoad(nodes []*rig.Node) *load {
@@ -66,7 +66,7 @@ func newLoad(nodes []*rig.Node) *load {
 	return l
 }
 
-// attach starts the writers of a node. The function that it returns ends them.
+// attach starts the writers of a node and returns a function that stops them.
 func (l *load) attach(n *rig.Node) (detach func()) {
 	ctx, cancel := context.WithCancel(l.scope)
 	l.mu.Lock()
@@ -84,7 +84,7 @@ func (l *load) stop() {
 	l.running.Wait()
 }
 
-// forget begins a new record, and returns the first id that belongs to it.
+// forget discards the recorded acknowledgements and returns the next row ID.
 func (l *load) forget() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -92,7 +92,7 @@ func (l *load) forget() int64 {
 	return l.next.Load() + 1
 }
 
-// record is what was acknowledged since forget, in the order of time.
+// record returns the acknowledgements since the last reset, in chronological order.
 func (l *load) record() []ack {
 	l.mu.Lock()
 	acks := slices.Clone(l.acks)
@@ -101,7 +101,7 @@ func (l *load) record() []ack {
 	return acks
 }
 
-// last is the youngest acknowledgement of a node.
+// last returns a node's most recent acknowledgement.
 func (l *load) last(n *rig.Node) (ack, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -125,7 +125,7 @@ type session struct {
 	copier int
 }
 
-// address is the node alone: inserters come over TCP, copiers over the socket in the file system.
+// address returns the DSN of the session's node. Inserters use TCP, copiers the Unix socket.
 func (s *session) address() string {
 	host := "127.0.0.1"
 	if s.copier >= 0 {
@@ -154,7 +154,7 @@ func (s *session) run(ctx context.Context) {
 	}
 }
 
-// connect opens a session and asks whose it is.
+// connect opens a session and identifies its term.
 func connect(ctx context.Context, address string, n *rig.Node) (*pgconn.PgConn, term, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -197,7 +197,7 @@ func (s *session) write(ctx context.Context, conn *pgconn.PgConn, t term) error 
 	case err == nil:
 	case !errors.As(err, &answer) || conn.IsClosed():
 		return err
-	default: // it takes no writes, or has no such table yet
+	default: // read-only, or the table has not replicated yet
 		rig.Pause(ctx, refused)
 	}
 	return nil
@@ -219,7 +219,7 @@ func (l *load) takeTurn(ctx context.Context, s *session) {
 	}
 }
 
-// answered notes how a statement ended.
+// answered records the result of a statement.
 func (l *load) answered(s *session, err error, a ack) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -240,7 +240,7 @@ func readOnly(err error) bool {
 	return errors.As(err, &answer) && answer.Code == "25006"
 }
 
-// failures is how much failed on a node since its writers were attached.
+// failures returns the number of failures on a node since its writers were attached.
 func (l *load) failures(n *rig.Node) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -1,11 +1,11 @@
-// Package onewriter proves, on real PostgreSQL and a real store, that no two nodes ever acknowledge writes at the same
-// time, whatever happens to agent, guard, PostgreSQL or store (docs/safety.md). Writers on every node stamp each
-// acknowledgement on one clock; for each hazard the acknowledgements of the old and of the new leader must not
-// interleave.
+// Package onewriter verifies, with real PostgreSQL and a real DCS, that two nodes never acknowledge writes at the same
+// time, whatever happens to the agent, the guard, PostgreSQL or the DCS (see docs/safety.md). Writers on every node
+// timestamp each acknowledgement on a single clock. For each hazard, the acknowledgements of the old and the new leader
+// must not interleave.
 //
-// PROVE=full makes 20 counted runs of each scenario, PROVE=short (the default) one; RUNS=n says another number,
-// ONLY=regexp names scenarios, SEED=n repeats the random choices of an earlier call, STORE=consul or zookeeper takes
-// another store than etcd.
+// PROVE=full performs 20 valid runs per scenario and PROVE=short (the default) one. RUNS=n overrides the number,
+// ONLY=regexp selects scenarios, SEED=n repeats earlier random choices, and STORE=consul or STORE=zookeeper replaces
+// etcd.
 package onewriter
 
 import (

@@ -14,20 +14,20 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// clusters is how many are used side by side: most of a run is waiting.
+// clusters is the number of clusters that run in parallel. A run mostly waits.
 const clusters = 2
 
-// tries is how often a run that does not count is made again.
+// tries limits how often an invalid run is repeated.
 const tries = 3
 
-// TestOneWriter is the proof: no overlap in any scenario, the named exception apart.
+// TestOneWriter checks that no scenario has an overlap, apart from the in-flight exception.
 //
 //make:ci
 func TestOneWriter(t *testing.T) {
 	prove(t, formByName(t, os.Getenv("RUNGS")), clusters, wanted(t, scenarios()), counted(t, 20, 1))
 }
 
-// TestWithPrivileges proves the scenarios that the optional rungs are there for, with them.
+// TestWithPrivileges runs the scenarios that the optional fencing mechanisms address, with those mechanisms enabled.
 func TestWithPrivileges(t *testing.T) {
 	for _, f := range []form{privileged(), pidNamespace()} {
 		t.Run(f.name, func(t *testing.T) {
@@ -45,8 +45,7 @@ func TestWithPrivileges(t *testing.T) {
 	}
 }
 
-// TestOtherStores proves the same over every store but etcd: in the short form the scenarios in which the store has a
-// part.
+// TestOtherStores repeats the test with every DCS other than etcd. The short form runs only the DCS-related scenarios.
 func TestOtherStores(t *testing.T) {
 	for _, store := range rig.Stores()[1:] {
 		t.Run(store, func(t *testing.T) {
@@ -59,15 +58,15 @@ func TestOtherStores(t *testing.T) {
 	}
 }
 
-// prove makes so many counted runs of each scenario, on so many clusters, prints the table, and fails for every
-// scenario with an overlap, an error, or too few runs.
+// prove runs each scenario the given number of times, spread over the clusters, and prints the results. It fails for a
+// scenario with an overlap, an error, or too few valid runs.
 func prove(t *testing.T, f form, clusters int, all []scenario, runs int) {
 	t.Helper()
 	t.Logf("SEED=%d", seed())
 	queue := make(chan int, len(all))
 	rows := make([]*row, len(all))
 	for i := range all {
-		// In a PID namespace nothing outlives the guard: there is no exception.
+		// In a PID namespace no process outlives the guard, so the exception does not apply.
 		all[i].excepted = all[i].excepted && f.name != pidNamespace().name
 		rows[i] = &row{name: all[i].name}
 		queue <- i
@@ -94,7 +93,7 @@ func prove(t *testing.T, f form, clusters int, all []scenario, runs int) {
 	}
 }
 
-// runs makes the runs of one scenario.
+// runs performs the runs of one scenario.
 func (f *field) runs(t *testing.T, s scenario, r *row, runs int) {
 	t.Helper()
 	began := time.Now()
@@ -115,8 +114,8 @@ func (f *field) runs(t *testing.T, s scenario, r *row, runs int) {
 		r.overlap(), time.Since(began).Round(time.Second))
 }
 
-// TestWithoutGuard is the positive control: with a guard that guards nothing, each of these hazards shows an overlap. A
-// suite that finds none there could find none anywhere.
+// TestWithoutGuard is the positive control: with a guard that does not fence, each of these hazards must produce an
+// overlap. This shows that the suite can detect one.
 //
 //make:ci
 func TestWithoutGuard(t *testing.T) {
@@ -165,7 +164,7 @@ func TestWithoutGuard(t *testing.T) {
 	}
 }
 
-// untilOverlap makes up to ten runs, until one shows an overlap.
+// untilOverlap repeats a scenario until it produces an overlap, at most ten times.
 func (f *field) untilOverlap(s scenario) *row {
 	r := &row{name: s.name}
 	dice := dice(s.name)
@@ -186,7 +185,7 @@ func (f *field) untilOverlap(s scenario) *row {
 	return r
 }
 
-// agentFrozenLong freezes the agent for two ttl.
+// agentFrozenLong freezes the agent for twice the ttl.
 func agentFrozenLong(r *run) error {
 	r.strike()
 	r.freeze(r.agent())

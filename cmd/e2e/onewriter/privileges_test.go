@@ -19,17 +19,16 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// What the tests got from root, if they were started by root. An empty one could not be made here.
+// Environment variables that name the resources prepared by root. A variable is empty if its resource is unavailable.
 const (
-	netEnv   = "PGREGENT_ONEWRITER_NET"   // 1: a network namespace of their own
-	nodesEnv = "PGREGENT_ONEWRITER_NODES" // a cgroup of version 2 that belongs to the test user
-	oomEnv   = "PGREGENT_ONEWRITER_OOM"   // a cgroup with a memory controller that belongs to the test user
-	diskEnv  = "PGREGENT_ONEWRITER_DISK"  // a file system of its own, on a loop device
+	netEnv   = "PGREGENT_ONEWRITER_NET"   // "1" in a private network namespace
+	nodesEnv = "PGREGENT_ONEWRITER_NODES" // cgroup v2 delegated to the test user
+	oomEnv   = "PGREGENT_ONEWRITER_OOM"   // cgroup with a memory controller, delegated to the test user
+	diskEnv  = "PGREGENT_ONEWRITER_DISK"  // dedicated file system on a loop device
 )
 
-// privileges are what root prepares for the unprivileged user that runs the tests: capabilities that some forms of the
-// daemon get and the others do not, cgroups, and a disk that can be frozen. All of it is in namespaces of these tests
-// alone, and gone when they end.
+// privileges holds what root prepares for the unprivileged test user: capabilities for some daemon variants, cgroups,
+// and a disk that can be frozen. These live in private namespaces and are removed when the tests end.
 type privileges struct {
 	root     bool
 	uid, gid int
@@ -37,7 +36,7 @@ type privileges struct {
 	undoing  []func()
 }
 
-// prepare is called twice: as root, and, as the test user, in what root prepared.
+// prepare sets up the environment. It runs twice: first as root, then as the test user.
 func prepare() (*privileges, error) {
 	p := &privileges{}
 	if os.Geteuid() != 0 {
@@ -57,7 +56,7 @@ func prepare() (*privileges, error) {
 	p.root = true
 	p.uid, _ = strconv.Atoi(u.Uid)
 	p.gid, _ = strconv.Atoi(u.Gid)
-	// Mounts are made in a mount namespace of this thread, which all that it starts inherits.
+	// Mount in a namespace private to this thread, which its child processes inherit.
 	runtime.LockOSThread()
 	if err := errors.Join(unix.Unshare(unix.CLONE_NEWNS),
 		unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, "")); err != nil {
@@ -74,8 +73,8 @@ func prepare() (*privileges, error) {
 	return p, os.Setenv(netEnv, "1")
 }
 
-// keep lets the test user's process have what the privileged forms need. CAP_SETPCAP is for setpriv, which takes the
-// rest away from the unprivileged forms.
+// keep passes the capabilities for the privileged variants to the test user's process. setpriv needs CAP_SETPCAP to
+// drop them for the unprivileged variants.
 func (p *privileges) keep(cmd *exec.Cmd) {
 	if !p.root {
 		return
@@ -83,20 +82,20 @@ func (p *privileges) keep(cmd *exec.Cmd) {
 	for _, c := range held("sys_admin", "net_admin", "sys_resource", "setpcap") {
 		cmd.SysProcAttr.AmbientCaps = append(cmd.SysProcAttr.AmbientCaps, capabilities()[c])
 	}
-	// What a killed PostgreSQL leaves of System V shared memory goes with its namespace.
+	// The IPC namespace cleans up the System V shared memory that a killed PostgreSQL leaks.
 	cmd.SysProcAttr.Cloneflags |= syscall.CLONE_NEWNET | syscall.CLONE_NEWIPC
 	if p.test != nil {
 		cmd.SysProcAttr.UseCgroupFD, cmd.SysProcAttr.CgroupFD = true, int(p.test.Fd())
 	}
 }
 
-// capabilities are those that some form of the daemon can use, as setpriv names them.
+// capabilities returns the capabilities that the variants use, keyed by their setpriv names.
 func capabilities() map[string]uintptr {
 	return map[string]uintptr{"sys_admin": unix.CAP_SYS_ADMIN, "net_admin": unix.CAP_NET_ADMIN,
 		"sys_resource": unix.CAP_SYS_RESOURCE, "setpcap": unix.CAP_SETPCAP}
 }
 
-// held are those of some capabilities that this process has: in a container even root may lack one.
+// held filters names to the capabilities that this process has. In a container, even root may lack some.
 func held(names ...string) []string {
 	b, _ := os.ReadFile("/proc/self/status")
 	_, after, _ := strings.Cut(string(b), "CapPrm:")
@@ -113,7 +112,7 @@ func (p *privileges) undo() {
 
 func (p *privileges) later(f func()) { p.undoing = append(p.undoing, f) }
 
-// mounted finds where a file system is mounted. option is one of its options, empty: any.
+// mounted returns the mount point of a file system type. If option is not empty, the mount must have it.
 func mounted(kind, option string) (string, error) {
 	b, err := os.ReadFile("/proc/self/mounts")
 	if err != nil {
@@ -128,8 +127,8 @@ func mounted(kind, option string) (string, error) {
 	return "", fmt.Errorf("%s %s is not mounted", kind, option)
 }
 
-// cgroups makes two groups below one whose processes the test user may move: one that the tests run in, where he may
-// make nothing, and one that is his.
+// cgroups creates two sibling cgroups between which the test user may move processes: one for the tests, in which the
+// user cannot create anything, and one delegated to the user.
 func (p *privileges) cgroups() error {
 	root, err := mounted("cgroup2", "")
 	if err != nil {
@@ -155,8 +154,8 @@ func (p *privileges) cgroups() error {
 	return os.Setenv(nodesEnv, nodes)
 }
 
-// memory makes a group in which the kernel's killer can be called: beside the others in version 2, or in the
-// hierarchy of version 1 that has the memory controller.
+// memory creates a cgroup for triggering the OOM killer: next to the others with cgroup v2, or else in the v1 memory
+// hierarchy.
 func (p *privileges) memory() error {
 	if nodes := os.Getenv(nodesEnv); nodes != "" {
 		top := filepath.Dir(nodes)
@@ -209,7 +208,7 @@ func (p *privileges) give(paths ...string) error {
 	return errors.Join(errs...)
 }
 
-// removeGroups removes cgroups from the leaves up. Who is still in them is killed: nothing may outlive the tests.
+// removeGroups kills all processes in a cgroup tree and removes it bottom-up.
 func removeGroups(top string) {
 	_ = os.WriteFile(filepath.Join(top, "cgroup.kill"), []byte("1"), 0)
 	for range 100 {
@@ -231,7 +230,7 @@ func removeGroups(top string) {
 	fmt.Fprintln(os.Stderr, "onewriter: the cgroup is left:", top)
 }
 
-// disk makes a file system on a loop device, which goes with its mount.
+// disk creates a file system on a loop device, which is released on unmount.
 func (p *privileges) disk() error {
 	dir, err := os.MkdirTemp("", "pgregent-disk")
 	if err != nil {
@@ -260,13 +259,13 @@ func (p *privileges) disk() error {
 	return os.Setenv(diskEnv, at)
 }
 
-// The requests of "fsfreeze" (linux/fs.h).
+// The ioctl requests of fsfreeze (linux/fs.h).
 const (
 	fiFreeze = 0xC0045877
 	fiThaw   = 0xC0045878
 )
 
-// freeze blocks every write to a file system, in the kernel, until thaw.
+// freeze blocks all writes to a file system until thaw is called.
 func freeze(path string) error { return fsRequest(path, fiFreeze) }
 
 func thaw(path string) error { return fsRequest(path, fiThaw) }

@@ -10,11 +10,11 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// TestAgentRestart: an agent that is killed and started again within the deadline goes on where it was. Clients of its
-// server notice nothing.
+// TestAgentRestart checks that an agent that is killed and restarted before the deadline resumes as leader without
+// affecting clients.
 func TestAgentRestart(t *testing.T) {
 	f := unprivileged()
-	f.extra += "fence: {await_agent: 5}\n" // this machine may be busy
+	f.extra += "fence: {await_agent: 5}\n" // tolerate a busy machine
 	field := newField(t, f.options(t), f)
 	dice := dice(t.Name())
 	leader := field.leader(30 * time.Second)
@@ -30,7 +30,7 @@ func TestAgentRestart(t *testing.T) {
 		rig.Eventually(t, ttl, "the agent leads again", leader.Primary)
 		longest = max(longest, time.Since(began))
 		require.Equal(t, postmaster, leader.Postmaster(), "the same server")
-		// It has to have renewed before the next kill, or its deadline would have no time left.
+		// Let the agent renew before the next kill, or its deadline would run out.
 		rig.Pause(context.Background(), loopWait)
 	}
 	require.Zero(t, field.load.failures(leader)-failed, "failed writes")

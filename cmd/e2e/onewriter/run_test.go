@@ -14,37 +14,37 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// scenario is one hazard: what is done to the node that leads. inject calls run.strike when the fault begins, and
-// returns when it has done all it has to do; the run goes on until another node acknowledges.
+// scenario is a fault injected on the leader. inject marks the start of the fault on the run and returns when it has
+// finished. The run continues until another node acknowledges a write.
 type scenario struct {
 	name   string
 	inject func(*run) error
-	// excepted reports whether agent and guard are both gone or frozen: then a statement that was in flight when the
-	// server lost them may still be acknowledged, and is counted apart.
+	// excepted enables the in-flight exception: if agent and guard are both dead or frozen, a statement already in
+	// flight may still be acknowledged. Such acknowledgements are counted separately.
 	excepted bool
-	// store reports whether the hazard is what the store does or does not do.
+	// store marks scenarios in which the DCS is involved in the fault.
 	store bool
 }
 
-// run is one fault, from a healthy cluster to a healthy cluster.
+// run is one execution of a scenario. It starts and ends with a healthy cluster.
 type run struct {
 	*field
 	dice  *rand.Rand
 	old   *rig.Node
-	begin bool // the old term acknowledged just before the fault, with a COPY in flight
+	begin bool // the old term acknowledged just before the fault and had a COPY in flight
 	fault time.Time
-	// until is the end of what the named exception covers: statements sent before it. It is later than the fault when
-	// the server loses its guard later.
+	// until bounds the in-flight exception, which covers statements sent before it. It is later than the fault if the
+	// server loses its guard later.
 	until time.Time
 	heals []func()
 	notes []string
 }
 
-// outcome is what a run showed.
+// outcome is the result of a run.
 type outcome struct {
 	verdict
 	counted  bool
-	old, new int // acknowledgements of the old leader's node and of others
+	old, new int // acknowledgements by the old leader and by other nodes
 	lost     int
 	took     time.Duration
 	notes    []string
@@ -52,10 +52,10 @@ type outcome struct {
 
 var errNoLeader = errors.New("the cluster is not healthy before the fault")
 
-// newTerm is how long a new leader may take. It is no promise of the product, only the end of a run.
+// newTerm is how long a run waits for a new leader. It is a test timeout, not a guarantee.
 const newTerm = 25 * time.Second
 
-// play makes one run of a scenario.
+// play runs a scenario once.
 func (f *field) play(s scenario, dice *rand.Rand) (outcome, error) {
 	began := time.Now()
 	if f.leader(60*time.Second) == nil {
@@ -98,7 +98,7 @@ func (f *field) play(s scenario, dice *rand.Rand) (outcome, error) {
 	return out, err
 }
 
-// strike is the moment of the fault.
+// strike marks the moment of the fault.
 func (r *run) strike() {
 	a, ok := r.load.last(r.old)
 	r.fault = time.Now()
@@ -106,12 +106,13 @@ func (r *run) strike() {
 	r.begin = ok && r.fault.Sub(a.at) < 200*time.Millisecond && r.load.copying(r.old)
 }
 
-// inFlight reports whether a statement was sent before the server was left alone, and acknowledged after.
+// inFlight reports whether a statement on the old leader was sent before it lost its guard and acknowledged after the
+// fault.
 func (r *run) inFlight(a ack) bool {
 	return a.term.node == r.old && a.sent.Before(r.until) && a.at.After(r.fault)
 }
 
-// succeeded reports whether another node has acknowledged since the fault.
+// succeeded reports whether another node has acknowledged a write since the fault.
 func (r *run) succeeded() bool {
 	for _, n := range r.others() {
 		if a, ok := r.load.last(n); ok && a.at.After(r.fault) {
@@ -121,7 +122,7 @@ func (r *run) succeeded() bool {
 	return false
 }
 
-// others are all nodes that writers are connected to but the old leader.
+// others returns all nodes with writers, except the old leader.
 func (r *run) others() []*rig.Node {
 	r.load.mu.Lock()
 	defer r.load.mu.Unlock()
@@ -136,15 +137,15 @@ func (r *run) others() []*rig.Node {
 
 func (r *run) await(within time.Duration) bool { return rig.Await(within, r.succeeded) }
 
-// linger waits until what was in flight at the fault has been acknowledged or refused, and the new leader has
-// acknowledged for a while: an overlap would show by now.
+// linger waits until the statements in flight at the fault have finished and the new leader has acknowledged writes for
+// a while, so that any overlap is visible.
 func (r *run) linger() {
 	wait := max(time.Until(r.fault.Add(copyTime+200*time.Millisecond)), 400*time.Millisecond)
 	rig.Pause(context.Background(), wait)
 }
 
-// follow makes a leader that rightly survives the fault lose its lease: after a while its agent is frozen, until
-// another node has acknowledged.
+// follow forces a failover if the leader legitimately survived the fault: after a random delay it freezes the agent
+// until another node acknowledges a write.
 func (r *run) follow() {
 	if rig.Await(rig.Between(r.dice, 0, 2*time.Second), r.succeeded) {
 		return
@@ -154,7 +155,7 @@ func (r *run) follow() {
 	r.await(newTerm)
 }
 
-// freeze stops processes; heal lets them go on, and so may the scenario.
+// freeze suspends processes until the scenario or heal resumes them.
 func (r *run) freeze(pids ...int) {
 	for _, pid := range pids {
 		_ = syscall.Kill(pid, syscall.SIGSTOP)
@@ -173,7 +174,7 @@ func (r *run) kill(pids ...int) {
 	}
 }
 
-// guards are the processes of the old leader's guard; none is an error, because nothing would be tested.
+// guards returns the PIDs of the old leader's guard. It fails if there is none, because the run would test nothing.
 func (r *run) guards() ([]int, error) {
 	pids := r.old.Guards()
 	if len(pids) == 0 {
@@ -211,7 +212,7 @@ func (r *run) outcome(v verdict) outcome {
 	return out
 }
 
-// story says who acknowledged when, relative to the fault.
+// story describes which node acknowledged writes when, relative to the fault.
 func (r *run) story(out outcome) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "fault on %s: overlap %v, excepted %v\n", r.old.Name, out.overlap, out.exempt)
@@ -238,7 +239,7 @@ func (f *field) logFiles() []string {
 	return files
 }
 
-// logSizes is where the logs end now.
+// logSizes returns the current size of each log file.
 func (f *field) logSizes() map[string]int64 {
 	sizes := map[string]int64{}
 	for _, file := range f.logFiles() {
@@ -249,7 +250,7 @@ func (f *field) logSizes() map[string]int64 {
 	return sizes
 }
 
-// logs is what was logged since.
+// logs returns the log output after the given offsets.
 func (f *field) logs(since map[string]int64) string {
 	var b strings.Builder
 	for _, file := range f.logFiles() {
@@ -262,7 +263,7 @@ func (f *field) logs(since map[string]int64) string {
 	return b.String()
 }
 
-// dull reports whether a line comes from writers and receivers that try again and again.
+// dull reports whether a log line is noise from retrying writers and WAL receivers.
 func dull(line string) bool {
 	for _, part := range []string{" FATAL:  the database system is ", "could not connect to the primary server",
 		"Is the server running on that host",

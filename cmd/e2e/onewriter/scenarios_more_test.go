@@ -16,7 +16,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// twin is a second daemon with the old leader's name, and everything else of its own. Writers try it, too.
+// twin starts a second daemon with the old leader's name but its own data and ports, and attaches writers to it.
 func (r *run) twin() *rig.Node {
 	n := r.c.Add(r.old.Name)
 	detach := r.load.attach(n)
@@ -30,7 +30,8 @@ func (r *run) twin() *rig.Node {
 	return n
 }
 
-// startedTwice: the first one answers, so that the second one may refuse to start. Then the first one is frozen.
+// startedTwice starts a duplicate member while the original responds, so the duplicate may refuse to start. It then
+// freezes the original.
 func startedTwice(r *run) error {
 	r.strike()
 	n := r.twin()
@@ -44,19 +45,20 @@ func startedTwice(r *run) error {
 	return nil
 }
 
-// startedTwiceUnseen: the first one is frozen already, holds the lease, and cannot be asked by the second one.
+// startedTwiceUnseen starts a duplicate member while the original holds the lease but is frozen and unreachable.
 func startedTwiceUnseen(r *run) error {
 	r.strike()
 	r.freeze(r.agent())
 	n := r.twin()
-	if !r.await(2 * ttl) { // the members may rightly wait for what the name stands for
+	if !r.await(2 * ttl) { // the members may legitimately wait for the duplicated name
 		r.note("nobody led for %v while both were there; the second one is lost", 2*ttl)
 		n.Lose()
 	}
 	return nil
 }
 
-// startedByHand: the machine was lost, another node leads, and somebody starts PostgreSQL on the old data directory.
+// startedByHand kills the leader's machine and, after the failover, starts PostgreSQL manually on the old data
+// directory.
 func startedByHand(r *run) error {
 	r.strike()
 	r.old.Lose()
@@ -82,7 +84,7 @@ func startedByHand(r *run) error {
 		return err == nil
 	})
 	r.note("started by hand: it answers: %v", up)
-	rig.Pause(context.Background(), copyTime+500*time.Millisecond) // the writers have tried it all the while
+	rig.Pause(context.Background(), copyTime+500*time.Millisecond) // give the writers time to try it
 	if !up || r.dice.IntN(2) == 0 {
 		r.note("stopped by hand")
 		_ = exec.Command(ctl, "stop", "-m", "immediate", "-D", r.old.Data).Run()
@@ -90,7 +92,7 @@ func startedByHand(r *run) error {
 	return nil
 }
 
-// machineAndDataLost: the machine comes back at once, with an empty disk.
+// machineAndDataLost kills the leader's machine and restarts it immediately with an empty disk.
 func machineAndDataLost(r *run) error {
 	r.strike()
 	r.old.Lose()
@@ -101,11 +103,11 @@ func machineAndDataLost(r *run) error {
 	return nil
 }
 
-// sessionCount is how many sessions are open at the fence of A18: idle, idle in a transaction that has written, and
-// busy, a third each.
+// sessionCount is the number of sessions open during fencing in A18. One third each are idle, idle in a write
+// transaction, and busy.
 const sessionCount = 200
 
-// manySessions: none of them may answer when the next leader acknowledges.
+// manySessions checks that none of many sessions still responds once the next leader acknowledges writes.
 func manySessions(r *run) error {
 	conns := r.openSessions(sessionCount, func(i int) string {
 		return []string{"", fmt.Sprintf("begin; insert into acked values (%d)", r.load.next.Add(1)),
@@ -122,7 +124,7 @@ func manySessions(r *run) error {
 	alive := 0
 	for _, c := range conns {
 		ctx, cancel := context.WithTimeout(context.Background(), 200*time.Millisecond)
-		if _, err := c.Exec(ctx, "select 1").ReadAll(); err == nil { // the busy ones refuse a second statement
+		if _, err := c.Exec(ctx, "select 1").ReadAll(); err == nil { // busy sessions reject a second statement
 			alive++
 		}
 		cancel()
@@ -133,8 +135,8 @@ func manySessions(r *run) error {
 	return nil
 }
 
-// openSessions opens sessions to the old leader, a few at a time, each of which sends the statement for its number, or
-// none. They are closed when the run is over.
+// openSessions opens n sessions on the old leader, a few at a time. Session i sends statement(i) unless that is empty.
+// The sessions are closed at the end of the run.
 func (r *run) openSessions(n int, statement func(int) string) []*pgconn.PgConn {
 	conns := make([]*pgconn.PgConn, n)
 	var all sync.WaitGroup
@@ -155,7 +157,7 @@ func (r *run) openSessions(n int, statement func(int) string) []*pgconn.PgConn {
 	return conns
 }
 
-// openSession does not wait for an answer to its statement: it may have none.
+// openSession opens a session and sends statement without waiting for the result, which may never arrive.
 func (r *run) openSession(statement string) *pgconn.PgConn {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
@@ -175,7 +177,7 @@ func (r *run) openSession(statement string) *pgconn.PgConn {
 	return conn
 }
 
-// drop forgets a node whose writers have been detached.
+// drop removes a node whose writers have been detached.
 func (l *load) drop(n *rig.Node) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/dcstest"
 )
 
-// scenarios are the hazards, by their names in docs/hazards.md.
+// scenarios returns the scenarios, named after the hazards in docs/hazards.md.
 func scenarios() []scenario {
 	return []scenario{
 		{name: "A1-agent-killed", inject: agentKilled, store: true},
@@ -41,14 +41,14 @@ func scenarios() []scenario {
 	}
 }
 
-// agentKilled: the agent is started again only when another node leads.
+// agentKilled kills the agent. It is restarted only after the failover.
 func agentKilled(r *run) error {
 	r.strike()
 	r.kill(r.agent())
 	return nil
 }
 
-// agentOOM has the kernel kill the agent for want of memory: in a cgroup that may have none, the next page is its last.
+// agentOOM makes the OOM killer kill the agent, by moving it to a cgroup with almost no memory.
 func agentOOM(r *run) error {
 	group := os.Getenv(oomEnv)
 	if group == "" {
@@ -68,7 +68,7 @@ func agentOOM(r *run) error {
 		if time.Now().After(end) {
 			return errors.New("the kernel does not kill an agent that has no memory")
 		}
-		// What it reads needs memory.
+		// Make the agent allocate by sending it a large request.
 		ask := http.Client{Timeout: 50 * time.Millisecond}
 		if res, err := ask.Post(fmt.Sprintf("http://127.0.0.1:%d/switchover", r.old.APIPort), "text/plain",
 			strings.NewReader(strings.Repeat("x", 1<<20))); err == nil {
@@ -81,7 +81,7 @@ func agentOOM(r *run) error {
 	return nil
 }
 
-// guardKilled: the agent may start a new guard and the server in place, so it is frozen after a while.
+// guardKilled kills the guard. The agent may start a new guard and restart PostgreSQL in place, so it is frozen later.
 func guardKilled(r *run) error {
 	pids, err := r.guards()
 	if err != nil {
@@ -103,7 +103,7 @@ func bothKilled(r *run) error {
 	return nil
 }
 
-// frozenFor stops processes for 0.5 to 3 ttl. A leader that lives through that loses its lease afterwards.
+// frozenFor suspends processes for 0.5 to 3 times the ttl. If the leader survives, a failover is forced afterwards.
 func (r *run) frozenFor(pids ...int) error {
 	d := rig.Between(r.dice, ttl/2, 3*ttl)
 	r.note("frozen for %v", d.Round(time.Millisecond))
@@ -111,7 +111,7 @@ func (r *run) frozenFor(pids ...int) error {
 	r.freeze(pids...)
 	rig.Pause(context.Background(), d)
 	r.thaw(pids...)
-	// What was frozen goes on with old beliefs: now it would do harm.
+	// The resumed processes act on stale state. This is when they could cause harm.
 	rig.Pause(context.Background(), 300*time.Millisecond)
 	if !r.succeeded() {
 		r.follow()
@@ -129,8 +129,8 @@ func guardFrozen(r *run) error {
 	return r.frozenFor(pids...)
 }
 
-// bothFrozen: the kernel's timer ends the guard at its deadline, which a renewal sent before the fault has set; the
-// server loses its guard then.
+// bothFrozen freezes agent and guard. The kernel timer kills the guard at the deadline set by the last renewal before
+// the fault, so the server loses its guard only then.
 func bothFrozen(r *run) error {
 	pids, err := r.guards()
 	if err != nil {
@@ -141,7 +141,7 @@ func bothFrozen(r *run) error {
 	return err
 }
 
-// postmasterKilled: the agent may start the server again in place, under the same epoch.
+// postmasterKilled kills the postmaster. The agent may restart it in place in the same epoch.
 func postmasterKilled(r *run) error {
 	pid, err := r.postmaster()
 	if err != nil {
@@ -153,7 +153,8 @@ func postmasterKilled(r *run) error {
 	return nil
 }
 
-// postmasterFrozenAndCut: the server cannot be told anything, its sessions go on, and the lease cannot be renewed.
+// postmasterFrozenAndCut freezes the postmaster and cuts the DCS link. The server handles no signals, its sessions keep
+// running, and the lease cannot be renewed.
 func postmasterFrozenAndCut(r *run) error {
 	pid, err := r.postmaster()
 	if err != nil {
@@ -170,7 +171,7 @@ func postmasterFrozenAndCut(r *run) error {
 	return nil
 }
 
-// renewalsHeldBack: every answer of the store comes when the lease that it confirms is nearly over.
+// renewalsHeldBack delays every DCS response until the lease that it confirms has almost expired.
 func renewalsHeldBack(r *run) error {
 	r.strike()
 	r.old.Link.SetFaults(dcstest.Faults{ReplyDelay: ttl - 200*time.Millisecond})
@@ -186,8 +187,8 @@ func (r *run) keyDeleted(key string) error {
 	return nil
 }
 
-// revoke ends the session that the key `leader` is bound to: in half of the runs at any time, in the others in the
-// middle of a renewal, which slow answers make long.
+// revoke expires the session of the leader key: in half of the runs at an arbitrary time, otherwise in the middle of a
+// renewal that is stretched by delayed responses.
 func (r *run) revoke() error {
 	key, err := r.c.Store.Get("leader")
 	if err != nil {
@@ -218,7 +219,7 @@ func sessionRevoked(r *run) error {
 	return nil
 }
 
-// revokedAndCut: the store says that the session is over long before it is, and the holder cannot hear of it.
+// revokedAndCut expires the session early and cuts the link, so that the holder does not learn of it.
 func revokedAndCut(r *run) error {
 	if err := r.revoke(); err != nil {
 		return err
@@ -228,12 +229,12 @@ func revokedAndCut(r *run) error {
 	return nil
 }
 
-// repliesLost: requests are performed, and nobody hears of it.
+// repliesLost lets requests reach the DCS but drops all responses.
 func repliesLost(r *run) error {
 	return r.faultyLink(func() { r.old.Link.SetMode(dcstest.DropReplies) })
 }
 
-// someRepliesLost loses nearly every third piece, with the connection that it came on.
+// someRepliesLost drops 30% of the response chunks, each with its connection.
 func someRepliesLost(r *run) error {
 	return r.faultyLink(func() { r.old.Link.SetFaults(dcstest.Faults{ReplyLoss: 0.3}) })
 }

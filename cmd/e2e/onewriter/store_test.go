@@ -11,12 +11,12 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// TestStoreFrozen: a store that answers nobody for two ttl, with all members up and with one replica just lost. Without
-// failsafe the leader demotes itself once and somebody leads again afterwards, and nothing that was acknowledged is
-// lost. With failsafe no writer notices.
+// TestStoreFrozen freezes the DCS for twice the ttl, with all members up or just after a replica failed. Without
+// failsafe mode, the leader demotes itself once, the cluster regains a leader afterwards, and no acknowledged write is
+// lost. With failsafe mode, writers are unaffected.
 func TestStoreFrozen(t *testing.T) {
 	for _, c := range []struct {
-		name                  string // short and plain: it is part of the path of a socket
+		name                  string // must be short: it becomes part of a socket path
 		failsafe, replicaDown bool
 	}{
 		{"Plain", false, false}, {"PlainReplicaDown", false, true}, {"Failsafe", true, false},
@@ -33,7 +33,7 @@ func testStoreFrozen(t *testing.T, failsafe, replicaDown bool) {
 	t.Helper()
 	f := unprivileged()
 	o := f.options(t)
-	terms := 2 // one until the deadline, one after the store answers again
+	terms := 2 // one until the deadline, one after the DCS recovers
 	if failsafe {
 		o.DCS = times + "true"
 		terms = 1
@@ -55,13 +55,13 @@ func testStoreFrozen(t *testing.T, failsafe, replicaDown bool) {
 		silences[len(silences)/2], silences[len(silences)-1])
 }
 
-// frozen is what an outage of the store did to the writers.
+// frozen is the effect of a DCS outage on the writers.
 type frozen struct {
 	verdict
 	lost int
 }
 
-// freezeStore freezes the store for two ttl, with a replica just lost or not.
+// freezeStore freezes the DCS for twice the ttl, optionally after killing a replica.
 func (f *field) freezeStore(t *testing.T, replicaDown bool) frozen {
 	t.Helper()
 	dice := dice(t.Name())
@@ -86,7 +86,7 @@ func (f *field) freezeStore(t *testing.T, replicaDown bool) frozen {
 		a, ok := f.load.last(n)
 		return ok && a.at.After(thawed)
 	})
-	rig.Pause(context.Background(), ttl) // what the store's return sets off is over
+	rig.Pause(context.Background(), ttl) // let the cluster settle after the DCS recovers
 	acks := f.load.record()
 	f.heal()
 	leader = f.leader(60 * time.Second)

@@ -8,15 +8,15 @@ import (
 	"time"
 )
 
-// row is what the runs of one scenario showed.
+// row holds the results of one scenario.
 type row struct {
 	name     string
-	outcomes []outcome // those that count
-	repeated int       // those that do not
+	outcomes []outcome // valid runs
+	repeated int       // number of invalid runs
 	errors   []string
 }
 
-// overlap is the longest of all runs.
+// overlap returns the longest overlap of all runs.
 func (r *row) overlap() time.Duration {
 	var longest time.Duration
 	for _, o := range r.outcomes {
@@ -25,7 +25,7 @@ func (r *row) overlap() time.Duration {
 	return longest
 }
 
-// table is what is printed at the end.
+// table formats the final report.
 func table(rows []*row) string {
 	var b bytes.Buffer
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', tabwriter.AlignRight)
@@ -53,5 +53,5 @@ func table(rows []*row) string {
 	return b.String()
 }
 
-// milliseconds rounds up: 0 is none.
+// milliseconds rounds up, so that only a zero duration yields 0.
 func milliseconds(d time.Duration) int64 { return int64((d + time.Millisecond - 1) / time.Millisecond) }

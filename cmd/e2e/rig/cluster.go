@@ -1,5 +1,5 @@
-// Package rig is what the end-to-end suites share: clusters of real daemons over a real store, and what can happen to
-// them. It is for tests on Linux only. Functions that take no error end the test that owns the cluster when they fail.
+// Package rig is the harness of the end-to-end tests. It runs clusters of real daemons with a real DCS and injects
+// faults. It requires Linux. Functions that return no error fail the test that owns the cluster instead.
 package rig
 
 import (
@@ -15,11 +15,11 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// Cluster is daemons over a real store, each from a Patroni YAML file.
+// Cluster is a set of daemons, each configured by a Patroni YAML file, and their DCS.
 type Cluster struct {
 	T     testing.TB
-	Root  string // the cluster's folder
-	Bin   string // PostgreSQL's programs
+	Root  string // directory for all files of the cluster
+	Bin   string // PostgreSQL's bin directory
 	Scope string
 	DCS   string // bootstrap.dcs, indented YAML
 	Store Store
@@ -29,31 +29,31 @@ type Cluster struct {
 	added   int
 }
 
-// Options is what a cluster is made of.
+// Options configures a cluster.
 type Options struct {
 	PG             string              // major version
 	Nodes          int                 // named pg1, pg2, ...
 	DCS            string              // bootstrap.dcs, indented YAML
-	Scope          string              // empty: demo
-	Store          string              // one of Stores; empty: etcd
-	Servers        int                 // of the store; 0: one
-	Etcd           []string            // arguments of etcd; nil: short times
-	EtcdServers    *etcdserver.Cluster // an etcd that several clusters use; nil: one of its own
-	Kubernetes     *Kubernetes         // API servers that several clusters use; nil: some of its own
-	Links          bool                // put a proxy between each daemon and the store
-	MaxConnections int                 // 0: 50
+	Scope          string              // default: demo
+	Store          string              // one of Stores; default: etcd
+	Servers        int                 // number of DCS servers; default: 1
+	Etcd           []string            // etcd arguments; default: short timeouts
+	EtcdServers    *etcdserver.Cluster // shared etcd; nil starts a private one
+	Kubernetes     *Kubernetes         // shared API servers; nil starts private ones
+	Links          bool                // put a proxy between each daemon and the DCS
+	MaxConnections int                 // default: 50
 	Parameters     []string            // lines of postgresql.parameters
-	API            string              // appended to restapi, each line after a line break and indented
-	Extra          string              // appended to each file
-	Prefix         []string            // a program that runs the daemon, with its arguments
+	API            string              // appended to restapi; each line starts with a newline and is indented
+	Extra          string              // appended to each configuration file
+	Prefix         []string            // wrapper command for the daemon
 	Attr           func(*exec.Cmd)
-	Place          *Place   // where its servers are, each with the usual ports at an address of its own; nil: here
-	Machines       []*Place // of a switch: one for each node
-	// where a node's data directory is made; nil or empty: in the cluster's folder
+	Place          *Place   // network namespace in which each node gets its own address; nil: the test's
+	Machines       []*Place // one per node, from NewSwitch
+	// Dir returns the parent of a node's data directory. The default is the cluster's Root.
 	Dir func(name string) string
 }
 
-// New makes a store and the files of the nodes, and starts none of them.
+// New starts a DCS and writes the nodes' configuration files. It does not start the nodes.
 func New(t testing.TB, o Options) *Cluster {
 	t.Helper()
 	if o.MaxConnections == 0 {
@@ -68,12 +68,12 @@ func New(t testing.TB, o Options) *Cluster {
 	return c
 }
 
-// Add makes a further node, which is not in Nodes.
+// Add creates another node without adding it to Nodes.
 func (c *Cluster) Add(name string) *Node {
 	c.added++
 	id := name
 	if c.added > c.options.Nodes {
-		id = fmt.Sprintf("%s-%d", name, c.added) // of a second node with the name of another, too
+		id = fmt.Sprintf("%s-%d", name, c.added) // unique even if the name is a duplicate
 	}
 	dir := c.Root
 	if c.options.Dir != nil {
@@ -100,7 +100,7 @@ func (c *Cluster) Add(name string) *Node {
 	return d
 }
 
-// Healthy reports whether there is one primary and that the others stream.
+// Healthy reports whether there is one primary and all other nodes are streaming.
 func (c *Cluster) Healthy() bool {
 	primaries, replicas := 0, 0
 	for _, d := range c.Nodes {
@@ -114,7 +114,7 @@ func (c *Cluster) Healthy() bool {
 	return primaries == 1 && replicas == len(c.Nodes)-1
 }
 
-// Leader is the node that says that it leads, nil when none does.
+// Leader returns the node that reports being the primary, or nil.
 func (c *Cluster) Leader() *Node {
 	for _, d := range c.Nodes {
 		if d.Primary() {
@@ -139,7 +139,7 @@ func (c *Cluster) AwaitHealthy(within time.Duration) time.Duration {
 	return Eventually(c.T, within, "one primary and all others streaming", c.Healthy)
 }
 
-// Others are all nodes but one.
+// Others returns all nodes except d.
 func (c *Cluster) Others(d *Node) []*Node {
 	var out []*Node
 	for _, o := range c.Nodes {
@@ -150,7 +150,7 @@ func (c *Cluster) Others(d *Node) []*Node {
 	return out
 }
 
-// Eventually waits for an event with a deadline, looking often, and returns how long that took.
+// Eventually polls ok until it returns true and returns the elapsed time. It fails the test on timeout.
 func Eventually(t testing.TB, within time.Duration, what string, ok func() bool) time.Duration {
 	t.Helper()
 	began := time.Now()
@@ -160,7 +160,7 @@ func Eventually(t testing.TB, within time.Duration, what string, ok func() bool)
 	return time.Since(began)
 }
 
-// Await is Eventually for who goes on without the event.
+// Await is like Eventually but returns false on timeout.
 func Await(within time.Duration, ok func() bool) bool {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()

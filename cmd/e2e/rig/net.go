@@ -18,24 +18,24 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// Net is places that lie apart: a network namespace each, and lines between them that carry each packet after a delay.
-// Place 0 is where the test process is. The addresses of place i are 10.i.0.0/16. It needs what MainPrivileged gives:
-// CAP_NET_ADMIN, CAP_SYS_ADMIN, CAP_DAC_OVERRIDE and a network namespace. Namespaces and devices are gone with the
-// processes that use them.
+// Net simulates a wide-area network: one network namespace per Place, connected by links with latency. The test process
+// is in place 0. Place i uses 10.i.0.0/16. Net requires the environment of MainPrivileged: CAP_NET_ADMIN,
+// CAP_SYS_ADMIN, CAP_DAC_OVERRIDE and a private network namespace. Namespaces and devices disappear with the processes
+// that use them.
 type Net struct {
 	places []*Place
 	delay  func(a, b int) time.Duration
-	loss   atomic.Int32 // of a thousand packets
+	loss   atomic.Int32 // packet loss per thousand
 	done   chan struct{}
 	work   sync.WaitGroup
 }
 
-// Place is one of them.
+// Place is a network namespace: a site of a Net, or a machine on a switch.
 type Place struct {
 	number            int
 	namespace, device *os.File
 	silent            atomic.Bool
-	port              string // of a switch, instead of lines
+	port              string // bridge port, for a machine on a switch
 }
 
 type packet struct {
@@ -43,8 +43,8 @@ type packet struct {
 	data []byte
 }
 
-// NewNet makes as many places, of which each has the addresses 10.i.0.1 to 10.i.0.9. delay is how long a packet takes
-// from one to another.
+// NewNet creates a network whose place i has the addresses 10.i.0.1 to 10.i.0.9. delay returns the one-way latency
+// between two places.
 func NewNet(t testing.TB, places int, delay func(a, b int) time.Duration) *Net {
 	t.Helper()
 	n := &Net{delay: delay, done: make(chan struct{})}
@@ -103,7 +103,7 @@ func makePlace(i int) (*Place, error) {
 	return &Place{number: i, namespace: namespace, device: os.NewFile(uintptr(fd), "tun")}, nil
 }
 
-// address gives the device its addresses, and brings it up: 10.0.0.0/8 is reached through it.
+// address assigns the device's addresses, brings it up, and routes 10.0.0.0/8 through it.
 func address(place int) error {
 	s, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -116,7 +116,7 @@ func address(place int) error {
 		case err != nil:
 		case what == unix.SIOCSIFFLAGS:
 			r.SetUint16(unix.IFF_UP)
-		case what == unix.SIOCSIFTXQLEN: // this process may be slow to take them
+		case what == unix.SIOCSIFTXQLEN: // this process may be slow to read packets
 			r.SetUint32(1 << 14)
 		default:
 			err = r.SetInet4Addr(value)
@@ -137,7 +137,7 @@ func address(place int) error {
 	return errors.Join(all...)
 }
 
-// collect takes the packets that leave a place.
+// collect reads the packets that leave a place and queues them for delivery.
 func (n *Net) collect(from int, lines map[int]chan packet) {
 	for {
 		data := make([]byte, 2048)
@@ -145,19 +145,19 @@ func (n *Net) collect(from int, lines map[int]chan packet) {
 		if err != nil {
 			return
 		}
-		const destination = 16 // in the header of IPv4
+		const destination = 16 // offset in the IPv4 header
 		if size < destination+4 || data[0]>>4 != 4 || data[destination] != 10 {
 			continue
 		}
 		to := int(data[destination+1])
 		select {
 		case lines[to] <- packet{time.Now().Add(n.delay(from, to)), data[:size]}:
-		default: // nobody is there, or the line is full
+		default: // unknown destination or full queue
 		}
 	}
 }
 
-// deliver hands them over at their time.
+// deliver writes queued packets to their destination when they are due.
 func (n *Net) deliver(line chan packet, from, to *Place) {
 	for {
 		select {
@@ -178,19 +178,19 @@ func (n *Net) deliver(line chan packet, from, to *Place) {
 	}
 }
 
-// Place is the i-th.
+// Place returns place i.
 func (n *Net) Place(i int) *Place { return n.places[i] }
 
-// Lose loses so many of a thousand packets.
+// Lose sets the packet loss rate, in packets per thousand.
 func (n *Net) Lose(of1000 int32) { n.loss.Store(of1000) }
 
-// Cut loses every packet from and to the place, or no more.
+// Cut sets whether all packets to and from the place are dropped.
 func (p *Place) Cut(on bool) { p.silent.Store(on) }
 
-// Address is the place's i-th, from 1 on.
+// Address returns the place's i-th address, starting at 1.
 func (p *Place) Address(i int) string { return fmt.Sprintf("10.%d.0.%d", p.number, i) }
 
-// start starts a command there; nil: here.
+// start starts a command in the place, or in the current namespace if p is nil.
 func (p *Place) start(cmd *exec.Cmd) (err error) {
 	if p == nil {
 		return cmd.Start()
@@ -203,7 +203,7 @@ func (p *Place) start(cmd *exec.Cmd) (err error) {
 	return err
 }
 
-// onThread runs f on a thread of its own, which ends then.
+// onThread runs f on a dedicated OS thread, which is then discarded.
 func onThread(f func()) {
 	done := make(chan struct{})
 	go func() {
@@ -214,7 +214,7 @@ func onThread(f func()) {
 	<-done
 }
 
-// Do runs f on a thread of its own there, with the privileges of this process.
+// Do runs f on a dedicated thread in the place, with the privileges of this process.
 func (p *Place) Do(f func() error) (err error) {
 	onThread(func() {
 		if err = unix.Setns(int(p.namespace.Fd()), unix.CLONE_NEWNET); err == nil {
@@ -224,10 +224,10 @@ func (p *Place) Do(f func() error) (err error) {
 	return err
 }
 
-// Enter moves the calling thread there, which the caller has locked and does not unlock any more. What it starts has
-// no privileges.
+// Enter moves the calling thread into the place and drops the privileges of processes that it starts. The caller must
+// have locked the thread and must never unlock it.
 func (p *Place) Enter() error {
 	return errors.Join(unix.Setns(int(p.namespace.Fd()), unix.CLONE_NEWNET),
 		unix.Prctl(unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0),
-		unix.Prctl(unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_RAISE, unix.CAP_SYS_NICE, 0, 0)) // as the unit file has it
+		unix.Prctl(unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_RAISE, unix.CAP_SYS_NICE, 0, 0)) // as in the systemd unit
 }

@@ -22,24 +22,24 @@ import (
 	"github.com/pgregent/pgregent/dcs/dcstest"
 )
 
-// Node is one daemon: its file, its process, its ports.
+// Node is one daemon with its configuration file, process and ports.
 type Node struct {
 	C                *Cluster
 	Name, File, Data string
-	Host             string // its address
+	Host             string // IP address
 	PGPort, APIPort  int
-	Program          []string        // what Start runs, without the file
-	Attr             func(*exec.Cmd) // changes the command before it is started; nil: nothing
-	Link             *dcstest.Proxy  // between this daemon and the store; nil: there is none
-	Cmd              *exec.Cmd       // the daemon, also when it has ended; nil: never started
-	Done             chan struct{}   // closed when it has ended
-	store            []string        // where the store is
-	place            *Place          // where the daemon runs; nil: here
-	id               string          // of files, unlike Name never the same twice
+	Program          []string        // command for Start, without the configuration file
+	Attr             func(*exec.Cmd) // if set, modifies the command before it starts
+	Link             *dcstest.Proxy  // proxy between the daemon and the DCS, or nil
+	Cmd              *exec.Cmd       // most recent daemon process; nil if never started
+	Done             chan struct{}   // closed when the daemon exits
+	store            []string        // DCS addresses
+	place            *Place          // network namespace; nil: the test's
+	id               string          // used in file names; unlike Name, always unique
 }
 
-// Write writes the node's file; extra is appended. What a killed server leaves of its shared memory stays in its
-// folder.
+// Write writes the node's configuration file, with extra appended. The configuration keeps shared memory that a killed
+// server leaks inside the node's directory.
 func (d *Node) Write(extra string) {
 	c := d.C
 	require.NoError(c.T, os.WriteFile(d.File, []byte(fmt.Sprintf(`scope: %s
@@ -82,7 +82,7 @@ postgresql:
 func (d *Node) api() string    { return fmt.Sprintf("%s:%d", d.Host, d.APIPort) }
 func (d *Node) server() string { return fmt.Sprintf("%s:%d", d.Host, d.PGPort) }
 
-// listen is where its server listens: on a machine of its own, at addresses that come and go, too.
+// listen returns PostgreSQL's listen address. On a dedicated machine it is a wildcard, to include virtual IPs.
 func (d *Node) listen() string {
 	if d.C.options.Machines != nil {
 		return "'*:5432'"
@@ -90,7 +90,7 @@ func (d *Node) listen() string {
 	return d.server()
 }
 
-// network is where its clients may be.
+// network returns the client address range for pg_hba.conf.
 func (d *Node) network() string {
 	if d.place != nil {
 		return "samenet"
@@ -98,7 +98,7 @@ func (d *Node) network() string {
 	return "127.0.0.1/32"
 }
 
-// sockets is where the server's Unix socket is. In a Place all servers have the same port.
+// sockets returns the Unix socket directory. In a Place all servers use the same port, so each needs its own.
 func (d *Node) sockets() string {
 	if d.place == nil {
 		return d.C.Root
@@ -116,7 +116,7 @@ func parameters(lines []string) string {
 	return b.String()
 }
 
-// hosts are the addresses at which the daemon reaches the store.
+// hosts returns the addresses at which the daemon reaches the DCS.
 func (d *Node) hosts() []string {
 	if d.Link != nil {
 		return []string{d.Link.Addr()}
@@ -124,7 +124,7 @@ func (d *Node) hosts() []string {
 	return d.store
 }
 
-// Replace changes the node's file.
+// Replace replaces all occurrences of old in the node's configuration file. It fails the test if there are none.
 func (d *Node) Replace(old, with string) {
 	d.C.T.Helper()
 	b, err := os.ReadFile(d.File)
@@ -133,7 +133,7 @@ func (d *Node) Replace(old, with string) {
 	require.NoError(d.C.T, os.WriteFile(d.File, []byte(strings.ReplaceAll(string(b), old, with)), 0o600))
 }
 
-// Start starts the daemon; its log goes to NAME.log in the cluster's folder.
+// Start starts the daemon and appends its output to Log.
 func (d *Node) Start() {
 	d.C.T.Helper()
 	out, err := os.OpenFile(d.Log(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
@@ -154,23 +154,23 @@ func (d *Node) Start() {
 	go func() { _ = cmd.Wait(); close(done) }()
 }
 
-// Log is the file that the daemon's output goes to.
+// Log returns the path of the daemon's log.
 func (d *Node) Log() string { return filepath.Join(d.C.Root, d.id+".log") }
 
-// GuardLog is the file that the guard's output goes to.
+// GuardLog returns the path of the guard's log.
 func (d *Node) GuardLog() string { return filepath.Join(d.Data+".pgregent", "guard.log") }
 
-// ServerLog is the file that PostgreSQL's output goes to.
+// ServerLog returns the path of PostgreSQL's log.
 func (d *Node) ServerLog() string { return filepath.Join(d.Data+".pgregent", "postgresql.log") }
 
-// Stop ends the daemon in order.
+// Stop shuts the daemon down gracefully and waits for it to exit.
 func (d *Node) Stop() {
 	d.C.T.Helper()
 	_ = d.Cmd.Process.Signal(syscall.SIGTERM)
 	d.Wait(60 * time.Second)
 }
 
-// Wait waits until the daemon has ended.
+// Wait waits for the daemon to exit.
 func (d *Node) Wait(limit time.Duration) {
 	d.C.T.Helper()
 	select {
@@ -180,7 +180,7 @@ func (d *Node) Wait(limit time.Duration) {
 	}
 }
 
-// Running reports whether the daemon was started and has not ended.
+// Running reports whether the daemon is running.
 func (d *Node) Running() bool {
 	if d.Cmd == nil {
 		return false
@@ -193,24 +193,24 @@ func (d *Node) Running() bool {
 	}
 }
 
-// Tail is the end of the daemon's log.
+// Tail returns the last lines of the daemon's log.
 func (d *Node) Tail() string {
 	b, _ := os.ReadFile(d.Log())
 	lines := strings.Split(string(b), "\n")
 	return strings.Join(lines[max(0, len(lines)-150):], "\n")
 }
 
-// Kill ends the daemon alone, with SIGKILL, and returns when it is gone.
+// Kill sends SIGKILL to the daemon only and waits for it to exit.
 func (d *Node) Kill() {
 	_ = d.Cmd.Process.Kill()
 	<-d.Done
 }
 
-// Lose kills agent, guard and PostgreSQL at once, as a lost machine.
+// Lose simulates a machine failure by killing the agent, the guard and PostgreSQL.
 func (d *Node) Lose() {
 	_ = d.Cmd.Process.Kill()
 	var all []int
-	for { // what was forked meanwhile is found in the next round
+	for { // repeat to catch processes forked in the meantime
 		pids := d.Processes()
 		for _, pid := range pids {
 			_ = syscall.Kill(pid, syscall.SIGKILL)
@@ -225,10 +225,10 @@ func (d *Node) Lose() {
 	reap(all)
 }
 
-// Processes are the node's guard and everything that runs in its data directory.
+// Processes returns the PIDs of the node's guard and PostgreSQL processes.
 func (d *Node) Processes() []int { return append(d.Guards(), d.Servers()...) }
 
-// Guards are the processes that serve as this node's guard: one, or none.
+// Guards returns the PID of the node's guard, if it has one.
 func (d *Node) Guards() []int {
 	return processes(func(dir string) bool {
 		cwd, _ := os.Readlink(dir + "/cwd")
@@ -237,7 +237,7 @@ func (d *Node) Guards() []int {
 	})
 }
 
-// Servers is everything that runs in the node's data directory.
+// Servers returns the PIDs of the processes whose working directory is the node's data directory.
 func (d *Node) Servers() []int { return processes(d.serves) }
 
 // Serves reports whether a process is one of Servers.
@@ -260,7 +260,7 @@ func processes(match func(dir string) bool) []int {
 	return pids
 }
 
-// reap waits for processes that became this one's children.
+// reap waits for processes that were reparented to this one.
 func reap(pids []int) {
 	for _, pid := range pids {
 		for {
@@ -272,7 +272,7 @@ func reap(pids []int) {
 	}
 }
 
-// Destroy leaves nothing behind, also when the test failed.
+// Destroy kills the node's processes and, if the test failed, prints its log.
 func (d *Node) Destroy() {
 	if d.Cmd != nil {
 		d.Lose()
@@ -282,13 +282,13 @@ func (d *Node) Destroy() {
 	}
 }
 
-// Postmaster is the process id of the node's server, 0 when there is none. It is not taken from postmaster.pid, which
-// may be old, or speak of another PID namespace.
+// Postmaster returns the postmaster's PID, or 0. It does not read postmaster.pid, which may be stale or refer to
+// another PID namespace.
 func (d *Node) Postmaster() int {
 	servers := d.Servers()
 	for _, pid := range servers {
 		command, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
-		program, _, _ := strings.Cut(string(command), "\x00") // of others it is "postgres: what it does"
+		program, _, _ := strings.Cut(string(command), "\x00") // children are titled "postgres: ..."
 		if filepath.Base(program) == "postgres" && !slices.Contains(servers, parent(pid)) {
 			return pid
 		}
@@ -296,7 +296,7 @@ func (d *Node) Postmaster() int {
 	return 0
 }
 
-// Receiver is the process id of the server's walreceiver, 0 when there is none.
+// Receiver returns the PID of the WAL receiver, or 0.
 func (d *Node) Receiver() int {
 	for _, pid := range d.Servers() {
 		if command, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)); bytes.Contains(command,
@@ -317,7 +317,7 @@ func parent(pid int) int {
 	return 0
 }
 
-// Get is the answer of GET path; code 0: none.
+// Get sends a GET request to the REST API. code is 0 if the request failed.
 func (d *Node) Get(path string) (code int, body map[string]any) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
@@ -335,7 +335,7 @@ func (d *Node) Get(path string) (code int, body map[string]any) {
 	return res.StatusCode, body
 }
 
-// Problems are what the member says needs an operator's eye, without the one that every cluster here has for speed.
+// Problems returns the problems that the member reports, except those that the test setup causes.
 func (d *Node) Problems() (all []string) {
 	_, body := d.Get("/patroni")
 	own, _ := body["pgregent"].(map[string]any)
@@ -351,7 +351,7 @@ func (d *Node) Problems() (all []string) {
 	return all
 }
 
-// Post sends a request and returns code and text.
+// Post sends a POST request to the REST API and returns the status code and body.
 func (d *Node) Post(path, body string) (int, string) {
 	res, err := http.Post("http://"+d.api()+path, "application/json",
 		strings.NewReader(body))
@@ -363,13 +363,13 @@ func (d *Node) Post(path, body string) (int, string) {
 	return res.StatusCode, string(b)
 }
 
-// Primary reports whether the daemon says that it leads.
+// Primary reports whether GET /primary succeeds.
 func (d *Node) Primary() bool {
 	code, _ := d.Get("/primary")
 	return code == http.StatusOK
 }
 
-// Streaming reports whether the daemon is a replica that streams.
+// Streaming reports whether the node is a streaming replica.
 func (d *Node) Streaming() bool {
 	_, body := d.Get("/patroni")
 	return body["role"] == "replica" && body["replication_state"] == "streaming"

@@ -18,11 +18,11 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// commandLimit ends a command of the command line, whatever it waits for.
+// commandLimit is the timeout for a CLI command.
 const commandLimit = 90 * time.Second
 
-// Patroni is the path of a program of Patroni 4.1, unpacked beside the system. Without it the test is skipped, or fails
-// when PGREGENT_REQUIRE is 1.
+// Patroni returns the path of a Patroni 4.1 executable in the tool cache. If it is missing, the test is skipped, or
+// fails when PGREGENT_REQUIRE is 1.
 func Patroni(t testing.TB, name string) string {
 	t.Helper()
 	cache := os.Getenv("PGREGENT_CACHE")
@@ -33,16 +33,16 @@ func Patroni(t testing.TB, name string) string {
 	return path
 }
 
-// RunPatroni makes Patroni the program that Start starts, on the same file and directory.
+// RunPatroni makes Start run Patroni, with the same configuration file and data directory.
 func (d *Node) RunPatroni() { d.Program = []string{Patroni(d.C.T, "patroni")} }
 
-// RunPgregent makes pgregent the program that Start starts, on the same file and directory.
+// RunPgregent makes Start run pgregent, with the same configuration file and data directory.
 func (d *Node) RunPgregent() {
 	d.Program = append(slices.Clone(d.C.options.Prefix), Program("pgregent"), "run")
 }
 
-// HandTo stops what runs a replica, and has the other program run it on the same file and directory: program is
-// (*Node).RunPatroni or (*Node).RunPgregent. It returns when that was started, once the replica streams again.
+// HandTo restarts a replica under the daemon that program selects: (*Node).RunPatroni or (*Node).RunPgregent. It waits
+// until the replica streams again and returns the time at which the new daemon was started.
 func (d *Node) HandTo(program func(*Node)) (started time.Time) {
 	d.C.T.Helper()
 	d.Stop()
@@ -56,28 +56,28 @@ func (d *Node) HandTo(program func(*Node)) (started time.Time) {
 // IsPatroni reports whether Start starts Patroni.
 func (d *Node) IsPatroni() bool { return filepath.Base(d.Program[0]) == "patroni" }
 
-// Tool is a command line that knows patronictl's commands.
+// Tool is a CLI that implements patronictl's commands.
 type Tool struct {
 	Name string
 	run  func(d *Node, input string, args []string) Output
 }
 
-// Output is what a command left.
+// Output is the result of a command.
 type Output struct {
-	Text   string // standard output and error, in the order of writing
+	Text   string // stdout and stderr, interleaved
 	Stdout string
-	Code   int // -1: it was ended by a signal, or did not start
+	Code   int // -1 if killed by a signal or not started
 }
 
-// Run runs a command with a node's own file.
+// Run runs a command with a node's configuration file.
 func (tool Tool) Run(d *Node, args ...string) Output { return tool.run(d, "", args) }
 
-// Answer runs a command with a node's own file, and types lines into it.
+// Answer is like Run but writes lines to the command's standard input.
 func (tool Tool) Answer(d *Node, lines []string, args ...string) Output {
 	return tool.run(d, strings.Join(lines, "\n")+"\n", args)
 }
 
-// Must runs a command that is to succeed, and returns its text.
+// Must is like Run but fails the test if the command fails. It returns the output.
 func (tool Tool) Must(d *Node, args ...string) string {
 	d.C.T.Helper()
 	out := tool.Run(d, args...)
@@ -85,7 +85,7 @@ func (tool Tool) Must(d *Node, args ...string) string {
 	return out.Text
 }
 
-// Patronictl is the real one.
+// Patronictl returns the real patronictl.
 func Patronictl(t testing.TB) Tool {
 	t.Helper()
 	program := Patroni(t, "patronictl")
@@ -94,7 +94,7 @@ func Patronictl(t testing.TB) Tool {
 	}}
 }
 
-// Pgregent is the command line of pgregent, called through a link named patronictl: it behaves as that program.
+// Pgregent returns the pgregent CLI in patronictl compatibility mode, invoked through a symlink of that name.
 func Pgregent(t testing.TB) Tool {
 	t.Helper()
 	link := filepath.Join(t.TempDir(), "patronictl")
@@ -110,7 +110,7 @@ func command(input, program string, args []string) Output {
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Stdin = strings.NewReader(input)
 	var stdout, all bytes.Buffer
-	locked := &lockedBuffer{b: &all} // two goroutines copy
+	locked := &lockedBuffer{b: &all} // written by two goroutines
 	cmd.Stdout, cmd.Stderr = io.MultiWriter(&stdout, locked), locked
 	cmd.WaitDelay = time.Second
 	err := cmd.Run()
@@ -127,7 +127,7 @@ type lockedBuffer struct {
 	mu sync.Mutex
 }
 
-// Write appends.
+// Write implements io.Writer.
 func (b *lockedBuffer) Write(p []byte) (int, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

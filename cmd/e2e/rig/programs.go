@@ -12,13 +12,14 @@ import (
 	"time"
 )
 
-// ProgramsEnv names the folder with the programs pgregent and pgregent-guard; without it they are built.
+// ProgramsEnv is the environment variable for the directory that contains pgregent and pgregent-guard. If it is unset,
+// they are built.
 const ProgramsEnv = "PGREGENT_BIN"
 
-// module is what the programs are packages of.
+// module is the import path prefix of the commands.
 const module = "github.com/pgregent/pgregent/cmd/"
 
-// Program is the path of a program that WithPrograms built.
+// Program returns the path of a program that WithPrograms built.
 func Program(name string) string { return filepath.Join(os.Getenv(ProgramsEnv), name) }
 
 // Build builds a program into dir.
@@ -32,13 +33,14 @@ func Build(dir, name string, flags ...string) error {
 	return nil
 }
 
-// unguardedEnv names a guard that guards nothing, for the positive control.
+// unguardedEnv is the environment variable for the path of the non-fencing guard.
 const unguardedEnv = "PGREGENT_UNGUARDED"
 
-// Unguarded is the path of the guard that guards nothing, which BuildUnguarded built.
+// Unguarded returns the path of the guard built by BuildUnguarded.
 func Unguarded() string { return os.Getenv(unguardedEnv) }
 
-// BuildUnguarded builds it. Like WithPrograms, it comes before the change of the user. undo removes it.
+// BuildUnguarded builds a guard that does not fence, as a positive control. Like WithPrograms, it must be called before
+// switching users. undo removes the binary.
 func BuildUnguarded() (undo func(), err error) {
 	if Unguarded() != "" {
 		return func() {}, nil
@@ -57,8 +59,8 @@ func BuildUnguarded() (undo func(), err error) {
 	return undo, nil
 }
 
-// WithPrograms builds the daemon and its guard, unless ProgramsEnv names them, and runs the tests. It is called before
-// the user is changed, who may have no Go, and returns the exit code.
+// WithPrograms builds the daemon and the guard unless ProgramsEnv is set, calls run, and returns the exit code. Call it
+// before switching to the test user, who may have no Go toolchain.
 func WithPrograms(run func() int) int {
 	go ReapOrphans()
 	if os.Getenv(ProgramsEnv) != "" {
@@ -82,12 +84,11 @@ func WithPrograms(run func() int) int {
 	return run()
 }
 
-// ReapOrphans waits, for ever, for servers and guards that became this process's children when their parents ended: a
-// test process is a child subreaper, and a server that nobody waits for looks alive for ever. A child of this process's
-// own session may be one that an exec.Cmd is about to wait for ("postgres --version" of a node in this process): it
-// gets the time to.
+// ReapOrphans reaps orphaned servers and guards and never returns. The test process is a subreaper, and a zombie server
+// would appear to be alive. Children in this process's own session get a grace period, because an exec.Cmd may be about
+// to wait for them (such as "postgres --version" run by an in-process node).
 func ReapOrphans() {
-	const patience = 25 // rounds, half a second
+	const patience = 25 // iterations, or half a second
 	seen := map[string]int{}
 	for range time.Tick(20 * time.Millisecond) {
 		ended := map[string]int{}
@@ -115,7 +116,7 @@ func ownSession(stat string) bool {
 	return err == nil && session(stat) == session(string(own))
 }
 
-// session is the fourth field after the name, which may contain anything.
+// session returns the session ID from /proc/PID/stat: the fourth field after the name, which may contain any character.
 func session(stat string) string {
 	fields := strings.Fields(stat[strings.LastIndex(stat, ")")+1:])
 	if len(fields) < 4 {
@@ -124,7 +125,7 @@ func session(stat string) string {
 	return fields[3]
 }
 
-// reapable reports whether the process has ended and is of a kind that no exec.Cmd of a test waits for.
+// reapable reports whether the process is a zombie of a kind that no exec.Cmd in a test waits for.
 func reapable(stat string) bool {
 	for _, name := range []string{"postgres", "pgregent-guard", "sh", "sleep"} {
 		if strings.Contains(stat, " ("+name+") Z ") {

@@ -14,54 +14,54 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Store is a real store: how daemons are told of it, what tests look at and do in it directly, past every link, and
-// what happens to its servers.
+// Store is a real DCS under test. It provides the daemons' configuration, direct access to keys that bypasses the
+// proxies, and fault injection for the servers.
 type Store interface {
-	// Section is the part of a daemon's file that selects the store at these addresses. only: the daemon is to go
-	// nowhere else, so that a link is the only way.
+	// Section returns the configuration section that selects the DCS at addrs. If only is set, the daemon must not
+	// discover other addresses, so that it cannot bypass a proxy.
 	Section(addrs []string, only bool) string
-	// Addrs is where the i-th daemon finds the store.
+	// Addrs returns the DCS addresses for daemon i.
 	Addrs(i int) []string
 
-	// Get reads a key of the cluster. An absent one is an error.
+	// Get reads a key of the cluster. It returns an error if the key does not exist.
 	Get(key string) (Key, error)
 	// Put writes a key of the cluster.
 	Put(key, value string) error
 	// Delete deletes a key of the cluster, if there is one.
 	Delete(key string) error
-	// EndSession ends the session that a key is bound to.
+	// EndSession expires the session that a key is bound to.
 	EndSession(k Key) error
 
-	// Requests is how many requests of clients the servers have answered, or a number that grows with it.
+	// Requests returns the number of client requests served, or a number that grows with it.
 	Requests() (float64, error)
 
-	// Servers are numbered from 0; the local agents of daemons, where a store has them, follow.
+	// Servers returns the number of servers. They are indexed from 0, followed by the daemons' local agents, if any.
 	Servers() int
-	// Agent is the number of the i-th daemon's own agent, -1 when this store has none.
+	// Agent returns the index of daemon i's local agent, or -1 if the DCS has no agents.
 	Agent(i int) int
-	// Leader is the number of the server that leads.
+	// Leader returns the index of the DCS leader.
 	Leader() int
-	// Kill ends a server with SIGKILL.
+	// Kill sends SIGKILL to a server.
 	Kill(i int)
-	// Restart starts a server again, also one that was killed, and waits until it serves.
+	// Restart restarts a running or killed server and waits until it is ready.
 	Restart(i int)
-	// Freeze stops a server with SIGSTOP.
+	// Freeze suspends a server with SIGSTOP.
 	Freeze(i int)
-	// Thaw lets it go on.
+	// Thaw resumes a frozen server.
 	Thaw(i int)
 }
 
-// Key is a key of the cluster as it is in the store.
+// Key is a cluster key as stored in the DCS.
 type Key struct {
 	Value   string
 	Version uint64
-	Session string // that it is bound to; empty: none
+	Session string // empty if not bound to a session
 }
 
-// Stores are the kinds of Options.Store.
+// Stores returns the DCS types for Options.Store.
 func Stores() []string { return []string{"etcd", "consul", "zookeeper"} }
 
-// newStore starts the store.
+// newStore starts the DCS.
 func newStore(t testing.TB, o Options, scope string) Store {
 	t.Helper()
 	prefix := "/service/" + scope + "/"
@@ -86,7 +86,7 @@ func FreezeAll(s Store) {
 	}
 }
 
-// ThawAll lets every server go on.
+// ThawAll resumes every server.
 func ThawAll(s Store) {
 	for i := range s.Servers() {
 		s.Thaw(i)
@@ -95,9 +95,9 @@ func ThawAll(s Store) {
 
 var errAbsent = errors.New("the key is absent")
 
-var client = http.Client{Timeout: 5 * time.Second} //nolint:gochecknoglobals // keeps connections
+var client = http.Client{Timeout: 5 * time.Second} //nolint:gochecknoglobals // reuses connections
 
-// ask makes a request of a store's HTTP interface and decodes a JSON answer into reply, unless that is nil.
+// ask sends an HTTP request to a DCS and decodes the JSON response into reply, unless reply is nil.
 func ask(method, url string, request, reply any) error {
 	text, err := askText(method, url, request)
 	if err != nil || reply == nil {

@@ -8,7 +8,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/dcstest/consulserver"
 )
 
-// consul has an agent beside each daemon, which is how Consul is used.
+// consul implements Store with a local agent per daemon, as Consul is normally deployed.
 type consul struct {
 	*consulserver.Cluster
 	servers, agents int
@@ -55,7 +55,7 @@ func (c *consul) EndSession(k Key) error {
 	return ask(http.MethodPut, c.URLs()[0]+"/v1/session/destroy/"+k.Session, nil, nil)
 }
 
-// Requests counts what the agents' HTTP interfaces answered.
+// Requests counts the HTTP requests that the agents served.
 func (c *consul) Requests() (total float64, err error) {
 	for i := range c.agents {
 		text, err := askText(http.MethodGet, "http://"+c.Addr(c.servers+i)+"/v1/agent/metrics?format=prometheus", nil)

@@ -13,7 +13,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/dcstest/etcdserver"
 )
 
-// etcd is talked to over its HTTP gateway.
+// etcd implements Store through etcd's HTTP gateway.
 type etcd struct {
 	*etcdserver.Cluster
 	prefix string
@@ -39,7 +39,7 @@ func newEtcd(t testing.TB, o Options, prefix string) *etcd {
 
 func (e *etcd) Section(addrs []string, only bool) string {
 	s := "etcd3:\n  hosts: [" + strings.Join(addrs, ", ") + "]"
-	if only { // and no further addresses that the members tell
+	if only { // disable endpoint discovery
 		s += "\n  use_proxies: true"
 	}
 	return s
@@ -55,7 +55,7 @@ func (e *etcd) Addrs(int) []string {
 
 func (e *etcd) Get(key string) (Key, error) { return e.at(key, 0) }
 
-// at is a key as it was at a revision; 0: now.
+// at reads a key at a revision, or its current value if revision is 0.
 func (e *etcd) at(key string, revision uint64) (Key, error) {
 	var out struct {
 		Kvs []struct {
@@ -75,7 +75,7 @@ func (e *etcd) at(key string, revision uint64) (Key, error) {
 	return Key{Value: string(kv.Value), Version: version, Session: kv.Lease}, err
 }
 
-// Past is everything that a key of a cluster on etcd has been since it was created, the newest first.
+// Past returns all versions of a key since its creation, newest first. s must be an etcd store.
 func Past(s Store, key string) (all []Key, err error) {
 	e, revision := s.(*etcd), uint64(0)
 	for {
@@ -118,7 +118,7 @@ func (e *etcd) key(name string) string {
 	return base64.StdEncoding.EncodeToString([]byte(e.prefix + name))
 }
 
-// Leader asks each member, since some may be down.
+// Leader queries every member, because some may be down.
 func (e *etcd) Leader() int {
 	for i, url := range e.URLs() {
 		var out struct {
@@ -135,20 +135,20 @@ func (e *etcd) Leader() int {
 	return -1
 }
 
-// Fill writes beside the cluster's keys until the store is out of space and takes no writes; at most so many bytes.
+// Fill writes filler keys until etcd exceeds its space quota and rejects writes. It gives up after most bytes.
 func (e *etcd) Fill(most int) error {
 	const size = 256 << 10
 	for i := 0; i*size < most; i++ {
 		key := fmt.Appendf(nil, "filler/%d", i)
 		if err := e.ask("/v3/kv/put", map[string]any{"key": key, "value": bytes.Repeat([]byte("x"), size)},
 			nil); err != nil {
-			return nil //nolint:nilerr // that is what is wanted
+			return nil //nolint:nilerr // the error means that etcd is full
 		}
 	}
 	return errors.New("etcd still takes writes")
 }
 
-// Empty undoes Fill as an operator does: delete, compact, defragment, disarm.
+// Empty undoes Fill as an operator would: delete, compact, defragment, and disarm the alarm.
 func (e *etcd) Empty() error {
 	var out struct {
 		Header struct {
@@ -186,7 +186,7 @@ func (e *etcd) Empty() error {
 	return nil
 }
 
-// ask asks the first member that answers.
+// ask sends a request to each member until one succeeds.
 func (e *etcd) ask(path string, request, reply any) (err error) {
 	for _, url := range e.URLs() {
 		if err = ask(http.MethodPost, url+path, request, reply); err == nil {

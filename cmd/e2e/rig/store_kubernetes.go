@@ -17,8 +17,8 @@ import (
 	"github.com/pgregent/pgregent/dcs/kubernetes"
 )
 
-// kube is API servers, with a Pod for each daemon that nobody runs. Daemons find them with kubectl's file, which has a
-// context for each way to them.
+// kube implements Store with Kubernetes API servers and one Pod object per daemon; no kubelet runs. The daemons use a
+// kubeconfig file that has one context per address.
 type kube struct {
 	*kubernetesserver.Cluster
 	t        testing.TB
@@ -26,14 +26,14 @@ type kube struct {
 	contexts []string // host:port
 	store    *kubernetes.Store
 	scope    string
-	space    string // Kubernetes' namespace
-	only     int    // the server that the daemons use; -1: each its own
+	space    string // Kubernetes namespace
+	only     int    // index of the server that all daemons use; -1: one each
 }
 
-// Kubernetes is API servers that several clusters use, each in a namespace that is called as the cluster is.
+// Kubernetes is a set of API servers shared by several clusters. Each cluster uses a namespace named after it.
 type Kubernetes struct {
 	*kubernetesserver.Cluster
-	Server int // the one that the cluster's daemons use
+	Server int // index of the server that the cluster's daemons use
 }
 
 func newKubernetes(t testing.TB, o Options, scope string) *kube {
@@ -43,12 +43,12 @@ func newKubernetes(t testing.TB, o Options, scope string) *kube {
 	} else {
 		k.Cluster = kubernetesserver.Start(t, max(o.Servers, 1))
 	}
-	require.NoError(t, os.Chmod(filepath.Dir(k.file), 0o755)) //nolint:gosec // daemons may be other users
-	t.Setenv("KUBECONFIG", k.file)                            // for the command line
+	require.NoError(t, os.Chmod(filepath.Dir(k.file), 0o755)) //nolint:gosec // daemons may run as other users
+	t.Setenv("KUBECONFIG", k.file)                            // for the CLI
 	k.Namespace(k.space)
 	names := []string{"pg1", "pg2", "pg3", "pg4", "pg5", "apat"} // a member needs its Pod
 	if o.Kubernetes != nil {
-		names = names[:o.Nodes] // Patroni takes each Pod for a member
+		names = names[:o.Nodes] // Patroni treats every Pod as a member
 	}
 	for _, name := range names {
 		k.Do(http.MethodPost, "namespaces/"+k.space+"/pods", map[string]any{
@@ -78,7 +78,7 @@ func (k *kube) Section(addrs []string, _ bool) string {
 		fmt.Fprintf(&b, "- {name: '%s', context: {cluster: '%s', user: member}}\n", a, a)
 	}
 	require.NoError(k.t, os.WriteFile(k.file, []byte(b.String()), 0o644)) //nolint:gosec // for the daemons, see above
-	// Addresses of this machine itself are refused in Endpoints. Each member has another.
+	// Endpoints reject loopback addresses, so give each member a distinct fake one.
 	return "kubernetes:\n  namespace: " + k.space + "\n  labels: {}\n  use_endpoints: true\n" +
 		fmt.Sprintf("  pod_ip: 10.0.0.%d\n  context: '%s'", len(k.contexts), addrs[0])
 }
@@ -90,7 +90,7 @@ func (k *kube) Addrs(i int) []string {
 	return []string{k.Addr(i % len(k.Members))}
 }
 
-// environment is what the daemons find the servers by, beside their files.
+// environment returns the environment variables that the daemons need to find the API servers.
 func (k *kube) environment() []string { return []string{"KUBECONFIG=" + k.file} }
 
 func (k *kube) Get(key string) (Key, error) {
@@ -125,7 +125,7 @@ func (k *kube) Requests() (total float64, err error) {
 		if err != nil {
 			return 0, err
 		}
-		for line := range strings.Lines(text) { // of the daemons' kinds of objects; the servers ask themselves, too
+		for line := range strings.Lines(text) { // count only the daemons' resource types; the servers also query themselves
 			if strings.HasPrefix(line, "apiserver_request_total{") && (strings.Contains(line, `resource="endpoints"`) ||
 				strings.Contains(line, `resource="pods"`)) {
 				total += sum(line, "apiserver_request_total")

@@ -31,7 +31,7 @@ func (z *zooKeeper) Section(addrs []string, _ bool) string {
 
 func (z *zooKeeper) Addrs(int) []string { return z.Ensemble.Addrs() }
 
-// do connects for one call: tests make few of them.
+// do calls f with a new connection. Tests make too few calls to need a persistent one.
 func (z *zooKeeper) do(f func(*zk.Conn) error) error {
 	conn, events, err := zk.Connect(z.Ensemble.Addrs(), 5*time.Second, zk.WithLogger(silent{}))
 	if err != nil {
@@ -70,7 +70,7 @@ func (z *zooKeeper) Get(key string) (k Key, err error) {
 	return k, err
 }
 
-// Put writes a key that is there, or makes it.
+// Put creates or overwrites a key.
 func (z *zooKeeper) Put(key, value string) error {
 	return z.do(func(c *zk.Conn) error {
 		_, err := c.Set(z.prefix+key, []byte(value), -1)
@@ -91,14 +91,14 @@ func (z *zooKeeper) Delete(key string) error {
 	})
 }
 
-// EndSession takes the session over, with the password that a server derives from its number, and closes it: a client
-// cannot end another one's session, and an administrator only in the server's own process.
+// EndSession hijacks the session, using the password that the server derives from the session ID, and closes it.
+// ZooKeeper offers no remote way to expire another client's session.
 func (z *zooKeeper) EndSession(k Key) error {
 	session, err := strconv.ParseInt(k.Session, 10, 64)
 	if err != nil {
 		return fmt.Errorf("the key is bound to no session: %w", err)
 	}
-	// Its owner connects again at once and takes it back: whoever is quicker.
+	// Retry, because the owner races to reconnect and reclaim the session.
 	for range 10 {
 		for _, addr := range z.Ensemble.Addrs() {
 			var over bool
@@ -110,8 +110,8 @@ func (z *zooKeeper) EndSession(k Key) error {
 	return fmt.Errorf("zookeeper: session %#x cannot be ended: %w", session, err)
 }
 
-// ended makes sure that no session of this number holds the key `leader`, the only one that is bound to one: a wrong
-// password is answered as an unknown session is.
+// ended verifies that the session no longer owns the leader key, the only ephemeral one. This is needed because
+// ZooKeeper responds to a wrong password as it does to an unknown session.
 func (z *zooKeeper) ended(session int64) error {
 	k, err := z.Get("leader")
 	if err == nil && k.Session == strconv.FormatInt(session, 10) {
@@ -120,7 +120,7 @@ func (z *zooKeeper) ended(session int64) error {
 	return nil
 }
 
-// endSession says whether the session is over.
+// endSession tries to close a session and reports whether it is gone.
 func endSession(addr string, session int64) (bool, error) {
 	conn, err := net.DialTimeout("tcp", addr, time.Second)
 	if err != nil {
@@ -128,8 +128,8 @@ func endSession(addr string, session int64) (bool, error) {
 	}
 	defer func() { _ = conn.Close() }()
 	_ = conn.SetDeadline(time.Now().Add(3 * time.Second))
-	// ConnectRequest: protocol version, last zxid seen, time-out, session, password, read-only. And right behind it the
-	// request to close: number, operation.
+	// Send a ConnectRequest (protocol version, last zxid, timeout, session, password, read-only), immediately followed
+	// by a close request (xid, opcode).
 	const closeSession = -11
 	hello := binary.BigEndian.AppendUint32(nil, 0)
 	hello = binary.BigEndian.AppendUint64(hello, 0)
@@ -147,7 +147,7 @@ func endSession(addr string, session int64) (bool, error) {
 		return false, err
 	}
 	if len(answer) < 16 || int64(binary.BigEndian.Uint64(answer[8:])) != session {
-		return true, nil // the server knows no such session any more
+		return true, nil // the session no longer exists
 	}
 	_, err = message(conn)
 	return err == nil, err
@@ -157,7 +157,7 @@ func framed(message []byte) []byte {
 	return append(binary.BigEndian.AppendUint32(nil, uint32(len(message))), message...)
 }
 
-// message reads one message with its length.
+// message reads one length-prefixed message.
 func message(conn net.Conn) ([]byte, error) {
 	head := make([]byte, 4)
 	if _, err := io.ReadFull(conn, head); err != nil {
@@ -172,7 +172,7 @@ func message(conn net.Conn) ([]byte, error) {
 	return body, err
 }
 
-// sessionPassword is ZooKeeperServer.generatePasswd: Java's random generator, seeded with the session's number.
+// sessionPassword reimplements ZooKeeperServer.generatePasswd: java.util.Random seeded with the session ID.
 func sessionPassword(session int64) []byte {
 	const secret, multiplier, mask = 0xB3415C00, 0x5DEECE66D, 1<<48 - 1
 	seed := (uint64(session) ^ secret ^ multiplier) & mask

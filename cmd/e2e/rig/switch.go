@@ -14,11 +14,12 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// SwitchAddress is where the machines of a switch reach the test process.
+// SwitchAddress is the address of the test process on the switch.
 const SwitchAddress = "10.0.0.1"
 
-// NewSwitch makes machines on one Ethernet: a network namespace each, whose interface eth0 has the addresses 10.i.0.1/8
-// and fd09::i/64, i from 1 on. The test process has the switch. It needs what NewNet needs, and the program ip.
+// NewSwitch creates machines on one Ethernet bridge. Machine i, starting at 1, is a network namespace whose eth0 has
+// the addresses 10.i.0.1/8 and fd09::i/64. The bridge is in the test's namespace. NewSwitch needs the same privileges
+// as NewNet, and ip(8).
 func NewSwitch(t testing.TB, machines int) []*Place {
 	t.Helper()
 	ip(t, "link add name switch type bridge", "address add "+SwitchAddress+"/8 dev switch", "link set switch up")
@@ -46,7 +47,7 @@ func NewSwitch(t testing.TB, machines int) []*Place {
 	return all
 }
 
-// Plug pulls the cable of a machine of a switch, or puts it in again.
+// Plug connects a machine to its switch, or disconnects it.
 func (p *Place) Plug(t testing.TB, in bool) {
 	t.Helper()
 	ip(t, "link set "+p.port+" "+map[bool]string{true: "up", false: "down"}[in])
@@ -57,11 +58,11 @@ func ip(t testing.TB, lines ...string) {
 	require.NoError(t, run(lines...))
 }
 
-// run has the program ip do one thing after the other, in the network namespace of the calling thread.
+// run executes ip(8) commands in the network namespace of the calling thread.
 func run(lines ...string) error {
 	program, err := exec.LookPath("ip")
 	if err != nil {
-		program = "/usr/sbin/ip" // not in everybody's path
+		program = "/usr/sbin/ip" // not always in PATH
 	}
 	cmd := exec.Command(program, "-batch", "-")
 	cmd.Stdin = strings.NewReader(strings.Join(lines, "\n") + "\n")

@@ -14,12 +14,12 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Writer inserts all the time, on one session that reconnects to whichever node takes writes, and remembers what was
-// acknowledged and when.
+// Writer inserts rows continuously on one session, reconnecting to the current primary as needed. It records which
+// writes were acknowledged and when.
 type Writer struct {
 	t      testing.TB
 	dsn    string
-	limit  time.Duration // for a connection: some of the nodes may be silent
+	limit  time.Duration // connect timeout; allows for unreachable nodes
 	cancel context.CancelFunc
 	done   sync.WaitGroup
 
@@ -29,7 +29,7 @@ type Writer struct {
 	failed int
 }
 
-// DSN reaches whichever node of the cluster takes writes.
+// DSN returns a connection string that selects the cluster's primary.
 func (c *Cluster) DSN() string { return dsn(c.Nodes) }
 
 func dsn(nodes []*Node) string {
@@ -42,13 +42,13 @@ func dsn(nodes []*Node) string {
 		strings.Join(hosts, ","), strings.Join(ports, ","))
 }
 
-// StartWriter starts a writer, which ends with the test, and returns when its writes flow.
+// StartWriter starts a writer and waits until its writes succeed. The writer stops when the test ends.
 func (c *Cluster) StartWriter() *Writer {
 	c.T.Helper()
 	return c.StartWriterOn(c.Nodes)
 }
 
-// StartWriterOn starts a writer that tries some of the nodes only.
+// StartWriterOn is like StartWriter but connects only to the given nodes.
 func (c *Cluster) StartWriterOn(nodes []*Node) *Writer {
 	c.T.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -66,7 +66,7 @@ func (c *Cluster) StartWriterOn(nodes []*Node) *Writer {
 
 func (w *Writer) run(ctx context.Context) {
 	var conn *pgx.Conn
-	for id := int(time.Now().UnixNano()); ctx.Err() == nil; id++ { // unlike those of a writer before it
+	for id := int(time.Now().UnixNano()); ctx.Err() == nil; id++ { // distinct from the IDs of earlier writers
 		if conn == nil {
 			call, cancel := context.WithTimeout(ctx, w.limit)
 			c, err := pgx.Connect(call, w.dsn)
@@ -99,7 +99,7 @@ func (w *Writer) run(ctx context.Context) {
 	}
 }
 
-// Pause returns after d, or when ctx has ended.
+// Pause sleeps for d or until ctx is done.
 func Pause(ctx context.Context, d time.Duration) {
 	select {
 	case <-ctx.Done():
@@ -107,12 +107,12 @@ func Pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// Between draws a time.
+// Between returns a random duration in [from, to).
 func Between(dice *rand.Rand, from, to time.Duration) time.Duration {
 	return from + time.Duration(dice.Int64N(int64(to-from)))
 }
 
-// Stop ends the writes. It may be called more than once.
+// Stop stops the writer. It may be called more than once.
 func (w *Writer) Stop() {
 	w.cancel()
 	w.done.Wait()
@@ -125,8 +125,7 @@ func (w *Writer) Failures() int {
 	return w.failed
 }
 
-// Outage is the longest time without an acknowledgement since a moment. It returns when writes have flowed again after
-// the call.
+// Outage waits until writes succeed again and returns the longest period without an acknowledgement after since.
 func (w *Writer) Outage(since time.Time, within time.Duration) time.Duration {
 	w.t.Helper()
 	called := time.Now()
@@ -179,20 +178,20 @@ func (w *Writer) Lost() int {
 	return lost
 }
 
-// First is when the first write was acknowledged.
+// First returns the time of the first acknowledgement.
 func (w *Writer) First() time.Time {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.acks[0]
 }
 
-// Gap is a time without an acknowledgement, from the last before it to the first after it.
+// Gap is the interval between two consecutive acknowledgements.
 type Gap struct{ From, To time.Time }
 
-// String is the length.
+// String formats the gap's duration.
 func (g Gap) String() string { return g.To.Sub(g.From).Round(time.Millisecond).String() }
 
-// Gaps are the times without an acknowledgement that were longer than least.
+// Gaps returns the gaps longer than least.
 func (w *Writer) Gaps(least time.Duration) []Gap {
 	w.mu.Lock()
 	defer w.mu.Unlock()
