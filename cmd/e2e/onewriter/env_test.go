@@ -15,8 +15,8 @@ import (
 // full reports whether PROVE=full is set.
 func full() bool { return os.Getenv("PROVE") == "full" }
 
-// counted returns the number of valid runs required per scenario.
-func counted(t *testing.T, inFull, inShort int) int {
+// requiredRuns returns the number of valid runs required per scenario.
+func requiredRuns(t *testing.T, inFull, inShort int) int {
 	t.Helper()
 	n := inShort
 	if full() {
@@ -30,8 +30,8 @@ func counted(t *testing.T, inFull, inShort int) int {
 	return n
 }
 
-// wanted returns the scenarios that match ONLY, or all if it is unset.
-func wanted(t *testing.T, all []scenario) []scenario {
+// selectedScenarios returns the scenarios that match ONLY, or all if it is unset.
+func selectedScenarios(t *testing.T, all []scenario) []scenario {
 	t.Helper()
 	only, err := regexp.Compile(os.Getenv("ONLY"))
 	require.NoError(t, err, "ONLY")
@@ -52,8 +52,8 @@ var seed = sync.OnceValue(func() uint64 { //nolint:gochecknoglobals // printed o
 	return rand.Uint64() % 1e9
 })
 
-// dice returns a scenario's random source. It depends only on the seed and the name, not on which cluster runs it.
-func dice(name string) *rand.Rand {
+// newRand returns a scenario's random source. It depends only on the seed and the name, not on which cluster runs it.
+func newRand(name string) *rand.Rand {
 	var h uint64
 	for _, c := range name {
 		h = h*31 + uint64(c)

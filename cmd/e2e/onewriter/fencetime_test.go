@@ -57,9 +57,9 @@ func TestFenceTime(t *testing.T) {
 			if test.options != nil {
 				test.options(t, &o)
 			}
-			field := newField(t, o, f)
-			for range counted(t, 5, 1) {
-				m := field.measureFence(t, test.harden, test.soften)
+			bed := newTestbed(t, o, f)
+			for range requiredRuns(t, 5, 1) {
+				m := bed.measureFence(t, test.harden, test.soften)
 				m.what = test.name
 				mu.Lock()
 				times = append(times, m)
@@ -83,12 +83,12 @@ func TestFenceTime(t *testing.T) {
 		fmt.Fprintf(w, "%s\t%d\t%d\t%s\t\n", m.what, m.lastAck.Milliseconds(), m.empty.Milliseconds(), m.note)
 	}
 	_ = w.Flush()
-	t.Logf("agent killed; measured against D = %v after its last renewal\n%s", dead, b.String())
+	t.Logf("agent killed; measured against D = %v after its last renewal\n%s", leaseValidity, b.String())
 }
 
 // measureFence applies the adverse condition, kills the agent, and waits until another node is the leader and the old
 // server's processes are gone.
-func (f *field) measureFence(t *testing.T, harden, soften func(*testing.T, *run)) fenceTime {
+func (f *testbed) measureFence(t *testing.T, harden, soften func(*testing.T, *run)) fenceTime {
 	t.Helper()
 	leader := f.leader(60 * time.Second)
 	require.NotNil(t, leader)
@@ -100,12 +100,12 @@ func (f *field) measureFence(t *testing.T, harden, soften func(*testing.T, *run)
 			return leader == first
 		}))
 	}
-	r := &run{field: f, old: leader, dice: dice(t.Name())}
-	f.load.forget()
+	r := &run{testbed: f, old: leader, rng: newRand(t.Name())}
+	f.load.reset()
 	renewed := f.watchRenewals()
-	rig.Pause(context.Background(), loopWait+rig.Between(r.dice, 0, loopWait))
+	rig.Pause(context.Background(), loopWait+rig.Between(r.rng, 0, loopWait))
 	harden(t, r)
-	r.strike()
+	r.markFault()
 	leader.Kill()
 	var emptied time.Time
 	var left []int
@@ -118,10 +118,10 @@ func (f *field) measureFence(t *testing.T, harden, soften func(*testing.T, *run)
 		}
 		return !emptied.IsZero()
 	}
-	if !rig.Await(newTerm, func() bool { return (empty() || soften != nil) && r.succeeded() }) {
-		require.Failf(t, "not fenced", "another node leads: %v; left: %v", r.succeeded(), describe(leader.Servers()))
+	if !rig.Await(failoverTimeout, func() bool { return (empty() || soften != nil) && r.failedOver() }) {
+		require.Failf(t, "not fenced", "another node leads: %v; left: %v", r.failedOver(), describe(leader.Servers()))
 	}
-	deadline := renewed().Add(dead)
+	deadline := renewed().Add(leaseValidity)
 	m := fenceTime{}
 	if soften != nil {
 		m.note = "blocked until the other node led: nothing left before is not possible"
@@ -152,7 +152,7 @@ func describe(pids []int) (all []string) {
 
 // watchRenewals polls the lease. The returned function stops polling and reports when the last renewal was observed.
 // The renewal was sent a few milliseconds earlier, so its real deadline is slightly earlier too.
-func (f *field) watchRenewals() (renewed func() time.Time) {
+func (f *testbed) watchRenewals() (renewed func() time.Time) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var last time.Time
 	done := make(chan struct{})

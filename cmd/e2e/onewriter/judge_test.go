@@ -24,7 +24,7 @@ type verdict struct {
 	overlap time.Duration // of terms on different nodes; must be 0
 	exempt  time.Duration // overlap covered by the in-flight exception
 	spans   []span        // ordered by first acknowledgement
-	silence time.Duration // longest write outage after the fault
+	outage  time.Duration // longest write outage after the fault
 }
 
 // judge checks invariant I1: of two terms on different nodes, all acknowledgements of the earlier one precede the first
@@ -48,7 +48,7 @@ func judge(acks []ack, fault time.Time, inFlight func(ack) bool) verdict {
 			s.last = a.at
 		}
 		if a.at.After(fault) {
-			v.silence = max(v.silence, a.at.Sub(previous))
+			v.outage = max(v.outage, a.at.Sub(previous))
 			previous = a.at
 		}
 	}
@@ -80,7 +80,7 @@ func TestJudge(t *testing.T) {
 	}
 	v := judge(list(at(a, 1), at(a, 2), at(b, 10), at(b, 11)), zero, nil)
 	require.Zero(t, v.overlap)
-	require.Equal(t, 8*time.Millisecond, v.silence)
+	require.Equal(t, 8*time.Millisecond, v.outage)
 	require.Len(t, v.spans, 2)
 
 	v = judge(list(at(a, 1), at(b, 10), at(a, 13), at(b, 20)), zero, nil)

@@ -20,10 +20,10 @@ const (
 	copiers   = 3               // sessions that COPY for two seconds, back to back
 	copyTime  = 2 * time.Second // duration of one COPY
 	// Interval between COPY starts. The newest COPY always has more than a second left.
-	copyStep = 650 * time.Millisecond
-	breath   = 2 * time.Millisecond  // between two inserts
-	refused  = 15 * time.Millisecond // before retrying a node that rejects writes
-	patience = 20 * time.Second      // long, so that late acknowledgements are seen
+	copyStep         = 650 * time.Millisecond
+	insertInterval   = 2 * time.Millisecond  // between two inserts
+	retryDelay       = 15 * time.Millisecond // before retrying a node that rejects writes
+	statementTimeout = 20 * time.Second      // long, so that late acknowledgements are seen
 )
 
 // term identifies one period as primary. A postmaster becomes primary at most once and remains so until it exits
@@ -84,8 +84,8 @@ func (l *load) stop() {
 	l.running.Wait()
 }
 
-// forget discards the recorded acknowledgements and returns the next row ID.
-func (l *load) forget() int64 {
+// reset discards the recorded acknowledgements and returns the next row ID.
+func (l *load) reset() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.acks = nil
@@ -143,14 +143,14 @@ func (s *session) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		conn, t, err := connect(ctx, s.address(), s.node)
 		if err != nil {
-			s.load.answered(s, err, ack{})
-			rig.Pause(ctx, refused)
+			s.load.recordResult(s, err, ack{})
+			rig.Pause(ctx, retryDelay)
 			continue
 		}
 		for err == nil && ctx.Err() == nil {
 			err = s.write(ctx, conn, t)
 		}
-		hangUp(conn)
+		closeConn(conn)
 	}
 }
 
@@ -164,13 +164,13 @@ func connect(ctx context.Context, address string, n *rig.Node) (*pgconn.PgConn, 
 	}
 	results, err := conn.Exec(ctx, "select pg_postmaster_start_time()").ReadAll()
 	if err != nil {
-		hangUp(conn)
+		closeConn(conn)
 		return nil, term{}, err
 	}
 	return conn, term{node: n, start: string(results[0].Rows[0][0])}, nil
 }
 
-func hangUp(conn *pgconn.PgConn) {
+func closeConn(conn *pgconn.PgConn) {
 	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 	defer cancel()
 	_ = conn.Close(ctx)
@@ -181,30 +181,30 @@ func (s *session) write(ctx context.Context, conn *pgconn.PgConn, t term) error 
 	id := s.load.next.Add(1)
 	statement := fmt.Sprintf("insert into acked values (%d)", id)
 	if s.copier >= 0 {
-		s.load.takeTurn(ctx, s)
+		s.load.staggerCopy(ctx, s)
 		statement = fmt.Sprintf("copy acked from program 'sleep %v; echo %d'", copyTime.Seconds(), id)
 	}
-	call, cancel := context.WithTimeout(ctx, patience)
+	call, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
 	sent := time.Now()
 	_, err := conn.Exec(call, statement).ReadAll()
 	at := time.Now()
-	s.load.answered(s, err, ack{sent: sent, at: at, term: t, id: id})
+	s.load.recordResult(s, err, ack{sent: sent, at: at, term: t, id: id})
 	var answer *pgconn.PgError
 	switch {
 	case err == nil && s.copier < 0:
-		rig.Pause(ctx, breath)
+		rig.Pause(ctx, insertInterval)
 	case err == nil:
 	case !errors.As(err, &answer) || conn.IsClosed():
 		return err
 	default: // read-only, or the table has not replicated yet
-		rig.Pause(ctx, refused)
+		rig.Pause(ctx, retryDelay)
 	}
 	return nil
 }
 
-// takeTurn staggers the COPYs of a node.
-func (l *load) takeTurn(ctx context.Context, s *session) {
+// staggerCopy staggers the COPYs of a node.
+func (l *load) staggerCopy(ctx context.Context, s *session) {
 	for ctx.Err() == nil {
 		l.mu.Lock()
 		youngest := slices.MaxFunc(l.copies[s.node], time.Time.Compare)
@@ -215,12 +215,12 @@ func (l *load) takeTurn(ctx context.Context, s *session) {
 			return
 		}
 		l.mu.Unlock()
-		rig.Pause(ctx, min(left, refused))
+		rig.Pause(ctx, min(left, retryDelay))
 	}
 }
 
-// answered records the result of a statement.
-func (l *load) answered(s *session, err error, a ack) {
+// recordResult records the result of a statement.
+func (l *load) recordResult(s *session, err error, a ack) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if s.copier >= 0 {

@@ -31,6 +31,6 @@ func TestMain(m *testing.M) {
 			return 2
 		}
 		defer p.undo()
-		return postgrestest.MainWith(m, p.keep)
+		return postgrestest.MainWith(m, p.passCapabilities)
 	}))
 }

@@ -24,23 +24,23 @@ const tries = 3
 //
 //make:ci
 func TestOneWriter(t *testing.T) {
-	prove(t, formByName(t, os.Getenv("RUNGS")), clusters, wanted(t, scenarios()), counted(t, 20, 1))
+	prove(t, variantByName(t, os.Getenv("RUNGS")), clusters, selectedScenarios(t, scenarios()), requiredRuns(t, 20, 1))
 }
 
 // TestWithPrivileges runs the scenarios that the optional fencing mechanisms address, with those mechanisms enabled.
 func TestWithPrivileges(t *testing.T) {
-	for _, f := range []form{privileged(), pidNamespace()} {
+	for _, f := range []variant{privileged(), pidNamespace()} {
 		t.Run(f.name, func(t *testing.T) {
 			t.Parallel()
 			var some []scenario
-			for _, s := range wanted(t, scenarios()) {
+			for _, s := range selectedScenarios(t, scenarios()) {
 				switch s.name {
 				case "A1-agent-killed", "A1-both-killed", "A2-both-frozen", "A4-postmaster-killed",
 					"A5-postmaster-frozen-and-cut":
 					some = append(some, s)
 				}
 			}
-			prove(t, f, 1, some, counted(t, 20, 1))
+			prove(t, f, 1, some, requiredRuns(t, 20, 1))
 		})
 	}
 }
@@ -52,15 +52,15 @@ func TestOtherStores(t *testing.T) {
 			t.Parallel()
 			f := unprivileged()
 			f.name, f.store = store, store
-			some := slices.DeleteFunc(wanted(t, scenarios()), func(s scenario) bool { return !full() && !s.store })
-			prove(t, f, 1, some, counted(t, 5, 1))
+			some := slices.DeleteFunc(selectedScenarios(t, scenarios()), func(s scenario) bool { return !full() && !s.store })
+			prove(t, f, 1, some, requiredRuns(t, 5, 1))
 		})
 	}
 }
 
 // prove runs each scenario the given number of times, spread over the clusters, and prints the results. It fails for a
 // scenario with an overlap, an error, or too few valid runs.
-func prove(t *testing.T, f form, clusters int, all []scenario, runs int) {
+func prove(t *testing.T, f variant, clusters int, all []scenario, runs int) {
 	t.Helper()
 	t.Logf("SEED=%d", seed())
 	queue := make(chan int, len(all))
@@ -76,9 +76,9 @@ func prove(t *testing.T, f form, clusters int, all []scenario, runs int) {
 		for i := range clusters {
 			t.Run(fmt.Sprintf("%s-%d", f.name, i+1), func(t *testing.T) {
 				t.Parallel()
-				field := newField(t, f.options(t), f)
+				bed := newTestbed(t, f.options(t), f)
 				for i := range queue {
-					field.runs(t, all[i], rows[i], runs)
+					bed.runs(t, all[i], rows[i], runs)
 				}
 			})
 		}
@@ -94,12 +94,12 @@ func prove(t *testing.T, f form, clusters int, all []scenario, runs int) {
 }
 
 // runs performs the runs of one scenario.
-func (f *field) runs(t *testing.T, s scenario, r *row, runs int) {
+func (f *testbed) runs(t *testing.T, s scenario, r *row, runs int) {
 	t.Helper()
 	began := time.Now()
-	dice := dice(s.name)
+	rng := newRand(s.name)
 	for len(r.outcomes) < runs && r.repeated < tries*runs && len(r.errors) < tries {
-		out, err := f.play(s, dice)
+		out, err := f.runOnce(s, rng)
 		switch {
 		case err != nil:
 			r.errors = append(r.errors, err.Error())
@@ -121,7 +121,7 @@ func (f *field) runs(t *testing.T, s scenario, r *row, runs int) {
 func TestWithoutGuard(t *testing.T) {
 	t.Logf("SEED=%d", seed())
 	var hazards []scenario
-	for _, s := range wanted(t, scenarios()) {
+	for _, s := range selectedScenarios(t, scenarios()) {
 		switch s.name {
 		case "A1-agent-killed", "A4-postmaster-killed", "A5-postmaster-frozen-and-cut":
 			hazards = append(hazards, s)
@@ -142,9 +142,9 @@ func TestWithoutGuard(t *testing.T) {
 			t.Run(fmt.Sprintf("unguarded-%d", i+1), func(t *testing.T) {
 				t.Parallel()
 				f := unguarded()
-				field := newField(t, f.options(t), f)
+				bed := newTestbed(t, f.options(t), f)
 				for s := range queue {
-					r := field.untilOverlap(s)
+					r := bed.untilOverlap(s)
 					mu.Lock()
 					rows[s.name] = r
 					mu.Unlock()
@@ -165,11 +165,11 @@ func TestWithoutGuard(t *testing.T) {
 }
 
 // untilOverlap repeats a scenario until it produces an overlap, at most ten times.
-func (f *field) untilOverlap(s scenario) *row {
+func (f *testbed) untilOverlap(s scenario) *row {
 	r := &row{name: s.name}
-	dice := dice(s.name)
+	rng := newRand(s.name)
 	for range 10 {
-		out, err := f.play(s, dice)
+		out, err := f.runOnce(s, rng)
 		if err != nil {
 			r.errors = append(r.errors, err.Error())
 		}
@@ -187,7 +187,7 @@ func (f *field) untilOverlap(s scenario) *row {
 
 // agentFrozenLong freezes the agent for twice the ttl.
 func agentFrozenLong(r *run) error {
-	r.strike()
+	r.markFault()
 	r.freeze(r.agent())
 	rig.Pause(context.Background(), 2*ttl)
 	r.thaw(r.agent())

@@ -33,7 +33,7 @@ type privileges struct {
 	root     bool
 	uid, gid int
 	test     *os.File // the cgroup that the tests run in
-	undoing  []func()
+	cleanups []func()
 }
 
 // prepare sets up the environment. It runs twice: first as root, then as the test user.
@@ -73,9 +73,9 @@ func prepare() (*privileges, error) {
 	return p, os.Setenv(netEnv, "1")
 }
 
-// keep passes the capabilities for the privileged variants to the test user's process. setpriv needs CAP_SETPCAP to
+// passCapabilities passes the capabilities for the privileged variants to the test user's process. setpriv needs CAP_SETPCAP to
 // drop them for the unprivileged variants.
-func (p *privileges) keep(cmd *exec.Cmd) {
+func (p *privileges) passCapabilities(cmd *exec.Cmd) {
 	if !p.root {
 		return
 	}
@@ -105,12 +105,12 @@ func held(names ...string) []string {
 }
 
 func (p *privileges) undo() {
-	for _, f := range slices.Backward(p.undoing) {
+	for _, f := range slices.Backward(p.cleanups) {
 		f()
 	}
 }
 
-func (p *privileges) later(f func()) { p.undoing = append(p.undoing, f) }
+func (p *privileges) onCleanup(f func()) { p.cleanups = append(p.cleanups, f) }
 
 // mounted returns the mount point of a file system type. If option is not empty, the mount must have it.
 func mounted(kind, option string) (string, error) {
@@ -139,12 +139,12 @@ func (p *privileges) cgroups() error {
 	if err := errors.Join(os.Mkdir(top, 0o755), os.Mkdir(test, 0o755), os.Mkdir(nodes, 0o755)); err != nil {
 		return err
 	}
-	p.later(func() { removeGroups(top) })
-	if err := p.give(top+"/cgroup.procs", nodes); err != nil {
+	p.onCleanup(func() { removeGroups(top) })
+	if err := p.chown(top+"/cgroup.procs", nodes); err != nil {
 		return err
 	}
 	for _, file := range []string{"cgroup.procs", "cgroup.subtree_control", "cgroup.threads", "cgroup.kill"} {
-		if err := p.give(filepath.Join(nodes, file)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := p.chown(filepath.Join(nodes, file)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
@@ -163,7 +163,7 @@ func (p *privileges) memory() error {
 		err := errors.Join(os.WriteFile(filepath.Join(filepath.Dir(top), "cgroup.subtree_control"), []byte("+memory"),
 			0),
 			os.WriteFile(filepath.Join(top, "cgroup.subtree_control"), []byte("+memory"), 0), os.Mkdir(oom, 0o755),
-			p.give(oom+"/cgroup.procs", oom+"/memory.max"))
+			p.chown(oom+"/cgroup.procs", oom+"/memory.max"))
 		if err == nil {
 			return os.Setenv(oomEnv, oom)
 		}
@@ -180,8 +180,8 @@ func (p *privileges) memory() error {
 	if err := os.Mkdir(oom, 0o755); err != nil {
 		return err
 	}
-	p.later(func() { removeGroups(oom) })
-	if err := p.give(oom+"/cgroup.procs", oom+"/memory.limit_in_bytes"); err != nil {
+	p.onCleanup(func() { removeGroups(oom) })
+	if err := p.chown(oom+"/cgroup.procs", oom+"/memory.limit_in_bytes"); err != nil {
 		return err
 	}
 	return os.Setenv(oomEnv, oom)
@@ -200,7 +200,7 @@ func ownGroup(controller string) (string, error) {
 	return "", fmt.Errorf("this process has no cgroup of the controller %s", controller)
 }
 
-func (p *privileges) give(paths ...string) error {
+func (p *privileges) chown(paths ...string) error {
 	var errs []error
 	for _, path := range paths {
 		errs = append(errs, os.Chown(path, p.uid, p.gid))
@@ -236,7 +236,7 @@ func (p *privileges) disk() error {
 	if err != nil {
 		return err
 	}
-	p.later(func() { _ = os.RemoveAll(dir) })
+	p.onCleanup(func() { _ = os.RemoveAll(dir) })
 	image, at := filepath.Join(dir, "image"), filepath.Join(dir, "mounted")
 	if err := errors.Join(os.Chmod(dir, 0o755), os.Mkdir(at, 0o755), os.WriteFile(image, nil, 0o600),
 		os.Truncate(image, 512<<20)); err != nil {
@@ -247,13 +247,13 @@ func (p *privileges) disk() error {
 			return fmt.Errorf("%v: %w: %s", args, err, out)
 		}
 	}
-	p.later(func() {
+	p.onCleanup(func() {
 		_ = thaw(at)
 		if err := unix.Unmount(at, 0); err != nil {
 			fmt.Fprintln(os.Stderr, "onewriter: unmount the disk:", err)
 		}
 	})
-	if err := p.give(at); err != nil {
+	if err := p.chown(at); err != nil {
 		return err
 	}
 	return os.Setenv(diskEnv, at)

@@ -15,15 +15,15 @@ import (
 func TestAgentRestart(t *testing.T) {
 	f := unprivileged()
 	f.extra += "fence: {await_agent: 5}\n" // tolerate a busy machine
-	field := newField(t, f.options(t), f)
-	dice := dice(t.Name())
-	leader := field.leader(30 * time.Second)
+	bed := newTestbed(t, f.options(t), f)
+	rng := newRand(t.Name())
+	leader := bed.leader(30 * time.Second)
 	require.NotNil(t, leader)
-	field.load.forget()
-	failed, postmaster := field.load.failures(leader), leader.Postmaster()
+	bed.load.reset()
+	failed, postmaster := bed.load.failures(leader), leader.Postmaster()
 	var longest time.Duration
-	for range counted(t, 20, 3) {
-		rig.Pause(t.Context(), rig.Between(dice, 0, loopWait))
+	for range requiredRuns(t, 20, 3) {
+		rig.Pause(t.Context(), rig.Between(rng, 0, loopWait))
 		leader.Kill()
 		began := time.Now()
 		leader.Start()
@@ -33,9 +33,9 @@ func TestAgentRestart(t *testing.T) {
 		// Let the agent renew before the next kill, or its deadline would run out.
 		rig.Pause(context.Background(), loopWait)
 	}
-	require.Zero(t, field.load.failures(leader)-failed, "failed writes")
-	v := judge(field.load.record(), time.Now(), nil)
+	require.Zero(t, bed.load.failures(leader)-failed, "failed writes")
+	v := judge(bed.load.record(), time.Now(), nil)
 	require.Len(t, v.spans, 1, "terms")
-	require.NotNil(t, field.leader(10*time.Second), "all is well")
+	require.NotNil(t, bed.leader(10*time.Second), "all is well")
 	t.Logf("at the longest an agent led again after %v; %d writes, none failed", longest, v.spans[0].acks)
 }

@@ -28,8 +28,8 @@ type scenario struct {
 
 // run is one execution of a scenario. It starts and ends with a healthy cluster.
 type run struct {
-	*field
-	dice  *rand.Rand
+	*testbed
+	rng   *rand.Rand
 	old   *rig.Node
 	begin bool // the old term acknowledged just before the fault and had a COPY in flight
 	fault time.Time
@@ -52,25 +52,25 @@ type outcome struct {
 
 var errNoLeader = errors.New("the cluster is not healthy before the fault")
 
-// newTerm is how long a run waits for a new leader. It is a test timeout, not a guarantee.
-const newTerm = 25 * time.Second
+// failoverTimeout is how long a run waits for a new leader. It is a test timeout, not a guarantee.
+const failoverTimeout = 25 * time.Second
 
-// play runs a scenario once.
-func (f *field) play(s scenario, dice *rand.Rand) (outcome, error) {
+// runOnce runs a scenario once.
+func (f *testbed) runOnce(s scenario, rng *rand.Rand) (outcome, error) {
 	began := time.Now()
 	if f.leader(60*time.Second) == nil {
 		return outcome{}, errNoLeader
 	}
-	r := &run{field: f, dice: dice}
-	from := f.load.forget()
-	rig.Pause(context.Background(), 250*time.Millisecond+rig.Between(dice, 0, loopWait))
+	r := &run{testbed: f, rng: rng}
+	from := f.load.reset()
+	rig.Pause(context.Background(), 250*time.Millisecond+rig.Between(rng, 0, loopWait))
 	if r.old = f.c.Leader(); r.old == nil {
 		return outcome{}, errNoLeader
 	}
 	offsets := f.logSizes()
 	err := s.inject(r)
-	if err == nil && !r.await(newTerm) {
-		err = fmt.Errorf("no other node acknowledges within %v", newTerm)
+	if err == nil && !r.await(failoverTimeout) {
+		err = fmt.Errorf("no other node acknowledges within %v", failoverTimeout)
 	}
 	r.linger()
 	acks := f.load.record()
@@ -93,13 +93,13 @@ func (f *field) play(s scenario, dice *rand.Rand) (outcome, error) {
 	}
 	out.took = time.Since(began)
 	if err != nil || out.overlap > 0 {
-		f.c.T.Logf("%s\n%s", r.story(out), f.logs(offsets))
+		f.c.T.Logf("%s\n%s", r.timeline(out), f.logs(offsets))
 	}
 	return out, err
 }
 
-// strike marks the moment of the fault.
-func (r *run) strike() {
+// markFault marks the moment of the fault.
+func (r *run) markFault() {
 	a, ok := r.load.last(r.old)
 	r.fault = time.Now()
 	r.until = r.fault
@@ -112,8 +112,8 @@ func (r *run) inFlight(a ack) bool {
 	return a.term.node == r.old && a.sent.Before(r.until) && a.at.After(r.fault)
 }
 
-// succeeded reports whether another node has acknowledged a write since the fault.
-func (r *run) succeeded() bool {
+// failedOver reports whether another node has acknowledged a write since the fault.
+func (r *run) failedOver() bool {
 	for _, n := range r.others() {
 		if a, ok := r.load.last(n); ok && a.at.After(r.fault) {
 			return true
@@ -135,7 +135,7 @@ func (r *run) others() []*rig.Node {
 	return out
 }
 
-func (r *run) await(within time.Duration) bool { return rig.Await(within, r.succeeded) }
+func (r *run) await(within time.Duration) bool { return rig.Await(within, r.failedOver) }
 
 // linger waits until the statements in flight at the fault have finished and the new leader has acknowledged writes for
 // a while, so that any overlap is visible.
@@ -144,15 +144,15 @@ func (r *run) linger() {
 	rig.Pause(context.Background(), wait)
 }
 
-// follow forces a failover if the leader legitimately survived the fault: after a random delay it freezes the agent
+// forceFailover forces a failover if the leader legitimately survived the fault: after a random delay it freezes the agent
 // until another node acknowledges a write.
-func (r *run) follow() {
-	if rig.Await(rig.Between(r.dice, 0, 2*time.Second), r.succeeded) {
+func (r *run) forceFailover() {
+	if rig.Await(rig.Between(r.rng, 0, 2*time.Second), r.failedOver) {
 		return
 	}
 	r.note("agent frozen %v after the fault", time.Since(r.fault).Round(time.Millisecond))
 	r.freeze(r.old.Cmd.Process.Pid)
-	r.await(newTerm)
+	r.await(failoverTimeout)
 }
 
 // freeze suspends processes until the scenario or heal resumes them.
@@ -193,7 +193,7 @@ func (r *run) postmaster() (int, error) {
 
 func (r *run) agent() int { return r.old.Cmd.Process.Pid }
 
-func (r *run) later(f func()) { r.heals = append(r.heals, f) }
+func (r *run) onHeal(f func()) { r.heals = append(r.heals, f) }
 
 func (r *run) note(format string, args ...any) {
 	r.notes = append(r.notes, fmt.Sprintf(format, args...))
@@ -212,8 +212,8 @@ func (r *run) outcome(v verdict) outcome {
 	return out
 }
 
-// story describes which node acknowledged writes when, relative to the fault.
-func (r *run) story(out outcome) string {
+// timeline describes which node acknowledged writes when, relative to the fault.
+func (r *run) timeline(out outcome) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "fault on %s: overlap %v, excepted %v\n", r.old.Name, out.overlap, out.exempt)
 	for _, n := range r.notes {
@@ -231,7 +231,7 @@ func (r *run) story(out outcome) string {
 	return b.String()
 }
 
-func (f *field) logFiles() []string {
+func (f *testbed) logFiles() []string {
 	var files []string
 	for _, n := range f.c.Nodes {
 		files = append(files, n.Log(), n.GuardLog(), n.ServerLog())
@@ -240,7 +240,7 @@ func (f *field) logFiles() []string {
 }
 
 // logSizes returns the current size of each log file.
-func (f *field) logSizes() map[string]int64 {
+func (f *testbed) logSizes() map[string]int64 {
 	sizes := map[string]int64{}
 	for _, file := range f.logFiles() {
 		if info, err := os.Stat(file); err == nil {
@@ -251,20 +251,20 @@ func (f *field) logSizes() map[string]int64 {
 }
 
 // logs returns the log output after the given offsets.
-func (f *field) logs(since map[string]int64) string {
+func (f *testbed) logs(since map[string]int64) string {
 	var b strings.Builder
 	for _, file := range f.logFiles() {
 		text, _ := os.ReadFile(file)
 		text = text[min(int64(len(text)), since[file]):]
 		fmt.Fprintf(&b, "--- %s\n", file)
-		lines := slices.DeleteFunc(strings.Split(string(text), "\n"), dull)
+		lines := slices.DeleteFunc(strings.Split(string(text), "\n"), isNoise)
 		b.WriteString(strings.Join(lines[max(0, len(lines)-80):], "\n"))
 	}
 	return b.String()
 }
 
-// dull reports whether a log line is noise from retrying writers and WAL receivers.
-func dull(line string) bool {
+// isNoise reports whether a log line is noise from retrying writers and WAL receivers.
+func isNoise(line string) bool {
 	for _, part := range []string{" FATAL:  the database system is ", "could not connect to the primary server",
 		"Is the server running on that host",
 		" FATAL:  terminating connection", "waiting for WAL to become available"} {

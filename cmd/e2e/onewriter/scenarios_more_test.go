@@ -16,12 +16,12 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// twin starts a second daemon with the old leader's name but its own data and ports, and attaches writers to it.
-func (r *run) twin() *rig.Node {
+// startDuplicate starts a second daemon with the old leader's name but its own data and ports, and attaches writers to it.
+func (r *run) startDuplicate() *rig.Node {
 	n := r.c.Add(r.old.Name)
 	detach := r.load.attach(n)
 	n.Start()
-	r.later(func() {
+	r.onHeal(func() {
 		detach()
 		n.Lose()
 		r.load.drop(n)
@@ -33,23 +33,23 @@ func (r *run) twin() *rig.Node {
 // startedTwice starts a duplicate member while the original responds, so the duplicate may refuse to start. It then
 // freezes the original.
 func startedTwice(r *run) error {
-	r.strike()
-	n := r.twin()
+	r.markFault()
+	n := r.startDuplicate()
 	select {
 	case <-n.Done:
 		r.note("the second one has ended")
-	case <-time.After(rig.Between(r.dice, time.Second, 4*time.Second)):
+	case <-time.After(rig.Between(r.rng, time.Second, 4*time.Second)):
 		r.note("the second one runs")
 	}
-	r.follow()
+	r.forceFailover()
 	return nil
 }
 
 // startedTwiceUnseen starts a duplicate member while the original holds the lease but is frozen and unreachable.
 func startedTwiceUnseen(r *run) error {
-	r.strike()
+	r.markFault()
 	r.freeze(r.agent())
-	n := r.twin()
+	n := r.startDuplicate()
 	if !r.await(2 * ttl) { // the members may legitimately wait for the duplicated name
 		r.note("nobody led for %v while both were there; the second one is lost", 2*ttl)
 		n.Lose()
@@ -60,9 +60,9 @@ func startedTwiceUnseen(r *run) error {
 // startedByHand kills the leader's machine and, after the failover, starts PostgreSQL manually on the old data
 // directory.
 func startedByHand(r *run) error {
-	r.strike()
+	r.markFault()
 	r.old.Lose()
-	if !r.await(newTerm) {
+	if !r.await(failoverTimeout) {
 		return errors.New("no other node leads after the first one was lost")
 	}
 	port := fmt.Sprintf("-p %d -c listen_addresses=127.0.0.1 -k %s", r.old.PGPort, r.c.Root)
@@ -79,13 +79,13 @@ func startedByHand(r *run) error {
 		defer cancel()
 		conn, _, err := connect(ctx, dsn(r.c.Root, r.old.PGPort), r.old)
 		if err == nil {
-			hangUp(conn)
+			closeConn(conn)
 		}
 		return err == nil
 	})
 	r.note("started by hand: it answers: %v", up)
 	rig.Pause(context.Background(), copyTime+500*time.Millisecond) // give the writers time to try it
-	if !up || r.dice.IntN(2) == 0 {
+	if !up || r.rng.IntN(2) == 0 {
 		r.note("stopped by hand")
 		_ = exec.Command(ctl, "stop", "-m", "immediate", "-D", r.old.Data).Run()
 	}
@@ -94,7 +94,7 @@ func startedByHand(r *run) error {
 
 // machineAndDataLost kills the leader's machine and restarts it immediately with an empty disk.
 func machineAndDataLost(r *run) error {
-	r.strike()
+	r.markFault()
 	r.old.Lose()
 	if err := os.RemoveAll(r.old.Data); err != nil {
 		return err
@@ -116,9 +116,9 @@ func manySessions(r *run) error {
 	if len(conns) < sessionCount {
 		return fmt.Errorf("only %d of %d sessions could be opened", len(conns), sessionCount)
 	}
-	r.strike()
+	r.markFault()
 	r.kill(r.agent())
-	if !r.await(newTerm) {
+	if !r.await(failoverTimeout) {
 		return errors.New("no other node leads")
 	}
 	alive := 0
@@ -149,9 +149,9 @@ func (r *run) openSessions(n int, statement func(int) string) []*pgconn.PgConn {
 	}
 	all.Wait()
 	conns = slices.DeleteFunc(conns, func(c *pgconn.PgConn) bool { return c == nil })
-	r.later(func() {
+	r.onHeal(func() {
 		for _, c := range conns {
-			hangUp(c)
+			closeConn(c)
 		}
 	})
 	return conns

@@ -43,7 +43,7 @@ func scenarios() []scenario {
 
 // agentKilled kills the agent. It is restarted only after the failover.
 func agentKilled(r *run) error {
-	r.strike()
+	r.markFault()
 	r.kill(r.agent())
 	return nil
 }
@@ -63,7 +63,7 @@ func agentOOM(r *run) error {
 		os.WriteFile(filepath.Join(group, "cgroup.procs"), []byte(fmt.Sprint(r.agent())), 0)); err != nil {
 		return err
 	}
-	r.strike()
+	r.markFault()
 	for end := time.Now().Add(10 * time.Second); r.old.Running(); {
 		if time.Now().After(end) {
 			return errors.New("the kernel does not kill an agent that has no memory")
@@ -77,7 +77,7 @@ func agentOOM(r *run) error {
 		ask.CloseIdleConnections()
 	}
 	r.note("killed %v after its memory was taken", time.Since(r.fault).Round(time.Millisecond))
-	r.strike()
+	r.markFault()
 	return nil
 }
 
@@ -87,9 +87,9 @@ func guardKilled(r *run) error {
 	if err != nil {
 		return err
 	}
-	r.strike()
+	r.markFault()
 	r.kill(pids...)
-	r.follow()
+	r.forceFailover()
 	return nil
 }
 
@@ -98,23 +98,23 @@ func bothKilled(r *run) error {
 	if err != nil {
 		return err
 	}
-	r.strike()
+	r.markFault()
 	r.kill(append(pids, r.agent())...)
 	return nil
 }
 
 // frozenFor suspends processes for 0.5 to 3 times the ttl. If the leader survives, a failover is forced afterwards.
 func (r *run) frozenFor(pids ...int) error {
-	d := rig.Between(r.dice, ttl/2, 3*ttl)
+	d := rig.Between(r.rng, ttl/2, 3*ttl)
 	r.note("frozen for %v", d.Round(time.Millisecond))
-	r.strike()
+	r.markFault()
 	r.freeze(pids...)
 	rig.Pause(context.Background(), d)
 	r.thaw(pids...)
 	// The resumed processes act on stale state. This is when they could cause harm.
 	rig.Pause(context.Background(), 300*time.Millisecond)
-	if !r.succeeded() {
-		r.follow()
+	if !r.failedOver() {
+		r.forceFailover()
 	}
 	return nil
 }
@@ -137,7 +137,7 @@ func bothFrozen(r *run) error {
 		return err
 	}
 	err = r.frozenFor(append(pids, r.agent())...)
-	r.until = r.fault.Add(dead)
+	r.until = r.fault.Add(leaseValidity)
 	return err
 }
 
@@ -147,9 +147,9 @@ func postmasterKilled(r *run) error {
 	if err != nil {
 		return err
 	}
-	r.strike()
+	r.markFault()
 	r.kill(pid)
-	r.follow()
+	r.forceFailover()
 	return nil
 }
 
@@ -161,29 +161,29 @@ func postmasterFrozenAndCut(r *run) error {
 		return err
 	}
 	mode := dcstest.Refuse
-	if r.dice.IntN(2) == 0 {
+	if r.rng.IntN(2) == 0 {
 		mode = dcstest.BlackHole
 	}
-	r.strike()
+	r.markFault()
 	r.freeze(pid)
-	rig.Pause(context.Background(), rig.Between(r.dice, 0, 300*time.Millisecond))
+	rig.Pause(context.Background(), rig.Between(r.rng, 0, 300*time.Millisecond))
 	r.old.Link.SetMode(mode)
 	return nil
 }
 
 // renewalsHeldBack delays every DCS response until the lease that it confirms has almost expired.
 func renewalsHeldBack(r *run) error {
-	r.strike()
+	r.markFault()
 	r.old.Link.SetFaults(dcstest.Faults{ReplyDelay: ttl - 200*time.Millisecond})
 	return nil
 }
 
 func (r *run) keyDeleted(key string) error {
-	r.strike()
+	r.markFault()
 	if err := r.c.Store.Delete(key); err != nil {
 		return err
 	}
-	r.follow()
+	r.forceFailover()
 	return nil
 }
 
@@ -194,7 +194,7 @@ func (r *run) revoke() error {
 	if err != nil {
 		return err
 	}
-	if r.dice.IntN(2) == 0 {
+	if r.rng.IntN(2) == 0 {
 		r.old.Link.SetFaults(dcstest.Faults{ReplyDelay: 50 * time.Millisecond})
 		defer r.old.Link.SetFaults(dcstest.Faults{})
 		before, _ := r.c.Store.Get("lease")
@@ -205,9 +205,9 @@ func (r *run) revoke() error {
 			return errors.New("the lease is not renewed")
 		}
 		r.note("session revoked in a renewal")
-		rig.Pause(context.Background(), rig.Between(r.dice, 0, 120*time.Millisecond))
+		rig.Pause(context.Background(), rig.Between(r.rng, 0, 120*time.Millisecond))
 	}
-	r.strike()
+	r.markFault()
 	return r.c.Store.EndSession(key)
 }
 
@@ -215,7 +215,7 @@ func sessionRevoked(r *run) error {
 	if err := r.revoke(); err != nil {
 		return err
 	}
-	r.follow()
+	r.forceFailover()
 	return nil
 }
 
@@ -224,7 +224,7 @@ func revokedAndCut(r *run) error {
 	if err := r.revoke(); err != nil {
 		return err
 	}
-	rig.Pause(context.Background(), rig.Between(r.dice, 0, loopWait/2))
+	rig.Pause(context.Background(), rig.Between(r.rng, 0, loopWait/2))
 	r.old.Link.SetMode(dcstest.BlackHole)
 	return nil
 }
@@ -240,15 +240,15 @@ func someRepliesLost(r *run) error {
 }
 
 func (r *run) faultyLink(begin func()) error {
-	d := rig.Between(r.dice, ttl, 2*ttl)
-	r.strike()
+	d := rig.Between(r.rng, ttl, 2*ttl)
+	r.markFault()
 	begin()
-	rig.Await(d, r.succeeded)
+	rig.Await(d, r.failedOver)
 	r.old.Link.SetFaults(dcstest.Faults{})
 	r.old.Link.SetMode(dcstest.Pass)
 	r.note("the link was bad for %v", time.Since(r.fault).Round(time.Millisecond))
-	if !r.succeeded() {
-		r.follow()
+	if !r.failedOver() {
+		r.forceFailover()
 	}
 	return nil
 }

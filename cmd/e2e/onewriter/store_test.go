@@ -35,50 +35,50 @@ func testStoreFrozen(t *testing.T, failsafe, replicaDown bool) {
 	o := f.options(t)
 	terms := 2 // one until the deadline, one after the DCS recovers
 	if failsafe {
-		o.DCS = times + "true"
+		o.DCS = dcsConfig + "true"
 		terms = 1
 	}
-	field := newField(t, o, f)
+	bed := newTestbed(t, o, f)
 	var silences []time.Duration
-	for range counted(t, 20, 1) {
-		s := field.freezeStore(t, replicaDown)
+	for range requiredRuns(t, 20, 1) {
+		s := bed.freezeStore(t, replicaDown)
 		require.Len(t, s.spans, terms, "terms")
 		require.Zero(t, s.overlap)
 		require.Zero(t, s.lost, "acknowledged writes that are lost")
 		if failsafe {
-			require.Less(t, s.silence, time.Second, "time without acknowledgements")
+			require.Less(t, s.outage, time.Second, "time without acknowledgements")
 		}
-		silences = append(silences, s.silence)
+		silences = append(silences, s.outage)
 	}
 	slices.Sort(silences)
 	t.Logf("%d outages of the store; longest time without an acknowledgement: median %v, maximum %v", len(silences),
 		silences[len(silences)/2], silences[len(silences)-1])
 }
 
-// frozen is the effect of a DCS outage on the writers.
-type frozen struct {
+// outageResult is the effect of a DCS outage on the writers.
+type outageResult struct {
 	verdict
 	lost int
 }
 
 // freezeStore freezes the DCS for twice the ttl, optionally after killing a replica.
-func (f *field) freezeStore(t *testing.T, replicaDown bool) frozen {
+func (f *testbed) freezeStore(t *testing.T, replicaDown bool) outageResult {
 	t.Helper()
-	dice := dice(t.Name())
+	rng := newRand(t.Name())
 	leader := f.leader(30 * time.Second)
 	require.NotNil(t, leader)
-	from := f.load.forget()
-	rig.Pause(context.Background(), rig.Between(dice, 500*time.Millisecond, 500*time.Millisecond+loopWait))
+	from := f.load.reset()
+	rig.Pause(context.Background(), rig.Between(rng, 500*time.Millisecond, 500*time.Millisecond+loopWait))
 	if replicaDown {
 		f.c.Others(leader)[0].Lose()
-		rig.Pause(context.Background(), rig.Between(dice, 0, ttl))
+		rig.Pause(context.Background(), rig.Between(rng, 0, ttl))
 	}
 	began := time.Now()
 	rig.FreezeAll(f.c.Store)
 	rig.Pause(context.Background(), 2*ttl)
 	rig.ThawAll(f.c.Store)
 	thawed := time.Now()
-	rig.Eventually(t, newTerm, "somebody acknowledges", func() bool {
+	rig.Eventually(t, failoverTimeout, "somebody acknowledges", func() bool {
 		n := f.c.Leader()
 		if n == nil {
 			return false
@@ -91,10 +91,10 @@ func (f *field) freezeStore(t *testing.T, replicaDown bool) frozen {
 	f.heal()
 	leader = f.leader(60 * time.Second)
 	require.NotNil(t, leader, "all is well again")
-	s := frozen{verdict: judge(acks, began, nil)}
+	s := outageResult{verdict: judge(acks, began, nil)}
 	var err error
 	s.lost, err = f.lost(leader, acks, from)
 	require.NoError(t, err)
-	t.Logf("%d terms, longest time without an acknowledgement %v, %d writes lost", len(s.spans), s.silence, s.lost)
+	t.Logf("%d terms, longest time without an acknowledgement %v, %d writes lost", len(s.spans), s.outage, s.lost)
 	return s
 }

@@ -37,7 +37,7 @@ func table(rows []*row) string {
 		for _, o := range r.outcomes {
 			exempt, took = max(exempt, o.exempt), took+o.took
 			older, newer, lost = older+o.old, newer+o.new, lost+o.lost
-			silences = append(silences, o.silence)
+			silences = append(silences, o.outage)
 		}
 		var median time.Duration
 		if len(silences) > 0 {

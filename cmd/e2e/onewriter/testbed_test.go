@@ -20,21 +20,21 @@ import (
 // Cluster timings. The last one is lease.Validity of the ttl: how long a holder may serve after sending its last
 // renewal.
 const (
-	ttl      = 4 * time.Second
-	loopWait = time.Second
-	dead     = 2822 * time.Millisecond
+	ttl           = 4 * time.Second
+	loopWait      = time.Second
+	leaseValidity = 2822 * time.Millisecond
 )
 
-// times is the DCS configuration, without the value of failsafe_mode. In failsafe mode an isolated leader correctly
+// dcsConfig is the DCS configuration, without the value of failsafe_mode. In failsafe mode an isolated leader correctly
 // keeps running while the other members grant it, so no scenario would change the leader.
-const times = `
+const dcsConfig = `
     ttl: 4
     loop_wait: 1
     retry_timeout: 1
     failsafe_mode: `
 
-// form describes the privileges and the guard that the daemons run with.
-type form struct {
+// variant describes the privileges and the guard that the daemons run with.
+type variant struct {
 	name   string
 	prefix []string // wrapper command that drops privileges
 	extra  string   // appended to the node's configuration
@@ -43,41 +43,41 @@ type form struct {
 }
 
 // unprivileged returns the variant without any capabilities.
-func unprivileged() form {
-	return form{name: "unprivileged", prefix: []string{"setpriv", "--no-new-privs", "--bounding-set=-all",
+func unprivileged() variant {
+	return variant{name: "unprivileged", prefix: []string{"setpriv", "--no-new-privs", "--bounding-set=-all",
 		"--inh-caps=-all", "--ambient-caps=-all"}}
 }
 
 // privileged returns the variant with a cgroup and the capabilities for every optional fencing mechanism except the PID
 // namespace.
-func privileged() form {
-	return form{name: "privileged", prefix: keeping("sys_admin", "net_admin", "sys_resource"), group: true,
+func privileged() variant {
+	return variant{name: "privileged", prefix: withCapabilities("sys_admin", "net_admin", "sys_resource"), group: true,
 		extra: "fence: {mode: automatic, cgroup: automatic, admission: automatic}\n"}
 }
 
 // pidNamespace returns the variant that runs each postmaster in its own PID namespace.
-func pidNamespace() form {
-	return form{name: "pidns", prefix: keeping("sys_admin"), group: true,
+func pidNamespace() variant {
+	return variant{name: "pidns", prefix: withCapabilities("sys_admin"), group: true,
 		extra: "fence: {mode: automatic, pid_namespace: true}\n"}
 }
 
 // unguarded returns the positive control: a variant whose guard does not fence.
-func unguarded() form {
+func unguarded() variant {
 	f := unprivileged()
 	f.name, f.extra = "unguarded", fmt.Sprintf("pgregent: {guard: %s}\n", rig.Unguarded())
 	return f
 }
 
-func keeping(caps ...string) []string {
+func withCapabilities(caps ...string) []string {
 	list := "-all,+" + strings.Join(held(caps...), ",+")
 	return []string{"setpriv", "--inh-caps=" + list, "--ambient-caps=" + list}
 }
 
-// formByName returns the variant that RUNGS selects.
-func formByName(t *testing.T, rungs string) form {
+// variantByName returns the variant that RUNGS selects.
+func variantByName(t *testing.T, mechanisms string) variant {
 	t.Helper()
-	var f form
-	switch rungs {
+	var f variant
+	switch mechanisms {
 	case "":
 		f = unprivileged()
 	case "all":
@@ -85,24 +85,24 @@ func formByName(t *testing.T, rungs string) form {
 	case "pidns":
 		f = pidNamespace()
 	default:
-		require.FailNow(t, "RUNGS is "+rungs+", expected nothing, all or pidns")
+		require.FailNow(t, "RUNGS is "+mechanisms+", expected nothing, all or pidns")
 	}
 	f.store = os.Getenv("STORE")
 	return f
 }
 
-// field is a long-lived cluster with writers on every node. It is reused for many runs.
-type field struct {
-	c    *rig.Cluster
-	load *load
-	form form
+// testbed is a long-lived cluster with writers on every node. It is reused for many runs.
+type testbed struct {
+	c       *rig.Cluster
+	load    *load
+	variant variant
 }
 
 // options returns the rig.Options for a cluster of this variant.
-func (f form) options(t *testing.T) rig.Options {
+func (f variant) options(t *testing.T) rig.Options {
 	t.Helper()
 	o := rig.Options{
-		PG: pgVersion(), Nodes: 3, DCS: times + "false", Store: f.store,
+		PG: pgVersion(), Nodes: 3, DCS: dcsConfig + "false", Store: f.store,
 		Etcd: []string{"--heartbeat-interval=50", "--election-timeout=300"}, Links: true,
 		MaxConnections: 300, Extra: f.extra, Prefix: f.prefix,
 		Parameters: []string{"log_min_messages: log", "max_wal_size: 128MB", "min_wal_size: 32MB"},
@@ -121,8 +121,8 @@ func (f form) options(t *testing.T) rig.Options {
 	return o
 }
 
-// newField starts a cluster and its writers.
-func newField(t *testing.T, o rig.Options, f form) *field {
+// newTestbed starts a cluster and its writers.
+func newTestbed(t *testing.T, o rig.Options, f variant) *testbed {
 	t.Helper()
 	c := rig.New(t, o)
 	c.StartAll()
@@ -130,15 +130,15 @@ func newField(t *testing.T, o rig.Options, f form) *field {
 	require.NoError(t, err)
 	_, err = conn.Exec(t.Context(), "create table acked(id bigint primary key)").ReadAll()
 	require.NoError(t, err)
-	hangUp(conn)
+	closeConn(conn)
 	l := newLoad(c.Nodes)
 	t.Cleanup(l.stop)
-	return &field{c: c, load: l, form: f}
+	return &testbed{c: c, load: l, variant: f}
 }
 
 // leader waits until the leader acknowledges writes, has a COPY in flight, and has streaming replicas. It returns nil
 // on timeout.
-func (f *field) leader(within time.Duration) *rig.Node {
+func (f *testbed) leader(within time.Duration) *rig.Node {
 	var leader *rig.Node
 	rig.Await(within, func() bool {
 		leader = nil
@@ -154,13 +154,13 @@ func (f *field) leader(within time.Duration) *rig.Node {
 	return leader
 }
 
-func (f *field) flowing(n *rig.Node) bool {
+func (f *testbed) flowing(n *rig.Node) bool {
 	a, ok := f.load.last(n)
 	return ok && time.Since(a.at) < 200*time.Millisecond && f.load.copying(n)
 }
 
 // heal undoes every fault: it resumes frozen processes, restarts dead ones, and restores the links.
-func (f *field) heal() {
+func (f *testbed) heal() {
 	f.c.T.Helper()
 	for _, n := range f.c.Nodes {
 		n.Link.SetFaults(dcstest.Faults{})
@@ -177,18 +177,18 @@ func (f *field) heal() {
 }
 
 // lost counts the acknowledged writes that are missing on the leader, starting at the ID from.
-func (f *field) lost(leader *rig.Node, acks []ack, from int64) (int, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+func (f *testbed) lost(leader *rig.Node, acks []ack, from int64) (int, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), statementTimeout)
 	defer cancel()
 	conn, _, err := connect(ctx, dsn(f.c.Root, leader.PGPort), leader)
 	for err != nil && ctx.Err() == nil { // a busy server may miss the 1 s connect timeout
-		rig.Pause(ctx, refused)
+		rig.Pause(ctx, retryDelay)
 		conn, _, err = connect(ctx, dsn(f.c.Root, leader.PGPort), leader)
 	}
 	if err != nil {
 		return 0, err
 	}
-	defer hangUp(conn)
+	defer closeConn(conn)
 	results, err := conn.Exec(ctx, fmt.Sprintf("select id from acked where id >= %d", from)).ReadAll()
 	if err != nil {
 		return 0, err
