@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -40,15 +41,18 @@ func TestSwitchoverHindered(t *testing.T) {
 	t.Run("ReplicaFrozen", func(t *testing.T) {
 		old := c.Leader()
 		target, frozen := c.Others(old)[0], c.Others(old)[1]
-		for _, pid := range frozen.Servers() {
-			require.NoError(t, syscall.Kill(pid, syscall.SIGSTOP))
+		signalAll := func(signal syscall.Signal) {
+			for _, pid := range frozen.Servers() {
+				if err := syscall.Kill(pid, signal); !errors.Is(err, syscall.ESRCH) { // A backend may have just exited.
+					require.NoError(t, err)
+				}
+			}
 		}
+		signalAll(syscall.SIGSTOP)
 		w := c.StartWriterOn([]*rig.Node{old, target}) // a client that tries the frozen one waits for its own time-out
 		defer w.Stop()
 		switchover(t, w, old, target)
-		for _, pid := range frozen.Servers() {
-			require.NoError(t, syscall.Kill(pid, syscall.SIGCONT))
-		}
+		signalAll(syscall.SIGCONT)
 		c.AwaitHealthy(30 * time.Second)
 	})
 
