@@ -7,101 +7,103 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// What an Event is about.
+// Values of Event.What.
 const (
-	Started   = "started"   // the member's agent began
-	Ended     = "ended"     // it ended in order
-	Leads     = "leads"     // the member takes writes from now on
-	Stops     = "stops"     // it takes none any more
-	GoesOn    = "goes-on"   // it has gone on taking writes: while its agent was away, or into another epoch
-	Follows   = "follows"   // it follows Other, who takes writes
-	Vacant    = "vacant"    // it sees nobody who leads
-	Promoted  = "promoted"  // Other has made Timeline, says the key history, which a lost or a Patroni member has left
-	Operation = "operation" // a change of its state is over; see rest.Operation
-	Decided   = "decided"   // a decision on the way from one state to the next
-	Silent    = "silent"    // the store did not answer the member from Since to At
-	Paused    = "paused"    // the cluster is in pause from At on, or was from Since to At
-	Missed    = "missed"    // Other was not among the members from Since to At
-	Forgot    = "forgot"    // what the member wrote down from Since (zero: ever) to At is missing: lost or damaged
+	Started   = "started"   // the member's agent started
+	Ended     = "ended"     // the agent shut down gracefully
+	Leads     = "leads"     // the member began to accept writes
+	Stops     = "stops"     // the member stopped accepting writes
+	GoesOn    = "goes-on"   // it kept accepting writes while its agent was down, or into a new epoch
+	Follows   = "follows"   // it follows Other, which accepts writes
+	Vacant    = "vacant"    // it sees no leader
+	Promoted  = "promoted"  // the `history` key shows that Other, a failed or Patroni member, created Timeline
+	Operation = "operation" // a state transition completed; see rest.Operation
+	Decided   = "decided"   // a decision during a state transition
+	Silent    = "silent"    // the member could not reach the DCS from Since to At
+	Paused    = "paused"    // the cluster is paused as of At, or was paused from Since to At
+	Missed    = "missed"    // Other was absent from the cluster from Since to At
+	Forgot    = "forgot"    // the member's events from Since (zero: the beginning) to At are lost or corrupt
 )
 
-// Reasons of an end that no decision had ordered.
+// Reasons for a stop that no decision caused.
 const (
-	ReasonCrashed = "crashed" // PostgreSQL ended by itself
-	ReasonLost    = "lost"    // the agent was not there: the machine was lost, or all of its processes
+	ReasonCrashed = "crashed" // PostgreSQL exited unexpectedly
+	ReasonLost    = "lost"    // the agent was down too: the host or all of its processes failed
 )
 
-// Event is something that a member did, went through, or saw, as it wrote it down itself.
+// Event is an entry in a member's event log: something that the member did or observed.
 type Event struct {
-	// At is when, by the member's wall clock: of an operation the end. Where Since is set, nobody saw the very moment:
-	// it lies between the two.
+	// At is the time of the event by the member's wall clock; for an operation it is the end. If Since is set, the
+	// exact time was not observed and lies between Since and At.
 	At     time.Time `json:"at"`
 	Since  time.Time `json:"since,omitzero"`
-	Member string    `json:"member"` // whose event it is
+	Member string    `json:"member"` // the member that recorded the event
 	What   string    `json:"what"`
 
-	// Began is since when Other takes writes by its own word (follows, promoted); zero: it has left none.
+	// Began is when Other began to accept writes, as reported by Other (follows, promoted). It is zero if unknown.
 	Began time.Time `json:"began,omitzero"`
 
-	Epoch    uint64       `json:"epoch,omitempty"`    // of the lease that it was about
+	Epoch    uint64       `json:"epoch,omitempty"`    // the lease epoch concerned
 	Timeline wal.Timeline `json:"timeline,omitempty"` // leads, follows, promoted
-	// Other is the other member: who is followed, who led before, whom the leadership was given to.
+	// Other is the other member involved: the one followed, the previous leader, or the successor.
 	Other string `json:"other,omitempty"`
-	// Reason is the reason of a decision (docs/reference/reasons.md), or the kind of an operation; Detail the sentence
-	// that goes with it, in which "this node" is Member.
+	// Reason is the reason code of a decision (docs/reference/reasons.md) or the kind of an operation. Detail is the
+	// accompanying sentence, in which "this node" refers to Member.
 	Reason string `json:"reason,omitempty"`
 	Detail string `json:"detail,omitempty"`
 
-	// Last is what was known of the last leader (leads, vacant), or of this member's own last life, when that has ended
-	// without a word (started).
+	// Last describes the previous leader (leads, vacant), or the member's own previous run if that ended without a
+	// recorded shutdown (started).
 	Last *Last `json:"last,omitempty"`
-	// Unseen reports whether nobody watched the server for a while since it had led before (leads, follows): it may
-	// have taken writes then.
+	// Unseen reports whether the server went unmonitored for a while after it was last the primary (leads, follows). It
+	// may have accepted writes during that time.
 	Unseen bool `json:"unseen,omitempty"`
-	// Planned reports whether the server was stopped for another member to lead (stops).
+	// Planned reports whether the server was stopped for a switchover (stops).
 	Planned bool `json:"planned,omitempty"`
 
-	Aside *Aside        `json:"aside,omitempty"`   // follows: what became of WAL that Other did not have
+	Aside *Aside        `json:"aside,omitempty"`   // what happened to WAL that Other lacked (follows)
 	Took  lease.Seconds `json:"seconds,omitempty"` // operation
-	// Phases are those of an operation.
+	// Phases holds the phases of an operation.
 	Phases []Phase `json:"phases,omitempty"`
 }
 
-// Last is a leader as the member knew it that led after it, or saw that nobody did.
+// Last describes the previous leader, as known to its successor or to a member that saw no leader.
 type Last struct {
 	Member   string `json:"member,omitempty"`
 	Epoch    uint64 `json:"epoch,omitempty"`
-	Released bool   `json:"released,omitempty"` // it had given the lease back
-	// Timeline tells the terms of a Patroni member apart, which have no epochs; 0 for others.
+	Released bool   `json:"released,omitempty"` // it had released the lease
+	// Timeline distinguishes the terms of a Patroni member, which have no epochs. It is 0 for other members.
 	Timeline wal.Timeline `json:"timeline,omitempty"`
-	// Heard is when it was last heard of, and By from what: the lease record, or a commit that was replicated.
+	// Heard is the last sign of activity from the leader, and By is its source: the lease record or a replicated
+	// commit.
 	Heard time.Time `json:"heard,omitzero"`
 	By    string    `json:"by,omitempty"`
-	// Version is that of the record, so that of all who have seen the same one the first counts; 0: it was a commit.
+	// Version is the version of the lease record, or 0 if the source was a commit. If several members saw the same
+	// version, the earliest observation counts.
 	Version uint64 `json:"version,omitempty"`
-	// Taken is when the lease was taken after it, From where the WAL of the next leader began to be its own.
+	// Taken is when the successor acquired the lease, and From is where the successor's own WAL begins.
 	Taken time.Time    `json:"taken,omitzero"`
 	From  wal.Position `json:"from,omitzero"`
-	// Lacked is how many bytes of its WAL are known to have been missing. Complete reports whether there were none,
-	// because it was stopped in order and said where its WAL ends.
+	// Lacked is the number of bytes of the leader's WAL that the successor is known to have lacked. Complete reports
+	// that none were missing, because the leader shut down cleanly and published its end of WAL.
 	Lacked   int64 `json:"lacked,omitempty"`
 	Complete bool  `json:"complete,omitempty"`
 	// RolledBack names a member whose data directory had been rolled back: the next leader, or else the last one.
 	RolledBack string `json:"rolled_back,omitempty"`
-	// Synchronous is the synchronous mode in force; empty: none. Kept reports whether by it no commit can have been
-	// missing that was acknowledged.
+	// Synchronous is the synchronous mode that was in effect, if any. Kept reports whether that mode guarantees that no
+	// acknowledged commit was lost.
 	Synchronous string `json:"synchronous,omitempty"`
 	Kept        bool   `json:"kept,omitempty"`
-	// Patroni reports whether members that run Patroni were there in the last hour. They write down no word here, and
-	// one that led for a moment need not have been seen.
+	// Patroni reports whether the cluster had Patroni members in the last hour. They record no events, so a brief
+	// leadership by one of them may have gone unnoticed.
 	Patroni bool `json:"patroni,omitempty"`
 }
 
-// Aside is what a member that follows again had of its own.
+// Aside describes the divergent WAL of a member that rejoined as a replica.
 type Aside struct {
-	Fork    wal.Position `json:"fork,omitzero"` // the last position that both had
-	End     wal.Position `json:"end,omitzero"`  // where its own WAL ended
+	Fork    wal.Position `json:"fork,omitzero"` // the last common position
+	End     wal.Position `json:"end,omitzero"`  // the end of the member's own WAL
 	Bytes   int64        `json:"bytes,omitempty"`
 	SavedTo string       `json:"saved_to,omitempty"`
-	Copied  bool         `json:"copied,omitempty"` // its data was replaced as a whole; what it had is beside it
+	Copied  bool         `json:"copied,omitempty"` // the member was re-cloned; its old data directory is preserved
 }

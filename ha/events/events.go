@@ -1,9 +1,9 @@
-// Package events is what the members of a cluster remember of it, and the account that can be given of that: who led
-// when, for how long nobody took writes, why, and what was lost.
+// Package events defines the members' event logs and builds incident reports from them: which member was the leader
+// when, how long the cluster accepted no writes, why, and what was lost.
 //
-// A member writes down what it does and goes through itself, at the time of its own clock. No member knows everything:
-// one that was lost could write nothing down. So the account is made from what all of them remember, and says of what
-// it concludes how sure it is.
+// Each member records its own actions and observations, using its own clock. No single log is complete, because a
+// member records nothing while it is down. A report therefore merges the logs of all members and states how certain
+// each conclusion is.
 package events
 
 import (
@@ -13,82 +13,82 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Leadership is a time in which one member took writes.
+// Leadership is an interval during which one member accepted writes.
 type Leadership struct {
 	Member   string       `json:"member"`
 	Epoch    uint64       `json:"epoch"`
 	Timeline wal.Timeline `json:"timeline,omitempty"`
 	From     time.Time    `json:"from"`
-	Until    time.Time    `json:"until,omitzero"` // zero: it goes on
-	// About reports whether nobody saw the begin. From is then when it took the lease, or was first heard to lead.
+	Until    time.Time    `json:"until,omitzero"` // zero if ongoing
+	// About reports that the start was not observed. From is then when the member acquired the lease or was first seen
+	// as the leader.
 	About bool `json:"about,omitempty"`
-	// Presumed reports whether nobody saw the end. Until is then when the member was last heard of: it took writes
-	// until then, and may have done so for a little longer.
+	// Presumed reports that the end was not observed. Until is then the member's last sign of activity; it may have
+	// accepted writes slightly longer.
 	Presumed bool `json:"presumed,omitempty"`
 }
 
 // Kinds of outages.
 const (
-	KindSwitchover = "switchover" // a leader handed over, because somebody asked or because it ended in order
-	KindFailover   = "failover"   // a leader was lost, and another one took over
-	KindRestart    = "restart"    // the leader's PostgreSQL ended, or was restarted, and the same member went on
-	KindVacancy    = "vacancy"    // nobody takes writes, and it is not over
+	KindSwitchover = "switchover" // the leader handed over, on request or because it shut down gracefully
+	KindFailover   = "failover"   // the leader failed and another member took over
+	KindRestart    = "restart"    // the leader's PostgreSQL exited or was restarted, and the same member continued
+	KindVacancy    = "vacancy"    // the outage is ongoing
 )
 
-// Outage is a time in which nobody took writes. A planned change of the leader is one, too: a short one.
+// Outage is an interval during which no member accepted writes. A switchover also causes a short one.
 type Outage struct {
 	Kind  string    `json:"kind"`
 	Began time.Time `json:"began"`
-	Ended time.Time `json:"ended,omitzero"` // zero: it goes on
-	// AtMost reports whether the outage may have been shorter: the last leader was heard of at Began, and nobody knows
-	// how long it went on after that.
+	Ended time.Time `json:"ended,omitzero"` // zero if ongoing
+	// AtMost reports that the duration is an upper bound, for example because Began is only the previous leader's last
+	// sign of activity.
 	AtMost bool `json:"at_most,omitempty"`
-	// By is the member as far as which knows nobody takes writes: it hears neither the leader nor the store. Empty: the
-	// members' records say so.
+	// By is the member that presumes the outage because it can reach neither the leader nor the DCS. It is empty if the
+	// outage comes from the event logs.
 	By string `json:"by,omitempty"`
-	// Unknown is how often the lease was taken in between by members that have left no word of it: as a rule for
-	// nothing, but one of them may have taken writes for a while.
+	// Unknown is the number of times that the lease was acquired during the outage by members that left no record of
+	// it. Usually these attempts failed, but one may have accepted writes for a while.
 	Unknown int `json:"unknown,omitempty"`
-	// Patroni reports whether somebody may have taken writes in between, and nobody knows, because members run Patroni:
-	// those write nothing down.
+	// Patroni reports that a Patroni member, which records no events, may have accepted writes during the outage.
 	Patroni bool   `json:"patroni,omitempty"`
-	From    string `json:"from,omitempty"` // who took writes before; empty: nobody knows
-	To      string `json:"to,omitempty"`   // ... and after; empty: nobody yet
+	From    string `json:"from,omitempty"` // the previous leader; empty if unknown
+	To      string `json:"to,omitempty"`   // the next leader; empty if there is none yet
 
-	// Each of these is a sentence for people; empty: it is not known.
-	Cause string `json:"cause,omitempty"` // why the last leader ended
-	// Reason is Cause in a word: of the decision that ended it (docs/reference/reasons.md), crashed, or lost.
+	// Cause, Why, After, Advice and Between are human-readable sentences. Each is empty if unknown.
+	Cause string `json:"cause,omitempty"` // why the previous leader stopped
+	// Reason is the code for Cause: the reason of a decision (docs/reference/reasons.md), crashed, or lost.
 	Reason string `json:"reason,omitempty"`
-	Why    string `json:"why,omitempty"`   // why To leads and none of the others
-	After  string `json:"after,omitempty"` // what became of From
-	// Advice says whether to expect it again, and what to do so that it does not happen or is shorter.
+	Why    string `json:"why,omitempty"`   // why To was chosen
+	After  string `json:"after,omitempty"` // what happened to From afterward
+	// Advice explains whether the outage may recur, and how to prevent or shorten it.
 	Advice string `json:"advice,omitempty"`
-	// Between is what Unknown and Patroni mean.
+	// Between explains Unknown and Patroni.
 	Between string `json:"between,omitempty"`
 
 	Loss   Loss    `json:"loss"`
-	Phases []Phase `json:"phases,omitempty"` // where the time went, in this order
-	Spent  string  `json:"spent,omitempty"`  // the same in words
-	Notes  []Note  `json:"notes,omitempty"`  // the decisions around it, oldest first
+	Phases []Phase `json:"phases,omitempty"` // where the time was spent, in order
+	Spent  string  `json:"spent,omitempty"`  // Phases as a sentence
+	Notes  []Note  `json:"notes,omitempty"`  // decisions around the outage, oldest first
 }
 
-// Loss is what an outage cost of what had been acknowledged.
+// Loss describes the acknowledged data that was lost in an outage.
 type Loss struct {
-	// Certain reports whether it is known: nothing was lost, or Bytes of WAL were. What a leader had that never came
-	// back is not known.
+	// Certain reports whether the loss is known to be exactly Bytes of WAL, possibly 0. It is unknown if the previous
+	// leader never came back to show what it had.
 	Certain bool   `json:"certain"`
 	Bytes   int64  `json:"bytes,omitempty"`
-	Text    string `json:"text"` // the same as a sentence, with where the rest was saved
+	Text    string `json:"text"` // the loss as a sentence, including where the WAL was saved
 }
 
-// Phase is a part of an outage. Its name is the step of a task, a task, or the reason of a decision
+// Phase is a part of an outage. Name is a task, a step of a task, or the reason code of a decision
 // (docs/reference/reasons.md).
 type Phase struct {
 	Name string        `json:"name"`
 	Took lease.Seconds `json:"seconds"`
 }
 
-// Note is a decision of a member, as its log has it.
+// Note is a decision from a member's event log.
 type Note struct {
 	At     time.Time `json:"at"`
 	Member string    `json:"member"`

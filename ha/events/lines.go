@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-// Lines are events as a member keeps and tells them: each in JSON, on a line of its own. In memory they take a third of
-// what they take as Event, and nothing of it is in pieces.
+// Lines is a sequence of events in JSON Lines format, as members store and send them. It is one contiguous allocation,
+// about a third the size of the decoded events.
 type Lines []byte
 
-// Parse makes events of them.
+// Parse decodes the events, skipping corrupt lines.
 func (l Lines) Parse() []Event {
 	all := make([]Event, 0, bytes.Count(l, []byte("\n")))
-	texts := map[string]string{} // most are the same again and again: each is kept once
+	texts := map[string]string{} // intern the strings, most of which repeat
 	once := func(text *string) {
 		if _, known := texts[*text]; !known {
 			texts[*text] = *text
@@ -35,14 +35,14 @@ func (l Lines) Parse() []Event {
 	return all
 }
 
-// Head says whose event it is, when it was, and what it is about.
+// Head holds the time, member and kind of an event.
 type Head struct {
 	At     time.Time `json:"at"`
 	Member string    `json:"member"`
 	What   string    `json:"what"`
 }
 
-// Heads are the heads of all, each with its line, which is without its end. What is damaged has a zero head.
+// Heads iterates over the lines, without their newlines, and the Head of each. A corrupt line has a zero Head.
 func (l Lines) Heads() iter.Seq2[Head, []byte] {
 	return func(yield func(Head, []byte) bool) {
 		var h Head

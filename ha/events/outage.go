@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// outage is what lies between two terms; next is nil while nobody has taken over.
+// outage describes the interval between two terms. The argument next is nil if no member has taken over yet.
 func (h *history) outage(last term, next *term) Outage {
 	o := Outage{Kind: KindVacancy, Began: last.until.early(), AtMost: !last.until.seen(), From: last.member,
 		Cause: h.cause(last)}
@@ -18,7 +18,7 @@ func (h *history) outage(last term, next *term) Outage {
 		return o
 	}
 	o.Ended, o.To = next.from.at, next.member
-	if o.Began.After(o.Ended) { // both took writes for a while
+	if o.Began.After(o.Ended) { // both accepted writes for a while
 		o.Began = o.Ended
 	}
 	o.Unknown, o.Patroni = h.unknown(last, *next), patroni(last, *next)
@@ -46,14 +46,14 @@ func (h *history) outage(last term, next *term) Outage {
 				o.Phases = within(o, *e)
 				o.Phases = h.waited(o)
 			}
-			break // the next one began later
+			break // later operations began after the outage
 		}
 	}
 	return o
 }
 
-// doubt is why nobody knows who led before an outage ended; empty: it is known. Where a leader had no epoch, they do
-// not tell whether somebody else led in between.
+// whyLeaderUnknown returns why the leader before an outage cannot be determined, or "" if it can. If either term has no
+// epoch, the epochs cannot rule out another leader in between.
 func (h *history) doubt(last, next term, o Outage) string {
 	switch {
 	case last.last != 0 && next.first != 0:
@@ -65,7 +65,7 @@ func (h *history) doubt(last, next term, o Outage) string {
 	return ""
 }
 
-// kind is what an outage was whose end is known.
+// kind classifies an outage that has ended.
 func (h *history) kind(last, next term) string {
 	had, e := inherited(last, next), last.end
 	switch {
@@ -74,12 +74,12 @@ func (h *history) kind(last, next term) string {
 	case e != nil && e.Reason != ReasonLost && e.Planned && (last.until.seen() || had.Released):
 		return KindSwitchover
 	case e == nil && had.Complete:
-		return KindSwitchover // it was stopped in order, and has said so to all
+		return KindSwitchover // it shut down cleanly and published that
 	}
 	return KindFailover
 }
 
-// inherited is what the next leader knew of the last one; zero: nothing.
+// predecessorInfo returns what the next leader recorded about the last one, or the zero value.
 func inherited(last, next term) Last {
 	if e := next.begin; e != nil && e.Last != nil && last.was(*e.Last) {
 		return *e.Last
@@ -87,8 +87,8 @@ func inherited(last, next term) Last {
 	return Last{}
 }
 
-// unknown is how many leaders nobody remembers between two terms, at least: their epochs are missing, the timelines
-// that Patroni members made, or the next one took over from somebody else.
+// unrecordedLeaders returns a lower bound on the number of unrecorded leaders between two terms. It infers them from
+// skipped epochs, from timelines that Patroni members created, or from a different recorded predecessor.
 func (h *history) unknown(last, next term) int {
 	n := 0
 	if next.first != 0 && last.last != 0 {
@@ -108,16 +108,16 @@ func (h *history) unknown(last, next term) int {
 	return max(n, 0)
 }
 
-// patroni reports whether, because members run Patroni, one may have led between two terms and nobody has seen it.
+// patroniMayHaveLed reports whether a Patroni member may have been the leader between two terms without being observed.
 func patroni(last, next term) bool {
 	least := seen
-	if next.first == 0 { // it may have led for a moment before, too
+	if next.first == 0 { // next may itself have been the leader briefly before
 		least = time.Second
 	}
 	return (last.among || next.among) && next.from.at.Sub(last.until.early()) > least
 }
 
-// meanwhile is who may have led meanwhile, as a sentence.
+// unrecordedText returns a sentence about possible unrecorded leaders during the outage.
 func meanwhile(o Outage) string {
 	switch {
 	case o.Unknown > 0:
@@ -128,13 +128,12 @@ func meanwhile(o Outage) string {
 	return ""
 }
 
-// forgot reports whether the last leader may have taken writes once more before the next one, without anybody who
-// knows: its agent stood still, its server was started again and ended at once, or its machine was lost before that was
-// written down.
+// mayHaveResumed reports whether the last leader may have accepted writes again before the next term without a record
+// of it: its agent hung, its server restarted and exited immediately, or its host failed before the event was written.
 func (h *history) forgot(last, next term) bool {
 	starts := 0
 	if next.member == last.member {
-		starts = -1 // the one with which the next term began
+		starts = -1 // do not count the start that began the next term
 	}
 	for e := range h.from(last.until.at, Decided) {
 		if e.At.After(next.from.at) {
@@ -158,10 +157,10 @@ func (h *history) forgot(last, next term) bool {
 	return false
 }
 
-// around is how long before and after an outage decisions belong to it.
+// outageMargin is how long before and after an outage a decision is still attributed to it.
 const around = 2 * time.Second
 
-// notes are the decisions of all members around an outage.
+// notes returns the decisions of all members around an outage.
 func (h *history) notes(from, to time.Time) (notes []Note) {
 	for e := range h.from(from.Add(-around), Decided) {
 		if e.At.After(to.Add(around)) {

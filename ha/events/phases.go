@@ -6,14 +6,15 @@ import (
 	"github.com/pgregent/pgregent/ha/lease"
 )
 
-// Phases in which nobody acts.
+// Phases in which no member acts.
 const (
-	PhaseNotice = "notice"       // what passes of an outage before its next leader begins to act
-	PhasePaused = "paused"       // ... because the cluster is paused
-	PhaseStore  = "store-silent" // ... because the store does not answer it
+	PhaseNotice = "notice"       // the time until the next leader begins to act
+	PhasePaused = "paused"       // the part of that time in which the cluster was paused
+	PhaseStore  = "store-silent" // the part in which the next leader could not reach the DCS
 )
 
-// within cuts the phases of the next leader's operation to the outage that it ended, so that they make up all of it.
+// clipPhases clips the phases of the next leader's operation to the outage that it ended, so that they add up to the
+// outage's duration.
 func within(o Outage, op Event) (phases []Phase) {
 	at := op.At.Add(-time.Duration(op.Took))
 	if at.After(o.Began) {

@@ -11,24 +11,24 @@ import (
 
 // Kinds of remarks.
 const (
-	RemarkLost   = "lost"   // records of a member are missing: what it did then, only others can tell
-	RemarkStore  = "store"  // the store did not answer members
-	RemarkPaused = "paused" // the cluster was in pause
-	RemarkAway   = "away"   // a member was not there
+	RemarkLost   = "lost"   // a member's events are missing; only other members' events cover that time
+	RemarkStore  = "store"  // members could not reach the DCS
+	RemarkPaused = "paused" // the cluster was paused
+	RemarkAway   = "away"   // a member was absent
 )
 
-// Remark is something about a time that is no outage by itself.
+// Remark describes a notable interval that is not itself an outage.
 type Remark struct {
 	Kind    string    `json:"kind"`
-	Members []string  `json:"members,omitempty"` // whom it is about, ascending; none: the cluster
-	From    time.Time `json:"from,omitzero"`     // zero: since ever
-	Until   time.Time `json:"until,omitzero"`    // zero: it goes on
-	Text    string    `json:"text"`              // the same as a sentence
+	Members []string  `json:"members,omitempty"` // the affected members, sorted; empty for the whole cluster
+	From    time.Time `json:"from,omitzero"`     // zero means from the beginning
+	Until   time.Time `json:"until,omitzero"`    // zero if ongoing
+	Text    string    `json:"text"`              // the remark as a sentence
 }
 
-// Remarks are all that members tell of, newest first.
+// Remarks returns the remarks derived from the events of all members, newest first.
 func Remarks(all []Event, now time.Time) (remarks []Remark) {
-	var some []Event // a small part of all
+	var some []Event // the few events that are relevant
 	for _, e := range all {
 		if slices.Contains([]string{Forgot, Silent, Paused, Started, Missed}, e.What) {
 			some = append(some, e)
@@ -73,7 +73,7 @@ func (r Remark) end(now time.Time) time.Time {
 	return r.Until
 }
 
-// overlap is how much of a time a remark is about.
+// overlap returns how much of the given interval r covers.
 func (r Remark) overlap(from, until time.Time) time.Duration {
 	if r.From.After(from) {
 		from = r.From
@@ -84,8 +84,8 @@ func (r Remark) overlap(from, until time.Time) time.Duration {
 	return max(until.Sub(from), 0)
 }
 
-// gap is where the records of a member, or of anybody when the name is empty, are missing between two times; nil: they
-// are all there.
+// gap returns an event that marks a gap in member's log between from and to, or nil. An empty member matches all
+// members.
 func (h *history) gap(member string, from, to time.Time) *Event {
 	for _, e := range h.gaps {
 		if (e.Member == member || member == "") && e.At.After(from) && e.Since.Before(to) {
@@ -95,12 +95,13 @@ func (h *history) gap(member string, from, to time.Time) *Event {
 	return nil
 }
 
-// silences are the times in which the store did not answer, those that overlap as one.
+// dcsOutages returns the intervals in which the DCS was unreachable, with overlapping ones merged.
 func (h *history) silences() []Remark {
 	return h.spans(Silent, func(e *Event) string { return e.Member }, false)
 }
 
-// spans are the times that events of a kind tell of, those that overlap as one: of each member by itself, or of all.
+// spans returns the intervals that events of one kind describe. Overlapping intervals are merged per member if each is
+// true, and across members otherwise.
 func (h *history) spans(what string, whom func(*Event) string, each bool) (all []Remark) {
 	for e := range h.of(what) {
 		name := whom(e)
@@ -127,16 +128,16 @@ func (h *history) spans(what string, whom func(*Event) string, each bool) (all [
 	return all
 }
 
-// pauses are the times in which the cluster was paused. A member says it at the begin and at the end, and a new life of
-// it begins anew.
+// pauses returns the intervals in which the cluster was paused. Each member records the start and the end of a pause,
+// and records the start again after its agent restarts.
 func (h *history) pauses() (all []Remark) {
-	open := map[string]bool{} // members that have seen the last one begin, and not end
+	open := map[string]bool{} // members that recorded the start of the latest pause but not its end
 	for e := range h.of(Paused, Started) {
 		i := len(all) - 1
 		on := i >= 0 && all[i].Until.IsZero()
 		switch {
 		case e.What == Started:
-			if delete(open, e.Member); on && len(open) == 0 { // unless it says again that it is on
+			if delete(open, e.Member); on && len(open) == 0 { // reopened below if the member records the pause again
 				all[i].Until = e.At
 			}
 		case !e.Since.IsZero():
@@ -154,7 +155,7 @@ func (h *history) pauses() (all []Remark) {
 	return all
 }
 
-// hindered says what kept the members from ending an outage, or from what the leader ended, as a part of a sentence.
+// obstacles returns a clause about pauses and DCS outages that caused or prolonged the outage.
 func (h *history) hindered(o Outage, until time.Time) (text string) {
 	for _, p := range h.paused {
 		if o.Kind != KindSwitchover && p.overlap(o.Began, until) >= around {
@@ -176,7 +177,7 @@ func (r Remark) clocks() string {
 	return "from " + clock(r.From) + " to " + clock(r.Until)
 }
 
-// waited says of the time until the next leader began to act what it was for, as far as that is known.
+// splitNoticePhase attributes the time before the next leader acted to pauses and DCS outages, where known.
 func (h *history) waited(o Outage) []Phase {
 	if len(o.Phases) == 0 || o.Phases[0].Name != PhaseNotice {
 		return o.Phases

@@ -8,14 +8,14 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// term is a time in which one member took writes.
+// term is an interval during which one member accepted writes.
 type term struct {
 	member      string
-	first, last uint64 // its epochs; 0: not known
+	first, last uint64 // first and last epoch; 0 if unknown
 	timeline    wal.Timeline
 	from, until instant
-	begin, end  *Event // its own word on how it began and ended; nil: there is none
-	among       bool   // members that run Patroni were there, or may have been; see mixed
+	begin, end  *Event // the member's own events for the start and the end; nil if missing
+	among       bool   // the cluster may have had Patroni members; see markPatroniTerms
 }
 
 func (t term) leadership() Leadership {
@@ -23,24 +23,24 @@ func (t term) leadership() Leadership {
 	if l.About = !t.from.seen(); t.begin != nil {
 		l.From = t.from.at
 	}
-	if !l.Until.IsZero() && l.Until.Before(l.From) { // nobody saw either
+	if !l.Until.IsZero() && l.Until.Before(l.From) { // neither the start nor the end was observed
 		l.From = t.from.early()
 	}
 	l.Presumed = !l.Until.IsZero() && !t.until.seen()
 	return l
 }
 
-// in reports whether an epoch of a member is in the term.
+// hasEpoch reports whether the term includes the given epoch of member.
 func (t term) in(member string, epoch uint64) bool {
 	return t.member == member && t.first <= epoch && epoch <= t.last
 }
 
-// was reports whether it is the term of a last leader.
+// matches reports whether t is the term that l describes.
 func (t term) was(l Last) bool {
 	return t.in(l.Member, l.Epoch) && (t.last != 0 || l.Timeline == 0 || l.Timeline == t.timeline)
 }
 
-// reason is why it ended, in a word; empty: nobody knows.
+// reason returns the reason code for the end of the term, or "" if it is unknown.
 func (t term) reason() string {
 	if t.end == nil {
 		return ""
@@ -48,7 +48,7 @@ func (t term) reason() string {
 	return t.end.Reason
 }
 
-// terms are all that are known of, oldest first.
+// terms returns all known terms, oldest first.
 func (h *history) terms() []term {
 	terms, ends := h.own()
 	others := h.witnessed(terms)
@@ -58,7 +58,7 @@ func (h *history) terms() []term {
 			continue
 		}
 		known := func(t term) bool { return t.in(e.Member, e.Epoch) }
-		if !e.Since.IsZero() && !slices.ContainsFunc(terms, known) { // it is all that is left of one
+		if !e.Since.IsZero() && !slices.ContainsFunc(terms, known) { // only the term's end was recorded
 			others = append(others, term{member: e.Member, first: e.Epoch, last: e.Epoch, end: e, until: momentOf(e),
 				from: instant{at: e.Since, vague: true}})
 		}
@@ -66,7 +66,7 @@ func (h *history) terms() []term {
 	for i := range others {
 		t := &others[i]
 		if h.gap(t.member, t.from.at.Add(-skew), t.from.at) != nil {
-			t.from.vague = true // the others may have noticed late
+			t.from.vague = true // the other members may have noticed late
 		}
 	}
 	terms = append(terms, others...)
@@ -85,8 +85,8 @@ func (h *history) terms() []term {
 	return terms
 }
 
-// mixed finds out beside which terms members run Patroni: one led then, or was there when the lease was taken, or it
-// was so less than an hour before or after.
+// markPatroniTerms marks the terms during which the cluster may have had Patroni members: one was the leader, or was
+// present when the lease was acquired, within an hour of the term's start.
 func mixed(terms []term) {
 	near := func(i int, at *time.Time, there *bool) {
 		t := &terms[i]
@@ -103,12 +103,12 @@ func mixed(terms []term) {
 	}
 	for at, there, i := (time.Time{}), false, len(terms)-1; i >= 0; i-- {
 		near(i, &at, &there)
-		there = false // what was there later need not have been before
+		there = false // a member that was present later need not have been present earlier
 	}
 }
 
-// replaced reports whether a server was only started again that another member had replaced before, which its agent did
-// not know yet: it has no standbys any more, and nobody's commit came to an end there.
+// isStaleRestart reports whether t is only the restart of a server whose agent did not know yet that another member had
+// replaced it. Such a server has no standbys, so no commit completed on it.
 func replaced(t term, all []term) bool {
 	return t.begin != nil && t.begin.Reason == restarting && slices.ContainsFunc(all, func(other term) bool {
 		return other.member != t.member && other.first > t.last && other.from.at.Before(t.from.at) &&
@@ -118,10 +118,10 @@ func replaced(t term, all []term) bool {
 	})
 }
 
-// restarting is the reason of a start in place (policy.ReasonRestarting).
+// restarting is the reason code of a restart in place (policy.ReasonRestarting).
 const restarting = "restarting"
 
-// own are the terms that members remember themselves, and the ends of those of which they have lost the begin.
+// selfReported returns the terms that members recorded themselves, and the stop events of terms whose start is lost.
 func (h *history) own() (terms []term, ends []*Event) {
 	open := map[string]int{} // index of the member's open term
 	for e := range h.of(Leads, GoesOn, Stops) {
@@ -134,11 +134,11 @@ func (h *history) own() (terms []term, ends []*Event) {
 		case is && e.What == GoesOn && !forgot:
 			terms[i].last = max(terms[i].last, e.Epoch)
 		case is && e.What == Leads && e.Last == nil && e.Reason != restarting && terms[i].last == e.Epoch:
-			// it has lost its records, and says again what is known
+			// The member lost its log and is repeating a known term.
 		case e.What == Stops:
 			t := &terms[i]
 			if t.until, t.end = momentOf(e), e; !t.from.seen() && !t.until.after.After(t.from.at) {
-				t.until.after = t.from.after // both came about while nobody looked
+				t.until.after = t.from.after // neither was observed
 			}
 			delete(open, e.Member)
 		default:
@@ -150,8 +150,9 @@ func (h *history) own() (terms []term, ends []*Event) {
 	return terms, ends
 }
 
-// begin is when a term began, by the member's own word. Where it does not say that it took the lease, and has lost
-// records, or was started again after what it never wrote down, it has led before: then the others know better.
+// termStart returns the start of a term according to the member's own event. If the event does not record a lease
+// acquisition, and the member either lost events or was restarted after an unrecorded term, it was already the leader
+// before. The other members' events are then more accurate.
 func (h *history) begin(e *Event, before []term) instant {
 	at := momentOf(e)
 	if e.Last != nil || e.Reason != restarting && h.gap(e.Member, time.Time{}, e.At) == nil ||
@@ -168,7 +169,7 @@ func (h *history) begin(e *Event, before []term) instant {
 		case !seen.at.Before(at.at):
 		case e.Reason != restarting:
 			at = seen
-		case at.after.IsZero() || seen.at.Before(at.after): // and ended in between
+		case at.after.IsZero() || seen.at.Before(at.after): // the server stopped in between
 			at.after = seen.at
 		}
 	}
@@ -176,16 +177,16 @@ func (h *history) begin(e *Event, before []term) instant {
 	return at
 }
 
-// witnessed are the terms of members whose own word is missing, as those who followed them saw them, and as the key
-// history has them. A Patroni member has no epochs: there the timeline tells one term from another.
+// witnessed returns the terms that their leaders did not record, from the events of their replicas and from the
+// `history` key. A Patroni member has no epochs, so its terms are distinguished by timeline.
 func (h *history) witnessed(own []term) (terms []term) {
 	for e := range h.of(Promoted) {
-		same := func(t term) bool { // Patroni's members may give one promotion several numbers
+		same := func(t term) bool { // Patroni members may report one promotion under several timeline IDs
 			return t.member == e.Other && (t.timeline == e.Timeline || (t.timeline == 0 || t.last == 0) &&
 				t.from.at.Sub(e.Began).Abs() < seen)
 		}
 		if !slices.ContainsFunc(own, same) && !slices.ContainsFunc(terms, same) {
-			// It may have written down later when it began, and nobody has seen it.
+			// The start was not observed, and the leader may have recorded it late.
 			terms = append(terms, term{member: e.Other, timeline: e.Timeline, from: instant{at: e.Began, vague: true}})
 		}
 	}
@@ -211,15 +212,16 @@ func (h *history) witnessed(own []term) (terms []term) {
 		t := &terms[i]
 		if taken := e.Since; !taken.IsZero() && taken.Before(t.from.at) && (t.from.after.IsZero() ||
 			taken.Before(t.from.after)) {
-			t.from.after = taken // it may have written down later when it began
+			t.from.after = taken // the leader may have recorded its start late
 		}
 		t.first, t.last, t.timeline = max(t.first, e.Epoch), max(t.last, e.Epoch), max(t.timeline, e.Timeline)
 	}
 	return terms
 }
 
-// goesOn is the index of the term of a Patroni member that is seen to lead, and nobody knows since when: its last one,
-// unless another has led since. The key history may have another number for its timeline. -1: there is none.
+// continuedTerm returns the index of the term to which e belongs if e shows a Patroni leader with an unknown start.
+// That is the member's latest term, unless there has been another leader since. Timelines are not compared, because the
+// `history` key may have a different ID. It returns -1 if there is no such term.
 func goesOn(e *Event, own, others []term) int {
 	last := -1
 	for i, t := range others {
@@ -236,7 +238,8 @@ func goesOn(e *Event, own, others []term) int {
 	return last
 }
 
-// witness is when a leader began to take writes that others follow: when it made its timeline, if it did that then.
+// witnessedStart returns when the leader that e refers to began to accept writes. That is when it created its timeline,
+// provided it did so in this term.
 func (h *history) witness(e *Event, own, others []term) instant {
 	earlier := func(t term) bool {
 		return t.member == e.Other && t.timeline == e.Timeline && t.last < e.Epoch
@@ -247,11 +250,12 @@ func (h *history) witness(e *Event, own, others []term) instant {
 	return instant{after: e.Since, at: e.At, vague: e.Since.IsZero()}
 }
 
-// skew is how far the members' clocks may be apart. Whoever says that it took writes for longer than that beside
-// another member did so: then the fence has failed.
+// maxClockSkew is the assumed bound on the difference between members' clocks. Terms that overlap by more than this
+// really overlapped, which means that fencing failed.
 const skew = 2 * time.Second
 
-// close finds out when a term ended: by its own word, else when it was last heard of and before the next one began.
+// resolveEnd determines when a term ended: from the member's own event, or else between its last sign of activity and
+// the start of the next term.
 func (h *history) close(t, next *term) {
 	if t.until.at.IsZero() {
 		if next != nil {
@@ -268,14 +272,14 @@ func (h *history) close(t, next *term) {
 	t.until.later(h.heard(*t))
 }
 
-// heard is when a leader was last heard of; zero: nobody says. Of those who have seen the same record the first one is
-// right: the others were late.
+// lastActivity returns the leader's last sign of activity, or zero if none is recorded. If several members saw the same
+// lease record, the earliest observation counts.
 func (h *history) heard(t term) (at time.Time) {
 	version, first := uint64(0), time.Time{}
 	for _, e := range h.lasts {
 		l := e.Last
 		if !t.was(*l) || !e.At.After(t.from.at) || e.What == Started && l.Epoch == 0 {
-			continue // after an operator has deleted the record epochs begin again; a last life need not have led
+			continue // epochs restart if the record is deleted, and a previous run need not have been leader
 		}
 		switch {
 		case l.Version == 0 && l.Heard.After(at):
@@ -290,8 +294,8 @@ func (h *history) heard(t term) (at time.Time) {
 	return at
 }
 
-// vacantSince is when the others found that nobody leads, after the last term; zero: they did not. Who has not seen a
-// Patroni member lead names the leader before it.
+// vacantSince returns when other members found the cluster without a leader after term t, or zero if they did not. A
+// member that never saw a Patroni member as the leader names the leader before it.
 func (h *history) vacantSince(t term) (at time.Time) {
 	for e := range h.of(Vacant, Follows) {
 		switch {

@@ -1,10 +1,10 @@
-// Package metrics shows the metrics of a node in a Prometheus registry of the program that embeds it:
+// Package metrics exports a node's metrics to the Prometheus registry of the embedding program:
 //
 //	registry.MustRegister(metrics.NewCollector(node))
 //
-// They are those of GET /metrics, which rest.Handler serves without a registry (docs/reference/metrics.md), so that
-// docs/grafana.json and docs/alerts.yml are for both. It is a module of its own: a program that does not use it does
-// not get Prometheus' client library either.
+// The metrics are the same as those of GET /metrics, which rest.Handler serves without a registry (see
+// docs/reference/metrics.md), so docs/grafana.json and docs/alerts.yml work with both. The package is a separate module
+// so that programs that do not use it do not depend on the Prometheus client library.
 package metrics
 
 import (
@@ -16,22 +16,22 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// Node is what a collector needs of an ha.Node.
+// Node is the part of ha.Node that a collector uses.
 type Node interface {
-	Report() *rest.Report // what it last saw and decided
+	Report() *rest.Report // the node's latest observations and decision
 }
 
-// NewCollector returns a collector of the node's metrics. Every metric has the labels scope and name, so that the nodes
-// of several clusters may be in one registry. Collecting them never waits for the node, PostgreSQL or the store.
+// NewCollector returns a collector for the node's metrics. Every metric has the labels scope and name, so nodes of
+// several clusters can share a registry. Collection never waits for the node, PostgreSQL or the DCS.
 //
-// What GET /metrics calls a counter although its name does not end in _total, as some of Patroni's are, has no type
-// here: the OpenMetrics format, which promhttp can speak, would show it under another name.
+// Counters whose names do not end in _total, such as some of Patroni's, are exported as untyped, because the
+// OpenMetrics format would otherwise rename them.
 func NewCollector(node Node) prometheus.Collector {
 	c := collector{node: node}
 	r := node.Report()
 	for _, m := range rest.Metrics() {
 		if !strings.HasPrefix(m.Name, "patroni_") && !strings.HasPrefix(m.Name, "pgregent_") {
-			continue // about the process, for which the registry has a collector of its own
+			continue // a process metric; the registry has its own collector for those
 		}
 		c.metrics = append(c.metrics, metric{m, prometheus.NewDesc(m.Name, strings.ReplaceAll(m.Help, "\n#", ""),
 			m.Labels, prometheus.Labels{"scope": r.Scope, "name": r.Name})})

@@ -8,30 +8,30 @@ import (
 	"strconv"
 )
 
-// words are an answer in words. Most of them refuse, and then nothing was changed.
+// textResponse is an HTTP status code with a text body. Most are rejections, which means that nothing was changed.
 type words struct {
 	code int
 	text string
 }
 
-// Error is the text: Operator.ChangeConfig hands on what refused a change.
+// Error returns the text, so that a rejection can pass through Operator.ChangeConfig as an error.
 func (w *words) Error() string { return w.text }
 
-// user is a Credential without its password.
+// user is a Credential with its name and password hashed.
 type user struct {
 	name, password [sha256.Size]byte
 	shown          string
 	role           Role
 }
 
-// caller is who sent a request, as far as it is proved.
+// caller is the authenticated identity of a request's sender.
 type caller struct {
-	name string // empty: nobody in particular
+	name string // empty if anonymous
 	cert string // common name of a verified client certificate
 	role Role
 }
 
-// usersOf are the users that may show a password.
+// usersOf returns the users that can authenticate with a password.
 func usersOf(o Options) (users []user) {
 	all := o.Credentials
 	if o.Username != "" {
@@ -43,10 +43,10 @@ func usersOf(o Options) (users []user) {
 	return users
 }
 
-// open reports whether nobody has to prove who they are.
+// authDisabled reports whether neither users nor certificate names are configured.
 func (s *settings) open() bool { return len(s.users) == 0 && len(s.Certificates) == 0 }
 
-// identify finds out who sent a request. known is false when credentials came that no user has.
+// identify authenticates the sender of a request. The result known is false if the credentials match no user.
 func (s *settings) identify(req *http.Request) (who caller, known bool) {
 	if req.TLS != nil && len(req.TLS.VerifiedChains) > 0 {
 		who.cert = req.TLS.VerifiedChains[0][0].Subject.CommonName
@@ -63,7 +63,7 @@ func (s *settings) identify(req *http.Request) (who caller, known bool) {
 	}
 	known = len(s.users) == 0
 	n, p := sha256.Sum256([]byte(name)), sha256.Sum256([]byte(password))
-	for _, u := range s.users { // all of them: the time tells nothing
+	for _, u := range s.users { // check every user to avoid a timing leak
 		if subtle.ConstantTimeCompare(n[:], u.name[:])&subtle.ConstantTimeCompare(p[:], u.password[:]) == 1 {
 			who.name, who.role, known = u.shown, max(who.role, u.role), true
 		}
@@ -71,8 +71,8 @@ func (s *settings) identify(req *http.Request) (who caller, known bool) {
 	return who, known
 }
 
-// admit is the access control in front of everything that changes something (reference section 2.2): the allow list,
-// the client certificate, then who it is and what they may do.
+// admit applies access control to a state-changing request. It checks the origin, the allowlist, the client
+// certificate, and then the caller's identity and role.
 func (s *settings) admit(a *API, x *exchange) *words {
 	if no := s.checkOrigin(x.req); no != nil {
 		return no

@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// resolveAll turns an allow list into networks. What is neither a network nor an address is a host name, resolved now.
+// resolveAll converts an allowlist to networks. Entries that are neither networks nor addresses are resolved as host
+// names.
 func resolveAll(ctx context.Context, entries []string, log *slog.Logger) []netip.Prefix {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -29,7 +30,7 @@ func resolveAll(ctx context.Context, entries []string, log *slog.Logger) []netip
 	return out
 }
 
-// resolve returns the addresses of a host as networks of one.
+// resolve returns the addresses of host as single-address prefixes.
 func resolve(ctx context.Context, host string) ([]netip.Prefix, error) {
 	if a, err := netip.ParseAddr(host); err == nil {
 		return []netip.Prefix{single(a)}, nil
@@ -47,7 +48,7 @@ func single(a netip.Addr) netip.Prefix {
 	return netip.PrefixFrom(a, a.BitLen())
 }
 
-// clientAddr is the address in a request's RemoteAddr.
+// clientAddr parses a request's RemoteAddr.
 func clientAddr(remote string) (netip.Addr, bool) {
 	ap, err := netip.ParseAddrPort(remote)
 	return ap.Addr().Unmap().WithZone(""), err == nil
@@ -67,8 +68,7 @@ func (s *settings) allowed(remote string) bool {
 	return ok && contains(s.allow, a)
 }
 
-// memberHosts knows the addresses of the members' REST APIs. Host names are resolved when somebody asks, and kept for a
-// minute.
+// memberHosts caches the addresses of the members' REST APIs. Host names are resolved on demand.
 type memberHosts struct {
 	mu    sync.Mutex
 	known map[string]memberHost
@@ -79,7 +79,7 @@ type memberHost struct {
 	until    time.Time
 }
 
-// memberHostTime is how long a resolved name, or its failure, is believed.
+// memberHostTTL is how long the result of a lookup, including a failure, is cached.
 const memberHostTime = time.Minute
 
 func (m *memberHosts) has(ctx context.Context, remote string, r *Report) bool {
@@ -110,7 +110,7 @@ func (m *memberHosts) of(ctx context.Context, host string) []netip.Prefix {
 	}
 	found, err := resolve(ctx, host)
 	if err != nil {
-		found = h.networks // rather the last than none: names may be gone with the store, when members need each other
+		found = h.networks // keep the last result: DNS may fail with the DCS, just when members need each other
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()

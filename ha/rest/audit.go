@@ -6,13 +6,13 @@ import (
 	"time"
 )
 
-// auditLine is one line of the audit log. It holds no value that could be a password: of credentials only the name of a
-// user who proved to be one, of settings only numbers and switches.
+// auditLine is one entry of the audit log. It contains nothing that could be a password: only the names of
+// authenticated users, and only numeric and boolean setting values.
 type auditLine struct {
-	Time    string  `json:"time"` // UTC, when the request came
+	Time    string  `json:"time"` // arrival time in UTC
 	Request string  `json:"request_id"`
-	Who     string  `json:"who"`  // user or common name; empty: nobody in particular
-	Role    string  `json:"role"` // what they may do
+	Who     string  `json:"who"`  // user name or certificate common name; empty if anonymous
+	Role    string  `json:"role"` // the caller's role
 	Cert    string  `json:"certificate,omitempty"`
 	From    string  `json:"from"` // address and port
 	What    string  `json:"what"` // method and endpoint
@@ -23,8 +23,8 @@ type auditLine struct {
 	Seconds float64 `json:"seconds"`
 }
 
-// record leaves the traces of a request: one line in the audit log, one in the log. What members ask each other is no
-// operator's doing and is recorded only when it was refused: the answer to a silent store must not wait for a disk.
+// record writes the request to the audit log and to the regular log. Requests between members are recorded only if they
+// were not accepted: they are not operator actions, and a failsafe response must not wait for the disk.
 func (x *exchange) record() {
 	outcome := outcomeOf(x.code)
 	what := x.req.Method + " " + x.end.Path
@@ -48,14 +48,15 @@ func (x *exchange) record() {
 		Seconds: time.Since(x.now).Round(time.Microsecond).Seconds(),
 	})
 	if err == nil {
-		err = x.set.audit.Output(0, string(line)) // whole, and one at a time
+		err = x.set.audit.Output(0, string(line)) // log.Logger serializes the writes
 	}
 	if err != nil {
 		x.set.Log.Error("the audit log cannot be written", "request_id", x.id, "error", err)
 	}
 }
 
-// outcomeOf: 0 is a handler that panicked. What was taken and then came to nothing has failed.
+// outcomeOf classifies a status code. Code 0 means that the handler panicked. A valid request that could not be
+// completed counts as failed.
 func outcomeOf(code int) string {
 	switch {
 	case code == 0 || code == http.StatusBadGateway || code == http.StatusServiceUnavailable:

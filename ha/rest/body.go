@@ -17,8 +17,8 @@ func bad(format string, args ...any) *words {
 	return &words{http.StatusBadRequest, fmt.Sprintf(format, args...)}
 }
 
-// raw reads a request's body: bounded, and of a length that the client named (reference section 2.1). Nothing is nil
-// when the body may be missing.
+// readBody reads the request body, which must have a Content-Length of at most maxRequest. It returns nil for a missing
+// optional body.
 func (x *exchange) raw(optional bool) ([]byte, *words) {
 	switch n := x.req.ContentLength; {
 	case n < 0 || n == 0 && x.req.Header.Get("Content-Length") == "" && !optional:
@@ -38,8 +38,8 @@ func (x *exchange) raw(optional bool) ([]byte, *words) {
 	return b, nil
 }
 
-// object reads a request's JSON object strictly: bounded, an object, not empty unless it may be missing, nothing behind
-// it. Numbers keep their spelling.
+// object reads the request body as a single JSON object, which must not be empty unless it is optional. Numbers keep
+// their original text.
 func (x *exchange) object(optional bool) (map[string]any, *words) {
 	b, no := x.raw(optional)
 	if no != nil || b == nil {
@@ -72,7 +72,7 @@ func parseObject(b []byte) (map[string]any, error) {
 	return m, nil
 }
 
-// clean keeps an error of the JSON parser to what is wrong, and where.
+// simplifyJSONError reduces a parser error to its cause and offset.
 func clean(err error) error {
 	var s *json.SyntaxError
 	if errors.As(err, &s) {
@@ -81,8 +81,8 @@ func clean(err error) error {
 	return errors.New("it ends too early")
 }
 
-// misspelt refuses a field that is nearly one of the request's: without it the request would mean something else. Other
-// fields are left alone, as Patroni does: clients put their own into what they send.
+// rejectMisspelled rejects a field whose name is close to a known one, because ignoring it would change the meaning of
+// the request. Other unknown fields are ignored, as in Patroni, because clients add their own.
 func misspelt(m map[string]any, known ...string) *words {
 	for _, k := range slices.Sorted(maps.Keys(m)) {
 		if slices.Contains(known, k) {
@@ -95,7 +95,7 @@ func misspelt(m map[string]any, known ...string) *words {
 	return nil
 }
 
-// name is a client's own word in an answer: bounded, and on one line.
+// quoteInput truncates client input and quotes it if necessary, so that it stays on one line in a response.
 func name(k string) string {
 	if len(k) > 100 {
 		k = k[:100] + "..."
@@ -106,8 +106,7 @@ func name(k string) string {
 	return k
 }
 
-// fields reads the fields of a request; null is as good as missing. The first that is wrong is what refuses the
-// request.
+// fields reads the fields of a request and keeps the first error. A null is treated as missing.
 type fields struct {
 	m  map[string]any
 	no *words
@@ -119,7 +118,7 @@ func (f *fields) wrong(key, what string) {
 	}
 }
 
-// text reads the first of the fields that is there and not empty.
+// text returns the first nonempty string among the keys.
 func (f *fields) text(keys ...string) (found string) {
 	for _, k := range keys {
 		v, ok := f.m[k].(string)
@@ -135,7 +134,7 @@ func (f *fields) text(keys ...string) (found string) {
 	return found
 }
 
-// bool reads a switch in every form that the configuration has for one; one of the fields is enough.
+// bool reports whether any of the keys is true. It accepts the same forms as the dynamic configuration.
 func (f *fields) bool(keys ...string) (found bool) {
 	for _, k := range keys {
 		v, ok := cluster.Switch(f.m[k])

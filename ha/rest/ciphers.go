@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// suites are those that Go has for TLS 1.2, in the order in which it prefers them.
+// suites returns Go's TLS 1.2 cipher suites in order of preference.
 func suites() []uint16 {
 	return []uint16{
 		tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
@@ -28,14 +28,15 @@ func suites() []uint16 {
 	}
 }
 
-// openSSL is OpenSSL's name of a suite.
+// openSSL returns the OpenSSL name of a suite.
 func openSSL(id uint16) string {
 	return strings.NewReplacer("TLS_RSA_WITH_", "", "TLS_", "", "_WITH_", "-", "AES_", "AES", "_CBC", "",
 		"POLY1305_SHA256", "POLY1305", "_", "-").Replace(tls.CipherSuiteName(id))
 }
 
-// cipherSuites reads OpenSSL's list of ciphers as far as Go's suites go. Names are added in their order; a word with !
-// or - takes away, also words that name what Go does not have, such as aNULL. Empty: nil, Go's own choice.
+// cipherSuites parses an OpenSSL cipher list, limited to the suites that Go supports. Names are added in order. The
+// prefixes ! and - remove suites and also accept names unknown to Go, such as aNULL. An empty list yields nil, which
+// selects Go's defaults.
 func cipherSuites(list string) ([]uint16, error) {
 	if strings.TrimSpace(list) == "" {
 		return nil, nil
@@ -48,7 +49,7 @@ func cipherSuites(list string) ([]uint16, error) {
 		word := strings.TrimLeft(token, "!-+")
 		if strings.HasPrefix(word, "@") || strings.HasPrefix(word, "TLS_AES_") ||
 			strings.HasPrefix(word, "TLS_CHACHA20_") {
-			continue // an order, and suites of TLS 1.3, which are always there
+			continue // a directive such as @STRENGTH, or a TLS 1.3 suite, which is always enabled
 		}
 		found := matching(word)
 		switch {
@@ -73,7 +74,7 @@ func cipherSuites(list string) ([]uint16, error) {
 	return out, nil
 }
 
-// matching are the suites that a name or words joined by + stand for.
+// matching returns the suites selected by a name or by keywords joined with +.
 func matching(expression string) []uint16 {
 	return slices.DeleteFunc(suites(), func(id uint16) bool {
 		if expression == openSSL(id) || expression == tls.CipherSuiteName(id) {
@@ -88,7 +89,7 @@ func matching(expression string) []uint16 {
 	})
 }
 
-// includes reports whether a word of OpenSSL's language stands for a suite.
+// includes reports whether an OpenSSL keyword selects the suite.
 func includes(word, suite string) bool {
 	switch word {
 	case "ALL", "DEFAULT", "HIGH":

@@ -18,8 +18,8 @@ import (
 	"github.com/pgregent/pgregent/ha/events"
 )
 
-// ClientOptions are how members are asked. The zero value asks without credentials and verifies no certificate, as
-// Patroni members do among themselves (reference section 2.10).
+// ClientOptions configures a Client. The zero value sends no credentials and does not verify certificates, like Patroni
+// between members.
 type ClientOptions struct {
 	Username, Password string
 	// TLS is used for https URLs; nil does not verify the server's certificate.
@@ -29,20 +29,21 @@ type ClientOptions struct {
 	RequireTLS bool
 }
 
-// Client asks other members. It keeps connections, so that a question in an election costs one round trip.
+// Client sends requests to other members. It reuses connections, so that a request during an election takes one round
+// trip.
 type Client struct {
 	http http.Client
 	o    ClientOptions
 }
 
-// maxBody bounds what is read of an answer.
+// maxBody limits the size of a response body.
 const maxBody = 1 << 20
 
-// NewClient returns a client. It may be used from any goroutine.
+// NewClient returns a client that is safe for concurrent use.
 func NewClient(o ClientOptions) *Client {
 	t := o.TLS
 	if t == nil {
-		t = &tls.Config{InsecureSkipVerify: true} //nolint:gosec // reference section 2.10: members do not verify each other unless ctl.cacert is set
+		t = &tls.Config{InsecureSkipVerify: true} //nolint:gosec //nolint:gosec // as in Patroni, members do not verify each other unless ctl.cacert is set
 	}
 	return &Client{o: o, http: http.Client{Transport: &http.Transport{
 		TLSClientConfig:     t,
@@ -56,12 +57,12 @@ func NewClient(o ClientOptions) *Client {
 // same host would carry the password along.
 func noRedirect(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 
-// ErrNoStatus is in the error of Client.Status when somebody is there, but does not tell its status: it turns our
-// password or certificate away, we do not trust its own, or it is something else altogether.
+// ErrNoStatus is wrapped by the error of Client.Status if a server is reachable but returns no status: it rejects the
+// password or client certificate, its own certificate is not trusted, or it is not a member.
 var ErrNoStatus = errors.New("it answers without its status")
 
-// Status asks one member for its status, at its api_url verbatim (reference section 1.4). Any HTTP status will do, as
-// long as the body is a status.
+// Status fetches a member's status from its api_url, unmodified. Any HTTP status code is accepted if the body is a
+// valid status.
 func (c *Client) Status(ctx context.Context, apiURL string) (Status, error) {
 	body, code, err := c.Do(ctx, http.MethodGet, apiURL, nil)
 	switch {
@@ -71,13 +72,13 @@ func (c *Client) Status(ctx context.Context, apiURL string) (Status, error) {
 		return Status{}, err
 	}
 	s, err := parseStatus([]byte(body))
-	if err != nil && code < http.StatusInternalServerError { // a proxy says 502 and the like of a node that is gone
+	if err != nil && code < http.StatusInternalServerError { // a proxy returns 502 or similar for a node that is down
 		return s, fmt.Errorf("%w: %w", ErrNoStatus, err)
 	}
 	return s, err
 }
 
-// metTLS reports whether a server was there, and that the two could not agree on a connection.
+// isTLSFailure reports whether a server was reached but the TLS handshake failed.
 func metTLS(err error) bool {
 	var untrusted *tls.CertificateVerificationError
 	var noTLS tls.RecordHeaderError
@@ -86,16 +87,16 @@ func metTLS(err error) bool {
 		errors.As(err, &refused) && refused.Op == "remote error"
 }
 
-// Post sends a JSON body to a URL and returns the answer's text and status code.
+// Post sends a JSON body to url and returns the response body and status code.
 func (c *Client) Post(ctx context.Context, url string, body []byte) (text string, code int, err error) {
 	return c.Do(ctx, http.MethodPost, url, body)
 }
 
-// maxEvents is more than a node remembers.
+// maxEventsBody limits large responses. It exceeds the size of a node's event log.
 const maxEvents = 8 << 20
 
-// Events asks one member, by its api_url, for what it remembers from a time on, oldest first; zero: everything. Of more
-// than newest events only the last ones are told; 0: all. A Patroni member remembers nothing.
+// Events fetches a member's events from since onward, oldest first. A zero since selects all events. If newest is
+// positive, only that many of the latest are returned. Patroni members have no event log.
 func (c *Client) Events(ctx context.Context, apiURL string, since time.Time, newest int) (events.Lines, error) {
 	u, err := at(apiURL, "/events")
 	if err != nil {
@@ -120,7 +121,8 @@ func (c *Client) Events(ctx context.Context, apiURL string, since time.Time, new
 	return all, nil
 }
 
-// unlisted is list undone: by whoever it was written, each event is on a line.
+// parseEventArray is the inverse of eventArray. It puts each event on one line, regardless of how the array is
+// formatted.
 func unlisted(text string) (events.Lines, error) {
 	d, all := json.NewDecoder(strings.NewReader(text)), bytes.NewBuffer(make([]byte, 0, len(text)))
 	if begin, err := d.Token(); err != nil || begin != json.Delim('[') {
@@ -135,8 +137,8 @@ func unlisted(text string) (events.Lines, error) {
 	return all.Bytes(), err
 }
 
-// Overview asks one member, by its api_url, how the cluster is: also while the store does not answer. A Patroni member
-// cannot tell.
+// Overview fetches a member's overview of the cluster. It also works during a DCS outage. Patroni members do not
+// support it.
 func (c *Client) Overview(ctx context.Context, apiURL string) (o Overview, err error) {
 	u, err := at(apiURL, "/overview")
 	if err != nil {
@@ -149,7 +151,7 @@ func (c *Client) Overview(ctx context.Context, apiURL string) (o Overview, err e
 	return o, err
 }
 
-// Do makes any other request, with a JSON body unless that is nil, and returns the answer's text and status code.
+// Do sends a request, with a JSON body unless body is nil, and returns the response body and status code.
 func (c *Client) Do(ctx context.Context, method, url string, body []byte) (text string, code int, err error) {
 	return c.do(ctx, method, url, body, maxBody)
 }

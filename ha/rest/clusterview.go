@@ -8,7 +8,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// MemberView is one member in GET /cluster and in the listing of the command line (reference section 2.6).
+// MemberView is one member in GET /cluster and in the command-line member list.
 type MemberView struct {
 	Name                 string                           `json:"name"`
 	Role                 string                           `json:"role"`
@@ -21,7 +21,7 @@ type MemberView struct {
 	PendingRestartReason map[string]cluster.PendingChange `json:"pending_restart_reason,omitempty"`
 	ScheduledRestart     map[string]any                   `json:"scheduled_restart,omitempty"`
 	Tags                 cluster.Tags                     `json:"tags,omitempty"`
-	// bytes, or "unknown"; leaders have none
+	// Lags are in bytes, or "unknown". They are omitted for leaders.
 	ReceiveLag any    `json:"receive_lag,omitempty"`
 	ReceiveLSN string `json:"receive_lsn,omitempty"`
 	ReplayLag  any    `json:"replay_lag,omitempty"`
@@ -45,7 +45,7 @@ type ClusterView struct {
 	Scope     string         `json:"scope"`
 }
 
-// ViewCluster lists the members as the store shows them.
+// ViewCluster returns the body of GET /cluster for the given DCS state.
 func ViewCluster(c cluster.Cluster, scope string) ClusterView {
 	v := ClusterView{Members: []MemberView{}, Scope: scope, Pause: c.Config.Pause}
 	if at := c.Failover.ScheduledAt; !at.IsZero() && c.Failover.Requested() {
@@ -88,7 +88,7 @@ func memberView(m cluster.Member, c cluster.Cluster) MemberView {
 	return v
 }
 
-// lagOf is a position in words and its distance from the leader's.
+// lagOf returns the position as text and its distance in bytes from the leader's position.
 func lagOf(at, end wal.LSN) (text string, lag any) {
 	if at == 0 {
 		return "unknown", "unknown"

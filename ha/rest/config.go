@@ -22,7 +22,7 @@ func (a *API) getConfig(x *exchange) *words {
 	return x.write(http.StatusOK, "application/json", x.visibleConfig(c.Raw))
 }
 
-// patchConfig is PATCH /config: a merge as cluster.Patch does it, made again when somebody else writes in between.
+// patchConfig handles PATCH /config. It merges with cluster.Patch and retries after a concurrent write.
 func (a *API) patchConfig(x *exchange) *words {
 	patch, no := x.object(false)
 	if no != nil {
@@ -38,7 +38,7 @@ func (a *API) patchConfig(x *exchange) *words {
 	})
 }
 
-// putConfig is PUT /config.
+// putConfig handles PUT /config.
 func (a *API) putConfig(x *exchange) *words {
 	config, no := x.object(false)
 	if no != nil {
@@ -49,11 +49,11 @@ func (a *API) putConfig(x *exchange) *words {
 	})
 }
 
-// errSame ends a change that changes nothing.
+// errUnchanged aborts a configuration change that has no effect.
 var errSame = errors.New("nothing changes")
 
-// changeConfig changes the key `config` and answers with what it is now. failed is the status code when the store
-// did not take it.
+// changeConfig updates the `config` key and responds with its new value. The argument failed is the status code for a
+// failed DCS write.
 func (a *API) changeConfig(x *exchange, failed int,
 	change func(current map[string]any) (map[string]any, *words)) *words {
 	var now map[string]any
@@ -64,7 +64,7 @@ func (a *API) changeConfig(x *exchange, failed int,
 		if no != nil {
 			return nil, no
 		}
-		current, _ := decodeConfig(stored) // one more, to be changed
+		current, _ := decodeConfig(stored) // a second copy, which change may modify
 		next, no := change(current)
 		if no != nil {
 			return nil, no
@@ -93,7 +93,7 @@ func (a *API) changeConfig(x *exchange, failed int,
 	return &words{failed, "the store did not take the configuration: " + err.Error()}
 }
 
-// decodeConfig reads the configuration as stored; nil: there is none.
+// decodeConfig decodes the stored configuration. It returns nil if there is none.
 func decodeConfig(stored json.RawMessage) (map[string]any, *words) {
 	if stored == nil {
 		return nil, nil
@@ -106,8 +106,8 @@ func decodeConfig(stored json.RawMessage) (map[string]any, *words) {
 	return m, nil
 }
 
-// mayChange asks whether a change of the configuration is allowed: it brings in nothing that cannot be used, settings
-// that run commands need an admin, and what this version must not ignore and cannot do is not switched on here.
+// checkChange rejects a configuration change that introduces an invalid value, needs a role that the caller lacks, or
+// enables an unsupported setting.
 func (x *exchange) mayChange(old, next map[string]any) *words {
 	if faults := cluster.Refused(old, next); len(faults) > 0 {
 		return bad("%s", joined(faults))
@@ -126,7 +126,7 @@ func (x *exchange) mayChange(old, next map[string]any) *words {
 	return nil
 }
 
-// joined are all faults at once, so that nobody has to find them one by one.
+// formatInvalid lists several invalid values at once, so that the user does not have to find them one by one.
 func joined(faults []cluster.Fault) string {
 	const most = 10
 	var all []string
@@ -139,7 +139,7 @@ func joined(faults []cluster.Fault) string {
 	return strings.Join(all, "\n")
 }
 
-// withoutValue takes the value out of "key = value is not supported yet: reason": it could hold a password.
+// withoutValue removes the value, which could contain a password, from "key = value is not supported yet: reason".
 func withoutValue(s string) string {
 	const words = " is not supported yet: "
 	key, rest, ok := strings.Cut(s, " = ")
@@ -150,15 +150,15 @@ func withoutValue(s string) string {
 	return key + rest[at:]
 }
 
-// difference is a setting that changes: mappings are compared inside, everything else as a whole.
+// difference is a changed setting. Mappings are compared recursively, other values as a whole.
 type difference struct {
 	path []string
-	new  any // nil: deleted, or null
+	new  any // nil if deleted or null
 }
 
 func (d difference) key() string { return strings.Join(d.path, ".") }
 
-// differences lists what changes from a to b, sorted.
+// differences returns the changes from a to b, sorted by path.
 func differences(a, b map[string]any) []difference {
 	var out []difference
 	var walk func(path []string, a, b any)
@@ -180,7 +180,7 @@ func differences(a, b map[string]any) []difference {
 		for _, k := range slices.Sorted(maps.Keys(both)) {
 			va, in := m[k]
 			vb, in2 := n[k]
-			if in != in2 && va == nil && vb == nil { // a null that comes or goes counts: {"slots":{"x":null}}
+			if in != in2 && va == nil && vb == nil { // adding or removing a null is a change: {"slots":{"x":null}}
 				out = append(out, difference{append(slices.Clone(path), k), nil})
 				continue
 			}
@@ -197,8 +197,8 @@ func sameJSON(a, b any) bool {
 	return err == nil && err2 == nil && string(x) == string(y)
 }
 
-// shown is what the audit log says of changed settings: numbers and switches as they are, and of everything else only
-// that it changed, because it could hold a password.
+// auditChanges summarizes changed settings for the audit log. Values other than numbers and booleans are omitted
+// because they could contain a password.
 func shown(changes []difference) map[string]any {
 	const most = 50
 	out := map[string]any{}

@@ -5,36 +5,36 @@ import (
 	"strings"
 )
 
-// Endpoint is one thing that the REST API answers: what the reference documentation is made of, and what requests are
-// dispatched by.
+// Endpoint describes one endpoint of the REST API. The same table drives request routing and the reference
+// documentation.
 type Endpoint struct {
 	Method, Path string
 	// Role is what a caller needs once access control is configured. Reading needs RoleNone unless Options.ProtectReads
 	// is set; then it needs RoleRead.
 	Role Role
-	// What it does, in one sentence; Query and Body are the parameters that it takes, empty: none.
+	// What is a one-sentence description. Query and Body list the accepted parameters, if any.
 	What, Query, Body string
-	// Codes are the status codes that it answers with, apart from those of access control (401, 403, 429) and of the rules
-	// for bodies (400, 411, 413).
+	// Codes lists the possible status codes, except those of access control (401, 403, 429) and body validation (400,
+	// 411, 413).
 	Codes string
-	// Ours reports whether Patroni has no such endpoint.
+	// Ours reports whether the endpoint is a pgregent extension that Patroni does not have.
 	Ours bool
 
-	member bool // members ask it each other
-	open   bool // a health check, which stays open with ProtectReads, without the body
-	// serve answers with the words that it returns, or has answered when there are none.
+	member bool // used between members
+	open   bool // a health check, which stays public with ProtectReads but omits its body
+	// serve handles the request. It returns the response to send, or nil if it has already responded.
 	serve func(*API, *exchange) *words
 }
 
-// Endpoints are all of them, in the order of the documentation. Every path that is not among them is a health check for
-// GET, HEAD and OPTIONS, and 501 for other methods.
+// Endpoints returns all endpoints in documentation order. Any other path is treated as a health check for GET, HEAD and
+// OPTIONS, and returns 501 for other methods.
 func Endpoints() []Endpoint {
 	list := append(healthEndpoints(), readEndpoints()...)
 	list = append(list, changeEndpoints()...)
 	return append(list, memberEndpoints()...)
 }
 
-// healthEndpoints are decided by the path, see health.
+// healthEndpoints returns the health checks. Those without a serve function are evaluated by health.
 func healthEndpoints() []Endpoint {
 	const lag, tags = "lag", "tag_<name>"
 	e := func(path, what, query string) Endpoint {
@@ -166,7 +166,7 @@ func memberEndpoints() []Endpoint {
 	}
 }
 
-// routes are the endpoints by method and first segment of the path (reference section 2.1).
+// routes indexes the endpoints by method and first path segment, which is how Patroni routes requests.
 func routes() map[string]map[string]*Endpoint {
 	table := map[string]map[string]*Endpoint{}
 	list := Endpoints()
@@ -190,7 +190,7 @@ func firstSegment(path string) string {
 	return first
 }
 
-// methodsOf are the methods that change something at a path, for the header Allow.
+// methodsOf returns the Allow header for a first path segment.
 func (a *API) methodsOf(first string) string {
 	allowed := []string{"GET", "HEAD", "OPTIONS"}
 	for _, m := range []string{"DELETE", "PATCH", "POST", "PUT"} {

@@ -13,8 +13,8 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// failover is POST /switchover and POST /failover (reference section 2.8): check, write the key `failover`, and wait
-// until the store shows how it went.
+// failover handles POST /switchover and POST /failover. It validates the request, writes the `failover` key and waits
+// until the DCS shows the outcome.
 func (a *API) failover(x *exchange, action string) *words {
 	m, no := x.object(false)
 	if no != nil {
@@ -46,7 +46,7 @@ func (a *API) failover(x *exchange, action string) *words {
 	return a.awaitFailover(x.req.Context(), x.report, c.Leader.Name, f.Candidate, action)
 }
 
-// readCluster reads the store now. The code is for when that does not answer.
+// readCluster reads the DCS. The argument failed is the status code for a failed read.
 func (a *API) readCluster(x *exchange, failed int) (cluster.Cluster, *words) {
 	ctx, cancel := context.WithTimeout(x.req.Context(), storeTimeout)
 	defer cancel()
@@ -81,7 +81,7 @@ func failoverView(f cluster.Failover) map[string]string {
 
 func capital(s string) string { return strings.ToUpper(s[:1]) + s[1:] }
 
-// parseFailover reads the request, in the order of checks of the reference.
+// parseFailover parses the request and validates it in the same order as Patroni.
 func parseFailover(m map[string]any, r *Report, action string, now time.Time) (f cluster.Failover, as string,
 	no *words) {
 	in := fields{m: m}
@@ -110,12 +110,12 @@ func parseFailover(m map[string]any, r *Report, action string, now time.Time) (f
 	case f.Leader != "" && f.Leader == f.Candidate:
 		return f, action, bad("Switchover target and source are the same")
 	case f.Leader != "":
-		action = "switchover" // also when it was called a failover
+		action = "switchover" // even if the request was sent to /failover
 	}
 	return f, action, misspelt(m, "leader", "candidate", "member", "scheduled_at")
 }
 
-// possible says why the request cannot succeed now; empty: it may.
+// whyImpossible returns why the request cannot succeed now, or "" if it may.
 func (a *API) possible(ctx context.Context, c cluster.Cluster, f cluster.Failover, action string) string {
 	if f.Leader != "" && f.Leader != c.Leader.Name {
 		return "leader name does not match"
@@ -146,7 +146,7 @@ func (a *API) possible(ctx context.Context, c cluster.Cluster, f cluster.Failove
 		return action + " is not possible: cluster does not have members except leader"
 	}
 	if f.Candidate != "" && f.Candidate == c.Leader.Name {
-		return "" // Patroni takes a failover to the leader itself, and says later that it failed
+		return "" // Patroni accepts a failover to the current leader and reports its failure later
 	}
 	if c.Leader.Name == "" && c.Config.FailsafeMode {
 		if why := MissingVotes(c, f.Candidate, a.node.Ask(ctx, c.Known(true))); why != "" {
@@ -155,7 +155,7 @@ func (a *API) possible(ctx context.Context, c cluster.Cluster, f cluster.Failove
 	}
 	var why []string
 	for _, p := range Promotable(c, f, a.node.Ask(ctx, ask)) {
-		if p.May || p.Soon { // the leader waits a little for it
+		if p.May || p.Soon { // the leader waits briefly for a candidate that is almost ready
 			return ""
 		}
 		why = append(why, p.Name+": "+p.Why)
@@ -163,8 +163,8 @@ func (a *API) possible(ctx context.Context, c cluster.Cluster, f cluster.Failove
 	return action + " is not possible: no good candidates have been found (" + strings.Join(why, "; ") + ")"
 }
 
-// awaitFailover waits until the store shows another leader that takes writes (in a standby cluster: that leads), or
-// that the request was dropped.
+// awaitFailover waits until the DCS shows a new leader that accepts writes (or a new standby leader), or until the
+// request is discarded.
 func (a *API) awaitFailover(ctx context.Context, r *Report, old, candidate, action string) *words {
 	limit := 2 * max(10*time.Second, r.LoopWait)
 	if old == "" { // The candidate may have to wait for the lease to expire.
@@ -204,13 +204,13 @@ func (a *API) awaitFailover(ctx context.Context, r *Report, old, candidate, acti
 	}
 }
 
-// promoted reports whether the leader's PostgreSQL runs as that.
+// promoted reports whether the leader's PostgreSQL is running as primary or standby leader.
 func promoted(c cluster.Cluster) bool {
 	m, _ := c.Member(c.Leader.Name)
 	return m.State == cluster.StateRunning && (m.Role == cluster.RolePrimary || m.Role == cluster.RoleStandbyLeader)
 }
 
-// deleteSwitchover is DELETE /switchover.
+// deleteSwitchover handles DELETE /switchover.
 func (a *API) deleteSwitchover(x *exchange) *words {
 	c, no := a.readCluster(x, http.StatusServiceUnavailable)
 	if no != nil {

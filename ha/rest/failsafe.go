@@ -17,38 +17,39 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Voter is a node's part in failsafe mode. The answers do not wait for the node's loop, which may be waiting for a
-// silent store; a yes is on disk before it is returned (lease rule R14).
+// Voter is a node's side of the failsafe protocol. Its methods do not wait for the HA loop, which may be blocked by a
+// DCS outage. Grants and votes are persisted before they are returned.
 type Voter interface {
-	// Promise answers a holder without the store (R12).
+	// Promise handles a failsafe grant request from a lease holder that cannot reach the DCS.
 	Promise(q lease.PromiseRequest) lease.VoterAnswer
-	// Vote answers a taker (R13).
+	// Vote handles a vote request from a candidate for the lease.
 	Vote(q lease.VoteRequest) lease.VoterAnswer
-	// Accept answers a Patroni leader without the store (reference section 5.17). The position is 0 when it is not
-	// known.
+	// Accept handles POST /failsafe from a Patroni leader that cannot reach the DCS. It returns the node's WAL
+	// position, or 0 if that is unknown.
 	Accept(leader string) (wal.LSN, error)
 }
 
-// Errors of Voter.Accept that Patroni has an answer for.
+// Errors of Voter.Accept that correspond to a Patroni response.
 var (
 	ErrFailsafeOff = errors.New("failsafe mode is off")
-	ErrPrimary     = errors.New("Running as a leader") // Patroni's words
+	ErrPrimary     = errors.New("Running as a leader") // Patroni's message
 )
 
-// Question is the body of POST /pgregent/promise and POST /pgregent/vote, which members of this program ask each other.
+// Question is the body of POST /pgregent/promise and POST /pgregent/vote, which pgregent members send to each other.
 type Question struct {
-	Version int    `json:"version"` // questionVersion
+	Version int    `json:"version"` // failsafeProtocolVersion
 	Scope   string `json:"scope"`
 	From    string `json:"from"`
-	// To is who is meant: an address may have gone to another member, whose answer would count for this one.
+	// To is the intended recipient. It prevents counting the response of another member that has taken over the
+	// address.
 	To      string  `json:"to"`
 	Epoch   uint64  `json:"epoch"`
 	Counter uint64  `json:"counter"`
-	Nonce   string  `json:"nonce,omitempty"` // promise
-	TTL     float64 `json:"ttl,omitempty"`   // promise: seconds
+	Nonce   string  `json:"nonce,omitempty"` // grant requests only
+	TTL     float64 `json:"ttl,omitempty"`   // grant requests only; in seconds
 }
 
-// reply is the answer to a Question.
+// failsafeResponse is the response to a grant or vote request.
 type reply struct {
 	Version int         `json:"version"`
 	From    string      `json:"from"`
@@ -56,14 +57,14 @@ type reply struct {
 	Why     string      `json:"why,omitempty"`
 	Left    float64     `json:"left,omitempty"` // seconds
 	Known   lease.Stamp `json:"known,omitzero"`
-	// LSN is how far the member has received: in it a leader without the store learns how far slots may move.
+	// LSN is the member's received position. A leader without DCS access uses it to advance slots.
 	LSN wal.LSN `json:"lsn,omitempty"`
 }
 
-// Promise is a member's answer to a holder.
+// Promise is a member's response to a failsafe grant request.
 type Promise struct {
 	lease.VoterAnswer
-	LSN wal.LSN // how far the member has received; 0: it does not say
+	LSN wal.LSN // the member's received position; 0 if not reported
 }
 
 const (
@@ -71,7 +72,8 @@ const (
 	maxName         = 512
 )
 
-// parseQuestion reads a question strictly: one object, known fields, known version, every field in its range.
+// parseFailsafeRequest parses a request strictly: it must be a single object with a known version, only known fields,
+// and values in range.
 func parseQuestion(b []byte, promise bool) (Question, error) {
 	var q Question
 	d := json.NewDecoder(bytes.NewReader(b))
@@ -88,7 +90,7 @@ func parseQuestion(b []byte, promise bool) (Question, error) {
 			q.Version, questionVersion)
 	case q.Scope == "" || q.From == "" || q.To == "" || len(q.Scope)+len(q.From)+len(q.To)+len(q.Nonce) > maxName:
 		return q, errors.New("scope, from, to: each must be there, and not be longer than a name")
-	case promise && q.Epoch == 0: // a taker without a record to replace may know of none: who does tells it (rule R4d)
+	case promise && q.Epoch == 0: // a candidate may know no record; voters then report theirs (rule R4d)
 		return q, errors.New("epoch: is missing")
 	case promise && q.Nonce == "":
 		return q, errors.New("nonce: is missing")
@@ -98,8 +100,8 @@ func parseQuestion(b []byte, promise bool) (Question, error) {
 	return q, nil
 }
 
-// question answers POST /pgregent/promise and POST /pgregent/vote: 200 with a yes or a no, 400 for what is no question,
-// 409 for one that is meant for somebody else.
+// failsafeRequest handles POST /pgregent/promise and POST /pgregent/vote. It responds with 200 and a yes or no, 400 for
+// a malformed request, or 409 for a request addressed to another member.
 func (a *API) question(x *exchange) *words {
 	promise := x.req.URL.Path == "/pgregent/promise"
 	if !promise && x.req.URL.Path != "/pgregent/vote" {
@@ -117,7 +119,7 @@ func (a *API) question(x *exchange) *words {
 	return x.json(v)
 }
 
-// answer judges a question, and asks the node.
+// evaluateFailsafeRequest validates a request and passes it to the node.
 func answer(n Voter, r *Report, promise bool, body []byte) (reply, *words) {
 	q, err := parseQuestion(body, promise)
 	if err != nil {
@@ -139,7 +141,8 @@ func answer(n Voter, r *Report, promise bool, body []byte) (reply, *words) {
 		Known: v.Known, LSN: r.Server.Position().LSN}, nil
 }
 
-// AnswerQuestion is what a handler answers to POST /pgregent/promise, or /pgregent/vote, without HTTP around it.
+// AnswerQuestion returns the response to POST /pgregent/promise, or to POST /pgregent/vote if promise is false, without
+// using HTTP.
 func AnswerQuestion(n Voter, r *Report, promise bool, body []byte) (text string, code int) {
 	v, no := answer(n, r, promise, body)
 	if no != nil {
@@ -152,8 +155,8 @@ func AnswerQuestion(n Voter, r *Report, promise bool, body []byte) (text string,
 	return string(b), http.StatusOK
 }
 
-// failsafe answers a Patroni leader that asks for our consent while the store is silent (reference section 2.8). Fields
-// that are not known are let pass: a later Patroni may send more, and a no would end its primary.
+// failsafe handles POST /failsafe from a Patroni leader during a DCS outage. Unknown fields are ignored, because a
+// future Patroni may send more and a rejection would demote its primary.
 func (a *API) failsafe(x *exchange) *words {
 	m, no := x.object(false)
 	if no != nil {
@@ -176,25 +179,25 @@ func (a *API) failsafe(x *exchange) *words {
 	return &words{http.StatusOK, accepted}
 }
 
-// accepted is the body that counts, to the letter.
+// accepted is the exact response body that Patroni expects.
 const accepted = "Accepted"
 
-// Poster sends one request; *Client is one.
+// Poster sends POST requests. *Client implements it.
 type Poster interface {
-	// Post sends a JSON body and returns the answer, whatever its status code.
+	// Post sends a JSON body and returns the response, regardless of its status code.
 	Post(ctx context.Context, url string, body []byte) (text string, code int, err error)
 }
 
-// ErrNoVoter says that a member does not know our questions: it runs another program.
+// ErrNoVoter indicates that a member does not support grant and vote requests because it does not run pgregent.
 var ErrNoVoter = errors.New("the member does not know promises and votes")
 
-// AskPromise asks the member at apiURL for a promise. Scope, From and To must be set.
+// AskPromise requests a failsafe grant from the member at apiURL. The fields Scope, From and To of q must be set.
 func AskPromise(ctx context.Context, p Poster, apiURL string, q Question, r lease.PromiseRequest) (Promise, error) {
 	q.Epoch, q.Counter, q.Nonce, q.TTL = r.Stamp.Epoch, r.Stamp.Counter, r.Nonce, time.Duration(r.TTL).Seconds()
 	return ask(ctx, p, apiURL, "/pgregent/promise", q)
 }
 
-// AskVote asks the member at apiURL for a vote. Scope, From and To must be set.
+// AskVote requests a vote from the member at apiURL. The fields Scope, From and To of q must be set.
 func AskVote(ctx context.Context, p Poster, apiURL string, q Question, r lease.VoteRequest) (lease.VoterAnswer, error) {
 	q.Epoch, q.Counter = r.Stamp.Epoch, r.Stamp.Counter
 	a, err := ask(ctx, p, apiURL, "/pgregent/vote", q)
@@ -228,7 +231,7 @@ func ask(ctx context.Context, p Poster, apiURL, path string, q Question) (Promis
 		Left: time.Duration(r.Left * float64(time.Second))}}, nil
 }
 
-// AskPatroni asks a Patroni member for its consent: an error unless it accepted.
+// AskPatroni sends POST /failsafe to a Patroni member. It returns an error unless the member accepts.
 func AskPatroni(ctx context.Context, p Poster, apiURL string, leader PatroniLeader) error {
 	b, err := json.Marshal(leader)
 	if err != nil {
@@ -253,7 +256,7 @@ type PatroniLeader struct {
 	Slots   map[string]uint64 `json:"slots"`
 }
 
-// at is another path at the member's address.
+// endpointURL returns apiURL with its path replaced.
 func at(apiURL, path string) (string, error) {
 	u, err := url.Parse(apiURL)
 	if err != nil || u.Host == "" {

@@ -22,43 +22,43 @@ import (
 	"github.com/pgregent/pgregent/internal/logqueue"
 )
 
-// limits of a request.
+// Request limits.
 const (
 	maxRequest   = 64 << 10
 	storeTimeout = 5 * time.Second
 
-	reloadTimeout = 8 * time.Second // a reload may have to ask servers whether they take new passwords
+	reloadTimeout = 8 * time.Second // a reload may have to test new passwords against servers
 )
 
-// Handler serves a node without access control: see NewHandler.
+// Handler returns a handler for n without access control. See [NewHandler].
 func Handler(n Node) http.Handler { return NewHandler(n, Options{}) }
 
-// API serves a node's REST API; it is an http.Handler. Answers to questions about the node are made from its last
-// Report, once for all who ask until there is another.
+// API is the http.Handler for a node's REST API. It serves status requests from the node's latest Report and shares the
+// encoded result among requests.
 type API struct {
 	node     Node
 	table    map[string]map[string]*Endpoint // by method, then by first segment of the path
-	health   Endpoint                        // what no other endpoint is
+	health   Endpoint                        // the fallback for unknown paths
 	settings atomic.Pointer[settings]
 	cache    atomic.Pointer[encoded]
 	members  memberHosts
 	throttle loginThrottle
 	views    views
-	telling  chan struct{} // holds one value while somebody is told events, and a moment longer
-	json     []string      // the header Content-Type
+	telling  chan struct{} // semaphore held while GET /events is served, and for a cooldown afterward
+	json     []string      // the Content-Type header
 }
 
-// settings are what the Options come to; Configure replaces them as a whole.
+// settings holds the processed Options. Configure replaces it atomically.
 type settings struct {
 	Options
 	users   []user
-	allow   []netip.Prefix // Allow, as far as it could be resolved
+	allow   []netip.Prefix // the resolvable entries of Allow
 	audit   *log.Logger
-	server  []string // the header Server; nil: from the report
+	server  []string // the Server header; nil to derive it from the report
 	headers map[string][]string
 }
 
-// NewHandler serves a node's REST API with access control, audit log and headers.
+// NewHandler returns the REST API of n, with the access control, audit log and headers that o specifies.
 func NewHandler(n Node, o Options) *API {
 	a := &API{node: n, table: routes(), json: []string{"application/json"},
 		telling: make(chan struct{}, 1)}
@@ -68,11 +68,11 @@ func NewHandler(n Node, o Options) *API {
 	return a
 }
 
-// Configure replaces the options, for a reload of the configuration; requests that run go on with the old ones. Host
-// names of Options.Allow are resolved now, for 5 s at most: do not call it where that may not wait. A name that cannot
-// be resolved is logged and lets nobody in.
+// Configure replaces the options after a configuration reload. Requests in progress keep the old options. Configure may
+// block for up to 5 s while it resolves the host names in Options.Allow. A name that cannot be resolved is logged and
+// matches no client.
 func (a *API) Configure(ctx context.Context, o Options) {
-	o.Log, o.Certificates = logqueue.New(o.Log), maps.Clone(o.Certificates) // which the caller may go on changing
+	o.Log, o.Certificates = logqueue.New(o.Log), maps.Clone(o.Certificates) // the caller may modify its map
 	s := &settings{Options: o, users: usersOf(o), allow: resolveAll(ctx, o.Allow, o.Log),
 		audit: log.New(o.Audit, "", 0), headers: map[string][]string{}}
 	if o.Token != "" {
@@ -80,7 +80,7 @@ func (a *API) Configure(ctx context.Context, o Options) {
 	}
 	for k, v := range o.Headers {
 		switch k = textproto.CanonicalMIMEHeaderKey(k); k {
-		case "Content-Length", "Transfer-Encoding", "Connection", "Trailer": // they belong to the connection
+		case "Content-Length", "Transfer-Encoding", "Connection", "Trailer": // net/http manages these
 		default:
 			s.headers[k] = []string{v}
 		}
@@ -88,7 +88,7 @@ func (a *API) Configure(ctx context.Context, o Options) {
 	a.settings.Store(s)
 }
 
-// exchange is one request and its answer.
+// exchange holds the state of one request and its response.
 type exchange struct {
 	set    *settings
 	report *Report
@@ -97,10 +97,10 @@ type exchange struct {
 	req    *http.Request
 	end    *Endpoint
 	who    caller
-	id     string // request id; empty for reading requests without one
-	with   any    // what the audit log says of the request's body
-	code   int    // of the answer
-	answer string // its text, for the audit log
+	id     string // request ID; empty for read requests that bring none
+	with   any    // summary of the request body for the audit log
+	code   int    // response status code
+	answer string // response text for the audit log
 }
 
 func (x *exchange) query() url.Values {
@@ -110,8 +110,8 @@ func (x *exchange) query() url.Values {
 	return x.req.URL.Query()
 }
 
-// ServeHTTP dispatches as Patroni does (reference section 2.1): by the first segment of the path; what no endpoint
-// knows is a health check for GET, HEAD and OPTIONS, and 501 otherwise.
+// ServeHTTP routes requests by the first path segment, as Patroni does. An unknown path is a health check for GET, HEAD
+// and OPTIONS, and returns 501 otherwise.
 func (a *API) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	x := &exchange{set: a.settings.Load(), report: a.node.Report(), now: time.Now(), w: w, req: req}
 	h := w.Header()
@@ -133,7 +133,7 @@ func (a *API) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	}
 }
 
-// read answers GET, HEAD and OPTIONS.
+// read handles GET, HEAD and OPTIONS.
 func (a *API) read(x *exchange) {
 	first := firstSegment(x.req.URL.Path)
 	x.end = a.table[http.MethodGet][first]
@@ -154,7 +154,8 @@ func (a *API) read(x *exchange) {
 	x.say(x.end.serve(a, x))
 }
 
-// mayRead asks for any role where reading is protected. Health checks go on without one, but say only yes or no.
+// mayRead enforces ProtectReads, and responds itself if it returns false. Callers without a role get only the status
+// code of a health check.
 func (a *API) mayRead(x *exchange, login loginResult) bool {
 	if x.who.role >= RoleRead {
 		return true
@@ -170,8 +171,8 @@ func (a *API) mayRead(x *exchange, login loginResult) bool {
 	return false
 }
 
-// head answers HEAD and OPTIONS of a document with the status of its GET, where Patroni says 503: probes
-// use them (docs/rest.md).
+// head responds to HEAD and OPTIONS on a JSON endpoint with the status code that GET would return. Patroni returns 503
+// here, but probes use these methods (see docs/rest.md).
 func (a *API) head(x *exchange, first string) {
 	switch c := x.report.Cluster; {
 	case first == "config" && (!c.Config.Present || c.Config.Err != nil), first == "failsafe" && !c.Failsafe.Present:
@@ -181,13 +182,13 @@ func (a *API) head(x *exchange, first string) {
 	}
 }
 
-// change dispatches what changes something, behind the access control, and leaves a line in the audit log.
+// change handles state-changing requests. It applies access control and writes the audit log.
 func (a *API) change(x *exchange) {
 	first := firstSegment(x.req.URL.Path)
 	x.end = a.table[x.req.Method][first]
 	if x.end == nil {
 		x.w.Header().Set("Allow", a.methodsOf(first))
-		// patronictl looks for this sentence (reference section 2.1).
+		// patronictl matches this text.
 		x.say(&words{http.StatusNotImplemented,
 			"Error code: 501\nMessage: Unsupported method.\nError code explanation: 501 - Server does not support this operation."})
 		return
@@ -204,20 +205,20 @@ func (a *API) change(x *exchange) {
 	x.say(no)
 }
 
-// reload answers as Patroni does, and below it says what does not count yet. A configuration that cannot be used is
-// refused.
+// reload handles POST /reload. The response is Patroni's, followed by the changes that have not taken effect. An
+// invalid configuration is rejected.
 func (a *API) reload(x *exchange) *words {
-	// nobody has to wait for it
+	// The reload continues if the client disconnects.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(x.req.Context()), reloadTimeout)
 	defer cancel()
 	remarks, err := a.node.Reload(ctx)
-	if err != nil && !errors.Is(err, context.DeadlineExceeded) { // after that time it goes on
+	if err != nil && !errors.Is(err, context.DeadlineExceeded) { // after a timeout the reload continues in the background
 		return &words{http.StatusUnprocessableEntity, "the configuration was not reloaded: " + err.Error()}
 	}
 	return &words{http.StatusAccepted, strings.Join(append([]string{"reload scheduled"}, remarks...), "\n")}
 }
 
-// healthCheck answers every path that is no document: with the status, or with a status line only.
+// healthCheck handles every path that has no other endpoint. Only GET returns the status body.
 func (a *API) healthCheck(x *exchange) *words {
 	code := health(x.report, x.req.URL.Path, x.query(), x.now)
 	if x.req.Method != http.MethodGet {
@@ -226,7 +227,7 @@ func (a *API) healthCheck(x *exchange) *words {
 	return a.answerStatus(x, code)
 }
 
-// cluster is GET /cluster: it always reads the store.
+// cluster handles GET /cluster. It always reads the DCS.
 func (a *API) cluster(x *exchange) *words {
 	c, no := a.readCluster(x, http.StatusBadGateway)
 	if no != nil {
@@ -235,7 +236,7 @@ func (a *API) cluster(x *exchange) *words {
 	return x.json(ViewCluster(c, x.report.Scope))
 }
 
-// overview is GET /overview.
+// overview handles GET /overview.
 func (a *API) overview(x *exchange) *words {
 	ctx, cancel := context.WithTimeout(x.req.Context(), storeTimeout)
 	defer cancel()
@@ -246,7 +247,7 @@ func (a *API) overview(x *exchange) *words {
 	return x.json(o)
 }
 
-// events is GET /events.
+// events handles GET /events.
 func (a *API) events(x *exchange) *words {
 	since := time.Time{}
 	if text := x.query().Get("since"); text != "" {
@@ -264,8 +265,8 @@ func (a *API) events(x *exchange) *words {
 		}
 		newest = n
 	}
-	// All of them are a megabyte, and read from the disk: whoever asks again and again waits, so that it takes no more
-	// than a fifth of a processor.
+	// The full log is about a megabyte and is read from disk. Serialize requests and add a cooldown, so that they use
+	// at most a fifth of a CPU.
 	select {
 	case a.telling <- struct{}{}:
 	case <-x.req.Context().Done():
@@ -277,7 +278,7 @@ func (a *API) events(x *exchange) *words {
 	return answer
 }
 
-// list makes one JSON document of events.
+// eventArray converts JSON lines to a JSON array.
 func list(told events.Lines) []byte {
 	all := append(make([]byte, 0, len(told)+bytes.Count(told, []byte("\n"))+2), '[')
 	for line := range bytes.Lines(told) {
@@ -308,5 +309,5 @@ func (a *API) metrics(x *exchange) *words {
 	return x.write(http.StatusOK, "text/plain", metrics(x.report, x.now))
 }
 
-// sane is a request id that may go into headers and logs.
+// validRequestID matches request IDs that are safe in headers and logs.
 var sane = regexp.MustCompile(`^[0-9A-Za-z._:-]+$`) //nolint:gochecknoglobals // compiled once

@@ -15,10 +15,10 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// health answers a health check path (reference section 2.4): the first test on the path that matches decides.
+// health returns the status code for a health check path. As in Patroni, the first matching case wins.
 //
-// One intended difference: /primary, / and /read-write answer 200 only once PostgreSQL accepts writes, not from the
-// moment the lock is held, so that a proxy never routes writes to a read-only server.
+// There is one intentional difference: /primary, / and /read-write return 200 only once PostgreSQL accepts writes, not
+// as soon as the node holds the leader lock, so that a proxy never routes writes to a read-only server.
 func health(r *Report, path string, query url.Values, now time.Time) int {
 	h := judge(r, query, now)
 	tagged := func(ok bool) int { return code(ok && tagsMatch(r.Tags, query)) }
@@ -56,7 +56,7 @@ func health(r *Report, path string, query url.Values, now time.Time) int {
 	return code(false)
 }
 
-// code is what a health check answers.
+// healthCode returns 200 if ok is true and 503 otherwise.
 func code(ok bool) int {
 	if ok {
 		return http.StatusOK
@@ -76,7 +76,7 @@ func judge(r *Report, query url.Values, now time.Time) judgement {
 	isReplica := s.Answered && s.Role == postgres.RoleReplica
 	switch {
 	case !r.ClusterFresh && r.Paused:
-		// The store is silent and nobody may move the leadership: what runs as primary is the primary.
+		// The DCS is unavailable and the cluster is paused, so the leader cannot change: trust the local role.
 		j.primary = isPrimary
 		j.standbyLeader = isReplica && standby && r.Role == cluster.RoleStandbyLeader
 		leads = j.primary || j.standbyLeader
@@ -93,7 +93,7 @@ func judge(r *Report, query url.Values, now time.Time) judgement {
 	return j
 }
 
-// leaderEnd is how far the leader is known to have written; what the store said before it fell silent does not count.
+// leaderEnd returns the leader's last known WAL position. It ignores stale data from the DCS.
 func leaderEnd(r *Report) wal.LSN {
 	if !r.ClusterFresh {
 		return r.Server.LatestEnd
@@ -110,7 +110,7 @@ func lagging(r *Report, lag string) bool {
 	return ok && end > 0 && behind(end, r.Server.Replayed) > limit
 }
 
-// behind is how many bytes a position is behind the end; negative when it is ahead.
+// behind returns how many bytes at is behind end. The result is negative if at is ahead.
 func behind(end, at wal.LSN) int64 {
 	if end >= at {
 		return int64(min(uint64(end-at), math.MaxInt64))
@@ -118,7 +118,7 @@ func behind(end, at wal.LSN) int64 {
 	return -int64(min(uint64(at-end), math.MaxInt64))
 }
 
-// tagsMatch checks tag_<key>=<value> parameters against the tags as published: a switch that is off is not there.
+// tagsMatch checks tag_<key>=<value> parameters against the published tags, which omit flags that are false.
 func tagsMatch(tags cluster.Tags, query url.Values) bool {
 	var published cluster.Tags
 	for k, want := range query {
@@ -137,7 +137,7 @@ func tagsMatch(tags cluster.Tags, query url.Values) bool {
 	return true
 }
 
-// tagText is a tag's value as Patroni compares it: what is no text is put into lower case.
+// tagText formats a tag value as Patroni does for comparison: values other than strings are lowercased.
 func tagText(v any) string {
 	switch v := v.(type) {
 	case string:
@@ -150,7 +150,7 @@ func tagText(v any) string {
 	return strings.ToLower(fmt.Sprint(v))
 }
 
-// liveness says whether the loop turns (reference section 2.5).
+// liveness returns the status code of /liveness, which checks that the HA loop is running.
 func liveness(r *Report, now time.Time) int {
 	limit := 2 * r.TTL
 	if r.Server.Answered && r.Server.Role == postgres.RolePrimary {
@@ -159,7 +159,8 @@ func liveness(r *Report, now time.Time) int {
 	return code(r.Paused || limit == 0 || now.Sub(r.LoopAt) < limit+r.LoopWait)
 }
 
-// readiness says whether the node may be counted on, during a rolling update for example (reference section 2.5).
+// readiness returns the status code of /readiness, which tells rolling updates, for example, that the node is in
+// service.
 func readiness(r *Report, query url.Values, now time.Time) int {
 	s := r.Server
 	if judge(r, nil, now).leader {

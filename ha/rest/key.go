@@ -19,8 +19,8 @@ import (
 	"strings"
 )
 
-// openKey decrypts the private keys in a PEM file: in PEM's old way, and in PKCS #8 with PBES2, PBKDF2, and AES or
-// triple DES, as OpenSSL writes them. What is not encrypted stays as it is.
+// decryptKey decrypts the private keys in a PEM file. It supports legacy PEM encryption and PKCS #8 with PBES2, PBKDF2
+// and AES or triple DES, as written by OpenSSL. Unencrypted blocks are left unchanged.
 func openKey(file []byte, password string) ([]byte, error) {
 	var out bytes.Buffer
 	for rest := file; ; {
@@ -120,7 +120,7 @@ func decryptPKCS8(der []byte, password string) ([]byte, error) {
 	return out[:len(out)-pad], nil
 }
 
-// keyCipher is the cipher of an object identifier, and the length of its key; 0: not known.
+// keyCipher returns the key size and cipher constructor for an object identifier. The size is 0 if it is unknown.
 func keyCipher(oid string) (size int, newCipher func([]byte) (cipher.Block, error)) {
 	switch oid {
 	case "2.16.840.1.101.3.4.1.2":

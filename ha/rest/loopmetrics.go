@@ -9,8 +9,8 @@ import (
 	"github.com/pgregent/pgregent/ha/policy"
 )
 
-// counterMetrics are the names that Report.Counters may have, each with the prefix pgregent_. One without labels is
-// there from the start, as 0: Prometheus could not tell the first time of something that was never 0.
+// counterMetrics defines the metrics for Report.Counters, with the prefix pgregent_. Counters without labels are
+// exported as 0 from the start, because Prometheus would otherwise miss their first increment.
 func counterMetrics() []Metric {
 	all := []Metric{
 		counter("action_failures", "Actions of a decision that failed."),
@@ -47,8 +47,8 @@ func counterMetrics() []Metric {
 	return all
 }
 
-// TaskCounter is how the counters of a task begin: with _total, _seconds_total and _failed_total behind it they are
-// names for Report.Counters.
+// TaskCounter returns the prefix of a task's counters. Append _total, _seconds_total or _failed_total to get a key of
+// Report.Counters.
 func TaskCounter(kind policy.TaskKind) string {
 	return "task_" + strings.ReplaceAll(string(kind), " ", "_")
 }
@@ -65,7 +65,7 @@ func counter(name, help string, labels ...string) Metric {
 	return m
 }
 
-// histogramMetrics are the names that Report.Histograms may have, in the same way.
+// histogramMetrics defines the metrics for Report.Histograms, with the prefix pgregent_.
 func histogramMetrics() []Metric {
 	histogram := func(name, help string, labels ...string) Metric {
 		m := Metric{Name: "pgregent_" + name, Kind: "histogram", Help: help, Labels: labels}
@@ -83,7 +83,7 @@ func histogramMetrics() []Metric {
 	}
 }
 
-// labelled are the values of a metric among all, whose names bring the labels in the metric's order:
+// labeledSamples returns the samples of m in all, whose keys carry the labels in the order of m.Labels, for example
 // phase_seconds{operation="failover",phase="promote"}.
 func labelled[V any](m Metric, all map[string]V, sample func(V) Sample) []Sample {
 	var found []Sample

@@ -9,16 +9,16 @@ import (
 	"time"
 )
 
-// Metric is something that a node shows to Prometheus. GET /metrics and the collector of ha/metrics are made of the
-// same ones.
+// Metric describes one Prometheus metric of a node. GET /metrics and the collector in package ha/metrics share these
+// definitions.
 type Metric struct {
 	Name string
-	Kind string // gauge, counter or histogram, as Prometheus names them
-	Help string // "\n# " in it begins another comment line, as Patroni has one
-	// Labels are the names of its labels beside scope and name, which all have.
+	Kind string // the Prometheus type: gauge, counter or histogram
+	Help string // "\n# " starts another comment line, as in one of Patroni's metrics
+	// Labels lists the label names other than scope and name, which every metric has.
 	Labels []string
 
-	digits int // of its value at least: Patroni's version has a leading zero
+	digits int // minimum width of the value; Patroni's version has a leading zero
 	read   func(r *Report, now time.Time) []Sample
 }
 
@@ -26,20 +26,20 @@ type Metric struct {
 type Sample struct {
 	Labels    []string // the values for Metric.Labels
 	Value     float64
-	Histogram *Histogram // in the place of Value, for a histogram
+	Histogram *Histogram // replaces Value for a histogram
 }
 
-// Metrics are all that a node can show, in the order of GET /metrics. The caller may keep but not change them.
+// Metrics returns all metrics in the order of GET /metrics. The caller may keep the result but must not modify it.
 func Metrics() []Metric { return table() }
 
 var table = sync.OnceValue(func() []Metric { //nolint:gochecknoglobals // made once
 	return append(patroniMetrics(), ownMetrics()...)
 })
 
-// Samples are the values of the metric in a report at this moment; none: there is nothing to show.
+// Samples returns the values of the metric in r at the given time. The result is empty if the metric does not apply.
 func (m Metric) Samples(r *Report, now time.Time) []Sample { return m.read(r, now) }
 
-// metrics is the body of GET /metrics.
+// metrics returns the body of GET /metrics.
 func metrics(r *Report, now time.Time) []byte {
 	var b bytes.Buffer
 	b.Grow(24 << 10)
@@ -105,7 +105,7 @@ func escape(s string) string {
 	return strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`).Replace(s)
 }
 
-// one is a metric that has one value.
+// scalar returns a metric with a single value.
 func one(kind, name, help string, value func(r *Report, now time.Time) float64) Metric {
 	return Metric{Name: name, Kind: kind, Help: help, read: func(r *Report, now time.Time) []Sample {
 		return []Sample{{Value: value(r, now)}}
@@ -120,7 +120,7 @@ func truth(name, help string, on func(r *Report) bool) Metric {
 	return gauge(name, help, func(r *Report) float64 { return pick(on(r), 1) })
 }
 
-// when leaves the metric out while a report is not so.
+// when returns a copy of m that has samples only for reports that satisfy the condition.
 func (m Metric) when(so func(r *Report) bool) Metric {
 	read := m.read
 	m.read = func(r *Report, now time.Time) []Sample {

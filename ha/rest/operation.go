@@ -7,25 +7,25 @@ import (
 	"github.com/pgregent/pgregent/ha/lease"
 )
 
-// Operation is one change of a node's state, from when it left the one until it was settled in the next, cut into
-// phases: where the time of a failover, a switchover, a start or a rejoin went, as this node saw it.
+// Operation is a node's transition from one stable state to the next, divided into phases. It shows where the time of a
+// failover, switchover, start or rejoin was spent, as observed by this node.
 type Operation struct {
-	// Kind is what it turned out to be:
+	// Kind classifies the completed operation:
 	//
-	//	start       the agent's start, until the node leads or follows
-	//	bootstrap   the same, with the creation of a cluster
+	//	start       the agent started and became the leader or a replica
+	//	bootstrap   like start, but it also created the cluster
 	//	failover    this node took over from a leader that had not released the lease
-	//	switchover  this node took over from a leader that had
-	//	handover    this node led, and another one leads now by its release
-	//	demotion    this node led and had to end, and follows now or nobody leads
-	//	restart     this node led before and leads again: its PostgreSQL was started in place
-	//	stall       this node led all the time, and something held it up: as a rule the store did not answer
-	//	rejoin      a follower's PostgreSQL was started, rewound or copied anew
-	//	repoint     a follower follows another leader
-	//	stop        the agent's orderly end
+	//	switchover  this node took over from a leader that had released it
+	//	handover    this node released the lease and another member became the leader
+	//	demotion    this node had to step down; it is now a replica, or there is no leader
+	//	restart     the leader's PostgreSQL was restarted in place
+	//	stall       this node remained the leader but was delayed, usually by a DCS outage
+	//	rejoin      a replica's PostgreSQL was started, rewound or re-cloned
+	//	repoint     a replica switched to another leader
+	//	stop        the agent shut down gracefully
 	Kind   string        `json:"kind"`
 	Began  time.Time     `json:"began"`
-	Result string        `json:"result"` // the reason that it ended with: leader, follower, ...
+	Result string        `json:"result"` // the final reason code: leader, follower, ...
 	Epoch  uint64        `json:"epoch,omitempty"`
 	Phases []Phase       `json:"phases"`
 	Took   lease.Seconds `json:"seconds"`

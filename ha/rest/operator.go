@@ -6,52 +6,55 @@ import (
 	"time"
 )
 
-// Operator is what a node does when an operator asks. All methods may be called from any goroutine; what takes time is
-// a task of the loop, never of the caller, and goes on when the caller has gone.
+// Operator is the set of administrative actions on a node. All methods are safe for concurrent use. Long-running work
+// is a task of the HA loop and continues if the caller stops waiting.
 type Operator interface {
-	// Restart restarts PostgreSQL and returns when it runs again, with ctx, or with a *Refusal.
+	// Restart restarts PostgreSQL. It returns when the server is running again or ctx is done. The error is a *Refusal
+	// if the request was rejected.
 	Restart(ctx context.Context, r RestartRequest) error
-	// ScheduleRestart keeps a request for r.At in memory and in the member's key: it is lost with the agent
-	// (reference section 5.21). A *Refusal with Conflict: another one is scheduled already.
+	// ScheduleRestart schedules a restart for r.At. As in Patroni, the request is kept only in memory and in the member
+	// key, so it does not survive an agent restart. The error is a *Refusal with Conflict set if a restart is already
+	// scheduled.
 	ScheduleRestart(r RestartRequest) error
-	// CancelRestart forgets the scheduled restart, and says whether there was one.
+	// CancelRestart cancels the scheduled restart and reports whether there was one.
 	CancelRestart() bool
-	// Reinitialize sets the data directory aside and copies another member's. It returns as soon as the request is
-	// taken, or a *Refusal.
+	// Reinitialize moves the data directory aside and clones another member. It returns as soon as the request is
+	// accepted. The error is a *Refusal if it was rejected.
 	Reinitialize(r ReinitializeRequest) error
-	// CancelReinitialize ends a running or waiting reinitialization; the member then makes its replica in the ordinary
-	// way. It says whether there was one.
+	// CancelReinitialize cancels a running or pending reinitialization and reports whether there was one. The member
+	// then creates its replica in the usual way.
 	CancelReinitialize() bool
-	// ChangeConfig changes the key `config` by compare-and-swap and wakes the loop. change gets the value as stored,
-	// nil when absent, and returns the new one; its error is returned as it is. It is called again when somebody else
-	// wrote in between, unless once is set: then the error is dcs.ErrConflict. The change is attributed to Author(ctx).
+	// ChangeConfig updates the `config` key by compare-and-swap and wakes the HA loop. The function change receives the
+	// stored value, or nil if there is none, and returns the new value; its error is returned unchanged. After a
+	// concurrent write, change is called again, unless once is true, in which case the error is dcs.ErrConflict. The
+	// change is attributed to Author(ctx).
 	ChangeConfig(ctx context.Context, once bool,
 		change func(current json.RawMessage) (json.RawMessage, error)) (json.RawMessage, error)
 }
 
-// RestartRequest says when and under which conditions PostgreSQL is restarted (reference sections 2.8 and 5.21).
+// RestartRequest specifies when and under which conditions to restart PostgreSQL.
 type RestartRequest struct {
-	At      time.Time // zero: now
-	Role    string    // only in this role: primary, replica or standby_leader; empty: any
-	Below   int       // only while server_version_num is lower; 0: any
-	Pending bool      // only when a parameter waits for a restart
-	// Timeout bounds the start; 0: primary_start_timeout.
+	At      time.Time // zero means immediately
+	Role    string    // required role: primary, replica or standby_leader; empty for any
+	Below   int       // restart only if server_version_num is lower; 0 for any version
+	Pending bool      // restart only if a parameter change is pending
+	// Timeout limits the startup time. Zero means primary_start_timeout.
 	Timeout time.Duration
 }
 
-// ReinitializeRequest says how a replica is made anew (reference section 5.5).
+// ReinitializeRequest specifies how to reinitialize a replica.
 type ReinitializeRequest struct {
-	Force      bool // cancel the task that runs
-	FromLeader bool // copy from the leader, by base backup
+	Force      bool // cancel the running task
+	FromLeader bool // take a base backup from the leader
 }
 
-// Refusal is a request that was not carried out, in the words that Patroni's clients know.
+// Refusal is the error for a rejected request. Text is the message that Patroni clients expect.
 type Refusal struct {
 	Text     string
-	Conflict bool // the state of things is against it, not this node: 409
+	Conflict bool // the request conflicts with the current state (HTTP 409)
 }
 
-// Error is the text.
+// Error returns Text.
 func (r *Refusal) Error() string { return r.Text }
 
 // ReinitDropped begins the entry of PgregentStatus.Problems that reports a reinitialization which was accepted and then

@@ -10,30 +10,30 @@ import (
 	"github.com/pgregent/pgregent/internal/logqueue"
 )
 
-// Options are how a node is served. The zero value is open, as Patroni is without settings.
+// Options configures the REST API. The zero value has no access control, like Patroni by default.
 type Options struct {
-	// Username and Password protect everything that changes something (reference section 2.2); this user is an admin.
-	// Empty: no such user.
+	// Username and Password define an admin user and thereby protect all state-changing endpoints. An empty Username
+	// defines no user.
 	Username, Password string
-	// Credentials are further users with a role each, and Certificates the common names of verified client certificates
-	// with theirs. As soon as there is a user or a name, a caller who is neither changes nothing.
+	// Credentials lists additional users and their roles. Certificates maps the common names of verified client
+	// certificates to roles. Once any user or common name is configured, anonymous callers cannot change anything.
 	Credentials  []Credential
 	Certificates map[string]Role
-	// ProtectReads asks for a role, RoleRead at least, also for documents. Health checks stay open, without the body.
+	// ProtectReads requires at least RoleRead for read endpoints. Health checks stay public but omit their body.
 	ProtectReads bool
-	// ClientCert asks for a verified client certificate for everything that changes something (restapi.verify_client).
+	// ClientCert requires a verified client certificate for state-changing requests (restapi.verify_client).
 	ClientCert bool
-	// Allow are networks, addresses and host names that may change something; AllowMembers adds the members' addresses.
-	// Both empty: everybody may try.
+	// Allow lists the networks, addresses and host names that may send state-changing requests. AllowMembers adds the
+	// members' addresses. If neither is set, all addresses are allowed.
 	Allow        []string
 	AllowMembers bool
-	// Headers are added to every answer (restapi.http_extra_headers).
+	// Headers are added to every response (restapi.http_extra_headers).
 	Headers map[string]string
-	Log     *slog.Logger // nil: discard
-	// Audit gets one JSON line for everything that changes something, accepted or refused. nil: no audit log. Lines are
-	// written whole and one at a time.
+	Log     *slog.Logger // nil discards the log
+	// Audit, if not nil, receives one JSON line for each state-changing request, whether accepted or rejected. Writes
+	// are serialized, and each contains one whole line.
 	Audit io.Writer
-	// Token is the Server header; empty: pgregent and its version.
+	// Token is the Server header. It defaults to pgregent and its version.
 	Token string
 }
 
@@ -43,15 +43,15 @@ type Credential struct {
 	Role           Role
 }
 
-// Role is what a caller may do. Each role includes those before it.
+// Role is a caller's privilege level. Each role includes the lower ones.
 type Role int
 
 // Roles.
 const (
 	RoleNone     Role = iota
-	RoleRead          // read the documents
+	RoleRead          // use the read endpoints
 	RoleOperator      // change the cluster: switchover, restart, settings
-	RoleAdmin         // also settings that run commands or let somebody into PostgreSQL
+	RoleAdmin         // also change settings that run commands or grant access to PostgreSQL
 )
 
 func (r Role) String() string {
@@ -66,7 +66,7 @@ func (r Role) String() string {
 	return "none"
 }
 
-// ParseRole reads a role's name: read, operator or admin.
+// ParseRole parses a role name: read, operator or admin.
 func ParseRole(s string) (Role, error) {
 	for _, r := range []Role{RoleRead, RoleOperator, RoleAdmin} {
 		if s == r.String() {
@@ -76,20 +76,20 @@ func ParseRole(s string) (Role, error) {
 	return RoleNone, fmt.Errorf("%q is not a role, expected read, operator or admin", s)
 }
 
-// answerTime is how long a client may take for an answer.
+// responseTimeout is how long a client may take to read a response.
 const answerTime = 20 * time.Second
 
-// NewServer is a server for a handler of this package, with limits that a slow or silent client cannot stretch: 5 s for
-// a request's header, 10 s for the whole of it, 20 s to take the answer, 2 min between requests. Requests that wait for
-// the cluster, as a switchover does, lift them for themselves. What the server itself complains of, such as a failed
-// handshake, is logged as debug; nil: discarded.
+// NewServer returns a server for h with timeouts that protect against slow clients: 5 s for the request header, 10 s
+// for the whole request, 20 s for the response and 2 min between requests. Handlers that wait for the cluster, such as
+// a switchover, extend their own deadline. Server errors such as failed TLS handshakes are logged at debug level; a nil
+// log discards them.
 func NewServer(h http.Handler, log *slog.Logger) *http.Server {
 	s := &http.Server{
 		Handler: h, ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second,
 		WriteTimeout: 10*time.Second + answerTime, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 16 << 10,
 	}
 	if a, ok := h.(*API); ok {
-		s.RegisterOnShutdown(a.views.end) // who looks at the page holds up no end
+		s.RegisterOnShutdown(a.views.end) // open UI streams must not delay the shutdown
 	}
 	s.ErrorLog = slog.NewLogLogger(logqueue.New(log).Handler(), slog.LevelDebug)
 	return s

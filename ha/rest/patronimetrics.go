@@ -17,7 +17,7 @@ func isStandbyLeader(r *Report) bool {
 	return isReplica(r) && r.Cluster.Config.StandbyCluster && r.Role == cluster.RoleStandbyLeader
 }
 
-// patroniMetrics are Patroni's, by name, type and order (reference section 2.9).
+// patroniMetrics returns Patroni's metrics, with the same names, types and order.
 func patroniMetrics() []Metric {
 	version := gauge("patroni_version", "Patroni semver without periods.",
 		func(*Report) float64 { return versionNumber(cluster.ProtocolVersion) })
@@ -47,13 +47,13 @@ func patroniMetrics() []Metric {
 	}, append(patroniReplication(), patroniCluster()...)...)
 }
 
-// position is a place in the WAL, which Patroni calls a counter.
+// position returns a metric for a WAL position, which Patroni exports as a counter.
 func position(name, help string, at func(r *Report) float64) Metric {
 	return one("counter", name, help, func(r *Report, _ time.Time) float64 { return at(r) })
 }
 
 func patroniReplication() []Metric {
-	answered := func(r *Report) bool { return r.Server.Answered } // Patroni asks for 9.6 or later
+	answered := func(r *Report) bool { return r.Server.Answered } // Patroni requires a known version of 9.6 or later
 	return []Metric{
 		position("patroni_xlog_received_location",
 			"Current location of the received Postgres transaction log, 0 if this node is not a replica.",
@@ -105,18 +105,17 @@ func patroniCluster() []Metric {
 	}
 }
 
-// versionNumber is a dotted version with every part padded to two digits: 4.1.4 is 040104.
+// versionNumber encodes a dotted version with two digits per component: 4.1.4 becomes 040104.
 func versionNumber(v string) float64 {
 	n := 0
 	for part := range strings.SplitSeq(v, ".") {
-		i, _ := strconv.Atoi(part) // our own constant
+		i, _ := strconv.Atoi(part) // v is a constant
 		n = 100*n + i
 	}
 	return float64(n)
 }
 
-// states are the member states in the order of their numbers (reference section 1.5), each with its name in Patroni's
-// enumeration, which its help shows.
+// states returns the member states in Patroni's numeric order, each with the enum name that the help text shows.
 func states() [][2]string {
 	return [][2]string{{"initializing new cluster", "initdb"}, {"initdb failed", "initdb_failed"},
 		{"running custom bootstrap script", "custom_bootstrap"},
@@ -136,7 +135,7 @@ func stateNumbers() string {
 	return strings.Join(values, ", ")
 }
 
-// stateNumber is the number of the member's state; -1: it has none.
+// stateNumber returns the number of the member's state, or -1 if it has none.
 func stateNumber(r *Report) float64 {
 	for i, s := range states() {
 		if s[0] == r.State && (r.Server.Answered || r.Server.RunsAsPrimary() || r.State != cluster.StateRunning) {

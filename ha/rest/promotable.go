@@ -8,9 +8,8 @@ import (
 	"github.com/pgregent/pgregent/ha/policy"
 )
 
-// Promotable asks policy.Promotable from outside: who of those that answered could lead instead of the leader, if the
-// request f stood in the store now. Without the leader among them it has to believe the members that they stream from
-// it.
+// Promotable evaluates policy.Promotable outside the HA loop: which of the polled members could replace the leader if f
+// were written to the DCS now. If answers lacks the leader's status, it trusts each member's claim to be streaming.
 func Promotable(c cluster.Cluster, f cluster.Failover, answers []Answer) []policy.Candidate {
 	c.Failover = f
 	v := policy.View{Cluster: c, Self: policy.Self{Name: c.Leader.Name}}
@@ -36,7 +35,7 @@ func Promotable(c cluster.Cluster, f cluster.Failover, answers []Answer) []polic
 	return policy.Promotable(v, policy.Config{Dynamic: c.Config.Dynamic})
 }
 
-// Peer is what the policy is to know of a member that was asked just now. Age and Connected are left to the caller.
+// Peer converts a fresh status response to the policy's view of the member. The caller must set Age and Connected.
 func (a Answer) Peer(m cluster.Member) policy.Peer {
 	p := policy.Peer{Name: a.Member, Asked: true, Tags: m.Tags, Patroni: m.Pgregent == "", Voteless: m.NoVote}
 	if a.Err != nil {
@@ -45,7 +44,7 @@ func (a Answer) Peer(m cluster.Member) policy.Peer {
 	}
 	s := a.Status
 	if s.Pgregent != nil && s.Pgregent.Reason == ReasonStarting {
-		p.Says = "it has just started, and has not looked at its data yet" // which is not to say that it has none
+		p.Says = "it has just started, and has not looked at its data yet" // which does not mean that it has no data
 		return p
 	}
 	p.Answered, p.InRecovery, p.Running = true, s.InRecovery, s.HasPosition
@@ -65,8 +64,8 @@ func (a Answer) Peer(m cluster.Member) policy.Peer {
 		}
 		return p
 	}
-	// A member of our own says by the same flag, for Patroni members, that it finds it cannot lead as things are: that
-	// is no verdict for ever.
+	// A pgregent member also sets watchdog_failed, for the benefit of Patroni members, while it is only temporarily
+	// ineligible. Use its own field instead.
 	if g.Unfit != "" {
 		p.Unfit, p.Says = true, g.Unfit
 	}

@@ -1,9 +1,9 @@
-// Package rest is the HTTP API of a node: a handler that speaks Patroni 4's REST interface (reference section 2), and
-// the client that nodes ask each other with.
+// Package rest implements a node's HTTP API: a handler compatible with the REST API of Patroni 4, and the client that
+// members use to query each other.
 //
-// Every answer to a question about the node comes from its last Report, without waiting for PostgreSQL or the loop. The
-// package decides nothing: requests for a switchover or failover are checked, written into the store, and left to the
-// policy. It does not import package ha, which implements Node and uses the client.
+// Status requests are served from the node's latest [Report] and never wait for PostgreSQL or the HA loop. The package
+// makes no HA decisions: it validates switchover and failover requests and writes them to the DCS, where the policy
+// acts on them. It does not import package ha, which implements [Node] and uses the client.
 package rest
 
 import (
@@ -18,55 +18,58 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Node is the node that a handler serves. All methods may be called from any goroutine.
+// Node is the node that a handler serves. All methods are safe for concurrent use.
 type Node interface {
 	Voter
 	Operator
-	// Report is what the node last saw and decided. It never blocks, and the caller may keep but not change it.
+	// Report returns the node's latest observations and decision. It never blocks. The caller may keep the result but
+	// must not modify it.
 	Report() *Report
-	// ReadCluster reads the store now.
+	// ReadCluster reads the current state from the DCS.
 	ReadCluster(ctx context.Context) (cluster.Cluster, error)
-	// WriteFailover writes the key `failover` and wakes the loop. version nil writes unconditionally; otherwise a
-	// changed key is an error for which errors.Is(err, dcs.ErrConflict) holds. An empty f clears the request.
+	// WriteFailover writes the `failover` key and wakes the HA loop. If version is not nil and the key has changed, the
+	// error wraps dcs.ErrConflict. An empty f clears the request.
 	WriteFailover(ctx context.Context, f cluster.Failover, version *uint64) error
-	// Ask asks members for their status, all at once, each with a short deadline; an unreachable one has Err.
+	// Ask polls the status of members concurrently, with a short timeout. Err is set for each unreachable member.
 	Ask(ctx context.Context, members []cluster.Member) []Answer
-	// Reload reads the local configuration again, as SIGHUP does, and returns when it is in force, or with ctx. The
-	// remarks say what of it does not count yet, and why; after an error the old one is in force.
+	// Reload rereads the local configuration, like SIGHUP, and returns when it is applied or ctx is done. The remarks
+	// explain which changes have not taken effect. After an error, the old configuration remains in effect.
 	Reload(ctx context.Context) (remarks []string, err error)
-	// Overview says how the cluster is, and why: made once a second at most, whoever asks.
+	// Overview returns a summary of the cluster. It is computed at most once per second.
 	Overview(ctx context.Context) (Overview, error)
-	// Decisions are the last decision records, oldest first.
+	// Decisions returns the latest decision records, oldest first.
 	Decisions() []DecisionRecord
-	// Events are what the node remembers from a time on, oldest first; zero: everything. Of more than newest events
-	// only the last ones count; 0: all do.
+	// Events returns the node's events from since onward, oldest first. A zero since selects all events. If newest is
+	// positive, only that many of the latest are returned.
 	Events(since time.Time, newest int) events.Lines
 }
 
-// Report is what a node last saw and decided: everything that the read-only endpoints need.
+// Report is a snapshot of a node's latest observations and decision. It holds everything that the read-only endpoints
+// need.
 type Report struct {
-	// PgregentStatus is the part of the answer that is the same for everybody: without the ages and the history, and
-	// Writable before LeaderUntil is looked at.
+	// PgregentStatus is the part of the status that does not depend on the time of the request. The ages and the
+	// history are unset, and Writable does not yet account for LeaderUntil.
 	PgregentStatus
 	Name, Scope string
 	Tags        cluster.Tags
 
-	State string // reference section 1.5: member state
+	State string // a member state such as cluster.StateRunning
 	Role  string // primary, replica, ...
-	// Server is the last observation of PostgreSQL, and LookedAt when it was begun.
+	// Server is the latest observation of PostgreSQL, and LookedAt is when that observation began.
 	Server   postgres.Status
 	LookedAt time.Time
-	// SystemID is the cluster's, or the data directory's while the cluster's is not known.
+	// SystemID is the cluster's system identifier, or that of the data directory while the cluster's is unknown.
 	SystemID string
 
-	// Cluster is the last successful read of the store; ClusterAt when it was made, zero when never.
+	// Cluster is the result of the last successful DCS read. ClusterAt is the time of that read, or zero if there was
+	// none.
 	Cluster   cluster.Cluster
 	ClusterAt time.Time
-	// Snapshot is what Cluster was made from.
+	// Snapshot is the raw data that Cluster was decoded from.
 	Snapshot dcs.Snapshot
-	// ClusterFresh reports whether it is younger than ttl and no read has failed since.
+	// ClusterFresh reports whether Cluster is younger than ttl and no read has failed since.
 	ClusterFresh bool
-	// StoreError is why the last read failed; empty: it did not.
+	// StoreError is the error of the last DCS read, or empty if it succeeded.
 	StoreError string
 	TTL        time.Duration
 	LoopWait   time.Duration
@@ -76,8 +79,8 @@ type Report struct {
 	// Each is zero if there was no such event.
 	WroteAt, WritesFailingSince time.Time
 
-	// IsLeader reports whether this node holds the lease and `leader`, with time left. LeaderUntil bounds it: after
-	// this moment the answer is no, also when the loop hangs (hazard A6).
+	// IsLeader reports whether this node holds an unexpired lease and the `leader` key. It is valid only until
+	// LeaderUntil, so that a hung HA loop cannot keep reporting leadership.
 	IsLeader    bool
 	LeaderUntil time.Time
 
@@ -86,104 +89,105 @@ type Report struct {
 	FailsafeEnabled bool
 	Unlocked        bool // no leader is known
 	PendingRestart  map[string]postgres.Change
-	// ScheduledRestart is the restart that waits for its time; nil: none.
+	// ScheduledRestart is the pending scheduled restart, or nil.
 	ScheduledRestart *RestartRequest
-	// LoopAt is when the loop last began a turn.
+	// LoopAt is the start of the latest HA cycle.
 	LoopAt time.Time
 
 	LeaseLeft time.Duration
-	// Operations are the last changes of this node's state, oldest first.
+	// Operations holds the node's latest state transitions, oldest first.
 	Operations []Operation
-	// Counters are shown in /metrics, name to value, names without the pgregent_ prefix. A name may bring labels:
+	// Counters holds counter values for /metrics, by name without the pgregent_ prefix. A name may include labels:
 	// switchovers_total{reason="request",result="done"}.
 	Counters map[string]float64
-	// Histograms are shown in /metrics in the same way; their values are seconds.
+	// Histograms holds durations in seconds for /metrics, keyed like Counters.
 	Histograms map[string]Histogram
-	// Store is what the store's client counted; nil: not known.
+	// Store holds the DCS client's statistics, or nil if they are unavailable.
 	Store *dcs.Stats
 	// CertificateExpiry maps the names of the agent's certificates to their expiry. PostgreSQL's are in Server.
 	CertificateExpiry map[string]time.Time
 }
 
-// ReasonStarting is the Reason of a Report that was made before the node has looked at anything.
+// ReasonStarting is the Reason of a Report made before the node's first observation.
 const ReasonStarting = "starting"
 
-// Histogram is how long something took.
+// Histogram is a distribution of durations.
 type Histogram struct {
 	Bounds []float64 // inclusive upper bounds of the buckets in seconds, ascending; the last bucket has none
-	Counts []uint64  // one more than Bounds, each value in one bucket only
+	Counts []uint64  // per bucket, not cumulative; one more element than Bounds
 	Sum    float64   // seconds
 }
 
-// Fence is what the guard says of itself: the means that are active, and what they give.
+// Fence is the guard's report of the active fencing mechanisms and their guarantee.
 type Fence struct {
 	Rungs []string `json:"rungs"`
-	// Bounded reports whether a primary ends by its deadline whatever happens to the agent.
+	// Bounded reports whether a primary stops by its lease deadline regardless of what happens to the agent.
 	Bounded   bool   `json:"bounded"`
 	Guarantee string `json:"guarantee"`
-	Problem   string `json:"problem,omitempty"` // why a means that was asked for is not active
+	Problem   string `json:"problem,omitempty"` // why a configured mechanism is inactive
 	Required  bool   `json:"required,omitempty"`
 }
 
-// Status is a node's answer to GET /patroni, as far as peers need it (reference section 2.3).
+// Status holds the parts of a GET /patroni response that other members need.
 type Status struct {
 	State, Role        string
 	InRecovery         bool
 	ServerVersion      int
 	Location           wal.LSN // of a primary
 	Received, Replayed wal.LSN
-	HasPosition        bool // an `xlog` or `wal` object was there: the peer's PostgreSQL answered it
+	HasPosition        bool // the response had an `xlog` or `wal` object, so PostgreSQL responded
 	Timeline           wal.Timeline
 	ReplicationState   string
-	Streams            []string // who streams from it, by application_name
+	Streams            []string // application_name of each streaming standby
 	Tags               cluster.Tags
 	SystemID           string
 	WatchdogFailed     bool
 	Version            string
-	Name, Scope        string          // who answers
-	Pgregent           *PgregentStatus // nil: a Patroni member
+	Name, Scope        string          // identity of the responding member
+	Pgregent           *PgregentStatus // nil for a Patroni member
 }
 
-// PgregentStatus is our own part of the answer, under the key `pgregent`.
+// PgregentStatus is pgregent's extension of the status, under the key `pgregent`.
 type PgregentStatus struct {
-	// Instance is of this run of the node: two that answer under one name differ in it. Empty: it has ended.
+	// Instance identifies this run of the node and distinguishes two nodes with the same name. It is empty after the
+	// node has stopped.
 	Instance   string             `json:"instance,omitempty"`
-	Version    string             `json:"version"` // our own
-	Reason     string             `json:"reason"`  // of the last decision
+	Version    string             `json:"version"` // pgregent version
+	Reason     string             `json:"reason"`  // reason code of the last decision
 	Detail     string             `json:"detail"`
-	Task       string             `json:"task,omitempty"` // the long action that runs
+	Task       string             `json:"task,omitempty"` // the running task
 	Progress   *postgres.Progress `json:"task_progress,omitempty"`
-	Unfit      string             `json:"unfit,omitempty"`    // why this node must not lead; empty: it may
-	Yields     bool               `json:"yields,omitempty"`   // ... but it does when no other member can
-	Problems   []string           `json:"problems,omitempty"` // what needs an operator's eye, a sentence each
+	Unfit      string             `json:"unfit,omitempty"`    // why this node must not become the leader; empty if it is eligible
+	Yields     bool               `json:"yields,omitempty"`   // despite Unfit, it becomes the leader if no other member can
+	Problems   []string           `json:"problems,omitempty"` // conditions that need attention, one sentence each
 	Epoch      uint64             `json:"epoch,omitempty"`
-	StoreAge   float64            `json:"store_age"`             // seconds since the store last answered; negative: never
-	LeaseLeft  float64            `json:"lease_left,omitempty"`  // seconds until a leader that is not heard of ends
+	StoreAge   float64            `json:"store_age"`             // seconds since the last successful DCS read; negative if none
+	LeaseLeft  float64            `json:"lease_left,omitempty"`  // seconds until the leader is fenced unless it renews
 	Writable   bool               `json:"writable"`              // PostgreSQL accepts writes here under the lease
-	End        wal.Position       `json:"end,omitzero"`          // where the WAL ends, also of a stopped server when known
-	EndAge     float64            `json:"end_age"`               // seconds since it was looked
-	Reading    bool               `json:"reading_wal,omitempty"` // a replica still reads its own WAL, which may end later
+	End        wal.Position       `json:"end,omitzero"`          // the end of WAL, if known, even for a stopped server
+	EndAge     float64            `json:"end_age"`               // seconds since End was observed
+	Reading    bool               `json:"reading_wal,omitempty"` // a replica is still reading local WAL, so End may advance
 	WasPrimary bool               `json:"was_primary,omitempty"` // pg_control was last written by a primary
 	// Replayed is a standby's replay position. It repeats xlog.replayed_location to show that this member uses it in
 	// elections: a member that deferred to one that does not could wait forever.
 	Replayed wal.LSN `json:"replayed,omitempty"`
 	// RolledBack reports whether the member has lost WAL that it had flushed; see policy.RolledBack.
 	RolledBack bool `json:"rolled_back,omitempty"`
-	// Barred is the stamp of the lease record from whose holder this replica receives nothing since End was read (rule
-	// R15); MissesLeader says that the holder's machine answers this node nothing.
+	// Barred is the stamp of the lease record whose holder this replica stopped streaming from before it read End, for
+	// an early failover. MissesLeader reports that the holder's host is unreachable from this node.
 	Barred       lease.Stamp         `json:"barred,omitzero"`
 	MissesLeader bool                `json:"misses_leader,omitempty"`
 	HistoryTip   wal.Timeline        `json:"history_tip,omitempty"`
 	History      [][2]string         `json:"history,omitempty"` // [timeline, lsn] of each switch
 	Promotions   []cluster.Promotion `json:"promotions,omitempty"`
-	// Slots are the positions of replication slots; on a replica only of logical ones with which a consumer can go on
-	// there.
+	// Slots holds the positions of replication slots. On a replica it includes only logical slots from which a consumer
+	// could resume there.
 	Slots    map[string]wal.LSN `json:"slots,omitempty"`
-	Archived wal.LSN            `json:"archived,omitempty"` // a leader's archive has all WAL before it; 0: there is none
+	Archived wal.LSN            `json:"archived,omitempty"` // the leader has archived all WAL before it; 0 without an archive
 	Fence    Fence              `json:"fence"`
-	Failsafe *FailsafeStatus    `json:"failsafe,omitempty"` // nil: off
-	// LeaderHeard is when this node last heard of the one that leads now: a renewal of its lease, a commit that was
-	// replicated, or a question for a promise; zero: not yet, or it leads itself.
+	Failsafe *FailsafeStatus    `json:"failsafe,omitempty"` // nil if failsafe mode is off
+	// LeaderHeard is when this node last saw a sign of the current leader: a lease renewal, a replicated commit or a
+	// failsafe grant request. It is zero if there was none or this node is the leader.
 	LeaderHeard time.Time `json:"leader_heard,omitzero"`
 
 	// DCSReadError is why the last read of the DCS failed. DCSWriteError is why writes fail although reads succeed,
@@ -195,14 +199,14 @@ type PgregentStatus struct {
 	DCSWriteAge float64 `json:"dcs_write_age,omitempty"`
 }
 
-// FailsafeStatus is what a node knows of failsafe mode (lease rules R12 to R14).
+// FailsafeStatus is a node's view of failsafe mode.
 type FailsafeStatus struct {
-	List       []string `json:"list"`                  // the members that promise and vote
-	All        bool     `json:"all,omitempty"`         // a Patroni member is among them, so that all must promise
-	Promises   int      `json:"promises"`              // how many a leader without the store needs, itself included
-	Votes      int      `json:"votes"`                 // how many a taker needs, itself included
-	PromisedTo string   `json:"promised_to,omitempty"` // whom this node leaves alone
-	NoVote     bool     `json:"no_vote,omitempty"`     // this node lost its memory of promises
+	List       []string `json:"list"`                  // the members that give grants and votes
+	All        bool     `json:"all,omitempty"`         // List includes a Patroni member, so all must give a grant
+	Promises   int      `json:"promises"`              // grants that a leader needs without the DCS, including its own
+	Votes      int      `json:"votes"`                 // votes that a candidate needs, including its own
+	PromisedTo string   `json:"promised_to,omitempty"` // the member that holds this node's grant
+	NoVote     bool     `json:"no_vote,omitempty"`     // this node lost its record of grants
 
 	// PromisedFor is the number of seconds until the grant to PromisedTo expires. The member does not vote until then.
 	PromisedFor float64 `json:"promised_for,omitempty"`
@@ -216,27 +220,27 @@ type FailsafeStatus struct {
 	BallotVotes int      `json:"ballot_votes,omitempty"`
 }
 
-// Answer is what asking one member brought.
+// Answer is the result of polling one member.
 type Answer struct {
 	Member string
 	Status Status
 	Err    error
-	// Events are what the member remembers (Client.Events); nil: it does not say, or was not asked for that.
+	// Events holds the member's events (see Client.Events). It is nil if they were not requested or are unavailable.
 	Events []events.Event
 }
 
-// DecisionRecord is one turn of the loop, for people and tools.
+// DecisionRecord describes one HA cycle for operators and tools.
 type DecisionRecord struct {
 	At       time.Time     `json:"at"`
 	Reason   string        `json:"reason"`
 	Detail   string        `json:"detail"`
 	Actions  []string      `json:"actions,omitempty"`
-	Outcome  string        `json:"outcome,omitempty"` // empty: all done; otherwise the first failure
+	Outcome  string        `json:"outcome,omitempty"` // the first failure; empty if all actions succeeded
 	Duration time.Duration `json:"duration"`
-	// View is all that the decision rested on, a policy.View, and Config the policy.Config where it differs from what
-	// the store held: see policy.Question.
+	// View is the policy.View on which the decision was based. Config is the policy.Config if it differs from the
+	// configuration in the DCS.
 	View   any `json:"view,omitempty"`
 	Config any `json:"config,omitempty"`
-	// Operation is what ended with this decision.
+	// Operation is the operation that this decision completed, if any.
 	Operation *Operation `json:"operation,omitempty"`
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// restart is POST /restart (reference section 2.8): now, waiting for the end, or at a time.
+// restart handles POST /restart. It schedules the restart, or restarts immediately and waits for completion.
 func (a *API) restart(x *exchange) *words {
 	m, no := x.object(true)
 	if no != nil {
@@ -56,7 +56,7 @@ func (a *API) restart(x *exchange) *words {
 	return &words{http.StatusServiceUnavailable, "restart failed: " + err.Error()}
 }
 
-// parseRestart reads the conditions of a restart.
+// parseRestart parses the schedule and conditions of a restart.
 func parseRestart(m map[string]any, now time.Time) (r RestartRequest, no *words) {
 	for _, k := range slices.Sorted(maps.Keys(m)) {
 		if !slices.Contains([]string{"schedule", "role", "postgres_version", "timeout", "restart_pending"}, k) {
@@ -94,7 +94,7 @@ func parseRestart(m map[string]any, now time.Time) (r RestartRequest, no *words)
 	return r, nil
 }
 
-// ParseVersion turns X.Y or X.Y.Z into PostgreSQL's number: 9.5.3 is 90503, 10.1 is 100001.
+// ParseVersion converts X.Y or X.Y.Z to a server_version_num: 9.5.3 is 90503, and 10.1 is 100001.
 func ParseVersion(s string) (int, error) {
 	parts := strings.Split(s, ".")
 	var n []int
@@ -122,8 +122,8 @@ func versionText(v int) string {
 	return fmt.Sprintf("%d.%d.%d", v/10000, v/100%100, v%100)
 }
 
-// Published is the request as members publish it and answers show it: its time and its filters, by Patroni's names
-// (reference section 1.4).
+// Published returns the request as it appears in the member key and in responses: its schedule and filters under
+// Patroni's field names.
 func (r RestartRequest) Published() map[string]any {
 	m := map[string]any{}
 	if !r.At.IsZero() {
@@ -151,7 +151,8 @@ func (a *API) deleteRestart(*exchange) *words {
 	return &words{http.StatusOK, "scheduled restart deleted"}
 }
 
-// reinitialize is POST /reinitialize. Patroni's documentation says from-leader, its code reads from_leader: both count.
+// reinitialize handles POST /reinitialize. It accepts both from-leader, which Patroni documents, and from_leader, which
+// Patroni's code reads.
 func (a *API) reinitialize(x *exchange) *words {
 	m, no := x.object(true)
 	if no != nil {

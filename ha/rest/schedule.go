@@ -9,7 +9,7 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// parseSchedule reads an unambiguous moment in the future, for an action in Patroni's word for it.
+// parseSchedule parses an unambiguous timestamp in the future. The action names the operation in error messages.
 func parseSchedule(s, action string, now time.Time) (time.Time, *words) {
 	unreadable := &words{http.StatusUnprocessableEntity,
 		"Unable to parse scheduled timestamp. It should be in an unambiguous format, e.g. ISO 8601"}
@@ -24,7 +24,7 @@ func parseSchedule(s, action string, now time.Time) (time.Time, *words) {
 		}
 		t, err = time.Parse(layout, s)
 		if zone, offset := t.Zone(); err == nil && offset == 0 && zone != "UTC" && zone != "GMT" {
-			// an abbreviation says nothing
+			// Time zone abbreviations are ambiguous.
 			return time.Time{}, bad("Timezone information is mandatory for the scheduled %s", action)
 		}
 	}

@@ -14,8 +14,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// statusJSON is the body of GET /patroni and of every health check (reference section 2.3). Field order is the
-// reference's.
+// statusJSON is the body of GET /patroni and of the health checks. The fields are in Patroni's order.
 type statusJSON struct {
 	State           string                     `json:"state"`
 	PostmasterStart string                     `json:"postmaster_start_time,omitempty"`
@@ -48,14 +47,14 @@ type primaryXLog struct {
 type replicaXLog struct {
 	Received  uint64  `json:"received_location"`
 	Replayed  uint64  `json:"replayed_location"`
-	Timestamp *string `json:"replayed_timestamp"` // null: nothing was replayed yet
+	Timestamp *string `json:"replayed_timestamp"` // null until a transaction is replayed
 	Paused    bool    `json:"paused"`
 }
 
 type replicationJSON struct {
 	User     string  `json:"usename"`
 	Name     string  `json:"application_name"`
-	Addr     *string `json:"client_addr"` // null: a Unix socket
+	Addr     *string `json:"client_addr"` // null for a Unix socket
 	State    string  `json:"state"`
 	Sync     string  `json:"sync_state"`
 	Priority int     `json:"sync_priority"`
@@ -67,18 +66,18 @@ type patroniJSON struct {
 	Name    string `json:"name"`
 }
 
-// pythonTime is how Patroni prints a moment: 2026-11-22 19:55:24.909680+00:00, without a fraction that is 0.
+// pythonTime formats t as Patroni does, as in 2026-11-22 19:55:24.909680+00:00. A zero fraction is omitted.
 func pythonTime(t time.Time) string { return strings.Replace(cluster.ISOFormat(t.UTC()), "T", " ", 1) }
 
-// status makes the body from a report. It is the same for a health check and for /patroni.
+// status builds the status body from a report.
 func status(r *Report, now time.Time) statusJSON {
 	s := r.Server
 	b := statusJSON{
 		State: r.State, Role: r.Role, DCSLastSeen: unixOr0(r.ClusterAt), Tags: r.Tags.Published(), SystemID: r.SystemID,
 		Pause: r.Paused, Unlocked: r.Unlocked || !r.ClusterFresh, FailsafeActive: r.FailsafeActive,
 		PendingRestart: len(r.PendingRestart) > 0, PendingReason: r.PendingRestart,
-		// A member that must not lead, or finds that it cannot, must not win a Patroni member's race either, nor be
-		// waited for: Patroni's word for "alive, but cannot lead" is this flag.
+		// Patroni members must neither elect nor wait for an ineligible member. This flag is how Patroni expresses
+		// "alive, but cannot become the leader".
 		WatchdogFailed: r.Unfit != "" || r.Reason == string(policy.ReasonNotEligible),
 		Patroni:        patroniJSON{cluster.ProtocolVersion, r.Scope, r.Name},
 		Pgregent:       pgregentStatus(r, now),
@@ -133,7 +132,7 @@ func replicationState(s postgres.Status) string {
 	return ""
 }
 
-// syncRole reports whether this node is a voter in `sync`.
+// syncRole reports whether the `sync` key lists this node as a synchronous or a quorum standby.
 func syncRole(r *Report) (sync, quorum bool) {
 	k := r.Cluster.Sync
 	if k.Leader == "" || r.Cluster.Config.SynchronousMode == "" || !k.Votes(r.Name) {
@@ -180,7 +179,7 @@ func pgregentStatus(r *Report, now time.Time) *PgregentStatus {
 	return &p
 }
 
-// WALHistory is the member's history, empty when it did not say or said nonsense.
+// WALHistory returns the member's timeline history. It is empty if the history is missing or malformed.
 func (p *PgregentStatus) WALHistory() wal.History {
 	h := wal.History{Tip: p.HistoryTip}
 	for _, e := range p.History {
@@ -194,12 +193,11 @@ func (p *PgregentStatus) WALHistory() wal.History {
 	return h
 }
 
-// parseStatus reads a member's answer tolerantly: what is missing or of a wrong type is unknown. The HTTP status does
-// not matter (reference section 2.3).
+// parseStatus parses a member's status. Fields that are missing or have the wrong type are left zero.
 func parseStatus(body []byte) (Status, error) {
 	var b struct {
 		statusJSON
-		WAL any `json:"wal"` // what `xlog` is called in some versions
+		WAL any `json:"wal"` // the name of `xlog` in some versions
 	}
 	var field *json.UnmarshalTypeError
 	if err := json.Unmarshal(body, &b); err != nil && !(errors.As(err, &field) && field.Field != "") {
@@ -211,10 +209,10 @@ func parseStatus(body []byte) (Status, error) {
 	return b.seen(), nil
 }
 
-// Seen is the member's status as another one gets it, without HTTP between them.
+// Seen returns the status that another member would receive, without using HTTP.
 func (r *Report) Seen(now time.Time) Status { return status(r, now).seen() }
 
-// seen is what peers need of a status.
+// peerStatus extracts the fields that other members need.
 func (b statusJSON) seen() Status {
 	s := Status{
 		State: b.State, Role: b.Role, ServerVersion: b.ServerVersion, Timeline: b.Timeline,

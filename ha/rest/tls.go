@@ -10,18 +10,18 @@ import (
 	"sync/atomic"
 )
 
-// TLSOptions are files and settings of the section restapi (reference section 2.2).
+// TLSOptions holds the TLS settings of the restapi section.
 type TLSOptions struct {
-	CertFile, KeyFile, KeyPassword string // KeyFile empty: the key is in CertFile
-	CAFile                         string // whom client certificates are verified against
-	// VerifyClient is none (also empty), optional, or required: with required the handshake fails without a
-	// certificate, with optional Options.ClientCert asks for it where something is changed.
+	CertFile, KeyFile, KeyPassword string // if KeyFile is empty, CertFile contains the key
+	CAFile                         string // CA certificates for verifying clients
+	// VerifyClient is none (the default), optional or required. With required, the handshake fails without a client
+	// certificate. With optional, Options.ClientCert demands one for state-changing requests.
 	VerifyClient string
-	// Ciphers is a list in OpenSSL's language, for TLS 1.2: the suites of TLS 1.3 are not a choice. Empty: Go's.
+	// Ciphers is an OpenSSL cipher list for TLS 1.2; TLS 1.3 suites are not configurable. Empty selects Go's defaults.
 	Ciphers string
 }
 
-// LatestTLS is for a listener: each connection uses what current holds when it begins.
+// LatestTLS returns a listener configuration that loads current for each new connection.
 func LatestTLS(current *atomic.Pointer[tls.Config]) *tls.Config {
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS12,
@@ -29,7 +29,7 @@ func LatestTLS(current *atomic.Pointer[tls.Config]) *tls.Config {
 	}
 }
 
-// Config reads the files. An error names the setting.
+// Config loads the files and returns the server configuration. Errors name the offending setting.
 func (o TLSOptions) Config() (*tls.Config, error) {
 	pair, err := LoadKeyPair("restapi", o.CertFile, o.KeyFile, o.KeyPassword)
 	if err != nil {
@@ -59,8 +59,8 @@ func (o TLSOptions) Config() (*tls.Config, error) {
 	return c, nil
 }
 
-// LoadKeyPair reads a certificate and its key, which a password may protect. Without keyFile certFile holds both.
-// section begins the names in errors.
+// LoadKeyPair loads a certificate and its key, which may be encrypted with password. If keyFile is empty, certFile
+// contains both. Setting names in errors are prefixed with section.
 func LoadKeyPair(section, certFile, keyFile, password string) (tls.Certificate, error) {
 	cert, err := os.ReadFile(certFile)
 	if err != nil {
@@ -81,7 +81,7 @@ func LoadKeyPair(section, certFile, keyFile, password string) (tls.Certificate, 
 	return pair, nil
 }
 
-// LoadPool reads certificates to verify against. field is the setting, for errors.
+// LoadPool loads CA certificates from file. Errors name the setting field.
 func LoadPool(field, file string) (*x509.CertPool, error) {
 	b, err := os.ReadFile(file)
 	if err != nil {

@@ -10,13 +10,13 @@ import (
 	"sync"
 )
 
-// page is the page of the cluster: HTML with its style and its script inside, which fetches nothing from elsewhere.
+// page is the web UI: a single HTML file with inline style and script and no external resources.
 //
 //go:embed ui.html
 var page []byte
 
-// pagePolicy is the Content-Security-Policy of the page: its own style and script run, and nothing else, whatever the
-// name of a member or the text of an error holds.
+// pagePolicy returns the page's Content-Security-Policy. It allows only the page's own style and script, whatever a
+// member name or an error message contains.
 var pagePolicy = sync.OnceValue(func() string { //nolint:gochecknoglobals // made once
 	hash := func(tag string) string {
 		_, text, _ := strings.Cut(string(page), "<"+tag+">")
@@ -28,13 +28,13 @@ var pagePolicy = sync.OnceValue(func() string { //nolint:gochecknoglobals // mad
 		"; img-src data:; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 })
 
-// ui is GET /ui: the page, and what it shows for whoever accepts server-sent events.
+// ui handles GET /ui. It serves the page, or its data to clients that accept server-sent events.
 func (a *API) ui(x *exchange) *words {
 	if strings.Contains(x.req.Header.Get("Accept"), eventStream) {
 		return a.live(x)
 	}
 	h := x.w.Header()
-	if x.req.URL.Path == "/ui/" { // from there the page's links would lead elsewhere
+	if x.req.URL.Path == "/ui/" { // the trailing slash would break the page's relative links
 		h.Set("Location", "../ui")
 		return x.status(http.StatusPermanentRedirect)
 	}
@@ -45,7 +45,7 @@ func (a *API) ui(x *exchange) *words {
 	return x.write(http.StatusOK, "text/html; charset=utf-8", page)
 }
 
-// PageOf is the address of the page of a member with that API; empty: there is none.
+// PageOf returns the URL of the web UI for a member's api_url, or "" if apiURL is not an HTTP URL.
 func PageOf(apiURL string) string {
 	u, err := url.Parse(apiURL)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {

@@ -20,45 +20,46 @@ import (
 
 const eventStream = "text/event-stream"
 
-// limits of those who look at the page.
+// Limits for the event streams of the web UI.
 const (
 	maxViewers  = 100
-	viewTime    = time.Second      // between two looks at the cluster
-	viewSilence = 5 * time.Second  // the longest without a word to a viewer; the page waits three times as long
-	viewLimit   = 8 * time.Second  // for an Overview
-	viewLife    = 10 * time.Minute // of a connection: who is gone without a word is forgotten; a browser makes the next
+	viewTime    = time.Second      // between two polls of the cluster
+	viewSilence = 5 * time.Second  // longest gap between messages; the page times out after three times that
+	viewLimit   = 8 * time.Second  // for computing an Overview
+	viewLife    = 10 * time.Minute // drops dead clients; a browser reconnects
 )
 
-// views are what all share who look at the page.
+// views holds the state that all UI streams share.
 type views struct {
 	viewers atomic.Int32
 	mu      sync.Mutex
-	last    *view // nil: nobody looks
-	past    *past // the last that was told; nil: nobody looks
+	last    *view // nil without viewers
+	past    *past // the latest history; nil without viewers
 	over    context.Context
-	end     context.CancelFunc // the server ends
+	end     context.CancelFunc // called when the server shuts down
 }
 
-// view is an Overview as server-sent events.
+// view is an Overview encoded as server-sent events.
 type view struct {
 	at      time.Time
 	now     []byte
-	past    *past  // an event of its own: it can be long, and changes seldom; nil: not known
-	noticed string // names what a viewer would notice
+	past    *past  // a separate event, because it is large and rarely changes; nil if unknown
+	noticed string // changes whenever the visible content does
 }
 
-// past is what has happened, without the newest outage: what is said of that may change with every look.
+// uiHistory holds past leaderships and outages. It excludes the newest outage, whose description may change with every
+// poll.
 type past struct {
 	Leaderships []events.Leadership `json:"leaderships"`
 	Outages     []events.Outage     `json:"outages"`
 
-	name string // of the content
+	name string // hash of the content
 }
 
-// write writes it as JSON. It is long and seldom asked for: so the text is not kept, and never made in one piece.
+// write streams p as JSON. The text is large and rarely needed, so it is neither cached nor built in memory.
 func (p *past) write(to io.Writer) error {
 	b := bufio.NewWriter(to)
-	_, _ = b.WriteString(`{"leaderships":[`) // an error comes again with Flush
+	_, _ = b.WriteString(`{"leaderships":[`) // Flush reports any error
 	if err := writeEach(b, p.Leaderships); err != nil {
 		return err
 	}
@@ -84,14 +85,14 @@ func writeEach[T any](b *bufio.Writer, all []T) error {
 	return nil
 }
 
-// tell writes it as an event.
+// writeEvent writes p as a server-sent event.
 func (p *past) tell(to io.Writer) {
-	_, _ = fmt.Fprintf(to, "id: %s\nevent: past\ndata: ", p.name) // who has gone is noticed soon enough
+	_, _ = fmt.Fprintf(to, "id: %s\nevent: past\ndata: ", p.name) // the caller's Flush detects a disconnect
 	_ = p.write(to)
 	_, _ = io.WriteString(to, "\n\n")
 }
 
-// look is the last view. The first who asks when it is old makes the next, and the others wait for that.
+// current returns the latest view. If it is stale, the first caller refreshes it while the others wait.
 func (v *views) look(ctx context.Context, n Node) *view {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -138,12 +139,12 @@ func (v *views) view(o Overview) (*view, error) {
 	return &view{now: event("now", now), past: v.past, noticed: sum(still) + v.past.name}, err
 }
 
-// is reports whether another past is the same one.
+// equal reports whether p and next have the same content.
 func (p *past) is(next *past) bool {
 	return p != nil && slices.Equal(p.Leaderships, next.Leaderships) && reflect.DeepEqual(p.Outages, next.Outages)
 }
 
-// leave forgets what nobody looks at any more.
+// leave unregisters a viewer and frees the cached state after the last one.
 func (v *views) leave() {
 	if v.viewers.Add(-1) == 0 {
 		v.mu.Lock()
@@ -157,12 +158,12 @@ func sum(b []byte) string {
 	return hex.EncodeToString(s[:8])
 }
 
-// event is one server-sent event; JSON has no line breaks of its own.
+// event formats a server-sent event. The data must not contain line breaks, which holds for compact JSON.
 func event(name string, data []byte) []byte {
 	return bytes.Join([][]byte{[]byte("event: " + name + "\ndata: "), data, []byte("\n\n")}, nil)
 }
 
-// live sends what the page shows: all of it at first, then what has changed, and a sign of life in between.
+// live streams the page's data: the full state first, then changes, with periodic keepalives.
 func (a *API) live(x *exchange) *words {
 	defer a.views.leave()
 	if a.views.viewers.Add(1) > maxViewers {
@@ -172,13 +173,13 @@ func (a *API) live(x *exchange) *words {
 	h := x.w.Header()
 	h.Set("Content-Type", eventStream)
 	h.Set("Cache-Control", "no-store")
-	h.Set("X-Accel-Buffering", "no") // or nginx would keep it back
+	h.Set("X-Accel-Buffering", "no") // disable buffering in nginx
 	x.code = http.StatusOK
 	tick, life := time.NewTicker(viewTime), time.NewTimer(viewLife)
 	defer tick.Stop()
 	defer life.Stop()
 	seen, told := view{}, x.req.Header.Get("Last-Event-ID")
-	for a.settings.Load() == x.set { // with others, who looks has to show again who it is
+	for a.settings.Load() == x.set { // after a reconfiguration the viewer must authenticate again
 		v := a.views.look(x.req.Context(), a.node)
 		if v.noticed != seen.noticed || v.at.Sub(seen.at) >= viewSilence {
 			_ = c.SetWriteDeadline(time.Now().Add(answerTime))

@@ -12,7 +12,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// ownMetrics are those that Patroni does not have.
+// pgregentMetrics returns the metrics that Patroni does not have.
 func ownMetrics() []Metric {
 	return slices.Concat([]Metric{
 		one("gauge", "pgregent_writable", "Value is 1 if PostgreSQL accepts writes here under the lease.",
@@ -52,7 +52,7 @@ func fenceMetrics() []Metric {
 	return all
 }
 
-// commitMetrics say what would be lost with a leader, and who could follow it.
+// commitMetrics returns the metrics on potential data loss and failover eligibility.
 func commitMetrics() []Metric {
 	return []Metric{
 		gauge("pgregent_lag_bytes",
@@ -71,7 +71,7 @@ func commitMetrics() []Metric {
 	}
 }
 
-// commitStandbys is by the key `sync`, which never promises more than is so.
+// commitStandbys derives the count from the `sync` key, which never overstates it.
 func commitStandbys(r *Report) float64 {
 	key, settings := r.Cluster.Sync, r.Cluster.Config
 	parameters, _ := settings.PostgreSQL["parameters"].(map[string]any)
@@ -80,7 +80,7 @@ func commitStandbys(r *Report) float64 {
 	return pick(counts, float64(max(len(key.Standbys)-key.Quorum, 0)))
 }
 
-// diskMetrics tell how much room there is; what could not be looked at is left out.
+// diskMetrics returns the disk space metrics. File systems that could not be inspected are omitted.
 func diskMetrics() []Metric {
 	disks := func(name, help string, value func(postgres.Disk) uint64) Metric {
 		return Metric{Name: name, Kind: "gauge", Help: help, Labels: []string{"disk"},
@@ -99,7 +99,7 @@ func diskMetrics() []Metric {
 	}
 }
 
-// storeMetrics show how the store answers: calls by outcome, and how long they take.
+// storeMetrics returns the metrics on DCS calls: their outcomes and latency.
 func storeMetrics() []Metric {
 	calls := func(r *Report, each func(name string, c dcs.CallStats)) {
 		if r.Store == nil {

@@ -12,18 +12,19 @@ import (
 	"github.com/pgregent/pgregent/ha/lease"
 )
 
-// Stored is what the store held when a member last read it: for who cannot ask the store itself.
+// Stored is a member's last snapshot of the DCS, for clients that cannot reach the DCS themselves.
 type Stored struct {
-	By string    `json:"by"` // the member that tells it
+	By string    `json:"by"` // the reporting member
 	At time.Time `json:"at"`
-	// Silent reports whether the store has not answered the member since.
+	// Silent reports whether the snapshot is stale because the member has since been unable to read the DCS.
 	Silent bool `json:"silent"`
-	// Error is why the last read failed: perhaps it answers, and refuses. Empty: it did not fail.
+	// Error is the error of the last read, which may be a rejection rather than an outage. It is empty if the read
+	// succeeded.
 	Error string      `json:"error,omitempty"`
 	Keys  []StoredKey `json:"keys"`
 }
 
-// StoredKey is a key as it was then.
+// StoredKey is one key of the snapshot.
 type StoredKey struct {
 	Key     string      `json:"key"`
 	Value   string      `json:"value"`
@@ -31,7 +32,7 @@ type StoredKey struct {
 	Session string      `json:"session,omitempty"`
 }
 
-// Snapshot is what a read of the store would have returned.
+// Snapshot converts s to the result of a DCS read.
 func (s Stored) Snapshot() (snap dcs.Snapshot) {
 	for _, k := range s.Keys {
 		snap.Items = append(snap.Items, dcs.Item{Key: k.Key, Value: []byte(k.Value), Version: k.Version,
@@ -40,7 +41,7 @@ func (s Stored) Snapshot() (snap dcs.Snapshot) {
 	return snap
 }
 
-// stored is GET /store.
+// serveSnapshot handles GET /store.
 func stored(_ *API, x *exchange) *words {
 	r := x.report
 	if r.ClusterAt.IsZero() {
@@ -68,7 +69,7 @@ func stored(_ *API, x *exchange) *words {
 	return x.json(s)
 }
 
-// anonymous is a lease record without what its holder shows itself by.
+// redactNonce hides the holder's nonce in a lease record.
 func anonymous(record []byte) []byte {
 	r, err := lease.ParseRecord(record)
 	if err != nil || r.Nonce == "" {
@@ -81,7 +82,7 @@ func anonymous(record []byte) []byte {
 	return nil
 }
 
-// Stored asks one member, by its api_url, for what the store held when it last read it.
+// Stored fetches a member's last snapshot of the DCS.
 func (c *Client) Stored(ctx context.Context, apiURL string) (s Stored, err error) {
 	u, err := at(apiURL, "/store")
 	if err != nil {

@@ -6,19 +6,21 @@ import (
 	"time"
 )
 
-// Unheard is what a member knows of the leader when neither that nor the store answers it. Nobody has written anything
-// down of such an outage while it goes on.
+// Unheard is what a member knows when it can reach neither the leader nor the DCS. No event describes such an outage
+// while it lasts.
 type Unheard struct {
-	By     string    // the member that tells it
-	Leader string    // as the store had it last
-	Heard  time.Time // when By, or a member that answers it, last heard of Leader
-	Store  time.Time // when the store last answered By
-	// Lease is when the lease of Leader ends, if it was not renewed after Heard; zero: nothing ends Leader then.
+	By     string    // the reporting member
+	Leader string    // the last leader seen in the DCS
+	Heard  time.Time // the last sign of Leader seen by By or by a member that By can reach
+	Store  time.Time // when By last reached the DCS
+	// Lease is when the lease of Leader expires unless it was renewed after Heard. It is zero if nothing would stop
+	// Leader.
 	Lease time.Time
-	Mute  []string // the other members that do not answer By
+	Mute  []string // the other members that By cannot reach
 }
 
-// Presume adds the outage to an account, unless that has one that goes on. Neither of the lists is changed.
+// Presume adds the presumed outage to a report, unless the report already has an ongoing one. It does not modify its
+// arguments.
 func (u Unheard) Presume(leaderships []Leadership, outages []Outage, now time.Time) ([]Leadership, []Outage) {
 	if len(outages) > 0 && outages[0].Ended.IsZero() {
 		return leaderships, outages
@@ -35,7 +37,7 @@ func (u Unheard) Presume(leaderships []Leadership, outages []Outage, now time.Ti
 	return leaderships, append([]Outage{o}, outages...)
 }
 
-// doubt says who may take writes nonetheless; empty: nobody can.
+// caveats describes which members may still accept writes. It returns "" if none can.
 func (u Unheard) doubt(now time.Time) string {
 	var may []string
 	switch {

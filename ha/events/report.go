@@ -6,12 +6,12 @@ import (
 	"time"
 )
 
-// Account makes of what all members remember who took writes when, and what lay between, newest first. It is careful:
-// what nobody saw is said to be presumed, to have taken at most so long, or not to be known. The order of all does not
-// matter, and the same event may come more than once. now is the time of the account.
+// Account reconstructs the leaderships and the outages between them, newest first, from the events of all members.
+// Anything that no member observed is marked as presumed, as an upper bound, or as unknown. The events may be in any
+// order and may contain duplicates. The argument now is the time of the report.
 //
-// The members' clocks may differ by a little. The events of a member that was lost, or that runs Patroni, are missing:
-// then the others' word on it has to do.
+// The members' clocks may differ slightly. A failed member or a Patroni member contributes no events, so its part is
+// inferred from the events of the others.
 func Account(all []Event, now time.Time) (leaderships []Leadership, outages []Outage) {
 	h := recall(all, now)
 	terms := h.terms()
@@ -32,14 +32,14 @@ func Account(all []Event, now time.Time) (leaderships []Leadership, outages []Ou
 	return leaderships, outages
 }
 
-// history is what all members remember, in order and once.
+// history holds the events of all members, sorted and deduplicated.
 type history struct {
 	events []*Event
 	now    time.Time
-	lasts  []*Event // those that tell of a last leader
-	gaps   []*Event // ... and that something is missing
+	lasts  []*Event // events that describe a previous leader
+	gaps   []*Event // events that mark a gap in a member's log
 
-	paused, silent []Remark // when the cluster was, and the store
+	paused, silent []Remark // cluster pauses and DCS outages
 }
 
 func recall(all []Event, now time.Time) *history {
@@ -69,7 +69,7 @@ func recall(all []Event, now time.Time) *history {
 	return h
 }
 
-// again reports whether an event is among those before it.
+// isDuplicate reports whether e already occurs in the sorted events before.
 func again(before []*Event, e *Event) bool {
 	for _, o := range slices.Backward(before) {
 		if !o.At.Equal(e.At) || o.Member != e.Member {
@@ -83,19 +83,20 @@ func again(before []*Event, e *Event) bool {
 	return false
 }
 
-// instant is when something happened: between after and at. at is zero when it has not, and after when it is not known
-// how much earlier it may have been. vague: nobody saw it.
+// instant is a point in time that lies between after and at. The field at is zero if it has not occurred, and after is
+// zero if no lower bound is known. The field vague is true if no member observed it.
 type instant struct {
 	after, at time.Time
 	vague     bool
 }
 
-// seen is how far the two may be apart for the moment to count as seen: a server is looked at about once a second.
+// observationWindow is the largest uncertainty at which an instant counts as observed. A server is polled about once
+// per second.
 const seen = 2500 * time.Millisecond
 
 func (i instant) seen() bool { return !i.vague && (i.after.IsZero() || i.at.Sub(i.after) <= seen) }
 
-// early is the earliest time that it can have been, as far as that is known.
+// earliest returns the lower bound of the instant, or at if it was observed or has no lower bound.
 func (i instant) early() time.Time {
 	if i.after.IsZero() || i.seen() {
 		return i.at
@@ -107,20 +108,20 @@ func momentOf(e *Event) instant {
 	return instant{after: e.Since, at: e.At, vague: e.Reason == ReasonLost}
 }
 
-// later narrows it down: it did not happen before then.
+// notBefore raises the lower bound to at if that is within the interval.
 func (i *instant) later(at time.Time) {
 	if at.After(i.after) && !at.After(i.at) {
 		i.after = at
 	}
 }
 
-// of returns what is remembered of a kind.
+// of iterates over the events of the given kinds.
 func (h *history) of(kinds ...string) func(yield func(*Event) bool) {
 	return h.from(time.Time{}, kinds...)
 }
 
-// from returns what is remembered of a kind from a time on. Who asks for each outage stops as soon as possible: there
-// may be a thousand.
+// from iterates over the events of the given kinds, starting at the given time. Callers that run once per outage should
+// stop early, because there may be a thousand outages.
 func (h *history) from(at time.Time, kinds ...string) func(yield func(*Event) bool) {
 	return func(yield func(*Event) bool) {
 		i, _ := slices.BinarySearchFunc(h.events, at, func(e *Event, at time.Time) int { return e.At.Compare(at) })

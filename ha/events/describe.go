@@ -9,12 +9,13 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// told is a sentence of a member's own as others say it.
+// thirdPerson rewrites a member's own message, replacing "this node" with its name.
 func told(member, text string) string {
 	return strings.NewReplacer("this node is", member+" was", "this node", member).Replace(text)
 }
 
-// yielded is why a member leads that does not tell it itself, by the word of who left it the lease; empty: nobody did.
+// whyDeferredTo explains the choice of a leader that left no record, from the decision of a member that deferred to it.
+// It returns "" if there is no such decision.
 func yielded(next term, notes []Note) (why string) {
 	for _, n := range notes {
 		words := strings.FieldsFunc(n.Detail, func(r rune) bool { return r == ' ' || r == ',' })
@@ -25,12 +26,12 @@ func yielded(next term, notes []Note) (why string) {
 	return why
 }
 
-// notBest is the reason of who leaves the lease to another member (policy.ReasonNotBest).
+// notBest is the reason code of a member that defers to a better candidate (policy.ReasonNotBest).
 const notBest = "not-best"
 
 func clock(t time.Time) string { return t.Format(time.TimeOnly) }
 
-// cause is why a term ended.
+// cause describes why a term ended.
 func (h *history) cause(t term) string {
 	if e := t.end; e != nil && e.Reason != ReasonLost {
 		return told(t.member, e.Detail)
@@ -48,12 +49,12 @@ func (h *history) cause(t term) string {
 	return fmt.Sprintf("%s was not heard of any more after %s, and has left no word on why", t.member, clock(t.until.early()))
 }
 
-// word is what a member wrote down next of what it is, after a term; nil: nothing is known of that.
+// nextRoleEvent returns the member's first Follows or Leads event after the term, or nil if that is unknown.
 func (h *history) word(t term) *Event {
 	for e := range h.from(t.until.at, Follows, Leads) {
 		if e.Member == t.member && e.At.After(t.until.at) {
 			if h.gap(t.member, t.until.at, e.At) != nil {
-				return nil // there may have been another one before
+				return nil // an earlier one may be lost
 			}
 			return e
 		}
@@ -61,7 +62,7 @@ func (h *history) word(t term) *Event {
 	return nil
 }
 
-// back is that, when it followed again; nil: it did not, or nothing is known of that.
+// rejoinEvent returns the result of nextRoleEvent if it records a rejoin as a replica, and nil otherwise.
 func (h *history) back(t term) *Event {
 	if e := h.word(t); e != nil && e.What == Follows && e.Aside != nil {
 		return e
@@ -69,7 +70,7 @@ func (h *history) back(t term) *Event {
 	return nil
 }
 
-// forgotten is how a member follows again that has lost its records since its term; nil: it does not, or has not.
+// rejoinAfterGap returns the member's first Follows event after both the term and a gap in its log, or nil.
 func (h *history) forgotten(t term) *Event {
 	for e := range h.from(t.until.at, Follows) {
 		if e.Member == t.member && h.gap(t.member, t.until.at, e.At) != nil {
@@ -79,7 +80,7 @@ func (h *history) forgotten(t term) *Event {
 	return nil
 }
 
-// after is what became of the last leader.
+// after describes what happened to the last leader.
 func (h *history) after(last, next term) string {
 	e := h.back(last)
 	switch {
@@ -101,8 +102,8 @@ func (h *history) after(last, next term) string {
 	return fmt.Sprintf("%s follows %s since %s, and had nothing that was to be set aside", e.Member, e.Other, clock(e.At))
 }
 
-// beyond is how many bytes the WAL went on behind the place where the next leader began its own; 0: it did not, or that
-// is not known.
+// beyond returns how many bytes the member's WAL extends past from, where the next leader's own WAL begins. It returns
+// 0 if there are none or the number is unknown.
 func (a *Aside) beyond(from wal.Position) int64 {
 	if from.LSN == 0 || a.End.Timeline != from.Timeline || a.End.LSN <= from.LSN {
 		return 0
@@ -124,7 +125,7 @@ func rollbackLoss(last, next term) (Loss, bool) {
 	return Loss{Text: fmt.Sprintf("not known: the data directory of %s was rolled back", l.RolledBack)}, true
 }
 
-// loss is what is known of commits that the next leader lacked.
+// loss describes the commits that the next leader lacked.
 func (h *history) loss(last, next term) Loss {
 	if n := h.unknown(last, next); n > 0 {
 		return Loss{Text: fmt.Sprintf("not known: the lease was taken %d times in between, by members that have left no word of it", n)}
@@ -138,7 +139,7 @@ func (h *history) loss(last, next term) Loss {
 	l, back := inherited(last, next), h.back(last)
 	from := l.From
 	if from.LSN == 0 && back != nil && back.Epoch != 0 && next.in(back.Other, back.Epoch) {
-		from = back.Aside.Fork // the next leader does not tell, and the last one has compared its WAL with it
+		from = back.Aside.Fork // the next leader did not record it; use the fork point that the last one found
 	}
 	switch {
 	case l.Complete:
@@ -147,7 +148,7 @@ func (h *history) loss(last, next term) Loss {
 	case l.Kept:
 		return Loss{Certain: true, Text: fmt.Sprintf("nothing that was acknowledged: %s was a synchronous standby (synchronous_mode: %s)",
 			next.member, l.Synchronous)}
-	// where Patroni leads, it may have rewound the data, and has left no word of it
+	// A Patroni leader is excluded: Patroni may have rewound the data without a record.
 	case back != nil && !back.Aside.Copied && back.Aside.Bytes == 0 && next.first != 0 && back.Epoch != 0:
 		return Loss{Certain: true, Text: fmt.Sprintf("nothing: %s came back, and %s had all that was written there",
 			last.member, next.member)}

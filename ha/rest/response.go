@@ -9,18 +9,18 @@ import (
 	"time"
 )
 
-// encoded is the status of one Report as bytes, for every health check until there is another Report.
+// cachedStatus is the encoded status of one Report, shared by all health checks until the next Report.
 type encoded struct {
 	report *Report
-	until  time.Time // the ages in it are wrong afterwards
+	until  time.Time // after this time the ages in body are stale
 	body   []byte
-	length []string // the header Content-Length
+	length []string // the Content-Length header
 }
 
-// statusAge bounds how old the ages in a status may be.
+// statusCacheTTL limits how stale the ages in a cached status can be.
 const statusAge = 100 * time.Millisecond
 
-// statusOf is the encoded status of a report, made anew when the report is another one or the last is too old.
+// statusOf returns the encoded status of r. It encodes it again if the report has changed or the cache has expired.
 func (a *API) statusOf(r *Report, now time.Time) (*encoded, error) {
 	if e := a.cache.Load(); e != nil && e.report == r && now.Before(e.until) {
 		return e, nil
@@ -31,7 +31,7 @@ func (a *API) statusOf(r *Report, now time.Time) (*encoded, error) {
 	}
 	e := &encoded{report: r, until: now.Add(statusAge), body: b, length: []string{strconv.Itoa(len(b))}}
 	if r.Writable && now.Before(r.LeaderUntil) && r.LeaderUntil.Before(e.until) {
-		e.until = r.LeaderUntil // from then on it is not writable
+		e.until = r.LeaderUntil // the node stops being writable then
 	}
 	a.cache.Store(e)
 	return e, nil
@@ -54,7 +54,7 @@ func unwritten(err error) *words {
 	return &words{http.StatusInternalServerError, fmt.Sprintf("the answer cannot be written: %v", err)}
 }
 
-// marshal is JSON without the escapes that only a page in a browser needs.
+// marshal encodes v as JSON without HTML escaping.
 func marshal(v any) ([]byte, error) {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
@@ -65,7 +65,7 @@ func marshal(v any) ([]byte, error) {
 	return bytes.TrimSuffix(b.Bytes(), []byte("\n")), nil
 }
 
-// json answers with a document.
+// json sends v as a JSON response.
 func (x *exchange) json(v any) *words {
 	b, err := marshal(v)
 	if err != nil {
@@ -74,8 +74,8 @@ func (x *exchange) json(v any) *words {
 	return x.write(http.StatusOK, "application/json", b)
 }
 
-// say answers in words, unless there are none because the answer has been written. Patroni sends them as text/html;
-// what repeats a client's own words is plain text here, so that no browser takes it for a page.
+// writeText sends w. A nil w means that the handler has already responded. Patroni uses text/html, but 4xx responses
+// may echo client input and are sent as plain text so that browsers do not render them.
 func (x *exchange) say(w *words) {
 	if w == nil {
 		return
@@ -88,10 +88,10 @@ func (x *exchange) say(w *words) {
 	x.write(w.code, kind, []byte(w.text))
 }
 
-// status answers with a status line only.
+// status sends a response without a body.
 func (x *exchange) status(code int) *words { return x.write(code, "", nil) }
 
-// write writes an answer, so that no words are left to say.
+// write sends a response. It always returns nil, so that handlers can return its result.
 func (x *exchange) write(code int, kind string, b []byte) *words {
 	h := x.w.Header()
 	if kind != "" {
@@ -105,8 +105,9 @@ func (x *exchange) write(code int, kind string, b []byte) *words {
 	return nil
 }
 
-// late gives the answer of a handler that took its time the time of a fresh one: the limit of NewServer has run out.
+// extendWriteDeadline resets the write deadline after a slow handler, which may have exceeded the WriteTimeout of
+// NewServer.
 func (x *exchange) late() {
-	// an error: there is no connection, as in tests
+	// This fails only if there is no connection, as in tests.
 	_ = http.NewResponseController(x.w).SetWriteDeadline(time.Now().Add(answerTime))
 }
