@@ -10,17 +10,17 @@ import (
 )
 
 // thirdPerson rewrites a member's own message, replacing "this node" with its name.
-func told(member, text string) string {
+func thirdPerson(member, text string) string {
 	return strings.NewReplacer("this node is", member+" was", "this node", member).Replace(text)
 }
 
 // whyDeferredTo explains the choice of a leader that left no record, from the decision of a member that deferred to it.
 // It returns "" if there is no such decision.
-func yielded(next term, notes []Note) (why string) {
+func whyDeferredTo(next term, notes []Note) (why string) {
 	for _, n := range notes {
 		words := strings.FieldsFunc(n.Detail, func(r rune) bool { return r == ' ' || r == ',' })
 		if n.Reason == notBest && n.Member != next.member && slices.Contains(words, next.member) {
-			why = fmt.Sprintf("%s left it the lease: %s", n.Member, told(n.Member, n.Detail))
+			why = fmt.Sprintf("%s left it the lease: %s", n.Member, thirdPerson(n.Member, n.Detail))
 		}
 	}
 	return why
@@ -34,11 +34,11 @@ func clock(t time.Time) string { return t.Format(time.TimeOnly) }
 // cause describes why a term ended.
 func (h *history) cause(t term) string {
 	if e := t.end; e != nil && e.Reason != ReasonLost {
-		return told(t.member, e.Detail)
+		return thirdPerson(t.member, e.Detail)
 	}
-	if h.gap(t.member, t.until.early(), t.until.at.Add(1)) != nil {
+	if h.gap(t.member, t.until.earliest(), t.until.at.Add(1)) != nil {
 		return fmt.Sprintf("not known: %s was not heard of any more after %s, and its records of that time are missing",
-			t.member, clock(t.until.early()))
+			t.member, clock(t.until.earliest()))
 	}
 	for e := range h.from(t.until.after, Started) {
 		if e.Member == t.member && e.Last != nil && e.At.After(t.until.after) {
@@ -46,11 +46,11 @@ func (h *history) cause(t term) string {
 				t.member, clock(e.At))
 		}
 	}
-	return fmt.Sprintf("%s was not heard of any more after %s, and has left no word on why", t.member, clock(t.until.early()))
+	return fmt.Sprintf("%s was not heard of any more after %s, and has left no word on why", t.member, clock(t.until.earliest()))
 }
 
 // nextRoleEvent returns the member's first Follows or Leads event after the term, or nil if that is unknown.
-func (h *history) word(t term) *Event {
+func (h *history) nextRoleEvent(t term) *Event {
 	for e := range h.from(t.until.at, Follows, Leads) {
 		if e.Member == t.member && e.At.After(t.until.at) {
 			if h.gap(t.member, t.until.at, e.At) != nil {
@@ -63,15 +63,15 @@ func (h *history) word(t term) *Event {
 }
 
 // rejoinEvent returns the result of nextRoleEvent if it records a rejoin as a replica, and nil otherwise.
-func (h *history) back(t term) *Event {
-	if e := h.word(t); e != nil && e.What == Follows && e.Aside != nil {
+func (h *history) rejoinEvent(t term) *Event {
+	if e := h.nextRoleEvent(t); e != nil && e.What == Follows && e.Aside != nil {
 		return e
 	}
 	return nil
 }
 
 // rejoinAfterGap returns the member's first Follows event after both the term and a gap in its log, or nil.
-func (h *history) forgotten(t term) *Event {
+func (h *history) rejoinAfterGap(t term) *Event {
 	for e := range h.from(t.until.at, Follows) {
 		if e.Member == t.member && h.gap(t.member, t.until.at, e.At) != nil {
 			return e
@@ -82,12 +82,12 @@ func (h *history) forgotten(t term) *Event {
 
 // after describes what happened to the last leader.
 func (h *history) after(last, next term) string {
-	e := h.back(last)
+	e := h.rejoinEvent(last)
 	switch {
 	case last.member == next.member:
 		return ""
 	case e == nil:
-		if e := h.forgotten(last); e != nil {
+		if e := h.rejoinAfterGap(last); e != nil {
 			return fmt.Sprintf("%s follows %s since %s; what became of WAL that only it had is not known, because its records of the time before are missing",
 				e.Member, e.Other, clock(e.At))
 		}
@@ -114,7 +114,7 @@ func (a *Aside) beyond(from wal.Position) int64 {
 // rollbackLoss is the loss of a leader change that involved a rolled-back data directory. What such a member has
 // afterwards says nothing about what it had written.
 func rollbackLoss(last, next term) (Loss, bool) {
-	l := inherited(last, next)
+	l := predecessorInfo(last, next)
 	switch {
 	case l.RolledBack == "" || l.Kept || l.Complete:
 		return Loss{}, false
@@ -127,7 +127,7 @@ func rollbackLoss(last, next term) (Loss, bool) {
 
 // loss describes the commits that the next leader lacked.
 func (h *history) loss(last, next term) Loss {
-	if n := h.unknown(last, next); n > 0 {
+	if n := h.unrecordedLeaders(last, next); n > 0 {
 		return Loss{Text: fmt.Sprintf("not known: the lease was taken %d times in between, by members that have left no word of it", n)}
 	}
 	if loss, ok := rollbackLoss(last, next); ok {
@@ -136,10 +136,10 @@ func (h *history) loss(last, next term) Loss {
 	if last.member == next.member {
 		return Loss{Certain: true, Text: fmt.Sprintf("nothing: %s went on with its own data", next.member)}
 	}
-	l, back := inherited(last, next), h.back(last)
+	l, rejoin := predecessorInfo(last, next), h.rejoinEvent(last)
 	from := l.From
-	if from.LSN == 0 && back != nil && back.Epoch != 0 && next.in(back.Other, back.Epoch) {
-		from = back.Aside.Fork // the next leader did not record it; use the fork point that the last one found
+	if from.LSN == 0 && rejoin != nil && rejoin.Epoch != 0 && next.hasEpoch(rejoin.Other, rejoin.Epoch) {
+		from = rejoin.Aside.Fork // the next leader did not record it; use the fork point that the last one found
 	}
 	switch {
 	case l.Complete:
@@ -149,14 +149,14 @@ func (h *history) loss(last, next term) Loss {
 		return Loss{Certain: true, Text: fmt.Sprintf("nothing that was acknowledged: %s was a synchronous standby (synchronous_mode: %s)",
 			next.member, l.Synchronous)}
 	// A Patroni leader is excluded: Patroni may have rewound the data without a record.
-	case back != nil && !back.Aside.Copied && back.Aside.Bytes == 0 && next.first != 0 && back.Epoch != 0:
+	case rejoin != nil && !rejoin.Aside.Copied && rejoin.Aside.Bytes == 0 && next.first != 0 && rejoin.Epoch != 0:
 		return Loss{Certain: true, Text: fmt.Sprintf("nothing: %s came back, and %s had all that was written there",
 			last.member, next.member)}
-	case back != nil && back.Aside.beyond(from) > 0:
-		bytes := back.Aside.beyond(from)
+	case rejoin != nil && rejoin.Aside.beyond(from) > 0:
+		bytes := rejoin.Aside.beyond(from)
 		where := "beside the data directory of " + last.member
-		if !back.Aside.Copied {
-			where = fmt.Sprintf("at %s in %s", last.member, back.Aside.SavedTo)
+		if !rejoin.Aside.Copied {
+			where = fmt.Sprintf("at %s in %s", last.member, rejoin.Aside.SavedTo)
 		}
 		return Loss{Certain: true, Bytes: bytes, Text: fmt.Sprintf("%d bytes of WAL that %s had written and %s had not received, with the commits in them; they are kept %s",
 			bytes, last.member, next.member, where)}
@@ -164,11 +164,11 @@ func (h *history) loss(last, next term) Loss {
 		return Loss{Bytes: l.Lacked, Text: fmt.Sprintf("at least %d bytes of WAL that %s had written and %s had not received; how much it was shows when %s is back",
 			l.Lacked, last.member, next.member, last.member)}
 	}
-	if back != nil {
+	if rejoin != nil {
 		return Loss{Text: fmt.Sprintf("not known: %s is back, and nothing tells any more which of its commits %s lacked",
 			last.member, next.member)}
 	}
-	if h.forgotten(last) != nil {
+	if h.rejoinAfterGap(last) != nil {
 		return Loss{Text: fmt.Sprintf("not known: whether %s had commits that never reached %s stood in its records, which are missing",
 			last.member, next.member)}
 	}

@@ -7,44 +7,44 @@ import (
 
 // outage describes the interval between two terms. The argument next is nil if no member has taken over yet.
 func (h *history) outage(last term, next *term) Outage {
-	o := Outage{Kind: KindVacancy, Began: last.until.early(), AtMost: !last.until.seen(), From: last.member,
+	o := Outage{Kind: KindVacancy, Began: last.until.earliest(), AtMost: !last.until.observed(), From: last.member,
 		Cause: h.cause(last)}
 	if next == nil {
-		o.Patroni = last.among
-		o.AtMost, o.Between = o.AtMost || o.Patroni, meanwhile(o)
+		o.Patroni = last.withPatroni
+		o.AtMost, o.Between = o.AtMost || o.Patroni, unrecordedText(o)
 		o.Loss = Loss{Text: "not known yet: nobody has taken over"}
 		o.Notes = h.notes(o.Began, h.now)
-		o.Cause += h.hindered(o, h.now)
+		o.Cause += h.obstacles(o, h.now)
 		return o
 	}
 	o.Ended, o.To = next.from.at, next.member
 	if o.Began.After(o.Ended) { // both accepted writes for a while
 		o.Began = o.Ended
 	}
-	o.Unknown, o.Patroni = h.unknown(last, *next), patroni(last, *next)
-	o.Between = meanwhile(o)
-	o.AtMost = o.AtMost || !next.from.seen() || o.Unknown > 0 || o.Patroni || h.forgot(last, *next)
+	o.Unknown, o.Patroni = h.unrecordedLeaders(last, *next), patroniMayHaveLed(last, *next)
+	o.Between = unrecordedText(o)
+	o.AtMost = o.AtMost || !next.from.observed() || o.Unknown > 0 || o.Patroni || h.mayHaveResumed(last, *next)
 	o.Kind = h.kind(last, *next)
 	if e := next.begin; e != nil && o.Kind != KindRestart {
-		o.Why = told(e.Member, e.Detail)
+		o.Why = thirdPerson(e.Member, e.Detail)
 	}
 	o.Loss, o.After = h.loss(last, *next), h.after(last, *next)
-	if why := h.doubt(last, *next, o); why != "" {
+	if why := h.whyLeaderUnknown(last, *next, o); why != "" {
 		o.From, o.Cause, o.After, o.Kind = "", "", "", KindFailover
 		o.Loss = Loss{Text: "not known: " + why}
 	}
 	o.Notes = h.notes(o.Began, o.Ended)
 	if next.begin == nil && o.Kind != KindRestart {
-		o.Why = yielded(*next, o.Notes)
+		o.Why = whyDeferredTo(*next, o.Notes)
 	}
 	if o.Cause != "" {
-		o.Cause += h.hindered(o, o.Ended)
+		o.Cause += h.obstacles(o, o.Ended)
 	}
 	for e := range h.from(o.Ended, Operation) {
 		if e.Member == next.member {
 			if !e.At.Add(time.Duration(-e.Took)).After(o.Ended) {
-				o.Phases = within(o, *e)
-				o.Phases = h.waited(o)
+				o.Phases = clipPhases(o, *e)
+				o.Phases = h.splitNoticePhase(o)
 			}
 			break // later operations began after the outage
 		}
@@ -54,7 +54,7 @@ func (h *history) outage(last term, next *term) Outage {
 
 // whyLeaderUnknown returns why the leader before an outage cannot be determined, or "" if it can. If either term has no
 // epoch, the epochs cannot rule out another leader in between.
-func (h *history) doubt(last, next term, o Outage) string {
+func (h *history) whyLeaderUnknown(last, next term, o Outage) string {
 	switch {
 	case last.last != 0 && next.first != 0:
 	case h.gap("", o.Began, o.Ended) != nil:
@@ -67,11 +67,11 @@ func (h *history) doubt(last, next term, o Outage) string {
 
 // kind classifies an outage that has ended.
 func (h *history) kind(last, next term) string {
-	had, e := inherited(last, next), last.end
+	had, e := predecessorInfo(last, next), last.end
 	switch {
 	case last.member == next.member:
 		return KindRestart
-	case e != nil && e.Reason != ReasonLost && e.Planned && (last.until.seen() || had.Released):
+	case e != nil && e.Reason != ReasonLost && e.Planned && (last.until.observed() || had.Released):
 		return KindSwitchover
 	case e == nil && had.Complete:
 		return KindSwitchover // it shut down cleanly and published that
@@ -80,8 +80,8 @@ func (h *history) kind(last, next term) string {
 }
 
 // predecessorInfo returns what the next leader recorded about the last one, or the zero value.
-func inherited(last, next term) Last {
-	if e := next.begin; e != nil && e.Last != nil && last.was(*e.Last) {
+func predecessorInfo(last, next term) Last {
+	if e := next.begin; e != nil && e.Last != nil && last.matches(*e.Last) {
 		return *e.Last
 	}
 	return Last{}
@@ -89,7 +89,7 @@ func inherited(last, next term) Last {
 
 // unrecordedLeaders returns a lower bound on the number of unrecorded leaders between two terms. It infers them from
 // skipped epochs, from timelines that Patroni members created, or from a different recorded predecessor.
-func (h *history) unknown(last, next term) int {
+func (h *history) unrecordedLeaders(last, next term) int {
 	n := 0
 	if next.first != 0 && last.last != 0 {
 		n = int(next.first) - int(last.last) - 1
@@ -99,7 +99,7 @@ func (h *history) unknown(last, next term) int {
 	if e := next.begin; n <= 0 && e != nil && e.Last != nil && e.Last.Member != "" && e.Last.Member != last.member {
 		n = 1
 	}
-	for _, e := range h.lasts {
+	for _, e := range h.leaderInfos {
 		if l := e.Last; n <= 0 && last.last != 0 && l.Epoch > last.last && l.Member != last.member &&
 			(next.first == 0 || l.Epoch < next.first) && e.At.After(last.from.at) && e.At.Before(next.from.at) {
 			n = 1
@@ -109,16 +109,16 @@ func (h *history) unknown(last, next term) int {
 }
 
 // patroniMayHaveLed reports whether a Patroni member may have been the leader between two terms without being observed.
-func patroni(last, next term) bool {
-	least := seen
+func patroniMayHaveLed(last, next term) bool {
+	least := observationWindow
 	if next.first == 0 { // next may itself have been the leader briefly before
 		least = time.Second
 	}
-	return (last.among || next.among) && next.from.at.Sub(last.until.early()) > least
+	return (last.withPatroni || next.withPatroni) && next.from.at.Sub(last.until.earliest()) > least
 }
 
 // unrecordedText returns a sentence about possible unrecorded leaders during the outage.
-func meanwhile(o Outage) string {
+func unrecordedText(o Outage) string {
 	switch {
 	case o.Unknown > 0:
 		return fmt.Sprintf("others had the lease %d times, and have left no word of it", o.Unknown)
@@ -130,7 +130,7 @@ func meanwhile(o Outage) string {
 
 // mayHaveResumed reports whether the last leader may have accepted writes again before the next term without a record
 // of it: its agent hung, its server restarted and exited immediately, or its host failed before the event was written.
-func (h *history) forgot(last, next term) bool {
+func (h *history) mayHaveResumed(last, next term) bool {
 	starts := 0
 	if next.member == last.member {
 		starts = -1 // do not count the start that began the next term
@@ -146,10 +146,10 @@ func (h *history) forgot(last, next term) bool {
 	if starts > 0 {
 		return true
 	}
-	if e := h.word(last); e != nil && e.Unseen || h.gap(last.member, last.until.at, next.from.at) != nil {
+	if e := h.nextRoleEvent(last); e != nil && e.Unseen || h.gap(last.member, last.until.at, next.from.at) != nil {
 		return true
 	}
-	for _, e := range h.lasts {
+	for _, e := range h.leaderInfos {
 		if e.What == Started && e.Member == last.member && e.At.After(last.until.at) {
 			return e.Last.Heard.Before(next.from.at)
 		}
@@ -158,12 +158,12 @@ func (h *history) forgot(last, next term) bool {
 }
 
 // outageMargin is how long before and after an outage a decision is still attributed to it.
-const around = 2 * time.Second
+const outageMargin = 2 * time.Second
 
 // notes returns the decisions of all members around an outage.
 func (h *history) notes(from, to time.Time) (notes []Note) {
-	for e := range h.from(from.Add(-around), Decided) {
-		if e.At.After(to.Add(around)) {
+	for e := range h.from(from.Add(-outageMargin), Decided) {
+		if e.At.After(to.Add(outageMargin)) {
 			break
 		}
 		notes = append(notes, Note{At: e.At, Member: e.Member, Reason: e.Reason, Detail: e.Detail})

@@ -15,7 +15,7 @@ const (
 
 // clipPhases clips the phases of the next leader's operation to the outage that it ended, so that they add up to the
 // outage's duration.
-func within(o Outage, op Event) (phases []Phase) {
+func clipPhases(o Outage, op Event) (phases []Phase) {
 	at := op.At.Add(-time.Duration(op.Took))
 	if at.After(o.Began) {
 		phases = append(phases, Phase{Name: PhaseNotice, Took: lease.Seconds(at.Sub(o.Began))})

@@ -18,7 +18,7 @@ func TestPhases(t *testing.T) {
 		return Event{At: at(began), Phases: []Phase{phase("taking", 3), phase("promote", 4), phase("look", 5)}}
 	}
 	require.Equal(t, []Phase{phase(PhaseNotice, 2), phase("taking", 3), phase("promote", 4), phase("look", 1)},
-		within(o, op(102)))
-	require.Equal(t, []Phase{phase("taking", 1), phase("promote", 4), phase("look", 5)}, within(o, op(98)))
-	require.Equal(t, []Phase{phase("taking", 3), phase("promote", 4), phase("look", 3)}, within(o, op(100)))
+		clipPhases(o, op(102)))
+	require.Equal(t, []Phase{phase("taking", 1), phase("promote", 4), phase("look", 5)}, clipPhases(o, op(98)))
+	require.Equal(t, []Phase{phase("taking", 3), phase("promote", 4), phase("look", 3)}, clipPhases(o, op(100)))
 }

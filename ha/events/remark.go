@@ -34,7 +34,7 @@ func Remarks(all []Event, now time.Time) (remarks []Remark) {
 			some = append(some, e)
 		}
 	}
-	h := recall(some, now)
+	h := newHistory(some, now)
 	for _, e := range h.gaps {
 		when := "before " + date(e.At)
 		if !e.Since.IsZero() {
@@ -47,7 +47,7 @@ func Remarks(all []Event, now time.Time) (remarks []Remark) {
 		a.Text = fmt.Sprintf("%s was not there %s", a.Members[0], between(a.From, a.Until))
 		remarks = append(remarks, a)
 	}
-	for _, s := range h.silent {
+	for _, s := range h.dcsDown {
 		s.Text = fmt.Sprintf("the store did not answer %s %s", strings.Join(s.Members, ", "), between(s.From, s.Until))
 		remarks = append(remarks, s)
 	}
@@ -96,7 +96,7 @@ func (h *history) gap(member string, from, to time.Time) *Event {
 }
 
 // dcsOutages returns the intervals in which the DCS was unreachable, with overlapping ones merged.
-func (h *history) silences() []Remark {
+func (h *history) dcsOutages() []Remark {
 	return h.spans(Silent, func(e *Event) string { return e.Member }, false)
 }
 
@@ -144,7 +144,7 @@ func (h *history) pauses() (all []Remark) {
 			if clear(open); on {
 				all[i].Until = e.At
 			}
-		case i >= 0 && !on && e.At.Sub(all[i].Until) < skew && e.At.After(all[i].From):
+		case i >= 0 && !on && e.At.Sub(all[i].Until) < maxClockSkew && e.At.After(all[i].From):
 			all[i].Until, open[e.Member] = time.Time{}, true
 		default:
 			if open[e.Member] = true; !on {
@@ -156,21 +156,21 @@ func (h *history) pauses() (all []Remark) {
 }
 
 // obstacles returns a clause about pauses and DCS outages that caused or prolonged the outage.
-func (h *history) hindered(o Outage, until time.Time) (text string) {
+func (h *history) obstacles(o Outage, until time.Time) (text string) {
 	for _, p := range h.paused {
-		if o.Kind != KindSwitchover && p.overlap(o.Began, until) >= around {
-			text += "; the cluster was paused " + p.clocks() + ", in which nobody starts PostgreSQL again or takes over"
+		if o.Kind != KindSwitchover && p.overlap(o.Began, until) >= outageMargin {
+			text += "; the cluster was paused " + p.timeRange() + ", in which nobody starts PostgreSQL again or takes over"
 		}
 	}
-	for _, s := range h.silent {
-		if o.Kind != KindSwitchover && s.overlap(o.Began.Add(-around), until) >= around {
-			text += fmt.Sprintf("; the store did not answer %s %s", strings.Join(s.Members, ", "), s.clocks())
+	for _, s := range h.dcsDown {
+		if o.Kind != KindSwitchover && s.overlap(o.Began.Add(-outageMargin), until) >= outageMargin {
+			text += fmt.Sprintf("; the store did not answer %s %s", strings.Join(s.Members, ", "), s.timeRange())
 		}
 	}
 	return text
 }
 
-func (r Remark) clocks() string {
+func (r Remark) timeRange() string {
 	if r.Until.IsZero() {
 		return "from " + clock(r.From) + " on"
 	}
@@ -178,7 +178,7 @@ func (r Remark) clocks() string {
 }
 
 // splitNoticePhase attributes the time before the next leader acted to pauses and DCS outages, where known.
-func (h *history) waited(o Outage) []Phase {
+func (h *history) splitNoticePhase(o Outage) []Phase {
 	if len(o.Phases) == 0 || o.Phases[0].Name != PhaseNotice {
 		return o.Phases
 	}
@@ -193,7 +193,7 @@ func (h *history) waited(o Outage) []Phase {
 		}
 	}
 	wait(PhasePaused, h.paused, func(Remark) bool { return true })
-	wait(PhaseStore, h.silent, func(r Remark) bool { return slices.Contains(r.Members, o.To) })
+	wait(PhaseStore, h.dcsDown, func(r Remark) bool { return slices.Contains(r.Members, o.To) })
 	if rest > 0 {
 		phases = append(phases, Phase{Name: PhaseNotice, Took: lease.Seconds(rest)})
 	}

@@ -13,7 +13,7 @@ import (
 // The members' clocks may differ slightly. A failed member or a Patroni member contributes no events, so its part is
 // inferred from the events of the others.
 func Account(all []Event, now time.Time) (leaderships []Leadership, outages []Outage) {
-	h := recall(all, now)
+	h := newHistory(all, now)
 	terms := h.terms()
 	for i, t := range terms {
 		leaderships = append(leaderships, t.leadership())
@@ -34,15 +34,15 @@ func Account(all []Event, now time.Time) (leaderships []Leadership, outages []Ou
 
 // history holds the events of all members, sorted and deduplicated.
 type history struct {
-	events []*Event
-	now    time.Time
-	lasts  []*Event // events that describe a previous leader
-	gaps   []*Event // events that mark a gap in a member's log
+	events      []*Event
+	now         time.Time
+	leaderInfos []*Event // events that describe a previous leader
+	gaps        []*Event // events that mark a gap in a member's log
 
-	paused, silent []Remark // cluster pauses and DCS outages
+	paused, dcsDown []Remark // cluster pauses and DCS outages
 }
 
-func recall(all []Event, now time.Time) *history {
+func newHistory(all []Event, now time.Time) *history {
 	h := &history{events: make([]*Event, len(all)), now: now}
 	for i := range all {
 		h.events[i] = &all[i]
@@ -52,25 +52,25 @@ func recall(all []Event, now time.Time) *history {
 	})
 	once := h.events[:0]
 	for _, e := range h.events {
-		if !again(once, e) {
+		if !isDuplicate(once, e) {
 			once = append(once, e)
 		}
 	}
 	h.events = once
 	for _, e := range h.events {
 		if e.Last != nil && e.Last.Member != "" {
-			h.lasts = append(h.lasts, e)
+			h.leaderInfos = append(h.leaderInfos, e)
 		}
 		if e.What == Forgot {
 			h.gaps = append(h.gaps, e)
 		}
 	}
-	h.paused, h.silent = h.pauses(), h.silences()
+	h.paused, h.dcsDown = h.pauses(), h.dcsOutages()
 	return h
 }
 
 // isDuplicate reports whether e already occurs in the sorted events before.
-func again(before []*Event, e *Event) bool {
+func isDuplicate(before []*Event, e *Event) bool {
 	for _, o := range slices.Backward(before) {
 		if !o.At.Equal(e.At) || o.Member != e.Member {
 			return false
@@ -92,24 +92,26 @@ type instant struct {
 
 // observationWindow is the largest uncertainty at which an instant counts as observed. A server is polled about once
 // per second.
-const seen = 2500 * time.Millisecond
+const observationWindow = 2500 * time.Millisecond
 
-func (i instant) seen() bool { return !i.vague && (i.after.IsZero() || i.at.Sub(i.after) <= seen) }
+func (i instant) observed() bool {
+	return !i.vague && (i.after.IsZero() || i.at.Sub(i.after) <= observationWindow)
+}
 
 // earliest returns the lower bound of the instant, or at if it was observed or has no lower bound.
-func (i instant) early() time.Time {
-	if i.after.IsZero() || i.seen() {
+func (i instant) earliest() time.Time {
+	if i.after.IsZero() || i.observed() {
 		return i.at
 	}
 	return i.after
 }
 
-func momentOf(e *Event) instant {
+func instantOf(e *Event) instant {
 	return instant{after: e.Since, at: e.At, vague: e.Reason == ReasonLost}
 }
 
 // notBefore raises the lower bound to at if that is within the interval.
-func (i *instant) later(at time.Time) {
+func (i *instant) notBefore(at time.Time) {
 	if at.After(i.after) && !at.After(i.at) {
 		i.after = at
 	}

@@ -15,29 +15,29 @@ type term struct {
 	timeline    wal.Timeline
 	from, until instant
 	begin, end  *Event // the member's own events for the start and the end; nil if missing
-	among       bool   // the cluster may have had Patroni members; see markPatroniTerms
+	withPatroni bool   // the cluster may have had Patroni members; see markPatroniTerms
 }
 
 func (t term) leadership() Leadership {
-	l := Leadership{Member: t.member, Epoch: t.last, Timeline: t.timeline, From: t.from.early(), Until: t.until.early()}
-	if l.About = !t.from.seen(); t.begin != nil {
+	l := Leadership{Member: t.member, Epoch: t.last, Timeline: t.timeline, From: t.from.earliest(), Until: t.until.earliest()}
+	if l.About = !t.from.observed(); t.begin != nil {
 		l.From = t.from.at
 	}
 	if !l.Until.IsZero() && l.Until.Before(l.From) { // neither the start nor the end was observed
-		l.From = t.from.early()
+		l.From = t.from.earliest()
 	}
-	l.Presumed = !l.Until.IsZero() && !t.until.seen()
+	l.Presumed = !l.Until.IsZero() && !t.until.observed()
 	return l
 }
 
 // hasEpoch reports whether the term includes the given epoch of member.
-func (t term) in(member string, epoch uint64) bool {
+func (t term) hasEpoch(member string, epoch uint64) bool {
 	return t.member == member && t.first <= epoch && epoch <= t.last
 }
 
 // matches reports whether t is the term that l describes.
-func (t term) was(l Last) bool {
-	return t.in(l.Member, l.Epoch) && (t.last != 0 || l.Timeline == 0 || l.Timeline == t.timeline)
+func (t term) matches(l Last) bool {
+	return t.hasEpoch(l.Member, l.Epoch) && (t.last != 0 || l.Timeline == 0 || l.Timeline == t.timeline)
 }
 
 // reason returns the reason code for the end of the term, or "" if it is unknown.
@@ -50,22 +50,22 @@ func (t term) reason() string {
 
 // terms returns all known terms, oldest first.
 func (h *history) terms() []term {
-	terms, ends := h.own()
+	terms, ends := h.selfReported()
 	others := h.witnessed(terms)
 	for _, e := range ends {
-		if i := slices.IndexFunc(others, func(t term) bool { return t.in(e.Member, e.Epoch) }); i >= 0 {
-			others[i].until, others[i].end = momentOf(e), e
+		if i := slices.IndexFunc(others, func(t term) bool { return t.hasEpoch(e.Member, e.Epoch) }); i >= 0 {
+			others[i].until, others[i].end = instantOf(e), e
 			continue
 		}
-		known := func(t term) bool { return t.in(e.Member, e.Epoch) }
+		known := func(t term) bool { return t.hasEpoch(e.Member, e.Epoch) }
 		if !e.Since.IsZero() && !slices.ContainsFunc(terms, known) { // only the term's end was recorded
-			others = append(others, term{member: e.Member, first: e.Epoch, last: e.Epoch, end: e, until: momentOf(e),
+			others = append(others, term{member: e.Member, first: e.Epoch, last: e.Epoch, end: e, until: instantOf(e),
 				from: instant{at: e.Since, vague: true}})
 		}
 	}
 	for i := range others {
 		t := &others[i]
-		if h.gap(t.member, t.from.at.Add(-skew), t.from.at) != nil {
+		if h.gap(t.member, t.from.at.Add(-maxClockSkew), t.from.at) != nil {
 			t.from.vague = true // the other members may have noticed late
 		}
 	}
@@ -73,21 +73,21 @@ func (h *history) terms() []term {
 	slices.SortStableFunc(terms, func(a, b term) int {
 		return cmp.Or(a.from.at.Compare(b.from.at), cmp.Compare(a.last, b.last))
 	})
-	terms = slices.DeleteFunc(terms, func(t term) bool { return replaced(t, terms) })
-	mixed(terms)
+	terms = slices.DeleteFunc(terms, func(t term) bool { return isStaleRestart(t, terms) })
+	markPatroniTerms(terms)
 	for i := range terms {
 		var next *term
 		if i+1 < len(terms) {
 			next = &terms[i+1]
 		}
-		h.close(&terms[i], next)
+		h.resolveEnd(&terms[i], next)
 	}
 	return terms
 }
 
 // markPatroniTerms marks the terms during which the cluster may have had Patroni members: one was the leader, or was
 // present when the lease was acquired, within an hour of the term's start.
-func mixed(terms []term) {
+func markPatroniTerms(terms []term) {
 	near := func(i int, at *time.Time, there *bool) {
 		t := &terms[i]
 		if t.begin != nil && t.begin.Last != nil {
@@ -96,7 +96,7 @@ func mixed(terms []term) {
 		if *there = *there || t.last == 0; *there {
 			*at = t.from.at
 		}
-		t.among = t.among || *there || !at.IsZero() && t.from.at.Sub(*at).Abs() < time.Hour
+		t.withPatroni = t.withPatroni || *there || !at.IsZero() && t.from.at.Sub(*at).Abs() < time.Hour
 	}
 	for at, there, i := (time.Time{}), false, 0; i < len(terms); i++ {
 		near(i, &at, &there)
@@ -109,11 +109,11 @@ func mixed(terms []term) {
 
 // isStaleRestart reports whether t is only the restart of a server whose agent did not know yet that another member had
 // replaced it. Such a server has no standbys, so no commit completed on it.
-func replaced(t term, all []term) bool {
+func isStaleRestart(t term, all []term) bool {
 	return t.begin != nil && t.begin.Reason == restarting && slices.ContainsFunc(all, func(other term) bool {
 		return other.member != t.member && other.first > t.last && other.from.at.Before(t.from.at) &&
 			slices.ContainsFunc(all, func(before term) bool {
-				return before.in(t.member, t.last) && before.from.at.Before(other.from.at)
+				return before.hasEpoch(t.member, t.last) && before.from.at.Before(other.from.at)
 			})
 	})
 }
@@ -122,7 +122,7 @@ func replaced(t term, all []term) bool {
 const restarting = "restarting"
 
 // selfReported returns the terms that members recorded themselves, and the stop events of terms whose start is lost.
-func (h *history) own() (terms []term, ends []*Event) {
+func (h *history) selfReported() (terms []term, ends []*Event) {
 	open := map[string]int{} // index of the member's open term
 	for e := range h.of(Leads, GoesOn, Stops) {
 		i, is := open[e.Member]
@@ -137,13 +137,13 @@ func (h *history) own() (terms []term, ends []*Event) {
 			// The member lost its log and is repeating a known term.
 		case e.What == Stops:
 			t := &terms[i]
-			if t.until, t.end = momentOf(e), e; !t.from.seen() && !t.until.after.After(t.from.at) {
+			if t.until, t.end = instantOf(e), e; !t.from.observed() && !t.until.after.After(t.from.at) {
 				t.until.after = t.from.after // neither was observed
 			}
 			delete(open, e.Member)
 		default:
 			terms = append(terms, term{member: e.Member, first: e.Epoch, last: e.Epoch, timeline: e.Timeline,
-				from: h.begin(e, terms), begin: e})
+				from: h.termStart(e, terms), begin: e})
 			open[e.Member] = len(terms) - 1
 		}
 	}
@@ -153,10 +153,10 @@ func (h *history) own() (terms []term, ends []*Event) {
 // termStart returns the start of a term according to the member's own event. If the event does not record a lease
 // acquisition, and the member either lost events or was restarted after an unrecorded term, it was already the leader
 // before. The other members' events are then more accurate.
-func (h *history) begin(e *Event, before []term) instant {
-	at := momentOf(e)
+func (h *history) termStart(e *Event, before []term) instant {
+	at := instantOf(e)
 	if e.Last != nil || e.Reason != restarting && h.gap(e.Member, time.Time{}, e.At) == nil ||
-		slices.ContainsFunc(before, func(t term) bool { return t.in(e.Member, e.Epoch) }) {
+		slices.ContainsFunc(before, func(t term) bool { return t.hasEpoch(e.Member, e.Epoch) }) {
 		return at
 	}
 	for f := range h.of(Follows, Promoted) {
@@ -165,7 +165,7 @@ func (h *history) begin(e *Event, before []term) instant {
 		if f.Other != e.Member || !same {
 			continue
 		}
-		switch seen := h.witness(f, nil, nil); {
+		switch seen := h.witnessedStart(f, nil, nil); {
 		case !seen.at.Before(at.at):
 		case e.Reason != restarting:
 			at = seen
@@ -183,7 +183,7 @@ func (h *history) witnessed(own []term) (terms []term) {
 	for e := range h.of(Promoted) {
 		same := func(t term) bool { // Patroni members may report one promotion under several timeline IDs
 			return t.member == e.Other && (t.timeline == e.Timeline || (t.timeline == 0 || t.last == 0) &&
-				t.from.at.Sub(e.Began).Abs() < seen)
+				t.from.at.Sub(e.Began).Abs() < observationWindow)
 		}
 		if !slices.ContainsFunc(own, same) && !slices.ContainsFunc(terms, same) {
 			// The start was not observed, and the leader may have recorded it late.
@@ -192,16 +192,16 @@ func (h *history) witnessed(own []term) (terms []term) {
 	}
 	for e := range h.of(Follows) {
 		same := func(t term) bool {
-			return t.member == e.Other && (t.last != 0 && t.in(e.Other, e.Epoch) ||
+			return t.member == e.Other && (t.last != 0 && t.hasEpoch(e.Other, e.Epoch) ||
 				(t.last == 0 || e.Epoch == 0) && t.timeline == e.Timeline)
 		}
 		if slices.ContainsFunc(own, same) {
 			continue
 		}
-		from := h.witness(e, own, terms)
+		from := h.witnessedStart(e, own, terms)
 		i := slices.IndexFunc(terms, same)
 		if i < 0 {
-			i = goesOn(e, own, terms)
+			i = continuedTerm(e, own, terms)
 		}
 		if i < 0 {
 			terms = append(terms, term{member: e.Other, timeline: e.Timeline, from: from})
@@ -222,7 +222,7 @@ func (h *history) witnessed(own []term) (terms []term) {
 // continuedTerm returns the index of the term to which e belongs if e shows a Patroni leader with an unknown start.
 // That is the member's latest term, unless there has been another leader since. Timelines are not compared, because the
 // `history` key may have a different ID. It returns -1 if there is no such term.
-func goesOn(e *Event, own, others []term) int {
+func continuedTerm(e *Event, own, others []term) int {
 	last := -1
 	for i, t := range others {
 		if !t.from.at.After(e.At) && (last < 0 || t.from.at.After(others[last].from.at)) {
@@ -240,7 +240,7 @@ func goesOn(e *Event, own, others []term) int {
 
 // witnessedStart returns when the leader that e refers to began to accept writes. That is when it created its timeline,
 // provided it did so in this term.
-func (h *history) witness(e *Event, own, others []term) instant {
+func (h *history) witnessedStart(e *Event, own, others []term) instant {
 	earlier := func(t term) bool {
 		return t.member == e.Other && t.timeline == e.Timeline && t.last < e.Epoch
 	}
@@ -252,33 +252,33 @@ func (h *history) witness(e *Event, own, others []term) instant {
 
 // maxClockSkew is the assumed bound on the difference between members' clocks. Terms that overlap by more than this
 // really overlapped, which means that fencing failed.
-const skew = 2 * time.Second
+const maxClockSkew = 2 * time.Second
 
 // resolveEnd determines when a term ended: from the member's own event, or else between its last sign of activity and
 // the start of the next term.
-func (h *history) close(t, next *term) {
+func (h *history) resolveEnd(t, next *term) {
 	if t.until.at.IsZero() {
 		if next != nil {
-			t.until = instant{after: t.from.early(), at: next.from.at, vague: true}
+			t.until = instant{after: t.from.earliest(), at: next.from.at, vague: true}
 		} else if at := h.vacantSince(*t); !at.IsZero() {
-			t.until = instant{after: t.from.early(), at: at, vague: true}
+			t.until = instant{after: t.from.earliest(), at: at, vague: true}
 		} else {
 			return
 		}
 	}
-	if next != nil && t.until.at.After(next.from.at) && t.until.at.Sub(next.from.at) < skew {
+	if next != nil && t.until.at.After(next.from.at) && t.until.at.Sub(next.from.at) < maxClockSkew {
 		t.until.at = next.from.at
 	}
-	t.until.later(h.heard(*t))
+	t.until.notBefore(h.lastActivity(*t))
 }
 
 // lastActivity returns the leader's last sign of activity, or zero if none is recorded. If several members saw the same
 // lease record, the earliest observation counts.
-func (h *history) heard(t term) (at time.Time) {
+func (h *history) lastActivity(t term) (at time.Time) {
 	version, first := uint64(0), time.Time{}
-	for _, e := range h.lasts {
+	for _, e := range h.leaderInfos {
 		l := e.Last
-		if !t.was(*l) || !e.At.After(t.from.at) || e.What == Started && l.Epoch == 0 {
+		if !t.matches(*l) || !e.At.After(t.from.at) || e.What == Started && l.Epoch == 0 {
 			continue // epochs restart if the record is deleted, and a previous run need not have been leader
 		}
 		switch {
@@ -300,9 +300,9 @@ func (h *history) vacantSince(t term) (at time.Time) {
 	for e := range h.of(Vacant, Follows) {
 		switch {
 		case !e.At.After(t.from.at):
-		case e.What == Vacant && at.IsZero() && (t.in(e.Other, e.Epoch) || t.last == 0 && e.At.Sub(t.from.at) > seen):
+		case e.What == Vacant && at.IsZero() && (t.hasEpoch(e.Other, e.Epoch) || t.last == 0 && e.At.Sub(t.from.at) > observationWindow):
 			at = e.At
-		case e.What == Follows && t.in(e.Other, e.Epoch):
+		case e.What == Follows && t.hasEpoch(e.Other, e.Epoch):
 			at = time.Time{}
 		}
 	}

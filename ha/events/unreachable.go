@@ -30,7 +30,7 @@ func (u Unheard) Presume(leaderships []Leadership, outages []Outage, now time.Ti
 		last.Until, last.Presumed = u.Heard, true
 		leaderships = append([]Leadership{last}, leaderships[1:]...)
 	}
-	o := Outage{Kind: KindVacancy, Began: u.Heard, AtMost: true, By: u.By, From: u.Leader, Between: u.doubt(now),
+	o := Outage{Kind: KindVacancy, Began: u.Heard, AtMost: true, By: u.By, From: u.Leader, Between: u.caveats(now),
 		Cause: fmt.Sprintf("not known: %s does not answer %s, and was last heard of at %s; the store has not answered %s since %s",
 			u.Leader, u.By, date(u.Heard), u.By, date(u.Store)),
 		Loss: Loss{Text: "not known yet: nobody has taken over, as far as " + u.By + " knows"}}
@@ -38,7 +38,7 @@ func (u Unheard) Presume(leaderships []Leadership, outages []Outage, now time.Ti
 }
 
 // caveats describes which members may still accept writes. It returns "" if none can.
-func (u Unheard) doubt(now time.Time) string {
+func (u Unheard) caveats(now time.Time) string {
 	var may []string
 	switch {
 	case u.Lease.IsZero():

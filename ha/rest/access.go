@@ -9,18 +9,18 @@ import (
 )
 
 // textResponse is an HTTP status code with a text body. Most are rejections, which means that nothing was changed.
-type words struct {
+type textResponse struct {
 	code int
 	text string
 }
 
 // Error returns the text, so that a rejection can pass through Operator.ChangeConfig as an error.
-func (w *words) Error() string { return w.text }
+func (w *textResponse) Error() string { return w.text }
 
 // user is a Credential with its name and password hashed.
 type user struct {
 	name, password [sha256.Size]byte
-	shown          string
+	displayName    string
 	role           Role
 }
 
@@ -44,7 +44,7 @@ func usersOf(o Options) (users []user) {
 }
 
 // authDisabled reports whether neither users nor certificate names are configured.
-func (s *settings) open() bool { return len(s.users) == 0 && len(s.Certificates) == 0 }
+func (s *settings) authDisabled() bool { return len(s.users) == 0 && len(s.Certificates) == 0 }
 
 // identify authenticates the sender of a request. The result known is false if the credentials match no user.
 func (s *settings) identify(req *http.Request) (who caller, known bool) {
@@ -53,7 +53,7 @@ func (s *settings) identify(req *http.Request) (who caller, known bool) {
 		who.role = s.certificateRole(who.cert)
 		who.name = who.cert
 	}
-	if s.open() {
+	if s.authDisabled() {
 		who.role = RoleAdmin
 		return who, true
 	}
@@ -65,7 +65,7 @@ func (s *settings) identify(req *http.Request) (who caller, known bool) {
 	n, p := sha256.Sum256([]byte(name)), sha256.Sum256([]byte(password))
 	for _, u := range s.users { // check every user to avoid a timing leak
 		if subtle.ConstantTimeCompare(n[:], u.name[:])&subtle.ConstantTimeCompare(p[:], u.password[:]) == 1 {
-			who.name, who.role, known = u.shown, max(who.role, u.role), true
+			who.name, who.role, known = u.displayName, max(who.role, u.role), true
 		}
 	}
 	return who, known
@@ -73,18 +73,18 @@ func (s *settings) identify(req *http.Request) (who caller, known bool) {
 
 // admit applies access control to a state-changing request. It checks the origin, the allowlist, the client
 // certificate, and then the caller's identity and role.
-func (s *settings) admit(a *API, x *exchange) *words {
-	if no := s.checkOrigin(x.req); no != nil {
-		return no
+func (s *settings) admit(a *API, x *exchange) *textResponse {
+	if rejection := s.checkOrigin(x.req); rejection != nil {
+		return rejection
 	}
-	if (len(s.Allow) > 0 || s.AllowMembers && !x.end.member) && !s.allowed(x.req.RemoteAddr) &&
+	if (len(s.Allow) > 0 || s.AllowMembers && !x.endpoint.member) && !s.allowed(x.req.RemoteAddr) &&
 		!(s.AllowMembers && a.members.has(x.req.Context(), x.req.RemoteAddr, x.report)) {
-		return &words{http.StatusForbidden, "Access is denied"}
+		return &textResponse{http.StatusForbidden, "Access is denied"}
 	}
 	if s.ClientCert && (x.req.TLS == nil || len(x.req.TLS.VerifiedChains) == 0) {
-		return &words{http.StatusForbidden, "client certificate required"}
+		return &textResponse{http.StatusForbidden, "client certificate required"}
 	}
-	return s.authorize(x, a.login(x), x.end.Role)
+	return s.authorize(x, a.login(x), x.endpoint.Role)
 }
 
 // certificateRole returns the role of a verified client certificate's common name.
@@ -96,25 +96,25 @@ func (s *settings) certificateRole(commonName string) Role {
 }
 
 // authorize refuses a request unless its sender, as determined by (*API).login, has the role need.
-func (s *settings) authorize(x *exchange, login loginResult, need Role) *words {
-	who := x.who
-	challenge := func(text string) *words {
+func (s *settings) authorize(x *exchange, login loginResult, need Role) *textResponse {
+	who := x.caller
+	challenge := func(text string) *textResponse {
 		x.w.Header().Set("WWW-Authenticate", `Basic realm="Patroni"`)
-		return &words{http.StatusUnauthorized, text}
+		return &textResponse{http.StatusUnauthorized, text}
 	}
 	switch {
 	case login == loginThrottled && who.role < need:
 		x.w.Header().Set("Retry-After", strconv.Itoa(int(loginInterval.Seconds())))
-		return &words{http.StatusTooManyRequests, "too many failed logins from this address; try again later"}
+		return &textResponse{http.StatusTooManyRequests, "too many failed logins from this address; try again later"}
 	case login == loginRejected:
-		x.who = caller{cert: who.cert}
+		x.caller = caller{cert: who.cert}
 		return challenge("not authenticated")
 	case who.role >= need:
 		return nil
 	case who.role == RoleNone && len(s.users) > 0:
 		return challenge("no auth header received")
 	case who.role == RoleNone:
-		return &words{http.StatusForbidden, "the client certificate has no role here"}
+		return &textResponse{http.StatusForbidden, "the client certificate has no role here"}
 	}
-	return &words{http.StatusForbidden, fmt.Sprintf("the role %s is needed, %s is not enough", need, who.role)}
+	return &textResponse{http.StatusForbidden, fmt.Sprintf("the role %s is needed, %s is not enough", need, who.role)}
 }

@@ -80,7 +80,7 @@ type memberHost struct {
 }
 
 // memberHostTTL is how long the result of a lookup, including a failure, is cached.
-const memberHostTime = time.Minute
+const memberHostTTL = time.Minute
 
 func (m *memberHosts) has(ctx context.Context, remote string, r *Report) bool {
 	a, ok := clientAddr(remote)
@@ -94,14 +94,14 @@ func (m *memberHosts) has(ctx context.Context, remote string, r *Report) bool {
 		if err != nil || u.Hostname() == "" {
 			continue
 		}
-		if contains(m.of(ctx, u.Hostname()), a) {
+		if contains(m.lookup(ctx, u.Hostname()), a) {
 			return true
 		}
 	}
 	return false
 }
 
-func (m *memberHosts) of(ctx context.Context, host string) []netip.Prefix {
+func (m *memberHosts) lookup(ctx context.Context, host string) []netip.Prefix {
 	m.mu.Lock()
 	h, ok := m.known[host]
 	m.mu.Unlock()
@@ -117,6 +117,6 @@ func (m *memberHosts) of(ctx context.Context, host string) []netip.Prefix {
 	if m.known == nil || len(m.known) > 1000 {
 		m.known = map[string]memberHost{}
 	}
-	m.known[host] = memberHost{found, time.Now().Add(memberHostTime)}
+	m.known[host] = memberHost{found, time.Now().Add(memberHostTTL)}
 	return found
 }

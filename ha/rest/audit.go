@@ -27,31 +27,31 @@ type auditLine struct {
 // were not accepted: they are not operator actions, and a failsafe response must not wait for the disk.
 func (x *exchange) record() {
 	outcome := outcomeOf(x.code)
-	what := x.req.Method + " " + x.end.Path
-	if x.end.member && outcome == "accepted" {
+	what := x.req.Method + " " + x.endpoint.Path
+	if x.endpoint.member && outcome == "accepted" {
 		return
 	}
 	level := slog.LevelInfo
 	if outcome != "accepted" {
 		level = slog.LevelWarn
 	}
-	x.set.Log.Log(x.req.Context(), level, "request", "request", what, "who", x.who.name, "from", x.req.RemoteAddr,
+	x.settings.Log.Log(x.req.Context(), level, "request", "request", what, "who", x.caller.name, "from", x.req.RemoteAddr,
 		"outcome", outcome,
-		"code", x.code, "answer", short(x.answer), "request_id", x.id)
-	if x.set.Audit == nil {
+		"code", x.code, "answer", truncate(x.responseText), "request_id", x.id)
+	if x.settings.Audit == nil {
 		return
 	}
 	line, err := marshal(auditLine{
-		Time: x.now.UTC().Format(time.RFC3339Nano), Request: x.id, Who: x.who.name, Role: x.who.role.String(),
-		Cert: x.who.cert,
-		From: x.req.RemoteAddr, What: what, With: x.with, Outcome: outcome, Code: x.code, Answer: short(x.answer),
+		Time: x.now.UTC().Format(time.RFC3339Nano), Request: x.id, Who: x.caller.name, Role: x.caller.role.String(),
+		Cert: x.caller.cert,
+		From: x.req.RemoteAddr, What: what, With: x.auditDetails, Outcome: outcome, Code: x.code, Answer: truncate(x.responseText),
 		Seconds: time.Since(x.now).Round(time.Microsecond).Seconds(),
 	})
 	if err == nil {
-		err = x.set.audit.Output(0, string(line)) // log.Logger serializes the writes
+		err = x.settings.audit.Output(0, string(line)) // log.Logger serializes the writes
 	}
 	if err != nil {
-		x.set.Log.Error("the audit log cannot be written", "request_id", x.id, "error", err)
+		x.settings.Log.Error("the audit log cannot be written", "request_id", x.id, "error", err)
 	}
 }
 

@@ -13,44 +13,44 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-func bad(format string, args ...any) *words {
-	return &words{http.StatusBadRequest, fmt.Sprintf(format, args...)}
+func badRequest(format string, args ...any) *textResponse {
+	return &textResponse{http.StatusBadRequest, fmt.Sprintf(format, args...)}
 }
 
 // readBody reads the request body, which must have a Content-Length of at most maxRequest. It returns nil for a missing
 // optional body.
-func (x *exchange) raw(optional bool) ([]byte, *words) {
+func (x *exchange) readBody(optional bool) ([]byte, *textResponse) {
 	switch n := x.req.ContentLength; {
 	case n < 0 || n == 0 && x.req.Header.Get("Content-Length") == "" && !optional:
-		return nil, &words{http.StatusLengthRequired,
+		return nil, &textResponse{http.StatusLengthRequired,
 			"Error code: 411\nMessage: Length Required.\nError code explanation: 411 - Client must specify Content-Length."}
 	case n == 0 && optional:
 		return nil, nil
 	case n == 0:
-		return nil, bad("the body is missing: a JSON object is needed")
+		return nil, badRequest("the body is missing: a JSON object is needed")
 	case n > maxRequest:
-		return nil, &words{http.StatusRequestEntityTooLarge, "the body is larger than 64 kB"}
+		return nil, &textResponse{http.StatusRequestEntityTooLarge, "the body is larger than 64 kB"}
 	}
 	b, err := io.ReadAll(io.LimitReader(x.req.Body, x.req.ContentLength))
 	if err != nil {
-		return nil, bad("the body cannot be read: %v", err)
+		return nil, badRequest("the body cannot be read: %v", err)
 	}
 	return b, nil
 }
 
 // object reads the request body as a single JSON object, which must not be empty unless it is optional. Numbers keep
 // their original text.
-func (x *exchange) object(optional bool) (map[string]any, *words) {
-	b, no := x.raw(optional)
-	if no != nil || b == nil {
-		return nil, no
+func (x *exchange) object(optional bool) (map[string]any, *textResponse) {
+	b, rejection := x.readBody(optional)
+	if rejection != nil || b == nil {
+		return nil, rejection
 	}
 	m, err := parseObject(b)
 	if err != nil {
-		return nil, bad("the body is no JSON object: %v", err)
+		return nil, badRequest("the body is no JSON object: %v", err)
 	}
 	if len(m) == 0 && !optional {
-		return nil, bad("the body is an empty JSON object")
+		return nil, badRequest("the body is an empty JSON object")
 	}
 	return m, nil
 }
@@ -60,7 +60,7 @@ func parseObject(b []byte) (map[string]any, error) {
 	d.UseNumber()
 	var v any
 	if err := d.Decode(&v); err != nil {
-		return nil, clean(err)
+		return nil, simplifyJSONError(err)
 	}
 	m, ok := v.(map[string]any)
 	if !ok {
@@ -73,7 +73,7 @@ func parseObject(b []byte) (map[string]any, error) {
 }
 
 // simplifyJSONError reduces a parser error to its cause and offset.
-func clean(err error) error {
+func simplifyJSONError(err error) error {
 	var s *json.SyntaxError
 	if errors.As(err, &s) {
 		return fmt.Errorf("%s, at byte %d", s.Error(), s.Offset)
@@ -83,20 +83,20 @@ func clean(err error) error {
 
 // rejectMisspelled rejects a field whose name is close to a known one, because ignoring it would change the meaning of
 // the request. Other unknown fields are ignored, as in Patroni, because clients add their own.
-func misspelt(m map[string]any, known ...string) *words {
+func rejectMisspelled(m map[string]any, known ...string) *textResponse {
 	for _, k := range slices.Sorted(maps.Keys(m)) {
 		if slices.Contains(known, k) {
 			continue
 		}
 		if near := cluster.Nearest(k, known); near != "" {
-			return bad("%s: is not a field of this request; did you mean %s?", name(k), near)
+			return badRequest("%s: is not a field of this request; did you mean %s?", quoteInput(k), near)
 		}
 	}
 	return nil
 }
 
 // quoteInput truncates client input and quotes it if necessary, so that it stays on one line in a response.
-func name(k string) string {
+func quoteInput(k string) string {
 	if len(k) > 100 {
 		k = k[:100] + "..."
 	}
@@ -108,13 +108,13 @@ func name(k string) string {
 
 // fields reads the fields of a request and keeps the first error. A null is treated as missing.
 type fields struct {
-	m  map[string]any
-	no *words
+	m         map[string]any
+	rejection *textResponse
 }
 
-func (f *fields) wrong(key, what string) {
-	if f.no == nil {
-		f.no = bad("%s: %s", key, what)
+func (f *fields) reject(key, what string) {
+	if f.rejection == nil {
+		f.rejection = badRequest("%s: %s", key, what)
 	}
 }
 
@@ -124,9 +124,9 @@ func (f *fields) text(keys ...string) (found string) {
 		v, ok := f.m[k].(string)
 		switch {
 		case !ok && f.m[k] != nil:
-			f.wrong(k, "must be a text")
+			f.reject(k, "must be a text")
 		case len(v) > maxName:
-			f.wrong(k, "is longer than a name")
+			f.reject(k, "is longer than a name")
 		case found == "":
 			found = v
 		}
@@ -139,7 +139,7 @@ func (f *fields) bool(keys ...string) (found bool) {
 	for _, k := range keys {
 		v, ok := cluster.Switch(f.m[k])
 		if !ok && f.m[k] != nil {
-			f.wrong(k, "must be true or false")
+			f.reject(k, "must be true or false")
 		}
 		found = found || v
 	}

@@ -66,7 +66,7 @@ var ErrNoStatus = errors.New("it answers without its status")
 func (c *Client) Status(ctx context.Context, apiURL string) (Status, error) {
 	body, code, err := c.Do(ctx, http.MethodGet, apiURL, nil)
 	switch {
-	case err != nil && metTLS(err):
+	case err != nil && isTLSFailure(err):
 		return Status{}, fmt.Errorf("%w: %w", ErrNoStatus, err)
 	case err != nil:
 		return Status{}, err
@@ -79,7 +79,7 @@ func (c *Client) Status(ctx context.Context, apiURL string) (Status, error) {
 }
 
 // isTLSFailure reports whether a server was reached but the TLS handshake failed.
-func metTLS(err error) bool {
+func isTLSFailure(err error) bool {
 	var untrusted *tls.CertificateVerificationError
 	var noTLS tls.RecordHeaderError
 	var refused *net.OpError
@@ -93,12 +93,12 @@ func (c *Client) Post(ctx context.Context, url string, body []byte) (text string
 }
 
 // maxEventsBody limits large responses. It exceeds the size of a node's event log.
-const maxEvents = 8 << 20
+const maxEventsBody = 8 << 20
 
 // Events fetches a member's events from since onward, oldest first. A zero since selects all events. If newest is
 // positive, only that many of the latest are returned. Patroni members have no event log.
 func (c *Client) Events(ctx context.Context, apiURL string, since time.Time, newest int) (events.Lines, error) {
-	u, err := at(apiURL, "/events")
+	u, err := endpointURL(apiURL, "/events")
 	if err != nil {
 		return nil, err
 	}
@@ -110,20 +110,20 @@ func (c *Client) Events(ctx context.Context, apiURL string, since time.Time, new
 		query.Set("newest", strconv.Itoa(newest))
 	}
 	u += "?" + query.Encode()
-	text, code, err := c.do(ctx, http.MethodGet, u, nil, maxEvents)
+	text, code, err := c.do(ctx, http.MethodGet, u, nil, maxEventsBody)
 	if err != nil {
 		return nil, err
 	}
-	all, err := unlisted(text)
+	all, err := parseEventArray(text)
 	if code != http.StatusOK || err != nil {
-		return nil, fmt.Errorf("rest: %s: no events, but %d %s", u, code, short(text))
+		return nil, fmt.Errorf("rest: %s: no events, but %d %s", u, code, truncate(text))
 	}
 	return all, nil
 }
 
 // parseEventArray is the inverse of eventArray. It puts each event on one line, regardless of how the array is
 // formatted.
-func unlisted(text string) (events.Lines, error) {
+func parseEventArray(text string) (events.Lines, error) {
 	d, all := json.NewDecoder(strings.NewReader(text)), bytes.NewBuffer(make([]byte, 0, len(text)))
 	if begin, err := d.Token(); err != nil || begin != json.Delim('[') {
 		return nil, errors.Join(err, errors.New("it is no list"))
@@ -140,13 +140,13 @@ func unlisted(text string) (events.Lines, error) {
 // Overview fetches a member's overview of the cluster. It also works during a DCS outage. Patroni members do not
 // support it.
 func (c *Client) Overview(ctx context.Context, apiURL string) (o Overview, err error) {
-	u, err := at(apiURL, "/overview")
+	u, err := endpointURL(apiURL, "/overview")
 	if err != nil {
 		return o, err
 	}
-	text, code, err := c.do(ctx, http.MethodGet, u, nil, maxEvents)
+	text, code, err := c.do(ctx, http.MethodGet, u, nil, maxEventsBody)
 	if err == nil && (code != http.StatusOK || json.Unmarshal([]byte(text), &o) != nil) {
-		err = fmt.Errorf("rest: %s: no overview, but %d %s", u, code, short(text))
+		err = fmt.Errorf("rest: %s: no overview, but %d %s", u, code, truncate(text))
 	}
 	return o, err
 }
@@ -157,7 +157,7 @@ func (c *Client) Do(ctx context.Context, method, url string, body []byte) (text 
 }
 
 func (c *Client) do(ctx context.Context, method, url string, body []byte,
-	most int64) (text string, code int, err error) {
+	limit int64) (text string, code int, err error) {
 	req, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
 	if err != nil {
 		return "", 0, fmt.Errorf("rest: api_url %q: %w", url, err)
@@ -174,7 +174,7 @@ func (c *Client) do(ctx context.Context, method, url string, body []byte,
 		return "", 0, fmt.Errorf("rest: %w", err)
 	}
 	defer func() { _ = res.Body.Close() }()
-	b, err := io.ReadAll(io.LimitReader(res.Body, most))
+	b, err := io.ReadAll(io.LimitReader(res.Body, limit))
 	if err != nil {
 		return "", 0, fmt.Errorf("rest: %s: %w", url, err)
 	}

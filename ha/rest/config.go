@@ -14,23 +14,23 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-func (a *API) getConfig(x *exchange) *words {
+func (a *API) getConfig(x *exchange) *textResponse {
 	c := x.report.Cluster.Config
 	if !c.Present || c.Err != nil {
-		return &words{http.StatusBadGateway, "the dynamic configuration is not known"}
+		return &textResponse{http.StatusBadGateway, "the dynamic configuration is not known"}
 	}
 	return x.write(http.StatusOK, "application/json", x.visibleConfig(c.Raw))
 }
 
 // patchConfig handles PATCH /config. It merges with cluster.Patch and retries after a concurrent write.
-func (a *API) patchConfig(x *exchange) *words {
-	patch, no := x.object(false)
-	if no != nil {
-		return no
+func (a *API) patchConfig(x *exchange) *textResponse {
+	patch, rejection := x.object(false)
+	if rejection != nil {
+		return rejection
 	}
-	return a.changeConfig(x, http.StatusServiceUnavailable, func(current map[string]any) (map[string]any, *words) {
+	return a.changeConfig(x, http.StatusServiceUnavailable, func(current map[string]any) (map[string]any, *textResponse) {
 		if current == nil {
-			return nil, &words{http.StatusServiceUnavailable,
+			return nil, &textResponse{http.StatusServiceUnavailable,
 				"there is no dynamic configuration to change: the cluster is not initialized, or its key was deleted; PUT writes one"}
 		}
 		cluster.Patch(current, patch)
@@ -39,68 +39,68 @@ func (a *API) patchConfig(x *exchange) *words {
 }
 
 // putConfig handles PUT /config.
-func (a *API) putConfig(x *exchange) *words {
-	config, no := x.object(false)
-	if no != nil {
-		return no
+func (a *API) putConfig(x *exchange) *textResponse {
+	config, rejection := x.object(false)
+	if rejection != nil {
+		return rejection
 	}
-	return a.changeConfig(x, http.StatusBadGateway, func(map[string]any) (map[string]any, *words) {
+	return a.changeConfig(x, http.StatusBadGateway, func(map[string]any) (map[string]any, *textResponse) {
 		return config, nil
 	})
 }
 
 // errUnchanged aborts a configuration change that has no effect.
-var errSame = errors.New("nothing changes")
+var errUnchanged = errors.New("nothing changes")
 
 // changeConfig updates the `config` key and responds with its new value. The argument failed is the status code for a
 // failed DCS write.
 func (a *API) changeConfig(x *exchange, failed int,
-	change func(current map[string]any) (map[string]any, *words)) *words {
+	change func(current map[string]any) (map[string]any, *textResponse)) *textResponse {
 	var now map[string]any
 	ctx, cancel := context.WithTimeout(WithAuthor(x.req.Context(), x.author()), storeTimeout)
 	defer cancel()
 	_, err := a.node.ChangeConfig(ctx, false, func(stored json.RawMessage) (json.RawMessage, error) {
-		old, no := decodeConfig(stored)
-		if no != nil {
-			return nil, no
+		old, rejection := decodeConfig(stored)
+		if rejection != nil {
+			return nil, rejection
 		}
 		current, _ := decodeConfig(stored) // a second copy, which change may modify
-		next, no := change(current)
-		if no != nil {
-			return nil, no
+		next, rejection := change(current)
+		if rejection != nil {
+			return nil, rejection
 		}
 		next, err := cluster.Unredact(next, old)
 		if err != nil {
-			return nil, bad("%v", err)
+			return nil, badRequest("%v", err)
 		}
-		if no := x.mayChange(old, next); no != nil {
-			return nil, no
+		if rejection := x.checkChange(old, next); rejection != nil {
+			return nil, rejection
 		}
 		if now = next; stored != nil && len(differences(old, next)) == 0 {
-			return nil, errSame
+			return nil, errUnchanged
 		}
 		return cluster.EncodeConfig(next), nil
 	})
-	var no *words
+	var rejection *textResponse
 	switch {
-	case err == nil || errors.Is(err, errSame):
+	case err == nil || errors.Is(err, errUnchanged):
 		return x.write(http.StatusOK, "application/json", x.visibleConfig(now))
-	case errors.As(err, &no):
-		return no
+	case errors.As(err, &rejection):
+		return rejection
 	case errors.Is(err, dcs.ErrConflict):
-		return &words{http.StatusConflict, "the dynamic configuration was changed by somebody else at the same moment; try again"}
+		return &textResponse{http.StatusConflict, "the dynamic configuration was changed by somebody else at the same moment; try again"}
 	}
-	return &words{failed, "the store did not take the configuration: " + err.Error()}
+	return &textResponse{failed, "the store did not take the configuration: " + err.Error()}
 }
 
 // decodeConfig decodes the stored configuration. It returns nil if there is none.
-func decodeConfig(stored json.RawMessage) (map[string]any, *words) {
+func decodeConfig(stored json.RawMessage) (map[string]any, *textResponse) {
 	if stored == nil {
 		return nil, nil
 	}
 	m, err := parseObject(stored)
 	if err != nil {
-		return nil, &words{http.StatusServiceUnavailable,
+		return nil, &textResponse{http.StatusServiceUnavailable,
 			"the stored configuration cannot be read: it is no JSON object; PUT a new one with another tool after looking at it"}
 	}
 	return m, nil
@@ -108,32 +108,32 @@ func decodeConfig(stored json.RawMessage) (map[string]any, *words) {
 
 // checkChange rejects a configuration change that introduces an invalid value, needs a role that the caller lacks, or
 // enables an unsupported setting.
-func (x *exchange) mayChange(old, next map[string]any) *words {
+func (x *exchange) checkChange(old, next map[string]any) *textResponse {
 	if faults := cluster.Refused(old, next); len(faults) > 0 {
-		return bad("%s", joined(faults))
+		return badRequest("%s", formatInvalid(faults))
 	}
 	changes := differences(old, next)
-	x.with = shown(changes)
-	if no := x.checkPrivileges(old, next, changes); no != nil {
-		return no
+	x.auditDetails = auditChanges(changes)
+	if rejection := x.checkPrivileges(old, next, changes); rejection != nil {
+		return rejection
 	}
 	before := cluster.ParseDynamic(old).Unsupported
 	for _, u := range cluster.ParseDynamic(next).Unsupported {
 		if !slices.Contains(before, u) {
-			return &words{http.StatusUnprocessableEntity, withoutValue(u)}
+			return &textResponse{http.StatusUnprocessableEntity, withoutValue(u)}
 		}
 	}
 	return nil
 }
 
 // formatInvalid lists several invalid values at once, so that the user does not have to find them one by one.
-func joined(faults []cluster.Fault) string {
-	const most = 10
+func formatInvalid(faults []cluster.Fault) string {
+	const limit = 10
 	var all []string
-	for _, f := range faults[:min(most, len(faults))] {
+	for _, f := range faults[:min(limit, len(faults))] {
 		all = append(all, f.Text)
 	}
-	if more := len(faults) - most; more > 0 {
+	if more := len(faults) - limit; more > 0 {
 		all = append(all, fmt.Sprintf("and %d more", more))
 	}
 	return strings.Join(all, "\n")
@@ -199,19 +199,19 @@ func sameJSON(a, b any) bool {
 
 // auditChanges summarizes changed settings for the audit log. Values other than numbers and booleans are omitted
 // because they could contain a password.
-func shown(changes []difference) map[string]any {
-	const most = 50
+func auditChanges(changes []difference) map[string]any {
+	const limit = 50
 	out := map[string]any{}
 	for i, c := range changes {
-		if i == most {
-			out["..."] = fmt.Sprintf("and %d more", len(changes)-most)
+		if i == limit {
+			out["..."] = fmt.Sprintf("and %d more", len(changes)-limit)
 			break
 		}
 		switch c.new.(type) {
 		case nil, bool, json.Number:
-			out[short(c.key())] = c.new
+			out[truncate(c.key())] = c.new
 		default:
-			out[short(c.key())] = "changed"
+			out[truncate(c.key())] = "changed"
 		}
 	}
 	return out

@@ -23,7 +23,7 @@ type Endpoint struct {
 	member bool // used between members
 	open   bool // a health check, which stays public with ProtectReads but omits its body
 	// serve handles the request. It returns the response to send, or nil if it has already responded.
-	serve func(*API, *exchange) *words
+	serve func(*API, *exchange) *textResponse
 }
 
 // Endpoints returns all endpoints in documentation order. Any other path is treated as a health check for GET, HEAD and
@@ -56,41 +56,41 @@ func healthEndpoints() []Endpoint {
 		e("/health", "200 where PostgreSQL runs and answers.", tags),
 		{Method: "GET, HEAD, OPTIONS", Path: "/liveness",
 			What:  "200 while the loop turns: its last turn began less than ttl ago on a primary, 2 ttl elsewhere, or the cluster is paused.",
-			Codes: "200 503", open: true, serve: func(a *API, x *exchange) *words {
+			Codes: "200 503", open: true, serve: func(a *API, x *exchange) *textResponse {
 				return x.status(liveness(x.report, x.now))
 			}},
 		{Method: "GET, HEAD, OPTIONS", Path: "/readiness",
 			What:  "200 on the leader, and on a replica that streams and has at most lag bytes still to come.",
 			Query: "lag, mode=apply|write", Codes: "200 503", open: true,
-			serve: func(a *API, x *exchange) *words { return x.status(readiness(x.report, x.query(), x.now)) }},
+			serve: func(a *API, x *exchange) *textResponse { return x.status(readiness(x.report, x.query(), x.now)) }},
 	}
 }
 
 func readEndpoints() []Endpoint {
-	e := func(path, what, codes string, serve func(*API, *exchange) *words) Endpoint {
+	e := func(path, what, codes string, serve func(*API, *exchange) *textResponse) Endpoint {
 		return Endpoint{Method: "GET", Path: path, What: what, Codes: codes, serve: serve}
 	}
-	decisions := e("/decisions", "The last decision records, oldest first.", "200", func(a *API, x *exchange) *words {
+	decisions := e("/decisions", "The last decision records, oldest first.", "200", func(a *API, x *exchange) *textResponse {
 		return x.json(a.node.Decisions())
 	})
 	decisions.Ours = true
 	operations := e("/operations", "The last changes of this node's state, cut into phases, oldest first.", "200",
-		func(_ *API, x *exchange) *words { return x.json(append([]Operation{}, x.report.Operations...)) })
+		func(_ *API, x *exchange) *textResponse { return x.json(append([]Operation{}, x.report.Operations...)) })
 	operations.Ours = true
-	remembered := e("/events", "What this node remembers of the cluster's past, oldest first: who took writes when, and why not; see package events.",
+	eventLog := e("/events", "What this node remembers of the cluster's past, oldest first: who took writes when, and why not; see package events.",
 		"200 400", (*API).events)
-	remembered.Ours, remembered.Query = true, "since=TIME (RFC 3339), newest=N"
+	eventLog.Ours, eventLog.Query = true, "since=TIME (RFC 3339), newest=N"
 	overview := e("/overview", "The cluster at a glance, in sentences: who leads and why, who could, what would happen if a member were lost, and what has happened.",
 		"200 502", (*API).overview)
 	overview.Ours = true
 	held := e("/store", "What the store held when this node last read it, key by key: for who cannot ask the store.",
-		"200 503", stored)
+		"200 503", serveSnapshot)
 	held.Ours = true
 	ui := e("/ui", "The page of the cluster, for people; as "+eventStream+" what it shows, again whenever it changes.", "200 503", (*API).ui)
 	ui.Ours = true
 	return []Endpoint{
-		e("/patroni", "The node's status; health checks have the same body.", "200", func(a *API, x *exchange) *words {
-			return a.answerStatus(x, http.StatusOK)
+		e("/patroni", "The node's status; health checks have the same body.", "200", func(a *API, x *exchange) *textResponse {
+			return a.writeStatus(x, http.StatusOK)
 		}),
 		e("/cluster", "All members, read from the store now.", "200 502", (*API).cluster),
 		e("/history", "The changes of timeline: [timeline, LSN, reason, time, new leader].", "200", (*API).history),
@@ -99,7 +99,7 @@ func readEndpoints() []Endpoint {
 		e("/metrics", "Metrics for Prometheus.", "200", (*API).metrics),
 		overview,
 		held,
-		remembered,
+		eventLog,
 		decisions,
 		operations,
 		ui,
@@ -107,7 +107,7 @@ func readEndpoints() []Endpoint {
 }
 
 func changeEndpoints() []Endpoint {
-	e := func(method, path, what, body, codes string, serve func(*API, *exchange) *words) Endpoint {
+	e := func(method, path, what, body, codes string, serve func(*API, *exchange) *textResponse) Endpoint {
 		return Endpoint{Method: method, Path: path, Role: RoleOperator, What: what, Body: body, Codes: codes,
 			serve: serve}
 	}
@@ -121,12 +121,12 @@ func changeEndpoints() []Endpoint {
 		e("PUT", "/config", "Replaces the dynamic configuration as a whole."+commands, "the configuration",
 			"200 409 422 502", (*API).putConfig),
 		e("POST", "/switchover", "Moves the leadership from leader to candidate, now or at a time, and waits until the new leader takes writes.",
-			"leader, candidate, member, scheduled_at", "200 202 412 422 503", func(a *API, x *exchange) *words {
+			"leader, candidate, member, scheduled_at", "200 202 412 422 503", func(a *API, x *exchange) *textResponse {
 				return a.failover(x, "switchover")
 			}),
 		e("DELETE", "/switchover", "Forgets a scheduled switchover.", "", "200 404 409 503", (*API).deleteSwitchover),
 		e("POST", "/failover", "Makes candidate the leader, with or without a leader, and waits until it takes writes.",
-			"candidate, member, leader", "200 412 503", func(a *API, x *exchange) *words {
+			"candidate, member, leader", "200 412 503", func(a *API, x *exchange) *textResponse {
 				return a.failover(x, "failover")
 			}),
 		e("POST", "/restart", "Restarts PostgreSQL when the conditions hold, now or at a time; without a schedule it waits for the end.",
@@ -138,8 +138,8 @@ func changeEndpoints() []Endpoint {
 		cancel,
 		e("POST", "/reload", "Reads the local configuration again, as SIGHUP does. What does not count yet is named below the first line; 422: it cannot be used, "+
 			"and the old one stays in force.", "", "202 422", (*API).reload),
-		e("POST", "/sigterm", "Answers as Patroni does, and does nothing.", "", "202", func(*API, *exchange) *words {
-			return &words{http.StatusAccepted, "shutdown scheduled"}
+		e("POST", "/sigterm", "Answers as Patroni does, and does nothing.", "", "202", func(*API, *exchange) *textResponse {
+			return &textResponse{http.StatusAccepted, "shutdown scheduled"}
 		}),
 		e("POST", "/citus", "Citus is not supported.", "", "501", noCitus),
 		e("POST", "/mpp", "Citus is not supported. Unlike Patroni's it is behind the access control.", "", "501",
@@ -147,12 +147,12 @@ func changeEndpoints() []Endpoint {
 	}
 }
 
-func noCitus(*API, *exchange) *words {
-	return &words{http.StatusNotImplemented, "this node runs no Citus clusters"}
+func noCitus(*API, *exchange) *textResponse {
+	return &textResponse{http.StatusNotImplemented, "this node runs no Citus clusters"}
 }
 
 func memberEndpoints() []Endpoint {
-	e := func(path, what, body, codes string, ours bool, serve func(*API, *exchange) *words) Endpoint {
+	e := func(path, what, body, codes string, ours bool, serve func(*API, *exchange) *textResponse) Endpoint {
 		return Endpoint{Method: "POST", Path: path, Role: RoleOperator, What: what, Body: body, Codes: codes,
 			Ours: ours, member: true, serve: serve}
 	}
@@ -160,9 +160,9 @@ func memberEndpoints() []Endpoint {
 		e("/failsafe", "A Patroni leader without the store asks for consent.", "name, conn_url, api_url, slots",
 			"200 500 502", false, (*API).failsafe),
 		e("/pgregent/promise", "A leader without the store asks for a promise.",
-			"version, scope, from, to, epoch, counter, nonce, ttl", "200 409", true, (*API).question),
+			"version, scope, from, to, epoch, counter, nonce, ttl", "200 409", true, (*API).failsafeRequest),
 		e("/pgregent/vote", "A member that wants to lead asks for a vote.", "version, scope, from, to, epoch, counter",
-			"200 409", true, (*API).question),
+			"200 409", true, (*API).failsafeRequest),
 	}
 }
 

@@ -15,49 +15,49 @@ import (
 
 // failover handles POST /switchover and POST /failover. It validates the request, writes the `failover` key and waits
 // until the DCS shows the outcome.
-func (a *API) failover(x *exchange, action string) *words {
-	m, no := x.object(false)
-	if no != nil {
-		return no
+func (a *API) failover(x *exchange, action string) *textResponse {
+	m, rejection := x.object(false)
+	if rejection != nil {
+		return rejection
 	}
-	f, action, no := parseFailover(m, x.report, action, x.now)
-	if no != nil {
-		return no
+	f, action, rejection := parseFailover(m, x.report, action, x.now)
+	if rejection != nil {
+		return rejection
 	}
-	x.with = failoverView(f)
-	c, no := a.readCluster(x, http.StatusServiceUnavailable)
-	if no != nil {
-		return no
+	x.auditDetails = failoverView(f)
+	c, rejection := a.readCluster(x, http.StatusServiceUnavailable)
+	if rejection != nil {
+		return rejection
 	}
 	if f.ScheduledAt.IsZero() {
-		if text := a.possible(x.req.Context(), c, f, action); text != "" {
-			return &words{http.StatusPreconditionFailed, text}
+		if text := a.whyImpossible(x.req.Context(), c, f, action); text != "" {
+			return &textResponse{http.StatusPreconditionFailed, text}
 		}
 	} else if f.Leader != c.Leader.Name { // The leader would discard the request at once.
-		return &words{http.StatusPreconditionFailed, "leader name does not match"}
+		return &textResponse{http.StatusPreconditionFailed, "leader name does not match"}
 	}
-	if no := a.writeFailover(x, f, nil); no != nil {
-		return no
+	if rejection := a.writeFailover(x, f, nil); rejection != nil {
+		return rejection
 	}
 	if !f.ScheduledAt.IsZero() {
-		return &words{http.StatusAccepted, capital(action) + " scheduled"}
+		return &textResponse{http.StatusAccepted, capitalize(action) + " scheduled"}
 	}
-	defer x.late()
+	defer x.extendWriteDeadline()
 	return a.awaitFailover(x.req.Context(), x.report, c.Leader.Name, f.Candidate, action)
 }
 
 // readCluster reads the DCS. The argument failed is the status code for a failed read.
-func (a *API) readCluster(x *exchange, failed int) (cluster.Cluster, *words) {
+func (a *API) readCluster(x *exchange, failed int) (cluster.Cluster, *textResponse) {
 	ctx, cancel := context.WithTimeout(x.req.Context(), storeTimeout)
 	defer cancel()
 	c, err := a.node.ReadCluster(ctx)
 	if err != nil {
-		return c, &words{failed, "the store does not answer: " + err.Error()}
+		return c, &textResponse{failed, "the store does not answer: " + err.Error()}
 	}
 	return c, nil
 }
 
-func (a *API) writeFailover(x *exchange, f cluster.Failover, version *uint64) *words {
+func (a *API) writeFailover(x *exchange, f cluster.Failover, version *uint64) *textResponse {
 	ctx, cancel := context.WithTimeout(x.req.Context(), storeTimeout)
 	defer cancel()
 	err := a.node.WriteFailover(ctx, f, version)
@@ -65,9 +65,9 @@ func (a *API) writeFailover(x *exchange, f cluster.Failover, version *uint64) *w
 	case err == nil:
 		return nil
 	case errors.Is(err, dcs.ErrConflict):
-		return &words{http.StatusConflict, "the switchover was changed by somebody else"}
+		return &textResponse{http.StatusConflict, "the switchover was changed by somebody else"}
 	}
-	return &words{http.StatusServiceUnavailable, "failed to write failover key into DCS: " + err.Error()}
+	return &textResponse{http.StatusServiceUnavailable, "failed to write failover key into DCS: " + err.Error()}
 }
 
 func failoverView(f cluster.Failover) map[string]string {
@@ -79,44 +79,44 @@ func failoverView(f cluster.Failover) map[string]string {
 	return m
 }
 
-func capital(s string) string { return strings.ToUpper(s[:1]) + s[1:] }
+func capitalize(s string) string { return strings.ToUpper(s[:1]) + s[1:] }
 
 // parseFailover parses the request and validates it in the same order as Patroni.
 func parseFailover(m map[string]any, r *Report, action string, now time.Time) (f cluster.Failover, as string,
-	no *words) {
+	rejection *textResponse) {
 	in := fields{m: m}
 	f.Leader, f.Candidate = in.text("leader"), in.text("candidate", "member")
 	at := in.text("scheduled_at")
 	switch {
-	case in.no != nil:
-		return f, action, in.no
+	case in.rejection != nil:
+		return f, action, in.rejection
 	case action == "failover" && f.Candidate == "":
-		return f, action, bad("Failover could be performed only to a specific candidate")
+		return f, action, badRequest("Failover could be performed only to a specific candidate")
 	case action == "switchover" && f.Leader == "":
-		return f, action, bad("Switchover could be performed only from a specific leader")
+		return f, action, badRequest("Switchover could be performed only from a specific leader")
 	case at != "" && action == "failover":
-		return f, action, bad("Failover can't be scheduled")
+		return f, action, badRequest("Failover can't be scheduled")
 	case at != "" && r.Paused:
-		return f, action, bad("Can't schedule switchover in the paused state")
+		return f, action, badRequest("Can't schedule switchover in the paused state")
 	}
 	if at != "" {
-		if f.ScheduledAt, no = parseSchedule(at, "switchover", now); no != nil {
-			return f, action, no
+		if f.ScheduledAt, rejection = parseSchedule(at, "switchover", now); rejection != nil {
+			return f, action, rejection
 		}
 	}
 	switch {
 	case r.Paused && f.Candidate == "":
-		return f, action, bad("Switchover is possible only to a specific candidate in a paused state")
+		return f, action, badRequest("Switchover is possible only to a specific candidate in a paused state")
 	case f.Leader != "" && f.Leader == f.Candidate:
-		return f, action, bad("Switchover target and source are the same")
+		return f, action, badRequest("Switchover target and source are the same")
 	case f.Leader != "":
 		action = "switchover" // even if the request was sent to /failover
 	}
-	return f, action, misspelt(m, "leader", "candidate", "member", "scheduled_at")
+	return f, action, rejectMisspelled(m, "leader", "candidate", "member", "scheduled_at")
 }
 
 // whyImpossible returns why the request cannot succeed now, or "" if it may.
-func (a *API) possible(ctx context.Context, c cluster.Cluster, f cluster.Failover, action string) string {
+func (a *API) whyImpossible(ctx context.Context, c cluster.Cluster, f cluster.Failover, action string) string {
 	if f.Leader != "" && f.Leader != c.Leader.Name {
 		return "leader name does not match"
 	}
@@ -165,7 +165,7 @@ func (a *API) possible(ctx context.Context, c cluster.Cluster, f cluster.Failove
 
 // awaitFailover waits until the DCS shows a new leader that accepts writes (or a new standby leader), or until the
 // request is discarded.
-func (a *API) awaitFailover(ctx context.Context, r *Report, old, candidate, action string) *words {
+func (a *API) awaitFailover(ctx context.Context, r *Report, old, candidate, action string) *textResponse {
 	limit := 2 * max(10*time.Second, r.LoopWait)
 	if old == "" { // The candidate may have to wait for the lease to expire.
 		limit = max(limit, min(r.TTL+10*time.Second, time.Minute))
@@ -184,22 +184,22 @@ func (a *API) awaitFailover(ctx context.Context, r *Report, old, candidate, acti
 		case moved && !promoted(c):
 			yet = ": " + now + " leads, and does not take writes yet"
 		case moved && (candidate == "" || now == candidate):
-			return &words{http.StatusOK, fmt.Sprintf("Successfully %s to %q", did, now)}
+			return &textResponse{http.StatusOK, fmt.Sprintf("Successfully %s to %q", did, now)}
 		case moved:
-			return &words{http.StatusOK, fmt.Sprintf("%s to %q instead of %q", capital(did), now, candidate)}
+			return &textResponse{http.StatusOK, fmt.Sprintf("%s to %q instead of %q", capitalize(did), now, candidate)}
 		case !c.Failover.Requested() && (now == old || c.Failover.Refused != ""):
-			text := capital(action) + " failed"
+			text := capitalize(action) + " failed"
 			if why := c.Failover.Refused; why != "" {
 				text += ": " + why
 			}
-			return &words{http.StatusServiceUnavailable, text}
+			return &textResponse{http.StatusServiceUnavailable, text}
 		}
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			return &words{http.StatusServiceUnavailable,
+			return &textResponse{http.StatusServiceUnavailable,
 				fmt.Sprintf("%s status unknown after %d seconds; operation may still be in progress%s",
-					capital(action), int(limit.Seconds()), yet)}
+					capitalize(action), int(limit.Seconds()), yet)}
 		}
 	}
 }
@@ -211,17 +211,17 @@ func promoted(c cluster.Cluster) bool {
 }
 
 // deleteSwitchover handles DELETE /switchover.
-func (a *API) deleteSwitchover(x *exchange) *words {
-	c, no := a.readCluster(x, http.StatusServiceUnavailable)
-	if no != nil {
-		return no
+func (a *API) deleteSwitchover(x *exchange) *textResponse {
+	c, rejection := a.readCluster(x, http.StatusServiceUnavailable)
+	if rejection != nil {
+		return rejection
 	}
 	if !c.Failover.Requested() || c.Failover.ScheduledAt.IsZero() {
-		return &words{http.StatusNotFound, "no switchover is scheduled"}
+		return &textResponse{http.StatusNotFound, "no switchover is scheduled"}
 	}
-	x.with = failoverView(c.Failover)
-	if no := a.writeFailover(x, cluster.Failover{}, &c.Failover.Version); no != nil {
-		return no
+	x.auditDetails = failoverView(c.Failover)
+	if rejection := a.writeFailover(x, cluster.Failover{}, &c.Failover.Version); rejection != nil {
+		return rejection
 	}
-	return &words{http.StatusOK, "scheduled switchover deleted"}
+	return &textResponse{http.StatusOK, "scheduled switchover deleted"}
 }

@@ -50,7 +50,7 @@ type Question struct {
 }
 
 // failsafeResponse is the response to a grant or vote request.
-type reply struct {
+type failsafeResponse struct {
 	Version int         `json:"version"`
 	From    string      `json:"from"`
 	Yes     bool        `json:"yes"`
@@ -68,13 +68,13 @@ type Promise struct {
 }
 
 const (
-	questionVersion = 1
-	maxName         = 512
+	failsafeProtocolVersion = 1
+	maxName                 = 512
 )
 
 // parseFailsafeRequest parses a request strictly: it must be a single object with a known version, only known fields,
 // and values in range.
-func parseQuestion(b []byte, promise bool) (Question, error) {
+func parseFailsafeRequest(b []byte, promise bool) (Question, error) {
 	var q Question
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
@@ -85,9 +85,9 @@ func parseQuestion(b []byte, promise bool) (Question, error) {
 		return q, errors.New("more text follows the body")
 	}
 	switch {
-	case q.Version != questionVersion:
+	case q.Version != failsafeProtocolVersion:
 		return q, fmt.Errorf("version: %d is not known here, %d is; the members must run versions that know each other",
-			q.Version, questionVersion)
+			q.Version, failsafeProtocolVersion)
 	case q.Scope == "" || q.From == "" || q.To == "" || len(q.Scope)+len(q.From)+len(q.To)+len(q.Nonce) > maxName:
 		return q, errors.New("scope, from, to: each must be there, and not be longer than a name")
 	case promise && q.Epoch == 0: // a candidate may know no record; voters then report theirs (rule R4d)
@@ -102,31 +102,31 @@ func parseQuestion(b []byte, promise bool) (Question, error) {
 
 // failsafeRequest handles POST /pgregent/promise and POST /pgregent/vote. It responds with 200 and a yes or no, 400 for
 // a malformed request, or 409 for a request addressed to another member.
-func (a *API) question(x *exchange) *words {
+func (a *API) failsafeRequest(x *exchange) *textResponse {
 	promise := x.req.URL.Path == "/pgregent/promise"
 	if !promise && x.req.URL.Path != "/pgregent/vote" {
-		return &words{http.StatusNotFound, "no such request"}
+		return &textResponse{http.StatusNotFound, "no such request"}
 	}
-	b, no := x.raw(false)
-	if no != nil {
-		return no
+	b, rejection := x.readBody(false)
+	if rejection != nil {
+		return rejection
 	}
-	v, no := answer(a.node, x.report, promise, b)
-	if no != nil {
-		return no
+	v, rejection := evaluateFailsafeRequest(a.node, x.report, promise, b)
+	if rejection != nil {
+		return rejection
 	}
-	x.set.Log.Debug("a member asked", "request", x.req.URL.Path, "body", string(b), "yes", v.Yes, "why", v.Why)
+	x.settings.Log.Debug("a member asked", "request", x.req.URL.Path, "body", string(b), "yes", v.Yes, "why", v.Why)
 	return x.json(v)
 }
 
 // evaluateFailsafeRequest validates a request and passes it to the node.
-func answer(n Voter, r *Report, promise bool, body []byte) (reply, *words) {
-	q, err := parseQuestion(body, promise)
+func evaluateFailsafeRequest(n Voter, r *Report, promise bool, body []byte) (failsafeResponse, *textResponse) {
+	q, err := parseFailsafeRequest(body, promise)
 	if err != nil {
-		return reply{}, bad("%v", err)
+		return failsafeResponse{}, badRequest("%v", err)
 	}
 	if q.Scope != r.Scope || q.To != r.Name {
-		return reply{}, &words{http.StatusConflict,
+		return failsafeResponse{}, &textResponse{http.StatusConflict,
 			fmt.Sprintf("this is member %q of %q: correct api_url of %q", r.Name, r.Scope, q.To)}
 	}
 	stamp := lease.Stamp{Epoch: q.Epoch, Counter: q.Counter}
@@ -137,16 +137,16 @@ func answer(n Voter, r *Report, promise bool, body []byte) (reply, *words) {
 	} else {
 		v = n.Vote(lease.VoteRequest{Taker: q.From, Stamp: stamp})
 	}
-	return reply{Version: questionVersion, From: r.Name, Yes: v.Yes, Why: v.Why, Left: v.Left.Seconds(),
+	return failsafeResponse{Version: failsafeProtocolVersion, From: r.Name, Yes: v.Yes, Why: v.Why, Left: v.Left.Seconds(),
 		Known: v.Known, LSN: r.Server.Position().LSN}, nil
 }
 
 // AnswerQuestion returns the response to POST /pgregent/promise, or to POST /pgregent/vote if promise is false, without
 // using HTTP.
 func AnswerQuestion(n Voter, r *Report, promise bool, body []byte) (text string, code int) {
-	v, no := answer(n, r, promise, body)
-	if no != nil {
-		return no.text, no.code
+	v, rejection := evaluateFailsafeRequest(n, r, promise, body)
+	if rejection != nil {
+		return rejection.text, rejection.code
 	}
 	b, err := json.Marshal(v)
 	if err != nil {
@@ -157,26 +157,26 @@ func AnswerQuestion(n Voter, r *Report, promise bool, body []byte) (text string,
 
 // failsafe handles POST /failsafe from a Patroni leader during a DCS outage. Unknown fields are ignored, because a
 // future Patroni may send more and a rejection would demote its primary.
-func (a *API) failsafe(x *exchange) *words {
-	m, no := x.object(false)
-	if no != nil {
-		return no
+func (a *API) failsafe(x *exchange) *textResponse {
+	m, rejection := x.object(false)
+	if rejection != nil {
+		return rejection
 	}
 	for _, key := range []string{"name", "conn_url", "api_url"} {
 		if s, ok := m[key].(string); !ok || s == "" || len(s) > maxName {
-			return bad("%s: a text is needed", key)
+			return badRequest("%s: a text is needed", key)
 		}
 	}
 	lsn, err := a.node.Accept(m["name"].(string))
 	switch {
 	case errors.Is(err, ErrFailsafeOff):
-		return &words{http.StatusBadGateway, err.Error()}
+		return &textResponse{http.StatusBadGateway, err.Error()}
 	case err != nil:
-		return &words{http.StatusInternalServerError, err.Error()}
+		return &textResponse{http.StatusInternalServerError, err.Error()}
 	case lsn != 0:
 		x.w.Header().Set("lsn", strconv.FormatUint(uint64(lsn), 10))
 	}
-	return &words{http.StatusOK, accepted}
+	return &textResponse{http.StatusOK, accepted}
 }
 
 // accepted is the exact response body that Patroni expects.
@@ -194,23 +194,23 @@ var ErrNoVoter = errors.New("the member does not know promises and votes")
 // AskPromise requests a failsafe grant from the member at apiURL. The fields Scope, From and To of q must be set.
 func AskPromise(ctx context.Context, p Poster, apiURL string, q Question, r lease.PromiseRequest) (Promise, error) {
 	q.Epoch, q.Counter, q.Nonce, q.TTL = r.Stamp.Epoch, r.Stamp.Counter, r.Nonce, time.Duration(r.TTL).Seconds()
-	return ask(ctx, p, apiURL, "/pgregent/promise", q)
+	return sendFailsafeRequest(ctx, p, apiURL, "/pgregent/promise", q)
 }
 
 // AskVote requests a vote from the member at apiURL. The fields Scope, From and To of q must be set.
 func AskVote(ctx context.Context, p Poster, apiURL string, q Question, r lease.VoteRequest) (lease.VoterAnswer, error) {
 	q.Epoch, q.Counter = r.Stamp.Epoch, r.Stamp.Counter
-	a, err := ask(ctx, p, apiURL, "/pgregent/vote", q)
+	a, err := sendFailsafeRequest(ctx, p, apiURL, "/pgregent/vote", q)
 	return a.VoterAnswer, err
 }
 
-func ask(ctx context.Context, p Poster, apiURL, path string, q Question) (Promise, error) {
-	q.Version = questionVersion
+func sendFailsafeRequest(ctx context.Context, p Poster, apiURL, path string, q Question) (Promise, error) {
+	q.Version = failsafeProtocolVersion
 	b, err := json.Marshal(q)
 	if err != nil {
 		return Promise{}, err
 	}
-	u, err := at(apiURL, path)
+	u, err := endpointURL(apiURL, path)
 	if err != nil {
 		return Promise{}, err
 	}
@@ -221,11 +221,11 @@ func ask(ctx context.Context, p Poster, apiURL, path string, q Question) (Promis
 	case code == http.StatusNotFound || code == http.StatusNotImplemented:
 		return Promise{}, ErrNoVoter
 	case code != http.StatusOK:
-		return Promise{}, fmt.Errorf("rest: %s: %d %s", u, code, short(text))
+		return Promise{}, fmt.Errorf("rest: %s: %d %s", u, code, truncate(text))
 	}
-	var r reply
-	if err := json.Unmarshal([]byte(text), &r); err != nil || r.Version != questionVersion || r.From != q.To {
-		return Promise{}, fmt.Errorf("rest: %s: the answer is not one of member %q: %s", u, q.To, short(text))
+	var r failsafeResponse
+	if err := json.Unmarshal([]byte(text), &r); err != nil || r.Version != failsafeProtocolVersion || r.From != q.To {
+		return Promise{}, fmt.Errorf("rest: %s: the answer is not one of member %q: %s", u, q.To, truncate(text))
 	}
 	return Promise{LSN: r.LSN, VoterAnswer: lease.VoterAnswer{Yes: r.Yes, Why: r.Why, Known: r.Known,
 		Left: time.Duration(r.Left * float64(time.Second))}}, nil
@@ -237,13 +237,13 @@ func AskPatroni(ctx context.Context, p Poster, apiURL string, leader PatroniLead
 	if err != nil {
 		return err
 	}
-	u, err := at(apiURL, "/failsafe")
+	u, err := endpointURL(apiURL, "/failsafe")
 	if err != nil {
 		return err
 	}
 	text, code, err := p.Post(ctx, u, b)
 	if err == nil && (code != http.StatusOK || text != accepted) {
-		err = fmt.Errorf("rest: %s: %d %s", u, code, short(text))
+		err = fmt.Errorf("rest: %s: %d %s", u, code, truncate(text))
 	}
 	return err
 }
@@ -257,7 +257,7 @@ type PatroniLeader struct {
 }
 
 // endpointURL returns apiURL with its path replaced.
-func at(apiURL, path string) (string, error) {
+func endpointURL(apiURL, path string) (string, error) {
 	u, err := url.Parse(apiURL)
 	if err != nil || u.Host == "" {
 		return "", fmt.Errorf("rest: api_url %q is not a URL", apiURL)
@@ -266,7 +266,7 @@ func at(apiURL, path string) (string, error) {
 	return u.String(), nil
 }
 
-func short(s string) string {
+func truncate(s string) string {
 	if len(s) > 200 {
 		return s[:200] + "..."
 	}

@@ -127,7 +127,7 @@ func FuzzHeader(f *testing.F) {
 			if !known && (w.Code != 401 && w.Code != 403 || n.changes() > 0) {
 				t.Fatalf("%s %s was answered with %d to %q", e.Method, e.Path, w.Code, auth)
 			}
-			if got := w.Header().Get("X-Request-Id"); !sane.MatchString(got) {
+			if got := w.Header().Get("X-Request-Id"); !validRequestID.MatchString(got) {
 				t.Fatalf("the request id came back as %q", got)
 			}
 		}

@@ -36,16 +36,16 @@ func Handler(n Node) http.Handler { return NewHandler(n, Options{}) }
 // API is the http.Handler for a node's REST API. It serves status requests from the node's latest Report and shares the
 // encoded result among requests.
 type API struct {
-	node     Node
-	table    map[string]map[string]*Endpoint // by method, then by first segment of the path
-	health   Endpoint                        // the fallback for unknown paths
-	settings atomic.Pointer[settings]
-	cache    atomic.Pointer[encoded]
-	members  memberHosts
-	throttle loginThrottle
-	views    views
-	telling  chan struct{} // semaphore held while GET /events is served, and for a cooldown afterward
-	json     []string      // the Content-Type header
+	node      Node
+	table     map[string]map[string]*Endpoint // by method, then by first segment of the path
+	health    Endpoint                        // the fallback for unknown paths
+	settings  atomic.Pointer[settings]
+	cache     atomic.Pointer[cachedStatus]
+	members   memberHosts
+	throttle  loginThrottle
+	views     views
+	eventsSem chan struct{} // semaphore held while GET /events is served, and for a cooldown afterward
+	json      []string      // the Content-Type header
 }
 
 // settings holds the processed Options. Configure replaces it atomically.
@@ -61,8 +61,8 @@ type settings struct {
 // NewHandler returns the REST API of n, with the access control, audit log and headers that o specifies.
 func NewHandler(n Node, o Options) *API {
 	a := &API{node: n, table: routes(), json: []string{"application/json"},
-		telling: make(chan struct{}, 1)}
-	a.views.over, a.views.end = context.WithCancel(context.Background())
+		eventsSem: make(chan struct{}, 1)}
+	a.views.ctx, a.views.cancel = context.WithCancel(context.Background())
 	a.health = Endpoint{Path: "/primary", open: true, serve: (*API).healthCheck}
 	a.Configure(context.Background(), o)
 	return a
@@ -90,17 +90,17 @@ func (a *API) Configure(ctx context.Context, o Options) {
 
 // exchange holds the state of one request and its response.
 type exchange struct {
-	set    *settings
-	report *Report
-	now    time.Time
-	w      http.ResponseWriter
-	req    *http.Request
-	end    *Endpoint
-	who    caller
-	id     string // request ID; empty for read requests that bring none
-	with   any    // summary of the request body for the audit log
-	code   int    // response status code
-	answer string // response text for the audit log
+	settings     *settings
+	report       *Report
+	now          time.Time
+	w            http.ResponseWriter
+	req          *http.Request
+	endpoint     *Endpoint
+	caller       caller
+	id           string // request ID; empty for read requests that bring none
+	auditDetails any    // summary of the request body for the audit log
+	code         int    // response status code
+	responseText string // response text for the audit log
 }
 
 func (x *exchange) query() url.Values {
@@ -113,15 +113,15 @@ func (x *exchange) query() url.Values {
 // ServeHTTP routes requests by the first path segment, as Patroni does. An unknown path is a health check for GET, HEAD
 // and OPTIONS, and returns 501 otherwise.
 func (a *API) ServeHTTP(w http.ResponseWriter, req *http.Request) {
-	x := &exchange{set: a.settings.Load(), report: a.node.Report(), now: time.Now(), w: w, req: req}
+	x := &exchange{settings: a.settings.Load(), report: a.node.Report(), now: time.Now(), w: w, req: req}
 	h := w.Header()
-	if h["Server"] = x.set.server; x.set.server == nil {
+	if h["Server"] = x.settings.server; x.settings.server == nil {
 		h["Server"] = []string{"pgregent/" + x.report.Version}
 	}
-	for k, v := range x.set.headers {
+	for k, v := range x.settings.headers {
 		h[k] = v
 	}
-	if id := req.Header.Get("X-Request-Id"); len(id) <= 128 && sane.MatchString(id) {
+	if id := req.Header.Get("X-Request-Id"); len(id) <= 128 && validRequestID.MatchString(id) {
 		x.id = id
 		h["X-Request-Id"] = []string{x.id}
 	}
@@ -136,38 +136,38 @@ func (a *API) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 // read handles GET, HEAD and OPTIONS.
 func (a *API) read(x *exchange) {
 	first := firstSegment(x.req.URL.Path)
-	x.end = a.table[http.MethodGet][first]
-	if x.end == nil {
-		x.end = &a.health
+	x.endpoint = a.table[http.MethodGet][first]
+	if x.endpoint == nil {
+		x.endpoint = &a.health
 	}
 	login := loginAccepted
-	if x.set.ProtectReads || !x.end.open { // public health checks never look at credentials
+	if x.settings.ProtectReads || !x.endpoint.open { // public health checks never look at credentials
 		login = a.login(x)
 	}
-	if x.set.ProtectReads && !a.mayRead(x, login) {
+	if x.settings.ProtectReads && !a.mayRead(x, login) {
 		return
 	}
-	if x.req.Method != http.MethodGet && !x.end.open {
+	if x.req.Method != http.MethodGet && !x.endpoint.open {
 		a.head(x, first)
 		return
 	}
-	x.say(x.end.serve(a, x))
+	x.writeText(x.endpoint.serve(a, x))
 }
 
 // mayRead enforces ProtectReads, and responds itself if it returns false. Callers without a role get only the status
 // code of a health check.
 func (a *API) mayRead(x *exchange, login loginResult) bool {
-	if x.who.role >= RoleRead {
+	if x.caller.role >= RoleRead {
 		return true
 	}
-	if x.end == &a.health {
+	if x.endpoint == &a.health {
 		x.status(health(x.report, x.req.URL.Path, x.query(), x.now))
 		return false
 	}
-	if x.end.open {
+	if x.endpoint.open {
 		return true
 	}
-	x.say(x.set.authorize(x, login, RoleRead))
+	x.writeText(x.settings.authorize(x, login, RoleRead))
 	return false
 }
 
@@ -185,11 +185,11 @@ func (a *API) head(x *exchange, first string) {
 // change handles state-changing requests. It applies access control and writes the audit log.
 func (a *API) change(x *exchange) {
 	first := firstSegment(x.req.URL.Path)
-	x.end = a.table[x.req.Method][first]
-	if x.end == nil {
+	x.endpoint = a.table[x.req.Method][first]
+	if x.endpoint == nil {
 		x.w.Header().Set("Allow", a.methodsOf(first))
 		// patronictl matches this text.
-		x.say(&words{http.StatusNotImplemented,
+		x.writeText(&textResponse{http.StatusNotImplemented,
 			"Error code: 501\nMessage: Unsupported method.\nError code explanation: 501 - Server does not support this operation."})
 		return
 	}
@@ -198,62 +198,62 @@ func (a *API) change(x *exchange) {
 		x.w.Header()["X-Request-Id"] = []string{x.id}
 	}
 	defer x.record()
-	no := x.set.admit(a, x)
-	if no == nil {
-		no = x.end.serve(a, x)
+	rejection := x.settings.admit(a, x)
+	if rejection == nil {
+		rejection = x.endpoint.serve(a, x)
 	}
-	x.say(no)
+	x.writeText(rejection)
 }
 
 // reload handles POST /reload. The response is Patroni's, followed by the changes that have not taken effect. An
 // invalid configuration is rejected.
-func (a *API) reload(x *exchange) *words {
+func (a *API) reload(x *exchange) *textResponse {
 	// The reload continues if the client disconnects.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(x.req.Context()), reloadTimeout)
 	defer cancel()
 	remarks, err := a.node.Reload(ctx)
 	if err != nil && !errors.Is(err, context.DeadlineExceeded) { // after a timeout the reload continues in the background
-		return &words{http.StatusUnprocessableEntity, "the configuration was not reloaded: " + err.Error()}
+		return &textResponse{http.StatusUnprocessableEntity, "the configuration was not reloaded: " + err.Error()}
 	}
-	return &words{http.StatusAccepted, strings.Join(append([]string{"reload scheduled"}, remarks...), "\n")}
+	return &textResponse{http.StatusAccepted, strings.Join(append([]string{"reload scheduled"}, remarks...), "\n")}
 }
 
 // healthCheck handles every path that has no other endpoint. Only GET returns the status body.
-func (a *API) healthCheck(x *exchange) *words {
+func (a *API) healthCheck(x *exchange) *textResponse {
 	code := health(x.report, x.req.URL.Path, x.query(), x.now)
 	if x.req.Method != http.MethodGet {
 		return x.status(code)
 	}
-	return a.answerStatus(x, code)
+	return a.writeStatus(x, code)
 }
 
 // cluster handles GET /cluster. It always reads the DCS.
-func (a *API) cluster(x *exchange) *words {
-	c, no := a.readCluster(x, http.StatusBadGateway)
-	if no != nil {
-		return no
+func (a *API) cluster(x *exchange) *textResponse {
+	c, rejection := a.readCluster(x, http.StatusBadGateway)
+	if rejection != nil {
+		return rejection
 	}
 	return x.json(ViewCluster(c, x.report.Scope))
 }
 
 // overview handles GET /overview.
-func (a *API) overview(x *exchange) *words {
+func (a *API) overview(x *exchange) *textResponse {
 	ctx, cancel := context.WithTimeout(x.req.Context(), storeTimeout)
 	defer cancel()
 	o, err := a.node.Overview(ctx)
 	if err != nil {
-		return &words{http.StatusBadGateway, err.Error()}
+		return &textResponse{http.StatusBadGateway, err.Error()}
 	}
 	return x.json(o)
 }
 
 // events handles GET /events.
-func (a *API) events(x *exchange) *words {
+func (a *API) events(x *exchange) *textResponse {
 	since := time.Time{}
 	if text := x.query().Get("since"); text != "" {
 		at, err := time.Parse(time.RFC3339, text)
 		if err != nil {
-			return &words{http.StatusBadRequest, "since is no time like 2006-01-02T15:04:05Z"}
+			return &textResponse{http.StatusBadRequest, "since is no time like 2006-01-02T15:04:05Z"}
 		}
 		since = at
 	}
@@ -261,25 +261,25 @@ func (a *API) events(x *exchange) *words {
 	if text := x.query().Get("newest"); text != "" {
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 1 {
-			return &words{http.StatusBadRequest, "newest is no number of events"}
+			return &textResponse{http.StatusBadRequest, "newest is no number of events"}
 		}
 		newest = n
 	}
 	// The full log is about a megabyte and is read from disk. Serialize requests and add a cooldown, so that they use
 	// at most a fifth of a CPU.
 	select {
-	case a.telling <- struct{}{}:
+	case a.eventsSem <- struct{}{}:
 	case <-x.req.Context().Done():
-		return &words{http.StatusServiceUnavailable, "too many ask for events"}
+		return &textResponse{http.StatusServiceUnavailable, "too many ask for events"}
 	}
 	began := time.Now()
-	answer := x.write(http.StatusOK, "application/json", list(a.node.Events(since, newest)))
-	time.AfterFunc(4*time.Since(began), func() { <-a.telling })
+	answer := x.write(http.StatusOK, "application/json", eventArray(a.node.Events(since, newest)))
+	time.AfterFunc(4*time.Since(began), func() { <-a.eventsSem })
 	return answer
 }
 
 // eventArray converts JSON lines to a JSON array.
-func list(told events.Lines) []byte {
+func eventArray(told events.Lines) []byte {
 	all := append(make([]byte, 0, len(told)+bytes.Count(told, []byte("\n"))+2), '[')
 	for line := range bytes.Lines(told) {
 		if len(all) > 1 {
@@ -290,7 +290,7 @@ func list(told events.Lines) []byte {
 	return append(all, ']')
 }
 
-func (a *API) history(x *exchange) *words {
+func (a *API) history(x *exchange) *textResponse {
 	lines := [][]any{}
 	for _, l := range x.report.Cluster.History.Lines {
 		lines = append(lines, l.Row())
@@ -298,16 +298,16 @@ func (a *API) history(x *exchange) *words {
 	return x.json(lines)
 }
 
-func (a *API) getFailsafe(x *exchange) *words {
+func (a *API) getFailsafe(x *exchange) *textResponse {
 	if !x.report.Cluster.Failsafe.Present {
-		return &words{http.StatusBadGateway, "failsafe mode is off"}
+		return &textResponse{http.StatusBadGateway, "failsafe mode is off"}
 	}
 	return x.json(x.report.Cluster.Failsafe.Members)
 }
 
-func (a *API) metrics(x *exchange) *words {
+func (a *API) metrics(x *exchange) *textResponse {
 	return x.write(http.StatusOK, "text/plain", metrics(x.report, x.now))
 }
 
 // validRequestID matches request IDs that are safe in headers and logs.
-var sane = regexp.MustCompile(`^[0-9A-Za-z._:-]+$`) //nolint:gochecknoglobals // compiled once
+var validRequestID = regexp.MustCompile(`^[0-9A-Za-z._:-]+$`) //nolint:gochecknoglobals // compiled once

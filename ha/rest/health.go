@@ -20,18 +20,18 @@ import (
 // There is one intentional difference: /primary, / and /read-write return 200 only once PostgreSQL accepts writes, not
 // as soon as the node holds the leader lock, so that a proxy never routes writes to a read-only server.
 func health(r *Report, path string, query url.Values, now time.Time) int {
-	h := judge(r, query, now)
-	tagged := func(ok bool) int { return code(ok && tagsMatch(r.Tags, query)) }
+	h := checkRoles(r, query, now)
+	tagged := func(ok bool) int { return healthCode(ok && tagsMatch(r.Tags, query)) }
 	has := func(parts ...string) bool {
 		return slices.ContainsFunc(parts, func(p string) bool { return strings.Contains(path, p) })
 	}
 	switch {
 	case has("standby_leader", "standby-leader"):
-		return code(h.standbyLeader)
+		return healthCode(h.standbyLeader)
 	case has("leader"):
-		return code(h.leader)
+		return healthCode(h.leader)
 	case has("master", "primary", "read-write") || path == "/" || path == "":
-		return code(h.primary)
+		return healthCode(h.primary)
 	case has("replica"):
 		return tagged(h.replica)
 	case has("read-only") && !has("sync", "quorum"):
@@ -39,7 +39,7 @@ func health(r *Report, path string, query url.Values, now time.Time) int {
 	case has("health"):
 		return tagged(r.State == cluster.StateRunning && (r.Server.Answered || r.Server.RunsAsPrimary()))
 	case !r.ClusterFresh:
-		return code(false)
+		return healthCode(false)
 	}
 	switch path {
 	case "/sync", "/synchronous":
@@ -53,21 +53,21 @@ func health(r *Report, path string, query url.Values, now time.Time) int {
 	case "/read-only-sync", "/read-only-synchronous":
 		return tagged(h.primary || h.standbyLeader || h.replica && h.sync)
 	}
-	return code(false)
+	return healthCode(false)
 }
 
 // healthCode returns 200 if ok is true and 503 otherwise.
-func code(ok bool) int {
+func healthCode(ok bool) int {
 	if ok {
 		return http.StatusOK
 	}
 	return http.StatusServiceUnavailable
 }
 
-type judgement struct{ leader, primary, standbyLeader, replica, sync, quorum bool }
+type roleChecks struct{ leader, primary, standbyLeader, replica, sync, quorum bool }
 
-func judge(r *Report, query url.Values, now time.Time) judgement {
-	var j judgement
+func checkRoles(r *Report, query url.Values, now time.Time) roleChecks {
+	var j roleChecks
 	s := r.Server
 	j.sync, j.quorum = syncRole(r)
 	standby := r.Cluster.Config.StandbyCluster
@@ -156,14 +156,14 @@ func liveness(r *Report, now time.Time) int {
 	if r.Server.Answered && r.Server.Role == postgres.RolePrimary {
 		limit = r.TTL
 	}
-	return code(r.Paused || limit == 0 || now.Sub(r.LoopAt) < limit+r.LoopWait)
+	return healthCode(r.Paused || limit == 0 || now.Sub(r.LoopAt) < limit+r.LoopWait)
 }
 
 // readiness returns the status code of /readiness, which tells rolling updates, for example, that the node is in
 // service.
 func readiness(r *Report, query url.Values, now time.Time) int {
 	s := r.Server
-	if judge(r, nil, now).leader {
+	if checkRoles(r, nil, now).leader {
 		return http.StatusOK
 	}
 	if !s.Answered || r.State != cluster.StateRunning || !s.Streaming {
@@ -171,7 +171,7 @@ func readiness(r *Report, query url.Values, now time.Time) int {
 	}
 	end := leaderEnd(r)
 	if !r.ClusterFresh && end == 0 {
-		return code(r.FailsafeActive)
+		return healthCode(r.FailsafeActive)
 	}
 	limit, ok := cluster.ParseBytes(query.Get("lag"))
 	if !ok {
@@ -181,5 +181,5 @@ func readiness(r *Report, query url.Values, now time.Time) int {
 	if query.Get("mode") == "write" {
 		have = max(s.Received, s.Written, s.Replayed)
 	}
-	return code(behind(end, have) <= limit)
+	return healthCode(behind(end, have) <= limit)
 }

@@ -207,6 +207,6 @@ func TestStatusIsKept(t *testing.T) {
 	require.Contains(t, string(late.body), `"writable":false`, "the lease is over")
 	other, _ := a.statusOf(primaryNode().Report(), now)
 	require.NotSame(t, late, other)
-	aged, _ := a.statusOf(other.report, now.Add(statusAge))
+	aged, _ := a.statusOf(other.report, now.Add(statusCacheTTL))
 	require.NotSame(t, other, aged)
 }

@@ -21,7 +21,7 @@ import (
 
 // decryptKey decrypts the private keys in a PEM file. It supports legacy PEM encryption and PKCS #8 with PBES2, PBKDF2
 // and AES or triple DES, as written by OpenSSL. Unencrypted blocks are left unchanged.
-func openKey(file []byte, password string) ([]byte, error) {
+func decryptKey(file []byte, password string) ([]byte, error) {
 	var out bytes.Buffer
 	for rest := file; ; {
 		var b *pem.Block

@@ -57,7 +57,7 @@ func counter(name, help string, labels ...string) Metric {
 	m := Metric{Name: "pgregent_" + name, Kind: "counter", Help: help, Labels: labels}
 	if len(labels) > 0 {
 		m.read = func(r *Report, _ time.Time) []Sample {
-			return labelled(m, r.Counters, func(v float64) Sample { return Sample{Value: v} })
+			return labeledSamples(m, r.Counters, func(v float64) Sample { return Sample{Value: v} })
 		}
 		return m
 	}
@@ -70,7 +70,7 @@ func histogramMetrics() []Metric {
 	histogram := func(name, help string, labels ...string) Metric {
 		m := Metric{Name: "pgregent_" + name, Kind: "histogram", Help: help, Labels: labels}
 		m.read = func(r *Report, _ time.Time) []Sample {
-			return labelled(m, r.Histograms, func(h Histogram) Sample { return Sample{Histogram: &h} })
+			return labeledSamples(m, r.Histograms, func(h Histogram) Sample { return Sample{Histogram: &h} })
 		}
 		return m
 	}
@@ -85,7 +85,7 @@ func histogramMetrics() []Metric {
 
 // labeledSamples returns the samples of m in all, whose keys carry the labels in the order of m.Labels, for example
 // phase_seconds{operation="failover",phase="promote"}.
-func labelled[V any](m Metric, all map[string]V, sample func(V) Sample) []Sample {
+func labeledSamples[V any](m Metric, all map[string]V, sample func(V) Sample) []Sample {
 	var found []Sample
 	for _, key := range slices.Sorted(maps.Keys(all)) {
 		name, labels, _ := strings.Cut(key, "{")

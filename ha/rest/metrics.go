@@ -30,10 +30,10 @@ type Sample struct {
 }
 
 // Metrics returns all metrics in the order of GET /metrics. The caller may keep the result but must not modify it.
-func Metrics() []Metric { return table() }
+func Metrics() []Metric { return allMetrics() }
 
-var table = sync.OnceValue(func() []Metric { //nolint:gochecknoglobals // made once
-	return append(patroniMetrics(), ownMetrics()...)
+var allMetrics = sync.OnceValue(func() []Metric { //nolint:gochecknoglobals // made once
+	return append(patroniMetrics(), pgregentMetrics()...)
 })
 
 // Samples returns the values of the metric in r at the given time. The result is empty if the metric does not apply.
@@ -44,7 +44,7 @@ func metrics(r *Report, now time.Time) []byte {
 	var b bytes.Buffer
 	b.Grow(24 << 10)
 	all := `scope="` + escape(r.Scope) + `",name="` + escape(r.Name) + `"`
-	for _, m := range table() {
+	for _, m := range allMetrics() {
 		samples := m.Samples(r, now)
 		if len(samples) > 0 {
 			write(&b, "# HELP ", m.Name, " ", m.Help, "\n# TYPE ", m.Name, " ", m.Kind, "\n")
@@ -106,25 +106,25 @@ func escape(s string) string {
 }
 
 // scalar returns a metric with a single value.
-func one(kind, name, help string, value func(r *Report, now time.Time) float64) Metric {
+func scalar(kind, name, help string, value func(r *Report, now time.Time) float64) Metric {
 	return Metric{Name: name, Kind: kind, Help: help, read: func(r *Report, now time.Time) []Sample {
 		return []Sample{{Value: value(r, now)}}
 	}}
 }
 
 func gauge(name, help string, value func(r *Report) float64) Metric {
-	return one("gauge", name, help, func(r *Report, _ time.Time) float64 { return value(r) })
+	return scalar("gauge", name, help, func(r *Report, _ time.Time) float64 { return value(r) })
 }
 
-func truth(name, help string, on func(r *Report) bool) Metric {
-	return gauge(name, help, func(r *Report) float64 { return pick(on(r), 1) })
+func boolGauge(name, help string, on func(r *Report) bool) Metric {
+	return gauge(name, help, func(r *Report) float64 { return valueIf(on(r), 1) })
 }
 
 // when returns a copy of m that has samples only for reports that satisfy the condition.
-func (m Metric) when(so func(r *Report) bool) Metric {
+func (m Metric) when(condition func(r *Report) bool) Metric {
 	read := m.read
 	m.read = func(r *Report, now time.Time) []Sample {
-		if !so(r) {
+		if !condition(r) {
 			return nil
 		}
 		return read(r, now)
@@ -132,14 +132,14 @@ func (m Metric) when(so func(r *Report) bool) Metric {
 	return m
 }
 
-func pick(on bool, v float64) float64 {
+func valueIf(on bool, v float64) float64 {
 	if on {
 		return v
 	}
 	return 0
 }
 
-func epoch(t time.Time) float64 {
+func unixSeconds(t time.Time) float64 {
 	if t.IsZero() {
 		return 0
 	}

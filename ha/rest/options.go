@@ -77,7 +77,7 @@ func ParseRole(s string) (Role, error) {
 }
 
 // responseTimeout is how long a client may take to read a response.
-const answerTime = 20 * time.Second
+const responseTimeout = 20 * time.Second
 
 // NewServer returns a server for h with timeouts that protect against slow clients: 5 s for the request header, 10 s
 // for the whole request, 20 s for the response and 2 min between requests. Handlers that wait for the cluster, such as
@@ -86,10 +86,10 @@ const answerTime = 20 * time.Second
 func NewServer(h http.Handler, log *slog.Logger) *http.Server {
 	s := &http.Server{
 		Handler: h, ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second,
-		WriteTimeout: 10*time.Second + answerTime, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 16 << 10,
+		WriteTimeout: 10*time.Second + responseTimeout, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 16 << 10,
 	}
 	if a, ok := h.(*API); ok {
-		s.RegisterOnShutdown(a.views.end) // open UI streams must not delay the shutdown
+		s.RegisterOnShutdown(a.views.cancel) // open UI streams must not delay the shutdown
 	}
 	s.ErrorLog = slog.NewLogLogger(logqueue.New(log).Handler(), slog.LevelDebug)
 	return s

@@ -10,13 +10,13 @@ import (
 // checkOrigin refuses a state-changing request that a browser sent on behalf of another site. Browsers attach cached
 // passwords and client certificates to such requests, so authentication does not stop them. Other clients send neither
 // Origin nor Sec-Fetch-Site and are not affected.
-func (s *settings) checkOrigin(req *http.Request) *words {
+func (s *settings) checkOrigin(req *http.Request) *textResponse {
 	var protection http.CrossOriginProtection
 	if protection.Check(req) != nil {
-		return &words{http.StatusForbidden, "cross-origin browser requests are not allowed"}
+		return &textResponse{http.StatusForbidden, "cross-origin browser requests are not allowed"}
 	}
-	if s.open() && isRebound(req) {
-		return &words{http.StatusForbidden,
+	if s.authDisabled() && isRebound(req) {
+		return &textResponse{http.StatusForbidden,
 			"browser requests to a loopback address under another host name require restapi.authentication"}
 	}
 	return nil

@@ -24,23 +24,23 @@ func patroniMetrics() []Metric {
 	version.digits = 6
 	return append([]Metric{
 		version,
-		truth("patroni_postgres_running", "Value is 1 if Postgres is running, 0 otherwise.",
+		boolGauge("patroni_postgres_running", "Value is 1 if Postgres is running, 0 otherwise.",
 			func(r *Report) bool {
 				return r.State == cluster.StateRunning && (r.Server.Answered || r.Server.RunsAsPrimary())
 			}),
 		gauge("patroni_postmaster_start_time", "Epoch seconds since Postgres started.",
-			func(r *Report) float64 { return epoch(r.Server.PostmasterStart) }),
-		truth("patroni_primary", "Value is 1 if this node is the leader, 0 otherwise.", isPrimary),
+			func(r *Report) float64 { return unixSeconds(r.Server.PostmasterStart) }),
+		boolGauge("patroni_primary", "Value is 1 if this node is the leader, 0 otherwise.", isPrimary),
 		position("patroni_xlog_location", "Current location of the Postgres transaction log, 0 if this node is not the leader.",
-			func(r *Report) float64 { return pick(isPrimary(r), float64(r.Server.Current)) }),
-		truth("patroni_standby_leader", "Value is 1 if this node is the standby_leader, 0 otherwise.", isStandbyLeader),
-		truth("patroni_replica", "Value is 1 if this node is a replica, 0 otherwise.",
+			func(r *Report) float64 { return valueIf(isPrimary(r), float64(r.Server.Current)) }),
+		boolGauge("patroni_standby_leader", "Value is 1 if this node is the standby_leader, 0 otherwise.", isStandbyLeader),
+		boolGauge("patroni_replica", "Value is 1 if this node is a replica, 0 otherwise.",
 			func(r *Report) bool { return isReplica(r) && !isStandbyLeader(r) }),
-		truth("patroni_sync_standby", "Value is 1 if this node is a sync standby, 0 otherwise.", func(r *Report) bool {
+		boolGauge("patroni_sync_standby", "Value is 1 if this node is a sync standby, 0 otherwise.", func(r *Report) bool {
 			sync, _ := syncRole(r)
 			return sync && isReplica(r)
 		}),
-		truth("patroni_quorum_standby", "Value is 1 if this node is a quorum standby, 0 otherwise.", func(r *Report) bool {
+		boolGauge("patroni_quorum_standby", "Value is 1 if this node is a quorum standby, 0 otherwise.", func(r *Report) bool {
 			_, quorum := syncRole(r)
 			return quorum && isReplica(r)
 		}),
@@ -49,7 +49,7 @@ func patroniMetrics() []Metric {
 
 // position returns a metric for a WAL position, which Patroni exports as a counter.
 func position(name, help string, at func(r *Report) float64) Metric {
-	return one("counter", name, help, func(r *Report, _ time.Time) float64 { return at(r) })
+	return scalar("counter", name, help, func(r *Report, _ time.Time) float64 { return at(r) })
 }
 
 func patroniReplication() []Metric {
@@ -58,18 +58,18 @@ func patroniReplication() []Metric {
 		position("patroni_xlog_received_location",
 			"Current location of the received Postgres transaction log, 0 if this node is not a replica.",
 			func(r *Report) float64 {
-				return pick(isReplica(r), float64(max(r.Server.Received, r.Server.Written, r.Server.Replayed)))
+				return valueIf(isReplica(r), float64(max(r.Server.Received, r.Server.Written, r.Server.Replayed)))
 			}),
 		position("patroni_xlog_replayed_location",
 			"Current location of the replayed Postgres transaction log, 0 if this node is not a replica.",
-			func(r *Report) float64 { return pick(isReplica(r), float64(r.Server.Replayed)) }),
+			func(r *Report) float64 { return valueIf(isReplica(r), float64(r.Server.Replayed)) }),
 		gauge("patroni_xlog_replayed_timestamp", "Current timestamp of the replayed Postgres transaction log, 0 if null.",
-			func(r *Report) float64 { return pick(isReplica(r), epoch(r.Server.ReplayedAt)) }),
-		truth("patroni_xlog_paused", "Value is 1 if the Postgres xlog is paused, 0 otherwise.",
+			func(r *Report) float64 { return valueIf(isReplica(r), unixSeconds(r.Server.ReplayedAt)) }),
+		boolGauge("patroni_xlog_paused", "Value is 1 if the Postgres xlog is paused, 0 otherwise.",
 			func(r *Report) bool { return isReplica(r) && r.Server.ReplayPaused }),
-		truth("patroni_postgres_streaming", "Value is 1 if Postgres is streaming, 0 otherwise.",
+		boolGauge("patroni_postgres_streaming", "Value is 1 if Postgres is streaming, 0 otherwise.",
 			func(r *Report) bool { return isReplica(r) && r.Server.Streaming }).when(answered),
-		truth("patroni_postgres_in_archive_recovery", "Value is 1 if Postgres is replicating from archive, 0 otherwise.",
+		boolGauge("patroni_postgres_in_archive_recovery", "Value is 1 if Postgres is replicating from archive, 0 otherwise.",
 			func(r *Report) bool {
 				return isReplica(r) && !r.Server.Streaming && r.Server.RestoreCommand
 			}).when(answered),
@@ -80,13 +80,13 @@ func patroniCluster() []Metric {
 	return []Metric{
 		gauge("patroni_postgres_server_version", "Version of Postgres (if running), 0 otherwise.",
 			func(r *Report) float64 { return float64(r.Server.Version) }),
-		truth("patroni_cluster_unlocked", "Value is 1 if the cluster is unlocked, 0 if locked.",
+		boolGauge("patroni_cluster_unlocked", "Value is 1 if the cluster is unlocked, 0 if locked.",
 			func(r *Report) bool { return r.Unlocked || !r.ClusterFresh }),
-		truth("patroni_failsafe_mode_is_active", "Value is 1 if failsafe mode is active, 0 if inactive.",
+		boolGauge("patroni_failsafe_mode_is_active", "Value is 1 if failsafe mode is active, 0 if inactive.",
 			func(r *Report) bool { return r.FailsafeActive }),
-		truth("patroni_failsafe_mode_enabled", "Value is 1 if failsafe mode is enabled, 0 if disabled.",
+		boolGauge("patroni_failsafe_mode_enabled", "Value is 1 if failsafe mode is enabled, 0 if disabled.",
 			func(r *Report) bool { return r.FailsafeEnabled }),
-		truth("patroni_failsafe_member", "Value is 1 if this node is in the failsafe key, 0 otherwise.",
+		boolGauge("patroni_failsafe_member", "Value is 1 if this node is in the failsafe key, 0 otherwise.",
 			func(r *Report) bool {
 				_, listed := r.Cluster.Failsafe.Members[r.Name]
 				return listed
@@ -95,9 +95,9 @@ func patroniCluster() []Metric {
 			func(r *Report) float64 { return float64(r.Server.Timeline) }),
 		gauge("patroni_dcs_last_seen", "Epoch timestamp when DCS was last contacted successfully by Patroni.",
 			func(r *Report) float64 { return float64(unixOr0(r.ClusterAt)) }),
-		truth("patroni_pending_restart", "Value is 1 if the node needs a restart, 0 otherwise.",
+		boolGauge("patroni_pending_restart", "Value is 1 if the node needs a restart, 0 otherwise.",
 			func(r *Report) bool { return len(r.PendingRestart) > 0 }),
-		truth("patroni_is_paused", "Value is 1 if auto failover is disabled, 0 otherwise.",
+		boolGauge("patroni_is_paused", "Value is 1 if auto failover is disabled, 0 otherwise.",
 			func(r *Report) bool { return r.Paused }),
 		gauge("patroni_postgres_state", "Numeric representation of Postgres state.\n# Values: "+stateNumbers(), stateNumber),
 		gauge("patroni_failover_priority", "Failover priority of the node.",

@@ -13,24 +13,24 @@ import (
 )
 
 // pgregentMetrics returns the metrics that Patroni does not have.
-func ownMetrics() []Metric {
+func pgregentMetrics() []Metric {
 	return slices.Concat([]Metric{
-		one("gauge", "pgregent_writable", "Value is 1 if PostgreSQL accepts writes here under the lease.",
-			func(r *Report, now time.Time) float64 { return pick(r.Writable && now.Before(r.LeaderUntil), 1) }),
-		one("gauge", "pgregent_lease_seconds_left",
+		scalar("gauge", "pgregent_writable", "Value is 1 if PostgreSQL accepts writes here under the lease.",
+			func(r *Report, now time.Time) float64 { return valueIf(r.Writable && now.Before(r.LeaderUntil), 1) }),
+		scalar("gauge", "pgregent_lease_seconds_left",
 			"Seconds until the fence if the lease is not renewed, 0 without the lease.",
 			func(r *Report, now time.Time) float64 {
-				return pick(r.IsLeader, max(r.LeaderUntil.Sub(now).Seconds(), 0))
+				return valueIf(r.IsLeader, max(r.LeaderUntil.Sub(now).Seconds(), 0))
 			}),
 		gauge("pgregent_lease_epoch", "Epoch of the lease that this node last held.",
 			func(r *Report) float64 { return float64(r.Epoch) }),
-		one("gauge", "pgregent_loop_age_seconds", "Seconds since the loop last began a turn.",
+		scalar("gauge", "pgregent_loop_age_seconds", "Seconds since the loop last began a turn.",
 			func(r *Report, now time.Time) float64 {
-				return pick(!r.LoopAt.IsZero(), max(now.Sub(r.LoopAt).Seconds(), 0))
+				return valueIf(!r.LoopAt.IsZero(), max(now.Sub(r.LoopAt).Seconds(), 0))
 			}),
 		gauge("pgregent_ttl_seconds", "The setting ttl: how long a lease is good for; missing until it is known.",
 			func(r *Report) float64 { return r.TTL.Seconds() }).when(func(r *Report) bool { return r.TTL > 0 }),
-		truth("pgregent_unfit",
+		boolGauge("pgregent_unfit",
 			"Value is 1 if this node must not lead, or leaves that to others: GET /patroni says why.",
 			func(r *Report) bool { return r.Unfit != "" }),
 		gauge("pgregent_problems", "Number of problems that this node shows in list and GET /patroni.",
@@ -41,13 +41,13 @@ func ownMetrics() []Metric {
 }
 
 func fenceMetrics() []Metric {
-	all := []Metric{truth("pgregent_fence_bounded",
+	all := []Metric{boolGauge("pgregent_fence_bounded",
 		"Value is 1 if a primary here ends by its deadline whatever happens to the agent.",
 		func(r *Report) bool { return r.Fence.Bounded })}
-	for _, rung := range []string{"deadline", "kernel-timer", "cgroup-kill", "admission", "pid-namespace", "watchdog"} {
-		all = append(all, truth("pgregent_fence_rung_"+strings.ReplaceAll(rung, "-", "_"),
+	for _, mechanism := range []string{"deadline", "kernel-timer", "cgroup-kill", "admission", "pid-namespace", "watchdog"} {
+		all = append(all, boolGauge("pgregent_fence_rung_"+strings.ReplaceAll(mechanism, "-", "_"),
 			"Value is 1 if this means of the fence is active.",
-			func(r *Report) bool { return slices.Contains(r.Fence.Rungs, rung) }))
+			func(r *Report) bool { return slices.Contains(r.Fence.Rungs, mechanism) }))
 	}
 	return all
 }
@@ -58,12 +58,12 @@ func commitMetrics() []Metric {
 		gauge("pgregent_lag_bytes",
 			"WAL of the leader that this node lacks, as an election would count it; missing while it is not known.",
 			func(r *Report) float64 {
-				return pick(!r.IsLeader, float64(max(behind(r.Cluster.Status.Optime, r.End.LSN), 0)))
+				return valueIf(!r.IsLeader, float64(max(behind(r.Cluster.Status.Optime, r.End.LSN), 0)))
 			}).when(func(r *Report) bool { return r.IsLeader || r.End.LSN != 0 }),
 		gauge("pgregent_maximum_lag_bytes",
 			"The setting maximum_lag_on_failover: a node that lags by more does not take over.",
 			func(r *Report) float64 { return float64(r.MaxLag) }),
-		truth("pgregent_synchronous_mode", "Value is 1 if commits are to wait for standbys.",
+		boolGauge("pgregent_synchronous_mode", "Value is 1 if commits are to wait for standbys.",
 			func(r *Report) bool { return r.Cluster.Config.SynchronousMode != "" }),
 		gauge("pgregent_commit_standbys",
 			"Number of standbys that have each commit before it is acknowledged, 0 if this node does not lead.",
@@ -77,7 +77,7 @@ func commitStandbys(r *Report) float64 {
 	parameters, _ := settings.PostgreSQL["parameters"].(map[string]any)
 	counts := r.IsLeader && settings.SynchronousMode != "" && strings.EqualFold(key.Leader, r.Name) &&
 		cluster.WaitsForStandbys(parameters["synchronous_commit"])
-	return pick(counts, float64(max(len(key.Standbys)-key.Quorum, 0)))
+	return valueIf(counts, float64(max(len(key.Standbys)-key.Quorum, 0)))
 }
 
 // diskMetrics returns the disk space metrics. File systems that could not be inspected are omitted.

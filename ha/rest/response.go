@@ -10,7 +10,7 @@ import (
 )
 
 // cachedStatus is the encoded status of one Report, shared by all health checks until the next Report.
-type encoded struct {
+type cachedStatus struct {
 	report *Report
 	until  time.Time // after this time the ages in body are stale
 	body   []byte
@@ -18,10 +18,10 @@ type encoded struct {
 }
 
 // statusCacheTTL limits how stale the ages in a cached status can be.
-const statusAge = 100 * time.Millisecond
+const statusCacheTTL = 100 * time.Millisecond
 
 // statusOf returns the encoded status of r. It encodes it again if the report has changed or the cache has expired.
-func (a *API) statusOf(r *Report, now time.Time) (*encoded, error) {
+func (a *API) statusOf(r *Report, now time.Time) (*cachedStatus, error) {
 	if e := a.cache.Load(); e != nil && e.report == r && now.Before(e.until) {
 		return e, nil
 	}
@@ -29,7 +29,7 @@ func (a *API) statusOf(r *Report, now time.Time) (*encoded, error) {
 	if err != nil {
 		return nil, err
 	}
-	e := &encoded{report: r, until: now.Add(statusAge), body: b, length: []string{strconv.Itoa(len(b))}}
+	e := &cachedStatus{report: r, until: now.Add(statusCacheTTL), body: b, length: []string{strconv.Itoa(len(b))}}
 	if r.Writable && now.Before(r.LeaderUntil) && r.LeaderUntil.Before(e.until) {
 		e.until = r.LeaderUntil // the node stops being writable then
 	}
@@ -37,10 +37,10 @@ func (a *API) statusOf(r *Report, now time.Time) (*encoded, error) {
 	return e, nil
 }
 
-func (a *API) answerStatus(x *exchange, code int) *words {
+func (a *API) writeStatus(x *exchange, code int) *textResponse {
 	e, err := a.statusOf(x.report, x.now)
 	if err != nil {
-		return unwritten(err)
+		return encodingError(err)
 	}
 	h := x.w.Header()
 	h["Content-Type"], h["Content-Length"] = a.json, e.length
@@ -50,8 +50,8 @@ func (a *API) answerStatus(x *exchange, code int) *words {
 	return nil
 }
 
-func unwritten(err error) *words {
-	return &words{http.StatusInternalServerError, fmt.Sprintf("the answer cannot be written: %v", err)}
+func encodingError(err error) *textResponse {
+	return &textResponse{http.StatusInternalServerError, fmt.Sprintf("the answer cannot be written: %v", err)}
 }
 
 // marshal encodes v as JSON without HTML escaping.
@@ -66,17 +66,17 @@ func marshal(v any) ([]byte, error) {
 }
 
 // json sends v as a JSON response.
-func (x *exchange) json(v any) *words {
+func (x *exchange) json(v any) *textResponse {
 	b, err := marshal(v)
 	if err != nil {
-		return unwritten(err)
+		return encodingError(err)
 	}
 	return x.write(http.StatusOK, "application/json", b)
 }
 
 // writeText sends w. A nil w means that the handler has already responded. Patroni uses text/html, but 4xx responses
 // may echo client input and are sent as plain text so that browsers do not render them.
-func (x *exchange) say(w *words) {
+func (x *exchange) writeText(w *textResponse) {
 	if w == nil {
 		return
 	}
@@ -84,15 +84,15 @@ func (x *exchange) say(w *words) {
 	if w.code >= http.StatusBadRequest && w.code < http.StatusInternalServerError {
 		kind = "text/plain; charset=utf-8"
 	}
-	x.answer = w.text
+	x.responseText = w.text
 	x.write(w.code, kind, []byte(w.text))
 }
 
 // status sends a response without a body.
-func (x *exchange) status(code int) *words { return x.write(code, "", nil) }
+func (x *exchange) status(code int) *textResponse { return x.write(code, "", nil) }
 
 // write sends a response. It always returns nil, so that handlers can return its result.
-func (x *exchange) write(code int, kind string, b []byte) *words {
+func (x *exchange) write(code int, kind string, b []byte) *textResponse {
 	h := x.w.Header()
 	if kind != "" {
 		h.Set("Content-Type", kind)
@@ -107,7 +107,7 @@ func (x *exchange) write(code int, kind string, b []byte) *words {
 
 // extendWriteDeadline resets the write deadline after a slow handler, which may have exceeded the WriteTimeout of
 // NewServer.
-func (x *exchange) late() {
+func (x *exchange) extendWriteDeadline() {
 	// This fails only if there is no connection, as in tests.
-	_ = http.NewResponseController(x.w).SetWriteDeadline(time.Now().Add(answerTime))
+	_ = http.NewResponseController(x.w).SetWriteDeadline(time.Now().Add(responseTimeout))
 }

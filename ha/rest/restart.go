@@ -16,78 +16,78 @@ import (
 )
 
 // restart handles POST /restart. It schedules the restart, or restarts immediately and waits for completion.
-func (a *API) restart(x *exchange) *words {
-	m, no := x.object(true)
-	if no != nil {
-		return no
+func (a *API) restart(x *exchange) *textResponse {
+	m, rejection := x.object(true)
+	if rejection != nil {
+		return rejection
 	}
 	if m["schedule"] != nil && x.report.Paused {
-		return &words{http.StatusInternalServerError, "Can't schedule restart in the paused state"}
+		return &textResponse{http.StatusInternalServerError, "Can't schedule restart in the paused state"}
 	}
-	r, no := parseRestart(m, x.now)
-	if no != nil {
-		return no
+	r, rejection := parseRestart(m, x.now)
+	if rejection != nil {
+		return rejection
 	}
-	x.with = r.Published()
+	x.auditDetails = r.Published()
 	var refusal *Refusal
 	if !r.At.IsZero() {
 		switch err := a.node.ScheduleRestart(r); {
 		case err == nil:
-			return &words{http.StatusAccepted, "Restart scheduled"}
+			return &textResponse{http.StatusAccepted, "Restart scheduled"}
 		case errors.As(err, &refusal) && refusal.Conflict:
-			return &words{http.StatusConflict, "Another restart is already scheduled"}
+			return &textResponse{http.StatusConflict, "Another restart is already scheduled"}
 		default:
-			return &words{http.StatusServiceUnavailable, err.Error()}
+			return &textResponse{http.StatusServiceUnavailable, err.Error()}
 		}
 	}
 	err := a.node.Restart(x.req.Context(), r)
-	x.late()
+	x.extendWriteDeadline()
 	switch {
 	case err == nil:
-		return &words{http.StatusOK, "restarted successfully"}
+		return &textResponse{http.StatusOK, "restarted successfully"}
 	case errors.As(err, &refusal) && refusal.Conflict:
-		return &words{http.StatusConflict, refusal.Text}
+		return &textResponse{http.StatusConflict, refusal.Text}
 	case errors.As(err, &refusal):
-		return &words{http.StatusServiceUnavailable, refusal.Text}
+		return &textResponse{http.StatusServiceUnavailable, refusal.Text}
 	case x.req.Context().Err() != nil:
-		return &words{http.StatusServiceUnavailable,
+		return &textResponse{http.StatusServiceUnavailable,
 			"restart status unknown: nobody waits for it any more, and it goes on"}
 	}
-	return &words{http.StatusServiceUnavailable, "restart failed: " + err.Error()}
+	return &textResponse{http.StatusServiceUnavailable, "restart failed: " + err.Error()}
 }
 
 // parseRestart parses the schedule and conditions of a restart.
-func parseRestart(m map[string]any, now time.Time) (r RestartRequest, no *words) {
+func parseRestart(m map[string]any, now time.Time) (r RestartRequest, rejection *textResponse) {
 	for _, k := range slices.Sorted(maps.Keys(m)) {
 		if !slices.Contains([]string{"schedule", "role", "postgres_version", "timeout", "restart_pending"}, k) {
-			return r, bad("Unknown filter for the scheduled restart: %s", name(k))
+			return r, badRequest("Unknown filter for the scheduled restart: %s", quoteInput(k))
 		}
 	}
 	in := fields{m: m}
 	at, version := in.text("schedule"), in.text("postgres_version")
 	r.Role, r.Pending = in.text("role"), in.bool("restart_pending")
-	if in.no != nil {
-		return r, in.no
+	if in.rejection != nil {
+		return r, in.rejection
 	}
 	if m["schedule"] != nil {
-		if r.At, no = parseSchedule(at, "restart", now); no != nil {
-			return r, no
+		if r.At, rejection = parseSchedule(at, "restart", now); rejection != nil {
+			return r, rejection
 		}
 	}
 	if m["role"] != nil && !slices.Contains([]string{cluster.RolePrimary, cluster.RoleStandbyLeader,
 		cluster.RoleReplica}, r.Role) {
-		return r, bad("PostgreSQL role should be either primary, standby_leader, or replica")
+		return r, badRequest("PostgreSQL role should be either primary, standby_leader, or replica")
 	}
 	if m["postgres_version"] != nil {
 		var err error
 		if r.Below, err = ParseVersion(version); err != nil {
-			return r, bad("%v", err)
+			return r, badRequest("%v", err)
 		}
 	}
 	if v := m["timeout"]; v != nil {
 		s, ok := cluster.ParseSeconds(v)
 		if !ok || s <= 0 || s > math.MaxInt32 {
-			return r, bad("Timeout should be a positive number of seconds")
+			return r, badRequest("Timeout should be a positive number of seconds")
 		}
 		r.Timeout = time.Duration(s) * time.Second
 	}
@@ -101,12 +101,12 @@ func ParseVersion(s string) (int, error) {
 	for _, p := range parts {
 		v, err := strconv.Atoi(p)
 		if err != nil || v < 0 || v > 99 {
-			return 0, fmt.Errorf("Invalid PostgreSQL version: %s", name(s))
+			return 0, fmt.Errorf("Invalid PostgreSQL version: %s", quoteInput(s))
 		}
 		n = append(n, v)
 	}
 	if len(n) < 2 || len(n) == 2 && n[0] < 10 || len(n) > 3 {
-		return 0, fmt.Errorf("Invalid PostgreSQL version format: X.Y or X.Y.Z is accepted: %s", name(s))
+		return 0, fmt.Errorf("Invalid PostgreSQL version format: X.Y or X.Y.Z is accepted: %s", quoteInput(s))
 	}
 	if len(n) == 2 {
 		n = []int{n[0], 0, n[1]}
@@ -144,35 +144,35 @@ func (r RestartRequest) Published() map[string]any {
 	return m
 }
 
-func (a *API) deleteRestart(*exchange) *words {
+func (a *API) deleteRestart(*exchange) *textResponse {
 	if !a.node.CancelRestart() {
-		return &words{http.StatusNotFound, "no restarts are scheduled"}
+		return &textResponse{http.StatusNotFound, "no restarts are scheduled"}
 	}
-	return &words{http.StatusOK, "scheduled restart deleted"}
+	return &textResponse{http.StatusOK, "scheduled restart deleted"}
 }
 
 // reinitialize handles POST /reinitialize. It accepts both from-leader, which Patroni documents, and from_leader, which
 // Patroni's code reads.
-func (a *API) reinitialize(x *exchange) *words {
-	m, no := x.object(true)
-	if no != nil {
-		return no
+func (a *API) reinitialize(x *exchange) *textResponse {
+	m, rejection := x.object(true)
+	if rejection != nil {
+		return rejection
 	}
 	in := fields{m: m}
 	r := ReinitializeRequest{Force: in.bool("force"), FromLeader: in.bool("from_leader", "from-leader")}
-	if no := cmp.Or(misspelt(m, "force", "from_leader", "from-leader"), in.no); no != nil {
-		return no
+	if rejection := cmp.Or(rejectMisspelled(m, "force", "from_leader", "from-leader"), in.rejection); rejection != nil {
+		return rejection
 	}
-	x.with = map[string]any{"force": r.Force, "from_leader": r.FromLeader}
+	x.auditDetails = map[string]any{"force": r.Force, "from_leader": r.FromLeader}
 	if err := a.node.Reinitialize(r); err != nil {
-		return &words{http.StatusServiceUnavailable, err.Error()}
+		return &textResponse{http.StatusServiceUnavailable, err.Error()}
 	}
-	return &words{http.StatusOK, "reinitialize started"}
+	return &textResponse{http.StatusOK, "reinitialize started"}
 }
 
-func (a *API) cancelReinitialize(*exchange) *words {
+func (a *API) cancelReinitialize(*exchange) *textResponse {
 	if !a.node.CancelReinitialize() {
-		return &words{http.StatusNotFound, "no reinitialization runs"}
+		return &textResponse{http.StatusNotFound, "no reinitialization runs"}
 	}
-	return &words{http.StatusOK, "reinitialization cancelled"}
+	return &textResponse{http.StatusOK, "reinitialization cancelled"}
 }

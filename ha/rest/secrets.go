@@ -10,7 +10,7 @@ import (
 
 // seesSecrets reports whether the caller has authenticated as an administrator. An API without access control treats
 // everybody as one, but shows secrets to nobody.
-func (x *exchange) seesSecrets() bool { return x.who.role >= RoleAdmin && x.who.name != "" }
+func (x *exchange) seesSecrets() bool { return x.caller.role >= RoleAdmin && x.caller.name != "" }
 
 // visibleConfig encodes the dynamic configuration as the caller may see it.
 func (x *exchange) visibleConfig(raw map[string]any) []byte {
@@ -21,13 +21,13 @@ func (x *exchange) visibleConfig(raw map[string]any) []byte {
 }
 
 // checkPrivileges refuses a configuration change that needs the admin role if the caller does not have it.
-func (x *exchange) checkPrivileges(old, next map[string]any, changes []difference) *words {
-	if x.who.role >= RoleAdmin {
+func (x *exchange) checkPrivileges(old, next map[string]any, changes []difference) *textResponse {
+	if x.caller.role >= RoleAdmin {
 		return nil
 	}
-	refuse := func(setting, reason string) *words {
-		return &words{http.StatusForbidden,
-			fmt.Sprintf("%s: %s, so the role admin is needed, %s is not enough", name(setting), reason, x.who.role)}
+	refuse := func(setting, reason string) *textResponse {
+		return &textResponse{http.StatusForbidden,
+			fmt.Sprintf("%s: %s, so the role admin is needed, %s is not enough", quoteInput(setting), reason, x.caller.role)}
 	}
 	for _, c := range changes {
 		if cluster.RequiresAdmin(c.path) {
@@ -65,8 +65,8 @@ func Author(ctx context.Context) string {
 // author describes the caller for the record of a configuration change.
 func (x *exchange) author() string {
 	user := "anonymous"
-	if x.who.name != "" {
-		user = x.who.name
+	if x.caller.name != "" {
+		user = x.caller.name
 	}
 	return fmt.Sprintf("%s from %s (REST API of %s, request %s)", user, x.req.RemoteAddr, x.report.Name, x.id)
 }

@@ -42,17 +42,17 @@ func (s Stored) Snapshot() (snap dcs.Snapshot) {
 }
 
 // serveSnapshot handles GET /store.
-func stored(_ *API, x *exchange) *words {
+func serveSnapshot(_ *API, x *exchange) *textResponse {
 	r := x.report
 	if r.ClusterAt.IsZero() {
-		return &words{http.StatusServiceUnavailable, "the store has not answered this node yet"}
+		return &textResponse{http.StatusServiceUnavailable, "the store has not answered this node yet"}
 	}
 	s := Stored{By: r.Name, At: r.ClusterAt, Silent: !r.ClusterFresh, Error: r.StoreError}
 	for _, it := range r.Snapshot.Items {
 		value := it.Value
 		switch {
 		case it.Key == lease.KeyLease:
-			value = anonymous(value)
+			value = redactNonce(value)
 		case x.seesSecrets():
 		case it.Key == cluster.KeyConfigAuthor: // user names, and a digest of the unredacted configuration
 			continue
@@ -70,7 +70,7 @@ func stored(_ *API, x *exchange) *words {
 }
 
 // redactNonce hides the holder's nonce in a lease record.
-func anonymous(record []byte) []byte {
+func redactNonce(record []byte) []byte {
 	r, err := lease.ParseRecord(record)
 	if err != nil || r.Nonce == "" {
 		return record
@@ -84,13 +84,13 @@ func anonymous(record []byte) []byte {
 
 // Stored fetches a member's last snapshot of the DCS.
 func (c *Client) Stored(ctx context.Context, apiURL string) (s Stored, err error) {
-	u, err := at(apiURL, "/store")
+	u, err := endpointURL(apiURL, "/store")
 	if err != nil {
 		return s, err
 	}
-	text, code, err := c.do(ctx, http.MethodGet, u, nil, maxEvents)
+	text, code, err := c.do(ctx, http.MethodGet, u, nil, maxEventsBody)
 	if err == nil && (code != http.StatusOK || json.Unmarshal([]byte(text), &s) != nil) {
-		err = fmt.Errorf("rest: %s: not what the store held, but %d %s", u, code, short(text))
+		err = fmt.Errorf("rest: %s: not what the store held, but %d %s", u, code, truncate(text))
 	}
 	return s, err
 }

@@ -206,14 +206,14 @@ func parseStatus(body []byte) (Status, error) {
 	if b.XLog == nil {
 		b.XLog = b.WAL
 	}
-	return b.seen(), nil
+	return b.peerStatus(), nil
 }
 
 // Seen returns the status that another member would receive, without using HTTP.
-func (r *Report) Seen(now time.Time) Status { return status(r, now).seen() }
+func (r *Report) Seen(now time.Time) Status { return status(r, now).peerStatus() }
 
 // peerStatus extracts the fields that other members need.
-func (b statusJSON) seen() Status {
+func (b statusJSON) peerStatus() Status {
 	s := Status{
 		State: b.State, Role: b.Role, ServerVersion: b.ServerVersion, Timeline: b.Timeline,
 		ReplicationState: b.ReplState, Tags: b.Tags, SystemID: b.SystemID, WatchdogFailed: b.WatchdogFailed,

@@ -135,29 +135,29 @@ const (
 // or from an address and user that have authenticated such a request before, as behind a NAT or a service mesh. An
 // attacker who shares that address can therefore not disable failover.
 func (a *API) login(x *exchange) loginResult {
-	who, valid := x.set.identify(x.req)
+	who, valid := x.settings.identify(x.req)
 	result := loginAccepted
 	if !valid {
 		result = loginRejected
 	}
-	x.who = who
+	x.caller = who
 	credentials := x.req.Header.Get("Authorization")
-	if credentials == "" || len(x.set.users) == 0 {
+	if credentials == "" || len(x.settings.users) == 0 {
 		return result
 	}
 
 	addr, _ := clientAddr(x.req.RemoteAddr)
 	user, _, _ := x.req.BasicAuth()
 	peer := peerLogin{addr: addr, user: user}
-	betweenMembers := x.end.member || x.end.Path == "/patroni"
+	betweenMembers := x.endpoint.member || x.endpoint.Path == "/patroni"
 	throttled, exhausted := a.throttle.attempt(addr, credentials, valid, x.now)
 	if exhausted {
-		x.set.Log.Warn("throttling failed REST API logins", "from", addr, "retry_after", loginInterval)
+		x.settings.Log.Warn("throttling failed REST API logins", "from", addr, "retry_after", loginInterval)
 	}
 	if throttled {
 		exempt := betweenMembers && (a.throttle.isPeer(peer) || a.members.has(x.req.Context(), x.req.RemoteAddr, x.report))
 		if !exempt {
-			x.who = caller{name: who.cert, cert: who.cert, role: x.set.certificateRole(who.cert)}
+			x.caller = caller{name: who.cert, cert: who.cert, role: x.settings.certificateRole(who.cert)}
 			return loginThrottled
 		}
 	}

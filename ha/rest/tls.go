@@ -71,7 +71,7 @@ func LoadKeyPair(section, certFile, keyFile, password string) (tls.Certificate, 
 	if err != nil {
 		return tls.Certificate{}, fmt.Errorf("%s.keyfile: %w", section, err)
 	}
-	if key, err = openKey(key, password); err != nil {
+	if key, err = decryptKey(key, password); err != nil {
 		return tls.Certificate{}, fmt.Errorf("%s.keyfile_password does not open %s: %w", section, keyFile, err)
 	}
 	pair, err := tls.X509KeyPair(cert, key)

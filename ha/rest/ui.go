@@ -29,7 +29,7 @@ var pagePolicy = sync.OnceValue(func() string { //nolint:gochecknoglobals // mad
 })
 
 // ui handles GET /ui. It serves the page, or its data to clients that accept server-sent events.
-func (a *API) ui(x *exchange) *words {
+func (a *API) ui(x *exchange) *textResponse {
 	if strings.Contains(x.req.Header.Get("Accept"), eventStream) {
 		return a.live(x)
 	}

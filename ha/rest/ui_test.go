@@ -124,12 +124,12 @@ func inBubble(t *testing.T, f func(t *testing.T, n *seen, w wires, s *http.Serve
 	})
 }
 
-func step(t *testing.T, v viewer, want string, least, most time.Duration) {
+func step(t *testing.T, v viewer, want string, least, limit time.Duration) {
 	t.Helper()
 	name, took := v.next()
 	require.Equal(t, want, name)
 	require.GreaterOrEqual(t, took, least)
-	require.LessOrEqual(t, took, most)
+	require.LessOrEqual(t, took, limit)
 }
 
 // A viewer gets everything at first, then what changes within a second, and a sign of life when nothing does. What has
@@ -140,19 +140,19 @@ func TestLive(t *testing.T) {
 		step(t, v, "past", 0, 0)
 		step(t, v, "now", 0, 0)
 		for range 20 { // longer than the server's limits for a request
-			step(t, v, "now", viewSilence, viewSilence)
+			step(t, v, "now", viewKeepalive, viewKeepalive)
 		}
 		n.becomes(func() { n.over.Leader = "b" })
-		step(t, v, "now", 0, viewTime)
+		step(t, v, "now", 0, viewInterval)
 		n.becomes(func() { n.over.Outages = []events.Outage{{Kind: events.KindFailover}} })
-		step(t, v, "now", 0, viewTime)
+		step(t, v, "now", 0, viewInterval)
 		n.becomes(func() { n.over.Outages = append([]events.Outage{{Kind: events.KindRestart}}, n.over.Outages...) })
-		step(t, v, "past", 0, viewTime)
+		step(t, v, "past", 0, viewInterval)
 		step(t, v, "now", 0, 0)
 		n.becomes(func() { n.err = errors.New("the store does not answer") })
-		step(t, v, "trouble", 0, viewTime)
+		step(t, v, "trouble", 0, viewInterval)
 		n.becomes(func() { n.err = nil })
-		step(t, v, "now", 0, viewTime)
+		step(t, v, "now", 0, viewInterval)
 	})
 }
 
@@ -188,7 +188,7 @@ func TestManyViewers(t *testing.T) {
 		n.becomes(func() { n.looks = 0 })
 		for range 2 {
 			for _, v := range all {
-				step(t, v, "now", 0, viewSilence)
+				step(t, v, "now", 0, viewKeepalive)
 			}
 		}
 		n.becomes(func() { require.InDelta(t, 10, n.looks, 2) })
@@ -209,7 +209,7 @@ func TestSlowViewers(t *testing.T) {
 		w.watch(t, "")
 		synctest.Wait()
 		require.EqualValues(t, 1, a.views.viewers.Load())
-		<-time.After(answerTime + time.Second)
+		<-time.After(responseTimeout + time.Second)
 		synctest.Wait()
 		require.Zero(t, a.views.viewers.Load())
 
@@ -219,7 +219,7 @@ func TestSlowViewers(t *testing.T) {
 		before := time.Now()
 		require.Equal(t, 200, get(t, n, "/health"))
 		require.Zero(t, time.Since(before))
-		step(t, v, "trouble", viewLimit, viewLimit)
+		step(t, v, "trouble", viewTimeout, viewTimeout)
 	})
 }
 
@@ -248,7 +248,7 @@ func TestLiveEnds(t *testing.T) {
 				}()
 				end(a, s)
 				<-over
-				require.LessOrEqual(t, time.Since(began), viewLife+time.Second)
+				require.LessOrEqual(t, time.Since(began), viewMaxLifetime+time.Second)
 				if name != "its time is up" {
 					require.LessOrEqual(t, time.Since(began), 2*time.Second)
 				}

@@ -22,42 +22,42 @@ const eventStream = "text/event-stream"
 
 // Limits for the event streams of the web UI.
 const (
-	maxViewers  = 100
-	viewTime    = time.Second      // between two polls of the cluster
-	viewSilence = 5 * time.Second  // longest gap between messages; the page times out after three times that
-	viewLimit   = 8 * time.Second  // for computing an Overview
-	viewLife    = 10 * time.Minute // drops dead clients; a browser reconnects
+	maxViewers      = 100
+	viewInterval    = time.Second      // between two polls of the cluster
+	viewKeepalive   = 5 * time.Second  // longest gap between messages; the page times out after three times that
+	viewTimeout     = 8 * time.Second  // for computing an Overview
+	viewMaxLifetime = 10 * time.Minute // drops dead clients; a browser reconnects
 )
 
 // views holds the state that all UI streams share.
 type views struct {
 	viewers atomic.Int32
 	mu      sync.Mutex
-	last    *view // nil without viewers
-	past    *past // the latest history; nil without viewers
-	over    context.Context
-	end     context.CancelFunc // called when the server shuts down
+	last    *view      // nil without viewers
+	history *uiHistory // the latest history; nil without viewers
+	ctx     context.Context
+	cancel  context.CancelFunc // called when the server shuts down
 }
 
 // view is an Overview encoded as server-sent events.
 type view struct {
-	at      time.Time
-	now     []byte
-	past    *past  // a separate event, because it is large and rarely changes; nil if unknown
-	noticed string // changes whenever the visible content does
+	at          time.Time
+	now         []byte
+	history     *uiHistory // a separate event, because it is large and rarely changes; nil if unknown
+	fingerprint string     // changes whenever the visible content does
 }
 
 // uiHistory holds past leaderships and outages. It excludes the newest outage, whose description may change with every
 // poll.
-type past struct {
+type uiHistory struct {
 	Leaderships []events.Leadership `json:"leaderships"`
 	Outages     []events.Outage     `json:"outages"`
 
-	name string // hash of the content
+	id string // hash of the content
 }
 
 // write streams p as JSON. The text is large and rarely needed, so it is neither cached nor built in memory.
-func (p *past) write(to io.Writer) error {
+func (p *uiHistory) write(to io.Writer) error {
 	b := bufio.NewWriter(to)
 	_, _ = b.WriteString(`{"leaderships":[`) // Flush reports any error
 	if err := writeEach(b, p.Leaderships); err != nil {
@@ -86,20 +86,20 @@ func writeEach[T any](b *bufio.Writer, all []T) error {
 }
 
 // writeEvent writes p as a server-sent event.
-func (p *past) tell(to io.Writer) {
-	_, _ = fmt.Fprintf(to, "id: %s\nevent: past\ndata: ", p.name) // the caller's Flush detects a disconnect
+func (p *uiHistory) writeEvent(to io.Writer) {
+	_, _ = fmt.Fprintf(to, "id: %s\nevent: past\ndata: ", p.id) // the caller's Flush detects a disconnect
 	_ = p.write(to)
 	_, _ = io.WriteString(to, "\n\n")
 }
 
 // current returns the latest view. If it is stale, the first caller refreshes it while the others wait.
-func (v *views) look(ctx context.Context, n Node) *view {
+func (v *views) current(ctx context.Context, n Node) *view {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.last != nil && time.Since(v.last.at) < viewTime*9/10 {
+	if v.last != nil && time.Since(v.last.at) < viewInterval*9/10 {
 		return v.last
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), viewLimit)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), viewTimeout)
 	defer cancel()
 	o, err := n.Overview(ctx)
 	if err == nil {
@@ -107,7 +107,7 @@ func (v *views) look(ctx context.Context, n Node) *view {
 	}
 	if err != nil {
 		text, _ := marshal(err.Error())
-		v.last = &view{now: event("trouble", text), noticed: err.Error()}
+		v.last = &view{now: event("trouble", text), fingerprint: err.Error()}
 	}
 	v.last.at = time.Now()
 	return v.last
@@ -115,17 +115,17 @@ func (v *views) look(ctx context.Context, n Node) *view {
 
 func (v *views) view(o Overview) (*view, error) {
 	newest := min(1, len(o.Outages))
-	next := &past{Leaderships: o.Leaderships, Outages: o.Outages[newest:]}
-	if v.past.is(next) {
-		next.name = v.past.name
+	next := &uiHistory{Leaderships: o.Leaderships, Outages: o.Outages[newest:]}
+	if v.history.equal(next) {
+		next.id = v.history.id
 	} else {
 		content := sha256.New()
 		if err := next.write(content); err != nil {
 			return nil, err
 		}
-		next.name = hex.EncodeToString(content.Sum(nil)[:8])
+		next.id = hex.EncodeToString(content.Sum(nil)[:8])
 	}
-	v.past = next
+	v.history = next
 	o.Leaderships, o.Outages = nil, o.Outages[:newest]
 	now, err := marshal(o)
 	if err != nil {
@@ -136,11 +136,11 @@ func (v *views) view(o Overview) (*view, error) {
 		o.Members[i].LeaseLeft = 0
 	}
 	still, err := marshal(o)
-	return &view{now: event("now", now), past: v.past, noticed: sum(still) + v.past.name}, err
+	return &view{now: event("now", now), history: v.history, fingerprint: sum(still) + v.history.id}, err
 }
 
 // equal reports whether p and next have the same content.
-func (p *past) is(next *past) bool {
+func (p *uiHistory) equal(next *uiHistory) bool {
 	return p != nil && slices.Equal(p.Leaderships, next.Leaderships) && reflect.DeepEqual(p.Outages, next.Outages)
 }
 
@@ -148,7 +148,7 @@ func (p *past) is(next *past) bool {
 func (v *views) leave() {
 	if v.viewers.Add(-1) == 0 {
 		v.mu.Lock()
-		v.last, v.past = nil, nil
+		v.last, v.history = nil, nil
 		v.mu.Unlock()
 	}
 }
@@ -164,10 +164,10 @@ func event(name string, data []byte) []byte {
 }
 
 // live streams the page's data: the full state first, then changes, with periodic keepalives.
-func (a *API) live(x *exchange) *words {
+func (a *API) live(x *exchange) *textResponse {
 	defer a.views.leave()
 	if a.views.viewers.Add(1) > maxViewers {
-		return &words{http.StatusServiceUnavailable, "too many look at the page of this member; take another one's"}
+		return &textResponse{http.StatusServiceUnavailable, "too many look at the page of this member; take another one's"}
 	}
 	c := http.NewResponseController(x.w)
 	h := x.w.Header()
@@ -175,23 +175,23 @@ func (a *API) live(x *exchange) *words {
 	h.Set("Cache-Control", "no-store")
 	h.Set("X-Accel-Buffering", "no") // disable buffering in nginx
 	x.code = http.StatusOK
-	tick, life := time.NewTicker(viewTime), time.NewTimer(viewLife)
+	tick, life := time.NewTicker(viewInterval), time.NewTimer(viewMaxLifetime)
 	defer tick.Stop()
 	defer life.Stop()
 	seen, told := view{}, x.req.Header.Get("Last-Event-ID")
-	for a.settings.Load() == x.set { // after a reconfiguration the viewer must authenticate again
-		v := a.views.look(x.req.Context(), a.node)
-		if v.noticed != seen.noticed || v.at.Sub(seen.at) >= viewSilence {
-			_ = c.SetWriteDeadline(time.Now().Add(answerTime))
-			if v.past != nil && v.past.name != told {
-				v.past.tell(x.w)
-				told = v.past.name
+	for a.settings.Load() == x.settings { // after a reconfiguration the viewer must authenticate again
+		v := a.views.current(x.req.Context(), a.node)
+		if v.fingerprint != seen.fingerprint || v.at.Sub(seen.at) >= viewKeepalive {
+			_ = c.SetWriteDeadline(time.Now().Add(responseTimeout))
+			if v.history != nil && v.history.id != told {
+				v.history.writeEvent(x.w)
+				told = v.history.id
 			}
 			_, _ = x.w.Write(v.now)
 			if c.Flush() != nil {
 				return nil
 			}
-			seen.at, seen.noticed = v.at, v.noticed
+			seen.at, seen.fingerprint = v.at, v.fingerprint
 		}
 		select {
 		case <-tick.C:
@@ -199,7 +199,7 @@ func (a *API) live(x *exchange) *words {
 			return nil
 		case <-x.req.Context().Done():
 			return nil
-		case <-a.views.over.Done():
+		case <-a.views.ctx.Done():
 			return nil
 		}
 	}
