@@ -23,8 +23,8 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/settings"
 )
 
-// object is what this package needs of an object: its metadata. The server is asked for no more, or a list of Pods
-// would be a hundred times as long.
+// object is the metadata of a Kubernetes object. Only metadata is requested, because a list of full Pods is a hundred
+// times larger.
 type object struct {
 	Metadata struct {
 		Name        string            `json:"name,omitempty"`
@@ -36,24 +36,25 @@ type object struct {
 	} `json:"metadata"`
 }
 
-// managed is what the server notes of each program that changes an object: which fields it has written. That is as long
-// as all that the annotations say, and comes with every answer and event.
+// managed is a managedFields entry, the server's record of which client wrote which fields. The entries are as large as
+// the annotations and are sent with every response and event.
 type managed struct {
 	Operation string `json:"operation,omitempty"`
 }
 
-// number is the object's version, for comparison.
+// number returns the object's resourceVersion as a number.
 func (o object) number() int64 { return number(o.Metadata.Version) }
 
-// notes reports whether the server keeps such notes, and nobody needs them: they are for those who apply files.
-func (o object) notes() bool {
+// hasUnusedManagedFields reports whether the object has managedFields that can be dropped, because only server-side
+// apply needs them.
+func (o object) hasUnusedManagedFields() bool {
 	return len(o.Metadata.Managed) > 0 && !slices.ContainsFunc(o.Metadata.Managed, func(m managed) bool {
 		return m.Operation != "Update"
 	})
 }
 
-// answer is an object, a list, or a Status that says why there is none.
-type answer struct {
+// response is an object, a list, or a Status that describes an error.
+type response struct {
 	object
 	Kind    string   `json:"kind"`
 	Items   []object `json:"items"`
@@ -66,58 +67,60 @@ type answer struct {
 	} `json:"details"`
 }
 
-// malformed reports whether an object would have a field that the server never takes. A change that does not fit the
-// object as it is has the same status.
-func (a answer) malformed() bool { return len(a.Details.Causes) > 0 && a.Details.Causes[0].Field != "" }
+// malformed reports whether the request was rejected for an invalid field. A patch that does not match the object's
+// current state has the same status code.
+func (a response) malformed() bool {
+	return len(a.Details.Causes) > 0 && a.Details.Causes[0].Field != ""
+}
 
-// request is one call of the API, below the cluster's namespace.
+// request is an API request within the cluster's namespace.
 type request struct {
 	method string
-	group  string // of the API; empty: the core
+	group  string // API group path; empty for the core group
 	path   string // "endpoints/demo"
 	query  url.Values
-	format string // of the body; empty: there is none
+	format string // content type of the body; empty if there is none
 	body   any
 }
 
-// The formats of bodies.
+// Content types of request bodies.
 const (
-	whole = "application/json"
-	merge = "application/merge-patch+json"
-	steps = "application/json-patch+json"
-	apply = "application/apply-patch+yaml" // creates it, too
+	formatJSON       = "application/json"
+	formatMergePatch = "application/merge-patch+json"
+	formatJSONPatch  = "application/json-patch+json"
+	formatApply      = "application/apply-patch+yaml" // also creates the object
 )
 
-// What the server refused, beside the kinds of package dcs.
+// Rejections by the server, in addition to the errors of package dcs.
 var (
-	errStale   = errors.New("somebody else has changed the object")
-	errAbsent  = errors.New("the object does not exist")
-	errInvalid = errors.New("the change does not fit the object")
-	errGone    = errors.New("the server has forgotten the changes since then")
-	errOther   = errors.New("it is no API server of Kubernetes")
+	errStale         = errors.New("the object was modified concurrently")
+	errAbsent        = errors.New("the object does not exist")
+	errInvalid       = errors.New("the change does not fit the object")
+	errGone          = errors.New("the resource version is too old")
+	errNotKubernetes = errors.New("it is not a Kubernetes API server")
 )
 
-// call makes a request at one server or several, see package hedged. It returns by the end of ctx.
-func (s *Store) call(ctx context.Context, m hedged.Manner, r request) (answer, error) {
+// call makes a hedged request (see package hedged) and returns by the deadline of ctx.
+func (s *Store) call(ctx context.Context, m hedged.Manner, r request) (response, error) {
 	caller := &hedged.Caller[*endpoint]{List: s.pool.All, Leave: s.pool.leave, Slow: s.pool.idle, Closed: s.ctx,
 		Timeout: s.config.Timeout}
-	return hedged.Do(ctx, caller, m, func(ctx context.Context, e *endpoint, sent *atomic.Bool) (answer, hedged.Verdict,
+	return hedged.Do(ctx, caller, m, func(ctx context.Context, e *endpoint, sent *atomic.Bool) (response, hedged.Verdict,
 		error) {
-		if err := e.resting(); err != nil {
-			return answer{}, hedged.Failed, err
+		if err := e.throttled(); err != nil {
+			return response{}, hedged.Failed, err
 		}
 		trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { sent.Store(true) }}
 		resp, err := s.send(httptrace.WithClientTrace(ctx, trace), s.pool.client, e, r)
 		if err != nil {
-			return answer{}, failed(err, sent.Load()), err
+			return response{}, classifyTransportError(err, sent.Load()), err
 		}
 		defer func() { _ = resp.Body.Close() }()
-		var a answer
+		var a response
 		text, err := io.ReadAll(resp.Body)
 		if err == nil {
 			err = json.Unmarshal(text, &a)
 		}
-		v, err := judge(e, resp, a, err)
+		v, err := classifyResponse(e, resp, a, err)
 		return a, v, err
 	})
 }
@@ -157,8 +160,8 @@ func (s *Store) send(ctx context.Context, by *http.Client, e *endpoint, r reques
 	return by.Do(req)
 }
 
-// failed judges a request without an answer.
-func failed(err error, sent bool) hedged.Verdict {
+// classifyTransportError classifies a request that got no response.
+func classifyTransportError(err error, sent bool) hedged.Verdict {
 	var invalid *tls.CertificateVerificationError
 	switch {
 	case sent:
@@ -169,42 +172,42 @@ func failed(err error, sent bool) hedged.Verdict {
 	return hedged.Failed
 }
 
-// judge says what an answer means; broken is why it could not be read. A refusal must come from the API server itself,
-// in its own words: what is between may say anything (hazard C1). When in doubt the outcome is unknown.
+// classifyResponse classifies a response; broken is the error from reading it. Only the API server's own Status counts
+// as a rejection, because a proxy may return anything (hazard C1). When in doubt, the outcome is unknown.
 //
-// Who may not do something is told so before anything is done. That may change at any moment, as a server that has just
-// started knows no roles yet, so it is tried again for as long as the call may take.
-func judge(e *endpoint, resp *http.Response, a answer, broken error) (hedged.Verdict, error) {
+// Authentication and authorization errors occur before anything is applied. They may be temporary, for example on a
+// server that has not loaded its roles yet, so they are retried until the deadline.
+func classifyResponse(e *endpoint, resp *http.Response, a response, broken error) (hedged.Verdict, error) {
 	code := resp.StatusCode
-	if code == http.StatusTooManyRequests { // also from what is between, which has not passed it on
+	if code == http.StatusTooManyRequests { // also from a proxy, which has not forwarded the request
 		seconds, _ := strconv.Atoi(resp.Header.Get("Retry-After"))
-		b := &busy{since: time.Now(), wish: time.Duration(max(seconds, 1)) * time.Second}
+		b := &busy{since: time.Now(), retryAfter: time.Duration(max(seconds, 1)) * time.Second}
 		e.busy.Store(b)
 		return hedged.Failed, b
 	}
 	own := broken == nil && a.Kind == "Status"
-	said := fmt.Errorf("%d %s", code, a.Message)
+	serverErr := fmt.Errorf("%d %s", code, a.Message)
 	switch {
 	case code < 300 && broken == nil:
 		return hedged.Done, nil
 	case code < 300, code >= 500:
-		return hedged.Unknown, errors.Join(said, broken)
+		return hedged.Unknown, errors.Join(serverErr, broken)
 	case !own:
-		return hedged.Barred, fmt.Errorf("%w (status %d)", errOther, code)
+		return hedged.Barred, fmt.Errorf("%w (status %d)", errNotKubernetes, code)
 	case code == http.StatusUnauthorized:
-		return hedged.Failed, fmt.Errorf("it does not accept the token or certificate: %w", said)
+		return hedged.Failed, fmt.Errorf("it does not accept the token or certificate: %w", serverErr)
 	case code == http.StatusForbidden:
-		return hedged.Failed, fmt.Errorf("the role of this account lacks a right: %w", said)
+		return hedged.Failed, fmt.Errorf("the role of this account lacks a right: %w", serverErr)
 	case code == http.StatusNotFound:
-		return hedged.Refused, fmt.Errorf("%w: %w", errAbsent, said)
+		return hedged.Refused, fmt.Errorf("%w: %w", errAbsent, serverErr)
 	case code == http.StatusConflict:
-		return hedged.Refused, fmt.Errorf("%w: %w", errStale, said)
+		return hedged.Refused, fmt.Errorf("%w: %w", errStale, serverErr)
 	case code == http.StatusGone:
-		return hedged.Refused, fmt.Errorf("%w: %w", errGone, said)
+		return hedged.Refused, fmt.Errorf("%w: %w", errGone, serverErr)
 	case code == http.StatusRequestEntityTooLarge, strings.Contains(a.Message, "Too long"):
-		return hedged.Refused, fmt.Errorf("%w: %w", dcs.ErrTooLarge, said)
+		return hedged.Refused, fmt.Errorf("%w: %w", dcs.ErrTooLarge, serverErr)
 	case code == http.StatusUnprocessableEntity && !a.malformed():
-		return hedged.Refused, fmt.Errorf("%w: %w", errInvalid, said)
+		return hedged.Refused, fmt.Errorf("%w: %w", errInvalid, serverErr)
 	}
-	return hedged.Refused, said
+	return hedged.Refused, serverErr
 }

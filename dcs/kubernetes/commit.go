@@ -15,82 +15,85 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/hedged"
 )
 
-// Commit implements dcs.Store. One write of the root decides it, at the version at which the conditions were looked at.
+// Commit implements dcs.Store. The commit point is one write of the root object, conditional on the resourceVersion at
+// which the conditions were checked.
 func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	if err := s.Limits().Check(txn); err != nil {
 		return dcs.Result{}, err
 	}
-	txn, err := s.whole(txn)
+	txn, err := s.withFullKeys(txn)
 	if err != nil {
 		return dcs.Result{}, err
 	}
-	ctx, cancel := s.limited(ctx)
+	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
-	defer queue(ctx, s.turn)()
-	for c := s.known(txn); ; c = nil {
+	defer queue(ctx, s.txnSlot)()
+	for c := s.cachedViewFor(txn); ; c = nil {
 		if c == nil {
 			c, err = s.lookFor(ctx, txn)
 		}
 		if err == nil {
-			err = c.allows(txn)
+			err = c.checkTxn(txn)
 		}
 		if err != nil || len(txn.Then) == 0 {
 			return s.result(nil), err
 		}
 		versions, err := s.decide(ctx, c, txn)
 		if errors.Is(err, errStale) && !errors.Is(err, dcs.ErrUnknown) {
-			s.crowded()
-			continue // somebody else was faster, perhaps with other keys
+			s.recordConflict()
+			continue // lost a race, possibly for other keys
 		}
 		return s.result(versions), err
 	}
 }
 
-// politeness is how long a write waits for others of its Store at the most.
-const politeness = time.Second
+// maxQueueWait is the longest that a write waits for other writes of the same Store.
+const maxQueueWait = time.Second
 
-// queue waits until no other write of this Store to the same object is under way: they would only refuse each other.
-// One of them may hang, and a lease cannot wait for it, so that takes no more than a quarter of the time that is left.
-func queue(ctx context.Context, turn chan struct{}) (leave func()) {
-	wait := politeness
+// queue waits until this Store has no other write to the same object in flight, because they would conflict. A hung
+// write must not cost the lease, so it waits at most a quarter of the remaining time.
+func queue(ctx context.Context, txnSlot chan struct{}) (leave func()) {
+	wait := maxQueueWait
 	if end, ok := ctx.Deadline(); ok {
 		wait = min(wait, time.Until(end)/4)
 	}
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
 	select {
-	case turn <- struct{}{}:
-		return func() { <-turn }
+	case txnSlot <- struct{}{}:
+		return func() { <-txnSlot }
 	case <-timer.C:
 	case <-ctx.Done():
 	}
 	return func() {}
 }
 
-// crowd is for how long after a conflict each transaction begins with a look. Who does without is faster than those who
-// were refused and must look, again and again, until they run out of time.
-const crowd = 2 * time.Second
+// contentionWindow is how long after a conflict every transaction starts with a fresh read. A writer that skips the
+// read would keep winning against those that must read again, until they time out.
+const contentionWindow = 2 * time.Second
 
-// crowded notes a conflict.
-func (s *Store) crowded() {
+// recordConflict starts the contention window.
+func (s *Store) recordConflict() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.conflict = s.clock.Now()
 }
 
-// known is the cut of the last call, if a transaction can rely on it: its conditions hold there, and when the root is
-// still the same, they hold now. That is not so for what can change without the root: other objects, Pods and sessions
-// of others.
-func (s *Store) known(txn dcs.Txn) *cut {
+// cachedViewFor returns the cached view if txn can rely on it: the conditions hold in it, and still hold if the root is
+// unchanged. That excludes conditions on anything that changes independently of the root: other objects, Pods, and
+// other Stores' sessions.
+func (s *Store) cachedViewFor(txn dcs.Txn) *view {
 	c := s.latest()
 	s.mu.Lock()
-	mine := maps.Clone(s.mine)
-	alone := s.conflict == 0 || s.clock.Now()-s.conflict > crowd
+	ownSessions := maps.Clone(s.ownSessions)
+	alone := s.conflict == 0 || s.clock.Now()-s.conflict > contentionWindow
 	s.mu.Unlock()
-	if !alone || c == nil || s.putBack(c) || len(txn.Then) == 0 || c.allows(txn) != nil {
+	if !alone || c == nil || s.isRolledBack(c) || len(txn.Then) == 0 || c.checkTxn(txn) != nil {
 		return nil
 	}
-	sure := func(session string) bool { return session == "" || mine[session] != nil && mine[session].lives() }
+	sure := func(session string) bool {
+		return session == "" || ownSessions[session] != nil && ownSessions[session].alive()
+	}
 	for _, cond := range txn.If {
 		if p, ok := known[cond.Key]; ok && p.object != root || isMember(cond.Key) || !sure(c.items[cond.Key].Session) {
 			return nil
@@ -104,8 +107,8 @@ func (s *Store) known(txn dcs.Txn) *cut {
 	return c
 }
 
-// whole is the transaction with whole keys.
-func (s *Store) whole(txn dcs.Txn) (dcs.Txn, error) {
+// withFullKeys prefixes and validates the keys of txn.
+func (s *Store) withFullKeys(txn dcs.Txn) (dcs.Txn, error) {
 	var all dcs.Txn
 	for _, c := range txn.If {
 		c.Key = s.below + c.Key
@@ -128,15 +131,15 @@ func (s *Store) whole(txn dcs.Txn) (dcs.Txn, error) {
 	return all, nil
 }
 
-// limited gives a call a time limit when its caller has none.
-func (s *Store) limited(ctx context.Context) (context.Context, context.CancelFunc) {
+// withTimeout applies Config.Timeout to a context without a deadline.
+func (s *Store) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
 		return context.WithCancel(ctx)
 	}
 	return context.WithTimeout(ctx, s.config.Timeout)
 }
 
-// result has the keys as the caller knows them.
+// result converts full keys back to the caller's keys.
 func (s *Store) result(versions map[string]uint64) dcs.Result {
 	r := dcs.Result{Versions: make(map[string]dcs.Version, len(versions))}
 	for key, version := range versions {
@@ -145,23 +148,23 @@ func (s *Store) result(versions map[string]uint64) dcs.Result {
 	return r
 }
 
-// allows is nil when the conditions hold, and the sessions live.
-func (c *cut) allows(txn dcs.Txn) error {
+// checkTxn verifies that the conditions of txn hold and that its sessions are alive.
+func (c *view) checkTxn(txn dcs.Txn) error {
 	for _, cond := range txn.If {
 		if err := cond.Check(c.items[cond.Key].Version); err != nil {
 			return err
 		}
 	}
 	for _, o := range txn.Then {
-		if o.Session != "" && !c.lives(o.Session) {
+		if o.Session != "" && !c.alive(o.Session) {
 			return fmt.Errorf("%w: %q was to be bound to %s", dcs.ErrSessionLost, o.Key, o.Session)
 		}
 	}
 	return nil
 }
 
-// decide does what a transaction asks for, whose conditions hold in c: first all that is not in Pods, then what is.
-func (s *Store) decide(ctx context.Context, c *cut, txn dcs.Txn) (map[string]uint64, error) {
+// decide applies a transaction whose conditions hold in c, writing the keys in Pods last.
+func (s *Store) decide(ctx context.Context, c *view, txn dcs.Txn) (map[string]uint64, error) {
 	versions, sent := make(map[string]uint64), s.clock.Now()
 	var rest, pods []dcs.Op
 	for _, o := range txn.Then {
@@ -182,12 +185,12 @@ func (s *Store) decide(ctx context.Context, c *cut, txn dcs.Txn) (map[string]uin
 		joins := s.beginJoin(after, o)
 		pod, err := s.writeMember(ctx, after, o, versions)
 		if err != nil {
-			if len(rest) > 0 || i > 0 { // the others are done
+			if len(rest) > 0 || i > 0 { // partially applied
 				err = fmt.Errorf("%w: %w", dcs.ErrUnknown, err)
 			}
 			return nil, err
 		}
-		s.shown(o.Session, sent)
+		s.recordHeartbeat(o.Session, sent)
 		after = after.withPod(pod)
 		if joins {
 			if after, err = s.finishJoin(ctx, after, o.Key); err != nil {
@@ -195,42 +198,42 @@ func (s *Store) decide(ctx context.Context, c *cut, txn dcs.Txn) (map[string]uin
 			}
 		}
 	}
-	after.read(s.silent)
+	after.read(s.patroniLeaderExpired)
 	s.remember(after)
 	return versions, nil
 }
 
 // commitRoot writes ops, none of which is stored in a Pod, provided that the root is still as in c. It adds the new
-// versions to versions and returns the resulting cut.
-func (s *Store) commitRoot(ctx context.Context, c *cut, ops []dcs.Op, versions map[string]uint64) (*cut, error) {
+// versions to versions and returns the resulting view.
+func (s *Store) commitRoot(ctx context.Context, c *view, ops []dcs.Op, versions map[string]uint64) (*view, error) {
 	sent := s.clock.Now()
 	next, change := s.plan(c, ops, versions)
 	c, err := s.prepare(ctx, c, next)
 	if err != nil {
 		return nil, err
 	}
-	change[bookName] = new(next.encode())
+	change[txnLogAnnotation] = new(next.encode())
 	o, err := s.write(ctx, root, c.objects[root], change, s.addresses(c, next, ops))
 	if err != nil {
 		return nil, err
 	}
 	if _, sign := change[renewed]; sign {
-		s.shown(next.Keys[leader].Session, sent)
+		s.recordHeartbeat(next.Keys[leader].Session, sent)
 	}
-	s.point(next)
+	s.updateEndpointSlice(next)
 	after := c.with(root, o)
-	after.book = next
+	after.txnLog = next
 	if after, err = s.finish(ctx, after); err != nil {
 		return nil, err
 	}
-	after.read(s.silent)
+	after.read(s.patroniLeaderExpired)
 	return after, nil
 }
 
-// finish is settle for a transaction that was decided a moment ago: it has happened, whatever becomes of the rest.
-func (s *Store) finish(ctx context.Context, c *cut) (*cut, error) {
-	c, err := s.settle(ctx, c)
-	if errors.Is(err, errStale) { // somebody else has done it, or goes on with it
+// finish writes the pending changes of a transaction that has just committed. It stays committed even if this fails.
+func (s *Store) finish(ctx context.Context, c *view) (*view, error) {
+	c, err := s.applyPending(ctx, c)
+	if errors.Is(err, errStale) { // another Store has completed it or is doing so
 		c, err = s.look(ctx)
 	}
 	if err != nil {
@@ -239,19 +242,19 @@ func (s *Store) finish(ctx context.Context, c *cut) (*cut, error) {
 	return c, nil
 }
 
-// plan is the next book, and the other annotations of the root that change.
-func (s *Store) plan(c *cut, ops []dcs.Op, versions map[string]uint64) (book, map[string]*string) {
-	next := book{Last: c.book.number(), Keys: make(map[string]entry), Ahead: make(map[string]map[string]*string)}
-	for key, e := range c.book.Keys {
+// plan returns the next log and the changes to the root's other annotations.
+func (s *Store) plan(c *view, ops []dcs.Op, versions map[string]uint64) (txnLog, map[string]*string) {
+	next := txnLog{Last: c.txnLog.number(), Keys: make(map[string]entry), Ahead: make(map[string]map[string]*string)}
+	for key, e := range c.txnLog.Keys {
 		switch p, ok := known[key]; {
-		case ok && e.Sum != p.sum(c.annotations(p.object)): // somebody else has written it since
-		case e.Session != "" && !c.lives(e.Session): // it has gone with its session
+		case ok && e.Sum != p.sum(c.annotations(p.object)): // overwritten by another program
+		case e.Session != "" && !c.alive(e.Session): // expired with its session
 			ops = append([]dcs.Op{dcs.Delete(key)}, ops...)
 		default:
 			next.Keys[key] = e
 		}
 	}
-	change, ttl := make(map[string]*string), c.silence(ops)
+	change, ttl := make(map[string]*string), c.leaderTTL(ops)
 	for _, o := range ops {
 		delete(next.Keys, o.Key)
 		value := append([]byte{}, o.Value...) // not nil
@@ -280,8 +283,8 @@ func (s *Store) plan(c *cut, ops []dcs.Op, versions map[string]uint64) (book, ma
 	return next, change
 }
 
-// putKnown puts an operation on a key that Patroni knows into the annotations of its object, and completes its entry.
-func putKnown(c *cut, p place, o dcs.Op, set map[string]*string, e *entry, ttl *string) {
+// putKnown translates an operation on one of Patroni's keys into annotation changes, and completes its entry.
+func putKnown(c *view, p location, o dcs.Op, set map[string]*string, e *entry, ttl *string) {
 	if o.Delete {
 		was := c.annotations(p.object)
 		for _, f := range p.fields {
@@ -302,17 +305,17 @@ func putKnown(c *cut, p place, o dcs.Op, set map[string]*string, e *entry, ttl *
 	}
 }
 
-// isoTime is a moment as Patroni writes it.
+// isoTime returns the current time in Patroni's format.
 func isoTime() *string { return new(time.Now().UTC().Format("2006-01-02T15:04:05.000000-07:00")) }
 
-// acquire tells Patroni's members of a new leader, in the way that they count them: who follows a leader that gave the
-// lead back is another one, and who puts the key once more has led all the time.
+// acquire sets Patroni's leader annotations. As in Patroni, a different name, including one after a release, counts as
+// a transition, and putting the same name again keeps acquireTime.
 func acquire(was map[string]string, o dcs.Op, ttl *string, set map[string]*string) {
 	now := isoTime()
 	set[acquired], set[renewed], set[leaseFor] = now, now, ttl
 	n, err := strconv.Atoi(was[transitions])
 	switch since, there := was[acquired]; {
-	case err != nil: // nobody has led yet
+	case err != nil: // there has been no leader yet
 	case was[leader] != string(o.Value):
 		n++
 	case there:
@@ -321,8 +324,8 @@ func acquire(was map[string]string, o dcs.Op, ttl *string, set map[string]*strin
 	set[transitions] = new(strconv.Itoa(n))
 }
 
-// renewLeader tells Patroni's members that the leader lives, whenever the lease is renewed: they have no other sign.
-func (s *Store) renewLeader(c *cut, next book, change map[string]*string,
+// renewLeader updates renewTime with each lease renewal. It is the only heartbeat that Patroni members see.
+func (s *Store) renewLeader(c *view, next txnLog, change map[string]*string,
 	ttl *string) {
 	e, ok := next.Keys[leader]
 	_, put := change[leader]
@@ -337,45 +340,45 @@ func (s *Store) renewLeader(c *cut, next book, change map[string]*string,
 	next.Keys[leader] = e
 }
 
-// own is a session of this Store; nil: it is none, or has ended.
+// own returns the open session of this Store with the given ID, or nil.
 func (s *Store) own(id string) *session {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.mine[id]
+	return s.ownSessions[id]
 }
 
-// writeMember puts or deletes the key of a member that is a Pod, if nobody has since it was read: a request that was
-// given up may still arrive, and must not bring an old state back.
-func (s *Store) writeMember(ctx context.Context, c *cut, o dcs.Op, versions map[string]uint64) (object, error) {
+// writeMember puts or deletes a member key in its Pod, provided that it has not changed since it was read. An abandoned
+// request may arrive late and must not restore an old state.
+func (s *Store) writeMember(ctx context.Context, c *view, o dcs.Op, versions map[string]uint64) (object, error) {
 	name, _ := c.pod(o.Key)
 	was := c.pods[name].Metadata.Annotations
 	path := "/metadata/annotations/"
-	test := step{Op: "test", Path: path + bookName}
-	if text, ok := was[bookName]; ok {
+	test := step{Op: "test", Path: path + txnLogAnnotation}
+	if text, ok := was[txnLogAnnotation]; ok {
 		test.Value = text
 	}
 	all := []step{test}
 	if o.Delete {
-		for _, annotation := range []string{status, bookName} {
+		for _, annotation := range []string{status, txnLogAnnotation} {
 			if _, there := was[annotation]; there {
 				all = append(all, step{Op: "remove", Path: path + annotation})
 			}
 		}
 	} else {
 		text := strings.ToValidUTF8(string(o.Value), "?")
-		e := entry{Version: uint64(time.Now().UnixMicro()), Session: o.Session, Sum: short(memberSum(text))}
+		e := entry{Version: uint64(time.Now().UnixMicro()), Session: o.Session, Sum: foldChecksum(memberSum(text))}
 		if text != string(o.Value) {
 			e.Value = &o.Value
 		}
 		if len(was) == 0 {
 			all = []step{{Op: "test", Path: path[:len(path)-1]}, {Op: "add", Path: path[:len(path)-1], Value: struct{}{}}}
 		}
-		all = append(all, step{Op: "add", Path: path + status, Value: text}, step{Op: "add", Path: path + bookName,
-			Value: book{Last: e.Version, Keys: map[string]entry{name: e}, Kind: s.kind}.encode()})
+		all = append(all, step{Op: "add", Path: path + status, Value: text}, step{Op: "add", Path: path + txnLogAnnotation,
+			Value: txnLog{Last: e.Version, Keys: map[string]entry{name: e}, Kind: s.kind}.encode()})
 		versions[o.Key] = e.Version
 	}
 	all = append(all, s.labels(c, name, o.Value)...)
-	a, err := s.call(ctx, hedged.Fenced, request{method: http.MethodPatch, path: "pods/" + name, format: steps,
+	a, err := s.call(ctx, hedged.Fenced, request{method: http.MethodPatch, path: "pods/" + name, format: formatJSONPatch,
 		body: all})
 	if errors.Is(err, errInvalid) || errors.Is(err, errAbsent) {
 		err = fmt.Errorf("%w: %w", errStale, err)

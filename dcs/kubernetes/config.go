@@ -17,71 +17,70 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/settings"
 )
 
-// Config says which API server to use, and how the objects of the cluster are named. Prefix is required; without
-// Addresses the program runs in a Pod and uses what every Pod has.
+// Config configures the API server connection and the cluster's objects. Prefix is required. Without Addresses, the
+// in-cluster configuration of the Pod is used.
 type Config struct {
-	// Prefix is "/namespace/scope", the namespace being that of Kubernetes. What follows the scope, if anything, is a
-	// part of every key.
+	// Prefix is "/namespace/scope", with the Kubernetes namespace. Any further path components are prepended to every
+	// key.
 	Prefix string
 
-	// Addresses are API servers, as URLs or host:port, the preferred one first. Empty: the one of the cluster that the
-	// program runs in, with the token and the authority that Kubernetes puts into each Pod where TokenFile and CACert
-	// are empty.
+	// Addresses are API servers, as URLs or host:port, in order of preference. If it is empty, the in-cluster API
+	// server is used, and TokenFile and CACert default to the files of the Pod's service account.
 	Addresses []string
 
-	// CACert is a PEM file with the authorities that the server's certificate is checked against; empty means those of
-	// the system. Cert and Key are PEM files of the client's certificate and its key.
+	// CACert is a PEM file with the CA certificates for verifying the server; the default is the system's. Cert and Key
+	// are PEM files with the client certificate and key.
 	CACert, Cert, Key string
 
-	// TLS is what connections are made with instead of these files; nil: with them.
+	// TLS, if not nil, is used instead of these files.
 	TLS *tls.Config
 
-	// Token is a bearer token. TokenFile is a file with one, which is read for each request, because Kubernetes
-	// replaces it while the program runs.
+	// Token is a bearer token. TokenFile is a file that contains one; it is read for each request, because Kubernetes
+	// rotates the token.
 	Token, TokenFile string
 
-	// UseEndpoints keeps the keys in Endpoints, whose subsets the cluster's Service follows; otherwise they are in
-	// ConfigMaps. All members of a cluster must agree.
+	// UseEndpoints stores the keys in Endpoints, whose subsets direct the cluster's Service, instead of ConfigMaps. All
+	// members of a cluster must use the same setting.
 	UseEndpoints bool
 
-	// Labels are the labels of the cluster's objects and Pods, beside ScopeLabel, whose value is the scope; empty means
-	// cluster-name.
+	// Labels identify the cluster's objects and Pods, together with ScopeLabel, whose value is the scope. ScopeLabel
+	// defaults to cluster-name.
 	Labels     map[string]string
 	ScopeLabel string
 
-	// Service is this member's place in the subsets of the Endpoints that hold the leader, which the Service of the
-	// same name follows. nil leaves them alone.
+	// Service is the address to publish for the cluster's Service while this member is the leader. If it is nil, the
+	// Service's endpoints are not changed.
 	Service *Service
 
-	// Label says which labels the Pod of a member gets for the value of its key, and whether it is the leader; an empty
-	// one is removed. They are written together with the key. nil: none.
-	Label func(member []byte, leads bool) map[string]string
+	// Label, if not nil, returns the labels for a member's Pod, given the value of its key and whether it is the
+	// leader. Labels with an empty value are removed. They are written together with the key.
+	Label func(member []byte, isLeader bool) map[string]string
 
-	// Timeout limits a call whose context has no deadline; 0 means 10 s.
+	// Timeout applies to calls whose context has no deadline. Zero means 10 s.
 	Timeout time.Duration
 
-	// Logger gets what happens beside the calls. Nil discards.
+	// Logger receives background events. If it is nil, they are discarded.
 	Logger *slog.Logger
 }
 
-// Where Kubernetes puts the credentials of a Pod, and the port of the API server.
+// The in-cluster credentials and the default port of the API server.
 const (
 	podToken    = "/var/run/secrets/kubernetes.io/serviceaccount/token" //nolint:gosec // the name of a file
 	podCACert   = "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt"
 	defaultPort = 443
 )
 
-// objectName is what names of objects must look like; 40 characters are left for what is added to the scope.
+// objectName matches valid object names, leaving 40 characters for suffixes of the scope.
 var objectName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9.]{0,211}[a-z0-9])?$`)
 
-// normal checks c and fills in what it leaves open.
-func (c Config) normal() (Config, error) {
+// normalize validates c and applies the defaults.
+func (c Config) normalize() (Config, error) {
 	if err := settings.Common(c.Prefix, &c.Logger, &c.Timeout); err != nil {
 		return c, err
 	}
 	parts := strings.Split(c.Prefix, "/")
 	if len(parts) < 3 || !objectName.MatchString(parts[1]) || !objectName.MatchString(parts[2]) {
-		return c, fmt.Errorf("the prefix is %q: must be /namespace/scope, both of small letters, digits, '-' and '.', as the names of Kubernetes' objects", c.Prefix)
+		return c, fmt.Errorf("the prefix is %q: must be /namespace/scope, both valid Kubernetes object names (lowercase letters, digits, '-' and '.')", c.Prefix)
 	}
 	if c.ScopeLabel == "" {
 		c.ScopeLabel = "cluster-name"
@@ -116,13 +115,13 @@ func (c Config) normal() (Config, error) {
 	return c, nil
 }
 
-// namespace is that of Kubernetes.
+// namespace returns the Kubernetes namespace.
 func (c Config) namespace() string { return strings.Split(c.Prefix, "/")[1] }
 
-// scope is the name of the cluster.
+// scope returns the name of the cluster.
 func (c Config) scope() string { return strings.Split(c.Prefix, "/")[2] }
 
-// below is what every key begins with; empty when the prefix ends with the scope.
+// below returns the part of the prefix after the scope, which is prepended to every key.
 func (c Config) below() string {
 	if parts := strings.SplitN(c.Prefix, "/", 4); len(parts) == 4 {
 		return parts[3] + "/"
@@ -130,14 +129,14 @@ func (c Config) below() string {
 	return ""
 }
 
-// labels are those of every object.
+// labels returns the labels of the cluster's objects.
 func (c Config) labels() map[string]string {
 	all := map[string]string{c.ScopeLabel: c.scope()}
 	maps.Copy(all, c.Labels)
 	return all
 }
 
-// selector selects the objects with these labels.
+// selector returns the query that selects the cluster's objects.
 func (c Config) selector() url.Values {
 	var all []string
 	for name, value := range c.labels() {
@@ -147,7 +146,7 @@ func (c Config) selector() url.Values {
 	return url.Values{"labelSelector": {strings.Join(all, ",")}}
 }
 
-// tlsConfig is what connections are made with.
+// tlsConfig returns the configuration for a new TLS connection.
 func (c Config) tlsConfig() (*tls.Config, error) {
 	if c.TLS != nil {
 		return c.TLS.Clone(), nil
@@ -155,7 +154,7 @@ func (c Config) tlsConfig() (*tls.Config, error) {
 	return settings.TLS(settings.Files{CACert: c.CACert, Cert: c.Cert, Key: c.Key})
 }
 
-// token is what a request is authorised with; empty: a certificate is, or nothing.
+// token returns the bearer token, or "" if none is configured.
 func (c Config) token() (string, error) {
 	if c.TokenFile == "" {
 		return c.Token, nil

@@ -12,8 +12,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/kubernetes"
 )
 
-// With the keys in Endpoints. Those in ConfigMaps are in the package configmaps: both take minutes, most of them
-// waiting, and run side by side.
+// This suite uses Endpoints. The one for ConfigMaps is in package configmaps, so that both slow suites run in parallel.
 func TestConformance(t *testing.T) {
 	c := kubernetesserver.Start(t, 1)
 	c.Namespace("dcstest")
@@ -30,7 +29,7 @@ func TestConformance(t *testing.T) {
 	})
 	h.Restart = func(testing.TB) { c.Restart(0) }
 	h.RestartPatience, h.Alone = 30*time.Second, true
-	h.Patience = 15 * time.Second // all that write to one cluster meet at one object, and all but one look again
+	h.Patience = 15 * time.Second // all writers contend for one object, and the losers must read again
 	if r := dcstest.Run(t, h); len(r.NotRun) > 0 {
 		t.Errorf("not run: %v", r.NotRun)
 	}

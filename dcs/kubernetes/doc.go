@@ -1,29 +1,30 @@
-// Package kubernetes is a dcs.Store on the API server of Kubernetes, over its REST API.
+// Package kubernetes implements dcs.Store on the REST API of a Kubernetes API server.
 //
 //	store, err := kubernetes.Open(ctx, kubernetes.Config{Prefix: "/default/orders"}) // in a Pod
 //
-// Keys lie where Patroni has them (reference section 1.10): in annotations of Endpoints or ConfigMaps, those of members
-// in their Pods. The annotation pgregent of the object that holds the leader is the book: versions, sessions, and all
-// that Patroni does not know. What was written by somebody else is found by comparing sums, and counts.
+// Keys are stored where Patroni stores them: in annotations of Endpoints or ConfigMaps, and member keys in their Pods.
+// The object that holds the leader key, the root, also has the annotation pgregent. This transaction log holds
+// versions, sessions and the keys that Patroni does not know. Writes by other programs are detected by checksums and
+// take effect.
 //
 // # Transactions
 //
-// One object changes atomically, if it is at the version that was read. So every transaction is one write of the object
-// with the leader, and what it changes in other objects is in the book first: from then on it holds for everybody who
-// reads the book, and whoever meets it there writes it to its place. The keys of Pods are written last and on their
-// own. Creating one also writes the object with the leader, so a condition that a member is absent is atomic. A
-// condition on the version of a member's key is checked against the last list of Pods, and is not.
+// Kubernetes updates one object atomically, conditional on its resourceVersion. Every transaction is therefore one
+// write of the root. Changes to other objects are first recorded in the log, from which point they are in effect for
+// every reader, and any Store that finds them there writes them to their objects. Keys in Pods are written last and
+// separately. Creating one also writes the root, so a condition that a member is absent is atomic. A condition on the
+// version of a member's key is checked against the last list of Pods, and is not atomic.
 //
 // # Sessions
 //
-// Kubernetes has none. A session is an annotation of an object <scope>-sessions that each renewal changes. Who has seen
-// one unchanged for its time, on a clock of his own, takes it away, if it still is as he has seen it; what is bound to
-// it is gone with that. A leader that renews the lease, and a member that writes its key, show the same with that, and
-// need no renewal besides. A session ends only while somebody looks: a Read, a Commit or a Watch of any Store. A leader
-// of Patroni's has no session, and is gone when it has not changed its record for its ttl.
+// Kubernetes has no sessions. A session is an annotation of the object <scope>-sessions that changes with each renewal.
+// A Store that sees it unchanged for its TTL, by its own clock, removes it with a conditional write, which also deletes
+// its keys. A leader's lease renewal and a member's write of its key count as renewals. Sessions expire only during a
+// Read, Commit or Watch of some Store. A Patroni leader has no session, and expires when its annotations have not
+// changed for its ttl.
 //
-// # What it does not do
+// # Limitations
 //
-// It uses no client library: that of Kubernetes is larger than all of pgregent. It renews nothing by itself, and
-// answers no Read from what its watches have shown: who is content with that calls Followed.
+// The package does not use client-go, which is larger than all of pgregent. Sessions are not renewed in the background.
+// Read never uses the watch cache; call Followed for that.
 package kubernetes

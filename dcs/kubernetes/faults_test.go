@@ -21,7 +21,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/settings"
 )
 
-// front is a proxy that answers in the place of the API server when it wants to.
+// front is a proxy that can respond in place of the API server.
 type front struct {
 	*testing.T
 	instead atomic.Pointer[func(w http.ResponseWriter, r *http.Request) bool]
@@ -31,17 +31,17 @@ type front struct {
 	behind  http.Handler
 }
 
-// answers lets f answer instead of the server, whenever it returns true.
-func (f *front) answers(do func(w http.ResponseWriter, r *http.Request) bool) { f.instead.Store(&do) }
+// intercept lets do handle requests. It returns true if it has responded.
+func (f *front) intercept(do func(w http.ResponseWriter, r *http.Request) bool) { f.instead.Store(&do) }
 
-// says writes an answer as the API server does.
-func says(w http.ResponseWriter, code int, message string) {
+// writeStatus writes a Status response like the API server's.
+func writeStatus(w http.ResponseWriter, code int, message string) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(code)
 	_, _ = io.WriteString(w, `{"kind":"Status","status":"Failure","message":"`+message+`"}`)
 }
 
-// Each answer of an API server, or of what is in front of it, is done, refused or unknown.
+// Every response of an API server or a proxy is classified as done, rejected or unknown.
 func TestFaults(t *testing.T) {
 	api := kubernetesserver.Start(t, 1)
 	tlsConfig, err := settings.TLS(settings.Files{CACert: api.CACert()})
@@ -102,21 +102,21 @@ func (f *front) must(err error) {
 	}
 }
 
-// busyOnce has the server ask the next request to wait for so many seconds. It counts what comes from then on.
+// busyOnce throttles the next request with the given Retry-After, and counts the requests that follow.
 func (f *front) busyOnce(seconds string) *atomic.Int32 {
 	asked := new(atomic.Int32)
-	f.answers(func(w http.ResponseWriter, _ *http.Request) bool {
+	f.intercept(func(w http.ResponseWriter, _ *http.Request) bool {
 		if asked.Add(1) > 1 {
 			return false
 		}
 		w.Header().Set("Retry-After", seconds)
-		says(w, http.StatusTooManyRequests, "too many requests")
+		writeStatus(w, http.StatusTooManyRequests, "too many requests")
 		return true
 	})
 	return asked
 }
 
-// throttled: the server is left alone for as long as it asks for, and the call is made then.
+// throttled checks that a call waits for Retry-After and then succeeds.
 func throttled(f *front) {
 	f.busyOnce("1")
 	began := time.Now()
@@ -127,8 +127,7 @@ func throttled(f *front) {
 	}
 }
 
-// throttledForLong: a server with too much to do asks to wait for 32 s, in which a leader would lose its lease. It is
-// asked again earlier, and once.
+// throttledForLong checks that a Retry-After of 32 s, which would cost the lease, is cut short, with a single retry.
 func throttledForLong(f *front) {
 	f.must(f.put("1"))
 	asked := f.busyOnce("32")
@@ -138,23 +137,23 @@ func throttledForLong(f *front) {
 	}
 }
 
-// roleChanged: a right is missing for a moment, as after a start of the server, or while somebody changes a role.
+// roleChanged checks a briefly missing permission, as after a server start or during a role update.
 func roleChanged(f *front) {
 	until := time.Now().Add(300 * time.Millisecond)
-	f.answers(func(w http.ResponseWriter, _ *http.Request) bool {
+	f.intercept(func(w http.ResponseWriter, _ *http.Request) bool {
 		if time.Now().After(until) {
 			return false
 		}
-		says(w, http.StatusForbidden, "endpoints is forbidden")
+		writeStatus(w, http.StatusForbidden, "endpoints is forbidden")
 		return true
 	})
 	f.must(f.put("v"))
 }
 
 func noRole(f *front) {
-	f.answers(func(w http.ResponseWriter, r *http.Request) bool {
+	f.intercept(func(w http.ResponseWriter, r *http.Request) bool {
 		if r.Method != http.MethodGet {
-			says(w, http.StatusForbidden, "it is forbidden")
+			writeStatus(w, http.StatusForbidden, "it is forbidden")
 		}
 		return r.Method != http.MethodGet
 	})
@@ -165,11 +164,11 @@ func noRole(f *front) {
 	}
 }
 
-// tokenReplaced: Kubernetes replaces the token of a Pod every hour, and does not accept the old one for long.
+// tokenReplaced checks the hourly rotation of a Pod's token, after which the old one soon stops working.
 func tokenReplaced(f *front) {
-	f.answers(func(w http.ResponseWriter, r *http.Request) bool {
+	f.intercept(func(w http.ResponseWriter, r *http.Request) bool {
 		if r.Header.Get("Authorization") != "Bearer new" {
-			says(w, http.StatusUnauthorized, "Unauthorized")
+			writeStatus(w, http.StatusUnauthorized, "Unauthorized")
 			return true
 		}
 		r.Header.Set("Authorization", "Bearer "+kubernetesserver.Member)
@@ -182,15 +181,15 @@ func tokenReplaced(f *front) {
 	f.must(f.put("v"))
 }
 
-// errorAfterDone: the server has written and says 500, as when its etcd elects a leader.
+// errorAfterDone checks a 500 response to a write that was applied, as during an etcd election.
 func errorAfterDone(f *front) {
 	f.must(f.put("1"))
-	f.answers(func(w http.ResponseWriter, r *http.Request) bool {
+	f.intercept(func(w http.ResponseWriter, r *http.Request) bool {
 		if r.Method != http.MethodPatch {
 			return false
 		}
 		f.behind.ServeHTTP(httptest.NewRecorder(), r)
-		says(w, http.StatusInternalServerError, "etcdserver: leader changed")
+		writeStatus(w, http.StatusInternalServerError, "etcdserver: leader changed")
 		return true
 	})
 	if err := f.put("2"); !errors.Is(err, dcs.ErrUnknown) {
@@ -204,21 +203,21 @@ func errorAfterDone(f *front) {
 	}
 }
 
-// conflictOfProxy: what is between may say 409, too, and knows nothing of keys.
+// conflictOfProxy checks that a 409 from a proxy is not taken for a conflict.
 func conflictOfProxy(f *front) {
 	f.must(f.put("1"))
-	f.answers(func(w http.ResponseWriter, _ *http.Request) bool {
+	f.intercept(func(w http.ResponseWriter, _ *http.Request) bool {
 		w.WriteHeader(http.StatusConflict)
 		_, _ = io.WriteString(w, "<html>conflict</html>")
 		return true
 	})
-	if err := f.put("2"); err == nil || errors.Is(err, dcs.ErrConflict) || !errors.Is(err, errOther) {
+	if err := f.put("2"); err == nil || errors.Is(err, dcs.ErrConflict) || !errors.Is(err, errNotKubernetes) {
 		f.Errorf("the error is %v", err)
 	}
 }
 
-// followed: while there is a watch, the keys are known without a request, own writes at once and those of others soon.
-// The server keeps no notes of who writes what, which would come with each event.
+// followed checks that the watch cache shows own writes immediately and others' soon, and that managedFields, which
+// would inflate every event, are cleared.
 func followed(f *front) {
 	if _, _, ok := f.store.Followed(); ok {
 		f.Error("something is followed without a watch")
@@ -236,7 +235,7 @@ func followed(f *front) {
 	}
 	for _, text := range []string{"1", "2", "3"} {
 		f.must(f.put(text))
-		f.answers(func(http.ResponseWriter, *http.Request) bool {
+		f.intercept(func(http.ResponseWriter, *http.Request) bool {
 			f.Error("a request was made")
 			return false
 		})
@@ -262,14 +261,14 @@ func followed(f *front) {
 	}
 }
 
-// historyGone: the server has forgotten what happened while a watch was away.
+// historyGone checks a watch whose resourceVersion was compacted while it was disconnected.
 func historyGone(f *front) {
 	f.must(f.put("1"))
 	wake, err := f.store.Watch(f.Context(), "k")
 	f.must(err)
 	<-wake
 	var gone atomic.Int32
-	f.answers(func(w http.ResponseWriter, r *http.Request) bool {
+	f.intercept(func(w http.ResponseWriter, r *http.Request) bool {
 		if !r.URL.Query().Has("watch") || gone.Add(1) > 2 {
 			return false
 		}

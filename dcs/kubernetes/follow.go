@@ -11,27 +11,27 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// follower keeps the cluster as two streams show it, the objects' and that of the Pods. All watches of a Store share
-// one, and it lives as long as there is any.
+// follower caches the cluster from two watch streams, one for the objects and one for the Pods. All watches of a Store
+// share one follower, which runs as long as there is a watch.
 type follower struct {
 	store *Store
 	stop  context.CancelFunc
-	more  chan struct{} // holds one value when a watch was added
+	more  chan struct{} // signaled when a watch is added
 
-	mu      sync.Mutex
-	targets map[*target]struct{}
-	cut     *cut          // nil while there are no streams
-	heard   time.Duration // when the objects' stream said something last
+	mu        sync.Mutex
+	targets   map[*target]struct{}
+	view      *view         // nil while there are no streams
+	lastEvent time.Duration // time of the last event on the objects' stream
 }
 
-// target is one watch: whom it wakes, and for what.
+// target is one call of Watch.
 type target struct {
-	keys     map[string]bool // whole keys; empty: all of them
+	keys     map[string]bool // full keys; empty for all
 	ch       chan struct{}
-	versions map[string]dcs.Version // of the keys, as they were at the last wake-up; nil: there was none
+	versions map[string]dcs.Version // at the last notification; nil before the first
 }
 
-// follow adds a watch, until ctx ends.
+// follow adds a watch until ctx is done.
 func (s *Store) follow(ctx context.Context, t *target) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -60,17 +60,17 @@ func (s *Store) follow(ctx context.Context, t *target) {
 	})
 }
 
-// notify puts a value into a channel that holds one.
+// notify signals a channel of capacity one without blocking.
 func notify(ch chan struct{}) {
 	select {
 	case ch <- struct{}{}:
-	default: // there is one already
+	default: // already signaled
 	}
 }
 
-// Followed returns the keys without a request, as the streams of the watches and the calls of this Store have shown
-// them, and how long ago the server was last heard of. It may lag behind what Read returns, and misses no write of this
-// Store. ok is false while no stream runs.
+// Followed implements dcs.Follower. It returns the keys as known from the watch streams and this Store's own calls, and
+// the time since the last message from the server. The snapshot may lag behind Read, but includes all writes of this
+// Store. ok is false while no stream is running.
 func (s *Store) Followed() (snap dcs.Snapshot, age time.Duration, ok bool) {
 	s.mu.Lock()
 	f := s.follower
@@ -79,17 +79,17 @@ func (s *Store) Followed() (snap dcs.Snapshot, age time.Duration, ok bool) {
 		return snap, 0, false
 	}
 	f.mu.Lock()
-	heard, there := f.heard, f.cut != nil
+	lastEvent, there := f.lastEvent, f.view != nil
 	f.mu.Unlock()
 	c := s.latest()
 	if !there || c == nil {
 		return snap, 0, false
 	}
-	return s.snapshot(c), s.clock.Now() - heard, true
+	return s.snapshot(c), s.clock.Now() - lastEvent, true
 }
 
-// latest is the newest that is known without a request; nil: nothing.
-func (s *Store) latest() *cut {
+// latest returns the newest cached view, or nil.
+func (s *Store) latest() *view {
 	s.mu.Lock()
 	last, f := s.last, s.follower
 	s.mu.Unlock()
@@ -99,7 +99,7 @@ func (s *Store) latest() *cut {
 	next := *last
 	if f != nil {
 		f.mu.Lock()
-		shown := f.cut
+		shown := f.view
 		f.mu.Unlock()
 		if shown != nil {
 			merged, err := union(shown, last)
@@ -109,12 +109,12 @@ func (s *Store) latest() *cut {
 			next = *merged
 		}
 	}
-	next.read(s.silent)
+	next.read(s.patroniLeaderExpired)
 	return &next
 }
 
-// union is what a list or a stream has shown, with what is newer in another cut.
-func union(shown, other *cut) (*cut, error) {
+// union returns the view shown, updated with the objects that are newer in other.
+func union(shown, other *view) (*view, error) {
 	next := *shown
 	next.objects, next.pods = maps.Clone(shown.objects), maps.Clone(shown.pods)
 	for name, o := range other.objects {
@@ -129,32 +129,31 @@ func union(shown, other *cut) (*cut, error) {
 		}
 	}
 	var err error
-	next.book, err = decodeBook(next.objects[root].Metadata.Annotations[bookName])
+	next.txnLog, err = decodeTxnLog(next.objects[root].Metadata.Annotations[txnLogAnnotation])
 	return &next, err
 }
 
-// number is a version of the server's, for comparison.
+// number parses a resourceVersion for comparison.
 func number(version string) int64 {
 	n, _ := strconv.ParseInt(version, 10, 64)
 	return n
 }
 
-// serve follows both streams until one of them breaks. It ends the sessions whose time is over, because nothing else
-// would tell of that.
-func (f *follower) serve(ctx context.Context, e *endpoint) (worked bool, err error) {
+// serve follows both streams until one fails. It also expires sessions, because no event would announce their expiry.
+func (f *follower) serve(ctx context.Context, e *endpoint) (established bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	c, err := f.store.list(ctx)
 	if err != nil {
 		return false, err
 	}
-	defer f.shows(nil)
+	defer f.setView(nil)
 	events, broken, from, podsFrom := make(chan event), make(chan error, 2), c.version, c.podsVersion
 	go func() { broken <- f.store.tail(ctx, e, f.store.kind, from, events) }()
 	go func() { broken <- f.store.tail(ctx, e, "pods", podsFrom, events) }()
-	heard := f.store.clock.Now()
+	lastEvent := f.store.clock.Now()
 	for {
-		next, err := f.look(ctx, c, heard)
+		next, err := f.look(ctx, c, lastEvent)
 		if err != nil {
 			return true, err
 		}
@@ -162,7 +161,7 @@ func (f *follower) serve(ctx context.Context, e *endpoint) (worked bool, err err
 		select {
 		case ev := <-events:
 			if !ev.pod {
-				heard = f.store.clock.Now()
+				lastEvent = f.store.clock.Now()
 			}
 			c, err = f.store.apply(c, ev)
 		case <-f.more:
@@ -176,43 +175,43 @@ func (f *follower) serve(ctx context.Context, e *endpoint) (worked bool, err err
 	}
 }
 
-// shows keeps a cut for who asks without a request.
-func (f *follower) shows(c *cut) {
+// setView stores the cached view.
+func (f *follower) setView(c *view) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.cut = c
+	f.view = c
 }
 
-// look wakes whoever waits for a key that has another version, and says when to look again at the latest.
-func (f *follower) look(ctx context.Context, c *cut, heard time.Duration) (next time.Duration, err error) {
+// look notifies the watches whose keys have changed, and returns the time until it must run again.
+func (f *follower) look(ctx context.Context, c *view, lastEvent time.Duration) (next time.Duration, err error) {
 	f.store.mu.Lock()
 	f.store.note(c)
 	f.store.mu.Unlock()
 	over, next := f.store.due(c)
 	if len(over) > 0 {
-		// Their end is an event. The streams may lag, so it is the server's word that counts.
+		// Expiring them causes an event. The streams may lag, so read from the server first.
 		now, err := f.store.look(ctx)
 		if err != nil {
 			return 0, err
 		}
 		f.store.compare(now)
-		next = leaderPause
+		next = leaderPollInterval
 	}
-	c.read(f.store.silent)
-	if it := c.items[leader]; strings.HasPrefix(it.Session, patroni) {
-		next = min(next, leaderPause)
+	c.read(f.store.patroniLeaderExpired)
+	if it := c.items[leader]; strings.HasPrefix(it.Session, patroniSessionPrefix) {
+		next = min(next, leaderPollInterval)
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.cut, f.heard = c, heard
+	f.view, f.lastEvent = c, lastEvent
 	for t := range f.targets {
 		t.look(c)
 	}
 	return next, nil
 }
 
-// look wakes the watch if one of its keys has changed.
-func (t *target) look(c *cut) {
+// look notifies the watch if one of its keys has changed.
+func (t *target) look(c *view) {
 	versions := make(map[string]dcs.Version)
 	for key, it := range c.items {
 		if len(t.keys) == 0 || t.keys[key] {

@@ -18,8 +18,8 @@ import (
 // If the second does not see the key, it has read the root before the first wrote the Pod. Its write then either fails,
 // or precedes the first one's write of the root, and so the return of the Commit that creates the key.
 
-// lookFor returns a cut in which the conditions of txn can be checked.
-func (s *Store) lookFor(ctx context.Context, txn dcs.Txn) (*cut, error) {
+// lookFor returns a view in which the conditions of txn can be checked.
+func (s *Store) lookFor(ctx context.Context, txn dcs.Txn) (*view, error) {
 	needsAbsent := slices.ContainsFunc(txn.If, func(c dcs.Cond) bool { return isMember(c.Key) && c.Version == dcs.Absent })
 	c, err := s.look(ctx)
 	// One look lists the root and the Pods concurrently. The next one lists the Pods after that.
@@ -35,7 +35,7 @@ func (s *Store) lookFor(ctx context.Context, txn dcs.Txn) (*cut, error) {
 
 // beginJoin reports whether finishJoin has to follow op, which writes to a Pod. That is the case if op may create the
 // key, and if an earlier Commit created it and failed before finishJoin succeeded.
-func (s *Store) beginJoin(c *cut, op dcs.Op) bool {
+func (s *Store) beginJoin(c *view, op dcs.Op) bool {
 	if op.Delete {
 		return false
 	}
@@ -46,8 +46,8 @@ func (s *Store) beginJoin(c *cut, op dcs.Op) bool {
 	return pending
 }
 
-// finishJoin changes the root's version after the key of a member was created, and returns the resulting cut.
-func (s *Store) finishJoin(ctx context.Context, c *cut, key string) (*cut, error) {
+// finishJoin changes the root's version after the key of a member was created, and returns the resulting view.
+func (s *Store) finishJoin(ctx context.Context, c *view, key string) (*view, error) {
 	for {
 		after, err := s.commitRoot(ctx, c, nil, map[string]uint64{})
 		if err == nil {

@@ -67,7 +67,7 @@ func TestMemberReturnsDuringTransaction(t *testing.T) {
 
 // joinBeforeWrite calls join after the condition was checked, before the write reaches the API server.
 func joinBeforeWrite(f *front, join func()) {
-	f.answers(func(_ http.ResponseWriter, r *http.Request) bool {
+	f.intercept(func(_ http.ResponseWriter, r *http.Request) bool {
 		if r.Method == http.MethodPatch {
 			join()
 		}
@@ -79,7 +79,7 @@ func joinBeforeWrite(f *front, join func()) {
 func joinBetweenLists(f *front, join func()) {
 	podsListed := make(chan struct{})
 	done := sync.OnceFunc(func() { close(podsListed) })
-	f.answers(func(w http.ResponseWriter, r *http.Request) bool {
+	f.intercept(func(w http.ResponseWriter, r *http.Request) bool {
 		if strings.HasSuffix(r.URL.Path, "/pods") {
 			f.behind.ServeHTTP(w, r)
 			done()

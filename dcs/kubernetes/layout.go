@@ -11,42 +11,42 @@ import (
 	"unicode/utf8"
 )
 
-// The objects of a cluster by what is added to its name (reference section 1.10). The root holds the leadership and the
-// book; in ConfigMaps it is called <scope>-leader.
+// The name suffixes of a cluster's objects (reference section 1.10). The root holds the leader key and the transaction
+// log; as a ConfigMap it is named <scope>-leader.
 const (
-	root     = ""
-	config   = "-config"
-	failover = "-failover"
-	syncing  = "-sync"
-	sessions = "-sessions"
+	root       = ""
+	config     = "-config"
+	failover   = "-failover"
+	syncObject = "-sync"
+	sessions   = "-sessions"
 )
 
-// parts is all of them.
-func parts() []string { return []string{root, config, failover, syncing, sessions} }
+// parts returns all name suffixes.
+func parts() []string { return []string{root, config, failover, syncObject, sessions} }
 
 const membersPrefix = "members/"
 
 func isMember(key string) bool { return strings.HasPrefix(key, membersPrefix) }
 
-// place says where Patroni keeps a key.
-type place struct {
+// location describes where Patroni stores a key.
+type location struct {
 	object string
 
-	// fields are the annotations that the value consists of. A key with a single one has it as its text; others are
-	// JSON objects of these fields.
+	// fields are the annotations that make up the value. A single field holds the value as text; several are the
+	// members of a JSON object.
 	fields []field
 
-	// around are annotations that tell of the value and are no part of it.
-	around []string
+	// related are annotations that describe the value but are not part of it.
+	related []string
 }
 
-// field is one of the fields of a JSON object. Annotations are text: of what is not text in JSON, they hold the JSON.
+// field is a member of a JSON object. Its annotation holds the string itself if text is set, and JSON otherwise.
 type field struct {
 	name string
 	text bool
 }
 
-// The annotations around the key leader.
+// The annotations of the leader key.
 const (
 	leader      = "leader"
 	acquired    = "acquireTime"
@@ -55,13 +55,13 @@ const (
 	transitions = "transitions"
 )
 
-// places is where keys lie that Patroni knows, and the record of the lease, which must change together with leader. All
-// others are in the book.
-func places() map[string]place {
-	one := func(object, name string, around ...string) place {
-		return place{object: object, fields: []field{{name, true}}, around: around}
+// keyLocations returns the locations of Patroni's keys and of the lease record, which must change atomically with the
+// leader key. All other keys are in the transaction log.
+func keyLocations() map[string]location {
+	one := func(object, name string, related ...string) location {
+		return location{object: object, fields: []field{{name, true}}, related: related}
 	}
-	return map[string]place{
+	return map[string]location{
 		"leader":     one(root, leader, acquired, renewed, leaseFor, transitions),
 		"lease":      one(root, "lease"),
 		"failsafe":   one(root, "failsafe"),
@@ -70,15 +70,15 @@ func places() map[string]place {
 		"initialize": one(config, "initialize"),
 		"history":    one(config, "history"),
 		"failover":   {object: failover, fields: []field{{"leader", true}, {"member", true}, {"scheduled_at", true}}},
-		"sync":       {object: syncing, fields: []field{{"leader", true}, {"quorum", false}, {"sync_standby", true}}},
+		"sync":       {object: syncObject, fields: []field{{"leader", true}, {"quorum", false}, {"sync_standby", true}}},
 	}
 }
 
-// known is places; nobody changes it.
-var known = places()
+// known is the read-only result of keyLocations.
+var known = keyLocations()
 
-// encode is the annotations that a value consists of; nil is one that is to go.
-func (p place) encode(value []byte) map[string]*string {
+// encode returns the annotations for a value. A nil entry removes the annotation.
+func (p location) encode(value []byte) map[string]*string {
 	all := make(map[string]*string, len(p.fields))
 	if len(p.fields) == 1 {
 		text := strings.ToValidUTF8(string(value), "?")
@@ -86,7 +86,7 @@ func (p place) encode(value []byte) map[string]*string {
 		return all
 	}
 	var parsed map[string]json.RawMessage
-	_ = json.Unmarshal(value, &parsed) // what the annotations cannot say is in the book
+	_ = json.Unmarshal(value, &parsed) // a value that the annotations cannot express is kept in the log
 	for _, f := range p.fields {
 		all[f.name] = nil
 		raw, ok := parsed[f.name]
@@ -102,8 +102,8 @@ func (p place) encode(value []byte) map[string]*string {
 	return all
 }
 
-// decode is the value that annotations make up, and whether there is one.
-func (p place) decode(annotations map[string]string) (value []byte, ok bool) {
+// decode returns the value that the annotations represent, and whether there is one.
+func (p location) decode(annotations map[string]string) (value []byte, ok bool) {
 	if len(p.fields) == 1 {
 		text, ok := annotations[p.fields[0].name]
 		return []byte(text), ok
@@ -126,25 +126,25 @@ func (p place) decode(annotations map[string]string) (value []byte, ok bool) {
 	return append(append([]byte{'{'}, b.Bytes()[1:]...), '}'), true
 }
 
-// sum tells whether somebody else has written the annotations of a key, or those around it.
-func (p place) sum(annotations map[string]string) uint32 {
+// sum returns the checksum of a key's annotations, including the related ones, to detect writes by other programs.
+func (p location) sum(annotations map[string]string) uint32 {
 	h := fnv.New64a()
 	for _, f := range p.fields {
 		add(h, annotations, f.name)
 	}
-	for _, name := range p.around {
+	for _, name := range p.related {
 		add(h, annotations, name)
 	}
-	return short(h.Sum64())
+	return foldChecksum(h.Sum64())
 }
 
-// add adds one annotation, or that there is none.
+// add hashes one annotation or its absence.
 func add(h interface{ Write([]byte) (int, error) }, annotations map[string]string, name string) {
 	text, ok := annotations[name]
 	_, _ = fmt.Fprintf(h, "%v %d %s ", ok, len(text), text)
 }
 
-// changed is a copy of annotations after a change; nil deletes.
+// changed returns a copy of annotations with change applied. A nil entry deletes.
 func changed(annotations map[string]string, change map[string]*string) map[string]string {
 	all := maps.Clone(annotations)
 	if all == nil {
@@ -160,8 +160,8 @@ func changed(annotations map[string]string, change map[string]*string) map[strin
 	return all
 }
 
-// validKey reports whether the API can carry a key.
+// validKey reports whether key can be sent to the API.
 func validKey(key string) bool { return utf8.ValidString(key) }
 
-// sorted is the keys of a map, in order.
+// sorted returns the keys of m in order.
 func sorted[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }

@@ -17,7 +17,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/dcstest/kubernetesserver"
 )
 
-// world is a cluster called demo in a namespace of its own, with two Pods.
+// world is a cluster named demo in its own namespace, with two Pods.
 type world struct {
 	*testing.T
 	api       *kubernetesserver.Cluster
@@ -25,7 +25,7 @@ type world struct {
 	store     *Store
 }
 
-// Patroni's members and Kubernetes' Services read and write the same objects.
+// The objects are compatible with Patroni members and Kubernetes Services.
 func TestObjects(t *testing.T) {
 	api := kubernetesserver.Start(t, 1)
 	for name, f := range map[string]func(*world){
@@ -77,7 +77,7 @@ func (w *world) openWith(c Config) *Store {
 	return s
 }
 
-// annotations are those of an object, as everybody else sees them.
+// annotations returns an object's annotations as other clients see them.
 func (w *world) annotations(path string) map[string]string {
 	w.Helper()
 	var o object
@@ -85,7 +85,7 @@ func (w *world) annotations(path string) map[string]string {
 	return o.Metadata.Annotations
 }
 
-// annotate writes annotations as somebody else would.
+// annotate writes annotations as another client.
 func (w *world) annotate(path string, annotations map[string]any) {
 	w.Helper()
 	body := map[string]any{"metadata": map[string]any{"annotations": annotations,
@@ -133,7 +133,7 @@ func (w *world) wantItem(s *Store, key, want string) dcs.Item {
 	return it
 }
 
-// wantAnnotations asserts those that are given; an empty one has to be absent.
+// wantAnnotations asserts the given annotations. An empty value means absent.
 func (w *world) wantAnnotations(path string, want map[string]string) {
 	w.Helper()
 	got := w.annotations(path)
@@ -144,7 +144,7 @@ func (w *world) wantAnnotations(path string, want map[string]string) {
 	}
 }
 
-// patroniKeys is every key of Patroni's, with values that its annotations tell to the byte.
+// patroniKeys returns all of Patroni's keys, with values that their annotations reproduce exactly.
 func patroniKeys() map[string]string {
 	return map[string]string{
 		"status":   `{"optime":50331784,"slots":{"demo_1":50331784},"retain_slots":["demo_0"]}`,
@@ -224,16 +224,16 @@ func objectsRead(w *world) {
 	}
 }
 
-// record is what Patroni writes with the leader.
+// record returns the annotations that a Patroni leader writes.
 func record(name, renewal string) map[string]any {
 	return map[string]any{"leader": name, "ttl": "2", "acquireTime": "a", "renewTime": renewal, "transitions": "3"}
 }
 
-// foreignLeader: nothing but its silence tells of the end of a leader of Patroni's.
+// foreignLeader checks that a Patroni leader expires when it stops renewing.
 func foreignLeader(w *world) {
 	w.annotate("endpoints/demo", record("demo-1", "1"))
 	first := w.wantItem(w.store, "leader", "demo-1")
-	if !strings.HasPrefix(first.Session, patroni) {
+	if !strings.HasPrefix(first.Session, patroniSessionPrefix) {
 		w.Errorf("a leader of Patroni's is bound to %q", first.Session)
 	}
 	wake, err := w.store.Watch(w.Context(), "leader")
@@ -250,7 +250,7 @@ func foreignLeader(w *world) {
 	if _, err := w.store.Commit(w.Context(), take); !errors.Is(err, dcs.ErrConflict) {
 		w.Errorf("taking the lead of a live leader: %v", err)
 	}
-	for there := true; there; { // wake-ups only
+	for there := true; there; { // read only when notified
 		<-wake
 		_, there = w.read(w.store).Item("leader")
 	}
@@ -261,8 +261,7 @@ func foreignLeader(w *world) {
 	w.wantAnnotations("endpoints/demo", map[string]string{"leader": "demo-0", "transitions": "4"})
 }
 
-// renewedByWrites: a leader that renews the lease, and a member that writes its key, renew no session besides, and are
-// gone when they stop.
+// renewedByWrites checks that lease renewals and member key writes keep sessions alive, which expire when they stop.
 func renewedByWrites(w *world) {
 	other := w.open()
 	for key, sign := range map[string]string{"leader": "lease", "members/demo-1": "members/demo-1"} {
@@ -293,8 +292,8 @@ func renewedByWrites(w *world) {
 	}
 }
 
-// sessionsEnd: the log tells of a session that took keys along, and not of one that its owner has replaced, as each
-// member does when it starts.
+// sessionsEnd checks that the expiry of a session is logged only if it had keys. Every member replaces a session at
+// startup.
 func sessionsEnd(w *world) {
 	var log bytes.Buffer
 	other := w.openWith(Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
@@ -313,7 +312,7 @@ func sessionsEnd(w *world) {
 	}
 }
 
-// sameName: a member changes from pgregent to Patroni and keeps its name, and the lead.
+// sameName checks a leader that changes from pgregent to Patroni under the same name.
 func sameName(w *world) {
 	n := w.session(time.Second)
 	w.commit(dcs.Txn{Then: []dcs.Op{dcs.PutSession("leader", []byte("demo-0"), n.ID())}})
@@ -327,11 +326,12 @@ func sameName(w *world) {
 		w.Fatal(err)
 	}
 	w.wantItem(w.store, "leader", "demo-0")
-	w.commit(dcs.Txn{Then: []dcs.Op{dcs.Put("x", nil)}}) // tidies up what went with its session
+	w.commit(dcs.Txn{Then: []dcs.Op{dcs.Put("x", nil)}}) // removes the keys of the expired session
 	w.wantItem(w.store, "leader", "demo-0")
 }
 
-// halfWritten: who decided died before the other objects had it. It holds for all, and whoever looks completes it.
+// halfWritten checks a commit whose writer died before updating the other objects. It is visible to all, and the next
+// reader completes it.
 func halfWritten(w *world) {
 	w.commit(dcs.Txn{Then: []dcs.Op{dcs.Put("sync", []byte(`{"leader":"demo-0"}`))}})
 	c, err := w.store.look(w.Context())
@@ -341,7 +341,7 @@ func halfWritten(w *world) {
 	ops := []dcs.Op{dcs.Put("lease", []byte("2")), dcs.Put("sync", []byte(`{"leader":"demo-1"}`)),
 		dcs.Put("config", []byte("{}"))}
 	next, change := w.store.plan(c, ops, make(map[string]uint64))
-	change[bookName] = new(next.encode())
+	change[txnLogAnnotation] = new(next.encode())
 	if _, err := w.store.write(w.Context(), root, c.objects[root], change, nil); err != nil {
 		w.Fatal(err)
 	}
@@ -352,7 +352,7 @@ func halfWritten(w *world) {
 	w.wantItem(other, "config", "{}")
 	w.wantAnnotations("endpoints/demo-sync", map[string]string{"leader": "demo-1"})
 	w.wantAnnotations("endpoints/demo-config", map[string]string{"config": "{}"})
-	if _, err := w.store.write(w.Context(), syncing, c.objects[syncing], late, nil); !errors.Is(err, errStale) {
+	if _, err := w.store.write(w.Context(), syncObject, c.objects[syncObject], late, nil); !errors.Is(err, errStale) {
 		w.Errorf("a write of the one who died, that arrives late: %v", err)
 	}
 }
@@ -386,7 +386,7 @@ func membersInPods(w *world) {
 	}
 }
 
-// lateMember: a request that was given up arrives after a newer one.
+// lateMember checks an abandoned request that arrives after a newer one.
 func lateMember(w *world) {
 	w.commit(dcs.Txn{Then: []dcs.Op{dcs.Put("members/demo-0", []byte("1"))}})
 	old := w.store.last
@@ -398,8 +398,7 @@ func lateMember(w *world) {
 	w.wantItem(w.store, "members/demo-0", "2")
 }
 
-// objectsDeleted: "patronictl remove" and operators delete the objects. Nothing that was said of the old ones holds for
-// the new.
+// objectsDeleted checks that no version or condition survives the deletion of the objects, as by "patronictl remove".
 func objectsDeleted(w *world) {
 	at := w.commit(dcs.Txn{Then: []dcs.Op{dcs.Put("lease", []byte("1")), dcs.Put("config", []byte("{}"))}})
 	w.api.Do(http.MethodDelete, w.path("endpoints"), nil, nil)
@@ -419,8 +418,8 @@ func objectsDeleted(w *world) {
 	}
 }
 
-// serviceFollows: the Endpoints of the Service have the leader's address with the write that makes it the leader, and
-// none without one. The Pods have their labels with the members' keys.
+// serviceFollows checks that the write of the leader key also sets or clears the Endpoints' address, and that Pod
+// labels are written with the member keys.
 func serviceFollows(w *world) {
 	w.store = w.openWith(Config{
 		Service: &Service{Pod: "demo-0", IP: "10.0.0.7", Ports: []Port{{Name: "postgresql", Port: 5432}}},
@@ -470,15 +469,15 @@ func serviceFollows(w *world) {
 	wantLabels("", "")
 }
 
-// A long book is compressed, and reads as the same.
+// A large log is compressed and decodes to the same value.
 //
 //make:test
-func TestBook(t *testing.T) {
-	value := []byte(strings.Repeat("x", 2*longBook))
-	b := book{Last: 7, Keys: map[string]entry{"k": {Version: 7, Value: &value}}}
+func TestTxnLog(t *testing.T) {
+	value := []byte(strings.Repeat("x", 2*compressThreshold))
+	b := txnLog{Last: 7, Keys: map[string]entry{"k": {Version: 7, Value: &value}}}
 	text := b.encode()
-	got, err := decodeBook(text)
-	if err != nil || len(text) > longBook {
+	got, err := decodeTxnLog(text)
+	if err != nil || len(text) > compressThreshold {
 		t.Fatalf("%d bytes, error %v", len(text), err)
 	}
 	want, _ := json.Marshal(b)
@@ -486,8 +485,8 @@ func TestBook(t *testing.T) {
 		t.Errorf("the book is %s", have)
 	}
 	for _, bad := range []string{"?", "{", "H4sI"} {
-		if _, err := decodeBook(bad); err == nil {
-			t.Errorf("the book %q is read without an error", bad)
+		if _, err := decodeTxnLog(bad); err == nil {
+			t.Errorf("the invalid log %q was accepted", bad)
 		}
 	}
 }

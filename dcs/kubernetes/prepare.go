@@ -11,22 +11,22 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/hedged"
 )
 
-// maxAnnotations is what the server lets an object have, names and values together.
-const maxAnnotations = 256 << 10
+// maxAnnotationBytes is the server's limit on an object's annotations, including their names.
+const maxAnnotationBytes = 256 << 10
 
-// prepare sees to it that the other objects can take what is to be decided for them: until it is written there, nobody
-// can read the cluster. A quota, a role or the size may be against it.
-func (s *Store) prepare(ctx context.Context, c *cut, next book) (*cut, error) {
+// prepare ensures, before the commit, that the other objects can accept their changes: a pending change that cannot be
+// written would make the cluster unreadable. A quota, a role or the size limit may prevent it.
+func (s *Store) prepare(ctx context.Context, c *view, next txnLog) (*view, error) {
 	for _, name := range sorted(next.Ahead) {
-		was, size := c.objects[name], len(bookName)+len(strconv.FormatUint(next.At, 10))
+		was, size := c.objects[name], len(txnLogAnnotation)+len(strconv.FormatUint(next.At, 10))
 		for annotation, text := range changed(was.Metadata.Annotations, next.Ahead[name]) {
-			if annotation != bookName {
+			if annotation != txnLogAnnotation {
 				size += len(annotation) + len(text)
 			}
 		}
-		if size > maxAnnotations {
+		if size > maxAnnotationBytes {
 			return nil, fmt.Errorf("%w: the annotations of %s would have %d bytes, and may have %d", dcs.ErrTooLarge,
-				s.name(name), size, maxAnnotations)
+				s.name(name), size, maxAnnotationBytes)
 		}
 		if was.Metadata.Version == "" {
 			o, err := s.write(ctx, name, was, nil, nil)
@@ -39,7 +39,7 @@ func (s *Store) prepare(ctx context.Context, c *cut, next book) (*cut, error) {
 	return c, nil
 }
 
-// lacks is the labels that an object should have and does not. All objects of the cluster are found by them.
+// lacks returns the cluster labels that an object is missing. Objects are found by these labels.
 func (s *Store) lacks(o object) map[string]string {
 	all := s.config.labels()
 	for name, value := range all {
@@ -50,9 +50,9 @@ func (s *Store) lacks(o object) map[string]string {
 	return all
 }
 
-// claim gives an object that is there the labels that it lacks: who applies a file to it takes them away, and it is as
-// if it had been deleted. errStale: now it can be found. What another cluster has written is left alone, and so is what
-// members with other settings have: they would take it from each other all the time.
+// claim restores the labels of an existing object. Applying a manifest can remove them, which makes the object look
+// deleted. It returns errStale if the object can now be found. An object with different label values belongs to another
+// cluster or to members with other settings, and is left alone to avoid fighting over it.
 func (s *Store) claim(ctx context.Context, name string) error {
 	path := s.kind + "/" + s.name(name)
 	a, err := s.call(ctx, hedged.Reading, request{method: http.MethodGet, path: path})
@@ -66,7 +66,7 @@ func (s *Store) claim(ctx context.Context, name string) error {
 		}
 	}
 	if err == nil && len(lacks) > 0 {
-		_, err = s.call(ctx, hedged.Again, request{method: http.MethodPatch, path: path, format: merge,
+		_, err = s.call(ctx, hedged.Again, request{method: http.MethodPatch, path: path, format: formatMergePatch,
 			body: map[string]any{"metadata": map[string]any{"labels": lacks, "resourceVersion": a.Metadata.Version}}})
 		if err == nil {
 			s.config.Logger.WarnContext(ctx, "kubernetes: somebody has taken labels off an object of the cluster: they are back", "object", path, "labels", lacks)
@@ -78,8 +78,8 @@ func (s *Store) claim(ctx context.Context, name string) error {
 	return err
 }
 
-// vanished looks for the objects that were there and are no more, in case that they only lack their labels.
-func (s *Store) vanished(ctx context.Context, c *cut) error {
+// recoverUnlabeled checks whether objects that disappeared from the list have only lost their labels.
+func (s *Store) recoverUnlabeled(ctx context.Context, c *view) error {
 	s.mu.Lock()
 	last := s.last
 	s.mu.Unlock()
@@ -96,11 +96,11 @@ func (s *Store) vanished(ctx context.Context, c *cut) error {
 	return nil
 }
 
-// elsewhere is an error when other members have the cluster's keys in objects of the other kind, and none has them
-// here: there would be two clusters with the same Pods, and a leader in each.
-func (s *Store) elsewhere() (err error) {
+// checkObjectKind fails if other members store the keys in the other kind of object and none uses this kind. The same
+// Pods would otherwise form two clusters, each with a leader.
+func (s *Store) checkObjectKind() (err error) {
 	for name, pod := range s.latest().pods {
-		b, broken := decodeBook(pod.Metadata.Annotations[bookName])
+		b, broken := decodeTxnLog(pod.Metadata.Annotations[txnLogAnnotation])
 		switch own := s.config.Service != nil && s.config.Service.Pod == name; {
 		case broken != nil || b.Kind == "" || own:
 		case b.Kind == s.kind:

@@ -12,12 +12,12 @@ import (
 	"github.com/pgregent/pgregent/dcs/dcstest/kubernetesserver"
 )
 
-// What the server or somebody else does to an object of the cluster is no reason to be unable to read the others.
+// A problem with one object does not make the others unreadable.
 func TestPrepare(t *testing.T) {
 	api := kubernetesserver.Start(t, 1)
 	for name, f := range map[string]func(*world){
-		"no-right-to-create": noRightToCreate, "object-full": objectFull, "labels-taken": labelsTaken,
-		"name-of-another": nameOfAnother, "other-kind": otherKind,
+		"no-right-to-create": createForbidden, "object-full": objectFull, "labels-taken": labelsRemoved,
+		"name-of-another": nameCollision, "other-kind": otherKind,
 		"older-copy": olderCopy,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -29,7 +29,7 @@ func TestPrepare(t *testing.T) {
 	}
 }
 
-// fails commits a put that has to be refused for sure, and in time.
+// fails commits a put that must be rejected definitely and promptly.
 func (w *world) fails(key, value string) error {
 	w.Helper()
 	ctx, cancel := context.WithTimeout(w.Context(), time.Second)
@@ -41,14 +41,14 @@ func (w *world) fails(key, value string) error {
 	return err
 }
 
-// noRightToCreate: a quota or a role is against one more object. A request for a switchover fails, and nothing else.
-func noRightToCreate(w *world) {
+// createForbidden checks that only the switchover request fails if a quota or role forbids creating its object.
+func createForbidden(w *world) {
 	w.commit(dcs.Txn{Then: []dcs.Op{dcs.Put("lease", []byte("1")), dcs.Put("config", []byte("{}"))}})
 	const role = "/apis/rbac.authorization.k8s.io/v1/namespaces/"
 	w.api.Do(http.MethodPatch, role+w.namespace+"/roles/member", map[string]any{"rules": []any{map[string]any{
 		"apiGroups": []string{""}, "resources": []string{"endpoints", "pods"},
 		"verbs": []string{"get", "list", "watch", "patch"}}}}, nil)
-	for end := time.Now().Add(10 * time.Second); ; { // the server hears of it a little later
+	for end := time.Now().Add(10 * time.Second); ; { // the server learns of the change with a delay
 		ctx, cancel := context.WithTimeout(w.Context(), time.Second)
 		_, err := w.store.write(ctx, "-other", object{}, nil, nil)
 		cancel()
@@ -67,7 +67,8 @@ func noRightToCreate(w *world) {
 	w.wantItem(w.open(), "lease", "2")
 }
 
-// objectFull: who applies the cluster's settings as a file doubles them, as kubectl keeps a copy beside them.
+// objectFull checks the size limit. kubectl apply stores a copy of the manifest, which doubles the size of the
+// settings.
 func objectFull(w *world) {
 	w.commit(dcs.Txn{Then: []dcs.Op{dcs.Put("lease", []byte("1")), dcs.Put("config", []byte("{}"))}})
 	w.annotate("endpoints/demo-config", map[string]any{"copy": strings.Repeat("x", 250<<10)})
@@ -79,9 +80,8 @@ func objectFull(w *world) {
 	w.wantItem(w.open(), "config", "{}")
 }
 
-// labelsTaken: who applies a file to an object, or gives the Service a selector, takes the labels off by which the
-// cluster finds it.
-func labelsTaken(w *world) {
+// labelsRemoved checks recovery after a manifest or a Service selector removes the labels that identify an object.
+func labelsRemoved(w *world) {
 	n := w.session(30 * time.Second)
 	at := w.commit(dcs.Txn{Then: []dcs.Op{dcs.Put("lease", []byte("1")), dcs.PutSession("k", nil, n.ID())}})
 	take := func() {
@@ -103,8 +103,8 @@ func labelsTaken(w *world) {
 	w.wantItem(w.store, "k", "")
 }
 
-// nameOfAnother: the objects of a cluster "demo-config" are called as some of the cluster "demo" are.
-func nameOfAnother(w *world) {
+// nameCollision checks clusters "demo" and "demo-config", whose object names overlap.
+func nameCollision(w *world) {
 	w.commit(dcs.Txn{Then: []dcs.Op{dcs.Put("config", []byte("{}"))}})
 	before := w.annotations("endpoints/demo-config")
 	var err error
@@ -121,7 +121,7 @@ func nameOfAnother(w *world) {
 	}
 }
 
-// otherKind: a member whose use_endpoints was changed finds no cluster, and would lead one of its own.
+// otherKind checks a member with a different use_endpoints, which would otherwise form its own cluster.
 func otherKind(w *world) {
 	for _, pod := range []string{"demo-0", "demo-1"} {
 		w.api.Do(http.MethodPost, w.path("pods"), map[string]any{
@@ -147,8 +147,8 @@ func otherKind(w *world) {
 	}
 }
 
-// olderCopy: somebody applies a saved file of the object with the lease, or restores it from a backup. The record in it
-// names a leader of then; it is as if there were none.
+// olderCopy checks that a root restored from a manifest or backup, whose record names a former leader, counts as
+// absent.
 func olderCopy(w *world) {
 	var old map[string]any
 	put := func(value string) dcs.Version {

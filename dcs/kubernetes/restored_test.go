@@ -10,8 +10,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/dcstest/kubernetesserver"
 )
 
-// TestServerRestored: an administrator restores Kubernetes itself from a backup of its etcd, and all versions go back.
-// What a member remembers of them is worth nothing then.
+// After Kubernetes is restored from an etcd backup, all resourceVersions go backward and cached ones are discarded.
 func TestServerRestored(t *testing.T) {
 	api := kubernetesserver.Start(t, 1)
 	w := &world{T: t, api: api, namespace: "restored"}
@@ -48,7 +47,7 @@ func TestServerRestored(t *testing.T) {
 	w.wantItem(other, "lease", "held by demo-0")
 	w.wantItem(w.store, "lease", "held by demo-0")
 	put(other, "held by demo-2")
-	for i := range 100 { // until the server's versions are newer than ever
+	for i := range 100 { // until the resourceVersions exceed those before the restore
 		w.api.Do(http.MethodPost, w.path("configmaps"), map[string]any{"metadata": map[string]any{
 			"name": fmt.Sprint("other-", i)}}, nil)
 	}

@@ -14,27 +14,27 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/hedged"
 )
 
-// Service is where clients find this member when it leads. With Endpoints the write that gives it the lead sends them
-// there: both are in the same object.
+// Service is the address at which clients reach this member while it is the leader. With Endpoints, the write that
+// makes it the leader also redirects clients, because both are in the same object.
 type Service struct {
-	Pod   string // its name
-	IP    string // its address
+	Pod   string // name of the member's Pod
+	IP    string // address of the Pod
 	Ports []Port
-	// Name is that of a Service without a selector, whose EndpointSlice a leader writes. Empty: there is none, as with
-	// Endpoints, whose Service has the scope's name.
+	// Name is a Service without a selector, whose EndpointSlice the leader maintains. Leave it empty with Endpoints,
+	// whose Service is named after the scope.
 	Name string
 }
 
-// Port is a port of the Service, as Kubernetes has it.
+// Port is a port of the Service.
 type Port struct {
 	Name     string `json:"name,omitempty"`
 	Port     int    `json:"port"`
 	Protocol string `json:"protocol,omitempty"`
 }
 
-// addresses is what a transaction makes of the Service's addresses; nil leaves them as they are. With each renewal they
-// are written again, in case that somebody has changed them.
-func (s *Store) addresses(c *cut, next book, ops []dcs.Op) any {
+// addresses returns the Endpoints subsets for a transaction, or nil to leave them unchanged. Each renewal rewrites
+// them, to revert external changes.
+func (s *Store) addresses(c *view, next txnLog, ops []dcs.Op) any {
 	if s.config.Service == nil || !s.config.UseEndpoints {
 		return nil
 	}
@@ -52,66 +52,66 @@ func (s *Store) addresses(c *cut, next book, ops []dcs.Op) any {
 }
 
 const (
-	// pointAgain is after what time a leader writes its EndpointSlice again, in case that somebody else has.
-	pointAgain = 30 * time.Second
-	// pointLimit ends a try, or it could come after that of the next leader.
-	pointLimit = 5 * time.Second
+	// sliceRefreshInterval is how often the leader rewrites its EndpointSlice, to revert external changes.
+	sliceRefreshInterval = 30 * time.Second
+	// sliceWriteTimeout keeps a write from arriving after the next leader's.
+	sliceWriteTimeout = 5 * time.Second
 )
 
-// pointed is what this Store knows of the Service's EndpointSlice.
-type pointed struct {
-	version uint64        // of the key leader, when this member was written there
-	at      time.Duration // 0: never
-	twice   bool          // since then; see settled
-	now     bool          // it is being written
-	err     error         // of the last try
+// sliceState tracks this Store's writes of the Service's EndpointSlice.
+type sliceState struct {
+	version uint64        // version of the leader key at the last write
+	at      time.Duration // time of the last write; 0 if never
+	twice   bool          // written twice for this version; see refreshInterval
+	now     bool          // a write is in flight
+	err     error         // of the last attempt
 	work    sync.WaitGroup
 }
 
-// settled is for how long what was written needs no other look. The last try of the leader before may arrive after the
-// first of this one, when the server is slow, so that is written again when it has ended.
-func (p *pointed) settled() time.Duration {
+// refreshInterval returns the time until the next write. On a slow server, the previous leader's last write may arrive
+// after this leader's first, so the second write follows as soon as that one must have timed out.
+func (p *sliceState) refreshInterval() time.Duration {
 	if p.twice {
-		return pointAgain
+		return sliceRefreshInterval
 	}
-	return pointLimit + time.Second
+	return sliceWriteTimeout + time.Second
 }
 
-// point has the Service's EndpointSlice lead to this member, beside the transactions of a leader. It is written when
-// the leadership has moved, and not with each renewal as Endpoints are: each write makes every node of the cluster sort
-// its rules anew, which takes a second of those that wait for the next leader.
-func (s *Store) point(next book) {
+// updateEndpointSlice points the Service's EndpointSlice at this member, in the background. Unlike Endpoints, it is
+// written on a leader change and not on each renewal: every write makes all nodes rebuild their routing rules, which
+// can delay a failover by a second.
+func (s *Store) updateEndpointSlice(next txnLog) {
 	v, e := s.config.Service, next.Keys[leader]
 	if v == nil || v.Name == "" || s.config.UseEndpoints {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	p, now := &s.pointed, s.clock.Now()
-	if s.mine[e.Session] == nil || p.now || p.version == e.Version && now-p.at < p.settled() {
+	p, now := &s.sliceState, s.clock.Now()
+	if s.ownSessions[e.Session] == nil || p.now || p.version == e.Version && now-p.at < p.refreshInterval() {
 		return
 	}
 	p.now = true
 	p.work.Go(func() {
-		ctx, cancel := context.WithTimeout(s.ctx, pointLimit)
+		ctx, cancel := context.WithTimeout(s.ctx, sliceWriteTimeout)
 		defer cancel()
 		_, err := s.call(ctx, hedged.Again, request{method: http.MethodPatch, group: "/apis/discovery.k8s.io/v1",
 			path: "endpointslices/" + v.Name, query: url.Values{"fieldManager": {"pgregent"}, "force": {"true"}},
-			format: apply, body: v.slice(s.config.namespace(), s.config.labels())})
+			format: formatApply, body: v.slice(s.config.namespace(), s.config.labels())})
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		known := p.err != nil
 		if p.now, p.err = false, err; err == nil {
 			p.twice, p.version, p.at = p.version == e.Version, e.Version, now
-		} else if s.ctx.Err() == nil && !known { // it is a problem from now on, see Problems
+		} else if s.ctx.Err() == nil && !known { // from now on Problems reports it
 			s.config.Logger.Warn("kubernetes: the Service does not lead to this member yet", "service", v.Name,
 				"error", err)
 		}
 	})
 }
 
-// slice is the EndpointSlice that leads to this member. Like the other objects it has the cluster's labels, by which
-// somebody finds them who deletes the cluster.
+// slice returns the EndpointSlice for this member. It has the cluster's labels, so that one selector deletes all the
+// cluster's objects.
 func (v *Service) slice(namespace string, labels map[string]string) any {
 	labels["kubernetes.io/service-name"], labels["endpointslice.kubernetes.io/managed-by"] = v.Name, "pgregent"
 	family := "IPv4"
@@ -125,7 +125,7 @@ func (v *Service) slice(namespace string, labels map[string]string) any {
 		"ports": v.Ports}
 }
 
-// target is the Pod, as addresses name it; its UID may be unknown.
+// target returns a reference to the Pod. uid may be empty.
 func (v *Service) target(namespace, uid string) any {
 	all := map[string]any{"kind": "Pod", "namespace": namespace, "name": v.Pod}
 	if uid != "" {
@@ -134,8 +134,8 @@ func (v *Service) target(namespace, uid string) any {
 	return all
 }
 
-// labels are the steps that give a Pod the labels for what its member's key says.
-func (s *Store) labels(c *cut, name string, value []byte) (all []step) {
+// labels returns the patch operations that update a Pod's labels for the value of its member key.
+func (s *Store) labels(c *view, name string, value []byte) (all []step) {
 	if s.config.Label == nil {
 		return nil
 	}

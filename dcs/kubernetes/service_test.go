@@ -12,13 +12,12 @@ import (
 	"github.com/pgregent/pgregent/dcs/dcstest/kubernetesserver"
 )
 
-// later is a clock that is ahead by a loop.
+// later is a clock that is one HA cycle ahead.
 type later struct{ dcs.Clock }
 
 func (c later) Now() time.Duration { return c.Clock.Now() + 10*time.Second }
 
-// Beside ConfigMaps the EndpointSlice of a Service leads to whoever leads. It is written when the leadership moves, and
-// not when the lease is renewed.
+// With ConfigMaps, the Service's EndpointSlice points at the leader. It is written on a leader change, not on renewals.
 func TestEndpointSlice(t *testing.T) {
 	api := kubernetesserver.Start(t, 1)
 	api.Namespace("demo")
@@ -48,7 +47,7 @@ func TestEndpointSlice(t *testing.T) {
 		if _, err := s.Commit(t.Context(), take); err != nil {
 			t.Fatal(err)
 		}
-		s.pointed.work.Wait()
+		s.sliceState.work.Wait()
 		read := func() string {
 			api.Do(http.MethodGet, "/apis/discovery.k8s.io/v1/namespaces/demo/endpointslices/demo", nil, &got)
 			return got.Metadata.ResourceVersion
@@ -61,7 +60,7 @@ func TestEndpointSlice(t *testing.T) {
 		if _, err := s.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{lease}}); err != nil {
 			t.Fatal(err)
 		}
-		if s.pointed.work.Wait(); read() != was {
+		if s.sliceState.work.Wait(); read() != was {
 			t.Error("a renewal has written the EndpointSlice")
 		}
 		late := map[string]any{"endpoints": []any{map[string]any{"addresses": []string{"10.0.0.9"}}}}
@@ -70,7 +69,7 @@ func TestEndpointSlice(t *testing.T) {
 		if _, err := s.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{lease}}); err != nil {
 			t.Fatal(err)
 		}
-		if s.pointed.work.Wait(); read() == "" || got.Endpoints[0].Addresses[0] != ip {
+		if s.sliceState.work.Wait(); read() == "" || got.Endpoints[0].Addresses[0] != ip {
 			t.Errorf("the leader before has written the EndpointSlice late, and it is still %+v", got)
 		}
 	}
@@ -78,8 +77,7 @@ func TestEndpointSlice(t *testing.T) {
 	leads("10.0.0.8")
 }
 
-// labelRefused: a label that Kubernetes does not take is said at once, with its words, and not tried until the time is
-// over.
+// labelRefused checks that an invalid label fails immediately with the server's message, without retries.
 func labelRefused(w *world) {
 	w.store = w.openWith(Config{Label: func([]byte, bool) map[string]string {
 		return map[string]string{"role": "the leader"}
@@ -90,8 +88,8 @@ func labelRefused(w *world) {
 	}
 }
 
-// A member that clients do not find says so: its Pod has other labels than the cluster, or its role has no right to
-// move the Service.
+// A member reports that clients cannot reach it, because its Pod lacks the cluster's labels or it may not update the
+// Service.
 func TestProblems(t *testing.T) {
 	api := kubernetesserver.Start(t, 1)
 	api.Namespace("demo")
@@ -112,7 +110,7 @@ func TestProblems(t *testing.T) {
 	if _, err := s.Commit(t.Context(), take); err != nil {
 		t.Fatal(err)
 	}
-	s.pointed.work.Wait()
+	s.sliceState.work.Wait()
 	all := s.Problems()
 	if !strings.Contains(all["pod"], "cluster-name=demo") || !strings.Contains(all["service"], "lacks a right") {
 		t.Errorf("the problems are %v", all)

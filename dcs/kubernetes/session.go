@@ -15,18 +15,18 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/hedged"
 )
 
-// session is an annotation of the object for sessions: its name is the ID, its value the time-out and a number that
-// each renewal changes. While it is there, the session lives.
+// session is an annotation of the sessions object. Its name is the ID, and its value is the TTL and a counter that each
+// renewal increments. The session is alive while the annotation exists.
 type session struct {
 	store *Store
 	id    string
 	ttl   time.Duration
-	ended atomic.Bool // the server said so; a session never comes back
+	ended atomic.Bool // confirmed by the server; a session is never revived
 
 	mu    sync.Mutex
 	count uint64
-	value string        // of the annotation, as far as known
-	sent  time.Duration // when the last renewal was sent that succeeded, or a write that shows the same; see signs
+	value string        // last known value of the annotation
+	sent  time.Duration // when the last successful renewal or heartbeat was sent; see heartbeats
 }
 
 var _ interface {
@@ -34,18 +34,18 @@ var _ interface {
 	dcs.RenewedByWrites
 } = (*session)(nil)
 
-// OpenSession implements dcs.Store. An unknown outcome leaves at most a session without keys, which ends by itself.
+// OpenSession implements dcs.Store. An unknown outcome leaves at most a session without keys, which expires.
 func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
 	n := &session{store: s, id: rand.Text()[:idLength],
 		ttl: max(minTTL, (ttl + time.Millisecond - 1).Truncate(time.Millisecond))}
-	value := n.sign()
-	defer queue(ctx, s.signing)()
+	value := n.nextValue()
+	defer queue(ctx, s.sessionSlot)()
 	change := map[string]*string{n.id: &value}
 	for {
 		sent := s.clock.Now()
-		// Once: a second request that arrives after the session was closed would revive it.
+		// Not repeatable: a duplicate that arrives after Close would revive the session.
 		a, err := s.call(ctx, hedged.Once, request{method: http.MethodPatch, path: s.kind + "/" + s.name(sessions),
-			format: merge, body: patch(change, s.unnoted(), nil)})
+			format: formatMergePatch, body: patch(change, s.sessionsManagedFields(), nil)})
 		if errors.Is(err, errAbsent) {
 			a.object, err = s.write(ctx, sessions, object{}, change, nil)
 		}
@@ -53,60 +53,60 @@ func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session
 			err = s.claim(ctx, sessions)
 		}
 		switch {
-		case errors.Is(err, errStale): // another was faster, or many at once
+		case errors.Is(err, errStale): // lost a race; retry
 		case err != nil:
 			return nil, err
 		default:
 			n.value, n.sent = value, sent
-			s.learn(a.object)
+			s.rememberSessions(a.object)
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			s.mine[n.id] = n
+			s.ownSessions[n.id] = n
 			return n, nil
 		}
 	}
 }
 
-// idLength is that of a session's ID: 60 bits, which no other session of the cluster has. It is in each event.
+// idLength gives session IDs 60 random bits. They are short because every event contains them.
 const idLength = 12
 
-// sign is a value that the session has not had before.
-func (n *session) sign() string {
+// nextValue returns a new value for the session's annotation.
+func (n *session) nextValue() string {
 	n.count++
 	return fmt.Sprintf("%d %d", n.ttl.Milliseconds(), n.count)
 }
 
-// sessionTTL is what sign says.
+// sessionTTL parses the TTL from a session's annotation.
 func sessionTTL(value string) (ttl time.Duration, ok bool) {
 	var ms, count int64
 	n, _ := fmt.Sscanf(value, "%d %d", &ms, &count)
 	return time.Duration(ms) * time.Millisecond, n == 2
 }
 
-// patroniTTL is that of a leader that does not say how long it may be silent.
+// patroniTTL is the TTL of a leader without a ttl annotation.
 const patroniTTL = 30 * time.Second
 
-// step is one step of a change that is done as a whole or not at all.
+// step is one operation of a JSON patch.
 type step struct {
 	Op    string `json:"op"`
 	Path  string `json:"path"`
-	Value any    `json:"value"` // nil: there is none
+	Value any    `json:"value"` // nil tests for absence
 }
 
-// alter changes the annotation of a session. errAbsent: it has none.
-func (s *Store) alter(ctx context.Context, m hedged.Manner, id string, all ...step) (answer, error) {
+// patchSession patches a session's annotation. It returns errAbsent if there is none.
+func (s *Store) patchSession(ctx context.Context, m hedged.Manner, id string, all ...step) (response, error) {
 	for i := range all {
 		all[i].Path = "/metadata/annotations/" + id
 	}
 	path := s.kind + "/" + s.name(sessions)
-	defer queue(ctx, s.signing)()
+	defer queue(ctx, s.sessionSlot)()
 	for {
-		a, err := s.call(ctx, m, request{method: http.MethodPatch, path: path, format: steps, body: all})
+		a, err := s.call(ctx, m, request{method: http.MethodPatch, path: path, format: formatJSONPatch, body: all})
 		switch {
-		case errors.Is(err, errStale): // many at once
+		case errors.Is(err, errStale): // too many concurrent writers
 			continue
 		case err == nil:
-			s.learn(a.object)
+			s.rememberSessions(a.object)
 			return a, nil
 		case !errors.Is(err, errInvalid):
 			return a, err
@@ -128,21 +128,21 @@ func (n *session) ID() string { return n.id }
 // TTL implements dcs.Session.
 func (n *session) TTL() time.Duration { return n.ttl }
 
-// Renew implements dcs.Session. The annotation is replaced if it is there with the value that this session gave it
-// last, which may be one whose answer was lost.
+// Renew implements dcs.Session. It replaces the annotation if it has a value that this session wrote, possibly in a
+// request whose response was lost.
 func (n *session) Renew(ctx context.Context) error {
 	n.mu.Lock()
-	was, value := n.value, n.sign()
+	was, value := n.value, n.nextValue()
 	n.mu.Unlock()
 	for !n.ended.Load() {
 		sent := n.store.clock.Now()
-		a, err := n.store.alter(ctx, hedged.Again, n.id, step{Op: "test", Value: was},
+		a, err := n.store.patchSession(ctx, hedged.Again, n.id, step{Op: "test", Value: was},
 			step{Op: "replace", Value: value})
 		now := a.Metadata.Annotations[n.id]
 		switch {
 		case errors.Is(err, errAbsent):
 			n.end()
-		case err == nil, errors.Is(err, errInvalid) && now == value: // the second time that it was sent
+		case err == nil, errors.Is(err, errInvalid) && now == value: // a duplicate of a request that succeeded
 			n.mu.Lock()
 			defer n.mu.Unlock()
 			n.value, n.sent = now, max(n.sent, sent)
@@ -163,8 +163,8 @@ func (n *session) Renewed() (ago time.Duration, ok bool) {
 	return n.store.clock.Now() - n.sent, true
 }
 
-// shown notes that a write which succeeded has shown the owner of a session alive; sent is when it was sent.
-func (s *Store) shown(id string, sent time.Duration) {
+// recordHeartbeat records that a successful write, sent at the given time, has renewed a session.
+func (s *Store) recordHeartbeat(id string, sent time.Duration) {
 	if n := s.own(id); n != nil {
 		n.mu.Lock()
 		defer n.mu.Unlock()
@@ -172,8 +172,8 @@ func (s *Store) shown(id string, sent time.Duration) {
 	}
 }
 
-// lives reports whether the session cannot have ended: nobody may end it before its time has passed.
-func (n *session) lives() bool {
+// alive reports whether the session cannot have expired yet.
+func (n *session) alive() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return !n.ended.Load() && n.store.clock.Now()-n.sent < n.ttl
@@ -184,7 +184,7 @@ func (n *session) Close(ctx context.Context) error {
 	if n.ended.Load() {
 		return nil
 	}
-	_, err := n.store.alter(ctx, hedged.Again, n.id, step{Op: "remove"})
+	_, err := n.store.patchSession(ctx, hedged.Again, n.id, step{Op: "remove"})
 	if err == nil || errors.Is(err, errAbsent) {
 		n.end()
 		return nil
@@ -196,37 +196,37 @@ func (n *session) end() {
 	n.ended.Store(true)
 	n.store.mu.Lock()
 	defer n.store.mu.Unlock()
-	delete(n.store.mine, n.id)
+	delete(n.store.ownSessions, n.id)
 }
 
-// sighting is what this process knows of something that others must change to show that they live.
-type sighting struct {
+// observation tracks how long a value that its owner must keep changing has been unchanged.
+type observation struct {
 	value string
-	since time.Duration // when it was first seen like this
+	since time.Duration // when this value was first seen
 
-	// of a session: its last sign, and when that was first seen; see signs
+	// For a session: its last heartbeat and when that was first seen.
 	sign   string
 	signed time.Duration
 }
 
-// signs are what the owners of sessions write all the time besides, by session: a leader that it lives, with the lease,
-// and a member its position. Who has written that need not renew the session, too.
-func (c *cut) signs() map[string]string {
+// heartbeats returns, by session, the other values that owners write regularly: the leader's renewTime, and a member's
+// key with its position. A change of these renews the session.
+func (c *view) heartbeats() map[string]string {
 	all := make(map[string]string)
-	// A member of Patroni's that has taken the lead since lets the entry stand.
-	if e := c.book.Keys[leader]; e.Session != "" && e.Sum == known[leader].sum(c.annotations(root)) {
+	// A Patroni member that has become the leader leaves the old entry in place, so verify its checksum.
+	if e := c.txnLog.Keys[leader]; e.Session != "" && e.Sum == known[leader].sum(c.annotations(root)) {
 		all[e.Session] = c.objects[root].Metadata.Annotations[renewed]
 	}
 	for name, pod := range c.pods {
-		text := pod.Metadata.Annotations[bookName]
-		if b, err := decodeBook(text); err == nil && b.Keys[name].Session != "" {
+		text := pod.Metadata.Annotations[txnLogAnnotation]
+		if b, err := decodeTxnLog(text); err == nil && b.Keys[name].Session != "" {
 			all[b.Keys[name].Session] += text
 		}
 	}
 	return all
 }
 
-// unchanged is for how long a value has been the same, as far as this process has seen. Nobody else's clock counts.
+// unchanged returns how long this process has seen the same value, by its own clock.
 func (s *Store) unchanged(what, value string) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -238,10 +238,10 @@ func (s *Store) unchanged(what, value string) time.Duration {
 	return now - was.since
 }
 
-// silence is for how long nothing has shown that the owner of a session lives. A cut without a sign may be one without
-// the objects that have them.
-func (s *Store) silence(id, value, sign string) time.Duration {
-	silent := s.unchanged(id, value)
+// sinceHeartbeat returns the time since a session's last renewal or heartbeat. An empty heartbeat is ignored, because
+// the view may lack the objects that hold it.
+func (s *Store) sinceHeartbeat(id, value, sign string) time.Duration {
+	unchangedFor := s.unchanged(id, value)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now, was := s.clock.Now(), s.seen[id]
@@ -249,20 +249,19 @@ func (s *Store) silence(id, value, sign string) time.Duration {
 		was.sign, was.signed = sign, now
 		s.seen[id] = was
 	}
-	return min(silent, now-was.signed)
+	return min(unchangedFor, now-was.signed)
 }
 
-// due is the sessions that were not renewed for their time, with their values, and how long it takes until the next may
-// be due.
-func (s *Store) due(c *cut) (over map[string]string, next time.Duration) {
+// due returns the expired sessions with their values, and the time until the next may expire.
+func (s *Store) due(c *view) (over map[string]string, next time.Duration) {
 	over, next = make(map[string]string), time.Hour
-	all, signs := c.objects[sessions].Metadata.Annotations, c.signs()
+	all, heartbeats := c.objects[sessions].Metadata.Annotations, c.heartbeats()
 	for id, value := range all {
 		ttl, ok := sessionTTL(value)
 		if !ok {
 			continue
 		}
-		left := ttl - s.silence(id, value, signs[id])
+		left := ttl - s.sinceHeartbeat(id, value, heartbeats[id])
 		if left <= 0 {
 			over[id] = value
 		} else {
@@ -279,19 +278,18 @@ func (s *Store) due(c *cut) (over map[string]string, next time.Duration) {
 	return over, next
 }
 
-// expire ends the sessions whose time is over: for everybody, by taking their annotations away while they are as they
-// were for all that time.
-func (s *Store) expire(ctx context.Context, c *cut) (*cut, error) {
+// expire removes the annotations of expired sessions, provided that they are still unchanged.
+func (s *Store) expire(ctx context.Context, c *view) (*view, error) {
 	over, _ := s.due(c)
 	for id, value := range over {
-		a, err := s.alter(ctx, hedged.Fenced, id, step{Op: "test", Value: value}, step{Op: "remove"})
+		a, err := s.patchSession(ctx, hedged.Fenced, id, step{Op: "test", Value: value}, step{Op: "remove"})
 		if errors.Is(err, errAbsent) || errors.Is(err, errInvalid) || errors.Is(err, dcs.ErrUnknown) {
 			return nil, fmt.Errorf("%w: %w", errStale, err)
 		}
 		if err != nil {
 			return nil, err
 		}
-		if keys := c.bound(id); len(keys) > 0 { // without any it was one that its owner has replaced
+		if keys := c.bound(id); len(keys) > 0 { // a session without keys was merely replaced by its owner
 			s.config.Logger.InfoContext(ctx, "kubernetes: keys are gone, because who wrote them has not been heard of for too long",
 				"keys", keys, "session", id)
 		}
@@ -300,8 +298,8 @@ func (s *Store) expire(ctx context.Context, c *cut) (*cut, error) {
 	return c, nil
 }
 
-// silent reports whether a leader that is none of ours has not renewed for its time, as Patroni's members judge it.
-func (s *Store) silent(annotations map[string]string) bool {
+// patroniLeaderExpired reports whether a Patroni leader has not renewed within its ttl, by Patroni's own rule.
+func (s *Store) patroniLeaderExpired(annotations map[string]string) bool {
 	var value string
 	for _, name := range []string{leader, acquired, renewed, leaseFor, transitions} {
 		value += annotations[name] + "\n"

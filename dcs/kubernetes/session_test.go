@@ -8,18 +8,17 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// TestSignsOfPatroni: what a Patroni leader writes is no sign of life of the member that led before it, whose entry it
-// lets stand.
-func TestSignsOfPatroni(t *testing.T) {
+// A Patroni leader's renewals are not heartbeats of the previous leader, whose log entry it leaves in place.
+func TestPatroniRenewalIsNotAHeartbeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &Store{clock: dcs.ProcessClock(), seen: map[string]sighting{}}
+		s := &Store{clock: dcs.ProcessClock(), seen: map[string]observation{}}
 		began := time.Now()
 		for over := map[string]string{}; len(over) == 0; <-time.After(10 * time.Second) {
 			if time.Since(began) > 11*time.Minute {
 				t.Fatal("the session of a dead member has not ended")
 			}
-			c := &cut{objects: map[string]object{}}
-			c.book.Keys = map[string]entry{leader: {Session: "dead", Sum: 42}}
+			c := &view{objects: map[string]object{}}
+			c.txnLog.Keys = map[string]entry{leader: {Session: "dead", Sum: 42}}
 			var leads, all object
 			leads.Metadata.Annotations = map[string]string{leader: "patroni-1", renewed: time.Now().String()}
 			all.Metadata.Annotations = map[string]string{"dead": "600000 1"}

@@ -16,61 +16,60 @@ import (
 	"github.com/pgregent/pgregent/dcs/internal/hedged"
 )
 
-// Store is a dcs.Store on the API server of Kubernetes. It is safe for concurrent use.
+// Store is a dcs.Store on the Kubernetes API server. It is safe for concurrent use.
 type Store struct {
 	config Config
-	below  string // what every key begins with
-	kind   string // of the objects, as in the API's paths
-	podded bool   // this program runs in a Pod
+	below  string // prepended to every key
+	kind   string // "configmaps" or "endpoints"
+	inPod  bool   // the in-cluster configuration is used
 	pool   *pool
 	clock  dcs.Clock
 
-	ctx   context.Context // ends with Close
+	ctx   context.Context // canceled by Close
 	close context.CancelFunc
 
 	watches hedged.Watches[*endpoint, *follower]
 
-	mu       sync.Mutex
-	follower *follower           // nil while there is no watch
-	seen     map[string]sighting // of sessions by their ID, and of a leader that is none of ours, by leader
-	mine     map[string]*session // that this Store has opened, by their ID
-	last     *cut                // the newest that is known
-	pointed  pointed
-	top      sight
-	// when a transaction met that of another Store; 0: never
+	mu          sync.Mutex
+	follower    *follower              // nil while there is no watch
+	seen        map[string]observation // by session ID, and under "leader" for a Patroni leader
+	ownSessions map[string]*session    // opened by this Store, by ID
+	last        *view                  // the newest known view
+	sliceState  sliceState
+	top         highWaterMark
+	// Time of the last conflict with another Store's transaction; 0 if never.
 	conflict time.Duration
 
 	joining sync.Map // member keys that were created in a Pod while the root is not written yet; see finishJoin
 
-	turn    chan struct{} // holds one value while a transaction is under way
-	signing chan struct{} // ... while a session is opened, renewed or closed
+	txnSlot     chan struct{} // held during a transaction
+	sessionSlot chan struct{} // held while a session is opened, renewed or closed
 }
 
 var _ dcs.Store = (*Store)(nil)
 
-// An object holds 256 KiB of annotations, all names and values together.
+// An object's annotations are limited to 256 KiB, including their names.
 const (
 	maxValue = 128 << 10
 	minTTL   = time.Second
 
 	sessionSlack = 2 * time.Second
 
-	// A renewal is a request, and an event for each member.
+	// A renewal costs a request, and an event for each member.
 	restfulTTL = 10 * time.Minute
 )
 
-// Open connects to the API server and reads the cluster's keys once, so that wrong settings are found now. It tries
-// until ctx ends, or for Config.Timeout when that has no deadline; an error that only other settings can mend is
-// returned at once.
+// Open connects to the API server and reads the cluster's keys once to detect wrong settings. It retries until ctx is
+// done, or for Config.Timeout if ctx has no deadline, but returns configuration errors immediately.
 func Open(ctx context.Context, c Config) (*Store, error) {
-	podded := len(c.Addresses) == 0
-	c, err := c.normal()
+	inPod := len(c.Addresses) == 0
+	c, err := c.normalize()
 	if err != nil {
 		return nil, fmt.Errorf("kubernetes: %w", err)
 	}
-	s := &Store{config: c, below: c.below(), kind: "configmaps", podded: podded, pool: newPool(c), clock: dcs.ProcessClock(),
-		seen: make(map[string]sighting), mine: make(map[string]*session),
-		turn: make(chan struct{}, 1), signing: make(chan struct{}, 1)}
+	s := &Store{config: c, below: c.below(), kind: "configmaps", inPod: inPod, pool: newPool(c), clock: dcs.ProcessClock(),
+		seen: make(map[string]observation), ownSessions: make(map[string]*session),
+		txnSlot: make(chan struct{}, 1), sessionSlot: make(chan struct{}, 1)}
 	if c.UseEndpoints {
 		s.kind = "endpoints"
 	}
@@ -78,7 +77,7 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 	s.watches = hedged.Watches[*endpoint, *follower]{First: s.pool.First, Leave: s.pool.Leave, Logger: c.Logger,
 		Name: "kubernetes", Closed: s.ctx}
 	if _, err = s.Read(ctx); err == nil {
-		err = s.elsewhere()
+		err = s.checkObjectKind()
 	}
 	if err != nil {
 		_ = s.Close()
@@ -87,20 +86,20 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 	return s, nil
 }
 
-// Close implements dcs.Store. Calls that are under way end with dcs.ErrClosed, or dcs.ErrUnknown if they change
-// something.
+// Close implements dcs.Store. Calls in flight fail with dcs.ErrClosed; writes may also match dcs.ErrUnknown.
 func (s *Store) Close() error {
 	s.close()
 	s.pool.idle()
 	return nil
 }
 
-// Limits implements dcs.Store. All keys of a cluster together have 256 KiB, less what is compressed.
+// Limits implements dcs.Store. In addition, a cluster's keys share about 256 KiB, after compression.
 func (s *Store) Limits() dcs.Limits {
 	return dcs.Limits{MinTTL: minTTL, MaxValue: maxValue, SessionSlack: sessionSlack, RestfulTTL: restfulTTL}
 }
 
-// Read implements dcs.Store. The keys in Endpoints or ConfigMaps are one cut; those in Pods are as new.
+// Read implements dcs.Store. The keys in Endpoints or ConfigMaps form a consistent snapshot. Those in Pods come from a
+// separate list that is equally up to date.
 func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
 	c, err := s.look(ctx)
 	if err != nil {
@@ -110,8 +109,8 @@ func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
 	return s.snapshot(c), nil
 }
 
-// snapshot is a copy of the keys, as callers know them.
-func (s *Store) snapshot(c *cut) (snap dcs.Snapshot) {
+// snapshot copies the keys of a view, without the prefix.
+func (s *Store) snapshot(c *view) (snap dcs.Snapshot) {
 	for _, key := range sorted(c.items) {
 		it := c.items[key]
 		if rest, ok := strings.CutPrefix(key, s.below); ok {
@@ -122,7 +121,7 @@ func (s *Store) snapshot(c *cut) (snap dcs.Snapshot) {
 	return snap
 }
 
-// name is that of an object; the root's depends on the kind.
+// name returns the name of an object. The root's name depends on the kind.
 func (s *Store) name(object string) string {
 	if object == root && !s.config.UseEndpoints {
 		return s.config.scope() + "-leader"
@@ -130,23 +129,22 @@ func (s *Store) name(object string) string {
 	return s.config.scope() + object
 }
 
-// look reads everything, sees to it that what was decided is written where Patroni looks for it, and ends the sessions
-// whose time is over.
-func (s *Store) look(ctx context.Context) (*cut, error) {
+// look reads all objects, writes pending changes to where Patroni expects them, and expires sessions.
+func (s *Store) look(ctx context.Context) (*view, error) {
 	for {
 		known := s.newest()
 		c, err := s.list(ctx)
 		if err != nil {
 			return nil, err
 		}
-		if number(c.version) < known { // it was asked after that
+		if number(c.version) < known { // a later request returned an older version
 			s.restored(ctx)
 		}
-		if err = s.vanished(ctx, c); err == nil && s.putBack(c) {
+		if err = s.recoverUnlabeled(ctx, c); err == nil && s.isRolledBack(c) {
 			err = s.empty(ctx, c)
 		}
 		if err == nil {
-			c, err = s.settle(ctx, c)
+			c, err = s.applyPending(ctx, c)
 		}
 		if err == nil {
 			c, err = s.expire(ctx, c)
@@ -157,15 +155,15 @@ func (s *Store) look(ctx context.Context) (*cut, error) {
 		if err != nil {
 			return nil, err
 		}
-		c.read(s.silent)
+		c.read(s.patroniLeaderExpired)
 		s.remember(c)
 		return c, nil
 	}
 }
 
-// remember keeps what a call has shown, for the next transaction, and for who asks without a request. Calls may end in
-// another order than the server answered them, so nothing that is newer is lost.
-func (s *Store) remember(c *cut) {
+// remember merges a view into the cache for the next transaction and for Followed. Calls may finish out of order, so
+// newer data is never overwritten.
+func (s *Store) remember(c *view) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.note(c)
@@ -180,9 +178,9 @@ func (s *Store) remember(c *cut) {
 	s.last = c
 }
 
-// learn is remember for the object of the sessions: it is one more look at each of them.
-func (s *Store) learn(o object) {
-	s.due(&cut{objects: map[string]object{sessions: o}})
+// rememberSessions caches the sessions object and counts it as an observation of each session.
+func (s *Store) rememberSessions(o object) {
+	s.due(&view{objects: map[string]object{sessions: o}})
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.last != nil && o.number() > s.last.objects[sessions].number() {
@@ -190,8 +188,8 @@ func (s *Store) learn(o object) {
 	}
 }
 
-// unnoted is an object of which nothing is known but whether the server keeps notes of the one for sessions.
-func (s *Store) unnoted() (o object) {
+// sessionsManagedFields returns an object that has only the cached managedFields of the sessions object.
+func (s *Store) sessionsManagedFields() (o object) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.last != nil {
@@ -200,11 +198,11 @@ func (s *Store) unnoted() (o object) {
 	return o
 }
 
-// list asks for the objects and for the Pods, both at once. The server makes sure that its answer is the newest.
-func (s *Store) list(ctx context.Context) (*cut, error) {
+// list reads the objects and the Pods concurrently, with consistent reads.
+func (s *Store) list(ctx context.Context) (*view, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	var pods answer
+	var pods response
 	var podsErr error
 	var wait sync.WaitGroup
 	wait.Go(func() {
@@ -219,16 +217,16 @@ func (s *Store) list(ctx context.Context) (*cut, error) {
 	if err = errors.Join(err, podsErr); err != nil {
 		return nil, err
 	}
-	c, err := s.cut(all.Items, pods.Items)
+	c, err := s.view(all.Items, pods.Items)
 	if err == nil {
 		c.version, c.podsVersion = all.Metadata.Version, pods.Metadata.Version
 	}
 	return c, err
 }
 
-// cut is the cluster that objects and Pods make up.
-func (s *Store) cut(objects, pods []object) (c *cut, err error) {
-	c = &cut{objects: make(map[string]object), pods: make(map[string]object)}
+// view builds a view from objects and Pods.
+func (s *Store) view(objects, pods []object) (c *view, err error) {
+	c = &view{objects: make(map[string]object), pods: make(map[string]object)}
 	for _, name := range parts() {
 		i := slices.IndexFunc(objects, func(o object) bool { return o.Metadata.Name == s.name(name) })
 		if i >= 0 {
@@ -239,14 +237,14 @@ func (s *Store) cut(objects, pods []object) (c *cut, err error) {
 	for _, p := range pods {
 		c.pods[p.Metadata.Name] = p
 	}
-	if c.book, err = decodeBook(c.objects[root].Metadata.Annotations[bookName]); err != nil {
+	if c.txnLog, err = decodeTxnLog(c.objects[root].Metadata.Annotations[txnLogAnnotation]); err != nil {
 		err = fmt.Errorf("%s/%s is damaged: %w; delete this annotation: the members elect a leader then, and go on", s.kind, s.name(root), err)
 	}
 	return c, err
 }
 
-// write changes the annotations of an object that is as it was read, or makes one that was not there. errStale: it was
-// not so. subsets are those of Endpoints; nil leaves them as they are.
+// write changes the annotations of the object was, or creates it if it did not exist. It returns errStale if the object
+// has changed since. subsets are the Endpoints subsets; nil leaves them unchanged.
 func (s *Store) write(ctx context.Context, name string, was object, change map[string]*string, subsets any) (object,
 	error) {
 	next := struct {
@@ -257,31 +255,31 @@ func (s *Store) write(ctx context.Context, name string, was object, change map[s
 	if was.Metadata.Version == "" {
 		next.Metadata.Labels, next.Metadata.Annotations = s.config.labels(), changed(nil, change)
 		if name != root && s.config.UseEndpoints {
-			// Without it, Endpoints that belong to no Service are deleted when Kubernetes' controllers start.
+			// Without this, the Kubernetes controllers delete Endpoints that have no Service when they start.
 			next.Metadata.Annotations["control-plane.alpha.kubernetes.io/leader"] = ""
 		}
-		a, err := s.call(ctx, hedged.Once, request{method: http.MethodPost, path: s.kind, format: whole, body: next})
-		if errors.Is(err, errStale) { // it is there
+		a, err := s.call(ctx, hedged.Once, request{method: http.MethodPost, path: s.kind, format: formatJSON, body: next})
+		if errors.Is(err, errStale) { // it already exists
 			err = cmp.Or(s.claim(ctx, name), errStale)
 		}
 		return a.object, err
 	}
 	a, err := s.call(ctx, hedged.Fenced, request{method: http.MethodPatch, path: s.kind + "/" + s.name(name),
-		format: merge, body: patch(change, was, subsets)})
+		format: formatMergePatch, body: patch(change, was, subsets)})
 	if errors.Is(err, errAbsent) { // it was deleted
 		err = fmt.Errorf("%w: %w", errStale, err)
 	}
 	return a.object, err
 }
 
-// patch is a change of annotations and subsets, if the object is as it was; nothing is known of it: however it is.
+// patch returns a merge patch for annotations and subsets, conditional on the resourceVersion of was if it has one.
 func patch(change map[string]*string, was object, subsets any) any {
 	metadata := map[string]any{"annotations": change}
 	if was.Metadata.Version != "" {
 		metadata["resourceVersion"] = was.Metadata.Version
 	}
-	if was.notes() {
-		metadata["managedFields"] = []any{struct{}{}} // which forgets them, and makes no new ones
+	if was.hasUnusedManagedFields() {
+		metadata["managedFields"] = []any{struct{}{}} // clears them and stops the tracking
 	}
 	all := map[string]any{"metadata": metadata}
 	if subsets != nil {
@@ -290,12 +288,12 @@ func patch(change map[string]*string, was object, subsets any) any {
 	return all
 }
 
-// settle writes what was decided into the objects that lack it. Whoever meets it does that, as who has decided it may
-// be gone.
-func (s *Store) settle(ctx context.Context, c *cut) (*cut, error) {
+// applyPending writes committed changes to the objects that lack them. Any Store does this, because the one that
+// committed them may have died.
+func (s *Store) applyPending(ctx context.Context, c *view) (*view, error) {
 	for _, name := range c.unwritten() {
-		change := map[string]*string{bookName: new(strconv.FormatUint(c.book.At, 10))}
-		for annotation, text := range c.book.Ahead[name] {
+		change := map[string]*string{txnLogAnnotation: new(strconv.FormatUint(c.txnLog.At, 10))}
+		for annotation, text := range c.txnLog.Ahead[name] {
 			change[annotation] = text
 		}
 		o, err := s.write(ctx, name, c.objects[name], change, nil)

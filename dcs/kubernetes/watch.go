@@ -16,18 +16,17 @@ import (
 )
 
 const (
-	// How long the server keeps a stream open. By HTTP/2 the connection is checked in between, so it may last as long
-	// as Kubernetes lets streams last; otherwise a stream that is silent is noticed by its end.
-	streamFor   = 20 * time.Second
-	checkedFor  = 30 * time.Minute
-	streamLimit = 4 * time.Second // how much longer it may take to end
-	// after a Read, a little longer than hedged.Watches gives a watch to show the same
-	comparePause = 2100 * time.Millisecond
-	leaderPause  = time.Second // how often a leader that is none of ours is looked at: nothing tells of its end
+	// How long the server keeps a stream open. With HTTP/2, pings check the connection, so a stream can last as long as
+	// Kubernetes allows. Otherwise a dead stream is detected only when it fails to end on time.
+	streamDuration      = 20 * time.Second
+	http2StreamDuration = 30 * time.Minute
+	streamGrace         = 4 * time.Second // additional time for a stream to end
+	// recheckDelay is slightly longer than the lag that hedged.Watches tolerates.
+	recheckDelay       = 2100 * time.Millisecond
+	leaderPollInterval = time.Second // for a Patroni leader, whose expiry causes no event
 )
 
-// Watch implements dcs.Store. It does not wait for the server: one wake-up follows when the watch is set up, now or
-// later.
+// Watch implements dcs.Store. It does not wait for the server; a notification is sent once the watch is established.
 func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -43,37 +42,36 @@ func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, err
 	return t.ch, nil
 }
 
-// compare looks for watches that have not shown what a Read has, now and once more when they should have. It costs no
-// request.
-func (s *Store) compare(read *cut) {
+// compare detects watches that lag behind a Read, now and again after recheckDelay. It sends no request.
+func (s *Store) compare(read *view) {
 	if s.behind(read.newest) {
-		time.AfterFunc(comparePause, func() { s.behind(read.newest) })
+		time.AfterFunc(recheckDelay, func() { s.behind(read.newest) })
 	}
 }
 
-func (s *Store) behind(newest int64) (any bool) {
+func (s *Store) behind(newest int64) (lagging bool) {
 	s.watches.Compare(func(f *follower) (seen int64, behind bool) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		if f.cut != nil {
-			seen = f.cut.newest
+		if f.view != nil {
+			seen = f.view.newest
 		}
 		behind = seen != 0 && newest > seen
-		any = any || behind
+		lagging = lagging || behind
 		return seen, behind
 	})
-	return any
+	return lagging
 }
 
-// event is one change that a stream tells of.
+// event is an event of a watch stream.
 type event struct {
 	Type   string `json:"type"`
 	Object object `json:"object"`
 	pod    bool
 }
 
-// apply is the cluster after an event.
-func (s *Store) apply(c *cut, ev event) (*cut, error) {
+// apply returns the view after an event.
+func (s *Store) apply(c *view, ev event) (*view, error) {
 	version, podsVersion := ev.Object.Metadata.Version, c.podsVersion
 	if ev.pod {
 		version, podsVersion = c.version, version
@@ -85,8 +83,8 @@ func (s *Store) apply(c *cut, ev event) (*cut, error) {
 	return next, err
 }
 
-func (s *Store) applied(c *cut, ev event) (*cut, error) {
-	if ev.Type == "BOOKMARK" { // nothing has happened up to this version
+func (s *Store) applied(c *view, ev event) (*view, error) {
+	if ev.Type == "BOOKMARK" { // no change up to this version
 		same := *c
 		return &same, nil
 	}
@@ -107,15 +105,15 @@ func (s *Store) applied(c *cut, ev event) (*cut, error) {
 	} else {
 		all[name] = ev.Object
 	}
-	next, err := s.cut(slices.Collect(maps.Values(objects)), slices.Collect(maps.Values(pods)))
+	next, err := s.view(slices.Collect(maps.Values(objects)), slices.Collect(maps.Values(pods)))
 	if err == nil && ev.Type == "DELETED" && !ev.pod {
 		next.newest = max(next.newest, ev.Object.number())
 	}
 	return next, err
 }
 
-// tail passes on what happens to objects of one kind after a version, until a stream breaks. A stream that ends in
-// good order is followed by another.
+// tail forwards the events for one kind of object after version. It reopens a stream that ends normally, and returns
+// when one fails.
 func (s *Store) tail(ctx context.Context, e *endpoint, kind, version string, events chan<- event) error {
 	for {
 		next, err := s.stream(ctx, e, kind, version, events)
@@ -126,20 +124,20 @@ func (s *Store) tail(ctx context.Context, e *endpoint, kind, version string, eve
 	}
 }
 
-// stream is one stream of tail. It returns the last version that it told of.
+// stream runs one stream for tail and returns the last version received.
 func (s *Store) stream(ctx context.Context, e *endpoint, kind, version string, events chan<- event) (string, error) {
-	last := streamFor
+	last := streamDuration
 	if e.checked.Load() {
-		last = checkedFor
+		last = http2StreamDuration
 	}
-	ctx, cancel := context.WithTimeout(ctx, last+streamLimit)
+	ctx, cancel := context.WithTimeout(ctx, last+streamGrace)
 	defer cancel()
 	query := s.config.selector()
 	query.Set("watch", "true")
 	query.Set("allowWatchBookmarks", "true")
 	query.Set("resourceVersion", version)
 	query.Set("timeoutSeconds", strconv.Itoa(int(last/time.Second)))
-	e.rest(ctx)
+	e.waitIfThrottled(ctx)
 	resp, err := s.send(ctx, s.pool.streams, e, request{method: http.MethodGet, path: kind, query: query})
 	if err != nil {
 		return "", err
@@ -147,9 +145,9 @@ func (s *Store) stream(ctx context.Context, e *endpoint, kind, version string, e
 	defer func() { _ = resp.Body.Close() }()
 	e.checked.Store(resp.ProtoMajor == 2)
 	if resp.StatusCode != http.StatusOK {
-		var a answer
+		var a response
 		err := json.NewDecoder(resp.Body).Decode(&a)
-		_, err = judge(e, resp, a, err)
+		_, err = classifyResponse(e, resp, a, err)
 		return "", err
 	}
 	for d := json.NewDecoder(resp.Body); ; {
@@ -159,8 +157,8 @@ func (s *Store) stream(ctx context.Context, e *endpoint, kind, version string, e
 			return version, nil
 		case err != nil:
 			return "", err
-		case ev.Type == "ERROR": // such as 410, when the server has forgotten what was after this version
-			return "", fmt.Errorf("the server ends the stream after version %s", version)
+		case ev.Type == "ERROR": // such as 410 Gone, if this version has been compacted
+			return "", fmt.Errorf("the server closed the stream with an error after version %s", version)
 		}
 		version = ev.Object.Metadata.Version
 		select {

@@ -1,5 +1,5 @@
-// Package configmaps runs the conformance suite with the keys in ConfigMaps, over two API servers of which one is lost,
-// apart from the other tests of the store, so that they run side by side. It holds nothing else.
+// Package configmaps runs the conformance suite with ConfigMaps, against two API servers of which one fails. It is a
+// separate package so that it runs in parallel with the backend's other tests.
 package configmaps
 
 import (
@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/kubernetes"
 )
 
-// Through a Client, as the loop uses it. Each server is killed and frozen in turn; both serve the same data.
+// The suite runs through a Client, like the HA loop. The servers share their data, and are killed and frozen in turn.
 func TestConformance(t *testing.T) {
 	const servers = 2
 	c := kubernetesserver.Start(t, servers)
@@ -40,7 +40,7 @@ func TestConformance(t *testing.T) {
 		all.Wait()
 	}
 	h.RestartPatience = 30 * time.Second
-	h.Patience = 15 * time.Second // see the other package
+	h.Patience = 15 * time.Second // see package kubernetes
 	losses := 0
 	h.LoseLeader = func(testing.TB) func() {
 		i := losses / 2 % servers

@@ -1,0 +1,155 @@
+package kubernetes
+
+import (
+	"bytes"
+	"compress/gzip"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// txnLogAnnotation holds the transaction log on the root object, the last applied transaction on the other objects, and
+// the member key's entry on a Pod.
+const txnLogAnnotation = "pgregent"
+
+// txnLog holds what Patroni's annotations cannot express: versions, sessions, keys unknown to Patroni, and pending
+// writes to the other objects. Every transaction writes it, which serializes them.
+type txnLog struct {
+	// Last is the number of the last transaction, and the version of the keys that it put. Numbering starts at the
+	// current time in microseconds, so that a recreated root does not reuse a number.
+	Last uint64 `json:"last"`
+
+	Keys map[string]entry `json:"-"`
+
+	// Ahead holds the annotation changes that transaction At committed for other objects. They are in effect whether or
+	// not they have been written there. An object has them once its appliedTxn is At or higher.
+	Ahead map[string]map[string]*string `json:"ahead,omitempty"`
+	At    uint64                        `json:"at,omitempty"`
+
+	// Kind, on a Pod, is the kind of object in which this member stores the cluster's other keys.
+	Kind string `json:"kind,omitempty"`
+}
+
+// entry is one key in the log. Every member receives the log with each change, so it is encoded compactly as a list:
+// Last minus Version, followed by the other fields that are set.
+type entry struct {
+	Version uint64
+
+	// Sum is the checksum of the key's annotations, or 0 if it has none. A mismatch means that another program has
+	// written them since, which voids the entry.
+	Sum uint32
+
+	Session string
+
+	// Value is set if the annotations do not reproduce the value exactly.
+	Value *[]byte
+}
+
+// list encodes the entry for a log whose last transaction is last.
+func (e entry) list(last uint64) []any {
+	all := []any{last - e.Version, e.Sum, e.Session, e.Value}
+	switch {
+	case e.Value != nil:
+		return all
+	case e.Session != "":
+		return all[:3]
+	}
+	return all[:2]
+}
+
+// parse is the inverse of list.
+func (e *entry) parse(last uint64, list []json.RawMessage) error {
+	for i, into := range []any{&e.Version, &e.Sum, &e.Session, &e.Value} {
+		if i < len(list) {
+			if err := json.Unmarshal(list[i], into); err != nil {
+				return err
+			}
+		}
+	}
+	e.Version = last - e.Version
+	return nil
+}
+
+// compressThreshold is the size from which the log is compressed. It normally has a few hundred bytes and stays
+// readable.
+const compressThreshold = 8 << 10
+
+// encode returns the log as an annotation value.
+func (b txnLog) encode() string {
+	lists := make(map[string][]any, len(b.Keys))
+	for key, e := range b.Keys {
+		lists[key] = e.list(b.Last)
+	}
+	text, _ := json.Marshal(struct { // cannot fail
+		txnLog
+		Keys map[string][]any `json:"keys,omitempty"`
+	}{b, lists})
+	if len(text) < compressThreshold {
+		return string(text)
+	}
+	var packed bytes.Buffer
+	w := gzip.NewWriter(&packed)
+	_, _ = w.Write(text) // writing to memory cannot fail
+	_ = w.Close()
+	return base64.StdEncoding.EncodeToString(packed.Bytes())
+}
+
+// decodeTxnLog parses a log. Empty text is an empty log.
+func decodeTxnLog(text string) (b txnLog, err error) {
+	if text == "" {
+		return b, nil
+	}
+	if !strings.HasPrefix(text, "{") {
+		r, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, strings.NewReader(text)))
+		if err != nil {
+			return b, fmt.Errorf("the annotation %s: %w", txnLogAnnotation, err)
+		}
+		plain, err := io.ReadAll(r)
+		if err != nil {
+			return b, fmt.Errorf("the annotation %s: %w", txnLogAnnotation, err)
+		}
+		text = string(plain)
+	}
+	var written struct {
+		txnLog
+		Keys map[string][]json.RawMessage `json:"keys"`
+	}
+	err = json.Unmarshal([]byte(text), &written)
+	b = written.txnLog
+	b.Keys = make(map[string]entry, len(written.Keys))
+	for key, list := range written.Keys {
+		var e entry
+		err = errors.Join(err, e.parse(b.Last, list))
+		b.Keys[key] = e
+	}
+	if err != nil {
+		return b, fmt.Errorf("the annotation %s: %w", txnLogAnnotation, err)
+	}
+	return b, nil
+}
+
+// foldChecksum reduces a checksum to the 32 bits of an entry.
+func foldChecksum(sum uint64) uint32 { return uint32(sum ^ sum>>32) } //nolint:gosec // both halves count
+
+// number returns the number of the next transaction.
+func (b txnLog) number() uint64 {
+	if b.Last == 0 {
+		return uint64(time.Now().UnixMicro())
+	}
+	return b.Last + 1
+}
+
+// foreignVersionOf derives a version from the checksum of a value that another program wrote. It cannot collide with
+// transaction numbers, which count microseconds and fit in 52 bits for a century.
+func foreignVersionOf(sum uint64) uint64 { return 1<<52 | sum>>12 }
+
+// appliedTxn returns the last transaction whose pending writes the object has received.
+func appliedTxn(o object) uint64 {
+	n, _ := strconv.ParseUint(o.Metadata.Annotations[txnLogAnnotation], 10, 64)
+	return n
+}

@@ -1,0 +1,193 @@
+package kubernetes
+
+import (
+	"encoding/json"
+	"hash/fnv"
+	"maps"
+	"math"
+	"strconv"
+	"strings"
+
+	"github.com/pgregent/pgregent/dcs"
+)
+
+// view holds the cluster's objects from one list request and its Pods from another.
+type view struct {
+	objects map[string]object // by name suffix
+	pods    map[string]object // by name
+	txnLog  txnLog
+	items   map[string]dcs.Item // by full key
+	newest  int64               // the highest resourceVersion of an object
+
+	version, podsVersion string // resourceVersions of the two lists
+}
+
+// annotations returns an object's annotations with its pending changes applied.
+func (c *view) annotations(name string) map[string]string {
+	o := c.objects[name]
+	if change, ok := c.txnLog.Ahead[name]; ok && appliedTxn(o) < c.txnLog.At {
+		return changed(o.Metadata.Annotations, change)
+	}
+	return o.Metadata.Annotations
+}
+
+// unwritten returns the objects that have pending changes.
+func (c *view) unwritten() (names []string) {
+	for _, name := range sorted(c.txnLog.Ahead) {
+		if appliedTxn(c.objects[name]) < c.txnLog.At {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// alive reports whether a session exists. Keys bound to one that does not are absent, whatever the objects contain.
+func (c *view) alive(session string) bool {
+	_, ok := c.objects[sessions].Metadata.Annotations[session]
+	return ok
+}
+
+// bound returns the keys that are bound to a session.
+func (c *view) bound(session string) (keys []string) {
+	all := *c
+	all.read(func(map[string]string) bool { return true })
+	for _, key := range sorted(all.items) {
+		if all.items[key].Session == session {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
+// leaderTTL returns the ttl annotation for Patroni members, in seconds, after ops are applied. It is the TTL of the
+// lease record or, without one, of the leader's session.
+func (c *view) leaderTTL(ops []dcs.Op) *string {
+	text, ttl := []byte(c.objects[root].Metadata.Annotations["lease"]), patroniTTL.Seconds()
+	for _, o := range ops {
+		switch o.Key {
+		case "lease":
+			text = o.Value
+		case leader:
+			if given, ok := sessionTTL(c.objects[sessions].Metadata.Annotations[o.Session]); ok {
+				ttl = given.Seconds()
+			}
+		}
+	}
+	var record struct {
+		TTL float64 `json:"ttl"`
+	}
+	if json.Unmarshal(text, &record) == nil && record.TTL > 0 {
+		ttl = record.TTL
+	}
+	return new(strconv.Itoa(int(math.Ceil(ttl))))
+}
+
+// read derives the keys from the objects. gone reports whether a Patroni leader has expired.
+func (c *view) read(gone func(annotations map[string]string) bool) {
+	c.items = make(map[string]dcs.Item)
+	put := func(key string, value []byte, version uint64, session string) {
+		c.items[key] = dcs.Item{Key: key, Value: value, Version: dcs.Version(version), Session: session}
+	}
+	for key, e := range c.txnLog.Keys {
+		_, ok := known[key]
+		_, pod := c.pod(key)
+		if !ok && !pod && e.Value != nil && (e.Session == "" || c.alive(e.Session)) {
+			put(key, *e.Value, e.Version, e.Session)
+		}
+	}
+	for key, p := range known {
+		annotations := c.annotations(p.object)
+		value, there := p.decode(annotations)
+		e, ours := c.txnLog.Keys[key]
+		switch {
+		case ours && e.Sum == p.sum(annotations):
+			if e.Value != nil {
+				value = *e.Value
+			}
+			if e.Session == "" || c.alive(e.Session) {
+				put(key, value, e.Version, e.Session)
+			}
+		case !there:
+		case key != leader:
+			put(key, value, c.foreignVersion(p, annotations), "")
+		case len(value) > 0 && !gone(annotations):
+			put(key, value, c.foreignVersion(p, annotations), patroniSessionPrefix+string(value))
+		}
+	}
+	for name, pod := range c.pods {
+		if text, ok := pod.Metadata.Annotations[status]; ok {
+			c.readMember(name, text, pod, put)
+		}
+	}
+}
+
+// foreignVersion returns the version of a key that another program wrote. For the leader key it ignores renewTime,
+// because a renewal is not a new leader. For other keys, any write to the object counts as a new value.
+func (c *view) foreignVersion(p location, annotations map[string]string) uint64 {
+	h := fnv.New64a()
+	if p.fields[0].name == leader && p.object == root {
+		for _, name := range []string{leader, acquired, transitions} {
+			add(h, annotations, name)
+		}
+	} else {
+		add(h, map[string]string{"": c.objects[p.object].Metadata.Version}, "")
+	}
+	return foreignVersionOf(h.Sum64())
+}
+
+// patroniSessionPrefix starts the placeholder session ID of a Patroni leader, which has no real session.
+const patroniSessionPrefix = "patroni/"
+
+// status is the annotation of a Pod that holds the member's key.
+const status = "status"
+
+// memberSum returns the checksum of a member key in a Pod.
+func memberSum(text string) uint64 {
+	h := fnv.New64a()
+	_, _ = h.Write([]byte(text))
+	return h.Sum64()
+}
+
+// readMember reads a member key from its Pod.
+func (c *view) readMember(name, text string, pod object, put func(string, []byte, uint64, string)) {
+	sum := memberSum(text)
+	b, err := decodeTxnLog(pod.Metadata.Annotations[txnLogAnnotation])
+	e := b.Keys[name]
+	switch {
+	case err != nil || e.Sum != foldChecksum(sum):
+		put(membersPrefix+name, []byte(text), foreignVersionOf(sum), "")
+	case e.Session == "" || c.alive(e.Session):
+		value := []byte(text)
+		if e.Value != nil {
+			value = *e.Value
+		}
+		put(membersPrefix+name, value, e.Version, e.Session)
+	default:
+		delete(c.items, membersPrefix+name)
+	}
+}
+
+// pod returns the Pod that holds a key, if any.
+func (c *view) pod(key string) (name string, ok bool) {
+	name, ok = strings.CutPrefix(key, membersPrefix)
+	if ok {
+		_, ok = c.pods[name]
+	}
+	return name, ok
+}
+
+// with returns a copy of the view with one object replaced.
+func (c *view) with(name string, o object) *view {
+	next := *c
+	next.objects = maps.Clone(c.objects)
+	next.objects[name] = o
+	return &next
+}
+
+// withPod returns a copy of the view with one Pod replaced.
+func (c *view) withPod(pod object) *view {
+	next := *c
+	next.pods = maps.Clone(c.pods)
+	next.pods[pod.Metadata.Name] = pod
+	return &next
+}
