@@ -15,8 +15,8 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// TestAccount: what the members say afterwards of a switchover, a crash and a lost machine is what a client went
-// through that wrote all the time.
+// TestAccount checks that the members' incident reports of a switchover, a crash and a machine failure match the
+// outages that a continuously writing client observed.
 func TestAccount(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig})
 	c.StartAll()
@@ -69,7 +69,7 @@ func TestAccount(t *testing.T) {
 	require.Zero(t, outages[0].Loss.Bytes+outages[1].Loss.Bytes)
 }
 
-// accountOf asks all members.
+// accountOf collects the events of all members and returns the outages.
 func accountOf(t *testing.T, c *rig.Cluster) []events.Outage {
 	client := rest.NewClient(rest.ClientOptions{})
 	var all []events.Event

@@ -13,8 +13,8 @@ import (
 	"github.com/pgregent/pgregent/ha/fence"
 )
 
-// TestAgentKilled: the leader's agent is killed. If it is back within a second no client notices; if not, its guard
-// ends PostgreSQL in order, and another member leads long before the lease has run out.
+// TestAgentKilled kills the leader's agent. If it restarts within a second, clients are unaffected. Otherwise its guard
+// shuts PostgreSQL down and another member takes over long before the lease expires.
 func TestAgentKilled(t *testing.T) {
 	rounds := 2
 	if os.Getenv("PROVE") == "full" {
@@ -66,7 +66,7 @@ func TestAgentKilled(t *testing.T) {
 			c.AwaitHealthy(60 * time.Second)
 			old, failures := c.Leader(), w.Failures()
 			server := old.Postmaster()
-			require.NoError(t, old.Cmd.Process.Signal(syscall.SIGUSR2)) // detach: it says that it leaves
+			require.NoError(t, old.Cmd.Process.Signal(syscall.SIGUSR2)) // detach: an announced exit
 			old.Wait(20 * time.Second)
 			rig.Pause(t.Context(), 2*time.Second)
 			old.Start()

@@ -15,16 +15,16 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// TestRestoreToEveryMoment: the leader changes ten times, and every second time it is lost with its disk, while the
-// archive is out of order. A backup from before all that can be restored to every moment since (hazard B12): EVERY so
-// many seconds one is tried.
+// TestRestoreToEveryMoment changes the leader ten times, every second time by losing it with its disk while archiving
+// is broken. An earlier backup must be recoverable to any point in time since (hazard B12). EVERY sets the interval
+// between the recovery targets, in seconds.
 func TestRestoreToEveryMoment(t *testing.T) {
 	dir := t.TempDir()
 	r := restorer{t: t, archive: filepath.Join(dir, "archive"), backup: filepath.Join(dir, "backup")}
 	require.NoError(t, os.Mkdir(r.archive, 0o700))
 	gate := filepath.Join(dir, "open")
 	require.NoError(t, os.WriteFile(gate, nil, 0o600))
-	// It takes no file twice, as PostgreSQL's documentation has it.
+	// The archive_command refuses to overwrite a file, as the PostgreSQL manual recommends.
 	r.Cluster = rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: "\n    ttl: 4\n    loop_wait: 1\n    retry_timeout: 1",
 		Parameters: []string{`archive_mode: "on"`,
 			fmt.Sprintf(`archive_command: "test -f %s && test ! -f %[2]s/%%f && cp %%p %[2]s/%%f"`, gate, r.archive)}})
@@ -69,8 +69,8 @@ func TestRestoreToEveryMoment(t *testing.T) {
 	r.restoreToEvery(time.Duration(number(t, "EVERY", 6))*time.Second, began, ended)
 }
 
-// restoreToEvery recovers the backup to one moment after the other, and compares what is there with what the cluster
-// has from until then.
+// restoreToEvery recovers the backup to successive points in time and compares the data with the cluster's rows up to
+// each point.
 func (r restorer) restoreToEvery(step time.Duration, from, to time.Time) {
 	r.t.Helper()
 	l := r.Leader()
@@ -92,7 +92,7 @@ func (r restorer) restoreToEvery(step time.Duration, from, to time.Time) {
 		rig.Eventually(r.t, 30*time.Second, "it is at "+moment, func() bool {
 			return r.sql(d, "SELECT pg_get_wal_replay_pause_state()") == "paused"
 		})
-		// A row is a moment older than its commit.
+		// A row's timestamp is slightly earlier than its commit.
 		count := "SELECT count(*) FROM t WHERE at < " + moment + "::timestamptz - interval '0.5 s'"
 		require.Equal(r.t, r.sql(l, count), r.sql(d, count), moment)
 		require.Equal(r.t, "true", r.sql(d, "SELECT coalesce(max(at) <= "+moment+", true) FROM t"), moment)
@@ -104,8 +104,8 @@ func stopServer(r restorer, d *rig.Node) error {
 	return exec.Command(filepath.Join(r.Bin, "pg_ctl"), "stop", "-w", "-m", "fast", "-D", d.Data).Run()
 }
 
-// TestOffForADay: a replica was off while much more WAL was written than its slot keeps. It comes back through the
-// archive, by itself and with the data that it has.
+// TestOffForADay stops a replica while far more WAL is written than its slot retains. The replica must catch up from
+// the archive automatically, without being re-cloned.
 func TestOffForADay(t *testing.T) {
 	archive := t.TempDir()
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig, Parameters: []string{`archive_mode: "on"`,

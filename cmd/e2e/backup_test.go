@@ -17,19 +17,19 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// backRest is a cluster whose first member has a repository of pgBackRest on the disk of this machine.
+// backRest is a cluster with a local pgBackRest repository.
 type backRest struct {
 	restorer
 	conf  string
-	alone int64 // how many transactions make a measurement of the load alone
+	alone int64 // number of transactions in the baseline measurement of the load
 }
 
-// newBackRest makes a cluster of three members and starts two. Nothing is archived before archiveFromNow.
+// newBackRest creates a three-member cluster and starts two members. Archiving is off until archiveFromNow.
 func newBackRest(t *testing.T) backRest {
 	t.Helper()
 	dir := t.TempDir()
 	b := backRest{conf: filepath.Join(dir, "pgbackrest.conf")}
-	// The shell that runs archive_command is in the data directory, which every member here has elsewhere.
+	// archive_command runs in the data directory, so $PWD gives each member its own path.
 	b.restorer = restorer{t: t, archive: filepath.Join(dir, "archives"), Cluster: rig.New(t, rig.Options{PG: "15",
 		Nodes: 3, DCS: fastConfig, Parameters: []string{`archive_mode: "on"`, "archive_command: " +
 			strconv.Quote(fmt.Sprintf("test ! -e %s/archives || pgbackrest --config=%s --stanza=demo --pg1-path=$PWD archive-push %%p",
@@ -69,7 +69,8 @@ func (b backRest) archiveFromNow() {
 	require.NoError(b.t, os.Mkdir(b.archive, 0o700))
 }
 
-// fill makes a table of about size bytes, of text that can be compressed to a half. No vacuum comes into a measurement.
+// fill creates a table of about size bytes that compresses by half. Autovacuum is off so as not to disturb
+// measurements.
 func (b backRest) fill(size int) {
 	b.t.Helper()
 	const seeds = 10000 // rows of 1 kB
@@ -82,19 +83,19 @@ func (b backRest) fill(size int) {
 		seeds, size/1000/seeds))
 }
 
-// methods has a member take its data by a method, and by no other.
+// methods configures a member with a single create_replica_methods entry.
 func (b backRest) methods(d *rig.Node, name string) {
 	d.Write(fmt.Sprintf("  create_replica_methods: [%s]\n  pgbackrest: {stanza: demo, config: %s}\n", name, b.conf))
 }
 
-// cost is what a new replica costs its leader, beside the load.
+// cost is the load that creating a replica puts on the leader.
 type cost struct {
 	took        time.Duration
-	calls, disk int64   // bytes that its server read, from anywhere and from the disk
-	slowed      float64 // the load's transactions a second, by those of before
+	calls, disk int64   // bytes read by the leader, in total and from disk
+	slowed      float64 // throughput relative to the baseline
 }
 
-// join has a member without data come by a method, while the load goes on, and takes it away again.
+// join creates a replica with the named method under load, measures the cost, and removes the replica again.
 func (b backRest) join(d *rig.Node, name string, l *load) cost {
 	b.t.Helper()
 	leader := b.Leader()
@@ -123,14 +124,13 @@ func (b backRest) join(d *rig.Node, name string, l *load) cost {
 }
 
 func (b backRest) remove(d *rig.Node) {
-	for _, dir := range []string{"", ".old"} { // what it promised stays
+	for _, dir := range []string{"", ".old"} { // keep the state directory
 		require.NoError(b.t, os.RemoveAll(d.Data+dir))
 	}
 }
 
-// TestBackRest has replicas and a new cluster come from a repository of pgBackRest while the leader is under load, and
-// while it is lost. SIZE is that of the data in MB, TIMES how often both ways to make a replica are measured; see
-// docs/performance.md.
+// TestBackRest creates replicas and a new cluster from a pgBackRest repository, while the leader is under load and
+// while it fails. SIZE is the data size in MB and TIMES the number of measurements per method; see docs/performance.md.
 func TestBackRest(t *testing.T) {
 	size, times := number(t, "SIZE", 100), number(t, "TIMES", 1)
 	b := newBackRest(t)
@@ -155,7 +155,7 @@ func TestBackRest(t *testing.T) {
 	})
 }
 
-// measure has a replica come by both methods in turn.
+// measure creates a replica with each method in turn.
 func (b backRest) measure(l *load, size, times int) {
 	t := b.t
 	t.Helper()
@@ -171,9 +171,9 @@ func (b backRest) measure(l *load, size, times int) {
 	read := func(c cost) int64 { return c.calls }
 	base, back := costs["basebackup"], costs["pgbackrest"]
 	require.Greater(t, median(base, read), int64(size)<<20, "all of the data is read, or it is not measured")
-	const last = 32 << 20 // of the WAL that the archive does not have yet, whatever the size
+	const last = 32 << 20 // allowance for WAL not yet archived, independent of the size
 	require.Less(t, median(back, read), median(base, read)/10+last)
-	if size >= 1000 { // else it is all the steps around
+	if size >= 1000 { // with less data, fixed overhead dominates
 		took := func(c cost) int64 { return int64(c.took) }
 		require.LessOrEqual(t, median(back, took), median(base, took))
 	}
@@ -188,7 +188,7 @@ func median(all []cost, of func(cost) int64) int64 {
 	return values[len(values)/2]
 }
 
-// losesLeader has the leader lost while a replica is restored.
+// losesLeader kills the leader while a replica is being restored.
 func (b backRest) losesLeader() {
 	t, lost, d := b.t, b.Leader(), b.Nodes[2]
 	b.sql(lost, "CREATE TABLE m AS SELECT 'first' AS what")
@@ -209,7 +209,7 @@ func (b backRest) losesLeader() {
 	b.AwaitHealthy(time.Minute)
 }
 
-// beingRestored waits until pgBackRest is at work in a folder.
+// beingRestored waits until pgBackRest has started restoring into dir.
 func (b backRest) beingRestored(dir string) {
 	b.t.Helper()
 	rig.Eventually(b.t, time.Minute, "it is being restored", func() bool {
@@ -218,8 +218,8 @@ func (b backRest) beingRestored(dir string) {
 	})
 }
 
-// copyLosesLeader has a new cluster made of the backup as it was at a moment after the leader was lost, while the next
-// one is lost.
+// copyLosesLeader bootstraps a new cluster by point-in-time recovery to after the first failover, and kills the
+// source's new leader meanwhile.
 func (b backRest) copyLosesLeader() {
 	t, l := b.t, b.Leader()
 	b.sql(l, "INSERT INTO m VALUES ('second')")

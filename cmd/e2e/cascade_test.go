@@ -11,8 +11,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// TestPrivilegedCascade: a delayed replica of a replica in the second site keeps its data while the sites swap their
-// roles there and back, and when its upstream is lost after that.
+// TestPrivilegedCascade checks that a delayed cascading replica in the second site keeps its data while the sites swap
+// roles twice, and when its upstream then fails.
 func TestPrivilegedCascade(t *testing.T) {
 	east, west := twoSites(t, postgrestest.Newest())
 	upstream := west.Others(west.standbyLeader())[0]
@@ -41,7 +41,7 @@ func TestPrivilegedCascade(t *testing.T) {
 	require.NotContains(t, string(log), "promoted apart")
 }
 
-// streams are the rows of a node's `replication` with that name.
+// streams returns the entries of a node's "replication" list with the given application_name.
 func streams(body map[string]any, name string) (found []any) {
 	rows, _ := body["replication"].([]any)
 	for _, r := range rows {

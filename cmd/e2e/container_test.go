@@ -17,7 +17,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// children are those of a process.
+// children returns the child PIDs of a process.
 func children(t *testing.T, pid int) (all []int) {
 	t.Helper()
 	files, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid))
@@ -34,9 +34,9 @@ func children(t *testing.T, pid int) (all []int) {
 	return all
 }
 
-// TestPrivilegedContainer: the daemon as the first process of a container, without a program beside it that waits for
-// orphans. When the daemon is killed PostgreSQL goes on, and when the container ends PostgreSQL was shut down, in
-// pause, too.
+// TestPrivilegedContainer runs the daemon as PID 1 of a container, without a separate init process. PostgreSQL must
+// keep running when the daemon is killed, and must be shut down when the container stops, even while the cluster is
+// paused.
 func TestPrivilegedContainer(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 1, DCS: fastConfig})
 	d := c.Nodes[0]
@@ -48,7 +48,7 @@ func TestPrivilegedContainer(t *testing.T) {
 
 	require.NoError(t, syscall.Kill(d.Guards()[0], syscall.SIGKILL))
 	rig.Eventually(t, 20*time.Second, "it leads again", func() bool {
-		return d.Postmaster() != 0 && d.Primary() && slices.Equal(children(t, first), []int{daemon}) // no dead backend
+		return d.Postmaster() != 0 && d.Primary() && slices.Equal(children(t, first), []int{daemon}) // no zombie backends
 	})
 
 	postmaster := d.Postmaster()

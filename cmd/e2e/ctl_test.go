@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// tool runs a program with input, and returns what it printed, its errors, and whether it failed.
+// tool runs a program with the given standard input and returns its stdout and stderr.
 func tool(input, program string, args ...string) (out, errOut string, err error) {
 	cmd := exec.Command(program, args...)
 	cmd.Stdin = strings.NewReader(input)
@@ -26,8 +26,8 @@ func tool(input, program string, args ...string) (out, errOut string, err error)
 	return o.String(), e.String(), err
 }
 
-// TestCommandLine compares the commands that read with the real patronictl's, byte by byte, on a cluster with tags, a
-// scheduled restart and switchover, and parameters that wait for a restart, and runs those that change something.
+// TestCommandLine compares the output of the read-only commands byte for byte with patronictl's, on a cluster with
+// tags, a scheduled restart and switchover, and pending parameters. It also runs the commands that modify the cluster.
 func TestCommandLine(t *testing.T) {
 	theirs := rig.Patroni(t, "patronictl")
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig})
@@ -59,10 +59,10 @@ func TestCommandLine(t *testing.T) {
 		args = append([]string{"-c", file}, args...)
 		var a, b string
 		var errA, errB error
-		if !rig.Await(5*time.Second, func() bool { // positions move
+		if !rig.Await(5*time.Second, func() bool { // retry, because WAL positions change
 			a, _, errA = tool("", theirs, args...)
 			b, _, errB = tool("", ours, args...)
-			for _, text := range []*string{&a, &b} { // Patroni's takes a second to start
+			for _, text := range []*string{&a, &b} { // patronictl takes a second to start
 				*text = now.ReplaceAllString(lsn.ReplaceAllString(*text, "LSN"), "NOW\t")
 			}
 			return a == b && (errA == nil) == (errB == nil)
@@ -70,7 +70,7 @@ func TestCommandLine(t *testing.T) {
 			t.Errorf("patronictl %v\nPatroni's (%v):\n%s\nours (%v):\n%s", args[2:], errA, a, errB, b)
 		}
 	}
-	code, text = leader.Post("/failover", `{"candidate":"`+replica.Name+`"}`) // so that there is a history
+	code, text = leader.Post("/failover", `{"candidate":"`+replica.Name+`"}`) // creates a history entry
 	require.Equal(t, 200, code, text)
 	c.AwaitHealthy(20 * time.Second)
 	code, text = replica.Post("/failover", `{"candidate":"`+leader.Name+`"}`)

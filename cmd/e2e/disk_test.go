@@ -18,13 +18,13 @@ import (
 // smallDisk is the environment variable that names a file system of 400 MB.
 const smallDisk = "PGREGENT_TEST_SMALL_DISK"
 
-// mountSmallDisk gives the tests a small file system when root runs them. It is mounted in a namespace of theirs, so
-// that it goes with them however they end.
+// mountSmallDisk mounts a small file system if the tests run as root. The mount is in a private namespace, so it
+// disappears however the tests exit.
 func mountSmallDisk() error {
 	if os.Geteuid() != 0 {
 		return nil
 	}
-	runtime.LockOSThread() // the namespace is this thread's, and that of the processes that it starts
+	runtime.LockOSThread() // the namespace belongs to this thread and its child processes
 	if err := unix.Unshare(unix.CLONE_FS | unix.CLONE_NEWNS); err != nil {
 		return err
 	}
@@ -41,7 +41,7 @@ func mountSmallDisk() error {
 	return os.Setenv(smallDisk, dir)
 }
 
-// fill leaves so many bytes on the file system of a folder.
+// fill allocates a ballast file so that only leave bytes remain free on dir's file system.
 func fill(t *testing.T, dir string, leave uint64) (ballast string) {
 	t.Helper()
 	var st unix.Statfs_t
@@ -61,9 +61,8 @@ func says(n *rig.Node, text string) bool {
 	return strings.Contains(problems(n), text)
 }
 
-// TestFullDisk fills the disk below the primary, little by little and at once. Each time a replica with room takes
-// over, the full member says what is wrong, nothing is started again and again, and with room everything comes back
-// without a hand.
+// TestFullDisk fills the primary's disk, gradually and at once. Each time a replica takes over, the affected member
+// reports the cause and does not enter a restart loop, and it recovers automatically once space is freed.
 func TestFullDisk(t *testing.T) {
 	disk := os.Getenv(smallDisk)
 	if disk == "" {

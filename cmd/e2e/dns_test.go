@@ -12,8 +12,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// TestDNS: the name follows the primary after a switchover and after a lost machine, and is right soon after the
-// promotion.
+// TestDNS checks that the DNS name follows the primary soon after a switchover and after a machine failure.
 func TestDNS(t *testing.T) {
 	b := bindserver.Start(t)
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig})
@@ -46,7 +45,7 @@ func TestDNS(t *testing.T) {
 	}
 }
 
-// promotion is when a replica was promoted; the zero time: it was not while it could be asked.
+// promotion polls a replica and returns when it was promoted, or the zero time if the connection failed first.
 func promotion(ctx context.Context, conn *pgx.Conn) time.Time {
 	defer func() { _ = conn.Close(ctx) }()
 	for replica := true; replica; {

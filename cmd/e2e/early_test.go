@@ -16,9 +16,9 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// TestPrivilegedEarlyFailover: where commits wait for standbys, a machine that is lost is replaced before its lease has
-// run out, and one that is only cut off acknowledges nothing afterwards. With PROVE=full there are more rounds, and
-// Patroni does the same with its default times and with its shortest.
+// TestPrivilegedEarlyFailover checks that, with synchronous replication, a failed machine is replaced before its lease
+// expires and a partitioned one acknowledges nothing afterwards. PROVE=full runs more rounds and compares with Patroni
+// at its default and its shortest timings.
 func TestPrivilegedEarlyFailover(t *testing.T) {
 	rounds := 2
 	if os.Getenv("PROVE") == "full" {
@@ -59,10 +59,10 @@ func TestPrivilegedEarlyFailover(t *testing.T) {
 	}
 }
 
-// loseLeaders loses one leader after the other, and returns how long it took each time until a write was acknowledged.
+// loseLeaders fails successive leaders and returns the write outage of each round.
 func loseLeaders(t *testing.T, c *rig.Cluster, rounds int, goes, back func(*rig.Node)) (outages []time.Duration) {
 	t.Helper()
-	ready := func() { // so many vote that the leader can be replaced
+	ready := func() { // enough voters to replace the leader
 		c.AwaitHealthy(90 * time.Second)
 		rig.Eventually(t, 40*time.Second, "both others are synchronous standbys", func() bool {
 			_, body := c.Leader().Get("/cluster")
@@ -73,7 +73,7 @@ func loseLeaders(t *testing.T, c *rig.Cluster, rounds int, goes, back func(*rig.
 		ready()
 		old, began := c.Leader(), time.Now()
 		goes(old)
-		w := c.StartWriterOn(c.Others(old)) // those that were connected there may wait for an answer
+		w := c.StartWriterOn(c.Others(old)) // connections to the old leader may hang
 		outages = append(outages, w.First().Sub(began).Round(time.Millisecond))
 		w.Stop()
 		require.Zero(t, w.Lost())
@@ -84,8 +84,8 @@ func loseLeaders(t *testing.T, c *rig.Cluster, rounds int, goes, back func(*rig.
 	return outages
 }
 
-// TestPrivilegedNoLeaderIsReplacedForNothing: a leader that is busy, stands still for a moment, or is hard to reach
-// goes on, and so does one without a store for a moment. With PROVE=full that takes an hour, and 30 GB.
+// TestPrivilegedNoLeaderIsReplacedForNothing checks that there is no failover when the leader is busy, briefly stalled,
+// hard to reach, or briefly without the DCS. With PROVE=full it needs an hour and 30 GB.
 func TestPrivilegedNoLeaderIsReplacedForNothing(t *testing.T) {
 	during, clients, dirty := 3*time.Second, 20, 8 // MB that a checkpoint has to write
 	if os.Getenv("PROVE") == "full" {
@@ -127,7 +127,7 @@ func TestPrivilegedNoLeaderIsReplacedForNothing(t *testing.T) {
 	}{
 		{"Crowd", func() {
 			every(0, func() {
-				checkpoint := fillBuffers(t, c, dirty) // before the others: beside them it would take half an hour
+				checkpoint := fillBuffers(t, c, dirty) // first: under load this would take half an hour
 				var all []*rig.Writer
 				for range clients {
 					all = append(all, c.StartWriterOn([]*rig.Node{leader}))
@@ -180,7 +180,7 @@ func TestPrivilegedNoLeaderIsReplacedForNothing(t *testing.T) {
 	require.Zero(t, w.Lost())
 }
 
-// fillBuffers changes so many megabytes of the leader's pages, and returns what writes them in one checkpoint.
+// fillBuffers dirties the given number of megabytes on the leader and returns a function that runs a checkpoint.
 func fillBuffers(t *testing.T, c *rig.Cluster, megabytes int) (checkpoint func()) {
 	t.Helper()
 	var conn *pgx.Conn
@@ -199,7 +199,7 @@ func fillBuffers(t *testing.T, c *rig.Cluster, megabytes int) (checkpoint func()
 	}
 	do("DROP TABLE IF EXISTS dirty")
 	do("CREATE TABLE dirty (filler text)")
-	do("ALTER TABLE dirty ALTER filler SET STORAGE PLAIN") // a row of 1,900 bytes, four in a page
+	do("ALTER TABLE dirty ALTER filler SET STORAGE PLAIN") // 1,900 bytes per row, four rows per page
 	do("CHECKPOINT")
 	before := written()
 	do(fmt.Sprintf("INSERT INTO dirty SELECT repeat('x', 1900) FROM generate_series(1, %d)", megabytes*128*4))

@@ -12,13 +12,13 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// world is what daemons run on.
+// world is a combination of PostgreSQL version and DCS.
 type world struct {
 	name, pg, store string
-	servers         int // of the store; with several, things happen to them, too
+	servers         int // number of DCS servers; with more than one, DCS faults are tested too
 }
 
-// worlds are what the scenarios run on. The names are parts of the paths of sockets.
+// worlds are the environments to test. The names become part of socket paths.
 var worlds = []world{ //nolint:gochecknoglobals // a table
 	{"pg15-etcd", "15", "etcd", 3},
 	{"pg19-etcd", "19", "etcd", 1},
@@ -31,8 +31,8 @@ const fastConfig = `
     loop_wait: 2
     retry_timeout: 3`
 
-// TestDaemons drives three daemons through a life: bootstrap, switchovers, a killed postmaster, what happens to the
-// store, a lost node, its return.
+// TestDaemons runs three daemons through bootstrap, switchovers, a killed postmaster, DCS faults, and the failure and
+// return of a node.
 //
 //make:test pg15-etcd
 func TestDaemons(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// endsSaying runs the daemon until it ends by itself, which it must not do with 0, and returns what it said.
+// endsSaying runs the daemon, requires it to exit with a nonzero status, and returns its log.
 func endsSaying(d *rig.Node, within time.Duration) string {
 	d.C.T.Helper()
 	d.Start()
@@ -23,7 +23,7 @@ func endsSaying(d *rig.Node, within time.Duration) string {
 	return d.Tail()
 }
 
-// TestRefusals: what the daemon cannot go on with ends it, with one sentence that says what, where and what to do.
+// TestRefusals checks that fatal errors stop the daemon with one message that gives the cause, location and remedy.
 func TestRefusals(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 1, DCS: fastConfig})
 	good := c.Nodes[0]
@@ -64,7 +64,8 @@ func TestRefusals(t *testing.T) {
 	})
 }
 
-// TestFaultsThatAreWaitedOut: nothing is deleted, nothing ends, and the node goes on when the fault is gone.
+// TestFaultsThatAreWaitedOut checks that on recoverable faults the daemon neither deletes data nor exits, and continues
+// once the fault is cleared.
 func TestFaultsThatAreWaitedOut(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig + "\n    failsafe_mode: false"})
 	a, b := c.Nodes[0], c.Nodes[1]

@@ -17,7 +17,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// run runs a command of the daemon's program, and returns what it says.
+// run runs a pgregent command and returns its output.
 func run(t *testing.T, args ...string) string {
 	t.Helper()
 	out, err := exec.Command(filepath.Join(os.Getenv(rig.ProgramsEnv), "pgregent"), args...).CombinedOutput()
@@ -25,8 +25,8 @@ func run(t *testing.T, args ...string) string {
 	return string(out)
 }
 
-// TestDetach: an upgrade of the agent. `pgregent detach`, and SIGUSR2, end the daemon alone; the next one goes on where
-// it was, on leader and replica, and no client notices (rule R11).
+// TestDetach simulates an agent upgrade. "pgregent detach" and SIGUSR2 stop only the daemon. Its successor resumes on
+// the leader or replica without affecting clients (rule R11).
 func TestDetach(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig})
 	c.StartAll()
@@ -59,7 +59,7 @@ func TestDetach(t *testing.T) {
 	require.Contains(t, string(out), "no pgregent serves the data directory")
 }
 
-// fenceOf is the object `pgregent` of GET /patroni.
+// fenceOf returns the "pgregent" object of GET /patroni.
 func fenceOf(t *testing.T, d *rig.Node) map[string]any {
 	t.Helper()
 	_, body := d.Get("/patroni")
@@ -68,8 +68,8 @@ func fenceOf(t *testing.T, d *rig.Node) map[string]any {
 	return p
 }
 
-// TestFenceIsTold: which rungs are active and what they guarantee, in the log at the start, in /patroni, in the metrics
-// and in the list.
+// TestFenceIsTold checks that the active fencing mechanisms and their guarantee are reported in the startup log,
+// /patroni, the metrics and the member list.
 func TestFenceIsTold(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 1, DCS: fastConfig})
 	c.StartAll()
@@ -98,8 +98,8 @@ func TestFenceIsTold(t *testing.T) {
 	require.Contains(t, list, " Problem on pg1: fsync is off")
 }
 
-// TestFenceRequired: with `fence: required` a node whose guard gives no bound neither creates a cluster nor leads one,
-// and says why.
+// TestFenceRequired checks that with "fence: required" a node whose guard cannot bound the fencing time neither
+// bootstraps nor becomes the leader, and reports why.
 func TestFenceRequired(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 1, DCS: fastConfig})
 	d := c.Nodes[0]
@@ -118,8 +118,8 @@ func TestFenceRequired(t *testing.T) {
 	c.StartAll()
 }
 
-// TestWatchdogRequired: the guard arms the device before the node leads, feeds it, and disarms it after the demotion.
-// Without the device the node does not lead.
+// TestWatchdogRequired checks that the guard arms the watchdog before the node becomes the leader, pings it, and
+// disarms it after demotion. Without the device the node must not become the leader.
 func TestWatchdogRequired(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 1, DCS: fastConfig})
 	d := c.Nodes[0]
@@ -149,7 +149,7 @@ func TestWatchdogRequired(t *testing.T) {
 	require.Equal(t, byte('V'), said[n-1], "%q", said[:n])
 }
 
-// TestSystemdUnit: the unit that is shipped is one that systemd takes.
+// TestSystemdUnit checks that systemd accepts the shipped unit file.
 func TestSystemdUnit(t *testing.T) {
 	text, err := os.ReadFile("../../docs/systemd/pgregent@.service")
 	require.NoError(t, err)

@@ -11,8 +11,8 @@ import (
 	"github.com/pgregent/pgregent/dcs/dcstest"
 )
 
-// TestKubernetesOutage: the API server is killed and stays away for longer than the ttl, is restarted, and then answers
-// late for a while. In failsafe mode the leader goes on through all of it, and no client notices.
+// TestKubernetesOutage kills the API server for longer than the ttl, restarts it, and then delays its responses. In
+// failsafe mode the leader keeps running throughout and clients are unaffected.
 func TestKubernetesOutage(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig + "\n    failsafe_mode: true", Store: "kubernetes",
 		Links: true})

@@ -42,14 +42,14 @@ func (l testLog) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// decorated is a Controller of an importer's own, around ours: it must not cost anything but what it does itself.
+// decorated is a user-defined wrapper around the standard Controller. Wrapping must not disable any feature.
 type decorated struct{ postgres.Controller }
 
 func startLib(t *testing.T, store dcs.Store, name, root, bin string) *libNode {
 	return startLibWith(t, store, name, root, bin, nil)
 }
 
-// startLibWith names the dynamic configuration that the cluster is created with.
+// startLibWith is like startLib but bootstraps the cluster with the given dynamic configuration.
 func startLibWith(t *testing.T, store dcs.Store, name, root, bin string, bootstrap map[string]any) *libNode {
 	n := &libNode{name: name, port: postgrestest.FreePort(t), done: make(chan error, 1)}
 	log := slog.New(slog.NewTextHandler(testLog{t}, nil))
@@ -133,8 +133,8 @@ func (n *libNode) exec(t *testing.T, sql string) {
 	require.NoError(t, err)
 }
 
-// A primary that somebody started by hand takes no writes beside the leader for long: the guard takes charge of it,
-// also when the Controller is one around ours.
+// TestLibraryTakesOverWhatRuns checks that the guard adopts and fences a manually started primary, even with a wrapped
+// Controller.
 func TestLibraryTakesOverWhatRuns(t *testing.T) {
 	bin := postgrestest.Binaries(t, "15")
 	root := t.TempDir()
@@ -164,7 +164,7 @@ func TestLibraryTakesOverWhatRuns(t *testing.T) {
 	})
 }
 
-// TestLibrary runs three embedded nodes on the in-memory store: bootstrap, switchover, orderly end.
+// TestLibrary runs three embedded nodes on the in-memory DCS through bootstrap, switchover and graceful shutdown.
 func TestLibrary(t *testing.T) {
 	bin := postgrestest.Binaries(t, "15")
 	root := t.TempDir()

@@ -21,13 +21,13 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// load is sessions that run a statement again and again, at whichever member takes writes.
+// load is a set of sessions that repeat a statement on the current primary.
 type load struct {
 	sql  string
-	done atomic.Int64 // how often it was done
+	done atomic.Int64 // number of completed statements
 }
 
-// startLoad begins one that ends with the test.
+// startLoad starts a load that stops when the test ends.
 func startLoad(c *rig.Cluster, sessions int, sql string) *load {
 	l := &load{sql: sql}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -47,7 +47,7 @@ func startLoad(c *rig.Cluster, sessions int, sql string) *load {
 	return l
 }
 
-// run goes on until something fails.
+// run repeats the statement until an error occurs.
 func (l *load) run(ctx context.Context, dsn string) {
 	call, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -66,7 +66,7 @@ func (l *load) run(ctx context.Context, dsn string) {
 
 func (l *load) count() int64 { return l.done.Load() }
 
-// reading is what a server has read, and the load done, up to a moment.
+// reading is a sample of a server's I/O counters and the load's progress.
 type reading struct {
 	at          time.Duration
 	done        int64
@@ -77,13 +77,13 @@ func (r reading) since(o reading) reading {
 	return reading{r.at - o.at, r.done - o.done, r.calls - o.calls, r.disk - o.disk}
 }
 
-// rate is in transactions a second.
+// rate returns transactions per second.
 func (r reading) rate() float64 { return float64(r.done) / r.at.Seconds() }
 
-var begun = time.Now() //nolint:gochecknoglobals // the beginning of all readings
+var begun = time.Now() //nolint:gochecknoglobals // time origin of all readings
 
-// look reads the counters of all processes of a member's server, those that send WAL and copies included. What a
-// process has read that ended goes to its parent.
+// look samples the I/O counters of all of a member's PostgreSQL processes, including WAL senders. The kernel adds the
+// counters of an exited process to its parent.
 func (l *load) look(d *rig.Node) reading {
 	r := reading{at: time.Since(begun), done: l.count()}
 	for _, pid := range d.Servers() {
@@ -103,17 +103,17 @@ func counter(text []byte, name string) int64 {
 	return n
 }
 
-// forget has the system read files from the disk again that it has in memory.
+// forget evicts the files under dirs from the page cache.
 func forget(t *testing.T, dirs ...string) {
 	t.Helper()
 	for _, dir := range dirs {
 		require.NoError(t, filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
 			if err != nil || !e.Type().IsRegular() {
-				return nil //nolint:nilerr // it is gone
+				return nil //nolint:nilerr // the file was removed
 			}
 			f, err := os.Open(path)
 			if err != nil {
-				return nil //nolint:nilerr // the same
+				return nil //nolint:nilerr // the file was removed
 			}
 			defer f.Close()
 			_ = f.Sync()
@@ -122,7 +122,7 @@ func forget(t *testing.T, dirs ...string) {
 	}
 }
 
-// number reads a number from the environment.
+// number returns an integer environment variable, or otherwise if it is unset.
 func number(t *testing.T, name string, otherwise int) int {
 	t.Helper()
 	text := os.Getenv(name)

@@ -1,4 +1,4 @@
-// Package e2e drives whole clusters: real PostgreSQL, real stores, real daemons.
+// Package e2e tests complete clusters with real PostgreSQL servers, DCS servers and daemons.
 package e2e
 
 import (
@@ -32,7 +32,7 @@ func TestMain(m *testing.M) {
 	}))
 }
 
-// apart runs the tests that need a rig.Net, where there can be one.
+// apart runs the tests that need a rig.Net, if the environment supports one.
 func apart(m *testing.M) int {
 	if os.Geteuid() != 0 {
 		return 0

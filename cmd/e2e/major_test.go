@@ -12,9 +12,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// TestMajorVersionsDoNotMix: a member whose PostgreSQL is of another major version than the leader's does not join:
-// nothing is copied, the leader goes on, and `list` says why until the version is right. The older is told about the
-// newer, and the other way round.
+// TestMajorVersionsDoNotMix checks that a member with an older or newer major version than the leader's does not join.
+// Nothing is cloned, the leader is unaffected, and "list" shows the reason until the version is corrected.
 func TestMajorVersionsDoNotMix(t *testing.T) {
 	for _, pair := range [][2]string{{"18", "19"}, {"19", "18"}} {
 		t.Run(pair[1]+" joins "+pair[0], func(t *testing.T) {
@@ -46,7 +45,7 @@ func TestMajorVersionsDoNotMix(t *testing.T) {
 	}
 }
 
-// list is what the command prints, whatever the width of a terminal.
+// list returns the output of "pgregent list".
 func list(t *testing.T, d *rig.Node) string {
 	t.Helper()
 	out, errOut, err := tool("", rig.Program("pgregent"), "-c", d.File, "list")

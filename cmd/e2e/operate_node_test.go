@@ -53,8 +53,8 @@ func maxConnections(n int) map[string]any {
 	return map[string]any{"postgresql": map[string]any{"parameters": map[string]any{"max_connections": n}}}
 }
 
-// TestOperateNodes: what operators ask of nodes, with real PostgreSQL: no second primary and no new timeline by a
-// restart, the rules for max_connections on standbys, old data set aside, the rules in pause.
+// TestOperateNodes tests operator requests on embedded nodes with real PostgreSQL: a restart causes no second primary
+// and no new timeline, max_connections follows the rules for standbys, old data is preserved, and pause is respected.
 func TestOperateNodes(t *testing.T) {
 	bin := postgrestest.Binaries(t, "15")
 	root := t.TempDir()
@@ -115,7 +115,7 @@ func TestOperateNodes(t *testing.T) {
 			return n.node.Report().PendingRestart["max_connections"].New == "130"
 		}))
 		require.NoError(t, l.node.Restart(t.Context(), rest.RestartRequest{Pending: true}))
-		// The replay of the replicas is paused now, and they restart by themselves (reference section 4.6).
+		// Replay is now paused on the replicas, and they restart by themselves.
 		await("all have it", all(func(n *libNode) bool {
 			return len(n.node.Report().PendingRestart) == 0 && n.show(t, "max_connections") == "130"
 		}))

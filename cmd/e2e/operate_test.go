@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// TestOperate: what operators ask of nodes over the REST API, on real daemons.
+// TestOperate tests operator requests through the REST API of real daemons.
 func TestOperate(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig})
 	c.StartAll()
@@ -58,7 +58,7 @@ func TestOperate(t *testing.T) {
 				return pending(n, "max_connections") == "50->60"
 			})
 		}
-		// The primary first would be refused by the standby: it must not have less (reference section 4.6).
+		// Restart the standby first: its setting must not be lower than the primary's.
 		replica := c.Others(l)[0]
 		for _, n := range []*rig.Node{replica, l} {
 			code, text := n.Post("/restart", `{"restart_pending":true}`)
@@ -155,7 +155,7 @@ func patch(t *testing.T, d *rig.Node, body string) {
 	require.Equal(t, http.StatusOK, res.StatusCode)
 }
 
-// pending is why a parameter waits for a restart, "old->new"; empty: it does not.
+// pending returns a parameter's pending change as "old->new", or "" if there is none.
 func pending(d *rig.Node, name string) string {
 	_, body := d.Get("/patroni")
 	reasons, _ := body["pending_restart_reason"].(map[string]any)
@@ -166,7 +166,7 @@ func pending(d *rig.Node, name string) string {
 	return fmt.Sprintf("%v->%v", r["old_value"], r["new_value"])
 }
 
-// show is a parameter in force.
+// show returns the current value of a parameter.
 func show(t *testing.T, d *rig.Node, name string) (value string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)

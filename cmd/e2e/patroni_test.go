@@ -14,16 +14,16 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// patroniConfig has the shortest ttl that Patroni takes, so that both programs use the same times.
+// patroniConfig uses the shortest ttl that Patroni accepts, so that both daemons run with the same timings.
 const patroniConfig = `
     ttl: 20
     loop_wait: 2
     retry_timeout: 5`
 
-// TestMixedCluster lets a Patroni member join a cluster of pgregent, lead it, and give it back; and changes the program
-// on one data directory, both ways.
+// TestMixedCluster has a Patroni member join a pgregent cluster, become the leader, and hand leadership back. It also
+// switches one data directory between the two daemons in both directions.
 func TestMixedCluster(t *testing.T) {
-	for _, store := range []string{"etcd", "kubernetes"} { // where sessions are leases, and where there are none
+	for _, store := range []string{"etcd", "kubernetes"} { // with and without native sessions
 		t.Run(store, func(t *testing.T) { testMixed(t, store) })
 	}
 }
@@ -32,7 +32,7 @@ func testMixed(t *testing.T, store string) {
 	rig.Patroni(t, "patroni")
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: patroniConfig, Store: store})
 	c.StartAll()
-	pat := c.Add("apat") // sorts first: with equal positions it is the target
+	pat := c.Add("apat") // sorts first, so it wins ties between equal WAL positions
 	pat.RunPatroni()
 	c.Nodes = append(c.Nodes, pat)
 	w := c.StartWriter()

@@ -22,8 +22,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// virtualAddress is what one is on machines of their own: who connects reaches the server of the leader, and is refused
-// while nobody leads. It follows the leader from now on.
+// virtualAddress simulates a virtual IP with a TCP proxy that follows the leader. Connections are refused while there
+// is no leader.
 func virtualAddress(t *testing.T, c *rig.Cluster, address string) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -78,7 +78,7 @@ func forward(l net.Listener, address string) {
 	}
 }
 
-// poolers makes some, and the section pgbouncer that names them and the address at which they have their server.
+// poolers creates n PgBouncer instances. It also returns their backend address and the pgbouncer configuration section.
 func poolers(t *testing.T, n int) (all []*bouncerserver.Server, address, section string) {
 	t.Helper()
 	var consoles []string
@@ -91,19 +91,19 @@ func poolers(t *testing.T, n int) (all []*bouncerserver.Server, address, section
 		strings.Join(consoles, ", "))
 }
 
-// pooled are clients that make transactions one after the other. What fails is tried again until it succeeds, on a new
-// connection.
+// pooled is a set of clients that run transactions back to back. A failed transaction is retried on a new connection
+// until it succeeds.
 type pooled struct {
-	stop func() // ends them, and returns when they have
+	stop func() // stops the clients and waits for them
 	mu   sync.Mutex
-	made int       // transactions
-	last time.Time // when that was
-	// since the last call of round
-	failed  []error       // one for each transaction that did not succeed at once
-	longest time.Duration // of a transaction, with all of its tries
+	made int       // number of completed transactions
+	last time.Time // time of the last one
+	// Statistics since the last call of round.
+	failed  []error       // one per transaction that needed a retry
+	longest time.Duration // longest transaction, including retries
 }
 
-// connected starts some clients of each pooler, and returns when all work.
+// connected starts the given number of clients per pooler and waits until all are working.
 func connected(t *testing.T, each int, all ...*bouncerserver.Server) *pooled {
 	t.Helper()
 	conn, err := pgx.Connect(t.Context(), all[0].DSN())
@@ -158,7 +158,7 @@ func (p *pooled) transaction(ctx context.Context, dsn string, conn **pgx.Conn, i
 	}
 }
 
-// transact makes one transaction on a connection that it opens if there is none.
+// transact runs one transaction, connecting first if necessary.
 func transact(dsn string, conn **pgx.Conn, id int) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 60*time.Second)
 	defer cancel()
@@ -174,12 +174,12 @@ func transact(dsn string, conn **pgx.Conn, id int) error {
 		if err := tx.QueryRow(ctx, `UPDATE pooled SET n = n + 1 WHERE id = $1 RETURNING n`, id).Scan(&n); err != nil {
 			return err
 		}
-		_, err := tx.Exec(ctx, `SELECT pg_sleep(0.005)`) // the machine is not to do this alone
+		_, err := tx.Exec(ctx, `SELECT pg_sleep(0.005)`) // avoid saturating the machine
 		return err
 	})
 }
 
-// round is what became of the transactions since the last call, once those that were under way have ended.
+// round waits for the transactions in flight and returns the statistics since the previous call.
 func (p *pooled) round(t *testing.T) (failed []error, longest time.Duration) {
 	t.Helper()
 	p.mu.Lock()
@@ -197,8 +197,7 @@ func (p *pooled) round(t *testing.T) (failed []error, longest time.Duration) {
 	return failed, longest
 }
 
-// switchovers moves the leadership some times, and returns how many transactions failed and how long the longest took,
-// for each.
+// switchovers performs n switchovers and returns, for each, the number of failed transactions and the longest duration.
 func switchovers(t *testing.T, c *rig.Cluster, p *pooled, n int) (failed []int, longest []time.Duration) {
 	t.Helper()
 	p.round(t)
@@ -223,8 +222,8 @@ func middle(all []time.Duration) time.Duration {
 	return all[len(all)/2]
 }
 
-// TestPooledClientsNoticeNothing: with the section pgbouncer a switchover fails no transaction of clients that come
-// through poolers, and a pooler that takes no part in it costs the clients of the others nothing.
+// TestPooledClientsNoticeNothing checks that with the pgbouncer section a switchover fails no pooled transaction, and
+// that a pooler that does not take part has no effect on the clients of the others.
 func TestPooledClientsNoticeNothing(t *testing.T) {
 	all, address, section := poolers(t, 3)
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig, Extra: section})
@@ -260,7 +259,7 @@ func TestPooledClientsNoticeNothing(t *testing.T) {
 			away.goes()
 			noticeNothing(t)
 			name := fmt.Sprintf("pgbouncer 127.0.0.1:%d", third.Port)
-			for _, d := range c.Nodes { // each led
+			for _, d := range c.Nodes { // each has been the leader
 				text, err := os.ReadFile(d.Log())
 				require.NoError(t, err)
 				require.Regexp(t, name+": it takes no part, and its clients see the change: .*"+away.why, string(text))
@@ -277,8 +276,8 @@ func TestPooledClientsNoticeNothing(t *testing.T) {
 	}
 }
 
-// TestPauserIsLost: a pause outlives who has asked for it. The clients go on with whoever leads next, and notice
-// nothing but the time that this takes.
+// TestPauserIsLost kills the member that paused the poolers. The clients must continue with the next leader and see
+// only a delay.
 func TestPauserIsLost(t *testing.T) {
 	all, address, section := poolers(t, 2)
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig, Extra: section})
@@ -292,7 +291,7 @@ func TestPauserIsLost(t *testing.T) {
 		what string
 		lose func(*rig.Node)
 	}{
-		{"AgentRestarted", func(d *rig.Node) { d.Kill(); d.Start() }}, // as its unit file has it
+		{"AgentRestarted", func(d *rig.Node) { d.Kill(); d.Start() }}, // as systemd would
 		{"Agent", (*rig.Node).Kill},
 		{"Machine", (*rig.Node).Lose},
 	} {
@@ -300,7 +299,7 @@ func TestPauserIsLost(t *testing.T) {
 			old := c.Leader()
 			conn, err := pgx.Connect(t.Context(), all[0].DSN())
 			require.NoError(t, err)
-			_, err = conn.Exec(t.Context(), "BEGIN") // the pause is not over before this is
+			_, err = conn.Exec(t.Context(), "BEGIN") // the pause cannot complete until this transaction ends
 			require.NoError(t, err)
 			p.round(t)
 			go old.Post("/switchover", fmt.Sprintf(`{"leader":%q}`, old.Name))
@@ -323,9 +322,9 @@ func TestPauserIsLost(t *testing.T) {
 	}
 }
 
-// TestPoolersLeftAlone is what the section pgbouncer is compared with: the same clients, poolers and switchovers
-// without it, which fails transactions. The poolers try a failed login again after a second. With PROVE=full there are
-// more switchovers, also under Patroni, and also with PgBouncer's default of 15 seconds.
+// TestPoolersLeftAlone is the baseline without the pgbouncer section, in which switchovers fail transactions. The
+// poolers retry a failed login after one second. PROVE=full runs more switchovers and adds Patroni and PgBouncer's
+// default of 15 seconds.
 func TestPoolersLeftAlone(t *testing.T) {
 	cases, n := []string{"Pgregent1"}, 1
 	if os.Getenv("PROVE") == "full" {

@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// restorer does what docs/operating.md tells an operator to do, with PostgreSQL's own programs.
+// restorer performs the restore procedure of docs/operating.md with PostgreSQL's own tools.
 type restorer struct {
 	*rig.Cluster
 	t               *testing.T
@@ -46,7 +46,7 @@ func (r restorer) run(program string, args ...string) {
 	require.NoError(r.t, err, "%s: %s", program, out)
 }
 
-// restore puts the backup into the place of a stopped member's data, and prepares it for recovery.
+// restore replaces a stopped member's data directory with the backup and configures recovery.
 func (r restorer) restore(d *rig.Node, lines ...string) {
 	r.t.Helper()
 	require.NoError(r.t, os.RemoveAll(d.Data))
@@ -68,7 +68,7 @@ func (r restorer) stopAll() {
 	}
 }
 
-// emptyStore deletes what stays in the store when every agent has ended.
+// emptyStore deletes the DCS keys that remain after all agents have stopped.
 func (r restorer) emptyStore() {
 	r.t.Helper()
 	for _, key := range []string{"initialize", "config", "lease", "leader", "status", "history", "failover", "failsafe",
@@ -77,7 +77,7 @@ func (r restorer) emptyStore() {
 	}
 }
 
-// same waits until every member has everything, and compares what is in the table.
+// same waits until all members have caught up and compares the table's contents.
 func (r restorer) same(want string) {
 	r.t.Helper()
 	r.AwaitHealthy(60 * time.Second)
@@ -95,8 +95,8 @@ func (r restorer) same(want string) {
 	require.Equal(r.t, want, r.sql(l, "SELECT string_agg(what, ' ' ORDER BY what) FROM (SELECT DISTINCT what FROM t) s"))
 }
 
-// TestRestore goes back to before a mistake, as docs/operating.md says, on a cluster whose store knows everything that
-// came after.
+// TestRestore performs point-in-time recovery to before a mistake, as in docs/operating.md, while the DCS still holds
+// the cluster's later state.
 func TestRestore(t *testing.T) {
 	dir := t.TempDir()
 	r := restorer{t: t, archive: filepath.Join(dir, "archive"), backup: filepath.Join(dir, "backup")}
@@ -113,7 +113,7 @@ func TestRestore(t *testing.T) {
 	r.sql(l, "DELETE FROM t WHERE n < 500")
 	r.sql(l, "INSERT INTO t SELECT 'mistake', g FROM generate_series(1, 1000) g")
 	r.sql(l, "SELECT pg_switch_wal()")
-	switchTo(t, l, r.Others(l)[0]) // a change of timeline that the restore goes back behind
+	switchTo(t, l, r.Others(l)[0]) // a timeline switch after the recovery target
 	r.AwaitHealthy(30 * time.Second)
 	l = r.Leader()
 	r.sql(l, "INSERT INTO t SELECT 'later', g FROM generate_series(1, 1000) g")
@@ -154,7 +154,7 @@ func TestRestore(t *testing.T) {
 			return strings.Contains(problems(second), "where the recovery is paused as it was prepared")
 		}
 		rig.Eventually(t, 40*time.Second, "it says that it is paused", paused)
-		second.Stop() // and once more, after an end in order and after a crash of everything
+		second.Stop() // restart again, after a graceful shutdown and after a crash of all members
 		second.Start()
 		rig.Eventually(t, 40*time.Second, "it is paused again", paused)
 		second.Lose()
@@ -191,7 +191,7 @@ func TestRestore(t *testing.T) {
 		})
 
 		d.Stop()
-		r.restore(d) // all that the archive has
+		r.restore(d) // to the end of the archive
 		d.Start()
 		r.same("first good second")
 	})

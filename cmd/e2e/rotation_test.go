@@ -13,15 +13,15 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// TestRotation: passwords are replaced while everything runs, in the server first or in the file first. Nobody notices
-// but those who have to be told, and nothing is left that ends the replication at its next interruption.
+// TestRotation rotates passwords in a running cluster, changing either the server or the configuration file first.
+// Clients are unaffected, any mismatch is reported, and replication survives its next reconnect.
 func TestRotation(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig})
 	c.StartAll()
 	w := c.StartWriter()
 	l := c.Leader()
 	r := c.Others(l)[0]
-	ask := func(sql string) string { // over the socket, where nobody asks for a password
+	ask := func(sql string) string { // over the Unix socket, which needs no password
 		conn, err := pgx.Connect(t.Context(), fmt.Sprintf("host=%s port=%d user=postgres dbname=postgres", c.Root,
 			l.PGPort))
 		require.NoError(t, err)
@@ -79,7 +79,7 @@ func TestRotation(t *testing.T) {
 	require.Zero(t, w.Failures())
 	w.Stop()
 
-	// The agent cannot log in at all: the primary stays where it is.
+	// The agent cannot log in at all, but the primary must keep running.
 	postmaster := l.Postmaster()
 	ask("ALTER ROLE postgres PASSWORD 'super-2'")
 	ask("SELECT pg_terminate_backend(pid)::text FROM pg_stat_activity WHERE application_name = 'pgregent'")
@@ -93,7 +93,7 @@ func TestRotation(t *testing.T) {
 	rig.Eventually(t, 10*time.Second, "it is the primary", l.Primary)
 	require.Equal(t, postmaster, l.Postmaster())
 
-	// A file that cannot be used changes nothing, and is named until it can.
+	// An invalid configuration file is not applied, and is reported until it is fixed.
 	l.Replace("scope: ", "scoop: ")
 	code, text := l.Post("/reload", "")
 	require.Equal(t, http.StatusUnprocessableEntity, code)
@@ -111,7 +111,7 @@ func TestRotation(t *testing.T) {
 	rig.Eventually(t, 10*time.Second, "nothing is wrong", func() bool { return problems(l) == "" })
 }
 
-// problems are what a member says needs an operator's eye.
+// problems returns the problems that a member reports.
 func problems(n *rig.Node) string {
 	return strings.Join(n.Problems(), "; ")
 }

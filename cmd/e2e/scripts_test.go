@@ -17,7 +17,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// scriptDir is a folder with the scripts of all nodes and the log that they write: NAME SCRIPT ARGUMENTS.
+// scriptDir is a directory with the scripts of all nodes and their log, whose lines are "NAME SCRIPT ARGUMENTS".
 type scriptDir struct {
 	t    *testing.T
 	path string
@@ -26,7 +26,7 @@ type scriptDir struct {
 func newScriptDir(t *testing.T) scriptDir {
 	s := scriptDir{t, t.TempDir()}
 	s.write("log.sh", `echo "$@" >>`+s.path+`/log`)
-	// A file says what a node's script does: NAME-refuse, NAME-hang.
+	// The flag files NAME-refuse and NAME-hang control a node's script.
 	s.write("gate.sh", `echo "$@" >>`+s.path+`/log; test -e `+s.path+`/$1-hang && sleep 600; test ! -e `+s.path+
 		`/$1-refuse`)
 	return s
@@ -34,20 +34,20 @@ func newScriptDir(t *testing.T) scriptDir {
 
 func (s scriptDir) write(name, text string) {
 	require.NoError(s.t, os.WriteFile(filepath.Join(s.path, name), []byte("#!/bin/sh\n"+text+"\n"),
-		0o755)) //nolint:gosec // it is run
+		0o755)) //nolint:gosec // must be executable
 }
 
-// set makes or removes one of the files that say what a script does.
+// set creates or removes a flag file.
 func (s scriptDir) set(name string, there bool) {
 	path := filepath.Join(s.path, name)
 	if !there {
 		require.NoError(s.t, os.Remove(path))
 		return
 	}
-	require.NoError(s.t, os.WriteFile(path, nil, 0o644)) //nolint:gosec // a switch
+	require.NoError(s.t, os.WriteFile(path, nil, 0o644)) //nolint:gosec // a flag file
 }
 
-// log is what the scripts of a node have written.
+// log returns the log lines of a node's scripts.
 func (s scriptDir) log(node string) []string {
 	b, _ := os.ReadFile(filepath.Join(s.path, "log"))
 	var out []string
@@ -61,8 +61,8 @@ func (s scriptDir) log(node string) []string {
 
 func (s scriptDir) forget() { _ = os.Remove(filepath.Join(s.path, "log")) }
 
-// awaits waits until a node's scripts were called like this, and nothing else; a reload, which may come at any time,
-// counts only where it is wanted.
+// awaits waits until a node's scripts have logged exactly the wanted calls. on_reload can occur at any time and is
+// ignored unless it is wanted.
 func (s scriptDir) awaits(node string, want ...string) {
 	s.t.Helper()
 	reload := func(l string) bool { return strings.HasPrefix(l, "on_reload") }
@@ -77,7 +77,7 @@ func (s scriptDir) awaits(node string, want ...string) {
 	}
 }
 
-// use puts the scripts into a node's file.
+// use adds the scripts to a node's configuration.
 func (s scriptDir) use(d *rig.Node, extra string) {
 	call := func(what string) string { return fmt.Sprintf("%s/%s.sh %s", s.path, what, d.Name) }
 	d.Write(fmt.Sprintf(`  callbacks:
@@ -91,8 +91,8 @@ func (s scriptDir) use(d *rig.Node, extra string) {
 %[3]s`, call("log"), call("gate"), extra))
 }
 
-// TestScripts: the callbacks, pre_promote and before_stop of a real cluster, in the order and with the arguments of
-// Patroni.
+// TestScripts checks that callbacks, pre_promote and before_stop run in the same order and with the same arguments as
+// in Patroni.
 func TestScripts(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig + "\n    failsafe_mode: false"})
 	s := newScriptDir(t)
@@ -173,8 +173,8 @@ func switchTo(t *testing.T, leader, target *rig.Node) {
 	require.Equal(t, http.StatusOK, code, text)
 }
 
-// hungBeforeStop: while a switchover waits for a before_stop that hangs, the store freezes. The leader's server is gone
-// by the deadline, 6.1 s after the last renewal at ttl 8 (hazard E4), and the script's process group with it.
+// hungBeforeStop freezes the DCS while a switchover waits for a hung before_stop. PostgreSQL and the script's process
+// group must be gone by the deadline, 6.1 s after the last renewal at ttl 8 (hazard E4).
 func hungBeforeStop(t *testing.T, c *rig.Cluster, s scriptDir) {
 	c.AwaitHealthy(20 * time.Second)
 	leader := c.Leader()
@@ -189,7 +189,7 @@ func hungBeforeStop(t *testing.T, c *rig.Cluster, s scriptDir) {
 	answered := make(chan struct{})
 	go func() {
 		defer close(answered)
-		for range 20 { // the agent that was just started may not know its replicas yet
+		for range 20 { // the restarted agent may not know its replicas yet
 			code, text := leader.Post("/switchover",
 				fmt.Sprintf(`{"leader":%q,"candidate":%q}`, leader.Name, target.Name))
 			t.Logf("%d %s", code, text)
@@ -225,14 +225,14 @@ func commandRuns(path string) bool {
 	})
 }
 
-// TestPostInit: the script gets a connection string without a password, and a password file; when it fails the
-// bootstrap is undone, and another member creates the cluster.
+// TestPostInit checks that the script receives a connection string without a password, and a password file. If it
+// fails, the bootstrap is rolled back and another member creates the cluster.
 func TestPostInit(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig})
 	dir := t.TempDir()
 	script := filepath.Join(dir, "post_init.sh")
 	require.NoError(t, os.WriteFile(script, []byte(fmt.Sprintf("#!/bin/sh\necho \"$@\" >>%s/args\nenv >>%s/env\n"+
-		"test \"$1\" = good && exec %s/psql -X -d \"$2\" -c 'CREATE TABLE made_by_post_init (a int)'\necho 'no such schema' >&2; exit 3\n", dir, dir, c.Bin)), 0o755)) //nolint:gosec // it is run
+		"test \"$1\" = good && exec %s/psql -X -d \"$2\" -c 'CREATE TABLE made_by_post_init (a int)'\necho 'no such schema' >&2; exit 3\n", dir, dir, c.Bin)), 0o755)) //nolint:gosec // must be executable
 	bad, good := c.Nodes[0], c.Nodes[1]
 	bad.Replace("  initdb:\n", "  post_init: "+script+" bad\n  initdb:\n")
 	good.Replace("  initdb:\n", "  post_bootstrap: "+script+" good\n  initdb:\n")

@@ -15,20 +15,19 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// site is one of two clusters, at a place of its own.
+// site is one of two clusters, each in its own network namespace.
 type site struct {
 	*rig.Cluster
 	place *rig.Place
 }
 
-// file is what an operator gives to commands.
+// file returns the configuration file for CLI commands.
 func (s site) file() string { return s.Nodes[0].File }
 
-// follows is how another site follows this one.
+// follows returns the standby_cluster.host value for following this site.
 func (s site) follows() string { return s.Nodes[0].Host + "," + s.Nodes[1].Host }
 
-// standbyLeader is the node that leads the site while it follows the other one; nil: none does, or not all others
-// stream.
+// standbyLeader returns the site's standby leader, or nil if there is none or another node is not streaming.
 func (s site) standbyLeader() *rig.Node {
 	var leader *rig.Node
 	streams := 0
@@ -56,7 +55,7 @@ func (s site) awaitStandby(within time.Duration) {
 	s.T.Logf("%s follows the other site after %v", s.Scope, took)
 }
 
-// versions are files that a copy of the data directories replaces, and a rewind does not.
+// versions stats each node's PG_VERSION, which a clone replaces but a rewind does not.
 func (s site) versions() (all []os.FileInfo) {
 	for _, d := range s.Nodes {
 		info, err := os.Stat(filepath.Join(d.Data, "PG_VERSION"))
@@ -66,8 +65,8 @@ func (s site) versions() (all []os.FileInfo) {
 	return all
 }
 
-// twoSites are clusters of which the second follows the first, with 40 ms between them there and back. Clients and
-// operator are in the east.
+// twoSites starts a primary cluster and a standby cluster with a round-trip time of 40 ms. Clients and the operator are
+// in the east.
 func twoSites(t *testing.T, pg string) (east, west site) {
 	const here, eastern, western = 0, 1, 2
 	network := rig.NewNet(t, 3, func(a, b int) time.Duration {
@@ -90,7 +89,7 @@ func twoSites(t *testing.T, pg string) (east, west site) {
 	return east, west
 }
 
-// operator runs a command as an operator types it.
+// operator runs a pgregent command and returns its output.
 func operator(t *testing.T, args ...string) string {
 	t.Helper()
 	out, errOut, err := tool("", rig.Program("pgregent"), args...)
@@ -115,8 +114,8 @@ func (c clients) lost() (lost, acked int) {
 	return lost, acked
 }
 
-// TestPrivilegedTwoSites is the runbook of docs/operating.md for two sites, word for word. With PROVE=full the roles
-// are swapped 20 times, a site is silent for three minutes before anybody does something, and one loses its machines.
+// TestPrivilegedTwoSites runs the two-site runbook of docs/operating.md verbatim. With PROVE=full the roles are swapped
+// 20 times, one site is unreachable for three minutes before the operator acts, and one site loses its machines.
 func TestPrivilegedTwoSites(t *testing.T) {
 	east, west := twoSites(t, postgrestest.Newest())
 	var all clients
@@ -137,7 +136,7 @@ func TestPrivilegedTwoSites(t *testing.T) {
 	}
 	slices.Sort(outages)
 	t.Logf("%d swaps by one command: no writes for %v, at most %v", swaps, outages[swaps/2], outages[swaps-1])
-	swap(t, all, from, to, func() { // where no machine reaches both
+	swap(t, all, from, to, func() { // the procedure for when no machine reaches both sites
 		operator(t, "demote-cluster", "-c", from.file(), "--host", to.follows(), "--port", "5432", "--force")
 		operator(t, "promote-cluster", "-c", to.file(), "--force")
 	})
@@ -147,7 +146,7 @@ func TestPrivilegedTwoSites(t *testing.T) {
 	}
 }
 
-// swap has the sites swap their roles, which loses nothing, and returns for how long nobody took writes.
+// swap swaps the sites' roles, checks that no write is lost, and returns the write outage.
 func swap(t *testing.T, all clients, from, to site, do func()) time.Duration {
 	t.Helper()
 	began := time.Now()
@@ -161,7 +160,7 @@ func swap(t *testing.T, all clients, from, to site, do func()) time.Duration {
 	return outage
 }
 
-// takeOver has the site that is left take the writes.
+// takeOver promotes the surviving site.
 func takeOver(t *testing.T, all clients, left site) {
 	t.Helper()
 	began := time.Now()
@@ -173,7 +172,7 @@ func takeOver(t *testing.T, all clients, left site) {
 	left.AwaitHealthy(30 * time.Second)
 }
 
-// follow tells a site's store, whether its agents run or not, to follow the other one.
+// follow configures a site's DCS to follow the other site. The site's agents need not be running.
 func (s site) follow(t *testing.T, other site) {
 	t.Helper()
 	operator(t, "edit-config", "-c", s.file(), "-s", "standby_cluster.host="+other.follows(), "-s",
@@ -187,8 +186,8 @@ func (s site) notCopied(before []os.FileInfo) {
 	}
 }
 
-// cutSite: the site that takes the writes is silent for a while, and takes writes as before when it can be reached
-// again. The other one says so.
+// cutSite partitions the primary site and promotes the other. When the partition heals, the old site still accepts
+// writes, and the promoted site must report this.
 func cutSite(t *testing.T, all clients, cut, left site, silence time.Duration) {
 	data := cut.versions()
 	cut.place.Cut(true)
@@ -213,7 +212,7 @@ func cutSite(t *testing.T, all clients, cut, left site, silence time.Duration) {
 	}
 }
 
-// loseSite: all machines of the site that takes the writes fail, those of its store, too.
+// loseSite kills all machines of the primary site, including its DCS.
 func loseSite(t *testing.T, all clients, lost, left site) {
 	data := lost.versions()
 	for _, d := range lost.Nodes {

@@ -12,8 +12,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// A replica was away for so long that its leader has removed the WAL that it needs next. That is seen, and it is copied
-// anew.
+// TestReplicaWithoutItsWAL checks that a replica is reinitialized when the leader has removed WAL that it still needs.
 func TestReplicaWithoutItsWAL(t *testing.T) {
 	bin := postgrestest.Binaries(t, "15")
 	root := t.TempDir()

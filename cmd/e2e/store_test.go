@@ -11,13 +11,13 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// idleLimit is how many requests a second three idle nodes may make at loop_wait 2, as Store.Requests counts them:
-// ZooKeeper's include the pings of every connection.
+// idleLimit returns the maximum DCS requests per second for three idle nodes at loop_wait 2. ZooKeeper's count includes
+// the pings of every connection.
 func idleLimit(store string) float64 {
 	return map[string]float64{"etcd": 15, "consul": 15, "zookeeper": 80}[store]
 }
 
-// testStore is what happens to the store's own servers: the same node leads, no write fails, and none waits for long.
+// testStore injects faults into the DCS servers. The leader must not change, and no write may fail or stall for long.
 func testStore(t *testing.T, c *rig.Cluster, w *rig.Writer, kind string) {
 	t.Run("IdleCost", func(t *testing.T) {
 		const while = 10
@@ -50,7 +50,7 @@ func testStore(t *testing.T, c *rig.Cluster, w *rig.Writer, kind string) {
 			c.AwaitHealthy(20 * time.Second)
 		})
 	}
-	// ttl is 8 s here: what is gone for that long must have been done without.
+	// The ttl is 8 s, so the cluster cannot simply wait out an outage of that length.
 	undisturbed("StoreLeaderKilled", func(int) {
 		i := c.Store.Leader()
 		c.Store.Kill(i)
@@ -72,7 +72,7 @@ func testStore(t *testing.T, c *rig.Cluster, w *rig.Writer, kind string) {
 	}
 }
 
-// testCatalog: Consul's catalog of services shows who leads.
+// testCatalog checks that Consul's service catalog shows the leader as the primary.
 func testCatalog(t *testing.T, c *rig.Cluster) {
 	url := "http://" + c.Store.Addrs(0)[0] + "/v1/catalog/service/" + c.Scope + "?tag=primary"
 	client := http.Client{Timeout: 5 * time.Second}

@@ -10,9 +10,8 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// TestStoreFull: etcd is out of space. It answers reads and takes no writes, so that nobody can renew the lease, nor
-// take it. The leader is well, and goes on in failsafe mode; when there is space again it is as if nothing had
-// happened.
+// TestStoreFull fills etcd so that it serves reads but rejects writes, and the lease can be neither renewed nor
+// acquired. The leader must continue in failsafe mode and recover fully once space is freed.
 func TestStoreFull(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig + "\n    failsafe_mode: true",
 		Etcd: []string{"--heartbeat-interval=50", "--election-timeout=500", "--quota-backend-bytes=4194304"}})

@@ -10,9 +10,8 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// TestStoreLosesItsKeys: the store is gone for a while and comes back empty. The leader goes on meanwhile in failsafe
-// mode. Nobody takes the empty store for a new cluster while the leader may still serve: nothing diverges, and nothing
-// is lost.
+// TestStoreLosesItsKeys restarts the DCS empty after an outage, during which the leader runs in failsafe mode. No
+// member may bootstrap a new cluster while the leader may still serve: nothing diverges and no write is lost.
 func TestStoreLosesItsKeys(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig + "\n    failsafe_mode: true"})
 	c.StartAll()

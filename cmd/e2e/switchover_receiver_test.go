@@ -14,11 +14,11 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// anyLag lets a replica lead however far it is behind, as far as the settings go.
+// anyLag effectively disables maximum_lag_on_failover.
 const anyLag = fastConfig + "\n    maximum_lag_on_failover: 1000000000000"
 
-// TestSwitchoverReceiverFrozen: the target's walreceiver stands still, which the leader's server does not notice before
-// wal_sender_timeout. The request fails with the reason, the leader goes on without an outage, and nothing is lost.
+// TestSwitchoverReceiverFrozen freezes the target's WAL receiver, which the primary does not notice before
+// wal_sender_timeout. The switchover must fail with the reason, without an outage or lost writes.
 func TestSwitchoverReceiverFrozen(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: anyLag, Parameters: []string{"wal_sender_timeout: 8s"}})
 	c.StartAll()
@@ -40,16 +40,16 @@ func TestSwitchoverReceiverFrozen(t *testing.T) {
 	require.Zero(t, w.Lost())
 }
 
-// TestSwitchoverReceiverFrozenLate: it stops receiving when nothing but the stop is left to be done. The target lacks
-// commits and does not lead; the old leader ends what waits for it and resumes.
+// TestSwitchoverReceiverFrozenLate freezes the WAL receiver just before the primary shuts down. The target lacks
+// commits and must not be promoted. The old leader terminates the processes that wait for it and resumes.
 func TestSwitchoverReceiverFrozenLate(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.Chmod(dir, 0o755)) //nolint:gosec // the daemon's scripts read it
 	pid := filepath.Join(dir, "pid")
 	script := filepath.Join(dir, "before_stop")
-	// It stops the receiver, and lets writes flow that do not get there.
+	// The script freezes the receiver and then waits, so that some writes do not reach the target.
 	require.NoError(t, os.WriteFile(script, []byte("#!/bin/sh\ntest -s "+pid+" && kill -STOP $(cat "+pid+
-		") && sleep 1\nexit 0\n"), 0o755)) //nolint:gosec // it is run
+		") && sleep 1\nexit 0\n"), 0o755)) //nolint:gosec // must be executable
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: anyLag, Extra: "  before_stop: " + script + "\n"})
 	c.StartAll()
 	old := c.Leader()
@@ -69,7 +69,7 @@ func TestSwitchoverReceiverFrozenLate(t *testing.T) {
 	require.Zero(t, w.Lost())
 }
 
-// freezeReceiver stops the node's walreceiver, until the test ends.
+// freezeReceiver suspends the node's WAL receiver until the test ends.
 func freezeReceiver(t *testing.T, d *rig.Node) {
 	t.Helper()
 	pid := d.Receiver()

@@ -17,11 +17,11 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// hindered tells a switchover that waits for what is slow from one that does not, on a machine under load, too. The
-// budget is 500 ms (hazard A19); the benchmark measures it.
+// hindered is the outage above which a switchover counts as delayed, with a margin for a busy machine. The budget is
+// 500 ms (hazard A19), which the benchmark measures.
 const hindered = 1500 * time.Millisecond
 
-// TestSwitchoverHindered: what is slow and has no part in a switchover does not hold it up.
+// TestSwitchoverHindered checks that slow components that are not involved in a switchover do not delay it.
 func TestSwitchoverHindered(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig,
 		Parameters: []string{"archive_mode: on", `archive_command: "test ! -e ../slow || sleep 5"`}})
@@ -49,7 +49,7 @@ func TestSwitchoverHindered(t *testing.T) {
 			}
 		}
 		signalAll(syscall.SIGSTOP)
-		w := c.StartWriterOn([]*rig.Node{old, target}) // a client that tries the frozen one waits for its own time-out
+		w := c.StartWriterOn([]*rig.Node{old, target}) // connecting to the frozen node would wait for the client's timeout
 		defer w.Stop()
 		switchover(t, w, old, target)
 		signalAll(syscall.SIGCONT)
@@ -66,7 +66,7 @@ func TestSwitchoverHindered(t *testing.T) {
 	})
 }
 
-// archive makes a segment that waits for its archive_command when the server stops.
+// archive creates a WAL segment that is still waiting for archive_command when the server stops.
 func archive(t *testing.T, d *rig.Node) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
@@ -77,7 +77,7 @@ func archive(t *testing.T, d *rig.Node) {
 	require.NoError(t, err)
 }
 
-// session is a connection to one node's server.
+// session connects to a node's PostgreSQL server.
 func session(ctx context.Context, t *testing.T, d *rig.Node) *pgx.Conn {
 	t.Helper()
 	conn, err := pgx.Connect(ctx, fmt.Sprintf(
@@ -86,16 +86,16 @@ func session(ctx context.Context, t *testing.T, d *rig.Node) *pgx.Conn {
 	return conn
 }
 
-// TestSwitchoverGivenUp: a stopped postmaster does not act on the shutdown request. After
-// primary_stop_timeout PostgreSQL is stopped the hard way, and leads again in place: what it has not sent must not be
-// lost. The request is answered as failed.
+// TestSwitchoverGivenUp suspends the postmaster so that it ignores the shutdown request. After primary_stop_timeout
+// PostgreSQL is killed and restarted in place as the primary, because its unsent WAL must not be lost. The request
+// fails.
 func TestSwitchoverGivenUp(t *testing.T) {
 	const limit = 2 * time.Second
 	dir := t.TempDir()
 	pid := filepath.Join(dir, "pid")
 	script := filepath.Join(dir, "before_stop")
 	text := "#!/bin/sh\ntest -s " + pid + " && kill -STOP $(cat " + pid + ") && rm " + pid + "\nexit 0\n"
-	require.NoError(t, os.WriteFile(script, []byte(text), 0o755)) //nolint:gosec // it is run
+	require.NoError(t, os.WriteFile(script, []byte(text), 0o755)) //nolint:gosec // must be executable
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig + "\n    primary_stop_timeout: 2",
 		Extra: "  before_stop: " + script + "\n"})
 	c.StartAll()

@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// TestSynchronous: machines are lost under load, and no commit that was acknowledged is (hazard B8).
+// TestSynchronous kills machines under load and checks that no acknowledged commit is lost (hazard B8).
 func TestSynchronous(t *testing.T) {
 	for name, mode := range map[string]string{
 		"quorum": "\n    synchronous_mode: quorum",
@@ -23,7 +23,7 @@ func TestSynchronous(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c := rig.New(t, rig.Options{PG: "18", Nodes: 3, DCS: fastConfig + mode, Scope: name})
 			c.StartAll()
-			synchronous := func() bool { // somebody can be promoted
+			synchronous := func() bool { // a standby can be promoted
 				_, body := c.Nodes[0].Get("/cluster")
 				members, _ := body["members"].([]any)
 				for _, m := range members {
@@ -59,7 +59,7 @@ func TestSynchronous(t *testing.T) {
 	}
 }
 
-// TestStandbyLost: without a standby commits go on, or wait where the mode is strict (hazard C6).
+// TestStandbyLost checks that commits continue without a standby, or block in strict mode (hazard C6).
 func TestStandbyLost(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig + "\n    synchronous_mode: true"})
 	c.StartAll()
@@ -72,7 +72,7 @@ func TestStandbyLost(t *testing.T) {
 		others[0].Lose()
 		took := w.Outage(began, 20*time.Second)
 		t.Logf("one of two standbys lost, %s: writes stop for %v", body, took)
-		require.Less(t, took, 2*time.Second) // half a second as a rule
+		require.Less(t, took, 2*time.Second) // typically half a second
 		began = time.Now()
 		others[1].Lose()
 		if body == `{"synchronous_mode_strict":false}` {
@@ -95,8 +95,8 @@ func TestStandbyLost(t *testing.T) {
 	require.Zero(t, w.Lost())
 }
 
-// TestNoRowDisappears: after a crash a primary has commits that no standby has and that nobody has acknowledged. No
-// client sees them before a standby does (hazard B4).
+// TestNoRowDisappears crashes a primary that has unreplicated, unacknowledged commits. No client may see them before a
+// standby has them (hazard B4).
 func TestNoRowDisappears(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "18", Nodes: 2, DCS: fastConfig +
 		"\n    synchronous_mode: true\n    synchronous_mode_strict: true"})

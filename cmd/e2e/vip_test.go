@@ -21,7 +21,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// hold is the time in which a machine was seen to have an address.
+// hold is an interval in which a machine was observed to have an address.
 type hold struct {
 	machine  string
 	from, to time.Time
@@ -34,7 +34,7 @@ type virtual struct {
 	machines  map[string]*rig.Place
 	client    *rig.Place
 	addresses []netip.Addr
-	writer    *rig.Writer // by the first address
+	writer    *rig.Writer // connects through the first address
 
 	mu    sync.Mutex
 	holds map[netip.Addr][]*hold
@@ -59,7 +59,7 @@ func newVirtual(t *testing.T) *virtual {
 	return v
 }
 
-// watch notes which addresses a machine has. It runs there.
+// watch records which addresses a machine has. It must run in that machine's namespace.
 func (v *virtual) watch(machine string) {
 	tick := time.NewTicker(2 * time.Millisecond)
 	defer tick.Stop()
@@ -93,7 +93,7 @@ func (v *virtual) watch(machine string) {
 	}
 }
 
-// last is the newest time in which a machine had an address.
+// last returns the most recent interval in which a machine had an address.
 func (v *virtual) last(ip netip.Addr, machine string) (h hold) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -105,7 +105,7 @@ func (v *virtual) last(ip netip.Addr, machine string) (h hold) {
 	return h
 }
 
-// count is how many of the addresses a machine has.
+// count returns how many of the virtual addresses a machine has.
 func (v *virtual) count(d *rig.Node) (n int) {
 	for _, ip := range v.addresses {
 		if time.Since(v.last(ip, d.Name).to) < 100*time.Millisecond {
@@ -115,8 +115,8 @@ func (v *virtual) count(d *rig.Node) (n int) {
 	return n
 }
 
-// ask connects to an address from the client's machine. It returns the data directory of the primary that answers;
-// empty: none does.
+// ask connects to an address from the client's machine and returns the data directory of the primary that responds, or
+// "".
 func (v *virtual) ask(ip netip.Addr) (data string) {
 	config, err := pgx.ParseConfig(fmt.Sprintf("host=%s user=postgres password=super-secret sslmode=disable", ip))
 	require.NoError(v.t, err)
@@ -142,13 +142,13 @@ func (v *virtual) ask(ip netip.Addr) (data string) {
 	return data
 }
 
-// promoted is when a node was seen to have become the primary.
+// promoted is an observed promotion.
 type promoted struct {
 	node *rig.Node
 	at   time.Time
 }
 
-// promotions tells of the first of the nodes that becomes the primary. It returns when all are being watched.
+// promotions starts watching the nodes and returns a channel that reports the first promotion.
 func (v *virtual) promotions(nodes []*rig.Node) <-chan promoted {
 	first := make(chan promoted, len(nodes))
 	for _, d := range nodes {
@@ -168,7 +168,8 @@ func (v *virtual) promotions(nodes []*rig.Node) <-chan promoted {
 	return first
 }
 
-// connections are when the client's machine began to open those that came about, until ctx ends.
+// connections connects from the client's machine until ctx is done and returns the start times of the successful
+// attempts.
 func (v *virtual) connections(ctx context.Context, ip netip.Addr) (all []time.Time) {
 	_ = v.client.Do(func() error {
 		for tick := time.NewTicker(2 * time.Millisecond); ; {
@@ -189,8 +190,8 @@ func (v *virtual) connections(ctx context.Context, ip netip.Addr) (all []time.Ti
 	return all
 }
 
-// move has the primary become another one, and says how the addresses followed: how long after the promotion the new
-// primary answered at each. For as long as overlap both machines may have them.
+// move changes the primary with act and returns the longest time from the promotion until an address reached the new
+// primary. Both machines may have an address for at most overlap.
 func (v *virtual) move(what string, overlap time.Duration, act func(old *rig.Node)) (worst time.Duration) {
 	v.t.Helper()
 	old := v.Leader()
@@ -220,7 +221,7 @@ func (v *virtual) move(what string, overlap time.Duration, act func(old *rig.Nod
 	for i, ip := range v.addresses {
 		left, came := v.last(ip, old.Name).to, v.last(ip, p.node.Name).from
 		require.Less(v.t, left.Sub(came), overlap, "%s: two machines have %v at once", what, ip)
-		// whoever answered since then is the new primary
+		// Any response after that came from the new primary.
 		answered := slices.IndexFunc(made[i], func(at time.Time) bool { return at.After(came) })
 		require.GreaterOrEqual(v.t, answered, 0)
 		late := made[i][answered].Sub(p.at)
@@ -232,8 +233,8 @@ func (v *virtual) move(what string, overlap time.Duration, act func(old *rig.Nod
 	return worst
 }
 
-// TestPrivilegedAddressMoves: the virtual addresses are where the primary is, for a client on another machine, and
-// never on two machines that it can reach.
+// TestPrivilegedAddressMoves checks that the virtual addresses follow the primary, as seen by a client on another
+// machine, and are never on two reachable machines.
 func TestPrivilegedAddressMoves(t *testing.T) {
 	v := newVirtual(t)
 	v.StartAll()
@@ -279,7 +280,7 @@ func TestPrivilegedAddressMoves(t *testing.T) {
 	v.paused()
 }
 
-// stays ends the test when a machine is without one of the addresses at any time.
+// stays fails the test if the machine loses one of the addresses during the period.
 func (v *virtual) stays(d *rig.Node, during time.Duration) {
 	v.t.Helper()
 	before := []hold{v.last(v.addresses[0], d.Name), v.last(v.addresses[1], d.Name)}
@@ -290,13 +291,13 @@ func (v *virtual) stays(d *rig.Node, during time.Duration) {
 	}
 }
 
-// paused: an address stays with a primary whose agent is gone, is taken over by the next agent, and does not outlive
-// the primary.
+// paused checks that in maintenance mode an address stays on a primary whose agent has exited, is adopted by the next
+// agent, and is removed when the primary stops.
 func (v *virtual) paused() {
 	t, d := v.t, v.Leader()
 	operator(t, "pause", "--wait", "-c", d.File)
 	var version uint64
-	renewed := func() bool { // under a lease that ends no more
+	renewed := func() bool { // with a lease that does not expire
 		k, err := v.Store.Get("lease")
 		news := err == nil && k.Version != version && strings.Contains(k.Value, `"endless":true`)
 		version = k.Version
@@ -305,11 +306,11 @@ func (v *virtual) paused() {
 	rig.Eventually(t, 10*time.Second, "the lease has no end", renewed)
 	rig.Eventually(t, 10*time.Second, "the guard was told, and the kernel", renewed)
 	d.Kill()
-	v.stays(d, 12*time.Second) // a primary in a pause needs no agent
+	v.stays(d, 12*time.Second) // a paused primary needs no agent
 	require.Equal(t, d.Data, v.ask(v.addresses[0]))
 	d.Start()
 	rig.Eventually(t, 20*time.Second, "the next agent leads", d.Primary)
-	v.stays(d, 3*time.Second) // it takes them over
+	v.stays(d, 3*time.Second) // the new agent adopts the addresses
 	d.Kill()
 	require.NoError(t, syscall.Kill(d.Postmaster(), syscall.SIGKILL))
 	t.Logf("in a pause, without its agent: gone %v after the server was killed",

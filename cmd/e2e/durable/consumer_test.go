@@ -18,8 +18,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// consumer reads the logical slot `ledger` of whichever node leads. What it gets is in its ledger before it confirms it,
-// and it goes on from there, as a subscription does, whatever the slot says.
+// consumer reads the logical slot "ledger" on the current leader. Like a subscription, it stores each commit before
+// confirming it, and resumes from its own position rather than the slot's.
 type consumer struct {
 	ctx     context.Context
 	end     context.CancelFunc
@@ -27,11 +27,11 @@ type consumer struct {
 
 	mu      sync.Mutex
 	address string
-	ledger  []commit // in the order in which they came
-	open    []int    // of the commit that is being received
+	ledger  []commit // in order of arrival
+	open    []int    // rows of the transaction being received
 	at      wal.Position
-	ahead   int // commits that it had got, and a new leader had not
-	again   int // commits that it would have got twice if it did not know its place
+	ahead   int // commits received that a new leader lacked
+	again   int // commits that would be duplicates if it resumed from the slot's position
 }
 
 // commit is an entry of the ledger.
@@ -61,7 +61,7 @@ func (s *consumer) stop() {
 	s.running.Wait()
 }
 
-// session reads from one server until that ends.
+// session streams from one server until the connection fails.
 func (s *consumer) session() error {
 	conn, err := pgconn.Connect(s.ctx, s.address)
 	if err != nil {
@@ -100,8 +100,7 @@ func (s *consumer) session() error {
 	}
 }
 
-// recognise finds out where a new leader has left the timeline that the ledger is of. What the ledger has beyond that
-// never happened.
+// recognise finds where a new leader's timeline forked from the ledger's. Ledger entries beyond that point are void.
 func (s *consumer) recognise(conn *pgconn.PgConn) error {
 	rows, err := conn.Exec(s.ctx, "IDENTIFY_SYSTEM").ReadAll()
 	if err != nil {
@@ -137,7 +136,7 @@ func (s *consumer) recognise(conn *pgconn.PgConn) error {
 	return nil
 }
 
-// compare compares the slot's place with the consumer's.
+// compare compares the slot's position with the consumer's.
 func (s *consumer) compare(conn *pgconn.PgConn) error {
 	rows, err := conn.Exec(s.ctx, "select confirmed_flush_lsn from pg_replication_slots where slot_name = 'ledger'").ReadAll()
 	if err != nil {
@@ -160,13 +159,13 @@ func (s *consumer) compare(conn *pgconn.PgConn) error {
 
 var inserted = regexp.MustCompile(`^table public\.acked: INSERT: id\[bigint\]:(\d+)$`)
 
-// take takes in a message of the stream, and confirms what is in the ledger.
+// take processes a replication message and confirms the position stored in the ledger.
 func (s *consumer) take(conn *pgconn.PgConn, data []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	at, confirm := wal.LSN(binary.BigEndian.Uint64(data[1:])), false
 	switch text := ""; data[0] {
-	case 'k': // everything up to here was sent
+	case 'k': // keepalive: everything up to here was sent
 		if len(s.open) == 0 {
 			s.at.LSN = max(s.at.LSN, at)
 		}
@@ -197,7 +196,7 @@ func (s *consumer) take(conn *pgconn.PgConn, data []byte) error {
 	return conn.Frontend().Flush()
 }
 
-// epoch is when PostgreSQL's time begins.
+// epoch is the origin of PostgreSQL timestamps.
 var epoch = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // reached reports whether everything up to a position was received.
@@ -207,14 +206,14 @@ func (s *consumer) reached(at wal.LSN) bool {
 	return s.at.LSN >= at
 }
 
-// lag is how many commits it had got that a new leader lacked, and how many slots lacked that it went on with.
+// lag returns the counters ahead and again.
 func (s *consumer) lag() (ahead, again int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.ahead, s.again
 }
 
-// counts are how often each row is in the ledger.
+// counts returns how often each row appears in the ledger.
 func (s *consumer) counts() map[int]int {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -24,20 +24,20 @@ type field struct {
 	load    *load
 	patroni bool
 	ttl     time.Duration
-	added   int      // members, later
-	notes   []string // of the fault
+	added   int      // number of members added later
+	notes   []string // details of the current fault
 	counts  map[string]int
-	absent  map[int]absent // rows that were missing somewhere
-	longest time.Duration  // without a write
+	absent  map[int]absent // rows found missing on any node
+	longest time.Duration  // longest write outage
 
-	// of TestTakeOver
-	standbys int       // synchronous ones
-	swapped  time.Time // when a member was last started under the other program
+	// Used by TestTakeOver.
+	standbys int       // number of synchronous standbys
+	swapped  time.Time // when a member last switched daemons
 }
 
-// TestNothingIsLost lets faults happen under load, one after the other, half of them with the loss of the leader's
-// machine on top. After each of them the cluster becomes healthy by itself, and at the end all of its servers have
-// every row that was acknowledged to a writer or shown to a reader.
+// TestNothingIsLost injects a sequence of faults under load, half of them combined with the failure of the leader's
+// machine. The cluster must recover by itself from each, and at the end every server must have every row that was
+// acknowledged to a writer or returned to a reader.
 //
 //make:ci
 func TestNothingIsLost(t *testing.T) {
@@ -63,7 +63,7 @@ func TestNothingIsLost(t *testing.T) {
 	}
 }
 
-// finish ends the load, and looks for everything that it relies on.
+// finish stops the load and checks all acknowledged and read rows.
 func (f *field) finish() {
 	f.t.Helper()
 	f.load.stop()
@@ -78,12 +78,12 @@ func newField(t *testing.T, patroni bool, mode string) *field {
 	f := &field{t: t, patroni: patroni, ttl: 8 * time.Second, counts: map[string]int{}, absent: map[int]absent{}}
 	times := "\n    ttl: 8\n    loop_wait: 2\n    retry_timeout: 3"
 	if f.patroni {
-		f.ttl = 20 * time.Second // the least that it takes
+		f.ttl = 20 * time.Second // Patroni's minimum
 		times = "\n    ttl: 20\n    loop_wait: 2\n    retry_timeout: 5"
 	}
 	f.c = rig.New(t, rig.Options{PG: cmp.Or(os.Getenv("PG"), "15"), Nodes: number(t, "MEMBERS", 3),
 		DCS: times + "\n    member_slots_ttl: 1min" + mode,
-		// the primary gives up a standby that it does not hear of
+		// Short timeouts let the primary drop an unresponsive standby.
 		Parameters: []string{"wal_sender_timeout: 4s", "wal_receiver_timeout: 4s", "max_wal_size: 128MB",
 			"min_wal_size: 32MB", "log_line_prefix: '%m [%p] %u '"}})
 	for _, n := range f.c.Nodes {
@@ -103,14 +103,14 @@ func newField(t *testing.T, patroni bool, mode string) *field {
 	return f
 }
 
-// program has a node run what DAEMON says.
+// program configures a node to run the daemon that DAEMON selects.
 func (f *field) program(n *rig.Node) {
 	if f.patroni {
 		n.RunPatroni()
 	}
 }
 
-// awaitWell waits until all members are there, somebody could take over, and writes flow.
+// awaitWell waits until the cluster is healthy, has a synchronous standby, and accepts writes.
 func (f *field) awaitWell() time.Duration {
 	f.t.Helper()
 	began := time.Now()
@@ -121,7 +121,7 @@ func (f *field) awaitWell() time.Duration {
 	return time.Since(began)
 }
 
-// synchronous reports whether there is a standby that may take over.
+// synchronous reports whether there is a synchronous standby.
 func (f *field) synchronous() bool {
 	_, body := f.c.Nodes[0].Get("/cluster")
 	members, _ := body["members"].([]any)
@@ -131,7 +131,7 @@ func (f *field) synchronous() bool {
 	})
 }
 
-// round is one fault, with or without the loss of the leader, and the way back.
+// round injects one fault, possibly kills the leader, and waits for recovery.
 func (f *field) round(number int, dice *rand.Rand) {
 	f.t.Helper()
 	all := slices.DeleteFunc(faults(), func(one fault) bool { return one.own && f.patroni })
@@ -173,7 +173,7 @@ func (f *field) round(number int, dice *rand.Rand) {
 	f.check(f.c.Leader(), max(from-again, 1))
 }
 
-// check looks for rows that a node does not have, from an id on.
+// check records the rows that are missing on a node, starting at the ID from.
 func (f *field) check(n *rig.Node, from int) {
 	f.t.Helper()
 	var gone []absent
@@ -208,7 +208,7 @@ func (f *field) clock(ms int32) string {
 	return f.load.began.Add(time.Duration(ms) * time.Millisecond).Format("15:04:05.000")
 }
 
-// everywhere looks for every row on every node.
+// everywhere checks all rows on all nodes.
 func (f *field) everywhere() {
 	f.t.Helper()
 	f.awaitReplay()
@@ -229,7 +229,7 @@ func (f *field) awaitReplay() {
 	}
 }
 
-// ask returns the one value that a query has.
+// ask returns the single value of a query.
 func ask(t *testing.T, n *rig.Node, query string) string {
 	t.Helper()
 	conn, err := superuser(t.Context(), n)
@@ -240,7 +240,7 @@ func ask(t *testing.T, n *rig.Node, query string) string {
 	return string(results[0].Rows[0][0])
 }
 
-// control shows that a lost row would have been noticed.
+// control is the positive control: it deletes a row and checks that the loss is detected.
 func (f *field) control() {
 	f.t.Helper()
 	id := ask(f.t, f.c.Leader(), "delete from acked where id = (select min(id) from acked) returning id")
@@ -250,7 +250,7 @@ func (f *field) control() {
 	require.Equal(f.t, id, fmt.Sprint(gone[0].id))
 }
 
-// summary is what is printed at the end.
+// summary formats the final report.
 func (f *field) summary() string {
 	lost, seen := 0, 0
 	for _, a := range f.absent {

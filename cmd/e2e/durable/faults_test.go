@@ -13,15 +13,15 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// fault is one thing that happens to a node, to the store or to the cluster.
+// fault is a failure or an operation that affects a node, the DCS or the cluster.
 type fault struct {
 	name  string
-	own   bool // only pgregent has what it happens to
-	lasts bool // until heal ends it
+	own   bool // applies to pgregent only
+	lasts bool // persists until heal
 	begin func(f *field, n *rig.Node, dice *rand.Rand)
 }
 
-// faults are all that are drawn from.
+// faults returns the faults to choose from.
 func faults() []fault {
 	return []fault{
 		{name: "machine lost", lasts: true, begin: func(_ *field, n *rig.Node, _ *rand.Rand) { n.Lose() }},
@@ -59,7 +59,7 @@ func signal(s syscall.Signal, pids ...int) {
 	}
 }
 
-// loseTwo loses the leader, and the next one as soon as it has acknowledged something.
+// loseTwo kills the leader, and then its successor as soon as that has acknowledged a write.
 func (f *field) loseTwo(_ *rig.Node, dice *rand.Rand) {
 	first := f.c.Leader()
 	if first == nil {
@@ -69,7 +69,7 @@ func (f *field) loseTwo(_ *rig.Node, dice *rand.Rand) {
 	acked := f.load.count()
 	f.notes = append(f.notes, first.Name+" first")
 	if !rig.Await(3*f.ttl, func() bool { return f.load.count() > acked+sessions }) {
-		return // strict, and without another standby
+		return // strict mode with no standby left
 	}
 	rig.Pause(f.t.Context(), rig.Between(dice, 0, time.Second))
 	if next := f.c.Leader(); next != nil {
@@ -78,7 +78,7 @@ func (f *field) loseTwo(_ *rig.Node, dice *rand.Rand) {
 	}
 }
 
-// cut stops all that a standby hears of the primary, and the primary of it. It still reaches the store and the others.
+// cut interrupts replication to a standby by suspending its WAL receiver. The node still reaches the DCS and its peers.
 func (f *field) cut(n *rig.Node, dice *rand.Rand) {
 	if n.Primary() {
 		n = pick(dice, f.c.Others(n))
@@ -86,7 +86,7 @@ func (f *field) cut(n *rig.Node, dice *rand.Rand) {
 	signal(syscall.SIGSTOP, n.Receiver())
 }
 
-// exchange adds a member, and loses one that is not the leader for ever.
+// exchange adds a member and permanently removes a replica.
 func (f *field) exchange(leader *rig.Node, dice *rand.Rand) {
 	f.added++
 	n := f.c.Add(fmt.Sprintf("pg%d", len(f.c.Nodes)+f.added))
@@ -105,7 +105,7 @@ func (f *field) exchange(leader *rig.Node, dice *rand.Rand) {
 	f.load.aim(f.c)
 }
 
-// change sets the mode and how many standbys have to acknowledge.
+// change picks a random synchronous_mode and synchronous_node_count.
 func (f *field) change(_ *rig.Node, dice *rand.Rand) {
 	mode := pick(dice, []string{`"quorum"`, `true`})
 	body := fmt.Sprintf(`{"synchronous_mode":%s,"synchronous_node_count":%d}`, mode, 1+dice.IntN(len(f.c.Nodes)-1))
@@ -127,7 +127,7 @@ func (f *field) change(_ *rig.Node, dice *rand.Rand) {
 	})
 }
 
-// heal ends every fault: what is frozen goes on, what is dead is started.
+// heal undoes every fault: it resumes frozen processes and restarts dead ones.
 func (f *field) heal() {
 	rig.ThawAll(f.c.Store)
 	for _, n := range f.c.Nodes {

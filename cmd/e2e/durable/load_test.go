@@ -15,35 +15,36 @@ import (
 )
 
 const (
-	sessions = 20                     // that write, back to back
-	refused  = 100 * time.Millisecond // until the next try, when nobody takes writes
-	glance   = 5 * time.Millisecond   // between two looks of the reader
-	again    = 2000                   // rows that the reader reads once more in a new session
+	sessions = 20                     // concurrent writers
+	refused  = 100 * time.Millisecond // retry delay while there is no primary
+	glance   = 5 * time.Millisecond   // polling interval of the reader
+	again    = 2000                   // rows that the reader rereads after reconnecting
 )
 
-// row is what clients know of a row. Its id is its place. Times are in milliseconds since the load began; 0: never.
+// row is what the clients observed about a row. Its ID is its index. Times are milliseconds since the load started; 0
+// means never.
 type row struct {
 	acked, seen int32
-	port        uint16 // of the server that acknowledged it, or showed it
+	port        uint16 // of the server that acknowledged or returned it
 }
 
-// load is an ordinary role's sessions that write to whichever node is the primary, and one that reads there.
+// load is a set of writers and one reader that connect to the current primary as an ordinary role.
 type load struct {
-	soft, hard       context.Context // ends the loops, ends even what is in flight
+	soft, hard       context.Context // soft stops the loops; hard also cancels statements in flight
 	endSoft, endHard context.CancelFunc
 	running          sync.WaitGroup
 
 	mu      sync.Mutex
-	address string // of all nodes
+	address string // connection string with all nodes
 	began   time.Time
 	rows    []row
-	flying  [sessions]int // the ids in flight
+	flying  [sessions]int // row IDs in flight
 	acked   int
-	warned  int // commits that were acknowledged with a warning: no promise was given
-	seen    int // rows
-	unsure  int // of them, those that nobody acknowledged
+	warned  int // commits acknowledged with a warning, which carry no guarantee
+	seen    int // rows read
+	unsure  int // rows read but never acknowledged
 	last    time.Time
-	longest time.Duration // without an acknowledgement, since silence was called
+	longest time.Duration // longest write outage since the last call of silence
 }
 
 func newLoad(c *rig.Cluster) *load {
@@ -60,7 +61,8 @@ func newLoad(c *rig.Cluster) *load {
 	return l
 }
 
-// aim tells the clients which nodes there are. On a busy machine many who give up early would never get in.
+// aim updates the clients' node list. It raises connect_timeout, because on a busy machine many clients with a short
+// one would never connect.
 func (l *load) aim(c *rig.Cluster) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -68,19 +70,19 @@ func (l *load) aim(c *rig.Cluster) {
 	l.address = replace.Replace(c.DSN())
 }
 
-// stop ends the clients when what they have in flight is answered.
+// stop stops the clients after their statements in flight have finished.
 func (l *load) stop() {
 	l.endSoft()
 	l.running.Wait()
 }
 
-// abort ends them at once. The server is asked to cancel what is in flight, and no promise holds for that.
+// abort stops the clients immediately. It cancels the statements in flight, for which no guarantee holds.
 func (l *load) abort() {
 	l.endHard()
 	l.stop()
 }
 
-// repeat does something in one session after the other, as long as it goes well.
+// repeat calls do in a loop, reconnecting after an error, until the load stops.
 func (l *load) repeat(do func(conn *pgconn.PgConn, warned *bool) error) {
 	for l.soft.Err() == nil {
 		l.mu.Lock()
@@ -116,8 +118,8 @@ func hangUp(conn *pgconn.PgConn) {
 	_ = conn.Close(ctx)
 }
 
-// write inserts a row. It waits for the answer as long as there may be one: who gives up has the server cancel the wait
-// for the standbys, and then others see what may be lost.
+// write inserts a row. It has no timeout, because canceling the wait for the synchronous standbys would make a row
+// visible that can still be lost.
 func (l *load) write(session int, conn *pgconn.PgConn, warned *bool) error {
 	l.mu.Lock()
 	id := len(l.rows)
@@ -151,12 +153,12 @@ func port(conn *pgconn.PgConn) uint16 {
 	return uint16(n)
 }
 
-// read reads what is new, and remembers it. Each row is read for the last time when it was no longer in flight before.
+// read polls for new rows and records them. An ID is reread until a query has started after its insert finished.
 func (l *load) read() {
 	var session *pgconn.PgConn
 	from := 1
 	l.repeat(func(conn *pgconn.PgConn, _ *bool) error {
-		if conn != session { // after a crash a server shows what it had not acknowledged
+		if conn != session { // after a crash a server exposes unacknowledged commits
 			session, from = conn, max(from-again, 1)
 		}
 		l.mu.Lock()
@@ -206,7 +208,7 @@ func each(ctx context.Context, conn *pgconn.PgConn, query string, do func(id int
 	return results.Close()
 }
 
-// flowing reports whether a good number of writes was acknowledged since there were so many.
+// flowing reports whether the number of acknowledged writes has grown well beyond since.
 func (l *load) flowing(since int) bool { return l.count() > since+10*sessions }
 
 func (l *load) count() int {
@@ -227,7 +229,7 @@ func (l *load) tally() {
 	}
 }
 
-// silence is the longest time without an acknowledgement since it was called before.
+// silence returns the longest write outage since the previous call.
 func (l *load) silence() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -236,20 +238,20 @@ func (l *load) silence() time.Duration {
 	return longest
 }
 
-// next is the id that the next row gets.
+// next returns the ID of the next row.
 func (l *load) next() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return len(l.rows)
 }
 
-// absent is a row that somebody relies on and that a server does not have.
+// absent is an acknowledged or read row that is missing on a server.
 type absent struct {
 	id int
 	row
 }
 
-// missing are the rows from an id on that were acknowledged or seen and that a node does not have.
+// missing returns the acknowledged or read rows that a node lacks, starting at the ID from.
 func (l *load) missing(ctx context.Context, n *rig.Node, from int) ([]absent, error) {
 	l.mu.Lock()
 	want := slices.Clone(l.rows[from:])

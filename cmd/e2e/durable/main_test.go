@@ -1,12 +1,12 @@
-// Package durable proves, on real PostgreSQL and a real store, that synchronous replication keeps its promises
-// (docs/safety.md): no acknowledged commit is lost, and no row that a reader saw is gone later, whatever happens to
-// machines, programs, the store, the members and the settings. TestTakeOver shows the same of a Patroni cluster that is
-// taken over and given back, and TestConsumer that who reads a permanent logical slot gets every commit once.
+// Package durable verifies the guarantees of synchronous replication (see docs/safety.md) with real PostgreSQL and a
+// real DCS: no acknowledged commit is lost and no row that a reader saw disappears, whatever happens to machines,
+// processes, the DCS, membership and settings. TestTakeOver verifies the same for a migration from Patroni and back.
+// TestConsumer verifies that the consumer of a permanent logical slot receives every commit exactly once.
 //
-// PROVE=full makes 200 faults, PROVE=short (the default) 6; FAULTS=n says another number, SEED=n repeats the choices of
-// an earlier call. ONLY=quorum or strict has the half of them that belongs to that mode, MEMBERS=5 takes a larger
-// cluster, PG=18 another server, and DAEMON=patroni runs Patroni in the place of pgregent. TestTakeOver has the modes
-// on, strict and quorum, and without PROVE=full the first alone.
+// PROVE=full injects 200 faults and PROVE=short (the default) 6. FAULTS=n overrides the number, and SEED=n repeats
+// earlier random choices. ONLY=quorum or ONLY=strict runs only that mode's half of the faults. MEMBERS=5 sets the
+// cluster size, PG=18 the PostgreSQL version, and DAEMON=patroni runs Patroni instead of pgregent. TestTakeOver covers
+// the modes on, strict and quorum with PROVE=full, and otherwise only the first.
 package durable
 
 import (
@@ -26,7 +26,7 @@ func TestMain(m *testing.M) {
 	os.Exit(rig.WithPrograms(func() int { return postgrestest.Main(m) }))
 }
 
-// number is what a variable of the environment says.
+// number returns an integer environment variable, or otherwise if it is unset.
 func number(t *testing.T, name string, otherwise int) int {
 	t.Helper()
 	n, err := strconv.Atoi(cmp.Or(os.Getenv(name), strconv.Itoa(otherwise)))
@@ -34,5 +34,5 @@ func number(t *testing.T, name string, otherwise int) int {
 	return n
 }
 
-// pick draws one of them.
+// pick returns a random element.
 func pick[T any](dice *rand.Rand, all []T) T { return all[dice.IntN(len(all))] }

@@ -16,13 +16,13 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// TestConsumer has somebody read a permanent logical slot while writes flow and the leader changes: its machine is lost
-// with the last commits, it is told to, or its agent is killed. At the end the ledger has every commit of the cluster,
-// once (hazard B16). From PostgreSQL 17 on the consumer never has one that a new leader lacks. Before that it does
-// where the machine was lost, and finds out.
+// TestConsumer reads a permanent logical slot under write load while the leader changes through a machine failure that
+// loses the latest commits, a switchover, or a killed agent. At the end the ledger must contain every commit exactly
+// once (hazard B16). With PostgreSQL 17 or later, the consumer never receives a commit that a new leader lacks. With
+// earlier versions it does after a machine failure, and detects this.
 //
-// PROVE=full makes 15 changes of PostgreSQL 15, which has copies of the slot, and of 18, which has failover slots.
-// PG=18 has that alone, CHANGES=n says another number.
+// PROVE=full performs 15 leader changes each with PostgreSQL 15 (slot copies) and 18 (failover slots). PG=18 selects
+// one version, and CHANGES=n overrides the number.
 func TestConsumer(t *testing.T) {
 	full := os.Getenv("PROVE") == "full"
 	for major, few := range map[string]int{"15": 1, "18": 2} {
@@ -48,14 +48,14 @@ type reading struct {
 	c        *rig.Cluster
 	writers  []*rig.Writer
 	consumer *consumer
-	native   bool // failover slots
+	native   bool // PostgreSQL has failover slots
 }
 
 func newReading(t *testing.T, major string) *reading {
 	f := &reading{t: t, native: major != "15"}
 	f.c = rig.New(t, rig.Options{PG: major, Nodes: 3, DCS: "\n    ttl: 8\n    loop_wait: 2\n    retry_timeout: 3" +
 		"\n    slots: {ledger: {type: logical, database: postgres, plugin: test_decoding}}",
-		Parameters: []string{"wal_receiver_status_interval: 1s"}}) // a copy is good when the leader has heard of it
+		Parameters: []string{"wal_receiver_status_interval: 1s"}}) // a slot copy is usable once the leader has received feedback
 	for _, n := range f.c.Nodes {
 		n.Replace("{max_connections: 50}", "{max_connections: 50, wal_level: logical}")
 	}
@@ -69,8 +69,8 @@ func newReading(t *testing.T, major string) *reading {
 	return f
 }
 
-// snapshot has the leader write down who runs, which it does every 15 seconds by itself. A slot moves on from there,
-// and those of the standbys wait for that.
+// snapshot makes the leader log its running transactions, which otherwise happens every 15 seconds. Slots advance only
+// at such records, and the standbys' slots wait for that.
 func (f *reading) snapshot() {
 	leader := f.c.Leader()
 	if leader == nil {
@@ -83,7 +83,7 @@ func (f *reading) snapshot() {
 	rig.Pause(f.t.Context(), 500*time.Millisecond)
 }
 
-// ready reports whether a consumer could go on at a member.
+// ready reports whether the consumer could resume on a member.
 func (f *reading) ready(n *rig.Node) bool {
 	if n == nil {
 		return false
@@ -94,7 +94,7 @@ func (f *reading) ready(n *rig.Node) bool {
 	return slots["ledger"] != nil
 }
 
-// change has another member lead, and the last leader come back.
+// change changes the leader and brings the previous one back.
 func (f *reading) change(i int) {
 	f.t.Helper()
 	protected := rig.Eventually(f.t, 2*time.Minute, "every member has the slot", func() bool {
@@ -137,7 +137,7 @@ func (f *reading) change(i int) {
 	}
 }
 
-// loseStandby loses a standby that the consumer waits for, or has it hang: it goes on without.
+// loseStandby kills or freezes a standby that the consumer waits for. The consumer must continue without it.
 func (f *reading) loseStandby() {
 	f.t.Helper()
 	f.c.AwaitHealthy(time.Minute)
@@ -148,7 +148,7 @@ func (f *reading) loseStandby() {
 		} else {
 			signal(syscall.SIGSTOP, standbys[i].Receiver())
 		}
-		rig.Pause(f.t.Context(), 100*time.Millisecond) // what it had received is no proof
+		rig.Pause(f.t.Context(), 100*time.Millisecond) // ignore data that was already in transit
 		end := f.end()
 		took := rig.Eventually(f.t, 2*time.Minute, "the consumer goes on", func() bool { return f.consumer.reached(end) })
 		f.t.Logf("a standby %s: the consumer goes on after %v", what, took.Round(time.Millisecond))
@@ -161,7 +161,7 @@ func (f *reading) loseStandby() {
 	}
 }
 
-// loseLast loses the leader's machine, and with it what it had written last: the standbys did not receive that.
+// loseLast kills the leader's machine so that its latest writes never reach the standbys.
 func (f *reading) loseLast(leader *rig.Node) {
 	var receivers []int
 	for _, n := range f.c.Others(leader) {
@@ -170,16 +170,16 @@ func (f *reading) loseLast(leader *rig.Node) {
 	signal(syscall.SIGSTOP, receivers...)
 	rig.Pause(f.t.Context(), 100*time.Millisecond)
 	end, patience := f.end(), 10*time.Second
-	if f.native { // it will not get there
+	if f.native { // the consumer will not receive these commits
 		patience = 300 * time.Millisecond
 	}
 	rig.Await(patience, func() bool { return f.consumer.reached(end) })
 	leader.Lose()
-	signal(syscall.SIGTERM, receivers...) // what is on its way does not arrive either
+	signal(syscall.SIGTERM, receivers...) // also discard WAL in transit
 	signal(syscall.SIGCONT, receivers...)
 }
 
-// end is how far the leader has written.
+// end returns the leader's flush LSN.
 func (f *reading) end() wal.LSN {
 	f.t.Helper()
 	var leader *rig.Node

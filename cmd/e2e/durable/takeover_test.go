@@ -15,19 +15,18 @@ import (
 	"github.com/pgregent/pgregent/ha/syncrep"
 )
 
-// unnoticed is how long a busy machine may keep all clients from an acknowledgement without anybody's fault.
+// unnoticed is the longest write gap that is attributed to a busy machine.
 const unnoticed = 1500 * time.Millisecond
 
-// TestTakeOver hands a Patroni cluster in synchronous mode over to pgregent under load, member by member, and gives it
-// back. In the full form it then loses the leader once in each mixture of the two programs. No acknowledged commit and
-// no row that was seen is gone, both programs always find a key `sync` that they understand and that keeps its promise,
-// and writes stop for the switchovers alone.
+// TestTakeOver migrates a Patroni cluster in synchronous mode to pgregent and back, member by member under load. With
+// PROVE=full it then kills the leader once in each mix of the two daemons. No acknowledged or read row may be lost, the
+// sync key must always be valid for both daemons and safe, and only the switchovers may interrupt writes.
 func TestTakeOver(t *testing.T) {
 	rig.Patroni(t, "patroni")
 	full := os.Getenv("PROVE") == "full"
 	for _, mode := range []struct {
 		name, settings string
-		standbys       int // synchronous ones
+		standbys       int // number of synchronous standbys
 	}{
 		{"on", "\n    synchronous_mode: true", 1},
 		{"strict", "\n    synchronous_mode: true\n    synchronous_mode_strict: true", 1},
@@ -41,7 +40,7 @@ func TestTakeOver(t *testing.T) {
 			f.standbys = mode.standbys
 			w := f.watchVotes()
 			f.handOver(false, true)
-			f.handOver(true, full) // the short form has no time for the last one
+			f.handOver(true, full) // the short form skips the last member
 			if full {
 				f.loseLeaders()
 			}
@@ -51,7 +50,7 @@ func TestTakeOver(t *testing.T) {
 	}
 }
 
-// handOver has each member run by the other program, the leader last, if at all: another has to lead before.
+// handOver switches the replicas to the other daemon. If the leader is switched too, it is last, after a switchover.
 func (f *field) handOver(patroni, all bool) {
 	f.t.Helper()
 	old := f.c.Leader()
@@ -68,7 +67,7 @@ func (f *field) handOver(patroni, all bool) {
 	f.check(f.c.Leader(), 1)
 }
 
-// swap has a replica run by the other program, and nobody notices.
+// swap switches a replica to the other daemon and checks that clients are unaffected.
 func (f *field) swap(n *rig.Node, patroni bool) {
 	f.t.Helper()
 	if n.IsPatroni() == patroni {
@@ -94,11 +93,11 @@ func runs(n *rig.Node) string {
 	return "pgregent"
 }
 
-// moveOn has a synchronous standby lead in the place of the leader.
+// moveOn switches over to a synchronous standby.
 func (f *field) moveOn(old *rig.Node) {
 	f.t.Helper()
 	if _, err := f.c.Store.Get(lease.KeyLease); err != nil {
-		// who takes the first lease has watched for so long that nobody has one
+		// The first lease can be acquired only after its absence was observed for a ttl.
 		rig.Pause(f.t.Context(), time.Until(f.swapped.Add(f.ttl+2*time.Second)))
 	}
 	voters := f.awaitVotes().Voters
@@ -118,7 +117,7 @@ func (f *field) moveOn(old *rig.Node) {
 	require.Less(f.t, silence, f.ttl, "no lease has to run out")
 }
 
-// awaitVotes waits until there are as many synchronous standbys as there can be.
+// awaitVotes waits until the sync key lists the expected number of synchronous standbys.
 func (f *field) awaitVotes() (v syncrep.Votes) {
 	f.t.Helper()
 	f.awaitWell()
@@ -129,7 +128,7 @@ func (f *field) awaitVotes() (v syncrep.Votes) {
 	return v
 }
 
-// votes is the key `sync`.
+// votes returns the parsed sync key.
 func (f *field) votes() syncrep.Votes {
 	f.t.Helper()
 	key, err := f.c.Store.Get("sync")
@@ -139,26 +138,26 @@ func (f *field) votes() syncrep.Votes {
 	return v
 }
 
-// loseLeaders loses the leader in each mixture of the two programs. It begins and ends with Patroni alone.
+// loseLeaders kills the leader in each mix of the two daemons. It starts and ends with Patroni on all members.
 func (f *field) loseLeaders() {
 	f.t.Helper()
 	for _, n := range f.c.Others(f.c.Leader()) {
 		f.swap(n, false)
 	}
-	f.loseLeader() // Patroni, followed by two of pgregent
-	f.loseLeader() // pgregent, followed by one of each
+	f.loseLeader() // Patroni leader, two pgregent replicas
+	f.loseLeader() // pgregent leader, mixed replicas
 	if l := f.c.Leader(); l.IsPatroni() {
 		f.moveOn(l)
 	}
 	for _, n := range f.c.Others(f.c.Leader()) {
 		f.swap(n, true)
 	}
-	f.loseLeader() // pgregent, followed by two of Patroni
-	f.loseLeader() // Patroni, followed by one of each
+	f.loseLeader() // pgregent leader, two Patroni replicas
+	f.loseLeader() // Patroni leader, mixed replicas
 	f.handOver(true, true)
 }
 
-// loseLeader loses the leader's machine: a standby takes over that has everything.
+// loseLeader kills the leader's machine and checks that the promoted standby has every row.
 func (f *field) loseLeader() {
 	f.t.Helper()
 	f.awaitVotes()
@@ -166,7 +165,7 @@ func (f *field) loseLeader() {
 	old, from := f.c.Leader(), f.load.next()
 	old.Lose()
 	votes, reached := f.votes(), map[string]int{}
-	rig.Pause(f.t.Context(), time.Second) // what has arrived is written
+	rig.Pause(f.t.Context(), time.Second) // let the standbys write what they received
 	for _, n := range f.c.Others(old) {
 		at, err := strconv.Atoi(ask(f.t, n, "select pg_last_wal_receive_lsn() - '0/0'"))
 		require.NoError(f.t, err)
@@ -191,14 +190,14 @@ func (f *field) loseLeader() {
 	f.awaitWell()
 	f.check(f.c.Leader(), max(from-again, 1))
 	if len(f.absent) > 0 && old.IsPatroni() {
-		// Everybody else did as the key `sync` says, and only Patroni has written that.
+		// The other members followed the sync key, which only Patroni had written.
 		f.t.Logf("%d rows were lost by Patroni alone, which let a standby be promoted that lacked them: see %s",
 			len(f.absent), "findings/patroni-quorum-counts-unconfirmed.sh")
 		f.forgive()
 	}
 }
 
-// forgive takes rows that are missing for rows that nobody relies on.
+// forgive excludes the rows found missing so far from later checks.
 func (f *field) forgive() {
 	f.load.mu.Lock()
 	defer f.load.mu.Unlock()

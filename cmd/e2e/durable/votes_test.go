@@ -16,12 +16,12 @@ import (
 	"github.com/pgregent/pgregent/ha/syncrep"
 )
 
-// votesWatch looks all the time whether a commit that is acknowledged now would be found by whoever may be promoted.
+// votesWatch continuously checks that a commit acknowledged now would survive any promotion that the sync key allows.
 type votesWatch struct {
 	f      *field
-	first  uint64         // version of the key `sync` that was there first
-	looks  int            // that saw the key and synchronous_standby_names at one moment
-	unsafe map[string]int // by the leader's program and what was wrong
+	first  uint64         // initial version of the sync key
+	looks  int            // consistent samples of the key and synchronous_standby_names
+	unsafe map[string]int // violations, by the leader's daemon and cause
 }
 
 func (f *field) watchVotes() *votesWatch {
@@ -32,7 +32,7 @@ func (f *field) watchVotes() *votesWatch {
 	return w
 }
 
-// past are all keys `sync` that there were, the oldest first.
+// past returns all versions of the sync key, oldest first.
 func (w *votesWatch) past() []rig.Key {
 	w.f.t.Helper()
 	all, err := rig.Past(w.f.c.Store, "sync")
@@ -41,12 +41,12 @@ func (w *votesWatch) past() []rig.Key {
 	return all
 }
 
-// look compares the two places, if the key stayed the same while the server was asked.
+// look compares the sync key with synchronous_standby_names, unless the key changed during the query.
 func (w *votesWatch) look(conn *pgconn.PgConn, _ *bool) error {
 	rig.Pause(w.f.load.soft, 20*time.Millisecond)
 	key, err := w.f.c.Store.Get("sync")
 	if err != nil {
-		return nil //nolint:nilerr // the key that follows is looked at in the end
+		return nil //nolint:nilerr // judge checks the key's history
 	}
 	results, err := conn.Exec(w.f.load.hard, "show synchronous_standby_names").ReadAll()
 	if err != nil {
@@ -59,7 +59,7 @@ func (w *votesWatch) look(conn *pgconn.PgConn, _ *bool) error {
 	w.looks++
 	names := string(results[0].Rows[0][0])
 	votes, err := parseVotes(key.Value)
-	if err != nil || names == "*" && len(votes.Voters) == 0 { // anybody has the commit, and nobody may be promoted
+	if err != nil || names == "*" && len(votes.Voters) == 0 { // any standby may acknowledge, and none may be promoted
 		return nil //nolint:nilerr // as above
 	}
 	acks, err := syncrep.ParseAcks(names)
@@ -74,7 +74,7 @@ func (w *votesWatch) look(conn *pgconn.PgConn, _ *bool) error {
 	return nil
 }
 
-// judge is called when the load has ended.
+// judge checks the recorded history. Call it after the load has stopped.
 func (w *votesWatch) judge() {
 	t, all := w.f.t, w.past()
 	require.Equal(t, w.first, all[0].Version, "the key sync was deleted")
@@ -95,7 +95,7 @@ func (w *votesWatch) judge() {
 	}
 }
 
-// parseVotes reads the key `sync` as strictly as Patroni writes it (reference section 1.3).
+// parseVotes parses the sync key and accepts only the format that Patroni writes.
 func parseVotes(value string) (v syncrep.Votes, err error) {
 	var key struct {
 		Leader   *string `json:"leader"`

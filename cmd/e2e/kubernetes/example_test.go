@@ -1,5 +1,5 @@
-// Package kubernetes has a member run as examples/kubernetes says, with a real API server. There is no node: the test
-// does what a kubelet would.
+// Package kubernetes runs a member from the manifests in examples/kubernetes against a real API server. The test takes
+// the place of the kubelet.
 package kubernetes
 
 import (
@@ -29,10 +29,10 @@ func TestMain(m *testing.M) {
 
 const example = "../../../examples/kubernetes/"
 
-// object is one of the manifests.
+// object is a decoded manifest.
 type object = map[string]any
 
-// at is what a manifest has below a path.
+// at returns the value at a path in a manifest.
 func at(o any, path ...any) any {
 	for _, p := range path {
 		switch p := p.(type) {
@@ -45,8 +45,9 @@ func at(o any, path ...any) any {
 	return o
 }
 
-// TestExample: the API server takes the manifests without a warning, and the Pods under its strictest rules for what a
-// Pod may do. With the rights of their account alone a member leads, and the Service leads to it.
+// TestExample checks that the API server accepts the manifests without warnings under the restricted Pod Security
+// Standard, that a member becomes the leader with only its service account's permissions, and that the Service points
+// to it.
 func TestExample(t *testing.T) {
 	bin := postgrestest.Binaries(t, "17")
 	api := kubernetesserver.Start(t, 1)
@@ -96,7 +97,7 @@ func TestExample(t *testing.T) {
 		api.Do(http.MethodGet, "namespaces/demo/pods/demo-0", nil, &pod)
 		return at(pod, "metadata", "labels", "role") == "primary"
 	})
-	list := exec.Command(rig.Program("pgregent"), "-c", example+"pgregent.yml", "list") // far from any Pod
+	list := exec.Command(rig.Program("pgregent"), "-c", example+"pgregent.yml", "list") // outside any Pod
 	list.Env = []string{"KUBECONFIG=" + kubeconfig, "PATRONI_KUBERNETES_NAMESPACE=demo"}
 	out, err := list.CombinedOutput()
 	require.NoError(t, err, string(out))
@@ -108,7 +109,8 @@ func TestExample(t *testing.T) {
 	deleted(t, api)
 }
 
-// deleted deletes the cluster as docs/kubernetes.md does. By what is left, a new one would be taken for it.
+// deleted deletes the cluster as docs/kubernetes.md describes. A new cluster would mistake any leftovers for its own
+// state.
 func deleted(t *testing.T, api *kubernetesserver.Cluster) {
 	t.Helper()
 	for _, kind := range []string{"/api/v1/namespaces/demo/configmaps",
@@ -120,7 +122,7 @@ func deleted(t *testing.T, api *kubernetesserver.Cluster) {
 	}
 }
 
-// create gives the manifests to the API server, and returns that of the members.
+// create applies the manifests and returns the one for the members.
 func create(t *testing.T, api *kubernetesserver.Cluster) (members object) {
 	t.Helper()
 	for _, file := range []string{"access.yaml", "services.yaml", "members.yaml"} {
@@ -147,10 +149,10 @@ func create(t *testing.T, api *kubernetesserver.Cluster) (members object) {
 	return members
 }
 
-// podIP is none of this machine's: the API server refuses those.
+// podIP is a fake address, because the API server rejects loopback addresses.
 const podIP = "10.0.0.7"
 
-// environment is what a kubelet makes of the environment in a manifest.
+// environment resolves a container's env list as a kubelet would.
 func environment(vars []any) (all []string) {
 	for _, v := range vars {
 		name, value := at(v, "name").(string), fmt.Sprint(at(v, "value"))
@@ -166,7 +168,7 @@ func environment(vars []any) (all []string) {
 	return append(all, "PATRONI_KUBERNETES_POD_IP="+podIP)
 }
 
-// access is the file with which a program has the rights of the members' account.
+// access writes a kubeconfig file for the members' service account and returns its path.
 func access(t *testing.T, api *kubernetesserver.Cluster) string {
 	t.Helper()
 	var answer object

@@ -19,7 +19,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// writer writes one row after the other, in its own way, and keeps the longest time between two that were acknowledged.
+// writer inserts rows with one kind of client and records the longest gap between acknowledgements.
 type writer struct {
 	name  string
 	write func(ctx context.Context) error
@@ -42,7 +42,7 @@ func (c *writer) run(ctx context.Context) {
 	}
 }
 
-// since returns the longest wait since the last call, once there was a write after that moment.
+// since waits for a write after at and returns the longest gap since the previous call.
 func (c *writer) since(t *testing.T, at time.Time) (longest time.Duration) {
 	t.Helper()
 	rig.Eventually(t, 40*time.Second, c.name+" writes again", func() bool {
@@ -58,7 +58,7 @@ func (c *writer) since(t *testing.T, at time.Time) (longest time.Duration) {
 
 const insert = "INSERT INTO written VALUES (now())"
 
-// throughPGX keeps its session as long as that works, as a program does.
+// throughPGX returns a writer that keeps its connection until it fails, like a typical application.
 func throughPGX(name, dsn string) *writer {
 	var conn *pgx.Conn
 	return &writer{name: name, last: time.Now(), write: func(ctx context.Context) error {
@@ -78,14 +78,14 @@ func throughPGX(name, dsn string) *writer {
 	}}
 }
 
-// throughLibpq connects anew each time.
+// throughLibpq returns a writer that reconnects for every write.
 func throughLibpq(name, program, dsn string) *writer {
 	return &writer{name: name, last: time.Now(), write: func(ctx context.Context) error {
 		return exec.CommandContext(ctx, program, "-X", "-q", dsn, "-c", insert).Run()
 	}}
 }
 
-// startPooler starts a PgBouncer with the configuration that pgregent writes, and returns its port.
+// startPooler starts PgBouncer with the configuration that pgregent generates and returns its port.
 func startPooler(t *testing.T, c *rig.Cluster, server int) int {
 	t.Helper()
 	program := os.Getenv("PGREGENT_PGBOUNCER")
@@ -116,8 +116,7 @@ func startPooler(t *testing.T, c *rig.Cluster, server int) int {
 	return port
 }
 
-// TestClientsWait measures how long clients wait for the next primary, by each way that "pgregent config" writes a
-// configuration for.
+// TestClientsWait measures the write outage with each client configuration that "pgregent config" generates.
 func TestClientsWait(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastTimes})
 	c.StartAll()

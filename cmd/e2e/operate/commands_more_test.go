@@ -69,7 +69,7 @@ func (o *operator) move() {
 	o.fails(`Error: Member nobody is not the leader of cluster demo`, "switchover", "demo", "--leader", "nobody",
 		"--force")
 	o.fails(`Error: `, "switchover", "demo", "--leader", l.Name, "--candidate", "nobody", "--force")
-	// nobody answers
+	// The confirmation prompt gets no input.
 	o.fails(`Aborted!|question was not answered`, "switchover", "demo", "--leader", l.Name, "--candidate", replicas[0].Name)
 	o.must(says(`(?m)^\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d+ Successfully switched over to "`+replicas[0].Name+`"$`,
 		`\| `+l.Name+` +\|.*\| stopped +\||\| `+l.Name+` +\|`),
@@ -90,7 +90,7 @@ func (o *operator) move() {
 	o.must(says(`"New Leader": "`+l.Name+`"`), "history", "demo", "-f", "json")
 }
 
-// leads waits until a node leads, which may be a moment after it was said that it will, and the others follow.
+// leads waits until d is the primary, which may be shortly after the command returned, and the cluster is healthy.
 func (o *operator) leads(d *rig.Node) {
 	o.t.Helper()
 	rig.Eventually(o.t, steady, d.Name+" leads", d.Primary)
@@ -117,10 +117,10 @@ func (o *operator) reinit() {
 	require.True(o.t, l.Primary())
 }
 
-// roles are the two commands for standby clusters, where they are refused: one clear sentence each. See TestTwoSites.
+// roles checks that the two standby cluster commands are refused with a clear message. See also TestPrivilegedTwoSites.
 func (o *operator) roles() {
 	l := o.leader()
-	if o.Name == "pgregent" { // Patroni's has the cluster follow itself
+	if o.Name == "pgregent" { // patronictl would make the cluster follow itself
 		out := o.Run(o.c.Nodes[0], "demote-cluster", "demo", "--host", "127.0.0.1", "--port",
 			fmt.Sprint(o.c.Nodes[0].PGPort), "--force")
 		require.Equal(o.t, 1, out.Code, out.Text)
@@ -134,7 +134,7 @@ func (o *operator) roles() {
 	require.True(o.t, l.Primary())
 }
 
-// remove takes the keys of a further cluster away, whose node has ended.
+// remove deletes the DCS keys of another cluster whose node has stopped.
 func (o *operator) remove() {
 	extra := rig.New(o.t, rig.Options{PG: "15", Nodes: 1, DCS: fastTimes, Scope: "extra"})
 	extra.StartAll()

@@ -15,20 +15,20 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// operator is somebody with a command line at a cluster of pgregent.
+// operator runs CLI commands against a pgregent cluster.
 type operator struct {
 	t *testing.T
 	rig.Tool
 	c *rig.Cluster
 }
 
-// TestCommands performs every command of patronictl against a cluster of pgregent: with the real one, and with pgregent
-// under its name, which has to do and to say the same.
+// TestCommands runs every patronictl command against a pgregent cluster, with the real patronictl and with pgregent in
+// compatibility mode. Both must have the same effect and output.
 func TestCommands(t *testing.T) {
 	tools := []rig.Tool{rig.Patronictl(t), rig.Pgregent(t)}
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastTimes})
 	c.StartAll()
-	t.Setenv("PGPASSWORD", "super-secret") // of the operator: for "query"
+	t.Setenv("PGPASSWORD", "super-secret") // for "query"
 	for _, tool := range tools {
 		t.Run(tool.Name, func(t *testing.T) {
 			for _, step := range []struct {
@@ -49,7 +49,7 @@ func TestCommands(t *testing.T) {
 	c.T = t
 }
 
-// must runs a command that succeeds, on pg1's file, and wants texts in what it says.
+// must runs a command with pg1's configuration and requires it to succeed with output that matches wanted.
 func (o *operator) must(wanted []string, args ...string) string {
 	o.t.Helper()
 	o.c.T = o.t
@@ -60,7 +60,7 @@ func (o *operator) must(wanted []string, args ...string) string {
 	return text
 }
 
-// fails runs a command that ends with an error.
+// fails runs a command and requires it to fail with output that matches wanted.
 func (o *operator) fails(wanted string, args ...string) {
 	o.t.Helper()
 	out := o.Run(o.c.Nodes[0], args...)
@@ -68,7 +68,7 @@ func (o *operator) fails(wanted string, args ...string) {
 	require.Regexp(o.t, wanted, out.Text)
 }
 
-// says makes a list of wanted texts.
+// says builds a list of expected output patterns.
 func says(regexps ...string) []string { return regexps }
 
 func (o *operator) leader() *rig.Node {
@@ -79,7 +79,7 @@ func (o *operator) leader() *rig.Node {
 
 func (o *operator) replicas() []*rig.Node { return o.c.Others(o.leader()) }
 
-// members is the list as data.
+// members returns the parsed output of "list", by member name.
 func (o *operator) members() map[string]map[string]any {
 	o.t.Helper()
 	out := o.Run(o.c.Nodes[0], "list", "-f", "json")
@@ -93,7 +93,7 @@ func (o *operator) members() map[string]map[string]any {
 	return all
 }
 
-// awaitMembers waits until the list fits.
+// awaitMembers waits until the member list satisfies ok.
 func (o *operator) awaitMembers(what string, ok func(map[string]map[string]any) bool) {
 	o.t.Helper()
 	var last map[string]map[string]any
@@ -196,7 +196,7 @@ func (o *operator) config() {
 		"nobody", "--force")
 }
 
-// postmasters are the servers' process ids by member.
+// postmasters returns the postmaster PID of each member.
 func (o *operator) postmasters() map[string]int {
 	all := map[string]int{}
 	for _, d := range o.c.Nodes {
@@ -205,7 +205,7 @@ func (o *operator) postmasters() map[string]int {
 	return all
 }
 
-// restarted wants that the servers of these nodes are others than before, and no other's.
+// restarted requires that exactly the given nodes have restarted PostgreSQL.
 func (o *operator) restarted(before map[string]int, nodes ...*rig.Node) {
 	o.t.Helper()
 	o.c.AwaitHealthy(steady)
@@ -235,7 +235,7 @@ func (o *operator) restart() {
 	o.restarted(before)
 }
 
-// pending changes a parameter that needs a restart, there and back.
+// pending changes a parameter that requires a restart, and changes it back.
 func (o *operator) pending() {
 	for _, want := range []string{"60", "50"} {
 		o.must(says(`Configuration changed`), "edit-config", "-p", "max_connections="+want, "--force")
@@ -249,7 +249,7 @@ func (o *operator) pending() {
 			return m[l.Name]["Pending restart"] == nil
 		})
 		rig.Eventually(o.t, steady, "the replicas have it, and nobody waits for a restart", func() bool {
-			o.Must(o.c.Nodes[0], "restart", "demo", "--pending", "--force") // a replica may restart by itself, for more
+			o.Must(o.c.Nodes[0], "restart", "demo", "--pending", "--force") // a replica may restart by itself when the value is raised
 			for _, d := range o.c.Nodes {
 				if value(d, "show max_connections") != want || o.members()[d.Name]["Pending restart"] != nil {
 					return false

@@ -1,14 +1,14 @@
 package operate
 
-// equalCase is one call of both programs. The scope is that of the configuration file.
+// equalCase is one invocation of both CLIs. Scope goes into the configuration file.
 type equalCase struct {
 	Scope   string            `json:"scope"`
 	Args    []string          `json:"args"`
 	Input   string            `json:"input,omitempty"`
-	Answers map[string]string `json:"answers,omitempty"` // of the members' APIs
-	Files   map[string]string `json:"files,omitempty"`   // below DIR
+	Answers map[string]string `json:"answers,omitempty"` // responses of the members' REST APIs
+	Files   map[string]string `json:"files,omitempty"`   // created under DIR
 	Env     []string          `json:"env,omitempty"`
-	Own     string            `json:"own,omitempty"` // why each program has its own words: only the code is compared
+	Own     string            `json:"own,omitempty"` // why the output differs intentionally; only the exit code is compared
 	Want    result            `json:"want"`
 }
 
@@ -20,7 +20,7 @@ func own(why string, c equalCase) equalCase {
 	return c
 }
 
-// equalCases are the calls that are compared.
+// equalCases returns the invocations to compare.
 func equalCases() (all []equalCase) {
 	scopes := []string{"three", "plain", "empty", "initializing", "leaderless", "ghost", "sync", "quorum", "tags",
 		"waiting", "pending", "standby", "old", "broken", "wörter"}
@@ -49,7 +49,7 @@ func equalCases() (all []equalCase) {
 	return append(all, moveCases()...)
 }
 
-// lookCases change nothing.
+// lookCases returns the read-only commands.
 func lookCases() (all []equalCase) {
 	for _, role := range []string{"leader", "primary", "standby-leader", "replica", "standby", "any"} {
 		for _, scope := range []string{"three", "standby", "old", "leaderless"} {
@@ -83,7 +83,7 @@ func lookCases() (all []equalCase) {
 	)
 }
 
-// configCases change the dynamic configuration, or do not.
+// configCases returns the edit-config commands.
 func configCases() []equalCase {
 	same := func(scope string, a ...string) equalCase {
 		return equalCase{Scope: scope, Args: append(args("edit-config"), a...)}
@@ -117,8 +117,7 @@ func configCases() []equalCase {
 		same("three", "-p", "pg_stat_statements.track = all", "-p", " shared_buffers=1GB", "--force"),
 		same("three", "-p", "work_mem=", "--force"),
 		same("three", "-s", "a.b.c=1", "-s", "a.b.d={x: [1, two, 3.5]}", "--force"),
-		// Values that cannot be used (ttl.deep=1) are refused by pgregent, and written by patronictl:
-		// TestUnusableSettings.
+		// pgregent rejects invalid values (ttl.deep=1) that patronictl writes; see TestUnusableSettings.
 		same("three", "-s", "mark.deep=1", "--force"),
 		same("three", "-s", "slots.x=null", "--force"),
 		same("three", "-s", "standby_cluster={}", "--force"),
@@ -145,7 +144,7 @@ func configCases() []equalCase {
 	}
 }
 
-// memberCases ask members.
+// memberCases returns the commands that call the members' REST APIs.
 func memberCases() []equalCase {
 	yes := map[string]string{
 		"POST /reload": "202 reload scheduled", "POST /restart": "200 restarted successfully",
@@ -227,7 +226,7 @@ func memberCases() []equalCase {
 	}
 }
 
-// moveCases move the leadership, and remove a cluster.
+// moveCases returns the commands that change the leader or remove a cluster.
 func moveCases() []equalCase {
 	yes := map[string]string{"POST /switchover": `200 Successfully switched over to "node-2"`,
 		"POST /failover": `200 Successfully failed over to "node-2"`}

@@ -28,33 +28,32 @@ import (
 	"github.com/pgregent/pgregent/dcs/etcd"
 )
 
-// clusters are the keys of hand-made clusters, by scope; the command line's own tests have them, too.
+// Fixtures shared with the CLI's unit tests: the DCS keys of handwritten clusters, and patronictl's recorded results.
 const (
 	clusters     = "../../pgregent/ctl/testdata/clusters.yml"
 	recordedFile = "../../pgregent/ctl/testdata/patronictl.jsonl"
 )
 
-// equal compares two programs over the same keys and the same answers of members.
+// equal compares two CLIs given the same DCS keys and REST API responses.
 type equal struct {
 	dir, addr string
 	keys      map[string]map[string]string
 	api       *fakeAPI
-	programs  [2]string // the real one, ours
+	programs  [2]string // patronictl, pgregent
 }
 
-// result is all that a command did.
+// result is the observable effect of a command.
 type result struct {
 	Code     int               `json:"code"`
 	Stdout   string            `json:"stdout"`
-	Stderr   string            `json:"stderr,omitempty"` // a line that begins with "Error: ", if there is one
+	Stderr   string            `json:"stderr,omitempty"` // the "Error: " line, if any
 	Requests []string          `json:"requests,omitempty"`
-	Changed  map[string]string `json:"changed,omitempty"` // keys of the store; empty: deleted
+	Changed  map[string]string `json:"changed,omitempty"` // DCS keys; an empty value means deleted
 }
 
-// TestSameAsPatronictl runs both programs over hand-made clusters: what they print to standard output, how they end,
-// what they ask of members and what they leave in the store is the same. A part of the calls is enough to see that what
-// was recorded of the real one is still so, which the tests of the command line use; PROVE=full makes all of them, and
-// PGREGENT_RECORD=1 records them anew.
+// TestSameAsPatronictl runs patronictl and pgregent on handwritten clusters and compares stdout, exit code, REST
+// requests and DCS changes. By default it runs a sample, enough to check that the recordings used by the CLI's unit
+// tests are still accurate. PROVE=full runs all cases, and PGREGENT_RECORD=1 updates the recordings.
 func TestSameAsPatronictl(t *testing.T) {
 	e := newEqual(t)
 	record := os.Getenv("PGREGENT_RECORD") == "1"
@@ -85,7 +84,7 @@ func TestSameAsPatronictl(t *testing.T) {
 	}
 }
 
-// readRecorded are the recorded results, in the order of the cases.
+// readRecorded returns the recorded results in the order of the cases.
 func readRecorded(t *testing.T, none bool) (all []result) {
 	if none {
 		return nil
@@ -113,7 +112,7 @@ func newEqual(t *testing.T) *equal {
 	return e
 }
 
-// file is the configuration of a scope.
+// file writes a configuration file for a scope and returns its path.
 func (e *equal) file(t *testing.T, scope string) string {
 	t.Helper()
 	path := filepath.Join(e.dir, "ctl.yml")
@@ -122,7 +121,7 @@ func (e *equal) file(t *testing.T, scope string) string {
 	return path
 }
 
-// reset puts the keys of a scope, and no other.
+// reset replaces the DCS contents with the fixture keys of a scope.
 func (e *equal) reset(t *testing.T, store dcs.Store, scope string) {
 	t.Helper()
 	snap, err := store.Read(t.Context())
@@ -210,7 +209,7 @@ func (e *equal) run(t *testing.T, program int, c equalCase) (r result) {
 	return r
 }
 
-// sorted is a JSON value with its keys in order, which have none.
+// sorted normalizes JSON text by sorting its object keys.
 func sorted(text string) string {
 	var v any
 	d := json.NewDecoder(strings.NewReader(text))
@@ -225,11 +224,11 @@ func sorted(text string) string {
 	return string(b)
 }
 
-// fakeAPI is the REST API of all members: it answers as it is told, and remembers what it was asked.
+// fakeAPI stands in for the REST API of all members. It returns canned responses and records the requests.
 type fakeAPI struct {
 	addr    string
 	mu      sync.Mutex
-	answers map[string]string // "POST /restart": "503 words"
+	answers map[string]string // for example "POST /restart": "503 message"
 	seen    []string
 }
 

@@ -18,8 +18,8 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// TestExplain loses a leader's machine under writes, and asks afterwards what happened: beside what the writer went
-// through. Then what was decided is decided again on its records.
+// TestExplain kills the leader's machine under write load and compares the explanation with what the writer observed.
+// It then replays the recorded decisions.
 func TestExplain(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastTimes})
 	c.StartAll()
@@ -63,11 +63,11 @@ func TestExplain(t *testing.T) {
 	require.Contains(t, said, ": this version decides the same.")
 	story, err := os.ReadFile(filepath.Join(c.Root, "story.txt"))
 	require.NoError(t, err)
-	require.NotContains(t, string(story), "secret") // which all passwords here have
+	require.NotContains(t, string(story), "secret") // all test passwords contain this
 	t.Logf("%s\n%s", said, story)
 }
 
-// pgregent runs a command with a node's own file.
+// pgregent runs a command with a node's configuration file.
 func pgregent(t *testing.T, d *rig.Node, args ...string) string {
 	t.Helper()
 	out, err := exec.Command(rig.Program("pgregent"), append(args, "-c", d.File)...).CombinedOutput()
@@ -75,7 +75,7 @@ func pgregent(t *testing.T, d *rig.Node, args ...string) string {
 	return string(out)
 }
 
-// decisions is the answer of GET /decisions.
+// decisions returns the response to GET /decisions.
 func decisions(t *testing.T, d *rig.Node) []byte {
 	t.Helper()
 	answer, err := http.Get(fmt.Sprintf("http://%s:%d/decisions", d.Host, d.APIPort)) //nolint:noctx // a test

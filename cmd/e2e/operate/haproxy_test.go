@@ -58,7 +58,7 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// written is what "pgregent config" writes for a cluster.
+// written returns the output of "pgregent config" for a cluster.
 func written(t *testing.T, c *rig.Cluster, args ...string) string {
 	t.Helper()
 	cmd := exec.Command(rig.Program("pgregent"), append([]string{"config", "-c", c.Nodes[0].File}, args...)...)
@@ -69,7 +69,7 @@ func written(t *testing.T, c *rig.Cluster, args ...string) string {
 	return string(text)
 }
 
-// land connects through a service and says on which port the server listens, and whether it takes writes.
+// land connects through a load balancer port and returns the backend's port and whether it accepts writes.
 func land(port int) (server int, writable bool, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
@@ -82,7 +82,7 @@ func land(port int) (server int, writable bool, err error) {
 	return server, writable, err
 }
 
-// awaitLanding waits until connections land on a node, ten in a row, and returns when the first of these was made.
+// awaitLanding waits until ten consecutive connections reach d and returns the time from since to the first of them.
 func (b *balancer) awaitLanding(d *rig.Node, since time.Time, within time.Duration) time.Duration {
 	b.t.Helper()
 	var first time.Time
@@ -102,7 +102,7 @@ func (b *balancer) awaitLanding(d *rig.Node, since time.Time, within time.Durati
 	return first.Sub(since)
 }
 
-// awaitReplicas waits until the other service lands on these nodes, in turn, and on no other one.
+// awaitReplicas waits until the replica service balances across exactly the given nodes.
 func (b *balancer) awaitReplicas(within time.Duration, nodes ...*rig.Node) {
 	b.t.Helper()
 	var seen map[int]bool
@@ -135,8 +135,8 @@ func (b *balancer) awaitReplicas(within time.Duration, nodes ...*rig.Node) {
 	})
 }
 
-// TestHAProxy lets HAProxy, with the configuration that pgregent writes, follow a switchover and a failover, and cut
-// off who is connected to a former primary. An upgrade of the agent cuts off nobody.
+// TestHAProxy checks that HAProxy, with the generated configuration, follows a switchover and a failover and closes the
+// connections to a former primary. An agent upgrade must not close any connection.
 func TestHAProxy(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastTimes})
 	c.StartAll()
@@ -169,7 +169,7 @@ func TestHAProxy(t *testing.T) {
 		t.Logf("switchover: connections land on the new primary after %v", took)
 		require.Less(t, took, 5*time.Second)
 		await(t, ended, 5*time.Second, "the session with the old primary ends")
-		// PostgreSQL ends none when it is promoted: this is HAProxy's doing.
+		// Promotion does not terminate sessions, so HAProxy must close this one.
 		await(t, reads, 5*time.Second, "the session of a reader with the new primary ends")
 		c.AwaitHealthy(steady)
 		b.awaitReplicas(20*time.Second, c.Others(target)...)
@@ -180,7 +180,7 @@ func TestHAProxy(t *testing.T) {
 		ended := session(t, b.primary, old)
 		said := whatIf(t, old)
 		began := time.Now()
-		for _, pid := range append(old.Processes(), old.Cmd.Process.Pid) { // a lost machine says nothing any more
+		for _, pid := range append(old.Processes(), old.Cmd.Process.Pid) { // a failed machine is unresponsive
 			_ = syscall.Kill(pid, syscall.SIGSTOP)
 		}
 		await(t, ended, 5*time.Second, "the session with the lost primary ends")
@@ -203,14 +203,14 @@ func TestHAProxy(t *testing.T) {
 	})
 }
 
-// forecast is what "pgregent whatif" says of one case.
+// forecast is one result of "pgregent whatif".
 type forecast struct {
 	Leader string
 	Outage float64
 	Writes bool
 }
 
-// whatIf asks what the loss of a node would mean.
+// whatIf returns the forecast for the failure of a node.
 func whatIf(t *testing.T, lost *rig.Node) forecast {
 	t.Helper()
 	program := rig.Program("pgregent")
@@ -225,8 +225,8 @@ func whatIf(t *testing.T, lost *rig.Node) forecast {
 	return all[0]
 }
 
-// session opens a session with a node through a service, and asks all the time; the channel is closed when it has
-// ended.
+// session opens a session on a node through a load balancer port and polls it. The channel is closed when the session
+// ends.
 func session(t *testing.T, port int, with *rig.Node) <-chan struct{} {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())

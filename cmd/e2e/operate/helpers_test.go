@@ -12,10 +12,10 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// connect connects to a node itself.
+// connect connects to a local port.
 //
-// Without TLS: refused, it would be asked for on a connection of its own, and a balancer that takes turns between two
-// servers would give every second one, which is the one that counts, to the same.
+// TLS is disabled because a refused TLS attempt uses up a connection. With round-robin over two servers, every real
+// connection would then reach the same one.
 func connect(ctx context.Context, port int) (*pgx.Conn, error) {
 	return pgx.Connect(ctx, fmt.Sprintf("host=127.0.0.1 port=%d user=postgres password=super-secret dbname=postgres connect_timeout=2 sslmode=disable", port))
 }
@@ -34,7 +34,7 @@ func sql(t testing.TB, d *rig.Node, statements ...string) {
 	}
 }
 
-// value is what a query returns as text; empty when it fails.
+// value returns a query's result as text, or "" on error.
 func value(d *rig.Node, query string) string {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()

@@ -1,14 +1,14 @@
 package operate
 
-// objectDifference is a field of an object that pgregent means to write in another way than Patroni, and why.
+// objectDifference is an intentional difference from Patroni in a field of a Kubernetes object.
 type objectDifference struct {
-	place  string // a regular expression over "situation: kind name field"
-	theirs string // a regular expression over what Patroni has there; empty: nothing
+	place  string // regular expression for "situation: kind name field"
+	theirs string // regular expression for Patroni's value; empty if absent
 	ours   string
 	why    string
 }
 
-// objectDifferences are all of them. An entry that no situation meets fails the test.
+// objectDifferences lists the intentional differences. An unused entry fails the test.
 func objectDifferences() []objectDifference {
 	return []objectDifference{
 		{`.*: endpoints SCOPE lease/.*`, ``, `.*`, "the record that decides who leads"},

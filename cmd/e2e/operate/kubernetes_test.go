@@ -17,18 +17,18 @@ import (
 	"github.com/pgregent/pgregent/dcs/dcstest/kubernetesserver"
 )
 
-// idleTimes are the defaults of both programs.
+// idleTimes are the default timings of both daemons.
 const idleTimes = `
     ttl: 30
     loop_wait: 10
     retry_timeout: 10
     failsafe_mode: false`
 
-// TestKubernetes has a cluster of Patroni's and one of ours on the same API server, with three members each. It
-// compares what they cost that server when they have nothing to do, and the objects that they leave in each situation.
+// TestKubernetes runs a three-member Patroni cluster and a three-member pgregent cluster on the same Kubernetes control
+// plane. It compares their idle load on the API server and the objects that they write in each situation.
 func TestKubernetes(t *testing.T) {
 	rig.Patroni(t, "patroni")
-	servers := kubernetesserver.Start(t, 2) // on one etcd; each cluster has its own, which counts
+	servers := kubernetesserver.Start(t, 2) // one per cluster, to count requests separately; they share etcd
 	p := &parity{t: t, used: map[int]bool{}}
 	for i, name := range []string{"theirs", "ours"} {
 		s := &side{name: name, Cluster: rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: idleTimes, Extra: fastCopy,
@@ -67,9 +67,9 @@ func TestKubernetes(t *testing.T) {
 	}
 }
 
-// compareCost measures an idle cluster's requests, and the bytes of its connections.
+// compareCost compares the requests and network traffic of the idle clusters.
 func compareCost(t *testing.T, p *parity, servers *kubernetesserver.Cluster) {
-	// The session of whoever created the cluster ends after 30 s, and PostgreSQL has written its last by then.
+	// The session of the bootstrapping member expires after 30 s. By then PostgreSQL has stopped writing WAL.
 	settled, while := 40*time.Second, 20*time.Second
 	if full() {
 		settled, while = time.Minute, 10*time.Minute
@@ -84,15 +84,15 @@ func compareCost(t *testing.T, p *parity, servers *kubernetesserver.Cluster) {
 	}
 	t.Logf("pgregent makes %.2f times the requests, and %.2f times the bytes", ours.requests()/theirs.requests(),
 		ours.bytes/theirs.bytes)
-	// One renewal of the lease may be on either side of the end. Members renew their sessions now and then.
+	// One lease renewal may fall on either side of the interval's end. Members also renew their sessions occasionally.
 	require.LessOrEqual(t, ours.requests(), theirs.requests()*1.2+1)
 	require.LessOrEqual(t, ours.bytes, theirs.bytes*1.2+8000)
 }
 
-// cost is what a cluster has asked of its API server.
+// cost is a cluster's load on its API server.
 type cost struct {
 	bytes float64
-	kinds map[string]float64 // requests by verb and resource; of watches those that have ended
+	kinds map[string]float64 // requests by verb and resource; watches count when they end
 }
 
 func costs(t *testing.T, s *side, servers *kubernetesserver.Cluster, server int) cost {
@@ -122,7 +122,7 @@ func (c cost) requests() (sum float64) {
 	return sum
 }
 
-// until is what was added by then.
+// until returns the difference between a later sample and c.
 func (c cost) until(then cost) cost {
 	for kind, n := range c.kinds {
 		then.kinds[kind] -= n
@@ -132,7 +132,7 @@ func (c cost) until(then cost) cost {
 	return then
 }
 
-// kubernetesSituations are what both clusters go through, one after the other.
+// kubernetesSituations returns the situations that both clusters go through, in order.
 func kubernetesSituations() []situation {
 	settings := func(patch string) func(*side) {
 		return func(s *side) { s.must(s.Leader().Name, http.MethodPatch, "/config", patch) }
@@ -163,7 +163,7 @@ func kubernetesSituations() []situation {
 	}
 }
 
-// compareObjects waits until nothing differs but what is meant to.
+// compareObjects waits until the clusters' objects differ only intentionally.
 func compareObjects(p *parity, situation string, servers *kubernetesserver.Cluster, met map[int]bool) {
 	var unexpected []string
 	equal := func() bool {
@@ -194,8 +194,8 @@ func compareObjects(p *parity, situation string, servers *kubernetesserver.Clust
 	}
 }
 
-// objects is everything in the labels, annotations and addresses of a cluster's objects, one entry for each field.
-// What differs between any two clusters has the same name in all: members are called by their role.
+// objects flattens the labels, annotations and addresses of a cluster's objects to one entry per field.
+// Cluster-specific names are normalized; for example, members are named by role.
 func objects(s *side, servers *kubernetesserver.Cluster) map[string]string {
 	all := map[string]string{}
 	names := []string{s.name, "SCOPE"}
@@ -233,7 +233,7 @@ func objects(s *side, servers *kubernetesserver.Cluster) map[string]string {
 	return all
 }
 
-// flatten adds the fields of a JSON value, each by its path.
+// flatten adds the fields of a JSON value to all, keyed by path.
 func flatten(all map[string]string, path string, v any, same *strings.Replacer) {
 	switch v := v.(type) {
 	case nil:
@@ -246,7 +246,7 @@ func flatten(all map[string]string, path string, v any, same *strings.Replacer) 
 			flatten(all, fmt.Sprintf("%s/%d", path, i), field, same)
 		}
 	default:
-		b, _ := json.Marshal(v) // it was JSON
+		b, _ := json.Marshal(v) // cannot fail: v was decoded from JSON
 		text := regexp.MustCompile(`127\.0\.0\.1:\d+`).ReplaceAllString(same.Replace(string(b)), "HOST")
 		text = regexp.MustCompile(`\b10\.0\.0\.\d+`).ReplaceAllString(text, "POD")
 		text = regexp.MustCompile(`\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b`).ReplaceAllString(text, "UID")

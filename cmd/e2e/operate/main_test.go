@@ -1,6 +1,5 @@
-// Package operate proves that an operator who knows Patroni finds every lever where they expect it: the same requests
-// at both programs, Patroni's own command line, HAProxy, mixed clusters, and clusters that change hands. Real
-// PostgreSQL, real etcd, real Patroni.
+// Package operate tests operational compatibility with Patroni: the REST API, patronictl, HAProxy, mixed clusters, and
+// migration in both directions. It uses real PostgreSQL, etcd and Patroni.
 package operate
 
 import (
@@ -17,23 +16,23 @@ func TestMain(m *testing.M) {
 }
 
 const (
-	// patroniTimes has the shortest ttl that Patroni takes, so that both programs use the same times.
+	// patroniTimes uses the shortest ttl that Patroni accepts, so that both daemons run with the same timings.
 	patroniTimes = `
     ttl: 20
     loop_wait: 1
     retry_timeout: 5`
-	// fastTimes are what pgregent writes by itself, but for the loop.
+	// fastTimes are pgregent's bootstrap defaults with a shorter loop_wait.
 	fastTimes = `
     ttl: 8
     loop_wait: 1
     retry_timeout: 3`
-	// fastCopy keeps Patroni's copies from waiting for a spread checkpoint. It goes on below postgresql.
+	// fastCopy keeps Patroni's base backups from waiting for a spread checkpoint. It continues the postgresql section.
 	fastCopy = `  basebackup:
   - checkpoint: fast
 `
-	// steady is what the state of a cluster may need to come about.
+	// steady is the timeout for a cluster to reach a state.
 	steady = 60 * time.Second
 )
 
-// full reports whether the proof is to be run at length.
+// full reports whether PROVE=full is set.
 func full() bool { return os.Getenv("PROVE") == "full" }

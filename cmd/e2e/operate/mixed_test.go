@@ -8,7 +8,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// TestMixed operates a cluster of two pgregent members and a Patroni member with either command line.
+// TestMixed operates a cluster of two pgregent members and one Patroni member with both CLIs.
 func TestMixed(t *testing.T) {
 	tools := []rig.Tool{rig.Patronictl(t), rig.Pgregent(t)}
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: patroniTimes, Extra: fastCopy})
@@ -71,7 +71,7 @@ func (o *operator) mixedEdit() {
 	}
 }
 
-// mixedRestart restarts each member; in the full form, all of them for a parameter that needs it.
+// mixedRestart restarts each member. With PROVE=full it also restarts all of them for a pending parameter.
 func (o *operator) mixedRestart() {
 	for _, d := range o.c.Nodes {
 		before := o.postmasters()

@@ -2,16 +2,16 @@ package operate
 
 import "regexp"
 
-// difference is a field that pgregent means to answer in another way than Patroni, and why.
+// difference is an intentional difference from Patroni in a REST API response.
 type difference struct {
-	requests string // a regular expression over "situation node METHOD path body"
+	requests string // regular expression for "situation node METHOD path body"
 	field    string // "status", "Content-Type", "body", "metric NAME", "answer", or a JSON path
-	theirs   string // a regular expression over what Patroni answered
+	theirs   string // regular expression for Patroni's value
 	ours     string
 	why      string
 }
 
-// differences are all of them. An entry that no request meets fails the test.
+// differences lists the intentional differences. An unused entry fails the test.
 func differences() []difference {
 	return []difference{
 		{`.*`, "/pgregent", `\(absent\)`, `\{.*`,
@@ -60,7 +60,7 @@ func differences() []difference {
 	}
 }
 
-// intended is the entry of the table that a difference has, -1 when it has none.
+// intended returns the index of the matching entry in differences, or -1.
 func intended(key, field, theirs, ours string) int {
 	for i, d := range differences() {
 		if fits(d.requests, key) && d.field == field && fits(d.theirs, theirs) && fits(d.ours, ours) {

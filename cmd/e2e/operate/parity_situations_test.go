@@ -22,8 +22,8 @@ const (
 	later    = "2036-01-01T00:00:00+00:00"
 )
 
-// situations are all of them, in order: each begins where the one before ended. pg1 leads unless the name says
-// otherwise.
+// situations returns all situations in order. Each starts in the state that the previous one left. pg1 is the leader
+// unless the name says otherwise.
 func situations() []situation {
 	return []situation{
 		{name: "steady", exchanges: append(looks(), queries()...)},
@@ -55,7 +55,7 @@ func situations() []situation {
 	}
 }
 
-// each makes an exchange of every path on every node.
+// each returns a request for every path on every node.
 func each(method string, paths ...string) []exchange {
 	var all []exchange
 	for _, node := range []string{pg1, pg2} {
@@ -66,7 +66,7 @@ func each(method string, paths ...string) []exchange {
 	return all
 }
 
-// looks are all paths that are read, with all methods that read.
+// looks returns requests for all read-only paths with all read-only methods.
 func looks() []exchange {
 	paths := []string{
 		"/", "/primary", "/master", "/read-write", "/leader", "/standby_leader", "/standby-leader", "/replica",
@@ -80,7 +80,7 @@ func looks() []exchange {
 		each(http.MethodOptions, paths...))
 }
 
-// status are the answers that tell everything.
+// status returns the requests that cover a node's complete status.
 func status() []exchange {
 	return each(get, "/patroni", "/cluster", "/metrics", "/replica", "/primary", "/health", "/readiness")
 }
@@ -95,7 +95,7 @@ func queriesAt(node string) []exchange {
 	return all
 }
 
-// queries are the parameters of health checks.
+// queries returns health checks with query parameters.
 func queries() []exchange {
 	return each(get,
 		"/replica?lag=0", "/replica?lag=1MB", "/replica?lag=10kB", "/replica?lag=1TB", "/replica?lag=1XB",
@@ -115,7 +115,7 @@ func queries() []exchange {
 		"/replica/", "/patroni?x=y", "/history?x", "/cluster/x", "/config/x", "/read-write?lag=0")
 }
 
-// unsafe are the requests that need a credential.
+// unsafe returns the requests that require authentication.
 func unsafe() []exchange {
 	return []exchange{
 		{on: pg1, method: patch, path: "/config", body: `{"a":1}`},
@@ -142,7 +142,7 @@ func access() []exchange {
 		header: map[string]string{"Authorization": "Bearer x"}})
 }
 
-// methods are wrong ones.
+// methods returns requests with unsupported methods.
 func methods() []exchange {
 	var all []exchange
 	for _, e := range []exchange{
@@ -163,7 +163,8 @@ func methods() []exchange {
 	return all
 }
 
-// bodies are wrong ones. A bad body for /reinitialize goes to the leader: Patroni would copy a replica anew.
+// bodies returns requests with invalid bodies. The one for /reinitialize goes to the leader, because Patroni would
+// reinitialize a replica.
 func bodies() []exchange {
 	var all []exchange
 	for _, target := range []exchange{
@@ -270,7 +271,7 @@ func pending(s *side) {
 }
 
 func restartPending(s *side) {
-	// the primary first: the setting grows, on the replica it would be too soon
+	// Restart the primary first, then the replica.
 	s.must(pg1, post, "/restart", `{"restart_pending":true}`)
 	s.await(pg1, "waits for nothing", func(b map[string]any) bool { return b["pending_restart"] == nil })
 	s.must(pg2, post, "/restart", `{"restart_pending":true}`)
@@ -278,7 +279,7 @@ func restartPending(s *side) {
 	healthy(s)
 }
 
-// refusedMoves are switchovers and failovers that cannot be.
+// refusedMoves returns invalid switchover and failover requests.
 func refusedMoves() []exchange {
 	var all []exchange
 	for _, e := range []exchange{
@@ -317,7 +318,7 @@ func refusedInPause() []exchange {
 	}
 }
 
-// stopReplica stops a server behind the back of its daemon, which must not start it in pause.
+// stopReplica stops PostgreSQL with pg_ctl. The daemon must not restart it while the cluster is paused.
 func stopReplica(s *side) {
 	d := s.node(pg2)
 	out, err := exec.Command(filepath.Join(s.Bin, "pg_ctl"), "stop", "-w", "-m", "fast", "-D", d.Data).CombinedOutput()
@@ -354,10 +355,10 @@ func healthy(s *side) {
 	s.write()
 }
 
-// remember remembers pg2's data directory.
+// remember records the identity of pg2's data directory.
 func remember(s *side) { s.born = versionFile(s.T, s.node(pg2)) }
 
-// copied waits until pg2 has another data directory, and streams.
+// copied waits until pg2 has a new data directory and is streaming.
 func copied(s *side) {
 	file := filepath.Join(s.node(pg2).Data, "PG_VERSION")
 	rig.Eventually(s.T, steady, s.name+": pg2 has a new data directory", func() bool {

@@ -15,22 +15,21 @@ import (
 	"github.com/pgregent/pgregent/dcs/dcstest/etcdserver"
 )
 
-// settle is how long the answers to a request that changes nothing may differ: what is behind them is at most a loop
-// old.
+// settle is how long the responses to a read-only request may differ. The underlying state is at most one HA cycle old.
 const settle = 1500 * time.Millisecond
 
 // side is one of the two clusters.
 type side struct {
 	name string
 	*rig.Cluster
-	born os.FileInfo // of pg2's data directory
+	born os.FileInfo // identifies pg2's data directory
 }
 
 // parity drives both clusters through the same situations.
 type parity struct {
 	t            *testing.T
 	theirs, ours *side
-	used         map[int]bool // differences that were met
+	used         map[int]bool // entries of differences that matched
 	requests     int
 	lost         bool // the clusters could not be brought into the same state
 }
@@ -43,10 +42,10 @@ type exchange struct {
 	body   string
 	as     credential
 	header map[string]string
-	raw    bool // as written, without Content-Length
+	raw    bool // send verbatim, without Content-Length
 }
 
-// key names the exchange in the table of differences.
+// key identifies the request in the table of differences.
 func (e exchange) key(situation string) string {
 	key := strings.Join([]string{situation, e.on, e.method, e.path}, " ")
 	if e.body != "" {
@@ -60,15 +59,15 @@ func (e exchange) safe() bool {
 	return e.method == http.MethodGet || e.method == http.MethodHead || e.method == http.MethodOptions
 }
 
-// situation is a state that both clusters are brought into, and what is asked there.
+// situation is a cluster state and the requests to compare in it.
 type situation struct {
 	name      string
-	arrange   func(*side) // nil: nothing
+	arrange   func(*side) // optional
 	exchanges []exchange
 }
 
-// TestParity sends the same requests to a real Patroni and to pgregent, each with a cluster of two in the same state,
-// and compares status, content type and body. What is meant to differ is in the table of differences.
+// TestParity sends the same requests to Patroni and pgregent, each running a two-member cluster in the same state, and
+// compares status, content type and body. Intentional differences are listed in differences.
 func TestParity(t *testing.T) {
 	rig.Patroni(t, "patroni")
 	p := &parity{t: t, used: map[int]bool{}}
@@ -116,7 +115,7 @@ func newSide(t *testing.T, name string, store *etcdserver.Cluster) *side {
 	})}
 }
 
-// both does something to both clusters at once.
+// both calls do for both clusters concurrently.
 func (p *parity) both(do func(*side)) {
 	p.t.Helper()
 	var wg sync.WaitGroup
@@ -133,7 +132,7 @@ func (p *parity) both(do func(*side)) {
 	}
 }
 
-// exchange sends one request to both and compares.
+// exchange sends a request to both clusters and compares the responses.
 func (p *parity) exchange(situation string, e exchange) {
 	p.t.Helper()
 	p.requests++
@@ -177,7 +176,7 @@ func (s *side) node(name string) *rig.Node {
 	return nil
 }
 
-// await waits until the answer of GET /patroni of a node fits.
+// await waits until a node's response to GET /patroni satisfies ok.
 func (s *side) await(node, what string, ok func(map[string]any) bool) {
 	rig.Eventually(s.T, steady, fmt.Sprintf("%s: %s: %s", s.name, node, what), func() bool {
 		code, body := s.node(node).Get("/patroni")
@@ -185,7 +184,7 @@ func (s *side) await(node, what string, ok func(map[string]any) bool) {
 	})
 }
 
-// must sends a request that is to succeed.
+// must sends a request and requires a 2xx status.
 func (s *side) must(node, method, path, body string) string {
 	a := s.send(exchange{on: node, method: method, path: path, body: body})
 	if a.err != nil || a.status/100 != 2 {
@@ -194,7 +193,7 @@ func (s *side) must(node, method, path, body string) string {
 	return a.body
 }
 
-// write moves the position of the WAL, on both nodes.
+// write advances the WAL position on both nodes.
 func (s *side) write() {
 	l := s.Leader()
 	require.NotNil(s.T, l)
@@ -207,7 +206,7 @@ func (s *side) write() {
 	}
 }
 
-// awaitCode waits until a node answers a path with a code.
+// awaitCode waits until GET path returns the status code.
 func (s *side) awaitCode(node, path string, code int) {
 	rig.Eventually(s.T, steady, fmt.Sprintf("%s: %s answers %s with %d", s.name, node, path, code), func() bool {
 		got, _ := s.node(node).Get(path)

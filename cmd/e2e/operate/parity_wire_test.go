@@ -14,7 +14,8 @@ import (
 	"time"
 )
 
-// credential is who asks. The zero value is the right one for requests that change something, and nobody for others.
+// credential selects a request's authentication. The zero value sends valid credentials with modifying requests and
+// none with others.
 type credential string
 
 const (
@@ -22,7 +23,7 @@ const (
 	stranger credential = " (wrong password)"
 )
 
-// answer is what came back.
+// answer is an HTTP response.
 type answer struct {
 	status int
 	kind   string // Content-Type
@@ -30,7 +31,7 @@ type answer struct {
 	err    error
 }
 
-// send sends the request by hand: Patroni answers some of them with a status line and nothing else.
+// send sends a request over raw TCP, because Patroni responds to some requests with only a status line.
 func (s *side) send(e exchange) answer {
 	d := s.node(e.on)
 	addr := fmt.Sprintf("127.0.0.1:%d", d.APIPort)
@@ -74,13 +75,13 @@ func (e exchange) text(addr string) string {
 	return b.String()
 }
 
-// finding is a field that differs; difference is its entry in the table, negative when it has none.
+// finding is a field that differs. difference is its index in differences, or negative if it is not intentional.
 type finding struct {
 	field, theirs, ours string
 	difference          int
 }
 
-// compare lists what differs between two answers.
+// compare lists the differences between two responses.
 func compare(key string, theirs, ours answer) []finding {
 	var found []finding
 	add := func(field, t, o string) {
@@ -96,7 +97,7 @@ func compare(key string, theirs, ours answer) []finding {
 	add("Content-Type", theirs.kind, ours.kind)
 	if strings.Contains(key, "/metrics") {
 		o := metrics(ours.body)
-		for name, line := range metrics(theirs.body) { // what is ours alone is not looked at
+		for name, line := range metrics(theirs.body) { // pgregent's additional metrics are ignored
 			add("metric "+name, line, o[name])
 		}
 		return found
@@ -116,7 +117,7 @@ func decode(text string, into *any) bool {
 	return d.Decode(into) == nil && !d.More()
 }
 
-// compareJSON compares field by field. What changes by itself is compared by its form.
+// compareJSON compares two values field by field. Volatile fields are compared by format only.
 func compareJSON(path string, t, o any, add func(field, t, o string)) {
 	switch t := t.(type) {
 	case map[string]any:
@@ -153,10 +154,10 @@ func compareJSON(path string, t, o any, add func(field, t, o string)) {
 	add(path, shown(path, t, true), shown(path, o, true))
 }
 
-// volatile are the fields whose values change by themselves, and the forms that they may have.
+// volatile lists the fields whose values change over time, with their expected formats.
 var volatile = []struct{ path, form *regexp.Regexp }{ //nolint:gochecknoglobals // a table
 	{re(`/(postmaster_start_time|replayed_timestamp)$`), re(`^"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{6}\+00:00"$`)},
-	{re(`^/\d+/3$`), re(`^"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}[+-]\d\d:\d\d"$`)}, // of the history
+	{re(`^/\d+/3$`), re(`^"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}[+-]\d\d:\d\d"$`)}, // in /history
 	{re(`^/\d+/1$`), re(`^\d{7,}$`)},
 	{re(`/(location|received_location|replayed_location|dcs_last_seen)$`), re(`^[1-9]\d{6,}$`)},
 	{re(`/(port|lag|receive_lag|replay_lag)$`), re(`^\d+$`)},
@@ -168,7 +169,7 @@ var volatile = []struct{ path, form *regexp.Regexp }{ //nolint:gochecknoglobals 
 
 func re(text string) *regexp.Regexp { return regexp.MustCompile(text) }
 
-// shown is a value as it is compared.
+// shown returns the normalized form of a value for comparison.
 func shown(path string, v any, there bool) string {
 	if !there {
 		return "(absent)"
@@ -186,12 +187,12 @@ func shown(path string, v any, there bool) string {
 	return text
 }
 
-// moving are the metrics whose values change by themselves: only whether they are 0 is compared.
+// moving matches the metrics whose values change over time. They are compared only as zero or nonzero.
 func moving() *regexp.Regexp {
 	return re(`_xlog_(re.*_)?location$|_timestamp$|_start_time$|_dcs_last_seen$`)
 }
 
-// metrics is the type, the labels and the value of each metric.
+// metrics returns the type, labels and value of each metric.
 func metrics(text string) map[string]string {
 	types, all := map[string]string{}, map[string]string{}
 	for line := range strings.Lines(text) {

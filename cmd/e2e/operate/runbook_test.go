@@ -14,8 +14,8 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// TestRunbook does what the documentation tells an operator to type, command by command, on a cluster that is as the
-// text has it. Whether the programs know the other commands that it mentions is looked at in cmd/pgregent.
+// TestRunbook runs the documentation's operator commands on a cluster that matches the text. A test in cmd/pgregent
+// checks that the other documented commands exist.
 //
 //make:test
 func TestRunbook(t *testing.T) {
@@ -25,7 +25,7 @@ func TestRunbook(t *testing.T) {
 	require.NoError(t, err)
 	more, err := filepath.Glob("../../../docs/tasks/*.md")
 	require.NoError(t, err)
-	sites := regexp.MustCompile(`-c (east|west)\.yml`) // TestPrivilegedTwoSites types these
+	sites := regexp.MustCompile(`-c (east|west)\.yml`) // covered by TestPrivilegedTwoSites
 	typed := regexp.MustCompile(`(?m)^ {4,}(?:[$#] )?(pgregent .+?)(?: +#.*)?$`)
 	done := 0
 	for _, page := range append(pages, more...) {
@@ -43,7 +43,7 @@ func TestRunbook(t *testing.T) {
 	require.Greater(t, done, 20, "where are the commands?")
 }
 
-// typeIt types a command, in a state of the cluster in which it makes sense, and wants it to succeed.
+// typeIt brings the cluster into a suitable state, runs a documented command, and requires it to succeed.
 func typeIt(t *testing.T, c *rig.Cluster, line string) {
 	c.T = t
 	folder := t.TempDir()
@@ -65,7 +65,7 @@ func typeIt(t *testing.T, c *rig.Cluster, line string) {
 	if m := regexp.MustCompile(`--leader (\w+)`).FindStringSubmatch(line); m != nil {
 		lead(m[1])
 	} else if strings.Contains(line, "failover") || strings.Contains(line, "reinit") {
-		lead("pg2") // who is not the one that is named
+		lead("pg2") // not the member that the command names
 	}
 	if strings.Contains(line, "--replace config.yml") {
 		run("pgregent show-config > config.yml")

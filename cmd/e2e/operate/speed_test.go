@@ -19,7 +19,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/dcstest/etcdserver"
 )
 
-// load is what some clients measured.
+// load is the result of a load test.
 type load struct {
 	requests, failed int
 	rate             float64 // per second
@@ -31,11 +31,10 @@ func (l load) String() string {
 		l.p99.Round(time.Microsecond))
 }
 
-// TestSpeed measures both programs in one run, and pgregent beside a server that is stuck.
+// TestSpeed compares the REST API performance of Patroni and pgregent, and measures pgregent while PostgreSQL hangs.
 //
-// Sixteen clients that ask again as soon as they have the answer keep every processor of the machine busy, with their
-// own work, too, and a percentile then says how the kernel shares them out. So the rate is measured that way, and the
-// time of an answer at the ten times of Patroni's rate that is to be reached.
+// Sixteen closed-loop clients saturate every CPU, so their latency percentiles mostly reflect kernel scheduling. The
+// test therefore measures throughput that way, and latency at the target rate of ten times Patroni's.
 func TestSpeed(t *testing.T) {
 	rig.Patroni(t, "patroni")
 	store := etcdserver.StartWith(t, etcdserver.Options{Members: 1})
@@ -46,14 +45,14 @@ func TestSpeed(t *testing.T) {
 	ours.Nodes[0].Start()
 	theirs.AwaitHealthy(steady)
 	ours.AwaitHealthy(steady)
-	ratio, duration := 3.0, time.Second // the short form runs on machines that do other things, too
+	ratio, duration := 3.0, time.Second // the short form runs on busy machines
 	if full() {
 		ratio, duration = 10, 5*time.Second
 	}
 	for _, path := range []string{"/patroni", "/primary"} {
 		for _, clients := range []int{1, 16} {
 			why := ""
-			for range 3 { // what another program disturbed is measured again
+			for range 3 { // retry in case of interference
 				if why = faster(t, theirs.Nodes[0], ours.Nodes[0], path, clients, duration, ratio); why == "" {
 					break
 				}
@@ -66,7 +65,7 @@ func TestSpeed(t *testing.T) {
 	t.Run("stuck", func(t *testing.T) { stuck(t, ours.Nodes[0], duration) })
 }
 
-// faster compares the programs once, and says what is not good enough.
+// faster runs one comparison and describes any missed target.
 func faster(t *testing.T, theirs, ours *rig.Node, path string, clients int, duration time.Duration,
 	ratio float64) string {
 	a := measure(theirs, path, clients, duration, 0)
@@ -81,7 +80,7 @@ func faster(t *testing.T, theirs, ours *rig.Node, path string, clients int, dura
 		t.Logf("    pgregent, at a given rate:   %v: %.1f times the requests, p99 1/%.1f", paced, paced.rate/a.rate,
 			float64(a.p99)/float64(paced.p99))
 		require.Zero(t, paced.failed)
-		p99 = min(p99, paced.p99) // both are at no less than the rate that is wanted
+		p99 = min(p99, paced.p99) // both runs reach at least the target rate
 	}
 	switch {
 	case b.rate < ratio*a.rate:
@@ -92,10 +91,10 @@ func faster(t *testing.T, theirs, ours *rig.Node, path string, clients int, dura
 	return ""
 }
 
-// stuckRate is how many requests a second are asked of a node whose server is stuck.
+// stuckRate is the request rate, per second, while PostgreSQL hangs.
 const stuckRate = 2000
 
-// stuck freezes PostgreSQL, all of it, and asks again.
+// stuck measures the REST API before and after freezing all PostgreSQL processes.
 func stuck(t *testing.T, d *rig.Node, duration time.Duration) {
 	before := measure(d, "/patroni", 4, duration, stuckRate)
 	frozen := d.Servers()
@@ -108,7 +107,7 @@ func stuck(t *testing.T, d *rig.Node, duration time.Duration) {
 	for _, pid := range frozen {
 		require.NoError(t, syscall.Kill(pid, syscall.SIGSTOP))
 	}
-	during := measure(d, "/patroni", 4, max(duration, 3*time.Second), stuckRate) // longer than a loop
+	during := measure(d, "/patroni", 4, max(duration, 3*time.Second), stuckRate) // longer than an HA cycle
 	thaw()
 	t.Logf("PostgreSQL answers: %v; it is stuck: %v", before, during)
 	require.Zero(t, during.failed)
@@ -116,8 +115,8 @@ func stuck(t *testing.T, d *rig.Node, duration time.Duration) {
 	rig.Eventually(t, steady, "it leads on", d.Primary)
 }
 
-// measure sends the same request from some clients, one after the other each, on a connection that is kept when the
-// server lets it. rate is how many a second they send together, 0: as many as they can.
+// measure repeats a request from concurrent clients, using keep-alive if the server allows it. rate is the total number
+// of requests per second, or 0 for no limit.
 func measure(d *rig.Node, path string, clients int, duration time.Duration, rate float64) load {
 	began := time.Now()
 	ends := began.Add(duration)
@@ -156,7 +155,7 @@ func measure(d *rig.Node, path string, clients int, duration time.Duration, rate
 	return l
 }
 
-// waitUntil is more exact than a timer of the runtime, which may be a millisecond late.
+// waitUntil sleeps more precisely than a Go timer, which may fire a millisecond late.
 func waitUntil(due time.Time) {
 	if left := time.Until(due); left > 0 {
 		ts := syscall.NsecToTimespec(int64(left))
@@ -164,7 +163,7 @@ func waitUntil(due time.Time) {
 	}
 }
 
-// client does little itself, so that it is the server that is measured.
+// client is a minimal HTTP client, so that the measurement reflects the server.
 type client struct {
 	addr, path string
 	request    []byte
@@ -192,7 +191,7 @@ func (c *client) get() error {
 	return err
 }
 
-// exchange sends the request and reads the answer. One without a length ends with the connection.
+// exchange sends the request and reads the response. Without Content-Length it reads until the connection closes.
 func (c *client) exchange() error {
 	if _, err := c.conn.Write(c.request); err != nil {
 		return err

@@ -13,11 +13,11 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// notable is a time without an acknowledged write that counts as an outage: beside it is what a busy machine does.
+// notable is the shortest write gap that counts as an outage. A busy machine can cause shorter ones.
 const notable = 400 * time.Millisecond
 
-// TestTakeOver hands a Patroni cluster of three over to pgregent, node by node, under a writer, and gives it back: the
-// same files, the same data directories, nothing copied anew.
+// TestTakeOver migrates a three-member Patroni cluster to pgregent and back, node by node under write load, reusing the
+// configuration files and data directories.
 func TestTakeOver(t *testing.T) {
 	stores := []string{"etcd"}
 	if full() {
@@ -63,9 +63,9 @@ func testTakeOver(t *testing.T, store string) {
 			require.True(t, os.SameFile(born[d.Name], versionFile(t, d)), "%s was copied anew", d.Name)
 			continue
 		}
-		// The last Patroni leader has followed our first promotion without being told its identity. Nothing on its disk
-		// can say that it was this promotion and no other of the same number (hazard B10), so it is copied, and what it
-		// had is kept.
+		// The last Patroni leader followed pgregent's first promotion without learning its identity. Nothing on its
+		// disk distinguishes that promotion from another with the same timeline number (hazard B10), so it is re-cloned
+		// and its old data is preserved.
 		if !os.SameFile(born[d.Name], versionFile(t, d)) {
 			require.DirExists(t, d.Data+".old")
 		}
@@ -84,8 +84,9 @@ func testTakeOver(t *testing.T, store string) {
 	require.Zero(t, lost)
 }
 
-// handOver changes the program of each node, the leader last, and returns when the leadership moved. The leader is
-// switched over first; where Pods are deleted it ends as it is, and has followed nobody when it starts again.
+// handOver replaces the daemon of each node, the leader last, and returns the interval in which the leader changed. It
+// switches over first, unless pods is set: then the leader is simply stopped, as when its Pod is deleted, and restarts
+// without having followed another leader.
 func handOver(t *testing.T, c *rig.Cluster, w *rig.Writer, pods bool, program func(*rig.Node)) rig.Gap {
 	old := c.Leader()
 	require.NotNil(t, old)
@@ -96,8 +97,8 @@ func handOver(t *testing.T, c *rig.Cluster, w *rig.Writer, pods bool, program fu
 	}
 	require.Equal(t, failed, w.Failures(), "no write fails while replicas are handed over")
 	if pgregentRuns(others[0]) && !pgregentRuns(old) {
-		// There is no lease record yet. Whoever takes the first one has watched for a ttl that there is none (lease
-		// rule R4), and an operator waits for that before the switchover.
+		// There is no lease record yet. The first one can be acquired only after observing its absence for a ttl (rule
+		// R4), so an operator waits that long before the switchover.
 		<-time.After(20 * time.Second)
 	}
 	began := time.Now()
@@ -123,20 +124,20 @@ func handOver(t *testing.T, c *rig.Cluster, w *rig.Writer, pods bool, program fu
 	return move
 }
 
-// swap stops what runs a replica and starts the other program on the same file and directory.
+// swap restarts a replica under the other daemon, with the same configuration and data directory.
 func swap(t *testing.T, d *rig.Node, program func(*rig.Node)) {
 	began := time.Now()
 	d.HandTo(program)
 	t.Logf("%s was handed over within %v", d.Name, time.Since(began).Round(10*time.Millisecond))
 }
 
-// pgregentRuns reports whether a node's answers have our own object.
+// pgregentRuns reports whether a node's status contains the "pgregent" object.
 func pgregentRuns(d *rig.Node) bool {
 	_, body := d.Get("/patroni")
 	return body["pgregent"] != nil
 }
 
-// versionFile is a file that nobody writes again, unless the data directory is made anew.
+// versionFile stats PG_VERSION, which is replaced only when the data directory is re-created.
 func versionFile(t testing.TB, d *rig.Node) os.FileInfo {
 	t.Helper()
 	info, err := os.Stat(filepath.Join(d.Data, "PG_VERSION"))
@@ -144,7 +145,7 @@ func versionFile(t testing.TB, d *rig.Node) os.FileInfo {
 	return info
 }
 
-// leaderSignal is where a leader's standby.signal would be.
+// leaderSignal returns the path of a primary's standby.signal. For a replica it returns a path that never exists.
 func leaderSignal(d *rig.Node) string {
 	if !d.Primary() {
 		return filepath.Join(d.Data, "of a replica it may be")

@@ -24,7 +24,7 @@ import (
 
 var shots = flag.String("shots", "", "a folder for pictures of the page, which the user postgres may write")
 
-// node is a node that has nothing but an Overview.
+// node is a fake rest.Node that serves a fixed Overview.
 type node struct {
 	rest.Node
 	mu   sync.Mutex
@@ -41,14 +41,14 @@ func (n *node) Overview(context.Context) (rest.Overview, error) {
 	return n.over, n.err
 }
 
-// becomes changes what it says from now on.
+// becomes replaces the result of Overview.
 func (n *node) becomes(o rest.Overview, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.over, n.err = o, err
 }
 
-// serve serves a node at an address; port 0 is any.
+// serve serves a node's REST API at an address. Port 0 picks a free port.
 func serve(t *testing.T, n *node, o rest.Options, address string) (s *http.Server, at string) {
 	l, err := net.Listen("tcp", address)
 	require.NoError(t, err)
@@ -63,10 +63,10 @@ type tab struct {
 	t        *testing.T
 	ctx      context.Context
 	mu       *sync.Mutex
-	messages *[]string // of the console
+	messages *[]string // console messages
 }
 
-// browser starts one. What its console says is looked at when the test ends.
+// browser starts a browser. Its console messages are checked when the test ends.
 func browser(t *testing.T) tab {
 	program := os.Getenv("PGREGENT_CHROMIUM")
 	if program == "" {
@@ -94,7 +94,7 @@ func browser(t *testing.T) tab {
 	return b
 }
 
-// said is what the console has said since it was asked last.
+// said returns the console messages since the previous call.
 func (b tab) said() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -110,7 +110,7 @@ func do[T any](b tab, a chromedp.Action[T]) T {
 	return v
 }
 
-// call has the browser do what has no Action.
+// call runs a DevTools command that has no chromedp.Action.
 func call[P, R any](b tab, c cdp.Command[P, R], p P) R {
 	b.t.Helper()
 	v, err := chromedp.Call(b.ctx, c, p)
@@ -118,7 +118,7 @@ func call[P, R any](b tab, c cdp.Command[P, R], p P) R {
 	return v
 }
 
-// js is the value of an expression in the page, or of what it promises.
+// js evaluates an expression in the page, awaiting it if it is a promise.
 func js[T any](b tab, expression string) T {
 	b.t.Helper()
 	return do(b, chromedp.Evaluate[T](expression, chromedp.EvalAwaitPromise))
@@ -131,10 +131,10 @@ func (b tab) until(expression string) {
 	require.NoError(b.t, err, "%s\n%s", expression, b.text())
 }
 
-// text is what can be read.
+// text returns the page's visible text.
 func (b tab) text() string { return js[string](b, "document.body.innerText") }
 
-// looks has the page shown on a screen of that width, in a colour scheme.
+// looks sets the viewport width and the color scheme.
 func (b tab) looks(width int64, scheme string) {
 	do(b, chromedp.EmulateViewport(width, 900))
 	call(b, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
@@ -142,7 +142,7 @@ func (b tab) looks(width int64, scheme string) {
 	js[any](b, `new Promise(done => requestAnimationFrame(() => requestAnimationFrame(done)))`)
 }
 
-// open shows the page of a cluster.
+// open loads the status page for a cluster overview.
 func (b tab) open(o rest.Overview) *node {
 	n := &node{over: o}
 	_, at := serve(b.t, n, rest.Options{}, "127.0.0.1:0")
@@ -151,10 +151,10 @@ func (b tab) open(o rest.Overview) *node {
 	return n
 }
 
-// press clicks on a button.
+// press clicks the button with the given label.
 func (b tab) press(text string) { do(b, chromedp.Click(fmt.Sprintf(`//button[.=%q]`, text))) }
 
-// shot takes a picture of the whole page, or of the screen.
+// shot saves a screenshot of the whole page or the viewport, if -shots is set.
 func (b tab) shot(name string, whole bool) {
 	if *shots == "" {
 		return

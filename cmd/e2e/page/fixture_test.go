@@ -12,7 +12,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Members of the fixtures.
+// Member names of the fixtures.
 const (
 	fra1 = "pg-fra-1"
 	fra2 = "pg-fra-2"
@@ -30,7 +30,7 @@ func phases(of ...any) (out []events.Phase) {
 	return out
 }
 
-// outage is one that began and ended at times; each note is so long after its begin.
+// outage completes o with a start time, a duration, and notes keyed by their offset from the start.
 func outage(o events.Outage, began time.Time, took time.Duration, notes map[time.Duration]events.Note) events.Outage {
 	o.Began, o.Ended = began.Truncate(time.Millisecond), began.Truncate(time.Millisecond).Add(took)
 	for at, n := range notes {
@@ -92,8 +92,8 @@ func member(name, host, role string, lag int64) rest.MemberOverview {
 		IfLost: fra1 + " goes on leading, and nobody who writes notices"}
 }
 
-// healthy is a cluster of three that takes writes, with a past: a switchover, a restart of PostgreSQL in place, a
-// failover that lost something, and another switchover.
+// healthy returns a writable three-member cluster whose history has a switchover, a restart in place, a failover with
+// data loss, and another switchover.
 func healthy(now time.Time) rest.Overview {
 	o := rest.Overview{Scope: "orders", At: now, By: fra2, Leader: fra1, Writes: true, Well: true,
 		Summary: fra1 + " leads and takes writes, and 2 of 2 others could take over",
@@ -127,7 +127,7 @@ func healthy(now time.Time) rest.Overview {
 	return o
 }
 
-// down is the same cluster when its leader has no room left, and nobody can take over.
+// down returns the healthy cluster after its leader's disk filled up, with no eligible candidate.
 func down(now time.Time) rest.Overview {
 	const full = "the disk of the WAL (/srv/pg/wal, /dev/nvme1n1) is full: 3 MB left; make room, and it goes on by itself"
 	o, began := healthy(now), now.Add(-4*time.Minute-12*time.Second)
@@ -162,7 +162,7 @@ func down(now time.Time) rest.Overview {
 	return o
 }
 
-// unheard is the same cluster when neither its leader nor the store answers the member that is asked.
+// unheard returns the healthy cluster as seen by a member that reaches neither the leader nor the DCS.
 func unheard(now time.Time) rest.Overview {
 	o, heard := healthy(now), now.Add(-47*time.Second)
 	u := events.Unheard{By: fra2, Leader: fra1, Heard: heard, Store: now.Add(-3 * time.Minute),
@@ -180,14 +180,14 @@ func unheard(now time.Time) rest.Overview {
 	return o
 }
 
-// empty is a cluster of two without a past.
+// empty returns a two-member cluster without history.
 func empty(now time.Time) rest.Overview {
 	o := healthy(now)
 	o.Members, o.Leaderships, o.Outages, o.Since = o.Members[:2], nil, nil, now.Add(-90*time.Second)
 	return o
 }
 
-// year is a cluster of nine with n outages in a year.
+// year returns a nine-member cluster with n outages in one year.
 func year(now time.Time, n int) rest.Overview {
 	o := healthy(now)
 	for i := range 6 {

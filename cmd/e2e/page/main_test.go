@@ -1,4 +1,4 @@
-// Package page holds the tests of the page that every node serves, in a browser.
+// Package page tests the status page, which every node serves, in a browser.
 package page
 
 import (

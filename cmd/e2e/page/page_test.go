@@ -20,7 +20,7 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// answers are the ten questions of somebody who is woken at night, and where the page answers them.
+// answers lists the questions of an on-call engineer and where the page answers them.
 var answers = []struct{ question, where, answer string }{
 	{"who leads, since when?", "#state", "pg-fra-1 leads and takes writes"},
 	{"who leads, since when?", "#state", "for 2 days"},
@@ -36,10 +36,10 @@ var answers = []struct{ question, where, answer string }{
 	{"what if the present leader is lost now?", "#members", "pg-fra-2 takes over after 1.5s at most, and no acknowledged"},
 }
 
-// row is the button that chooses the newest outage of a kind.
+// row returns the XPath of the button that selects the newest outage of a kind.
 func row(kind string) string { return `//td[contains(., "` + kind + `")]/../td/button` }
 
-// An incident is chosen, and the page answers all that is asked of it.
+// TestAnswers selects an incident and checks that the page answers every question about it.
 func TestAnswers(t *testing.T) {
 	b := browser(t)
 	b.looks(1200, "light")
@@ -56,7 +56,7 @@ func TestAnswers(t *testing.T) {
 	require.Empty(t, b.said())
 }
 
-// What comes from outside is text, and would not run if it were not.
+// TestText checks that untrusted data is rendered as text, and that injected scripts would be blocked anyway.
 func TestText(t *testing.T) {
 	const evil = `<img src=x onerror="document.title='got in'"><script>alert(1)</script>`
 	o := down(time.Now())
@@ -76,7 +76,7 @@ func TestText(t *testing.T) {
 	require.Contains(t, strings.Join(b.said(), "\n"), "Content Security Policy")
 }
 
-// Everything can be reached and done with the keys alone, and the focus stays while the page changes.
+// TestKeyboard checks that the page is fully usable by keyboard and keeps the focus across updates.
 func TestKeyboard(t *testing.T) {
 	b := browser(t)
 	b.open(healthy(time.Now()))
@@ -105,13 +105,14 @@ func TestKeyboard(t *testing.T) {
 	require.Empty(t, b.said())
 }
 
-// A switchover of a third of a second can be seen and chosen in a year, and the drawing moves and zooms under a mouse.
+// TestDrawing checks that a 0.3 s switchover is visible and selectable in the one-year view, and that the mouse pans
+// and zooms the chart.
 func TestDrawing(t *testing.T) {
 	b := browser(t)
 	b.looks(1200, "light")
 	b.open(healthy(time.Now()))
 	b.press("year")
-	b.until(`document.querySelectorAll('#drawing .glyph').length === 3`) // two are too close to be told apart
+	b.until(`document.querySelectorAll('#drawing .glyph').length === 3`) // two are merged because they are too close
 	at := js[[]float64](b, `(() => { const r = [...document.querySelectorAll('#drawing .glyph')].at(-1).getBoundingClientRect()
 		return [r.x + r.width / 2, r.y + r.height / 2] })()`)
 	do(b, chromedp.MouseClickXY(at[0], at[1]))
@@ -126,7 +127,7 @@ func TestDrawing(t *testing.T) {
 	require.Empty(t, b.said())
 }
 
-// A screen reader finds regions with names, a name for everything that can be done, and a table behind the drawing.
+// TestReader checks screen reader support: named regions, named controls, and a table equivalent of the chart.
 func TestReader(t *testing.T) {
 	b := browser(t)
 	b.open(healthy(time.Now()))
@@ -154,7 +155,7 @@ func TestReader(t *testing.T) {
 	require.Equal(t, []string{"When", "What", "No writes for", "Leader", "Lost"}, all["columnheader"])
 }
 
-// contrast finds texts whose contrast is below that of WCAG's level AA.
+// contrast is a script that finds text below the WCAG AA contrast ratio.
 const contrast = `(() => {
 	const light = c => { const [r, g, b] = c.match(/[\d.]+/g).map(v => (v /= 255) <= .04045 ? v / 12.92 : ((v + .055) / 1.055) ** 2.4); return .2126 * r + .7152 * g + .0722 * b }
 	const behind = e => { for (; e; e = e.parentElement) { const c = getComputedStyle(e).backgroundColor; if (!c.endsWith(', 0)')) return c } }
@@ -168,7 +169,7 @@ const contrast = `(() => {
 	return bad
 })()`
 
-// The page fits on every screen, whatever it shows, and can be read in the light and in the dark.
+// TestLooks checks that the page fits every screen width and is legible in both color schemes.
 func TestLooks(t *testing.T) {
 	b := browser(t)
 	long := healthy(time.Now())
@@ -190,8 +191,8 @@ func TestLooks(t *testing.T) {
 	require.Empty(t, b.said())
 }
 
-// What changes is shown within seconds, and said once. When the member is silent, the page says so, and since when; it
-// finds the way back by itself.
+// TestLive checks that changes appear within seconds and are announced once. If the member is unreachable, the page
+// shows since when and reconnects by itself.
 func TestLive(t *testing.T) {
 	b := browser(t)
 	now := time.Now()
@@ -238,7 +239,7 @@ func TestLive(t *testing.T) {
 	b.until(`document.querySelector('#old').hidden`)
 }
 
-// Times are those of the reader's zone, and exact when asked for.
+// TestTimes checks that times are shown in the browser's time zone, with full precision on request.
 func TestTimes(t *testing.T) {
 	b := browser(t)
 	call(b, emulation.SetTimezoneOverride, emulation.SetTimezoneOverrideParams{TimezoneID: "Asia/Kolkata"})
@@ -255,7 +256,8 @@ func TestTimes(t *testing.T) {
 	}
 }
 
-// Where reading needs a role, the browser asks for the password once. Without JavaScript the page says where to look.
+// TestProtected checks that the browser authenticates once when reads are protected, and that the page points to
+// alternatives without JavaScript.
 func TestProtected(t *testing.T) {
 	b := browser(t)
 	eve := rest.Credential{Name: "eve", Password: "secret", Role: rest.RoleRead}
@@ -270,7 +272,7 @@ func TestProtected(t *testing.T) {
 	require.Contains(t, do(b, chromedp.Text("main")), "This page needs JavaScript. /overview says the same as JSON")
 }
 
-// What the page says of 500 outages is what the account says of them.
+// TestStories checks that the page's descriptions of 500 outages match the incident reports.
 func TestStories(t *testing.T) {
 	b := browser(t)
 	all := year(time.Now(), 500)
@@ -323,7 +325,7 @@ func TestYear(t *testing.T) {
 	t.Logf("shown after %v, moved in %v", shown, moved)
 }
 
-// busy is how long the page's thread is at work on something.
+// busy returns the CPU time that the page's thread spends on an expression.
 func (b tab) busy(expression string) time.Duration {
 	b.t.Helper()
 	at := func() float64 {

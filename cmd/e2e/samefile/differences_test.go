@@ -2,14 +2,14 @@ package samefile
 
 import "regexp"
 
-// difference is an outcome that pgregent means to have other than Patroni, and why.
+// difference is an intentional difference from Patroni in an outcome.
 type difference struct {
 	row, what    string // regular expressions
-	theirs, ours string // over the values; (absent): there is none
+	theirs, ours string // regular expressions for the values; "(absent)" if there is none
 	why          string
 }
 
-// differences are all of them.
+// differences lists the intentional differences.
 func differences() []difference {
 	return []difference{
 		{`.*`, `folder <DATA>.pgregent`, `\(absent\)`, `is there`, "what the agent itself keeps"},
@@ -46,7 +46,7 @@ func differences() []difference {
 	}
 }
 
-// either are those where Patroni itself does now the one, now the other.
+// either lists the differences in which Patroni's own behavior is nondeterministic.
 func either() []difference {
 	return []difference{
 		{`handover`, `call 3`, `.*"on_stop" "primary".*`, `.*"on_stop" "demoted".*`,

@@ -1,6 +1,5 @@
-// Package samefile shows that a configuration file that was written for Patroni does the same here: each is started
-// once under a real Patroni and once under pgregent, in the same state, and what came of it is compared. Real
-// PostgreSQL, real etcd, real Patroni.
+// Package samefile tests that a Patroni configuration file has the same effect under pgregent. It starts each file
+// under both daemons from the same state and compares the outcomes. It uses real PostgreSQL, etcd and Patroni.
 package samefile
 
 import (

@@ -19,37 +19,37 @@ import (
 	"github.com/pgregent/pgregent/dcs/dcstest/etcdserver"
 )
 
-// times are the same for both programs: the shortest ttl that Patroni takes.
+// times are the timings for both daemons, with the shortest ttl that Patroni accepts.
 const times = `
     ttl: 20
     loop_wait: 1
     retry_timeout: 5
     failsafe_mode: false`
 
-// member is one started program with a file, and the scripts that the file names.
+// member is a daemon with its configuration file and the scripts that the file refers to.
 type member struct {
 	*rig.Node
 	t       *testing.T
-	scripts string // their folder
-	// what stands for a part of this side alone in the file, and in what is compared
+	scripts string // script directory
+	// names pairs each side-specific value with its placeholder in files and outcomes.
 	names [][2]string
 }
 
-// side is one of the two programs, and what its rows share.
+// side is one of the two daemons and the state that its test cases share.
 type side struct {
 	name  string
 	store *etcdserver.Cluster
-	home  *member // a primary that others join, copy and follow; nil: not yet
+	home  *member // primary that other members join, clone and follow; nil until started
 }
 
-// given is the environment that both programs are started with.
+// given returns the environment for both daemons.
 func given(scripts string) []string {
 	return []string{"PATH=" + scripts + ":" + os.Getenv("PATH"), "HOME=" + scripts, "LANG=C.UTF-8", "SITE=east",
 		"PGDATA=/somewhere/else", "PGPASSFILE=/srv/pgpass", "PATRONI_REPLICATION_PASSWORD=rep-secret",
 		"PGREGENT_CACHE=" + os.Getenv("PGREGENT_CACHE")}
 }
 
-// prolog is how each script begins: it notes how it was called.
+// prolog starts every script. It records how the script was called.
 const prolog = `#!/bin/sh
 at=$(dirname "$0")/calls/$(date +%s%N)
 for a; do case $a in --datadir=*) datadir=${a#*=} ;; esac; done
@@ -58,7 +58,7 @@ mv "$at.part" "$at.call"
 echo "heard: $0"
 `
 
-// member makes the member of a row, and does not start it.
+// member creates the member for a test case without starting it.
 func (s *side) member(t *testing.T, r row, in *member) *member {
 	scope := s.name + "-" + strings.ReplaceAll(r.name, " ", "-")
 	if r.joins {
@@ -87,7 +87,7 @@ func (s *side) member(t *testing.T, r row, in *member) *member {
 	return m
 }
 
-// fill puts the real things into a text.
+// fill replaces the placeholders in text with their values.
 func (m *member) fill(text string) string {
 	for _, n := range m.names {
 		text = strings.ReplaceAll(text, "<"+n[1]+">", n[0])
@@ -95,7 +95,7 @@ func (m *member) fill(text string) string {
 	return text
 }
 
-// plain takes them out again, the longest first: the digits of a port may be part of a path.
+// plain is the inverse of fill. It replaces the longest values first, because a port number may occur in a path.
 func (m *member) plain(text string) string {
 	for _, n := range slices.SortedFunc(slices.Values(m.names), func(a, b [2]string) int {
 		return len(b[0]) - len(a[0])
@@ -105,7 +105,7 @@ func (m *member) plain(text string) string {
 	return text
 }
 
-// lay puts what a row says over the member's file, as it is written there. A null removes a setting.
+// lay merges YAML text into the member's configuration file, preserving its notation. A null removes a setting.
 func (m *member) lay(text string) {
 	b, err := os.ReadFile(m.File)
 	require.NoError(m.t, err)
@@ -138,7 +138,7 @@ func layNode(base, over *yaml.Node) {
 	}
 }
 
-// status is what GET /patroni says, in short.
+// status returns the role, state and replication state from GET /patroni.
 func (m *member) status() string {
 	if !m.Running() {
 		return ended
@@ -147,7 +147,7 @@ func (m *member) status() string {
 	return fmt.Sprintf("%v %v %v", body["role"], body["state"], body["replication_state"])
 }
 
-// backup makes what scripts copy, and WAL behind it, up to a named point and beyond.
+// backup takes the base backup that the scripts copy, and then writes WAL before and after a named restore point.
 func (s *side) backup(t *testing.T) {
 	cmd := exec.Command(filepath.Join(s.home.C.Bin, "pg_basebackup"), "-D", filepath.Join(s.home.C.Root, "backup"),
 		"-c", "fast", "-N", "-X", "stream", "-d", fmt.Sprintf("host=127.0.0.1 port=%d user=replicator", s.home.PGPort))

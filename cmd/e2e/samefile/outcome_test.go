@@ -15,17 +15,17 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// outcome is all that came of a file, by what it is.
+// outcome holds the observed effects of a configuration file, by name.
 type outcome map[string]string
 
 // call is one call of a script.
 type call struct {
-	data      string // the version of what is in the data directory that it is given
+	data      string // PG_VERSION of the data directory passed to the script
 	dir, pass string
 	argv, env []string
 }
 
-// calls are those of the member's scripts, in their order.
+// calls returns the recorded calls of the member's scripts, in order.
 func (m *member) calls() (all []call) {
 	files, _ := filepath.Glob(filepath.Join(m.scripts, "calls", "*.call"))
 	slices.Sort(files)
@@ -38,17 +38,17 @@ func (m *member) calls() (all []call) {
 	return all
 }
 
-// describe puts the calls into an outcome.
+// describe adds the script calls to an outcome.
 func (m *member) describe(out outcome, r row) {
 	all := m.calls()
 	log, _ := os.ReadFile(m.Log())
-	if r.until == failed { // some try again
+	if r.until == failed { // failed steps may be retried
 		all = all[:min(len(all), r.calls)]
 	}
 	for i, c := range all {
 		what := fmt.Sprintf("call %d", i+1)
 		out[what] = m.plain(fmt.Sprintf("%q", inOrder(c.argv)))
-		if filepath.Base(c.argv[0]) == "pg_basebackup" { // how it is run is the agent's own affair
+		if filepath.Base(c.argv[0]) == "pg_basebackup" { // how it is invoked is an implementation detail
 			out[what] = "pg_basebackup " + strings.Join(operators(c.argv), " ")
 			continue
 		}
@@ -63,7 +63,7 @@ func (m *member) describe(out outcome, r row) {
 		for _, kv := range c.env {
 			name, value, _ := strings.Cut(kv, "=")
 			if strings.HasPrefix(name, "PYTHON") || slices.Contains([]string{"PWD", "OLDPWD", "SHLVL", "_"}, name) {
-				continue // the shell's, and the interpreter's
+				continue // set by the shell or the interpreter
 			}
 			if !slices.Contains(had, kv) {
 				out[what+" gets "+name] = m.plain(value)
@@ -77,8 +77,7 @@ func (m *member) describe(out outcome, r row) {
 	}
 }
 
-// inOrder sorts named arguments that follow each other: Patroni has those of a section in the order of the file, and
-// pgregent in that of their names.
+// inOrder sorts runs of named arguments. Patroni passes them in file order, pgregent sorted by name.
 func inOrder(argv []string) []string {
 	out := slices.Clone(argv)
 	named := func(i int) bool { return strings.HasPrefix(out[i], "--") && strings.Contains(out[i], "=") }
@@ -92,7 +91,7 @@ func inOrder(argv []string) []string {
 	return out
 }
 
-// operators are the options of pg_basebackup that somebody has set.
+// operators returns the pg_basebackup options that come from the configuration.
 func operators(argv []string) []string {
 	return slices.Sorted(func(yield func(string) bool) {
 		for _, word := range argv {
@@ -105,7 +104,7 @@ func operators(argv []string) []string {
 	})
 }
 
-// looks are what is asked of every server that answers: name and value.
+// looks are the queries run on every reachable server. Each returns name and value columns.
 var looks = []string{
 	`SELECT 'setting ' || name, setting FROM pg_settings WHERE source IN ('configuration file', 'command line') AND setting IS DISTINCT FROM boot_val`,
 	`SELECT 'setting ' || name || ' waits', 'for a restart' FROM pg_settings WHERE pending_restart`,
@@ -115,7 +114,7 @@ var looks = []string{
 	`SELECT 'role ' || rolname, concat_ws(' ', rolsuper, rolreplication, rolcanlogin, rolpassword IS NOT NULL) FROM pg_authid WHERE rolname !~ '^pg_'`,
 }
 
-// outcome looks at everything.
+// outcome collects the member's complete outcome.
 func (m *member) outcome(r row) outcome {
 	out := outcome{"status": m.status()}
 	for _, file := range []string{"standby.signal", "recovery.signal"} {
@@ -138,7 +137,7 @@ func (m *member) outcome(r row) outcome {
 	}
 	m.describe(out, r)
 	m.ask(out, append(slices.Clone(looks), r.asks...))
-	for _, other := range rows() { // who else is there depends on the time
+	for _, other := range rows() { // which other members exist depends on timing
 		if other.joins && other.name != r.name {
 			delete(out, "slot "+cluster.SlotName(other.member()))
 		}
@@ -146,7 +145,7 @@ func (m *member) outcome(r row) outcome {
 	return out
 }
 
-// ask adds what the server answers; nothing when there is none.
+// ask adds the query results to out. It adds nothing if the server is unreachable.
 func (m *member) ask(out outcome, queries []string) {
 	ctx, cancel := context.WithTimeout(m.t.Context(), 2*time.Second)
 	defer cancel()

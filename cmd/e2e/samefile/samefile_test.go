@@ -17,46 +17,46 @@ import (
 	"github.com/pgregent/pgregent/dcs/dcstest/etcdserver"
 )
 
-// Limits of a row: until it has come to its end, and how much longer its outcome may differ.
+// Timeouts for a test case to reach its final status, and then for the outcomes to converge.
 const (
 	steady = time.Minute
 	settle = 15 * time.Second
 )
 
-// What GET /patroni says when a row has come to its end.
+// Final statuses of a test case, as returned by member.status.
 const (
 	leads   = "primary running <nil>"
 	streams = "replica running streaming"
-	ended   = "ended" // the agent has
+	ended   = "ended" // the daemon has exited
 )
 
-// row is a configuration file as users of Patroni write it, laid over one that every member needs, and when to look.
+// row is a test case: a typical Patroni configuration, merged into the base file, and the state to wait for.
 type row struct {
 	name    string
-	joins   bool              // a cluster that is there already; else it makes one of its own
-	file    string            // <SCRIPTS>, <HOME> and others stand for what each side has of its own
-	scripts map[string]string // what they do besides noting how they were called
-	calls   int               // how many calls are waited for
-	until   string            // empty: it leads, or streams
-	asks    []string          // further queries: name and value
-	pg      string            // the version of PostgreSQL; empty: 15
-	then    *row              // a second member, which joins when this one has come to its end
-	changes []change          // what is done to them then
-	stops   bool              // in the end the agent is stopped in order
+	joins   bool              // join the existing cluster instead of bootstrapping one
+	file    string            // <SCRIPTS>, <HOME> and others are placeholders for side-specific values
+	scripts map[string]string // script bodies, run after the call is recorded
+	calls   int               // number of script calls to wait for
+	until   string            // final status; default: primary, or streaming if it joins
+	asks    []string          // additional queries that return name and value
+	pg      string            // PostgreSQL version; default: 15
+	then    *row              // second member, which joins once this one has reached its status
+	changes []change          // operations to apply afterwards
+	stops   bool              // finally shut the daemon down gracefully
 }
 
-// change is something that an operator does, all of it to the first member.
+// change is an operator action, sent to the first member.
 type change struct {
 	sql    []string
-	config string    // PATCH /config, with a slot that both members have in the end
-	marker string    // its name
+	config string    // PATCH /config; includes a marker slot that both members must create
+	marker string    // name of the marker slot
 	post   string    // POST /switchover
-	anew   bool      // POST /reinitialize, to the second member
-	calls  [2]int    // of the members' scripts, in the end; 0: as before
-	until  [2]string // of the two members; empty: as before
+	anew   bool      // POST /reinitialize to the second member
+	calls  [2]int    // expected script calls per member; 0: unchanged
+	until  [2]string // expected status per member; empty: unchanged
 }
 
-// member is the name of the one that the row starts.
+// member returns the name of the member that the case starts.
 func (r row) member() string {
 	if r.joins {
 		return strings.ReplaceAll(r.name, " ", "-")
@@ -64,7 +64,7 @@ func (r row) member() string {
 	return "pg1"
 }
 
-// end is the status at the end.
+// end returns the expected final status.
 func (r row) end() string {
 	switch {
 	case r.until != "":
@@ -75,15 +75,15 @@ func (r row) end() string {
 	return leads
 }
 
-// table compares the two programs.
+// table compares the two daemons.
 type table struct {
 	sides [2]*side // Patroni, pgregent
 	mu    sync.Mutex
-	used  map[int]bool // differences that were met
+	used  map[int]bool // entries of differences that matched
 }
 
-// TestSameFile starts each file of the table under both programs and compares what came of it. What is meant to differ
-// is in the table of differences.
+// TestSameFile starts each configuration under both daemons and compares the outcomes. Intentional differences are
+// listed in differences.
 func TestSameFile(t *testing.T) {
 	rig.Patroni(t, "patroni")
 	store := etcdserver.StartWith(t, etcdserver.Options{Members: 1,
@@ -95,7 +95,7 @@ func TestSameFile(t *testing.T) {
 		s.backup(t)
 	}
 	var wg sync.WaitGroup
-	some := make(chan struct{}, 4) // they mostly wait
+	some := make(chan struct{}, 4) // the cases mostly wait
 	for _, r := range rows() {
 		some <- struct{}{}
 		wg.Go(func() {
@@ -112,7 +112,7 @@ func TestSameFile(t *testing.T) {
 	t.Logf("%d files, %d intended differences", len(rows())+1, len(differences()))
 }
 
-// play starts a row's file under both programs and compares the outcomes. The member joins the cluster of in, if any.
+// play starts a case under both daemons and compares the outcomes. The members join the clusters of in, if set.
 func (tab *table) play(t *testing.T, r row, in [2]*member) (members [2]*member) {
 	t.Helper()
 	for i, s := range tab.sides {
@@ -149,7 +149,7 @@ func (tab *table) play(t *testing.T, r row, in [2]*member) (members [2]*member) 
 	return members
 }
 
-// same waits until both have come to the end, and compares. marker is a slot that has to be there.
+// same waits until both members have the status end and the slot marker, if any, and compares their outcomes.
 func (tab *table) same(t *testing.T, r row, members [2]*member, end, marker string) {
 	t.Helper()
 	began := time.Now()
@@ -175,7 +175,7 @@ func (tab *table) same(t *testing.T, r row, members [2]*member, end, marker stri
 	}
 }
 
-// await is rig.Await for what costs both programs a question each time: they are to do something else.
+// await is like rig.Await but polls slowly, because each poll puts load on both daemons.
 func await(within time.Duration, ok func() bool) {
 	tick := time.NewTicker(250 * time.Millisecond)
 	defer tick.Stop()
@@ -184,7 +184,7 @@ func await(within time.Duration, ok func() bool) {
 	}
 }
 
-// stop ends both agents in order, when the row says so.
+// stop shuts both daemons down gracefully if the case asks for it.
 func (tab *table) stop(t *testing.T, r row, members [2]*member) {
 	if !r.stops || t.Failed() {
 		return
@@ -195,7 +195,7 @@ func (tab *table) stop(t *testing.T, r row, members [2]*member) {
 	tab.same(t, r, members, ended, "")
 }
 
-// compare returns what differs and is not meant to.
+// compare returns the unintended differences.
 func (tab *table) compare(r row, theirs, ours outcome) (found []string) {
 	all := maps.Clone(theirs)
 	maps.Copy(all, ours)
@@ -215,7 +215,7 @@ func (tab *table) compare(r row, theirs, ours outcome) (found []string) {
 	return found
 }
 
-// change does what an operator does.
+// change performs an operator action.
 func (m *member) change(c change) {
 	m.t.Helper()
 	ctx, cancel := context.WithTimeout(m.t.Context(), steady)

@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// schema prints the path of every setting that Patroni's own check of a configuration file knows.
+// schema is a Python script that prints the path of every setting known to Patroni's validator.
 const schema = `
 from patroni.validator import schema, Schema, Optional, Or, Case, AtMostOne
 
@@ -36,7 +36,7 @@ def walk(v, path):
 walk(schema, [])
 `
 
-// TestEverySettingIsKnown: docs/reference/settings.md says so.
+// TestEverySettingIsKnown checks that pgregent knows every Patroni setting, as docs/reference/settings.md claims.
 func TestEverySettingIsKnown(t *testing.T) {
 	patroni := os.Getenv("PGREGENT_PATRONI")
 	if patroni == "" {
@@ -47,7 +47,7 @@ func TestEverySettingIsKnown(t *testing.T) {
 		"PYTHONPATH="+filepath.Join(patroni, "usr/lib/python3/dist-packages"))
 	out, err := cmd.Output()
 	require.NoError(t, err)
-	// What is said of a mapping as a whole counts for what is below it, unless some of that is described alone.
+	// A documented mapping covers all its keys, unless some of them are documented individually.
 	known, apart := map[string]bool{}, map[string]bool{}
 	know := func(path string) {
 		known[path] = true

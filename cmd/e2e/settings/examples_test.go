@@ -10,8 +10,8 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// TestLockedOut: one line that would shut the agents out of their own servers is not taken over, by no restart either,
-// and correcting it heals.
+// TestLockedOut checks that a setting that would lock the agents out of PostgreSQL is never applied, even by a restart,
+// and that correcting it clears the problem.
 func TestLockedOut(t *testing.T) {
 	c := newCluster(t, "15", 2)
 	l := c.Leader()

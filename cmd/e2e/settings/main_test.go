@@ -1,7 +1,7 @@
-// Package settings changes the settings of a running cluster as operators do, well and badly, and takes them back.
+// Package settings applies valid and invalid configuration changes to a running cluster and reverts them.
 //
-// PROVE=full changes them at random for an hour, PROVE=short (the default) for half a minute; FOR=10m says another
-// time, SEED=n repeats the choices of an earlier call, PG=17 takes another server.
+// PROVE=full makes random changes for an hour and PROVE=short (the default) for 30 seconds. FOR=10m overrides the
+// duration, SEED=n repeats earlier random choices, and PG=17 selects the PostgreSQL version.
 package settings
 
 import (

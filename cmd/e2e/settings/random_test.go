@@ -18,11 +18,11 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// change is one thing that an operator does to the settings.
+// change is a configuration change by an operator.
 type change struct {
-	names  string         // what a complaint names, empty: the change is good
+	names  string         // setting that the reported problem must name; empty for a valid change
 	values map[string]any // parameters
-	hba    []string       // in the place of parameters
+	hba    []string       // pg_hba lines, instead of parameters
 }
 
 func param(name string, value any) change { return change{values: map[string]any{name: value}} }
@@ -30,8 +30,8 @@ func bad(name string, value any) change {
 	return change{names: name, values: map[string]any{name: value}}
 }
 
-// changes are all that may be done. What is said to be bad would end the server at once or at its next start, or shut
-// the agent out.
+// changes returns the changes to choose from. An invalid one would stop the server, immediately or at its next start,
+// or lock the agent out.
 func changes() []change {
 	return []change{
 		param("work_mem", "5MB"), param("work_mem", "6MB"), param("maintenance_work_mem", "32MB"),
@@ -48,7 +48,7 @@ func changes() []change {
 		bad("work_mem", "lots"),
 		bad("wal_buffers", "-7"), {names: "log", values: map[string]any{"no_such_parameter": "x"}}, bad("max_connections", 3),
 		bad("max_locks_per_transaction", 1000000000),
-		// only a real start finds it
+		// Only a real server start detects this one.
 		{names: "log", values: map[string]any{"logging_collector": "on", "log_directory": "/proc/no/such/folder"}},
 		{names: "pg_hba", hba: []string{"host app app 0.0.0.0/0 scram-sha-256"}},
 		{names: "pg_hba", hba: []string{"host all all"}},
@@ -58,7 +58,7 @@ func changes() []change {
 
 func (c change) String() string { return strings.TrimSpace(fmt.Sprint(c.values, c.hba)) }
 
-// events are what may happen between a change and its undoing. After each of them the cluster takes writes again by
+// events returns the faults that may occur between a change and its reversal. The cluster must recover from each by
 // itself.
 func events() map[string]func(*testing.T, *rig.Cluster) {
 	return map[string]func(*testing.T, *rig.Cluster){
@@ -92,7 +92,7 @@ func leader(c *rig.Cluster) *rig.Node {
 	return c.Leader()
 }
 
-// duration is how long settings are changed.
+// duration returns how long the test runs.
 func duration(t *testing.T) time.Duration {
 	text := os.Getenv("FOR")
 	if text == "" {
@@ -103,9 +103,8 @@ func duration(t *testing.T) time.Duration {
 	return d
 }
 
-// TestRandomSettings changes settings at random, lets something happen, and takes the change back. After each event the
-// cluster takes writes again within the time that the same event needs without any change, and undoing a change leaves
-// everything as it was before.
+// TestRandomSettings repeatedly makes a random change, injects a fault, and reverts the change. The cluster must accept
+// writes again as fast as it does without the change, and reverting must restore the previous state.
 func TestRandomSettings(t *testing.T) {
 	seed, err := strconv.ParseUint(os.Getenv("SEED"), 10, 64)
 	if err != nil {
@@ -123,7 +122,7 @@ func TestRandomSettings(t *testing.T) {
 	w := c.StartWriter()
 	all, names := changes(), slices.Sorted(maps.Keys(events()))
 	usual := map[string]time.Duration{}
-	for _, name := range names { // how long it takes with settings that nobody touches
+	for _, name := range names { // measure the baseline without changes
 		usual[name] = outage(t, c, w, name)
 		steps = append(steps, fmt.Sprintf("%s usually takes %v", name, usual[name].Round(time.Millisecond)))
 	}
@@ -149,7 +148,7 @@ func TestRandomSettings(t *testing.T) {
 	t.Logf("SEED=%d\n%s", seed, strings.Join(steps, "\n"))
 }
 
-// outage is how long nobody could write because of an event.
+// outage triggers an event and returns the resulting write outage.
 func outage(t *testing.T, c *rig.Cluster, w *rig.Writer, event string) time.Duration {
 	t.Helper()
 	began := time.Now()
@@ -184,7 +183,7 @@ func undo(t *testing.T, c *rig.Cluster, what change) {
 	patch(t, c, map[string]any{"parameters": old})
 }
 
-// restartPending restarts what waits for it: a good change was in force when the server was started.
+// restartPending restarts the members with a pending restart, which were started while a valid change was in effect.
 func restartPending(c *rig.Cluster) {
 	for _, n := range c.Nodes {
 		if _, body := n.Get("/patroni"); body["pending_restart"] == true {

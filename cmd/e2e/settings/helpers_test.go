@@ -16,12 +16,12 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// goodHBA lets in everybody who is needed.
+// goodHBA returns pg_hba.conf lines that allow all required connections.
 func goodHBA() []string {
 	return []string{"host all all 127.0.0.1/32 scram-sha-256", "host replication all 127.0.0.1/32 scram-sha-256"}
 }
 
-// newCluster is one whose pg_hba.conf comes from the dynamic configuration.
+// newCluster creates a cluster whose pg_hba.conf comes from the dynamic configuration.
 func newCluster(t *testing.T, pg string, nodes int) *rig.Cluster {
 	c := rig.New(t, rig.Options{PG: pg, Nodes: nodes, DCS: "\n    ttl: 8\n    loop_wait: 2\n    retry_timeout: 3",
 		MaxConnections: 50})
@@ -37,12 +37,12 @@ func newCluster(t *testing.T, pg string, nodes int) *rig.Cluster {
 	return c
 }
 
-// patch merges into the dynamic configuration.
+// patch merges section into the postgresql section of the dynamic configuration.
 func patch(t *testing.T, c *rig.Cluster, section map[string]any) {
 	t.Helper()
 	body, err := json.Marshal(map[string]any{"postgresql": section})
 	require.NoError(t, err)
-	rig.Eventually(t, 20*time.Second, "the configuration is changed", func() bool { // also while an agent is away
+	rig.Eventually(t, 20*time.Second, "the configuration is changed", func() bool { // try all nodes: an agent may be down
 		for _, n := range c.Nodes {
 			req, err := http.NewRequest(http.MethodPatch, fmt.Sprintf("http://127.0.0.1:%d/config", n.APIPort),
 				strings.NewReader(string(body)))
@@ -58,7 +58,7 @@ func patch(t *testing.T, c *rig.Cluster, section map[string]any) {
 	})
 }
 
-// says waits until a node names the setting.
+// says waits until a node reports a problem with the setting.
 func says(t *testing.T, n *rig.Node, setting string) {
 	t.Helper()
 	rig.Eventually(t, 30*time.Second, n.Name+" says what is wrong with "+setting, func() bool {
@@ -66,7 +66,7 @@ func says(t *testing.T, n *rig.Node, setting string) {
 	})
 }
 
-// healed waits until nothing is wrong any more.
+// healed waits until the cluster is healthy and reports no problems.
 func healed(t *testing.T, c *rig.Cluster) {
 	t.Helper()
 	rig.Eventually(t, 60*time.Second, "all is well", func() bool {
@@ -74,7 +74,7 @@ func healed(t *testing.T, c *rig.Cluster) {
 	})
 }
 
-// inForce are the settings of a server that came from its files, as text; those that wait for a restart are marked.
+// inForce returns, as text, the effective settings that come from configuration files. Pending restarts are marked.
 func inForce(t *testing.T, n *rig.Node) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)

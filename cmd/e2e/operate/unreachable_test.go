@@ -12,8 +12,8 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// TestSilence asks while something does not answer: a store that stands still, a leader whose machine has just been
-// lost, and a member that has lost its records.
+// TestSilence runs commands during a DCS outage, just after the leader's machine failed, and when a member has lost its
+// records.
 func TestSilence(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastTimes + "\n    failsafe_mode: true"})
 	c.StartAll()

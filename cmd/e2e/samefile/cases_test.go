@@ -1,6 +1,6 @@
 package samefile
 
-// home is the cluster that others join and follow, and the row of a new cluster.
+// home returns the test case that bootstraps the cluster that other cases join and follow.
 func home() row {
 	return row{name: "new", calls: 2, file: `
 bootstrap:
@@ -33,10 +33,10 @@ postgresql:
 		"callback":  ""}}
 }
 
-// failed is what our node says of a cluster that it could not create. Patroni's agent ends.
+// failed is pgregent's status after a failed bootstrap. Patroni exits instead.
 const failed = "uninitialized stopped <nil>"
 
-// allScripts are those that a change of the leader calls.
+// allScripts configures the scripts that run on a leader change.
 const allScripts = `
 postgresql:
   basebackup: [checkpoint: fast]
@@ -47,7 +47,7 @@ postgresql:
 
 var gates = map[string]string{"callback": "", "pre_promote": "", "before_stop": ""}
 
-// copies is what a script does that brings the data.
+// copies is the body of a script that populates the data directory.
 const copies = `mkdir -p -m 700 "$datadir" && cp -a <HOME>/backup/. "$datadir"`
 
 func rows() []row {
@@ -255,5 +255,5 @@ bootstrap:
 	}
 }
 
-// madeRows is how much of the original's WAL there is.
+// madeRows shows how much of the source's WAL was replayed.
 const madeRows = `SELECT 'rows', string_agg(a::text, ' ' ORDER BY a) FROM made`
