@@ -67,7 +67,7 @@ func TestExample(t *testing.T) {
 	ours := "postgresql: {parameters: {unix_socket_directories: " + dir + "}}"
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "1.yml"), settings, 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "2.yml"), []byte(ours), 0o600))
-	kubeconfig := access(t, api)
+	kubeconfig := writeKubeconfig(t, api)
 	daemon := exec.Command(rig.Program("pgregent"), "run", dir)
 	daemon.Stdout, daemon.Stderr = &log, &log
 	daemon.Env = append(environment(at(spec, "containers", 0, "env").([]any)), "KUBECONFIG="+kubeconfig,
@@ -106,12 +106,12 @@ func TestExample(t *testing.T) {
 	require.NoError(t, daemon.Process.Signal(syscall.SIGTERM))
 	require.NoError(t, daemon.Wait())
 	require.NotContains(t, log.String(), "lacks a right")
-	deleted(t, api)
+	deleteCluster(t, api)
 }
 
-// deleted deletes the cluster as docs/kubernetes.md describes. A new cluster would mistake any leftovers for its own
+// deleteCluster deletes the cluster as docs/kubernetes.md describes. A new cluster would mistake any leftovers for its own
 // state.
-func deleted(t *testing.T, api *kubernetesserver.Cluster) {
+func deleteCluster(t *testing.T, api *kubernetesserver.Cluster) {
 	t.Helper()
 	for _, kind := range []string{"/api/v1/namespaces/demo/configmaps",
 		"/apis/discovery.k8s.io/v1/namespaces/demo/endpointslices"} {
@@ -168,8 +168,8 @@ func environment(vars []any) (all []string) {
 	return append(all, "PATRONI_KUBERNETES_POD_IP="+podIP)
 }
 
-// access writes a kubeconfig file for the members' service account and returns its path.
-func access(t *testing.T, api *kubernetesserver.Cluster) string {
+// writeKubeconfig writes a kubeconfig file for the members' service account and returns its path.
+func writeKubeconfig(t *testing.T, api *kubernetesserver.Cluster) string {
 	t.Helper()
 	var answer object
 	api.Do(http.MethodPost, "namespaces/demo/serviceaccounts/demo/token", object{"spec": object{}}, &answer)

@@ -58,8 +58,8 @@ func (c *writer) since(t *testing.T, at time.Time) (longest time.Duration) {
 
 const insert = "INSERT INTO written VALUES (now())"
 
-// throughPGX returns a writer that keeps its connection until it fails, like a typical application.
-func throughPGX(name, dsn string) *writer {
+// pgxWriter returns a writer that keeps its connection until it fails, like a typical application.
+func pgxWriter(name, dsn string) *writer {
 	var conn *pgx.Conn
 	return &writer{name: name, last: time.Now(), write: func(ctx context.Context) error {
 		call, cancel := context.WithTimeout(ctx, 30*time.Second)
@@ -78,8 +78,8 @@ func throughPGX(name, dsn string) *writer {
 	}}
 }
 
-// throughLibpq returns a writer that reconnects for every write.
-func throughLibpq(name, program, dsn string) *writer {
+// libpqWriter returns a writer that reconnects for every write.
+func libpqWriter(name, program, dsn string) *writer {
 	return &writer{name: name, last: time.Now(), write: func(ctx context.Context) error {
 		return exec.CommandContext(ctx, program, "-X", "-q", dsn, "-c", insert).Run()
 	}}
@@ -97,7 +97,7 @@ func startPooler(t *testing.T, c *rig.Cluster, server int) int {
 	require.NoError(t, os.WriteFile(users, []byte(`"postgres" "super-secret"`+"\n"), 0o600))
 	text := strings.NewReplacer("/etc/pgbouncer/userlist.txt", users, "listen_addr = *", "listen_addr = 127.0.0.1",
 		"listen_port = 6432", fmt.Sprintf("listen_port = %d\nunix_socket_dir =", port)).
-		Replace(written(t, c, "pgbouncer", "--server", fmt.Sprintf("127.0.0.1:%d", server)))
+		Replace(generatedConfig(t, c, "pgbouncer", "--server", fmt.Sprintf("127.0.0.1:%d", server)))
 	file := filepath.Join(dir, "pgbouncer.ini")
 	require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
 	log, err := os.Create(filepath.Join(dir, "log"))
@@ -123,13 +123,13 @@ func TestClientsWait(t *testing.T) {
 	sql(t, c.Leader(), "CREATE TABLE written (at timestamptz)")
 	b := startBalancer(t, c)
 	const login = " user=postgres password=super-secret dbname=postgres sslmode=disable"
-	hosts := strings.TrimSpace(written(t, c, "dsn")) + login
+	hosts := strings.TrimSpace(generatedConfig(t, c, "dsn")) + login
 	at := func(port int) string { return fmt.Sprintf("host=127.0.0.1 port=%d", port) + login }
 	clients := []*writer{
-		throughPGX("pgx, all hosts", hosts),
-		throughLibpq("libpq, all hosts", filepath.Join(c.Bin, "psql"), hosts),
-		throughPGX("pgx, HAProxy", at(b.primary)),
-		throughPGX("pgx, PgBouncer, HAProxy", at(startPooler(t, c, b.primary))),
+		pgxWriter("pgx, all hosts", hosts),
+		libpqWriter("libpq, all hosts", filepath.Join(c.Bin, "psql"), hosts),
+		pgxWriter("pgx, HAProxy", at(b.primary)),
+		pgxWriter("pgx, PgBouncer, HAProxy", at(startPooler(t, c, b.primary))),
 	}
 	ctx, stop := context.WithCancel(t.Context())
 	var running sync.WaitGroup
@@ -143,7 +143,7 @@ func TestClientsWait(t *testing.T) {
 			one.since(t, began)
 		}
 		happen()
-		c.AwaitHealthy(steady)
+		c.AwaitHealthy(stateTimeout)
 		began = time.Now()
 		for _, one := range clients {
 			longest := one.since(t, began)

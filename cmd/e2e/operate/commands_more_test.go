@@ -13,7 +13,7 @@ import (
 
 func (o *operator) schedule() {
 	before := o.postmasters()
-	o.must(says(`Success: restart scheduled on member pg2\n`), "restart", "demo", "pg2", "--scheduled", later,
+	o.must(patterns(`Success: restart scheduled on member pg2\n`), "restart", "demo", "pg2", "--scheduled", later,
 		"--force")
 	o.awaitMembers("it is shown", func(m map[string]map[string]any) bool {
 		s, _ := m["pg2"]["Scheduled restart"].(string)
@@ -21,33 +21,33 @@ func (o *operator) schedule() {
 	})
 	out := o.Answer(o.c.Nodes[0], []string{"y", ""}, "restart", "demo", "pg2", "--scheduled", later)
 	require.Contains(o.t, out.Text, "Failed: another restart is already scheduled on member pg2")
-	o.must(says(`Success: flush scheduled restart for member pg2`), "flush", "demo", "pg2", "restart", "--force")
+	o.must(patterns(`Success: flush scheduled restart for member pg2`), "flush", "demo", "pg2", "restart", "--force")
 	o.awaitMembers("it is gone", func(m map[string]map[string]any) bool { return m["pg2"]["Scheduled restart"] == nil })
-	o.must(says(`No scheduled restart for member pg2`), "flush", "demo", "pg2", "restart", "--force")
+	o.must(patterns(`No scheduled restart for member pg2`), "flush", "demo", "pg2", "restart", "--force")
 	o.restarted(before)
 
 	l, target := o.leader(), o.replicas()[0]
-	o.must(says(`Switchover scheduled`), "switchover", "demo", "--leader", l.Name, "--candidate", target.Name,
+	o.must(patterns(`Switchover scheduled`), "switchover", "demo", "--leader", l.Name, "--candidate", target.Name,
 		"--scheduled", later, "--force")
-	o.must(says(`(?m)^ Switchover scheduled at: 2036-01-01T00:00:00\+00:00$`, `(?m)^ +from: `+l.Name+`$`,
+	o.must(patterns(`(?m)^ Switchover scheduled at: 2036-01-01T00:00:00\+00:00$`, `(?m)^ +from: `+l.Name+`$`,
 		`(?m)^ +to: `+target.Name+`$`), "list")
-	o.must(says(`Success: scheduled switchover deleted`), "flush", "demo", "switchover", "--force")
-	o.must(says(`No pending scheduled switchover`), "flush", "demo", "switchover", "--force")
+	o.must(patterns(`Success: scheduled switchover deleted`), "flush", "demo", "switchover", "--force")
+	o.must(patterns(`No pending scheduled switchover`), "flush", "demo", "switchover", "--force")
 
 	soon := time.Now().Add(3 * time.Second).UTC().Format(time.RFC3339)
-	o.must(says(`Success: restart scheduled on member pg2\n`), "restart", "demo", "pg2", "--scheduled", soon, "--force")
-	rig.Eventually(o.t, steady, "the scheduled restart comes", func() bool {
+	o.must(patterns(`Success: restart scheduled on member pg2\n`), "restart", "demo", "pg2", "--scheduled", soon, "--force")
+	rig.Eventually(o.t, stateTimeout, "the scheduled restart comes", func() bool {
 		pid := o.c.Nodes[1].Postmaster()
 		return pid != 0 && pid != before["pg2"]
 	})
-	o.c.AwaitHealthy(steady)
+	o.c.AwaitHealthy(stateTimeout)
 }
 
 func (o *operator) pause() {
 	l := o.leader()
-	o.must(says(`'pause' request sent, waiting until it is recognized by all nodes`,
+	o.must(patterns(`'pause' request sent, waiting until it is recognized by all nodes`,
 		`Success: cluster management is paused`), "pause", "demo", "--wait")
-	o.must(says(`(?m)^ Maintenance mode: on$`), "list")
+	o.must(patterns(`(?m)^ Maintenance mode: on$`), "list")
 	for _, d := range o.c.Nodes {
 		_, body := d.Get("/patroni")
 		require.Equal(o.t, true, body["pause"], d.Name)
@@ -57,59 +57,59 @@ func (o *operator) pause() {
 		"--candidate", o.replicas()[0].Name, "--scheduled", later, "--force")
 	o.fails(`Error: Can't schedule restart in the paused state`, "restart", "demo", "pg2", "--scheduled", later,
 		"--force")
-	o.must(says(`Success: restart on member pg2`), "restart", "demo", "pg2", "--force")
-	o.must(says(`Success: cluster management is resumed`), "resume", "demo", "--wait")
+	o.must(patterns(`Success: restart on member pg2`), "restart", "demo", "pg2", "--force")
+	o.must(patterns(`Success: cluster management is resumed`), "resume", "demo", "--wait")
 	require.NotContains(o.t, o.must(nil, "list"), "Maintenance mode")
 	o.fails(`Error: Cluster is not paused`, "resume", "demo")
-	o.c.AwaitHealthy(steady)
+	o.c.AwaitHealthy(stateTimeout)
 }
 
-func (o *operator) move() {
+func (o *operator) changeLeader() {
 	l, replicas := o.leader(), o.replicas()
 	o.fails(`Error: Member nobody is not the leader of cluster demo`, "switchover", "demo", "--leader", "nobody",
 		"--force")
 	o.fails(`Error: `, "switchover", "demo", "--leader", l.Name, "--candidate", "nobody", "--force")
 	// The confirmation prompt gets no input.
 	o.fails(`Aborted!|question was not answered`, "switchover", "demo", "--leader", l.Name, "--candidate", replicas[0].Name)
-	o.must(says(`(?m)^\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d+ Successfully switched over to "`+replicas[0].Name+`"$`,
+	o.must(patterns(`(?m)^\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d+ Successfully switched over to "`+replicas[0].Name+`"$`,
 		`\| `+l.Name+` +\|.*\| stopped +\||\| `+l.Name+` +\|`),
 		"switchover", "demo", "--leader", l.Name, "--candidate", replicas[0].Name, "--force")
-	o.leads(replicas[0])
-	o.must(says(`Successfully failed over to "`+replicas[1].Name+`"`), "failover", "demo", "--candidate",
+	o.awaitLeader(replicas[0])
+	o.must(patterns(`Successfully failed over to "`+replicas[1].Name+`"`), "failover", "demo", "--candidate",
 		replicas[1].Name, "--force")
-	o.leads(replicas[1])
+	o.awaitLeader(replicas[1])
 	o.fails(`Error: Failover could be performed only to a specific candidate`, "failover", "demo", "--force")
 
 	out := o.Answer(o.c.Nodes[0], []string{replicas[1].Name, l.Name, "now", "y"}, "switchover", "demo")
 	require.Zero(o.t, out.Code, out.Text)
 	require.Contains(o.t, out.Text, "Successfully switched over to \""+l.Name+"\"")
-	o.leads(l)
-	rig.Eventually(o.t, steady, "the history has it", func() bool {
+	o.awaitLeader(l)
+	rig.Eventually(o.t, stateTimeout, "the history has it", func() bool {
 		return strings.Contains(o.Must(o.c.Nodes[0], "history", "demo", "-f", "tsv"), "\t"+l.Name+"\n")
 	})
-	o.must(says(`"New Leader": "`+l.Name+`"`), "history", "demo", "-f", "json")
+	o.must(patterns(`"New Leader": "`+l.Name+`"`), "history", "demo", "-f", "json")
 }
 
-// leads waits until d is the primary, which may be shortly after the command returned, and the cluster is healthy.
-func (o *operator) leads(d *rig.Node) {
+// awaitLeader waits until d is the primary, which may be shortly after the command returned, and the cluster is healthy.
+func (o *operator) awaitLeader(d *rig.Node) {
 	o.t.Helper()
-	rig.Eventually(o.t, steady, d.Name+" leads", d.Primary)
-	o.c.AwaitHealthy(steady)
+	rig.Eventually(o.t, stateTimeout, d.Name+" leads", d.Primary)
+	o.c.AwaitHealthy(stateTimeout)
 	require.True(o.t, d.Primary(), "%s leads", d.Name)
 }
 
 func (o *operator) reinit() {
 	d := o.replicas()[0]
 	before := versionFile(o.t, d)
-	o.must(says(`Success: reinitialize for member `+d.Name+`\n`, `Waiting for reinitialize to complete on: `+d.Name,
+	o.must(patterns(`Success: reinitialize for member `+d.Name+`\n`, `Waiting for reinitialize to complete on: `+d.Name,
 		`Reinitialize is completed on: `+d.Name),
 		"reinit", "demo", d.Name, "--force", "--wait")
-	o.c.AwaitHealthy(steady)
+	o.c.AwaitHealthy(stateTimeout)
 	require.False(o.t, os.SameFile(before, versionFile(o.t, d)), "the data directory is a new one")
 	before = versionFile(o.t, d)
-	o.must(says(`Success: reinitialize for member `+d.Name+`\n`), "reinit", "demo", d.Name, "--force", "--from-leader",
+	o.must(patterns(`Success: reinitialize for member `+d.Name+`\n`), "reinit", "demo", d.Name, "--force", "--from-leader",
 		"--wait")
-	o.c.AwaitHealthy(steady)
+	o.c.AwaitHealthy(stateTimeout)
 	require.False(o.t, os.SameFile(before, versionFile(o.t, d)), "the data directory is a new one")
 	l := o.leader()
 	out := o.Run(o.c.Nodes[0], "reinit", "demo", l.Name, "--force")

@@ -1,7 +1,7 @@
 package operate
 
-// equalCase is one invocation of both CLIs. Scope goes into the configuration file.
-type equalCase struct {
+// cliCase is one invocation of both CLIs. Scope goes into the configuration file.
+type cliCase struct {
 	Scope   string            `json:"scope"`
 	Args    []string          `json:"args"`
 	Input   string            `json:"input,omitempty"`
@@ -14,93 +14,93 @@ type equalCase struct {
 
 func args(a ...string) []string { return a }
 
-// own marks an intended difference.
-func own(why string, c equalCase) equalCase {
+// intendedDifference marks an intended difference.
+func intendedDifference(why string, c cliCase) cliCase {
 	c.Own = why
 	return c
 }
 
-// equalCases returns the invocations to compare.
-func equalCases() (all []equalCase) {
+// cliCases returns the invocations to compare.
+func cliCases() (all []cliCase) {
 	scopes := []string{"three", "plain", "empty", "initializing", "leaderless", "ghost", "sync", "quorum", "tags",
 		"waiting", "pending", "standby", "old", "broken", "wörter"}
 	for _, scope := range scopes {
 		for _, format := range []string{"pretty", "tsv", "json", "yaml"} {
-			all = append(all, equalCase{Scope: scope, Args: args("list", "-f", format)},
-				equalCase{Scope: scope, Args: args("list", "-e", "--format", format, scope)})
+			all = append(all, cliCase{Scope: scope, Args: args("list", "-f", format)},
+				cliCase{Scope: scope, Args: args("list", "-e", "--format", format, scope)})
 		}
-		all = append(all, equalCase{Scope: scope, Args: args("topology")},
-			equalCase{Scope: scope, Args: args("show-config", scope)})
-		dsn := equalCase{Scope: scope, Args: args("dsn")}
+		all = append(all, cliCase{Scope: scope, Args: args("topology")},
+			cliCase{Scope: scope, Args: args("show-config", scope)})
+		dsn := cliCase{Scope: scope, Args: args("dsn")}
 		if scope == "ghost" {
-			dsn = own("the leader has no key: Patroni ends with a traceback", dsn)
+			dsn = intendedDifference("the leader has no key: Patroni ends with a traceback", dsn)
 		}
 		all = append(all, dsn)
 	}
 	for _, format := range []string{"pretty", "tsv", "json", "yml"} {
 		for _, scope := range []string{"three", "plain", "empty", "leaderless"} {
-			all = append(all, equalCase{Scope: scope, Args: args("history", "-f", format)})
+			all = append(all, cliCase{Scope: scope, Args: args("history", "-f", format)})
 		}
 	}
-	all = append(all, equalCase{Scope: "words", Args: args("show-config")})
-	all = append(all, lookCases()...)
+	all = append(all, cliCase{Scope: "words", Args: args("show-config")})
+	all = append(all, readOnlyCases()...)
 	all = append(all, configCases()...)
 	all = append(all, memberCases()...)
-	return append(all, moveCases()...)
+	return append(all, leaderChangeCases()...)
 }
 
-// lookCases returns the read-only commands.
-func lookCases() (all []equalCase) {
+// readOnlyCases returns the read-only commands.
+func readOnlyCases() (all []cliCase) {
 	for _, role := range []string{"leader", "primary", "standby-leader", "replica", "standby", "any"} {
 		for _, scope := range []string{"three", "standby", "old", "leaderless"} {
-			all = append(all, equalCase{Scope: scope, Args: args("dsn", "-r", role)})
+			all = append(all, cliCase{Scope: scope, Args: args("dsn", "-r", role)})
 		}
 	}
 	return append(all,
-		equalCase{Scope: "three", Args: args("dsn", "-m", "node-3")},
-		equalCase{Scope: "three", Args: args("dsn", "--member", "nobody")},
-		equalCase{Scope: "three", Args: args("dsn", "-m", "node-3", "-r", "any")},
-		equalCase{Scope: "three", Args: args("dsn", "-r", "king"), Own: "usage"},
-		equalCase{Scope: "tags", Args: args("dsn")},
-		equalCase{Scope: "plain", Args: args("dsn", "-m", "b")},
-		equalCase{Scope: "three", Args: args("list", "three", "empty")},
-		equalCase{Scope: "three", Args: args("list", "-t")},
-		equalCase{Scope: "three", Args: args("list", "-f", "xml"), Own: "usage"},
-		equalCase{Scope: "three", Args: args("topology", "three", "plain")},
-		equalCase{Scope: "three", Args: args("list", "--nonsense"), Own: "usage"},
-		equalCase{Scope: "three", Args: args("nonsense"), Own: "usage"},
-		equalCase{Scope: "three", Args: args("version", "three"),
+		cliCase{Scope: "three", Args: args("dsn", "-m", "node-3")},
+		cliCase{Scope: "three", Args: args("dsn", "--member", "nobody")},
+		cliCase{Scope: "three", Args: args("dsn", "-m", "node-3", "-r", "any")},
+		cliCase{Scope: "three", Args: args("dsn", "-r", "king"), Own: "usage"},
+		cliCase{Scope: "tags", Args: args("dsn")},
+		cliCase{Scope: "plain", Args: args("dsn", "-m", "b")},
+		cliCase{Scope: "three", Args: args("list", "three", "empty")},
+		cliCase{Scope: "three", Args: args("list", "-t")},
+		cliCase{Scope: "three", Args: args("list", "-f", "xml"), Own: "usage"},
+		cliCase{Scope: "three", Args: args("topology", "three", "plain")},
+		cliCase{Scope: "three", Args: args("list", "--nonsense"), Own: "usage"},
+		cliCase{Scope: "three", Args: args("nonsense"), Own: "usage"},
+		cliCase{Scope: "three", Args: args("version", "three"),
 			Answers: map[string]string{"GET /patroni": `200 {"patroni":{"version":"4.1.0"},"server_version":150018,"state":"running","role":"replica"}`}},
-		equalCase{Scope: "three", Args: args("version", "three", "node-2", "node-3"),
+		cliCase{Scope: "three", Args: args("version", "three", "node-2", "node-3"),
 			Answers: map[string]string{"GET /patroni": `503 {"patroni":{"version":"4.1.0"},"state":"stopped","role":"replica"}`}},
-		equalCase{Scope: "three", Args: args("query", "-c", "select 1", "-f", "DIR/q.sql"),
+		cliCase{Scope: "three", Args: args("query", "-c", "select 1", "-f", "DIR/q.sql"),
 			Files: map[string]string{"q.sql": "select 1"}},
-		equalCase{Scope: "three", Args: args("query")},
-		equalCase{Scope: "three", Args: args("query", "-c", "select 1", "-m", "node-1", "-r", "leader")},
-		equalCase{Scope: "three", Args: args("query", "-c", "select 1", "-m", "nobody")},
-		equalCase{Scope: "leaderless", Args: args("query", "-c", "select 1")},
-		equalCase{Scope: "leaderless", Args: args("query", "-c", "select 1", "-r", "leader", "--format", "pretty")},
+		cliCase{Scope: "three", Args: args("query")},
+		cliCase{Scope: "three", Args: args("query", "-c", "select 1", "-m", "node-1", "-r", "leader")},
+		cliCase{Scope: "three", Args: args("query", "-c", "select 1", "-m", "nobody")},
+		cliCase{Scope: "leaderless", Args: args("query", "-c", "select 1")},
+		cliCase{Scope: "leaderless", Args: args("query", "-c", "select 1", "-r", "leader", "--format", "pretty")},
 	)
 }
 
 // configCases returns the edit-config commands.
-func configCases() []equalCase {
-	same := func(scope string, a ...string) equalCase {
-		return equalCase{Scope: scope, Args: append(args("edit-config"), a...)}
+func configCases() []cliCase {
+	same := func(scope string, a ...string) cliCase {
+		return cliCase{Scope: scope, Args: append(args("edit-config"), a...)}
 	}
-	with := func(c equalCase, input string) equalCase { c.Input = input; return c }
-	file := func(text string, a ...string) equalCase {
+	with := func(c cliCase, input string) cliCase { c.Input = input; return c }
+	file := func(text string, a ...string) cliCase {
 		c := same("three", a...)
 		c.Files = map[string]string{"new.yml": text}
 		return c
 	}
-	editor := func(script, input string) equalCase {
+	editor := func(script, input string) cliCase {
 		c := same("three")
 		c.Files, c.Env, c.Input = map[string]string{"edit.sh": "#!/bin/sh\n" + script + "\n"},
 			[]string{"EDITOR=DIR/edit.sh"}, input
 		return c
 	}
-	return []equalCase{
+	return []cliCase{
 		same("three", "-s", "ttl=30", "--force"),
 		same("three", "-s", "ttl=30", "-q", "--force"),
 		same("three", "-s", "ttl=20", "--force"),
@@ -145,7 +145,7 @@ func configCases() []equalCase {
 }
 
 // memberCases returns the commands that call the members' REST APIs.
-func memberCases() []equalCase {
+func memberCases() []cliCase {
 	yes := map[string]string{
 		"POST /reload": "202 reload scheduled", "POST /restart": "200 restarted successfully",
 		"DELETE /restart":    "200 scheduled restart deleted",
@@ -163,15 +163,15 @@ func memberCases() []equalCase {
 		"POST /restart": "409 Another restart is already scheduled", "DELETE /switchover": "500 oh"}
 	later := map[string]string{"POST /restart": "202 Restart scheduled",
 		"DELETE /restart": "200 scheduled restart deleted"}
-	at := func(scope string, answers map[string]string, input string, a ...string) equalCase {
-		return equalCase{Scope: scope, Args: a, Answers: answers, Input: input}
+	at := func(scope string, answers map[string]string, input string, a ...string) cliCase {
+		return cliCase{Scope: scope, Args: a, Answers: answers, Input: input}
 	}
-	return []equalCase{
+	return []cliCase{
 		at("three", yes, "", "reload", "three", "--force"), at("three", no, "", "reload", "three", "--force"),
 		at("three", forbidden, "", "reload", "three", "node-2", "--force"),
 		at("three", yes, "y\n", "reload", "three", "node-3", "node-1"),
 		at("three", yes, "n\n", "reload", "three", "-r", "leader"),
-		own("the name that is wrong is named", at("three", yes, "", "reload", "three", "node-9", "--force")),
+		intendedDifference("the name that is wrong is named", at("three", yes, "", "reload", "three", "node-9", "--force")),
 		at("three", yes, "", "reload", "three", "node-2", "-r", "leader", "--force"),
 		at("empty", yes, "", "reload", "empty", "--force"), at("empty", yes, "", "reload", "empty"),
 		at("three", yes, "", "reload", "three", "-r", "standby", "--force"),
@@ -200,7 +200,7 @@ func memberCases() []equalCase {
 		at("three", yes, "now\ny\n15.1\n", "restart", "three", "-r", "leader"),
 		at("three", yes, "", "reinit", "three", "node-2", "--force"),
 		at("three", yes, "y\n", "reinit", "three", "node-2", "--from-leader"),
-		own("Patroni leaves out every second member once",
+		intendedDifference("Patroni leaves out every second member once",
 			at("three", yes, "", "reinit", "three", "node-2", "node-3", "--force", "--wait")),
 		at("three", yes, "", "reinit", "three", "node-1", "--force"),
 		at("three", no, "", "reinit", "three", "node-2", "--force"),
@@ -226,8 +226,8 @@ func memberCases() []equalCase {
 	}
 }
 
-// moveCases returns the commands that change the leader or remove a cluster.
-func moveCases() []equalCase {
+// leaderChangeCases returns the commands that change the leader or remove a cluster.
+func leaderChangeCases() []cliCase {
 	yes := map[string]string{"POST /switchover": `200 Successfully switched over to "node-2"`,
 		"POST /failover": `200 Successfully failed over to "node-2"`}
 	no := map[string]string{"POST /switchover": "412 candidate does not exists",
@@ -236,10 +236,10 @@ func moveCases() []equalCase {
 	older := map[string]string{"POST /switchover": "501 Server does not support this operation",
 		"POST /failover": "200 Failed over"}
 	later := map[string]string{"POST /switchover": "202 Switchover scheduled"}
-	at := func(scope string, answers map[string]string, input string, a ...string) equalCase {
-		return equalCase{Scope: scope, Args: a, Answers: answers, Input: input}
+	at := func(scope string, answers map[string]string, input string, a ...string) cliCase {
+		return cliCase{Scope: scope, Args: a, Answers: answers, Input: input}
 	}
-	return []equalCase{
+	return []cliCase{
 		at("three", yes, "", "switchover", "--force"),
 		at("three", yes, "", "switchover", "three", "--leader", "node-1", "--candidate", "node-2", "--force"),
 		at("three", yes, "", "switchover", "--primary", "node-1", "--force"),
@@ -249,7 +249,7 @@ func moveCases() []equalCase {
 		at("tags", yes, "", "switchover", "--candidate", "t2", "--force"),
 		at("tags", yes, "t1\nt4\nnow\nn\n", "switchover"),
 		at("three", no, "", "switchover", "--force"),
-		own("what is not known has not failed", at("three", unknown, "", "switchover", "--force")),
+		intendedDifference("what is not known has not failed", at("three", unknown, "", "switchover", "--force")),
 		at("three", older, "", "switchover", "--force"),
 		at("three", later, "", "switchover", "--scheduled", "2036-01-01T10:00+02:00", "--force"),
 		at("three", later, "", "switchover", "--scheduled", "2036-01-01T10:00", "--candidate", "node-3", "--force"),
@@ -257,7 +257,7 @@ func moveCases() []equalCase {
 		at("three", yes, "", "switchover", "--scheduled", "now", "--force"),
 		at("waiting", later, "", "switchover", "--scheduled", "2036-01-01T10:00+02:00", "--force"),
 		at("waiting", yes, "", "switchover", "--force"),
-		own("no candidate is null, not an empty name", at("three", yes, "\n\n\ny\n", "switchover")),
+		intendedDifference("no candidate is null, not an empty name", at("three", yes, "\n\n\ny\n", "switchover")),
 		at("three", yes, "node-1\nnode-2\nnow\nn\n", "switchover"),
 		at("three", later, "node-1\nnode-2\n2036-01-01T10:00+02:00\ny\n", "switchover"),
 		at("three", later, "node-1\nnode-2\n2036-01-01T10:00+02:00\nn\n", "switchover"),
@@ -275,7 +275,7 @@ func moveCases() []equalCase {
 		at("sync", yes, "y\ny\n", "failover", "--candidate", "n3"),
 		at("sync", yes, "n\n", "failover", "--candidate", "n3"),
 		at("sync", yes, "y\n", "failover", "--candidate", "n2"),
-		own("the leader has no API to ask: pgregent asks the candidate's, Patroni writes the key",
+		intendedDifference("the leader has no API to ask: pgregent asks the candidate's, Patroni writes the key",
 			at("ghost", yes, "", "switchover", "--candidate", "x", "--force")),
 		at("three", nil, "three\nYes I am aware\nnode-1\n", "remove", "three"),
 		at("three", nil, "two\n", "remove", "three"), at("three", nil, "three\nyes\n", "remove", "three"),

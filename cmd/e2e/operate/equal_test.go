@@ -34,8 +34,8 @@ const (
 	recordedFile = "../../pgregent/ctl/testdata/patronictl.jsonl"
 )
 
-// equal compares two CLIs given the same DCS keys and REST API responses.
-type equal struct {
+// cliComparison compares two CLIs given the same DCS keys and REST API responses.
+type cliComparison struct {
 	dir, addr string
 	keys      map[string]map[string]string
 	api       *fakeAPI
@@ -55,11 +55,11 @@ type result struct {
 // requests and DCS changes. By default it runs a sample, enough to check that the recordings used by the CLI's unit
 // tests are still accurate. PROVE=full runs all cases, and PGREGENT_RECORD=1 updates the recordings.
 func TestSameAsPatronictl(t *testing.T) {
-	e := newEqual(t)
+	e := newCLIComparison(t)
 	record := os.Getenv("PGREGENT_RECORD") == "1"
 	var recorded bytes.Buffer
 	golden := readRecorded(t, record)
-	for i, c := range equalCases() {
+	for i, c := range cliCases() {
 		if i%12 != 0 && !full() && !record {
 			continue
 		}
@@ -92,16 +92,16 @@ func readRecorded(t *testing.T, none bool) (all []result) {
 	b, err := os.ReadFile(recordedFile)
 	require.NoError(t, err)
 	for line := range bytes.Lines(b) {
-		var c equalCase
+		var c cliCase
 		require.NoError(t, json.Unmarshal(line, &c))
 		all = append(all, c.Want)
 	}
-	require.Len(t, all, len(equalCases()), "record them anew")
+	require.Len(t, all, len(cliCases()), "record them anew")
 	return all
 }
 
-func newEqual(t *testing.T) *equal {
-	e := &equal{dir: t.TempDir(), programs: [2]string{rig.Patroni(t, "patronictl")}}
+func newCLIComparison(t *testing.T) *cliComparison {
+	e := &cliComparison{dir: t.TempDir(), programs: [2]string{rig.Patroni(t, "patronictl")}}
 	e.programs[1] = filepath.Join(e.dir, "patronictl")
 	require.NoError(t, os.Symlink(rig.Program("pgregent"), e.programs[1]))
 	b, err := os.ReadFile(clusters)
@@ -113,7 +113,7 @@ func newEqual(t *testing.T) *equal {
 }
 
 // file writes a configuration file for a scope and returns its path.
-func (e *equal) file(t *testing.T, scope string) string {
+func (e *cliComparison) file(t *testing.T, scope string) string {
 	t.Helper()
 	path := filepath.Join(e.dir, "ctl.yml")
 	text := fmt.Sprintf("scope: %q\nnamespace: /service/\nname: tool\netcd3:\n  hosts: [%q]\n  use_proxies: true\nctl:\n  authentication: {username: op, password: secret}\n", scope, e.addr)
@@ -122,7 +122,7 @@ func (e *equal) file(t *testing.T, scope string) string {
 }
 
 // reset replaces the DCS contents with the fixture keys of a scope.
-func (e *equal) reset(t *testing.T, store dcs.Store, scope string) {
+func (e *cliComparison) reset(t *testing.T, store dcs.Store, scope string) {
 	t.Helper()
 	snap, err := store.Read(t.Context())
 	require.NoError(t, err)
@@ -148,13 +148,13 @@ var (
 	errorLine = regexp.MustCompile(`(?m)^Error: .*$`)
 )
 
-func (e *equal) run(t *testing.T, program int, c equalCase) (r result) {
+func (e *cliComparison) run(t *testing.T, program int, c cliCase) (r result) {
 	t.Helper()
 	store, err := etcd.Open(t.Context(), etcd.Config{Hosts: []string{e.addr}, Prefix: "/service/" + c.Scope})
 	require.NoError(t, err)
 	defer func() { _ = store.Close() }()
 	e.reset(t, store, c.Scope)
-	e.api.answer(c.Answers)
+	e.api.setResponses(c.Answers)
 	args := slices.Clone(c.Args)
 	for i := range args {
 		args[i] = strings.ReplaceAll(args[i], "DIR", e.dir)
@@ -182,7 +182,7 @@ func (e *equal) run(t *testing.T, program int, c equalCase) (r result) {
 	r.Code, r.Stderr = cmd.ProcessState.ExitCode(), tidy(errorLine.FindString(stderr.String()))
 	r.Stdout = tidy(example.ReplaceAllString(clock.ReplaceAllString(version.ReplaceAllString(stdout.String(),
 		"patronictl version X"), "TIME"), "(e.g. SOON"))
-	r.Requests = e.api.asked()
+	r.Requests = e.api.requests()
 	snap, err := store.Read(t.Context())
 	require.NoError(t, err)
 	r.Changed = map[string]string{}
@@ -226,10 +226,10 @@ func sorted(text string) string {
 
 // fakeAPI stands in for the REST API of all members. It returns canned responses and records the requests.
 type fakeAPI struct {
-	addr    string
-	mu      sync.Mutex
-	answers map[string]string // for example "POST /restart": "503 message"
-	seen    []string
+	addr      string
+	mu        sync.Mutex
+	responses map[string]string // for example "POST /restart": "503 message"
+	seen      []string
 }
 
 func newFakeAPI(t *testing.T) *fakeAPI {
@@ -240,13 +240,13 @@ func newFakeAPI(t *testing.T) *fakeAPI {
 	return a
 }
 
-func (a *fakeAPI) answer(answers map[string]string) {
+func (a *fakeAPI) setResponses(answers map[string]string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.answers, a.seen = maps.Clone(answers), nil
+	a.responses, a.seen = maps.Clone(answers), nil
 }
 
-func (a *fakeAPI) asked() []string {
+func (a *fakeAPI) requests() []string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return slices.Clone(a.seen)
@@ -263,7 +263,7 @@ func (a *fakeAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	question := r.Method + " " + r.URL.Path
 	a.mu.Lock()
 	a.seen = append(a.seen, fmt.Sprintf("%s %s by %s:%s", question, body, user, password))
-	text, ok := a.answers[question]
+	text, ok := a.responses[question]
 	a.mu.Unlock()
 	if !ok {
 		text = "404 not told"

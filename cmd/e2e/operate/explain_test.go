@@ -34,7 +34,7 @@ func TestExplain(t *testing.T) {
 	outage := w.Outage(began, 20*time.Second)
 	t.Logf("while %s is lost:\n%s", old.Name, pgregent(t, next, "explain"))
 	old.Start()
-	c.AwaitHealthy(steady)
+	c.AwaitHealthy(stateTimeout)
 
 	explained := func() (o rest.Overview) {
 		require.NoError(t, json.Unmarshal([]byte(pgregent(t, next, "explain", "-f", "json")), &o))
@@ -61,10 +61,10 @@ func TestExplain(t *testing.T) {
 	require.NoError(t, os.WriteFile(file, decisions(t, next), 0o600))
 	said := pgregent(t, next, "replay", file, "--story", filepath.Join(c.Root, "story.txt"))
 	require.Contains(t, said, ": this version decides the same.")
-	story, err := os.ReadFile(filepath.Join(c.Root, "story.txt"))
+	report, err := os.ReadFile(filepath.Join(c.Root, "story.txt"))
 	require.NoError(t, err)
-	require.NotContains(t, string(story), "secret") // all test passwords contain this
-	t.Logf("%s\n%s", said, story)
+	require.NotContains(t, string(report), "secret") // all test passwords contain this
+	t.Logf("%s\n%s", said, report)
 }
 
 // pgregent runs a command with a node's configuration file.

@@ -36,7 +36,7 @@ func startBalancer(t *testing.T, c *rig.Cluster) *balancer {
 	}
 	b := &balancer{t: t, primary: postgrestest.FreePort(t), replicas: postgrestest.FreePort(t)}
 	file := filepath.Join(c.Root, "haproxy.cfg")
-	text := written(t, c, "haproxy", "--primary", fmt.Sprintf("127.0.0.1:%d", b.primary), "--replicas",
+	text := generatedConfig(t, c, "haproxy", "--primary", fmt.Sprintf("127.0.0.1:%d", b.primary), "--replicas",
 		fmt.Sprintf("127.0.0.1:%d", b.replicas))
 	require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
 	cmd := exec.Command(program, "-db", "-f", file)
@@ -58,8 +58,8 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// written returns the output of "pgregent config" for a cluster.
-func written(t *testing.T, c *rig.Cluster, args ...string) string {
+// generatedConfig returns the output of "pgregent config" for a cluster.
+func generatedConfig(t *testing.T, c *rig.Cluster, args ...string) string {
 	t.Helper()
 	cmd := exec.Command(rig.Program("pgregent"), append([]string{"config", "-c", c.Nodes[0].File}, args...)...)
 	var problems bytes.Buffer
@@ -69,8 +69,8 @@ func written(t *testing.T, c *rig.Cluster, args ...string) string {
 	return string(text)
 }
 
-// land connects through a load balancer port and returns the backend's port and whether it accepts writes.
-func land(port int) (server int, writable bool, err error) {
+// probeBackend connects through a load balancer port and returns the backend's port and whether it accepts writes.
+func probeBackend(port int) (server int, writable bool, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	conn, err := connect(ctx, port)
@@ -82,14 +82,14 @@ func land(port int) (server int, writable bool, err error) {
 	return server, writable, err
 }
 
-// awaitLanding waits until ten consecutive connections reach d and returns the time from since to the first of them.
-func (b *balancer) awaitLanding(d *rig.Node, since time.Time, within time.Duration) time.Duration {
+// awaitPrimaryBackend waits until ten consecutive connections reach d and returns the time from since to the first of them.
+func (b *balancer) awaitPrimaryBackend(d *rig.Node, since time.Time, within time.Duration) time.Duration {
 	b.t.Helper()
 	var first time.Time
 	row := 0
 	rig.Eventually(b.t, within, "connections land on "+d.Name, func() bool {
 		at := time.Now()
-		server, writable, err := land(b.primary)
+		server, writable, err := probeBackend(b.primary)
 		if err != nil || server != d.PGPort || !writable {
 			row = 0
 			return false
@@ -120,7 +120,7 @@ func (b *balancer) awaitReplicas(within time.Duration, nodes ...*rig.Node) {
 	rig.Eventually(b.t, within, "the service for replicas has all of them and no other", func() bool {
 		seen = map[int]bool{}
 		for range 3 * len(nodes) {
-			server, writable, err := land(b.replicas)
+			server, writable, err := probeBackend(b.replicas)
 			if last = err; err != nil || writable {
 				return false
 			}
@@ -142,7 +142,7 @@ func TestHAProxy(t *testing.T) {
 	c.StartAll()
 	b := startBalancer(t, c)
 	old := c.Leader()
-	t.Logf("after the start: connections land after %v", b.awaitLanding(old, time.Now(), 20*time.Second))
+	t.Logf("after the start: connections land after %v", b.awaitPrimaryBackend(old, time.Now(), 20*time.Second))
 	b.awaitReplicas(20*time.Second, c.Others(old)...)
 
 	t.Run("upgrade of the agent", func(t *testing.T) {
@@ -150,7 +150,7 @@ func TestHAProxy(t *testing.T) {
 		out, err := exec.Command(rig.Program("pgregent"), "detach", old.File).CombinedOutput()
 		require.NoError(t, err, string(out))
 		old.Start()
-		t.Logf("the agent answers again after %v", rig.Eventually(t, steady, "it answers", old.Primary))
+		t.Logf("the agent answers again after %v", rig.Eventually(t, stateTimeout, "it answers", old.Primary))
 		select {
 		case <-ended:
 			t.Error("the session with the primary was cut off")
@@ -165,13 +165,13 @@ func TestHAProxy(t *testing.T) {
 		go func() {
 			_, _ = old.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, old.Name, target.Name))
 		}()
-		took := b.awaitLanding(target, began, 20*time.Second)
+		took := b.awaitPrimaryBackend(target, began, 20*time.Second)
 		t.Logf("switchover: connections land on the new primary after %v", took)
 		require.Less(t, took, 5*time.Second)
 		await(t, ended, 5*time.Second, "the session with the old primary ends")
 		// Promotion does not terminate sessions, so HAProxy must close this one.
 		await(t, reads, 5*time.Second, "the session of a reader with the new primary ends")
-		c.AwaitHealthy(steady)
+		c.AwaitHealthy(stateTimeout)
 		b.awaitReplicas(20*time.Second, c.Others(target)...)
 	})
 
@@ -191,14 +191,14 @@ func TestHAProxy(t *testing.T) {
 			next = c.Leader()
 			return next != nil && next != old
 		})
-		took := b.awaitLanding(next, began, 30*time.Second)
+		took := b.awaitPrimaryBackend(next, began, 30*time.Second)
 		t.Logf("failover: connections land on the new primary after %v (ttl 8 s); said before: %+v", took, said)
 		require.Equal(t, next.Name, said.Leader)
 		require.True(t, said.Writes)
 		require.InDelta(t, took.Seconds(), said.Outage, 3)
 		require.Less(t, took, 13*time.Second)
 		old.Start()
-		c.AwaitHealthy(steady)
+		c.AwaitHealthy(stateTimeout)
 		b.awaitReplicas(20*time.Second, c.Others(next)...)
 	})
 }

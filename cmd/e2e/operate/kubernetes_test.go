@@ -45,10 +45,10 @@ func TestKubernetes(t *testing.T) {
 	}
 	p.both(func(s *side) {
 		s.Nodes[0].Start()
-		rig.Eventually(t, steady, s.name+": pg1 leads", s.Nodes[0].Primary)
+		rig.Eventually(t, stateTimeout, s.name+": pg1 leads", s.Nodes[0].Primary)
 		s.Nodes[1].Start()
 		s.Nodes[2].Start()
-		s.AwaitHealthy(steady)
+		s.AwaitHealthy(stateTimeout)
 	})
 	t.Run("cost", func(t *testing.T) { compareCost(t, p, servers) })
 	met, ran := map[int]bool{}, 0
@@ -148,17 +148,17 @@ func kubernetesSituations() []situation {
 		{name: "switchover", arrange: func(s *side) {
 			s.must(pg1, http.MethodDelete, "/switchover", "")
 			s.must(pg1, http.MethodPost, "/switchover", `{"leader":"pg1","candidate":"pg2"}`)
-			s.AwaitHealthy(steady)
+			s.AwaitHealthy(stateTimeout)
 		}},
 		{name: "stopped replica", arrange: func(s *side) { s.node("pg3").Stop() }},
 		{name: "failover", arrange: func(s *side) {
 			s.node(pg2).Lose()
-			rig.Eventually(s.T, steady, s.name+": another leads", func() bool { return s.Leader() != nil })
+			rig.Eventually(s.T, stateTimeout, s.name+": another leads", func() bool { return s.Leader() != nil })
 		}},
 		{name: "back", arrange: func(s *side) {
 			s.node(pg2).Start()
 			s.node("pg3").Start()
-			s.AwaitHealthy(steady)
+			s.AwaitHealthy(stateTimeout)
 		}},
 	}
 }
@@ -177,7 +177,7 @@ func compareObjects(p *parity, situation string, servers *kubernetesserver.Clust
 				continue
 			}
 			i := slices.IndexFunc(objectDifferences(), func(d objectDifference) bool {
-				return fits(d.place, situation+": "+place) && fits(d.theirs, theirs[place]) && fits(d.ours, ours[place])
+				return fullMatch(d.place, situation+": "+place) && fullMatch(d.theirs, theirs[place]) && fullMatch(d.ours, ours[place])
 			})
 			if seen[i] = true; i < 0 {
 				unexpected = append(unexpected, fmt.Sprintf("%s: %s\n\tPatroni:  %s\n\tpgregent: %s", situation, place,

@@ -30,8 +30,8 @@ const (
 	fastCopy = `  basebackup:
   - checkpoint: fast
 `
-	// steady is the timeout for a cluster to reach a state.
-	steady = 60 * time.Second
+	// stateTimeout is the timeout for a cluster to reach a state.
+	stateTimeout = 60 * time.Second
 )
 
 // full reports whether PROVE=full is set.

@@ -15,10 +15,10 @@ func TestMixed(t *testing.T) {
 	patroni := c.Nodes[2]
 	patroni.RunPatroni()
 	c.Nodes[0].Start()
-	rig.Eventually(t, steady, "pg1 leads", c.Nodes[0].Primary)
+	rig.Eventually(t, stateTimeout, "pg1 leads", c.Nodes[0].Primary)
 	c.Nodes[1].Start()
 	patroni.Start()
-	c.AwaitHealthy(steady)
+	c.AwaitHealthy(stateTimeout)
 	w := c.StartWriter()
 	for _, tool := range tools {
 		t.Run(tool.Name, func(t *testing.T) {
@@ -39,34 +39,34 @@ func TestMixed(t *testing.T) {
 		})
 		c.T = t
 	}
-	for _, g := range w.Gaps(notable) {
+	for _, g := range w.Gaps(minOutage) {
 		t.Logf("%v without an acknowledged write", g)
 	}
 }
 
 func (o *operator) moveTo(target *rig.Node) {
 	l := o.leader()
-	o.must(says(`Successfully switched over to "`+target.Name+`"`), "switchover", "demo", "--leader", l.Name,
+	o.must(patterns(`Successfully switched over to "`+target.Name+`"`), "switchover", "demo", "--leader", l.Name,
 		"--candidate", target.Name, "--force")
-	o.leads(target)
+	o.awaitLeader(target)
 }
 
 func (o *operator) mixedPause() {
-	o.must(says(`Success: cluster management is paused`), "pause", "demo", "--wait")
+	o.must(patterns(`Success: cluster management is paused`), "pause", "demo", "--wait")
 	for _, d := range o.c.Nodes {
-		rig.Eventually(o.t, steady, d.Name+" is paused", func() bool {
+		rig.Eventually(o.t, stateTimeout, d.Name+" is paused", func() bool {
 			_, body := d.Get("/patroni")
 			return body["pause"] == true
 		})
 	}
-	o.must(says(`Maintenance mode: on`), "list")
-	o.must(says(`Success: cluster management is resumed`), "resume", "demo", "--wait")
-	o.c.AwaitHealthy(steady)
+	o.must(patterns(`Maintenance mode: on`), "list")
+	o.must(patterns(`Success: cluster management is resumed`), "resume", "demo", "--wait")
+	o.c.AwaitHealthy(stateTimeout)
 }
 
 func (o *operator) mixedEdit() {
 	for _, size := range []string{"7MB", "4MB"} {
-		o.must(says(`Configuration changed`), "edit-config", "-p", "work_mem="+size, "--force")
+		o.must(patterns(`Configuration changed`), "edit-config", "-p", "work_mem="+size, "--force")
 		o.everywhere("work_mem", size)
 	}
 }
@@ -75,7 +75,7 @@ func (o *operator) mixedEdit() {
 func (o *operator) mixedRestart() {
 	for _, d := range o.c.Nodes {
 		before := o.postmasters()
-		o.must(says(`Success: restart on member `+d.Name+`\n`), "restart", "demo", d.Name, "--force")
+		o.must(patterns(`Success: restart on member `+d.Name+`\n`), "restart", "demo", d.Name, "--force")
 		o.restarted(before, d)
 	}
 	if full() {

@@ -63,14 +63,14 @@ func differences() []difference {
 // intended returns the index of the matching entry in differences, or -1.
 func intended(key, field, theirs, ours string) int {
 	for i, d := range differences() {
-		if fits(d.requests, key) && d.field == field && fits(d.theirs, theirs) && fits(d.ours, ours) {
+		if fullMatch(d.requests, key) && d.field == field && fullMatch(d.theirs, theirs) && fullMatch(d.ours, ours) {
 			return i
 		}
 	}
 	return -1
 }
 
-// fits reports whether the whole text matches.
-func fits(expression, text string) bool {
+// fullMatch reports whether the whole text matches.
+func fullMatch(expression, text string) bool {
 	return regexp.MustCompile(`(?s)^(?:` + expression + `)$`).MatchString(text)
 }

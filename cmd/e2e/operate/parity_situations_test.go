@@ -26,7 +26,7 @@ const (
 // unless the name says otherwise.
 func situations() []situation {
 	return []situation{
-		{name: "steady", exchanges: append(looks(), queries()...)},
+		{name: "steady", exchanges: append(readOnlyRequests(), queries()...)},
 		{name: "access", exchanges: access()},
 		{name: "methods", exchanges: methods()},
 		{name: "bodies", exchanges: bodies()},
@@ -38,20 +38,20 @@ func situations() []situation {
 		{name: "is cancelled", arrange: cancel, exchanges: status()},
 		{name: "pending", arrange: pending, exchanges: status()},
 		{name: "restarted", arrange: restartPending, exchanges: status()},
-		{name: "refused", exchanges: refusedMoves()},
-		{name: "paused", arrange: pause, exchanges: append(looks(), refusedInPause()...)},
+		{name: "refused", exchanges: invalidLeaderChanges()},
+		{name: "paused", arrange: pause, exchanges: append(readOnlyRequests(), refusedInPause()...)},
 		{name: "server stopped", arrange: stopReplica, exchanges: append(queriesAt(pg2), status()...)},
 		{name: "resumed", arrange: resume, exchanges: status()},
 		{name: "failsafe", arrange: failsafe, exchanges: failsafeCalls()},
 		{name: "move", exchanges: []exchange{{on: pg1, method: post, path: "/switchover",
 			body: `{"leader":"pg1","candidate":"pg2"}`}}},
-		{name: "pg2 leads", arrange: healthy, exchanges: append(looks(), status()...)},
+		{name: "pg2 leads", arrange: healthy, exchanges: append(readOnlyRequests(), status()...)},
 		{name: "move back", exchanges: []exchange{{on: pg1, method: post, path: "/failover",
 			body: `{"candidate":"pg1"}`}}},
 		{name: "moved back", arrange: healthy, exchanges: status()},
-		{name: "copied anew", arrange: remember,
+		{name: "copied anew", arrange: recordDataDir,
 			exchanges: []exchange{{on: pg2, method: post, path: "/reinitialize", body: `{"force":false}`}}},
-		{name: "after the copy", arrange: copied, exchanges: status()},
+		{name: "after the copy", arrange: awaitReclone, exchanges: status()},
 	}
 }
 
@@ -66,8 +66,8 @@ func each(method string, paths ...string) []exchange {
 	return all
 }
 
-// looks returns requests for all read-only paths with all read-only methods.
-func looks() []exchange {
+// readOnlyRequests returns requests for all read-only paths with all read-only methods.
+func readOnlyRequests() []exchange {
 	paths := []string{
 		"/", "/primary", "/master", "/read-write", "/leader", "/standby_leader", "/standby-leader", "/replica",
 		"/read-only", "/health",
@@ -132,13 +132,13 @@ func unsafe() []exchange {
 
 func access() []exchange {
 	var all []exchange
-	for _, as := range []credential{nobody, stranger} {
+	for _, as := range []credential{noCredentials, wrongPassword} {
 		for _, e := range unsafe() {
 			e.as = as
 			all = append(all, e)
 		}
 	}
-	return append(all, exchange{on: pg2, method: post, path: "/reload", as: nobody,
+	return append(all, exchange{on: pg2, method: post, path: "/reload", as: noCredentials,
 		header: map[string]string{"Authorization": "Bearer x"}})
 }
 
@@ -279,8 +279,8 @@ func restartPending(s *side) {
 	healthy(s)
 }
 
-// refusedMoves returns invalid switchover and failover requests.
-func refusedMoves() []exchange {
+// invalidLeaderChanges returns invalid switchover and failover requests.
+func invalidLeaderChanges() []exchange {
 	var all []exchange
 	for _, e := range []exchange{
 		{path: "/switchover", body: `{"candidate":"pg2"}`}, {path: "/switchover", body: `{"leader":"pg2"}`},
@@ -351,19 +351,19 @@ func failsafeCalls() []exchange {
 }
 
 func healthy(s *side) {
-	s.AwaitHealthy(steady)
+	s.AwaitHealthy(stateTimeout)
 	s.write()
 }
 
-// remember records the identity of pg2's data directory.
-func remember(s *side) { s.born = versionFile(s.T, s.node(pg2)) }
+// recordDataDir records the identity of pg2's data directory.
+func recordDataDir(s *side) { s.dataDirID = versionFile(s.T, s.node(pg2)) }
 
-// copied waits until pg2 has a new data directory and is streaming.
-func copied(s *side) {
+// awaitReclone waits until pg2 has a new data directory and is streaming.
+func awaitReclone(s *side) {
 	file := filepath.Join(s.node(pg2).Data, "PG_VERSION")
-	rig.Eventually(s.T, steady, s.name+": pg2 has a new data directory", func() bool {
+	rig.Eventually(s.T, stateTimeout, s.name+": pg2 has a new data directory", func() bool {
 		info, err := os.Stat(file)
-		return err == nil && !os.SameFile(s.born, info)
+		return err == nil && !os.SameFile(s.dataDirID, info)
 	})
 	healthy(s)
 }

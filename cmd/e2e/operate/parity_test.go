@@ -22,7 +22,7 @@ const settle = 1500 * time.Millisecond
 type side struct {
 	name string
 	*rig.Cluster
-	born os.FileInfo // identifies pg2's data directory
+	dataDirID os.FileInfo // identifies pg2's data directory
 }
 
 // parity drives both clusters through the same situations.
@@ -79,9 +79,9 @@ func TestParity(t *testing.T) {
 	}
 	p.both(func(s *side) {
 		s.Nodes[0].Start()
-		rig.Eventually(t, steady, s.name+": pg1 leads", s.Nodes[0].Primary)
+		rig.Eventually(t, stateTimeout, s.name+": pg1 leads", s.Nodes[0].Primary)
 		s.Nodes[1].Start()
-		s.AwaitHealthy(steady)
+		s.AwaitHealthy(stateTimeout)
 		s.write()
 	})
 	for _, s := range situations() {
@@ -139,7 +139,7 @@ func (p *parity) exchange(situation string, e exchange) {
 	key := e.key(situation)
 	var found []finding
 	equal := func() bool {
-		var theirs, ours answer
+		var theirs, ours response
 		var wg sync.WaitGroup
 		wg.Go(func() { theirs = p.theirs.send(e) })
 		wg.Go(func() { ours = p.ours.send(e) })
@@ -178,7 +178,7 @@ func (s *side) node(name string) *rig.Node {
 
 // await waits until a node's response to GET /patroni satisfies ok.
 func (s *side) await(node, what string, ok func(map[string]any) bool) {
-	rig.Eventually(s.T, steady, fmt.Sprintf("%s: %s: %s", s.name, node, what), func() bool {
+	rig.Eventually(s.T, stateTimeout, fmt.Sprintf("%s: %s: %s", s.name, node, what), func() bool {
 		code, body := s.node(node).Get("/patroni")
 		return code != 0 && ok(body)
 	})
@@ -208,7 +208,7 @@ func (s *side) write() {
 
 // awaitCode waits until GET path returns the status code.
 func (s *side) awaitCode(node, path string, code int) {
-	rig.Eventually(s.T, steady, fmt.Sprintf("%s: %s answers %s with %d", s.name, node, path, code), func() bool {
+	rig.Eventually(s.T, stateTimeout, fmt.Sprintf("%s: %s answers %s with %d", s.name, node, path, code), func() bool {
 		got, _ := s.node(node).Get(path)
 		return got == code
 	})

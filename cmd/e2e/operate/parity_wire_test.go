@@ -19,12 +19,12 @@ import (
 type credential string
 
 const (
-	nobody   credential = " (nobody)"
-	stranger credential = " (wrong password)"
+	noCredentials credential = " (nobody)"
+	wrongPassword credential = " (wrong password)"
 )
 
-// answer is an HTTP response.
-type answer struct {
+// response is an HTTP response.
+type response struct {
 	status int
 	kind   string // Content-Type
 	body   string
@@ -32,25 +32,25 @@ type answer struct {
 }
 
 // send sends a request over raw TCP, because Patroni responds to some requests with only a status line.
-func (s *side) send(e exchange) answer {
+func (s *side) send(e exchange) response {
 	d := s.node(e.on)
 	addr := fmt.Sprintf("127.0.0.1:%d", d.APIPort)
 	conn, err := net.DialTimeout("tcp", addr, 5*time.Second)
 	if err != nil {
-		return answer{err: err}
+		return response{err: err}
 	}
 	defer func() { _ = conn.Close() }()
 	_ = conn.SetDeadline(time.Now().Add(60 * time.Second))
 	if _, err := io.WriteString(conn, e.text(addr)); err != nil {
-		return answer{err: err}
+		return response{err: err}
 	}
 	res, err := http.ReadResponse(bufio.NewReader(conn), &http.Request{Method: e.method})
 	if err != nil {
-		return answer{err: err}
+		return response{err: err}
 	}
 	defer func() { _ = res.Body.Close() }()
 	body, err := io.ReadAll(res.Body)
-	return answer{status: res.StatusCode, kind: res.Header.Get("Content-Type"),
+	return response{status: res.StatusCode, kind: res.Header.Get("Content-Type"),
 		body: strings.ReplaceAll(string(body), s.Scope, "SCOPE"), err: err}
 }
 
@@ -58,9 +58,9 @@ func (e exchange) text(addr string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s %s HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n", e.method, e.path, addr)
 	switch {
-	case e.as == stranger:
+	case e.as == wrongPassword:
 		b.WriteString("Authorization: Basic YWRtaW46d3Jvbmc=\r\n")
-	case e.as == nobody || e.safe():
+	case e.as == noCredentials || e.safe():
 	default:
 		b.WriteString("Authorization: Basic YWRtaW46bGV0LW1lLWlu\r\n")
 	}
@@ -82,7 +82,7 @@ type finding struct {
 }
 
 // compare lists the differences between two responses.
-func compare(key string, theirs, ours answer) []finding {
+func compare(key string, theirs, ours response) []finding {
 	var found []finding
 	add := func(field, t, o string) {
 		if t != o {
@@ -136,7 +136,7 @@ func compareJSON(path string, t, o any, add func(field, t, o string)) {
 				tv, inT := t[k]
 				ov, inO := o[k]
 				if !inT || !inO {
-					add(path+"/"+k, shown(path+"/"+k, tv, inT), shown(path+"/"+k, ov, inO))
+					add(path+"/"+k, normalized(path+"/"+k, tv, inT), normalized(path+"/"+k, ov, inO))
 					continue
 				}
 				compareJSON(path+"/"+k, tv, ov, add)
@@ -151,7 +151,7 @@ func compareJSON(path string, t, o any, add func(field, t, o string)) {
 			return
 		}
 	}
-	add(path, shown(path, t, true), shown(path, o, true))
+	add(path, normalized(path, t, true), normalized(path, o, true))
 }
 
 // volatile lists the fields whose values change over time, with their expected formats.
@@ -169,8 +169,8 @@ var volatile = []struct{ path, form *regexp.Regexp }{ //nolint:gochecknoglobals 
 
 func re(text string) *regexp.Regexp { return regexp.MustCompile(text) }
 
-// shown returns the normalized form of a value for comparison.
-func shown(path string, v any, there bool) string {
+// normalized returns the normalized form of a value for comparison.
+func normalized(path string, v any, there bool) string {
 	if !there {
 		return "(absent)"
 	}
@@ -187,8 +187,8 @@ func shown(path string, v any, there bool) string {
 	return text
 }
 
-// moving matches the metrics whose values change over time. They are compared only as zero or nonzero.
-func moving() *regexp.Regexp {
+// volatileMetrics matches the metrics whose values change over time. They are compared only as zero or nonzero.
+func volatileMetrics() *regexp.Regexp {
 	return re(`_xlog_(re.*_)?location$|_timestamp$|_start_time$|_dcs_last_seen$`)
 }
 
@@ -204,7 +204,7 @@ func metrics(text string) map[string]string {
 			name, labels, _ := strings.Cut(f[0], "{")
 			parts := strings.Split(strings.TrimSuffix(labels, "}"), ",")
 			slices.Sort(parts)
-			if f[1] != "0" && moving().MatchString(name) {
+			if f[1] != "0" && volatileMetrics().MatchString(name) {
 				f[1] = "(not 0)"
 			}
 			all[name] += types[name] + "{" + strings.Join(parts, ",") + "} " + f[1] + ";"

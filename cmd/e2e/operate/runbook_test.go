@@ -35,7 +35,7 @@ func TestRunbook(t *testing.T) {
 			line := string(m[1])
 			if !sites.MatchString(line) {
 				done++
-				t.Run(filepath.Base(page)+" "+line, func(t *testing.T) { typeIt(t, c, line) })
+				t.Run(filepath.Base(page)+" "+line, func(t *testing.T) { runDocumented(t, c, line) })
 				c.T = t
 			}
 		}
@@ -43,13 +43,13 @@ func TestRunbook(t *testing.T) {
 	require.Greater(t, done, 20, "where are the commands?")
 }
 
-// typeIt brings the cluster into a suitable state, runs a documented command, and requires it to succeed.
-func typeIt(t *testing.T, c *rig.Cluster, line string) {
+// runDocumented brings the cluster into a suitable state, runs a documented command, and requires it to succeed.
+func runDocumented(t *testing.T, c *rig.Cluster, line string) {
 	c.T = t
-	folder := t.TempDir()
+	workDir := t.TempDir()
 	run := func(line string) {
 		cmd := exec.CommandContext(t.Context(), "sh", "-ec", line)
-		cmd.Dir, cmd.Stdin = folder, strings.NewReader("y\n")
+		cmd.Dir, cmd.Stdin = workDir, strings.NewReader("y\n")
 		cmd.Env = append(os.Environ(), "PATRONICTL_CONFIG_FILE="+c.Nodes[0].File,
 			"PATH="+filepath.Dir(rig.Program("pgregent"))+":"+os.Getenv("PATH"))
 		out, err := cmd.CombinedOutput()

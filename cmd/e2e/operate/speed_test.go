@@ -43,8 +43,8 @@ func TestSpeed(t *testing.T) {
 	theirs.Nodes[0].RunPatroni()
 	theirs.Nodes[0].Start()
 	ours.Nodes[0].Start()
-	theirs.AwaitHealthy(steady)
-	ours.AwaitHealthy(steady)
+	theirs.AwaitHealthy(stateTimeout)
+	ours.AwaitHealthy(stateTimeout)
 	ratio, duration := 3.0, time.Second // the short form runs on busy machines
 	if full() {
 		ratio, duration = 10, 5*time.Second
@@ -112,7 +112,7 @@ func stuck(t *testing.T, d *rig.Node, duration time.Duration) {
 	t.Logf("PostgreSQL answers: %v; it is stuck: %v", before, during)
 	require.Zero(t, during.failed)
 	require.Greater(t, during.rate, before.rate*0.9)
-	rig.Eventually(t, steady, "it leads on", d.Primary)
+	rig.Eventually(t, stateTimeout, "it leads on", d.Primary)
 }
 
 // measure repeats a request from concurrent clients, using keep-alive if the server allows it. rate is the total number
@@ -126,7 +126,7 @@ func measure(d *rig.Node, path string, clients int, duration time.Duration, rate
 	for i := range clients {
 		wg.Go(func() {
 			c := newClient(fmt.Sprintf("127.0.0.1:%d", d.APIPort), path)
-			defer c.hangUp()
+			defer c.close()
 			for n := 0; ; n++ {
 				if rate > 0 {
 					waitUntil(began.Add(time.Duration(float64(n*clients+i) / rate * float64(time.Second))))
@@ -186,7 +186,7 @@ func (c *client) get() error {
 	}
 	err := c.exchange()
 	if err != nil {
-		c.hangUp()
+		c.close()
 	}
 	return err
 }
@@ -214,14 +214,14 @@ func (c *client) exchange() error {
 	}
 	if length < 0 {
 		_, err = io.Copy(io.Discard, c.in)
-		c.hangUp()
+		c.close()
 		return err
 	}
 	_, err = c.in.Discard(length)
 	return err
 }
 
-func (c *client) hangUp() {
+func (c *client) close() {
 	if c.conn != nil {
 		_ = c.conn.Close()
 	}

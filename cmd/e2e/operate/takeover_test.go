@@ -13,8 +13,8 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// notable is the shortest write gap that counts as an outage. A busy machine can cause shorter ones.
-const notable = 400 * time.Millisecond
+// minOutage is the shortest write gap that counts as an outage. A busy machine can cause shorter ones.
+const minOutage = 400 * time.Millisecond
 
 // TestTakeOver migrates a three-member Patroni cluster to pgregent and back, node by node under write load, reusing the
 // configuration files and data directories.
@@ -35,13 +35,13 @@ func testTakeOver(t *testing.T, store string) {
 		d.RunPatroni()
 	}
 	c.Nodes[0].Start()
-	rig.Eventually(t, steady, "pg1 leads", c.Nodes[0].Primary)
+	rig.Eventually(t, stateTimeout, "pg1 leads", c.Nodes[0].Primary)
 	c.Nodes[1].Start()
 	c.Nodes[2].Start()
-	c.AwaitHealthy(steady)
-	born := map[string]os.FileInfo{}
+	c.AwaitHealthy(stateTimeout)
+	dataDirIDs := map[string]os.FileInfo{}
 	for _, d := range c.Nodes {
-		born[d.Name] = versionFile(t, d)
+		dataDirIDs[d.Name] = versionFile(t, d)
 	}
 	w := c.StartWriter()
 	first := c.Leader()
@@ -60,22 +60,22 @@ func testTakeOver(t *testing.T, store string) {
 	for _, d := range c.Nodes {
 		require.False(t, pgregentRuns(d), "%s is run by Patroni", d.Name)
 		if d != first || pods {
-			require.True(t, os.SameFile(born[d.Name], versionFile(t, d)), "%s was copied anew", d.Name)
+			require.True(t, os.SameFile(dataDirIDs[d.Name], versionFile(t, d)), "%s was copied anew", d.Name)
 			continue
 		}
 		// The last Patroni leader followed pgregent's first promotion without learning its identity. Nothing on its
 		// disk distinguishes that promotion from another with the same timeline number (hazard B10), so it is re-cloned
 		// and its old data is preserved.
-		if !os.SameFile(born[d.Name], versionFile(t, d)) {
+		if !os.SameFile(dataDirIDs[d.Name], versionFile(t, d)) {
 			require.DirExists(t, d.Data+".old")
 		}
 	}
 	require.NoFileExists(t, leaderSignal(c.Leader()), "the leader carries no standby.signal")
-	for _, g := range w.Gaps(notable) {
+	for _, g := range w.Gaps(minOutage) {
 		t.Logf("%v without an acknowledged write", g)
 		within := false
 		for _, m := range moves {
-			within = within || g.From.After(m.From.Add(-notable)) && g.To.Before(m.To.Add(notable))
+			within = within || g.From.After(m.From.Add(-minOutage)) && g.To.Before(m.To.Add(minOutage))
 		}
 		require.True(t, within, "no writes for %v outside of the two switchovers", g)
 	}
@@ -104,23 +104,23 @@ func handOver(t *testing.T, c *rig.Cluster, w *rig.Writer, pods bool, program fu
 	began := time.Now()
 	if pods {
 		swap(t, old, program)
-		outage := w.Outage(began, steady)
+		outage := w.Outage(began, stateTimeout)
 		t.Logf("%s ended: write outage %v", old.Name, outage)
 		require.Less(t, outage, 10*time.Second)
-		c.AwaitHealthy(steady)
+		c.AwaitHealthy(stateTimeout)
 		return rig.Gap{From: began, To: time.Now()}
 	}
 	code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, old.Name, others[0].Name))
 	require.Equal(t, http.StatusOK, code, text)
-	outage := w.Outage(began, steady)
+	outage := w.Outage(began, stateTimeout)
 	move := rig.Gap{From: began, To: time.Now()}
 	t.Logf("switchover to %s: write outage %v: %s", others[0].Name, outage, text)
 	require.Less(t, outage, 10*time.Second)
-	rig.Eventually(t, steady, "the old leader follows", old.Streaming)
+	rig.Eventually(t, stateTimeout, "the old leader follows", old.Streaming)
 	failed = w.Failures()
 	swap(t, old, program)
 	require.Equal(t, failed, w.Failures(), "no write fails while the old leader is handed over")
-	c.AwaitHealthy(steady)
+	c.AwaitHealthy(stateTimeout)
 	return move
 }
 

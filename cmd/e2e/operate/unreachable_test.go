@@ -47,7 +47,7 @@ func TestSilence(t *testing.T) {
 	require.Contains(t, ask(other, "list"), "Nobody takes writes "+far)
 	rig.ThawAll(c.Store)
 	old.Start()
-	c.AwaitHealthy(steady)
+	c.AwaitHealthy(stateTimeout)
 
 	old, other = c.Leader(), c.Others(c.Leader())[0]
 	old.Lose()
@@ -56,6 +56,6 @@ func TestSilence(t *testing.T) {
 	rig.Eventually(t, 30*time.Second, "another one leads", func() bool { return c.Leader() != nil && c.Leader() != old })
 	require.NoError(t, os.Remove(filepath.Join(old.Data+".pgregent", "events.json")))
 	old.Start()
-	c.AwaitHealthy(steady)
+	c.AwaitHealthy(stateTimeout)
 	require.Contains(t, ask(other, "explain", old.Name), "The records of "+old.Name+" before ")
 }

@@ -41,8 +41,8 @@ func (n *node) Overview(context.Context) (rest.Overview, error) {
 	return n.over, n.err
 }
 
-// becomes replaces the result of Overview.
-func (n *node) becomes(o rest.Overview, err error) {
+// setOverview replaces the result of Overview.
+func (n *node) setOverview(o rest.Overview, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.over, n.err = o, err
@@ -66,8 +66,8 @@ type tab struct {
 	messages *[]string // console messages
 }
 
-// browser starts a browser. Its console messages are checked when the test ends.
-func browser(t *testing.T) tab {
+// startBrowser starts a browser. Its console messages are checked when the test ends.
+func startBrowser(t *testing.T) tab {
 	program := os.Getenv("PGREGENT_CHROMIUM")
 	if program == "" {
 		postgrestest.Require(t, "Chromium is not installed: set PGREGENT_CHROMIUM to the program")
@@ -94,8 +94,8 @@ func browser(t *testing.T) tab {
 	return b
 }
 
-// said returns the console messages since the previous call.
-func (b tab) said() []string {
+// consoleMessages returns the console messages since the previous call.
+func (b tab) consoleMessages() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	all := *b.messages
@@ -134,8 +134,8 @@ func (b tab) until(expression string) {
 // text returns the page's visible text.
 func (b tab) text() string { return js[string](b, "document.body.innerText") }
 
-// looks sets the viewport width and the color scheme.
-func (b tab) looks(width int64, scheme string) {
+// setViewport sets the viewport width and the color scheme.
+func (b tab) setViewport(width int64, scheme string) {
 	do(b, chromedp.EmulateViewport(width, 900))
 	call(b, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
 		Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}}})
@@ -154,8 +154,8 @@ func (b tab) open(o rest.Overview) *node {
 // press clicks the button with the given label.
 func (b tab) press(text string) { do(b, chromedp.Click(fmt.Sprintf(`//button[.=%q]`, text))) }
 
-// shot saves a screenshot of the whole page or the viewport, if -shots is set.
-func (b tab) shot(name string, whole bool) {
+// screenshot saves a screenshot of the whole page or the viewport, if -shots is set.
+func (b tab) screenshot(name string, whole bool) {
 	if *shots == "" {
 		return
 	}

@@ -162,8 +162,8 @@ func down(now time.Time) rest.Overview {
 	return o
 }
 
-// unheard returns the healthy cluster as seen by a member that reaches neither the leader nor the DCS.
-func unheard(now time.Time) rest.Overview {
+// isolated returns the healthy cluster as seen by a member that reaches neither the leader nor the DCS.
+func isolated(now time.Time) rest.Overview {
 	o, heard := healthy(now), now.Add(-47*time.Second)
 	u := events.Unheard{By: fra2, Leader: fra1, Heard: heard, Store: now.Add(-3 * time.Minute),
 		Lease: heard.Add(time.Minute), Mute: []string{ams1}}

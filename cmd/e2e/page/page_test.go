@@ -36,24 +36,24 @@ var answers = []struct{ question, where, answer string }{
 	{"what if the present leader is lost now?", "#members", "pg-fra-2 takes over after 1.5s at most, and no acknowledged"},
 }
 
-// row returns the XPath of the button that selects the newest outage of a kind.
-func row(kind string) string { return `//td[contains(., "` + kind + `")]/../td/button` }
+// outageButton returns the XPath of the button that selects the newest outage of a kind.
+func outageButton(kind string) string { return `//td[contains(., "` + kind + `")]/../td/button` }
 
 // TestAnswers selects an incident and checks that the page answers every question about it.
 func TestAnswers(t *testing.T) {
-	b := browser(t)
-	b.looks(1200, "light")
+	b := startBrowser(t)
+	b.setViewport(1200, "light")
 	b.open(healthy(time.Now()))
-	b.shot("light", true)
-	do(b, chromedp.Click(row("Failover")))
+	b.screenshot("light", true)
+	do(b, chromedp.Click(outageButton("Failover")))
 	b.until(`document.querySelector('#o').textContent.startsWith('Failover')`)
 	for _, a := range answers {
 		text := js[string](b, `document.querySelector('`+a.where+`').innerText`)
 		require.Contains(t, text, a.answer, a.question)
 	}
 	b.press("Zoom to it")
-	b.shot("failover", true)
-	require.Empty(t, b.said())
+	b.screenshot("failover", true)
+	require.Empty(t, b.consoleMessages())
 }
 
 // TestText checks that untrusted data is rendered as text, and that injected scripts would be blocked anyway.
@@ -63,22 +63,22 @@ func TestText(t *testing.T) {
 	o.Scope, o.Summary, o.Members[0].Name, o.Members[0].Problems = evil, evil, evil, []string{evil}
 	o.Outages[0].Cause, o.Outages[0].Kind, o.Outages[0].Notes[0].Detail = evil, evil, evil
 	o.Leaderships[0].Member = evil
-	b := browser(t)
+	b := startBrowser(t)
 	b.open(o)
 	require.Equal(t, 1, js[int](b, `document.scripts.length`))
 	require.Zero(t, js[int](b, `document.images.length`))
 	require.GreaterOrEqual(t, strings.Count(b.text(), evil), 6)
-	require.Empty(t, b.said())
+	require.Empty(t, b.consoleMessages())
 
 	js[any](b, `document.body.insertAdjacentHTML('beforeend', '<img src=data: onerror="document.title=1">')`)
 	b.until(`document.images[0].complete`)
 	b.until(`document.title.includes('no leader')`)
-	require.Contains(t, strings.Join(b.said(), "\n"), "Content Security Policy")
+	require.Contains(t, strings.Join(b.consoleMessages(), "\n"), "Content Security Policy")
 }
 
 // TestKeyboard checks that the page is fully usable by keyboard and keeps the focus across updates.
 func TestKeyboard(t *testing.T) {
-	b := browser(t)
+	b := startBrowser(t)
 	b.open(healthy(time.Now()))
 	focus := func() string { return js[string](b, `document.activeElement.innerText`) }
 	to := func(part string) {
@@ -102,14 +102,14 @@ func TestKeyboard(t *testing.T) {
 	do(b, chromedp.KeyEvent(" "))
 	b.until(`document.querySelector('#o').textContent.startsWith('Restart')`)
 	require.Contains(t, focus(), "Earlier")
-	require.Empty(t, b.said())
+	require.Empty(t, b.consoleMessages())
 }
 
 // TestDrawing checks that a 0.3 s switchover is visible and selectable in the one-year view, and that the mouse pans
 // and zooms the chart.
 func TestDrawing(t *testing.T) {
-	b := browser(t)
-	b.looks(1200, "light")
+	b := startBrowser(t)
+	b.setViewport(1200, "light")
 	b.open(healthy(time.Now()))
 	b.press("year")
 	b.until(`document.querySelectorAll('#drawing .glyph').length === 3`) // two are merged because they are too close
@@ -124,12 +124,12 @@ func TestDrawing(t *testing.T) {
 	b.until(`end > 0 && end < clock() - 60 * DAY`)
 	js[any](b, `$('drawing').dispatchEvent(new WheelEvent('wheel', { ctrlKey: true, deltaY: -200, clientX: 600, cancelable: true }))`)
 	b.until(`span < 150 * DAY`)
-	require.Empty(t, b.said())
+	require.Empty(t, b.consoleMessages())
 }
 
 // TestReader checks screen reader support: named regions, named controls, and a table equivalent of the chart.
 func TestReader(t *testing.T) {
-	b := browser(t)
+	b := startBrowser(t)
 	b.open(healthy(time.Now()))
 	tree := call(b, accessibility.GetFullAXTree, accessibility.GetFullAXTreeParams{})
 	all := map[string][]string{}
@@ -171,30 +171,30 @@ const contrast = `(() => {
 
 // TestLooks checks that the page fits every screen width and is legible in both color schemes.
 func TestLooks(t *testing.T) {
-	b := browser(t)
+	b := startBrowser(t)
 	long := healthy(time.Now())
 	long.Members[1].Name = strings.Repeat("x", 200)
 	nine := func(now time.Time) rest.Overview { return year(now, 60) }
 	for name, o := range map[string]rest.Overview{"healthy": healthy(time.Now()), "down": down(time.Now()),
-		"unheard": unheard(time.Now()),
+		"unheard": isolated(time.Now()),
 		"empty":   empty(time.Now()), "nine": nine(time.Now()), "long": long} {
 		b.open(o)
 		for _, scheme := range []string{"light", "dark"} {
 			for _, width := range []int64{360, 700, 1200} {
-				b.looks(width, scheme)
-				b.shot(name+"-"+scheme+map[int64]string{360: "-phone", 700: "-tablet", 1200: ""}[width], width > 360)
+				b.setViewport(width, scheme)
+				b.screenshot(name+"-"+scheme+map[int64]string{360: "-phone", 700: "-tablet", 1200: ""}[width], width > 360)
 				require.LessOrEqual(t, js[int64](b, `document.documentElement.scrollWidth`), width, name)
 				require.Empty(t, js[[]string](b, contrast), "%s, %s: too little contrast", name, scheme)
 			}
 		}
 	}
-	require.Empty(t, b.said())
+	require.Empty(t, b.consoleMessages())
 }
 
 // TestLive checks that changes appear within seconds and are announced once. If the member is unreachable, the page
 // shows since when and reconnects by itself.
 func TestLive(t *testing.T) {
-	b := browser(t)
+	b := startBrowser(t)
 	now := time.Now()
 	n := &node{over: healthy(now)}
 	s, at := serve(t, n, rest.Options{}, "127.0.0.1:0")
@@ -204,18 +204,18 @@ func TestLive(t *testing.T) {
 
 	quiet := healthy(now)
 	quiet.Members[0].Answers, quiet.Members[0].State, quiet.Writes, quiet.Well = false, "does not answer", false, false
-	n.becomes(quiet, nil)
+	n.setOverview(quiet, nil)
 	b.until(`document.querySelector('#drawing').textContent.includes('does not answer')`)
 	require.Contains(t, js[string](b, `document.querySelector('#state').textContent`), "? pg-fra-1 does not answer")
 	require.NotZero(t, js[int64](b, `answered`), "nobody knows whether it takes writes still")
 
-	n.becomes(unheard(now), nil)
+	n.setOverview(isolated(now), nil)
 	b.until(`document.querySelector('#state').textContent.includes('No writes, as far as pg-fra-2 knows, for 4')`)
 	b.until(`/^Nobody leads: nobody could write for about [45]\d s, as far as pg-fra-2 knows$/.test($('o').textContent)`)
 	require.Contains(t, b.text(), "pg-fra-1 may still take writes if it is only cut off, until its lease ends at ")
 	require.Contains(t, js[string](b, `document.title`), "no leader")
 
-	n.becomes(down(now), nil)
+	n.setOverview(down(now), nil)
 	b.until(`document.querySelector('#state').textContent.includes('Nobody leads')`)
 	b.until(`document.querySelector('#o').textContent.startsWith('Nobody leads: nobody could write for 4 min')`)
 	require.Equal(t, "Nobody leads, and nobody takes writes", js[string](b, `document.querySelector('#say').textContent`))
@@ -223,25 +223,25 @@ func TestLive(t *testing.T) {
 	require.Contains(t, b.text(), "The records of pg-fra-2 are lost.")
 	require.Regexp(t, `does not answer since .*\d`, js[string](b, `document.querySelector('#members').innerText`))
 
-	n.becomes(rest.Overview{}, errors.New("the store does not answer"))
+	n.setOverview(rest.Overview{}, errors.New("the store does not answer"))
 	old := func(why string) {
 		b.until("document.querySelector('#old').innerText.startsWith('" + why + ". What you see is from ')")
 	}
 	old("the store does not answer")
-	n.becomes(healthy(now), nil)
+	n.setOverview(healthy(now), nil)
 	b.until(`document.querySelector('#old').hidden`)
 
 	require.NoError(t, s.Shutdown(context.Background()))
 	old("No connection to this member")
 	require.Contains(t, b.text(), "Ask another member: pg-fra-1, pg-ams-1")
-	b.shot("lost", false)
+	b.screenshot("lost", false)
 	serve(t, n, rest.Options{}, at)
 	b.until(`document.querySelector('#old').hidden`)
 }
 
 // TestTimes checks that times are shown in the browser's time zone, with full precision on request.
 func TestTimes(t *testing.T) {
-	b := browser(t)
+	b := startBrowser(t)
 	call(b, emulation.SetTimezoneOverride, emulation.SetTimezoneOverrideParams{TimezoneID: "Asia/Kolkata"})
 	o := healthy(time.Now())
 	b.open(o)
@@ -259,7 +259,7 @@ func TestTimes(t *testing.T) {
 // TestProtected checks that the browser authenticates once when reads are protected, and that the page points to
 // alternatives without JavaScript.
 func TestProtected(t *testing.T) {
-	b := browser(t)
+	b := startBrowser(t)
 	eve := rest.Credential{Name: "eve", Password: "secret", Role: rest.RoleRead}
 	o := rest.Options{ProtectReads: true, Credentials: []rest.Credential{eve}}
 	_, at := serve(t, &node{over: healthy(time.Now())}, o, "127.0.0.1:0")
@@ -274,7 +274,7 @@ func TestProtected(t *testing.T) {
 
 // TestStories checks that the page's descriptions of 500 outages match the incident reports.
 func TestStories(t *testing.T) {
-	b := browser(t)
+	b := startBrowser(t)
 	all := year(time.Now(), 500)
 	b.open(all)
 	b.press("Exact values")
@@ -303,21 +303,21 @@ func TestStories(t *testing.T) {
 
 // TestYear checks that the page draws and zooms 6,000 outages without a script error, and logs the CPU time it takes.
 func TestYear(t *testing.T) {
-	b := browser(t)
-	b.looks(1200, "light")
+	b := startBrowser(t)
+	b.setViewport(1200, "light")
 	b.open(year(time.Now(), 6000))
 	b.press("year")
-	b.shot("year", true)
+	b.screenshot("year", true)
 	call(b, performance.Enable, performance.EnableParams{})
 	js[any](b, `fetch('/overview').then(r => r.text()).then(text => { window.text = text })`)
-	shown := b.busy(`(() => {
+	shown := b.cpuTime(`(() => {
 		const { leaderships, outages, ...now } = JSON.parse(text)
 		learn({ leaderships, outages })
 		see({ ...now, outages: [] })
 		document.body.offsetHeight
 	})()`)
 	const moves = 100
-	moved := b.busy(`for (let i = 0; i < 100; i++) {
+	moved := b.cpuTime(`for (let i = 0; i < 100; i++) {
 		zoom(i % 50 < 25 ? .8 : 1.25, .5)
 		axis()
 		document.body.offsetHeight
@@ -325,8 +325,8 @@ func TestYear(t *testing.T) {
 	t.Logf("shown after %v, moved in %v", shown, moved)
 }
 
-// busy returns the CPU time that the page's thread spends on an expression.
-func (b tab) busy(expression string) time.Duration {
+// cpuTime returns the CPU time that the page's thread spends on an expression.
+func (b tab) cpuTime(expression string) time.Duration {
 	b.t.Helper()
 	at := func() float64 {
 		r := call(b, performance.GetMetrics, cdp.Empty{})

@@ -1,8 +1,8 @@
 package samefile
 
 // home returns the test case that bootstraps the cluster that other cases join and follow.
-func home() row {
-	return row{name: "new", calls: 2, file: `
+func home() testCase {
+	return testCase{name: "new", calls: 2, file: `
 bootstrap:
   initdb:
   - encoding: UTF8
@@ -33,8 +33,8 @@ postgresql:
 		"callback":  ""}}
 }
 
-// failed is pgregent's status after a failed bootstrap. Patroni exits instead.
-const failed = "uninitialized stopped <nil>"
+// statusBootstrapFailed is pgregent's status after a failed bootstrap. Patroni exits instead.
+const statusBootstrapFailed = "uninitialized stopped <nil>"
 
 // allScripts configures the scripts that run on a leader change.
 const allScripts = `
@@ -47,11 +47,11 @@ postgresql:
 
 var gates = map[string]string{"callback": "", "pre_promote": "", "before_stop": ""}
 
-// copies is the body of a script that populates the data directory.
-const copies = `mkdir -p -m 700 "$datadir" && cp -a <HOME>/backup/. "$datadir"`
+// copyScript is the body of a script that populates the data directory.
+const copyScript = `mkdir -p -m 700 "$datadir" && cp -a <HOME>/backup/. "$datadir"`
 
-func rows() []row {
-	return []row{
+func testCases() []testCase {
+	return []testCase{
 		{name: "own methods", joins: true, calls: 4, file: `
 postgresql:
   create_replica_methods: [first, second, third, basebackup]
@@ -85,7 +85,7 @@ postgresql:
   recovery_conf:
     restore_command: cp <HOME>/archive/%f %p
     recovery_target_timeline: latest
-`, scripts: map[string]string{"fetch": copies}},
+`, scripts: map[string]string{"fetch": copyScript}},
 
 		{name: "basebackup as a mapping", joins: true, calls: 1, file: `
 tags: {nofailover: true, noloadbalance: true, clonefrom: false}
@@ -106,7 +106,7 @@ postgresql:
     recovery_target_time: '2030-01-01'
 `},
 
-		{name: "backup with a target", calls: 3, asks: []string{madeRows}, file: `
+		{name: "backup with a target", calls: 3, queries: []string{madeRows}, file: `
 bootstrap:
   method: from_backup
   from_backup:
@@ -125,34 +125,34 @@ bootstrap:
 postgresql:
   pg_hba:
   callbacks: {on_start: <SCRIPTS>/on_start, on_role_change: <SCRIPTS>/on_role_change}
-`, scripts: map[string]string{"from_backup": copies, "post_bootstrap": "", "on_start": "", "on_role_change": ""}},
+`, scripts: map[string]string{"from_backup": copyScript, "post_bootstrap": "", "on_start": "", "on_role_change": ""}},
 
-		{name: "backup that is prepared", calls: 1, asks: []string{madeRows}, file: `
+		{name: "backup that is prepared", calls: 1, queries: []string{madeRows}, file: `
 bootstrap:
   method: pgbackrest_like
   pgbackrest_like:
     command: <SCRIPTS>/restore --datadir=<DATA>
     keep_existing_recovery_conf: True
     no_params: True
-`, scripts: map[string]string{"restore": copies + ` && touch "$datadir/recovery.signal" &&
+`, scripts: map[string]string{"restore": copyScript + ` && touch "$datadir/recovery.signal" &&
 echo "restore_command = 'cp <HOME>/archive/%f %p'" >>"$datadir/postgresql.auto.conf"`}},
 
-		{name: "backup with its WAL", calls: 1, stops: true, asks: []string{madeRows}, file: `
+		{name: "backup with its WAL", calls: 1, stops: true, queries: []string{madeRows}, file: `
 bootstrap:
   method: plain
   plain: {command: <SCRIPTS>/plain, keep_existing_recovery_conf: "", scope: ignored}
 postgresql:
   before_stop: <SCRIPTS>/before_stop
   callbacks: {on_stop: <SCRIPTS>/on_stop}
-`, scripts: map[string]string{"plain": copies, "before_stop": "exit 1", "on_stop": ""}},
+`, scripts: map[string]string{"plain": copyScript, "before_stop": "exit 1", "on_stop": ""}},
 
-		{name: "backup that fails", calls: 1, until: failed, file: `
+		{name: "backup that fails", calls: 1, until: statusBootstrapFailed, file: `
 bootstrap:
   method: broken
   broken: {command: <SCRIPTS>/broken}
-`, scripts: map[string]string{"broken": copies + "; exit 2"}},
+`, scripts: map[string]string{"broken": copyScript + "; exit 2"}},
 
-		{name: "post_init that fails", calls: 1, until: failed, file: `
+		{name: "post_init that fails", calls: 1, until: statusBootstrapFailed, file: `
 bootstrap:
   initdb: {encoding: UTF8, locale: C, no-sync: ""}
   post_init: <SCRIPTS>/broken
@@ -177,8 +177,8 @@ bootstrap:
 postgresql:
   fetch: {command: <SCRIPTS>/fetch, speed: 5}
   callbacks: {on_start: <SCRIPTS>/callback, on_role_change: <SCRIPTS>/callback, on_stop: <SCRIPTS>/callback}
-`, scripts: map[string]string{"fetch": copies, "callback": ""},
-			then: &row{name: "second", joins: true, stops: true, file: `
+`, scripts: map[string]string{"fetch": copyScript, "callback": ""},
+			then: &testCase{name: "second", joins: true, stops: true, file: `
 tags: {clonefrom: yes}
 postgresql:
   callbacks: {on_start: <SCRIPTS>/callback, on_stop: <SCRIPTS>/callback}
@@ -200,7 +200,7 @@ bootstrap:
       create_replica_methods: [basebackup, fetch]
 postgresql:
   fetch: {command: <SCRIPTS>/fetch, no_leader: true}
-`, scripts: map[string]string{"fetch": copies}, then: &row{name: "own methods there", joins: true, file: `
+`, scripts: map[string]string{"fetch": copyScript}, then: &testCase{name: "own methods there", joins: true, file: `
 postgresql:
   create_replica_methods: [own, basebackup]
   own: {command: <SCRIPTS>/own}
@@ -212,9 +212,9 @@ bootstrap:
   initdb: [no-sync]
   dcs:
     postgresql: {parameters: {wal_level: logical}}
-`, then: &row{name: "second", joins: true, file: `
+`, then: &testCase{name: "second", joins: true, file: `
 postgresql: {basebackup: [checkpoint: fast]}
-`, then: &row{name: "third", joins: true, file: `
+`, then: &testCase{name: "third", joins: true, file: `
 tags: {replicatefrom: second}
 postgresql: {basebackup: [checkpoint: fast]}
 `}}, changes: []change{
@@ -239,19 +239,19 @@ bootstrap:
 		{name: "data that is kept", file: `
 bootstrap:
   initdb: [no-sync]
-`, then: &row{name: "with data", joins: true, file: `
+`, then: &testCase{name: "with data", joins: true, file: `
 postgresql:
   create_replica_methods: [keeps, removes, basebackup]
   removes: {command: <SCRIPTS>/removes, no_params: true, datadir: <DATA>}
   keeps: {command: <SCRIPTS>/keeps, keep_data: true}
   basebackup: [checkpoint: fast]
-`, scripts: map[string]string{"removes": "exit 1", "keeps": "exit 1"}}, changes: []change{{anew: true, calls: [2]int{0, 4}}}},
+`, scripts: map[string]string{"removes": "exit 1", "keeps": "exit 1"}}, changes: []change{{reinitialize: true, calls: [2]int{0, 4}}}},
 
 		{name: "handover", calls: 1, file: `
 bootstrap:
   initdb: [no-sync]
-` + allScripts, scripts: gates, then: &row{name: "second", joins: true, calls: 1, file: allScripts, scripts: gates},
-			changes: []change{{post: `{"leader": "pg1", "candidate": "second"}`, until: [2]string{streams, leads}, calls: [2]int{4, 3}}}},
+` + allScripts, scripts: gates, then: &testCase{name: "second", joins: true, calls: 1, file: allScripts, scripts: gates},
+			changes: []change{{post: `{"leader": "pg1", "candidate": "second"}`, until: [2]string{statusStreaming, statusPrimary}, calls: [2]int{4, 3}}}},
 	}
 }
 

@@ -46,8 +46,8 @@ func differences() []difference {
 	}
 }
 
-// either lists the differences in which Patroni's own behavior is nondeterministic.
-func either() []difference {
+// nondeterministic lists the differences in which Patroni's own behavior is nondeterministic.
+func nondeterministic() []difference {
 	return []difference{
 		{`handover`, `call 3`, `.*"on_stop" "primary".*`, `.*"on_stop" "demoted".*`,
 			"Patroni says demoted, too, when it has released the leadership before the postmaster has ended"},
@@ -55,8 +55,8 @@ func either() []difference {
 }
 
 func (tab *table) intended(row, what, theirs, ours string) bool {
-	for i, d := range append(differences(), either()...) {
-		if fits(d.row, row) && fits(d.what, what) && fits(d.theirs, theirs) && fits(d.ours, ours) {
+	for i, d := range append(differences(), nondeterministic()...) {
+		if fullMatch(d.row, row) && fullMatch(d.what, what) && fullMatch(d.theirs, theirs) && fullMatch(d.ours, ours) {
 			tab.mu.Lock()
 			tab.used[i] = true
 			tab.mu.Unlock()
@@ -66,7 +66,7 @@ func (tab *table) intended(row, what, theirs, ours string) bool {
 	return false
 }
 
-// fits reports whether the whole text matches.
-func fits(expression, text string) bool {
+// fullMatch reports whether the whole text matches.
+func fullMatch(expression, text string) bool {
 	return regexp.MustCompile(`(?s)^(?:` + expression + `)$`).MatchString(text)
 }

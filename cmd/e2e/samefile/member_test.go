@@ -42,8 +42,8 @@ type side struct {
 	home  *member // primary that other members join, clone and follow; nil until started
 }
 
-// given returns the environment for both daemons.
-func given(scripts string) []string {
+// daemonEnv returns the environment for both daemons.
+func daemonEnv(scripts string) []string {
 	return []string{"PATH=" + scripts + ":" + os.Getenv("PATH"), "HOME=" + scripts, "LANG=C.UTF-8", "SITE=east",
 		"PGDATA=/somewhere/else", "PGPASSFILE=/srv/pgpass", "PATRONI_REPLICATION_PASSWORD=rep-secret",
 		"PGREGENT_CACHE=" + os.Getenv("PGREGENT_CACHE")}
@@ -59,7 +59,7 @@ echo "heard: $0"
 `
 
 // member creates the member for a test case without starting it.
-func (s *side) member(t *testing.T, r row, in *member) *member {
+func (s *side) member(t *testing.T, r testCase, in *member) *member {
 	scope := s.name + "-" + strings.ReplaceAll(r.name, " ", "-")
 	if r.joins {
 		scope = in.C.Scope
@@ -77,26 +77,26 @@ func (s *side) member(t *testing.T, r row, in *member) *member {
 	}
 	require.NoError(t, os.MkdirAll(filepath.Join(m.scripts, "calls"), 0o755))
 	for script, text := range r.scripts {
-		require.NoError(t, os.WriteFile(filepath.Join(m.scripts, script), []byte(prolog+m.fill(text)+"\n"), 0o755))
+		require.NoError(t, os.WriteFile(filepath.Join(m.scripts, script), []byte(prolog+m.expand(text)+"\n"), 0o755))
 	}
-	m.lay(r.file)
+	m.mergeConfig(r.file)
 	if s.name == "theirs" {
 		m.RunPatroni()
 	}
-	m.Attr = func(cmd *exec.Cmd) { cmd.Env, cmd.Dir = given(m.scripts), c.Root }
+	m.Attr = func(cmd *exec.Cmd) { cmd.Env, cmd.Dir = daemonEnv(m.scripts), c.Root }
 	return m
 }
 
-// fill replaces the placeholders in text with their values.
-func (m *member) fill(text string) string {
+// expand replaces the placeholders in text with their values.
+func (m *member) expand(text string) string {
 	for _, n := range m.names {
 		text = strings.ReplaceAll(text, "<"+n[1]+">", n[0])
 	}
 	return text
 }
 
-// plain is the inverse of fill. It replaces the longest values first, because a port number may occur in a path.
-func (m *member) plain(text string) string {
+// normalize is the inverse of fill. It replaces the longest values first, because a port number may occur in a path.
+func (m *member) normalize(text string) string {
 	for _, n := range slices.SortedFunc(slices.Values(m.names), func(a, b [2]string) int {
 		return len(b[0]) - len(a[0])
 	}) {
@@ -105,20 +105,20 @@ func (m *member) plain(text string) string {
 	return text
 }
 
-// lay merges YAML text into the member's configuration file, preserving its notation. A null removes a setting.
-func (m *member) lay(text string) {
+// mergeConfig merges YAML text into the member's configuration file, preserving its notation. A null removes a setting.
+func (m *member) mergeConfig(text string) {
 	b, err := os.ReadFile(m.File)
 	require.NoError(m.t, err)
 	var base, over yaml.Node
 	require.NoError(m.t, yaml.Unmarshal(b, &base))
-	require.NoError(m.t, yaml.Unmarshal([]byte(m.fill(text)), &over), text)
-	layNode(base.Content[0], over.Content[0])
+	require.NoError(m.t, yaml.Unmarshal([]byte(m.expand(text)), &over), text)
+	mergeNode(base.Content[0], over.Content[0])
 	b, err = yaml.Marshal(&base)
 	require.NoError(m.t, err)
 	require.NoError(m.t, os.WriteFile(m.File, b, 0o600))
 }
 
-func layNode(base, over *yaml.Node) {
+func mergeNode(base, over *yaml.Node) {
 	for i := 0; i < len(over.Content); i += 2 {
 		key, value := over.Content[i], over.Content[i+1]
 		at := 0
@@ -131,7 +131,7 @@ func layNode(base, over *yaml.Node) {
 		case value.Tag == "!!null":
 			base.Content = append(base.Content[:at], base.Content[at+2:]...)
 		case value.Kind == yaml.MappingNode && base.Content[at+1].Kind == yaml.MappingNode:
-			layNode(base.Content[at+1], value)
+			mergeNode(base.Content[at+1], value)
 		default:
 			base.Content[at+1] = value
 		}
@@ -141,7 +141,7 @@ func layNode(base, over *yaml.Node) {
 // status returns the role, state and replication state from GET /patroni.
 func (m *member) status() string {
 	if !m.Running() {
-		return ended
+		return statusExited
 	}
 	_, body := m.Get("/patroni")
 	return fmt.Sprintf("%v %v %v", body["role"], body["state"], body["replication_state"])
@@ -162,17 +162,17 @@ func (s *side) backup(t *testing.T) {
 		_, err = conn.Exec(t.Context(), statement)
 		require.NoError(t, err)
 	}
-	rig.Eventually(t, steady, "the WAL is archived", func() bool {
+	rig.Eventually(t, statusTimeout, "the WAL is archived", func() bool {
 		var done bool
 		err := conn.QueryRow(t.Context(), "SELECT last_archived_wal >= pg_walfile_name(pg_current_wal_lsn() - 1) FROM pg_stat_archiver").Scan(&done)
 		return err == nil && done
 	})
 }
 
-// has reports whether the server has a slot.
-func (m *member) has(slot string) bool {
+// hasSlot reports whether the server has a slot.
+func (m *member) hasSlot(slot string) bool {
 	out := outcome{}
-	m.ask(out, looks)
+	m.query(out, commonQueries)
 	return out["slot "+slot] != ""
 }
 

@@ -39,34 +39,34 @@ func (m *member) calls() (all []call) {
 }
 
 // describe adds the script calls to an outcome.
-func (m *member) describe(out outcome, r row) {
+func (m *member) describe(out outcome, r testCase) {
 	all := m.calls()
 	log, _ := os.ReadFile(m.Log())
-	if r.until == failed { // failed steps may be retried
+	if r.until == statusBootstrapFailed { // failed steps may be retried
 		all = all[:min(len(all), r.calls)]
 	}
 	for i, c := range all {
 		what := fmt.Sprintf("call %d", i+1)
-		out[what] = m.plain(fmt.Sprintf("%q", inOrder(c.argv)))
+		out[what] = m.normalize(fmt.Sprintf("%q", sortNamedArgs(c.argv)))
 		if filepath.Base(c.argv[0]) == "pg_basebackup" { // how it is invoked is an implementation detail
-			out[what] = "pg_basebackup " + strings.Join(operators(c.argv), " ")
+			out[what] = "pg_basebackup " + strings.Join(configuredOptions(c.argv), " ")
 			continue
 		}
-		out[what+" in"], out[what+" finds data"] = m.plain(c.dir), m.plain(c.data)
+		out[what+" in"], out[what+" finds data"] = m.normalize(c.dir), m.normalize(c.data)
 		if strings.Contains(string(log), "heard: "+c.argv[0]) {
 			out[what+" prints"] = "into the log"
 		}
 		if !strings.Contains(c.pass, "No such file") {
-			out[what+" password file"] = m.plain(c.pass)
+			out[what+" password file"] = m.normalize(c.pass)
 		}
-		had := given(m.scripts)
+		had := daemonEnv(m.scripts)
 		for _, kv := range c.env {
 			name, value, _ := strings.Cut(kv, "=")
 			if strings.HasPrefix(name, "PYTHON") || slices.Contains([]string{"PWD", "OLDPWD", "SHLVL", "_"}, name) {
 				continue // set by the shell or the interpreter
 			}
 			if !slices.Contains(had, kv) {
-				out[what+" gets "+name] = m.plain(value)
+				out[what+" gets "+name] = m.normalize(value)
 			}
 		}
 		for _, kv := range had {
@@ -77,8 +77,8 @@ func (m *member) describe(out outcome, r row) {
 	}
 }
 
-// inOrder sorts runs of named arguments. Patroni passes them in file order, pgregent sorted by name.
-func inOrder(argv []string) []string {
+// sortNamedArgs sorts runs of named arguments. Patroni passes them in file order, pgregent sorted by name.
+func sortNamedArgs(argv []string) []string {
 	out := slices.Clone(argv)
 	named := func(i int) bool { return strings.HasPrefix(out[i], "--") && strings.Contains(out[i], "=") }
 	for i := 0; i < len(out); i++ {
@@ -91,8 +91,8 @@ func inOrder(argv []string) []string {
 	return out
 }
 
-// operators returns the pg_basebackup options that come from the configuration.
-func operators(argv []string) []string {
+// configuredOptions returns the pg_basebackup options that come from the configuration.
+func configuredOptions(argv []string) []string {
 	return slices.Sorted(func(yield func(string) bool) {
 		for _, word := range argv {
 			name, _, _ := strings.Cut(word, "=")
@@ -104,8 +104,8 @@ func operators(argv []string) []string {
 	})
 }
 
-// looks are the queries run on every reachable server. Each returns name and value columns.
-var looks = []string{
+// commonQueries are the queries run on every reachable server. Each returns name and value columns.
+var commonQueries = []string{
 	`SELECT 'setting ' || name, setting FROM pg_settings WHERE source IN ('configuration file', 'command line') AND setting IS DISTINCT FROM boot_val`,
 	`SELECT 'setting ' || name || ' waits', 'for a restart' FROM pg_settings WHERE pending_restart`,
 	`SELECT 'pg_hba.conf', string_agg(concat_ws(' ', type, database, user_name, address, netmask, auth_method), E'\n' ORDER BY line_number) FROM pg_hba_file_rules`,
@@ -115,17 +115,17 @@ var looks = []string{
 }
 
 // outcome collects the member's complete outcome.
-func (m *member) outcome(r row) outcome {
+func (m *member) outcome(r testCase) outcome {
 	out := outcome{"status": m.status()}
 	for _, file := range []string{"standby.signal", "recovery.signal"} {
 		if _, err := os.Stat(filepath.Join(m.Data, file)); err == nil {
 			out[file] = "is there"
 		}
 	}
-	beside, _ := filepath.Glob(m.Data + ".*")
-	for _, path := range beside {
+	siblings, _ := filepath.Glob(m.Data + ".*")
+	for _, path := range siblings {
 		if info, err := os.Stat(path); err == nil && info.IsDir() {
-			out["folder "+m.plain(path)] = "is there"
+			out["folder "+m.normalize(path)] = "is there"
 		}
 	}
 	if !r.joins {
@@ -136,8 +136,8 @@ func (m *member) outcome(r row) outcome {
 		}
 	}
 	m.describe(out, r)
-	m.ask(out, append(slices.Clone(looks), r.asks...))
-	for _, other := range rows() { // which other members exist depends on timing
+	m.query(out, append(slices.Clone(commonQueries), r.queries...))
+	for _, other := range testCases() { // which other members exist depends on timing
 		if other.joins && other.name != r.name {
 			delete(out, "slot "+cluster.SlotName(other.member()))
 		}
@@ -145,8 +145,8 @@ func (m *member) outcome(r row) outcome {
 	return out
 }
 
-// ask adds the query results to out. It adds nothing if the server is unreachable.
-func (m *member) ask(out outcome, queries []string) {
+// query adds the query results to out. It adds nothing if the server is unreachable.
+func (m *member) query(out outcome, queries []string) {
 	ctx, cancel := context.WithTimeout(m.t.Context(), 2*time.Second)
 	defer cancel()
 	conn, err := pgx.Connect(ctx, m.dsn())
@@ -166,7 +166,7 @@ func (m *member) ask(out outcome, queries []string) {
 			if err := rows.Scan(&what, &value); err != nil {
 				out[query] = err.Error()
 			} else if value != nil {
-				out[what] = m.plain(*value)
+				out[what] = m.normalize(*value)
 			}
 		}
 		rows.Close()

@@ -19,45 +19,45 @@ import (
 
 // Timeouts for a test case to reach its final status, and then for the outcomes to converge.
 const (
-	steady = time.Minute
-	settle = 15 * time.Second
+	statusTimeout   = time.Minute
+	convergeTimeout = 15 * time.Second
 )
 
 // Final statuses of a test case, as returned by member.status.
 const (
-	leads   = "primary running <nil>"
-	streams = "replica running streaming"
-	ended   = "ended" // the daemon has exited
+	statusPrimary   = "primary running <nil>"
+	statusStreaming = "replica running streaming"
+	statusExited    = "ended" // the daemon has exited
 )
 
-// row is a test case: a typical Patroni configuration, merged into the base file, and the state to wait for.
-type row struct {
+// testCase is a test case: a typical Patroni configuration, merged into the base file, and the state to wait for.
+type testCase struct {
 	name    string
 	joins   bool              // join the existing cluster instead of bootstrapping one
 	file    string            // <SCRIPTS>, <HOME> and others are placeholders for side-specific values
 	scripts map[string]string // script bodies, run after the call is recorded
 	calls   int               // number of script calls to wait for
 	until   string            // final status; default: primary, or streaming if it joins
-	asks    []string          // additional queries that return name and value
+	queries []string          // additional queries that return name and value
 	pg      string            // PostgreSQL version; default: 15
-	then    *row              // second member, which joins once this one has reached its status
+	then    *testCase         // second member, which joins once this one has reached its status
 	changes []change          // operations to apply afterwards
 	stops   bool              // finally shut the daemon down gracefully
 }
 
 // change is an operator action, sent to the first member.
 type change struct {
-	sql    []string
-	config string    // PATCH /config; includes a marker slot that both members must create
-	marker string    // name of the marker slot
-	post   string    // POST /switchover
-	anew   bool      // POST /reinitialize to the second member
-	calls  [2]int    // expected script calls per member; 0: unchanged
-	until  [2]string // expected status per member; empty: unchanged
+	sql          []string
+	config       string    // PATCH /config; includes a marker slot that both members must create
+	marker       string    // name of the marker slot
+	post         string    // POST /switchover
+	reinitialize bool      // POST /reinitialize to the second member
+	calls        [2]int    // expected script calls per member; 0: unchanged
+	until        [2]string // expected status per member; empty: unchanged
 }
 
 // member returns the name of the member that the case starts.
-func (r row) member() string {
+func (r testCase) member() string {
 	if r.joins {
 		return strings.ReplaceAll(r.name, " ", "-")
 	}
@@ -65,14 +65,14 @@ func (r row) member() string {
 }
 
 // end returns the expected final status.
-func (r row) end() string {
+func (r testCase) end() string {
 	switch {
 	case r.until != "":
 		return r.until
 	case r.joins:
-		return streams
+		return statusStreaming
 	}
-	return leads
+	return statusPrimary
 }
 
 // table compares the two daemons.
@@ -89,18 +89,18 @@ func TestSameFile(t *testing.T) {
 	store := etcdserver.StartWith(t, etcdserver.Options{Members: 1,
 		Args: []string{"--heartbeat-interval=50", "--election-timeout=500"}})
 	tab := &table{sides: [2]*side{{name: "theirs", store: store}, {name: "ours", store: store}}, used: map[int]bool{}}
-	homes := tab.play(t, home(), [2]*member{})
+	homes := tab.runCase(t, home(), [2]*member{})
 	for i, s := range tab.sides {
 		s.home = homes[i]
 		s.backup(t)
 	}
 	var wg sync.WaitGroup
 	some := make(chan struct{}, 4) // the cases mostly wait
-	for _, r := range rows() {
+	for _, r := range testCases() {
 		some <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-some }()
-			t.Run(r.name, func(t *testing.T) { tab.play(t, r, homes) })
+			t.Run(r.name, func(t *testing.T) { tab.runCase(t, r, homes) })
 		})
 	}
 	wg.Wait()
@@ -109,11 +109,11 @@ func TestSameFile(t *testing.T) {
 			t.Errorf("the difference %q %q was not met: take it out of the table", d.row, d.what)
 		}
 	}
-	t.Logf("%d files, %d intended differences", len(rows())+1, len(differences()))
+	t.Logf("%d files, %d intended differences", len(testCases())+1, len(differences()))
 }
 
-// play starts a case under both daemons and compares the outcomes. The members join the clusters of in, if set.
-func (tab *table) play(t *testing.T, r row, in [2]*member) (members [2]*member) {
+// runCase starts a case under both daemons and compares the outcomes. The members join the clusters of in, if set.
+func (tab *table) runCase(t *testing.T, r testCase, in [2]*member) (members [2]*member) {
 	t.Helper()
 	for i, s := range tab.sides {
 		members[i] = s.member(t, r, in[i])
@@ -121,12 +121,12 @@ func (tab *table) play(t *testing.T, r row, in [2]*member) (members [2]*member) 
 	for _, m := range members {
 		m.Start()
 	}
-	tab.same(t, r, members, r.end(), "")
+	tab.requireSame(t, r, members, r.end(), "")
 	if r.then == nil || t.Failed() {
 		tab.stop(t, r, members)
 		return members
 	}
-	second := tab.play(t, *r.then, members)
+	second := tab.runCase(t, *r.then, members)
 	until := [2]string{r.end(), r.then.end()}
 	for _, c := range r.changes {
 		for _, m := range members {
@@ -137,27 +137,27 @@ func (tab *table) play(t *testing.T, r row, in [2]*member) (members [2]*member) 
 		}
 		first, last := r, *r.then
 		first.calls, last.calls = max(r.calls, c.calls[0]), max(last.calls, c.calls[1])
-		if c.anew {
+		if c.reinitialize {
 			for _, m := range second {
 				code, text := m.Post("/reinitialize", "{}")
 				t.Logf("%d %s", code, text)
 			}
 		}
-		tab.same(t, first, members, until[0], c.marker)
-		tab.same(t, last, second, until[1], c.marker)
+		tab.requireSame(t, first, members, until[0], c.marker)
+		tab.requireSame(t, last, second, until[1], c.marker)
 	}
 	return members
 }
 
-// same waits until both members have the status end and the slot marker, if any, and compares their outcomes.
-func (tab *table) same(t *testing.T, r row, members [2]*member, end, marker string) {
+// requireSame waits until both members have the status end and the slot marker, if any, and compares their outcomes.
+func (tab *table) requireSame(t *testing.T, r testCase, members [2]*member, end, marker string) {
 	t.Helper()
 	began := time.Now()
 	for _, m := range members {
 		over := false
-		await(steady, func() bool {
-			over = (m.status() == end || end == failed && !m.Running()) && len(m.calls()) >= r.calls &&
-				(marker == "" || m.has(marker))
+		await(statusTimeout, func() bool {
+			over = (m.status() == end || end == statusBootstrapFailed && !m.Running()) && len(m.calls()) >= r.calls &&
+				(marker == "" || m.hasSlot(marker))
 			return over || !m.Running()
 		})
 		if !over {
@@ -165,7 +165,7 @@ func (tab *table) same(t *testing.T, r row, members [2]*member, end, marker stri
 		}
 	}
 	var found []string
-	await(settle, func() bool {
+	await(convergeTimeout, func() bool {
 		found = tab.compare(r, members[0].outcome(r), members[1].outcome(r))
 		return len(found) == 0
 	})
@@ -185,18 +185,18 @@ func await(within time.Duration, ok func() bool) {
 }
 
 // stop shuts both daemons down gracefully if the case asks for it.
-func (tab *table) stop(t *testing.T, r row, members [2]*member) {
+func (tab *table) stop(t *testing.T, r testCase, members [2]*member) {
 	if !r.stops || t.Failed() {
 		return
 	}
 	for _, m := range members {
 		m.Stop()
 	}
-	tab.same(t, r, members, ended, "")
+	tab.requireSame(t, r, members, statusExited, "")
 }
 
 // compare returns the unintended differences.
-func (tab *table) compare(r row, theirs, ours outcome) (found []string) {
+func (tab *table) compare(r testCase, theirs, ours outcome) (found []string) {
 	all := maps.Clone(theirs)
 	maps.Copy(all, ours)
 	for _, what := range slices.Sorted(maps.Keys(all)) {
@@ -218,7 +218,7 @@ func (tab *table) compare(r row, theirs, ours outcome) (found []string) {
 // change performs an operator action.
 func (m *member) change(c change) {
 	m.t.Helper()
-	ctx, cancel := context.WithTimeout(m.t.Context(), steady)
+	ctx, cancel := context.WithTimeout(m.t.Context(), statusTimeout)
 	defer cancel()
 	conn, err := pgx.Connect(ctx, m.dsn())
 	require.NoError(m.t, err)

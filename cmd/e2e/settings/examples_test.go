@@ -15,7 +15,7 @@ import (
 func TestLockedOut(t *testing.T) {
 	c := newCluster(t, "15", 2)
 	l := c.Leader()
-	before := inForce(t, l)
+	before := effectiveSettings(t, l)
 	for name, bad := range map[string]map[string]any{
 		"pg_hba":                    {"pg_hba": []string{"host app app 0.0.0.0/0 scram-sha-256"}},
 		"session_preload_libraries": {"parameters": map[string]any{"session_preload_libraries": "no_such_library"}},
@@ -23,7 +23,7 @@ func TestLockedOut(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			patch(t, c, bad)
 			for _, n := range c.Nodes {
-				says(t, n, name)
+				awaitProblem(t, n, name)
 			}
 			began := time.Now()
 			code, text := l.Post("/restart", "{}")
@@ -31,8 +31,8 @@ func TestLockedOut(t *testing.T) {
 			rig.Eventually(t, 10*time.Second, "it leads", l.Primary)
 			t.Logf("restarted in %v", time.Since(began))
 			patch(t, c, map[string]any{"pg_hba": nil, "parameters": map[string]any{"session_preload_libraries": nil}})
-			healed(t, c)
-			require.Equal(t, before, inForce(t, l))
+			awaitNoProblems(t, c)
+			require.Equal(t, before, effectiveSettings(t, l))
 		})
 	}
 }

@@ -58,24 +58,24 @@ func patch(t *testing.T, c *rig.Cluster, section map[string]any) {
 	})
 }
 
-// says waits until a node reports a problem with the setting.
-func says(t *testing.T, n *rig.Node, setting string) {
+// awaitProblem waits until a node reports a problem with the setting.
+func awaitProblem(t *testing.T, n *rig.Node, setting string) {
 	t.Helper()
 	rig.Eventually(t, 30*time.Second, n.Name+" says what is wrong with "+setting, func() bool {
 		return slices.ContainsFunc(n.Problems(), func(p string) bool { return strings.Contains(p, setting) })
 	})
 }
 
-// healed waits until the cluster is healthy and reports no problems.
-func healed(t *testing.T, c *rig.Cluster) {
+// awaitNoProblems waits until the cluster is healthy and reports no problems.
+func awaitNoProblems(t *testing.T, c *rig.Cluster) {
 	t.Helper()
 	rig.Eventually(t, 60*time.Second, "all is well", func() bool {
 		return c.Healthy() && !slices.ContainsFunc(c.Nodes, func(n *rig.Node) bool { return len(n.Problems()) > 0 })
 	})
 }
 
-// inForce returns, as text, the effective settings that come from configuration files. Pending restarts are marked.
-func inForce(t *testing.T, n *rig.Node) string {
+// effectiveSettings returns, as text, the effective settings that come from configuration files. Pending restarts are marked.
+func effectiveSettings(t *testing.T, n *rig.Node) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()

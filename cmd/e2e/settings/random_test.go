@@ -110,7 +110,7 @@ func TestRandomSettings(t *testing.T) {
 	if err != nil {
 		seed = rand.Uint64() % 1e9
 	}
-	dice := rand.New(rand.NewPCG(seed, 0))
+	rng := rand.New(rand.NewPCG(seed, 0))
 	var steps []string
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -118,7 +118,7 @@ func TestRandomSettings(t *testing.T) {
 		}
 	})
 	c := newCluster(t, cmp.Or(os.Getenv("PG"), "15"), 2)
-	healed(t, c)
+	awaitNoProblems(t, c)
 	w := c.StartWriter()
 	all, names := changes(), slices.Sorted(maps.Keys(events()))
 	usual := map[string]time.Duration{}
@@ -126,22 +126,22 @@ func TestRandomSettings(t *testing.T) {
 		usual[name] = outage(t, c, w, name)
 		steps = append(steps, fmt.Sprintf("%s usually takes %v", name, usual[name].Round(time.Millisecond)))
 	}
-	before := inForce(t, leader(c))
+	before := effectiveSettings(t, leader(c))
 	for end, rounds := time.Now().Add(duration(t)), 0; time.Now().Before(end); rounds++ {
-		what, event := all[dice.IntN(len(all))], names[dice.IntN(len(names))]
+		what, event := all[rng.IntN(len(all))], names[rng.IntN(len(names))]
 		steps = append(steps, fmt.Sprintf("%d. %v, then %s", rounds+1, what, event))
 		apply(t, c, what)
-		if dice.IntN(3) > 0 && what.names != "" && what.names != "log" {
-			says(t, leader(c), what.names)
+		if rng.IntN(3) > 0 && what.names != "" && what.names != "log" {
+			awaitProblem(t, leader(c), what.names)
 		}
 		took := outage(t, c, w, event)
 		steps[len(steps)-1] += fmt.Sprintf(": %v", took.Round(time.Millisecond))
 		require.Less(t, took, 2*usual[event]+3*time.Second, "%s with %v", event, what)
 		undo(t, c, what)
-		healed(t, c)
-		asBefore := func() bool { restartPending(c); return c.Healthy() && inForce(t, leader(c)) == before }
+		awaitNoProblems(t, c)
+		asBefore := func() bool { restartPending(c); return c.Healthy() && effectiveSettings(t, leader(c)) == before }
 		if !rig.Await(60*time.Second, asBefore) {
-			require.Equal(t, before, inForce(t, leader(c)), "after %v was taken back", what)
+			require.Equal(t, before, effectiveSettings(t, leader(c)), "after %v was taken back", what)
 		}
 	}
 	require.Zero(t, w.Lost())
