@@ -27,7 +27,7 @@ func TestMemberFields(t *testing.T) {
 	require.Empty(t, decode("members/a/b", `{}`).Members)
 }
 
-// TestAddress: a cluster is followed by all of its members' addresses.
+// TestAddress checks that the address of a cluster lists all of its members.
 func TestAddress(t *testing.T) {
 	c := Cluster{Members: []Member{{Name: "a", ConnURL: "postgres://10.2.0.1:5433/postgres"}, {Name: "new"},
 		{Name: "b", ConnURL: "postgres://10.2.0.2:5433/postgres"}}}
@@ -111,7 +111,7 @@ func TestLookUps(t *testing.T) {
 	require.Empty(t, Tags{"replicatefrom": true}.ReplicateFrom())
 }
 
-// TestStatusBeatsOptime: the legacy key counts only where there is no status.
+// TestStatusBeatsOptime checks that the legacy key is used only if there is no `status` key.
 func TestStatusBeatsOptime(t *testing.T) {
 	c := Decode([]Item{{Key: KeyOptime, Value: []byte("5")}, {Key: KeyStatus, Value: []byte(`{"optime":7}`)}})
 	require.EqualValues(t, 7, c.Status.Optime)
@@ -120,7 +120,7 @@ func TestStatusBeatsOptime(t *testing.T) {
 	require.EqualValues(t, 3, c.Status.Version)
 }
 
-// TestYAMLValues: a configuration file has types that JSON lacks; what is published is JSON all the same.
+// TestYAMLValues checks that YAML types without a JSON equivalent are still published as valid JSON.
 func TestYAMLValues(t *testing.T) {
 	got := EncodeConfig(map[string]any{
 		"a": int64(-1), "b": uint64(1 << 63), "c": 2.0, "d": math.Inf(1), "e": math.NaN(),
@@ -150,8 +150,8 @@ func TestYAMLValues(t *testing.T) {
 	require.Equal(t, "nan inf -inf", pyStr(math.NaN())+" "+pyStr(math.Inf(1))+" "+pyStr(math.Inf(-1)))
 }
 
-// TestNoteLine: of what a note names, the line is what a promotion made from WAL that contains it left standing.
-func TestNoteLine(t *testing.T) {
+// The lineage omits promotions on branches that a later promotion abandoned.
+func TestLineage(t *testing.T) {
 	a, b, c := Promotion{2, 100, "a"}, Promotion{3, 200, "b"}, Promotion{3, 150, "c"}
 	require.Empty(t, Note{}.Line())
 	require.Equal(t, []Promotion{a, b}, Note{Promotions: []Promotion{a}, Promotion: b}.Line())
@@ -161,8 +161,8 @@ func TestNoteLine(t *testing.T) {
 		Note{Promotions: []Promotion{a, b}, Promotion: Promotion{4, 90, "d"}}.Line(), "made before all of them")
 }
 
-// A note remembers the line that an announcement replaced, until it is known that the promotion was made.
-func TestNoteBefore(t *testing.T) {
+// The lease metadata keeps the lineage that an announcement replaced until the promotion is known to have happened.
+func TestReplacedLineageIsKept(t *testing.T) {
 	old := Note{Promotions: []Promotion{{2, 10, "1-a/s"}}, Promotion: Promotion{3, 50, "2-b/s"}}
 	behind := Branch{History: wal.History{Tip: 1}, End: wal.Position{Timeline: 1, LSN: 9}}
 	announced := old.With(Promotion{2, 9, "3-c/s"}, behind)

@@ -7,22 +7,22 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// The model: a line of WAL is a list of records, each with an identity of its own; a promotion is a record too, the
-// first on its timeline. Two servers share the records of a trunk and part after it. What Compare says from histories,
-// ends and the promotion identities that each side happens to know is held against the records themselves, for every
-// small pair of lines and every distribution of that knowledge.
+// In this model, WAL is a list of unique records. A promotion is the first record of its timeline. Two servers share a
+// trunk of records and diverge after it. The test checks the result of Compare, which sees only histories, end
+// positions and the promotion IDs that each side knows, against the records themselves. It covers every small pair of
+// lists and every combination of known IDs.
 
-// rec is one record: it ends at its index + 1.
+// rec is one WAL record. Its end LSN is its index plus 1.
 type rec struct {
-	id    int          // unique in the world
+	id    int          // globally unique
 	tl    wal.Timeline // the timeline that it is on
-	begin bool         // it begins that timeline
+	begin bool         // the first record of its timeline
 }
 
-// step is 0 for a record written, k for a promotion to the tip's number + k.
+// step is 0 to write a record, or k to promote to the current timeline ID plus k.
 type step int
 
-// grow writes the steps to the end of a line. ids keeps identities apart.
+// grow appends the steps to line. The counter ids supplies unique record IDs.
 func grow(line []rec, steps []step, ids *int) []rec {
 	line = slices.Clone(line)
 	for _, s := range steps {
@@ -36,8 +36,8 @@ func grow(line []rec, steps []step, ids *int) []rec {
 	return line
 }
 
-// branchOf is what Compare sees of a line whose WAL ends after its first n records; known is a bit for each of its
-// promotions, in order.
+// branchOf returns the Branch for the first n records of line. The mask known has one bit per promotion, set if its ID
+// is known.
 func branchOf(line []rec, n int, known int) Branch {
 	b := Branch{History: wal.History{Tip: line[len(line)-1].tl},
 		End: wal.Position{Timeline: line[n-1].tl, LSN: wal.LSN(n)}}
@@ -56,7 +56,7 @@ func branchOf(line []rec, n int, known int) Branch {
 	return b
 }
 
-// promotions are the indexes of the records that begin a timeline.
+// promotions returns the indexes of the records that begin a timeline.
 func promotions(line []rec) []int {
 	var out []int
 	for i, r := range line {
@@ -67,7 +67,7 @@ func promotions(line []rec) []int {
 	return out
 }
 
-// pair is one situation: my WAL is the first n records of mine; what either side knows of its promotions.
+// pair is one test case: two lists of records, the length n of my WAL, and the promotion IDs that each side knows.
 type pair struct {
 	mine, theirs            []rec
 	n                       int
@@ -76,8 +76,8 @@ type pair struct {
 	branchMine, branchTheir Branch
 }
 
-// fork is the truth: the last of my records that is on their line. Their tip may have grown since they were looked at,
-// so that what follows on it in mine is taken for theirs: a leader's own timeline is written by nobody else.
+// fork returns the true fork point: the last of my records that they also have. They may have advanced since they were
+// observed, so my further records on their current timeline count as theirs: only a leader writes to its timeline.
 func (p pair) fork() int {
 	at := p.common
 	if at < len(p.theirs) {
@@ -89,7 +89,7 @@ func (p pair) fork() int {
 	return min(at, p.n)
 }
 
-// behind is the truth: all of my WAL is on their line.
+// behind reports whether they really have all of my WAL.
 func (p pair) behind() bool { return p.fork() == p.n }
 
 func (p pair) knows(line []rec, known, at int) bool {
@@ -97,7 +97,7 @@ func (p pair) knows(line []rec, known, at int) bool {
 	return nth >= 0 && known&(1<<nth) != 0
 }
 
-// way is how a line has come to the timeline that begins at record i, as histories show it.
+// switchPoints returns the history that leads to the timeline starting at record i.
 func way(line []rec, i int) []wal.Position {
 	var out []wal.Position
 	for _, at := range promotions(line[:i+1]) {
@@ -106,15 +106,14 @@ func way(line []rec, i int) []wal.Position {
 	return out
 }
 
-// sight is what the two sides' knowledge together shows of a timeline number that both lines have, up to where my WAL
-// ends: seen to be different promotions (by their identities, or by the ways that led there), identified by one side
-// only, or different and seen by nobody.
+// evidence summarizes what both sides together can tell about the timeline IDs that they share, up to the end of my
+// WAL: the promotions visibly differ (by ID or by history), only one side knows an ID, or they differ undetectably.
 type sight struct{ seenDifferent, oneSided, hidden bool }
 
 func (p pair) sights() sight {
 	var s sight
 	for _, i := range promotions(p.mine[:p.n]) {
-		// The same promotion, known by both, vouches for all before it.
+		// A promotion that both sides know proves that all earlier ones match.
 		if i < p.common && p.knows(p.mine, p.knownMine, i) && p.knows(p.theirs, p.knownTheirs, i) {
 			s = sight{}
 			continue
@@ -138,8 +137,8 @@ func (p pair) sights() sight {
 	return s
 }
 
-// rewindFork is where pg_rewind finds the common ancestor: the last timeline of the two histories, compared number and
-// beginning, side by side; ok is false when it says "no rewind required" because both are on the same number.
+// rewindFork returns the common ancestor that pg_rewind finds by comparing the timeline IDs and start LSNs of both
+// histories. The result ok is false if it reports "no rewind required" because both are on the same timeline ID.
 func rewindFork(mine, theirs Branch) (at wal.LSN, ok bool) {
 	if mine.End.Timeline == theirs.History.Tip {
 		return 0, false
@@ -163,7 +162,7 @@ func rewindFork(mine, theirs Branch) (at wal.LSN, ok bool) {
 	return at, ok
 }
 
-// judge says what is wrong with an answer; empty: nothing.
+// verify returns what is wrong with a result of Compare, or "".
 func (p pair) judge(rel Relation, at wal.Position) string {
 	s := p.sights()
 	informed := !s.oneSided && !s.hidden
@@ -206,7 +205,7 @@ func (p pair) judge(rel Relation, at wal.Position) string {
 	return ""
 }
 
-// suffixes are all step lists up to a length.
+// suffixes returns all step lists up to the given length.
 func suffixes(length int) [][]step {
 	all := [][]step{nil}
 	for i := 0; i < len(all); i++ {
@@ -219,7 +218,8 @@ func suffixes(length int) [][]step {
 	return all
 }
 
-// knowledge is every distribution of k identities, or, for many, nothing, all, and all but or only one of them.
+// knowledge returns masks of k known promotion IDs: every mask if every is true, and otherwise none, all, all but one,
+// and only one.
 func knowledge(k int, every bool) []int {
 	all := 1<<k - 1
 	if every {
@@ -237,8 +237,8 @@ func knowledge(k int, every bool) []int {
 	return slices.Compact(out)
 }
 
-// TestCompareAgainstModel goes over every pair of lines with a trunk and two continuations of a few steps, every place
-// where my WAL can end, and every distribution of the promotions' identities.
+// TestCompareAgainstModel covers every trunk with two short continuations, every possible end of my WAL, and every
+// combination of known promotion IDs.
 func TestCompareAgainstModel(t *testing.T) {
 	counts := map[Relation]int{}
 	comparePairs(t, counts, 2, 2, true)
@@ -256,7 +256,7 @@ func comparePairs(t *testing.T, counts map[Relation]int, trunks, length int, eve
 	for _, trunk := range suffixes(trunks) {
 		for _, a := range suffixes(length) {
 			for _, b := range suffixes(length) {
-				// Two servers cannot both go on writing one timeline: one of them must have been promoted to write.
+				// Two servers cannot both keep writing to one timeline: one must be promoted first.
 				if len(a) > 0 && len(b) > 0 && a[0] == 0 && b[0] == 0 {
 					continue
 				}
@@ -269,7 +269,7 @@ func comparePairs(t *testing.T, counts map[Relation]int, trunks, length int, eve
 	}
 }
 
-// comparePair compares the two lines at every end of mine and with every distribution of knowledge.
+// comparePair checks p for every end of my WAL and every combination of known IDs.
 func comparePair(t *testing.T, counts map[Relation]int, p pair, every bool) {
 	t.Helper()
 	knownTheirs := knowledge(len(promotions(p.theirs)), every)
@@ -291,7 +291,7 @@ func comparePair(t *testing.T, counts map[Relation]int, p pair, every bool) {
 	}
 }
 
-// compareUnread takes away what my history says of the last timelines: it may cost a clone, never an error.
+// compareTruncated drops the last timelines from my history. That may cause a re-clone, but never an unsafe result.
 func (p pair) compareUnread(t *testing.T) {
 	t.Helper()
 	whole := p.branchMine.History

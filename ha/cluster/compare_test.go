@@ -9,18 +9,18 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// record is one WAL record of the model: where it stands, and which promotion's server wrote it.
+// record is a model WAL record: its position and the promotion whose server wrote it.
 type record struct {
 	lsn   wal.LSN
 	tl    wal.Timeline
 	owner string
 }
 
-// server is a model server: its records, and what Compare may see of it.
+// server is a model server: its records and the information that Compare receives.
 type server struct {
 	records []record
 	branch  Branch
-	primary bool // it was promoted itself, and writes
+	primary bool // it was promoted and writes WAL
 }
 
 func (s server) clone() server {
@@ -52,7 +52,7 @@ func (s *server) promote(tl wal.Timeline, id string) {
 	s.primary = true
 }
 
-// cut keeps the first records only, as a standby that has received no more, still on the timelines that it has.
+// cut returns a standby that has received only the first n records, with the corresponding history.
 func (s server) cut(n int) server {
 	c := s.clone()
 	c.records = c.records[:n]
@@ -82,9 +82,9 @@ func prefix(a, b []record) bool {
 	return true
 }
 
-// TestCompareAgainstRecords draws pairs of servers that were promoted apart, cut off and cloned, and checks Compare
-// against the records themselves: it must never call a server behind that holds records the other lacks, and with
-// every identity known it must never call one diverged that holds none.
+// TestCompareAgainstRecords generates servers through random promotions, truncations and clones, and checks Compare
+// against their records. A server with records that the other lacks must never be reported as behind. If all promotion
+// IDs are known, a server without such records must never be reported as diverged.
 func TestCompareAgainstRecords(t *testing.T) {
 	counts := map[Relation]int{}
 	for seed := range uint64(20000) {
@@ -102,7 +102,7 @@ func TestCompareAgainstRecords(t *testing.T) {
 				if all[i].primary {
 					all[i].write(r.IntN(3))
 				}
-			case 2: // i becomes a copy of j, maybe behind
+			case 2: // i becomes a possibly lagging copy of j
 				all[i] = all[j].cut(1 + r.IntN(len(all[j].records)))
 			case 3:
 				if rel, _ := Compare(all[i].branch, all[j].branch); rel == RelationBehind {
@@ -115,7 +115,7 @@ func TestCompareAgainstRecords(t *testing.T) {
 		counts[rel]++
 		switch rel {
 		case RelationBehind:
-			// On one and the same timeline the other may be a shorter copy; it is still one line.
+			// On the same timeline, the other server may be a shorter copy of the same WAL.
 			require.True(t, prefix(a.records, b.records) ||
 				(a.branch.End.Timeline == b.branch.End.Timeline && prefix(b.records, a.records)),
 				"seed %d: behind, but it holds records that the other lacks\n%+v\n%+v", seed, a, b)
@@ -136,7 +136,7 @@ func TestCompareAgainstRecords(t *testing.T) {
 	}
 }
 
-// TestCompareWithoutKnowledge: not enough is known, and so it says; a history that contradicts itself is not believed.
+// TestCompareWithoutKnowledge checks that incomplete or contradictory input yields RelationUnknown.
 func TestCompareWithoutKnowledge(t *testing.T) {
 	one := wal.History{Tip: 1}
 	end := wal.Position{Timeline: 1, LSN: 5}
@@ -146,7 +146,7 @@ func TestCompareWithoutKnowledge(t *testing.T) {
 		{{History: one}, {History: one}},
 		{{History: one, End: wal.Position{LSN: 5}}, {History: one}},
 		{{History: wal.History{Tip: 7}, End: wal.Position{Timeline: 7, LSN: 5}}, {History: one}}, // nothing in common
-		// it ends where its history never was
+		// The WAL ends on a timeline that is not in the history.
 		{{History: wal.History{Tip: 7}, End: end}, {History: one}},
 		{{History: wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 3}}}, End: end}, {History: one}},
 	} {
@@ -160,7 +160,7 @@ func TestCompareWithoutKnowledge(t *testing.T) {
 	require.Zero(t, at)
 }
 
-// TestCompareAfterCrash: pg_control is older than the last change of timeline.
+// TestCompareAfterCrash covers a pg_control file that predates the last timeline switch.
 func TestCompareAfterCrash(t *testing.T) {
 	mine := Branch{History: wal.History{Tip: 1}, End: wal.Position{Timeline: 2, LSN: 150}}
 	theirs := Branch{History: wal.History{Tip: 3,

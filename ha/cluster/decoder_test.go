@@ -8,9 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Whatever snapshots come one after the other, a Decoder says what Decode says of each; also when a store that was
-// restored gives out versions a second time.
-func TestDecoderForgetsNothing(t *testing.T) {
+// A Decoder returns the same result as Decode for any sequence of snapshots, even if a restored DCS reuses versions.
+func TestDecoderMatchesDecode(t *testing.T) {
 	values := map[string][]string{
 		KeyLeader: {"a", "b"}, KeyInitialize: {"", "7000000000000000001"}, KeyConfig: {`{"ttl":20}`, `{"ttl":30}`, "["},
 		KeyFailover: {`{"leader":"a"}`, "a:b"}, KeySync: {`{"leader":"a","sync_standby":"b"}`, "null"},
@@ -40,7 +39,7 @@ func TestDecoderForgetsNothing(t *testing.T) {
 	}
 }
 
-// What did not change is shared, so that the views that a node keeps do not each hold the whole cluster.
+// Unchanged records are shared, so that the views that a node retains do not each hold a copy of the cluster.
 func TestDecoderShares(t *testing.T) {
 	items := []Item{{Key: KeyConfig, Value: []byte(live(t, "config")), Version: 3},
 		{Key: "members/node-1", Value: []byte(live(t, "members-node-1")), Version: 4}}

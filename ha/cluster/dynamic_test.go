@@ -60,7 +60,7 @@ func TestDynamic(t *testing.T) {
 	require.Len(t, d.Unusable, 1)
 }
 
-// TestUnsupported: a setting that changes safety is never passed over, in whatever form it comes.
+// TestUnsupported checks that an unsupported setting that affects safety is reported in every form.
 func TestUnsupported(t *testing.T) {
 	pg := func(key string, v any) map[string]any { return map[string]any{"postgresql": map[string]any{key: v}} }
 	for key, raws := range map[string][]map[string]any{
@@ -85,7 +85,7 @@ func TestUnsupported(t *testing.T) {
 	}
 }
 
-// TestRemote: a standby cluster follows what the section names, with its defaults, and has no synchronous mode.
+// TestRemote checks the standby_cluster section and its defaults, and that it disables synchronous mode.
 func TestRemote(t *testing.T) {
 	for text, want := range map[string]Remote{
 		`{"host":"a,b","port":"5433","primary_slot_name":"Site-2"}`: {Host: "a,b", Port: 5433, Slot: "site_2"},
@@ -102,15 +102,15 @@ func TestRemote(t *testing.T) {
 	}
 }
 
-// TestDynamicWarnings: what is moved to a limit is said, once, with the key.
+// TestDynamicWarnings checks that each clamped value causes one warning that names the key.
 func TestDynamicWarnings(t *testing.T) {
 	w := ParseDynamic(map[string]any{"ttl": 5, "loop_wait": 1, "retry_timeout": 2}).Warnings
 	require.Len(t, w, 1)
 	require.Contains(t, w[0], "300 ms")
 }
 
-// TestTimingRule goes over every small setting: the rule holds, nothing is raised that was allowed, and what fits
-// stays.
+// TestTimingRule checks all small timing settings: the constraint holds, no allowed value is raised, and valid
+// combinations are unchanged.
 func TestTimingRule(t *testing.T) {
 	for ttl := range int64(35) {
 		for loop := range int64(20) {

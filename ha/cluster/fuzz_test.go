@@ -9,8 +9,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// FuzzDecode gives every key any value: nothing panics (hazard E3), what is written is JSON in ASCII, and what was
-// written once comes back as the same bytes.
+// FuzzDecode decodes arbitrary values for every key. Nothing may panic (hazard E3), the encoded form must be ASCII
+// JSON, and encoding must be stable across a round trip.
 func FuzzDecode(f *testing.F) {
 	for _, name := range []string{"members-node-1", "members-node-2", "status", "history", "sync", "failover",
 		"failsafe", "config"} {
@@ -81,8 +81,8 @@ func FuzzDynamic(f *testing.F) {
 	})
 }
 
-// hasNull reports whether a patch holds a null below its first level: stored with a new key, it deletes at the second
-// time.
+// hasNull reports whether a patch has a nested null. Such a patch is not idempotent: the null is stored with a new key
+// the first time and deletes it the second time.
 func hasNull(v any) bool {
 	switch v := v.(type) {
 	case nil:
@@ -97,8 +97,8 @@ func hasNull(v any) bool {
 	return false
 }
 
-// FuzzCompare compares branches that contradict themselves as the bytes will have it: nothing panics, and what is
-// called behind ends on the other's history.
+// FuzzCompare compares arbitrary, possibly inconsistent branches. Nothing may panic, and a branch that is reported as
+// behind must end within the other's history.
 func FuzzCompare(f *testing.F) {
 	f.Add([]byte{2, 1, 1, 5, 2, 9, 2, 5}, []byte{3, 2, 1, 5, 2, 7, 3, 9, 2, 5})
 	f.Fuzz(func(t *testing.T, a, b []byte) {
@@ -114,7 +114,8 @@ func FuzzCompare(f *testing.F) {
 	})
 }
 
-// branchFrom takes small numbers off: the tip, how many switches, each with timeline and LSN, the end, the promotions.
+// branchFrom builds a Branch from bytes: the current timeline, the number of switches, the timeline and LSN of each,
+// the end, and the promotions.
 func branchFrom(b []byte) Branch {
 	next := func() uint32 {
 		if len(b) == 0 {
@@ -138,7 +139,7 @@ func branchFrom(b []byte) Branch {
 	return out
 }
 
-// FuzzNames looks at slot names and tags.
+// FuzzNames exercises slot names and tags.
 func FuzzNames(f *testing.F) {
 	f.Add("node-1", `{"nofailover":"false","failover_priority":"0x1"}`)
 	f.Fuzz(func(t *testing.T, name, tags string) {

@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// live is a value as a running Patroni 4.1.4 wrote it (reference sections 1.3 and 1.4).
+// live returns a value recorded from a running Patroni 4.1.4.
 func live(t testing.TB, name string) string {
 	t.Helper()
 	b, err := os.ReadFile("testdata/live/" + name + ".json")
@@ -23,7 +23,7 @@ func decode(key, value string) Cluster {
 	return Decode([]Item{{Key: key, Value: []byte(value), Version: 7, Session: "s"}})
 }
 
-// encoded decodes the value of a key and writes it again; nil when the key holds no record of its own.
+// roundTrip decodes the value of a key and encodes it again. It returns nil if the key has no record of its own.
 func encoded(key, value string) ([]byte, error) {
 	c := decode(key, value)
 	switch key {
@@ -43,14 +43,14 @@ func encoded(key, value string) ([]byte, error) {
 	return nil, nil
 }
 
-// codecs are the keys that encoded knows.
+// codecs returns the keys that roundTrip supports.
 func codecs() []string {
 	return []string{KeyConfig, KeyFailover, KeyStatus, KeyHistory, KeyFailsafe, MembersPrefix + "m"}
 }
 
-// TestLiveValuesComeBack decodes and encodes what Patroni wrote: the same bytes, apart from the order of names that are
-// sorted here.
-func TestLiveValuesComeBack(t *testing.T) {
+// TestLiveValuesRoundTrip checks that values written by Patroni encode to the same bytes, except for keys that this
+// package sorts.
+func TestLiveValuesRoundTrip(t *testing.T) {
 	for key, file := range map[string]string{KeyFailover: "failover", KeyHistory: "history", KeyFailsafe: "failsafe"} {
 		want := live(t, file)
 		got, err := encoded(key, want)
@@ -119,7 +119,7 @@ func TestMemberURLs(t *testing.T) {
 	require.Equal(t, 5432, port)
 }
 
-func TestNote(t *testing.T) {
+func TestLeaseMetadata(t *testing.T) {
 	n := Note{Promotion: Promotion{Timeline: 2, LSN: 0x5000, ID: "b"},
 		Promotions: []Promotion{{Timeline: 1, LSN: 1, ID: "a"}}, End: wal.Position{Timeline: 2, LSN: 0x6000},
 		Target: "pg2"}

@@ -11,14 +11,14 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// vector is one question to Patroni's own functions and their answer; testdata/vectors.py asked a Patroni 4.1.5.
+// vector is an input to one of Patroni's functions with its result, recorded from Patroni 4.1.5 by testdata/vectors.py.
 type vector struct {
 	What string          `json:"what"`
 	In   any             `json:"in"`
 	Out  json.RawMessage `json:"out"`
 }
 
-// vectors reads testdata/vectors.jsonl, numbers as they stand there.
+// vectors reads testdata/vectors.jsonl, keeping numbers exact.
 func vectors(t *testing.T) []vector {
 	t.Helper()
 	data, err := os.ReadFile("testdata/vectors.jsonl")
@@ -34,7 +34,7 @@ func vectors(t *testing.T) []vector {
 	return all
 }
 
-// answer is what this package says to a vector's question.
+// answer returns this package's result for the input of v.
 func answer(t *testing.T, v vector) any {
 	t.Helper()
 	text, _ := v.In.(string)
@@ -133,13 +133,12 @@ func orEmpty(t Tags) Tags {
 	return t
 }
 
-// differs are questions that are answered differently on purpose: beyond int64, where Python counts on, a number is
-// cut.
+// differs reports whether the result for v intentionally differs: numbers beyond int64 are clamped, unlike in Python.
 func differs(v vector) bool {
 	return (v.What == "int" || v.What == "seconds") && pyStr(v.In) == "1e+20"
 }
 
-// TestPatroniVectors compares the answers of this package with Patroni's. Each kind of question must occur.
+// TestPatroniVectors compares this package's results with Patroni's. Every kind of vector must occur.
 func TestPatroniVectors(t *testing.T) {
 	asked := map[string]int{}
 	for _, v := range vectors(t) {

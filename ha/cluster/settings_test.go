@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestSettings: the defaults in the documentation are those of the parser, and what it calls refused is.
+// TestSettings checks that the documented defaults and unsupported settings match the parser.
 func TestSettings(t *testing.T) {
 	d := ParseDynamic(nil)
 	for _, s := range Settings() {

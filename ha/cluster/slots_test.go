@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestPermanentSlots: the forms that Patroni takes, and what it leaves out.
+// TestPermanentSlots covers the slot definitions that Patroni accepts and those that it skips.
 func TestPermanentSlots(t *testing.T) {
 	for text, want := range map[string]map[string]PermanentSlot{
 		`{"slots":{"a":null,"b":0,"c":{},"d":{"type":"physical","cluster_type":"standby"}}}`: {"a": {}, "b": {}, "c": {},

@@ -14,9 +14,9 @@ func config(t *testing.T, text string) map[string]any {
 	return m
 }
 
-// TestUnusable: every value that means nothing is named, with what was given and what is expected, and costs nothing
-// else.
-func TestUnusable(t *testing.T) {
+// TestInvalidValues checks that each invalid value is reported with the given and the expected value, and affects no
+// other setting.
+func TestInvalidValues(t *testing.T) {
 	for text, want := range map[string]string{
 		`{"postgresql":{"parameters":["work_mem: 8MB"]}}`:  "postgresql.parameters is a list, expected a mapping of parameters to values, as work_mem: 8MB",
 		`{"postgresql":{"parameters_replica":"secret"}}`:   "postgresql.parameters_replica is a text, expected a mapping of parameters to values, as work_mem: 8MB",
@@ -60,8 +60,8 @@ func TestUnusable(t *testing.T) {
 	}
 }
 
-// TestTaken: what Patroni takes is taken.
-func TestTaken(t *testing.T) {
+// TestValidValues checks that values that Patroni accepts are accepted.
+func TestValidValues(t *testing.T) {
 	for _, text := range []string{`{"ttl":"30","loop_wait":10.0,"retry_timeout":" 0xa "}`,
 		`{"pause":null,"postgresql":null}`, `{"pause":"Yes","failsafe_mode":"0"}`,
 		`{"postgresql":{"parameters":{"a":1,"b":true,"c.d":"x","e":null,"f":1.5}}}`,
@@ -78,7 +78,7 @@ func TestTaken(t *testing.T) {
 	require.Len(t, d.Warnings, 3, "accepted, but without effect")
 }
 
-// TestUnknownNames: a name that means nothing is kept, as by Patroni, and said, with the one that was meant.
+// TestUnknownNames checks that an unknown key is kept, as in Patroni, and causes a warning with a suggestion.
 func TestUnknownNames(t *testing.T) {
 	for text, want := range map[string]string{
 		`{"ttll":30}`:                              "ttll is not a known setting and is ignored; did you mean ttl?",
@@ -102,9 +102,8 @@ func TestUnknownNames(t *testing.T) {
 	}
 }
 
-// TestUsable: instead of what cannot be used the last value counts that could, setting by setting, and mending it ends
-// that.
-func TestUsable(t *testing.T) {
+// TestEffectiveConfig checks that each invalid setting keeps its last valid value until it is fixed.
+func TestEffectiveConfig(t *testing.T) {
 	good := config(t, `{"ttl":20,"pause":false,"postgresql":{"parameters":{"max_connections":300,"archive_mode":"on"},"pg_hba":["a"],"use_slots":true}}`)
 	bad := config(t, `{"ttl":"20s","pause":true,"loop_wait":"x","postgresql":{"parameters":["archive_mode: on"],"pg_hba":["b"]}}`)
 	now := Usable(bad, good)

@@ -10,7 +10,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// past is what three members remember of so many leaders, one after the other.
+// eventsFor returns the events of three members for the given number of consecutive leaders.
 func past(leaders int) (all []events.Event) {
 	names := []string{"a", "b", "c"}
 	for i := range leaders {
@@ -40,7 +40,7 @@ func past(leaders int) (all []events.Event) {
 	return all
 }
 
-// BenchmarkAccount makes the account of a thousand outages, which is more than a node remembers.
+// BenchmarkAccount builds a report of a thousand outages, which is more than a node retains.
 func BenchmarkAccount(b *testing.B) {
 	all := past(1000)
 	for b.Loop() {

@@ -49,7 +49,7 @@ func (h *history) cause(t term) string {
 	return fmt.Sprintf("%s was not heard of any more after %s, and has left no word on why", t.member, clock(t.until.earliest()))
 }
 
-// nextRoleEvent returns the member's first Follows or Leads event after the term, or nil if that is unknown.
+// nextRoleEvent returns the member's first role event after the term, or nil if that is unknown.
 func (h *history) nextRoleEvent(t term) *Event {
 	for e := range h.from(t.until.at, Follows, Leads) {
 		if e.Member == t.member && e.At.After(t.until.at) {

@@ -9,7 +9,7 @@ import (
 	"github.com/pgregent/pgregent/ha/events"
 )
 
-// What is damaged is passed over, and the rest is what it was.
+// Corrupt lines are skipped, and the others are decoded unchanged.
 func TestLines(t *testing.T) {
 	all := past(3)
 	lines := events.Lines("\x00\n{}\n[]\n\n" + `{"at": 7, "what": "leads"}` + "\n")

@@ -9,7 +9,7 @@ import (
 	"github.com/pgregent/pgregent/ha/lease"
 )
 
-// The phases of an outage are all of it, whenever the next leader began and finished what it did.
+// The phases add up to the outage's duration, regardless of when the next leader's operation began and ended.
 func TestPhases(t *testing.T) {
 	at := func(s int) time.Time { return time.Unix(int64(s), 0) }
 	phase := func(name string, s int) Phase { return Phase{name, lease.Seconds(time.Duration(s) * time.Second)} }

@@ -8,8 +8,8 @@ import (
 	"github.com/pgregent/pgregent/ha/events"
 )
 
-// A leader that has lost its records says so, and the account claims nothing that they could contradict.
-func TestAccountWithGap(t *testing.T) {
+// A gap in a leader's log is reported, and the report claims nothing that the missing events could contradict.
+func TestReportWithLogGap(t *testing.T) {
 	forgot := events.Event{At: at(150), Member: "a", What: events.Forgot}
 	all := []events.Event{
 		{At: at(10), Member: "b", What: events.Follows, Other: "a", Epoch: 1, Timeline: 1},
@@ -37,7 +37,7 @@ func TestAccountWithGap(t *testing.T) {
 			"damaged, so what it did then may be missing here"})
 }
 
-// Who has lost its records and is back cannot tell any more what it had, and nobody is told to wait for that.
+// If a member rejoins after losing its log, the loss is reported as unknown, not as pending.
 func TestLossWithGap(t *testing.T) {
 	_, outages := events.Account([]events.Event{
 		{At: at(10), Member: "b", What: events.Follows, Other: "a", Epoch: 1, Timeline: 1},
@@ -52,7 +52,7 @@ func TestLossWithGap(t *testing.T) {
 	require.Contains(t, outages[0].After, "a follows b since 03:04:31; what became of WAL that only it had is not known")
 }
 
-// What members tell of the store and of pauses is put together.
+// The members' events about DCS outages and pauses are merged.
 func TestRemarks(t *testing.T) {
 	told := func(member, what string, since, until float64) events.Event {
 		e := events.Event{Member: member, What: what, At: at(until)}

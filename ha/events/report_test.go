@@ -14,8 +14,8 @@ func at(seconds float64) time.Time {
 	return time.Date(2026, 5, 4, 3, 2, 0, 0, time.UTC).Add(time.Duration(seconds * float64(time.Second)))
 }
 
-// A leader that is lost: its own end is missing, and the next one's word on it has to do.
-func TestAccountOfFailover(t *testing.T) {
+// A failed leader records no end, so it is inferred from the events of its successor.
+func TestReportOfFailover(t *testing.T) {
 	all := []events.Event{
 		{At: at(109), Member: "b", What: events.Leads, Epoch: 2, Timeline: 2, Detail: "this node is the best of 2",
 			Last: &events.Last{Member: "a", Epoch: 1, Heard: at(100)}},
@@ -35,8 +35,8 @@ func TestAccountOfFailover(t *testing.T) {
 	require.False(t, o.Loss.Certain)
 }
 
-// A member that joins learns of many promotions at once.
-func TestAccountOfPromotions(t *testing.T) {
+// A member that joins learns about many promotions at once.
+func TestReportOfPromotions(t *testing.T) {
 	learned := func(who string, on wal.Timeline, began float64) events.Event {
 		return events.Event{At: at(500), Member: "c", What: events.Promoted, Other: who, Timeline: on, Began: at(began)}
 	}
@@ -47,9 +47,9 @@ func TestAccountOfPromotions(t *testing.T) {
 	require.Len(t, outages, 2)
 }
 
-// A leader that is lost soon after it took over tells nothing. The others know why it led, and the one before it, which
-// is back, what it cost.
-func TestAccountOfLostSuccessor(t *testing.T) {
+// A leader that fails soon after taking over leaves no events. The other members' events show why it was chosen, and
+// those of its rejoined predecessor show what was lost.
+func TestReportOfFailedSuccessor(t *testing.T) {
 	position := func(lsn wal.LSN) wal.Position { return wal.Position{Timeline: 1, LSN: lsn} }
 	all := []events.Event{
 		{At: at(0), Member: "a", What: events.Leads, Epoch: 1, Timeline: 1},
@@ -66,13 +66,13 @@ func TestAccountOfLostSuccessor(t *testing.T) {
 	require.Equal(t, events.Loss{Certain: true, Bytes: 256, Text: "256 bytes of WAL that a had written and b had not " +
 		"received, with the commits in them; they are kept at a in there"}, o.Loss)
 
-	all[3].Other, all[3].Epoch, all[3].Timeline = "c", 3, 3 // it came back later still
+	all[3].Other, all[3].Epoch, all[3].Timeline = "c", 3, 3 // it rejoined even later
 	_, outages = events.Account(all, at(200))
 	require.NotContains(t, outages[len(outages)-1].Loss.Text, "when it is back")
 }
 
-// Beside Patroni members, who write nothing down, less is certain.
-func TestAccountBesidePatroni(t *testing.T) {
+// Reports are less certain with Patroni members, which record no events.
+func TestReportWithPatroniMembers(t *testing.T) {
 	promoted := func(seconds float64, who string, on wal.Timeline, began float64) events.Event {
 		return events.Event{At: at(seconds), Member: "b", What: events.Promoted, Other: who, Timeline: on, Began: at(began)}
 	}
@@ -104,8 +104,8 @@ func TestAccountBesidePatroni(t *testing.T) {
 	}
 }
 
-// Who was started again after it had led, and has not written that down, led before.
-func TestAccountOfForgottenBegin(t *testing.T) {
+// A restart of a member that did not record becoming the leader implies that it was the leader before.
+func TestReportWithUnrecordedStart(t *testing.T) {
 	leaders, outages := events.Account([]events.Event{
 		{At: at(0), Member: "a", What: events.Leads, Epoch: 1, Timeline: 1},
 		{At: at(10), Member: "a", What: events.Stops, Epoch: 1},
@@ -117,8 +117,9 @@ func TestAccountOfForgottenBegin(t *testing.T) {
 	require.True(t, outages[0].AtMost)
 }
 
-// Of a leader that has left no word of its own, the key history says when it wrote that down: it may have led before.
-func TestAccountOfALateHistory(t *testing.T) {
+// For a leader without events, the `history` key shows only when the entry was written. Its term may have begun
+// earlier.
+func TestReportWithLateHistoryEntry(t *testing.T) {
 	_, outages := events.Account([]events.Event{
 		{At: at(0), Member: "a", What: events.Leads, Epoch: 1, Timeline: 1},
 		{At: at(21), Member: "a", What: events.Stops, Epoch: 1},

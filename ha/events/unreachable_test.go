@@ -9,8 +9,8 @@ import (
 	"github.com/pgregent/pgregent/ha/events"
 )
 
-// What a member knows itself is told as that, and only where the records do not say more.
-func TestUnheard(t *testing.T) {
+// A presumed outage is attributed to the reporting member, and is added only if the event logs show no ongoing one.
+func TestUnreachableLeader(t *testing.T) {
 	leaderships := []events.Leadership{{Member: "a", Epoch: 2, From: at(10)},
 		{Member: "b", Epoch: 1, From: at(0), Until: at(9)}}
 	outages := []events.Outage{{Kind: events.KindFailover, Began: at(9), Ended: at(10), From: "b", To: "a"}}

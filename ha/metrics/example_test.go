@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// Two nodes, of two clusters, in one program: examples/embed has a store and a server for them.
+// This example exports the metrics of two nodes from different clusters. See examples/embed for a real DCS and server.
 func ExampleNewCollector() {
 	registry := prometheus.NewRegistry()
 	for _, scope := range []string{"orders", "stock"} {

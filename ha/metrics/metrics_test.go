@@ -28,7 +28,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// leading runs a node until it leads, and then f, in a bubble whose time stands still meanwhile.
+// withLeader runs a node until it is the leader and then calls f, in a synctest bubble whose clock does not advance
+// meanwhile.
 func leading(t *testing.T, f func(t *testing.T, node *ha.Node)) {
 	synctest.Test(t, func(t *testing.T) {
 		fake, clock := postgrestest.NewFake(), dcs.ProcessClock()
@@ -48,8 +49,8 @@ func leading(t *testing.T, f func(t *testing.T, node *ha.Node)) {
 	})
 }
 
-// A registry shows what GET /metrics shows: names, labels, values, and types, except where OpenMetrics would change a
-// name. Beside it the process may have the usual collectors.
+// A registry has the same names, labels, values and types as GET /metrics, except where OpenMetrics would change a
+// name. The standard process collectors can be registered too.
 func TestSameAsTheAPI(t *testing.T) {
 	leading(t, func(t *testing.T, node *ha.Node) {
 		w := httptest.NewRecorder()
@@ -83,7 +84,7 @@ func TestSameAsTheAPI(t *testing.T) {
 	})
 }
 
-// values are the samples of a family by their labels.
+// values returns the samples of a family, keyed by their labels.
 func values(f *dto.MetricFamily) map[string]any {
 	all := map[string]any{}
 	for _, m := range f.GetMetric() {
@@ -97,7 +98,7 @@ func values(f *dto.MetricFamily) map[string]any {
 		if h := m.GetHistogram(); h != nil {
 			counts := []uint64{h.GetSampleCount()}
 			for _, b := range h.GetBucket() {
-				if !math.IsInf(b.GetUpperBound(), 1) { // in the text alone
+				if !math.IsInf(b.GetUpperBound(), 1) { // the +Inf bucket exists only in the text format
 					counts = append(counts, b.GetCumulativeCount())
 				}
 			}
@@ -107,7 +108,7 @@ func values(f *dto.MetricFamily) map[string]any {
 	return all
 }
 
-// The names of our own are as Prometheus wants them.
+// The pgregent metrics follow the Prometheus naming conventions.
 func TestLint(t *testing.T) {
 	leading(t, func(t *testing.T, node *ha.Node) {
 		registry := prometheus.NewRegistry()

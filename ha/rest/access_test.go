@@ -23,7 +23,7 @@ func roles() Options {
 		{"monitor", "monitor-secret", RoleRead}, {"ops", "ops-secret", RoleOperator}, {"dba", "dba-secret", RoleAdmin}}}
 }
 
-// Every endpoint by every role, from the table itself: what needs a role is refused without it and changes nothing.
+// For every endpoint and role, a request without the required role is rejected and changes nothing.
 func TestRolesOverAllEndpoints(t *testing.T) {
 	bodies := map[string]string{"/config": `{"ttl":9}`, "/switchover": `{"leader":"a","candidate":"b"}`,
 		"/failover":         `{"candidate":"b"}`,
@@ -66,7 +66,7 @@ func TestRolesOverAllEndpoints(t *testing.T) {
 	}
 }
 
-// With protected reading a health check goes on to say yes or no, without the status.
+// With ProtectReads, health checks still return their status code, but no body.
 func TestProtectedReads(t *testing.T) {
 	o := roles()
 	o.ProtectReads = true
@@ -134,7 +134,7 @@ func TestAllowList(t *testing.T) {
 		{nil, true, "10.0.0.7:1", "/reload", true},
 		{nil, true, "127.0.0.1:1", "/reload", true},
 		{nil, true, "10.0.0.8:1", "/reload", false},
-		{nil, true, "10.0.0.8:1", "/failsafe", true}, // as with Patroni: the list of members may be stale just then
+		{nil, true, "10.0.0.8:1", "/failsafe", true}, // as in Patroni: the member list may be stale at that moment
 		{[]string{"192.0.2.1"}, true, "10.0.0.7:1", "/failsafe", true},
 		{[]string{"192.0.2.1"}, false, "10.0.0.7:1", "/failsafe", false},
 	} {
@@ -170,7 +170,7 @@ func TestCertificateRoles(t *testing.T) {
 		require.Equal(t, want, w.Code, cn)
 		require.Equal(t, want == 202, n.changes() == 1, cn)
 	}
-	// A certificate that is not mapped opens nothing by itself beside users, and is enough where nobody is mapped.
+	// An unmapped certificate grants nothing if users are configured, and suffices if there are no roles at all.
 	req := httptest.NewRequest("POST", "/reload", nil)
 	req.TLS = &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{{Subject: pkix.Name{CommonName: "x"}}}}}
 	w := httptest.NewRecorder()
@@ -257,7 +257,7 @@ func TestAudit(t *testing.T) {
 	require.Len(t, lines("POST", "/pgregent/vote", goodVote, "", ""), 1, "but when they are refused")
 }
 
-// Passwords are in no log, no audit line and no answer, whatever is sent where (hazard E2).
+// Passwords never appear in the log, the audit log or a response, whatever the request (hazard E2).
 func TestCanary(t *testing.T) {
 	const canary = "c4nary"
 	var audit, log bytes.Buffer
@@ -288,7 +288,7 @@ func TestCanary(t *testing.T) {
 					w := httptest.NewRecorder()
 					a.ServeHTTP(w, req)
 					if e.Path == "/config" && w.Code == 200 {
-						continue // what was stored is what is answered: the configuration is no place for passwords
+						continue // the response echoes the stored configuration, which should not hold passwords
 					}
 					require.NotContains(t, w.Body.String(), canary, "%s %s %s", m, e.Path, body)
 					for k, v := range w.Header() {

@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// benchNode answers with one report, as a node between two turns of its loop does.
+// benchNode returns a fixed report, like a node between two HA cycles.
 type benchNode struct {
 	*fakeNode
 	report *Report
@@ -36,7 +36,7 @@ func newBenchNode() benchNode {
 
 func (n *fakeNode) fakeReport() *Report { r := n.report; return &r }
 
-// nobody throws an answer away.
+// discardWriter is an http.ResponseWriter that discards the response.
 type nobody struct{ h http.Header }
 
 func (w *nobody) Header() http.Header         { return w.h }
@@ -57,8 +57,8 @@ func BenchmarkHandler(b *testing.B) {
 	}
 }
 
-// BenchmarkServer measures requests over kept connections on the loopback, client included: requests per second and the
-// 99th percentile.
+// BenchmarkServer measures requests per second and the 99th percentile latency over persistent loopback connections,
+// including the client.
 func BenchmarkServer(b *testing.B) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -79,7 +79,7 @@ func BenchmarkServer(b *testing.B) {
 	}
 }
 
-// load sends n requests from some clients with one connection each, and returns how long each took.
+// load sends n requests from clients with one connection each, and returns their latencies.
 func load(b *testing.B, url string, clients, n int) []time.Duration {
 	var all []time.Duration
 	var mu sync.Mutex

@@ -15,17 +15,17 @@ func TestConfig(t *testing.T) {
 	for _, c := range []struct {
 		method, stored, body string
 		code                 int
-		want                 string // the configuration afterwards, or a part of the refusal
+		want                 string // the resulting configuration, or a part of the error
 	}{
 		{"PATCH", stored, `{"ttl":20}`, 200, `{"loop_wait":10,"postgresql":{"parameters":{"archive_command":"cp","max_connections":100},"use_slots":true},"ttl":20}`},
-		{"PATCH", stored, `{"ttl":"30"}`, 200, stored}, // the same text: nothing is written
+		{"PATCH", stored, `{"ttl":"30"}`, 200, stored}, // equal as strings, so nothing is written
 		{"PATCH", stored, `{"postgresql":{"parameters":{"max_connections":null,"work_mem":"8MB"}}}`, 200,
 			`{"loop_wait":10,"postgresql":{"parameters":{"archive_command":"cp","work_mem":"8MB"},"use_slots":true},"ttl":30}`},
 		{"PATCH", stored, `{"pause":true}`, 200,
 			`{"loop_wait":10,"pause":true,"postgresql":{"parameters":{"archive_command":"cp","max_connections":100},"use_slots":true},"ttl":30}`},
 		{"PATCH", `{"pause":true,"ttl":30}`, `{"pause":null}`, 200, `{"ttl":30}`},
 		{"PATCH", `{"ttl":30}`, `{"pause":null}`, 200, `{"ttl":30}`},
-		// A key that is not there is stored with the nulls inside.
+		// A new key is stored with its nested nulls.
 		{"PATCH", `{"ttl":30}`, `{"x":{"y":null}}`, 200, `{"ttl":30,"x":{"y":null}}`},
 		{"PATCH", `{"ttl":30}`, `{"future_setting":[1,"a"]}`, 200, `{"future_setting":[1,"a"],"ttl":30}`},
 		{"PATCH", `{"ttl":30}`, `{}`, 400, "empty"},
@@ -69,7 +69,7 @@ func TestConfig(t *testing.T) {
 			"postgresql.parameters is a list, expected a mapping"},
 		{"PATCH", stored, `{"ttl":"x","loop_wait":"y"}`, 400,
 			"loop_wait is \"y\", expected a whole number of seconds without a unit\nttl is"},
-		// What somebody else wrote keeps nobody from pausing, or from mending it.
+		// An invalid stored value does not prevent pausing the cluster or fixing the value.
 		{"PATCH", `{"ttl":"30s","postgresql":{"parameters":[1]}}`, `{"pause":true}`, 200,
 			`{"pause":true,"ttl":"30s","postgresql":{"parameters":[1]}}`},
 		{"PATCH", `{"ttl":"30s","postgresql":{"parameters":[1]}}`, `{"postgresql":{"parameters":{"a":1}}}`, 200,
@@ -79,7 +79,7 @@ func TestConfig(t *testing.T) {
 		if c.stored != "" {
 			n.config = json.RawMessage(c.stored)
 		}
-		code, body, _ := call(n, roles(), c.method, "/config", c.body, "dba", "dba-secret") // who sees commands
+		code, body, _ := call(n, roles(), c.method, "/config", c.body, "dba", "dba-secret") // an admin, who sees commands
 		what := c.method + " " + c.body + ": " + body
 		require.Equal(t, c.code, code, what)
 		if code != 200 {
@@ -125,7 +125,7 @@ func TestConfigErrors(t *testing.T) {
 	require.Equal(t, 200, code)
 }
 
-// Settings that run commands need an admin, however they are changed; everything else an operator may change.
+// Settings that run commands require an admin, however they are changed. An operator may change the others.
 func TestSettingsThatRunCommands(t *testing.T) {
 	const stored = `{"ttl":30,"postgresql":{"parameters":{"archive_command":"cp","work_mem":"4MB"},"pg_hba":["local all all peer"],
 		"recovery_conf":{"restore_command":"cp"},"callbacks":{"on_start":"x"}}}`

@@ -12,7 +12,7 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write the table of endpoints in docs/rest.md")
 
-// docsTable is the table of endpoints in docs/rest.md.
+// docsTable renders the table of endpoints for docs/rest.md.
 func docsTable() string {
 	var b strings.Builder
 	b.WriteString("| method | path | role | parameters | answers | what |\n|---|---|---|---|---|---|\n")
@@ -41,7 +41,7 @@ func docsTable() string {
 	return b.String()
 }
 
-// The table in the documentation is that of the code.
+// The table in the documentation matches the code.
 func TestDocs(t *testing.T) {
 	const file = "../../docs/rest.md"
 	b, err := os.ReadFile(file)
@@ -58,7 +58,7 @@ func TestDocs(t *testing.T) {
 	require.Equal(t, want, string(b), "go test ./ha/rest -run TestDocs -rewrite")
 }
 
-// Each endpoint is dispatched to, says what it does and which codes it answers with.
+// Every endpoint is routed and documents its purpose and status codes.
 func TestEndpoints(t *testing.T) {
 	seen := map[string]bool{}
 	for _, e := range Endpoints() {

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A member tells another one what it remembers, all of it or from a time on.
+// A client can fetch all events of a member, or those from a given time.
 func TestEvents(t *testing.T) {
 	server := httptest.NewServer(Handler(primaryNode()))
 	defer server.Close()
@@ -37,7 +37,7 @@ func TestEvents(t *testing.T) {
 	require.Error(t, err)
 }
 
-// A Patroni member takes the path for a health check, and answers with its status.
+// A Patroni member treats the path as a health check and responds with its status.
 func TestNoEvents(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = w.Write([]byte(`{"state": "running", "role": "replica"}`))

@@ -18,7 +18,7 @@ const (
 	goodVote    = `{"version":1,"scope":"demo","from":"b","to":"a","epoch":3,"counter":7}`
 )
 
-// Over real HTTP, with access control, both ways.
+// Grant and vote requests work over real HTTP with access control.
 func TestPromiseAndVote(t *testing.T) {
 	n := primaryNode()
 	o := Options{Username: "admin", Password: "secret"}
@@ -59,8 +59,8 @@ func TestPromiseAndVote(t *testing.T) {
 	require.ErrorContains(t, err, "api_url")
 }
 
-// A member of another program, and one that answers for another.
-func TestAnswersThatAreNone(t *testing.T) {
+// Responses from a member that does not run pgregent, or from the wrong member, are errors.
+func TestInvalidFailsafeResponses(t *testing.T) {
 	q := Question{Scope: "demo", From: "b", To: "a"}
 	for text, want := range map[string]string{
 		`{"version":1,"from":"c","yes":true}`: "the answer is not one of member",
@@ -87,7 +87,7 @@ func (c canned) Post(context.Context, string, []byte) (string, int, error) {
 	return c.text, c.code, nil
 }
 
-// POST /failsafe as a Patroni leader sends it (reference section 2.8).
+// POST /failsafe is handled as a Patroni leader expects.
 func TestFailsafe(t *testing.T) {
 	n := primaryNode()
 	body := `{"name":"p","conn_url":"postgres://p:5432/postgres","api_url":"http://p:8008/patroni","slots":{"a":1}}`
@@ -113,7 +113,7 @@ func TestFailsafe(t *testing.T) {
 	require.Len(t, n.accepted, 4)
 }
 
-func TestQuestionsThatAreRefused(t *testing.T) {
+func TestInvalidFailsafeRequests(t *testing.T) {
 	for _, bad := range []string{
 		"null", "[]", goodPromise + "x", goodPromise + goodPromise,
 		strings.Replace(goodPromise, `"version":1`, `"version":2`, 1),

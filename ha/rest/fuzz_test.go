@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// fuzzNode carries out at once what it is asked for, and remembers it.
+// fuzzNode returns a node that executes requests immediately and records them.
 func fuzzNode() *fakeNode {
 	n := primaryNode()
 	n.had = true
@@ -19,8 +19,7 @@ func fuzzNode() *fakeNode {
 	return n
 }
 
-// refusedChangesNothing is what every request is held to: an answer, in time, and no change by a request that was
-// refused.
+// refusedChangesNothing checks that req gets a timely response, and that it changes nothing if it is rejected.
 func refusedChangesNothing(t *testing.T, o Options, req *http.Request) {
 	n := fuzzNode()
 	before := string(n.config)
@@ -46,7 +45,7 @@ func refusedChangesNothing(t *testing.T, o Options, req *http.Request) {
 
 func changing() []Endpoint { return append(changeEndpoints(), memberEndpoints()...) }
 
-// FuzzBody sends bodies to every endpoint that changes something, as an operator.
+// FuzzBody sends bodies to every state-changing endpoint as an operator.
 func FuzzBody(f *testing.F) {
 	for _, body := range []string{`{"leader":"a","candidate":"b","scheduled_at":"2040-01-01T00:00:00Z"}`,
 		`{"schedule":"2040-01-01T00:00:00+00:00","role":"replica","postgres_version":"15.3","timeout":"2min","restart_pending":true}`,
@@ -64,7 +63,7 @@ func FuzzBody(f *testing.F) {
 		req := httptest.NewRequest(e.Method, e.Path, strings.NewReader(body))
 		req.SetBasicAuth("ops", "ops-secret")
 		refusedChangesNothing(t, o, req)
-		// An operator changes no setting that runs commands, whatever the body looks like.
+		// No body lets an operator change a setting that runs commands.
 		n := fuzzNode()
 		w := httptest.NewRecorder()
 		req = httptest.NewRequest(e.Method, e.Path, strings.NewReader(body))
@@ -83,7 +82,7 @@ func FuzzBody(f *testing.F) {
 	})
 }
 
-// FuzzQuery sends paths and queries to everything that reads.
+// FuzzQuery sends paths and queries to the read endpoints.
 func FuzzQuery(f *testing.F) {
 	for _, q := range []string{"lag=10MB&replication_state=streaming&tag_zone=x", "lag=1e308TB", "lag=-5",
 		"mode=write&lag=0x10", "tag_=&tag_a=%zz", ";;&&=="} {
@@ -103,7 +102,7 @@ func FuzzQuery(f *testing.F) {
 	})
 }
 
-// FuzzHeader sends headers that decide something: without the right credentials nothing changes.
+// FuzzHeader checks that no header lets a request without valid credentials change anything.
 func FuzzHeader(f *testing.F) {
 	f.Add("Basic cm9vdDp4", "id-1", "127.0.0.1:1", "10", "Host")
 	f.Add("bearer x", "\x00\"", "[::1%eth0]:1", "-1", "Transfer-Encoding")

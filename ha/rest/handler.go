@@ -279,9 +279,9 @@ func (a *API) events(x *exchange) *textResponse {
 }
 
 // eventArray converts JSON lines to a JSON array.
-func eventArray(told events.Lines) []byte {
-	all := append(make([]byte, 0, len(told)+bytes.Count(told, []byte("\n"))+2), '[')
-	for line := range bytes.Lines(told) {
+func eventArray(lines events.Lines) []byte {
+	all := append(make([]byte, 0, len(lines)+bytes.Count(lines, []byte("\n"))+2), '[')
+	for line := range bytes.Lines(lines) {
 		if len(all) > 1 {
 			all = append(all, ',')
 		}

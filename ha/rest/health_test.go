@@ -13,13 +13,13 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// The health checks (reference section 2.4) where synchronous replication, a standby cluster, pause or a silent
-// store matter.
+// This test covers the health checks with synchronous replication, in a standby cluster, during a pause and during a
+// DCS outage.
 func TestHealthChecksOfModes(t *testing.T) {
 	sync := func(mode string) func(*Report) {
 		return func(r *Report) {
 			r.Cluster.Config.SynchronousMode = mode
-			r.Cluster.Sync = cluster.Sync{Leader: "a", Standbys: []string{"B"}} // names compare without case
+			r.Cluster.Sync = cluster.Sync{Leader: "a", Standbys: []string{"B"}} // names are case-insensitive
 		}
 	}
 	standby := func(role string, leads bool) func(*Report) {
@@ -32,7 +32,7 @@ func TestHealthChecksOfModes(t *testing.T) {
 		what   string
 		node   *fakeNode
 		change func(*Report)
-		yes    string // the paths that answer 200
+		yes    string // the paths that return 200
 	}{
 		{"sync standby", replicaNode(), sync("on"),
 			"/replica /read-only /sync /synchronous /read-only-sync /read-only-synchronous /health"},
@@ -106,7 +106,7 @@ func TestTags(t *testing.T) {
 	require.Equal(t, 503, get(t, leader, "/read-only?tag_x=1"))
 }
 
-// What a candidate must be where the standbys are synchronous.
+// In synchronous mode, a switchover candidate must be a synchronous standby.
 func TestSwitchoverToASynchronousStandby(t *testing.T) {
 	for _, c := range []struct {
 		mode, path, body string
@@ -136,7 +136,7 @@ func TestSwitchoverToASynchronousStandby(t *testing.T) {
 		[]any{code, text})
 }
 
-// Patroni's metrics stand first, in its order.
+// Patroni's metrics come first, in Patroni's order.
 func TestMetricNames(t *testing.T) {
 	want := strings.Fields(`version postgres_running postmaster_start_time primary xlog_location standby_leader replica sync_standby quorum_standby
 		xlog_received_location xlog_replayed_location xlog_replayed_timestamp xlog_paused postgres_streaming postgres_in_archive_recovery
@@ -164,7 +164,7 @@ func TestMetricNames(t *testing.T) {
 		`pgregent_phase_seconds_bucket{scope="demo",name="a",operation="failover",phase="promote",le="+Inf"} 4` + "\n",
 		`pgregent_phase_seconds_count{scope="demo",name="a",operation="failover",phase="promote"} 4` + "\n",
 		`pgregent_takes{scope="demo",name="a"} 1` + "\n",
-		`pgregent_renewals_failed_total{scope="demo",name="a"} 0` + "\n", // or its first time could not be seen
+		`pgregent_renewals_failed_total{scope="demo",name="a"} 0` + "\n", // exported as 0 so that the first increment is visible
 		`pgregent_store_calls_total{scope="demo",name="a",call="read",outcome="done"} 7` + "\n",
 		`pgregent_store_seconds_bucket{scope="demo",name="a",call="read",le="0.001"} 6` + "\n",
 		`pgregent_store_seconds_sum{scope="demo",name="a",call="read"} 1` + "\n",
@@ -193,8 +193,8 @@ func TestReplicaStatusBody(t *testing.T) {
 	require.Equal(t, "streaming", m["replication_state"])
 }
 
-// The status is made once for each report, and again before what it says is over.
-func TestStatusIsKept(t *testing.T) {
+// The status is encoded once per report, and again before it becomes stale.
+func TestStatusIsCached(t *testing.T) {
 	a := NewHandler(primaryNode(), Options{})
 	r, now := primaryNode().Report(), time.Now()
 	r.LeaderUntil = now.Add(10 * time.Millisecond)

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestNoStatus: somebody who turns us away is there; an address where nobody listens is not.
+// TestNoStatus checks that a server that rejects the client yields ErrNoStatus, but a closed port does not.
 func TestNoStatus(t *testing.T) {
 	away := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, "no auth header received", http.StatusUnauthorized)

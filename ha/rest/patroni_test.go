@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// healthCase is a line of testdata/patroni-health.jsonl, made by Patroni 4.1.5 through testdata/health.py.
+// healthCase is a line of testdata/patroni-health.jsonl, recorded from Patroni 4.1.5 by testdata/health.py.
 type healthCase struct {
 	Path, Query, State, Mode, Role                            string
 	Answered, Recovery, Standby, Leader, Paused, Fresh, Voter bool
@@ -23,7 +23,7 @@ type healthCase struct {
 	Code                                                      int
 }
 
-// node is a node in the state of the case.
+// node returns a node in the state of the case.
 func (c healthCase) node() *fakeNode {
 	n := primaryNode()
 	r := &n.report
@@ -47,7 +47,7 @@ func (c healthCase) node() *fakeNode {
 	return n
 }
 
-// intended says why a case may be answered in another way than by Patroni; empty: it may not.
+// intended returns why the result may differ from Patroni's, or "" if it must not.
 func (c healthCase) intended() string {
 	switch {
 	case !c.Answered:
@@ -60,7 +60,7 @@ func (c healthCase) intended() string {
 	return ""
 }
 
-// Health checks answer as Patroni's own code does in the same state.
+// Health checks return the same status codes as Patroni in the same state.
 func TestHealthChecksAsPatroni(t *testing.T) {
 	b, err := os.ReadFile("testdata/patroni-health.jsonl")
 	require.NoError(t, err)
@@ -69,7 +69,7 @@ func TestHealthChecksAsPatroni(t *testing.T) {
 		var c healthCase
 		require.NoError(t, json.Unmarshal(line, &c))
 		if n, ok := c.Tags["n"].(float64); ok {
-			c.Tags["n"] = int(n) // as the YAML parser has it
+			c.Tags["n"] = int(n) // the type that the YAML parser produces
 		}
 		all++
 		if code := get(t, c.node(), c.Path+"?"+c.Query); code != c.Code {

@@ -8,9 +8,9 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// What a member says of itself is not more than it knows: one that has just started has not lost its data, and the flag
-// that keeps Patroni members from waiting for one of ours does not keep an operator from naming it.
-func TestPeerSaysWhatItKnows(t *testing.T) {
+// A member that has just started is not treated as having lost its data. The watchdog_failed flag, which keeps Patroni
+// members from waiting for a pgregent member, does not keep an operator from naming that member as the candidate.
+func TestPeerEligibility(t *testing.T) {
 	member := cluster.Member{Name: "b", Pgregent: "1"}
 	started := Answer{Member: "b", Status: Status{Pgregent: &PgregentStatus{Reason: ReasonStarting}}}
 	require.False(t, started.Peer(member).Answered)

@@ -26,8 +26,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// fakeNode is a node whose report and cluster a test sets. A failover written into it is carried out at once when then
-// is set.
+// fakeNode is a Node whose report and cluster are set by the test. If then is set, a failover request is executed
+// immediately.
 type fakeNode struct {
 	promises []lease.PromiseRequest
 	votes    []lease.VoteRequest
@@ -41,11 +41,11 @@ type fakeNode struct {
 	then     func(n *fakeNode)
 	written  []cluster.Failover
 	reloaded int
-	remarks  []string        // the answer of Reload
-	operated []string        // what Operator was asked for
-	config   json.RawMessage // the key config; nil: absent
-	failWith error           // the answer of every method of Operator
-	had      bool            // what the methods that cancel say
+	remarks  []string        // returned by Reload
+	operated []string        // calls to Operator methods
+	config   json.RawMessage // the `config` key; nil if absent
+	failWith error           // returned by every Operator method
+	had      bool            // returned by the Cancel methods
 }
 
 func (n *fakeNode) did(format string, args ...any) error {
@@ -80,12 +80,12 @@ func (n *fakeNode) ChangeConfig(_ context.Context, _ bool,
 	return next, err
 }
 
-// changes is everything that a request changed.
+// changes returns the number of changes that requests have made.
 func (n *fakeNode) changes() int {
 	return len(n.written) + len(n.operated) + n.reloaded + len(n.promises) + len(n.votes) + len(n.accepted)
 }
 
-// leads has a member lead, in a role. The mutex is held.
+// setLeader makes a member the leader with the given role. The caller holds the mutex.
 func (n *fakeNode) leads(name, role string) {
 	n.cluster.Leader.Name = name
 	n.cluster.Members = slices.Clone(n.cluster.Members)
@@ -166,7 +166,7 @@ func member(name, role string) cluster.Member {
 		ConnURL: "postgres://" + name + ":5432/postgres", Timeline: 1}
 }
 
-// primaryNode is a healthy leader called a, with the replicas b and c.
+// primaryNode returns a healthy leader named a, with replicas b and c.
 func primaryNode() *fakeNode {
 	c := cluster.Cluster{Leader: cluster.Leader{Name: "a"},
 		Members: []cluster.Member{member("a", "primary"), member("b", "replica"), member("c", "replica")}}
@@ -282,7 +282,7 @@ func TestStatusIsWhatPeersRead(t *testing.T) {
 	}
 }
 
-// The body has Patroni's fields and types (reference section 2.3).
+// The body has Patroni's fields and types.
 func TestStatusBody(t *testing.T) {
 	_, body, header := call(primaryNode(), Options{}, "GET", "/patroni", "")
 	require.Equal(t, "application/json", header.Get("Content-Type"))
@@ -379,8 +379,8 @@ func TestSwitchover(t *testing.T) {
 	}
 }
 
-// A switchover is answered when its user can write again, not when the lease has moved.
-func TestSwitchoverUntilWritesAreTaken(t *testing.T) {
+// A switchover responds when the new primary accepts writes, not as soon as the lease has moved.
+func TestSwitchoverWaitsForWritablePrimary(t *testing.T) {
 	for _, c := range []struct {
 		role string
 		code int
@@ -488,8 +488,8 @@ func TestMetrics(t *testing.T) {
 	}
 }
 
-// A reload says what does not count yet, below Patroni's line; a configuration that cannot be used is refused with the
-// reason.
+// A reload lists the changes that have not taken effect after Patroni's message. An invalid configuration is rejected
+// with the reason.
 func TestReloadAnswers(t *testing.T) {
 	n := &fakeNode{}
 	code, text, _ := call(n, Options{}, "POST", "/reload", "")

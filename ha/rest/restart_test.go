@@ -87,7 +87,7 @@ func TestReinitialize(t *testing.T) {
 		{`{"from-leader":true}`, 200, "reinitialize started", "reinitialize {Force:false FromLeader:true}"},
 		{`{"force":"perhaps"}`, 400, "force: must be true or false", ""},
 		{`{"forse":true}`, 400, "forse: is not a field", ""},
-		{`{"force":`, 400, "no JSON object", ""}, // Patroni starts all the same
+		{`{"force":`, 400, "no JSON object", ""}, // Patroni would start the reinitialization anyway
 	} {
 		n := primaryNode()
 		code, text, _ := call(n, Options{}, "POST", "/reinitialize", c.body)

@@ -88,7 +88,7 @@ func serve(t *testing.T, h http.Handler, c *tls.Config) string {
 	return address
 }
 
-// A certificate is replaced while the server serves; client certificates are asked for as verify_client says.
+// A certificate can be replaced while the server runs, and client certificates are required according to verify_client.
 func TestTLS(t *testing.T) {
 	ca := newAuthority(t)
 	certFile, keyFile := ca.issue("server", "first")
@@ -166,7 +166,7 @@ func TestTLS(t *testing.T) {
 	}
 }
 
-// Keys that OpenSSL encrypted, in its two ways.
+// Both of OpenSSL's key encryption formats can be loaded.
 func TestEncryptedKeys(t *testing.T) {
 	openssl, err := exec.LookPath("openssl")
 	if err != nil {
@@ -217,7 +217,7 @@ func TestCiphers(t *testing.T) {
 	}
 }
 
-// HTTP/1.1 with kept connections and a length; HTTP/1.0 as HAProxy's checks send it.
+// HTTP/1.1 responses have a Content-Length and keep the connection open. HTTP/1.0, as HAProxy sends it, works too.
 func TestKeepAlive(t *testing.T) {
 	address := serve(t, Handler(primaryNode()), nil)
 	conn, err := net.Dial("tcp", address)
@@ -243,7 +243,7 @@ func TestKeepAlive(t *testing.T) {
 	require.True(t, strings.HasPrefix(string(b), "HTTP/1.0 503 "), string(b))
 }
 
-// A client that does not come to an end is cut off; what is too large is not read.
+// Slow clients are disconnected, and oversized bodies are not read.
 func TestSlowAndLargeRequests(t *testing.T) {
 	n := primaryNode()
 	s := NewServer(NewHandler(n, Options{}), nil)
@@ -260,14 +260,14 @@ func TestSlowAndLargeRequests(t *testing.T) {
 		require.NoError(t, conn.SetDeadline(time.Now().Add(10*time.Second)))
 		_, err = fmt.Fprint(conn, begin)
 		require.NoError(t, err)
-		_, err = io.Copy(io.Discard, conn) // until the server ends it
+		_, err = io.Copy(io.Discard, conn) // until the server closes the connection
 		require.NoError(t, err, begin)
 		_ = conn.Close()
 	}
 	require.Zero(t, n.changes())
 	res, err := http.Post("http://"+l.Addr().String()+"/restart", "",
 		strings.NewReader(strings.Repeat(" ", 10<<20))) //nolint:noctx // a test
-	// or the server has ended the connection first
+	// The server may close the connection first.
 	if err == nil {
 		require.Equal(t, 413, res.StatusCode)
 		_ = res.Body.Close()
@@ -275,8 +275,8 @@ func TestSlowAndLargeRequests(t *testing.T) {
 	require.Zero(t, n.changes())
 }
 
-// A request that waits for the cluster outlives the limits for slow clients.
-func TestPatience(t *testing.T) {
+// A request that waits for the cluster is exempt from the timeouts for slow clients.
+func TestLongRequestOutlivesTimeouts(t *testing.T) {
 	n := primaryNode()
 	n.then = func(n *fakeNode) {
 		time.AfterFunc(500*time.Millisecond, func() {

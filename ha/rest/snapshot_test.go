@@ -14,8 +14,8 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// A member tells what the store held when it last answered, but not what the leader shows itself by.
-func TestStored(t *testing.T) {
+// A member serves its last DCS snapshot, without the lease holder's nonce.
+func TestDCSSnapshot(t *testing.T) {
 	n := primaryNode()
 	lease := `{"epoch":3,"holder":"a","nonce":"secret","counter":1,"ttl":8,"session":"s","state":"held"}`
 	n.report.Snapshot = dcs.Snapshot{Items: []dcs.Item{{Key: "leader", Value: []byte("a"), Version: 7, Session: "s"},
@@ -38,14 +38,14 @@ func TestStored(t *testing.T) {
 	require.Equal(t, http.StatusServiceUnavailable, code, text)
 }
 
-// refusing is a node whose store takes no requests.
+// refusing is a node whose DCS rejects writes.
 type refusing struct{ *fakeNode }
 
 func (refusing) WriteFailover(context.Context, cluster.Failover, *uint64) error {
 	return errors.New("the role lacks a right")
 }
 
-// Who asks for a switchover that cannot be written learns why.
+// If a switchover request cannot be written, the response gives the reason.
 func TestSwitchoverNotWritten(t *testing.T) {
 	n := primaryNode()
 	n.cluster.Leader.Name = "a"

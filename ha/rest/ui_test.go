@@ -17,7 +17,7 @@ import (
 	"github.com/pgregent/pgregent/ha/events"
 )
 
-// The page brings all that it needs, in one file of less than 40 KB, and says what may run in it.
+// The page is a self-contained file of less than 40 KB with a Content-Security-Policy.
 func TestPage(t *testing.T) {
 	o := Options{Headers: map[string]string{"Content-Security-Policy": "none"}}
 	code, text, header := call(primaryNode(), o, "GET", "/ui", "")
@@ -39,14 +39,14 @@ func TestPage(t *testing.T) {
 	require.Equal(t, 200, code)
 }
 
-// seen is a node that is looked at.
+// watchedNode is a node whose overview the UI streams.
 type seen struct {
 	*fakeNode
 	mu    sync.Mutex
 	over  Overview
 	err   error
 	looks int
-	hangs chan struct{} // nil: it answers
+	hangs chan struct{} // if not nil, Overview blocks
 }
 
 func (n *seen) Overview(ctx context.Context) (Overview, error) {
@@ -64,10 +64,10 @@ func (n *seen) Overview(ctx context.Context) (Overview, error) {
 	return n.over, n.err
 }
 
-// becomes changes what the node says from now on.
+// update changes the node's state under its lock.
 func (n *seen) becomes(f func()) { n.mu.Lock(); defer n.mu.Unlock(); f() }
 
-// wires are a listener in memory, for tests whose clock is not the real one.
+// pipeListener is an in-memory listener for tests with a fake clock.
 type wires chan net.Conn
 
 func (w wires) Accept() (net.Conn, error) {
@@ -79,13 +79,13 @@ func (w wires) Accept() (net.Conn, error) {
 func (w wires) Close() error   { close(w); return nil }
 func (w wires) Addr() net.Addr { return &net.TCPAddr{} }
 
-// viewer is somebody who looks at the page.
+// viewer is a client of the UI's event stream.
 type viewer struct {
 	net.Conn
 	*bufio.Reader
 }
 
-// watch asks for what the page shows; more are further lines of the header.
+// watch opens the event stream. The argument more holds additional header lines.
 func (w wires) watch(t *testing.T, more string) viewer {
 	here, there := net.Pipe()
 	w <- there
@@ -95,7 +95,7 @@ func (w wires) watch(t *testing.T, more string) viewer {
 	return viewer{here, bufio.NewReader(here)}
 }
 
-// next is the name of the next event, or the error that ended them, and how long it took.
+// next returns the name of the next event, or the error that ended the stream, and the time that it waited.
 func (v viewer) next() (name string, took time.Duration) {
 	began := time.Now()
 	for {
@@ -103,7 +103,7 @@ func (v viewer) next() (name string, took time.Duration) {
 		if err != nil {
 			return err.Error(), time.Since(began)
 		}
-		if line == "0\r\n" { // the last chunk of an answer
+		if line == "0\r\n" { // the last chunk of a response
 			return "end", time.Since(began)
 		}
 		if name, ok := strings.CutPrefix(line, "event: "); ok {
@@ -112,7 +112,7 @@ func (v viewer) next() (name string, took time.Duration) {
 	}
 }
 
-// inBubble serves a node in memory. Nothing sleeps: time passes when everybody waits.
+// inBubble serves a node in memory inside a synctest bubble, where time advances when all goroutines block.
 func inBubble(t *testing.T, f func(t *testing.T, n *seen, w wires, s *http.Server, a *API)) {
 	synctest.Test(t, func(t *testing.T) {
 		n := &seen{fakeNode: primaryNode(), over: Overview{Summary: "a leads"}}
@@ -132,14 +132,14 @@ func step(t *testing.T, v viewer, want string, least, limit time.Duration) {
 	require.LessOrEqual(t, took, limit)
 }
 
-// A viewer gets everything at first, then what changes within a second, and a sign of life when nothing does. What has
-// happened is long, and sent only when it has changed.
+// A viewer receives the full state first, then changes within a second, and keepalives otherwise. The history is large
+// and is sent only when it changes.
 func TestLive(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *seen, w wires, _ *http.Server, _ *API) {
 		v := w.watch(t, "")
 		step(t, v, "past", 0, 0)
 		step(t, v, "now", 0, 0)
-		for range 20 { // longer than the server's limits for a request
+		for range 20 { // longer than the server's request timeouts
 			step(t, v, "now", viewKeepalive, viewKeepalive)
 		}
 		n.becomes(func() { n.over.Leader = "b" })
@@ -156,8 +156,8 @@ func TestLive(t *testing.T) {
 	})
 }
 
-// A browser that comes back says what it has, and does not get it again.
-func TestLiveAgain(t *testing.T) {
+// A browser that reconnects with Last-Event-ID does not receive the same history again.
+func TestLiveReconnect(t *testing.T) {
 	inBubble(t, func(t *testing.T, _ *seen, w wires, _ *http.Server, _ *API) {
 		v := w.watch(t, "")
 		var id string
@@ -169,8 +169,8 @@ func TestLiveAgain(t *testing.T) {
 	})
 }
 
-// However many look, the cluster is looked at once a second, and not at all when nobody does. More than enough are sent
-// away.
+// The cluster is polled once per second regardless of the number of viewers, and not at all without any. Excess viewers
+// are rejected.
 func TestManyViewers(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *seen, w wires, _ *http.Server, a *API) {
 		var all []viewer
@@ -203,7 +203,7 @@ func TestManyViewers(t *testing.T) {
 	})
 }
 
-// Who takes nothing is let go, and neither that nor a node that cannot say how it is holds up a health check.
+// A viewer that does not read is disconnected. Neither such a viewer nor a blocked Overview delays health checks.
 func TestSlowViewers(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *seen, w wires, _ *http.Server, a *API) {
 		w.watch(t, "")
@@ -223,7 +223,7 @@ func TestSlowViewers(t *testing.T) {
 	})
 }
 
-// A connection ends with the server, with a change of who may look, and after its time.
+// A stream ends on server shutdown, on reconfiguration, and after its maximum lifetime.
 func TestLiveEnds(t *testing.T) {
 	for name, end := range map[string]func(a *API, s *http.Server){
 		"the server ends": func(_ *API, s *http.Server) {

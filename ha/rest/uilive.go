@@ -178,14 +178,14 @@ func (a *API) live(x *exchange) *textResponse {
 	tick, life := time.NewTicker(viewInterval), time.NewTimer(viewMaxLifetime)
 	defer tick.Stop()
 	defer life.Stop()
-	seen, told := view{}, x.req.Header.Get("Last-Event-ID")
+	seen, lastID := view{}, x.req.Header.Get("Last-Event-ID")
 	for a.settings.Load() == x.settings { // after a reconfiguration the viewer must authenticate again
 		v := a.views.current(x.req.Context(), a.node)
 		if v.fingerprint != seen.fingerprint || v.at.Sub(seen.at) >= viewKeepalive {
 			_ = c.SetWriteDeadline(time.Now().Add(responseTimeout))
-			if v.history != nil && v.history.id != told {
+			if v.history != nil && v.history.id != lastID {
 				v.history.writeEvent(x.w)
-				told = v.history.id
+				lastID = v.history.id
 			}
 			_, _ = x.w.Write(v.now)
 			if c.Flush() != nil {

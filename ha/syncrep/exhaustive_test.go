@@ -10,10 +10,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestEveryStateAndInterruption: from a cluster without synchronous standbys, every state that any sequence of
-// observations, commits and standbys that catch up can lead to, with the leader lost after any step. Whoever may be
-// promoted then has every commit that was acknowledged, and from each state the leader gets to what it wants. Members
-// that differ by nothing but their names are not told apart.
+// TestEveryStateAndInterruption explores every state that is reachable from a cluster without synchronous standbys
+// through observations, commits and standbys catching up, with a leader failure after any step. It checks that every
+// eligible candidate has all acknowledged commits, and that the leader reaches its target from each state. States that
+// differ only in member names count as one.
 func TestEveryStateAndInterruption(t *testing.T) {
 	names, modes := Names{"a", "b", "c", "d", "e"}, []Wanted{{}, {Strict: true}, {All: true}, {All: true, Strict: true}}
 	most := 4
@@ -47,16 +47,16 @@ type walk struct {
 	steps   int
 }
 
-// world is a state and who has which commits: those acknowledged before the present Acks were in force are the old
-// ones.
+// world is a State together with the commits that each member has. Old commits are those acknowledged before the
+// current Acks took effect.
 type world struct {
 	State
-	old Names // have all of the old ones
-	new Names // have all
-	any bool  // there are new ones
+	old Names // members that have all old commits
+	new Names // members that have all commits
+	any bool  // whether there are new commits
 }
 
-// visit is a world with "a" as the leader, and how it came about.
+// visit is a world with "a" as the leader, and the path that led to it.
 type visit struct {
 	world
 	from *visit
@@ -78,7 +78,7 @@ func (w *walk) add(s world, leader string, from *visit, how string) {
 	}
 }
 
-// renamed is the same world among members that are called by what they do, the leader first.
+// renamed returns the canonical form of s, in which members are named by their state, starting with the leader.
 func (w *walk) renamed(s world, leader string) world {
 	kind := func(name string) (k int) {
 		for i, is := range []bool{s.Acks.Members.Has(name), s.Votes.Voters.Has(name), s.old.Has(name), s.new.Has(name),
@@ -119,7 +119,7 @@ func subsets(of Names) (all []Names) {
 	return all
 }
 
-// observe takes the next step for everything that the leader may see and want.
+// observe takes the next step for every possible observation and target.
 func (w *walk) observe(v *visit) {
 	others := w.members[1:]
 	for _, active := range subsets(others) {
@@ -142,7 +142,7 @@ func (w *walk) observe(v *visit) {
 	}
 }
 
-// settled makes old ones of all commits.
+// settled marks all commits as old.
 func (s world) settled() world {
 	if s.any {
 		s.old, s.new, s.any = s.new, nil, false
@@ -150,7 +150,7 @@ func (s world) settled() world {
 	return s
 }
 
-// commit has a commit acknowledged by no more standbys than needed.
+// commit acknowledges a commit with the minimum number of standbys.
 func (w *walk) commit(v *visit) {
 	for _, by := range subsets(v.Acks.Members) {
 		if len(by) == v.Acks.Count {
@@ -161,7 +161,7 @@ func (w *walk) commit(v *visit) {
 	}
 }
 
-// catchUp has one standby receive more.
+// catchUp lets one standby receive more WAL.
 func (w *walk) catchUp(v *visit) {
 	for _, n := range w.members[1:] {
 		next := v.world
@@ -177,7 +177,7 @@ func (w *walk) catchUp(v *visit) {
 	}
 }
 
-// elect loses the leader: everybody who may be promoted is, and must have every commit.
+// elect fails the leader and promotes each eligible candidate, which must have every commit.
 func (w *walk) elect(v *visit) {
 	have, most := v.old, v.old
 	if v.any {
@@ -195,7 +195,7 @@ func (w *walk) elect(v *visit) {
 			w.t.Fatalf("%v promote one of themselves, and %v have every commit%v", electing, have, v)
 		}
 		for _, next := range best {
-			// What only it and the last leader have can be read from now on: it is as good as acknowledged.
+			// WAL that only the candidate and the former leader have becomes readable, so it counts as acknowledged.
 			s := v.State
 			s.Votes = s.Votes.Taken(next, "a")
 			for count := 1; count < len(w.members) && (count == 1 || !w.mode.All); count++ {
@@ -205,8 +205,8 @@ func (w *walk) elect(v *visit) {
 	}
 }
 
-// revoke has enough voters receive nothing from the leader any more, which lives on and cannot change the votes: it
-// acknowledges no commit then, whatever it has commits wait for next.
+// revoke disconnects enough voters from a leader that keeps running but cannot change the `sync` key. The leader must
+// be unable to acknowledge commits, however it changes synchronous_standby_names next.
 func (w *walk) revoke(v *visit) {
 	if v.Votes.Leader != "a" || len(v.Votes.Voters) == 0 {
 		return
@@ -232,7 +232,7 @@ func (w *walk) revoke(v *visit) {
 	}
 }
 
-// converge proves that the leader gets where it wants when nothing else happens and the standbys catch up.
+// converge checks that the leader reaches its target if the standbys catch up and nothing else happens.
 func (w *walk) converge(v *visit, want Wanted) {
 	s := v.State
 	for range 20 {

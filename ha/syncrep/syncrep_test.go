@@ -32,7 +32,7 @@ func (v vector) plan() ([]Step, error) {
 			Ready: Set(in.Sync...)[:min(in.Confirmed, len(in.Sync))]})
 }
 
-// TestVectors: the steps are those that Patroni 4.1.5 takes in 2,000 states, and what it calls impossible is an error.
+// TestVectors checks that Plan takes the same steps as Patroni 4.1.5 in 2,000 states, and fails where Patroni does.
 func TestVectors(t *testing.T) {
 	f, err := os.Open("testdata/quorum.jsonl")
 	require.NoError(t, err)
@@ -73,7 +73,7 @@ func TestVectors(t *testing.T) {
 	require.Equal(t, 2000, n)
 }
 
-// TestText: what Patroni writes is written, and read back; what a person may write is understood.
+// TestText round-trips Patroni's format and parses handwritten values.
 func TestText(t *testing.T) {
 	for text, acks := range map[string]Acks{
 		``:                     {},
@@ -102,16 +102,16 @@ func TestText(t *testing.T) {
 	}
 }
 
-// Somebody whom an operator names, and who has no vote, has commits wait for more than a voter has.
-func TestPromotedWithoutAVote(t *testing.T) {
+// After the promotion of a non-voter that an operator named, commits wait for more standbys than for a voter.
+func TestPromotionOfNonVoter(t *testing.T) {
 	s := State{Votes: Votes{Leader: "a", Voters: Set("b")}}
 	require.Equal(t, Acks{Count: 1, Members: Set("a")}, s.Promoted("b", 1).Acks)
 	require.Equal(t, Acks{Count: 2, Members: Set("a", "b")}, s.Promoted("c", 1).Acks)
 }
 
-// TestTakenWithoutAVote: b led after a without having written votes of its own, and was stopped in order; c has all of
-// its WAL, which everybody reads from now on, and a has not.
-func TestTakenWithoutAVote(t *testing.T) {
+// Member b succeeded a without writing the `sync` key, and shut down cleanly. Member c has all of b's WAL, which
+// becomes readable, but a does not.
+func TestTakeoverByNonVoter(t *testing.T) {
 	v := Votes{Leader: "a", Voters: Set("b")}
 	require.Equal(t, Votes{Leader: "b", Voters: Set("c")}, v.Taken("c", "b"))
 	require.Equal(t, v, v.Taken("c", ""), "an operator's choice, which may lack some")
