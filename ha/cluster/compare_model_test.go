@@ -98,7 +98,7 @@ func (p pair) knows(line []rec, known, at int) bool {
 }
 
 // switchPoints returns the history that leads to the timeline starting at record i.
-func way(line []rec, i int) []wal.Position {
+func switchPoints(line []rec, i int) []wal.Position {
 	var out []wal.Position
 	for _, at := range promotions(line[:i+1]) {
 		out = append(out, wal.Position{Timeline: line[at].tl, LSN: wal.LSN(at)})
@@ -108,14 +108,14 @@ func way(line []rec, i int) []wal.Position {
 
 // evidence summarizes what both sides together can tell about the timeline IDs that they share, up to the end of my
 // WAL: the promotions visibly differ (by ID or by history), only one side knows an ID, or they differ undetectably.
-type sight struct{ seenDifferent, oneSided, hidden bool }
+type evidence struct{ seenDifferent, oneSided, hidden bool }
 
-func (p pair) sights() sight {
-	var s sight
+func (p pair) evidence() evidence {
+	var s evidence
 	for _, i := range promotions(p.mine[:p.n]) {
 		// A promotion that both sides know proves that all earlier ones match.
 		if i < p.common && p.knows(p.mine, p.knownMine, i) && p.knows(p.theirs, p.knownTheirs, i) {
-			s = sight{}
+			s = evidence{}
 			continue
 		}
 		for _, j := range promotions(p.theirs) {
@@ -125,7 +125,7 @@ func (p pair) sights() sight {
 			me, they := p.knows(p.mine, p.knownMine, i), p.knows(p.theirs, p.knownTheirs, j)
 			other := p.mine[i].id != p.theirs[j].id
 			switch {
-			case other && (me && they || !slices.Equal(way(p.mine, i), way(p.theirs, j))):
+			case other && (me && they || !slices.Equal(switchPoints(p.mine, i), switchPoints(p.theirs, j))):
 				s.seenDifferent = true
 			case me != they:
 				s.oneSided = true
@@ -163,8 +163,8 @@ func rewindFork(mine, theirs Branch) (at wal.LSN, ok bool) {
 }
 
 // verify returns what is wrong with a result of Compare, or "".
-func (p pair) judge(rel Relation, at wal.Position) string {
-	s := p.sights()
+func (p pair) verify(rel Relation, at wal.Position) string {
+	s := p.evidence()
 	informed := !s.oneSided && !s.hidden
 	switch rel {
 	case RelationBehind:
@@ -284,15 +284,15 @@ func comparePair(t *testing.T, counts map[Relation]int, p pair, every bool) {
 				p.knownTheirs, p.branchTheir = known, theirs[i]
 				rel, at := Compare(p.branchMine, p.branchTheir)
 				counts[rel]++
-				p.fail(t, rel, at, p.judge(rel, at))
-				p.compareUnread(t)
+				p.fail(t, rel, at, p.verify(rel, at))
+				p.compareTruncated(t)
 			}
 		}
 	}
 }
 
 // compareTruncated drops the last timelines from my history. That may cause a re-clone, but never an unsafe result.
-func (p pair) compareUnread(t *testing.T) {
+func (p pair) compareTruncated(t *testing.T) {
 	t.Helper()
 	whole := p.branchMine.History
 	rewound, ok := rewindFork(p.branchMine, p.branchTheir)
@@ -303,15 +303,15 @@ func (p pair) compareUnread(t *testing.T) {
 		p.branchMine.History = wal.History{Tip: s.Timeline, Switches: whole.Switches[:i]}
 		rel, at := Compare(p.branchMine, p.branchTheir)
 		switch {
-		case rel == RelationUnknown && !p.sights().oneSided:
+		case rel == RelationUnknown && !p.evidence().oneSided:
 			p.fail(t, rel, at, "waits for ever")
 		case rel == RelationBehind && !p.behind():
 			p.fail(t, rel, at, "behind, but it holds records that the other lacks")
 		case rel == RelationDiverged && p.behind():
 			p.fail(t, rel, at, "diverged, but all of it is there")
-		case rel != RelationBehind && int(at.LSN) > p.fork() && !p.sights().hidden:
+		case rel != RelationBehind && int(at.LSN) > p.fork() && !p.evidence().hidden:
 			p.fail(t, rel, at, "the fork is too late")
-		case rel == RelationDiverged && !p.sights().hidden && (!ok || int(rewound) > p.fork()):
+		case rel == RelationDiverged && !p.evidence().hidden && (!ok || int(rewound) > p.fork()):
 			p.fail(t, rel, at, "pg_rewind would go wrong")
 		}
 	}

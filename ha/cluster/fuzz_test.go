@@ -22,7 +22,7 @@ func FuzzDecode(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, value []byte) {
 		for _, key := range codecs() {
-			first, err := encoded(key, string(value))
+			first, err := roundTrip(key, string(value))
 			if err != nil {
 				continue
 			}
@@ -30,7 +30,7 @@ func FuzzDecode(f *testing.F) {
 			for _, b := range first {
 				require.Less(t, b, byte(0x80), "%s: %s", key, first)
 			}
-			second, err := encoded(key, string(first))
+			second, err := roundTrip(key, string(first))
 			if key == KeyHistory && err != nil {
 				continue
 			}

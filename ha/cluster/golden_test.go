@@ -24,7 +24,7 @@ func decode(key, value string) Cluster {
 }
 
 // roundTrip decodes the value of a key and encodes it again. It returns nil if the key has no record of its own.
-func encoded(key, value string) ([]byte, error) {
+func roundTrip(key, value string) ([]byte, error) {
 	c := decode(key, value)
 	switch key {
 	case KeyConfig:
@@ -53,20 +53,20 @@ func codecs() []string {
 func TestLiveValuesRoundTrip(t *testing.T) {
 	for key, file := range map[string]string{KeyFailover: "failover", KeyHistory: "history", KeyFailsafe: "failsafe"} {
 		want := live(t, file)
-		got, err := encoded(key, want)
+		got, err := roundTrip(key, want)
 		require.NoError(t, err)
 		require.Equal(t, want, string(got))
 	}
 	for _, file := range []string{"members-node-1", "members-node-2"} {
 		want := live(t, file)
-		got, err := encoded(MembersPrefix+"m", want)
+		got, err := roundTrip(MembersPrefix+"m", want)
 		require.NoError(t, err)
 		require.Equal(t, want, string(got))
 	}
-	got, err := encoded(KeyStatus, live(t, "status"))
+	got, err := roundTrip(KeyStatus, live(t, "status"))
 	require.NoError(t, err)
 	require.Equal(t, `{"optime":50331784,"slots":{"node_1":50331784,"node_2":50331784,"perm":24385680},"retain_slots":["node_1","node_2"]}`, string(got))
-	got, err = encoded(KeyConfig, live(t, "config"))
+	got, err = roundTrip(KeyConfig, live(t, "config"))
 	require.NoError(t, err)
 	require.Equal(t, `{"failsafe_mode":true,"loop_wait":5,"postgresql":{"parameters":{"max_connections":50},"use_pg_rewind":true},"retry_timeout":5,"slots":{"perm":{"type":"physical"}},"synchronous_mode":"quorum","ttl":20}`, string(got))
 }
@@ -87,7 +87,7 @@ func TestEncodeMemberInFull(t *testing.T) {
 		`"pending_restart":true,"pending_restart_reason":{"a":{"old_value":"x","new_value":""},"max_connections":{"old_value":"100","new_value":"101"}},`+
 		`"xlog_location":5,"timeline":2,"scheduled_restart":{"schedule":"2036-01-01T00:00:00+00:00","restart_pending":true,"postmaster_start_time":"2026-11-22 19:55:24.909680+00:00"},"pause":true}`,
 		string(got))
-	again, err := encoded(MembersPrefix+"m", string(got))
+	again, err := roundTrip(MembersPrefix+"m", string(got))
 	require.NoError(t, err)
 	require.Equal(t, string(got), string(again))
 }
@@ -160,7 +160,7 @@ func TestParseTime(t *testing.T) {
 	}
 	for in, want := range map[string]string{"2036-01-01T00:00:00.5+02:00": "2036-01-01T00:00:00.500000+02:00",
 		"2036-01-01 00:00Z": "2036-01-01T00:00:00+00:00"} {
-		got, err := encoded(KeyFailover, `{"leader":"a","scheduled_at":"`+in+`"}`)
+		got, err := roundTrip(KeyFailover, `{"leader":"a","scheduled_at":"`+in+`"}`)
 		require.NoError(t, err)
 		require.Equal(t, `{"leader":"a","scheduled_at":"`+want+`"}`, string(got))
 	}

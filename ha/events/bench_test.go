@@ -11,7 +11,7 @@ import (
 )
 
 // eventsFor returns the events of three members for the given number of consecutive leaders.
-func past(leaders int) (all []events.Event) {
+func eventsFor(leaders int) (all []events.Event) {
 	names := []string{"a", "b", "c"}
 	for i := range leaders {
 		epoch, on := uint64(i+1), wal.Timeline(i+1)
@@ -42,7 +42,7 @@ func past(leaders int) (all []events.Event) {
 
 // BenchmarkAccount builds a report of a thousand outages, which is more than a node retains.
 func BenchmarkAccount(b *testing.B) {
-	all := past(1000)
+	all := eventsFor(1000)
 	for b.Loop() {
 		if _, outages := events.Account(all, at(1e7)); len(outages) < 999 {
 			b.Fatal(len(outages))

@@ -11,7 +11,7 @@ import (
 
 // Corrupt lines are skipped, and the others are decoded unchanged.
 func TestLines(t *testing.T) {
-	all := past(3)
+	all := eventsFor(3)
 	lines := events.Lines("\x00\n{}\n[]\n\n" + `{"at": 7, "what": "leads"}` + "\n")
 	for _, e := range all {
 		line, err := json.Marshal(e)

@@ -30,7 +30,7 @@ import (
 
 // withLeader runs a node until it is the leader and then calls f, in a synctest bubble whose clock does not advance
 // meanwhile.
-func leading(t *testing.T, f func(t *testing.T, node *ha.Node)) {
+func withLeader(t *testing.T, f func(t *testing.T, node *ha.Node)) {
 	synctest.Test(t, func(t *testing.T) {
 		fake, clock := postgrestest.NewFake(), dcs.ProcessClock()
 		node, err := ha.New(ha.Config{Name: "pg1", Scope: "orders", JoinAnyway: true, StateDir: t.TempDir(),
@@ -52,7 +52,7 @@ func leading(t *testing.T, f func(t *testing.T, node *ha.Node)) {
 // A registry has the same names, labels, values and types as GET /metrics, except where OpenMetrics would change a
 // name. The standard process collectors can be registered too.
 func TestSameAsTheAPI(t *testing.T) {
-	leading(t, func(t *testing.T, node *ha.Node) {
+	withLeader(t, func(t *testing.T, node *ha.Node) {
 		w := httptest.NewRecorder()
 		rest.Handler(node).ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
 		parser := expfmt.NewTextParser(model.LegacyValidation)
@@ -110,7 +110,7 @@ func values(f *dto.MetricFamily) map[string]any {
 
 // The pgregent metrics follow the Prometheus naming conventions.
 func TestLint(t *testing.T) {
-	leading(t, func(t *testing.T, node *ha.Node) {
+	withLeader(t, func(t *testing.T, node *ha.Node) {
 		registry := prometheus.NewRegistry()
 		registry.MustRegister(metrics.NewCollector(node))
 		found, err := testutil.GatherAndLint(registry)

@@ -38,7 +38,7 @@ func TestRolesOverAllEndpoints(t *testing.T) {
 				for m := range strings.SplitSeq(e.Method, ", ") {
 					n := primaryNode()
 					n.had, n.config = true, json.RawMessage(`{"ttl":8}`)
-					n.then = func(n *fakeNode) { n.leads("b", "primary") }
+					n.then = func(n *fakeNode) { n.setLeader("b", "primary") }
 					var auth []string
 					if user != "" {
 						auth = []string{user, user + "-secret"}
@@ -203,7 +203,7 @@ func TestAudit(t *testing.T) {
 	o.Audit = &audit
 	n := primaryNode()
 	n.config = json.RawMessage(`{"ttl":8}`)
-	n.then = func(n *fakeNode) { n.leads("b", "primary") }
+	n.then = func(n *fakeNode) { n.setLeader("b", "primary") }
 	a := NewHandler(n, o)
 	lines := func(method, path, body, user, id string) []auditLine {
 		audit.Reset()
@@ -265,7 +265,7 @@ func TestCanary(t *testing.T) {
 		Credentials: []Credential{{"ops", canary + "2", RoleOperator}}, Audit: &audit,
 		Log: slog.New(slog.NewJSONHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))}
 	n := primaryNode()
-	n.then = func(n *fakeNode) { n.leads("b", "primary") }
+	n.then = func(n *fakeNode) { n.setLeader("b", "primary") }
 	a := NewHandler(n, o)
 	bodies := []string{"", `{"` + canary, `{"password":"` + canary + `"}`, `["` + canary + `"]`, `"` + canary + `"`,
 		`{"leader":"a","candidate":"b","scheduled_at":"` + canary + `"}`,

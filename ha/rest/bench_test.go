@@ -37,18 +37,18 @@ func newBenchNode() benchNode {
 func (n *fakeNode) fakeReport() *Report { r := n.report; return &r }
 
 // discardWriter is an http.ResponseWriter that discards the response.
-type nobody struct{ h http.Header }
+type discardWriter struct{ h http.Header }
 
-func (w *nobody) Header() http.Header         { return w.h }
-func (w *nobody) Write(b []byte) (int, error) { return len(b), nil }
-func (w *nobody) WriteHeader(int)             {}
+func (w *discardWriter) Header() http.Header         { return w.h }
+func (w *discardWriter) Write(b []byte) (int, error) { return len(b), nil }
+func (w *discardWriter) WriteHeader(int)             {}
 
 func BenchmarkHandler(b *testing.B) {
 	for _, path := range []string{"/patroni", "/primary", "/replica?lag=10MB&tag_x=y", "/metrics", "/liveness"} {
 		b.Run(path[1:], func(b *testing.B) {
 			a := NewHandler(newBenchNode(), Options{})
 			req := httptest.NewRequest("GET", path, nil)
-			w := &nobody{http.Header{}}
+			w := &discardWriter{http.Header{}}
 			b.ReportAllocs()
 			for b.Loop() {
 				a.ServeHTTP(w, req)

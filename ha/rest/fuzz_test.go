@@ -15,7 +15,7 @@ func fuzzNode() *fakeNode {
 	n := primaryNode()
 	n.had = true
 	n.config = json.RawMessage(`{"ttl":30,"postgresql":{"parameters":{"archive_command":"cp","work_mem":"4MB"},"pg_hba":["local all all peer"]},"slots":null}`)
-	n.then = func(n *fakeNode) { n.leads("b", "primary") }
+	n.then = func(n *fakeNode) { n.setLeader("b", "primary") }
 	return n
 }
 

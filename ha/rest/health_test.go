@@ -124,7 +124,7 @@ func TestSwitchoverToASynchronousStandby(t *testing.T) {
 		n := primaryNode()
 		n.cluster.Config.SynchronousMode = c.mode
 		n.cluster.Sync = cluster.Sync{Leader: "a", Standbys: c.standbys}
-		n.then = func(n *fakeNode) { n.leads("b", "primary") }
+		n.then = func(n *fakeNode) { n.setLeader("b", "primary") }
 		code, text, _ := call(n, Options{}, "POST", c.path, c.body)
 		require.Equal(t, c.code, code, text)
 		require.Contains(t, text, c.text)

@@ -86,7 +86,7 @@ func (n *fakeNode) changes() int {
 }
 
 // setLeader makes a member the leader with the given role. The caller holds the mutex.
-func (n *fakeNode) leads(name, role string) {
+func (n *fakeNode) setLeader(name, role string) {
 	n.cluster.Leader.Name = name
 	n.cluster.Members = slices.Clone(n.cluster.Members)
 	for i := range n.cluster.Members {
@@ -310,7 +310,7 @@ func TestStatusBody(t *testing.T) {
 }
 
 func TestSwitchover(t *testing.T) {
-	moves := func(to string) func(*fakeNode) { return func(n *fakeNode) { n.leads(to, "primary") } }
+	moves := func(to string) func(*fakeNode) { return func(n *fakeNode) { n.setLeader(to, "primary") } }
 	refused := func(n *fakeNode) { n.cluster.Failover = cluster.Failover{} }
 	later := time.Now().Add(time.Hour).Format(time.RFC3339)
 	for _, c := range []struct {
@@ -395,11 +395,11 @@ func TestSwitchoverWaitsForWritablePrimary(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := primaryNode()
 			n.then = func(n *fakeNode) {
-				n.leads("b", "replica")
+				n.setLeader("b", "replica")
 				time.AfterFunc(3*time.Second, func() {
 					n.mu.Lock()
 					defer n.mu.Unlock()
-					n.leads("b", c.role)
+					n.setLeader("b", c.role)
 				})
 			}
 			began := time.Now()

@@ -282,7 +282,7 @@ func TestLongRequestOutlivesTimeouts(t *testing.T) {
 		time.AfterFunc(500*time.Millisecond, func() {
 			n.mu.Lock()
 			defer n.mu.Unlock()
-			n.leads("b", "primary")
+			n.setLeader("b", "primary")
 		})
 	}
 	s := NewServer(NewHandler(n, Options{}), nil)

@@ -40,7 +40,7 @@ func TestPage(t *testing.T) {
 }
 
 // watchedNode is a node whose overview the UI streams.
-type seen struct {
+type watchedNode struct {
 	*fakeNode
 	mu    sync.Mutex
 	over  Overview
@@ -49,7 +49,7 @@ type seen struct {
 	hangs chan struct{} // if not nil, Overview blocks
 }
 
-func (n *seen) Overview(ctx context.Context) (Overview, error) {
+func (n *watchedNode) Overview(ctx context.Context) (Overview, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.looks++
@@ -65,19 +65,19 @@ func (n *seen) Overview(ctx context.Context) (Overview, error) {
 }
 
 // update changes the node's state under its lock.
-func (n *seen) becomes(f func()) { n.mu.Lock(); defer n.mu.Unlock(); f() }
+func (n *watchedNode) update(f func()) { n.mu.Lock(); defer n.mu.Unlock(); f() }
 
 // pipeListener is an in-memory listener for tests with a fake clock.
-type wires chan net.Conn
+type pipeListener chan net.Conn
 
-func (w wires) Accept() (net.Conn, error) {
+func (w pipeListener) Accept() (net.Conn, error) {
 	if c, ok := <-w; ok {
 		return c, nil
 	}
 	return nil, net.ErrClosed
 }
-func (w wires) Close() error   { close(w); return nil }
-func (w wires) Addr() net.Addr { return &net.TCPAddr{} }
+func (w pipeListener) Close() error   { close(w); return nil }
+func (w pipeListener) Addr() net.Addr { return &net.TCPAddr{} }
 
 // viewer is a client of the UI's event stream.
 type viewer struct {
@@ -86,7 +86,7 @@ type viewer struct {
 }
 
 // watch opens the event stream. The argument more holds additional header lines.
-func (w wires) watch(t *testing.T, more string) viewer {
+func (w pipeListener) watch(t *testing.T, more string) viewer {
 	here, there := net.Pipe()
 	w <- there
 	t.Cleanup(func() { _ = here.Close() })
@@ -113,11 +113,11 @@ func (v viewer) next() (name string, took time.Duration) {
 }
 
 // inBubble serves a node in memory inside a synctest bubble, where time advances when all goroutines block.
-func inBubble(t *testing.T, f func(t *testing.T, n *seen, w wires, s *http.Server, a *API)) {
+func inBubble(t *testing.T, f func(t *testing.T, n *watchedNode, w pipeListener, s *http.Server, a *API)) {
 	synctest.Test(t, func(t *testing.T) {
-		n := &seen{fakeNode: primaryNode(), over: Overview{Summary: "a leads"}}
+		n := &watchedNode{fakeNode: primaryNode(), over: Overview{Summary: "a leads"}}
 		a := NewHandler(n, Options{})
-		s, w := NewServer(a, nil), make(wires)
+		s, w := NewServer(a, nil), make(pipeListener)
 		go func() { _ = s.Serve(w) }()
 		defer func() { _ = s.Close() }()
 		f(t, n, w, s, a)
@@ -135,30 +135,30 @@ func step(t *testing.T, v viewer, want string, least, limit time.Duration) {
 // A viewer receives the full state first, then changes within a second, and keepalives otherwise. The history is large
 // and is sent only when it changes.
 func TestLive(t *testing.T) {
-	inBubble(t, func(t *testing.T, n *seen, w wires, _ *http.Server, _ *API) {
+	inBubble(t, func(t *testing.T, n *watchedNode, w pipeListener, _ *http.Server, _ *API) {
 		v := w.watch(t, "")
 		step(t, v, "past", 0, 0)
 		step(t, v, "now", 0, 0)
 		for range 20 { // longer than the server's request timeouts
 			step(t, v, "now", viewKeepalive, viewKeepalive)
 		}
-		n.becomes(func() { n.over.Leader = "b" })
+		n.update(func() { n.over.Leader = "b" })
 		step(t, v, "now", 0, viewInterval)
-		n.becomes(func() { n.over.Outages = []events.Outage{{Kind: events.KindFailover}} })
+		n.update(func() { n.over.Outages = []events.Outage{{Kind: events.KindFailover}} })
 		step(t, v, "now", 0, viewInterval)
-		n.becomes(func() { n.over.Outages = append([]events.Outage{{Kind: events.KindRestart}}, n.over.Outages...) })
+		n.update(func() { n.over.Outages = append([]events.Outage{{Kind: events.KindRestart}}, n.over.Outages...) })
 		step(t, v, "past", 0, viewInterval)
 		step(t, v, "now", 0, 0)
-		n.becomes(func() { n.err = errors.New("the store does not answer") })
+		n.update(func() { n.err = errors.New("the store does not answer") })
 		step(t, v, "trouble", 0, viewInterval)
-		n.becomes(func() { n.err = nil })
+		n.update(func() { n.err = nil })
 		step(t, v, "now", 0, viewInterval)
 	})
 }
 
 // A browser that reconnects with Last-Event-ID does not receive the same history again.
 func TestLiveReconnect(t *testing.T) {
-	inBubble(t, func(t *testing.T, _ *seen, w wires, _ *http.Server, _ *API) {
+	inBubble(t, func(t *testing.T, _ *watchedNode, w pipeListener, _ *http.Server, _ *API) {
 		v := w.watch(t, "")
 		var id string
 		for !strings.HasPrefix(id, "id: ") {
@@ -172,7 +172,7 @@ func TestLiveReconnect(t *testing.T) {
 // The cluster is polled once per second regardless of the number of viewers, and not at all without any. Excess viewers
 // are rejected.
 func TestManyViewers(t *testing.T) {
-	inBubble(t, func(t *testing.T, n *seen, w wires, _ *http.Server, a *API) {
+	inBubble(t, func(t *testing.T, n *watchedNode, w pipeListener, _ *http.Server, a *API) {
 		var all []viewer
 		for range maxViewers {
 			v := w.watch(t, "")
@@ -185,27 +185,27 @@ func TestManyViewers(t *testing.T) {
 		require.NoError(t, err)
 		require.Contains(t, line, "503")
 
-		n.becomes(func() { n.looks = 0 })
+		n.update(func() { n.looks = 0 })
 		for range 2 {
 			for _, v := range all {
 				step(t, v, "now", 0, viewKeepalive)
 			}
 		}
-		n.becomes(func() { require.InDelta(t, 10, n.looks, 2) })
+		n.update(func() { require.InDelta(t, 10, n.looks, 2) })
 		for _, v := range all {
 			_ = v.Close()
 		}
 		synctest.Wait()
 		require.Nil(t, a.views.last)
-		n.becomes(func() { n.looks = 0 })
+		n.update(func() { n.looks = 0 })
 		<-time.After(time.Minute)
-		n.becomes(func() { require.Zero(t, n.looks) })
+		n.update(func() { require.Zero(t, n.looks) })
 	})
 }
 
 // A viewer that does not read is disconnected. Neither such a viewer nor a blocked Overview delays health checks.
 func TestSlowViewers(t *testing.T) {
-	inBubble(t, func(t *testing.T, n *seen, w wires, _ *http.Server, a *API) {
+	inBubble(t, func(t *testing.T, n *watchedNode, w pipeListener, _ *http.Server, a *API) {
 		w.watch(t, "")
 		synctest.Wait()
 		require.EqualValues(t, 1, a.views.viewers.Load())
@@ -213,7 +213,7 @@ func TestSlowViewers(t *testing.T) {
 		synctest.Wait()
 		require.Zero(t, a.views.viewers.Load())
 
-		n.becomes(func() { n.hangs = make(chan struct{}) })
+		n.update(func() { n.hangs = make(chan struct{}) })
 		v := w.watch(t, "")
 		synctest.Wait()
 		before := time.Now()
@@ -235,7 +235,7 @@ func TestLiveEnds(t *testing.T) {
 		"its time is up":  func(*API, *http.Server) {},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T, _ *seen, w wires, s *http.Server, a *API) {
+			inBubble(t, func(t *testing.T, _ *watchedNode, w pipeListener, s *http.Server, a *API) {
 				v := w.watch(t, "")
 				step(t, v, "past", 0, 0)
 				step(t, v, "now", 0, 0)
