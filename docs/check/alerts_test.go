@@ -97,8 +97,8 @@ func dcsOutage(c *testCluster) {
 	c.advance(10 * time.Minute)
 }
 
-// TestAlertsByHand runs the handwritten rule tests, which cover conditions that are impossible or too slow to simulate.
-func TestAlertsByHand(t *testing.T) {
+// TestHandwrittenAlertRules runs the handwritten rule tests, which cover conditions that are impossible or too slow to simulate.
+func TestHandwrittenAlertRules(t *testing.T) {
 	t.Parallel()
 	promtool(t, "test", "rules", "../alerts_test.yml")
 	promtool(t, "check", "rules", "../alerts.yml")

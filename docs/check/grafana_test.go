@@ -99,9 +99,9 @@ func requireResults(t *testing.T, seen series, queries []string) {
 	promtool(t, "test", "rules", file)
 }
 
-// TestAlertsAskForWhatIsThere checks that the alerts use existing metrics. An alert on a renamed metric would never
+// TestAlertsUseExistingMetrics checks that the alerts use existing metrics. An alert on a renamed metric would never
 // fire.
-func TestAlertsAskForWhatIsThere(t *testing.T) {
+func TestAlertsUseExistingMetrics(t *testing.T) {
 	t.Parallel()
 	seen := run(t, nil, func(c *testCluster) { c.advance(time.Minute) })
 	for _, r := range rules(t) {

@@ -12,9 +12,9 @@ import (
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 )
 
-// TestSilence runs commands during a DCS outage, just after the leader's machine failed, and when a member has lost its
+// TestUnreachableComponents runs commands during a DCS outage, just after the leader's machine failed, and when a member has lost its
 // records.
-func TestSilence(t *testing.T) {
+func TestUnreachableComponents(t *testing.T) {
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastTimes + "\n    failsafe_mode: true"})
 	c.StartAll()
 	leader := c.Leader()

@@ -39,8 +39,8 @@ var answers = []struct{ question, where, answer string }{
 // outageButton returns the XPath of the button that selects the newest outage of a kind.
 func outageButton(kind string) string { return `//td[contains(., "` + kind + `")]/../td/button` }
 
-// TestAnswers selects an incident and checks that the page answers every question about it.
-func TestAnswers(t *testing.T) {
+// TestIncidentDetails selects an incident and checks that the page answers every question about it.
+func TestIncidentDetails(t *testing.T) {
 	b := startBrowser(t)
 	b.setViewport(1200, "light")
 	b.open(healthy(time.Now()))
@@ -105,9 +105,9 @@ func TestKeyboard(t *testing.T) {
 	require.Empty(t, b.consoleMessages())
 }
 
-// TestDrawing checks that a 0.3 s switchover is visible and selectable in the one-year view, and that the mouse pans
+// TestChart checks that a 0.3 s switchover is visible and selectable in the one-year view, and that the mouse pans
 // and zooms the chart.
-func TestDrawing(t *testing.T) {
+func TestChart(t *testing.T) {
 	b := startBrowser(t)
 	b.setViewport(1200, "light")
 	b.open(healthy(time.Now()))
@@ -127,8 +127,8 @@ func TestDrawing(t *testing.T) {
 	require.Empty(t, b.consoleMessages())
 }
 
-// TestReader checks screen reader support: named regions, named controls, and a table equivalent of the chart.
-func TestReader(t *testing.T) {
+// TestScreenReader checks screen reader support: named regions, named controls, and a table equivalent of the chart.
+func TestScreenReader(t *testing.T) {
 	b := startBrowser(t)
 	b.open(healthy(time.Now()))
 	tree := call(b, accessibility.GetFullAXTree, accessibility.GetFullAXTreeParams{})
@@ -169,8 +169,8 @@ const contrast = `(() => {
 	return bad
 })()`
 
-// TestLooks checks that the page fits every screen width and is legible in both color schemes.
-func TestLooks(t *testing.T) {
+// TestLayoutAndContrast checks that the page fits every screen width and is legible in both color schemes.
+func TestLayoutAndContrast(t *testing.T) {
 	b := startBrowser(t)
 	long := healthy(time.Now())
 	long.Members[1].Name = strings.Repeat("x", 200)
