@@ -1,88 +1,73 @@
-# For golangci-lint 2. The import table and the rules that safety rests on are tests (arch_test.go), which need nothing
-# installed; this adds what a linter does better. "make lint" runs staticcheck alone.
+# Run by "make lint". The depguard rules are the import boundaries that ARCHITECTURE.md describes; they do not apply to tests.
 version: "2"
+run:
+  timeout: 20m
+issues:
+  max-issues-per-linter: 0
+  max-same-issues: 0
 linters:
   default: none
-  enable:
-    - depguard
-    - errcheck
-    - errorlint
-    - forbidigo
-    - gochecknoglobals
-    - gochecknoinits
-    - gochecksumtype
-    - govet
-    - ineffassign
-    - misspell
-    - nilerr
-    - noctx
-    - nolintlint
-    - revive
-    - sloglint
-    - staticcheck
-    - thelper
-    - unconvert
-    - unparam
-    - unused
-    - usetesting
+  enable: [depguard, forbidigo, gochecknoinits, govet, ineffassign, revive, staticcheck, unused]
   settings:
     depguard:
       rules:
-        values:
-          files: ["**/postgres/wal/*.go", "**/ha/cluster/*.go", "!$test"]
-          list-mode: lax
+        library:
+          files: ["**/dcs/**", "**/ha/**", "**/postgres/**", "**/callbacks/**", "!**/test/**", "!$test"]
           deny:
-            - { pkg: os, desc: "values do no I/O" }
-            - { pkg: net$, desc: "values do no I/O" }
-            - { pkg: net/http, desc: "values do no I/O" }
-        policy:
-          files: ["**/ha/policy/*.go", "!$test"]
-          list-mode: strict
-          allow:
-            - cmp
-            - errors
-            - fmt
-            - maps
-            - math$
-            - slices
-            - sort
-            - strconv
-            - strings
-            - time
-            - github.com/pgregent/pgregent/ha/cluster
-            - github.com/pgregent/pgregent/postgres/wal
+            - { pkg: github.com/pgregent/pgregent/cmd, desc: "the library does not import programs" }
+        dcs:
+          files: ["**/dcs/**", "**/internal/lease/*.go", "!$test"]
+          deny:
+            - { pkg: github.com/pgregent/pgregent/postgres, desc: "the DCS and the lease know nothing of PostgreSQL" }
+            - { pkg: github.com/pgregent/pgregent/ha, desc: "the HA loop depends on the DCS, not the reverse" }
+        postgres:
+          files: ["**/postgres/**", "!$test"]
+          deny:
+            - { pkg: github.com/pgregent/pgregent/dcs, desc: "the controller knows nothing of a DCS" }
+            - { pkg: github.com/pgregent/pgregent/ha, desc: "the HA loop depends on the controller, not the reverse" }
         loop:
-          files: ["**/ha/*.go", "!$test"]
-          list-mode: lax
+          files: ["**/ha/*.go", "**/ha/rest/*.go", "**/internal/agent/**", "!$test"]
           deny:
-            - { pkg: github.com/pgregent/pgregent/postgres/local, desc: "the loop knows the Controller interface only" }
-            - { pkg: github.com/pgregent/pgregent/dcs/etcd, desc: "stores are wired by the program" }
-            - { pkg: github.com/pgregent/pgregent/dcs/memory, desc: "stores are wired by the program" }
+            - { pkg: github.com/pgregent/pgregent/postgres/local, desc: "the program chooses the controller" }
+            - { pkg: github.com/pgregent/pgregent/dcs/, desc: "the program chooses the DCS backend" }
+        pure:
+          files:
+            - "**/ha/policy/*.go"
+            - "**/ha/cluster/*.go"
+            - "**/ha/events/*.go"
+            - "**/internal/lease/*.go"
+            - "**/internal/syncrep/*.go"
+            - "**/internal/fencerules/*.go"
+            - "**/postgres/wal/*.go"
+            - "!$test"
+          deny:
+            - { pkg: os, desc: "this package does no I/O" }
+            - { pkg: net$, desc: "this package does no I/O" }
+            - { pkg: net/http, desc: "this package does no I/O" }
+            - { pkg: syscall, desc: "this package does no I/O" }
+            - { pkg: log, desc: "this package does no I/O" }
+            - { pkg: context, desc: "this package does not block" }
+            - { pkg: math/rand, desc: "this package is deterministic" }
+            - { pkg: crypto/rand, desc: "this package is deterministic" }
     forbidigo:
       analyze-types: true
       forbid:
-        - { pattern: '^os\.Exit$', msg: "only in main and TestMain" }
-        - { pattern: '^time\.Sleep$', msg: "wait for an event with a deadline, or use testing/synctest" }
-        - { pattern: '^context\.(Background|TODO)$', msg: "only in main, and where a comment says why" }
+        - { pattern: '^time\.Sleep$', msg: "wait for a condition with a deadline, or use testing/synctest" }
+        - { pattern: '^time\.(Now|Since|Until|After|AfterFunc|Tick|NewTimer|NewTicker)$', msg: "a pure package gets the time as an argument" }
+        - { pattern: '^rand\.(N|Int|IntN|Int64N|Uint64|Uint64N|Float64|Perm|Shuffle|Text|Read)$', msg: "the simulation draws only from its seed" }
     revive:
       rules:
-        - { name: exported }
+        - { name: dot-imports }
+        - { name: exported, arguments: [disableStutteringCheck] }
         - { name: package-comments }
-        - { name: unexported-return }
-    sloglint:
-      context: scope
-      key-naming-case: snake
-      msg-style: lowercased
-    thelper:
-      test: { name: false }
-      tb: { name: false }
-    nolintlint:
-      require-explanation: true
-      require-specific: true
+    staticcheck:
+      # ST1005: errors may start with the name of a product or with patronictl's wording.
+      checks: [all, -QF*, -ST1000, -ST1003, -ST1005, -ST1016, -ST1020, -ST1021, -ST1022, -ST1023]
   exclusions:
     rules:
-      - { path: '(^|/)main\.go$|_test\.go$', linters: [forbidigo], text: 'os\.Exit|context\.' }
-      - { path: '_test\.go$', linters: [errcheck, noctx, gochecknoglobals] }
-      # errors and "var _ I = (*T)(nil)" are the only variables of a package, and the linter knows both
+      - { linters: [forbidigo], text: 'time\.Sleep', path-except: '_test\.go$' }
+      - { linters: [forbidigo], text: "a pure package", path: '_test\.go$' }
+      - { linters: [forbidigo], text: "a pure package", path-except: '^(ha/(policy|cluster|events)|internal/(lease|syncrep|fencerules)|postgres/wal)/' }
+      - { linters: [forbidigo], text: "the simulation draws", path-except: '^internal/sim/' }
 formatters:
   enable: [gofmt]

@@ -24,8 +24,6 @@ PROVE_REAL ?= CI=true .ci/gotest -p 1 -timeout 90m ./cmd/e2e/onewriter ./cmd/e2e
 BENCH ?=
 SCALE ?=
 
-STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
-
 .PHONY: help
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' $(MAKEFILE_LIST) | expand -t 18
@@ -83,10 +81,9 @@ scale: ## how many clusters one etcd carries
 endif
 
 .PHONY: lint
-lint: ## gofmt, vet, staticcheck, tidy go.mod files
-	@test -z "$$(gofmt -l . | tee /dev/stderr)"
-	go vet work ./.ci/sbom
-	go run $(STATICCHECK) $$(go list work) ./.ci/sbom
+lint: ## golangci-lint, API compatibility, tidy go.mod files
+	.ci/tool golangci-lint run $$(go list -m -f '{{.Dir}}/...')
+	.ci/api
 	.ci/tidy -check
 
 .PHONY: tidy

@@ -28,8 +28,7 @@
 //	callbacks        Callback, what a program wants to be told; callbacks/exec runs scripts, as Patroni does
 //
 // The programs are cmd/pgregent, a daemon that reads Patroni's configuration file, and those below examples. Programs
-// wire the parts; a package of the library never imports a backend or a program. What may import what is a table in
-// arch_test.go.
+// wire the parts; a package of the library never imports a backend or a program. .golangci.yml enforces this.
 //
 // Comments cite hazards (docs/hazards.md), rules and invariants of the lease (docs/protocol.md), and sections of the
 // reference, which is what Patroni does (docs/patroni.md).

@@ -52,7 +52,7 @@ func (c boottime) Timer(d time.Duration) Timer {
 	}
 	f.release = func() { _ = file.Close() } // unblocks the Read below
 	go func() {
-		defer file.Close() //nolint:errcheck // nothing was written
+		defer file.Close()
 		var expirations [8]byte
 		if _, err := file.Read(expirations[:]); err == nil {
 			f.fire()

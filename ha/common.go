@@ -68,7 +68,7 @@ const answerLimit = 15 * time.Second
 
 // request is inLoop for somebody outside. Without a loop it waits for none.
 func (c *common) request(f func() error) error {
-	ctx, cancel := c.host.Within(context.Background(), answerLimit) //nolint:forbidigo // the method has none
+	ctx, cancel := c.host.Within(context.Background(), answerLimit)
 	defer cancel()
 	_, err := enter(c.host, func() (any, error) {
 		if !c.began {

@@ -161,7 +161,7 @@ func (p *controller) needServer() (done func()) {
 	}
 	p.host.Await(context.Background(), forever, func() bool {
 		return !p.serving
-	}) //nolint:forbidigo // every call obeys its own
+	})
 	p.serving = true
 	return func() { p.serving = false }
 }

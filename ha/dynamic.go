@@ -276,7 +276,7 @@ const copyGrace = time.Second
 func (c *config) awaitCopy() {
 	if !c.host.Await(context.Background(), copyGrace, func() bool {
 		return !c.copying
-	}) { //nolint:forbidigo // Run's has ended
+	}) {
 		c.log.Warn("the copy of the dynamic configuration is left half written: the disk does not answer", "file",
 			dynamicFile)
 	}

@@ -21,7 +21,7 @@ func (n *Node) SetWriteCopy(f func(ctx context.Context, path string, b []byte) e
 func (n *Node) FenceOptions() fence.Options { return n.cfg.Fence }
 
 // WriteBeside is what writes it.
-var WriteBeside = writeBeside //nolint:gochecknoglobals // for tests
+var WriteBeside = writeBeside
 
 // WantedSlots are the slots that a member should have, and whether it has to tell its upstream which rows are needed.
 func WantedSlots(c cluster.Cluster, d cluster.Dynamic, name string, tags cluster.Tags,

@@ -97,7 +97,7 @@ func (n *Node) Reinitialize(r rest.ReinitializeRequest) error {
 	n.host.Do(func() {
 		err = n.within(context.Background(), checkLimit, func(ctx context.Context) error {
 			return n.postgres.CheckClone(ctx, from)
-		}) //nolint:forbidigo // the method has none
+		})
 	})
 	if err != nil {
 		return &rest.Refusal{Text: "can not reinitialize, and nothing was changed: " + err.Error()}

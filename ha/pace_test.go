@@ -72,7 +72,7 @@ func TestRaisedPaceKeepsThePrimary(t *testing.T) {
 func TestAnyPaceKeepsThePrimary(t *testing.T) {
 	for seed := range uint64(25) {
 		synctest.Test(t, func(t *testing.T) {
-			r := rand.New(rand.NewPCG(seed, 7)) //nolint:gosec // a schedule that can be played again
+			r := rand.New(rand.NewPCG(seed, 7)) // a schedule that can be played again
 			var steps []pace
 			var waits []time.Duration
 			for range 12 {

@@ -336,7 +336,7 @@ func (p *peers) checkName(ctx context.Context) error {
 	defer cancel()
 	c, err := p.store.readCluster(call)
 	if err != nil {
-		return nil //nolint:nilerr // the loop says so
+		return nil
 	}
 	return p.nameTaken(ctx, c)
 }
@@ -365,7 +365,7 @@ func (p *peers) nameTaken(ctx context.Context, c cluster.Cluster) error {
 		return fmt.Errorf("ha: %w: %q, or something else, answers at %s (%w); give this node another name, or stop the other", ErrNameTaken, p.cfg.Name, m.APIURL, err)
 	}
 	if err != nil || s.Name != "" && s.Name != p.cfg.Name {
-		return nil //nolint:nilerr // nobody is there, or somebody else
+		return nil // nobody is there, or somebody else
 	}
 	if own := s.Pgregent; own != nil && (own.Instance == p.around.Instance || own.Instance == "") {
 		return nil // this very node, or one that has ended while its program goes on serving its API

@@ -54,7 +54,7 @@ func (s *scripts) configureScripts() {
 	}
 	section, before, now := s.config.PostgreSQL, s.heard, &hearing{}
 	s.heard = now
-	ctx := context.Background() //nolint:forbidigo // it has none
+	ctx := context.Background()
 	s.host.Go(func() {
 		s.host.Await(ctx, forever, func() bool { return before == nil || before.done })
 		var err error

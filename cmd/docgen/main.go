@@ -22,13 +22,13 @@ func write(dir string) error {
 	if _, err := os.Stat("go.work"); err != nil {
 		return fmt.Errorf("run it in the root of the repository: %w", err)
 	}
-	if err := os.MkdirAll(dir, 0o755); err != nil { //nolint:gosec // documentation
+	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
 	all := pages()
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(all[name]),
-			0o644); err != nil { //nolint:gosec // documentation
+			0o644); err != nil {
 			return err
 		}
 	}

@@ -19,7 +19,7 @@ type world struct {
 }
 
 // worlds are the environments to test. The names become part of socket paths.
-var worlds = []world{ //nolint:gochecknoglobals // a table
+var worlds = []world{
 	{"pg15-etcd", "15", "etcd", 3},
 	{"pg19-etcd", "19", "etcd", 1},
 	{"pg18-consul", "18", "consul", 3},

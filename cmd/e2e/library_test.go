@@ -154,7 +154,7 @@ func TestLibraryTakesOverWhatRuns(t *testing.T) {
 	require.NoError(t, err, "%s", out)
 	t.Cleanup(func() {
 		_ = exec.Command(filepath.Join(bin, "pg_ctl"), "-D", data, "-m", "immediate", "stop").Run()
-	}) //nolint:noctx // the test is over
+	})
 	pid, ok := fence.FindPostmaster(data)
 	require.True(t, ok)
 	again := startLib(t, srv.Open("/service/demo"), other.name, root, bin)

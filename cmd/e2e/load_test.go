@@ -80,7 +80,7 @@ func (r reading) since(o reading) reading {
 // rate returns transactions per second.
 func (r reading) rate() float64 { return float64(r.done) / r.at.Seconds() }
 
-var begun = time.Now() //nolint:gochecknoglobals // time origin of all readings
+var begun = time.Now() // time origin of all readings
 
 // look samples the I/O counters of all of a member's PostgreSQL processes, including WAL senders. The kernel adds the
 // counters of an exited process to its parent.
@@ -109,11 +109,11 @@ func forget(t *testing.T, dirs ...string) {
 	for _, dir := range dirs {
 		require.NoError(t, filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
 			if err != nil || !e.Type().IsRegular() {
-				return nil //nolint:nilerr // the file was removed
+				return nil
 			}
 			f, err := os.Open(path)
 			if err != nil {
-				return nil //nolint:nilerr // the file was removed
+				return nil
 			}
 			defer f.Close()
 			_ = f.Sync()

@@ -34,7 +34,7 @@ func newScriptDir(t *testing.T) scriptDir {
 
 func (s scriptDir) write(name, text string) {
 	require.NoError(s.t, os.WriteFile(filepath.Join(s.path, name), []byte("#!/bin/sh\n"+text+"\n"),
-		0o755)) //nolint:gosec // must be executable
+		0o755))
 }
 
 // set creates or removes a flag file.
@@ -44,7 +44,7 @@ func (s scriptDir) set(name string, there bool) {
 		require.NoError(s.t, os.Remove(path))
 		return
 	}
-	require.NoError(s.t, os.WriteFile(path, nil, 0o644)) //nolint:gosec // a flag file
+	require.NoError(s.t, os.WriteFile(path, nil, 0o644))
 }
 
 // log returns the log lines of a node's scripts.
@@ -232,7 +232,7 @@ func TestPostInit(t *testing.T) {
 	dir := t.TempDir()
 	script := filepath.Join(dir, "post_init.sh")
 	require.NoError(t, os.WriteFile(script, []byte(fmt.Sprintf("#!/bin/sh\necho \"$@\" >>%s/args\nenv >>%s/env\n"+
-		"test \"$1\" = good && exec %s/psql -X -d \"$2\" -c 'CREATE TABLE made_by_post_init (a int)'\necho 'no such schema' >&2; exit 3\n", dir, dir, c.Bin)), 0o755)) //nolint:gosec // must be executable
+		"test \"$1\" = good && exec %s/psql -X -d \"$2\" -c 'CREATE TABLE made_by_post_init (a int)'\necho 'no such schema' >&2; exit 3\n", dir, dir, c.Bin)), 0o755))
 	bad, good := c.Nodes[0], c.Nodes[1]
 	bad.Replace("  initdb:\n", "  post_init: "+script+" bad\n  initdb:\n")
 	good.Replace("  initdb:\n", "  post_bootstrap: "+script+" good\n  initdb:\n")

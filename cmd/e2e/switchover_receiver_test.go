@@ -44,12 +44,12 @@ func TestSwitchoverReceiverFrozen(t *testing.T) {
 // commits and must not be promoted. The old leader terminates the processes that wait for it and resumes.
 func TestSwitchoverReceiverFrozenLate(t *testing.T) {
 	dir := t.TempDir()
-	require.NoError(t, os.Chmod(dir, 0o755)) //nolint:gosec // the daemon's scripts read it
+	require.NoError(t, os.Chmod(dir, 0o755)) // the daemon's scripts read it
 	pid := filepath.Join(dir, "pid")
 	script := filepath.Join(dir, "before_stop")
 	// The script freezes the receiver and then waits, so that some writes do not reach the target.
 	require.NoError(t, os.WriteFile(script, []byte("#!/bin/sh\ntest -s "+pid+" && kill -STOP $(cat "+pid+
-		") && sleep 1\nexit 0\n"), 0o755)) //nolint:gosec // must be executable
+		") && sleep 1\nexit 0\n"), 0o755))
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: anyLag, Extra: "  before_stop: " + script + "\n"})
 	c.StartAll()
 	old := c.Leader()

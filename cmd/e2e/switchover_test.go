@@ -95,7 +95,7 @@ func TestSwitchoverGivenUp(t *testing.T) {
 	pid := filepath.Join(dir, "pid")
 	script := filepath.Join(dir, "before_stop")
 	text := "#!/bin/sh\ntest -s " + pid + " && kill -STOP $(cat " + pid + ") && rm " + pid + "\nexit 0\n"
-	require.NoError(t, os.WriteFile(script, []byte(text), 0o755)) //nolint:gosec // must be executable
+	require.NoError(t, os.WriteFile(script, []byte(text), 0o755))
 	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig + "\n    primary_stop_timeout: 2",
 		Extra: "  before_stop: " + script + "\n"})
 	c.StartAll()

@@ -107,7 +107,7 @@ func openAudit(name string) (io.Writer, error) {
 // peerClient is how members and tools ask the REST API (section ctl, reference section 2.10).
 func peerClient(c config.Ctl) (*rest.Client, error) {
 	// without a CA nothing can be verified, as with Patroni
-	t := &tls.Config{InsecureSkipVerify: c.Insecure || c.CACert == ""} //nolint:gosec // see above
+	t := &tls.Config{InsecureSkipVerify: c.Insecure || c.CACert == ""}
 	if c.CACert != "" {
 		pool, err := rest.LoadPool("ctl.cacert", c.CACert)
 		if err != nil {

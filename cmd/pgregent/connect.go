@@ -44,7 +44,7 @@ var _ dcs.Follower = (*connectingStore)(nil)
 
 // connectStore starts connecting and returns immediately. Close stops it.
 func connectStore(open func(context.Context) (*dcs.Client, error), log *slog.Logger) *connectingStore {
-	ctx, cancel := context.WithCancel(context.Background()) //nolint:forbidigo // canceled by Close
+	ctx, cancel := context.WithCancel(context.Background())
 	s := &connectingStore{
 		unavailable: make(chan struct{}),
 		rejected:    make(chan error, 1),

@@ -101,7 +101,7 @@ type catalog struct {
 }
 
 func newCatalog(s dcs.Store, r registrar, entry consul.Service, log *slog.Logger) *catalog {
-	ctx, cancel := context.WithCancel(context.Background()) //nolint:forbidigo // ends with Close
+	ctx, cancel := context.WithCancel(context.Background())
 	c := &catalog{Store: s, registrar: r, entry: entry, log: log, news: make(chan struct{}, 1), cancel: cancel,
 		done: make(chan struct{})}
 	go c.run(ctx)

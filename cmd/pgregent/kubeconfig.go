@@ -73,7 +73,7 @@ func (f kubeconfig) access(k *kubernetes.Config, dir, cluster, user string) erro
 			continue
 		}
 		k.Addresses = []string{c.Cluster.Server}
-		t.InsecureSkipVerify = c.Cluster.Insecure //nolint:gosec // somebody asked for it
+		t.InsecureSkipVerify = c.Cluster.Insecure
 		pem, err := contents(dir, c.Cluster.CA, c.Cluster.CAData)
 		if err != nil {
 			return err

@@ -29,7 +29,7 @@ import (
 )
 
 // version is stamped by the build (make build).
-var version = "" //nolint:gochecknoglobals // set with -ldflags -X
+var version = ""
 
 func main() {
 	fence.Main() // serves and does not return when this process was started as a guard

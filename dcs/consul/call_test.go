@@ -170,8 +170,8 @@ func TestCommitOutcomes(t *testing.T) {
 			f := &fake{path: "/v1/txn", list: c.list}
 			_, err := openFake(t, Config{}, f).Commit(within(t, 3*time.Second), c.txn)
 			switch {
-			case c.want == nil && err != nil, c.want == errAny && err == nil, //nolint:errorlint // a mark
-				c.want != nil && c.want != errAny && !errors.Is(err, c.want): //nolint:errorlint // a mark
+			case c.want == nil && err != nil, c.want == errAny && err == nil,
+				c.want != nil && c.want != errAny && !errors.Is(err, c.want):
 				t.Errorf("%v, want %v", err, c.want)
 			case c.never != nil && errors.Is(err, c.never):
 				t.Errorf("%v must not be %v", err, c.never)
@@ -259,7 +259,7 @@ func TestRenewNotFound(t *testing.T) {
 			t.Errorf("%s: ended is %v after %v", name, ses.ended.Load(), err)
 		}
 		if c.want == dcs.ErrSessionLost && !strings.Contains(f.last.URL.RawQuery,
-			"consistent") { //nolint:errorlint // a mark
+			"consistent") {
 			t.Errorf("the question is %q, want a consistent one", f.last.URL)
 		}
 	}
@@ -333,7 +333,7 @@ func TestReadIncomplete(t *testing.T) {
 	} {
 		s := openFake(t, Config{}, &fake{path: "/v1/kv/", list: []response{c.response}})
 		if _, err := s.Read(within(t, 300*time.Millisecond)); err == nil ||
-			c.want != errAny && !errors.Is(err, c.want) { //nolint:errorlint // a mark
+			c.want != errAny && !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, want %v", name, err, c.want)
 		}
 	}

@@ -122,7 +122,7 @@ func (c Config) normalize() (Config, error) {
 func (c Config) tlsConfig() (*tls.Config, error) {
 	t, err := settings.TLS(settings.Files{CACert: c.CACert, Cert: c.Cert, Key: c.Key})
 	if err == nil {
-		t.InsecureSkipVerify = c.SkipVerify && c.CACert == "" //nolint:gosec // requested with verify: false
+		t.InsecureSkipVerify = c.SkipVerify && c.CACert == "" // requested with verify: false
 	}
 	return t, err
 }

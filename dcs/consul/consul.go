@@ -68,7 +68,7 @@ func newStore(config Config) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{config: config, prefix: config.Prefix[1:] + "/", pool: p}
-	s.ctx, s.close = context.WithCancel(context.Background()) //nolint:forbidigo // canceled by Close, not by the context of Open
+	s.ctx, s.close = context.WithCancel(context.Background()) // canceled by Close, not by the context of Open
 	s.watches = hedged.Watches[*endpoint, *target]{First: p.First, Leave: p.Leave, Logger: config.Logger,
 		Name: "consul", Closed: s.ctx}
 	s.minTTL.Store(int64(config.SessionTTLMin))

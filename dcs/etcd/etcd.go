@@ -64,7 +64,7 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 // newStore returns a Store without connecting. config must be normalized.
 func newStore(config Config) *Store {
 	s := &Store{config: config, prefix: config.Prefix + "/", pool: newPool(config), started: time.Now()}
-	s.ctx, s.close = context.WithCancel(context.Background()) //nolint:forbidigo // canceled by Close, not by the context of Open
+	s.ctx, s.close = context.WithCancel(context.Background()) // canceled by Close, not by the context of Open
 	s.watches = hedged.Watches[*endpoint, *watch]{First: s.pool.first, Leave: s.pool.leave, Logger: config.Logger,
 		Name: "etcd", Closed: s.ctx}
 	s.minTTL.Store(minTTL)

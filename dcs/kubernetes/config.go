@@ -65,7 +65,7 @@ type Config struct {
 
 // The in-cluster credentials and the default port of the API server.
 const (
-	podToken    = "/var/run/secrets/kubernetes.io/serviceaccount/token" //nolint:gosec // the name of a file
+	podToken    = "/var/run/secrets/kubernetes.io/serviceaccount/token"
 	podCACert   = "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt"
 	defaultPort = 443
 )

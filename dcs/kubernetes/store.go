@@ -73,7 +73,7 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 	if c.UseEndpoints {
 		s.kind = "endpoints"
 	}
-	s.ctx, s.close = context.WithCancel(context.Background()) //nolint:forbidigo // ends with Close, not with the context of Open
+	s.ctx, s.close = context.WithCancel(context.Background()) // ends with Close, not with the context of Open
 	s.watches = hedged.Watches[*endpoint, *follower]{First: s.pool.First, Leave: s.pool.Leave, Logger: c.Logger,
 		Name: "kubernetes", Closed: s.ctx}
 	if _, err = s.Read(ctx); err == nil {

@@ -134,7 +134,7 @@ func decodeTxnLog(text string) (b txnLog, err error) {
 }
 
 // foldChecksum reduces a checksum to the 32 bits of an entry.
-func foldChecksum(sum uint64) uint32 { return uint32(sum ^ sum>>32) } //nolint:gosec // both halves count
+func foldChecksum(sum uint64) uint32 { return uint32(sum ^ sum>>32) }
 
 // number returns the number of the next transaction.
 func (b txnLog) number() uint64 {

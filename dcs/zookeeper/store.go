@@ -69,7 +69,7 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 		last: make(map[string]error), sessions: make(map[string]*session)}
 	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
-	s.ctx, s.close = context.WithCancel(context.Background()) //nolint:forbidigo // canceled by Close, not by the context of Open
+	s.ctx, s.close = context.WithCancel(context.Background()) // canceled by Close, not by the context of Open
 	s.minTTL.Store(int64(minTTL))
 	s.hub = newHub(s)
 	if len(s.hosts) == 0 {

@@ -16,7 +16,7 @@ func (c Config) tlsConfig() (*tls.Config, error) {
 	t, err := settings.TLS(settings.Files{CACert: c.CACert, Cert: c.Cert, Key: c.Key,
 		Decrypt: func(key []byte) ([]byte, error) { return decrypt(key, c.KeyPassword) }})
 	if err == nil {
-		t.InsecureSkipVerify = c.Insecure //nolint:gosec // verify: false asks for it
+		t.InsecureSkipVerify = c.Insecure // verify: false asks for it
 	}
 	return t, err
 }

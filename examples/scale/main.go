@@ -38,7 +38,7 @@ func main() {
 	if err := run(ctx, *sizes, *dir, *during, times); err != nil {
 		fmt.Fprintln(os.Stderr, "scale:", err)
 		stop()
-		os.Exit(1) //nolint:gocritic // stop was called
+		os.Exit(1)
 	}
 }
 

@@ -96,7 +96,7 @@ func Settings() []Setting {
 
 // settingTypes maps each typed key to its type. It covers Settings, their aliases and per-role variants, and Patroni
 // settings that pgregent ignores.
-var settingTypes = func() map[string]Type { //nolint:gochecknoglobals // never written again
+var settingTypes = func() map[string]Type {
 	m := map[string]Type{
 		"master_start_timeout": TypeSeconds, "master_stop_timeout": TypeSeconds, "primary_race_backoff": TypeSeconds,
 		"permanent_slots": TypeMapping, "permanent_replication_slots": TypeMapping,

@@ -41,7 +41,7 @@ const (
 )
 
 // mainCalled records that Main was called, so this executable can serve as the guard.
-var mainCalled atomic.Bool //nolint:gochecknoglobals // process-wide state
+var mainCalled atomic.Bool
 
 // Guard is the agent's connection to its guard. It is safe for concurrent use.
 type Guard struct {
@@ -140,7 +140,7 @@ func spawn(c Config) error {
 		return fmt.Errorf("fence: the guard's log: %w", err)
 	}
 	defer func() { _ = out.Close() }()
-	cmd := exec.Command(program[0], program[1:]...) //nolint:noctx // it outlives every context of the agent
+	cmd := exec.Command(program[0], program[1:]...) // it outlives every context of the agent
 	cmd.Env = append(withoutSecrets(os.Environ()), guardEnv+"="+c.Dir)
 	cmd.Stdout, cmd.Stderr, cmd.Dir = out, out, "/"
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
@@ -272,7 +272,7 @@ func (g *Guard) call(ctx context.Context, r request) (reply, error) {
 func AgentPID(ctx context.Context, dir string) (int, error) {
 	conn, err := dial(dir)
 	if err != nil {
-		return 0, nil //nolint:nilerr // no guard
+		return 0, nil
 	}
 	g := &Guard{conn: conn, release: func() {}, events: make(chan Event, 64), waiting: map[uint64]chan reply{}}
 	go g.read()

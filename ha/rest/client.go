@@ -43,7 +43,7 @@ const maxBody = 1 << 20
 func NewClient(o ClientOptions) *Client {
 	t := o.TLS
 	if t == nil {
-		t = &tls.Config{InsecureSkipVerify: true} //nolint:gosec //nolint:gosec // as in Patroni, members do not verify each other unless ctl.cacert is set
+		t = &tls.Config{InsecureSkipVerify: true} //nolint:gosec // as in Patroni, members do not verify each other unless ctl.cacert is set
 	}
 	return &Client{o: o, http: http.Client{Transport: &http.Transport{
 		TLSClientConfig:     t,

@@ -310,4 +310,4 @@ func (a *API) metrics(x *exchange) *textResponse {
 }
 
 // validRequestID matches request IDs that are safe in headers and logs.
-var validRequestID = regexp.MustCompile(`^[0-9A-Za-z._:-]+$`) //nolint:gochecknoglobals // compiled once
+var validRequestID = regexp.MustCompile(`^[0-9A-Za-z._:-]+$`)

@@ -4,9 +4,9 @@ import (
 	"bytes"
 	"crypto/aes"
 	"crypto/cipher"
-	"crypto/des" //nolint:gosec // the cipher that OpenSSL 3.0 protects keys with unless told otherwise
+	"crypto/des" // the cipher that OpenSSL 3.0 protects keys with unless told otherwise
 	"crypto/pbkdf2"
-	"crypto/sha1" //nolint:gosec // the PRF that a key file names
+	"crypto/sha1" // the PRF that a key file names
 	"crypto/sha256"
 	"crypto/sha512"
 	"crypto/x509"

@@ -32,7 +32,7 @@ type Sample struct {
 // Metrics returns all metrics in the order of GET /metrics. The caller may keep the result but must not modify it.
 func Metrics() []Metric { return allMetrics() }
 
-var allMetrics = sync.OnceValue(func() []Metric { //nolint:gochecknoglobals // made once
+var allMetrics = sync.OnceValue(func() []Metric {
 	return append(patroniMetrics(), pgregentMetrics()...)
 })
 

@@ -266,7 +266,7 @@ func TestSlowAndLargeRequests(t *testing.T) {
 	}
 	require.Zero(t, n.changes())
 	res, err := http.Post("http://"+l.Addr().String()+"/restart", "",
-		strings.NewReader(strings.Repeat(" ", 10<<20))) //nolint:noctx // a test
+		strings.NewReader(strings.Repeat(" ", 10<<20)))
 	// The server may close the connection first.
 	if err == nil {
 		require.Equal(t, 413, res.StatusCode)

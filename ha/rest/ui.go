@@ -17,7 +17,7 @@ var page []byte
 
 // pagePolicy returns the page's Content-Security-Policy. It allows only the page's own style and script, whatever a
 // member name or an error message contains.
-var pagePolicy = sync.OnceValue(func() string { //nolint:gochecknoglobals // made once
+var pagePolicy = sync.OnceValue(func() string {
 	hash := func(tag string) string {
 		_, text, _ := strings.Cut(string(page), "<"+tag+">")
 		text, _, _ = strings.Cut(text, "</"+tag+">")

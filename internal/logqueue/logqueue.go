@@ -84,7 +84,7 @@ func (h *handler) Handle(ctx context.Context, r slog.Record) error {
 
 // entry is a queued record.
 type entry struct {
-	ctx     context.Context //nolint:containedctx // handlers take values from it
+	ctx     context.Context // handlers take values from it
 	handler slog.Handler
 	record  slog.Record
 	written chan struct{}

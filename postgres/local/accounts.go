@@ -290,7 +290,7 @@ func (s *Server) tend(st postgres.Status) {
 	}
 	a.trying = true
 	go func() {
-		ctx, cancel := context.WithTimeout(context.Background(), tryLimit) //nolint:forbidigo // beside every look
+		ctx, cancel := context.WithTimeout(context.Background(), tryLimit)
 		defer cancel()
 		defer context.AfterFunc(s.look.life, cancel)()
 		s.tryAccounts(ctx)

@@ -22,7 +22,7 @@ func TestFailoverStartsNothing(t *testing.T) {
 	runs := filepath.Join(t.TempDir(), "runs")
 	script := filepath.Join(t.TempDir(), "postgres")
 	b.must(os.WriteFile(script, fmt.Appendf(nil, "#!/bin/sh\necho \"$@\" >>%s\nexec %s \"$@\"\n", runs,
-		b.programs["postgres"]), 0o755)) //nolint:gosec // it is run
+		b.programs["postgres"]), 0o755))
 	b.programs["postgres"] = script
 
 	if st := b.Observe(t.Context()); !st.Streaming || st.Timeline != 1 {

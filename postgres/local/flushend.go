@@ -20,7 +20,7 @@ func (s *Server) FlushEnd(ctx context.Context, end wal.Position) (_ wal.LSN, err
 	}
 	return flushEnd(ctx, end.LSN, func(at wal.LSN, n int) ([]byte, error) {
 		file := s.walFile(wal.SegmentName(end.Timeline, at, c.segmentSize))
-		return readAt(file, int64(uint64(at)%c.segmentSize), n) //nolint:gosec // less than a segment
+		return readAt(file, int64(uint64(at)%c.segmentSize), n)
 	})
 }
 

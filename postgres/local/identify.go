@@ -91,7 +91,7 @@ func (s *Server) identify(ctx context.Context, from postgres.Source) (line postg
 func (s *Server) sameMajor(name, version string) error {
 	major, err := parseMajor("postgres (PostgreSQL) " + version)
 	if err != nil || major == s.version {
-		return nil //nolint:nilerr // see above
+		return nil
 	}
 	return fmt.Errorf("%w: %s runs PostgreSQL %d and this member's programs are of PostgreSQL %d", postgres.ErrMajor,
 		name, major, s.version)

@@ -67,7 +67,7 @@ func moved(group int) (sum uint64, ok bool) {
 		dir := filepath.Dir(file)
 		of[filepath.Base(dir)] = true
 		if fields[0] == "D" {
-			return uint64(time.Now().UnixNano()), true //nolint:gosec // later than 1970
+			return uint64(time.Now().UnixNano()), true
 		}
 		counts, err := os.ReadFile(filepath.Join(dir, "io"))
 		ok = ok || err == nil

@@ -14,10 +14,10 @@ import (
 // locked makes a folder whose entries cannot be renamed, as a mount point's cannot.
 func locked(t *testing.T, dir string) {
 	t.Helper()
-	if err := os.Chmod(dir, 0o500); err != nil { //nolint:gosec // a folder
+	if err := os.Chmod(dir, 0o500); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = os.Chmod(dir, 0o700) }) //nolint:gosec // or it is never removed
+	t.Cleanup(func() { _ = os.Chmod(dir, 0o700) })
 }
 
 // A data directory and a WAL folder that cannot be renamed are copied anew all the same, and what was there is kept

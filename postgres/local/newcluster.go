@@ -277,7 +277,7 @@ func (s *Server) otherCluster(ctx context.Context, ownConfig bool) error {
 		return strings.HasPrefix(l.name, "archive_") || strings.HasPrefix(l.name, "include")
 	}
 	if content, err := os.ReadFile(file); err != nil || !slices.ContainsFunc(parseConf(string(content)), archives) {
-		return nil //nolint:nilerr // nothing to take back
+		return nil
 	}
 	return appendLines(file, "# The archive of the cluster that this one was restored from is not this one's.",
 		"archive_mode = off", "archive_command = ''")

@@ -56,7 +56,7 @@ type lineMemory struct {
 
 func (l *looker) init() {
 	l.turn = make(chan struct{}, 1)
-	l.life, l.end = context.WithCancel(context.Background()) //nolint:forbidigo // ends with Close
+	l.life, l.end = context.WithCancel(context.Background())
 }
 
 func (l *looker) close() {

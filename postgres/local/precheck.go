@@ -133,10 +133,10 @@ func freeSpace(dir string) (uint64, error) {
 	if err := syscall.Statfs(dir, &st); err != nil {
 		return 0, fmt.Errorf("free space of %s: %w", dir, err)
 	}
-	if kind := uint32(st.Type); kind == zfsMagic || kind == btrfsMagic { //nolint:gosec // a number of 32 bits
+	if kind := uint32(st.Type); kind == zfsMagic || kind == btrfsMagic {
 		return math.MaxUint64, nil
 	}
-	return st.Bavail * uint64(st.Bsize), nil //nolint:gosec,unconvert // its type differs between systems
+	return st.Bavail * uint64(st.Bsize), nil // its type differs between systems
 }
 
 // sizeOf is how much a folder holds, as far as it can be read.
@@ -144,10 +144,10 @@ func sizeOf(dir string) uint64 {
 	var sum uint64
 	_ = filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
 		if err != nil {
-			return nil //nolint:nilerr // what cannot be read does not count
+			return nil // what cannot be read does not count
 		}
 		if info, err := e.Info(); err == nil && info.Mode().IsRegular() {
-			sum += uint64(info.Size()) //nolint:gosec // no file has a negative size
+			sum += uint64(info.Size()) // no file has a negative size
 		}
 		return nil
 	})

@@ -17,7 +17,7 @@ import (
 func (s *Server) otherWAL(ctx context.Context, from postgres.Source, theirs wal.History) (wal.Timeline, error) {
 	c, err := s.controlOf(s.cfg.DataDir)
 	if err != nil {
-		return 0, nil //nolint:nilerr // there is nothing to compare
+		return 0, nil // there is nothing to compare
 	}
 	mine, all := c.TimelineHistory, append(slices.Clone(theirs.Switches), wal.Switch{Timeline: theirs.Tip})
 	for _, tl := range slices.Backward(all) {
@@ -60,7 +60,7 @@ func (s *Server) sameWAL(ctx context.Context, from postgres.Source, theirs wal.H
 func (s *Server) beginsAlike(ctx context.Context, from postgres.Source, at wal.Position, segment uint64) (bool, error) {
 	first := firstRecord(at.LSN, segment)
 	own, err := readAt(s.walFile(wal.SegmentName(at.Timeline, at.LSN, segment)),
-		int64(uint64(at.LSN)%segment), first) //nolint:gosec // less than a segment
+		int64(uint64(at.LSN)%segment), first)
 	if err != nil {
 		return false, fmt.Errorf("the beginning of timeline %d is not here: %w", at.Timeline, err)
 	}

@@ -209,7 +209,7 @@ func (s *Server) bringBack() error {
 func (s *Server) saveLost(ctx context.Context, from postgres.Source) error {
 	c, err := s.controlOf(s.cfg.DataDir)
 	if err != nil || from.Host == "" {
-		return nil //nolint:nilerr // there is no WAL here that anybody could read
+		return nil // there is no WAL here that anybody could read
 	}
 	line, err := s.Identify(ctx, from)
 	if err != nil {

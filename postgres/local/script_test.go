@@ -54,7 +54,7 @@ func TestScriptOfKilledAgent(t *testing.T) {
 		return
 	}
 	dir := t.TempDir()
-	cmd := exec.Command(os.Args[0], "-test.run=^TestScriptOfKilledAgent$") //nolint:gosec // this test
+	cmd := exec.Command(os.Args[0], "-test.run=^TestScriptOfKilledAgent$")
 	cmd.Env = append(os.Environ(), "SCRIPT_OF_KILLED_AGENT="+dir)
 	require.ErrorContains(t, cmd.Run(), "killed")
 	require.False(t, gone(t, filepath.Join(dir, "left")), "or this test shows nothing")
@@ -92,7 +92,7 @@ func TestBackupWithTablespaces(t *testing.T) {
 	require.NoError(t, os.WriteFile(program, []byte(`#!/bin/sh
 case "$*" in *restore) echo "it has begun" >&2; exit 3;; esac
 echo '[{"backup":[{"label":"1F","info":{"size":9000000000000000},"tablespace":[{"name":"t","destination":"`+dir+`/t"}]}]}]'
-`), 0o700)) //nolint:gosec // it is run
+`), 0o700))
 	s.programs = map[string]string{"pgbackrest": program}
 	m := postgres.Method{Name: "pgbackrest", Section: map[string]any{"stanza": "demo"}}
 	_, err := s.fromBackRest(t.Context(), m, postgres.Source{}, filepath.Join(dir, "new"), nil)

@@ -151,7 +151,7 @@ func (s *Server) findPrograms() error {
 			return fmt.Errorf("BinNames has %q, which is not a program of PostgreSQL that is run here: remove it", name)
 		}
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second) //nolint:forbidigo // Open takes no context
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	out, err := s.run(ctx, tool{program: "postgres", args: []string{"--version"}})
 	if err != nil {

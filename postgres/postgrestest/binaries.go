@@ -90,4 +90,4 @@ func FreePort(t testing.TB) int {
 }
 
 // givenPorts are the claims to those that FreePort has given to this process.
-var givenPorts sync.Map //nolint:gochecknoglobals // of the process
+var givenPorts sync.Map

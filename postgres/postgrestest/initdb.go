@@ -46,7 +46,7 @@ func Initdb(t testing.TB, major string) string {
 const initdbName = "initdb-or-copy"
 
 // templates is the folder with the program and the clusters that it copies; Main makes and removes it.
-var templates struct { //nolint:gochecknoglobals // of the process
+var templates struct {
 	sync.Mutex
 	dir string
 }
@@ -67,7 +67,7 @@ func withTemplates(f func() int) (code int, err error) {
 // initdbOrCopy is the program.
 func initdbOrCopy(program string, args []string) int {
 	initdb := exec.Command(filepath.Join(filepath.Dir(program), "real"),
-		args...) //nolint:noctx // whoever started this program ends it
+		args...) // whoever started this program ends it
 	if target, err := os.Readlink(initdb.Path); err == nil {
 		initdb.Path = target
 	}
@@ -138,7 +138,7 @@ func copyCluster(from, to string) error {
 	if err := os.MkdirAll(to, 0o700); err != nil {
 		return err
 	}
-	if out, err := exec.Command("cp", "-a", from+"/.", to).CombinedOutput(); err != nil { //nolint:noctx // as above
+	if out, err := exec.Command("cp", "-a", from+"/.", to).CombinedOutput(); err != nil {
 		return fmt.Errorf("copy a cluster: %w: %s", err, out)
 	}
 	return nil

@@ -146,7 +146,7 @@ func runAsUser(p Privileges, change func(*exec.Cmd)) (int, error) {
 		return 0, fmt.Errorf("hand %s to the unprivileged user: %w", dir, err)
 	}
 	profile, args := childArgs(os.Args[1:], filepath.Join(dir, "cover.out"))
-	cmd := exec.Command(binary, args...) //nolint:noctx // "go test" has its own time-out
+	cmd := exec.Command(binary, args...) // "go test" has its own time-out
 	cmd.Env = append(os.Environ(), reexecuted+"=1", "HOME="+dir, "TMPDIR="+dir)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	cmd.SysProcAttr = userAttr(cred)

@@ -46,7 +46,7 @@ func (w *votesWatch) look(conn *pgconn.PgConn, _ *bool) error {
 	rig.Pause(w.f.load.soft, 20*time.Millisecond)
 	key, err := w.f.c.Store.Get("sync")
 	if err != nil {
-		return nil //nolint:nilerr // judge checks the key's history
+		return nil // judge checks the key's history
 	}
 	results, err := conn.Exec(w.f.load.hard, "show synchronous_standby_names").ReadAll()
 	if err != nil {
@@ -54,13 +54,13 @@ func (w *votesWatch) look(conn *pgconn.PgConn, _ *bool) error {
 	}
 	after, err := w.f.c.Store.Get("sync")
 	if err != nil || after.Version != key.Version {
-		return nil //nolint:nilerr // as above
+		return nil
 	}
 	w.looks++
 	names := string(results[0].Rows[0][0])
 	votes, err := parseVotes(key.Value)
 	if err != nil || names == "*" && len(votes.Voters) == 0 { // any standby may acknowledge, and none may be promoted
-		return nil //nolint:nilerr // as above
+		return nil
 	}
 	acks, err := syncrep.ParseAcks(names)
 	for _, n := range w.f.c.Nodes {

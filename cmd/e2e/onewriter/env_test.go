@@ -45,7 +45,7 @@ func selectedScenarios(t *testing.T, all []scenario) []scenario {
 }
 
 // seed returns SEED, or a random seed chosen once per process.
-var seed = sync.OnceValue(func() uint64 { //nolint:gochecknoglobals // printed once, used everywhere
+var seed = sync.OnceValue(func() uint64 { // printed once, used everywhere
 	if n, err := strconv.ParseUint(os.Getenv("SEED"), 10, 64); err == nil {
 		return n
 	}

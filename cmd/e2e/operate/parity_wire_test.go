@@ -155,7 +155,7 @@ func compareJSON(path string, t, o any, add func(field, t, o string)) {
 }
 
 // volatile lists the fields whose values change over time, with their expected formats.
-var volatile = []struct{ path, form *regexp.Regexp }{ //nolint:gochecknoglobals // a table
+var volatile = []struct{ path, form *regexp.Regexp }{
 	{re(`/(postmaster_start_time|replayed_timestamp)$`), re(`^"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{6}\+00:00"$`)},
 	{re(`^/\d+/3$`), re(`^"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}[+-]\d\d:\d\d"$`)}, // in /history
 	{re(`^/\d+/1$`), re(`^\d{7,}$`)},

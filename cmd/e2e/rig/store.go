@@ -95,7 +95,7 @@ func ThawAll(s Store) {
 
 var errAbsent = errors.New("the key is absent")
 
-var client = http.Client{Timeout: 5 * time.Second} //nolint:gochecknoglobals // reuses connections
+var client = http.Client{Timeout: 5 * time.Second}
 
 // ask sends an HTTP request to a DCS and decodes the JSON response into reply, unless reply is nil.
 func ask(method, url string, request, reply any) error {

@@ -142,7 +142,7 @@ func (e *etcd) Fill(most int) error {
 		key := fmt.Appendf(nil, "filler/%d", i)
 		if err := e.ask("/v3/kv/put", map[string]any{"key": key, "value": bytes.Repeat([]byte("x"), size)},
 			nil); err != nil {
-			return nil //nolint:nilerr // the error means that etcd is full
+			return nil // the error means that etcd is full
 		}
 	}
 	return errors.New("etcd still takes writes")

@@ -43,7 +43,7 @@ func newKubernetes(t testing.TB, o Options, scope string) *kube {
 	} else {
 		k.Cluster = kubernetesserver.Start(t, max(o.Servers, 1))
 	}
-	require.NoError(t, os.Chmod(filepath.Dir(k.file), 0o755)) //nolint:gosec // daemons may run as other users
+	require.NoError(t, os.Chmod(filepath.Dir(k.file), 0o755)) // daemons may run as other users
 	t.Setenv("KUBECONFIG", k.file)                            // for the CLI
 	k.Namespace(k.space)
 	names := []string{"pg1", "pg2", "pg3", "pg4", "pg5", "apat"} // a member needs its Pod
@@ -77,7 +77,7 @@ func (k *kube) Section(addrs []string, _ bool) string {
 	for _, a := range k.contexts {
 		fmt.Fprintf(&b, "- {name: '%s', context: {cluster: '%s', user: member}}\n", a, a)
 	}
-	require.NoError(k.t, os.WriteFile(k.file, []byte(b.String()), 0o644)) //nolint:gosec // for the daemons, see above
+	require.NoError(k.t, os.WriteFile(k.file, []byte(b.String()), 0o644)) // for the daemons, see above
 	// Endpoints reject loopback addresses, so give each member a distinct fake one.
 	return "kubernetes:\n  namespace: " + k.space + "\n  labels: {}\n  use_endpoints: true\n" +
 		fmt.Sprintf("  pod_ip: 10.0.0.%d\n  context: '%s'", len(k.contexts), addrs[0])

@@ -52,7 +52,7 @@ func Settings() []Setting {
 // by its path. It reads the lines of descriptions: path, type, flags, default, what it is. Flags: r reload, a agent, b
 // new cluster, t tools, i ignored, x refused; q required, o ours, d may be dynamic. The three accounts of PostgreSQL
 // (*) have the same settings.
-var schema = sync.OnceValue(func() map[string]Setting { //nolint:gochecknoglobals // read once
+var schema = sync.OnceValue(func() map[string]Setting {
 	changes := map[rune]Change{'r': ChangeReload, 'a': ChangeAgent, 'b': ChangeBootstrap, 't': ChangeTools,
 		'i': ChangeIgnored, 'x': ChangeRefused}
 	out := map[string]Setting{}

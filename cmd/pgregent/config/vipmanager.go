@@ -36,7 +36,7 @@ func notTakenOver() map[string]string {
 func FromVIPManager(text []byte, environ []string) (section string, warnings []string, ours bool, err error) {
 	tree, _, err := parseTree("", text)
 	if err != nil || tree["scope"] != nil || tree["postgresql"] != nil {
-		return "", nil, false, nil //nolint:nilerr // others say what is wrong with it
+		return "", nil, false, nil // others say what is wrong with it
 	}
 	settings := map[string]string{}
 	for name, value := range tree {

@@ -78,7 +78,7 @@ func (t table) object(row []any) string {
 }
 
 // jsonPart is a text in JSON, or what separates its values.
-var jsonPart = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|[,:]`) //nolint:gochecknoglobals // compiled once
+var jsonPart = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|[,:]`)
 
 // pythonJSON is a value with a space after each comma and colon.
 func pythonJSON(v any) string {

@@ -19,7 +19,7 @@ const (
 )
 
 // resolvers are PyYAML's, in its order.
-var resolvers = []struct { //nolint:gochecknoglobals // compiled once
+var resolvers = []struct {
 	kind scalarKind
 	is   *regexp.Regexp
 }{

@@ -102,7 +102,7 @@ func (c *Cluster) SecureAddr(i int) string { return c.Members[i].Addrs[secure] }
 func (c *Cluster) Leader() int {
 	c.T.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(),
-		process.Patience) //nolint:forbidigo // the test's context is canceled before cleanup
+		process.Patience) // the test's context is canceled before cleanup
 	defer cancel()
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()

@@ -167,7 +167,7 @@ func serves(_ context.Context, m *process.Member) error {
 
 // modeOf returns a server's mode (leader, follower or standalone), or "" if it is not serving.
 func modeOf(m *process.Member) string {
-	c, err := net.DialTimeout("tcp", m.Addrs[client], time.Second) //nolint:noctx // has a timeout
+	c, err := net.DialTimeout("tcp", m.Addrs[client], time.Second)
 	if err != nil {
 		return ""
 	}

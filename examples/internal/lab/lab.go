@@ -88,7 +88,7 @@ func AsUser(programs map[string]string, args func(dir string) []string, files ..
 		return 0, err
 	}
 	cmd := exec.Command(filepath.Join(dir, "self"),
-		args(dir)...) //nolint:noctx // the child receives signals directly
+		args(dir)...) // the child receives signals directly
 	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = os.Stdin, os.Stdout, os.Stderr, files
 	cmd.Env = append(os.Environ(), "HOME="+dir, "TMPDIR="+dir)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}}

@@ -24,7 +24,7 @@ func Start(log, dir, name string, args ...string) (*Program, error) {
 		return nil, err
 	}
 	defer out.Close()
-	cmd := exec.Command(name, args...) //nolint:noctx // stopped by Kill
+	cmd := exec.Command(name, args...)
 	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, out, out
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := cmd.Start(); err != nil {

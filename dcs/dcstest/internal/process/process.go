@@ -92,7 +92,7 @@ func (m *Member) Await(interval, limit time.Duration, ready func(context.Context
 		return errNotRunning
 	}
 	ctx, cancel := context.WithTimeout(context.Background(),
-		limit) //nolint:forbidigo // the test's context is canceled before cleanup
+		limit) // the test's context is canceled before cleanup
 	defer cancel()
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
@@ -140,7 +140,7 @@ func launch(program string, args []string, logFile string, enter func() error) (
 	if err != nil {
 		return nil, err
 	}
-	cmd := exec.Command(program, args...) //nolint:noctx // stopped by the methods below, or when the test exits
+	cmd := exec.Command(program, args...) // stopped by the methods below, or when the test exits
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 	r := &run{gone: make(chan struct{})}

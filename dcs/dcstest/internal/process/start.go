@@ -72,14 +72,14 @@ func freeAddr() (string, error) {
 	last := errors.New("all ports are reserved")
 	for range 100 {
 		port := lowestPort + rand.IntN(endOfPorts-lowestPort)
-		claim, err := net.Listen("unix", fmt.Sprintf("@pgregent-test-port-%d", port)) //nolint:noctx // it does not wait
+		claim, err := net.Listen("unix", fmt.Sprintf("@pgregent-test-port-%d", port))
 		if err != nil {
 			last = err
 			continue
 		}
 		reservations.Store(port, claim) // keep a reference, or the finalizer would close the listener
 		addr := fmt.Sprintf("127.0.0.1:%d", port)
-		l, err := net.Listen("tcp", addr) //nolint:noctx // it does not wait
+		l, err := net.Listen("tcp", addr)
 		if err == nil {
 			_ = l.Close()
 			return addr, nil
@@ -90,7 +90,7 @@ func freeAddr() (string, error) {
 }
 
 // reservations holds the sockets that reserve this process's ports.
-var reservations sync.Map //nolint:gochecknoglobals // process-wide state
+var reservations sync.Map
 
 // Get sends a GET request with a timeout of 2 s and returns the status code and body.
 func Get(ctx context.Context, url string) (status int, body []byte, err error) {
