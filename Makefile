@@ -16,7 +16,7 @@ GOBUILD := CGO_ENABLED=0 go build -tags grpcnotrace -trimpath -ldflags '$(LDFLAG
 
 # full: as many seeds as the promise names, minutes; short: what continuous integration can afford.
 PROVE ?= full
-PROVE_CMD ?= .ci/gotest -timeout 90m ./ha ./ha/lease ./ha/fence/rules ./ha/syncrep ./ha/policy/...
+PROVE_CMD ?= .ci/gotest -timeout 90m ./ha ./internal/lease ./internal/fencerules ./internal/syncrep ./ha/policy ./internal/sim/...
 # On real servers, after the simulation. Its short form is part of "make test-all".
 PROVE_REAL ?= CI=true .ci/gotest -p 1 -timeout 90m ./cmd/e2e/onewriter ./cmd/e2e/durable ./cmd/e2e/settings
 

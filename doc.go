@@ -16,11 +16,11 @@
 //
 //	ha               Node: the loop that observes, decides and acts
 //	ha/policy        View to Decision, a pure function; its testdata says in plain text what happens in each situation
-//	ha/policy/policytest    a model cluster that these texts drive
-//	ha/policy/sim    random schedules over the same model, each from a seed
+//	internal/sim/simcluster    a model cluster that these texts drive
+//	internal/sim    random schedules over the same model, each from a seed
 //	ha/cluster       the records that the members share through the store, in Patroni's formats
 //	ha/fence         the guard process, parent of the postmaster
-//	ha/fence/rules   when it refuses and what it ends, as a state machine; the model cluster runs the same
+//	internal/fencerules   when it refuses and what it ends, as a state machine; the model cluster runs the same
 //	ha/fence/fencetest   a guard without a process: for tests
 //	ha/rest          the HTTP API of a node, and its client
 //	ha/metrics       its metrics for a Prometheus registry of the program; a module of its own

@@ -7,7 +7,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
-	"github.com/pgregent/pgregent/ha/lease"
+	"github.com/pgregent/pgregent/internal/lease"
 )
 
 // The lease protocol, which everything stands on, can be used alone: one member takes the lease, another one waits it

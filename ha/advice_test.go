@@ -7,8 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/ha/lease"
 	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/lease"
 )
 
 // The phases of an outage are told in words, those that mean the same as one.

@@ -16,7 +16,7 @@ import (
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/rest"
-	"github.com/pgregent/pgregent/ha/syncrep"
+	"github.com/pgregent/pgregent/internal/syncrep"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/postgres/wal"
 )

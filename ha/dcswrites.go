@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/lease"
 	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/lease"
 )
 
 // subjectDCSWrites is the problem of a DCS that serves reads but not writes.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/cluster"
-	"github.com/pgregent/pgregent/ha/syncrep"
+	"github.com/pgregent/pgregent/internal/syncrep"
 )
 
 // loses reports whether commits that were acknowledged may be lost when next takes over, and how many bytes of WAL it

@@ -14,7 +14,7 @@ import (
 // waiting, lets the other work go on meanwhile: between two such calls nothing changes that a node did not change
 // itself.
 //
-// In production the host is goroutines that hand one lock on; the model (package policytest) runs the same code on its
+// In production the host is goroutines that hand one lock on; the model (package simcluster) runs the same code on its
 // own event queue, where a seed decides the order of everything.
 type Host interface {
 	// Now is the time on this machine's clock, which counts on while the machine sleeps and which nobody can set.

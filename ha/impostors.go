@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/cluster"
-	"github.com/pgregent/pgregent/ha/syncrep"
+	"github.com/pgregent/pgregent/internal/syncrep"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )

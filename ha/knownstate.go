@@ -11,7 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/cluster"
-	"github.com/pgregent/pgregent/ha/lease"
+	"github.com/pgregent/pgregent/internal/lease"
 )
 
 // knownStateFile holds a knownState in the state directory.

@@ -11,8 +11,8 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/fence"
-	"github.com/pgregent/pgregent/ha/lease"
 	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/lease"
 )
 
 // held is what this node holds of the lease.

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/ha/cluster"
-	"github.com/pgregent/pgregent/ha/syncrep"
+	"github.com/pgregent/pgregent/internal/syncrep"
 	"github.com/pgregent/pgregent/postgres"
 )
 

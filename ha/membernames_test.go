@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/cluster"
-	"github.com/pgregent/pgregent/ha/syncrep"
+	"github.com/pgregent/pgregent/internal/syncrep"
 )
 
 func TestSyncStandbyNamesRoundTrip(t *testing.T) {

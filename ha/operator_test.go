@@ -14,8 +14,8 @@ import (
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/cluster"
-	"github.com/pgregent/pgregent/ha/lease"
 	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 

@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/fence"
-	"github.com/pgregent/pgregent/ha/lease"
+	"github.com/pgregent/pgregent/internal/lease"
 )
 
 func newNode(c Config) *Node {

@@ -6,8 +6,8 @@ import (
 	"fmt"
 
 	"github.com/pgregent/pgregent/ha/cluster"
-	"github.com/pgregent/pgregent/ha/lease"
 	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )

@@ -8,8 +8,8 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/cluster"
-	"github.com/pgregent/pgregent/ha/lease"
 	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/lease"
 )
 
 // take is rules R4 to R6.

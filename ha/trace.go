@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/lease"
 	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/lease"
 )
 
 // tracer cuts the time between two steady states into phases. The loop tells it the reason of each decision, tasks tell

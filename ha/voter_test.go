@@ -11,8 +11,8 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
-	"github.com/pgregent/pgregent/ha/lease"
 	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/lease"
 )
 
 func openTestVoter(dir, boot string, clock dcs.Clock) *voter {

@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// An embedder asks a node itself, without its REST API. How good the forecast is, is tried in policytest.
+// An embedder asks a node itself, without its REST API. How good the forecast is, is tried in simcluster.
 func TestNodeAnswersItsProgram(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b")

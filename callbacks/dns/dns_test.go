@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/callbacks"
-	"github.com/pgregent/pgregent/callbacks/dns/bindserver"
+	"github.com/pgregent/pgregent/internal/testserver/bindserver"
 )
 
 // secret is an arbitrary TSIG secret.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/callbacks/pgbouncer"
-	"github.com/pgregent/pgregent/callbacks/pgbouncer/bouncerserver"
+	"github.com/pgregent/pgregent/internal/testserver/bouncerserver"
 )
 
 // Errors name the invalid option and never contain the password.

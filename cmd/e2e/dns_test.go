@@ -8,8 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/pgregent/pgregent/callbacks/dns/bindserver"
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
+	"github.com/pgregent/pgregent/internal/testserver/bindserver"
 )
 
 // TestDNS checks that the DNS name follows the primary soon after a switchover and after a machine failure.

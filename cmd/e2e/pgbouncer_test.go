@@ -17,8 +17,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/callbacks/pgbouncer/bouncerserver"
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
+	"github.com/pgregent/pgregent/internal/testserver/bouncerserver"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 

@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/pgregent/pgregent/cmd/pgregent/config"
+	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/fence"
 )

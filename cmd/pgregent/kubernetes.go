@@ -10,7 +10,7 @@ import (
 	"os"
 	"slices"
 
-	"github.com/pgregent/pgregent/cmd/pgregent/config"
+	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/kubernetes"
 	"github.com/pgregent/pgregent/ha/cluster"

@@ -8,9 +8,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/cmd/pgregent/config"
-	"github.com/pgregent/pgregent/dcs/dcstest/certs"
+	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/dcs/kubernetes"
+	"github.com/pgregent/pgregent/internal/testserver/certs"
 )
 
 func TestKubernetesConfig(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/cmd/pgregent/config"
+	"github.com/pgregent/pgregent/cmd/internal/config"
 )
 
 // Whoever reads the log may stand still: a pipe, a container's log driver, a disk. That must not cost the lease, whose

@@ -21,8 +21,8 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
-	"github.com/pgregent/pgregent/cmd/pgregent/config"
-	"github.com/pgregent/pgregent/cmd/pgregent/ctl"
+	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/cmd/internal/ctl"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/ha/rest"

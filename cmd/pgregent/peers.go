@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/pgregent/pgregent/cmd/pgregent/config"
+	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/rest"

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/cmd/pgregent/config"
+	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/postgres/local"

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pgregent/pgregent/cmd/pgregent/config"
+	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/postgres"

@@ -7,7 +7,7 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/callbacks/exec"
-	"github.com/pgregent/pgregent/cmd/pgregent/config"
+	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/ha"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/pgregent/pgregent/cmd/pgregent/config"
+	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/consul"
 	"github.com/pgregent/pgregent/dcs/etcd"

@@ -6,7 +6,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/pgregent/pgregent/cmd/pgregent/config"
+	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/zookeeper"
 )

@@ -10,8 +10,8 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/consul"
-	"github.com/pgregent/pgregent/dcs/dcstest/certs"
-	"github.com/pgregent/pgregent/dcs/dcstest/consulserver"
+	"github.com/pgregent/pgregent/internal/testserver/certs"
+	"github.com/pgregent/pgregent/internal/testserver/consulserver"
 )
 
 // The permissions listed in docs/consul.md are sufficient. A token without them gets a rejection, not an unknown

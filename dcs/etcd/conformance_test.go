@@ -8,8 +8,8 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/dcstest"
-	"github.com/pgregent/pgregent/dcs/dcstest/etcdserver"
 	"github.com/pgregent/pgregent/dcs/etcd"
+	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
 )
 
 // open opens a Store that is closed when the test ends.

@@ -20,8 +20,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/dcstest/etcdserver"
 	"github.com/pgregent/pgregent/dcs/etcd"
+	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
 )
 
 // authority signs certificates.

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/dcstest/etcdserver"
 	"github.com/pgregent/pgregent/dcs/etcd"
+	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
 )
 
 // A TTL is rounded up to whole seconds and to the servers' minimum.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/dcstest"
-	"github.com/pgregent/pgregent/dcs/dcstest/kubernetesserver"
 	"github.com/pgregent/pgregent/dcs/kubernetes"
+	"github.com/pgregent/pgregent/internal/testserver/kubernetesserver"
 )
 
 // This suite uses Endpoints. The one for ConfigMaps is in package configmaps, so that both slow suites run in parallel.

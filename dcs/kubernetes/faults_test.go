@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/dcstest/kubernetesserver"
 	"github.com/pgregent/pgregent/dcs/internal/settings"
+	"github.com/pgregent/pgregent/internal/testserver/kubernetesserver"
 )
 
 // front is a proxy that can respond in place of the API server.

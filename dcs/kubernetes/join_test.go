@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/dcstest/kubernetesserver"
 	"github.com/pgregent/pgregent/dcs/internal/settings"
+	"github.com/pgregent/pgregent/internal/testserver/kubernetesserver"
 )
 
 // TestMemberReturnsDuringTransaction creates a member's key while a transaction that requires its absence is in

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/dcstest/kubernetesserver"
+	"github.com/pgregent/pgregent/internal/testserver/kubernetesserver"
 )
 
 // later is a clock that is one HA cycle ahead.

@@ -9,8 +9,8 @@ import (
 	"github.com/go-zookeeper/zk"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/dcstest/zookeeperserver"
 	"github.com/pgregent/pgregent/dcs/zookeeper"
+	"github.com/pgregent/pgregent/internal/testserver/zookeeperserver"
 )
 
 func contains(s, sub string) bool { return strings.Contains(s, sub) }

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/dcstest/zookeeperserver"
 	"github.com/pgregent/pgregent/dcs/zookeeper"
+	"github.com/pgregent/pgregent/internal/testserver/zookeeperserver"
 )
 
 // tally records the increments of one counter by several clients.

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/dcstest/certs"
-	"github.com/pgregent/pgregent/dcs/dcstest/zookeeperserver"
 	"github.com/pgregent/pgregent/dcs/zookeeper"
+	"github.com/pgregent/pgregent/internal/testserver/certs"
+	"github.com/pgregent/pgregent/internal/testserver/zookeeperserver"
 )
 
 // Client and server certificates are both verified.

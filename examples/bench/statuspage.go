@@ -16,7 +16,7 @@ import (
 
 	"github.com/pgregent/pgregent/examples/internal/lab"
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/ha/lease"
+	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 

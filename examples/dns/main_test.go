@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pgregent/pgregent/callbacks/dns/bindserver"
-	"github.com/pgregent/pgregent/dcs/dcstest/etcdserver"
 	"github.com/pgregent/pgregent/examples/internal/program"
+	"github.com/pgregent/pgregent/internal/testserver/bindserver"
+	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 

@@ -4,8 +4,8 @@ import (
 	"os"
 	"testing"
 
-	"github.com/pgregent/pgregent/dcs/dcstest/etcdserver"
 	"github.com/pgregent/pgregent/examples/internal/program"
+	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 

@@ -15,8 +15,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/pgregent/pgregent/dcs/dcstest/etcdserver"
 	"github.com/pgregent/pgregent/examples/internal/program"
+	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 

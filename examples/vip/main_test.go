@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/pgregent/pgregent/dcs/dcstest/etcdserver"
 	"github.com/pgregent/pgregent/examples/internal/program"
+	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 

@@ -5,10 +5,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/pgregent/pgregent/dcs/dcstest/etcdserver"
 	"github.com/pgregent/pgregent/examples/internal/member"
 	"github.com/pgregent/pgregent/examples/internal/program"
 	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 

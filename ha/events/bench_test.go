@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/ha/lease"
+	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 

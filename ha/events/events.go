@@ -9,7 +9,7 @@ package events
 import (
 	"time"
 
-	"github.com/pgregent/pgregent/ha/lease"
+	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 

@@ -3,7 +3,7 @@ package events
 import (
 	"time"
 
-	"github.com/pgregent/pgregent/ha/lease"
+	"github.com/pgregent/pgregent/internal/lease"
 )
 
 // Phases in which no member acts.

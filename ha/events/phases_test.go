@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/ha/lease"
+	"github.com/pgregent/pgregent/internal/lease"
 )
 
 // The phases add up to the outage's duration, regardless of when the next leader's operation began and ended.

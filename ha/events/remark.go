@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/lease"
+	"github.com/pgregent/pgregent/internal/lease"
 )
 
 // Kinds of remarks.

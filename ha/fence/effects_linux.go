@@ -6,55 +6,55 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/fence/rules"
+	"github.com/pgregent/pgregent/internal/fencerules"
 )
 
 // apply performs the effects in order.
-func (g *guard) apply(effects []rules.Effect) {
+func (g *guard) apply(effects []fencerules.Effect) {
 	for _, e := range effects {
 		switch e := e.(type) {
-		case rules.Signal:
+		case fencerules.Signal:
 			sig, _ := signalOf(e.Mode)
 			g.signal(sig)
-		case rules.Kill:
+		case fencerules.Kill:
 			g.kill(e.Anew)
-		case rules.Freeze:
+		case fencerules.Freeze:
 			g.frozen = g.freeze()
-		case rules.StopFreezing:
+		case fencerules.StopFreezing:
 			g.frozen.end()
 			g.frozen = nil
-		case rules.Kernel:
+		case fencerules.Kernel:
 			if !unguarded {
 				g.kernel.set(e.At)
 			}
-		case rules.Admit:
+		case fencerules.Admit:
 			if g.admission != nil {
 				g.setProblem(&g.problems.admission, g.admission.admit(e.Until-g.clock.Now()))
 			}
-		case rules.AdmitAll:
+		case fencerules.AdmitAll:
 			g.setProblem(&g.problems.admission, g.admission.open())
-		case rules.Mark:
+		case fencerules.Mark:
 			g.beginMark()
-		case rules.Prove:
+		case fencerules.Prove:
 			g.beginProof()
-		case rules.Gone:
+		case fencerules.Gone:
 			g.onServerGone()
-		case rules.Closed:
+		case fencerules.Closed:
 			g.watchdog.disarm()
 			g.addresses.closed = g.clock.Now()
-		case rules.Answer:
+		case fencerules.Answer:
 			w := e.To.(waiter)
 			w.to.send(reply{ID: w.id, Proof: e.Proof})
-		case rules.Release:
+		case fencerules.Release:
 			g.release(e)
-		case rules.Push:
+		case fencerules.Push:
 			g.push(e.Event)
 		}
 	}
 }
 
 // applyOrFail applies the effects of a call to the rules and passes its error through.
-func (g *guard) applyOrFail(effects []rules.Effect, err error) error {
+func (g *guard) applyOrFail(effects []fencerules.Effect, err error) error {
 	g.apply(effects)
 	return err
 }

@@ -20,7 +20,7 @@
 // guarantee that they give.
 //
 // The guard does not contact the DCS, run SQL or make HA decisions; it only rejects requests and stops the server.
-// Package rules is its state machine, and this package performs the effects.
+// Package fencerules is its state machine, and this package performs the effects.
 package fence
 
 import (
@@ -29,42 +29,42 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/fence/rules"
+	"github.com/pgregent/pgregent/internal/fencerules"
 )
 
-// Aliases of the types in package rules.
+// Aliases of the types in package fencerules.
 type (
 	// Mode is how a postmaster is stopped.
-	Mode = rules.Mode
+	Mode = fencerules.Mode
 	// Term is an epoch with its deadline.
-	Term = rules.Term
+	Term = fencerules.Term
 	// Postmaster describes the guarded postmaster.
-	Postmaster = rules.Postmaster
+	Postmaster = fencerules.Postmaster
 	// Exit is the exit status of a postmaster.
-	Exit = rules.Exit
+	Exit = fencerules.Exit
 	// Proof is the evidence that no write of an epoch can be acknowledged any more.
-	Proof = rules.Proof
+	Proof = fencerules.Proof
 	// Event is an asynchronous notification from the guard.
-	Event = rules.Event
+	Event = fencerules.Event
 	// EventKind is the type of an Event.
-	EventKind = rules.EventKind
+	EventKind = fencerules.EventKind
 )
 
 // Modes, proofs and events.
 const (
-	ModeFast      = rules.ModeFast
-	ModeImmediate = rules.ModeImmediate
-	ModeKill      = rules.ModeKill
+	ModeFast      = fencerules.ModeFast
+	ModeImmediate = fencerules.ModeImmediate
+	ModeKill      = fencerules.ModeKill
 
-	ProofEmpty    = rules.ProofEmpty
-	ProofShutdown = rules.ProofShutdown
+	ProofEmpty    = fencerules.ProofEmpty
+	ProofShutdown = fencerules.ProofShutdown
 
-	EventExit      = rules.EventExit
-	EventEmpty     = rules.EventEmpty
-	EventFenced    = rules.EventFenced
-	EventPrimary   = rules.EventPrimary
-	EventJump      = rules.EventJump
-	EventGuardLost = rules.EventGuardLost
+	EventExit      = fencerules.EventExit
+	EventEmpty     = fencerules.EventEmpty
+	EventFenced    = fencerules.EventFenced
+	EventPrimary   = fencerules.EventPrimary
+	EventJump      = fencerules.EventJump
+	EventGuardLost = fencerules.EventGuardLost
 )
 
 // signalOf returns the signal for a stop mode.
@@ -182,8 +182,8 @@ type StartRequest struct {
 
 // Errors returned by Open and Guard; test for them with errors.Is.
 var (
-	ErrRunning   = rules.ErrRunning
-	ErrNoEpoch   = rules.ErrNoEpoch
+	ErrRunning   = fencerules.ErrRunning
+	ErrNoEpoch   = fencerules.ErrNoEpoch
 	ErrGuardLost = errors.New("the guard is gone")
 	ErrInUse     = errors.New("another agent is connected to the guard")
 	ErrVersion   = errors.New("the guard speaks another version of the protocol")

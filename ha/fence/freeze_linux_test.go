@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/fence/rules"
+	"github.com/pgregent/pgregent/internal/fencerules"
 )
 
 // Freezing stops when the server exits, because the next server may reuse its process ID.
@@ -22,7 +22,7 @@ func TestFreezeEndsWithTheServer(t *testing.T) {
 		}
 		_ = server.Wait()
 	})
-	g := &guard{clock: dcs.Boottime(), rules: rules.New(1)}
+	g := &guard{clock: dcs.Boottime(), rules: fencerules.New(1)}
 	now := g.clock.Now()
 	require.NoError(t, g.applyOrFail(g.rules.Open(now, Term{Epoch: 1, Deadline: now + time.Second, HeadStart: time.Second})))
 	g.rules.Started(server.Process.Pid, true, 1)

@@ -22,7 +22,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/fence/rules"
+	"github.com/pgregent/pgregent/internal/fencerules"
 )
 
 // Main runs the guard and does not return if this process was started as one. Otherwise it returns immediately. Call it
@@ -63,7 +63,7 @@ func lockMainThread() error {
 type guard struct {
 	dir             string // the data directory
 	stateDir        string // Config.Dir
-	rules           *rules.Machine
+	rules           *fencerules.Machine
 	state           State // excludes the fields that the rules hold; see report
 	options         Options
 	problems        problemSet
@@ -127,7 +127,7 @@ func serve(dir string) error {
 	if err != nil {
 		return err
 	}
-	g := &guard{stateDir: dir, rules: rules.New(cpus), clock: dcs.Boottime(), requests: make(chan incoming, 16),
+	g := &guard{stateDir: dir, rules: fencerules.New(cpus), clock: dcs.Boottime(), requests: make(chan incoming, 16),
 		completions: make(chan func(), 1)}
 	g.idleSince = g.clock.Now()
 	g.state = State{Version: protocolVersion, PID: os.Getpid(), Nonce: rand.Text(), BootID: bootID()}

@@ -17,7 +17,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/fence"
-	"github.com/pgregent/pgregent/ha/lease"
+	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/fence/rules"
+	"github.com/pgregent/pgregent/internal/fencerules"
 )
 
 // releaseTimeout limits the Options.Release program. It is shorter than idleExit, so the guard outlives it.
@@ -21,7 +21,7 @@ const releaseTimeout = 20 * time.Second
 //
 // The program is started from a dedicated thread, because children of the main thread are treated as PostgreSQL's
 // orphans and killed.
-func (g *guard) release(e rules.Release) {
+func (g *guard) release(e fencerules.Release) {
 	o, ended := g.options, Ended{Nonce: g.state.Nonce, Epoch: e.Epoch, Proof: e.Proof}
 	go func() {
 		runtime.LockOSThread()

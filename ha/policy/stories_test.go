@@ -7,10 +7,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/ha/policy/policytest"
+	"github.com/pgregent/pgregent/internal/sim/simcluster"
 )
 
-// rewrite records what happens; policytest looks it up by name.
+// rewrite records what happens; simcluster looks it up by name.
 var _ = flag.Bool("rewrite", false, "record the outputs of the stories")
 
 // TestStories runs the specification: every file in testdata is a situation, told with a model cluster. Record outputs
@@ -20,6 +20,6 @@ func TestStories(t *testing.T) {
 	require.NoError(t, err)
 	require.GreaterOrEqual(t, len(files), 30)
 	for _, f := range files {
-		t.Run(filepath.Base(f), func(t *testing.T) { policytest.Run(t, f) })
+		t.Run(filepath.Base(f), func(t *testing.T) { simcluster.Run(t, f) })
 	}
 }

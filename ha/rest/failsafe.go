@@ -13,7 +13,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/lease"
+	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 

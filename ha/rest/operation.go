@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/ha/lease"
+	"github.com/pgregent/pgregent/internal/lease"
 )
 
 // Operation is a node's transition from one stable state to the next, divided into phases. It shows where the time of a

@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
-	"github.com/pgregent/pgregent/ha/lease"
-	"github.com/pgregent/pgregent/ha/syncrep"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/syncrep"
 )
 
 // unnoticed is the longest write gap that is attributed to a busy machine.

@@ -19,7 +19,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
-	"github.com/pgregent/pgregent/dcs/dcstest/kubernetesserver"
+	"github.com/pgregent/pgregent/internal/testserver/kubernetesserver"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 

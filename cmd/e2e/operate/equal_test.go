@@ -24,14 +24,14 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/dcstest/etcdserver"
 	"github.com/pgregent/pgregent/dcs/etcd"
+	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
 )
 
 // Fixtures shared with the CLI's unit tests: the DCS keys of handwritten clusters, and patronictl's recorded results.
 const (
-	clusters     = "../../pgregent/ctl/testdata/clusters.yml"
-	recordedFile = "../../pgregent/ctl/testdata/patronictl.jsonl"
+	clusters     = "../../../cmd/internal/ctl/testdata/clusters.yml"
+	recordedFile = "../../../cmd/internal/ctl/testdata/patronictl.jsonl"
 )
 
 // cliComparison compares two CLIs given the same DCS keys and REST API responses.

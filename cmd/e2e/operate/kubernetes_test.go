@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
-	"github.com/pgregent/pgregent/dcs/dcstest/kubernetesserver"
+	"github.com/pgregent/pgregent/internal/testserver/kubernetesserver"
 )
 
 // idleTimes are the default timings of both daemons.

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
-	"github.com/pgregent/pgregent/dcs/dcstest/etcdserver"
+	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
 )
 
 // settle is how long the responses to a read-only request may differ. The underlying state is at most one HA cycle old.

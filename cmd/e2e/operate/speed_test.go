@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
-	"github.com/pgregent/pgregent/dcs/dcstest/etcdserver"
+	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
 )
 
 // load is the result of a load test.

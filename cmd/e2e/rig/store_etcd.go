@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/pgregent/pgregent/dcs/dcstest/etcdserver"
+	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
 )
 
 // etcd implements Store through etcd's HTTP gateway.

@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/dcs/dcstest/kubernetesserver"
 	"github.com/pgregent/pgregent/dcs/kubernetes"
+	"github.com/pgregent/pgregent/internal/testserver/kubernetesserver"
 )
 
 // kube implements Store with Kubernetes API servers and one Pod object per daemon; no kubelet runs. The daemons use a

@@ -16,7 +16,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
-	"github.com/pgregent/pgregent/dcs/dcstest/etcdserver"
+	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
 )
 
 // times are the timings for both daemons, with the shortest ttl that Patroni accepts.

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/cmd/e2e/rig"
-	"github.com/pgregent/pgregent/dcs/dcstest/etcdserver"
+	"github.com/pgregent/pgregent/internal/testserver/etcdserver"
 )
 
 // Timeouts for a test case to reach its final status, and then for the outcomes to converge.

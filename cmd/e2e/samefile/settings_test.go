@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/cmd/pgregent/config"
+	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )

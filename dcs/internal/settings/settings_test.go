@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/pgregent/pgregent/dcs/dcstest/certs"
 	"github.com/pgregent/pgregent/dcs/internal/settings"
+	"github.com/pgregent/pgregent/internal/testserver/certs"
 )
 
 func TestCheckPrefix(t *testing.T) {

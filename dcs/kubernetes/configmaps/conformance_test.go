@@ -11,8 +11,8 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/dcstest"
-	"github.com/pgregent/pgregent/dcs/dcstest/kubernetesserver"
 	"github.com/pgregent/pgregent/dcs/kubernetes"
+	"github.com/pgregent/pgregent/internal/testserver/kubernetesserver"
 )
 
 // The suite runs through a Client, like the HA loop. The servers share their data, and are killed and frozen in turn.

@@ -1,0 +1,47 @@
+package config
+
+import (
+	"encoding/json"
+	"fmt"
+
+	"github.com/pgregent/pgregent/cmd/internal/yaml11"
+)
+
+// parseTree reads a document of settings as Patroni reads it.
+func parseTree(name string, b []byte) (tree map[string]any, warnings []string, err error) {
+	v, repeated, err := yaml11.Read(b, false)
+	if err != nil {
+		return nil, nil, fmt.Errorf("%s is not a YAML mapping: %w", name, err)
+	}
+	tree, ok := plain(v).(map[string]any)
+	if !ok {
+		return nil, nil, fmt.Errorf("%s is empty, or no YAML mapping", name)
+	}
+	for _, r := range repeated {
+		warnings = append(warnings, name+", "+r)
+	}
+	return tree, warnings, nil
+}
+
+// plain has numbers as int or float64.
+func plain(v any) any {
+	switch v := v.(type) {
+	case json.Number:
+		if i, err := v.Int64(); err == nil {
+			return int(i)
+		}
+		if f, err := v.Float64(); err == nil {
+			return f
+		}
+		return v.String()
+	case []any:
+		for i := range v {
+			v[i] = plain(v[i])
+		}
+	case map[string]any:
+		for k := range v {
+			v[k] = plain(v[k])
+		}
+	}
+	return v
+}

@@ -1,0 +1,320 @@
+package ctl
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"os/user"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/pgregent/pgregent/cmd/internal/yaml11"
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
+)
+
+// errNoConfig is that of a cluster without a dynamic configuration.
+func (s *session) errNoConfig() error {
+	return fmt.Errorf("The config key does not exist in the cluster %s", s.config.Scope)
+}
+
+func (a *app) showConfig() *cobra.Command {
+	return a.onSeen("show-config", "Show the dynamic configuration", func(_ context.Context, s *session) error {
+		if c := s.state.Config; c.Present { // what cannot be read counts as empty, as for Patroni
+			a.say("%s", yamlText(clone(c.Raw)))
+		}
+		return nil
+	})
+}
+
+// changes are what the options say is to be changed.
+type changes struct {
+	set, pg        []string
+	apply, replace string
+}
+
+func (o *changes) flags(c *cobra.Command) {
+	f := c.Flags()
+	f.StringArrayVarP(&o.set, "set", "s", nil, "set a value, as `path.to.key=value` (YAML; null removes it)")
+	f.StringArrayVarP(&o.pg, "pg", "p", nil, "set a parameter of PostgreSQL, as `name=value`")
+	f.StringVar(&o.apply, "apply", "", "lay a YAML `file` over the configuration; - is the input")
+	f.StringVar(&o.replace, "replace", "", "replace the configuration by a YAML `file`; - is the input")
+}
+
+func (o changes) any() bool {
+	return len(o.set) > 0 || len(o.pg) > 0 || o.apply != "" || o.replace != ""
+}
+
+// to is the configuration after the changes. before is not changed.
+func (o changes) to(before map[string]any, a *app) (map[string]any, error) {
+	after := clone(before)
+	if o.replace != "" {
+		m, err := a.readYAML(o.replace)
+		if err != nil {
+			return nil, err
+		}
+		after = m
+	}
+	if o.apply != "" {
+		m, err := a.readYAML(o.apply)
+		if err != nil {
+			return nil, err
+		}
+		cluster.Patch(after, m)
+	}
+	pairs := append([]string{}, o.set...)
+	for _, p := range o.pg {
+		pairs = append(pairs, "postgresql.parameters."+strings.TrimLeft(p, " "))
+	}
+	for _, p := range pairs {
+		if err := setPath(after, p); err != nil {
+			return nil, err
+		}
+	}
+	return after, nil
+}
+
+// clone copies a configuration through JSON, which is what it is stored as: numbers keep their digits.
+func clone(m map[string]any) map[string]any {
+	b, err := json.Marshal(m)
+	if err != nil {
+		return map[string]any{}
+	}
+	out := map[string]any{}
+	d := json.NewDecoder(bytes.NewReader(b))
+	d.UseNumber()
+	if d.Decode(&out) != nil || out == nil {
+		return map[string]any{}
+	}
+	return out
+}
+
+// content is what a file holds, or the input, which is called -.
+func (a *app) content(path string) ([]byte, error) {
+	if path == "-" {
+		return io.ReadAll(a.In)
+	}
+	return os.ReadFile(path)
+}
+
+func (a *app) readYAML(path string) (map[string]any, error) {
+	b, err := a.content(path)
+	if err != nil {
+		return nil, err
+	}
+	return parseYAML(path, b)
+}
+
+// parseYAML reads a document that is to be a configuration.
+func parseYAML(name string, b []byte) (map[string]any, error) {
+	v, _, err := yaml11.Read(b, true)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	m, ok := v.(map[string]any)
+	if !ok {
+		return nil, fmt.Errorf("%s: a configuration is a mapping of keys to values", name)
+	}
+	return m, nil
+}
+
+// setPath sets one value. Behind postgresql.parameters all dots belong to the name. null removes the key, and a mapping
+// that is empty then with it.
+func setPath(m map[string]any, pair string) error {
+	path, text, ok := strings.Cut(pair, "=")
+	if !ok || strings.TrimSpace(path) == "" {
+		return fmt.Errorf("Invalid parameter setting %s", pair)
+	}
+	v, _, err := yaml11.Read([]byte(text), true)
+	if err != nil {
+		return fmt.Errorf("%s: %w", pair, err)
+	}
+	keys := strings.Split(strings.TrimSpace(path), ".")
+	if len(keys) > 2 && keys[0] == "postgresql" && keys[1] == "parameters" {
+		keys = []string{keys[0], keys[1], strings.Join(keys[2:], ".")}
+	}
+	put(m, keys, v)
+	return nil
+}
+
+func put(m map[string]any, keys []string, v any) {
+	if len(keys) == 1 {
+		if v == nil {
+			delete(m, keys[0])
+		} else {
+			m[keys[0]] = v
+		}
+		return
+	}
+	inner, ok := m[keys[0]].(map[string]any)
+	if !ok {
+		inner = map[string]any{}
+		m[keys[0]] = inner
+	}
+	put(inner, keys[1:], v)
+	if len(inner) == 0 {
+		delete(m, keys[0])
+	}
+}
+
+func (a *app) editConfig() *cobra.Command {
+	var o acting
+	var ch changes
+	var quiet bool
+	c := a.onCluster("edit-config", "Change the dynamic configuration", func(ctx context.Context, s *session) error {
+		return s.edit(ctx, ch, o, quiet)
+	})
+	c.Flags().BoolVarP(&quiet, "quiet", "q", false, "do not show the changes")
+	ch.flags(c)
+	o.flags(a, c)
+	return c
+}
+
+func (s *session) edit(ctx context.Context, ch changes, o acting, quiet bool) error {
+	a, have := s.app, s.state.Config
+	if !have.Present {
+		return s.errNoConfig()
+	}
+	before := clone(have.Raw) // what cannot be read counts as empty, and is replaced
+	after, err := ch.to(before, a)
+	text := ""
+	switch {
+	case err != nil:
+	case ch.any():
+		text = yamlText(after)
+	default:
+		text, after, err = a.editor(ctx, before, s.config.Scope)
+	}
+	if err != nil {
+		return err
+	}
+	// The input may come from GET /config or from show-config during a DCS outage.
+	if after, err = cluster.Unredact(after, before); err != nil {
+		return err
+	}
+	if reflect.DeepEqual(before, after) {
+		if !quiet {
+			a.say("Not changed")
+		}
+		return nil
+	}
+	if !quiet {
+		a.showDiff(yamlText(before), text)
+	}
+	if err := refused(before, after); err != nil {
+		return err
+	}
+	a.warn(before, after)
+	switch {
+	case o.dry:
+		a.would("write this into the store; pgregent config diff says what it does on each member")
+		return nil
+	case (ch.apply == "-" || ch.replace == "-") && !o.force:
+		a.say("Use --force option to apply changes")
+		return nil
+	}
+	if !o.force {
+		if ok, err := a.confirm("Apply these changes?"); err != nil || !ok {
+			return err
+		}
+	}
+	value := cluster.EncodeConfig(after)
+	author := dcs.Put(cluster.KeyConfigAuthor, cluster.EncodeConfigAuthor(a.author(), have.Version, value))
+	err = s.write(ctx, cluster.KeyConfig, value, have.Version, "Config modification aborted due to concurrent changes",
+		author)
+	if err == nil {
+		a.say("Configuration changed")
+	}
+	return err
+}
+
+// author identifies the operating system user who runs this command, for the record of a configuration change.
+func (a *app) author() string {
+	name := "uid " + strconv.Itoa(os.Getuid())
+	if u, err := user.Current(); err == nil {
+		name = u.Username
+	}
+	if invoker := a.env("SUDO_USER"); invoker != "" {
+		name = invoker + " as " + name
+	}
+	host, _ := os.Hostname()
+	return fmt.Sprintf("%s on %s (edit-config)", name, host)
+}
+
+// refused says why a change is not made: it would bring in values that cannot be used.
+func refused(before, after map[string]any) error {
+	var errs []error
+	for _, f := range cluster.Refused(before, after) {
+		errs = append(errs, errors.New(f.Text))
+	}
+	return errors.Join(errs...)
+}
+
+// warn says what a change brings in that is moved to a limit, means nothing, or is not supported.
+func (a *app) warn(before, after map[string]any) {
+	was, will := cluster.ParseDynamic(before), cluster.ParseDynamic(after)
+	old := slices.Concat(was.Warnings, was.Unsupported)
+	for _, w := range slices.Concat(will.Warnings, will.Unsupported) {
+		if !slices.Contains(old, w) {
+			fmt.Fprintln(a.Err, "warning:", w)
+		}
+	}
+}
+
+// editor has somebody edit the configuration, and returns what was written, and what it means. What cannot be taken is
+// kept in its file: nobody has to write it again.
+func (a *app) editor(ctx context.Context, before map[string]any, name string) (string, map[string]any, error) {
+	program := a.env("EDITOR")
+	for _, p := range []string{"editor", "vi"} {
+		if _, err := exec.LookPath(p); program == "" && err == nil {
+			program = p
+		}
+	}
+	if program == "" {
+		return "", nil, errors.New("EDITOR environment variable is not set. editor or vi are not available")
+	}
+	f, err := os.CreateTemp("", strings.ReplaceAll(name, "/", "_")+"-config-*.yaml")
+	if err != nil {
+		return "", nil, err
+	}
+	keep := false
+	defer func() {
+		if !keep {
+			_ = os.Remove(f.Name())
+		}
+	}()
+	_, err = io.WriteString(f, yamlText(before))
+	if err = errors.Join(err, f.Close()); err != nil {
+		return "", nil, err
+	}
+	cmd := exec.CommandContext(ctx, "sh", "-c", program+` "$1"`, program, f.Name())
+	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.Env = a.In, a.Out, a.Err, a.Environ
+	if err := cmd.Run(); err != nil {
+		if exit := (*exec.ExitError)(nil); errors.As(err, &exit) && exit.ExitCode() > 0 {
+			return "", nil, fmt.Errorf("Editor exited with return code %d", exit.ExitCode())
+		}
+		return "", nil, fmt.Errorf("the editor %q did not end well: %w", program, err)
+	}
+	b, err := os.ReadFile(f.Name())
+	if err != nil {
+		return "", nil, err
+	}
+	after, err := parseYAML("what was edited", b)
+	if err == nil {
+		err = refused(before, after)
+	}
+	if err != nil {
+		keep = true
+		err = fmt.Errorf("%w\nWhat was edited is kept in %s; when it is corrected, `edit-config --replace` takes that file", err, f.Name())
+	}
+	return string(b), after, err
+}

@@ -1,0 +1,49 @@
+package ctl_test
+
+import (
+	"encoding/json"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/ha/rest"
+)
+
+// TestExplain: the sentences of an overview, laid out for people and as JSON. Whether they are true is tried on
+// clusters of all kinds, in internal/sim/simcluster.
+func TestExplain(t *testing.T) {
+	say := program(t, statuses())
+	all := say("explain")
+	for _, part := range []string{
+		"pg1 leads and takes writes, and 1 of 1 others could take over.\n",
+		"  Lost leader:   replaced by pg2 when its lease has run out, after up to 8.5s, and not sooner because\n" +
+			"                 synchronous_mode is off\n",
+		"\npg1 (leader, running)\n  If pg1 is lost now, pg2 takes over after 8.5s at most, and commits that have not reached it by",
+		"\npg2 (replica, running, 1000 bytes behind)\n  pg2 would lead if the leader were lost now.\n",
+		"\nNo outage is remembered.\n",
+	} {
+		require.Contains(t, all, part)
+	}
+	one := say("explain", "pg2")
+	require.Contains(t, one, "  If pg2 is lost now, pg1 goes on leading, and nobody who writes notices.\n")
+	require.NotContains(t, one, "If pg1 is lost now")
+
+	var o rest.Overview
+	require.NoError(t, json.Unmarshal([]byte(say("explain", "-f", "json")), &o))
+	require.Equal(t, "pg1", o.Leader)
+	require.Len(t, o.Members, 2)
+
+	require.Equal(t, "pg3 is not a member of the cluster now: pg1, pg2 are. pg1 leads and takes writes, and 1 of 1 others "+
+		"could take over", say("explain", "pg3"))
+	require.Contains(t, say("explain", "-f", "xml"), `there is no format "xml"`)
+	require.Contains(t, say("explain", "--outage", "2"), "there is no outage 2")
+	require.Equal(t, `--outage is "x", expected a number`, say("explain", "--outage", "x"))
+}
+
+// Without an answer of any member there is the store.
+func TestExplainWithoutMembers(t *testing.T) {
+	all := program(t, nil)("explain")
+	require.Contains(t, all, "pg1 leads as far as the store knows, but does not answer")
+	require.Contains(t, all, "\n  pg2 cannot lead: it does not answer.\n")
+	require.Contains(t, all, "\n  If pg1 is lost now, nobody leads: no other member answers")
+}

@@ -1,0 +1,101 @@
+package ctl
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// announceLoss prints how much WAL a failover loses while the cluster has no leader. The members are asked, because
+// the member key of a stopped server has no position.
+func (s *session) announceLoss(candidate string, answers []rest.Answer) {
+	member, _ := s.state.Member(candidate)
+	has := max(member.ReceiveLSN, member.ReplayLSN, member.Location)
+	last := s.state.Status.Optime
+	exact := s.leaderShutDownCleanly()
+	for _, a := range answers {
+		switch peer := a.Peer(cluster.Member{}); {
+		case a.Member == candidate && peer.Reading:
+			has = 0 // Its WAL may end later than it has read so far.
+		case a.Member == candidate:
+			has = cmp.Or(peer.End.LSN, has)
+		case !exact && peer.End.Timeline == max(s.state.History.Timeline(), 1):
+			last = max(last, peer.End.LSN)
+		}
+	}
+	knownLoss := has != 0 && has < last
+	if s.app.classic && !knownLoss { // patronictl prints nothing.
+		return
+	}
+	if text := describeLoss(candidate, has, last, exact); text != "" {
+		s.app.say("%s", text)
+	}
+}
+
+// describeLoss describes the loss of a failover to a candidate whose WAL ends at has (0 if unknown). last is the
+// highest known position of the previous leader, and exact reports whether its WAL is known to end there.
+func describeLoss(candidate string, has, last wal.LSN, exact bool) string {
+	switch {
+	case has == 0:
+		return fmt.Sprintf("The WAL position of %s is unknown, so it is unknown how much a failover loses", candidate)
+	case has >= last && exact:
+		return ""
+	case has >= last:
+		return fmt.Sprintf("%s has all WAL that is known (up to %v); it is unknown whether the previous leader wrote more",
+			candidate, has)
+	case exact:
+		return fmt.Sprintf("The WAL of the previous leader ends at %v, that of %s at %v: a failover loses %d bytes of WAL",
+			last, candidate, has, last-has)
+	}
+	return fmt.Sprintf("The WAL of the previous leader reached %v, that of %s ends at %v: a failover loses at least "+
+		"%d bytes of WAL", last, candidate, has, last-has)
+}
+
+// leaderShutDownCleanly reports whether the previous leader released the lease and recorded where its WAL ends.
+func (s *session) leaderShutDownCleanly() bool {
+	item, _ := s.snap.Item(lease.KeyLease)
+	record, err := lease.ParseRecord(item.Value)
+	if err != nil || record.State != lease.Released {
+		return false
+	}
+	note, err := cluster.ParseNote(record.Note)
+	// A higher optime was written by a Patroni member that has been the leader since.
+	return err == nil && note.End.LSN != 0 && note.End.LSN >= s.state.Status.Optime
+}
+
+// awaitMove waits for the outcome of a request that was written directly into the DCS.
+func (s *session) awaitMove(ctx context.Context, m move) error {
+	previous := s.state.Leader.Name
+	timeout := time.After(s.state.Config.TTL + moveLimit)
+	tick := time.NewTicker(250 * time.Millisecond)
+	defer tick.Stop()
+	for {
+		if err := s.read(ctx); err != nil {
+			return fmt.Errorf("%s result unknown: %w", m.action, err)
+		}
+		leader, request := s.state.Leader.Name, s.state.Failover
+		switch {
+		case request.Requested():
+		case request.Refused != "":
+			return fmt.Errorf("%s failed: %s", m.action, request.Refused)
+		case leader == "":
+		case m.candidate != "" && leader != m.candidate, leader == previous:
+			return fmt.Errorf("%s failed: %s is the leader", m.action, leader)
+		default:
+			return nil
+		}
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-timeout:
+			return fmt.Errorf("%s result unknown: the request is still pending; see `pgregent explain`", m.action)
+		}
+	}
+}

@@ -1,0 +1,62 @@
+package ctl_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/cmd/internal/ctl"
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/rest"
+)
+
+// TestWhichFile: without a word about it a command takes the file of the machine's only member, and no other when
+// somebody said anything else.
+func TestWhichFile(t *testing.T) {
+	dir, home := t.TempDir(), t.TempDir()
+	write := func(path, scope string) {
+		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o700))
+		require.NoError(t, os.WriteFile(path, []byte("scope: "+scope+"\netcd3: {host: nowhere}\n"), 0o600))
+	}
+	asked := errors.New("asked")
+	scope := func(environ []string, args ...string) string {
+		var out bytes.Buffer
+		var found string
+		root := &cobra.Command{SilenceUsage: true, SilenceErrors: true}
+		root.AddCommand(ctl.Commands(ctl.Env{In: strings.NewReader(""), Out: &out, Err: &out, Members: dir + "/*.yml",
+			Environ: append(environ, "HOME="+home),
+			Open: func(_ context.Context, c *config.Config) (dcs.Store, error) {
+				found = c.Scope
+				return nil, asked
+			},
+			Client: func(*config.Config) (*rest.Client, error) { return rest.NewClient(rest.ClientOptions{}), nil },
+		}, false)...)
+		root.SetArgs(append([]string{"show-config"}, args...))
+		if err := root.ExecuteContext(t.Context()); !errors.Is(err, asked) {
+			return err.Error()
+		}
+		return found
+	}
+	write(dir+"/example.yml", "example")
+	require.Contains(t, scope(nil), "scope is missing: the cluster's name (name the configuration file with -c FILE.yml")
+	write(dir+"/pg1.yml", "member")
+	require.Equal(t, "member", scope(nil))
+	require.Equal(t, "other", scope(nil, "other"), "the store of that file")
+	require.Equal(t, "told", scope([]string{"PATRONI_SCOPE=told", "PATRONI_ETCD3_HOST=elsewhere"}))
+	require.Equal(t, "example", scope(nil, "-c", dir+"/example.yml"))
+	require.Equal(t, "example", scope([]string{"PATRONICTL_CONFIG_FILE=" + dir + "/example.yml"}))
+	require.Contains(t, scope(nil, "-c", dir+"/none.yml"), "not existing")
+	write(home+"/.config/patroni/patronictl.yaml", "own")
+	require.Equal(t, "own", scope(nil))
+	require.NoError(t, os.RemoveAll(home+"/.config"))
+	write(dir+"/pg2.yml", "member")
+	require.Contains(t, scope(nil), "scope is missing", "which of two?")
+}

@@ -1,0 +1,84 @@
+package ctl_test
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/cmd/internal/ctl"
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/ha/rest"
+)
+
+// TestDryRunOfMoves: the command says who would lead and why not the others, by the rules and the order of the leader,
+// and changes nothing.
+func TestDryRunOfMoves(t *testing.T) {
+	replica := func(at int, more string) string {
+		return fmt.Sprintf(`{"state":"running","role":"replica","xlog":{"received_location":%d,"replayed_location":%d},"timeline":2%s}`, at, at, more)
+	}
+	says := map[string]string{
+		"/a": `{"state":"running","role":"primary","xlog":{"location":50331648},"timeline":2,"replication":[
+			{"application_name":"b","state":"streaming"},{"application_name":"c","state":"streaming"},{"application_name":"e","state":"startup"}]}`,
+		"/b": replica(50331648, ""),
+		"/c": replica(50331600, `,"tags":{"failover_priority":5}`),
+		"/d": replica(50331648, `,"watchdog_failed":true`),
+		"/e": replica(50331648, ""),
+	}
+	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+		if q.Method != http.MethodGet {
+			t.Errorf("a dry run asks for %s %s", q.Method, q.URL)
+		}
+		_, _ = io.WriteString(w, says[q.URL.Path])
+	}))
+	defer api.Close()
+	file := filepath.Join(t.TempDir(), "own.yml")
+	require.NoError(t, os.WriteFile(file, []byte("scope: demo\nname: tool\netcd3: {host: nowhere}\n"), 0o600))
+	call := func(leader string, args ...string) string {
+		server := memory.NewServer(dcs.Boottime())
+		txn := dcs.Txn{Then: []dcs.Op{dcs.Put("initialize", []byte("7000000000000000001"))}}
+		if leader != "" {
+			txn.Then = append(txn.Then, dcs.Put("leader", []byte(leader)))
+		}
+		for name := range says {
+			txn.Then = append(txn.Then, dcs.Put("members"+name,
+				fmt.Appendf(nil, `{"api_url":%q,"state":"running","role":"replica"}`, api.URL+name)))
+		}
+		_, err := server.Open("/service/demo").Commit(t.Context(), txn)
+		require.NoError(t, err)
+		var out bytes.Buffer
+		root := &cobra.Command{SilenceUsage: true, SilenceErrors: true}
+		root.AddCommand(ctl.Commands(ctl.Env{In: strings.NewReader(""), Out: &out, Err: &out,
+			Environ: []string{"PATRONICTL_CONFIG_FILE=" + file},
+			Open: func(context.Context, *config.Config) (dcs.Store, error) {
+				return server.Open("/service/demo"), nil
+			},
+			Client: func(*config.Config) (*rest.Client, error) {
+				return rest.NewClient(rest.ClientOptions{}), nil
+			}}, false)...)
+		root.SetArgs(append(args, "--dry-run"))
+		require.NoError(t, root.ExecuteContext(t.Context()))
+		_, text, _ := strings.Cut(out.String(), "\n  ")
+		return "  " + text
+	}
+	require.Equal(t, `  c: would lead, priority 5, WAL received to 0/2FFFFD0
+  b: could lead, but c is at 2@0/2FFFFD0 with priority 5, it at 2@0/3000000 with priority 1
+  e: cannot lead now: it does not stream from the leader
+  d: cannot lead now: it says that it must not lead: its watchdog failed
+Would shut a down in order, hand the lease to c, which is promoted, and start a as a replica of it
+`, call("a", "switchover"))
+	require.Contains(t, call("a", "switchover", "--candidate", "d"),
+		"Would refuse the switchover: no member could lead now")
+	require.Contains(t, call("", "failover", "--candidate", "e"), "Would have e take the lease")
+}

@@ -1,0 +1,97 @@
+package ctl_test
+
+import (
+	"bytes"
+	"context"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/cmd/internal/ctl"
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/ha/rest"
+)
+
+// TestUnusableSettings: no way of the command line writes what cannot be used, under either name, and what is doubtful
+// is said. patronictl writes all of it.
+func TestUnusableSettings(t *testing.T) {
+	const stored = `{"ttl":20,"postgresql":{"parameters":{"max_connections":300}}}`
+	dir := t.TempDir()
+	file := func(name, text string) string {
+		path := filepath.Join(dir, name)
+		require.NoError(t, os.WriteFile(path, []byte(text), 0o700))
+		return path
+	}
+	own, bad := file("own.yml", "scope: demo\nname: tool\netcd3: {host: nowhere}\n"),
+		file("bad.yml", "ttl: 20\npostgresql:\n  parameters:\n  - max_connections: 300\n")
+	editor := file("edit.sh", "#!/bin/sh\ncat "+bad+" > \"$1\"\n")
+	call := func(classic bool, now string, args ...string) (value, said string, err error) {
+		server := memory.NewServer(dcs.Boottime())
+		_, err = server.Open("/service/demo").Commit(t.Context(),
+			dcs.Txn{Then: []dcs.Op{dcs.Put("config", []byte(now))}})
+		require.NoError(t, err)
+		var out, errOut bytes.Buffer
+		env := ctl.Env{In: strings.NewReader(""), Out: &out, Err: &errOut,
+			Environ: []string{"EDITOR=" + editor, "PATH=" + os.Getenv("PATH"), "PATRONICTL_CONFIG_FILE=" + own},
+			Open: func(context.Context, *config.Config) (dcs.Store, error) {
+				return server.Open("/service/demo"), nil
+			},
+			Client: func(*config.Config) (*rest.Client, error) { return rest.NewClient(rest.ClientOptions{}), nil }}
+		root := ctl.Patronictl(env)
+		if !classic {
+			root = &cobra.Command{SilenceUsage: true, SilenceErrors: true}
+			root.AddCommand(ctl.Commands(env, false)...)
+		}
+		root.SetArgs(args)
+		root.SetOut(&out)
+		root.SetErr(&errOut)
+		err = root.ExecuteContext(t.Context())
+		snap, rerr := server.Open("/service/demo").Read(t.Context())
+		require.NoError(t, rerr)
+		it, _ := snap.Item("config")
+		return string(it.Value), errOut.String(), err
+	}
+	const list = "postgresql.parameters is a list, expected a mapping"
+	for _, c := range []struct {
+		want string
+		args []string
+	}{
+		{list, []string{"edit-config", "--force", "--replace", bad}},
+		{list, []string{"edit-config", "--force", "--apply", bad}},
+		{list, []string{"edit-config", "--force", "-s", "postgresql.parameters=[a]"}},
+		{list, []string{"edit-config", "--force"}}, // in the editor
+		{`ttl is "30s", expected a whole number of seconds without a unit: 30`,
+			[]string{"edit-config", "--force", "-s", "ttl=30s"}},
+		{"postgresql.parameters.work_mem is a list", []string{"edit-config", "--force", "-p", "work_mem=[1]"}},
+	} {
+		for _, classic := range []bool{false, true} {
+			value, _, err := call(classic, stored, c.args...)
+			require.ErrorContains(t, err, c.want, "%q", c.args)
+			require.Equal(t, stored, value)
+			if kept := regexp.MustCompile(`kept in (\S+);`).FindStringSubmatch(err.Error()); len(c.args) == 2 {
+				b, err := os.ReadFile(kept[1])
+				require.NoError(t, err)
+				require.Contains(t, string(b), "- max_connections", "nobody has to write it again")
+				require.NoError(t, os.Remove(kept[1]))
+			}
+		}
+	}
+	_, _, err := call(false, stored, "config", "diff", "--replace", bad)
+	require.ErrorContains(t, err, list)
+	_, said, err := call(false, stored, "edit-config", "--force", "-s", "ttll=30", "-s", "pg_hba=[a]", "-s", "ttl=1")
+	require.NoError(t, err)
+	for _, w := range []string{"did you mean ttl?",
+		"pg_hba is not a known setting and is ignored; it belongs into postgresql", "ttl is 1; 3 is used"} {
+		require.Contains(t, said, w)
+	}
+	value, _, err := call(false, `{"ttl":"30s"}`, "edit-config", "--force", "-s", "pause=true")
+	require.NoError(t, err, "what is wrong already hinders nothing")
+	require.JSONEq(t, `{"ttl":"30s","pause":true}`, value)
+}

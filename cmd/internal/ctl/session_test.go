@@ -1,0 +1,129 @@
+package ctl_test
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/cmd/internal/ctl"
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/rest"
+)
+
+// member is the REST API of pg1 while the store is lost, which it has read before.
+func member(t *testing.T) (address string) {
+	t.Helper()
+	var api *httptest.Server
+	api = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case "/store":
+			s := rest.Stored{By: "pg1", At: time.Now(), Silent: true, Error: "it is forbidden"}
+			for key, value := range map[string]string{"initialize": "7712020754714095450", "leader": "pg1",
+				"config": `{"ttl":8,"loop_wait":2,"retry_timeout":3}`,
+				"lease":  `{"epoch":1,"holder":"pg1","nonce":"n","counter":1,"ttl":8,"session":"s","state":"held"}`,
+				"members/pg1": fmt.Sprintf(`{"api_url":%q,"conn_url":"postgres://h:5432/","state":"running","pgregent":"1"}`,
+					api.URL+"/patroni")} {
+				s.Keys = append(s.Keys, rest.StoredKey{Key: key, Value: value, Version: 1, Session: "s"})
+			}
+			b, err := json.Marshal(s)
+			if err == nil {
+				_, _ = w.Write(b)
+			}
+		case "/overview":
+			fmt.Fprint(w, `{"leader":"pg1","summary":"pg1 leads and takes writes, but the store does not answer","outages":[{
+				"kind":"failover","from":"pg2","to":"pg1","notes":[{"member":"pg1","reason":"taking",
+				"detail":"this node is the best"}]}]}`)
+		case "/patroni":
+			fmt.Fprint(w, statuses()["pg1 /patroni"])
+		}
+	}))
+	t.Cleanup(api.Close)
+	return strings.TrimPrefix(api.URL, "http://")
+}
+
+// While the store does not answer, the member tells what it held whose file is used, to all who change nothing.
+func TestWithoutStore(t *testing.T) {
+	at := member(t)
+	refuses := func(context.Context, *config.Config) (dcs.Store, error) { return nil, errors.New("no route") }
+	hangs := func(ctx context.Context, _ *config.Config) (dcs.Store, error) {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	run := func(open func(context.Context, *config.Config) (dcs.Store, error), address string, args ...string) string {
+		var out bytes.Buffer
+		env := ctl.Env{In: strings.NewReader(""), Out: &out, Err: &out, Environ: []string{"PATRONI_SCOPE=demo",
+			"PATRONI_ETCD3_HOST=nowhere", "PATRONI_RESTAPI_CONNECT_ADDRESS=" + address}, Open: open,
+			Client: func(*config.Config) (*rest.Client, error) { return rest.NewClient(rest.ClientOptions{}), nil }}
+		root := &cobra.Command{SilenceUsage: true, SilenceErrors: true}
+		root.AddCommand(ctl.Commands(env, false)...)
+		root.SetArgs(args)
+		if err := root.ExecuteContext(t.Context()); err != nil {
+			fmt.Fprint(&out, err)
+		}
+		return out.String()
+	}
+	began := time.Now()
+	said := run(hangs, at, "explain", "--outage", "1")
+	require.Less(t, time.Since(began), 2*time.Second)
+	require.Contains(t, said, "pg1 leads and takes writes, but the store does not answer.\n")
+	require.Contains(t, said, " pg1 taking: this node is the best\n")
+	for command, want := range map[string]string{"list": "| pg1    | h    | Leader | running |",
+		"whatif": "| pg1, store |", "topology": "| pg1 ",
+		"history": "| TL | LSN", "config dsn": "host=h port=5432", "show-config": "ttl: 8"} {
+		said := run(refuses, at, strings.Fields(command)...)
+		require.Contains(t, said, want)
+		require.Contains(t, said, "The store does not answer here. This is what it held at ")
+		require.Contains(t, said, "\nIts last read failed: it is forbidden\n")
+	}
+	require.Contains(t, run(refuses, at, "pause"), "no route", "nobody writes into what is lost")
+	require.Contains(t, run(refuses, "", "list"), "no route")
+	require.Contains(t, run(refuses, "127.0.0.1:1", "list"), "no route\nnor does the member answer, whose file this is: ")
+
+	// With neither of them nobody waits for long, and is told what to look at.
+	for _, address := range []string{"", "127.0.0.1:1"} {
+		began = time.Now()
+		said = run(hangs, address, "list")
+		require.Less(t, time.Since(began), 4*time.Second)
+		require.Contains(t, said, "the store cannot be read: "+context.DeadlineExceeded.Error()+"\n")
+		require.Regexp(t, "\nsee whether .* can be reached from here, or name the file of a member", said)
+	}
+}
+
+// Below the table stands what the store does not know: who does not answer, and why nobody leads.
+func TestListSaysMoreThanTheStore(t *testing.T) {
+	require.NotContains(t, program(t, statuses())("list"), "answer")
+	one := statuses()
+	delete(one, "pg1 /patroni")
+	said := program(t, one)("list")
+	require.Contains(t, said, "\n pg1 does not answer: what stands above of it is what the store has\n")
+
+	none := statuses()
+	none["leader"], none["pg1 /patroni"] = "nobody", strings.Replace(none["pg2 /patroni"], `"pgregent":{`,
+		`"tags":{"nofailover":true},"pgregent":{`, 1)
+	none["pg2 /patroni"] = none["pg1 /patroni"]
+	said = program(t, none)("list")
+	require.Regexp(t, `\n Nobody leads, so nobody can write: .*nofailover`, said)
+}
+
+// A member whose machine is lost leaves the store after a while, and with it the table: it is named below that.
+func TestListWithoutMember(t *testing.T) {
+	answers := statuses()
+	const line = " pg3 disappeared less than 30m ago: see whether its machine and its agent run\n"
+	require.NotContains(t, program(t, answers)("list"), "disappeared")
+	answers["status"] = `{"optime":5000,"slots":{"pg2":5000},"retain_slots":["pg1","pg2","pg3"]}`
+	require.Contains(t, program(t, answers)("list"), line)
+
+	answers["failsafe_mode"], answers["failsafe"] = "true", `{"pg3":"http://127.0.0.1:1/"}`
+	require.Contains(t, program(t, answers)("list"), "\n pg3 does not answer: it has left the store, ")
+}

@@ -1,0 +1,97 @@
+package ctl_test
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/cmd/internal/ctl"
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/ha/rest"
+)
+
+// program is the command line beside a cluster of which pg1 leads, unless there is an answer to "leader". answers are what its members say at a path of their
+// REST API, which is named like "pg1 /patroni".
+func program(t *testing.T, answers map[string]string) (say func(args ...string) string) {
+	t.Helper()
+	server := memory.NewServer(dcs.Boottime())
+	open := func() dcs.Store { return server.Open("/service/demo") }
+	session, err := open().OpenSession(t.Context(), 1e12)
+	require.NoError(t, err)
+	keys := map[string]string{"initialize": "7712020754714095450", "failsafe": cmp.Or(answers["failsafe"], "{}"),
+		"config": `{"ttl":8,"loop_wait":2,"retry_timeout":3,"failsafe_mode":` + cmp.Or(answers["failsafe_mode"], "false") + `}`,
+		"lease": fmt.Sprintf(`{"epoch":1,"holder":"pg1","nonce":"n","counter":1,"ttl":8,"session":%q,"state":"held"}`,
+			session.ID()), "status": cmp.Or(answers["status"], "{}")}
+	for _, name := range []string{"pg1", "pg2"} {
+		api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if body, ok := answers[name+" "+r.URL.Path]; ok {
+				fmt.Fprint(w, body)
+			} else {
+				w.WriteHeader(http.StatusNotImplemented)
+			}
+		}))
+		t.Cleanup(api.Close)
+		keys["members/"+name] = fmt.Sprintf(`{"api_url":%q,"conn_url":"postgres://h:5432/","version":"4.1.0","pgregent":"1"}`,
+			api.URL+"/patroni")
+	}
+	for key, value := range keys {
+		_, err := open().Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Put(key, []byte(value))}})
+		require.NoError(t, err)
+	}
+	if answers["leader"] == "" {
+		leads := dcs.PutSession("leader", []byte("pg1"), session.ID())
+		_, err = open().Commit(t.Context(), dcs.Txn{Then: []dcs.Op{leads}})
+		require.NoError(t, err)
+	}
+	return func(args ...string) string {
+		var out bytes.Buffer
+		env := ctl.Env{In: strings.NewReader(""), Out: &out, Err: &out,
+			Environ: []string{"PATRONI_SCOPE=demo", "PATRONI_ETCD3_HOST=nowhere"},
+			Open:    func(context.Context, *config.Config) (dcs.Store, error) { return open(), nil },
+			Client:  func(*config.Config) (*rest.Client, error) { return rest.NewClient(rest.ClientOptions{}), nil }}
+		root := &cobra.Command{SilenceUsage: true, SilenceErrors: true}
+		root.AddCommand(ctl.Commands(env, false)...)
+		root.SetArgs(args)
+		if err := root.ExecuteContext(t.Context()); err != nil {
+			return err.Error()
+		}
+		return out.String()
+	}
+}
+
+// statuses are two members that are well.
+func statuses() map[string]string {
+	return map[string]string{
+		"pg1 /patroni": `{"state":"running","role":"primary","xlog":{"location":5000},"timeline":1,"pgregent":{"version":"1","epoch":1}}`,
+		"pg2 /patroni": `{"state":"running","role":"replica","xlog":{"received_location":4000},"timeline":1,"pgregent":{"version":"1"}}`,
+	}
+}
+
+// TestWhatIf: one row for each case, in every format. What the answers are worth is tried on clusters, in
+// internal/sim/simcluster and cmd/e2e/operate.
+func TestWhatIf(t *testing.T) {
+	run := program(t, statuses())
+	say := func(args ...string) string { return run(append([]string{"whatif"}, args...)...) }
+	var rows []map[string]any
+	require.NoError(t, json.Unmarshal([]byte(say("-f", "json", "--lost", "pg1", "--lost", "pg2,pg1")), &rows))
+	require.Equal(t, []map[string]any{
+		{"Lost": []any{"pg1"}, "Leader": "pg2", "Outage": 8.5, "Writes": true, "Why": "", "Remedies": []any{},
+			"Commits": "what has not reached pg2 is lost: 1000 bytes of WAL now"},
+		{"Lost": []any{"pg1", "pg2"}, "Leader": "", "Outage": nil, "Writes": false, "Commits": "",
+			"Why": "no other member answers", "Remedies": []any{"pg1 comes back", "pg2 comes back"}},
+	}, rows)
+	require.Contains(t, say(), "| pg2  | pg1    |    0 s | yes    | none is lost")
+	require.Contains(t, say("--lost", "pg1,pg2"), "What would help: pg1 comes back; or pg2 comes back")
+	require.Contains(t, say("--lost", "pg3"), `"pg3" is not a member`)
+}

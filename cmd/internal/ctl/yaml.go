@@ -1,0 +1,259 @@
+package ctl
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/pgregent/pgregent/cmd/internal/yaml11"
+	"github.com/pgregent/pgregent/ha/cluster"
+)
+
+// YAML as Python's safe_dump writes it (PyYAML 6, allow_unicode, width 200), which is what people have in their scripts
+// and their eyes. Go's libraries read the same, but write something else: long lines, texts of several lines and signs
+// beyond Unicode's first plane come out in another form.
+
+// yamlWidth is the column behind which lines are folded.
+const yamlWidth = 200
+
+const yamlBreaks = "\n\u0085\u2028\u2029"
+
+//nolint:gochecknoglobals // compiled once
+var (
+	yamlPieces = regexp.MustCompile(` +|[` + yamlBreaks + `]+|[^ ` + yamlBreaks + `]+`)
+	// yamlDouble finds what only double quotes can hold: what is not printed, and spaces beside line breaks.
+	yamlDouble = regexp.MustCompile(`[^\n -~\x{85}\x{a0}-\x{fefe}\x{ff00}-\x{fffd}\x{10000}-\x{10fffe}]| [` +
+		yamlBreaks + `]|[` + yamlBreaks + `] `)
+	// yamlSingle finds what would mean something else without quotes, and yamlSingleFlow what does so between brackets.
+	yamlSingle = regexp.MustCompile(`^(?:---|\.\.\.|[-?](?: |$)|[ #,\[\]{}&*!|>'"%@` + "`" + `])|:(?: |$)| #| $|[` +
+		yamlBreaks + `]`)
+	yamlSingleFlow = regexp.MustCompile(`[,?\[\]{}:]`)
+)
+
+func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
+
+// yamlText is a mapping or a list as a document in block form.
+func yamlText(v any) string {
+	var w yamlWriter
+	w.block(v, "", 0)
+	return w.String() + "\n"
+}
+
+// yamlFlow is a mapping or a list on one line, or more where it is long.
+func yamlFlow(v any) string {
+	w := yamlWriter{flow: true}
+	w.inline(v, 2)
+	return w.String()
+}
+
+// yamlWriter writes, and knows where on the line it is.
+type yamlWriter struct {
+	strings.Builder
+	column int
+	flow   bool
+}
+
+func (w *yamlWriter) put(text string) {
+	w.WriteString(text)
+	if i := strings.LastIndexAny(text, yamlBreaks); i >= 0 {
+		w.column, text = -1, text[i:]
+	}
+	w.column += utf8.RuneCountInString(text)
+}
+
+func newLine(indent int) string { return "\n" + strings.Repeat(" ", indent) }
+
+// size is the number of things in a mapping or a list; anything else has none.
+func size(v any) int {
+	switch v := v.(type) {
+	case map[string]any:
+		return len(v)
+	case []any:
+		return len(v)
+	}
+	return 0
+}
+
+// block writes a value behind what separates it from the text before. Further lines of it stand at indent.
+func (w *yamlWriter) block(v any, before string, indent int) {
+	w.put(before)
+	if size(v) == 0 {
+		w.inline(v, indent)
+		return
+	}
+	next := ""
+	list, _ := v.([]any)
+	for _, e := range list {
+		w.put(next + "-")
+		w.block(e, " ", indent+2)
+		next = newLine(indent)
+	}
+	m, _ := v.(map[string]any)
+	for _, k := range sortedKeys(m) {
+		w.put(next)
+		next = newLine(indent)
+		inner, apart := indent+2, " "
+		if !w.key(k, inner) {
+			w.put(next)
+		} else if size(m[k]) > 0 {
+			if _, ok := m[k].([]any); ok {
+				inner = indent
+			}
+			apart = newLine(inner)
+		}
+		w.put(":")
+		w.block(m[k], apart, inner)
+	}
+}
+
+// inline writes a value that is one text or number, empty, or in brackets.
+func (w *yamlWriter) inline(v any, indent int) {
+	switch v := v.(type) {
+	case []any:
+		w.put("[")
+		for i, e := range v {
+			w.item(i, indent)
+			w.inline(e, indent+2)
+		}
+		w.put("]")
+	case map[string]any:
+		w.put("{")
+		for i, k := range sortedKeys(v) {
+			w.item(i, indent)
+			if !w.key(k, indent+2) {
+				w.space(" ", indent)
+			}
+			w.put(": ")
+			w.inline(v[k], indent+2)
+		}
+		w.put("}")
+	case string:
+		w.text(v, indent, true)
+	default:
+		w.put(yamlScalar(v))
+	}
+}
+
+// item writes what stands before an item in brackets.
+func (w *yamlWriter) item(i, indent int) {
+	if i == 0 {
+		w.space("", indent)
+		return
+	}
+	w.put(",")
+	w.space(" ", indent)
+}
+
+// space writes a space, or a new line where this one is full.
+func (w *yamlWriter) space(space string, indent int) {
+	if w.column > yamlWidth {
+		space = newLine(indent)
+	}
+	w.put(space)
+}
+
+// key writes a key, and says whether it is one without a question mark.
+func (w *yamlWriter) key(k string, indent int) bool {
+	simple := k != "" && utf8.RuneCountInString(k) <= 122 && !strings.ContainsAny(k, yamlBreaks)
+	if !simple {
+		w.put("? ")
+	}
+	w.text(k, indent, !simple)
+	return simple
+}
+
+// text writes a text in the plainest form that is read as the same. A line is folded at a single space; a line break is
+// an empty line.
+func (w *yamlWriter) text(text string, indent int, fold bool) {
+	quote := ""
+	switch {
+	case yamlDouble.MatchString(text):
+		w.double([]rune(text), indent, fold)
+		return
+	case !yaml11.IsText(text), yamlSingle.MatchString(text), w.flow && yamlSingleFlow.MatchString(text):
+		quote, text = "'", strings.ReplaceAll(text, "'", "''")
+	}
+	w.put(quote)
+	pieces := yamlPieces.FindAllString(text, -1)
+	for i, p := range pieces {
+		switch {
+		case fold && p == " " && i > 0 && i < len(pieces)-1 && w.column > yamlWidth:
+			p = newLine(indent)
+		case strings.ContainsAny(p, yamlBreaks):
+			if p[0] == '\n' {
+				p = "\n" + p
+			}
+			p += strings.Repeat(" ", indent)
+		}
+		w.put(p)
+	}
+	w.put(quote)
+}
+
+// double writes in double quotes. A line is folded at a space or beside what is escaped.
+func (w *yamlWriter) double(text []rune, indent int, fold bool) {
+	w.put(`"`)
+	wasEscaped := false
+	for i, r := range text {
+		escape := yamlEscape(r)
+		w.put(escape)
+		rest, width := text[i:], yamlWidth
+		if escape != "" {
+			rest, width = text[i+1:], yamlWidth+1
+		}
+		if fold && w.column > width && i > 0 && i < len(text)-1 && (r == ' ' || escape != "" || wasEscaped) {
+			w.put(`\` + newLine(indent))
+			if rest[0] == ' ' {
+				w.put(`\`)
+			}
+		}
+		if escape == "" {
+			w.put(string(r))
+		}
+		wasEscaped = escape != ""
+	}
+	w.put(`"`)
+}
+
+// yamlEscape is a sign behind a backslash; empty: it stands for itself.
+func yamlEscape(r rune) string {
+	i := slices.Index([]rune("\x00\a\b\t\n\v\f\r\x1b\"\\"+yamlBreaks[1:]), r)
+	switch {
+	case i >= 0:
+		return `\` + `0abtnvfre"\NLP`[i:i+1]
+	case r >= ' ' && r <= '~', r >= 0xa0 && r <= 0xfffd && r != 0xfeff:
+		return ""
+	case r <= 0xff:
+		return fmt.Sprintf(`\x%02X`, r)
+	case r <= 0xffff:
+		return fmt.Sprintf(`\u%04X`, r)
+	}
+	return fmt.Sprintf(`\U%08X`, r)
+}
+
+// yamlScalar writes what is no text. A fraction or an exponent makes a number of JSON a float, as in Python.
+func yamlScalar(v any) string {
+	if v == nil {
+		return "null"
+	}
+	n, _ := v.(json.Number)
+	if !strings.ContainsAny(string(n), ".eE") {
+		return fmt.Sprint(v)
+	}
+	f, err := n.Float64()
+	switch {
+	case err != nil && f < 0:
+		return "-.inf"
+	case err != nil:
+		return ".inf"
+	}
+	text := cluster.PythonFloat(f)
+	if !strings.Contains(text, ".") {
+		text = strings.Replace(text, "e", ".0e", 1)
+	}
+	return text
+}

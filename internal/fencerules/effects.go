@@ -1,0 +1,75 @@
+package fencerules
+
+import "time"
+
+// Effect is an action that the caller of a Machine must perform. The set of effects is closed.
+type Effect interface{ effect() }
+
+// Effects on processes.
+type (
+	// Signal requests a fast (ModeFast) or immediate (ModeImmediate) shutdown from the postmaster.
+	Signal struct{ Mode Mode }
+	// Kill is one round of SIGKILL: first to the postmaster, so that it stops forking, then to all its descendants.
+	// Because a fork can race with it, it is repeated until Left reports that no process remains. SIGKILL also
+	// terminates stopped processes, and a process blocked on disk I/O never returns to user space to respond to a
+	// client.
+	//
+	// The caller must call Killing before sending the signal, and Killed once it is pending in every process.
+	Kill struct {
+		Anew bool // first round: no process has been signaled yet
+	}
+	// Freeze sends SIGSTOP to all client backends, including new ones, until StopFreezing or Kill. It is a cheap
+	// substitute for a fast shutdown: the backends acknowledge nothing more, while walsenders still ship their WAL. The
+	// next step is SIGKILL. The caller must call Frozen once all backends that existed at the start are stopped.
+	Freeze struct{}
+	// StopFreezing cancels Freeze, because the process IDs may soon be reused.
+	StopFreezing struct{}
+	// Kernel sets the kernel timer that kills the guard itself. An At of 0 clears it.
+	Kernel struct{ At time.Duration }
+	// Admit lets TCP clients connect until the given time, if admission control is active.
+	Admit struct{ Until time.Duration }
+	// AdmitAll lifts admission control because no primary remains.
+	AdmitAll struct{}
+)
+
+// Effects on files, observers and the agent.
+type (
+	// Mark writes standby.signal once the server is up as a primary, or as soon as it is Gone. The caller must then
+	// call Marked.
+	Mark struct{}
+	// Prove polls pg_control until its state is "shut down" or the server is Gone. In the first case the caller must
+	// call Proved.
+	Prove struct{}
+	// Gone reports that all server processes have exited, so their resources can be released.
+	Gone struct{}
+	// Closed reports that the epoch is closed permanently. No write of it can be acknowledged any more, so the watchdog
+	// can be disarmed.
+	Closed struct{ Proof Proof }
+	// Answer responds to the requester of Stop, Retire or Close, with the proof of completion.
+	Answer struct {
+		To    any
+		Proof Proof
+	}
+	// Release releases the lease of a closed epoch on behalf of an agent that was killed.
+	Release struct {
+		Epoch uint64
+		Proof Proof
+	}
+	// Push sends an event to the agent immediately.
+	Push struct{ Event Event }
+)
+
+func (Signal) effect()       {}
+func (Kill) effect()         {}
+func (Freeze) effect()       {}
+func (StopFreezing) effect() {}
+func (Kernel) effect()       {}
+func (Admit) effect()        {}
+func (AdmitAll) effect()     {}
+func (Mark) effect()         {}
+func (Prove) effect()        {}
+func (Gone) effect()         {}
+func (Closed) effect()       {}
+func (Answer) effect()       {}
+func (Release) effect()      {}
+func (Push) effect()         {}

@@ -1,0 +1,186 @@
+package fencerules
+
+import "time"
+
+// escalation is the progress of the shutdown sequence: fast shutdown, immediate shutdown, SIGKILL. Once started it runs
+// to completion, because a server that is shutting down no longer serves clients (hazard A5). If the deadline is
+// extended meanwhile, a fast shutdown gets fastShutdownGrace in total, because an immediate shutdown would lose the WAL
+// that walsenders have not shipped yet.
+type escalation struct {
+	stage     stage
+	startedAt time.Duration // start of stageFast
+	at        time.Duration // when the next step is due
+	frozen    bool          // in stageFrozen: all sessions that existed at its start are stopped
+	by        time.Duration // the deadline when stageFrozen began
+}
+
+type stage int
+
+const (
+	stageNone stage = iota
+	stageFast
+	stageFrozen // replaces stageFast and stageImmediate when there are many sessions
+	stageImmediate
+	stageKill
+)
+
+// setEscalation replaces the escalation state.
+func (m *Machine) setEscalation(l escalation) {
+	if m.escalation.stage == stageFrozen && l.stage != stageKill {
+		m.emit(StopFreezing{})
+	}
+	m.escalation = l
+}
+
+// Ending reports whether the shutdown sequence has started, because of the deadline or a kill request.
+func (m *Machine) Ending() bool { return m.escalation.stage != stageNone }
+
+// Endless reports whether there is no deadline because the cluster is paused.
+func (m *Machine) Endless(now time.Duration) bool { return m.state.Deadline-now > noDeadline }
+
+// Arm sets the kernel timer whenever a primary may be running. The timer is cleared only after SIGKILL was sent to all
+// its processes or they have exited, so a guard that freezes at any point in between cannot keep the primary alive. The
+// timer must be set before forking a primary and before responding to a request that creates one or moves the deadline.
+// Call Arm after every other input too.
+func (m *Machine) Arm(now time.Duration) []Effect {
+	m.armKernel(now)
+	return m.takeEffects()
+}
+
+func (m *Machine) armKernel(now time.Duration) {
+	switch {
+	// An adopted postmaster would survive the guard's death.
+	case !m.hasPrimary() || m.Endless(now) || m.state.Postmaster.Foreign:
+		m.setKernel(0)
+	case m.state.Open && m.escalation.stage != stageKill:
+		m.setKernel(m.kernelDeadline)
+	}
+}
+
+func (m *Machine) setKernel(at time.Duration) {
+	if at != m.kernelTimer {
+		m.kernelTimer = at
+		m.emit(Kernel{At: at})
+	}
+}
+
+// setDeadline moves the deadline. If it is in the past, the escalation still gets its full time before the kernel timer
+// fires.
+func (m *Machine) setDeadline(now, at time.Duration) {
+	m.state.Deadline = at
+	m.kernelDeadline = max(at, now) + kernelTimerDelay
+}
+
+// Next returns the time at which Step must be called, unless other input arrives first. ok is false if nothing is
+// scheduled.
+func (m *Machine) Next(now time.Duration) (at time.Duration, ok bool) {
+	switch m.escalation.stage {
+	case stageKill, stageFast:
+		return m.escalation.at, true
+	case stageFrozen:
+		return min(m.escalation.at, m.state.Deadline), true // the deadline may have been shortened
+	case stageImmediate:
+		return m.escalation.at + killDelay, true
+	}
+	switch {
+	case !m.state.Open || m.Endless(now):
+		return 0, false
+	case m.awaitingAgent():
+		return min(m.agentLoss.until, m.fenceAt()), true
+	}
+	return m.fenceAt(), true
+}
+
+func (m *Machine) due(now time.Duration) bool {
+	at, ok := m.Next(now)
+	return ok && now >= at
+}
+
+// Counts reports whether the step that is due depends on the number of the postmaster's children. Only then do Step,
+// Stop, Close and Retire use their children argument.
+func (m *Machine) Counts(now time.Duration) bool {
+	inTime := m.escalation.stage == stageNone && m.hasPrimary() && now < m.state.Deadline
+	return m.due(now) && !m.state.Postmaster.Foreign && (m.escalation.stage == stageFast || inTime)
+}
+
+// Step performs the step that is due, if any.
+func (m *Machine) Step(now time.Duration, children int) []Effect {
+	m.step(now, children)
+	return m.takeEffects()
+}
+
+func (m *Machine) step(now time.Duration, children int) {
+	if !m.due(now) {
+		return
+	}
+	switch m.escalation.stage {
+	case stageFrozen:
+		// Dying processes compete for the CPU and stopped ones do not, so stop all of them first if the deadline
+		// allows.
+		if !m.escalation.frozen && now < min(m.escalation.by, m.state.Deadline) {
+			m.escalation.at = now + killInterval
+			return
+		}
+		m.kill(now)
+	case stageKill, stageImmediate:
+		m.kill(now)
+	case stageFast:
+		if !m.state.Postmaster.Foreign && children > maxForImmediateStop {
+			m.kill(now)
+			return
+		}
+		m.escalation.stage = stageImmediate
+		m.emit(Signal{ModeImmediate})
+	case stageNone:
+		if now < m.fenceAt() {
+			m.retireWithoutAgent(now, children)
+			return
+		}
+		if !m.hasPrimary() {
+			m.closeEpoch(ProofEmpty) // no primary runs in this epoch
+			m.emit(Push{Event{Kind: EventFenced, Epoch: m.state.Epoch}})
+			return
+		}
+		if left := m.state.Deadline - now; left > 0 && m.tooManyToStopGracefully(children, left) {
+			m.setEscalation(escalation{stage: stageFrozen, at: m.state.Deadline - left/2, by: m.state.Deadline})
+			m.emit(Freeze{})
+			return
+		}
+		m.setEscalation(escalation{stage: stageFast, startedAt: now, at: m.state.Deadline})
+		m.emit(Signal{ModeFast})
+	}
+}
+
+// tooManyToStopGracefully reports whether the postmaster's children cannot all exit in the given time. Hundreds of
+// exiting backends would starve the guard of CPU when SIGKILL is due; delays of up to six seconds were measured. An
+// adopted server is always signaled, because its shutdown must not depend on a guard that may die meanwhile.
+func (m *Machine) tooManyToStopGracefully(children int, within time.Duration) bool {
+	return !m.state.Postmaster.Foreign && time.Duration(children)*sessionExitCost > within*time.Duration(m.cpus)
+}
+
+// Frozen records that all sessions that existed at the time of Freeze are stopped.
+func (m *Machine) Frozen() { m.escalation.frozen = m.escalation.stage == stageFrozen }
+
+func (m *Machine) kill(now time.Duration) {
+	first := m.escalation.stage != stageKill
+	if first {
+		m.setEscalation(escalation{stage: stageKill})
+	}
+	m.escalation.at = now + killInterval
+	m.emit(Kill{Anew: first})
+}
+
+// Killing records the number of processes just before the first of them is sent SIGKILL.
+func (m *Machine) Killing(processes int) []Effect {
+	if processes > maxForImmediateStop && m.kernelTimer != 0 {
+		m.setKernel(m.kernelDeadline + massKillExtension)
+	}
+	return m.takeEffects()
+}
+
+// Killed records that SIGKILL is pending in every process that could respond to a client. It clears the kernel timer,
+// which would now only kill a guard that is still needed.
+func (m *Machine) Killed() []Effect {
+	m.setKernel(0)
+	return m.takeEffects()
+}

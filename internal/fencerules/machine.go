@@ -1,0 +1,265 @@
+package fencerules
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// Machine is the state machine of one guard. It is not safe for concurrent use.
+type Machine struct {
+	state          State
+	cpus           int
+	kernelDeadline time.Duration // when the kernel kills a frozen guard
+	kernelTimer    time.Duration // current setting of the kernel timer; 0 if cleared
+	clockJumps     []clockJump   // recent forward jumps of the wall clock
+	escalation     escalation
+	occupied       bool     // see Occupied
+	marking        bool     // standby.signal is not written yet
+	proving        bool     // pg_control is being watched
+	waiters        []waiter // requests waiting for the server to stop
+	closeProof     Proof    // proof with which the last epoch was closed
+	agentLoss      agentLoss
+	effects        []Effect // accumulated for the current input
+}
+
+// waiter is a request that completes when all processes have exited or, with acceptShutdownProof, when pg_control
+// proves a shutdown.
+type waiter struct {
+	to                  any
+	close               uint64 // the epoch to close on completion; 0 for none
+	acceptShutdownProof bool
+
+	noRequester bool // created by retireWithoutAgent
+}
+
+// clockJump is a forward jump of the wall clock.
+type clockJump struct{ at, by time.Duration }
+
+// New returns the Machine of a newly started guard. cpus is the number of CPUs available to PostgreSQL.
+func New(cpus int) *Machine { return &Machine{cpus: cpus, closeProof: ProofEmpty} }
+
+// State returns the current state.
+func (m *Machine) State() State { return m.state }
+
+// Busy reports whether a postmaster or any of its orphans is running.
+func (m *Machine) Busy() bool { return m.state.Postmaster.Running || m.state.Orphans > 0 }
+
+// Occupied reports whether a postmaster was started or adopted and Left has not yet confirmed that all its processes
+// have exited.
+func (m *Machine) Occupied() bool { return m.occupied }
+
+// hasPrimary reports whether any process remains of a primary that belongs to the last epoch or to no epoch.
+func (m *Machine) hasPrimary() bool {
+	p := m.state.Postmaster
+	return m.Busy() && p.Primary && (p.Epoch == m.state.Epoch || p.Epoch == 0)
+}
+
+func (m *Machine) emit(e Effect) { m.effects = append(m.effects, e) }
+
+// takeEffects returns and clears the accumulated effects.
+func (m *Machine) takeEffects() []Effect {
+	e := m.effects
+	m.effects = nil
+	return e
+}
+
+// CheckOpen returns the error that Open would return: ErrRunning if a primary of an earlier epoch is still running, or
+// ErrNoEpoch if the epoch is not higher than all earlier ones. A closed epoch never reopens.
+func (m *Machine) CheckOpen(t Term) error {
+	p := m.state.Postmaster
+	unclaimed := p.Epoch == 0 && m.escalation.stage == stageNone
+	if m.Busy() && p.Primary && !unclaimed {
+		return fmt.Errorf("%w: a primary of epoch %d", ErrRunning, p.Epoch)
+	}
+	if t.Epoch <= m.state.Epoch {
+		return fmt.Errorf("%w: epoch %d is not above %d", ErrNoEpoch, t.Epoch, m.state.Epoch)
+	}
+	return nil
+}
+
+// Open opens an epoch. A running primary that has no epoch yet, such as an adopted one, joins it. See CheckOpen for the
+// errors.
+func (m *Machine) Open(now time.Duration, t Term) ([]Effect, error) {
+	if err := m.CheckOpen(t); err != nil {
+		return nil, err
+	}
+	m.state.Epoch = t.Epoch
+	m.state.Open = true
+	m.state.HeadStart = t.HeadStart
+	m.agentLoss.alone = t.Alone
+	m.setDeadline(now, m.adjustForClockJumps(now, t))
+	if p := &m.state.Postmaster; p.Running && p.Primary {
+		p.Epoch = t.Epoch
+		m.armKernel(now)
+		m.startMark()
+	}
+	return m.takeEffects(), nil
+}
+
+// Extend moves the deadline of the open epoch, later or earlier. It returns ErrNoEpoch if t.Epoch is not open or its
+// deadline has passed.
+func (m *Machine) Extend(now time.Duration, t Term) ([]Effect, error) {
+	if !m.state.Open || t.Epoch != m.state.Epoch {
+		return nil, fmt.Errorf("%w: epoch %d", ErrNoEpoch, t.Epoch)
+	}
+	if now >= m.state.Deadline {
+		return nil, fmt.Errorf("%w: the deadline of epoch %d has passed", ErrNoEpoch, t.Epoch)
+	}
+	m.state.HeadStart = t.HeadStart
+	m.agentLoss.alone = t.Alone
+	m.setDeadline(now, m.adjustForClockJumps(now, t))
+	switch m.escalation.stage {
+	case stageFast:
+		m.escalation.at = min(m.state.Deadline, max(m.escalation.at, m.escalation.startedAt+fastShutdownGrace))
+	case stageImmediate:
+		m.escalation.at = min(m.escalation.at, m.state.Deadline)
+	}
+	m.armKernel(now)
+	m.admit()
+	return m.takeEffects(), nil
+}
+
+// Live returns ErrNoEpoch unless the epoch is open and its deadline has not passed.
+func (m *Machine) Live(now time.Duration, epoch uint64) error {
+	if !m.state.Open || epoch != m.state.Epoch {
+		return fmt.Errorf("%w: epoch %d is not open", ErrNoEpoch, epoch)
+	}
+	if now >= m.state.Deadline {
+		return fmt.Errorf("%w: the deadline of epoch %d has passed", ErrNoEpoch, epoch)
+	}
+	return nil
+}
+
+// AllowPromote marks the running replica as a primary of the epoch, before its promotion. The epoch must be Live.
+func (m *Machine) AllowPromote(now time.Duration, epoch uint64) ([]Effect, error) {
+	if err := m.Live(now, epoch); err != nil {
+		return nil, err
+	}
+	if !m.state.Postmaster.Running || m.escalation.stage != stageNone {
+		return nil, errors.New("no postmaster runs, or it is being stopped")
+	}
+	m.state.Postmaster.Primary = true
+	m.state.Postmaster.Epoch = epoch
+	m.armKernel(now)
+	m.admit()
+	m.startMark()
+	return m.takeEffects(), nil
+}
+
+// Vacant returns ErrRunning if the previous server prevents a start: two postmasters would be two writers, and an
+// orphan can still acknowledge a write.
+func (m *Machine) Vacant() error {
+	switch {
+	case m.Busy():
+		return ErrRunning
+	case m.marking:
+		return fmt.Errorf("%w: standby.signal is being written after the last one; try again", ErrRunning)
+	}
+	return nil
+}
+
+// Starting must be called immediately before forking a primary. It checks the epoch again, because the preparations may
+// have been slow, and sets the kernel timer.
+func (m *Machine) Starting(now time.Duration, epoch uint64) ([]Effect, error) {
+	if err := m.Live(now, epoch); err != nil {
+		return nil, err
+	}
+	if !m.Endless(now) {
+		m.setKernel(m.kernelDeadline)
+	}
+	return m.takeEffects(), nil
+}
+
+// Started records that a postmaster was started. epoch is used only for a primary.
+func (m *Machine) Started(pid int, primary bool, epoch uint64) []Effect {
+	m.setPostmaster(Postmaster{Running: true, PID: pid, Primary: primary})
+	if primary {
+		m.state.Postmaster.Epoch = epoch
+		m.admit()
+		m.startMark()
+	}
+	return m.takeEffects()
+}
+
+// Adopted records that the guard has taken charge of a postmaster that it did not start.
+func (m *Machine) Adopted(pid int, primary bool) []Effect {
+	m.setPostmaster(Postmaster{Running: true, PID: pid, Foreign: true, Primary: primary})
+	return m.takeEffects()
+}
+
+func (m *Machine) setPostmaster(p Postmaster) {
+	m.setEscalation(escalation{})
+	m.occupied = true
+	m.state.Postmaster = p
+}
+
+// FoundPrimary records that the server accepts writes, regardless of who promoted it. If an epoch is open, its deadline
+// now applies. Otherwise the server still counts as a primary, and closing or retiring the next epoch stops it.
+func (m *Machine) FoundPrimary(now time.Duration) []Effect {
+	p := &m.state.Postmaster
+	if !p.Running || p.Primary {
+		return nil
+	}
+	p.Primary = true
+	if m.state.Open {
+		p.Epoch = m.state.Epoch
+	}
+	m.armKernel(now)
+	m.admit()
+	m.startMark()
+	return m.takeEffects()
+}
+
+// admit lets TCP clients connect until the deadline.
+func (m *Machine) admit() {
+	if m.state.Open && m.hasPrimary() {
+		m.emit(Admit{Until: m.state.Deadline})
+	}
+}
+
+// startMark requests standby.signal. It must not be written before the server is up as a primary, or the server would
+// read it (hazard A17).
+func (m *Machine) startMark() {
+	if m.marking {
+		return
+	}
+	m.marking = true
+	m.state.Postmaster.AtRest = false
+	m.emit(Mark{})
+}
+
+// Marked records the result of a Mark effect for the postmaster with the given process ID.
+func (m *Machine) Marked(pid int, written bool) {
+	m.marking = false
+	if pid == m.state.Postmaster.PID {
+		m.state.Postmaster.AtRest = written
+	}
+}
+
+// adjustForClockJumps returns the deadline of a renewal, minus the wall clock jumps since it was sent.
+func (m *Machine) adjustForClockJumps(now time.Duration, t Term) time.Duration {
+	for _, l := range m.clockJumps {
+		if t.Sent != 0 && t.Sent < l.at && !t.Endless(now) {
+			t.Deadline -= l.by
+		}
+	}
+	return t.Deadline
+}
+
+// Jumped records that the wall clock was set forward. The machine may have been paused for that long without noticing,
+// so the jump is subtracted from the deadline. The next renewal sent after the jump restores a full deadline. An
+// administrator who sets the clock forward causes at most one demotion.
+func (m *Machine) Jumped(now, by time.Duration) []Effect {
+	if by < minClockJump {
+		return nil
+	}
+	m.clockJumps = append(slices.DeleteFunc(m.clockJumps, func(l clockJump) bool { return now-l.at > time.Hour }), clockJump{now, by})
+	if !m.state.Open || m.Endless(now) {
+		return nil
+	}
+	m.setDeadline(now, m.state.Deadline-by)
+	m.emit(Push{Event{Kind: EventJump, Epoch: m.state.Epoch, By: by}})
+	return m.takeEffects()
+}

@@ -1,0 +1,138 @@
+// Package fencerules is the state machine of the guard in package fence. It tracks the open epoch and its deadline, the
+// server and its role, the progress of a shutdown, and the proof that an epoch is over. It implements the guard's part
+// of the lease protocol in docs/protocol.md.
+//
+// The package performs no I/O. The caller passes requests, observations and the current time to a Machine, which
+// returns an error or a list of effects. The caller must perform the effects immediately and in order, before it
+// responds to the request. Package fence does so with Linux signals and timers, and package simcluster with simulated
+// processes.
+//
+// All times are readings of the deadline clock, which is CLOCK_BOOTTIME in production.
+package fencerules
+
+import (
+	"errors"
+	"time"
+)
+
+// Timing of the escalation. Fencing completes within lease.FenceBound of the deadline; lease.Validity relies on that.
+const (
+	killDelay        = 200 * time.Millisecond // from SIGQUIT to SIGKILL
+	kernelTimerDelay = 300 * time.Millisecond // from the deadline until the kernel kills a stalled guard
+	// added to kernelTimerDelay once the guard is killing many processes, so that it can finish
+	massKillExtension = 200 * time.Millisecond
+	killInterval      = 10 * time.Millisecond  // between rounds of SIGKILL
+	fastShutdownGrace = 3 * time.Second        // for a fast shutdown whose lease is renewed after it started
+	retiredTimeout    = 30 * time.Second       // for the archiver and walsenders to exit after a shutdown proof
+	minClockJump      = 100 * time.Millisecond // smaller jumps are within the assumed clock drift
+	noDeadline        = 24 * time.Hour         // a more distant deadline means that the cluster is paused (hazard A20)
+)
+
+// maxForImmediateStop is the number of processes above which SIGQUIT is skipped at the deadline. Their signal handlers
+// would starve the guard of the CPU time that it needs to send SIGKILL, which runs no code in the target.
+const maxForImmediateStop = 50
+
+// sessionExitCost is the CPU time that a session needs to exit gracefully. The slowest machine measured, with 10 µs
+// page faults, took 17 ms; a tenth of that is typical. SIGKILL costs an eighth as much.
+const sessionExitCost = 20 * time.Millisecond
+
+// Errors returned by a Machine; test for them with errors.Is.
+var (
+	ErrRunning = errors.New("a postmaster is running, or not all of the last one is gone")
+	ErrNoEpoch = errors.New("the epoch is not open, or its deadline has passed")
+)
+
+// Mode is how a postmaster is stopped (PostgreSQL documentation, "Shutting Down the Server").
+type Mode string
+
+// The stop modes.
+const (
+	ModeFast      Mode = "fast"      // SIGINT: sessions are terminated and a shutdown checkpoint is written
+	ModeImmediate Mode = "immediate" // SIGQUIT: all processes exit immediately; the next start runs crash recovery
+	ModeKill      Mode = "kill"      // SIGKILL to the postmaster and every descendant until none is left
+)
+
+// Term is an epoch with its deadline. Deadline and Sent are readings of dcs.Boottime.
+type Term struct {
+	Epoch     uint64        `json:"epoch"`
+	Deadline  time.Duration `json:"deadline"`
+	HeadStart time.Duration `json:"head_start,omitempty"` // how long before Deadline the fast shutdown starts
+	// Sent is when the first request of the renewal that yielded Deadline was sent; 0 if unknown.
+	Sent     time.Duration `json:"sent,omitempty"`
+	TTL      time.Duration `json:"ttl,omitempty"`       // TTL of the lease, for the watchdog
+	LoopWait time.Duration `json:"loop_wait,omitempty"` // for the watchdog
+	// Alone means that no other member could become the leader. The guard then waits for a killed agent until the
+	// deadline.
+	Alone bool `json:"alone,omitempty"`
+}
+
+// Endless reports whether there is no deadline because the cluster is paused.
+func (t Term) Endless(now time.Duration) bool { return t.Deadline-now > noDeadline }
+
+// State is the observable state of a Machine.
+type State struct {
+	Epoch      uint64 // the last epoch opened; 0 before the first
+	Open       bool
+	Deadline   time.Duration
+	HeadStart  time.Duration // how long before Deadline the fast shutdown starts
+	Postmaster Postmaster
+	Orphans    int // processes that outlived the postmaster
+	LastExit   Exit
+}
+
+// Postmaster describes the guarded postmaster.
+type Postmaster struct {
+	Running bool   `json:"running"`
+	PID     int    `json:"pid"`
+	Primary bool   `json:"primary"` // started as primary, or allowed to be promoted
+	Epoch   uint64 `json:"epoch"`   // the epoch in which it is a primary
+	// Foreign means that the guard adopted the postmaster instead of starting it, which weakens the fencing guarantee.
+	Foreign bool `json:"foreign,omitempty"`
+	// AtRest means that standby.signal was written after the server came up as a primary. Any later start that bypasses
+	// the guard is then read-only.
+	AtRest bool `json:"at_rest,omitempty"`
+}
+
+// Exit is the exit status of a postmaster.
+type Exit struct {
+	PID    int `json:"pid"`
+	Code   int `json:"code"`
+	Signal int `json:"signal"`
+}
+
+// Proof is the evidence that no write of an epoch can be acknowledged any more.
+type Proof string
+
+// The kinds of proof.
+const (
+	// ProofEmpty means that all PostgreSQL processes have exited.
+	ProofEmpty Proof = "empty"
+	// ProofShutdown means that the state in pg_control is "shut down". The checkpointer writes it after the last client
+	// backend has exited, and a postmaster that is shutting down rejects connections. The archiver and walsenders may
+	// run for a few more seconds.
+	ProofShutdown Proof = "shutdown"
+)
+
+// EventKind is the type of an Event.
+type EventKind string
+
+// The kinds of event.
+const (
+	EventExit   EventKind = "exit"   // the postmaster exited; see Code and Signal
+	EventEmpty  EventKind = "empty"  // all server processes have exited
+	EventFenced EventKind = "fenced" // the epoch was closed because the deadline passed or the agent was lost
+	// EventPrimary reports that a server started as a replica accepts writes, for example after a manual promotion.
+	EventPrimary   EventKind = "primary"
+	EventJump      EventKind = "jump"       // the wall clock jumped forward by By, and the deadline was shortened by it
+	EventGuardLost EventKind = "guard_lost" // the guard process is gone
+)
+
+// Event is an asynchronous notification from the guard.
+type Event struct {
+	Kind   EventKind     `json:"kind"`
+	PID    int           `json:"pid,omitempty"`
+	Code   int           `json:"code,omitempty"`
+	Signal int           `json:"signal,omitempty"`
+	Epoch  uint64        `json:"epoch,omitempty"`
+	By     time.Duration `json:"by,omitempty"`
+}

@@ -1,0 +1,243 @@
+package sim_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/pgregent/pgregent/internal/sim"
+)
+
+// fault is a mistake in a production file: old is replaced by new. The simulation has to find it.
+type fault struct {
+	what, file, old, new string
+	play                 sim.Options // the faults of the world that it takes; see sim.Row
+}
+
+// root is the folder of the module.
+const root = "../.."
+
+func faults() []fault {
+	honest := func(focus ...string) sim.Options { return sim.Options{Honest: true, Focus: focus} }
+	patroni := func(focus ...string) sim.Options { return sim.Options{Honest: true, Patroni: true, Focus: focus} }
+	failsafe := func(focus ...string) sim.Options {
+		return sim.Options{Failsafe: true, Focus: focus, Only: len(focus) > 0}
+	}
+	early := sim.Options{Synchronous: "synchronous_mode=quorum early=on", Honest: true, Plain: true, Only: true,
+		Focus: []string{"cut", "cut-pair", "freeze", "kill"}}
+	again := early
+	again.Focus = []string{"cut", "cut-pair", "kill-agent", "kill"}
+	behind := early
+	behind.Focus = []string{"cut-members", "slow-store"}
+	soon := early
+	soon.Focus = []string{"back-soon"}
+	rollback := sim.Options{Synchronous: "synchronous_mode=on synchronous_mode_strict=true", Honest: true, Plain: true,
+		Only: true, Focus: []string{"roll-back"}}
+	return []fault{
+		{"no second look before data is replaced", "ha/node.go",
+			"(destructive(d) && !once ||", "(false && !once ||", honest("cut", "kill-new")},
+		{"the lease is renewed without its session", "ha/lease.go", "err := l.session.Renew(call)\n",
+			"err := error(nil)\n", patroni()},
+		{"a late reply is taken for a new deadline", "ha/renew.go",
+			"deadline := n.lease.Settle(step, res, err)\n",
+			"step.Sent = n.host.Now()\n\tdeadline := n.lease.Settle(step, res, err)\n",
+			sim.Options{Focus: []string{"slow-cut"}}},
+		{"the intent of a promotion is forgotten", "ha/state.go",
+			"if in == nil || h.Tip <= in.From.Timeline || s.named(h.Tip) {", "if true {",
+			sim.Options{Honest: true, Focus: []string{"kill-new"}, Only: true}},
+		{"a primary restarts without checking its WAL", "ha/start.go", "if err := n.rollback.checkWAL(ctx); err != nil {",
+			"if err := error(nil); err != nil {", rollback},
+		{"a primary ignores the positions of its standbys", "ha/rollback.go", "standbys := r.standbyPositions(ctx)",
+			"var standbys []standbyPosition", rollback},
+		{"a rolled-back synchronous standby is promoted", "ha/policy/rollback.go", "(wasPrimary || synchronous) &&",
+			"(wasPrimary || synchronous && false) &&", rollback},
+		{"a promotion is not announced", "ha/renew.go", "if announce.ID != \"\" {", "if false {", honest("kill-new")},
+		{"a vote does not bind", "internal/lease/voter.go", "v.s.Closed = newer(v.s.Closed, q.Stamp)\n", "",
+			failsafe("voter-flip")},
+		{"a promise is not written down", "ha/voter.go", "if a.Yes {\n\t\tif err := v.save(); err != nil {",
+			"if a.Yes {\n\t\tif err := error(nil); err != nil {", failsafe()},
+		{"one promise too few is enough", "internal/lease/list.go", "return len(l.Members)/2 + 1",
+			"return len(l.Members) / 2", failsafe()},
+		{"the lease is taken without waiting", "internal/lease/take.go", "left := l.since + ttl - now\n",
+			"left := l.since + ttl/2 - now\n", sim.Options{}},
+		{"old data of the store counts", "internal/lease/known.go", "s.Compare(l.newest) < 0 && !l.wrote(l.record)", "false",
+			sim.Options{Honest: true, Focus: []string{"restore-lease"}, Only: true}},
+		{"a ttl is lowered in one phase", "internal/lease/lease.go", "if ttl < old || ends {", "if ends {",
+			sim.Options{Focus: []string{"ttl-lost"}}},
+		{"an orphaned leader key stays", "ha/release.go", "step, err := l.DropOrphan(l.sessionID())\n\tif err != nil {",
+			"step, err := l.DropOrphan(l.sessionID())\n\tif true {", honest()},
+		{"a refused renewal is taken for a lost lease", "ha/renew.go", "n.lease.sayRefused(err)\n\tif err != nil {",
+			"n.lease.sayRefused(err)\n\tif errors.Is(err, dcs.ErrConflict) || errors.Is(err, dcs.ErrUnknown) {\n\t\tn.lease.Close()\n\t}\n\tif err != nil {", sim.Options{Honest: true, Late: true}},
+		{"whom a release names takes, whatever it lacks", "ha/policy/lastleader.go",
+			"if v.Lease.Held || !v.Lease.Present || end <= at {", "if true {",
+			honest("switchover", "freeze-receiver")},
+		{"a Patroni member gets the lease, whatever it lacks", "ha/stop.go",
+			"if proof == fence.ProofShutdown && clean && kept == nil &&", "if proof == fence.ProofShutdown && clean &&",
+			sim.Options{Honest: true, Patroni: true, Focus: []string{"switchover", "freeze-receiver", "slow-wal"},
+				Only: true}},
+		{"a promotion goes past its guard", "ha/promote.go", "if err := n.guard.AllowPromote(ctx, epoch); err != nil {",
+			"if err := error(nil); err != nil {", sim.Options{}},
+		{"a promotion brings no deadline", "internal/fencerules/machine.go",
+			"m.state.Postmaster.Primary = true\n\tm.state.Postmaster.Epoch = epoch\n",
+			"m.state.Postmaster.Epoch = epoch\n",
+			sim.Options{Focus: []string{"cut-store"}}},
+		{"a lease is given back that was taken anew", "ha/ended.go",
+			"if !l.Unreleased() || record.Epoch != ended.Epoch {", "if !l.Unreleased() {",
+			sim.Options{Honest: true, Focus: []string{"kill-agent"}, Only: true}},
+		{"an epoch is over before its orphans are", "internal/fencerules/stop.go", "if m.occupied && !m.Busy() {",
+			"if m.occupied && !m.state.Postmaster.Running {",
+			sim.Options{Focus: []string{"kill-postmaster"}}},
+		{"one standby too few receives nothing", "ha/policy/revoke.go", "return have > s.Quorum",
+			"return have >= s.Quorum", early},
+		{"a standby forgets whom it receives nothing from", "ha/revocation.go", "n.host.Call(func() { err = n.failsafe.memory().bar(stamp) })\n", "",
+			again},
+		{"an answer about an earlier record counts", "ha/revocation.go",
+			"p.Barred = p.Answered && r.peers.barred(p.Name) == record.Stamp()",
+			"p.Barred = p.Answered && r.peers.barred(p.Name) != (lease.Stamp{})", behind},
+		{"a standby receives again before the record has changed", "ha/controller.go",
+			"member == r.Holder && n.failsafe.memory().bars(r.Stamp()) {", "r.Epoch == 0 && r.Holder != \"\" {", soon},
+		{"an early take ignores a change of who votes", "ha/take.go",
+			"step.Txn.If = append(step.Txn.If, dcs.Cond{Key: cluster.KeySync, Version: dcs.Version(n.store.Sync.Version)})\n",
+			"", early},
+		{"a leader that was replaced changes who votes", "ha/commits.go", "res, err := n.lease.send(ctx, txn)\n\tc := &n.commits\n",
+			"txn.If = txn.If[1:]\n\t_ = record\n\tres, err := n.lease.send(ctx, txn)\n\tc := &n.commits\n", early},
+	}
+}
+
+// TestFaultsCanBePlanted: each has its place in the code as it is.
+func TestFaultsCanBePlanted(t *testing.T) {
+	for _, f := range faults() {
+		text, err := os.ReadFile(filepath.Join(root, f.file))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if n := strings.Count(string(text), f.old); n != 1 {
+			t.Errorf("%s: what %s is to have instead of %q stands there %d times: plant the fault anew", f.what, f.file,
+				f.old, n)
+		}
+	}
+}
+
+// TestPlantedFaults plants one fault after the other in production files, and demands that the simulation finds each
+// within 2,000 seeds. It is part of the long proof, and of no ordinary run: each fault is a build of its own.
+func TestPlantedFaults(t *testing.T) {
+	all := faults()
+	if !full() {
+		all = all[:1]
+	}
+	if only := os.Getenv("FAULT"); only != "" {
+		all = nil
+		for _, f := range faults() {
+			if strings.Contains(f.what, only) {
+				all = append(all, f)
+			}
+		}
+	}
+	for _, f := range all {
+		found, err := f.hunt(t.TempDir())
+		if err != nil {
+			t.Errorf("%s (%s): %v", f.what, f.file, err)
+		}
+		t.Logf("| %-50s | %-26s | %s |", f.what, f.file, found)
+	}
+}
+
+// TestWithoutFaults plays what finds the planted faults without them, so that what it finds is them.
+func TestWithoutFaults(t *testing.T) {
+	seeds := uint64(10)
+	if full() {
+		seeds = 1000
+	}
+	played := map[string]bool{}
+	for _, f := range faults() {
+		name := fmt.Sprintf("%+v", f.play)
+		if played[name] {
+			continue
+		}
+		played[name] = true
+		holds(t, seeds, f.play)
+	}
+}
+
+// hunt builds the simulation with the fault, and plays until it is found.
+func (f fault) hunt(dir string) (string, error) {
+	path, err := filepath.Abs(filepath.Join(root, f.file))
+	if err != nil {
+		return "", err
+	}
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return "", err
+	}
+	if strings.Count(string(text), f.old) != 1 {
+		return "", fmt.Errorf("the text to be replaced is there %d times: plant the fault anew",
+			strings.Count(string(text), f.old))
+	}
+	bad, overlay, program := filepath.Join(dir, "bad.go"), filepath.Join(dir, "overlay.json"),
+		filepath.Join(dir, "sim.test")
+	replace, err := json.Marshal(map[string]any{"Replace": map[string]string{path: bad}})
+	if err != nil {
+		return "", err
+	}
+	if err := os.WriteFile(bad, []byte(strings.Replace(string(text), f.old, f.new, 1)), 0o600); err != nil {
+		return "", err
+	}
+	if err := os.WriteFile(overlay, replace, 0o600); err != nil {
+		return "", err
+	}
+	if out, err := exec.Command("go", "test", "-c", "-vet=off", "-overlay", overlay, "-o", program,
+		".").CombinedOutput(); err != nil {
+		return "", fmt.Errorf("%w: %s", err, out)
+	}
+	play, err := json.Marshal(f.play)
+	if err != nil {
+		return "", err
+	}
+	run := exec.Command(program)
+	run.Env = append(os.Environ(), "HUNT="+string(play))
+	out, err := run.Output()
+	if err != nil {
+		return "-", fmt.Errorf("nothing was noticed: %w: %s", err, out)
+	}
+	found := strings.TrimSpace(string(out))
+	var id string
+	var seed uint64
+	if _, err := fmt.Sscanf(found, "%s by seed %d", &id, &seed); err != nil {
+		return found, err
+	}
+	if control := sim.Run(seed, f.play); len(control.Violations) > 0 {
+		return found, fmt.Errorf("the seed shows %v without the fault, too", control.Violations)
+	}
+	return found, nil
+}
+
+// hunting plays up to 2,000 seeds until an invariant is broken, says which, and by which seed.
+func hunting(options string) error {
+	var o sim.Options
+	if err := json.Unmarshal([]byte(options), &o); err != nil {
+		return err
+	}
+	found := make(chan string, 1)
+	each(2000, func(seed uint64) bool {
+		r := sim.Run(seed, o)
+		if len(r.Violations) == 0 {
+			return true
+		}
+		select {
+		case found <- fmt.Sprintf("%-4s by seed %d", r.Violations[0].ID, seed):
+		default:
+		}
+		return false
+	})
+	select {
+	case what := <-found:
+		fmt.Println(what)
+		return nil
+	default:
+		return fmt.Errorf("no seed of 2000 shows it")
+	}
+}

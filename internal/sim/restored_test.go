@@ -1,0 +1,21 @@
+package sim_test
+
+import (
+	"testing"
+
+	"github.com/pgregent/pgregent/internal/sim"
+)
+
+// TestRestoredStore plays stores that come back from a backup, with agents that were not there when it was older.
+func TestRestoredStore(t *testing.T) {
+	holds(t, count(t, 100, 5000), sim.Options{Honest: true, Only: true,
+		Focus: []string{"restore-lease", "kill-agent", "stop", "kill"}})
+}
+
+// TestRestoredSnapshot restores all keys of the DCS, the sync key among them. No acknowledged commit is lost.
+func TestRestoredSnapshot(t *testing.T) {
+	for _, mode := range []string{"synchronous_mode=on", "synchronous_mode=quorum early=on"} {
+		holds(t, count(t, 40, 2500), sim.Options{Synchronous: mode, Honest: true, Only: true,
+			Focus: []string{"restore-dcs", "switchover", "kill-postgres"}})
+	}
+}

@@ -1,0 +1,214 @@
+package sim_test
+
+import (
+	"fmt"
+	"os"
+	"runtime"
+	"runtime/debug"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/pgregent/pgregent/internal/sim"
+	"github.com/pgregent/pgregent/internal/sim/simcluster"
+)
+
+// TestSeeds runs random schedules with every kind of fault. FAILSAFE=1 turns failsafe mode on in all of them, and
+// FOCUS=kill,freeze includes these faults in every schedule.
+func TestSeeds(t *testing.T) {
+	o := sim.Options{Failsafe: os.Getenv("FAILSAFE") != ""}
+	if kinds := os.Getenv("FOCUS"); kinds != "" {
+		o.Focus = strings.Split(kinds, ",")
+	}
+	holds(t, count(t, 300, 20_000), o)
+}
+
+// TestOperators plays what operators ask of single nodes (restart, reinitialize) among the faults.
+func TestOperators(t *testing.T) {
+	seeds := count(t, 150, 5000)
+	o := sim.Options{Focus: []string{"restart-postgres", "schedule-restart", "reinit", "cancel-reinit",
+		"parameter-too-low"}}
+	holds(t, seeds, o)
+}
+
+// TestHandovers plays planned changes of the leader whose targets stop receiving, before or in the middle of it.
+func TestHandovers(t *testing.T) {
+	seeds := count(t, 200, 10_000)
+	o := sim.Options{Focus: []string{"switchover", "schedule", "failover", "freeze-receiver", "slow-wal", "stop",
+		"pause"}}
+	holds(t, seeds, o)
+}
+
+// TestBrokenServers plays servers that cannot be started, or end right after each start, and are mended at some time.
+func TestBrokenServers(t *testing.T) {
+	seeds := count(t, 200, 10_000)
+	o := sim.Options{Focus: []string{"break", "kill-postgres", "switchover", "kill"}}
+	holds(t, seeds, o)
+}
+
+// TestSynchronous plays leaders that are lost in the synchronous modes: no commit that was acknowledged is.
+func TestSynchronous(t *testing.T) {
+	seeds := count(t, 50, 2500)
+	for _, mode := range []string{"synchronous_mode=quorum", "synchronous_mode=on",
+		"synchronous_mode=quorum synchronous_mode_strict=true synchronous_node_count=2",
+		"synchronous_mode=on synchronous_mode_strict=true"} {
+		o := sim.Options{Synchronous: mode, Only: true, Honest: true, Plain: true, Focus: []string{"kill", "kill-agent",
+			"kill-postgres", "freeze", "pause-node", "cut", "cut-store", "cut-pair", "slow-wal", "switchover", "stop",
+			"kill-guard", "kill-postmaster", "lose-reply"}}
+		holds(t, seeds, o)
+	}
+}
+
+// TestEarlyFailover plays the same with leaders that are replaced before their lease has run out, and that live on.
+func TestEarlyFailover(t *testing.T) {
+	seeds := count(t, 50, 2500)
+	for _, mode := range []string{"synchronous_mode=quorum", "synchronous_mode=on",
+		"synchronous_mode=quorum synchronous_node_count=2",
+		"synchronous_mode=quorum synchronous_mode_strict=true"} {
+		o := sim.Options{Synchronous: mode + " early=on", Only: true, Honest: true, Focus: []string{"kill", "kill-agent",
+			"kill-postgres", "freeze", "pause-node", "cut", "cut-store", "cut-pair", "slow-store", "slow-wal",
+			"switchover", "stop", "kill-guard", "kill-postmaster", "lose-reply", "drift", "ttl"}}
+		holds(t, seeds, o)
+	}
+}
+
+// TestStandbyClusters plays clusters that follow another one for a while, planned and not.
+func TestStandbyClusters(t *testing.T) {
+	seeds := count(t, 200, 10_000)
+	o := sim.Options{Synchronous: "synchronous_mode=off", Only: true, Honest: true, Plain: true, Focus: []string{"follow",
+		"kill", "kill-agent", "kill-postgres", "freeze", "cut", "cut-store", "cut-pair", "switchover", "stop", "pause",
+		"restart-postgres", "lose-reply"}}
+	holds(t, seeds, o)
+	o.Synchronous = "synchronous_mode=on"
+	o.Focus = []string{"follow", "freeze"}
+	holds(t, count(t, 30, 2500), o)
+}
+
+// each runs do for the seeds 1 to n, on every core, until it says false.
+func each(n uint64, do func(seed uint64) bool) {
+	var next atomic.Uint64
+	var stop atomic.Bool
+	var wg sync.WaitGroup
+	for range runtime.GOMAXPROCS(0) {
+		wg.Go(func() {
+			for seed := next.Add(1); seed <= n && !stop.Load(); seed = next.Add(1) {
+				if !do(seed) {
+					stop.Store(true)
+				}
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// show prints a seed as a story: shortened, and with what happened.
+func show(t *testing.T, r sim.Result, always bool) {
+	t.Helper()
+	if len(r.Violations) > 0 {
+		r.Commands = sim.Shorten(r.Commands, r.Violations[0].ID)
+	} else if !always {
+		return
+	}
+	text, violations, err := simcluster.Play(sim.Text(r), simcluster.Options{})
+	if err != nil {
+		t.Errorf("seed %d: %v", r.Seed, err)
+		return
+	}
+	if len(violations) > 0 || len(r.Violations) > 0 {
+		t.Errorf("seed %d: %v\n%s", r.Seed, r.Violations, text)
+		return
+	}
+	t.Logf("seed %d holds\n%s", r.Seed, text)
+}
+
+// TestDeterminism plays seeds twice and compares the digests of all events.
+func TestDeterminism(t *testing.T) {
+	each(20, func(seed uint64) bool {
+		a, b := sim.Run(seed, sim.Options{}), sim.Run(seed, sim.Options{})
+		if a.Hash != b.Hash || a.Events != b.Events {
+			t.Errorf("seed %d: %d events with digest %x, then %d with %x", seed, a.Events, a.Hash, b.Events, b.Hash)
+		}
+		return true
+	})
+}
+
+// TestReplay: a seed printed as a story violates, or not, what the seed did.
+func TestReplay(t *testing.T) {
+	for seed := uint64(1); seed <= 20; seed++ {
+		r := sim.Run(seed, sim.Options{Mistake: simcluster.MistakeNoGuard})
+		again := sim.Replay(r.Commands)
+		if fmt.Sprint(r.Violations) != fmt.Sprint(again) {
+			t.Errorf("seed %d: %v as a seed, %v as a story", seed, r.Violations, again)
+		}
+	}
+}
+
+// TestMistakes plays every seeded mistake until an invariant notices it, and prints the table. The short form starts a
+// rare mistake near a seed that is known to show it (Row.From); when a change of the rules moves that seed, PROVE=full
+// finds the new one.
+func TestMistakes(t *testing.T) {
+	limit := uint64(600)
+	if full() {
+		limit = 5000
+	}
+	rows := sim.Mistakes()
+	lines := make([]string, len(rows))
+	var wg sync.WaitGroup
+	slots := make(chan struct{}, runtime.GOMAXPROCS(0))
+	for i, row := range rows {
+		wg.Go(func() {
+			slots <- struct{}{}
+			defer func() { <-slots }()
+			id, seeds := find(row, limit)
+			row.Mistake = ""
+			if control := play(row, seeds); id != "" && len(control.Violations) > 0 {
+				t.Errorf("seed %d shows %v without the mistake %q, too", seeds, control.Violations, rows[i].Mistake)
+			}
+			row.Mistake = rows[i].Mistake
+			if id == "" {
+				t.Errorf("the mistake %q was not noticed in %d seeds; expected: %v", row.Mistake, limit, row.Expect)
+				id = "-"
+			}
+			lines[i] = fmt.Sprintf("| %-62s | %-4s | %5d |", row.Mistake, id, seeds)
+		})
+	}
+	wg.Wait()
+	t.Logf("\n| %-62s | %-4s | %5s |\n%s", "mistake", "by", "seed", strings.Join(lines, "\n"))
+}
+
+func play(row sim.Row, seed uint64) sim.Result {
+	row.Plain = !row.Failsafe
+	return sim.Run(seed, row.Options)
+}
+
+func find(row sim.Row, limit uint64) (id string, seed uint64) {
+	first := uint64(1)
+	if !full() {
+		first = max(first, row.From)
+	}
+	for seed := first; seed < first+limit; seed++ {
+		r := play(row, seed)
+		for _, v := range r.Violations {
+			for _, want := range row.Expect {
+				if v.ID == want {
+					return v.ID, seed
+				}
+			}
+		}
+	}
+	return "", limit
+}
+
+// TestMain lets worlds become garbage by the dozen before they are collected: they are small, and there are thousands.
+func TestMain(m *testing.M) {
+	debug.SetGCPercent(800)
+	if play := os.Getenv("HUNT"); play != "" { // see TestPlantedFaults
+		if err := hunting(play); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		os.Exit(0)
+	}
+	os.Exit(m.Run())
+}

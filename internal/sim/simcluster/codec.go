@@ -1,0 +1,66 @@
+package simcluster
+
+import (
+	"slices"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// version is what this model claims to be, in the member field `pgregent`.
+const version = "0.1.0"
+
+// memberValue is a Patroni member's record.
+func (n *Node) memberValue() []byte {
+	m := cluster.Member{
+		Name: n.name, ConnURL: n.connURL(), APIURL: n.apiURL(),
+		Version: cluster.ProtocolVersion, State: cluster.StateStopped, Role: cluster.RoleReplica,
+		Tags: n.tags, CheckpointAfterPromo: true,
+	}
+	switch n.pg.state {
+	case pgStarting:
+		m.State = cluster.StateStarting
+	case pgStopping:
+		m.State = cluster.StateStopping
+	case pgRunning:
+		m.State = cluster.StateRunning
+		m.Location, m.Timeline = n.disk.tip.lsn, n.disk.tip.branch.tli
+		if n.pg.primary {
+			m.Role = cluster.RolePrimary
+			m.CheckpointAfterPromo = n.disk.control == m.Timeline
+			break
+		}
+		m.ReceiveLSN, m.ReplayLSN = m.Location, m.Location
+		if n.pg.streaming {
+			m.ReplicationState = cluster.ReplicationStreaming
+		}
+	}
+	switch {
+	case n.disk.data != postgres.DataReady:
+		m.Role = cluster.RoleUninitialized
+	case n.pg.state == pgStopped && n.disk.wasPrimary:
+		m.Role = cluster.RoleDemoted
+	}
+	return cluster.EncodeMember(m)
+}
+
+func sameHistory(lines []cluster.HistoryLine, h wal.History) bool {
+	return slices.EqualFunc(lines, h.Switches, func(l cluster.HistoryLine, s wal.Switch) bool {
+		return l.Timeline == s.Timeline && l.LSN == s.LSN
+	})
+}
+
+// historyValue is the key `history` (reference section 1.3).
+func (n *Node) historyValue(old []cluster.HistoryLine) []byte {
+	var lines []cluster.HistoryLine
+	for i, s := range n.disk.tip.branch.history.Switches {
+		l := cluster.HistoryLine{Timeline: s.Timeline, LSN: s.LSN, Reason: s.Reason,
+			At: wallClock(n.w.now).Format("2006-01-02T15:04:05-07:00"), NewLeader: n.name}
+		if i < len(old) && old[i].Timeline == s.Timeline && old[i].LSN == s.LSN {
+			l = old[i]
+		}
+		lines = append(lines, l)
+	}
+	return cluster.EncodeHistory(lines)
+}

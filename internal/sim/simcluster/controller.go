@@ -1,0 +1,400 @@
+package simcluster
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// controller is the node's PostgreSQL as its agent works with it.
+type controller struct {
+	a *agent
+	n *Node
+}
+
+var _ postgres.Controller = (*controller)(nil)
+
+func (c *controller) Places() postgres.Places { return postgres.Places{DataDir: "/data"} }
+
+func (c *controller) Glance(ctx context.Context) postgres.Status { return c.Observe(ctx) }
+
+func (c *controller) Observe(ctx context.Context) postgres.Status {
+	// it takes the question in, and answers when it goes on
+	if n := c.n; n.pg.state == pgRunning && n.pg.frozen > n.w.now {
+		_ = c.a.host.sleep(ctx, n.pg.frozen-n.w.now)
+	}
+	return c.n.observe(ctx.Err())
+}
+
+// observe is one look at the server and its files.
+func (n *Node) observe(silent error) postgres.Status {
+	s := postgres.Status{At: n.clock(), Data: n.disk.data, Err: postgres.ErrNotRunning,
+		Disks: []postgres.Disk{{Name: "data", Free: 2, Need: 1}}}
+	if n.broken == brokenFull {
+		s.Disks[0].Free = 0
+	}
+	if n.disk.data != postgres.DataReady {
+		return s
+	}
+	s.Control = n.control()
+	if n.unmounted {
+		s.Incomplete = "a tablespace is missing"
+	}
+	switch {
+	case n.pg.state == pgStopped:
+		if n.ended != nil {
+			s.Ended = n.ended.Error()
+		}
+		return s
+	case n.pg.state != pgRunning:
+		s.Err = postgres.ErrStarting
+		return s
+	case silent != nil || !n.accepts():
+		s.Err = errSilent
+		return s
+	}
+	tip := n.disk.tip
+	s.Answered, s.Err, s.Role, s.Version, s.SystemID = true, nil, postgres.RoleReplica, 150000, tip.branch.sysid
+	s.PostmasterStart, s.Timeline, s.History = wallClock(n.pg.began), tip.branch.tli, tip.branch.history
+	if n.pendingRestart {
+		s.PendingRestart = map[string]postgres.Change{"max_connections": {Old: "100", New: "200"}}
+	}
+	if n.pg.primary {
+		s.Role, s.Current, s.Walsenders = postgres.RolePrimary, tip.lsn, n.walsenders()
+		s.SyncNames = n.pg.text
+		return s
+	}
+	s.Received, s.Replayed, s.Streaming, s.FollowsHost = tip.lsn, n.replayed(), n.pg.streaming, n.disk.host
+	s.FollowsPort = n.disk.port
+	s.ReplayPaused = s.Control.Restore.Prepared && s.Control.Restore.Target != ""
+	if n.tooLow {
+		s.TooLow, s.ReplayPaused = "max_connections is lower than the primary's", true
+	}
+	return s
+}
+
+var errSilent = errors.New("the server does not answer")
+
+// control is what pg_control says: where a server that crashed had its last checkpoint, not where its WAL ends. Its
+// timeline is the newest all the same: a promotion writes that down before it lets anybody write, and a replica as it
+// replays.
+func (n *Node) control() postgres.Control {
+	d := &n.disk
+	b := d.tip.branch
+	for b.parent != nil && b.tli != d.control {
+		b = b.parent
+	}
+	c := postgres.Control{
+		SystemID: b.sysid, Checkpoint: wal.Position{Timeline: b.tli, LSN: b.start},
+		TimelineHistory: d.tip.branch.history, DataChecksums: true,
+		SignalStandby: d.atRest, BackupLabel: d.label, Restore: d.restore, State: postgres.ControlInArchiveRecovery,
+	}
+	if n.pg.state != pgStopped {
+		c.PostmasterPIDNow = n.pg.life
+	}
+	switch {
+	case d.clean && d.wasPrimary: // the postmaster may still be there
+		c.State, c.Checkpoint = postgres.ControlShutDown, d.tip.position()
+	case d.clean:
+		c.State, c.Checkpoint = postgres.ControlShutDownInRecovery, d.tip.position()
+	case d.wasPrimary || n.pg.primary:
+		c.State = postgres.ControlInProduction
+	}
+	if d.label {
+		c.Checkpoint = d.tip.position()
+	}
+	return c
+}
+
+// walsenders are the replicas that stream from here.
+func (n *Node) walsenders() (out []postgres.Walsender) {
+	for _, o := range n.w.nodes {
+		if o.pg.streaming && o.pg.source == n {
+			out = append(out, postgres.Walsender{ApplicationName: o.name, State: "streaming", Flushed: o.disk.tip.lsn,
+				Replayed: o.replayed()})
+		}
+	}
+	return out
+}
+
+func (c *controller) span(ctx context.Context, lo, nominal, hi time.Duration) error {
+	return c.a.host.sleep(ctx, c.n.w.span(lo, nominal, hi))
+}
+
+func (c *controller) WALEnd(ctx context.Context) (wal.Position, error) {
+	if err := c.span(ctx, 20*time.Millisecond, 50*time.Millisecond, 300*time.Millisecond); err != nil {
+		return wal.Position{}, err
+	}
+	if c.n.pg.state != pgStopped || c.n.disk.data != postgres.DataReady {
+		return wal.Position{}, errNoData
+	}
+	return c.n.disk.tip.position(), nil
+}
+
+func (c *controller) FlushEnd(_ context.Context, end wal.Position) (wal.LSN, error) {
+	return end.LSN, nil
+}
+
+// source is the node at an address, when it takes a connection from here.
+func (c *controller) source(from postgres.Source) (*Node, error) {
+	to := c.n.w.Node(from.Host)
+	if to == nil || to == c.n || !to.accepts() || !c.n.w.link(c.n, to) {
+		return nil, errUnreachable
+	}
+	return to, nil
+}
+
+func (c *controller) Identify(ctx context.Context, from postgres.Source) (postgres.Line, error) {
+	if err := c.a.host.sleep(ctx, 2*c.n.w.trip()); err != nil {
+		return postgres.Line{}, err
+	}
+	to, err := c.source(from)
+	if err != nil {
+		return postgres.Line{}, err
+	}
+	tip := to.disk.tip
+	line := postgres.Line{SystemID: tip.branch.sysid, Position: tip.position(), History: tip.branch.history,
+		Replica: !to.pg.primary}
+	if from.Outside {
+		line.Other = otherBranch(c.n.disk.tip, tip)
+	}
+	if mine := c.n.disk.tip; from.Compare && mine != nil {
+		for b := mine.branch; b != nil; b = b.parent {
+			if b == tip.branch {
+				line.Same = b.tli
+			}
+		}
+	}
+	return line, nil
+}
+
+func (c *controller) CheckWAL(context.Context, postgres.Source, wal.Position) error {
+	if c.n.starved {
+		return postgres.ErrWALRemoved
+	}
+	return nil
+}
+
+func (c *controller) Archive(context.Context, wal.LSN, wal.History) ([]string, error) {
+	return nil, nil
+}
+
+func (c *controller) CheckClone(_ context.Context, from postgres.Source) error {
+	_, err := c.source(from)
+	return err
+}
+
+func (c *controller) Configure(_ context.Context, s postgres.Settings, role postgres.Role,
+	up postgres.Upstream) (postgres.Configured, error) {
+	n := c.n
+	if n.disk.clientsOut = s.ClientsOut; !s.ClientsOut {
+		n.show()
+	}
+	if role != postgres.RoleReplica || up.Keep || n.disk.data != postgres.DataReady {
+		return postgres.Configured{}, nil
+	}
+	changed := up.Host != n.disk.host || up.Port != n.disk.port
+	name := up.Name
+	if name == cluster.RemotePrimary {
+		name = up.Host
+	}
+	n.disk.upstream, n.disk.host, n.disk.port = name, up.Host, up.Port
+	if n.pg.state == pgRunning && !n.pg.primary && (name != "" || !n.w.broken(MistakeReceives)) {
+		n.follow(name)
+	}
+	return postgres.Configured{Changed: changed}, nil
+}
+
+// StopReceiving: the receiver went with the upstream; what it had sent is still on its way.
+func (c *controller) StopReceiving(ctx context.Context) error {
+	if err := c.span(ctx, 5*time.Millisecond, 40*time.Millisecond, 200*time.Millisecond); err != nil {
+		return err
+	}
+	n := c.n
+	if n.pg.state != pgRunning || n.pg.primary || n.pg.upstream != "" && !n.w.broken(MistakeReceives) {
+		return errSilent
+	}
+	return nil
+}
+
+func (c *controller) Reload(context.Context) error {
+	if n := c.n; n.pg.state == pgRunning && !n.pg.primary {
+		n.connect()
+	}
+	return nil
+}
+
+func (c *controller) Command(_ context.Context, role postgres.Role) (postgres.Command, error) {
+	if c.n.disk.data != postgres.DataReady {
+		return postgres.Command{}, errNoData
+	}
+	if role == postgres.RoleReplica {
+		c.n.disk.mark(c.n.w)
+	}
+	return postgres.Command{}, nil
+}
+
+func (c *controller) Initdb(ctx context.Context, _ func(postgres.Progress)) error {
+	n, w := c.n, c.n.w
+	if n.take("initdb") {
+		return errInjected
+	}
+	n.disk = disk{data: postgres.DataInterrupted}
+	if err := c.span(ctx, 500*time.Millisecond, 500*time.Millisecond, 2*time.Second); err != nil {
+		return err
+	}
+	w.sysids++
+	n.disk = disk{
+		data: postgres.DataReady, tip: newCluster(strconv.FormatUint(7_000_000_000_000_000_000+w.sysids, 10)),
+		wasPrimary: true, clean: true, newest: 1, control: 1, atRest: true,
+	}
+	return nil
+}
+
+func (c *controller) PrepareCluster(context.Context) error { return nil }
+
+func (c *controller) AbandonCluster(context.Context) (string, error) {
+	c.n.disk = disk{data: postgres.DataEmpty}
+	return "aside", nil
+}
+
+// Clone replaces the data directory by a base backup; what was there is set aside.
+func (c *controller) Clone(ctx context.Context, from postgres.Source, _ func(postgres.Progress)) error {
+	n, w := c.n, c.n.w
+	src, err := c.source(from)
+	switch {
+	case n.pg.state != pgStopped:
+		return errPortInUse
+	case n.take("clone"):
+		return errInjected
+	case err != nil:
+		return err
+	case n.disk.tip != nil && src.disk.tip.branch.sysid != n.disk.tip.branch.sysid:
+		return postgres.ErrSystemID
+	}
+	w.checkDestroy(n, src)
+	c.a.checkLooks("replaces")
+	n.disk = disk{data: postgres.DataInterrupted}
+	return c.copy(ctx, src, w.span(500*time.Millisecond, time.Second, 4*time.Second), func() {
+		n.disk = src.disk.copy()
+	})
+}
+
+// copy is a base backup.
+func (d *disk) copy() disk {
+	return disk{data: postgres.DataReady, tip: d.tip, newest: d.newest, control: d.control, wasPrimary: true,
+		label: true, atRest: true, mixed: d.mixed, tainted: d.tainted, alone: d.alone}
+}
+
+// copy reads from src for d; when src goes away meanwhile it fails and leaves the directory as it is.
+func (c *controller) copy(ctx context.Context, src *Node, d time.Duration, done func()) error {
+	life := src.pg.life
+	if err := c.a.host.sleep(ctx, d); err != nil {
+		return err
+	}
+	if src.pg.life != life || src.pg.state != pgRunning || src.pg.frozen > c.n.w.now || !c.n.w.link(c.n, src) {
+		return errUnreachable
+	}
+	done()
+	c.n.w.copied(c.n, src)
+	return nil
+}
+
+func (c *controller) SetAside(_ context.Context, fork, end wal.Position) (postgres.Loss, error) {
+	return postgres.Loss{Fork: fork, End: end, Bytes: uint64(end.LSN - fork.LSN), SavedTo: "the folder aside"}, nil
+}
+
+// Rewind runs pg_rewind, which believes timeline numbers.
+func (c *controller) Rewind(ctx context.Context, from postgres.Source) error {
+	n, w := c.n, c.n.w
+	src, err := c.source(from)
+	switch {
+	case n.pg.state != pgStopped:
+		return errPortInUse
+	case n.disk.data != postgres.DataReady, n.take("rewind"):
+		return postgres.ErrRewindImpossible
+	case err != nil:
+		return err
+	case !src.pg.primary:
+		return errUnreachable
+	case src.disk.tip.branch.sysid != n.disk.tip.branch.sysid:
+		return postgres.ErrSystemID
+	}
+	if !n.disk.clean {
+		n.disk.control = n.disk.tip.branch.tli // crash recovery in single-user mode comes first
+	}
+	needed, safe := rewindTarget(n.disk.tip, src.disk.tip, n.disk.control, src.disk.control)
+	if !needed {
+		w.logf(n, "pg_rewind: no rewind required")
+		return c.a.host.sleep(ctx, 100*time.Millisecond)
+	}
+	w.checkDestroy(n, src)
+	c.a.checkLooks("rewinds")
+	w.checkRewind(n, src, safe)
+	old := n.disk
+	n.disk.data = postgres.DataInterrupted
+	return c.copy(ctx, src, w.span(200*time.Millisecond, 500*time.Millisecond, 3*time.Second), func() {
+		n.disk = src.disk.copy()
+		n.disk.mixed = n.disk.mixed || old.mixed
+		n.disk.tainted = n.disk.tainted || old.tainted || !safe
+		n.disk.alone = n.disk.alone || old.alone
+	})
+}
+
+// ExpediteShutdown returns at once: the model has no processes that could delay a shutdown.
+func (c *controller) ExpediteShutdown(context.Context, postgres.Shutdown) []string { return nil }
+
+func (c *controller) Promote(ctx context.Context) error {
+	if err := c.finishReplay(ctx); err != nil {
+		return err
+	}
+	return c.a.server(ctx, func(done func(error)) { c.n.pgPromote(c.n.pg.epoch, false, done) })
+}
+
+func (c *controller) Checkpoint(ctx context.Context) error {
+	n := c.n
+	life := n.pg.life
+	if err := c.span(ctx, 20*time.Millisecond, 50*time.Millisecond, 500*time.Millisecond); err != nil {
+		return err
+	}
+	if n.pg.life != life || n.pg.state != pgRunning {
+		return postgres.ErrNotRunning
+	}
+	if n.checkpointPanics {
+		n.endByItself(life)
+		return errBroken
+	}
+	n.disk.control = n.disk.tip.branch.tli
+	return nil
+}
+
+func (c *controller) SyncSlots(context.Context, postgres.SlotWishes) ([]string, error) {
+	return nil, nil
+}
+
+func (c *controller) CopySlots(context.Context, postgres.SlotWishes, []string) error { return nil }
+
+// WaitAccepting looks again as often as the real one.
+func (c *controller) WaitAccepting(ctx context.Context) error {
+	for {
+		switch n := c.n; {
+		case n.pg.state == pgRunning && n.accepts():
+			return nil
+		case n.pg.state == pgStopped && n.ended != nil && strings.Contains(n.ended.Error(), errBroken.Error()):
+			return &postgres.StartError{Err: n.ended}
+		case n.pg.state == pgStopped:
+			return postgres.ErrNotRunning
+		}
+		if err := c.a.host.sleep(ctx, 20*time.Millisecond); err != nil {
+			return err
+		}
+	}
+}
+
+func (c *controller) Close() error { return nil }

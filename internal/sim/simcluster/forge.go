@@ -1,0 +1,49 @@
+package simcluster
+
+import (
+	"context"
+	"time"
+
+	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/internal/lease"
+)
+
+// forge sends a member a failsafe request that no member has made, and prints the answer.
+func (s *Story) forge(a *words) {
+	kind, n, sender := a.next(), a.node(), a.next()
+	var send func(*ha.Node) lease.VoterAnswer
+	switch kind {
+	case "grant":
+		q := lease.PromiseRequest{Holder: sender, Nonce: "forged", Stamp: must(lease.ParseStamp(a.next()))}
+		q.TTL = lease.Seconds(a.span())
+		send = func(m *ha.Node) lease.VoterAnswer { return m.Promise(q) }
+	case "vote":
+		q := lease.VoteRequest{Taker: sender, Stamp: must(lease.ParseStamp(a.next()))}
+		send = func(m *ha.Node) lease.VoterAnswer { return m.Vote(q) }
+	case "failsafe":
+		send = func(m *ha.Node) lease.VoterAnswer {
+			if _, err := m.Accept(sender); err != nil {
+				return lease.VoterAnswer{Why: err.Error()}
+			}
+			return lease.VoterAnswer{Yes: true}
+		}
+	default:
+		want(false)
+	}
+	var answer *lease.VoterAnswer
+	n.do(func(_ context.Context, m *ha.Node) { answer = new(send(m)) })
+	want(s.w.RunUntil(time.Second, func() bool { return answer != nil }))
+	if answer.Yes {
+		s.print("%s accepts", n.host)
+	} else {
+		s.print("%s refuses: %s", n.host, answer.Why)
+	}
+}
+
+// showProblems prints the problems that `pgregent list` shows for a member.
+func (s *Story) showProblems(n *Node) {
+	want(n.agent != nil && n.agent.node != nil)
+	for _, problem := range n.agent.node.Report().Problems {
+		s.print("%s: %s", n.host, problem)
+	}
+}

@@ -1,0 +1,250 @@
+package simcluster
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"time"
+
+	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/fencerules"
+	"github.com/pgregent/pgregent/internal/lease"
+)
+
+// machine is the machine as its agent sees it.
+type machine struct{ a *agent }
+
+func (m machine) OpenGuard(ctx context.Context) (ha.Guard, error) {
+	n := m.a.n
+	for {
+		if n.guard == nil || n.guard.dead {
+			takes := n.w.span(5*time.Millisecond, 20*time.Millisecond, 80*time.Millisecond)
+			if err := m.a.host.sleep(ctx, takes); err != nil {
+				return nil, err
+			}
+			n.reopenGuard()
+		}
+		m.a.guard = n.guard
+		c := &guardClient{m.a, n.guard}
+		// One that is about to end, as its last agent told it, answers nobody any more.
+		if err := c.ask(ctx, func(done func()) { c.g.serve(m.a); done() }); !errors.Is(err, fence.ErrGuardLost) {
+			return c, err
+		}
+	}
+}
+
+func (m machine) Listen(_ context.Context, _ ha.Guard, noticed func(fence.Event)) {
+	m.a.noticed = noticed
+}
+
+func (m machine) GuardAlive(int) bool { return m.a.n.guard != nil && !m.a.n.guard.dead }
+
+func (m machine) FindPostmaster() (int, bool) { return m.a.n.pg.life, m.a.n.pg.state != pgStopped }
+
+func (m machine) EndAll() error {
+	m.a.n.pgKill("killed past the guard")
+	return nil
+}
+
+// tell is how the guard tells its agent at once what it noticed.
+func (n *Node) tell(e fence.Event) {
+	if a := n.agent; a != nil {
+		a.post(0, func() {
+			if a.noticed != nil {
+				a.noticed(e)
+			}
+			a.host.settle() // who waits for this guard
+		})
+	}
+}
+
+// guardClient is an agent's connection to a guard, which can be silent or end.
+type guardClient struct {
+	a *agent
+	g *guard
+}
+
+// ask has the guard do something, and waits until it says that it is done. One that stands still takes it in when it
+// goes on.
+func (c *guardClient) ask(ctx context.Context, do func(done func())) error {
+	if c.g.dead {
+		return fence.ErrGuardLost
+	}
+	answered := false
+	c.g.run(func() {
+		do(func() { c.a.run(func() { c.a.host.Do(func() { answered = true }) }) })
+	})
+	switch {
+	case c.a.host.Await(ctx, forever, func() bool { return answered || c.g.dead }) && answered:
+		return nil
+	case c.g.dead:
+		return fence.ErrGuardLost
+	}
+	return ctx.Err()
+}
+
+// rule has the guard judge something at once.
+func (c *guardClient) rule(ctx context.Context, judge func() error) (err error) {
+	if lost := c.ask(ctx, func(done func()) { err = judge(); done() }); lost != nil {
+		return lost
+	}
+	return err
+}
+
+func (c *guardClient) State(ctx context.Context) (s fence.State, err error) {
+	n, g := c.a.n, c.g
+	err = c.rule(ctx, func() error {
+		r := g.rules.State()
+		s = fence.State{
+			PID: n.guards, Nonce: g.nonce, Earlier: n.nonces[:len(n.nonces)-1],
+			BootID: n.host + "#" + strconv.Itoa(n.boots), Epoch: r.Epoch, Open: r.Open, Deadline: r.Deadline,
+			Postmaster: r.Postmaster, Orphans: r.Orphans, LastExit: r.LastExit, Bounded: !r.Postmaster.Foreign,
+		}
+		return nil
+	})
+	return s, err
+}
+
+func (c *guardClient) Start(ctx context.Context, req fence.StartRequest) (pid int, err error) {
+	n, g := c.a.n, c.g
+	err = c.rule(ctx, func() error {
+		if err := g.rules.Vacant(); err != nil {
+			return err
+		}
+		if n.pg.state != pgStopped || len(n.orphans) > 0 {
+			return fence.ErrRunning
+		}
+		if req.Primary {
+			effects, err := g.rules.Starting(n.clock(), req.Epoch)
+			if err != nil {
+				return err
+			}
+			g.do(effects)
+		}
+		s := start{parent: g, primary: req.Primary, upstream: n.disk.upstream, epoch: req.Epoch}
+		var refused error
+		n.pgStart(s, func(err error) { refused = err })
+		if n.pg.state == pgStopped { // it was started, and has ended at once
+			n.ended = refused
+			n.pg.life++
+			g.started(n.pg.life, s)
+			g.turn(g.rules.Exited(fence.Exit{PID: n.pg.life, Code: 1}))
+		}
+		return nil
+	})
+	return n.pg.life, err
+}
+
+// order has the guard do what it answers when it is done.
+func (c *guardClient) order(ctx context.Context,
+	tell func(now time.Duration, who any) []fencerules.Effect) (proof fence.Proof, err error) {
+	err = c.ask(ctx, func(done func()) {
+		answer := func(p fence.Proof) { proof = p; done() }
+		c.g.turn(tell(c.a.n.clock(), answer))
+	})
+	return proof, err
+}
+
+func (c *guardClient) Stop(ctx context.Context, mode fence.Mode) error {
+	_, err := c.order(ctx, func(now time.Duration, who any) []fencerules.Effect { return c.g.rules.Stop(now, 0, mode, who) })
+	return err
+}
+
+func (c *guardClient) Retire(ctx context.Context, epoch uint64) (fence.Proof, error) {
+	c.a.n.pg.retired = true
+	return c.order(ctx, func(now time.Duration, who any) []fencerules.Effect {
+		c.a.n.pg.stuck = c.a.n.take("stop")
+		return c.g.rules.Retire(now, 0, epoch, who)
+	})
+}
+
+func (c *guardClient) CloseEpoch(ctx context.Context, epoch uint64) error {
+	_, err := c.order(ctx, func(now time.Duration, who any) []fencerules.Effect {
+		return c.g.rules.Close(now, 0, epoch, who)
+	})
+	return err
+}
+
+func (c *guardClient) Adopt(ctx context.Context, pid int) error {
+	n, g := c.a.n, c.g
+	return c.rule(ctx, func() error {
+		if g.rules.Busy() || n.pg.state == pgStopped || n.pg.life != pid {
+			return fence.ErrRunning
+		}
+		g.server = pid
+		g.turn(g.rules.Adopted(pid, n.pg.primary))
+		return nil
+	})
+}
+
+func (c *guardClient) OpenEpoch(ctx context.Context, t fence.Term) error {
+	n, g := c.a.n, c.g
+	return c.rule(ctx, func() error {
+		effects, err := g.rules.Open(n.clock(), t)
+		if err == nil {
+			n.w.logf(n, "guard: epoch %d is open", t.Epoch)
+			g.turn(effects)
+		}
+		return err
+	})
+}
+
+func (c *guardClient) Extend(ctx context.Context, t fence.Term) error {
+	n, g := c.a.n, c.g
+	return c.rule(ctx, func() error {
+		paused := g.endless()
+		if err := g.told(g.rules.Extend(n.clock(), t)); err != nil {
+			return err
+		}
+		if paused && !g.endless() {
+			n.helplessUntil = n.w.now // the deadline that begins to count again may have passed: F counts from here
+		}
+		n.w.lengthened(n, t)
+		return nil
+	})
+}
+
+func (c *guardClient) AllowPromote(ctx context.Context, epoch uint64) error {
+	n, g := c.a.n, c.g
+	return c.rule(ctx, func() error {
+		if err := g.told(g.rules.AllowPromote(n.clock(), epoch)); err != nil {
+			return err
+		}
+		n.w.checkPromote(n)
+		n.pg.asPrimary, n.pg.epoch = true, epoch
+		return nil
+	})
+}
+
+func (c *guardClient) Events() <-chan fence.Event { return nil }
+
+func (c *guardClient) Shutdown(ctx context.Context) error {
+	return c.rule(ctx, func() error {
+		if c.g.rules.Busy() {
+			return fence.ErrRunning
+		}
+		c.a.n.endGuard()
+		return nil
+	})
+}
+
+func (c *guardClient) Close() error {
+	c.g.run(func() {
+		if c.g.agent == c.a {
+			c.g.agent = nil
+		}
+	})
+	return nil
+}
+
+// lengthened notes that promises allow a node to go on: a deadline that no renewal gave. They may have been asked for
+// before a lower ttl was heard of, and are for as long as the record says.
+func (w *World) lengthened(n *Node, t fence.Term) {
+	rec, _ := w.record(w.store.item(lease.KeyLease).Value)
+	ttl := max(t.TTL, time.Duration(rec.TTL))
+	if b := &n.believed; b.epoch == t.Epoch && t.Deadline > b.until && t.Deadline <= t.Sent+lease.Validity(ttl) &&
+		t.Sent > b.sent {
+		b.until, b.promised = t.Deadline, true
+	}
+}

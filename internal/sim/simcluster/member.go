@@ -1,0 +1,304 @@
+package simcluster
+
+import (
+	"context"
+	"io/fs"
+	"log/slog"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// agent is one life of the agent process, on a host of this model: the member that runs in production, or Patroni.
+type agent struct {
+	process
+	w       *World
+	host    *host
+	node    *ha.Node // nil: this is Patroni
+	patroni *patroni // nil: it is not
+	store   *storeClient
+	guard   *guard            // the one that it is connected to
+	noticed func(fence.Event) // takes what that one notices
+	changed func(record bool) // takes changes of the store
+
+	reason policy.Reason
+	looks  int // in this second of real time, to see a hot loop
+	second time.Duration
+	ticks  int // decisions so far
+	stop   bool
+	judged int // how many reads there had been when the member first decided to replace its data; -1: it has not
+}
+
+func (n *Node) startAgent() {
+	a := &agent{process: process{n: n, held: n.w.wakesHeld}, w: n.w, judged: -1}
+	a.host = &host{p: &a.process}
+	a.store = &storeClient{a: a}
+	n.agent = a
+	if n.isPatroni {
+		a.runPatroni()
+		return
+	}
+	n.instances++
+	n.w.logf(n, "agent starts")
+	local := postgres.Settings{UseRewind: true}
+	var hold func(context.Context) error
+	if limit := n.w.opt.Hold; limit > 0 {
+		hold = func(ctx context.Context) error {
+			a.host.Await(ctx, limit, func() bool { return false })
+			return ctx.Err()
+		}
+	}
+	a.node = ha.NewOn(ha.Config{
+		Name: n.name, Scope: "demo", APIURL: n.apiURL(), ConnURL: n.connURL(),
+		Tags: n.tags, Bootstrap: n.w.rawConfig(), Local: local,
+		BeforeDemotion: hold, StopTimeout: 24 * time.Hour, Log: slog.New(&journal{a: a}), Version: version,
+		OnReload: func(context.Context) (ha.Reloaded, error) { return ha.Reloaded{Tags: n.tags, Local: local}, nil },
+	}, ha.Surroundings{
+		Host: a.host, Store: a.store, Postgres: &controller{a: a, n: n}, Peers: peers{a}, Machine: machine{a},
+		Scripts: scripts{n}, Disk: files{n}, Votes: files{n}, Decide: a.decide, Decode: n.w.decoder.Decode,
+		Instance: n.host + "#" + strconv.Itoa(n.instances), PID: n.instances,
+		Watch: func(_ context.Context, changed func(bool)) func() {
+			a.changed = changed
+			return func() {}
+		},
+	})
+	a.host.Go(func() {
+		err := a.node.Run(context.Background())
+		if err != nil {
+			n.w.logf(n, "agent fails: %v", err)
+		} else {
+			n.w.logf(n, "agent ends")
+		}
+		a.post(0, n.KillAgent)
+	})
+}
+
+func (a *agent) end() {
+	a.dead = true
+	a.host.end()
+}
+
+// accept is POST /failsafe.
+func (a *agent) accept(leader string) bool {
+	if a.patroni != nil {
+		return a.patroni.accept(leader)
+	}
+	_, err := a.node.Accept(leader)
+	return err == nil
+}
+
+// server lets PostgreSQL do something, and waits until it says what came of it.
+func (a *agent) server(ctx context.Context, begin func(done func(error))) (err error) {
+	waited := a.host.await(ctx, func(answer func()) {
+		begin(func(e error) {
+			err = e
+			a.run(answer)
+		})
+	})
+	if waited != nil {
+		return waited
+	}
+	return err
+}
+
+// do lets the member do something that somebody outside asks for, if it runs.
+func (n *Node) do(f func(ctx context.Context, m *ha.Node)) {
+	if a := n.agent; a != nil && a.node != nil {
+		a.host.Go(func() { f(context.Background(), a.node) })
+	}
+}
+
+func (n *Node) apiURL() string { return "http://" + n.host + ":8008/patroni" }
+
+func (n *Node) connURL() string { return "postgres://" + n.host + ":5432/postgres" }
+
+// decide shows what the policy decides.
+func (a *agent) decide(v policy.View, c policy.Config) policy.Decision {
+	a.checkHot()
+	d := a.w.opt.Decide(v, c)
+	a.ticks++
+	switch replaces := slices.ContainsFunc(d.Actions, replacesData); {
+	case !replaces:
+		a.judged = -1
+	case a.judged < 0:
+		a.judged = a.store.reads
+	}
+	if d.Reason != a.reason {
+		a.reason = d.Reason
+		a.w.logf(a.n, "%s: %s", d.Reason, d.Detail)
+	}
+	for _, act := range d.Actions {
+		if f, ok := act.(policy.Fence); ok {
+			a.w.checkFence(a, f.Why)
+		}
+	}
+	return d
+}
+
+func replacesData(a policy.Action) bool {
+	switch a.(type) {
+	case policy.Clone, policy.Rewind:
+		return true
+	}
+	return false
+}
+
+// checkLooks: what cannot be undone is decided twice, on two looks at the store.
+func (a *agent) checkLooks(does string) {
+	if a.store.reads == a.judged {
+		a.w.violate("I11", "%s %s its data on the word of one look", a.n.host, does)
+	}
+}
+
+// journal shows what a member logs of its actions.
+type journal struct{ a *agent }
+
+func (j *journal) Enabled(context.Context, slog.Level) bool { return j.a.w.opt.Out != nil }
+
+func (j *journal) WithAttrs([]slog.Attr) slog.Handler { return j }
+
+func (j *journal) WithGroup(string) slog.Handler { return j }
+
+func (j *journal) Handle(_ context.Context, r slog.Record) error {
+	attrs := map[string]string{}
+	r.Attrs(func(a slog.Attr) bool {
+		attrs[a.Key] = a.Value.String()
+		return true
+	})
+	line := ""
+	switch r.Message {
+	case "action done":
+		if attrs["action"] == (policy.Renew{}).String() {
+			return nil // the pulse, not news
+		}
+		line = "  " + attrs["action"] + " -> done"
+	case "action failed":
+		line = "  " + attrs["action"] + " -> " + attrs["error"]
+	case "task failed":
+		line = "  " + attrs["task"] + " failed: " + attrs["error"]
+	default:
+		return nil
+	}
+	j.a.w.logf(j.a.n, "%s", line)
+	return nil
+}
+
+// files is what a node keeps beside its data directory.
+type files struct{ n *Node }
+
+func (f files) Load(name string) ([]byte, error) {
+	b, ok := f.n.files[name]
+	if !ok {
+		return nil, fs.ErrNotExist
+	}
+	return b, nil
+}
+
+func (f files) Save(_ context.Context, name string, b []byte) error {
+	if f.n.files == nil {
+		f.n.files = map[string][]byte{}
+	}
+	f.n.files[name] = b
+	return nil
+}
+
+// scripts refuses a promotion when the story says so.
+type scripts struct{ n *Node }
+
+func (scripts) Configure(map[string]any) {}
+
+func (s scripts) PrePromote(context.Context) error {
+	if s.n.take("pre_promote") {
+		return errInjected
+	}
+	return nil
+}
+
+func (scripts) BeforeStop(context.Context) error { return nil }
+
+// peers are the other members' REST API.
+type peers struct{ a *agent }
+
+// send asks the member at a URL: answer runs there, and answered here, unless the reply is lost.
+func (a *agent) send(url string, loss float64, answer func(to *Node), answered func()) {
+	w := a.w
+	host, _, _ := strings.Cut(strings.TrimPrefix(url, "http://"), ":")
+	to := w.Node(host)
+	if to == nil || !w.link(a.n, to) {
+		return
+	}
+	w.after(w.trip(), func() {
+		if !w.link(a.n, to) || !to.Up() {
+			return
+		}
+		to.agent.run(func() {
+			answer(to)
+			if w.link(a.n, to) && !w.chance(loss) {
+				a.post(w.trip(), answered)
+			}
+		})
+	})
+}
+
+func (p peers) call(ctx context.Context, url string, answer func(to *Node)) error {
+	return p.a.host.await(ctx, func(answered func()) { p.a.send(url, p.a.w.opt.Net.LoseReply, answer, answered) })
+}
+
+// Status implements ha.Peers.
+func (p peers) Status(ctx context.Context, url string) (s rest.Status, err error) {
+	err = p.call(ctx, url, func(to *Node) { s = to.seen() })
+	return s, err
+}
+
+// Events are what the member remembers.
+func (p peers) Events(ctx context.Context, url string, since time.Time, newest int) (all events.Lines, err error) {
+	err = p.call(ctx, url, func(to *Node) {
+		if to.agent.node != nil {
+			all = to.agent.node.Events(since, newest)
+		}
+	})
+	return all, err
+}
+
+// Post implements ha.Peers.
+func (p peers) Post(ctx context.Context, url string, body []byte) (text string, code int, err error) {
+	err = p.call(ctx, url, func(to *Node) {
+		switch promise := strings.HasSuffix(url, "/pgregent/promise"); {
+		case strings.HasSuffix(url, "/failsafe"):
+			text, code = "refused", 500
+			if to.agent.accept(p.a.n.name) {
+				text, code = "Accepted", 200
+			}
+		case to.agent.node == nil:
+			text, code = "", 404
+		default:
+			text, code = rest.AnswerQuestion(to.agent.node, to.agent.node.Report(), promise, body)
+		}
+	})
+	return text, code, err
+}
+
+// seen is GET of a member's api_url.
+func (n *Node) seen() rest.Status {
+	if n.agent.node != nil {
+		return n.agent.node.Report().Seen(wallClock(n.w.now))
+	}
+	s := rest.Status{Name: n.name, Tags: n.tags, InRecovery: !n.pg.primary, Role: "replica"}
+	if n.pg.state == pgRunning && n.pg.frozen <= n.w.now {
+		s.HasPosition, s.Timeline = true, n.disk.tip.branch.tli
+		if n.pg.primary {
+			s.Role, s.Location = "primary", n.disk.tip.lsn
+		} else {
+			s.Received, s.Replayed = n.disk.tip.lsn, n.disk.tip.lsn
+		}
+	}
+	return s
+}

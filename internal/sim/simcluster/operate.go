@@ -1,0 +1,50 @@
+package simcluster
+
+import (
+	"context"
+
+	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/ha/rest"
+)
+
+func restartPostgres(a *words) {
+	n, r := a.node(), a.restart()
+	n.do(func(ctx context.Context, m *ha.Node) { _ = m.Restart(ctx, r) })
+}
+
+func scheduleRestart(a *words) {
+	in, n, r := a.span(), a.node(), a.restart()
+	r.At = wallClock(n.w.now + in)
+	n.do(func(_ context.Context, m *ha.Node) { _ = m.ScheduleRestart(r) })
+}
+
+// restart is the conditions of a restart.
+func (a *words) restart() (r rest.RestartRequest) {
+	for a.more() {
+		switch next := a.next(); next {
+		case "pending":
+			r.Pending = true
+		case "role=primary", "role=replica", "role=standby_leader":
+			r.Role = next[len("role="):]
+		default:
+			want(false)
+		}
+	}
+	return r
+}
+
+func reinit(a *words) {
+	n := a.node()
+	var r rest.ReinitializeRequest
+	for a.more() {
+		switch a.next() {
+		case "force":
+			r.Force = true
+		case "from-leader":
+			r.FromLeader = true
+		default:
+			want(false)
+		}
+	}
+	n.do(func(_ context.Context, m *ha.Node) { _ = m.Reinitialize(r) })
+}

@@ -1,0 +1,159 @@
+package simcluster
+
+import (
+	"context"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/ha/rest"
+)
+
+// overview asks one of the members.
+func overview(t *testing.T, w *World) rest.Overview {
+	t.Helper()
+	return overviewBy(t, w.nodes[slices.IndexFunc(w.nodes, ours)])
+}
+
+func overviewBy(t *testing.T, n *Node) (o rest.Overview) {
+	t.Helper()
+	err, done := error(nil), false
+	n.do(func(ctx context.Context, m *ha.Node) {
+		o, err = m.Overview(ctx)
+		done = true
+	})
+	require.True(t, n.w.RunUntil(5*time.Second, func() bool { return done }), n.w.Status())
+	require.NoError(t, err)
+	return o
+}
+
+func ours(n *Node) bool { return n.Up() && !n.isPatroni }
+
+// follow does what an overview says would let a member lead.
+func follow(name, next string) (commands []string, all bool) {
+	_, advice, ok := strings.Cut(next, "; it could if ")
+	if !ok {
+		return nil, false
+	}
+	for change := range strings.SplitSeq(advice, ", and ") {
+		c := map[string]string{
+			"the leader had taken it into the failsafe list, which it does by itself": "run 1s",
+			"it were not tagged nofailover":                                           "tag " + name + " nofailover=false",
+			"that were put right":                                                     "mend " + name,
+			"its PostgreSQL ran":                                                      "mend " + name,
+			"it were a synchronous standby (it is tagged nosync)":                     "set synchronous_node_count=9;tag " + name + " nosync=false",
+			"it were a synchronous standby (synchronous_node_count)":                  "set synchronous_node_count=9",
+			"its data were made anew (pgregent reinit " + name + ")":                  "reinit " + name,
+			"it had the rest of the leader's WAL":                                     "run 1s",
+			"it reached the store":                                                    "heal",
+		}[change]
+		if c == "" {
+			return nil, false
+		}
+		commands = append(commands, c)
+	}
+	return commands, true
+}
+
+// TestOverviewAtRandom holds what an overview says of clusters of all kinds against what happens there.
+func TestOverviewAtRandom(t *testing.T) {
+	seeds := uint64(40)
+	if os.Getenv("PROVE") == "full" {
+		seeds = 2000
+	}
+	advised := map[string]int{}
+	for seed := range seeds {
+		s := atRandom(seed)
+		play := s.begin(t)
+		w := play.World()
+		if !slices.ContainsFunc(w.nodes, ours) {
+			continue // nobody is left to ask
+		}
+		o := overview(t, w)
+		leader, heir := "", ""
+		for _, n := range w.nodes {
+			if n.leads() {
+				leader = n.name
+			}
+		}
+		if leader != "" && o.Leader != leader { // one who leads may take no writes
+			t.Errorf("seed %d: %s: %q leads, not %q\n%s", seed, s.story, leader, o.Leader, w.Status())
+		}
+		if writes := leader != "" && w.Node(leader).Writable(); strings.Contains(o.Summary, "leads and takes writes") != writes {
+			t.Errorf("seed %d: %s: %s\n%s", seed, s.story, o.Summary, w.Status())
+		}
+		for _, m := range o.Members {
+			if strings.HasPrefix(m.Next, "would lead") {
+				heir = m.Name
+			}
+			if commands, ok := follow(m.Name, m.Next); ok {
+				advised[commands[0]]++
+				again := s.begin(t)
+				s.do(t, again, strings.Join(commands, ";")+"; run 60s")
+				if later := overview(t, again.World()); later.Leader != m.Name && !slices.ContainsFunc(later.Members,
+					func(o rest.MemberOverview) bool { return o.Name == m.Name && o.Able }) {
+					t.Errorf("seed %d: %s: %s %s; that was done, and it still cannot:\n%+v\n%s", seed, s.story, m.Name, m.Next,
+						later.Members, again.World().Status())
+				}
+			}
+		}
+		if leader == "" {
+			continue
+		}
+		s.lost = leader
+		s.lose(t, play)
+		if after, _, _ := w.writes(60 * time.Second); after != heir {
+			t.Errorf("seed %d: %s: %q leads after the loss of %s, not %q\n%+v", seed, s.story, after, leader, heir, o.Members)
+		}
+	}
+	t.Log(advised)
+}
+
+// TestOverviewTellsThePast: every member tells the same of what happened, also one that was lost then.
+func TestOverviewTellsThePast(t *testing.T) {
+	s := situation{}
+	play := NewStory(Options{}, true)
+	defer func() { play.World().Close() }()
+	s.do(t, play, "cluster a b c; run 60s; kill a; run 30s; restart a; run 60s; switchover b c; run 60s")
+	o := overview(t, play.World())
+	require.Equal(t, "a", o.By)
+	require.Equal(t, "c", o.Leader)
+	require.Equal(t, o.Leaderships[0].From, o.Since)
+	require.NotEmpty(t, o.Why)
+	require.Empty(t, o.Silent)
+	var changes []string
+	for _, out := range o.Outages {
+		changes = append(changes, out.Kind+" "+out.From+" "+out.To)
+	}
+	require.Equal(t, []string{"switchover b c", "failover a b"}, changes)
+	s.do(t, play, "restart-postgres c; run 30s; kill-agent b; run 4s")
+	later := overview(t, play.World())
+	require.Equal(t, []string{"b"}, later.Silent)
+	require.Equal(t, o.Since, later.Since, "a restart is no other reign")
+	require.Equal(t, o.Why, later.Why)
+	require.Equal(t, events.KindRestart, later.Outages[0].Kind)
+}
+
+// TestOverviewWithoutStore: what is shown while the store does not answer is what happens then.
+func TestOverviewWithoutStore(t *testing.T) {
+	for failsafe, want := range map[string]string{
+		"on":  "a leads and takes writes, but the store does not answer, and a goes on without it",
+		"off": "a leads and takes writes, but the store does not answer, and a has to stop when its lease ends: ",
+	} {
+		s := situation{story: "cluster a b c failsafe=" + failsafe, lost: ha.LostStore}
+		play := s.begin(t)
+		s.lose(t, play)
+		s.do(t, play, "run 1s")
+		o := overview(t, play.World())
+		require.Contains(t, o.Summary, want)
+		require.Equal(t, "replaced by nobody before the store answers again", o.LostLeader)
+		s.do(t, play, "run 60s")
+		require.Equal(t, failsafe == "on", play.World().Node("a").Writable())
+	}
+}

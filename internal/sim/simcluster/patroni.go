@@ -1,0 +1,271 @@
+package simcluster
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// patroni is a Patroni member reduced to what concerns its neighbours (reference sections 5.7 and 5.8): it knows the
+// key `leader` only, keeps it by its session, races for it when it is gone, and demotes when its loop notices that it
+// lost it. Nothing fences it.
+type patroni struct {
+	*agent
+	session   dcs.Session // nil: there is none
+	snap      dcs.Snapshot
+	cl        cluster.Cluster
+	again     bool // something has happened since the last look
+	working   bool // on what takes longer than a look
+	said      string
+	published string
+	sync      patroniSync
+
+	// Failsafe mode (reference section 5.17): the leader that it has accepted, and until when it pretends to see it.
+	accepted string
+	until    time.Duration
+}
+
+func (a *agent) runPatroni() {
+	p := &patroni{agent: a}
+	p.cl.Config.Dynamic = a.w.defaults()
+	a.patroni, a.n.patroniAt = p, a.w.now
+	a.changed = func(bool) { a.host.Do(func() { p.again = true }) }
+	a.w.logf(a.n, "Patroni starts")
+	a.host.Go(func() {
+		due := forever // the next look, if this one came earlier
+		for a.host.sleep(context.Background(), 0) == nil {
+			p.again = false
+			p.look()
+			p.publish()
+			p.again = p.again || a.host.Now() >= due
+			due = a.host.Now() + p.cl.Config.LoopWait
+			if !a.host.Await(context.Background(), p.cl.Config.LoopWait, func() bool { return p.again }) {
+				due = forever
+			}
+		}
+	})
+}
+
+func (p *patroni) within(limit time.Duration) context.Context {
+	ctx, _ := p.host.Within(context.Background(), limit)
+	return ctx
+}
+
+// soon is the context of one request to the store.
+func (p *patroni) soon() context.Context { return p.within(p.cl.Config.RetryTimeout) }
+
+func (p *patroni) say(what string) {
+	if what != p.said {
+		p.said = what
+		p.w.logf(p.n, "patroni: %s", what)
+	}
+}
+
+// look is one look at the store. A primary demotes when that is not accessible, everybody else goes on.
+func (p *patroni) look() {
+	snap, err := p.store.Read(p.soon())
+	if err != nil {
+		if p.n.pg.primary && p.n.pg.state == pgRunning && !p.mayGoOn() {
+			p.say("demoting self because DCS is not accessible and I was a leader")
+			p.demote("")
+		}
+		return
+	}
+	p.snap, p.cl = snap, p.n.w.decoder.Decode(snap)
+	if p.session == nil {
+		p.session, _ = p.store.OpenSession(p.soon(), p.cl.Config.TTL)
+	}
+	key, held := snap.Item(lease.KeyLeader)
+	leader := string(key.Value)
+	mine := held && leader == p.n.name && p.session != nil && key.Session == p.session.ID()
+	switch {
+	case p.working:
+	case p.n.disk.data != postgres.DataReady:
+		p.join(leader, held && !mine)
+		return
+	case mine:
+		p.lead()
+	case held:
+		p.follow(leader)
+	case p.pretended() != "":
+		p.follow(p.pretended())
+	case p.n.pg.state == pgStopped:
+		p.work(func() { p.startServer(start{}) })
+	default:
+		p.race()
+	}
+	if mine && !p.renew() && p.n.pg.primary {
+		p.say("demoted self because failed to update leader lock")
+		p.demote("")
+	}
+}
+
+// renew keeps the session, and reports whether the store has confirmed it.
+func (p *patroni) renew() bool {
+	err := p.session.Renew(p.soon())
+	p.check(err)
+	return err == nil
+}
+
+// check forgets a session that the store does not know any more.
+func (p *patroni) check(err error) {
+	if errors.Is(err, dcs.ErrSessionLost) {
+		p.session = nil
+	}
+}
+
+func (p *patroni) lead() {
+	n, f := p.n, p.cl.Failover
+	switch {
+	case n.pg.state == pgStopped:
+		if n.disk.wasPrimary {
+			p.say("starting primary after failure")
+		}
+		p.work(func() { p.startServer(start{primary: n.disk.wasPrimary}) })
+	case n.pg.state == pgRunning && !n.pg.primary && !n.pg.promoting:
+		p.say("promoted self to leader by acquiring session lock")
+		p.work(p.promote)
+	case n.pg.primary && f.Requested() && f.Candidate != n.name && (f.Leader == "" || f.Leader == n.name):
+		p.say("switchover: demote")
+		key, _ := p.snap.Item(lease.KeyLeader)
+		p.work(func() {
+			p.stopServer()
+			_, _ = p.store.Commit(p.soon(), dcs.Txn{If: []dcs.Cond{{Key: lease.KeyLeader, Version: key.Version}},
+				Then: []dcs.Op{dcs.Delete(lease.KeyLeader)}})
+		})
+	default:
+		p.say("no action. I am the leader with the lock")
+		p.tendSync()
+	}
+}
+
+// work does something that takes its time; the loop goes on meanwhile.
+func (p *patroni) work(do func()) {
+	p.working = true
+	p.host.resume(p.host.begin(func() {
+		do()
+		p.working, p.again = false, true
+	}))
+}
+
+func (p *patroni) startServer(s start) {
+	_ = p.server(context.Background(), func(done func(error)) { p.n.pgStart(s, done) })
+}
+
+func (p *patroni) stopServer() {
+	_ = p.server(context.Background(), func(done func(error)) { p.n.pgStop(func() { done(nil) }) })
+}
+
+func (p *patroni) promote() {
+	if p.beforePromotion() {
+		_ = p.server(context.Background(), func(done func(error)) { p.n.pgPromote(0, true, done) })
+	}
+}
+
+// demote stops a primary at once and starts it again as a replica.
+func (p *patroni) demote(upstream string) {
+	if !p.working {
+		p.work(func() {
+			p.stopServer()
+			p.startServer(start{upstream: upstream})
+		})
+	}
+}
+
+func (p *patroni) follow(leader string) {
+	n := p.n
+	switch {
+	case leader == n.name:
+		p.say("waiting for the key under the own name to vanish")
+	case n.pg.state == pgRunning && n.pg.primary:
+		p.say("demoting self because I do not have the lock and I was a leader")
+		p.demote(leader)
+	case n.pg.state == pgStopped:
+		p.work(func() { p.startServer(start{upstream: leader}) })
+	case n.pg.state == pgRunning && !n.pg.promoting:
+		n.follow(leader)
+		p.say("following " + leader)
+		if src := p.primary(leader); src != nil && !n.pg.streaming && !numbersAllow(n.disk.tip, src.disk.tip) {
+			p.say("running pg_rewind from " + leader)
+			p.work(func() { p.replace(src) })
+		}
+	}
+}
+
+// primary is the leader's machine, if it can be copied from.
+func (p *patroni) primary(leader string) *Node {
+	src := p.w.nodeOf(leader)
+	if src == nil || src.pg.state != pgRunning || !src.pg.primary || !p.w.link(p.n, src) {
+		return nil
+	}
+	return src
+}
+
+// join makes a base backup of the leader.
+func (p *patroni) join(leader string, ok bool) {
+	src := p.primary(leader)
+	if !ok || src == nil {
+		p.say("waiting for leader to bootstrap")
+		return
+	}
+	p.say("trying to bootstrap from leader " + leader)
+	p.work(func() { p.replace(src) })
+}
+
+// replace makes the data directory a copy of src and starts it as a replica.
+func (p *patroni) replace(src *Node) {
+	p.stopServer()
+	c := controller{a: p.agent, n: p.n}
+	if c.Clone(context.Background(), postgres.Source{Host: src.host}, nil) == nil {
+		p.startServer(start{upstream: src.name})
+	}
+}
+
+// publish keeps the session and the member record.
+func (p *patroni) publish() {
+	if p.session == nil || !p.renew() {
+		return
+	}
+	n := p.n
+	value := string(n.memberValue())
+	if value == p.published {
+		return
+	}
+	ops := []dcs.Op{dcs.PutSession(cluster.MembersPrefix+n.name, []byte(value), p.session.ID())}
+	if n.pg.state == pgRunning && n.pg.primary && p.cl.Leader.Name == n.name {
+		ops = append(ops, p.failsafeKey()...)
+		ops = append(ops, dcs.Put(cluster.KeyStatus,
+			cluster.EncodeStatus(cluster.LeaderStatus{Optime: n.disk.tip.lsn})))
+		if h := n.disk.tip.branch.history; len(h.Switches) > 0 && !sameHistory(p.cl.History.Lines, h) {
+			ops = append(ops, dcs.Put(cluster.KeyHistory, n.historyValue(p.cl.History.Lines)))
+		}
+	}
+	if _, err := p.store.Commit(p.soon(), dcs.Txn{Then: ops}); err == nil {
+		p.published = value
+	}
+}
+
+// ask asks all other members, by name and URL, at the same time, and returns what those say that answer in time.
+func ask[T any](p *patroni, members map[string]string, limit time.Duration, loss float64,
+	question func(to *Node) T) map[string]T {
+	left, said := 0, map[string]T{}
+	for _, name := range slices.Sorted(maps.Keys(members)) {
+		if name == p.n.name {
+			continue
+		}
+		left++
+		var answer T
+		p.send(members[name], loss, func(to *Node) { answer = question(to) }, func() {
+			p.host.Do(func() { said[name] = answer })
+		})
+	}
+	p.host.Await(context.Background(), limit, func() bool { return len(said) == left })
+	return said
+}

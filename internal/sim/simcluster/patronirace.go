@@ -1,0 +1,142 @@
+package simcluster
+
+import (
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// race: nobody holds the key. A member with at least as much WAL as every other that answers takes it.
+func (p *patroni) race() {
+	n, at, healthiest, votes, ahead := p.n, p.n.disk.tip.lsn, true, 0, false
+	for name, s := range ask(p, p.addresses(), time.Second, 0, (*Node).seen) {
+		if s.WatchdogFailed || !s.HasPosition { // one that cannot lead nobody waits for
+			continue
+		}
+		more := max(s.Received, s.Replayed) > at
+		former := p.isSync() && strings.EqualFold(name, p.cl.Sync.Leader)
+		if !s.InRecovery || more && !former || p.cl.Failover.Candidate == name {
+			healthiest = false
+		}
+		if ahead = ahead || more; !more && p.votes(name) {
+			votes++
+		}
+	}
+	if !healthiest || !p.elected(votes, ahead) || p.excluded() || p.session == nil || p.behindHistory() {
+		p.say("following a different leader because I am not the healthiest node")
+		if n.pg.primary && p.session != nil {
+			p.demote("")
+		}
+		return
+	}
+	p.again = true
+	txn := dcs.Txn{If: []dcs.Cond{{Key: lease.KeyLeader}},
+		Then: []dcs.Op{dcs.PutSession(lease.KeyLeader, []byte(n.name), p.session.ID())}}
+	if p.cl.Failover.Requested() {
+		txn.Then = append(txn.Then, dcs.Put(cluster.KeyFailover, []byte("{}")))
+	}
+	if _, err := p.store.Commit(p.soon(), txn); err != nil {
+		p.check(err)
+		return
+	}
+	p.say("acquired session lock as a leader")
+	if n.pg.primary {
+		p.w.openedPrimary(n)
+	} else if !p.working && n.pg.state == pgRunning && !n.pg.promoting {
+		p.work(p.promote)
+	}
+}
+
+// addresses are those of the members, by name.
+func (p *patroni) addresses() map[string]string {
+	urls := map[string]string{}
+	for _, m := range p.cl.Members {
+		if m.APIURL != "" {
+			urls[m.Name] = m.APIURL
+		}
+	}
+	return urls
+}
+
+// behindHistory: a running primary takes the key only when the key history knows of no later timeline.
+func (p *patroni) behindHistory() bool {
+	lines := p.cl.History.Lines
+	return p.n.pg.primary && len(lines) > 0 && p.n.disk.tip.branch.tli < lines[len(lines)-1].Timeline+1
+}
+
+// accept is POST /failsafe: it remembers the leader for ttl, which is 20 s at least for Patroni.
+func (p *patroni) accept(leader string) bool {
+	if !p.cl.Config.FailsafeMode || p.n.pg.primary && p.n.pg.state == pgRunning {
+		return false
+	}
+	p.accepted, p.until = leader, p.n.clock()+max(p.cl.Config.TTL, 20*time.Second)
+	return true
+}
+
+// pretended is the leader that it pretends to see while the store shows none.
+func (p *patroni) pretended() string {
+	if p.n.clock() < p.until {
+		return p.accepted
+	}
+	return ""
+}
+
+// excluded: a member that a failsafe key does not list cannot win an election.
+func (p *patroni) excluded() bool {
+	m := p.cl.Failsafe.Members
+	_, listed := m[p.n.name]
+	return p.cl.Config.FailsafeMode && len(m) > 0 && !listed
+}
+
+// mayGoOn asks the members of the failsafe key whether this one may go on as the leader: all must consent.
+func (p *patroni) mayGoOn() bool {
+	members := p.cl.Failsafe.Members
+	if _, listed := members[p.n.name]; !p.cl.Config.FailsafeMode || !listed {
+		return false
+	}
+	said := ask(p, members, 2*time.Second, p.w.opt.Net.LoseReply,
+		func(to *Node) bool { return to.agent.accept(p.n.name) })
+	for name := range members {
+		if name != p.n.name && !said[name] {
+			return false
+		}
+	}
+	p.say("continue to run as a leader because failsafe mode is enabled and all members are accessible")
+	return true
+}
+
+// failsafeKey is the key `failsafe` as a Patroni leader writes it: every member with an address, and itself.
+func (p *patroni) failsafeKey() []dcs.Op {
+	if !p.cl.Config.FailsafeMode {
+		return nil
+	}
+	urls := p.addresses()
+	urls[p.n.name] = p.n.apiURL()
+	value := cluster.EncodeFailsafe(urls)
+	if it, ok := p.snap.Item(cluster.KeyFailsafe); ok && string(it.Value) == string(value) {
+		return nil
+	}
+	return []dcs.Op{dcs.Put(cluster.KeyFailsafe, value)}
+}
+
+// deferring reports whether every node runs Patroni, and that those whom the key `failsafe` lists wait for one that it
+// does not list and that has more WAL. They do so for ever, whoever wrote the key (reference sections 5.7.1 and 5.7.2).
+func (w *World) deferring() bool {
+	var listed, others wal.LSN
+	for _, n := range w.nodes {
+		switch {
+		case n.agent == nil || n.agent.patroni == nil:
+			return false
+		case n.pg.state != pgRunning || n.pg.primary || n.disk.tip == nil:
+		case n.agent.patroni.excluded():
+			others = max(others, n.disk.tip.lsn)
+		default:
+			listed = max(listed, n.disk.tip.lsn)
+		}
+	}
+	return w.store.item(lease.KeyLeader).Version == dcs.Absent && listed > 0 && others > listed
+}

@@ -1,0 +1,129 @@
+package simcluster
+
+import (
+	"context"
+	"strings"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/syncrep"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// A Patroni member in the synchronous modes (reference section 5.9). As the leader it takes the steps
+// that ours takes: where Patroni is less careful with its own commits, no neighbour can help it. Its elections are
+// Patroni's, and so is what it does before a promotion.
+
+// patroniSync is what a Patroni leader knows of its standbys.
+type patroniSync struct {
+	life int     // of the server that the rest is about
+	from wal.LSN // a standby that has this has what was acknowledged before commits waited as they do
+}
+
+// isSync reports whether the key `sync` counts.
+func (p *patroni) isSync() bool { return p.cl.Config.SynchronousMode != "" && p.cl.Sync.Leader != "" }
+
+// votes reports whether a member has a vote by that key.
+func (p *patroni) votes(name string) bool {
+	return strings.EqualFold(p.cl.Sync.Leader, name) || p.cl.Sync.Votes(name)
+}
+
+// elected is the end of an election that nothing else speaks against: so many voters have no more than this member, and
+// some are ahead.
+func (p *patroni) elected(votes int, ahead bool) bool {
+	switch {
+	case !p.isSync():
+		return true
+	case p.cl.Config.SynchronousMode == "on":
+		return p.votes(p.n.name)
+	case !p.votes(p.n.name):
+		votes--
+	}
+	return votes >= p.cl.Sync.Quorum || !ahead && strings.EqualFold(p.cl.Sync.Leader, p.n.name)
+}
+
+// syncState is the state of synchronous replication here.
+func (p *patroni) syncState() syncrep.State {
+	k := p.cl.Sync
+	return syncrep.State{Acks: p.n.pg.acks,
+		Votes: syncrep.Votes{Leader: k.Leader, Quorum: k.Quorum, Voters: syncrep.Set(k.Standbys...)}}
+}
+
+// writeSync changes the key `sync` as long as this member leads.
+func (p *patroni) writeSync(v syncrep.Votes) bool {
+	leader, _ := p.snap.Item(lease.KeyLeader)
+	txn := dcs.Txn{If: []dcs.Cond{{Key: lease.KeyLeader, Version: leader.Version},
+		{Key: cluster.KeySync, Version: dcs.Version(p.cl.Sync.Version)}},
+		Then: []dcs.Op{dcs.Put(cluster.KeySync, cluster.EncodeSync(cluster.Sync{Leader: v.Leader, Quorum: v.Quorum,
+			Standbys: v.Voters}))}}
+	res, err := p.store.Commit(p.soon(), txn)
+	if err != nil {
+		return false
+	}
+	p.snap = p.snap.After(txn, res)
+	p.cl = p.n.w.decoder.Decode(p.snap)
+	return true
+}
+
+func (p *patroni) setNames(a syncrep.Acks) bool {
+	c := controller{a: p.agent, n: p.n}
+	from, err := c.SetSyncStandbys(context.Background(), a.Text(p.cl.Config.SynchronousMode == "on"))
+	if err != nil {
+		return false
+	}
+	p.sync = patroniSync{p.n.pg.life, from}
+	return true
+}
+
+// beforePromotion reports whether this member may be promoted now.
+func (p *patroni) beforePromotion() bool {
+	if p.cl.Config.SynchronousMode == "" {
+		return true
+	}
+	snap, err := p.store.Read(p.soon())
+	if err != nil {
+		return false
+	}
+	p.snap, p.cl = snap, p.n.w.decoder.Decode(snap)
+	switch state := p.syncState(); {
+	case !p.isSync():
+		return true
+	case p.cl.Config.SynchronousMode != "on":
+		return p.setNames(state.Promoted(p.n.name, 1).Acks)
+	default:
+		voters := state.Promoted(p.n.name, 1).Acks.Members
+		if !p.cl.Config.SynchronousModeStrict {
+			voters = nil
+		}
+		return p.writeSync(syncrep.Votes{Leader: p.n.name, Voters: voters}) &&
+			p.setNames(syncrep.Acks{Count: len(voters), Members: voters})
+	}
+}
+
+// tendSync takes what steps there are.
+func (p *patroni) tendSync() {
+	d := p.cl.Config.Dynamic
+	for steps := 0; steps < 10 && d.SynchronousMode != "" && p.n.Writable(); steps++ {
+		if p.sync.life != p.n.pg.life && !p.setNames(p.n.pg.acks) || p.cl.Sync.Leader == "" &&
+			!p.writeSync(syncrep.Votes{Leader: p.n.name}) {
+			return
+		}
+		w := syncrep.Wanted{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: p.n.name,
+			Count: max(d.SynchronousNodeCount, 1)}
+		for _, s := range p.n.walsenders() {
+			if w.All && len(w.Active) == w.Count {
+				break
+			}
+			w.Active = syncrep.Set(append(w.Active, s.ApplicationName)...)
+			if s.Flushed >= p.sync.from {
+				w.Ready = syncrep.Set(append(w.Ready, s.ApplicationName)...)
+			}
+		}
+		step := syncrep.Next(p.syncState(), w)
+		if step.Kind == syncrep.StepVotes && !p.writeSync(step.Votes) || step.Kind == syncrep.StepAcks &&
+			!p.setNames(step.Acks) || step.Kind == syncrep.StepNone || step.Kind == syncrep.StepLook {
+			return
+		}
+	}
+}

@@ -1,0 +1,47 @@
+package simcluster
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/ha/policy"
+)
+
+// TestRecordsDecideAgain: whatever nodes decide on in all stories, the same is decided on a record of it. So it is by a
+// story of such records.
+func TestRecordsDecideAgain(t *testing.T) {
+	files, err := filepath.Glob("../../../ha/policy/testdata/*.txt")
+	require.NoError(t, err)
+	require.NotEmpty(t, files)
+	records, size := 0, 0
+	for i, f := range files {
+		if i%5 > 0 && os.Getenv("PROVE") != "full" {
+			continue
+		}
+		text, err := os.ReadFile(f)
+		require.NoError(t, err)
+		last, said, again := map[string]policy.Question{}, map[string]policy.Reason{}, &Story{}
+		decide := func(v policy.View, c policy.Config) policy.Decision {
+			d, name := policy.Decide(v, c), v.Self.Name
+			if d.Reason == said[name] {
+				return d
+			}
+			q := policy.Ask(v, c)
+			changes, err := q.After(last[name])
+			require.NoError(t, err)
+			answer, err := again.block(append([]string{"decide " + name}, strings.Split(changes, "\n")...))
+			require.NoError(t, err, changes)
+			require.Equal(t, d.String()+"\n", answer, changes)
+			require.Equal(t, d, again.asked[name].Answer())
+			last[name], said[name], records, size = q, d.Reason, records+1, size+len(changes)
+			return d
+		}
+		_, _, err = Play(string(text), Options{Decide: decide})
+		require.NoError(t, err)
+	}
+	t.Logf("%d records of %d bytes on average", records, size/records)
+}

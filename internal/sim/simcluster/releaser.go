@@ -1,0 +1,58 @@
+package simcluster
+
+import (
+	"context"
+	"time"
+
+	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/fencerules"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// serve is told that an agent has connected.
+func (g *guard) serve(a *agent) {
+	g.agent = a
+	g.rules.Served(g.n.w.opt.Return)
+}
+
+// miss is told that an agent's connection has ended. Who has left in order is not connected any more.
+func (g *guard) miss(a *agent) {
+	if g.agent == a {
+		g.agent = nil
+		g.rules.Deserted(g.n.clock())
+		g.turn(nil)
+	}
+}
+
+// release starts the program that gives the lease of an ended epoch back: a process with a client of the store, like an
+// agent, which runs what production runs. It outlives the guard.
+func (g *guard) release(e fencerules.Release) {
+	n, w := g.n, g.n.w
+	n.endReleaser()
+	a := &agent{process: process{n: n}, w: w}
+	a.host, a.store = &host{p: &a.process}, &storeClient{a: a}
+	n.releaser = a
+	ended := fence.Ended{Nonce: g.nonce, Epoch: e.Epoch, Proof: e.Proof}
+	a.host.Go(func() {
+		life, _ := a.host.Within(context.Background(), 20*time.Second)
+		for a.host.sleep(life, w.span(20*time.Millisecond, 100*time.Millisecond, time.Second)) == nil {
+			if n.disk.data != postgres.DataReady {
+				return
+			}
+			call, _ := a.host.Within(life, 3*time.Second)
+			err := ha.Release(call, a.store, n.control(), ended)
+			if err == nil {
+				w.logf(n, "guard: the lease of epoch %d is given back, or not this guard's any more", ended.Epoch)
+				return
+			}
+		}
+	})
+}
+
+func (n *Node) endReleaser() {
+	if n.releaser != nil {
+		n.releaser.end()
+		n.releaser = nil
+	}
+}

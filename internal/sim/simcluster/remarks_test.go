@@ -1,0 +1,40 @@
+package simcluster
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/ha/rest"
+)
+
+// What kept everybody from ending an outage is named in its account: a pause, and a store that does not answer. One
+// that cost no writes is told, too.
+func TestWhatHeldUp(t *testing.T) {
+	told := func(commands ...string) rest.Overview {
+		p := NewStory(Options{}, true)
+		defer func() { p.World().Close() }()
+		for _, c := range append([]string{"model writes=1s"}, commands...) {
+			require.NoError(t, p.Do(c), c)
+		}
+		return overview(t, p.World())
+	}
+	o := told("cluster a b c", "run 20s", "pause on", "run 5s", "kill-postgres a", "run 60s", "pause off", "run 40s")
+	require.Len(t, o.Outages, 1)
+	require.Regexp(t, "; the cluster was paused from .* to .*, in which nobody starts PostgreSQL again or takes over$",
+		o.Outages[0].Cause)
+	require.Regexp(t, `^60\.\d s while the cluster was paused, `, o.Outages[0].Spent)
+	require.Equal(t, events.RemarkPaused, o.Remarks[0].Kind)
+
+	cut := []string{"run 20s", "cut a store", "cut b store", "cut c store", "run 60s", "heal", "run 40s"}
+	o = told(append([]string{"cluster a b c"}, cut...)...)
+	require.Len(t, o.Outages, 1)
+	require.Contains(t, o.Outages[0].Cause, "; the store did not answer a, b, c from ")
+	require.Contains(t, o.Outages[0].Spent, " while the store did not answer")
+
+	o = told(append([]string{"cluster a b c failsafe=on"}, cut...)...)
+	require.Empty(t, o.Outages)
+	require.Equal(t, []string{"a", "b", "c"}, o.Remarks[0].Members)
+	require.Contains(t, o.Remarks[0].Text, "the store did not answer a, b, c from ")
+}

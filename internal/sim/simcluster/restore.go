@@ -1,0 +1,36 @@
+package simcluster
+
+import (
+	"fmt"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// restoreBackup is what an operator does to a stopped node: its data directory is prepared for a recovery, out of an
+// archive that has all of its WAL. Without a target all of it comes back.
+func restoreBackup(a *words) {
+	n := a.node()
+	if n.pg.state != pgStopped || n.disk.tip == nil {
+		panic(mistake{fmt.Errorf("%s has to be stopped, and to have data", n.host)})
+	}
+	r := postgres.Restore{Prepared: true}
+	tip := n.disk.tip
+	if to := a.last(); to != "" {
+		for at := must(wal.ParseLSN(to)); tip.parent != nil && tip.lsn > at; {
+			tip = tip.parent
+		}
+		r.Target, r.Action = "recovery_target_lsn = '"+to+"'", a.last()
+	}
+	n.disk = disk{data: postgres.DataReady, tip: tip, newest: n.disk.newest, control: tip.branch.tli, wasPrimary: true,
+		restore: r}
+}
+
+// recovered ends the recovery with a promotion: the history says that it ended at a target.
+func (d *disk) recovered() {
+	if d.restore.Prepared && d.restore.Target != "" {
+		h := &d.tip.branch.history
+		h.Restored, h.Switches[len(h.Switches)-1].Reason = h.Tip, "before WAL location (LSN)"
+	}
+	d.restore = postgres.Restore{}
+}

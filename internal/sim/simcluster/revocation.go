@@ -1,0 +1,50 @@
+package simcluster
+
+import (
+	"encoding/json"
+
+	"github.com/pgregent/pgregent/internal/lease"
+)
+
+// cannotAcknowledge reports whether the commits of a server wait for standbys, and so many of these will receive
+// nothing from it that no commit is acknowledged: not while the record has this stamp, nor when another one leads (rule
+// R15).
+func (n *Node) cannotAcknowledge(stamp lease.Stamp) bool {
+	waitFor := []syncNames{n.disk.syncNames}
+	if n.namesBeforeRollback != nil && !n.pg.asPrimary {
+		// The agent sets the names again before it starts or promotes a primary; isRevoked checks the result.
+		waitFor = []syncNames{*n.namesBeforeRollback}
+	} else if n.pg.state == pgRunning {
+		waitFor = append(waitFor, n.pg.syncNames)
+	}
+	for _, names := range waitFor {
+		left := 0
+		for _, name := range names.acks.Members {
+			if m := n.w.nodeOf(name); m == nil || !m.bars(stamp) || m.pg.streaming && m.pg.source == n {
+				left++
+			}
+		}
+		if left >= names.acks.Count {
+			return false
+		}
+	}
+	return true
+}
+
+// bars reports whether the node's disk keeps it from receiving anything from the holder of that record.
+func (n *Node) bars(stamp lease.Stamp) bool {
+	var f struct{ State lease.VoterState }
+	return json.Unmarshal(n.files["voter.json"], &f) == nil && f.State.Barred == stamp
+}
+
+// isRevoked reports whether another one has taken the lease of the epoch that runs here because no commit of it is
+// acknowledged any more, and that this is still so.
+func (n *Node) isRevoked() bool {
+	have := 0
+	for _, m := range n.w.nodes {
+		if m.pg.streaming && m.pg.source == n && n.pg.acks.Members.Has(m.name) {
+			have++
+		}
+	}
+	return n.w.truth.revoked[n.pg.epoch] && have < n.pg.acks.Count
+}

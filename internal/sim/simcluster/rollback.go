@@ -1,0 +1,117 @@
+package simcluster
+
+import (
+	"fmt"
+	"maps"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// snapshot is an atomic copy of a node's disk.
+type snapshot struct {
+	disk  disk
+	files map[string][]byte
+}
+
+// takeSnapshot copies the data directory and the agent's state directory. It replaces the previous snapshot.
+func (n *Node) takeSnapshot() {
+	n.snapshot = &snapshot{disk: n.disk, files: maps.Clone(n.files)}
+}
+
+// rollBack is the command roll-back.
+func rollBack(a *words) {
+	n := a.node()
+	if n.snapshot == nil {
+		panic(mistake{fmt.Errorf("%s has no snapshot", n.host)})
+	}
+	n.namesBeforeRollback = new(n.disk.syncNames)
+	switch how := a.last(); how {
+	case "":
+		n.pgKill("crashed: the data directory was rolled back")
+		n.disk = n.snapshot.disk
+	case "state":
+		n.Kill()
+		n.disk = n.snapshot.disk
+		n.files = maps.Clone(n.snapshot.files)
+	case "running":
+		n.disk.tip = n.snapshot.disk.tip
+		n.pg.waiting = nil
+		n.runsRolledBack = n.pg.life
+		n.w.serverDown(n)
+		// The timeline now exists in two versions, and the next primary may continue either.
+		n.w.truth.line = nil
+		n.w.truth.lineNode = nil
+	default:
+		want(false)
+	}
+}
+
+// CanRollBack reports whether the node has a snapshot with data, and another node has every acknowledged commit.
+func (n *Node) CanRollBack() bool {
+	if n.snapshot == nil || n.snapshot.disk.data != postgres.DataReady {
+		return false
+	}
+	for _, other := range n.w.nodes {
+		promised := n.w.truth.promised
+		if other != n && other.disk.data == postgres.DataReady && (promised == nil || other.disk.tip.holds(promised)) {
+			return true
+		}
+	}
+	return false
+}
+
+// RollbackIsRecorded reports whether the node's snapshot is older than its position in the lease metadata, so that a
+// rollback can be detected without asking another member.
+func (n *Node) RollbackIsRecorded() bool {
+	record, err := lease.ParseRecord(n.w.store.item(lease.KeyLease).Value)
+	if err != nil {
+		return false
+	}
+	note, _ := cluster.ParseNote(record.Note)
+	flushed, end := note.Flushed.Members[n.name], n.snapshot.disk.tip.position()
+	return end.Timeline <= flushed.Timeline && end.LSN < flushed.LSN
+}
+
+// NeedsForcedFailover returns the most advanced node if the cluster has no leader and the key sync allows no election
+// without its rolled-back leader, as while standbys are being added to it. Otherwise it returns nil.
+func (w *World) NeedsForcedFailover(rolledBack *Node) *Node {
+	c := ha.Decode(dcs.Snapshot{Items: []dcs.Item{w.store.item(cluster.KeySync)}})
+	leaderless := len(w.store.item(lease.KeyLeader).Value) == 0
+	if !leaderless || c.Sync.Leader != rolledBack.name || c.Sync.Quorum < len(c.Sync.Standbys) {
+		return nil
+	}
+	var best *Node
+	for _, n := range w.nodes {
+		if n == rolledBack || n.disk.data != postgres.DataReady {
+			continue
+		}
+		if best == nil || n.disk.tip.position().Compare(best.disk.tip.position()) > 0 {
+			best = n
+		}
+	}
+	return best
+}
+
+// Undisturbed reports whether every node runs and no network fault is in effect.
+func (w *World) Undisturbed() bool {
+	for _, n := range w.nodes {
+		if !n.Up() || n.agent.stop || n.alone || n.cutStore || n.cut != 0 {
+			return false
+		}
+	}
+	return true
+}
+
+// checkContinues is I22: a primary does not continue a timeline on which another node has more WAL.
+func (w *World) checkContinues(n *Node) {
+	for _, other := range w.nodes {
+		if tip := other.disk.tip; tip != nil && tip.branch == n.disk.tip.branch && tip.lsn > n.disk.tip.lsn {
+			w.violate("I22", "%s starts as primary at %s, although %s has WAL up to %s", n.host, position(n.disk.tip),
+				other.host, position(tip))
+		}
+	}
+}

@@ -1,0 +1,314 @@
+package simcluster
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/lease"
+)
+
+// store is the model of the distributed store: one linearizable map of versioned keys, and sessions. Every request is
+// performed at one instant; what happens on the way to it and back is the network's business.
+type store struct {
+	w        *World
+	items    []dcs.Item // ascending by key; never changed in place, so that a snapshot is a slice header
+	revision dcs.Version
+	sessions map[string]*session
+	opened   int
+}
+
+type session struct {
+	id      string
+	ttl     time.Duration
+	expires time.Duration
+	host    *Node
+	patroni bool
+}
+
+func newStore(w *World) *store { return &store{w: w, sessions: map[string]*session{}} }
+
+func (s *store) snapshot() dcs.Snapshot { return dcs.Snapshot{Items: s.items} }
+
+// moment is what the store held at one moment.
+type moment struct {
+	dcs.Snapshot
+	revision dcs.Version
+}
+
+func (s *store) now() moment { return moment{s.snapshot(), s.revision} }
+
+func (s *store) item(key string) dcs.Item {
+	i, ok := s.find(key)
+	if !ok {
+		return dcs.Item{}
+	}
+	return s.items[i]
+}
+
+func (s *store) find(key string) (int, bool) {
+	return slices.BinarySearchFunc(s.items, key, func(it dcs.Item, k string) int { return strings.Compare(it.Key, k) })
+}
+
+// commit performs a transaction as dcs.Store.Commit promises it.
+func (s *store) commit(by *Node, txn dcs.Txn) (dcs.Result, error) {
+	if err := txn.Validate(); err != nil { // it never could be performed, however often it is tried
+		s.w.violate("L1", "no store performs this: %v", err)
+		return dcs.Result{}, err
+	}
+	for _, op := range txn.Then {
+		if op.Session != "" && s.sessions[op.Session] == nil {
+			return dcs.Result{}, dcs.ErrSessionLost
+		}
+	}
+	for _, c := range txn.If {
+		if s.item(c.Key).Version != c.Version {
+			return dcs.Result{}, dcs.ErrConflict
+		}
+	}
+	before := s.items
+	s.items = slices.Clone(s.items)
+	s.revision++
+	res := dcs.Result{Versions: make(map[string]dcs.Version, len(txn.Then))}
+	for _, op := range txn.Then {
+		s.apply(op)
+		if !op.Delete {
+			res.Versions[op.Key] = s.revision
+		}
+	}
+	s.w.storeChanged(by, before)
+	return res, nil
+}
+
+func (s *store) apply(op dcs.Op) {
+	i, ok := s.find(op.Key)
+	if op.Delete {
+		if ok {
+			s.items = slices.Delete(s.items, i, i+1)
+		}
+		return
+	}
+	it := dcs.Item{Key: op.Key, Value: op.Value, Version: s.revision, Session: op.Session}
+	if ok {
+		s.items[i] = it
+		return
+	}
+	s.items = slices.Insert(s.items, i, it)
+}
+
+func (s *store) open(n *Node, ttl time.Duration, patroni bool) *session {
+	s.opened++
+	se := &session{id: "s" + strconv.Itoa(s.opened), ttl: ttl, host: n, patroni: patroni}
+	s.sessions[se.id] = se
+	s.keep(se)
+	s.watchExpiry(se)
+	return se
+}
+
+func (s *store) keep(se *session) { se.expires = s.w.now + se.ttl + s.w.opt.SessionSlack }
+
+// watchExpiry schedules the session's end; a session that was kept alive meanwhile is looked at again.
+func (s *store) watchExpiry(se *session) {
+	s.w.at(se.expires, func() {
+		if s.sessions[se.id] != se {
+			return
+		}
+		if s.w.now < se.expires {
+			s.watchExpiry(se)
+			return
+		}
+		s.end(se.id)
+	})
+}
+
+// renew is Session.Renew.
+func (s *store) renew(id string) error {
+	se := s.sessions[id]
+	if se == nil {
+		return dcs.ErrSessionLost
+	}
+	s.keep(se)
+	return nil
+}
+
+// end ends a session and deletes its keys.
+func (s *store) end(id string) {
+	if s.sessions[id] == nil {
+		return
+	}
+	delete(s.sessions, id)
+	before := s.items
+	kept := make([]dcs.Item, 0, len(s.items))
+	for _, it := range s.items {
+		if it.Session != id {
+			kept = append(kept, it)
+		}
+	}
+	if len(kept) == len(before) {
+		return
+	}
+	s.items = kept
+	s.revision++
+	s.w.storeChanged(nil, before)
+}
+
+// storeClient is an agent's client of the store.
+type storeClient struct {
+	a       *agent
+	session string        // the last one
+	kept    time.Duration // when a request for it was last sent, on the node's clock
+	answers time.Duration // when the last read was answered, in real time
+	failed  bool          // the last read was not
+	reads   int
+	seen    seenRecord // what this process knows of the record, for the invariants
+	shown   moment     // what the watches and answers have shown
+	heard   time.Duration
+}
+
+// shows takes in what a watch or an answer tells, which may come late.
+func (s *storeClient) shows(now moment) {
+	s.heard = s.a.w.now
+	if now.revision > s.shown.revision {
+		s.shown = now
+	}
+}
+
+// Followed implements dcs.Follower.
+func (s *storeClient) Followed() (dcs.Snapshot, time.Duration, bool) {
+	if !s.a.w.opt.Follows || s.shown.revision == 0 {
+		return dcs.Snapshot{}, 0, false
+	}
+	s.seen.observe(s.shown.Snapshot, s.a.n.w.record, s.a.n.clock())
+	return s.shown.Snapshot, s.a.w.now - s.heard, true
+}
+
+// reply is what a request to the store brings back.
+type reply struct {
+	snap    dcs.Snapshot
+	result  dcs.Result
+	session *session
+	err     error
+	at      moment // after it was performed
+}
+
+// call sends one request: perform runs when it arrives, perhaps late, also after the sender is gone.
+func (s *storeClient) call(ctx context.Context, perform func() reply) reply {
+	n, w := s.a.n, s.a.w
+	var got reply
+	err := s.a.host.await(ctx, func(answer func()) {
+		arrives := w.trip() + n.slowStore/2
+		late := w.chance(w.opt.Net.Late)
+		if late {
+			arrives += w.span(0, 0, w.opt.Net.LateBy)
+		}
+		if !n.storeLink() || w.chance(w.opt.Net.LoseRequest) {
+			return
+		}
+		w.after(arrives, func() {
+			if !late && !n.storeLink() { // a late one was under way before the link was cut
+				return
+			}
+			r := perform()
+			if s.a.patroni != nil && ctx.Err() != nil { // it has hung up
+				return
+			}
+			back := w.trip() + n.slowStore/2
+			switch {
+			case n.loseReply > 0 && r.result.Versions != nil:
+				n.loseReply--
+				w.logf(n, "the store's reply is lost")
+			case n.storeLink() && !w.chance(w.opt.Net.LoseReply):
+				s.a.post(back, func() {
+					got = r
+					answer()
+				})
+			}
+		})
+	})
+	if err != nil {
+		return reply{err: fmt.Errorf("%w: %w", dcs.ErrUnknown, err)}
+	}
+	return got
+}
+
+// Read implements ha.Store.
+func (s *storeClient) Read(ctx context.Context) (dcs.Snapshot, error) {
+	r := s.call(ctx, func() reply { return reply{at: s.a.w.store.now(), snap: s.a.w.store.snapshot()} })
+	if s.failed = r.err != nil; !s.failed {
+		s.shows(r.at)
+		s.reads++
+		s.answers = s.a.w.now
+		s.seen.observe(r.snap, s.a.n.w.record, s.a.n.clock())
+	}
+	return r.snap, r.err
+}
+
+// Commit implements ha.Store.
+func (s *storeClient) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
+	on := s.a.w.sending(s.a, txn)
+	r := s.call(ctx, func() (r reply) {
+		s.a.w.truth.performing = on
+		s.a.w.past.heard(s.a)
+		r.result, r.err = s.a.w.store.commit(s.a.n, txn)
+		s.a.w.truth.performing = nil
+		r.at = s.a.w.store.now()
+		return r
+	})
+	if r.err == nil {
+		s.shows(r.at)
+	}
+	if on != nil && r.err == nil {
+		s.a.w.confirmed(on)
+		s.seen.wrote(r.result.Versions[lease.KeyLease], on.record, s.a.n.clock())
+	}
+	return r.result, r.err
+}
+
+// OpenSession implements ha.Store.
+func (s *storeClient) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
+	s.kept = s.a.n.clock()
+	r := s.call(ctx, func() reply { return reply{session: s.a.w.store.open(s.a.n, ttl, s.a.patroni != nil)} })
+	if r.err != nil {
+		return nil, r.err
+	}
+	s.session = r.session.id
+	return &storeSession{s, r.session}, nil
+}
+
+// Limits implements ha.Store.
+func (s *storeClient) Limits() (l dcs.Limits) {
+	if s.a.w.opt.Follows {
+		l.RestfulTTL = time.Minute
+	}
+	return l
+}
+
+// Stats implements ha.Store.
+func (s *storeClient) Stats() dcs.Stats { return dcs.Stats{} }
+
+// Problems implements ha.Store.
+func (s *storeClient) Problems() map[string]string { return nil }
+
+type storeSession struct {
+	store *storeClient
+	se    *session
+}
+
+// ID implements dcs.Session.
+func (s *storeSession) ID() string { return s.se.id }
+
+// TTL implements dcs.Session.
+func (s *storeSession) TTL() time.Duration { return s.se.ttl }
+
+// Renew implements dcs.Session.
+func (s *storeSession) Renew(ctx context.Context) error {
+	s.store.kept = s.store.a.n.clock()
+	return s.store.call(ctx, func() reply { return reply{err: s.store.a.w.store.renew(s.se.id)} }).err
+}
+
+// Close implements dcs.Session.
+func (s *storeSession) Close(context.Context) error { return nil }

@@ -1,0 +1,212 @@
+package simcluster
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/lease"
+)
+
+func (s *Story) storeCommands() map[string]func(*words) {
+	return map[string]func(*words){
+		"switchover": func(a *words) { s.w.request(a.next(), a.last(), 0) },
+		"failover":   func(a *words) { s.w.request("", a.next(), 0) },
+		"schedule": func(a *words) {
+			d := a.span()
+			s.w.request(a.next(), a.last(), d)
+		},
+		"pause": func(a *words) {
+			to := a.next()
+			want(to == "on" || to == "off")
+			s.w.set(map[string]any{"pause": to == "on"})
+		},
+		"failsafe":        func(a *words) { s.w.set(map[string]any{"failsafe_mode": a.next()}) },
+		"set":             func(a *words) { s.w.set(a.settings()) },
+		"delete":          func(a *words) { s.w.operator(dcs.Delete(a.next())) },
+		"put":             func(a *words) { s.w.operator(dcs.Put(a.next(), []byte(strings.Join(a.all(), " ")))) },
+		"back-up-lease":   func(*words) { s.w.backup = s.w.store.item(lease.KeyLease).Value },
+		"restore-lease":   func(*words) { s.w.restoreLease() },
+		"back-up-dcs":     func(*words) { s.w.backUpDCS() },
+		"restore-dcs":     func(*words) { s.w.restoreDCS(s.w.dcsBackup) },
+		"empty-dcs":       func(*words) { s.w.restoreDCS(nil) },
+		"standby-cluster": standbyCluster,
+		"end-session":     each((*Node).EndSession),
+		"store":           s.showStore,
+		"status": func(*words) {
+			s.lines = append(s.lines, strings.Split(strings.TrimRight(s.w.Status(), "\n"), "\n")...)
+		},
+	}
+}
+
+// request writes the key `failover` as the REST API does: with a leader it is a switchover, without one a failover.
+func (w *World) request(leader, candidate string, in time.Duration) {
+	f := cluster.Failover{Leader: leader, Candidate: candidate}
+	if in > 0 {
+		f.ScheduledAt = wallClock(w.now + in)
+	}
+	w.operator(dcs.Put(cluster.KeyFailover, cluster.EncodeFailover(f)))
+}
+
+// operator does something to the store that no member does.
+func (w *World) operator(op dcs.Op) {
+	if op.Key == lease.KeyLease {
+		w.truth.deleted = true
+	}
+	_, _ = w.store.commit(nil, dcs.Txn{Then: []dcs.Op{op}})
+}
+
+// restoreLease puts the record of the lease back as it was. The key leader hung on a session that is gone.
+func (w *World) restoreLease() {
+	if w.backup != nil {
+		w.operator(dcs.Put(lease.KeyLease, w.backup))
+		w.operator(dcs.Delete(cluster.KeyLeader))
+	}
+}
+
+// EndSession ends the session of the node's agent early, as a store does that lost its mind.
+func (n *Node) EndSession() {
+	if n.agent != nil {
+		n.w.store.end(n.agent.store.session)
+	}
+}
+
+// set changes the dynamic configuration, as PATCH /config does.
+func (w *World) set(settings map[string]any) {
+	conf := map[string]any{}
+	if it := w.store.item(cluster.KeyConfig); it.Version != dcs.Absent {
+		if json.Unmarshal(it.Value, &conf) != nil || conf == nil { // garbage: as if there were none
+			conf = w.rawConfig()
+		}
+	}
+	maps.Copy(conf, settings)
+	w.operator(dcs.Put(cluster.KeyConfig, must(json.Marshal(conf))))
+}
+
+// rawConfig is the configuration that a bootstrap writes.
+func (w *World) rawConfig() map[string]any {
+	conf := cluster.DefaultDynamic()
+	conf["failsafe_mode"] = false // stories say when it is on
+	if w.settings["synchronous_mode"] != nil {
+		conf["early_failover"] = false // so, too
+	}
+	maps.Copy(conf, w.settings)
+	return conf
+}
+
+// defaults are in force on a node until it read a configuration.
+func (w *World) defaults() cluster.Dynamic { return cluster.ParseDynamic(w.rawConfig()) }
+
+func (s *Story) showStore(*words) {
+	for _, it := range s.w.store.items {
+		bound := ""
+		if it.Session != "" {
+			bound = " (session)"
+		}
+		s.print("%s%s = %s", it.Key, bound, it.Value)
+	}
+}
+
+// Status is one line for each node and one for the store.
+func (w *World) Status() string {
+	var b strings.Builder
+	for _, n := range w.nodes {
+		fmt.Fprintf(&b, "%s %s\n", n.host, n.describe())
+	}
+	rec, err := lease.ParseRecord(w.store.item(lease.KeyLease).Value)
+	key := w.store.item(lease.KeyLeader)
+	switch {
+	case w.store.item(lease.KeyLease).Version == dcs.Absent:
+		b.WriteString("store: no lease")
+	case err != nil:
+		b.WriteString("store: the lease is unreadable")
+	default:
+		fmt.Fprintf(&b, "store: epoch %d %s by %s", rec.Epoch, rec.State, rec.Holder)
+		if rec.Proof != "" {
+			fmt.Fprintf(&b, " (%s)", rec.Proof)
+		}
+	}
+	if len(rec.Members) > 0 {
+		fmt.Fprintf(&b, ", failsafe list %v", rec.List())
+	}
+	if key.Version == dcs.Absent {
+		b.WriteString(", no leader\n")
+	} else {
+		fmt.Fprintf(&b, ", leader %s\n", key.Value)
+	}
+	return b.String()
+}
+
+func (n *Node) describe() string {
+	var parts []string
+	switch {
+	case n.pg.state == pgStarting:
+		parts = append(parts, "starting")
+	case n.pg.state == pgStopping:
+		parts = append(parts, "stopping")
+	case n.Writable():
+		parts = append(parts, "primary")
+	case n.pg.state == pgRunning && n.pg.primary:
+		parts = append(parts, "primary (paused)")
+	case n.pg.state == pgRunning:
+		parts = append(parts, "replica")
+	default:
+		parts = append(parts, "down")
+	}
+	if left := len(n.orphans); left > 0 {
+		parts = append(parts, fmt.Sprintf("with %d busy", left))
+	}
+	if n.pg.state != pgStopped && n.pg.parent == nil && !n.isPatroni {
+		parts = append(parts, "by hand")
+	}
+	parts = append(parts, position(n.disk.tip))
+	switch {
+	case n.pg.streaming:
+		parts = append(parts, "<- "+n.pg.source.host)
+	case n.pg.state == pgRunning && !n.pg.primary:
+		parts = append(parts, "not streaming")
+	}
+	if g := n.guard; g != nil && g.open() && !g.dead {
+		parts = append(parts, fmt.Sprintf("epoch %d for %.1fs", g.epoch(), (g.deadline()-n.clock()).Seconds()))
+	}
+	if !n.Up() {
+		parts = append(parts, "no agent")
+	}
+	if a := n.agent; a != nil && a.node != nil && a.node.Report().Task != "" {
+		parts = append(parts, "("+a.node.Report().Task+")")
+	}
+	return strings.Join(parts, " ")
+}
+
+// leads reports whether the node's server is one that takes writes, or the first of a cluster that follows another one.
+func (n *Node) leads() bool {
+	return !n.outside && (n.Writable() || n.pg.streaming && n.pg.source.outside)
+}
+
+// Healthy reports whether there is one primary, that the store names it, and that every other member with a live agent
+// streams from it.
+func (w *World) Healthy() bool {
+	var primary *Node
+	for _, n := range w.nodes {
+		if n.leads() {
+			if primary != nil {
+				return false
+			}
+			primary = n
+		}
+	}
+	if primary == nil || string(w.store.item(lease.KeyLeader).Value) != primary.name {
+		return false
+	}
+	for _, n := range w.nodes {
+		if n != primary && n.Up() && !(n.pg.state == pgRunning && n.pg.streaming && n.pg.source == primary &&
+			primary.disk.tip.holds(n.disk.tip) && !n.disk.alone) {
+			return false
+		}
+	}
+	return true
+}

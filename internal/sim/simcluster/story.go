@@ -1,0 +1,285 @@
+package simcluster
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/policy"
+)
+
+// Story plays commands, one at a time; Play plays a whole text.
+type Story struct {
+	opt   Options
+	w     *World
+	asked map[string]policy.Question // the last one of each member, by the command decide
+	lines []string
+	mute  bool
+	quiet bool
+}
+
+// NewStory returns a story in which nothing happened yet. With quiet nothing is printed, which makes it faster.
+func NewStory(opt Options, quiet bool) *Story { return &Story{opt: opt, quiet: quiet} }
+
+// World is the story's world; nil before the command cluster.
+func (s *Story) World() *World { return s.w }
+
+// Do plays one command. The error is about the command itself, not about what it led to.
+func (s *Story) Do(command string) (err error) {
+	defer func() {
+		switch r := recover().(type) {
+		case nil:
+		case mistake:
+			err = fmt.Errorf("%q: %w", command, r.error)
+		default:
+			panic(r)
+		}
+	}()
+	a := &words{w: s.w, left: strings.Fields(command)}
+	s.command(a.next())(a)
+	want(!a.more())
+	return nil
+}
+
+// block plays the commands of one block and returns what they printed.
+func (s *Story) block(commands []string) (string, error) {
+	s.lines = nil
+	if member, ok := strings.CutPrefix(commands[0], "decide "); ok {
+		return s.decide(member, strings.Join(commands[1:], "\n"))
+	}
+	for _, c := range commands {
+		if err := s.Do(c); err != nil {
+			return "", err
+		}
+	}
+	if len(s.lines) == 0 {
+		return "ok\n", nil
+	}
+	return strings.Join(s.lines, "\n") + "\n", nil
+}
+
+// decide asks the policy what was once asked by a member: see policy.Question.
+func (s *Story) decide(member, changes string) (string, error) {
+	q, err := s.asked[member].Next(changes)
+	if err != nil {
+		return "", fmt.Errorf("decide %s: %w", member, err)
+	}
+	if s.asked == nil {
+		s.asked = map[string]policy.Question{}
+	}
+	s.asked[member] = q
+	return q.Answer().String() + "\n", nil
+}
+
+func (s *Story) print(format string, args ...any) {
+	s.lines = append(s.lines, fmt.Sprintf(format, args...))
+}
+
+func (s *Story) command(name string) func(*words) {
+	switch {
+	case name == "model":
+		return s.model
+	case name == "cluster":
+		return s.cluster
+	case s.w == nil:
+		panic(mistake{errNoWorld})
+	}
+	for _, table := range []map[string]func(*words){s.timeCommands(), s.nodeCommands(), s.storeCommands()} {
+		if do, ok := table[name]; ok {
+			return do
+		}
+	}
+	panic(mistake{errors.New("unknown command")})
+}
+
+// cluster makes the world: `cluster a b c` runs until a leads and the others stream; `cluster empty a b c` only starts
+// them. A name with :patroni is a Patroni member; ttl=, loop_wait=, retry_timeout= and so on go into the configuration.
+func (s *Story) cluster(a *words) {
+	opt := s.opt
+	if !s.quiet {
+		opt.Out = func(line string) {
+			if !s.mute {
+				s.lines = append(s.lines, line)
+			}
+		}
+	}
+	s.w = NewWorld(opt)
+	empty := false
+	var settings words
+	for a.more() {
+		switch next := a.next(); {
+		case next == "empty":
+			empty = true
+		case strings.Contains(next, "="):
+			settings.left = append(settings.left, next)
+		default:
+			name, program, _ := strings.Cut(next, ":")
+			s.w.AddNode(name, name, program == "patroni")
+		}
+	}
+	want(len(s.w.nodes) > 0)
+	s.w.settings = settings.settings()
+	if empty {
+		for _, n := range s.w.nodes {
+			n.Start()
+		}
+		return
+	}
+	s.mute = true
+	defer func() { s.mute = false }()
+	odds := s.w.opt.Net
+	s.w.opt.Net.LoseReply, s.w.opt.Net.LoseRequest, s.w.opt.Net.Late = 0, 0, 0
+	defer func() { s.w.opt.Net = odds }()
+	if !s.w.Grow() {
+		panic(mistake{fmt.Errorf("the cluster does not come up:\n%s", s.w.Status())})
+	}
+	s.w.zero = s.w.now
+}
+
+// model sets how the model behaves, before the command cluster: what a simulation draws from its seed.
+func (s *Story) model(a *words) {
+	o := &s.opt
+	spans := map[string]*time.Duration{
+		"latency": &o.Net.Latency, "jitter": &o.Net.Jitter, "late-by": &o.Net.LateBy, "fence-lag": &o.FenceLag,
+		"writes": &o.Writes, "slack": &o.SessionSlack, "hold": &o.Hold, "return": &o.Return,
+	}
+	odds := map[string]*float64{"lose-request": &o.Net.LoseRequest, "lose-reply": &o.Net.LoseReply, "late": &o.Net.Late}
+	for a.more() {
+		k, v, _ := strings.Cut(a.next(), "=")
+		switch {
+		case k == "dishonest":
+			o.Dishonest = true
+		case k == "follows":
+			o.Follows = true
+		case k == "mistake":
+			o.Mistake = Mistake(strings.ReplaceAll(v, "_", " "))
+		case k == "seed":
+			o.Rand = rand.New(rand.NewPCG(must(strconv.ParseUint(v, 10, 64)), worldStream))
+		case spans[k] != nil:
+			*spans[k] = must(time.ParseDuration(v))
+		case odds[k] != nil:
+			*odds[k] = must(strconv.ParseFloat(v, 64))
+		default:
+			want(false)
+		}
+	}
+	o.FenceLag = min(o.FenceLag, MaxFenceLag)
+}
+
+// worldStream keeps the model's draws apart from those of whoever draws the schedule from the same seed.
+const worldStream = 0x6d6f64656c
+
+// Grow starts the first node, waits until it leads, starts the others, and waits until they stream.
+func (w *World) Grow() bool {
+	w.nodes[0].Start()
+	first := w.nodes[0]
+	if !w.RunUntil(2*time.Minute, func() bool { return first.Writable() }) {
+		return false
+	}
+	for _, n := range w.nodes[1:] {
+		n.Start()
+	}
+	ok := w.RunUntil(2*time.Minute, w.Healthy)
+	w.Run(4 * time.Second)
+	return ok && w.Healthy()
+}
+
+func (s *Story) timeCommands() map[string]func(*words) {
+	return map[string]func(*words){
+		"run": func(a *words) {
+			d := a.span()
+			s.w.hold(false)
+			s.w.Run(d)
+		},
+		"advance": func(a *words) {
+			d := a.span()
+			s.w.hold(true)
+			s.w.Run(d)
+		},
+		"tick":      s.tick,
+		"stabilize": s.stabilize,
+		"calm":      s.calm,
+		"settle":    s.settle,
+	}
+}
+
+// tick lets the agents named, or all, look once.
+func (s *Story) tick(words *words) {
+	s.w.hold(true)
+	for _, n := range words.nodes() {
+		a := n.agent
+		if a == nil || n.isPatroni {
+			continue
+		}
+		a.held = false
+		ticks := a.ticks
+		n.wake()
+		a.thaw()
+		s.w.RunUntil(10*time.Second, func() bool { return a.dead || a.ticks > ticks })
+		s.w.Run(20 * time.Millisecond)
+		a.held = true
+	}
+}
+
+// stabilize runs until nothing has been printed for some time, at most two minutes.
+func (s *Story) stabilize(*words) {
+	w := s.w
+	w.hold(false)
+	w.quiet = w.now
+	if !w.RunUntil(2*time.Minute, func() bool { return w.now-w.quiet > 12*time.Second }) {
+		s.print("still changing after 2m")
+	}
+}
+
+// calm ends every fault: cuts heal, what does not run is started, tags, requests and changes of the configuration are
+// taken back.
+func (s *Story) calm(*words) {
+	w := s.w
+	w.opt.Net.LoseReply, w.opt.Net.LoseRequest, w.opt.Net.Late = 0, 0, 0
+	for _, n := range w.nodes {
+		n.Heal()
+		n.fail, n.tags, n.broken = nil, nil, 0
+		n.retag()
+		if n.agent != nil && n.agent.stop {
+			n.Kill()
+		}
+		n.Start()
+	}
+	w.follows = 0
+	w.operator(dcs.Put(cluster.KeyConfig, cluster.EncodeConfig(w.rawConfig())))
+	w.operator(dcs.Put(cluster.KeyFailover, []byte("{}")))
+	it := w.store.item(cluster.KeyInitialize)
+	if w.truth.line != nil && it.Session == "" && !(cluster.Initialize{SystemID: string(it.Value)}).Valid() {
+		w.operator(dcs.Put(cluster.KeyInitialize, []byte(w.truth.line.branch.sysid)))
+	}
+}
+
+// settle runs until the cluster is healthy; taking longer than the given time violates L1, unless a Patroni member was
+// promoted, or only such are left and wait for each other: what is promised beside those is safety (docs/safety.md).
+func (s *Story) settle(a *words) {
+	w, d := s.w, a.span()
+	w.hold(false)
+	switch {
+	case w.RunUntil(d, w.Healthy) || len(w.violations) > 0:
+	case w.Mixed():
+		w.logf(nil, "not healthy %v after the last fault; beside Patroni members that is not promised", d)
+	default:
+		w.violate("L1", "not healthy %v after the last fault:\n%s", d, w.Status())
+	}
+}
+
+// hold holds every agent's loop, or lets it go on.
+func (w *World) hold(on bool) {
+	w.wakesHeld = on
+	for _, n := range w.nodes {
+		if a := n.agent; a != nil {
+			a.held = on
+			a.thaw()
+		}
+	}
+}

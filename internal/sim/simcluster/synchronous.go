@@ -1,0 +1,127 @@
+package simcluster
+
+import (
+	"context"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/syncrep"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// syncNames is synchronous_standby_names.
+type syncNames struct {
+	acks syncrep.Acks
+	text string
+}
+
+// commit is one that waits for standbys.
+type commit struct {
+	record *record
+	epoch  uint64
+}
+
+// SetSyncStandbys changes what commits wait for: at some time between the call and its end, for all at once.
+func (c *controller) SetSyncStandbys(ctx context.Context, names string) (wal.LSN, error) {
+	n := c.n
+	acks, err := syncrep.ParseAcks(names)
+	if err != nil || n.disk.data == 0 {
+		return 0, postgres.ErrDataDir
+	}
+	n.disk.syncNames = syncNames{acks, names}
+	n.namesBeforeRollback = nil
+	life := n.pg.life
+	if err := c.span(ctx, time.Millisecond, 5*time.Millisecond, 50*time.Millisecond); err != nil {
+		return 0, err
+	}
+	if n.pg.state != pgRunning || n.pg.life != life {
+		return 0, nil
+	}
+	n.pg.syncNames = syncNames{acks, names}
+	n.release()
+	if !n.pg.primary {
+		return 0, nil
+	}
+	if err := c.span(ctx, time.Millisecond, 5*time.Millisecond, 50*time.Millisecond); err != nil {
+		return 0, err
+	}
+	if !n.pg.primary || n.pg.life != life {
+		return 0, postgres.ErrNotRunning
+	}
+	n.disk.tip = n.disk.tip.append(8)
+	n.w.lineMoved(n)
+	n.w.feed(n)
+	return n.disk.tip.lsn, nil
+}
+
+// release acknowledges what enough standbys have.
+func (n *Node) release() {
+	if !n.pg.primary || n.pg.frozen > n.w.now {
+		return
+	}
+	for len(n.pg.waiting) > 0 {
+		c, have := n.pg.waiting[0], 0
+		for _, o := range n.w.nodes {
+			if o.pg.streaming && o.pg.source == n && o.disk.tip.holds(c.record) && n.pg.acks.Members.Has(o.name) {
+				have++
+			}
+		}
+		if have < n.pg.acks.Count {
+			return
+		}
+		n.acknowledgeNext()
+	}
+}
+
+func (n *Node) acknowledgeNext() {
+	c := n.pg.waiting[0]
+	n.pg.waiting = n.pg.waiting[1:]
+	n.w.acknowledged(n, c.epoch)
+	n.w.past.acknowledged(n, c.record)
+	n.w.promise(n, c.record)
+}
+
+func (n *Node) acknowledgeAll() {
+	for len(n.pg.waiting) > 0 {
+		n.acknowledgeNext()
+	}
+}
+
+// show lets clients in, who see everything that was there when the server began to take writes: also what nobody
+// acknowledged.
+func (n *Node) show() {
+	if r := n.pg.hidden; r != nil && n.pg.primary {
+		n.pg.hidden = nil
+		if r.parent != nil && r.parent.branch != r.branch {
+			r = r.parent // what ends the recovery is nothing to be read
+		}
+		n.w.promise(n, r)
+	}
+}
+
+// promise keeps the last commit that was acknowledged, or can be read, while the key `sync` says who has it. Where the
+// cluster follows another one, that one's commits count.
+func (w *World) promise(n *Node, r *record) {
+	it := w.store.item(cluster.KeySync)
+	key := cluster.Decode([]cluster.Item{{Key: it.Key, Value: it.Value, Version: uint64(it.Version)}}).Sync
+	if old := w.truth.promised; key.Leader != "" && w.follows == 0 && !n.outside && n.rightly() && (old == nil || !old.holds(r)) {
+		w.truth.promised = r
+	}
+}
+
+// rightly reports whether a server takes writes by the rules: a Patroni member whose key is gone may go on for a while,
+// and what it acknowledges then is lost (see docs/safety.md).
+func (n *Node) rightly() bool {
+	se := n.w.store.sessions[n.w.store.item(lease.KeyLeader).Session]
+	return !n.isPatroni || se != nil && se.host == n
+}
+
+// checkPromise: a new primary has what was acknowledged, and what clients have read.
+func (w *World) checkPromise(n *Node) {
+	if r := w.truth.promised; r != nil && !n.disk.tip.holds(r) {
+		w.violate("I5", "%s takes writes at %s and lacks the commit at %s, which was acknowledged or read", n.host,
+			position(n.disk.tip), position(r))
+	}
+}

@@ -1,0 +1,105 @@
+package simcluster
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// TestOutageWithoutStore looks once a second at what a member shows while the store answers nobody: an outage that goes
+// on is told of soon, and none is while somebody takes writes.
+func TestOutageWithoutStore(t *testing.T) {
+	for name, c := range map[string]struct {
+		cluster, before, lost string
+		ends                  bool // writes do
+	}{
+		"the leader goes on":                {"failsafe=on", "run 20s", "run 1s", false},
+		"it goes on without a standby":      {"failsafe=on", "run 20s", "kill c", false},
+		"it stops":                          {"failsafe=off", "run 1s", "run 1s", true},
+		"its machine is lost":               {"failsafe=on", "run 60s", "kill a", true},
+		"its machine is lost at once":       {"failsafe=off", "run 1s", "kill a", true},
+		"its machine is lost when it waits": {"failsafe=off", "run 60s", "kill a", true},
+		"it is cut off":                     {"failsafe=on", "run 20s", "cut a", true},
+		"the others are lost, too":          {"failsafe=on", "run 20s", "kill a;kill c", true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := situation{story: "cluster a b c " + c.cluster}
+			play := NewStory(Options{}, true)
+			defer func() { play.World().Close() }()
+			s.do(t, play, "model writes=500ms;"+s.story+"; run 30s;cut a store;cut b store;cut c store;"+c.before+";"+c.lost)
+			w := play.World()
+			lost, first := w.now, time.Duration(0)
+			for w.now < lost+40*time.Second {
+				s.do(t, play, "run 1s")
+				o := overviewBy(t, w.Node("b"))
+				writes := slices.ContainsFunc(w.nodes, func(n *Node) bool { return n.Writable() })
+				if len(o.Outages) == 0 || !o.Outages[0].Ended.IsZero() {
+					continue
+				}
+				now := o.Outages[0]
+				if first == 0 {
+					first = w.now - lost
+				}
+				require.True(t, !writes || now.Between != "", "%+v\n%s", now, w.Status())
+				require.False(t, o.Writes)
+				require.Regexp(t, "(?i)nobody takes", o.Summary)
+				if !writes {
+					require.InDelta(t, w.past.spells[0].until.Seconds(), since(now.Began).Seconds(), 10)
+				}
+				if now.By != "" {
+					require.Equal(t, []any{"b", "a", ""}, []any{now.By, now.From, o.Leader})
+					require.Equal(t, o.Leaderships[0].Until, now.Began)
+					require.Contains(t, now.Cause, "a does not answer b, and was last heard of at ")
+				}
+			}
+			if !c.ends {
+				require.Zero(t, first)
+				return
+			}
+			t.Logf("it is told of after %v", first)
+			require.Positive(t, first)
+			require.Less(t, first, 12*time.Second)
+			s.do(t, play, "restart a;restart c;heal;run 60s")
+			for _, o := range overviewBy(t, w.Node("b")).Outages {
+				require.Empty(t, o.By)
+				require.False(t, o.Ended.IsZero())
+			}
+		})
+	}
+}
+
+// TestOverviewOfMemberWithoutStore: who alone does not reach the store, and has missed another one's take of the lease,
+// believes that one, and foretells nothing.
+func TestOverviewOfMemberWithoutStore(t *testing.T) {
+	play := NewStory(Options{}, true)
+	defer func() { play.World().Close() }()
+	situation{}.do(t, play, "cluster a b c; run 30s; cut b store; run 5s; kill a; run 30s")
+	require.True(t, play.World().Node("c").Writable())
+	o := overviewBy(t, play.World().Node("b"))
+	require.Equal(t, "c leads and takes writes, as it says itself, but the store does not answer b, which knows no more",
+		o.Summary)
+	require.Equal(t, []any{"c", true, false}, []any{o.Leader, o.Writes, o.Well})
+	require.Equal(t, o.Leaderships[0].From, o.Since)
+	require.Equal(t, "replica replica leader", o.Members[0].Role+" "+o.Members[1].Role+" "+o.Members[2].Role)
+	for _, m := range o.Members {
+		require.Empty(t, m.IfLost+m.Next, m.Name)
+	}
+	require.False(t, o.Outages[0].Ended.IsZero())
+}
+
+// TestOverviewOfStandbyClusterWithoutStore: a cluster that follows another one has no outage of writes when its leader
+// is lost while the store is silent, and nobody is to do anything about that it takes none.
+func TestOverviewOfStandbyClusterWithoutStore(t *testing.T) {
+	play := NewStory(Options{}, true)
+	defer func() { play.World().Close() }()
+	situation{}.do(t, play, "cluster a b c; outside r; standby-cluster r; run 40s")
+	o := overviewBy(t, play.World().Node("b"))
+	require.Equal(t, "nothing: this cluster follows another one, which takes the writes", o.Outages[0].Advice)
+	situation{}.do(t, play, "cut a store; cut b store; cut c store; run 20s; kill a; run 40s")
+	o = overviewBy(t, play.World().Node("b"))
+	require.Contains(t, o.Summary, "a leads, and follows another cluster, which takes the writes, but ")
+	require.Contains(t, o.Summary, "nothing is heard from a")
+	require.Equal(t, "made in the cluster that this one follows", o.Commits)
+}

@@ -1,0 +1,253 @@
+package simcluster
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/ha"
+)
+
+// situation is a cluster, and members that are lost in it.
+type situation struct{ name, story, lost string }
+
+func situations() []situation {
+	return []situation{
+		{"the leader", "cluster a b c", "a"},
+		{"a replica", "cluster a b c", "b"},
+		{"both replicas", "cluster a b c", "b c"},
+		{"leader and a replica", "cluster a b c", "a b"},
+		{"one of two", "cluster a b", "a"},
+		{"the only one", "cluster a", "a"},
+		{"a slow ttl", "cluster a b c ttl=20 loop_wait=5", "a"},
+		{"one has more WAL", "cluster a b c; slow-wal b 10s; write a 5000; run 1s", "a"},
+		{"priority", "cluster a b c; tag c failover_priority=5; run 3s", "a"},
+		{"nofailover", "cluster a b c; tag b nofailover=true; run 3s", "a"},
+		{"nobody may", "cluster a b; tag b nofailover=true; run 3s", "a"},
+		{"too far behind", "cluster a b; slow-wal b 1000s; write a 9000000; run 12s", "a"},
+		{"failsafe", "cluster a b c failsafe=on", "a"},
+		{"failsafe, two at once", "cluster a b c failsafe=on", "a b"},
+		{"failsafe, two of five", "cluster a b c d e failsafe=on", "a b"},
+		{"failsafe, three of five", "cluster a b c d e failsafe=on", "a b c"},
+		{"failsafe, one was lost before", "cluster a b c failsafe=on; kill b; run 30s", "a"},
+		{"failsafe, one was stopped before", "cluster a b c failsafe=on; stop b; run 3s", "a"},
+		{"synchronous", "cluster a b c synchronous_mode=on; run 10s", "a"},
+		{"synchronous, the standby", "cluster a b c synchronous_mode=on; run 10s", "b"},
+		{"synchronous, both", "cluster a b c synchronous_mode=on; run 10s", "a b"},
+		{"synchronous, all standbys", "cluster a b c synchronous_mode=on; run 10s", "b c"},
+		{"strict", "cluster a b c synchronous_mode=on synchronous_mode_strict=true; run 10s", "a"},
+		{"strict, all standbys", "cluster a b c synchronous_mode=on synchronous_mode_strict=true; run 10s", "b c"},
+		{"strict, one of two", "cluster a b synchronous_mode=on synchronous_mode_strict=true; run 10s", "a"},
+		{"quorum", "cluster a b c synchronous_mode=quorum; run 10s", "a"},
+		{"quorum, two", "cluster a b c synchronous_mode=quorum; run 10s", "a b"},
+		{"quorum, two of five", "cluster a b c d e synchronous_mode=quorum synchronous_node_count=2; run 10s", "a b"},
+		{"quorum, three of five", "cluster a b c d e synchronous_mode=quorum synchronous_node_count=2; run 10s", "a b c"},
+		{"quorum, early", "cluster a b c synchronous_mode=quorum early=on; run 10s", "a"},
+		{"quorum, two, early", "cluster a b c synchronous_mode=quorum early=on; run 10s", "a b"},
+		{"quorum, three of five, early", "cluster a b c d e synchronous_mode=quorum early=on; run 10s", "a b c"},
+		{"synchronous, early, failsafe", "cluster a b c synchronous_mode=on failsafe=on early=on; run 10s", "a"},
+		{"pause", "cluster a b c; pause on; run 5s", "a"},
+		{"after a failover", "cluster a b c; kill a; run 20s; restart a; run 20s", "b"},
+		{"full disk", "cluster a b c; fill b; run 5s", "a"},
+		{"all disks full", "cluster a b c; fill b; fill c; run 5s", "a"},
+		{"the store", "cluster a b c", "store"},
+		{"failsafe, the store", "cluster a b c failsafe=on", "store"},
+		{"failsafe, the store and one", "cluster a b c failsafe=on", "store b"},
+		{"failsafe, the store and two", "cluster a b c failsafe=on", "store b c"},
+		{"failsafe, the store and the leader", "cluster a b c failsafe=on", "store a"},
+		{"failsafe, the store and one of two", "cluster a b failsafe=on", "store b"},
+		{"synchronous, the store and the standby", "cluster a b c failsafe=on synchronous_mode=on; run 10s", "store b"},
+		{"pause, the store", "cluster a b c; pause on; run 5s", "store"},
+		{"Patroni's leader", "cluster a b:patroni c; switchover a b; run 60s", "b"},
+		{"Patroni alone is left", "cluster a b:patroni", "a"},
+		{"standby cluster", "cluster a b c; outside r; standby-cluster r; run 30s", "a"},
+		{"its server is down", "cluster a b; break b; kill-postgres b; run 5s", "a"},
+	}
+}
+
+// begin plays the story of a situation.
+func (s situation) begin(t *testing.T) *Story {
+	t.Helper()
+	play := NewStory(Options{}, true)
+	t.Cleanup(func() { play.World().Close() })
+	s.do(t, play, s.story)
+	return play
+}
+
+func (situation) do(t *testing.T, play *Story, commands string) {
+	t.Helper()
+	for c := range strings.SplitSeq(commands, ";") {
+		require.NoError(t, play.Do(strings.TrimSpace(c)))
+	}
+}
+
+// lose loses them.
+func (s situation) lose(t *testing.T, play *Story) {
+	t.Helper()
+	for name := range strings.FieldsSeq(s.lost) {
+		if name != ha.LostStore {
+			s.do(t, play, "kill "+name)
+			continue
+		}
+		for _, n := range play.World().nodes {
+			s.do(t, play, "cut "+n.host+" store")
+		}
+	}
+}
+
+// forecast asks one of the members, lost or not.
+func forecast(t *testing.T, w *World, lost []string) (f ha.Forecast) {
+	t.Helper()
+	asked := w.nodes[slices.IndexFunc(w.nodes, func(n *Node) bool { return n.Up() && !n.isPatroni })]
+	err, done := error(nil), false
+	asked.do(func(ctx context.Context, m *ha.Node) {
+		f, err = m.WhatIf(ctx, lost...)
+		done = true
+	})
+	require.True(t, w.RunUntil(5*time.Second, func() bool { return done }),
+		"%s does not say:\n%s", asked.name, w.Status())
+	require.NoError(t, err)
+	return f
+}
+
+// writes lets clients write wherever they can, and returns when the first commit was acknowledged, who leads at the
+// end, and whether commits were acknowledged lately.
+func (w *World) writes(within time.Duration) (leader string, first time.Duration, last bool) {
+	began, first, lately := w.now, time.Duration(-1), time.Duration(0)
+	for w.now-began < within {
+		for _, n := range w.nodes {
+			if n.Writable() && len(n.pg.waiting) == 0 {
+				n.Write(100)
+			}
+		}
+		w.Run(50 * time.Millisecond)
+		leader = ""
+		for _, n := range w.nodes {
+			if n.leads() {
+				leader = n.name
+			}
+			if n.Writable() && !n.outside && len(n.pg.waiting) == 0 {
+				lately = w.now
+			}
+		}
+		if lately > 0 && first < 0 {
+			first = w.now - began
+		}
+	}
+	return leader, first, w.now-lately < within/4
+}
+
+// remedy is what an operator does who follows the advice.
+func remedy(advice string) string {
+	who, comes := strings.CutSuffix(strings.TrimSuffix(advice, ", and the pause ends"), " comes back")
+	to, failover := strings.CutPrefix(advice, "a failover to ")
+	switch {
+	case who == "the store":
+		return "heal"
+	case comes:
+		return "pause off; restart " + who
+	case failover:
+		to, _, _ = strings.Cut(to, " ")
+		return "failover " + to
+	case strings.HasPrefix(advice, "failsafe_mode is set to false"):
+		return "failsafe off"
+	case strings.HasPrefix(advice, "synchronous_mode_strict is set to false"):
+		return "set synchronous_mode_strict=false"
+	case advice == "the pause ends":
+		return "pause off"
+	}
+	return advice // which is no command
+}
+
+// TestWhatIf loses the members, and compares what happens with what was said before.
+func TestWhatIf(t *testing.T) {
+	for _, s := range situations() {
+		t.Run(s.name, func(t *testing.T) {
+			play := s.begin(t)
+			w, lost := play.World(), strings.Fields(s.lost)
+			f := forecast(t, w, lost)
+			t.Logf("%+v", f)
+			s.lose(t, play)
+			leader, first, writes := w.writes(60 * time.Second)
+			t.Logf("happened: %q leads, the first write after %v, writes go on: %v", leader, first, writes)
+			require.Equal(t, leader, f.Leader)
+			require.Equal(t, writes, f.Writes, f.Why)
+			require.Empty(t, w.Violations())
+			if writes {
+				require.Empty(t, f.Why)
+				require.LessOrEqual(t, first, f.Outage+100*time.Millisecond)
+			} else {
+				require.NotEmpty(t, f.Why)
+				require.Equal(t, s.name != "standby cluster", len(f.Remedies) > 0)
+			}
+			for _, advice := range f.Remedies {
+				play := s.begin(t)
+				s.lose(t, play)
+				s.do(t, play, "run 60s; "+remedy(advice))
+				_, _, writes := play.World().writes(60 * time.Second)
+				require.True(t, writes, "%s, and nobody takes writes:\n%s", advice, play.World().Status())
+			}
+		})
+	}
+}
+
+// atRandom draws a cluster, what has happened to it, and who is lost then.
+func atRandom(seed uint64) (s situation) {
+	r := rand.New(rand.NewPCG(seed, 1))
+	pick := func(all ...string) string { return all[r.IntN(len(all))] }
+	names := strings.Fields("a b c d e")[:1+r.IntN(5)]
+	s.name = fmt.Sprint(seed)
+	s.story = "cluster " + strings.Join(names, " ") + pick("", " failsafe=on")
+	kinds := []string{"tag %s nofailover=true", "tag %s failover_priority=3", "tag %s nosync=true", "kill %s",
+		"switchover %s", "break %s", "kill-postgres %s", "wipe %s"}
+	if r.IntN(2) == 0 {
+		s.story += pick(" synchronous_mode=on", " synchronous_mode=quorum",
+			" synchronous_mode=quorum synchronous_node_count=2") + pick("", " synchronous_mode_strict=true")
+	} else { // there a slow standby delays commits, and who is full hands over once another one is synchronous
+		kinds = append(kinds, "fill %s", "slow-wal %s 5s; write a 1000")
+	}
+	s.story += "; run 10s"
+	for range r.IntN(3) {
+		s.story += "; " + fmt.Sprintf(pick(kinds...), pick(names...)) + "; run " + pick("1s", "5s", "30s")
+	}
+	s.story += "; run 40s"
+	if s.lost = pick(names...); r.IntN(3) == 0 {
+		if other := pick(names...); other != s.lost {
+			s.lost += " " + other
+		}
+	}
+	if r.IntN(4) == 0 {
+		s.lost += " " + ha.LostStore
+	}
+	return s
+}
+
+// TestWhatIfAtRandom does the same in clusters of all kinds.
+func TestWhatIfAtRandom(t *testing.T) {
+	seeds := uint64(40)
+	if os.Getenv("PROVE") == "full" {
+		seeds = 2000
+	}
+	for seed := range seeds {
+		s := atRandom(seed)
+		play := s.begin(t)
+		w, lost := play.World(), strings.Fields(s.lost)
+		if slices.ContainsFunc(lost, func(name string) bool { return name != ha.LostStore && !w.Node(name).Up() }) {
+			continue // it is gone already
+		}
+		f := forecast(t, w, lost)
+		s.lose(t, play)
+		leader, first, writes := w.writes(60 * time.Second)
+		if leader != f.Leader || writes != f.Writes || first > f.Outage+100*time.Millisecond {
+			t.Errorf("seed %d: %s; lose %s\nforecast: %+v\nhappened: %q leads, the first write after %v, writes go on: %v\n%s",
+				seed, s.story, s.lost, f, leader, first, writes, w.Status())
+		}
+	}
+}
