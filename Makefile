@@ -18,7 +18,7 @@ GOBUILD := CGO_ENABLED=0 go build -tags grpcnotrace -trimpath -ldflags '$(LDFLAG
 PROVE ?= full
 PROVE_CMD ?= .ci/gotest -timeout 90m ./ha ./internal/lease ./internal/fencerules ./internal/syncrep ./ha/policy ./internal/sim/...
 # On real servers, after the simulation. Its short form is part of "make test-all".
-PROVE_REAL ?= CI=true .ci/gotest -p 1 -timeout 90m ./cmd/e2e/onewriter ./cmd/e2e/durable ./cmd/e2e/settings
+PROVE_REAL ?= CI=true .ci/gotest -p 1 -timeout 90m ./test/e2e/onewriter ./test/e2e/durable ./test/e2e/settings
 
 # More arguments for the measuring programs, such as BENCH='-run switchover -n 20': see docs/performance.md.
 BENCH ?=
@@ -31,7 +31,7 @@ help: ## list the targets
 .PHONY: demo
 demo: ## a cluster of three nodes, live; without a terminal a tour that checks itself
 	@.ci/deps demo
-	@$(GOBUILD) -o bin/ ./cmd/pgregent ./cmd/pgregent-guard ./examples/demo
+	@$(GOBUILD) -o bin/ ./cmd/pgregent ./cmd/pgregent-guard ./test/demo
 	@eval "$$(.ci/env)"; bin/demo -bin bin
 
 .PHONY: test
@@ -67,17 +67,17 @@ ifeq ($(PROVE),full)
 	@eval "$$(.ci/env)"; export PROVE='$(PROVE)' GOTESTSUM_FORMAT=standard-verbose PGREGENT_REQUIRE=1; $(PROVE_REAL)
 endif
 
-ifneq ($(wildcard examples/bench/*.go),)
+ifneq ($(wildcard test/bench/*.go),)
 .PHONY: bench
 bench: build ## measure against the bare PostgreSQL commands of the same machine
 	@.ci/deps all
-	@go build -o bin/pgregent-bench ./examples/bench
+	@go build -o bin/pgregent-bench ./test/bench
 	@eval "$$(.ci/env)"; bin/pgregent-bench -bin bin $(BENCH)
 
 .PHONY: scale
 scale: ## how many clusters one etcd carries
 	@.ci/deps all
-	@eval "$$(.ci/env)"; go run ./examples/scale $(SCALE)
+	@eval "$$(.ci/env)"; go run ./test/scale $(SCALE)
 endif
 
 .PHONY: lint

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # usage: etcd.sh [FILE]
 #
-# Builds the etcd server that dcs/dcstest/servers/go.mod pins, unless it is in the cache already (PGREGENT_CACHE, see env),
+# Builds the etcd server that test/servers/etcd/go.mod pins, unless it is in the cache already (PGREGENT_CACHE, see env),
 # and prints where it is. FILE, when given, becomes a link to it. Several may run at once; a file that exists is whole.
 set -euo pipefail
 umask 022
 file=${1:-}
 case $file in "" | /*) ;; *) file=$PWD/$file ;; esac
-cd "$(dirname "$0")/../dcs/dcstest/servers"
+cd "$(dirname "$0")/../test/servers/etcd"
 
 if [ -n "${PGREGENT_CACHE:-}" ]; then cache=$PGREGENT_CACHE
 elif [ "$(id -u)" = 0 ]; then cache=/var/cache/pgregent

@@ -2,13 +2,13 @@
 # usage: kubernetes.sh [FILE]
 #
 # Gets the API server of Kubernetes, unless it is in the cache already (PGREGENT_CACHE, see env), and prints where it is: with micromamba from
-# conda-forge where that is installed, which takes seconds; otherwise it builds the one that dcs/dcstest/servers/testdata/kubernetes/go.mod
+# conda-forge where that is installed, which takes seconds; otherwise it builds the one that test/servers/kubernetes/go.mod
 # pins, which takes minutes. FILE, when given, becomes a link to it. Several may run at once; a file that exists is whole.
 set -euo pipefail
 umask 022
 file=${1:-}
 case $file in "" | /*) ;; *) file=$PWD/$file ;; esac
-cd "$(dirname "$0")/../dcs/dcstest/servers/testdata/kubernetes"
+cd "$(dirname "$0")/../test/servers/kubernetes"
 
 if [ -n "${PGREGENT_CACHE:-}" ]; then cache=$PGREGENT_CACHE
 elif [ "$(id -u)" = 0 ]; then cache=/var/cache/pgregent

@@ -2,7 +2,7 @@
 #
 # They go by the labels scope and name, which every metric has. Where two clusters have one scope, such as in staging and
 # in production, add the label that tells them apart to each "by (...)". They hold for any scrape interval up to a minute,
-# and count Patroni members of the same cluster, too. docs/check/alerts_test.go and docs/alerts_test.yml have the incidents in which they fire.
+# and count Patroni members of the same cluster, too. test/monitoring/alerts_test.go and docs/alerts_test.yml have the incidents in which they fire.
 groups:
   - name: pgregent
     rules:

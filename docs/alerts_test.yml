@@ -1,5 +1,5 @@
 # What alerts.yml does over series that are written by hand: promtool test rules docs/alerts_test.yml. Incidents of whole clusters are
-# in docs/check/alerts_test.go, with what real nodes say meanwhile.
+# in test/monitoring/alerts_test.go, with what real nodes say meanwhile.
 rule_files: [alerts.yml]
 evaluation_interval: 15s
 tests:

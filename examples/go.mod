@@ -5,10 +5,7 @@ go 1.26.0
 require (
 	github.com/jackc/pgx/v5 v5.12.0
 	github.com/pgregent/pgregent v0.0.0
-	github.com/pgregent/pgregent/callbacks/dns v0.0.0
-	github.com/pgregent/pgregent/callbacks/vip v0.0.0
 	golang.org/x/sys v0.49.0
-	golang.org/x/term v0.47.0
 )
 
 require (

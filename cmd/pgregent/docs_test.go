@@ -12,7 +12,7 @@ import (
 )
 
 // TestCommandsInDocs: every command that the documentation tells somebody to type exists, with these options and so
-// many arguments. What they do is shown by cmd/e2e/operate (TestRunbook).
+// many arguments. What they do is shown by test/e2e/operate (TestRunbook).
 func TestCommandsInDocs(t *testing.T) {
 	files, err := filepath.Glob("../../docs/*.md")
 	require.NoError(t, err)

@@ -61,7 +61,7 @@ func TestHazardsNameExistingTests(t *testing.T) {
 	require.NotEmpty(t, paragraphs)
 	for _, m := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(strings.Join(paragraphs, ""), -1) {
 		name := m[1]
-		isScenario := strings.Contains(tr.text["cmd/e2e/onewriter/scenarios_test.go"], `"`+name+`"`)
+		isScenario := strings.Contains(tr.text["test/e2e/onewriter/scenarios_test.go"], `"`+name+`"`)
 		assert.True(t, functions[name] || isScenario || tr.has(name), "docs/hazards.md names %s, which does not exist", name)
 	}
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // TestConfigurationsForClients: members with other addresses and TLS. That the configurations work is tried with the
-// programs, in cmd/e2e/operate.
+// programs, in test/e2e/operate.
 func TestConfigurationsForClients(t *testing.T) {
 	members := []cluster.Member{
 		{Name: "pg1", ConnURL: "postgres://10.0.0.1:5432/postgres", APIURL: "http://10.0.0.1:8008/patroni"},

@@ -29,7 +29,7 @@ import (
 )
 
 // recorded is a call of the real patronictl over the keys of testdata/clusters.yml, and what it did. The test
-// TestSameAsPatronictl in cmd/e2e/operate makes these calls, records them and repeats them.
+// TestSameAsPatronictl in test/e2e/operate makes these calls, records them and repeats them.
 type recorded struct {
 	Scope   string
 	Args    []string

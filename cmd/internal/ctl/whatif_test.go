@@ -79,7 +79,7 @@ func statuses() map[string]string {
 }
 
 // TestWhatIf: one row for each case, in every format. What the answers are worth is tried on clusters, in
-// internal/sim/simcluster and cmd/e2e/operate.
+// internal/sim/simcluster and test/e2e/operate.
 func TestWhatIf(t *testing.T) {
 	run := program(t, statuses())
 	say := func(args ...string) string { return run(append([]string{"whatif"}, args...)...) }

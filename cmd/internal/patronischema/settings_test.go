@@ -1,0 +1,77 @@
+package patronischema
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+)
+
+// schema is a Python script that prints the path of every setting known to Patroni's validator.
+const schema = `
+from patroni.validator import schema, Schema, Optional, Or, Case, AtMostOne
+
+def keys(k):
+    if isinstance(k, Optional):
+        return keys(k.name)
+    return [x for a in k.args for x in keys(a)] if isinstance(k, (Or, AtMostOne)) else [k]
+
+def walk(v, path):
+    v = v.validator if isinstance(v, Schema) else v
+    if not isinstance(v, dict) or not v:
+        print('.'.join(path))
+        return
+    for k, below in v.items():
+        cases = below._schema if isinstance(below, Case) else {name: below for name in keys(k)}
+        for name, what in cases.items():
+            walk(what, path + [name])
+
+walk(schema, [])
+`
+
+// TestEverySettingIsKnown checks that pgregent knows every Patroni setting, as docs/reference/settings.md claims.
+func TestEverySettingIsKnown(t *testing.T) {
+	patroni := os.Getenv("PGREGENT_PATRONI")
+	if patroni == "" {
+		postgrestest.Require(t, "Patroni is missing: PGREGENT_PATRONI names no folder; run make deps")
+	}
+	cmd := exec.CommandContext(t.Context(), "/usr/bin/python3", "-c", schema)
+	cmd.Env = append(os.Environ(), "PYTHONDONTWRITEBYTECODE=1",
+		"PYTHONPATH="+filepath.Join(patroni, "usr/lib/python3/dist-packages"))
+	out, err := cmd.Output()
+	require.NoError(t, err)
+	// A documented mapping covers all its keys, unless some of them are documented individually.
+	known, apart := map[string]bool{}, map[string]bool{}
+	know := func(path string) {
+		known[path] = true
+		for i, c := range path {
+			apart[path[:i]] = apart[path[:i]] || c == '.'
+		}
+	}
+	for _, s := range config.Settings() {
+		know(s.Path)
+		if s.Dynamic {
+			know("bootstrap.dcs." + s.Path)
+		}
+	}
+	for _, s := range cluster.Settings() {
+		know("bootstrap.dcs." + s.Name)
+	}
+	isKnown := func(path string) bool {
+		i := strings.LastIndex(path, ".")
+		return known[path] || i > 0 && known[path[:i]] && !apart[path[:i]]
+	}
+	require.False(t, isKnown("restapi.new") || isKnown("bootstrap.dcs.new"))
+	theirs := strings.Fields(string(out))
+	require.Greater(t, len(theirs), 150)
+	for _, path := range theirs {
+		require.True(t, isKnown(path), "%s is not known", path)
+	}
+}

@@ -1,0 +1,170 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/test/internal/lab"
+)
+
+// times holds ttl, loop_wait and retry_timeout, in seconds.
+type times struct{ ttl, loopWait, retry int }
+
+// cluster is three daemons with a writer and a probe per node.
+type cluster struct {
+	b      *bench
+	times  times
+	dir    string
+	etcd   *lab.Etcd
+	nodes  []*node
+	writer *writer
+}
+
+// newCluster starts etcd and writes the configuration of three nodes. It does not start the nodes.
+func (b *bench) newCluster(t times) (*cluster, error) {
+	dir, err := os.MkdirTemp(b.dir, "c")
+	if err != nil {
+		return nil, err
+	}
+	c := &cluster{b: b, times: t, dir: dir}
+	if c.etcd, err = lab.StartEtcd(dir); err != nil {
+		return nil, err
+	}
+	nodes, err := lab.NewNodes(dir, lab.Config{
+		Scope: "bench", Etcd: c.etcd.Addr, PG: b.pg, TTL: t.ttl, LoopWait: t.loopWait, Retry: t.retry,
+		Parameters: serverSettings, Command: b.daemon,
+	})
+	if err != nil {
+		c.close()
+		return nil, err
+	}
+	for _, n := range nodes {
+		c.nodes = append(c.nodes, &node{Node: n})
+	}
+	return c, nil
+}
+
+// start starts the daemons and returns the time until the cluster is healthy.
+func (c *cluster) start(ctx context.Context) (time.Duration, error) {
+	began := time.Now()
+	for _, n := range c.nodes {
+		n.probe = watchServer(c.dir, n.Data, n.Port)
+		if err := n.Start(); err != nil {
+			return 0, err
+		}
+	}
+	at, err := c.awaitHealthy(ctx, time.Minute)
+	if err != nil {
+		return 0, err
+	}
+	return at.Sub(began), c.startWriter(ctx)
+}
+
+// close stops all processes and removes the cluster's files.
+func (c *cluster) close() {
+	if c.writer != nil {
+		c.writer.Stop()
+	}
+	for _, n := range c.nodes {
+		if n.probe != nil {
+			n.probe.stop()
+		}
+		n.Lose()
+	}
+	if c.etcd != nil {
+		c.etcd.Kill()
+	}
+	_ = os.RemoveAll(c.dir)
+}
+
+// leader returns the node that accepts writes, or nil.
+func (c *cluster) leader() *node {
+	for _, n := range c.nodes {
+		if n.probe.current().role == rolePrimary {
+			return n
+		}
+	}
+	return nil
+}
+
+// others returns all nodes except n.
+func (c *cluster) others(n *node) (out []*node) {
+	for _, o := range c.nodes {
+		if o != n {
+			out = append(out, o)
+		}
+	}
+	return out
+}
+
+// healthySince reports whether the cluster is healthy, and since when. It is healthy if there is one primary and the
+// other nodes stream on its timeline.
+func (c *cluster) healthySince() (at time.Time, ok bool) {
+	l := c.leader()
+	if l == nil {
+		return at, false
+	}
+	p := l.probe.current()
+	at = p.at
+	for _, n := range c.others(l) {
+		s := n.probe.current()
+		if s.role != roleStreaming || s.timeline != p.timeline {
+			return at, false
+		}
+		if s.at.After(at) {
+			at = s.at
+		}
+	}
+	return at, true
+}
+
+// overlap returns for how long two servers were primaries simultaneously after since.
+func (c *cluster) overlap(since time.Time) (sum time.Duration) {
+	for i, n := range c.nodes {
+		for _, o := range c.nodes[:i] {
+			for _, x := range n.probe.primaries(since) {
+				for _, y := range o.probe.primaries(since) {
+					from, to := x.at, x.last
+					if y.at.After(from) {
+						from = y.at
+					}
+					if y.last.Before(to) {
+						to = y.last
+					}
+					sum += max(to.Sub(from), 0)
+				}
+			}
+		}
+	}
+	return sum
+}
+
+// recordOverlap records the time with two simultaneous primaries, which must be zero.
+func (b *bench) recordOverlap(name string, c *cluster, since time.Time) {
+	b.rec.add(name, "two primaries at the same time", kindResult, "s", c.overlap(since).Seconds()).allAtMost(0)
+}
+
+// awaitHealthy waits until the cluster is healthy and returns the time at which it became healthy.
+func (c *cluster) awaitHealthy(ctx context.Context, within time.Duration) (at time.Time, err error) {
+	err = lab.Await(ctx, within, "one primary and two streaming replicas", func() (ok bool) {
+		at, ok = c.healthySince()
+		return ok
+	})
+	if err != nil {
+		err = errors.Join(err, errors.New(c.describe()))
+	}
+	return at, err
+}
+
+func (c *cluster) describe() string {
+	var b strings.Builder
+	for _, n := range c.nodes {
+		s := n.probe.current()
+		fmt.Fprintf(&b, "%s: %s, timeline %d; log:\n%s\n", n.Name, s.role, s.timeline, n.Tail(15))
+	}
+	return b.String()
+}

@@ -1,0 +1,287 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/pgregent/pgregent/test/internal/lab"
+)
+
+// idle measures the resource usage of a cluster without writers or probes.
+func idle(ctx context.Context, b *bench, name string, c *cluster) error {
+	return b.watch(ctx, name, c, b.idle, true)
+}
+
+// soak checks for resource leaks over as many HA cycles as run in one hour with loop_wait 10.
+func soak(ctx context.Context, b *bench, name string, c *cluster) error {
+	return b.watch(ctx, name, c, time.Duration(c.times.loopWait)*time.Hour/10, false)
+}
+
+func (b *bench) watch(ctx context.Context, name string, c *cluster, during time.Duration, rates bool) error {
+	c.writer.Stop()
+	for _, n := range c.nodes {
+		n.probe.stop()
+	}
+	lab.Sleep(ctx, 3*time.Duration(c.times.loopWait)*time.Second/2)
+	before, err := c.usage(ctx)
+	if err != nil {
+		return err
+	}
+	// Sample the rate counters directly before and after the interval, because collecting the other values causes load.
+	requests, methods, err := c.etcd.Requests(ctx)
+	if err != nil {
+		return err
+	}
+	if err := c.sampleCPU(before); err != nil {
+		return err
+	}
+	began := time.Now()
+	lab.Sleep(ctx, during)
+	took := time.Since(began).Seconds()
+	now, methodsNow, err := c.etcd.Requests(ctx)
+	if err != nil {
+		return err
+	}
+	spent := make([]nodeUsage, len(c.nodes))
+	if err := c.sampleCPU(spent); err != nil {
+		return err
+	}
+	after, err := c.usage(ctx)
+	if err != nil {
+		return err
+	}
+	for i := range after {
+		after[i].agent.CPU, after[i].guard.CPU = spent[i].agent.CPU, spent[i].guard.CPU
+	}
+	if rates {
+		b.rec.add(name, "store requests, all nodes", kindResult, "/s", (now-requests)/took).medianAtMost(0.9)
+		for _, method := range slices.Sorted(maps.Keys(methodsNow)) {
+			if v := methodsNow[method] - methods[method]; v > 0 {
+				b.rec.add(name, method, kindPhase, "/s", v/took)
+			}
+		}
+	}
+	for i := range c.nodes {
+		b.nodeCost(name, before[i], after[i], took, rates)
+	}
+	for _, n := range c.nodes {
+		n.probe = watchServer(c.dir, n.Data, n.Port)
+	}
+	return nil
+}
+
+// maxMemoryGrowth is the memory growth allowed during the soak test. The Go runtime retains freed memory in chunks.
+const maxMemoryGrowth = 1.0 // MB
+
+// nodeCost records one node's resource usage: as rates for the idle scenario, or else as growth for the soak test.
+func (b *bench) nodeCost(name string, x, y nodeUsage, took float64, rates bool) {
+	perMinute := func(d time.Duration) float64 { return d.Seconds() * 60 / took }
+	if rates {
+		b.rec.add(name, "agent CPU per minute", kindResult, "s", perMinute(y.agent.CPU-x.agent.CPU)).medianAtMost(0.09)
+		b.rec.add(name, "guard CPU per minute", kindPhase, "s", perMinute(y.guard.CPU-x.guard.CPU))
+		b.rec.add(name, "turns of the loop per minute", kindPhase, "", (y.cycles-x.cycles)*60/took)
+	} else {
+		b.rec.add(name, "turns of the loop", kindPhase, "", y.cycles-x.cycles)
+	}
+	b.rec.add(name, "memory per node, PSS", kindResult, "MB", mb(y.agent.PSS+y.guard.PSS)).allAtMost(20)
+	b.rec.add(name, "agent PSS", kindPhase, "MB", mb(y.agent.PSS))
+	b.rec.add(name, "agent RSS", kindPhase, "MB", mb(y.agent.RSS))
+	b.rec.add(name, "guard PSS", kindPhase, "MB", mb(y.guard.PSS))
+	b.rec.add(name, "guard RSS", kindPhase, "MB", mb(y.guard.RSS))
+	b.rec.add(name, "agent descriptors", kindPhase, "", float64(y.agent.FDs))
+	b.rec.add(name, "guard descriptors", kindPhase, "", float64(y.guard.FDs))
+	b.rec.add(name, "goroutines", kindPhase, "", y.goroutines)
+	more := map[string]*figure{
+		"PSS": b.rec.add(name, "PSS, more than before", kindPhase, "MB",
+			mb(y.agent.PSS+y.guard.PSS)-mb(x.agent.PSS+x.guard.PSS)),
+		"agent descriptors": b.rec.add(name, "agent descriptors, more than before", kindPhase, "",
+			float64(y.agent.FDs-x.agent.FDs)),
+		"guard descriptors": b.rec.add(name, "guard descriptors, more than before", kindPhase, "",
+			float64(y.guard.FDs-x.guard.FDs)),
+		"goroutines": b.rec.add(name, "goroutines, more than before", kindPhase, "", y.goroutines-x.goroutines),
+	}
+	if rates {
+		return
+	}
+	for what, f := range more {
+		f.Kind = kindResult
+		if f.allAtMost(0); what == "PSS" {
+			f.allAtMost(maxMemoryGrowth)
+		}
+	}
+}
+
+func mb(bytes uint64) float64 { return float64(bytes) / 1e6 }
+
+// nodeUsage holds the resource usage of a node's processes and the daemon's own metrics.
+type nodeUsage struct {
+	agent, guard       lab.Usage
+	goroutines, cycles float64 // NaN if not exported
+}
+
+// usage samples each daemon several times and keeps the minimum, to exclude transient resources such as the goroutine
+// that serves the request.
+func (c *cluster) usage(ctx context.Context) ([]nodeUsage, error) {
+	out := make([]nodeUsage, len(c.nodes))
+	for try := range 5 {
+		for i, n := range c.nodes {
+			u, err := n.usage(ctx)
+			if err != nil {
+				return nil, err
+			}
+			if try > 0 {
+				u.goroutines = min(u.goroutines, out[i].goroutines)
+				u.agent.FDs, u.guard.FDs = min(u.agent.FDs, out[i].agent.FDs), min(u.guard.FDs, out[i].guard.FDs)
+			}
+			out[i] = u
+		}
+		lab.Sleep(ctx, 200*time.Millisecond)
+	}
+	return out, nil
+}
+
+// sampleCPU stores each node's CPU time in into.
+func (c *cluster) sampleCPU(into []nodeUsage) error {
+	for i, n := range c.nodes {
+		agent, err := totalUsage(n.agents())
+		if err != nil {
+			return err
+		}
+		guard, err := totalUsage(n.Guards())
+		if err != nil {
+			return err
+		}
+		into[i].agent.CPU, into[i].guard.CPU = agent.CPU, guard.CPU
+	}
+	return nil
+}
+
+func (n *node) usage(ctx context.Context) (u nodeUsage, err error) {
+	_, text, err := n.Request(ctx, http.MethodGet, "/metrics", "") // first, because it may open a persistent connection
+	if err != nil {
+		return u, err
+	}
+	if u.agent, err = totalUsage(n.agents()); err != nil {
+		return u, err
+	}
+	if u.guard, err = totalUsage(n.Guards()); err != nil {
+		return u, err
+	}
+	u.goroutines, u.cycles = unknown(), unknown()
+	metrics := lab.ParseMetrics(string(text))
+	if v, ok := metrics["go_goroutines"]; ok {
+		u.goroutines = v
+	}
+	if v, ok := metrics["pgregent_loop_turns_total"]; ok {
+		u.cycles = v
+	}
+	return u, nil
+}
+
+// totalUsage returns the total resource usage of the processes.
+func totalUsage(pids []int) (sum lab.Usage, err error) {
+	for _, pid := range pids {
+		u, err := lab.ProcessUsage(pid)
+		if err != nil {
+			return sum, err
+		}
+		sum.CPU, sum.RSS, sum.PSS = sum.CPU+u.CPU, sum.RSS+u.RSS, sum.PSS+u.PSS
+		sum.FDs += u.FDs
+	}
+	return sum, nil
+}
+
+// restLoad measures the throughput and latency of GET /patroni on the leader.
+func restLoad(ctx context.Context, b *bench, name string, c *cluster) error {
+	c.writer.Stop()
+	l := c.leader()
+	for _, clients := range []int{1, 16} {
+		took, err := hammer(ctx, l.API, "/patroni", clients, 2*time.Second)
+		if err != nil {
+			return err
+		}
+		who := fmt.Sprintf("%d clients", clients)
+		if clients == 1 {
+			who = "1 client"
+		}
+		rate := b.rec.add(name, who+", requests", kindResult, "/s", float64(len(took))/2)
+		p99 := b.rec.add(name, who+", p99", kindResult, "ms", percentile(took, 0.99))
+		b.rec.add(name, who+", median", kindPhase, "ms", percentile(took, 0.5))
+		if b.base == nil {
+			continue
+		}
+		if o := b.base.find(name, rate.Name); o != nil {
+			rate.medianAtLeast(10 * o.Median)
+		}
+		if o := b.base.find(name, p99.Name); o != nil {
+			p99.medianAtMost(o.Median / 10)
+		}
+	}
+	return nil
+}
+
+// hammer sends requests from concurrent clients over keep-alive connections and returns the latencies in milliseconds.
+func hammer(ctx context.Context, port int, path string, clients int, during time.Duration) ([]float64, error) {
+	until := time.Now().Add(during)
+	request := fmt.Sprintf("GET %s HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n", path)
+	all, errs := make([][]float64, clients), make([]error, clients)
+	var running sync.WaitGroup
+	for i := range clients {
+		running.Go(func() {
+			var conn net.Conn
+			var responses *bufio.Reader
+			for ctx.Err() == nil && time.Now().Before(until) && errs[i] == nil {
+				began := time.Now()
+				if conn == nil {
+					if conn, errs[i] = net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", port)); errs[i] != nil {
+						return
+					}
+					responses = bufio.NewReader(conn)
+				}
+				var keep bool
+				if keep, errs[i] = roundTrip(conn, responses, request); !keep {
+					_ = conn.Close()
+					conn = nil
+				}
+				all[i] = append(all[i], float64(time.Since(began).Microseconds())/1e3)
+			}
+			if conn != nil {
+				_ = conn.Close()
+			}
+		})
+	}
+	running.Wait()
+	var took []float64
+	for i := range clients {
+		if errs[i] != nil {
+			return nil, errs[i]
+		}
+		took = append(took, all[i]...)
+	}
+	return took, nil
+}
+
+// roundTrip sends one request and reads the response. keep reports whether the connection can be reused.
+func roundTrip(conn net.Conn, responses *bufio.Reader, request string) (keep bool, err error) {
+	if _, err := io.WriteString(conn, request); err != nil {
+		return false, err
+	}
+	res, err := http.ReadResponse(responses, nil)
+	if err != nil {
+		return false, err
+	}
+	_, err = io.Copy(io.Discard, res.Body)
+	_ = res.Body.Close()
+	if err == nil && res.StatusCode != http.StatusOK {
+		err = fmt.Errorf("GET: %s", res.Status)
+	}
+	return !res.Close && err == nil, err
+}

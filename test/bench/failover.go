@@ -1,0 +1,148 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"github.com/pgregent/pgregent/test/internal/lab"
+)
+
+// nodeLost kills agent, guard and PostgreSQL of the leader at once.
+func nodeLost(ctx context.Context, b *bench, name string, c *cluster) error {
+	l := c.leader()
+	next, err := b.failover(ctx, name, c, l)
+	if err != nil {
+		return err
+	}
+	lost, err := c.writer.Lost(ctx)
+	if err != nil {
+		return err
+	}
+	b.rec.add(name, "acknowledged writes lost", kindResult, "",
+		float64(lost)).Note = "asynchronous replication: what walsenders had not sent"
+	if next == l {
+		return errors.New("the lost node leads")
+	}
+	if err := l.Start(); err != nil {
+		return err
+	}
+	_, err = c.awaitHealthy(ctx, time.Minute)
+	return err
+}
+
+// failover kills the leader and measures the time until another node accepts writes.
+func (b *bench) failover(ctx context.Context, name string, c *cluster, l *node) (*node, error) {
+	began := time.Now()
+	l.Lose()
+	var next *node
+	limit := time.Duration(4*c.times.ttl)*time.Second + 30*time.Second
+	err := lab.Await(ctx, limit, "another node leads", func() bool {
+		next = c.leader()
+		return next != nil && next != l
+	})
+	if err != nil {
+		return nil, errors.Join(err, errors.New(c.describe()))
+	}
+	if err := c.writer.awaitWrites(ctx, time.Now(), 30*time.Second); err != nil {
+		return nil, err
+	}
+	from, to := c.writer.gap(began)
+	events := c.events(began)
+	b.trace(name, began, events, false)
+	f := b.rec.add(name, "write outage", kindResult, "s", to.Sub(from).Seconds())
+	if b.against == "" {
+		f.medianAtMost(float64(c.times.ttl) + 0.5)
+		b.rec.add(name, "write outage, the longest", kindResult, "s",
+			to.Sub(from).Seconds()).allAtMost(float64(c.times.ttl + max(c.times.loopWait, 1)))
+	}
+	b.recordOverlap(name, c, began)
+	b.rec.phases(name, from,
+		mark{"detect", firstReasonChange(events, next.Name, "follower")},
+		mark{"wait for the lease, decide", firstEvent(events, next.Name, "took the lease")},
+		mark{"check the line", firstEvent(events, next.Name, "task begins", "task=promote")},
+		mark{"promote", next.probe.first(began, rolePrimary)},
+		mark{"first write", to})
+	return next, nil
+}
+
+// baselineRewind times pg_rewind on a copy of a failed node's data directory. Fresh servers would be an unfair baseline,
+// because pg_rewind copies all WAL that the new leader retains.
+func (b *bench) baselineRewind(ctx context.Context, c *cluster, lost *node) (float64, error) {
+	tools, data := &baseline{b: b, dir: c.dir}, lost.Data+".bare"
+	if err := os.CopyFS(data, os.DirFS(lost.Data)); err != nil {
+		return 0, err
+	}
+	if err := errors.Join(os.Chmod(data, 0o700), os.RemoveAll(filepath.Join(data, "standby.signal"))); err != nil {
+		return 0, err
+	}
+	syscall.Sync() // keep the cost of the copy out of later fsyncs
+	began := time.Now()
+	err := tools.command(ctx, "pg_rewind", "-D", data, "--source-server",
+		fmt.Sprintf("host=%s port=%d user=postgres dbname=postgres", c.dir, c.leader().Port))
+	took := time.Since(began).Seconds()
+	err = errors.Join(err, os.RemoveAll(data))
+	syscall.Sync()
+	return took, err
+}
+
+// rejoin measures the return of a failed leader. If diverged is set, it has acknowledged writes that no replica
+// received.
+func rejoin(diverged bool) func(context.Context, *bench, string, *cluster) error {
+	return func(ctx context.Context, b *bench, name string, c *cluster) error {
+		return b.rejoin(ctx, name, c, diverged)
+	}
+}
+
+func (b *bench) rejoin(ctx context.Context, name string, c *cluster, diverged bool) error {
+	l, limit := c.leader(), 1.0
+	if err := diverge(ctx, l.Data, c.writer, diverged); err != nil {
+		return err
+	}
+	if !diverged { // without a writer there is no outage to measure
+		l.Lose()
+		err := lab.Await(ctx, time.Duration(4*c.times.ttl)*time.Second+30*time.Second, "another node leads",
+			func() bool {
+				n := c.leader()
+				return n != nil && n != l
+			})
+		if err != nil {
+			return errors.Join(err, errors.New(c.describe()))
+		}
+	} else if _, err := b.failover(ctx, name+", failover", c, l); err != nil {
+		return err
+	}
+	if err := lab.Await(ctx, 30*time.Second, "the other replica streams", func() bool {
+		n := c.leader()
+		for _, o := range c.others(l) {
+			if n == nil || o != n && (o.probe.current().role != roleStreaming ||
+				o.probe.current().timeline != n.probe.current().timeline) {
+				return false
+			}
+		}
+		return true
+	}); err != nil {
+		return err
+	}
+	lab.Sleep(ctx, 500*time.Millisecond) // wait for the post-promotion checkpoint
+	if diverged {
+		took, err := b.baselineRewind(ctx, c, l)
+		if err != nil {
+			return err
+		}
+		f := b.rec.add(name, "bare pg_rewind", kindBaseline, "s", took)
+		f.Note = "of a copy of the same data"
+		limit = median(f.Values) + 0.6
+	}
+	if err := b.restartNode(ctx, name, c, l, "back to streaming", &limit); err != nil {
+		return err
+	}
+	if f := b.rec.find(name, "back to streaming"); f != nil {
+		f.compareWith("bare")
+	}
+	return nil
+}

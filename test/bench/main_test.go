@@ -1,0 +1,89 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/test/internal/lab"
+)
+
+// Environment variables: asProgram makes the test binary run main, and programs is the directory of the binaries that
+// TestMain built.
+const (
+	asProgram = "PGREGENT_TEST_BENCH"
+	programs  = "PGREGENT_TEST_BENCH_BIN"
+)
+
+func TestMain(m *testing.M) {
+	if os.Getenv(asProgram) != "" {
+		main()
+		return
+	}
+	os.Exit(withPrograms(func() int { return postgrestest.Main(m) }))
+}
+
+// withPrograms builds the daemon and the guard before the test switches to a user that may have no Go toolchain.
+func withPrograms(run func() int) int {
+	if os.Getenv(programs) != "" {
+		return run()
+	}
+	dir, err := os.MkdirTemp("", "pgregent-bin")
+	if err == nil {
+		defer os.RemoveAll(dir)
+		err = os.Chmod(dir, 0o755)
+	}
+	for _, p := range []string{"pgregent", "pgregent-guard"} {
+		if err == nil {
+			build := exec.Command("go", "build", "-o", filepath.Join(dir, p), "github.com/pgregent/pgregent/cmd/"+p)
+			build.Stderr = os.Stderr
+			err = build.Run()
+		}
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "bench:", err)
+		return 2
+	}
+	_ = os.Setenv(programs, dir)
+	return run()
+}
+
+// TestOneSwitchover runs one real measurement and checks that the report is complete. It does not check the timings.
+func TestOneSwitchover(t *testing.T) {
+	if _, err := lab.EtcdProgram(); err != nil {
+		postgrestest.Require(t, err.Error())
+	}
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	out := filepath.Join(t.TempDir(), "out.json")
+	cmd := exec.Command(self, "-n", "1", "-run", "^switchover$", "-bin", os.Getenv(programs), "-pg",
+		postgrestest.Binaries(t, "15"), "-json", out)
+	cmd.Env = append(os.Environ(), asProgram+"=1")
+	output, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v\n%s", err, output)
+	}
+	b, err := os.ReadFile(out)
+	if err != nil {
+		t.Fatal(err)
+	}
+	d := document{record: &record{}}
+	if err := json.Unmarshal(b, &d); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"write outage", "pg_ctl stop, promote", "by signals", "stop", "take the lease",
+		"promote", "first write"} {
+		if f := d.find("switchover", name); f == nil || len(f.Values) != 1 || f.Values[0] < 0 {
+			t.Errorf("%s was not measured:\n%s", name, output)
+		}
+	}
+	if f := d.find("switchover", "acknowledged writes lost"); f == nil || len(f.Values) != 1 || f.Values[0] != 0 {
+		t.Errorf("writes were lost:\n%s", output)
+	}
+}

@@ -1,0 +1,152 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/pgregent/pgregent/test/internal/lab"
+)
+
+// role is a server's role as observed over SQL.
+type role string
+
+const (
+	roleDown      role = "down"      // stopped, starting or shutting down
+	roleReplica   role = "replica"   // in recovery, not streaming
+	roleStreaming role = "streaming" // in recovery and streaming
+	rolePrimary   role = "primary"
+)
+
+// observation is a server state that a probe observed.
+type observation struct {
+	at       time.Time
+	role     role
+	timeline int
+	last     time.Time // last time this state was confirmed
+}
+
+// probe polls one server and records its state changes.
+type probe struct {
+	dsn    string
+	data   string // the server's data directory
+	cancel context.CancelFunc
+	done   sync.WaitGroup
+
+	mu      sync.Mutex
+	changes []observation
+}
+
+// probeInterval is the polling interval, and thus the resolution of the measurements.
+const probeInterval = 4 * time.Millisecond
+
+const probeQuery = `select case when not pg_is_in_recovery() then 'primary'
+  when exists (select from pg_stat_wal_receiver where status = 'streaming') then 'streaming' else 'replica' end,
+  case when not pg_is_in_recovery() then ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::int
+  else coalesce((select received_tli from pg_stat_wal_receiver), 0) end`
+
+// watchServer starts a probe for the server with data directory data and socket directory dir.
+func watchServer(dir, data string, port int) *probe {
+	ctx, cancel := context.WithCancel(context.Background())
+	p := &probe{dsn: fmt.Sprintf("host=%s port=%d user=postgres dbname=postgres", dir, port), data: data,
+		cancel: cancel, changes: []observation{{at: time.Now(), role: roleDown}}}
+	p.done.Go(func() { p.run(ctx) })
+	return p
+}
+
+var errClosed = errors.New("the server lets nobody in")
+
+// connect opens a session. It does not try while the server starts or stops, because every rejected connection forks a
+// process.
+func (p *probe) connect(ctx context.Context) (*pgx.Conn, error) {
+	b, _ := os.ReadFile(filepath.Join(p.data, "postmaster.pid"))
+	lines := strings.Split(string(b), "\n")
+	if len(lines) < 8 || strings.TrimSpace(lines[7]) != "ready" { // also applies to standbys
+		return nil, errClosed
+	}
+	return pgx.Connect(ctx, p.dsn+" application_name=probe")
+}
+
+func (p *probe) run(ctx context.Context) {
+	var conn *pgx.Conn
+	for ; ctx.Err() == nil; lab.Sleep(ctx, probeInterval) {
+		call, cancel := context.WithTimeout(ctx, time.Second)
+		var err error
+		if conn == nil {
+			conn, err = p.connect(call)
+		}
+		s := observation{role: roleDown}
+		if err == nil {
+			err = conn.QueryRow(call, probeQuery).Scan(&s.role, &s.timeline)
+		}
+		cancel()
+		if err != nil {
+			s = observation{role: roleDown}
+			if conn != nil {
+				_ = conn.Close(context.Background())
+				conn = nil
+			}
+		}
+		if ctx.Err() == nil {
+			p.record(s)
+		}
+	}
+	if conn != nil {
+		_ = conn.Close(context.Background())
+	}
+}
+
+func (p *probe) record(s observation) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	now := time.Now()
+	if last := &p.changes[len(p.changes)-1]; last.role == s.role && last.timeline == s.timeline {
+		last.last = now
+		return
+	}
+	s.at, s.last = now, now
+	p.changes = append(p.changes, s)
+}
+
+// primaries returns the intervals in which the server was a primary and that ended after the given time.
+func (p *probe) primaries(after time.Time) (out []observation) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, s := range p.changes {
+		if s.role == rolePrimary && s.last.After(after) {
+			out = append(out, s)
+		}
+	}
+	return out
+}
+
+func (p *probe) stop() {
+	p.cancel()
+	p.done.Wait()
+}
+
+// current returns the server's current state.
+func (p *probe) current() observation {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.changes[len(p.changes)-1]
+}
+
+// first returns when the server first assumed role r after the given time, or the zero time.
+func (p *probe) first(after time.Time, r role) time.Time {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, s := range p.changes {
+		if s.role == r && s.at.After(after) {
+			return s.at
+		}
+	}
+	return time.Time{}
+}

@@ -1,0 +1,156 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/pgregent/pgregent/test/internal/lab"
+)
+
+// Number of sessions that write back to back, and duration and number of the measurements with and without daemons.
+const (
+	busySessions   = 20
+	sampleDuration = 2 * time.Second
+	sampleRounds   = 3
+)
+
+// synchronous measures the overhead of managed quorum replication over plain PostgreSQL with the same standbys, and the
+// write outage when the set of standbys changes.
+func synchronous(ctx context.Context, b *bench, name string, c *cluster) error {
+	if err := c.configure(ctx, `{"synchronous_mode":"quorum","synchronous_node_count":1}`, "ANY 1 ("); err != nil {
+		return err
+	}
+	c.writer.Stop()
+	defer func() { // later scenarios use asynchronous replication
+		_ = c.configure(context.WithoutCancel(ctx), `{"synchronous_mode":null,"synchronous_node_count":null}`, "")
+	}()
+	var servers []*probe
+	for _, n := range c.nodes {
+		servers = append(servers, n.probe)
+	}
+	var all []*lab.Writer
+	defer func() {
+		for _, w := range all {
+			w.Stop()
+		}
+	}()
+	for i := range busySessions {
+		w, err := lab.StartWriter(ctx, primaryOf(servers), fmt.Sprintf("hurried%d", i+1), 0, retryDelay)
+		if err != nil {
+			return err
+		}
+		all = append(all, w)
+	}
+	lab.Sleep(ctx, time.Second)
+	var with, alone float64
+	for range sampleRounds {
+		with += rate(ctx, all)
+		if err := c.withoutDaemons(ctx, func() { alone += rate(ctx, all) }); err != nil {
+			return err
+		}
+	}
+	b.rec.add(name, "bare", kindBaseline, "/s", alone/sampleRounds).Note = "the daemons frozen, the same synchronous_standby_names"
+	b.rec.add(name, "transactions", kindResult, "/s", with/sampleRounds).compareWith("bare")
+	b.rec.add(name, "of the bare rate", kindResult, "%", 100*with/alone).medianAtLeast(95)
+	for _, count := range []string{"2", "1"} {
+		began := time.Now()
+		if err := c.configure(ctx, `{"synchronous_node_count":`+count+`}`, "ANY "+count+" ("); err != nil {
+			return err
+		}
+		lab.Sleep(ctx, time.Second)
+		b.rec.add(name, "no writes while the set changes", kindResult, "s", longestGap(all, began).Seconds()).medianAtMost(0.1)
+	}
+	return nil
+}
+
+// configure patches the dynamic configuration and waits until the primary's synchronous_standby_names matches names.
+func (c *cluster) configure(ctx context.Context, settings, names string) error {
+	l := c.leader()
+	if l == nil {
+		return errors.New("nobody leads")
+	}
+	code, body, err := l.Request(ctx, http.MethodPatch, "/config", settings)
+	if err != nil || code != http.StatusOK {
+		return errors.Join(err, fmt.Errorf("PATCH /config: %d %s", code, body))
+	}
+	conn, err := l.probe.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Close(ctx)
+	var have string
+	return errors.Join(lab.Await(ctx, 30*time.Second, "synchronous_standby_names: "+names, func() bool {
+		err = conn.QueryRow(ctx, "show synchronous_standby_names").Scan(&have)
+		return err == nil && strings.HasPrefix(have, names) && (names != "" || have == "")
+	}), err)
+}
+
+// withoutDaemons calls do while the agents and guards are suspended. It pauses the cluster first so that nothing is
+// fenced.
+func (c *cluster) withoutDaemons(ctx context.Context, do func()) error {
+	if err := c.pause(ctx, true); err != nil {
+		return err
+	}
+	signal := func(s syscall.Signal) {
+		for _, n := range c.nodes {
+			for _, pid := range append(n.agents(), n.Guards()...) {
+				_ = syscall.Kill(pid, s)
+			}
+		}
+	}
+	signal(syscall.SIGSTOP)
+	do()
+	signal(syscall.SIGCONT)
+	return c.pause(ctx, false)
+}
+
+// pause enters or leaves maintenance mode and waits until every member reports the change.
+func (c *cluster) pause(ctx context.Context, on bool) error {
+	code, body, err := c.nodes[0].Request(ctx, http.MethodPatch, "/config", fmt.Sprintf(`{"pause":%t}`, on))
+	if err != nil || code != http.StatusOK {
+		return errors.Join(err, fmt.Errorf("PATCH /config: %d %s", code, body))
+	}
+	return lab.Await(ctx, 30*time.Second, "all members know of the pause", func() bool {
+		for _, n := range c.nodes {
+			_, body, err := n.Request(ctx, http.MethodGet, "/patroni", "")
+			if err != nil || strings.Contains(string(body), `"pause":true`) != on {
+				return false
+			}
+		}
+		return true
+	})
+}
+
+// rate measures the total writes per second.
+func rate(ctx context.Context, all []*lab.Writer) float64 {
+	sum, began := 0, time.Now()
+	for _, w := range all {
+		sum -= len(w.Acks())
+	}
+	lab.Sleep(ctx, sampleDuration)
+	for _, w := range all {
+		sum += len(w.Acks())
+	}
+	return float64(sum) / time.Since(began).Seconds()
+}
+
+// longestGap returns the longest period after since in which no session had a write acknowledged.
+func longestGap(all []*lab.Writer, since time.Time) (longest time.Duration) {
+	var acks []time.Time
+	for _, w := range all {
+		mine := w.Acks()
+		from, _ := slices.BinarySearchFunc(mine, since, time.Time.Compare)
+		acks = append(acks, mine[max(from-1, 0):]...)
+	}
+	slices.SortFunc(acks, time.Time.Compare)
+	for i := 1; i < len(acks); i++ {
+		longest = max(longest, acks[i].Sub(acks[i-1]))
+	}
+	return longest
+}

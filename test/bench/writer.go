@@ -1,0 +1,112 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/pgregent/pgregent/test/internal/lab"
+)
+
+// writer inserts rows continuously and measures the gaps between acknowledgements.
+type writer struct {
+	*lab.Writer
+	load []*lab.Writer // background sessions with their own tables; their gaps are not measured
+}
+
+// Delays after a successful and after a failed write. The measured session retries at once so that it adds little to an
+// outage. Background sessions behave like typical applications.
+const (
+	pace, retryDelay         = time.Millisecond, time.Millisecond
+	loadPace, loadRetryDelay = 5 * time.Millisecond, 50 * time.Millisecond
+)
+
+// startWriter starts the measured session and load background sessions on the current primary. It returns once writes
+// succeed.
+func startWriter(ctx context.Context, load int, servers ...*probe) (*writer, error) {
+	w := &writer{}
+	for i := range load {
+		l, err := lab.StartWriter(ctx, primaryOf(servers), fmt.Sprintf("load%d", i+1), loadPace, loadRetryDelay)
+		if err != nil {
+			w.stopLoad()
+			return nil, err
+		}
+		w.load = append(w.load, l)
+	}
+	l, err := lab.StartWriter(ctx, primaryOf(servers), "bench", pace, retryDelay)
+	if err != nil {
+		w.stopLoad()
+		return nil, err
+	}
+	w.Writer = l
+	return w, lab.Await(ctx, 10*time.Second, "writes flow", func() bool { return len(w.Acks()) > 50 })
+}
+
+var errNoPrimary = errors.New("no server takes writes")
+
+// primaryOf dials the server that the probes report as primary, like a proxy. Trying every server would repeatedly fork
+// backends on the replicas, which dominates the measurement where forking is expensive.
+func primaryOf(servers []*probe) lab.Dial {
+	return func(ctx context.Context) (*pgx.Conn, error) {
+		for _, p := range servers {
+			if p.current().role == rolePrimary {
+				return pgx.Connect(ctx, p.dsn+" application_name=writer")
+			}
+		}
+		return nil, errNoPrimary
+	}
+}
+
+func (w *writer) stopLoad() {
+	for _, l := range w.load {
+		l.Stop()
+	}
+}
+
+// Stop stops all sessions.
+func (w *writer) Stop() {
+	w.Writer.Stop()
+	w.stopLoad()
+}
+
+// Lost counts the acknowledged writes of all sessions that the primary does not have.
+func (w *writer) Lost(ctx context.Context) (int, error) {
+	sum, err := w.Writer.Lost(ctx)
+	for _, l := range w.load {
+		if err != nil {
+			return 0, err
+		}
+		var lost int
+		lost, err = l.Lost(ctx)
+		sum += lost
+	}
+	return sum, err
+}
+
+func (c *cluster) startWriter(ctx context.Context) (err error) {
+	var servers []*probe
+	for _, n := range c.nodes {
+		servers = append(servers, n.probe)
+	}
+	c.writer, err = startWriter(ctx, c.b.load, servers...)
+	return err
+}
+
+// gap returns the longest interval between two acknowledgements that ended after since.
+func (w *writer) gap(since time.Time) (from, to time.Time) {
+	acks := w.Acks()
+	for i := 1; i < len(acks); i++ {
+		if acks[i].After(since) && acks[i].Sub(acks[i-1]) > to.Sub(from) {
+			from, to = acks[i-1], acks[i]
+		}
+	}
+	return from, to
+}
+
+// awaitWrites waits until enough writes were acknowledged after since to consider an outage over.
+func (w *writer) awaitWrites(ctx context.Context, since time.Time, within time.Duration) error {
+	return lab.Await(ctx, within, "writes flow again", func() bool { return w.Flowing(since) })
+}

@@ -1,0 +1,72 @@
+// Command pgregent-demo demonstrates failover with etcd, three pgregent nodes with real PostgreSQL servers, and a
+// client that writes continuously. On a terminal it shows a live table and accepts key commands. Otherwise it runs a
+// scripted tour and prints the write outage of each step. It cleans up on exit.
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"os"
+	"os/signal"
+	"syscall"
+
+	"golang.org/x/term"
+
+	"github.com/pgregent/pgregent/test/internal/lab"
+)
+
+func main() {
+	if err := run(); err != nil {
+		fmt.Fprintln(os.Stderr, "demo:", err)
+		os.Exit(1)
+	}
+}
+
+func run() error {
+	bin := flag.String("bin", "bin", "`folder` with the programs pgregent and pgregent-guard")
+	pg := flag.String("pg", "", "`folder` with PostgreSQL's programs (default: the newest below /usr/lib/postgresql)")
+	flag.Parse()
+	if *pg == "" {
+		var err error
+		if *pg, err = lab.PostgreSQL(); err != nil {
+			return err
+		}
+	}
+	if os.Geteuid() == 0 {
+		return asUser(*bin, *pg)
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
+	defer stop()
+	// Become a subreaper, so that servers orphaned by a killed daemon are reaped.
+	if err := lab.Adopt(); err != nil {
+		return err
+	}
+	root, err := os.MkdirTemp("", "pgregent-demo")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(root)
+	c, err := newCluster(root, *bin, *pg)
+	if err != nil {
+		return err
+	}
+	defer c.close()
+	if term.IsTerminal(int(os.Stdin.Fd())) && term.IsTerminal(int(os.Stdout.Fd())) {
+		return c.live(ctx)
+	}
+	err = c.tour(ctx)
+	if err != nil {
+		c.printLogTails(os.Stderr)
+	}
+	return err
+}
+
+// asUser re-executes the command as an unprivileged user.
+func asUser(bin, pg string) error {
+	code, err := lab.AsUser(lab.Programs(bin), func(dir string) []string { return []string{"-bin", dir, "-pg", pg} })
+	if err == nil && code != 0 {
+		err = fmt.Errorf("it ended with status %d", code)
+	}
+	return err
+}

@@ -1,0 +1,136 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/pgregent/pgregent/test/internal/lab"
+)
+
+// step is an action on the leader. In its description, OLD and NEW stand for the leader before and after.
+type step struct {
+	name, what string
+	maxOutage  time.Duration // maximum write outage
+	do         func(l *lab.Node) error
+}
+
+// tour runs the scripted failures in order. It returns an error if a step fails.
+func (c *cluster) tour(ctx context.Context) error {
+	began := time.Now()
+	fmt.Println("three pgregent nodes, one etcd, a writer that inserts all the time; ttl 8 s, asynchronous replication")
+	if err := c.awaitHealthy(ctx, 30*time.Second); err != nil {
+		return err
+	}
+	say("bootstrap", "a leader and two streaming replicas after %v", short(time.Since(began)))
+	if err := c.startWriter(ctx); err != nil {
+		return err
+	}
+	if err := lab.Await(ctx, 10*time.Second, "writes flow", func() bool {
+		return c.writer.Flowing(began)
+	}); err != nil {
+		return err
+	}
+	for _, s := range []step{
+		{"switchover", "from OLD to NEW", 2 * time.Second, func(l *lab.Node) error { return switchover(ctx, l) }},
+		{"PostgreSQL killed", "on OLD, which starts it again in place", 3 * time.Second, func(l *lab.Node) error {
+			defer lab.Sleep(ctx, 50*time.Millisecond)
+			return syscall.Kill(lab.Postmaster(l.Data), syscall.SIGKILL)
+		}},
+		{"leader stopped", "OLD ended in order and handed over", 3 * time.Second, func(l *lab.Node) error {
+			return l.Stop(30 * time.Second)
+		}},
+	} {
+		l, text, err := c.runStep(ctx, s)
+		if err != nil {
+			return err
+		}
+		say(s.name, "%s", text)
+		if _, err := c.restartNode(ctx, l); err != nil {
+			return err
+		}
+	}
+	missing, err := c.writer.Lost(ctx)
+	if err != nil {
+		return err
+	}
+	say("count", "acknowledged writes missing so far: %d", missing)
+	if missing > 0 {
+		return errors.New("acknowledged writes are missing after planned changes")
+	}
+	if err := c.loseMachine(ctx); err != nil {
+		return err
+	}
+	say("done", "in %v", short(time.Since(began)))
+	return nil
+}
+
+func (c *cluster) loseMachine(ctx context.Context) error {
+	l, text, err := c.runStep(ctx, step{"machine lost", "OLD with agent, guard and PostgreSQL; NEW took over",
+		10 * time.Second, func(l *lab.Node) error {
+			l.Lose()
+			return nil
+		}})
+	if err != nil {
+		return err
+	}
+	missing, err := c.writer.Lost(ctx)
+	if err != nil {
+		return err
+	}
+	say("machine lost", "%s; acknowledged and not replicated yet: %d writes", text, missing)
+	took, err := c.restartNode(ctx, l)
+	if err != nil {
+		return err
+	}
+	say("rejoin", "%s streams again %v after its start", l.Name, short(took))
+	return nil
+}
+
+func say(step, format string, args ...any) {
+	fmt.Printf("%-18s %s\n", step, fmt.Sprintf(format, args...))
+}
+
+func short(d time.Duration) time.Duration { return d.Round(10 * time.Millisecond) }
+
+// runStep runs a step and waits until writes resume. It returns the previous leader and a description of the outcome.
+func (c *cluster) runStep(ctx context.Context, s step) (l *lab.Node, text string, err error) {
+	began := time.Now()
+	if l = c.leader(ctx); l == nil {
+		return nil, "", errors.New("nobody leads")
+	}
+	if err := s.do(l); err != nil {
+		return nil, "", err
+	}
+	again := time.Now()
+	if err := lab.Await(ctx, s.maxOutage+20*time.Second, "writes flow again", func() bool {
+		return c.writer.Flowing(again)
+	}); err != nil {
+		return nil, "", err
+	}
+	outage := c.writer.outage(began)
+	if outage > s.maxOutage {
+		return nil, "", fmt.Errorf("the write outage was %v, more than %v", short(outage), s.maxOutage)
+	}
+	next := c.leader(ctx)
+	if next == nil {
+		return nil, "", errors.New("nobody leads")
+	}
+	return l, fmt.Sprintf("%s, write outage %v", strings.NewReplacer("OLD", l.Name, "NEW", next.Name).Replace(s.what),
+		short(outage)), nil
+}
+
+// restartNode restarts a node if it has exited and returns the time until the cluster is healthy.
+func (c *cluster) restartNode(ctx context.Context, n *lab.Node) (time.Duration, error) {
+	began := time.Now()
+	if n.PID() == 0 {
+		if err := n.Start(); err != nil {
+			return 0, err
+		}
+	}
+	err := c.awaitHealthy(ctx, 30*time.Second)
+	return time.Since(began), err
+}

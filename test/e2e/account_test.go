@@ -1,0 +1,83 @@
+package e2e
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/test/e2e/rig"
+)
+
+// TestAccount checks that the members' incident reports of a switchover, a crash and a machine failure match the
+// outages that a continuously writing client observed.
+func TestAccount(t *testing.T) {
+	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig})
+	c.StartAll()
+	w := c.StartWriter()
+	old := c.Leader()
+	began := time.Now()
+	code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q}`, old.Name))
+	require.Equal(t, http.StatusOK, code, text)
+	w.Outage(began, 20*time.Second)
+	c.AwaitHealthy(20 * time.Second)
+	crashed := c.Leader()
+	require.NoError(t, syscall.Kill(crashed.Postmaster(), syscall.SIGKILL))
+	w.Outage(time.Now(), 30*time.Second)
+	c.AwaitHealthy(30 * time.Second)
+	c.Leader().Lose()
+	w.Outage(time.Now(), 60*time.Second)
+	crashed.Start()
+	c.AwaitHealthy(40 * time.Second)
+	lost := w.Lost()
+	w.Stop()
+
+	gaps := w.Gaps(100 * time.Millisecond)
+	var outages []events.Outage
+	rig.Eventually(t, 10*time.Second, "the lost member follows again", func() bool {
+		outages = accountOf(t, c)
+		return len(outages) == 3 && outages[0].Loss.Certain
+	})
+	slices.Reverse(outages)
+	require.Equal(t, []string{events.KindSwitchover, events.KindRestart, events.KindFailover},
+		[]string{outages[0].Kind, outages[1].Kind, outages[2].Kind})
+	for _, o := range outages {
+		i := slices.IndexFunc(gaps, func(g rig.Gap) bool { return g.From.Before(o.Ended) && g.To.After(o.Began) })
+		require.GreaterOrEqual(t, i, 0, "%+v", o)
+		g := gaps[i]
+		t.Logf("%s from %s to %s: no write for %v, and the members say %v (at most: %v), %v after the last one and %v before the next\ncause: %s\nwhy: %s\nafter: %s\nloss: %s\nphases: %v",
+			o.Kind, o.From, o.To, g, o.Ended.Sub(o.Began).Round(time.Millisecond), o.AtMost,
+			o.Began.Sub(g.From), g.To.Sub(o.Ended),
+			o.Cause, o.Why, o.After, o.Loss.Text, o.Phases)
+		require.Less(t, o.Began.Sub(g.From), 500*time.Millisecond)
+		require.Less(t, o.Ended.Sub(g.To), 500*time.Millisecond)
+		if !o.AtMost {
+			require.WithinDuration(t, g.From, o.Began, time.Second)
+			require.WithinDuration(t, g.To, o.Ended, 2*time.Second, "clients need a moment to find the new primary")
+		}
+	}
+	t.Logf("%d acknowledged writes were lost", lost)
+	if lost > 0 {
+		require.Positive(t, outages[2].Loss.Bytes)
+	}
+	require.Zero(t, outages[0].Loss.Bytes+outages[1].Loss.Bytes)
+}
+
+// accountOf collects the events of all members and returns the outages.
+func accountOf(t *testing.T, c *rig.Cluster) []events.Outage {
+	client := rest.NewClient(rest.ClientOptions{})
+	var all []events.Event
+	for _, d := range c.Nodes {
+		some, err := client.Events(t.Context(), fmt.Sprintf("http://%s:%d/patroni", d.Host, d.APIPort), time.Time{}, 0)
+		require.NoError(t, err)
+		all = append(all, some.Parse()...)
+	}
+	_, outages := events.Account(all, time.Now())
+	return outages
+}

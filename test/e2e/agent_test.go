@@ -1,0 +1,82 @@
+package e2e
+
+import (
+	"os"
+	"slices"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/test/e2e/rig"
+)
+
+// TestAgentKilled kills the leader's agent. If it restarts within a second, clients are unaffected. Otherwise its guard
+// shuts PostgreSQL down and another member takes over long before the lease expires.
+func TestAgentKilled(t *testing.T) {
+	rounds := 2
+	if os.Getenv("PROVE") == "full" {
+		rounds = 20
+	}
+	for name, mode := range map[string]string{"asynchronous": "", "quorum": "\n    synchronous_mode: quorum"} {
+		t.Run(name, func(t *testing.T) {
+			c := rig.New(t, rig.Options{PG: "18", Nodes: 3, DCS: fastConfig + mode, Scope: name})
+			c.StartAll()
+			load := []*rig.Writer{c.StartWriter(), c.StartWriter(), c.StartWriter()}
+			w := load[0]
+			var outages, elsewhere []time.Duration
+			for range rounds {
+				c.AwaitHealthy(60 * time.Second)
+				old, began := c.Leader(), time.Now()
+				old.Kill()
+				other := c.StartWriterOn(c.Others(old))
+				elsewhere = append(elsewhere, other.First().Sub(began).Round(time.Millisecond))
+				other.Stop()
+				outages = append(outages, w.Outage(began, 40*time.Second).Round(time.Millisecond))
+				require.Zero(t, w.Lost())
+				old.Start()
+			}
+			t.Logf("not started again: writes went on elsewhere after %v, and were out for %v", elsewhere, outages)
+			require.Less(t, middle(elsewhere), 4*time.Second, "two seconds, on a machine that does nothing else")
+			require.Less(t, slices.Max(elsewhere), 10*time.Second)
+
+			outages = nil
+			for tries := 0; len(outages) < rounds; tries++ {
+				require.Less(t, tries, rounds+10, "agents need longer than a second to start, again and again")
+				c.AwaitHealthy(60 * time.Second)
+				old, began, failures := c.Leader(), time.Now(), w.Failures()
+				old.Kill()
+				old.Start()
+				back := rig.Eventually(t, 10*time.Second, "it is back", func() bool {
+					pid, _ := fence.AgentPID(t.Context(), old.Data+".pgregent")
+					return pid != 0
+				})
+				if back > 800*time.Millisecond {
+					t.Logf("the agent was back after %v: this machine is busy", back)
+					continue
+				}
+				rig.Eventually(t, 10*time.Second, "it leads again", old.Primary)
+				outages = append(outages, w.Outage(began, 20*time.Second).Round(time.Millisecond))
+				require.Equal(t, failures, w.Failures(), "a write has failed")
+			}
+			t.Logf("started again: the longest time between two commits was %v", outages)
+
+			c.AwaitHealthy(60 * time.Second)
+			old, failures := c.Leader(), w.Failures()
+			server := old.Postmaster()
+			require.NoError(t, old.Cmd.Process.Signal(syscall.SIGUSR2)) // detach: an announced exit
+			old.Wait(20 * time.Second)
+			rig.Pause(t.Context(), 2*time.Second)
+			old.Start()
+			rig.Eventually(t, 10*time.Second, "it leads again", old.Primary)
+			require.Equal(t, []int{server, failures}, []int{old.Postmaster(), w.Failures()}, "nothing has happened")
+
+			for _, w := range load {
+				w.Stop()
+				require.Zero(t, w.Lost())
+			}
+		})
+	}
+}

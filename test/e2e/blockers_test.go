@@ -1,0 +1,163 @@
+package e2e
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgproto3"
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/test/e2e/rig"
+)
+
+// unblockedOutage separates an operation that removes its blockers from one that waits 30 s or more for them. The
+// tests log the actual outage, whose budget on an idle machine is 2 s.
+const unblockedOutage = 20 * time.Second
+
+// openSession opens a connection that stays open until the test ends.
+func openSession(t *testing.T, node *rig.Node, options string) *pgx.Conn {
+	t.Helper()
+	conn, err := pgx.Connect(t.Context(), fmt.Sprintf(
+		"host=127.0.0.1 port=%d user=postgres password=super-secret dbname=postgres %s", node.PGPort, options))
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = conn.PgConn().Conn().Close() })
+	return conn
+}
+
+func runSQL(t *testing.T, conn *pgx.Conn, sql string) {
+	t.Helper()
+	require.NoError(t, conn.PgConn().Exec(t.Context(), sql).Close())
+}
+
+func awaitSQL(t *testing.T, conn *pgx.Conn, condition string) {
+	t.Helper()
+	rig.Eventually(t, time.Minute, condition, func() bool {
+		var ok bool
+		return conn.QueryRow(t.Context(), "SELECT "+condition).Scan(&ok) == nil && ok
+	})
+}
+
+func requireLogged(t *testing.T, node *rig.Node, pattern string) {
+	t.Helper()
+	rig.Eventually(t, time.Minute, "the log of "+node.Name+" names "+pattern, func() bool {
+		log, _ := os.ReadFile(node.Log())
+		return regexp.MustCompile("WARN.*" + pattern).Match(log)
+	})
+}
+
+// TestReportBlocksReplay blocks replay on the only standby with a query. A switchover is refused while the primary
+// keeps running. An early failover terminates the query and loses no commit.
+//
+//make:ci
+func TestReportBlocksReplay(t *testing.T) {
+	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig + "\n    synchronous_mode: on",
+		Parameters: []string{"max_standby_streaming_delay: -1"}})
+	c.StartAll()
+	primary := c.Leader()
+	standby := c.Others(primary)[0]
+	admin := openSession(t, primary, "")
+	report := openSession(t, standby, "application_name=report")
+	awaitSQL(t, admin, "EXISTS (SELECT FROM pg_stat_replication WHERE sync_state = 'sync')")
+	w := c.StartWriter()
+	runSQL(t, admin, "CREATE TABLE sales (i int)")
+	awaitSQL(t, report, "to_regclass('sales') IS NOT NULL")
+	runSQL(t, report, "BEGIN; SELECT * FROM sales")
+	runSQL(t, admin, "ALTER TABLE sales ADD j int")
+
+	code, text := primary.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, primary.Name, standby.Name))
+	require.Equal(t, http.StatusServiceUnavailable, code, text)
+	t.Logf("switchover refused: %s", text)
+	runSQL(t, admin, "SELECT 1") // The session would not survive a shutdown.
+	runSQL(t, report, "SELECT 1")
+
+	began := time.Now()
+	primary.Lose()
+	rig.Eventually(t, time.Minute, "the standby is promoted", standby.Primary)
+	t.Logf("failover with blocked replay: promoted after %v, outage %v", time.Since(began), w.Outage(began, time.Minute))
+	require.Zero(t, w.Lost())
+	requireLogged(t, standby, "application_name=report")
+}
+
+// TestLeaderWithoutInodes uses up the inodes of the leader's file system. The standby takes over, and the former leader
+// keeps reporting the cause although PostgreSQL frees a few inodes when it exits.
+//
+//make:ci
+func TestLeaderWithoutInodes(t *testing.T) {
+	disk := os.Getenv(smallDisk)
+	if disk == "" {
+		t.Skip("only root can mount a small file system")
+	}
+	dir := filepath.Join(disk, "inodes")
+	require.NoError(t, os.MkdirAll(filepath.Join(dir, "junk"), 0o700))
+	t.Cleanup(func() { _ = os.RemoveAll(dir) })
+	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig, Dir: func(name string) string {
+		return map[string]string{"pg1": dir}[name]
+	}})
+	primary, standby := c.Nodes[0], c.Nodes[1]
+	primary.Start()
+	rig.Eventually(t, time.Minute, "pg1 is the primary", primary.Primary)
+	standby.Start()
+	c.AwaitHealthy(time.Minute)
+
+	var err error
+	for i := 0; err == nil; i++ {
+		err = os.WriteFile(filepath.Join(dir, "junk", strconv.Itoa(i)), nil, 0o600)
+	}
+	require.ErrorIs(t, err, syscall.ENOSPC)
+	t.Logf("the standby is promoted after %v", rig.Eventually(t, time.Minute, "the standby is promoted", standby.Primary))
+	rig.Eventually(t, time.Minute, "the cause is reported", func() bool { return says(primary, "inodes") })
+	require.NoError(t, os.RemoveAll(filepath.Join(dir, "junk")))
+	c.AwaitHealthy(90 * time.Second)
+}
+
+// TestHungClientsDoNotBlockPlannedOperations restarts the primary and then switches over, each time with a logical
+// consumer that confirms nothing. The switchover also has a stopped backend.
+//
+//make:ci
+func TestHungClientsDoNotBlockPlannedOperations(t *testing.T) {
+	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig, Parameters: []string{"wal_sender_timeout: 0"}})
+	for _, node := range c.Nodes {
+		node.Replace("parameters: {max_connections:", "parameters: {wal_level: logical, max_connections:")
+	}
+	c.StartAll()
+	primary := c.Leader()
+	standby := c.Others(primary)[0]
+	w := c.StartWriter()
+	hangConsumer := func(name string) {
+		conn := openSession(t, primary, "replication=database application_name="+name)
+		runSQL(t, conn, "CREATE_REPLICATION_SLOT "+name+" TEMPORARY LOGICAL test_decoding")
+		conn.PgConn().Frontend().Send(&pgproto3.Query{String: "START_REPLICATION SLOT " + name + " LOGICAL 0/0"})
+		require.NoError(t, conn.PgConn().Frontend().Flush())
+		awaitSQL(t, openSession(t, primary, ""), "count(*) = 2 FROM pg_stat_replication WHERE state = 'streaming'")
+	}
+	perform := func(path, body string) {
+		began := time.Now()
+		code, text := primary.Post(path, body)
+		require.Equal(t, http.StatusOK, code, text)
+		outage := w.Outage(began, time.Minute)
+		t.Logf("%s with hung clients: outage %v", path, outage)
+		require.Less(t, outage, unblockedOutage)
+	}
+
+	hangConsumer("first")
+	perform("/restart", "{}")
+	requireLogged(t, primary, "application_name=first")
+
+	c.AwaitHealthy(time.Minute)
+	hangConsumer("second")
+	stopped := int(openSession(t, primary, "").PgConn().PID())
+	require.NoError(t, syscall.Kill(stopped, syscall.SIGSTOP))
+	perform("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, primary.Name, standby.Name))
+	rig.Eventually(t, time.Minute, "the candidate is the primary", standby.Primary)
+	require.Zero(t, w.Lost())
+	requireLogged(t, primary, "application_name=second")
+	requireLogged(t, primary, fmt.Sprintf("pid %d ", stopped))
+}

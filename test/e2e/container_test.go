@@ -1,0 +1,73 @@
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/test/e2e/rig"
+)
+
+// children returns the child PIDs of a process.
+func children(t *testing.T, pid int) (all []int) {
+	t.Helper()
+	files, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid))
+	require.NoError(t, err)
+	for _, f := range files {
+		text, err := os.ReadFile(f)
+		require.NoError(t, err)
+		for _, child := range strings.Fields(string(text)) {
+			n, err := strconv.Atoi(child)
+			require.NoError(t, err)
+			all = append(all, n)
+		}
+	}
+	return all
+}
+
+// TestPrivilegedContainer runs the daemon as PID 1 of a container, without a separate init process. PostgreSQL must
+// keep running when the daemon is killed, and must be shut down when the container stops, even while the cluster is
+// paused.
+func TestPrivilegedContainer(t *testing.T) {
+	c := rig.New(t, rig.Options{PG: "15", Nodes: 1, DCS: fastConfig})
+	d := c.Nodes[0]
+	d.Program = append([]string{"unshare", "--pid", "--fork", "--mount-proc", "--kill-child"}, d.Program...)
+	began := time.Now()
+	c.StartAll()
+	first := children(t, d.Cmd.Process.Pid)[0]
+	daemon := children(t, first)[0]
+
+	require.NoError(t, syscall.Kill(d.Guards()[0], syscall.SIGKILL))
+	rig.Eventually(t, 20*time.Second, "it leads again", func() bool {
+		return d.Postmaster() != 0 && d.Primary() && slices.Equal(children(t, first), []int{daemon}) // no zombie backends
+	})
+
+	postmaster := d.Postmaster()
+	rig.Eventually(t, 20*time.Second, "the daemon has run for a while: before that its death ends the container",
+		func() bool { return time.Since(began) > 5*time.Second })
+	w := c.StartWriter()
+	killed := time.Now()
+	require.NoError(t, syscall.Kill(daemon, syscall.SIGKILL))
+	rig.Eventually(t, 10*time.Second, "another daemon leads", func() bool {
+		return d.Primary() && !slices.Contains(children(t, first), daemon)
+	})
+	require.Less(t, w.Outage(killed, 5*time.Second), 300*time.Millisecond)
+	require.Equal(t, postmaster, d.Postmaster(), "the same server")
+
+	run(t, "pause", "-c", d.File, "--wait")
+	require.NoError(t, syscall.Kill(first, syscall.SIGTERM))
+	d.Wait(20 * time.Second)
+	require.Zero(t, d.Cmd.ProcessState.ExitCode(), d.Tail())
+	out, err := exec.Command(filepath.Join(c.Bin, "pg_controldata"), d.Data).Output()
+	require.NoError(t, err)
+	require.Regexp(t, `state: +shut down\n`, string(out))
+}

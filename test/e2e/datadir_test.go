@@ -1,0 +1,112 @@
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/test/e2e/rig"
+)
+
+// onPrimary runs a statement on the primary and returns the first value of its result, if there is one.
+func onPrimary(t *testing.T, c *rig.Cluster, statement string) string {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	conn, err := pgx.Connect(ctx, c.DSN())
+	require.NoError(t, err)
+	defer func() { _ = conn.Close(ctx) }()
+	results, err := conn.PgConn().Exec(ctx, statement).ReadAll()
+	require.NoError(t, err)
+	if len(results[0].Rows) == 0 {
+		return ""
+	}
+	return string(results[0].Rows[0][0])
+}
+
+func hasSyncStandby(leader *rig.Node) bool {
+	_, body := leader.Get("/cluster")
+	return strings.Contains(fmt.Sprint(body["members"]), "role:sync_standby")
+}
+
+// TestStandbyIdentity checks that a standby with a name that PostgreSQL would truncate becomes synchronous, and that
+// it is not synchronous while another client streams under its name.
+//
+//make:ci
+func TestStandbyIdentity(t *testing.T) {
+	const wait = 2 * time.Minute
+	c := rig.New(t, rig.Options{PG: "15", Nodes: 1,
+		DCS: fastConfig + "\n    synchronous_mode: true\n    synchronous_mode_strict: true"})
+	leader := c.Nodes[0]
+	leader.Start()
+	rig.Eventually(t, wait, "there is a primary", leader.Primary)
+	name := "orders-db-2.postgresql.production.eu-central-1.compute.internal.example"
+	standby := c.Add("pg2")
+	standby.Replace("name: pg2", "name: "+name)
+	standby.Start()
+	rig.Eventually(t, wait, "the standby is synchronous", func() bool { return hasSyncStandby(leader) })
+	onPrimary(t, c, "CREATE TABLE t (i int)")
+
+	other := exec.Command(filepath.Join(c.Bin, "pg_receivewal"), "--synchronous", "--directory="+t.TempDir(),
+		fmt.Sprintf("--dbname=host=%s port=%d user=replicator password=rep-secret application_name=%s",
+			leader.Host, leader.PGPort, postgres.ApplicationName(name)))
+	require.NoError(t, other.Start())
+	stopOther := func() {
+		_ = other.Process.Kill()
+		_ = other.Wait()
+	}
+	t.Cleanup(stopOther)
+	rig.Eventually(t, wait, "the name is reported and no longer counts", func() bool {
+		return says(leader, "confirmed to be "+name) && !hasSyncStandby(leader) &&
+			!strings.Contains(onPrimary(t, c, "SHOW synchronous_standby_names"), "orders-db-2")
+	})
+
+	stopOther()
+	rig.Eventually(t, wait, "the standby is synchronous again", func() bool {
+		return hasSyncStandby(leader) && !says(leader, "confirmed to be")
+	})
+	onPrimary(t, c, "INSERT INTO t VALUES (1)")
+}
+
+// TestStandbyWithoutTablespace checks that a failing clone and a missing tablespace are reported, that the standby is
+// out of service meanwhile, and that both clear by themselves.
+//
+//make:ci
+func TestStandbyWithoutTablespace(t *testing.T) {
+	const wait = 2 * time.Minute
+	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig + "\n    synchronous_mode: true"})
+	leader := c.Nodes[0]
+	standby := c.Nodes[1]
+	source := filepath.Join(c.Root, "ts1")
+	mountPoint := filepath.Join(c.Root, "ts2")
+	obstacle := filepath.Join(mountPoint, "unrelated")
+	require.NoError(t, os.Mkdir(source, 0o700))
+	require.NoError(t, os.MkdirAll(obstacle, 0o700))
+	standby.Replace("  pg_hba:", fmt.Sprintf("  basebackup: [tablespace-mapping: %s=%s]\n  pg_hba:", source, mountPoint))
+	leader.Start()
+	rig.Eventually(t, wait, "there is a primary", leader.Primary)
+	onPrimary(t, c, "CREATE TABLESPACE ts LOCATION '"+source+"'")
+
+	standby.Start()
+	rig.Eventually(t, wait, "the failed clone is reported", func() bool { return says(standby, mountPoint) })
+	require.NoError(t, os.Remove(obstacle))
+	inService := func() bool { return standby.Streaming() && hasSyncStandby(leader) && !says(standby, mountPoint) }
+	rig.Eventually(t, wait, "the standby is in service", inService)
+
+	require.NoError(t, os.Rename(mountPoint, mountPoint+".disk"))
+	rig.Eventually(t, wait, "the standby is stopped and reported", func() bool {
+		return says(standby, mountPoint) && len(standby.Servers()) == 0 && !hasSyncStandby(leader)
+	})
+	require.NoError(t, os.Rename(mountPoint+".disk", mountPoint))
+	rig.Eventually(t, wait, "the standby is in service again", inService)
+	require.NoDirExists(t, standby.Data+".old", "it was not reinitialized")
+}

@@ -1,0 +1,49 @@
+package e2e
+
+import (
+	"encoding/json"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/test/e2e/rig"
+)
+
+// TestDCSRestoredFromSnapshot restores etcd to a time before synchronous_mode was turned on. The mode stays on.
+//
+//make:ci
+func TestDCSRestoredFromSnapshot(t *testing.T) {
+	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig + "\n    failsafe_mode: true"})
+	c.StartAll()
+	restore := c.Store.(interface{ Snapshot(int) func() }).Snapshot(0)
+
+	value := func(key string) string {
+		k, _ := c.Store.Get(key)
+		return k.Value
+	}
+	synchronous := func() bool {
+		var sync struct {
+			Standby string `json:"sync_standby"`
+		}
+		return json.Unmarshal([]byte(value("sync")), &sync) == nil && sync.Standby != ""
+	}
+	var edited map[string]any
+	require.NoError(t, json.Unmarshal([]byte(value("config")), &edited))
+	edited["synchronous_mode"] = true
+	config, err := json.Marshal(edited)
+	require.NoError(t, err)
+	require.NoError(t, c.Store.Put("config", string(config)))
+	rig.Eventually(t, 60*time.Second, "there is a synchronous standby", synchronous)
+
+	// The lease record dates the other keys, so it has to advance beyond the snapshot.
+	record := value("lease")
+	rig.Eventually(t, 60*time.Second, "the lease is renewed", func() bool { return value("lease") != record })
+
+	restore()
+	rig.Eventually(t, 60*time.Second, "the configuration is written back", func() bool {
+		return value("config") == string(config)
+	})
+	c.AwaitHealthy(60 * time.Second)
+	rig.Eventually(t, 60*time.Second, "there is a synchronous standby again", synchronous)
+}

@@ -1,0 +1,273 @@
+package durable
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/test/e2e/rig"
+)
+
+// field is a cluster under load.
+type field struct {
+	t       *testing.T
+	c       *rig.Cluster
+	load    *load
+	patroni bool
+	ttl     time.Duration
+	added   int      // number of members added later
+	notes   []string // details of the current fault
+	counts  map[string]int
+	absent  map[int]absent // rows found missing on any node
+	longest time.Duration  // longest write outage
+
+	// Used by TestTakeOver.
+	standbys int       // number of synchronous standbys
+	swapped  time.Time // when a member last switched daemons
+}
+
+// TestNothingIsLost injects a sequence of faults under load, half of them combined with the failure of the leader's
+// machine. The cluster must recover by itself from each, and at the end every server must have every row that was
+// acknowledged to a writer or returned to a reader.
+//
+//make:ci
+func TestNothingIsLost(t *testing.T) {
+	seed := uint64(number(t, "SEED", int(rand.Uint64()%1e9)))
+	rounds := number(t, "FAULTS", map[bool]int{true: 200, false: 6}[os.Getenv("PROVE") == "full"])
+	modes := map[string]string{
+		"quorum": "\n    synchronous_mode: quorum",
+		"strict": "\n    synchronous_mode: true\n    synchronous_mode_strict: true",
+	}
+	names, only := []string{"quorum", "strict"}, os.Getenv("ONLY")
+	for i, name := range names {
+		if only != "" && only != name {
+			continue
+		}
+		t.Run(name, func(t *testing.T) {
+			f := newField(t, os.Getenv("DAEMON") == "patroni", modes[name])
+			t.Logf("SEED=%d", seed)
+			for round := i; round < rounds; round += len(names) {
+				f.round(round, rand.New(rand.NewPCG(seed, uint64(round))))
+			}
+			f.finish()
+		})
+	}
+}
+
+// finish stops the load and checks all acknowledged and read rows.
+func (f *field) finish() {
+	f.t.Helper()
+	f.load.stop()
+	f.load.tally()
+	f.everywhere()
+	f.t.Logf("%v\n%s", time.Since(f.load.began).Round(time.Second), f.summary())
+	require.Empty(f.t, f.absent, "rows that were acknowledged or seen are gone")
+	f.control()
+}
+
+func newField(t *testing.T, patroni bool, mode string) *field {
+	f := &field{t: t, patroni: patroni, ttl: 8 * time.Second, counts: map[string]int{}, absent: map[int]absent{}}
+	times := "\n    ttl: 8\n    loop_wait: 2\n    retry_timeout: 3"
+	if f.patroni {
+		f.ttl = 20 * time.Second // Patroni's minimum
+		times = "\n    ttl: 20\n    loop_wait: 2\n    retry_timeout: 5"
+	}
+	f.c = rig.New(t, rig.Options{PG: cmp.Or(os.Getenv("PG"), "15"), Nodes: number(t, "MEMBERS", 3),
+		DCS: times + "\n    member_slots_ttl: 1min" + mode,
+		// Short timeouts let the primary drop an unresponsive standby.
+		Parameters: []string{"wal_sender_timeout: 4s", "wal_receiver_timeout: 4s", "max_wal_size: 128MB",
+			"min_wal_size: 32MB", "log_line_prefix: '%m [%p] %u '"}})
+	for _, n := range f.c.Nodes {
+		f.program(n)
+	}
+	f.c.StartAll()
+	conn, err := superuser(t.Context(), f.c.Leader())
+	require.NoError(t, err)
+	_, err = conn.Exec(t.Context(), `create role app login password 'super-secret'; create table acked(id bigint primary key);
+		grant select, insert on acked to app`).ReadAll()
+	require.NoError(t, err)
+	hangUp(conn)
+	f.load = newLoad(f.c)
+	t.Cleanup(f.load.abort)
+	f.awaitWell()
+	f.load.silence()
+	return f
+}
+
+// program configures a node to run the daemon that DAEMON selects.
+func (f *field) program(n *rig.Node) {
+	if f.patroni {
+		n.RunPatroni()
+	}
+}
+
+// awaitWell waits until the cluster is healthy, has a synchronous standby, and accepts writes.
+func (f *field) awaitWell() time.Duration {
+	f.t.Helper()
+	began := time.Now()
+	f.c.AwaitHealthy(3 * time.Minute)
+	rig.Eventually(f.t, time.Minute, "there is a synchronous standby", f.synchronous)
+	acked := f.load.count()
+	rig.Eventually(f.t, time.Minute, "writes flow", func() bool { return f.load.flowing(acked) })
+	return time.Since(began)
+}
+
+// synchronous reports whether there is a synchronous standby.
+func (f *field) synchronous() bool {
+	_, body := f.c.Nodes[0].Get("/cluster")
+	members, _ := body["members"].([]any)
+	return slices.ContainsFunc(members, func(m any) bool {
+		role := m.(map[string]any)["role"]
+		return role == "sync_standby" || role == "quorum_standby"
+	})
+}
+
+// round injects one fault, possibly kills the leader, and waits for recovery.
+func (f *field) round(number int, dice *rand.Rand) {
+	f.t.Helper()
+	all := slices.DeleteFunc(faults(), func(one fault) bool { return one.own && f.patroni })
+	what, leader, from := pick(dice, all), f.c.Leader(), f.load.next()
+	require.NotNil(f.t, leader)
+	n := leader
+	if what.lasts && dice.IntN(2) == 0 || what.own {
+		n = pick(dice, f.c.Nodes)
+	}
+	f.notes = []string{time.Now().Format("15:04:05.000"), n.Name}
+	if n == leader {
+		f.notes = append(f.notes, "the leader")
+	}
+	name, lasts, before := what.name, time.Duration(0), rig.Between(dice, 0, 2*time.Second)
+	if what.lasts {
+		lasts = rig.Between(dice, 0, f.ttl+f.ttl/2)
+		before = rig.Between(dice, 0, lasts+1)
+	}
+	what.begin(f, n, dice)
+	if dice.IntN(2) == 0 {
+		name += " + leader lost"
+		rig.Pause(context.Background(), before)
+		if l := f.c.Leader(); l != nil {
+			leader = l
+		}
+		leader.Lose()
+		f.notes = append(f.notes, fmt.Sprintf("%s lost after %v", leader.Name, before.Round(time.Millisecond)))
+		lasts = max(lasts-before, rig.Between(dice, 0, f.ttl+f.ttl/2))
+	}
+	rig.Pause(context.Background(), lasts)
+	f.heal()
+	healed := f.awaitWell()
+	f.counts[name]++
+	silence := f.load.silence()
+	f.longest = max(f.longest, silence)
+	f.t.Logf("%d. %s (%s), %v: well after %v, at most %v without a write, %d written", number, name,
+		strings.Join(f.notes, ", "), lasts.Round(time.Millisecond), healed.Round(time.Millisecond),
+		silence.Round(time.Millisecond), f.load.count())
+	f.check(f.c.Leader(), max(from-again, 1))
+}
+
+// check records the rows that are missing on a node, starting at the ID from.
+func (f *field) check(n *rig.Node, from int) {
+	f.t.Helper()
+	var gone []absent
+	err := fmt.Errorf("nobody leads")
+	rig.Await(time.Minute, func() bool {
+		if n != nil {
+			gone, err = f.load.missing(f.t.Context(), n, from)
+		}
+		return err == nil
+	})
+	require.NoError(f.t, err)
+	gone = slices.DeleteFunc(gone, func(a absent) bool { _, known := f.absent[a.id]; return known })
+	if len(gone) == 0 {
+		return
+	}
+	for i, a := range gone {
+		f.absent[a.id] = a
+		if i < 20 {
+			f.t.Logf("%s has no row %d, acknowledged at %s, seen at %s, by port %d", n.Name, a.id, f.clock(a.acked),
+				f.clock(a.seen), a.port)
+		}
+	}
+	for _, o := range f.c.Nodes {
+		f.t.Logf("%s is at port %d; its log:\n%s", o.Name, o.PGPort, o.Tail())
+	}
+}
+
+func (f *field) clock(ms int32) string {
+	if ms == 0 {
+		return "no time"
+	}
+	return f.load.began.Add(time.Duration(ms) * time.Millisecond).Format("15:04:05.000")
+}
+
+// everywhere checks all rows on all nodes.
+func (f *field) everywhere() {
+	f.t.Helper()
+	f.awaitReplay()
+	for _, n := range f.c.Nodes {
+		f.check(n, 1)
+	}
+}
+
+// awaitReplay waits until every standby has replayed what the primary has written.
+func (f *field) awaitReplay() {
+	f.t.Helper()
+	f.c.AwaitHealthy(time.Minute)
+	end := ask(f.t, f.c.Leader(), "select pg_current_wal_lsn()")
+	for _, n := range f.c.Others(f.c.Leader()) {
+		rig.Eventually(f.t, time.Minute, n.Name+" has replayed everything", func() bool {
+			return ask(f.t, n, "select pg_last_wal_replay_lsn() >= '"+end+"'") == "t"
+		})
+	}
+}
+
+// ask returns the single value of a query.
+func ask(t *testing.T, n *rig.Node, query string) string {
+	t.Helper()
+	conn, err := superuser(t.Context(), n)
+	require.NoError(t, err)
+	defer hangUp(conn)
+	results, err := conn.Exec(t.Context(), query).ReadAll()
+	require.NoError(t, err)
+	return string(results[0].Rows[0][0])
+}
+
+// control is the positive control: it deletes a row and checks that the loss is detected.
+func (f *field) control() {
+	f.t.Helper()
+	id := ask(f.t, f.c.Leader(), "delete from acked where id = (select min(id) from acked) returning id")
+	gone, err := f.load.missing(f.t.Context(), f.c.Leader(), 1)
+	require.NoError(f.t, err)
+	require.Len(f.t, gone, 1)
+	require.Equal(f.t, id, fmt.Sprint(gone[0].id))
+}
+
+// summary formats the final report.
+func (f *field) summary() string {
+	lost, seen := 0, 0
+	for _, a := range f.absent {
+		if a.acked != 0 {
+			lost++
+		}
+		if a.seen != 0 {
+			seen++
+		}
+	}
+	var b strings.Builder
+	for _, name := range slices.Sorted(maps.Keys(f.counts)) {
+		fmt.Fprintf(&b, "%5d %s\n", f.counts[name], name)
+	}
+	fmt.Fprintf(&b, "%d writes acknowledged, and %d with a warning; %d rows seen, %d of them without an acknowledgement\n",
+		f.load.count(), f.load.warned, f.load.seen, f.load.unsure)
+	fmt.Fprintf(&b, "%d acknowledged writes lost, %d rows seen and gone, at most %v without a write", lost, seen,
+		f.longest.Round(time.Millisecond))
+	return b.String()
+}

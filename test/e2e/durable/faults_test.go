@@ -1,0 +1,141 @@
+package durable
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/pgregent/pgregent/test/e2e/rig"
+)
+
+// fault is a failure or an operation that affects a node, the DCS or the cluster.
+type fault struct {
+	name  string
+	own   bool // applies to pgregent only
+	lasts bool // persists until heal
+	begin func(f *field, n *rig.Node, dice *rand.Rand)
+}
+
+// faults returns the faults to choose from.
+func faults() []fault {
+	return []fault{
+		{name: "machine lost", lasts: true, begin: func(_ *field, n *rig.Node, _ *rand.Rand) { n.Lose() }},
+		{name: "two leaders lost", lasts: true, begin: (*field).loseTwo},
+		{name: "postmaster killed", begin: func(_ *field, n *rig.Node, _ *rand.Rand) {
+			signal(syscall.SIGKILL, n.Postmaster())
+		}},
+		{name: "agent killed", lasts: true, begin: func(_ *field, n *rig.Node, _ *rand.Rand) { n.Kill() }},
+		{name: "agent frozen", lasts: true, begin: func(_ *field, n *rig.Node, _ *rand.Rand) {
+			signal(syscall.SIGSTOP, n.Cmd.Process.Pid)
+		}},
+		{name: "guard killed", own: true, begin: func(_ *field, n *rig.Node, _ *rand.Rand) {
+			signal(syscall.SIGKILL, n.Guards()...)
+		}},
+		{name: "guard frozen", own: true, lasts: true, begin: func(_ *field, n *rig.Node, _ *rand.Rand) {
+			signal(syscall.SIGSTOP, n.Guards()...)
+		}},
+		{name: "store frozen", lasts: true, begin: func(f *field, _ *rig.Node, _ *rand.Rand) {
+			rig.FreezeAll(f.c.Store)
+		}},
+		{name: "standby cut off", lasts: true, begin: (*field).cut},
+		{name: "member exchanged", begin: (*field).exchange},
+		{name: "settings changed", begin: (*field).change},
+		{name: "switchover", begin: func(_ *field, n *rig.Node, _ *rand.Rand) {
+			n.Post("/switchover", fmt.Sprintf(`{"leader":%q}`, n.Name))
+		}},
+	}
+}
+
+func signal(s syscall.Signal, pids ...int) {
+	for _, pid := range pids {
+		if pid > 0 {
+			_ = syscall.Kill(pid, s)
+		}
+	}
+}
+
+// loseTwo kills the leader, and then its successor as soon as that has acknowledged a write.
+func (f *field) loseTwo(_ *rig.Node, dice *rand.Rand) {
+	first := f.c.Leader()
+	if first == nil {
+		return
+	}
+	first.Lose()
+	acked := f.load.count()
+	f.notes = append(f.notes, first.Name+" first")
+	if !rig.Await(3*f.ttl, func() bool { return f.load.count() > acked+sessions }) {
+		return // strict mode with no standby left
+	}
+	rig.Pause(f.t.Context(), rig.Between(dice, 0, time.Second))
+	if next := f.c.Leader(); next != nil {
+		next.Lose()
+		f.notes = append(f.notes, "then "+next.Name)
+	}
+}
+
+// cut interrupts replication to a standby by suspending its WAL receiver. The node still reaches the DCS and its peers.
+func (f *field) cut(n *rig.Node, dice *rand.Rand) {
+	if n.Primary() {
+		n = pick(dice, f.c.Others(n))
+	}
+	signal(syscall.SIGSTOP, n.Receiver())
+}
+
+// exchange adds a member and permanently removes a replica.
+func (f *field) exchange(leader *rig.Node, dice *rand.Rand) {
+	f.added++
+	n := f.c.Add(fmt.Sprintf("pg%d", len(f.c.Nodes)+f.added))
+	f.program(n)
+	f.c.Nodes = append(f.c.Nodes, n)
+	f.load.aim(f.c)
+	n.Start()
+	rig.Await(time.Minute, n.Streaming)
+	if l := f.c.Leader(); l != nil {
+		leader = l
+	}
+	gone := pick(dice, f.c.Others(leader))
+	gone.Lose()
+	_ = os.RemoveAll(gone.Data)
+	f.c.Nodes = slices.DeleteFunc(f.c.Nodes, func(o *rig.Node) bool { return o == gone })
+	f.load.aim(f.c)
+}
+
+// change picks a random synchronous_mode and synchronous_node_count.
+func (f *field) change(_ *rig.Node, dice *rand.Rand) {
+	mode := pick(dice, []string{`"quorum"`, `true`})
+	body := fmt.Sprintf(`{"synchronous_mode":%s,"synchronous_node_count":%d}`, mode, 1+dice.IntN(len(f.c.Nodes)-1))
+	f.notes = append(f.notes, body)
+	rig.Await(20*time.Second, func() bool {
+		return slices.ContainsFunc(f.c.Nodes, func(n *rig.Node) bool {
+			req, err := http.NewRequest(http.MethodPatch, fmt.Sprintf("http://127.0.0.1:%d/config", n.APIPort),
+				strings.NewReader(body))
+			if err != nil {
+				return false
+			}
+			res, err := http.DefaultClient.Do(req)
+			if err != nil {
+				return false
+			}
+			_ = res.Body.Close()
+			return res.StatusCode == http.StatusOK
+		})
+	})
+}
+
+// heal undoes every fault: it resumes frozen processes and restarts dead ones.
+func (f *field) heal() {
+	rig.ThawAll(f.c.Store)
+	for _, n := range f.c.Nodes {
+		signal(syscall.SIGCONT, n.Processes()...)
+		if n.Running() {
+			signal(syscall.SIGCONT, n.Cmd.Process.Pid)
+		} else {
+			n.Start()
+		}
+	}
+}

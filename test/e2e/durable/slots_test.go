@@ -1,0 +1,217 @@
+package durable
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/test/e2e/rig"
+)
+
+// TestConsumer reads a permanent logical slot under write load while the leader changes through a machine failure that
+// loses the latest commits, a switchover, or a killed agent. At the end the ledger must contain every commit exactly
+// once (hazard B16). With PostgreSQL 17 or later, the consumer never receives a commit that a new leader lacks. With
+// earlier versions it does after a machine failure, and detects this.
+//
+// PROVE=full performs 15 leader changes each with PostgreSQL 15 (slot copies) and 18 (failover slots). PG=18 selects
+// one version, and CHANGES=n overrides the number.
+func TestConsumer(t *testing.T) {
+	full := os.Getenv("PROVE") == "full"
+	for major, few := range map[string]int{"15": 1, "18": 2} {
+		if only := os.Getenv("PG"); only != "" && only != major {
+			continue
+		}
+		t.Run(major, func(t *testing.T) {
+			f := newReading(t, major)
+			for i := range number(t, "CHANGES", map[bool]int{true: 15, false: few}[full]) {
+				f.change(i)
+			}
+			if full {
+				f.loseStandby()
+			}
+			f.compare()
+		})
+	}
+}
+
+// reading is a cluster with writers and a consumer.
+type reading struct {
+	t        *testing.T
+	c        *rig.Cluster
+	writers  []*rig.Writer
+	consumer *consumer
+	native   bool // PostgreSQL has failover slots
+}
+
+func newReading(t *testing.T, major string) *reading {
+	f := &reading{t: t, native: major != "15"}
+	f.c = rig.New(t, rig.Options{PG: major, Nodes: 3, DCS: "\n    ttl: 8\n    loop_wait: 2\n    retry_timeout: 3" +
+		"\n    slots: {ledger: {type: logical, database: postgres, plugin: test_decoding}}",
+		Parameters: []string{"wal_receiver_status_interval: 1s"}}) // a slot copy is usable once the leader has received feedback
+	for _, n := range f.c.Nodes {
+		n.Replace("{max_connections: 50}", "{max_connections: 50, wal_level: logical}")
+	}
+	f.c.StartAll()
+	rig.Eventually(t, 30*time.Second, "there is a logical slot", func() bool { return f.ready(f.c.Leader()) })
+	f.consumer = newConsumer(f.c)
+	t.Cleanup(f.consumer.stop)
+	for range 4 {
+		f.writers = append(f.writers, f.c.StartWriter())
+	}
+	return f
+}
+
+// snapshot makes the leader log its running transactions, which otherwise happens every 15 seconds. Slots advance only
+// at such records, and the standbys' slots wait for that.
+func (f *reading) snapshot() {
+	leader := f.c.Leader()
+	if leader == nil {
+		return
+	}
+	if conn, err := superuser(f.t.Context(), leader); err == nil {
+		_, _ = conn.Exec(f.t.Context(), "checkpoint").ReadAll()
+		hangUp(conn)
+	}
+	rig.Pause(f.t.Context(), 500*time.Millisecond)
+}
+
+// ready reports whether the consumer could resume on a member.
+func (f *reading) ready(n *rig.Node) bool {
+	if n == nil {
+		return false
+	}
+	_, body := n.Get("/patroni")
+	own, _ := body["pgregent"].(map[string]any)
+	slots, _ := own["slots"].(map[string]any)
+	return slots["ledger"] != nil
+}
+
+// change changes the leader and brings the previous one back.
+func (f *reading) change(i int) {
+	f.t.Helper()
+	protected := rig.Eventually(f.t, 2*time.Minute, "every member has the slot", func() bool {
+		if f.c.Healthy() && !slices.ContainsFunc(f.c.Nodes, func(n *rig.Node) bool { return !f.ready(n) }) {
+			return true
+		}
+		f.snapshot()
+		return false
+	})
+	old, began := f.c.Leader(), time.Now()
+	aheadBefore, againBefore := f.consumer.lag()
+	what := []string{"machine lost", "switchover", "agent killed"}[i%3]
+	switch what {
+	case "machine lost":
+		f.loseLast(old)
+	case "switchover":
+		code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q}`, old.Name))
+		require.Equal(f.t, http.StatusOK, code, text)
+	case "agent killed":
+		old.Kill()
+	}
+	rig.Eventually(f.t, time.Minute, "another one leads", func() bool {
+		return slices.ContainsFunc(f.c.Others(old), (*rig.Node).Primary)
+	})
+	outage := f.writers[0].Outage(began, time.Minute)
+	if !old.Running() {
+		old.Start()
+	}
+	end := f.end()
+	read := rig.Eventually(f.t, time.Minute, "the consumer goes on", func() bool { return f.consumer.reached(end) })
+	ahead, again := f.consumer.lag()
+	ahead, again = ahead-aheadBefore, again-againBefore
+	f.t.Logf("%d. %s of %s: the slot was everywhere after %v, no write for %v, the consumer goes on after %v; the new leader "+
+		"lacks %d of its commits, and the slot %d", i, what, old.Name, protected.Round(time.Millisecond),
+		outage.Round(time.Millisecond), read.Round(time.Millisecond), ahead, again)
+	if f.native || what != "machine lost" {
+		require.Zero(f.t, ahead, "the consumer has commits that the new leader lacks")
+	} else {
+		require.NotZero(f.t, ahead, "the consumer has no commit that the new leader lacks, though that had stopped receiving")
+	}
+}
+
+// loseStandby kills or freezes a standby that the consumer waits for. The consumer must continue without it.
+func (f *reading) loseStandby() {
+	f.t.Helper()
+	f.c.AwaitHealthy(time.Minute)
+	standbys := f.c.Others(f.c.Leader())
+	for i, what := range []string{"lost", "hangs"} {
+		if what == "lost" {
+			standbys[i].Lose()
+		} else {
+			signal(syscall.SIGSTOP, standbys[i].Receiver())
+		}
+		rig.Pause(f.t.Context(), 100*time.Millisecond) // ignore data that was already in transit
+		end := f.end()
+		took := rig.Eventually(f.t, 2*time.Minute, "the consumer goes on", func() bool { return f.consumer.reached(end) })
+		f.t.Logf("a standby %s: the consumer goes on after %v", what, took.Round(time.Millisecond))
+		if what == "lost" {
+			standbys[i].Start()
+			f.c.AwaitHealthy(time.Minute)
+		} else {
+			signal(syscall.SIGCONT, standbys[i].Receiver())
+		}
+	}
+}
+
+// loseLast kills the leader's machine so that its latest writes never reach the standbys.
+func (f *reading) loseLast(leader *rig.Node) {
+	var receivers []int
+	for _, n := range f.c.Others(leader) {
+		receivers = append(receivers, n.Receiver())
+	}
+	signal(syscall.SIGSTOP, receivers...)
+	rig.Pause(f.t.Context(), 100*time.Millisecond)
+	end, patience := f.end(), 10*time.Second
+	if f.native { // the consumer will not receive these commits
+		patience = 300 * time.Millisecond
+	}
+	rig.Await(patience, func() bool { return f.consumer.reached(end) })
+	leader.Lose()
+	signal(syscall.SIGTERM, receivers...) // also discard WAL in transit
+	signal(syscall.SIGCONT, receivers...)
+}
+
+// end returns the leader's flush LSN.
+func (f *reading) end() wal.LSN {
+	f.t.Helper()
+	var leader *rig.Node
+	rig.Eventually(f.t, time.Minute, "somebody leads", func() bool { leader = f.c.Leader(); return leader != nil })
+	at, err := wal.ParseLSN(ask(f.t, leader, "select pg_current_wal_flush_lsn()"))
+	require.NoError(f.t, err)
+	return at
+}
+
+// compare compares the ledger with the cluster.
+func (f *reading) compare() {
+	f.t.Helper()
+	for _, w := range f.writers {
+		w.Stop()
+	}
+	end := f.end()
+	rig.Eventually(f.t, time.Minute, "the consumer has read everything", func() bool { return f.consumer.reached(end) })
+	ledger, missing, twice := f.consumer.counts(), 0, 0
+	rows := strings.Fields(ask(f.t, f.c.Leader(), "select string_agg(id::text, ' ') from acked"))
+	for _, row := range rows {
+		id := 0
+		_, err := fmt.Sscan(row, &id)
+		require.NoError(f.t, err)
+		switch n := ledger[id]; {
+		case n == 0:
+			missing++
+		case n > 1:
+			twice++
+		}
+		delete(ledger, id)
+	}
+	f.t.Logf("%d commits: %d missing in the ledger, %d there twice, %d there and not in the cluster", len(rows), missing, twice,
+		len(ledger))
+	require.Zero(f.t, missing+twice+len(ledger))
+}

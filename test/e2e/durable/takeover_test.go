@@ -1,0 +1,208 @@
+package durable
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/syncrep"
+	"github.com/pgregent/pgregent/test/e2e/rig"
+)
+
+// unnoticed is the longest write gap that is attributed to a busy machine.
+const unnoticed = 1500 * time.Millisecond
+
+// TestTakeOver migrates a Patroni cluster in synchronous mode to pgregent and back, member by member under load. With
+// PROVE=full it then kills the leader once in each mix of the two daemons. No acknowledged or read row may be lost, the
+// sync key must always be valid for both daemons and safe, and only the switchovers may interrupt writes.
+func TestTakeOver(t *testing.T) {
+	rig.Patroni(t, "patroni")
+	full := os.Getenv("PROVE") == "full"
+	for _, mode := range []struct {
+		name, settings string
+		standbys       int // number of synchronous standbys
+	}{
+		{"on", "\n    synchronous_mode: true", 1},
+		{"strict", "\n    synchronous_mode: true\n    synchronous_mode_strict: true", 1},
+		{"quorum", "\n    synchronous_mode: quorum", 2},
+	} {
+		if only := os.Getenv("ONLY"); only != "" && only != mode.name || only == "" && !full && mode.name != "on" {
+			continue
+		}
+		t.Run(mode.name, func(t *testing.T) {
+			f := newField(t, true, mode.settings)
+			f.standbys = mode.standbys
+			w := f.watchVotes()
+			f.handOver(false, true)
+			f.handOver(true, full) // the short form skips the last member
+			if full {
+				f.loseLeaders()
+			}
+			f.finish()
+			w.judge()
+		})
+	}
+}
+
+// handOver switches the replicas to the other daemon. If the leader is switched too, it is last, after a switchover.
+func (f *field) handOver(patroni, all bool) {
+	f.t.Helper()
+	old := f.c.Leader()
+	for _, n := range f.c.Others(old) {
+		f.swap(n, patroni)
+	}
+	if old.IsPatroni() != patroni {
+		f.moveOn(old)
+		if all {
+			f.swap(old, patroni)
+		}
+	}
+	f.awaitWell()
+	f.check(f.c.Leader(), 1)
+}
+
+// swap switches a replica to the other daemon and checks that clients are unaffected.
+func (f *field) swap(n *rig.Node, patroni bool) {
+	f.t.Helper()
+	if n.IsPatroni() == patroni {
+		return
+	}
+	program := (*rig.Node).RunPgregent
+	if patroni {
+		program = (*rig.Node).RunPatroni
+	}
+	f.load.silence()
+	began := time.Now()
+	f.swapped = n.HandTo(program)
+	silence := f.load.silence()
+	f.t.Logf("%s is run by %s after %v, at most %v without a write", n.Name, runs(n),
+		time.Since(began).Round(time.Millisecond), silence.Round(time.Millisecond))
+	require.Less(f.t, silence, unnoticed, "writes stop while a replica is handed over")
+}
+
+func runs(n *rig.Node) string {
+	if n.IsPatroni() {
+		return "Patroni"
+	}
+	return "pgregent"
+}
+
+// moveOn switches over to a synchronous standby.
+func (f *field) moveOn(old *rig.Node) {
+	f.t.Helper()
+	if _, err := f.c.Store.Get(lease.KeyLease); err != nil {
+		// The first lease can be acquired only after its absence was observed for a ttl.
+		rig.Pause(f.t.Context(), time.Until(f.swapped.Add(f.ttl+2*time.Second)))
+	}
+	voters := f.awaitVotes().Voters
+	next := f.c.Others(old)[0]
+	if !voters.Has(next.Name) {
+		next = f.c.Others(old)[1]
+	}
+	f.load.silence()
+	code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, old.Name, next.Name))
+	require.Equal(f.t, http.StatusOK, code, text)
+	rig.Eventually(f.t, time.Minute, "the old leader follows", old.Streaming)
+	f.awaitWell()
+	silence := f.load.silence()
+	f.longest = max(f.longest, silence)
+	f.t.Logf("%s (%s) leads instead of %s (%s), %v without a write", next.Name, runs(next), old.Name, runs(old),
+		silence.Round(time.Millisecond))
+	require.Less(f.t, silence, f.ttl, "no lease has to run out")
+}
+
+// awaitVotes waits until the sync key lists the expected number of synchronous standbys.
+func (f *field) awaitVotes() (v syncrep.Votes) {
+	f.t.Helper()
+	f.awaitWell()
+	rig.Eventually(f.t, time.Minute, "all synchronous standbys vote", func() bool {
+		v = f.votes()
+		return v.Leader == f.c.Leader().Name && len(v.Voters) == f.standbys && v.Quorum == f.standbys-1
+	})
+	return v
+}
+
+// votes returns the parsed sync key.
+func (f *field) votes() syncrep.Votes {
+	f.t.Helper()
+	key, err := f.c.Store.Get("sync")
+	require.NoError(f.t, err)
+	v, err := parseVotes(key.Value)
+	require.NoError(f.t, err)
+	return v
+}
+
+// loseLeaders kills the leader in each mix of the two daemons. It starts and ends with Patroni on all members.
+func (f *field) loseLeaders() {
+	f.t.Helper()
+	for _, n := range f.c.Others(f.c.Leader()) {
+		f.swap(n, false)
+	}
+	f.loseLeader() // Patroni leader, two pgregent replicas
+	f.loseLeader() // pgregent leader, mixed replicas
+	if l := f.c.Leader(); l.IsPatroni() {
+		f.moveOn(l)
+	}
+	for _, n := range f.c.Others(f.c.Leader()) {
+		f.swap(n, true)
+	}
+	f.loseLeader() // pgregent leader, two Patroni replicas
+	f.loseLeader() // Patroni leader, mixed replicas
+	f.handOver(true, true)
+}
+
+// loseLeader kills the leader's machine and checks that the promoted standby has every row.
+func (f *field) loseLeader() {
+	f.t.Helper()
+	f.awaitVotes()
+	f.load.silence()
+	old, from := f.c.Leader(), f.load.next()
+	old.Lose()
+	votes, reached := f.votes(), map[string]int{}
+	rig.Pause(f.t.Context(), time.Second) // let the standbys write what they received
+	for _, n := range f.c.Others(old) {
+		at, err := strconv.Atoi(ask(f.t, n, "select pg_last_wal_receive_lsn() - '0/0'"))
+		require.NoError(f.t, err)
+		reached[n.Name] = at
+	}
+	var next *rig.Node
+	rig.Eventually(f.t, 2*time.Minute, "another leads", func() bool {
+		next = f.c.Leader()
+		return next != nil
+	})
+	acked := f.load.count()
+	rig.Eventually(f.t, time.Minute, "writes flow", func() bool { return f.load.flowing(acked) })
+	silence := f.load.silence()
+	f.longest = max(f.longest, silence)
+	f.t.Logf("%s (%s) lost, %s (%s) leads, %v without a write; %+v, positions %v", old.Name, runs(old), next.Name,
+		runs(next), silence.Round(time.Millisecond), votes, reached)
+	require.Contains(f.t, votes.Voters, next.Name, "only a synchronous standby takes over")
+	for _, name := range votes.Voters {
+		require.LessOrEqual(f.t, reached[name], reached[next.Name], "nobody has more than the new leader")
+	}
+	old.Start()
+	f.awaitWell()
+	f.check(f.c.Leader(), max(from-again, 1))
+	if len(f.absent) > 0 && old.IsPatroni() {
+		// The other members followed the sync key, which only Patroni had written.
+		f.t.Logf("%d rows were lost by Patroni alone, which let a standby be promoted that lacked them: see %s",
+			len(f.absent), "findings/patroni-quorum-counts-unconfirmed.sh")
+		f.forgive()
+	}
+}
+
+// forgive excludes the rows found missing so far from later checks.
+func (f *field) forgive() {
+	f.load.mu.Lock()
+	defer f.load.mu.Unlock()
+	for id := range f.absent {
+		f.load.rows[id].acked, f.load.rows[id].seen = 0, 0
+	}
+	clear(f.absent)
+}

@@ -1,0 +1,216 @@
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
+
+	"github.com/pgregent/pgregent/test/e2e/rig"
+)
+
+// TestPrivilegedEarlyFailover checks that, with synchronous replication, a failed machine is replaced before its lease
+// expires and a partitioned one acknowledges nothing afterwards. PROVE=full runs more rounds and compares with Patroni
+// at its default and its shortest timings.
+func TestPrivilegedEarlyFailover(t *testing.T) {
+	rounds := 2
+	if os.Getenv("PROVE") == "full" {
+		rounds = 20
+		for name, times := range map[string]string{"Patroni30": "\n    ttl: 30\n    loop_wait: 10\n    retry_timeout: 10",
+			"Patroni20": "\n    ttl: 20\n    loop_wait: 1\n    retry_timeout: 3"} {
+			t.Run(name, func(t *testing.T) {
+				c := rig.New(t, rig.Options{PG: "18", Nodes: 3, DCS: times + "\n    synchronous_mode: quorum"})
+				for _, d := range c.Nodes {
+					d.RunPatroni()
+				}
+				c.StartAll()
+				loseLeaders(t, c, 5, (*rig.Node).Lose, (*rig.Node).Start)
+			})
+		}
+	}
+	machines := rig.NewSwitch(t, 3)
+	c := rig.New(t, rig.Options{PG: "18", Nodes: 3, DCS: fastConfig + "\n    synchronous_mode: quorum",
+		Machines: machines})
+	c.StartAll()
+	plug := func(in bool) func(*rig.Node) {
+		return func(d *rig.Node) { machines[slices.Index(c.Nodes, d)].Plug(t, in) }
+	}
+	load := []*rig.Writer{c.StartWriter(), c.StartWriter(), c.StartWriter()}
+	for _, lost := range []struct {
+		what       string
+		goes, back func(*rig.Node)
+	}{{"Killed", (*rig.Node).Lose, (*rig.Node).Start}, {"CutOff", plug(false), plug(true)}} {
+		t.Run(lost.what, func(t *testing.T) {
+			outages := loseLeaders(t, c, rounds, lost.goes, lost.back)
+			require.Less(t, middle(outages), 5*time.Second, "a second and a half, on a machine that does nothing else")
+			require.Less(t, slices.Max(outages), 8*time.Second)
+		})
+	}
+	for _, w := range load {
+		w.Stop()
+		require.Zero(t, w.Lost())
+	}
+}
+
+// loseLeaders fails successive leaders and returns the write outage of each round.
+func loseLeaders(t *testing.T, c *rig.Cluster, rounds int, goes, back func(*rig.Node)) (outages []time.Duration) {
+	t.Helper()
+	ready := func() { // enough voters to replace the leader
+		c.AwaitHealthy(90 * time.Second)
+		rig.Eventually(t, 40*time.Second, "both others are synchronous standbys", func() bool {
+			_, body := c.Leader().Get("/cluster")
+			return strings.Count(fmt.Sprint(body), "quorum_standby") == 2
+		})
+	}
+	for range rounds {
+		ready()
+		old, began := c.Leader(), time.Now()
+		goes(old)
+		w := c.StartWriterOn(c.Others(old)) // connections to the old leader may hang
+		outages = append(outages, w.First().Sub(began).Round(time.Millisecond))
+		w.Stop()
+		require.Zero(t, w.Lost())
+		back(old)
+	}
+	ready()
+	t.Logf("writes were out for %v at the median, and at most for %v", middle(outages), slices.Max(outages))
+	return outages
+}
+
+// TestPrivilegedNoLeaderIsReplacedForNothing checks that there is no failover when the leader is busy, briefly stalled,
+// hard to reach, or briefly without the DCS. With PROVE=full it needs an hour and 30 GB.
+func TestPrivilegedNoLeaderIsReplacedForNothing(t *testing.T) {
+	during, clients, dirty := 3*time.Second, 20, 8 // MB that a checkpoint has to write
+	if os.Getenv("PROVE") == "full" {
+		during, clients, dirty = 15*time.Minute, 200, 2048
+		var disk unix.Statfs_t
+		require.NoError(t, unix.Statfs(t.TempDir(), &disk))
+		require.NotEqual(t, unix.TMPFS_MAGIC, int(disk.Type), "this takes too much memory: set TMPDIR=/tmp, or another short name on a disk")
+	}
+	network := rig.NewNet(t, 4, func(int, int) time.Duration { return 0 })
+	c := rig.New(t, rig.Options{PG: "18", Nodes: 3, DCS: fastConfig + "\n    synchronous_mode: quorum",
+		MaxConnections: 250, Machines: []*rig.Place{network.Place(1), network.Place(2), network.Place(3)}})
+	for _, d := range c.Nodes {
+		d.Replace("shared_buffers: 16MB", fmt.Sprintf("shared_buffers: %dMB\n    max_wal_size: 8GB", dirty*5/4+16))
+	}
+	c.StartAll()
+	w, leader := c.StartWriter(), c.Leader()
+	for pid, nice := range map[int]int{leader.Cmd.Process.Pid: -10, leader.Guards()[0]: -20, leader.Postmaster(): 0} {
+		got, err := unix.Getpriority(unix.PRIO_PROCESS, pid)
+		require.NoError(t, err)
+		require.Equal(t, nice, 20-got, "the agent comes before PostgreSQL, and the guard before both")
+		group, err := os.ReadFile(fmt.Sprintf("/proc/%d/autogroup", pid))
+		require.NoError(t, err)
+		require.True(t, len(group) == 0 || strings.HasSuffix(string(group), fmt.Sprintf("nice %d\n", nice)),
+			string(group))
+	}
+	every := func(pause time.Duration, do func()) {
+		for until := time.Now().Add(during); time.Now().Before(until); rig.Pause(t.Context(), pause) {
+			do()
+		}
+	}
+	signal := func(sig syscall.Signal) {
+		for _, pid := range append(leader.Processes(), leader.Cmd.Process.Pid) {
+			_ = syscall.Kill(pid, sig)
+		}
+	}
+	for _, trouble := range []struct {
+		what string
+		is   func()
+	}{
+		{"Crowd", func() {
+			every(0, func() {
+				checkpoint := fillBuffers(t, c, dirty) // first: under load this would take half an hour
+				var all []*rig.Writer
+				for range clients {
+					all = append(all, c.StartWriterOn([]*rig.Node{leader}))
+				}
+				rig.Pause(t.Context(), during/6)
+				checkpoint()
+				rig.Pause(t.Context(), during/6)
+				for _, w := range all {
+					w.Stop()
+				}
+			})
+		}},
+		{"Pauses", func() {
+			every(time.Second, func() {
+				signal(syscall.SIGSTOP)
+				rig.Pause(t.Context(), 300*time.Millisecond)
+				signal(syscall.SIGCONT)
+			})
+		}},
+		{"Loss", func() {
+			network.Lose(100)
+			defer network.Lose(0)
+			rig.Pause(t.Context(), during)
+		}},
+		{"Elections", func() {
+			every(min(during/2, time.Minute), func() {
+				rig.FreezeAll(c.Store)
+				rig.Pause(t.Context(), 1500*time.Millisecond)
+				rig.ThawAll(c.Store)
+			})
+		}},
+	} {
+		t.Run(trouble.what, func(t *testing.T) {
+			began := time.Now()
+			trouble.is()
+			alarms := 0
+			for _, d := range c.Others(leader) {
+				log, err := os.ReadFile(d.Log())
+				require.NoError(t, err)
+				alarms += strings.Count(string(log), "nothing is received from the leader any more")
+			}
+			t.Logf("%d false alarms until now; the longest time without a commit was %v", alarms,
+				w.Outage(began, 30*time.Second).Round(time.Millisecond))
+			_, status := leader.Get("/patroni")
+			require.Equal(t, "primary", status["role"])
+			require.EqualValues(t, 1, status["pgregent"].(map[string]any)["epoch"])
+		})
+	}
+	w.Stop()
+	require.Zero(t, w.Lost())
+}
+
+// fillBuffers dirties the given number of megabytes on the leader and returns a function that runs a checkpoint.
+func fillBuffers(t *testing.T, c *rig.Cluster, megabytes int) (checkpoint func()) {
+	t.Helper()
+	var conn *pgx.Conn
+	rig.Eventually(t, time.Minute, "a connection among so many", func() (ok bool) {
+		var err error
+		conn, err = pgx.Connect(t.Context(), c.DSN())
+		return err == nil
+	})
+	do := func(sql string) {
+		_, err := conn.Exec(t.Context(), sql)
+		require.NoError(t, err)
+	}
+	written := func() (buffers int) {
+		require.NoError(t, conn.QueryRow(t.Context(), "SELECT buffers_written FROM pg_stat_checkpointer").Scan(&buffers))
+		return buffers
+	}
+	do("DROP TABLE IF EXISTS dirty")
+	do("CREATE TABLE dirty (filler text)")
+	do("ALTER TABLE dirty ALTER filler SET STORAGE PLAIN") // 1,900 bytes per row, four rows per page
+	do("CHECKPOINT")
+	before := written()
+	do(fmt.Sprintf("INSERT INTO dirty SELECT repeat('x', 1900) FROM generate_series(1, %d)", megabytes*128*4))
+	return func() {
+		defer func() { require.NoError(t, conn.Close(t.Context())) }()
+		began := time.Now()
+		do("CHECKPOINT")
+		took := time.Since(began).Round(time.Millisecond)
+		rig.Eventually(t, time.Minute, "the checkpoint is counted", func() bool {
+			return (written()-before)/128 >= megabytes*9/10
+		})
+		t.Logf("a checkpoint wrote %d MB in %v", (written()-before)/128, took)
+	}
+}

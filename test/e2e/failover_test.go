@@ -1,0 +1,113 @@
+package e2e
+
+import (
+	"fmt"
+	"net/http"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/test/e2e/rig"
+)
+
+// world is a combination of PostgreSQL version and DCS.
+type world struct {
+	name, pg, store string
+	servers         int // number of DCS servers; with more than one, DCS faults are tested too
+}
+
+// worlds are the environments to test. The names become part of socket paths.
+var worlds = []world{
+	{"pg15-etcd", "15", "etcd", 3},
+	{"pg19-etcd", "19", "etcd", 1},
+	{"pg18-consul", "18", "consul", 3},
+	{"pg17-zookeeper", "17", "zookeeper", 3},
+}
+
+const fastConfig = `
+    ttl: 8
+    loop_wait: 2
+    retry_timeout: 3`
+
+// TestDaemons runs three daemons through bootstrap, switchovers, a killed postmaster, DCS faults, and the failure and
+// return of a node.
+//
+//make:test pg15-etcd
+func TestDaemons(t *testing.T) {
+	for _, o := range worlds {
+		t.Run(o.name, func(t *testing.T) { testDaemons(t, o) })
+	}
+}
+
+func testDaemons(t *testing.T, o world) {
+	c := rig.New(t, rig.Options{PG: o.pg, Nodes: 3, DCS: fastConfig, Store: o.store, Servers: o.servers})
+	took := c.StartAll()
+	t.Logf("healthy from empty: %v", took)
+	w := c.StartWriter()
+
+	t.Run("Switchover", func(t *testing.T) {
+		for i := range 3 {
+			old := c.Leader()
+			began := time.Now()
+			code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q}`, old.Name))
+			require.Equal(t, http.StatusOK, code, text)
+			outage := w.Outage(began, 20*time.Second)
+			t.Logf("switchover %d: outage %v, answered after %v: %s", i, outage, time.Since(began), text)
+			c.AwaitHealthy(20 * time.Second)
+		}
+		require.Zero(t, w.Lost(), "acknowledged writes lost in planned switchovers")
+	})
+
+	t.Run("SwitchoverToCandidate", func(t *testing.T) {
+		old := c.Leader()
+		target := c.Others(old)[1]
+		code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, old.Name, target.Name))
+		require.Equal(t, http.StatusOK, code, text)
+		require.Contains(t, text, target.Name)
+		c.AwaitHealthy(20 * time.Second)
+		rig.Eventually(t, 5*time.Second, "the target leads", target.Primary)
+		code, text = target.Post("/switchover", `{"leader":"nobody"}`)
+		require.Equal(t, http.StatusPreconditionFailed, code, text)
+	})
+
+	t.Run("PostmasterKilled", func(t *testing.T) {
+		l := c.Leader()
+		began := time.Now()
+		require.NoError(t, syscall.Kill(l.Postmaster(), syscall.SIGKILL))
+		rig.Eventually(t, 5*time.Second, "the crash is seen", func() bool { return !l.Primary() })
+		outage := w.Outage(began, 30*time.Second)
+		t.Logf("postmaster killed: outage %v", outage)
+		rig.Eventually(t, 5*time.Second, "restarted in place: the same node says so, a moment after its server took the first write", l.Primary)
+		c.AwaitHealthy(30 * time.Second)
+		require.Zero(t, w.Lost())
+	})
+
+	if o.servers > 1 {
+		testStore(t, c, w, o.store)
+	}
+
+	t.Run("NodeLost", func(t *testing.T) {
+		l := c.Leader()
+		began := time.Now()
+		l.Lose()
+		outage := w.Outage(began, 60*time.Second)
+		t.Logf("node lost: outage %v, acknowledged writes lost (asynchronous): %d", outage, w.Lost())
+		l.Start()
+		back := rig.Eventually(t, 30*time.Second, "the lost node streams again", l.Streaming)
+		t.Logf("killed node back to streaming: %v", back)
+		c.AwaitHealthy(20 * time.Second)
+	})
+
+	t.Run("OrderlyEnd", func(t *testing.T) {
+		l := c.Leader()
+		began := time.Now()
+		l.Stop()
+		outage := w.Outage(began, 20*time.Second)
+		t.Logf("leader stopped in order: outage %v", outage)
+		require.Empty(t, l.Processes(), "nothing is left")
+		l.Start()
+		c.AwaitHealthy(20 * time.Second)
+	})
+}

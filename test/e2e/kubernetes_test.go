@@ -1,0 +1,72 @@
+package e2e
+
+import (
+	"os"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/dcs/dcstest"
+	"github.com/pgregent/pgregent/test/e2e/rig"
+)
+
+// TestKubernetesOutage kills the API server for longer than the ttl, restarts it, and then delays its responses. In
+// failsafe mode the leader keeps running throughout and clients are unaffected.
+func TestKubernetesOutage(t *testing.T) {
+	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig + "\n    failsafe_mode: true", Store: "kubernetes",
+		Links: true})
+	c.StartAll()
+	w := c.StartWriter()
+	leader := c.Leader()
+	rig.Eventually(t, 20*time.Second, "the lease knows three members", func() bool {
+		key, err := c.Store.Get("failsafe")
+		return err == nil && len(key.Value) > 0 && c.Healthy()
+	})
+	epoch := func() any {
+		_, body := leader.Get("/patroni")
+		own, _ := body["pgregent"].(map[string]any)
+		return own["epoch"]
+	}
+	began := epoch()
+	require.NotNil(t, began)
+	away, slow := 10*time.Second, 10*time.Second // ttl is 8 s
+	if os.Getenv("PROVE") == "full" {
+		away, slow = time.Minute, time.Minute
+	}
+	late := func(by time.Duration) {
+		for _, d := range c.Nodes {
+			d.Link.SetFaults(dcstest.Faults{ReplyDelay: by})
+		}
+	}
+	for _, trouble := range []struct {
+		name string
+		do   func()
+	}{
+		{"killed", func() {
+			c.Store.Kill(0)
+			<-time.After(away)
+			c.Store.Restart(0)
+		}},
+		{"restarted", func() { c.Store.Restart(0) }},
+		{"slow", func() {
+			late(2 * time.Second)
+			<-time.After(slow)
+			late(0)
+		}},
+	} {
+		t.Run(trouble.name, func(t *testing.T) {
+			since, failed := time.Now(), w.Failures()
+			trouble.do()
+			<-time.After(5 * time.Second)
+			outage := w.Outage(since, 20*time.Second)
+			t.Logf("the longest time without a write was %v", outage)
+			require.Equal(t, failed, w.Failures(), "failed writes")
+			require.Less(t, outage, time.Second)
+			require.Same(t, leader, c.Leader())
+			require.Equal(t, began, epoch(), "it leads in the same epoch")
+			c.AwaitHealthy(20 * time.Second)
+		})
+	}
+	require.Zero(t, w.Lost())
+}

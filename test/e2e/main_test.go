@@ -1,0 +1,48 @@
+// Package e2e tests complete clusters with real PostgreSQL servers, DCS servers and daemons.
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/test/e2e/rig"
+)
+
+func TestMain(m *testing.M) {
+	fence.Main() // the library's nodes re-execute this binary as their guards
+	os.Exit(rig.WithPrograms(func() int {
+		remove, err := rig.BuildUnguarded()
+		if err != nil {
+			fmt.Fprintln(os.Stderr, "e2e:", err)
+			return 2
+		}
+		defer remove()
+		if err := mountSmallDisk(); err != nil {
+			fmt.Fprintln(os.Stderr, "e2e: a small file system cannot be mounted, so full disks are not tried:", err)
+		}
+		if code := apart(m); code != 0 {
+			return code
+		}
+		return postgrestest.Main(m)
+	}))
+}
+
+// apart runs the tests that need a rig.Net, if the environment supports one.
+func apart(m *testing.M) int {
+	if os.Geteuid() != 0 {
+		return 0
+	}
+	tun, err := os.OpenFile("/dev/net/tun", os.O_RDWR, 0)
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "e2e: there are no TUN devices, so sites that lie apart are not tried:", err)
+		return 0
+	}
+	_ = tun.Close()
+	return postgrestest.MainPrivileged(m, postgrestest.Privileges{Network: true,
+		Caps: []uintptr{unix.CAP_SYS_ADMIN, unix.CAP_DAC_OVERRIDE, unix.CAP_NET_RAW, unix.CAP_SYS_NICE}})
+}

@@ -1,0 +1,54 @@
+package e2e
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/test/e2e/rig"
+)
+
+// TestMajorVersionsDoNotMix checks that a member with an older or newer major version than the leader's does not join.
+// Nothing is cloned, the leader is unaffected, and "list" shows the reason until the version is corrected.
+func TestMajorVersionsDoNotMix(t *testing.T) {
+	for _, pair := range [][2]string{{"18", "19"}, {"19", "18"}} {
+		t.Run(pair[1]+" joins "+pair[0], func(t *testing.T) {
+			c := rig.New(t, rig.Options{PG: pair[0], Nodes: 2, DCS: fastConfig})
+			leader, other := c.Nodes[0], c.Nodes[1]
+			right, wrong := "bin_dir: "+c.Bin, "bin_dir: "+postgrestest.Binaries(t, pair[1])
+			other.Replace(right, wrong)
+			leader.Start()
+			rig.Eventually(t, 60*time.Second, "the first leads", leader.Primary)
+			server := leader.Postmaster()
+			other.Start()
+			want := fmt.Sprintf("pg1 runs PostgreSQL %s and this member's programs are of PostgreSQL %s", pair[0],
+				pair[1])
+			rig.Eventually(t, 20*time.Second, "list says why it does not join", func() bool {
+				return strings.Contains(list(t, leader), want)
+			})
+			require.NoDirExists(t, other.Data)
+			require.True(t, leader.Primary())
+			require.Equal(t, server, leader.Postmaster())
+
+			other.Stop()
+			other.Replace(wrong, right)
+			other.Start()
+			c.AwaitHealthy(60 * time.Second)
+			rig.Eventually(t, 20*time.Second, "nothing is wrong any more", func() bool {
+				return !strings.Contains(list(t, leader), "this member's programs")
+			})
+		})
+	}
+}
+
+// list returns the output of "pgregent list".
+func list(t *testing.T, d *rig.Node) string {
+	t.Helper()
+	out, errOut, err := tool("", rig.Program("pgregent"), "-c", d.File, "list")
+	require.NoError(t, err, errOut)
+	return out + errOut
+}

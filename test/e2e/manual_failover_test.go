@@ -1,0 +1,53 @@
+package e2e
+
+import (
+	"encoding/json"
+	"net/http"
+	"os/exec"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/test/e2e/rig"
+)
+
+// TestManualFailoverOutsideFailsafeList stops a standby for maintenance and then loses the leader. A failover to that
+// standby is refused, and the command that the refusal names makes it the leader.
+//
+//make:ci
+func TestManualFailoverOutsideFailsafeList(t *testing.T) {
+	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig + "\n    failsafe_mode: true"})
+	c.StartAll()
+	leader := c.Leader()
+	standby := c.Others(leader)[0]
+	awaitListed := func(want bool) {
+		rig.Eventually(t, time.Minute, "the failsafe list is updated", func() bool {
+			var record struct{ Members []string }
+			key, err := c.Store.Get("lease")
+			return err == nil && json.Unmarshal([]byte(key.Value), &record) == nil &&
+				slices.Contains(record.Members, standby.Name) == want
+		})
+	}
+	awaitListed(true)
+	standby.Stop()
+	awaitListed(false)
+	leader.Lose()
+	standby.Start()
+	rig.Eventually(t, time.Minute, "the standby finds that it is not eligible", func() bool {
+		_, body := standby.Get("/patroni")
+		own, _ := body["pgregent"].(map[string]any)
+		return body["cluster_unlocked"] == true && own["reason"] == string(policy.ReasonNotEligible)
+	})
+
+	code, text := standby.Post("/failover", `{"candidate":"`+standby.Name+`"}`)
+	require.Equal(t, http.StatusPreconditionFailed, code, text)
+	require.Contains(t, text, "pgregent edit-config --force -s failsafe_mode=false")
+
+	out, err := exec.CommandContext(t.Context(), rig.Program("pgregent"), "edit-config", "-c", standby.File, "--force",
+		"-s", "failsafe_mode=false").CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	rig.Eventually(t, time.Minute, "the standby is promoted", standby.Primary)
+}

@@ -1,0 +1,41 @@
+package onewriter
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/test/e2e/rig"
+)
+
+// TestAgentRestart checks that an agent that is killed and restarted before the deadline resumes as leader without
+// affecting clients.
+func TestAgentRestart(t *testing.T) {
+	f := unprivileged()
+	f.extra += "fence: {await_agent: 5}\n" // tolerate a busy machine
+	bed := newTestbed(t, f.options(t), f)
+	rng := newRand(t.Name())
+	leader := bed.leader(30 * time.Second)
+	require.NotNil(t, leader)
+	bed.load.reset()
+	failed, postmaster := bed.load.failures(leader), leader.Postmaster()
+	var longest time.Duration
+	for range requiredRuns(t, 20, 3) {
+		rig.Pause(t.Context(), rig.Between(rng, 0, loopWait))
+		leader.Kill()
+		began := time.Now()
+		leader.Start()
+		rig.Eventually(t, ttl, "the agent leads again", leader.Primary)
+		longest = max(longest, time.Since(began))
+		require.Equal(t, postmaster, leader.Postmaster(), "the same server")
+		// Let the agent renew before the next kill, or its deadline would run out.
+		rig.Pause(context.Background(), loopWait)
+	}
+	require.Zero(t, bed.load.failures(leader)-failed, "failed writes")
+	v := judge(bed.load.record(), time.Now(), nil)
+	require.Len(t, v.spans, 1, "terms")
+	require.NotNil(t, bed.leader(10*time.Second), "all is well")
+	t.Logf("at the longest an agent led again after %v; %d writes, none failed", longest, v.spans[0].acks)
+}

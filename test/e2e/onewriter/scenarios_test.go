@@ -1,0 +1,254 @@
+package onewriter
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs/dcstest"
+	"github.com/pgregent/pgregent/test/e2e/rig"
+)
+
+// scenarios returns the scenarios, named after the hazards in docs/hazards.md.
+func scenarios() []scenario {
+	return []scenario{
+		{name: "A1-agent-killed", inject: agentKilled, store: true},
+		{name: "A1-agent-oom", inject: agentOOM},
+		{name: "A1-guard-killed", inject: guardKilled},
+		{name: "A1-both-killed", inject: bothKilled, excepted: true},
+		{name: "A2-agent-frozen", inject: agentFrozen},
+		{name: "A2-guard-frozen", inject: guardFrozen},
+		{name: "A2-both-frozen", inject: bothFrozen, excepted: true},
+		{name: "A4-postmaster-killed", inject: postmasterKilled},
+		{name: "A5-postmaster-frozen-and-cut", inject: postmasterFrozenAndCut},
+		{name: "A6-renewals-held-back", inject: renewalsHeldBack, store: true},
+		{name: "A7a-leader-key-deleted", inject: func(r *run) error { return r.keyDeleted("leader") }, store: true},
+		{name: "A7b-lease-key-deleted", inject: func(r *run) error { return r.keyDeleted("lease") }, store: true},
+		{name: "A7c-session-revoked", inject: sessionRevoked, store: true},
+		{name: "A8-revoked-early-and-cut", inject: revokedAndCut, store: true},
+		{name: "A15-name-started-twice", inject: startedTwice},
+		{name: "A15-name-started-twice-unseen", inject: startedTwiceUnseen},
+		{name: "A17-started-by-hand", inject: startedByHand},
+		{name: "D2-machine-and-data-lost", inject: machineAndDataLost},
+		{name: "A18-two-hundred-sessions", inject: manySessions},
+		{name: "C1-replies-lost", inject: repliesLost, store: true},
+		{name: "C1-some-replies-lost", inject: someRepliesLost, store: true},
+	}
+}
+
+// agentKilled kills the agent. It is restarted only after the failover.
+func agentKilled(r *run) error {
+	r.markFault()
+	r.kill(r.agent())
+	return nil
+}
+
+// agentOOM makes the OOM killer kill the agent, by moving it to a cgroup with almost no memory.
+func agentOOM(r *run) error {
+	group := os.Getenv(oomEnv)
+	if group == "" {
+		r.note("no memory cgroup here: SIGKILL in place of the kernel's killer")
+		return agentKilled(r)
+	}
+	limit := filepath.Join(group, "memory.limit_in_bytes")
+	if _, err := os.Stat(limit); err != nil {
+		limit = filepath.Join(group, "memory.max")
+	}
+	if err := errors.Join(os.WriteFile(limit, []byte("4096"), 0),
+		os.WriteFile(filepath.Join(group, "cgroup.procs"), []byte(fmt.Sprint(r.agent())), 0)); err != nil {
+		return err
+	}
+	r.markFault()
+	for end := time.Now().Add(10 * time.Second); r.old.Running(); {
+		if time.Now().After(end) {
+			return errors.New("the kernel does not kill an agent that has no memory")
+		}
+		// Make the agent allocate by sending it a large request.
+		ask := http.Client{Timeout: 50 * time.Millisecond}
+		if res, err := ask.Post(fmt.Sprintf("http://127.0.0.1:%d/switchover", r.old.APIPort), "text/plain",
+			strings.NewReader(strings.Repeat("x", 1<<20))); err == nil {
+			_ = res.Body.Close()
+		}
+		ask.CloseIdleConnections()
+	}
+	r.note("killed %v after its memory was taken", time.Since(r.fault).Round(time.Millisecond))
+	r.markFault()
+	return nil
+}
+
+// guardKilled kills the guard. The agent may start a new guard and restart PostgreSQL in place, so it is frozen later.
+func guardKilled(r *run) error {
+	pids, err := r.guards()
+	if err != nil {
+		return err
+	}
+	r.markFault()
+	r.kill(pids...)
+	r.forceFailover()
+	return nil
+}
+
+func bothKilled(r *run) error {
+	pids, err := r.guards()
+	if err != nil {
+		return err
+	}
+	r.markFault()
+	r.kill(append(pids, r.agent())...)
+	return nil
+}
+
+// frozenFor suspends processes for 0.5 to 3 times the ttl. If the leader survives, a failover is forced afterwards.
+func (r *run) frozenFor(pids ...int) error {
+	d := rig.Between(r.rng, ttl/2, 3*ttl)
+	r.note("frozen for %v", d.Round(time.Millisecond))
+	r.markFault()
+	r.freeze(pids...)
+	rig.Pause(context.Background(), d)
+	r.thaw(pids...)
+	// The resumed processes act on stale state. This is when they could cause harm.
+	rig.Pause(context.Background(), 300*time.Millisecond)
+	if !r.failedOver() {
+		r.forceFailover()
+	}
+	return nil
+}
+
+func agentFrozen(r *run) error { return r.frozenFor(r.agent()) }
+
+func guardFrozen(r *run) error {
+	pids, err := r.guards()
+	if err != nil {
+		return err
+	}
+	return r.frozenFor(pids...)
+}
+
+// bothFrozen freezes agent and guard. The kernel timer kills the guard at the deadline set by the last renewal before
+// the fault, so the server loses its guard only then.
+func bothFrozen(r *run) error {
+	pids, err := r.guards()
+	if err != nil {
+		return err
+	}
+	err = r.frozenFor(append(pids, r.agent())...)
+	r.until = r.fault.Add(leaseValidity)
+	return err
+}
+
+// postmasterKilled kills the postmaster. The agent may restart it in place in the same epoch.
+func postmasterKilled(r *run) error {
+	pid, err := r.postmaster()
+	if err != nil {
+		return err
+	}
+	r.markFault()
+	r.kill(pid)
+	r.forceFailover()
+	return nil
+}
+
+// postmasterFrozenAndCut freezes the postmaster and cuts the DCS link. The server handles no signals, its sessions keep
+// running, and the lease cannot be renewed.
+func postmasterFrozenAndCut(r *run) error {
+	pid, err := r.postmaster()
+	if err != nil {
+		return err
+	}
+	mode := dcstest.Refuse
+	if r.rng.IntN(2) == 0 {
+		mode = dcstest.BlackHole
+	}
+	r.markFault()
+	r.freeze(pid)
+	rig.Pause(context.Background(), rig.Between(r.rng, 0, 300*time.Millisecond))
+	r.old.Link.SetMode(mode)
+	return nil
+}
+
+// renewalsHeldBack delays every DCS response until the lease that it confirms has almost expired.
+func renewalsHeldBack(r *run) error {
+	r.markFault()
+	r.old.Link.SetFaults(dcstest.Faults{ReplyDelay: ttl - 200*time.Millisecond})
+	return nil
+}
+
+func (r *run) keyDeleted(key string) error {
+	r.markFault()
+	if err := r.c.Store.Delete(key); err != nil {
+		return err
+	}
+	r.forceFailover()
+	return nil
+}
+
+// revoke expires the session of the leader key: in half of the runs at an arbitrary time, otherwise in the middle of a
+// renewal that is stretched by delayed responses.
+func (r *run) revoke() error {
+	key, err := r.c.Store.Get("leader")
+	if err != nil {
+		return err
+	}
+	if r.rng.IntN(2) == 0 {
+		r.old.Link.SetFaults(dcstest.Faults{ReplyDelay: 50 * time.Millisecond})
+		defer r.old.Link.SetFaults(dcstest.Faults{})
+		before, _ := r.c.Store.Get("lease")
+		if !rig.Await(2*loopWait, func() bool {
+			now, err := r.c.Store.Get("lease")
+			return err == nil && now.Version != before.Version
+		}) {
+			return errors.New("the lease is not renewed")
+		}
+		r.note("session revoked in a renewal")
+		rig.Pause(context.Background(), rig.Between(r.rng, 0, 120*time.Millisecond))
+	}
+	r.markFault()
+	return r.c.Store.EndSession(key)
+}
+
+func sessionRevoked(r *run) error {
+	if err := r.revoke(); err != nil {
+		return err
+	}
+	r.forceFailover()
+	return nil
+}
+
+// revokedAndCut expires the session early and cuts the link, so that the holder does not learn of it.
+func revokedAndCut(r *run) error {
+	if err := r.revoke(); err != nil {
+		return err
+	}
+	rig.Pause(context.Background(), rig.Between(r.rng, 0, loopWait/2))
+	r.old.Link.SetMode(dcstest.BlackHole)
+	return nil
+}
+
+// repliesLost lets requests reach the DCS but drops all responses.
+func repliesLost(r *run) error {
+	return r.faultyLink(func() { r.old.Link.SetMode(dcstest.DropReplies) })
+}
+
+// someRepliesLost drops 30% of the response chunks, each with its connection.
+func someRepliesLost(r *run) error {
+	return r.faultyLink(func() { r.old.Link.SetFaults(dcstest.Faults{ReplyLoss: 0.3}) })
+}
+
+func (r *run) faultyLink(begin func()) error {
+	d := rig.Between(r.rng, ttl, 2*ttl)
+	r.markFault()
+	begin()
+	rig.Await(d, r.failedOver)
+	r.old.Link.SetFaults(dcstest.Faults{})
+	r.old.Link.SetMode(dcstest.Pass)
+	r.note("the link was bad for %v", time.Since(r.fault).Round(time.Millisecond))
+	if !r.failedOver() {
+		r.forceFailover()
+	}
+	return nil
+}

@@ -1,0 +1,100 @@
+package onewriter
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/test/e2e/rig"
+)
+
+// TestStoreFrozen freezes the DCS for twice the ttl, with all members up or just after a replica failed. Without
+// failsafe mode, the leader demotes itself once, the cluster regains a leader afterwards, and no acknowledged write is
+// lost. With failsafe mode, writers are unaffected.
+func TestStoreFrozen(t *testing.T) {
+	for _, c := range []struct {
+		name                  string // must be short: it becomes part of a socket path
+		failsafe, replicaDown bool
+	}{
+		{"Plain", false, false}, {"PlainReplicaDown", false, true}, {"Failsafe", true, false},
+		{"FailsafeReplicaDown", true, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			testStoreFrozen(t, c.failsafe, c.replicaDown)
+		})
+	}
+}
+
+func testStoreFrozen(t *testing.T, failsafe, replicaDown bool) {
+	t.Helper()
+	f := unprivileged()
+	o := f.options(t)
+	terms := 2 // one until the deadline, one after the DCS recovers
+	if failsafe {
+		o.DCS = dcsConfig + "true"
+		terms = 1
+	}
+	bed := newTestbed(t, o, f)
+	var silences []time.Duration
+	for range requiredRuns(t, 20, 1) {
+		s := bed.freezeStore(t, replicaDown)
+		require.Len(t, s.spans, terms, "terms")
+		require.Zero(t, s.overlap)
+		require.Zero(t, s.lost, "acknowledged writes that are lost")
+		if failsafe {
+			require.Less(t, s.outage, time.Second, "time without acknowledgements")
+		}
+		silences = append(silences, s.outage)
+	}
+	slices.Sort(silences)
+	t.Logf("%d outages of the store; longest time without an acknowledgement: median %v, maximum %v", len(silences),
+		silences[len(silences)/2], silences[len(silences)-1])
+}
+
+// outageResult is the effect of a DCS outage on the writers.
+type outageResult struct {
+	verdict
+	lost int
+}
+
+// freezeStore freezes the DCS for twice the ttl, optionally after killing a replica.
+func (f *testbed) freezeStore(t *testing.T, replicaDown bool) outageResult {
+	t.Helper()
+	rng := newRand(t.Name())
+	leader := f.leader(30 * time.Second)
+	require.NotNil(t, leader)
+	from := f.load.reset()
+	rig.Pause(context.Background(), rig.Between(rng, 500*time.Millisecond, 500*time.Millisecond+loopWait))
+	if replicaDown {
+		f.c.Others(leader)[0].Lose()
+		rig.Pause(context.Background(), rig.Between(rng, 0, ttl))
+	}
+	began := time.Now()
+	rig.FreezeAll(f.c.Store)
+	rig.Pause(context.Background(), 2*ttl)
+	rig.ThawAll(f.c.Store)
+	thawed := time.Now()
+	rig.Eventually(t, failoverTimeout, "somebody acknowledges", func() bool {
+		n := f.c.Leader()
+		if n == nil {
+			return false
+		}
+		a, ok := f.load.last(n)
+		return ok && a.at.After(thawed)
+	})
+	rig.Pause(context.Background(), ttl) // let the cluster settle after the DCS recovers
+	acks := f.load.record()
+	f.heal()
+	leader = f.leader(60 * time.Second)
+	require.NotNil(t, leader, "all is well again")
+	s := outageResult{verdict: judge(acks, began, nil)}
+	var err error
+	s.lost, err = f.lost(leader, acks, from)
+	require.NoError(t, err)
+	t.Logf("%d terms, longest time without an acknowledgement %v, %d writes lost", len(s.spans), s.outage, s.lost)
+	return s
+}

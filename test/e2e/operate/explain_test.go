@@ -1,0 +1,87 @@
+package operate
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/test/e2e/rig"
+)
+
+// TestExplain kills the leader's machine under write load and compares the explanation with what the writer observed.
+// It then replays the recorded decisions.
+func TestExplain(t *testing.T) {
+	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastTimes})
+	c.StartAll()
+	w, old := c.StartWriter(), c.Leader()
+	began := time.Now()
+	old.Lose()
+	var next *rig.Node
+	rig.Eventually(t, 20*time.Second, "another one leads", func() bool {
+		next = c.Leader()
+		return next != nil && next != old
+	})
+	outage := w.Outage(began, 20*time.Second)
+	t.Logf("while %s is lost:\n%s", old.Name, pgregent(t, next, "explain"))
+	old.Start()
+	c.AwaitHealthy(stateTimeout)
+
+	explained := func() (o rest.Overview) {
+		require.NoError(t, json.Unmarshal([]byte(pgregent(t, next, "explain", "-f", "json")), &o))
+		return o
+	}
+	var o rest.Overview
+	rig.Eventually(t, 20*time.Second, "everybody tells of it", func() bool {
+		o = explained()
+		return len(o.Silent) == 0 && len(o.Outages) > 0
+	})
+	t.Logf("afterwards:\n%s", pgregent(t, next, "explain"))
+	require.Equal(t, next.Name, o.Leader)
+	require.WithinDuration(t, began.Add(outage), o.Since, 2*time.Second)
+	require.NotEmpty(t, o.Why)
+	last := o.Outages[0]
+	require.Equal(t, []string{events.KindFailover, old.Name, next.Name}, []string{last.Kind, last.From, last.To})
+	require.WithinDuration(t, began, last.Began, 2*time.Second)
+	require.InDelta(t, outage.Seconds(), last.Ended.Sub(last.Began).Seconds(), 2)
+	for _, text := range []string{last.Cause, last.Why, last.After, last.Loss.Text, last.Advice} {
+		require.NotEmpty(t, text, "%+v", last)
+	}
+
+	file := filepath.Join(c.Root, "decisions.json")
+	require.NoError(t, os.WriteFile(file, decisions(t, next), 0o600))
+	said := pgregent(t, next, "replay", file, "--story", filepath.Join(c.Root, "story.txt"))
+	require.Contains(t, said, ": this version decides the same.")
+	report, err := os.ReadFile(filepath.Join(c.Root, "story.txt"))
+	require.NoError(t, err)
+	require.NotContains(t, string(report), "secret") // all test passwords contain this
+	t.Logf("%s\n%s", said, report)
+}
+
+// pgregent runs a command with a node's configuration file.
+func pgregent(t *testing.T, d *rig.Node, args ...string) string {
+	t.Helper()
+	out, err := exec.Command(rig.Program("pgregent"), append(args, "-c", d.File)...).CombinedOutput()
+	require.NoError(t, err, string(out))
+	return string(out)
+}
+
+// decisions returns the response to GET /decisions.
+func decisions(t *testing.T, d *rig.Node) []byte {
+	t.Helper()
+	answer, err := http.Get(fmt.Sprintf("http://%s:%d/decisions", d.Host, d.APIPort))
+	require.NoError(t, err)
+	defer answer.Body.Close()
+	b, err := io.ReadAll(answer.Body)
+	require.NoError(t, err)
+	return b
+}

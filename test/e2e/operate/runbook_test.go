@@ -1,0 +1,85 @@
+package operate
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/test/e2e/rig"
+)
+
+// TestRunbook runs the documentation's operator commands on a cluster that matches the text. A test in cmd/pgregent
+// checks that the other documented commands exist.
+//
+//make:test
+func TestRunbook(t *testing.T) {
+	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastTimes, Scope: "demo", Extra: fastCopy})
+	c.StartAll()
+	pages, err := filepath.Glob("../../../docs/*.md")
+	require.NoError(t, err)
+	more, err := filepath.Glob("../../../docs/tasks/*.md")
+	require.NoError(t, err)
+	sites := regexp.MustCompile(`-c (east|west)\.yml`) // covered by TestPrivilegedTwoSites
+	typed := regexp.MustCompile(`(?m)^ {4,}(?:[$#] )?(pgregent .+?)(?: +#.*)?$`)
+	done := 0
+	for _, page := range append(pages, more...) {
+		text, err := os.ReadFile(page)
+		require.NoError(t, err)
+		for _, m := range typed.FindAllSubmatch(text, -1) {
+			line := string(m[1])
+			if !sites.MatchString(line) {
+				done++
+				t.Run(filepath.Base(page)+" "+line, func(t *testing.T) { runDocumented(t, c, line) })
+				c.T = t
+			}
+		}
+	}
+	require.Greater(t, done, 20, "where are the commands?")
+}
+
+// runDocumented brings the cluster into a suitable state, runs a documented command, and requires it to succeed.
+func runDocumented(t *testing.T, c *rig.Cluster, line string) {
+	c.T = t
+	workDir := t.TempDir()
+	run := func(line string) {
+		cmd := exec.CommandContext(t.Context(), "sh", "-ec", line)
+		cmd.Dir, cmd.Stdin = workDir, strings.NewReader("y\n")
+		cmd.Env = append(os.Environ(), "PATRONICTL_CONFIG_FILE="+c.Nodes[0].File,
+			"PATH="+filepath.Dir(rig.Program("pgregent"))+":"+os.Getenv("PATH"))
+		out, err := cmd.CombinedOutput()
+		require.NoError(t, err, "%s\n%s", line, out)
+	}
+	lead := func(name string) {
+		c.AwaitHealthy(time.Minute)
+		if l := c.Leader().Name; l != name {
+			run("pgregent switchover demo --leader " + l + " --candidate " + name + " --force")
+			c.AwaitHealthy(time.Minute)
+		}
+	}
+	if m := regexp.MustCompile(`--leader (\w+)`).FindStringSubmatch(line); m != nil {
+		lead(m[1])
+	} else if strings.Contains(line, "failover") || strings.Contains(line, "reinit") {
+		lead("pg2") // not the member that the command names
+	}
+	if strings.Contains(line, "--replace config.yml") {
+		run("pgregent show-config > config.yml")
+	}
+	line = strings.ReplaceAll(line, "/etc/patroni.yml", "pg1.yml")
+	for _, d := range c.Nodes {
+		line = strings.NewReplacer("/etc/pgregent/"+d.Name+".yml", d.File, " "+d.Name+".yml", " "+d.File).Replace(line)
+	}
+	run(regexp.MustCompile(`> /\S+/`).ReplaceAllString(line, "> "))
+	if strings.Contains(line, "detach") {
+		c.Nodes[1].Wait(10 * time.Second)
+		c.Nodes[1].Start()
+	}
+	if !strings.Contains(line, "pause") {
+		c.AwaitHealthy(time.Minute)
+	}
+}

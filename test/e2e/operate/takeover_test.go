@@ -1,0 +1,154 @@
+package operate
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/test/e2e/rig"
+)
+
+// minOutage is the shortest write gap that counts as an outage. A busy machine can cause shorter ones.
+const minOutage = 400 * time.Millisecond
+
+// TestTakeOver migrates a three-member Patroni cluster to pgregent and back, node by node under write load, reusing the
+// configuration files and data directories.
+func TestTakeOver(t *testing.T) {
+	stores := []string{"etcd"}
+	if full() {
+		stores = append(stores, "kubernetes") // where a member is a Pod
+	}
+	for _, store := range stores {
+		t.Run(store, func(t *testing.T) { testTakeOver(t, store) })
+	}
+}
+
+func testTakeOver(t *testing.T, store string) {
+	rig.Patroni(t, "patroni")
+	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: patroniTimes, Extra: fastCopy, Store: store})
+	for _, d := range c.Nodes {
+		d.RunPatroni()
+	}
+	c.Nodes[0].Start()
+	rig.Eventually(t, stateTimeout, "pg1 leads", c.Nodes[0].Primary)
+	c.Nodes[1].Start()
+	c.Nodes[2].Start()
+	c.AwaitHealthy(stateTimeout)
+	dataDirIDs := map[string]os.FileInfo{}
+	for _, d := range c.Nodes {
+		dataDirIDs[d.Name] = versionFile(t, d)
+	}
+	w := c.StartWriter()
+	first := c.Leader()
+
+	var moves []rig.Gap
+	pods := store == "kubernetes"
+	t.Run("taken", func(t *testing.T) { moves = append(moves, handOver(t, c, w, pods, (*rig.Node).RunPgregent)) })
+	t.Run("kept", func(t *testing.T) {
+		for _, d := range c.Nodes {
+			require.True(t, pgregentRuns(d), "%s is run by pgregent", d.Name)
+		}
+	})
+	t.Run("given", func(t *testing.T) { moves = append(moves, handOver(t, c, w, pods, (*rig.Node).RunPatroni)) })
+
+	w.Stop()
+	for _, d := range c.Nodes {
+		require.False(t, pgregentRuns(d), "%s is run by Patroni", d.Name)
+		if d != first || pods {
+			require.True(t, os.SameFile(dataDirIDs[d.Name], versionFile(t, d)), "%s was copied anew", d.Name)
+			continue
+		}
+		// The last Patroni leader followed pgregent's first promotion without learning its identity. Nothing on its
+		// disk distinguishes that promotion from another with the same timeline number (hazard B10), so it is re-cloned
+		// and its old data is preserved.
+		if !os.SameFile(dataDirIDs[d.Name], versionFile(t, d)) {
+			require.DirExists(t, d.Data+".old")
+		}
+	}
+	require.NoFileExists(t, leaderSignal(c.Leader()), "the leader carries no standby.signal")
+	for _, g := range w.Gaps(minOutage) {
+		t.Logf("%v without an acknowledged write", g)
+		within := false
+		for _, m := range moves {
+			within = within || g.From.After(m.From.Add(-minOutage)) && g.To.Before(m.To.Add(minOutage))
+		}
+		require.True(t, within, "no writes for %v outside of the two switchovers", g)
+	}
+	lost := w.Lost()
+	t.Logf("%d writes acknowledged, %d lost, %d failed", w.Acked(), lost, w.Failures())
+	require.Zero(t, lost)
+}
+
+// handOver replaces the daemon of each node, the leader last, and returns the interval in which the leader changed. It
+// switches over first, unless pods is set: then the leader is simply stopped, as when its Pod is deleted, and restarts
+// without having followed another leader.
+func handOver(t *testing.T, c *rig.Cluster, w *rig.Writer, pods bool, program func(*rig.Node)) rig.Gap {
+	old := c.Leader()
+	require.NotNil(t, old)
+	failed := w.Failures()
+	others := c.Others(old)
+	for _, d := range others {
+		swap(t, d, program)
+	}
+	require.Equal(t, failed, w.Failures(), "no write fails while replicas are handed over")
+	if pgregentRuns(others[0]) && !pgregentRuns(old) {
+		// There is no lease record yet. The first one can be acquired only after observing its absence for a ttl (rule
+		// R4), so an operator waits that long before the switchover.
+		<-time.After(20 * time.Second)
+	}
+	began := time.Now()
+	if pods {
+		swap(t, old, program)
+		outage := w.Outage(began, stateTimeout)
+		t.Logf("%s ended: write outage %v", old.Name, outage)
+		require.Less(t, outage, 10*time.Second)
+		c.AwaitHealthy(stateTimeout)
+		return rig.Gap{From: began, To: time.Now()}
+	}
+	code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, old.Name, others[0].Name))
+	require.Equal(t, http.StatusOK, code, text)
+	outage := w.Outage(began, stateTimeout)
+	move := rig.Gap{From: began, To: time.Now()}
+	t.Logf("switchover to %s: write outage %v: %s", others[0].Name, outage, text)
+	require.Less(t, outage, 10*time.Second)
+	rig.Eventually(t, stateTimeout, "the old leader follows", old.Streaming)
+	failed = w.Failures()
+	swap(t, old, program)
+	require.Equal(t, failed, w.Failures(), "no write fails while the old leader is handed over")
+	c.AwaitHealthy(stateTimeout)
+	return move
+}
+
+// swap restarts a replica under the other daemon, with the same configuration and data directory.
+func swap(t *testing.T, d *rig.Node, program func(*rig.Node)) {
+	began := time.Now()
+	d.HandTo(program)
+	t.Logf("%s was handed over within %v", d.Name, time.Since(began).Round(10*time.Millisecond))
+}
+
+// pgregentRuns reports whether a node's status contains the "pgregent" object.
+func pgregentRuns(d *rig.Node) bool {
+	_, body := d.Get("/patroni")
+	return body["pgregent"] != nil
+}
+
+// versionFile stats PG_VERSION, which is replaced only when the data directory is re-created.
+func versionFile(t testing.TB, d *rig.Node) os.FileInfo {
+	t.Helper()
+	info, err := os.Stat(filepath.Join(d.Data, "PG_VERSION"))
+	require.NoError(t, err)
+	return info
+}
+
+// leaderSignal returns the path of a primary's standby.signal. For a replica it returns a path that never exists.
+func leaderSignal(d *rig.Node) string {
+	if !d.Primary() {
+		return filepath.Join(d.Data, "of a replica it may be")
+	}
+	return filepath.Join(d.Data, "standby.signal")
+}

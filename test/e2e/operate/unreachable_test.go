@@ -1,0 +1,61 @@
+package operate
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/test/e2e/rig"
+)
+
+// TestUnreachableComponents runs commands during a DCS outage, just after the leader's machine failed, and when a member has lost its
+// records.
+func TestUnreachableComponents(t *testing.T) {
+	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastTimes + "\n    failsafe_mode: true"})
+	c.StartAll()
+	leader := c.Leader()
+	ask := func(d *rig.Node, args ...string) string {
+		began := time.Now()
+		said := pgregent(t, d, args...)
+		t.Logf("%v took %v:\n%s", args, time.Since(began), said)
+		return said
+	}
+	rig.Eventually(t, 20*time.Second, "everybody is in the failsafe list", func() bool {
+		_, list := leader.Get("/failsafe")
+		return len(list) == 3
+	})
+	rig.FreezeAll(c.Store)
+	for _, command := range []string{"list", "whatif", "explain"} {
+		began := time.Now()
+		said := ask(leader, command)
+		require.Less(t, time.Since(began), 4*time.Second, "the machine does other things, too")
+		require.Contains(t, said, "he store does not answer")
+	}
+	old, other := leader, c.Others(leader)[0]
+	require.Contains(t, ask(other, "explain"), "\nNo outage is remembered.\n", "the leader goes on")
+	lost, far := time.Now(), "as far as "+other.Name+" knows"
+	old.Lose()
+	rig.Eventually(t, 20*time.Second, "an outage is told of while nobody can have written it down", func() bool {
+		return strings.Contains(pgregent(t, other, "explain"), "Nobody takes writes "+far+", since about ")
+	})
+	t.Logf("that took %v", time.Since(lost))
+	require.Contains(t, ask(other, "explain"), "\nOutage 1: nobody has taken over from "+old.Name+", "+far+"\n")
+	require.Contains(t, ask(other, "list"), "Nobody takes writes "+far)
+	rig.ThawAll(c.Store)
+	old.Start()
+	c.AwaitHealthy(stateTimeout)
+
+	old, other = c.Leader(), c.Others(c.Leader())[0]
+	old.Lose()
+	require.Contains(t, ask(other, "list"), "\n "+old.Name+" does not answer since ")
+	require.Contains(t, ask(other, "explain"), "\n"+old.Name+" (leader, does not answer since ")
+	rig.Eventually(t, 30*time.Second, "another one leads", func() bool { return c.Leader() != nil && c.Leader() != old })
+	require.NoError(t, os.Remove(filepath.Join(old.Data+".pgregent", "events.json")))
+	old.Start()
+	c.AwaitHealthy(stateTimeout)
+	require.Contains(t, ask(other, "explain", old.Name), "The records of "+old.Name+" before ")
+}

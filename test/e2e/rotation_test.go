@@ -1,0 +1,117 @@
+package e2e
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/test/e2e/rig"
+)
+
+// TestRotation rotates passwords in a running cluster, changing either the server or the configuration file first.
+// Clients are unaffected, any mismatch is reported, and replication survives its next reconnect.
+func TestRotation(t *testing.T) {
+	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig})
+	c.StartAll()
+	w := c.StartWriter()
+	l := c.Leader()
+	r := c.Others(l)[0]
+	ask := func(sql string) string { // over the Unix socket, which needs no password
+		conn, err := pgx.Connect(t.Context(), fmt.Sprintf("host=%s port=%d user=postgres dbname=postgres", c.Root,
+			l.PGPort))
+		require.NoError(t, err)
+		defer func() { _ = conn.Close(t.Context()) }()
+		var answer string
+		rows, err := conn.Query(t.Context(), sql)
+		require.NoError(t, err)
+		for rows.Next() {
+			var s string
+			require.NoError(t, rows.Scan(&s))
+			answer += s
+		}
+		require.NoError(t, rows.Err())
+		return answer
+	}
+	interrupt := func() {
+		old := ask("SELECT pid::text FROM pg_stat_replication")
+		require.NotEmpty(t, old)
+		ask("SELECT pg_terminate_backend(" + old + ")::text")
+		rig.Eventually(t, 20*time.Second, "it streams again", func() bool {
+			now := ask("SELECT pid::text FROM pg_stat_replication WHERE state = 'streaming'")
+			return now != "" && now != old
+		})
+	}
+	change := func(old, with string) (all string) {
+		for _, n := range c.Nodes {
+			n.Replace(old, with)
+			code, text := n.Post("/reload", "")
+			require.Equal(t, http.StatusAccepted, code, text)
+			require.NotContains(t, text, with)
+			all += text
+		}
+		return all
+	}
+
+	ask("ALTER ROLE replicator PASSWORD 'rep-2'")
+	for _, n := range c.Nodes {
+		rig.Eventually(t, 40*time.Second, "it says that the password is refused", func() bool {
+			return strings.Contains(problems(n), `"replicator"`)
+		})
+	}
+	require.Equal(t, "reload scheduledreload scheduled", change("rep-secret", "rep-2"))
+	interrupt()
+	for _, n := range c.Nodes {
+		rig.Eventually(t, 20*time.Second, "nothing is wrong", func() bool { return problems(n) == "" })
+	}
+
+	require.Contains(t, change("rep-2", "rep-3"), "the one before still works")
+	interrupt()
+	ask("ALTER ROLE replicator PASSWORD 'rep-3'")
+	for _, n := range c.Nodes {
+		rig.Eventually(t, 40*time.Second, "the new password is used", func() bool { return problems(n) == "" })
+	}
+	interrupt()
+	require.Zero(t, w.Failures())
+	w.Stop()
+
+	// The agent cannot log in at all, but the primary must keep running.
+	postmaster := l.Postmaster()
+	ask("ALTER ROLE postgres PASSWORD 'super-2'")
+	ask("SELECT pg_terminate_backend(pid)::text FROM pg_stat_activity WHERE application_name = 'pgregent'")
+	rig.Eventually(t, 20*time.Second, "it says that the password is refused", func() bool {
+		return strings.Contains(problems(l), `"postgres"`)
+	})
+	require.False(t, rig.Await(8*time.Second, func() bool {
+		return r.Primary() || l.Postmaster() != postmaster
+	}), "the primary was lost")
+	change("super-secret", "super-2")
+	rig.Eventually(t, 10*time.Second, "it is the primary", l.Primary)
+	require.Equal(t, postmaster, l.Postmaster())
+
+	// An invalid configuration file is not applied, and is reported until it is fixed.
+	l.Replace("scope: ", "scoop: ")
+	code, text := l.Post("/reload", "")
+	require.Equal(t, http.StatusUnprocessableEntity, code)
+	require.Contains(t, text, "scope is missing")
+	rig.Eventually(t, 20*time.Second, "list shows it", func() bool {
+		return strings.Contains(list(t, r), "scope is missing")
+	})
+	l.Replace("scoop: ", "scope: ")
+	l.Replace("name: "+l.Name, "name: other")
+	_, text = l.Post("/reload", "")
+	require.Contains(t, text, "before the agent is restarted (pgregent detach, then start: PostgreSQL goes on): name")
+	l.Replace("name: other", "name: "+l.Name)
+	_, text = l.Post("/reload", "")
+	require.Equal(t, "reload scheduled", text)
+	rig.Eventually(t, 10*time.Second, "nothing is wrong", func() bool { return problems(l) == "" })
+}
+
+// problems returns the problems that a member reports.
+func problems(n *rig.Node) string {
+	return strings.Join(n.Problems(), "; ")
+}

@@ -1,0 +1,59 @@
+package e2e
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/test/e2e/rig"
+)
+
+// TestStoreFull fills etcd so that it serves reads but rejects writes, and the lease can be neither renewed nor
+// acquired. The leader must continue in failsafe mode and recover fully once space is freed.
+func TestStoreFull(t *testing.T) {
+	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig + "\n    failsafe_mode: true",
+		Etcd: []string{"--heartbeat-interval=50", "--election-timeout=500", "--quota-backend-bytes=4194304"}})
+	c.StartAll()
+	leader := c.Leader()
+	rig.Eventually(t, 20*time.Second, "both are in the failsafe list", func() bool {
+		k, err := c.Store.Get("failsafe")
+		return err == nil && strings.Contains(k.Value, "pg1") && strings.Contains(k.Value, "pg2")
+	})
+	w := c.StartWriter()
+	began := time.Now()
+	etcd := c.Store.(interface {
+		Fill(most int) error
+		Empty() error
+	})
+	require.NoError(t, etcd.Fill(16<<20))
+	rig.Eventually(t, 20*time.Second, "failsafe mode", func() bool {
+		_, body := leader.Get("/patroni")
+		return body["failsafe_mode_is_active"] == true
+	})
+	rig.Eventually(t, time.Minute, "list and whatif show etcd's error", func() bool {
+		list, _, _ := tool("", rig.Program("pgregent"), "list", "-c", leader.File)
+		whatIf, _, _ := tool("", rig.Program("pgregent"), "whatif", "-c", leader.File, "--lost", leader.Name)
+		return strings.Contains(list, "database space exceeded") && strings.Contains(whatIf, "database space exceeded")
+	})
+	acked := w.Acked()
+	rig.Eventually(t, 60*time.Second, "writes for more than two ttl", func() bool {
+		return time.Since(began) > 20*time.Second && w.Acked() > acked+100
+	})
+	require.Less(t, w.Outage(began, 20*time.Second), hindered)
+	require.True(t, leader.Primary())
+
+	require.NoError(t, etcd.Empty())
+	rig.Eventually(t, 30*time.Second, "failsafe mode ends", func() bool {
+		_, body := leader.Get("/patroni")
+		return leader.Primary() && body["failsafe_mode_is_active"] != true
+	})
+	c.AwaitHealthy(30 * time.Second)
+	rig.Eventually(t, time.Minute, "the problem clears", func() bool {
+		list, _, err := tool("", rig.Program("pgregent"), "list", "-c", leader.File)
+		return err == nil && !strings.Contains(list, "database space exceeded")
+	})
+	require.Less(t, w.Outage(began, 20*time.Second), hindered)
+	require.Zero(t, w.Lost())
+}

@@ -1,0 +1,83 @@
+package e2e
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/test/e2e/rig"
+)
+
+// anyLag effectively disables maximum_lag_on_failover.
+const anyLag = fastConfig + "\n    maximum_lag_on_failover: 1000000000000"
+
+// TestSwitchoverReceiverFrozen freezes the target's WAL receiver, which the primary does not notice before
+// wal_sender_timeout. The switchover must fail with the reason, without an outage or lost writes.
+func TestSwitchoverReceiverFrozen(t *testing.T) {
+	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: anyLag, Parameters: []string{"wal_sender_timeout: 8s"}})
+	c.StartAll()
+	old := c.Leader()
+	target := c.Others(old)[0]
+	w := c.StartWriterOn([]*rig.Node{old})
+	freezeReceiver(t, target)
+	before := w.Acked()
+	rig.Eventually(t, 20*time.Second, "writes that the target lacks", func() bool { return w.Acked() > before+100 })
+
+	began := time.Now()
+	code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, old.Name, target.Name))
+	t.Logf("answered %d after %v: %s", code, time.Since(began), text)
+	require.Equal(t, http.StatusServiceUnavailable, code, text)
+	require.Contains(t, text, "Switchover failed: ")
+	require.Contains(t, text, target.Name)
+	require.Less(t, w.Outage(began, 20*time.Second), hindered, "nothing is stopped for a target that receives nothing")
+	require.True(t, old.Primary())
+	require.Zero(t, w.Lost())
+}
+
+// TestSwitchoverReceiverFrozenLate freezes the WAL receiver just before the primary shuts down. The target lacks
+// commits and must not be promoted. The old leader terminates the processes that wait for it and resumes.
+func TestSwitchoverReceiverFrozenLate(t *testing.T) {
+	dir := t.TempDir()
+	require.NoError(t, os.Chmod(dir, 0o755)) // the daemon's scripts read it
+	pid := filepath.Join(dir, "pid")
+	script := filepath.Join(dir, "before_stop")
+	// The script freezes the receiver and then waits, so that some writes do not reach the target.
+	require.NoError(t, os.WriteFile(script, []byte("#!/bin/sh\ntest -s "+pid+" && kill -STOP $(cat "+pid+
+		") && sleep 1\nexit 0\n"), 0o755))
+	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: anyLag, Extra: "  before_stop: " + script + "\n"})
+	c.StartAll()
+	old := c.Leader()
+	target := c.Others(old)[0]
+	w := c.StartWriter()
+	require.NoError(t, os.WriteFile(pid, []byte(fmt.Sprint(target.Receiver())), 0o600))
+
+	began := time.Now()
+	code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, old.Name, target.Name))
+	t.Logf("answered %d after %v: %s", code, time.Since(began), text)
+	require.Equal(t, http.StatusServiceUnavailable, code, text)
+	require.Contains(t, text, target.Name+" has received the WAL up to")
+	outage := w.Outage(began, 30*time.Second)
+	t.Logf("outage %v", outage)
+	require.Less(t, outage, 12*time.Second)
+	rig.Eventually(t, 10*time.Second, "the old leader leads again", old.Primary)
+	require.Zero(t, w.Lost())
+}
+
+// freezeReceiver suspends the node's WAL receiver until the test ends.
+func freezeReceiver(t *testing.T, d *rig.Node) {
+	t.Helper()
+	pid := d.Receiver()
+	require.NotZero(t, pid)
+	require.NoError(t, syscall.Kill(pid, syscall.SIGSTOP))
+	t.Cleanup(func() {
+		if d.Serves(pid) {
+			_ = syscall.Kill(pid, syscall.SIGCONT)
+		}
+	})
+}

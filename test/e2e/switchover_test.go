@@ -1,0 +1,118 @@
+package e2e
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/test/e2e/rig"
+)
+
+// hindered is the outage above which a switchover counts as delayed, with a margin for a busy machine. The budget is
+// 500 ms (hazard A19), which the benchmark measures.
+const hindered = 1500 * time.Millisecond
+
+// TestSwitchoverHindered checks that slow components that are not involved in a switchover do not delay it.
+func TestSwitchoverHindered(t *testing.T) {
+	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig,
+		Parameters: []string{"archive_mode: on", `archive_command: "test ! -e ../slow || sleep 5"`}})
+	c.StartAll()
+	switchover := func(t *testing.T, w *rig.Writer, old, target *rig.Node) {
+		t.Helper()
+		began := time.Now()
+		code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, old.Name, target.Name))
+		require.Equal(t, http.StatusOK, code, text)
+		outage := w.Outage(began, 20*time.Second)
+		t.Logf("outage %v, answered after %v: %s", outage, time.Since(began), text)
+		require.LessOrEqual(t, outage, hindered)
+		rig.Eventually(t, 5*time.Second, "the target leads", target.Primary)
+		require.Zero(t, w.Lost(), "acknowledged writes lost in a planned switchover")
+	}
+
+	t.Run("ReplicaFrozen", func(t *testing.T) {
+		old := c.Leader()
+		target, frozen := c.Others(old)[0], c.Others(old)[1]
+		signalAll := func(signal syscall.Signal) {
+			for _, pid := range frozen.Servers() {
+				if err := syscall.Kill(pid, signal); !errors.Is(err, syscall.ESRCH) { // A backend may have just exited.
+					require.NoError(t, err)
+				}
+			}
+		}
+		signalAll(syscall.SIGSTOP)
+		w := c.StartWriterOn([]*rig.Node{old, target}) // connecting to the frozen node would wait for the client's timeout
+		defer w.Stop()
+		switchover(t, w, old, target)
+		signalAll(syscall.SIGCONT)
+		c.AwaitHealthy(30 * time.Second)
+	})
+
+	t.Run("SlowArchiving", func(t *testing.T) {
+		old := c.Leader()
+		require.NoError(t, os.WriteFile(filepath.Join(c.Root, "slow"), nil, 0o600))
+		archive(t, old)
+		w := c.StartWriter()
+		defer w.Stop()
+		switchover(t, w, old, c.Others(old)[0])
+	})
+}
+
+// archive creates a WAL segment that is still waiting for archive_command when the server stops.
+func archive(t *testing.T, d *rig.Node) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	defer cancel()
+	conn := session(ctx, t, d)
+	defer func() { _ = conn.Close(ctx) }()
+	_, err := conn.Exec(ctx, "select pg_switch_wal()")
+	require.NoError(t, err)
+}
+
+// session connects to a node's PostgreSQL server.
+func session(ctx context.Context, t *testing.T, d *rig.Node) *pgx.Conn {
+	t.Helper()
+	conn, err := pgx.Connect(ctx, fmt.Sprintf(
+		"host=127.0.0.1 port=%d user=postgres password=super-secret dbname=postgres", d.PGPort))
+	require.NoError(t, err)
+	return conn
+}
+
+// TestSwitchoverGivenUp suspends the postmaster so that it ignores the shutdown request. After primary_stop_timeout
+// PostgreSQL is killed and restarted in place as the primary, because its unsent WAL must not be lost. The request
+// fails.
+func TestSwitchoverGivenUp(t *testing.T) {
+	const limit = 2 * time.Second
+	dir := t.TempDir()
+	pid := filepath.Join(dir, "pid")
+	script := filepath.Join(dir, "before_stop")
+	text := "#!/bin/sh\ntest -s " + pid + " && kill -STOP $(cat " + pid + ") && rm " + pid + "\nexit 0\n"
+	require.NoError(t, os.WriteFile(script, []byte(text), 0o755))
+	c := rig.New(t, rig.Options{PG: "15", Nodes: 2, DCS: fastConfig + "\n    primary_stop_timeout: 2",
+		Extra: "  before_stop: " + script + "\n"})
+	c.StartAll()
+	w := c.StartWriter()
+	old := c.Leader()
+	require.NoError(t, os.WriteFile(pid, []byte(fmt.Sprint(old.Postmaster())), 0o600))
+
+	began := time.Now()
+	code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q}`, old.Name))
+	t.Logf("answered %d after %v: %s", code, time.Since(began), text)
+	require.Equal(t, http.StatusServiceUnavailable, code, text)
+	require.Contains(t, text, "Switchover failed")
+	outage := w.Outage(began, 40*time.Second)
+	t.Logf("outage %v", outage)
+	require.GreaterOrEqual(t, time.Since(began), limit) // The sessions keep writing until they are killed.
+	require.Less(t, outage, limit+3*time.Second)
+	rig.Eventually(t, 5*time.Second, "it leads again in place", old.Primary)
+	c.AwaitHealthy(30 * time.Second)
+	require.Zero(t, w.Lost())
+}

@@ -1,0 +1,322 @@
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
+
+	"github.com/pgregent/pgregent/test/e2e/rig"
+)
+
+// hold is an interval in which a machine was observed to have an address.
+type hold struct {
+	machine  string
+	from, to time.Time
+}
+
+// virtual is a cluster of machines on one switch, with virtual addresses, and a client on another machine.
+type virtual struct {
+	*rig.Cluster
+	t         *testing.T
+	machines  map[string]*rig.Place
+	client    *rig.Place
+	addresses []netip.Addr
+	writer    *rig.Writer // connects through the first address
+
+	mu    sync.Mutex
+	holds map[netip.Addr][]*hold
+}
+
+func newVirtual(t *testing.T) *virtual {
+	t.Helper()
+	all := rig.NewSwitch(t, 4)
+	v := &virtual{t: t, client: all[3], machines: map[string]*rig.Place{}, holds: map[netip.Addr][]*hold{},
+		addresses: []netip.Addr{netip.MustParseAddr("10.99.0.9"), netip.MustParseAddr("fd09::99")}}
+	v.Cluster = rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig, Machines: all[:3],
+		Extra: "vip: {interface: eth0, addresses: [10.99.0.9/8, 'fd09::99/64']}\n",
+		Attr: func(cmd *exec.Cmd) {
+			cmd.SysProcAttr.AmbientCaps = []uintptr{unix.CAP_NET_ADMIN, unix.CAP_NET_RAW}
+		}})
+	var work sync.WaitGroup
+	for i, d := range v.Nodes {
+		v.machines[d.Name] = all[i]
+		work.Go(func() { _ = all[i].Do(func() error { v.watch(d.Name); return nil }) })
+	}
+	t.Cleanup(work.Wait)
+	return v
+}
+
+// watch records which addresses a machine has. It must run in that machine's namespace.
+func (v *virtual) watch(machine string) {
+	tick := time.NewTicker(2 * time.Millisecond)
+	defer tick.Stop()
+	now := map[netip.Addr]*hold{}
+	for {
+		select {
+		case <-v.t.Context().Done():
+			return
+		case <-tick.C:
+		}
+		seen, has := time.Now(), map[netip.Addr]bool{}
+		list, _ := net.InterfaceAddrs()
+		for _, a := range list {
+			if p, err := netip.ParsePrefix(a.String()); err == nil {
+				has[p.Addr()] = true
+			}
+		}
+		v.mu.Lock()
+		for _, ip := range v.addresses {
+			if !has[ip] {
+				now[ip] = nil
+				continue
+			}
+			if now[ip] == nil {
+				now[ip] = &hold{machine: machine, from: seen}
+				v.holds[ip] = append(v.holds[ip], now[ip])
+			}
+			now[ip].to = seen
+		}
+		v.mu.Unlock()
+	}
+}
+
+// last returns the most recent interval in which a machine had an address.
+func (v *virtual) last(ip netip.Addr, machine string) (h hold) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for _, one := range v.holds[ip] {
+		if one.machine == machine {
+			h = *one
+		}
+	}
+	return h
+}
+
+// count returns how many of the virtual addresses a machine has.
+func (v *virtual) count(d *rig.Node) (n int) {
+	for _, ip := range v.addresses {
+		if time.Since(v.last(ip, d.Name).to) < 100*time.Millisecond {
+			n++
+		}
+	}
+	return n
+}
+
+// ask connects to an address from the client's machine and returns the data directory of the primary that responds, or
+// "".
+func (v *virtual) ask(ip netip.Addr) (data string) {
+	config, err := pgx.ParseConfig(fmt.Sprintf("host=%s user=postgres password=super-secret sslmode=disable", ip))
+	require.NoError(v.t, err)
+	config.DialFunc = func(_ context.Context, network, address string) (conn net.Conn, err error) {
+		err = v.client.Do(func() error {
+			conn, err = net.DialTimeout(network, address, 20*time.Millisecond)
+			return err
+		})
+		return conn, err
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	conn, err := pgx.ConnectConfig(ctx, config)
+	if err != nil {
+		return ""
+	}
+	defer func() { _ = conn.Close(ctx) }()
+	primary := false
+	err = conn.QueryRow(ctx, "SELECT NOT pg_is_in_recovery(), current_setting('data_directory')").Scan(&primary, &data)
+	if err != nil || !primary {
+		return ""
+	}
+	return data
+}
+
+// promoted is an observed promotion.
+type promoted struct {
+	node *rig.Node
+	at   time.Time
+}
+
+// promotions starts watching the nodes and returns a channel that reports the first promotion.
+func (v *virtual) promotions(nodes []*rig.Node) <-chan promoted {
+	first := make(chan promoted, len(nodes))
+	for _, d := range nodes {
+		conn, err := pgx.Connect(v.t.Context(), fmt.Sprintf(
+			"host=%s user=postgres password=super-secret sslmode=disable", d.Host))
+		require.NoError(v.t, err)
+		go func() {
+			defer func() { _ = conn.Close(context.Background()) }()
+			for replica := true; replica; rig.Pause(v.t.Context(), time.Millisecond) {
+				if conn.QueryRow(v.t.Context(), "SELECT pg_is_in_recovery()").Scan(&replica) != nil {
+					return
+				}
+			}
+			first <- promoted{d, time.Now()}
+		}()
+	}
+	return first
+}
+
+// connections connects from the client's machine until ctx is done and returns the start times of the successful
+// attempts.
+func (v *virtual) connections(ctx context.Context, ip netip.Addr) (all []time.Time) {
+	_ = v.client.Do(func() error {
+		for tick := time.NewTicker(2 * time.Millisecond); ; {
+			select {
+			case <-ctx.Done():
+				tick.Stop()
+				return nil
+			case <-tick.C:
+			}
+			began := time.Now()
+			conn, err := net.DialTimeout("tcp", netip.AddrPortFrom(ip, 5432).String(), 20*time.Millisecond)
+			if err == nil {
+				all = append(all, began)
+				_ = conn.Close()
+			}
+		}
+	})
+	return all
+}
+
+// move changes the primary with act and returns the longest time from the promotion until an address reached the new
+// primary. Both machines may have an address for at most overlap.
+func (v *virtual) move(what string, overlap time.Duration, act func(old *rig.Node)) (worst time.Duration) {
+	v.t.Helper()
+	old := v.Leader()
+	first := v.promotions(v.Others(old))
+	made := make([][]time.Time, len(v.addresses))
+	ctx, stop := context.WithCancel(v.t.Context())
+	defer stop()
+	var clients sync.WaitGroup
+	for i, ip := range v.addresses {
+		clients.Go(func() { made[i] = v.connections(ctx, ip) })
+	}
+	began := time.Now()
+	act(old)
+	var p promoted
+	select {
+	case p = <-first:
+	case <-time.After(60 * time.Second):
+	}
+	require.NotNil(v.t, p.node, "%s: nobody is promoted", what)
+	for _, ip := range v.addresses {
+		reached := func() bool { return v.ask(ip) == p.node.Data }
+		rig.Eventually(v.t, 10*time.Second, "a client reaches the new primary", reached)
+	}
+	stop()
+	clients.Wait()
+	v.t.Logf("%s: a client that writes all the time could not for %v", what, v.writer.Outage(began, 30*time.Second))
+	for i, ip := range v.addresses {
+		left, came := v.last(ip, old.Name).to, v.last(ip, p.node.Name).from
+		require.Less(v.t, left.Sub(came), overlap, "%s: two machines have %v at once", what, ip)
+		// Any response after that came from the new primary.
+		answered := slices.IndexFunc(made[i], func(at time.Time) bool { return at.After(came) })
+		require.GreaterOrEqual(v.t, answered, 0)
+		late := made[i][answered].Sub(p.at)
+		v.t.Logf("%s: %v answers %v after the promotion was seen, %v after the new machine had it; the old one had lost it %v before",
+			what, ip, late.Round(time.Millisecond), made[i][answered].Sub(came).Round(time.Millisecond),
+			came.Sub(left).Round(time.Millisecond))
+		worst = max(worst, late)
+	}
+	return worst
+}
+
+// TestPrivilegedAddressMoves checks that the virtual addresses follow the primary, as seen by a client on another
+// machine, and are never on two reachable machines.
+func TestPrivilegedAddressMoves(t *testing.T) {
+	v := newVirtual(t)
+	v.StartAll()
+	rig.Eventually(t, 10*time.Second, "the addresses answer", func() bool {
+		return v.ask(v.addresses[0]) == v.Leader().Data && v.ask(v.addresses[1]) == v.Leader().Data
+	})
+	v.writer = v.StartWriterOn([]*rig.Node{{Host: v.addresses[0].String(), PGPort: 5432}})
+	var late []time.Duration
+	for range 3 {
+		late = append(late, v.move("switchover", 500*time.Millisecond, func(old *rig.Node) {
+			code, text := old.Post("/switchover", fmt.Sprintf(`{"leader":%q}`, old.Name))
+			require.Equal(t, http.StatusOK, code, text)
+		}))
+		v.AwaitHealthy(60 * time.Second)
+	}
+
+	killed := v.Leader()
+	late = append(late, v.move("agent killed", 0, (*rig.Node).Kill))
+	killed.Start()
+	v.AwaitHealthy(60 * time.Second)
+
+	frozen := v.Leader()
+	signal := func(sig syscall.Signal) { require.NoError(t, frozen.Cmd.Process.Signal(sig)) }
+	late = append(late, v.move("agent frozen", 0, func(*rig.Node) { signal(syscall.SIGSTOP) }))
+	thawed := time.Now()
+	signal(syscall.SIGCONT)
+	v.AwaitHealthy(60 * time.Second)
+	for _, ip := range v.addresses {
+		require.True(t, v.last(ip, frozen.Name).to.Before(thawed), "it does not take the addresses back")
+	}
+
+	lost := v.Leader()
+	late = append(late, v.move("machine lost", time.Hour, func(old *rig.Node) {
+		v.machines[old.Name].Plug(t, false)
+		old.Lose()
+	}))
+	slices.Sort(late)
+	t.Logf("delay from promotion until the address responds: %v", late)
+	lost.Start()
+	rig.Eventually(t, 10*time.Second, "a new agent takes away what is left", func() bool { return v.count(lost) == 0 })
+	v.machines[lost.Name].Plug(t, true)
+	v.AwaitHealthy(60 * time.Second)
+	v.paused()
+}
+
+// stays fails the test if the machine loses one of the addresses during the period.
+func (v *virtual) stays(d *rig.Node, during time.Duration) {
+	v.t.Helper()
+	before := []hold{v.last(v.addresses[0], d.Name), v.last(v.addresses[1], d.Name)}
+	rig.Pause(v.t.Context(), during)
+	rig.Eventually(v.t, 5*time.Second, "the addresses are there", func() bool { return v.count(d) == 2 })
+	for i, ip := range v.addresses {
+		require.Equal(v.t, before[i].from, v.last(ip, d.Name).from, "%v was away", ip)
+	}
+}
+
+// paused checks that in maintenance mode an address stays on a primary whose agent has exited, is adopted by the next
+// agent, and is removed when the primary stops.
+func (v *virtual) paused() {
+	t, d := v.t, v.Leader()
+	operator(t, "pause", "--wait", "-c", d.File)
+	var version uint64
+	renewed := func() bool { // with a lease that does not expire
+		k, err := v.Store.Get("lease")
+		news := err == nil && k.Version != version && strings.Contains(k.Value, `"endless":true`)
+		version = k.Version
+		return news
+	}
+	rig.Eventually(t, 10*time.Second, "the lease has no end", renewed)
+	rig.Eventually(t, 10*time.Second, "the guard was told, and the kernel", renewed)
+	d.Kill()
+	v.stays(d, 12*time.Second) // a paused primary needs no agent
+	require.Equal(t, d.Data, v.ask(v.addresses[0]))
+	d.Start()
+	rig.Eventually(t, 20*time.Second, "the next agent leads", d.Primary)
+	v.stays(d, 3*time.Second) // the new agent adopts the addresses
+	d.Kill()
+	require.NoError(t, syscall.Kill(d.Postmaster(), syscall.SIGKILL))
+	t.Logf("in a pause, without its agent: gone %v after the server was killed",
+		rig.Eventually(t, 5*time.Second, "the addresses go with the server", func() bool { return v.count(d) == 0 }))
+	d.Start()
+	operator(t, "resume", "--wait", "-c", d.File)
+	v.AwaitHealthy(60 * time.Second)
+	rig.Eventually(t, 10*time.Second, "the addresses are there again", func() bool { return v.count(v.Leader()) == 2 })
+}
