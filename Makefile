@@ -16,7 +16,7 @@ GOBUILD := CGO_ENABLED=0 go build -tags grpcnotrace -trimpath -ldflags '$(LDFLAG
 
 # full: as many seeds as the promise names, minutes; short: what continuous integration can afford.
 PROVE ?= full
-PROVE_CMD ?= .ci/gotest -timeout 90m ./ha ./internal/lease ./internal/fencerules ./internal/syncrep ./ha/policy ./internal/sim/...
+PROVE_CMD ?= .ci/gotest -timeout 90m ./internal/agent ./internal/lease ./internal/fencerules ./internal/syncrep ./ha/policy ./internal/sim/...
 # On real servers, after the simulation. Its short form is part of "make test-all".
 PROVE_REAL ?= CI=true .ci/gotest -p 1 -timeout 90m ./test/e2e/onewriter ./test/e2e/durable ./test/e2e/settings
 

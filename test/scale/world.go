@@ -14,9 +14,9 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/etcd"
-	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/fence/fencetest"
 	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
@@ -39,7 +39,7 @@ type member struct {
 	name  string
 	fake  *postgrestest.Fake
 	store dcs.Store
-	node  *ha.Node
+	node  *agent.Node
 	err   error // result of Run
 }
 
@@ -81,7 +81,7 @@ func (w *world) open(ctx context.Context, m *member, addr, prefix, dir string, t
 	}
 	m.store = &timedStore{Store: dcs.NewClient(store, nil), delays: w.watched, loopWait: w.loopWait}
 	clock := dcs.Boottime()
-	m.node, err = ha.New(ha.Config{
+	m.node, err = agent.New(agent.Config{
 		Name: m.name, Scope: prefix, APIURL: "http://" + m.name + "/patroni",
 		ConnURL: "postgres://" + m.name + ":5432/postgres", StateDir: dir,
 		Store: m.store, Postgres: m.fake, Guard: fencetest.New(m.fake, clock, "nonce-"+m.name), Peers: w, Clock: clock,
@@ -90,7 +90,7 @@ func (w *world) open(ctx context.Context, m *member, addr, prefix, dir string, t
 	return err
 }
 
-// Status implements ha.Peers by reading the other member's report directly.
+// Status implements agent.Peers by reading the other member's report directly.
 func (w *world) Status(_ context.Context, apiURL string) (rest.Status, error) {
 	u, err := url.Parse(apiURL)
 	if err != nil {
@@ -103,7 +103,7 @@ func (w *world) Status(_ context.Context, apiURL string) (rest.Status, error) {
 	return m.node.Report().Seen(time.Now()), nil
 }
 
-// Post implements ha.Peers by calling the other member's handler directly.
+// Post implements agent.Peers by calling the other member's handler directly.
 func (w *world) Post(ctx context.Context, to string, body []byte) (string, int, error) {
 	req := httptest.NewRequestWithContext(ctx, http.MethodPost, to, bytes.NewReader(body))
 	m := w.members[req.URL.Hostname()]

@@ -21,9 +21,9 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/agent"
 )
 
 // Env is what the commands need of the program around them.
@@ -231,7 +231,7 @@ func (s *session) read(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("the store does not answer: %w", err)
 	}
-	s.snap, s.state = snap, ha.Decode(snap)
+	s.snap, s.state = snap, agent.Decode(snap)
 	return nil
 }
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -59,7 +59,7 @@ func (s *session) diff(ctx context.Context, ch changes) error {
 		if m.Name == s.state.Leader.Name {
 			role = cluster.RolePrimary
 		}
-		p := ha.PlanChange(local, before, after, role, server)
+		p := agent.PlanChange(local, before, after, role, server)
 		for _, w := range p.Warnings {
 			if !warned[w] {
 				fmt.Fprintln(a.Err, "warning:", w)
@@ -78,7 +78,7 @@ func (s *session) diff(ctx context.Context, ch changes) error {
 	return nil
 }
 
-func summary(p ha.Plan) string {
+func summary(p agent.Plan) string {
 	switch {
 	case len(p.Changes) == 0:
 		return "nothing changes"
@@ -98,7 +98,7 @@ func orNothing(s string) string {
 }
 
 // parameters asks a member's server what its parameters are.
-func (s *session) parameters(ctx context.Context, m cluster.Member) (map[string]ha.Parameter, error) {
+func (s *session) parameters(ctx context.Context, m cluster.Member) (map[string]agent.Parameter, error) {
 	call, cancel := context.WithTimeout(ctx, memberLimit)
 	defer cancel()
 	conn, err := s.connect(call, m, s.config.PostgreSQL.Superuser.Username, s.config.PostgreSQL.Superuser.Password, "")
@@ -106,13 +106,13 @@ func (s *session) parameters(ctx context.Context, m cluster.Member) (map[string]
 		return nil, err
 	}
 	defer func() { _ = conn.Close(context.WithoutCancel(call)) }()
-	rows, err := texts(call, conn, ha.PlanSQL)
+	rows, err := texts(call, conn, agent.PlanSQL)
 	if err != nil {
 		return nil, err
 	}
-	out := map[string]ha.Parameter{}
+	out := map[string]agent.Parameter{}
 	for _, r := range rows {
-		out[r[0]] = ha.Parameter{Setting: r[1], Unit: r[2], Type: r[3], Context: r[4]}
+		out[r[0]] = agent.Parameter{Setting: r[1], Unit: r[2], Type: r[3], Context: r[4]}
 	}
 	return out, nil
 }

@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/agent"
 )
 
 // answers are what members say of themselves, in the same order. All are asked at the same time.
@@ -98,5 +98,5 @@ func (s *session) overview(ctx context.Context, past bool) (rest.Overview, error
 		}
 	}
 	asked.Wait()
-	return ha.NewOverview(s.config.Scope, s.snap, answers, time.Now()), nil
+	return agent.NewOverview(s.config.Scope, s.snap, answers, time.Now()), nil
 }

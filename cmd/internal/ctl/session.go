@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/internal/agent"
 )
 
 // onCluster makes a command for a cluster: "NAME [CLUSTER]".
@@ -107,7 +107,7 @@ func (s *session) look(ctx context.Context) error {
 			}
 		}()
 		s.held, s.snap = &held, held.Snapshot()
-		s.state = ha.Decode(s.snap)
+		s.state = agent.Decode(s.snap)
 		fmt.Fprintf(s.app.Err, "The store does not answer here. This is what it held at %s, as %s tells.\n", clock(held.At),
 			held.By)
 		if held.Error != "" {

@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/agent"
 )
 
 // whatIf asks what the loss of members would mean.
@@ -53,7 +53,7 @@ func (s *session) whatIf(ctx context.Context, cases []string, format string) err
 	}
 	var more []string
 	for _, lost := range cases {
-		f, err := ha.WhatIf(s.snap, answers, s.without(lost)...)
+		f, err := agent.WhatIf(s.snap, answers, s.without(lost)...)
 		if err != nil {
 			return err
 		}
@@ -89,13 +89,13 @@ func (s *session) whatIf(ctx context.Context, cases []string, format string) err
 func (s *session) without(lost string) []string {
 	all := strings.Split(lost, ",")
 	if s.held != nil && s.held.Silent {
-		all = append(all, ha.LostStore)
+		all = append(all, agent.LostStore)
 	}
 	return all
 }
 
 // commitsAfter says which commits may be lost.
-func commitsAfter(f ha.Forecast) string {
+func commitsAfter(f agent.Forecast) string {
 	switch {
 	case f.Leader == "":
 		return ""

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/events"
+	ha "github.com/pgregent/pgregent/internal/agent"
 )
 
 // past is what clients went through: who took writes when, and what was acknowledged. The account that the members give

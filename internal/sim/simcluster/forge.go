@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/pgregent/pgregent/ha"
+	ha "github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/lease"
 )
 

@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/fence"
+	ha "github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/fencerules"
 	"github.com/pgregent/pgregent/internal/lease"
 )

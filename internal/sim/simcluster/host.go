@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pgregent/pgregent/ha"
+	ha "github.com/pgregent/pgregent/internal/agent"
 )
 
 // host is the ha.Host of one agent: the production member runs on it as coroutines, one at a time. Whatever takes time

@@ -9,11 +9,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/ha/rest"
+	ha "github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/postgres"
 )
 

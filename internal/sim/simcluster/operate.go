@@ -3,8 +3,8 @@ package simcluster
 import (
 	"context"
 
-	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/rest"
+	ha "github.com/pgregent/pgregent/internal/agent"
 )
 
 func restartPostgres(a *words) {

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/fence"
+	ha "github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/fencerules"
 	"github.com/pgregent/pgregent/postgres"
 )

@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/ha"
+	ha "github.com/pgregent/pgregent/internal/agent"
 )
 
 // situation is a cluster, and members that are lost in it.

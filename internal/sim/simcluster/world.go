@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/policy"
+	ha "github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/internal/lease"
 )
 

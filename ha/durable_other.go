@@ -1,8 +1,0 @@
-//go:build !linux
-
-package ha
-
-import "errors"
-
-// exchange is not known here; the caller renames.
-func exchange(_, _ string) error { return errors.ErrUnsupported }

@@ -1,0 +1,199 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// act carries the decision out: actions in order, the first failure ends it. It returns what failed, and whether the
+// next turn should begin at once because something has changed.
+func (n *Node) act(ctx context.Context, v policy.View, d policy.Decision) (failed string, again bool) {
+	if d.Ask {
+		silent := ""
+		if v.Lease.HolderSilent > 0 {
+			silent = v.Lease.Holder
+		}
+		n.peers.askPeers(ctx, silent)
+	}
+	if d.Probe != "" {
+		note, _ := n.lease.note()
+		n.peers.probe(ctx, d.Probe, n.past.lacks(note.Promotion), v.Server.Branch.End)
+	}
+	if d.Promises {
+		n.failsafe.askPromises(ctx)
+	}
+	if d.Votes {
+		n.failsafe.askVotes(ctx)
+	}
+	failed, again = n.actions(ctx, v, d.Actions)
+	_, leads := n.lease.Open()
+	if n.stopping && !leads {
+		n.lease.leave()
+	}
+	if n.lease.dueSession() && (failed == "" || !leads) {
+		// A member that does not lead still shows that it lives, whatever it is busy with, and whether that works:
+		// "follow", say, at each turn.
+		if err := n.lease.keepSession(ctx); err != nil && ctx.Err() == nil && failed == "" {
+			failed = err.Error()
+		}
+	}
+	return failed, again
+}
+
+// actions does them in order, up to the first that fails.
+func (n *Node) actions(ctx context.Context, v policy.View, all []policy.Action) (failed string, again bool) {
+	for _, a := range all {
+		changed, err := n.do(ctx, v, a)
+		again = again || changed
+		if err != nil {
+			n.log.Log(ctx, n.repeats.level(a.String()+err.Error(), n.host.Now()), "action failed", "action", a.String(),
+				"error", err)
+			n.counters["action_failures"]++
+			// A refused or unknown outcome asks for a new look, not for a pause.
+			return fmt.Sprintf("%v: %v", a, err), errors.Is(err, dcs.ErrConflict) || errors.Is(err, dcs.ErrUnknown) ||
+				again
+		}
+		if n.log.Enabled(ctx, slog.LevelDebug) {
+			n.log.Debug("action done", "action", a.String())
+		}
+	}
+	return "", again
+}
+
+// do does one action. changed says that the next look will see another world.
+func (n *Node) do(ctx context.Context, v policy.View, a policy.Action) (changed bool, err error) {
+	switch a := a.(type) {
+	case policy.Renew:
+		return a.Announce.ID != "", n.renew(ctx, a)
+	case policy.Take:
+		err := n.take(ctx, a)
+		n.lease.tried(err)
+		return true, err
+	case policy.Release:
+		return true, n.release(ctx, a, fence.ProofEmpty)
+	case policy.DropOrphan:
+		return true, n.lease.dropOrphan(ctx)
+	case policy.RaceInitialize:
+		return true, n.lease.raceInitialize(ctx)
+	case policy.DropInitialize:
+		return true, n.lease.commit(ctx, n.store.initialize(dcs.Delete(cluster.KeyInitialize)))
+	case policy.WriteInitialize:
+		return true, n.lease.commit(ctx, n.store.initialize(dcs.Put(cluster.KeyInitialize, []byte(a.SystemID))))
+	case policy.ClearFailover:
+		n.log.Info("the failover request is cleared", "why", a.Why)
+		return true, n.lease.commit(ctx, n.store.clearFailover(a.Why))
+	case policy.Follow:
+		n.past.settleIntent()
+		err := n.follow(ctx, a.Member)
+		if err == nil && a.Member != "" {
+			n.server.compared()
+		}
+		return false, err
+	case policy.Revive:
+		return true, n.revive()
+	case policy.Refuse:
+		n.wishes.refuse(a)
+		return true, nil
+	case policy.Cancel:
+		if n.tasks.Current != nil {
+			n.log.Info("cancelling", "task", string(n.tasks.Current.kind), "why", a.Why)
+			n.tasks.Current.cancel()
+		}
+		return false, nil
+	default:
+		return false, n.begin(ctx, v, a)
+	}
+}
+
+// begin starts the task of a long action.
+func (n *Node) begin(ctx context.Context, v policy.View, a policy.Action) error {
+	switch a := a.(type) {
+	case policy.Initdb:
+		n.tasks.start(ctx, policy.TaskInitdb, "", n.initdb)
+	case policy.Clone:
+		src, err := n.sourceOf(a.Member, a.Plain)
+		if err != nil {
+			return err
+		}
+		note, _ := n.lease.note()
+		n.wishes.copying()
+		n.tasks.start(ctx, policy.TaskClone, a.Member, func(ctx context.Context, t *task) error {
+			return n.clone(ctx, t, src, note)
+		})
+	case policy.Measure:
+		n.tasks.start(ctx, policy.TaskMeasure, "", n.measure)
+	case policy.Rewind:
+		return n.beginRewind(ctx, a, v.Server.Branch.End)
+	case policy.StartPrimary:
+		epoch, limit := n.lease.epoch(), n.config.startTimeout()
+		n.server.expectEnd(false)
+		n.tasks.start(ctx, policy.TaskStartPrimary, "", func(ctx context.Context, _ *task) error {
+			return n.startPrimary(ctx, epoch, limit)
+		})
+	case policy.StartReplica:
+		n.beginStartReplica(ctx, a)
+	case policy.Promote:
+		n.beginPromote(ctx, v, a)
+	case policy.Demote:
+		n.beginDemote(ctx, a)
+	case policy.Fence:
+		n.server.expectEnd(true)
+		n.log.Warn("fencing PostgreSQL", "why", a.Why)
+		if a.StepDown != "" {
+			n.tasks.stepDown(a.StepDown)
+		}
+		epoch, head := n.lease.epoch(), n.lease.Deadline()-n.host.Now()
+		n.tasks.start(ctx, policy.TaskFence, "", func(ctx context.Context, _ *task) error {
+			return n.fence(ctx, epoch, head)
+		})
+	case policy.Restart:
+		return n.beginRestart(ctx, a)
+	case policy.Bar:
+		n.beginBar(ctx)
+	case policy.Stop:
+		if n.wishes.Reinit != nil {
+			if err := n.past.stopsForRequest(); err != nil {
+				return err
+			}
+		}
+		n.server.expectEnd(true)
+		n.tasks.start(ctx, policy.TaskStop, "", n.stopReplica)
+	default:
+		return fmt.Errorf("ha: the action %v is not known", a)
+	}
+	return nil
+}
+
+func (n *Node) beginRewind(ctx context.Context, a policy.Rewind, end wal.Position) error {
+	src, err := n.config.source(a.Member)
+	if err != nil {
+		return err
+	}
+	note, _ := n.lease.note()
+	n.tasks.start(ctx, policy.TaskRewind, a.Member, func(ctx context.Context, _ *task) error {
+		return n.rewind(ctx, src, a.Fork, end, note)
+	})
+	return nil
+}
+
+func (n *Node) beginStartReplica(ctx context.Context, a policy.StartReplica) {
+	n.server.compared()
+	n.past.settleIntent()
+	up, settings, limit := n.upstreamOf(a.Member), n.config.Settings, time.Duration(0)
+	if _, leads := n.lease.Open(); leads { // it is to be promoted, and everybody waits for it
+		limit = n.config.startTimeout()
+	}
+	n.server.expectEnd(false)
+	n.tasks.start(ctx, policy.TaskStartReplica, a.Member, func(ctx context.Context, _ *task) error {
+		return n.startReplica(ctx, settings, up, limit)
+	})
+}

@@ -1,0 +1,33 @@
+package agent
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/lease"
+)
+
+// The phases of an outage are told in words, those that mean the same as one.
+func TestSpent(t *testing.T) {
+	phase := func(name string, s float64) events.Phase {
+		return events.Phase{Name: name, Took: lease.Seconds(s * float64(time.Second))}
+	}
+	o := events.Outage{From: "a", To: "b", Phases: []events.Phase{phase(events.PhaseNotice, 1.8), phase("wait-lease", 5),
+		phase("not-best", .5), phase("taking", .04), phase("promoting", .1), phase("promote", .4)}}
+	require.Equal(t, "1.8 s until b noticed, 5.5 s until the lease of a had run out, 0.5 s promoting PostgreSQL", spent(o))
+}
+
+// Who is told of a lost leader is told, too, what has kept the others from taking over, and that it can be seen to.
+func TestDelayed(t *testing.T) {
+	o := events.Outage{Kind: events.KindFailover, From: "a", To: "b", Reason: events.ReasonLost,
+		Phases: []events.Phase{{Name: events.PhaseStore, Took: lease.Seconds(7 * time.Second)},
+			{Name: string(policy.ReasonRepointing), Took: lease.Seconds(time.Second)}}}
+	require.Contains(t, (&sight{}).advice(o), "find out what was wrong with it")
+	require.Equal(t, "7.0 s while the store did not answer, 1.0 s until the lease of a had run out", spent(o))
+	o.Phases[0].Name = events.PhasePaused
+	require.Contains(t, (&sight{}).advice(o), "nobody takes over while the cluster is paused")
+}

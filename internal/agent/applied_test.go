@@ -1,0 +1,94 @@
+package agent_test
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+)
+
+// A correction reaches a server that does not answer: what was wrong may be why it does not.
+func TestSettingsReachAServerThatDoesNotAnswer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		for i, n := range []*bubbleNode{b.replica(), b.leader()} {
+			up := n.fake.State().Upstream
+			n.fake.Update(func(s *postgrestest.FakeState) { s.Hung = true })
+			value := fmt.Sprint(i+1, "MB")
+			b.writeConfig(`{"ttl":8,"loop_wait":2,"retry_timeout":3,"postgresql":{"parameters":{"work_mem":"` + value +
+				`"}}}`)
+			b.until("it has the settings", 10*time.Second, func() bool {
+				return n.fake.Settings().Parameters["work_mem"] == value
+			})
+			require.Equal(t, up, n.fake.State().Upstream)
+			n.fake.Update(func(s *postgrestest.FakeState) { s.Hung = false })
+		}
+	})
+}
+
+// Settings that cannot be handed over, because a disk takes nothing, say, are shown, tried again after pauses, and in
+// force when that is over.
+func TestSettingsThatCannotBeHandedOver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		n := b.leader()
+		<-time.After(10 * time.Second)
+		n.fake.Fail("Configure", errors.New("no space left on device"))
+		before := len(n.fake.Calls())
+		b.writeConfig(`{"ttl":8,"loop_wait":2,"retry_timeout":3,"postgresql":{"parameters":{"work_mem":"7MB"}}}`)
+		problems := func() string { return strings.Join(n.node.Report().Problems, "\n") }
+		b.until("it is shown", 10*time.Second, func() bool { return strings.Contains(problems(), "no space left") })
+		<-time.After(2 * time.Minute)
+		tries := 0
+		for _, c := range n.fake.Calls()[before:] {
+			if c.Method == "Configure" {
+				tries++
+			}
+		}
+		require.LessOrEqual(t, tries, 9)
+		require.GreaterOrEqual(t, tries, 3)
+		n.fake.Fail("Configure", nil)
+		b.until("it is over", time.Minute, func() bool {
+			return problems() == "" && n.fake.Settings().Parameters["work_mem"] == "7MB"
+		})
+	})
+}
+
+// A standby waits when its slot is missing. So one that could not be made, because something else was being done to the
+// server, is made right after that.
+func TestSlotAfterSomethingElse(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a")
+		defer b.stop()
+		a := b.nodes["a"]
+		b.until("it leads", 20*time.Second, func() bool { return b.leader() == a })
+		<-time.After(20 * time.Second)
+		a.fake.Delay("Configure", 4*time.Second)
+		before := len(a.fake.Calls())
+		b.writeConfig(`{"ttl":8,"loop_wait":2,"retry_timeout":3,"postgresql":{"parameters":{"work_mem":"7MB"}}}`)
+		b.until("the server is busy", time.Minute, func() bool {
+			return slices.ContainsFunc(a.fake.Calls()[before:], func(c postgrestest.Call) bool {
+				return c.Method == "Configure"
+			})
+		})
+		postgrestest.Join(map[string]*postgrestest.Fake{"a": a.fake, "b": b.make("b")})
+		b.start("b")
+		took := b.until("the slot is there", time.Minute, func() bool {
+			_, ok := a.fake.State().Slots["b"]
+			return ok
+		})
+		require.Greater(t, took, 3*time.Second, "the server was busy")
+		require.Less(t, took, 7*time.Second)
+	})
+}

@@ -1,0 +1,79 @@
+package agent_test
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// TestArchiveAfterFailover: a new leader has archived what the last one had not, from where that one said, and says
+// when something is nowhere. Until then nobody forgets from where on (hazard B12).
+func TestArchiveAfterFailover(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b", "c")
+		defer b.stop()
+		const archived = wal.LSN(0x1000000)
+		for _, n := range b.nodes {
+			n.fake.Update(func(s *postgrestest.FakeState) { s.Archived = archived })
+		}
+		b.until("healthy", 20*time.Second, b.healthy)
+		old := b.leader()
+		told := func() cluster.Archive {
+			c, err := old.node.ReadCluster(t.Context())
+			require.NoError(t, err)
+			return c.Status.Archive
+		}
+		b.until("it says how far the archive is", 20*time.Second, func() bool {
+			return told().Until == archived && told().Timeline == 1
+		})
+		for range 100 { // while the archive is out of order
+			old.fake.Write(1 << 20)
+		}
+		held := func(n *bubbleNode) bool {
+			at := n.fake.State().Slots[old.name]
+			return at != 0 && at <= archived
+		}
+		<-time.After(time.Minute)
+		for _, n := range b.others() {
+			require.True(t, held(n), "%s keeps the WAL that is not archived: %v", n.name, n.fake.State().Slots)
+		}
+
+		nowhere := []string{"000000010000000000000002", "000000010000000000000003", "000000010000000000000005"}
+		for _, n := range b.others() {
+			n.fake.Update(func(s *postgrestest.FakeState) { s.Archived, s.Missing = 0x8000000, nowhere })
+			n.fake.Fail("Archive", errors.New("no space left"))
+		}
+		old.cancel()
+		require.NoError(t, <-old.done)
+		b.until("another leads", time.Minute, func() bool { l := b.leader(); return l != nil && l != old })
+		l := b.leader()
+		problem := func(text string) bool {
+			return strings.Contains(strings.Join(l.node.Report().Problems, "\n"), text)
+		}
+		b.until("it says why that is not archived", time.Minute, func() bool { return problem("no space left") })
+		require.Equal(t, archived, told().Until)
+		calls := l.fake.Calls()
+		i := slices.IndexFunc(calls, func(c postgrestest.Call) bool { return c.Method == "Archive" })
+		require.Equal(t, archived.String(), calls[i].Detail)
+
+		l.fake.Fail("Archive", nil)
+		b.until("it says what is missing", time.Minute, func() bool {
+			return problem("(000000010000000000000002 to 000000010000000000000005)")
+		})
+		b.until("so does the store", time.Minute, func() bool { return len(told().Missing) == 2 })
+		require.Equal(t, cluster.Archive{Until: 0x8000000, Timeline: 2, Missing: []string{nowhere[0], nowhere[2]}},
+			told())
+		l.fake.Update(func(s *postgrestest.FakeState) { s.Missing = nil }) // the lost one brought it
+		b.until("nothing is missing any more", 10*time.Minute, func() bool { return !problem("neither here nor") && len(told().Missing) == 0 })
+		b.start(old.name)
+	})
+}

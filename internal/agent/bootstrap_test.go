@@ -1,0 +1,154 @@
+package agent_test
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+)
+
+// failingBootstrap is a cluster of a, whose bootstrap fails and is just being undone, and of b, which was not started
+// yet.
+func failingBootstrap(t *testing.T, dynamic map[string]any) (b *bubble, other *bubbleNode) {
+	b = newBubbleWith(t, dynamic)
+	postgrestest.Join(map[string]*postgrestest.Fake{"a": b.make("a"), "b": b.make("b")})
+	a, other := b.nodes["a"], b.nodes["b"]
+	delete(b.nodes, "b")
+	b.start("a")
+	a.fake.Fail("PrepareCluster", errors.New("post_bootstrap: exit status 1"))
+	a.fake.Delay("AbandonCluster", 1900*time.Millisecond)
+	b.until("it gives up", 20*time.Second, func() bool { return calls(a, "AbandonCluster") == 1 })
+	return b, other
+}
+
+// absent reports whether the store has none of the keys.
+func (b *bubble) absent(keys ...string) bool {
+	snap, err := b.server.Open("/service/demo").Read(b.t.Context())
+	require.NoError(b.t, err)
+	for _, key := range keys {
+		if _, ok := snap.Item(key); ok {
+			return false
+		}
+	}
+	return true
+}
+
+// A bootstrap that failed is taken back, and the reply is lost: what the node reads then is enough for it. Another
+// member makes the cluster, and the node that failed joins that.
+func TestForgottenBootstrapWhoseReplyIsLost(t *testing.T) {
+	for _, early := range []bool{false, true} { // b claims the cluster before a has read again
+		synctest.Test(t, func(t *testing.T) {
+			b, other := failingBootstrap(t, nil)
+			defer b.stop()
+			a := b.nodes["a"]
+			a.store.Inject(memory.LoseReply, 0, dcs.CallCommit)
+			b.until("it is performed", 10*time.Second, func() bool {
+				return b.absent(lease.KeyLeader, "initialize", "config")
+			})
+			if early {
+				a.store.Inject(memory.Hang, 0, dcs.CallRead)
+				b.nodes["b"] = other
+				b.start("b")
+				b.until("it leads", 20*time.Second, func() bool { return b.leader() == other })
+			}
+			a.store.Clear()
+			b.until("the task ends", 10*time.Second, func() bool { return a.node.Report().Reason != "busy" })
+			if !early {
+				b.nodes["b"] = other
+				b.start("b")
+			}
+			b.until("the other one creates the cluster", 30*time.Second, b.healthy)
+			require.Equal(t, "b", b.leader().name)
+			require.Equal(t, 1, calls(a, "PrepareCluster"))
+		})
+	}
+}
+
+// A member that saw the record of the bootstrap that failed creates the cluster at once, too: the record says that
+// there is none.
+func TestWhoSawTheForgottenLease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, other := failingBootstrap(t, nil)
+		defer b.stop()
+		b.nodes["b"] = other
+		b.start("b")
+		b.until("it has seen the record", time.Second, func() bool {
+			return other.node.Report().Cluster.Leader.Name == "a"
+		})
+		b.until("the other one leads", 5*time.Second, func() bool { return b.leader() == other })
+		require.EqualValues(t, 2, other.node.Report().Epoch)
+		b.until("healthy", 20*time.Second, b.healthy)
+	})
+}
+
+// A node that is asked to stop does not wait for a store that is silent, once the epoch of its failed bootstrap is
+// closed.
+func TestStopWhileTheStoreForgetsNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, _ := failingBootstrap(t, nil)
+		a := b.nodes["a"]
+		a.store.Inject(memory.Hang, 0)
+		<-time.After(20 * time.Second)
+		a.cancel()
+		asked := time.Now()
+		require.NoError(t, <-a.done)
+		require.Less(t, time.Since(asked), 10*time.Second)
+		state, err := a.guard.State(t.Context())
+		require.NoError(t, err)
+		require.False(t, state.Open)
+	})
+}
+
+// A guard that is replaced while its bootstrap fails takes the proof with it that nothing of the epoch runs: the record
+// may not be deleted any more. The node says so, and how the keys are removed, and does not try for ever.
+func TestForgottenBootstrapAfterTheGuardWasReplaced(t *testing.T) {
+	const waits = "the keys of the failed bootstrap are not deleted yet; trying again"
+	forsaken := func(b *bubble) {
+		a := b.nodes["a"]
+		b.until("it says so", 10*time.Second, func() bool {
+			return strings.Contains(a.logged.String(), "`pgregent remove demo`")
+		})
+		tries := strings.Count(a.logged.String(), waits)
+		<-time.After(time.Minute)
+		require.Equal(t, tries, strings.Count(a.logged.String(), waits), "it does not try any more")
+		require.NotEqual(t, "busy", a.node.Report().Reason)
+		require.False(t, b.absent(lease.KeyLease, "initialize"), "nothing was deleted")
+	}
+	t.Run("before it failed", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			b := newBubble(t)
+			defer b.stop()
+			b.make("a")
+			a := b.nodes["a"]
+			a.fake.Fail("PrepareCluster", errors.New("post_bootstrap: exit status 1"))
+			a.fake.Delay("PrepareCluster", 3*time.Second)
+			b.start("a")
+			b.until("it makes the users", 20*time.Second, func() bool { return calls(a, "PrepareCluster") == 1 })
+			a.guard.Replace("nonce-a2")
+			forsaken(b)
+		})
+	})
+	t.Run("while the store forgot nothing", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			b, _ := failingBootstrap(t, nil)
+			defer b.stop()
+			a := b.nodes["a"]
+			a.store.Inject(memory.LoseRequest, 0, dcs.CallCommit)
+			b.until("it waits for the store", 20*time.Second, func() bool {
+				return strings.Contains(a.logged.String(), waits)
+			})
+			a.guard.Replace("nonce-a2")
+			<-time.After(2500 * time.Millisecond) // the loop looks at its guard meanwhile
+			a.store.Clear()
+			forsaken(b)
+		})
+	})
+}

@@ -1,0 +1,162 @@
+package agent_test
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/syncrep"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// endedServer is a server that ends whenever it is told what commits wait for: the value counts from its next start on.
+type endedServer struct {
+	*postgrestest.Fake
+	lives atomic.Bool
+}
+
+func (e *endedServer) SetSyncStandbys(ctx context.Context, names string) (wal.LSN, error) {
+	from, err := e.Fake.SetSyncStandbys(ctx, names)
+	if !e.lives.Load() {
+		from = 0
+	}
+	return from, err
+}
+
+// Who may be promoted must have what was acknowledged, and a server that ended in between has not said where that is
+// (hazard B2). What was seen of its standbys before says nothing.
+func TestNobodyVotesWithoutAPosition(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubbleWith(t, map[string]any{"synchronous_mode": true})
+		defer b.stop()
+		fakes := map[string]*postgrestest.Fake{"a": b.make("a"), "b": b.make("b")}
+		postgrestest.Join(fakes)
+		servers := map[string]*endedServer{}
+		for name, f := range fakes {
+			servers[name] = &endedServer{Fake: f}
+			b.nodes[name].control = servers[name]
+			b.start(name)
+		}
+		b.until("healthy", 20*time.Second, b.healthy)
+		votes := func() bool {
+			snap, err := b.server.Open("/service/demo").Read(t.Context())
+			require.NoError(t, err)
+			item, _ := snap.Item(cluster.KeySync)
+			return strings.Contains(string(item.Value), b.replica().name)
+		}
+		<-time.After(20 * time.Second)
+		require.False(t, votes())
+		servers[b.leader().name].lives.Store(true)
+		b.until("the standby votes", 20*time.Second, votes)
+	})
+}
+
+// A standby that is stopped in order, or restarted, leaves when no commit waits for it any more: writes go on.
+func TestStandbyStepsOut(t *testing.T) {
+	inBubble(t, map[string]any{"synchronous_mode": true}, func(t *testing.T, b *bubble) {
+		names := func() (names string) {
+			for _, call := range b.leader().fake.Calls() {
+				if call.Method == "SetSyncStandbys" {
+					names = call.Detail
+				}
+			}
+			return names
+		}
+		votes := func() *bubbleNode {
+			snap, err := b.server.Open("/service/demo").Read(t.Context())
+			require.NoError(t, err)
+			item, _ := snap.Item(cluster.KeySync)
+			for _, n := range b.nodes {
+				if n != b.leader() && strings.Contains(string(item.Value), `"sync_standby":"`+n.name+`"`) {
+					return n
+				}
+			}
+			return nil
+		}
+		for _, what := range []string{"restarted", "stopped", "stopped, and was the last"} {
+			b.until("there is a synchronous standby", 20*time.Second, func() bool { return votes() != nil })
+			n := votes()
+			require.Equal(t, n.name, names())
+			server := n.fake.Process()
+			if what == "restarted" {
+				go func() { _ = n.node.Restart(context.Background(), rest.RestartRequest{}) }()
+			} else {
+				n.cancel()
+			}
+			took := b.until("the standby is "+what, 10*time.Second, func() bool {
+				select {
+				case <-server.Exited():
+					return true
+				default:
+					return false
+				}
+			})
+			require.NotContains(t, names(), n.name, what)
+			t.Logf("%s after %v", what, took)
+		}
+	})
+}
+
+// lateVotes is a store to which one change of the key `sync` is under way for long.
+type lateVotes struct {
+	*memory.Store
+	next atomic.Bool
+}
+
+func (s *lateVotes) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
+	if slices.ContainsFunc(txn.Then, func(op dcs.Op) bool { return op.Key == cluster.KeySync }) &&
+		s.next.CompareAndSwap(true, false) {
+		s.Inject(memory.Late, 1, dcs.CallCommit)
+	}
+	return s.Store.Commit(ctx, txn)
+}
+
+// A standby leaves, and the leader does not hear whether the other one may now be promoted without asking it. It comes
+// back, and acknowledges commits again: then the change must not come about any more.
+func TestLateVotes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubbleWith(t, map[string]any{"synchronous_mode": "quorum"})
+		defer b.stop()
+		fakes, stores := map[string]*postgrestest.Fake{}, map[string]*lateVotes{}
+		for _, name := range []string{"a", "b", "c"} {
+			fakes[name] = b.make(name)
+			stores[name] = &lateVotes{Store: b.nodes[name].store}
+			b.nodes[name].through = stores[name]
+		}
+		postgrestest.Join(fakes)
+		for name := range fakes {
+			b.start(name)
+		}
+		state := func() syncrep.State {
+			snap, err := b.server.Open("/service/demo").Read(t.Context())
+			require.NoError(t, err)
+			acks, err := syncrep.ParseAcks(b.leader().fake.State().SyncNames)
+			require.NoError(t, err)
+			key := agent.Decode(snap).Sync
+			return syncrep.State{Acks: acks, Votes: syncrep.Votes{Leader: key.Leader, Quorum: key.Quorum,
+				Voters: syncrep.Set(key.Standbys...)}}
+		}
+		b.until("healthy", 20*time.Second, b.healthy)
+		b.until("both vote", 20*time.Second, func() bool { return len(state().Votes.Voters) == 2 })
+		late, other := stores[b.leader().name], b.replica().fake
+		late.next.Store(true)
+		other.Update(func(s *postgrestest.FakeState) { s.Cut = true })
+		b.until("the change is under way", 20*time.Second, func() bool { return !late.next.Load() })
+		other.Update(func(s *postgrestest.FakeState) { s.Cut = false })
+		b.until("both acknowledge", 20*time.Second, func() bool { return len(state().Acks.Members) == 2 })
+		late.DeliverLate()
+		require.NoError(t, state().Safe(b.leader().name), "%+v", state())
+	})
+}

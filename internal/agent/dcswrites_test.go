@@ -1,0 +1,117 @@
+package agent_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/agent"
+)
+
+// settledBubble returns a healthy cluster of three whose failsafe list, if any, is complete.
+func settledBubble(t *testing.T, failsafe bool) *bubble {
+	b := newBubbleWith(t, map[string]any{"failsafe_mode": failsafe}, "a", "b", "c")
+	b.until("healthy", 20*time.Second, b.healthy)
+	<-time.After(30 * time.Second)
+	return b
+}
+
+// viewFromOutside returns what a command sees that can read the DCS and reach every member.
+func viewFromOutside(t *testing.T, b *bubble) (dcs.Snapshot, []rest.Answer) {
+	snap, err := b.server.Open("/service/demo").Read(t.Context())
+	require.NoError(t, err)
+	var answers []rest.Answer
+	for _, n := range b.nodes {
+		answers = append(answers, rest.Answer{Member: n.name, Status: n.node.Report().Seen(time.Now())})
+	}
+	return snap, answers
+}
+
+func forecastFromOutside(t *testing.T, b *bubble, lost ...string) agent.Forecast {
+	snap, answers := viewFromOutside(t, b)
+	f, err := agent.WhatIf(snap, answers, lost...)
+	require.NoError(t, err)
+	return f
+}
+
+func TestStatusWhileDCSRejectsWrites(t *testing.T) {
+	for name, fault := range map[string]memory.Fault{"refused": memory.Refuse, "unknown outcome": memory.LoseRequest} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := settledBubble(t, true)
+				defer b.stop()
+				leader := b.leader()
+				b.server.Inject(fault, 0, dcs.CallCommit)
+				b.until("reported", time.Minute, func() bool { return leader.node.Report().DCSWriteError != "" })
+				<-time.After(30 * time.Second)
+				require.Len(t, leader.node.Report().Problems, 1)
+
+				f := forecastFromOutside(t, b, leader.name)
+				require.Empty(t, f.Leader)
+				require.Contains(t, f.Why, "memory: connection", "the DCS's own error")
+				require.Len(t, f.Remedies, 1)
+				f = forecastFromOutside(t, b, b.others()[0].name)
+				require.Equal(t, leader.name, f.Leader, "failsafe mode keeps the leader running")
+				f = forecastFromOutside(t, b, b.others()[0].name, b.others()[1].name)
+				require.False(t, f.Writes)
+
+				snap, answers := viewFromOutside(t, b)
+				overview := agent.NewOverview("demo", snap, answers, time.Now())
+				require.False(t, overview.Well)
+				for _, m := range overview.Members {
+					require.False(t, m.Able, m.Name)
+				}
+
+				b.server.Clear()
+				b.until("cleared", time.Minute, func() bool {
+					snap, answers := viewFromOutside(t, b)
+					return agent.NewOverview("demo", snap, answers, time.Now()).Well
+				})
+				require.NotEmpty(t, forecastFromOutside(t, b, leader.name).Leader)
+			})
+		})
+	}
+}
+
+// A replica that cannot use the DCS is not predicted to take over, even if it would otherwise go first.
+func TestForecastSkipsReplicaWithoutDCS(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := settledBubble(t, false)
+		defer b.stop()
+		leader := b.leader()
+		first := b.nodes[forecastFromOutside(t, b, leader.name).Leader]
+		first.store.Inject(memory.Refuse, 0, dcs.CallRead)
+		b.until("reported", time.Minute, func() bool { return first.node.Report().StoreError != "" })
+
+		next := forecastFromOutside(t, b, leader.name).Leader
+		require.NotEmpty(t, next)
+		require.NotEqual(t, first.name, next)
+		snap, answers := viewFromOutside(t, b)
+		for _, m := range agent.NewOverview("demo", snap, answers, time.Now()).Members {
+			require.Equal(t, m.Name == first.name, len(m.Problems) == 1, m.Name)
+		}
+		first.store.Clear()
+	})
+}
+
+// Without failsafe mode, a leader that cannot use the DCS is replaced even if no member is lost.
+func TestForecastReplacesLeaderWithoutDCS(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := settledBubble(t, false)
+		defer b.stop()
+		leader := b.leader()
+		leader.store.Inject(memory.Refuse, 0)
+		b.until("reported", time.Minute, func() bool { return leader.node.Report().StoreError != "" })
+
+		f := forecastFromOutside(t, b)
+		require.NotEmpty(t, f.Leader)
+		require.NotEqual(t, leader.name, f.Leader)
+		b.until("replaced", time.Minute, func() bool { return b.leader() != nil && b.leader() != leader })
+		leader.store.Clear()
+	})
+}

@@ -1,0 +1,28 @@
+package agent
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// On a full disk no further file can be made: the state has to get by with the room that it has.
+func TestStateNeedsNoNewFile(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "state.json")
+	files := map[uint64]bool{}
+	for i := range 20 {
+		text := strings.Repeat("x", 200-7*i) // shorter ones leave nothing behind
+		require.NoError(t, writeDurably(path, []byte(text)))
+		b, err := os.ReadFile(path)
+		require.NoError(t, err)
+		require.Equal(t, text, string(b))
+		info, err := os.Stat(path)
+		require.NoError(t, err)
+		files[info.Sys().(*syscall.Stat_t).Ino] = true
+	}
+	require.Len(t, files, 2)
+}

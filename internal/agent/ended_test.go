@@ -1,0 +1,106 @@
+package agent_test
+
+import (
+	"context"
+	"encoding/json"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// What a guard ended without an agent is given back, and nothing that anybody has taken since.
+func TestRelease(t *testing.T) {
+	end := wal.Position{Timeline: 3, LSN: 0x5000028}
+	ended := fence.Ended{Nonce: "n", Epoch: 7, Proof: fence.ProofShutdown}
+	for name, c := range map[string]struct {
+		record  lease.Record
+		control postgres.ControlState
+		back    bool
+		end     wal.Position
+	}{
+		"held":               {lease.Record{Epoch: 7, Nonce: "n", State: lease.Held}, postgres.ControlShutDown, true, end},
+		"not ended in order": {lease.Record{Epoch: 7, Nonce: "n", State: lease.Held}, postgres.ControlInProduction, true, wal.Position{}},
+		"taken anew":         {lease.Record{Epoch: 8, Nonce: "n", State: lease.Held}, postgres.ControlShutDown, false, end},
+		"taken by another":   {lease.Record{Epoch: 7, Nonce: "m", State: lease.Held}, postgres.ControlShutDown, false, end},
+		"given back already": {lease.Record{Epoch: 7, Nonce: "n", State: lease.Released}, postgres.ControlShutDown, false, end},
+	} {
+		t.Run(name, func(t *testing.T) {
+			store := memory.NewServer(memory.NewManualClock()).Open("")
+			c.record.TTL, c.record.Holder = lease.Seconds(8*time.Second), "a"
+			c.record.Note = json.RawMessage(`{"promotion":{"timeline":3,"lsn":"0/9","id":"p"},"target":"b"}`)
+			before, err := c.record.Value()
+			require.NoError(t, err)
+			_, err = store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Put(lease.KeyLease, before),
+				dcs.Put(lease.KeyLeader, []byte("a"))}})
+			require.NoError(t, err)
+
+			control := postgres.Control{State: c.control, Checkpoint: end}
+			require.NoError(t, agent.Release(t.Context(), store, control, ended))
+
+			snap, err := store.Read(t.Context())
+			require.NoError(t, err)
+			item, _ := snap.Item(lease.KeyLease)
+			if !c.back {
+				require.JSONEq(t, string(before), string(item.Value))
+				return
+			}
+			after, err := lease.ParseRecord(item.Value)
+			require.NoError(t, err)
+			require.Equal(t, []any{lease.Released, "shutdown", uint64(7)}, []any{after.State, after.Proof, after.Epoch})
+			note, err := cluster.ParseNote(after.Note)
+			require.NoError(t, err)
+			require.Equal(t, cluster.Note{Promotion: cluster.Promotion{Timeline: 3, LSN: 9, ID: "p"}, End: c.end}, note)
+			require.Equal(t, c.end.LSN, agent.Decode(snap).Status.Optime)
+			leader, _ := snap.Item(lease.KeyLeader)
+			require.NotEqual(t, dcs.Absent, leader.Version, "it goes with the next take (rule R5)")
+		})
+	}
+}
+
+// archiving is a server whose shutdown ends a WAL file early, for the archive.
+type archiving struct{ *postgrestest.Fake }
+
+func (a archiving) Observe(ctx context.Context) postgres.Status {
+	st := a.Fake.Observe(ctx)
+	if c := &st.Control; c.State == postgres.ControlShutDown {
+		c.Switched = c.Checkpoint.LSN
+		c.Checkpoint.LSN += 16 << 20
+	}
+	return st
+}
+
+// A replica that was away when the leader was shut down lacks a few bytes, and the rest of a WAL file that nobody wrote
+// to: it may lead.
+func TestReleaseAfterASwitch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t)
+		defer b.stop()
+		b.join("a", "b")
+		for _, n := range b.nodes {
+			n.control = archiving{n.fake}
+			b.start(n.name)
+		}
+		b.until("healthy", 20*time.Second, b.healthy)
+		old, other := b.leader(), b.replica()
+		other.cancel()
+		require.NoError(t, <-other.done)
+		require.True(t, old.fake.Write(100))
+		old.cancel()
+		require.NoError(t, <-old.done)
+		old.done <- nil // for stop
+		b.start(other.name)
+		b.until("the other one leads", time.Minute, func() bool { return b.leader() == other })
+	})
+}

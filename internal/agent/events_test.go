@@ -1,0 +1,81 @@
+package agent_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/agent"
+)
+
+// remembered is what all members remember together.
+func (b *bubble) remembered() (all []events.Event) {
+	for _, n := range b.nodes {
+		all = append(all, n.node.Events(time.Time{}, 0).Parse()...)
+	}
+	return all
+}
+
+// The members tell of a switchover together, also when all of them have been started again.
+func TestEventsOfSwitchover(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b", "c")
+		b.until("healthy", 20*time.Second, b.healthy)
+		old, next := b.leader(), b.others()[0]
+		<-time.After(10 * time.Second)
+		asked := time.Now()
+		b.ask(old.name, next.name)
+		b.until("it leads", 10*time.Second, func() bool { return b.leader() == next })
+		b.until("healthy", 20*time.Second, b.healthy)
+		tell := func() {
+			leaders, outages := events.Account(b.remembered(), time.Now())
+			require.GreaterOrEqual(t, len(leaders), 2)
+			require.Equal(t, old.name, leaders[len(leaders)-1].Member)
+			require.Equal(t, next.name, leaders[len(leaders)-2].Member)
+			o := outages[len(outages)-1]
+			require.Equal(t, []string{events.KindSwitchover, old.name, next.name}, []string{o.Kind, o.From, o.To})
+			require.Equal(t, "a switchover is requested: handing over to "+next.name, o.Cause)
+			require.True(t, o.Loss.Certain && o.Loss.Bytes == 0, o.Loss.Text)
+			require.False(t, o.AtMost)
+			require.WithinRange(t, o.Began, asked, o.Ended)
+			require.Less(t, o.Ended.Sub(asked), 5*time.Second)
+		}
+		tell()
+		b.stop()
+		for _, name := range []string{"a", "b", "c"} {
+			b.start(name)
+		}
+		defer b.stop()
+		b.until("healthy", 40*time.Second, b.healthy)
+		tell()
+	})
+}
+
+// A disk that never returns from writing events holds up nothing: no renewal, no switchover, no end of Run.
+func TestEventsOnHungDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		end := make(chan struct{})
+		defer close(end)
+		b := newBubble(t)
+		b.join("a", "b", "c")
+		for _, name := range []string{"a", "b", "c"} {
+			b.nodes[name].prepare = func(n *agent.Node) { n.HangEvents(end) }
+			b.start(name)
+		}
+		b.until("healthy", 20*time.Second, b.healthy)
+		<-time.After(2 * time.Minute)
+		epoch := b.leader().node.Report().Epoch
+		require.EqualValues(t, 1, epoch)
+		next := b.others()[0]
+		b.ask(b.leader().name, next.name)
+		took := b.until("it leads", 10*time.Second, func() bool { return b.leader() == next })
+		require.Less(t, took, 2*time.Second)
+		require.NotEmpty(t, b.remembered())
+		began := time.Now()
+		b.stop()
+		require.Less(t, time.Since(began), 20*time.Second)
+	})
+}

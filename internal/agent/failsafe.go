@@ -1,0 +1,352 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// failsafe is what the loop knows of failsafe mode (lease rules R12 to R14); it is the loop's own but for the voter.
+type failsafe struct {
+	*base
+	peers *peers
+	slots *slots
+	told  *told
+
+	voter atomic.Pointer[voter] // nil before Run has loaded it
+
+	filter atomic.Pointer[requestFilter] // set before voter
+
+	round  *lease.Round  // the last one
+	asked  time.Duration // when it began
+	asking bool
+	enough bool // the last round that ended, or lengthened the deadline, was enough
+	yes    []string
+	no     []string
+
+	voting  bool
+	voted   time.Duration
+	polled  bool
+	about   dcs.Version // the version that was voted on
+	refused []policy.Refusal
+}
+
+var _ rest.Voter = (*Node)(nil)
+
+// Promise, Vote and Accept answer other members, from any goroutine and without the loop.
+func (n *Node) Promise(q lease.PromiseRequest) lease.VoterAnswer {
+	v := n.failsafe.memory()
+	if v.serving() {
+		if err := n.failsafe.requestFilter().checkGrant(q); err != nil {
+			return v.refuse(err)
+		}
+	}
+	return v.Promise(q)
+}
+
+// Vote is rule R13; see Promise.
+func (n *Node) Vote(q lease.VoteRequest) lease.VoterAnswer {
+	v := n.failsafe.memory()
+	if v.serving() {
+		if err := n.failsafe.requestFilter().checkVote(q); err != nil {
+			return v.refuse(err)
+		}
+	}
+	return v.Vote(q)
+}
+
+// Accept answers a Patroni leader; see Promise.
+func (n *Node) Accept(leader string) (wal.LSN, error) {
+	v := n.failsafe.memory()
+	if v.serving() && !v.primary.Load() { // A primary refuses every sender, in Patroni's words.
+		if err := n.failsafe.requestFilter().checkPatroniLeader(leader); err != nil {
+			return 0, err
+		}
+	}
+	return v.Accept(leader)
+}
+
+// open loads what this member has promised.
+func (f *failsafe) open() {
+	f.filter.Store(openRequestFilter(f.around.Votes, f.host, f.log, f.config.TTL))
+	f.voter.Store(openVoter(f.around.Votes, f.guard.BootID, f.host, f.log, f.config.TTL))
+}
+
+// memory is that; nil before it is loaded.
+func (f *failsafe) memory() *voter { return f.voter.Load() }
+
+// requestFilter returns the filter for other members' requests. It is not nil once the voter is loaded.
+func (f *failsafe) requestFilter() *requestFilter { return f.filter.Load() }
+
+// observeFailsafe takes in what a read of the store says about failsafe mode.
+func (f *failsafe) observeFailsafe() {
+	now, on := f.host.Now(), f.config.FailsafeMode
+	f.lease.SetFailsafe(on, now)
+	if m := f.store.Failsafe.Members; len(m) > 0 {
+		f.lease.KnowMembers(slices.Sorted(maps.Keys(m)))
+	} else if on && !f.store.Initialize.Valid() { // The DCS has lost its keys.
+		f.lease.KnowMembers(f.store.Tracker.failsafeMembers())
+	}
+	r, _, ok, _ := f.lease.Record()
+	v := f.memory()
+	if on {
+		filter := f.filter.Load()
+		filter.update(f.nextFilterState(filter.state.Load()))
+		f.announceVoteAhead()
+	}
+	v.enabled.Store(on)
+	v.ttl.Store(int64(f.config.TTL))
+	if ok {
+		id := f.store.Initialize
+		if !id.Valid() {
+			id.SystemID = ""
+		}
+		v.seen(id.SystemID, r.Stamp(), r.List().Has(f.cfg.Name))
+	}
+	if _, open := f.lease.Open(); open && (on || len(r.Members) > 0) {
+		members, unanimous := policy.FailsafeList(f.store.Cluster, f.config.Dynamic, policy.ListHolder{
+			Self: f.cfg.Name, Voteless: f.voteless(), List: r.Members, All: r.Unanimous, Answering: now - f.store.Since,
+		})
+		f.lease.WantMembers(lease.List{Members: members, Unanimous: unanimous})
+	}
+}
+
+// tellVoter tells the voter what it cannot see. closed is certain only while the guard answers.
+func (f *failsafe) tellVoter() {
+	v := f.memory()
+	st := f.guard.State
+	v.closed.Store(f.guard.Err == nil && !st.Open)
+	v.primary.Store(f.server.Answered && f.server.Role == postgres.RolePrimary ||
+		st.Postmaster.Running && st.Postmaster.Primary)
+	v.lsn.Store(uint64(f.server.Position().LSN))
+}
+
+// failsafeKey is the copy of the list for Patroni members, to travel with the renewal that changes it.
+func (f *failsafe) failsafeKey(members []string) []dcs.Op {
+	if !f.config.FailsafeMode {
+		return nil
+	}
+	urls := policy.FailsafeURLs(f.store.Cluster, members, f.cfg.Name, f.cfg.APIURL)
+	if k := f.store.Failsafe; k.Present && k.Err == nil && maps.Equal(k.Members, urls) {
+		return nil
+	}
+	return []dcs.Op{dcs.Put(cluster.KeyFailsafe, cluster.EncodeFailsafe(urls))}
+}
+
+// failsafeView is what the policy sees.
+func (f *failsafe) failsafeView(now time.Duration) policy.Failsafe {
+	r, _, _, _ := f.lease.Record()
+	v := policy.Failsafe{List: r.Members, Asking: f.asking, Asked: now - f.asked, Voting: f.voting,
+		Voted: now - f.voted}
+	_, open := f.lease.Open()
+	v.Unsettled = open && !f.lease.ListSettled()
+	if f.round != nil && f.round.Epoch == f.lease.epoch() && f.round.Sent > f.lease.Renewed() {
+		v.Yes, v.No, v.Need, v.Enough = f.yes, f.no, r.List().Promises(), f.enough
+	}
+	if b, needed := f.lease.Ballot(f.lease.fresh()); needed {
+		v.Ballot = b.Members
+		if v.Polled = f.polled && f.about == b.Version; v.Polled {
+			v.Refused = f.refused
+		}
+	}
+	m := f.memory().snapshot.Load()
+	v.PromisedTo, v.PromisedFor = m.Promised(now)
+	v.Accepted = m.Accepted(now)
+	v.Voteless = f.voteless()
+	return v
+}
+
+// voteless reports whether this member lost its memory of promises (R14).
+func (f *failsafe) voteless() bool {
+	return f.config.FailsafeMode && !f.memory().snapshot.Load().Joined()
+}
+
+// askedMember is a member to be asked, and what is known of its program.
+type askedMember struct {
+	name, url string
+	patroni   bool // certainly
+	pgregent  bool // certainly
+}
+
+func (f *failsafe) toAsk(names []string) []askedMember {
+	out := make([]askedMember, 0, len(names))
+	for _, name := range names {
+		a := askedMember{name: name, url: f.store.Failsafe.Members[name]}
+		if m, ok := f.store.Member(name); ok {
+			a.patroni, a.pgregent = m.Pgregent == "", m.Pgregent != ""
+			if m.APIURL != "" {
+				a.url = m.APIURL
+			}
+		}
+		out = append(out, a)
+	}
+	return out
+}
+
+func (f *failsafe) question(to string) rest.Question {
+	return rest.Question{Scope: f.cfg.Scope, From: f.cfg.Name, To: to}
+}
+
+// askPromises asks the failsafe list, all at once (R12). The deadline moves as soon as there are enough: a silent
+// member delays nothing.
+func (f *failsafe) askPromises(ctx context.Context) {
+	sent := f.host.Now()
+	r, err := f.lease.Round(sent, f.config.TTL)
+	if f.asking || err != nil {
+		return
+	}
+	if f.round == nil || f.round.Sent <= f.lease.Renewed() {
+		f.yes, f.no, f.enough = nil, nil, false // those were of an earlier silence
+	}
+	f.round, f.asked, f.asking = r, sent, true
+	members := f.toAsk(r.Members)
+	leader := rest.PatroniLeader{Name: f.cfg.Name, ConnURL: f.cfg.ConnURL, APIURL: f.cfg.APIURL,
+		Slots: map[string]uint64{}}
+	for name, at := range f.slots.status().Slots {
+		leader.Slots[name] = uint64(at)
+	}
+	f.settleRound(ctx, r)
+	left := len(members)
+	if left == 0 {
+		f.endRound(r)
+		return
+	}
+	limit := min(askLimit, max(f.lease.Deadline()-lease.FenceHeadStart(f.lease.leaseTTL())-sent, time.Millisecond))
+	for _, m := range members {
+		f.host.Go(func() {
+			call, cancel := f.host.Within(ctx, limit)
+			defer cancel()
+			promised, accepted, reached := f.askPromise(call, m, leader, r.Request)
+			f.post(func() {
+				f.slots.heardOf(m.name, reached)
+				if promised {
+					r.Promised(m.name)
+				} else if accepted {
+					r.Accepted(m.name)
+				}
+				f.settleRound(ctx, r)
+				if left--; left == 0 {
+					f.endRound(r)
+				}
+			})
+		})
+	}
+}
+
+// askPromise asks one member, by its own protocol. r.Request is not changed by anybody.
+func (f *failsafe) askPromise(ctx context.Context, m askedMember, leader rest.PatroniLeader,
+	q lease.PromiseRequest) (promised, accepted bool, reached wal.LSN) {
+	var err error
+	if !m.patroni {
+		var a rest.Promise
+		a, err = rest.AskPromise(ctx, f.peers, m.url, f.question(m.name), q)
+		if err == nil && !a.Yes {
+			err = errors.New(a.Why)
+		} else if err == nil {
+			return true, false, a.LSN
+		}
+	}
+	if m.patroni || errors.Is(err, rest.ErrNoVoter) && !m.pgregent {
+		err = rest.AskPatroni(ctx, f.peers, m.url, leader)
+		if err == nil {
+			return false, true, 0
+		}
+	}
+	f.log.Debug("no promise", "of", m.name, "why", err)
+	return false, false, 0
+}
+
+// settleRound lengthens the deadline once, when the round has promises enough, and hands it to the guard: only then it
+// is worth something.
+func (f *failsafe) settleRound(ctx context.Context, r *lease.Round) {
+	deadline := f.lease.SettleRound(r)
+	if deadline == 0 {
+		return
+	}
+	f.enough, f.yes, f.no = true, r.Yes(), r.No()
+	if err := f.lease.extend(ctx, deadline, r.Sent); err != nil {
+		f.log.Warn("promises could not lengthen the deadline", "error", err)
+	} else {
+		f.told.leadsUntil(f.lease.until())
+	}
+	f.counters["failsafe_rounds_total"]++
+}
+
+func (f *failsafe) endRound(r *lease.Round) {
+	if f.round != r {
+		return
+	}
+	f.asking, f.yes, f.no = false, r.Yes(), r.No()
+	if !r.Enough() {
+		f.enough = false
+		f.counters["failsafe_rounds_failed_total"]++
+		f.log.Warn("too few promises to go on without the store", "of", strings.Join(r.Yes(), ", "), "none of",
+			strings.Join(r.No(), ", "))
+	}
+}
+
+// askVotes asks the failsafe list for votes, this node among them (R13).
+func (f *failsafe) askVotes(ctx context.Context) {
+	b, needed := f.lease.Ballot(f.lease.fresh())
+	if f.voting || !needed {
+		return
+	}
+	f.voting, f.voted = true, f.host.Now()
+	v := f.memory()
+	left := len(b.Members)
+	var refused []policy.Refusal
+	got := func(m string, a lease.VoterAnswer) {
+		f.lease.KnowStamp(a.Known, f.host.Now())
+		if a.Yes {
+			f.lease.Voted(b.Version, m)
+		} else {
+			refused = append(refused, policy.Refusal{Member: m, Why: a.Why})
+		}
+		if left--; left > 0 {
+			return
+		}
+		slices.SortFunc(refused, func(a, b policy.Refusal) int { return strings.Compare(a.Member, b.Member) })
+		f.voting, f.polled, f.about, f.refused = false, true, b.Version, refused
+		f.log.Info("asked for votes", "stamp", b.Request.Stamp.String(), "of", strings.Join(b.Members, ", "), "refused",
+			len(refused))
+	}
+	for _, m := range f.toAsk(b.Members) {
+		f.host.Go(func() {
+			var a lease.VoterAnswer
+			if m.name == f.cfg.Name {
+				f.host.Call(func() { a = v.Vote(b.Request) }) // which writes
+			} else {
+				a = f.askVote(ctx, m, b.Request)
+			}
+			f.post(func() { got(m.name, a) })
+		})
+	}
+	if left == 0 {
+		f.voting, f.polled, f.about, f.refused = false, true, b.Version, nil
+	}
+}
+
+func (f *failsafe) askVote(ctx context.Context, m askedMember, q lease.VoteRequest) lease.VoterAnswer {
+	if m.patroni {
+		return lease.VoterAnswer{Why: "it is a Patroni member"}
+	}
+	call, cancel := f.host.Within(ctx, askLimit)
+	defer cancel()
+	a, err := rest.AskVote(call, f.peers, m.url, f.question(m.name), q)
+	if err != nil {
+		return lease.VoterAnswer{Why: "it does not answer: " + err.Error()}
+	}
+	return a
+}

@@ -1,0 +1,250 @@
+package agent_test
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/callbacks"
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+)
+
+// freeze makes the store silent for every node.
+func (b *bubble) freeze() {
+	for _, n := range b.nodes {
+		n.store.Inject(memory.Hang, 0)
+	}
+}
+
+func (b *bubble) thaw() {
+	for _, n := range b.nodes {
+		n.store.Clear()
+	}
+}
+
+func (b *bubble) listed() []string {
+	c, err := b.leader().node.ReadCluster(b.t.Context())
+	require.NoError(b.t, err)
+	var names []string
+	for name := range c.Failsafe.Members {
+		names = append(names, name)
+	}
+	return names
+}
+
+// outage is how long no write was acknowledged during d.
+func (b *bubble) outage(d time.Duration) time.Duration {
+	var down time.Duration
+	const step = 50 * time.Millisecond
+	for range d / step {
+		wrote := false
+		for _, n := range b.nodes {
+			wrote = n.fake.Write(1) || wrote
+		}
+		if !wrote {
+			down += step
+		}
+		<-time.After(step)
+		synctest.Wait()
+	}
+	return down
+}
+
+// The store is silent for more than two ttl. With failsafe mode, the default of a new cluster, there is no write
+// outage, also with one replica of two down; without it the leader ends, and one clean return follows.
+func TestStoreFrozen(t *testing.T) {
+	for name, c := range map[string]struct {
+		bootstrap map[string]any
+		replicas  int // how many of two are down
+		outage    bool
+	}{
+		"failsafe":                    {nil, 0, false},
+		"failsafe, a replica down":    {nil, 1, false},
+		"failsafe, both down":         {nil, 2, true},
+		"no failsafe":                 {map[string]any{"failsafe_mode": false}, 0, true},
+		"failsafe, Patroni's timings": {map[string]any{"ttl": 30, "loop_wait": 10, "retry_timeout": 10}, 0, false},
+		"failsafe, ttl 4":             {map[string]any{"ttl": 4, "loop_wait": 1, "retry_timeout": 1}, 0, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newBubbleWith(t, c.bootstrap, "a", "b", "c")
+				defer b.stop()
+				b.until("healthy", 40*time.Second, b.healthy)
+				l := b.leader()
+				if v, ok := c.bootstrap["failsafe_mode"]; !ok || v == true {
+					b.until("the list is complete", 40*time.Second, func() bool { return len(b.listed()) == 3 })
+					b.until("it is reported", 20*time.Second, func() bool {
+						f := l.node.Report().Failsafe
+						return f != nil && len(f.List) == 3 && f.Votes == 2
+					})
+				}
+				for name := range b.nodes {
+					if name != l.name && b.down.count() < c.replicas {
+						b.down.set(true, name)
+					}
+				}
+				b.freeze()
+				ttl := l.node.Report().TTL
+				down := b.outage(5 * ttl / 2)
+				t.Logf("no writer for %v of %v", down, 5*ttl/2)
+				if c.outage {
+					require.Greater(t, down, ttl)
+				} else {
+					require.Zero(t, down, b.status())
+					require.True(t, l.node.Report().FailsafeActive)
+					require.Equal(t, "failsafe-active", l.node.Report().Reason)
+				}
+				b.down.Clear()
+				b.thaw()
+				b.until("healthy again", 60*time.Second, b.healthy)
+				if !c.outage {
+					b.until("failsafe mode ends", 2*ttl, func() bool { return !l.node.Report().FailsafeActive })
+					require.Equal(t, l, b.leader())
+					require.EqualValues(t, 1, l.fake.State().Timeline)
+				}
+			})
+		})
+	}
+}
+
+// Promises count as a renewal for callbacks, too: a virtual IP that lives as long as the lease stays with the leader.
+func TestCallbacksHearOfPromises(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t)
+		defer b.stop()
+		var until atomic.Int64 // what is applied lasts so long
+		fakes := map[string]*postgrestest.Fake{}
+		for _, name := range []string{"a", "b", "c"} {
+			fakes[name] = b.make(name)
+			b.nodes[name].callbacks = []callbacks.Callback{callbacks.With(callbacks.Func(
+				func(_ context.Context, e callbacks.Event) error {
+					if e.Primary() {
+						until.Store(e.Until.UnixNano())
+					}
+					return nil
+				}), callbacks.Options{Renew: true})}
+		}
+		postgrestest.Join(fakes)
+		for name := range fakes {
+			b.start(name)
+		}
+		b.until("healthy", 20*time.Second, b.healthy)
+		b.until("the list is complete", 20*time.Second, func() bool { return len(b.listed()) == 3 })
+		b.freeze()
+		for range 600 {
+			<-time.After(50 * time.Millisecond)
+			require.Positive(t, time.Until(time.Unix(0, until.Load())), b.status())
+		}
+	})
+}
+
+// The leader alone is cut from the store, and then lost: the others leave it alone as long as they have promised, then
+// one takes with votes.
+func TestLeaderGoesOnAndIsLost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b", "c")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		b.until("the list is complete", 20*time.Second, func() bool { return len(b.listed()) == 3 })
+		old := b.leader()
+		old.store.Inject(memory.Hang, 0)
+		require.Zero(t, b.outage(20*time.Second), b.status())
+		require.Equal(t, old, b.leader())
+		for name := range b.nodes { // nobody answers it any more
+			if name != old.name {
+				b.down.set(true, name)
+			}
+		}
+		b.until("it ends", 10*time.Second, func() bool { return !old.fake.Write(1) })
+		b.down.Clear()
+		b.down.set(true, old.name)
+		took := b.until("another leads", 20*time.Second, func() bool {
+			for _, n := range b.nodes {
+				if n != old && n.fake.Write(1) {
+					return true
+				}
+			}
+			return false
+		})
+		t.Logf("another leads after %v", took)
+		require.False(t, old.fake.Write(1))
+		b.down.Clear()
+		old.store.Clear()
+		b.until("healthy again", 60*time.Second, b.healthy)
+	})
+}
+
+// The store answers reads and refuses writes, as one that is full, or read-only, or that took this user's permission
+// away; or the other way round. The leader is well, and nobody else can take its place: it goes on.
+func TestStoreRefusesHalf(t *testing.T) {
+	writes := []dcs.Call{dcs.CallCommit, dcs.CallOpenSession}
+	for name, c := range map[string]struct {
+		failsafe bool
+		fault    memory.Fault
+		calls    []dcs.Call
+		ttl      int
+	}{
+		"writes":                       {true, memory.Refuse, writes, 8},
+		"writes, sessions too":         {true, memory.Refuse, append(writes, dcs.CallRenew), 8},
+		"writes get no answer":         {true, memory.Hang, writes, 8},
+		"writes, ttl 4":                {true, memory.Refuse, writes, 4},
+		"writes, Patroni's timings":    {true, memory.Refuse, writes, 30},
+		"reads":                        {true, memory.Refuse, []dcs.Call{dcs.CallRead}, 8},
+		"reads, without failsafe mode": {false, memory.Refuse, []dcs.Call{dcs.CallRead}, 8},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newBubbleWith(t, map[string]any{"ttl": c.ttl, "loop_wait": max(1, c.ttl/4),
+					"retry_timeout": max(1, c.ttl/4), "failsafe_mode": c.failsafe}, "a", "b", "c")
+				defer b.stop()
+				b.until("healthy", 90*time.Second, b.healthy)
+				if c.failsafe {
+					b.until("the list is complete", 90*time.Second, func() bool { return len(b.listed()) == 3 })
+				}
+				l := b.leader()
+				for _, n := range b.nodes {
+					n.store.Inject(c.fault, 0, c.calls...)
+				}
+				require.Zero(t, b.outage(time.Duration(c.ttl)*3*time.Second), b.status())
+				require.Equal(t, l, b.leader())
+				b.thaw()
+				b.until("healthy again", 90*time.Second, b.healthy)
+				require.Equal(t, l, b.leader())
+				require.EqualValues(t, 1, l.fake.State().Timeline)
+			})
+		})
+	}
+}
+
+// The lease record is gone and every agent was started anew: nobody knows of an epoch but those who are asked for
+// votes.
+func TestLeaseGoneAndAgentsRestarted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b", "c")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		b.until("the list is complete", 20*time.Second, func() bool { return len(b.listed()) == 3 })
+		for _, n := range b.nodes {
+			n.cancel()
+		}
+		for _, n := range b.nodes {
+			require.NoError(t, <-n.done)
+			n.guard.Replace("another-" + n.name)
+		}
+		s := b.server.Open("/service/demo")
+		_, err := s.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Delete(lease.KeyLease),
+			dcs.Delete(lease.KeyLeader)}})
+		require.NoError(t, err)
+		for name := range b.nodes {
+			b.start(name)
+		}
+		b.until("healthy again", 90*time.Second, b.healthy)
+	})
+}

@@ -1,0 +1,171 @@
+package agent_test
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+)
+
+// following is a store that keeps what its watches show, likes long sessions, and takes a renewal of the lease for one
+// of the session, as the one of Kubernetes.
+type following struct {
+	readStore
+	renewals atomic.Int64
+	old      atomic.Pointer[dcs.Snapshot] // what the watches show while they hear nothing; nil: they hear
+
+	mu    sync.Mutex
+	lease dcs.Version // as last shown,
+	heard time.Time   // and since when it is
+	last  *countedSession
+}
+
+func (s *following) Followed() (dcs.Snapshot, time.Duration, bool) {
+	if old := s.old.Load(); old != nil {
+		return *old, 0, true
+	}
+	snap, err := s.Store.Read(context.Background())
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if it, _ := snap.Item(lease.KeyLease); it.Version != s.lease {
+		s.lease, s.heard = it.Version, time.Now()
+	}
+	return snap, time.Since(s.heard), err == nil
+}
+
+func (s *following) Watch(ctx context.Context, keys ...string) (<-chan struct{}, error) {
+	events, err := s.Store.Watch(ctx, keys...)
+	heard := make(chan struct{}, 1)
+	go func() {
+		defer close(heard)
+		for range events {
+			if s.old.Load() == nil {
+				heard <- struct{}{}
+			}
+		}
+	}()
+	return heard, err
+}
+
+func (s *following) Limits() dcs.Limits {
+	l := s.Store.Limits()
+	l.RestfulTTL = 5 * time.Minute
+	return l
+}
+
+func (s *following) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
+	session, err := s.Store.OpenSession(ctx, ttl)
+	last := &countedSession{Session: session, renewals: &s.renewals}
+	last.renewed.Store(new(time.Now()))
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.last = last
+	return last, err
+}
+
+func (s *following) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
+	sent := time.Now()
+	res, err := s.readStore.Commit(ctx, txn)
+	if _, renews := res.Versions[lease.KeyLease]; renews && err == nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.last.renewed.Store(&sent)
+		return res, s.last.Session.Renew(ctx)
+	}
+	return res, err
+}
+
+type countedSession struct {
+	dcs.Session
+	renewals *atomic.Int64
+	renewed  atomic.Pointer[time.Time]
+}
+
+func (s *countedSession) Renew(ctx context.Context) error {
+	s.renewals.Add(1)
+	s.renewed.Store(new(time.Now()))
+	return s.Session.Renew(ctx)
+}
+
+func (s *countedSession) Renewed() (time.Duration, bool) { return time.Since(*s.renewed.Load()), true }
+
+// Where the store keeps what its watches show, members that have nothing to do ask it for nothing but to renew the
+// lease, and a session now and then. Who has something to do reads first, and a lost leader is replaced as fast as
+// elsewhere. A session that somebody ended is replaced at once.
+func TestFollowing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubbleWith(t, map[string]any{"ttl": 30, "loop_wait": 10, "retry_timeout": 10})
+		stores, fakes := map[string]*following{}, map[string]*postgrestest.Fake{}
+		for _, name := range []string{"a", "b", "c"} {
+			fakes[name] = b.make(name)
+			stores[name] = &following{readStore: readStore{Store: b.nodes[name].store}}
+			b.nodes[name].through = stores[name]
+		}
+		postgrestest.Join(fakes)
+		for name := range fakes {
+			b.start(name)
+		}
+		defer b.stop()
+		b.until("healthy", time.Minute, b.healthy)
+		<-time.After(5 * time.Minute) // what a new cluster has to write is written
+		for _, s := range stores {
+			s.reads.Store(0)
+			s.renewals.Store(0)
+		}
+		<-time.After(20 * time.Minute)
+		for name, s := range stores {
+			require.Zero(t, s.reads.Load(), "reads by %s in 20 minutes, where %s leads", name, b.leader().name)
+			require.LessOrEqual(t, s.renewals.Load(), int64(6), "renewals of its session by %s in 20 minutes", name)
+			require.Equal(t, name == b.leader().name, s.renewals.Load() == 0,
+				"the session of %s has to last, and the leader's does with the lease", name)
+		}
+
+		l := b.leader()
+		snap, err := l.store.Read(t.Context())
+		require.NoError(t, err)
+		key, _ := snap.Item(lease.KeyLeader)
+		b.server.EndSession(key.Session)
+		b.until("it has another session", 15*time.Second, func() bool {
+			snap, err := l.store.Read(t.Context())
+			now, ok := snap.Item(lease.KeyLeader)
+			return err == nil && ok && now.Session != key.Session
+		})
+		require.Same(t, l, b.leader())
+
+		// Watches may lag. In a pause nobody starts a server that has crashed, whoever has not heard of the pause.
+		other := b.others()[0]
+		<-time.After(time.Minute) // it rests again
+		snap, err = other.store.Read(t.Context())
+		require.NoError(t, err)
+		stores[other.name].old.Store(&snap)
+		b.writePause(true)
+		other.fake.Process().Signal(syscall.SIGKILL)
+		<-time.After(5 * time.Second)
+		require.Nil(t, other.fake.Process(), "it acted on what its watches had shown")
+		stores[other.name].old.Store(nil)
+		b.pause(false)
+
+		b.until("healthy again", 20*time.Second, b.healthy)
+		b.ask(l.name, other.name)
+		b.until("the other one leads", 10*time.Second, func() bool { return b.healthy() && b.leader() == other })
+
+		l.cancel()
+		err = <-l.done
+		require.NoError(t, err)
+		l.done <- err // for the end of the test
+		b.until("who has ended leaves the list", 35*time.Second, func() bool {
+			snap, err := other.store.Read(t.Context())
+			_, there := snap.Item("members/" + l.name)
+			return err == nil && !there
+		})
+	})
+}

@@ -1,0 +1,88 @@
+package agent
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/ha/rest"
+)
+
+// status returns the member's failsafe state for GET /patroni, or nil if failsafe mode is not in effect.
+func (f *failsafe) status(v policy.Failsafe) *rest.FailsafeStatus {
+	record, _, _, _ := f.lease.Record()
+	ballot, _ := f.lease.Ballot(f.lease.fresh())
+	if len(record.Members) == 0 && len(ballot.Members) == 0 {
+		return nil
+	}
+	list := record.List()
+	status := &rest.FailsafeStatus{
+		List: list.Members, All: list.Unanimous, Promises: list.Promises(), Votes: list.Votes(),
+		PromisedTo: v.PromisedTo, PromisedFor: v.PromisedFor.Seconds(), PromisedToPatroni: v.Accepted,
+		NoVote: v.Voteless, Ballot: ballot.Members, BallotVotes: ballot.Need,
+	}
+	if stored := f.lease.Stored(); len(stored.Members) > 0 {
+		voter := f.memory().snapshot.Load().State()
+		grantedToOther := v.PromisedTo != "" && voter.Promise.Nonce != stored.Nonce
+		status.RefusesHolder = grantedToOther || voter.Closed.Compare(stored.Stamp()) > 0
+	}
+	return status
+}
+
+// reportUnexpectedGrant reports an outstanding grant that the current leader cannot have requested. The grant stays in
+// effect until it expires (R14).
+func (f *failsafe) reportUnexpectedGrant(v policy.Failsafe) {
+	const subject = "failsafe grant"
+	if v.PromisedTo == "" || !f.config.FailsafeMode {
+		f.problems.set(subject, "")
+		return
+	}
+	record := f.lease.Stored()
+	grant := f.memory().snapshot.Load().State().Promise
+	leader := f.store.Leader.Name
+	otherProcess := record.Nonce != "" && !v.Accepted && grant.Nonce != record.Nonce
+	var faults []string
+	if leader != "" && (v.PromisedTo != leader || otherProcess) {
+		faults = append(faults, "was not requested by the current leader")
+	}
+	if v.PromisedFor > f.filter.Load().state.Load().MaxTTL+ttlTolerance {
+		faults = append(faults, "is longer than ttl")
+	}
+	if len(faults) == 0 {
+		f.problems.set(subject, "")
+		return
+	}
+	f.problems.set(subject, fmt.Sprintf("a failsafe grant of %v to %q is outstanding that %s: until it expires, "+
+		"this member does not vote in a failover; if no former leader requested it, restrict access to the REST API",
+		time.Duration(grant.TTL), v.PromisedTo, strings.Join(faults, " and ")))
+}
+
+// announceVoteAhead tells the lease holder about a vote for a later stamp than the record's, which would make this
+// member refuse its grant requests. The holder then renews with a higher rank (R4d).
+//
+// Safety: the vote still binds. The renewal changes the record's version, so the acquisition that the vote was given
+// for fails its compare-and-swap.
+func (f *failsafe) announceVoteAhead() {
+	record, _, usable, _ := f.lease.Record()
+	voted := f.memory().snapshot.Load().State().Closed
+	if usable && voted.Compare(record.Stamp()) > 0 {
+		f.lease.KnowStamp(voted, f.host.Now())
+	}
+}
+
+// grantLeft returns how long the member's grant remains outstanding, counted from a time in the forecast.
+func (s *survivor) grantLeft(at time.Duration) time.Duration {
+	return max(time.Duration(s.failsafe().PromisedFor*float64(time.Second))-at, 0)
+}
+
+// failsafe returns the failsafe state that the member reported, or the zero value.
+func (s *survivor) failsafe() rest.FailsafeStatus {
+	if own := s.Status.Pgregent; own != nil && own.Failsafe != nil {
+		return *own.Failsafe
+	}
+	return rest.FailsafeStatus{}
+}
+
+// grantsToHolder reports whether a pgregent member would give the current lease holder a grant.
+func (s *survivor) grantsToHolder() bool { return !s.peer.Voteless && !s.failsafe().RefusesHolder }

@@ -1,0 +1,213 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// guard is the guard that this node is connected to, the nth one, and what it said last. The loop replaces one that is
+// gone while tasks still talk to it.
+type guard struct {
+	*common
+	Guard
+	nth int
+	fence.State
+	Err error
+}
+
+// open connects to the guard for the first time.
+func (g *guard) open(ctx, life context.Context, noticed func(fence.Event)) error {
+	to, err := g.around.Machine.OpenGuard(ctx)
+	if err == nil {
+		g.attach(life, to, noticed)
+		g.State, err = g.Guard.State(ctx)
+	}
+	if err != nil {
+		return fmt.Errorf("ha: the guard: %w", err)
+	}
+	g.sayFence(g.State)
+	return nil
+}
+
+// visit has a guard end what an earlier one left, before anybody waits for the store, and says whether something runs
+// under it, or may lead.
+func (g *guard) visit(ctx context.Context) (busy bool) {
+	call, cancel := g.host.Within(ctx, guardAnswer)
+	defer cancel()
+	to := g.cfg.Guard
+	if to != nil {
+		to = outerGuard{to, g.host}
+	} else if opened, err := g.around.Machine.OpenGuard(call); err == nil {
+		to = opened
+		defer func() { _ = to.Close() }()
+	} else {
+		return false // Run says so
+	}
+	s, err := to.State(call)
+	return err == nil && (s.Open || s.Postmaster.Running)
+}
+
+// attach makes to the guard of this node, for as long as life. What an earlier one still has to say does not count.
+func (g *guard) attach(life context.Context, to Guard, noticed func(fence.Event)) {
+	g.Guard = to
+	g.nth++
+	nth := g.nth
+	g.around.Machine.Listen(life, to, func(e fence.Event) {
+		g.host.Do(func() {
+			if g.nth != nth {
+				return
+			}
+			if e.Kind == fence.EventExit || e.Kind == fence.EventGuardLost {
+				g.spells.over(g.host.Now())
+			}
+			if e.Kind == fence.EventGuardLost {
+				g.endUnguarded() // at once: the loop may be waiting for the store
+			}
+			g.post(func() {
+				if g.nth == nth {
+					noticed(e)
+				}
+			})
+		})
+	})
+}
+
+// endUnguarded ends what a guard that is gone has left. The kernel told the postmaster, but not one that is stopped,
+// and not its orphans. A server that was started by hand is nobody's.
+func (g *guard) endUnguarded() {
+	if !g.around.Machine.GuardAlive(g.PID) && !g.Postmaster.Foreign {
+		g.endAll()
+	}
+}
+
+// endAll kills what runs in the data directory, past the guard.
+func (g *guard) endAll() {
+	if err := g.around.Machine.EndAll(); err != nil {
+		g.log.Error("PostgreSQL could not be ended", "error", err)
+	}
+}
+
+// end ends the guard, which has nothing to guard any more. One that stays ends by itself after a while.
+func (g *guard) end(ctx context.Context) {
+	if err := g.within(ctx, time.Second, g.Shutdown); err != nil {
+		g.log.Warn("the guard did not end yet; it ends by itself", "error", err)
+	}
+}
+
+// leave ends the connection, and a guard that guards nothing.
+func (g *guard) leave(ctx context.Context) {
+	if g.Guard == nil {
+		return
+	}
+	if !g.Open && !g.Postmaster.Running {
+		g.end(ctx)
+	}
+	_ = g.Close()
+}
+
+func (g *guard) process() policy.Process {
+	switch {
+	case g.Err != nil:
+		return policy.ProcessUnknown
+	case g.Postmaster.Running && g.Postmaster.Foreign && !g.Postmaster.Primary:
+		return policy.ProcessForeign
+	case g.Postmaster.Running:
+		return policy.ProcessRunning
+	case g.Orphans > 0:
+		return policy.ProcessOrphans
+	default:
+		return policy.ProcessNone
+	}
+}
+
+// ask asks the guard how things stand, over a socket on this host. A guard that is gone is replaced, and its PostgreSQL
+// went with it. It says whether this is another one.
+func (g *guard) ask(ctx context.Context, noticed func(fence.Event)) (other bool) {
+	call, cancel := g.host.Within(ctx, guardAnswer)
+	defer cancel()
+	if g.Err != nil {
+		if next, err := g.around.Machine.OpenGuard(call); err == nil {
+			_ = g.Close()
+			g.attach(ctx, next, noticed)
+		}
+	}
+	st, err := g.Guard.State(call)
+	if g.Err = err; err != nil {
+		return false
+	}
+	other = st.Nonce != g.Nonce
+	if other || !slices.Equal(st.Rungs, g.Rungs) || st.Problem != g.Problem {
+		g.sayFence(st)
+	}
+	g.State = st
+	return other
+}
+
+// lost notes that the connection is.
+func (g *guard) lost() {
+	g.Err = errors.New("the connection to the guard is lost")
+	if g.around.Machine.GuardAlive(g.PID) {
+		g.log.Warn("the connection to the guard is lost; it goes on guarding")
+		return
+	}
+	g.log.Error("the guard is gone, and PostgreSQL with it")
+}
+
+// findForeign looks for a postmaster in the data directory that our guard did not start, and puts the guard in charge.
+// It says whether it did.
+func (g *guard) findForeign(ctx context.Context, seen postgres.Status) bool {
+	if g.Err != nil || g.Postmaster.Running || g.Orphans > 0 || seen.Control.PostmasterPIDNow == 0 && !seen.Answered {
+		return false
+	}
+	pid, ok := g.around.Machine.FindPostmaster()
+	if !ok {
+		return false
+	}
+	if err := g.within(ctx, guardAnswer, func(ctx context.Context) error { return g.Adopt(ctx, pid) }); err != nil {
+		g.log.Warn("a postmaster that the guard did not start could not be put under it", "pid", pid, "error", err)
+		return false
+	}
+	g.log.Warn("a postmaster that the guard did not start is under it now; the fence is weaker until PostgreSQL is restarted", "pid", pid)
+	return true
+}
+
+// guardAnswer is how long the guard, a process on this host, may take to answer the loop.
+const guardAnswer = 500 * time.Millisecond
+
+func (g *guard) guardExtend(ctx context.Context, t fence.Term) error {
+	return g.within(ctx, guardAnswer, func(ctx context.Context) error { return g.Extend(ctx, t) })
+}
+
+// sayFence tells which rungs are active and what they guarantee.
+func (g *guard) sayFence(st fence.State) {
+	log := g.log.Info
+	if !st.Bounded {
+		log = g.log.Warn
+	}
+	log("the fence", "rungs", strings.Join(rungNames(st), ","), "guarantee", st.Guarantee, "guard", st.PID)
+	if st.Problem != "" {
+		g.log.Info("a part of the fence is not active", "problem", st.Problem)
+	}
+}
+
+func rungNames(st fence.State) []string {
+	names := make([]string, len(st.Rungs))
+	for i, r := range st.Rungs {
+		names[i] = string(r)
+	}
+	return names
+}
+
+func (g *guard) fenceReport() rest.Fence {
+	return rest.Fence{Rungs: rungNames(g.State), Bounded: g.Bounded && g.Err == nil, Guarantee: g.Guarantee,
+		Problem: g.Problem, Required: g.cfg.FenceRequired}
+}

@@ -1,0 +1,49 @@
+package agent_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/dcs/memory"
+)
+
+// A second Run returns at once and leaves the first one alone.
+func TestRunTwice(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b")
+		defer b.stop()
+		<-time.After(time.Second)
+		require.ErrorContains(t, b.nodes["a"].node.Run(t.Context()), "may be called once")
+		b.until("healthy", 20*time.Second, b.healthy)
+		require.ErrorContains(t, b.leader().node.Run(t.Context()), "may be called once")
+		before := b.leader()
+		before.cancel()
+		b.until("it hands over", 20*time.Second, func() bool { l := b.leader(); return l != nil && l != before })
+	})
+}
+
+// A leader that is to end does so in order while the store refuses everything: no renewal gets through, and none is
+// needed for that.
+func TestStopWhileTheStoreRefuses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		l := b.leader()
+		for _, n := range b.nodes {
+			n.store.Inject(memory.Refuse, 0, dcs.CallRead, dcs.CallCommit, dcs.CallOpenSession, dcs.CallRenew)
+		}
+		<-time.After(4 * time.Second) // a renewal is overdue
+		began := time.Now()
+		l.cancel()
+		err := <-l.done
+		l.done <- nil // for stop
+		require.NoError(t, err)
+		require.Less(t, time.Since(began), 10*time.Second)
+		require.Nil(t, l.fake.Process())
+	})
+}

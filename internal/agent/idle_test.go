@@ -1,0 +1,83 @@
+package agent_test
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+)
+
+// readStore counts what a node reads.
+type readStore struct {
+	dcs.Store
+	reads atomic.Int64
+}
+
+func (s *readStore) Read(ctx context.Context) (dcs.Snapshot, error) {
+	s.reads.Add(1)
+	return s.Store.Read(ctx)
+}
+
+// newIdle is a healthy cluster of three that has nothing to do, and what its members read.
+func newIdle(t *testing.T) (*bubble, map[string]*readStore) {
+	b := newBubbleWith(t, map[string]any{"ttl": 30, "loop_wait": 10, "retry_timeout": 10})
+	stores, fakes := map[string]*readStore{}, map[string]*postgrestest.Fake{}
+	for _, name := range []string{"a", "b", "c"} {
+		fakes[name] = b.make(name)
+		n := b.nodes[name]
+		stores[name] = &readStore{Store: n.store}
+		n.through = stores[name]
+	}
+	postgrestest.Join(fakes)
+	for name := range fakes {
+		b.start(name)
+	}
+	b.until("healthy", time.Minute, b.healthy)
+	<-time.After(5 * time.Minute) // what a new cluster has to write is written
+	return b, stores
+}
+
+// Where nothing happens, each member reads the store once for each renewal of the lease: the leader, too, which has
+// read before it. More would be paid for all day.
+func TestIdleCost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, stores := newIdle(t)
+		defer b.stop()
+		for _, s := range stores {
+			s.reads.Store(0)
+		}
+		const minutes = 20
+		<-time.After(minutes * time.Minute)
+		for name, s := range stores {
+			require.InDelta(t, 6, float64(s.reads.Load())/minutes, 0.2, "reads per minute by %s, where %s leads", name,
+				b.leader().name)
+		}
+	})
+}
+
+// A leader does not take somebody else's change of the lease record for its own renewal: it reads at once, long before
+// it renews again.
+func TestLeaseDeletedUnderItsLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, stores := newIdle(t)
+		defer b.stop()
+		l := b.leader()
+		mine := &stores[l.name].reads
+		mine.Store(0)
+		b.until("it renews", 11*time.Second, func() bool { return mine.Load() > 0 })
+		<-time.After(3 * time.Second)
+		mine.Store(0)
+		_, err := b.server.Open("/service/demo").Commit(t.Context(),
+			dcs.Txn{Then: []dcs.Op{dcs.Delete(lease.KeyLease)}})
+		require.NoError(t, err)
+		b.until("it looks", time.Second, func() bool { return mine.Load() > 0 })
+		b.until("somebody leads again", 2*time.Minute, b.healthy)
+	})
+}

@@ -1,0 +1,104 @@
+package agent_test
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// lockable is a server that can reject the agent's login, and that has no parameter "no_such".
+type lockable struct {
+	postgres.Controller
+	locked atomic.Bool
+}
+
+func (l *lockable) Observe(ctx context.Context) postgres.Status {
+	st := l.Controller.Observe(ctx)
+	if !l.locked.Load() {
+		return st
+	}
+	return postgres.Status{At: st.At, Data: st.Data, Control: st.Control, Err: errors.New("rejected"), LockedOut: "rejected"}
+}
+
+func (l *lockable) Glance(ctx context.Context) postgres.Status { return l.Observe(ctx) }
+
+func (l *lockable) Configure(ctx context.Context, s postgres.Settings, role postgres.Role,
+	up postgres.Upstream) (postgres.Configured, error) {
+	done, err := l.Controller.Configure(ctx, s, role, up)
+	done.Refused = append(done.Refused, postgres.Refused{Setting: "no_such", Unknown: true})
+	return done, err
+}
+
+func lockableBubble(t *testing.T) *bubble {
+	b := newBubble(t)
+	b.join("a", "b")
+	for name, n := range b.nodes {
+		n.control = &lockable{Controller: n.fake}
+		b.start(name)
+	}
+	b.until("healthy", time.Minute, b.healthy)
+	return b
+}
+
+func TestStatusWhileAgentIsLockedOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := lockableBubble(t)
+		defer b.stop()
+		leader, replica := b.leader(), b.others()[0]
+		lock := func(n *bubbleNode, locked bool) {
+			n.control.(*lockable).locked.Store(locked)
+			b.until("noticed", time.Minute, func() bool {
+				return locked == (n.node.Report().Reason == string(policy.ReasonNotAnswering))
+			})
+		}
+		check := func(n *bubbleNode, path string) int {
+			response := httptest.NewRecorder()
+			rest.NewHandler(n.node, rest.Options{}).ServeHTTP(response, httptest.NewRequest(http.MethodGet, path, nil))
+			return response.Code
+		}
+
+		lock(leader, true)
+		<-time.After(time.Minute)
+		require.Equal(t, cluster.StateRunning, leader.node.Report().State)
+		require.Equal(t, cluster.RolePrimary, leader.node.Report().Role)
+		require.Equal(t, http.StatusOK, check(leader, "/primary"))
+		snap, answers := viewFromOutside(t, b)
+		require.True(t, agent.NewOverview("demo", snap, answers, time.Now()).Writes)
+		require.Equal(t, leader.name, forecastFromOutside(t, b, replica.name).Leader)
+		lock(leader, false)
+
+		lock(replica, true)
+		require.Equal(t, cluster.StateUnknown, replica.node.Report().State)
+		require.Equal(t, http.StatusServiceUnavailable, check(replica, "/primary"))
+		require.False(t, forecastFromOutside(t, b, leader.name).Writes)
+		lock(replica, false)
+	})
+}
+
+func TestUnknownParameterIsOneWarning(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := lockableBubble(t)
+		<-time.After(2 * time.Minute)
+		for _, n := range b.nodes {
+			require.Empty(t, n.node.Report().Problems)
+		}
+		b.stop()
+		for _, n := range b.nodes {
+			require.Equal(t, 1, strings.Count(n.logged.String(), "no_such"))
+		}
+	})
+}

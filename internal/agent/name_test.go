@@ -1,0 +1,132 @@
+package agent_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// A second node under a name that is in use does not start, and says why; the first one goes on. One whose agent comes
+// back does.
+func TestNameIsTaken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		first := b.nodes["b"]
+		other := newBubble(t) // on another machine, with the same store
+		other.server, other.nodes["b"] = b.server, nil
+		other.make("b")
+		second := other.nodes["b"]
+		second.peers = b
+		other.start("b")
+		err := <-second.done
+		require.ErrorIs(t, err, agent.ErrNameTaken)
+		require.ErrorContains(t, err, `"b" answers at http://b/patroni; give this node another name`)
+		require.Empty(t, second.fake.Calls(), "nothing was touched")
+		b.until("healthy still", time.Second, b.healthy)
+
+		first.node.Detach()
+		require.NoError(t, <-first.done)
+		ended := first.node
+		first.peers = ending{b, ended}
+		b.start("b")
+		b.until("back", 20*time.Second, b.healthy)
+	})
+}
+
+// Two nodes of one name that cannot find each other by the REST API, which nobody serves, say so both, until one is
+// gone.
+func TestTwoOfOneName(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		b.down.set(true, "a", "b")
+		other := newBubble(t)
+		other.server = b.server
+		other.make("b")
+		second := other.nodes["b"]
+		second.fake.SetPlaces(postgres.Places{DataDir: "/elsewhere"})
+		second.peers = b
+		other.start("b")
+		const text = "two nodes run as member b of demo"
+		b.until("both say so", 20*time.Second, func() bool { return b.nodes["b"].says(text) && second.says(text) })
+		require.False(t, b.nodes["a"].says(text))
+		second.cancel()
+		require.NoError(t, ended(t, second))
+		b.until("it is over", 2*time.Minute, func() bool { return !b.nodes["b"].says(text) })
+		require.Equal(t, 2, strings.Count(b.nodes["b"].logged.String(), text), "once, and that it is over")
+	})
+}
+
+// Who waits for the store to say whether the name is free waits for nobody's server: an agent that comes back while the
+// store is silent has a lease to keep, by promises of the others.
+func TestNameIsNotWaitedForBesideAServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		a := b.leader()
+		a.node.Detach()
+		require.NoError(t, <-a.done)
+		b.freeze()
+		a.prepare = func(n *agent.Node) {
+			soon, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+			defer cancel()
+			require.NoError(t, n.CheckName(soon))
+		}
+		b.start(a.name)
+		b.thaw()
+		b.until("healthy again", 20*time.Second, b.healthy)
+	})
+}
+
+// ending answers for a node that has ended, whose program serves its API still.
+type ending struct {
+	*bubble
+	node *agent.Node
+}
+
+func (e ending) Status(ctx context.Context, apiURL string) (rest.Status, error) {
+	if !strings.HasPrefix(apiURL, "http://b/") {
+		return e.bubble.Status(ctx, apiURL)
+	}
+	r := e.node.Report()
+	return rest.Status{Name: r.Name, Pgregent: &rest.PgregentStatus{Instance: r.Instance}}, nil
+}
+
+// Scripts of an importer that panic, or that return when they like, delay a switchover by their limit and cost nothing
+// else.
+func TestScriptsOfOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubbleWith(t, map[string]any{"primary_stop_timeout": 7}, "a", "b")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		never := make(chan struct{})
+		defer close(never)
+		for _, stop := range []func(context.Context) error{
+			func(context.Context) error { panic("no such host") },
+			func(context.Context) error { <-never; return nil },
+		} {
+			old := b.leader()
+			old.scripts.set(func(s *bubbleScripts) { s.beforeStop = stop })
+			c, err := old.node.ReadCluster(t.Context())
+			require.NoError(t, err)
+			f := c.Failover
+			f.Leader = old.name
+			require.NoError(t, old.node.WriteFailover(t.Context(), f, nil))
+			b.until("the other leads", 15*time.Second, func() bool { l := b.leader(); return l != nil && l != old })
+			old.scripts.set(func(s *bubbleScripts) { s.beforeStop = nil })
+			b.until("healthy again", 20*time.Second, b.healthy)
+		}
+	})
+}

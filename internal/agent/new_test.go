@@ -1,0 +1,63 @@
+package agent_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+)
+
+func complete() agent.Config {
+	fake := postgrestest.NewFake()
+	fake.SetPlaces(postgres.Places{DataDir: "/srv/pg", StateDir: "/srv/pg.pgregent",
+		ConnURL: "postgres://pg1:5432/postgres"})
+	return agent.Config{Name: "a", Scope: "demo", Store: memory.NewServer(dcs.ProcessClock()).Open("/service/demo"), Postgres: fake}
+}
+
+// A program whose cluster could never be created is told so at once, with the key that is wrong.
+func TestNewRefusesBootstrap(t *testing.T) {
+	c := complete()
+	c.Bootstrap = map[string]any{"ttl": "thirty", "loop_wait": 10 * time.Second, "retry_timeout": 3,
+		"postgresql": map[string]any{"parameters": []any{"work_mem"}}, "citus": map[string]any{"group": 0}}
+	_, err := agent.New(c)
+	require.ErrorContains(t, err, `Config.Bootstrap: ttl is "thirty", expected a whole number of seconds`)
+	require.ErrorContains(t, err, `Config.Bootstrap: loop_wait is 10s, expected a whole number of seconds`)
+	require.ErrorContains(t, err, "Config.Bootstrap: postgresql.parameters is a list")
+	require.ErrorContains(t, err, "Config.Bootstrap: citus")
+	require.NotContains(t, err.Error(), "retry_timeout")
+	c.JoinAnyway = true
+	_, err = agent.New(c)
+	require.NoError(t, err)
+}
+
+// Mappings and lists are taken as a Go program writes them.
+func TestNewTakesGoTypes(t *testing.T) {
+	c := complete()
+	c.Bootstrap = map[string]any{"ttl": int64(20), "postgresql": map[string]any{
+		"parameters": map[string]string{"work_mem": "8MB"}, "pg_hba": []string{"local all all trust"}},
+		"ignore_slots": []map[string]string{{"name": "mine"}}, "slots": nil}
+	_, err := agent.New(c)
+	require.NoError(t, err)
+}
+
+// What only a running node can do is answered at once by one that does not run.
+func TestRequestsBeforeRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		node, err := agent.New(complete())
+		require.NoError(t, err)
+		began := time.Now()
+		require.False(t, node.CancelReinitialize())
+		require.False(t, node.CancelRestart())
+		require.ErrorContains(t, node.Reinitialize(rest.ReinitializeRequest{}), "has not started")
+		require.ErrorContains(t, node.ScheduleRestart(rest.RestartRequest{At: began}), "has not started")
+		require.Zero(t, time.Since(began))
+	})
+}

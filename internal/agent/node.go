@@ -1,0 +1,357 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/callbacks"
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/logqueue"
+)
+
+// Node is one member of a cluster. New makes it, Run runs it; the other exported methods may be called from any
+// goroutine at any time.
+//
+// It consists of parts. Each owns its data: nobody else changes it, and the others read no more of it than what begins
+// with a capital.
+type Node struct {
+	*base
+	past      past
+	supply    supply
+	slots     slots
+	archive   archive
+	tasks     tasks
+	bootstrap bootstrap
+	peers     peers
+	failsafe  failsafe
+	wishes    wishes
+	commits   commits
+	scripts   scripts
+	told      told
+	report    report
+	former    former
+	reach     reach
+	glance    glance
+	memories  memories
+	diary     diary
+
+	revocation revocation
+	rollback   rollback
+
+	stopping  bool
+	stopAt    time.Duration // when it was asked to end
+	orphaned  bool          // it ends because its store was closed
+	detaching bool          // Run is to return and to leave everything as it is
+}
+
+// base are the parts that the others work with: they know nothing of those.
+type base struct {
+	*common
+	store    store
+	config   config
+	guard    guard
+	lease    held
+	postgres controller
+	server   server
+}
+
+// assemble gives every part what it works with.
+func (n *Node) assemble() {
+	b, c := n.base, n.common
+	b.store.common, b.guard.common, b.postgres.common = c, c, c
+	b.store.Tracker.common = c
+	b.config.common, b.config.store = c, &b.store
+	b.lease.common, b.lease.store, b.lease.config, b.lease.guard = c, &b.store, &b.config, &b.guard
+	b.server.common, b.server.store, b.server.config, b.server.postgres = c, &b.store, &b.config, &b.postgres
+	n.past.base, n.supply.base, n.tasks.base, n.peers.base, n.wishes.base, n.scripts.base = b, b, b, b, b, b
+	n.commits.base, n.commits.server = b, &b.server
+	n.failsafe.base, n.failsafe.peers = b, &n.peers
+	n.failsafe.slots, n.failsafe.told = &n.slots, &n.told
+	n.slots.base, n.slots.peers, n.slots.archive = b, &n.peers, &n.archive
+	n.archive.base = b
+	n.former.base, n.former.past = b, &n.past
+	n.reach.base, n.reach.peers = b, &n.peers
+	n.diary.base = b
+	n.rollback = rollback{base: b, past: &n.past, peers: &n.peers}
+	n.told.common, n.report.common = c, c
+	n.revocation.base, n.revocation.peers, n.revocation.report = b, &n.peers, &n.report
+}
+
+// NewOn is New for a node in other surroundings, such as a model of them. Of c it takes what is not among those.
+func NewOn(c Config, around Surroundings) *Node {
+	log := c.Log.With("member", c.Name)
+	n := &Node{
+		base: &base{
+			common: &common{cfg: c, around: around, host: around.Host, log: log, problems: problems{log: log},
+				counters: counters{},
+				trace:    &tracer{clock: around.Host.Now, date: around.Host.Date}, spells: &spells{}},
+			store:    store{Store: around.Store, decode: around.Decode},
+			postgres: controller{Controller: around.Postgres},
+			server:   server{full: map[string]bool{}, looks: looks{begun: -observeIdle - observeStale, asked: -1}},
+			config: config{
+				Dynamic:  cluster.ParseDynamic(bootstrapConfig(c.Bootstrap)),
+				Bad:      faultTexts(cluster.Refused(nil, c.Bootstrap)),
+				Settings: mergeSettings(c.Local, nil),
+			},
+		},
+		peers:    peers{Peers: around.Peers, answers: map[string]answer{}},
+		scripts:  scripts{Scripts: around.Scripts},
+		told:     told{keys: map[string]dcs.Op{}, callbacks: callbacks.NewRunner(c.Callbacks, log)},
+		failsafe: failsafe{voted: -time.Hour},
+		reach:    reach{tried: map[string]try{}},
+	}
+	if n.around.Decide == nil {
+		n.around.Decide = policy.Decide
+	}
+	if n.store.decode == nil {
+		n.store.decode = new(Decoder).Decode
+	}
+	n.assemble()
+	n.report.Store(&rest.Report{
+		PgregentStatus: rest.PgregentStatus{Instance: n.around.Instance, Version: c.Version,
+			Reason: rest.ReasonStarting},
+		Name: c.Name, Scope: c.Scope, Tags: c.Tags, State: cluster.StateStopped, Role: cluster.RoleUninitialized,
+		LoopAt: n.host.Date()})
+	return n
+}
+
+// Run runs the member until ctx ends, then hands the leadership over, stops PostgreSQL (unless the cluster is paused),
+// and returns nil. It returns an error when the node cannot go on at all: another member runs under this name, the
+// state folder or the guard cannot be used. When the store is closed meanwhile, it stops PostgreSQL and returns
+// dcs.ErrClosed. Run may be called once.
+func (n *Node) Run(ctx context.Context) (err error) {
+	n.host.Do(func() {
+		if n.began {
+			err = errors.New("ha: Run may be called once: make another Node, when the first one has returned")
+			return
+		}
+		n.began = true
+		if ctx.Err() != nil {
+			n.stopping, n.stopAt = true, n.host.Now() // before it claims anything
+		}
+		defer context.AfterFunc(ctx, n.Stop)()
+		err = n.work(ctx)
+	})
+	logqueue.Flush(n.log, logFlush)
+	return err
+}
+
+// logFlush is how long the end of Run waits for a log that stands still.
+const logFlush = time.Second
+
+// Stop asks Run to hand over and to return, as the end of its context does.
+func (n *Node) Stop() {
+	n.news(func() {
+		if !n.stopping {
+			n.stopping, n.stopAt = true, n.host.Now()
+		}
+	})
+}
+
+func (n *Node) work(ctx context.Context) error {
+	defer n.resign()
+	// The loop outlives ctx: the orderly end needs the store and PostgreSQL.
+	life, end := n.host.Within(context.WithoutCancel(ctx), forever)
+	defer end()
+	// The guard first: it ends what an earlier one left, and that waits for no store.
+	err := n.open(ctx, life)
+	if err == nil || errors.Is(err, fence.ErrInUse) {
+		if taken := n.peers.checkName(ctx); taken != nil {
+			n.guard.leave(life)
+			return taken
+		}
+	}
+	if err != nil && ctx.Err() != nil {
+		return nil // asked to end before it had begun: what runs already has its deadline
+	}
+	if err != nil {
+		return err
+	}
+	n.host.Go(func() { n.server.observe(life) })
+	n.host.Go(func() { n.revocation.listen(life) })
+	watched := n.around.Watch(life, n.store.changed)
+	err = n.turns(life)
+	n.diary.close(context.WithoutCancel(ctx), n.lastWords(err), n.detaching)
+	end()
+	n.host.Call(watched)
+	n.host.Await(context.WithoutCancel(ctx), forever, func() bool { return n.server.Blind })
+	n.config.awaitCopy()
+	n.store.Tracker.awaitSave(context.WithoutCancel(ctx))
+	n.host.Call(n.told.close) // an address that moves is theirs until the guard is left
+	_ = n.guard.Close()
+	return err
+}
+
+// open connects to the guard, and loads what survived. What is begun here ends with life.
+func (n *Node) open(ctx, life context.Context) error {
+	if err := n.past.open(); err != nil {
+		return err
+	}
+	n.diary.open(n.past.SystemID != "")
+	n.config.load()
+	n.store.Tracker.load()
+	n.scripts.configureScripts()
+	if err := n.guard.open(ctx, life, n.onGuard); err != nil {
+		return err
+	}
+	n.failsafe.open()
+	n.lease.newLease()
+	if _, open := n.lease.Open(); open { // a primary that ran on: what follows it ends with its deadline, too
+		n.told.leadsUntil(n.lease.until())
+	}
+	return nil
+}
+
+// resign takes the name back: who asks from now on hears that nobody runs here.
+func (n *Node) resign() {
+	n.report.change(func(r *rest.Report) { r.Instance = "" })
+	n.ended = true
+}
+
+func (n *Node) turns(life context.Context) error {
+	hot := 0     // turns in a row that changed something
+	n.takeNews() // it may have been asked to end already
+	for turn := 0; ; turn++ {
+		d, again := n.turn(life)
+		n.endWithStore()
+		if turn == 0 && n.cfg.Ready != nil {
+			go n.tellReady()
+		}
+		if n.detaching && n.tasks.Current == nil {
+			n.log.Info("detached: the guard and PostgreSQL go on, a primary until its deadline if no agent comes back")
+			return nil
+		}
+		if n.stopping && d.Reason == policy.ReasonStopped {
+			if n.config.Pause && n.cfg.TakesAll {
+				return n.stopPostgres(life, n.server.planShutdown(life, ""))
+			}
+			if !n.config.Pause {
+				n.guard.end(life)
+			}
+			return n.closedTooEarly()
+		}
+		if hot++; !again {
+			hot = 0
+		}
+		if !n.wait(life, d.Wake, hot) {
+			return fmt.Errorf("ha: %s did not stop in order within %v (%s: %s); the guard fences what is left at its deadline",
+				n.cfg.Name, n.cfg.StopTimeout, d.Reason, d.Detail)
+		}
+	}
+}
+
+func (n *Node) tellReady() {
+	if err := caught(func() error { n.cfg.Ready(); return nil }); err != nil {
+		n.log.Error("Config.Ready has failed", "error", err)
+	}
+}
+
+// endWithStore ends a node whose store was closed: nobody could renew its lease any more.
+func (n *Node) endWithStore() {
+	if n.store.Closed && !n.stopping && !n.detaching {
+		n.log.Error("the store was closed while this node runs: it stops PostgreSQL and ends")
+		n.stopping, n.stopAt, n.orphaned = true, n.host.Now(), true
+	}
+}
+
+// closedTooEarly is the error of a Run that could not do its work because the store was closed.
+func (n *Node) closedTooEarly() error {
+	if !n.store.Closed || !n.orphaned && !n.lease.Unreleased() {
+		return nil
+	}
+	return fmt.Errorf("ha: %w: close it when Run has returned; %s has stopped, and could not hand anything over",
+		dcs.ErrClosed, n.cfg.Name)
+}
+
+// turn is one turn of the loop: look, decide, act. again says that the world has just been changed, so that the next
+// turn should not wait.
+func (n *Node) turn(ctx context.Context) (d policy.Decision, again bool) {
+	began, date := n.host.Now(), n.host.Date()
+	n.letPromote(ctx)
+	v := n.look(ctx)
+	rules := policy.Config{Dynamic: n.config.Dynamic}
+	d = n.around.Decide(v, rules)
+	for once := false; n.store.Err == nil && (destructive(d) && !once || n.store.Shown && !goesOn(d)); {
+		once = destructive(d)
+		n.store.mustLook()
+		n.store.rest(false)
+		v = n.look(ctx)
+		rules.Dynamic = n.config.Dynamic
+		d = n.around.Decide(v, rules)
+	}
+	n.store.rest(goesOn(d)) // until a write fails
+	n.report.announce(v, d)
+	n.tellRestore(v, d)
+	n.rollback.record(v, d)
+	n.report.tellVacancy(d, n.store.Seen && n.store.Err == nil, n.store.Leader.Name != "" || n.config.Pause,
+		n.config.TTL)
+	ended := n.traced(v, d)
+	n.diary.turned(ctx, v, d, ended, n.failsafe.memory().snapshot.Load().Given())
+	last := n.tasks.Current
+	outcome, again := n.act(ctx, v, d)
+	n.wishes.expire(d)
+	n.forget()
+	n.store.Tracker.save(ctx)
+	// a promotion waits for this turn's end; the others can wait for the next one's
+	if t := n.tasks.Current; !n.store.Taken && (t == nil || t == last || t.kind != policy.TaskPromote) {
+		n.publish(ctx)
+	}
+	n.sendReport(v, d)
+	n.report.remember(policy.Ask(v, rules), d, outcome, began, date, ended)
+	return d, again
+}
+
+// destructive reports whether a decision replaces data, which nobody can undo: it is made again on another look, and
+// carried out if it still stands.
+func destructive(d policy.Decision) bool {
+	return slices.ContainsFunc(d.Actions, func(a policy.Action) bool {
+		switch a.(type) {
+		case policy.Clone, policy.Rewind:
+			return true
+		}
+		return false
+	})
+}
+
+// goesOn reports whether a decision leaves everything as it is: the lease is renewed, at the version that is known, or
+// nothing is done.
+func goesOn(d policy.Decision) bool {
+	return !slices.ContainsFunc(d.Actions, func(a policy.Action) bool {
+		r, renews := a.(policy.Renew)
+		return !renews || r.Announce.ID != ""
+	})
+}
+
+// wait waits for news, or until wake has passed. It returns false when the time for an orderly end is over.
+func (n *Node) wait(ctx context.Context, wake time.Duration, hot int) bool {
+	n.store.mustLook()
+	news := 0
+	if hot > 0 {
+		// A turn that changed something is followed by another at once; a row of them is slowed down, so that
+		// nothing loops hot whatever the store answers.
+		news, wake = 1, 0
+		if hot > 4 {
+			wake = min(time.Duration(hot)*10*time.Millisecond, 500*time.Millisecond)
+		}
+	}
+	if wake > 0 || hot == 0 {
+		wake = max(wake, 5*time.Millisecond)
+		if n.stopping {
+			wake = min(wake, max(n.stopAt+n.cfg.StopTimeout-n.host.Now(), 0))
+		}
+		if !n.host.Await(ctx, wake, func() bool { return len(n.inbox) > 0 }) {
+			news++
+		}
+	}
+	if news += n.takeNews(); news != 1 {
+		n.store.mustLook()
+	}
+	return !n.stopping || n.host.Now() < n.stopAt+n.cfg.StopTimeout
+}

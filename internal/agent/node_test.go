@@ -1,0 +1,552 @@
+package agent_test
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"net/url"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/callbacks"
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/ha/fence/fencetest"
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+)
+
+// hosts is a set of them, for several goroutines.
+type hosts struct{ sync.Map }
+
+func (h *hosts) set(in bool, names ...string) {
+	for _, name := range names {
+		if h.Delete(name); in {
+			h.Store(name, true)
+		}
+	}
+}
+
+func (h *hosts) has(name string) bool { _, in := h.Load(name); return in }
+
+func (h *hosts) count() (n int) {
+	h.Range(func(any, any) bool { n++; return true })
+	return n
+}
+
+// bubble is a cluster inside a synctest bubble.
+type bubble struct {
+	t      *testing.T
+	clock  dcs.Clock
+	server *memory.Server
+	nodes  map[string]*bubbleNode
+	// bootstrap is the dynamic configuration that the cluster is created with.
+	bootstrap map[string]any
+	down      hosts // that nobody reaches
+	// serving are the *agent.Node by host: the others ask while a test starts one again.
+	serving sync.Map
+}
+
+type bubbleNode struct {
+	name   string
+	fake   *postgrestest.Fake
+	guard  *fencetest.Guard
+	store  *memory.Store
+	node   *agent.Node
+	cancel context.CancelFunc
+	done   chan error
+	events chan callbacks.Event
+
+	peers     agent.Peers // nil: the bubble
+	api       string      // the host of its APIURL; empty: its name
+	scope     string      // empty: demo
+	scripts   *bubbleScripts
+	callbacks []callbacks.Callback // further ones
+	stateDir  string
+	control   postgres.Controller // what the node calls; nil: fake
+	through   dcs.Store           // ... ; nil: store
+	guarded   agent.Guard         // ... ; nil: guard
+	prepare   func(*agent.Node)   // called before Run; nil: nothing
+	tags      cluster.Tags
+	local     postgres.Settings
+	reload    func(context.Context) (agent.Reloaded, error)
+	logged    bubbleLog
+	log       *slog.Logger // nil: to logged
+}
+
+// bubbleLog is what a node has logged.
+type bubbleLog struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (l *bubbleLog) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.Write(p)
+}
+
+func (l *bubbleLog) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.String()
+}
+
+// reach is the node that answers at a URL.
+func (b *bubble) reach(to string) (*agent.Node, error) {
+	u, err := url.Parse(to)
+	if err != nil {
+		return nil, err
+	}
+	n, ok := b.serving.Load(u.Hostname())
+	if !ok || b.down.has(u.Hostname()) {
+		return nil, errors.New("connection refused")
+	}
+	return n.(*agent.Node), nil
+}
+
+// Status asks another node's report directly: a network would not stand still in a bubble.
+func (b *bubble) Status(_ context.Context, apiURL string) (rest.Status, error) {
+	n, err := b.reach(apiURL)
+	if err != nil {
+		return rest.Status{}, err
+	}
+	r := n.Report()
+	s := r.Server
+	return rest.Status{
+		Name: r.Name, Scope: r.Scope, State: r.State, Role: r.Role, HasPosition: s.Answered,
+		InRecovery: s.Role != postgres.RolePrimary, Timeline: s.Timeline,
+		Location: s.Current, Received: s.Received, Replayed: s.Replayed,
+		Pgregent: &rest.PgregentStatus{Instance: r.Instance, StoreAge: time.Since(r.ClusterAt).Seconds(), End: r.End,
+			WasPrimary: r.WasPrimary, Promotions: r.Promotions, Unfit: r.Unfit, Slots: r.Slots, Archived: r.Archived,
+			Replayed: r.Replayed},
+	}, nil
+}
+
+// Events are what another node remembers.
+func (b *bubble) Events(_ context.Context, apiURL string, since time.Time, newest int) (events.Lines, error) {
+	n, err := b.reach(apiURL)
+	if err != nil {
+		return nil, err
+	}
+	return n.Events(since, newest), nil
+}
+
+// Post hands a request to another node's real handler.
+func (b *bubble) Post(ctx context.Context, to string, body []byte) (string, int, error) {
+	n, err := b.reach(to)
+	if err != nil {
+		return "", 0, err
+	}
+	w := httptest.NewRecorder()
+	rest.Handler(n).ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodPost, to, bytes.NewReader(body)))
+	return w.Body.String(), w.Code, nil
+}
+
+func newBubble(t *testing.T, names ...string) *bubble {
+	return newBubbleWith(t, nil, names...)
+}
+
+func newBubbleWith(t *testing.T, bootstrap map[string]any, names ...string) *bubble {
+	b := &bubble{t: t, clock: dcs.ProcessClock(), nodes: map[string]*bubbleNode{}, bootstrap: bootstrap}
+	b.server = memory.NewServer(b.clock)
+	b.join(names...)
+	for _, name := range names {
+		b.start(name)
+	}
+	return b
+}
+
+// join makes nodes that are not started, and copy from each other.
+func (b *bubble) join(names ...string) {
+	fakes := map[string]*postgrestest.Fake{}
+	for _, name := range names {
+		fakes[name] = b.make(name)
+	}
+	postgrestest.Join(fakes)
+}
+
+// make makes a node that is not started.
+func (b *bubble) make(name string) *postgrestest.Fake {
+	f := postgrestest.NewFake()
+	f.Update(func(s *postgrestest.FakeState) { s.StartTime = 100 * time.Millisecond })
+	b.nodes[name] = &bubbleNode{name: name, fake: f, guard: fencetest.New(f, b.clock, "nonce-"+name),
+		store:  b.server.Open("/service/demo"),
+		events: make(chan callbacks.Event, 100), scripts: &bubbleScripts{}}
+	return f
+}
+
+func (b *bubble) start(name string) {
+	n := b.nodes[name]
+	if n.stateDir == "" { // not when its agent is started again
+		n.stateDir = b.t.TempDir()
+	}
+	if n.control == nil {
+		n.control = n.fake
+	}
+	if n.peers == nil {
+		n.peers = b
+	}
+	if n.through == nil {
+		n.through = n.store
+	}
+	if n.guarded == nil {
+		n.guarded = n.guard
+	}
+	if n.log == nil {
+		n.log = slog.New(slog.NewTextHandler(&n.logged, nil))
+	}
+	node, err := agent.New(agent.Config{
+		Name: name, Scope: cmp.Or(n.scope, "demo"), JoinAnyway: true, Tags: n.tags, Local: n.local, OnReload: n.reload,
+		APIURL:  "http://" + cmp.Or(n.api, name) + "/patroni",
+		ConnURL: "postgres://" + name + ":5432/postgres", StateDir: n.stateDir,
+		Store: n.through, Postgres: n.control, Guard: n.guarded, Peers: n.peers, Clock: b.clock, Bootstrap: b.bootstrap,
+		Scripts: n.scripts, Log: n.log,
+		Callbacks: append([]callbacks.Callback{callbacks.With(callbacks.Func(
+			func(_ context.Context, e callbacks.Event) error {
+				n.events <- e
+				return nil
+			}), callbacks.Options{Once: true})}, n.callbacks...),
+	})
+	require.NoError(b.t, err)
+	if n.prepare != nil {
+		n.prepare(node)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	n.node, n.cancel, n.done = node, cancel, make(chan error, 1)
+	b.serving.Store(name, node)
+	go func() { n.done <- node.Run(ctx) }()
+}
+
+// stop ends every node in order.
+func (b *bubble) stop() {
+	for _, n := range b.nodes {
+		n.store.Clear()
+		n.cancel()
+	}
+	for _, n := range b.nodes {
+		require.NoError(b.t, <-n.done)
+		requireShown(b.t, n.node.Report())
+	}
+}
+
+// requireShown fails when something was counted that rest.Metrics does not show.
+func requireShown(t *testing.T, r *rest.Report) {
+	shown := map[string]int{}
+	for _, m := range rest.Metrics() {
+		shown[strings.TrimPrefix(m.Name, "pgregent_")] = len(m.Samples(r, time.Now()))
+	}
+	counted := map[string]int{}
+	for name := range r.Counters {
+		name, _, _ = strings.Cut(name, "{")
+		counted[name]++
+	}
+	for name := range r.Histograms {
+		name, _, _ = strings.Cut(name, "{")
+		counted[name]++
+	}
+	for name, n := range counted {
+		require.Equal(t, n, shown[name], name)
+	}
+}
+
+func (b *bubble) leader() *bubbleNode {
+	for _, n := range b.nodes {
+		if r := n.node.Report(); r.Writable && time.Now().Before(r.LeaderUntil) {
+			return n
+		}
+	}
+	return nil
+}
+
+// until lets the bubble's time pass until ok, at most for a while.
+func (b *bubble) until(what string, within time.Duration, ok func() bool) time.Duration {
+	b.t.Helper()
+	began := time.Now()
+	for !ok() {
+		require.Less(b.t, time.Since(began), within, "%s: %s", what, b.status())
+		<-time.After(50 * time.Millisecond)
+		synctest.Wait()
+	}
+	return time.Since(began)
+}
+
+func (b *bubble) status() string {
+	out := ""
+	for _, n := range b.nodes {
+		r := n.node.Report()
+		out += fmt.Sprintf("\n%s: %s/%s, %s: %s", n.name, r.State, r.Role, r.Reason, r.Detail)
+	}
+	return out
+}
+
+func (b *bubble) healthy() bool {
+	l := b.leader()
+	for _, n := range b.nodes {
+		if l == nil || (n != l && !n.node.Report().Server.Streaming) {
+			return false
+		}
+	}
+	return true
+}
+
+func TestBootstrapAndSwitchover(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b", "c")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		old := b.leader()
+		require.True(t, old.fake.Write(100))
+		c, err := old.node.ReadCluster(t.Context())
+		require.NoError(t, err)
+		f := c.Failover
+		f.Leader = old.name
+		require.NoError(t, old.node.WriteFailover(t.Context(), f, nil))
+		took := b.until("another leads", 10*time.Second, func() bool { l := b.leader(); return l != nil && l != old })
+		require.Less(t, took, 2*time.Second)
+		require.EqualValues(t, 2, b.leader().fake.State().Timeline)
+		b.until("healthy again", 20*time.Second, b.healthy)
+		e := <-b.leader().events
+		for e.Action != callbacks.OnRoleChange {
+			e = <-b.leader().events
+		}
+		require.Equal(t, "primary", e.Role)
+		require.EqualValues(t, 2, e.Epoch)
+	})
+}
+
+// What a new cluster's configuration says of PostgreSQL is in force on every member from the first run on, also where
+// the store gives back exactly what the file of this member says.
+func TestBootstrapConfigurationIsInForce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubbleWith(t, map[string]any{"postgresql": map[string]any{
+			"use_pg_rewind": true, "parameters": map[string]any{"work_mem": "7MB", "max_connections": "120"}}}, "a",
+			"b")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		b.until("configured", 20*time.Second, func() bool {
+			for _, n := range b.nodes {
+				s := n.fake.Settings()
+				if !s.UseRewind || s.Parameters["work_mem"] != "7MB" || s.Parameters["max_connections"] != "120" {
+					return false
+				}
+			}
+			return true
+		})
+	})
+}
+
+// The store hangs for the leader alone: it ends before another may begin (invariants I1, I2).
+func TestLeaderCutFromTheStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubbleWith(t, map[string]any{"failsafe_mode": false}, "a", "b", "c")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		old := b.leader()
+		old.store.Inject(memory.Hang, 0)
+		var ended, began time.Time
+		b.until("another leads", 30*time.Second, func() bool {
+			if ended.IsZero() && !old.fake.Write(1) {
+				ended = time.Now()
+			}
+			for _, n := range b.nodes {
+				if n != old && n.fake.Write(1) {
+					began = time.Now()
+				}
+			}
+			require.False(t, ended.IsZero() && !began.IsZero(), "two nodes take writes")
+			return !began.IsZero()
+		})
+		require.False(t, ended.IsZero())
+		t.Logf("no writer for %v", began.Sub(ended))
+		old.store.Clear()
+		b.until("the old leader comes back", 30*time.Second, b.healthy)
+	})
+}
+
+func TestPostgresCrash(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		l := b.leader()
+		l.fake.Process().Signal(syscall.SIGKILL)
+		took := b.until("it takes writes again", 5*time.Second, func() bool { return l.fake.Write(1) })
+		require.Less(t, took, time.Second)
+		require.EqualValues(t, 1, l.fake.State().Timeline, "restarted in place")
+	})
+}
+
+// A hung server costs no renewal: the loop waits for store calls only (invariant I21).
+func TestHungPostgresDoesNotStopTheLoop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		l := b.leader()
+		l.fake.Delay("Observe", time.Hour)
+		for range 20 {
+			<-time.After(time.Second)
+			synctest.Wait()
+			require.Less(t, time.Since(l.node.Report().LoopAt), 3*time.Second)
+			require.True(t, l.node.Report().IsLeader, b.status())
+		}
+		l.fake.Delay("Observe", 0)
+		b.until("all is well", 20*time.Second, b.healthy)
+	})
+}
+
+func TestNewRefuses(t *testing.T) {
+	_, err := agent.New(agent.Config{Name: "a/b"})
+	for _, field := range []string{"Config.Name", "Config.Scope", "Config.Store", "Config.Postgres", "Config.ConnURL",
+		"Config.StateDir"} {
+		require.ErrorContains(t, err, field)
+	}
+	var store *memory.Store // of an Open whose error was overlooked
+	var server *postgrestest.Fake
+	var scripts *bubbleScripts
+	_, err = agent.New(agent.Config{Name: "a", Scope: "demo", Store: store, Postgres: server, Scripts: scripts,
+		Callbacks: []callbacks.Callback{nil, callbacks.With(nil, callbacks.Options{})},
+		ConnURL:   "pg1:5432", APIURL: "pg1:8008", StateDir: "state", StopTimeout: -1})
+	for _, field := range []string{"Config.Store", "Config.Postgres", "Config.Scripts", "Config.Callbacks[0]",
+		"Config.Callbacks[1]", "Config.ConnURL", "Config.APIURL", "Config.StateDir", "Config.StopTimeout"} {
+		require.ErrorContains(t, err, field)
+	}
+}
+
+// moving is a Callback that gives the primary an address.
+type moving struct{ netip.Addr }
+
+func (moving) Apply(context.Context, callbacks.Event) error { return nil }
+func (m moving) Addresses() []netip.Addr                    { return []netip.Addr{m.Addr} }
+
+// The guard is told of the addresses of callbacks: nobody else has to think of that.
+func TestGuardHearsOfAddresses(t *testing.T) {
+	own, theirs := netip.MustParseAddr("10.0.0.4"), netip.MustParseAddr("10.0.0.5")
+	fake := postgrestest.NewFake()
+	fake.SetPlaces(postgres.Places{DataDir: "/srv/pg", StateDir: "/srv/pg.pgregent",
+		ConnURL: "postgres://pg1:5432/postgres"})
+	node, err := agent.New(agent.Config{Name: "a", Scope: "demo", Store: memory.NewServer(dcs.ProcessClock()).Open("/service/demo"),
+		Postgres: fake, Fence: fence.Options{Addresses: []netip.Addr{own}},
+		Callbacks: []callbacks.Callback{callbacks.With(moving{theirs}, callbacks.Options{Renew: true})}})
+	require.NoError(t, err)
+	require.Equal(t, []netip.Addr{own, theirs}, node.FenceOptions().Addresses)
+}
+
+// watched is a guard that says when its agent leaves it.
+type watched struct {
+	agent.Guard
+	left chan struct{}
+}
+
+func (w watched) Close() error { close(w.left); return w.Guard.Close() }
+
+// The guard takes addresses away when the agent leaves it. Until then a callback may wait for the next primary.
+func TestCallbacksEndBeforeTheGuardIsLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubbleWith(t, nil)
+		b.make("a")
+		a, left, waited := b.nodes["a"], make(chan struct{}), false
+		a.guarded = watched{a.guard, left}
+		a.callbacks = []callbacks.Callback{callbacks.Func(func(_ context.Context, e callbacks.Event) error {
+			if e.Role == cluster.RoleDemoted {
+				select {
+				case <-left:
+				case <-time.After(time.Second):
+					waited = true
+				}
+			}
+			return nil
+		})}
+		b.start("a")
+		b.until("healthy", 20*time.Second, b.healthy)
+		b.stop()
+		require.True(t, waited)
+	})
+}
+
+// decorated is a Controller around another one, as an importer writes it to count or to log.
+type decorated struct{ postgres.Controller }
+
+// A Controller around another one keeps what the guard needs; one that has it not is refused.
+func TestDecoratedController(t *testing.T) {
+	fake := postgrestest.NewFake()
+	c := agent.Config{Name: "a", Scope: "demo", Store: memory.NewServer(dcs.ProcessClock()).Open("/service/demo"),
+		Postgres: decorated{fake}}
+	fake.SetPlaces(postgres.Places{DataDir: "/srv/pg", StateDir: "/srv/pg.pgregent",
+		ConnURL: "postgres://pg1:5432/postgres"})
+	_, err := agent.New(c)
+	require.NoError(t, err)
+	c.Fence.DataDir = "/srv/other"
+	_, err = agent.New(c)
+	require.ErrorContains(t, err, "Config.Fence.DataDir")
+	c.Fence.DataDir = ""
+	fake.SetPlaces(postgres.Places{StateDir: "/srv/pg.pgregent", ConnURL: "postgres://pg1:5432/postgres"})
+	_, err = agent.New(c)
+	require.ErrorContains(t, err, "the guard needs the absolute path of the data directory")
+	fake.SetPlaces(postgres.Places{DataDir: "/srv/pg", StateDir: "/srv/pg/state",
+		ConnURL: "postgres://pg1:5432/postgres"})
+	_, err = agent.New(c)
+	require.ErrorContains(t, err, "within the data directory")
+}
+
+// What happened is still told after a long quiet time, in which a leader does nothing but renew its lease.
+func TestRoutineFillsNoRecords(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		<-time.After(2 * time.Hour)
+		records := b.leader().node.Decisions()
+		require.Less(t, len(records), 50)
+		require.Equal(t, "bootstrapping", records[1].Reason)
+		require.Less(t, time.Since(records[len(records)-1].At), time.Minute, "the last turn is there")
+	})
+}
+
+// A callback is applied until it holds; meanwhile everybody sees what is not in force.
+func TestCallbacksAreTriedAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t)
+		defer b.stop()
+		var broken atomic.Bool
+		broken.Store(true)
+		b.make("a")
+		b.nodes["a"].callbacks = []callbacks.Callback{callbacks.With(callbacks.Func(
+			func(_ context.Context, e callbacks.Event) error {
+				if broken.Load() {
+					return errors.New("SERVFAIL")
+				}
+				if e.Primary() && !time.Now().Before(e.Until) {
+					return errors.New("told of an epoch that is over")
+				}
+				return nil
+			}), callbacks.Options{Name: "dns", Renew: true})}
+		b.start("a")
+		b.until("healthy", 20*time.Second, b.healthy)
+		shown := func() bool { return b.nodes["a"].says("callback dns") }
+		b.until("it is shown", 10*time.Second, shown)
+		broken.Store(false)
+		b.until("it holds", time.Minute, func() bool { return !shown() })
+		<-time.After(time.Minute)
+		require.False(t, shown())
+	})
+}

@@ -1,0 +1,279 @@
+package agent
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// sight is what an overview is made from.
+type sight struct {
+	cluster.Cluster
+	snap    dcs.Snapshot
+	answers []rest.Answer
+	silent  bool // the store does not answer, and snap is what it held before
+
+	// The cluster once its leader is lost: what is said of that, who leads then, nil: nobody, and why not the others.
+	next      Forecast
+	future    *future
+	heir      *survivor
+	prospects map[string]prospect
+}
+
+// NewOverview says how a cluster is at a moment, why, and what happened to it. snap is what its store holds, and
+// answers is what the members say of themselves, and remember. What would become of it is found out as in WhatIf.
+func NewOverview(scope string, snap dcs.Snapshot, answers []rest.Answer, now time.Time) rest.Overview {
+	s := &sight{Cluster: Decode(snap), snap: snap, answers: answers}
+	var all []events.Event
+	for _, a := range answers {
+		all = append(all, a.Events...)
+	}
+	return s.overview(scope, accountOf(all, now), now)
+}
+
+// without is what becomes of the cluster if members are lost now.
+func (s *sight) without(members ...string) (f Forecast, w *future, next *survivor) {
+	if s.silent {
+		members = append(members, LostStore)
+	}
+	return foresee(s.snap, s.answers, slices.DeleteFunc(members, func(m string) bool { return m == "" }))
+}
+
+func (s *sight) overview(scope string, past account, now time.Time) rest.Overview {
+	s.next, s.future, s.heir = s.without(s.Leader.Name)
+	s.prospects = s.future.prospects()
+	o := rest.Overview{Scope: scope, At: now, Leader: s.Leader.Name, Paused: s.Config.Pause,
+		Commits: survival(s.Cluster), LostLeader: s.replacement(), Archive: archived(s.Cluster),
+		Failsafe: withoutStore(s.Leader.Name, s.answers), Scheduled: scheduled(s.Failover),
+		Members:     []rest.MemberOverview{},
+		Leaderships: past.leaderships, Outages: s.explained(past.outages), Remarks: past.remarks}
+	for _, m := range s.Known(s.Config.FailsafeMode) {
+		o.Members = append(o.Members, s.member(m))
+	}
+	o.Gone, o.Silent = s.gone(), s.untold(o)
+	if o.Since, o.Why = past.reign(o.Leader); o.Since.IsZero() {
+		o.Since = s.since()
+	}
+	o.Writes = takesWrites(s.answer(o.Leader))
+	o.Summary, o.Well = s.summary(o)
+	return o
+}
+
+// since is when the leader made its timeline, as far as the store tells.
+func (s *sight) since() time.Time {
+	lines := s.History.Lines
+	if len(lines) == 0 || s.Leader.Name == "" || lines[len(lines)-1].NewLeader != s.Leader.Name {
+		return time.Time{}
+	}
+	at, _ := time.Parse(time.RFC3339, lines[len(lines)-1].At)
+	return at
+}
+
+// untold are the members who do not tell what they remember, also one whose key has gone with it in the last outage.
+func (s *sight) untold(o rest.Overview) (names []string) {
+	for _, m := range o.Members {
+		names = append(names, m.Name)
+	}
+	if len(o.Outages) > 0 {
+		names = append(names, o.Outages[0].From, o.Outages[0].To)
+	}
+	slices.Sort(names)
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool {
+		a := s.answer(name)
+		return name == "" || a.Err == nil && a.Events != nil
+	})
+}
+
+func (s *sight) answer(name string) rest.Answer {
+	i := slices.IndexFunc(s.answers, func(a rest.Answer) bool { return a.Member == name })
+	if i < 0 {
+		return rest.Answer{Member: name, Err: errNotAsked}
+	}
+	return s.answers[i]
+}
+
+// end is where the leader's WAL ends, as far as is known.
+func (s *sight) end() wal.LSN {
+	return max(s.Status.Optime, s.answer(s.Leader.Name).Status.Location)
+}
+
+func (s *sight) member(m cluster.Member) rest.MemberOverview {
+	a := s.answer(m.Name)
+	o := rest.MemberOverview{Name: m.Name, Role: s.role(m), State: m.State, Timeline: m.Timeline, LSN: m.Location,
+		Answers: a.Err == nil, Fence: guarantee(a, s.Config.Pause), Problems: m.Problems, Due: due(m)}
+	if host, port := m.HostPort(); host != "" {
+		o.Host = net.JoinHostPort(host, strconv.Itoa(port))
+	}
+	if m.Pgregent != "" { // Patroni has none
+		o.Page = rest.PageOf(m.APIURL)
+	}
+	if a.Err == nil {
+		st := a.Status
+		o.State, o.Timeline, o.Version = st.State, st.Timeline, "Patroni "+st.Version
+		if at := a.Peer(m).End.LSN; at > 0 {
+			o.LSN = at
+		}
+		if p := st.Pgregent; p != nil {
+			o.Version, o.Detail, o.Problems = p.Version, p.Detail, p.Problems
+			if p.DCSReadError != "" && !s.silent {
+				o.Problems = append(slices.Clone(o.Problems), "this member cannot read the DCS ("+p.DCSReadError+
+					"): it cannot renew or acquire the lease, and its role and position in the DCS are out of date; "+
+					"check its connection to the DCS and its permissions")
+			}
+			o.LeaseLeft, o.Bounded, o.Rungs = p.LeaseLeft, p.Fence.Bounded && !s.Config.Pause, p.Fence.Rungs
+		}
+	}
+	if !o.Answers {
+		if o.State = mute(a.Err); o.State == stateMute {
+			o.Heard = s.heard(m.Name)
+		}
+	}
+	if m.Name == s.Leader.Name {
+		o.IfLost = ifLost(s.next, m.Name)
+		return o
+	}
+	if end := s.end(); o.LSN > 0 && end > 0 {
+		o.Lag = new(int64(max(end, o.LSN) - o.LSN))
+	}
+	o.Next, o.Able = s.prospect(m.Name)
+	if a.Err == nil {
+		f, _, _ := s.without(m.Name)
+		o.IfLost = ifLost(f, s.Leader.Name)
+	}
+	return o
+}
+
+// mute says what is known of a member that does not tell: what the store has of it may be long over.
+func mute(err error) string {
+	switch {
+	case errors.Is(err, rest.ErrNoStatus):
+		return "does not tell how it is"
+	case errors.Is(err, errNotAsked):
+		return "cannot be asked"
+	}
+	return stateMute
+}
+
+const stateMute = "does not answer"
+
+// heard is when the others last heard of the leader. Nobody watches another member.
+func (s *sight) heard(member string) (at time.Time) {
+	for _, a := range s.answers {
+		if p := a.Status.Pgregent; a.Err == nil && p != nil && member == s.Leader.Name && p.LeaderHeard.After(at) {
+			at = p.LeaderHeard
+		}
+	}
+	return at
+}
+
+// role is the one that `list` shows.
+func (s *sight) role(m cluster.Member) string {
+	for _, v := range rest.ViewCluster(s.Cluster, "").Members {
+		if v.Name == m.Name {
+			return strings.ReplaceAll(v.Role, "_", " ")
+		}
+	}
+	return cluster.RoleReplica
+}
+
+// gone says which members are not in the store any more, and have slots that the leader keeps for them: they were lost,
+// or have ended.
+func (s *sight) gone() string {
+	names := slices.DeleteFunc(slices.Clone(s.Status.RetainSlots), func(slot string) bool {
+		of := func(m cluster.Member) bool { return cluster.SlotName(m.Name) == slot }
+		return slices.ContainsFunc(s.Known(true), of)
+	})
+	if len(names) == 0 {
+		return ""
+	}
+	ago := strings.Replace(s.Config.MemberSlotsTTL.String(), "m0s", "m", 1)
+	return fmt.Sprintf("%s disappeared less than %s ago", strings.Join(names, ", "), ago)
+}
+
+// troubles are what is wrong with the cluster, each as a part of a sentence, and how many members could take over.
+func (s *sight) troubles(o rest.Overview) (wrong []string, able int) {
+	var mute, ill []string
+	for _, m := range o.Members {
+		if m.Able {
+			able++
+		}
+		switch {
+		case !m.Answers:
+			mute = append(mute, m.Name)
+		case len(m.Problems) > 0:
+			ill = append(ill, m.Name)
+		}
+	}
+	if s.silent {
+		wrong = append(wrong, s.alone())
+	}
+	if p := s.answer(o.Leader).Status.Pgregent; p != nil && p.DCSWriteError != "" && !s.silent {
+		wrong = append(wrong, "the DCS does not accept its writes")
+	}
+	if len(mute) > 0 {
+		wrong = append(wrong, "nothing is heard from "+strings.Join(mute, ", "))
+	}
+	if o.Gone != "" {
+		wrong = append(wrong, o.Gone)
+	}
+	if len(ill) > 0 {
+		wrong = append(wrong, "something needs attention on "+strings.Join(ill, ", "))
+	}
+	return wrong, able
+}
+
+// summary says in a sentence how the cluster is.
+func (s *sight) summary(o rest.Overview) (text string, well bool) {
+	wrong, able := s.troubles(o)
+	a := s.answer(o.Leader)
+	switch {
+	case o.Leader == "" && s.next.Leader != "":
+		return fmt.Sprintf("Nobody leads, so nobody can write; %s takes over within %v", s.next.Leader, s.next.Outage), false
+	case o.Leader == "":
+		return "Nobody leads, so nobody can write: " + s.next.Why, false
+	case s.Config.StandbyCluster:
+		text = o.Leader + " leads, and follows another cluster, which takes the writes"
+	case errors.Is(a.Err, rest.ErrNoStatus):
+		return o.Leader + " leads, and does not tell how it is: " + a.Err.Error(), false
+	case a.Err != nil && s.next.Leader != "":
+		return fmt.Sprintf("%s leads as far as the store knows, but does not answer; if it is lost, %s takes over "+
+			"within %v", o.Leader, s.next.Leader, s.next.Outage), false
+	case a.Err != nil:
+		return fmt.Sprintf("%s leads as far as the store knows, but does not answer; if it is lost, nobody takes over: %s%s",
+			o.Leader, s.next.Why, helps(s.next)), false
+	case !o.Writes && s.silent:
+		return o.Leader + " leads, but takes no writes, and nobody takes over before the store answers again", false
+	case !o.Writes:
+		return o.Leader + " leads, but takes no writes", false
+	default:
+		text = o.Leader + " leads and takes writes"
+	}
+	switch {
+	case s.Config.Pause:
+		wrong = append(wrong, "the cluster is paused, so nobody takes over")
+	case len(o.Members) == 1:
+		text += ", and there is no other member"
+	case able == 0:
+		wrong = append(wrong, "no other member could lead now")
+	}
+	switch {
+	case len(wrong) == 0 && len(o.Members) == 1:
+		return text, true
+	case len(wrong) == 0:
+		return fmt.Sprintf("%s, and %d of %d others could take over", text, able, len(o.Members)-1), true
+	}
+	return text + ", but " + strings.Join(wrong, ", "), false
+}
+
+// errNotAsked is in the place of a member's answer that nobody waited for.
+var errNotAsked = errors.New("it has no address at which it can be asked")

@@ -1,0 +1,196 @@
+package agent_test
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/ha/rest"
+)
+
+// A node says how its cluster is, and makes that once a second at most.
+func TestOverview(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		<-time.After(5 * time.Second)
+		node := b.leader().node
+		leader := node.View().Self.Name
+		o, err := node.Overview(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, leader, o.Leader)
+		require.Equal(t, leader, o.By)
+		require.True(t, o.Well, o.Summary)
+		require.Equal(t, leader+" leads and takes writes, and 1 of 1 others could take over", o.Summary)
+		require.Len(t, o.Members, 2)
+		for _, m := range o.Members {
+			require.True(t, m.Answers)
+			require.Equal(t, m.Name != leader, m.Able)
+			if m.Name != leader {
+				require.Equal(t, "would lead if the leader were lost now", m.Next)
+				require.Equal(t, leader+" goes on leading, and nobody who writes notices", m.IfLost)
+				require.NotNil(t, m.Lag)
+			} else {
+				require.Positive(t, m.LeaseLeft)
+				require.Contains(t, m.IfLost, " takes over after ")
+			}
+		}
+		again := func() rest.Overview {
+			o, err := node.Overview(t.Context())
+			require.NoError(t, err)
+			return o
+		}
+		<-time.After(900 * time.Millisecond)
+		require.Equal(t, o.At, again().At)
+		<-time.After(200 * time.Millisecond)
+		require.True(t, again().At.After(o.At))
+		require.True(t, node.Recollects())
+		<-time.After(2 * time.Minute)
+		require.False(t, node.Recollects(), "nobody looks any more")
+		require.Equal(t, o.Leaderships, again().Leaderships)
+	})
+}
+
+// A disk that hangs when the past is read costs the overview a part of that, and the leader nothing.
+func TestOverviewOnHungDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		leader, end := b.leader(), make(chan struct{})
+		defer close(end)
+		leader.node.HangPast(end)
+		for range 30 {
+			o, err := leader.node.Overview(t.Context())
+			require.NoError(t, err)
+			require.Equal(t, []string{o.Leader}, o.Silent)
+			<-time.After(time.Second)
+		}
+		require.True(t, b.healthy())
+		require.Equal(t, leader, b.leader())
+	})
+}
+
+// What a member has told is remembered when it does not answer any more: that is when people ask.
+func TestOverviewOfLostMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b", "c")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		<-time.After(10 * time.Second)
+		old, next := b.leader(), b.others()[0]
+		b.ask(old.name, next.name)
+		b.until("it leads", 10*time.Second, func() bool { return b.leader() == next })
+		b.until("healthy", 20*time.Second, b.healthy)
+		look := func() rest.Overview {
+			<-time.After(2 * time.Second)
+			o, err := old.node.Overview(t.Context())
+			require.NoError(t, err)
+			require.NotEmpty(t, o.Outages)
+			return o
+		}
+		before := look()
+		require.NotEmpty(t, before.Outages[0].Why)
+		require.Empty(t, before.Silent)
+		lost := time.Now()
+		b.down.set(true, next.name)
+		after := look()
+		for _, m := range after.Members {
+			if m.Name == next.name { // the store still says that it is running
+				require.Equal(t, "does not answer", m.State)
+				require.WithinDuration(t, lost, m.Heard, 3*time.Second)
+			} else {
+				require.Equal(t, "running", m.State)
+			}
+		}
+		require.Equal(t, next.name+" leads as far as the store knows, but does not answer; if it is lost, "+
+			b.others()[0].name+" takes over within 8.5s", after.Summary)
+		require.Equal(t, before.Outages[0].Why, after.Outages[0].Why)
+		require.Equal(t, before.Outages[0].Phases, after.Outages[0].Phases)
+		require.Equal(t, []string{next.name}, after.Silent, "something new may be missing")
+	})
+}
+
+// A leader that does not answer while the store is silent may go on all the same: the others hear of it when it asks
+// for promises. Nobody is told that writes have ended.
+func TestOverviewOfMuteLeaderWithoutStore(t *testing.T) {
+	inBubble(t, nil, func(t *testing.T, b *bubble) {
+		<-time.After(10 * time.Second)
+		mute, other := b.leader(), b.others()[0]
+		b.freeze()
+		defer b.thaw()
+		b.down.set(true, mute.name)
+		for range 20 {
+			<-time.After(2 * time.Second)
+			o, err := other.node.Overview(t.Context())
+			require.NoError(t, err)
+			require.Equal(t, mute.name+" leads as far as the store knows, but does not answer; if it is lost, nobody takes over: "+
+				"nobody can take over without the store; what would help: the store comes back", o.Summary)
+			require.Empty(t, o.Outages)
+			require.Equal(t, mute.name, o.Leader)
+			require.False(t, o.Writes)
+		}
+	})
+}
+
+// A replica that has ended leaves the list with its session. Nobody is to believe that all is well.
+func TestOverviewWithoutMember(t *testing.T) {
+	inBubble(t, nil, func(t *testing.T, b *bubble) {
+		<-time.After(10 * time.Second)
+		gone := b.others()[0]
+		gone.cancel()
+		require.NoError(t, <-gone.done)
+		gone.done <- nil // for the end of the test
+		<-time.After(30 * time.Second)
+		o, err := b.leader().node.Overview(t.Context())
+		require.NoError(t, err)
+		require.Len(t, o.Members, 2)
+		require.False(t, o.Well)
+		require.Equal(t, b.leader().name+" leads and takes writes, but "+gone.name+" disappeared less than 30m ago",
+			o.Summary)
+		<-gone.done
+		b.start(gone.name)
+		b.until("it is back", 20*time.Second, b.healthy)
+		<-time.After(2 * time.Second)
+		o, err = b.leader().node.Overview(t.Context())
+		require.NoError(t, err)
+		require.Len(t, o.Remarks, 1)
+		require.Contains(t, o.Remarks[0].Text, gone.name+" was not there from ")
+	})
+}
+
+// A member that has lost its records says since when, and the account claims nothing that they could contradict.
+func TestOverviewWithoutRecords(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		<-time.After(10 * time.Second)
+		old, next := b.leader(), b.others()[0]
+		b.ask(old.name, next.name)
+		b.until("healthy", 20*time.Second, func() bool { return b.healthy() && b.leader() == next })
+		look := func() rest.Overview {
+			<-time.After(2 * time.Second)
+			o, err := next.node.Overview(t.Context())
+			require.NoError(t, err)
+			require.Len(t, o.Outages, 1)
+			return o
+		}
+		require.Empty(t, look().Remarks)
+		old.cancel()
+		require.NoError(t, <-old.done)
+		require.NoError(t, os.Remove(filepath.Join(old.stateDir, "events.json")))
+		b.start(old.name)
+		b.until("healthy", 20*time.Second, b.healthy)
+		o := look()
+		require.Len(t, o.Remarks, 1)
+		require.Equal(t, []string{old.name}, o.Remarks[0].Members)
+		require.WithinDuration(t, time.Now(), o.Remarks[0].Until, 20*time.Second)
+		require.Contains(t, o.Outages[0].Cause, "its records of that time are missing")
+	})
+}

@@ -1,0 +1,173 @@
+package agent_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"math/rand/v2"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+)
+
+// pace is the dynamic configuration of one moment.
+type pace struct {
+	TTL          int  `json:"ttl"`
+	LoopWait     int  `json:"loop_wait"`
+	RetryTimeout int  `json:"retry_timeout"`
+	FailsafeMode bool `json:"failsafe_mode"`
+}
+
+func (b *bubble) set(p pace) {
+	b.t.Helper()
+	_, err := b.nodes["a"].node.ChangeConfig(b.t.Context(), false, func(json.RawMessage) (json.RawMessage, error) {
+		return json.Marshal(p)
+	})
+	require.NoError(b.t, err)
+}
+
+// keeps changes the pace step by step, and demands that neither the primary nor a member's key goes away.
+func keeps(t *testing.T, steps []pace, waits []time.Duration) {
+	t.Helper()
+	b := newBubble(t, "a", "b")
+	defer b.stop()
+	b.until("healthy", 20*time.Second, b.healthy)
+	l := b.leader()
+	server := l.fake.Process()
+	for i, p := range steps {
+		b.set(p)
+		for end := time.Now().Add(waits[i]); time.Now().Before(end); {
+			<-time.After(100 * time.Millisecond)
+			synctest.Wait()
+			require.Same(t, server, l.fake.Process(), "after %+v: the server was ended%s", steps[:i+1], b.status())
+			c, err := l.node.ReadCluster(t.Context())
+			require.NoError(t, err)
+			require.Len(t, c.Members, 2, "after %+v: a member's key is gone", steps[:i+1])
+			require.Equal(t, l.name, c.Leader.Name)
+		}
+	}
+}
+
+// Raising ttl and loop_wait together: the renewal may take the new pace only once the new ttl is in the lease.
+func TestRaisedPaceKeepsThePrimary(t *testing.T) {
+	for range 3 {
+		synctest.Test(t, func(t *testing.T) {
+			keeps(t, []pace{{8, 2, 3, true}, {30, 10, 10, true}, {8, 2, 3, false}, {300, 100, 100, false},
+				{3, 1, 1, true}},
+				[]time.Duration{10 * time.Second, 45 * time.Second, 45 * time.Second, 400 * time.Second,
+					30 * time.Second})
+		})
+	}
+}
+
+// Whatever is changed to whatever, a healthy primary stays.
+func TestAnyPaceKeepsThePrimary(t *testing.T) {
+	for seed := range uint64(25) {
+		synctest.Test(t, func(t *testing.T) {
+			r := rand.New(rand.NewPCG(seed, 7)) // a schedule that can be played again
+			var steps []pace
+			var waits []time.Duration
+			for range 12 {
+				p := pace{TTL: 3 + r.IntN(40), LoopWait: 1 + r.IntN(30), RetryTimeout: 1 + r.IntN(15),
+					FailsafeMode: r.IntN(2) == 0}
+				if r.IntN(6) == 0 {
+					p.TTL *= 100
+				}
+				steps, waits = append(steps, p), append(waits, time.Duration(r.IntN(40_000))*time.Millisecond)
+			}
+			keeps(t, steps, waits)
+		})
+	}
+}
+
+// shortSessions is a store whose servers keep no long sessions, which it learns when it asks for one, as ZooKeeper.
+type shortSessions struct {
+	dcs.Store
+	most    time.Duration
+	refused atomic.Bool
+}
+
+func (s *shortSessions) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
+	if ttl > s.most {
+		s.refused.Store(true)
+		return nil, errors.New("no session is kept that long")
+	}
+	return s.Store.OpenSession(ctx, ttl)
+}
+
+func (s *shortSessions) Limits() dcs.Limits {
+	l := s.Store.Limits()
+	if s.refused.Load() {
+		l.MaxTTL = s.most
+	}
+	return l
+}
+
+// A ttl beyond what the store keeps neither ends a primary nor keeps a new one away, and is shown.
+func TestTTLBeyondTheStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := &bubble{t: t, clock: dcs.ProcessClock(), nodes: map[string]*bubbleNode{}}
+		b.server = memory.NewServer(b.clock)
+		fakes := map[string]*postgrestest.Fake{}
+		for _, name := range []string{"a", "b"} {
+			fakes[name] = b.make(name)
+			b.nodes[name].through = &shortSessions{Store: b.nodes[name].store, most: 40 * time.Second}
+		}
+		postgrestest.Join(fakes)
+		b.start("a")
+		b.start("b")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		l := b.leader()
+		server := l.fake.Process()
+		b.set(pace{TTL: 60, LoopWait: 10, RetryTimeout: 10, FailsafeMode: true})
+		require.Zero(t, b.outage(3*time.Minute), b.status())
+		require.Same(t, server, l.fake.Process())
+		require.Contains(t, l.logged.String(), "the store keeps no session longer than 40s")
+		b.nodes["a"].cancel()
+		b.nodes["b"].cancel()
+		require.NoError(t, <-b.nodes["a"].done)
+		require.NoError(t, <-b.nodes["b"].done)
+		for _, name := range []string{"a", "b"} {
+			b.nodes[name].through = &shortSessions{Store: b.nodes[name].store, most: 40 * time.Second}
+			b.start(name)
+		}
+		b.until("healthy after a restart", 3*time.Minute, b.healthy)
+	})
+}
+
+// A take that fails again and again, here at the guard, pauses longer each time: neither the store nor the epoch pays
+// for it.
+func TestFailingTakesPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		l := b.leader()
+		epoch := func() uint64 {
+			c, err := l.store.Read(t.Context())
+			require.NoError(t, err)
+			it, _ := c.Item(lease.KeyLease)
+			r, err := lease.ParseRecord(it.Value)
+			require.NoError(t, err)
+			return r.Epoch
+		}
+		l.guard.RefuseEpochs(true)
+		l.guard.Replace("another") // its server goes with it, and its epoch
+		before := epoch()
+		<-time.After(2 * time.Minute)
+		synctest.Wait()
+		require.Greater(t, epoch(), before+1)
+		require.Less(t, epoch(), before+20, "the epoch rises with every try")
+		l.guard.RefuseEpochs(false)
+		b.until("it leads again", time.Minute, func() bool { return b.leader() != nil })
+	})
+}

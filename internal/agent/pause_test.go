@@ -1,0 +1,146 @@
+package agent_test
+
+import (
+	"encoding/json"
+	"errors"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+)
+
+// pause switches maintenance mode, and waits until every member knows.
+func (b *bubble) pause(on bool) {
+	b.t.Helper()
+	b.writePause(on)
+	b.until("all know", 10*time.Second, func() bool {
+		for _, n := range b.nodes {
+			if n.node.Report().Cluster.Config.Dynamic.Pause != on {
+				return false
+			}
+		}
+		return true
+	})
+}
+
+func (b *bubble) writePause(on bool) {
+	b.t.Helper()
+	_, err := b.leader().node.ChangeConfig(b.t.Context(), false, func(c json.RawMessage) (json.RawMessage, error) {
+		var m map[string]any
+		if err := json.Unmarshal(c, &m); err != nil {
+			return nil, err
+		}
+		m["pause"] = on
+		return json.Marshal(m)
+	})
+	require.NoError(b.t, err)
+}
+
+// In pause a pre_promote that refuses gives the lease back: a request that names another member, or the same one when
+// its script was repaired, is carried out.
+func TestPausedPrePromoteRefuses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b", "c")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		refuses, other := b.others()[0], b.others()[1]
+		b.pause(true)
+		refuse(refuses)
+		server := refuses.fake.Process()
+		b.ask(b.leader().name, refuses.name)
+		b.until("it refuses", 10*time.Second, func() bool { return refuses.node.Report().Unfit != "" })
+		b.until("the lease is free", 5*time.Second, func() bool {
+			c, err := refuses.node.ReadCluster(t.Context())
+			return err == nil && c.Leader.Name == ""
+		})
+		require.Same(t, server, refuses.fake.Process(), "the replica runs on")
+		b.ask("", other.name)
+		b.until("the other one leads", 5*time.Second, func() bool { return b.leader() == other })
+		b.until("healthy", 20*time.Second, b.healthy)
+		refuses.scripts.set(func(s *bubbleScripts) { s.prePromote = nil })
+		b.until("it may lead again", 20*time.Second, func() bool { return refuses.node.Report().Unfit == "" })
+		b.ask(other.name, refuses.name)
+		b.until("it leads", 10*time.Second, func() bool { return b.leader() == refuses })
+		b.until("healthy", 20*time.Second, b.healthy)
+		b.pause(false) // or PostgreSQL outlives the test
+	})
+}
+
+// In pause a promotion that fails is tried again under the same lease, however often; nothing is stopped for it.
+func TestPausedPromotionIsTriedAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b", "c")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		n := b.others()[0]
+		b.pause(true)
+		server := n.fake.Process()
+		n.fake.Fail("Promote", errors.New("out of memory"))
+		b.ask(b.leader().name, n.name)
+		b.until("it was tried five times", 40*time.Second, func() bool { return calls(n, "Promote") == 5 })
+		n.fake.Fail("Promote", nil)
+		b.until("it leads", 40*time.Second, func() bool { return b.leader() == n })
+		require.Same(t, server, n.fake.Process(), "its server was not stopped")
+		require.EqualValues(t, 2, n.node.Report().Epoch, "the same lease")
+		b.until("healthy", 20*time.Second, b.healthy)
+		b.pause(false) // or PostgreSQL outlives the test
+	})
+}
+
+// In pause a promotion fails after the guard had allowed it, and then pre_promote refuses: the promotion may still come
+// about, so the lease is neither given back nor left to run out.
+func TestPausedPromotionMayStillComeAbout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b", "c")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		n := b.others()[0]
+		b.pause(true)
+		n.fake.Fail("Promote", errors.New("out of memory"))
+		b.ask(b.leader().name, n.name)
+		b.until("it was tried", 20*time.Second, func() bool { return calls(n, "Promote") == 1 })
+		refuse(n)
+		b.until("it refuses", 20*time.Second, func() bool { return n.node.Report().Unfit != "" })
+		b.ask("", b.others()[1].name)
+		for range 4 {
+			<-time.After(2 * time.Second)
+			c, err := n.node.ReadCluster(t.Context())
+			require.NoError(t, err)
+			require.Equal(t, n.name, c.Leader.Name)
+			_, known := c.Member(n.name)
+			require.True(t, known)
+			require.Greater(t, n.node.Report().LeaseLeft, 4*time.Second)
+		}
+		n.fake.Fail("Promote", nil)
+		n.scripts.set(func(s *bubbleScripts) { s.prePromote = nil })
+		b.until("it leads", 40*time.Second, func() bool { return b.leader() == n })
+		require.EqualValues(t, 2, n.node.Report().Epoch, "the same lease")
+		b.pause(false) // or PostgreSQL outlives the test
+	})
+}
+
+// In pause nobody starts a server that was killed: it is stopped, as tools expect, and not on its way back.
+func TestPausedServerThatWasKilledIsStopped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		replica := b.others()[0]
+		b.pause(true)
+		replica.fake.Process().Signal(syscall.SIGKILL)
+		b.until("it is down", 10*time.Second, func() bool { return !replica.node.Report().Server.Answered })
+		b.until("the store says stopped", 5*time.Second, func() bool {
+			c, err := b.leader().node.ReadCluster(t.Context())
+			require.NoError(t, err)
+			m, _ := c.Member(replica.name)
+			require.NotEqual(t, cluster.StateCrashed, m.State)
+			return m.State == cluster.StateStopped
+		})
+		b.pause(false)
+		b.until("it came back", 20*time.Second, b.healthy)
+	})
+}

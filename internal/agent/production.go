@@ -1,0 +1,204 @@
+package agent
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/lease"
+)
+
+func newNode(c Config) *Node {
+	host := newGoroutines(c.Clock)
+	client, disk := c.client(), folder{state: c.StateDir, data: c.Postgres.Places().DataDir, writeCopy: writeBeside}
+	return NewOn(c, Surroundings{
+		Host: host, Store: outerStore{client, host}, Postgres: outerPostgres{c.Postgres, host},
+		Peers:   outerPeers{c.Peers, host},
+		Machine: &machine{cfg: c, host: host}, Scripts: c.Scripts, Disk: outerDisk{disk, host}, Votes: disk,
+		Watch:    func(ctx context.Context, changed func(bool)) func() { return watch(ctx, client, changed) },
+		Instance: rand.Text(), PID: os.Getpid(),
+	})
+}
+
+// watch tells of changes of the keys that decide something, and of the lease record apart from the others.
+func watch(ctx context.Context, store dcs.Store, changed func(record bool)) (ended func()) {
+	var done sync.WaitGroup
+	follow := func(record bool, keys ...string) {
+		for ctx.Err() == nil {
+			events, err := store.Watch(ctx, keys...)
+			for open := err == nil; open; {
+				select {
+				case _, open = <-events:
+					if open {
+						changed(record)
+					}
+				case <-ctx.Done():
+					return
+				}
+			}
+			// The loop's own reads report what is wrong with the store.
+			pause, cancel := context.WithTimeout(ctx, time.Second)
+			<-pause.Done()
+			cancel()
+		}
+	}
+	done.Go(func() {
+		follow(false, lease.KeyLeader, cluster.KeyFailover, cluster.KeyConfig, cluster.KeySync, cluster.KeyInitialize)
+	})
+	done.Go(func() { follow(true, lease.KeyLease) })
+	return done.Wait
+}
+
+// machine is this one.
+type machine struct {
+	cfg   Config
+	host  Host
+	given bool // Config.Guard: there is no other one
+}
+
+func (m *machine) OpenGuard(ctx context.Context) (Guard, error) {
+	if g := m.cfg.Guard; g != nil {
+		if m.given {
+			return nil, fence.ErrGuardLost
+		}
+		m.given = true
+		return outerGuard{g, m.host}, nil
+	}
+	options := m.cfg.Fence
+	options.DataDir = m.cfg.Postgres.Places().DataDir
+	return calling(m.host, func() (Guard, error) {
+		if err := os.MkdirAll(m.cfg.StateDir, 0o700); err != nil {
+			return nil, fmt.Errorf("the state folder cannot be made: %w; the folder above it and the data directory has to be there and belong to the user of this program", err)
+		}
+		g, err := fence.Open(ctx, fence.Config{Dir: m.cfg.StateDir, Program: m.cfg.GuardProgram, Options: options,
+			Log: m.cfg.Log})
+		if err != nil {
+			return nil, err
+		}
+		return outerGuard{g, m.host}, nil
+	})
+}
+
+func (m *machine) Listen(ctx context.Context, g Guard, noticed func(fence.Event)) {
+	events := g.Events()
+	go func() {
+		for {
+			select {
+			case e, ok := <-events:
+				if !ok {
+					return
+				}
+				noticed(e)
+			case <-ctx.Done():
+				return
+			}
+		}
+	}()
+}
+
+func (m *machine) GuardAlive(pid int) bool { return fence.Alive(pid) }
+
+func (m *machine) FindPostmaster() (pid int, ok bool) {
+	m.host.Call(func() { pid, ok = fence.FindPostmaster(m.cfg.Postgres.Places().DataDir) })
+	return pid, ok
+}
+
+func (m *machine) EndAll() error {
+	return tried(m.host, func() error { return fence.EndAll(m.cfg.Postgres.Places().DataDir, m.cfg.Fence.Program) })
+}
+
+// folder is the Disk of production: the state folder, and the data directory for the copy of the dynamic configuration.
+type folder struct {
+	state, data string
+	writeCopy   func(ctx context.Context, path string, b []byte) error
+}
+
+func (f folder) path(name string) string {
+	if name == dynamicFile {
+		return filepath.Join(f.data, name)
+	}
+	return filepath.Join(f.state, name)
+}
+
+func (f folder) Load(name string) ([]byte, error) { return os.ReadFile(f.path(name)) }
+
+func (f folder) Save(ctx context.Context, name string, b []byte) error {
+	if name == dynamicFile {
+		return f.writeCopy(ctx, f.path(name), b)
+	}
+	if isEvents(name) { // no room is kept for them on a full disk
+		spare := f.path(name) + ".tmp"
+		if err := overwrite(spare, b); err != nil {
+			return errors.Join(err, os.Remove(spare))
+		}
+		return os.Rename(spare, f.path(name))
+	}
+	return writeDurably(f.path(name), b)
+}
+
+// writeBeside replaces a file by a new one, with the permissions that its folder gives to others (reference section 7).
+// After ctx has ended it replaces nothing.
+func writeBeside(ctx context.Context, path string, b []byte) error {
+	mode := fs.FileMode(0o600)
+	if info, err := os.Stat(filepath.Dir(path)); err == nil && info.Mode().Perm()&0o040 != 0 {
+		mode = 0o640
+	}
+	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, b) {
+		return nil
+	}
+	tmp, err := os.CreateTemp(filepath.Dir(path), "."+dynamicFile)
+	if err != nil {
+		return err
+	}
+	_, err = tmp.Write(b)
+	err = errors.Join(err, tmp.Chmod(mode), tmp.Close(), ctx.Err())
+	if err == nil {
+		err = os.Rename(tmp.Name(), path)
+	}
+	if err != nil {
+		_ = os.Remove(tmp.Name())
+	}
+	return err
+}
+
+// writeDurably replaces a small file: a new one beside it, synced, and put into its place in one step.
+//
+// What was there becomes the file beside it, and its room is used by the next write. So the state can be saved, and
+// votes and promises be given (lease rule R14), while the disk is full.
+func writeDurably(path string, b []byte) error {
+	spare := path + ".tmp"
+	if err := overwrite(spare, b); err != nil {
+		return err
+	}
+	if exchange(spare, path) != nil { // there is none yet, or the file system cannot do it
+		if err := os.Rename(spare, path); err != nil {
+			return err
+		}
+		_ = overwrite(spare, b)
+	}
+	d, err := os.Open(filepath.Dir(path))
+	if err != nil {
+		return err
+	}
+	return errors.Join(d.Sync(), d.Close())
+}
+
+// overwrite writes a file where it stands, without giving its room away first.
+func overwrite(path string, b []byte) error {
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(b)
+	return errors.Join(err, f.Truncate(int64(len(b))), f.Sync(), f.Close())
+}

@@ -1,0 +1,127 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/pgregent/pgregent/callbacks"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// beginPromote asks the operator's script, and records the intent durably before anything can promote (hazard D4): the
+// identity of the promotion, so that a crash right after it is recognised. See intent for the order.
+func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote) {
+	epoch, limit := n.lease.epoch(), n.config.PrimaryStartTimeout
+	in := intent{Epoch: epoch, ID: a.Promotion.ID, From: v.Server.Branch.End}
+	n.tasks.start(ctx, policy.TaskPromote, "", func(ctx context.Context, t *task) error {
+		if err := n.scripts.prePromote(ctx, limit); err != nil {
+			return err
+		}
+		if err := n.intend(ctx, t, in); err != nil {
+			return err
+		}
+		n.slots.beforePromotion()
+		defer n.postgres.needServer()()
+		if err := n.beforePromotion(ctx); err != nil {
+			return err
+		}
+		if err := n.guard.AllowPromote(ctx, epoch); err != nil {
+			return err
+		}
+		n.trace.step(stepPromote)
+		if err := n.postgres.Promote(ctx); err != nil {
+			return err
+		}
+		n.tasks.endStepDown()
+		n.spells.accepts(n.host.Now())
+		n.told.call(callbacks.OnRoleChange, cluster.RolePrimary, epoch)
+		return nil
+	})
+}
+
+// trackPromotion records the replay progress of a running promotion, and reports one that is slow or stalled.
+func (t *tasks) trackPromotion() {
+	problem := ""
+	if c := t.Current; c != nil && c.kind == policy.TaskPromote && !c.over && c.intended {
+		now := t.host.Now()
+		if c.replayedAt == 0 || t.server.Replayed > c.replayed {
+			c.replayed = t.server.Replayed
+			c.replayedAt = now
+		}
+		timeout := policy.PromotionTimeout(policy.Config{Dynamic: t.config.Dynamic})
+		switch {
+		case c.stalledFor(now) > timeout/2:
+			problem = "promotion is not making progress: check the PostgreSQL log, restore_command and recovery_end_command"
+		case now-c.since > timeout:
+			problem = "promotion is waiting for WAL replay, which is making progress"
+		}
+	}
+	t.problems.set("promotion", problem)
+}
+
+// stalledFor returns how long a promotion has made no progress. The time of pre_promote, which has its own timeout,
+// does not count.
+func (t *task) stalledFor(now time.Duration) time.Duration {
+	if t.over || t.replayedAt == 0 {
+		return 0
+	}
+	return now - t.replayedAt
+}
+
+// errReplaced ends a promotion whose task another one has replaced.
+var errReplaced = errors.New("the promotion was cancelled, because something else is more urgent")
+
+// errMoved ends a promotion of a server that is not where it was when the promotion was decided.
+var errMoved = errors.New("PostgreSQL is not where it was when the promotion was decided")
+
+// intend writes the intent of task t durably. Nothing may promote before it has returned without an error.
+//
+// in.From is where the decision saw the server, and what it compared with the lease note and the members. The
+// operator's script may have run for long since: a server that is elsewhere by the loop's last look has WAL that nobody
+// compared (invariant I12), so its promotion is given up, and decided anew.
+func (n *Node) intend(ctx context.Context, t *task, in intent) error {
+	return n.inLoop(ctx, func() error {
+		t.intended = true
+		if n.tasks.Current != t || ctx.Err() != nil {
+			return errReplaced // after a fence, say: nothing will be promoted, so nothing is intended
+		}
+		n.past.settleIntent() // of an earlier try, which may have come about
+		if s := n.server.Status; !s.Answered || s.Role != postgres.RoleReplica || s.Position() != in.From {
+			return fmt.Errorf("%w (%v): it is at %v", errMoved, in.From, s.Position())
+		}
+		return n.past.intend(in)
+	})
+}
+
+// intentTime is how long the loop waits for a promotion that has just begun to ask for its intent.
+const intentTime = 20 * time.Millisecond
+
+// letPromote lets a promotion that has just begun write its intent before the loop looks again, which takes a store
+// call, and every client waits. One that is held up by the operator's script is not waited for again.
+func (n *Node) letPromote(ctx context.Context) {
+	t := n.tasks.Current
+	if t == nil || t.kind != policy.TaskPromote || t.over || t.intended || n.host.Now()-t.since >= intentTime {
+		return
+	}
+	for until := n.host.Now() + intentTime; n.tasks.Current == t && !t.intended && !t.over; {
+		if !n.host.Await(ctx, until-n.host.Now(), func() bool { return len(n.inbox) > 0 }) {
+			return
+		}
+		n.takeNews()
+		n.store.mustLook() // whatever it was about, this turn has more news than one
+	}
+}
+
+// refusedPromotion says that pre_promote refused less than a ttl ago: so long this node leaves the lease to others
+// (reference section 5.7.1); empty: it did not.
+func (n *Node) refusedPromotion() string {
+	l := n.tasks.Last
+	if l.Kind != policy.TaskPromote || !l.Impossible || n.host.Now()-l.at >= n.config.TTL {
+		return ""
+	}
+	return l.Failed
+}

@@ -1,0 +1,284 @@
+package agent
+
+import (
+	"bytes"
+	"context"
+	"time"
+
+	"github.com/pgregent/pgregent/callbacks"
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// told is what others heard from this node last, so that nothing is written or told that did not change.
+type told struct {
+	*common
+	keys      map[string]dcs.Op // the store, by key
+	callbacks *callbacks.Runner
+	once      bool   // the callbacks know of this server
+	role      string // what they heard last that it is
+	copied    bool   // this process copied the data from another cluster
+	rival     rival
+	// WasPrimary reports whether they know this server as the primary, or as demoted.
+	WasPrimary bool
+}
+
+// news reports whether the store was not told this last.
+func (t *told) news(op dcs.Op) bool {
+	last, ok := t.keys[op.Key]
+	return !ok || !bytes.Equal(last.Value, op.Value) || last.Session != op.Session
+}
+
+// wrote remembers what was written.
+func (t *told) wrote(ops []dcs.Op) {
+	for _, op := range ops {
+		t.keys[op.Key] = op
+	}
+}
+
+// forgetKeys makes this member publish its keys again.
+func (t *told) forgetKeys() { clear(t.keys) }
+
+// callbackGrace is how long a callback may go on when Run ends.
+const callbackGrace = 5 * time.Second
+
+// call hands an event to the callbacks, which run by themselves and never on the way of a fence (hazard E4).
+func (t *told) call(action callbacks.Action, role string, epoch uint64) {
+	if action != callbacks.OnReload {
+		t.once = true
+		t.role = role
+		t.WasPrimary = role == cluster.RolePrimary || role == cluster.RoleDemoted
+	}
+	t.callbacks.Call(callbacks.Event{Action: action, Role: role, Scope: t.cfg.Scope, Member: t.cfg.Name, Epoch: epoch})
+}
+
+// dataCopied says that this process copied the data from another cluster.
+func (t *told) dataCopied() { t.copied = true }
+
+// startedReplica tells of a replica's start. A former primary tells its change of role and nothing else (reference
+// section 5.13.2). Data that was here before joins as a replica, also where it leads a standby cluster from the start:
+// under Patroni it would take the lease only then, and scripts wait for that change.
+func (t *told) startedReplica(role string) {
+	switch {
+	case t.WasPrimary:
+		t.call(callbacks.OnRoleChange, role, 0)
+		return
+	case role == cluster.RoleStandbyLeader && !t.once && !t.copied:
+		t.call(callbacks.OnStart, cluster.RoleReplica, 0)
+		t.call(callbacks.OnRoleChange, role, 0)
+		return
+	}
+	t.call(callbacks.OnStart, role, 0)
+}
+
+// leadsUntil tells the callbacks until when this member leads if it is not heard of again.
+func (t *told) leadsUntil(until time.Time) { t.callbacks.Renewed(until) }
+
+// joined tells the callbacks of a PostgreSQL that ran already when this agent started (reference section 5.23), of a
+// promotion that came about after its task had given it up, and of who leads a standby cluster.
+func (t *told) joined(role string, epoch uint64, leads bool) {
+	if role == cluster.RolePrimary && !leads {
+		return
+	}
+	if role == cluster.RoleReplica {
+		epoch = 0
+	}
+	switch {
+	case !t.once:
+		t.call(callbacks.OnStart, role, epoch)
+	case role != t.role && (role != cluster.RoleReplica || t.role == cluster.RoleStandbyLeader):
+		t.call(callbacks.OnRoleChange, role, epoch)
+	}
+}
+
+// released tells the callbacks of a former leader whose PostgreSQL could not be started again, and which they still
+// know as the primary.
+func (t *told) released(epoch uint64) {
+	if t.role == cluster.RolePrimary {
+		t.call(callbacks.OnRoleChange, cluster.RoleDemoted, epoch)
+	}
+}
+
+// problems are what the callbacks could not bring into force.
+func (t *told) problems() map[string]string { return t.callbacks.Problems() }
+
+// close lets callbacks that run go on for a while.
+func (t *told) close() { t.callbacks.Close(callbackGrace) }
+
+// publish brings the member's own key, and what hangs on the observation, up to date at the end of a turn. Failures
+// are reported and tried again: nothing here decides anything.
+func (n *Node) publish(ctx context.Context) {
+	if n.store.Err != nil {
+		if n.tasks.Current == nil {
+			n.slots.tend(ctx)
+		}
+		return
+	}
+	if n.lease.sessionID() != "" {
+		if ops := n.memberKey(); ops != nil {
+			if err := n.lease.commit(ctx, dcs.Txn{Then: ops}); err == nil {
+				n.told.wrote(ops)
+			} else if ctx.Err() == nil {
+				n.log.Log(ctx, n.repeats.level(err.Error(), n.host.Now()), "the member key could not be written",
+					"error", err)
+			}
+		}
+	}
+	if epoch, leads := n.lease.Open(); n.tasks.Current == nil && n.server.Answered {
+		n.told.joined(n.roleName(n.server.Role), epoch, leads)
+		n.tendBootstrap(ctx)
+	}
+	n.past.tend()
+	if n.tasks.Current != nil {
+		return
+	}
+	n.tendCommits(ctx) // first: clients may wait for it
+	n.supply.tend(ctx, n.peers.Outside.End)
+	n.archive.tend(ctx)
+	n.slots.tend(ctx)
+	if role, up := n.runsAs(); role != postgres.RoleUnknown {
+		settings := n.config.Settings.For(n.roleName(role))
+		settings.ClientsOut = n.past.ClientsOut && role == postgres.RolePrimary
+		n.postgres.tendSettings(ctx, settings, role, up, func() {
+			epoch := uint64(0)
+			if role == postgres.RolePrimary {
+				epoch, _ = n.lease.Open()
+			}
+			n.told.call(callbacks.OnReload, n.roleName(role), epoch)
+		})
+	}
+	if n.server.Data == postgres.DataReady { // nothing is put into a directory that is about to be made
+		n.config.tendCopy(ctx)
+	}
+	if _, leads := n.lease.Open(); leads {
+		n.server.tendCheckpoint(ctx)
+	}
+	n.unblockStreaming(ctx)
+	n.former.tend(ctx)
+	n.reach.tend(ctx)
+}
+
+// memberKey is the put of the own member key, or nil when it is as it should be (reference section 1.4).
+func (n *Node) memberKey() []dcs.Op {
+	op := dcs.PutSession(cluster.MembersPrefix+n.cfg.Name, cluster.EncodeMember(n.member()), n.lease.sessionID())
+	if have, ok := n.store.Member(n.cfg.Name); ok && have.Session == op.Session && !n.told.news(op) {
+		return nil
+	}
+	return []dcs.Op{op}
+}
+
+// votesElsewhere takes the key `sync` back when this node leads a cluster that follows another one: commits are made
+// there, and nobody here votes for them. That goes with the lease: should this node be lost before its server runs as a
+// replica, the key would keep everybody from leading.
+func (n *Node) votesElsewhere() []dcs.Op {
+	if m := n.guard.Postmaster; !n.config.StandbyCluster || n.store.Sync.Leader == "" || n.guard.Err != nil ||
+		m.Running && m.Primary {
+		return nil
+	}
+	return []dcs.Op{dcs.Delete(cluster.KeySync)}
+}
+
+// leaderKeys are the leader's own keys that have changed, to travel with a renewal.
+func (n *Node) leaderKeys() []dcs.Op {
+	ops := append(n.memberKey(), n.votesElsewhere()...)
+	if !n.server.Answered || n.server.Role != postgres.RolePrimary && !n.config.StandbyCluster {
+		return ops
+	}
+	if op := dcs.Put(cluster.KeyStatus, cluster.EncodeStatus(n.slots.status())); n.told.news(op) {
+		ops = append(ops, op)
+	}
+	if h := n.server.historyKey(); h != nil && (n.server.Timeline <= 1 || n.told.news(dcs.Put(cluster.KeyHistory, h))) {
+		ops = append(ops, dcs.Put(cluster.KeyHistory, h))
+	}
+	return ops
+}
+
+// member is this member as the others should see it.
+func (n *Node) member() cluster.Member {
+	s := n.server.Status
+	state, role := n.stateAndRole()
+	_, leads := n.lease.Open()
+	m := cluster.Member{
+		Name: n.cfg.Name, ConnURL: n.cfg.ConnURL, APIURL: n.cfg.APIURL, ProxyURL: n.cfg.ProxyURL,
+		State: state, Role: role, Version: cluster.ProtocolVersion, Pgregent: n.cfg.Version,
+		NoVote:               n.failsafe.voteless(),
+		Incomplete:           s.Incomplete != "",
+		Stopping:             n.stopping && !leads && n.config.FailsafeMode,
+		AheadOfEpoch:         n.rollback.AheadOfEpoch,
+		LeaseSeen:            n.lease.outdated(),
+		Unwaited:             role == cluster.RolePrimary && !cluster.WaitsForStandbys(s.SyncCommit),
+		CheckpointAfterPromo: n.server.Checkpointed || !leads || role != cluster.RolePrimary,
+		Tags:                 n.cfg.Tags.Published(), Pause: n.config.Pause,
+		Problems: n.problems.all(), Unreached: n.reach.unreached(),
+	}
+	for k, c := range s.PendingRestart {
+		if m.PendingRestartReason == nil {
+			m.PendingRestartReason = map[string]cluster.PendingChange{}
+		}
+		m.PendingRestart = true
+		m.PendingRestartReason[k] = cluster.PendingChange(c)
+	}
+	if role == cluster.RoleStandbyLeader {
+		m.Outside = n.peers.Outside
+	}
+	m.ScheduledRestart = n.wishes.scheduledKey()
+	if !s.Answered {
+		return m
+	}
+	m.Location, m.Timeline = s.Position().LSN, s.Timeline
+	if s.Role == postgres.RoleReplica {
+		m.ReplayLSN, m.ReceiveLSN = s.Replayed, max(s.Received, s.Replayed)
+		m.ReplicationState = n.supply.how()
+	}
+	return m
+}
+
+// stateAndRole are the member's state and role (reference section 1.5).
+func (n *Node) stateAndRole() (state, role string) {
+	s := n.server.Status
+	role = cluster.RoleReplica
+	switch {
+	case s.Data == postgres.DataEmpty || s.Data == postgres.DataInterrupted:
+		role = cluster.RoleUninitialized
+	case s.RunsAsPrimary():
+		role = cluster.RolePrimary
+	case !s.Answered && (s.Control.State == postgres.ControlShutDown ||
+		s.Control.State == postgres.ControlInProduction):
+		role = cluster.RoleDemoted
+	}
+	if _, leads := n.lease.Open(); leads && role == cluster.RoleReplica {
+		role = n.roleName(postgres.RoleReplica)
+	}
+	kind := policy.TaskNone
+	if n.tasks.Current != nil {
+		kind = n.tasks.Current.kind
+	}
+	switch kind {
+	case policy.TaskInitdb:
+		return cluster.StateInitializing, cluster.RoleUninitialized
+	case policy.TaskClone:
+		return cluster.StateCreatingReplica, cluster.RoleUninitialized
+	case policy.TaskRestart:
+		if _, leads := n.lease.Open(); leads && !n.config.StandbyCluster {
+			role = cluster.RolePrimary
+		}
+		return cluster.StateRestarting, role
+	case policy.TaskDemote, policy.TaskFence, policy.TaskStop:
+		return cluster.StateStopping, role
+	}
+	switch {
+	case s.Answered, s.RunsAsPrimary():
+		return cluster.StateRunning, role
+	case s.LockedOut != "":
+		return cluster.StateUnknown, role
+	case isStarting(s) || kind == policy.TaskStartPrimary || kind == policy.TaskStartReplica:
+		return cluster.StateStarting, role
+	case n.guard.Postmaster.Running:
+		return cluster.StateStarting, role
+	case n.server.crashed() && !n.config.Pause: // in pause it stays down, and tools wait for "stopped"
+		return cluster.StateCrashed, role
+	}
+	return cluster.StateStopped, role
+}

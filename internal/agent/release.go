@@ -1,0 +1,78 @@
+package agent
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// release is rule R8. The epoch is closed with a proof, the guard's; without one nothing is sent. What pg_control says
+// adds where the WAL ends.
+func (n *Node) release(ctx context.Context, a policy.Release, proof fence.Proof) error {
+	call, cancel := n.host.Within(ctx, guardAnswer)
+	defer cancel()
+	st, err := n.guard.Guard.State(call)
+	if err != nil {
+		return err
+	}
+	if st.Open && st.Epoch == n.lease.epoch() {
+		if (st.Postmaster.Running && st.Postmaster.Primary) || st.Orphans > 0 {
+			return errors.New("PostgreSQL still runs under the epoch: it is fenced before the lease is given back")
+		}
+		if err := n.guard.CloseEpoch(call, st.Epoch); err != nil {
+			return fmt.Errorf("the guard did not close epoch %d: %w", st.Epoch, err)
+		}
+	}
+	n.closeEpoch()
+	n.told.released(n.lease.epoch()) // whether the store's answer comes or not: another one may lead at once
+	note, _ := n.lease.note()
+	if p, b := note.Promotion, n.past.branch(); p.ID != "" && p.Maker() == n.cfg.Name && !n.past.ordered(p.ID) &&
+		b.End.Timeline != 0 && b.End.Timeline < p.Timeline {
+		note = note.Without() // it was announced, and nobody is to follow, or to be measured by, what never was
+	}
+	note = n.standbyNote(note)
+	note.Target, note.End = a.Target, a.End
+	if n.server.Control.State == postgres.ControlShutDown && note.End.LSN == 0 && !a.Unable {
+		note.End = n.server.Control.Checkpoint
+	}
+	note = n.rollback.releasedNote(note, policy.RolledBack(n.view()))
+	b, err := json.Marshal(note)
+	if err != nil {
+		return err
+	}
+	step, err := n.lease.Release(string(proof), b)
+	if err != nil {
+		return err
+	}
+	endsAt(&step, n.store.Status, note.End.LSN, n.server.Control)
+	res, err := n.lease.send(ctx, step.Txn)
+	n.lease.Settle(step, res, err)
+	if err == nil {
+		n.log.Info("released the lease", "epoch", n.lease.epoch(), "proof", proof, "target", a.Target)
+	}
+	return err
+}
+
+func (l *held) dropOrphan(ctx context.Context) error {
+	step, err := l.DropOrphan(l.sessionID())
+	if err != nil {
+		return err
+	}
+	res, err := l.send(ctx, step.Txn)
+	l.Settle(step, res, err)
+	return err
+}
+
+// closeEpoch notes that the guard has closed the epoch, and tells so at once: from here on another member may lead,
+// before this node's next turn, and whoever looks for the primary must not find two.
+func (n *Node) closeEpoch() {
+	n.lease.Close()
+	n.store.awaitEcho(false)
+	n.report.change(func(r *rest.Report) { r.Server, r.IsLeader, r.Writable = n.server.Status, false, false })
+}

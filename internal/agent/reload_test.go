@@ -1,0 +1,57 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+)
+
+// TestReload: what does not count yet, and a file that cannot be used, are shown until they are mended or taken back;
+// after an error the old settings are in force.
+func TestReload(t *testing.T) {
+	var next Reloaded
+	var failure error
+	n := bare(t, Config{OnReload: func(context.Context) (Reloaded, error) { return next, failure }})
+	ctx := t.Context()
+	next = Reloaded{Tags: cluster.Tags{"a": "1"}, Waiting: "name waits", Remarks: []string{"citus is ignored"}}
+	remarks, err := n.Reload(ctx)
+	require.NoError(t, err)
+	require.Equal(t, []string{"name waits", "citus is ignored"}, remarks)
+	require.Equal(t, []string{"name waits"}, n.problems.all())
+
+	failure = errors.New("scope is missing\nname is missing")
+	_, err = n.Reload(ctx)
+	require.EqualError(t, err, "scope is missing; name is missing")
+	require.Len(t, n.problems.all(), 2)
+	require.Contains(t, n.problems.all()[0], "scope is missing; name is missing")
+
+	next, failure = Reloaded{Tags: cluster.Tags{"a": "1"}}, nil
+	remarks, err = n.Reload(ctx)
+	require.NoError(t, err)
+	require.Empty(t, remarks)
+	require.Empty(t, n.problems.all())
+	require.Equal(t, cluster.Tags{"a": "1"}, n.cfg.Tags)
+}
+
+// A reload that hangs keeps nobody else for longer than they have time.
+func TestReloadBesideOneThatHangs(t *testing.T) {
+	began, release := make(chan struct{}), make(chan struct{})
+	n := bare(t, Config{OnReload: func(context.Context) (Reloaded, error) {
+		close(began)
+		<-release
+		return Reloaded{}, errors.New("over")
+	}})
+	first := make(chan error, 1)
+	go func() { _, err := n.Reload(t.Context()); first <- err }()
+	<-began
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	_, err := n.Reload(ctx)
+	require.ErrorIs(t, err, context.Canceled)
+	close(release)
+	require.EqualError(t, <-first, "over")
+}

@@ -1,0 +1,125 @@
+package agent
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// renew is rule R1. The leader's status and member key travel in the same transaction when they have changed.
+func (n *Node) renew(ctx context.Context, a policy.Renew) error {
+	sent := n.host.Now()
+	if !n.lease.sessionLasts() {
+		if err := n.lease.keepSession(ctx); err != nil {
+			return err
+		}
+	}
+	// The first renewal after a pause leaves it at that when the last one is too long ago to be a deadline: the next
+	// one ends it.
+	n.lease.Endless(n.config.Pause || n.lease.unbounded() &&
+		n.lease.Deadline()-n.host.Now() < lease.Validity(n.lease.leaseTTL())/2)
+	ttl := n.lease.leaseFor()
+	if t := n.tasks.Current; t != nil && t.waited && !t.over {
+		ttl = min(ttl, waitedTTL)
+	}
+	step, err := n.lease.Renew(sent, n.lease.sessionID(), ttl, n.leaderNote(a.Announce))
+	if err != nil {
+		return err
+	}
+	if step.Shorten != 0 {
+		// R10: the guard shortens before the write is sent.
+		if err := n.guard.guardExtend(ctx, n.lease.term(step.Shorten, sent)); err != nil {
+			return fmt.Errorf("the guard did not shorten its deadline: %w", err)
+		}
+	}
+	ops := append(n.leaderKeys(), n.failsafe.failsafeKey(step.Members())...)
+	step.Txn.Then = append(step.Txn.Then, ops...)
+	res, err := n.lease.send(ctx, step.Txn)
+	deadline := n.lease.Settle(step, res, err)
+	n.counters.timed("renewals_total", "renewal_seconds_total", "renewals_failed_total", n.host.Now()-sent, err)
+	if err != nil {
+		return err
+	}
+	n.told.wrote(ops)
+	n.observed(n.store.Snap.After(step.Txn, res), sent)
+	n.store.awaitEcho(true)
+	if err := n.lease.extend(ctx, deadline, sent); err != nil {
+		return err
+	}
+	n.told.leadsUntil(n.lease.until())
+	return nil
+}
+
+// askToWait has the importer hold the clients back, under a lease that is short from before that until the task has
+// ended. A store that takes its time keeps the lease as it is: a stop in order is worth more.
+func (n *Node) askToWait(ctx context.Context) {
+	if n.cfg.BeforeDemotion == nil {
+		return
+	}
+	err := n.inLoop(ctx, func() error {
+		if ctx.Err() != nil || n.config.Pause || !n.lease.canBeShort() {
+			return ctx.Err()
+		}
+		n.tasks.Current.waited = true
+		return n.renew(ctx, policy.Renew{})
+	})
+	if err != nil {
+		n.log.Warn("the lease was not made short before clients are to wait", "error", err)
+	}
+	n.scripts.beforeDemotion(ctx)
+}
+
+// leaderNote is the record's note as it should be, or nil when it need not change: it names the promotion that this
+// node is about to make, and the one that it made, once it is primary on that timeline (hazard B10).
+func (n *Node) leaderNote(announce cluster.Promotion) json.RawMessage {
+	note, ok := n.lease.note()
+	if !ok {
+		note = cluster.Note{}
+	}
+	changed := note.Target != "" || note.End.LSN != 0
+	note.Target, note.End = "", wal.Position{}
+	last := note
+	note = n.standbyNote(note)
+	changed = changed || last.Follows != note.Follows || !last.SameLine(note)
+	if announce.ID != "" {
+		note, changed = note.With(announce, n.past.branch()), true
+	}
+	if n.server.Answered && n.server.Role == postgres.RolePrimary {
+		for _, p := range n.past.Promotions {
+			if p.Timeline == n.server.Timeline && p != note.Promotion {
+				note, changed = note.With(p, n.past.branch()), true
+			}
+		}
+	}
+	if flushed := n.rollback.flushedWAL(note, announce); note.RolledBack || !flushed.Equal(note.Flushed) {
+		note.Flushed = flushed
+		note.RolledBack = false
+		changed = true
+	}
+	if !changed {
+		return nil
+	}
+	b, err := json.Marshal(note)
+	if err != nil {
+		n.log.Error("the lease note cannot be written", "error", err)
+		return nil
+	}
+	return b
+}
+
+// standbyNote is the note when this node follows another cluster, or has its data from there and nobody here was
+// promoted since; else it is as it was.
+func (n *Node) standbyNote(note cluster.Note) cluster.Note {
+	still := n.past.Outside && (note.Follows || note.Promotion.ID == "")
+	if (n.config.StandbyCluster || still) && n.server.Role != postgres.RolePrimary {
+		receives := n.server.Streaming && n.server.upstream() == cluster.RemotePrimary || n.config.Remote.Host == ""
+		return note.Of(n.past.branch(), receives)
+	}
+	return note
+}

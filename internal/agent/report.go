@@ -1,0 +1,251 @@
+package agent
+
+import (
+	"cmp"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/logqueue"
+)
+
+// report is what others may see of this node, from any goroutine.
+type report struct {
+	*common
+	atomic.Pointer[rest.Report]
+	ring
+	decision policy.Decision // the last one
+	vacancy  vacancy
+}
+
+// change changes what is shown before the turn is over.
+func (r *report) change(f func(*rest.Report)) {
+	now := *r.Load()
+	f(&now)
+	r.Store(&now)
+}
+
+var _ rest.Node = (*Node)(nil)
+
+// Report is what the node last saw and decided. It never blocks.
+func (n *Node) Report() *rest.Report { return n.report.Load() }
+
+// Decisions are the last decision records, oldest first.
+func (n *Node) Decisions() []rest.DecisionRecord { return n.report.all() }
+
+// sendReport publishes what the REST API answers from.
+func (n *Node) sendReport(v policy.View, d policy.Decision) {
+	state, role := n.stateAndRole()
+	s := n.server.Status
+	n.lease.reportWrites()
+	n.problems.from("store", n.store.Problems())
+	n.problems.from("callback", n.told.problems())
+	n.showWarnings()
+	n.problems.set("log", logProblem(n.log))
+	n.failsafe.reportUnexpectedGrant(v.Failsafe)
+	slots, archived := n.slots.shown()
+	r := &rest.Report{
+		PgregentStatus: rest.PgregentStatus{
+			Instance: n.around.Instance, Version: n.cfg.Version, Reason: string(d.Reason), Detail: d.Detail,
+			Unfit: cmp.Or(v.Self.Unfit, v.Self.Yields), Yields: v.Self.Unfit == "" && v.Self.Yields != "",
+			Problems: n.problems.all(), Epoch: v.Lease.Epoch,
+			Promotions: v.Server.Branch.Promotions, End: v.Server.Branch.End, WasPrimary: v.Server.WasPrimary,
+			Replayed: s.Replayed, Reading: s.Reading, Slots: slots, Archived: archived, Fence: n.guard.fenceReport(),
+		},
+		Name: n.cfg.Name, Scope: n.cfg.Scope, Tags: n.cfg.Tags,
+		State: state, Role: role, Server: s, LookedAt: n.host.Date().Add(-n.server.age()),
+		SystemID: n.store.Initialize.SystemID,
+		Cluster:  n.store.Cluster, Snapshot: n.store.Snap, ClusterAt: n.store.Date,
+		ClusterFresh: n.store.Seen && n.store.Err == nil, StoreError: n.store.silence(), TTL: n.config.TTL,
+		LoopWait: n.config.LoopWait, MaxLag: n.config.MaximumLagOnFailover,
+		Paused: n.config.Pause, FailsafeEnabled: n.config.FailsafeMode,
+		Unlocked: n.store.Leader.Name == "", PendingRestart: s.PendingRestart, LoopAt: n.host.Date(),
+		LeaseLeft: v.Lease.Left, Counters: maps.Clone(n.counters),
+		Operations: n.trace.Operations, Histograms: n.trace.Histograms,
+	}
+	r.CertificateExpiry = n.cfg.CertificateExpiry
+	n.lease.describeWrites(r)
+	r.MissesLeader, r.LeaderHeard = v.Lease.HolderSilent > 0, n.diary.heardOf(n.store.Leader.Name)
+	r.RolledBack = policy.RolledBack(v)
+	if v.Server.Barred {
+		r.Barred = n.revocation.Barred
+	}
+	r.Failsafe = n.failsafe.status(v.Failsafe)
+	r.FailsafeActive = v.Failsafe.Enough && (v.Store.Failed || policy.Overdue(v)) || v.Failsafe.PromisedTo != ""
+	if r.SystemID == "" {
+		r.SystemID = s.Control.SystemID
+	}
+	if w := n.wishes.Scheduled; w != nil {
+		at := w.RestartRequest
+		r.ScheduledRestart = &at
+	}
+	if n.wishes.Reinit != nil {
+		r.Task = string(policy.RequestReinit)
+	}
+	r.Store = new(n.store.Stats())
+	if n.tasks.Current != nil {
+		r.Task, r.Progress = n.taskName(), n.tasks.Current.progress.Load()
+	}
+	// a release of this turn ends it
+	if _, open := n.lease.Open(); open && v.Lease.Open && v.Lease.Verdict == policy.VerdictMine && v.Lease.Left > 0 {
+		r.IsLeader, r.LeaderUntil = true, n.host.Date().Add(v.Lease.Left)
+		if n.config.Pause {
+			r.LeaderUntil = n.host.Date().Add(time.Hour)
+		}
+		r.Writable = s.RunsAsPrimary()
+	}
+	n.report.Store(r)
+}
+
+// logProblem is for whoever looks here because no log comes.
+func logProblem(log *slog.Logger) string {
+	if !logqueue.Stuck(log) {
+		return ""
+	}
+	return "nobody takes the log of this node, and lines of it will be lost: look at what reads it, or at its disk (in a Go program: at the handler of Config.Log)"
+}
+
+// taskName is the name of the running task, for people: the steps of a reinitialization have one.
+func (n *Node) taskName() string {
+	if k := n.tasks.Current.kind; n.wishes.Reinit == nil || k != policy.TaskStop && k != policy.TaskClone {
+		return string(k)
+	}
+	return string(policy.RequestReinit)
+}
+
+// announce logs a decision when its reason changes, once.
+func (r *report) announce(v policy.View, d policy.Decision) {
+	if d.Reason != r.decision.Reason || !sameActions(d.Actions, r.decision.Actions) {
+		r.log.Info(d.Detail, "reason", string(d.Reason), "actions", actionNames(d.Actions), "epoch", v.Lease.Epoch)
+	}
+	r.decision = d
+}
+
+// sameActions compares what is worth a line in the log: a renewal is not.
+func sameActions(a, b []policy.Action) bool {
+	renewal := func(name string) bool { return name == (policy.Renew{}).String() }
+	return slices.Equal(slices.DeleteFunc(actionNames(a), renewal), slices.DeleteFunc(actionNames(b), renewal))
+}
+
+func actionNames(as []policy.Action) []string {
+	names := make([]string, 0, len(as))
+	for _, a := range as {
+		names = append(names, a.String())
+	}
+	return names
+}
+
+// remember leaves a decision record.
+func (r *report) remember(q policy.Question, d policy.Decision, failed string, began time.Duration, date time.Time,
+	ended *rest.Operation) {
+	took := r.host.Now() - began
+	r.counters.timed("loop_turns_total", "loop_seconds_total", "", took, nil)
+	record := rest.DecisionRecord{
+		At: date, Reason: string(d.Reason), Detail: d.Detail, Actions: actionNames(d.Actions),
+		Outcome: failed, Duration: took, View: q.View, Operation: ended,
+	}
+	if q.Config != nil {
+		record.Config = *q.Config
+	}
+	r.add(record)
+}
+
+// ring keeps the last decision records. Of turns in a row that decided and did the same only the last one is kept.
+type ring struct {
+	mu      sync.Mutex
+	records []rest.DecisionRecord
+}
+
+const ringSize = 200
+
+func (r *ring) add(d rest.DecisionRecord) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if k := len(r.records); k > 0 {
+		last := r.records[k-1]
+		if last.Reason == d.Reason && last.Outcome == d.Outcome &&
+			slices.Equal(notable(last.Actions), notable(d.Actions)) {
+			d.Operation = cmp.Or(d.Operation, last.Operation)
+			r.records[k-1] = d
+			return
+		}
+	}
+	if len(r.records) == ringSize {
+		r.records = slices.Delete(r.records, 0, 1)
+	}
+	r.records = append(r.records, d)
+}
+
+// notable leaves out the renewal that a healthy leader makes in every other turn: it would fill the ring within
+// minutes.
+func notable(actions []string) []string {
+	if len(actions) == 1 && actions[0] == (policy.Renew{}).String() {
+		return nil
+	}
+	return actions
+}
+
+func (r *ring) all() []rest.DecisionRecord {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Clone(r.records)
+}
+
+// tellRestore shows what an operator has to do about restored data.
+func (n *Node) tellRestore(v policy.View, d policy.Decision) {
+	const subject = "restore"
+	r := v.Server.Restore
+	switch {
+	case d.Reason == policy.ReasonRestored:
+		n.problems.set(subject, d.Detail)
+	case v.Last.Kind == policy.TaskStartReplica && v.Last.Failed != "" && r.Here && r.Prepared:
+		n.problems.set(subject, "the recovery that was prepared in the data directory does not begin: "+v.Last.Failed)
+	case !r.Here || d.Reason == policy.ReasonTaking:
+		n.problems.set(subject, "")
+	}
+}
+
+// vacancy is how long nobody has led, and when that was last explained.
+type vacancy struct {
+	since, told time.Duration
+	reason      policy.Reason
+}
+
+// tellVacancy shows why this node does not lead when nobody does for longer than a failover takes, which is ttl: then
+// somebody has to do something about it, and the reason stands nowhere else that all members can be seen.
+func (r *report) tellVacancy(d policy.Decision, known, settled bool, ttl time.Duration) {
+	const subject = "leader"
+	now, vacant := r.host.Now(), &r.vacancy
+	switch {
+	case !known:
+	case settled:
+		*vacant = vacancy{}
+		r.problems.set(subject, "")
+	case vacant.since == 0:
+		vacant.since = now
+	case now-vacant.since < 2*ttl, d.Reason != policy.ReasonNotEligible && d.Reason != policy.ReasonWaitVotes,
+		d.Reason == vacant.reason && now-vacant.told < repeatPause: // the numbers in the detail may change all the time
+	default:
+		vacant.reason, vacant.told = d.Reason, now
+		r.problems.set(subject, d.Detail)
+	}
+}
+
+// waitingForDCS logs and reports that the node cannot start because the DCS is unavailable. The first HA cycle
+// replaces the report.
+func (r *report) waitingForDCS(err error) {
+	cause := strings.ReplaceAll(err.Error(), "\n", "; ")
+	r.log.Warn("waiting for the DCS", "error", cause)
+	r.change(func(report *rest.Report) {
+		report.Detail = "waiting for the DCS"
+		report.StoreError = cause
+		report.Problems = []string{"PostgreSQL is not started until the DCS responds: " + cause +
+			"; check the DCS servers and the network, or correct the DCS settings and restart the agent"}
+	})
+}

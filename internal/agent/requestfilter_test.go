@@ -1,0 +1,51 @@
+package agent_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/lease"
+)
+
+// A flood of forged requests is refused and leaves one log entry per interval.
+func TestForgedRequestsAreLogged(t *testing.T) {
+	inBubble(t, nil, func(t *testing.T, b *bubble) {
+		n := b.replica()
+		entries := func() int { return strings.Count(n.logged.String(), "sender=intruder") }
+		stamp := lease.Stamp{Epoch: 2, Counter: 1}
+		for want := 1; want <= 2; want++ {
+			for range 50 {
+				q := lease.PromiseRequest{Holder: "intruder", Nonce: "n", Stamp: stamp, TTL: lease.Seconds(time.Second)}
+				require.False(t, n.node.Promise(q).Yes)
+				require.False(t, n.node.Vote(lease.VoteRequest{Taker: "intruder", Stamp: stamp}).Yes)
+				_, err := n.node.Accept("intruder")
+				require.Error(t, err)
+			}
+			<-time.After(time.Minute)
+			require.Equal(t, want, entries())
+		}
+	})
+}
+
+// Clients that keep sending votes for the current record under a member's name do not stop the leader at the next DCS
+// outage.
+func TestForgedVotesForCurrentRecord(t *testing.T) {
+	inBubble(t, nil, func(t *testing.T, b *bubble) {
+		b.until("the list is complete", 40*time.Second, func() bool { return len(b.listed()) == 3 })
+		leader := b.leader()
+		for range 100 {
+			<-time.After(110 * time.Millisecond)
+			item, _ := leader.node.Report().Snapshot.Item(lease.KeyLease)
+			record, err := lease.ParseRecord(item.Value)
+			require.NoError(t, err)
+			for _, n := range b.nodes {
+				require.False(t, n.node.Vote(lease.VoteRequest{Taker: leader.name, Stamp: record.Stamp()}).Yes)
+			}
+		}
+		b.freeze()
+		require.Zero(t, b.outage(20*time.Second), b.status())
+	})
+}

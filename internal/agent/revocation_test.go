@@ -1,0 +1,22 @@
+package agent
+
+import (
+	"context"
+	"fmt"
+	"syscall"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/stretchr/testify/require"
+)
+
+// TestARefusalIsAnAnswer: while the leader's agent is started again, its server may have no connection left for those
+// who ask whether it is there. That replaces nobody.
+func TestARefusalIsAnAnswer(t *testing.T) {
+	says := func(code string) error { return fmt.Errorf("local: identify a: %w", &pgconn.PgError{Code: code}) }
+	require.True(t, isAnswer(nil))
+	require.True(t, isAnswer(says("53300")), "max_wal_senders are in use")
+	require.False(t, isAnswer(says("57P03")), "it is starting up")
+	require.False(t, isAnswer(fmt.Errorf("dial: %w", syscall.ECONNREFUSED)))
+	require.False(t, isAnswer(context.DeadlineExceeded))
+}

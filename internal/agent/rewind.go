@@ -1,0 +1,54 @@
+package agent
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// rewind saves what would be lost, and then rewinds: no data goes without a trace.
+func (n *Node) rewind(ctx context.Context, src postgres.Source, fork, end wal.Position, note cluster.Note) error {
+	was := n.peers.said() // compared with what is here now
+	defer n.postgres.needServer()()
+	n.trace.step(stepSetAside)
+	loss, err := n.postgres.SetAside(ctx, fork, end)
+	if err != nil {
+		return fmt.Errorf("the WAL that the leader lacks could not be set aside, so nothing was rewound: %w", err)
+	}
+	n.log.Warn("WAL that the leader lacks is set aside before the rewind",
+		"fork", loss.Fork.String(), "end", loss.End.String(), "bytes", loss.Bytes, "saved_to", loss.SavedTo)
+	n.diary.replaces(ctx, &events.Aside{Fork: loss.Fork, End: loss.End, Bytes: int64(loss.Bytes),
+		SavedTo: loss.SavedTo})
+	n.trace.step(stepRewind)
+	if err := n.postgres.Rewind(ctx, src); err != nil {
+		return err
+	}
+	// pg_rewind goes by checkpoints: against a leader that has made none since its promotion it finds nothing to do,
+	// and says that all is well. Who believed that would take this WAL for the leader's (hazards B10, B11).
+	if tip := n.server.now(ctx).Control.TimelineHistory.Tip; !src.Outside && tip != 0 &&
+		tip < note.Promotion.Timeline {
+		return fmt.Errorf("pg_rewind has changed nothing: the WAL here is still on timeline %d, and that of %s on %d",
+			tip, src.Name, note.Promotion.Timeline)
+	}
+	return n.inLoop(ctx, func() error {
+		n.counters["rewound_bytes"] += float64(loss.Bytes)
+		if src.Outside {
+			n.peers.forgetLine()
+			return n.past.outside(note, was)
+		}
+		return n.past.replaced(note.Line())
+	})
+}
+
+func (n *Node) measure(ctx context.Context, _ *task) error {
+	defer n.postgres.needServer()()
+	end, err := n.postgres.WALEnd(ctx)
+	if err != nil {
+		return err
+	}
+	return n.inLoop(ctx, func() error { n.past.measured(end); return nil })
+}

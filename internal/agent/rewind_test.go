@@ -1,0 +1,55 @@
+package agent_test
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+)
+
+// idleRewind is a pg_rewind that finds nothing to do at first, as the real one does against a leader that has made no
+// checkpoint since its promotion, and says that all is well.
+type idleRewind struct {
+	*postgrestest.Fake
+	idle int
+}
+
+func (r *idleRewind) Rewind(ctx context.Context, from postgres.Source) error {
+	if r.idle--; r.idle >= 0 {
+		return nil
+	}
+	return r.Fake.Rewind(ctx, from)
+}
+
+// Nobody believes a rewind that has changed nothing: the old leader's WAL is still another than the new one's.
+func TestRewindWithoutEffect(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubbleWith(t, map[string]any{"failsafe_mode": false,
+			"postgresql": map[string]any{"use_pg_rewind": true}})
+		defer b.stop()
+		fakes := map[string]*postgrestest.Fake{"a": b.make("a"), "b": b.make("b")}
+		postgrestest.Join(fakes)
+		for name, f := range fakes {
+			b.nodes[name].control = &idleRewind{f, 1}
+			b.start(name)
+		}
+		b.until("healthy", 20*time.Second, b.healthy)
+		old, other := b.leader(), b.replica()
+		other.fake.Update(func(s *postgrestest.FakeState) { s.Cut = true })
+		require.True(t, old.fake.Write(1000))
+		old.store.Inject(memory.Hang, 0)
+		b.until("the other leads", time.Minute, func() bool { return b.leader() == other })
+		other.fake.Update(func(s *postgrestest.FakeState) { s.Cut = false })
+		old.store.Clear()
+		b.until("the old leader follows", time.Minute, b.healthy)
+		require.Contains(t, old.logged.String(),
+			"pg_rewind has changed nothing: the WAL here is still on timeline 1, and that of "+other.name+" on 2")
+		require.Equal(t, other.fake.State().LSN, old.fake.State().LSN)
+	})
+}

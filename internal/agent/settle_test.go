@@ -1,0 +1,173 @@
+package agent
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// at is a replica that has received its WAL up to there.
+func at(s postgres.Status, lsn wal.LSN) postgres.Status {
+	s.Received = lsn
+	return s
+}
+
+// What becomes of an intent before the server streams from another: kept while its promotion may still come about or
+// may have come about unseen, recorded when it did, forgotten otherwise (hazard B10).
+func TestSettleIntent(t *testing.T) {
+	started := time.Unix(1000, 0)
+	stayed, moved := wal.History{Tip: 1}, wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 50}}}
+	replica := func(h wal.History) postgres.Status {
+		return postgres.Status{Answered: true, Role: postgres.RoleReplica, Timeline: h.Tip, History: h,
+			PostmasterStart: started,
+			Control:         postgres.Control{TimelineHistory: h}}
+	}
+	stopped := func(h wal.History) postgres.Status {
+		return postgres.Status{Control: postgres.Control{TimelineHistory: h}}
+	}
+	runs := fence.Postmaster{Running: true, PID: 7}
+	allowed, foreign := runs, runs
+	allowed.Primary, foreign.Foreign = true, true
+	const kept, forgotten, recorded = "kept", "forgotten", "recorded"
+	for _, c := range []struct {
+		what   string
+		server postgres.Status
+		guard  fence.State
+		walEnd wal.Position
+		known  []cluster.Promotion
+		other  bool // another postmaster than the one that was to be promoted
+		want   string
+	}{
+		{"the replica that nobody was allowed to promote", replica(stayed), fence.State{Postmaster: runs},
+			wal.Position{}, nil, false, forgotten},
+		{"the guard allowed it: it may come about any time", replica(stayed), fence.State{Postmaster: allowed},
+			wal.Position{}, nil, false, kept},
+		{"another postmaster, which has not read all of its WAL", replica(stayed), fence.State{Postmaster: runs},
+			wal.Position{}, nil, true, kept},
+		{"another postmaster, on the promotion's timeline", replica(moved), fence.State{Postmaster: runs},
+			wal.Position{}, nil, true, recorded},
+		{"started by hand", replica(moved), fence.State{Postmaster: foreign}, wal.Position{}, nil, true, kept},
+		{"it does not answer", stopped(stayed), fence.State{Postmaster: runs}, wal.Position{}, nil, false, kept},
+		{"stopped, its WAL not read", stopped(stayed), fence.State{}, wal.Position{}, nil, false, kept},
+		{"stopped, its WAL goes on beyond pg_control", stopped(stayed), fence.State{},
+			wal.Position{Timeline: 2, LSN: 60}, nil, false, kept},
+		{"stopped, its WAL ends before", stopped(stayed), fence.State{}, wal.Position{Timeline: 1, LSN: 50}, nil, false,
+			forgotten},
+		{"stopped, orphans are left", stopped(stayed), fence.State{Orphans: 1}, wal.Position{Timeline: 1, LSN: 50}, nil,
+			false, kept},
+		{"stopped, promoted", stopped(moved), fence.State{}, wal.Position{}, nil, false, recorded},
+		{"stopped, on another's promotion", stopped(moved), fence.State{}, wal.Position{},
+			[]cluster.Promotion{{Timeline: 2, LSN: 50, ID: "3-c/s"}}, false, forgotten},
+	} {
+		t.Run(c.what, func(t *testing.T) {
+			dir := folder{state: t.TempDir()}
+			s, err := loadState(dir)
+			require.NoError(t, err)
+			n := bare(t, Config{})
+			n.past.state, n.server.Status, n.guard.State = s, at(replica(stayed), 50),
+				fence.State{Nonce: "g", Postmaster: runs}
+			task := &task{}
+			n.tasks.Current = task
+			require.NoError(t, n.intends(t, task, intent{Epoch: 2, ID: "2-b/s",
+				From: wal.Position{Timeline: 1, LSN: 50}}))
+			c.guard.Nonce = "g"
+			if n.server.Status, n.guard.State, n.past.end, s.Promotions = c.server, c.guard, c.walEnd,
+				c.known; c.other {
+				n.guard.Postmaster.PID++
+			}
+			n.past.settleIntent()
+			disk, err := loadState(dir)
+			require.NoError(t, err)
+			require.Equal(t, s.Intent, disk.Intent)
+			require.Equal(t, c.want == kept, s.Intent != nil)
+			require.Equal(t, c.want == recorded, s.promoted("2-b/s"))
+			require.Equal(t, c.want == recorded, disk.promoted("2-b/s"))
+		})
+	}
+}
+
+// A task that was replaced intends nothing any more, whenever the loop comes to it.
+func TestReplacedPromotionIntendsNothing(t *testing.T) {
+	s, err := loadState(folder{state: t.TempDir()})
+	require.NoError(t, err)
+	n := bare(t, Config{})
+	n.past.state, n.tasks.Current = s, &task{}
+	require.ErrorIs(t, n.intends(t, &task{}, intent{ID: "2-b/s"}), errReplaced)
+	require.Nil(t, s.Intent)
+}
+
+// intending is a node whose loop answers one call of intend.
+func intending(t *testing.T, status postgres.Status) (*Node, *task) {
+	s, err := loadState(folder{state: t.TempDir()})
+	require.NoError(t, err)
+	n := bare(t, Config{})
+	n.past.state, n.server.Status, n.tasks.Current = s, status, &task{}
+	n.guard.State = fence.State{Nonce: "g", Postmaster: fence.Postmaster{Running: true, PID: 7}}
+	return n, n.tasks.Current
+}
+
+// pre_promote may run for long: a server that is elsewhere since is not promoted by what was decided before. The WAL
+// that it has now was compared with nobody's.
+func TestMovedSinceItWasDecided(t *testing.T) {
+	one, two := wal.History{Tip: 1}, wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 50}}}
+	running := func(h wal.History, lsn wal.LSN) postgres.Status {
+		return postgres.Status{Answered: true, Role: postgres.RoleReplica, Timeline: h.Tip, History: h, Received: lsn}
+	}
+	decided := intent{Epoch: 2, ID: "2-b/s", From: wal.Position{Timeline: 1, LSN: 50}}
+	for what, c := range map[string]struct {
+		server postgres.Status
+		moved  bool
+	}{
+		"where it was":       {running(one, 50), false},
+		"further":            {running(one, 60), true},
+		"another timeline":   {running(two, 50), true},
+		"it does not answer": {postgres.Status{Control: postgres.Control{TimelineHistory: one}}, true},
+		"it is a primary": {postgres.Status{Answered: true, Role: postgres.RolePrimary, Timeline: 1, History: one,
+			Current: 50}, true},
+	} {
+		t.Run(what, func(t *testing.T) {
+			n, task := intending(t, c.server)
+			err := n.intends(t, task, decided)
+			if c.moved {
+				require.ErrorIs(t, err, errMoved)
+				require.Nil(t, n.past.Intent)
+				return
+			}
+			require.NoError(t, err)
+			require.Equal(t, decided.From, n.past.Intent.From)
+		})
+	}
+}
+
+// The state may name a promotion that the WAL is not on, as after a restore by hand. The own one to that number, which
+// nobody saw come about, is not taken for it.
+func TestIntentForgetsLaterPromotions(t *testing.T) {
+	n, task := intending(t, postgres.Status{Answered: true, Role: postgres.RoleReplica, Timeline: 2,
+		History: wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 20}}}, Received: 50})
+	n.past.Promotions = []cluster.Promotion{{Timeline: 2, LSN: 20, ID: "1-a/s"}, {Timeline: 3, LSN: 70, ID: "3-c/s"}}
+	require.NoError(t, n.intends(t, task, intent{Epoch: 5, ID: "5-b/s", From: wal.Position{Timeline: 2, LSN: 50}}))
+	require.Equal(t, []cluster.Promotion{{Timeline: 2, LSN: 20, ID: "1-a/s"}}, n.past.Promotions)
+	p, ok := n.past.intended(wal.History{Tip: 3,
+		Switches: []wal.Switch{{Timeline: 1, LSN: 20}, {Timeline: 2, LSN: 50}}})
+	require.True(t, ok)
+	require.Equal(t, cluster.Promotion{Timeline: 3, LSN: 50, ID: "5-b/s"}, p)
+}
+
+// The own promotion begins where the history says that its timeline does, whatever the server came along after the
+// intent was written.
+func TestLearnOwnPromotion(t *testing.T) {
+	n, _ := intending(t, postgres.Status{Answered: true, Role: postgres.RolePrimary, Timeline: 3})
+	n.past.Intent = &intent{Epoch: 5, ID: "5-b/s", From: wal.Position{Timeline: 1, LSN: 40}}
+	n.past.learnOwn()
+	require.NotNil(t, n.past.Intent, "its history is not known yet")
+	n.server.History = wal.History{Tip: 3, Switches: []wal.Switch{{Timeline: 1, LSN: 50}, {Timeline: 2, LSN: 90}}}
+	n.past.learnOwn()
+	require.Nil(t, n.past.Intent)
+	require.Equal(t, []cluster.Promotion{{Timeline: 3, LSN: 90, ID: "5-b/s"}}, n.past.Promotions)
+}

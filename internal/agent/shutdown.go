@@ -1,0 +1,68 @@
+package agent
+
+import (
+	"context"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// walsendersTimeout limits the query for the WAL senders just before a shutdown. Clients may already be paused.
+const walsendersTimeout = 250 * time.Millisecond
+
+// planShutdown decides which WAL senders may be disconnected if they delay the shutdown that is about to begin.
+// candidate is the target of a switchover, or empty.
+//
+// Safety: the candidate needs the shutdown checkpoint (invariant I15), so its WAL sender is protected. If another
+// cluster takes over, its name is unknown, so every physical WAL sender is protected that does not serve a member.
+func (s *server) planShutdown(ctx context.Context, candidate string) postgres.Shutdown {
+	call, cancel := s.host.Within(ctx, walsendersTimeout)
+	defer cancel()
+	status := s.store.withMemberNames(s.postgres.Glance(call))
+	if !status.Answered {
+		status = s.Status
+	}
+	var plan postgres.Shutdown
+	for _, w := range status.Walsenders {
+		_, isMember := s.store.Member(w.ApplicationName)
+		isCandidate := candidate != "" && w.ApplicationName == candidate
+		mayBeRemote := candidate == cluster.RemotePrimary && !isMember
+		if !w.Logical && (isCandidate || mayBeRemote) {
+			plan.Protected = append(plan.Protected, w)
+		} else {
+			plan.Expendable = append(plan.Expendable, w)
+		}
+	}
+	return plan
+}
+
+// expediteShutdown removes what delays a fast shutdown, in the background, until ctx ends. If only the archiver or WAL
+// senders remain after the shutdown checkpoint, it passes their names to drained.
+func (s *server) expediteShutdown(ctx context.Context, plan postgres.Shutdown, drained func(lingering []string)) {
+	s.host.Go(func() {
+		if lingering := s.postgres.ExpediteShutdown(ctx, plan); len(lingering) > 0 && ctx.Err() == nil {
+			drained(lingering)
+		}
+	})
+}
+
+// stopPostgres performs a fast shutdown that no other member depends on: a restart, the stop of a standby, or the end
+// of a former primary whose successor has taken over.
+//
+// Once the shutdown checkpoint is on disk, an immediate shutdown loses nothing and needs no crash recovery. WAL that
+// was not archived or sent stays in pg_wal.
+func (n *Node) stopPostgres(ctx context.Context, plan postgres.Shutdown) error {
+	fast, cancel := n.host.Within(ctx, forever)
+	defer cancel()
+	n.server.expediteShutdown(fast, plan, func(lingering []string) {
+		n.log.Warn("terminating processes that delay the shutdown after its checkpoint", "processes", lingering)
+		cancel()
+	})
+	err := n.guard.stop(fast, replicaLimit, fence.ModeFast)
+	if err != nil && ctx.Err() == nil {
+		err = n.guard.stopHard(ctx)
+	}
+	return err
+}

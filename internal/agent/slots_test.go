@@ -1,0 +1,284 @@
+package agent_test
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// TestLogicalSlots: a permanent logical slot gets to every replica, by one restart each, one after the other; it moves
+// there as its consumer does, also while the store is silent, and is there after a failover.
+func TestLogicalSlots(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b", "c")
+		defer b.stop()
+		b.until("healthy", 40*time.Second, b.healthy)
+		leader := b.leader()
+		began := map[string]int{}
+		for name, n := range b.nodes {
+			began[name] = len(n.fake.Calls())
+		}
+		b.writeConfig(`{"ttl":8,"loop_wait":2,"retry_timeout":3,"failsafe_mode":true,"slots":{"l":{"type":"logical","database":"d","plugin":"p"}}}`)
+		everywhere := func() bool {
+			for _, n := range b.nodes {
+				if n.fake.State().Logical["l"] == 0 {
+					return false
+				}
+			}
+			return true
+		}
+		b.until("it is everywhere", time.Minute, everywhere)
+		b.until("healthy again", time.Minute, b.healthy)
+		require.Same(t, leader, b.leader())
+		var copies []time.Duration
+		for name, n := range b.nodes {
+			settings := n.fake.Settings()
+			require.True(t, settings.Slots.Feedback, name)
+			for _, c := range n.fake.Calls()[began[name]:] {
+				if c.Method == "CopySlots" {
+					require.NotSame(t, leader, n)
+					copies = append(copies, c.At)
+				}
+			}
+		}
+		require.Len(t, copies, 2)
+		slices.Sort(copies)
+		require.Greater(t, copies[1]-copies[0], time.Second, "one after the other")
+
+		consumed := func() {
+			leader.fake.Write(1000)
+			s := leader.fake.State()
+			leader.fake.Update(func(f *postgrestest.FakeState) { f.Logical = map[string]wal.LSN{"l": s.LSN} })
+		}
+		moved := func() bool {
+			for _, n := range b.nodes {
+				if n.fake.State().Logical["l"] < leader.fake.State().Logical["l"] {
+					return false
+				}
+			}
+			return true
+		}
+		consumed()
+		b.until("it moves everywhere", 20*time.Second, moved)
+		b.until("the list is complete", 40*time.Second, func() bool { return len(b.listed()) == 3 })
+		b.freeze()
+		<-time.After(10 * time.Second)
+		consumed()
+		b.until("it moves without the store", 20*time.Second, moved)
+		b.thaw()
+		require.Equal(t, postgres.RolePrimary, leader.fake.State().Role)
+	})
+}
+
+// TestLastLogicalSlot: from PostgreSQL 17 on nobody but the server itself can drop a slot on a replica that it has
+// synced, and it does that only while it syncs slots. So that goes on until the last one is gone.
+func TestLastLogicalSlot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t)
+		defer b.stop()
+		b.join("a", "b")
+		for _, n := range b.nodes {
+			n.fake.Update(func(s *postgrestest.FakeState) { s.Version = 170000 })
+			b.start(n.name)
+		}
+		b.until("healthy", 40*time.Second, b.healthy)
+		const head = `{"ttl":8,"loop_wait":2,"retry_timeout":3,"postgresql":{"parameters":{"wal_level":"logical"}}`
+		b.writeConfig(head + `,"slots":{"l":{"type":"logical","database":"d","plugin":"p"}}}`)
+		replica := b.replica().fake
+		b.until("it is there", time.Minute, func() bool { return replica.State().Logical["l"] != 0 && b.healthy() })
+		replica.Fail("SyncSlots", errors.New(`cannot drop replication slot "l"`))
+		b.writeConfig(head + "}")
+		<-time.After(20 * time.Second)
+		slots := replica.Settings().Slots
+		require.True(t, slots.Synced && slots.Feedback, "%+v", slots)
+		replica.Fail("SyncSlots", nil)
+		replica.Update(func(s *postgrestest.FakeState) { s.Logical = nil })
+		b.until("nothing is synced any more", 20*time.Second, func() bool {
+			slots := replica.Settings().Slots
+			return !slots.Synced && !slots.Feedback
+		})
+	})
+}
+
+// TestLogicalSlotsAtSwitchover: when another member is to lead, its slots get to where their consumers are long before
+// the members' loops would bring them there.
+func TestLogicalSlotsAtSwitchover(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b")
+		defer b.stop()
+		b.until("healthy", 40*time.Second, b.healthy)
+		b.writeConfig(`{"ttl":30,"loop_wait":10,"retry_timeout":10,"slots":{"l":{"type":"logical","database":"d","plugin":"p"}}}`)
+		leader, next := b.leader(), b.replica()
+		b.until("it is there", 2*time.Minute, func() bool { return next.fake.State().Logical["l"] != 0 && b.healthy() })
+		<-time.After(time.Minute)
+		leader.fake.Write(1000)
+		consumed := leader.fake.State().LSN
+		leader.fake.Update(func(f *postgrestest.FakeState) { f.Logical = map[string]wal.LSN{"l": consumed} })
+		<-time.After(time.Second)
+		b.ask(leader.name, next.name)
+		took := b.until("the other one leads", time.Minute, func() bool { return b.leader() == next })
+		require.Equal(t, consumed, next.fake.State().Logical["l"])
+		require.Less(t, took, 2*time.Second)
+	})
+}
+
+// TestSlotsOfLostLeader: a consumer may have been ahead of all standbys when its leader was lost. Its place there means
+// nothing on the new timeline: a standby whose slot went there would lose what the consumer has yet to get.
+func TestSlotsOfLostLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b", "c")
+		defer b.stop()
+		b.until("healthy", 40*time.Second, b.healthy)
+		b.writeConfig(`{"ttl":30,"loop_wait":10,"retry_timeout":10,"slots":{"l":{"type":"logical","database":"d","plugin":"p"}}}`)
+		b.until("the slot is everywhere", 2*time.Minute, func() bool {
+			return b.healthy() && !slices.ContainsFunc(b.others(), func(n *bubbleNode) bool {
+				return n.fake.State().Logical["l"] == 0
+			})
+		})
+		old := b.leader()
+		ahead := old.fake.State().LSN + 1000
+		old.fake.Update(func(f *postgrestest.FakeState) { f.Logical = map[string]wal.LSN{"l": ahead} })
+		b.until("the store has its place", 20*time.Second, func() bool {
+			c, err := old.node.ReadCluster(t.Context())
+			return err == nil && c.Status.Slots["l"] == ahead
+		})
+		old.store.Inject(memory.Hang, 0)
+		b.down.set(true, old.name)
+		b.until("another one leads", time.Minute, func() bool { return b.leader() != nil && b.leader() != old })
+		next := b.leader()
+		next.fake.Write(5000)
+		for range 400 {
+			for _, n := range b.others() {
+				if n != old {
+					require.LessOrEqual(t, n.fake.State().Logical["l"], next.fake.State().Logical["l"])
+				}
+			}
+			<-time.After(100 * time.Millisecond)
+		}
+		old.store.Clear()
+		b.down.set(false, old.name)
+	})
+}
+
+// TestSlotsTriedAgain: a permanent slot that could not be made, say before the restart that wal_level needs, is there
+// soon after it can be.
+func TestSlotsTriedAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a")
+		defer b.stop()
+		b.until("healthy", 40*time.Second, b.healthy)
+		fake := b.leader().fake
+		fake.Fail("SyncSlots", errors.New("logical decoding requires wal_level >= logical"))
+		tries := func() (n int) {
+			for _, c := range fake.Calls() {
+				if c.Method == "SyncSlots" {
+					n++
+				}
+			}
+			return n
+		}
+		before := tries()
+		b.writeConfig(`{"ttl":8,"loop_wait":2,"retry_timeout":3,"slots":{"l":{"type":"logical","database":"d","plugin":"p"}}}`)
+		b.until("it fails", 10*time.Second, func() bool { return tries() > before })
+		fake.Fail("SyncSlots", nil)
+		b.until("it is there", 5*time.Second, func() bool { return fake.State().Logical["l"] != 0 })
+	})
+}
+
+// archives has the store say how far the leader's archive is.
+func (b *bubble) archives(leader *bubbleNode) {
+	leader.fake.Update(func(f *postgrestest.FakeState) { f.Archived = 0x1000000 })
+	b.until("the store has how far the archive is", 20*time.Second, func() bool {
+		c, err := leader.node.ReadCluster(b.t.Context())
+		return err == nil && c.Status.Archive.Until != 0
+	})
+}
+
+// TestSlotsWithoutStore: while the store is silent the leader writes on, and the slots of members move on the replicas,
+// too. They would hold back all WAL of the outage there, until a disk is full.
+func TestSlotsWithoutStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b", "c")
+		defer b.stop()
+		b.until("healthy", 40*time.Second, b.healthy)
+		b.until("the list is complete", 40*time.Second, func() bool { return len(b.listed()) == 3 })
+		leader := b.leader()
+		b.archives(leader)
+		b.freeze()
+		<-time.After(30 * time.Second)
+		leader.fake.Write(3 << 24)
+		at := leader.fake.State().LSN
+		leader.fake.Update(func(f *postgrestest.FakeState) {
+			f.Archived = at
+			for name := range f.Slots {
+				f.Slots[name] = at
+			}
+		})
+		b.until("they move", 30*time.Second, func() bool {
+			return !slices.ContainsFunc(b.others(), func(n *bubbleNode) bool {
+				return slices.ContainsFunc(b.others(), func(m *bubbleNode) bool {
+					return m != n && n.fake.State().Slots[m.name] < at
+				})
+			})
+		})
+		b.thaw()
+	})
+}
+
+// TestSlotOfCascadeWithoutStore: the leader's slot for a member that streams from another one moves by what that member
+// says when it is asked for its promise.
+func TestSlotOfCascadeWithoutStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b")
+		defer b.stop()
+		b.until("healthy", 40*time.Second, b.healthy)
+		from := b.others()[0].name
+		c := b.make("c")
+		postgrestest.Join(map[string]*postgrestest.Fake{"a": b.nodes["a"].fake, "b": b.nodes["b"].fake, "c": c})
+		b.nodes["c"].tags = cluster.Tags{"replicatefrom": from}
+		b.start("c")
+		b.until("the list is complete", 60*time.Second, func() bool { return len(b.listed()) == 3 })
+		leader := b.leader()
+		b.archives(leader)
+		b.freeze()
+		<-time.After(20 * time.Second)
+		leader.fake.Write(3 << 24)
+		at := leader.fake.State().LSN
+		b.until("it moves", 30*time.Second, func() bool { return leader.fake.State().Slots["c"] >= at })
+		b.thaw()
+	})
+}
+
+// TestSlotThatFillsTheDisk: who is to look before the disk is full has to hear which slot it is.
+func TestSlotThatFillsTheDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a")
+		defer b.stop()
+		b.until("healthy", 40*time.Second, b.healthy)
+		b.writeConfig(`{"ttl":8,"loop_wait":2,"retry_timeout":3,"slots":{"forgotten":{"type":"physical"}}}`)
+		leader := b.leader()
+		free := func(room uint64) {
+			at := leader.fake.State().LSN
+			leader.fake.Update(func(s *postgrestest.FakeState) {
+				s.LSN, s.Slots["forgotten"] = at+10<<30, at
+				s.Disks = []postgres.Disk{{Name: "data", Path: "/data", Free: room, Size: 1 << 40, Need: 32 << 20}}
+			})
+			<-time.After(10 * time.Second)
+		}
+		free(100 << 30)
+		require.False(t, leader.says("forgotten"))
+		free(9 << 30)
+		require.True(t, leader.says("forgotten"), leader.node.Report().Problems)
+		require.Empty(t, leader.node.Report().Unfit)
+	})
+}

@@ -1,0 +1,112 @@
+package agent_test
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+)
+
+// standbyBubble has nodes that are not started, of a cluster that follows another one.
+func standbyBubble(t *testing.T, names ...string) *bubble {
+	far := postgrestest.NewFake()
+	require.NoError(t, far.Initdb(t.Context(), nil))
+	command, err := far.Command(t.Context(), postgres.RolePrimary)
+	require.NoError(t, err)
+	_, err = far.Launch(command)
+	require.NoError(t, err)
+
+	b := &bubble{t: t, clock: dcs.ProcessClock(), nodes: map[string]*bubbleNode{},
+		bootstrap: map[string]any{"standby_cluster": map[string]any{"host": "far"}}}
+	b.server = memory.NewServer(b.clock)
+	fakes := map[string]*postgrestest.Fake{cluster.RemotePrimary: far}
+	for _, name := range names {
+		fakes[name] = b.make(name)
+	}
+	postgrestest.Join(fakes)
+	return b
+}
+
+// holding is a replica that has a slot from before its cluster followed another one, and is rid of it while stopped.
+type holding struct {
+	*postgrestest.Fake
+	rid atomic.Pointer[time.Time]
+}
+
+func (h *holding) SyncSlots(ctx context.Context, w postgres.SlotWishes) ([]string, error) {
+	missing, err := h.Fake.SyncSlots(ctx, w)
+	if w.Outside && w.Leader.Host != "" && h.rid.Load() == nil {
+		missing = append(missing, "l")
+	}
+	return missing, err
+}
+
+func (h *holding) CopySlots(context.Context, postgres.SlotWishes, []string) error {
+	now := time.Now()
+	h.rid.Store(&now)
+	return nil
+}
+
+// Not all replicas are away at once for that.
+func TestSlotsFromBeforeAStandbyCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := standbyBubble(t, "a", "b", "c")
+		defer b.stop()
+		servers := map[string]*holding{}
+		for name, n := range b.nodes {
+			servers[name] = &holding{Fake: n.fake}
+			n.control = servers[name]
+			b.start(name)
+		}
+		var at []time.Time
+		b.until("both replicas are rid of it", 2*time.Minute, func() bool {
+			at = nil
+			for _, s := range servers {
+				if rid := s.rid.Load(); rid != nil {
+					at = append(at, *rid)
+				}
+			}
+			return len(at) == 2
+		})
+		require.Greater(t, at[0].Sub(at[1]).Abs(), time.Second, "one after the other")
+	})
+}
+
+// TestStandbyLeaderIsTold: scripts written for Patroni wait for the change of role by which a server that was here
+// before becomes the standby leader; one that was just copied starts as it.
+func TestStandbyLeaderIsTold(t *testing.T) {
+	for name, want := range map[string][]string{
+		"data that was here": {"on_start replica", "on_role_change standby_leader"},
+		"data just copied":   {"on_start standby_leader"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := standbyBubble(t, "a")
+				defer b.stop()
+				if len(want) > 1 {
+					require.NoError(t, b.nodes["a"].fake.Initdb(t.Context(), nil))
+				}
+				b.start("a")
+				var told []string
+				b.until("it is told", time.Minute, func() bool {
+					select {
+					case e := <-b.nodes["a"].events:
+						told = append(told, string(e.Action)+" "+e.Role)
+					default:
+					}
+					return len(told) == len(want)
+				})
+				require.Equal(t, want, told)
+			})
+		})
+	}
+}

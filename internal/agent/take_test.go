@@ -1,0 +1,57 @@
+package agent_test
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/lease"
+)
+
+// beforeTake does something between the decision to take the lease and its transaction.
+type beforeTake struct {
+	dcs.Store
+	do func()
+}
+
+func (s *beforeTake) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
+	if slices.ContainsFunc(txn.Then, func(o dcs.Op) bool { return o.Key == lease.KeyLeader && !o.Delete }) {
+		s.do()
+	}
+	return s.Store.Commit(ctx, txn)
+}
+
+// A member that gives up WAL of the last leader does so only while that one is gone: it may come back in between.
+func TestTakeWithoutTheLastLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		old, other := b.leader(), b.replica()
+		other.cancel()
+		require.NoError(t, <-other.done)
+		require.True(t, old.fake.Write(1000))
+		old.cancel()
+		require.NoError(t, <-old.done)
+
+		back, tried := b.server.Open("/service/demo"), 0
+		other.through = &beforeTake{other.store, func() {
+			tried++
+			_, err := back.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Put(cluster.MembersPrefix+old.name,
+				[]byte(`{"role":"replica","state":"stopped"}`))}})
+			require.NoError(t, err)
+		}}
+		b.start(other.name)
+		<-time.After(15 * time.Second) // less than it waits for one that is here
+		require.Equal(t, 1, tried)
+		require.False(t, other.node.Report().IsLeader)
+		b.start(old.name)
+		b.until("who has all of the WAL leads", 20*time.Second, func() bool { return b.leader() == old })
+	})
+}

@@ -1,0 +1,202 @@
+package agent_test
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// deafPeers never return.
+type deafPeers struct{ end chan struct{} }
+
+func (p deafPeers) Status(context.Context, string) (rest.Status, error) {
+	<-p.end
+	return rest.Status{}, errors.New("too late")
+}
+
+func (p deafPeers) Post(context.Context, string, []byte) (string, int, error) {
+	<-p.end
+	return "", 0, errors.New("too late")
+}
+
+// Peers that overlook the end of their context cost no failover.
+func TestPeersThatNeverReturn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t)
+		defer b.stop()
+		end := make(chan struct{})
+		defer close(end)
+		b.join("a", "b", "c")
+		for _, name := range []string{"a", "b", "c"} {
+			b.nodes[name].peers = deafPeers{end}
+			b.start(name)
+		}
+		b.until("healthy", 20*time.Second, b.healthy)
+		old := b.leader()
+		old.node.Stop()
+		b.until("another one leads", 5*time.Second, func() bool { l := b.leader(); return l != nil && l != old })
+	})
+}
+
+// deafServer is a Controller whose Promote never returns.
+type deafServer struct {
+	postgres.Controller
+	end chan struct{}
+}
+
+func (s deafServer) Promote(context.Context) error { <-s.end; return errors.New("too late") }
+
+// A promotion that does not come about is shown.
+func TestPromotionThatNeverEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t)
+		defer b.stop()
+		end := make(chan struct{})
+		defer close(end)
+		b.join("a", "b")
+		for _, name := range []string{"a", "b"} {
+			b.nodes[name].control = deafServer{b.nodes[name].fake, end}
+			b.start(name)
+		}
+		b.until("healthy", 20*time.Second, b.healthy)
+		next := b.replica()
+		b.leader().node.Stop()
+		b.until("it is shown", time.Minute, func() bool { return next.says("promotion is not making progress") })
+	})
+}
+
+// oddStore brings neither sessions nor watches, and no error, until it is mended.
+type oddStore struct {
+	dcs.Store
+	odd *atomic.Bool
+}
+
+func (s oddStore) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
+	if s.odd.Load() {
+		return nil, nil
+	}
+	return s.Store.OpenSession(ctx, ttl)
+}
+
+func (s oddStore) Watch(ctx context.Context, keys ...string) (<-chan struct{}, error) {
+	if s.odd.Load() {
+		return nil, nil
+	}
+	closed := make(chan struct{}) // before its time
+	close(closed)
+	return closed, nil
+}
+
+// A wrapped store that keeps less than its contract costs speed, and neither the program nor the end of Run.
+func TestOddStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t)
+		defer b.stop()
+		b.join("a")
+		var odd atomic.Bool
+		odd.Store(true)
+		b.nodes["a"].through = oddStore{b.nodes["a"].store, &odd}
+		b.start("a")
+		<-time.After(10 * time.Second)
+		require.Contains(t, b.nodes["a"].logged.String(), "the backend returned nil, and no error")
+		odd.Store(false)
+		b.until("it leads", 20*time.Second, func() bool { return b.leader() != nil })
+	})
+}
+
+// What a Config and a Reloaded hold is the caller's to change. The node has its own.
+func TestConfigIsCopied(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tags := cluster.Tags{"clonefrom": true}
+		local := postgres.Settings{
+			Parameters: map[string]string{"work_mem": "8MB"}, HBA: []string{"local all all trust"},
+			Roles: map[string]postgres.RoleSettings{"replica": {Parameters: map[string]string{"work_mem": "9MB"}}}}
+		spoil := func() {
+			tags["nofailover"], local.Parameters["work_mem"], local.HBA[0] = true, "1kB", "x"
+			local.Roles["replica"].Parameters["work_mem"] = "1kB"
+		}
+		b := newBubble(t)
+		defer b.stop()
+		b.join("a")
+		a := b.nodes["a"]
+		a.tags, a.local = tags, local
+		a.reload = func(context.Context) (agent.Reloaded, error) { return agent.Reloaded{Tags: tags, Local: local}, nil }
+		a.prepare = func(*agent.Node) { spoil() }
+		b.start("a")
+		b.until("it leads", 20*time.Second, func() bool { return b.leader() != nil })
+		require.Equal(t, cluster.Tags{"clonefrom": true}, a.node.Report().Tags)
+		require.Equal(t, "8MB", a.fake.Settings().Parameters["work_mem"])
+
+		delete(tags, "nofailover")
+		_, err := a.node.Reload(t.Context())
+		require.NoError(t, err)
+		spoil()
+		require.Equal(t, cluster.Tags{"clonefrom": true}, a.node.Report().Tags)
+	})
+}
+
+// A reload that panics, or does not return, is a reload that failed.
+func TestReloadThatFailsBadly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t)
+		defer b.stop()
+		b.join("a")
+		a, end := b.nodes["a"], make(chan struct{})
+		defer close(end)
+		hangs := false
+		a.reload = func(context.Context) (agent.Reloaded, error) {
+			if hangs {
+				<-end
+			}
+			panic("a nil map")
+		}
+		b.start("a")
+		b.until("it leads", 20*time.Second, func() bool { return b.leader() != nil })
+		_, err := a.node.Reload(t.Context())
+		require.ErrorContains(t, err, "panic: a nil map")
+		hangs = true
+		soon, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		began := time.Now()
+		_, err = a.node.Reload(soon)
+		require.ErrorContains(t, err, "it does not return")
+		require.LessOrEqual(t, time.Since(began), 2*time.Second)
+	})
+}
+
+// A node that is asked to end before it runs claims nothing.
+func TestEndedBeforeRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, stop := range []bool{false, true} {
+			c := complete()
+			b := newBubble(t)
+			b.make("a")
+			c.StateDir, c.Guard, c.Peers = t.TempDir(), b.nodes["a"].guard, b
+			node, err := agent.New(c)
+			require.NoError(t, err)
+			ctx, cancel := context.WithCancel(t.Context())
+			if stop {
+				node.Stop()
+			} else {
+				cancel()
+			}
+			require.NoError(t, node.Run(ctx))
+			cancel()
+			snap, err := c.Store.Read(t.Context())
+			require.NoError(t, err)
+			_, claimed := snap.Item(cluster.KeyInitialize)
+			require.False(t, claimed)
+		}
+	})
+}

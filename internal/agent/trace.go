@@ -1,0 +1,181 @@
+package agent
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/lease"
+)
+
+// tracer cuts the time between two steady states into phases. The loop tells it the reason of each decision, tasks tell
+// it their steps. It decides nothing.
+type tracer struct {
+	clock func() time.Duration // monotonic
+	date  func() time.Time
+
+	from   policy.Reason // the steady state before; empty: the agent has just started
+	open   bool
+	began  time.Duration
+	wall   time.Time
+	phase  string
+	since  time.Duration
+	phases []rest.Phase
+	seen   map[string]bool // reasons and steps
+
+	// What there was so far, for Report. Who has it may keep it: it is replaced, and never changed.
+	Operations []rest.Operation // the last ones, oldest first
+	// how long they and their phases took, by the name of the metric, with its labels
+	Histograms map[string]rest.Histogram
+}
+
+const (
+	tracesKept = 50
+	phasesKept = 200 // of one operation; what follows is one phase, "more"
+)
+
+// steady are the reasons of decisions that end an operation.
+func steady(r policy.Reason) bool {
+	switch r {
+	case policy.ReasonLeader, policy.ReasonFollower, policy.ReasonPaused, policy.ReasonPausedLeader,
+		policy.ReasonStopped, policy.ReasonScheduled,
+		policy.ReasonUnfit, policy.ReasonFailsafe, policy.ReasonPromised:
+		return true
+	}
+	return false
+}
+
+// traced tells the tracer what was decided, unless a task runs, which tells its steps itself.
+func (n *Node) traced(v policy.View, d policy.Decision) *rest.Operation {
+	if n.tasks.Current != nil && !n.tasks.Current.over {
+		return nil
+	}
+	released := d.Reason == policy.ReasonTaking && v.Lease.Present && !v.Lease.Held
+	op := n.trace.decided(d.Reason, released, v.Lease.Epoch)
+	if op != nil {
+		n.counters[fmt.Sprintf("operations_total{operation=%q,result=%q}", op.Kind, op.Result)]++
+	}
+	return op
+}
+
+// decided is told the reason of every decision that no task runs beside. It returns the operation that ended with it.
+func (t *tracer) decided(r policy.Reason, released bool, epoch uint64) *rest.Operation {
+	if !steady(r) {
+		t.step(string(r))
+		if released {
+			t.seen["released"] = true
+		}
+		return nil
+	}
+	if !t.open {
+		t.from = r
+		return nil
+	}
+	t.end()
+	op := rest.Operation{Kind: t.kind(r), Began: t.wall, Took: lease.Seconds(t.clock() - t.began), Result: string(r),
+		Epoch: epoch, Phases: t.phases}
+	t.open, t.from, t.phases, t.seen, t.phase = false, r, nil, nil, ""
+	t.Operations = append(slices.Clip(t.Operations[max(0, len(t.Operations)+1-tracesKept):]), op)
+	before := t.Histograms
+	t.Histograms = make(map[string]rest.Histogram, len(before))
+	maps.Copy(t.Histograms, before)
+	t.count(fmt.Sprintf("operation_seconds{operation=%q}", op.Kind), time.Duration(op.Took))
+	for _, p := range op.Phases {
+		t.count(fmt.Sprintf("phase_seconds{operation=%q,phase=%q}", op.Kind, p.Name), time.Duration(p.Took))
+	}
+	return &op
+}
+
+// step is told the step of a task, or the reason of a decision, that begins now: it ends the phase before. The same
+// name again goes on with it.
+func (t *tracer) step(name string) {
+	now := t.clock()
+	if !t.open {
+		t.open, t.began, t.wall, t.seen = true, now, t.date(), map[string]bool{}
+	}
+	t.seen[name] = true
+	if name == t.phase {
+		return
+	}
+	t.end()
+	t.phase, t.since = name, now
+}
+
+func (t *tracer) end() {
+	switch {
+	case t.phase == "":
+	case len(t.phases) < phasesKept:
+		t.phases = append(t.phases, rest.Phase{Name: t.phase, Took: lease.Seconds(t.clock() - t.since)})
+	default: // nobody may lead for hours, or a server crashes again and again: the sum stays right
+		last := &t.phases[len(t.phases)-1]
+		last.Name, last.Took = "more", last.Took+lease.Seconds(t.clock()-t.since)
+	}
+}
+
+// kind says what an operation was that ends with r; see rest.Operation.
+func (t *tracer) kind(r policy.Reason) string {
+	leads := func(r policy.Reason) bool {
+		return r == policy.ReasonLeader || r == policy.ReasonPausedLeader || r == policy.ReasonScheduled ||
+			r == policy.ReasonFailsafe
+	}
+	saw := func(reasons ...policy.Reason) bool {
+		return slices.ContainsFunc(reasons, func(r policy.Reason) bool { return t.seen[string(r)] })
+	}
+	switch {
+	case r == policy.ReasonStopped:
+		return "stop"
+	case saw(policy.ReasonBootstrapping):
+		return "bootstrap"
+	case t.from == "":
+		return "start"
+	case leads(t.from) && leads(r) && saw(policy.ReasonRestarting, stepStart):
+		return "restart"
+	case leads(t.from) && leads(r):
+		return "stall"
+	case leads(r) && t.seen["released"]:
+		return "switchover"
+	case leads(r):
+		return "failover"
+	case leads(t.from) && t.seen[stepRelease]:
+		return "handover"
+	case leads(t.from):
+		return "demotion"
+	case saw(policy.ReasonRejoining, policy.ReasonCloning, policy.ReasonDiverged, policy.ReasonRestarting):
+		return "rejoin"
+	}
+	return "repoint"
+}
+
+// bounds of the histograms, in seconds.
+func bounds() []float64 { return []float64{.005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60} }
+
+func (t *tracer) count(name string, took time.Duration) {
+	h, ok := t.Histograms[name]
+	if !ok {
+		h = rest.Histogram{Bounds: bounds(), Counts: make([]uint64, len(bounds())+1)}
+	}
+	h.Counts = slices.Clone(h.Counts)
+	i, _ := slices.BinarySearch(h.Bounds, took.Seconds())
+	h.Counts[i]++
+	h.Sum += took.Seconds()
+	t.Histograms[name] = h
+}
+
+// Steps of tasks, as phases are named.
+const (
+	stepCheckpoint = "checkpoint"
+	stepBeforeStop = "before-stop" // the script
+	stepStop       = "stop"
+	stepRelease    = "release"
+	stepRest       = "rest" // what is left of a server whose lease has been released: archiver, walsenders
+	stepConfigure  = "configure"
+	stepStart      = "start"
+	stepAccept     = "accept"
+	stepPromote    = "promote"
+	stepSetAside   = "set-aside"
+	stepRewind     = "rewind"
+	stepLook       = "look" // after a task, at what it did
+)

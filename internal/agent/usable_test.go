@@ -1,0 +1,90 @@
+package agent_test
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+func (b *bubble) writeConfig(value string) {
+	b.t.Helper()
+	_, err := b.server.Open("/service/demo").Commit(b.t.Context(),
+		dcs.Txn{Then: []dcs.Op{dcs.Put(cluster.KeyConfig, []byte(value))}})
+	require.NoError(b.t, err)
+}
+
+// Another tool writes parameters as a list. What was in force stays so, over a restart of the agent too, while the
+// settings beside it count; it is shown until it is corrected.
+func TestUnusableConfigurationCostsNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const timing = `{"ttl":8,"loop_wait":2,"retry_timeout":3,`
+		b := newBubbleWith(t, map[string]any{"failsafe_mode": false})
+		defer b.stop()
+		b.make("a")
+		n := b.nodes["a"]
+		n.fake.SetPlaces(postgres.Places{DataDir: t.TempDir()})
+		b.start("a")
+		b.until("healthy", 20*time.Second, b.healthy)
+		archiving := func() bool { return n.fake.Settings().Parameters["archive_mode"] == "on" }
+		shown := func() string { return strings.Join(n.node.Report().Problems, "\n") }
+		b.writeConfig(timing + `"postgresql":{"parameters":{"archive_mode":"on"}}}`)
+		b.until("it archives", 20*time.Second, archiving)
+		b.writeConfig(timing + `"max_timelines_history":5,"maximum_lag_on_failover":77,"postgresql":{"parameters":["archive_mode: on"]}}`)
+		b.until("it is shown", 10*time.Second, func() bool {
+			return strings.Contains(shown(), "postgresql.parameters is a list, expected a mapping")
+		})
+		b.until("what stands beside it counts", 10*time.Second, func() bool { return n.node.Report().MaxLag == 77 })
+		<-time.After(10 * time.Second)
+		require.True(t, archiving())
+
+		n.cancel()
+		require.NoError(t, <-n.done)
+		b.start("a")
+		b.until("it leads again", 30*time.Second, b.healthy)
+		b.until("it is shown again", 10*time.Second, func() bool { return shown() != "" })
+		<-time.After(10 * time.Second)
+		require.True(t, archiving(), "the copy on the disk has the last good value")
+
+		b.writeConfig(timing + `"postgresql":{"parameters":{"archive_mode":"off","work_mem":null}}}`)
+		b.until("it is over", 20*time.Second, func() bool {
+			return shown() == "" && n.fake.Settings().Parameters["archive_mode"] == "off"
+		})
+		require.NotContains(t, n.fake.Settings().Parameters, "work_mem", "null is no value")
+		b.writeConfig(`[]`)
+		b.until("so is what cannot be read at all", 10*time.Second, func() bool {
+			return strings.Contains(shown(), "cannot be read")
+		})
+		b.writeConfig(timing + `"postgresql":{}}`)
+		b.until("and undone", 10*time.Second, func() bool { return shown() == "" })
+	})
+}
+
+// A new cluster does not begin with settings that nobody meant; an existing one does not ask for them.
+func TestNoClusterFromUnusableSettings(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubbleWith(t, map[string]any{"loop_wait": "2s", "failsafe_mode": false})
+		defer b.stop()
+		b.make("a")
+		b.start("a")
+		a := b.nodes["a"]
+		b.until("it says why", 10*time.Second, func() bool {
+			return strings.Contains(strings.Join(a.node.Report().Problems, "\n"),
+				`loop_wait is "2s", expected a whole number of seconds without a unit: 2`)
+		})
+		<-time.After(10 * time.Second)
+		require.True(t, b.absent("initialize", cluster.KeyConfig))
+		b.make("b")
+		b.bootstrap = map[string]any{"failsafe_mode": false}
+		b.start("b")
+		b.until("another member creates it", 30*time.Second, func() bool {
+			return b.leader() == b.nodes["b"] && len(a.node.Report().Problems) == 0
+		})
+	})
+}

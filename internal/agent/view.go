@@ -1,0 +1,170 @@
+package agent
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// view puts it all into the policy's words.
+func (n *Node) view() policy.View {
+	now := n.host.Now()
+	v := policy.View{
+		Now: now,
+		Self: policy.Self{
+			Name: n.cfg.Name, Session: n.lease.sessionID(), Tags: n.cfg.Tags,
+			Bootstrap: !n.cfg.NoBootstrap && n.config.Bad == "", BootstrapFailed: n.bootstrap.Failed,
+			CanRewind: n.config.Settings.UseRewind && (n.server.Control.DataChecksums || n.server.Control.WALLogHints),
+			Restores:  n.restores(),
+			Unfit:     n.unfit(), Yields: n.yields(), Unfenced: n.guard.unfenced(),
+			FencePause: lease.FenceHeadStart(n.lease.leaseTTL()),
+		},
+		Store: policy.Store{Known: n.store.Seen, Failed: n.store.Err != nil,
+			Refused: n.store.Err != nil && n.store.Refused, Silent: now - n.store.Sent},
+		Cluster:  n.store.Cluster,
+		Lease:    n.lease.leaseView(now),
+		Server:   n.serverView(now),
+		Line:     n.peers.lineView(now),
+		Failsafe: n.failsafe.failsafeView(now),
+		Peers:    n.peers.peersView(now),
+		Last:     n.tasks.Last.Outcome,
+		Tries:    n.tasks.Last.tries,
+		Stop:     n.stopping,
+	}
+	n.wishes.view(&v)
+	if n.store.Tracker.describes(v.Server.SystemID) {
+		v.Store.LastHolder = n.store.Tracker.Holder
+	}
+	if v.Last.Kind != policy.TaskNone {
+		v.Last.Ago = now - n.tasks.Last.at
+	}
+	if since := max(n.config.Unpaused, n.store.Since); since > 0 {
+		v.CalmFor = max(now-since, time.Nanosecond)
+	}
+	if n.stopping {
+		v.StopFor = now - n.stopAt
+	}
+	if n.store.Failover.Requested() {
+		v.RequestedFor = now - n.store.RequestAt
+	}
+	v.Cluster.Config.Dynamic = n.config.Dynamic
+	if n.tasks.Current != nil {
+		v.Task = policy.Task{Kind: n.tasks.Current.kind, Member: n.tasks.Current.member,
+			For: now - n.tasks.Current.since, StalledFor: n.tasks.Current.stalledFor(now)}
+	}
+	if at := n.store.Failover.ScheduledAt; !at.IsZero() {
+		v.ScheduledIn = at.Sub(n.host.Date())
+	}
+	n.revocation.judge(&v, policy.Config{Dynamic: n.config.Dynamic})
+	v.Lease.Unconfirmed = n.lease.unconfirmed(now, v.Server.SystemID)
+	return v
+}
+
+func (n *Node) serverView(now time.Duration) policy.Server {
+	s := n.server.Status
+	if n.guard.Err == nil && !n.guard.Postmaster.Running {
+		s.Answered = false // an answer of a server that is gone
+	}
+	v := policy.Server{
+		Process: n.guard.process(), Answers: s.Answered, Starting: isStarting(s),
+		Data: policy.Data(s.Data), Problem: s.DataErr, SystemID: s.Control.SystemID,
+		Incomplete: s.Incomplete,
+		Branch:     n.past.branch(),
+		CleanStop:  s.Control.State == postgres.ControlShutDown || s.Control.State == postgres.ControlShutDownInRecovery,
+		Upstream:   n.server.upstream(),
+		Streaming:  s.Streaming && n.supply.Missing == "", Lost: n.server.Lost, Alone: n.server.Alone,
+		Missing: n.supply.Missing, NoCopy: n.supply.NoCopy,
+		Replayed: s.Replayed, ReplayPaused: s.ReplayPaused, Slots: n.slots.Waits(),
+		Version: s.Version, PendingRestart: len(s.PendingRestart) > 0, TooLow: s.TooLow,
+		DownFor: n.server.downFor(now), Due: n.past.Due, StartLimit: n.wishes.StartLimit,
+		Restore: n.past.restoreView(), Outside: n.past.Outside,
+	}
+	v.LockedOut = s.LockedOut
+	v.Reading = s.Answered && s.Reading
+	v.Rollback = n.rollback.view()
+	if at := n.server.StandbyLost; at > 0 {
+		v.StandbyLost = max(now-at, 1)
+	}
+	if n.guard.Postmaster.Running {
+		v.StartedAs = policy.RoleReplica
+		if n.guard.Postmaster.Primary {
+			v.StartedAs = policy.RolePrimary
+		}
+	}
+	switch s.Control.State {
+	case postgres.ControlInProduction, postgres.ControlShutDown, postgres.ControlShuttingDown,
+		postgres.ControlInCrashRecovery:
+		v.WasPrimary = true
+	}
+	if s.Answered {
+		v.Role = policy.Role(s.Role)
+	}
+	return v
+}
+
+func isStarting(s postgres.Status) bool { return !s.Answered && errors.Is(s.Err, postgres.ErrStarting) }
+
+// Roles and states of the data are numbered alike by both packages: these compile only while they are.
+const (
+	_ = -uint(int(postgres.RoleReplica) ^ int(policy.RoleReplica))
+	_ = -uint(int(postgres.DataInvalid) ^ int(policy.DataInvalid))
+)
+
+// unfit is why this node must not lead; empty: it may.
+func (n *Node) unfit() string {
+	why := slices.Clone(n.config.Unsupported)
+	for _, w := range []string{n.guard.unfenced(), n.refusedPromotion(), n.scriptsMissing(), n.server.incomplete()} {
+		if w != "" {
+			why = append(why, w)
+		}
+	}
+	if w := n.cfg.Fence.Watchdog; w.Mode == fence.WatchdogRequired {
+		if err := w.Usable(n.config.TTL, n.config.LoopWait); err != nil {
+			why = append(why, "watchdog.mode is required: "+err.Error())
+		}
+	}
+	return strings.Join(why, "; ")
+}
+
+// unfenced is why a primary must not run here at all.
+func (g *guard) unfenced() string {
+	if !g.cfg.FenceRequired || g.Err != nil || g.Bounded {
+		return ""
+	}
+	return "fence is required, and the guard cannot promise that a primary ends by its deadline: " + cmp.Or(g.Problem,
+		g.Guarantee)
+}
+
+// scriptsMissing says that the dynamic configuration names a script that this program cannot run; empty: it does not.
+func (n *Node) scriptsMissing() string {
+	for _, key := range [...]string{"pre_promote", "before_stop"} {
+		if line, _ := n.config.PostgreSQL[key].(string); line != "" && n.scripts.Scripts == nil {
+			return fmt.Sprintf("postgresql.%s is set: this program runs no scripts, and a promotion or stop without it could be unsafe", key)
+		}
+	}
+	return ""
+}
+
+// yields says why another member is to lead if one can; empty: nothing is wrong.
+func (n *Node) yields() string {
+	if n.server.Full != "" {
+		return n.server.Full
+	}
+	if _, leads := n.lease.Open(); leads && n.server.Answered {
+		if text := n.server.restless(); text != "" {
+			return text
+		}
+	}
+	if why := n.tasks.stepDownReason(); why != "" {
+		return why
+	}
+	return n.tasks.Last.tries.Unstartable(n.host.Now(), n.config.TTL)
+}

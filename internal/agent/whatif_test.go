@@ -1,0 +1,94 @@
+package agent_test
+
+import (
+	"encoding/json"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/agent"
+)
+
+// An embedder asks a node itself, without its REST API. How good the forecast is, is tried in simcluster.
+func TestNodeAnswersItsProgram(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		<-time.After(5 * time.Second)
+		node := b.leader().node
+		v := node.View()
+		require.True(t, v.Lease.Open)
+		all := policy.Promotable(v, policy.Config{Dynamic: v.Cluster.Config.Dynamic})
+		require.Len(t, all, 1)
+
+		f, err := node.WhatIf(t.Context(), v.Self.Name)
+		require.NoError(t, err)
+		require.Equal(t, all[0].Name, f.Leader)
+		require.True(t, f.Writes)
+		f, err = node.WhatIf(t.Context(), all[0].Name)
+		require.NoError(t, err)
+		require.Equal(t, v.Self.Name, f.Leader)
+		require.Zero(t, f.Outage)
+		_, err = node.WhatIf(t.Context(), "c")
+		require.ErrorContains(t, err, `"c" is not a member`)
+
+		// Whoever has its records can ask again, as pgregent replay does.
+		text, err := json.Marshal(node.Decisions())
+		require.NoError(t, err)
+		var records []struct {
+			policy.Question
+			Reason string
+		}
+		require.NoError(t, json.Unmarshal(text, &records))
+		require.Greater(t, len(records), 5)
+		for _, r := range records {
+			require.Equal(t, r.Reason, string(r.Answer().Reason), "%+v", r.View)
+		}
+	})
+}
+
+// A member that has left the store still has a vote: its return helps before anything that needs courage.
+func TestRemedyOfWhoIsGone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubbleWith(t, map[string]any{"failsafe_mode": true}, "a", "b", "c")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		<-time.After(30 * time.Second) // the list of who votes is whole
+		l, left, gone := b.leader(), b.others()[0], b.others()[1]
+		snap, err := l.store.Read(t.Context())
+		require.NoError(t, err)
+		snap.Items = slices.DeleteFunc(snap.Items, func(i dcs.Item) bool { return i.Key == "members/"+gone.name })
+		f, err := agent.WhatIf(snap, []rest.Answer{{Member: left.name, Status: left.node.Report().Seen(time.Now())},
+			{Member: l.name, Status: l.node.Report().Seen(time.Now())}}, l.name)
+		require.NoError(t, err)
+		require.False(t, f.Writes)
+		require.Equal(t, []string{l.name + " comes back", gone.name + " comes back",
+			"failsafe_mode is set to false, by somebody who knows that nothing runs any more on " + l.name}, f.Remedies)
+	})
+}
+
+// Who is told that promises are missing, is told how many are needed, and whose do not come.
+func TestWhosePromisesAreMissing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubbleWith(t, map[string]any{"failsafe_mode": true}, "a", "b", "c")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		<-time.After(30 * time.Second) // the list of who votes is whole
+		others := []string{b.others()[0].name, b.others()[1].name}
+		slices.Sort(others)
+		f, err := b.leader().node.WhatIf(t.Context(), others[0], others[1], agent.LostStore)
+		require.NoError(t, err)
+		require.Equal(t, "without the store the leader needs 2 promises of the failsafe list (a, b, c), its own included, "+
+			"and gets 1: nothing comes from "+others[0]+", "+others[1], f.Why)
+		f, err = b.leader().node.WhatIf(t.Context(), b.leader().name, agent.LostStore)
+		require.NoError(t, err)
+		require.Equal(t, "nobody can take over without the store", f.Why)
+	})
+}
