@@ -132,6 +132,9 @@ func (r *rollback) flushedWAL(note cluster.Note, announce cluster.Promotion) clu
 		branch := r.past.branch()
 		f := note.Flushed.For(s.Control.SystemID).Within(branch.History, branch.End)
 		f.Primary = r.cfg.Name
+		if branch.End.LSN.IsRecordEnd() { // A rollback between the election and the promotion must show.
+			f = f.Raise(r.cfg.Name, branch.End)
+		}
 		if end := r.overwrittenEnd(); end.Compare(f.Overwritten) > 0 {
 			f.Overwritten = end
 		}

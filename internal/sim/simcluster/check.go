@@ -325,6 +325,9 @@ func (w *World) checkHandover(n *Node, before dcs.Snapshot, old lease.Record) {
 		n.disk.tip == nil || n.disk.tip.lsn >= end.LSN {
 		return
 	}
+	if n.rolledBackAt != 0 && w.now-n.rolledBackAt < time.Second {
+		return // It decided before the rollback. It must release the lease again, which checkPromise verifies.
+	}
 	c := ha.Decode(before)
 	last, there := c.Member(old.Holder)
 	if a := w.nodeOf(old.Holder).agent; w.opt.Follows && (a == nil || last.Session != a.store.session) {

@@ -60,9 +60,10 @@ type Node struct {
 	checkpointPanics bool // every checkpoint crashes the server
 	replay           replayFault
 
-	snapshot            *snapshot  // nil: none was taken
-	namesBeforeRollback *syncNames // nil once the agent has set synchronous_standby_names again
-	runsRolledBack      int        // the life of the server whose WAL was rolled back while it ran
+	snapshot            *snapshot     // nil: none was taken
+	rolledBackAt        time.Duration // 0: never
+	namesBeforeRollback *syncNames    // nil once the agent has set synchronous_standby_names again
+	runsRolledBack      int           // the life of the server whose WAL was rolled back while it ran
 
 	// For the invariants.
 	believed      belief

@@ -28,6 +28,7 @@ func rollBack(a *words) {
 	if n.snapshot == nil {
 		panic(mistake{fmt.Errorf("%s has no snapshot", n.host)})
 	}
+	n.rolledBackAt = n.w.now
 	n.namesBeforeRollback = new(n.disk.syncNames)
 	switch how := a.last(); how {
 	case "":
