@@ -328,6 +328,9 @@ func (w *World) checkHandover(n *Node, before dcs.Snapshot, old lease.Record) {
 	if n.rolledBackAt != 0 && w.now-n.rolledBackAt < time.Second {
 		return // It decided before the rollback. It must release the lease again, which checkPromise verifies.
 	}
+	if last := w.nodeOf(old.Holder); last.rolledBackAt != 0 && last.disk.tip != nil && last.disk.tip.lsn < end.LSN {
+		return // The last leader was rolled back and cannot go on either.
+	}
 	c := ha.Decode(before)
 	last, there := c.Member(old.Holder)
 	if a := w.nodeOf(old.Holder).agent; w.opt.Follows && (a == nil || last.Session != a.store.session) {
