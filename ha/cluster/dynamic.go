@@ -172,7 +172,7 @@ func (p *dynamicParser) timing(d *Dynamic) {
 func unsupported(raw map[string]any, d Dynamic) []string {
 	var out []string
 	no := func(key, why string) {
-		out = append(out, fmt.Sprintf("%s = %v is not supported yet: %s", key, raw[key], why))
+		out = append(out, fmt.Sprintf("%s = %v is not supported yet: %s", key, redact([]string{key}, raw[key]), why))
 	}
 	if truthy(raw["citus"]) {
 		no("citus", "a Citus cluster needs its metadata kept in step with a failover")

@@ -93,3 +93,12 @@ func TestDiffConfig(t *testing.T) {
 		require.NotContains(t, strings.Join(DiffConfig(configOf(t, other), configOf(t, configWithSecrets)), " "), "canary")
 	}
 }
+
+func TestInvalidSettingsAreRedacted(t *testing.T) {
+	raw := configOf(t, `{"citus": {"password": "canary1"},
+		"postgresql": {"recovery_conf": "restore_command=canary2", "parameters": ["archive_command=canary3"]}}`)
+	require.NotContains(t, jsonText(Redact(raw)), "canary")
+	unsupported := ParseDynamic(raw).Unsupported
+	require.Len(t, unsupported, 1)
+	require.NotContains(t, unsupported[0], "canary")
+}

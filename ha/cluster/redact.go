@@ -78,7 +78,9 @@ func hasSecretName(path []string) bool {
 // It also matches misplaced and misspelled settings, which have no effect but hold the same secrets.
 func isCommandText(path []string) bool {
 	isMethodOption := len(path) > 2 && path[0] == "postgresql" && settingTypes["postgresql."+path[1]] != TypeParameters
-	return isMethodOption || slices.ContainsFunc(path, func(name string) bool {
+	// A string in place of a mapping of parameters can hold any of them.
+	isMalformedSection := len(path) == 2 && settingTypes[strings.Join(path, ".")] == TypeParameters
+	return isMethodOption || isMalformedSection || slices.ContainsFunc(path, func(name string) bool {
 		name = strings.ToLower(name)
 		return strings.Contains(name, "command") || hasAnySuffix(name, []string{
 			"conninfo", "_init", "_program", "callbacks", "pre_promote", "before_stop", "post_bootstrap"})
