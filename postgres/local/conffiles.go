@@ -69,7 +69,8 @@ func operatorsRecovery(user map[string]string) map[string]string {
 	out := maps.Clone(user)
 	maps.DeleteFunc(out, func(name, _ string) bool {
 		return strings.HasPrefix(name, "recovery_target") || slices.Contains([]string{"primary_conninfo",
-			"primary_slot_name", "standby_mode", "trigger_file", "promote_trigger_file"}, name)
+			"primary_slot_name", "standby_mode", "trigger_file", "promote_trigger_file",
+			"listen_addresses", "port", "cluster_name"}, name)
 	})
 	return out
 }

@@ -19,10 +19,11 @@ type keyword struct{ name, value string }
 // conninfo is a connection string in parts, in the order in which Patroni writes them (reference section 7).
 type conninfo []keyword
 
-// String writes the connection string: blanks, quotes and backslashes are escaped by a backslash, empty values left
-// out.
+// String returns the connection string without empty values. It escapes quotes, backslashes and all whitespace, which
+// would otherwise let a host from the DCS add keywords.
 func (c conninfo) String() string {
-	escape := strings.NewReplacer(`\`, `\\`, `'`, `\'`, ` `, `\ `)
+	escape := strings.NewReplacer(`\`, `\\`, `'`, `\'`, ` `, `\ `,
+		"\t", "\\\t", "\n", "\\\n", "\v", "\\\v", "\f", "\\\f", "\r", "\\\r")
 	var pairs []string
 	for _, k := range c {
 		if k.value != "" {

@@ -73,6 +73,9 @@ func (s *Server) connectAs(ctx context.Context, t target, a Credentials) (*pgcon
 	cfg.RuntimeParams = map[string]string{"application_name": "pgregent", "client_encoding": "UTF8"}
 	if t.replication {
 		cfg.RuntimeParams["replication"] = "true"
+	} else {
+		// Functions that users create in other schemas must not run with the agent's privileges (CVE-2018-1058).
+		cfg.RuntimeParams["search_path"] = "pg_catalog"
 	}
 	maps.Copy(cfg.RuntimeParams, t.params)
 	if more := strings.Count(t.host, ","); more > 0 {

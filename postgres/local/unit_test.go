@@ -279,8 +279,7 @@ func FuzzConninfo(f *testing.F) {
 	f.Add("a=b", "", "it's")
 	f.Fuzz(func(t *testing.T, user, file, host string) {
 		text := conninfo{{"user", user}, {"passfile", file}, {"host", host}, {"port", "5"}}.String()
-		if got, port := pointsTo(text); !strings.ContainsAny(user+file+host, "\t\n\r\v\f") &&
-			(got != host || port != 5) {
+		if got, port := pointsTo(text); got != host || port != 5 {
 			t.Errorf("%q points to %q port %d", text, got, port)
 		}
 	})
