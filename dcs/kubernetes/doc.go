@@ -12,8 +12,8 @@
 // Kubernetes updates one object atomically, conditional on its resourceVersion. Every transaction is therefore one
 // write of the root. Changes to other objects are first recorded in the log, from which point they are in effect for
 // every reader, and any Store that finds them there writes them to their objects. Keys in Pods are written last and
-// separately. Creating one also writes the root, so a condition that a member is absent is atomic. A condition on the
-// version of a member's key is checked against the last list of Pods, and is not atomic.
+// separately. Creating one also writes the root if it exists, so a condition that a member is absent is atomic. A
+// condition on the version of a member's key is checked against the last list of Pods, and is not atomic.
 //
 // # Sessions
 //

@@ -48,17 +48,27 @@ func (s *Store) beginJoin(c *view, op dcs.Op) bool {
 
 // finishJoin changes the root's version after the key of a member was created, and returns the resulting view.
 func (s *Store) finishJoin(ctx context.Context, c *view, key string) (*view, error) {
+	after, err := s.touchRoot(ctx, c)
+	if err != nil {
+		return nil, fmt.Errorf("%w: the member key was written, but the leader object was not: %w", dcs.ErrUnknown, err)
+	}
+	s.joining.Delete(key)
+	return after, nil
+}
+
+// touchRoot changes the root's version. It does not create the root: without one there is no lease record, and so no
+// last leader whose absence could matter.
+func (s *Store) touchRoot(ctx context.Context, c *view) (*view, error) {
 	for {
-		after, err := s.commitRoot(ctx, c, nil, map[string]uint64{})
-		if err == nil {
-			s.joining.Delete(key)
-			return after, nil
+		if c.objects[root].Metadata.Version != "" {
+			after, err := s.commitRoot(ctx, c, nil, map[string]uint64{})
+			if !errors.Is(err, errStale) {
+				return after, err
+			}
 		}
-		if errors.Is(err, errStale) {
-			c, err = s.look(ctx)
-		}
-		if err != nil {
-			return nil, fmt.Errorf("%w: the member key was written, but the leader object was not: %w", dcs.ErrUnknown, err)
+		var err error
+		if c, err = s.look(ctx); err != nil || c.objects[root].Metadata.Version == "" {
+			return c, err
 		}
 	}
 }
