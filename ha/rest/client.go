@@ -27,6 +27,8 @@ type ClientOptions struct {
 	// RequireTLS withholds the password from http URLs. Set it if the members serve TLS: their URLs come from the DCS,
 	// and one that says http would otherwise receive the password in clear text.
 	RequireTLS bool
+	// Transport, if not nil, replaces the default transport. TLS is then ignored.
+	Transport http.RoundTripper
 }
 
 // Client sends requests to other members. It reuses connections, so that a request during an election takes one round
@@ -41,6 +43,9 @@ const maxBody = 1 << 20
 
 // NewClient returns a client that is safe for concurrent use.
 func NewClient(o ClientOptions) *Client {
+	if o.Transport != nil {
+		return &Client{o: o, http: http.Client{Transport: o.Transport, CheckRedirect: noRedirect}}
+	}
 	t := o.TLS
 	if t == nil {
 		t = &tls.Config{InsecureSkipVerify: true} //nolint:gosec // as in Patroni, members do not verify each other unless ctl.cacert is set

@@ -22,20 +22,50 @@ func (a *API) getConfig(x *exchange) *textResponse {
 	return x.write(http.StatusOK, "application/json", x.visibleConfig(c.Raw))
 }
 
-// patchConfig handles PATCH /config. It merges with cluster.Patch and retries after a concurrent write.
+// PatchConfig runs the code of PATCH /config on n without access control. It merges patch into the dynamic
+// configuration; a nil value removes a setting. The change is attributed to Author(ctx). The error is a *Refusal.
+func PatchConfig(ctx context.Context, n Node, patch map[string]any) error {
+	body, err := json.Marshal(patch) // cluster.Patch expects the types of decoded JSON
+	if err == nil {
+		patch, err = parseObject(body)
+	}
+	if err != nil {
+		return invalid("invalid configuration patch: " + err.Error())
+	}
+	_, err = updateConfig(ctx, n, mergePatch(patch), nil)
+	var rejection *textResponse
+	switch {
+	case err == nil:
+		return nil
+	case !errors.As(err, &rejection):
+		return &Refusal{Text: "failed to update the dynamic configuration: " + err.Error(), Err: writeError(err)}
+	case rejection.code == http.StatusServiceUnavailable:
+		return &Refusal{Text: rejection.text}
+	}
+	return invalid(rejection.text)
+}
+
+// patchConfig handles PATCH /config.
 func (a *API) patchConfig(x *exchange) *textResponse {
 	patch, rejection := x.object(false)
 	if rejection != nil {
 		return rejection
 	}
-	return a.changeConfig(x, http.StatusServiceUnavailable, func(current map[string]any) (map[string]any, *textResponse) {
+	return a.changeConfig(x, http.StatusServiceUnavailable, mergePatch(patch))
+}
+
+// configChange computes the next dynamic configuration. It may modify current, which is nil if there is none.
+type configChange func(current map[string]any) (map[string]any, *textResponse)
+
+func mergePatch(patch map[string]any) configChange {
+	return func(current map[string]any) (map[string]any, *textResponse) {
 		if current == nil {
 			return nil, &textResponse{http.StatusServiceUnavailable,
 				"there is no dynamic configuration to change: the cluster is not initialized, or its key was deleted; PUT writes one"}
 		}
 		cluster.Patch(current, patch)
 		return current, nil
-	})
+	}
 }
 
 // putConfig handles PUT /config.
@@ -54,12 +84,29 @@ var errUnchanged = errors.New("nothing changes")
 
 // changeConfig updates the `config` key and responds with its new value. The argument failed is the status code for a
 // failed DCS write.
-func (a *API) changeConfig(x *exchange, failed int,
-	change func(current map[string]any) (map[string]any, *textResponse)) *textResponse {
+func (a *API) changeConfig(x *exchange, failed int, change configChange) *textResponse {
+	config, err := updateConfig(WithAuthor(x.req.Context(), x.author()), a.node, change, x.authorizeChange)
+	var rejection *textResponse
+	switch {
+	case err == nil:
+		return x.write(http.StatusOK, "application/json", x.visibleConfig(config))
+	case errors.As(err, &rejection):
+		return rejection
+	case errors.Is(err, dcs.ErrConflict):
+		return &textResponse{http.StatusConflict, "the dynamic configuration was changed by somebody else at the same moment; try again"}
+	}
+	return &textResponse{failed, "the store did not take the configuration: " + err.Error()}
+}
+
+// updateConfig applies change to the `config` key, retrying after a concurrent write, and returns the new value. It
+// rejects a change that introduces an invalid value, that authorize (if not nil) rejects, or that enables an unsupported
+// setting. The error is a *textResponse for a rejection.
+func updateConfig(ctx context.Context, n Node, change configChange,
+	authorize func(old, next map[string]any) *textResponse) (map[string]any, error) {
 	var now map[string]any
-	ctx, cancel := context.WithTimeout(WithAuthor(x.req.Context(), x.author()), storeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
-	_, err := a.node.ChangeConfig(ctx, false, func(stored json.RawMessage) (json.RawMessage, error) {
+	_, err := n.ChangeConfig(ctx, false, func(stored json.RawMessage) (json.RawMessage, error) {
 		old, rejection := decodeConfig(stored)
 		if rejection != nil {
 			return nil, rejection
@@ -73,7 +120,15 @@ func (a *API) changeConfig(x *exchange, failed int,
 		if err != nil {
 			return nil, badRequest("%v", err)
 		}
-		if rejection := x.checkChange(old, next); rejection != nil {
+		if faults := cluster.Refused(old, next); len(faults) > 0 {
+			return nil, badRequest("%s", formatInvalid(faults))
+		}
+		if authorize != nil {
+			if rejection := authorize(old, next); rejection != nil {
+				return nil, rejection
+			}
+		}
+		if rejection := rejectUnsupported(old, next); rejection != nil {
 			return nil, rejection
 		}
 		if now = next; stored != nil && len(differences(old, next)) == 0 {
@@ -81,16 +136,10 @@ func (a *API) changeConfig(x *exchange, failed int,
 		}
 		return cluster.EncodeConfig(next), nil
 	})
-	var rejection *textResponse
-	switch {
-	case err == nil || errors.Is(err, errUnchanged):
-		return x.write(http.StatusOK, "application/json", x.visibleConfig(now))
-	case errors.As(err, &rejection):
-		return rejection
-	case errors.Is(err, dcs.ErrConflict):
-		return &textResponse{http.StatusConflict, "the dynamic configuration was changed by somebody else at the same moment; try again"}
+	if errors.Is(err, errUnchanged) {
+		err = nil
 	}
-	return &textResponse{failed, "the store did not take the configuration: " + err.Error()}
+	return now, err
 }
 
 // decodeConfig decodes the stored configuration. It returns nil if there is none.
@@ -106,17 +155,16 @@ func decodeConfig(stored json.RawMessage) (map[string]any, *textResponse) {
 	return m, nil
 }
 
-// checkChange rejects a configuration change that introduces an invalid value, needs a role that the caller lacks, or
-// enables an unsupported setting.
-func (x *exchange) checkChange(old, next map[string]any) *textResponse {
-	if faults := cluster.Refused(old, next); len(faults) > 0 {
-		return badRequest("%s", formatInvalid(faults))
-	}
+// authorizeChange records a configuration change for the audit log, and rejects it if it needs a role that the caller
+// lacks.
+func (x *exchange) authorizeChange(old, next map[string]any) *textResponse {
 	changes := differences(old, next)
 	x.auditDetails = auditChanges(changes)
-	if rejection := x.checkPrivileges(old, next, changes); rejection != nil {
-		return rejection
-	}
+	return x.checkPrivileges(old, next, changes)
+}
+
+// rejectUnsupported rejects a configuration change that enables an unsupported setting.
+func rejectUnsupported(old, next map[string]any) *textResponse {
 	before := cluster.ParseDynamic(old).Unsupported
 	for _, u := range cluster.ParseDynamic(next).Unsupported {
 		if !slices.Contains(before, u) {

@@ -13,61 +13,111 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// failover handles POST /switchover and POST /failover. It validates the request, writes the `failover` key and waits
-// until the DCS shows the outcome.
+// Switchover runs the code of POST /switchover on n without access control. It validates f, writes it to the DCS, and
+// returns the name of the new leader once that member accepts writes. A scheduled switchover returns an empty name as
+// soon as it is stored. The error is a *Refusal.
+func Switchover(ctx context.Context, n Node, f cluster.Failover) (leader string, err error) {
+	return validateAndMove(ctx, n, f, "switchover")
+}
+
+// Failover is like [Switchover] but runs the code of POST /failover.
+func Failover(ctx context.Context, n Node, candidate string) (leader string, err error) {
+	return validateAndMove(ctx, n, cluster.Failover{Candidate: candidate}, "failover")
+}
+
+func validateAndMove(ctx context.Context, n Node, f cluster.Failover, action string) (leader string, err error) {
+	paused, scheduled := n.Report().Paused, !f.ScheduledAt.IsZero()
+	if err := validateAction(f, action, scheduled, paused); err != nil {
+		return "", err
+	}
+	if scheduled && f.ScheduledAt.Before(time.Now()) {
+		return "", invalid("Cannot schedule switchover in the past")
+	}
+	if err := validateCandidate(f, paused); err != nil {
+		return "", err
+	}
+	return moveLeader(ctx, n, f, action)
+}
+
+// failover handles POST /switchover and POST /failover.
 func (a *API) failover(x *exchange, action string) *textResponse {
 	m, rejection := x.object(false)
 	if rejection != nil {
 		return rejection
 	}
-	f, action, rejection := parseFailover(m, x.report, action, x.now)
+	f, rejection := parseFailover(m, x.report, action, x.now)
 	if rejection != nil {
 		return rejection
+	}
+	if f.Leader != "" {
+		action = "switchover" // even if the request was sent to /failover
 	}
 	x.auditDetails = failoverView(f)
-	c, rejection := a.readCluster(x, http.StatusServiceUnavailable)
-	if rejection != nil {
-		return rejection
-	}
-	if f.ScheduledAt.IsZero() {
-		if text := a.whyImpossible(x.req.Context(), c, f, action); text != "" {
-			return &textResponse{http.StatusPreconditionFailed, text}
-		}
-	} else if f.Leader != c.Leader.Name { // The leader would discard the request at once.
-		return &textResponse{http.StatusPreconditionFailed, "leader name does not match"}
-	}
-	if rejection := a.writeFailover(x, f, nil); rejection != nil {
-		return rejection
-	}
-	if !f.ScheduledAt.IsZero() {
+	leader, err := moveLeader(x.req.Context(), a.node, f, action)
+	x.extendWriteDeadline()
+	done := map[string]string{"switchover": "switched over", "failover": "failed over"}[action]
+	switch {
+	case err != nil:
+		return failoverResponse(err)
+	case !f.ScheduledAt.IsZero():
 		return &textResponse{http.StatusAccepted, capitalize(action) + " scheduled"}
+	case f.Candidate != "" && leader != f.Candidate:
+		return &textResponse{http.StatusOK, fmt.Sprintf("%s to %q instead of %q", capitalize(done), leader, f.Candidate)}
 	}
-	defer x.extendWriteDeadline()
-	return a.awaitFailover(x.req.Context(), x.report, c.Leader.Name, f.Candidate, action)
+	return &textResponse{http.StatusOK, fmt.Sprintf("Successfully %s to %q", done, leader)}
 }
 
-// readCluster reads the DCS. The argument failed is the status code for a failed read.
-func (a *API) readCluster(x *exchange, failed int) (cluster.Cluster, *textResponse) {
-	ctx, cancel := context.WithTimeout(x.req.Context(), storeTimeout)
-	defer cancel()
-	c, err := a.node.ReadCluster(ctx)
+// moveLeader checks a valid request against the state of the cluster and writes the `failover` key. Unless the request
+// is scheduled, it waits until the DCS shows the outcome.
+func moveLeader(ctx context.Context, n Node, f cluster.Failover, action string) (leader string, err error) {
+	c, err := readCluster(ctx, n)
 	if err != nil {
-		return c, &textResponse{failed, "the store does not answer: " + err.Error()}
+		return "", err
+	}
+	scheduled := !f.ScheduledAt.IsZero()
+	if !scheduled {
+		if text := whyImpossible(ctx, n, c, f, action); text != "" {
+			return "", &Refusal{Text: text}
+		}
+	} else if f.Leader != c.Leader.Name { // The leader would discard the request at once.
+		return "", &Refusal{Text: "leader name does not match"}
+	}
+	if err := writeFailover(ctx, n, f, nil); err != nil || scheduled {
+		return "", err
+	}
+	return awaitFailover(ctx, n, c.Leader.Name, action)
+}
+
+func readCluster(ctx context.Context, n Node) (cluster.Cluster, error) {
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+	c, err := n.ReadCluster(ctx)
+	if err != nil {
+		return c, &Refusal{Text: "the store does not answer: " + err.Error(), Err: errors.Join(ErrUnavailable, err)}
 	}
 	return c, nil
 }
 
-func (a *API) writeFailover(x *exchange, f cluster.Failover, version *uint64) *textResponse {
-	ctx, cancel := context.WithTimeout(x.req.Context(), storeTimeout)
+// readCluster reads the DCS. The argument failed is the status code for a failed read.
+func (a *API) readCluster(x *exchange, failed int) (cluster.Cluster, *textResponse) {
+	c, err := readCluster(x.req.Context(), a.node)
+	if err != nil {
+		return c, &textResponse{failed, err.Error()}
+	}
+	return c, nil
+}
+
+func writeFailover(ctx context.Context, n Node, f cluster.Failover, version *uint64) error {
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
-	err := a.node.WriteFailover(ctx, f, version)
+	err := n.WriteFailover(ctx, f, version)
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, dcs.ErrConflict):
-		return &textResponse{http.StatusConflict, "the switchover was changed by somebody else"}
+		return &Refusal{Text: "the switchover was changed by somebody else", Conflict: true, Err: writeError(err)}
 	}
-	return &textResponse{http.StatusServiceUnavailable, "failed to write failover key into DCS: " + err.Error()}
+	return &Refusal{Text: "failed to write failover key into DCS: " + err.Error(), Err: writeError(err)}
 }
 
 func failoverView(f cluster.Failover) map[string]string {
@@ -82,41 +132,54 @@ func failoverView(f cluster.Failover) map[string]string {
 func capitalize(s string) string { return strings.ToUpper(s[:1]) + s[1:] }
 
 // parseFailover parses the request and validates it in the same order as Patroni.
-func parseFailover(m map[string]any, r *Report, action string, now time.Time) (f cluster.Failover, as string,
-	rejection *textResponse) {
+func parseFailover(m map[string]any, r *Report, action string, now time.Time) (f cluster.Failover, rejection *textResponse) {
 	in := fields{m: m}
 	f.Leader, f.Candidate = in.text("leader"), in.text("candidate", "member")
 	at := in.text("scheduled_at")
-	switch {
-	case in.rejection != nil:
-		return f, action, in.rejection
-	case action == "failover" && f.Candidate == "":
-		return f, action, badRequest("Failover could be performed only to a specific candidate")
-	case action == "switchover" && f.Leader == "":
-		return f, action, badRequest("Switchover could be performed only from a specific leader")
-	case at != "" && action == "failover":
-		return f, action, badRequest("Failover can't be scheduled")
-	case at != "" && r.Paused:
-		return f, action, badRequest("Can't schedule switchover in the paused state")
+	if in.rejection != nil {
+		return f, in.rejection
+	}
+	if err := validateAction(f, action, at != "", r.Paused); err != nil {
+		return f, failoverResponse(err)
 	}
 	if at != "" {
 		if f.ScheduledAt, rejection = parseSchedule(at, "switchover", now); rejection != nil {
-			return f, action, rejection
+			return f, rejection
 		}
 	}
-	switch {
-	case r.Paused && f.Candidate == "":
-		return f, action, badRequest("Switchover is possible only to a specific candidate in a paused state")
-	case f.Leader != "" && f.Leader == f.Candidate:
-		return f, action, badRequest("Switchover target and source are the same")
-	case f.Leader != "":
-		action = "switchover" // even if the request was sent to /failover
+	if err := validateCandidate(f, r.Paused); err != nil {
+		return f, failoverResponse(err)
 	}
-	return f, action, rejectMisspelled(m, "leader", "candidate", "member", "scheduled_at")
+	return f, rejectMisspelled(m, "leader", "candidate", "member", "scheduled_at")
+}
+
+// validateAction checks that f names the member that the action needs, and that the action can be scheduled.
+func validateAction(f cluster.Failover, action string, scheduled, paused bool) error {
+	switch {
+	case action == "failover" && f.Candidate == "":
+		return invalid("Failover could be performed only to a specific candidate")
+	case action == "switchover" && f.Leader == "":
+		return invalid("Switchover could be performed only from a specific leader")
+	case scheduled && action == "failover":
+		return invalid("Failover can't be scheduled")
+	case scheduled && paused:
+		return invalid("Can't schedule switchover in the paused state")
+	}
+	return nil
+}
+
+func validateCandidate(f cluster.Failover, paused bool) error {
+	switch {
+	case paused && f.Candidate == "":
+		return invalid("Switchover is possible only to a specific candidate in a paused state")
+	case f.Leader != "" && f.Leader == f.Candidate:
+		return invalid("Switchover target and source are the same")
+	}
+	return nil
 }
 
 // whyImpossible returns why the request cannot succeed now, or "" if it may.
-func (a *API) whyImpossible(ctx context.Context, c cluster.Cluster, f cluster.Failover, action string) string {
+func whyImpossible(ctx context.Context, n Node, c cluster.Cluster, f cluster.Failover, action string) string {
 	if f.Leader != "" && f.Leader != c.Leader.Name {
 		return "leader name does not match"
 	}
@@ -149,12 +212,12 @@ func (a *API) whyImpossible(ctx context.Context, c cluster.Cluster, f cluster.Fa
 		return "" // Patroni accepts a failover to the current leader and reports its failure later
 	}
 	if c.Leader.Name == "" && c.Config.FailsafeMode {
-		if why := MissingVotes(c, f.Candidate, a.node.Ask(ctx, c.Known(true))); why != "" {
+		if why := MissingVotes(c, f.Candidate, n.Ask(ctx, c.Known(true))); why != "" {
 			return action + " is not possible: " + why
 		}
 	}
 	var why []string
-	for _, p := range Promotable(c, f, a.node.Ask(ctx, ask)) {
+	for _, p := range Promotable(c, f, n.Ask(ctx, ask)) {
 		if p.May || p.Soon { // the leader waits briefly for a candidate that is almost ready
 			return ""
 		}
@@ -164,42 +227,40 @@ func (a *API) whyImpossible(ctx context.Context, c cluster.Cluster, f cluster.Fa
 }
 
 // awaitFailover waits until the DCS shows a new leader that accepts writes (or a new standby leader), or until the
-// request is discarded.
-func (a *API) awaitFailover(ctx context.Context, r *Report, old, candidate, action string) *textResponse {
+// request is discarded. It returns the new leader.
+func awaitFailover(ctx context.Context, n Node, old, action string) (leader string, err error) {
+	r := n.Report()
 	limit := 2 * max(10*time.Second, r.LoopWait)
 	if old == "" { // The candidate may have to wait for the lease to expire.
 		limit = max(limit, min(r.TTL+10*time.Second, time.Minute))
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	did := map[string]string{"switchover": "switched over", "failover": "failed over"}[action]
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
 	for yet := ""; ; {
-		c, err := a.node.ReadCluster(ctx)
+		c, err := n.ReadCluster(ctx)
 		now := c.Leader.Name
 		moved := err == nil && now != "" && now != old
 		switch {
 		case err != nil:
 		case moved && !promoted(c):
 			yet = ": " + now + " leads, and does not take writes yet"
-		case moved && (candidate == "" || now == candidate):
-			return &textResponse{http.StatusOK, fmt.Sprintf("Successfully %s to %q", did, now)}
 		case moved:
-			return &textResponse{http.StatusOK, fmt.Sprintf("%s to %q instead of %q", capitalize(did), now, candidate)}
+			return now, nil
 		case !c.Failover.Requested() && (now == old || c.Failover.Refused != ""):
 			text := capitalize(action) + " failed"
 			if why := c.Failover.Refused; why != "" {
 				text += ": " + why
 			}
-			return &textResponse{http.StatusServiceUnavailable, text}
+			return "", &Refusal{Text: text, Err: ErrFailed}
 		}
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			return &textResponse{http.StatusServiceUnavailable,
-				fmt.Sprintf("%s status unknown after %d seconds; operation may still be in progress%s",
-					capitalize(action), int(limit.Seconds()), yet)}
+			text := fmt.Sprintf("%s status unknown after %d seconds; operation may still be in progress%s",
+				capitalize(action), int(limit.Seconds()), yet)
+			return "", &Refusal{Text: text, Err: errors.Join(ErrOutcomeUnknown, ctx.Err())}
 		}
 	}
 }
@@ -220,8 +281,8 @@ func (a *API) deleteSwitchover(x *exchange) *textResponse {
 		return &textResponse{http.StatusNotFound, "no switchover is scheduled"}
 	}
 	x.auditDetails = failoverView(c.Failover)
-	if rejection := a.writeFailover(x, cluster.Failover{}, &c.Failover.Version); rejection != nil {
-		return rejection
+	if err := writeFailover(x.req.Context(), a.node, cluster.Failover{}, &c.Failover.Version); err != nil {
+		return failoverResponse(err)
 	}
 	return &textResponse{http.StatusOK, "scheduled switchover deleted"}
 }

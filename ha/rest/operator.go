@@ -48,15 +48,6 @@ type ReinitializeRequest struct {
 	FromLeader bool // take a base backup from the leader
 }
 
-// Refusal is the error for a rejected request. Text is the message that Patroni clients expect.
-type Refusal struct {
-	Text     string
-	Conflict bool // the request conflicts with the current state (HTTP 409)
-}
-
-// Error returns Text.
-func (r *Refusal) Error() string { return r.Text }
-
 // ReinitDropped begins the entry of PgregentStatus.Problems that reports a reinitialization which was accepted and then
 // could not be started.
 const ReinitDropped = "the requested reinitialization was not carried out: "

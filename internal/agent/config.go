@@ -26,6 +26,7 @@ import (
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/logqueue"
@@ -108,6 +109,8 @@ type Config struct {
 	OnReload func(context.Context) (Reloaded, error)
 	// Ready is called once, beside the loop, when that turns for the first time. nil: nobody is told.
 	Ready func()
+	// OnEvent, if not nil, is called from the HA loop for each new entry of the event log. It must not block.
+	OnEvent func(events.Event)
 
 	Clock dcs.Clock // nil: CLOCK_BOOTTIME
 	// Log gets what the node does. A handler that stands still holds up nothing: lines wait for it, 4096 at most. nil:

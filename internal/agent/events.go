@@ -163,3 +163,13 @@ func (n *Node) lastWords(err error) string {
 	}
 	return "the agent was asked to end"
 }
+
+// add appends events to the log and passes them to Config.OnEvent.
+func (d *diary) add(now time.Duration, all ...events.Event) {
+	d.journal.add(now, all...)
+	if d.cfg.OnEvent != nil {
+		for _, e := range all {
+			d.cfg.OnEvent(e)
+		}
+	}
+}

@@ -156,7 +156,7 @@ func (n *Node) revive() error {
 func (n *Node) mustComeBack() error {
 	err := n.past.stopsForRequest()
 	if err != nil {
-		n.wishes.answer(&rest.Refusal{Text: textRestartFailed})
+		n.wishes.answer(&rest.Refusal{Text: textRestartFailed, Err: rest.ErrFailed})
 	}
 	return err
 }
@@ -180,9 +180,9 @@ func (n *Node) beginRestart(ctx context.Context, a policy.Restart) error {
 		t.done = func(err error) {
 			switch {
 			case errors.Is(err, errStillStarting):
-				err = &rest.Refusal{Text: textStillStarting}
+				err = &rest.Refusal{Text: textStillStarting, Err: rest.ErrOutcomeUnknown}
 			case err != nil:
-				err = &rest.Refusal{Text: textRestartFailed}
+				err = &rest.Refusal{Text: textRestartFailed, Err: rest.ErrFailed}
 			}
 			n.wishes.answer(err)
 		}

@@ -78,7 +78,7 @@ func (w *wishes) awaitRestart(ctx context.Context, r rest.RestartRequest) error 
 		return ctx.Err()
 	}
 	if !own.answered {
-		return &rest.Refusal{Text: textRestartFailed + ": this node is stopping"}
+		return &rest.Refusal{Text: textRestartFailed + ": this node is stopping", Err: rest.ErrFailed}
 	}
 	return own.err
 }
@@ -151,7 +151,7 @@ func (w *wishes) expire(d policy.Decision) {
 	switch {
 	case r == nil:
 	case r.back && w.host.Now()-r.since > max(r.Timeout, w.config.startTimeout()):
-		w.answer(&rest.Refusal{Text: textStillStarting})
+		w.answer(&rest.Refusal{Text: textStillStarting, Err: rest.ErrOutcomeUnknown})
 	case !r.begun && w.host.Now()-r.since >= max(2*w.config.LoopWait, 10*time.Second):
 		w.refuse(policy.Refuse{Request: policy.RequestRestart, Why: fmt.Sprintf("%s: %s", textRestartFailed, d.Detail)})
 	}
