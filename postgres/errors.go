@@ -4,24 +4,24 @@ import (
 	"errors"
 )
 
-// StartError says that a server cannot be started as things are. Trying again at once does not help, as it does with
-// one that was killed.
+// StartError reports that the server cannot start in its current state. Unlike after a kill, an immediate retry does
+// not help.
 type StartError struct {
 	Err error
-	// Damaged reports whether it is for what is, or is missing, in the data directory, so that a new copy may help.
+	// Damaged reports whether the cause is corrupt or missing data, so that reinitializing the member may help.
 	Damaged bool
 }
 
 // Error implements error.
 func (e *StartError) Error() string { return "PostgreSQL cannot be started: " + e.Err.Error() }
 
-// Unwrap gives the reason.
+// Unwrap returns the cause.
 func (e *StartError) Unwrap() error { return e.Err }
 
-// Is reports whether it is a kind of ErrNotRunning, too.
+// Is reports whether target is ErrNotRunning, which every StartError matches.
 func (e *StartError) Is(target error) bool { return target == ErrNotRunning }
 
-// Errors.
+// Errors returned by a Controller. Test for them with errors.Is.
 var (
 	ErrNotRunning       = errors.New("postgresql is not running")
 	ErrStarting         = errors.New("postgresql is starting up")

@@ -6,15 +6,15 @@ import (
 	"slices"
 )
 
-// Method is a way to get the data of a cluster (reference sections 5.3 and 5.4). basebackup, initdb and pgbackrest are
-// built in, every other one is a command line of the operator's.
+// Method is a bootstrap or replica creation method, as in Patroni. The methods basebackup, initdb and pgbackrest are
+// built in; any other method runs a user-supplied command.
 type Method struct {
 	Name string
-	// Section is what the configuration says of it, as it is written there.
+	// Section is the method's configuration section, unparsed.
 	Section map[string]any
 }
 
-// Command is the command line of an operator's own method; empty: it is built in.
+// Command returns the command line of a custom method, or "" for a built-in method.
 func (m Method) Command() string {
 	if line, _ := m.Section["command"].(string); line != "" {
 		return line
@@ -25,8 +25,8 @@ func (m Method) Command() string {
 	return m.Name
 }
 
-// Has reports whether a switch of the section is on. As in Patroni every value counts as on but those that stand for
-// nothing.
+// Has reports whether the named flag is set in the section. As in Patroni, every value except null, false, "" and 0
+// counts as true.
 func (m Method) Has(name string) bool {
 	switch v := m.Section[name].(type) {
 	case nil:
@@ -43,13 +43,13 @@ func (m Method) Has(name string) bool {
 	return true
 }
 
-// Methods are the ways to get the data of a replica that the configuration knows.
+// Methods holds the configured replica creation methods.
 type Methods struct {
 	Order    []string                  // postgresql.create_replica_methods; empty: basebackup
 	Sections map[string]map[string]any // postgresql.NAME
 }
 
-// Named are the methods with these names, in their order; without a name it is basebackup.
+// Named returns the methods with the given names, in that order. It returns basebackup if names is empty.
 func (m Methods) Named(names []string) []Method {
 	if len(names) == 0 {
 		names = []string{"basebackup"}
@@ -61,15 +61,15 @@ func (m Methods) Named(names []string) []Method {
 	return out
 }
 
-// WithoutLeader are those that need no server to copy from.
+// WithoutLeader returns the methods that need no source server (no_leader).
 func WithoutLeader(all []Method) []Method {
 	return slices.DeleteFunc(slices.Clone(all), func(m Method) bool {
 		return m.Name == "basebackup" || !m.Has("no_leader")
 	})
 }
 
-// Options reads the options of a program as the configuration has them, a list of "name" and {name: value}, or a
-// mapping, and returns them as "name" and "name=value". A switch that is off is left out, and so is what has no value.
+// Options converts a program's configured options to "name" and "name=value" strings. v is either a mapping or a list
+// of "name" and {name: value} items. Options that are false or null are omitted.
 func Options(v any) []string {
 	var out []string
 	add := func(m map[string]any) {
@@ -100,10 +100,10 @@ func Options(v any) []string {
 	return out
 }
 
-// Progress is how far getting data has come.
+// Progress reports the progress of a clone or restore.
 type Progress struct {
 	DoneBytes  uint64 `json:"done"`
 	TotalBytes uint64 `json:"total,omitempty"`  // 0 when unknown
-	Method     string `json:"method,omitempty"` // the one that is at work
-	Failed     string `json:"failed,omitempty"` // why those before it came to nothing
+	Method     string `json:"method,omitempty"` // the method that is running
+	Failed     string `json:"failed,omitempty"` // why the preceding methods failed
 }

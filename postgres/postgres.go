@@ -1,8 +1,9 @@
-// Package postgres says what the HA loop needs of a PostgreSQL server: Controller, and Status, what was seen of it.
+// Package postgres defines the interface between the HA loop and a PostgreSQL server: Controller operates the server,
+// and Status is an observation of it.
 //
-// It runs nothing and decides nothing: postgres/local implements Controller over the PostgreSQL programs and one data
-// directory, the loop (package ha) decides, and the guard (package ha/fence) is the parent of the postmaster. A
-// Controller therefore never forks a postmaster and never stops one: Command returns what the guard is to start.
+// Package postgres/local implements Controller with the PostgreSQL programs and one data directory. The HA loop
+// (package ha) makes all decisions, and the guard (package ha/fence) is the parent process of the postmaster. A
+// Controller therefore never starts or stops the server: Command returns the command for the guard to run.
 package postgres
 
 import (
@@ -12,26 +13,26 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Role is which kind of server a postmaster runs as, seen by SQL or from the files.
+// Role is the role of a server, as determined by SQL or from its files.
 type Role int
 
-// Roles. RoleUnknown is a value of its own: an observation that failed is neither primary nor replica.
+// Server roles. RoleUnknown results from a failed observation and must not be treated as primary or replica.
 const (
 	RoleUnknown Role = iota
 	RolePrimary
 	RoleReplica
 )
 
-// DataState is what is in the data directory.
+// DataState describes the contents of the data directory.
 type DataState int
 
 // Data directory states.
 const (
-	DataUnknown     DataState = iota // could not be looked at: see Status.DataErr
+	DataUnknown     DataState = iota // could not be read: see Status.DataErr
 	DataEmpty                        // missing or empty
 	DataReady                        // a cluster that can be started
-	DataInterrupted                  // an initdb, base backup or rewind did not finish (hazards D3, D5); never start it
-	DataInvalid                      // not empty and not a cluster this program can read
+	DataInterrupted                  // an initdb, base backup or rewind did not finish; it must not be started
+	DataInvalid                      // not empty, and not a cluster that pgregent can read
 )
 
 // ControlState is pg_controldata's "Database cluster state".
@@ -47,35 +48,34 @@ const (
 	ControlInProduction       ControlState = "in production"
 )
 
-// Control is what pg_control says. It is read from the file, with the server running or not.
+// Control holds the contents of pg_control and related files. It is available whether or not the server is running.
 type Control struct {
 	State         ControlState
-	SystemID      string       // decimal, as the key `initialize` holds it
+	SystemID      string       // decimal, as in the DCS key initialize
 	Checkpoint    wal.Position // latest checkpoint location, and its timeline
 	MinRecovery   wal.Position // minimum recovery ending location, and its timeline; zero on a primary
 	DataChecksums bool
 	WALLogHints   bool
 	CatalogMajor  int    // PostgreSQL major version of the directory (PG_VERSION)
-	WALFile       uint64 // how long WAL files are, in bytes
-	// Switched is where a shutdown has ended a WAL file early, for the archive: from there to Checkpoint is no data.
-	// 0: it has not.
+	WALFile       uint64 // WAL segment size in bytes
+	// Switched is the LSN at which a shutdown switched to a new WAL segment for archiving, or 0 if it did not. The WAL
+	// from there to Checkpoint contains no data.
 	Switched wal.LSN
 	// max_connections, max_worker_processes, max_wal_senders, max_prepared_transactions, max_locks_per_transaction
 	Settings       map[string]int
-	SignalStandby  bool // standby.signal is there
+	SignalStandby  bool // standby.signal exists
 	SignalRecovery bool
 	BackupLabel    bool
 	Restore        Restore
 	// from <timeline>.history of the timeline in Checkpoint or MinRecovery, whichever is newer
 	TimelineHistory  wal.History
-	PostmasterPIDNow int // from postmaster.pid, 0 when absent; says nothing about whether it lives
+	PostmasterPIDNow int // from postmaster.pid, 0 if absent; the process may no longer exist
 }
 
-// Restore is a recovery that somebody prepared in the data directory, after restoring a backup into it, and that is not
-// over.
+// Restore describes an unfinished archive recovery that was set up after a backup was restored into the data directory.
 type Restore struct {
 	Prepared bool
-	Target   string // the parameter that says where it ends, with its value; empty: where the WAL ends
+	Target   string // the recovery target parameter and its value; empty: the end of WAL
 	Action   string // recovery_target_action as prepared: pause, promote or shutdown; empty: not set
 }
 
@@ -91,12 +91,12 @@ type Walsender struct {
 	Logical                          bool // it streams from a logical replication slot
 }
 
-// Status is what was seen of a server in one look. Fields that could not be seen are zero; what a zero means is told by
-// Answered (SQL) and Data (files).
+// Status is one observation of a server. Fields that could not be observed are zero. Responding tells whether the SQL
+// fields are valid, and Data whether the fields read from files are.
 type Status struct {
-	At time.Duration // when the look began, on the observer's clock
+	At time.Duration // start of the observation, on the observer's clock
 
-	// below the data directory, and below the WAL if that is elsewhere; what could not be looked at is missing
+	// Disks lists the file systems of the data directory and, if separate, of the WAL. Unreadable ones are omitted.
 	Disks   []Disk
 	Data    DataState
 	DataErr string // why Data is unknown, invalid or interrupted, in one sentence
@@ -106,19 +106,20 @@ type Status struct {
 	// Rewind return ErrIncomplete for such a directory; Rewind and Clone also do so for such a source.
 	Incomplete string
 
-	// Answered reports whether SQL was answered in this look. When false, the SQL fields are zero and Err says why:
-	// ErrNotRunning, ErrStarting, or something else.
+	// Answered reports whether the status query succeeded. If not, the SQL fields are zero and Err holds the cause:
+	// ErrNotRunning, ErrStarting, or another error.
 	Answered bool
 	Err      error
 	// LockedOut is the error with which a running server rejects the agent's login, for example because of pg_hba.conf,
-	// TLS or max_connections. Answered is false then, but other clients may be unaffected. Empty: it does not.
+	// TLS or max_connections. Responding is false then, but other clients may be unaffected. It is empty if the login
+	// is not rejected.
 	LockedOut string
-	// Ended is why the server that ran here last has ended, in its own words, which are meant for people. It is empty
-	// while one runs, when it was stopped in order, and when it did not say.
+	// Ended is the human-readable reason for the server's last exit, taken from its log. It is empty while the server
+	// runs, after a requested shutdown, and if no reason was logged.
 	Ended string
 
-	// Problems is what needs an operator's eye without keeping the server from its work, by subject: one sentence each
-	// that says what to do, and stays the same while the problem does.
+	// Problems lists, by subject, conditions that need an operator's attention but do not stop the server. Each value
+	// is one sentence that includes the remedy and stays constant while the problem persists.
 	Problems map[string]string
 
 	// CertificateExpiry maps the names of the server's TLS certificates to their expiry. It is empty if ssl is off.
@@ -134,55 +135,55 @@ type Status struct {
 	// primary: of the WAL file being written; replica: of the receiver, else of the control file
 	Timeline     wal.Timeline
 	Current      wal.LSN // primary: flushed
-	Archived     wal.LSN // primary: the archive has all WAL files before this one; 0: there is no archive
+	Archived     wal.LSN // primary: all WAL segments before this LSN are archived; 0: archiving is off
 	Received     wal.LSN // replica: flushed by the receiver
 	Written      wal.LSN // replica: written by the receiver
 	Replayed     wal.LSN
 	ReplayedAt   time.Time
-	LatestEnd    wal.LSN // the primary's end as the receiver last heard
+	LatestEnd    wal.LSN // the upstream's end of WAL as last reported to the receiver
 	ReplayPaused bool
-	Reading      bool // replica: not yet all of the WAL that it was started with, so it has acknowledged more than that
-	// TooLow says which parameter of a replica is lower than what its WAL demands, in a sentence (reference section
-	// 4.6); empty: none. PostgreSQL pauses the replay then.
+	Reading      bool // replica: still replaying the WAL it started with, so it has acknowledged more than it reports
+	// TooLow describes, in a sentence, a replica parameter that is lower than its WAL requires, which makes PostgreSQL
+	// pause replay. It is empty if there is none.
 	TooLow         string
 	Streaming      bool   // the receiver is streaming
-	RestoreCommand bool   // set
-	FollowsHost    string // where primary_conninfo points, as in force; empty: nowhere
+	RestoreCommand bool   // restore_command is set
+	FollowsHost    string // host in the effective primary_conninfo; empty: none
 	FollowsPort    int
 	UpstreamHost   string // pg_stat_wal_receiver
 	UpstreamPort   int
-	History        wal.History // from the history file of Timeline; Tip = Timeline
+	History        wal.History // from the history file of Timeline, which is its current timeline
 
 	Walsenders     []Walsender
 	Slots          []Slot
 	PendingRestart map[string]Change
-	SyncNames      string // synchronous_standby_names in force
-	SyncCommit     string // synchronous_commit in force, for sessions that ask for nothing else
-	CancelledWaits uint64 // commits whose wait for standbys clients cancelled, by the server's log (hazard B3)
+	SyncNames      string // effective synchronous_standby_names
+	SyncCommit     string // effective default of synchronous_commit
+	CancelledWaits uint64 // synchronous replication waits cancelled by clients, counted from the server log
 }
 
 // Disk is a file system that the server needs to write to.
 type Disk struct {
 	Name string `json:"name"` // "data" or "wal"
 	Path string `json:"path"`
-	// Free is what the server's user may still write, of Size, in bytes. With less than Need the server ends before
-	// long: it makes the next file of WAL, and panics when that does not fit.
+	// Free is the space available to the server's user, and Size the total, in bytes. If Free is below Need, the server
+	// will soon panic because it cannot create the next WAL segment.
 	Free     uint64 `json:"free"`
 	Size     uint64 `json:"size"`
 	Need     uint64 `json:"need"`
-	ReadOnly bool   `json:"read_only,omitempty"` // mounted so, by hand or by the kernel after an error
+	ReadOnly bool   `json:"read_only,omitempty"` // mounted read-only, manually or by the kernel after an error
 	NoFiles  bool   `json:"no_files,omitempty"`  // too few inodes are free for PostgreSQL to keep running
 	FewFiles bool   `json:"few_files,omitempty"` // fewer than twice that many inodes are free
 }
 
-// Change is a parameter that waits for a restart.
+// Change is a parameter change that is pending a restart.
 type Change struct {
 	Old string `json:"old_value"`
 	New string `json:"new_value"`
 }
 
-// Position is how far the server's WAL reaches as far as it is known: the end of what a primary has flushed, what a
-// replica has received or replayed, whichever is more (reference section 5.7.2).
+// Position returns the known end of the server's WAL: the flush position of a primary, or the greater of a replica's
+// receive and replay positions.
 func (s Status) Position() wal.Position {
 	p := wal.Position{Timeline: s.Timeline, LSN: max(s.Received, s.Replayed)}
 	if s.Role == RolePrimary {
@@ -191,7 +192,7 @@ func (s Status) Position() wal.Position {
 	return p
 }
 
-// RunsAsPrimary reports whether the server is running as a primary. If the agent is locked out, pg_control tells.
+// RunsAsPrimary reports whether the server is running as a primary. It uses pg_control if the agent is locked out.
 func (s Status) RunsAsPrimary() bool {
 	if s.Answered {
 		return s.Role == RolePrimary
@@ -199,7 +200,7 @@ func (s Status) RunsAsPrimary() bool {
 	return s.LockedOut != "" && s.Data == DataReady && s.Control.State == ControlInProduction
 }
 
-// Command is how a postmaster is started. The guard starts it; nobody else does (rule R7).
+// Command describes how to start a postmaster. Only the guard may run it.
 type Command struct {
 	Path string
 	Args []string // without the program name
@@ -214,160 +215,163 @@ type Upstream struct {
 	Host string
 	Port int
 	Slot string // primary_slot_name; empty: none
-	Keep bool   // the one that the files name now, for a server that cannot be asked; the other fields do not count
-	// Outside reports whether this replica is the first of its cluster, whose WAL is another cluster's: it is streamed
-	// from Host, if there is one, and comes from an archive. Host may name several servers, with commas: the one counts
-	// that takes writes. A former primary's last WAL is archived before it starts so: the other cluster may have no
-	// other way to get it.
+	Keep bool   // keep the upstream that is in the configuration files and ignore the other fields
+	// Outside reports whether this replica is a standby leader, which replicates from a remote cluster: by streaming
+	// from Host, if set, and from an archive. Host may be a comma-separated list, from which the server that accepts
+	// writes is chosen. A former primary archives its last WAL segment before it starts in this mode, because the
+	// remote cluster may have no other way to get it.
 	Outside bool
 }
 
-// Configured is what became of settings.
+// Configured is the result of Controller.Configure.
 type Configured struct {
-	Changed bool      // files were written, or had not been read by the running server, which has read them now
-	Refused []Refused // what is not in force although it was asked for
+	Changed bool      // files were rewritten, or the running server reloaded files that it had not read yet
+	Refused []Refused // requested settings that are not in effect
 }
 
-// Refused is a setting that is not used, by the name that an operator knows it by.
+// Refused is a setting that was not applied. Setting is its user-facing name.
 type Refused struct {
 	Setting string
-	Reason  string // PostgreSQL's own words, as a rule
+	Reason  string // usually PostgreSQL's own message
 	// Unknown reports whether this version of PostgreSQL has no such parameter. Templates that serve several versions
 	// often contain some.
 	Unknown bool
 }
 
-// Source is a server that data is copied from: by base backup, by pg_rewind, or to ask for its history.
+// Source is a server to clone from, rewind from, or query for its timeline history.
 type Source struct {
 	Name     string
-	Host     string // several with commas: the one that takes writes
+	Host     string // may be a comma-separated list, from which the server that accepts writes is chosen
 	Port     int
-	SystemID string // of the cluster, where it is known: data of another one is refused
-	// Methods are how its data is got, in the order in which they are tried; nil: basebackup.
+	SystemID string // expected system identifier, if known; data of another cluster is rejected
+	// Methods are the replica creation methods, in the order in which they are tried. Nil means basebackup.
 	Methods []Method
-	// Outside reports whether it is another cluster's, which does not say who made its promotions: see Line.Other.
+	// Outside reports whether the source belongs to a remote cluster, which does not publish who performed its
+	// promotions. See TimelineInfo.ConflictingTimeline.
 	Outside bool
-	// Compare asks for Line.Same.
+	// Compare requests TimelineInfo.MatchingTimeline.
 	Compare bool
 }
 
-// Line is what a server says of its own WAL over the replication protocol (IDENTIFY_SYSTEM, TIMELINE_HISTORY).
+// Line describes a server's WAL as reported by the replication commands IDENTIFY_SYSTEM and TIMELINE_HISTORY.
 type Line struct {
 	SystemID string
 	Position wal.Position // timeline and flushed end
 	History  wal.History
-	Replica  bool // it is in recovery itself
-	// Host is the one that said this, of several that a Source names: who takes writes, or else the replica that has
-	// most.
+	Replica  bool // the server is in recovery
+	// Host is the server that was chosen from the source's hosts: the primary, or else the most advanced replica.
 	Host string
-	// Other is a timeline that is on both histories, from the same place on, and is another promotion there than here,
-	// by what the WAL holds. 0: there is none, as far as is known. Only a Source that is Outside is compared so.
+	// Other is a timeline that starts at the same position in both histories but, judging by its WAL, comes from
+	// different promotions. It is 0 if none is known, and is determined only for a remote Source.
 	Other wal.Timeline
-	// Same is the timeline that it is on, when that begins with the very record that it begins with here. 0: it does
-	// not, or that is not known. Only a Source with Compare is looked at so.
+	// Same is the server's current timeline if it starts with the same WAL record as the local timeline of that number.
+	// It is 0 if they differ or the answer is unknown, and is determined only if Source.Compare is set.
 	Same wal.Timeline
 }
 
-// Loss is WAL that a data directory holds beyond the point where it leaves the leader's history.
+// Loss describes the local WAL beyond the point where it forks from the leader's history.
 type Loss struct {
-	Fork     wal.Position // the last position both have
+	Fork     wal.Position // the last common position
 	End      wal.Position // where the local WAL ends
 	Bytes    uint64
-	SavedTo  string   // folder that holds the WAL segments and report.json; empty when nothing diverged
+	SavedTo  string   // directory that holds the WAL segments and report.json; empty if nothing diverged
 	Segments []string // file names
 }
 
-// Places are where a server and what belongs to it are found. They do not change while its Controller is in use.
+// Places holds the directories and the address of a server. They do not change while its Controller is in use.
 type Places struct {
-	// DataDir is the data directory, an absolute path. The guard needs it: by it it finds the postmaster that another
-	// agent, or somebody by hand, has started, and what is left of one that crashed.
+	// DataDir is the absolute path of the data directory. The guard uses it to find a postmaster that was started by
+	// another agent or manually, and the orphaned processes of one that crashed.
 	DataDir string
-	// StateDir is an absolute path of a folder outside of the data directory, for what must survive that; empty: the
-	// program that runs the node names one.
+	// StateDir is the absolute path of a directory outside DataDir, for state that must survive its replacement. If it
+	// is empty, the program that runs the node supplies one.
 	StateDir string
-	// ConnURL is where clients and the other members reach the server: postgres://host:port/database; empty: the
-	// program that runs the node names it.
+	// ConnURL is the address for clients and other members: postgres://host:port/database. If it is empty, the program
+	// that runs the node supplies one.
 	ConnURL string
 }
 
-// Controller is one PostgreSQL server and its data directory. Places, Observe, Glance, Identify and CheckClone may be
-// called at any time from any goroutine; the other methods are called one at a time. Every method obeys its context. A
-// Controller never retries on its own.
+// Controller operates one PostgreSQL server and its data directory.
 //
-// Nothing that a node needs is hidden behind a further interface, so that a Controller around another one loses
-// nothing: the compiler asks for every method.
+// Paths, Observe, ObserveCached, Identify and CheckClone are safe for concurrent use. Unless documented otherwise,
+// calls to the other methods must be serialized. Every method honors its context, and none retries on its own.
+//
+// There are no optional extension interfaces, so a Controller that wraps another cannot hide functionality by accident.
 type Controller interface {
-	// Places says where the server is. It asks nobody.
+	// Places returns the server's directories and address. It performs no I/O.
 	Places() Places
 
-	// Observe looks at the server once: SQL on a kept connection with a statement time-out, and pg_control. It returns
-	// what could be seen; a server that does not answer is a Status with Answered false, not an error.
+	// Observe reads pg_control and queries the server over a persistent connection with a statement timeout. It returns
+	// whatever could be observed; for an unreachable server, Status.Responding is false.
 	Observe(ctx context.Context) Status
 
-	// Glance is Observe for less: Control and DataErr may be those of the last look at the same server. As soon as it
-	// does not answer, or has another role or timeline, they are new. Between the turns of its loop an agent only wants
-	// to know whether something has changed that it should act on. Calling Observe is right, and costs more.
+	// Glance is like Observe but may reuse Control and DataErr from the previous observation of the same server. They
+	// are read again when the server stops responding or its role or timeline changes. The agent uses it to detect
+	// changes between HA cycles. An implementation may simply call Observe.
 	Glance(ctx context.Context) Status
 
-	// WALEnd finds where the WAL of a server that is not running ends, reading the WAL from the last checkpoint on. It
-	// is how far a crashed primary's directory really reaches.
+	// WALEnd returns the end of a stopped server's WAL by reading it from the last checkpoint. After a crash, this is
+	// the only way to learn the true position.
 	WALEnd(ctx context.Context) (wal.Position, error)
 
 	// FlushEnd returns how far the WAL of a stopped server was written, given the result of WALEnd. That is end.LSN,
 	// unless the server crashed after it had flushed the first pages of a record. A standby can have received those.
 	FlushEnd(ctx context.Context, end wal.Position) (wal.LSN, error)
 
-	// Identify asks another server for its system identifier, position and history. One of another major version, which
-	// this server can neither follow nor copy, is ErrMajor. Like Observe it may be called at any time from any
-	// goroutine.
+	// Identify queries another server for its system identifier, position and timeline history. It returns ErrMajor if
+	// that server runs a different major version. It is safe for concurrent use.
 	Identify(ctx context.Context, from Source) (Line, error)
 
-	// CheckWAL asks another server whether it still has the WAL from a position on, which lies before its end.
-	// ErrWALRemoved: it has not. It may be called at any time from any goroutine.
+	// CheckWAL checks that another server still has the WAL at the given position, which must precede its end of WAL.
+	// It returns ErrWALRemoved if not. It is safe for concurrent use.
 	CheckWAL(ctx context.Context, from Source, at wal.Position) error
 
-	// Configure writes the configuration files for the settings and the role, and has a running server read them. up is
-	// ignored for a primary. Unchanged files are not written, and nothing is read again. What the server would not
-	// start with, or would not let this program in with, is refused: the last value that worked is used in its place.
-	// It works also when the server does not answer, and takes back by itself what was refused as soon as that is no
-	// longer asked for.
+	// Configure writes the configuration files for the settings and the role, and reloads a running server. up is
+	// ignored for a primary. If nothing has changed, it neither writes nor reloads.
+	//
+	// A setting that would prevent the server from starting, or lock the agent out, is rejected, and its last working
+	// value is used instead. The rejection clears when the setting is no longer requested. Configure works even if the
+	// server does not respond.
 	Configure(ctx context.Context, s Settings, role Role, up Upstream) (Configured, error)
 
-	// Command returns how to start the server in the role; Configure was called before. It writes or removes
-	// standby.signal as the role asks. A directory that was prepared for recovery (Control.Restore) starts only as a
-	// replica: of nobody, it recovers as prepared, and pauses at its target until Promote ends the recovery there.
+	// Command returns the command that starts the server in the role, and creates or removes standby.signal
+	// accordingly. Configure must have been called first.
+	//
+	// A directory that is set up for recovery (Control.Restore) can start only as a replica. Without an upstream it
+	// recovers as configured and pauses at its target until Promote ends the recovery there.
 	Command(ctx context.Context, role Role) (Command, error)
 
-	// Initdb makes a new cluster in an empty data directory, with initdb or from a backup, as it is configured. An
-	// interrupted one is cleaned up by the next call.
+	// Initdb creates a new cluster in an empty data directory, with initdb or from a backup, as configured. It cleans
+	// up after an earlier call that was interrupted.
 	Initdb(ctx context.Context, progress func(Progress)) error
 
-	// PrepareCluster creates users and runs what the file asks for after initdb, on the running primary; once.
+	// PrepareCluster creates the users and runs the post-bootstrap script. It is called once, on the running primary.
 	PrepareCluster(ctx context.Context) error
 
-	// AbandonCluster sets the data of a cluster aside that PrepareCluster never finished, and says where it is. The
-	// server is stopped, and the data directory empty afterwards.
+	// AbandonCluster moves away the data of a cluster whose PrepareCluster never finished, and returns its new
+	// location. The server must be stopped. The data directory is empty afterwards.
 	AbandonCluster(ctx context.Context) (kept string, err error)
 
-	// CheckClone says what would keep Clone from working, as far as that can be known before: the source's answer, its
-	// cluster and version, the programs, the folders that are written, and their space. It changes nothing, and the
-	// server may run: what works is not stopped for a copy that cannot be made.
+	// CheckClone runs the preflight checks for Clone: the source's reachability, system identifier and version, the
+	// required programs, and the permissions and free space of the target directories. It changes nothing and may be
+	// called while the server runs, so that a working server is not stopped for a clone that cannot succeed.
 	CheckClone(ctx context.Context, from Source) error
 
-	// Clone replaces the data directory by a copy of from, made by the first of its methods that succeeds. A directory
-	// with data is renamed aside first, never deleted; one earlier copy is kept (hazard C10). Without a host in from
-	// only those methods are tried that need no server. progress may be nil.
+	// Clone replaces the data directory with a copy of from, using the first method that succeeds. Existing data is
+	// renamed, never deleted; one earlier copy is kept. If from has no host, only methods that need no server are
+	// tried. progress may be nil.
 	Clone(ctx context.Context, from Source, progress func(Progress)) error
 
-	// SetAside copies the WAL after fork into a folder beside the data directory, with a report: a rewind or a new copy
-	// destroys nothing silently.
+	// SetAside copies the WAL between fork and end, together with a report, to a directory outside the data directory,
+	// so that a rewind or clone does not silently destroy it.
 	SetAside(ctx context.Context, fork, end wal.Position) (Loss, error)
 
-	// Rewind runs pg_rewind against from. The server is stopped. ErrRewindImpossible means: clone instead.
+	// Rewind runs pg_rewind against from. The server must be stopped. After ErrRewindImpossible the caller should clone
+	// instead.
 	Rewind(ctx context.Context, from Source) error
 
-	// Promote makes a running replica a primary and returns when it accepts writes, or with ctx. It terminates
-	// sessions that block WAL replay.
+	// Promote promotes a running replica and returns when it accepts writes or ctx ends. It terminates sessions that
+	// block WAL replay.
 	Promote(ctx context.Context) error
 
 	// UnblockReplay terminates and logs the sessions that block WAL replay on a standby, until ctx ends. It may be called
@@ -380,42 +384,44 @@ type Controller interface {
 	// them running and returns their names. It may be called at any time from any goroutine.
 	ExpediteShutdown(ctx context.Context, plan Shutdown) (lingering []string)
 
-	// Reload makes a running server read its configuration again.
+	// Reload makes a running server reload its configuration.
 	Reload(ctx context.Context) error
 
 	// Checkpoint runs CHECKPOINT.
 	Checkpoint(ctx context.Context) error
 
-	// Archive has those WAL files archived that earlier primaries may not have archived before they were lost: from a
-	// position on, up to where this primary's own timeline begins, which is the tip of the history, with the history
-	// files in between. missing are those that are neither here nor, as far as that can be known, in the archive. The
-	// server runs and archives its own WAL meanwhile; this may be called at any time from any goroutine.
+	// Archive archives WAL that earlier primaries may have failed to archive: the segments between from and the start
+	// of the current timeline of past, and the history files in between. missing lists the files that are neither local
+	// nor, as far as can be determined, in the archive. The server keeps running and archiving its own WAL. Archive is
+	// safe for concurrent use.
 	Archive(ctx context.Context, from wal.LSN, past wal.History) (missing []string, err error)
 
-	// SyncSlots makes the wanted replication slots exist, advances those that nobody reads here, and drops the others
-	// as the wishes allow; never one that is in use. On a replica it returns the logical slots that only CopySlots can
-	// bring there, or drop (reference section 5.14.3).
+	// SyncSlots creates the desired replication slots, advances those without a local consumer, and drops others as far
+	// as w allows. It never drops an active slot. On a replica it returns the logical slots that only CopySlots can
+	// create or drop.
 	SyncSlots(ctx context.Context, w SlotWishes) (missing []string, err error)
 
-	// CopySlots copies logical slots from the leader into the data directory of a replica that is stopped, and removes
-	// those that are not wanted. A slot that the leader does not have, or has otherwise than wanted, is left out.
+	// CopySlots copies logical slots from the leader into the data directory of a stopped replica, and removes those
+	// that are not desired. It skips slots that are missing on the leader or defined differently there.
 	CopySlots(ctx context.Context, w SlotWishes, names []string) error
 
-	// SetSyncStandbys sets synchronous_standby_names, past the settings, until it is called again; empty: what the
-	// settings have counts. On a running primary it returns when every one of its processes has been told and commits
-	// wait by the new value (hazard B2), with a position in the WAL: a standby that has flushed it has everything that
-	// was acknowledged before. Otherwise the value counts from the next start or promotion on, and the position is 0.
+	// SetSyncStandbys overrides synchronous_standby_names until the next call. An empty value restores the configured
+	// one.
+	//
+	// On a running primary it returns once all server processes have been signaled and commits wait according to the
+	// new value. A standby that has flushed WAL up to from has every commit acknowledged before the change. In any
+	// other state the value applies from the next start or promotion, and from is 0.
 	SetSyncStandbys(ctx context.Context, names string) (from wal.LSN, err error)
 
-	// StopReceiving returns when a running replica receives no WAL any more, and acknowledges none, after Configure has
-	// taken its upstream away: also when it has much to read before it would notice. It terminates sessions that block
-	// WAL replay. It fails while replay is paused or waits for recovery_min_apply_delay.
+	// StopReceiving waits until a running replica has stopped receiving and acknowledging WAL after Configure removed
+	// its upstream, even if it has a large replay backlog. It terminates sessions that block WAL replay. It fails while
+	// replay is paused or waits for recovery_min_apply_delay.
 	StopReceiving(ctx context.Context) error
 
-	// WaitAccepting returns when the server answers SQL, or with ctx, or with ErrNotRunning when it is gone: with a
-	// StartError when it ended by itself and said why. It does not poll slower than every 50 ms.
+	// WaitAccepting waits until the server accepts SQL connections or ctx ends, polling at least every 50 ms. If the
+	// server exits, it returns ErrNotRunning, or a StartError if the server logged a reason.
 	WaitAccepting(ctx context.Context) error
 
-	// Close closes the kept connections.
+	// Close closes the persistent connections.
 	Close() error
 }

@@ -6,17 +6,17 @@ import (
 	"strings"
 )
 
-// Protected is a parameter that standbys and pg_rewind depend on: all members take it from the dynamic configuration,
-// and it is passed on the postmaster's command line (reference section 4.6).
+// Protected is a parameter that standbys and pg_rewind depend on. As in Patroni, all members take it from the dynamic
+// configuration and pass it on the postmaster's command line.
 type Protected struct {
 	Name    string
 	Default string
-	Accept  func(value string) bool // false: Default is used
-	// FileOnly reports whether it stands in the configuration file only, and that a reload is enough to change it.
+	Accept  func(value string) bool // validates a value; Default replaces an invalid one
+	// FileOnly reports whether the parameter is set only in the configuration file, so that a reload changes it.
 	FileOnly bool
 }
 
-// ProtectedParameters lists them in the order of the command line.
+// ProtectedParameters returns the protected parameters in command line order.
 func ProtectedParameters() []Protected {
 	return []Protected{
 		{Name: "wal_level", Default: "replica", Accept: oneOf("replica", "logical", "hot_standby")},
@@ -33,7 +33,7 @@ func ProtectedParameters() []Protected {
 	}
 }
 
-// ProtectedParameter finds one by its name, in any case.
+// ProtectedParameter looks up a protected parameter by name, ignoring case.
 func ProtectedParameter(name string) (Protected, bool) {
 	for _, p := range ProtectedParameters() {
 		if strings.EqualFold(p.Name, name) {
@@ -43,27 +43,27 @@ func ProtectedParameter(name string) (Protected, bool) {
 	return Protected{}, false
 }
 
-// Held is a parameter that has one value under an agent's hand, on the postmaster's command line: no file and no ALTER
-// SYSTEM changes it there.
+// Held is a parameter that pgregent forces to one value on the postmaster's command line, where neither a configuration
+// file nor ALTER SYSTEM can override it.
 type Held struct {
 	Name, Value string
 	Since       int    // the first major version that has it
-	Why         string // why it is held, as the end of a sentence
+	Why         string // why the value is forced, phrased as the end of a sentence
 }
 
-// HeldParameters lists them in the order of the command line.
+// HeldParameters returns the forced parameters in command line order.
 func HeldParameters() []Held {
 	return []Held{
 		{Name: "restart_after_crash", Value: "off", Since: 14,
 			Why: "a server that restarts by itself would come back as a replica, or write without a lease"},
-		// A release says where the WAL ends, and whoever takes over must have that end: what a stop kept from the
-		// standbys could only be had by waiting for this server to come back, or by losing commits.
+		// A lease release records the end of WAL, and the next leader must have reached it. WAL that a shutdown
+		// withheld from the standbys would force a choice between waiting for this server and losing commits.
 		{Name: "wal_sender_shutdown_timeout", Value: "-1", Since: 19,
 			Why: "a planned stop has to wait until the standbys have every commit; one that does not receive is waited for no longer than primary_stop_timeout"},
 	}
 }
 
-// HeldParameter finds one by its name, in any case.
+// HeldParameter looks up a forced parameter by name, ignoring case.
 func HeldParameter(name string) (Held, bool) {
 	for _, h := range HeldParameters() {
 		if strings.EqualFold(h.Name, name) {
@@ -84,7 +84,7 @@ func atLeast(least int) func(string) bool {
 	}
 }
 
-// ParseBool reads a boolean as PostgreSQL does: unique prefixes count.
+// ParseBool parses a boolean as PostgreSQL does, accepting unique prefixes.
 func ParseBool(v string) (value, ok bool) {
 	v = strings.ToLower(strings.TrimSpace(v))
 	for word, value := range map[string]bool{"true": true, "yes": true, "on": true, "1": true, "false": false,
@@ -99,7 +99,7 @@ func ParseBool(v string) (value, ok bool) {
 func isBool(v string) bool { _, ok := ParseBool(v); return ok }
 func isTrue(v string) bool { value, ok := ParseBool(v); return ok && value }
 
-// atLeast16MB checks wal_keep_size, whose plain numbers are megabytes.
+// atLeast16MB validates wal_keep_size, whose default unit is megabytes.
 func atLeast16MB(v string) bool {
 	v = strings.TrimSpace(v)
 	digits := strings.TrimRight(v, "kKMGTB ")

@@ -3,7 +3,7 @@ package postgres
 import "maps"
 
 // Settings is the part of the configuration that may change while the server runs: the local file merged with the
-// dynamic configuration (reference section 4.1).
+// dynamic configuration.
 type Settings struct {
 	Parameters   map[string]string // postgresql.parameters, effective
 	HBA          []string          // pg_hba.conf lines; nil: leave the file alone
@@ -12,24 +12,24 @@ type Settings struct {
 	UseSlots     bool
 	Slots        SlotSettings
 	UseRewind    bool
-	NoRewind     bool    // in local settings: do not rewind, whatever the dynamic configuration says
-	Methods      Methods // how replicas get their data; see Source.Methods
-	// ClientsOut lets in nobody but the accounts of the cluster itself, by what pg_hba.conf asks of them. Sessions that
-	// are open go on.
+	NoRewind     bool    // set in the local file: never rewind, regardless of the dynamic configuration
+	Methods      Methods // replica creation methods; see Source.Methods
+	// ClientsOut restricts pg_hba.conf to the cluster's own accounts, which authenticate as usual. Existing sessions
+	// are not affected.
 	ClientsOut bool
-	// Roles is what applies in one role only (reference section 5.20), by the names primary, replica, standby_leader.
-	// The loop resolves it with For; a Controller gets Settings without it.
+	// Roles holds overrides for the roles primary, replica and standby_leader. The HA loop applies them with For before
+	// it passes Settings to a Controller.
 	Roles map[string]RoleSettings
 }
 
-// RoleSettings is what differs in one role: `parameters_ROLE`, `pg_hba_ROLE`, `pg_ident_ROLE`.
+// RoleSettings holds the overrides for one role: `parameters_ROLE`, `pg_hba_ROLE`, `pg_ident_ROLE`.
 type RoleSettings struct {
-	Parameters   map[string]string // over Settings.Parameters; the protected ones have no effect
-	HBA, Ident   []string          // in the place of Settings.HBA and Settings.Ident; nil: those
-	RecoveryConf map[string]string // over Settings.RecoveryConf
+	Parameters   map[string]string // override Settings.Parameters; protected parameters are ignored
+	HBA, Ident   []string          // replace Settings.HBA and Settings.Ident unless nil
+	RecoveryConf map[string]string // override Settings.RecoveryConf
 }
 
-// For returns the settings as they are in the role (reference section 5.20), without Roles.
+// For returns the settings with the role's overrides applied and Roles cleared.
 func (s Settings) For(role string) Settings {
 	r, ok := s.Roles[role]
 	s.Roles = nil

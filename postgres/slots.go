@@ -15,59 +15,61 @@ type Slot struct {
 	HasXmin    bool
 	WALStatus  string
 
-	// of a logical slot
+	// Database and Plugin are set for a logical slot.
 	Database, Plugin string
-	Confirmed        wal.LSN // what its consumer has confirmed
-	// Unready is why a consumer could lose changes if it went on here after a promotion; empty: it would not.
+	Confirmed        wal.LSN // confirmed_flush_lsn
+	// Unready explains why a consumer could lose changes if it resumed here after a promotion. It is empty if the slot
+	// is ready for failover.
 	Unready string
 }
 
-// SlotWish is a replication slot that a server should have (reference section 5.14.2).
+// SlotWish describes a replication slot that a server should have.
 type SlotWish struct {
-	Database, Plugin string // of a logical slot; empty: a physical one
-	// At is how far its reader is known to have come: a slot that nobody reads here is advanced there, so that it holds
-	// back no more WAL than needed; 0: it is not known.
+	Database, Plugin string // set for a logical slot, empty for a physical one
+	// At is the consumer's known position, or 0 if it is unknown. A slot without a local consumer is advanced to it, so
+	// that it retains no more WAL than needed.
 	At wal.LSN
-	// Used reports whether somebody is to read it here: it moves by itself, and what it holds back is needed.
+	// Used reports whether a consumer is expected on this server. It then advances the slot, and needs the WAL that the
+	// slot retains.
 	Used bool
 }
 
 // Logical reports whether it is a logical slot.
 func (w SlotWish) Logical() bool { return w.Plugin != "" }
 
-// SlotMatch names slots: those that have everything that is not empty here. An empty one names all.
+// SlotMatch selects the slots that match all of its non-empty fields. The zero value matches every slot.
 type SlotMatch struct{ Name, Type, Database, Plugin string }
 
-// SlotWishes are what SyncSlots brings about.
+// SlotWishes is the desired state of a server's replication slots, which SyncSlots reconciles.
 type SlotWishes struct {
 	Wanted  map[string]SlotWish // by name
 	Ignored []SlotMatch         // left alone
-	Keep    bool                // nothing is dropped
-	// Unasked is how long a slot may go unused on a primary before it is dropped that is not wanted, and that this
-	// program did not make. Its consumer may only be away.
+	Keep    bool                // drop no slots
+	// Unasked is how long a slot that is not desired, and that pgregent did not create, may stay unused on a primary
+	// before it is dropped. Its consumer may be only temporarily disconnected.
 	Unasked time.Duration
-	// Settled reports whether it is clear who leads: until then a slot keeps what it holds back for a standby that may
-	// come back to it.
+	// Settled reports whether the leader is known. Until then, a slot keeps what it retains for a standby that may
+	// reconnect.
 	Settled bool
-	// Leader is where a replica's logical slots come from; without a host nobody leads.
+	// Leader is the source of a replica's logical slots. It has no host if the cluster has no leader.
 	Leader Source
-	// Through is the physical slot by which the leader knows this replica, or the one that it gets its WAL through.
+	// Through is the leader's physical slot for this replica, or for the cascading member that it streams from.
 	Through string
-	// Direct reports whether this replica streams from the leader itself: from PostgreSQL 17 on it then keeps failover
-	// slots in step without help (SlotSettings.Synced).
+	// Direct reports whether this replica streams directly from the leader. PostgreSQL 17 and later then synchronize
+	// failover slots themselves (SlotSettings.Synced).
 	Direct bool
-	// Outside reports whether the leader follows another cluster: PostgreSQL keeps no slots in step with its.
+	// Outside reports whether the leader is a standby leader, from which PostgreSQL does not synchronize slots.
 	Outside bool
 }
 
-// SlotSettings is what logical slots that survive a failover need of the configuration (reference section 5.14.4). It
-// counts whatever the parameters say.
+// SlotSettings holds the settings that logical slots need to survive a failover. They override Settings.Parameters
+// unless noted otherwise.
 type SlotSettings struct {
-	// Feedback sets hot_standby_feedback: else the primary removes catalog rows that a slot here still needs.
+	// Feedback enables hot_standby_feedback, without which the primary removes catalog rows that a local slot needs.
 	Feedback bool
-	// Synced sets sync_replication_slots, where PostgreSQL has it: from 17 on.
+	// Synced enables sync_replication_slots on PostgreSQL 17 and later.
 	Synced bool
-	// Standbys are slots of standbys that consumers of failover slots must not get ahead of
-	// (synchronized_standby_slots, from PostgreSQL 17 on): one of them may be promoted. Parameters win over it.
+	// Standbys sets synchronized_standby_slots on PostgreSQL 17 and later, so that consumers of failover slots do not
+	// get ahead of a standby that may be promoted. Settings.Parameters overrides it.
 	Standbys []string
 }

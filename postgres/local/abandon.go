@@ -8,11 +8,11 @@ import (
 	"path/filepath"
 )
 
-// AbandonCluster sets the data of a bootstrap that failed aside, as DataDir + ".failed", or in StateDir where it cannot
-// be renamed, with a WAL folder that is kept elsewhere beside its own place, and returns where it is. An earlier one is
-// removed: it is what an earlier bootstrap left that failed. The server is stopped. The data directory is gone
-// afterwards, so that a new cluster can be made or cloned there (reference section 5.3). It is for a cluster that
-// PrepareCluster never finished, and for no other.
+// AbandonCluster implements postgres.Controller. It moves the data of a failed bootstrap to DataDir + ".failed", or
+// into StateDir if DataDir cannot be renamed, and returns the new path. An external WAL directory is renamed in the
+// same way. Data from an earlier failed bootstrap is deleted.
+//
+// The server must be stopped. Use it only for a cluster whose PrepareCluster never finished.
 func (s *Server) AbandonCluster(ctx context.Context) (kept string, err error) {
 	defer wrap(&err, "abandon cluster")
 	if err := s.mustBeStopped(); err != nil {
@@ -22,7 +22,7 @@ func (s *Server) AbandonCluster(ctx context.Context) (kept string, err error) {
 	if err := os.RemoveAll(kept); err != nil {
 		return "", err
 	}
-	if fixed(s.cfg.DataDir) { // a new cluster is small, and the folder is to be empty
+	if fixed(s.cfg.DataDir) { // a new cluster is small enough to copy
 		kept = filepath.Join(s.cfg.StateDir, "failed")
 		if err := os.RemoveAll(kept); err != nil {
 			return "", err
@@ -44,11 +44,11 @@ func (s *Server) AbandonCluster(ctx context.Context) (kept string, err error) {
 			return kept, fmt.Errorf("its WAL folder: %w", err)
 		}
 	}
-	// The cluster that this member was the first of is no more: another one may begin in its place.
+	// Forget the abandoned cluster, so that another one can be bootstrapped here.
 	return kept, errors.Join(s.unmark(memberOf), syncDir(filepath.Dir(kept)))
 }
 
-// moveWAL gives the WAL folder's place free, and leaves the link to where it is now.
+// moveWAL renames the external WAL directory, creates an empty one in its place, and points link to the renamed one.
 func moveWAL(link, target string) error {
 	aside := target + ".failed"
 	if err := os.RemoveAll(aside); err != nil {

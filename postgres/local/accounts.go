@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// who is one of the accounts of Config.
+// who identifies one of the accounts in Config.
 type who int
 
 const (
@@ -25,10 +25,10 @@ const (
 	accountCount
 )
 
-// String names the account as messages do.
+// String returns the account's name for use in messages.
 func (w who) String() string { return [...]string{"superuser", "replication user", "rewind user"}[w] }
 
-// Accounts are those of Config, which SetAccounts replaces.
+// Accounts holds the credentials from Config that SetAccounts can replace.
 type Accounts struct{ Superuser, Replication, Rewind Credentials }
 
 func (c Config) accounts() Accounts { return Accounts{c.Superuser, c.Replication, c.Rewind} }
@@ -37,37 +37,36 @@ func (a Accounts) of(w who) Credentials {
 	return [...]Credentials{a.Superuser, a.Replication, a.Rewind}[w]
 }
 
-// account is one user. An operator replaces a password in two steps, in the server and in the file, and either may come
-// first: as long as the server does not take the new one, the one before is used.
+// account holds one user's credentials. A password is rotated in two steps, on the server and in the configuration, in
+// either order. The previous password is used until the server accepts the new one.
 type account struct {
-	now, former Credentials // of one user; former is zero when there was none
+	now, former Credentials // former is zero if there is no previous password
 	refusal     denial
 }
 
-// denial is that a server did not take a password.
+// denial records that a server rejected the current password.
 type denial struct {
-	by     string // its address; empty: nobody refused
-	former bool   // it takes the one before
+	by     string // the server's address; empty: not rejected
+	former bool   // the server accepts the previous password
 }
 
-// accounts are the users, and when to make sure that the servers take their passwords. A password that was changed in
-// the server alone is noticed by nobody as long as connections live, and ends the replication at the next interruption,
-// perhaps weeks later.
+// accounts holds the credentials and schedules their verification. A password that was changed only on the server goes
+// unnoticed while connections stay open, and breaks replication at the next reconnect, perhaps weeks later.
 type accounts struct {
 	mu       sync.Mutex
 	list     [accountCount]account
-	upstream postgres.Upstream // of the last Configure; zero: none
+	upstream postgres.Upstream // from the last Configure; zero: none
 
-	changes int           // how often a password was replaced, here or in the server
-	stored  string        // a digest of what the server has of these roles
-	askedAt time.Duration // when that was asked last
-	silent  time.Duration // since when a replica has not streamed; 0: it does
-	next    time.Duration // when to try them all; 0: there is no reason to
+	changes int           // number of password changes, in the configuration or on the server
+	stored  string        // digest of these roles in pg_authid
+	askedAt time.Duration // when the digest was last queried
+	silent  time.Duration // when the replica stopped streaming; 0: it is streaming
+	next    time.Duration // time of the next verification; 0: none scheduled
 	pause   time.Duration
 	trying  bool
 }
 
-// How often the server is asked whether a password was changed, and how often one is tried that was refused.
+// Timing of password change detection and of login verification.
 const (
 	storedEvery   = 10 * time.Second
 	silentLong    = 5 * time.Second
@@ -82,14 +81,14 @@ func (a *accounts) get(w who) account {
 	return a.list[w]
 }
 
-// version is another number after each change of a password, and never 0.
+// version returns a nonzero number that changes with every password change.
 func (a *accounts) version() int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return 1 + a.changes
 }
 
-// as is the account with the password that is known to work, for programs that cannot try two.
+// as returns the account with the password that is known to work, for programs that cannot try two.
 func (s *Server) as(w who) Credentials {
 	a := s.accounts.get(w)
 	if a.refusal.former {
@@ -98,13 +97,13 @@ func (s *Server) as(w who) Credentials {
 	return a.now
 }
 
-// wrongPassword reports whether the server wanted another password. It says the same of a user that it does not have.
+// wrongPassword reports whether err is a password authentication failure. An unknown user causes the same error.
 func wrongPassword(err error) bool {
 	var pgErr *pgconn.PgError
 	return errors.As(err, &pgErr) && pgErr.Code == "28P01"
 }
 
-// note keeps what a server said to the present password of an account.
+// note records whether a server accepted the current password of an account.
 func (a *accounts) note(t target, c Credentials, r denial) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -117,14 +116,14 @@ func (a *accounts) note(t target, c Credentials, r denial) {
 		is.refusal = r
 		if a.next == 0 {
 			a.pause = tryPauseLeast
-			a.next = 1 // soon
+			a.next = 1 // as soon as possible
 		}
 	case is.refusal.by == address:
 		is.refusal = denial{}
 	}
 }
 
-// problems says which passwords are refused, by subject.
+// problems describes the rejected passwords, by subject.
 func (a *accounts) problems() map[string]string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -148,10 +147,9 @@ func (a *accounts) problems() map[string]string {
 	return out
 }
 
-// SetAccounts replaces the accounts while the server runs: connections that are open go on, the next ones are made with
-// the new passwords, and so are a replica's. Where the server does not take a new password yet, the one before is used
-// until it does. An account with another name that the server does not let in is refused, and nothing changes. The
-// remarks say which passwords are refused.
+// SetAccounts replaces the credentials at run time. Open connections are unaffected; new ones, including the WAL
+// receiver's, use the new passwords. Until a server accepts a new password, the previous one is used, and remarks
+// contains a warning. If the server rejects a changed user name, SetAccounts returns an error and changes nothing.
 func (s *Server) SetAccounts(ctx context.Context, next Accounts) (remarks []string, err error) {
 	c := s.cfg
 	c.Superuser, c.Replication, c.Rewind = next.Superuser, next.Replication, next.Rewind
@@ -178,7 +176,7 @@ func (s *Server) SetAccounts(ctx context.Context, next Accounts) (remarks []stri
 	return remarks, nil
 }
 
-// replace puts other accounts in force, and remembers the ones before.
+// replace installs new credentials and remembers the previous ones.
 func (a *accounts) replace(next Accounts) (before [accountCount]account, changed bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -190,7 +188,7 @@ func (a *accounts) replace(next Accounts) (before [accountCount]account, changed
 			if is.refusal.former {
 				works = is.former
 			}
-			if works.Username != c.Username { // another user is let in or not
+			if works.Username != c.Username { // there is no fallback to a different user
 				works = Credentials{}
 			}
 			*is = account{now: c, former: works}
@@ -203,8 +201,8 @@ func (a *accounts) replace(next Accounts) (before [accountCount]account, changed
 	return before, changed
 }
 
-// places are where the accounts log in: the superuser here, the others at the upstream, or where this server will be
-// one.
+// places returns where each account logs in: the superuser locally, the others at the upstream or, without one, at this
+// server's advertised address.
 func (s *Server) places() [accountCount]target {
 	host, port := s.localAddress(s.cfg.UseUnixSocket)
 	s.accounts.mu.Lock()
@@ -219,14 +217,14 @@ func (s *Server) places() [accountCount]target {
 	}
 }
 
-// tryAccounts logs in with each account, and has a replica's receiver use what works. connect keeps what the servers
-// say.
+// tryAccounts logs in with each account and gives the WAL receiver the password that works. connect records the
+// results.
 func (s *Server) tryAccounts(ctx context.Context) map[who]error {
 	failed := map[who]error{}
 	for _, t := range s.places() {
 		s.accounts.mu.Lock()
 		if is := &s.accounts.list[t.as]; is.refusal.by != fmt.Sprintf("%s port %d", t.host, t.port) {
-			is.refusal = denial{} // by a server that does not matter any more
+			is.refusal = denial{} // that server is no longer relevant
 		}
 		s.accounts.mu.Unlock()
 		conn, err := s.connect(ctx, t)
@@ -241,12 +239,12 @@ func (s *Server) tryAccounts(ctx context.Context) map[who]error {
 	return failed
 }
 
-// passReceiver writes the password file of a replica's receiver, which reads it at each connection, without a reload.
+// passReceiver writes the WAL receiver's password file. The receiver reads it on each connection, without a reload.
 func (s *Server) passReceiver() error {
 	s.passes.Lock()
 	defer s.passes.Unlock()
 	s.accounts.mu.Lock()
-	up := s.accounts.upstream // read here: whoever writes last has the newest
+	up := s.accounts.upstream // read under the file lock, so that the last writer has the newest value
 	s.accounts.mu.Unlock()
 	if up.Host == "" {
 		return nil
@@ -261,15 +259,15 @@ func (s *Server) passReceiver() error {
 	return nil
 }
 
-// follows notes which server a replica streams from; the zero value: none.
+// follows records the replica's upstream. The zero value means none.
 func (a *accounts) follows(up postgres.Upstream) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.upstream = up
 }
 
-// tend tries the accounts when there is a reason to: the server has got other passwords, one was refused, or a replica
-// does not stream. It does not wait for that.
+// tend verifies the accounts in the background if a password has changed on the server, one was rejected, or the
+// replica is not streaming.
 func (s *Server) tend(st postgres.Status) {
 	a := &s.accounts
 	a.mu.Lock()
@@ -298,7 +296,7 @@ func (s *Server) tend(st postgres.Status) {
 	}()
 }
 
-// tried decides when to try again.
+// tried schedules the next verification.
 func (a *accounts) tried(now time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -311,8 +309,8 @@ func (a *accounts) tried(now time.Duration) {
 	a.next = now + a.pause
 }
 
-// changedStored asks the server from time to time whether it has got another password for one of the accounts. What it
-// has never leaves it.
+// changedStored periodically checks whether an account's password has changed on the server. Only a digest leaves the
+// server.
 func (l *looker) changedStored(ctx context.Context, s *Server) {
 	a, now := &s.accounts, s.cfg.Now()
 	a.mu.Lock()
@@ -336,7 +334,7 @@ func (l *looker) changedStored(ctx context.Context, s *Server) {
 	if digest != a.stored {
 		a.pause, a.next = 0, now
 		if a.stored == "" {
-			a.next += storedEvery // a server that was just found has more urgent things to do
+			a.next += storedEvery // do not add load to a server that may have just started
 		} else {
 			a.changes++
 		}

@@ -14,10 +14,12 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// finishBackup runs PostgreSQL in the data directory until the recovery of a backup is over, and shuts it down in
-// order. Nobody gets in: it listens at a socket within the data directory alone, and its pg_hba.conf rejects everybody.
-// It archives nothing; that is left to the server that comes. With recovery, which may be empty, WAL comes from an
-// archive, and a new timeline begins; nil: only what the backup brought is replayed.
+// finishBackup runs PostgreSQL until the backup in the data directory is recovered, then performs a fast shutdown. The
+// server is isolated: it listens only on a socket in the data directory, rejects all logins, and leaves archiving to
+// the regular server.
+//
+// If recovery is non-nil, even if empty, WAL is restored from an archive and a new timeline begins. If it is nil, only
+// the WAL in the backup is replayed.
 func (s *Server) finishBackup(ctx context.Context, c control, recovery map[string]string) error {
 	parameters := map[string]string{
 		"listen_addresses": "", "unix_socket_directories": s.cfg.DataDir, "port": strconv.Itoa(s.port), "ssl": "off",
@@ -25,7 +27,7 @@ func (s *Server) finishBackup(ctx context.Context, c control, recovery map[strin
 		"logging_collector": "off", "log_destination": "stderr", "restart_after_crash": "off", "jit": "off",
 		"max_logical_replication_workers": "0", "lc_messages": "C",
 	}
-	if len(s.cfg.DataDir) > 80 { // a socket's path is short
+	if len(s.cfg.DataDir) > 80 { // socket paths are limited in length
 		parameters["unix_socket_directories"] = "."
 	}
 	for name, value := range c.Settings {
@@ -60,21 +62,21 @@ func (s *Server) finishBackup(ctx context.Context, c control, recovery map[strin
 	return nil
 }
 
-// endOfBackup are the parameters of a recovery that ends in a new cluster. It follows nobody, and does not tidy up an
-// archive that the original may live on with.
+// endOfBackup returns the parameters for a recovery that creates a new cluster. It has no upstream and does not clean
+// up the archive, which the original cluster may still use.
 func endOfBackup(recovery map[string]string) map[string]string {
 	out, without := maps.Clone(recovery), []string{"primary_conninfo", "primary_slot_name", "standby_mode",
 		"trigger_file", "promote_trigger_file", "archive_cleanup_command"}
 	maps.DeleteFunc(out, func(name, value string) bool {
 		return !isRecoveryParameter(name) || value == "" || slices.Contains(without, name)
 	})
-	// A command is always there, even if it finds nothing; and a target ends the recovery, whatever was to follow.
+	// PostgreSQL requires a restore_command. Reaching the target must end the recovery, whatever was configured.
 	out["restore_command"] = cmp.Or(out["restore_command"], "false")
 	out["recovery_target_action"] = "promote"
 	return out
 }
 
-// stopWhenReady asks the postmaster of the data directory to shut down as soon as its recovery is over.
+// stopWhenReady requests a fast shutdown as soon as recovery has finished.
 func (s *Server) stopWhenReady(ended <-chan struct{}) {
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
@@ -86,13 +88,13 @@ func (s *Server) stopWhenReady(ended <-chan struct{}) {
 		}
 		p, err := readPID(s.cfg.DataDir)
 		if err == nil && p.status == "ready" && isPostmaster(p.pid, s.cfg.DataDir) {
-			_ = syscall.Kill(p.pid, syscall.SIGINT) // it may have ended
+			_ = syscall.Kill(p.pid, syscall.SIGINT) // it may have exited
 			return
 		}
 	}
 }
 
-// aloneArgs writes the configuration of a server that nobody is to reach, and returns the arguments that name it.
+// aloneArgs writes the configuration for an isolated server and returns the arguments that select it.
 func (s *Server) aloneArgs(parameters map[string]string) (args []string, remove func(), err error) {
 	hba, removeHBA, err := s.secretFile("local all all reject\n")
 	if err != nil {
@@ -115,9 +117,9 @@ func (s *Server) aloneArgs(parameters map[string]string) (args []string, remove 
 	return []string{"--config_file=" + conf}, remove, nil
 }
 
-// makeSuperuser gives the superuser of the configuration its password, in a server without anybody else: a restored
-// cluster has the passwords of the original. The subscriptions of another cluster are switched off: they would take its
-// changes away from the original.
+// makeSuperuser sets the configured superuser's password in single-user mode, because a restored cluster has the
+// passwords of the original. If other is true, it also disables subscriptions, which would consume changes meant for
+// the original cluster.
 func (s *Server) makeSuperuser(ctx context.Context, other bool) error {
 	a := s.as(superuser)
 	create := fmt.Sprintf("BEGIN IF NOT EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname = %s) THEN CREATE ROLE %s; END IF; END",

@@ -10,12 +10,11 @@ import (
 	"strings"
 )
 
-// setAside begins a line of postgresql.auto.conf that ALTER SYSTEM has asked for and that cannot be used. PostgreSQL
-// takes it for a comment, and leaves it out when ALTER SYSTEM writes the file the next time: so RESET takes it back as
-// ever.
+// setAside is the prefix that comments out an unusable ALTER SYSTEM setting in postgresql.auto.conf. PostgreSQL drops
+// comments when ALTER SYSTEM next rewrites the file, so RESET works as usual.
 const setAside = "# pgregent leaves this out until PostgreSQL runs with it: "
 
-// alteredParameters are what postgresql.auto.conf asks for. It is read last and would win.
+// alteredParameters returns the settings requested in postgresql.auto.conf, which overrides the other files.
 func (s *Server) alteredParameters() (map[string]string, error) {
 	content, err := os.ReadFile(s.data("postgresql.auto.conf"))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -32,8 +31,8 @@ func (s *Server) alteredParameters() (map[string]string, error) {
 	return inForce, nil
 }
 
-// installAltered sets aside in postgresql.auto.conf what cannot be used there. The other lines stay as they are, but
-// for those of a recovery.
+// installAltered comments out unusable settings in postgresql.auto.conf and removes recovery parameters from it. Other
+// lines are preserved.
 func (s *Server) installAltered(wanted, usable map[string]string) (changed bool, err error) {
 	path := s.data("postgresql.auto.conf")
 	content, err := os.ReadFile(path)
@@ -47,7 +46,7 @@ func (s *Server) installAltered(wanted, usable map[string]string) (changed bool,
 	kept := map[string]bool{}
 	var removed []string
 	for text := range strings.Lines(string(content)) {
-		text = strings.TrimRight(text, "\r\n") + "\n" // the last line may end without, and others follow it
+		text = strings.TrimRight(text, "\r\n") + "\n" // the last line may lack a newline
 		line, ok := parseConfLine(text)
 		value, use := usable[line.name]
 		if ok && isRecoveryParameter(line.name) {

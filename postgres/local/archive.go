@@ -15,16 +15,16 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// What PostgreSQL's names of files in archive_status end with: one waits for the archive, or is in it.
+// Suffixes of the files in archive_status.
 const dotReady, dotDone = ".ready", ".done"
 
-// mostRefused is how many files the archive may refuse before it is taken for broken: the new primary has archived some
-// of them, and only a former one may have the others.
+// mostRefused is the number of rejected files after which the archive is considered broken. Some rejections are
+// expected, because the new primary has already archived some files. Only this server may have the rest.
 const mostRefused = 10
 
-// archiveReady archives the WAL files that wait for it, up to the fork: a rewind removes them, and the archive would
-// have a gap that nobody else can fill (hazard B12). What lies after the fork is not archived, it is no part of the
-// cluster's history. It is an attempt: a failure is logged and the rewind goes on.
+// archiveReady archives the pending WAL files up to the fork. A rewind removes them, which would leave a gap in the
+// archive that no other member can fill (hazard B12). WAL after the fork is not part of the cluster's history and is
+// skipped. Failures are logged and do not stop the rewind.
 func (s *Server) archiveReady(ctx context.Context, c control, fork wal.Position) {
 	command, _, _ := s.archiving()
 	if command == "" {
@@ -41,7 +41,7 @@ func (s *Server) archiveReady(ctx context.Context, c control, fork wal.Position)
 			continue
 		}
 		if err = s.archive(ctx, command, file); err != nil && s.inArchive(ctx, file) {
-			err = nil // the new primary was faster
+			err = nil // the new primary archived it first
 		}
 		if err == nil {
 			err = os.Rename(path, strings.TrimSuffix(path, dotReady)+dotDone)
@@ -55,9 +55,9 @@ func (s *Server) archiveReady(ctx context.Context, c control, fork wal.Position)
 	}
 }
 
-// isBeyond reports whether a file of pg_wal belongs to what lies after a fork: also the history file of a timeline that
-// nobody goes on with, whose name another one's may have in the archive (hazard B10), and the part of a WAL file that a
-// promotion left.
+// isBeyond reports whether a file in pg_wal lies after the fork. That includes the history file of an abandoned
+// timeline, whose name may belong to another timeline in the archive (hazard B10), and the partial segment left by a
+// promotion.
 func isBeyond(file string, fork wal.Position, size uint64) bool {
 	if tl, ok := wal.ParseHistoryName(file); ok {
 		return tl > fork.Timeline
@@ -67,14 +67,14 @@ func isBeyond(file string, fork wal.Position, size uint64) bool {
 	switch {
 	case err != nil:
 		return false
-	case rest != "" && rest != "partial": // it tells of a backup that began there
+	case rest != "" && rest != "partial": // a backup history file
 		return t > fork.Timeline || start > fork.LSN
 	}
 	return t > fork.Timeline || start+wal.LSN(size) > fork.LSN
 }
 
-// archivedTo is the first WAL file that waits for the archive, at the latest the one that is being written. It is
-// looked for after the server said how far it has come: a file waits before the server says that it is full.
+// archivedTo returns the start of the first segment that awaits archiving, at most that of the segment containing end.
+// end must be queried first: a segment is marked ready before the server reports a position beyond it.
 func (s *Server) archivedTo(ctx context.Context, end wal.LSN, size uint64) (wal.LSN, error) {
 	var failed error
 	if !s.listing.CompareAndSwap(false, true) {
@@ -99,8 +99,8 @@ func (s *Server) archivedTo(ctx context.Context, end wal.LSN, size uint64) (wal.
 	return first, failed
 }
 
-// Archive implements postgres.Controller (hazard B12). A standby takes for archived whatever it receives, and after its
-// promotion PostgreSQL archives nothing of that, though its last primary may not have come to it.
+// Archive implements postgres.Controller. A standby marks all received WAL as archived, so PostgreSQL does not archive
+// it after promotion, even if the old primary never did.
 func (s *Server) Archive(ctx context.Context, from wal.LSN, past wal.History) (missing []string, err error) {
 	defer wrap(&err, "archive the WAL of earlier primaries")
 	c, err := s.controlOf(s.cfg.DataDir)
@@ -109,11 +109,11 @@ func (s *Server) Archive(ctx context.Context, from wal.LSN, past wal.History) (m
 	}
 	command, library, always := s.archiving()
 	if always || command+library == "" {
-		return nil, nil // every standby has archived for itself, or nothing is archived
+		return nil, nil // standbys archive their own WAL, or archiving is off
 	}
 	var refused []string
 	var why error
-	done := func(file string) { // at once: the next call goes on from here
+	done := func(file string) { // record progress immediately, so that the next call resumes here
 		err = errors.Join(err, s.setStatus(file, dotReady, dotDone))
 		s.mu.Lock()
 		s.archived.files[file] = true
@@ -121,7 +121,7 @@ func (s *Server) Archive(ctx context.Context, from wal.LSN, past wal.History) (m
 	}
 	for _, file := range s.notYet(past.Tip, inherited(past, from, c.segmentSize)) {
 		here := exists(s.walFile(file))
-		if here && library != "" { // it compares the file with what is there
+		if here && library != "" { // an archive library compares the file with an existing one
 			err = errors.Join(err, s.setStatus(file, dotDone, dotReady))
 			s.mu.Lock()
 			s.archived.files[file] = true
@@ -155,18 +155,18 @@ func (s *Server) Archive(ctx context.Context, from wal.LSN, past wal.History) (m
 	return missing, err
 }
 
-// archivedFiles are those from before a timeline that Archive has seen to: no file is written over again and again.
+// archivedFiles tracks the files of earlier timelines that Archive has handled, so that none is uploaded repeatedly.
 type archivedFiles struct {
 	tip     wal.Timeline
 	files   map[string]bool
-	refused map[string]int // how often the archive has not taken one
+	refused map[string]int // number of rejections by file
 }
 
-// enoughRefusals is how often the archive has to refuse a file before that can mean that it has it. One upload may fail
-// by itself.
+// enoughRefusals is how often the archive must reject a file before it may be assumed to have it. A single failure can
+// be transient.
 const enoughRefusals = 3
 
-// refusedAgain counts refusals, and reports whether there were enough of each file.
+// refusedAgain counts a rejection for each file and reports whether all have reached the threshold.
 func (s *Server) refusedAgain(files []string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -178,7 +178,7 @@ func (s *Server) refusedAgain(files []string) bool {
 	return enough
 }
 
-// notYet leaves out the files that Archive has seen to before.
+// notYet removes the files that Archive has already handled.
 func (s *Server) notYet(tip wal.Timeline, files []string) []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -188,9 +188,9 @@ func (s *Server) notYet(tip wal.Timeline, files []string) []string {
 	return slices.DeleteFunc(files, func(file string) bool { return s.archived.files[file] })
 }
 
-// inherited names the files with the WAL before the tip of a history, from a position on, and the history files of the
-// timelines before it. PostgreSQL looks for these one after the other when it restores to the latest timeline, and
-// takes the last before a gap for the latest. The file in which a timeline ends is there as the next one's.
+// inherited lists the WAL segments between from and the start of the current timeline, and the history files of the
+// timelines in between. When restoring to the latest timeline, PostgreSQL probes history files in sequence and stops at
+// the first gap. A segment that contains a timeline switch is listed under the later timeline.
 func inherited(past wal.History, from wal.LSN, size uint64) (files []string) {
 	start := from - from%wal.LSN(size)
 	for i, ended := range past.Switches {
@@ -204,8 +204,8 @@ func inherited(past wal.History, from wal.LSN, size uint64) (files []string) {
 	return files
 }
 
-// setStatus says of a file here whether it waits for PostgreSQL's archiver or is in the archive. Of the last one that a
-// standby received it may say neither, and PostgreSQL then archives it again: for ever, if the archive refuses that.
+// setStatus marks a file as ready or done in archive_status. The last segment that a standby received may have no
+// status file. PostgreSQL would then archive it again, forever if the archive rejects duplicates.
 func (s *Server) setStatus(file, from, to string) error {
 	status := s.data("pg_wal", "archive_status", file)
 	err := os.Rename(status+from, status+to)
@@ -215,7 +215,7 @@ func (s *Server) setStatus(file, from, to string) error {
 	return err
 }
 
-// inArchive asks the archive for a file, if there is a command for that.
+// inArchive reports whether restore_command, if configured, can fetch the file.
 func (s *Server) inArchive(ctx context.Context, file string) bool {
 	s.mu.Lock()
 	conf := s.configured
@@ -228,16 +228,16 @@ func (s *Server) inArchive(ctx context.Context, file string) bool {
 	if command == "" {
 		return false
 	}
-	// PostgreSQL's own name for what it fetches: tools know it, and a primary fetches nothing.
+	// Use PostgreSQL's own file name: restore tools recognize it, and a primary does not use it.
 	const fetched = "pg_wal/RECOVERYXLOG"
 	defer os.Remove(s.data(fetched))
 	err := s.shell(ctx, s.cfg.DataDir, command, "%p", fetched, "%f", file, "%r", file)
 	return err == nil && exists(s.data(fetched))
 }
 
-// takesOthers reports whether the archive takes other files than these, which it has refused: then it has them. Many
-// commands refuse a file that is there already, and PostgreSQL's archiver may be stuck with one of them, too. It
-// archives the history of its timeline first.
+// takesOthers reports whether the archive accepts files other than the rejected ones, which implies that it already has
+// those. Many commands reject duplicates, and PostgreSQL's archiver may be stuck on one too, but it archives its
+// timeline's history file first.
 func (s *Server) takesOthers(ctx context.Context, refused []string) bool {
 	conn, err := s.connectLocal(ctx, nil)
 	if err != nil {
@@ -250,8 +250,7 @@ func (s *Server) takesOthers(ctx context.Context, refused []string) bool {
 	return err == nil && takes == "t"
 }
 
-// archiving is how WAL files are archived by what is in force: by a command, by a library, or by neither. always: by
-// standbys, too.
+// archiving returns the effective archive_command and archive_library, and whether archive_mode is always.
 func (s *Server) archiving() (command, library string, always bool) {
 	s.mu.Lock()
 	conf := s.configured
@@ -267,22 +266,22 @@ func (s *Server) archiving() (command, library string, always bool) {
 	return conf.parameters["archive_command"], conf.parameters["archive_library"], always
 }
 
-// archive has a WAL file archived, as PostgreSQL does.
+// archive runs archive_command for a WAL file, as PostgreSQL does.
 func (s *Server) archive(ctx context.Context, command, file string) error {
 	return s.shell(ctx, s.cfg.DataDir, command, "%p", "pg_wal/"+file, "%f", file)
 }
 
-// shell runs a command of the settings in a data directory, with what stands for its placeholders.
+// shell substitutes the placeholders in a configured command and runs it in dir.
 func (s *Server) shell(ctx context.Context, dir, command string, placeholders ...string) error {
 	command = strings.NewReplacer(append([]string{"%%", "%"}, placeholders...)...).Replace(command)
 	_, err := s.run(ctx, tool{program: "/bin/sh", args: []string{"-c", command}, dir: dir, locale: true})
 	return err
 }
 
-// archiveLast archives the file with the shutdown checkpoint of a primary whose cluster follows another one from now on
-// (reference section 5.12). PostgreSQL archives what comes before, and goes on to a new file for the checkpoint. A
-// cluster that lives from the archive would be promoted at an earlier place without it, and this server could not
-// follow it. Nobody writes on this timeline any more, so that the file is final.
+// archiveLast archives the segment with the shutdown checkpoint of a primary whose cluster becomes a standby cluster.
+// PostgreSQL archives the preceding WAL but writes that checkpoint to a new segment. Without it, a cluster that
+// restores from the archive would be promoted at an earlier LSN, and this server could not follow it. The segment is
+// final, because this timeline receives no more writes.
 func (s *Server) archiveLast(ctx context.Context, c control) {
 	command, _, _ := s.archiving()
 	if command == "" {

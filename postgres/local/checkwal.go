@@ -16,14 +16,14 @@ import (
 // undefinedFile is the SQLSTATE of "requested WAL segment ... has already been removed", in every language.
 const undefinedFile = "58P01"
 
-// CheckWAL implements postgres.Controller. It begins to stream like a receiver, which is the one way to ask that needs
-// no more rights and that every server answers, and ends with the first piece.
+// CheckWAL implements postgres.Controller. It starts streaming and disconnects after the first chunk. That is the only
+// check that works on every server with just the replication privilege.
 func (s *Server) CheckWAL(ctx context.Context, from postgres.Source, at wal.Position) error {
 	_, err := s.walFrom(ctx, from, at)
 	return err
 }
 
-// walFrom is the first piece of another server's WAL from a position on.
+// walFrom returns the first chunk of another server's WAL at the given position.
 func (s *Server) walFrom(ctx context.Context, from postgres.Source, at wal.Position) (piece []byte, err error) {
 	conn, err := s.connect(ctx, target{host: from.Host, port: from.Port, as: replication, replication: true})
 	if err == nil {
@@ -41,7 +41,7 @@ func (s *Server) walFrom(ctx context.Context, from postgres.Source, at wal.Posit
 	return piece, nil
 }
 
-// firstPiece returns when the server has sent WAL.
+// firstPiece starts replication and returns the first WAL data that the server sends.
 func firstPiece(ctx context.Context, conn *pgconn.PgConn, at wal.Position) ([]byte, error) {
 	front := conn.Frontend()
 	front.SendQuery(&pgproto3.Query{String: fmt.Sprintf("START_REPLICATION PHYSICAL %s TIMELINE %d", at.LSN,
@@ -58,7 +58,7 @@ func firstPiece(ctx context.Context, conn *pgconn.PgConn, at wal.Position) ([]by
 		case *pgproto3.ErrorResponse:
 			return nil, pgconn.ErrorResponseToPgError(m)
 		case *pgproto3.CopyData:
-			const header = 1 + 3*8 // what it is, where it begins, the end of the WAL, the time
+			const header = 1 + 3*8 // message type, start LSN, end of WAL, timestamp
 			if len(m.Data) > header && m.Data[0] == 'w' {
 				return slices.Clone(m.Data[header:]), nil
 			}

@@ -16,10 +16,11 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// Clone implements postgres.Controller. What is built in builds the copy beside the data directory, checks it, and
-// exchanges the two in one step; what was there is DataDir + ".old" afterwards. An earlier ".old" goes when the
-// directory that takes its place is a whole cluster. A script fills the data directory itself; see byScript. Data of
-// another cluster than the one that is here is ErrSystemID.
+// Clone implements postgres.Controller. Built-in methods build the copy next to the data directory, verify it, and swap
+// the two atomically. A script fills the data directory directly.
+//
+// The previous data is kept as DataDir + ".old". An earlier ".old" is deleted if a complete cluster takes its place.
+// Clone returns ErrSystemID if the source belongs to a different cluster than the local data.
 func (s *Server) Clone(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) (err error) {
 	defer wrap(&err, "clone from "+cmp.Or(from.Name, "a backup"))
 	if err := s.mustBeStopped(); err != nil {
@@ -28,7 +29,7 @@ func (s *Server) Clone(ctx context.Context, from postgres.Source, progress func(
 	if err := s.checkCopy(ctx, from); err != nil {
 		return err
 	}
-	s.settled.Do(func() {}) // from now on a script may be this process's own
+	s.settled.Do(func() {}) // skip crash cleanup: from now on, a running script may be ours
 	if err := s.endScripts(); err != nil {
 		return err
 	}
@@ -46,7 +47,7 @@ func (s *Server) Clone(ctx context.Context, from postgres.Source, progress func(
 	return errors.Join(err, s.remember())
 }
 
-// methodsOf are the ways to copy a source.
+// methodsOf returns the methods that apply to a source.
 func methodsOf(from postgres.Source) []postgres.Method {
 	if from.Host == "" {
 		return postgres.WithoutLeader(from.Methods)
@@ -57,7 +58,7 @@ func methodsOf(from postgres.Source) []postgres.Method {
 	return from.Methods
 }
 
-// copyByAny tries the methods in their order. The error has what was wrong with each.
+// copyByAny tries the methods in order until one succeeds. The error includes the failure of each.
 func (s *Server) copyByAny(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
 	err := errors.New("there is no server to copy, and no method that needs none (no_leader)")
 	failed := ""
@@ -85,7 +86,7 @@ func (s *Server) copyByAny(ctx context.Context, from postgres.Source, progress f
 	return err
 }
 
-// copyBy gets the data by one method, and puts it into place.
+// copyBy clones with one method and installs the result.
 func (s *Server) copyBy(ctx context.Context, m postgres.Method, from postgres.Source,
 	progress func(postgres.Progress)) error {
 	if err := s.checkMethod(ctx, m, from); err != nil {
@@ -125,7 +126,8 @@ func (s *Server) copyBy(ctx context.Context, m postgres.Method, from postgres.So
 	return s.putInPlace(work, outside)
 }
 
-// checkSource asks the source who it is before anything is touched, which also shows a wrong password at once.
+// checkSource verifies the source's system identifier before anything is modified. It also detects a wrong password
+// early.
 func (s *Server) checkSource(ctx context.Context, from postgres.Source) error {
 	line, err := s.Identify(ctx, from)
 	if err != nil {
@@ -144,8 +146,8 @@ func (s *Server) checkSource(ctx context.Context, from postgres.Source) error {
 
 func (s *Server) oldDir() string { return s.cfg.DataDir + ".old" }
 
-// prepareClone removes what earlier attempts left, and makes room: the earlier copy goes first when the data directory
-// is a whole cluster, because that is the copy that is kept.
+// prepareClone removes the leftovers of earlier attempts. If the data directory is a complete cluster, it becomes the
+// preserved copy, so the earlier copy is deleted first to free space.
 func (s *Server) prepareClone() error {
 	if err := s.removeUnfinished(); err != nil {
 		return err
@@ -154,7 +156,7 @@ func (s *Server) prepareClone() error {
 		return removeContent(s.cfg.DataDir)
 	}
 	if state, _, _ := s.dataState(); state != postgres.DataReady {
-		return nil // not a whole cluster: an earlier copy may be the better one
+		return nil // not a complete cluster: the earlier copy may be better
 	}
 	for _, old := range []string{s.oldDir(), s.data(oldInside)} {
 		if exists(old) {
@@ -182,13 +184,13 @@ func (s *Server) basebackup(ctx context.Context, from postgres.Source, dir strin
 		return outside, err
 	}
 	defer remove()
-	// Not under this member's name: the part of pg_basebackup that receives WAL says how far it has flushed that, and
-	// would acknowledge commits for a standby that does not exist yet, and perhaps never will.
+	// Do not use the member's name. pg_basebackup's WAL streamer reports its flush position, and would acknowledge
+	// commits for a standby that does not exist yet and may never exist.
 	info := append(s.login(s.as(replication), from.Host, from.Port, ""),
-		keyword{"application_name", "pg_basebackup"}) // the last one counts
+		keyword{"application_name", "pg_basebackup"}) // the last occurrence wins
 	args := []string{"--pgdata=" + dir, "-X", "stream", "--no-password", "--progress", "--dbname=" + info.String()}
 	if optionValue(s.cfg.BasebackupOptions, "checkpoint") == "" {
-		args = append(args, "--checkpoint=fast") // a spread one takes minutes
+		args = append(args, "--checkpoint=fast") // a spread checkpoint takes minutes
 	}
 	for _, option := range s.cfg.BasebackupOptions {
 		if !outside.replaces(option) {
@@ -210,7 +212,7 @@ func (s *Server) basebackup(ctx context.Context, from postgres.Source, dir strin
 	return outside, makeSignal(dir, copied)
 }
 
-// noSpace adds what to do to an error of a full disk.
+// noSpace adds advice to a disk-full error.
 func noSpace(err error, dir string) error {
 	if err == nil {
 		return nil
@@ -221,7 +223,7 @@ func noSpace(err error, dir string) error {
 	return err
 }
 
-// verifyBackup compares the copy with the manifest that came with it (hazard D3).
+// verifyBackup checks the copy against its backup manifest (hazard D3).
 func (s *Server) verifyBackup(ctx context.Context, dir string) error {
 	program, found := s.programs["pg_verifybackup"]
 	if !found || s.cfg.VerifyBackup == "off" || slices.Contains(s.cfg.BasebackupOptions, "--no-manifest") {
@@ -237,7 +239,7 @@ func (s *Server) verifyBackup(ctx context.Context, dir string) error {
 	return nil
 }
 
-// progressReader reads the lines "  12345/67890 kB (18%), 0/1 tablespace" that pg_basebackup writes.
+// progressReader parses pg_basebackup's progress lines: "12345/67890 kB (18%), 0/1 tablespace".
 func progressReader(progress func(postgres.Progress)) func(string) {
 	if progress == nil {
 		return nil
@@ -250,9 +252,8 @@ func progressReader(progress func(postgres.Progress)) func(string) {
 	}
 }
 
-// putInPlace makes the finished copy the data directory. With RENAME_EXCHANGE there is no moment without a data
-// directory; without it, or when folders outside have to change places too, a marker says that the directory may be
-// half-way.
+// putInPlace installs the finished copy as the data directory. RENAME_EXCHANGE makes that atomic. Without it, or if
+// external directories must be swapped too, a marker records that the swap may be incomplete.
 func (s *Server) putInPlace(w work, outside outsideDirs) error {
 	if w.inPlace {
 		return errors.Join(outside.swap(s, w.path), syncDir(w.path))
@@ -294,7 +295,7 @@ func (s *Server) putInPlace(w work, outside outsideDirs) error {
 	return syncDir(parent)
 }
 
-// swapByRename does in three steps what RENAME_EXCHANGE does in one, for file systems that cannot.
+// swapByRename emulates RENAME_EXCHANGE with three renames, for file systems that lack it.
 func (s *Server) swapByRename() error {
 	if err := s.mark(markClone, "swap"); err != nil {
 		return err

@@ -12,10 +12,9 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// Command implements postgres.Controller. The protected parameters stand on the command line (reference section 4.6),
-// so that nobody can lower them in a file, and so do those that have one value only (postgres.HeldParameters): a
-// postmaster that restarts by itself, for one, would find standby.signal and turn a running primary into a replica
-// (hazard A17).
+// Command implements postgres.Controller. Protected and forced parameters are passed on the command line, so that no
+// file can override them. For example, with restart_after_crash a primary would find standby.signal and come back as a
+// replica.
 func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Command, err error) {
 	defer wrap(&err, "command")
 	if err := ctx.Err(); err != nil {
@@ -88,9 +87,9 @@ func (s *Server) commandArgs(dataDir, configFile string, parameters map[string]s
 	return args
 }
 
-// commandEnv is the postmaster's environment. When postmaster.pid names a process that has nothing to do with this data
-// directory, PostgreSQL is told so; it would refuse to start for a process number that was used again, and for a
-// zombie: in a container the first process may be late to wait for a postmaster that was killed.
+// commandEnv returns the postmaster's environment. If postmaster.pid names an unrelated process, PG_GRANDPARENT_PID
+// tells PostgreSQL to ignore it. PostgreSQL would otherwise refuse to start because of a reused PID or a zombie, which
+// a container's init process may be slow to reap.
 func (s *Server) commandEnv() ([]string, error) {
 	env := serverEnv(os.Environ())
 	if s.cfg.KerberosService != "" {

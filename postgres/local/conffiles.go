@@ -12,13 +12,13 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// confFiles is what goes into the configuration files.
+// confFiles holds the inputs for postgresql.conf.
 type confFiles struct {
 	parameters, recovery map[string]string
 	include, hba, ident  string // paths
 }
 
-// confContent is the text of postgresql.conf.
+// confContent renders postgresql.conf.
 func (s *Server) confContent(f confFiles) string {
 	var b strings.Builder
 	b.WriteString(header)
@@ -39,13 +39,13 @@ func (s *Server) confContent(f confFiles) string {
 			write(name, f.recovery[name])
 		}
 	}
-	// Last, so that it wins: who has to acknowledge a commit changes by itself, and is not among the settings.
+	// Included last so that it takes precedence. synchronous_standby_names is managed separately from the settings.
 	fmt.Fprintf(&b, "\ninclude_if_exists '%s'\n", s.syncFile())
 	return b.String()
 }
 
-// forSlots adds to the parameters what logical slots need. It is nothing that a server could not start with, and
-// changes with who streams from whom, so it is no part of the settings.
+// forSlots adds the parameters that logical slots need. They are kept out of the validated settings, because they
+// cannot prevent a start and change with the replication topology.
 func (s *Server) forSlots(parameters map[string]string, slots postgres.SlotSettings) map[string]string {
 	if slots.Feedback {
 		parameters["hot_standby_feedback"] = "on"
@@ -62,9 +62,9 @@ func (s *Server) forSlots(parameters map[string]string, slots postgres.SlotSetti
 	return parameters
 }
 
-// operatorsRecovery is what of the recovery parameters the operator may set. What would end the recovery by itself is
-// left out: a trigger file in the dynamic configuration promotes every replica at its next reload, beside a leader that
-// has the lease (two primaries; PostgreSQL 15's documentation, promote_trigger_file).
+// operatorsRecovery returns the recovery parameters that a user may set. It removes those that would end recovery: with
+// promote_trigger_file in the dynamic configuration, every replica could promote itself at its next reload while the
+// leader holds the lease.
 func operatorsRecovery(user map[string]string) map[string]string {
 	out := maps.Clone(user)
 	maps.DeleteFunc(out, func(name, _ string) bool {
@@ -75,15 +75,15 @@ func operatorsRecovery(user map[string]string) map[string]string {
 	return out
 }
 
-// recoverySection makes what a replica needs to stream, and writes the password file that it names.
+// recoverySection returns a replica's recovery parameters and writes the password file that they refer to.
 func (s *Server) recoverySection(user map[string]string, settings postgres.Settings,
 	up postgres.Upstream) (map[string]string, error) {
-	// The operator's own file, which is included before, may name an upstream from the time when it was made by hand.
+	// The included base file may name an upstream from an earlier manual setup.
 	out := map[string]string{"recovery_target_timeline": "latest", "primary_conninfo": "", "primary_slot_name": ""}
 	for _, name := range targetParameters() {
 		out[name] = ""
 	}
-	if s.version < 16 { // also against the file that is included before
+	if s.version < 16 { // also overrides the base file
 		out["promote_trigger_file"] = ""
 	}
 	maps.Copy(out, user)
@@ -107,8 +107,8 @@ func (s *Server) recoverySection(user map[string]string, settings postgres.Setti
 		}
 	}
 	login := s.login(s.as(replication), up.Host, up.Port, passfile)
-	if up.Outside { // or commits there that wait for a member of the same name would take this server for it
-		login = append(login, keyword{"application_name", s.cfg.Scope + "/" + s.cfg.Name}) // the last one counts
+	if up.Outside { // the remote primary must not mistake this server for a synchronous standby of the same name
+		login = append(login, keyword{"application_name", s.cfg.Scope + "/" + s.cfg.Name}) // the last occurrence wins
 	}
 	out["primary_conninfo"] = login.String()
 	if up.Slot != "" && settings.UseSlots {
@@ -121,13 +121,13 @@ func (s *Server) recoverySection(user map[string]string, settings postgres.Setti
 	return out, nil
 }
 
-// baseConfig keeps the configuration file that initdb or the operator made: it is renamed to postgresql.base.conf the
-// first time, and included from then on. Files that a clone left only as .backup copies are taken from there.
+// baseConfig preserves the original postgresql.conf by renaming it to postgresql.base.conf, which is included from then
+// on. Files that a clone has only as .backup copies are restored first.
 func (s *Server) baseConfig() error {
 	if err := s.restoreConfigs(); err != nil {
 		return err
 	}
-	// or the server's log would say at each reload that it is not there
+	// Without this file, the server would log its absence at every reload.
 	if path := s.inConfigDir(s.syncFile()); !exists(path) {
 		if _, err := writeFile(path, []byte(header), s.fileMode()); err != nil {
 			return err
@@ -148,18 +148,18 @@ func (s *Server) baseConfig() error {
 	return err
 }
 
-// isGenerated reports whether this program wrote a file, or Patroni.
+// isGenerated reports whether pgregent or Patroni wrote the content.
 func isGenerated(content string) bool {
 	return strings.Contains(content[:min(len(content), 200)], "# It will be overwritten by ")
 }
 
-// configNames are the files that are kept as .backup copies in the data directory.
+// configNames returns the files that are kept as .backup copies in the data directory.
 func (s *Server) configNames() []string {
 	return []string{s.cfg.ConfigBaseName + ".conf", s.cfg.ConfigBaseName + ".base.conf", "pg_hba.conf", "pg_ident.conf",
 		"pg_hba.conf" + originalSuffix, "pg_ident.conf" + originalSuffix}
 }
 
-// saveConfigs copies the configuration files into the data directory after a start, so that a clone brings them along.
+// saveConfigs copies the configuration files into the data directory after a start, so that clones include them.
 func (s *Server) saveConfigs() error {
 	for _, name := range s.configNames() {
 		content, err := os.ReadFile(filepath.Join(s.cfg.ConfigDir, name))
@@ -176,8 +176,8 @@ func (s *Server) saveConfigs() error {
 	return nil
 }
 
-// restoreConfigs takes configuration files that are missing from their .backup copies, or, right after initdb with a
-// configuration folder of its own, from the data directory.
+// restoreConfigs restores missing configuration files from their .backup copies or, after initdb with a separate
+// ConfigDir, from the data directory.
 func (s *Server) restoreConfigs() error {
 	if err := os.MkdirAll(s.cfg.ConfigDir, 0o700); err != nil {
 		return fmt.Errorf("ConfigDir: %w", err)

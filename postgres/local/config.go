@@ -7,73 +7,74 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// Config says where one PostgreSQL server lives and who may log in to it. Fields without "optional" are required.
-// The comments name the setting of Patroni's configuration file that means the same (reference section 4.2).
+// Config describes the location and the accounts of one PostgreSQL server. Fields are required unless marked optional.
+// The equivalent Patroni setting is given in parentheses.
 type Config struct {
 	// Name is this member's name (`name`). Its replication connection uses postgres.ApplicationName of it.
 	Name string
 	// Scope is the cluster's name, which becomes cluster_name (`scope`).
 	Scope string
 
-	// DataDir is the data directory, an absolute path; it may be missing or empty at first (`postgresql.data_dir`). Its
-	// parent folder should be writable: copies are built beside it and renamed into place.
+	// DataDir is the absolute path of the data directory, which may initially be missing or empty
+	// (`postgresql.data_dir`). Its parent should be writable, because clones are built there and renamed into place.
 	DataDir string
-	// BinDir holds the programs of PostgreSQL; optional, empty searches PATH (`postgresql.bin_dir`).
+	// BinDir is the directory of the PostgreSQL programs; optional, by default PATH is searched (`postgresql.bin_dir`).
 	BinDir string
 	// BinNames gives programs other names, such as "postgres" to "postgres-16"; optional (`postgresql.bin_name`). The
 	// keys are postgres, initdb, pg_basebackup, pg_rewind, pg_waldump, pg_verifybackup.
 	BinNames map[string]string
-	// ConfigDir is the absolute path of the folder with postgresql.conf, pg_hba.conf and pg_ident.conf; optional, by
+	// ConfigDir is the absolute path of the directory with postgresql.conf, pg_hba.conf and pg_ident.conf; optional, by
 	// default DataDir (`postgresql.config_dir`).
 	ConfigDir string
 	// ConfigBaseName is the name of the configuration file without ".conf"; optional, by default "postgresql"
 	// (`postgresql.config_base_name`).
 	ConfigBaseName string
-	// CustomConf is a file that postgresql.conf includes in the place of postgresql.base.conf; optional
+	// CustomConf is a file that postgresql.conf includes instead of postgresql.base.conf; optional
 	// (`postgresql.custom_conf`).
 	CustomConf string
-	// StateDir is the folder for markers and for WAL that was set aside; optional, by default DataDir + ".pgregent". It
-	// must not be inside DataDir, because a rewind or a new copy replaces what is in there.
+	// StateDir is the directory for marker files and preserved WAL; optional, by default DataDir + ".pgregent". It must
+	// not be inside DataDir, whose contents a rewind or clone replaces.
 	StateDir string
 
 	// Listen is "host:port" or "host,host:port"; the port is 5432 when left out (`postgresql.listen`).
 	Listen string
-	// Connect is the "host:port" at which the other members reach this server (`postgresql.connect_address`). Optional
-	// where Listen names an address that they can use; needed where it says all of them (*, 0.0.0.0, ::).
+	// Connect is the "host:port" at which other members reach this server (`postgresql.connect_address`). It is
+	// optional if Listen names an address that they can use, and required for a wildcard (*, 0.0.0.0, ::).
 	Connect string
-	// UseUnixSocket makes the connections of this program to its own server go through the first folder of the
-	// parameter unix_socket_directories; optional (`postgresql.use_unix_socket`).
+	// UseUnixSocket makes the agent connect to the local server through the first directory in unix_socket_directories;
+	// optional (`postgresql.use_unix_socket`).
 	UseUnixSocket bool
 	// UseUnixSocketRepl does the same for its replication connection; optional (`postgresql.use_unix_socket_repl`).
 	UseUnixSocketRepl bool
-	// Database is the database that is connected to; optional, by default "postgres" (`postgresql.database`).
+	// Database is the database to connect to; optional, by default "postgres" (`postgresql.database`).
 	Database string
 	// KerberosService is krbsrvname in connection strings; optional (`postgresql.krbsrvname`).
 	KerberosService string
 
-	// Superuser, Replication and Rewind are the accounts (`postgresql.authentication`). Rewind is optional: the
-	// superuser is used in its place.
+	// Superuser, Replication and Rewind are the accounts (`postgresql.authentication`). Rewind is optional and defaults
+	// to Superuser.
 	Superuser, Replication, Rewind Credentials
-	// PGPass is the absolute path of the password file that a replica's server reads; optional, by default pgpass in
-	// StateDir, so that no other server has the same (`postgresql.pgpass`). It is overwritten, with mode 0600.
+	// PGPass is the absolute path of the WAL receiver's password file; optional, by default pgpass in StateDir, which
+	// no other server shares (`postgresql.pgpass`). It is overwritten, with mode 0600.
 	PGPass string
 
-	// InitdbOptions are options of initdb as "name" or "name=value", without dashes (`bootstrap.initdb`). Refused:
-	// pgdata, nosync, no-sync, pwfile, pwprompt, username, sync-only, version, help. Without any, and without
-	// BootstrapHBA, data has checksums, and everybody needs a password.
+	// InitdbOptions are options of initdb as "name" or "name=value", without dashes (`bootstrap.initdb`). Not allowed:
+	// pgdata, nosync, no-sync, pwfile, pwprompt, username, sync-only, version, help. If neither InitdbOptions nor
+	// BootstrapHBA is set, data checksums are enabled and all logins require a password.
 	InitdbOptions []string
-	// BootstrapHBA are lines appended to pg_hba.conf by Initdb (`bootstrap.pg_hba`). nil: whoever has a password may
-	// connect from anywhere, so that the other members can; an empty list: only what initdb itself allows.
+	// BootstrapHBA are lines that Initdb appends to pg_hba.conf (`bootstrap.pg_hba`). Nil allows password logins from
+	// any address, so that other members can connect. An empty list keeps initdb's defaults.
 	BootstrapHBA []string
-	// Bootstrap is how Initdb makes a new cluster; optional, by default initdb (`bootstrap.method` and its section).
-	// With pgbackrest or a command of its own the cluster is made from a backup.
+	// Bootstrap is the method by which Initdb creates a cluster; optional, by default initdb (`bootstrap.method` and
+	// its section). pgbackrest and custom commands restore it from a backup.
 	Bootstrap postgres.Method
-	// CopyIdle is how long a program that gets data may move next to none before it is ended; 0: for ever.
+	// CopyIdle is how long a clone or restore may make almost no progress before it is terminated; 0: no limit.
 	CopyIdle time.Duration
 	// PostBootstrap is a command line run by PrepareCluster with a connection string as its last argument
 	// (`bootstrap.post_bootstrap`). It is split into words like a shell does, and run without one. Optional.
 	PostBootstrap string
-	// PostBootstrapTimeout ends it, with everything in its process group, which fails the bootstrap; 0: no limit.
+	// PostBootstrapTimeout limits the run time of PostBootstrap. When it expires, the script's process group is killed
+	// and the bootstrap fails; 0: no limit.
 	PostBootstrapTimeout time.Duration
 
 	// BasebackupOptions are options of pg_basebackup as "name" or "name=value", without dashes
@@ -90,23 +91,22 @@ type Config struct {
 	RewindOptions []string
 
 	// ServerLog is the file that the postmaster's output is appended to; optional, by default postgresql.log in
-	// StateDir. When it is larger than 10 MB its content is moved to one file beside it, which has ".1" appended to its
-	// name.
+	// StateDir. Above 10 MB it is rotated to a single file with the suffix ".1".
 	ServerLog string
 	// Now is the observer's clock for Status.At; optional, by default CLOCK_BOOTTIME.
 	Now func() time.Duration
-	// Log receives what is done and what is odd; optional, nil discards.
+	// Log is the logger; optional, nil discards all output.
 	Log *slog.Logger
 }
 
-// Credentials is one account and how its connections are secured. Field names follow libpq's keywords. SSLCRL,
-// SSLCRLDir and GSSEncMode count for the programs of PostgreSQL and for the server's receiver; this program's own
-// connections use neither revocation lists nor GSSAPI.
+// Credentials holds one account and its connection security settings. Field names follow libpq's keywords. SSLCRL,
+// SSLCRLDir and GSSEncMode apply only to the PostgreSQL programs and the WAL receiver; the agent's own connections use
+// neither revocation lists nor GSSAPI.
 type Credentials struct {
 	Username string
 	Password string
-	// NoPassword reports whether this account logs in without a password, by a certificate or because pg_hba.conf lets
-	// it. Without it, and without SSLCert, an empty Password is refused.
+	// NoPassword declares that the account logs in without a password, by certificate or as pg_hba.conf allows. An
+	// empty Password is rejected unless NoPassword or SSLCert is set.
 	NoPassword bool
 
 	SSLMode        string // "disable", "allow", "prefer" (the default), "require", "verify-ca", "verify-full"
@@ -121,11 +121,11 @@ type Credentials struct {
 	SSLNegotiation string // "postgres" (the default), "direct"; for PostgreSQL 17 and later
 }
 
-// String names the account and never its password (hazard E2).
+// String returns the user name. It never includes the password.
 func (c Credentials) String() string { return "user " + c.Username }
 
-// GoString is String, so that %#v does not show the password either.
+// GoString returns the same as String, so that %#v does not reveal the password.
 func (c Credentials) GoString() string { return c.String() }
 
-// LogValue is String, so that a log does not show the password either.
+// LogValue returns the same as String, so that logs do not reveal the password.
 func (c Credentials) LogValue() slog.Value { return slog.StringValue(c.String()) }

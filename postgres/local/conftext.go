@@ -10,7 +10,8 @@ import (
 // confLine is a parameter in a configuration file.
 type confLine struct{ name, value string }
 
-// parseConf reads the files that PostgreSQL and this program write: a parameter in each line, its value in quotes.
+// parseConf parses the configuration files that PostgreSQL and pgregent write: one parameter per line, with a quoted
+// value.
 func parseConf(text string) []confLine {
 	var all []confLine
 	for line := range strings.Lines(text) {
@@ -35,13 +36,13 @@ func parseConfLine(text string) (l confLine, ok bool) {
 	return confLine{name: strings.ToLower(text[:end]), value: unquoteConf(value)}, true
 }
 
-// confEscapes takes much longer to make than to use, and is used for each setting at each look.
+// confEscapes is shared, because it is expensive to build and is used for every setting in every HA cycle.
 var confEscapes = strings.NewReplacer(`'`, `''`, `\`, `\\`, "\n", `\n`, "\r", `\r`)
 
 // quoteConf escapes a value for the inside of single quotes in a configuration file.
 func quoteConf(value string) string { return confEscapes.Replace(value) }
 
-// unquoteConf undoes quoteConf, with its quotes. A value without quotes stays as it is.
+// unquoteConf strips the quotes and reverses quoteConf. It returns an unquoted value unchanged.
 func unquoteConf(value string) string {
 	if len(value) < 2 || value[0] != '\'' || value[len(value)-1] != '\'' {
 		return value
@@ -49,7 +50,7 @@ func unquoteConf(value string) string {
 	return strings.NewReplacer(`''`, `'`, `\\`, `\`, `\n`, "\n", `\r`, "\r", `\'`, `'`).Replace(value[1 : len(value)-1])
 }
 
-// autoConf is a postgresql.auto.conf with the parameters.
+// autoConf renders parameters in the format of postgresql.auto.conf.
 func autoConf(parameters map[string]string) string {
 	var b strings.Builder
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {

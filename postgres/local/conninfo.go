@@ -16,7 +16,7 @@ import (
 // keyword is one entry of a libpq connection string.
 type keyword struct{ name, value string }
 
-// conninfo is a connection string in parts, in the order in which Patroni writes them (reference section 7).
+// conninfo is a list of connection keywords, in the order in which Patroni writes them.
 type conninfo []keyword
 
 // String returns the connection string without empty values. It escapes quotes, backslashes and all whitespace, which
@@ -33,8 +33,7 @@ func (c conninfo) String() string {
 	return strings.Join(pairs, " ")
 }
 
-// login makes the connection string of an account for a server at host and port. It holds no password; passfile may be
-// empty.
+// login returns the connection string for an account at host and port, without the password. passfile may be empty.
 func (s *Server) login(a Credentials, host string, port int, passfile string) conninfo {
 	c := conninfo{
 		{"dbname", s.cfg.Database}, {"user", a.Username}, {"passfile", passfile},
@@ -45,7 +44,7 @@ func (s *Server) login(a Credentials, host string, port int, passfile string) co
 		{"application_name", postgres.ApplicationName(s.cfg.Name)}, {"krbsrvname", s.cfg.KerberosService},
 		{"gssencmode", cmp.Or(a.GSSEncMode, "prefer")}, {"channel_binding", cmp.Or(a.ChannelBinding, "prefer")},
 	}
-	if s.version >= 17 { // libpq is of the same version
+	if s.version >= 17 { // libpq has the same version as the server
 		c = append(c, keyword{"sslnegotiation", cmp.Or(a.SSLNegotiation, "postgres")})
 	}
 	if strings.Contains(host, ",") {
@@ -54,8 +53,7 @@ func (s *Server) login(a Credentials, host string, port int, passfile string) co
 	return c
 }
 
-// scriptLogin is the connection string that an operator's script gets: as Patroni writes it, with what is configured
-// and nothing else.
+// scriptLogin returns the connection string for a user script. As in Patroni, it omits defaults.
 func (s *Server) scriptLogin(a Credentials, host string, port int) string {
 	given := map[string]string{"sslmode": a.SSLMode, "gssencmode": a.GSSEncMode, "channel_binding": a.ChannelBinding,
 		"sslnegotiation": a.SSLNegotiation, "application_name": ""}
@@ -65,18 +63,19 @@ func (s *Server) scriptLogin(a Credentials, host string, port int) string {
 	}).String()
 }
 
-// scriptPass is toolPass for an operator's script, which may take its time to connect.
+// scriptPass prepares a password file for a user script. Unlike for a PostgreSQL tool, it sets no connect timeout.
 func (s *Server) scriptPass(a Credentials, host string, port int) (env []string, remove func(), err error) {
 	env, remove, err = s.toolPass(a, host, port)
 	return slices.DeleteFunc(env, func(kv string) bool { return kv == toolConnects }), remove, err
 }
 
-// keywordValue finds the pairs of a connection string, whose values may be in quotes.
+// keywordValue matches one keyword and its optionally quoted value in a connection string.
 var keywordValue = regexp.MustCompile(`(?s)(\w+)\s*=\s*(?:'((?:[^'\\]|\\.)*)'|((?:[^\s\\]|\\.)*))`)
 
 var escaped = regexp.MustCompile(`(?s)\\(.)`)
 
-// pointsTo is where a connection string leads. Nothing else of it is to be shown: it may hold a password (hazard E2).
+// pointsTo returns the host and port of a connection string. The rest must not be exposed, because it may contain a
+// password (hazard E2).
 func pointsTo(conninfo string) (host string, port int) {
 	port = 5432
 	for _, pair := range keywordValue.FindAllStringSubmatch(conninfo, -1) {
@@ -91,8 +90,8 @@ func pointsTo(conninfo string) (host string, port int) {
 	return host, port
 }
 
-// passLines makes the lines of a password file for an account at the given hosts. A host that is a folder of unix
-// sockets also gets a line for localhost, which is what libpq looks up for the default folder.
+// passLines returns the password file lines for an account at the given hosts. A socket directory also gets a line for
+// localhost, which libpq looks up for the default directory.
 func passLines(a Credentials, port int, hosts ...string) []string {
 	if a.Password == "" {
 		return nil
@@ -115,12 +114,11 @@ func passLines(a Credentials, port int, hosts ...string) []string {
 	return lines
 }
 
-// toolConnects limits how long a tool waits for a server that does not answer.
+// toolConnects limits how long a tool waits for an unreachable server.
 const toolConnects = "PGCONNECT_TIMEOUT=5"
 
-// toolPass writes a password file for one run of a tool, in StateDir, which only the owner may enter. The returned
-// environment points to it; remove deletes it. Tools do not share the server's password file, because the two may log
-// in to different servers at one time.
+// toolPass writes a private password file in StateDir for one run of a tool. env points to it, and remove deletes it.
+// Tools do not share the WAL receiver's file, because they may connect to a different server at the same time.
 func (s *Server) toolPass(a Credentials, host string, port int) (env []string, remove func(), err error) {
 	path, remove, err := s.secretFile(strings.Join(passLines(a, port, host), "\n") + "\n")
 	env = []string{"PGPASSFILE=" + path, toolConnects}
@@ -130,15 +128,15 @@ func (s *Server) toolPass(a Credentials, host string, port int) (env []string, r
 	return env, remove, err
 }
 
-// secretFile makes a file in StateDir that only the owner reads. What is left when remove is not called is removed by
-// removeLeftPasses.
+// secretFile creates a file in StateDir that only the owner can read. If remove is never called, removeStalePassFiles
+// deletes it.
 func (s *Server) secretFile(content string) (path string, remove func(), err error) {
 	name := "pgpass-" + rand.Text()
 	path = filepath.Join(s.cfg.StateDir, name)
 	return path, func() { _ = os.Remove(path) }, s.keep(name, []byte(content))
 }
 
-// removeLeftPasses deletes password files of tools that an earlier process left when it was killed.
+// removeLeftPasses deletes the temporary password files left by a killed agent.
 func (s *Server) removeLeftPasses() {
 	left, _ := filepath.Glob(filepath.Join(globEscape(s.cfg.StateDir), "*pgpass-*"))
 	for _, path := range left {

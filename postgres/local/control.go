@@ -13,7 +13,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// control is pg_control as read from the file, with what postgres.Control has no field for.
+// control extends postgres.Control with the pg_control fields that only this package needs.
 type control struct {
 	postgres.Control
 	redo           wal.LSN
@@ -21,8 +21,8 @@ type control struct {
 	catalogVersion uint32
 }
 
-// Where things are in pg_control (PostgreSQL source, ControlFileData), on machines with 8-byte alignment: the same in
-// every version.
+// Offsets in pg_control (ControlFileData in the PostgreSQL source) that are the same in every version, assuming 8-byte
+// alignment.
 const (
 	atSystemID   = 0
 	atVersion    = 8
@@ -32,38 +32,38 @@ const (
 	atRedo       = 40
 	atTimeline   = 48
 
-	// controlSize is more than any version's content, and what PostgreSQL promises to write at once
-	// (PG_CONTROL_MAX_SAFE_SIZE); the rest of the file's 8 kB is zeros.
+	// controlSize is PG_CONTROL_MAX_SAFE_SIZE, which PostgreSQL writes atomically and no version exceeds. The rest of
+	// the 8 kB file is zeros.
 	controlSize = 512
 
-	checksumsOn = 1 // PG_DATA_CHECKSUM_VERSION: pg_rewind counts on them with this value only
+	checksumsOn = 1 // PG_DATA_CHECKSUM_VERSION; pg_rewind accepts only this value
 )
 
-// controlLayout is where the other things are.
+// controlLayout holds the version-dependent offsets in pg_control.
 type controlLayout struct {
-	minRecovery int // its LSN, and its timeline after it
-	settings    int // standbyParameters; wal_log_hints before them
+	minRecovery int // the LSN, followed by the timeline
+	settings    int // standbyParameters, preceded by wal_log_hints
 	segmentSize int
 	checksums   int
 	crc         int // covers everything before it
 }
 
-// layoutOf gives the layout of a version of the format.
+// layoutOf returns the layout for a pg_control format version.
 func layoutOf(version uint32) (layout controlLayout, known bool) {
 	switch version {
 	case 1300, 1700: // PostgreSQL 14 to 17
 		return controlLayout{minRecovery: 136, settings: 180, segmentSize: 228, checksums: 252, crc: 288}, true
 	case 1800: // PostgreSQL 18 added one flag before the CRC
 		return controlLayout{minRecovery: 136, settings: 180, segmentSize: 228, checksums: 252, crc: 292}, true
-	// PostgreSQL 19: longer multixact offsets, the pages of an SLRU segment, and what initdb chose for the checksums
+	// PostgreSQL 19 widened multixact offsets, and added the SLRU segment size and initdb's checksum choice.
 	case 1905:
 		return controlLayout{minRecovery: 144, settings: 188, segmentSize: 240, checksums: 268, crc: 308}, true
 	}
 	return controlLayout{}, false
 }
 
-// ReadControl is what pg_control of a data directory says, and the end of the WAL with it, and nothing else of
-// postgres.Control, with the server running or not.
+// ReadControl reads pg_control of a data directory, whether or not the server is running. It fills in only the fields
+// of postgres.Control that come from that file, and SwitchLSN.
 func ReadControl(dataDir string) (postgres.Control, error) {
 	c, err := readControl(dataDir)
 	if err != nil {
@@ -72,8 +72,8 @@ func ReadControl(dataDir string) (postgres.Control, error) {
 	return c.Control, nil
 }
 
-// readControl reads pg_control. The server overwrites the file in place, so a torn read is possible and is tried again
-// at once, a few times; then the checksum error is told.
+// readControl reads pg_control. The server overwrites the file in place, so a read can be torn. It is retried a few
+// times before the checksum error is returned.
 func readControl(dataDir string) (control, error) {
 	path := filepath.Join(dataDir, "global", "pg_control")
 	var torn error
@@ -91,7 +91,7 @@ func readControl(dataDir string) (control, error) {
 	return control{}, fmt.Errorf("%s: %w", path, torn)
 }
 
-// parseControl takes the content of pg_control apart.
+// parseControl decodes the contents of pg_control.
 func parseControl(data []byte) (control, error) {
 	if len(data) < controlSize {
 		return control{}, fmt.Errorf("only %d bytes long", len(data))
@@ -129,7 +129,7 @@ func parseControl(data []byte) (control, error) {
 	return c, nil
 }
 
-// controlState names PostgreSQL's DBState.
+// controlState converts PostgreSQL's DBState.
 func controlState(n uint32) (postgres.ControlState, error) {
 	names := []postgres.ControlState{
 		"starting up", // written by initdb only

@@ -13,26 +13,26 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// filesSeen is what one look at the data directory and the markers found.
+// filesSeen is one observation of the data directory and the marker files.
 type filesSeen struct {
 	data    postgres.DataState
 	problem string // why data is unknown, invalid or interrupted
 	control control
 	pid     postmasterPID
-	ended   string // why the last server ended
+	ended   string // why the server last exited
 	disks   []postgres.Disk
 	missing string // see postgres.Status.Incomplete
 }
 
-// fileLook reads files beside the caller: a read on storage that hangs cannot be cancelled, so the caller leaves with
-// its context and the read stays behind, one at a time.
+// fileLook reads the files in a separate goroutine, because a read from hung storage cannot be cancelled. The caller
+// returns when its context ends. At most one read is outstanding.
 type fileLook struct {
 	s     *Server
-	turn  chan struct{}     // holds one value while a read is under way
+	turn  chan struct{}     // semaphore, held during a read
 	links map[string]string // the content of linksFile; nil until it is read
 }
 
-// see returns a look that began after the call, or, when that does not end within ctx, one with DataUnknown.
+// see returns an observation that started after the call, or one with DataUnknown if ctx ends first.
 func (f *fileLook) see(ctx context.Context) filesSeen {
 	select {
 	case f.turn <- struct{}{}:
@@ -49,7 +49,7 @@ func (f *fileLook) see(ctx context.Context) filesSeen {
 		problem: "reading the data directory takes longer than this look may: is its storage stuck?"}
 }
 
-// readFiles looks at the data directory, the markers and postmaster.pid.
+// readFiles inspects the data directory, the marker files and postmaster.pid.
 func (s *Server) readFiles() filesSeen {
 	s.settled.Do(s.settleEarlier)
 	var seen filesSeen
@@ -70,7 +70,7 @@ func (s *Server) readFiles() filesSeen {
 	return seen
 }
 
-// dataState says what is in the data directory, and reads pg_control.
+// dataState returns the state of the data directory, the reason if it is unusable, and its pg_control.
 func (s *Server) dataState() (postgres.DataState, string, control) {
 	for name, what := range map[string]string{
 		markRewind: "pg_rewind did not finish: the directory holds a mixture and needs a new base backup",
@@ -103,7 +103,7 @@ func (s *Server) dataState() (postgres.DataState, string, control) {
 
 var errNotACluster = errors.New("not a cluster")
 
-// controlOf reads pg_control and what belongs to postgres.Control from a data directory.
+// controlOf reads pg_control and the other files that make up postgres.Control.
 func (s *Server) controlOf(dir string) (control, error) {
 	major, err := readMajor(dir)
 	if err != nil {
@@ -128,8 +128,8 @@ func (s *Server) controlOf(dir string) (control, error) {
 	return c, nil
 }
 
-// readHistory reads the history of a timeline from pg_wal. Timeline 1 has no file and no switches. A file that is
-// missing gives the zero History, unknown.
+// readHistory reads a timeline's history from pg_wal. Timeline 1 has no history file. For any other, a missing file
+// yields the zero History, which means unknown.
 func readHistory(dir string, tip wal.Timeline) (wal.History, error) {
 	if tip <= 1 {
 		return wal.History{Tip: tip}, nil

@@ -9,16 +9,16 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// secondTry makes sslmode "prefer" cost what it does with libpq: a server that refuses TLS is talked to without it on
-// the same connection. pgconn closes that and opens another, which is a second process of the server each time, at
-// moments when every client waits for one.
+// secondTry is a dialer that reuses a connection on which the server has declined TLS, as libpq does for
+// sslmode=prefer. pgconn would close it and dial again, which costs the server a second backend process, often while
+// all clients are reconnecting.
 //
-// It hands a connection out again whose server has said no to TLS and nothing else. pgconn may dial to cancel a session
-// when the caller has its answer already, and beside it.
+// It is safe for concurrent use, because pgconn may dial a cancel request concurrently, even after the connect has
+// returned.
 type secondTry struct {
 	dial   pgconn.DialFunc
 	mu     sync.Mutex
-	parked map[string]net.Conn // by address; nil: nobody asks for one again
+	parked map[string]net.Conn // by address; nil once connecting has finished
 }
 
 func (s *secondTry) connect(ctx context.Context, network, address string) (net.Conn, error) {
@@ -50,7 +50,7 @@ func (s *secondTry) park(address string, c net.Conn) error {
 	return nil
 }
 
-// end closes what nobody asked for again.
+// end closes the connections that were not reused.
 func (s *secondTry) end() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -67,8 +67,8 @@ type askedForTLS struct {
 	refused bool
 }
 
-// Read notices the answer to a request for TLS, which is a single byte and asked for as such (PostgreSQL documentation,
-// "SSL Session Encryption").
+// Read detects a declined SSLRequest, which pgconn reads as a single byte (PostgreSQL documentation, "SSL Session
+// Encryption").
 func (a *askedForTLS) Read(b []byte) (int, error) {
 	n, err := a.Conn.Read(b)
 	a.refused = err == nil && a.read == 0 && len(b) == 1 && n == 1 && b[0] == 'N'

@@ -15,18 +15,18 @@ import (
 // PostgreSQL removes when it exits, which must not make the file system look healthy again.
 const minFreeInodes = 64
 
-// disks looks at the file systems below the data directory and, when it has one of its own, below the WAL. Tablespaces
-// are left out: one that is full refuses its own statements, and the server goes on.
+// disks inspects the file systems of the data directory and, if separate, of the WAL. Tablespaces are ignored: a full
+// one fails individual statements but does not stop the server.
 func (s *Server) disks(segment uint64) []postgres.Disk {
 	if segment == 0 {
 		segment = 16 << 20
 	}
-	dir := existing(s.cfg.DataDir) // a copy is made there
+	dir := existing(s.cfg.DataDir) // a clone would be created there
 	data, ok := diskOf("data", dir)
 	if !ok {
 		return nil
 	}
-	data.Need = 2 * segment // the next file, and what is written beside it
+	data.Need = 2 * segment // the next segment, plus concurrent writes
 	pgWAL := s.data("pg_wal")
 	if !onAnother(pgWAL, dir) {
 		return []postgres.Disk{data}
@@ -39,14 +39,14 @@ func (s *Server) disks(segment uint64) []postgres.Disk {
 	return []postgres.Disk{data, wal}
 }
 
-// onAnother reports whether two folders are on different file systems.
+// onAnother reports whether two directories are on different file systems.
 func onAnother(a, b string) bool {
 	one, err1 := os.Stat(a)
 	other, err2 := os.Stat(b)
 	return err1 == nil && err2 == nil && one.Sys().(*syscall.Stat_t).Dev != other.Sys().(*syscall.Stat_t).Dev
 }
 
-// diskOf looks at the file system of a folder.
+// diskOf inspects the file system that contains path.
 func diskOf(name, path string) (postgres.Disk, bool) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(path, &st); err != nil {

@@ -1,15 +1,14 @@
-// Package local is a postgres.Controller over the PostgreSQL programs (initdb, pg_basebackup, pg_rewind, pg_waldump,
-// pg_verifybackup) and one data directory on this machine, for PostgreSQL 14 to 19.
+// Package local implements postgres.Controller for a data directory on this machine, using the programs of PostgreSQL
+// 14 to 19 (initdb, pg_basebackup, pg_rewind, pg_waldump, pg_verifybackup).
 //
-// It owns the files that Patroni owns (reference section 7): postgresql.conf with postgresql.base.conf beside it,
-// pg_hba.conf and pg_ident.conf when they are configured, standby.signal, the recovery lines of postgresql.auto.conf,
-// and the password file. A data directory can therefore move between the two programs without a rebuild.
+// It manages the same files as Patroni: postgresql.conf and postgresql.base.conf, pg_hba.conf and pg_ident.conf if they
+// are configured, standby.signal, the recovery parameters in postgresql.auto.conf, and the password file. A data
+// directory can therefore move between Patroni and pgregent without being reinitialized.
 //
-// Beside the data directory it keeps a folder of its own, Config.StateDir: markers of a rewind, base backup or initdb
-// that has begun and not ended (hazards D3, D5), the WAL that was set aside before a rewind or a new copy, and the
-// names of the replication slots that it made.
+// Its own state lives in Config.StateDir: markers for an unfinished rewind, base backup or initdb, diverged WAL that
+// was preserved before a rewind or clone, and the names of the replication slots that it created.
 //
-// The package never forks a postmaster and never stops one: Command says how to start it, and its parent, who must be
-// able to end it at any time, is somebody else. It decides nothing: it does not know who leads, takes no lease, retries
-// nothing, and deletes no data directory: what is replaced is renamed aside, and one earlier copy is kept (hazard C10).
+// The package does not start or stop the server. Command returns the command line to a supervisor, which must be able
+// to terminate the server at any time. The package also makes no HA decisions: it does not know the leader, holds no
+// lease, and does not retry. A data directory that is replaced is renamed, not deleted, and one earlier copy is kept.
 package local

@@ -12,8 +12,8 @@ import (
 	"syscall"
 )
 
-// writeFile replaces the file at path: a new file beside it, synced, renamed over it, and the folder synced, so that a
-// crash leaves the old or the new content and nothing else. A file that already holds the content is left alone.
+// writeFile replaces a file atomically and durably: it writes and syncs a temporary file, renames it, and syncs the
+// directory. It does nothing if the file already has the content and mode.
 func writeFile(path string, content []byte, mode fs.FileMode) (changed bool, err error) {
 	info, err := os.Lstat(path)
 	if err == nil && info.Mode().IsRegular() && info.Mode().Perm() == mode {
@@ -39,8 +39,8 @@ func writeFile(path string, content []byte, mode fs.FileMode) (changed bool, err
 	return true, syncDir(dir)
 }
 
-// causeOfFile is an error without the name of a temporary file, which is another one each time and would make one
-// trouble look like many.
+// causeOfFile strips the path from a file error. The random name of a temporary file would make one recurring problem
+// look like many.
 func causeOfFile(err error) error {
 	var path *fs.PathError
 	var link *os.LinkError
@@ -53,7 +53,7 @@ func causeOfFile(err error) error {
 	return err
 }
 
-// syncDir makes what was created, renamed or removed in a folder durable, or the content of a file.
+// syncDir fsyncs a directory or a file.
 func syncDir(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {
@@ -66,7 +66,7 @@ func syncDir(dir string) error {
 	return nil
 }
 
-// removeFile removes a file, durably. A file that is not there is no error.
+// removeFile durably removes a file. A missing file is not an error.
 func removeFile(path string) error {
 	err := os.Remove(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -78,14 +78,14 @@ func removeFile(path string) error {
 	return syncDir(filepath.Dir(path))
 }
 
-// exists reports whether there is something at path, not following a symbolic link at its end.
+// exists reports whether path exists, without following a final symbolic link.
 func exists(path string) bool {
 	_, err := os.Lstat(path)
 	return err == nil
 }
 
-// fileMode is the mode for a file in or about the data directory: readable by the group when the data directory is
-// (initdb --allow-group-access), else private (reference section 7).
+// fileMode returns the mode for new files: group-readable if the data directory is (initdb --allow-group-access), and
+// private otherwise.
 func (s *Server) fileMode() fs.FileMode {
 	if info, err := os.Stat(s.cfg.DataDir); err == nil && info.Mode().Perm()&0o040 != 0 {
 		return 0o640
@@ -103,14 +103,14 @@ func (s *Server) data(elem ...string) string {
 	return filepath.Join(append([]string{s.cfg.DataDir}, elem...)...)
 }
 
-// What may have begun and not ended. The values are file names in StateDir.
+// Names of the marker files in StateDir that indicate an unfinished operation.
 const (
 	markRewind = "rewinding"
 	markClone  = "cloning" // the data directory itself is being replaced or filled
 	markInitdb = "initializing"
 )
 
-// mark writes a marker, durably, before something begins that must not be mistaken for done when it stops half-way.
+// mark durably writes a marker file before an operation whose interruption must be detectable.
 func (s *Server) mark(name, text string) error {
 	if err := s.keep(name, []byte(text+"\n")); err != nil {
 		return fmt.Errorf("marker: %w", err)
@@ -131,7 +131,7 @@ func (s *Server) unmark(name string) error {
 	return removeFile(filepath.Join(s.cfg.StateDir, name))
 }
 
-// marked reads a marker.
+// marked reads a marker file. An unreadable marker counts as found.
 func (s *Server) marked(name string) (text string, found bool) {
 	data, err := readHead(filepath.Join(s.cfg.StateDir, name), smallFile)
 	if err != nil {
@@ -140,8 +140,8 @@ func (s *Server) marked(name string) (text string, found bool) {
 	return strings.TrimSpace(string(data)), true
 }
 
-// setSignal makes standby.signal exist or not, file and folder synced, and removes recovery.signal in both cases. What
-// an existing standby.signal says is kept: see restoreFile.
+// setSignal durably creates or removes standby.signal, and always removes recovery.signal. It preserves the content of
+// an existing standby.signal; see restoreFile.
 func (s *Server) setSignal(standby bool) error {
 	if err := removeFile(s.data("recovery.signal")); err != nil {
 		return err
@@ -155,11 +155,11 @@ func (s *Server) setSignal(standby bool) error {
 	return makeSignal(s.cfg.DataDir, "")
 }
 
-// smallFile is more than the files hold that every look reads whole.
+// smallFile is the read limit for the small files that every observation reads.
 const smallFile = 16 << 10
 
-// readHead reads a file, or its first limit bytes. It is for what every look reads: os.Open makes six system calls
-// more, to find out that a file is never waited for.
+// readHead reads up to limit bytes of a file. It is on the polling path and avoids os.Open, which makes six extra
+// system calls to find out that a regular file is not pollable.
 func readHead(path string, limit int64) ([]byte, error) {
 	var fd int
 	var err error
@@ -174,7 +174,7 @@ func readHead(path string, limit int64) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(f, limit))
 }
 
-// isEmptyDir says whether a folder is missing or has nothing in it.
+// isEmptyDir reports whether a directory is missing or empty.
 func isEmptyDir(path string) (bool, error) {
 	entries, err := os.ReadDir(path)
 	if errors.Is(err, fs.ErrNotExist) {

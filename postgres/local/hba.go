@@ -7,18 +7,17 @@ import (
 	"strings"
 )
 
-// entrance is one way in which the cluster's own accounts log in.
+// entrance describes a login by one of the cluster's own accounts.
 type entrance struct {
 	user     string
 	database string     // empty: replication
-	from     netip.Addr // not valid: by a unix socket
+	from     netip.Addr // invalid: through a Unix socket
 }
 
-// shutsOut says which of the cluster's own accounts a pg_hba.conf would shut out: this program's here, and that of the
-// replicas that are connected. They would only notice when they connect the next time. PostgreSQL decides in the end;
-// in doubt it is left to it.
+// shutsOut returns a reason if hba would lock out the agent or a connected replica, which would notice only on
+// reconnecting. When in doubt it returns "" and leaves the decision to PostgreSQL.
 func (s *Server) shutsOut(hba string) string {
-	var here []netip.Addr // the zero one: a unix socket
+	var here []netip.Addr // the zero address stands for a Unix socket
 	switch host := localHost(s.hosts); {
 	case s.cfg.UseUnixSocket:
 		here = []netip.Addr{{}}
@@ -49,8 +48,8 @@ func (s *Server) shutsOut(hba string) string {
 	return ""
 }
 
-// letsIn finds the first line that is about the login, as PostgreSQL does. What it cannot judge is taken to be about it
-// when it lets somebody in.
+// letsIn reports whether hba permits the login, using the first matching line as PostgreSQL does. A line that cannot be
+// evaluated is assumed to match unless it rejects.
 func letsIn(hba string, l entrance) bool {
 	for line := range strings.Lines(strings.ReplaceAll(hba, "\\\n", " ")) {
 		f := hbaFields(line)
@@ -82,7 +81,7 @@ func letsIn(hba string, l entrance) bool {
 	return false
 }
 
-// hbaFields splits a line. Blanks within quotes or after a comma separate nothing.
+// hbaFields splits a line into fields. Spaces inside quotes or after a comma do not separate fields.
 func hbaFields(line string) []string {
 	var fields []string
 	var b strings.Builder
@@ -110,7 +109,7 @@ func hbaFields(line string) []string {
 	return fields
 }
 
-// hbaNames reports whether one of the names matches. Groups, files and patterns may.
+// hbaNames reports whether a name in list matches. Groups, files and patterns count as a match and clear *sure.
 func hbaNames(list string, sure *bool, match func(string) bool) bool {
 	for name := range strings.SplitSeq(list, ",") {
 		if match(name) {
@@ -125,7 +124,7 @@ func hbaNames(list string, sure *bool, match func(string) bool) bool {
 	return false
 }
 
-// hbaAddress says whether the address matches, and which field the method is.
+// hbaAddress reports whether the line's address matches from, and returns its authentication method.
 func hbaAddress(f []string, from netip.Addr, sure *bool) (match bool, method string) {
 	method = f[4]
 	if f[3] == "all" {
@@ -141,8 +140,8 @@ func hbaAddress(f []string, from netip.Addr, sure *bool) (match bool, method str
 	return true, method
 }
 
-// withoutClients is a pg_hba.conf that lets in the accounts of the cluster itself, in the same ways. One that includes
-// other files, which may say anything, stays as it is.
+// withoutClients restricts hba to the cluster's own accounts, keeping their authentication methods. If hba includes
+// other files, whose content is unknown, it is returned unchanged.
 func (s *Server) withoutClients(hba string) string {
 	own := []string{s.as(superuser).Username, s.as(rewind).Username, s.as(replication).Username}
 	var b strings.Builder

@@ -13,8 +13,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Identify implements postgres.Controller, over a replication connection that is closed again: the replication user is
-// let in by every member, and needs no database.
+// Identify implements postgres.Controller. It uses a temporary replication connection, which every member accepts and
+// which needs no database.
 func (s *Server) Identify(ctx context.Context, from postgres.Source) (line postgres.Line, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -35,7 +35,7 @@ func (s *Server) Identify(ctx context.Context, from postgres.Source) (line postg
 		}
 	}
 	best := -1
-	for i := range hosts { // the first of equals, so that it stays the same
+	for i := range hosts { // the first wins a tie, to keep the choice stable
 		if errs[i] == nil && (best < 0 || lines[i].Position.Compare(lines[best].Position) > 0) {
 			best = i
 		}
@@ -79,15 +79,14 @@ func (s *Server) identify(ctx context.Context, from postgres.Source) (line postg
 	if from.Compare {
 		line.Same, err = s.sameWAL(ctx, from, line.History)
 		if err != nil && !errors.Is(err, postgres.ErrWALRemoved) && !errors.Is(err, fs.ErrNotExist) {
-			return line, err // there may be no connection to spare, and without an answer all data would be copied
+			return line, err // the source may be out of connections, and an unknown result would cause a full clone
 		}
 	}
 	return line, nil
 }
 
-// sameMajor refuses a source of another major version: its WAL and its files mean something else there, and
-// pg_basebackup copies them all the same. version is "19.1 (Debian 19.1-1)" or the like; one that cannot be read is
-// left to PostgreSQL itself.
+// sameMajor returns ErrMajor for a source of another major version, whose incompatible files pg_basebackup would copy
+// anyway. version has the form "19.1 (Debian 19.1-1)". An unparsable version is left for PostgreSQL to reject.
 func (s *Server) sameMajor(name, version string) error {
 	major, err := parseMajor("postgres (PostgreSQL) " + version)
 	if err != nil || major == s.version {
@@ -97,7 +96,7 @@ func (s *Server) sameMajor(name, version string) error {
 		name, major, s.version)
 }
 
-// identifySystem runs IDENTIFY_SYSTEM. On a standby the position is what it has flushed or replayed.
+// identifySystem runs IDENTIFY_SYSTEM. A standby reports its flush or replay position.
 func identifySystem(ctx context.Context, conn *pgconn.PgConn) (postgres.Line, error) {
 	row, err := replicationRow(ctx, conn, "IDENTIFY_SYSTEM", 3)
 	if err != nil {
@@ -114,7 +113,7 @@ func identifySystem(ctx context.Context, conn *pgconn.PgConn) (postgres.Line, er
 	return postgres.Line{SystemID: string(row[0]), Position: wal.Position{Timeline: timeline, LSN: lsn}}, nil
 }
 
-// replicationRow runs a command of the replication protocol that answers one row.
+// replicationRow runs a replication command that returns one row.
 func replicationRow(ctx context.Context, conn *pgconn.PgConn, command string, columns int) ([][]byte, error) {
 	results, err := conn.Exec(ctx, command).ReadAll()
 	if err != nil {

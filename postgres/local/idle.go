@@ -13,13 +13,13 @@ import (
 	"time"
 )
 
-// leastRate is what a program that gets data moves at least, in bytes a second, read and written together. A loop that
-// only waits starts a program now and then, which reads less.
+// leastRate is the combined read and write rate, in bytes per second, below which a copy counts as stalled. A script
+// that only polls in a loop stays below it.
 const leastRate = 16 << 10
 
-// endIdle ends a program that hangs: one whose process group has moved next to nothing for so long. How long a copy may
-// take nobody can say, but it is always moving data. A program may also wait for a backup server that writes into the
-// data directory dir itself; empty: there is none.
+// endIdle calls end if a process group makes almost no progress for limit. A copy has no predictable duration, but it
+// always transfers data. If dir is set, its growth counts as progress too, because the program may be waiting for a
+// backup server that writes there.
 func endIdle(ctx context.Context, end context.CancelCauseFunc, group int, dir string, limit time.Duration) {
 	if limit <= 0 {
 		return
@@ -51,12 +51,12 @@ func endIdle(ctx context.Context, end context.CancelCauseFunc, group int, dir st
 	}
 }
 
-// moved is how many bytes the processes of a group and their children have read and written. ok is false where nobody
-// counts them. One that waits for a disk is at work, however long that takes.
+// moved returns the bytes read and written by a process group and its descendants. ok is false if I/O accounting is
+// unavailable. A process in uninterruptible disk wait always counts as making progress.
 func moved(group int) (sum uint64, ok bool) {
 	files, _ := filepath.Glob("/proc/[0-9]*/stat")
 	leader := strconv.Itoa(group)
-	of := map[string]bool{leader: true} // ascending numbers, as a rule: parents come first
+	of := map[string]bool{leader: true} // in ascending PID order, parents usually come first
 	slices.SortFunc(files, func(a, b string) int { return cmp.Or(len(a)-len(b), strings.Compare(a, b)) })
 	for _, file := range files {
 		stat, _ := os.ReadFile(file)

@@ -15,9 +15,9 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// Initdb implements postgres.Controller. The cluster is built beside the data directory and renamed into place, so that
-// the data directory is never half a cluster. The lines of BootstrapHBA are in pg_hba.conf, and standby.signal is
-// there, because at rest a data directory carries it (hazard A17).
+// Initdb implements postgres.Controller. It builds the cluster next to the data directory and renames it into place, so
+// the data directory never holds a partial cluster. It appends BootstrapHBA to pg_hba.conf and creates standby.signal,
+// which every stopped data directory has so that it cannot start as a primary by accident.
 func (s *Server) Initdb(ctx context.Context, progress func(postgres.Progress)) (err error) {
 	defer wrap(&err, cmp.Or(s.cfg.Bootstrap.Name, "initdb"))
 	if err := s.endScripts(); err != nil {
@@ -57,7 +57,7 @@ func (s *Server) Initdb(ctx context.Context, progress func(postgres.Progress)) (
 	return s.unmark(markInitdb)
 }
 
-// mayInitdb refuses when there is something that initdb would put at risk.
+// mayInitdb returns an error if initdb could endanger existing data.
 func (s *Server) mayInitdb() error {
 	if err := s.mustBeStopped(); err != nil {
 		return err
@@ -76,11 +76,11 @@ func (s *Server) mayInitdb() error {
 	return nil
 }
 
-// memberOf is the file in StateDir with the system identifier of the cluster that this member holds, or held.
+// memberOf is the file in StateDir that holds the system identifier of this member's current or last cluster.
 const memberOf = "system-id"
 
-// remember writes down which cluster this member belongs to, so that an empty data directory is not taken for a new
-// member's when its file system is not mounted (hazard D2).
+// remember records the member's system identifier, so that an unmounted data directory is not mistaken for that of a
+// new member (hazard D2).
 func (s *Server) remember() error {
 	c, err := readControl(s.cfg.DataDir)
 	if err != nil {
@@ -89,8 +89,8 @@ func (s *Server) remember() error {
 	return s.mark(memberOf, c.SystemID)
 }
 
-// emptyWALDir prepares a WAL folder outside the data directory. Content is removed only when the marker says that an
-// initdb of this program put it there.
+// emptyWALDir ensures that an external WAL directory is empty. It deletes content only if the marker shows that
+// pgregent's own initdb created it.
 func (s *Server) emptyWALDir(waldir string) error {
 	if waldir == "" {
 		return nil
@@ -122,11 +122,11 @@ func optionValue(options []string, name string) string {
 	return ""
 }
 
-// runInitdb makes the cluster in dir.
+// runInitdb creates the cluster in dir.
 func (s *Server) runInitdb(ctx context.Context, dir string) error {
 	options, hba := s.cfg.InitdbOptions, s.cfg.BootstrapHBA
 	if hba == nil {
-		// Without a line for them no other member can copy this one, and initdb by itself trusts everybody here.
+		// Other members need these lines to clone this one. initdb's default is to trust all local connections.
 		hba = []string{"host all all all scram-sha-256", "host replication all all scram-sha-256"}
 		if len(options) == 0 && s.as(superuser).Password != "" {
 			options = []string{"--auth=scram-sha-256", "--data-checksums"}
@@ -141,7 +141,7 @@ func (s *Server) runInitdb(ctx context.Context, dir string) error {
 		defer remove()
 		args = append(args, "--pwfile="+path)
 	}
-	// The locale of a new cluster is the environment's, so initdb is the one tool that sees it.
+	// A new cluster takes its locale from the environment, so initdb must inherit it.
 	if _, err := s.run(ctx, tool{program: "initdb", args: args, locale: true}); err != nil {
 		return err
 	}
@@ -151,7 +151,7 @@ func (s *Server) runInitdb(ctx context.Context, dir string) error {
 	return makeSignal(dir, "")
 }
 
-// appendLines adds lines to a file that is there.
+// appendLines durably appends lines to an existing file.
 func appendLines(path string, lines ...string) error {
 	if len(lines) == 0 {
 		return nil
@@ -159,7 +159,7 @@ func appendLines(path string, lines ...string) error {
 	return errors.Join(appendTo(path, "\n"+strings.Join(lines, "\n")+"\n"), syncDir(path))
 }
 
-// makeSignal writes standby.signal into a data directory, with a content: copied, a restoreFile, or nothing.
+// makeSignal writes standby.signal in dir. content is copiedMarker, an encoded restoreFile, or empty.
 func makeSignal(dir, content string) error {
 	info, err := os.Stat(filepath.Join(dir, "PG_VERSION"))
 	if err != nil {
@@ -169,14 +169,14 @@ func makeSignal(dir, content string) error {
 	return err
 }
 
-// work is a directory that is being built.
+// work is the directory in which a new data directory is built.
 type work struct {
 	path    string
-	inPlace bool // it is the data directory itself, because nothing can be renamed there
+	inPlace bool // path is the data directory itself, which cannot be renamed
 }
 
-// workDir makes the folder to build in: beside the data directory, or, when its parent cannot be written to or it is a
-// mount point, the empty data directory itself.
+// workDir creates the staging directory next to the data directory. If the parent is not writable or the data directory
+// is a mount point, it uses the data directory itself if empty, or else a subdirectory.
 func (s *Server) workDir() (work, error) {
 	path := s.cfg.DataDir + ".new-" + rand.Text()[:12]
 	err := os.MkdirAll(filepath.Dir(path), 0o700)
@@ -186,7 +186,7 @@ func (s *Server) workDir() (work, error) {
 	if err == nil && !isMountPoint(s.cfg.DataDir) {
 		return work{path: path}, nil
 	}
-	_ = os.Remove(path) // it may not have been made
+	_ = os.Remove(path) // it may not exist
 	if !exists(s.cfg.DataDir) {
 		return work{}, fmt.Errorf("%s cannot be made, because its parent folder cannot be written to: %w",
 			s.cfg.DataDir, cmp.Or(err, errors.New("mount point")))
@@ -198,10 +198,10 @@ func (s *Server) workDir() (work, error) {
 	return work{path: s.cfg.DataDir, inPlace: true}, os.Chmod(s.cfg.DataDir, 0o700)
 }
 
-// isMountPoint reports whether a folder is on another file system than its parent.
+// isMountPoint reports whether dir is on a different file system than its parent.
 func isMountPoint(dir string) bool { return onAnother(dir, filepath.Dir(dir)) }
 
-// remove deletes what was built.
+// remove deletes the staged files.
 func (w work) remove() error {
 	if w.inPlace {
 		return removeContent(w.path)
@@ -209,20 +209,20 @@ func (w work) remove() error {
 	return os.RemoveAll(w.path)
 }
 
-// moveInto puts the finished directory where an empty or missing data directory is.
+// moveInto renames the finished directory to the data directory, which must be empty or missing.
 func (w work) moveInto(s *Server) error {
 	if w.inPlace {
 		return syncDir(w.path)
 	}
-	// The system call replaces an empty folder; os.Rename refuses to.
+	// The system call can replace an empty directory; os.Rename cannot.
 	if err := syscall.Rename(w.path, s.cfg.DataDir); err != nil {
 		return errors.Join(fmt.Errorf("put the new directory into place: %w", err), w.remove())
 	}
 	return syncDir(filepath.Dir(s.cfg.DataDir))
 }
 
-// removeUnfinished deletes directories that an earlier initdb or base backup was building when it was stopped (hazard
-// D3), and password files that were left with them. Names carry a mark of their own, so nothing else is hit.
+// removeUnfinished deletes the staging directories and password files of an interrupted initdb or base backup (hazard
+// D3). Their names are distinctive, so nothing else matches.
 func (s *Server) removeUnfinished() error {
 	s.removing.Wait()
 	s.removeLeftPasses()
@@ -245,7 +245,7 @@ func (s *Server) removeAll(left []string) (err error) {
 	return err
 }
 
-// globEscape makes a path match only itself.
+// globEscape escapes the glob metacharacters in path.
 func globEscape(path string) string {
 	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`).Replace(path)
 }

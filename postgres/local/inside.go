@@ -9,29 +9,29 @@ import (
 	"syscall"
 )
 
-// A folder that cannot change places with another one, because it is a mount point or its parent belongs to somebody
-// else, is replaced by its content: the new one is built within it, and the old one kept there. Base backups, pg_rewind
-// and pgBackRest pass over names that begin like these.
+// If a directory cannot be renamed, because it is a mount point or its parent is not writable, its contents are swapped
+// instead. The new and old contents are kept in these subdirectories. Base backups, pg_rewind and pgBackRest skip names
+// that start with pgsql_tmp.
 const (
 	newInside = "pgsql_tmp.pgregent-new"
 	oldInside = "pgsql_tmp.pgregent-old"
 )
 
-// The markers of a data directory whose content changes places: what was there goes aside, then the new content comes.
+// Marker texts for the two phases of swapping the data directory's contents.
 const (
 	movingOut = "moving out"
 	movingIn  = "moving in"
 )
 
-// fixed reports whether a folder is there and cannot be renamed.
+// fixed reports whether dir exists and cannot be renamed.
 func fixed(dir string) bool {
 	return exists(dir) && (isMountPoint(dir) || !writable(filepath.Dir(dir)))
 }
 
-// writable reports whether this process may make files in a folder.
+// writable reports whether this process can create files in dir.
 func writable(dir string) bool { return syscall.Access(dir, 0x2|0x1) == nil }
 
-// besides is where a new folder in the place of dir is built, and where the old one is kept.
+// besides returns where the replacement for dir is staged and where the old contents are kept.
 func besides(dir string) (fresh, old string) {
 	if fixed(dir) || isSymlink(dir) { // Renaming a link would move the directory off its file system.
 		return filepath.Join(dir, newInside), filepath.Join(dir, oldInside)
@@ -39,7 +39,7 @@ func besides(dir string) (fresh, old string) {
 	return dir + ".new", dir + ".old"
 }
 
-// moveAll moves the content of a folder into another one of the same file system, but for what is no part of it.
+// moveAll moves a directory's contents within one file system, except the staging directories and lost+found.
 func moveAll(from, to string) error {
 	entries, err := os.ReadDir(from)
 	if err != nil {
@@ -53,7 +53,7 @@ func moveAll(from, to string) error {
 	return errors.Join(err, syncDir(to), syncDir(from))
 }
 
-// swapInside makes the folder built within dir its content.
+// swapInside replaces the contents of dir with those staged inside it. It calls between after moving the old ones out.
 func swapInside(dir string, between func() error) error {
 	fresh, old := filepath.Join(dir, newInside), filepath.Join(dir, oldInside)
 	if err := errors.Join(os.RemoveAll(old), os.Mkdir(old, 0o700)); err != nil {
@@ -71,7 +71,7 @@ func swapInside(dir string, between func() error) error {
 	return os.Remove(fresh)
 }
 
-// replaceContent puts the copy that was built within the data directory into place.
+// replaceContent installs the copy that was staged inside the data directory.
 func (s *Server) replaceContent() error {
 	if err := s.mark(markClone, movingOut); err != nil {
 		return err
@@ -83,8 +83,8 @@ func (s *Server) replaceContent() error {
 	return err
 }
 
-// settleContent ends what an interrupted replaceContent left half-way: the old content comes back, or the rest of the
-// new one follows. No name is ever in both places.
+// settleContent recovers from an interrupted replaceContent: it rolls back the first phase or completes the second. A
+// name never exists in both places.
 func (s *Server) settleContent() error {
 	text, _ := s.marked(markClone)
 	var err error
@@ -105,5 +105,5 @@ func (s *Server) settleContent() error {
 	return s.unmark(markClone)
 }
 
-// isInside reports whether a path is one that besides gave for a folder that cannot be renamed.
+// isInside reports whether path is a staging directory inside the directory that it replaces.
 func isInside(path string) bool { return strings.HasSuffix(path, "/"+newInside) }

@@ -8,22 +8,22 @@ import (
 	"strings"
 )
 
-// logEntry is one message of the server.
+// logEntry is one message in the server log.
 type logEntry struct {
-	Severity              string `json:"error_severity"` // as jsonlog has it
+	Severity              string `json:"error_severity"` // the field name in jsonlog
 	Message, Detail, Hint string
 }
 
-// severityText finds the severity behind whatever log_line_prefix is.
+// severityText matches the severity after any log_line_prefix.
 var severityText = regexp.MustCompile(`(?:^|[^A-Za-z])(DEBUG[1-5]?|INFO|NOTICE|WARNING|ERROR|LOG|FATAL|PANIC|DETAIL|HINT|STATEMENT|CONTEXT|LOCATION|QUERY):  `)
 
-// parseText reads log_destination stderr. What is no message of PostgreSQL's, as those of the dynamic linker, has no
+// parseText parses the stderr log format. Output that is not from PostgreSQL, such as the dynamic linker's, has no
 // severity.
 func parseText(text string) []logEntry {
 	var all []logEntry
 	for line := range strings.Lines(text) {
 		if line[0] == '\t' && len(all) > 0 {
-			continue // the rest of a message, or of a statement
+			continue // continuation of a message or statement
 		}
 		line = strings.TrimSpace(line)
 		at := severityText.FindStringSubmatchIndex(line)
@@ -85,30 +85,30 @@ var (
 	inOrder   = regexp.MustCompile(`^received (fast|smart|immediate) shutdown request`)
 	killed    = regexp.MustCompile(`^.* process .*was terminated by signal`)
 	startup   = regexp.MustCompile(`^startup process .*exited with exit code`)
-	// damaged are reasons that lie in the data directory itself.
+	// damaged matches errors caused by the contents of the data directory.
 	damaged = regexp.MustCompile(`could not locate a valid checkpoint|could not locate required checkpoint|WAL ends before |not a child of this server's history|` +
 		`invalid page in block|could not access status of transaction|incorrect checksum in control file|invalid checkpoint record|could not find redo location|` +
 		`WAL file is from different|does not contain minimum recovery point|WAL contains references to invalid pages`)
-	// outside are reasons that come and go while the settings stay.
+	// outside matches environmental errors, which can clear without a configuration change.
 	outside = regexp.MustCompile(`No space left on device|Disk quota exceeded|Read-only file system|Address already in use|Cannot assign requested address|` +
 		`Too many open files|pre-existing shared memory block`)
-	// summary are FATAL messages that only sum up what was logged before them.
+	// summary matches FATAL messages that only summarize earlier messages.
 	summary = regexp.MustCompile(`contains errors$|^could not create any |^could not load `)
-	// ofSession are FATAL messages that end a session or a receiver, and not the server.
+	// ofSession matches FATAL messages that terminate a session or a WAL receiver, but not the server.
 	ofSession = regexp.MustCompile(`^(the database system is |terminating |sorry, too many clients|remaining connection slots|too many connections|` +
 		`no pg_hba.conf entry|pg_hba.conf rejects|password authentication|.* authentication failed|role "|database "|connection to client|canceling |` +
 		`could not connect to the primary|could not receive data from WAL|could not start WAL streaming|could not send |streaming replication |` +
 		`highest timeline |unsupported frontend)`)
 )
 
-// handedOver reports whether the server went on logging elsewhere.
+// handedOver reports whether the server redirected its log output.
 func handedOver(all []logEntry) bool {
 	return slices.ContainsFunc(all, func(e logEntry) bool { return elsewhere.MatchString(e.Message) })
 }
 
-// lastWords finds why a server ended among what it said; empty: it did not say, or was told to stop. served says that
-// it had taken connections before: a FATAL is its own only until then, or when it ended the startup process, which
-// replays.
+// lastWords extracts the reason for a server's exit from its log entries. It returns "" if there is none or a shutdown
+// was requested. served reports whether the server was already accepting connections before the first entry. From that
+// point on, a FATAL message counts only if it terminated the startup process.
 func lastWords(all []logEntry, served bool) string {
 	var fatal, signal string
 	for i, e := range all {
@@ -141,24 +141,24 @@ func lastWords(all []logEntry, served bool) string {
 	return ""
 }
 
-// passing are process numbers, which make one trouble look like many.
+// passing matches process IDs, which would make one recurring problem look like many.
 var passing = regexp.MustCompile(` \(PID \d+\)|(xlogtemp)\.\d+`)
 
-// quotedAccess are the words of pg_hba.conf that PostgreSQL repeats when it cannot read them. They may be a password
-// for LDAP or RADIUS.
+// quotedAccess matches the pg_hba.conf text that PostgreSQL quotes in parse errors. It may contain an LDAP or RADIUS
+// password.
 var quotedAccess = regexp.MustCompile(`(authentication option not in name=value format|could not parse RADIUS secret list).*`)
 
 // quotedCommand matches the command line in messages about a failed ssl_passphrase_command, archive_command,
 // archive_cleanup_command or recovery_end_command. Command lines often contain credentials.
 var quotedCommand = regexp.MustCompile(`(command) ".*"|(command was:) .*`)
 
-// withoutSecrets is a message as everybody may read it: reasons stand in the store and in GET /patroni.
+// withoutSecrets redacts a message for publication in the DCS and in GET /patroni.
 func withoutSecrets(message string) string {
 	message = quotedCommand.ReplaceAllString(message, "$1$2 <redacted>")
 	return quotedAccess.ReplaceAllString(message, "$1")
 }
 
-// causeOf is the message that was logged before a FATAL that only sums up.
+// causeOf returns the message that explains e if e is only a summary, and "" otherwise.
 func causeOf(before []logEntry, e logEntry) string {
 	if summary.MatchString(e.Message) {
 		for _, cause := range slices.Backward(before) {
@@ -170,7 +170,7 @@ func causeOf(before []logEntry, e logEntry) string {
 	return ""
 }
 
-// text is the message with its detail and hint, on one line that people can read.
+// text formats the message with its detail and hint on one line.
 func (e logEntry) text() string {
 	s := e.Message
 	if e.Severity != "LOG" {

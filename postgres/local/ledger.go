@@ -14,38 +14,39 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// ledgerFile is in StateDir. Without it nothing is lost but time: what is in force is read from the files, and tried
-// once more.
+// ledgerFile is the name of the settings history in StateDir. Losing it only costs time: the current settings are read
+// from the configuration files and tested again.
 const ledgerFile = "settings.json"
 
-// ledger is what is known of settings: with which the server ran, which ones would keep it from running, and why. It is
-// on disk, because what a reload accepted may end the server at its next start, weeks and many agents later.
+// ledger records which settings the server has run with, and which would break it and why. It is persistent, because a
+// setting that a reload accepted can prevent a start weeks later, under another agent process.
 type ledger struct {
-	// Ran is what the server last ran with, and let this program in. Parameters that wait for a restart are in it as
-	// they were before.
+	// Ran is the last configuration with which the server ran and accepted the agent's login. Parameters that are
+	// pending a restart have their old values.
 	Ran parts `json:"ran,omitempty"`
-	// Passed are digests of what was tried and can all be used.
+	// Passed holds the digests of configurations that passed the dry run.
 	Passed []string `json:"passed,omitempty"`
-	// Tried is the digest of what was asked for last and cannot all be used, Usable what of it can, Refused the rest.
+	// Tried is the digest of the last configuration that partly failed the dry run. Usable is the part that passed, and
+	// Refused the rest.
 	Tried   string    `json:"tried,omitempty"`
 	Usable  parts     `json:"usable,omitempty"`
 	Refused []refusal `json:"refused,omitempty"`
-	// Doomed are parts that the rehearsal had nothing against, and the real server had.
+	// Doomed holds the items that passed the dry run but failed on the real server.
 	Doomed map[string]doom `json:"doomed,omitempty"`
-	// Unproven reports whether the files hold something that the server has not yet run with.
+	// Unproven reports whether the files contain settings that the server has not run with yet.
 	Unproven bool `json:"unproven,omitempty"`
-	// Failed reports whether the last start did not come through: all settings are tried before the next one.
+	// Failed reports whether the last start failed. All settings are then tested before the next one.
 	Failed bool `json:"failed,omitempty"`
 }
 
-// doom is one of Doomed.
+// doom describes an item that failed on the real server.
 type doom struct {
 	Value  string `json:"value"`
 	Reason string `json:"reason"`
-	// Of is the digest of the parts among which it shut this program out: among others it is tried again. It is empty
-	// when a start failed with it: that is not tried again before it has another value.
+	// Of is the digest of the configuration in which the item locked the agent out. It is retried in any other
+	// configuration. Of is empty if the item broke a start; it is then retried only when its value changes.
 	Of string `json:"of,omitempty"`
-	// Once reports whether something else may be to blame: it is tried again as soon as the server runs.
+	// Once reports whether the failure may have had another cause. The item is retried as soon as the server runs.
 	Once bool `json:"once,omitempty"`
 }
 
@@ -56,17 +57,17 @@ func (l *ledger) doomed(part string, d doom) {
 	l.Doomed[part] = d
 }
 
-// forgive forgets what was held against parts.
+// forgive removes the failure records for which the predicate is true.
 func (l *ledger) forgive(which func(doom) bool) {
 	maps.DeleteFunc(l.Doomed, func(_ string, d doom) bool { return which(d) })
 }
 
-// withoutDoomed is usable without the parts of wanted that are doomed, and those beside what was refused before.
+// withoutDoomed reverts the items of usable that are known to fail, and appends them to refused.
 func (l *ledger) withoutDoomed(wanted, usable parts, refused []refusal) (parts, []refusal) {
 	key, known := "", refused
 	refused = slices.Clone(refused)
-	// A start that failed is held against everything that was new. When one of that is asked for in another way, the
-	// others get another try: it may have been to blame alone.
+	// A failed start is blamed on all changed items. If one of them changes again, the others are retried, because it
+	// may have been the only cause.
 	for name, d := range l.Doomed {
 		if d.Of == "" && wanted[name] != d.Value {
 			l.forgive(func(o doom) bool { return o.Of == "" && o.Reason == d.Reason })
@@ -78,7 +79,7 @@ func (l *ledger) withoutDoomed(wanted, usable parts, refused []refusal) (parts, 
 			key = wanted.digest()
 		}
 		if wanted[name] != d.Value || d.Of != "" && d.Of != key {
-			delete(l.Doomed, name) // it was asked for something else: that is a new case
+			delete(l.Doomed, name) // a different value deserves a new attempt
 			continue
 		}
 		if slices.ContainsFunc(known, func(r refusal) bool { return r.Part == name }) {
@@ -90,10 +91,10 @@ func (l *ledger) withoutDoomed(wanted, usable parts, refused []refusal) (parts, 
 	return usable, refused
 }
 
-// passedSize is enough for each role before and after a change.
+// passedSize bounds Passed. It is enough for each role before and after a change.
 const passedSize = 8
 
-// pass notes that parts can be used as they are.
+// pass records that a configuration passed the dry run.
 func (l *ledger) pass(digest string) {
 	l.Passed = append(slices.DeleteFunc(l.Passed, func(d string) bool { return d == digest }), digest)
 	l.Passed = l.Passed[max(0, len(l.Passed)-passedSize):]
@@ -102,7 +103,7 @@ func (l *ledger) pass(digest string) {
 
 func (s *Server) ledgerPath() string { return filepath.Join(s.cfg.StateDir, ledgerFile) }
 
-// readLedger reads the file once. One that cannot be read counts as none: it is made again.
+// readLedger returns the settings history, loading it on first use. An unreadable file is treated as missing.
 func (s *Server) readLedger() *ledger {
 	if s.ledger != nil {
 		return s.ledger
@@ -122,7 +123,7 @@ func (s *Server) readLedger() *ledger {
 	return s.ledger
 }
 
-// saveLedger writes it down. A disk that takes nothing must not keep settings from being used.
+// saveLedger persists the settings history. Errors are only logged: a full disk must not block configuration.
 func (s *Server) saveLedger() {
 	content, err := json.Marshal(s.ledger)
 	if err == nil {
@@ -133,7 +134,7 @@ func (s *Server) saveLedger() {
 	}
 }
 
-// told is what an operator is told of refused parts.
+// told converts rejected items to their user-facing form.
 func (s *Server) told(c *change, refused []refusal) []postgres.Refused {
 	var out []postgres.Refused
 	slices.SortFunc(refused, func(a, b refusal) int { return strings.Compare(a.Part, b.Part) })
@@ -148,7 +149,7 @@ func (s *Server) told(c *change, refused []refusal) []postgres.Refused {
 	return out
 }
 
-// title is how an operator knows a part.
+// title returns the user-facing name of an item.
 func (s *Server) title(part string) string {
 	switch part {
 	case partHBA:

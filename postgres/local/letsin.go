@@ -13,12 +13,12 @@ import (
 )
 
 const (
-	accessLimit = 5 * time.Second // for a new connection, when the server may have been told to make them slow
-	reloadLimit = 2 * time.Second // until the postmaster has read its files
+	accessLimit = 5 * time.Second // for a new connection, which the settings may have made slow
+	reloadLimit = 2 * time.Second // for the postmaster to reload its files
 )
 
-// tryAccess has the server read its files, and says why it does not let this program in after that; empty: it does. A
-// server that starts, stops, or has no connection left says nothing about its settings.
+// tryAccess reloads the server and returns the reason if the agent can then no longer log in. Errors from a server that
+// is starting, stopping or out of connections are not attributed to the settings.
 func (s *Server) tryAccess(ctx context.Context) (reason string, err error) {
 	since := time.Now()
 	if err := s.Reload(ctx); err != nil {
@@ -49,7 +49,8 @@ func (s *Server) tryAccess(ctx context.Context) (reason string, err error) {
 	}
 }
 
-// hasReloaded opens a new connection and asks when the postmaster last read its files: a new process has that from it.
+// hasReloaded reports whether the postmaster has reloaded its configuration since the given time. It opens a new
+// connection, because a new backend inherits the postmaster's load time.
 func (s *Server) hasReloaded(ctx context.Context, since time.Time) (bool, error) {
 	conn, err := s.connectAsClients(ctx, s.cfg.Database, nil)
 	if err != nil {
@@ -60,7 +61,7 @@ func (s *Server) hasReloaded(ctx context.Context, since time.Time) (bool, error)
 	return text == "t", err
 }
 
-// needsRestart reports whether a part is only read when the server starts.
+// needsRestart reports whether an item takes effect only at server start.
 func (s *Server) needsRestart(ctx context.Context, part string) bool {
 	if s.needsStart == nil {
 		out, err := s.run(ctx, tool{program: "postgres", args: []string{"--describe-config"}})
@@ -78,7 +79,7 @@ func (s *Server) needsRestart(ctx context.Context, part string) bool {
 	return s.needsStart[strings.TrimPrefix(part, partAltered)]
 }
 
-// readAtStart are the parts that matter to a start alone, and the access files.
+// readAtStart returns the items that are read at server start: files, TLS settings and postmaster parameters.
 func (s *Server) readAtStart(ctx context.Context, p parts) parts {
 	out := parts{}
 	for name, value := range p {

@@ -8,8 +8,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// lookSQL is the one statement of a look. Every function in it is in PostgreSQL 14 to 19 alike. Whether the server is
-// in recovery is asked once, because several functions fail on the wrong side of a promotion.
+// lookSQL is the status query. It uses only functions common to PostgreSQL 14 to 19. It evaluates pg_is_in_recovery
+// once, because several functions fail on the wrong side of a promotion.
 const lookSQL = `SELECT json_build_object(
 	'Version', current_setting('server_version_num')::int,
 	'SystemID', (SELECT system_identifier::text FROM pg_control_system()),
@@ -51,32 +51,32 @@ const lookSQL = `SELECT json_build_object(
 	'pending', (SELECT json_object_agg(name, current_setting(name)) FROM pg_settings WHERE pending_restart)
 ) FROM (SELECT pg_is_in_recovery() AS rec OFFSET 0) r LEFT JOIN pg_stat_wal_receiver w ON r.rec`
 
-// lookRow is the answer to lookSQL. A null leaves a field zero.
+// lookRow is the result of statusSQL. NULL values leave their fields zero.
 type lookRow struct {
-	postgres.Status // what the statement names like its fields
+	postgres.Status // the query's JSON keys match these field names
 
 	Recovery   bool              `json:"recovery"`
 	Start      int64             `json:"start"`       // microseconds since 1970
-	LastReplay *int64            `json:"replayed_at"` // so, too
+	LastReplay *int64            `json:"replayed_at"` // microseconds since 1970
 	File       string            `json:"file"`
 	ConnInfo   string            `json:"conninfo"`
-	Standby    map[string]int    `json:"standby"` // in force, of standbyParameters
+	Standby    map[string]int    `json:"standby"` // effective values of standbyParameters
 	Pending    map[string]string `json:"pending"`
 
-	Segment uint64 `json:"segment"` // how long WAL files are, on a primary that archives them
+	Segment uint64 `json:"segment"` // WAL segment size; set only on a primary that archives
 
 	Fsync          string      `json:"fsync"`
 	FullPageWrites string      `json:"full_page_writes"`
-	Exempt         []exemption `json:"exempt"` // on a primary whose commits wait for standbys
+	Exempt         []exemption `json:"exempt"` // set only on a primary with synchronous standbys
 }
 
-// status copies the answer into a Status.
+// status copies the row into st.
 func (r lookRow) status(st *postgres.Status) error {
 	at := st.At
 	*st = r.Status
 	st.At, st.Role, st.PostmasterStart = at, postgres.RolePrimary, time.UnixMicro(r.Start)
 	st.FollowsHost, st.FollowsPort = pointsTo(r.ConnInfo)
-	st.Walsenders, st.Slots = slices.Clone(r.Walsenders), slices.Clone(r.Slots) // the row is kept for the next look
+	st.Walsenders, st.Slots = slices.Clone(r.Walsenders), slices.Clone(r.Slots) // the row is cached for the next observation
 	if r.LastReplay != nil {
 		st.ReplayedAt = time.UnixMicro(*r.LastReplay)
 	}
@@ -85,6 +85,6 @@ func (r lookRow) status(st *postgres.Status) error {
 		return nil
 	}
 	var err error
-	st.Timeline, _, err = wal.ParseSegmentName(r.File, 1<<20) // the smallest size there is takes every name
+	st.Timeline, _, err = wal.ParseSegmentName(r.File, 1<<20) // the smallest segment size accepts every name
 	return err
 }

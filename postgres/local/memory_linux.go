@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// lacksMemory says why the machine would not give a server its shared memory. It asks the kernel in the way in which
-// the server does, and gives it back at once, untouched.
+// lacksMemory returns a reason if the kernel would refuse the server's shared memory. It maps the memory as the server
+// does and unmaps it untouched.
 func (s *Server) lacksMemory(size uint64, huge bool) string {
 	flags := unix.MAP_SHARED | unix.MAP_ANONYMOUS
 	kind := "shared memory"
@@ -36,7 +36,7 @@ func (s *Server) lacksMemory(size uint64, huge bool) string {
 	if grants(size) {
 		return ""
 	}
-	// Where each byte is counted, the server that runs has what it would give back before it starts again.
+	// With strict accounting, the running server holds memory that it would release before restarting.
 	mode, _ := os.ReadFile("/proc/sys/vm/overcommit_memory")
 	if huge || strings.TrimSpace(string(mode)) == "2" {
 		if pid, err := s.postmaster(); err == nil {
@@ -48,7 +48,7 @@ func (s *Server) lacksMemory(size uint64, huge bool) string {
 	return fmt.Sprintf("it needs %d MB of %s, and the machine does not have them", size>>20, kind)
 }
 
-// sharedMemory is how much a server has got for all of its processes.
+// sharedMemory returns the size of a postmaster's shared memory in bytes.
 func sharedMemory(pid int) uint64 {
 	maps, _ := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "maps"))
 	var sum uint64

@@ -17,16 +17,15 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// fromBackup is the text of markInitdb while a backup becomes a new cluster in the data directory itself.
+// fromBackup is the text of markInitdb while a cluster is bootstrapped from a backup directly in the data directory.
 const fromBackup = "from a backup"
 
-// restoreCluster makes a new cluster from a backup, and leaves what initdb leaves: a data directory that was shut down
-// in order, as a primary's, with the superuser of the configuration. Until then only this call knows of it: nobody can
-// connect to it, and it neither follows nor archives anything.
+// restoreCluster bootstraps a cluster from a backup. Like initdb, it leaves a cleanly shut down primary data directory
+// with the configured superuser. Until then the server accepts no connections, has no upstream and archives nothing.
 //
-// A cluster that is restored under another name is another cluster (otherCluster).
+// A cluster that is restored under another name gets a new identity; see resetClusterIdentity.
 func (s *Server) restoreCluster(ctx context.Context, m postgres.Method, progress func(postgres.Progress)) error {
-	ownConfig := exists(s.configFile()) || exists(s.baseConfigFile()) // in a folder of their own, the operator's
+	ownConfig := exists(s.configFile()) || exists(s.baseConfigFile()) // user-provided, in a separate ConfigDir
 	if err := errors.Join(s.removeUnfinished(), s.mark(markInitdb, fromBackup)); err != nil {
 		return err
 	}
@@ -49,7 +48,7 @@ func (s *Server) restoreCluster(ctx context.Context, m postgres.Method, progress
 	return errors.Join(err, s.unmark(markInitdb))
 }
 
-// fetchCluster has the tablespaces of a built-in method in folders of their own until all is well.
+// fetchCluster restores and recovers the backup. A built-in method stages tablespaces in the returned directories.
 func (s *Server) fetchCluster(ctx context.Context, m postgres.Method, ownConfig bool,
 	progress func(postgres.Progress)) (outsideDirs, error) {
 	var recovery map[string]string
@@ -66,7 +65,7 @@ func (s *Server) fetchCluster(ctx context.Context, m postgres.Method, ownConfig 
 	return outside, err
 }
 
-// recoverCluster makes a new cluster of the backup in the data directory.
+// recoverCluster turns the backup in the data directory into a new cluster.
 func (s *Server) recoverCluster(ctx context.Context, m postgres.Method, ownConfig bool,
 	recovery map[string]string) error {
 	c, err := s.controlOf(s.cfg.DataDir)
@@ -81,7 +80,7 @@ func (s *Server) recoverCluster(ctx context.Context, m postgres.Method, ownConfi
 	if err := errors.Join(keepOthersOut(s.cfg.DataDir), s.restoreConfigs()); err != nil {
 		return err
 	}
-	// What was set with ALTER SYSTEM does not count meanwhile: it may ask for what this machine has not got.
+	// Disable ALTER SYSTEM settings during recovery: they may require resources that this machine lacks.
 	set := altered(s.cfg.DataDir)
 	maps.DeleteFunc(set, func(name, _ string) bool {
 		return isRecoveryParameter(name) || other && strings.HasPrefix(name, "archive_")
@@ -104,7 +103,7 @@ func (s *Server) recoverCluster(ctx context.Context, m postgres.Method, ownConfi
 	if _, err := writeFile(auto, []byte(autoConf(set)), s.fileMode()); err != nil {
 		return err
 	}
-	// The dynamic configuration is the new cluster's, and nothing of this server's ran with the old settings.
+	// The new cluster has its own dynamic configuration, and this server never ran with the old settings.
 	for _, name := range []string{"patroni.dynamic.json", "postmaster.opts"} {
 		if err := removeFile(s.data(name)); err != nil {
 			return err
@@ -117,14 +116,14 @@ func (s *Server) recoverCluster(ctx context.Context, m postgres.Method, ownConfi
 	}
 	hba := filepath.Join(s.cfg.ConfigDir, "pg_hba.conf")
 	if !exists(hba) {
-		return nil // the settings have to have it
+		return nil // the settings must provide pg_hba
 	}
 	return appendLines(hba, s.cfg.BootstrapHBA...)
 }
 
-// ownAccessFiles makes pg_hba.conf and pg_ident.conf as the backup has them those of the new cluster: what is in force
-// when its settings have no lines. Left as a generated file, another one would count, from before the original's
-// settings had lines, and not what is appended here.
+// ownAccessFiles makes the backup's pg_hba.conf and pg_ident.conf the new cluster's originals, which apply when the
+// settings define no lines. If they stayed marked as generated, the source cluster's older originals would apply
+// instead, without the lines appended here.
 func (s *Server) ownAccessFiles() error {
 	for _, name := range []string{"pg_hba.conf", "pg_ident.conf"} {
 		path := filepath.Join(s.cfg.ConfigDir, name)
@@ -134,7 +133,7 @@ func (s *Server) ownAccessFiles() error {
 		}
 		content, err := os.ReadFile(path)
 		if err != nil || !isGenerated(string(content)) {
-			continue // it is there as it was written, or the settings have to have it
+			continue // it is user-written, or the settings must provide it
 		}
 		lines := slices.DeleteFunc(strings.SplitAfter(string(content), "\n"), func(line string) bool {
 			return strings.HasPrefix(line, "#")
@@ -146,8 +145,7 @@ func (s *Server) ownAccessFiles() error {
 	return nil
 }
 
-// storedBackup has pgBackRest put a backup into the data directory, and says with which parameters its recovery is to
-// go.
+// storedBackup restores a pgBackRest backup into the data directory and returns its recovery parameters.
 func (s *Server) storedBackup(ctx context.Context, m postgres.Method,
 	progress func(postgres.Progress)) (map[string]string, outsideDirs, error) {
 	b, err := backRestOf(m)
@@ -168,13 +166,13 @@ func (s *Server) storedBackup(ctx context.Context, m postgres.Method,
 	if err != nil {
 		return nil, nil, err
 	}
-	last.Label = "" // pgBackRest chooses by the target
+	last.Label = "" // pgBackRest selects the backup by the recovery target
 	b.recovery["restore_command"] = b.restoreCommand(s.cfg.DataDir)
 	return b.recovery, outside, s.restoreBackup(ctx, b, last, s.cfg.DataDir, outside, progress, b.target()...)
 }
 
-// scriptedBackup has a script put a backup into the data directory, and says how its recovery is to go: with the
-// parameters, or, when they are nil, with what WAL it brought (reference section 5.3).
+// scriptedBackup runs a custom bootstrap script and returns the recovery parameters. Nil means that only the WAL in the
+// backup is replayed.
 func (s *Server) scriptedBackup(ctx context.Context, m postgres.Method) (map[string]string, error) {
 	given := maps.Clone(m.Section)
 	for _, name := range []string{"command", "no_params", "keep_existing_recovery_conf", "recovery_conf", "scope",
@@ -207,9 +205,9 @@ func (s *Server) scriptedBackup(ctx context.Context, m postgres.Method) (map[str
 	return nil, nil
 }
 
-// isAnother reports whether the restored data is to be a cluster of its own, and no longer the one that it was taken
-// from: that may live on, with an archive that it alone may write into. A script may also bring a cluster back that was
-// lost, which its data shows by the same name.
+// isAnother reports whether the restored data must get a new identity. The original cluster may still be running, and
+// only it may write to its archive. A script may instead be restoring a lost cluster, which is recognized by an
+// unchanged cluster_name.
 func (s *Server) isAnother(m postgres.Method) bool {
 	if m.Command() == "" {
 		return !m.Has("same_cluster")
@@ -228,9 +226,8 @@ func (s *Server) isAnother(m postgres.Method) bool {
 	return true
 }
 
-// otherCluster makes the data a cluster of its own: with a new system identifier, on timeline 1, without the original's
-// archive, slots and subscriptions. So no member of the original takes it for one of theirs, nor pgBackRest its WAL for
-// the original's.
+// otherCluster gives the data a new system identifier, resets it to timeline 1, and removes the original's slots and
+// archive settings. Neither the original's members nor pgBackRest can then mistake it for the original.
 func (s *Server) otherCluster(ctx context.Context, ownConfig bool) error {
 	path := s.data("global", "pg_control")
 	data, err := os.ReadFile(path)
@@ -245,7 +242,7 @@ func (s *Server) otherCluster(ctx context.Context, ownConfig bool) error {
 	if _, err := rand.Read(data[atSystemID : atSystemID+8]); err != nil {
 		return err
 	}
-	id := order.Uint64(data[atSystemID:])>>1 | 1<<62 // 19 digits, as they all have
+	id := order.Uint64(data[atSystemID:])>>1 | 1<<62 // 19 digits, like every system identifier
 	order.PutUint64(data[atSystemID:], id)
 	order.PutUint32(data[atTimeline:], 1)
 	order.PutUint32(data[atTimeline+4:], 1)
@@ -260,7 +257,7 @@ func (s *Server) otherCluster(ctx context.Context, ownConfig bool) error {
 	if err = errors.Join(err, removeContent(s.data("pg_replslot"))); err != nil {
 		return err
 	}
-	// The pages of the WAL carry the identifier, too.
+	// WAL pages contain the system identifier too.
 	reset := filepath.Join(filepath.Dir(s.programs["postgres"]), "pg_resetwal")
 	if _, err := s.run(ctx, tool{program: reset, args: []string{"-D", s.cfg.DataDir}}); err != nil {
 		return fmt.Errorf("a new system identifier: %w", err)

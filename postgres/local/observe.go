@@ -19,36 +19,36 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// lookTimeout bounds a look whose context has no earlier deadline.
+// lookTimeout bounds an observation whose context has no earlier deadline.
 const lookTimeout = 5 * time.Second
 
-// glanceWait is how long a glance waits for the server's answer before it looks at the files after all.
+// glanceWait is how long ObserveCached waits for the status query before it starts to read the files anyway.
 const glanceWait = 100 * time.Millisecond
 
-// looker is the kept connections, used by one look at a time.
+// looker holds the persistent connections. One observation uses them at a time.
 type looker struct {
-	archived wal.LSN         // postgres.Status.Archived when it was last known
-	turn     chan struct{}   // holds one value while a look is under way
-	life     context.Context // ends with close
+	archived wal.LSN         // the last known postgres.Status.Archived
+	turn     chan struct{}   // semaphore, held during an observation
+	life     context.Context // cancelled by close
 	end      context.CancelFunc
 	conn     *pgconn.PgConn
-	since    time.Duration // when it was opened
+	since    time.Duration // when conn was opened
 	repl     *pgconn.PgConn
-	text     []byte // the last answer to lookSQL
+	text     []byte // the last result of statusSQL
 	row      lookRow
 	line     lineMemory
 	history  pastMemory
 }
 
-// pastMemory is the history of the timeline last seen. It does not change while the server runs; a copy or a rewind may
-// bring another one of the same number (hazard B10).
+// pastMemory caches the history of the last observed timeline. It is valid only for one server start, because a clone
+// or rewind may bring a different timeline with the same number (hazard B10).
 type pastMemory struct {
 	started int64
 	past    wal.History
 }
 
-// lineMemory is the highest timeline that a replica was seen on since it was started. pg_control learns of a
-// new timeline only with the next restart point.
+// lineMemory caches the highest timeline observed on a replica since its start. pg_control records a new timeline only
+// at the next restartpoint.
 type lineMemory struct {
 	started  int64
 	timeline wal.Timeline
@@ -72,21 +72,21 @@ func (l *looker) drop() {
 	l.conn, l.repl = nil, nil
 }
 
-// Observe implements postgres.Controller. The look at the files and the one by SQL run side by side.
+// Observe implements postgres.Controller. It reads the files and runs the status query concurrently.
 func (s *Server) Observe(ctx context.Context) postgres.Status {
 	return s.lookAfter(s.observe(ctx, nil))
 }
 
-// Glance implements postgres.Controller: while the same server answers from the same timeline, its files are taken as
-// the last look saw them.
+// Glance implements postgres.Controller. It reuses the previous file data while the same server responds with the same
+// role and timeline.
 func (s *Server) Glance(ctx context.Context) postgres.Status {
 	return s.lookAfter(s.observe(ctx, s.known.Load()))
 }
 
-// lookAfter adds to a look what is known beside it.
+// lookAfter adds the state that is tracked between observations to st.
 func (s *Server) lookAfter(st postgres.Status) postgres.Status {
 	s.tend(st)
-	if st.Data == postgres.DataReady { // before that the cluster may still be about to make its users
+	if st.Data == postgres.DataReady { // until then, the users may not have been created
 		st.Problems = s.problems()
 	}
 	s.addConnectionProblems(&st)
@@ -100,13 +100,13 @@ func (s *Server) lookAfter(st postgres.Status) postgres.Status {
 	return st
 }
 
-// knownFiles is what the files held when a server answered.
+// knownFiles caches the file data from when the server last responded.
 type knownFiles struct {
 	seen filesSeen
 	of   life
 }
 
-// life is what a server is from its start, or its promotion, on.
+// life identifies the period since a server's start or promotion.
 type life struct {
 	started  time.Time
 	role     postgres.Role
@@ -125,7 +125,7 @@ func (s *Server) observe(ctx context.Context, known *knownFiles) postgres.Status
 	if known == nil {
 		look()
 	} else {
-		// while there is time: a server that hangs takes all of it
+		// Start reading early, because a hung server uses up the whole timeout.
 		late := time.AfterFunc(glanceWait, func() { look() })
 		defer late.Stop()
 	}
@@ -163,8 +163,8 @@ func (s *Server) observe(ctx context.Context, known *knownFiles) postgres.Status
 	return st
 }
 
-// sql asks the server, with one attempt to connect anew when the kept connection turns out to be dead. It
-// also returns the parameters in force that a standby must not have too low.
+// sql runs the status query, reconnecting once if the persistent connection is dead. It also returns the effective
+// values of standbyParameters.
 func (l *looker) sql(ctx context.Context, s *Server, st *postgres.Status) (inForce map[string]int, err error) {
 	if err := l.take(ctx); err != nil {
 		return nil, err
@@ -194,7 +194,7 @@ func (l *looker) sql(ctx context.Context, s *Server, st *postgres.Status) (inFor
 		return nil, err
 	}
 	if row.Segment != 0 {
-		// A folder that is slow to read does not make the server one that does not answer.
+		// A slow directory listing must not make the server appear unresponsive.
 		if at, err := s.archivedTo(ctx, st.Current, row.Segment); err == nil {
 			l.archived = at
 		} else if l.archived == 0 {
@@ -222,7 +222,7 @@ func (l *looker) sql(ctx context.Context, s *Server, st *postgres.Status) (inFor
 	return row.Standby, nil
 }
 
-// take waits until no look is under way. Whoever took the turn gives it back.
+// take acquires the semaphore. The caller must release it.
 func (l *looker) take(ctx context.Context) error {
 	select {
 	case l.turn <- struct{}{}:
@@ -232,13 +232,13 @@ func (l *looker) take(ctx context.Context) error {
 	}
 }
 
-// isRace reports whether the server was promoted between two parts of the statement.
+// isRace reports whether err indicates that the server was promoted during the status query.
 func isRace(err error) bool {
 	var pgErr *pgconn.PgError
 	return errors.As(err, &pgErr) && pgErr.Code == "55000"
 }
 
-// ask connects if need be, and runs the statement.
+// ask connects if necessary and runs the status query.
 func (l *looker) ask(ctx context.Context, s *Server) (lookRow, error) {
 	if l.conn == nil || l.conn.IsClosed() || s.isBarred() && s.cfg.Now()-l.since > wayInPause {
 		l.drop()
@@ -266,7 +266,7 @@ func (l *looker) ask(ctx context.Context, s *Server) (lookRow, error) {
 	}
 	text := result.Rows[0][0]
 	if bytes.Equal(text, l.text) {
-		return l.row, nil // a server that does nothing says the same again and again
+		return l.row, nil // an idle server returns the same result, so skip decoding
 	}
 	var row lookRow
 	if err := json.Unmarshal(text, &row); err != nil {
@@ -276,17 +276,17 @@ func (l *looker) ask(ctx context.Context, s *Server) (lookRow, error) {
 	return row, nil
 }
 
-// replicaTimeline finds the timeline of a replica that has no receiver. It is still the one that was seen last, unless
-// pg_wal has the history of a later one: a server keeps that there before it switches (readTimeLineHistory in
-// PostgreSQL's source). Otherwise the server knows it, and tells it over the replication protocol only. When that is
-// not possible, what was seen since the server's start counts.
+// replicaTimeline determines the timeline of a replica without a WAL receiver. The cached timeline is valid unless
+// pg_wal has a later history file, which the server stores before it switches (readTimeLineHistory in the PostgreSQL
+// source). Otherwise only the replication protocol reveals the timeline. If that fails, the highest timeline observed
+// since the server's start is used.
 func (l *looker) replicaTimeline(ctx context.Context, s *Server, st *postgres.Status) {
 	started := st.PostmasterStart.UnixMicro()
 	if l.line.started != started {
 		l.line = lineMemory{started: started}
 	}
 	if st.Timeline == 0 && l.line.timeline != 0 && noneLater(ctx, s.cfg.DataDir, l.line.timeline) {
-		st.Timeline = l.line.timeline // the usual case while a leader is sought: a session would cost a process then
+		st.Timeline = l.line.timeline // usual during a failover, when a new session is costly
 	}
 	if st.Timeline == 0 {
 		line, err := l.identify(ctx, s)
@@ -298,7 +298,7 @@ func (l *looker) replicaTimeline(ctx context.Context, s *Server, st *postgres.St
 	l.line.timeline = max(l.line.timeline, st.Timeline)
 }
 
-// noneLater reports whether pg_wal certainly has no history of a later timeline.
+// noneLater reports whether pg_wal definitely has no history file of a later timeline.
 func noneLater(ctx context.Context, dataDir string, than wal.Timeline) bool {
 	none, _ := beside(ctx, func() bool {
 		entries, err := os.ReadDir(filepath.Join(dataDir, "pg_wal"))
@@ -310,7 +310,7 @@ func noneLater(ctx context.Context, dataDir string, than wal.Timeline) bool {
 	return none
 }
 
-// beside reads files for a look, which leaves with its context when storage hangs.
+// beside runs read in a goroutine, so that the caller can return when ctx ends even if storage hangs.
 func beside[T any](ctx context.Context, read func() T) (found T, ok bool) {
 	done := make(chan T, 1)
 	go func() { done <- read() }()
@@ -337,8 +337,8 @@ func (l *looker) identify(ctx context.Context, s *Server) (wal.Timeline, error) 
 	return line.Position.Timeline, err
 }
 
-// pending fills in what waits for a restart, with the new values as the configuration files have them. PostgreSQL
-// counts a parameter on when it was taken out of the files again before any restart: that is left out.
+// pending fills in st.PendingRestart, with the new values from the configuration files. It omits parameters that were
+// removed again before a restart, which PostgreSQL still flags.
 func (l *looker) pending(ctx context.Context, names map[string]string, st *postgres.Status) error {
 	if len(names) == 0 {
 		return nil
@@ -357,8 +357,7 @@ func (l *looker) pending(ctx context.Context, names map[string]string, st *postg
 	}
 	st.PendingRestart = map[string]postgres.Change{}
 	for name, old := range names {
-		// A primary that was promoted does without its recovery parameters, and PostgreSQL counts those that were taken
-		// out of the file as changed (reference section 4.6: they are skipped).
+		// PostgreSQL flags the recovery parameters that were removed after a promotion. Patroni skips them too.
 		if isRecoveryParameter(name) || name == "hot_standby" {
 			continue
 		}
@@ -375,7 +374,7 @@ func (l *looker) pending(ctx context.Context, names map[string]string, st *postg
 	return nil
 }
 
-// historyOf reads the history of the timeline of a server, once for each start of it.
+// historyOf returns the history of a timeline. It reads the file once per server start.
 func (l *looker) historyOf(ctx context.Context, s *Server, started time.Time, tip wal.Timeline) wal.History {
 	if tip == 0 || l.take(ctx) != nil {
 		return wal.History{}

@@ -14,8 +14,8 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// outsideDir is a folder outside the data directory that belongs to it: a tablespace, or pg_wal with the option waldir
-// (hazard D8). A copy is built beside it and changes places with it at the end, like the data directory itself.
+// outsideDir is a directory outside the data directory that belongs to it: a tablespace or an external pg_wal (hazard
+// D8). Like the data directory, its copy is staged next to it and swapped in at the end.
 type outsideDir struct {
 	at, new, old string
 	option       string
@@ -24,7 +24,7 @@ type outsideDir struct {
 
 type outsideDirs []outsideDir
 
-// outsideOf finds out which folders outside the data directory a base backup of the source will have.
+// outsideOf determines the external directories of a base backup of the source.
 func (s *Server) outsideOf(ctx context.Context, from postgres.Source) (outsideDirs, error) {
 	var dirs []outsideDir
 	if waldir := s.walDir(); waldir != "" {
@@ -61,7 +61,7 @@ func (o outsideDirs) replaces(option string) bool {
 	return slices.ContainsFunc(o, func(d outsideDir) bool { return strings.HasPrefix(option, d.option) })
 }
 
-// mapped is where the option tablespace-mapping puts a tablespace; empty: nowhere else.
+// mapped returns the location to which the option tablespace-mapping moves a tablespace, or "".
 func (s *Server) mapped(at string) string {
 	for _, option := range s.cfg.BasebackupOptions {
 		if to, ok := strings.CutPrefix(option, "--tablespace-mapping="+escapeEquals(at)+"="); ok {
@@ -71,7 +71,7 @@ func (s *Server) mapped(at string) string {
 	return ""
 }
 
-// planOutside says where the folders outside are built. A directory that is not empty is refused, unless the data
+// planOutside chooses the staging paths of the external directories. It rejects a non-empty directory, unless the data
 // directory uses it or it is a leftover of this member's data of the cluster systemID. Those are preserved.
 func (s *Server) planOutside(dirs []outsideDir, systemID string) (outsideDirs, error) {
 	plan := outsideDirs(dirs)
@@ -121,19 +121,19 @@ func (s *Server) tablespaces(ctx context.Context, from postgres.Source) (map[str
 	return locations, nil
 }
 
-// linkTargets are the folders outside that the present data directory uses.
+// linkTargets returns the external directories that the current data directory uses.
 func (s *Server) linkTargets() map[string]bool {
 	targets := map[string]bool{}
 	for _, to := range externalLinks(s.cfg.DataDir) {
 		targets[to] = true
-		if _, found := s.marked(markClone); found { // a swap stopped half-way: see swap
+		if _, found := s.marked(markClone); found { // a swap was interrupted; see swap
 			targets[strings.TrimSuffix(strings.TrimSuffix(to, ".old"), "/"+oldInside)] = true
 		}
 	}
 	return targets
 }
 
-// options are what pg_basebackup is told.
+// options returns the arguments for pg_basebackup.
 func (o outsideDirs) options() []string {
 	var args []string
 	for _, d := range o {
@@ -146,7 +146,7 @@ func (o outsideDirs) options() []string {
 	return args
 }
 
-// remove deletes what was built.
+// remove deletes the staging directories.
 func (o outsideDirs) remove() error {
 	var err error
 	for _, d := range o {
@@ -157,8 +157,8 @@ func (o outsideDirs) remove() error {
 	return err
 }
 
-// swap puts the new folders into place and points the links of both data directories to where their folders are then:
-// the copy in dir, and the one that is to be replaced. The caller has set a marker.
+// swap installs the staged directories and updates the links in both the new data directory dir and the one that it
+// replaces. The caller must have set a marker.
 func (o outsideDirs) swap(s *Server, dir string) error {
 	for _, d := range o {
 		err := d.swap(s)
@@ -178,13 +178,13 @@ func (o outsideDirs) swap(s *Server, dir string) error {
 	return nil
 }
 
-// swap puts the new folder into place, and the old one aside.
+// swap installs the staged directory and preserves the old one.
 func (d outsideDir) swap(s *Server) error {
 	if isInside(d.new) { // it cannot be renamed
 		return swapInside(d.at, func() error { return nil })
 	}
 	gone := d.old
-	if s.linkTargets()[d.old] { // an earlier swap stopped half-way: the data directory's own folder is aside already
+	if s.linkTargets()[d.old] { // an interrupted swap has already moved the original directory
 		gone = d.at
 	}
 	if err := os.RemoveAll(gone); err != nil {
@@ -201,7 +201,7 @@ func (d outsideDir) swap(s *Server) error {
 	return syncDir(filepath.Dir(d.at))
 }
 
-// relink points the links of a data directory that lead to one folder to another.
+// relink redirects the links in dataDir that point to from, so that they point to to.
 func relink(dataDir, from, to string) error {
 	links, err := filepath.Glob(filepath.Join(globEscape(dataDir), "pg_tblspc", "*"))
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// isRecoveryParameter reports whether a name belongs to the recovery section: it is written for replicas only, and
-// removed from postgresql.auto.conf (reference section 7).
+// isRecoveryParameter reports whether name is a recovery parameter. As in Patroni, these are written only for replicas
+// and are removed from postgresql.auto.conf.
 func isRecoveryParameter(name string) bool {
 	switch name {
 	case "archive_cleanup_command", "promote_trigger_file", "trigger_file", "standby_mode", "recovery_end_command",
@@ -25,9 +25,9 @@ func isRecoveryParameter(name string) bool {
 	return false
 }
 
-// serverParameters makes the parameters of postgresql.conf from the settings: names in lower case, the protected ones
-// checked and filled in, recovery parameters moved to recovery, and what this program sets itself left out. What cannot
-// be used is refused.
+// serverParameters derives the parameters of postgresql.conf from the settings. It lowercases names, validates and
+// defaults the protected parameters, separates the recovery parameters, and drops those that pgregent sets itself.
+// Invalid parameters are returned in refused.
 func (s *Server) serverParameters(settings postgres.Settings) (parameters, recovery map[string]string,
 	refused []refusal) {
 	parameters, recovery = map[string]string{}, map[string]string{}
@@ -82,8 +82,8 @@ func (s *Server) serverParameters(settings postgres.Settings) (parameters, recov
 	return parameters, recovery, refused
 }
 
-// cutsOffReplicas says which time-out ends every stream again and again. PostgreSQL takes it: who writes 60 there means
-// seconds as a rule, and gets milliseconds.
+// cutsOffReplicas returns a reason if a replication timeout is so short that it would keep disconnecting replicas.
+// PostgreSQL accepts such values, and a user who writes 60 usually means seconds but gets milliseconds.
 func cutsOffReplicas(p parts) string {
 	for _, name := range []string{"wal_sender_timeout", "wal_receiver_timeout"} {
 		found := milliseconds.FindStringSubmatch(p.setting(name))
@@ -102,15 +102,15 @@ const leastStreamTimeout = 1000
 
 var milliseconds = regexp.MustCompile(`^\s*([\d.]+)\s*(?:ms)?\s*$`)
 
-// standbyParameters are the parameters that a standby must not have lower than the primary whose WAL it replays, in the
-// order of pg_control.
+// standbyParameters returns the parameters that must be at least as high on a standby as on its primary, in pg_control
+// order.
 func standbyParameters() []string {
 	return []string{"max_connections", "max_worker_processes", "max_wal_senders", "max_prepared_transactions",
 		"max_locks_per_transaction"}
 }
 
-// raised adds to what waits for a restart the parameters that this server was started with, because pg_control demanded
-// it, above what its configuration says: PostgreSQL itself would tell so only after the next reload.
+// raised adds to pending the parameters that were raised above their configured values at start because pg_control
+// required it. PostgreSQL would flag them only after the next reload.
 func raised(pending map[string]postgres.Change, inForce map[string]int,
 	parameters map[string]string) map[string]postgres.Change {
 	for name, have := range inForce {
@@ -126,8 +126,8 @@ func raised(pending map[string]postgres.Change, inForce map[string]int,
 	return pending
 }
 
-// tooLow says which parameter of a standby is lower than pg_control has it from the primary: PostgreSQL pauses the
-// replay and goes on only after a restart.
+// tooLow describes a standby parameter that is lower than the primary's value in pg_control, or returns "". PostgreSQL
+// pauses replay in that case until it is restarted.
 func tooLow(inForce, control map[string]int) string {
 	for _, name := range slices.Sorted(maps.Keys(inForce)) {
 		if need := control[name]; inForce[name] < need {
@@ -137,14 +137,14 @@ func tooLow(inForce, control map[string]int) string {
 	return ""
 }
 
-// isParameterName reports whether a name can be one, custom ones with their prefix included. It goes into
-// postgresql.conf as it is: a line break in it would smuggle in other parameters, past whoever checked this one.
+// isParameterName reports whether name is a syntactically valid parameter name, including custom ones. Names are
+// written to postgresql.conf verbatim, so a newline could inject unvalidated parameters.
 func isParameterName(name string) bool { return parameterName.MatchString(name) }
 
 var parameterName = regexp.MustCompile(`^[a-z_][a-z0-9_.$]*$`)
 
-// raise raises parameters that a standby must not have lower than its primary had them: it would not start, or its
-// replay would pause (reference section 4.6). It works on a copy.
+// raise returns a copy of parameters, raised to the primary's values in control. With lower values a standby would fail
+// to start or pause replay.
 func raise(parameters map[string]string, control map[string]int) map[string]string {
 	out := maps.Clone(parameters)
 	for name, need := range control {

@@ -10,28 +10,28 @@ import (
 	"strings"
 )
 
-// parts is everything that a server reads when it starts, in the pieces in which it can be wrong: each parameter by its
-// name, and the rest under a name with a prefix. Upstream and password file are left out: this program makes them, and
-// they change with each failover.
+// parts is a server's configuration, split into items that can be accepted or rejected individually. A parameter is
+// keyed by its name, and other items by a prefixed name. The upstream and the password file are excluded, because
+// pgregent generates them and they change with every failover.
 type parts map[string]string
 
-// Prefixes of parts, and the parts that are whole files.
+// Key prefixes, and the keys of items that are whole files.
 const (
-	partRecovery = "recovery:" // a parameter of the recovery section, by its name
-	partAltered  = "altered:"  // a line of postgresql.auto.conf, by the name of its parameter
-	partBase     = "file:base" // the operator's file that postgresql.conf includes
+	partRecovery = "recovery:" // followed by the name of a recovery parameter
+	partAltered  = "altered:"  // followed by the name of a parameter in postgresql.auto.conf
+	partBase     = "file:base" // the user's file that postgresql.conf includes
 	partHBA      = "file:hba"
 	partIdent    = "file:ident"
 )
 
-// digest is the same for the same parts.
+// digest returns a hash of the configuration.
 func (p parts) digest() string {
-	text, _ := json.Marshal(p) // keys are sorted; texts have no way to fail
+	text, _ := json.Marshal(p) // sorts the keys and cannot fail for strings
 	sum := sha256.Sum256(text)
 	return hex.EncodeToString(sum[:])
 }
 
-// differ lists the parts that are not the same in both, the absent ones included, in the order in which they are tried.
+// differ returns the sorted keys whose values differ or that exist in only one of p and q.
 func (p parts) differ(q parts) []string {
 	all := parts{}
 	maps.Copy(all, p)
@@ -44,7 +44,7 @@ func (p parts) differ(q parts) []string {
 	return slices.Sorted(maps.Keys(all))
 }
 
-// taking is p with the named parts as they are in q.
+// taking returns a copy of p in which the named items have their values from q.
 func (p parts) taking(q parts, names ...string) parts {
 	out := maps.Clone(p)
 	for _, name := range names {
@@ -57,7 +57,7 @@ func (p parts) taking(q parts, names ...string) parts {
 	return out
 }
 
-// below are the parts with a prefix, without it.
+// below returns the items whose keys have the prefix, with the prefix removed.
 func (p parts) below(prefix string) map[string]string {
 	out := map[string]string{}
 	for name, value := range p {
@@ -68,21 +68,21 @@ func (p parts) below(prefix string) map[string]string {
 	return out
 }
 
-// asPrimary is without the recovery section.
+// asPrimary returns a copy without the recovery parameters.
 func (p parts) asPrimary() parts {
 	out := maps.Clone(p)
 	maps.DeleteFunc(out, func(name, _ string) bool { return strings.HasPrefix(name, partRecovery) })
 	return out
 }
 
-// parameters are those of postgresql.conf outside of its recovery section.
+// parameters returns the parameters of postgresql.conf other than the recovery parameters.
 func (p parts) parameters() map[string]string {
 	out := maps.Clone(p)
 	maps.DeleteFunc(out, func(name, _ string) bool { return strings.Contains(name, ":") })
 	return out
 }
 
-// setting is the value of a parameter. What ALTER SYSTEM says comes first.
+// setting returns the value of a parameter. ALTER SYSTEM takes precedence.
 func (p parts) setting(name string) string {
 	if value, altered := p[partAltered+name]; altered {
 		return unquoteConf(value)
@@ -90,19 +90,20 @@ func (p parts) setting(name string) string {
 	return p[name]
 }
 
-// refusal is one part that is not used as it was asked for.
+// refusal is a rejected configuration item.
 type refusal struct {
 	Part   string `json:"part"`
 	Reason string `json:"reason"`
 }
 
-// trial says why a server would not do with the parts; empty: it would. An error says that it could not be found out.
+// trial tests a configuration. It returns the reason for a rejection, or "". An error means that the test could not be
+// run.
 type trial func(context.Context, parts) (reason string, err error)
 
-// sift finds as much of wanted as passes the trial; of the rest it takes what last has. PostgreSQL does not always name
-// what it does not like, so the culprits are found by halving what differs from last, which passes. The parts that the
-// reason mentions are looked at first. When last does not pass either, what is wrong is none of these parts: ok is
-// false, and the only refusal has the reason.
+// sift returns as much of wanted as passes the test, reverting rejected items to their values in last. PostgreSQL does
+// not always name the offending setting, so sift bisects the differences from last, starting with the items that the
+// error message mentions. If last fails too, the cause lies elsewhere: ok is false, and the only element of refused
+// holds the reason.
 func sift(ctx context.Context, last, wanted parts, passes trial) (usable parts, refused []refusal, ok bool, err error) {
 	known := map[string]string{}
 	try := func(p parts) string {
@@ -124,13 +125,13 @@ func sift(ctx context.Context, last, wanted parts, passes trial) (usable parts, 
 		named := mentioned(changes, usable, reason)
 		if len(named) == 1 {
 			without := usable.taking(last, named[0])
-			if next := try(without); next != reason { // it was that one, whatever else there may be
+			if next := try(without); next != reason { // it was a culprit, though there may be more
 				refused, usable, reason = append(refused, refusal{named[0], reason}), without, next
 				continue
 			}
 		}
 		changes = append(slices.DeleteFunc(changes, func(n string) bool { return slices.Contains(named, n) }), named...)
-		good, bad, why := 0, len(changes), reason // so many changes pass, and so many do not
+		good, bad, why := 0, len(changes), reason // the first good changes pass; the first bad changes fail
 		for next := bad - max(len(named), 1); bad-good > 1 && err == nil; next = (good + bad) / 2 {
 			if next <= good {
 				next = good + 1
@@ -149,7 +150,7 @@ func sift(ctx context.Context, last, wanted parts, passes trial) (usable parts, 
 	return usable, refused, err == nil, err
 }
 
-// mentioned are the changes that a message speaks of, by their names or their values.
+// mentioned returns the changed items whose name or value appears in message.
 func mentioned(changes []string, p parts, message string) []string {
 	var found []string
 	for _, name := range changes {

@@ -16,18 +16,18 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// backRest is what the configuration says of a repository of pgBackRest (`postgresql.pgbackrest`, and
-// `bootstrap.pgbackrest` for a new cluster). The rest is in pgBackRest's own file.
+// backRest holds the settings of the pgbackrest method (`postgresql.pgbackrest`, or `bootstrap.pgbackrest` for a new
+// cluster). Everything else is in pgBackRest's own configuration file.
 type backRest struct {
 	stanza  string
-	config  string   // its configuration file; empty: where it looks itself
-	repo    string   // its number; empty: pgBackRest chooses
-	options []string // of the restore
-	// recovery is where a new cluster's ends; empty: with the archive.
+	config  string   // configuration file; empty: pgBackRest's default
+	repo    string   // repository number; empty: pgBackRest chooses
+	options []string // options of the restore command
+	// recovery holds the recovery target of a new cluster. If it is empty, the whole archive is replayed.
 	recovery map[string]string
 }
 
-// backRestOf reads the section.
+// backRestOf parses the method's section.
 func backRestOf(m postgres.Method) (backRest, error) {
 	b := backRest{recovery: map[string]string{}}
 	for _, name := range slices.Sorted(maps.Keys(m.Section)) {
@@ -56,13 +56,13 @@ func backRestOf(m postgres.Method) (backRest, error) {
 	ends := slices.DeleteFunc([]string{"target_lsn", "target_name", "target_time"}, func(name string) bool {
 		return b.recovery["recovery_"+name] == ""
 	})
-	if len(ends) > 1 { // PostgreSQL would say so when all is restored
+	if len(ends) > 1 { // PostgreSQL would report this only after the restore
 		return b, fmt.Errorf("%s: a recovery has one end, leave out all but one", strings.Join(ends, " and "))
 	}
 	return b, nil
 }
 
-// args are a command's, with what says where the repository is.
+// args returns the arguments for a pgBackRest command, including those that select the repository.
 func (b backRest) args(command string, more ...string) []string {
 	args := []string{"--stanza=" + b.stanza}
 	if b.config != "" {
@@ -72,7 +72,7 @@ func (b backRest) args(command string, more ...string) []string {
 		args = append(args, "--repo="+b.repo)
 	}
 	for _, option := range b.options {
-		placed := strings.HasPrefix(option, "--tablespace-map") // by tablespacesOf
+		placed := strings.HasPrefix(option, "--tablespace-map") // handled by tablespacesOf
 		if command == "restore" && !placed || strings.HasPrefix(option, "--repo") {
 			args = append(args, option)
 		}
@@ -80,7 +80,8 @@ func (b backRest) args(command string, more ...string) []string {
 	return append(append(args, more...), command)
 }
 
-// target has pgBackRest choose the newest backup from before the end of the recovery. By a name it cannot.
+// target returns the options that select the newest backup before the recovery target. pgBackRest cannot do that for a
+// named restore point.
 func (b backRest) target() []string {
 	for _, kind := range []string{"time", "lsn"} {
 		if at := b.recovery["recovery_target_"+kind]; at != "" {
@@ -90,7 +91,7 @@ func (b backRest) target() []string {
 	return []string{"--type=none"}
 }
 
-// restoreCommand gets WAL from the archive.
+// restoreCommand returns the restore_command for the repository.
 func (b backRest) restoreCommand(dataDir string) string {
 	var quoted []string
 	for _, arg := range b.args("archive-get", "--pg1-path="+dataDir) {
@@ -99,7 +100,7 @@ func (b backRest) restoreCommand(dataDir string) string {
 	return "pgbackrest " + strings.Join(quoted, " ") + ` %f "%p"`
 }
 
-// plainWord needs no quotes in a shell.
+// plainWord matches words that need no shell quoting.
 var plainWord = regexp.MustCompile(`^[A-Za-z0-9_./:=,@+-]+$`)
 
 func quoteShell(word string) string {
@@ -109,7 +110,7 @@ func quoteShell(word string) string {
 	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }
 
-// backup is one in the repository, as far as it counts here (pgbackrest info --output=json).
+// backup holds the relevant fields of a backup in the output of pgbackrest info --output=json.
 type backup struct {
 	Label    string `json:"label"`
 	Damaged  bool   `json:"error"`
@@ -127,7 +128,7 @@ type backup struct {
 	systemID string
 }
 
-// info asks for the backups of the stanza, oldest first; with a label for that one, with its tablespaces.
+// info lists the stanza's backups, oldest first. Given a label, it returns that backup with its tablespaces.
 func (b backRest) info(ctx context.Context, s *Server, label string) ([]backup, error) {
 	args := []string{"--output=json"}
 	if label != "" {
@@ -165,7 +166,7 @@ func (b backRest) info(ctx context.Context, s *Server, label string) ([]backup, 
 	return stanza.Backups, nil
 }
 
-// last is the newest backup that can be used, or the one that the option set names.
+// last returns the newest usable backup, or the one named by the option set.
 func (b backRest) last(ctx context.Context, s *Server) (backup, error) {
 	all, err := b.info(ctx, s, "")
 	if err != nil {
@@ -175,7 +176,7 @@ func (b backRest) last(ctx context.Context, s *Server) (backup, error) {
 	for _, one := range slices.Backward(all) {
 		if !one.Damaged && (wanted == "" || wanted == one.Label) {
 			b.repo = strconv.Itoa(one.Database.Repo)
-			set, err := b.info(ctx, s, one.Label) // only then are there the tablespaces
+			set, err := b.info(ctx, s, one.Label) // only this form lists the tablespaces
 			if err == nil && len(set) > 0 {
 				one.Tablespaces = set[0].Tablespaces
 			}
@@ -185,8 +186,8 @@ func (b backRest) last(ctx context.Context, s *Server) (backup, error) {
 	return backup{}, fmt.Errorf("the stanza %s has no backup that can be used", b.stanza)
 }
 
-// roomForBackup says whether there is room for a backup. How much of one belongs to tablespaces, which are elsewhere,
-// pgBackRest does not say.
+// roomForBackup checks the free space for a backup. It skips backups with tablespaces, because pgBackRest does not
+// report how much of the size is theirs.
 func (s *Server) roomForBackup(b backup) error {
 	if len(b.Tablespaces) > 0 {
 		return nil
@@ -194,8 +195,8 @@ func (s *Server) roomForBackup(b backup) error {
 	return s.roomFor(b.Info.Size, "the backup "+b.Label)
 }
 
-// fromBackRest restores the newest backup into dir, as a replica's. What the leader has written since comes from the
-// archive and from the leader, which gives nothing else.
+// fromBackRest restores the newest backup into dir for a replica. The leader supplies only the WAL that the archive
+// lacks.
 func (s *Server) fromBackRest(ctx context.Context, m postgres.Method, from postgres.Source, dir string,
 	progress func(postgres.Progress)) (outsideDirs, error) {
 	b, err := backRestOf(m)
@@ -233,7 +234,7 @@ func (s *Server) fromBackRest(ctx context.Context, m postgres.Method, from postg
 	return outside, err
 }
 
-// tablespacesOf are the folders that a backup's tablespaces come to.
+// tablespacesOf returns the target directories of a backup's tablespaces.
 func (s *Server) tablespacesOf(b backRest, last backup) (spaces []outsideDir) {
 	all := optionValue(b.options, "tablespace-map-all")
 	for _, t := range last.Tablespaces {
@@ -248,7 +249,7 @@ func (s *Server) tablespacesOf(b backRest, last backup) (spaces []outsideDir) {
 	return spaces
 }
 
-// restoreBackup runs pgbackrest, which checks each file by its checksum.
+// restoreBackup runs pgbackrest restore, which verifies the checksum of each file.
 func (s *Server) restoreBackup(ctx context.Context, b backRest, last backup, dir string, outside outsideDirs,
 	progress func(postgres.Progress), more ...string) error {
 	more = append(more, "--pg1-path="+dir, "--log-level-console=off", "--log-level-stderr=detail")
@@ -276,7 +277,7 @@ func (s *Server) restoreBackup(ctx context.Context, b backRest, last backup, dir
 	return noSpace(err, dir)
 }
 
-// moveWAL puts pg_wal where the option waldir has it.
+// moveWAL moves pg_wal to the external WAL directory, if there is one.
 func (o outsideDirs) moveWAL(dir string) error {
 	for _, d := range o {
 		if d.option != "" {

@@ -15,13 +15,13 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// postmasterPID is what postmaster.pid says (PostgreSQL source, miscadmin.h).
+// postmasterPID holds the contents of postmaster.pid (miscadmin.h in the PostgreSQL source).
 type postmasterPID struct {
 	pid    int
 	status string // "starting", "ready", "standby", "stopping"; empty until it is first written
 }
 
-// errPIDGarbage says that postmaster.pid is there and names no process.
+// errPIDGarbage reports that postmaster.pid exists but contains no valid PID.
 var errPIDGarbage = errors.New("postmaster.pid names no process")
 
 // readPID reads postmaster.pid. A missing file is a zero value, not an error.
@@ -60,9 +60,8 @@ func readInnerPID(dataDir string) (postmasterPID, error) {
 	return p, nil
 }
 
-// namespaced is the process of a data directory that is the first one of a PID namespace, as this process sees it, or
-// 0. A postmaster in a namespace of its own (an optional rung of the fence, docs/safety.md) writes 1 into
-// postmaster.pid.
+// namespaced returns the host PID of the process that works in dataDir as PID 1 of a PID namespace, or 0. A postmaster
+// in its own namespace (an optional fencing mechanism, see docs/safety.md) writes 1 to postmaster.pid.
 func namespaced(dataDir string) int {
 	files, _ := filepath.Glob("/proc/[0-9]*/status")
 	for _, file := range files {
@@ -80,7 +79,7 @@ func namespaced(dataDir string) int {
 	return 0
 }
 
-// isPostmaster finds out whether pid is a live PostgreSQL process of this data directory: a postmaster works in it.
+// isPostmaster reports whether pid is a live PostgreSQL process whose working directory is dataDir.
 func isPostmaster(pid int, dataDir string) bool {
 	proc := "/proc/" + strconv.Itoa(pid)
 	stat, err := os.ReadFile(proc + "/stat")
@@ -90,14 +89,14 @@ func isPostmaster(pid int, dataDir string) bool {
 	if sameFile(proc+"/cwd", dataDir) {
 		return true
 	}
-	// A server with more capabilities than ours, or of another user, does not let us see where it works. Unknown is not
-	// false: it is taken for the one that the lock file means, because nothing may be done beside a running server.
+	// The working directory of a process with more capabilities, or of another user, is hidden. Assume that it is the
+	// postmaster, because modifying the files of a running server is unsafe.
 	_, err = os.Readlink(proc + "/cwd")
 	return errors.Is(err, fs.ErrPermission) &&
 		strings.HasPrefix(string(stat[bytes.IndexByte(stat, '(')+1:]), "postgres")
 }
 
-// isGone reports whether a process has certainly ended.
+// isGone reports whether a process has definitely exited.
 func isGone(pid int) bool {
 	if errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) {
 		return true
@@ -106,13 +105,13 @@ func isGone(pid int) bool {
 	return isZombie(stat)
 }
 
-// isZombie reads /proc/PID/stat: pid (comm) state ...; comm may hold anything, so the last bracket counts.
+// isZombie parses /proc/PID/stat: pid (comm) state ... The last parenthesis ends comm, which may contain anything.
 func isZombie(stat []byte) bool {
 	i := bytes.LastIndexByte(stat, ')')
 	return i >= 0 && i+2 < len(stat) && (stat[i+2] == 'Z' || stat[i+2] == 'X')
 }
 
-// sameFile reports whether two paths lead to one file or folder, whatever links are on the way.
+// sameFile reports whether two paths resolve to the same file or directory.
 func sameFile(a, b string) bool {
 	one, err1 := os.Stat(a)
 	other, err2 := os.Stat(b)

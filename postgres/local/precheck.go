@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// CheckClone implements postgres.Controller. One method that can work is enough.
+// CheckClone implements postgres.Controller. It succeeds if at least one method passes its checks.
 func (s *Server) CheckClone(ctx context.Context, from postgres.Source) error {
 	if err := s.checkCopy(ctx, from); err != nil {
 		return err
@@ -31,7 +31,7 @@ func (s *Server) CheckClone(ctx context.Context, from postgres.Source) error {
 	return errors.Join(all...)
 }
 
-// checkCopy looks at what every method needs: the right source, and folders that can be written.
+// checkCopy checks what every method needs: a matching source and writable directories.
 func (s *Server) checkCopy(ctx context.Context, from postgres.Source) error {
 	if from.Host != "" {
 		if err := s.checkSource(ctx, from); err != nil {
@@ -50,7 +50,7 @@ func (s *Server) checkCopy(ctx context.Context, from postgres.Source) error {
 	return nil
 }
 
-// checkMethod looks at what one method needs. pgBackRest knows itself how large its backup is; see fromBackRest.
+// checkMethod checks what one method needs. The space for pgBackRest is checked in fromBackRest.
 func (s *Server) checkMethod(ctx context.Context, m postgres.Method, from postgres.Source) error {
 	if m.Command() != "" {
 		if err := s.checkScript(m); err != nil || m.Has("keep_data") {
@@ -75,7 +75,7 @@ func (s *Server) checkMethod(ctx context.Context, m postgres.Method, from postgr
 	return s.checkSpace(ctx, from)
 }
 
-// existing is the folder, or the closest one above it that is there.
+// existing returns dir or its nearest existing ancestor.
 func existing(dir string) string {
 	for !exists(dir) && dir != "/" {
 		dir = filepath.Dir(dir)
@@ -83,8 +83,8 @@ func existing(dir string) string {
 	return dir
 }
 
-// checkSpace compares what the source holds in its data directory with what is free here. A source that does not tell
-// its size is no reason to refuse.
+// checkSpace compares the size of the source's data directory with the local free space. It succeeds if the size cannot
+// be queried.
 func (s *Server) checkSpace(ctx context.Context, from postgres.Source) error {
 	if from.Host == "" {
 		return nil
@@ -105,7 +105,7 @@ func (s *Server) checkSpace(ctx context.Context, from postgres.Source) error {
 	return s.roomFor(need, "a copy of "+from.Name)
 }
 
-// roomFor says whether there is room for a new data directory. What an earlier copy takes goes first.
+// roomFor checks the free space for a new data directory. An earlier copy counts as free, since it is deleted first.
 func (s *Server) roomFor(need uint64, what string) error {
 	place := filepath.Dir(s.cfg.DataDir)
 	if fixed(s.cfg.DataDir) {
@@ -122,7 +122,7 @@ func (s *Server) roomFor(need uint64, what string) error {
 	return nil
 }
 
-// File systems that may compress: how much fits there nobody can say before.
+// File systems that may compress data, which makes their capacity unpredictable.
 const (
 	zfsMagic   = 0x2fc12fc1
 	btrfsMagic = 0x9123683e
@@ -139,7 +139,7 @@ func freeSpace(dir string) (uint64, error) {
 	return st.Bavail * uint64(st.Bsize), nil // its type differs between systems
 }
 
-// sizeOf is how much a folder holds, as far as it can be read.
+// sizeOf returns the total size of the readable files under dir.
 func sizeOf(dir string) uint64 {
 	var sum uint64
 	_ = filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {

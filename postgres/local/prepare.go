@@ -10,9 +10,9 @@ import (
 	"github.com/pgregent/pgregent/callbacks/exec"
 )
 
-// PrepareCluster implements postgres.Controller, in the order of reference section 5.3: the superuser's password, the
-// script of PostBootstrap, the replication user, and the rewind user with the four functions that pg_rewind calls. Each
-// step can be repeated. It returns when all of it is committed.
+// PrepareCluster implements postgres.Controller. In the same order as Patroni, it sets the superuser's password, runs
+// PostBootstrap, creates the replication user, and creates the rewind user with access to the four functions that
+// pg_rewind calls. Each step can be repeated. It returns when everything is committed.
 func (s *Server) PrepareCluster(ctx context.Context) (err error) {
 	defer wrap(&err, "prepare cluster")
 	conn, err := s.connectLocal(ctx, quietSession())
@@ -39,8 +39,8 @@ func (s *Server) PrepareCluster(ctx context.Context) (err error) {
 	return s.remember()
 }
 
-// quietSession are settings under which passwords do not get into the server's log or its list of running statements
-// (hazard E2). All of them may be set by a superuser only, when the session starts.
+// quietSession returns session settings that keep passwords out of the server log and pg_stat_activity (hazard E2).
+// They require a superuser and are passed at session start.
 func quietSession() map[string]string {
 	return map[string]string{
 		"log_statement": "none", "log_min_duration_statement": "-1", "log_min_duration_sample": "-1",
@@ -64,12 +64,12 @@ func (s *Server) setRole(ctx context.Context, conn *pgconn.PgConn, a Credentials
 	if a.Password != "" {
 		statement += " PASSWORD " + quoteLiteral(a.Password)
 	}
-	// Extensions that log statements have switches of their own; setting an unknown one of these does no harm.
+	// Extensions that log statements have their own settings. Setting them is harmless if they are not loaded.
 	return execute(ctx, conn, `BEGIN; SET LOCAL "pg_stat_statements.track_utility" = off; SET LOCAL "pgaudit.log" = 'none'; `+statement+`; COMMIT`)
 }
 
-// prepareRewindUser makes the user for pg_rewind and lets it call what pg_rewind calls. If it is the replication user
-// too, only the grants are added.
+// prepareRewindUser creates the rewind user and grants it the functions that pg_rewind calls. If it is also the
+// replication user, only the grants are added.
 func (s *Server) prepareRewindUser(ctx context.Context, conn *pgconn.PgConn) error {
 	if s.as(rewind).Username != s.as(replication).Username {
 		if err := s.setRole(ctx, conn, s.as(rewind), "LOGIN"); err != nil {

@@ -13,23 +13,21 @@ import (
 
 const (
 	promotePoll = 2 * time.Millisecond
-	// promoteAgain is how often the order is given until it is done. A startup process that takes it while it still
-	// looks for its receiver, which has just ended in every switchover, sleeps for wal_retrieve_retry_interval all the
-	// same, unless it is woken (WaitForWALToBecomeAvailable in PostgreSQL's source): half a second without a primary,
-	// in one of a few promotions.
+	// promoteAgain is the interval at which the promotion request is repeated. If the startup process gets it while
+	// checking on its WAL receiver, which has just exited in every switchover, it still sleeps for
+	// wal_retrieve_retry_interval unless woken (WaitForWALToBecomeAvailable in the PostgreSQL source). That would add
+	// half a second of downtime to some promotions.
 	promoteAgain = 10 * time.Millisecond
 	acceptPoll   = 10 * time.Millisecond
-	// acceptGrace is how long WaitAccepting waits for a postmaster that was never seen: one that was just started has
-	// not written postmaster.pid yet.
+	// acceptGrace is how long WaitAccepting waits for a newly started postmaster to write postmaster.pid.
 	acceptGrace = 5 * time.Second
 )
 
-// Promote implements postgres.Controller. Promoting a primary is no error and does nothing.
+// Promote implements postgres.Controller. It does nothing on a primary.
 //
-// It gives the order as pg_promote does, by a file and a signal, and reads what became of it from the files that the
-// server keeps: a session would cost the server a new process at the very moment when it is waited for, and a server
-// whose connections are all in use gives none. Once the order is given, only the server's end or that of ctx ends the
-// wait: it may come about.
+// Like pg_promote, it writes the promote file and sends a signal. It then polls the server's files instead of using
+// SQL, because a session would cost a new backend at a critical moment and may be refused by max_connections. Once
+// requested, the promotion can happen at any time, so Promote keeps waiting until the server exits or ctx ends.
 func (s *Server) Promote(ctx context.Context) (err error) {
 	defer wrap(&err, "promote")
 	pid, err := s.postmaster()
@@ -47,7 +45,7 @@ func (s *Server) Promote(ctx context.Context) (err error) {
 		return err
 	}
 	start := time.Now()
-	defer func() { _ = os.Remove(s.data("promote")) }() // the last order may have come when it was no longer needed
+	defer func() { _ = os.Remove(s.data("promote")) }() // the last request may have come after the promotion
 	if err := s.orderPromotion(ctx, pid); err != nil {
 		return err
 	}
@@ -68,8 +66,8 @@ func (s *Server) Promote(ctx context.Context) (err error) {
 	return nil
 }
 
-// orderPromotion writes the file and signals the postmaster. Storage that hung may have let the file through when the
-// process is another by now, or the promotion is no longer wanted.
+// orderPromotion writes the promote file and signals the postmaster. The write may hang, so it checks afterwards that
+// the promotion is still wanted and that pid is still the postmaster.
 func (s *Server) orderPromotion(ctx context.Context, pid int) error {
 	if err := os.WriteFile(s.data("promote"), nil, s.fileMode()); err != nil {
 		return err
@@ -83,8 +81,8 @@ func (s *Server) orderPromotion(ctx context.Context, pid int) error {
 	return syscall.Kill(pid, syscall.SIGUSR1)
 }
 
-// isPrimary reports whether the running server has left recovery: from then on it accepts writes. pg_control may still
-// be a copy of another primary's until the postmaster has said that it is past its start, as it does for a standby too.
+// isPrimary reports whether the running server has left recovery and accepts writes. Until the postmaster reports that
+// it has started, pg_control may still be a copy of another primary's.
 func (s *Server) isPrimary() bool {
 	if p, _ := readInnerPID(s.cfg.DataDir); p.status != "ready" && p.status != "standby" {
 		return false
@@ -93,7 +91,7 @@ func (s *Server) isPrimary() bool {
 	return err == nil && c.State == postgres.ControlInProduction
 }
 
-// pause waits for d, or less when ctx ends; then it returns why.
+// pause sleeps for d. If ctx ends first, it returns the cause.
 func pause(ctx context.Context, d time.Duration) error {
 	t := time.NewTimer(d)
 	defer t.Stop()
@@ -119,8 +117,8 @@ func (s *Server) Checkpoint(ctx context.Context) (err error) {
 	return err
 }
 
-// afterStart keeps what a later clone or an empty data directory will need: copies of the configuration files, and
-// which cluster this member holds. The server is up, so a failure is only logged.
+// afterStart records the working settings, copies the configuration files for later clones, and records the system
+// identifier. The server is running, so failures are only logged.
 func (s *Server) afterStart(ctx context.Context) {
 	s.hasStarted(ctx)
 	if err := s.saveConfigs(); err != nil {
@@ -131,9 +129,9 @@ func (s *Server) afterStart(ctx context.Context) {
 	}
 }
 
-// WaitAccepting implements postgres.Controller. It follows the state that the postmaster writes into postmaster.pid,
-// and connects only when that says that it would be let in, so that the server's log is not filled with refusals. After
-// it, the configuration files are copied to .backup (reference section 7).
+// WaitAccepting implements postgres.Controller. It polls the status in postmaster.pid and connects only when the server
+// is ready, to keep rejected connections out of the server log. On success it makes .backup copies of the configuration
+// files, as Patroni does.
 func (s *Server) WaitAccepting(ctx context.Context) error {
 	begin := time.Now()
 	seen := false
@@ -143,7 +141,7 @@ func (s *Server) WaitAccepting(ctx context.Context) error {
 		seen = seen || lives
 		if !lives && (seen || time.Since(begin) > acceptGrace) {
 			why := s.serverLog.ended()
-			if ctx.Err() == nil && !exists(s.data("postmaster.pid")) { // one that is killed leaves it
+			if ctx.Err() == nil && !exists(s.data("postmaster.pid")) { // a killed postmaster leaves the file behind
 				s.hasFailed(why)
 			}
 			if why != "" {

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// ranWith notes what the server has been seen to work with. What it only reads when it starts has not run before that.
+// ranWith records p as working. Unless the server was started with p, items that need a restart keep their old values.
 func (s *Server) ranWith(ctx context.Context, p parts, started bool) {
 	l := s.ledger
 	ran := p
@@ -23,7 +23,7 @@ func (s *Server) ranWith(ctx context.Context, p parts, started bool) {
 	s.saveLedger()
 }
 
-// hasStarted notes that the server runs with what was configured.
+// hasStarted records that the server started with the current configuration.
 func (s *Server) hasStarted(ctx context.Context) {
 	s.readLedger().forgive(func(d doom) bool { return d.Once })
 	if s.configured != nil && (s.ledger.Unproven || s.ledger.Failed || s.ledger.Ran == nil) {
@@ -33,12 +33,12 @@ func (s *Server) hasStarted(ctx context.Context) {
 	}
 }
 
-// hasFailed notes that the server ended by itself before it let anybody in. What is new since it last ran is suspected,
-// and left out from now on. When there is nothing new, or it does not start without that either, the settings are not
-// to blame; but a library or a certificate may be gone, so that they are all tried again.
+// hasFailed records that the server exited during startup. Every item that changed since its last successful run is
+// suspected and excluded from now on. If nothing changed, or the start fails without those items too, the settings are
+// not the cause. They are all tested again anyway, because a library or certificate may have disappeared.
 //
-// When the server's own words name a cause that comes and goes without any change of settings, the next start is made
-// with the same, and if that fails, too, what is new is left out only until the server runs.
+// If the log names a cause that is independent of the settings, the next start uses the same configuration. If that
+// fails too, the changed items are excluded only until the server runs.
 func (s *Server) hasFailed(why string) {
 	if s.configured == nil {
 		return
@@ -70,8 +70,7 @@ func (s *Server) hasFailed(why string) {
 	s.saveLedger()
 }
 
-// backIn is for a server that has started and does not let this program in: it gets the settings back with which it
-// did. It says whether that has helped.
+// backIn reverts the settings that lock the agent out of a newly started server. It reports whether that helped.
 func (s *Server) backIn(ctx context.Context) bool {
 	s.mu.Lock()
 	conf := s.configured

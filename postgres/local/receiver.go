@@ -12,9 +12,9 @@ import (
 
 // StopReceiving implements postgres.Controller.
 //
-// The startup process begins receivers, for where its own copy of the settings points. The postmaster tells it that the
-// files have changed before it takes a connection again, and it confirms a pause only after it has read them. So no
-// receiver for the old upstream is asked for after that; one that was asked for just before may still appear.
+// The startup process launches WAL receivers according to its own copy of the settings. The postmaster signals it about
+// a reload before accepting another connection, and it confirms a replay pause only after it has reloaded. After that
+// confirmation it requests no receiver for the old upstream, although one requested just before may still appear.
 func (s *Server) StopReceiving(ctx context.Context) (err error) {
 	defer wrap(&err, "stop receiving")
 	conn, err := s.afterReload(ctx)
@@ -49,9 +49,8 @@ func (s *Server) StopReceiving(ctx context.Context) (err error) {
 	return nil
 }
 
-// passPause has the startup process confirm a pause, and go on. It is one statement, so that the server goes on also
-// when this program is killed meanwhile, and whoever cancels it, as this program does when its time is over, does not
-// leave the replay paused: nobody would end that.
+// passPause pauses replay, waits for the startup process to confirm, and resumes. It is a single statement with an
+// exception handler, so that replay is never left paused if the agent is killed or the statement is cancelled.
 const passPause = `DO $$ BEGIN
 	IF pg_get_wal_replay_pause_state() <> 'not paused' THEN
 		RAISE EXCEPTION 'the replay is paused';
@@ -74,8 +73,7 @@ END $$`
 
 const receivers = `SELECT string_agg(pid::text, ' ') FROM pg_stat_activity WHERE backend_type = 'walreceiver'`
 
-// endReceivers does what the startup process does as soon as it needs more WAL, which may be later: it has what was
-// received to read first.
+// endReceivers terminates the WAL receivers. The startup process would do so only after replaying all received WAL.
 func endReceivers(pids string) error {
 	for text := range strings.FieldsSeq(pids) {
 		pid, err := strconv.Atoi(text)

@@ -18,31 +18,28 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// rehearsalLimit is how long one run of PostgreSQL may take that only says whether it would start. A library that hangs
-// when it is loaded would hang the server, too.
+// rehearsalLimit bounds one PostgreSQL invocation of a dry run. A library that hangs on load would hang the server too.
 const rehearsalLimit = 10 * time.Second
 
-// searchLimit is that of each further run when one has hung: which setting it is has to be found while somebody waits
-// for the change.
+// searchLimit bounds the invocations after one has hung, because a user is waiting while the culprit is bisected.
 const searchLimit = 3 * time.Second
 
-// rehearsal starts PostgreSQL with settings that are not in force yet, beside the data directory and the server that
-// runs there: in a folder that has nothing of a cluster but a copy of pg_control. There it reads and checks all that a
-// start would, loads the libraries and the certificates, and ends before it would touch data, which it has not got. It
-// never listens where anybody could reach it.
+// rehearsal tests a configuration by starting PostgreSQL in a scratch directory that contains only a copy of
+// pg_control. PostgreSQL validates the settings, loads libraries and certificates, and exits when it finds no data. It
+// never listens on a reachable address and does not affect the running server.
 type rehearsal struct {
 	s      *Server
 	role   postgres.Role
 	layout layout
 	dir    string
-	limit  time.Duration // of one run
+	limit  time.Duration // for one invocation
 }
 
-// newRehearsal makes the folder. close removes it.
+// newRehearsal creates the scratch directory. close removes it.
 func (s *Server) newRehearsal(c *change) (*rehearsal, error) {
 	r := &rehearsal{s: s, role: c.role, layout: c.layout, dir: filepath.Join(s.cfg.StateDir, "rehearsal"),
 		limit: s.trialLimit}
-	r.close() // of a process that was killed
+	r.close() // remove the leftovers of a killed agent
 	for _, dir := range []string{"global", "pg_notify", "pg_dynshmem"} {
 		if err := os.MkdirAll(filepath.Join(r.dir, dir), 0o700); err != nil {
 			return nil, fmt.Errorf("StateDir: %w", err)
@@ -64,8 +61,7 @@ func (s *Server) newRehearsal(c *change) (*rehearsal, error) {
 	return r, r.linkOperatorsFiles()
 }
 
-// linkOperatorsFiles makes certificates, keys and the like reachable, which settings name relative to the data
-// directory.
+// linkOperatorsFiles links certificates, keys and other files that settings may name relative to the data directory.
 func (r *rehearsal) linkOperatorsFiles() error {
 	entries, err := os.ReadDir(r.s.cfg.DataDir)
 	if err != nil {
@@ -87,18 +83,18 @@ func (r *rehearsal) linkOperatorsFiles() error {
 }
 
 func (r *rehearsal) close() {
-	_ = os.RemoveAll(r.dir) // what is left is removed by the next one
+	_ = os.RemoveAll(r.dir) // the next dry run removes any leftovers
 	for _, name := range []string{"pg_hba.conf", "pg_ident.conf"} {
 		_ = os.Remove(r.beside(name))
 	}
 }
 
-// beside is where a file is tried: files that it refers to are looked for in its own folder.
+// beside returns the path for a test copy of an access file. It is in ConfigDir, so that relative includes resolve.
 func (r *rehearsal) beside(name string) string {
 	return filepath.Join(r.s.cfg.ConfigDir, "."+name+".rehearsal")
 }
 
-// run is a trial.
+// run tests a configuration. It is a configCheck.
 func (r *rehearsal) run(ctx context.Context, p parts) (reason string, err error) {
 	if why := cutsOffReplicas(p); why != "" {
 		return why, nil
@@ -136,19 +132,19 @@ func (r *rehearsal) run(ctx context.Context, p parts) (reason string, err error)
 	return r.access(ctx, p, parameters)
 }
 
-// setsHugePages finds the parameter in a file, where it is not a comment.
+// setsHugePages matches a line that sets huge_pages or includes a file that might.
 var setsHugePages = regexp.MustCompile(`(?m)^\s*(huge_pages|include)`)
 
-// hugePages reports whether the server insists on huge pages.
+// hugePages reports whether the configuration requires huge pages.
 func (r *rehearsal) hugePages(ctx context.Context, p parts, parameters map[string]string) bool {
 	if p["huge_pages"]+p[partAltered+"huge_pages"] == "" && !setsHugePages.MatchString(p[partBase]) {
 		return false
 	}
-	out, _, _ := r.postgres(ctx, parameters, "-C", "huge_pages") // what is wrong has been told before
+	out, _, _ := r.postgres(ctx, parameters, "-C", "huge_pages") // an earlier invocation has reported any error
 	return strings.TrimSpace(out.stdout) == "on"
 }
 
-// sessionLibraries are what each new session would load.
+// sessionLibraries returns the libraries that every new session would load.
 func sessionLibraries(p parts) string {
 	var all []string
 	for _, name := range []string{"session_preload_libraries", "local_preload_libraries"} {
@@ -165,8 +161,8 @@ func sessionLibraries(p parts) string {
 	return strings.Join(all, ",")
 }
 
-// access reads pg_hba.conf and pg_ident.conf as a start does, which takes a server that gets as far as to look for its
-// WAL. Only its memory is small.
+// access validates pg_hba.conf and pg_ident.conf. That requires starting a server, with minimal memory, up to the point
+// where it looks for pg_wal.
 func (r *rehearsal) access(ctx context.Context, p parts, parameters map[string]string) (reason string, err error) {
 	key := r.s.readAtStart(ctx, p).digest()
 	if r.s.readable == key {
@@ -178,9 +174,9 @@ func (r *rehearsal) access(ctx context.Context, p parts, parameters map[string]s
 		"max_replication_slots": "0", "listen_addresses": "", "wal_level": "replica"})
 	args := []string{"--shared_buffers=128kB", "--huge_pages=off", "--unix_socket_directories=.",
 		"--superuser_reserved_connections=0",
-		"--dynamic_shared_memory_type=mmap", // in this folder: not every machine lets the user write into /dev/shm
+		"--dynamic_shared_memory_type=mmap", // /dev/shm is not writable everywhere
 		"--archive_mode=off"}
-	if r.s.version >= 15 { // else it is the only run that loads them
+	if r.s.version >= 15 { // on older versions, only this invocation loads them
 		args = append(args, "--shared_preload_libraries=")
 	}
 	if r.s.version >= 16 {
@@ -203,11 +199,10 @@ func (r *rehearsal) access(ctx context.Context, p parts, parameters map[string]s
 	return "", nil
 }
 
-// identComplaint is what PostgreSQL only logs when it cannot use pg_ident.conf: it starts all the same, and lets nobody
-// in by it.
+// identComplaint matches errors in pg_ident.conf. PostgreSQL only logs them, starts anyway, and ignores the file.
 var identComplaint = regexp.MustCompile(`LOG:\s+((?:missing entry|multiple values in ident|could not open usermap|could not open file|invalid regular expression).*)`)
 
-// postgres runs the program in the folder. A reason is what it ended with when it did not end well.
+// postgres runs postgres in the scratch directory. reason is its error message if it fails.
 func (r *rehearsal) postgres(ctx context.Context, parameters map[string]string, more ...string) (out output,
 	reason string, err error) {
 	call, cancel := context.WithTimeout(ctx, r.limit)
@@ -242,8 +237,8 @@ func tidy(line string) string {
 	return withoutSecrets(strings.TrimSpace(fileAndRow.ReplaceAllString(strings.TrimPrefix(line, "postgres: "), "")))
 }
 
-// whyEnded is the line of the server's output that says why it did not start. When the last one only says that a file
-// has errors, the ones before it say which.
+// whyEnded extracts the cause of a failed start from the server's output. If the last line only says that a file has
+// errors, the details come from earlier lines.
 func whyEnded(stderr string) string {
 	var last, before string
 	for line := range strings.Lines(stderr) {
@@ -272,7 +267,7 @@ func whyEnded(stderr string) string {
 	return cmp.Or(last, before, "PostgreSQL ends without a word")
 }
 
-// write puts the files into the folder.
+// write writes the configuration files for the dry run.
 func (r *rehearsal) write(p parts) error {
 	f := confFiles{parameters: p.parameters(), recovery: p.below(partRecovery)}
 	var err error
@@ -292,7 +287,8 @@ func (r *rehearsal) write(p parts) error {
 	return os.WriteFile(filepath.Join(r.dir, "postgresql.conf"), []byte(r.s.confContent(f)), 0o600)
 }
 
-// place is the file in force when it has the content of the part, or cannot be read, else one that is written.
+// place returns the path to use for a file item. That is inForce if the item is absent or the file already has its
+// content. Otherwise place writes the content to the alternative path.
 func (r *rehearsal) place(p parts, part, inForce, otherwise string) (string, error) {
 	content, ok := p[part]
 	if !ok && part == partBase {

@@ -13,11 +13,11 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// makeReplica makes a directory that was restored from a backup a replica's, or refuses it: data of another cluster or
-// version, and a backup of a timeline that the source does not come from. restore is where WAL comes from that the
-// source has no more; empty: nowhere, but for what the settings say.
+// makeReplica prepares a restored backup to start as a replica. It rejects data of another cluster or major version,
+// and a backup that is not on the source's timeline history. restore is the restore_command for WAL that the source no
+// longer has; if it is empty, the settings apply.
 //
-// Without a source there is nobody to follow yet. Then it is a restored backup like any other (restoreFile).
+// Without a source, the directory is treated like any other restored backup; see restoreFile.
 func (s *Server) makeReplica(ctx context.Context, dir string, from postgres.Source, restore string) error {
 	c, err := s.controlOf(dir)
 	if err != nil {
@@ -50,7 +50,7 @@ func (s *Server) makeReplica(ctx context.Context, dir string, from postgres.Sour
 	return errors.Join(removeFile(filepath.Join(dir, "recovery.signal")), syncDir(dir), keepOthersOut(dir))
 }
 
-// keepOthersOut mends the mode of a data directory that a script made: PostgreSQL refuses one that others may enter.
+// keepOthersOut fixes the mode of a data directory created by a script. PostgreSQL rejects a world-accessible one.
 func keepOthersOut(dir string) error {
 	info, err := os.Stat(dir)
 	if err == nil && info.Mode().Perm()&^0o750 != 0 {
@@ -59,11 +59,11 @@ func keepOthersOut(dir string) error {
 	return err
 }
 
-// joins refuses a backup whose WAL is not on the source's history. It fetches the history of the backup's own timeline,
-// which a backup rarely has: without it nobody could compare the two.
+// joins checks that a backup is on the source's timeline history. It also fetches the history file of the backup's
+// timeline, which backups rarely contain and later comparisons need.
 //
-// A source that answered before and does not any more was lost meanwhile. That is no reason to restore everything
-// again: the data is compared with whoever leads next before it follows, and the archive has the history.
+// If the source became unreachable during the restore, the data is kept. It is compared with the next leader before it
+// follows, and the history file comes from the archive.
 func (s *Server) joins(ctx context.Context, dir string, c control, from postgres.Source, restore string) error {
 	name := wal.HistoryName(c.Checkpoint.Timeline)
 	path := filepath.Join(dir, "pg_wal", name)
@@ -73,7 +73,7 @@ func (s *Server) joins(ctx context.Context, dir string, c control, from postgres
 		s.log.WarnContext(ctx, "the source was lost while its backup was restored: the data is kept for the next one",
 			"source", from.Name, "error", err)
 		if !known {
-			restore = strings.ReplaceAll(restore, s.cfg.DataDir, dir) // the data is not in its place yet
+			restore = strings.ReplaceAll(restore, s.cfg.DataDir, dir) // the data is still in the staging directory
 			err = s.shell(ctx, dir, restore, "%p", path, "%f", name, "%r", name)
 		} else {
 			err = nil

@@ -17,36 +17,35 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Somebody may have restored a backup into the data directory and prepared it for recovery: with recovery.signal and
-// parameters in postgresql.auto.conf, as pgBackRest does, or by hand. That recovery is done as it was prepared, or not
-// at all: replaying all of the archive instead brings back the mistake that the restore was to undo.
+// An operator may have restored a backup into the data directory and set up recovery with recovery.signal and
+// parameters in postgresql.auto.conf, as pgBackRest does. That recovery runs exactly as configured or not at all,
+// because replaying the whole archive would bring back the mistake that the restore was meant to undo.
 //
-// It runs as a standby that follows nobody and pauses at the target. So the server never becomes a primary by itself;
-// the order to promote then ends the recovery right there, as recovery_target_action = promote would.
+// It runs as a standby without an upstream and pauses at the target, so the server never promotes itself. Promote then
+// ends the recovery there, as recovery_target_action = promote would.
 //
-// What was prepared is kept as the content of standby.signal. PostgreSQL looks only whether that file is there, and
-// removes it at the very moment when the recovery is over for good: after a crash at any time the file says whether
-// there is still something to recover.
+// The recovery parameters are saved inside standby.signal. PostgreSQL ignores the file's content and removes it exactly
+// when recovery ends, so after any crash the file shows whether recovery is still pending.
 
-// copied is the content of standby.signal in a directory that this program copied or rewound. Its backup_label is no
-// restore's.
+// copied is the content of standby.signal after a clone or rewind by pgregent. It shows that backup_label does not come
+// from a restore.
 const copied = "copied by pgregent\n"
 
-// restoreFile is the content of standby.signal while a prepared recovery is not over.
+// restoreFile is the content of standby.signal while the recovery of a restored backup is pending.
 type restoreFile struct {
-	Recovery map[string]string `json:"recovery"` // parameters that are not empty
-	// Replica reports whether the restored data was taken for a replica of another member: of what was prepared it
-	// keeps where WAL comes from.
+	Recovery map[string]string `json:"recovery"` // the non-empty recovery parameters
+	// Replica reports whether the restored data has become a replica of another member. Only the parameters that supply
+	// WAL still apply then.
 	Replica bool `json:"replica,omitempty"`
 }
 
-// restoreParameters are those that make a recovery what it is.
+// restoreParameters returns the parameters that define an archive recovery.
 func restoreParameters() []string {
 	return append(targetParameters(), "restore_command", "archive_cleanup_command", "recovery_end_command",
 		"recovery_target_inclusive", "recovery_target_timeline", "recovery_target_action")
 }
 
-// targetParameters are those that say where a recovery ends; at most one is set.
+// targetParameters returns the recovery target parameters, of which at most one may be set.
 func targetParameters() []string {
 	return []string{"recovery_target", "recovery_target_time", "recovery_target_name", "recovery_target_lsn",
 		"recovery_target_xid"}
@@ -68,7 +67,7 @@ func (r restoreFile) restore() postgres.Restore {
 	return postgres.Restore{Prepared: true, Target: r.target(), Action: r.Recovery["recovery_target_action"]}
 }
 
-// keptRestore reads what standby.signal keeps; ok is false when there is nothing.
+// keptRestore reads standby.signal. ok is false if it contains no restoreFile.
 func keptRestore(dir string) (r restoreFile, content string, ok bool) {
 	path := filepath.Join(dir, "standby.signal")
 	if info, err := os.Lstat(path); err != nil || info.Size() == 0 {
@@ -81,7 +80,7 @@ func keptRestore(dir string) (r restoreFile, content string, ok bool) {
 	return r, string(data), json.Unmarshal(data, &r) == nil && r.Recovery != nil
 }
 
-// restoreOf says whether a recovery was prepared in a data directory and is not over.
+// restoreOf describes the pending recovery of a restored backup in dir, if any.
 func restoreOf(dir string, c control) postgres.Restore {
 	kept, content, ok := keptRestore(dir)
 	if ok && !c.SignalRecovery {
@@ -96,12 +95,12 @@ func restoreOf(dir string, c control) postgres.Restore {
 	}
 	seen := restoreFile{Recovery: altered(dir)}
 	if !c.SignalRecovery && !c.BackupLabel && (seen.target() == "" || isLeftoverTarget(dir, c, seen.Recovery)) {
-		return postgres.Restore{} // a standby at rest
+		return postgres.Restore{} // an ordinary stopped standby
 	}
 	return seen.restore()
 }
 
-// altered reads postgresql.auto.conf, which the tools write the recovery's parameters into.
+// altered reads postgresql.auto.conf, where restore tools put the recovery parameters.
 func altered(dir string) map[string]string {
 	data, err := os.ReadFile(filepath.Join(dir, "postgresql.auto.conf"))
 	if err != nil {
@@ -114,10 +113,10 @@ func altered(dir string) map[string]string {
 	return all
 }
 
-// noCheckpoint is where pgBackRest says that the last checkpoint is, until the recovery begins.
+// noCheckpoint is the invalid checkpoint location that pgBackRest writes to pg_control until recovery starts.
 const noCheckpoint = 0xDEAD
 
-// labelled replaces what pg_control says of positions by what backup_label says.
+// labelled replaces the positions in c with those from backup_label.
 func labelled(dir string, c *control) {
 	data, err := readHead(filepath.Join(dir, "backup_label"), smallFile)
 	if err != nil {
@@ -135,7 +134,7 @@ func labelled(dir string, c *control) {
 	}
 }
 
-// notRecovered refuses a backup that is to become a primary before its recovery.
+// notRecovered returns an error for an unrecovered backup, which must not start as a primary.
 func notRecovered(c control) error {
 	if !c.Restore.Prepared && !c.BackupLabel {
 		return nil
@@ -144,9 +143,8 @@ func notRecovered(c control) error {
 		postgres.ErrDataDir)
 }
 
-// prepared returns the parameters of a recovery that was prepared here, nil when there is none. Before its first start
-// they are read from the configuration as it stands, by PostgreSQL itself, and kept; after that the configuration may
-// be written anew.
+// prepared returns the parameters of a pending restore, or nil. Before the first start it has PostgreSQL read them from
+// the existing configuration, and saves them. The configuration files may be rewritten after that.
 func (s *Server) prepared(ctx context.Context, c *change) (map[string]string, error) {
 	kept, _, ok := keptRestore(s.cfg.DataDir)
 	_, notRunning := s.postmaster()
@@ -170,7 +168,7 @@ func (s *Server) prepared(ctx context.Context, c *change) (map[string]string, er
 		}
 	} else if !ok {
 		return nil, nil
-	} else if !kept.Replica && kept.target() == "" && c.up.Name+c.up.Host != "" { // it runs, and follows from now on
+	} else if !kept.Replica && kept.target() == "" && c.up.Name+c.up.Host != "" { // the running server gets an upstream
 		kept.Replica = true
 		if err := s.keepRestore(kept); err != nil {
 			return nil, err
@@ -183,13 +181,13 @@ func (s *Server) prepared(ctx context.Context, c *change) (map[string]string, er
 			return strings.HasPrefix(name, "recovery_") || c.settings.RecoveryConf[name]+c.settings.Parameters[name] != ""
 		})
 	} else if kept.target() != "" {
-		out["recovery_target_action"] = "pause" // see above
+		out["recovery_target_action"] = "pause" // see the comment at the top of this file
 	}
 	return out, nil
 }
 
-// withPrepared puts what was prepared over what every standby has. PostgreSQL refuses a second target also when that is
-// empty.
+// withPrepared overlays a restore's parameters on the standby defaults. It removes the other target parameters, because
+// PostgreSQL rejects a second target even if it is empty.
 func withPrepared(recovery, prepared map[string]string) map[string]string {
 	set := func(name string) bool { return prepared[name] != "" }
 	if slices.ContainsFunc(targetParameters(), set) {
@@ -201,7 +199,8 @@ func withPrepared(recovery, prepared map[string]string) map[string]string {
 	return recovery
 }
 
-// keepRestore writes standby.signal first: until recovery.signal is gone everything is read again.
+// keepRestore saves r in standby.signal and then removes recovery.signal. After a crash in between, the parameters are
+// read again.
 func (s *Server) keepRestore(r restoreFile) error {
 	if !r.Replica && r.target() != "" && r.Recovery["recovery_target_action"] == "shutdown" {
 		return fmt.Errorf("the data directory is prepared for a recovery to %s that ends with a shutdown, which is left to you: start PostgreSQL by hand, "+
@@ -217,7 +216,7 @@ func (s *Server) keepRestore(r restoreFile) error {
 	return removeFile(s.data("recovery.signal"))
 }
 
-// recoveryAsItStands asks PostgreSQL for the parameters of the recovery as the files have them, wherever they stand.
+// recoveryAsItStands asks PostgreSQL for the recovery parameters in the existing configuration files.
 func (s *Server) recoveryAsItStands(ctx context.Context) (map[string]string, error) {
 	if err := s.restoreConfigs(); err != nil {
 		return nil, err
@@ -239,7 +238,7 @@ func (s *Server) recoveryAsItStands(ctx context.Context) (map[string]string, err
 	return all, nil
 }
 
-// setting is what PostgreSQL says of a parameter in a configuration file and what that includes.
+// setting returns a parameter's value from a configuration file and its includes, using postgres -C.
 func (s *Server) setting(ctx context.Context, configFile, name string) (string, error) {
 	out, err := s.run(ctx, tool{program: "postgres",
 		args: []string{"-D", s.cfg.DataDir, "--config_file=" + configFile, "-C", name}})

@@ -15,15 +15,13 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Rewind implements postgres.Controller (reference section 5.15, hazard B11). That the source has checkpointed since
-// its promotion is the caller's duty: the members tell each other. WAL beyond the fork is lost unless SetAside was
-// called.
+// Rewind implements postgres.Controller. The caller must ensure that the source has completed a checkpoint since its
+// promotion, which members publish. WAL beyond the fork is lost unless PreserveDivergedWAL was called.
 //
-// A directory whose WAL does not go beyond the fork is left as it is, without error: it can follow. A failure before
-// pg_rewind began to write leaves the directory as it was; a later one leaves it DataInterrupted.
+// If the local WAL does not extend beyond the fork, Rewind does nothing and returns nil. A failure before pg_rewind
+// starts writing leaves the directory unchanged; a later one leaves it DataInterrupted.
 //
-// Two servers that were promoted to the same timeline number cannot be told apart here (hazard B10): the caller must
-// know the promotions, and clone.
+// Rewind cannot distinguish two promotions to the same timeline number. The caller must detect that and clone.
 func (s *Server) Rewind(ctx context.Context, from postgres.Source) (err error) {
 	defer wrap(&err, "rewind to "+from.Name)
 	if err := s.mustBeStopped(); err != nil {
@@ -69,12 +67,12 @@ func (s *Server) Rewind(ctx context.Context, from postgres.Source) (err error) {
 	return s.rewind(ctx, from, c)
 }
 
-// checkpointPatience is how long a source may take to write its timeline down.
+// checkpointPatience is how long a source may take to complete a checkpoint on its new timeline.
 const checkpointPatience = time.Minute
 
-// awaitCheckpoint waits until the source's pg_control is on its timeline: pg_rewind goes by that, and would find
-// nothing to do right after a promotion (hazard B11). Members tell each other when they are; a server outside does not.
-// One that does not let itself be asked is rewound to as it is.
+// awaitCheckpoint waits until the source's pg_control shows its current timeline. pg_rewind relies on that, and would
+// find nothing to do right after a promotion (hazard B11). Members publish this state, but a remote server does not. If
+// the query fails, the rewind proceeds.
 func (s *Server) awaitCheckpoint(ctx context.Context, from postgres.Source, tl wal.Timeline) error {
 	conn, err := s.connect(ctx, target{host: from.Host, port: from.Port, as: rewind})
 	if err != nil {
@@ -95,7 +93,7 @@ func (s *Server) awaitCheckpoint(ctx context.Context, from postgres.Source, tl w
 			return nil
 		case wal.Timeline(seen) >= tl:
 			return nil
-		case !asked: // which takes a superuser, or pg_checkpoint; otherwise it makes one in its own time
+		case !asked: // requires a superuser or pg_checkpoint; otherwise wait for a regular checkpoint
 			err := execute(ctx, conn, "CHECKPOINT")
 			asked = true
 			s.log.DebugContext(ctx, "asked the source for a checkpoint", "source", from.Name, "error", err)
@@ -105,7 +103,7 @@ func (s *Server) awaitCheckpoint(ctx context.Context, from postgres.Source, tl w
 	}
 }
 
-// rewindable reads pg_control and refuses what pg_rewind cannot work on.
+// rewindable reads pg_control and returns an error if pg_rewind cannot work on the data directory.
 func (s *Server) rewindable() (control, error) {
 	state, problem, c := s.dataState()
 	if state != postgres.DataReady {
@@ -126,7 +124,7 @@ func (s *Server) rewindable() (control, error) {
 	return c, nil
 }
 
-// findFork finds where the local WAL, which ends at end, leaves the history of the source, and whether it goes beyond.
+// findFork returns the point where the local WAL leaves the source's history, and whether end lies beyond it.
 func findFork(local wal.History, end wal.Position, source postgres.Line) (fork wal.Position, diverged bool, err error) {
 	if source.Position.Timeline == end.Timeline {
 		if !source.Replica && end.LSN > source.Position.LSN {
@@ -156,7 +154,7 @@ func (s *Server) rewind(ctx context.Context, from postgres.Source, c control) er
 	}
 	defer remove()
 	env = append(env, "PGOPTIONS=-c statement_timeout=0")
-	// pg_rewind and a single-user server refuse to work beside standby.signal.
+	// pg_rewind and single-user mode refuse to run with standby.signal.
 	if err := s.setSignal(false); err != nil {
 		return err
 	}
@@ -194,9 +192,8 @@ func (s *Server) rewind(ctx context.Context, from postgres.Source, c control) er
 	return s.judgeRewind(ctx, from, err)
 }
 
-// checkRewound makes sure that the WAL which the rewound directory needs, from the last common checkpoint on, came
-// along: pg_rewind does not look, and a server without it starts and never gets consistent (hazard B11). From an
-// archive it can still come.
+// checkRewound verifies that the rewound directory has all WAL since the last common checkpoint, unless an archive can
+// supply it. pg_rewind does not check this, and the server would start but never reach consistency (hazard B11).
 func (s *Server) checkRewound(c control, archive bool) error {
 	label, err := os.ReadFile(s.data("backup_label"))
 	if archive || errors.Is(err, os.ErrNotExist) {
@@ -234,7 +231,8 @@ func (s *Server) checkRewound(c control, archive bool) error {
 	return nil
 }
 
-// judgeRewind tells a source that is gone, where a later attempt may succeed, from a rewind that cannot succeed.
+// judgeRewind wraps err in ErrRewindImpossible, unless ctx has ended or the source is unreachable, in which case a
+// retry may succeed.
 func (s *Server) judgeRewind(ctx context.Context, from postgres.Source, err error) error {
 	if ctx.Err() != nil {
 		return err
@@ -245,11 +243,11 @@ func (s *Server) judgeRewind(ctx context.Context, from postgres.Source, err erro
 	return fmt.Errorf("%w: %w", postgres.ErrRewindImpossible, err)
 }
 
-// recoverAlone runs crash recovery in a single-user server, which listens nowhere. Without it pg_rewind would do the
-// same, without syncing and with a configuration file that it may not find.
+// recoverAlone runs crash recovery in single-user mode. pg_rewind would do that itself, but without syncing, and it
+// might not find the configuration file.
 func (s *Server) recoverAlone(ctx context.Context) error {
 	args := []string{"--single", "-D", s.cfg.DataDir}
-	if !isMountPoint(s.data("pg_wal")) { // PostgreSQL looks for other file systems behind links alone
+	if !isMountPoint(s.data("pg_wal")) { // PostgreSQL finds other file systems only through symbolic links
 		args = append(args, "-c", "recovery_init_sync_method=syncfs") // one sync instead of one for each file
 	}
 	if exists(s.configFile()) {

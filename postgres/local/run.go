@@ -17,20 +17,20 @@ import (
 	"time"
 )
 
-// tool is one run of a program of PostgreSQL. No argument and no variable holds a password: those go through a
-// password file (hazard E2).
+// tool describes one run of an external program. Arguments and environment must not contain passwords, which are passed
+// in a password file (hazard E2).
 type tool struct {
 	program string // a key of Server.programs, or a path
 	args    []string
 	env     []string
 	dir     string // working directory; by default /
 	stdin   string
-	locale  bool              // the tool sees the environment's locale, and its messages may be translated
-	theirs  bool              // an operator's program: it sees all of the environment but this program's settings
-	heard   bool              // what it prints goes to this program's standard error, too, as with callbacks
-	server  bool              // it is a postmaster, whose children have process groups of their own
-	idle    time.Duration     // how long it may do nothing before it is ended; 0: for ever
-	fills   string            // the data directory that others may fill for it, which counts as what it does
+	locale  bool              // inherit the locale, so messages may be translated
+	theirs  bool              // a user's program: it gets the environment from scriptEnv
+	heard   bool              // copy its output to the agent's standard error, as for callbacks
+	server  bool              // a postmaster, whose children have their own process groups
+	idle    time.Duration     // terminate it after this long without progress; 0: never
+	fills   string            // a directory whose growth counts as progress
 	lines   func(line string) // called with each line of standard error; may be nil
 }
 
@@ -39,8 +39,8 @@ type output struct {
 	stdout, stderr string
 }
 
-// run runs the tool to its end, in a process group of its own that is killed when ctx ends, and when this program
-// dies. The error holds the last lines of what the tool wrote on standard error.
+// run runs the tool to completion in its own process group. It is killed when ctx ends or the agent dies. The error
+// includes the last lines of its standard error.
 func (s *Server) run(ctx context.Context, t tool) (output, error) {
 	path := cmp.Or(s.programs[t.program], t.program)
 	var stdout, stderr tail
@@ -66,7 +66,7 @@ func (s *Server) run(ctx context.Context, t tool) (output, error) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = 2 * time.Second
-	if t.server { // it ends its children first
+	if t.server { // SIGQUIT makes it terminate its children
 		cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) }
 		cmd.WaitDelay = 10 * time.Second
 	}
@@ -75,7 +75,7 @@ func (s *Server) run(ctx context.Context, t tool) (output, error) {
 	s.log.DebugContext(ctx, "a program ended", "program", filepath.Base(path), "took", time.Since(begin), "ok",
 		err == nil)
 	out := output{stdout: stdout.String(), stderr: stderr.String()}
-	if err == nil || errors.Is(err, exec.ErrWaitDelay) { // it did well, and a child of its keeps the output open
+	if err == nil || errors.Is(err, exec.ErrWaitDelay) { // it succeeded, but a child keeps the output open
 		return out, nil
 	}
 	if cause := context.Cause(ctx); cause != nil {
@@ -87,8 +87,8 @@ func (s *Server) run(ctx context.Context, t tool) (output, error) {
 	return out, fmt.Errorf("%s: %w", filepath.Base(path), err)
 }
 
-// runLocked starts and waits on one locked thread: the kernel's death signal follows the thread that forked, and Go
-// ends threads when it likes.
+// runLocked starts cmd and waits for it on a locked OS thread. Pdeathsig fires when the forking thread exits, which the
+// Go runtime could otherwise cause at any time.
 func runLocked(cmd *exec.Cmd, started func()) error {
 	done := make(chan error, 1)
 	go func() {
@@ -96,7 +96,7 @@ func runLocked(cmd *exec.Cmd, started func()) error {
 		defer runtime.UnlockOSThread()
 		err := cmd.Start()
 		if err == nil {
-			_ = syscall.Setpriority(syscall.PRIO_PGRP, cmd.Process.Pid, 0) // this program may have a higher one
+			_ = syscall.Setpriority(syscall.PRIO_PGRP, cmd.Process.Pid, 0) // do not inherit the agent's raised priority
 			started()
 			err = cmd.Wait()
 		}
@@ -105,8 +105,8 @@ func runLocked(cmd *exec.Cmd, started func()) error {
 	return <-done
 }
 
-// toolEnv is the environment of a tool: no setting of this program or of libpq reaches it but those given on purpose,
-// and unless locale is set its messages are not translated, because they are read.
+// toolEnv returns a tool's environment, without pgregent and libpq variables. Unless locale is set, it selects the C
+// locale, because the tool's messages are parsed.
 func toolEnv(environ []string, locale bool) []string {
 	env := serverEnv(environ)
 	env = slices.DeleteFunc(env, func(kv string) bool {
@@ -120,10 +120,9 @@ func toolEnv(environ []string, locale bool) []string {
 	return append(env, "LANG=C", "LC_ALL=C")
 }
 
-// serverEnv is the environment of a postmaster: without this program's settings, which can hold secrets, and without
-// the socket that is for this program only (reference section 7). A PGPASSWORD that happened to be there would win over
-// the password file that the replication connection is given, and so keep the replica from its primary; PGOPTIONS would
-// set parameters in the session that sends the WAL, above what the primary holds (postgres.HeldParameters).
+// serverEnv returns the postmaster's environment, without the agent's settings, which can contain secrets, and without
+// its systemd notification socket. It also removes PGPASSWORD, which would override the password file and break
+// replication, and PGOPTIONS, which could override forced parameters in the upstream's WAL sender.
 func serverEnv(environ []string) []string {
 	without := []string{"PATRONI_", "KUBERNETES_", "PGREGENT_", "NOTIFY_SOCKET=", "PG_GRANDPARENT_PID=", "PGPASSWORD=",
 		"PGOPTIONS="}
@@ -132,7 +131,8 @@ func serverEnv(environ []string) []string {
 	})
 }
 
-// scriptEnv is the environment of an operator's program, as Patroni gives it: all but our own settings and passwords.
+// scriptEnv returns the environment of a user's program. As in Patroni, only the agent's settings and passwords are
+// removed.
 func scriptEnv(environ []string) []string {
 	return slices.DeleteFunc(slices.Clone(environ), func(kv string) bool {
 		return strings.HasPrefix(kv, "PATRONI_") || strings.HasPrefix(kv, "NOTIFY_SOCKET=") ||
@@ -140,7 +140,7 @@ func scriptEnv(environ []string) []string {
 	})
 }
 
-// lastLines returns the last n lines that are not empty, joined to one.
+// lastLines joins the last n non-empty lines into one.
 func lastLines(text string, n int) string {
 	lines := slices.DeleteFunc(strings.FieldsFunc(text, func(r rune) bool { return r == '\n' || r == '\r' }),
 		func(line string) bool { return strings.TrimSpace(line) == "" })
@@ -161,7 +161,7 @@ func (t *tail) Write(p []byte) (int, error) {
 
 func (t *tail) String() string { return string(t.buf) }
 
-// lineWriter hands on whole lines; a carriage return ends one too, as in a progress display.
+// lineWriter calls each for every complete line. A carriage return also ends a line, as in progress output.
 type lineWriter struct {
 	each func(string)
 	rest []byte

@@ -11,9 +11,10 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// otherWAL is postgres.Line.Other. The first record of a timeline tells its promotion from any other: it holds the
-// time, and its checksum, the last field of its header, covers that. So the newest timeline that both histories have,
-// at the same place, is asked for its first bytes. Nothing is known when one of the two has removed them.
+// otherWAL computes postgres.TimelineInfo.ConflictingTimeline. The first record of a timeline identifies its promotion:
+// it contains a timestamp, which the checksum in its header covers. So otherWAL compares that header for the newest
+// timeline that starts at the same position in both histories. The result is unknown if either server has removed that
+// WAL.
 func (s *Server) otherWAL(ctx context.Context, from postgres.Source, theirs wal.History) (wal.Timeline, error) {
 	c, err := s.controlOf(s.cfg.DataDir)
 	if err != nil {
@@ -42,7 +43,8 @@ func (s *Server) otherWAL(ctx context.Context, from postgres.Source, theirs wal.
 	return 0, nil
 }
 
-// sameWAL is postgres.Line.Same. What is remembered of an earlier answer may be of an earlier promotion.
+// sameWAL computes postgres.TimelineInfo.MatchingTimeline. It does not cache, because an earlier result may refer to an
+// earlier promotion.
 func (s *Server) sameWAL(ctx context.Context, from postgres.Source, theirs wal.History) (wal.Timeline, error) {
 	begin, on := theirs.Begin(theirs.Tip)
 	c, err := s.controlOf(s.cfg.DataDir)
@@ -56,7 +58,7 @@ func (s *Server) sameWAL(ctx context.Context, from postgres.Source, theirs wal.H
 	return theirs.Tip, nil
 }
 
-// beginsAlike reports whether a timeline begins with the same record here and there.
+// beginsAlike reports whether a timeline starts with the same record locally and on the source.
 func (s *Server) beginsAlike(ctx context.Context, from postgres.Source, at wal.Position, segment uint64) (bool, error) {
 	first := firstRecord(at.LSN, segment)
 	own, err := readAt(s.walFile(wal.SegmentName(at.Timeline, at.LSN, segment)),
@@ -71,15 +73,15 @@ func (s *Server) beginsAlike(ctx context.Context, from postgres.Source, at wal.P
 	return err == nil && slices.Equal(own, other[:first]), err
 }
 
-// compared is a beginning of a timeline that another server has, too.
+// compared identifies a timeline start that was found to match on another server.
 type compared struct {
 	host string
 	port int
 	at   wal.Position
 }
 
-// firstRecord is how many bytes from a place on hold the header of the record that begins there, with those of pages
-// (PostgreSQL source, xlogrecord.h and xlog_internal.h).
+// firstRecord returns the number of bytes from at to the end of the record header there, including page headers
+// (xlogrecord.h and xlog_internal.h in the PostgreSQL source).
 func firstRecord(at wal.LSN, segment uint64) int {
 	const page, record, short, long = 8192, 24, 24, 40
 	switch in := uint64(at) % page; {

@@ -19,21 +19,21 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// A script that gets data writes where its own configuration says, often whatever --datadir is: so it gets the real
-// data directory, and what was there is set aside before, under a name of its own. When the script fails, or this
-// program ends meanwhile, that comes back (docs/decisions/2026-12-21-where-data-comes-from.md).
+// Replica creation scripts often ignore --datadir and write where their own configuration says. They therefore get the
+// real data directory, after its old contents have been moved away. If the script fails or the agent dies, the old data
+// is moved back (docs/decisions/2026-12-21-where-data-comes-from.md).
 
-// asideSuffix ends the name of the old data directory while a script fills its place.
+// asideSuffix is appended to the name of the old data directory while a script creates the new one.
 const asideSuffix = ".before"
 
-// The markers of a data directory that a script fills (markClone).
+// Texts of markClone while a script fills the data directory.
 const (
 	scriptAnew  = "a script fills it, and it was empty"
 	scriptAside = "a script fills it, and the old data is aside"
 	scriptOver  = "a script works over the old data" // keep_data
 )
 
-// byScript has the operator's script get the data.
+// byScript clones with a user's script.
 func (s *Server) byScript(ctx context.Context, m postgres.Method, from postgres.Source) error {
 	empty, err := isEmptyDir(s.cfg.DataDir)
 	if err != nil {
@@ -66,7 +66,7 @@ func (s *Server) byScript(ctx context.Context, m postgres.Method, from postgres.
 		err = s.restoreWALLink(walLocation)
 	}
 	switch {
-	case over: // what it left half-way stays marked
+	case over: // after a failure, the marker stays on the partial data
 		return err
 	case err != nil:
 		return errors.Join(err, s.settleScript())
@@ -83,7 +83,7 @@ func (s *Server) byScript(ctx context.Context, m postgres.Method, from postgres.
 	return syncDir(filepath.Dir(s.cfg.DataDir))
 }
 
-// CheckMethod says what is wrong with the configuration of a method, as far as it can be said without running it.
+// CheckMethod validates the configuration of a method without running it.
 func CheckMethod(m postgres.Method) error {
 	if m.Command() != "" {
 		if words, err := exec.Split(m.Command()); err != nil || len(words) == 0 {
@@ -96,7 +96,7 @@ func CheckMethod(m postgres.Method) error {
 	return nil
 }
 
-// checkScript says what would keep a script from being run here.
+// checkScript checks that a script can be run on this data directory.
 func (s *Server) checkScript(m postgres.Method) error {
 	if err := CheckMethod(m); err != nil {
 		return err
@@ -116,7 +116,7 @@ func (s *Server) checkScript(m postgres.Method) error {
 	return nil
 }
 
-// clearPlace sets the old data aside for a script.
+// clearPlace moves the old data and its external directories out of a script's way.
 func (s *Server) clearPlace() error {
 	if err := s.prepareClone(); err != nil {
 		return err
@@ -137,7 +137,7 @@ func (s *Server) clearPlace() error {
 	return syncDir(filepath.Dir(s.cfg.DataDir))
 }
 
-// linksOutside are the folders outside that a data directory leads to.
+// linksOutside returns the external directories that a data directory links to.
 func linksOutside(dir string) map[string]bool {
 	all := map[string]bool{}
 	for _, to := range externalLinks(dir) {
@@ -146,8 +146,8 @@ func linksOutside(dir string) map[string]bool {
 	return all
 }
 
-// settleScript ends what a script left that failed, or that this program did not see the end of: what was there before
-// comes back. Folders outside that the script filled are left alone: nobody knows whose they are.
+// settleScript rolls back a failed or interrupted script and restores the previous data. External directories that the
+// script created are left alone, because their owner is unknown.
 func (s *Server) settleScript() error {
 	switch text, _ := s.marked(markClone); text {
 	case scriptAnew:
@@ -161,13 +161,13 @@ func (s *Server) settleScript() error {
 	return nil
 }
 
-// settleEarlier clears up after an earlier process that was killed while it made the data anew. It is done once, by the
-// first look. The data that was set aside for a script comes back: with a leader it would only be copied anew, and
-// without one nobody else may have it. A half copy beside data that is good still goes: there may never be another one.
+// settleEarlier cleans up after an agent that was killed during a clone. The first observation runs it once. It
+// restores data that was moved away for a script, which may be the only copy if the cluster has no leader. It also
+// deletes partial copies next to intact data, because no later clone may come to do so.
 func (s *Server) settleEarlier() {
 	text, found := s.marked(markClone)
 	if left := s.unfinished(); !found && len(left) > 0 {
-		s.removing.Go(func() { _ = s.removeAll(left) }) // it takes its time; the next copy tries again
+		s.removing.Go(func() { _ = s.removeAll(left) }) // slow; the next clone retries on failure
 	}
 	if text != scriptAside || s.mustBeStopped() != nil {
 		return
@@ -177,10 +177,10 @@ func (s *Server) settleEarlier() {
 	}
 }
 
-// bringBack puts the data that is aside into its place. What the script has left goes with the next copy.
+// bringBack restores the data that was moved away. The next clone deletes the script's partial output.
 func (s *Server) bringBack() error {
 	aside, half := s.cfg.DataDir+asideSuffix, s.cfg.DataDir+".new-"+rand.Text()[:12]
-	if !exists(aside) { // it is in its place still, or the new data is
+	if !exists(aside) { // it was never moved, or the new data is installed
 		return s.unmark(markClone)
 	}
 	if err := os.Rename(s.cfg.DataDir, half); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -189,7 +189,7 @@ func (s *Server) bringBack() error {
 	for link := range linksOutside(aside) {
 		at, moved := strings.CutSuffix(link, ".old")
 		if !moved && !exists(link) {
-			link, moved = at+".old", true // it ended between the two steps of clearPlace
+			link, moved = at+".old", true // clearPlace was interrupted between its two steps
 		}
 		if !moved || !exists(link) {
 			continue
@@ -205,7 +205,7 @@ func (s *Server) bringBack() error {
 	return errors.Join(syncDir(filepath.Dir(s.cfg.DataDir)), s.unmark(markClone))
 }
 
-// saveLost sets the WAL aside that the source lacks, before a script works over the data.
+// saveLost preserves diverged WAL before a script overwrites the data.
 func (s *Server) saveLost(ctx context.Context, from postgres.Source) error {
 	c, err := s.controlOf(s.cfg.DataDir)
 	if err != nil || from.Host == "" {
@@ -226,8 +226,8 @@ func (s *Server) saveLost(ctx context.Context, from postgres.Source) error {
 	return err
 }
 
-// runMethod runs a script with Patroni's arguments and environment (reference section 5.4): the section's own settings,
-// and unless no_params is set what every script gets. The working directory is this program's.
+// runMethod runs a script with the same arguments and environment as Patroni: the settings of its section and, unless
+// no_params is set, the standard arguments. It runs in the agent's working directory.
 func (s *Server) runMethod(ctx context.Context, m postgres.Method, from postgres.Source) error {
 	given, without := maps.Clone(m.Section), []string{"command"}
 	if m.Has("no_params") {
@@ -255,13 +255,13 @@ func (s *Server) runMethod(ctx context.Context, m postgres.Method, from postgres
 	return s.runLine(ctx, m.Command(), append(arguments(given), always...), env)
 }
 
-// fills is the variable by which all that a script has started is known. Another member on this machine may run in a
-// container of its own, with a data directory of the same name.
+// fills returns the environment variable that tags every process started by a script. It includes the member's name,
+// because a member in another container on this machine may have the same data directory path.
 func (s *Server) fills() string {
 	return "PGREGENT_FILLS=" + s.cfg.DataDir + " of " + s.cfg.Name + " in " + s.cfg.Scope
 }
 
-// runLine runs a command line of the operator's that gets data. Nothing of it runs any more when this returns.
+// runLine runs a user's clone or bootstrap command. None of its processes survive the call.
 func (s *Server) runLine(ctx context.Context, line string, args, env []string) error {
 	words, err := exec.Split(line)
 	if err != nil || len(words) == 0 {
@@ -272,19 +272,19 @@ func (s *Server) runLine(ctx context.Context, line string, args, env []string) e
 	return errors.Join(err, s.endScripts())
 }
 
-// endScripts ends what scripts have left: a child in the background, or, when this program was killed, everything but
-// the script itself. It would go on to write into the data directory, whatever is there then.
+// endScripts kills the processes left by scripts: background children, or all descendants if the agent was killed. They
+// would keep writing to the data directory.
 func (s *Server) endScripts() error {
 	const patience = 10 * time.Second
 	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
 		left := 0
 		files, _ := filepath.Glob("/proc/[0-9]*/environ")
 		for _, file := range files {
-			environ, _ := os.ReadFile(file) // of a process of somebody else's it cannot be read
+			environ, _ := os.ReadFile(file) // unreadable for other users' processes
 			pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(file)))
 			if slices.Contains(strings.Split(string(environ), "\x00"), s.fills()) {
 				left = pid
-				_ = syscall.Kill(pid, syscall.SIGKILL) // it may have ended
+				_ = syscall.Kill(pid, syscall.SIGKILL) // it may have exited
 			}
 		}
 		if left == 0 {
@@ -296,7 +296,7 @@ func (s *Server) endScripts() error {
 	}
 }
 
-// arguments makes settings arguments of a command line, written as Python writes them.
+// arguments converts settings to command line arguments, formatting values as Python does.
 func arguments(settings map[string]any) []string {
 	var out []string
 	for _, name := range slices.Sorted(maps.Keys(settings)) {

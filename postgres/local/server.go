@@ -22,14 +22,14 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// The PostgreSQL major versions that this package knows the file formats and settings of.
+// The range of supported PostgreSQL major versions.
 const (
 	minMajor = 14
 	maxMajor = 19
 )
 
-// Server is one PostgreSQL server and its data directory. It implements postgres.Controller; see there for who may
-// call what when.
+// Server manages one PostgreSQL server and its data directory. It implements postgres.Controller, which documents the
+// concurrency rules.
 type Server struct {
 	cfg      Config
 	log      *slog.Logger
@@ -41,14 +41,14 @@ type Server struct {
 	peerPort int
 
 	accounts accounts
-	passes   sync.Mutex // one writer of the receiver's password file at a time
+	passes   sync.Mutex // serializes writes of the WAL receiver's password file
 
-	look  looker   // the kept connection and what is remembered between looks
-	files fileLook // pg_control and markers, read beside the SQL look
+	look  looker   // persistent connections and cached state
+	files fileLook // reads pg_control and markers concurrently with the status query
 	known atomic.Pointer[knownFiles]
 
-	settled  sync.Once      // settleEarlier
-	removing sync.WaitGroup // what that has removed beside it
+	settled  sync.Once      // runs cleanUpAfterCrash
+	removing sync.WaitGroup // background deletions started by cleanUpAfterCrash
 
 	certificates certificateWatcher
 
@@ -59,32 +59,32 @@ type Server struct {
 	streamError streamError
 	streamGrace time.Duration // the constant of that name; shorter in tests
 
-	alike      atomic.Pointer[compared] // see otherWAL
+	alike      atomic.Pointer[compared] // see conflictingTimeline
 	mu         sync.Mutex
 	configured *configured       // what the last Configure wrote
-	archived   archivedFiles     // by Archive
+	archived   archivedFiles     // progress of Archive
 	listing    atomic.Bool       // archive_status is being read
 	replicas   []string          // addresses from which replicas stream
-	weak       map[string]string // what lookRow.weaknesses last found
-	barred     string            // why this program does not get in as everybody does
-	waits      int               // process id of the postmaster below which a commit was seen to wait for a standby
-	stale      bool              // a running server may not have read the files that are there
+	weak       map[string]string // the last result of statusRow.durabilityProblems
+	barred     string            // why the agent's regular session is rejected
+	waits      int               // PID of the postmaster under which a commit was seen waiting for a standby
+	stale      bool              // the running server may not have loaded the current files
 
-	// What is known of settings. Only the calls that come one at a time use it.
+	// Validation state of the settings. Only the serialized methods use it.
 	ledger    *ledger
-	proven    string // digest of the parts that the server runs with and lets this program in
-	provenFor int    // the version of the accounts for which parts that shut this program out were last tried
-	// digest of what is read at a start only, and of the access files, as a rehearsal last came through with it
+	proven    string // digest of the running configuration, under which the agent can log in
+	provenFor int    // the accounts version for which lockouts were last retried
+	// readable is the digest of the startup items that last passed a dry run.
 	readable   string
-	needsStart map[string]bool // parameters that are only read at a start
-	trialLimit time.Duration   // rehearsalLimit; tests that wait for its end have a shorter one
+	needsStart map[string]bool // parameters that require a restart
+	trialLimit time.Duration   // dryRunTimeout; shorter in tests
 }
 
 var _ postgres.Controller = (*Server)(nil)
 
-// Open checks the configuration and the programs, and makes the controller. It changes nothing, and the data directory
-// may be missing. It runs "postgres --version" and returns within seconds. Errors name the field of Config and what to
-// do.
+// Open validates the configuration and the PostgreSQL programs, and returns a Server. It changes nothing, and the data
+// directory may be missing. It runs "postgres --version" and returns within seconds. Errors name the Config field and
+// the remedy.
 func Open(cfg Config) (*Server, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
@@ -95,7 +95,7 @@ func Open(cfg Config) (*Server, error) {
 	}
 	s := &Server{cfg: cfg, log: cfg.Log, stale: true, programs: map[string]string{}, trialLimit: rehearsalLimit}
 	s.streamGrace = streamGrace
-	s.hosts, s.port, _ = splitListen(cfg.Listen) // withDefaults has tried both
+	s.hosts, s.port, _ = splitListen(cfg.Listen) // withDefaults has validated both
 	s.peerHost, s.peerPort, _ = splitHostPort(cfg.Connect)
 	if err := s.findPrograms(); err != nil {
 		return nil, fmt.Errorf("local: %w", err)
@@ -110,7 +110,7 @@ func Open(cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// Close closes the kept connection. The server goes on running. It may be called twice.
+// Close closes the persistent connections and leaves the server running. It may be called more than once.
 func (s *Server) Close() error {
 	s.look.close()
 	return nil
@@ -123,8 +123,7 @@ func (s *Server) Places() postgres.Places {
 	return postgres.Places{DataDir: s.cfg.DataDir, StateDir: s.cfg.StateDir, ConnURL: u.String()}
 }
 
-// findPrograms looks for every program, so that a missing one is told at the start and not in the middle of a
-// failover.
+// findPrograms locates all programs, so that a missing one is reported at startup and not during a failover.
 func (s *Server) findPrograms() error {
 	names := []string{"postgres", "initdb", "pg_basebackup", "pg_rewind", "pg_waldump", "pg_verifybackup"}
 	for _, name := range names {
@@ -145,7 +144,7 @@ func (s *Server) findPrograms() error {
 			return fmt.Errorf("the program %s is not in PATH: set BinDir to the bin folder of a PostgreSQL server installation: %w", file, err)
 		}
 	}
-	names = append(names, "pg_ctl", "pg_controldata", "pg_isready") // Patroni runs these; this program has no need to
+	names = append(names, "pg_ctl", "pg_controldata", "pg_isready") // accepted for Patroni compatibility, never run
 	for name := range s.cfg.BinNames {
 		if !slices.Contains(names, name) {
 			return fmt.Errorf("BinNames has %q, which is not a program of PostgreSQL that is run here: remove it", name)
@@ -177,14 +176,14 @@ func parseMajor(text string) (major int, err error) {
 	return major, nil
 }
 
-// wrap says what an error belongs to; call it with defer.
+// wrap prefixes a non-nil *err with the name of the operation. Call it with defer.
 func wrap(err *error, what string) {
 	if *err != nil {
 		*err = fmt.Errorf("local: %s: %w", what, *err)
 	}
 }
 
-// checkDataDir refuses what can never work: a directory of another version, or of another user.
+// checkDataDir rejects a data directory of another major version or another owner.
 func (s *Server) checkDataDir() error {
 	info, err := os.Stat(s.cfg.DataDir)
 	if errors.Is(err, os.ErrNotExist) {

@@ -15,31 +15,30 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// serverLogLimit is how large the server's log grows before it is emptied. What it held is kept in one file beside it.
+// serverLogLimit is the size in bytes above which the server log is rotated. One old file is kept.
 const serverLogLimit = 10 << 20
 
-// startMark is in the line that is written into the log before each start.
+// startMark identifies the line that pgregent writes to the log before each start.
 const startMark = " pgregent: starting PostgreSQL as "
 
-// serverLog is the file that the postmaster's output is appended to, and what it says of the server's end.
+// serverLog manages the file that receives the postmaster's output, and extracts exit reasons from it.
 //
-// The postmaster holds the file open for as long as it runs, so the file is not renamed: its content is copied, and it
-// is cut to nothing. That works because every writer appends (O_APPEND).
+// The postmaster keeps the file open, so rotation copies and truncates it. That is safe because every writer uses
+// O_APPEND.
 type serverLog struct {
 	path    string
 	dataDir string
 
 	mu sync.Mutex
-	// from is where the output of the server that was started last begins, by file: the log itself, and those that
-	// PostgreSQL's logging collector wrote when that server was started.
+	// from holds the offsets at which the output of the latest start begins, for this file and for the logging
+	// collector's files at that time.
 	from map[string]int64
-	// counted is how far each file has been searched for cancelled waits, of which there were so many.
+	// counted holds the offsets up to which each file has been searched for cancelled waits.
 	counted   map[string]int64
 	cancelled atomic.Uint64
 }
 
-// begin marks where the output of a server that is about to be started begins. Nothing of it may keep the server from
-// starting.
+// begin marks the start of a new server's output. It ignores errors, which must not prevent the start.
 func (l *serverLog) begin(role postgres.Role) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -51,7 +50,7 @@ func (l *serverLog) begin(role postgres.Role) {
 	}
 	line := time.Now().UTC().Format("2006-01-02 15:04:05.000 UTC") + startMark + as + "\n"
 	if err := appendTo(l.path, line); isFull(err) {
-		// Why the server does not start is worth more than what it said before: this makes room for it.
+		// On a full disk, make room for the reason why the server does not start.
 		_ = os.Remove(l.path + ".1")
 		_ = os.Truncate(l.path, 0)
 		_ = appendTo(l.path, line)
@@ -62,7 +61,7 @@ func (l *serverLog) begin(role postgres.Role) {
 	}
 }
 
-// tend counts cancelled waits, and keeps the log from growing without bound while the server runs.
+// tend counts cancelled waits and rotates the log.
 func (l *serverLog) tend() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -70,13 +69,13 @@ func (l *serverLog) tend() {
 	l.trim(serverLogLimit)
 }
 
-// waitCancelled is what PostgreSQL logs, as a warning, when a client has a commit stop waiting for standbys. The
-// client is told the same, and that the commit was made. Nothing in PostgreSQL counts that.
+// waitCancelled is the warning that PostgreSQL logs when a client cancels a commit's wait for synchronous standbys. The
+// client gets the same warning, and its commit succeeds. PostgreSQL has no counter for this.
 const waitCancelled = "canceling wait for synchronous replication due to user request"
 
-// countCancelled searches what was written since the last time. With several formats at once the logging collector
-// writes each message into several files; the first one is enough. Of a file that is new here only what comes from now
-// on counts: it may be an old one that is written again.
+// countCancelled searches the output since the last call. The logging collector writes each message once per format, so
+// its first file is enough. A newly seen file is searched only from its current end, because it may be an old file that
+// is reused.
 func (l *serverLog) countCancelled() {
 	for file, from := range l.counted {
 		if size(file) < from {
@@ -97,7 +96,7 @@ func (l *serverLog) countCancelled() {
 	l.counted = counted
 }
 
-// count says how often a file has a text in its whole lines from an offset on, and where these end.
+// count counts text in the complete lines of a file after offset from, and returns the offset where they end.
 func count(path string, from int64, text string) (n uint64, to int64) {
 	if size(path) <= from {
 		return 0, from
@@ -114,14 +113,14 @@ func count(path string, from int64, text string) (n uint64, to int64) {
 			return n, from
 		}
 		if len(lines) == 0 {
-			lines = b // of one line that is longer
+			lines = b // part of a line that is longer than the buffer
 		}
 		n += uint64(bytes.Count(lines, []byte(text)))
 		from += int64(len(lines))
 	}
 }
 
-// trim moves the content of a log that is larger than limit to the file beside it. On a full disk it is dropped.
+// trim rotates the log if it is larger than limit. On a full disk the old content is discarded.
 func (l *serverLog) trim(limit int64) {
 	if size(l.path) <= limit {
 		return
@@ -168,7 +167,7 @@ func size(path string) int64 {
 	return info.Size()
 }
 
-// collected are the files that PostgreSQL's logging collector writes, by its own account.
+// collected returns the logging collector's files, from current_logfiles.
 func (l *serverLog) collected() []string {
 	b, err := readHead(filepath.Join(l.dataDir, "current_logfiles"), smallFile)
 	if err != nil {
@@ -188,8 +187,8 @@ func (l *serverLog) collected() []string {
 	return files
 }
 
-// ended is why the server that was started last has ended, in its own words: its last FATAL or PANIC, with the hint. It
-// is empty when that server did not say, as one that was killed, and when it was told to stop.
+// ended returns the reason for the last server's exit: its last FATAL or PANIC message with the hint. It returns "" if
+// the server logged none, for example when it was killed, or if a shutdown was requested.
 func (l *serverLog) ended() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -214,8 +213,7 @@ func (l *serverLog) ended() string {
 	return lastWords(own, cut)
 }
 
-// output is the end of what the server that was started last has written to a file.
-// cut reports whether it has written more.
+// output returns the tail of the last server's output in a file. cut reports whether earlier output is missing.
 func (l *serverLog) output(path string) (text string, cut bool) {
 	const most = 64 << 10
 	f, err := os.Open(path)
@@ -232,18 +230,18 @@ func (l *serverLog) output(path string) (text string, cut bool) {
 		from, known = 0, false
 	}
 	b, _ := io.ReadAll(io.NewSectionReader(f, max(from, end-most), most))
-	text, cut = string(b), !known && path == l.path // it was emptied since
+	text, cut = string(b), !known && path == l.path // the log was rotated since
 	if end-most > from {
 		cut = true
-		_, text, _ = strings.Cut(text, "\n") // the first line may not be whole
+		_, text, _ = strings.Cut(text, "\n") // the first line may be partial
 	}
-	if i := strings.LastIndex(text, startMark); i >= 0 { // this program was started after the server was
+	if i := strings.LastIndex(text, startMark); i >= 0 { // the agent was started after the server
 		text, cut = text[i:], false
 	}
 	return text, cut
 }
 
-// isFull reports whether a file system has no room, or its user no more of it.
+// isFull reports whether err indicates a full file system or an exceeded quota.
 func isFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }

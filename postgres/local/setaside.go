@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// report is what report.json beside the WAL that was set aside says.
+// report is the content of report.json, which describes preserved WAL.
 type report struct {
 	Member        string    `json:"member"`
 	Cluster       string    `json:"cluster"`
@@ -30,9 +30,8 @@ type report struct {
 	DataDirectory string    `json:"data_directory"`
 }
 
-// SetAside implements postgres.Controller. The WAL goes to StateDir/diverged/<UTC time>-<fork>; nothing is removed from
-// there by this program. Setting the same WAL aside again, after an attempt to rewind that failed, returns what is
-// there.
+// SetAside implements postgres.Controller. It copies the WAL to StateDir/diverged/<UTC time>-<fork>, which pgregent
+// never cleans up. A repeated call for the same WAL, for example after a failed rewind, returns the existing copy.
 func (s *Server) SetAside(ctx context.Context, fork, end wal.Position) (loss postgres.Loss, err error) {
 	defer wrap(&err, "set diverged WAL aside")
 	loss = postgres.Loss{Fork: fork, End: end}
@@ -73,7 +72,7 @@ func (s *Server) SetAside(ctx context.Context, fork, end wal.Position) (loss pos
 	return loss, nil
 }
 
-// sameReport looks for a folder that holds the same WAL already.
+// sameReport looks for a directory that already holds the same WAL.
 func sameReport(root string, want report) (dir string, found report, ok bool) {
 	paths, _ := filepath.Glob(filepath.Join(globEscape(root), "*", "report.json"))
 	for _, path := range paths {
@@ -89,8 +88,8 @@ func sameReport(root string, want report) (dir string, found report, ok bool) {
 	return "", report{}, false
 }
 
-// divergedFiles lists the WAL files from the one that holds the fork to the one that holds the end, on the timelines
-// between, and the histories of the newer ones.
+// divergedFiles lists the WAL segments from fork to end on all timelines in between, and the history files of the
+// timelines after the fork.
 func (s *Server) divergedFiles(c control, fork, end wal.Position) (files, missing []string, err error) {
 	have, err := s.segments(c.segmentSize)
 	if err != nil {
@@ -117,7 +116,7 @@ func (s *Server) divergedFiles(c control, fork, end wal.Position) (files, missin
 	return files, missing, nil
 }
 
-// saveDiverged copies the files and writes the report, into a folder that gets its name when all of it is on disk.
+// saveDiverged copies the files and the report to a temporary directory, and renames it once everything is durable.
 func (s *Server) saveDiverged(ctx context.Context, root, name string, rep report) (err error) {
 	temp, err := os.MkdirTemp(root, ".unfinished-")
 	if err != nil {

@@ -18,23 +18,23 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// leaderSlot is a slot as the leader has it.
+// leaderSlot is a replication slot on the leader.
 type leaderSlot struct {
 	slotRow
 	State []byte `json:"state"` // the file in pg_replslot
 }
 
-// slotChecks finds out which copied logical slots a consumer can go on with after a promotion. The leader may already
-// have removed catalog rows that such a slot needs: it keeps them only from when it has heard, by hot_standby_feedback,
-// that the slot is there. So a copy is good once that has reached everything that the leader's own slot needed then
-// (reference section 5.14.3, step 7).
+// slotChecks determines which copied logical slots are safe to use after a promotion. The leader may already have
+// removed catalog rows that a copy needs, because it retains them only once hot_standby_feedback has reported the copy.
+// As in Patroni, a copy is ready when the catalog_xmin of the physical slot has reached the one that the leader's
+// logical slot had at that time.
 type slotChecks struct {
 	ready map[string]bool
-	needs map[string]uint32 // what the leader's slot needed when it had first heard of this replica's
-	why   string            // nothing is known of the others
+	needs map[string]uint32 // catalog_xmin of the leader's slot when feedback was first seen
+	why   string            // why the other slots are not ready
 }
 
-// due reports whether a slot waits for that.
+// due reports whether any slot still needs a readiness check.
 func (c *slotChecks) due(v *slotView) bool { return len(c.unready(v)) > 0 }
 
 func (c *slotChecks) unready(v *slotView) (names []string) {
@@ -48,7 +48,7 @@ func (c *slotChecks) unready(v *slotView) (names []string) {
 	return names
 }
 
-// answered takes in what the leader says of its slots.
+// answered updates readiness from the leader's slots and returns the slots that became ready.
 func (c *slotChecks) answered(v *slotView, names []string, leader map[string]*leaderSlot) (ready []string) {
 	through := leader[v.Through]
 	if through == nil || through.CatalogXmin == 0 {
@@ -74,10 +74,10 @@ func (c *slotChecks) answered(v *slotView, names []string, leader map[string]*le
 	return ready
 }
 
-// precedes compares transactions as PostgreSQL does: their numbers begin anew after the last.
+// precedes compares transaction IDs with wraparound, as PostgreSQL does.
 func precedes(a, b uint32) bool { return int32(a-b) < 0 }
 
-// unready is why a consumer could lose changes with a logical slot of this replica.
+// unready returns why a consumer of a logical slot could lose changes after a promotion, or "".
 func (s *Server) unready(name string) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -90,8 +90,8 @@ func (s *Server) unready(name string) string {
 	return "the leader was not asked about it yet"
 }
 
-// askForSlots asks the leader about slots that are missing here, and about copies that are not known to be good. It
-// returns those that have to be copied: the others the leader does not have, or PostgreSQL syncs them by itself.
+// askForSlots queries the leader about missing slots and about copies that are not ready. It returns the slots for
+// CopySlots, omitting those that the leader lacks or that PostgreSQL synchronizes itself.
 func (s *Server) askForSlots(ctx context.Context, v *slotView, missing []string) ([]string, error) {
 	s.mu.Lock()
 	for name := range s.slots.checks.ready {
@@ -106,7 +106,7 @@ func (s *Server) askForSlots(ctx context.Context, v *slotView, missing []string)
 	if v.Leader.Host == "" || len(missing)+len(unready) == 0 {
 		return unwanted, nil
 	}
-	// With the files, if only to see that they can be had: this replica is to be restarted for them.
+	// Fetch the state files too, to verify that they are readable before the replica is restarted for them.
 	leader, err := s.leaderSlots(ctx, v.Leader, len(missing) > 0, slices.Concat(missing, unready, []string{v.Through}))
 	if err != nil {
 		return unwanted, fmt.Errorf("those of %s: %w", v.Leader.Name, err)
@@ -124,14 +124,14 @@ func (s *Server) askForSlots(ctx context.Context, v *slotView, missing []string)
 	return append(unwanted, missing...), nil
 }
 
-// hasWAL reports whether the data directory has the WAL from a position on. A replica that was made after a slot lacks
-// what that needs, until its consumer has moved on.
+// hasWAL reports whether pg_wal has the segment containing from. A replica that is newer than a slot lacks its WAL
+// until the consumer advances.
 func (s *Server) hasWAL(from wal.LSN) bool {
 	c, err := readControl(s.cfg.DataDir)
 	if err != nil {
 		return false
 	}
-	set, _ := s.segments(c.segmentSize) // nothing, when it cannot be read
+	set, _ := s.segments(c.segmentSize) // empty on error
 	for _, have := range set {
 		if have[uint64(from)/c.segmentSize] {
 			return true
@@ -140,7 +140,7 @@ func (s *Server) hasWAL(from wal.LSN) bool {
 	return false
 }
 
-// leaderSlots asks the leader for slots; with their files only a superuser gets an answer, or the account of pg_rewind.
+// leaderSlots queries the leader's slots. Reading their state files requires a superuser or the rewind user.
 func (s *Server) leaderSlots(ctx context.Context, from postgres.Source, files bool,
 	names []string) (map[string]*leaderSlot, error) {
 	conn, err := s.connect(ctx, target{host: from.Host, port: from.Port, as: rewind, params: untilDeadline(ctx)})
@@ -224,7 +224,7 @@ func (s *Server) CopySlots(ctx context.Context, w postgres.SlotWishes, names []s
 	return errors.Join(errs...)
 }
 
-// putSlot puts a slot in its place as PostgreSQL does it: a folder with a temporary name is removed at a start.
+// putSlot installs a slot as PostgreSQL does, through a .tmp directory that the server removes at start if it is left.
 func (s *Server) putSlot(name string, state []byte) error {
 	all := s.data("pg_replslot")
 	info, err := os.Stat(s.cfg.DataDir)
@@ -250,16 +250,16 @@ func (s *Server) putSlot(name string, state []byte) error {
 	return syncDir(all)
 }
 
-// The file of a slot, ReplicationSlotOnDisk in PostgreSQL's source: what of it matters here.
+// Offsets in a slot's state file (ReplicationSlotOnDisk in the PostgreSQL source).
 const (
-	slotChecksum  = 4   // CRC-32C of all from slotVersion on
-	slotVersion   = 8   // version of the format, in the byte order of the machine
+	slotChecksum  = 4   // CRC-32C of everything from slotVersion on
+	slotVersion   = 8   // format version, in native byte order
 	slotSynced    = 193 // from version 5 on, PostgreSQL 17
 	slotSyncedEnd = 200
 )
 
-// asCopy is the file of a leader's slot as a replica may have it. A leader that was a replica itself still has it
-// marked as synced from somewhere: nobody could advance or drop that here.
+// asCopy clears the synced flag in a slot's state file. A leader that used to be a replica still has it set, and a
+// synced slot can be neither advanced nor dropped on a replica.
 func asCopy(state []byte) ([]byte, error) {
 	if len(state) < slotVersion+4 {
 		return nil, errors.New("the leader's file is no slot")
@@ -277,8 +277,8 @@ func asCopy(state []byte) ([]byte, error) {
 	return out, nil
 }
 
-// markFailover has a slot that there was already survive a failover, from PostgreSQL 17 on. The replication protocol
-// alone can do that.
+// markFailover enables failover for an existing slot on PostgreSQL 17 and later. Only the replication protocol can do
+// that.
 func (s *Server) markFailover(ctx context.Context, database, name string) error {
 	host, port := s.localAddress(s.cfg.UseUnixSocketRepl)
 	conn, err := s.connect(ctx, target{host: host, port: port, as: superuser,

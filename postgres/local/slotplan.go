@@ -11,17 +11,17 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// slotRow is a slot as the server has it.
+// slotRow is a row of pg_replication_slots.
 type slotRow struct {
 	postgres.Slot
 	Temporary   bool   `json:"temporary"`
 	CatalogXmin uint32 `json:"catalog_xmin"`
-	// from PostgreSQL 17 on: it is to survive a failover, and this server keeps it as its primary has it
+	// Failover and Synced exist in PostgreSQL 17 and later.
 	Failover bool `json:"failover"`
 	Synced   bool `json:"synced"`
 }
 
-// slotAction is what a slot needs.
+// slotAction is the action that reconciles a slot.
 type slotAction int
 
 const (
@@ -30,31 +30,31 @@ const (
 	slotMade
 	slotMadeAnew
 	slotAdvanced
-	slotCopied   // on a replica: it comes from the leader, or goes, while the server is stopped
-	slotFailover // it is marked to survive a failover
+	slotCopied   // on a replica: copy it from the leader, or remove it, while the server is stopped
+	slotFailover // enable its failover property
 )
 
-// slotStep is what is to be done about one slot.
+// slotStep is the planned action for one slot.
 type slotStep struct {
 	name string
 	do   slotAction
-	why  string // of what loses something
-	err  error  // why it cannot be as it is wanted
+	why  string // the reason for a destructive action
+	err  error  // why the desired state cannot be reached
 }
 
-// slotView is all that the steps depend on.
+// slotView holds the inputs for planning slot actions.
 type slotView struct {
 	postgres.SlotWishes
 	have       map[string]*slotRow
 	inRecovery bool
 	major      int
-	made       map[string]bool                 // by this program, or for it: it drops them when nobody asks for them
-	unused     func(name string) time.Duration // for how long
+	made       map[string]bool                 // slots that pgregent created or adopted, and drops when no longer desired
+	unused     func(name string) time.Duration // how long a slot has been unused
 }
 
-// adopt takes the logical slots that are wanted for its own: from PostgreSQL 17 on they come to a replica by
-// themselves, and would be taken for somebody else's there after a failover. They go by themselves as well, and are
-// forgotten then. It reports whether anything is new.
+// adopt takes ownership of desired failover slots. PostgreSQL 17 and later create them on a replica automatically, and
+// they would otherwise count as unmanaged after a failover. It also forgets slots that have disappeared. It reports
+// whether anything changed.
 func (v *slotView) adopt() (news bool) {
 	for name := range v.made {
 		if _, wanted := v.Wanted[name]; !wanted && v.have[name] == nil {
@@ -70,11 +70,11 @@ func (v *slotView) adopt() (news bool) {
 	return news
 }
 
-// synced reports whether PostgreSQL itself keeps failover slots here as the leader has them.
+// synced reports whether PostgreSQL itself synchronizes failover slots on this server.
 func (v *slotView) synced() bool { return v.inRecovery && v.Direct && v.major >= 17 }
 
-// steps are what is to be done, by name, and about logical slots last: one may wait for the transactions of hours, and
-// standbys wait for theirs.
+// steps returns the planned actions, sorted by name, with logical slots last. Creating a logical slot can wait hours
+// for open transactions, and standbys must not wait for that.
 func (v *slotView) steps() []slotStep {
 	names := slices.AppendSeq(slices.Collect(maps.Keys(v.Wanted)), maps.Keys(v.have))
 	slices.Sort(names)
@@ -89,12 +89,12 @@ func (v *slotView) steps() []slotStep {
 			step.err = errors.New("the name has other characters than a-z, 0-9 and _, or is longer than 63")
 		case slot == nil && !wish.Logical() || slot == nil && !v.inRecovery:
 			step.do = slotMade
-		case slot == nil && wish.At != 0: // else the leader has not made it yet
+		case slot == nil && wish.At != 0: // otherwise the leader has not created it yet
 			step.do = slotCopied
 		case slot == nil:
 		case differs(wish, slot) != "":
 			step.do, step.why, step.err = v.mismatched(slot, differs(wish, slot))
-		case slot.Active || slot.Temporary: // a temporary one is about to be synced
+		case slot.Active || slot.Temporary: // a temporary slot is about to be synchronized
 		case slot.WALStatus == "lost" && !v.Keep:
 			step.do, step.why = slotMadeAnew, "its WAL is gone"
 		case wish.Logical():
@@ -111,7 +111,7 @@ func (v *slotView) steps() []slotStep {
 	return append(slices.DeleteFunc(steps, func(step slotStep) bool { return !physical(step) }), logical...)
 }
 
-// differs says how a slot is another one than is wanted; empty: it is the same.
+// differs describes how a slot differs from the desired one, or returns "".
 func differs(w postgres.SlotWish, slot *slotRow) string {
 	switch kind := "physical"; {
 	case w.Logical() && slot.Type == "logical":
@@ -134,13 +134,13 @@ func (v *slotView) mismatched(slot *slotRow, why string) (slotAction, string, er
 	return slotMadeAnew, why, nil
 }
 
-// unwanted judges a slot that nobody asks for (reference section 5.14.3, step 3).
+// unwanted chooses the action for a slot that is not desired.
 func (v *slotView) unwanted(slot *slotRow) (slotAction, string) {
 	switch {
 	case v.Keep || slot.Active || slot.Temporary || slices.ContainsFunc(v.Ignored, slot.matches):
 	case slot.Failover && (v.inRecovery || !v.made[slot.Name]):
 		switch {
-		case v.inRecovery && slot.Synced && v.Outside: // the server lets nobody drop it, and never will itself
+		case v.inRecovery && slot.Synced && v.Outside: // PostgreSQL neither drops a synced slot here nor allows dropping it
 			return slotCopied, ""
 		case v.inRecovery && !slot.Synced && v.Settled:
 			return slotDropped, "it is from when this server was the primary: it holds WAL back, and keeps PostgreSQL from syncing the leader's"
@@ -155,13 +155,13 @@ func (v *slotView) unwanted(slot *slotRow) (slotAction, string) {
 	return slotStays, ""
 }
 
-// matches reports whether ignore_slots means the slot.
+// matches reports whether the slot matches an entry of ignore_slots.
 func (r *slotRow) matches(m postgres.SlotMatch) bool {
 	return (m.Name == "" || m.Name == r.Name) && (m.Type == "" || m.Type == r.Type) &&
 		(m.Database == "" || m.Database == r.Database) && (m.Plugin == "" || m.Plugin == r.Plugin)
 }
 
-// physical makes a slot usable, and no further behind than it has to be.
+// physical chooses the action that keeps a physical slot usable and as far advanced as possible.
 func (v *slotView) physical(w postgres.SlotWish, slot *slotRow) (slotAction, string) {
 	mayDrop := v.Settled && !v.Keep
 	switch {
@@ -175,7 +175,7 @@ func (v *slotView) physical(w postgres.SlotWish, slot *slotRow) (slotAction, str
 	return slotStays, ""
 }
 
-// logical keeps a slot where its consumer is.
+// logical chooses the action that keeps a logical slot at its consumer's position.
 func (v *slotView) logical(w postgres.SlotWish, slot *slotRow) (slotAction, string) {
 	switch {
 	case !v.inRecovery && v.major >= 17 && !slot.Failover:
@@ -189,7 +189,7 @@ func (v *slotView) logical(w postgres.SlotWish, slot *slotRow) (slotAction, stri
 	return slotStays, ""
 }
 
-// isSlotName reports whether PostgreSQL takes the name for a replication slot.
+// isSlotName reports whether name is a valid replication slot name.
 func isSlotName(name string) bool {
 	return name != "" && len(name) <= 63 && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789_") == ""
 }

@@ -20,29 +20,27 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// slotsFile is the file in StateDir with the names of the slots that SyncSlots made.
+// slotsFile is the file in StateDir that lists the slots created by SyncSlots.
 const slotsFile = "slots.json"
 
-// slotMemory is what SyncSlots remembers between two calls.
+// slotMemory holds the state of SyncSlots between calls.
 type slotMemory struct {
-	unused map[string]slotRest // those that are not wanted
+	unused map[string]slotRest // slots that are not desired
 	checks slotChecks
 }
 
-// slotRest is since when nobody has used a slot: it is not in use, and stays where it is. A consumer may also fetch
-// what there is by SQL now and then.
+// slotRest records since when a slot has been inactive at the same position. The position matters because a consumer
+// may poll the slot with SQL.
 type slotRest struct {
 	since         time.Duration
 	at, confirmed wal.LSN
 }
 
-// SyncSlots implements postgres.Controller, on a primary and on a replica: a replica that becomes the leader must have
-// the slots at once, because a receiver that meets a missing slot waits five seconds. A new physical slot reserves WAL
-// from the start.
+// SyncSlots implements postgres.Controller. It also runs on replicas, so that a new leader has the slots immediately: a
+// WAL receiver that finds its slot missing waits five seconds. New physical slots reserve WAL at once.
 //
-// This is called every few seconds and mostly finds that slots are to be advanced, or nothing. It does that over the
-// connection of the looks, and logs in only to make or to drop one: a password's hash costs a login more than all the
-// rest.
+// Most calls only advance slots or do nothing, and use the persistent status connection. A new connection, whose
+// password hashing costs more than everything else, is opened only for other changes.
 func (s *Server) SyncSlots(ctx context.Context, w postgres.SlotWishes) (missing []string, err error) {
 	defer wrap(&err, "slots")
 	if s.advanceSlots(ctx, w) {
@@ -64,7 +62,7 @@ func (s *Server) SyncSlots(ctx context.Context, w postgres.SlotWishes) (missing 
 			v.made[step.name] = true
 		}
 	}
-	if err := s.saveMade(before, v.made); err != nil { // before they are made: a crash must not orphan one
+	if err := s.saveMade(before, v.made); err != nil { // record them first, so that a crash cannot orphan a slot
 		return nil, err
 	}
 	before = maps.Clone(v.made)
@@ -87,7 +85,8 @@ func (s *Server) SyncSlots(ctx context.Context, w postgres.SlotWishes) (missing 
 	return missing, errors.Join(append(errs, err)...)
 }
 
-// untilDeadline ends statements with ctx: a server goes on with one whose client has left.
+// untilDeadline returns a statement_timeout that matches ctx. The server keeps running a statement after its client
+// disconnects.
 func untilDeadline(ctx context.Context) map[string]string {
 	limit := 5 * time.Second
 	if at, ok := ctx.Deadline(); ok {
@@ -96,16 +95,16 @@ func untilDeadline(ctx context.Context) map[string]string {
 	return map[string]string{"statement_timeout": strconv.FormatInt(limit.Milliseconds()+1, 10)}
 }
 
-// walIsGone reports whether the WAL that a slot needs is not there any more.
+// walIsGone reports whether err indicates that a slot's WAL has been removed.
 func walIsGone(err error) bool {
 	var pgErr *pgconn.PgError
 	return errors.As(err, &pgErr) && (pgErr.Code == "58P01" || pgErr.Code == "55000")
 }
 
-// advanceSlots does what there is to do over the connection of the looks. It says false when there is more to do than
-// to advance physical slots, or when that did not work.
+// advanceSlots is the fast path over the status connection. It returns false if it fails, or if more is needed than
+// advancing physical slots.
 func (s *Server) advanceSlots(ctx context.Context, w postgres.SlotWishes) (done bool) {
-	ctx, cancel := context.WithTimeout(ctx, time.Second) // the next look waits for it
+	ctx, cancel := context.WithTimeout(ctx, time.Second) // this blocks the next observation
 	defer cancel()
 	if s.look.take(ctx) != nil {
 		return false
@@ -133,7 +132,7 @@ func (s *Server) advanceSlots(ctx context.Context, w postgres.SlotWishes) (done 
 	return true
 }
 
-// viewSlots looks at the slots that there are.
+// viewSlots queries the existing slots.
 func (s *Server) viewSlots(ctx context.Context, conn *pgconn.PgConn, w postgres.SlotWishes) (*slotView, error) {
 	text, err := queryText(ctx, conn, `SELECT json_build_object('recovery', pg_is_in_recovery(), 'slots', (SELECT json_agg(json_build_object(
 		'Name', slot_name, 'Type', slot_type, 'Active', active, 'RestartLSN', restart_lsn, 'HasXmin', xmin IS NOT NULL, 'WALStatus', wal_status,
@@ -167,7 +166,7 @@ func (s *Server) viewSlots(ctx context.Context, conn *pgconn.PgConn, w postgres.
 	return v, err
 }
 
-// doSlot takes one step, and says in the log what somebody may miss.
+// doSlot executes one step and logs dropped slots.
 func (s *Server) doSlot(ctx context.Context, conn *pgconn.PgConn, v *slotView, step slotStep) (err error) {
 	wish := v.Wanted[step.name]
 	switch step.do {
@@ -176,7 +175,7 @@ func (s *Server) doSlot(ctx context.Context, conn *pgconn.PgConn, v *slotView, s
 	case slotDropped, slotMadeAnew:
 		gone, err := dropSlot(ctx, conn, step.name)
 		if err != nil || !gone {
-			return err // it is in use again
+			return err // it became active again
 		}
 		level := slog.LevelInfo
 		if !v.inRecovery && wish.Logical() && v.have[step.name].WALStatus == "lost" {
@@ -185,7 +184,7 @@ func (s *Server) doSlot(ctx context.Context, conn *pgconn.PgConn, v *slotView, s
 		}
 		s.log.Log(ctx, level, "dropped a replication slot", "slot", step.name, "type", v.have[step.name].Type, "why",
 			step.why)
-		if step.do == slotDropped || wish.Logical() && v.inRecovery { // which is copied next
+		if step.do == slotDropped || wish.Logical() && v.inRecovery { // a logical slot is copied next
 			delete(v.made, step.name)
 			return nil
 		}
@@ -201,18 +200,18 @@ func (s *Server) doSlot(ctx context.Context, conn *pgconn.PgConn, v *slotView, s
 		return err
 	}
 	from, err := queryText(ctx, conn, "SELECT lsn FROM pg_create_physical_replication_slot($1, true)", step.name)
-	if err == nil && !wish.Used && wish.At != 0 { // it begins at the last checkpoint
+	if err == nil && !wish.Used && wish.At != 0 { // a new slot starts at the last checkpoint
 		_, err = queryText(ctx, conn, advanceSQL, step.name, wish.At.String(), from)
 	}
 	return err
 }
 
-// advanceSQL advances a slot to a position, as far as the server has the WAL, when that is beyond another one.
+// advanceSQL advances slot $1 to $2, capped at the server's WAL position, if the result is beyond $3.
 const advanceSQL = `SELECT end_lsn FROM (SELECT LEAST($2::pg_lsn,
 	CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END) AS l OFFSET 0) t,
 	pg_replication_slot_advance($1, l) WHERE l > $3::pg_lsn`
 
-// doLogical makes or advances a logical slot, which only works in its own database.
+// doLogical creates or advances a logical slot, which requires a connection to its database.
 func (s *Server) doLogical(ctx context.Context, v *slotView, step slotStep) error {
 	wish := v.Wanted[step.name]
 	conn, err := s.connectAsClients(ctx, wish.Database, untilDeadline(ctx))
@@ -239,8 +238,8 @@ func (s *Server) doLogical(ctx context.Context, v *slotView, step slotStep) erro
 	return err
 }
 
-// strides are the places by which a logical slot gets from one to another. PostgreSQL reads all WAL in between, and
-// when that takes longer than the call may, the slot stays where it was, for ever.
+// strides splits the advance of a logical slot into steps. PostgreSQL reads all WAL in between, and a single step that
+// always exceeds the timeout would never make progress.
 func strides(from, to wal.LSN) (all []wal.LSN) {
 	const stride = 1 << 30
 	for ; to-from > stride; from += stride {
@@ -249,7 +248,7 @@ func strides(from, to wal.LSN) (all []wal.LSN) {
 	return append(all, to)
 }
 
-// dropSlot drops a slot that nobody uses. gone says that there is no such slot any more.
+// dropSlot drops a slot unless it is active. gone reports whether the slot no longer exists.
 func dropSlot(ctx context.Context, conn *pgconn.PgConn, name string) (gone bool, err error) {
 	if _, err := queryText(ctx, conn, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1 AND NOT active", name); err != nil {
 		return false, err

@@ -19,27 +19,26 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// Each attempt to connect is bounded, beside the caller's context. A server that gets all of its clients back at once
-// begins a process for one after the other, also for those who have given up meanwhile. Whoever gives up early waits at
-// the end of the queue again, and when everybody does so, nobody gets in.
+// Connection timeouts, in addition to the caller's context. When all clients reconnect at once, the server forks a
+// backend for each in turn, even for those that have given up. A client that gives up early rejoins the end of the
+// queue, and if all do, none gets through. The login timeout is therefore long.
 const (
-	dialTimeout   = 3 * time.Second  // until its machine answers
-	answerTimeout = 20 * time.Second // until it has let this program in
-	queueTimeout  = time.Second      // beside our own clients, before the other queue is tried
+	dialTimeout   = 3 * time.Second  // for the network connection
+	answerTimeout = 20 * time.Second // for the login
+	queueTimeout  = time.Second      // for the local TCP port, before the Unix socket is tried
 )
 
-// target is one server to connect to, and as whom.
+// target identifies a server and the account to connect with.
 type target struct {
-	host        string // a folder of unix sockets when it begins with a slash
+	host        string // a Unix socket directory if it starts with a slash
 	port        int
 	as          who
-	params      map[string]string // settings of the session
+	params      map[string]string // session settings
 	replication bool
-	database    string // empty: that of the configuration
+	database    string // empty: Config.Database
 }
 
-// connect opens a connection. A server that has another password than the configuration is tried with the one before:
-// see accounts.
+// connect opens a connection. If the current password is rejected, it tries the previous one; see account.
 func (s *Server) connect(ctx context.Context, t target) (*pgconn.PgConn, error) {
 	a := s.accounts.get(t.as)
 	conn, err := s.connectAs(ctx, t, a.now)
@@ -59,8 +58,8 @@ func (s *Server) connect(ctx context.Context, t target) (*pgconn.PgConn, error) 
 	return nil, err
 }
 
-// connectAs opens a connection. Passwords are handed over in memory; nothing of libpq's environment counts but the
-// default folder of unix sockets.
+// connectAs opens a connection with the given credentials. The password is passed in memory. Of libpq's environment,
+// only the default socket directory applies.
 func (s *Server) connectAs(ctx context.Context, t target, a Credentials) (*pgconn.PgConn, error) {
 	info := append(s.login(a, t.host, t.port, "/dev/null"), keyword{"target_session_attrs", "any"})
 	cfg, err := pgconn.ParseConfig(info.String())
@@ -80,7 +79,7 @@ func (s *Server) connectAs(ctx context.Context, t target, a Credentials) (*pgcon
 	maps.Copy(cfg.RuntimeParams, t.params)
 	if more := strings.Count(t.host, ","); more > 0 {
 		cfg.ValidateConnect = takesWrites
-		if until, ok := ctx.Deadline(); ok { // one that is gone leaves time for the others
+		if until, ok := ctx.Deadline(); ok { // an unreachable host must leave time for the others
 			cfg.ConnectTimeout = min(answerTimeout, time.Until(until)/time.Duration(more+1))
 		}
 	}
@@ -92,8 +91,8 @@ func (s *Server) connectAs(ctx context.Context, t target, a Credentials) (*pgcon
 	return pgconn.ConnectConfig(ctx, cfg)
 }
 
-// takesWrites refuses a replica among several servers. They say what they are at the start of a session (PostgreSQL 14
-// and later).
+// takesWrites rejects a replica when choosing among several hosts. PostgreSQL 14 and later report in_hot_standby at
+// session start.
 func takesWrites(_ context.Context, conn *pgconn.PgConn) error {
 	if conn.ParameterStatus("in_hot_standby") == "on" {
 		return errors.New("it is a replica")
@@ -101,8 +100,8 @@ func takesWrites(_ context.Context, conn *pgconn.PgConn) error {
 	return nil
 }
 
-// localAddress is where this program reaches its own server. What the running server says of itself in postmaster.pid
-// comes first, because it may still use the port of an older configuration.
+// localAddress returns the address of the local server. It prefers postmaster.pid, because the running server may still
+// use the port of an older configuration.
 func (s *Server) localAddress(unixSocket bool) (host string, port int) {
 	host, port = localHost(s.hosts), s.port
 	data, err := os.ReadFile(s.data("postmaster.pid"))
@@ -128,18 +127,18 @@ func (s *Server) localAddress(unixSocket bool) (host string, port int) {
 			}
 		}
 	}
-	return "", port // the default folder
+	return "", port // the default socket directory
 }
 
-// errWrongServer says that another server has this one's address.
+// errWrongServer reports that a different server is listening at the local server's address.
 var errWrongServer = errors.New("another server answers at this server's address")
 
-// errStopping says that the server lets nobody in any more.
+// errStopping reports that the server is shutting down and rejects connections.
 var errStopping = errors.New("the server is shutting down")
 
-// pastTheQueue connects to the own server, by its socket when its port takes too long: a server takes connections from
-// each of them in turn, so that clients who crowd at the port do not keep out who is to end their waiting. Where
-// pg_hba.conf has no line for the socket, it is the port all the same.
+// pastTheQueue connects to the local server, falling back to its Unix socket if TCP is slow. The postmaster accepts
+// from each listen socket in turn, so a TCP backlog does not block the agent. If the socket fails too, for example
+// because pg_hba.conf lacks a line for it, TCP is tried again.
 func (s *Server) pastTheQueue(ctx context.Context, t target) (*pgconn.PgConn, error) {
 	ctx, cancel := context.WithTimeout(ctx, 3*queueTimeout)
 	defer cancel()
@@ -157,8 +156,7 @@ func (s *Server) pastTheQueue(ctx context.Context, t target) (*pgconn.PgConn, er
 	return s.connect(ctx, t)
 }
 
-// classify gives an error of connecting or asking the meaning that the caller branches on: ErrNotRunning, ErrStarting,
-// or neither.
+// classify wraps a connection or query error in ErrNotRunning or ErrStarting where they apply.
 func (s *Server) classify(err error) error {
 	var pgErr *pgconn.PgError
 	if errors.As(err, &pgErr) {
@@ -179,7 +177,7 @@ func (s *Server) classify(err error) error {
 	return err
 }
 
-// closeConn says good-bye without waiting long.
+// closeConn closes conn, which may be nil, with a short timeout.
 func closeConn(conn *pgconn.PgConn) {
 	if conn == nil {
 		return
@@ -187,7 +185,7 @@ func closeConn(conn *pgconn.PgConn) {
 	ctx, cancel := context.WithTimeout(context.Background(),
 		time.Second) // also after the caller's has ended
 	defer cancel()
-	_ = conn.Close(ctx) // nothing is lost when the server does not hear it
+	_ = conn.Close(ctx) // a lost Terminate message is harmless
 }
 
 // queryText runs a statement and returns the first column of its first row; empty without a row or for NULL.
@@ -206,7 +204,7 @@ func queryText(ctx context.Context, conn *pgconn.PgConn, sql string, args ...str
 	return string(result.Rows[0][0]), nil
 }
 
-// execute runs statements of the simple protocol; the caller has quoted what is in them.
+// execute runs statements with the simple query protocol. The caller must quote all values.
 func execute(ctx context.Context, conn *pgconn.PgConn, sql string) error {
 	return conn.Exec(ctx, sql).Close()
 }
@@ -216,7 +214,7 @@ func quoteIdent(name string) string {
 	return `"` + strings.ReplaceAll(name, `"`, `""`) + `"`
 }
 
-// quoteLiteral quotes a text for SQL, whatever standard_conforming_strings is.
+// quoteLiteral quotes a string literal, independently of standard_conforming_strings.
 func quoteLiteral(text string) string {
 	if strings.ContainsRune(text, '\\') {
 		return ` E'` + strings.NewReplacer(`\`, `\\`, `'`, `''`).Replace(text) + `'`

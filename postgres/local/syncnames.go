@@ -13,16 +13,16 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// syncFile holds synchronous_standby_names alone. postgresql.conf includes it, so that a change of who acknowledges
-// commits tries no settings, and survives the end of this program and of the server.
+// syncFile returns the name of the included file that holds only synchronous_standby_names. A separate file lets the
+// value change without a dry run and survive restarts of the agent and the server.
 func (s *Server) syncFile() string { return s.cfg.ConfigBaseName + ".sync.conf" }
 
 // SetSyncStandbys implements postgres.Controller.
 //
-// Three things make a value count, each for itself (hazard B2, PostgreSQL's syncrep.c): the postmaster reads it and
-// tells its processes; a flag that only the checkpointer sets has commits wait at all; and each walsender that releases
-// them goes by what it has read itself, before it looks at the next answer of its standby. So a standby that answers
-// for WAL that was written after all were told has been asked by the new value.
+// A new value takes effect in three independent places (syncrep.c in the PostgreSQL source). The postmaster reads it
+// and signals its children. The checkpointer sets the flag that makes commits wait at all. Each WAL sender reloads it
+// before processing its standby's next reply. So an acknowledgment of WAL that was written after all processes were
+// signaled is evaluated under the new value.
 func (s *Server) SetSyncStandbys(ctx context.Context, names string) (wal.LSN, error) {
 	from, err := s.setSyncStandbys(ctx, names)
 	if err != nil {
@@ -76,18 +76,18 @@ func (s *Server) setSyncStandbys(ctx context.Context, names string) (wal.LSN, er
 		}
 		s.waits = pid
 	}
-	text, err := queryText(ctx, conn, writeMark) // it is flushed, and waits for nobody
+	text, err := queryText(ctx, conn, writeMark) // flushed locally, without waiting for standbys
 	if err != nil {
 		return 0, err
 	}
 	return wal.ParseLSN(text)
 }
 
-// writeMark commits a few bytes of WAL that mean nothing, and returns where they end.
+// writeMark commits an empty logical message and returns its end LSN.
 const writeMark = "SELECT pg_logical_emit_message(true, 'pgregent', '')"
 
-// afterReload has the server read its files, and returns a session that it began afterwards: the postmaster reads them
-// first, then tells the processes that it has, then takes connections again.
+// afterReload reloads the server and returns a session that started after the reload. The postmaster reads the files
+// and signals its children before it accepts another connection.
 func (s *Server) afterReload(ctx context.Context) (*pgconn.PgConn, error) {
 	told := time.Now()
 	if err := s.Reload(ctx); err != nil {
@@ -113,8 +113,8 @@ func (s *Server) afterReload(ctx context.Context) (*pgconn.PgConn, error) {
 	}
 }
 
-// seeCommitWait returns when a commit was seen to wait for a standby. It makes some of its own, in a session of theirs,
-// and ends the one that waits: nobody is to wait for that.
+// seeCommitWait returns once it has seen a commit wait for a standby. It commits repeatedly in a separate session, and
+// terminates that session as soon as it waits.
 func (s *Server) seeCommitWait(ctx context.Context, watch *pgconn.PgConn) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, 5*time.Second, errors.New("commits do not wait for a standby yet"))
 	defer cancel()
@@ -144,7 +144,7 @@ func (s *Server) seeCommitWait(ctx context.Context, watch *pgconn.PgConn) error 
 
 var errSessionEnded = errors.New("the session whose commits are to wait for a standby has ended")
 
-// watchCommits waits until a session waits for a standby, and ends it.
+// watchCommits polls until the session waits for a standby, and then terminates it.
 func watchCommits(ctx context.Context, session uint32, watch *pgconn.PgConn, done <-chan struct{}) error {
 	pid := strconv.FormatUint(uint64(session), 10)
 	for {

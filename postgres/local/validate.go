@@ -19,7 +19,7 @@ import (
 	"github.com/pgregent/pgregent/internal/logqueue"
 )
 
-// withDefaults checks what can be checked without running anything, and fills in the optional fields.
+// withDefaults validates the configuration without running any program, and fills in the defaults.
 func (c Config) withDefaults() (Config, error) {
 	c.Log = logqueue.New(c.Log)
 	if c.Now == nil {
@@ -145,7 +145,7 @@ func checkAccounts(c *Config) error {
 	return nil
 }
 
-// forbiddenOptions are those that would contradict what this package passes itself (reference section 4.2).
+// forbiddenOptions returns, by program, the options that conflict with those that this package passes.
 func forbiddenOptions() map[string][]string {
 	return map[string][]string{
 		"initdb": {"pgdata", "nosync", "no-sync", "pwfile", "pwprompt", "username", "sync-only", "version", "help"},
@@ -156,7 +156,8 @@ func forbiddenOptions() map[string][]string {
 	}
 }
 
-// CheckOption says why Config cannot have an option, "name" or "name=value", of initdb, pg_basebackup or pg_rewind.
+// CheckOption returns an error if Config may not contain the option, "name" or "name=value", for initdb, pg_basebackup
+// or pg_rewind.
 func CheckOption(program, option string) error {
 	option = strings.TrimPrefix(option, "--")
 	name, value, _ := strings.Cut(option, "=")
@@ -217,7 +218,7 @@ func checkAddresses(c *Config) error {
 	return nil
 }
 
-// bootTime is CLOCK_BOOTTIME, which counts on while the machine sleeps and which nobody can set (hazard A6).
+// bootTime reads CLOCK_BOOTTIME, which cannot be set and keeps counting during suspend (hazard A6).
 func bootTime() time.Duration {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {
@@ -226,14 +227,14 @@ func bootTime() time.Duration {
 	return time.Duration(ts.Nano())
 }
 
-// Port is the port of a Config.Listen; 0 when that is invalid.
+// Port returns the port of a Config.Listen value, or 0 if the value is invalid.
 func Port(listen string) int {
 	_, port, _ := splitListen(listen)
 	return port
 }
 
-// PatroniConnect is the Config.Connect that Patroni derives from a Config.Listen, for who has its configuration: where
-// the server listens on all addresses that is localhost, which no other machine can use. Empty when Listen is invalid.
+// PatroniConnect returns the Config.Connect that Patroni derives from a Config.Listen value, or "" if the value is
+// invalid. For a wildcard address the host is localhost, which other machines cannot use.
 func PatroniConnect(listen string) string {
 	hosts, port, err := splitListen(listen)
 	if err != nil || len(hosts) == 0 {
@@ -242,7 +243,7 @@ func PatroniConnect(listen string) string {
 	return net.JoinHostPort(localHost(hosts), strconv.Itoa(port))
 }
 
-// splitListen takes "host,host:port" apart. An IPv6 address is written in brackets, or without a port.
+// splitListen parses "host,host:port". An IPv6 address must be in brackets or have no port.
 func splitListen(s string) (hosts []string, port int, err error) {
 	list, portText := s, "5432"
 	if i := strings.LastIndexByte(s, ':'); i >= 0 && !strings.HasSuffix(s, "]") &&
@@ -261,7 +262,7 @@ func splitListen(s string) (hosts []string, port int, err error) {
 	return hosts, port, nil
 }
 
-// splitHostPort takes "host:port" apart.
+// splitHostPort parses "host:port".
 func splitHostPort(s string) (host string, port int, err error) {
 	host, portText, err := net.SplitHostPort(s)
 	if err != nil {
@@ -279,8 +280,8 @@ func parsePort(text string) (int, error) {
 	return port, nil
 }
 
-// localHost is the address for a TCP connection to the own server: localhost when it listens there, else the first
-// address (the rule of Patroni, so that both reach the server alike).
+// localHost returns the host for TCP connections to the local server. As in Patroni, that is localhost if the server
+// listens there, and otherwise the first address.
 func localHost(hosts []string) string {
 	for _, h := range hosts {
 		switch strings.ToLower(h) {
@@ -291,8 +292,9 @@ func localHost(hosts []string) string {
 	return hosts[0]
 }
 
-// peerHost is where others reach a server that listens at hosts: the first address that is not this machine's alone. A
-// loopback address that was written as such is for a cluster on one machine. Empty: all addresses, and none by name.
+// peerHost returns the host at which other members reach the server: the first address that is neither loopback nor a
+// wildcard. Failing that, it returns "" if there is a wildcard, and otherwise the loopback address, which suits a
+// cluster on one machine.
 func peerHost(hosts []string) string {
 	all := false
 	for _, h := range hosts {

@@ -16,7 +16,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// pageSize is the size of a WAL page in every build that is supported, and the sizes of its two kinds of header.
+// Sizes in the WAL format, in bytes. They are the same in every supported build.
 const (
 	pageSize        = 8192
 	pageHeader      = 24
@@ -25,8 +25,8 @@ const (
 	recordAlignment = 8
 )
 
-// WALEnd implements postgres.Controller: pg_waldump reads the WAL from the last checkpoint on, on the newest timeline
-// that the directory's WAL has come to, until a record is not valid.
+// WALEnd implements postgres.Controller. It runs pg_waldump from the last checkpoint, on the newest timeline in pg_wal,
+// up to the first invalid record.
 func (s *Server) WALEnd(ctx context.Context) (_ wal.Position, err error) {
 	defer wrap(&err, "find the end of WAL")
 	if err := s.mustBeStopped(); err != nil {
@@ -63,7 +63,7 @@ func (s *Server) walEnd(ctx context.Context, c control) (wal.Position, error) {
 	return wal.Position{Timeline: c.Checkpoint.Timeline, LSN: lsn}, err
 }
 
-// segmentSet holds the WAL files of a directory: timeline, then number.
+// segmentSet is a set of WAL segments, keyed by timeline and segment number.
 type segmentSet map[wal.Timeline]map[uint64]bool
 
 func (s *Server) segments(size uint64) (segmentSet, error) {
@@ -83,8 +83,8 @@ func (s *Server) segments(size uint64) (segmentSet, error) {
 	return set, nil
 }
 
-// scanStart says where to begin to read timeline t: at the last checkpoint, or where t begins when that is later. ok is
-// false when the checkpoint is not on the way to t: those files are left from another life of the directory.
+// scanStart returns where to start reading timeline t: the last checkpoint or the start of t, whichever is later. It
+// returns false if the checkpoint is not in the history of t, whose files are then stale.
 func (s *Server) scanStart(c control, t wal.Timeline) (wal.LSN, bool) {
 	if t == c.Checkpoint.Timeline {
 		return c.Checkpoint.LSN, true
@@ -101,8 +101,8 @@ func (s *Server) scanStart(c control, t wal.Timeline) (wal.LSN, bool) {
 	return 0, false
 }
 
-// scan finds the end of the last valid record at or after start. It tells pg_waldump where the files end: for a file
-// that is missing pg_waldump waits five seconds before it gives up.
+// scan finds the end of the last valid record at or after start. It passes the end of the available segments to
+// pg_waldump, which would wait five seconds for a missing one.
 func (s *Server) scan(ctx context.Context, c control, t wal.Timeline, start wal.LSN, have map[uint64]bool) (wal.LSN,
 	error) {
 	files := uint64(start) / c.segmentSize
@@ -113,8 +113,8 @@ func (s *Server) scan(ctx context.Context, c control, t wal.Timeline, start wal.
 	if limit <= start {
 		return 0, fmt.Errorf("the WAL file %s is missing", wal.SegmentName(t, start, c.segmentSize))
 	}
-	// Both files are named: left to itself pg_waldump takes the size of segments from whichever file it finds first,
-	// and gives up when that is one that PostgreSQL made for later and has not written to.
+	// Name both segments. Otherwise pg_waldump takes the segment size from the first file it finds, and fails if that
+	// file is preallocated and still empty.
 	dump := func(from wal.LSN, options ...string) (output, error) {
 		args := append(options, "--start="+from.String(), "--end="+limit.String(),
 			s.walFile(wal.SegmentName(t, from, c.segmentSize)), s.walFile(wal.SegmentName(t, limit-1, c.segmentSize)))
@@ -131,17 +131,17 @@ func (s *Server) scan(ctx context.Context, c control, t wal.Timeline, start wal.
 		if start == c.Checkpoint.LSN {
 			return 0, fmt.Errorf("the record of the last checkpoint cannot be read: %w", err)
 		}
-		return start, nil // the timeline has begun and holds nothing yet
+		return start, nil // the timeline has no records yet
 	}
-	// Another kind of end, at a page or where the files end: count from the last record that can be read. It is printed
-	// last, so a dump of the last file is enough, unless one record fills that.
+	// The WAL ends at a page boundary or with the last segment, so compute the end from the last readable record.
+	// Dumping the last segment is enough unless a single record spans it.
 	for _, from := range []wal.LSN{max(start, limit-wal.LSN(c.segmentSize)), start} {
 		out, err = dump(from)
 		if ctx.Err() != nil {
 			return 0, err
 		}
 		if lsn, length, isSwitch, ok := lastRecord(out.stdout); ok && isSwitch {
-			return lsn - lsn%wal.LSN(c.segmentSize) + wal.LSN(c.segmentSize), nil // nothing follows in its file
+			return lsn - lsn%wal.LSN(c.segmentSize) + wal.LSN(c.segmentSize), nil // the rest of the segment is unused
 		} else if ok {
 			return recordEnd(lsn, length, c.segmentSize), nil
 		}
@@ -149,17 +149,17 @@ func (s *Server) scan(ctx context.Context, c control, t wal.Timeline, start wal.
 	return 0, fmt.Errorf("no record can be read from %s on: %s", start, lastLines(out.stderr, 2))
 }
 
-// switchedAt is postgres.Control.Switched. The checkpoint of such a shutdown is the first record of its file, and the
-// one before it consists of nothing but its header, as no other does.
+// switchedAt computes postgres.Control.SwitchLSN. After such a shutdown, the checkpoint is the first record in its
+// segment, and the previous record is a WAL switch, the only kind that consists of just a header.
 func switchedAt(dataDir string, c control) wal.LSN {
 	if c.State != postgres.ControlShutDown || uint64(c.Checkpoint.LSN)%c.segmentSize != segmentHeader {
 		return 0
 	}
-	head := func(at wal.LSN) []byte { // the record's length, its transaction, and where the one before it begins
+	head := func(at wal.LSN) []byte { // xl_tot_len, xl_xid and xl_prev
 		b := make([]byte, 16)
 		f, err := os.Open(filepath.Join(dataDir, "pg_wal", wal.SegmentName(c.Checkpoint.Timeline, at, c.segmentSize)))
 		if err == nil {
-			_, _ = f.ReadAt(b, int64(uint64(at)%c.segmentSize)) // what cannot be read is 0
+			_, _ = f.ReadAt(b, int64(uint64(at)%c.segmentSize)) // unreadable bytes stay zero
 			_ = f.Close()
 		}
 		return b
@@ -171,7 +171,8 @@ func switchedAt(dataDir string, c control) wal.LSN {
 	return before
 }
 
-// invalidRecord reads where the record begins that pg_waldump could not use: at the end of the last good one.
+// invalidRecord parses the position of the first invalid record, the end of the last valid one, from pg_waldump's
+// error.
 func invalidRecord(stderr string) (wal.LSN, bool) {
 	m := regexp.MustCompile(`(?:invalid record length|record with incorrect prev-link [0-9A-F/]+|invalid resource manager ID \d+|` +
 		`resource manager data checksum in record|record length \d+) at ([0-9A-F]+/[0-9A-F]+)`).FindStringSubmatch(stderr)
@@ -182,8 +183,8 @@ func invalidRecord(stderr string) (wal.LSN, bool) {
 	return lsn, err == nil
 }
 
-// headerless takes off a page header that the reader has stepped over: the end of a record that fills its page is
-// the page's end.
+// headerless subtracts a page header that the reader has skipped: a record that fills its page ends at the page
+// boundary.
 func headerless(at wal.LSN, segmentSize uint64) wal.LSN {
 	switch {
 	case uint64(at)%segmentSize == segmentHeader:
@@ -194,8 +195,7 @@ func headerless(at wal.LSN, segmentSize uint64) wal.LSN {
 	return at
 }
 
-// lastRecord reads the position and length of the last record that pg_waldump printed, and whether it is the one that
-// ends a WAL file early.
+// lastRecord parses the position and length of the last record that pg_waldump printed, and whether it is a WAL switch.
 func lastRecord(stdout string) (lsn wal.LSN, length uint64, isSwitch, ok bool) {
 	all := regexp.MustCompile(`rmgr: (\w+) +len \(rec/tot\): +\d+/ *(\d+), .*?lsn: ([0-9A-F]+/[0-9A-F]+),.*? desc: (\w*)`).FindAllStringSubmatch(stdout, -1)
 	if len(all) == 0 {
@@ -207,7 +207,7 @@ func lastRecord(stdout string) (lsn wal.LSN, length uint64, isSwitch, ok bool) {
 	return lsn, length, m[1] == "XLOG" && m[4] == "SWITCH", err1 == nil && err2 == nil
 }
 
-// recordEnd counts length bytes on from lsn, over the page headers between, and rounds up.
+// recordEnd returns the aligned end of a record of the given length at lsn, accounting for page headers.
 func recordEnd(lsn wal.LSN, length, segmentSize uint64) wal.LSN {
 	at := uint64(lsn)
 	for {
@@ -227,5 +227,5 @@ func recordEnd(lsn wal.LSN, length, segmentSize uint64) wal.LSN {
 	return wal.LSN((at + recordAlignment - 1) / recordAlignment * recordAlignment)
 }
 
-// walFile is the path of a file in pg_wal.
+// walFile returns the path of a file in pg_wal.
 func (s *Server) walFile(name string) string { return filepath.Join(s.data("pg_wal"), name) }

@@ -12,15 +12,14 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// layout says where the parts are that are whole files, as the operator has them.
+// layout holds the paths of the configuration items that are whole files.
 type layout struct {
-	base       string // what postgresql.conf includes: an absolute path
-	include    string // ... as it is written there
+	base       string // absolute path of the file that postgresql.conf includes
+	include    string // the same file, as written in the include directive
 	hba, ident string
 }
 
-// wantedParts is what the settings ask for, and what of them is refused at first sight. It fills in where the files
-// are.
+// wantedParts returns the requested configuration and the items that fail static validation. It fills in c.layout.
 func (s *Server) wantedParts(c *change) (parts, []refusal, error) {
 	parameters, recovery, refused := s.serverParameters(c.settings)
 	c.layout = layout{base: s.baseConfigFile(), include: filepath.Base(s.baseConfigFile())}
@@ -37,7 +36,7 @@ func (s *Server) wantedParts(c *change) (parts, []refusal, error) {
 	}
 	if content, err := os.ReadFile(c.layout.base); err == nil {
 		p[partBase] = string(content)
-	} else { // the server will say what is wrong with it
+	} else { // let the server report the error
 		p[partBase] = fmt.Sprintf("include '%s'\n", quoteConf(c.layout.base))
 	}
 	if c.role == postgres.RoleReplica {
@@ -61,7 +60,8 @@ func (s *Server) inConfigDir(path string) string {
 	return filepath.Join(s.cfg.ConfigDir, path)
 }
 
-// accessFile is the parameter that names the file of a part, and where this program keeps its own.
+// accessFile returns the parameter that names an access file (pg_hba.conf or pg_ident.conf) and its default path, which
+// pgregent manages.
 func (s *Server) accessFile(part string) (parameter, own string) {
 	if part == partIdent {
 		return "ident_file", filepath.Join(s.cfg.ConfigDir, "pg_ident.conf")
@@ -69,8 +69,8 @@ func (s *Server) accessFile(part string) (parameter, own string) {
 	return "hba_file", filepath.Join(s.cfg.ConfigDir, "pg_hba.conf")
 }
 
-// wantedAccess fills in pg_hba.conf or pg_ident.conf and returns where it is: a file that the operator keeps, what the
-// settings say, or, when they say nothing (any more), what was there before they did.
+// wantedAccess adds pg_hba.conf or pg_ident.conf to p and returns its path. The content comes from a user-managed file,
+// from the settings, or, if they define no lines, from the original file.
 func (s *Server) wantedAccess(p parts, part string, lines []string) (path string, err error) {
 	parameter, own := s.accessFile(part)
 	path = own
@@ -84,7 +84,7 @@ func (s *Server) wantedAccess(p parts, part string, lines []string) (path string
 	}
 	content, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
-		return path, nil // the server will say so
+		return path, nil // let the server report the error
 	}
 	p[part] = string(content)
 	if path == own && isGenerated(p[part]) {
@@ -95,15 +95,15 @@ func (s *Server) wantedAccess(p parts, part string, lines []string) (path string
 	return path, err
 }
 
-// isByHand reports whether a part is an access file of the server's own that an operator edits: nothing in the settings
-// asks for it.
+// isByHand reports whether an item is an access file at its default path that the settings do not define, so that the
+// operator edits it manually.
 func (s *Server) isByHand(c *change, part string) bool {
 	_, own := s.accessFile(part)
 	return part == partHBA && c.layout.hba == own && len(c.settings.HBA) == 0 ||
 		part == partIdent && c.layout.ident == own && len(c.settings.Ident) == 0
 }
 
-// install writes what has changed.
+// install writes the configuration files that have changed.
 func (s *Server) install(c *change, p parts) (changed bool, err error) {
 	note := func(written bool, e error) {
 		changed = changed || written
@@ -136,16 +136,16 @@ func (s *Server) install(c *change, p parts) (changed bool, err error) {
 	return changed, err
 }
 
-// What was written into an access file by hand is kept beside it before this program writes there.
+// Suffixes under which a manually edited access file is preserved before pgregent overwrites it.
 const (
-	// in force again when the settings have no lines any more, also on members that are copied
+	// originalSuffix marks the file that applies again, on clones too, when the settings no longer define lines.
 	originalSuffix = ".original"
-	refusedSuffix  = ".refused" // it cannot be used
+	refusedSuffix  = ".refused" // an edit that was rejected
 )
 
-// installAccess returns the file that has the content of the part. An operator's file is never written: what is used in
-// its place has another name. A server that was started with that reads it until its next start, so that it follows the
-// operator's.
+// installAccess returns the path of a file with the item's content. It never overwrites a user-managed file, and writes
+// a substitute instead. A server that was started with the substitute uses it until it restarts, so the substitute is
+// kept up to date.
 func (s *Server) installAccess(p parts, part, path string, note func(bool, error)) string {
 	content, ok := p[part]
 	if !ok {
@@ -169,7 +169,7 @@ func (s *Server) installAccess(p parts, part, path string, note func(bool, error
 	}
 	if err == nil && !isGenerated(string(now)) {
 		suffix := originalSuffix
-		if !isGenerated(content) { // nothing asked for it but this file
+		if !isGenerated(content) { // the file is not being replaced by the settings, but reverted
 			suffix = refusedSuffix
 		}
 		if _, err := writeFile(own+suffix, now, s.fileMode()); err != nil {
@@ -181,8 +181,8 @@ func (s *Server) installAccess(p parts, part, path string, note func(bool, error
 	return own
 }
 
-// partsOnDisk is what the files hold that an earlier agent wrote, or Patroni, and that the server has run with: it is
-// not known better.
+// partsOnDisk reads the configuration that an earlier agent or Patroni wrote and the server has run with. It is the
+// best guess at the last working configuration if none is recorded.
 func (s *Server) partsOnDisk(c *change) parts {
 	content, err := os.ReadFile(s.configFile())
 	if err != nil || !isGenerated(string(content)) || !exists(s.data("postmaster.opts")) {
@@ -220,8 +220,8 @@ func (s *Server) partsOnDisk(c *change) parts {
 	return p
 }
 
-// fallbacks are what a server may be tried with when it would not do with what is wanted: what it ran with, and else
-// next to nothing.
+// fallbacks returns the baselines for bisecting a rejected configuration: the last working one, the defaults, and the
+// defaults with a minimal pg_hba.conf.
 func (s *Server) fallbacks(c *change) []parts {
 	var all []parts
 	if ran := s.ledger.Ran; ran != nil {
@@ -242,7 +242,7 @@ func (s *Server) fallbacks(c *change) []parts {
 	return append(all, bare, least)
 }
 
-// leastHBA lets in the accounts that the cluster cannot do without, by their passwords, and nobody else.
+// leastHBA returns a pg_hba.conf that allows only password logins by the cluster's own accounts.
 func (s *Server) leastHBA() string {
 	var b strings.Builder
 	b.WriteString(header)

@@ -10,34 +10,34 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// wayInPause is how often the way in that everybody takes is tried again while it is closed.
+// wayInPause is the interval at which a regular session is retried while the fallback is in use.
 const wayInPause = 30 * time.Second
 
-// ownSession are settings of this program's own sessions. What limits clients must not end them: the server would be
-// taken for hung. Each of them may be set for a role or a database as well, where no trial of settings sees it.
+// ownSession returns the settings for the agent's sessions. They override limits meant for clients, which could make
+// the server appear hung. Such limits can also be set per role or database, where a dry run does not see them.
 func (s *Server) ownSession() map[string]string {
 	session := map[string]string{
 		"synchronous_commit": "local", "search_path": "pg_catalog", "statement_timeout": "0", "lock_timeout": "0",
 		"idle_session_timeout":                "0",
 		"idle_in_transaction_session_timeout": "0", "default_transaction_read_only": "off",
-		"default_transaction_isolation": "read committed", // a standby refuses every statement of a serializable one
+		"default_transaction_isolation": "read committed", // a standby rejects serializable transactions
 		"role":                          "none",
 	}
 	if s.version >= 17 {
 		session["transaction_timeout"] = "0"
-		session["event_triggers"] = "off" // one on login may keep everybody out
+		session["event_triggers"] = "off" // a login trigger can block all sessions
 	}
 	return session
 }
 
-// asClients leaves a setting of ownSession as clients have it, for a session that tells of it.
+// asClients is a placeholder value that cancels an override of ownSession, so that the session can report the default.
 const asClients = "as clients"
 
-// connectLocal opens a connection to the own server as superuser, and makes sure that it is the one of this data
-// directory. Commits on it wait for no standby.
+// connectLocal connects to the local server as superuser and verifies its data directory. Commits on the connection do
+// not wait for standbys.
 //
-// A server that refuses the session is asked for one without the libraries that ALTER ROLE or DATABASE may ask for, and
-// for one in template1: the cluster must not lose its primary because nobody gets into the database postgres.
+// If the session is rejected, it retries without the preload libraries that ALTER ROLE or ALTER DATABASE may set, and
+// then in template1. The cluster must not lose its primary because one database is inaccessible.
 func (s *Server) connectLocal(ctx context.Context, params map[string]string) (*pgconn.PgConn, error) {
 	conn, err := s.connectAsClients(ctx, s.cfg.Database, params)
 	var why *pgconn.PgError
@@ -62,8 +62,8 @@ func (s *Server) connectLocal(ctx context.Context, params map[string]string) (*p
 	return nil, err
 }
 
-// refusesSession reports whether an error that ended a login is about what the session would be, and neither about who
-// asks nor about the state of the server.
+// refusesSession reports whether a login's SQLSTATE concerns session setup, as opposed to authentication or the state
+// of the server.
 func refusesSession(code string) bool {
 	switch code[:min(2, len(code))] {
 	case "08", "28", "53", "57":
@@ -84,11 +84,11 @@ func (s *Server) isBarred() bool {
 	return s.barred != ""
 }
 
-// connectAsClients is connectLocal by the way that everybody takes.
+// connectAsClients is connectLocal without the fallbacks.
 func (s *Server) connectAsClients(ctx context.Context, database string, params map[string]string) (*pgconn.PgConn,
 	error) {
 	if p, _ := readInnerPID(s.cfg.DataDir); p.status == "stopping" {
-		return nil, s.classify(errStopping) // a refusal would cost the server a process that its end waits for
+		return nil, s.classify(errStopping) // a rejected connection forks a process that delays the shutdown
 	}
 	host, port := s.localAddress(s.cfg.UseUnixSocket)
 	session := s.ownSession()

@@ -10,8 +10,8 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// exemption is a row of pg_db_role_setting that has the commits of a role, or those in a database, wait for no standby.
-// Neither: it is everybody's.
+// exemption is a row of pg_db_role_setting that exempts a role or database from synchronous replication. If both fields
+// are empty, it applies to all.
 type exemption struct{ Role, Database string }
 
 func (e exemption) String() string {
@@ -28,11 +28,10 @@ func (e exemption) String() string {
 	return strings.Join(parts, " in ")
 }
 
-// mostExempt is how many of them are named.
+// mostExempt is the maximum number of exemptions that a message lists.
 const mostExempt = 5
 
-// weaknesses are settings in force with which commits that were acknowledged can be lost, by subject (hazards B5 and
-// B15).
+// weaknesses describes, by subject, the effective settings that can lose acknowledged commits (hazards B5 and B15).
 func (r lookRow) weaknesses() map[string]string {
 	found := map[string]string{}
 	if r.Fsync == "off" {
@@ -58,8 +57,8 @@ func (r lookRow) weaknesses() map[string]string {
 	return found
 }
 
-// standstill are settings that keep every client from writing on a primary, by subject. Nothing fails with them, which
-// makes them hard to find. They may be meant.
+// standstill describes, by subject, the settings that block all writes on a primary. They may be intentional, but are
+// hard to diagnose because the server looks healthy.
 func standstill(p parts, senders []postgres.Walsender) map[string]string {
 	found := map[string]string{}
 	if value := strings.ToLower(p.setting("default_transaction_read_only")); value != "" &&
@@ -87,10 +86,10 @@ func standstill(p parts, senders []postgres.Walsender) map[string]string {
 	return found
 }
 
-// syncNumber finds how many standbys a commit waits for; without a number it is one.
+// syncNumber matches the number of standbys in synchronous_standby_names. The default is one.
 var syncNumber = regexp.MustCompile(`(?i)^\s*(?:first\s+|any\s+)?(\d+)\s*\(`)
 
-// problems are those of the accounts, of the way in, and of the settings that were last in force.
+// problems returns the problems with passwords, sessions and the last observed settings.
 func (s *Server) problems() map[string]string {
 	all := s.accounts.problems()
 	s.mu.Lock()
