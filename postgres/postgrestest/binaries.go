@@ -10,9 +10,8 @@ import (
 	"testing"
 )
 
-// Versions are the PostgreSQL major versions that tests should run on: 15, and each of 14 to 19 whose programs are
-// named by $PGREGENT_PG<major> (a bin folder) or installed where Debian puts them. PGREGENT_PG_ONLY limits the list to
-// one version.
+// Versions returns the PostgreSQL major versions to test: 15, and each of 14 to 19 whose programs are in
+// $PGREGENT_PG<major> or in Debian's location. PGREGENT_PG_ONLY limits the list to one version.
 func Versions() []string {
 	if only := os.Getenv("PGREGENT_PG_ONLY"); only != "" {
 		return []string{only}
@@ -26,14 +25,14 @@ func Versions() []string {
 	return versions
 }
 
-// Newest is the last of Versions, for tests whose outcome does not depend on the version.
+// Newest returns the last of Versions, for tests whose outcome does not depend on the version.
 func Newest() string {
 	all := Versions()
 	return all[len(all)-1]
 }
 
-// Binaries returns the folder with the programs of a PostgreSQL version. Without them the test is skipped, or fails
-// when PGREGENT_REQUIRE is 1.
+// Binaries returns the bin directory of a PostgreSQL version. If it is not installed, the test is skipped, or fails if
+// PGREGENT_REQUIRE is 1.
 func Binaries(t testing.TB, major string) string {
 	t.Helper()
 	dir, found := binaries(major)
@@ -43,7 +42,8 @@ func Binaries(t testing.TB, major string) string {
 	return dir
 }
 
-// Require skips the test for what is missing, or fails it when PGREGENT_REQUIRE is 1, as "make test" sets it.
+// Require skips the test because of a missing prerequisite. It fails the test instead if PGREGENT_REQUIRE is 1, as
+// "make test" sets it.
 func Require(t testing.TB, missing string) {
 	t.Helper()
 	if os.Getenv("PGREGENT_REQUIRE") == "1" {
@@ -64,10 +64,9 @@ func binaries(major string) (dir string, found bool) {
 	return "", false
 }
 
-// FreePort is a TCP port on which nothing listens on 127.0.0.1. It lies below those that the kernel gives to
-// connections (net.ipv4.ip_local_port_range), any of which may be taken before a server listens on it. No other test
-// process gets it while this one lives: it is claimed by a socket of that name in Linux's abstract namespace, which
-// ends with the process.
+// FreePort returns an unused TCP port on 127.0.0.1. The port is below the ephemeral range
+// (net.ipv4.ip_local_port_range), so an outgoing connection cannot take it. An abstract Unix socket named after the
+// port reserves it against other test processes until this process exits.
 func FreePort(t testing.TB) int {
 	t.Helper()
 	const from, to = 10240, 32768
@@ -79,7 +78,7 @@ func FreePort(t testing.TB) int {
 			fmt.Sprintf("@pgregent-test-port-%d", port)); err != nil {
 			continue
 		}
-		givenPorts.Store(port, claim) // a listener without a reference would be closed by a collection
+		givenPorts.Store(port, claim) // the garbage collector would close an unreferenced listener
 		if l, err = new(net.ListenConfig).Listen(t.Context(), "tcp", fmt.Sprintf("127.0.0.1:%d", port)); err == nil {
 			_ = l.Close()
 			return port
@@ -89,5 +88,5 @@ func FreePort(t testing.TB) int {
 	return 0
 }
 
-// givenPorts are the claims to those that FreePort has given to this process.
+// givenPorts holds the reservations of the ports that FreePort has returned.
 var givenPorts sync.Map

@@ -13,14 +13,14 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// RunController runs the conformance suite on a Controller of real servers. It makes clusters of up to three servers,
-// which it starts from Command, promotes, kills, freezes, cuts apart and joins again, and it needs a minute or two.
+// RunController runs the conformance suite for a Controller of real servers. It creates clusters of up to three
+// servers, and starts, promotes, kills, freezes, disconnects and rejoins them. It takes a minute or two.
 func RunController(t *testing.T, h Harness) {
 	t.Helper()
 	cases := []struct {
 		name string
 		run  func(*testing.T, Harness)
-		same bool // on every version of PostgreSQL
+		same bool // the outcome does not depend on the PostgreSQL version
 	}{
 		{"Bootstrap", testBootstrap, false},
 		{"Clone", testClone, false},
@@ -45,7 +45,7 @@ func RunController(t *testing.T, h Harness) {
 	}
 }
 
-// testBootstrap: an empty directory becomes a cluster, its server a primary, and what Observe says fits each step.
+// testBootstrap takes an empty directory to a running primary and checks Observe at each step.
 func testBootstrap(t *testing.T, h Harness) {
 	n := newNode(t, h, "a")
 	st := n.ctl.Observe(n.ctx())
@@ -82,7 +82,7 @@ func testBootstrap(t *testing.T, h Harness) {
 	n.must("promote a primary", n.ctl.Promote(n.ctx()))
 }
 
-// checkPrimary looks at a running primary on timeline 1.
+// checkPrimary checks the status of a running primary on timeline 1.
 func checkPrimary(t *testing.T, n *node) {
 	t.Helper()
 	st := n.ctl.Observe(n.ctx())
@@ -101,7 +101,7 @@ func checkPrimary(t *testing.T, n *node) {
 	}
 }
 
-// testClone: a copy streams, shows where it is, and a second copy keeps the first aside.
+// testClone checks that a clone streams and reports its position, and that a second clone preserves the first.
 func testClone(t *testing.T, h Harness) {
 	a := newPrimary(t, h, "a")
 	a.sql("CREATE TABLE t AS SELECT generate_series(1, 100000) AS i")
@@ -151,8 +151,8 @@ func testClone(t *testing.T, h Harness) {
 	b.waitStreaming(a)
 }
 
-// testCloneInterrupted: a copy that stops on the way leaves the data directory as it was, and nothing behind after the
-// next one (hazard D3).
+// testCloneInterrupted checks that an interrupted clone leaves the data directory unchanged, and that the next clone
+// removes its leftovers (hazard D3).
 func testCloneInterrupted(t *testing.T, h Harness) {
 	a := newPrimary(t, h, "a")
 	a.sql("CREATE TABLE t AS SELECT generate_series(1, 1000000) AS i")
@@ -185,7 +185,7 @@ func testCloneInterrupted(t *testing.T, h Harness) {
 	}
 }
 
-// testFollow: after a promotion the other replica follows the new leader by a reload.
+// testFollow checks that after a promotion, a reload makes the other replica follow the new leader.
 func testFollow(t *testing.T, h Harness) {
 	a := newPrimary(t, h, "a")
 	b := newReplica(t, h, "b", a)
@@ -230,12 +230,12 @@ func testFollow(t *testing.T, h Harness) {
 	if follower.Timeline != 2 || follower.History.Tip != 2 {
 		t.Errorf("the follower is on timeline %d, history %+v", follower.Timeline, follower.History)
 	}
-	// The old primary was shut down cleanly, its WAL is all on the new one: it joins without a rewind.
+	// The old primary shut down cleanly and the new one has all its WAL, so it rejoins without a rewind.
 	a.start(postgres.RoleReplica, b.upstream(a))
 	a.waitStreaming(b)
 }
 
-// slots has the server have physical slots that nobody reads there, and operators' as it was.
+// slots reconciles the server to the given unused physical slots, ignoring the slot named operators.
 func (n *node) slots(at map[string]wal.LSN) error {
 	w := postgres.SlotWishes{Settled: true, Ignored: []postgres.SlotMatch{{Name: "operators", Type: "physical"}},
 		Wanted: map[string]postgres.SlotWish{}}
@@ -246,7 +246,7 @@ func (n *node) slots(at map[string]wal.LSN) error {
 	return err
 }
 
-// testSlots: slots are made on both roles, advanced, and dropped when nobody asks for them any more.
+// testSlots checks that slots are created and advanced in both roles, and dropped when no longer desired.
 func testSlots(t *testing.T, h Harness) {
 	a := newPrimary(t, h, "a")
 	b := newReplica(t, h, "b", a)
@@ -267,7 +267,7 @@ func testSlots(t *testing.T, h Harness) {
 			t.Errorf("%s: slots were not advanced to %X: %+v", n.setup.Name, uint64(to), slots)
 		}
 	}
-	a.open() // which slots are its own is known to the next process, too
+	a.open() // slot ownership survives an agent restart
 	a.must("drop", a.slots(map[string]wal.LSN{"c": 0}))
 	names := map[string]bool{}
 	for _, s := range a.ctl.Observe(a.ctx()).Slots {

@@ -12,8 +12,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// diverge makes a cluster whose old primary a was killed with a row that the new primary b lacks. It returns the
-// flushed end of a.
+// diverge creates a cluster whose old primary a was killed with a row that the new primary b lacks. end is a's flush
+// position.
 func diverge(t *testing.T, h Harness) (a, b *node, end wal.LSN) {
 	t.Helper()
 	a = newPrimary(t, h, "a")
@@ -36,7 +36,7 @@ func diverge(t *testing.T, h Harness) (a, b *node, end wal.LSN) {
 	return a, b, end
 }
 
-// testDiverged: what a killed primary holds beyond the new leader's history is found, set aside, and rewound away.
+// testDiverged checks that a killed primary's diverged WAL is found, preserved and rewound.
 func testDiverged(t *testing.T, h Harness) {
 	a, b, flushed := diverge(t, h)
 	end, err := a.ctl.WALEnd(a.ctx())
@@ -83,7 +83,7 @@ func testDiverged(t *testing.T, h Harness) {
 	}
 }
 
-// checkLoss looks at what was set aside.
+// checkLoss checks the preserved WAL and its report.
 func checkLoss(t *testing.T, n *node, loss postgres.Loss, bytes uint64) {
 	t.Helper()
 	if loss.Bytes != bytes || len(loss.Segments) == 0 || loss.SavedTo == "" {
@@ -102,7 +102,8 @@ func checkLoss(t *testing.T, n *node, loss postgres.Loss, bytes uint64) {
 	}
 }
 
-// testRewindInterrupted: a rewind that stops never leaves a directory that may be started by mistake (hazard D5).
+// testRewindInterrupted checks that an interrupted rewind never leaves a directory that could be started by mistake
+// (hazard D5).
 func testRewindInterrupted(t *testing.T, h Harness) {
 	a, b, _ := diverge(t, h)
 	for _, wait := range []string{"at once", "on the way"} {
@@ -110,7 +111,7 @@ func testRewindInterrupted(t *testing.T, h Harness) {
 		if wait == "at once" {
 			cancel()
 		} else {
-			go func() { // as soon as the marker is there, or the rewind has ended
+			go func() { // cancel as soon as the marker exists or the rewind has finished
 				defer cancel()
 				for a.ctl.Observe(ctx).Data == postgres.DataReady {
 				}
@@ -145,7 +146,7 @@ func testRewindInterrupted(t *testing.T, h Harness) {
 	a.waitStreaming(b)
 }
 
-// testRewindOfNothing: a killed primary that shipped everything joins without a rewind.
+// testRewindOfNothing checks that a killed primary that replicated all its WAL rejoins without a rewind.
 func testRewindOfNothing(t *testing.T, h Harness) {
 	a := newPrimary(t, h, "a")
 	b := newReplica(t, h, "b", a)
@@ -164,8 +165,8 @@ func testRewindOfNothing(t *testing.T, h Harness) {
 	a.waitStreaming(b)
 }
 
-// testSameTimeline: two servers were promoted to one timeline number (hazard B10). Each holds rows of its own; a rewind
-// of the one that is ahead says that it cannot help, and a clone does.
+// testSameTimeline promotes two servers to the same timeline number and writes to both (hazard B10). Rewinding the one
+// that is ahead must be reported as impossible, and cloning it must work.
 func testSameTimeline(t *testing.T, h Harness) {
 	a := newPrimary(t, h, "a")
 	a.sql("CREATE TABLE t (i int)")
@@ -203,7 +204,7 @@ func testSameTimeline(t *testing.T, h Harness) {
 	}
 }
 
-// testForeignCluster: data of another cluster is neither copied over nor rewound (hazard D1).
+// testForeignCluster checks that data of another cluster is neither overwritten nor rewound (hazard D1).
 func testForeignCluster(t *testing.T, h Harness) {
 	a := newPrimary(t, h, "a")
 	x := newPrimary(t, h, "x")

@@ -12,13 +12,14 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Fake is a postgres.Controller in memory, with a server that runs when Launch was given its Command. It does what each
-// call promises at once: Initdb makes a cluster, Clone takes over another Fake's, Promote begins a timeline. A running
-// replica that is configured to follow another running Fake has its position at every look. Tests bend it: Update
-// changes what is there, Fail and Delay change how calls go, Calls tells which were made.
+// Fake is an in-memory postgres.Controller. Its server runs once its Command has been passed to Launch. Operations
+// complete instantly: Initdb creates a cluster, Clone copies another Fake's, and Promote starts a new timeline. A
+// running replica whose upstream is a running Fake always reports the upstream's position.
 //
-// It is safe for concurrent use, and it waits only by package time, so that it works within a testing/synctest bubble.
-// It is no model of replication: nothing lags, and histories are only compared by timeline number.
+// Tests change its state with Update, inject faults with Fail and Delay, and inspect it with Calls.
+//
+// Fake is safe for concurrent use and works inside a testing/synctest bubble. It does not model replication: there is
+// no lag, and histories are compared only by timeline number.
 type Fake struct {
 	mu       sync.Mutex
 	begin    time.Time
@@ -33,13 +34,13 @@ type Fake struct {
 	places   postgres.Places
 }
 
-// FakeState is what a Fake's data directory and server are like. Update changes it.
+// FakeState is the state of a Fake's data directory and server. Change it with Update.
 type FakeState struct {
 	Data     postgres.DataState
 	DataErr  string
 	SystemID string
 	Control  postgres.ControlState
-	Signal   bool // standby.signal is there
+	Signal   bool // standby.signal exists
 
 	Timeline wal.Timeline
 	LSN      wal.LSN
@@ -47,34 +48,34 @@ type FakeState struct {
 
 	Role     postgres.Role     // of the running server
 	Upstream postgres.Upstream // as configured
-	Cut      bool              // the replica does not reach its upstream
-	Hung     bool              // the server runs and answers nothing
+	Cut      bool              // the replica cannot reach its upstream
+	Hung     bool              // the server is running but does not respond
 	Disks    []postgres.Disk
-	Broken   string             // why a server that is started ends at once, in its own words; empty: it does not
-	Slots    map[string]wal.LSN // physical ones
+	Broken   string             // if set, the server exits at startup with this message
+	Slots    map[string]wal.LSN // physical slots
 	Logical  map[string]wal.LSN
-	Archived wal.LSN  // as a primary says it; 0: there is no archive
-	Missing  []string // what Archive does not find
+	Archived wal.LSN  // reported by a primary; 0: archiving is off
+	Missing  []string // the files that Archive reports as missing
 
 	CancelledWaits uint64
 	SyncNames      string
 	SyncCommit     string // empty: as the settings have it
 
-	StartTime    time.Duration // from Launch until the server answers
-	NextSystemID string        // what Initdb gives the cluster
+	StartTime    time.Duration // time from Launch until the server responds
+	NextSystemID string        // the system identifier that Initdb assigns
 	Version      int
 }
 
-// Call is one call of a Fake's method.
+// Call records one call of a Fake's method.
 type Call struct {
 	Method string // "Promote"
-	Detail string // what it was about, such as the role or the source's name
+	Detail string // the main argument, such as the role or the source's name
 	At     time.Duration
 }
 
 var _ postgres.Controller = (*Fake)(nil)
 
-// NewFake makes a Fake with an empty data directory.
+// NewFake returns a Fake with an empty data directory.
 func NewFake() *Fake {
 	return &Fake{
 		begin: time.Now(), peers: map[string]*Fake{}, fails: map[string]error{}, delays: map[string]time.Duration{},
@@ -95,7 +96,7 @@ func Join(fakes map[string]*Fake) {
 	}
 }
 
-// SetPlaces says where the server is. Without it there is a data directory that does not exist, and nothing else.
+// SetPlaces sets the result of Paths. The default has only a DataDir, which does not exist.
 func (f *Fake) SetPlaces(p postgres.Places) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -116,7 +117,7 @@ func (f *Fake) State() FakeState {
 	return f.state
 }
 
-// Write moves a running primary's position on by n bytes, as writes do. It reports false when no primary runs.
+// Write advances a running primary's position by n bytes. It returns false if the server is not a running primary.
 func (f *Fake) Write(n uint64) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -127,14 +128,14 @@ func (f *Fake) Write(n uint64) bool {
 	return true
 }
 
-// Fail makes every later call of a method return err, or, for Observe, not be answered because of err; nil ends it.
+// Fail makes all later calls of a method return err. For Observe, err becomes Status.Err. A nil err clears the fault.
 func (f *Fake) Fail(method string, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.fails[method] = err
 }
 
-// Delay makes every later call of a method take that long, or until its context ends.
+// Delay makes all later calls of a method block for d or until their context ends.
 func (f *Fake) Delay(method string, d time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -148,7 +149,7 @@ func (f *Fake) Calls() []Call {
 	return append([]Call(nil), f.calls...)
 }
 
-// Settings returns what the last Configure was given.
+// Settings returns the settings passed to the last Configure.
 func (f *Fake) Settings() postgres.Settings {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -172,7 +173,8 @@ type FakeProcess struct {
 	exited   chan struct{}
 }
 
-// Launch starts the server of a Command that this Fake made. It fails when a server runs, as a second postmaster would.
+// Launch starts the server from a Command that this Fake returned. Like a second postmaster, it fails if the server is
+// already running.
 func (f *Fake) Launch(command postgres.Command) (*FakeProcess, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -201,21 +203,21 @@ func (f *Fake) Process() *FakeProcess {
 	return f.process
 }
 
-// PID is a number that no other launch of this Fake has.
+// PID returns a process ID that is unique among this Fake's launches.
 func (p *FakeProcess) PID() int { return p.pid }
 
-// KilledBy is SIGKILL when that has ended the postmaster, else 0.
+// KilledBy returns SIGKILL if that signal terminated the postmaster, and 0 otherwise.
 func (p *FakeProcess) KilledBy() syscall.Signal {
 	p.f.mu.Lock()
 	defer p.f.mu.Unlock()
 	return p.killedBy
 }
 
-// Exited is closed when the postmaster has ended.
+// Exited returns a channel that is closed when the postmaster exits.
 func (p *FakeProcess) Exited() <-chan struct{} { return p.exited }
 
-// Signal does to the postmaster what the signal would: SIGINT and SIGTERM shut it down cleanly, SIGQUIT and SIGKILL end
-// it as a crash. Others do nothing. All of it takes no time.
+// Signal simulates a signal, with immediate effect. SIGINT and SIGTERM cause a clean shutdown, and SIGQUIT and SIGKILL
+// a crash. Other signals are ignored. A hung server reacts only to SIGKILL.
 func (p *FakeProcess) Signal(sig syscall.Signal) {
 	p.f.mu.Lock()
 	defer p.f.mu.Unlock()
@@ -247,12 +249,12 @@ func (p *FakeProcess) Signal(sig syscall.Signal) {
 	close(p.exited)
 }
 
-// answers reports whether SQL is answered. The caller holds the lock.
+// answers reports whether the server responds to SQL. The caller must hold the lock.
 func (f *Fake) answers() bool {
 	return f.process != nil && !f.state.Hung && !time.Now().Before(f.process.ready)
 }
 
-// line is what the server says of itself to others.
+// line returns what Identify reports about this server.
 func (f *Fake) line() (postgres.Line, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -265,8 +267,8 @@ func (f *Fake) line() (postgres.Line, error) {
 	}, nil
 }
 
-// follow brings a streaming replica to where its upstream is. The caller holds the lock; it is given up meanwhile,
-// because the upstream has a lock of its own.
+// follow advances a streaming replica to its upstream's position. The caller must hold the lock, which is released
+// while the upstream's is held.
 func (f *Fake) follow() (streaming bool) {
 	if !f.answers() || f.state.Role != postgres.RoleReplica || f.state.Cut {
 		return false
@@ -284,14 +286,14 @@ func (f *Fake) follow() (streaming bool) {
 	}
 	for _, sw := range up.History.Switches {
 		if sw.Timeline == f.state.Timeline && sw.LSN < f.state.LSN {
-			return false // it has more than its upstream's history
+			return false // it has diverged from its upstream
 		}
 	}
 	f.state.Timeline, f.state.LSN, f.state.History = up.Position.Timeline, up.Position.LSN, up.History
 	return true
 }
 
-// enter notes the call, waits as Delay says, and returns the error that Fail set.
+// enter records the call, applies the delay from Delay, and returns the error from Fail.
 func (f *Fake) enter(ctx context.Context, method, detail string) error {
 	f.mu.Lock()
 	if method != "Observe" {

@@ -85,8 +85,8 @@ func TestFakeLife(t *testing.T) {
 	})
 }
 
-// TestFakeBends shows Fail, Delay, Calls and the states of a server that does not answer.
-func TestFakeBends(t *testing.T) {
+// TestFakeFaults covers Fail, Delay, Calls and the states of an unresponsive server.
+func TestFakeFaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := postgrestest.NewFake()
 		broken := errors.New("broken")

@@ -35,7 +35,7 @@ func (f *Fake) Observe(ctx context.Context) postgres.Status {
 	return st
 }
 
-// walsenders are the replicas that stream from here, by their own account.
+// walsenders returns a row for each peer that is streaming from f.
 func (f *Fake) walsenders() []postgres.Walsender {
 	f.mu.Lock()
 	peers := maps.Clone(f.peers)
@@ -94,7 +94,7 @@ func (f *Fake) observe(err error) postgres.Status {
 	return st
 }
 
-// fill fills in what SQL would answer.
+// fill sets the fields that come from the status query.
 func (f *Fake) fill(st *postgres.Status, streaming bool) {
 	s := &f.state
 	st.Answered, st.Role, st.Version, st.PostmasterStart = true, s.Role, s.Version, f.process.started
@@ -138,7 +138,7 @@ func (f *Fake) WALEnd(ctx context.Context) (wal.Position, error) {
 	return wal.Position{Timeline: f.state.Timeline, LSN: f.state.LSN}, nil
 }
 
-// Identify implements postgres.Controller. A peer that was not joined does not answer.
+// Identify implements postgres.Controller. Only peers connected by Join are reachable.
 func (f *Fake) Identify(ctx context.Context, from postgres.Source) (postgres.Line, error) {
 	if err := f.enter(ctx, "Identify", from.Name); err != nil {
 		return postgres.Line{}, err
@@ -206,7 +206,7 @@ func (f *Fake) Initdb(ctx context.Context, _ func(postgres.Progress)) error {
 	})
 }
 
-// do is a call that works on what is there.
+// do runs work on the state, as a call of the given method.
 func (f *Fake) do(ctx context.Context, method, detail string, work func(*FakeState) error) error {
 	if err := f.enter(ctx, method, detail); err != nil {
 		return err
@@ -216,7 +216,7 @@ func (f *Fake) do(ctx context.Context, method, detail string, work func(*FakeSta
 	return work(&f.state)
 }
 
-// onServer is a call that needs a server.
+// onServer is like do but requires a responding server.
 func (f *Fake) onServer(ctx context.Context, method, detail string, work func(*FakeState)) error {
 	return f.do(ctx, method, detail, func(s *FakeState) error {
 		if !f.answers() {
@@ -232,7 +232,7 @@ func (f *Fake) PrepareCluster(ctx context.Context) error {
 	return f.onServer(ctx, "PrepareCluster", "", func(*FakeState) {})
 }
 
-// AbandonCluster empties the data directory of a server that does not run, as a Controller does that sets it aside.
+// AbandonCluster implements postgres.Controller. It empties the data directory.
 func (f *Fake) AbandonCluster(ctx context.Context) (string, error) {
 	return "aside", f.do(ctx, "AbandonCluster", "", func(s *FakeState) error {
 		s.Data, s.SystemID, s.Timeline, s.LSN, s.History = postgres.DataEmpty, "", 0, 0, wal.History{}
@@ -240,7 +240,7 @@ func (f *Fake) AbandonCluster(ctx context.Context) (string, error) {
 	})
 }
 
-// SetSyncStandbys implements postgres.Controller: a Fake acknowledges nothing.
+// SetSyncStandbys implements postgres.Controller. A Fake only records the value.
 func (f *Fake) SetSyncStandbys(ctx context.Context, names string) (from wal.LSN, err error) {
 	return from, f.do(ctx, "SetSyncStandbys", names, func(s *FakeState) error {
 		from, s.SyncNames = s.LSN, names
@@ -257,12 +257,12 @@ func (f *Fake) UnblockReplay(context.Context) {}
 // ExpediteShutdown implements postgres.Controller: a Fake has no processes that could delay a shutdown.
 func (f *Fake) ExpediteShutdown(context.Context, postgres.Shutdown) []string { return nil }
 
-// CheckWAL implements postgres.Controller: a Fake removes no WAL, unless Fail says so.
+// CheckWAL implements postgres.Controller. It succeeds unless Fail has set an error.
 func (f *Fake) CheckWAL(ctx context.Context, from postgres.Source, _ wal.Position) error {
 	return f.enter(ctx, "CheckWAL", from.Name)
 }
 
-// Archive implements postgres.Controller: what is in FakeState.Missing is nowhere.
+// Archive implements postgres.Controller. It reports FakeState.Missing as missing.
 func (f *Fake) Archive(ctx context.Context, from wal.LSN, past wal.History) (missing []string, err error) {
 	return missing, f.do(ctx, "Archive", from.String(), func(s *FakeState) error {
 		missing = s.Missing

@@ -15,12 +15,12 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Setup is what the suite asks a Harness to make a controller for.
+// Setup describes the server for which the suite requests a controller.
 type Setup struct {
 	Name    string
 	Scope   string
 	DataDir string // absolute; missing at first
-	Home    string // a private folder for passwords and the like, outside DataDir
+	Home    string // a private directory outside DataDir, for password files and the like
 	Host    string
 	Port    int
 
@@ -28,15 +28,15 @@ type Setup struct {
 	Replication, ReplicationPassword string
 }
 
-// Harness makes the controllers that the suite tests.
+// Harness creates the controllers under test.
 type Harness struct {
-	// Open makes a controller for one server. The suite closes it. The controller must let the suite start the server
-	// itself, from its Command.
+	// Open returns a controller for one server. The suite starts the server from the controller's Command, and closes
+	// the controller.
 	Open func(t *testing.T, setup Setup) postgres.Controller
 	// Settings changes the settings that the suite configures servers with; may be nil.
 	Settings func(*postgres.Settings)
-	// Brief leaves the cases out whose outcome does not depend on the version of PostgreSQL, for a controller that
-	// passes all of them on another version.
+	// Brief skips the cases whose outcome does not depend on the PostgreSQL version. Use it if the full suite runs on
+	// another version.
 	Brief bool
 }
 
@@ -52,7 +52,7 @@ type node struct {
 	srv   *Server
 }
 
-// newNode makes a controller for a new data directory.
+// newNode creates a controller for a new data directory.
 func newNode(t *testing.T, h Harness, name string) *node {
 	t.Helper()
 	home := t.TempDir()
@@ -65,11 +65,11 @@ func newNode(t *testing.T, h Harness, name string) *node {
 	return n
 }
 
-// open makes the controller, as a new process would.
+// open creates a new controller, as an agent restart would.
 func (n *node) open() {
 	n.t.Helper()
 	if n.ctl != nil {
-		_ = n.ctl.Close() // a second Close, at the end, tells its error
+		_ = n.ctl.Close() // the cleanup closes it again and reports any error
 	}
 	n.ctl = n.h.Open(n.t, n.setup)
 	ctl := n.ctl
@@ -84,12 +84,12 @@ func (n *node) source() postgres.Source {
 	return postgres.Source{Name: n.setup.Name, Host: n.setup.Host, Port: n.setup.Port}
 }
 
-// upstream is this node as another's upstream; the slot is the other's.
+// upstream returns this node as the upstream of follower, using the follower's slot.
 func (n *node) upstream(follower *node) postgres.Upstream {
 	return postgres.Upstream{Name: n.setup.Name, Host: n.setup.Host, Port: n.setup.Port, Slot: follower.setup.Name}
 }
 
-// settings are small servers that let in who knows the password, over TCP only.
+// settings returns the settings for a small server with password authentication over TCP only.
 func (n *node) settings() postgres.Settings {
 	s := postgres.Settings{
 		Parameters: map[string]string{
@@ -106,7 +106,7 @@ func (n *node) settings() postgres.Settings {
 	return s
 }
 
-// start configures the server and starts it, and waits until it answers.
+// start configures and starts the server, and waits until it accepts connections.
 func (n *node) start(role postgres.Role, up postgres.Upstream) {
 	n.t.Helper()
 	n.launch(role, up)
@@ -130,14 +130,14 @@ func (n *node) launch(role postgres.Role, up postgres.Upstream) {
 	n.srv = Start(n.t, command)
 }
 
-// ctx is a context for one call.
+// ctx returns a context for one call.
 func (n *node) ctx() context.Context {
 	ctx, cancel := context.WithTimeout(n.t.Context(), limit)
 	n.t.Cleanup(cancel)
 	return ctx
 }
 
-// must fails the test on an error of a call.
+// must fails the test if err is not nil.
 func (n *node) must(what string, err error) {
 	n.t.Helper()
 	if err != nil {
@@ -145,7 +145,7 @@ func (n *node) must(what string, err error) {
 	}
 }
 
-// primary makes a new cluster on a new node.
+// newPrimary bootstraps a cluster on a new node.
 func newPrimary(t *testing.T, h Harness, name string) *node {
 	t.Helper()
 	n := newNode(t, h, name)
@@ -155,7 +155,7 @@ func newPrimary(t *testing.T, h Harness, name string) *node {
 	return n
 }
 
-// newReplica clones a node and starts the copy, streaming.
+// newReplica clones a node, starts the clone, and waits until it streams.
 func newReplica(t *testing.T, h Harness, name string, from *node) *node {
 	t.Helper()
 	n := newNode(t, h, name)
@@ -166,7 +166,7 @@ func newReplica(t *testing.T, h Harness, name string, from *node) *node {
 	return n
 }
 
-// waitFor looks until the condition holds, for half a minute.
+// waitFor polls until the condition holds, for up to 30 seconds.
 func (n *node) waitFor(what string, condition func(postgres.Status) bool) postgres.Status {
 	n.t.Helper()
 	deadline := time.Now().Add(limit / 2)
@@ -231,7 +231,7 @@ func (n *node) stop() {
 	n.srv.Stop(syscall.SIGINT)
 }
 
-// exists reports whether there is a file in the data directory.
+// exists reports whether a file exists in the data directory.
 func (n *node) exists(elem ...string) bool {
 	_, err := os.Lstat(filepath.Join(append([]string{n.setup.DataDir}, elem...)...))
 	return err == nil

@@ -17,10 +17,9 @@ import (
 	"testing"
 )
 
-// Initdb is the path of a program that takes the arguments of a version's initdb and leaves the same behind, for tests
-// that need a cluster and do not test initdb, which takes a second of a processor each time. It runs initdb only when
-// the arguments are new to this test process, and copies what that made afterwards. Each copy gets a system identifier
-// of its own, so that no two clusters are taken for one. The test binary must have called Main.
+// Initdb returns the path of a caching replacement for a version's initdb, which takes a second of CPU time per run.
+// Use it in tests that need a cluster but do not test initdb. The real initdb runs once per set of arguments and test
+// process; later calls copy its result and assign a new system identifier. The test binary must have called Main.
 func Initdb(t testing.TB, major string) string {
 	t.Helper()
 	real := filepath.Join(Binaries(t, major), "initdb")
@@ -42,16 +41,16 @@ func Initdb(t testing.TB, major string) string {
 	return program
 }
 
-// initdbName is the name under which this test binary is initdb.
+// initdbName is the program name under which the test binary acts as initdb.
 const initdbName = "initdb-or-copy"
 
-// templates is the folder with the program and the clusters that it copies; Main makes and removes it.
+// templates holds the directory of the initdb replacement and its cached clusters. Main creates and removes it.
 var templates struct {
 	sync.Mutex
 	dir string
 }
 
-// withTemplates runs f while there is a folder for templates.
+// withTemplates runs f with a temporary template directory.
 func withTemplates(f func() int) (code int, err error) {
 	dir, err := os.MkdirTemp("", "templates")
 	if err != nil {
@@ -64,7 +63,7 @@ func withTemplates(f func() int) (code int, err error) {
 	return f(), nil
 }
 
-// initdbOrCopy is the program.
+// initdbOrCopy is the main function of the initdb replacement.
 func initdbOrCopy(program string, args []string) int {
 	initdb := exec.Command(filepath.Join(filepath.Dir(program), "real"),
 		args...) // whoever started this program ends it
@@ -82,8 +81,7 @@ func initdbOrCopy(program string, args []string) int {
 	if err := initdb.Run(); err != nil {
 		return exitCode(err)
 	}
-	// Another test may be doing the same: a template appears at once and whole, and who comes second has made his in
-	// vain.
+	// Concurrent tests may race here. The rename publishes a template atomically, and the loser discards its copy.
 	own := fmt.Sprintf("%s.%d", template, os.Getpid())
 	if err := copyCluster(data, own); err != nil {
 		return exitCode(err)
@@ -94,8 +92,8 @@ func initdbOrCopy(program string, args []string) int {
 	return 0
 }
 
-// templateFor is where the cluster is to be, and where one is kept that was made with the same arguments, password and
-// environment. Both are empty when a part of the cluster lies elsewhere.
+// templateFor returns the target data directory and the cache path for these arguments, password and environment. Both
+// are empty if the result cannot be cached, for example with an external WAL directory.
 func templateFor(dir string, args []string) (data, template string) {
 	same := sha256.New()
 	for _, arg := range args {
@@ -133,7 +131,7 @@ func exitCode(err error) int {
 	return 1
 }
 
-// copyCluster copies a data directory, with modes, into one that is empty or missing.
+// copyCluster copies a data directory, preserving modes, to an empty or missing directory.
 func copyCluster(from, to string) error {
 	if err := os.MkdirAll(to, 0o700); err != nil {
 		return err
@@ -144,8 +142,8 @@ func copyCluster(from, to string) error {
 	return nil
 }
 
-// renameCluster gives a cluster that was never started another system identifier. It stands in pg_control, whose
-// checksum covers all that is before it, and in the headers of the WAL files that are written to.
+// renameCluster assigns a new system identifier to a cluster that was never started. It updates pg_control, its
+// checksum, and the headers of the used WAL segments.
 func renameCluster(data string) error {
 	var id [8]byte
 	_, _ = rand.Read(id[:]) // it never fails
@@ -179,7 +177,7 @@ func renameCluster(data string) error {
 	return err
 }
 
-// renameWAL changes the system identifier of a WAL file, unless it has none yet.
+// renameWAL changes the system identifier of a WAL segment, unless the segment is unused.
 func renameWAL(file string, from, to []byte) (written bool, err error) {
 	const at = 24 // XLogLongPageHeaderData.xlp_sysid
 	f, err := os.OpenFile(file, os.O_RDWR, 0)
@@ -194,8 +192,8 @@ func renameWAL(file string, from, to []byte) (written bool, err error) {
 	return written, errors.Join(err, f.Close())
 }
 
-// checksumAt finds where pg_control has its checksum, which differs from version to version: what is before it is what
-// it is the checksum of.
+// checksumAt returns the version-dependent offset of pg_control's CRC: the first word that equals the CRC of everything
+// before it.
 func checksumAt(control []byte) int {
 	table := crc32.MakeTable(crc32.Castagnoli)
 	for at := 200; at+4 <= min(512, len(control)); at += 4 {

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// privileged prepares what a process gets at its start; done takes it away again.
+// privileged sets up attr to grant the privileges. done releases the resources.
 func privileged(attr *syscall.SysProcAttr, p Privileges, cred *syscall.Credential) (done func(), err error) {
 	attr.AmbientCaps = p.Caps
 	if p.Network {
@@ -50,7 +50,7 @@ func privileged(attr *syscall.SysProcAttr, p Privileges, cred *syscall.Credentia
 	}, nil
 }
 
-// cgroup2 is where cgroup v2 is mounted.
+// cgroup2 returns the mount point of cgroup v2.
 func cgroup2() (string, error) {
 	b, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
@@ -65,7 +65,7 @@ func cgroup2() (string, error) {
 	return "", errors.New("cgroup v2 is not mounted: mount -t cgroup2 none /sys/fs/cgroup/unified")
 }
 
-// LoopbackUp brings the interface up in a new network namespace. In an old one it is up.
+// LoopbackUp brings up the loopback interface, which is down in a new network namespace.
 func LoopbackUp() error {
 	s, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -93,8 +93,8 @@ func userAttr(cred *syscall.Credential) *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Credential: cred, Pdeathsig: syscall.SIGKILL}
 }
 
-// quickDir is where temporary folders go: tests make many clusters, and none of them has to survive a loss of power.
-// Empty means the system's default.
+// quickDir returns /dev/shm if it has room and TMPDIR is unset, and otherwise "" for the system default. Tests create
+// many clusters, and none needs to be durable.
 func quickDir() string {
 	const dir, enough = "/dev/shm", 4 << 30
 	var fs syscall.Statfs_t
@@ -104,8 +104,8 @@ func quickDir() string {
 	return dir
 }
 
-// reap waits for an orphan of a postmaster, which is a child of this process once its parent is gone: Main made this
-// process a child subreaper. Where it did not, there is nothing to collect.
+// reap waits for an orphaned child of a postmaster. Main makes this process a child subreaper, so it inherits such
+// orphans. Without Main there is nothing to collect.
 func reap(pid int) {
 	for range 3000 {
 		_, err := syscall.Wait4(pid, nil, syscall.WNOHANG, nil)

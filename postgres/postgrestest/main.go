@@ -17,22 +17,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// reexecuted marks the environment of a test binary that Main started again as the unprivileged user.
+// reexecuted is the environment variable that marks a test binary re-executed by Main as the unprivileged user.
 const reexecuted = "PGREGENT_TEST_REEXECUTED"
 
-// Main is what a TestMain calls, and returns its exit code:
+// Main runs the tests and returns the exit code. Call it from TestMain:
 //
 //	func TestMain(m *testing.M) { os.Exit(postgrestest.Main(m)) }
 //
-// PostgreSQL refuses to run as root. When the test binary runs as root, Main runs a copy of it as an unprivileged user
-// ($PGREGENT_TEST_USER, default postgres), with HOME and TMPDIR in a folder that this user owns, and hands on its exit
-// code. Without a TMPDIR in the environment that folder is in memory (/dev/shm) when there are 4 GB to spare.
-// Otherwise, and when it is fuzzing, it runs the tests here. In both cases the process that runs the tests is made a
-// child subreaper first (Linux), so that the backends of a postmaster that a test kills become its children, and Server
-// can wait for them.
+// PostgreSQL refuses to run as root. When run as root, Main executes a copy of the test binary as an unprivileged user
+// ($PGREGENT_TEST_USER, default postgres), with HOME and TMPDIR in a directory that this user owns. If TMPDIR is unset
+// and /dev/shm has 4 GB free, that directory is in memory. For other users, and when fuzzing, the tests run in this
+// process. The test process becomes a child subreaper, so that Server can wait for the backends of a killed postmaster.
 //
-// A coverage profile asked for on the command line is carried back. Other profiles are written only when the
-// unprivileged user may write there.
+// A coverage profile is copied back to the requested path. Other profiles are written only if the unprivileged user has
+// permission.
 func Main(m *testing.M) int {
 	return mainAs(m, Privileges{}, nil)
 }
@@ -41,7 +39,7 @@ func Main(m *testing.M) int {
 type Privileges struct {
 	Caps    []uintptr // ambient capabilities (Linux)
 	Network bool      // a network namespace of its own, with the loopback interface up
-	Cgroup  bool      // a cgroup of version 2 that the user may divide
+	Cgroup  bool      // a cgroup v2 directory delegated to the user
 }
 
 // privilegedTests are the tests that MainPrivileged runs, and privilegedEnv is set in their environment.
@@ -53,8 +51,8 @@ const (
 // Privileged reports whether this process was started by MainPrivileged.
 func Privileged() bool { return os.Getenv(privilegedEnv) != "" }
 
-// MainPrivileged runs the tests that need more than an unprivileged user has, whose names begin with TestPrivileged,
-// before Main runs the others:
+// MainPrivileged runs the tests whose names begin with TestPrivileged, with the given privileges. Call it before Main,
+// which runs the others:
 //
 //	if os.Geteuid() == 0 {
 //		if code := postgrestest.MainPrivileged(m, p); code != 0 {
@@ -63,14 +61,14 @@ func Privileged() bool { return os.Getenv(privilegedEnv) != "" }
 //	}
 //	os.Exit(postgrestest.Main(m))
 //
-// It works only for root, on Linux. In the other process Privileged says whether a test is in this one.
+// It requires root and Linux. Privileged reports whether the current process was started this way.
 func MainPrivileged(m *testing.M, p Privileges) int {
 	p.Caps = append(p.Caps, unix.CAP_NET_ADMIN) // for the loopback interface, in its own namespace
 	return mainAs(m, p, nil)
 }
 
-// MainWith is Main for tests whose unprivileged user keeps something of root: change may change the command that runs
-// the copy, such as by ambient capabilities. It is not called when the tests run here.
+// MainWith is like Main but calls change on the command that re-executes the binary, for example to add ambient
+// capabilities. change is not called if the tests run in this process.
 func MainWith(m *testing.M, change func(*exec.Cmd)) int { return mainAs(m, Privileges{}, change) }
 
 func mainAs(m *testing.M, p Privileges, change func(*exec.Cmd)) int {
@@ -84,7 +82,7 @@ func mainAs(m *testing.M, p Privileges, change func(*exec.Cmd)) int {
 				return 2
 			}
 		} else if f := flag.Lookup("test.skip"); f != nil {
-			flag.Parse() // or a pattern on the command line would replace this one
+			flag.Parse() // parse first, or the command line would override this pattern
 			_ = f.Value.Set(strings.TrimPrefix(f.Value.String()+"|"+privilegedTests, "|"))
 		}
 		if err := becomeSubreaper(); err != nil {
@@ -110,7 +108,7 @@ func mainAs(m *testing.M, p Privileges, change func(*exec.Cmd)) int {
 	return code
 }
 
-// isFuzzing reports whether "go test -fuzz" runs this binary. It keeps its corpus where only its own user may write,
+// isFuzzing reports whether "go test -fuzz" is running this binary. The fuzzer must keep its user to write the corpus,
 // and fuzz targets need no server.
 func isFuzzing(args []string) bool {
 	for _, arg := range args {
@@ -122,8 +120,8 @@ func isFuzzing(args []string) bool {
 	return false
 }
 
-// runAsUser runs a copy of this binary with its arguments as the unprivileged user. A copy, because "go test" builds
-// the binary in a folder that only its own user may enter.
+// runAsUser runs a copy of this binary as the unprivileged user. The original is in a directory that only the user of
+// "go test" can access.
 func runAsUser(p Privileges, change func(*exec.Cmd)) (int, error) {
 	cred, err := testUser()
 	if err != nil {
@@ -167,7 +165,7 @@ func runAsUser(p Privileges, change func(*exec.Cmd)) (int, error) {
 	if change != nil {
 		change(cmd)
 	}
-	runtime.LockOSThread() // the kernel's death signal follows the thread that forks
+	runtime.LockOSThread() // Pdeathsig fires when the forking thread exits
 	defer runtime.UnlockOSThread()
 	err = cmd.Run()
 	if err := carryProfile(filepath.Join(dir, "cover.out"), profile); err != nil {
@@ -183,7 +181,7 @@ func runAsUser(p Privileges, change func(*exec.Cmd)) (int, error) {
 	return 0, nil
 }
 
-// carryProfile brings a coverage profile to where it was wanted, if it was.
+// carryProfile copies the coverage profile to the requested path, if any.
 func carryProfile(from, to string) error {
 	data, err := os.ReadFile(from)
 	if to == "" || err != nil {
@@ -195,7 +193,7 @@ func carryProfile(from, to string) error {
 	return nil
 }
 
-// pattern is the value of the flag -test.run.
+// pattern returns the value of the flag -test.run.
 func pattern(args []string) string {
 	for i, arg := range args {
 		name, value, ok := strings.Cut(strings.TrimLeft(arg, "-"), "=")
@@ -209,7 +207,7 @@ func pattern(args []string) string {
 	return ""
 }
 
-// testUser finds who the tests run as.
+// testUser looks up the unprivileged user.
 func testUser() (*syscall.Credential, error) {
 	name := os.Getenv("PGREGENT_TEST_USER")
 	if name == "" {
@@ -230,8 +228,8 @@ func testUser() (*syscall.Credential, error) {
 	return &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}, nil
 }
 
-// childArgs drops the arguments that name files which only "go test" itself may write, and points a coverage profile
-// at cover. It returns where the profile was wanted.
+// childArgs removes the arguments that name files writable only by "go test", and redirects the coverage profile to
+// cover. It returns the originally requested profile path.
 func childArgs(args []string, cover string) (profile string, out []string) {
 	for _, arg := range args {
 		name, value, _ := strings.Cut(strings.TrimLeft(arg, "-"), "=")

@@ -10,7 +10,7 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(postgrestest.Main(m)) }
 
-// TestMainLeavesRoot shows that the tests run unprivileged and own their temporary folders.
+// TestMainLeavesRoot checks that the tests run unprivileged and own their temporary directories.
 func TestMainLeavesRoot(t *testing.T) {
 	if os.Geteuid() == 0 {
 		t.Fatal("the tests run as root")

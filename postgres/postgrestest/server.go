@@ -18,7 +18,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// Server is a running postmaster that a test started. It ends with the test, or with the test process.
+// Server is a postmaster started by a test. It is killed when the test or the test process ends.
 type Server struct {
 	t      testing.TB
 	cmd    *exec.Cmd
@@ -45,13 +45,13 @@ func Start(t testing.TB, command postgres.Command) *Server {
 	s.cmd.SysProcAttr = serverAttr()
 	started := make(chan error)
 	go func() {
-		// The kernel's death signal follows the thread that forked, so that thread stays until the server has ended.
+		// Pdeathsig fires when the forking thread exits, so keep the thread until the server has exited.
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
 		err := s.cmd.Start()
 		started <- err
 		if err == nil {
-			_ = s.cmd.Wait() // how it ended is in its log
+			_ = s.cmd.Wait() // the log shows why it exited
 			close(s.exited)
 		}
 	}()
@@ -67,10 +67,10 @@ func Start(t testing.TB, command postgres.Command) *Server {
 	return s
 }
 
-// PID is the postmaster's process id.
+// PID returns the postmaster's process ID.
 func (s *Server) PID() int { return s.cmd.Process.Pid }
 
-// Exited is closed when the postmaster has ended.
+// Exited returns a channel that is closed when the postmaster exits.
 func (s *Server) Exited() <-chan struct{} { return s.exited }
 
 // Stop shuts the server down: SIGINT is a fast shutdown, SIGQUIT an immediate one, SIGTERM a smart one. It returns when
@@ -83,8 +83,8 @@ func (s *Server) Stop(sig syscall.Signal) {
 	s.waitExit()
 }
 
-// Kill kills the postmaster and every process below it at one stroke, as a loss of power would, waits until none is
-// left, and collects the orphans. Killing a server that has ended does nothing.
+// Kill kills the postmaster and all its children at once, as a power failure would, and reaps them. It does nothing if
+// the server has already exited.
 func (s *Server) Kill() {
 	s.t.Helper()
 	select {
@@ -93,7 +93,7 @@ func (s *Server) Kill() {
 	default:
 	}
 	pid := s.PID()
-	_ = syscall.Kill(pid, syscall.SIGSTOP) // it must not start more children meanwhile
+	_ = syscall.Kill(pid, syscall.SIGSTOP) // prevent it from forking more children
 	for end := time.Now().Add(10 * time.Second); !isStopped(pid) && time.Now().Before(end); {
 		<-time.After(time.Millisecond) // on a busy machine the signal takes effect later
 	}
@@ -108,12 +108,11 @@ func (s *Server) Kill() {
 		reap(child)
 	}
 	for _, path := range memory {
-		_ = os.Remove(path) // nobody would, unless the server was started again
+		_ = os.Remove(path) // only a restart of the server would remove it
 	}
 }
 
-// KillPostmaster kills the postmaster only. Its backends end by themselves when they notice (hazard A4); the call
-// returns when none is left.
+// KillPostmaster kills only the postmaster, and waits until its backends have noticed and exited.
 func (s *Server) KillPostmaster() {
 	s.t.Helper()
 	children := childrenOf(s.PID())
@@ -124,7 +123,7 @@ func (s *Server) KillPostmaster() {
 	}
 }
 
-// Freeze stops the postmaster and every process below it without ending them; Thaw lets them go on.
+// Freeze stops the postmaster and all its children with SIGSTOP.
 func (s *Server) Freeze() { s.signalAll(syscall.SIGSTOP) }
 
 // Thaw undoes Freeze.
@@ -163,11 +162,11 @@ func (s *Server) waitExit() {
 	}
 }
 
-// sharedMemory lists the files in memory that the processes of a server share, which outlive them.
+// sharedMemory lists the server's files in /dev/shm, which outlive its processes.
 func sharedMemory(pids []int) []string {
 	var paths []string
 	for _, pid := range pids {
-		maps, _ := os.ReadFile(fmt.Sprintf("/proc/%d/maps", pid)) // it may have ended
+		maps, _ := os.ReadFile(fmt.Sprintf("/proc/%d/maps", pid)) // it may have exited
 		for line := range strings.Lines(string(maps)) {
 			if _, name, found := strings.Cut(line, " /dev/shm/PostgreSQL."); found {
 				paths = append(paths, "/dev/shm/PostgreSQL."+strings.TrimSpace(name))
@@ -178,7 +177,7 @@ func sharedMemory(pids []int) []string {
 	return slices.Compact(paths)
 }
 
-// isStopped reports whether a process runs no more until SIGCONT, or has ended.
+// isStopped reports whether a process is stopped or has exited.
 func isStopped(pid int) bool {
 	state, _ := stateOf(pid)
 	return state == "" || strings.Contains("TtZX", state)
@@ -200,7 +199,7 @@ func childrenOf(pid int) []int {
 	return children
 }
 
-// stateOf is a process's state, one letter, and its parent; empty and 0 when there is none.
+// stateOf returns a process's state letter and parent PID, or zero values if it does not exist.
 func stateOf(pid int) (state string, parent int) {
 	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {

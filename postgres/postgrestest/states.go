@@ -16,7 +16,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// testNotRunning: calls that need a server say that there is none.
+// testNotRunning checks that calls that need a server return ErrNotRunning without one.
 func testNotRunning(t *testing.T, h Harness) {
 	n := newPrimary(t, h, "a")
 	if _, err := n.ctl.WALEnd(n.ctx()); err == nil {
@@ -37,7 +37,7 @@ func testNotRunning(t *testing.T, h Harness) {
 		st.Control.State != postgres.ControlShutDown {
 		t.Errorf("a stopped server is seen as %+v", st)
 	}
-	// A server that ends while it is waited for.
+	// WaitAccepting must notice that the server has exited.
 	n.launch(postgres.RolePrimary, postgres.Upstream{})
 	done := make(chan error, 1)
 	n.must("wait", n.ctl.WaitAccepting(ctx))
@@ -57,7 +57,7 @@ func testNotRunning(t *testing.T, h Harness) {
 	}
 }
 
-// testStarting: a replica that cannot reach consistency is starting, for as long as it takes.
+// testStarting checks that a replica that cannot reach consistency is reported as starting indefinitely.
 func testStarting(t *testing.T, h Harness) {
 	a := newPrimary(t, h, "a")
 	b := newNode(t, h, "b")
@@ -81,7 +81,7 @@ func testStarting(t *testing.T, h Harness) {
 	if err := b.ctl.WaitAccepting(ctx); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("waiting for a server that goes on starting: %v", err)
 	}
-	// With an upstream, by a reload, it gets there.
+	// It becomes consistent once a reload gives it an upstream.
 	done, err := b.ctl.Configure(b.ctx(), b.settings(), postgres.RoleReplica,
 		postgres.Upstream{Name: "a", Host: a.setup.Host, Port: a.setup.Port})
 	if err != nil || !done.Changed {
@@ -90,14 +90,14 @@ func testStarting(t *testing.T, h Harness) {
 	b.must("wait", b.ctl.WaitAccepting(b.ctx()))
 }
 
-// testFrozen: a server that does not answer at all holds nobody longer than the context says.
+// testFrozen checks that a hung server does not block Observe beyond its context.
 func testFrozen(t *testing.T, h Harness) {
 	n := newPrimary(t, h, "a")
 	if st := n.ctl.Observe(n.ctx()); !st.Answered {
 		t.Fatalf("not answered: %v", st.Err)
 	}
 	n.srv.Freeze()
-	for range 3 { // the kept connection first, then new ones
+	for range 3 { // the persistent connection first, then new ones
 		ctx, cancel := context.WithTimeout(n.ctx(), 400*time.Millisecond)
 		begin := time.Now()
 		st := n.ctl.Observe(ctx)
@@ -116,13 +116,13 @@ func testFrozen(t *testing.T, h Harness) {
 	n.srv.Thaw()
 	n.waitFor("answering", func(st postgres.Status) bool { return st.Answered })
 	n.srv.Stop(syscall.SIGQUIT)
-	n.start(postgres.RolePrimary, postgres.Upstream{}) // a restart behind the kept connection
+	n.start(postgres.RolePrimary, postgres.Upstream{}) // a restart breaks the persistent connection
 	if st := n.ctl.Observe(n.ctx()); !st.Answered {
 		t.Errorf("the first look after a restart: %v", st.Err)
 	}
 }
 
-// testWrongPassword: the error says so, and nothing was touched.
+// testWrongPassword checks that a wrong password is reported and that nothing is modified.
 func testWrongPassword(t *testing.T, h Harness) {
 	a := newPrimary(t, h, "a")
 	b := newNode(t, h, "b")
@@ -148,7 +148,7 @@ func testWrongPassword(t *testing.T, h Harness) {
 	}
 }
 
-// testGarbagePID: a damaged postmaster.pid is told, not believed and not removed.
+// testGarbagePID checks that a corrupt postmaster.pid is reported, and neither trusted nor removed.
 func testGarbagePID(t *testing.T, h Harness) {
 	n := newNode(t, h, "a")
 	n.must("initdb", n.ctl.Initdb(n.ctx(), nil))
@@ -176,7 +176,7 @@ func testGarbagePID(t *testing.T, h Harness) {
 		!strings.Contains(err.Error(), "postmaster.pid") {
 		t.Errorf("Command with a damaged postmaster.pid: %v", err)
 	}
-	// A number that belongs to another process of this user now is no obstacle, as after a restart of a container.
+	// A PID reused by another process of this user, as after a container restart, must not prevent the start.
 	other := exec.CommandContext(n.ctx(), "cat")
 	stdin, err := other.StdinPipe()
 	n.must("start another process", errors.Join(err, other.Start()))
