@@ -22,7 +22,7 @@ func (s *Server) AbandonCluster(ctx context.Context) (kept string, err error) {
 	if err := os.RemoveAll(kept); err != nil {
 		return "", err
 	}
-	if fixed(s.cfg.DataDir) { // a new cluster is small enough to copy
+	if isUnmovable(s.cfg.DataDir) { // a new cluster is small enough to copy
 		kept = filepath.Join(s.cfg.StateDir, "failed")
 		if err := os.RemoveAll(kept); err != nil {
 			return "", err
@@ -45,7 +45,7 @@ func (s *Server) AbandonCluster(ctx context.Context) (kept string, err error) {
 		}
 	}
 	// Forget the abandoned cluster, so that another one can be bootstrapped here.
-	return kept, errors.Join(s.unmark(memberOf), syncDir(filepath.Dir(kept)))
+	return kept, errors.Join(s.unmark(systemIDFile), syncDir(filepath.Dir(kept)))
 }
 
 // moveWAL renames the external WAL directory, creates an empty one in its place, and points link to the renamed one.

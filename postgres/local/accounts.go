@@ -15,39 +15,41 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// who identifies one of the accounts in Config.
-type who int
+// accountKind identifies one of the accounts in Config.
+type accountKind int
 
 const (
-	superuser who = iota
+	superuser accountKind = iota
 	replication
 	rewind
 	accountCount
 )
 
 // String returns the account's name for use in messages.
-func (w who) String() string { return [...]string{"superuser", "replication user", "rewind user"}[w] }
+func (w accountKind) String() string {
+	return [...]string{"superuser", "replication user", "rewind user"}[w]
+}
 
 // Accounts holds the credentials from Config that SetAccounts can replace.
 type Accounts struct{ Superuser, Replication, Rewind Credentials }
 
 func (c Config) accounts() Accounts { return Accounts{c.Superuser, c.Replication, c.Rewind} }
 
-func (a Accounts) of(w who) Credentials {
+func (a Accounts) of(w accountKind) Credentials {
 	return [...]Credentials{a.Superuser, a.Replication, a.Rewind}[w]
 }
 
 // account holds one user's credentials. A password is rotated in two steps, on the server and in the configuration, in
 // either order. The previous password is used until the server accepts the new one.
 type account struct {
-	now, former Credentials // former is zero if there is no previous password
-	refusal     denial
+	current, previous Credentials // former is zero if there is no previous password
+	rejection         rejection
 }
 
-// denial records that a server rejected the current password.
-type denial struct {
-	by     string // the server's address; empty: not rejected
-	former bool   // the server accepts the previous password
+// rejection records that a server rejected the current password.
+type rejection struct {
+	address       string // the server's address; empty: not rejected
+	previousWorks bool   // the server accepts the previous password
 }
 
 // accounts holds the credentials and schedules their verification. A password that was changed only on the server goes
@@ -57,25 +59,25 @@ type accounts struct {
 	list     [accountCount]account
 	upstream postgres.Upstream // from the last Configure; zero: none
 
-	changes int           // number of password changes, in the configuration or on the server
-	stored  string        // digest of these roles in pg_authid
-	askedAt time.Duration // when the digest was last queried
-	silent  time.Duration // when the replica stopped streaming; 0: it is streaming
-	next    time.Duration // time of the next verification; 0: none scheduled
-	pause   time.Duration
-	trying  bool
+	changes         int           // number of password changes, in the configuration or on the server
+	serverDigest    string        // digest of these roles in pg_authid
+	digestCheckedAt time.Duration // when the digest was last queried
+	disconnectedAt  time.Duration // when the replica stopped streaming; 0: it is streaming
+	nextCheck       time.Duration // time of the next verification; 0: none scheduled
+	backoff         time.Duration
+	checking        bool
 }
 
 // Timing of password change detection and of login verification.
 const (
-	storedEvery   = 10 * time.Second
-	silentLong    = 5 * time.Second
-	tryPauseLeast = 2 * time.Second
-	tryPauseMost  = time.Minute
-	tryLimit      = 5 * time.Second
+	passwordPollInterval = 10 * time.Second
+	disconnectedGrace    = 5 * time.Second
+	minLoginBackoff      = 2 * time.Second
+	maxLoginBackoff      = time.Minute
+	loginCheckTimeout    = 5 * time.Second
 )
 
-func (a *accounts) get(w who) account {
+func (a *accounts) get(w accountKind) account {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.list[w]
@@ -88,38 +90,38 @@ func (a *accounts) version() int {
 	return 1 + a.changes
 }
 
-// as returns the account with the password that is known to work, for programs that cannot try two.
-func (s *Server) as(w who) Credentials {
+// credentials returns the account with the password that is known to work, for programs that cannot try two.
+func (s *Server) credentials(w accountKind) Credentials {
 	a := s.accounts.get(w)
-	if a.refusal.former {
-		return a.former
+	if a.rejection.previousWorks {
+		return a.previous
 	}
-	return a.now
+	return a.current
 }
 
-// wrongPassword reports whether err is a password authentication failure. An unknown user causes the same error.
-func wrongPassword(err error) bool {
+// isWrongPassword reports whether err is a password authentication failure. An unknown user causes the same error.
+func isWrongPassword(err error) bool {
 	var pgErr *pgconn.PgError
 	return errors.As(err, &pgErr) && pgErr.Code == "28P01"
 }
 
-// note records whether a server accepted the current password of an account.
-func (a *accounts) note(t target, c Credentials, r denial) {
+// recordLogin records whether a server accepted the current password of an account.
+func (a *accounts) recordLogin(t target, c Credentials, r rejection) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	address := fmt.Sprintf("%s port %d", t.host, t.port)
-	is := &a.list[t.as]
+	is := &a.list[t.account]
 	switch {
-	case is.now != c:
-	case r != (denial{}):
-		r.by = address
-		is.refusal = r
-		if a.next == 0 {
-			a.pause = tryPauseLeast
-			a.next = 1 // as soon as possible
+	case is.current != c:
+	case r != (rejection{}):
+		r.address = address
+		is.rejection = r
+		if a.nextCheck == 0 {
+			a.backoff = minLoginBackoff
+			a.nextCheck = 1 // as soon as possible
 		}
-	case is.refusal.by == address:
-		is.refusal = denial{}
+	case is.rejection.address == address:
+		is.rejection = rejection{}
 	}
 }
 
@@ -129,12 +131,12 @@ func (a *accounts) problems() map[string]string {
 	defer a.mu.Unlock()
 	var out map[string]string
 	for w, is := range a.list {
-		if is.refusal.by == "" {
+		if is.rejection.address == "" {
 			continue
 		}
 		text := fmt.Sprintf("the password of user %q (%v) in the configuration is refused by PostgreSQL at %s: ",
-			is.now.Username, who(w), is.refusal.by)
-		if is.refusal.former {
+			is.current.Username, accountKind(w), is.rejection.address)
+		if is.rejection.previousWorks {
 			text += "the one before still works and is used until ALTER ROLE sets the new one there"
 		} else {
 			text += "correct it in the configuration and reload, or set it there with ALTER ROLE"
@@ -142,7 +144,7 @@ func (a *accounts) problems() map[string]string {
 		if out == nil {
 			out = map[string]string{}
 		}
-		out["password of the "+who(w).String()] = text
+		out["password of the "+accountKind(w).String()] = text
 	}
 	return out
 }
@@ -150,7 +152,7 @@ func (a *accounts) problems() map[string]string {
 // SetAccounts replaces the credentials at run time. Open connections are unaffected; new ones, including the WAL
 // receiver's, use the new passwords. Until a server accepts a new password, the previous one is used, and remarks
 // contains a warning. If the server rejects a changed user name, SetAccounts returns an error and changes nothing.
-func (s *Server) SetAccounts(ctx context.Context, next Accounts) (remarks []string, err error) {
+func (s *Server) SetAccounts(ctx context.Context, next Accounts) (warnings []string, err error) {
 	c := s.cfg
 	c.Superuser, c.Replication, c.Rewind = next.Superuser, next.Replication, next.Rewind
 	if err := checkAccounts(&c); err != nil {
@@ -160,9 +162,9 @@ func (s *Server) SetAccounts(ctx context.Context, next Accounts) (remarks []stri
 	if !changed {
 		return nil, nil
 	}
-	for w, err := range s.tryAccounts(ctx) {
+	for w, err := range s.verifyLogins(ctx) {
 		var pgErr *pgconn.PgError
-		if errors.As(err, &pgErr) && before[w].now.Username != c.accounts().of(w).Username {
+		if errors.As(err, &pgErr) && before[w].current.Username != c.accounts().of(w).Username {
 			s.accounts.mu.Lock()
 			s.accounts.list = before
 			s.accounts.mu.Unlock()
@@ -171,9 +173,9 @@ func (s *Server) SetAccounts(ctx context.Context, next Accounts) (remarks []stri
 	}
 	found := s.accounts.problems()
 	for _, subject := range slices.Sorted(maps.Keys(found)) {
-		remarks = append(remarks, found[subject])
+		warnings = append(warnings, found[subject])
 	}
-	return remarks, nil
+	return warnings, nil
 }
 
 // replace installs new credentials and remembers the previous ones.
@@ -183,15 +185,15 @@ func (a *accounts) replace(next Accounts) (before [accountCount]account, changed
 	before = a.list
 	for w := range a.list {
 		is := &a.list[w]
-		if c := next.of(who(w)); c != is.now {
-			works := is.now
-			if is.refusal.former {
-				works = is.former
+		if c := next.of(accountKind(w)); c != is.current {
+			works := is.current
+			if is.rejection.previousWorks {
+				works = is.previous
 			}
 			if works.Username != c.Username { // there is no fallback to a different user
 				works = Credentials{}
 			}
-			*is = account{now: c, former: works}
+			*is = account{current: c, previous: works}
 			changed = true
 		}
 	}
@@ -201,9 +203,9 @@ func (a *accounts) replace(next Accounts) (before [accountCount]account, changed
 	return before, changed
 }
 
-// places returns where each account logs in: the superuser locally, the others at the upstream or, without one, at this
+// loginTargets returns where each account logs in: the superuser locally, the others at the upstream or, without one, at this
 // server's advertised address.
-func (s *Server) places() [accountCount]target {
+func (s *Server) loginTargets() [accountCount]target {
 	host, port := s.localAddress(s.cfg.UseUnixSocket)
 	s.accounts.mu.Lock()
 	defer s.accounts.mu.Unlock()
@@ -212,44 +214,44 @@ func (s *Server) places() [accountCount]target {
 		up.Host, up.Port = s.peerHost, s.peerPort
 	}
 	return [accountCount]target{
-		{host: host, port: port, as: superuser}, {host: up.Host, port: up.Port, as: replication, replication: true},
-		{host: up.Host, port: up.Port, as: rewind},
+		{host: host, port: port, account: superuser}, {host: up.Host, port: up.Port, account: replication, replication: true},
+		{host: up.Host, port: up.Port, account: rewind},
 	}
 }
 
-// tryAccounts logs in with each account and gives the WAL receiver the password that works. connect records the
+// verifyLogins logs in with each account and gives the WAL receiver the password that works. connect records the
 // results.
-func (s *Server) tryAccounts(ctx context.Context) map[who]error {
-	failed := map[who]error{}
-	for _, t := range s.places() {
+func (s *Server) verifyLogins(ctx context.Context) map[accountKind]error {
+	failed := map[accountKind]error{}
+	for _, t := range s.loginTargets() {
 		s.accounts.mu.Lock()
-		if is := &s.accounts.list[t.as]; is.refusal.by != fmt.Sprintf("%s port %d", t.host, t.port) {
-			is.refusal = denial{} // that server is no longer relevant
+		if is := &s.accounts.list[t.account]; is.rejection.address != fmt.Sprintf("%s port %d", t.host, t.port) {
+			is.rejection = rejection{} // that server is no longer relevant
 		}
 		s.accounts.mu.Unlock()
 		conn, err := s.connect(ctx, t)
 		if err != nil {
-			failed[t.as] = err
+			failed[t.account] = err
 		}
 		closeConn(conn)
 	}
-	if err := s.passReceiver(); err != nil {
+	if err := s.writeReceiverPassFile(); err != nil {
 		s.log.WarnContext(ctx, "the password file of the replica is not up to date", "error", err)
 	}
 	return failed
 }
 
-// passReceiver writes the WAL receiver's password file. The receiver reads it on each connection, without a reload.
-func (s *Server) passReceiver() error {
-	s.passes.Lock()
-	defer s.passes.Unlock()
+// writeReceiverPassFile writes the WAL receiver's password file. The receiver reads it on each connection, without a reload.
+func (s *Server) writeReceiverPassFile() error {
+	s.passFileMu.Lock()
+	defer s.passFileMu.Unlock()
 	s.accounts.mu.Lock()
 	up := s.accounts.upstream // read under the file lock, so that the last writer has the newest value
 	s.accounts.mu.Unlock()
 	if up.Host == "" {
 		return nil
 	}
-	lines := passLines(s.as(replication), up.Port, up.Host)
+	lines := passLines(s.credentials(replication), up.Port, up.Host)
 	if len(lines) == 0 {
 		return nil
 	}
@@ -259,16 +261,16 @@ func (s *Server) passReceiver() error {
 	return nil
 }
 
-// follows records the replica's upstream. The zero value means none.
-func (a *accounts) follows(up postgres.Upstream) {
+// setUpstream records the replica's upstream. The zero value means none.
+func (a *accounts) setUpstream(up postgres.Upstream) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.upstream = up
 }
 
-// tend verifies the accounts in the background if a password has changed on the server, one was rejected, or the
+// maybeVerifyLogins verifies the accounts in the background if a password has changed on the server, one was rejected, or the
 // replica is not streaming.
-func (s *Server) tend(st postgres.Status) {
+func (s *Server) maybeVerifyLogins(st postgres.Status) {
 	a := &s.accounts
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -277,48 +279,48 @@ func (s *Server) tend(st postgres.Status) {
 	}
 	switch {
 	case !st.Answered || st.Role != postgres.RoleReplica || st.Streaming || a.upstream.Host == "":
-		a.silent = 0
-	case a.silent == 0:
-		a.silent = st.At
-	case st.At-a.silent > silentLong && a.next == 0:
-		a.next = st.At
+		a.disconnectedAt = 0
+	case a.disconnectedAt == 0:
+		a.disconnectedAt = st.At
+	case st.At-a.disconnectedAt > disconnectedGrace && a.nextCheck == 0:
+		a.nextCheck = st.At
 	}
-	if a.next == 0 || st.At < a.next || a.trying {
+	if a.nextCheck == 0 || st.At < a.nextCheck || a.checking {
 		return
 	}
-	a.trying = true
+	a.checking = true
 	go func() {
-		ctx, cancel := context.WithTimeout(context.Background(), tryLimit)
+		ctx, cancel := context.WithTimeout(context.Background(), loginCheckTimeout)
 		defer cancel()
-		defer context.AfterFunc(s.look.life, cancel)()
-		s.tryAccounts(ctx)
-		a.tried(s.cfg.Now())
+		defer context.AfterFunc(s.observer.closed, cancel)()
+		s.verifyLogins(ctx)
+		a.scheduleCheck(s.cfg.Now())
 	}()
 }
 
-// tried schedules the next verification.
-func (a *accounts) tried(now time.Duration) {
+// scheduleCheck schedules the next verification.
+func (a *accounts) scheduleCheck(now time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.trying = false
-	if a.silent == 0 && !slices.ContainsFunc(a.list[:], func(is account) bool { return is.refusal.by != "" }) {
-		a.next, a.pause = 0, 0
+	a.checking = false
+	if a.disconnectedAt == 0 && !slices.ContainsFunc(a.list[:], func(is account) bool { return is.rejection.address != "" }) {
+		a.nextCheck, a.backoff = 0, 0
 		return
 	}
-	a.pause = min(max(2*a.pause, tryPauseLeast), tryPauseMost)
-	a.next = now + a.pause
+	a.backoff = min(max(2*a.backoff, minLoginBackoff), maxLoginBackoff)
+	a.nextCheck = now + a.backoff
 }
 
-// changedStored periodically checks whether an account's password has changed on the server. Only a digest leaves the
+// pollPasswordChanges periodically checks whether an account's password has changed on the server. Only a digest leaves the
 // server.
-func (l *looker) changedStored(ctx context.Context, s *Server) {
+func (l *sqlObserver) pollPasswordChanges(ctx context.Context, s *Server) {
 	a, now := &s.accounts, s.cfg.Now()
 	a.mu.Lock()
-	due := a.askedAt == 0 || now-a.askedAt >= storedEvery
+	due := a.digestCheckedAt == 0 || now-a.digestCheckedAt >= passwordPollInterval
 	if due {
-		a.askedAt = now
+		a.digestCheckedAt = now
 	}
-	names := [accountCount]string{a.list[0].now.Username, a.list[1].now.Username, a.list[2].now.Username}
+	names := [accountCount]string{a.list[0].current.Username, a.list[1].current.Username, a.list[2].current.Username}
 	a.mu.Unlock()
 	if !due {
 		return
@@ -331,13 +333,13 @@ func (l *looker) changedStored(ctx context.Context, s *Server) {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if digest != a.stored {
-		a.pause, a.next = 0, now
-		if a.stored == "" {
-			a.next += storedEvery // do not add load to a server that may have just started
+	if digest != a.serverDigest {
+		a.backoff, a.nextCheck = 0, now
+		if a.serverDigest == "" {
+			a.nextCheck += passwordPollInterval // do not add load to a server that may have just started
 		} else {
 			a.changes++
 		}
-		a.stored = digest
+		a.serverDigest = digest
 	}
 }

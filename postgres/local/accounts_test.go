@@ -51,11 +51,11 @@ func acceptedNow(st postgres.Status) bool { return len(st.Problems) == 0 }
 // the new one is.
 func TestNewPasswordInTheFileFirst(t *testing.T) {
 	p, r := pair(t)
-	remarks, err := r.SetAccounts(t.Context(), r.accountsWith("new"))
+	warnings, err := r.SetAccounts(t.Context(), r.accountsWith("new"))
 	r.must(err)
-	if len(remarks) != 1 || !strings.Contains(remarks[0], "the one before still works") ||
-		strings.Contains(remarks[0], "canary") {
-		t.Errorf("remarks %q", remarks)
+	if len(warnings) != 1 || !strings.Contains(warnings[0], "the one before still works") ||
+		strings.Contains(warnings[0], "canary") {
+		t.Errorf("remarks %q", warnings)
 	}
 	r.again(p)
 	p.sql("ALTER ROLE repl PASSWORD 'new'")
@@ -83,9 +83,9 @@ func TestNewPasswordOfTheSuperuser(t *testing.T) {
 	p := newRig(t, "15", hurried).primary()
 	lose := func() {
 		p.until("an answer", func(st postgres.Status) bool { return st.Answered })
-		p.look.turn <- struct{}{}
-		p.look.drop()
-		<-p.look.turn
+		p.observer.sem <- struct{}{}
+		p.observer.drop()
+		<-p.observer.sem
 	}
 	next := p.cfg.accounts()
 	next.Superuser.Password, next.Rewind.Password = "new", "new"
@@ -106,10 +106,10 @@ func TestNewPasswordOfTheSuperuser(t *testing.T) {
 		t.Errorf("with an old password: %v, %v", st.Err, st.Problems)
 	}
 	next.Superuser.Password, next.Rewind.Password = "newer", "newer"
-	remarks, err := p.SetAccounts(t.Context(), next)
+	warnings, err := p.SetAccounts(t.Context(), next)
 	p.must(err)
-	if st := p.Observe(t.Context()); !st.Answered || len(remarks) > 0 {
-		t.Errorf("after the reload: %v, %v", st.Err, remarks)
+	if st := p.Observe(t.Context()); !st.Answered || len(warnings) > 0 {
+		t.Errorf("after the reload: %v, %v", st.Err, warnings)
 	}
 }
 

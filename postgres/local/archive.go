@@ -18,15 +18,15 @@ import (
 // Suffixes of the files in archive_status.
 const dotReady, dotDone = ".ready", ".done"
 
-// mostRefused is the number of rejected files after which the archive is considered broken. Some rejections are
+// maxArchiveFailures is the number of rejected files after which the archive is considered broken. Some rejections are
 // expected, because the new primary has already archived some files. Only this server may have the rest.
-const mostRefused = 10
+const maxArchiveFailures = 10
 
 // archiveReady archives the pending WAL files up to the fork. A rewind removes them, which would leave a gap in the
 // archive that no other member can fill (hazard B12). WAL after the fork is not part of the cluster's history and is
 // skipped. Failures are logged and do not stop the rewind.
 func (s *Server) archiveReady(ctx context.Context, c control, fork wal.Position) {
-	command, _, _ := s.archiving()
+	command, _, _ := s.archiveSettings()
 	if command == "" {
 		return
 	}
@@ -37,7 +37,7 @@ func (s *Server) archiveReady(ctx context.Context, c control, fork wal.Position)
 	failed := 0
 	for _, path := range waiting {
 		file := strings.TrimSuffix(filepath.Base(path), dotReady)
-		if isBeyond(file, fork, c.segmentSize) || !exists(s.walFile(file)) {
+		if isAfterFork(file, fork, c.segmentSize) || !exists(s.walFile(file)) {
 			continue
 		}
 		if err = s.archive(ctx, command, file); err != nil && s.inArchive(ctx, file) {
@@ -48,17 +48,17 @@ func (s *Server) archiveReady(ctx context.Context, c control, fork wal.Position)
 		}
 		if err != nil && !errors.Is(err, context.Canceled) {
 			s.log.WarnContext(ctx, "a WAL file could not be archived before the rewind", "file", file, "error", err)
-			if failed++; failed == mostRefused {
+			if failed++; failed == maxArchiveFailures {
 				return
 			}
 		}
 	}
 }
 
-// isBeyond reports whether a file in pg_wal lies after the fork. That includes the history file of an abandoned
+// isAfterFork reports whether a file in pg_wal lies after the fork. That includes the history file of an abandoned
 // timeline, whose name may belong to another timeline in the archive (hazard B10), and the partial segment left by a
 // promotion.
-func isBeyond(file string, fork wal.Position, size uint64) bool {
+func isAfterFork(file string, fork wal.Position, size uint64) bool {
 	if tl, ok := wal.ParseHistoryName(file); ok {
 		return tl > fork.Timeline
 	}
@@ -80,7 +80,7 @@ func (s *Server) archivedTo(ctx context.Context, end wal.LSN, size uint64) (wal.
 	if !s.listing.CompareAndSwap(false, true) {
 		return 0, errors.New("the folder archive_status is still being read")
 	}
-	first, ok := beside(ctx, func() wal.LSN {
+	first, ok := runCancellable(ctx, func() wal.LSN {
 		defer s.listing.Store(false)
 		first := end - end%wal.LSN(size)
 		entries, err := os.ReadDir(s.data("pg_wal", "archive_status"))
@@ -101,28 +101,28 @@ func (s *Server) archivedTo(ctx context.Context, end wal.LSN, size uint64) (wal.
 
 // Archive implements postgres.Controller. A standby marks all received WAL as archived, so PostgreSQL does not archive
 // it after promotion, even if the old primary never did.
-func (s *Server) Archive(ctx context.Context, from wal.LSN, past wal.History) (missing []string, err error) {
+func (s *Server) Archive(ctx context.Context, from wal.LSN, history wal.History) (missing []string, err error) {
 	defer wrap(&err, "archive the WAL of earlier primaries")
 	c, err := s.controlOf(s.cfg.DataDir)
 	if err != nil {
 		return nil, err
 	}
-	command, library, always := s.archiving()
+	command, library, always := s.archiveSettings()
 	if always || command+library == "" {
 		return nil, nil // standbys archive their own WAL, or archiving is off
 	}
 	var refused []string
 	var why error
 	done := func(file string) { // record progress immediately, so that the next call resumes here
-		err = errors.Join(err, s.setStatus(file, dotReady, dotDone))
+		err = errors.Join(err, s.setArchiveStatus(file, dotReady, dotDone))
 		s.mu.Lock()
 		s.archived.files[file] = true
 		s.mu.Unlock()
 	}
-	for _, file := range s.notYet(past.Tip, inherited(past, from, c.segmentSize)) {
+	for _, file := range s.withoutArchived(history.Tip, inheritedWALFiles(history, from, c.segmentSize)) {
 		here := exists(s.walFile(file))
 		if here && library != "" { // an archive library compares the file with an existing one
-			err = errors.Join(err, s.setStatus(file, dotDone, dotReady))
+			err = errors.Join(err, s.setArchiveStatus(file, dotDone, dotReady))
 			s.mu.Lock()
 			s.archived.files[file] = true
 			s.mu.Unlock()
@@ -146,7 +146,7 @@ func (s *Server) Archive(ctx context.Context, from wal.LSN, past wal.History) (m
 			missing = append(missing, file)
 		}
 	}
-	if len(refused) > 0 && (!s.refusedAgain(refused) || !s.takesOthers(ctx, refused)) {
+	if len(refused) > 0 && (!s.countRejections(refused) || !s.archiveAcceptsOthers(ctx, refused)) {
 		return nil, fmt.Errorf("the archive does not take %s: %w", refused[len(refused)-1], why)
 	}
 	for _, file := range refused {
@@ -162,24 +162,24 @@ type archivedFiles struct {
 	refused map[string]int // number of rejections by file
 }
 
-// enoughRefusals is how often the archive must reject a file before it may be assumed to have it. A single failure can
+// minRejections is how often the archive must reject a file before it may be assumed to have it. A single failure can
 // be transient.
-const enoughRefusals = 3
+const minRejections = 3
 
-// refusedAgain counts a rejection for each file and reports whether all have reached the threshold.
-func (s *Server) refusedAgain(files []string) bool {
+// countRejections counts a rejection for each file and reports whether all have reached the threshold.
+func (s *Server) countRejections(files []string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	enough := true
 	for _, file := range files {
 		s.archived.refused[file]++
-		enough = enough && s.archived.refused[file] >= enoughRefusals
+		enough = enough && s.archived.refused[file] >= minRejections
 	}
 	return enough
 }
 
-// notYet removes the files that Archive has already handled.
-func (s *Server) notYet(tip wal.Timeline, files []string) []string {
+// withoutArchived removes the files that Archive has already handled.
+func (s *Server) withoutArchived(tip wal.Timeline, files []string) []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.archived.tip != tip {
@@ -188,25 +188,25 @@ func (s *Server) notYet(tip wal.Timeline, files []string) []string {
 	return slices.DeleteFunc(files, func(file string) bool { return s.archived.files[file] })
 }
 
-// inherited lists the WAL segments between from and the start of the current timeline, and the history files of the
+// inheritedWALFiles lists the WAL segments between from and the start of the current timeline, and the history files of the
 // timelines in between. When restoring to the latest timeline, PostgreSQL probes history files in sequence and stops at
 // the first gap. A segment that contains a timeline switch is listed under the later timeline.
-func inherited(past wal.History, from wal.LSN, size uint64) (files []string) {
+func inheritedWALFiles(history wal.History, from wal.LSN, size uint64) (files []string) {
 	start := from - from%wal.LSN(size)
-	for i, ended := range past.Switches {
+	for i, ended := range history.Switches {
 		for ; start+wal.LSN(size) <= ended.LSN; start += wal.LSN(size) {
 			files = append(files, wal.SegmentName(ended.Timeline, start, size))
 		}
-		if ended.LSN >= from && i+1 < len(past.Switches) {
-			files = append(files, wal.HistoryName(past.Switches[i+1].Timeline))
+		if ended.LSN >= from && i+1 < len(history.Switches) {
+			files = append(files, wal.HistoryName(history.Switches[i+1].Timeline))
 		}
 	}
 	return files
 }
 
-// setStatus marks a file as ready or done in archive_status. The last segment that a standby received may have no
+// setArchiveStatus marks a file as ready or done in archive_status. The last segment that a standby received may have no
 // status file. PostgreSQL would then archive it again, forever if the archive rejects duplicates.
-func (s *Server) setStatus(file, from, to string) error {
+func (s *Server) setArchiveStatus(file, from, to string) error {
 	status := s.data("pg_wal", "archive_status", file)
 	err := os.Rename(status+from, status+to)
 	if errors.Is(err, os.ErrNotExist) {
@@ -235,10 +235,10 @@ func (s *Server) inArchive(ctx context.Context, file string) bool {
 	return err == nil && exists(s.data(fetched))
 }
 
-// takesOthers reports whether the archive accepts files other than the rejected ones, which implies that it already has
+// archiveAcceptsOthers reports whether the archive accepts files other than the rejected ones, which implies that it already has
 // those. Many commands reject duplicates, and PostgreSQL's archiver may be stuck on one too, but it archives its
 // timeline's history file first.
-func (s *Server) takesOthers(ctx context.Context, refused []string) bool {
+func (s *Server) archiveAcceptsOthers(ctx context.Context, refused []string) bool {
 	conn, err := s.connectLocal(ctx, nil)
 	if err != nil {
 		return false
@@ -250,8 +250,8 @@ func (s *Server) takesOthers(ctx context.Context, refused []string) bool {
 	return err == nil && takes == "t"
 }
 
-// archiving returns the effective archive_command and archive_library, and whether archive_mode is always.
-func (s *Server) archiving() (command, library string, always bool) {
+// archiveSettings returns the effective archive_command and archive_library, and whether archive_mode is always.
+func (s *Server) archiveSettings() (command, library string, always bool) {
 	s.mu.Lock()
 	conf := s.configured
 	s.mu.Unlock()
@@ -283,7 +283,7 @@ func (s *Server) shell(ctx context.Context, dir, command string, placeholders ..
 // restores from the archive would be promoted at an earlier LSN, and this server could not follow it. The segment is
 // final, because this timeline receives no more writes.
 func (s *Server) archiveLast(ctx context.Context, c control) {
-	command, _, _ := s.archiving()
+	command, _, _ := s.archiveSettings()
 	if command == "" {
 		return
 	}

@@ -15,13 +15,13 @@ import (
 // TestInherited: what of the WAL before a history's tip the archive has to have.
 func TestInherited(t *testing.T) {
 	const mb = wal.LSN(1 << 20)
-	past := wal.History{Tip: 4, Switches: []wal.Switch{{Timeline: 1, LSN: 40 * mb}, {Timeline: 2, LSN: 41 * mb},
+	history := wal.History{Tip: 4, Switches: []wal.Switch{{Timeline: 1, LSN: 40 * mb}, {Timeline: 2, LSN: 41 * mb},
 		{Timeline: 3, LSN: 64 * mb}}}
 	require.Equal(t, []string{"000000010000000000000000", "000000010000000000000001", "00000002.history",
-		"00000003.history", "000000030000000000000002", "000000030000000000000003"}, inherited(past, 5*mb, 16<<20))
-	require.Equal(t, []string{"000000030000000000000003"}, inherited(past, 48*mb, 16<<20))
-	require.Empty(t, inherited(past, 64*mb, 16<<20))
-	require.Empty(t, inherited(wal.History{Tip: 1}, 5*mb, 16<<20))
+		"00000003.history", "000000030000000000000002", "000000030000000000000003"}, inheritedWALFiles(history, 5*mb, 16<<20))
+	require.Equal(t, []string{"000000030000000000000003"}, inheritedWALFiles(history, 48*mb, 16<<20))
+	require.Empty(t, inheritedWALFiles(history, 64*mb, 16<<20))
+	require.Empty(t, inheritedWALFiles(wal.History{Tip: 1}, 5*mb, 16<<20))
 }
 
 // TestIsBeyond: nothing of a timeline that ended without successors comes into the archive, where another one may have
@@ -33,7 +33,7 @@ func TestIsBeyond(t *testing.T) {
 		"000000020000000000000002.partial": true, "000000010000000000000001.partial": false,
 		"000000020000000000000002.00000028.backup": false, "000000030000000000000001.00000028.backup": true,
 		"anything else": false} {
-		require.Equal(t, want, isBeyond(file, fork, 16<<20), file)
+		require.Equal(t, want, isAfterFork(file, fork, 16<<20), file)
 	}
 }
 
@@ -67,10 +67,10 @@ func TestArchiveOfALostPrimary(t *testing.T) {
 		st := a.Observe(t.Context())
 		return st.Archived > 0 && st.Archived == st.Current-st.Current%(16<<20) && exists(filepath.Join(archive, first))
 	})
-	told := a.Observe(t.Context()).Archived
+	signaledAt := a.Observe(t.Context()).Archived
 	a.sql("CREATE TABLE public.t AS SELECT 1 AS i")
 	twice := segment()
-	a.eventually("it is archived", func() bool { return a.Observe(t.Context()).Archived > told })
+	a.eventually("it is archived", func() bool { return a.Observe(t.Context()).Archived > signaledAt })
 	a.must(os.Remove(gate))
 	a.sql("CREATE TABLE public.u AS SELECT 1 AS i")
 	waits := segment()
@@ -81,18 +81,18 @@ func TestArchiveOfALostPrimary(t *testing.T) {
 	a.proc.Kill()
 	// Of the last file that a standby received it may not know that, and archives it after its promotion with the next
 	// checkpoint, which this archive refuses.
-	b.must(b.setStatus(twice, dotDone, dotReady))
+	b.must(b.setArchiveStatus(twice, dotDone, dotReady))
 
 	b.must(b.Promote(t.Context()))
 	b.must(b.Checkpoint(t.Context()))
 	b.eventually("its own history is known", func() bool { return b.Observe(t.Context()).History.Tip == 2 })
-	past := b.Observe(t.Context()).History
-	_, err := b.Archive(t.Context(), told, past)
+	history := b.Observe(t.Context()).History
+	_, err := b.Archive(t.Context(), signaledAt, history)
 	require.ErrorContains(t, err, waits, "the archive is out of order")
 	b.must(os.WriteFile(gate, nil, 0o600))
 	var missing []string
 	b.eventually("it takes everything", func() bool {
-		missing, err = b.Archive(t.Context(), told, past)
+		missing, err = b.Archive(t.Context(), signaledAt, history)
 		return err == nil
 	})
 	require.Empty(t, missing)
@@ -104,14 +104,14 @@ func TestArchiveOfALostPrimary(t *testing.T) {
 
 	// What is nowhere is missing, and what only the archive has is not, if it can be asked.
 	b.must(os.Remove(b.walFile(waits)))
-	missing, err = b.Archive(t.Context(), told, past)
+	missing, err = b.Archive(t.Context(), signaledAt, history)
 	require.NoError(t, err)
 	require.Empty(t, missing, "it was archived already")
 	b.archived = archivedFiles{} // as in another run of the agent
-	_, err = b.Archive(t.Context(), told, past)
+	_, err = b.Archive(t.Context(), signaledAt, history)
 	require.Error(t, err, "one refusal may be an upload that failed")
 	b.eventually("what is refused again and again is there", func() bool {
-		missing, err = b.Archive(t.Context(), told, past)
+		missing, err = b.Archive(t.Context(), signaledAt, history)
 		return err == nil
 	})
 	require.Equal(t, []string{waits}, missing)
@@ -119,7 +119,7 @@ func TestArchiveOfALostPrimary(t *testing.T) {
 	s.RecoveryConf = map[string]string{"restore_command": "cp " + archive + "/%f %p"}
 	_, err = b.Configure(t.Context(), s, postgres.RolePrimary, postgres.Upstream{})
 	require.NoError(t, err)
-	missing, err = b.Archive(t.Context(), told, past)
+	missing, err = b.Archive(t.Context(), signaledAt, history)
 	require.NoError(t, err)
 	require.Empty(t, missing)
 	b.proc.Stop(syscall.SIGINT)

@@ -79,7 +79,7 @@ func TestFailedCommandsAreNotPublished(t *testing.T) {
 		`FATAL:  recovery_end_command "notify canary": command not found`,
 		"FATAL:  archive command failed with exit code 127\nDETAIL:  The failed archive command was: put canary",
 	} {
-		reason := lastWords(parseText(log), false)
+		reason := findExitReason(parseText(log), false)
 		require.Contains(t, reason, "command")
 		require.NotContains(t, reason, "canary")
 	}

@@ -25,10 +25,10 @@ func (s *Server) CheckWAL(ctx context.Context, from postgres.Source, at wal.Posi
 
 // walFrom returns the first chunk of another server's WAL at the given position.
 func (s *Server) walFrom(ctx context.Context, from postgres.Source, at wal.Position) (piece []byte, err error) {
-	conn, err := s.connect(ctx, target{host: from.Host, port: from.Port, as: replication, replication: true})
+	conn, err := s.connect(ctx, target{host: from.Host, port: from.Port, account: replication, replication: true})
 	if err == nil {
 		defer closeConn(conn)
-		piece, err = firstPiece(ctx, conn, at)
+		piece, err = firstWALChunk(ctx, conn, at)
 	}
 	var pgErr *pgconn.PgError
 	if errors.As(err, &pgErr) && pgErr.Code == undefinedFile {
@@ -41,8 +41,8 @@ func (s *Server) walFrom(ctx context.Context, from postgres.Source, at wal.Posit
 	return piece, nil
 }
 
-// firstPiece starts replication and returns the first WAL data that the server sends.
-func firstPiece(ctx context.Context, conn *pgconn.PgConn, at wal.Position) ([]byte, error) {
+// firstWALChunk starts replication and returns the first WAL data that the server sends.
+func firstWALChunk(ctx context.Context, conn *pgconn.PgConn, at wal.Position) ([]byte, error) {
 	front := conn.Frontend()
 	front.SendQuery(&pgproto3.Query{String: fmt.Sprintf("START_REPLICATION PHYSICAL %s TIMELINE %d", at.LSN,
 		at.Timeline)})

@@ -29,22 +29,22 @@ func (s *Server) Clone(ctx context.Context, from postgres.Source, progress func(
 	if err := s.checkCopy(ctx, from); err != nil {
 		return err
 	}
-	s.settled.Do(func() {}) // skip crash cleanup: from now on, a running script may be ours
-	if err := s.endScripts(); err != nil {
+	s.crashCleanup.Do(func() {}) // skip crash cleanup: from now on, a running script may be ours
+	if err := s.killScripts(); err != nil {
 		return err
 	}
-	if err := errors.Join(s.settleContent(), s.settleScript()); err != nil {
+	if err := errors.Join(s.recoverContentSwap(), s.rollBackScript()); err != nil {
 		return err
 	}
 	relocated := s.relocatedDirs()
-	if err := s.copyByAny(ctx, from, progress); err != nil {
+	if err := s.cloneWithFallback(ctx, from, progress); err != nil {
 		return err
 	}
 	s.warnOfLostLinks(relocated)
 	for _, name := range []string{markClone, markRewind, markInitdb} {
 		err = errors.Join(err, s.unmark(name))
 	}
-	return errors.Join(err, s.remember())
+	return errors.Join(err, s.saveSystemID())
 }
 
 // methodsOf returns the methods that apply to a source.
@@ -58,8 +58,8 @@ func methodsOf(from postgres.Source) []postgres.Method {
 	return from.Methods
 }
 
-// copyByAny tries the methods in order until one succeeds. The error includes the failure of each.
-func (s *Server) copyByAny(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
+// cloneWithFallback tries the methods in order until one succeeds. The error includes the failure of each.
+func (s *Server) cloneWithFallback(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
 	err := errors.New("there is no server to copy, and no method that needs none (no_leader)")
 	failed := ""
 	for i, m := range methodsOf(from) {
@@ -70,7 +70,7 @@ func (s *Server) copyByAny(ctx context.Context, from postgres.Source, progress f
 			}
 		}
 		report(postgres.Progress{})
-		if err = s.copyBy(ctx, m, from, report); err == nil {
+		if err = s.cloneWith(ctx, m, from, report); err == nil {
 			return nil
 		}
 		err = fmt.Errorf("%s: %w", m.Name, err)
@@ -86,19 +86,19 @@ func (s *Server) copyByAny(ctx context.Context, from postgres.Source, progress f
 	return err
 }
 
-// copyBy clones with one method and installs the result.
-func (s *Server) copyBy(ctx context.Context, m postgres.Method, from postgres.Source,
+// cloneWith clones with one method and installs the result.
+func (s *Server) cloneWith(ctx context.Context, m postgres.Method, from postgres.Source,
 	progress func(postgres.Progress)) error {
 	if err := s.checkMethod(ctx, m, from); err != nil {
 		return err
 	}
 	if m.Command() != "" {
-		return s.byScript(ctx, m, from)
+		return s.cloneWithScript(ctx, m, from)
 	}
 	if err := s.prepareClone(); err != nil {
 		return err
 	}
-	work, err := s.workDir()
+	work, err := s.newStagingDir()
 	if err != nil {
 		return err
 	}
@@ -107,23 +107,23 @@ func (s *Server) copyBy(ctx context.Context, m postgres.Method, from postgres.So
 			return err
 		}
 	}
-	var outside outsideDirs
+	var external externalDirs
 	if m.Name == "pgbackrest" {
-		outside, err = s.fromBackRest(ctx, m, from, work.path, progress)
+		external, err = s.fromBackRest(ctx, m, from, work.path, progress)
 	} else {
-		outside, err = s.basebackup(ctx, from, work.path, progress)
+		external, err = s.basebackup(ctx, from, work.path, progress)
 	}
 	if err == nil {
 		err = s.checkCopyComplete(work.path)
 	}
 	if err != nil {
-		err = errors.Join(err, work.remove(), outside.remove())
+		err = errors.Join(err, work.remove(), external.remove())
 		if work.inPlace {
 			err = errors.Join(err, s.unmark(markClone))
 		}
 		return err
 	}
-	return s.putInPlace(work, outside)
+	return s.installClone(work, external)
 }
 
 // checkSource verifies the source's system identifier before anything is modified. It also detects a wrong password
@@ -171,49 +171,49 @@ func (s *Server) prepareClone() error {
 
 // basebackup runs pg_basebackup into dir and checks the result.
 func (s *Server) basebackup(ctx context.Context, from postgres.Source, dir string,
-	progress func(postgres.Progress)) (outsideDirs, error) {
-	outside, err := s.outsideOf(ctx, from)
+	progress func(postgres.Progress)) (externalDirs, error) {
+	external, err := s.externalDirsOf(ctx, from)
 	if err == nil {
-		err = outside.remove()
+		err = external.remove()
 	}
 	if err != nil {
-		return outside, err
+		return external, err
 	}
-	env, remove, err := s.toolPass(s.as(replication), from.Host, from.Port)
+	env, remove, err := s.toolPassFile(s.credentials(replication), from.Host, from.Port)
 	if err != nil {
-		return outside, err
+		return external, err
 	}
 	defer remove()
 	// Do not use the member's name. pg_basebackup's WAL streamer reports its flush position, and would acknowledge
 	// commits for a standby that does not exist yet and may never exist.
-	info := append(s.login(s.as(replication), from.Host, from.Port, ""),
+	info := append(s.connInfo(s.credentials(replication), from.Host, from.Port, ""),
 		keyword{"application_name", "pg_basebackup"}) // the last occurrence wins
 	args := []string{"--pgdata=" + dir, "-X", "stream", "--no-password", "--progress", "--dbname=" + info.String()}
 	if optionValue(s.cfg.BasebackupOptions, "checkpoint") == "" {
 		args = append(args, "--checkpoint=fast") // a spread checkpoint takes minutes
 	}
 	for _, option := range s.cfg.BasebackupOptions {
-		if !outside.replaces(option) {
+		if !external.replaces(option) {
 			args = append(args, option)
 		}
 	}
-	args = append(args, outside.options()...)
+	args = append(args, external.options()...)
 	reader := progressReader(progress)
 	if _, err := s.run(ctx, tool{program: "pg_basebackup", args: args, env: env, lines: reader,
-		idle: s.cfg.CopyIdle}); err != nil {
-		return outside, noSpace(err, dir)
+		stallTimeout: s.cfg.CopyIdle}); err != nil {
+		return external, explainNoSpace(err, dir)
 	}
 	if err := s.verifyBackup(ctx, dir); err != nil {
-		return outside, err
+		return external, err
 	}
 	if err := removeFile(filepath.Join(dir, "recovery.signal")); err != nil {
-		return outside, err
+		return external, err
 	}
-	return outside, makeSignal(dir, copied)
+	return external, writeStandbySignal(dir, copiedMarker)
 }
 
-// noSpace adds advice to a disk-full error.
-func noSpace(err error, dir string) error {
+// explainNoSpace adds advice to a disk-full error.
+func explainNoSpace(err error, dir string) error {
 	if err == nil {
 		return nil
 	}
@@ -252,18 +252,18 @@ func progressReader(progress func(postgres.Progress)) func(string) {
 	}
 }
 
-// putInPlace installs the finished copy as the data directory. RENAME_EXCHANGE makes that atomic. Without it, or if
+// installClone installs the finished copy as the data directory. RENAME_EXCHANGE makes that atomic. Without it, or if
 // external directories must be swapped too, a marker records that the swap may be incomplete.
-func (s *Server) putInPlace(w work, outside outsideDirs) error {
+func (s *Server) installClone(w stagingDir, external externalDirs) error {
 	if w.inPlace {
-		return errors.Join(outside.swap(s, w.path), syncDir(w.path))
+		return errors.Join(external.swap(s, w.path), syncDir(w.path))
 	}
 	parent := filepath.Dir(s.cfg.DataDir)
-	if len(outside) > 0 {
+	if len(external) > 0 {
 		if err := s.mark(markClone, "swap"); err != nil {
 			return err
 		}
-		if err := outside.swap(s, w.path); err != nil {
+		if err := external.swap(s, w.path); err != nil {
 			return err
 		}
 	}

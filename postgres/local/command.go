@@ -46,7 +46,7 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 		return postgres.Command{}, fmt.Errorf(
 			"%w: it is a replica's (%s) and would go on as a primary on the timeline of another: start it as a replica and promote it", postgres.ErrDataDir, control.State)
 	}
-	if err := notRecovered(control); err != nil && role == postgres.RolePrimary {
+	if err := checkRecovered(control); err != nil && role == postgres.RolePrimary {
 		return postgres.Command{}, err
 	}
 	env, err := s.commandEnv()
@@ -58,9 +58,9 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 	}
 	parameters := conf.parameters
 	if role == postgres.RoleReplica {
-		parameters = raise(parameters, control.Settings)
+		parameters = raiseToPrimary(parameters, control.Settings)
 	}
-	if err := s.setSignal(role == postgres.RoleReplica); err != nil {
+	if err := s.setStandbySignal(role == postgres.RoleReplica); err != nil {
 		return postgres.Command{}, err
 	}
 	s.serverLog.begin(role)

@@ -151,7 +151,7 @@ const missingTablespacesSQL = `SELECT string_agg(format('tablespace %I (pg_tblsp
 
 // checkSourceComplete returns ErrIncomplete if the source lacks a tablespace, and another error if it cannot be asked.
 func (s *Server) checkSourceComplete(ctx context.Context, from postgres.Source) error {
-	conn, err := s.connect(ctx, target{host: from.Host, port: from.Port, as: rewind,
+	conn, err := s.connect(ctx, target{host: from.Host, port: from.Port, account: rewind,
 		params: map[string]string{"statement_timeout": "10000"}})
 	if err != nil {
 		return fmt.Errorf("check the tablespaces of %s: %w", from.Name, err)

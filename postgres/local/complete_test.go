@@ -118,7 +118,7 @@ func TestUnmountedTablespace(t *testing.T) {
 	// Without a mapping, a clone keeps the member's own location of the tablespace.
 	a.proc.Stop(syscall.SIGINT)
 	a.must(a.Clone(ctx, b.source(), nil))
-	require.Equal(t, map[string]bool{tsA: true}, linksOutside(a.cfg.DataDir))
+	require.Equal(t, map[string]bool{tsA: true}, externalTargets(a.cfg.DataDir))
 }
 
 // A clone keeps pg_wal on its own disk, and preserves what it finds there.
@@ -153,7 +153,7 @@ func TestCloneKeepsWALDirectory(t *testing.T) {
 	script := a.source()
 	script.Methods = []postgres.Method{{Name: "script", Section: map[string]any{"no_params": true,
 		"command": "sh -c '" + b.programs["pg_basebackup"] + " -c fast -D " + b.cfg.DataDir + " -d \"" +
-			b.scriptLogin(b.as(replication), script.Host, script.Port) + "\"'"}}}
+			b.scriptConnInfo(b.credentials(replication), script.Host, script.Port) + "\"'"}}}
 	b.must(b.Clone(ctx, script, nil))
 	target, _ = linkTarget(b.data("pg_wal"))
 	require.Equal(t, disk, target, "after a script")

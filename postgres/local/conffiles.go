@@ -44,9 +44,9 @@ func (s *Server) confContent(f confFiles) string {
 	return b.String()
 }
 
-// forSlots adds the parameters that logical slots need. They are kept out of the validated settings, because they
+// addSlotParameters adds the parameters that logical slots need. They are kept out of the validated settings, because they
 // cannot prevent a start and change with the replication topology.
-func (s *Server) forSlots(parameters map[string]string, slots postgres.SlotSettings) map[string]string {
+func (s *Server) addSlotParameters(parameters map[string]string, slots postgres.SlotSettings) map[string]string {
 	if slots.Feedback {
 		parameters["hot_standby_feedback"] = "on"
 	}
@@ -62,10 +62,10 @@ func (s *Server) forSlots(parameters map[string]string, slots postgres.SlotSetti
 	return parameters
 }
 
-// operatorsRecovery returns the recovery parameters that a user may set. It removes those that would end recovery: with
+// userRecoveryParameters returns the recovery parameters that a user may set. It removes those that would end recovery: with
 // promote_trigger_file in the dynamic configuration, every replica could promote itself at its next reload while the
 // leader holds the lease.
-func operatorsRecovery(user map[string]string) map[string]string {
+func userRecoveryParameters(user map[string]string) map[string]string {
 	out := maps.Clone(user)
 	maps.DeleteFunc(out, func(name, _ string) bool {
 		return strings.HasPrefix(name, "recovery_target") || slices.Contains([]string{"primary_conninfo",
@@ -100,13 +100,13 @@ func (s *Server) recoverySection(user map[string]string, settings postgres.Setti
 		return out, nil
 	}
 	passfile := ""
-	if s.as(replication).Password != "" {
+	if s.credentials(replication).Password != "" {
 		passfile = s.cfg.PGPass
-		if err := s.passReceiver(); err != nil {
+		if err := s.writeReceiverPassFile(); err != nil {
 			return nil, err
 		}
 	}
-	login := s.login(s.as(replication), up.Host, up.Port, passfile)
+	login := s.connInfo(s.credentials(replication), up.Host, up.Port, passfile)
 	if up.Outside { // the remote primary must not mistake this server for a synchronous standby of the same name
 		login = append(login, keyword{"application_name", s.cfg.Scope + "/" + s.cfg.Name}) // the last occurrence wins
 	}
@@ -121,9 +121,9 @@ func (s *Server) recoverySection(user map[string]string, settings postgres.Setti
 	return out, nil
 }
 
-// baseConfig preserves the original postgresql.conf by renaming it to postgresql.base.conf, which is included from then
+// ensureBaseConfig preserves the original postgresql.conf by renaming it to postgresql.base.conf, which is included from then
 // on. Files that a clone has only as .backup copies are restored first.
-func (s *Server) baseConfig() error {
+func (s *Server) ensureBaseConfig() error {
 	if err := s.restoreConfigs(); err != nil {
 		return err
 	}

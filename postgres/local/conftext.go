@@ -50,8 +50,8 @@ func unquoteConf(value string) string {
 	return strings.NewReplacer(`''`, `'`, `\\`, `\`, `\n`, "\n", `\r`, "\r", `\'`, `'`).Replace(value[1 : len(value)-1])
 }
 
-// autoConf renders parameters in the format of postgresql.auto.conf.
-func autoConf(parameters map[string]string) string {
+// formatAutoConf renders parameters in the format of postgresql.auto.conf.
+func formatAutoConf(parameters map[string]string) string {
 	var b strings.Builder
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
 		fmt.Fprintf(&b, "%s = '%s'\n", name, quoteConf(parameters[name]))

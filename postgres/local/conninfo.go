@@ -33,8 +33,8 @@ func (c conninfo) String() string {
 	return strings.Join(pairs, " ")
 }
 
-// login returns the connection string for an account at host and port, without the password. passfile may be empty.
-func (s *Server) login(a Credentials, host string, port int, passfile string) conninfo {
+// connInfo returns the connection string for an account at host and port, without the password. passfile may be empty.
+func (s *Server) connInfo(a Credentials, host string, port int, passfile string) conninfo {
 	c := conninfo{
 		{"dbname", s.cfg.Database}, {"user", a.Username}, {"passfile", passfile},
 		{"host", host}, {"port", strconv.Itoa(port)},
@@ -53,20 +53,20 @@ func (s *Server) login(a Credentials, host string, port int, passfile string) co
 	return c
 }
 
-// scriptLogin returns the connection string for a user script. As in Patroni, it omits defaults.
-func (s *Server) scriptLogin(a Credentials, host string, port int) string {
+// scriptConnInfo returns the connection string for a user script. As in Patroni, it omits defaults.
+func (s *Server) scriptConnInfo(a Credentials, host string, port int) string {
 	given := map[string]string{"sslmode": a.SSLMode, "gssencmode": a.GSSEncMode, "channel_binding": a.ChannelBinding,
 		"sslnegotiation": a.SSLNegotiation, "application_name": ""}
-	return slices.DeleteFunc(s.login(a, host, port, ""), func(k keyword) bool {
+	return slices.DeleteFunc(s.connInfo(a, host, port, ""), func(k keyword) bool {
 		value, ours := given[k.name]
 		return ours && value == ""
 	}).String()
 }
 
-// scriptPass prepares a password file for a user script. Unlike for a PostgreSQL tool, it sets no connect timeout.
-func (s *Server) scriptPass(a Credentials, host string, port int) (env []string, remove func(), err error) {
-	env, remove, err = s.toolPass(a, host, port)
-	return slices.DeleteFunc(env, func(kv string) bool { return kv == toolConnects }), remove, err
+// scriptPassFile prepares a password file for a user script. Unlike for a PostgreSQL tool, it sets no connect timeout.
+func (s *Server) scriptPassFile(a Credentials, host string, port int) (env []string, remove func(), err error) {
+	env, remove, err = s.toolPassFile(a, host, port)
+	return slices.DeleteFunc(env, func(kv string) bool { return kv == connectTimeoutEnv }), remove, err
 }
 
 // keywordValue matches one keyword and its optionally quoted value in a connection string.
@@ -74,9 +74,9 @@ var keywordValue = regexp.MustCompile(`(?s)(\w+)\s*=\s*(?:'((?:[^'\\]|\\.)*)'|((
 
 var escaped = regexp.MustCompile(`(?s)\\(.)`)
 
-// pointsTo returns the host and port of a connection string. The rest must not be exposed, because it may contain a
+// parseHostPort returns the host and port of a connection string. The rest must not be exposed, because it may contain a
 // password (hazard E2).
-func pointsTo(conninfo string) (host string, port int) {
+func parseHostPort(conninfo string) (host string, port int) {
 	port = 5432
 	for _, pair := range keywordValue.FindAllStringSubmatch(conninfo, -1) {
 		value := escaped.ReplaceAllString(pair[2]+pair[3], "$1")
@@ -114,14 +114,14 @@ func passLines(a Credentials, port int, hosts ...string) []string {
 	return lines
 }
 
-// toolConnects limits how long a tool waits for an unreachable server.
-const toolConnects = "PGCONNECT_TIMEOUT=5"
+// connectTimeoutEnv limits how long a tool waits for an unreachable server.
+const connectTimeoutEnv = "PGCONNECT_TIMEOUT=5"
 
-// toolPass writes a private password file in StateDir for one run of a tool. env points to it, and remove deletes it.
+// toolPassFile writes a private password file in StateDir for one run of a tool. env points to it, and remove deletes it.
 // Tools do not share the WAL receiver's file, because they may connect to a different server at the same time.
-func (s *Server) toolPass(a Credentials, host string, port int) (env []string, remove func(), err error) {
+func (s *Server) toolPassFile(a Credentials, host string, port int) (env []string, remove func(), err error) {
 	path, remove, err := s.secretFile(strings.Join(passLines(a, port, host), "\n") + "\n")
-	env = []string{"PGPASSFILE=" + path, toolConnects}
+	env = []string{"PGPASSFILE=" + path, connectTimeoutEnv}
 	if s.cfg.KerberosService != "" {
 		env = append(env, "PGKRBSRVNAME="+s.cfg.KerberosService)
 	}
@@ -133,11 +133,11 @@ func (s *Server) toolPass(a Credentials, host string, port int) (env []string, r
 func (s *Server) secretFile(content string) (path string, remove func(), err error) {
 	name := "pgpass-" + rand.Text()
 	path = filepath.Join(s.cfg.StateDir, name)
-	return path, func() { _ = os.Remove(path) }, s.keep(name, []byte(content))
+	return path, func() { _ = os.Remove(path) }, s.writeStateFile(name, []byte(content))
 }
 
-// removeLeftPasses deletes the temporary password files left by a killed agent.
-func (s *Server) removeLeftPasses() {
+// removeStalePassFiles deletes the temporary password files left by a killed agent.
+func (s *Server) removeStalePassFiles() {
 	left, _ := filepath.Glob(filepath.Join(globEscape(s.cfg.StateDir), "*pgpass-*"))
 	for _, path := range left {
 		_ = os.Remove(path) // the next call tries again

@@ -30,8 +30,8 @@ func (s *Server) addConnectionProblems(st *postgres.Status) {
 }
 
 // blockingSubject returns the subject of the problem that no known password of an account is accepted, or "".
-func (a *accounts) blockingSubject(w who) string {
-	if refusal := a.get(w).refusal; refusal.by == "" || refusal.former {
+func (a *accounts) blockingSubject(w accountKind) string {
+	if refusal := a.get(w).rejection; refusal.address == "" || refusal.previousWorks {
 		return ""
 	}
 	return "password of the " + w.String()

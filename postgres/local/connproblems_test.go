@@ -17,7 +17,7 @@ import (
 func (r *rig) awaitStatus(what string, ok func(postgres.Status) bool) (st postgres.Status) {
 	r.t.Helper()
 	require.Eventually(r.t, func() bool {
-		r.look.drop()
+		r.observer.drop()
 		st = r.Observe(r.t.Context())
 		return ok(st)
 	}, time.Minute, 50*time.Millisecond, what)
@@ -50,7 +50,7 @@ func TestLockoutIsReported(t *testing.T) {
 			r.accounts.list[superuser] = a
 		}
 		changed := original
-		change(&changed.now)
+		change(&changed.current)
 		set(changed)
 		return func() { set(original) }
 	}
@@ -65,9 +65,9 @@ func TestLockoutIsReported(t *testing.T) {
 		},
 		"too many clients": func() func() {
 			var sessions []*pgconn.PgConn
-			r.look.drop()
+			r.observer.drop()
 			r.awaitStatus("all slots are used", func(st postgres.Status) bool {
-				r.look.drop()
+				r.observer.drop()
 				for {
 					conn, err := r.connectLocal(t.Context(), nil)
 					if err != nil {

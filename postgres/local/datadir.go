@@ -13,31 +13,31 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// filesSeen is one observation of the data directory and the marker files.
-type filesSeen struct {
-	data    postgres.DataState
-	problem string // why data is unknown, invalid or interrupted
-	control control
-	pid     postmasterPID
-	ended   string // why the server last exited
-	disks   []postgres.Disk
-	missing string // see postgres.Status.Incomplete
+// fileState is one observation of the data directory and the marker files.
+type fileState struct {
+	data       postgres.DataState
+	problem    string // why data is unknown, invalid or interrupted
+	control    control
+	pid        postmasterPID
+	exitReason string // why the server last exited
+	disks      []postgres.Disk
+	missing    string // see postgres.Status.Incomplete
 }
 
-// fileLook reads the files in a separate goroutine, because a read from hung storage cannot be cancelled. The caller
+// fileObserver reads the files in a separate goroutine, because a read from hung storage cannot be cancelled. The caller
 // returns when its context ends. At most one read is outstanding.
-type fileLook struct {
+type fileObserver struct {
 	s     *Server
-	turn  chan struct{}     // semaphore, held during a read
+	sem   chan struct{}     // semaphore, held during a read
 	links map[string]string // the content of linksFile; nil until it is read
 }
 
-// see returns an observation that started after the call, or one with DataUnknown if ctx ends first.
-func (f *fileLook) see(ctx context.Context) filesSeen {
+// observe returns an observation that started after the call, or one with DataUnknown if ctx ends first.
+func (f *fileObserver) observe(ctx context.Context) fileState {
 	select {
-	case f.turn <- struct{}{}:
-		seen, ok := beside(ctx, func() filesSeen {
-			defer func() { <-f.turn }()
+	case f.sem <- struct{}{}:
+		seen, ok := runCancellable(ctx, func() fileState {
+			defer func() { <-f.sem }()
 			return f.s.readFiles()
 		})
 		if ok {
@@ -45,14 +45,14 @@ func (f *fileLook) see(ctx context.Context) filesSeen {
 		}
 	case <-ctx.Done():
 	}
-	return filesSeen{data: postgres.DataUnknown,
+	return fileState{data: postgres.DataUnknown,
 		problem: "reading the data directory takes longer than this look may: is its storage stuck?"}
 }
 
 // readFiles inspects the data directory, the marker files and postmaster.pid.
-func (s *Server) readFiles() filesSeen {
-	s.settled.Do(s.settleEarlier)
-	var seen filesSeen
+func (s *Server) readFiles() fileState {
+	s.crashCleanup.Do(s.cleanUpAfterCrash)
+	var seen fileState
 	seen.data, seen.problem, seen.control = s.dataState()
 	if seen.data == postgres.DataReady {
 		seen.missing = missingParts(s.cfg.DataDir, seen.control)
@@ -63,9 +63,9 @@ func (s *Server) readFiles() filesSeen {
 	seen.pid, _ = readPID(s.cfg.DataDir)
 	seen.control.PostmasterPIDNow = seen.pid.pid
 	seen.disks = s.disks(seen.control.segmentSize)
-	s.serverLog.tend()
+	s.serverLog.maintain()
 	if !isPostmaster(seen.pid.pid, s.cfg.DataDir) {
-		seen.ended = s.serverLog.ended()
+		seen.exitReason = s.serverLog.exitReason()
 	}
 	return seen
 }
@@ -119,7 +119,7 @@ func (s *Server) controlOf(dir string) (control, error) {
 	c.BackupLabel = exists(filepath.Join(dir, "backup_label"))
 	c.Restore = restoreOf(dir, c)
 	if c.BackupLabel && (c.Restore.Prepared || c.Checkpoint.LSN == noCheckpoint) {
-		labelled(dir, &c)
+		applyBackupLabel(dir, &c)
 	}
 	tip := max(c.Checkpoint.Timeline, c.MinRecovery.Timeline)
 	if h, err := readHistory(dir, tip); err == nil {

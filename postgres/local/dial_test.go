@@ -17,7 +17,7 @@ func TestOneProcessForEachConnection(t *testing.T) {
 	received := func() int { return strings.Count(r.proc.Log(), "connection received") }
 	before := received()
 	for range 3 {
-		conn, err := r.connect(t.Context(), target{host: "127.0.0.1", port: r.port, as: superuser})
+		conn, err := r.connect(t.Context(), target{host: "127.0.0.1", port: r.port, account: superuser})
 		r.must(err)
 		closeConn(conn)
 	}

@@ -21,14 +21,14 @@ func (s *Server) disks(segment uint64) []postgres.Disk {
 	if segment == 0 {
 		segment = 16 << 20
 	}
-	dir := existing(s.cfg.DataDir) // a clone would be created there
+	dir := nearestExisting(s.cfg.DataDir) // a clone would be created there
 	data, ok := diskOf("data", dir)
 	if !ok {
 		return nil
 	}
 	data.Need = 2 * segment // the next segment, plus concurrent writes
 	pgWAL := s.data("pg_wal")
-	if !onAnother(pgWAL, dir) {
+	if !onDifferentFileSystems(pgWAL, dir) {
 		return []postgres.Disk{data}
 	}
 	wal, ok := diskOf("wal", pgWAL)
@@ -39,8 +39,8 @@ func (s *Server) disks(segment uint64) []postgres.Disk {
 	return []postgres.Disk{data, wal}
 }
 
-// onAnother reports whether two directories are on different file systems.
-func onAnother(a, b string) bool {
+// onDifferentFileSystems reports whether two directories are on different file systems.
+func onDifferentFileSystems(a, b string) bool {
 	one, err1 := os.Stat(a)
 	other, err2 := os.Stat(b)
 	return err1 == nil && err2 == nil && one.Sys().(*syscall.Stat_t).Dev != other.Sys().(*syscall.Stat_t).Dev

@@ -28,15 +28,15 @@ func TestFailoverStartsNothing(t *testing.T) {
 	if st := b.Observe(t.Context()); !st.Streaming || st.Timeline != 1 {
 		t.Fatalf("a replica is seen as %+v", st)
 	}
-	closeConn(b.look.repl) // of a look that came before the receiver
-	b.look.repl = nil
+	closeConn(b.observer.repl) // of a look that came before the receiver
+	b.observer.repl = nil
 	a.proc.Stop(syscall.SIGINT)
 	deadline := time.Now().Add(10 * time.Second)
 	for b.Observe(t.Context()).Streaming && time.Now().Before(deadline) {
 		<-time.After(5 * time.Millisecond)
 	}
-	if st := b.Observe(t.Context()); st.Streaming || st.Timeline != 1 || b.look.repl != nil {
-		t.Errorf("a replica that lost its upstream is seen as %+v; a session was opened: %v", st, b.look.repl != nil)
+	if st := b.Observe(t.Context()); st.Streaming || st.Timeline != 1 || b.observer.repl != nil {
+		t.Errorf("a replica that lost its upstream is seen as %+v; a session was opened: %v", st, b.observer.repl != nil)
 	}
 	for _, up := range []postgres.Upstream{{}, {Name: "c", Host: "127.0.0.1", Port: 1, Slot: "b"}} {
 		if done, err := b.Configure(t.Context(), b.settings(), postgres.RoleReplica, up); err != nil || !done.Changed {

@@ -112,14 +112,14 @@ const (
 
 // mark durably writes a marker file before an operation whose interruption must be detectable.
 func (s *Server) mark(name, text string) error {
-	if err := s.keep(name, []byte(text+"\n")); err != nil {
+	if err := s.writeStateFile(name, []byte(text+"\n")); err != nil {
 		return fmt.Errorf("marker: %w", err)
 	}
 	return syncDir(filepath.Dir(s.cfg.StateDir))
 }
 
-// keep writes a file in StateDir.
-func (s *Server) keep(name string, content []byte) error {
+// writeStateFile writes a file in StateDir.
+func (s *Server) writeStateFile(name string, content []byte) error {
 	if err := os.MkdirAll(s.cfg.StateDir, 0o700); err != nil {
 		return fmt.Errorf("StateDir: %w", err)
 	}
@@ -140,9 +140,9 @@ func (s *Server) marked(name string) (text string, found bool) {
 	return strings.TrimSpace(string(data)), true
 }
 
-// setSignal durably creates or removes standby.signal, and always removes recovery.signal. It preserves the content of
+// setStandbySignal durably creates or removes standby.signal, and always removes recovery.signal. It preserves the content of
 // an existing standby.signal; see restoreFile.
-func (s *Server) setSignal(standby bool) error {
+func (s *Server) setStandbySignal(standby bool) error {
 	if err := removeFile(s.data("recovery.signal")); err != nil {
 		return err
 	}
@@ -152,7 +152,7 @@ func (s *Server) setSignal(standby bool) error {
 	if exists(s.data("standby.signal")) {
 		return syncDir(s.cfg.DataDir)
 	}
-	return makeSignal(s.cfg.DataDir, "")
+	return writeStandbySignal(s.cfg.DataDir, "")
 }
 
 // smallFile is the read limit for the small files that every observation reads.

@@ -90,9 +90,9 @@ include_if_exists 'postgresql.sync.conf'
 		t.Errorf("an unchanged file was written again: %v", err)
 	}
 	// Members of two clusters may have the same names, and commits wait for names.
-	outside := up
-	outside.Outside = true
-	if _, err := r.Configure(ctx, s, postgres.RoleReplica, outside); err != nil {
+	external := up
+	external.Outside = true
+	if _, err := r.Configure(ctx, s, postgres.RoleReplica, external); err != nil {
 		t.Fatal(err)
 	}
 	if got, err := os.ReadFile(r.configFile()); err != nil || !strings.Contains(string(got), " application_name=c/a'") {

@@ -7,16 +7,16 @@ import (
 	"strings"
 )
 
-// entrance describes a login by one of the cluster's own accounts.
-type entrance struct {
+// hbaLogin describes a login by one of the cluster's own accounts.
+type hbaLogin struct {
 	user     string
 	database string     // empty: replication
 	from     netip.Addr // invalid: through a Unix socket
 }
 
-// shutsOut returns a reason if hba would lock out the agent or a connected replica, which would notice only on
+// checkHBALockout returns a reason if hba would lock out the agent or a connected replica, which would notice only on
 // reconnecting. When in doubt it returns "" and leaves the decision to PostgreSQL.
-func (s *Server) shutsOut(hba string) string {
+func (s *Server) checkHBALockout(hba string) string {
 	var here []netip.Addr // the zero address stands for a Unix socket
 	switch host := localHost(s.hosts); {
 	case s.cfg.UseUnixSocket:
@@ -29,28 +29,28 @@ func (s *Server) shutsOut(hba string) string {
 		}
 	}
 	enters := func(from netip.Addr) bool {
-		return letsIn(hba, entrance{user: s.as(superuser).Username, database: s.cfg.Database, from: from})
+		return hbaAllows(hba, hbaLogin{user: s.credentials(superuser).Username, database: s.cfg.Database, from: from})
 	}
 	if len(here) > 0 && !slices.ContainsFunc(here, enters) {
 		return fmt.Sprintf("no line of pg_hba.conf lets in this program as user %s from this host",
-			s.as(superuser).Username)
+			s.credentials(superuser).Username)
 	}
 	s.mu.Lock()
 	replicas := s.replicas
 	s.mu.Unlock()
 	for _, text := range replicas {
 		a, err := netip.ParseAddr(text)
-		if err == nil && !letsIn(hba, entrance{user: s.as(replication).Username, from: a}) {
+		if err == nil && !hbaAllows(hba, hbaLogin{user: s.credentials(replication).Username, from: a}) {
 			return fmt.Sprintf("no line of pg_hba.conf lets in user %s for replication from %s, where a replica is",
-				s.as(replication).Username, a)
+				s.credentials(replication).Username, a)
 		}
 	}
 	return ""
 }
 
-// letsIn reports whether hba permits the login, using the first matching line as PostgreSQL does. A line that cannot be
+// hbaAllows reports whether hba permits the login, using the first matching line as PostgreSQL does. A line that cannot be
 // evaluated is assumed to match unless it rejects.
-func letsIn(hba string, l entrance) bool {
+func hbaAllows(hba string, l hbaLogin) bool {
 	for line := range strings.Lines(strings.ReplaceAll(hba, "\\\n", " ")) {
 		f := hbaFields(line)
 		if len(f) == 0 {
@@ -143,7 +143,7 @@ func hbaAddress(f []string, from netip.Addr, sure *bool) (match bool, method str
 // withoutClients restricts hba to the cluster's own accounts, keeping their authentication methods. If hba includes
 // other files, whose content is unknown, it is returned unchanged.
 func (s *Server) withoutClients(hba string) string {
-	own := []string{s.as(superuser).Username, s.as(rewind).Username, s.as(replication).Username}
+	own := []string{s.credentials(superuser).Username, s.credentials(rewind).Username, s.credentials(replication).Username}
 	var b strings.Builder
 	b.WriteString(header + "# Clients are let in again when synchronous standbys have every commit that they may see.\n")
 	for line := range strings.Lines(strings.ReplaceAll(hba, "\\\n", " ")) {

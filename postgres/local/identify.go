@@ -48,7 +48,7 @@ func (s *Server) Identify(ctx context.Context, from postgres.Source) (line postg
 
 func (s *Server) identify(ctx context.Context, from postgres.Source) (line postgres.Line, err error) {
 	defer wrap(&err, fmt.Sprintf("identify %s at %s port %d", from.Name, from.Host, from.Port))
-	conn, err := s.connect(ctx, target{host: from.Host, port: from.Port, as: replication, replication: true})
+	conn, err := s.connect(ctx, target{host: from.Host, port: from.Port, account: replication, replication: true})
 	if err != nil {
 		return line, err
 	}
@@ -72,12 +72,12 @@ func (s *Server) identify(ctx context.Context, from postgres.Source) (line postg
 		}
 	}
 	if from.Outside {
-		if line.Other, err = s.otherWAL(ctx, from, line.History); err != nil {
+		if line.Other, err = s.conflictingTimeline(ctx, from, line.History); err != nil {
 			s.log.DebugContext(ctx, "whether a timeline is the same there is not known", "error", err)
 		}
 	}
 	if from.Compare {
-		line.Same, err = s.sameWAL(ctx, from, line.History)
+		line.Same, err = s.matchingTimeline(ctx, from, line.History)
 		if err != nil && !errors.Is(err, postgres.ErrWALRemoved) && !errors.Is(err, fs.ErrNotExist) {
 			return line, err // the source may be out of connections, and an unknown result would cause a full clone
 		}

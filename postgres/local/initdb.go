@@ -20,7 +20,7 @@ import (
 // which every stopped data directory has so that it cannot start as a primary by accident.
 func (s *Server) Initdb(ctx context.Context, progress func(postgres.Progress)) (err error) {
 	defer wrap(&err, cmp.Or(s.cfg.Bootstrap.Name, "initdb"))
-	if err := s.endScripts(); err != nil {
+	if err := s.killScripts(); err != nil {
 		return err
 	}
 	if text, found := s.marked(markInitdb); found && text == fromBackup && s.mustBeStopped() == nil {
@@ -28,7 +28,7 @@ func (s *Server) Initdb(ctx context.Context, progress func(postgres.Progress)) (
 			return err
 		}
 	}
-	if err := s.mayInitdb(); err != nil {
+	if err := s.checkInitdb(); err != nil {
 		return err
 	}
 	if m := s.cfg.Bootstrap; m.Name != "" && m.Name != "initdb" {
@@ -44,7 +44,7 @@ func (s *Server) Initdb(ctx context.Context, progress func(postgres.Progress)) (
 	if err := s.mark(markInitdb, waldir); err != nil {
 		return err
 	}
-	work, err := s.workDir()
+	work, err := s.newStagingDir()
 	if err != nil {
 		return err
 	}
@@ -57,8 +57,8 @@ func (s *Server) Initdb(ctx context.Context, progress func(postgres.Progress)) (
 	return s.unmark(markInitdb)
 }
 
-// mayInitdb returns an error if initdb could endanger existing data.
-func (s *Server) mayInitdb() error {
+// checkInitdb returns an error if initdb could endanger existing data.
+func (s *Server) checkInitdb() error {
 	if err := s.mustBeStopped(); err != nil {
 		return err
 	}
@@ -69,24 +69,24 @@ func (s *Server) mayInitdb() error {
 	if !empty {
 		return fmt.Errorf("%w: %s is not empty", postgres.ErrDataDir, s.cfg.DataDir)
 	}
-	if id, found := s.marked(memberOf); found {
+	if id, found := s.marked(systemIDFile); found {
 		return fmt.Errorf("%w: this member already had the data of cluster %s and %s is empty now: is its file system mounted? To begin a new cluster here, remove %s (hazard D2)",
-			postgres.ErrDataDir, id, s.cfg.DataDir, filepath.Join(s.cfg.StateDir, memberOf))
+			postgres.ErrDataDir, id, s.cfg.DataDir, filepath.Join(s.cfg.StateDir, systemIDFile))
 	}
 	return nil
 }
 
-// memberOf is the file in StateDir that holds the system identifier of this member's current or last cluster.
-const memberOf = "system-id"
+// systemIDFile is the file in StateDir that holds the system identifier of this member's current or last cluster.
+const systemIDFile = "system-id"
 
-// remember records the member's system identifier, so that an unmounted data directory is not mistaken for that of a
+// saveSystemID records the member's system identifier, so that an unmounted data directory is not mistaken for that of a
 // new member (hazard D2).
-func (s *Server) remember() error {
+func (s *Server) saveSystemID() error {
 	c, err := readControl(s.cfg.DataDir)
 	if err != nil {
 		return err
 	}
-	return s.mark(memberOf, c.SystemID)
+	return s.mark(systemIDFile, c.SystemID)
 }
 
 // emptyWALDir ensures that an external WAL directory is empty. It deletes content only if the marker shows that
@@ -128,12 +128,12 @@ func (s *Server) runInitdb(ctx context.Context, dir string) error {
 	if hba == nil {
 		// Other members need these lines to clone this one. initdb's default is to trust all local connections.
 		hba = []string{"host all all all scram-sha-256", "host replication all all scram-sha-256"}
-		if len(options) == 0 && s.as(superuser).Password != "" {
+		if len(options) == 0 && s.credentials(superuser).Password != "" {
 			options = []string{"--auth=scram-sha-256", "--data-checksums"}
 		}
 	}
-	args := append([]string{"--pgdata=" + dir, "--username=" + s.as(superuser).Username}, options...)
-	if password := s.as(superuser).Password; password != "" {
+	args := append([]string{"--pgdata=" + dir, "--username=" + s.credentials(superuser).Username}, options...)
+	if password := s.credentials(superuser).Password; password != "" {
 		path, remove, err := s.secretFile(password + "\n")
 		if err != nil {
 			return err
@@ -148,7 +148,7 @@ func (s *Server) runInitdb(ctx context.Context, dir string) error {
 	if err := appendLines(filepath.Join(dir, "pg_hba.conf"), hba...); err != nil {
 		return err
 	}
-	return makeSignal(dir, "")
+	return writeStandbySignal(dir, "")
 }
 
 // appendLines durably appends lines to an existing file.
@@ -159,8 +159,8 @@ func appendLines(path string, lines ...string) error {
 	return errors.Join(appendTo(path, "\n"+strings.Join(lines, "\n")+"\n"), syncDir(path))
 }
 
-// makeSignal writes standby.signal in dir. content is copiedMarker, an encoded restoreFile, or empty.
-func makeSignal(dir, content string) error {
+// writeStandbySignal writes standby.signal in dir. content is copiedMarker, an encoded restoreFile, or empty.
+func writeStandbySignal(dir, content string) error {
 	info, err := os.Stat(filepath.Join(dir, "PG_VERSION"))
 	if err != nil {
 		return err
@@ -169,40 +169,40 @@ func makeSignal(dir, content string) error {
 	return err
 }
 
-// work is the directory in which a new data directory is built.
-type work struct {
+// stagingDir is the directory in which a new data directory is built.
+type stagingDir struct {
 	path    string
 	inPlace bool // path is the data directory itself, which cannot be renamed
 }
 
-// workDir creates the staging directory next to the data directory. If the parent is not writable or the data directory
+// newStagingDir creates the staging directory next to the data directory. If the parent is not writable or the data directory
 // is a mount point, it uses the data directory itself if empty, or else a subdirectory.
-func (s *Server) workDir() (work, error) {
+func (s *Server) newStagingDir() (stagingDir, error) {
 	path := s.cfg.DataDir + ".new-" + rand.Text()[:12]
 	err := os.MkdirAll(filepath.Dir(path), 0o700)
 	if err == nil {
 		err = os.Mkdir(path, 0o700)
 	}
 	if err == nil && !isMountPoint(s.cfg.DataDir) {
-		return work{path: path}, nil
+		return stagingDir{path: path}, nil
 	}
 	_ = os.Remove(path) // it may not exist
 	if !exists(s.cfg.DataDir) {
-		return work{}, fmt.Errorf("%s cannot be made, because its parent folder cannot be written to: %w",
+		return stagingDir{}, fmt.Errorf("%s cannot be made, because its parent folder cannot be written to: %w",
 			s.cfg.DataDir, cmp.Or(err, errors.New("mount point")))
 	}
 	if empty, _ := isEmptyDir(s.cfg.DataDir); !empty {
 		path := s.data(newInside)
-		return work{path: path}, errors.Join(os.RemoveAll(path), os.Mkdir(path, 0o700))
+		return stagingDir{path: path}, errors.Join(os.RemoveAll(path), os.Mkdir(path, 0o700))
 	}
-	return work{path: s.cfg.DataDir, inPlace: true}, os.Chmod(s.cfg.DataDir, 0o700)
+	return stagingDir{path: s.cfg.DataDir, inPlace: true}, os.Chmod(s.cfg.DataDir, 0o700)
 }
 
 // isMountPoint reports whether dir is on a different file system than its parent.
-func isMountPoint(dir string) bool { return onAnother(dir, filepath.Dir(dir)) }
+func isMountPoint(dir string) bool { return onDifferentFileSystems(dir, filepath.Dir(dir)) }
 
 // remove deletes the staged files.
-func (w work) remove() error {
+func (w stagingDir) remove() error {
 	if w.inPlace {
 		return removeContent(w.path)
 	}
@@ -210,7 +210,7 @@ func (w work) remove() error {
 }
 
 // moveInto renames the finished directory to the data directory, which must be empty or missing.
-func (w work) moveInto(s *Server) error {
+func (w stagingDir) moveInto(s *Server) error {
 	if w.inPlace {
 		return syncDir(w.path)
 	}
@@ -225,7 +225,7 @@ func (w work) moveInto(s *Server) error {
 // D3). Their names are distinctive, so nothing else matches.
 func (s *Server) removeUnfinished() error {
 	s.removing.Wait()
-	s.removeLeftPasses()
+	s.removeStalePassFiles()
 	return s.removeAll(s.unfinished())
 }
 

@@ -26,7 +26,7 @@ func TestRemoteSessionIgnoresPublicSchema(t *testing.T) {
 	r := newRig(t, postgrestest.Newest(), nil).primary()
 	r.sql("CREATE FUNCTION public.pg_tablespace_size(text) RETURNS bigint LANGUAGE sql AS 'SELECT -1'")
 	from := r.source()
-	conn, err := r.connect(t.Context(), target{host: from.Host, port: from.Port, as: rewind})
+	conn, err := r.connect(t.Context(), target{host: from.Host, port: from.Port, account: rewind})
 	require.NoError(t, err)
 	defer closeConn(conn)
 	size, err := queryText(t.Context(), conn, "SELECT pg_tablespace_size('pg_default')::text")
@@ -37,5 +37,5 @@ func TestRemoteSessionIgnoresPublicSchema(t *testing.T) {
 // recovery_conf is written last, so it would override the parameters that come from postgresql.listen and scope.
 func TestRecoveryConfCannotSetAddress(t *testing.T) {
 	given := map[string]string{"listen_addresses": "*", "port": "1", "cluster_name": "x", "restore_command": "cp"}
-	require.Equal(t, map[string]string{"restore_command": "cp"}, operatorsRecovery(given))
+	require.Equal(t, map[string]string{"restore_command": "cp"}, userRecoveryParameters(given))
 }

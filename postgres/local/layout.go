@@ -48,7 +48,7 @@ func (s *Server) recordLinks() {
 		return
 	}
 	content, _ := json.Marshal(links)
-	if err := s.keep(linksFile, content); err != nil {
+	if err := s.writeStateFile(linksFile, content); err != nil {
 		s.log.Debug("failed to record the external directories", "error", err)
 		return
 	}
@@ -106,7 +106,7 @@ func usedByRunningServer(dir string) bool {
 	pidFiles, _ := filepath.Glob("/proc/[0-9]*/cwd/postmaster.pid")
 	return slices.ContainsFunc(pidFiles, func(pidFile string) bool {
 		dataDir, ok := linkTarget(filepath.Dir(pidFile))
-		return ok && linksOutside(dataDir)[dir]
+		return ok && externalTargets(dataDir)[dir]
 	})
 }
 

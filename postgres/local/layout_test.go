@@ -115,12 +115,12 @@ func TestTablespaceInPlace(t *testing.T) {
 	b.must(os.MkdirAll(at, 0o700))
 	b.must(os.WriteFile(old, nil, 0o600))
 	b.must(os.Symlink(at, b.data("pg_tblspc", "99999")))
-	plan := outsideDirs{{at: at, new: at + ".new", old: at + ".old", option: "--tablespace-mapping="}}
+	plan := externalDirs{{at: at, new: at + ".new", old: at + ".old", option: "--tablespace-mapping="}}
 	next := b.cfg.DataDir + ".new-aaaaaaaaaaaa"
 	b.must(os.MkdirAll(filepath.Join(next, "pg_tblspc"), 0o700))
 	b.must(os.MkdirAll(filepath.Join(at+".new", "new file"), 0o700))
 	b.must(os.Symlink(at+".new", filepath.Join(next, "pg_tblspc", "12345")))
-	b.must(b.putInPlace(work{path: next}, plan))
+	b.must(b.installClone(stagingDir{path: next}, plan))
 	for path, want := range map[string]string{
 		b.data("pg_tblspc", "12345"): at, filepath.Join(b.oldDir(), "pg_tblspc", "99999"): at + ".old",
 	} {
@@ -250,7 +250,7 @@ func TestCrashedReplica(t *testing.T) {
 	}
 	// As after a restart of this program, and as where nobody looked while the timeline changed.
 	for _, known := range []wal.Timeline{0, 1} {
-		if c.look.line.timeline = known; c.Observe(t.Context()).Timeline != 2 {
+		if c.observer.timeline.timeline = known; c.Observe(t.Context()).Timeline != 2 {
 			t.Errorf("a replica without a receiver is seen on another timeline by an observer that knows of %d", known)
 		}
 	}

@@ -18,7 +18,7 @@ func TestLeftoverRecoverySettings(t *testing.T) {
 	ctx := t.Context()
 	major := postgrestest.Newest()
 	a := newRig(t, major, nil).primary()
-	leftovers := autoConf(map[string]string{
+	leftovers := formatAutoConf(map[string]string{
 		"recovery_target_lsn":      a.sql("SELECT pg_current_wal_lsn()"),
 		"recovery_target_action":   "promote",
 		"recovery_target_timeline": "1",
@@ -30,7 +30,7 @@ func TestLeftoverRecoverySettings(t *testing.T) {
 		t.Helper()
 		require.False(t, standby.Observe(ctx).Control.Restore.Prepared, why)
 		standby.start(postgres.RoleReplica, standby.settings(), primary.asUpstream())
-		primary.sql(writeMark)
+		primary.sql(emitMessageSQL)
 		standby.waitRows(primary)
 		require.Equal(t, "t", standby.sql("SELECT pg_is_in_recovery()"), why)
 	}

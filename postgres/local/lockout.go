@@ -46,7 +46,7 @@ func (s *Server) noteLockout(st *postgres.Status, ready bool) {
 	case rejected && (lasting || st.Data == postgres.DataReady):
 		st.LockedOut = cause
 		l.problem = fmt.Sprintf("PostgreSQL is running, but the agent cannot log in as user %q (%s): %s",
-			s.as(superuser).Username, cause, remedy)
+			s.credentials(superuser).Username, cause, remedy)
 	case lasting && l.problem == "": // the text of a network error varies; the first one is kept
 		l.problem = fmt.Sprintf("PostgreSQL is running, but does not respond to the agent (%s): %s", cause, remedy)
 	}
@@ -102,9 +102,9 @@ func explainLoginError(err error) (cause, remedy string, rejected bool) {
 
 // isReady reports whether postmaster.pid says that the server accepts connections. If storage hangs, it assumes so.
 func (s *Server) isReady(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, glanceWait)
+	ctx, cancel := context.WithTimeout(ctx, fileReadDelay)
 	defer cancel()
-	ready, read := beside(ctx, func() bool {
+	ready, read := runCancellable(ctx, func() bool {
 		p, _ := readPID(s.cfg.DataDir)
 		return p.status == "ready" && isPostmaster(p.pid, s.cfg.DataDir)
 	})

@@ -137,11 +137,11 @@ func TestLogicalSlotCopied(t *testing.T) {
 	}
 	// One that may not be read there is no reason to restart a replica again and again.
 	rights := "EXECUTE ON FUNCTION pg_catalog.pg_read_binary_file(text) "
-	a.sql("REVOKE " + rights + "FROM " + a.as(rewind).Username)
+	a.sql("REVOKE " + rights + "FROM " + a.credentials(rewind).Username)
 	if missing, err := b.SyncSlots(t.Context(), wishes); err == nil || len(missing) > 0 {
 		t.Errorf("a slot that cannot be copied: %v, %v", missing, err)
 	}
-	a.sql("GRANT " + rights + "TO " + a.as(rewind).Username)
+	a.sql("GRANT " + rights + "TO " + a.credentials(rewind).Username)
 	if err := b.CopySlots(t.Context(), wishes, missing); err == nil {
 		t.Error("slots were copied into a running server")
 	}
@@ -154,9 +154,9 @@ func TestLogicalSlotCopied(t *testing.T) {
 	}
 	failOver(t, a, b, func() {
 		there, _ := a.slot()
-		wish := wishes.Wanted["l"]
-		wish.At = there.Confirmed
-		wishes.Wanted["l"] = wish
+		desired := wishes.Wanted["l"]
+		desired.At = there.Confirmed
+		wishes.Wanted["l"] = desired
 		if missing, err := b.SyncSlots(t.Context(), wishes); err != nil || len(missing) > 0 {
 			t.Fatal(missing, err)
 		}
@@ -174,7 +174,7 @@ func TestLogicalSlotSynced(t *testing.T) {
 				state[slotSynced] != 0 || state[slotSynced+1] != 1 {
 				t.Errorf("the file of a slot has the format %d, %d bytes, and ends with % x", v, len(state), state[190:])
 			}
-			if same, err := asCopy(state); err != nil || !slices.Equal(same, state) {
+			if same, err := clearSyncedFlag(state); err != nil || !slices.Equal(same, state) {
 				t.Errorf("the checksum is another one: %v\n% x\n% x", err, state[:16], same[:16])
 			}
 			_, wishes := logicalWishes(a, b)

@@ -194,7 +194,7 @@ mkdir -p "$d"; echo half > "$d/PG_VERSION"; sleep 600`)
 	require.ErrorContains(t, b.Clone(ctx, from, nil), "exit status 7")
 	require.FileExists(t, b.data("mine"))
 	require.Equal(t, postgres.DataReady, b.Observe(ctx).Data)
-	b.must(b.clearPlace())
+	b.must(b.moveOldData())
 	b.must(os.Mkdir(b.cfg.DataDir, 0o700))
 	require.Equal(t, postgres.DataInterrupted, b.Observe(ctx).Data)
 	require.Error(t, b.Clone(ctx, from, nil))
@@ -346,8 +346,8 @@ func TestClusterFromScript(t *testing.T) {
 // original, which lives on the same machine, are left alone.
 func TestClusterWithTablespaces(t *testing.T) {
 	a, repo := archived(t)
-	theirs, ours := t.TempDir(), filepath.Join(t.TempDir(), "ts")
-	a.sql("CREATE TABLESPACE ts LOCATION '" + theirs + "'")
+	remote, ours := t.TempDir(), filepath.Join(t.TempDir(), "ts")
+	a.sql("CREATE TABLESPACE ts LOCATION '" + remote + "'")
 	a.sql("CREATE TABLE public.s TABLESPACE ts AS SELECT 1 AS n")
 	repo.run("backup")
 	a.archives()
@@ -356,7 +356,7 @@ func TestClusterWithTablespaces(t *testing.T) {
 		b.cfg.Bootstrap = postgres.Method{Name: "pgbackrest", Section: repo.section(more...)}
 		return b.Initdb(t.Context(), nil)
 	}
-	require.ErrorContains(t, initdb(), theirs, "it is the original's")
+	require.ErrorContains(t, initdb(), remote, "it is the original's")
 	options := []any{"tablespace-map=ts=" + ours}
 	require.ErrorContains(t, initdb("options", options, "target_name", "never"), "recovery target")
 	require.NoError(t, initdb("options", options))

@@ -19,54 +19,54 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// lookTimeout bounds an observation whose context has no earlier deadline.
-const lookTimeout = 5 * time.Second
+// observeTimeout bounds an observation whose context has no earlier deadline.
+const observeTimeout = 5 * time.Second
 
-// glanceWait is how long ObserveCached waits for the status query before it starts to read the files anyway.
-const glanceWait = 100 * time.Millisecond
+// fileReadDelay is how long ObserveCached waits for the status query before it starts to read the files anyway.
+const fileReadDelay = 100 * time.Millisecond
 
-// looker holds the persistent connections. One observation uses them at a time.
-type looker struct {
+// sqlObserver holds the persistent connections. One observation uses them at a time.
+type sqlObserver struct {
 	archived wal.LSN         // the last known postgres.Status.Archived
-	turn     chan struct{}   // semaphore, held during an observation
-	life     context.Context // cancelled by close
-	end      context.CancelFunc
+	sem      chan struct{}   // semaphore, held during an observation
+	closed   context.Context // cancelled by close
+	cancel   context.CancelFunc
 	conn     *pgconn.PgConn
 	since    time.Duration // when conn was opened
 	repl     *pgconn.PgConn
 	text     []byte // the last result of statusSQL
-	row      lookRow
-	line     lineMemory
-	history  pastMemory
+	row      statusRow
+	timeline timelineCache
+	history  historyCache
 }
 
-// pastMemory caches the history of the last observed timeline. It is valid only for one server start, because a clone
+// historyCache caches the history of the last observed timeline. It is valid only for one server start, because a clone
 // or rewind may bring a different timeline with the same number (hazard B10).
-type pastMemory struct {
+type historyCache struct {
 	started int64
-	past    wal.History
+	history wal.History
 }
 
-// lineMemory caches the highest timeline observed on a replica since its start. pg_control records a new timeline only
+// timelineCache caches the highest timeline observed on a replica since its start. pg_control records a new timeline only
 // at the next restartpoint.
-type lineMemory struct {
+type timelineCache struct {
 	started  int64
 	timeline wal.Timeline
 }
 
-func (l *looker) init() {
-	l.turn = make(chan struct{}, 1)
-	l.life, l.end = context.WithCancel(context.Background())
+func (l *sqlObserver) init() {
+	l.sem = make(chan struct{}, 1)
+	l.closed, l.cancel = context.WithCancel(context.Background())
 }
 
-func (l *looker) close() {
-	l.turn <- struct{}{}
-	defer func() { <-l.turn }()
-	l.end()
+func (l *sqlObserver) close() {
+	l.sem <- struct{}{}
+	defer func() { <-l.sem }()
+	l.cancel()
 	l.drop()
 }
 
-func (l *looker) drop() {
+func (l *sqlObserver) drop() {
 	closeConn(l.conn)
 	closeConn(l.repl)
 	l.conn, l.repl = nil, nil
@@ -74,18 +74,18 @@ func (l *looker) drop() {
 
 // Observe implements postgres.Controller. It reads the files and runs the status query concurrently.
 func (s *Server) Observe(ctx context.Context) postgres.Status {
-	return s.lookAfter(s.observe(ctx, nil))
+	return s.completeStatus(s.observe(ctx, nil))
 }
 
 // Glance implements postgres.Controller. It reuses the previous file data while the same server responds with the same
 // role and timeline.
 func (s *Server) Glance(ctx context.Context) postgres.Status {
-	return s.lookAfter(s.observe(ctx, s.known.Load()))
+	return s.completeStatus(s.observe(ctx, s.fileCache.Load()))
 }
 
-// lookAfter adds the state that is tracked between observations to st.
-func (s *Server) lookAfter(st postgres.Status) postgres.Status {
-	s.tend(st)
+// completeStatus adds the state that is tracked between observations to st.
+func (s *Server) completeStatus(st postgres.Status) postgres.Status {
+	s.maybeVerifyLogins(st)
 	if st.Data == postgres.DataReady { // until then, the users may not have been created
 		st.Problems = s.problems()
 	}
@@ -100,38 +100,38 @@ func (s *Server) lookAfter(st postgres.Status) postgres.Status {
 	return st
 }
 
-// knownFiles caches the file data from when the server last responded.
-type knownFiles struct {
-	seen filesSeen
-	of   life
+// cachedFiles caches the file data from when the server last responded.
+type cachedFiles struct {
+	seen        fileState
+	incarnation incarnation
 }
 
-// life identifies the period since a server's start or promotion.
-type life struct {
+// incarnation identifies the period since a server's start or promotion.
+type incarnation struct {
 	started  time.Time
 	role     postgres.Role
 	timeline wal.Timeline
 }
 
-func (s *Server) observe(ctx context.Context, known *knownFiles) postgres.Status {
+func (s *Server) observe(ctx context.Context, known *cachedFiles) postgres.Status {
 	st := postgres.Status{At: s.cfg.Now()}
-	ctx, cancel := context.WithTimeout(ctx, lookTimeout)
+	ctx, cancel := context.WithTimeout(ctx, observeTimeout)
 	defer cancel()
-	look := sync.OnceValue(func() chan filesSeen {
-		files := make(chan filesSeen, 1)
-		go func() { files <- s.files.see(ctx) }()
+	look := sync.OnceValue(func() chan fileState {
+		files := make(chan fileState, 1)
+		go func() { files <- s.files.observe(ctx) }()
 		return files
 	})
 	if known == nil {
 		look()
 	} else {
 		// Start reading early, because a hung server uses up the whole timeout.
-		late := time.AfterFunc(glanceWait, func() { look() })
+		late := time.AfterFunc(fileReadDelay, func() { look() })
 		defer late.Stop()
 	}
-	inForce, err := s.look.sql(ctx, s, &st)
-	var seen filesSeen
-	if known != nil && err == nil && known.of == (life{st.PostmasterStart, st.Role, st.Timeline}) {
+	effective, err := s.observer.sql(ctx, s, &st)
+	var seen fileState
+	if known != nil && err == nil && known.incarnation == (incarnation{st.PostmasterStart, st.Role, st.Timeline}) {
 		seen = known.seen
 	} else {
 		seen = <-look()
@@ -140,43 +140,43 @@ func (s *Server) observe(ctx context.Context, known *knownFiles) postgres.Status
 	st.Incomplete = seen.missing
 	if err != nil {
 		st = postgres.Status{At: st.At, Data: st.Data, DataErr: st.DataErr, Control: st.Control, Err: err,
-			Ended: seen.ended, Disks: seen.disks, Incomplete: seen.missing}
+			Ended: seen.exitReason, Disks: seen.disks, Incomplete: seen.missing}
 		s.noteLockout(&st, s.isReady(context.WithoutCancel(ctx)))
 		s.noteStreaming(ctx, st)
 		return st
 	}
 	if st.Timeline != 0 && st.Data == postgres.DataReady {
-		s.known.Store(&knownFiles{seen, life{st.PostmasterStart, st.Role, st.Timeline}})
+		s.fileCache.Store(&cachedFiles{seen, incarnation{st.PostmasterStart, st.Role, st.Timeline}})
 	}
 	st.Answered = true
 	s.noteLockout(&st, true)
 	s.noteStreaming(ctx, st)
 	if st.Role == postgres.RoleReplica {
-		st.TooLow = tooLow(inForce, st.Control.Settings)
+		st.TooLow = insufficientParameter(effective, st.Control.Settings)
 	}
 	if st.Role == postgres.RoleReplica && st.Timeline == 0 {
 		st.Timeline = max(st.Control.Checkpoint.Timeline, st.Control.MinRecovery.Timeline)
 	}
 	if seen.data != postgres.DataUnknown {
-		st.History = s.look.historyOf(ctx, s, st.PostmasterStart, st.Timeline)
+		st.History = s.observer.historyOf(ctx, s, st.PostmasterStart, st.Timeline)
 	}
 	return st
 }
 
 // sql runs the status query, reconnecting once if the persistent connection is dead. It also returns the effective
 // values of standbyParameters.
-func (l *looker) sql(ctx context.Context, s *Server, st *postgres.Status) (inForce map[string]int, err error) {
-	if err := l.take(ctx); err != nil {
+func (l *sqlObserver) sql(ctx context.Context, s *Server, st *postgres.Status) (effective map[string]int, err error) {
+	if err := l.acquire(ctx); err != nil {
 		return nil, err
 	}
-	defer func() { <-l.turn }()
-	if l.life.Err() != nil {
+	defer func() { <-l.sem }()
+	if l.closed.Err() != nil {
 		return nil, errors.New("the controller is closed")
 	}
 	kept := l.conn != nil
-	row, err := l.ask(ctx, s)
-	if err != nil && ctx.Err() == nil && (kept || isRace(err)) {
-		row, err = l.ask(ctx, s)
+	row, err := l.query(ctx, s)
+	if err != nil && ctx.Err() == nil && (kept || isPromotionRace(err)) {
+		row, err = l.query(ctx, s)
 	}
 	if err != nil {
 		return nil, err
@@ -202,55 +202,55 @@ func (l *looker) sql(ctx context.Context, s *Server, st *postgres.Status) (inFor
 		}
 		st.Archived = l.archived
 	}
-	l.changedStored(ctx, s)
+	l.pollPasswordChanges(ctx, s)
 	s.certificates.poll(ctx, s, l.conn)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.weak = row.weaknesses()
+	s.settingProblems = row.durabilityProblems()
 	s.replicas = s.replicas[:0:0]
 	for _, w := range st.Walsenders {
-		if w.User == s.as(replication).Username {
+		if w.User == s.credentials(replication).Username {
 			s.replicas = append(s.replicas, w.ClientAddr)
 		}
 	}
 	if s.configured != nil {
 		if st.Role == postgres.RolePrimary {
-			maps.Copy(s.weak, standstill(s.configured.parts, st.Walsenders))
+			maps.Copy(s.settingProblems, writeBlockers(s.configured.items, st.Walsenders))
 		}
-		st.PendingRestart = raised(st.PendingRestart, row.Standby, s.configured.parameters)
+		st.PendingRestart = addRaisedToPending(st.PendingRestart, row.Standby, s.configured.parameters)
 	}
 	return row.Standby, nil
 }
 
-// take acquires the semaphore. The caller must release it.
-func (l *looker) take(ctx context.Context) error {
+// acquire acquires the semaphore. The caller must release it.
+func (l *sqlObserver) acquire(ctx context.Context) error {
 	select {
-	case l.turn <- struct{}{}:
+	case l.sem <- struct{}{}:
 		return nil
 	case <-ctx.Done():
 		return fmt.Errorf("an earlier look has not come back: %w", context.Cause(ctx))
 	}
 }
 
-// isRace reports whether err indicates that the server was promoted during the status query.
-func isRace(err error) bool {
+// isPromotionRace reports whether err indicates that the server was promoted during the status query.
+func isPromotionRace(err error) bool {
 	var pgErr *pgconn.PgError
 	return errors.As(err, &pgErr) && pgErr.Code == "55000"
 }
 
-// ask connects if necessary and runs the status query.
-func (l *looker) ask(ctx context.Context, s *Server) (lookRow, error) {
-	if l.conn == nil || l.conn.IsClosed() || s.isBarred() && s.cfg.Now()-l.since > wayInPause {
+// query connects if necessary and runs the status query.
+func (l *sqlObserver) query(ctx context.Context, s *Server) (statusRow, error) {
+	if l.conn == nil || l.conn.IsClosed() || s.hasSessionProblem() && s.cfg.Now()-l.since > sessionRetryInterval {
 		l.drop()
 		l.since = s.cfg.Now()
 		conn, err := s.connectLocal(ctx, map[string]string{"statement_timeout": "2000",
-			"synchronous_commit": asClients})
+			"synchronous_commit": useServerDefault})
 		if err != nil {
-			return lookRow{}, err
+			return statusRow{}, err
 		}
-		if _, err := conn.Prepare(ctx, "look", lookSQL, nil); err != nil {
+		if _, err := conn.Prepare(ctx, "look", statusSQL, nil); err != nil {
 			closeConn(conn)
-			return lookRow{}, s.classify(err)
+			return statusRow{}, s.classify(err)
 		}
 		l.conn = conn
 	}
@@ -259,18 +259,18 @@ func (l *looker) ask(ctx context.Context, s *Server) (lookRow, error) {
 		if l.conn.IsClosed() {
 			l.conn = nil
 		}
-		return lookRow{}, s.classify(result.Err)
+		return statusRow{}, s.classify(result.Err)
 	}
 	if len(result.Rows) != 1 || len(result.Rows[0]) != 1 {
-		return lookRow{}, fmt.Errorf("the server answered %d rows instead of one", len(result.Rows))
+		return statusRow{}, fmt.Errorf("the server answered %d rows instead of one", len(result.Rows))
 	}
 	text := result.Rows[0][0]
 	if bytes.Equal(text, l.text) {
 		return l.row, nil // an idle server returns the same result, so skip decoding
 	}
-	var row lookRow
+	var row statusRow
 	if err := json.Unmarshal(text, &row); err != nil {
-		return lookRow{}, fmt.Errorf("the server's answer is not understood: %w", err)
+		return statusRow{}, fmt.Errorf("the server's answer is not understood: %w", err)
 	}
 	l.text, l.row = text, row
 	return row, nil
@@ -280,27 +280,27 @@ func (l *looker) ask(ctx context.Context, s *Server) (lookRow, error) {
 // pg_wal has a later history file, which the server stores before it switches (readTimeLineHistory in the PostgreSQL
 // source). Otherwise only the replication protocol reveals the timeline. If that fails, the highest timeline observed
 // since the server's start is used.
-func (l *looker) replicaTimeline(ctx context.Context, s *Server, st *postgres.Status) {
+func (l *sqlObserver) replicaTimeline(ctx context.Context, s *Server, st *postgres.Status) {
 	started := st.PostmasterStart.UnixMicro()
-	if l.line.started != started {
-		l.line = lineMemory{started: started}
+	if l.timeline.started != started {
+		l.timeline = timelineCache{started: started}
 	}
-	if st.Timeline == 0 && l.line.timeline != 0 && noneLater(ctx, s.cfg.DataDir, l.line.timeline) {
-		st.Timeline = l.line.timeline // usual during a failover, when a new session is costly
+	if st.Timeline == 0 && l.timeline.timeline != 0 && hasNoLaterTimeline(ctx, s.cfg.DataDir, l.timeline.timeline) {
+		st.Timeline = l.timeline.timeline // usual during a failover, when a new session is costly
 	}
 	if st.Timeline == 0 {
 		line, err := l.identify(ctx, s)
 		if err != nil {
 			s.log.DebugContext(ctx, "a replica without a receiver does not tell its timeline", "error", err)
 		}
-		st.Timeline = max(line, l.line.timeline)
+		st.Timeline = max(line, l.timeline.timeline)
 	}
-	l.line.timeline = max(l.line.timeline, st.Timeline)
+	l.timeline.timeline = max(l.timeline.timeline, st.Timeline)
 }
 
-// noneLater reports whether pg_wal definitely has no history file of a later timeline.
-func noneLater(ctx context.Context, dataDir string, than wal.Timeline) bool {
-	none, _ := beside(ctx, func() bool {
+// hasNoLaterTimeline reports whether pg_wal definitely has no history file of a later timeline.
+func hasNoLaterTimeline(ctx context.Context, dataDir string, than wal.Timeline) bool {
+	none, _ := runCancellable(ctx, func() bool {
 		entries, err := os.ReadDir(filepath.Join(dataDir, "pg_wal"))
 		return err == nil && !slices.ContainsFunc(entries, func(e os.DirEntry) bool {
 			tl, ok := wal.ParseHistoryName(e.Name())
@@ -310,8 +310,8 @@ func noneLater(ctx context.Context, dataDir string, than wal.Timeline) bool {
 	return none
 }
 
-// beside runs read in a goroutine, so that the caller can return when ctx ends even if storage hangs.
-func beside[T any](ctx context.Context, read func() T) (found T, ok bool) {
+// runCancellable runs read in a goroutine, so that the caller can return when ctx ends even if storage hangs.
+func runCancellable[T any](ctx context.Context, read func() T) (found T, ok bool) {
 	done := make(chan T, 1)
 	go func() { done <- read() }()
 	select {
@@ -322,12 +322,12 @@ func beside[T any](ctx context.Context, read func() T) (found T, ok bool) {
 	}
 }
 
-func (l *looker) identify(ctx context.Context, s *Server) (wal.Timeline, error) {
+func (l *sqlObserver) identify(ctx context.Context, s *Server) (wal.Timeline, error) {
 	if l.repl == nil || l.repl.IsClosed() {
 		host, port := s.localAddress(s.cfg.UseUnixSocketRepl)
 		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 		defer cancel()
-		conn, err := s.connect(ctx, target{host: host, port: port, as: replication, replication: true})
+		conn, err := s.connect(ctx, target{host: host, port: port, account: replication, replication: true})
 		if err != nil {
 			return 0, err
 		}
@@ -339,7 +339,7 @@ func (l *looker) identify(ctx context.Context, s *Server) (wal.Timeline, error) 
 
 // pending fills in st.PendingRestart, with the new values from the configuration files. It omits parameters that were
 // removed again before a restart, which PostgreSQL still flags.
-func (l *looker) pending(ctx context.Context, names map[string]string, st *postgres.Status) error {
+func (l *sqlObserver) pending(ctx context.Context, names map[string]string, st *postgres.Status) error {
 	if len(names) == 0 {
 		return nil
 	}
@@ -375,15 +375,15 @@ func (l *looker) pending(ctx context.Context, names map[string]string, st *postg
 }
 
 // historyOf returns the history of a timeline. It reads the file once per server start.
-func (l *looker) historyOf(ctx context.Context, s *Server, started time.Time, tip wal.Timeline) wal.History {
-	if tip == 0 || l.take(ctx) != nil {
+func (l *sqlObserver) historyOf(ctx context.Context, s *Server, started time.Time, tip wal.Timeline) wal.History {
+	if tip == 0 || l.acquire(ctx) != nil {
 		return wal.History{}
 	}
-	defer func() { <-l.turn }()
-	if l.history.past.Tip == tip && l.history.started == started.UnixMicro() {
-		return l.history.past
+	defer func() { <-l.sem }()
+	if l.history.history.Tip == tip && l.history.started == started.UnixMicro() {
+		return l.history.history
 	}
-	past, ok := beside(ctx, func() wal.History {
+	history, ok := runCancellable(ctx, func() wal.History {
 		h, err := readHistory(s.cfg.DataDir, tip)
 		if err != nil {
 			s.log.WarnContext(ctx, "a timeline history cannot be read", "timeline", uint32(tip), "error", err)
@@ -391,7 +391,7 @@ func (l *looker) historyOf(ctx context.Context, s *Server, started time.Time, ti
 		return h
 	})
 	if ok {
-		l.history = pastMemory{started: started.UnixMicro(), past: past}
+		l.history = historyCache{started: started.UnixMicro(), history: history}
 	}
-	return past
+	return history
 }

@@ -29,7 +29,7 @@ func isRecoveryParameter(name string) bool {
 // defaults the protected parameters, separates the recovery parameters, and drops those that pgregent sets itself.
 // Invalid parameters are returned in refused.
 func (s *Server) serverParameters(settings postgres.Settings) (parameters, recovery map[string]string,
-	refused []refusal) {
+	refused []rejectedItem) {
 	parameters, recovery = map[string]string{}, map[string]string{}
 	for _, name := range slices.Sorted(maps.Keys(settings.Parameters)) {
 		value := settings.Parameters[name]
@@ -40,11 +40,11 @@ func (s *Server) serverParameters(settings postgres.Settings) (parameters, recov
 			s.log.Warn("a parameter has no effect because this program sets it", "name", name, "value", held.Value,
 				"reason", held.Why)
 		case !isParameterName(name):
-			refused = append(refused, refusal{strconv.Quote(name), "no parameter can have this name"})
+			refused = append(refused, rejectedItem{strconv.Quote(name), "no parameter can have this name"})
 		case name == "listen_addresses" || name == "port" || name == "cluster_name":
 			// these come from Listen and Scope
 		case name == "config_file" || name == "data_directory":
-			refused = append(refused, refusal{name, "this program sets it itself"})
+			refused = append(refused, rejectedItem{name, "this program sets it itself"})
 		case name == "wal_keep_segments":
 			if n, err := strconv.Atoi(strings.TrimSpace(value)); err == nil &&
 				settings.Parameters["wal_keep_size"] == "" {
@@ -64,7 +64,7 @@ func (s *Server) serverParameters(settings postgres.Settings) (parameters, recov
 	for _, p := range postgres.ProtectedParameters() {
 		value, given := parameters[p.Name]
 		if given && !p.Accept(value) {
-			refused = append(refused, refusal{p.Name,
+			refused = append(refused, rejectedItem{p.Name,
 				fmt.Sprintf("%s cannot be used in a cluster, and the default %s is", strconv.Quote(value), p.Default)})
 			given = false
 		}
@@ -82,15 +82,15 @@ func (s *Server) serverParameters(settings postgres.Settings) (parameters, recov
 	return parameters, recovery, refused
 }
 
-// cutsOffReplicas returns a reason if a replication timeout is so short that it would keep disconnecting replicas.
+// checkReplicationTimeouts returns a reason if a replication timeout is so short that it would keep disconnecting replicas.
 // PostgreSQL accepts such values, and a user who writes 60 usually means seconds but gets milliseconds.
-func cutsOffReplicas(p parts) string {
+func checkReplicationTimeouts(p configItems) string {
 	for _, name := range []string{"wal_sender_timeout", "wal_receiver_timeout"} {
 		found := milliseconds.FindStringSubmatch(p.setting(name))
 		if found == nil {
 			continue
 		}
-		if n, err := strconv.ParseFloat(found[1], 64); err == nil && n > 0 && n < leastStreamTimeout {
+		if n, err := strconv.ParseFloat(found[1], 64); err == nil && n > 0 && n < minReplicationTimeoutMillis {
 			return fmt.Sprintf("%s is %s ms, which ends streams that are well; a number without a unit is in milliseconds",
 				name, found[1])
 		}
@@ -98,7 +98,7 @@ func cutsOffReplicas(p parts) string {
 	return ""
 }
 
-const leastStreamTimeout = 1000
+const minReplicationTimeoutMillis = 1000
 
 var milliseconds = regexp.MustCompile(`^\s*([\d.]+)\s*(?:ms)?\s*$`)
 
@@ -109,11 +109,11 @@ func standbyParameters() []string {
 		"max_locks_per_transaction"}
 }
 
-// raised adds to pending the parameters that were raised above their configured values at start because pg_control
+// addRaisedToPending adds to pending the parameters that were raised above their configured values at start because pg_control
 // required it. PostgreSQL would flag them only after the next reload.
-func raised(pending map[string]postgres.Change, inForce map[string]int,
+func addRaisedToPending(pending map[string]postgres.Change, effective map[string]int,
 	parameters map[string]string) map[string]postgres.Change {
-	for name, have := range inForce {
+	for name, have := range effective {
 		want, err := strconv.Atoi(strings.TrimSpace(parameters[name]))
 		if _, known := pending[name]; err != nil || known || have == want {
 			continue
@@ -126,12 +126,12 @@ func raised(pending map[string]postgres.Change, inForce map[string]int,
 	return pending
 }
 
-// tooLow describes a standby parameter that is lower than the primary's value in pg_control, or returns "". PostgreSQL
+// insufficientParameter describes a standby parameter that is lower than the primary's value in pg_control, or returns "". PostgreSQL
 // pauses replay in that case until it is restarted.
-func tooLow(inForce, control map[string]int) string {
-	for _, name := range slices.Sorted(maps.Keys(inForce)) {
-		if need := control[name]; inForce[name] < need {
-			return fmt.Sprintf("%s is %d, and the primary has %d", name, inForce[name], need)
+func insufficientParameter(effective, control map[string]int) string {
+	for _, name := range slices.Sorted(maps.Keys(effective)) {
+		if need := control[name]; effective[name] < need {
+			return fmt.Sprintf("%s is %d, and the primary has %d", name, effective[name], need)
 		}
 	}
 	return ""
@@ -143,9 +143,9 @@ func isParameterName(name string) bool { return parameterName.MatchString(name) 
 
 var parameterName = regexp.MustCompile(`^[a-z_][a-z0-9_.$]*$`)
 
-// raise returns a copy of parameters, raised to the primary's values in control. With lower values a standby would fail
+// raiseToPrimary returns a copy of parameters, raised to the primary's values in control. With lower values a standby would fail
 // to start or pause replay.
-func raise(parameters map[string]string, control map[string]int) map[string]string {
+func raiseToPrimary(parameters map[string]string, control map[string]int) map[string]string {
 	out := maps.Clone(parameters)
 	for name, need := range control {
 		have, err := strconv.Atoi(strings.TrimSpace(out[name]))

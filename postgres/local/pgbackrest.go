@@ -134,7 +134,7 @@ func (b backRest) info(ctx context.Context, s *Server, label string) ([]backup, 
 	if label != "" {
 		args = append(args, "--set="+label)
 	}
-	out, err := s.run(ctx, tool{program: "pgbackrest", args: b.args("info", args...), theirs: true, idle: s.cfg.CopyIdle})
+	out, err := s.run(ctx, tool{program: "pgbackrest", args: b.args("info", args...), userProgram: true, stallTimeout: s.cfg.CopyIdle})
 	if err != nil {
 		return nil, err
 	}
@@ -186,19 +186,19 @@ func (b backRest) last(ctx context.Context, s *Server) (backup, error) {
 	return backup{}, fmt.Errorf("the stanza %s has no backup that can be used", b.stanza)
 }
 
-// roomForBackup checks the free space for a backup. It skips backups with tablespaces, because pgBackRest does not
+// checkSpaceForBackup checks the free space for a backup. It skips backups with tablespaces, because pgBackRest does not
 // report how much of the size is theirs.
-func (s *Server) roomForBackup(b backup) error {
+func (s *Server) checkSpaceForBackup(b backup) error {
 	if len(b.Tablespaces) > 0 {
 		return nil
 	}
-	return s.roomFor(b.Info.Size, "the backup "+b.Label)
+	return s.checkFreeSpace(b.Info.Size, "the backup "+b.Label)
 }
 
 // fromBackRest restores the newest backup into dir for a replica. The leader supplies only the WAL that the archive
 // lacks.
 func (s *Server) fromBackRest(ctx context.Context, m postgres.Method, from postgres.Source, dir string,
-	progress func(postgres.Progress)) (outsideDirs, error) {
+	progress func(postgres.Progress)) (externalDirs, error) {
 	b, err := backRestOf(m)
 	if err != nil {
 		return nil, err
@@ -211,49 +211,49 @@ func (s *Server) fromBackRest(ctx context.Context, m postgres.Method, from postg
 		return nil, fmt.Errorf("%w: the backup %s is of cluster %s, and this is %s", postgres.ErrSystemID,
 			last.Label, last.systemID, from.SystemID)
 	}
-	if err := s.roomForBackup(last); err != nil {
+	if err := s.checkSpaceForBackup(last); err != nil {
 		return nil, err
 	}
 	spaces := s.tablespacesOf(b, last)
 	if waldir := s.walDir(); waldir != "" {
-		spaces = append(spaces, outsideDir{at: waldir})
+		spaces = append(spaces, externalDir{at: waldir})
 	}
-	outside, err := s.planOutside(spaces, last.systemID)
+	external, err := s.planExternalDirs(spaces, last.systemID)
 	if err == nil {
-		err = outside.remove()
-	}
-	if err == nil {
-		err = s.restoreBackup(ctx, b, last, dir, outside, progress, "--type=none")
+		err = external.remove()
 	}
 	if err == nil {
-		err = outside.moveWAL(dir)
+		err = s.restoreBackup(ctx, b, last, dir, external, progress, "--type=none")
+	}
+	if err == nil {
+		err = external.moveWAL(dir)
 	}
 	if err == nil {
 		err = s.makeReplica(ctx, dir, from, b.restoreCommand(s.cfg.DataDir))
 	}
-	return outside, err
+	return external, err
 }
 
 // tablespacesOf returns the target directories of a backup's tablespaces.
-func (s *Server) tablespacesOf(b backRest, last backup) (spaces []outsideDir) {
+func (s *Server) tablespacesOf(b backRest, last backup) (spaces []externalDir) {
 	all := optionValue(b.options, "tablespace-map-all")
 	for _, t := range last.Tablespaces {
 		at := filepath.Clean(t.At)
-		at = cmp.Or(s.mapped(at), at)
+		at = cmp.Or(s.mappedTablespace(at), at)
 		if all != "" {
 			at = filepath.Join(all, t.Name)
 		}
 		at = filepath.Clean(cmp.Or(optionValue(b.options, "tablespace-map="+t.Name), at))
-		spaces = append(spaces, outsideDir{at: at, option: "--tablespace-map=" + t.Name + "="})
+		spaces = append(spaces, externalDir{at: at, option: "--tablespace-map=" + t.Name + "="})
 	}
 	return spaces
 }
 
 // restoreBackup runs pgbackrest restore, which verifies the checksum of each file.
-func (s *Server) restoreBackup(ctx context.Context, b backRest, last backup, dir string, outside outsideDirs,
+func (s *Server) restoreBackup(ctx context.Context, b backRest, last backup, dir string, external externalDirs,
 	progress func(postgres.Progress), more ...string) error {
 	more = append(more, "--pg1-path="+dir, "--log-level-console=off", "--log-level-stderr=detail")
-	for _, d := range outside {
+	for _, d := range external {
 		if d.option != "" {
 			more = append(more, d.option+d.new)
 		}
@@ -272,13 +272,13 @@ func (s *Server) restoreBackup(ctx context.Context, b backRest, last backup, dir
 				TotalBytes: last.Info.Size})
 		}
 	}
-	_, err := s.run(ctx, tool{program: "pgbackrest", args: b.args("restore", more...), theirs: true, lines: lines,
-		idle: s.cfg.CopyIdle})
-	return noSpace(err, dir)
+	_, err := s.run(ctx, tool{program: "pgbackrest", args: b.args("restore", more...), userProgram: true, lines: lines,
+		stallTimeout: s.cfg.CopyIdle})
+	return explainNoSpace(err, dir)
 }
 
 // moveWAL moves pg_wal to the external WAL directory, if there is one.
-func (o outsideDirs) moveWAL(dir string) error {
+func (o externalDirs) moveWAL(dir string) error {
 	for _, d := range o {
 		if d.option != "" {
 			continue // a tablespace

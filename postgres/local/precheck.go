@@ -43,7 +43,7 @@ func (s *Server) checkCopy(ctx context.Context, from postgres.Source) error {
 		}
 	}
 	for dir, what := range map[string]string{s.cfg.StateDir: "the state folder", s.cfg.DataDir: "the data directory"} {
-		if !writable(existing(dir)) {
+		if !writable(nearestExisting(dir)) {
 			return fmt.Errorf("%s %s cannot be written to", what, dir)
 		}
 	}
@@ -69,14 +69,14 @@ func (s *Server) checkMethod(ctx context.Context, m postgres.Method, from postgr
 	if _, err := exec.LookPath(cmp.Or(s.programs["pg_basebackup"], "pg_basebackup")); err != nil {
 		return fmt.Errorf("pg_basebackup cannot be run: %w", err)
 	}
-	if _, err := s.outsideOf(ctx, from); err != nil {
+	if _, err := s.externalDirsOf(ctx, from); err != nil {
 		return err
 	}
 	return s.checkSpace(ctx, from)
 }
 
-// existing returns dir or its nearest existing ancestor.
-func existing(dir string) string {
+// nearestExisting returns dir or its nearest existing ancestor.
+func nearestExisting(dir string) string {
 	for !exists(dir) && dir != "/" {
 		dir = filepath.Dir(dir)
 	}
@@ -89,7 +89,7 @@ func (s *Server) checkSpace(ctx context.Context, from postgres.Source) error {
 	if from.Host == "" {
 		return nil
 	}
-	conn, err := s.connect(ctx, target{host: from.Host, port: from.Port, as: rewind,
+	conn, err := s.connect(ctx, target{host: from.Host, port: from.Port, account: rewind,
 		params: map[string]string{"statement_timeout": "2000"}})
 	if err != nil {
 		s.log.DebugContext(ctx, "the size of the source is not known", "source", from.Name, "error", err)
@@ -102,16 +102,16 @@ func (s *Server) checkSpace(ctx context.Context, from postgres.Source) error {
 		s.log.DebugContext(ctx, "the size of the source is not known", "source", from.Name, "error", err)
 		return nil
 	}
-	return s.roomFor(need, "a copy of "+from.Name)
+	return s.checkFreeSpace(need, "a copy of "+from.Name)
 }
 
-// roomFor checks the free space for a new data directory. An earlier copy counts as free, since it is deleted first.
-func (s *Server) roomFor(need uint64, what string) error {
+// checkFreeSpace checks the free space for a new data directory. An earlier copy counts as free, since it is deleted first.
+func (s *Server) checkFreeSpace(need uint64, what string) error {
 	place := filepath.Dir(s.cfg.DataDir)
-	if fixed(s.cfg.DataDir) {
+	if isUnmovable(s.cfg.DataDir) {
 		place = s.cfg.DataDir
 	}
-	free, err := freeSpace(existing(place))
+	free, err := freeSpace(nearestExisting(place))
 	if err != nil || free >= need {
 		return err
 	}

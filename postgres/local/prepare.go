@@ -20,23 +20,23 @@ func (s *Server) PrepareCluster(ctx context.Context) (err error) {
 		return err
 	}
 	defer closeConn(conn)
-	if err := s.setRole(ctx, conn, s.as(superuser), "SUPERUSER LOGIN"); err != nil {
+	if err := s.setRole(ctx, conn, s.credentials(superuser), "SUPERUSER LOGIN"); err != nil {
 		return fmt.Errorf("superuser: %w", err)
 	}
 	if err := s.runPostBootstrap(ctx); err != nil {
 		return err
 	}
-	if s.as(replication).Username != s.as(superuser).Username {
-		if err := s.setRole(ctx, conn, s.as(replication), "REPLICATION LOGIN"); err != nil {
+	if s.credentials(replication).Username != s.credentials(superuser).Username {
+		if err := s.setRole(ctx, conn, s.credentials(replication), "REPLICATION LOGIN"); err != nil {
 			return fmt.Errorf("replication user: %w", err)
 		}
 	}
-	if s.as(rewind).Username != s.as(superuser).Username {
+	if s.credentials(rewind).Username != s.credentials(superuser).Username {
 		if err := s.prepareRewindUser(ctx, conn); err != nil {
 			return fmt.Errorf("rewind user: %w", err)
 		}
 	}
-	return s.remember()
+	return s.saveSystemID()
 }
 
 // quietSession returns session settings that keep passwords out of the server log and pg_stat_activity (hazard E2).
@@ -71,8 +71,8 @@ func (s *Server) setRole(ctx context.Context, conn *pgconn.PgConn, a Credentials
 // prepareRewindUser creates the rewind user and grants it the functions that pg_rewind calls. If it is also the
 // replication user, only the grants are added.
 func (s *Server) prepareRewindUser(ctx context.Context, conn *pgconn.PgConn) error {
-	if s.as(rewind).Username != s.as(replication).Username {
-		if err := s.setRole(ctx, conn, s.as(rewind), "LOGIN"); err != nil {
+	if s.credentials(rewind).Username != s.credentials(replication).Username {
+		if err := s.setRole(ctx, conn, s.credentials(rewind), "LOGIN"); err != nil {
 			return err
 		}
 	}
@@ -82,7 +82,7 @@ func (s *Server) prepareRewindUser(ctx context.Context, conn *pgconn.PgConn) err
 		"pg_ls_dir(text, boolean, boolean)", "pg_stat_file(text, boolean)",
 		"pg_read_binary_file(text)", "pg_read_binary_file(text, bigint, bigint, boolean)",
 	} {
-		fmt.Fprintf(&b, "GRANT EXECUTE ON FUNCTION pg_catalog.%s TO %s;", function, quoteIdent(s.as(rewind).Username))
+		fmt.Fprintf(&b, "GRANT EXECUTE ON FUNCTION pg_catalog.%s TO %s;", function, quoteIdent(s.credentials(rewind).Username))
 	}
 	b.WriteString("COMMIT")
 	return execute(ctx, conn, b.String())
@@ -98,16 +98,16 @@ func (s *Server) runPostBootstrap(ctx context.Context) error {
 		return fmt.Errorf("PostBootstrap %q is not a command line: %w", s.cfg.PostBootstrap, err)
 	}
 	host, port := s.localAddress(s.cfg.UseUnixSocket)
-	env, remove, err := s.scriptPass(s.as(superuser), host, port)
+	env, remove, err := s.scriptPassFile(s.credentials(superuser), host, port)
 	if err != nil {
 		return err
 	}
 	defer remove()
 	env = append(env, "PGOPTIONS=-c synchronous_commit=local -c statement_timeout=0")
-	args := append(words[1:], s.scriptLogin(s.as(superuser), host, port))
+	args := append(words[1:], s.scriptConnInfo(s.credentials(superuser), host, port))
 	ctx, cancel := exec.Limit(ctx, s.cfg.PostBootstrapTimeout)
 	defer cancel()
-	if _, err := s.run(ctx, tool{program: words[0], args: args, env: env, dir: ".", theirs: true, heard: true}); err != nil {
+	if _, err := s.run(ctx, tool{program: words[0], args: args, env: env, dir: ".", userProgram: true, echoOutput: true}); err != nil {
 		return fmt.Errorf("PostBootstrap: %w", err)
 	}
 	return nil

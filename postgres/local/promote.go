@@ -13,12 +13,12 @@ import (
 
 const (
 	promotePoll = 2 * time.Millisecond
-	// promoteAgain is the interval at which the promotion request is repeated. If the startup process gets it while
+	// promoteRetryInterval is the interval at which the promotion request is repeated. If the startup process gets it while
 	// checking on its WAL receiver, which has just exited in every switchover, it still sleeps for
 	// wal_retrieve_retry_interval unless woken (WaitForWALToBecomeAvailable in the PostgreSQL source). That would add
 	// half a second of downtime to some promotions.
-	promoteAgain = 10 * time.Millisecond
-	acceptPoll   = 10 * time.Millisecond
+	promoteRetryInterval = 10 * time.Millisecond
+	acceptPoll           = 10 * time.Millisecond
 	// acceptGrace is how long WaitAccepting waits for a newly started postmaster to write postmaster.pid.
 	acceptGrace = 5 * time.Second
 )
@@ -46,29 +46,29 @@ func (s *Server) Promote(ctx context.Context) (err error) {
 	}
 	start := time.Now()
 	defer func() { _ = os.Remove(s.data("promote")) }() // the last request may have come after the promotion
-	if err := s.orderPromotion(ctx, pid); err != nil {
+	if err := s.requestPromotion(ctx, pid); err != nil {
 		return err
 	}
 	defer s.startUnblockingReplay(ctx)()
-	for again := time.Now().Add(promoteAgain); !s.isPrimary(); {
+	for again := time.Now().Add(promoteRetryInterval); !s.isPrimary(); {
 		if isGone(pid) {
 			return postgres.ErrNotRunning
 		}
-		if err := pause(ctx, promotePoll); err != nil {
+		if err := sleep(ctx, promotePoll); err != nil {
 			return err
 		}
 		if time.Now().After(again) {
-			_ = s.orderPromotion(ctx, pid)
-			again = time.Now().Add(promoteAgain)
+			_ = s.requestPromotion(ctx, pid)
+			again = time.Now().Add(promoteRetryInterval)
 		}
 	}
 	s.log.InfoContext(ctx, "promoted", "took", time.Since(start))
 	return nil
 }
 
-// orderPromotion writes the promote file and signals the postmaster. The write may hang, so it checks afterwards that
+// requestPromotion writes the promote file and signals the postmaster. The write may hang, so it checks afterwards that
 // the promotion is still wanted and that pid is still the postmaster.
-func (s *Server) orderPromotion(ctx context.Context, pid int) error {
+func (s *Server) requestPromotion(ctx context.Context, pid int) error {
 	if err := os.WriteFile(s.data("promote"), nil, s.fileMode()); err != nil {
 		return err
 	}
@@ -91,8 +91,8 @@ func (s *Server) isPrimary() bool {
 	return err == nil && c.State == postgres.ControlInProduction
 }
 
-// pause sleeps for d. If ctx ends first, it returns the cause.
-func pause(ctx context.Context, d time.Duration) error {
+// sleep sleeps for d. If ctx ends first, it returns the cause.
+func sleep(ctx context.Context, d time.Duration) error {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
@@ -120,11 +120,11 @@ func (s *Server) Checkpoint(ctx context.Context) (err error) {
 // afterStart records the working settings, copies the configuration files for later clones, and records the system
 // identifier. The server is running, so failures are only logged.
 func (s *Server) afterStart(ctx context.Context) {
-	s.hasStarted(ctx)
+	s.recordStart(ctx)
 	if err := s.saveConfigs(); err != nil {
 		s.log.WarnContext(ctx, "the configuration files could not be copied", "error", err)
 	}
-	if err := s.remember(); err != nil {
+	if err := s.saveSystemID(); err != nil {
 		s.log.WarnContext(ctx, "the system identifier could not be written down", "error", err)
 	}
 }
@@ -140,19 +140,19 @@ func (s *Server) WaitAccepting(ctx context.Context) error {
 		lives := isPostmaster(p.pid, s.cfg.DataDir)
 		seen = seen || lives
 		if !lives && (seen || time.Since(begin) > acceptGrace) {
-			why := s.serverLog.ended()
+			why := s.serverLog.exitReason()
 			if ctx.Err() == nil && !exists(s.data("postmaster.pid")) { // a killed postmaster leaves the file behind
-				s.hasFailed(why)
+				s.recordStartFailure(why)
 			}
 			if why != "" {
-				return &postgres.StartError{Err: errors.New(why), Damaged: damaged.MatchString(why)}
+				return &postgres.StartError{Err: errors.New(why), Damaged: dataDamagedPattern.MatchString(why)}
 			}
 			return fmt.Errorf("local: wait: %w", postgres.ErrNotRunning)
 		}
 		if lives && (p.status == "ready" || p.status == "standby") {
-			conn, err := s.connectAsClients(ctx, s.cfg.Database, nil)
+			conn, err := s.connectRegular(ctx, s.cfg.Database, nil)
 			soon := errors.Is(err, postgres.ErrStarting) || errors.Is(err, postgres.ErrNotRunning)
-			if err != nil && !soon && !s.backIn(ctx) {
+			if err != nil && !soon && !s.revertLockout(ctx) {
 				if conn, err = s.connectLocal(ctx, nil); err != nil {
 					return fmt.Errorf("local: wait: %w", err)
 				}
@@ -163,7 +163,7 @@ func (s *Server) WaitAccepting(ctx context.Context) error {
 				return nil
 			}
 		}
-		if err := pause(ctx, acceptPoll); err != nil {
+		if err := sleep(ctx, acceptPoll); err != nil {
 			return fmt.Errorf("local: wait: %w", err)
 		}
 	}

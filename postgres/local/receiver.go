@@ -30,17 +30,17 @@ func (s *Server) StopReceiving(ctx context.Context) (err error) {
 		return errors.New("the configuration names an upstream")
 	}
 	defer s.startUnblockingReplay(ctx)()
-	if _, err := queryText(ctx, conn, passPause); err != nil {
+	if _, err := queryText(ctx, conn, pauseAndResumeSQL); err != nil {
 		return fmt.Errorf("the startup process does not read its settings: %w", err)
 	}
 	for quiet := 0; quiet < 2; quiet++ {
-		pids, err := queryText(ctx, conn, receivers)
+		pids, err := queryText(ctx, conn, receiverPIDsSQL)
 		if err == nil && pids != "" {
 			quiet = -1
-			err = endReceivers(pids)
+			err = terminateReceivers(pids)
 		}
 		if err == nil && quiet < 1 {
-			err = pause(ctx, 10*time.Millisecond)
+			err = sleep(ctx, 10*time.Millisecond)
 		}
 		if err != nil {
 			return err
@@ -49,9 +49,9 @@ func (s *Server) StopReceiving(ctx context.Context) (err error) {
 	return nil
 }
 
-// passPause pauses replay, waits for the startup process to confirm, and resumes. It is a single statement with an
+// pauseAndResumeSQL pauses replay, waits for the startup process to confirm, and resumes. It is a single statement with an
 // exception handler, so that replay is never left paused if the agent is killed or the statement is cancelled.
-const passPause = `DO $$ BEGIN
+const pauseAndResumeSQL = `DO $$ BEGIN
 	IF pg_get_wal_replay_pause_state() <> 'not paused' THEN
 		RAISE EXCEPTION 'the replay is paused';
 	END IF;
@@ -71,10 +71,10 @@ const passPause = `DO $$ BEGIN
 	END;
 END $$`
 
-const receivers = `SELECT string_agg(pid::text, ' ') FROM pg_stat_activity WHERE backend_type = 'walreceiver'`
+const receiverPIDsSQL = `SELECT string_agg(pid::text, ' ') FROM pg_stat_activity WHERE backend_type = 'walreceiver'`
 
-// endReceivers terminates the WAL receivers. The startup process would do so only after replaying all received WAL.
-func endReceivers(pids string) error {
+// terminateReceivers terminates the WAL receivers. The startup process would do so only after replaying all received WAL.
+func terminateReceivers(pids string) error {
 	for text := range strings.FieldsSeq(pids) {
 		pid, err := strconv.Atoi(text)
 		if err == nil {

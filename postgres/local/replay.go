@@ -43,11 +43,11 @@ SELECT pid, usename, datname, application_name, client, wait_event FROM blockers
 func (s *Server) UnblockReplay(ctx context.Context) {
 	reported := map[int]bool{}
 	warned := false
-	for pause(ctx, unblockDelay) == nil {
+	for sleep(ctx, unblockDelay) == nil {
 		conn, err := s.connectLocal(ctx, map[string]string{"statement_timeout": "2000"})
 		for err == nil {
 			if err = s.terminateReplayBlockers(ctx, conn, reported); err == nil {
-				err = pause(ctx, unblockPoll)
+				err = sleep(ctx, unblockPoll)
 			}
 		}
 		closeConn(conn)
@@ -68,7 +68,7 @@ func (s *Server) startUnblockingReplay(ctx context.Context) (stop func()) {
 // terminateReplayBlockers terminates the sessions that block replay now, and logs those that are not in reported.
 func (s *Server) terminateReplayBlockers(ctx context.Context, conn *pgconn.PgConn, reported map[int]bool) error {
 	// The operation often completes while this statement is still returning. Its result must be logged all the same.
-	query, cancel := context.WithTimeout(context.WithoutCancel(ctx), lookTimeout)
+	query, cancel := context.WithTimeout(context.WithoutCancel(ctx), observeTimeout)
 	defer cancel()
 	result := conn.ExecParams(query, terminateReplayBlockersSQL, nil, nil, nil, nil).Read()
 	var survivors []int

@@ -36,7 +36,7 @@ func (s *Server) makeReplica(ctx context.Context, dir string, from postgres.Sour
 		kept.Recovery["restore_command"] = restore
 	}
 	if kept.Replica {
-		if err := s.joins(ctx, dir, c, from, restore); err != nil {
+		if err := s.checkBackupHistory(ctx, dir, c, from, restore); err != nil {
 			return err
 		}
 	}
@@ -44,14 +44,14 @@ func (s *Server) makeReplica(ctx context.Context, dir string, from postgres.Sour
 	if err != nil {
 		return err
 	}
-	if err := makeSignal(dir, string(content)+"\n"); err != nil {
+	if err := writeStandbySignal(dir, string(content)+"\n"); err != nil {
 		return err
 	}
-	return errors.Join(removeFile(filepath.Join(dir, "recovery.signal")), syncDir(dir), keepOthersOut(dir))
+	return errors.Join(removeFile(filepath.Join(dir, "recovery.signal")), syncDir(dir), restrictMode(dir))
 }
 
-// keepOthersOut fixes the mode of a data directory created by a script. PostgreSQL rejects a world-accessible one.
-func keepOthersOut(dir string) error {
+// restrictMode fixes the mode of a data directory created by a script. PostgreSQL rejects a world-accessible one.
+func restrictMode(dir string) error {
 	info, err := os.Stat(dir)
 	if err == nil && info.Mode().Perm()&^0o750 != 0 {
 		err = os.Chmod(dir, 0o700)
@@ -59,12 +59,12 @@ func keepOthersOut(dir string) error {
 	return err
 }
 
-// joins checks that a backup is on the source's timeline history. It also fetches the history file of the backup's
+// checkBackupHistory checks that a backup is on the source's timeline history. It also fetches the history file of the backup's
 // timeline, which backups rarely contain and later comparisons need.
 //
 // If the source became unreachable during the restore, the data is kept. It is compared with the next leader before it
 // follows, and the history file comes from the archive.
-func (s *Server) joins(ctx context.Context, dir string, c control, from postgres.Source, restore string) error {
+func (s *Server) checkBackupHistory(ctx context.Context, dir string, c control, from postgres.Source, restore string) error {
 	name := wal.HistoryName(c.Checkpoint.Timeline)
 	path := filepath.Join(dir, "pg_wal", name)
 	known := c.Checkpoint.Timeline == 1 || exists(path)
@@ -94,7 +94,7 @@ func (s *Server) joins(ctx context.Context, dir string, c control, from postgres
 	if known {
 		return nil
 	}
-	conn, err := s.connect(ctx, target{host: from.Host, port: from.Port, as: replication, replication: true})
+	conn, err := s.connect(ctx, target{host: from.Host, port: from.Port, account: replication, replication: true})
 	if err != nil {
 		return err
 	}

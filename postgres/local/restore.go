@@ -27,9 +27,9 @@ import (
 // The recovery parameters are saved inside standby.signal. PostgreSQL ignores the file's content and removes it exactly
 // when recovery ends, so after any crash the file shows whether recovery is still pending.
 
-// copied is the content of standby.signal after a clone or rewind by pgregent. It shows that backup_label does not come
+// copiedMarker is the content of standby.signal after a clone or rewind by pgregent. It shows that backup_label does not come
 // from a restore.
-const copied = "copied by pgregent\n"
+const copiedMarker = "copied by pgregent\n"
 
 // restoreFile is the content of standby.signal while the recovery of a restored backup is pending.
 type restoreFile struct {
@@ -67,8 +67,8 @@ func (r restoreFile) restore() postgres.Restore {
 	return postgres.Restore{Prepared: true, Target: r.target(), Action: r.Recovery["recovery_target_action"]}
 }
 
-// keptRestore reads standby.signal. ok is false if it contains no restoreFile.
-func keptRestore(dir string) (r restoreFile, content string, ok bool) {
+// readRestoreFile reads standby.signal. ok is false if it contains no restoreFile.
+func readRestoreFile(dir string) (r restoreFile, content string, ok bool) {
 	path := filepath.Join(dir, "standby.signal")
 	if info, err := os.Lstat(path); err != nil || info.Size() == 0 {
 		return r, "", false
@@ -82,26 +82,26 @@ func keptRestore(dir string) (r restoreFile, content string, ok bool) {
 
 // restoreOf describes the pending recovery of a restored backup in dir, if any.
 func restoreOf(dir string, c control) postgres.Restore {
-	kept, content, ok := keptRestore(dir)
+	kept, content, ok := readRestoreFile(dir)
 	if ok && !c.SignalRecovery {
 		return kept.restore()
 	}
-	if !c.SignalRecovery && (content == copied || exists(filepath.Join(dir, "postmaster.pid"))) {
+	if !c.SignalRecovery && (content == copiedMarker || exists(filepath.Join(dir, "postmaster.pid"))) {
 		return postgres.Restore{}
 	}
 	begun := c.State == postgres.ControlInArchiveRecovery || c.State == postgres.ControlShutDownInRecovery
 	if !c.SignalRecovery && !c.BackupLabel && !(c.SignalStandby && begun) {
 		return postgres.Restore{}
 	}
-	seen := restoreFile{Recovery: altered(dir)}
+	seen := restoreFile{Recovery: readAutoConf(dir)}
 	if !c.SignalRecovery && !c.BackupLabel && (seen.target() == "" || isLeftoverTarget(dir, c, seen.Recovery)) {
 		return postgres.Restore{} // an ordinary stopped standby
 	}
 	return seen.restore()
 }
 
-// altered reads postgresql.auto.conf, where restore tools put the recovery parameters.
-func altered(dir string) map[string]string {
+// readAutoConf reads postgresql.auto.conf, where restore tools put the recovery parameters.
+func readAutoConf(dir string) map[string]string {
 	data, err := os.ReadFile(filepath.Join(dir, "postgresql.auto.conf"))
 	if err != nil {
 		return nil
@@ -116,8 +116,8 @@ func altered(dir string) map[string]string {
 // noCheckpoint is the invalid checkpoint location that pgBackRest writes to pg_control until recovery starts.
 const noCheckpoint = 0xDEAD
 
-// labelled replaces the positions in c with those from backup_label.
-func labelled(dir string, c *control) {
+// applyBackupLabel replaces the positions in c with those from backup_label.
+func applyBackupLabel(dir string, c *control) {
 	data, err := readHead(filepath.Join(dir, "backup_label"), smallFile)
 	if err != nil {
 		return
@@ -134,8 +134,8 @@ func labelled(dir string, c *control) {
 	}
 }
 
-// notRecovered returns an error for an unrecovered backup, which must not start as a primary.
-func notRecovered(c control) error {
+// checkRecovered returns an error for an unrecovered backup, which must not start as a primary.
+func checkRecovered(c control) error {
 	if !c.Restore.Prepared && !c.BackupLabel {
 		return nil
 	}
@@ -143,10 +143,10 @@ func notRecovered(c control) error {
 		postgres.ErrDataDir)
 }
 
-// prepared returns the parameters of a pending restore, or nil. Before the first start it has PostgreSQL read them from
+// pendingRestoreParameters returns the parameters of a pending restore, or nil. Before the first start it has PostgreSQL read them from
 // the existing configuration, and saves them. The configuration files may be rewritten after that.
-func (s *Server) prepared(ctx context.Context, c *change) (map[string]string, error) {
-	kept, _, ok := keptRestore(s.cfg.DataDir)
+func (s *Server) pendingRestoreParameters(ctx context.Context, c *configChange) (map[string]string, error) {
+	kept, _, ok := readRestoreFile(s.cfg.DataDir)
 	_, notRunning := s.postmaster()
 	if errors.Is(notRunning, postgres.ErrNotRunning) {
 		now, err := s.controlOf(s.cfg.DataDir)
@@ -157,20 +157,20 @@ func (s *Server) prepared(ctx context.Context, c *change) (map[string]string, er
 			return nil, nil
 		}
 		if now.SignalRecovery || !ok {
-			if kept.Recovery, err = s.recoveryAsItStands(ctx); err != nil {
+			if kept.Recovery, err = s.readRecoveryParameters(ctx); err != nil {
 				return nil, fmt.Errorf("the data directory is prepared for recovery, and the settings for it cannot be read: %w", err)
 			}
 			kept.Replica = false
 		}
 		kept.Replica = kept.Replica || c.up.Name != "" || c.up.Host != ""
-		if err := s.keepRestore(kept); err != nil {
+		if err := s.saveRestoreFile(kept); err != nil {
 			return nil, err
 		}
 	} else if !ok {
 		return nil, nil
 	} else if !kept.Replica && kept.target() == "" && c.up.Name+c.up.Host != "" { // the running server gets an upstream
 		kept.Replica = true
-		if err := s.keepRestore(kept); err != nil {
+		if err := s.saveRestoreFile(kept); err != nil {
 			return nil, err
 		}
 	}
@@ -199,9 +199,9 @@ func withPrepared(recovery, prepared map[string]string) map[string]string {
 	return recovery
 }
 
-// keepRestore saves r in standby.signal and then removes recovery.signal. After a crash in between, the parameters are
+// saveRestoreFile saves r in standby.signal and then removes recovery.signal. After a crash in between, the parameters are
 // read again.
-func (s *Server) keepRestore(r restoreFile) error {
+func (s *Server) saveRestoreFile(r restoreFile) error {
 	if !r.Replica && r.target() != "" && r.Recovery["recovery_target_action"] == "shutdown" {
 		return fmt.Errorf("the data directory is prepared for a recovery to %s that ends with a shutdown, which is left to you: start PostgreSQL by hand, "+
 			"or set recovery_target_action to promote or pause in postgresql.auto.conf", r.target())
@@ -210,14 +210,14 @@ func (s *Server) keepRestore(r restoreFile) error {
 	if err != nil {
 		return err
 	}
-	if err := makeSignal(s.cfg.DataDir, string(data)+"\n"); err != nil {
+	if err := writeStandbySignal(s.cfg.DataDir, string(data)+"\n"); err != nil {
 		return err
 	}
 	return removeFile(s.data("recovery.signal"))
 }
 
-// recoveryAsItStands asks PostgreSQL for the recovery parameters in the existing configuration files.
-func (s *Server) recoveryAsItStands(ctx context.Context) (map[string]string, error) {
+// readRecoveryParameters asks PostgreSQL for the recovery parameters in the existing configuration files.
+func (s *Server) readRecoveryParameters(ctx context.Context) (map[string]string, error) {
 	if err := s.restoreConfigs(); err != nil {
 		return nil, err
 	}

@@ -43,7 +43,7 @@ func TestRestoreOf(t *testing.T) {
 			"postgresql.auto.conf": pgBackRest}, postgres.ControlInArchiveRecovery, toTime},
 		"taken for a replica": {map[string]string{"standby.signal": `{"recovery":{"restore_command":"x"},"replica":true}`}, postgres.ControlInArchiveRecovery,
 			none},
-		"a copy of ours": {map[string]string{"standby.signal": copied, "backup_label": label},
+		"a copy of ours": {map[string]string{"standby.signal": copiedMarker, "backup_label": label},
 			postgres.ControlInProduction, none},
 		"a standby at rest": {map[string]string{"standby.signal": ""}, postgres.ControlShutDownInRecovery,
 			none},
@@ -71,7 +71,7 @@ func TestRestoreOf(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "backup_label"), []byte(label), 0o600))
 	var c control
 	c.Checkpoint = wal.Position{Timeline: 1, LSN: 0xDEAD} // as pgBackRest leaves it
-	labelled(dir, &c)
+	applyBackupLabel(dir, &c)
 	require.Equal(t, wal.Position{Timeline: 1, LSN: 0x2000060}, c.Checkpoint)
 	require.EqualValues(t, 0x2000028, c.redo)
 }
@@ -85,7 +85,7 @@ func TestPreparedSettings(t *testing.T) {
 		"restore_command": "own"},
 		withPrepared(standby, map[string]string{"recovery_target_name": "here"}))
 	s := &Server{cfg: Config{DataDir: t.TempDir()}}
-	err := s.keepRestore(restoreFile{Recovery: map[string]string{"recovery_target_name": "here",
+	err := s.saveRestoreFile(restoreFile{Recovery: map[string]string{"recovery_target_name": "here",
 		"recovery_target_action": "shutdown"}})
 	require.ErrorContains(t, err, "left to you")
 	require.NoFileExists(t, s.data("standby.signal"))
@@ -95,8 +95,8 @@ func TestPreparedSettings(t *testing.T) {
 func TestEndOfBackup(t *testing.T) {
 	require.Equal(t, map[string]string{"restore_command": "get", "recovery_target_name": "here",
 		"recovery_target_action": "promote"},
-		endOfBackup(map[string]string{"restore_command": "get", "recovery_target_name": "here",
+		bootstrapRecoveryParameters(map[string]string{"restore_command": "get", "recovery_target_name": "here",
 			"recovery_target_action": "pause", "archive_cleanup_command": "pg_archivecleanup /archive %r",
 			"primary_conninfo": "host=original", "recovery_target_lsn": "", "work_mem": "1MB"}))
-	require.Equal(t, "false", endOfBackup(map[string]string{})["restore_command"])
+	require.Equal(t, "false", bootstrapRecoveryParameters(map[string]string{})["restore_command"])
 }

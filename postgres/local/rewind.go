@@ -67,19 +67,19 @@ func (s *Server) Rewind(ctx context.Context, from postgres.Source) (err error) {
 	return s.rewind(ctx, from, c)
 }
 
-// checkpointPatience is how long a source may take to complete a checkpoint on its new timeline.
-const checkpointPatience = time.Minute
+// checkpointTimeout is how long a source may take to complete a checkpoint on its new timeline.
+const checkpointTimeout = time.Minute
 
 // awaitCheckpoint waits until the source's pg_control shows its current timeline. pg_rewind relies on that, and would
 // find nothing to do right after a promotion (hazard B11). Members publish this state, but a remote server does not. If
 // the query fails, the rewind proceeds.
 func (s *Server) awaitCheckpoint(ctx context.Context, from postgres.Source, tl wal.Timeline) error {
-	conn, err := s.connect(ctx, target{host: from.Host, port: from.Port, as: rewind})
+	conn, err := s.connect(ctx, target{host: from.Host, port: from.Port, account: rewind})
 	if err != nil {
 		return fmt.Errorf("ask %s for its last checkpoint: %w", from.Name, err)
 	}
 	defer closeConn(conn)
-	ctx, cancel := context.WithTimeout(ctx, checkpointPatience)
+	ctx, cancel := context.WithTimeout(ctx, checkpointTimeout)
 	defer cancel()
 	for asked := false; ; {
 		at, err := queryText(ctx, conn, "SELECT timeline_id::text FROM pg_catalog.pg_control_checkpoint()")
@@ -98,7 +98,7 @@ func (s *Server) awaitCheckpoint(ctx context.Context, from postgres.Source, tl w
 			asked = true
 			s.log.DebugContext(ctx, "asked the source for a checkpoint", "source", from.Name, "error", err)
 		default:
-			_ = pause(ctx, 200*time.Millisecond)
+			_ = sleep(ctx, 200*time.Millisecond)
 		}
 	}
 }
@@ -148,26 +148,26 @@ func findFork(local wal.History, end wal.Position, source postgres.Line) (fork w
 
 // rewind brings the directory to a clean state and runs pg_rewind.
 func (s *Server) rewind(ctx context.Context, from postgres.Source, c control) error {
-	env, remove, err := s.toolPass(s.as(rewind), from.Host, from.Port)
+	env, remove, err := s.toolPassFile(s.credentials(rewind), from.Host, from.Port)
 	if err != nil {
 		return err
 	}
 	defer remove()
 	env = append(env, "PGOPTIONS=-c statement_timeout=0")
 	// pg_rewind and single-user mode refuse to run with standby.signal.
-	if err := s.setSignal(false); err != nil {
+	if err := s.setStandbySignal(false); err != nil {
 		return err
 	}
 	if c.State != postgres.ControlShutDown && c.State != postgres.ControlShutDownInRecovery {
-		if err := s.recoverAlone(ctx); err != nil {
-			return errors.Join(err, s.setSignal(true))
+		if err := s.recoverSingleUser(ctx); err != nil {
+			return errors.Join(err, s.setStandbySignal(true))
 		}
 	}
 	if err := s.mark(markRewind, "from "+from.Name+" since "+time.Now().UTC().Format(time.RFC3339)); err != nil {
 		return err
 	}
 	args := []string{"--target-pgdata=" + s.cfg.DataDir,
-		"--source-server=" + s.login(s.as(rewind), from.Host, from.Port, "").String(), "--progress"}
+		"--source-server=" + s.connInfo(s.credentials(rewind), from.Host, from.Port, "").String(), "--progress"}
 	args = append(args, s.restoreOptions(ctx)...)
 	args = append(args, s.cfg.RewindOptions...)
 	writing := false
@@ -179,17 +179,17 @@ func (s *Server) rewind(ctx context.Context, from postgres.Source, c control) er
 			return err
 		}
 		s.log.InfoContext(ctx, "rewound", "source", from.Name)
-		return errors.Join(makeSignal(s.cfg.DataDir, copied), s.unmark(markRewind))
+		return errors.Join(writeStandbySignal(s.cfg.DataDir, copiedMarker), s.unmark(markRewind))
 	}
 	writing = writing || strings.Contains(out.stderr, "need to copy")
 	if writing {
 		return fmt.Errorf("%w: it failed half-way and the directory needs a new base backup: %w",
 			postgres.ErrRewindImpossible, err)
 	}
-	if err := errors.Join(s.setSignal(true), s.unmark(markRewind)); err != nil {
+	if err := errors.Join(s.setStandbySignal(true), s.unmark(markRewind)); err != nil {
 		return err
 	}
-	return s.judgeRewind(ctx, from, err)
+	return s.classifyRewindError(ctx, from, err)
 }
 
 // checkRewound verifies that the rewound directory has all WAL since the last common checkpoint, unless an archive can
@@ -231,9 +231,9 @@ func (s *Server) checkRewound(c control, archive bool) error {
 	return nil
 }
 
-// judgeRewind wraps err in ErrRewindImpossible, unless ctx has ended or the source is unreachable, in which case a
+// classifyRewindError wraps err in ErrRewindImpossible, unless ctx has ended or the source is unreachable, in which case a
 // retry may succeed.
-func (s *Server) judgeRewind(ctx context.Context, from postgres.Source, err error) error {
+func (s *Server) classifyRewindError(ctx context.Context, from postgres.Source, err error) error {
 	if ctx.Err() != nil {
 		return err
 	}
@@ -243,9 +243,9 @@ func (s *Server) judgeRewind(ctx context.Context, from postgres.Source, err erro
 	return fmt.Errorf("%w: %w", postgres.ErrRewindImpossible, err)
 }
 
-// recoverAlone runs crash recovery in single-user mode. pg_rewind would do that itself, but without syncing, and it
+// recoverSingleUser runs crash recovery in single-user mode. pg_rewind would do that itself, but without syncing, and it
 // might not find the configuration file.
-func (s *Server) recoverAlone(ctx context.Context) error {
+func (s *Server) recoverSingleUser(ctx context.Context) error {
 	args := []string{"--single", "-D", s.cfg.DataDir}
 	if !isMountPoint(s.data("pg_wal")) { // PostgreSQL finds other file systems only through symbolic links
 		args = append(args, "-c", "recovery_init_sync_method=syncfs") // one sync instead of one for each file

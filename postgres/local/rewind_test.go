@@ -190,15 +190,15 @@ func TestRewindKilled(t *testing.T) {
 	seen := map[postgres.DataState]int{}
 	for _, later := range []time.Duration{0, 20 * time.Millisecond} { // while it writes
 		left, _ := a.stoppedRewind(b, func(ctx context.Context) {
-			for !exists(big) && pause(ctx, time.Millisecond) == nil {
+			for !exists(big) && sleep(ctx, time.Millisecond) == nil {
 			}
-			_ = pause(ctx, later)
+			_ = sleep(ctx, later)
 		})
 		seen[left]++
 		restore()
 	}
 	for delay := 20 * time.Millisecond; ; delay += delay / 2 {
-		left, err := a.stoppedRewind(b, func(ctx context.Context) { _ = pause(ctx, delay) })
+		left, err := a.stoppedRewind(b, func(ctx context.Context) { _ = sleep(ctx, delay) })
 		if err == nil {
 			break
 		}

@@ -20,18 +20,18 @@ import (
 // tool describes one run of an external program. Arguments and environment must not contain passwords, which are passed
 // in a password file (hazard E2).
 type tool struct {
-	program string // a key of Server.programs, or a path
-	args    []string
-	env     []string
-	dir     string // working directory; by default /
-	stdin   string
-	locale  bool              // inherit the locale, so messages may be translated
-	theirs  bool              // a user's program: it gets the environment from scriptEnv
-	heard   bool              // copy its output to the agent's standard error, as for callbacks
-	server  bool              // a postmaster, whose children have their own process groups
-	idle    time.Duration     // terminate it after this long without progress; 0: never
-	fills   string            // a directory whose growth counts as progress
-	lines   func(line string) // called with each line of standard error; may be nil
+	program      string // a key of Server.programs, or a path
+	args         []string
+	env          []string
+	dir          string // working directory; by default /
+	stdin        string
+	locale       bool              // inherit the locale, so messages may be translated
+	userProgram  bool              // a user's program: it gets the environment from scriptEnv
+	echoOutput   bool              // copy its output to the agent's standard error, as for callbacks
+	server       bool              // a postmaster, whose children have their own process groups
+	stallTimeout time.Duration     // terminate it after this long without progress; 0: never
+	progressDir  string            // a directory whose growth counts as progress
+	lines        func(line string) // called with each line of standard error; may be nil
 }
 
 // output is what a tool printed: the last 64 kB of each stream.
@@ -48,7 +48,7 @@ func (s *Server) run(ctx context.Context, t tool) (output, error) {
 	defer cancel(nil)
 	cmd := exec.CommandContext(ctx, path, t.args...)
 	cmd.Env = append(toolEnv(os.Environ(), t.locale), t.env...)
-	if t.theirs {
+	if t.userProgram {
 		cmd.Env = append(scriptEnv(os.Environ()), t.env...)
 	}
 	cmd.Dir = cmp.Or(t.dir, "/")
@@ -60,7 +60,7 @@ func (s *Server) run(ctx context.Context, t tool) (output, error) {
 	if t.lines != nil {
 		cmd.Stderr = io.MultiWriter(&stderr, &lineWriter{each: t.lines})
 	}
-	if t.heard {
+	if t.echoOutput {
 		cmd.Stdout, cmd.Stderr = io.MultiWriter(&stdout, os.Stderr), io.MultiWriter(&stderr, os.Stderr)
 	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
@@ -71,7 +71,7 @@ func (s *Server) run(ctx context.Context, t tool) (output, error) {
 		cmd.WaitDelay = 10 * time.Second
 	}
 	begin := time.Now()
-	err := runLocked(cmd, func() { go endIdle(ctx, cancel, cmd.Process.Pid, t.fills, t.idle) })
+	err := runLocked(cmd, func() { go cancelWhenStalled(ctx, cancel, cmd.Process.Pid, t.progressDir, t.stallTimeout) })
 	s.log.DebugContext(ctx, "a program ended", "program", filepath.Base(path), "took", time.Since(begin), "ok",
 		err == nil)
 	out := output{stdout: stdout.String(), stderr: stderr.String()}

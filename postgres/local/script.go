@@ -23,18 +23,18 @@ import (
 // real data directory, after its old contents have been moved away. If the script fails or the agent dies, the old data
 // is moved back (docs/decisions/2026-12-21-where-data-comes-from.md).
 
-// asideSuffix is appended to the name of the old data directory while a script creates the new one.
-const asideSuffix = ".before"
+// beforeScriptSuffix is appended to the name of the old data directory while a script creates the new one.
+const beforeScriptSuffix = ".before"
 
 // Texts of markClone while a script fills the data directory.
 const (
-	scriptAnew  = "a script fills it, and it was empty"
-	scriptAside = "a script fills it, and the old data is aside"
-	scriptOver  = "a script works over the old data" // keep_data
+	scriptIntoEmpty  = "a script fills it, and it was empty"
+	scriptOldMoved   = "a script fills it, and the old data is aside"
+	scriptOverwrites = "a script works over the old data" // keep_data
 )
 
-// byScript clones with a user's script.
-func (s *Server) byScript(ctx context.Context, m postgres.Method, from postgres.Source) error {
+// cloneWithScript clones with a user's script.
+func (s *Server) cloneWithScript(ctx context.Context, m postgres.Method, from postgres.Source) error {
 	empty, err := isEmptyDir(s.cfg.DataDir)
 	if err != nil {
 		return err
@@ -43,21 +43,21 @@ func (s *Server) byScript(ctx context.Context, m postgres.Method, from postgres.
 	over := m.Has("keep_data") && !empty
 	switch {
 	case over:
-		if err = s.saveLost(ctx, from); err == nil {
-			err = s.mark(markClone, scriptOver)
+		if err = s.preserveBeforeOverwrite(ctx, from); err == nil {
+			err = s.mark(markClone, scriptOverwrites)
 		}
 	case empty:
 		if err = s.removeUnfinished(); err == nil {
-			err = s.mark(markClone, scriptAnew)
+			err = s.mark(markClone, scriptIntoEmpty)
 		}
 	default:
-		err = s.clearPlace()
+		err = s.moveOldData()
 	}
 	if err == nil {
 		err = s.runMethod(ctx, m, from)
 	}
 	if err == nil {
-		err = s.makeReplica(ctx, s.cfg.DataDir, from, altered(s.cfg.DataDir)["restore_command"])
+		err = s.makeReplica(ctx, s.cfg.DataDir, from, readAutoConf(s.cfg.DataDir)["restore_command"])
 	}
 	if err == nil {
 		err = s.checkCopyComplete(s.cfg.DataDir)
@@ -69,14 +69,14 @@ func (s *Server) byScript(ctx context.Context, m postgres.Method, from postgres.
 	case over: // after a failure, the marker stays on the partial data
 		return err
 	case err != nil:
-		return errors.Join(err, s.settleScript())
+		return errors.Join(err, s.rollBackScript())
 	case empty:
 		return nil
 	}
 	if err := os.RemoveAll(s.oldDir()); err != nil {
 		return fmt.Errorf("remove the earlier copy: %w", err)
 	}
-	if err := os.Rename(s.cfg.DataDir+asideSuffix, s.oldDir()); err != nil {
+	if err := os.Rename(s.cfg.DataDir+beforeScriptSuffix, s.oldDir()); err != nil {
 		return err
 	}
 	s.log.InfoContext(ctx, "the data directory was replaced", "method", m.Name, "earlier", s.oldDir())
@@ -105,40 +105,40 @@ func (s *Server) checkScript(m postgres.Method) error {
 		return err
 	}
 	for dir := range s.linkTargets() {
-		if fixed(dir) {
+		if isUnmovable(dir) {
 			return fmt.Errorf("%s cannot be renamed, so that there is no place for what is in it while a script fills it", dir)
 		}
 	}
-	if fixed(s.cfg.DataDir) {
+	if isUnmovable(s.cfg.DataDir) {
 		return fmt.Errorf("%s cannot be renamed, so that there is no place for what is in it while a script fills it; basebackup and pgbackrest can do without, or set keep_data",
 			s.cfg.DataDir)
 	}
 	return nil
 }
 
-// clearPlace moves the old data and its external directories out of a script's way.
-func (s *Server) clearPlace() error {
+// moveOldData moves the old data and its external directories out of a script's way.
+func (s *Server) moveOldData() error {
 	if err := s.prepareClone(); err != nil {
 		return err
 	}
-	if err := s.mark(markClone, scriptAside); err != nil {
+	if err := s.mark(markClone, scriptOldMoved); err != nil {
 		return err
 	}
-	aside := s.cfg.DataDir + asideSuffix
+	aside := s.cfg.DataDir + beforeScriptSuffix
 	if err := os.Rename(s.cfg.DataDir, aside); err != nil {
 		return err
 	}
-	for link := range linksOutside(aside) {
+	for link := range externalTargets(aside) {
 		old := link + ".old"
 		if err := errors.Join(os.RemoveAll(old), os.Rename(link, old), relink(aside, link, old)); err != nil {
-			return errors.Join(fmt.Errorf("move %s aside: %w", link, err), s.settleScript())
+			return errors.Join(fmt.Errorf("move %s aside: %w", link, err), s.rollBackScript())
 		}
 	}
 	return syncDir(filepath.Dir(s.cfg.DataDir))
 }
 
-// linksOutside returns the external directories that a data directory links to.
-func linksOutside(dir string) map[string]bool {
+// externalTargets returns the external directories that a data directory links to.
+func externalTargets(dir string) map[string]bool {
 	all := map[string]bool{}
 	for _, to := range externalLinks(dir) {
 		all[to] = true
@@ -146,47 +146,47 @@ func linksOutside(dir string) map[string]bool {
 	return all
 }
 
-// settleScript rolls back a failed or interrupted script and restores the previous data. External directories that the
+// rollBackScript rolls back a failed or interrupted script and restores the previous data. External directories that the
 // script created are left alone, because their owner is unknown.
-func (s *Server) settleScript() error {
+func (s *Server) rollBackScript() error {
 	switch text, _ := s.marked(markClone); text {
-	case scriptAnew:
+	case scriptIntoEmpty:
 		if err := removeContent(s.cfg.DataDir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 		return errors.Join(syncDir(filepath.Dir(s.cfg.DataDir)), s.unmark(markClone))
-	case scriptAside:
-		return errors.Join(s.bringBack(), s.removeUnfinished())
+	case scriptOldMoved:
+		return errors.Join(s.restoreOldData(), s.removeUnfinished())
 	}
 	return nil
 }
 
-// settleEarlier cleans up after an agent that was killed during a clone. The first observation runs it once. It
+// cleanUpAfterCrash cleans up after an agent that was killed during a clone. The first observation runs it once. It
 // restores data that was moved away for a script, which may be the only copy if the cluster has no leader. It also
 // deletes partial copies next to intact data, because no later clone may come to do so.
-func (s *Server) settleEarlier() {
+func (s *Server) cleanUpAfterCrash() {
 	text, found := s.marked(markClone)
 	if left := s.unfinished(); !found && len(left) > 0 {
 		s.removing.Go(func() { _ = s.removeAll(left) }) // slow; the next clone retries on failure
 	}
-	if text != scriptAside || s.mustBeStopped() != nil {
+	if text != scriptOldMoved || s.mustBeStopped() != nil {
 		return
 	}
-	if err := errors.Join(s.endScripts(), s.bringBack()); err != nil {
-		s.log.Error("the data from before a script cannot be brought back", "path", s.cfg.DataDir+asideSuffix, "error", err)
+	if err := errors.Join(s.killScripts(), s.restoreOldData()); err != nil {
+		s.log.Error("the data from before a script cannot be brought back", "path", s.cfg.DataDir+beforeScriptSuffix, "error", err)
 	}
 }
 
-// bringBack restores the data that was moved away. The next clone deletes the script's partial output.
-func (s *Server) bringBack() error {
-	aside, half := s.cfg.DataDir+asideSuffix, s.cfg.DataDir+".new-"+rand.Text()[:12]
+// restoreOldData restores the data that was moved away. The next clone deletes the script's partial output.
+func (s *Server) restoreOldData() error {
+	aside, half := s.cfg.DataDir+beforeScriptSuffix, s.cfg.DataDir+".new-"+rand.Text()[:12]
 	if !exists(aside) { // it was never moved, or the new data is installed
 		return s.unmark(markClone)
 	}
 	if err := os.Rename(s.cfg.DataDir, half); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	for link := range linksOutside(aside) {
+	for link := range externalTargets(aside) {
 		at, moved := strings.CutSuffix(link, ".old")
 		if !moved && !exists(link) {
 			link, moved = at+".old", true // clearPlace was interrupted between its two steps
@@ -205,8 +205,8 @@ func (s *Server) bringBack() error {
 	return errors.Join(syncDir(filepath.Dir(s.cfg.DataDir)), s.unmark(markClone))
 }
 
-// saveLost preserves diverged WAL before a script overwrites the data.
-func (s *Server) saveLost(ctx context.Context, from postgres.Source) error {
+// preserveBeforeOverwrite preserves diverged WAL before a script overwrites the data.
+func (s *Server) preserveBeforeOverwrite(ctx context.Context, from postgres.Source) error {
 	c, err := s.controlOf(s.cfg.DataDir)
 	if err != nil || from.Host == "" {
 		return nil // there is no WAL here that anybody could read
@@ -238,12 +238,12 @@ func (s *Server) runMethod(ctx context.Context, m postgres.Method, from postgres
 	env := []string(nil)
 	connection := ""
 	if from.Host != "" {
-		pass, remove, err := s.scriptPass(s.as(replication), from.Host, from.Port)
+		pass, remove, err := s.scriptPassFile(s.credentials(replication), from.Host, from.Port)
 		if err != nil {
 			return err
 		}
 		defer remove()
-		env, connection = pass, s.scriptLogin(s.as(replication), from.Host, from.Port)
+		env, connection = pass, s.scriptConnInfo(s.credentials(replication), from.Host, from.Port)
 	}
 	if !m.Has("no_params") {
 		always = []string{"--scope=" + s.cfg.Scope, "--role=replica", "--datadir=" + s.cfg.DataDir,
@@ -252,37 +252,37 @@ func (s *Server) runMethod(ctx context.Context, m postgres.Method, from postgres
 			delete(given, name)
 		}
 	}
-	return s.runLine(ctx, m.Command(), append(arguments(given), always...), env)
+	return s.runUserCommand(ctx, m.Command(), append(arguments(given), always...), env)
 }
 
-// fills returns the environment variable that tags every process started by a script. It includes the member's name,
+// scriptTagEnv returns the environment variable that tags every process started by a script. It includes the member's name,
 // because a member in another container on this machine may have the same data directory path.
-func (s *Server) fills() string {
+func (s *Server) scriptTagEnv() string {
 	return "PGREGENT_FILLS=" + s.cfg.DataDir + " of " + s.cfg.Name + " in " + s.cfg.Scope
 }
 
-// runLine runs a user's clone or bootstrap command. None of its processes survive the call.
-func (s *Server) runLine(ctx context.Context, line string, args, env []string) error {
+// runUserCommand runs a user's clone or bootstrap command. None of its processes survive the call.
+func (s *Server) runUserCommand(ctx context.Context, line string, args, env []string) error {
 	words, err := exec.Split(line)
 	if err != nil || len(words) == 0 {
 		return fmt.Errorf("it is no command line: %w", err)
 	}
-	_, err = s.run(ctx, tool{program: words[0], args: append(words[1:], args...), dir: ".", theirs: true, heard: true,
-		env: append(env, s.fills()), idle: s.cfg.CopyIdle, fills: s.cfg.DataDir})
-	return errors.Join(err, s.endScripts())
+	_, err = s.run(ctx, tool{program: words[0], args: append(words[1:], args...), dir: ".", userProgram: true, echoOutput: true,
+		env: append(env, s.scriptTagEnv()), stallTimeout: s.cfg.CopyIdle, progressDir: s.cfg.DataDir})
+	return errors.Join(err, s.killScripts())
 }
 
-// endScripts kills the processes left by scripts: background children, or all descendants if the agent was killed. They
+// killScripts kills the processes left by scripts: background children, or all descendants if the agent was killed. They
 // would keep writing to the data directory.
-func (s *Server) endScripts() error {
-	const patience = 10 * time.Second
+func (s *Server) killScripts() error {
+	const timeout = 10 * time.Second
 	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
 		left := 0
 		files, _ := filepath.Glob("/proc/[0-9]*/environ")
 		for _, file := range files {
 			environ, _ := os.ReadFile(file) // unreadable for other users' processes
 			pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(file)))
-			if slices.Contains(strings.Split(string(environ), "\x00"), s.fills()) {
+			if slices.Contains(strings.Split(string(environ), "\x00"), s.scriptTagEnv()) {
 				left = pid
 				_ = syscall.Kill(pid, syscall.SIGKILL) // it may have exited
 			}
@@ -290,7 +290,7 @@ func (s *Server) endScripts() error {
 		if left == 0 {
 			return nil
 		}
-		if time.Since(began) > patience {
+		if time.Since(began) > timeout {
 			return fmt.Errorf("the process %d, which a script left behind, may still write into %s and cannot be ended", left, s.cfg.DataDir)
 		}
 	}

@@ -38,9 +38,9 @@ func gone(t *testing.T, file string) bool {
 func TestScriptLeavesNothing(t *testing.T) {
 	dir := t.TempDir()
 	s, left := filled(dir, 0), filepath.Join(dir, "left")
-	require.NoError(t, s.runLine(t.Context(), "sh -c 'setsid sleep 600 & echo $! >"+left+"'", nil, nil))
+	require.NoError(t, s.runUserCommand(t.Context(), "sh -c 'setsid sleep 600 & echo $! >"+left+"'", nil, nil))
 	require.True(t, gone(t, left))
-	err := s.runLine(t.Context(), "sh -c 'sleep 600 & echo $! >"+left+"; exit 3'", nil, nil)
+	err := s.runUserCommand(t.Context(), "sh -c 'sleep 600 & echo $! >"+left+"; exit 3'", nil, nil)
 	require.ErrorContains(t, err, "status 3")
 	require.True(t, gone(t, left))
 }
@@ -50,7 +50,7 @@ func TestScriptLeavesNothing(t *testing.T) {
 func TestScriptOfKilledAgent(t *testing.T) {
 	if dir := os.Getenv("SCRIPT_OF_KILLED_AGENT"); dir != "" {
 		line := "sh -c 'sleep 600 >/dev/null 2>&1 & echo $! >" + dir + "/left; kill -9 $PPID; wait'"
-		_ = filled(dir, 0).runLine(t.Context(), line, nil, nil)
+		_ = filled(dir, 0).runUserCommand(t.Context(), line, nil, nil)
 		return
 	}
 	dir := t.TempDir()
@@ -69,7 +69,7 @@ func TestScriptFilledByOthers(t *testing.T) {
 	require.NoError(t, os.Mkdir(s.cfg.DataDir, 0o700))
 	require.NoError(t, syscall.Mkfifo(fifo, 0o600))
 	ended := make(chan error, 1)
-	go func() { ended <- s.runLine(t.Context(), "sh -c 'read word <"+fifo+"'", nil, nil) }()
+	go func() { ended <- s.runUserCommand(t.Context(), "sh -c 'read word <"+fifo+"'", nil, nil) }()
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
 	for n := range 60 {
@@ -97,7 +97,7 @@ echo '[{"backup":[{"label":"1F","info":{"size":9000000000000000},"tablespace":[{
 	m := postgres.Method{Name: "pgbackrest", Section: map[string]any{"stanza": "demo"}}
 	_, err := s.fromBackRest(t.Context(), m, postgres.Source{}, filepath.Join(dir, "new"), nil)
 	require.ErrorContains(t, err, "it has begun")
-	_, _, err = s.storedBackup(t.Context(), m, nil)
+	_, _, err = s.restoreWithBackRest(t.Context(), m, nil)
 	require.ErrorContains(t, err, "it has begun")
 }
 
@@ -108,13 +108,13 @@ func TestOldDataComesBack(t *testing.T) {
 	killed := filled(dir, 0)
 	require.NoError(t, os.Mkdir(killed.cfg.DataDir, 0o700))
 	require.NoError(t, os.WriteFile(killed.data("mine"), nil, 0o600))
-	require.NoError(t, killed.clearPlace())
+	require.NoError(t, killed.moveOldData())
 	require.NoError(t, os.Mkdir(killed.cfg.DataDir, 0o700))
 	s := filled(dir, 0)
 	s.readFiles()
 	require.FileExists(t, s.data("mine"))
-	require.NoFileExists(t, s.cfg.DataDir+asideSuffix)
-	require.NoError(t, s.clearPlace())
+	require.NoFileExists(t, s.cfg.DataDir+beforeScriptSuffix)
+	require.NoError(t, s.moveOldData())
 	s.readFiles()
 	require.NoFileExists(t, s.data("mine"), "a script of this very process is at work")
 }

@@ -40,44 +40,44 @@ type Server struct {
 	peerHost string // Config.Connect
 	peerPort int
 
-	accounts accounts
-	passes   sync.Mutex // serializes writes of the WAL receiver's password file
+	accounts   accounts
+	passFileMu sync.Mutex // serializes writes of the WAL receiver's password file
 
-	look  looker   // persistent connections and cached state
-	files fileLook // reads pg_control and markers concurrently with the status query
-	known atomic.Pointer[knownFiles]
+	observer  sqlObserver  // persistent connections and cached state
+	files     fileObserver // reads pg_control and markers concurrently with the status query
+	fileCache atomic.Pointer[cachedFiles]
 
-	settled  sync.Once      // runs cleanUpAfterCrash
-	removing sync.WaitGroup // background deletions started by cleanUpAfterCrash
+	crashCleanup sync.Once      // runs cleanUpAfterCrash
+	removing     sync.WaitGroup // background deletions started by cleanUpAfterCrash
 
 	certificates certificateWatcher
 
 	serverLog serverLog
-	slots     slotMemory
+	slots     slotState
 
 	lockout     lockout
 	streamError streamError
 	streamGrace time.Duration // the constant of that name; shorter in tests
 
-	alike      atomic.Pointer[compared] // see conflictingTimeline
-	mu         sync.Mutex
-	configured *configured       // what the last Configure wrote
-	archived   archivedFiles     // progress of Archive
-	listing    atomic.Bool       // archive_status is being read
-	replicas   []string          // addresses from which replicas stream
-	weak       map[string]string // the last result of statusRow.durabilityProblems
-	barred     string            // why the agent's regular session is rejected
-	waits      int               // PID of the postmaster under which a commit was seen waiting for a standby
-	stale      bool              // the running server may not have loaded the current files
+	lastMatch       atomic.Pointer[timelineMatch] // see conflictingTimeline
+	mu              sync.Mutex
+	configured      *appliedConfig    // what the last Configure wrote
+	archived        archivedFiles     // progress of Archive
+	listing         atomic.Bool       // archive_status is being read
+	replicas        []string          // addresses from which replicas stream
+	settingProblems map[string]string // the last result of statusRow.durabilityProblems
+	sessionProblem  string            // why the agent's regular session is rejected
+	syncVerifiedPID int               // PID of the postmaster under which a commit was seen waiting for a standby
+	stale           bool              // the running server may not have loaded the current files
 
 	// Validation state of the settings. Only the serialized methods use it.
-	ledger    *ledger
+	history   *settingsHistory
 	proven    string // digest of the running configuration, under which the agent can log in
 	provenFor int    // the accounts version for which lockouts were last retried
 	// readable is the digest of the startup items that last passed a dry run.
-	readable   string
-	needsStart map[string]bool // parameters that require a restart
-	trialLimit time.Duration   // dryRunTimeout; shorter in tests
+	readable      string
+	needsStart    map[string]bool // parameters that require a restart
+	dryRunTimeout time.Duration   // dryRunTimeout; shorter in tests
 }
 
 var _ postgres.Controller = (*Server)(nil)
@@ -93,7 +93,7 @@ func Open(cfg Config) (*Server, error) {
 	if os.Geteuid() == 0 {
 		return nil, errors.New("local: PostgreSQL does not run as root: run this program as the user that owns the data directory")
 	}
-	s := &Server{cfg: cfg, log: cfg.Log, stale: true, programs: map[string]string{}, trialLimit: rehearsalLimit}
+	s := &Server{cfg: cfg, log: cfg.Log, stale: true, programs: map[string]string{}, dryRunTimeout: dryRunTimeout}
 	s.streamGrace = streamGrace
 	s.hosts, s.port, _ = splitListen(cfg.Listen) // withDefaults has validated both
 	s.peerHost, s.peerPort, _ = splitHostPort(cfg.Connect)
@@ -104,15 +104,15 @@ func Open(cfg Config) (*Server, error) {
 		return nil, fmt.Errorf("local: %w", err)
 	}
 	s.accounts.replace(cfg.accounts())
-	s.look.init()
-	s.files = fileLook{s: s, turn: make(chan struct{}, 1)}
+	s.observer.init()
+	s.files = fileObserver{s: s, sem: make(chan struct{}, 1)}
 	s.serverLog.path, s.serverLog.dataDir = cfg.ServerLog, cfg.DataDir
 	return s, nil
 }
 
 // Close closes the persistent connections and leaves the server running. It may be called more than once.
 func (s *Server) Close() error {
-	s.look.close()
+	s.observer.close()
 	return nil
 }
 

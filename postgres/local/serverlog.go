@@ -15,8 +15,8 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// serverLogLimit is the size in bytes above which the server log is rotated. One old file is kept.
-const serverLogLimit = 10 << 20
+// maxServerLogSize is the size in bytes above which the server log is rotated. One old file is kept.
+const maxServerLogSize = 10 << 20
 
 // startMark identifies the line that pgregent writes to the log before each start.
 const startMark = " pgregent: starting PostgreSQL as "
@@ -43,7 +43,7 @@ func (l *serverLog) begin(role postgres.Role) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	_ = os.MkdirAll(filepath.Dir(l.path), 0o700)
-	l.trim(serverLogLimit)
+	l.rotate(maxServerLogSize)
 	as := "a replica"
 	if role == postgres.RolePrimary {
 		as = "the primary"
@@ -56,17 +56,17 @@ func (l *serverLog) begin(role postgres.Role) {
 		_ = appendTo(l.path, line)
 	}
 	l.from = map[string]int64{l.path: size(l.path)}
-	for _, file := range l.collected() {
+	for _, file := range l.collectorFiles() {
 		l.from[file] = size(file)
 	}
 }
 
-// tend counts cancelled waits and rotates the log.
-func (l *serverLog) tend() {
+// maintain counts cancelled waits and rotates the log.
+func (l *serverLog) maintain() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.countCancelled()
-	l.trim(serverLogLimit)
+	l.rotate(maxServerLogSize)
 }
 
 // waitCancelled is the warning that PostgreSQL logs when a client cancels a commit's wait for synchronous standbys. The
@@ -85,7 +85,7 @@ func (l *serverLog) countCancelled() {
 		l.cancelled.Add(n)
 		l.counted[file] = to
 	}
-	files, counted := append([]string{l.path}, l.collected()...), map[string]int64{}
+	files, counted := append([]string{l.path}, l.collectorFiles()...), map[string]int64{}
 	for _, file := range files[:min(len(files), 2)] {
 		to, known := l.counted[file]
 		if !known {
@@ -120,12 +120,12 @@ func count(path string, from int64, text string) (n uint64, to int64) {
 	}
 }
 
-// trim rotates the log if it is larger than limit. On a full disk the old content is discarded.
-func (l *serverLog) trim(limit int64) {
+// rotate rotates the log if it is larger than limit. On a full disk the old content is discarded.
+func (l *serverLog) rotate(limit int64) {
 	if size(l.path) <= limit {
 		return
 	}
-	if err := keepCopy(l.path+".1", l.path); err != nil {
+	if err := copyFile(l.path+".1", l.path); err != nil {
 		_ = os.Remove(l.path + ".1")
 	}
 	if os.Truncate(l.path, 0) == nil {
@@ -136,7 +136,7 @@ func (l *serverLog) trim(limit int64) {
 	}
 }
 
-func keepCopy(to, from string) error {
+func copyFile(to, from string) error {
 	in, err := os.Open(from)
 	if err != nil {
 		return err
@@ -167,8 +167,8 @@ func size(path string) int64 {
 	return info.Size()
 }
 
-// collected returns the logging collector's files, from current_logfiles.
-func (l *serverLog) collected() []string {
+// collectorFiles returns the logging collector's files, from current_logfiles.
+func (l *serverLog) collectorFiles() []string {
 	b, err := readHead(filepath.Join(l.dataDir, "current_logfiles"), smallFile)
 	if err != nil {
 		return nil
@@ -187,17 +187,17 @@ func (l *serverLog) collected() []string {
 	return files
 }
 
-// ended returns the reason for the last server's exit: its last FATAL or PANIC message with the hint. It returns "" if
+// exitReason returns the reason for the last server's exit: its last FATAL or PANIC message with the hint. It returns "" if
 // the server logged none, for example when it was killed, or if a shutdown was requested.
-func (l *serverLog) ended() string {
+func (l *serverLog) exitReason() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	text, cut := l.output(l.path)
 	own := parseText(text)
-	if !handedOver(own) && !cut && len(own) > 0 {
-		return lastWords(own, false)
+	if !logRedirected(own) && !cut && len(own) > 0 {
+		return findExitReason(own, false)
 	}
-	for _, file := range l.collected() {
+	for _, file := range l.collectorFiles() {
 		text, cut := l.output(file)
 		parse := parseText
 		switch filepath.Ext(file) {
@@ -207,15 +207,15 @@ func (l *serverLog) ended() string {
 			parse = parseJSON
 		}
 		if all := parse(text); len(all) > 0 {
-			return lastWords(all, cut)
+			return findExitReason(all, cut)
 		}
 	}
-	return lastWords(own, cut)
+	return findExitReason(own, cut)
 }
 
 // output returns the tail of the last server's output in a file. cut reports whether earlier output is missing.
 func (l *serverLog) output(path string) (text string, cut bool) {
-	const most = 64 << 10
+	const maxSize = 64 << 10
 	f, err := os.Open(path)
 	if err != nil {
 		return "", false
@@ -229,9 +229,9 @@ func (l *serverLog) output(path string) (text string, cut bool) {
 	if from > end {
 		from, known = 0, false
 	}
-	b, _ := io.ReadAll(io.NewSectionReader(f, max(from, end-most), most))
+	b, _ := io.ReadAll(io.NewSectionReader(f, max(from, end-maxSize), maxSize))
 	text, cut = string(b), !known && path == l.path // the log was rotated since
-	if end-most > from {
+	if end-maxSize > from {
 		cut = true
 		_, text, _ = strings.Cut(text, "\n") // the first line may be partial
 	}

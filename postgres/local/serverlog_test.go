@@ -56,7 +56,7 @@ LOG:  terminating any other active server processes`,
 		"stopped":    {text: "LOG:  received fast shutdown request\nFATAL:  the database system is shutting down"},
 		"no library": {text: "/usr/bin/postgres: error while loading shared libraries: libicu.so.72: cannot open shared object file", want: "/usr/bin/postgres: error while loading shared libraries: libicu.so.72: cannot open shared object file"},
 	} {
-		t.Run(name, func(t *testing.T) { require.Equal(t, c.want, lastWords(parseText(c.text), c.served)) })
+		t.Run(name, func(t *testing.T) { require.Equal(t, c.want, findExitReason(parseText(c.text), c.served)) })
 	}
 }
 
@@ -109,10 +109,10 @@ func TestServerLogIsBounded(t *testing.T) {
 	r := newRig(t, "15", nil).primary()
 	path := r.cfg.ServerLog
 	require.Equal(t, filepath.Join(r.cfg.StateDir, "postgresql.log"), path)
-	r.must(appendTo(path, strings.Repeat("LOG:  filler\n", serverLogLimit/13+1)))
+	r.must(appendTo(path, strings.Repeat("LOG:  filler\n", maxServerLogSize/13+1)))
 	r.Observe(t.Context())
-	require.Less(t, size(path), int64(serverLogLimit))
-	require.Greater(t, size(path+".1"), int64(serverLogLimit), "what it held is kept")
+	require.Less(t, size(path), int64(maxServerLogSize))
+	require.Greater(t, size(path+".1"), int64(maxServerLogSize), "what it held is kept")
 	before := size(path)
 	r.sql("DO $$ BEGIN RAISE LOG 'after the change'; END $$")
 	deadline := time.Now().Add(10 * time.Second)
@@ -127,7 +127,7 @@ func TestServerLogIsBounded(t *testing.T) {
 
 // TestLongStatement: a statement of several lines is no last word.
 func TestLongStatement(t *testing.T) {
-	got := lastWords(parseText("LOG:  database system is ready to accept connections\n"+
+	got := findExitReason(parseText("LOG:  database system is ready to accept connections\n"+
 		"FATAL:  terminating connection due to idle-session timeout\nSTATEMENT:  SELECT a\n\tFROM b\n\tWHERE c\n"), true)
 	if got != "" {
 		t.Errorf("it ended for %q", got)

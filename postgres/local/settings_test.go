@@ -164,9 +164,9 @@ func TestOwnSessions(t *testing.T) {
 	if st := r.Observe(t.Context()); !st.Answered {
 		t.Errorf("a look: %v", st.Err)
 	}
-	kept := r.look.conn
+	kept := r.observer.conn
 	r.sql("SELECT pg_sleep(0.05)")
-	if st := r.Observe(t.Context()); !st.Answered || r.look.conn != kept {
+	if st := r.Observe(t.Context()); !st.Answered || r.observer.conn != kept {
 		t.Errorf("the connection was not kept: %v", st.Err)
 	}
 }
@@ -272,12 +272,12 @@ func TestFailedStart(t *testing.T) {
 }
 
 func TestLetsIn(t *testing.T) {
-	local := entrance{user: "postgres", database: "postgres"}
-	here := entrance{user: "postgres", database: "postgres", from: netip.MustParseAddr("127.0.0.1")}
-	replica := entrance{user: "repl", from: netip.MustParseAddr("10.0.0.6")}
+	local := hbaLogin{user: "postgres", database: "postgres"}
+	here := hbaLogin{user: "postgres", database: "postgres", from: netip.MustParseAddr("127.0.0.1")}
+	replica := hbaLogin{user: "repl", from: netip.MustParseAddr("10.0.0.6")}
 	for _, c := range []struct {
 		hba  string
-		who  entrance
+		who  hbaLogin
 		want bool
 	}{
 		{"", here, false},
@@ -293,7 +293,7 @@ func TestLetsIn(t *testing.T) {
 		{"host replication repl 10.0.0.5/32 md5", replica, false},
 		{"host all,replication all samenet md5", replica, true},
 	} {
-		if got := letsIn(c.hba, c.who); got != c.want {
+		if got := hbaAllows(c.hba, c.who); got != c.want {
 			t.Errorf("%q lets in %+v: %v", c.hba, c.who, got)
 		}
 	}

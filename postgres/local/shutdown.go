@@ -41,7 +41,7 @@ func (s *Server) ExpediteShutdown(ctx context.Context, plan postgres.Shutdown) [
 	e := expediter{server: s, plan: plan, reported: map[int]bool{}}
 	phase := phaseRunning
 	since := time.Now()
-	for pause(ctx, shutdownPoll) == nil {
+	for sleep(ctx, shutdownPoll) == nil {
 		current, children := e.observe()
 		if current != phase {
 			phase = current

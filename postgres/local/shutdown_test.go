@@ -19,7 +19,7 @@ import (
 // openSession opens a connection that stays open until the test ends.
 func (r *rig) openSession(params map[string]string) *pgconn.PgConn {
 	r.t.Helper()
-	conn, err := r.connect(r.t.Context(), target{host: "127.0.0.1", port: r.port, as: superuser, params: params})
+	conn, err := r.connect(r.t.Context(), target{host: "127.0.0.1", port: r.port, account: superuser, params: params})
 	r.must(err)
 	r.t.Cleanup(func() { _ = conn.Conn().Close() })
 	return conn
@@ -35,7 +35,7 @@ func (r *rig) sendOnly(conn *pgconn.PgConn, statement string) {
 // stalledStandby connects a physical replication client that reads nothing.
 func (r *rig) stalledStandby(name string) {
 	r.t.Helper()
-	conn, err := r.connect(r.t.Context(), target{host: "127.0.0.1", port: r.port, as: replication, replication: true,
+	conn, err := r.connect(r.t.Context(), target{host: "127.0.0.1", port: r.port, account: replication, replication: true,
 		params: map[string]string{"application_name": name}})
 	r.must(err)
 	r.t.Cleanup(func() { _ = conn.Conn().Close() })

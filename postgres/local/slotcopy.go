@@ -38,7 +38,7 @@ type slotChecks struct {
 func (c *slotChecks) due(v *slotView) bool { return len(c.unready(v)) > 0 }
 
 func (c *slotChecks) unready(v *slotView) (names []string) {
-	for name, slot := range v.have {
+	for name, slot := range v.existing {
 		if v.inRecovery && v.Wanted[name].Logical() && slot.Type == "logical" && !slot.Synced && !slot.Temporary &&
 			!c.ready[name] && v.Leader.Host != "" {
 			names = append(names, name)
@@ -48,8 +48,8 @@ func (c *slotChecks) unready(v *slotView) (names []string) {
 	return names
 }
 
-// answered updates readiness from the leader's slots and returns the slots that became ready.
-func (c *slotChecks) answered(v *slotView, names []string, leader map[string]*leaderSlot) (ready []string) {
+// update updates readiness from the leader's slots and returns the slots that became ready.
+func (c *slotChecks) update(v *slotView, names []string, leader map[string]*leaderSlot) (ready []string) {
 	through := leader[v.Through]
 	if through == nil || through.CatalogXmin == 0 {
 		c.why = fmt.Sprintf("the slot %s on the leader holds no catalog rows back: hot_standby_feedback has to be on here, and on every member in between", v.Through)
@@ -65,7 +65,7 @@ func (c *slotChecks) answered(v *slotView, names []string, leader map[string]*le
 			c.needs[name] = there.CatalogXmin
 		}
 		need, ok := c.needs[name]
-		if ok && !precedes(through.CatalogXmin, need) && !precedes(v.have[name].CatalogXmin, through.CatalogXmin) {
+		if ok && !precedes(through.CatalogXmin, need) && !precedes(v.existing[name].CatalogXmin, through.CatalogXmin) {
 			c.ready[name] = true
 			delete(c.needs, name)
 			ready = append(ready, name)
@@ -90,12 +90,12 @@ func (s *Server) unready(name string) string {
 	return "the leader was not asked about it yet"
 }
 
-// askForSlots queries the leader about missing slots and about copies that are not ready. It returns the slots for
+// checkLeaderSlots queries the leader about missing slots and about copies that are not ready. It returns the slots for
 // CopySlots, omitting those that the leader lacks or that PostgreSQL synchronizes itself.
-func (s *Server) askForSlots(ctx context.Context, v *slotView, missing []string) ([]string, error) {
+func (s *Server) checkLeaderSlots(ctx context.Context, v *slotView, missing []string) ([]string, error) {
 	s.mu.Lock()
 	for name := range s.slots.checks.ready {
-		if v.have[name] == nil || slices.Contains(missing, name) {
+		if v.existing[name] == nil || slices.Contains(missing, name) {
 			delete(s.slots.checks.ready, name)
 		}
 	}
@@ -113,7 +113,7 @@ func (s *Server) askForSlots(ctx context.Context, v *slotView, missing []string)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, name := range s.slots.checks.answered(v, unready, leader) {
+	for _, name := range s.slots.checks.update(v, unready, leader) {
 		s.log.InfoContext(ctx, "a logical slot can be used after a failover", "slot", name)
 	}
 	missing = slices.DeleteFunc(missing, func(name string) bool {
@@ -143,7 +143,7 @@ func (s *Server) hasWAL(from wal.LSN) bool {
 // leaderSlots queries the leader's slots. Reading their state files requires a superuser or the rewind user.
 func (s *Server) leaderSlots(ctx context.Context, from postgres.Source, files bool,
 	names []string) (map[string]*leaderSlot, error) {
-	conn, err := s.connect(ctx, target{host: from.Host, port: from.Port, as: rewind, params: untilDeadline(ctx)})
+	conn, err := s.connect(ctx, target{host: from.Host, port: from.Port, account: rewind, params: untilDeadline(ctx)})
 	if err != nil {
 		return nil, err
 	}
@@ -162,7 +162,7 @@ func (s *Server) leaderSlots(ctx context.Context, from postgres.Source, files bo
 		AND slot_name IN (SELECT json_array_elements_text($1::json))`, string(list))
 	var denied *pgconn.PgError
 	if files && errors.As(err, &denied) && denied.Code == "42501" {
-		return nil, fmt.Errorf("%w: GRANT EXECUTE ON FUNCTION pg_read_binary_file(text) TO %s there, and logical slots can be copied", err, quoteIdent(s.as(rewind).Username))
+		return nil, fmt.Errorf("%w: GRANT EXECUTE ON FUNCTION pg_read_binary_file(text) TO %s there, and logical slots can be copied", err, quoteIdent(s.credentials(rewind).Username))
 	}
 	if err != nil {
 		return nil, err
@@ -207,7 +207,7 @@ func (s *Server) CopySlots(ctx context.Context, w postgres.SlotWishes, names []s
 		if !isSlotName(name) || differs(w.Wanted[name], &slot.slotRow) != "" || !s.hasWAL(slot.RestartLSN) {
 			continue
 		}
-		state, err := asCopy(slot.State)
+		state, err := clearSyncedFlag(slot.State)
 		if err == nil {
 			err = s.putSlot(name, state)
 		}
@@ -258,9 +258,9 @@ const (
 	slotSyncedEnd = 200
 )
 
-// asCopy clears the synced flag in a slot's state file. A leader that used to be a replica still has it set, and a
+// clearSyncedFlag clears the synced flag in a slot's state file. A leader that used to be a replica still has it set, and a
 // synced slot can be neither advanced nor dropped on a replica.
-func asCopy(state []byte) ([]byte, error) {
+func clearSyncedFlag(state []byte) ([]byte, error) {
 	if len(state) < slotVersion+4 {
 		return nil, errors.New("the leader's file is no slot")
 	}
@@ -281,7 +281,7 @@ func asCopy(state []byte) ([]byte, error) {
 // that.
 func (s *Server) markFailover(ctx context.Context, database, name string) error {
 	host, port := s.localAddress(s.cfg.UseUnixSocketRepl)
-	conn, err := s.connect(ctx, target{host: host, port: port, as: superuser,
+	conn, err := s.connect(ctx, target{host: host, port: port, account: superuser,
 		params: map[string]string{"replication": "database"}, database: database})
 	if err != nil {
 		return err

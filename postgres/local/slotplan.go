@@ -25,49 +25,49 @@ type slotRow struct {
 type slotAction int
 
 const (
-	slotStays slotAction = iota
-	slotDropped
-	slotMade
-	slotMadeAnew
-	slotAdvanced
-	slotCopied   // on a replica: copy it from the leader, or remove it, while the server is stopped
+	slotKeep slotAction = iota
+	slotDrop
+	slotCreate
+	slotRecreate
+	slotAdvance
+	slotCopy     // on a replica: copy it from the leader, or remove it, while the server is stopped
 	slotFailover // enable its failover property
 )
 
 // slotStep is the planned action for one slot.
 type slotStep struct {
-	name string
-	do   slotAction
-	why  string // the reason for a destructive action
-	err  error  // why the desired state cannot be reached
+	name   string
+	action slotAction
+	why    string // the reason for a destructive action
+	err    error  // why the desired state cannot be reached
 }
 
 // slotView holds the inputs for planning slot actions.
 type slotView struct {
 	postgres.SlotWishes
-	have       map[string]*slotRow
+	existing   map[string]*slotRow
 	inRecovery bool
 	major      int
-	made       map[string]bool                 // slots that pgregent created or adopted, and drops when no longer desired
+	owned      map[string]bool                 // slots that pgregent created or adopted, and drops when no longer desired
 	unused     func(name string) time.Duration // how long a slot has been unused
 }
 
 // adopt takes ownership of desired failover slots. PostgreSQL 17 and later create them on a replica automatically, and
 // they would otherwise count as unmanaged after a failover. It also forgets slots that have disappeared. It reports
 // whether anything changed.
-func (v *slotView) adopt() (news bool) {
-	for name := range v.made {
-		if _, wanted := v.Wanted[name]; !wanted && v.have[name] == nil {
-			delete(v.made, name)
-			news = true
+func (v *slotView) adopt() (changed bool) {
+	for name := range v.owned {
+		if _, wanted := v.Wanted[name]; !wanted && v.existing[name] == nil {
+			delete(v.owned, name)
+			changed = true
 		}
 	}
-	for name, wish := range v.Wanted {
-		if slot := v.have[name]; slot != nil && slot.Failover && wish.Logical() && !v.made[name] {
-			v.made[name], news = true, true
+	for name, desired := range v.Wanted {
+		if slot := v.existing[name]; slot != nil && slot.Failover && desired.Logical() && !v.owned[name] {
+			v.owned[name], changed = true, true
 		}
 	}
-	return news
+	return changed
 }
 
 // synced reports whether PostgreSQL itself synchronizes failover slots on this server.
@@ -76,33 +76,33 @@ func (v *slotView) synced() bool { return v.inRecovery && v.Direct && v.major >=
 // steps returns the planned actions, sorted by name, with logical slots last. Creating a logical slot can wait hours
 // for open transactions, and standbys must not wait for that.
 func (v *slotView) steps() []slotStep {
-	names := slices.AppendSeq(slices.Collect(maps.Keys(v.Wanted)), maps.Keys(v.have))
+	names := slices.AppendSeq(slices.Collect(maps.Keys(v.Wanted)), maps.Keys(v.existing))
 	slices.Sort(names)
 	var steps []slotStep
 	for _, name := range slices.Compact(names) {
 		step := slotStep{name: name}
-		wish, wanted := v.Wanted[name]
-		switch slot := v.have[name]; {
+		desired, wanted := v.Wanted[name]
+		switch slot := v.existing[name]; {
 		case !wanted:
-			step.do, step.why = v.unwanted(slot)
+			step.action, step.why = v.unwanted(slot)
 		case !isSlotName(name):
 			step.err = errors.New("the name has other characters than a-z, 0-9 and _, or is longer than 63")
-		case slot == nil && !wish.Logical() || slot == nil && !v.inRecovery:
-			step.do = slotMade
-		case slot == nil && wish.At != 0: // otherwise the leader has not created it yet
-			step.do = slotCopied
+		case slot == nil && !desired.Logical() || slot == nil && !v.inRecovery:
+			step.action = slotCreate
+		case slot == nil && desired.At != 0: // otherwise the leader has not created it yet
+			step.action = slotCopy
 		case slot == nil:
-		case differs(wish, slot) != "":
-			step.do, step.why, step.err = v.mismatched(slot, differs(wish, slot))
+		case differs(desired, slot) != "":
+			step.action, step.why, step.err = v.mismatched(slot, differs(desired, slot))
 		case slot.Active || slot.Temporary: // a temporary slot is about to be synchronized
 		case slot.WALStatus == "lost" && !v.Keep:
-			step.do, step.why = slotMadeAnew, "its WAL is gone"
-		case wish.Logical():
-			step.do, step.why = v.logical(wish, slot)
+			step.action, step.why = slotRecreate, "its WAL is gone"
+		case desired.Logical():
+			step.action, step.why = v.logical(desired, slot)
 		default:
-			step.do, step.why = v.physical(wish, slot)
+			step.action, step.why = v.physical(desired, slot)
 		}
-		if step.do != slotStays || step.err != nil {
+		if step.action != slotKeep || step.err != nil {
 			steps = append(steps, step)
 		}
 	}
@@ -129,30 +129,30 @@ func differs(w postgres.SlotWish, slot *slotRow) string {
 
 func (v *slotView) mismatched(slot *slotRow, why string) (slotAction, string, error) {
 	if slot.Active || slot.Temporary || v.Keep {
-		return slotStays, "", errors.New("there is a slot of this name already: " + why)
+		return slotKeep, "", errors.New("there is a slot of this name already: " + why)
 	}
-	return slotMadeAnew, why, nil
+	return slotRecreate, why, nil
 }
 
 // unwanted chooses the action for a slot that is not desired.
 func (v *slotView) unwanted(slot *slotRow) (slotAction, string) {
 	switch {
 	case v.Keep || slot.Active || slot.Temporary || slices.ContainsFunc(v.Ignored, slot.matches):
-	case slot.Failover && (v.inRecovery || !v.made[slot.Name]):
+	case slot.Failover && (v.inRecovery || !v.owned[slot.Name]):
 		switch {
 		case v.inRecovery && slot.Synced && v.Outside: // PostgreSQL neither drops a synced slot here nor allows dropping it
-			return slotCopied, ""
+			return slotCopy, ""
 		case v.inRecovery && !slot.Synced && v.Settled:
-			return slotDropped, "it is from when this server was the primary: it holds WAL back, and keeps PostgreSQL from syncing the leader's"
+			return slotDrop, "it is from when this server was the primary: it holds WAL back, and keeps PostgreSQL from syncing the leader's"
 		}
-	case v.made[slot.Name]:
-		return slotDropped, "nobody asks for it any more"
+	case v.owned[slot.Name]:
+		return slotDrop, "nobody asks for it any more"
 	case v.inRecovery:
-		return slotDropped, "neither slots nor ignore_slots in the dynamic configuration names it, and on a replica it only holds WAL back"
+		return slotDrop, "neither slots nor ignore_slots in the dynamic configuration names it, and on a replica it only holds WAL back"
 	case v.unused(slot.Name) >= v.Unasked:
-		return slotDropped, fmt.Sprintf("neither slots nor ignore_slots in the dynamic configuration names it, and nobody has used it for %v", v.Unasked)
+		return slotDrop, fmt.Sprintf("neither slots nor ignore_slots in the dynamic configuration names it, and nobody has used it for %v", v.Unasked)
 	}
-	return slotStays, ""
+	return slotKeep, ""
 }
 
 // matches reports whether the slot matches an entry of ignore_slots.
@@ -166,13 +166,13 @@ func (v *slotView) physical(w postgres.SlotWish, slot *slotRow) (slotAction, str
 	mayDrop := v.Settled && !v.Keep
 	switch {
 	case slot.RestartLSN == 0:
-		return slotMadeAnew, "it holds no WAL back"
+		return slotRecreate, "it holds no WAL back"
 	case slot.HasXmin && !w.Used && mayDrop:
-		return slotMadeAnew, "it holds back dead rows for a standby that streams from somewhere else"
+		return slotRecreate, "it holds back dead rows for a standby that streams from somewhere else"
 	case !w.Used && w.At > slot.RestartLSN: // Also with an xmin that cannot be removed yet, or it retains all WAL.
-		return slotAdvanced, ""
+		return slotAdvance, ""
 	}
-	return slotStays, ""
+	return slotKeep, ""
 }
 
 // logical chooses the action that keeps a logical slot at its consumer's position.
@@ -182,11 +182,11 @@ func (v *slotView) logical(w postgres.SlotWish, slot *slotRow) (slotAction, stri
 		return slotFailover, ""
 	case !v.inRecovery || slot.Synced:
 	case v.synced() && slot.Failover && v.Leader.Host != "" && !v.Keep:
-		return slotDropped, "PostgreSQL makes it anew, and keeps it as the leader has it"
+		return slotDrop, "PostgreSQL makes it anew, and keeps it as the leader has it"
 	case w.At > slot.Confirmed:
-		return slotAdvanced, ""
+		return slotAdvance, ""
 	}
-	return slotStays, ""
+	return slotKeep, ""
 }
 
 // isSlotName reports whether name is a valid replication slot name.

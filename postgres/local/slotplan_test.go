@@ -15,20 +15,20 @@ func TestAbandonedSlotWithXmin(t *testing.T) {
 		keep, settled bool
 		want          slotAction
 	}{
-		"normal operation":    {settled: true, want: slotMadeAnew},
-		"DCS outage or pause": {settled: true, keep: true, want: slotAdvanced},
-		"no leader":           {want: slotAdvanced},
+		"normal operation":    {settled: true, want: slotRecreate},
+		"DCS outage or pause": {settled: true, keep: true, want: slotAdvance},
+		"no leader":           {want: slotAdvance},
 	} {
 		t.Run(name, func(t *testing.T) {
 			v := slotView{
 				SlotWishes: postgres.SlotWishes{Keep: c.keep, Settled: c.settled,
 					Wanted: map[string]postgres.SlotWish{"b": {At: 200}}},
-				have: map[string]*slotRow{
+				existing: map[string]*slotRow{
 					"b": {Slot: postgres.Slot{Name: "b", Type: "physical", RestartLSN: 100, HasXmin: true}}},
 			}
 			steps := v.steps()
 			require.Len(t, steps, 1)
-			require.Equal(t, c.want, steps[0].do)
+			require.Equal(t, c.want, steps[0].action)
 		})
 	}
 }

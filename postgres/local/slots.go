@@ -23,15 +23,15 @@ import (
 // slotsFile is the file in StateDir that lists the slots created by SyncSlots.
 const slotsFile = "slots.json"
 
-// slotMemory holds the state of SyncSlots between calls.
-type slotMemory struct {
-	unused map[string]slotRest // slots that are not desired
+// slotState holds the state of SyncSlots between calls.
+type slotState struct {
+	unused map[string]slotIdleState // slots that are not desired
 	checks slotChecks
 }
 
-// slotRest records since when a slot has been inactive at the same position. The position matters because a consumer
+// slotIdleState records since when a slot has been inactive at the same position. The position matters because a consumer
 // may poll the slot with SQL.
-type slotRest struct {
+type slotIdleState struct {
 	since         time.Duration
 	at, confirmed wal.LSN
 }
@@ -55,33 +55,33 @@ func (s *Server) SyncSlots(ctx context.Context, w postgres.SlotWishes) (missing 
 	if err != nil {
 		return nil, err
 	}
-	steps, before := v.steps(), maps.Clone(v.made)
+	steps, before := v.steps(), maps.Clone(v.owned)
 	v.adopt()
 	for _, step := range steps {
-		if step.do == slotMade {
-			v.made[step.name] = true
+		if step.action == slotCreate {
+			v.owned[step.name] = true
 		}
 	}
-	if err := s.saveMade(before, v.made); err != nil { // record them first, so that a crash cannot orphan a slot
+	if err := s.saveOwnedSlots(before, v.owned); err != nil { // record them first, so that a crash cannot orphan a slot
 		return nil, err
 	}
-	before = maps.Clone(v.made)
+	before = maps.Clone(v.owned)
 	var errs []error
 	for _, step := range steps {
-		err := cmp.Or(step.err, s.doSlot(ctx, conn, v, step))
+		err := cmp.Or(step.err, s.applySlotStep(ctx, conn, v, step))
 		switch {
-		case walIsGone(err) && step.do == slotAdvanced && v.Wanted[step.name].Logical():
+		case walIsGone(err) && step.action == slotAdvance && v.Wanted[step.name].Logical():
 			s.log.WarnContext(ctx, "a logical slot cannot be advanced and is copied anew", "slot", step.name, "error",
 				err)
 			missing = append(missing, step.name)
 		case err != nil:
 			errs = append(errs, fmt.Errorf("%s: %w", step.name, err))
-		case step.do == slotCopied:
+		case step.action == slotCopy:
 			missing = append(missing, step.name)
 		}
 	}
-	errs = append(errs, s.saveMade(before, v.made))
-	missing, err = s.askForSlots(ctx, v, missing)
+	errs = append(errs, s.saveOwnedSlots(before, v.owned))
+	missing, err = s.checkLeaderSlots(ctx, v, missing)
 	return missing, errors.Join(append(errs, err)...)
 }
 
@@ -106,11 +106,11 @@ func walIsGone(err error) bool {
 func (s *Server) advanceSlots(ctx context.Context, w postgres.SlotWishes) (done bool) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second) // this blocks the next observation
 	defer cancel()
-	if s.look.take(ctx) != nil {
+	if s.observer.acquire(ctx) != nil {
 		return false
 	}
-	defer func() { <-s.look.turn }()
-	conn := s.look.conn
+	defer func() { <-s.observer.sem }()
+	conn := s.observer.conn
 	if conn == nil || conn.IsClosed() {
 		return false
 	}
@@ -120,12 +120,12 @@ func (s *Server) advanceSlots(ctx context.Context, w postgres.SlotWishes) (done 
 	}
 	steps := v.steps()
 	if slices.ContainsFunc(steps, func(step slotStep) bool {
-		return step.err != nil || step.do != slotAdvanced || v.Wanted[step.name].Logical()
+		return step.err != nil || step.action != slotAdvance || v.Wanted[step.name].Logical()
 	}) {
 		return false
 	}
 	for _, step := range steps {
-		if s.doSlot(ctx, conn, v, step) != nil {
+		if s.applySlotStep(ctx, conn, v, step) != nil {
 			return false
 		}
 	}
@@ -148,12 +148,12 @@ func (s *Server) viewSlots(ctx context.Context, conn *pgconn.PgConn, w postgres.
 	if err := json.Unmarshal([]byte(text), &answer); err != nil {
 		return nil, fmt.Errorf("the list of slots is not understood: %w", err)
 	}
-	v := &slotView{SlotWishes: w, have: map[string]*slotRow{}, inRecovery: answer.Recovery, major: s.version}
-	now, unused := s.cfg.Now(), map[string]slotRest{}
+	v := &slotView{SlotWishes: w, existing: map[string]*slotRow{}, inRecovery: answer.Recovery, major: s.version}
+	now, unused := s.cfg.Now(), map[string]slotIdleState{}
 	for _, slot := range answer.Slots {
-		v.have[slot.Name] = slot
+		v.existing[slot.Name] = slot
 		if _, wanted := w.Wanted[slot.Name]; !wanted && !slot.Active {
-			rest := slotRest{since: now, at: slot.RestartLSN, confirmed: slot.Confirmed}
+			rest := slotIdleState{since: now, at: slot.RestartLSN, confirmed: slot.Confirmed}
 			if last, ok := s.slots.unused[slot.Name]; ok && last.at == rest.at && last.confirmed == rest.confirmed {
 				rest.since = last.since
 			}
@@ -162,46 +162,46 @@ func (s *Server) viewSlots(ctx context.Context, conn *pgconn.PgConn, w postgres.
 	}
 	s.slots.unused = unused
 	v.unused = func(name string) time.Duration { return now - unused[name].since }
-	v.made, err = s.madeSlots()
+	v.owned, err = s.loadOwnedSlots()
 	return v, err
 }
 
-// doSlot executes one step and logs dropped slots.
-func (s *Server) doSlot(ctx context.Context, conn *pgconn.PgConn, v *slotView, step slotStep) (err error) {
-	wish := v.Wanted[step.name]
-	switch step.do {
-	case slotStays, slotCopied:
+// applySlotStep executes one step and logs dropped slots.
+func (s *Server) applySlotStep(ctx context.Context, conn *pgconn.PgConn, v *slotView, step slotStep) (err error) {
+	desired := v.Wanted[step.name]
+	switch step.action {
+	case slotKeep, slotCopy:
 		return nil
-	case slotDropped, slotMadeAnew:
+	case slotDrop, slotRecreate:
 		gone, err := dropSlot(ctx, conn, step.name)
 		if err != nil || !gone {
 			return err // it became active again
 		}
 		level := slog.LevelInfo
-		if !v.inRecovery && wish.Logical() && v.have[step.name].WALStatus == "lost" {
+		if !v.inRecovery && desired.Logical() && v.existing[step.name].WALStatus == "lost" {
 			level = slog.LevelWarn
 			step.why += ": PostgreSQL lets its consumer go on behind the gap, which has to be synchronised anew"
 		}
-		s.log.Log(ctx, level, "dropped a replication slot", "slot", step.name, "type", v.have[step.name].Type, "why",
+		s.log.Log(ctx, level, "dropped a replication slot", "slot", step.name, "type", v.existing[step.name].Type, "why",
 			step.why)
-		if step.do == slotDropped || wish.Logical() && v.inRecovery { // a logical slot is copied next
-			delete(v.made, step.name)
+		if step.action == slotDrop || desired.Logical() && v.inRecovery { // a logical slot is copied next
+			delete(v.owned, step.name)
 			return nil
 		}
-	case slotMade, slotAdvanced, slotFailover:
+	case slotCreate, slotAdvance, slotFailover:
 	}
 	switch {
-	case step.do == slotFailover:
-		return s.markFailover(ctx, wish.Database, step.name)
-	case wish.Logical():
-		return s.doLogical(ctx, v, step)
-	case step.do == slotAdvanced:
-		_, err = queryText(ctx, conn, advanceSQL, step.name, wish.At.String(), v.have[step.name].RestartLSN.String())
+	case step.action == slotFailover:
+		return s.markFailover(ctx, desired.Database, step.name)
+	case desired.Logical():
+		return s.applyLogicalStep(ctx, v, step)
+	case step.action == slotAdvance:
+		_, err = queryText(ctx, conn, advanceSQL, step.name, desired.At.String(), v.existing[step.name].RestartLSN.String())
 		return err
 	}
 	from, err := queryText(ctx, conn, "SELECT lsn FROM pg_create_physical_replication_slot($1, true)", step.name)
-	if err == nil && !wish.Used && wish.At != 0 { // a new slot starts at the last checkpoint
-		_, err = queryText(ctx, conn, advanceSQL, step.name, wish.At.String(), from)
+	if err == nil && !desired.Used && desired.At != 0 { // a new slot starts at the last checkpoint
+		_, err = queryText(ctx, conn, advanceSQL, step.name, desired.At.String(), from)
 	}
 	return err
 }
@@ -211,17 +211,17 @@ const advanceSQL = `SELECT end_lsn FROM (SELECT LEAST($2::pg_lsn,
 	CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END) AS l OFFSET 0) t,
 	pg_replication_slot_advance($1, l) WHERE l > $3::pg_lsn`
 
-// doLogical creates or advances a logical slot, which requires a connection to its database.
-func (s *Server) doLogical(ctx context.Context, v *slotView, step slotStep) error {
-	wish := v.Wanted[step.name]
-	conn, err := s.connectAsClients(ctx, wish.Database, untilDeadline(ctx))
+// applyLogicalStep creates or advances a logical slot, which requires a connection to its database.
+func (s *Server) applyLogicalStep(ctx context.Context, v *slotView, step slotStep) error {
+	desired := v.Wanted[step.name]
+	conn, err := s.connectRegular(ctx, desired.Database, untilDeadline(ctx))
 	if err != nil {
 		return err
 	}
 	defer closeConn(conn)
-	if step.do == slotAdvanced {
-		at := v.have[step.name].Confirmed
-		for _, next := range strides(at, wish.At) {
+	if step.action == slotAdvance {
+		at := v.existing[step.name].Confirmed
+		for _, next := range advanceSteps(at, desired.At) {
 			if _, err := queryText(ctx, conn, advanceSQL, step.name, next.String(), at.String()); err != nil {
 				return err
 			}
@@ -234,13 +234,13 @@ func (s *Server) doLogical(ctx context.Context, v *slotView, step slotStep) erro
 		failover = ", failover => true"
 	}
 	_, err = queryText(ctx, conn, "SELECT pg_create_logical_replication_slot($1, $2"+failover+")", step.name,
-		wish.Plugin)
+		desired.Plugin)
 	return err
 }
 
-// strides splits the advance of a logical slot into steps. PostgreSQL reads all WAL in between, and a single step that
+// advanceSteps splits the advance of a logical slot into steps. PostgreSQL reads all WAL in between, and a single step that
 // always exceeds the timeout would never make progress.
-func strides(from, to wal.LSN) (all []wal.LSN) {
+func advanceSteps(from, to wal.LSN) (all []wal.LSN) {
 	const stride = 1 << 30
 	for ; to-from > stride; from += stride {
 		all = append(all, from+stride)
@@ -257,7 +257,7 @@ func dropSlot(ctx context.Context, conn *pgconn.PgConn, name string) (gone bool,
 	return err == nil && left == "", err
 }
 
-func (s *Server) madeSlots() (map[string]bool, error) {
+func (s *Server) loadOwnedSlots() (map[string]bool, error) {
 	made := map[string]bool{}
 	data, err := os.ReadFile(filepath.Join(s.cfg.StateDir, slotsFile))
 	if errors.Is(err, os.ErrNotExist) {
@@ -277,7 +277,7 @@ func (s *Server) madeSlots() (map[string]bool, error) {
 	return made, nil
 }
 
-func (s *Server) saveMade(before, made map[string]bool) error {
+func (s *Server) saveOwnedSlots(before, made map[string]bool) error {
 	if maps.Equal(before, made) {
 		return nil
 	}
@@ -285,5 +285,5 @@ func (s *Server) saveMade(before, made map[string]bool) error {
 	if err != nil {
 		return err
 	}
-	return s.keep(slotsFile, append(data, '\n'))
+	return s.writeStateFile(slotsFile, append(data, '\n'))
 }

@@ -24,7 +24,7 @@ func TestSlotsInOrder(t *testing.T) {
 	}
 	r.sql("SELECT pg_switch_wal()")
 	wrong, right := "wrong", r.cfg.Superuser.Password
-	r.accounts.list[superuser].now.Password = wrong
+	r.accounts.list[superuser].current.Password = wrong
 	r.must(r.slotsAt(want))
 	newer := r.Observe(t.Context()).Current
 	r.must(r.slotsAt(map[string]wal.LSN{"b": newer, "c": 0}))
@@ -36,13 +36,13 @@ func TestSlotsInOrder(t *testing.T) {
 	if err := r.slotsAt(map[string]wal.LSN{"b": 0}); err == nil {
 		t.Error("c is to go, and nobody logged in")
 	}
-	r.accounts.list[superuser].now.Password = right
+	r.accounts.list[superuser].current.Password = right
 	r.sql("SELECT pg_drop_replication_slot('c')")
-	r.accounts.list[superuser].now.Password = wrong
+	r.accounts.list[superuser].current.Password = wrong
 	if err := r.slotsAt(want); err == nil {
 		t.Error("c is missing, and nobody logged in")
 	}
-	r.accounts.list[superuser].now.Password = right
+	r.accounts.list[superuser].current.Password = right
 	r.must(r.slotsAt(want))
 	if st := r.Observe(t.Context()); len(st.Slots) != 2 {
 		t.Errorf("slots %+v, want b and c again", st.Slots)
@@ -82,9 +82,9 @@ func TestSlotReadNowAndThen(t *testing.T) {
 // TestStrides: a consumer that was away for a night is far ahead when it is back.
 func TestStrides(t *testing.T) {
 	const gb = 1 << 30
-	require.Equal(t, []wal.LSN{7}, strides(5, 7))
-	require.Equal(t, []wal.LSN{5 + gb, 5 + 2*gb, 6 + 2*gb}, strides(5, 6+2*gb))
-	require.Equal(t, []wal.LSN{5 + gb}, strides(5, 5+gb))
+	require.Equal(t, []wal.LSN{7}, advanceSteps(5, 7))
+	require.Equal(t, []wal.LSN{5 + gb, 5 + 2*gb, 6 + 2*gb}, advanceSteps(5, 6+2*gb))
+	require.Equal(t, []wal.LSN{5 + gb}, advanceSteps(5, 5+gb))
 }
 
 // TestLostSlot: PostgreSQL lets a consumer go on with a slot that was made anew, behind the gap, and says nothing.

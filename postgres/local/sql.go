@@ -23,16 +23,16 @@ import (
 // backend for each in turn, even for those that have given up. A client that gives up early rejoins the end of the
 // queue, and if all do, none gets through. The login timeout is therefore long.
 const (
-	dialTimeout   = 3 * time.Second  // for the network connection
-	answerTimeout = 20 * time.Second // for the login
-	queueTimeout  = time.Second      // for the local TCP port, before the Unix socket is tried
+	dialTimeout    = 3 * time.Second  // for the network connection
+	connectTimeout = 20 * time.Second // for the login
+	queueTimeout   = time.Second      // for the local TCP port, before the Unix socket is tried
 )
 
 // target identifies a server and the account to connect with.
 type target struct {
 	host        string // a Unix socket directory if it starts with a slash
 	port        int
-	as          who
+	account     accountKind
 	params      map[string]string // session settings
 	replication bool
 	database    string // empty: Config.Database
@@ -40,34 +40,34 @@ type target struct {
 
 // connect opens a connection. If the current password is rejected, it tries the previous one; see account.
 func (s *Server) connect(ctx context.Context, t target) (*pgconn.PgConn, error) {
-	a := s.accounts.get(t.as)
-	conn, err := s.connectAs(ctx, t, a.now)
+	a := s.accounts.get(t.account)
+	conn, err := s.connectAs(ctx, t, a.current)
 	if err == nil {
-		s.accounts.note(t, a.now, denial{})
+		s.accounts.recordLogin(t, a.current, rejection{})
 	}
-	if !wrongPassword(err) {
+	if !isWrongPassword(err) {
 		return conn, err
 	}
-	if a.former != (Credentials{}) {
-		if conn, err := s.connectAs(ctx, t, a.former); err == nil {
-			s.accounts.note(t, a.now, denial{former: true})
+	if a.previous != (Credentials{}) {
+		if conn, err := s.connectAs(ctx, t, a.previous); err == nil {
+			s.accounts.recordLogin(t, a.current, rejection{previousWorks: true})
 			return conn, nil
 		}
 	}
-	s.accounts.note(t, a.now, denial{by: "?"})
+	s.accounts.recordLogin(t, a.current, rejection{address: "?"})
 	return nil, err
 }
 
 // connectAs opens a connection with the given credentials. The password is passed in memory. Of libpq's environment,
 // only the default socket directory applies.
 func (s *Server) connectAs(ctx context.Context, t target, a Credentials) (*pgconn.PgConn, error) {
-	info := append(s.login(a, t.host, t.port, "/dev/null"), keyword{"target_session_attrs", "any"})
+	info := append(s.connInfo(a, t.host, t.port, "/dev/null"), keyword{"target_session_attrs", "any"})
 	cfg, err := pgconn.ParseConfig(info.String())
 	if err != nil {
 		return nil, fmt.Errorf("connection settings of %s: %w", a, err)
 	}
 	cfg.Password, cfg.Database = a.Password, cmp.Or(t.database, cfg.Database)
-	cfg.ConnectTimeout = answerTimeout
+	cfg.ConnectTimeout = connectTimeout
 	cfg.DialFunc = (&net.Dialer{Timeout: dialTimeout}).DialContext
 	cfg.RuntimeParams = map[string]string{"application_name": "pgregent", "client_encoding": "UTF8"}
 	if t.replication {
@@ -78,22 +78,22 @@ func (s *Server) connectAs(ctx context.Context, t target, a Credentials) (*pgcon
 	}
 	maps.Copy(cfg.RuntimeParams, t.params)
 	if more := strings.Count(t.host, ","); more > 0 {
-		cfg.ValidateConnect = takesWrites
+		cfg.ValidateConnect = requirePrimary
 		if until, ok := ctx.Deadline(); ok { // an unreachable host must leave time for the others
-			cfg.ConnectTimeout = min(answerTimeout, time.Until(until)/time.Duration(more+1))
+			cfg.ConnectTimeout = min(connectTimeout, time.Until(until)/time.Duration(more+1))
 		}
 	}
 	if cfg.TLSConfig != nil && len(cfg.Fallbacks) > 0 {
-		again := secondTry{dial: cfg.DialFunc, parked: map[string]net.Conn{}}
-		defer again.end()
+		again := reusingDialer{dial: cfg.DialFunc, parked: map[string]net.Conn{}}
+		defer again.closeParked()
 		cfg.DialFunc = again.connect
 	}
 	return pgconn.ConnectConfig(ctx, cfg)
 }
 
-// takesWrites rejects a replica when choosing among several hosts. PostgreSQL 14 and later report in_hot_standby at
+// requirePrimary rejects a replica when choosing among several hosts. PostgreSQL 14 and later report in_hot_standby at
 // session start.
-func takesWrites(_ context.Context, conn *pgconn.PgConn) error {
+func requirePrimary(_ context.Context, conn *pgconn.PgConn) error {
 	if conn.ParameterStatus("in_hot_standby") == "on" {
 		return errors.New("it is a replica")
 	}
@@ -136,10 +136,10 @@ var errWrongServer = errors.New("another server answers at this server's address
 // errStopping reports that the server is shutting down and rejects connections.
 var errStopping = errors.New("the server is shutting down")
 
-// pastTheQueue connects to the local server, falling back to its Unix socket if TCP is slow. The postmaster accepts
+// connectWithSocketFallback connects to the local server, falling back to its Unix socket if TCP is slow. The postmaster accepts
 // from each listen socket in turn, so a TCP backlog does not block the agent. If the socket fails too, for example
 // because pg_hba.conf lacks a line for it, TCP is tried again.
-func (s *Server) pastTheQueue(ctx context.Context, t target) (*pgconn.PgConn, error) {
+func (s *Server) connectWithSocketFallback(ctx context.Context, t target) (*pgconn.PgConn, error) {
 	ctx, cancel := context.WithTimeout(ctx, 3*queueTimeout)
 	defer cancel()
 	first, cancel := context.WithTimeout(ctx, queueTimeout)
@@ -150,7 +150,7 @@ func (s *Server) pastTheQueue(ctx context.Context, t target) (*pgconn.PgConn, er
 	}
 	socket := t
 	socket.host, socket.port = s.localAddress(true)
-	if conn, err := s.connectAs(ctx, socket, s.accounts.get(t.as).now); err == nil {
+	if conn, err := s.connectAs(ctx, socket, s.accounts.get(t.account).current); err == nil {
 		return conn, nil
 	}
 	return s.connect(ctx, t)

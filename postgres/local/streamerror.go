@@ -62,10 +62,10 @@ func (s *Server) noteStreaming(ctx context.Context, st postgres.Status) {
 	case !expected || st.Streaming:
 	case e.offsets == nil:
 		e.since = st.At
-		e.offsets, _ = beside(ctx, s.serverLog.sizes)
+		e.offsets, _ = runCancellable(ctx, s.serverLog.sizes)
 	case st.At-e.since >= s.streamGrace:
 		offsets := e.offsets
-		if message, _ := beside(ctx, func() string { return s.serverLog.lastReceiverError(offsets) }); message != "" {
+		if message, _ := runCancellable(ctx, func() string { return s.serverLog.lastReceiverError(offsets) }); message != "" {
 			e.message = message
 		}
 	}
@@ -96,7 +96,7 @@ func (e *streamError) problem() string {
 // sizes returns the current size of each file that the server logs to.
 func (l *serverLog) sizes() map[string]int64 {
 	sizes := map[string]int64{l.path: size(l.path)}
-	for _, file := range l.collected() {
+	for _, file := range l.collectorFiles() {
 		sizes[file] = size(file)
 	}
 	return sizes
@@ -104,7 +104,7 @@ func (l *serverLog) sizes() map[string]int64 {
 
 // lastReceiverError returns the last error of the WAL receiver that was logged after the offsets, or "".
 func (l *serverLog) lastReceiverError(offsets map[string]int64) string {
-	for _, file := range append(l.collected(), l.path) {
+	for _, file := range append(l.collectorFiles(), l.path) {
 		parse := parseText
 		switch filepath.Ext(file) {
 		case ".csv":

@@ -69,27 +69,27 @@ func (s *Server) setSyncStandbys(ctx context.Context, names string) (wal.LSN, er
 		}
 	}
 	if names == "" {
-		s.waits = 0
-	} else if s.waits != pid {
-		if err := s.seeCommitWait(ctx, conn); err != nil {
+		s.syncVerifiedPID = 0
+	} else if s.syncVerifiedPID != pid {
+		if err := s.verifyCommitsWait(ctx, conn); err != nil {
 			return 0, err
 		}
-		s.waits = pid
+		s.syncVerifiedPID = pid
 	}
-	text, err := queryText(ctx, conn, writeMark) // flushed locally, without waiting for standbys
+	text, err := queryText(ctx, conn, emitMessageSQL) // flushed locally, without waiting for standbys
 	if err != nil {
 		return 0, err
 	}
 	return wal.ParseLSN(text)
 }
 
-// writeMark commits an empty logical message and returns its end LSN.
-const writeMark = "SELECT pg_logical_emit_message(true, 'pgregent', '')"
+// emitMessageSQL commits an empty logical message and returns its end LSN.
+const emitMessageSQL = "SELECT pg_logical_emit_message(true, 'pgregent', '')"
 
 // afterReload reloads the server and returns a session that started after the reload. The postmaster reads the files
 // and signals its children before it accepts another connection.
 func (s *Server) afterReload(ctx context.Context) (*pgconn.PgConn, error) {
-	told := time.Now()
+	signaledAt := time.Now()
 	if err := s.Reload(ctx); err != nil {
 		return nil, err
 	}
@@ -99,13 +99,13 @@ func (s *Server) afterReload(ctx context.Context) (*pgconn.PgConn, error) {
 			return nil, err
 		}
 		read, err := queryText(ctx, conn, "SELECT extract(epoch FROM pg_conf_load_time()) >= $1::numeric",
-			strconv.FormatFloat(float64(told.UnixMicro())/1e6, 'f', 6, 64))
+			strconv.FormatFloat(float64(signaledAt.UnixMicro())/1e6, 'f', 6, 64))
 		if err == nil && read == "t" {
 			return conn, nil
 		}
 		closeConn(conn)
 		if err == nil {
-			err = pause(ctx, 2*time.Millisecond)
+			err = sleep(ctx, 2*time.Millisecond)
 		}
 		if err != nil {
 			return nil, err
@@ -113,9 +113,9 @@ func (s *Server) afterReload(ctx context.Context) (*pgconn.PgConn, error) {
 	}
 }
 
-// seeCommitWait returns once it has seen a commit wait for a standby. It commits repeatedly in a separate session, and
+// verifyCommitsWait returns once it has seen a commit wait for a standby. It commits repeatedly in a separate session, and
 // terminates that session as soon as it waits.
-func (s *Server) seeCommitWait(ctx context.Context, watch *pgconn.PgConn) error {
+func (s *Server) verifyCommitsWait(ctx context.Context, watch *pgconn.PgConn) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, 5*time.Second, errors.New("commits do not wait for a standby yet"))
 	defer cancel()
 	conn, err := s.connectLocal(ctx, map[string]string{"synchronous_commit": "remote_apply"})
@@ -128,7 +128,7 @@ func (s *Server) seeCommitWait(ctx context.Context, watch *pgconn.PgConn) error 
 	go func() {
 		defer close(done)
 		for ended == nil {
-			_, ended = queryText(ctx, conn, writeMark)
+			_, ended = queryText(ctx, conn, emitMessageSQL)
 		}
 	}()
 	err = watchCommits(ctx, conn.PID(), watch, done)

@@ -51,7 +51,7 @@ func (r *rig) commitWaits(long time.Duration) bool {
 	conn, err := r.connectLocal(r.t.Context(), map[string]string{"synchronous_commit": "on"})
 	r.must(err)
 	defer closeConn(conn)
-	_, err = queryText(ctx, conn, writeMark)
+	_, err = queryText(ctx, conn, emitMessageSQL)
 	return err != nil
 }
 

@@ -247,7 +247,7 @@ func TestServerParameters(t *testing.T) {
 		"recovery_min_apply_delay": "1h"}; !reflect.DeepEqual(recovery, want) {
 		t.Errorf("recovery %v, want %v", recovery, want)
 	}
-	raised := raise(parameters, map[string]int{"max_connections": 300, "max_wal_senders": 3,
+	raised := raiseToPrimary(parameters, map[string]int{"max_connections": 300, "max_wal_senders": 3,
 		"max_prepared_transactions": 5})
 	if raised["max_connections"] != "300" || raised["max_wal_senders"] != "7" ||
 		raised["max_prepared_transactions"] != "5" || parameters["max_connections"] != "100" {
@@ -267,7 +267,7 @@ func TestConninfo(t *testing.T) {
 		`user=x password=a\ host=x host=it\'s port='2'`:  "it's 2",
 		"": "5432",
 	} {
-		if host, port := pointsTo(text); strings.TrimSpace(fmt.Sprint(host, " ", port)) != want {
+		if host, port := parseHostPort(text); strings.TrimSpace(fmt.Sprint(host, " ", port)) != want {
 			t.Errorf("%s points to %q port %d, want %s", text, host, port, want)
 		}
 	}
@@ -279,7 +279,7 @@ func FuzzConninfo(f *testing.F) {
 	f.Add("a=b", "", "it's")
 	f.Fuzz(func(t *testing.T, user, file, host string) {
 		text := conninfo{{"user", user}, {"passfile", file}, {"host", host}, {"port", "5"}}.String()
-		if got, port := pointsTo(text); got != host || port != 5 {
+		if got, port := parseHostPort(text); got != host || port != 5 {
 			t.Errorf("%q points to %q port %d", text, got, port)
 		}
 	})
@@ -431,7 +431,7 @@ func TestHistoryAfterACopy(t *testing.T) {
 	}
 	start := time.Unix(1_800_000_000, 0)
 	begins := func(start time.Time) string {
-		at, _ := s.look.historyOf(t.Context(), s, start, 2).Begin(2)
+		at, _ := s.observer.historyOf(t.Context(), s, start, 2).Begin(2)
 		return at.String()
 	}
 	write("0/3000100")

@@ -78,7 +78,7 @@ func FreePort(t testing.TB) int {
 			fmt.Sprintf("@pgregent-test-port-%d", port)); err != nil {
 			continue
 		}
-		givenPorts.Store(port, claim) // the garbage collector would close an unreferenced listener
+		reservedPorts.Store(port, claim) // the garbage collector would close an unreferenced listener
 		if l, err = new(net.ListenConfig).Listen(t.Context(), "tcp", fmt.Sprintf("127.0.0.1:%d", port)); err == nil {
 			_ = l.Close()
 			return port
@@ -88,5 +88,5 @@ func FreePort(t testing.TB) int {
 	return 0
 }
 
-// givenPorts holds the reservations of the ports that FreePort has returned.
-var givenPorts sync.Map
+// reservedPorts holds the reservations of the ports that FreePort has returned.
+var reservedPorts sync.Map

@@ -57,7 +57,7 @@ func testDiverged(t *testing.T, h Harness) {
 	}
 	loss, err := a.ctl.SetAside(a.ctx(), fork, end)
 	a.must("set aside", err)
-	checkLoss(t, a, loss, uint64(end.LSN-fork.LSN))
+	checkDivergedWAL(t, a, loss, uint64(end.LSN-fork.LSN))
 	again, err := a.ctl.SetAside(a.ctx(), fork, end)
 	if err != nil || again.SavedTo != loss.SavedTo {
 		t.Errorf("setting the same aside again: %+v, %v", again, err)
@@ -83,8 +83,8 @@ func testDiverged(t *testing.T, h Harness) {
 	}
 }
 
-// checkLoss checks the preserved WAL and its report.
-func checkLoss(t *testing.T, n *node, loss postgres.Loss, bytes uint64) {
+// checkDivergedWAL checks the preserved WAL and its report.
+func checkDivergedWAL(t *testing.T, n *node, loss postgres.Loss, bytes uint64) {
 	t.Helper()
 	if loss.Bytes != bytes || len(loss.Segments) == 0 || loss.SavedTo == "" {
 		t.Fatalf("the loss is %+v, wanted %d bytes", loss, bytes)

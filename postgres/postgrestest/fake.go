@@ -31,7 +31,7 @@ type Fake struct {
 	calls    []Call
 	settings postgres.Settings
 	closed   bool
-	places   postgres.Places
+	paths    postgres.Places
 }
 
 // FakeState is the state of a Fake's data directory and server. Change it with Update.
@@ -79,7 +79,7 @@ var _ postgres.Controller = (*Fake)(nil)
 func NewFake() *Fake {
 	return &Fake{
 		begin: time.Now(), peers: map[string]*Fake{}, fails: map[string]error{}, delays: map[string]time.Duration{},
-		places: postgres.Places{DataDir: "/nonexistent/pgregent-fake"},
+		paths: postgres.Places{DataDir: "/nonexistent/pgregent-fake"},
 		state: FakeState{Data: postgres.DataEmpty, NextSystemID: "7000000000000000001", Version: 150000,
 			Slots: map[string]wal.LSN{}, Logical: map[string]wal.LSN{}},
 	}
@@ -100,7 +100,7 @@ func Join(fakes map[string]*Fake) {
 func (f *Fake) SetPlaces(p postgres.Places) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.places = p
+	f.paths = p
 }
 
 // Update changes the state.
@@ -121,7 +121,7 @@ func (f *Fake) State() FakeState {
 func (f *Fake) Write(n uint64) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !f.answers() || f.state.Role != postgres.RolePrimary {
+	if !f.responds() || f.state.Role != postgres.RolePrimary {
 		return false
 	}
 	f.state.LSN += wal.LSN(n)
@@ -249,16 +249,16 @@ func (p *FakeProcess) Signal(sig syscall.Signal) {
 	close(p.exited)
 }
 
-// answers reports whether the server responds to SQL. The caller must hold the lock.
-func (f *Fake) answers() bool {
+// responds reports whether the server responds to SQL. The caller must hold the lock.
+func (f *Fake) responds() bool {
 	return f.process != nil && !f.state.Hung && !time.Now().Before(f.process.ready)
 }
 
-// line returns what Identify reports about this server.
-func (f *Fake) line() (postgres.Line, error) {
+// timelineInfo returns what Identify reports about this server.
+func (f *Fake) timelineInfo() (postgres.Line, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !f.answers() {
+	if !f.responds() {
 		return postgres.Line{}, postgres.ErrNotRunning
 	}
 	return postgres.Line{
@@ -270,7 +270,7 @@ func (f *Fake) line() (postgres.Line, error) {
 // follow advances a streaming replica to its upstream's position. The caller must hold the lock, which is released
 // while the upstream's is held.
 func (f *Fake) follow() (streaming bool) {
-	if !f.answers() || f.state.Role != postgres.RoleReplica || f.state.Cut {
+	if !f.responds() || f.state.Role != postgres.RoleReplica || f.state.Cut {
 		return false
 	}
 	peer := f.peers[f.state.Upstream.Name]
@@ -278,7 +278,7 @@ func (f *Fake) follow() (streaming bool) {
 		return false
 	}
 	f.mu.Unlock()
-	up, err := peer.line()
+	up, err := peer.timelineInfo()
 	f.mu.Lock()
 	if err != nil || up.SystemID != f.state.SystemID || up.Position.Timeline < f.state.Timeline ||
 		up.Position.LSN < f.state.LSN {

@@ -18,7 +18,7 @@ import (
 func (f *Fake) Places() postgres.Places {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.places
+	return f.paths
 }
 
 // Glance implements postgres.Controller.
@@ -86,7 +86,7 @@ func (f *Fake) observe(err error) postgres.Status {
 		st.Err, st.Ended = postgres.ErrNotRunning, s.Broken
 	case s.Hung:
 		st.Err = context.DeadlineExceeded
-	case !f.answers():
+	case !f.responds():
 		st.Err = postgres.ErrStarting
 	default:
 		f.fill(&st, streaming)
@@ -143,17 +143,17 @@ func (f *Fake) Identify(ctx context.Context, from postgres.Source) (postgres.Lin
 	if err := f.enter(ctx, "Identify", from.Name); err != nil {
 		return postgres.Line{}, err
 	}
-	return f.ask(from)
+	return f.identifyPeer(from)
 }
 
-func (f *Fake) ask(from postgres.Source) (postgres.Line, error) {
+func (f *Fake) identifyPeer(from postgres.Source) (postgres.Line, error) {
 	f.mu.Lock()
 	peer, cut := f.peers[from.Name], f.state.Cut
 	f.mu.Unlock()
 	if peer == nil || cut {
 		return postgres.Line{}, fmt.Errorf("fake: %s cannot be reached", from.Name)
 	}
-	return peer.line()
+	return peer.timelineInfo()
 }
 
 // Configure implements postgres.Controller.
@@ -219,7 +219,7 @@ func (f *Fake) do(ctx context.Context, method, detail string, work func(*FakeSta
 // onServer is like do but requires a responding server.
 func (f *Fake) onServer(ctx context.Context, method, detail string, work func(*FakeState)) error {
 	return f.do(ctx, method, detail, func(s *FakeState) error {
-		if !f.answers() {
+		if !f.responds() {
 			return postgres.ErrNotRunning
 		}
 		work(s)
@@ -275,7 +275,7 @@ func (f *Fake) CheckClone(ctx context.Context, from postgres.Source) error {
 	if err := f.enter(ctx, "CheckClone", from.Name); err != nil {
 		return err
 	}
-	line, err := f.ask(from)
+	line, err := f.identifyPeer(from)
 	if err != nil {
 		return err
 	}
@@ -300,7 +300,7 @@ func (f *Fake) copyFrom(ctx context.Context, method string, from postgres.Source
 	if err := f.enter(ctx, method, from.Name); err != nil {
 		return err
 	}
-	line, err := f.ask(from)
+	line, err := f.identifyPeer(from)
 	if err != nil {
 		return err
 	}
@@ -372,7 +372,7 @@ func (f *Fake) WaitAccepting(ctx context.Context) error {
 	}
 	for {
 		f.mu.Lock()
-		process, accepting, broken := f.process, f.answers(), f.state.Broken
+		process, accepting, broken := f.process, f.responds(), f.state.Broken
 		f.mu.Unlock()
 		if broken != "" {
 			if process != nil {

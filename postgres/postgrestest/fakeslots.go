@@ -17,18 +17,18 @@ func (f *Fake) SyncSlots(ctx context.Context, w postgres.SlotWishes) (missing []
 	err = f.onServer(ctx, "SyncSlots", fmt.Sprint(names), func(s *FakeState) {
 		physical, logical := map[string]wal.LSN{}, map[string]wal.LSN{}
 		for _, name := range names {
-			wish := w.Wanted[name]
+			desired := w.Wanted[name]
 			at, ok := s.Logical[name]
 			switch {
-			case !wish.Logical():
-				physical[name] = max(wish.At, s.Slots[name])
+			case !desired.Logical():
+				physical[name] = max(desired.At, s.Slots[name])
 			case ok && s.Role == postgres.RoleReplica:
-				logical[name] = max(min(wish.At, s.LSN), at)
+				logical[name] = max(min(desired.At, s.LSN), at)
 			case ok:
 				logical[name] = at
 			case s.Role == postgres.RolePrimary:
 				logical[name] = s.LSN
-			case wish.At != 0:
+			case desired.At != 0:
 				missing = append(missing, name)
 			}
 		}

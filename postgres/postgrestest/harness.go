@@ -40,8 +40,8 @@ type Harness struct {
 	Brief bool
 }
 
-// limit bounds each call of the suite.
-const limit = 60 * time.Second
+// callTimeout bounds each call of the suite.
+const callTimeout = 60 * time.Second
 
 // node is one server of the suite.
 type node struct {
@@ -132,7 +132,7 @@ func (n *node) launch(role postgres.Role, up postgres.Upstream) {
 
 // ctx returns a context for one call.
 func (n *node) ctx() context.Context {
-	ctx, cancel := context.WithTimeout(n.t.Context(), limit)
+	ctx, cancel := context.WithTimeout(n.t.Context(), callTimeout)
 	n.t.Cleanup(cancel)
 	return ctx
 }
@@ -169,7 +169,7 @@ func newReplica(t *testing.T, h Harness, name string, from *node) *node {
 // waitFor polls until the condition holds, for up to 30 seconds.
 func (n *node) waitFor(what string, condition func(postgres.Status) bool) postgres.Status {
 	n.t.Helper()
-	deadline := time.Now().Add(limit / 2)
+	deadline := time.Now().Add(callTimeout / 2)
 	for {
 		st := n.ctl.Observe(n.ctx())
 		if condition(st) {

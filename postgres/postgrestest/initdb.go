@@ -76,7 +76,7 @@ func initdbOrCopy(program string, args []string) int {
 		return exitCode(initdb.Run())
 	}
 	if _, err := os.Stat(template); err == nil {
-		return exitCode(errors.Join(copyCluster(template, data), renameCluster(data)))
+		return exitCode(errors.Join(copyCluster(template, data), resetSystemID(data)))
 	}
 	if err := initdb.Run(); err != nil {
 		return exitCode(err)
@@ -142,9 +142,9 @@ func copyCluster(from, to string) error {
 	return nil
 }
 
-// renameCluster assigns a new system identifier to a cluster that was never started. It updates pg_control, its
+// resetSystemID assigns a new system identifier to a cluster that was never started. It updates pg_control, its
 // checksum, and the headers of the used WAL segments.
-func renameCluster(data string) error {
+func resetSystemID(data string) error {
 	var id [8]byte
 	_, _ = rand.Read(id[:]) // it never fails
 	id[7] &= 0x7f           // some programs read it as a signed number
@@ -166,7 +166,7 @@ func renameCluster(data string) error {
 	files, err := filepath.Glob(filepath.Join(data, "pg_wal", "0*"))
 	changed := 0
 	for _, file := range files {
-		written, fileErr := renameWAL(file, was, id[:])
+		written, fileErr := setWALSystemID(file, was, id[:])
 		if err = errors.Join(err, fileErr); written {
 			changed++
 		}
@@ -177,8 +177,8 @@ func renameCluster(data string) error {
 	return err
 }
 
-// renameWAL changes the system identifier of a WAL segment, unless the segment is unused.
-func renameWAL(file string, from, to []byte) (written bool, err error) {
+// setWALSystemID changes the system identifier of a WAL segment, unless the segment is unused.
+func setWALSystemID(file string, from, to []byte) (written bool, err error) {
 	const at = 24 // XLogLongPageHeaderData.xlp_sysid
 	f, err := os.OpenFile(file, os.O_RDWR, 0)
 	if err != nil {

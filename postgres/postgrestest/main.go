@@ -127,7 +127,7 @@ func runAsUser(p Privileges, change func(*exec.Cmd)) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	dir, err := os.MkdirTemp(quickDir(), "pgtest")
+	dir, err := os.MkdirTemp(fastTempDir(), "pgtest")
 	if err != nil {
 		return 0, fmt.Errorf("make a folder for the unprivileged user: %w", err)
 	}
@@ -168,7 +168,7 @@ func runAsUser(p Privileges, change func(*exec.Cmd)) (int, error) {
 	runtime.LockOSThread() // Pdeathsig fires when the forking thread exits
 	defer runtime.UnlockOSThread()
 	err = cmd.Run()
-	if err := carryProfile(filepath.Join(dir, "cover.out"), profile); err != nil {
+	if err := copyProfile(filepath.Join(dir, "cover.out"), profile); err != nil {
 		return 0, err
 	}
 	var exit *exec.ExitError
@@ -181,8 +181,8 @@ func runAsUser(p Privileges, change func(*exec.Cmd)) (int, error) {
 	return 0, nil
 }
 
-// carryProfile copies the coverage profile to the requested path, if any.
-func carryProfile(from, to string) error {
+// copyProfile copies the coverage profile to the requested path, if any.
+func copyProfile(from, to string) error {
 	data, err := os.ReadFile(from)
 	if to == "" || err != nil {
 		return nil

@@ -48,7 +48,7 @@ func testNotRunning(t *testing.T, h Harness) {
 		if !errors.Is(err, postgres.ErrNotRunning) {
 			t.Errorf("waiting for a server that was killed: %v", err)
 		}
-	case <-time.After(limit):
+	case <-time.After(callTimeout):
 		t.Error("waiting for a server that was killed did not end")
 	}
 	st = n.ctl.Observe(ctx)

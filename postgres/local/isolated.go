@@ -14,13 +14,13 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// finishBackup runs PostgreSQL until the backup in the data directory is recovered, then performs a fast shutdown. The
+// recoverIsolated runs PostgreSQL until the backup in the data directory is recovered, then performs a fast shutdown. The
 // server is isolated: it listens only on a socket in the data directory, rejects all logins, and leaves archiving to
 // the regular server.
 //
 // If recovery is non-nil, even if empty, WAL is restored from an archive and a new timeline begins. If it is nil, only
 // the WAL in the backup is replayed.
-func (s *Server) finishBackup(ctx context.Context, c control, recovery map[string]string) error {
+func (s *Server) recoverIsolated(ctx context.Context, c control, recovery map[string]string) error {
 	parameters := map[string]string{
 		"listen_addresses": "", "unix_socket_directories": s.cfg.DataDir, "port": strconv.Itoa(s.port), "ssl": "off",
 		"hot_standby": "off", "archive_mode": "on", "archive_command": "", "wal_level": "replica", "autovacuum": "off",
@@ -37,12 +37,12 @@ func (s *Server) finishBackup(ctx context.Context, c control, recovery map[strin
 		return err
 	}
 	if recovery != nil {
-		maps.Copy(parameters, endOfBackup(recovery))
+		maps.Copy(parameters, bootstrapRecoveryParameters(recovery))
 		if _, err := writeFile(s.data("recovery.signal"), nil, s.fileMode()); err != nil {
 			return err
 		}
 	}
-	args, remove, err := s.aloneArgs(parameters)
+	args, remove, err := s.isolatedArgs(parameters)
 	if err != nil {
 		return err
 	}
@@ -51,20 +51,20 @@ func (s *Server) finishBackup(ctx context.Context, c control, recovery map[strin
 	defer close(ended)
 	go s.stopWhenReady(ended)
 	out, err := s.run(ctx, tool{program: "postgres", args: append([]string{"-D", s.cfg.DataDir}, args...),
-		dir: s.cfg.DataDir, theirs: true, server: true, idle: s.cfg.CopyIdle})
+		dir: s.cfg.DataDir, userProgram: true, server: true, stallTimeout: s.cfg.CopyIdle})
 	if ctx.Err() != nil {
 		return fmt.Errorf("the recovery: %w", err)
 	}
 	now, readErr := readControl(s.cfg.DataDir)
 	if err != nil || readErr != nil || now.State != postgres.ControlShutDown {
-		return fmt.Errorf("the backup cannot be recovered: %s", whyEnded(out.stderr))
+		return fmt.Errorf("the backup cannot be recovered: %s", startupError(out.stderr))
 	}
 	return nil
 }
 
-// endOfBackup returns the parameters for a recovery that creates a new cluster. It has no upstream and does not clean
+// bootstrapRecoveryParameters returns the parameters for a recovery that creates a new cluster. It has no upstream and does not clean
 // up the archive, which the original cluster may still use.
-func endOfBackup(recovery map[string]string) map[string]string {
+func bootstrapRecoveryParameters(recovery map[string]string) map[string]string {
 	out, without := maps.Clone(recovery), []string{"primary_conninfo", "primary_slot_name", "standby_mode",
 		"trigger_file", "promote_trigger_file", "archive_cleanup_command"}
 	maps.DeleteFunc(out, func(name, value string) bool {
@@ -94,8 +94,8 @@ func (s *Server) stopWhenReady(ended <-chan struct{}) {
 	}
 }
 
-// aloneArgs writes the configuration for an isolated server and returns the arguments that select it.
-func (s *Server) aloneArgs(parameters map[string]string) (args []string, remove func(), err error) {
+// isolatedArgs writes the configuration for an isolated server and returns the arguments that select it.
+func (s *Server) isolatedArgs(parameters map[string]string) (args []string, remove func(), err error) {
 	hba, removeHBA, err := s.secretFile("local all all reject\n")
 	if err != nil {
 		return nil, nil, err
@@ -107,7 +107,7 @@ func (s *Server) aloneArgs(parameters map[string]string) (args []string, remove 
 	}
 	parameters = maps.Clone(parameters)
 	parameters["hba_file"], parameters["ident_file"] = hba, ident
-	conf, removeConf, err := s.secretFile(autoConf(parameters))
+	conf, removeConf, err := s.secretFile(formatAutoConf(parameters))
 	remove = func() { removeHBA(); removeIdent(); removeConf() }
 	if err != nil {
 		removeHBA()
@@ -117,11 +117,11 @@ func (s *Server) aloneArgs(parameters map[string]string) (args []string, remove 
 	return []string{"--config_file=" + conf}, remove, nil
 }
 
-// makeSuperuser sets the configured superuser's password in single-user mode, because a restored cluster has the
+// resetSuperuser sets the configured superuser's password in single-user mode, because a restored cluster has the
 // passwords of the original. If other is true, it also disables subscriptions, which would consume changes meant for
 // the original cluster.
-func (s *Server) makeSuperuser(ctx context.Context, other bool) error {
-	a := s.as(superuser)
+func (s *Server) resetSuperuser(ctx context.Context, other bool) error {
+	a := s.credentials(superuser)
 	create := fmt.Sprintf("BEGIN IF NOT EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname = %s) THEN CREATE ROLE %s; END IF; END",
 		quoteLiteral(a.Username), quoteIdent(a.Username))
 	alter := "ALTER ROLE " + quoteIdent(a.Username) + " WITH SUPERUSER LOGIN"
@@ -132,7 +132,7 @@ func (s *Server) makeSuperuser(ctx context.Context, other bool) error {
 	if other {
 		sql += "UPDATE pg_catalog.pg_subscription SET subenabled = false WHERE subenabled;\n"
 	}
-	args, remove, err := s.aloneArgs(map[string]string{"exit_on_error": "on", "log_min_error_statement": "panic",
+	args, remove, err := s.isolatedArgs(map[string]string{"exit_on_error": "on", "log_min_error_statement": "panic",
 		"log_statement": "none", "allow_system_table_mods": "on", "archive_mode": "off"})
 	if err != nil {
 		return err
@@ -141,7 +141,7 @@ func (s *Server) makeSuperuser(ctx context.Context, other bool) error {
 	out, err := s.run(ctx, tool{program: "postgres", dir: s.cfg.DataDir, stdin: sql,
 		args: append(append([]string{"--single", "-D", s.cfg.DataDir}, args...), "template1")})
 	if err != nil && ctx.Err() == nil {
-		return fmt.Errorf("the superuser: %s", whyEnded(out.stderr))
+		return fmt.Errorf("the superuser: %s", startupError(out.stderr))
 	}
 	return err
 }

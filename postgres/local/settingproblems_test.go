@@ -63,13 +63,13 @@ func TestStandstillIsShown(t *testing.T) {
 	require.Empty(t, r.Observe(t.Context()).Problems)
 
 	senders := []postgres.Walsender{{SyncState: "sync"}, {SyncState: "potential"}}
-	require.Empty(t, standstill(parts{"synchronous_standby_names": "a, b"}, senders))
-	require.NotEmpty(t, standstill(parts{"synchronous_standby_names": "2 (a, b)"}, senders))
+	require.Empty(t, writeBlockers(configItems{"synchronous_standby_names": "a, b"}, senders))
+	require.NotEmpty(t, writeBlockers(configItems{"synchronous_standby_names": "2 (a, b)"}, senders))
 }
 
 func TestManyExemptionsAreNotAllNamed(t *testing.T) {
 	all := []exemption{{}, {Role: "a"}, {Role: "b"}, {Role: "c"}, {Role: "d"}, {Role: "e"}, {Role: "f"}}
-	text := lookRow{Exempt: all}.weaknesses()["synchronous_commit"]
+	text := statusRow{Exempt: all}.durabilityProblems()["synchronous_commit"]
 	require.Contains(t, text, "for all roles, role a, role b, role c, role d, 2 more: ")
 }
 
@@ -90,7 +90,7 @@ func TestCancelledWaitsAreCounted(t *testing.T) {
 			r.must(err)
 			done := make(chan error, 1)
 			go func() {
-				_, err := queryText(t.Context(), conn, writeMark)
+				_, err := queryText(t.Context(), conn, emitMessageSQL)
 				done <- err
 			}()
 			require.Eventually(t, func() bool {

@@ -83,7 +83,7 @@ func TestInterruptedContent(t *testing.T) {
 		if err := s.mark(markClone, text); err != nil {
 			t.Fatal(err)
 		}
-		if err := s.settleContent(); err != nil {
+		if err := s.recoverContentSwap(); err != nil {
 			t.Fatal(err)
 		}
 		for _, name := range []string{"a", "b"} {
@@ -111,7 +111,7 @@ func TestCheckClone(t *testing.T) {
 	b.must(b.CheckClone(t.Context(), a.source()))
 	refused("another cluster", "belongs to another cluster", other)
 	accounts := b.accounts.list
-	b.accounts.list[replication].now.Password = "wrong"
+	b.accounts.list[replication].current.Password = "wrong"
 	refused("a wrong password", "password authentication failed", a)
 	b.accounts.list = accounts
 	program := b.programs["pg_basebackup"]

@@ -11,55 +11,55 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// otherWAL computes postgres.TimelineInfo.ConflictingTimeline. The first record of a timeline identifies its promotion:
-// it contains a timestamp, which the checksum in its header covers. So otherWAL compares that header for the newest
+// conflictingTimeline computes postgres.TimelineInfo.ConflictingTimeline. The first record of a timeline identifies its promotion:
+// it contains a timestamp, which the checksum in its header covers. So it compares that header for the newest
 // timeline that starts at the same position in both histories. The result is unknown if either server has removed that
 // WAL.
-func (s *Server) otherWAL(ctx context.Context, from postgres.Source, theirs wal.History) (wal.Timeline, error) {
+func (s *Server) conflictingTimeline(ctx context.Context, from postgres.Source, remote wal.History) (wal.Timeline, error) {
 	c, err := s.controlOf(s.cfg.DataDir)
 	if err != nil {
 		return 0, nil // there is nothing to compare
 	}
-	mine, all := c.TimelineHistory, append(slices.Clone(theirs.Switches), wal.Switch{Timeline: theirs.Tip})
+	mine, all := c.TimelineHistory, append(slices.Clone(remote.Switches), wal.Switch{Timeline: remote.Tip})
 	for _, tl := range slices.Backward(all) {
 		begin, here := mine.Begin(tl.Timeline)
-		if !here || begin == 0 || theirs.From(tl.Timeline) != mine.From(tl.Timeline) {
+		if !here || begin == 0 || remote.From(tl.Timeline) != mine.From(tl.Timeline) {
 			continue
 		}
-		at := compared{host: from.Host, port: from.Port, at: wal.Position{Timeline: tl.Timeline, LSN: begin}}
-		if last := s.alike.Load(); last != nil && *last == at {
+		at := timelineMatch{host: from.Host, port: from.Port, at: wal.Position{Timeline: tl.Timeline, LSN: begin}}
+		if last := s.lastMatch.Load(); last != nil && *last == at {
 			return 0, nil
 		}
-		same, err := s.beginsAlike(ctx, from, at.at, c.segmentSize)
+		same, err := s.sameFirstRecord(ctx, from, at.at, c.segmentSize)
 		switch {
 		case err != nil:
 			return 0, err
 		case !same:
 			return tl.Timeline, nil
 		}
-		s.alike.Store(&at)
+		s.lastMatch.Store(&at)
 		return 0, nil
 	}
 	return 0, nil
 }
 
-// sameWAL computes postgres.TimelineInfo.MatchingTimeline. It does not cache, because an earlier result may refer to an
+// matchingTimeline computes postgres.TimelineInfo.MatchingTimeline. It does not cache, because an earlier result may refer to an
 // earlier promotion.
-func (s *Server) sameWAL(ctx context.Context, from postgres.Source, theirs wal.History) (wal.Timeline, error) {
-	begin, on := theirs.Begin(theirs.Tip)
+func (s *Server) matchingTimeline(ctx context.Context, from postgres.Source, remote wal.History) (wal.Timeline, error) {
+	begin, on := remote.Begin(remote.Tip)
 	c, err := s.controlOf(s.cfg.DataDir)
 	if err != nil || !on || begin == 0 {
 		return 0, err
 	}
-	same, err := s.beginsAlike(ctx, from, wal.Position{Timeline: theirs.Tip, LSN: begin}, c.segmentSize)
+	same, err := s.sameFirstRecord(ctx, from, wal.Position{Timeline: remote.Tip, LSN: begin}, c.segmentSize)
 	if err != nil || !same {
 		return 0, err
 	}
-	return theirs.Tip, nil
+	return remote.Tip, nil
 }
 
-// beginsAlike reports whether a timeline starts with the same record locally and on the source.
-func (s *Server) beginsAlike(ctx context.Context, from postgres.Source, at wal.Position, segment uint64) (bool, error) {
+// sameFirstRecord reports whether a timeline starts with the same record locally and on the source.
+func (s *Server) sameFirstRecord(ctx context.Context, from postgres.Source, at wal.Position, segment uint64) (bool, error) {
 	first := firstRecord(at.LSN, segment)
 	own, err := readAt(s.walFile(wal.SegmentName(at.Timeline, at.LSN, segment)),
 		int64(uint64(at.LSN)%segment), first)
@@ -73,8 +73,8 @@ func (s *Server) beginsAlike(ctx context.Context, from postgres.Source, at wal.P
 	return err == nil && slices.Equal(own, other[:first]), err
 }
 
-// compared identifies a timeline start that was found to match on another server.
-type compared struct {
+// timelineMatch identifies a timeline start that was found to match on another server.
+type timelineMatch struct {
 	host string
 	port int
 	at   wal.Position

@@ -19,36 +19,36 @@ type layout struct {
 	hba, ident string
 }
 
-// wantedParts returns the requested configuration and the items that fail static validation. It fills in c.layout.
-func (s *Server) wantedParts(c *change) (parts, []refusal, error) {
+// requestedItems returns the requested configuration and the items that fail static validation. It fills in c.layout.
+func (s *Server) requestedItems(c *configChange) (configItems, []rejectedItem, error) {
 	parameters, recovery, refused := s.serverParameters(c.settings)
 	c.layout = layout{base: s.baseConfigFile(), include: filepath.Base(s.baseConfigFile())}
 	if s.cfg.CustomConf != "" {
 		c.layout.base, c.layout.include = s.inConfigDir(s.cfg.CustomConf), s.cfg.CustomConf
 	}
-	p := parts(parameters)
+	p := configItems(parameters)
 	var err error
-	if c.layout.hba, err = s.wantedAccess(p, partHBA, c.settings.HBA); err != nil {
+	if c.layout.hba, err = s.wantedAccess(p, itemHBA, c.settings.HBA); err != nil {
 		return nil, nil, err
 	}
-	if c.layout.ident, err = s.wantedAccess(p, partIdent, c.settings.Ident); err != nil {
+	if c.layout.ident, err = s.wantedAccess(p, itemIdent, c.settings.Ident); err != nil {
 		return nil, nil, err
 	}
 	if content, err := os.ReadFile(c.layout.base); err == nil {
-		p[partBase] = string(content)
+		p[itemBase] = string(content)
 	} else { // let the server report the error
-		p[partBase] = fmt.Sprintf("include '%s'\n", quoteConf(c.layout.base))
+		p[itemBase] = fmt.Sprintf("include '%s'\n", quoteConf(c.layout.base))
 	}
 	if c.role == postgres.RoleReplica {
-		for name, value := range operatorsRecovery(recovery) {
-			p[partRecovery+name] = value
+		for name, value := range userRecoveryParameters(recovery) {
+			p[itemRecovery+name] = value
 		}
 	}
-	if c.altered, err = s.alteredParameters(); err != nil {
+	if c.altered, err = s.alterSystemParameters(); err != nil {
 		return nil, nil, err
 	}
 	for name, value := range c.altered {
-		p[partAltered+name] = value
+		p[itemAlterSystem+name] = value
 	}
 	return p, refused, nil
 }
@@ -63,7 +63,7 @@ func (s *Server) inConfigDir(path string) string {
 // accessFile returns the parameter that names an access file (pg_hba.conf or pg_ident.conf) and its default path, which
 // pgregent manages.
 func (s *Server) accessFile(part string) (parameter, own string) {
-	if part == partIdent {
+	if part == itemIdent {
 		return "ident_file", filepath.Join(s.cfg.ConfigDir, "pg_ident.conf")
 	}
 	return "hba_file", filepath.Join(s.cfg.ConfigDir, "pg_hba.conf")
@@ -71,7 +71,7 @@ func (s *Server) accessFile(part string) (parameter, own string) {
 
 // wantedAccess adds pg_hba.conf or pg_ident.conf to p and returns its path. The content comes from a user-managed file,
 // from the settings, or, if they define no lines, from the original file.
-func (s *Server) wantedAccess(p parts, part string, lines []string) (path string, err error) {
+func (s *Server) wantedAccess(p configItems, part string, lines []string) (path string, err error) {
 	parameter, own := s.accessFile(part)
 	path = own
 	if value := p[parameter]; value != "" {
@@ -95,37 +95,37 @@ func (s *Server) wantedAccess(p parts, part string, lines []string) (path string
 	return path, err
 }
 
-// isByHand reports whether an item is an access file at its default path that the settings do not define, so that the
+// isManuallyEdited reports whether an item is an access file at its default path that the settings do not define, so that the
 // operator edits it manually.
-func (s *Server) isByHand(c *change, part string) bool {
+func (s *Server) isManuallyEdited(c *configChange, part string) bool {
 	_, own := s.accessFile(part)
-	return part == partHBA && c.layout.hba == own && len(c.settings.HBA) == 0 ||
-		part == partIdent && c.layout.ident == own && len(c.settings.Ident) == 0
+	return part == itemHBA && c.layout.hba == own && len(c.settings.HBA) == 0 ||
+		part == itemIdent && c.layout.ident == own && len(c.settings.Ident) == 0
 }
 
 // install writes the configuration files that have changed.
-func (s *Server) install(c *change, p parts) (changed bool, err error) {
+func (s *Server) install(c *configChange, p configItems) (changed bool, err error) {
 	note := func(written bool, e error) {
 		changed = changed || written
 		err = errors.Join(err, e)
 	}
-	f := confFiles{parameters: s.forSlots(p.parameters(), c.settings.Slots)}
+	f := confFiles{parameters: s.addSlotParameters(p.parameters(), c.settings.Slots)}
 	if c.settings.ClientsOut {
-		p = p.taking(parts{partHBA: s.withoutClients(p[partHBA])}, partHBA)
+		p = p.withValuesFrom(configItems{itemHBA: s.withoutClients(p[itemHBA])}, itemHBA)
 	}
-	f.hba = s.installAccess(p, partHBA, c.layout.hba, note)
-	f.ident = s.installAccess(p, partIdent, c.layout.ident, note)
-	if base, ok := p[partBase]; ok {
+	f.hba = s.installAccess(p, itemHBA, c.layout.hba, note)
+	f.ident = s.installAccess(p, itemIdent, c.layout.ident, note)
+	if base, ok := p[itemBase]; ok {
 		f.include = c.layout.include
 		if now, e := os.ReadFile(c.layout.base); e != nil || string(now) != base {
 			f.include = s.cfg.ConfigBaseName + ".base.last.conf"
 			note(writeFile(s.inConfigDir(f.include), []byte(base), s.fileMode()))
 		}
 	}
-	note(s.installAltered(c.altered, p.below(partAltered)))
+	note(s.writeAutoConf(c.altered, p.withPrefix(itemAlterSystem)))
 	if c.role == postgres.RoleReplica {
 		var e error
-		f.recovery, e = s.recoverySection(p.below(partRecovery), c.settings, c.up)
+		f.recovery, e = s.recoverySection(p.withPrefix(itemRecovery), c.settings, c.up)
 		f.recovery = withPrepared(f.recovery, c.prepared)
 		err = errors.Join(err, e)
 	}
@@ -146,7 +146,7 @@ const (
 // installAccess returns the path of a file with the item's content. It never overwrites a user-managed file, and writes
 // a substitute instead. A server that was started with the substitute uses it until it restarts, so the substitute is
 // kept up to date.
-func (s *Server) installAccess(p parts, part, path string, note func(bool, error)) string {
+func (s *Server) installAccess(p configItems, part, path string, note func(bool, error)) string {
 	content, ok := p[part]
 	if !ok {
 		return path
@@ -181,21 +181,21 @@ func (s *Server) installAccess(p parts, part, path string, note func(bool, error
 	return own
 }
 
-// partsOnDisk reads the configuration that an earlier agent or Patroni wrote and the server has run with. It is the
+// itemsOnDisk reads the configuration that an earlier agent or Patroni wrote and the server has run with. It is the
 // best guess at the last working configuration if none is recorded.
-func (s *Server) partsOnDisk(c *change) parts {
+func (s *Server) itemsOnDisk(c *configChange) configItems {
 	content, err := os.ReadFile(s.configFile())
 	if err != nil || !isGenerated(string(content)) || !exists(s.data("postmaster.opts")) {
 		return nil
 	}
-	p, _, err := s.wantedParts(&change{role: postgres.RolePrimary})
+	p, _, err := s.requestedItems(&configChange{role: postgres.RolePrimary})
 	if err != nil {
 		return nil
 	}
 	maps.DeleteFunc(p, func(name, _ string) bool { return !strings.HasPrefix(name, "file:") })
-	for name, value := range altered(s.cfg.DataDir) {
+	for name, value := range readAutoConf(s.cfg.DataDir) {
 		if !isRecoveryParameter(name) {
-			p[partAltered+name] = value
+			p[itemAlterSystem+name] = value
 		}
 	}
 	recovery := map[string]string{}
@@ -204,7 +204,7 @@ func (s *Server) partsOnDisk(c *change) parts {
 		case line.name == "include" || line.name == "include_if_exists":
 		case line.name == "hba_file" || line.name == "ident_file":
 			if text, err := os.ReadFile(line.value); err == nil {
-				p[map[string]string{"hba_file": partHBA, "ident_file": partIdent}[line.name]] = string(text)
+				p[map[string]string{"hba_file": itemHBA, "ident_file": itemIdent}[line.name]] = string(text)
 			}
 		case isRecoveryParameter(line.name):
 			recovery[line.name] = line.value
@@ -213,8 +213,8 @@ func (s *Server) partsOnDisk(c *change) parts {
 		}
 	}
 	if c.role == postgres.RoleReplica {
-		for name, value := range operatorsRecovery(recovery) {
-			p[partRecovery+name] = value
+		for name, value := range userRecoveryParameters(recovery) {
+			p[itemRecovery+name] = value
 		}
 	}
 	return p
@@ -222,34 +222,34 @@ func (s *Server) partsOnDisk(c *change) parts {
 
 // fallbacks returns the baselines for bisecting a rejected configuration: the last working one, the defaults, and the
 // defaults with a minimal pg_hba.conf.
-func (s *Server) fallbacks(c *change) []parts {
-	var all []parts
-	if ran := s.ledger.Ran; ran != nil {
+func (s *Server) fallbacks(c *configChange) []configItems {
+	var all []configItems
+	if ran := s.history.LastWorking; ran != nil {
 		if c.role == postgres.RolePrimary {
 			ran = ran.asPrimary()
 		}
 		all = append(all, ran)
 	}
 	defaults, _, _ := s.serverParameters(postgres.Settings{})
-	bare := parts(defaults)
-	for _, part := range []string{partHBA, partIdent} {
+	bare := configItems(defaults)
+	for _, part := range []string{itemHBA, itemIdent} {
 		_, own := s.accessFile(part)
 		if content, err := os.ReadFile(own); err == nil {
 			bare[part] = string(content)
 		}
 	}
-	least := bare.taking(parts{partHBA: s.leastHBA(), partIdent: ""}, partHBA, partIdent)
+	least := bare.withValuesFrom(configItems{itemHBA: s.minimalHBA(), itemIdent: ""}, itemHBA, itemIdent)
 	return append(all, bare, least)
 }
 
-// leastHBA returns a pg_hba.conf that allows only password logins by the cluster's own accounts.
-func (s *Server) leastHBA() string {
+// minimalHBA returns a pg_hba.conf that allows only password logins by the cluster's own accounts.
+func (s *Server) minimalHBA() string {
 	var b strings.Builder
 	b.WriteString(header)
-	for _, a := range []Credentials{s.as(superuser), s.as(rewind)} {
+	for _, a := range []Credentials{s.credentials(superuser), s.credentials(rewind)} {
 		fmt.Fprintf(&b, "local all %s scram-sha-256\nhost all %[1]s all scram-sha-256\n", quoteIdent(a.Username))
 	}
 	fmt.Fprintf(&b, "local replication %s scram-sha-256\nhost replication %[1]s all scram-sha-256\n",
-		quoteIdent(s.as(replication).Username))
+		quoteIdent(s.credentials(replication).Username))
 	return b.String()
 }

@@ -23,17 +23,17 @@ const (
 	movingIn  = "moving in"
 )
 
-// fixed reports whether dir exists and cannot be renamed.
-func fixed(dir string) bool {
+// isUnmovable reports whether dir exists and cannot be renamed.
+func isUnmovable(dir string) bool {
 	return exists(dir) && (isMountPoint(dir) || !writable(filepath.Dir(dir)))
 }
 
 // writable reports whether this process can create files in dir.
 func writable(dir string) bool { return syscall.Access(dir, 0x2|0x1) == nil }
 
-// besides returns where the replacement for dir is staged and where the old contents are kept.
-func besides(dir string) (fresh, old string) {
-	if fixed(dir) || isSymlink(dir) { // Renaming a link would move the directory off its file system.
+// stagingPaths returns where the replacement for dir is staged and where the old contents are kept.
+func stagingPaths(dir string) (fresh, old string) {
+	if isUnmovable(dir) || isSymlink(dir) { // Renaming a link would move the directory off its file system.
 		return filepath.Join(dir, newInside), filepath.Join(dir, oldInside)
 	}
 	return dir + ".new", dir + ".old"
@@ -83,9 +83,9 @@ func (s *Server) replaceContent() error {
 	return err
 }
 
-// settleContent recovers from an interrupted replaceContent: it rolls back the first phase or completes the second. A
+// recoverContentSwap recovers from an interrupted replaceContent: it rolls back the first phase or completes the second. A
 // name never exists in both places.
-func (s *Server) settleContent() error {
+func (s *Server) recoverContentSwap() error {
 	text, _ := s.marked(markClone)
 	var err error
 	switch text {

@@ -13,26 +13,26 @@ import (
 )
 
 const (
-	accessLimit = 5 * time.Second // for a new connection, which the settings may have made slow
-	reloadLimit = 2 * time.Second // for the postmaster to reload its files
+	loginTimeout  = 5 * time.Second // for a new connection, which the settings may have made slow
+	reloadTimeout = 2 * time.Second // for the postmaster to reload its files
 )
 
-// tryAccess reloads the server and returns the reason if the agent can then no longer log in. Errors from a server that
+// reloadAndCheckLogin reloads the server and returns the reason if the agent can then no longer log in. Errors from a server that
 // is starting, stopping or out of connections are not attributed to the settings.
-func (s *Server) tryAccess(ctx context.Context) (reason string, err error) {
+func (s *Server) reloadAndCheckLogin(ctx context.Context) (reason string, err error) {
 	since := time.Now()
 	if err := s.Reload(ctx); err != nil {
 		return "", err
 	}
 	for {
-		call, cancel := context.WithTimeout(ctx, accessLimit)
+		call, cancel := context.WithTimeout(ctx, loginTimeout)
 		read, err := s.hasReloaded(call, since)
 		cancel()
 		var pgErr *pgconn.PgError
 		switch {
 		case ctx.Err() != nil:
 			return "", context.Cause(ctx)
-		case err == nil && (read || time.Since(since) > reloadLimit):
+		case err == nil && (read || time.Since(since) > reloadTimeout):
 			return "", nil
 		case err == nil:
 		case errors.Is(err, postgres.ErrStarting), errors.Is(err, postgres.ErrNotRunning), errors.Is(err, errStopping),
@@ -43,7 +43,7 @@ func (s *Server) tryAccess(ctx context.Context) (reason string, err error) {
 		default:
 			return "this program could not log in any more: " + strings.ReplaceAll(err.Error(), "\n", " "), nil
 		}
-		if err := pause(ctx, acceptPoll/2); err != nil {
+		if err := sleep(ctx, acceptPoll/2); err != nil {
 			return "", err
 		}
 	}
@@ -52,7 +52,7 @@ func (s *Server) tryAccess(ctx context.Context) (reason string, err error) {
 // hasReloaded reports whether the postmaster has reloaded its configuration since the given time. It opens a new
 // connection, because a new backend inherits the postmaster's load time.
 func (s *Server) hasReloaded(ctx context.Context, since time.Time) (bool, error) {
-	conn, err := s.connectAsClients(ctx, s.cfg.Database, nil)
+	conn, err := s.connectRegular(ctx, s.cfg.Database, nil)
 	if err != nil {
 		return false, err
 	}
@@ -76,12 +76,12 @@ func (s *Server) needsRestart(ctx context.Context, part string) bool {
 			}
 		}
 	}
-	return s.needsStart[strings.TrimPrefix(part, partAltered)]
+	return s.needsStart[strings.TrimPrefix(part, itemAlterSystem)]
 }
 
-// readAtStart returns the items that are read at server start: files, TLS settings and postmaster parameters.
-func (s *Server) readAtStart(ctx context.Context, p parts) parts {
-	out := parts{}
+// startupItems returns the items that are read at server start: files, TLS settings and postmaster parameters.
+func (s *Server) startupItems(ctx context.Context, p configItems) configItems {
+	out := configItems{}
 	for name, value := range p {
 		if strings.HasPrefix(name, "file:") || strings.HasPrefix(name, "ssl") || s.needsRestart(ctx, name) {
 			out[name] = value

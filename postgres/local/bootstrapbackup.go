@@ -35,12 +35,12 @@ func (s *Server) restoreCluster(ctx context.Context, m postgres.Method, progress
 		}
 	}
 	report(postgres.Progress{})
-	outside, err := s.fetchCluster(ctx, m, ownConfig, report)
+	external, err := s.fetchCluster(ctx, m, ownConfig, report)
 	if err == nil {
-		err = errors.Join(outside.swap(s, s.cfg.DataDir), makeSignal(s.cfg.DataDir, ""))
+		err = errors.Join(external.swap(s, s.cfg.DataDir), writeStandbySignal(s.cfg.DataDir, ""))
 	}
 	if err != nil {
-		err = errors.Join(err, outside.remove())
+		err = errors.Join(err, external.remove())
 		if empty := removeContent(s.cfg.DataDir); !errors.Is(empty, fs.ErrNotExist) {
 			err = errors.Join(err, empty)
 		}
@@ -50,19 +50,19 @@ func (s *Server) restoreCluster(ctx context.Context, m postgres.Method, progress
 
 // fetchCluster restores and recovers the backup. A built-in method stages tablespaces in the returned directories.
 func (s *Server) fetchCluster(ctx context.Context, m postgres.Method, ownConfig bool,
-	progress func(postgres.Progress)) (outsideDirs, error) {
+	progress func(postgres.Progress)) (externalDirs, error) {
 	var recovery map[string]string
-	var outside outsideDirs
+	var external externalDirs
 	var err error
 	if m.Command() != "" {
-		recovery, err = s.scriptedBackup(ctx, m)
+		recovery, err = s.restoreWithScript(ctx, m)
 	} else {
-		recovery, outside, err = s.storedBackup(ctx, m, progress)
+		recovery, external, err = s.restoreWithBackRest(ctx, m, progress)
 	}
 	if err == nil {
 		err = s.recoverCluster(ctx, m, ownConfig, recovery)
 	}
-	return outside, err
+	return external, err
 }
 
 // recoverCluster turns the backup in the data directory into a new cluster.
@@ -76,12 +76,12 @@ func (s *Server) recoverCluster(ctx context.Context, m postgres.Method, ownConfi
 		return fmt.Errorf("%w: its data is of PostgreSQL %d and the programs are of %d", postgres.ErrMajor,
 			c.CatalogMajor, s.version)
 	}
-	other := s.isAnother(m)
-	if err := errors.Join(keepOthersOut(s.cfg.DataDir), s.restoreConfigs()); err != nil {
+	other := s.needsNewIdentity(m)
+	if err := errors.Join(restrictMode(s.cfg.DataDir), s.restoreConfigs()); err != nil {
 		return err
 	}
 	// Disable ALTER SYSTEM settings during recovery: they may require resources that this machine lacks.
-	set := altered(s.cfg.DataDir)
+	set := readAutoConf(s.cfg.DataDir)
 	maps.DeleteFunc(set, func(name, _ string) bool {
 		return isRecoveryParameter(name) || other && strings.HasPrefix(name, "archive_")
 	})
@@ -89,18 +89,18 @@ func (s *Server) recoverCluster(ctx context.Context, m postgres.Method, ownConfi
 	if _, err := writeFile(auto, nil, s.fileMode()); err != nil {
 		return err
 	}
-	if err := s.finishBackup(ctx, c, recovery); err != nil {
+	if err := s.recoverIsolated(ctx, c, recovery); err != nil {
 		return err
 	}
 	if other {
-		if err := s.otherCluster(ctx, ownConfig); err != nil {
+		if err := s.resetClusterIdentity(ctx, ownConfig); err != nil {
 			return err
 		}
 	}
-	if err := s.makeSuperuser(ctx, other); err != nil {
+	if err := s.resetSuperuser(ctx, other); err != nil {
 		return err
 	}
-	if _, err := writeFile(auto, []byte(autoConf(set)), s.fileMode()); err != nil {
+	if _, err := writeFile(auto, []byte(formatAutoConf(set)), s.fileMode()); err != nil {
 		return err
 	}
 	// The new cluster has its own dynamic configuration, and this server never ran with the old settings.
@@ -110,7 +110,7 @@ func (s *Server) recoverCluster(ctx context.Context, m postgres.Method, ownConfi
 		}
 	}
 	if !ownConfig {
-		if err := s.ownAccessFiles(); err != nil {
+		if err := s.adoptAccessFiles(); err != nil {
 			return err
 		}
 	}
@@ -121,10 +121,10 @@ func (s *Server) recoverCluster(ctx context.Context, m postgres.Method, ownConfi
 	return appendLines(hba, s.cfg.BootstrapHBA...)
 }
 
-// ownAccessFiles makes the backup's pg_hba.conf and pg_ident.conf the new cluster's originals, which apply when the
+// adoptAccessFiles makes the backup's pg_hba.conf and pg_ident.conf the new cluster's originals, which apply when the
 // settings define no lines. If they stayed marked as generated, the source cluster's older originals would apply
 // instead, without the lines appended here.
-func (s *Server) ownAccessFiles() error {
+func (s *Server) adoptAccessFiles() error {
 	for _, name := range []string{"pg_hba.conf", "pg_ident.conf"} {
 		path := filepath.Join(s.cfg.ConfigDir, name)
 		err := errors.Join(removeFile(path+originalSuffix), removeFile(s.data(name+originalSuffix+".backup")))
@@ -145,35 +145,35 @@ func (s *Server) ownAccessFiles() error {
 	return nil
 }
 
-// storedBackup restores a pgBackRest backup into the data directory and returns its recovery parameters.
-func (s *Server) storedBackup(ctx context.Context, m postgres.Method,
-	progress func(postgres.Progress)) (map[string]string, outsideDirs, error) {
+// restoreWithBackRest restores a pgBackRest backup into the data directory and returns its recovery parameters.
+func (s *Server) restoreWithBackRest(ctx context.Context, m postgres.Method,
+	progress func(postgres.Progress)) (map[string]string, externalDirs, error) {
 	b, err := backRestOf(m)
 	if err != nil {
 		return nil, nil, err
 	}
 	last, err := b.last(ctx, s)
 	if err == nil {
-		err = s.roomForBackup(last)
+		err = s.checkSpaceForBackup(last)
 	}
 	if err != nil {
 		return nil, nil, err
 	}
-	outside, err := s.planOutside(s.tablespacesOf(b, last), last.systemID)
+	external, err := s.planExternalDirs(s.tablespacesOf(b, last), last.systemID)
 	if err == nil {
-		err = errors.Join(outside.remove(), os.MkdirAll(s.cfg.DataDir, 0o700))
+		err = errors.Join(external.remove(), os.MkdirAll(s.cfg.DataDir, 0o700))
 	}
 	if err != nil {
 		return nil, nil, err
 	}
 	last.Label = "" // pgBackRest selects the backup by the recovery target
 	b.recovery["restore_command"] = b.restoreCommand(s.cfg.DataDir)
-	return b.recovery, outside, s.restoreBackup(ctx, b, last, s.cfg.DataDir, outside, progress, b.target()...)
+	return b.recovery, external, s.restoreBackup(ctx, b, last, s.cfg.DataDir, external, progress, b.target()...)
 }
 
-// scriptedBackup runs a custom bootstrap script and returns the recovery parameters. Nil means that only the WAL in the
+// restoreWithScript runs a custom bootstrap script and returns the recovery parameters. Nil means that only the WAL in the
 // backup is replayed.
-func (s *Server) scriptedBackup(ctx context.Context, m postgres.Method) (map[string]string, error) {
+func (s *Server) restoreWithScript(ctx context.Context, m postgres.Method) (map[string]string, error) {
 	given := maps.Clone(m.Section)
 	for _, name := range []string{"command", "no_params", "keep_existing_recovery_conf", "recovery_conf", "scope",
 		"datadir"} {
@@ -183,7 +183,7 @@ func (s *Server) scriptedBackup(ctx context.Context, m postgres.Method) (map[str
 	if !m.Has("no_params") {
 		args = append([]string{"--scope=" + s.cfg.Scope, "--datadir=" + s.cfg.DataDir}, args...)
 	}
-	if err := s.runLine(ctx, m.Command(), args, nil); err != nil {
+	if err := s.runUserCommand(ctx, m.Command(), args, nil); err != nil {
 		return nil, err
 	}
 	prepared := exists(s.data("recovery.signal")) || exists(s.data("standby.signal"))
@@ -200,15 +200,15 @@ func (s *Server) scriptedBackup(ctx context.Context, m postgres.Method) (map[str
 		if err := s.restoreConfigs(); err != nil {
 			return nil, err
 		}
-		return s.recoveryAsItStands(ctx)
+		return s.readRecoveryParameters(ctx)
 	}
 	return nil, nil
 }
 
-// isAnother reports whether the restored data must get a new identity. The original cluster may still be running, and
+// needsNewIdentity reports whether the restored data must get a new identity. The original cluster may still be running, and
 // only it may write to its archive. A script may instead be restoring a lost cluster, which is recognized by an
 // unchanged cluster_name.
-func (s *Server) isAnother(m postgres.Method) bool {
+func (s *Server) needsNewIdentity(m postgres.Method) bool {
 	if m.Command() == "" {
 		return !m.Has("same_cluster")
 	}
@@ -226,9 +226,9 @@ func (s *Server) isAnother(m postgres.Method) bool {
 	return true
 }
 
-// otherCluster gives the data a new system identifier, resets it to timeline 1, and removes the original's slots and
+// resetClusterIdentity gives the data a new system identifier, resets it to timeline 1, and removes the original's slots and
 // archive settings. Neither the original's members nor pgBackRest can then mistake it for the original.
-func (s *Server) otherCluster(ctx context.Context, ownConfig bool) error {
+func (s *Server) resetClusterIdentity(ctx context.Context, ownConfig bool) error {
 	path := s.data("global", "pg_control")
 	data, err := os.ReadFile(path)
 	if err != nil {

@@ -10,30 +10,30 @@ import (
 	"strings"
 )
 
-// setAside is the prefix that comments out an unusable ALTER SYSTEM setting in postgresql.auto.conf. PostgreSQL drops
+// disabledPrefix is the prefix that comments out an unusable ALTER SYSTEM setting in postgresql.auto.conf. PostgreSQL drops
 // comments when ALTER SYSTEM next rewrites the file, so RESET works as usual.
-const setAside = "# pgregent leaves this out until PostgreSQL runs with it: "
+const disabledPrefix = "# pgregent leaves this out until PostgreSQL runs with it: "
 
-// alteredParameters returns the settings requested in postgresql.auto.conf, which overrides the other files.
-func (s *Server) alteredParameters() (map[string]string, error) {
+// alterSystemParameters returns the settings requested in postgresql.auto.conf, which overrides the other files.
+func (s *Server) alterSystemParameters() (map[string]string, error) {
 	content, err := os.ReadFile(s.data("postgresql.auto.conf"))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	inForce, aside := map[string]string{}, map[string]string{}
+	effective, aside := map[string]string{}, map[string]string{}
 	for text := range strings.Lines(string(content)) {
-		text, isAside := strings.CutPrefix(text, setAside)
+		text, isAside := strings.CutPrefix(text, disabledPrefix)
 		if line, ok := parseConfLine(text); ok && !isRecoveryParameter(line.name) {
-			map[bool]map[string]string{false: inForce, true: aside}[isAside][line.name] = line.value
+			map[bool]map[string]string{false: effective, true: aside}[isAside][line.name] = line.value
 		}
 	}
-	maps.Copy(inForce, aside)
-	return inForce, nil
+	maps.Copy(effective, aside)
+	return effective, nil
 }
 
-// installAltered comments out unusable settings in postgresql.auto.conf and removes recovery parameters from it. Other
+// writeAutoConf comments out unusable settings in postgresql.auto.conf and removes recovery parameters from it. Other
 // lines are preserved.
-func (s *Server) installAltered(wanted, usable map[string]string) (changed bool, err error) {
+func (s *Server) writeAutoConf(wanted, usable map[string]string) (changed bool, err error) {
 	path := s.data("postgresql.auto.conf")
 	content, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) && len(usable) == 0 {
@@ -52,20 +52,20 @@ func (s *Server) installAltered(wanted, usable map[string]string) (changed bool,
 		if ok && isRecoveryParameter(line.name) {
 			removed = append(removed, line.name)
 		}
-		if !ok && !strings.HasPrefix(text, setAside) || ok && use && value == line.value {
+		if !ok && !strings.HasPrefix(text, disabledPrefix) || ok && use && value == line.value {
 			b.WriteString(text)
 			kept[line.name] = true
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(usable)) {
 		if !kept[name] {
-			b.WriteString(autoConf(map[string]string{name: usable[name]}))
+			b.WriteString(formatAutoConf(map[string]string{name: usable[name]}))
 		}
 	}
 	var aside []string
 	for _, name := range slices.Sorted(maps.Keys(wanted)) {
 		if value, use := usable[name]; !use || value != wanted[name] {
-			fmt.Fprint(&b, setAside, autoConf(map[string]string{name: wanted[name]}))
+			fmt.Fprint(&b, disabledPrefix, formatAutoConf(map[string]string{name: wanted[name]}))
 			aside = append(aside, name)
 		}
 	}

@@ -49,7 +49,7 @@ func TestHeldParameters(t *testing.T) {
 			r.until("the files were read", func(postgres.Status) bool {
 				return r.sql("SELECT count(*) FROM pg_file_settings WHERE sourcefile LIKE '%auto.conf'") == strconv.Itoa(len(bad))
 			})
-			sender, err := r.connect(t.Context(), target{host: "127.0.0.1", port: r.port, as: replication,
+			sender, err := r.connect(t.Context(), target{host: "127.0.0.1", port: r.port, account: replication,
 				replication: true})
 			r.must(err)
 			defer closeConn(sender)

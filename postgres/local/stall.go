@@ -13,20 +13,20 @@ import (
 	"time"
 )
 
-// leastRate is the combined read and write rate, in bytes per second, below which a copy counts as stalled. A script
+// minProgressRate is the combined read and write rate, in bytes per second, below which a copy counts as stalled. A script
 // that only polls in a loop stays below it.
-const leastRate = 16 << 10
+const minProgressRate = 16 << 10
 
-// endIdle calls end if a process group makes almost no progress for limit. A copy has no predictable duration, but it
+// cancelWhenStalled calls end if a process group makes almost no progress for limit. A copy has no predictable duration, but it
 // always transfers data. If dir is set, its growth counts as progress too, because the program may be waiting for a
 // backup server that writes there.
-func endIdle(ctx context.Context, end context.CancelCauseFunc, group int, dir string, limit time.Duration) {
+func cancelWhenStalled(ctx context.Context, end context.CancelCauseFunc, group int, dir string, limit time.Duration) {
 	if limit <= 0 {
 		return
 	}
 	tick := time.NewTicker(limit / 10)
 	defer tick.Stop()
-	last, ok := moved(group)
+	last, ok := processGroupIO(group)
 	for at := time.Now(); ok; {
 		select {
 		case <-ctx.Done():
@@ -34,14 +34,14 @@ func endIdle(ctx context.Context, end context.CancelCauseFunc, group int, dir st
 		case <-tick.C:
 		}
 		var now uint64
-		now, ok = moved(group)
+		now, ok = processGroupIO(group)
 		if dir != "" {
 			now += sizeOf(dir)
-			for outside := range linksOutside(dir) {
-				now += sizeOf(outside)
+			for external := range externalTargets(dir) {
+				now += sizeOf(external)
 			}
 		}
-		if now < last || now-last >= uint64(limit.Seconds()*leastRate) {
+		if now < last || now-last >= uint64(limit.Seconds()*minProgressRate) {
 			last, at = now, time.Now()
 		}
 		if time.Since(at) >= limit {
@@ -51,9 +51,9 @@ func endIdle(ctx context.Context, end context.CancelCauseFunc, group int, dir st
 	}
 }
 
-// moved returns the bytes read and written by a process group and its descendants. ok is false if I/O accounting is
+// processGroupIO returns the bytes read and written by a process group and its descendants. ok is false if I/O accounting is
 // unavailable. A process in uninterruptible disk wait always counts as making progress.
-func moved(group int) (sum uint64, ok bool) {
+func processGroupIO(group int) (sum uint64, ok bool) {
 	files, _ := filepath.Glob("/proc/[0-9]*/stat")
 	leader := strconv.Itoa(group)
 	of := map[string]bool{leader: true} // in ascending PID order, parents usually come first

@@ -18,27 +18,27 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// rehearsalLimit bounds one PostgreSQL invocation of a dry run. A library that hangs on load would hang the server too.
-const rehearsalLimit = 10 * time.Second
+// dryRunTimeout bounds one PostgreSQL invocation of a dry run. A library that hangs on load would hang the server too.
+const dryRunTimeout = 10 * time.Second
 
-// searchLimit bounds the invocations after one has hung, because a user is waiting while the culprit is bisected.
-const searchLimit = 3 * time.Second
+// bisectTimeout bounds the invocations after one has hung, because a user is waiting while the culprit is bisected.
+const bisectTimeout = 3 * time.Second
 
-// rehearsal tests a configuration by starting PostgreSQL in a scratch directory that contains only a copy of
+// dryRun tests a configuration by starting PostgreSQL in a scratch directory that contains only a copy of
 // pg_control. PostgreSQL validates the settings, loads libraries and certificates, and exits when it finds no data. It
 // never listens on a reachable address and does not affect the running server.
-type rehearsal struct {
-	s      *Server
-	role   postgres.Role
-	layout layout
-	dir    string
-	limit  time.Duration // for one invocation
+type dryRun struct {
+	s       *Server
+	role    postgres.Role
+	layout  layout
+	dir     string
+	timeout time.Duration // for one invocation
 }
 
-// newRehearsal creates the scratch directory. close removes it.
-func (s *Server) newRehearsal(c *change) (*rehearsal, error) {
-	r := &rehearsal{s: s, role: c.role, layout: c.layout, dir: filepath.Join(s.cfg.StateDir, "rehearsal"),
-		limit: s.trialLimit}
+// newDryRun creates the scratch directory. close removes it.
+func (s *Server) newDryRun(c *configChange) (*dryRun, error) {
+	r := &dryRun{s: s, role: c.role, layout: c.layout, dir: filepath.Join(s.cfg.StateDir, "rehearsal"),
+		timeout: s.dryRunTimeout}
 	r.close() // remove the leftovers of a killed agent
 	for _, dir := range []string{"global", "pg_notify", "pg_dynshmem"} {
 		if err := os.MkdirAll(filepath.Join(r.dir, dir), 0o700); err != nil {
@@ -58,11 +58,11 @@ func (s *Server) newRehearsal(c *change) (*rehearsal, error) {
 	if _, err := writeFile(filepath.Join(r.dir, s.syncFile()), nil, 0o600); err != nil {
 		return nil, err
 	}
-	return r, r.linkOperatorsFiles()
+	return r, r.linkUserFiles()
 }
 
-// linkOperatorsFiles links certificates, keys and other files that settings may name relative to the data directory.
-func (r *rehearsal) linkOperatorsFiles() error {
+// linkUserFiles links certificates, keys and other files that settings may name relative to the data directory.
+func (r *dryRun) linkUserFiles() error {
 	entries, err := os.ReadDir(r.s.cfg.DataDir)
 	if err != nil {
 		return err
@@ -82,21 +82,21 @@ func (r *rehearsal) linkOperatorsFiles() error {
 	return nil
 }
 
-func (r *rehearsal) close() {
+func (r *dryRun) close() {
 	_ = os.RemoveAll(r.dir) // the next dry run removes any leftovers
 	for _, name := range []string{"pg_hba.conf", "pg_ident.conf"} {
-		_ = os.Remove(r.beside(name))
+		_ = os.Remove(r.accessFilePath(name))
 	}
 }
 
-// beside returns the path for a test copy of an access file. It is in ConfigDir, so that relative includes resolve.
-func (r *rehearsal) beside(name string) string {
+// accessFilePath returns the path for a test copy of an access file. It is in ConfigDir, so that relative includes resolve.
+func (r *dryRun) accessFilePath(name string) string {
 	return filepath.Join(r.s.cfg.ConfigDir, "."+name+".rehearsal")
 }
 
 // run tests a configuration. It is a configCheck.
-func (r *rehearsal) run(ctx context.Context, p parts) (reason string, err error) {
-	if why := cutsOffReplicas(p); why != "" {
+func (r *dryRun) run(ctx context.Context, p configItems) (reason string, err error) {
+	if why := checkReplicationTimeouts(p); why != "" {
 		return why, nil
 	}
 	parameters := p.parameters()
@@ -105,7 +105,7 @@ func (r *rehearsal) run(ctx context.Context, p parts) (reason string, err error)
 		if err != nil {
 			return "", err
 		}
-		parameters = raise(parameters, c.Settings)
+		parameters = raiseToPrimary(parameters, c.Settings)
 	}
 	if err := r.write(p); err != nil {
 		return "", err
@@ -129,15 +129,15 @@ func (r *rehearsal) run(ctx context.Context, p parts) (reason string, err error)
 			return reason, err
 		}
 	}
-	return r.access(ctx, p, parameters)
+	return r.checkAccessFiles(ctx, p, parameters)
 }
 
 // setsHugePages matches a line that sets huge_pages or includes a file that might.
 var setsHugePages = regexp.MustCompile(`(?m)^\s*(huge_pages|include)`)
 
 // hugePages reports whether the configuration requires huge pages.
-func (r *rehearsal) hugePages(ctx context.Context, p parts, parameters map[string]string) bool {
-	if p["huge_pages"]+p[partAltered+"huge_pages"] == "" && !setsHugePages.MatchString(p[partBase]) {
+func (r *dryRun) hugePages(ctx context.Context, p configItems, parameters map[string]string) bool {
+	if p["huge_pages"]+p[itemAlterSystem+"huge_pages"] == "" && !setsHugePages.MatchString(p[itemBase]) {
 		return false
 	}
 	out, _, _ := r.postgres(ctx, parameters, "-C", "huge_pages") // an earlier invocation has reported any error
@@ -145,7 +145,7 @@ func (r *rehearsal) hugePages(ctx context.Context, p parts, parameters map[strin
 }
 
 // sessionLibraries returns the libraries that every new session would load.
-func sessionLibraries(p parts) string {
+func sessionLibraries(p configItems) string {
 	var all []string
 	for _, name := range []string{"session_preload_libraries", "local_preload_libraries"} {
 		for library := range strings.SplitSeq(p.setting(name), ",") {
@@ -161,10 +161,10 @@ func sessionLibraries(p parts) string {
 	return strings.Join(all, ",")
 }
 
-// access validates pg_hba.conf and pg_ident.conf. That requires starting a server, with minimal memory, up to the point
+// checkAccessFiles validates pg_hba.conf and pg_ident.conf. That requires starting a server, with minimal memory, up to the point
 // where it looks for pg_wal.
-func (r *rehearsal) access(ctx context.Context, p parts, parameters map[string]string) (reason string, err error) {
-	key := r.s.readAtStart(ctx, p).digest()
+func (r *dryRun) checkAccessFiles(ctx context.Context, p configItems, parameters map[string]string) (reason string, err error) {
+	key := r.s.startupItems(ctx, p).digest()
 	if r.s.readable == key {
 		return "", nil
 	}
@@ -189,23 +189,23 @@ func (r *rehearsal) access(ctx context.Context, p parts, parameters map[string]s
 	if !strings.Contains(out.stderr, `"pg_wal" does not exist`) {
 		return cmp.Or(reason, "it ends"), nil
 	}
-	if found := identComplaint.FindStringSubmatch(out.stderr); found != nil {
-		return "pg_ident.conf: " + tidy(found[1]), nil
+	if found := identErrorPattern.FindStringSubmatch(out.stderr); found != nil {
+		return "pg_ident.conf: " + cleanMessage(found[1]), nil
 	}
-	if why := r.s.shutsOut(p[partHBA]); why != "" {
+	if why := r.s.checkHBALockout(p[itemHBA]); why != "" {
 		return why, nil
 	}
 	r.s.readable = key
 	return "", nil
 }
 
-// identComplaint matches errors in pg_ident.conf. PostgreSQL only logs them, starts anyway, and ignores the file.
-var identComplaint = regexp.MustCompile(`LOG:\s+((?:missing entry|multiple values in ident|could not open usermap|could not open file|invalid regular expression).*)`)
+// identErrorPattern matches errors in pg_ident.conf. PostgreSQL only logs them, starts anyway, and ignores the file.
+var identErrorPattern = regexp.MustCompile(`LOG:\s+((?:missing entry|multiple values in ident|could not open usermap|could not open file|invalid regular expression).*)`)
 
 // postgres runs postgres in the scratch directory. reason is its error message if it fails.
-func (r *rehearsal) postgres(ctx context.Context, parameters map[string]string, more ...string) (out output,
+func (r *dryRun) postgres(ctx context.Context, parameters map[string]string, more ...string) (out output,
 	reason string, err error) {
-	call, cancel := context.WithTimeout(ctx, r.limit)
+	call, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()
 	args := append(r.s.commandArgs(r.dir, filepath.Join(r.dir, "postgresql.conf"), parameters),
 		"--data_directory="+r.dir, "--external_pid_file=",
@@ -219,11 +219,11 @@ func (r *rehearsal) postgres(ctx context.Context, parameters map[string]string, 
 	case ctx.Err() != nil:
 		return out, "", err
 	case call.Err() != nil:
-		reason = fmt.Sprintf("PostgreSQL hangs with it for more than %v", r.limit)
-		r.limit = min(r.limit, searchLimit)
+		reason = fmt.Sprintf("PostgreSQL hangs with it for more than %v", r.timeout)
+		r.timeout = min(r.timeout, bisectTimeout)
 		return out, reason, nil
 	case errors.As(err, &exit):
-		return out, whyEnded(out.stderr), nil
+		return out, startupError(out.stderr), nil
 	}
 	return out, "", err
 }
@@ -233,20 +233,20 @@ var (
 	fileAndRow = regexp.MustCompile(` (in|of configuration) file "[^"]*"( line \d+)?`)
 )
 
-func tidy(line string) string {
+func cleanMessage(line string) string {
 	return withoutSecrets(strings.TrimSpace(fileAndRow.ReplaceAllString(strings.TrimPrefix(line, "postgres: "), "")))
 }
 
-// whyEnded extracts the cause of a failed start from the server's output. If the last line only says that a file has
+// startupError extracts the cause of a failed start from the server's output. If the last line only says that a file has
 // errors, the details come from earlier lines.
-func whyEnded(stderr string) string {
+func startupError(stderr string) string {
 	var last, before string
 	for line := range strings.Lines(stderr) {
 		level := ""
 		if found := logPrefix.FindStringSubmatch(line); found != nil {
 			level = found[1]
 		}
-		text := tidy(logPrefix.ReplaceAllString(strings.TrimSpace(line), ""))
+		text := cleanMessage(logPrefix.ReplaceAllString(strings.TrimSpace(line), ""))
 		switch {
 		case text == "" || level == "HINT" || level == "DETAIL" || strings.HasPrefix(text, "starting PostgreSQL"),
 			strings.HasPrefix(text, "listening on"),
@@ -268,19 +268,19 @@ func whyEnded(stderr string) string {
 }
 
 // write writes the configuration files for the dry run.
-func (r *rehearsal) write(p parts) error {
-	f := confFiles{parameters: p.parameters(), recovery: p.below(partRecovery)}
+func (r *dryRun) write(p configItems) error {
+	f := confFiles{parameters: p.parameters(), recovery: p.withPrefix(itemRecovery)}
 	var err error
-	if f.include, err = r.place(p, partBase, r.layout.base, filepath.Join(r.dir, "base.conf")); err != nil {
+	if f.include, err = r.place(p, itemBase, r.layout.base, filepath.Join(r.dir, "base.conf")); err != nil {
 		return err
 	}
-	if f.hba, err = r.place(p, partHBA, r.layout.hba, r.beside("pg_hba.conf")); err != nil {
+	if f.hba, err = r.place(p, itemHBA, r.layout.hba, r.accessFilePath("pg_hba.conf")); err != nil {
 		return err
 	}
-	if f.ident, err = r.place(p, partIdent, r.layout.ident, r.beside("pg_ident.conf")); err != nil {
+	if f.ident, err = r.place(p, itemIdent, r.layout.ident, r.accessFilePath("pg_ident.conf")); err != nil {
 		return err
 	}
-	if err := os.WriteFile(filepath.Join(r.dir, "postgresql.auto.conf"), []byte(autoConf(p.below(partAltered))),
+	if err := os.WriteFile(filepath.Join(r.dir, "postgresql.auto.conf"), []byte(formatAutoConf(p.withPrefix(itemAlterSystem))),
 		0o600); err != nil {
 		return err
 	}
@@ -289,16 +289,16 @@ func (r *rehearsal) write(p parts) error {
 
 // place returns the path to use for a file item. That is inForce if the item is absent or the file already has its
 // content. Otherwise place writes the content to the alternative path.
-func (r *rehearsal) place(p parts, part, inForce, otherwise string) (string, error) {
+func (r *dryRun) place(p configItems, part, effective, otherwise string) (string, error) {
 	content, ok := p[part]
-	if !ok && part == partBase {
+	if !ok && part == itemBase {
 		return "", nil
 	}
 	if !ok {
-		return inForce, nil
+		return effective, nil
 	}
-	if now, err := os.ReadFile(inForce); err == nil && string(now) == content {
-		return inForce, nil
+	if now, err := os.ReadFile(effective); err == nil && string(now) == content {
+		return effective, nil
 	}
 	return otherwise, os.WriteFile(otherwise, []byte(content), 0o600)
 }

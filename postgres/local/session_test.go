@@ -25,7 +25,7 @@ func TestBarredSessions(t *testing.T) {
 		{"template1", "ALTER DATABASE postgres ALLOW_CONNECTIONS false",
 			"ALTER DATABASE postgres ALLOW_CONNECTIONS true", "template1 is used"},
 	} {
-		conn, err := r.connectAsClients(t.Context(), c.in, map[string]string{"search_path": "public"})
+		conn, err := r.connectRegular(t.Context(), c.in, map[string]string{"search_path": "public"})
 		r.must(err)
 		r.must(execute(t.Context(), conn, c.statement))
 		closeConn(conn)

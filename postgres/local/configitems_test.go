@@ -14,7 +14,7 @@ import (
 func TestSift(t *testing.T) {
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 1))
-		last, wanted := parts{}, parts{}
+		last, wanted := configItems{}, configItems{}
 		for i := range r.IntN(20) {
 			last[fmt.Sprintf("p%02d", i)] = "old"
 		}
@@ -35,7 +35,7 @@ func TestSift(t *testing.T) {
 			}
 		}
 		tries, telling := 0, r.IntN(2) == 0
-		usable, refused, ok, err := sift(t.Context(), last, wanted, func(_ context.Context, p parts) (string, error) {
+		usable, refused, ok, err := bisectConfig(t.Context(), last, wanted, func(_ context.Context, p configItems) (string, error) {
 			tries++
 			for _, name := range slices.Sorted(maps.Keys(p)) {
 				if p[name] == "bad" && telling {
@@ -48,10 +48,10 @@ func TestSift(t *testing.T) {
 		})
 		var found []string
 		for _, f := range refused {
-			found = append(found, f.Part)
+			found = append(found, f.Item)
 		}
 		slices.Sort(found)
-		if !ok || err != nil || !slices.Equal(found, bad) || !maps.Equal(usable, wanted.taking(last, bad...)) {
+		if !ok || err != nil || !slices.Equal(found, bad) || !maps.Equal(usable, wanted.withValuesFrom(last, bad...)) {
 			t.Fatalf("seed %d: refused %v, want %v; usable %v; %v %v", seed, found, bad, usable, ok, err)
 		}
 		if limit := 2 + 7*len(bad); tries > limit || telling && tries > 2+len(bad) {
@@ -59,9 +59,9 @@ func TestSift(t *testing.T) {
 		}
 	}
 	// Nothing passes: no part is to blame.
-	none := func(context.Context, parts) (string, error) { return "no disk", nil }
-	if usable, refused, ok, err := sift(t.Context(), parts{"a": "1"}, parts{"a": "2"}, none); ok || err != nil ||
-		!slices.Equal(refused, []refusal{{"", "no disk"}}) || usable["a"] != "2" {
+	none := func(context.Context, configItems) (string, error) { return "no disk", nil }
+	if usable, refused, ok, err := bisectConfig(t.Context(), configItems{"a": "1"}, configItems{"a": "2"}, none); ok || err != nil ||
+		!slices.Equal(refused, []rejectedItem{{"", "no disk"}}) || usable["a"] != "2" {
 		t.Errorf("without a culprit: %v %v %v %v", usable, refused, ok, err)
 	}
 }

@@ -8,9 +8,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// lookSQL is the status query. It uses only functions common to PostgreSQL 14 to 19. It evaluates pg_is_in_recovery
+// statusSQL is the status query. It uses only functions common to PostgreSQL 14 to 19. It evaluates pg_is_in_recovery
 // once, because several functions fail on the wrong side of a promotion.
-const lookSQL = `SELECT json_build_object(
+const statusSQL = `SELECT json_build_object(
 	'Version', current_setting('server_version_num')::int,
 	'SystemID', (SELECT system_identifier::text FROM pg_control_system()),
 	'Current', CASE WHEN NOT r.rec THEN pg_current_wal_flush_lsn() END,
@@ -51,8 +51,8 @@ const lookSQL = `SELECT json_build_object(
 	'pending', (SELECT json_object_agg(name, current_setting(name)) FROM pg_settings WHERE pending_restart)
 ) FROM (SELECT pg_is_in_recovery() AS rec OFFSET 0) r LEFT JOIN pg_stat_wal_receiver w ON r.rec`
 
-// lookRow is the result of statusSQL. NULL values leave their fields zero.
-type lookRow struct {
+// statusRow is the result of statusSQL. NULL values leave their fields zero.
+type statusRow struct {
 	postgres.Status // the query's JSON keys match these field names
 
 	Recovery   bool              `json:"recovery"`
@@ -71,11 +71,11 @@ type lookRow struct {
 }
 
 // status copies the row into st.
-func (r lookRow) status(st *postgres.Status) error {
+func (r statusRow) status(st *postgres.Status) error {
 	at := st.At
 	*st = r.Status
 	st.At, st.Role, st.PostmasterStart = at, postgres.RolePrimary, time.UnixMicro(r.Start)
-	st.FollowsHost, st.FollowsPort = pointsTo(r.ConnInfo)
+	st.FollowsHost, st.FollowsPort = parseHostPort(r.ConnInfo)
 	st.Walsenders, st.Slots = slices.Clone(r.Walsenders), slices.Clone(r.Slots) // the row is cached for the next observation
 	if r.LastReplay != nil {
 		st.ReplayedAt = time.UnixMicro(*r.LastReplay)

@@ -28,11 +28,11 @@ func (e exemption) String() string {
 	return strings.Join(parts, " in ")
 }
 
-// mostExempt is the maximum number of exemptions that a message lists.
-const mostExempt = 5
+// maxListedExemptions is the maximum number of exemptions that a message lists.
+const maxListedExemptions = 5
 
-// weaknesses describes, by subject, the effective settings that can lose acknowledged commits (hazards B5 and B15).
-func (r lookRow) weaknesses() map[string]string {
+// durabilityProblems describes, by subject, the effective settings that can lose acknowledged commits (hazards B5 and B15).
+func (r statusRow) durabilityProblems() map[string]string {
 	found := map[string]string{}
 	if r.Fsync == "off" {
 		found["fsync"] = "fsync is off: when this machine fails, the server loses commits that it has acknowledged, " +
@@ -44,10 +44,10 @@ func (r lookRow) weaknesses() map[string]string {
 	}
 	if all := r.Exempt; len(all) > 0 {
 		var names []string
-		for _, e := range all[:min(len(all), mostExempt)] {
+		for _, e := range all[:min(len(all), maxListedExemptions)] {
 			names = append(names, e.String())
 		}
-		if more := len(all) - mostExempt; more > 0 {
+		if more := len(all) - maxListedExemptions; more > 0 {
 			names = append(names, fmt.Sprintf("%d more", more))
 		}
 		found["synchronous_commit"] = "synchronous_commit is off or local for " + strings.Join(names, ", ") +
@@ -57,9 +57,9 @@ func (r lookRow) weaknesses() map[string]string {
 	return found
 }
 
-// standstill describes, by subject, the settings that block all writes on a primary. They may be intentional, but are
+// writeBlockers describes, by subject, the settings that block all writes on a primary. They may be intentional, but are
 // hard to diagnose because the server looks healthy.
-func standstill(p parts, senders []postgres.Walsender) map[string]string {
+func writeBlockers(p configItems, senders []postgres.Walsender) map[string]string {
 	found := map[string]string{}
 	if value := strings.ToLower(p.setting("default_transaction_read_only")); value != "" &&
 		(value == "on" || value == "1" || strings.HasPrefix("true", value) || strings.HasPrefix("yes", value)) {
@@ -97,9 +97,9 @@ func (s *Server) problems() map[string]string {
 	if all == nil {
 		all = map[string]string{}
 	}
-	maps.Copy(all, s.weak)
-	if s.barred != "" {
-		all["sessions"] = s.barred
+	maps.Copy(all, s.settingProblems)
+	if s.sessionProblem != "" {
+		all["sessions"] = s.sessionProblem
 	}
 	return all
 }

@@ -196,7 +196,7 @@ func TestOriginalAccess(t *testing.T) {
 // TestHangingStart: a setting with which PostgreSQL hangs is found among others in the time that a change may take.
 func TestHangingStart(t *testing.T) {
 	r := newRig(t, "15", nil).primary()
-	r.trialLimit = searchLimit
+	r.dryRunTimeout = bisectTimeout
 	key, cert := r.data("server.key"), r.data("server.crt")
 	out, err := exec.Command("openssl", "req", "-new", "-x509", "-passout", "pass:none", "-subj", "/CN=a", "-keyout",
 		key, "-out", cert).CombinedOutput()

@@ -10,12 +10,12 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// wayInPause is the interval at which a regular session is retried while the fallback is in use.
-const wayInPause = 30 * time.Second
+// sessionRetryInterval is the interval at which a regular session is retried while the fallback is in use.
+const sessionRetryInterval = 30 * time.Second
 
-// ownSession returns the settings for the agent's sessions. They override limits meant for clients, which could make
+// agentSessionSettings returns the settings for the agent's sessions. They override limits meant for clients, which could make
 // the server appear hung. Such limits can also be set per role or database, where a dry run does not see them.
-func (s *Server) ownSession() map[string]string {
+func (s *Server) agentSessionSettings() map[string]string {
 	session := map[string]string{
 		"synchronous_commit": "local", "search_path": "pg_catalog", "statement_timeout": "0", "lock_timeout": "0",
 		"idle_session_timeout":                "0",
@@ -30,8 +30,8 @@ func (s *Server) ownSession() map[string]string {
 	return session
 }
 
-// asClients is a placeholder value that cancels an override of ownSession, so that the session can report the default.
-const asClients = "as clients"
+// useServerDefault is a placeholder value that cancels an override of ownSession, so that the session can report the default.
+const useServerDefault = "as clients"
 
 // connectLocal connects to the local server as superuser and verifies its data directory. Commits on the connection do
 // not wait for standbys.
@@ -39,26 +39,26 @@ const asClients = "as clients"
 // If the session is rejected, it retries without the preload libraries that ALTER ROLE or ALTER DATABASE may set, and
 // then in template1. The cluster must not lose its primary because one database is inaccessible.
 func (s *Server) connectLocal(ctx context.Context, params map[string]string) (*pgconn.PgConn, error) {
-	conn, err := s.connectAsClients(ctx, s.cfg.Database, params)
+	conn, err := s.connectRegular(ctx, s.cfg.Database, params)
 	var why *pgconn.PgError
 	if err == nil || !errors.As(err, &why) || !refusesSession(why.Code) {
-		s.setBarred("")
+		s.setSessionProblem("")
 		return conn, err
 	}
 	session := map[string]string{"session_preload_libraries": "", "local_preload_libraries": ""}
 	maps.Copy(session, params)
 	text := fmt.Sprintf("PostgreSQL refuses sessions of user %q in database %q (%s): correct what ALTER ROLE, "+
-		"ALTER DATABASE or a login trigger keeps them out with", s.as(superuser).Username, s.cfg.Database, why.Message)
+		"ALTER DATABASE or a login trigger keeps them out with", s.credentials(superuser).Username, s.cfg.Database, why.Message)
 	for _, database := range []string{s.cfg.Database, "template1"} {
-		if conn, again := s.connectAsClients(ctx, database, session); again == nil {
+		if conn, again := s.connectRegular(ctx, database, session); again == nil {
 			if database != s.cfg.Database {
 				text += "; meanwhile " + database + " is used, where CREATE DATABASE may find it in use"
 			}
-			s.setBarred(text)
+			s.setSessionProblem(text)
 			return conn, nil
 		}
 	}
-	s.setBarred(text)
+	s.setSessionProblem(text)
 	return nil, err
 }
 
@@ -72,29 +72,29 @@ func refusesSession(code string) bool {
 	return true
 }
 
-func (s *Server) setBarred(text string) {
+func (s *Server) setSessionProblem(text string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.barred = text
+	s.sessionProblem = text
 }
 
-func (s *Server) isBarred() bool {
+func (s *Server) hasSessionProblem() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.barred != ""
+	return s.sessionProblem != ""
 }
 
-// connectAsClients is connectLocal without the fallbacks.
-func (s *Server) connectAsClients(ctx context.Context, database string, params map[string]string) (*pgconn.PgConn,
+// connectRegular is connectLocal without the fallbacks.
+func (s *Server) connectRegular(ctx context.Context, database string, params map[string]string) (*pgconn.PgConn,
 	error) {
 	if p, _ := readInnerPID(s.cfg.DataDir); p.status == "stopping" {
 		return nil, s.classify(errStopping) // a rejected connection forks a process that delays the shutdown
 	}
 	host, port := s.localAddress(s.cfg.UseUnixSocket)
-	session := s.ownSession()
+	session := s.agentSessionSettings()
 	maps.Copy(session, params)
-	maps.DeleteFunc(session, func(_, value string) bool { return value == asClients })
-	conn, err := s.pastTheQueue(ctx, target{host: host, port: port, as: superuser, params: session, database: database})
+	maps.DeleteFunc(session, func(_, value string) bool { return value == useServerDefault })
+	conn, err := s.connectWithSocketFallback(ctx, target{host: host, port: port, account: superuser, params: session, database: database})
 	if err != nil {
 		return nil, s.classify(err)
 	}

@@ -18,31 +18,31 @@ func TestAlteredSettingsAreNotLost(t *testing.T) {
 		before, after string
 		usable        map[string]string
 	}{
-		{"work_mem = '5MB'\nfoo=bar", "work_mem = '5MB'\n" + setAside + "foo = 'bar'\n",
+		{"work_mem = '5MB'\nfoo=bar", "work_mem = '5MB'\n" + disabledPrefix + "foo = 'bar'\n",
 			map[string]string{"work_mem": "5MB"}},
-		{"work_mem = '5MB'\nfoo=bar", "work_mem = '4MB'\n" + setAside + "foo = 'bar'\n" + setAside +
+		{"work_mem = '5MB'\nfoo=bar", "work_mem = '4MB'\n" + disabledPrefix + "foo = 'bar'\n" + disabledPrefix +
 			"work_mem = '5MB'\n", map[string]string{"work_mem": "4MB"}},
 		{"work_mem = '5MB'", "work_mem = '5MB'\njit = 'off'\n", map[string]string{"work_mem": "5MB", "jit": "off"}},
 		{"primary_conninfo = 'host=a password=b'\n", "", nil}, // ours, and a secret
 	} {
 		require.NoError(t, os.WriteFile(path, []byte(step.before), 0o600))
-		wanted, err := s.alteredParameters()
+		wanted, err := s.alterSystemParameters()
 		require.NoError(t, err)
-		_, err = s.installAltered(wanted, step.usable)
+		_, err = s.writeAutoConf(wanted, step.usable)
 		require.NoError(t, err)
 		content, err := os.ReadFile(path)
 		require.NoError(t, err)
 		require.Equal(t, step.after, string(content))
-		again, err := s.alteredParameters()
+		again, err := s.alterSystemParameters()
 		require.NoError(t, err)
 		for name, value := range wanted {
 			require.Equal(t, value, again[name])
 		}
-		_, err = s.installAltered(again, again) // it can be used now
+		_, err = s.writeAutoConf(again, again) // it can be used now
 		require.NoError(t, err)
 		content, err = os.ReadFile(path)
 		require.NoError(t, err)
-		require.NotContains(t, string(content), setAside)
+		require.NotContains(t, string(content), disabledPrefix)
 	}
 }
 
@@ -50,13 +50,13 @@ func TestAlteredSettingsAreNotLost(t *testing.T) {
 // server's own.
 func TestSuspectsAreNamed(t *testing.T) {
 	s := &Server{cfg: Config{StateDir: t.TempDir()}, log: slog.New(slog.DiscardHandler)}
-	s.readLedger().Ran = parts{"work_mem": "4MB"}
-	s.configured = &configured{parts: parts{"work_mem": "4MB", partAltered + "jit": "off", partHBA: "x"}}
-	s.hasFailed("FATAL: no")
+	s.loadHistory().LastWorking = configItems{"work_mem": "4MB"}
+	s.configured = &appliedConfig{items: configItems{"work_mem": "4MB", itemAlterSystem + "jit": "off", itemHBA: "x"}}
+	s.recordStartFailure("FATAL: no")
 	const want = "PostgreSQL ended when it was started after jit of ALTER SYSTEM, pg_hba had changed: FATAL: no"
-	require.Equal(t, map[string]doom{
-		partAltered + "jit": {Value: "off", Reason: want}, partHBA: {Value: "x", Reason: want},
-	}, s.ledger.Doomed)
+	require.Equal(t, map[string]itemFailure{
+		itemAlterSystem + "jit": {Value: "off", Reason: want}, itemHBA: {Value: "x", Reason: want},
+	}, s.history.Failures)
 }
 
 // TestOneTroubleOneSentence: what is told of a file that cannot be written is the same each time.
@@ -76,7 +76,7 @@ func TestNoSecretsInReasons(t *testing.T) {
 		`could not parse RADIUS secret list "hunter2"`,
 	} {
 		said := "LOG:  " + message + "\nCONTEXT:  line 3 of configuration file \"/x/pg_hba.conf\"\nFATAL:  could not load pg_hba.conf\n"
-		for _, reason := range []string{whyEnded(said), lastWords(parseText(said), false)} {
+		for _, reason := range []string{startupError(said), findExitReason(parseText(said), false)} {
 			require.NotContains(t, reason, "hunter2")
 			require.Contains(t, reason, message[:20])
 		}

@@ -80,59 +80,59 @@ func parseJSON(text string) []logEntry {
 }
 
 var (
-	elsewhere = regexp.MustCompile(`^(redirecting|ending) log output `)
-	ready     = regexp.MustCompile(`^database system is ready to accept `)
-	inOrder   = regexp.MustCompile(`^received (fast|smart|immediate) shutdown request`)
-	killed    = regexp.MustCompile(`^.* process .*was terminated by signal`)
-	startup   = regexp.MustCompile(`^startup process .*exited with exit code`)
-	// damaged matches errors caused by the contents of the data directory.
-	damaged = regexp.MustCompile(`could not locate a valid checkpoint|could not locate required checkpoint|WAL ends before |not a child of this server's history|` +
+	logRedirectedPattern   = regexp.MustCompile(`^(redirecting|ending) log output `)
+	serverReadyPattern     = regexp.MustCompile(`^database system is ready to accept `)
+	shutdownRequestPattern = regexp.MustCompile(`^received (fast|smart|immediate) shutdown request`)
+	killedPattern          = regexp.MustCompile(`^.* process .*was terminated by signal`)
+	startupExitPattern     = regexp.MustCompile(`^startup process .*exited with exit code`)
+	// dataDamagedPattern matches errors caused by the contents of the data directory.
+	dataDamagedPattern = regexp.MustCompile(`could not locate a valid checkpoint|could not locate required checkpoint|WAL ends before |not a child of this server's history|` +
 		`invalid page in block|could not access status of transaction|incorrect checksum in control file|invalid checkpoint record|could not find redo location|` +
 		`WAL file is from different|does not contain minimum recovery point|WAL contains references to invalid pages`)
-	// outside matches environmental errors, which can clear without a configuration change.
-	outside = regexp.MustCompile(`No space left on device|Disk quota exceeded|Read-only file system|Address already in use|Cannot assign requested address|` +
+	// environmentErrorPattern matches environmental errors, which can clear without a configuration change.
+	environmentErrorPattern = regexp.MustCompile(`No space left on device|Disk quota exceeded|Read-only file system|Address already in use|Cannot assign requested address|` +
 		`Too many open files|pre-existing shared memory block`)
-	// summary matches FATAL messages that only summarize earlier messages.
-	summary = regexp.MustCompile(`contains errors$|^could not create any |^could not load `)
-	// ofSession matches FATAL messages that terminate a session or a WAL receiver, but not the server.
-	ofSession = regexp.MustCompile(`^(the database system is |terminating |sorry, too many clients|remaining connection slots|too many connections|` +
+	// summaryErrorPattern matches FATAL messages that only summarize earlier messages.
+	summaryErrorPattern = regexp.MustCompile(`contains errors$|^could not create any |^could not load `)
+	// sessionErrorPattern matches FATAL messages that terminate a session or a WAL receiver, but not the server.
+	sessionErrorPattern = regexp.MustCompile(`^(the database system is |terminating |sorry, too many clients|remaining connection slots|too many connections|` +
 		`no pg_hba.conf entry|pg_hba.conf rejects|password authentication|.* authentication failed|role "|database "|connection to client|canceling |` +
 		`could not connect to the primary|could not receive data from WAL|could not start WAL streaming|could not send |streaming replication |` +
 		`highest timeline |unsupported frontend)`)
 )
 
-// handedOver reports whether the server redirected its log output.
-func handedOver(all []logEntry) bool {
-	return slices.ContainsFunc(all, func(e logEntry) bool { return elsewhere.MatchString(e.Message) })
+// logRedirected reports whether the server redirected its log output.
+func logRedirected(all []logEntry) bool {
+	return slices.ContainsFunc(all, func(e logEntry) bool { return logRedirectedPattern.MatchString(e.Message) })
 }
 
-// lastWords extracts the reason for a server's exit from its log entries. It returns "" if there is none or a shutdown
+// findExitReason extracts the reason for a server's exit from its log entries. It returns "" if there is none or a shutdown
 // was requested. served reports whether the server was already accepting connections before the first entry. From that
 // point on, a FATAL message counts only if it terminated the startup process.
-func lastWords(all []logEntry, served bool) string {
+func findExitReason(all []logEntry, served bool) string {
 	var fatal, signal string
 	for i, e := range all {
 		switch {
-		case inOrder.MatchString(e.Message):
+		case shutdownRequestPattern.MatchString(e.Message):
 			return ""
 		case e.Severity == "PANIC":
 			return e.text()
-		case ready.MatchString(e.Message):
+		case serverReadyPattern.MatchString(e.Message):
 			fatal, served = "", true
-		case e.Severity == "FATAL" && !ofSession.MatchString(e.Message):
+		case e.Severity == "FATAL" && !sessionErrorPattern.MatchString(e.Message):
 			fatal = e.text()
 			if cause := causeOf(all[:i], e); cause != "" {
 				fatal = cause + "; " + fatal
 			}
-		case e.Severity == "LOG" && startup.MatchString(e.Message):
+		case e.Severity == "LOG" && startupExitPattern.MatchString(e.Message):
 			served = false
-		case e.Severity == "LOG" && killed.MatchString(e.Message):
+		case e.Severity == "LOG" && killedPattern.MatchString(e.Message):
 			signal = e.Message
 		}
 	}
 	switch last := len(all) - 1; {
 	case signal != "":
-		return passing.ReplaceAllString(signal, "$1")
+		return pidPattern.ReplaceAllString(signal, "$1")
 	case !served && fatal != "":
 		return fatal
 	case last >= 0 && all[last].Severity == "":
@@ -141,8 +141,8 @@ func lastWords(all []logEntry, served bool) string {
 	return ""
 }
 
-// passing matches process IDs, which would make one recurring problem look like many.
-var passing = regexp.MustCompile(` \(PID \d+\)|(xlogtemp)\.\d+`)
+// pidPattern matches process IDs, which would make one recurring problem look like many.
+var pidPattern = regexp.MustCompile(` \(PID \d+\)|(xlogtemp)\.\d+`)
 
 // quotedAccess matches the pg_hba.conf text that PostgreSQL quotes in parse errors. It may contain an LDAP or RADIUS
 // password.
@@ -160,7 +160,7 @@ func withoutSecrets(message string) string {
 
 // causeOf returns the message that explains e if e is only a summary, and "" otherwise.
 func causeOf(before []logEntry, e logEntry) string {
-	if summary.MatchString(e.Message) {
+	if summaryErrorPattern.MatchString(e.Message) {
 		for _, cause := range slices.Backward(before) {
 			if cause.Severity == "LOG" {
 				return cause.text()
@@ -181,10 +181,10 @@ func (e logEntry) text() string {
 			s += " (" + strings.TrimSuffix(more, ".") + ")"
 		}
 	}
-	s = withoutSecrets(passing.ReplaceAllString(s, "$1"))
-	const most = 600
-	if len(s) > most {
-		s = strings.ToValidUTF8(s[:most], "") + "..."
+	s = withoutSecrets(pidPattern.ReplaceAllString(s, "$1"))
+	const maxSize = 600
+	if len(s) > maxSize {
+		s = strings.ToValidUTF8(s[:maxSize], "") + "..."
 	}
 	return s
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// report is the content of report.json, which describes preserved WAL.
-type report struct {
+// divergenceReport is the content of report.json, which describes preserved WAL.
+type divergenceReport struct {
 	Member        string    `json:"member"`
 	Cluster       string    `json:"cluster"`
 	SystemID      string    `json:"system_identifier"`
@@ -47,7 +47,7 @@ func (s *Server) SetAside(ctx context.Context, fork, end wal.Position) (loss pos
 	if err := os.MkdirAll(root, 0o700); err != nil {
 		return loss, err
 	}
-	rep := report{
+	rep := divergenceReport{
 		Member: s.cfg.Name, Cluster: s.cfg.Scope, SystemID: c.SystemID, When: time.Now().UTC(), Bytes: loss.Bytes,
 		DataDirectory: s.cfg.DataDir,
 		ForkTimeline:  uint32(fork.Timeline), Fork: fork.LSN.String(), EndTimeline: uint32(end.Timeline),
@@ -73,7 +73,7 @@ func (s *Server) SetAside(ctx context.Context, fork, end wal.Position) (loss pos
 }
 
 // sameReport looks for a directory that already holds the same WAL.
-func sameReport(root string, want report) (dir string, found report, ok bool) {
+func sameReport(root string, want divergenceReport) (dir string, found divergenceReport, ok bool) {
 	paths, _ := filepath.Glob(filepath.Join(globEscape(root), "*", "report.json"))
 	for _, path := range paths {
 		data, err := os.ReadFile(path)
@@ -85,7 +85,7 @@ func sameReport(root string, want report) (dir string, found report, ok bool) {
 			return filepath.Dir(path), found, true
 		}
 	}
-	return "", report{}, false
+	return "", divergenceReport{}, false
 }
 
 // divergedFiles lists the WAL segments from fork to end on all timelines in between, and the history files of the
@@ -117,7 +117,7 @@ func (s *Server) divergedFiles(c control, fork, end wal.Position) (files, missin
 }
 
 // saveDiverged copies the files and the report to a temporary directory, and renames it once everything is durable.
-func (s *Server) saveDiverged(ctx context.Context, root, name string, rep report) (err error) {
+func (s *Server) saveDiverged(ctx context.Context, root, name string, rep divergenceReport) (err error) {
 	temp, err := os.MkdirTemp(root, ".unfinished-")
 	if err != nil {
 		return err
@@ -132,7 +132,7 @@ func (s *Server) saveDiverged(ctx context.Context, root, name string, rep report
 			return err
 		}
 		to := filepath.Join(temp, file)
-		if err := errors.Join(keepCopy(to, s.walFile(file)), syncDir(to)); err != nil {
+		if err := errors.Join(copyFile(to, s.walFile(file)), syncDir(to)); err != nil {
 			return err
 		}
 	}

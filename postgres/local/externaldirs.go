@@ -14,21 +14,21 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// outsideDir is a directory outside the data directory that belongs to it: a tablespace or an external pg_wal (hazard
+// externalDir is a directory outside the data directory that belongs to it: a tablespace or an external pg_wal (hazard
 // D8). Like the data directory, its copy is staged next to it and swapped in at the end.
-type outsideDir struct {
+type externalDir struct {
 	at, new, old string
 	option       string
 	leftover     bool // at holds files of a data directory that is gone
 }
 
-type outsideDirs []outsideDir
+type externalDirs []externalDir
 
-// outsideOf determines the external directories of a base backup of the source.
-func (s *Server) outsideOf(ctx context.Context, from postgres.Source) (outsideDirs, error) {
-	var dirs []outsideDir
+// externalDirsOf determines the external directories of a base backup of the source.
+func (s *Server) externalDirsOf(ctx context.Context, from postgres.Source) (externalDirs, error) {
+	var dirs []externalDir
 	if waldir := s.walDir(); waldir != "" {
-		dirs = append(dirs, outsideDir{at: waldir, option: "--waldir="})
+		dirs = append(dirs, externalDir{at: waldir, option: "--waldir="})
 	}
 	locations, err := s.tablespaces(ctx, from)
 	if err != nil {
@@ -36,15 +36,15 @@ func (s *Server) outsideOf(ctx context.Context, from postgres.Source) (outsideDi
 	}
 	for _, oid := range slices.Sorted(maps.Keys(locations)) {
 		source := locations[oid]
-		at := cmp.Or(s.mapped(source), s.ownLocation(filepath.Join("pg_tblspc", oid)), source)
-		dirs = append(dirs, outsideDir{at: filepath.Clean(at),
+		at := cmp.Or(s.mappedTablespace(source), s.ownLocation(filepath.Join("pg_tblspc", oid)), source)
+		dirs = append(dirs, externalDir{at: filepath.Clean(at),
 			option: "--tablespace-mapping=" + escapeEquals(source) + "="})
 	}
 	systemID := from.SystemID
 	if systemID == "" {
-		systemID, _ = s.marked(memberOf)
+		systemID, _ = s.marked(systemIDFile)
 	}
-	return s.planOutside(dirs, systemID)
+	return s.planExternalDirs(dirs, systemID)
 }
 
 // walDir returns the external directory for pg_wal: the option waldir, or else the target of the member's own pg_wal
@@ -57,12 +57,12 @@ func (s *Server) walDir() string {
 }
 
 // replaces reports whether the plan takes the place of a configured option of pg_basebackup.
-func (o outsideDirs) replaces(option string) bool {
-	return slices.ContainsFunc(o, func(d outsideDir) bool { return strings.HasPrefix(option, d.option) })
+func (o externalDirs) replaces(option string) bool {
+	return slices.ContainsFunc(o, func(d externalDir) bool { return strings.HasPrefix(option, d.option) })
 }
 
-// mapped returns the location to which the option tablespace-mapping moves a tablespace, or "".
-func (s *Server) mapped(at string) string {
+// mappedTablespace returns the location to which the option tablespace-mapping moves a tablespace, or "".
+func (s *Server) mappedTablespace(at string) string {
 	for _, option := range s.cfg.BasebackupOptions {
 		if to, ok := strings.CutPrefix(option, "--tablespace-mapping="+escapeEquals(at)+"="); ok {
 			return strings.ReplaceAll(to, `\=`, "=")
@@ -71,10 +71,10 @@ func (s *Server) mapped(at string) string {
 	return ""
 }
 
-// planOutside chooses the staging paths of the external directories. It rejects a non-empty directory, unless the data
+// planExternalDirs chooses the staging paths of the external directories. It rejects a non-empty directory, unless the data
 // directory uses it or it is a leftover of this member's data of the cluster systemID. Those are preserved.
-func (s *Server) planOutside(dirs []outsideDir, systemID string) (outsideDirs, error) {
-	plan := outsideDirs(dirs)
+func (s *Server) planExternalDirs(dirs []externalDir, systemID string) (externalDirs, error) {
+	plan := externalDirs(dirs)
 	ours := s.linkTargets()
 	for i := range plan {
 		d := &plan[i]
@@ -87,12 +87,12 @@ func (s *Server) planOutside(dirs []outsideDir, systemID string) (outsideDirs, e
 			return nil, fmt.Errorf(
 				"%s is to hold a part of the copy, is not empty, and is not used by %s: empty it, or map the folder by the option tablespace-mapping or waldir of basebackup, or tablespace-map of pgbackrest", d.at, s.cfg.DataDir)
 		}
-		d.new, d.old = besides(d.at)
+		d.new, d.old = stagingPaths(d.at)
 		if unlinked {
 			d.old = leftoverName(d.old)
 			d.leftover = true
 		}
-		if !writable(d.at) && (exists(d.at) || !writable(existing(filepath.Dir(d.at)))) {
+		if !writable(d.at) && (exists(d.at) || !writable(nearestExisting(filepath.Dir(d.at)))) {
 			return nil, fmt.Errorf(
 				"%s is to hold a part of the copy, and cannot be written to: give it to the user that PostgreSQL runs as", d.at)
 		}
@@ -104,7 +104,7 @@ func escapeEquals(path string) string { return strings.ReplaceAll(path, "=", `\=
 
 // tablespaces returns the locations of the source's tablespaces by OID.
 func (s *Server) tablespaces(ctx context.Context, from postgres.Source) (map[string]string, error) {
-	conn, err := s.connect(ctx, target{host: from.Host, port: from.Port, as: rewind,
+	conn, err := s.connect(ctx, target{host: from.Host, port: from.Port, account: rewind,
 		params: map[string]string{"statement_timeout": "5000"}})
 	if err != nil {
 		return nil, err
@@ -134,7 +134,7 @@ func (s *Server) linkTargets() map[string]bool {
 }
 
 // options returns the arguments for pg_basebackup.
-func (o outsideDirs) options() []string {
+func (o externalDirs) options() []string {
 	var args []string
 	for _, d := range o {
 		value := d.new
@@ -147,7 +147,7 @@ func (o outsideDirs) options() []string {
 }
 
 // remove deletes the staging directories.
-func (o outsideDirs) remove() error {
+func (o externalDirs) remove() error {
 	var err error
 	for _, d := range o {
 		if d.new != "" {
@@ -159,7 +159,7 @@ func (o outsideDirs) remove() error {
 
 // swap installs the staged directories and updates the links in both the new data directory dir and the one that it
 // replaces. The caller must have set a marker.
-func (o outsideDirs) swap(s *Server, dir string) error {
+func (o externalDirs) swap(s *Server, dir string) error {
 	for _, d := range o {
 		err := d.swap(s)
 		if err == nil && d.leftover {
@@ -179,7 +179,7 @@ func (o outsideDirs) swap(s *Server, dir string) error {
 }
 
 // swap installs the staged directory and preserves the old one.
-func (d outsideDir) swap(s *Server) error {
+func (d externalDir) swap(s *Server) error {
 	if isInside(d.new) { // it cannot be renamed
 		return swapInside(d.at, func() error { return nil })
 	}
