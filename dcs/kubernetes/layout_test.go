@@ -365,12 +365,6 @@ func membersInPods(w *world) {
 	if it := w.wantItem(other, key, "{}"); it.Session != n.ID() || it.Version != first {
 		w.Errorf("the member is %+v, put at version %d", it, first)
 	}
-	leaderVersion := func() string {
-		var o object
-		w.api.Do(http.MethodGet, w.path("endpoints/demo"), nil, &o)
-		return o.Metadata.Version
-	}
-	joined := leaderVersion() // Creating the key writes the leader object once; see join.go.
 	before := w.annotations("endpoints/demo-sessions")
 	again := dcs.Txn{If: []dcs.Cond{{Key: key}}, Then: []dcs.Op{dcs.Put(key, nil)}}
 	if _, err := w.store.Commit(w.Context(), again); !errors.Is(err, dcs.ErrConflict) {
@@ -378,8 +372,8 @@ func membersInPods(w *world) {
 	}
 	w.commit(dcs.Txn{Then: []dcs.Op{dcs.PutSession(key, []byte(`{"a":1}`), n.ID())}})
 	w.wantItem(other, key, `{"a":1}`)
-	if leaderVersion() != joined {
-		w.Error("updating a member key changed the leader object, which wakes every member")
+	if err := w.api.Try(http.MethodGet, w.path("endpoints/demo"), nil, nil); err == nil {
+		w.Error("a member's key made the object that holds the lead, which wakes everybody")
 	}
 	if !maps.Equal(before, w.annotations("endpoints/demo-sessions")) {
 		w.Error("a member's key changed the sessions")
