@@ -77,9 +77,14 @@ func (s *Server) dataState() (postgres.DataState, string, control) {
 		markClone:  "a base backup into the directory did not finish: it needs a new one",
 		markInitdb: "initdb did not finish: run it again",
 	} {
-		if _, found := s.marked(name); found {
+		// DataInterrupted gets the data replaced, so it requires a marker that is known to exist. Lstat also works
+		// when the process is out of file descriptors.
+		switch _, err := os.Lstat(filepath.Join(s.cfg.StateDir, name)); {
+		case err == nil:
 			c, _ := s.controlOf(s.cfg.DataDir)
 			return postgres.DataInterrupted, what, c
+		case !errors.Is(err, fs.ErrNotExist):
+			return postgres.DataUnknown, fmt.Sprintf("the state directory cannot be read: %v", err), control{}
 		}
 	}
 	c, err := s.controlOf(s.cfg.DataDir)
