@@ -134,6 +134,9 @@ type Member struct {
 	// Incomplete reports whether a part of its data directory is unavailable. Such a member is neither a synchronous
 	// standby nor the source of a rewind or clone.
 	Incomplete bool
+	// DiskFull reports that the file system of its data directory or WAL is full, out of inodes or read-only. The
+	// leader prefers other members as synchronous standbys. Patroni does not set it.
+	DiskFull bool
 	// AheadOfEpoch is the epoch whose primary has lost WAL that this standby has. Patroni does not set it.
 	AheadOfEpoch uint64
 	// LeaseSeen is the newest version of the lease record that the member has seen, as epoch.counter. It is set only

@@ -258,6 +258,7 @@ func decodeMember(k Key, name string, value []byte) Member {
 	m.State, m.Role, m.Version, m.Pgregent = str(o["state"]), str(o["role"]), str(o["version"]), str(o["pgregent"])
 	m.NoVote, m.Unwaited, m.LeaseSeen = o["no_vote"] == true, o["unwaited"] == true, str(o["lease_seen"])
 	m.Incomplete = o["incomplete"] == true
+	m.DiskFull = o["disk_full"] == true
 	m.Stopping = o["stopping"] == true
 	m.AheadOfEpoch = uint64(lsn(o["ahead_of_epoch"]))
 	if all, ok := o["problems"].([]any); ok {

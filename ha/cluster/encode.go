@@ -110,6 +110,7 @@ type memberJSON struct {
 	Stopping             bool                     `json:"stopping,omitempty"`
 	Unwaited             bool                     `json:"unwaited,omitempty"`
 	Incomplete           bool                     `json:"incomplete,omitempty"`
+	DiskFull             bool                     `json:"disk_full,omitempty"`
 	AheadOfEpoch         uint64                   `json:"ahead_of_epoch,omitempty"`
 	LeaseSeen            string                   `json:"lease_seen,omitempty"`
 	Problems             []string                 `json:"problems,omitempty"`
@@ -137,6 +138,7 @@ func EncodeMember(m Member) []byte {
 		ConnURL: m.ConnURL, APIURL: m.APIURL, State: m.State, Role: m.Role, Version: m.Version, Pgregent: m.Pgregent,
 		NoVote: m.NoVote, Unwaited: m.Unwaited, LeaseSeen: m.LeaseSeen,
 		Incomplete: m.Incomplete,
+		DiskFull:   m.DiskFull,
 		Stopping:   m.Stopping,
 		Problems:   m.Problems, Unreached: m.Unreached, Outside: m.Outside, ProxyURL: m.ProxyURL,
 		AheadOfEpoch:   m.AheadOfEpoch,

@@ -32,7 +32,9 @@ type commits struct {
 	// unsure reports whether a change of the key `sync` may still be on its way, whose outcome nobody here knows: what
 	// commits wait for must not change by what the key says before.
 	unsure bool
-	checks map[string]*senderCheck // by member name
+	// writeFailed reports whether the last attempt to update the `sync` key failed.
+	writeFailed bool
+	checks      map[string]*senderCheck // by member name
 }
 
 // holdClients is asked before a server takes writes. again: this node was the last to do so, and may have commits that
@@ -143,6 +145,29 @@ const subjectCommits = "commits"
 
 const subjectSyncNames = "member names"
 
+const subjectBlockedCommits = "blocked commits"
+
+// reportBlockedCommits reports that commits wait for a disconnected synchronous standby which the leader cannot
+// replace, because it cannot update the `sync` key.
+func (n *Node) reportBlockedCommits() {
+	c, s := &n.commits, n.server.Status
+	_, leads := n.lease.Open()
+	managed := leads && n.config.SynchronousMode != "" && s.Answered && c.began.Equal(s.PostmasterStart)
+	dcsFailing := n.store.Err != nil || c.writeFailed
+	text := ""
+	if managed && dcsFailing {
+		var connected []string
+		for _, sender := range s.Walsenders {
+			connected = append(connected, sender.ApplicationName)
+		}
+		if (syncrep.State{Acks: c.acks}).Waits(syncrep.Set(connected...)) {
+			text = "commits wait for a disconnected synchronous standby, which cannot be replaced while the DCS " +
+				"is unavailable or rejects writes; repair the DCS, or bring the standby back"
+		}
+	}
+	n.problems.set(subjectBlockedCommits, text)
+}
+
 // tell shows what makes commits less than synchronous_mode promises, until it is over. A standby that is away for a
 // moment is nothing.
 func (c *commits) tell(w syncrep.Wanted) {
@@ -239,6 +264,7 @@ func (n *Node) writeVotes(ctx context.Context, op dcs.Op) {
 	sent := n.host.Now()
 	res, err := n.lease.send(ctx, txn)
 	c := &n.commits
+	c.writeFailed = err != nil
 	if c.unsure = err != nil; err != nil {
 		n.log.Log(ctx, n.repeats.level(err.Error(), n.host.Now()), "who may be promoted could not be written", "error",
 			err)
@@ -271,8 +297,9 @@ func (c *commits) wanted() syncrep.Wanted {
 
 // standby is a member that streams from here and may be synchronous.
 type standby struct {
-	name string
-	tags cluster.Tags
+	name     string
+	tags     cluster.Tags
+	diskFull bool
 	postgres.Walsender
 }
 
@@ -285,7 +312,7 @@ func (c *commits) standbys() []standby {
 		eligible := ok && !m.Tags.NoSync() && !m.Incomplete && m.Name != c.cfg.Name
 		identified := ok && !c.isSuspect(m.Name) && whyNameNotSynchronous(c.store.Members, m) == ""
 		if eligible && identified && s.State == "streaming" && s.Flushed != 0 {
-			all = append(all, standby{m.Name, m.Tags, s})
+			all = append(all, standby{name: m.Name, tags: m.Tags, diskFull: m.DiskFull, Walsender: s})
 			most = max(most, at(s))
 		}
 	}
@@ -302,6 +329,7 @@ func (c *commits) standbys() []standby {
 	}
 	slices.SortFunc(all, func(a, b standby) int {
 		return cmp.Or(boolLast(a.tags.NoFailover(), b.tags.NoFailover()),
+			boolLast(a.diskFull, b.diskFull), // Its promotion would probably fail.
 			cmp.Compare(b.tags.SyncPriority(), a.tags.SyncPriority()), cmp.Compare(rank(a), rank(b)),
 			cmp.Compare(at(b.Walsender), at(a.Walsender)), strings.Compare(a.name, b.name))
 	})

@@ -75,3 +75,31 @@ func (n *Node) reportAbandonedBootstrap() {
 }
 
 func oneLine(text string) string { return strings.ReplaceAll(text, "\n", "; ") }
+
+// reportRefusedRejoin publishes that PostgreSQL stays stopped because the leader refuses the replication connection
+// that is needed to compare timelines.
+func (n *Node) reportRefusedRejoin() {
+	probe, text := n.peers.line, ""
+	waiting := !n.guard.Postmaster.Running && probe.member == n.store.Leader.Name && probe.member != n.cfg.Name
+	if refusal := serverRefusal(probe.err); waiting && refusal != "" {
+		text = "this member cannot join, because the leader refuses its replication connection (" + refusal +
+			"): check max_wal_senders and pg_hba on the leader, and postgresql.authentication.replication"
+	}
+	n.problems.set("refused rejoin", text)
+}
+
+// serverRefusal returns PostgreSQL's error if err says that it is out of connections or rejects the login, or "".
+func serverRefusal(err error) string {
+	var refusal interface {
+		error
+		SQLState() string
+	}
+	if !errors.As(err, &refusal) {
+		return ""
+	}
+	switch refusal.SQLState() {
+	case "53300", "28000", "28P01": // too_many_connections, invalid_authorization_specification, invalid_password
+		return oneLine(refusal.Error())
+	}
+	return ""
+}

@@ -110,6 +110,8 @@ func (t *told) close() { t.callbacks.Close(callbackGrace) }
 // publish brings the member's own key, and what hangs on the observation, up to date at the end of a turn. Failures
 // are reported and tried again: nothing here decides anything.
 func (n *Node) publish(ctx context.Context) {
+	defer n.reportBlockedCommits()
+	n.reportRefusedRejoin()
 	if n.store.Err != nil {
 		if n.tasks.Current == nil {
 			n.slots.tend(ctx)
@@ -205,6 +207,7 @@ func (n *Node) member() cluster.Member {
 		State: state, Role: role, Version: cluster.ProtocolVersion, Pgregent: n.cfg.Version,
 		NoVote:               n.failsafe.voteless(),
 		Incomplete:           s.Incomplete != "",
+		DiskFull:             n.server.Full != "",
 		Stopping:             n.stopping && !leads && n.config.FailsafeMode,
 		AheadOfEpoch:         n.rollback.AheadOfEpoch,
 		LeaseSeen:            n.lease.outdated(),

@@ -144,12 +144,12 @@ func (s *server) noteDisks() (over bool) {
 }
 
 // held says which slots fill the disk that the WAL is on: those that nobody reads, and that hold back more than there
-// is room for once more.
+// is room for once more. A slot that retains less than disk.Need is not the cause of a full disk.
 func (s *server) held(disk postgres.Disk) string {
 	var names []string
 	for _, slot := range s.Slots {
 		if end := s.Position().LSN; !slot.Active && slot.RestartLSN != 0 && end > slot.RestartLSN &&
-			uint64(end-slot.RestartLSN) > disk.Free {
+			uint64(end-slot.RestartLSN) > max(disk.Free, disk.Need) {
 			names = append(names, slot.Name)
 		}
 	}

@@ -1,0 +1,37 @@
+package agent
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// A slot that retains almost no WAL is not the cause of a full disk, and dropping it would not help.
+func TestSlotIsBlamedOnlyForSubstantialWAL(t *testing.T) {
+	full := postgres.Disk{Path: "/data", Need: 32 << 20}
+	var s server
+	s.Role = postgres.RolePrimary
+	s.Current = 1 << 30
+
+	s.Slots = []postgres.Slot{{Name: "pg2", RestartLSN: s.Current - 4096}}
+	require.Empty(t, s.held(full))
+
+	s.Slots[0].RestartLSN = s.Current - 512<<20
+	require.Contains(t, s.held(full), "pg2")
+}
+
+func TestServerRefusal(t *testing.T) {
+	require.NotEmpty(t, serverRefusal(fmt.Errorf("identify: %w", sqlStateError("53300"))))
+	require.Empty(t, serverRefusal(sqlStateError("57P03")), "the leader is starting up")
+	require.Empty(t, serverRefusal(errors.New("connection refused")))
+	require.Empty(t, serverRefusal(nil))
+}
+
+type sqlStateError string
+
+func (e sqlStateError) Error() string    { return "SQLSTATE " + string(e) }
+func (e sqlStateError) SQLState() string { return string(e) }
