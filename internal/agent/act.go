@@ -26,23 +26,23 @@ func (n *Node) act(ctx context.Context, v policy.View, d policy.Decision) (faile
 	}
 	if d.Probe != "" {
 		note, _ := n.lease.note()
-		n.peers.probe(ctx, d.Probe, n.past.lacks(note.Promotion), v.Server.Branch.End)
+		n.peers.probe(ctx, d.Probe, n.lineage.unverifiedPromotion(note.Promotion), v.Server.Branch.End)
 	}
 	if d.Promises {
-		n.failsafe.askPromises(ctx)
+		n.failsafe.requestGrants(ctx)
 	}
 	if d.Votes {
-		n.failsafe.askVotes(ctx)
+		n.failsafe.requestVotes(ctx)
 	}
 	failed, again = n.actions(ctx, v, d.Actions)
 	_, leads := n.lease.Open()
 	if n.stopping && !leads {
 		n.lease.leave()
 	}
-	if n.lease.dueSession() && (failed == "" || !leads) {
+	if n.lease.sessionDue() && (failed == "" || !leads) {
 		// A member that does not lead still shows that it lives, whatever it is busy with, and whether that works:
 		// "follow", say, at each turn.
-		if err := n.lease.keepSession(ctx); err != nil && ctx.Err() == nil && failed == "" {
+		if err := n.lease.renewSession(ctx); err != nil && ctx.Err() == nil && failed == "" {
 			failed = err.Error()
 		}
 	}
@@ -75,8 +75,8 @@ func (n *Node) do(ctx context.Context, v policy.View, a policy.Action) (changed 
 	case policy.Renew:
 		return a.Announce.ID != "", n.renew(ctx, a)
 	case policy.Take:
-		err := n.take(ctx, a)
-		n.lease.tried(err)
+		err := n.acquire(ctx, a)
+		n.lease.recordAcquire(err)
 		return true, err
 	case policy.Release:
 		return true, n.release(ctx, a, fence.ProofEmpty)
@@ -92,7 +92,7 @@ func (n *Node) do(ctx context.Context, v policy.View, a policy.Action) (changed 
 		n.log.Info("the failover request is cleared", "why", a.Why)
 		return true, n.lease.commit(ctx, n.store.clearFailover(a.Why))
 	case policy.Follow:
-		n.past.settleIntent()
+		n.lineage.settleIntent()
 		err := n.follow(ctx, a.Member)
 		if err == nil && a.Member != "" {
 			n.server.compared()
@@ -101,7 +101,7 @@ func (n *Node) do(ctx context.Context, v policy.View, a policy.Action) (changed 
 	case policy.Revive:
 		return true, n.revive()
 	case policy.Refuse:
-		n.wishes.refuse(a)
+		n.requests.refuse(a)
 		return true, nil
 	case policy.Cancel:
 		if n.tasks.Current != nil {
@@ -110,12 +110,12 @@ func (n *Node) do(ctx context.Context, v policy.View, a policy.Action) (changed 
 		}
 		return false, nil
 	default:
-		return false, n.begin(ctx, v, a)
+		return false, n.startTask(ctx, v, a)
 	}
 }
 
-// begin starts the task of a long action.
-func (n *Node) begin(ctx context.Context, v policy.View, a policy.Action) error {
+// startTask starts the task of a long action.
+func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) error {
 	switch a := a.(type) {
 	case policy.Initdb:
 		n.tasks.start(ctx, policy.TaskInitdb, "", n.initdb)
@@ -125,12 +125,12 @@ func (n *Node) begin(ctx context.Context, v policy.View, a policy.Action) error 
 			return err
 		}
 		note, _ := n.lease.note()
-		n.wishes.copying()
+		n.requests.copying()
 		n.tasks.start(ctx, policy.TaskClone, a.Member, func(ctx context.Context, t *task) error {
 			return n.clone(ctx, t, src, note)
 		})
 	case policy.Measure:
-		n.tasks.start(ctx, policy.TaskMeasure, "", n.measure)
+		n.tasks.start(ctx, policy.TaskMeasure, "", n.measureWALEnd)
 	case policy.Rewind:
 		return n.beginRewind(ctx, a, v.Server.Branch.End)
 	case policy.StartPrimary:
@@ -158,10 +158,10 @@ func (n *Node) begin(ctx context.Context, v policy.View, a policy.Action) error 
 	case policy.Restart:
 		return n.beginRestart(ctx, a)
 	case policy.Bar:
-		n.beginBar(ctx)
+		n.beginStopStreaming(ctx)
 	case policy.Stop:
-		if n.wishes.Reinit != nil {
-			if err := n.past.stopsForRequest(); err != nil {
+		if n.requests.Reinit != nil {
+			if err := n.lineage.stopsForRequest(); err != nil {
 				return err
 			}
 		}
@@ -187,7 +187,7 @@ func (n *Node) beginRewind(ctx context.Context, a policy.Rewind, end wal.Positio
 
 func (n *Node) beginStartReplica(ctx context.Context, a policy.StartReplica) {
 	n.server.compared()
-	n.past.settleIntent()
+	n.lineage.settleIntent()
 	up, settings, limit := n.upstreamOf(a.Member), n.config.Settings, time.Duration(0)
 	if _, leads := n.lease.Open(); leads { // it is to be promoted, and everybody waits for it
 		limit = n.config.startTimeout()

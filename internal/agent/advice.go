@@ -10,12 +10,12 @@ import (
 	"github.com/pgregent/pgregent/ha/policy"
 )
 
-// explained adds to each outage what the cluster as it is now has to do with it.
-func (s *sight) explained(outages []events.Outage) []events.Outage {
+// withAdvice adds to each outage what the cluster as it is now has to do with it.
+func (s *clusterView) withAdvice(outages []events.Outage) []events.Outage {
 	outages = slices.Clone(outages)
 	for i := range outages {
 		o := &outages[i]
-		o.Spent, o.Advice = spent(*o), s.advice(*o)
+		o.Spent, o.Advice = describePhases(*o), s.advice(*o)
 		if o.Loss.Certain && o.Loss.Bytes > 0 {
 			o.Advice += "; how to look at what was lost: docs/tasks/repair.md"
 		}
@@ -27,7 +27,7 @@ func (s *sight) explained(outages []events.Outage) []events.Outage {
 }
 
 // advice says when an outage happens again, and what to do about it.
-func (s *sight) advice(o events.Outage) string {
+func (s *clusterView) advice(o events.Outage) string {
 	server := fmt.Sprintf("it may happen again until that is put right: see the last lines of PostgreSQL's log on %s", o.From)
 	switch {
 	case o.By != "":
@@ -37,7 +37,7 @@ func (s *sight) advice(o events.Outage) string {
 	case o.Kind == events.KindVacancy && s.next.Leader != "":
 		return fmt.Sprintf("nothing: %s takes over within %v", s.next.Leader, s.next.Outage)
 	case o.Kind == events.KindVacancy:
-		return "nobody takes over: " + s.next.Why + helps(s.next)
+		return "nobody takes over: " + s.next.Why + describeRemedies(s.next)
 	}
 	switch policy.Reason(o.Reason) {
 	case policy.ReasonSwitchover, policy.ReasonRestartAsked:
@@ -60,15 +60,15 @@ func (s *sight) advice(o events.Outage) string {
 			if s.Config.SynchronousMode == "" {
 				text += "; with `synchronous_mode: quorum` no commit that was acknowledged is lost then, and another member leads sooner"
 			}
-			return text + delayed(o)
+			return text + describeDelays(o)
 		}
 		return ""
 	}
 	return "see " + o.Reason + " in docs/reference/reasons.md"
 }
 
-// delayed says what has made an outage longer than it had to be, and can be seen to.
-func delayed(o events.Outage) (text string) {
+// describeDelays says what has made an outage longer than it had to be, and can be seen to.
+func describeDelays(o events.Outage) (text string) {
 	for _, p := range o.Phases {
 		switch {
 		case time.Duration(p.Took) < time.Second:
@@ -81,16 +81,16 @@ func delayed(o events.Outage) (text string) {
 	return text
 }
 
-// helps lists remedies.
-func helps(f Forecast) string {
+// describeRemedies lists remedies.
+func describeRemedies(f Forecast) string {
 	if len(f.Remedies) == 0 {
 		return ""
 	}
 	return "; what would help: " + strings.Join(f.Remedies, "; or ")
 }
 
-// spent says in words where the time of an outage went: what took long, one after the other.
-func spent(o events.Outage) string {
+// describePhases says in words where the time of an outage went: what took long, one after the other.
+func describePhases(o events.Outage) string {
 	var parts []string
 	took, doing := time.Duration(0), ""
 	tell := func() {
@@ -99,7 +99,7 @@ func spent(o events.Outage) string {
 		}
 	}
 	for _, p := range o.Phases {
-		if what := doings(p.Name, o); what != doing {
+		if what := describePhase(p.Name, o); what != doing {
 			tell()
 			took, doing = 0, what
 		}
@@ -109,8 +109,8 @@ func spent(o events.Outage) string {
 	return strings.Join(parts, ", ")
 }
 
-// doings are what is done in a phase, in words.
-func doings(phase string, o events.Outage) string {
+// describePhase are what is done in a phase, in words.
+func describePhase(phase string, o events.Outage) string {
 	switch policy.Reason(phase) {
 	case events.PhaseNotice:
 		return fmt.Sprintf("until %s noticed", o.To)
@@ -146,7 +146,7 @@ func doings(phase string, o events.Outage) string {
 		return "finding out where the WAL ends"
 	case policy.ReasonNotEligible:
 		return fmt.Sprintf("until %s could lead", o.To)
-	case stepLook:
+	case stepObserve:
 		return "looking whether it takes writes"
 	}
 	return "in the phase " + phase

@@ -16,12 +16,12 @@ import (
 
 // bootstrap is the creation of a cluster by this very process.
 type bootstrap struct {
-	Failed string        // why this node creates no cluster any more; empty: it may
-	Seeded bool          // the key config was written by this node's bootstrap
-	Epoch  uint64        // in which the cluster was created; 0: this process created none
-	Nonce  string        // of the guard in which that epoch was opened
-	Next   time.Duration // when the users of an earlier bootstrap are made again after a failure
-	pause  time.Duration
+	Failed  string        // why this node creates no cluster any more; empty: it may
+	Seeded  bool          // the key config was written by this node's bootstrap
+	Epoch   uint64        // in which the cluster was created; 0: this process created none
+	Nonce   string        // of the guard in which that epoch was opened
+	Next    time.Duration // when the users of an earlier bootstrap are made again after a failure
+	backoff time.Duration
 }
 
 // began reports whether this node has taken the lease to create a cluster.
@@ -34,9 +34,9 @@ func (b *bootstrap) failed(why error) { b.Failed = why.Error() }
 
 // postpone puts the next try off, longer each time, and returns for how long.
 func (b *bootstrap) postpone(now time.Duration) time.Duration {
-	b.pause = min(max(2*b.pause, prepareLeast), prepareMost)
-	b.Next = now + b.pause
-	return b.pause
+	b.backoff = min(max(2*b.backoff, prepareMinBackoff), prepareMaxBackoff)
+	b.Next = now + b.backoff
+	return b.backoff
 }
 
 // bootstrapConfig is the dynamic configuration that a new cluster gets: what the file says, with our defaults.
@@ -56,28 +56,28 @@ func bootstrapConfig(file map[string]any) map[string]any {
 // firstConfig is the dynamic configuration for a store that has none. A cluster that was there before keeps its last
 // one: bootstrap.dcs may have no synchronous_mode or slots by now, or a cluster to follow that is long behind.
 func (n *Node) firstConfig() map[string]any {
-	if last := n.config.stored(); last != nil && !n.past.Unprepared {
+	if last := n.config.stored(); last != nil && !n.lineage.Unprepared {
 		return last
 	}
 	return bootstrapConfig(n.cfg.Bootstrap)
 }
 
 func (n *Node) initdb(ctx context.Context, t *task) error {
-	defer n.postgres.needServer()()
+	defer n.postgres.lock()()
 	if err := n.postgres.Initdb(ctx, func(p postgres.Progress) { t.progress.Store(&p) }); err != nil {
 		return err
 	}
-	made := n.server.now(ctx).Control
+	made := n.server.observeNow(ctx).Control
 	if made.SystemID == "" {
 		return errors.New("the new cluster's system identifier cannot be read")
 	}
-	return n.inLoop(ctx, func() error { return n.past.created(made.SystemID, made.TimelineHistory.Tip) })
+	return n.inLoop(ctx, func() error { return n.lineage.created(made.SystemID, made.TimelineHistory.Tip) })
 }
 
 // Pauses between two tries to make the users of a cluster that an earlier process created.
 const (
-	prepareLeast = 10 * time.Second
-	prepareMost  = 5 * time.Minute
+	prepareMinBackoff = 10 * time.Second
+	prepareMaxBackoff = 5 * time.Minute
 )
 
 // prepareCluster makes the new cluster's users and runs post_bootstrap: once, or again when the agent was killed before
@@ -90,13 +90,13 @@ const (
 // when it crashes it is started again at once.
 func (n *Node) prepareCluster(ctx context.Context, epoch uint64) error {
 	var unprepared bool
-	if err := n.inLoop(ctx, func() error { unprepared = n.past.Unprepared; return nil }); err != nil || !unprepared {
+	if err := n.inLoop(ctx, func() error { unprepared = n.lineage.Unprepared; return nil }); err != nil || !unprepared {
 		return err
 	}
 	err := n.postgres.PrepareCluster(ctx)
 	switch {
 	case err == nil:
-		return n.inLoop(ctx, func() error { n.past.prepared(); return nil })
+		return n.inLoop(ctx, func() error { n.lineage.prepared(); return nil })
 	case ctx.Err() != nil:
 		return err // this node is stopping, or fenced: the next start goes on with it
 	case n.bootstrap.Epoch == epoch:
@@ -109,14 +109,14 @@ func (n *Node) prepareCluster(ctx context.Context, epoch uint64) error {
 	})
 }
 
-// tendBootstrap goes on with a bootstrap whose agent was restarted while it made the users.
-func (n *Node) tendBootstrap(ctx context.Context) {
+// resumeBootstrap goes on with a bootstrap whose agent was restarted while it made the users.
+func (n *Node) resumeBootstrap(ctx context.Context) {
 	epoch, open := n.lease.Open()
-	if !n.past.Unprepared || !open || n.server.Role != postgres.RolePrimary || n.host.Now() < n.bootstrap.Next {
+	if !n.lineage.Unprepared || !open || n.server.Role != postgres.RolePrimary || n.host.Now() < n.bootstrap.Next {
 		return
 	}
 	n.tasks.start(ctx, policy.TaskStartPrimary, "", func(ctx context.Context, _ *task) error {
-		defer n.postgres.needServer()()
+		defer n.postgres.lock()()
 		return n.prepareCluster(ctx, epoch)
 	})
 }
@@ -150,24 +150,24 @@ func (n *Node) abandonBootstrap(ctx context.Context, epoch uint64, why error) er
 	err = n.inLoop(ctx, func() error {
 		n.closeEpoch()
 		n.bootstrap.failed(why)
-		return n.past.abandoned(aside)
+		return n.lineage.abandoned(aside)
 	})
 	n.log.Error("this node creates no cluster before it is restarted", "why", why)
-	err = errors.Join(err, n.awaitForgotten(ctx, epoch, nonce))
+	err = errors.Join(err, n.awaitKeysRemoved(ctx, epoch, nonce))
 	return errors.Join(why, err)
 }
 
-// errForsaken ends the attempts to take back what was written for a bootstrap that failed.
-var errForsaken = errors.New("the guard that held its lease was replaced, and took the proof with it that nothing of it runs")
+// errGuardReplaced ends the attempts to take back what was written for a bootstrap that failed.
+var errGuardReplaced = errors.New("the guard that held its lease was replaced, and took the proof with it that nothing of it runs")
 
-// awaitForgotten has the store forget the cluster: until it has, or nobody may ask for it any more.
-func (n *Node) awaitForgotten(ctx context.Context, epoch uint64, nonce string) error {
+// awaitKeysRemoved has the store forget the cluster: until it has, or nobody may ask for it any more.
+func (n *Node) awaitKeysRemoved(ctx context.Context, epoch uint64, nonce string) error {
 	for ctx.Err() == nil {
-		err := n.inLoop(ctx, func() error { return n.forgetCluster(ctx, epoch, nonce) })
+		err := n.inLoop(ctx, func() error { return n.removeClusterKeys(ctx, epoch, nonce) })
 		switch {
 		case err == nil:
 			return nil
-		case errors.Is(err, errForsaken):
+		case errors.Is(err, errGuardReplaced):
 			err = fmt.Errorf("the keys of the failed bootstrap stay in the store: %w; when nothing of the cluster runs any more, `pgregent remove %s` removes them", err, n.cfg.Scope)
 			n.log.Error("the store still describes a cluster that does not exist", "why", err)
 			return err
@@ -178,7 +178,7 @@ func (n *Node) awaitForgotten(ctx context.Context, epoch uint64, nonce string) e
 	return nil // this node is stopping, or fenced
 }
 
-// forgetCluster takes back what Take wrote for the bootstrap in an epoch, in one transaction. The lease is released,
+// removeClusterKeys takes back what Take wrote for the bootstrap in an epoch, in one transaction. The lease is released,
 // and says that there is no cluster. A record that was read since, and is released or another guard's, is success: the
 // transaction was performed and its reply lost, or somebody else has cleared the keys.
 //
@@ -187,13 +187,13 @@ func (n *Node) awaitForgotten(ctx context.Context, epoch uint64, nonce string) e
 //
 // nonce is that of the guard under which the cluster was created. Only that guard closed the epoch; another one in its
 // place knows nothing of it, so errForsaken: the record stays, and is waited out like any other (rule R4b).
-func (n *Node) forgetCluster(ctx context.Context, epoch uint64, nonce string) error {
+func (n *Node) removeClusterKeys(ctx context.Context, epoch uint64, nonce string) error {
 	r, _, ok, err := n.lease.Record()
 	if err == nil && (!ok || r.Epoch != epoch || r.Nonce != nonce || r.State == lease.Released) {
 		return nil
 	}
 	if n.guard.Nonce != nonce {
-		return errForsaken
+		return errGuardReplaced
 	}
 	step, err := n.lease.Release(lease.ProofEmpty, nil)
 	if err != nil {

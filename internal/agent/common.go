@@ -10,35 +10,35 @@ import (
 
 // common is what every part of a node works with.
 type common struct {
-	cfg      Config
-	around   Surroundings
-	log      *slog.Logger
-	host     Host
-	problems problems
-	counters counters
-	repeats  repeats
-	trace    *tracer
-	spells   *spells
+	cfg          Config
+	deps         Surroundings
+	log          *slog.Logger
+	host         Host
+	problems     problems
+	counters     counters
+	repeats      logLimiter
+	trace        *tracer
+	writeTracker *writeTracker
 
 	// inbox is what observers, tasks and requests have found out, for the loop to take between two turns. What a turn
 	// relies on is changed by nobody else.
-	inbox []func()
-	began bool // Run was called
-	ended bool // Run has returned, or is about to
+	inbox     []func()
+	runCalled bool // Run was called
+	runEnded  bool // Run has returned, or is about to
 }
 
 // post hands f to the loop and wakes it.
 func (c *common) post(f func()) {
-	if !c.ended {
+	if !c.runEnded {
 		c.inbox = append(c.inbox, f)
 	}
 }
 
-// news is post for somebody outside.
-func (c *common) news(f func()) { c.host.Do(func() { c.post(f) }) }
+// postExternal is post for somebody outside.
+func (c *common) postExternal(f func()) { c.host.Do(func() { c.post(f) }) }
 
-// takeNews runs what the inbox holds, and returns how much that was.
-func (c *common) takeNews() (taken int) {
+// drainInbox runs what the inbox holds, and returns how much that was.
+func (c *common) drainInbox() (taken int) {
 	for ; len(c.inbox) > 0; taken++ {
 		f := c.inbox[0]
 		c.inbox = c.inbox[1:]
@@ -52,26 +52,26 @@ func (c *common) takeNews() (taken int) {
 func (c *common) inLoop(ctx context.Context, f func() error) (err error) {
 	done := false
 	c.post(func() { err, done = f(), true })
-	c.host.Await(ctx, forever, func() bool { return done || c.ended })
+	c.host.Await(ctx, noTimeout, func() bool { return done || c.runEnded })
 	switch {
 	case done:
 		return err
-	case c.ended:
+	case c.runEnded:
 		return &rest.Refusal{Text: "this node is stopping"}
 	}
 	return ctx.Err()
 }
 
-// answerLimit is how long the loop may take to take a request in that comes without a context. It waits for nothing but
+// requestTimeout is how long the loop may take to take a request in that comes without a context. It waits for nothing but
 // store calls, which are shorter.
-const answerLimit = 15 * time.Second
+const requestTimeout = 15 * time.Second
 
 // request is inLoop for somebody outside. Without a loop it waits for none.
 func (c *common) request(f func() error) error {
-	ctx, cancel := c.host.Within(context.Background(), answerLimit)
+	ctx, cancel := c.host.Within(context.Background(), requestTimeout)
 	defer cancel()
 	_, err := enter(c.host, func() (any, error) {
-		if !c.began {
+		if !c.runCalled {
 			return nil, &rest.Refusal{Text: "this node has not started yet"}
 		}
 		return nil, c.inLoop(ctx, f)
@@ -79,8 +79,8 @@ func (c *common) request(f func() error) error {
 	return err
 }
 
-// within calls f with a context that ends after limit.
-func (c *common) within(ctx context.Context, limit time.Duration, f func(context.Context) error) error {
+// withTimeout calls f with a context that ends after limit.
+func (c *common) withTimeout(ctx context.Context, limit time.Duration, f func(context.Context) error) error {
 	call, cancel := c.host.Within(ctx, limit)
 	defer cancel()
 	return f(call)

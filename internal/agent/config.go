@@ -183,8 +183,8 @@ func New(c Config) (*Node, error) {
 	if c.Peers == nil {
 		c.Peers = rest.NewClient(rest.ClientOptions{})
 	}
-	c.Callbacks, c.GuardProgram, c.Fence = slices.Clone(c.Callbacks), slices.Clone(c.GuardProgram), copied(c.Fence)
-	c.Tags, c.Local = copied(c.Tags), copied(c.Local)
+	c.Callbacks, c.GuardProgram, c.Fence = slices.Clone(c.Callbacks), slices.Clone(c.GuardProgram), deepCopy(c.Fence)
+	c.Tags, c.Local = deepCopy(c.Tags), deepCopy(c.Local)
 	c.Warnings = slices.Clone(c.Warnings)
 	c.CertificateExpiry = maps.Clone(c.CertificateExpiry)
 	c.StopTimeout, c.Version = cmp.Or(c.StopTimeout, time.Minute), cmp.Or(c.Version, "dev")
@@ -217,7 +217,7 @@ func (c *Config) check() error {
 	if isNil(c.Postgres) {
 		refuse("Config.Postgres is missing: open one, for example with local.Open")
 	} else {
-		c.checkPlaces(refuse)
+		c.checkPaths(refuse)
 	}
 	if u, err := url.Parse(c.ConnURL); c.ConnURL == "" || err != nil || u.Host == "" {
 		refuse("Config.ConnURL %q: postgres://host:port/postgres is needed, where the other members reach this server",
@@ -255,7 +255,7 @@ func (c *Config) check() error {
 
 func (c *Config) checkBootstrap(refuse func(string, ...any)) {
 	if c.Bootstrap != nil {
-		c.Bootstrap = asRead(c.Bootstrap).(map[string]any)
+		c.Bootstrap = normalizeJSON(c.Bootstrap).(map[string]any)
 	}
 	d := cluster.ParseDynamic(c.Bootstrap)
 	if !c.JoinAnyway {
@@ -273,29 +273,29 @@ func (c *Config) checkBootstrap(refuse func(string, ...any)) {
 	}
 }
 
-// asRead gives mappings and lists the types that they have when they are read from JSON, so that a map[string]string is
+// normalizeJSON gives mappings and lists the types that they have when they are read from JSON, so that a map[string]string is
 // a mapping, too.
-func asRead(v any) any {
+func normalizeJSON(v any) any {
 	switch r := reflect.ValueOf(v); {
 	case r.Kind() == reflect.Map && r.Type().Key().Kind() == reflect.String:
 		m := make(map[string]any, r.Len())
 		for key, value := range r.Seq2() {
-			m[key.String()] = asRead(value.Interface())
+			m[key.String()] = normalizeJSON(value.Interface())
 		}
 		return m
 	case r.Kind() == reflect.Slice:
 		list := make([]any, r.Len())
 		for i := range list {
-			list[i] = asRead(r.Index(i).Interface())
+			list[i] = normalizeJSON(r.Index(i).Interface())
 		}
 		return list
 	}
 	return v
 }
 
-// checkPlaces asks the Controller where its server is. Without the data directory the guard could not take charge of a
+// checkPaths asks the Controller where its server is. Without the data directory the guard could not take charge of a
 // postmaster that it did not start: a primary without a lease would go on taking writes.
-func (c *Config) checkPlaces(refuse func(string, ...any)) {
+func (c *Config) checkPaths(refuse func(string, ...any)) {
 	p := c.Postgres.Places()
 	if !filepath.IsAbs(p.DataDir) {
 		refuse("Config.Postgres: Places().DataDir is %q: the guard needs the absolute path of the data directory, to find what runs in it", p.DataDir)

@@ -23,7 +23,7 @@ type confirmation struct {
 //
 // A process that has not read the DCS for a ttl may have missed a change of leader and a restore, so it starts over.
 // It does not if no other member has written the record and failsafe mode is off: an ordinary DCS outage ends so.
-func (l *held) confirm(snap dcs.Snapshot) bool {
+func (l *leaseHolder) confirm(snap dcs.Snapshot) bool {
 	c := &l.confirmation
 	now := l.host.Now()
 	item, _ := snap.Item(lease.KeyLease)
@@ -46,7 +46,7 @@ func (l *held) confirm(snap dcs.Snapshot) bool {
 }
 
 // unconfirmed returns what rule R17 asks of an acquisition now. systemID is that of the local data directory.
-func (l *held) unconfirmed(now time.Duration, systemID string) policy.Unconfirmed {
+func (l *leaseHolder) unconfirmed(now time.Duration, systemID string) policy.Unconfirmed {
 	c := &l.confirmation
 	known := &l.store.Tracker
 	record, since, valid, _ := l.Record()

@@ -18,8 +18,8 @@ import (
 type controller struct {
 	*common
 	postgres.Controller
-	serving bool               // somebody calls it: one at a time, Observe and Identify apart
-	leave   context.CancelFunc // ends the call that runs aside; nil: there was none
+	busy             bool               // somebody calls it: one at a time, Observe and Identify apart
+	cancelBackground context.CancelFunc // ends the call that runs aside; nil: there was none
 
 	// What PostgreSQL was last configured with. A change of the settings is handed over beside the loop, and again
 	// until it has arrived.
@@ -29,7 +29,7 @@ type controller struct {
 	due     bool // also when the settings are the same
 	refused bool // some are not in force: what they need may be there later
 	failed  bool // they could not be handed over
-	pause   time.Duration
+	backoff time.Duration
 
 	certificateChanges uint64 // the last value of postgres.Status.CertificateChanges
 
@@ -64,25 +64,25 @@ func (p *controller) warnUnknown(all []postgres.Refused) (others []postgres.Refu
 	return others
 }
 
-// tendSettings applies a changed configuration to the running server, also when it does not answer: what keeps it from
+// reconcileSettings applies a changed configuration to the running server, also when it does not answer: what keeps it from
 // that may be the very settings that were corrected. reloaded is called when it has read them.
-func (p *controller) tendSettings(ctx context.Context, settings postgres.Settings, role postgres.Role,
+func (p *controller) reconcileSettings(ctx context.Context, settings postgres.Settings, role postgres.Role,
 	up postgres.Upstream, reloaded func()) {
 	now := p.host.Now()
 	switch {
-	case p.due || p.refused && now-p.at >= refusedAgain:
+	case p.due || p.refused && now-p.at >= refusedRetryInterval:
 		p.applied, p.due = nil, false
 	case !p.failed:
-		p.pause = time.Second
-	case now-p.at >= p.pause:
-		p.applied, p.pause = nil, min(2*p.pause, refusedAgain)
+		p.backoff = time.Second
+	case now-p.at >= p.backoff:
+		p.applied, p.backoff = nil, min(2*p.backoff, refusedRetryInterval)
 	}
 	if p.applied != nil && reflect.DeepEqual(*p.applied, settings) {
 		return
 	}
 	wanted := settings // which goes on living; the comparison above is made in every turn
 	p.applied, p.role, p.at = &wanted, role, now
-	begun := p.aside(ctx, "configuration", applyLimit, func(ctx context.Context) error {
+	begun := p.background(ctx, "configuration", applyTimeout, func(ctx context.Context) error {
 		done, err := p.configure(ctx, wanted, role, up)
 		p.failed = err != nil
 		switch {
@@ -135,16 +135,16 @@ func refusedText(refused []postgres.Refused) string {
 		strings.Join(all, "; ")
 }
 
-// aside runs a call on the Controller beside the loop, when nothing else has it; it says whether it does.
-func (p *controller) aside(ctx context.Context, what string, limit time.Duration, f func(context.Context) error) bool {
-	if p.serving {
+// background runs a call on the Controller beside the loop, when nothing else has it; it says whether it does.
+func (p *controller) background(ctx context.Context, what string, limit time.Duration, f func(context.Context) error) bool {
+	if p.busy {
 		return false
 	}
-	p.serving = true
+	p.busy = true
 	call, cancel := p.host.Within(ctx, limit)
-	p.leave = cancel
+	p.cancelBackground = cancel
 	p.host.Go(func() {
-		defer func() { p.serving = false }()
+		defer func() { p.busy = false }()
 		defer cancel()
 		if err := f(call); err != nil && !errors.Is(call.Err(), context.Canceled) {
 			p.log.Warn("could not be brought up to date", "what", what, "error", err)
@@ -153,24 +153,24 @@ func (p *controller) aside(ctx context.Context, what string, limit time.Duration
 	return true
 }
 
-// needServer takes the Controller for what cannot wait: a call that runs aside ends, and is made again later. The
+// lock takes the Controller for what cannot wait: a call that runs aside ends, and is made again later. The
 // returned function gives it back.
-func (p *controller) needServer() (done func()) {
-	if p.leave != nil {
-		p.leave()
+func (p *controller) lock() (done func()) {
+	if p.cancelBackground != nil {
+		p.cancelBackground()
 	}
-	p.host.Await(context.Background(), forever, func() bool {
-		return !p.serving
+	p.host.Await(context.Background(), noTimeout, func() bool {
+		return !p.busy
 	})
-	p.serving = true
-	return func() { p.serving = false }
+	p.busy = true
+	return func() { p.busy = false }
 }
 
 const (
-	// applyLimit is enough to find the culprit among many settings. Whoever needs PostgreSQL meanwhile ends it.
-	applyLimit = 30 * time.Second
-	// refusedAgain is how often settings are tried that were refused.
-	refusedAgain = 30 * time.Second
+	// applyTimeout is enough to find the culprit among many settings. Whoever needs PostgreSQL meanwhile ends it.
+	applyTimeout = 30 * time.Second
+	// refusedRetryInterval is how often settings are tried that were refused.
+	refusedRetryInterval = 30 * time.Second
 )
 
 // runsAs is the running server's role, and whom it follows. One that does not answer is what the guard started it as,
@@ -192,7 +192,7 @@ func (n *Node) runsAs() (postgres.Role, postgres.Upstream) {
 
 // follow re-points the running replica.
 func (n *Node) follow(ctx context.Context, member string) error {
-	defer n.postgres.needServer()()
+	defer n.postgres.lock()()
 	call, cancel := n.host.Within(ctx, 2*time.Second)
 	defer cancel()
 	settings := n.postgres.settingsOf(postgres.RoleReplica, n.config.Settings.For(n.roleName(postgres.RoleReplica)))
@@ -200,22 +200,22 @@ func (n *Node) follow(ctx context.Context, member string) error {
 	if err != nil {
 		return err
 	}
-	if !done.Changed && !n.supply.nudge() {
+	if !done.Changed && !n.walAvailability.nudge() {
 		return nil
 	}
-	n.server.kick()
+	n.server.requestRefresh()
 	if !done.Changed {
 		// A reload also ends the pause that a receiver makes after a failed connection (wal_retrieve_retry_interval).
 		return n.postgres.Reload(call)
 	}
 	n.log.Info("following", "leader", member)
-	n.told.call(callbacks.OnReload, n.roleName(postgres.RoleReplica), 0)
+	n.publisher.notify(callbacks.OnReload, n.roleName(postgres.RoleReplica), 0)
 	return nil
 }
 
 // upstreamOf is where a replica streams from.
 func (n *Node) upstreamOf(member string) postgres.Upstream {
-	if r := n.lease.Stored(); member == r.Holder && n.failsafe.memory().bars(r.Stamp()) {
+	if r := n.lease.Stored(); member == r.Holder && n.failsafe.loadedVoter().bars(r.Stamp()) {
 		// Others may act on that nothing is received from it (rule R15), also when this node has heard meanwhile that
 		// the record is an old one.
 		member = ""

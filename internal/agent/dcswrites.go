@@ -85,7 +85,7 @@ func (w *dcsWrites) failure() (oldest writeFailure) {
 
 // reportWrites sets or clears the problem. The problem is part of the member key, so that the key is written in every
 // HA cycle while it lasts, and the first write that succeeds clears it.
-func (l *held) reportWrites() {
+func (l *leaseHolder) reportWrites() {
 	_, leads := l.Open()
 	switch {
 	case l.store.Err != nil: // reads fail too, which is reported as an outage
@@ -102,7 +102,7 @@ func (l *held) reportWrites() {
 }
 
 // describeWrites fills in the fields of r that describe writes to the DCS.
-func (l *held) describeWrites(r *rest.Report) {
+func (l *leaseHolder) describeWrites(r *rest.Report) {
 	if f := l.writes.failure(); f.cause != "" {
 		r.DCSWriteError = f.cause
 		r.WritesFailingSince = l.dateOf(f.since)

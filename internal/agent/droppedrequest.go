@@ -11,9 +11,9 @@ const (
 
 // reportDropped reports a request that was accepted and cannot be carried out. Its sender no longer waits for an
 // answer, so it is shown as a problem of the member.
-func (w *wishes) reportDropped(prefix, why string) {
+func (w *requests) reportDropped(prefix, why string) {
 	w.droppedAt = w.host.Now()
 	w.problems.set(droppedRequestSubject, prefix+why+"; repeat the request if it is still needed")
 }
 
-func (w *wishes) clearDropped() { w.problems.set(droppedRequestSubject, "") }
+func (w *requests) clearDropped() { w.problems.set(droppedRequestSubject, "") }

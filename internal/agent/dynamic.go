@@ -34,11 +34,11 @@ type config struct {
 	merged   bool           // the store's configuration counts already
 	raw      map[string]any // Dynamic, in the form of the key; nil: nothing was read yet
 	// what is wrong with the configuration that a new cluster would get from here; empty: nothing
-	Bad string
+	BootstrapError string
 
 	slots postgres.SlotSettings
-	// standIn is the one of several hosts of the other cluster that is followed while none of them takes writes.
-	standIn string
+	// fallbackHost is the one of several hosts of the other cluster that is followed while none of them takes writes.
+	fallbackHost string
 
 	copied  []byte // what the copy in the data directory holds
 	copying bool   // it is being written
@@ -52,7 +52,7 @@ type config struct {
 // load takes the configuration that was last in force here, before the store is asked. Without a file, or
 // with one that is damaged, `bootstrap.dcs` stays in force.
 func (c *config) load() {
-	b, err := c.around.Disk.Load(dynamicFile)
+	b, err := c.deps.Disk.Load(dynamicFile)
 	var raw map[string]any
 	if err == nil {
 		err = json.Unmarshal(b, &raw)
@@ -94,19 +94,19 @@ func (c *config) use(d cluster.Dynamic) {
 // address is where a member's server is reached, or that outside which the leader of a standby cluster follows.
 func (c *config) address(name string) (host string, port int) {
 	if name == cluster.RemotePrimary {
-		return cmp.Or(c.standIn, c.Remote.Host), c.Remote.Port
+		return cmp.Or(c.fallbackHost, c.Remote.Host), c.Remote.Port
 	}
 	m, _ := c.store.Member(name)
 	return m.HostPort()
 }
 
-// standsIn says which of several hosts of the other cluster is followed while none of them takes writes; empty: one
+// setFallbackHost says which of several hosts of the other cluster is followed while none of them takes writes; empty: one
 // does.
-func (c *config) standsIn(host string) {
+func (c *config) setFallbackHost(host string) {
 	if c.Remote.Host == "" {
 		host = "" // none is followed any more
 	}
-	c.standIn = host
+	c.fallbackHost = host
 }
 
 // source is where its data are copied from.
@@ -118,12 +118,12 @@ func (c *config) source(name string) (postgres.Source, error) {
 	return postgres.Source{Name: name, Host: host, Port: port, Outside: name == cluster.RemotePrimary}, nil
 }
 
-// need takes over what logical slots need: it follows from who is there, and from the configuration.
-func (c *config) need(s postgres.SlotSettings) { c.slots, c.Settings.Slots = s, s }
+// setSlotSettings takes over what logical slots need: it follows from who is there, and from the configuration.
+func (c *config) setSlotSettings(s postgres.SlotSettings) { c.slots, c.Settings.Slots = s, s }
 
-// take takes over what the store holds, and says whether it is another configuration.
-func (c *config) take() bool {
-	c.show()
+// applyStored takes over what the store holds, and says whether it is another configuration.
+func (c *config) applyStored() bool {
+	c.reportProblems()
 	c.audit.observe(c.log, c.store.Snap, c.store.Config, c.raw)
 	stored := c.store.Config
 	if !stored.Present || stored.Err != nil {
@@ -146,9 +146,9 @@ func (c *config) take() bool {
 	return true
 }
 
-// show shows what is wrong with the dynamic configuration, until it is mended, and with the one for a new cluster,
+// reportProblems shows what is wrong with the dynamic configuration, until it is mended, and with the one for a new cluster,
 // until there is a cluster.
-func (c *config) show() {
+func (c *config) reportProblems() {
 	stored, text := c.store.Config, ""
 	switch {
 	case stored.Present && stored.Err != nil:
@@ -159,8 +159,8 @@ func (c *config) show() {
 	}
 	c.problems.set("config", text)
 	text = ""
-	if c.Bad != "" && !c.store.Initialize.Present && !c.cfg.NoBootstrap {
-		text = "this node creates no cluster, because of bootstrap.dcs: " + c.Bad +
+	if c.BootstrapError != "" && !c.store.Initialize.Present && !c.cfg.NoBootstrap {
+		text = "this node creates no cluster, because of bootstrap.dcs: " + c.BootstrapError +
 			"; correct the file and start the agent again"
 	}
 	c.problems.set("bootstrap", text)
@@ -197,12 +197,12 @@ func (n *Node) Reload(ctx context.Context) ([]string, error) {
 
 // reload reads the local settings, and calls taken when they are in force.
 func (c *config) reload(ctx context.Context, taken func()) ([]string, error) {
-	if !c.host.Await(ctx, forever, func() bool { return !c.reloading }) {
+	if !c.host.Await(ctx, noTimeout, func() bool { return !c.reloading }) {
 		return nil, fmt.Errorf("another reload is under way: %w", ctx.Err())
 	}
 	c.reloading = true
 	defer func() { c.reloading = false }()
-	r, err := theirs(ctx, c.host, theirsGrace, func() (Reloaded, error) {
+	r, err := callUserCode(ctx, c.host, userCodeGrace, func() (Reloaded, error) {
 		c.reading.Lock() // one that was left behind has not ended
 		defer c.reading.Unlock()
 		return c.cfg.OnReload(ctx)
@@ -215,7 +215,7 @@ func (c *config) reload(ctx context.Context, taken func()) ([]string, error) {
 		return nil, errors.New(reason)
 	}
 	err = c.inLoop(ctx, func() error { // also when ctx ends meanwhile
-		c.cfg.Tags, c.cfg.Local = copied(r.Tags), copied(r.Local)
+		c.cfg.Tags, c.cfg.Local = deepCopy(r.Tags), deepCopy(r.Local)
 		c.use(c.Dynamic)
 		c.problems.set(problemReload, "")
 		c.problems.set(problemWaiting, r.Waiting)
@@ -238,10 +238,10 @@ func (c *config) reload(ctx context.Context, taken func()) ([]string, error) {
 // (reference sections 4.1 and 7). The file that another program wrote there is read too.
 const dynamicFile = "patroni.dynamic.json"
 
-// tendCopy keeps the copy as the key is, but for what cannot be used there: that would cost the last good values with
+// saveCopy keeps the copy as the key is, but for what cannot be used there: that would cost the last good values with
 // the next start. One copy is written at a time, so that an older one never replaces a newer one; what the key says
 // when that has ended is written then. It is written beside the loop: a disk that hangs must not hold that.
-func (c *config) tendCopy(ctx context.Context) {
+func (c *config) saveCopy(ctx context.Context) {
 	stored := c.store.Config
 	it, ok := c.store.Snap.Item(cluster.KeyConfig)
 	if !ok || stored.Err != nil || c.copying {
@@ -257,7 +257,7 @@ func (c *config) tendCopy(ctx context.Context) {
 	value = bytes.Clone(value)
 	c.copied, c.copying = value, true // with an error too: the next change tries again
 	c.host.Go(func() {
-		err := c.around.Disk.Save(ctx, dynamicFile, value)
+		err := c.deps.Disk.Save(ctx, dynamicFile, value)
 		c.copying = false
 		c.post(func() {
 			if err != nil {

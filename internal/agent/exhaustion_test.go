@@ -18,10 +18,10 @@ func TestSlotIsBlamedOnlyForSubstantialWAL(t *testing.T) {
 	s.Current = 1 << 30
 
 	s.Slots = []postgres.Slot{{Name: "pg2", RestartLSN: s.Current - 4096}}
-	require.Empty(t, s.held(full))
+	require.Empty(t, s.describeSlotsFillingDisk(full))
 
 	s.Slots[0].RestartLSN = s.Current - 512<<20
-	require.Contains(t, s.held(full), "pg2")
+	require.Contains(t, s.describeSlotsFillingDisk(full), "pg2")
 }
 
 func TestServerRefusal(t *testing.T) {

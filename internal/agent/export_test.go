@@ -11,10 +11,10 @@ import (
 
 // SetWriteCopy replaces what writes the copy of the dynamic configuration; before Run.
 func (n *Node) SetWriteCopy(f func(ctx context.Context, path string, b []byte) error) {
-	disk := n.around.Disk.(outerDisk)
-	files := disk.disk.(folder)
+	disk := n.deps.Disk.(diskAdapter)
+	files := disk.disk.(dirDisk)
 	files.writeCopy = f
-	n.around.Disk = outerDisk{files, disk.host}
+	n.deps.Disk = diskAdapter{files, disk.host}
 }
 
 // FenceOptions are what the guard is told.
@@ -47,8 +47,8 @@ func (h hung) Save(ctx context.Context, name string, b []byte) error {
 
 // HangEvents has the disk never return from writing events, until end is closed; before Run.
 func (n *Node) HangEvents(end <-chan struct{}) {
-	disk := n.around.Disk.(outerDisk)
-	n.around.Disk = outerDisk{hung{disk.disk, end}, disk.host}
+	disk := n.deps.Disk.(diskAdapter)
+	n.deps.Disk = diskAdapter{hung{disk.disk, end}, disk.host}
 }
 
 // hungDisk answers no question for what it holds until a channel is closed.
@@ -65,13 +65,13 @@ func (d hungDisk) Load(name string) ([]byte, error) {
 // HangPast has the disk hang from which older events are read.
 func (n *Node) HangPast(end <-chan struct{}) {
 	n.host.Do(func() {
-		j := &n.diary.journal
+		j := &n.eventLog.journal
 		j.disk, j.head.File, j.lines = hungDisk{j.disk, end}, 9, nil
 	})
 }
 
 // Recollects reports whether the node keeps what members have told for those who look.
 func (n *Node) Recollects() (yes bool) {
-	n.host.Do(func() { yes = n.memories.Last.outages != nil && n.glance.made })
+	n.host.Do(func() { yes = n.eventCache.Last.outages != nil && n.overviewCache.made })
 	return yes
 }

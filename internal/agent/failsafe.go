@@ -21,9 +21,9 @@ import (
 // failsafe is what the loop knows of failsafe mode (lease rules R12 to R14); it is the loop's own but for the voter.
 type failsafe struct {
 	*base
-	peers *peers
-	slots *slots
-	told  *told
+	peers     *peers
+	slots     *slots
+	publisher *publisher
 
 	voter atomic.Pointer[voter] // nil before Run has loaded it
 
@@ -47,7 +47,7 @@ var _ rest.Voter = (*Node)(nil)
 
 // Promise, Vote and Accept answer other members, from any goroutine and without the loop.
 func (n *Node) Promise(q lease.PromiseRequest) lease.VoterAnswer {
-	v := n.failsafe.memory()
+	v := n.failsafe.loadedVoter()
 	if v.serving() {
 		if err := n.failsafe.requestFilter().checkGrant(q); err != nil {
 			return v.refuse(err)
@@ -58,7 +58,7 @@ func (n *Node) Promise(q lease.PromiseRequest) lease.VoterAnswer {
 
 // Vote is rule R13; see Promise.
 func (n *Node) Vote(q lease.VoteRequest) lease.VoterAnswer {
-	v := n.failsafe.memory()
+	v := n.failsafe.loadedVoter()
 	if v.serving() {
 		if err := n.failsafe.requestFilter().checkVote(q); err != nil {
 			return v.refuse(err)
@@ -69,7 +69,7 @@ func (n *Node) Vote(q lease.VoteRequest) lease.VoterAnswer {
 
 // Accept answers a Patroni leader; see Promise.
 func (n *Node) Accept(leader string) (wal.LSN, error) {
-	v := n.failsafe.memory()
+	v := n.failsafe.loadedVoter()
 	if v.serving() && !v.primary.Load() { // A primary refuses every sender, in Patroni's words.
 		if err := n.failsafe.requestFilter().checkPatroniLeader(leader); err != nil {
 			return 0, err
@@ -80,12 +80,12 @@ func (n *Node) Accept(leader string) (wal.LSN, error) {
 
 // open loads what this member has promised.
 func (f *failsafe) open() {
-	f.filter.Store(openRequestFilter(f.around.Votes, f.host, f.log, f.config.TTL))
-	f.voter.Store(openVoter(f.around.Votes, f.guard.BootID, f.host, f.log, f.config.TTL))
+	f.filter.Store(openRequestFilter(f.deps.Votes, f.host, f.log, f.config.TTL))
+	f.voter.Store(openVoter(f.deps.Votes, f.guard.BootID, f.host, f.log, f.config.TTL))
 }
 
-// memory is that; nil before it is loaded.
-func (f *failsafe) memory() *voter { return f.voter.Load() }
+// loadedVoter is that; nil before it is loaded.
+func (f *failsafe) loadedVoter() *voter { return f.voter.Load() }
 
 // requestFilter returns the filter for other members' requests. It is not nil once the voter is loaded.
 func (f *failsafe) requestFilter() *requestFilter { return f.filter.Load() }
@@ -100,7 +100,7 @@ func (f *failsafe) observeFailsafe() {
 		f.lease.KnowMembers(f.store.Tracker.failsafeMembers())
 	}
 	r, _, ok, _ := f.lease.Record()
-	v := f.memory()
+	v := f.loadedVoter()
 	if on {
 		filter := f.filter.Load()
 		filter.update(f.nextFilterState(filter.state.Load()))
@@ -123,9 +123,9 @@ func (f *failsafe) observeFailsafe() {
 	}
 }
 
-// tellVoter tells the voter what it cannot see. closed is certain only while the guard answers.
-func (f *failsafe) tellVoter() {
-	v := f.memory()
+// updateVoter tells the voter what it cannot see. closed is certain only while the guard answers.
+func (f *failsafe) updateVoter() {
+	v := f.loadedVoter()
 	st := f.guard.State
 	v.closed.Store(f.guard.Err == nil && !st.Open)
 	v.primary.Store(f.server.Answered && f.server.Role == postgres.RolePrimary ||
@@ -161,7 +161,7 @@ func (f *failsafe) failsafeView(now time.Duration) policy.Failsafe {
 			v.Refused = f.refused
 		}
 	}
-	m := f.memory().snapshot.Load()
+	m := f.loadedVoter().snapshot.Load()
 	v.PromisedTo, v.PromisedFor = m.Promised(now)
 	v.Accepted = m.Accepted(now)
 	v.Voteless = f.voteless()
@@ -170,7 +170,7 @@ func (f *failsafe) failsafeView(now time.Duration) policy.Failsafe {
 
 // voteless reports whether this member lost its memory of promises (R14).
 func (f *failsafe) voteless() bool {
-	return f.config.FailsafeMode && !f.memory().snapshot.Load().Joined()
+	return f.config.FailsafeMode && !f.loadedVoter().snapshot.Load().Joined()
 }
 
 // askedMember is a member to be asked, and what is known of its program.
@@ -199,9 +199,9 @@ func (f *failsafe) question(to string) rest.Question {
 	return rest.Question{Scope: f.cfg.Scope, From: f.cfg.Name, To: to}
 }
 
-// askPromises asks the failsafe list, all at once (R12). The deadline moves as soon as there are enough: a silent
+// requestGrants asks the failsafe list, all at once (R12). The deadline moves as soon as there are enough: a silent
 // member delays nothing.
-func (f *failsafe) askPromises(ctx context.Context) {
+func (f *failsafe) requestGrants(ctx context.Context) {
 	sent := f.host.Now()
 	r, err := f.lease.Round(sent, f.config.TTL)
 	if f.asking || err != nil {
@@ -223,14 +223,14 @@ func (f *failsafe) askPromises(ctx context.Context) {
 		f.endRound(r)
 		return
 	}
-	limit := min(askLimit, max(f.lease.Deadline()-lease.FenceHeadStart(f.lease.leaseTTL())-sent, time.Millisecond))
+	limit := min(peerTimeout, max(f.lease.Deadline()-lease.FenceHeadStart(f.lease.leaseTTL())-sent, time.Millisecond))
 	for _, m := range members {
 		f.host.Go(func() {
 			call, cancel := f.host.Within(ctx, limit)
 			defer cancel()
-			promised, accepted, reached := f.askPromise(call, m, leader, r.Request)
+			promised, accepted, reached := f.requestGrant(call, m, leader, r.Request)
 			f.post(func() {
-				f.slots.heardOf(m.name, reached)
+				f.slots.recordReceived(m.name, reached)
 				if promised {
 					r.Promised(m.name)
 				} else if accepted {
@@ -245,8 +245,8 @@ func (f *failsafe) askPromises(ctx context.Context) {
 	}
 }
 
-// askPromise asks one member, by its own protocol. r.Request is not changed by anybody.
-func (f *failsafe) askPromise(ctx context.Context, m askedMember, leader rest.PatroniLeader,
+// requestGrant asks one member, by its own protocol. r.Request is not changed by anybody.
+func (f *failsafe) requestGrant(ctx context.Context, m askedMember, leader rest.PatroniLeader,
 	q lease.PromiseRequest) (promised, accepted bool, reached wal.LSN) {
 	var err error
 	if !m.patroni {
@@ -279,7 +279,7 @@ func (f *failsafe) settleRound(ctx context.Context, r *lease.Round) {
 	if err := f.lease.extend(ctx, deadline, r.Sent); err != nil {
 		f.log.Warn("promises could not lengthen the deadline", "error", err)
 	} else {
-		f.told.leadsUntil(f.lease.until())
+		f.publisher.leadsUntil(f.lease.until())
 	}
 	f.counters["failsafe_rounds_total"]++
 }
@@ -297,14 +297,14 @@ func (f *failsafe) endRound(r *lease.Round) {
 	}
 }
 
-// askVotes asks the failsafe list for votes, this node among them (R13).
-func (f *failsafe) askVotes(ctx context.Context) {
+// requestVotes asks the failsafe list for votes, this node among them (R13).
+func (f *failsafe) requestVotes(ctx context.Context) {
 	b, needed := f.lease.Ballot(f.lease.fresh())
 	if f.voting || !needed {
 		return
 	}
 	f.voting, f.voted = true, f.host.Now()
-	v := f.memory()
+	v := f.loadedVoter()
 	left := len(b.Members)
 	var refused []policy.Refusal
 	got := func(m string, a lease.VoterAnswer) {
@@ -328,7 +328,7 @@ func (f *failsafe) askVotes(ctx context.Context) {
 			if m.name == f.cfg.Name {
 				f.host.Call(func() { a = v.Vote(b.Request) }) // which writes
 			} else {
-				a = f.askVote(ctx, m, b.Request)
+				a = f.requestVote(ctx, m, b.Request)
 			}
 			f.post(func() { got(m.name, a) })
 		})
@@ -338,11 +338,11 @@ func (f *failsafe) askVotes(ctx context.Context) {
 	}
 }
 
-func (f *failsafe) askVote(ctx context.Context, m askedMember, q lease.VoteRequest) lease.VoterAnswer {
+func (f *failsafe) requestVote(ctx context.Context, m askedMember, q lease.VoteRequest) lease.VoterAnswer {
 	if m.patroni {
 		return lease.VoterAnswer{Why: "it is a Patroni member"}
 	}
-	call, cancel := f.host.Within(ctx, askLimit)
+	call, cancel := f.host.Within(ctx, peerTimeout)
 	defer cancel()
 	a, err := rest.AskVote(call, f.peers, m.url, f.question(m.name), q)
 	if err != nil {

@@ -23,7 +23,7 @@ func (f *failsafe) status(v policy.Failsafe) *rest.FailsafeStatus {
 		NoVote: v.Voteless, Ballot: ballot.Members, BallotVotes: ballot.Need,
 	}
 	if stored := f.lease.Stored(); len(stored.Members) > 0 {
-		voter := f.memory().snapshot.Load().State()
+		voter := f.loadedVoter().snapshot.Load().State()
 		grantedToOther := v.PromisedTo != "" && voter.Promise.Nonce != stored.Nonce
 		status.RefusesHolder = grantedToOther || voter.Closed.Compare(stored.Stamp()) > 0
 	}
@@ -39,7 +39,7 @@ func (f *failsafe) reportUnexpectedGrant(v policy.Failsafe) {
 		return
 	}
 	record := f.lease.Stored()
-	grant := f.memory().snapshot.Load().State().Promise
+	grant := f.loadedVoter().snapshot.Load().State().Promise
 	leader := f.store.Leader.Name
 	otherProcess := record.Nonce != "" && !v.Accepted && grant.Nonce != record.Nonce
 	var faults []string
@@ -65,19 +65,19 @@ func (f *failsafe) reportUnexpectedGrant(v policy.Failsafe) {
 // for fails its compare-and-swap.
 func (f *failsafe) announceVoteAhead() {
 	record, _, usable, _ := f.lease.Record()
-	voted := f.memory().snapshot.Load().State().Closed
+	voted := f.loadedVoter().snapshot.Load().State().Closed
 	if usable && voted.Compare(record.Stamp()) > 0 {
 		f.lease.KnowStamp(voted, f.host.Now())
 	}
 }
 
 // grantLeft returns how long the member's grant remains outstanding, counted from a time in the forecast.
-func (s *survivor) grantLeft(at time.Duration) time.Duration {
+func (s *simMember) grantLeft(at time.Duration) time.Duration {
 	return max(time.Duration(s.failsafe().PromisedFor*float64(time.Second))-at, 0)
 }
 
 // failsafe returns the failsafe state that the member reported, or the zero value.
-func (s *survivor) failsafe() rest.FailsafeStatus {
+func (s *simMember) failsafe() rest.FailsafeStatus {
 	if own := s.Status.Pgregent; own != nil && own.Failsafe != nil {
 		return *own.Failsafe
 	}
@@ -85,4 +85,4 @@ func (s *survivor) failsafe() rest.FailsafeStatus {
 }
 
 // grantsToHolder reports whether a pgregent member would give the current lease holder a grant.
-func (s *survivor) grantsToHolder() bool { return !s.peer.Voteless && !s.failsafe().RefusesHolder }
+func (s *simMember) grantsToHolder() bool { return !s.peer.Voteless && !s.failsafe().RefusesHolder }

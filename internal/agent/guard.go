@@ -19,34 +19,34 @@ import (
 type guard struct {
 	*common
 	Guard
-	nth int
+	generation int
 	fence.State
 	Err error
 }
 
 // open connects to the guard for the first time.
-func (g *guard) open(ctx, life context.Context, noticed func(fence.Event)) error {
-	to, err := g.around.Machine.OpenGuard(ctx)
+func (g *guard) open(ctx, runCtx context.Context, noticed func(fence.Event)) error {
+	to, err := g.deps.Machine.OpenGuard(ctx)
 	if err == nil {
-		g.attach(life, to, noticed)
+		g.attach(runCtx, to, noticed)
 		g.State, err = g.Guard.State(ctx)
 	}
 	if err != nil {
 		return fmt.Errorf("ha: the guard: %w", err)
 	}
-	g.sayFence(g.State)
+	g.logFence(g.State)
 	return nil
 }
 
-// visit has a guard end what an earlier one left, before anybody waits for the store, and says whether something runs
+// probe has a guard end what an earlier one left, before anybody waits for the store, and says whether something runs
 // under it, or may lead.
-func (g *guard) visit(ctx context.Context) (busy bool) {
-	call, cancel := g.host.Within(ctx, guardAnswer)
+func (g *guard) probe(ctx context.Context) (busy bool) {
+	call, cancel := g.host.Within(ctx, guardTimeout)
 	defer cancel()
 	to := g.cfg.Guard
 	if to != nil {
-		to = outerGuard{to, g.host}
-	} else if opened, err := g.around.Machine.OpenGuard(call); err == nil {
+		to = guardAdapter{to, g.host}
+	} else if opened, err := g.deps.Machine.OpenGuard(call); err == nil {
 		to = opened
 		defer func() { _ = to.Close() }()
 	} else {
@@ -57,23 +57,23 @@ func (g *guard) visit(ctx context.Context) (busy bool) {
 }
 
 // attach makes to the guard of this node, for as long as life. What an earlier one still has to say does not count.
-func (g *guard) attach(life context.Context, to Guard, noticed func(fence.Event)) {
+func (g *guard) attach(runCtx context.Context, to Guard, noticed func(fence.Event)) {
 	g.Guard = to
-	g.nth++
-	nth := g.nth
-	g.around.Machine.Listen(life, to, func(e fence.Event) {
+	g.generation++
+	nth := g.generation
+	g.deps.Machine.Listen(runCtx, to, func(e fence.Event) {
 		g.host.Do(func() {
-			if g.nth != nth {
+			if g.generation != nth {
 				return
 			}
 			if e.Kind == fence.EventExit || e.Kind == fence.EventGuardLost {
-				g.spells.over(g.host.Now())
+				g.writeTracker.stopped(g.host.Now())
 			}
 			if e.Kind == fence.EventGuardLost {
-				g.endUnguarded() // at once: the loop may be waiting for the store
+				g.killUnguarded() // at once: the loop may be waiting for the store
 			}
 			g.post(func() {
-				if g.nth == nth {
+				if g.generation == nth {
 					noticed(e)
 				}
 			})
@@ -81,35 +81,35 @@ func (g *guard) attach(life context.Context, to Guard, noticed func(fence.Event)
 	})
 }
 
-// endUnguarded ends what a guard that is gone has left. The kernel told the postmaster, but not one that is stopped,
+// killUnguarded ends what a guard that is gone has left. The kernel told the postmaster, but not one that is stopped,
 // and not its orphans. A server that was started by hand is nobody's.
-func (g *guard) endUnguarded() {
-	if !g.around.Machine.GuardAlive(g.PID) && !g.Postmaster.Foreign {
-		g.endAll()
+func (g *guard) killUnguarded() {
+	if !g.deps.Machine.GuardAlive(g.PID) && !g.Postmaster.Foreign {
+		g.killAll()
 	}
 }
 
-// endAll kills what runs in the data directory, past the guard.
-func (g *guard) endAll() {
-	if err := g.around.Machine.EndAll(); err != nil {
+// killAll kills what runs in the data directory, past the guard.
+func (g *guard) killAll() {
+	if err := g.deps.Machine.EndAll(); err != nil {
 		g.log.Error("PostgreSQL could not be ended", "error", err)
 	}
 }
 
-// end ends the guard, which has nothing to guard any more. One that stays ends by itself after a while.
-func (g *guard) end(ctx context.Context) {
-	if err := g.within(ctx, time.Second, g.Shutdown); err != nil {
+// shutdown ends the guard, which has nothing to guard any more. One that stays ends by itself after a while.
+func (g *guard) shutdown(ctx context.Context) {
+	if err := g.withTimeout(ctx, time.Second, g.Shutdown); err != nil {
 		g.log.Warn("the guard did not end yet; it ends by itself", "error", err)
 	}
 }
 
-// leave ends the connection, and a guard that guards nothing.
-func (g *guard) leave(ctx context.Context) {
+// disconnect ends the connection, and a guard that guards nothing.
+func (g *guard) disconnect(ctx context.Context) {
 	if g.Guard == nil {
 		return
 	}
 	if !g.Open && !g.Postmaster.Running {
-		g.end(ctx)
+		g.shutdown(ctx)
 	}
 	_ = g.Close()
 }
@@ -129,13 +129,13 @@ func (g *guard) process() policy.Process {
 	}
 }
 
-// ask asks the guard how things stand, over a socket on this host. A guard that is gone is replaced, and its PostgreSQL
+// refresh asks the guard how things stand, over a socket on this host. A guard that is gone is replaced, and its PostgreSQL
 // went with it. It says whether this is another one.
-func (g *guard) ask(ctx context.Context, noticed func(fence.Event)) (other bool) {
-	call, cancel := g.host.Within(ctx, guardAnswer)
+func (g *guard) refresh(ctx context.Context, noticed func(fence.Event)) (other bool) {
+	call, cancel := g.host.Within(ctx, guardTimeout)
 	defer cancel()
 	if g.Err != nil {
-		if next, err := g.around.Machine.OpenGuard(call); err == nil {
+		if next, err := g.deps.Machine.OpenGuard(call); err == nil {
 			_ = g.Close()
 			g.attach(ctx, next, noticed)
 		}
@@ -146,7 +146,7 @@ func (g *guard) ask(ctx context.Context, noticed func(fence.Event)) (other bool)
 	}
 	other = st.Nonce != g.Nonce
 	if other || !slices.Equal(st.Rungs, g.Rungs) || st.Problem != g.Problem {
-		g.sayFence(st)
+		g.logFence(st)
 	}
 	g.State = st
 	return other
@@ -155,24 +155,24 @@ func (g *guard) ask(ctx context.Context, noticed func(fence.Event)) (other bool)
 // lost notes that the connection is.
 func (g *guard) lost() {
 	g.Err = errors.New("the connection to the guard is lost")
-	if g.around.Machine.GuardAlive(g.PID) {
+	if g.deps.Machine.GuardAlive(g.PID) {
 		g.log.Warn("the connection to the guard is lost; it goes on guarding")
 		return
 	}
 	g.log.Error("the guard is gone, and PostgreSQL with it")
 }
 
-// findForeign looks for a postmaster in the data directory that our guard did not start, and puts the guard in charge.
+// adoptForeign looks for a postmaster in the data directory that our guard did not start, and puts the guard in charge.
 // It says whether it did.
-func (g *guard) findForeign(ctx context.Context, seen postgres.Status) bool {
+func (g *guard) adoptForeign(ctx context.Context, seen postgres.Status) bool {
 	if g.Err != nil || g.Postmaster.Running || g.Orphans > 0 || seen.Control.PostmasterPIDNow == 0 && !seen.Answered {
 		return false
 	}
-	pid, ok := g.around.Machine.FindPostmaster()
+	pid, ok := g.deps.Machine.FindPostmaster()
 	if !ok {
 		return false
 	}
-	if err := g.within(ctx, guardAnswer, func(ctx context.Context) error { return g.Adopt(ctx, pid) }); err != nil {
+	if err := g.withTimeout(ctx, guardTimeout, func(ctx context.Context) error { return g.Adopt(ctx, pid) }); err != nil {
 		g.log.Warn("a postmaster that the guard did not start could not be put under it", "pid", pid, "error", err)
 		return false
 	}
@@ -180,26 +180,26 @@ func (g *guard) findForeign(ctx context.Context, seen postgres.Status) bool {
 	return true
 }
 
-// guardAnswer is how long the guard, a process on this host, may take to answer the loop.
-const guardAnswer = 500 * time.Millisecond
+// guardTimeout is how long the guard, a process on this host, may take to answer the loop.
+const guardTimeout = 500 * time.Millisecond
 
 func (g *guard) guardExtend(ctx context.Context, t fence.Term) error {
-	return g.within(ctx, guardAnswer, func(ctx context.Context) error { return g.Extend(ctx, t) })
+	return g.withTimeout(ctx, guardTimeout, func(ctx context.Context) error { return g.Extend(ctx, t) })
 }
 
-// sayFence tells which rungs are active and what they guarantee.
-func (g *guard) sayFence(st fence.State) {
+// logFence tells which rungs are active and what they guarantee.
+func (g *guard) logFence(st fence.State) {
 	log := g.log.Info
 	if !st.Bounded {
 		log = g.log.Warn
 	}
-	log("the fence", "rungs", strings.Join(rungNames(st), ","), "guarantee", st.Guarantee, "guard", st.PID)
+	log("the fence", "rungs", strings.Join(mechanismNames(st), ","), "guarantee", st.Guarantee, "guard", st.PID)
 	if st.Problem != "" {
 		g.log.Info("a part of the fence is not active", "problem", st.Problem)
 	}
 }
 
-func rungNames(st fence.State) []string {
+func mechanismNames(st fence.State) []string {
 	names := make([]string, len(st.Rungs))
 	for i, r := range st.Rungs {
 		names[i] = string(r)
@@ -208,6 +208,6 @@ func rungNames(st fence.State) []string {
 }
 
 func (g *guard) fenceReport() rest.Fence {
-	return rest.Fence{Rungs: rungNames(g.State), Bounded: g.Bounded && g.Err == nil, Guarantee: g.Guarantee,
+	return rest.Fence{Rungs: mechanismNames(g.State), Bounded: g.Bounded && g.Err == nil, Guarantee: g.Guarantee,
 		Problem: g.Problem, Required: g.cfg.FenceRequired}
 }

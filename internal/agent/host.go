@@ -34,11 +34,11 @@ type Host interface {
 	Within(ctx context.Context, limit time.Duration) (call context.Context, cancel context.CancelFunc)
 }
 
-// forever is a limit that is none.
-const forever = time.Duration(math.MaxInt64)
+// noTimeout is a limit that is none.
+const noTimeout = time.Duration(math.MaxInt64)
 
-// goroutines is the Host of production.
-type goroutines struct {
+// goroutineHost is the Host of production.
+type goroutineHost struct {
 	clock dcs.Clock
 	// running is held by whoever runs. next is closed when that has run, for those who wait for what it may have
 	// changed.
@@ -47,52 +47,52 @@ type goroutines struct {
 	waiting int
 }
 
-func newGoroutines(clock dcs.Clock) *goroutines {
-	return &goroutines{clock: clock, next: make(chan struct{})}
+func newGoroutineHost(clock dcs.Clock) *goroutineHost {
+	return &goroutineHost{clock: clock, next: make(chan struct{})}
 }
 
-func (g *goroutines) Now() time.Duration { return g.clock.Now() }
+func (g *goroutineHost) Now() time.Duration { return g.clock.Now() }
 
-func (g *goroutines) Date() time.Time { return time.Now() }
+func (g *goroutineHost) Date() time.Time { return time.Now() }
 
-// tell has those who wait look again at what they wait for, once this one rests.
-func (g *goroutines) tell() {
+// broadcast has those who wait look again at what they wait for, once this one rests.
+func (g *goroutineHost) broadcast() {
 	if g.waiting > 0 {
 		close(g.next)
 		g.next = make(chan struct{})
 	}
 }
 
-func (g *goroutines) rest() {
-	g.tell()
+func (g *goroutineHost) unlock() {
+	g.broadcast()
 	g.running.Unlock()
 }
 
-func (g *goroutines) Go(work func()) { go g.Do(work) }
+func (g *goroutineHost) Go(work func()) { go g.Do(work) }
 
-func (g *goroutines) Do(work func()) {
+func (g *goroutineHost) Do(work func()) {
 	g.running.Lock()
-	defer g.rest()
+	defer g.unlock()
 	work()
 }
 
-func (g *goroutines) Call(f func()) {
-	g.rest()
+func (g *goroutineHost) Call(f func()) {
+	g.unlock()
 	defer g.running.Lock()
 	f()
 }
 
-func (g *goroutines) Await(ctx context.Context, limit time.Duration, done func() bool) bool {
+func (g *goroutineHost) Await(ctx context.Context, limit time.Duration, done func() bool) bool {
 	if done() {
 		return true
 	}
 	var over <-chan struct{}
-	if limit != forever {
+	if limit != noTimeout {
 		t := g.clock.Timer(limit)
 		defer t.Stop()
 		over = t.C()
 	}
-	g.tell()
+	g.broadcast()
 	g.waiting++
 	defer func() { g.waiting-- }()
 	for ended := false; !ended; {
@@ -113,8 +113,8 @@ func (g *goroutines) Await(ctx context.Context, limit time.Duration, done func()
 	return false
 }
 
-func (g *goroutines) Within(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
-	if limit == forever {
+func (g *goroutineHost) Within(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
+	if limit == noTimeout {
 		return context.WithCancel(ctx)
 	}
 	return context.WithTimeout(ctx, limit)

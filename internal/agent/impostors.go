@@ -69,11 +69,13 @@ func (k *senderCheck) observe(senders []postgres.Walsender, current, confirmed w
 }
 
 // confirmTimeout is how long a member has to publish its position. Members publish it once in each loop_wait.
-func (c *commits) confirmTimeout() time.Duration { return max(3*c.config.LoopWait, 6*time.Second) }
+func (c *syncReplication) confirmTimeout() time.Duration {
+	return max(3*c.config.LoopWait, 6*time.Second)
+}
 
 // verifySenders updates the checks from the primary's status, and reports the suspect names. It returns true if WAL
 // should be written.
-func (c *commits) verifySenders() (needWAL bool) {
+func (c *syncReplication) verifySenders() (needWAL bool) {
 	byName := map[string][]postgres.Walsender{}
 	for _, w := range c.server.Walsenders {
 		if name, ok := c.mayAcknowledge(w.ApplicationName); ok && w.Flushed != 0 {
@@ -100,7 +102,7 @@ func (c *commits) verifySenders() (needWAL bool) {
 
 // mayAcknowledge returns the member name for an application name that commits wait for, may come to wait for, or that
 // is already being checked.
-func (c *commits) mayAcknowledge(application string) (name string, ok bool) {
+func (c *syncReplication) mayAcknowledge(application string) (name string, ok bool) {
 	if m, running := c.memberOf(application); running && !m.Tags.NoSync() && m.Name != c.cfg.Name {
 		return m.Name, true
 	}
@@ -113,7 +115,7 @@ func (c *commits) mayAcknowledge(application string) (name string, ok bool) {
 }
 
 // confirmedBy returns the position up to which a member reports to have streamed directly from the leader, or 0.
-func (c *commits) confirmedBy(name string) wal.LSN {
+func (c *syncReplication) confirmedBy(name string) wal.LSN {
 	m, _ := c.store.Member(name)
 	unreported := m.Pgregent == "" && m.ReplicationState == "" // Patroni before 3.0.4
 	streaming := m.ReplicationState == cluster.ReplicationStreaming || unreported
@@ -125,7 +127,7 @@ func (c *commits) confirmedBy(name string) wal.LSN {
 }
 
 // isSuspect reports whether another server may be acknowledging commits under a member's name.
-func (c *commits) isSuspect(name string) bool {
+func (c *syncReplication) isSuspect(name string) bool {
 	for checked, check := range c.checks {
 		if check.suspect && strings.EqualFold(checked, name) {
 			return true
@@ -135,7 +137,7 @@ func (c *commits) isSuspect(name string) bool {
 }
 
 // trustsSuspect reports whether the sync key allows the promotion of a member whose name is suspect.
-func (c *commits) trustsSuspect(v syncrep.Votes) bool {
+func (c *syncReplication) trustsSuspect(v syncrep.Votes) bool {
 	return c.isSuspect(v.Leader) || slices.ContainsFunc(v.Voters, c.isSuspect)
 }
 

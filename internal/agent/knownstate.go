@@ -54,7 +54,7 @@ type stateTracker struct {
 
 // load reads the state that an earlier process saved. Without a usable file the member starts with no state.
 func (t *stateTracker) load() {
-	b, err := t.around.Disk.Load(knownStateFile)
+	b, err := t.deps.Disk.Load(knownStateFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return
 	}
@@ -205,7 +205,7 @@ func (t *stateTracker) save(ctx context.Context) {
 			t.dirty = false
 			b, err := json.Marshal(t.knownState)
 			if err == nil {
-				err = t.around.Disk.Save(ctx, knownStateFile, b)
+				err = t.deps.Disk.Save(ctx, knownStateFile, b)
 			}
 			if err != nil {
 				t.dirty = true

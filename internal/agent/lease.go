@@ -15,22 +15,22 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// held is what this node holds of the lease.
-type held struct {
+// leaseHolder is what this node holds of the lease.
+type leaseHolder struct {
 	*common
 	store  *store
 	config *config
 	guard  *guard
 	*lease.Lease
-	session dcs.Session
-	kept    time.Duration // when the session was last renewed
-	took    time.Duration // how long the store took for the last transaction
-	leaving bool          // this node is about to end: its keys are to vanish soon after it
-	raw     []byte        // the note in the record, as it was last read
-	parsed  cluster.Note
-	noteErr error
-	takes   backoff
-	writes  dcsWrites
+	session          dcs.Session
+	sessionRenewedAt time.Duration // when the session was last renewed
+	took             time.Duration // how long the store took for the last transaction
+	leaving          bool          // this node is about to end: its keys are to vanish soon after it
+	raw              []byte        // the note in the record, as it was last read
+	parsed           cluster.Note
+	noteErr          error
+	acquireBackoff   backoff
+	writes           dcsWrites
 
 	confirmation confirmation
 }
@@ -39,12 +39,12 @@ type held struct {
 const _ = -uint64(lease.MaxTTL ^ cluster.MaxTTL)
 
 // newLease starts the lease under the nonce of the guard (rule R11): a new guard is a new identity.
-func (l *held) newLease() {
+func (l *leaseHolder) newLease() {
 	st := l.guard.State
 	last := l.Lease
 	l.Lease = lease.NewLease(lease.Identity{
 		Name: l.cfg.Name, Nonce: st.Nonce,
-		Instance: fmt.Sprintf("%s/%d", st.BootID, l.around.PID), Earlier: st.Earlier,
+		Instance: fmt.Sprintf("%s/%d", st.BootID, l.deps.PID), Earlier: st.Earlier,
 	})
 	l.KnowTTL(l.config.TTL)
 	if last != nil {
@@ -55,7 +55,7 @@ func (l *held) newLease() {
 
 // observe takes in what a read returned that was sent at that time, and what is known of the record elsewhere: by the
 // others, and by what outlives this agent, its promises and the promotions that its data has come along.
-func (l *held) observe(snap dcs.Snapshot, sent time.Duration, promised lease.Stamp, made []cluster.Promotion) {
+func (l *leaseHolder) observe(snap dcs.Snapshot, sent time.Duration, promised lease.Stamp, made []cluster.Promotion) {
 	now := l.host.Now()
 	l.Observe(snap, now)
 	l.Compare(sent, now)
@@ -75,19 +75,19 @@ func (l *held) observe(snap dcs.Snapshot, sent time.Duration, promised lease.Sta
 }
 
 // outdated is the newest write of the record that is known here when the store has an older one; else empty.
-func (l *held) outdated() string {
+func (l *leaseHolder) outdated() string {
 	if s := l.Outdated(); s != (lease.Stamp{}) {
 		return s.String()
 	}
 	return ""
 }
 
-// tried notes how a take ended.
-func (l *held) tried(err error) { l.takes.ended(err, l.host.Now()) }
+// recordAcquire notes how a take ended.
+func (l *leaseHolder) recordAcquire(err error) { l.acquireBackoff.ended(err, l.host.Now()) }
 
-func (l *held) epoch() uint64 { e, _ := l.Open(); return e }
+func (l *leaseHolder) epoch() uint64 { e, _ := l.Open(); return e }
 
-func (l *held) leaseTTL() time.Duration {
+func (l *leaseHolder) leaseTTL() time.Duration {
 	if r, _, ok, _ := l.Record(); ok && r.TTL > 0 {
 		return time.Duration(r.TTL)
 	}
@@ -95,7 +95,7 @@ func (l *held) leaseTTL() time.Duration {
 }
 
 // note is the note in the lease record.
-func (l *held) note() (cluster.Note, bool) {
+func (l *leaseHolder) note() (cluster.Note, bool) {
 	r, _, ok, _ := l.Record()
 	if !ok {
 		return cluster.Note{}, false
@@ -109,7 +109,7 @@ func (l *held) note() (cluster.Note, bool) {
 }
 
 // fresh reports whether the cluster is new in the sense of rule R4d: nobody initialised it, or we are about to.
-func (l *held) fresh() bool {
+func (l *leaseHolder) fresh() bool {
 	i := l.store.Initialize
 	return l.store.Seen && (!i.Present || (i.SystemID == "" && i.Session != "" && i.Session == l.sessionID()))
 }
@@ -117,13 +117,13 @@ func (l *held) fresh() bool {
 // unbounded reports whether the guard holds no deadline, and that the record tells everybody so (lease.Lease.Endless):
 // nobody takes the lease by waiting. So it goes on after a pause, until a renewal has counted, and a store that was
 // silent at its end costs no primary.
-func (l *held) unbounded() bool {
+func (l *leaseHolder) unbounded() bool {
 	r, _, ok, _ := l.Record()
 	return ok && r.Endless && l.guard.Open && l.guard.Deadline-l.host.Now() > 24*time.Hour
 }
 
 // term is the open epoch up to a deadline that counts from sent, as the guard takes it.
-func (l *held) term(deadline, sent time.Duration) fence.Term {
+func (l *leaseHolder) term(deadline, sent time.Duration) fence.Term {
 	// as policy has it, while a changed ttl is on its way into the record
 	head := lease.FenceHeadStart(min(l.config.TTL, l.leaseTTL()))
 	other := func(m cluster.Member) bool { return m.Name != l.cfg.Name && !m.Tags.NoFailover() }
@@ -133,7 +133,7 @@ func (l *held) term(deadline, sent time.Duration) fence.Term {
 
 // extend hands the deadline to the guard; only then it is worth something. In pause the guard holds none (hazard
 // A20), once the record says so (lease.Lease.Endless).
-func (l *held) extend(ctx context.Context, deadline, sent time.Duration) error {
+func (l *leaseHolder) extend(ctx context.Context, deadline, sent time.Duration) error {
 	if r, _, ok, _ := l.Record(); ok && r.Endless {
 		deadline = l.host.Now() + 100*365*24*time.Hour
 	}
@@ -144,22 +144,22 @@ func (l *held) extend(ctx context.Context, deadline, sent time.Duration) error {
 }
 
 // until is when the epoch ends if it is not renewed; the zero time: never, in a pause.
-func (l *held) until() time.Time {
+func (l *leaseHolder) until() time.Time {
 	if r, _, ok, _ := l.Record(); ok && r.Endless {
 		return time.Time{}
 	}
 	return l.host.Date().Add(l.Deadline() - l.host.Now())
 }
 
-// callLimit is how long one store call may take: what is left until the fence begins, cut so that three endpoints can
+// callTimeout is how long one store call may take: what is left until the fence begins, cut so that three endpoints can
 // be tried (lease rule R1), and never more than retry_timeout.
-func (l *held) callLimit() time.Duration {
+func (l *leaseHolder) callTimeout() time.Duration {
 	limit := l.config.RetryTimeout
 	if _, open := l.Open(); open && !l.config.Pause && !l.unbounded() {
 		left := l.Deadline() - lease.FenceHeadStart(l.leaseTTL()) - l.host.Now()
 		if r, _, ok, _ := l.Record(); ok && len(r.Members) > 0 && l.config.FailsafeMode {
 			// Time must be left to ask for promises when this call gets no answer (R12).
-			left = max(left-askLimit, left/2)
+			left = max(left-peerTimeout, left/2)
 			if l.store.Err != nil {
 				limit = min(limit, time.Second)
 			}
@@ -173,13 +173,13 @@ func (l *held) callLimit() time.Duration {
 }
 
 // commit sends one transaction within the limit of a store call.
-func (l *held) commit(ctx context.Context, txn dcs.Txn) error {
+func (l *leaseHolder) commit(ctx context.Context, txn dcs.Txn) error {
 	_, err := l.send(ctx, txn)
 	return err
 }
 
-func (l *held) send(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
-	limit := l.callLimit()
+func (l *leaseHolder) send(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
+	limit := l.callTimeout()
 	if limit <= 0 {
 		return dcs.Result{}, errors.New("no time is left before the fence")
 	}
@@ -190,28 +190,28 @@ func (l *held) send(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	l.took = l.host.Now() - began
 	l.writes.committed(txn, err, l.host.Now())
 	if err != nil {
-		l.store.rest(false)
+		l.store.allowCache(false)
 	}
 	if errors.Is(err, dcs.ErrSessionLost) {
-		l.kept = -time.Hour // nothing is left of it, however long it was to last
+		l.sessionRenewedAt = -time.Hour // nothing is left of it, however long it was to last
 	}
 	return res, err
 }
 
-// waitedTTL is the ttl of the lease while clients have been asked to wait for this node's next step. Should the machine
+// pausedClientsTTL is the ttl of the lease while clients have been asked to wait for this node's next step. Should the machine
 // be lost before it, nobody but the next leader lets them go on, and that one waits for as long as the record says.
-const waitedTTL = 3 * time.Second
+const pausedClientsTTL = 3 * time.Second
 
-// canBeShort reports whether the store answers so soon that waitedTTL leaves time for several renewals.
-func (l *held) canBeShort() bool { return !l.unbounded() && l.took <= waitedTTL/20 }
+// canShorten reports whether the store answers so soon that waitedTTL leaves time for several renewals.
+func (l *leaseHolder) canShorten() bool { return !l.unbounded() && l.took <= pausedClientsTTL/20 }
 
-// keepSession opens or renews the session that our keys hang on. Its ttl is never shorter than the lease record's
+// renewSession opens or renews the session that our keys hang on. Its ttl is never shorter than the lease record's
 // (rule R1): raising comes before the record, lowering after it.
-func (l *held) keepSession(ctx context.Context) (err error) {
+func (l *leaseHolder) renewSession(ctx context.Context) (err error) {
 	defer func() { l.writes.session.record(err, l.host.Now()) }()
-	call, cancel := l.host.Within(ctx, max(l.callLimit(), time.Millisecond))
+	call, cancel := l.host.Within(ctx, max(l.callTimeout(), time.Millisecond))
 	defer cancel()
-	ttl := l.sessionFor()
+	ttl := l.sessionTTL()
 	if r, _, ok, _ := l.Record(); ok && r.State == lease.Held && r.Holder == l.cfg.Name {
 		ttl = max(ttl, time.Duration(r.TTL))
 	}
@@ -219,7 +219,7 @@ func (l *held) keepSession(ctx context.Context) (err error) {
 	if l.session != nil && l.session.TTL() >= ttl && l.session.TTL() < 2*max(ttl, l.store.Limits().MinTTL) {
 		err := l.session.Renew(call)
 		if err == nil {
-			l.kept = sent
+			l.sessionRenewedAt = sent
 			return nil
 		}
 		if !errors.Is(err, dcs.ErrSessionLost) {
@@ -230,38 +230,38 @@ func (l *held) keepSession(ctx context.Context) (err error) {
 	s, err := l.store.OpenSession(call, ttl)
 	if err != nil {
 		if old := l.session; old != nil && old.TTL() < ttl && old.Renew(call) == nil {
-			l.kept = sent // the ttl was raised, and the store does not follow: the record keeps to what the session has
+			l.sessionRenewedAt = sent // the ttl was raised, and the store does not follow: the record keeps to what the session has
 			return nil
 		}
 		return fmt.Errorf("open a session: %w", err)
 	}
-	l.session, l.kept = s, sent // the old one ends by itself, with what still hangs on it
+	l.session, l.sessionRenewedAt = s, sent // the old one ends by itself, with what still hangs on it
 	return nil
 }
 
-// sessionFor is how long the session is to last: the ttl, or longer where each renewal costs the store much.
-func (l *held) sessionFor() time.Duration {
+// sessionTTL is how long the session is to last: the ttl, or longer where each renewal costs the store much.
+func (l *leaseHolder) sessionTTL() time.Duration {
 	_, _, led, _ := l.Record()
 	if l.leaving || !led && !l.store.Initialize.Valid() { // others wait for the end of who creates the cluster
-		return l.ttlKept()
+		return l.supportedTTL()
 	}
-	return max(l.ttlKept(), l.store.Limits().RestfulTTL)
+	return max(l.supportedTTL(), l.store.Limits().RestfulTTL)
 }
 
 // leave says that this node leads no more and is about to end.
-func (l *held) leave() { l.leaving = true }
+func (l *leaseHolder) leave() { l.leaving = true }
 
 // sessionLasts reports whether the session outlives a lease record that is written now, without another renewal (rule
 // R1).
-func (l *held) sessionLasts() bool {
-	return l.store.Limits().RestfulTTL > 0 && l.session != nil && !l.leaving && l.session.TTL() >= l.sessionFor() &&
-		l.unkept() < l.sessionRests()
+func (l *leaseHolder) sessionLasts() bool {
+	return l.store.Limits().RestfulTTL > 0 && l.session != nil && !l.leaving && l.session.TTL() >= l.sessionTTL() &&
+		l.sessionAge() < l.sessionRenewInterval()
 }
 
-// unkept is how long ago the session was renewed, by itself or with something else.
-func (l *held) unkept() time.Duration {
-	since := l.host.Now() - l.kept
-	if s, ok := l.session.(dcs.RenewedByWrites); ok && l.kept >= 0 {
+// sessionAge is how long ago the session was renewed, by itself or with something else.
+func (l *leaseHolder) sessionAge() time.Duration {
+	since := l.host.Now() - l.sessionRenewedAt
+	if s, ok := l.session.(dcs.RenewedByWrites); ok && l.sessionRenewedAt >= 0 {
 		if ago, by := s.Renewed(); by {
 			since = min(since, ago)
 		}
@@ -269,8 +269,8 @@ func (l *held) unkept() time.Duration {
 	return since
 }
 
-// sessionRests is how long the session goes without a renewal.
-func (l *held) sessionRests() time.Duration {
+// sessionRenewInterval is how long the session goes without a renewal.
+func (l *leaseHolder) sessionRenewInterval() time.Duration {
 	ttl := l.session.TTL()
 	rests := min(l.config.LoopWait, ttl/3)
 	if l.store.Limits().RestfulTTL > 0 {
@@ -279,8 +279,8 @@ func (l *held) sessionRests() time.Duration {
 	return rests * 9 / 10
 }
 
-// ttlKept is the ttl of the configuration, as far as the store keeps sessions that long.
-func (l *held) ttlKept() time.Duration {
+// supportedTTL is the ttl of the configuration, as far as the store keeps sessions that long.
+func (l *leaseHolder) supportedTTL() time.Duration {
 	ttl, most, text := l.config.TTL, l.store.Limits().MaxTTL, ""
 	if most > 0 && ttl > most {
 		text = fmt.Sprintf("ttl is %v, and the store keeps no session longer than %v, which is used instead: lower ttl, or raise the limit of the store's servers", ttl, most)
@@ -290,22 +290,22 @@ func (l *held) ttlKept() time.Duration {
 	return ttl
 }
 
-// leaseFor is the ttl that the record gets: never longer than that of the session (rule R1).
-func (l *held) leaseFor() time.Duration { return min(l.config.TTL, l.session.TTL()) }
+// recordTTL is the ttl that the record gets: never longer than that of the session (rule R1).
+func (l *leaseHolder) recordTTL() time.Duration { return min(l.config.TTL, l.session.TTL()) }
 
-// dueSession reports whether the session was not renewed for a loop_wait, or for as long as its own ttl allows, or that
+// sessionDue reports whether the session was not renewed for a loop_wait, or for as long as its own ttl allows, or that
 // it is shorter than the ttl in force now.
-func (l *held) dueSession() bool {
+func (l *leaseHolder) sessionDue() bool {
 	if l.store.Err != nil || l.session == nil {
 		return l.store.Err == nil
 	}
-	if l.leaving && l.session.TTL() >= 2*max(l.sessionFor(), l.store.Limits().MinTTL) {
+	if l.leaving && l.session.TTL() >= 2*max(l.sessionTTL(), l.store.Limits().MinTTL) {
 		return true
 	}
-	return l.session.TTL() < l.sessionFor() || l.unkept() >= l.sessionRests()
+	return l.session.TTL() < l.sessionTTL() || l.sessionAge() >= l.sessionRenewInterval()
 }
 
-func (l *held) sessionID() string {
+func (l *leaseHolder) sessionID() string {
 	if l.session == nil {
 		return ""
 	}
@@ -313,12 +313,12 @@ func (l *held) sessionID() string {
 }
 
 // isMine reports whether the store has the lease as that of the epoch which is open here.
-func (l *held) isMine() bool { return l.Standing(l.sessionID()) == lease.StandingMine }
+func (l *leaseHolder) isMine() bool { return l.Standing(l.sessionID()) == lease.StandingMine }
 
-func (l *held) leaseView(now time.Duration) policy.Lease {
+func (l *leaseHolder) leaseView(now time.Duration) policy.Lease {
 	f := l.store.Failover
 	l.TakeEndless(f.Err == nil && f.Candidate == l.cfg.Name && f.ScheduledAt.IsZero())
-	v := judged(l.Lease, l.sessionID(), now, l.fresh())
+	v := policyLease(l.Lease, l.sessionID(), now, l.fresh())
 	if !v.Held { // others are given time by it, and the last one may have been made short for its end
 		v.TTL = max(v.TTL, l.config.TTL)
 	}
@@ -332,16 +332,16 @@ func (l *held) leaseView(now time.Duration) policy.Lease {
 	}
 	if v.Present {
 		v.Note, _ = l.note()
-		if at, ok := l.store.Here[v.Holder]; ok {
+		if at, ok := l.store.PresentSince[v.Holder]; ok {
 			v.HolderHere = max(now-at, 1)
 		}
 	}
-	v.TakePause, v.TakeFailed = l.takes.left(now), l.takes.why
+	v.TakePause, v.TakeFailed = l.acquireBackoff.left(now), l.acquireBackoff.why
 	return v
 }
 
-// judged is what a lease says of itself, in the policy's words, without the note.
-func judged(l *lease.Lease, session string, now time.Duration, fresh bool) policy.Lease {
+// policyLease is what a lease says of itself, in the policy's words, without the note.
+func policyLease(l *lease.Lease, session string, now time.Duration, fresh bool) policy.Lease {
 	epoch, open := l.Open()
 	v := policy.Lease{Open: open, Epoch: epoch, Unreleased: l.Unreleased(), Orphan: l.Orphan(session)}
 	switch l.Standing(session) {

@@ -85,7 +85,7 @@ func whyNameNotSynchronous(members []cluster.Member, m cluster.Member) string {
 }
 
 // unusableNames describes the members that cannot be synchronous standbys because of their names, or returns "".
-func (c *commits) unusableNames() string {
+func (c *syncReplication) unusableNames() string {
 	var all []string
 	for _, m := range c.store.Members {
 		if why := whyNameNotSynchronous(c.store.Members, m); why != "" && !m.Tags.NoSync() {

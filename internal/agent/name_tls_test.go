@@ -16,7 +16,7 @@ import (
 func TestNameIsNotTakenAfterTurningOnTLS(t *testing.T) {
 	n := bare(t, Config{})
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = w.Write([]byte(`{"state":"running","role":"primary","pgregent":{"instance":"` + n.around.Instance + `"}}`))
+		_, _ = w.Write([]byte(`{"state":"running","role":"primary","pgregent":{"instance":"` + n.deps.Instance + `"}}`))
 	}))
 	defer server.Close()
 	n.peers.Peers = rest.NewClient(rest.ClientOptions{})

@@ -23,32 +23,32 @@ import (
 // with a capital.
 type Node struct {
 	*base
-	past      past
-	supply    supply
-	slots     slots
-	archive   archive
-	tasks     tasks
-	bootstrap bootstrap
-	peers     peers
-	failsafe  failsafe
-	wishes    wishes
-	commits   commits
-	scripts   scripts
-	told      told
-	report    report
-	former    former
-	reach     reach
-	glance    glance
-	memories  memories
-	diary     diary
+	lineage         lineage
+	walAvailability walAvailability
+	slots           slots
+	archive         archive
+	tasks           tasks
+	bootstrap       bootstrap
+	peers           peers
+	failsafe        failsafe
+	requests        requests
+	syncRep         syncReplication
+	scripts         scripts
+	publisher       publisher
+	report          report
+	formerRemote    formerRemote
+	reachability    reachability
+	overviewCache   overviewCache
+	eventCache      eventCache
+	eventLog        eventLog
 
 	revocation revocation
 	rollback   rollback
 
-	stopping  bool
-	stopAt    time.Duration // when it was asked to end
-	orphaned  bool          // it ends because its store was closed
-	detaching bool          // Run is to return and to leave everything as it is
+	stopping    bool
+	stopAt      time.Duration // when it was asked to end
+	storeClosed bool          // it ends because its store was closed
+	detaching   bool          // Run is to return and to leave everything as it is
 }
 
 // base are the parts that the others work with: they know nothing of those.
@@ -57,7 +57,7 @@ type base struct {
 	store    store
 	config   config
 	guard    guard
-	lease    held
+	lease    leaseHolder
 	postgres controller
 	server   server
 }
@@ -70,52 +70,52 @@ func (n *Node) assemble() {
 	b.config.common, b.config.store = c, &b.store
 	b.lease.common, b.lease.store, b.lease.config, b.lease.guard = c, &b.store, &b.config, &b.guard
 	b.server.common, b.server.store, b.server.config, b.server.postgres = c, &b.store, &b.config, &b.postgres
-	n.past.base, n.supply.base, n.tasks.base, n.peers.base, n.wishes.base, n.scripts.base = b, b, b, b, b, b
-	n.commits.base, n.commits.server = b, &b.server
+	n.lineage.base, n.walAvailability.base, n.tasks.base, n.peers.base, n.requests.base, n.scripts.base = b, b, b, b, b, b
+	n.syncRep.base, n.syncRep.server = b, &b.server
 	n.failsafe.base, n.failsafe.peers = b, &n.peers
-	n.failsafe.slots, n.failsafe.told = &n.slots, &n.told
+	n.failsafe.slots, n.failsafe.publisher = &n.slots, &n.publisher
 	n.slots.base, n.slots.peers, n.slots.archive = b, &n.peers, &n.archive
 	n.archive.base = b
-	n.former.base, n.former.past = b, &n.past
-	n.reach.base, n.reach.peers = b, &n.peers
-	n.diary.base = b
-	n.rollback = rollback{base: b, past: &n.past, peers: &n.peers}
-	n.told.common, n.report.common = c, c
+	n.formerRemote.base, n.formerRemote.lineage = b, &n.lineage
+	n.reachability.base, n.reachability.peers = b, &n.peers
+	n.eventLog.base = b
+	n.rollback = rollback{base: b, lineage: &n.lineage, peers: &n.peers}
+	n.publisher.common, n.report.common = c, c
 	n.revocation.base, n.revocation.peers, n.revocation.report = b, &n.peers, &n.report
 }
 
 // NewOn is New for a node in other surroundings, such as a model of them. Of c it takes what is not among those.
-func NewOn(c Config, around Surroundings) *Node {
+func NewOn(c Config, deps Surroundings) *Node {
 	log := c.Log.With("member", c.Name)
 	n := &Node{
 		base: &base{
-			common: &common{cfg: c, around: around, host: around.Host, log: log, problems: problems{log: log},
+			common: &common{cfg: c, deps: deps, host: deps.Host, log: log, problems: problems{log: log},
 				counters: counters{},
-				trace:    &tracer{clock: around.Host.Now, date: around.Host.Date}, spells: &spells{}},
-			store:    store{Store: around.Store, decode: around.Decode},
-			postgres: controller{Controller: around.Postgres},
-			server:   server{full: map[string]bool{}, looks: looks{begun: -observeIdle - observeStale, asked: -1}},
+				trace:    &tracer{clock: deps.Host.Now, date: deps.Host.Date}, writeTracker: &writeTracker{}},
+			store:    store{Store: deps.Store, decode: deps.Decode},
+			postgres: controller{Controller: deps.Postgres},
+			server:   server{full: map[string]bool{}, observer: observer{begun: -observeIdle - observeStale, asked: -1}},
 			config: config{
-				Dynamic:  cluster.ParseDynamic(bootstrapConfig(c.Bootstrap)),
-				Bad:      faultTexts(cluster.Refused(nil, c.Bootstrap)),
-				Settings: mergeSettings(c.Local, nil),
+				Dynamic:        cluster.ParseDynamic(bootstrapConfig(c.Bootstrap)),
+				BootstrapError: faultTexts(cluster.Refused(nil, c.Bootstrap)),
+				Settings:       mergeSettings(c.Local, nil),
 			},
 		},
-		peers:    peers{Peers: around.Peers, answers: map[string]answer{}},
-		scripts:  scripts{Scripts: around.Scripts},
-		told:     told{keys: map[string]dcs.Op{}, callbacks: callbacks.NewRunner(c.Callbacks, log)},
-		failsafe: failsafe{voted: -time.Hour},
-		reach:    reach{tried: map[string]try{}},
+		peers:        peers{Peers: deps.Peers, answers: map[string]answer{}},
+		scripts:      scripts{Scripts: deps.Scripts},
+		publisher:    publisher{keys: map[string]dcs.Op{}, callbacks: callbacks.NewRunner(c.Callbacks, log)},
+		failsafe:     failsafe{voted: -time.Hour},
+		reachability: reachability{tried: map[string]pollResult{}},
 	}
-	if n.around.Decide == nil {
-		n.around.Decide = policy.Decide
+	if n.deps.Decide == nil {
+		n.deps.Decide = policy.Decide
 	}
 	if n.store.decode == nil {
 		n.store.decode = new(Decoder).Decode
 	}
 	n.assemble()
 	n.report.Store(&rest.Report{
-		PgregentStatus: rest.PgregentStatus{Instance: n.around.Instance, Version: c.Version,
+		PgregentStatus: rest.PgregentStatus{Instance: n.deps.Instance, Version: c.Version,
 			Reason: rest.ReasonStarting},
 		Name: c.Name, Scope: c.Scope, Tags: c.Tags, State: cluster.StateStopped, Role: cluster.RoleUninitialized,
 		LoopAt: n.host.Date()})
@@ -128,43 +128,43 @@ func NewOn(c Config, around Surroundings) *Node {
 // dcs.ErrClosed. Run may be called once.
 func (n *Node) Run(ctx context.Context) (err error) {
 	n.host.Do(func() {
-		if n.began {
+		if n.runCalled {
 			err = errors.New("ha: Run may be called once: make another Node, when the first one has returned")
 			return
 		}
-		n.began = true
+		n.runCalled = true
 		if ctx.Err() != nil {
 			n.stopping, n.stopAt = true, n.host.Now() // before it claims anything
 		}
 		defer context.AfterFunc(ctx, n.Stop)()
-		err = n.work(ctx)
+		err = n.serve(ctx)
 	})
-	logqueue.Flush(n.log, logFlush)
+	logqueue.Flush(n.log, logFlushTimeout)
 	return err
 }
 
-// logFlush is how long the end of Run waits for a log that stands still.
-const logFlush = time.Second
+// logFlushTimeout is how long the end of Run waits for a log that stands still.
+const logFlushTimeout = time.Second
 
 // Stop asks Run to hand over and to return, as the end of its context does.
 func (n *Node) Stop() {
-	n.news(func() {
+	n.postExternal(func() {
 		if !n.stopping {
 			n.stopping, n.stopAt = true, n.host.Now()
 		}
 	})
 }
 
-func (n *Node) work(ctx context.Context) error {
-	defer n.resign()
+func (n *Node) serve(ctx context.Context) error {
+	defer n.releaseName()
 	// The loop outlives ctx: the orderly end needs the store and PostgreSQL.
-	life, end := n.host.Within(context.WithoutCancel(ctx), forever)
+	runCtx, end := n.host.Within(context.WithoutCancel(ctx), noTimeout)
 	defer end()
 	// The guard first: it ends what an earlier one left, and that waits for no store.
-	err := n.open(ctx, life)
+	err := n.open(ctx, runCtx)
 	if err == nil || errors.Is(err, fence.ErrInUse) {
 		if taken := n.peers.checkName(ctx); taken != nil {
-			n.guard.leave(life)
+			n.guard.disconnect(runCtx)
 			return taken
 		}
 	}
@@ -174,55 +174,55 @@ func (n *Node) work(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	n.host.Go(func() { n.server.observe(life) })
-	n.host.Go(func() { n.revocation.listen(life) })
-	watched := n.around.Watch(life, n.store.changed)
-	err = n.turns(life)
-	n.diary.close(context.WithoutCancel(ctx), n.lastWords(err), n.detaching)
+	n.host.Go(func() { n.server.observe(runCtx) })
+	n.host.Go(func() { n.revocation.monitor(runCtx) })
+	watched := n.deps.Watch(runCtx, n.store.changed)
+	err = n.loop(runCtx)
+	n.eventLog.close(context.WithoutCancel(ctx), n.exitReason(err), n.detaching)
 	end()
 	n.host.Call(watched)
-	n.host.Await(context.WithoutCancel(ctx), forever, func() bool { return n.server.Blind })
+	n.host.Await(context.WithoutCancel(ctx), noTimeout, func() bool { return n.server.ObserverDone })
 	n.config.awaitCopy()
 	n.store.Tracker.awaitSave(context.WithoutCancel(ctx))
-	n.host.Call(n.told.close) // an address that moves is theirs until the guard is left
+	n.host.Call(n.publisher.close) // an address that moves is theirs until the guard is left
 	_ = n.guard.Close()
 	return err
 }
 
 // open connects to the guard, and loads what survived. What is begun here ends with life.
-func (n *Node) open(ctx, life context.Context) error {
-	if err := n.past.open(); err != nil {
+func (n *Node) open(ctx, runCtx context.Context) error {
+	if err := n.lineage.open(); err != nil {
 		return err
 	}
-	n.diary.open(n.past.SystemID != "")
+	n.eventLog.open(n.lineage.SystemID != "")
 	n.config.load()
 	n.store.Tracker.load()
 	n.scripts.configureScripts()
-	if err := n.guard.open(ctx, life, n.onGuard); err != nil {
+	if err := n.guard.open(ctx, runCtx, n.onGuard); err != nil {
 		return err
 	}
 	n.failsafe.open()
 	n.lease.newLease()
 	if _, open := n.lease.Open(); open { // a primary that ran on: what follows it ends with its deadline, too
-		n.told.leadsUntil(n.lease.until())
+		n.publisher.leadsUntil(n.lease.until())
 	}
 	return nil
 }
 
-// resign takes the name back: who asks from now on hears that nobody runs here.
-func (n *Node) resign() {
+// releaseName takes the name back: who asks from now on hears that nobody runs here.
+func (n *Node) releaseName() {
 	n.report.change(func(r *rest.Report) { r.Instance = "" })
-	n.ended = true
+	n.runEnded = true
 }
 
-func (n *Node) turns(life context.Context) error {
-	hot := 0     // turns in a row that changed something
-	n.takeNews() // it may have been asked to end already
+func (n *Node) loop(runCtx context.Context) error {
+	busyCycles := 0 // turns in a row that changed something
+	n.drainInbox()  // it may have been asked to end already
 	for turn := 0; ; turn++ {
-		d, again := n.turn(life)
-		n.endWithStore()
+		d, again := n.cycle(runCtx)
+		n.stopIfStoreClosed()
 		if turn == 0 && n.cfg.Ready != nil {
-			go n.tellReady()
+			go n.notifyReady()
 		}
 		if n.detaching && n.tasks.Current == nil {
 			n.log.Info("detached: the guard and PostgreSQL go on, a primary until its deadline if no agent comes back")
@@ -230,81 +230,81 @@ func (n *Node) turns(life context.Context) error {
 		}
 		if n.stopping && d.Reason == policy.ReasonStopped {
 			if n.config.Pause && n.cfg.TakesAll {
-				return n.stopPostgres(life, n.server.planShutdown(life, ""))
+				return n.stopPostgres(runCtx, n.server.planShutdown(runCtx, ""))
 			}
 			if !n.config.Pause {
-				n.guard.end(life)
+				n.guard.shutdown(runCtx)
 			}
-			return n.closedTooEarly()
+			return n.storeClosedError()
 		}
-		if hot++; !again {
-			hot = 0
+		if busyCycles++; !again {
+			busyCycles = 0
 		}
-		if !n.wait(life, d.Wake, hot) {
+		if !n.wait(runCtx, d.Wake, busyCycles) {
 			return fmt.Errorf("ha: %s did not stop in order within %v (%s: %s); the guard fences what is left at its deadline",
 				n.cfg.Name, n.cfg.StopTimeout, d.Reason, d.Detail)
 		}
 	}
 }
 
-func (n *Node) tellReady() {
-	if err := caught(func() error { n.cfg.Ready(); return nil }); err != nil {
+func (n *Node) notifyReady() {
+	if err := recoverPanic(func() error { n.cfg.Ready(); return nil }); err != nil {
 		n.log.Error("Config.Ready has failed", "error", err)
 	}
 }
 
-// endWithStore ends a node whose store was closed: nobody could renew its lease any more.
-func (n *Node) endWithStore() {
+// stopIfStoreClosed ends a node whose store was closed: nobody could renew its lease any more.
+func (n *Node) stopIfStoreClosed() {
 	if n.store.Closed && !n.stopping && !n.detaching {
 		n.log.Error("the store was closed while this node runs: it stops PostgreSQL and ends")
-		n.stopping, n.stopAt, n.orphaned = true, n.host.Now(), true
+		n.stopping, n.stopAt, n.storeClosed = true, n.host.Now(), true
 	}
 }
 
-// closedTooEarly is the error of a Run that could not do its work because the store was closed.
-func (n *Node) closedTooEarly() error {
-	if !n.store.Closed || !n.orphaned && !n.lease.Unreleased() {
+// storeClosedError is the error of a Run that could not do its work because the store was closed.
+func (n *Node) storeClosedError() error {
+	if !n.store.Closed || !n.storeClosed && !n.lease.Unreleased() {
 		return nil
 	}
 	return fmt.Errorf("ha: %w: close it when Run has returned; %s has stopped, and could not hand anything over",
 		dcs.ErrClosed, n.cfg.Name)
 }
 
-// turn is one turn of the loop: look, decide, act. again says that the world has just been changed, so that the next
+// cycle is one turn of the loop: look, decide, act. again says that the world has just been changed, so that the next
 // turn should not wait.
-func (n *Node) turn(ctx context.Context) (d policy.Decision, again bool) {
+func (n *Node) cycle(ctx context.Context) (d policy.Decision, again bool) {
 	began, date := n.host.Now(), n.host.Date()
-	n.letPromote(ctx)
-	v := n.look(ctx)
+	n.awaitIntent(ctx)
+	v := n.observe(ctx)
 	rules := policy.Config{Dynamic: n.config.Dynamic}
-	d = n.around.Decide(v, rules)
-	for once := false; n.store.Err == nil && (destructive(d) && !once || n.store.Shown && !goesOn(d)); {
+	d = n.deps.Decide(v, rules)
+	for once := false; n.store.Err == nil && (destructive(d) && !once || n.store.FromCache && !isPassive(d)); {
 		once = destructive(d)
-		n.store.mustLook()
-		n.store.rest(false)
-		v = n.look(ctx)
+		n.store.forceRead()
+		n.store.allowCache(false)
+		v = n.observe(ctx)
 		rules.Dynamic = n.config.Dynamic
-		d = n.around.Decide(v, rules)
+		d = n.deps.Decide(v, rules)
 	}
-	n.store.rest(goesOn(d)) // until a write fails
-	n.report.announce(v, d)
-	n.tellRestore(v, d)
+	n.store.allowCache(isPassive(d)) // until a write fails
+	n.report.logDecision(v, d)
+	n.reportRestore(v, d)
 	n.rollback.record(v, d)
-	n.report.tellVacancy(d, n.store.Seen && n.store.Err == nil, n.store.Leader.Name != "" || n.config.Pause,
+	n.report.reportNoLeader(d, n.store.Seen && n.store.Err == nil, n.store.Leader.Name != "" || n.config.Pause,
 		n.config.TTL)
-	ended := n.traced(v, d)
-	n.diary.turned(ctx, v, d, ended, n.failsafe.memory().snapshot.Load().Given())
+	ended := n.traceDecision(v, d)
+	n.eventLog.recordCycle(ctx, v, d, ended, n.failsafe.loadedVoter().snapshot.Load().Given())
 	last := n.tasks.Current
 	outcome, again := n.act(ctx, v, d)
-	n.wishes.expire(d)
-	n.forget()
+	n.requests.expire(d)
+	n.expireOverview()
 	n.store.Tracker.save(ctx)
 	// a promotion waits for this turn's end; the others can wait for the next one's
-	if t := n.tasks.Current; !n.store.Taken && (t == nil || t == last || t.kind != policy.TaskPromote) {
+	if t := n.tasks.Current; !n.store.JustAcquired && (t == nil || t == last || t.kind != policy.TaskPromote) {
 		n.publish(ctx)
 	}
 	n.sendReport(v, d)
-	n.report.remember(policy.Ask(v, rules), d, outcome, began, date, ended)
+	n.report.recordDecision(policy.Ask(v, rules), d, outcome, began, date, ended)
 	return d, again
 }
 
@@ -320,9 +320,9 @@ func destructive(d policy.Decision) bool {
 	})
 }
 
-// goesOn reports whether a decision leaves everything as it is: the lease is renewed, at the version that is known, or
+// isPassive reports whether a decision leaves everything as it is: the lease is renewed, at the version that is known, or
 // nothing is done.
-func goesOn(d policy.Decision) bool {
+func isPassive(d policy.Decision) bool {
 	return !slices.ContainsFunc(d.Actions, func(a policy.Action) bool {
 		r, renews := a.(policy.Renew)
 		return !renews || r.Announce.ID != ""
@@ -330,18 +330,18 @@ func goesOn(d policy.Decision) bool {
 }
 
 // wait waits for news, or until wake has passed. It returns false when the time for an orderly end is over.
-func (n *Node) wait(ctx context.Context, wake time.Duration, hot int) bool {
-	n.store.mustLook()
+func (n *Node) wait(ctx context.Context, wake time.Duration, busyCycles int) bool {
+	n.store.forceRead()
 	news := 0
-	if hot > 0 {
+	if busyCycles > 0 {
 		// A turn that changed something is followed by another at once; a row of them is slowed down, so that
 		// nothing loops hot whatever the store answers.
 		news, wake = 1, 0
-		if hot > 4 {
-			wake = min(time.Duration(hot)*10*time.Millisecond, 500*time.Millisecond)
+		if busyCycles > 4 {
+			wake = min(time.Duration(busyCycles)*10*time.Millisecond, 500*time.Millisecond)
 		}
 	}
-	if wake > 0 || hot == 0 {
+	if wake > 0 || busyCycles == 0 {
 		wake = max(wake, 5*time.Millisecond)
 		if n.stopping {
 			wake = min(wake, max(n.stopAt+n.cfg.StopTimeout-n.host.Now(), 0))
@@ -350,8 +350,8 @@ func (n *Node) wait(ctx context.Context, wake time.Duration, hot int) bool {
 			news++
 		}
 	}
-	if news += n.takeNews(); news != 1 {
-		n.store.mustLook()
+	if news += n.drainInbox(); news != 1 {
+		n.store.forceRead()
 	}
 	return !n.stopping || n.host.Now() < n.stopAt+n.cfg.StopTimeout
 }

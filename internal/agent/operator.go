@@ -28,7 +28,7 @@ const (
 // Detach makes Run return as soon as no task runs, and leave guard, PostgreSQL and lease as they are: for an upgrade of
 // the agent. Another agent that comes before the deadline of the lease goes on as if nothing had happened (rule R11).
 func (n *Node) Detach() {
-	n.news(func() { n.detaching = true })
+	n.postExternal(func() { n.detaching = true })
 }
 
 // ReadCluster reads the store now.
@@ -54,7 +54,7 @@ func (n *Node) WriteFailover(ctx context.Context, f cluster.Failover, version *u
 // Restart restarts PostgreSQL and returns when it runs again, with ctx, or with a *rest.Refusal in Patroni's words. The
 // restart goes on when the caller has gone. A primary keeps its epoch, its lease and its timeline: see policy.Restart.
 func (n *Node) Restart(ctx context.Context, r rest.RestartRequest) (err error) {
-	n.host.Do(func() { err = n.wishes.awaitRestart(ctx, r) })
+	n.host.Do(func() { err = n.requests.awaitRestart(ctx, r) })
 	return err
 }
 
@@ -62,10 +62,10 @@ func (n *Node) Restart(ctx context.Context, r rest.RestartRequest) (err error) {
 // process (reference section 5.21). There is one at a time.
 func (n *Node) ScheduleRestart(r rest.RestartRequest) error {
 	return n.request(func() error {
-		if n.wishes.Scheduled != nil {
+		if n.requests.Scheduled != nil {
 			return &rest.Refusal{Text: textScheduled, Conflict: true}
 		}
-		n.wishes.schedule(&r)
+		n.requests.schedule(&r)
 		n.log.Info("a restart is scheduled", "at", r.At)
 		return nil
 	})
@@ -73,7 +73,7 @@ func (n *Node) ScheduleRestart(r rest.RestartRequest) error {
 
 // CancelRestart forgets the scheduled restart, and says whether there was one.
 func (n *Node) CancelRestart() (had bool) {
-	_ = n.request(func() error { had = n.wishes.schedule(nil); return nil })
+	_ = n.request(func() error { had = n.requests.schedule(nil); return nil })
 	return had
 }
 
@@ -83,7 +83,7 @@ func (n *Node) CancelRestart() (had bool) {
 func (n *Node) Reinitialize(r rest.ReinitializeRequest) error {
 	var from postgres.Source
 	err := n.request(func() (err error) {
-		if err := n.mayReinitialize(r); err != nil {
+		if err := n.checkReinitialize(r); err != nil {
 			return err
 		}
 		if from, err = n.sourceOf(n.store.Leader.Name, r.FromLeader); err != nil {
@@ -95,7 +95,7 @@ func (n *Node) Reinitialize(r rest.ReinitializeRequest) error {
 		return err
 	}
 	n.host.Do(func() {
-		err = n.within(context.Background(), checkLimit, func(ctx context.Context) error {
+		err = n.withTimeout(context.Background(), checkCloneTimeout, func(ctx context.Context) error {
 			return n.postgres.CheckClone(ctx, from)
 		})
 	})
@@ -103,20 +103,20 @@ func (n *Node) Reinitialize(r rest.ReinitializeRequest) error {
 		return &rest.Refusal{Text: "can not reinitialize, and nothing was changed: " + err.Error()}
 	}
 	return n.request(func() error {
-		if err := n.mayReinitialize(r); err != nil {
+		if err := n.checkReinitialize(r); err != nil {
 			return err
 		}
 		n.log.Info("an operator asked to make this replica anew", "force", r.Force, "from_leader", r.FromLeader)
-		n.wishes.reinitialize(&r)
+		n.requests.reinitialize(&r)
 		return nil
 	})
 }
 
-// checkLimit is how long it may take to find out whether a copy can be made.
-const checkLimit = 10 * time.Second
+// checkCloneTimeout is how long it may take to find out whether a copy can be made.
+const checkCloneTimeout = 10 * time.Second
 
-// mayReinitialize refuses what the situation does not allow.
-func (n *Node) mayReinitialize(r rest.ReinitializeRequest) error {
+// checkReinitialize refuses what the situation does not allow.
+func (n *Node) checkReinitialize(r rest.ReinitializeRequest) error {
 	_, open := n.lease.Open()
 	leader := n.store.Leader.Name
 	switch {
@@ -127,10 +127,10 @@ func (n *Node) mayReinitialize(r rest.ReinitializeRequest) error {
 	case n.stopping:
 		return &rest.Refusal{Text: "can not reinitialize: the agent is stopping"}
 	case n.store.Err != nil:
-		return &rest.Refusal{Text: "can not reinitialize while the DCS is unreachable: " + n.store.silence()}
+		return &rest.Refusal{Text: "can not reinitialize while the DCS is unreachable: " + n.store.errorText()}
 	case n.Report().Reason == string(policy.ReasonForeignData):
 		return &rest.Refusal{Text: "can not reinitialize: " + n.Report().Detail}
-	case n.wishes.Reinit != nil && !r.Force:
+	case n.requests.Reinit != nil && !r.Force:
 		return &rest.Refusal{Text: string(policy.RequestReinit) + textInProgress}
 	case n.tasks.Current != nil && !r.Force:
 		return &rest.Refusal{Text: n.taskName() + textInProgress}
@@ -142,10 +142,10 @@ func (n *Node) mayReinitialize(r rest.ReinitializeRequest) error {
 // the data that it had, or a copy of its own accord where it has none. It says whether there was one.
 func (n *Node) CancelReinitialize() (had bool) {
 	_ = n.request(func() error {
-		if had = n.wishes.Reinit != nil; !had {
+		if had = n.requests.Reinit != nil; !had {
 			return nil
 		}
-		n.wishes.reinitialize(nil)
+		n.requests.reinitialize(nil)
 		n.log.Info("the reinitialization is cancelled")
 		if n.tasks.Current != nil && n.tasks.Current.kind == policy.TaskClone {
 			n.tasks.Current.cancel()
@@ -155,8 +155,8 @@ func (n *Node) CancelReinitialize() (had bool) {
 	return had
 }
 
-// mayStore refuses a configuration that brings in what cannot be used.
-func mayStore(current, next json.RawMessage) error {
+// validateConfigChange refuses a configuration that brings in what cannot be used.
+func validateConfigChange(current, next json.RawMessage) error {
 	var before, after map[string]any
 	if err := json.Unmarshal(next, &after); err != nil || after == nil {
 		return errors.New("ha: the dynamic configuration is a JSON object")
@@ -194,7 +194,7 @@ func (s *store) changeConfig(ctx context.Context, once bool,
 		if bytes.Equal(next, current) && current != nil {
 			return next, nil
 		}
-		if err := mayStore(current, next); err != nil {
+		if err := validateConfigChange(current, next); err != nil {
 			return nil, err
 		}
 		author := cluster.EncodeConfigAuthor(rest.Author(ctx), uint64(cond.Version), next)

@@ -16,61 +16,61 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// sight is what an overview is made from.
-type sight struct {
+// clusterView is what an overview is made from.
+type clusterView struct {
 	cluster.Cluster
 	snap    dcs.Snapshot
 	answers []rest.Answer
-	silent  bool // the store does not answer, and snap is what it held before
+	dcsDown bool // the store does not answer, and snap is what it held before
 
 	// The cluster once its leader is lost: what is said of that, who leads then, nil: nobody, and why not the others.
-	next      Forecast
-	future    *future
-	heir      *survivor
-	prospects map[string]prospect
+	next       Forecast
+	simulation *simulation
+	successor  *simMember
+	candidates map[string]candidate
 }
 
 // NewOverview says how a cluster is at a moment, why, and what happened to it. snap is what its store holds, and
 // answers is what the members say of themselves, and remember. What would become of it is found out as in WhatIf.
 func NewOverview(scope string, snap dcs.Snapshot, answers []rest.Answer, now time.Time) rest.Overview {
-	s := &sight{Cluster: Decode(snap), snap: snap, answers: answers}
+	s := &clusterView{Cluster: Decode(snap), snap: snap, answers: answers}
 	var all []events.Event
 	for _, a := range answers {
 		all = append(all, a.Events...)
 	}
-	return s.overview(scope, accountOf(all, now), now)
+	return s.overview(scope, newIncidentReport(all, now), now)
 }
 
 // without is what becomes of the cluster if members are lost now.
-func (s *sight) without(members ...string) (f Forecast, w *future, next *survivor) {
-	if s.silent {
+func (s *clusterView) without(members ...string) (f Forecast, w *simulation, next *simMember) {
+	if s.dcsDown {
 		members = append(members, LostStore)
 	}
-	return foresee(s.snap, s.answers, slices.DeleteFunc(members, func(m string) bool { return m == "" }))
+	return forecast(s.snap, s.answers, slices.DeleteFunc(members, func(m string) bool { return m == "" }))
 }
 
-func (s *sight) overview(scope string, past account, now time.Time) rest.Overview {
-	s.next, s.future, s.heir = s.without(s.Leader.Name)
-	s.prospects = s.future.prospects()
+func (s *clusterView) overview(scope string, past incidentReport, now time.Time) rest.Overview {
+	s.next, s.simulation, s.successor = s.without(s.Leader.Name)
+	s.candidates = s.simulation.candidates()
 	o := rest.Overview{Scope: scope, At: now, Leader: s.Leader.Name, Paused: s.Config.Pause,
-		Commits: survival(s.Cluster), LostLeader: s.replacement(), Archive: archived(s.Cluster),
-		Failsafe: withoutStore(s.Leader.Name, s.answers), Scheduled: scheduled(s.Failover),
+		Commits: describeDurability(s.Cluster), LostLeader: s.replacement(), Archive: describeArchive(s.Cluster),
+		Failsafe: describeFailsafe(s.Leader.Name, s.answers), Scheduled: scheduled(s.Failover),
 		Members:     []rest.MemberOverview{},
-		Leaderships: past.leaderships, Outages: s.explained(past.outages), Remarks: past.remarks}
+		Leaderships: past.leaderships, Outages: s.withAdvice(past.outages), Remarks: past.remarks}
 	for _, m := range s.Known(s.Config.FailsafeMode) {
 		o.Members = append(o.Members, s.member(m))
 	}
-	o.Gone, o.Silent = s.gone(), s.untold(o)
-	if o.Since, o.Why = past.reign(o.Leader); o.Since.IsZero() {
+	o.Gone, o.Silent = s.gone(), s.withoutEvents(o)
+	if o.Since, o.Why = past.leaderSince(o.Leader); o.Since.IsZero() {
 		o.Since = s.since()
 	}
-	o.Writes = takesWrites(s.answer(o.Leader))
+	o.Writes = acceptsWrites(s.answer(o.Leader))
 	o.Summary, o.Well = s.summary(o)
 	return o
 }
 
 // since is when the leader made its timeline, as far as the store tells.
-func (s *sight) since() time.Time {
+func (s *clusterView) since() time.Time {
 	lines := s.History.Lines
 	if len(lines) == 0 || s.Leader.Name == "" || lines[len(lines)-1].NewLeader != s.Leader.Name {
 		return time.Time{}
@@ -79,8 +79,8 @@ func (s *sight) since() time.Time {
 	return at
 }
 
-// untold are the members who do not tell what they remember, also one whose key has gone with it in the last outage.
-func (s *sight) untold(o rest.Overview) (names []string) {
+// withoutEvents are the members who do not tell what they remember, also one whose key has gone with it in the last outage.
+func (s *clusterView) withoutEvents(o rest.Overview) (names []string) {
 	for _, m := range o.Members {
 		names = append(names, m.Name)
 	}
@@ -94,7 +94,7 @@ func (s *sight) untold(o rest.Overview) (names []string) {
 	})
 }
 
-func (s *sight) answer(name string) rest.Answer {
+func (s *clusterView) answer(name string) rest.Answer {
 	i := slices.IndexFunc(s.answers, func(a rest.Answer) bool { return a.Member == name })
 	if i < 0 {
 		return rest.Answer{Member: name, Err: errNotAsked}
@@ -103,14 +103,14 @@ func (s *sight) answer(name string) rest.Answer {
 }
 
 // end is where the leader's WAL ends, as far as is known.
-func (s *sight) end() wal.LSN {
+func (s *clusterView) end() wal.LSN {
 	return max(s.Status.Optime, s.answer(s.Leader.Name).Status.Location)
 }
 
-func (s *sight) member(m cluster.Member) rest.MemberOverview {
+func (s *clusterView) member(m cluster.Member) rest.MemberOverview {
 	a := s.answer(m.Name)
 	o := rest.MemberOverview{Name: m.Name, Role: s.role(m), State: m.State, Timeline: m.Timeline, LSN: m.Location,
-		Answers: a.Err == nil, Fence: guarantee(a, s.Config.Pause), Problems: m.Problems, Due: due(m)}
+		Answers: a.Err == nil, Fence: describeFence(a, s.Config.Pause), Problems: m.Problems, Due: pendingRestarts(m)}
 	if host, port := m.HostPort(); host != "" {
 		o.Host = net.JoinHostPort(host, strconv.Itoa(port))
 	}
@@ -125,7 +125,7 @@ func (s *sight) member(m cluster.Member) rest.MemberOverview {
 		}
 		if p := st.Pgregent; p != nil {
 			o.Version, o.Detail, o.Problems = p.Version, p.Detail, p.Problems
-			if p.DCSReadError != "" && !s.silent {
+			if p.DCSReadError != "" && !s.dcsDown {
 				o.Problems = append(slices.Clone(o.Problems), "this member cannot read the DCS ("+p.DCSReadError+
 					"): it cannot renew or acquire the lease, and its role and position in the DCS are out of date; "+
 					"check its connection to the DCS and its permissions")
@@ -134,40 +134,40 @@ func (s *sight) member(m cluster.Member) rest.MemberOverview {
 		}
 	}
 	if !o.Answers {
-		if o.State = mute(a.Err); o.State == stateMute {
-			o.Heard = s.heard(m.Name)
+		if o.State = unreachableState(a.Err); o.State == stateUnreachable {
+			o.Heard = s.lastContact(m.Name)
 		}
 	}
 	if m.Name == s.Leader.Name {
-		o.IfLost = ifLost(s.next, m.Name)
+		o.IfLost = describeForecast(s.next, m.Name)
 		return o
 	}
 	if end := s.end(); o.LSN > 0 && end > 0 {
 		o.Lag = new(int64(max(end, o.LSN) - o.LSN))
 	}
-	o.Next, o.Able = s.prospect(m.Name)
+	o.Next, o.Able = s.describeCandidate(m.Name)
 	if a.Err == nil {
 		f, _, _ := s.without(m.Name)
-		o.IfLost = ifLost(f, s.Leader.Name)
+		o.IfLost = describeForecast(f, s.Leader.Name)
 	}
 	return o
 }
 
-// mute says what is known of a member that does not tell: what the store has of it may be long over.
-func mute(err error) string {
+// unreachableState says what is known of a member that does not tell: what the store has of it may be long over.
+func unreachableState(err error) string {
 	switch {
 	case errors.Is(err, rest.ErrNoStatus):
 		return "does not tell how it is"
 	case errors.Is(err, errNotAsked):
 		return "cannot be asked"
 	}
-	return stateMute
+	return stateUnreachable
 }
 
-const stateMute = "does not answer"
+const stateUnreachable = "does not answer"
 
-// heard is when the others last heard of the leader. Nobody watches another member.
-func (s *sight) heard(member string) (at time.Time) {
+// lastContact is when the others last heard of the leader. Nobody watches another member.
+func (s *clusterView) lastContact(member string) (at time.Time) {
 	for _, a := range s.answers {
 		if p := a.Status.Pgregent; a.Err == nil && p != nil && member == s.Leader.Name && p.LeaderHeard.After(at) {
 			at = p.LeaderHeard
@@ -177,7 +177,7 @@ func (s *sight) heard(member string) (at time.Time) {
 }
 
 // role is the one that `list` shows.
-func (s *sight) role(m cluster.Member) string {
+func (s *clusterView) role(m cluster.Member) string {
 	for _, v := range rest.ViewCluster(s.Cluster, "").Members {
 		if v.Name == m.Name {
 			return strings.ReplaceAll(v.Role, "_", " ")
@@ -188,7 +188,7 @@ func (s *sight) role(m cluster.Member) string {
 
 // gone says which members are not in the store any more, and have slots that the leader keeps for them: they were lost,
 // or have ended.
-func (s *sight) gone() string {
+func (s *clusterView) gone() string {
 	names := slices.DeleteFunc(slices.Clone(s.Status.RetainSlots), func(slot string) bool {
 		of := func(m cluster.Member) bool { return cluster.SlotName(m.Name) == slot }
 		return slices.ContainsFunc(s.Known(true), of)
@@ -200,8 +200,8 @@ func (s *sight) gone() string {
 	return fmt.Sprintf("%s disappeared less than %s ago", strings.Join(names, ", "), ago)
 }
 
-// troubles are what is wrong with the cluster, each as a part of a sentence, and how many members could take over.
-func (s *sight) troubles(o rest.Overview) (wrong []string, able int) {
+// problems are what is wrong with the cluster, each as a part of a sentence, and how many members could take over.
+func (s *clusterView) problems(o rest.Overview) (wrong []string, able int) {
 	var mute, ill []string
 	for _, m := range o.Members {
 		if m.Able {
@@ -214,10 +214,10 @@ func (s *sight) troubles(o rest.Overview) (wrong []string, able int) {
 			ill = append(ill, m.Name)
 		}
 	}
-	if s.silent {
-		wrong = append(wrong, s.alone())
+	if s.dcsDown {
+		wrong = append(wrong, s.describeDCSOutage())
 	}
-	if p := s.answer(o.Leader).Status.Pgregent; p != nil && p.DCSWriteError != "" && !s.silent {
+	if p := s.answer(o.Leader).Status.Pgregent; p != nil && p.DCSWriteError != "" && !s.dcsDown {
 		wrong = append(wrong, "the DCS does not accept its writes")
 	}
 	if len(mute) > 0 {
@@ -233,8 +233,8 @@ func (s *sight) troubles(o rest.Overview) (wrong []string, able int) {
 }
 
 // summary says in a sentence how the cluster is.
-func (s *sight) summary(o rest.Overview) (text string, well bool) {
-	wrong, able := s.troubles(o)
+func (s *clusterView) summary(o rest.Overview) (text string, well bool) {
+	wrong, able := s.problems(o)
 	a := s.answer(o.Leader)
 	switch {
 	case o.Leader == "" && s.next.Leader != "":
@@ -250,8 +250,8 @@ func (s *sight) summary(o rest.Overview) (text string, well bool) {
 			"within %v", o.Leader, s.next.Leader, s.next.Outage), false
 	case a.Err != nil:
 		return fmt.Sprintf("%s leads as far as the store knows, but does not answer; if it is lost, nobody takes over: %s%s",
-			o.Leader, s.next.Why, helps(s.next)), false
-	case !o.Writes && s.silent:
+			o.Leader, s.next.Why, describeRemedies(s.next)), false
+	case !o.Writes && s.dcsDown:
 		return o.Leader + " leads, but takes no writes, and nobody takes over before the store answers again", false
 	case !o.Writes:
 		return o.Leader + " leads, but takes no writes", false

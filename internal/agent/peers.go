@@ -20,14 +20,14 @@ import (
 type peers struct {
 	*base
 	Peers
-	line    line
-	Outside cluster.Outside // what a standby cluster follows
-	answers map[string]answer
-	asking  bool
-	asked   time.Duration // when the members were asked last
+	lastProbe probeResult
+	Remote    cluster.Outside // what a standby cluster follows
+	answers   map[string]answer
+	asking    bool
+	asked     time.Duration // when the members were asked last
 	// those who did not answer last are being asked, apart from the others
-	askingMute bool
-	probing    question // whose answer counts; zero: none is under way
+	askingUnreachable bool
+	probing           probeID // whose answer counts; zero: none is under way
 
 	nameFree bool // it was looked whether another has our name
 }
@@ -49,9 +49,9 @@ func (p *peers) forget() {
 // time is over. The time is short, so that a dead host does not stretch an election. While the leader is silent even
 // that is too long: who did not answer last is asked apart from the others.
 func (p *peers) askPeers(ctx context.Context, silent string) {
-	pause := askPause
+	pause := minPollInterval
 	if silent != "" {
-		pause = tickPause
+		pause = tickInterval
 	}
 	if p.asking || (p.asked != 0 && p.host.Now()-p.asked < pause) {
 		return
@@ -62,7 +62,7 @@ func (p *peers) askPeers(ctx context.Context, silent string) {
 		switch {
 		case m.Name == p.cfg.Name:
 		case m.Name == silent: // it was asked a moment ago, and keeps nobody waiting
-			p.answers[m.Name] = answer{sent: p.asked, err: errSilent}
+			p.answers[m.Name] = answer{sent: p.asked, err: errLeaderUnreachable}
 		case m.APIURL == "":
 		case silent != "" && p.answers[m.Name].err != nil:
 			mute = append(mute, m)
@@ -71,8 +71,8 @@ func (p *peers) askPeers(ctx context.Context, silent string) {
 		}
 	}
 	p.askRound(ctx, members, &p.asking)
-	if len(mute) > 0 && !p.askingMute {
-		p.askRound(ctx, mute, &p.askingMute)
+	if len(mute) > 0 && !p.askingUnreachable {
+		p.askRound(ctx, mute, &p.askingUnreachable)
 	}
 }
 
@@ -104,23 +104,23 @@ func (p *peers) ask(ctx context.Context, members []cluster.Member) []rest.Answer
 	got, left := make([]rest.Answer, len(members)), len(members)
 	for i, m := range members {
 		p.host.Go(func() {
-			call, cancel := p.host.Within(ctx, askLimit)
+			call, cancel := p.host.Within(ctx, peerTimeout)
 			defer cancel()
 			s, err := p.Status(call, m.APIURL)
 			if err == nil {
-				err = p.another(m, s)
+				err = p.checkIdentity(m, s)
 			}
 			got[i] = rest.Answer{Member: m.Name, Status: s, Err: err}
 			left--
 		})
 	}
-	p.host.Await(context.WithoutCancel(ctx), forever, func() bool { return left == 0 })
+	p.host.Await(context.WithoutCancel(ctx), noTimeout, func() bool { return left == 0 })
 	return got
 }
 
-// another says that it was not member m of this cluster that answered; nil: it was. Some versions of Patroni do not say
+// checkIdentity says that it was not member m of this cluster that answered; nil: it was. Some versions of Patroni do not say
 // who they are.
-func (p *peers) another(m cluster.Member, s rest.Status) error {
+func (p *peers) checkIdentity(m cluster.Member, s rest.Status) error {
 	switch {
 	case s.Name != "" && s.Name != m.Name:
 		return fmt.Errorf("%q of the cluster %q answers there", s.Name, s.Scope)
@@ -159,8 +159,8 @@ func (p *peers) peersView(now time.Duration) []policy.Peer {
 	return peers
 }
 
-// line is the leader's account of its own WAL.
-type line struct {
+// probeResult is the leader's account of its own WAL.
+type probeResult struct {
 	member string
 	sent   time.Duration
 	limit  time.Duration // for the answer
@@ -175,8 +175,8 @@ type line struct {
 	ahead bool
 }
 
-// question is one for a member's account of its WAL.
-type question struct {
+// probeID is one for a member's account of its WAL.
+type probeID struct {
 	member string
 	sent   time.Duration
 }
@@ -186,8 +186,8 @@ type question struct {
 // made is a promotion of which it is to be found out whether the WAL here has come along it; zero: none. end is where
 // the local WAL is known to end before the question is sent.
 func (p *peers) probe(ctx context.Context, member string, made cluster.Promotion, end wal.Position) {
-	recent := p.line.asked && p.line.member == member && p.host.Now()-p.line.sent < askPause
-	if p.probing.member == member || recent && p.line.sent >= p.store.LeaseAt {
+	recent := p.lastProbe.asked && p.lastProbe.member == member && p.host.Now()-p.lastProbe.sent < minPollInterval
+	if p.probing.member == member || recent && p.lastProbe.sent >= p.store.LeaseAt {
 		return
 	}
 	from, err := p.config.source(member)
@@ -200,12 +200,12 @@ func (p *peers) probe(ctx context.Context, member string, made cluster.Promotion
 		return
 	}
 	from.Compare = made.ID != "" && made.Maker() == member
-	limit := probeLimit
-	if p.line.member == member && errors.Is(p.line.err, context.DeadlineExceeded) {
-		limit = min(2*p.line.limit, 8*probeLimit) // all clients of a new leader come at once: who gives up waits anew
+	limit := probeTimeout
+	if p.lastProbe.member == member && errors.Is(p.lastProbe.err, context.DeadlineExceeded) {
+		limit = min(2*p.lastProbe.limit, 8*probeTimeout) // all clients of a new leader come at once: who gives up waits anew
 	}
 	sent := p.host.Now()
-	asked := question{member, sent}
+	asked := probeID{member, sent}
 	p.probing = asked
 	p.host.Go(func() {
 		call, cancel := p.host.Within(ctx, limit)
@@ -215,45 +215,47 @@ func (p *peers) probe(ctx context.Context, member string, made cluster.Promotion
 			if p.probing != asked { // another one leads meanwhile
 				return
 			}
-			p.probing = question{}
-			p.line = line{member: member, sent: sent, limit: limit, got: got, err: err, asked: true,
+			p.probing = probeID{}
+			p.lastProbe = probeResult{member: member, sent: sent, limit: limit, got: got, err: err, asked: true,
 				compared: from.Compare}
-			p.line.ahead = err == nil && !got.Replica && end.Timeline == got.Position.Timeline && end.LSN > got.Position.LSN
+			p.lastProbe.ahead = err == nil && !got.Replica && end.Timeline == got.Position.Timeline && end.LSN > got.Position.LSN
 			if from.Compare && err == nil && !got.Replica && got.Same == made.Timeline {
-				p.line.shares = made.ID
+				p.lastProbe.shares = made.ID
 			}
 			p.noteMajor(err)
 			if member == cluster.RemotePrimary {
-				p.heardOutside(got, err)
+				p.recordRemote(got, err)
 			}
 		})
 	})
 }
 
 // shares reports whether the member that was asked last has shown that the WAL here has come along a promotion.
-func (p *peers) shares(made cluster.Promotion) bool { return made.ID != "" && p.line.shares == made.ID }
+func (p *peers) shares(made cluster.Promotion) bool {
+	return made.ID != "" && p.lastProbe.shares == made.ID
+}
 
-// said is what the member that was asked last said of its WAL.
-func (p *peers) said() postgres.Line { return p.line.got }
+// lastTimelineInfo is what the member that was asked last said of its WAL.
+func (p *peers) lastTimelineInfo() postgres.Line { return p.lastProbe.got }
 
-// forgetLine forgets it, and what is under way: it was compared with data that is not here any more, or is another
+// resetProbe forgets it, and what is under way: it was compared with data that is not here any more, or is another
 // server's than the one to follow now.
-func (p *peers) forgetLine() { p.line, p.probing = line{}, question{} }
+func (p *peers) resetProbe() { p.lastProbe, p.probing = probeResult{}, probeID{} }
 
 // dataReplaced forgets that the previous data directory was ahead of the primary.
-func (p *peers) dataReplaced() { p.line.ahead = false }
+func (p *peers) dataReplaced() { p.lastProbe.ahead = false }
 
-// heardOutside keeps what a promotion would be measured by.
-func (p *peers) heardOutside(got postgres.Line, err error) {
+// recordRemote keeps what a promotion would be measured by.
+func (p *peers) recordRemote(got postgres.Line, err error) {
 	switch {
 	case err == nil:
-		p.Outside = cluster.Outside{End: got.Position.LSN, Replica: got.Replica}
+		p.Remote = cluster.Outside{End: got.Position.LSN, Replica: got.Replica}
 		if !got.Replica {
 			got.Host = ""
 		}
-		p.config.standsIn(got.Host)
-	case p.Outside.Silent.IsZero():
-		p.Outside.Silent = p.host.Date().Truncate(time.Second)
+		p.config.setFallbackHost(got.Host)
+	case p.Remote.Silent.IsZero():
+		p.Remote.Silent = p.host.Date().Truncate(time.Second)
 	}
 }
 
@@ -271,7 +273,7 @@ func (p *peers) noteMajor(err error) {
 }
 
 func (p *peers) lineView(now time.Duration) policy.Line {
-	l := p.line
+	l := p.lastProbe
 	if !l.asked {
 		return policy.Line{}
 	}
@@ -301,7 +303,7 @@ var ErrNameTaken = errors.New("a member of this name is running already")
 // little later.
 func (n *Node) CheckName(ctx context.Context) (err error) {
 	n.host.Do(func() {
-		if !n.guard.visit(ctx) {
+		if !n.guard.probe(ctx) {
 			err = n.peers.awaitName(ctx, n.report.waitingForDCS)
 		}
 	})
@@ -323,16 +325,16 @@ func (p *peers) awaitName(ctx context.Context, waiting func(error)) error {
 	return p.nameTaken(ctx, c)
 }
 
-// nameLimit is how long Run may look whether its name is taken: this may be the restart of a leader's agent, whose
+// nameCheckTimeout is how long Run may look whether its name is taken: this may be the restart of a leader's agent, whose
 // lease goes on running out.
-const nameLimit = time.Second
+const nameCheckTimeout = time.Second
 
 // checkName is CheckName for Run: a store that does not answer keeps nobody from starting.
 func (p *peers) checkName(ctx context.Context) error {
 	if p.nameFree {
 		return nil
 	}
-	call, cancel := p.host.Within(ctx, nameLimit)
+	call, cancel := p.host.Within(ctx, nameCheckTimeout)
 	defer cancel()
 	c, err := p.store.readCluster(call)
 	if err != nil {
@@ -358,7 +360,7 @@ func (p *peers) nameTaken(ctx context.Context, c cluster.Cluster) error {
 	if _, current, _ := strings.Cut(p.cfg.APIURL, "://"); current != "" && current == published {
 		m.APIURL = p.cfg.APIURL
 	}
-	call, cancel := p.host.Within(ctx, askLimit)
+	call, cancel := p.host.Within(ctx, peerTimeout)
 	defer cancel()
 	s, err := p.Status(call, m.APIURL)
 	if errors.Is(err, rest.ErrNoStatus) { // also one that turns us away is running
@@ -367,7 +369,7 @@ func (p *peers) nameTaken(ctx context.Context, c cluster.Cluster) error {
 	if err != nil || s.Name != "" && s.Name != p.cfg.Name {
 		return nil // nobody is there, or somebody else
 	}
-	if own := s.Pgregent; own != nil && (own.Instance == p.around.Instance || own.Instance == "") {
+	if own := s.Pgregent; own != nil && (own.Instance == p.deps.Instance || own.Instance == "") {
 		return nil // this very node, or one that has ended while its program goes on serving its API
 	}
 	return fmt.Errorf("ha: %w: %q answers at %s; give this node another name, or stop the other", ErrNameTaken,

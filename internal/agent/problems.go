@@ -68,26 +68,26 @@ func (p *problems) all() []string {
 	return out
 }
 
-// root is the innermost cause of an error, for a text that is to stay the same: the layers around it name keys, servers
+// rootCause is the innermost cause of an error, for a text that is to stay the same: the layers around it name keys, servers
 // and ports, which change.
-func root(err error) error {
+func rootCause(err error) error {
 	for next := errors.Unwrap(err); next != nil; next = errors.Unwrap(err) {
 		err = next
 	}
 	return err
 }
 
-// repeatPause is how long the log is spared a sentence that it has.
-const repeatPause = time.Minute
+// repeatInterval is how long the log is spared a sentence that it has.
+const repeatInterval = time.Minute
 
-// repeats keeps what fails at every turn from filling the log: the same sentence is a warning once in a while, and in
+// logLimiter keeps what fails at every turn from filling the log: the same sentence is a warning once in a while, and in
 // between only for who asks for everything. It is the loop's own.
-type repeats struct{ said map[string]time.Duration }
+type logLimiter struct{ said map[string]time.Duration }
 
 // level is that of a sentence now.
-func (r *repeats) level(sentence string, now time.Duration) slog.Level {
+func (r *logLimiter) level(sentence string, now time.Duration) slog.Level {
 	for s, at := range r.said {
-		if now-at >= repeatPause {
+		if now-at >= repeatInterval {
 			delete(r.said, s)
 		}
 	}

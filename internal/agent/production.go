@@ -19,12 +19,12 @@ import (
 )
 
 func newNode(c Config) *Node {
-	host := newGoroutines(c.Clock)
-	client, disk := c.client(), folder{state: c.StateDir, data: c.Postgres.Places().DataDir, writeCopy: writeBeside}
+	host := newGoroutineHost(c.Clock)
+	client, disk := c.client(), dirDisk{state: c.StateDir, data: c.Postgres.Places().DataDir, writeCopy: writeBeside}
 	return NewOn(c, Surroundings{
-		Host: host, Store: outerStore{client, host}, Postgres: outerPostgres{c.Postgres, host},
-		Peers:   outerPeers{c.Peers, host},
-		Machine: &machine{cfg: c, host: host}, Scripts: c.Scripts, Disk: outerDisk{disk, host}, Votes: disk,
+		Host: host, Store: storeAdapter{client, host}, Postgres: postgresAdapter{c.Postgres, host},
+		Peers:   peersAdapter{c.Peers, host},
+		Machine: &machine{cfg: c, host: host}, Scripts: c.Scripts, Disk: diskAdapter{disk, host}, Votes: disk,
 		Watch:    func(ctx context.Context, changed func(bool)) func() { return watch(ctx, client, changed) },
 		Instance: rand.Text(), PID: os.Getpid(),
 	})
@@ -72,11 +72,11 @@ func (m *machine) OpenGuard(ctx context.Context) (Guard, error) {
 			return nil, fence.ErrGuardLost
 		}
 		m.given = true
-		return outerGuard{g, m.host}, nil
+		return guardAdapter{g, m.host}, nil
 	}
 	options := m.cfg.Fence
 	options.DataDir = m.cfg.Postgres.Places().DataDir
-	return calling(m.host, func() (Guard, error) {
+	return callValue(m.host, func() (Guard, error) {
 		if err := os.MkdirAll(m.cfg.StateDir, 0o700); err != nil {
 			return nil, fmt.Errorf("the state folder cannot be made: %w; the folder above it and the data directory has to be there and belong to the user of this program", err)
 		}
@@ -85,7 +85,7 @@ func (m *machine) OpenGuard(ctx context.Context) (Guard, error) {
 		if err != nil {
 			return nil, err
 		}
-		return outerGuard{g, m.host}, nil
+		return guardAdapter{g, m.host}, nil
 	})
 }
 
@@ -114,25 +114,25 @@ func (m *machine) FindPostmaster() (pid int, ok bool) {
 }
 
 func (m *machine) EndAll() error {
-	return tried(m.host, func() error { return fence.EndAll(m.cfg.Postgres.Places().DataDir, m.cfg.Fence.Program) })
+	return callErr(m.host, func() error { return fence.EndAll(m.cfg.Postgres.Places().DataDir, m.cfg.Fence.Program) })
 }
 
-// folder is the Disk of production: the state folder, and the data directory for the copy of the dynamic configuration.
-type folder struct {
+// dirDisk is the Disk of production: the state folder, and the data directory for the copy of the dynamic configuration.
+type dirDisk struct {
 	state, data string
 	writeCopy   func(ctx context.Context, path string, b []byte) error
 }
 
-func (f folder) path(name string) string {
+func (f dirDisk) path(name string) string {
 	if name == dynamicFile {
 		return filepath.Join(f.data, name)
 	}
 	return filepath.Join(f.state, name)
 }
 
-func (f folder) Load(name string) ([]byte, error) { return os.ReadFile(f.path(name)) }
+func (f dirDisk) Load(name string) ([]byte, error) { return os.ReadFile(f.path(name)) }
 
-func (f folder) Save(ctx context.Context, name string, b []byte) error {
+func (f dirDisk) Save(ctx context.Context, name string, b []byte) error {
 	if name == dynamicFile {
 		return f.writeCopy(ctx, f.path(name), b)
 	}

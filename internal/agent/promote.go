@@ -21,11 +21,11 @@ func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote
 		if err := n.scripts.prePromote(ctx, limit); err != nil {
 			return err
 		}
-		if err := n.intend(ctx, t, in); err != nil {
+		if err := n.recordIntent(ctx, t, in); err != nil {
 			return err
 		}
 		n.slots.beforePromotion()
-		defer n.postgres.needServer()()
+		defer n.postgres.lock()()
 		if err := n.beforePromotion(ctx); err != nil {
 			return err
 		}
@@ -37,8 +37,8 @@ func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote
 			return err
 		}
 		n.tasks.endStepDown()
-		n.spells.accepts(n.host.Now())
-		n.told.call(callbacks.OnRoleChange, cluster.RolePrimary, epoch)
+		n.writeTracker.accepting(n.host.Now())
+		n.publisher.notify(callbacks.OnRoleChange, cluster.RolePrimary, epoch)
 		return nil
 	})
 }
@@ -46,7 +46,7 @@ func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote
 // trackPromotion records the replay progress of a running promotion, and reports one that is slow or stalled.
 func (t *tasks) trackPromotion() {
 	problem := ""
-	if c := t.Current; c != nil && c.kind == policy.TaskPromote && !c.over && c.intended {
+	if c := t.Current; c != nil && c.kind == policy.TaskPromote && !c.finishedRunning && c.intended {
 		now := t.host.Now()
 		if c.replayedAt == 0 || t.server.Replayed > c.replayed {
 			c.replayed = t.server.Replayed
@@ -66,7 +66,7 @@ func (t *tasks) trackPromotion() {
 // stalledFor returns how long a promotion has made no progress. The time of pre_promote, which has its own timeout,
 // does not count.
 func (t *task) stalledFor(now time.Duration) time.Duration {
-	if t.over || t.replayedAt == 0 {
+	if t.finishedRunning || t.replayedAt == 0 {
 		return 0
 	}
 	return now - t.replayedAt
@@ -78,41 +78,41 @@ var errReplaced = errors.New("the promotion was cancelled, because something els
 // errMoved ends a promotion of a server that is not where it was when the promotion was decided.
 var errMoved = errors.New("PostgreSQL is not where it was when the promotion was decided")
 
-// intend writes the intent of task t durably. Nothing may promote before it has returned without an error.
+// recordIntent writes the intent of task t durably. Nothing may promote before it has returned without an error.
 //
 // in.From is where the decision saw the server, and what it compared with the lease note and the members. The
 // operator's script may have run for long since: a server that is elsewhere by the loop's last look has WAL that nobody
 // compared (invariant I12), so its promotion is given up, and decided anew.
-func (n *Node) intend(ctx context.Context, t *task, in intent) error {
+func (n *Node) recordIntent(ctx context.Context, t *task, in intent) error {
 	return n.inLoop(ctx, func() error {
 		t.intended = true
 		if n.tasks.Current != t || ctx.Err() != nil {
 			return errReplaced // after a fence, say: nothing will be promoted, so nothing is intended
 		}
-		n.past.settleIntent() // of an earlier try, which may have come about
+		n.lineage.settleIntent() // of an earlier try, which may have come about
 		if s := n.server.Status; !s.Answered || s.Role != postgres.RoleReplica || s.Position() != in.From {
 			return fmt.Errorf("%w (%v): it is at %v", errMoved, in.From, s.Position())
 		}
-		return n.past.intend(in)
+		return n.lineage.recordIntent(in)
 	})
 }
 
-// intentTime is how long the loop waits for a promotion that has just begun to ask for its intent.
-const intentTime = 20 * time.Millisecond
+// intentWait is how long the loop waits for a promotion that has just begun to ask for its intent.
+const intentWait = 20 * time.Millisecond
 
-// letPromote lets a promotion that has just begun write its intent before the loop looks again, which takes a store
+// awaitIntent lets a promotion that has just begun write its intent before the loop looks again, which takes a store
 // call, and every client waits. One that is held up by the operator's script is not waited for again.
-func (n *Node) letPromote(ctx context.Context) {
+func (n *Node) awaitIntent(ctx context.Context) {
 	t := n.tasks.Current
-	if t == nil || t.kind != policy.TaskPromote || t.over || t.intended || n.host.Now()-t.since >= intentTime {
+	if t == nil || t.kind != policy.TaskPromote || t.finishedRunning || t.intended || n.host.Now()-t.since >= intentWait {
 		return
 	}
-	for until := n.host.Now() + intentTime; n.tasks.Current == t && !t.intended && !t.over; {
+	for until := n.host.Now() + intentWait; n.tasks.Current == t && !t.intended && !t.finishedRunning; {
 		if !n.host.Await(ctx, until-n.host.Now(), func() bool { return len(n.inbox) > 0 }) {
 			return
 		}
-		n.takeNews()
-		n.store.mustLook() // whatever it was about, this turn has more news than one
+		n.drainInbox()
+		n.store.forceRead() // whatever it was about, this turn has more news than one
 	}
 }
 

@@ -12,42 +12,42 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// told is what others heard from this node last, so that nothing is written or told that did not change.
-type told struct {
+// publisher is what others heard from this node last, so that nothing is written or told that did not change.
+type publisher struct {
 	*common
 	keys      map[string]dcs.Op // the store, by key
 	callbacks *callbacks.Runner
-	once      bool   // the callbacks know of this server
+	notified  bool   // the callbacks know of this server
 	role      string // what they heard last that it is
 	copied    bool   // this process copied the data from another cluster
-	rival     rival
+	duplicate duplicateMember
 	// WasPrimary reports whether they know this server as the primary, or as demoted.
 	WasPrimary bool
 }
 
-// news reports whether the store was not told this last.
-func (t *told) news(op dcs.Op) bool {
+// changed reports whether the store was not told this last.
+func (t *publisher) changed(op dcs.Op) bool {
 	last, ok := t.keys[op.Key]
 	return !ok || !bytes.Equal(last.Value, op.Value) || last.Session != op.Session
 }
 
 // wrote remembers what was written.
-func (t *told) wrote(ops []dcs.Op) {
+func (t *publisher) wrote(ops []dcs.Op) {
 	for _, op := range ops {
 		t.keys[op.Key] = op
 	}
 }
 
 // forgetKeys makes this member publish its keys again.
-func (t *told) forgetKeys() { clear(t.keys) }
+func (t *publisher) forgetKeys() { clear(t.keys) }
 
 // callbackGrace is how long a callback may go on when Run ends.
 const callbackGrace = 5 * time.Second
 
-// call hands an event to the callbacks, which run by themselves and never on the way of a fence (hazard E4).
-func (t *told) call(action callbacks.Action, role string, epoch uint64) {
+// notify hands an event to the callbacks, which run by themselves and never on the way of a fence (hazard E4).
+func (t *publisher) notify(action callbacks.Action, role string, epoch uint64) {
 	if action != callbacks.OnReload {
-		t.once = true
+		t.notified = true
 		t.role = role
 		t.WasPrimary = role == cluster.RolePrimary || role == cluster.RoleDemoted
 	}
@@ -55,30 +55,30 @@ func (t *told) call(action callbacks.Action, role string, epoch uint64) {
 }
 
 // dataCopied says that this process copied the data from another cluster.
-func (t *told) dataCopied() { t.copied = true }
+func (t *publisher) dataCopied() { t.copied = true }
 
 // startedReplica tells of a replica's start. A former primary tells its change of role and nothing else (reference
 // section 5.13.2). Data that was here before joins as a replica, also where it leads a standby cluster from the start:
 // under Patroni it would take the lease only then, and scripts wait for that change.
-func (t *told) startedReplica(role string) {
+func (t *publisher) startedReplica(role string) {
 	switch {
 	case t.WasPrimary:
-		t.call(callbacks.OnRoleChange, role, 0)
+		t.notify(callbacks.OnRoleChange, role, 0)
 		return
-	case role == cluster.RoleStandbyLeader && !t.once && !t.copied:
-		t.call(callbacks.OnStart, cluster.RoleReplica, 0)
-		t.call(callbacks.OnRoleChange, role, 0)
+	case role == cluster.RoleStandbyLeader && !t.notified && !t.copied:
+		t.notify(callbacks.OnStart, cluster.RoleReplica, 0)
+		t.notify(callbacks.OnRoleChange, role, 0)
 		return
 	}
-	t.call(callbacks.OnStart, role, 0)
+	t.notify(callbacks.OnStart, role, 0)
 }
 
 // leadsUntil tells the callbacks until when this member leads if it is not heard of again.
-func (t *told) leadsUntil(until time.Time) { t.callbacks.Renewed(until) }
+func (t *publisher) leadsUntil(until time.Time) { t.callbacks.Renewed(until) }
 
 // joined tells the callbacks of a PostgreSQL that ran already when this agent started (reference section 5.23), of a
 // promotion that came about after its task had given it up, and of who leads a standby cluster.
-func (t *told) joined(role string, epoch uint64, leads bool) {
+func (t *publisher) joined(role string, epoch uint64, leads bool) {
 	if role == cluster.RolePrimary && !leads {
 		return
 	}
@@ -86,26 +86,26 @@ func (t *told) joined(role string, epoch uint64, leads bool) {
 		epoch = 0
 	}
 	switch {
-	case !t.once:
-		t.call(callbacks.OnStart, role, epoch)
+	case !t.notified:
+		t.notify(callbacks.OnStart, role, epoch)
 	case role != t.role && (role != cluster.RoleReplica || t.role == cluster.RoleStandbyLeader):
-		t.call(callbacks.OnRoleChange, role, epoch)
+		t.notify(callbacks.OnRoleChange, role, epoch)
 	}
 }
 
 // released tells the callbacks of a former leader whose PostgreSQL could not be started again, and which they still
 // know as the primary.
-func (t *told) released(epoch uint64) {
+func (t *publisher) released(epoch uint64) {
 	if t.role == cluster.RolePrimary {
-		t.call(callbacks.OnRoleChange, cluster.RoleDemoted, epoch)
+		t.notify(callbacks.OnRoleChange, cluster.RoleDemoted, epoch)
 	}
 }
 
 // problems are what the callbacks could not bring into force.
-func (t *told) problems() map[string]string { return t.callbacks.Problems() }
+func (t *publisher) problems() map[string]string { return t.callbacks.Problems() }
 
 // close lets callbacks that run go on for a while.
-func (t *told) close() { t.callbacks.Close(callbackGrace) }
+func (t *publisher) close() { t.callbacks.Close(callbackGrace) }
 
 // publish brings the member's own key, and what hangs on the observation, up to date at the end of a turn. Failures
 // are reported and tried again: nothing here decides anything.
@@ -114,14 +114,14 @@ func (n *Node) publish(ctx context.Context) {
 	n.reportRefusedRejoin()
 	if n.store.Err != nil {
 		if n.tasks.Current == nil {
-			n.slots.tend(ctx)
+			n.slots.reconcile(ctx)
 		}
 		return
 	}
 	if n.lease.sessionID() != "" {
 		if ops := n.memberKey(); ops != nil {
 			if err := n.lease.commit(ctx, dcs.Txn{Then: ops}); err == nil {
-				n.told.wrote(ops)
+				n.publisher.wrote(ops)
 			} else if ctx.Err() == nil {
 				n.log.Log(ctx, n.repeats.level(err.Error(), n.host.Now()), "the member key could not be written",
 					"error", err)
@@ -129,52 +129,52 @@ func (n *Node) publish(ctx context.Context) {
 		}
 	}
 	if epoch, leads := n.lease.Open(); n.tasks.Current == nil && n.server.Answered {
-		n.told.joined(n.roleName(n.server.Role), epoch, leads)
-		n.tendBootstrap(ctx)
+		n.publisher.joined(n.roleName(n.server.Role), epoch, leads)
+		n.resumeBootstrap(ctx)
 	}
-	n.past.tend()
+	n.lineage.reconcile()
 	if n.tasks.Current != nil {
 		return
 	}
-	n.tendCommits(ctx) // first: clients may wait for it
-	n.supply.tend(ctx, n.peers.Outside.End)
-	n.archive.tend(ctx)
-	n.slots.tend(ctx)
+	n.reconcileSyncRep(ctx) // first: clients may wait for it
+	n.walAvailability.reconcile(ctx, n.peers.Remote.End)
+	n.archive.reconcile(ctx)
+	n.slots.reconcile(ctx)
 	if role, up := n.runsAs(); role != postgres.RoleUnknown {
 		settings := n.config.Settings.For(n.roleName(role))
-		settings.ClientsOut = n.past.ClientsOut && role == postgres.RolePrimary
-		n.postgres.tendSettings(ctx, settings, role, up, func() {
+		settings.ClientsOut = n.lineage.ClientsOut && role == postgres.RolePrimary
+		n.postgres.reconcileSettings(ctx, settings, role, up, func() {
 			epoch := uint64(0)
 			if role == postgres.RolePrimary {
 				epoch, _ = n.lease.Open()
 			}
-			n.told.call(callbacks.OnReload, n.roleName(role), epoch)
+			n.publisher.notify(callbacks.OnReload, n.roleName(role), epoch)
 		})
 	}
 	if n.server.Data == postgres.DataReady { // nothing is put into a directory that is about to be made
-		n.config.tendCopy(ctx)
+		n.config.saveCopy(ctx)
 	}
 	if _, leads := n.lease.Open(); leads {
-		n.server.tendCheckpoint(ctx)
+		n.server.checkpointAfterPromotion(ctx)
 	}
 	n.unblockStreaming(ctx)
-	n.former.tend(ctx)
-	n.reach.tend(ctx)
+	n.formerRemote.reconcile(ctx)
+	n.reachability.reconcile(ctx)
 }
 
 // memberKey is the put of the own member key, or nil when it is as it should be (reference section 1.4).
 func (n *Node) memberKey() []dcs.Op {
 	op := dcs.PutSession(cluster.MembersPrefix+n.cfg.Name, cluster.EncodeMember(n.member()), n.lease.sessionID())
-	if have, ok := n.store.Member(n.cfg.Name); ok && have.Session == op.Session && !n.told.news(op) {
+	if have, ok := n.store.Member(n.cfg.Name); ok && have.Session == op.Session && !n.publisher.changed(op) {
 		return nil
 	}
 	return []dcs.Op{op}
 }
 
-// votesElsewhere takes the key `sync` back when this node leads a cluster that follows another one: commits are made
+// dropSyncKeyOps takes the key `sync` back when this node leads a cluster that follows another one: commits are made
 // there, and nobody here votes for them. That goes with the lease: should this node be lost before its server runs as a
 // replica, the key would keep everybody from leading.
-func (n *Node) votesElsewhere() []dcs.Op {
+func (n *Node) dropSyncKeyOps() []dcs.Op {
 	if m := n.guard.Postmaster; !n.config.StandbyCluster || n.store.Sync.Leader == "" || n.guard.Err != nil ||
 		m.Running && m.Primary {
 		return nil
@@ -184,14 +184,14 @@ func (n *Node) votesElsewhere() []dcs.Op {
 
 // leaderKeys are the leader's own keys that have changed, to travel with a renewal.
 func (n *Node) leaderKeys() []dcs.Op {
-	ops := append(n.memberKey(), n.votesElsewhere()...)
+	ops := append(n.memberKey(), n.dropSyncKeyOps()...)
 	if !n.server.Answered || n.server.Role != postgres.RolePrimary && !n.config.StandbyCluster {
 		return ops
 	}
-	if op := dcs.Put(cluster.KeyStatus, cluster.EncodeStatus(n.slots.status())); n.told.news(op) {
+	if op := dcs.Put(cluster.KeyStatus, cluster.EncodeStatus(n.slots.status())); n.publisher.changed(op) {
 		ops = append(ops, op)
 	}
-	if h := n.server.historyKey(); h != nil && (n.server.Timeline <= 1 || n.told.news(dcs.Put(cluster.KeyHistory, h))) {
+	if h := n.server.historyKey(); h != nil && (n.server.Timeline <= 1 || n.publisher.changed(dcs.Put(cluster.KeyHistory, h))) {
 		ops = append(ops, dcs.Put(cluster.KeyHistory, h))
 	}
 	return ops
@@ -214,7 +214,7 @@ func (n *Node) member() cluster.Member {
 		Unwaited:             role == cluster.RolePrimary && !cluster.WaitsForStandbys(s.SyncCommit),
 		CheckpointAfterPromo: n.server.Checkpointed || !leads || role != cluster.RolePrimary,
 		Tags:                 n.cfg.Tags.Published(), Pause: n.config.Pause,
-		Problems: n.problems.all(), Unreached: n.reach.unreached(),
+		Problems: n.problems.all(), Unreached: n.reachability.unreached(),
 	}
 	for k, c := range s.PendingRestart {
 		if m.PendingRestartReason == nil {
@@ -224,16 +224,16 @@ func (n *Node) member() cluster.Member {
 		m.PendingRestartReason[k] = cluster.PendingChange(c)
 	}
 	if role == cluster.RoleStandbyLeader {
-		m.Outside = n.peers.Outside
+		m.Outside = n.peers.Remote
 	}
-	m.ScheduledRestart = n.wishes.scheduledKey()
+	m.ScheduledRestart = n.requests.scheduledKey()
 	if !s.Answered {
 		return m
 	}
 	m.Location, m.Timeline = s.Position().LSN, s.Timeline
 	if s.Role == postgres.RoleReplica {
 		m.ReplayLSN, m.ReceiveLSN = s.Replayed, max(s.Received, s.Replayed)
-		m.ReplicationState = n.supply.how()
+		m.ReplicationState = n.walAvailability.replicationState()
 	}
 	return m
 }

@@ -15,7 +15,7 @@ import (
 // release is rule R8. The epoch is closed with a proof, the guard's; without one nothing is sent. What pg_control says
 // adds where the WAL ends.
 func (n *Node) release(ctx context.Context, a policy.Release, proof fence.Proof) error {
-	call, cancel := n.host.Within(ctx, guardAnswer)
+	call, cancel := n.host.Within(ctx, guardTimeout)
 	defer cancel()
 	st, err := n.guard.Guard.State(call)
 	if err != nil {
@@ -30,9 +30,9 @@ func (n *Node) release(ctx context.Context, a policy.Release, proof fence.Proof)
 		}
 	}
 	n.closeEpoch()
-	n.told.released(n.lease.epoch()) // whether the store's answer comes or not: another one may lead at once
+	n.publisher.released(n.lease.epoch()) // whether the store's answer comes or not: another one may lead at once
 	note, _ := n.lease.note()
-	if p, b := note.Promotion, n.past.branch(); p.ID != "" && p.Maker() == n.cfg.Name && !n.past.ordered(p.ID) &&
+	if p, b := note.Promotion, n.lineage.branch(); p.ID != "" && p.Maker() == n.cfg.Name && !n.lineage.ordered(p.ID) &&
 		b.End.Timeline != 0 && b.End.Timeline < p.Timeline {
 		note = note.Without() // it was announced, and nobody is to follow, or to be measured by, what never was
 	}
@@ -59,7 +59,7 @@ func (n *Node) release(ctx context.Context, a policy.Release, proof fence.Proof)
 	return err
 }
 
-func (l *held) dropOrphan(ctx context.Context) error {
+func (l *leaseHolder) dropOrphan(ctx context.Context) error {
 	step, err := l.DropOrphan(l.sessionID())
 	if err != nil {
 		return err

@@ -16,7 +16,7 @@ import (
 func (n *Node) renew(ctx context.Context, a policy.Renew) error {
 	sent := n.host.Now()
 	if !n.lease.sessionLasts() {
-		if err := n.lease.keepSession(ctx); err != nil {
+		if err := n.lease.renewSession(ctx); err != nil {
 			return err
 		}
 	}
@@ -24,9 +24,9 @@ func (n *Node) renew(ctx context.Context, a policy.Renew) error {
 	// one ends it.
 	n.lease.Endless(n.config.Pause || n.lease.unbounded() &&
 		n.lease.Deadline()-n.host.Now() < lease.Validity(n.lease.leaseTTL())/2)
-	ttl := n.lease.leaseFor()
-	if t := n.tasks.Current; t != nil && t.waited && !t.over {
-		ttl = min(ttl, waitedTTL)
+	ttl := n.lease.recordTTL()
+	if t := n.tasks.Current; t != nil && t.clientsPaused && !t.finishedRunning {
+		ttl = min(ttl, pausedClientsTTL)
 	}
 	step, err := n.lease.Renew(sent, n.lease.sessionID(), ttl, n.leaderNote(a.Announce))
 	if err != nil {
@@ -46,27 +46,27 @@ func (n *Node) renew(ctx context.Context, a policy.Renew) error {
 	if err != nil {
 		return err
 	}
-	n.told.wrote(ops)
-	n.observed(n.store.Snap.After(step.Txn, res), sent)
+	n.publisher.wrote(ops)
+	n.applySnapshot(n.store.Snap.After(step.Txn, res), sent)
 	n.store.awaitEcho(true)
 	if err := n.lease.extend(ctx, deadline, sent); err != nil {
 		return err
 	}
-	n.told.leadsUntil(n.lease.until())
+	n.publisher.leadsUntil(n.lease.until())
 	return nil
 }
 
-// askToWait has the importer hold the clients back, under a lease that is short from before that until the task has
+// pauseClients has the importer hold the clients back, under a lease that is short from before that until the task has
 // ended. A store that takes its time keeps the lease as it is: a stop in order is worth more.
-func (n *Node) askToWait(ctx context.Context) {
+func (n *Node) pauseClients(ctx context.Context) {
 	if n.cfg.BeforeDemotion == nil {
 		return
 	}
 	err := n.inLoop(ctx, func() error {
-		if ctx.Err() != nil || n.config.Pause || !n.lease.canBeShort() {
+		if ctx.Err() != nil || n.config.Pause || !n.lease.canShorten() {
 			return ctx.Err()
 		}
-		n.tasks.Current.waited = true
+		n.tasks.Current.clientsPaused = true
 		return n.renew(ctx, policy.Renew{})
 	})
 	if err != nil {
@@ -88,12 +88,12 @@ func (n *Node) leaderNote(announce cluster.Promotion) json.RawMessage {
 	note = n.standbyNote(note)
 	changed = changed || last.Follows != note.Follows || !last.SameLine(note)
 	if announce.ID != "" {
-		note, changed = note.With(announce, n.past.branch()), true
+		note, changed = note.With(announce, n.lineage.branch()), true
 	}
 	if n.server.Answered && n.server.Role == postgres.RolePrimary {
-		for _, p := range n.past.Promotions {
+		for _, p := range n.lineage.Promotions {
 			if p.Timeline == n.server.Timeline && p != note.Promotion {
-				note, changed = note.With(p, n.past.branch()), true
+				note, changed = note.With(p, n.lineage.branch()), true
 			}
 		}
 	}
@@ -116,10 +116,10 @@ func (n *Node) leaderNote(announce cluster.Promotion) json.RawMessage {
 // standbyNote is the note when this node follows another cluster, or has its data from there and nobody here was
 // promoted since; else it is as it was.
 func (n *Node) standbyNote(note cluster.Note) cluster.Note {
-	still := n.past.Outside && (note.Follows || note.Promotion.ID == "")
+	still := n.lineage.Outside && (note.Follows || note.Promotion.ID == "")
 	if (n.config.StandbyCluster || still) && n.server.Role != postgres.RolePrimary {
 		receives := n.server.Streaming && n.server.upstream() == cluster.RemotePrimary || n.config.Remote.Host == ""
-		return note.Of(n.past.branch(), receives)
+		return note.Of(n.lineage.branch(), receives)
 	}
 	return note
 }

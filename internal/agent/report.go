@@ -45,14 +45,14 @@ func (n *Node) sendReport(v policy.View, d policy.Decision) {
 	s := n.server.Status
 	n.lease.reportWrites()
 	n.problems.from("store", n.store.Problems())
-	n.problems.from("callback", n.told.problems())
+	n.problems.from("callback", n.publisher.problems())
 	n.showWarnings()
 	n.problems.set("log", logProblem(n.log))
 	n.failsafe.reportUnexpectedGrant(v.Failsafe)
-	slots, archived := n.slots.shown()
+	slots, archived := n.slots.positions()
 	r := &rest.Report{
 		PgregentStatus: rest.PgregentStatus{
-			Instance: n.around.Instance, Version: n.cfg.Version, Reason: string(d.Reason), Detail: d.Detail,
+			Instance: n.deps.Instance, Version: n.cfg.Version, Reason: string(d.Reason), Detail: d.Detail,
 			Unfit: cmp.Or(v.Self.Unfit, v.Self.Yields), Yields: v.Self.Unfit == "" && v.Self.Yields != "",
 			Problems: n.problems.all(), Epoch: v.Lease.Epoch,
 			Promotions: v.Server.Branch.Promotions, End: v.Server.Branch.End, WasPrimary: v.Server.WasPrimary,
@@ -62,7 +62,7 @@ func (n *Node) sendReport(v policy.View, d policy.Decision) {
 		State: state, Role: role, Server: s, LookedAt: n.host.Date().Add(-n.server.age()),
 		SystemID: n.store.Initialize.SystemID,
 		Cluster:  n.store.Cluster, Snapshot: n.store.Snap, ClusterAt: n.store.Date,
-		ClusterFresh: n.store.Seen && n.store.Err == nil, StoreError: n.store.silence(), TTL: n.config.TTL,
+		ClusterFresh: n.store.Seen && n.store.Err == nil, StoreError: n.store.errorText(), TTL: n.config.TTL,
 		LoopWait: n.config.LoopWait, MaxLag: n.config.MaximumLagOnFailover,
 		Paused: n.config.Pause, FailsafeEnabled: n.config.FailsafeMode,
 		Unlocked: n.store.Leader.Name == "", PendingRestart: s.PendingRestart, LoopAt: n.host.Date(),
@@ -71,21 +71,21 @@ func (n *Node) sendReport(v policy.View, d policy.Decision) {
 	}
 	r.CertificateExpiry = n.cfg.CertificateExpiry
 	n.lease.describeWrites(r)
-	r.MissesLeader, r.LeaderHeard = v.Lease.HolderSilent > 0, n.diary.heardOf(n.store.Leader.Name)
+	r.MissesLeader, r.LeaderHeard = v.Lease.HolderSilent > 0, n.eventLog.lastContact(n.store.Leader.Name)
 	r.RolledBack = policy.RolledBack(v)
 	if v.Server.Barred {
-		r.Barred = n.revocation.Barred
+		r.Barred = n.revocation.DisconnectedFrom
 	}
 	r.Failsafe = n.failsafe.status(v.Failsafe)
 	r.FailsafeActive = v.Failsafe.Enough && (v.Store.Failed || policy.Overdue(v)) || v.Failsafe.PromisedTo != ""
 	if r.SystemID == "" {
 		r.SystemID = s.Control.SystemID
 	}
-	if w := n.wishes.Scheduled; w != nil {
+	if w := n.requests.Scheduled; w != nil {
 		at := w.RestartRequest
 		r.ScheduledRestart = &at
 	}
-	if n.wishes.Reinit != nil {
+	if n.requests.Reinit != nil {
 		r.Task = string(policy.RequestReinit)
 	}
 	r.Store = new(n.store.Stats())
@@ -113,14 +113,14 @@ func logProblem(log *slog.Logger) string {
 
 // taskName is the name of the running task, for people: the steps of a reinitialization have one.
 func (n *Node) taskName() string {
-	if k := n.tasks.Current.kind; n.wishes.Reinit == nil || k != policy.TaskStop && k != policy.TaskClone {
+	if k := n.tasks.Current.kind; n.requests.Reinit == nil || k != policy.TaskStop && k != policy.TaskClone {
 		return string(k)
 	}
 	return string(policy.RequestReinit)
 }
 
-// announce logs a decision when its reason changes, once.
-func (r *report) announce(v policy.View, d policy.Decision) {
+// logDecision logs a decision when its reason changes, once.
+func (r *report) logDecision(v policy.View, d policy.Decision) {
 	if d.Reason != r.decision.Reason || !sameActions(d.Actions, r.decision.Actions) {
 		r.log.Info(d.Detail, "reason", string(d.Reason), "actions", actionNames(d.Actions), "epoch", v.Lease.Epoch)
 	}
@@ -141,8 +141,8 @@ func actionNames(as []policy.Action) []string {
 	return names
 }
 
-// remember leaves a decision record.
-func (r *report) remember(q policy.Question, d policy.Decision, failed string, began time.Duration, date time.Time,
+// recordDecision leaves a decision record.
+func (r *report) recordDecision(q policy.Question, d policy.Decision, failed string, began time.Duration, date time.Time,
 	ended *rest.Operation) {
 	took := r.host.Now() - began
 	r.counters.timed("loop_turns_total", "loop_seconds_total", "", took, nil)
@@ -197,8 +197,8 @@ func (r *ring) all() []rest.DecisionRecord {
 	return slices.Clone(r.records)
 }
 
-// tellRestore shows what an operator has to do about restored data.
-func (n *Node) tellRestore(v policy.View, d policy.Decision) {
+// reportRestore shows what an operator has to do about restored data.
+func (n *Node) reportRestore(v policy.View, d policy.Decision) {
 	const subject = "restore"
 	r := v.Server.Restore
 	switch {
@@ -217,9 +217,9 @@ type vacancy struct {
 	reason      policy.Reason
 }
 
-// tellVacancy shows why this node does not lead when nobody does for longer than a failover takes, which is ttl: then
+// reportNoLeader shows why this node does not lead when nobody does for longer than a failover takes, which is ttl: then
 // somebody has to do something about it, and the reason stands nowhere else that all members can be seen.
-func (r *report) tellVacancy(d policy.Decision, known, settled bool, ttl time.Duration) {
+func (r *report) reportNoLeader(d policy.Decision, known, settled bool, ttl time.Duration) {
 	const subject = "leader"
 	now, vacant := r.host.Now(), &r.vacancy
 	switch {
@@ -230,7 +230,7 @@ func (r *report) tellVacancy(d policy.Decision, known, settled bool, ttl time.Du
 	case vacant.since == 0:
 		vacant.since = now
 	case now-vacant.since < 2*ttl, d.Reason != policy.ReasonNotEligible && d.Reason != policy.ReasonWaitVotes,
-		d.Reason == vacant.reason && now-vacant.told < repeatPause: // the numbers in the detail may change all the time
+		d.Reason == vacant.reason && now-vacant.told < repeatInterval: // the numbers in the detail may change all the time
 	default:
 		vacant.reason, vacant.told = d.Reason, now
 		r.problems.set(subject, d.Detail)

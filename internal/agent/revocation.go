@@ -20,85 +20,85 @@ type revocation struct {
 	peers  *peers
 	report *report
 
-	listens  bool
-	to       string        // whom it listened to last
-	slowest  time.Duration // how long an answer has taken of late
-	byAgent  pulse
-	byServer pulse
+	monitoring bool
+	to         string        // whom it listened to last
+	slowest    time.Duration // how long an answer has taken of late
+	byAgent    heartbeat
+	byServer   heartbeat
 
-	Barred lease.Stamp   // of the record from whose holder nothing is received
-	at     time.Duration // since when, at the latest
+	DisconnectedFrom lease.Stamp   // of the record from whose holder nothing is received
+	at               time.Duration // since when, at the latest
 }
 
 // Limits of listening. A question costs the leader as much as a look at its status page.
 const (
-	pulsePause = 200 * time.Millisecond // between two questions
-	tickPause  = 50 * time.Millisecond  // between two looks at the clock while one is not answered
-	pulseLimit = time.Second            // for an answer
-	// silence is how long a machine may answer nothing at least before it counts as lost: a pause of a few hundred
+	heartbeatPollInterval = 200 * time.Millisecond // between two questions
+	tickInterval          = 50 * time.Millisecond  // between two looks at the clock while one is not answered
+	heartbeatTimeout      = time.Second            // for an answer
+	// minUnreachableTime is how long a machine may answer nothing at least before it counts as lost: a pause of a few hundred
 	// milliseconds is nothing. One that has needed longer of late is given slownessFactor times that. Where connections
 	// are refused nothing is merely slow.
-	silence        = 600 * time.Millisecond
-	slownessFactor = 3
-	refusal        = 300 * time.Millisecond
+	minUnreachableTime = 600 * time.Millisecond
+	slownessFactor     = 3
+	minRefusedTime     = 300 * time.Millisecond
 	// An agent that has answered nothing for agentGone is gone, or serves no REST API. Then the server there is asked,
 	// which costs it a process each time: every serverPause.
-	agentGone   = 3 * time.Second
-	serverPause = time.Second
+	agentGone          = 3 * time.Second
+	serverPollInterval = time.Second
 )
 
-// errSilent is why the leader is not asked for its position: that would cost the time that is to be saved.
-var errSilent = errors.New("its machine answers nothing")
+// errLeaderUnreachable is why the leader is not asked for its position: that would cost the time that is to be saved.
+var errLeaderUnreachable = errors.New("its machine answers nothing")
 
-// pulse is what is known of somebody on the leader's machine: when a question was last sent, when one that was
+// heartbeat is what is known of somebody on the leader's machine: when a question was last sent, when one that was
 // answered, and whether the last one was refused.
-type pulse struct {
+type heartbeat struct {
 	sent, heard time.Duration
 	refused     bool
 }
 
-// listen asks the leader's machine again and again whether it is there, as long as that matters: its agent, and when
+// monitor asks the leader's machine again and again whether it is there, as long as that matters: its agent, and when
 // that does not answer its PostgreSQL, which the guard there looks after.
-func (r *revocation) listen(ctx context.Context) {
-	for pause := pulsePause; r.sleep(ctx, pause); {
-		pause = pulsePause
+func (r *revocation) monitor(ctx context.Context) {
+	for pause := heartbeatPollInterval; r.sleep(ctx, pause); {
+		pause = heartbeatPollInterval
 		leader, ok := r.store.Member(r.store.Leader.Name)
-		if !r.listens || !ok || leader.Pgregent == "" {
+		if !r.monitoring || !ok || leader.Pgregent == "" {
 			r.to = ""
 			continue
 		}
 		now := r.host.Now()
 		if r.to != leader.Name {
-			r.to, r.slowest, r.byAgent, r.byServer = leader.Name, silence/2, pulse{heard: now}, pulse{}
+			r.to, r.slowest, r.byAgent, r.byServer = leader.Name, minUnreachableTime/2, heartbeat{heard: now}, heartbeat{}
 		}
-		if now-r.byAgent.sent >= pulsePause {
+		if now-r.byAgent.sent >= heartbeatPollInterval {
 			r.ask(ctx, leader.Name, &r.byAgent, func(ctx context.Context) error {
 				_, err := r.peers.Status(ctx, leader.APIURL)
 				return err
 			})
 		}
-		if now-r.byAgent.heard < pulsePause*3/2 {
+		if now-r.byAgent.heard < heartbeatPollInterval*3/2 {
 			continue
 		}
-		if r.pause() == pulsePause {
-			pause = tickPause
+		if r.serverInterval() == heartbeatPollInterval {
+			pause = tickInterval
 		}
-		if from, err := r.config.source(leader.Name); err == nil && now-r.byServer.sent >= r.pause() {
+		if from, err := r.config.source(leader.Name); err == nil && now-r.byServer.sent >= r.serverInterval() {
 			r.ask(ctx, leader.Name, &r.byServer, func(ctx context.Context) error {
 				_, err := r.postgres.Identify(ctx, from)
 				return err
 			})
 		}
-		r.tell()
+		r.publish()
 	}
 }
 
 // ask asks somebody on the leader's machine.
-func (r *revocation) ask(ctx context.Context, leader string, of *pulse, question func(context.Context) error) {
+func (r *revocation) ask(ctx context.Context, leader string, of *heartbeat, question func(context.Context) error) {
 	sent := r.host.Now()
 	of.sent = sent
 	r.host.Go(func() {
-		call, cancel := r.host.Within(ctx, pulseLimit)
+		call, cancel := r.host.Within(ctx, heartbeatTimeout)
 		defer cancel()
 		err := question(call)
 		of.refused = errors.Is(err, syscall.ECONNREFUSED)
@@ -107,7 +107,7 @@ func (r *revocation) ask(ctx context.Context, leader string, of *pulse, question
 		}
 		of.heard = max(of.heard, sent)
 		r.slowest = max(r.slowest*99/100, r.host.Now()-sent)
-		r.tell()
+		r.publish()
 	})
 }
 
@@ -119,30 +119,30 @@ func isAnswer(err error) bool {
 		errors.As(err, &said) && said.SQLState() != "57P03"
 }
 
-// pause is between two questions to the leader's server.
-func (r *revocation) pause() time.Duration {
+// serverInterval is between two questions to the leader's server.
+func (r *revocation) serverInterval() time.Duration {
 	if r.host.Now()-r.byAgent.heard > agentGone {
-		return serverPause
+		return serverPollInterval
 	}
-	return pulsePause
+	return heartbeatPollInterval
 }
 
-// tell lets the others know at once whether this node hears from the leader's machine: they wait for that.
-func (r *revocation) tell() {
-	if silent := r.silent() > 0; silent != r.report.Load().MissesLeader {
+// publish lets the others know at once whether this node hears from the leader's machine: they wait for that.
+func (r *revocation) publish() {
+	if silent := r.unreachableFor() > 0; silent != r.report.Load().MissesLeader {
 		r.report.change(func(now *rest.Report) { now.MissesLeader = silent })
 		r.post(func() {})
 	}
 }
 
-// silent is for how long the leader's machine has answered nothing; 0: it has not been longer than it may need.
-func (r *revocation) silent() time.Duration {
+// unreachableFor is for how long the leader's machine has answered nothing; 0: it has not been longer than it may need.
+func (r *revocation) unreachableFor() time.Duration {
 	if r.to == "" || r.to != r.store.Leader.Name {
 		return 0
 	}
-	limit := max(silence, slownessFactor*r.slowest, r.pause()*5/2)
+	limit := max(minUnreachableTime, slownessFactor*r.slowest, r.serverInterval()*5/2)
 	if r.byAgent.refused && r.byServer.refused {
-		limit = refusal
+		limit = minRefusedTime
 	}
 	if d := r.host.Now() - max(r.byAgent.heard, r.byServer.heard); d > limit {
 		return d
@@ -150,17 +150,17 @@ func (r *revocation) silent() time.Duration {
 	return 0
 }
 
-// judge adds to a view what it needs to replace the leader at once, and tells the lease when nothing stands against it.
-func (r *revocation) judge(v *policy.View, c policy.Config) {
+// evaluate adds to a view what it needs to replace the leader at once, and tells the lease when nothing stands against it.
+func (r *revocation) evaluate(v *policy.View, c policy.Config) {
 	record, _, ok, _ := r.lease.Record()
 	// Nobody takes over from a guard without a deadline, and nobody need be there to renew: the wait might never end.
-	r.listens = ok && !record.Endless && policy.Listens(*v, c) && r.waited()
-	if !r.listens {
+	r.monitoring = ok && !record.Endless && policy.Listens(*v, c) && r.commitsWait()
+	if !r.monitoring {
 		r.lease.Revoke(false)
 		return
 	}
-	v.Lease.HolderSilent = r.silent()
-	v.Server.Barred = r.Barred == record.Stamp() && r.server.Answered && r.server.seenSince(r.at)
+	v.Lease.HolderSilent = r.unreachableFor()
+	v.Server.Barred = r.DisconnectedFrom == record.Stamp() && r.server.Answered && r.server.seenSince(r.at)
 	for i := range v.Peers {
 		p := &v.Peers[i]
 		p.Barred = p.Answered && r.peers.barred(p.Name) == record.Stamp()
@@ -169,38 +169,38 @@ func (r *revocation) judge(v *policy.View, c policy.Config) {
 	r.lease.Revoke(revoked)
 	if revoked {
 		v.Lease = r.lease.leaseView(v.Now)
-		v.Lease.HolderSilent = r.silent()
+		v.Lease.HolderSilent = r.unreachableFor()
 	}
 }
 
-// waited reports whether the settings have commits wait for standbys. Where they do not, the leader acknowledges them
+// commitsWait reports whether the settings have commits wait for standbys. Where they do not, the leader acknowledges them
 // until its deadline, whoever receives what.
-func (r *revocation) waited() bool {
+func (r *revocation) commitsWait() bool {
 	return cluster.WaitsForStandbys(r.config.Settings.For(cluster.RolePrimary).Parameters["synchronous_commit"])
 }
 
-// isBarred notes that nothing is received any more: what is seen of the server from now on is where its WAL ends.
-func (r *revocation) isBarred(stamp lease.Stamp) {
-	r.Barred, r.at = stamp, r.host.Now()
+// markDisconnected notes that nothing is received any more: what is seen of the server from now on is where its WAL ends.
+func (r *revocation) markDisconnected(stamp lease.Stamp) {
+	r.DisconnectedFrom, r.at = stamp, r.host.Now()
 	r.log.Info("nothing is received from the leader any more until it has renewed its lease", "stamp", stamp.String())
 }
 
-// beginBar has this replica receive nothing from the holder of the lease while its record is as it is now.
+// beginStopStreaming has this replica receive nothing from the holder of the lease while its record is as it is now.
 //
 // Safety: others act on this as soon as it is told. So it is on the disk first, where a restart of this agent finds it;
 // then the configuration names no upstream; then what receives has ended; and only then it is read how far the WAL
 // goes.
-func (n *Node) beginBar(ctx context.Context) {
+func (n *Node) beginStopStreaming(ctx context.Context) {
 	record, _, _, _ := n.lease.Record()
 	stamp, settings := record.Stamp(), n.postgres.settingsOf(postgres.RoleReplica,
 		n.config.Settings.For(n.roleName(postgres.RoleReplica)))
 	n.tasks.start(ctx, policy.TaskBar, record.Holder, func(ctx context.Context, _ *task) error {
 		var err error
-		n.host.Call(func() { err = n.failsafe.memory().bar(stamp) })
+		n.host.Call(func() { err = n.failsafe.loadedVoter().bar(stamp) })
 		if err != nil {
 			return err
 		}
-		defer n.postgres.needServer()()
+		defer n.postgres.lock()()
 		call, cancel := n.host.Within(ctx, 2*time.Second)
 		defer cancel()
 		if _, err := n.postgres.configure(call, settings, postgres.RoleReplica, postgres.Upstream{}); err != nil {
@@ -210,7 +210,7 @@ func (n *Node) beginBar(ctx context.Context) {
 			return err
 		}
 		return n.inLoop(ctx, func() error {
-			n.revocation.isBarred(stamp)
+			n.revocation.markDisconnected(stamp)
 			n.counters["leader_alarms_total"]++
 			return nil
 		})

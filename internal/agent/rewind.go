@@ -12,8 +12,8 @@ import (
 
 // rewind saves what would be lost, and then rewinds: no data goes without a trace.
 func (n *Node) rewind(ctx context.Context, src postgres.Source, fork, end wal.Position, note cluster.Note) error {
-	was := n.peers.said() // compared with what is here now
-	defer n.postgres.needServer()()
+	was := n.peers.lastTimelineInfo() // compared with what is here now
+	defer n.postgres.lock()()
 	n.trace.step(stepSetAside)
 	loss, err := n.postgres.SetAside(ctx, fork, end)
 	if err != nil {
@@ -21,7 +21,7 @@ func (n *Node) rewind(ctx context.Context, src postgres.Source, fork, end wal.Po
 	}
 	n.log.Warn("WAL that the leader lacks is set aside before the rewind",
 		"fork", loss.Fork.String(), "end", loss.End.String(), "bytes", loss.Bytes, "saved_to", loss.SavedTo)
-	n.diary.replaces(ctx, &events.Aside{Fork: loss.Fork, End: loss.End, Bytes: int64(loss.Bytes),
+	n.eventLog.recordDivergence(ctx, &events.Aside{Fork: loss.Fork, End: loss.End, Bytes: int64(loss.Bytes),
 		SavedTo: loss.SavedTo})
 	n.trace.step(stepRewind)
 	if err := n.postgres.Rewind(ctx, src); err != nil {
@@ -29,7 +29,7 @@ func (n *Node) rewind(ctx context.Context, src postgres.Source, fork, end wal.Po
 	}
 	// pg_rewind goes by checkpoints: against a leader that has made none since its promotion it finds nothing to do,
 	// and says that all is well. Who believed that would take this WAL for the leader's (hazards B10, B11).
-	if tip := n.server.now(ctx).Control.TimelineHistory.Tip; !src.Outside && tip != 0 &&
+	if tip := n.server.observeNow(ctx).Control.TimelineHistory.Tip; !src.Outside && tip != 0 &&
 		tip < note.Promotion.Timeline {
 		return fmt.Errorf("pg_rewind has changed nothing: the WAL here is still on timeline %d, and that of %s on %d",
 			tip, src.Name, note.Promotion.Timeline)
@@ -37,18 +37,18 @@ func (n *Node) rewind(ctx context.Context, src postgres.Source, fork, end wal.Po
 	return n.inLoop(ctx, func() error {
 		n.counters["rewound_bytes"] += float64(loss.Bytes)
 		if src.Outside {
-			n.peers.forgetLine()
-			return n.past.outside(note, was)
+			n.peers.resetProbe()
+			return n.lineage.replacedFromRemote(note, was)
 		}
-		return n.past.replaced(note.Line())
+		return n.lineage.replaced(note.Line())
 	})
 }
 
-func (n *Node) measure(ctx context.Context, _ *task) error {
-	defer n.postgres.needServer()()
+func (n *Node) measureWALEnd(ctx context.Context, _ *task) error {
+	defer n.postgres.lock()()
 	end, err := n.postgres.WALEnd(ctx)
 	if err != nil {
 		return err
 	}
-	return n.inLoop(ctx, func() error { n.past.measured(end); return nil })
+	return n.inLoop(ctx, func() error { n.lineage.setWALEnd(end); return nil })
 }

@@ -20,8 +20,8 @@ import (
 // docs/safety.md gives the safety argument.
 type rollback struct {
 	*base
-	past  *past
-	peers *peers
+	lineage *lineage
+	peers   *peers
 
 	// The next fields describe this node as the primary of epoch; see policy.Rollback.
 	epoch       uint64
@@ -58,18 +58,18 @@ func (r *rollback) observe() {
 	recorded := note.Flushed.For(s.Control.SystemID).Members[r.cfg.Name]
 	lost := at.Timeline == recorded.Timeline && at.LSN < recorded.LSN
 	if s.Role == postgres.RolePrimary && r.guard.Postmaster.Running && lost {
-		r.past.markOverwritten(at.Timeline) // Also in a pause and without the lease, when the policy does not fence it.
+		r.lineage.markOverwritten(at.Timeline) // Also in a pause and without the lease, when the policy does not fence it.
 	}
 	if s.Role == postgres.RoleReplica && known && r.store.Err == nil && at.LSN >= recorded.LSN {
 		r.verifiedStart = s.PostmasterStart
 	}
-	r.past.reachedTimeline(s.Timeline)
+	r.lineage.reachedTimeline(s.Timeline)
 }
 
 // overwrittenEnd returns the end of the WAL that the local server wrote on rolled-back data, or the highest possible LSN
 // if that is unknown. It returns the zero Position if the server wrote none.
 func (r *rollback) overwrittenEnd() wal.Position {
-	timeline, end := r.past.OverwroteOn, r.past.branch().End
+	timeline, end := r.lineage.OverwroteOn, r.lineage.branch().End
 	switch {
 	case timeline == 0:
 		return wal.Position{}
@@ -87,8 +87,8 @@ func (r *rollback) view() policy.Rollback {
 		Flushed:     r.flushed,
 		Verified:    standby && !r.verifiedStart.IsZero() && r.verifiedStart.Equal(s.PostmasterStart),
 		Unconfirmed: r.unconfirmed,
-		Overwrote:   r.past.OverwroteOn != 0,
-		AheadOn:     r.past.AheadOn,
+		Overwrote:   r.lineage.OverwroteOn != 0,
+		AheadOn:     r.lineage.AheadOn,
 	}
 }
 
@@ -99,7 +99,7 @@ func (r *rollback) record(v policy.View, d policy.Decision) {
 	switch d.Reason {
 	case policy.ReasonRolledBack:
 		if v.Server.Role == policy.RolePrimary {
-			r.past.markOverwritten(timeline)
+			r.lineage.markOverwritten(timeline)
 		} else {
 			r.problems.set(subject, policy.RollbackProblem(v))
 		}
@@ -107,16 +107,16 @@ func (r *rollback) record(v policy.View, d policy.Decision) {
 		if record, _, ok, _ := r.lease.Record(); ok && record.Holder == v.Line.Member {
 			r.AheadOfEpoch = record.Epoch
 		}
-		r.past.markAhead(timeline)
+		r.lineage.markAhead(timeline)
 		r.problems.set(subject, d.Detail)
 	case policy.ReasonBusy, policy.ReasonFencing, policy.ReasonReleasing, policy.ReasonStoreSilent:
 	default:
-		stillAhead := r.past.AheadOn != 0 && v.Cluster.Leader.Name != "" && !v.Lease.Open
+		stillAhead := r.lineage.AheadOn != 0 && v.Cluster.Leader.Name != "" && !v.Lease.Open
 		if !stillAhead {
 			r.problems.set(subject, "")
 		}
 	}
-	if r.past.AheadOn == 0 {
+	if r.lineage.AheadOn == 0 {
 		r.AheadOfEpoch = 0
 	}
 }
@@ -129,7 +129,7 @@ func (r *rollback) flushedWAL(note cluster.Note, announce cluster.Promotion) clu
 	}
 	if announce.ID != "" {
 		// The promotion abandons whatever this node lacks, whether an election or an operator chose it.
-		branch := r.past.branch()
+		branch := r.lineage.branch()
 		f := note.Flushed.For(s.Control.SystemID).Within(branch.History, branch.End)
 		f.Primary = r.cfg.Name
 		if branch.End.LSN.IsRecordEnd() { // A rollback between the election and the promotion must show.
@@ -206,7 +206,7 @@ var errStartDeclined = errors.New("PostgreSQL was not started on its old timelin
 // checkRestart verifies that the data directory still holds the clean shutdown that a restart has just made. If not,
 // it makes the full check.
 func (r *rollback) checkRestart(ctx context.Context) error {
-	control := r.server.now(ctx).Control
+	control := r.server.observeNow(ctx).Control
 	if control.State != postgres.ControlShutDown || control.Checkpoint.Compare(r.flushed) < 0 {
 		return r.checkWAL(ctx)
 	}
@@ -233,7 +233,7 @@ func (r *rollback) checkWAL(ctx context.Context) error {
 		}
 		declined := r.compareWithStandbys(end, flushEnd, standbys)
 		if declined != nil {
-			r.past.measured(end)
+			r.lineage.setWALEnd(end)
 		}
 		return declined
 	})
@@ -241,7 +241,7 @@ func (r *rollback) checkWAL(ctx context.Context) error {
 
 // compareWithStandbys is the verdict of checkWAL. The last complete record ends at end, and the WAL at flushEnd.
 func (r *rollback) compareWithStandbys(end wal.Position, flushEnd wal.LSN, standbys []standbyPosition) error {
-	own := r.past.branch()
+	own := r.lineage.branch()
 	note, _ := r.lease.note()
 	recorded := note.Flushed.For(r.server.Control.SystemID)
 	var unconfirmed []string
@@ -309,7 +309,7 @@ func (r *rollback) standbyPositions(ctx context.Context) []standbyPosition {
 		}
 		pending++
 		r.host.Go(func() {
-			call, cancel := r.host.Within(ctx, askLimit)
+			call, cancel := r.host.Within(ctx, peerTimeout)
 			defer cancel()
 			if line, err := r.postgres.Identify(call, source); err == nil && line.SystemID == systemID {
 				lines[i] = line
@@ -321,7 +321,7 @@ func (r *rollback) standbyPositions(ctx context.Context) []standbyPosition {
 	for i, answer := range r.peers.ask(ctx, members) {
 		agents[answer.Member] = answer.Peer(members[i])
 	}
-	r.host.Await(context.WithoutCancel(ctx), forever, func() bool { return pending == 0 })
+	r.host.Await(context.WithoutCancel(ctx), noTimeout, func() bool { return pending == 0 })
 
 	positions := make([]standbyPosition, len(names))
 	for i, name := range names {
@@ -338,23 +338,23 @@ func (r *rollback) standbyPositions(ctx context.Context) []standbyPosition {
 }
 
 // markAhead records durably that the local WAL was ahead of the primary's on a timeline.
-func (p *past) markAhead(timeline wal.Timeline) {
+func (p *lineage) markAhead(timeline wal.Timeline) {
 	if p.AheadOn != timeline {
 		p.AheadOn = timeline
-		p.keep()
+		p.persist()
 	}
 }
 
 // markOverwritten records durably that the local server ran as primary on rolled-back data.
-func (p *past) markOverwritten(timeline wal.Timeline) {
+func (p *lineage) markOverwritten(timeline wal.Timeline) {
 	if p.OverwroteOn != timeline {
 		p.OverwroteOn = timeline
-		p.keep()
+		p.persist()
 	}
 }
 
 // reachedTimeline clears both marks once the local server has left the timeline that they refer to.
-func (p *past) reachedTimeline(timeline wal.Timeline) {
+func (p *lineage) reachedTimeline(timeline wal.Timeline) {
 	if timeline > p.AheadOn {
 		p.markAhead(0)
 	}

@@ -30,12 +30,12 @@ type server struct {
 	// Lost reports whether the receiver has lost its upstream while this node did not hear from the store: that may
 	// have other WAL since, under the same numbers. Alone: it has found it again by itself since. lostOn is the
 	// timeline on which it was then, the last time.
-	Lost, Alone bool
-	lostOn      wal.Timeline
-	stall       stall
-	looks       looks
-	Looks       uint64 // how many were begun
-	Blind       bool   // there will be none any more
+	Lost, Alone  bool
+	lostOn       wal.Timeline
+	stall        stall
+	observer     observer
+	Observations uint64 // how many were begun
+	ObserverDone bool   // there will be none any more
 
 	expected bool            // an end of the postmaster is expected
 	ending   int             // the postmaster that a restart stops: its end is expected, its successor's is not
@@ -89,10 +89,10 @@ func (s *server) crashed() bool {
 // crashLimit is how many unexpected ends in five minutes it takes for another member to be preferred.
 const crashLimit = 6
 
-// restless says why another member is preferred to a leader whose server runs: it has ended again and again since the
+// crashLoopReason says why another member is preferred to a leader whose server runs: it has ended again and again since the
 // lease was taken. Each time it is started in place, because a replica may lack commits; once it runs, they get them,
 // and the leadership is handed over in order.
-func (s *server) restless() string {
+func (s *server) crashLoopReason() string {
 	n := len(s.Crashes)
 	if n < crashLimit || s.Crashes[n-1] < s.led {
 		return ""
@@ -126,7 +126,7 @@ func (s *server) downFor(now time.Duration) time.Duration {
 func (s *server) noteDisks() (over bool) {
 	var why []string
 	for _, disk := range s.Disks {
-		what, text := trouble(disk, s.full[disk.Name]), ""
+		what, text := diskProblem(disk, s.full[disk.Name]), ""
 		over = over || s.full[disk.Name] && what == ""
 		s.full[disk.Name] = what != ""
 		if what != "" {
@@ -138,14 +138,14 @@ func (s *server) noteDisks() (over bool) {
 	}
 	if len(s.Disks) > 0 { // else it could not be looked at
 		s.Full = strings.Join(why, "; ")
-		s.problems.set("slots that fill the disk", s.held(s.Disks[len(s.Disks)-1]))
+		s.problems.set("slots that fill the disk", s.describeSlotsFillingDisk(s.Disks[len(s.Disks)-1]))
 	}
 	return over && s.Full == ""
 }
 
-// held says which slots fill the disk that the WAL is on: those that nobody reads, and that hold back more than there
+// describeSlotsFillingDisk says which slots fill the disk that the WAL is on: those that nobody reads, and that hold back more than there
 // is room for once more. A slot that retains less than disk.Need is not the cause of a full disk.
-func (s *server) held(disk postgres.Disk) string {
+func (s *server) describeSlotsFillingDisk(disk postgres.Disk) string {
 	var names []string
 	for _, slot := range s.Slots {
 		if end := s.Position().LSN; !slot.Active && slot.RestartLSN != 0 && end > slot.RestartLSN &&
@@ -160,7 +160,7 @@ func (s *server) held(disk postgres.Disk) string {
 		disk.Path, strings.Join(names, ", "))
 }
 
-func trouble(d postgres.Disk, before bool) string {
+func diskProblem(d postgres.Disk, before bool) string {
 	need := d.Need
 	if before {
 		need *= 2
@@ -178,21 +178,21 @@ func trouble(d postgres.Disk, before bool) string {
 
 // Limits of an observation.
 const (
-	observeLimit = 3 * time.Second // one look at PostgreSQL
+	observeTimeout = 3 * time.Second // one look at PostgreSQL
 	// how long a turn waits for the look that it asked for; a hung server costs it once
 	observeWait  = 100 * time.Millisecond
 	observeEvery = time.Second     // without being asked: a replica that lost its leader is to notice
 	observeIdle  = 2 * time.Second // ... where the loop takes its time, too
 	// a look that is older than this and the pause between two says nothing any more
 	observeStale = 3 * time.Second
-	askLimit     = 700 * time.Millisecond // one peer's answer
-	probeLimit   = 2 * time.Second        // the leader's account of its WAL
+	peerTimeout  = 700 * time.Millisecond // one peer's answer
+	probeTimeout = 2 * time.Second        // the leader's account of its WAL
 	// between two questions to the same: an answer, or a refusal, may come at once
-	askPause = 100 * time.Millisecond
+	minPollInterval = 100 * time.Millisecond
 )
 
-// looks are the looks at PostgreSQL.
-type looks struct {
+// observer are the looks at PostgreSQL.
+type observer struct {
 	kicked bool // somebody asks for a new one
 	last   postgres.Status
 	begun  time.Duration // when the one that gave last was begun
@@ -204,13 +204,13 @@ type looks struct {
 	busy     time.Duration // when the one that is under way was begun; 0: none is
 }
 
-// kick asks for a new look; several before one begins are one.
-func (s *server) kick() { s.looks.kicked = true }
+// requestRefresh asks for a new look; several before one begins are one.
+func (s *server) requestRefresh() { s.observer.kicked = true }
 
-// pace is the pause between two looks that nobody asks for. They cost an idle agent more than all else that it does,
+// pollInterval is the pause between two looks that nobody asks for. They cost an idle agent more than all else that it does,
 // and nothing hangs on a second where the lease is long: that a server ended the guard tells at once, and within half a
 // second that one was promoted by hand.
-func (s *server) pace() time.Duration {
+func (s *server) pollInterval() time.Duration {
 	switch {
 	case s.config.SynchronousMode != "" && s.Role == postgres.RolePrimary:
 		return observeEvery / 2 // commits may wait for a standby that is gone
@@ -222,10 +222,10 @@ func (s *server) pace() time.Duration {
 
 // observe looks at PostgreSQL again and again until ctx has ended.
 func (s *server) observe(ctx context.Context) {
-	l := &s.looks
-	defer func() { s.Blind = true }()
+	l := &s.observer
+	defer func() { s.ObserverDone = true }()
 	for {
-		look, asked := s.postgres.Observe, s.host.Await(ctx, s.pace(), func() bool { return l.kicked })
+		look, asked := s.postgres.Observe, s.host.Await(ctx, s.pollInterval(), func() bool { return l.kicked })
 		if ctx.Err() != nil {
 			return
 		}
@@ -234,21 +234,21 @@ func (s *server) observe(ctx context.Context) {
 		}
 		begun := s.host.Now()
 		l.busy = begun
-		s.Looks++
-		nth := s.Looks
-		call, cancel := s.host.Within(ctx, observeLimit)
+		s.Observations++
+		nth := s.Observations
+		call, cancel := s.host.Within(ctx, observeTimeout)
 		seen := s.store.withMemberNames(look(call))
 		cancel()
 		if ctx.Err() != nil {
 			return
 		}
-		s.spells.looked(begun, seen)
+		s.writeTracker.observed(begun, seen)
 		s.problems.from("postgresql", seen.Problems)
 		s.postgres.noteCertificateChanges(seen.CertificateChanges)
 		if n := seen.CancelledWaits; n > 0 {
 			s.counters["commit_waits_cancelled_total"] = float64(n)
 		}
-		changed := materially(l.last, seen) ||
+		changed := affectsDecision(l.last, seen) ||
 			s.config.SynchronousMode != "" && standbysOf(l.last) != standbysOf(seen) // commits may wait for that
 		if standbysOf(seen) < standbysOf(l.last) {
 			s.StandbyLost = s.host.Now()
@@ -264,8 +264,8 @@ func (s *server) observe(ctx context.Context) {
 	}
 }
 
-// materially reports whether a decision may depend on the difference.
-func materially(a, b postgres.Status) bool {
+// affectsDecision reports whether a decision may depend on the difference.
+func affectsDecision(a, b postgres.Status) bool {
 	return a.Answered != b.Answered || a.Role != b.Role || a.Data != b.Data || a.Timeline != b.Timeline ||
 		a.Streaming != b.Streaming || a.Incomplete != b.Incomplete || a.LockedOut != b.LockedOut
 }
@@ -280,15 +280,15 @@ func standbysOf(s postgres.Status) (n int) {
 	return n
 }
 
-// look takes over the newest look and returns its number, waiting a moment for the one that was just asked for, and
+// refresh takes over the newest look and returns its number, waiting a moment for the one that was just asked for, and
 // that comes after a certain one. Of a look that is too old the SQL part does not count: unknown is not false.
-func (s *server) look(ctx context.Context, asked time.Duration, after uint64) (nth uint64) {
-	l := &s.looks
+func (s *server) refresh(ctx context.Context, asked time.Duration, after uint64) (nth uint64) {
+	l := &s.observer
 	content := func() bool { return l.asked >= asked && l.askedNth > after }
 	hung := l.busy != 0 && s.host.Now()-l.busy > observeWait
 	fresh := content() || !hung && s.host.Await(ctx, observeWait, content) || ctx.Err() != nil
 	s.Status, s.begun = l.last, l.begun
-	if stale := s.pace() + observeStale; !fresh && s.host.Now()-l.begun > stale {
+	if stale := s.pollInterval() + observeStale; !fresh && s.host.Now()-l.begun > stale {
 		s.Status = postgres.Status{Data: l.last.Data, Disks: l.last.Disks, DataErr: l.last.DataErr,
 			Control: l.last.Control, Incomplete: l.last.Incomplete,
 			Err: errors.New("postgresql has not answered for " + stale.String())}
@@ -302,22 +302,22 @@ func (s *server) seenSince(at time.Duration) bool { return s.begun >= at }
 // age is how long ago the look was begun that gave Status.
 func (s *server) age() time.Duration { return s.host.Now() - s.begun }
 
-// now looks at once, for a task that needs to know before it goes on.
-func (s *server) now(ctx context.Context) postgres.Status {
-	call, cancel := s.host.Within(ctx, observeLimit)
+// observeNow looks at once, for a task that needs to know before it goes on.
+func (s *server) observeNow(ctx context.Context) postgres.Status {
+	call, cancel := s.host.Within(ctx, observeTimeout)
 	defer cancel()
 	return s.store.withMemberNames(s.postgres.Observe(call))
 }
 
-// saw takes over what a task has seen.
-func (s *server) saw(seen postgres.Status) { s.Status, s.begun = seen, s.host.Now() }
+// setStatus takes over what a task has seen.
+func (s *server) setStatus(seen postgres.Status) { s.Status, s.begun = seen, s.host.Now() }
 
 // leads says that this node has just taken the lease.
 func (s *server) leads() { s.Checkpointed, s.led = false, s.host.Now() }
 
-// tendCheckpoint runs the checkpoint after a promotion, without which nobody can rewind from this primary
+// checkpointAfterPromotion runs the checkpoint after a promotion, without which nobody can rewind from this primary
 // (hazard B11; reference section 5.8.4).
-func (s *server) tendCheckpoint(ctx context.Context) {
+func (s *server) checkpointAfterPromotion(ctx context.Context) {
 	if s.Checkpointed || s.checkpointing || !s.Answered || s.Role != postgres.RolePrimary {
 		return
 	}
@@ -333,7 +333,7 @@ func (s *server) tendCheckpoint(ctx context.Context) {
 			if err != nil {
 				s.log.Warn("the checkpoint after the promotion failed", "error", err)
 			}
-			s.kick()
+			s.requestRefresh()
 		})
 	})
 }

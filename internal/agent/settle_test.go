@@ -66,22 +66,22 @@ func TestSettleIntent(t *testing.T) {
 			[]cluster.Promotion{{Timeline: 2, LSN: 50, ID: "3-c/s"}}, false, forgotten},
 	} {
 		t.Run(c.what, func(t *testing.T) {
-			dir := folder{state: t.TempDir()}
+			dir := dirDisk{state: t.TempDir()}
 			s, err := loadState(dir)
 			require.NoError(t, err)
 			n := bare(t, Config{})
-			n.past.state, n.server.Status, n.guard.State = s, at(replica(stayed), 50),
+			n.lineage.state, n.server.Status, n.guard.State = s, at(replica(stayed), 50),
 				fence.State{Nonce: "g", Postmaster: runs}
 			task := &task{}
 			n.tasks.Current = task
 			require.NoError(t, n.intends(t, task, intent{Epoch: 2, ID: "2-b/s",
 				From: wal.Position{Timeline: 1, LSN: 50}}))
 			c.guard.Nonce = "g"
-			if n.server.Status, n.guard.State, n.past.end, s.Promotions = c.server, c.guard, c.walEnd,
+			if n.server.Status, n.guard.State, n.lineage.end, s.Promotions = c.server, c.guard, c.walEnd,
 				c.known; c.other {
 				n.guard.Postmaster.PID++
 			}
-			n.past.settleIntent()
+			n.lineage.settleIntent()
 			disk, err := loadState(dir)
 			require.NoError(t, err)
 			require.Equal(t, s.Intent, disk.Intent)
@@ -94,20 +94,20 @@ func TestSettleIntent(t *testing.T) {
 
 // A task that was replaced intends nothing any more, whenever the loop comes to it.
 func TestReplacedPromotionIntendsNothing(t *testing.T) {
-	s, err := loadState(folder{state: t.TempDir()})
+	s, err := loadState(dirDisk{state: t.TempDir()})
 	require.NoError(t, err)
 	n := bare(t, Config{})
-	n.past.state, n.tasks.Current = s, &task{}
+	n.lineage.state, n.tasks.Current = s, &task{}
 	require.ErrorIs(t, n.intends(t, &task{}, intent{ID: "2-b/s"}), errReplaced)
 	require.Nil(t, s.Intent)
 }
 
 // intending is a node whose loop answers one call of intend.
 func intending(t *testing.T, status postgres.Status) (*Node, *task) {
-	s, err := loadState(folder{state: t.TempDir()})
+	s, err := loadState(dirDisk{state: t.TempDir()})
 	require.NoError(t, err)
 	n := bare(t, Config{})
-	n.past.state, n.server.Status, n.tasks.Current = s, status, &task{}
+	n.lineage.state, n.server.Status, n.tasks.Current = s, status, &task{}
 	n.guard.State = fence.State{Nonce: "g", Postmaster: fence.Postmaster{Running: true, PID: 7}}
 	return n, n.tasks.Current
 }
@@ -136,11 +136,11 @@ func TestMovedSinceItWasDecided(t *testing.T) {
 			err := n.intends(t, task, decided)
 			if c.moved {
 				require.ErrorIs(t, err, errMoved)
-				require.Nil(t, n.past.Intent)
+				require.Nil(t, n.lineage.Intent)
 				return
 			}
 			require.NoError(t, err)
-			require.Equal(t, decided.From, n.past.Intent.From)
+			require.Equal(t, decided.From, n.lineage.Intent.From)
 		})
 	}
 }
@@ -150,10 +150,10 @@ func TestMovedSinceItWasDecided(t *testing.T) {
 func TestIntentForgetsLaterPromotions(t *testing.T) {
 	n, task := intending(t, postgres.Status{Answered: true, Role: postgres.RoleReplica, Timeline: 2,
 		History: wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 20}}}, Received: 50})
-	n.past.Promotions = []cluster.Promotion{{Timeline: 2, LSN: 20, ID: "1-a/s"}, {Timeline: 3, LSN: 70, ID: "3-c/s"}}
+	n.lineage.Promotions = []cluster.Promotion{{Timeline: 2, LSN: 20, ID: "1-a/s"}, {Timeline: 3, LSN: 70, ID: "3-c/s"}}
 	require.NoError(t, n.intends(t, task, intent{Epoch: 5, ID: "5-b/s", From: wal.Position{Timeline: 2, LSN: 50}}))
-	require.Equal(t, []cluster.Promotion{{Timeline: 2, LSN: 20, ID: "1-a/s"}}, n.past.Promotions)
-	p, ok := n.past.intended(wal.History{Tip: 3,
+	require.Equal(t, []cluster.Promotion{{Timeline: 2, LSN: 20, ID: "1-a/s"}}, n.lineage.Promotions)
+	p, ok := n.lineage.intended(wal.History{Tip: 3,
 		Switches: []wal.Switch{{Timeline: 1, LSN: 20}, {Timeline: 2, LSN: 50}}})
 	require.True(t, ok)
 	require.Equal(t, cluster.Promotion{Timeline: 3, LSN: 50, ID: "5-b/s"}, p)
@@ -163,11 +163,11 @@ func TestIntentForgetsLaterPromotions(t *testing.T) {
 // intent was written.
 func TestLearnOwnPromotion(t *testing.T) {
 	n, _ := intending(t, postgres.Status{Answered: true, Role: postgres.RolePrimary, Timeline: 3})
-	n.past.Intent = &intent{Epoch: 5, ID: "5-b/s", From: wal.Position{Timeline: 1, LSN: 40}}
-	n.past.learnOwn()
-	require.NotNil(t, n.past.Intent, "its history is not known yet")
+	n.lineage.Intent = &intent{Epoch: 5, ID: "5-b/s", From: wal.Position{Timeline: 1, LSN: 40}}
+	n.lineage.learnOwn()
+	require.NotNil(t, n.lineage.Intent, "its history is not known yet")
 	n.server.History = wal.History{Tip: 3, Switches: []wal.Switch{{Timeline: 1, LSN: 50}, {Timeline: 2, LSN: 90}}}
-	n.past.learnOwn()
-	require.Nil(t, n.past.Intent)
-	require.Equal(t, []cluster.Promotion{{Timeline: 3, LSN: 90, ID: "5-b/s"}}, n.past.Promotions)
+	n.lineage.learnOwn()
+	require.Nil(t, n.lineage.Intent)
+	require.Equal(t, []cluster.Promotion{{Timeline: 3, LSN: 90, ID: "5-b/s"}}, n.lineage.Promotions)
 }

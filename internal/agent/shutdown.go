@@ -54,13 +54,13 @@ func (s *server) expediteShutdown(ctx context.Context, plan postgres.Shutdown, d
 // Once the shutdown checkpoint is on disk, an immediate shutdown loses nothing and needs no crash recovery. WAL that
 // was not archived or sent stays in pg_wal.
 func (n *Node) stopPostgres(ctx context.Context, plan postgres.Shutdown) error {
-	fast, cancel := n.host.Within(ctx, forever)
+	fast, cancel := n.host.Within(ctx, noTimeout)
 	defer cancel()
 	n.server.expediteShutdown(fast, plan, func(lingering []string) {
 		n.log.Warn("terminating processes that delay the shutdown after its checkpoint", "processes", lingering)
 		cancel()
 	})
-	err := n.guard.stop(fast, replicaLimit, fence.ModeFast)
+	err := n.guard.stop(fast, fastShutdownTimeout, fence.ModeFast)
 	if err != nil && ctx.Err() == nil {
 		err = n.guard.stopHard(ctx)
 	}

@@ -23,12 +23,12 @@ type copies struct {
 type slotCopy struct{ next, pause time.Duration }
 
 const (
-	// copyTurn is how long the replicas leave each other to restart: one after the other.
-	copyTurn         = 2 * time.Second
-	slotCopyPause    = time.Minute // between the first two copies of one slot; it doubles
-	slotCopyLongest  = 4 * time.Hour
-	slotsFollowLimit = 5 * time.Second
-	followPause      = 200 * time.Millisecond // between two looks at whether they have followed
+	// slotCopyStagger is how long the replicas leave each other to restart: one after the other.
+	slotCopyStagger      = 2 * time.Second
+	slotCopyMinBackoff   = time.Minute // between the first two copies of one slot; it doubles
+	slotCopyMaxBackoff   = 4 * time.Hour
+	slotsCatchUpTimeout  = 5 * time.Second
+	slotsCatchUpInterval = 200 * time.Millisecond // between two looks at whether they have followed
 )
 
 // found takes in which slots are missing.
@@ -49,7 +49,7 @@ func (s *slots) toCopy() []string {
 	now, turn := s.host.Now(), time.Duration(0)
 	for _, m := range s.store.Members {
 		if m.Name < s.cfg.Name && m.Name != s.store.Leader.Name && s.copiesToo(m) {
-			turn += copyTurn
+			turn += slotCopyStagger
 		}
 	}
 	if now-s.since < turn {
@@ -79,10 +79,10 @@ func (s *slots) copy(ctx context.Context) {
 	}
 	var wishes postgres.SlotWishes // those by which they were missing: there is no server now to follow from
 	var names []string
-	if s.inLoop(ctx, func() error { wishes, names = s.kept, s.toCopy(); return nil }) != nil || len(names) == 0 {
+	if s.inLoop(ctx, func() error { wishes, names = s.lastDesired, s.toCopy(); return nil }) != nil || len(names) == 0 {
 		return
 	}
-	err := s.within(ctx, slotsLimit, func(ctx context.Context) error {
+	err := s.withTimeout(ctx, slotsTimeout, func(ctx context.Context) error {
 		return s.postgres.CopySlots(ctx, wishes, names)
 	})
 	if err != nil {
@@ -95,10 +95,10 @@ func (s *slots) copy(ctx context.Context) {
 		}
 		for _, name := range names {
 			c := s.made[name]
-			if now > c.next+slotCopyLongest {
+			if now > c.next+slotCopyMaxBackoff {
 				c.pause = 0
 			}
-			c.pause = min(max(2*c.pause, slotCopyPause), slotCopyLongest)
+			c.pause = min(max(2*c.pause, slotCopyMinBackoff), slotCopyMaxBackoff)
 			c.next = now + c.pause
 			s.made[name] = c
 		}
@@ -106,12 +106,12 @@ func (s *slots) copy(ctx context.Context) {
 	})
 }
 
-// hurry reports whether all members know that somebody else is to lead: a request in the store wakes them. From
+// switchoverPending reports whether all members know that somebody else is to lead: a request in the store wakes them. From
 // PostgreSQL 17 on nobody needs to hurry, nor could: the server keeps the slots in step by itself.
-func (s *slots) hurry() bool {
+func (s *slots) switchoverPending() bool {
 	request := s.store.Failover
 	return s.server.Version < 170000 && request.Requested() && request.ScheduledAt.IsZero() &&
-		s.host.Now()-s.store.RequestAt < 2*slotsFollowLimit
+		s.host.Now()-s.store.RequestAt < 2*slotsCatchUpTimeout
 }
 
 // consumers are where the consumers of logical slots are now, as far as another leader can be expected to be there at
@@ -120,7 +120,7 @@ func (s *slots) consumers() map[string]wal.LSN {
 	out, all := map[string]wal.LSN{}, s.status().Slots
 	for _, name := range s.owner().logical() {
 		switch at := all[name]; {
-		case at != 0 && s.hurry():
+		case at != 0 && s.switchoverPending():
 			out[name] = at
 		case at != 0:
 			out[name] = 1
@@ -129,10 +129,10 @@ func (s *slots) consumers() map[string]wal.LSN {
 	return out
 }
 
-// follow waits, while writes still flow, until the target of a planned change has the logical slots, at the places that
+// awaitCandidate waits, while writes still flow, until the target of a planned change has the logical slots, at the places that
 // consumers says: so that none of them loses changes, or gets many again. It does not wait for long, nor for a Patroni
 // member, which does not tell.
-func (s *slots) follow(ctx context.Context, to cluster.Member, consumers map[string]wal.LSN) {
+func (s *slots) awaitCandidate(ctx context.Context, to cluster.Member, consumers map[string]wal.LSN) {
 	if len(consumers) == 0 || to.Pgregent == "" || to.APIURL == "" {
 		return
 	}
@@ -148,12 +148,12 @@ func (s *slots) follow(ctx context.Context, to cluster.Member, consumers map[str
 		if len(late) == 0 || ctx.Err() != nil {
 			return
 		}
-		if s.host.Now()-began >= slotsFollowLimit {
+		if s.host.Now()-began >= slotsCatchUpTimeout {
 			slices.Sort(late)
 			s.log.Warn("logical slots are not up to date on the new leader: look at the problems that it shows",
 				"leader", to.Name, "slots", late)
 			return
 		}
-		s.sleep(ctx, followPause)
+		s.sleep(ctx, slotsCatchUpInterval)
 	}
 }

@@ -22,25 +22,25 @@ type slots struct {
 
 	seen map[string]time.Duration // when a member's slot was last wanted by one that is here
 
-	kept    postgres.SlotWishes // which they were last asked to fulfil
-	at      time.Duration       // when
-	again   bool                // something came in between
-	fails   int                 // in a row
-	limit   time.Duration       // for the next call: a logical slot may take long to be made, or to be advanced
-	heard   map[string]wal.LSN  // what the leader itself says of its slots, while it is asked
-	reached map[string]wal.LSN  // how far members have received, as they told this leader while the store is silent
-	doubted time.Duration       // since when a consumer would lose something by a failover to here; 0: none would
+	lastDesired  postgres.SlotWishes // which they were last asked to fulfil
+	at           time.Duration       // when
+	again        bool                // something came in between
+	fails        int                 // in a row
+	limit        time.Duration       // for the next call: a logical slot may take long to be made, or to be advanced
+	leaderSlots  map[string]wal.LSN  // what the leader itself says of its slots, while it is asked
+	reached      map[string]wal.LSN  // how far members have received, as they told this leader while the store is silent
+	unreadySince time.Duration       // since when a consumer would lose something by a failover to here; 0: none would
 
 	copies
 }
 
-// slotsEvery is how often the slots are looked at that are as they should be.
-const slotsEvery = 10 * time.Second
+// slotsInterval is how often the slots are looked at that are as they should be.
+const slotsInterval = 10 * time.Second
 
 // Limits of one call: a statement that waits for transactions to end, or reads much WAL, gets more time with each try.
 const (
-	slotsLimit   = 5 * time.Second
-	slotsLongest = time.Minute
+	slotsTimeout    = 5 * time.Second
+	slotsMaxTimeout = time.Minute
 )
 
 // owner is this member.
@@ -48,9 +48,9 @@ func (s *slots) owner() slotOwner {
 	_, leads := s.lease.Open()
 	o := newSlotOwner(s.store.Cluster, s.config.Dynamic, s.cfg.Name, s.cfg.Tags,
 		leads || s.server.Role == postgres.RolePrimary)
-	o.told = s.reached
-	if s.heard != nil {
-		o.status.Slots = s.heard
+	o.reported = s.reached
+	if s.leaderSlots != nil {
+		o.status.Slots = s.leaderSlots
 	}
 	return o
 }
@@ -110,8 +110,8 @@ func (s *slots) retained() []string {
 // leads says that this node has just taken the lease: what the last leader retained is retained from now on.
 func (s *slots) leads() { s.seen = nil }
 
-// wishes are what the server is asked for.
-func (s *slots) wishes() postgres.SlotWishes {
+// desired are what the server is asked for.
+func (s *slots) desired() postgres.SlotWishes {
 	o, seen := s.owner(), s.server.Status
 	w := postgres.SlotWishes{Keep: s.config.Pause || s.store.Err != nil, Unasked: s.config.MemberSlotsTTL,
 		Through: o.through(), Outside: o.standby,
@@ -128,7 +128,7 @@ func (s *slots) wishes() postgres.SlotWishes {
 			slot.At = 0 // it moves by itself
 		case !slot.Logical() && held != 0:
 			slot.At = min(slot.At, held)
-		case slot.Logical() && slot.At != 0 && s.heard == nil && s.store.Status.Version == s.store.OldStatus:
+		case slot.Logical() && slot.At != 0 && s.leaderSlots == nil && s.store.Status.Version == s.store.OldStatus:
 			// A consumer may have been ahead of every standby when the last leader was lost. What the present one wrote
 			// there instead is still to come: nobody may skip it.
 			slot.At = 1
@@ -150,17 +150,17 @@ func (s *slots) wishes() postgres.SlotWishes {
 // theirs, and where there are permanent ones with each loop in which readers have moved on, or before which it failed.
 func (s *slots) due(w postgres.SlotWishes) bool {
 	since := s.host.Now() - s.at
-	if s.again || since >= slotsEvery {
+	if s.again || since >= slotsInterval {
 		return true
 	}
 	if len(s.config.Slots) > 0 && since >= max(s.config.LoopWait, time.Second) {
-		return s.fails > 0 || !reflect.DeepEqual(w, s.kept)
+		return s.fails > 0 || !reflect.DeepEqual(w, s.lastDesired)
 	}
-	return !reflect.DeepEqual(unmoved(w), unmoved(s.kept))
+	return !reflect.DeepEqual(withoutPositions(w), withoutPositions(s.lastDesired))
 }
 
-// unmoved are the wishes without positions.
-func unmoved(w postgres.SlotWishes) postgres.SlotWishes {
+// withoutPositions are the wishes without positions.
+func withoutPositions(w postgres.SlotWishes) postgres.SlotWishes {
 	all := make(map[string]postgres.SlotWish, len(w.Wanted))
 	for name, slot := range w.Wanted {
 		slot.At = 0
@@ -170,37 +170,37 @@ func unmoved(w postgres.SlotWishes) postgres.SlotWishes {
 	return w
 }
 
-// tend keeps a slot for every member on every node, so that a receiver finds its slot right after a promotion
+// reconcile keeps a slot for every member on every node, so that a receiver finds its slot right after a promotion
 // (reference section 5.14.3), the permanent ones besides, and advances those that nobody reads here.
-func (s *slots) tend(ctx context.Context) {
+func (s *slots) reconcile(ctx context.Context) {
 	if !s.server.Answered || !s.config.Settings.UseSlots {
 		return
 	}
-	every, asks := s.asks()
+	every, asks := s.pollsLeader()
 	if !asks {
-		s.heard = nil
-		s.archive.hears(0)
+		s.leaderSlots = nil
+		s.archive.setLeaderPosition(0)
 	}
 	if s.store.Err == nil {
 		s.reached = nil
 	} else if !asks && len(s.reached) == 0 {
 		return
 	}
-	w := s.wishes()
-	s.doubt()
+	w := s.desired()
+	s.reportUnready()
 	if !s.due(w) && !(asks && s.host.Now()-s.at >= every) {
 		return
 	}
-	s.kept, s.at, s.again = w, s.host.Now(), false
-	limit := max(s.limit, slotsLimit)
-	begun := s.postgres.aside(ctx, "replication slots", limit, func(ctx context.Context) error {
+	s.lastDesired, s.at, s.again = w, s.host.Now(), false
+	limit := max(s.limit, slotsTimeout)
+	begun := s.postgres.background(ctx, "replication slots", limit, func(ctx context.Context) error {
 		if asks {
-			s.hear(ctx)
-			w = s.wishes()
+			s.pollLeader(ctx)
+			w = s.desired()
 		}
 		missing, err := s.postgres.SyncSlots(ctx, w)
 		s.found(missing)
-		if asks && every == followPause {
+		if asks && every == slotsCatchUpInterval {
 			s.sleep(ctx, every)
 			s.post(func() {}) // and once more
 		} else if len(missing) > 0 {
@@ -213,9 +213,9 @@ func (s *slots) tend(ctx context.Context) {
 	}
 }
 
-// heardOf takes in how far a member has received. The slot here of one that streams from another member moves only by
+// recordReceived takes in how far a member has received. The slot here of one that streams from another member moves only by
 // that.
-func (s *slots) heardOf(member string, at wal.LSN) {
+func (s *slots) recordReceived(member string, at wal.LSN) {
 	if at == 0 {
 		return
 	}
@@ -236,7 +236,7 @@ func (s *slots) ended(ctx context.Context, err error) error {
 		s.problems.set("slots", "")
 		return nil
 	case ctx.Err() != nil:
-		s.limit = min(2*max(s.limit, slotsLimit), slotsLongest)
+		s.limit = min(2*max(s.limit, slotsTimeout), slotsMaxTimeout)
 	}
 	if s.fails++; s.fails < 2 {
 		return err
@@ -246,28 +246,28 @@ func (s *slots) ended(ctx context.Context, err error) error {
 	return nil
 }
 
-// asks reports whether a replica asks the leader itself where its slots are, and how often: while the store is silent,
+// pollsLeader reports whether a replica asks the leader itself where its slots are, and how often: while the store is silent,
 // since slots that stand still hold back all WAL until a disk is full, and while somebody else is to lead, which waits
 // for the logical slots here. By the store they would get there loops later.
-func (s *slots) asks() (every time.Duration, ok bool) {
+func (s *slots) pollsLeader() (every time.Duration, ok bool) {
 	switch {
 	case s.server.Role != postgres.RoleReplica:
 		return 0, false
 	case s.store.Err != nil:
 		return max(s.config.LoopWait, time.Second), true
 	}
-	return followPause, len(s.config.Slots) > 0 && s.hurry()
+	return slotsCatchUpInterval, len(s.config.Slots) > 0 && s.switchoverPending()
 }
 
-// hear asks the leader where its slots are.
-func (s *slots) hear(ctx context.Context) {
+// pollLeader asks the leader where its slots are.
+func (s *slots) pollLeader(ctx context.Context) {
 	leader, ok := s.store.Member(s.store.Leader.Name)
 	if !ok || leader.APIURL == "" || leader.Name == s.cfg.Name {
 		return
 	}
 	if a := s.peers.ask(ctx, []cluster.Member{leader})[0]; a.Err == nil && a.Status.Pgregent != nil {
-		s.heard = a.Status.Pgregent.Slots
-		s.archive.hears(a.Status.Pgregent.Archived)
+		s.leaderSlots = a.Status.Pgregent.Slots
+		s.archive.setLeaderPosition(a.Status.Pgregent.Archived)
 	}
 }
 
@@ -301,9 +301,9 @@ func (s *slots) settings() postgres.SlotSettings {
 	return out
 }
 
-// shown are the positions that other members ask for: on a primary also that of the archive, on a replica those of
+// positions are the positions that other members ask for: on a primary also that of the archive, on a replica those of
 // logical slots with which a consumer can go on there.
-func (s *slots) shown() (out map[string]wal.LSN, archived wal.LSN) {
+func (s *slots) positions() (out map[string]wal.LSN, archived wal.LSN) {
 	if !s.server.Answered || !s.config.Settings.UseSlots {
 		return nil, 0
 	}
@@ -322,10 +322,10 @@ func (s *slots) shown() (out map[string]wal.LSN, archived wal.LSN) {
 	return out, 0
 }
 
-// losers says which consumers of logical slots would lose changes if this replica were promoted now, and why.
-func (s *slots) losers() string {
+// unreadySlots says which consumers of logical slots would lose changes if this replica were promoted now, and why.
+func (s *slots) unreadySlots() string {
 	var out []string
-	ready, _ := s.shown()
+	ready, _ := s.positions()
 	for _, name := range s.owner().logical() {
 		if _, ok := ready[name]; ok || s.store.Status.Slots[name] == 0 {
 			continue // where the leader has none either, nothing is lost
@@ -344,21 +344,21 @@ func (s *slots) losers() string {
 	return strings.Join(out, "; ")
 }
 
-// slotPatience is how long a logical slot may take to be usable before somebody has to look.
-const slotPatience = 2 * time.Minute
+// slotReadyTimeout is how long a logical slot may take to be usable before somebody has to look.
+const slotReadyTimeout = 2 * time.Minute
 
-// doubt shows that a failover to here would cost consumers of logical slots something, when that does not pass.
-func (s *slots) doubt() {
+// reportUnready shows that a failover to here would cost consumers of logical slots something, when that does not pass.
+func (s *slots) reportUnready() {
 	text := ""
 	if s.server.Role == postgres.RoleReplica {
-		text = s.losers()
+		text = s.unreadySlots()
 	}
 	switch now := s.host.Now(); {
 	case text == "":
-		s.doubted = 0
-	case s.doubted == 0:
-		s.doubted, text = max(now, 1), ""
-	case now-s.doubted < slotPatience:
+		s.unreadySince = 0
+	case s.unreadySince == 0:
+		s.unreadySince, text = max(now, 1), ""
+	case now-s.unreadySince < slotReadyTimeout:
 		text = ""
 	}
 	if text != "" {
@@ -369,7 +369,7 @@ func (s *slots) doubt() {
 
 // beforePromotion says whom it costs something. It keeps nobody from being promoted.
 func (s *slots) beforePromotion() {
-	if text := s.losers(); text != "" {
+	if text := s.unreadySlots(); text != "" {
 		s.log.Warn("consumers of logical slots lose changes by this promotion: they have to be synchronised anew",
 			"slots", text)
 	}

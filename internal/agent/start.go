@@ -19,14 +19,14 @@ import (
 // startPrimary starts PostgreSQL as primary on its own timeline, under the open epoch: the guard refuses without
 // (rule R7, hazard A17).
 func (n *Node) startPrimary(ctx context.Context, epoch uint64, limit time.Duration) error {
-	defer n.postgres.needServer()()
+	defer n.postgres.lock()()
 	settings := n.loopSettings(ctx, postgres.RolePrimary, true)
 	if n.store.Sync.Leader != "" {
 		if err := n.waitForVoters(ctx); err != nil {
 			return err
 		}
 	}
-	if n.bootstrap.Epoch != epoch || !n.past.Unprepared { // A cluster that was just created has no WAL to lose.
+	if n.bootstrap.Epoch != epoch || !n.lineage.Unprepared { // A cluster that was just created has no WAL to lose.
 		if err := n.rollback.checkWAL(ctx); err != nil {
 			return err
 		}
@@ -39,18 +39,18 @@ func (n *Node) startPrimary(ctx context.Context, epoch uint64, limit time.Durati
 			return err
 		}
 	}
-	n.told.call(callbacks.OnStart, cluster.RolePrimary, epoch)
+	n.publisher.notify(callbacks.OnStart, cluster.RolePrimary, epoch)
 	return nil
 }
 
 // startReplica starts PostgreSQL as a replica. It may recover for hours; limit is how long that is waited for, 0: until
 // it is over.
 func (n *Node) startReplica(ctx context.Context, s postgres.Settings, up postgres.Upstream, limit time.Duration) error {
-	defer n.postgres.needServer()()
-	if err := n.startWithin(ctx, cmp.Or(limit, forever), postgres.RoleReplica, s, up, 0); err != nil {
+	defer n.postgres.lock()()
+	if err := n.startWithin(ctx, cmp.Or(limit, noTimeout), postgres.RoleReplica, s, up, 0); err != nil {
 		return err
 	}
-	n.told.startedReplica(n.roleName(postgres.RoleReplica))
+	n.publisher.startedReplica(n.roleName(postgres.RoleReplica))
 	return nil
 }
 
@@ -67,16 +67,16 @@ func (n *Node) startWithin(ctx context.Context, limit time.Duration, role postgr
 	up postgres.Upstream, epoch uint64) error {
 	call, cancel := n.host.Within(ctx, limit)
 	defer cancel()
-	err := n.run(call, role, s, up, epoch)
+	err := n.configureAndStart(call, role, s, up, epoch)
 	if err != nil && call.Err() != nil && ctx.Err() == nil {
 		return fmt.Errorf("%w (%v): %w", errStillStarting, limit, err)
 	}
 	return err
 }
 
-// run configures, starts through the guard, and waits until SQL is answered. A server that ends instead is started once
+// configureAndStart configures, starts through the guard, and waits until SQL is answered. A server that ends instead is started once
 // more at once when that leads to other settings: the last ones that it ran with.
-func (n *Node) run(ctx context.Context, role postgres.Role, s postgres.Settings, up postgres.Upstream,
+func (n *Node) configureAndStart(ctx context.Context, role postgres.Role, s postgres.Settings, up postgres.Upstream,
 	epoch uint64) error {
 	s = s.For(n.roleName(role))
 	n.trace.step(stepConfigure)
@@ -119,11 +119,11 @@ func (n *Node) launch(ctx context.Context, role postgres.Role, epoch uint64) err
 	if err != nil {
 		return notStarted(ctx, err)
 	}
-	n.post(func() { n.past.measured(wal.Position{}); n.server.kick() })
+	n.post(func() { n.lineage.setWALEnd(wal.Position{}); n.server.requestRefresh() })
 	n.trace.step(stepAccept)
 	err = n.postgres.WaitAccepting(ctx)
 	if err == nil && role == postgres.RolePrimary {
-		n.spells.accepts(n.host.Now())
+		n.writeTracker.accepting(n.host.Now())
 	}
 	return err
 }
@@ -145,30 +145,30 @@ func notStarted(ctx context.Context, err error) error {
 
 // revive notes that a server that is down in pause is to come back, which is the restart that was asked for.
 func (n *Node) revive() error {
-	err := n.mustComeBack()
+	err := n.markRestartDue()
 	if err == nil {
-		n.wishes.revive()
+		n.requests.revive()
 	}
 	return err
 }
 
-// mustComeBack is called before PostgreSQL is stopped, or left down, for a restart.
-func (n *Node) mustComeBack() error {
-	err := n.past.stopsForRequest()
+// markRestartDue is called before PostgreSQL is stopped, or left down, for a restart.
+func (n *Node) markRestartDue() error {
+	err := n.lineage.stopsForRequest()
 	if err != nil {
-		n.wishes.answer(&rest.Refusal{Text: textRestartFailed, Err: rest.ErrFailed})
+		n.requests.respond(&rest.Refusal{Text: textRestartFailed, Err: rest.ErrFailed})
 	}
 	return err
 }
 
 // beginRestart starts the task of a restart, for an operator or because a parameter demands it.
 func (n *Node) beginRestart(ctx context.Context, a policy.Restart) error {
-	limit, awaited := n.wishes.begin(a.Scheduled)
-	if err := n.mustComeBack(); err != nil {
+	limit, awaited := n.requests.begin(a.Scheduled)
+	if err := n.markRestartDue(); err != nil {
 		return err
 	}
 	n.server.expectEndOf(n.guard.Postmaster.PID)
-	r := restart{role: postgres.RoleReplica, up: n.upstreamOf(a.Member), start: n.wishes.starts(limit),
+	r := restart{role: postgres.RoleReplica, up: n.upstreamOf(a.Member), start: n.requests.setStartTimeout(limit),
 		stop: n.config.PrimaryStopTimeout}
 	if a.Primary {
 		r.role, r.up, r.epoch = postgres.RolePrimary, postgres.Upstream{}, n.lease.epoch()
@@ -184,7 +184,7 @@ func (n *Node) beginRestart(ctx context.Context, a policy.Restart) error {
 			case err != nil:
 				err = &rest.Refusal{Text: textRestartFailed, Err: rest.ErrFailed}
 			}
-			n.wishes.answer(err)
+			n.requests.respond(err)
 		}
 	}
 	return nil
@@ -206,25 +206,25 @@ type restart struct {
 // nothing is started. So the primary that comes back is the only one there can be, on the timeline that it wrote
 // before.
 func (n *Node) restartServer(ctx context.Context, r restart) error {
-	defer n.postgres.needServer()()
+	defer n.postgres.lock()()
 	if r.stop <= 0 {
-		r.stop = replicaLimit
+		r.stop = fastShutdownTimeout
 	}
 	n.trace.step(stepConfigure)
 	// Settings that changed a moment ago are tried while the old ones still serve.
-	try, cancel := n.host.Within(ctx, applyLimit)
+	try, cancel := n.host.Within(ctx, applyTimeout)
 	if _, err := n.postgres.configure(try, n.loopSettings(ctx, r.role, false), r.role, r.up); err != nil {
 		n.log.Warn("the settings could not be applied before the restart", "error", err)
 	}
 	cancel()
 	n.trace.step(stepCheckpoint)
 	if r.role == postgres.RolePrimary { // while writes still flow, so that the one at shutdown is short
-		if err := n.within(ctx, r.stop, n.postgres.Checkpoint); err != nil {
+		if err := n.withTimeout(ctx, r.stop, n.postgres.Checkpoint); err != nil {
 			n.log.Warn("the checkpoint before the restart failed", "error", err)
 		}
 	}
 	if r.role == postgres.RoleReplica {
-		n.commits.stepOut(ctx)
+		n.syncRep.awaitRemoval(ctx)
 	}
 	if err := ctx.Err(); err != nil {
 		return err
@@ -232,7 +232,7 @@ func (n *Node) restartServer(ctx context.Context, r restart) error {
 	n.trace.step(stepBeforeStop)
 	n.scripts.beforeStop(ctx, r.stop)
 	if r.role == postgres.RolePrimary {
-		n.askToWait(ctx)
+		n.pauseClients(ctx)
 	}
 	n.trace.step(stepStop)
 	if err := n.stopPostgres(ctx, n.server.planShutdown(ctx, "")); err != nil {
@@ -253,7 +253,7 @@ func (n *Node) restartServer(ctx context.Context, r restart) error {
 	if err := n.startWithin(ctx, r.start, r.role, settings, r.up, r.epoch); err != nil {
 		return err
 	}
-	n.told.call(callbacks.OnRestart, n.roleName(r.role), r.epoch)
+	n.publisher.notify(callbacks.OnRestart, n.roleName(r.role), r.epoch)
 	return nil
 }
 
@@ -263,7 +263,7 @@ func (n *Node) loopSettings(ctx context.Context, role postgres.Role, starts bool
 	_ = n.inLoop(ctx, func() error {
 		s = n.config.Settings.For(n.roleName(role))
 		if role == postgres.RolePrimary {
-			s.ClientsOut = starts && n.holdClients(true) || !starts && n.past.ClientsOut
+			s.ClientsOut = starts && n.holdClients(true) || !starts && n.lineage.ClientsOut
 		}
 		return nil
 	})

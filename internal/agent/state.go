@@ -91,8 +91,8 @@ func (s *state) save() error {
 	return nil
 }
 
-// isOn records that the local WAL is on p, and forgets promotions of later timelines. It says whether anything changed.
-func (s *state) isOn(p cluster.Promotion) bool {
+// addPromotion records that the local WAL is on p, and forgets promotions of later timelines. It says whether anything changed.
+func (s *state) addPromotion(p cluster.Promotion) bool {
 	i, found := slices.BinarySearchFunc(s.Promotions, p.Timeline,
 		func(have cluster.Promotion, tl wal.Timeline) int { return int(have.Timeline) - int(tl) })
 	if found && s.Promotions[i].ID == p.ID {
@@ -116,8 +116,8 @@ func (s *state) replace(all []cluster.Promotion) {
 	s.OverwroteOn = 0
 }
 
-// is empties everything that is said of another cluster. It says whether it did.
-func (s *state) is(systemID string) bool {
+// setSystemID empties everything that is said of another cluster. It says whether it did.
+func (s *state) setSystemID(systemID string) bool {
 	if s.SystemID == systemID {
 		return false
 	}
@@ -174,7 +174,7 @@ func (s *state) settle(h wal.History, over bool) bool {
 		return false
 	}
 	if p, ok := s.intended(h); ok {
-		s.isOn(p)
+		s.addPromotion(p)
 	} else if h.Tip <= s.Intent.From.Timeline && !over {
 		return false
 	}

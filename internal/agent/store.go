@@ -26,36 +26,36 @@ type store struct {
 	Since     time.Duration // when it began to answer
 	LeaseAt   time.Duration // when the lease record was last seen to have changed
 	RequestAt time.Duration // when the present request in the key failover was seen first
-	// Here is since when each member has been there without a break.
-	Here map[string]time.Duration
+	// PresentSince is since when each member has been there without a break.
+	PresentSince map[string]time.Duration
 	// OldStatus is the version of the key status when the present leader was seen first: another one wrote that.
 	OldStatus uint64
 	decode    func(dcs.Snapshot) cluster.Cluster
 	Tracker   stateTracker // the newest content that this member has read
 
-	// Taken reports whether what the store holds is known from its answer to our take, which wrote lease and leader at
+	// JustAcquired reports whether what the store holds is known from its answer to our take, which wrote lease and leader at
 	// once (rule R7): the next turn need not read it.
-	Taken bool
+	JustAcquired bool
 	// renewed reports whether our renewal changed the lease record since the watch last told of a change; echo that
 	// this is all the news since the last turn: what the store holds is known from its answer to the renewal.
 	renewed, echo bool
-	// calm reports whether the last turn did nothing but renew the lease, and no key but its record has changed since:
+	// cacheAllowed reports whether the last turn did nothing but renew the lease, and no key but its record has changed since:
 	// the next one may see what the watches have shown. Shown reports whether it did.
-	calm, Shown bool
+	cacheAllowed, FromCache bool
 }
 
 // refusedWithin tells a read that was refused from one that got no answer: there the loop has no time for a write that
 // gets none, too.
 const refusedWithin = 100 * time.Millisecond
 
-// look reads everything below the prefix, and says whether it did. A failed read leaves the last records in place and
+// read reads everything below the prefix, and says whether it did. A failed read leaves the last records in place and
 // is remembered. fresh is how long ago the store may last have been heard of where it keeps what its watches show.
-func (s *store) look(ctx context.Context, limit, fresh time.Duration) (snap dcs.Snapshot, sent time.Duration, ok bool) {
-	s.Shown = false
-	if s.Taken {
+func (s *store) read(ctx context.Context, limit, fresh time.Duration) (snap dcs.Snapshot, sent time.Duration, ok bool) {
+	s.FromCache = false
+	if s.JustAcquired {
 		// The others' news can wait for the turn after this one, which begins at once, too. Every client waits for this
 		// one.
-		s.Taken = false
+		s.JustAcquired = false
 		s.post(func() {})
 		return snap, 0, false
 	}
@@ -69,11 +69,11 @@ func (s *store) look(ctx context.Context, limit, fresh time.Duration) (snap dcs.
 		s.Err = context.DeadlineExceeded
 		return snap, 0, false
 	}
-	if f, follows := s.Store.(dcs.Follower); follows && s.calm && s.Seen && s.Err == nil {
+	if f, follows := s.Store.(dcs.Follower); follows && s.cacheAllowed && s.Seen && s.Err == nil {
 		// Nothing is decided on that but to go on: see Node.turn. When the lease is not renewed in time, the store is
 		// asked.
 		if shown, age, up := f.Followed(); up && age < fresh && s.Tracker.planRepair(shown) == nil {
-			s.Shown = true
+			s.FromCache = true
 			return shown, s.host.Now() - age, true
 		}
 	}
@@ -98,16 +98,16 @@ func (s *store) look(ctx context.Context, limit, fresh time.Duration) (snap dcs.
 	return snap, sent, true
 }
 
-// silence says why the last read failed, in one line; empty: it did not.
-func (s *store) silence() string {
+// errorText says why the last read failed, in one line; empty: it did not.
+func (s *store) errorText() string {
 	if s.Err == nil {
 		return ""
 	}
 	return strings.ReplaceAll(s.Err.Error(), "\n", "; ")
 }
 
-// take takes over what the store holds. It says whether another leads, or another request was made, than before.
-func (s *store) take(snap dcs.Snapshot, sent time.Duration) (other bool) {
+// update takes over what the store holds. It says whether another leads, or another request was made, than before.
+func (s *store) update(snap dcs.Snapshot, sent time.Duration) (other bool) {
 	s.Sent, s.Date = sent, s.host.Date()
 	before, _ := s.Snap.Item(lease.KeyLease)
 	if now, _ := snap.Item(lease.KeyLease); now.Version != before.Version {
@@ -118,15 +118,15 @@ func (s *store) take(snap dcs.Snapshot, sent time.Duration) (other bool) {
 	if request != s.Failover.Version {
 		s.RequestAt = s.host.Now()
 	}
-	were := s.Here
-	s.Here = make(map[string]time.Duration, len(s.Members))
+	were := s.PresentSince
+	s.PresentSince = make(map[string]time.Duration, len(s.Members))
 	for _, m := range s.Members {
 		since, ok := were[m.Name]
 		// The key of one that was lost stays for a while. It is back when it has written another.
 		if old, _ := last.Member(m.Name); !ok || old.Session != m.Session {
 			since = s.host.Now()
 		}
-		s.Here[m.Name] = since
+		s.PresentSince[m.Name] = since
 	}
 	if leader != s.Leader.Version {
 		s.OldStatus = s.Status.Version
@@ -137,26 +137,26 @@ func (s *store) take(snap dcs.Snapshot, sent time.Duration) (other bool) {
 // changed is told that one of the keys has changed that decide something, which wakes the loop. Positions (members,
 // status) do not: every write would wake every node. record says that it was the lease record alone.
 func (s *store) changed(record bool) {
-	s.news(func() {
+	s.postExternal(func() {
 		if record {
 			s.echo, s.renewed = s.renewed, false
 		} else {
-			s.calm = false
+			s.cacheAllowed = false
 		}
 	})
 }
 
-// rest says whether the next turn may see what the watches have shown.
-func (s *store) rest(calm bool) { s.calm = calm }
+// allowCache says whether the next turn may see what the watches have shown.
+func (s *store) allowCache(calm bool) { s.cacheAllowed = calm }
 
 // awaitEcho reports whether the watch is to tell next of what this node wrote itself.
 func (s *store) awaitEcho(renewed bool) { s.renewed = renewed }
 
-// took says that this node has taken the lease, and knows what the store answered.
-func (s *store) took() { s.Taken = true }
+// markAcquired says that this node has taken the lease, and knows what the store answered.
+func (s *store) markAcquired() { s.JustAcquired = true }
 
-// mustLook says that there is more news than what this node wrote itself.
-func (s *store) mustLook() { s.echo = false }
+// forceRead says that there is more news than what this node wrote itself.
+func (s *store) forceRead() { s.echo = false }
 
 // Decode reads the shared records out of what a store's Read returned.
 func Decode(snap dcs.Snapshot) cluster.Cluster { return new(Decoder).Decode(snap) }

@@ -34,7 +34,7 @@ func (s *server) awaitReplay(ctx context.Context, candidate string) error {
 	)
 	began := s.host.Now()
 	for delay := 2 * time.Millisecond; ; delay = min(2*delay, 100*time.Millisecond) {
-		senders := s.now(ctx).Walsenders
+		senders := s.observeNow(ctx).Walsenders
 		i := slices.IndexFunc(senders, func(w postgres.Walsender) bool {
 			return w.ApplicationName == candidate && !w.Logical
 		})

@@ -51,7 +51,7 @@ func TestWhatCommitsSurvive(t *testing.T) {
 				items = append(items, cluster.Item{Key: "members/pg" + string(m),
 					Value: []byte(`{"state":"running","version":"4.1.0"` + version + `}`)})
 			}
-			require.Equal(t, c.want, survival(cluster.Decode(items)), "%s, %s", name, writer)
+			require.Equal(t, c.want, describeDurability(cluster.Decode(items)), "%s, %s", name, writer)
 		}
 	}
 }

@@ -25,18 +25,18 @@ type tasks struct {
 
 // task is the long action that runs beside the loop.
 type task struct {
-	kind     policy.TaskKind
-	member   string
-	since    time.Duration
-	cancel   context.CancelFunc
-	over     bool // it has ended, at finished, with failed
-	intended bool // a promotion has asked for its intent to be written
-	waited   bool // clients have been asked to wait until it has ended
-	finished time.Duration
-	looks    uint64 // how many looks at PostgreSQL had been begun then
-	failed   error
-	done     func(error) // told how it ended, on the loop's goroutine; may be nil
-	progress atomic.Pointer[postgres.Progress]
+	kind            policy.TaskKind
+	member          string
+	since           time.Duration
+	cancel          context.CancelFunc
+	finishedRunning bool // it has ended, at finished, with failed
+	intended        bool // a promotion has asked for its intent to be written
+	clientsPaused   bool // clients have been asked to wait until it has ended
+	finished        time.Duration
+	observations    uint64 // how many looks at PostgreSQL had been begun then
+	failed          error
+	done            func(error) // told how it ended, on the loop's goroutine; may be nil
+	progress        atomic.Pointer[postgres.Progress]
 
 	// replayed is the replay position of a promotion, and replayedAt is when it last changed.
 	replayed   wal.LSN
@@ -58,9 +58,9 @@ func (t *tasks) start(ctx context.Context, kind policy.TaskKind, member string,
 	if t.Current != nil {
 		t.log.Info("replacing a task", "task", string(t.Current.kind), "by", string(kind))
 		t.Current.cancel()
-		t.Current.answer()
+		t.Current.notify()
 	}
-	call, cancel := t.host.Within(ctx, forever)
+	call, cancel := t.host.Within(ctx, noTimeout)
 	next := &task{kind: kind, member: member, since: t.host.Now(), cancel: cancel}
 	t.Current = next
 	t.trace.step(string(kind))
@@ -86,17 +86,17 @@ func (t *tasks) ended(old *task, err error) {
 	} else {
 		t.log.Info("task done", "task", string(old.kind), "of", old.member, "after", took.Round(time.Millisecond))
 	}
-	old.over, old.finished, old.failed, old.looks = true, now, err, t.server.Looks
-	t.trace.step(stepLook)
+	old.finishedRunning, old.finished, old.failed, old.observations = true, now, err, t.server.Observations
+	t.trace.step(stepObserve)
 	if t.Current != old {
-		old.answer()
+		old.notify()
 	}
-	t.server.kick()
+	t.server.requestRefresh()
 }
 
-// answer tells who waits for a task that is over. Not before settle: what they ask next would find it running still.
-func (t *task) answer() {
-	if t.over && t.done != nil {
+// notify tells who waits for a task that is over. Not before settle: what they ask next would find it running still.
+func (t *task) notify() {
+	if t.finishedRunning && t.done != nil {
 		t.done(t.failed)
 		t.done = nil
 	}
@@ -106,11 +106,11 @@ func (t *task) answer() {
 // returns the task; nil: there is none.
 func (t *tasks) settle(look uint64) *task {
 	old := t.Current
-	if old == nil || !old.over || look <= old.looks {
+	if old == nil || !old.finishedRunning || look <= old.observations {
 		return nil
 	}
 	t.Current = nil
-	old.answer()
+	old.notify()
 	next := outcome{at: old.finished, err: old.failed, tries: t.Last.tries, crash: t.Last.crash,
 		Outcome: policy.Outcome{Kind: old.kind, Member: old.member}}
 	if err := old.failed; err != nil {

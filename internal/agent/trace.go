@@ -33,8 +33,8 @@ type tracer struct {
 }
 
 const (
-	tracesKept = 50
-	phasesKept = 200 // of one operation; what follows is one phase, "more"
+	maxOperations = 50
+	maxPhases     = 200 // of one operation; what follows is one phase, "more"
 )
 
 // steady are the reasons of decisions that end an operation.
@@ -48,9 +48,9 @@ func steady(r policy.Reason) bool {
 	return false
 }
 
-// traced tells the tracer what was decided, unless a task runs, which tells its steps itself.
-func (n *Node) traced(v policy.View, d policy.Decision) *rest.Operation {
-	if n.tasks.Current != nil && !n.tasks.Current.over {
+// traceDecision tells the tracer what was decided, unless a task runs, which tells its steps itself.
+func (n *Node) traceDecision(v policy.View, d policy.Decision) *rest.Operation {
+	if n.tasks.Current != nil && !n.tasks.Current.finishedRunning {
 		return nil
 	}
 	released := d.Reason == policy.ReasonTaking && v.Lease.Present && !v.Lease.Held
@@ -78,7 +78,7 @@ func (t *tracer) decided(r policy.Reason, released bool, epoch uint64) *rest.Ope
 	op := rest.Operation{Kind: t.kind(r), Began: t.wall, Took: lease.Seconds(t.clock() - t.began), Result: string(r),
 		Epoch: epoch, Phases: t.phases}
 	t.open, t.from, t.phases, t.seen, t.phase = false, r, nil, nil, ""
-	t.Operations = append(slices.Clip(t.Operations[max(0, len(t.Operations)+1-tracesKept):]), op)
+	t.Operations = append(slices.Clip(t.Operations[max(0, len(t.Operations)+1-maxOperations):]), op)
 	before := t.Histograms
 	t.Histograms = make(map[string]rest.Histogram, len(before))
 	maps.Copy(t.Histograms, before)
@@ -107,7 +107,7 @@ func (t *tracer) step(name string) {
 func (t *tracer) end() {
 	switch {
 	case t.phase == "":
-	case len(t.phases) < phasesKept:
+	case len(t.phases) < maxPhases:
 		t.phases = append(t.phases, rest.Phase{Name: t.phase, Took: lease.Seconds(t.clock() - t.since)})
 	default: // nobody may lead for hours, or a server crashes again and again: the sum stays right
 		last := &t.phases[len(t.phases)-1]
@@ -177,5 +177,5 @@ const (
 	stepPromote    = "promote"
 	stepSetAside   = "set-aside"
 	stepRewind     = "rewind"
-	stepLook       = "look" // after a task, at what it did
+	stepObserve    = "look" // after a task, at what it did
 )

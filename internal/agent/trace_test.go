@@ -23,7 +23,7 @@ func traceOf(t *testing.T, lines []noted, released bool) []rest.Operation {
 	var now time.Duration
 	tr := &tracer{clock: func() time.Duration { return now }, date: time.Now}
 	steps := map[string]bool{"demote": true, "promote": true, "start replica": true, stepCheckpoint: true,
-		stepStop: true, stepRelease: true, stepLook: true}
+		stepStop: true, stepRelease: true, stepObserve: true}
 	for _, l := range lines {
 		now += time.Duration(l.after) * time.Millisecond
 		if steps[l.what] {
@@ -41,7 +41,7 @@ func ms(name string, n int) rest.Phase {
 
 func TestTrace(t *testing.T) {
 	take := []noted{{0, "follower"}, {1000, "no-leader"}, {5, "taking"}, {4, "promoting"}, {2, "promoting"},
-		{3, "promote"}, {70, stepLook}, {6, "leader"}, {2000, "leader"}}
+		{3, "promote"}, {70, stepObserve}, {6, "leader"}, {2000, "leader"}}
 	want := []rest.Phase{ms("no-leader", 5), ms("taking", 4), ms("promoting", 5), ms("promote", 70), ms("look", 6)}
 	for released, kind := range map[bool]string{true: "switchover", false: "failover"} {
 		ops := traceOf(t, take, released)
@@ -55,15 +55,15 @@ func TestTrace(t *testing.T) {
 
 	for kind, lines := range map[string][]noted{
 		"handover": {{0, "leader"}, {1, "switchover"}, {1, "demote"}, {0, stepCheckpoint}, {1, stepStop},
-			{1, stepRelease}, {1, stepLook}, {1, "rejoining"}, {1, "follower"}},
+			{1, stepRelease}, {1, stepObserve}, {1, "rejoining"}, {1, "follower"}},
 		"demotion":  {{0, "leader"}, {1, "deadline"}, {1, "fencing"}, {1, "rejoining"}, {1, "follower"}},
 		"restart":   {{0, "leader"}, {1, "restarting"}, {1, "leader"}},
 		"stall":     {{0, "leader"}, {1, "store-silent"}, {1, "failsafe-active"}},
-		"rejoin":    {{0, "follower"}, {1, "rejoining"}, {1, "start replica"}, {1, stepLook}, {1, "follower"}},
+		"rejoin":    {{0, "follower"}, {1, "rejoining"}, {1, "start replica"}, {1, stepObserve}, {1, "follower"}},
 		"repoint":   {{0, "follower"}, {1, "repointing"}, {1, "follower"}},
 		"start":     {{1, "rejoining"}, {1, "follower"}},
 		"bootstrap": {{1, "bootstrap-race"}, {1, "bootstrapping"}, {1, "leader"}},
-		"stop":      {{0, "leader"}, {1, "stopping"}, {1, "demote"}, {1, stepLook}, {1, "stopped"}},
+		"stop":      {{0, "leader"}, {1, "stopping"}, {1, "demote"}, {1, stepObserve}, {1, "stopped"}},
 	} {
 		ops := traceOf(t, lines, false)
 		require.Len(t, ops, 1, kind)
@@ -74,28 +74,28 @@ func TestTrace(t *testing.T) {
 // TestTraceKept: the history is bounded, and the durations count everything.
 func TestTraceKept(t *testing.T) {
 	tr := &tracer{clock: func() time.Duration { return 0 }, date: time.Now}
-	for range 3 * tracesKept {
+	for range 3 * maxOperations {
 		tr.decided(policy.ReasonFollower, false, 0)
 		tr.decided(policy.ReasonRepointing, false, 0)
 	}
-	require.Len(t, tr.Operations, tracesKept)
+	require.Len(t, tr.Operations, maxOperations)
 	all := tr.Histograms
 	require.Len(t, all, 2, "the operation and its phase")
 	h := all[`phase_seconds{operation="repoint",phase="repointing"}`]
-	require.EqualValues(t, 3*tracesKept-1, h.Counts[0])
+	require.EqualValues(t, 3*maxOperations-1, h.Counts[0])
 	require.Len(t, h.Counts, len(h.Bounds)+1)
 }
 
 // TestTracePhasesKept: an operation that does not end for days takes no more room, and its phases still add up.
 func TestTracePhasesKept(t *testing.T) {
 	lines := []noted{{0, "follower"}, {1000, "no-leader"}}
-	for range 2 * phasesKept {
+	for range 2 * maxPhases {
 		lines = append(lines, noted{1, "not-best"}, noted{1, "no-leader"})
 	}
 	ops := traceOf(t, append(lines, noted{1, "follower"}), false)
 	require.Len(t, ops, 1)
-	require.Len(t, ops[0].Phases, phasesKept)
-	require.Equal(t, "more", ops[0].Phases[phasesKept-1].Name)
+	require.Len(t, ops[0].Phases, maxPhases)
+	require.Equal(t, "more", ops[0].Phases[maxPhases-1].Name)
 	var sum lease.Seconds
 	for _, p := range ops[0].Phases {
 		sum += p.Took

@@ -21,10 +21,10 @@ func (n *Node) view() policy.View {
 		Now: now,
 		Self: policy.Self{
 			Name: n.cfg.Name, Session: n.lease.sessionID(), Tags: n.cfg.Tags,
-			Bootstrap: !n.cfg.NoBootstrap && n.config.Bad == "", BootstrapFailed: n.bootstrap.Failed,
+			Bootstrap: !n.cfg.NoBootstrap && n.config.BootstrapError == "", BootstrapFailed: n.bootstrap.Failed,
 			CanRewind: n.config.Settings.UseRewind && (n.server.Control.DataChecksums || n.server.Control.WALLogHints),
 			Restores:  n.restores(),
-			Unfit:     n.unfit(), Yields: n.yields(), Unfenced: n.guard.unfenced(),
+			Unfit:     n.ineligibleReason(), Yields: n.yieldReason(), Unfenced: n.guard.unfenced(),
 			FencePause: lease.FenceHeadStart(n.lease.leaseTTL()),
 		},
 		Store: policy.Store{Known: n.store.Seen, Failed: n.store.Err != nil,
@@ -39,7 +39,7 @@ func (n *Node) view() policy.View {
 		Tries:    n.tasks.Last.tries,
 		Stop:     n.stopping,
 	}
-	n.wishes.view(&v)
+	n.requests.view(&v)
 	if n.store.Tracker.describes(v.Server.SystemID) {
 		v.Store.LastHolder = n.store.Tracker.Holder
 	}
@@ -63,7 +63,7 @@ func (n *Node) view() policy.View {
 	if at := n.store.Failover.ScheduledAt; !at.IsZero() {
 		v.ScheduledIn = at.Sub(n.host.Date())
 	}
-	n.revocation.judge(&v, policy.Config{Dynamic: n.config.Dynamic})
+	n.revocation.evaluate(&v, policy.Config{Dynamic: n.config.Dynamic})
 	v.Lease.Unconfirmed = n.lease.unconfirmed(now, v.Server.SystemID)
 	return v
 }
@@ -77,15 +77,15 @@ func (n *Node) serverView(now time.Duration) policy.Server {
 		Process: n.guard.process(), Answers: s.Answered, Starting: isStarting(s),
 		Data: policy.Data(s.Data), Problem: s.DataErr, SystemID: s.Control.SystemID,
 		Incomplete: s.Incomplete,
-		Branch:     n.past.branch(),
+		Branch:     n.lineage.branch(),
 		CleanStop:  s.Control.State == postgres.ControlShutDown || s.Control.State == postgres.ControlShutDownInRecovery,
 		Upstream:   n.server.upstream(),
-		Streaming:  s.Streaming && n.supply.Missing == "", Lost: n.server.Lost, Alone: n.server.Alone,
-		Missing: n.supply.Missing, NoCopy: n.supply.NoCopy,
+		Streaming:  s.Streaming && n.walAvailability.Missing == "", Lost: n.server.Lost, Alone: n.server.Alone,
+		Missing: n.walAvailability.Missing, NoCopy: n.walAvailability.NoCopy,
 		Replayed: s.Replayed, ReplayPaused: s.ReplayPaused, Slots: n.slots.Waits(),
 		Version: s.Version, PendingRestart: len(s.PendingRestart) > 0, TooLow: s.TooLow,
-		DownFor: n.server.downFor(now), Due: n.past.Due, StartLimit: n.wishes.StartLimit,
-		Restore: n.past.restoreView(), Outside: n.past.Outside,
+		DownFor: n.server.downFor(now), Due: n.lineage.Due, StartLimit: n.requests.StartTimeout,
+		Restore: n.lineage.restoreView(), Outside: n.lineage.Outside,
 	}
 	v.LockedOut = s.LockedOut
 	v.Reading = s.Answered && s.Reading
@@ -118,8 +118,8 @@ const (
 	_ = -uint(int(postgres.DataInvalid) ^ int(policy.DataInvalid))
 )
 
-// unfit is why this node must not lead; empty: it may.
-func (n *Node) unfit() string {
+// ineligibleReason is why this node must not lead; empty: it may.
+func (n *Node) ineligibleReason() string {
 	why := slices.Clone(n.config.Unsupported)
 	for _, w := range []string{n.guard.unfenced(), n.refusedPromotion(), n.scriptsMissing(), n.server.incomplete()} {
 		if w != "" {
@@ -153,13 +153,13 @@ func (n *Node) scriptsMissing() string {
 	return ""
 }
 
-// yields says why another member is to lead if one can; empty: nothing is wrong.
-func (n *Node) yields() string {
+// yieldReason says why another member is to lead if one can; empty: nothing is wrong.
+func (n *Node) yieldReason() string {
 	if n.server.Full != "" {
 		return n.server.Full
 	}
 	if _, leads := n.lease.Open(); leads && n.server.Answered {
-		if text := n.server.restless(); text != "" {
+		if text := n.server.crashLoopReason(); text != "" {
 			return text
 		}
 	}

@@ -25,9 +25,9 @@ import (
 type voter struct {
 	disk  Disk
 	clock interface{ Now() time.Duration }
-	// beside runs what has to be written for the loop, which must not wait for it.
-	beside func(func())
-	log    *slog.Logger
+	// background runs what has to be written for the loop, which must not wait for it.
+	background func(func())
+	log        *slog.Logger
 
 	mu    sync.Mutex
 	voter *lease.Voter
@@ -37,13 +37,13 @@ type voter struct {
 	scopeSeen atomic.Pointer[string]
 
 	// Set by the loop.
-	enabled atomic.Bool  // failsafe mode is on, as last read
-	ttl     atomic.Int64 // of the configuration in force: how long an accepted Patroni leader is left alone
-	closed  atomic.Bool  // the guard's epoch is certainly closed
-	primary atomic.Bool  // PostgreSQL runs as primary here
-	lsn     atomic.Uint64
-	taking  atomic.Bool // a take is under way
-	joining atomic.Bool
+	enabled   atomic.Bool  // failsafe mode is on, as last read
+	ttl       atomic.Int64 // of the configuration in force: how long an accepted Patroni leader is left alone
+	closed    atomic.Bool  // the guard's epoch is certainly closed
+	primary   atomic.Bool  // PostgreSQL runs as primary here
+	lsn       atomic.Uint64
+	acquiring atomic.Bool // a take is under way
+	joining   atomic.Bool
 
 	accepting atomic.Int32 // requests that may be accepting a leader right now
 }
@@ -63,7 +63,7 @@ var errSaveVoter = errors.New("the promise could not be saved")
 // openVoter loads what the member remembers. A memory that is gone or damaged is lost: no promises and no votes before
 // the leader has taken this member into the list anew (R14).
 func openVoter(d Disk, boot string, host Host, log *slog.Logger, ttl time.Duration) *voter {
-	v := &voter{disk: d, clock: host, log: log, voter: lease.NewVoter(boot), beside: func(write func()) {
+	v := &voter{disk: d, clock: host, log: log, voter: lease.NewVoter(boot), background: func(write func()) {
 		host.Go(func() { host.Call(write) })
 	}}
 	v.ttl.Store(int64(ttl))
@@ -162,7 +162,7 @@ func (v *voter) Accept(leader string) (wal.LSN, error) {
 		return 0, rest.ErrFailsafeOff
 	case v.primary.Load():
 		return 0, rest.ErrPrimary
-	case v.taking.Load():
+	case v.acquiring.Load():
 		return 0, errors.New("this member is taking the lease")
 	}
 	a := v.answer(func(now time.Duration) lease.VoterAnswer {
@@ -185,18 +185,18 @@ func (v *voter) bar(stamp lease.Stamp) error {
 // bars reports whether nothing must be received from the holder of that record.
 func (v *voter) bars(stamp lease.Stamp) bool { return v.snapshot.Load().Bars(stamp) }
 
-// beginTake says that a take is under way (R13); it is refused while a Patroni leader is left alone.
-func (v *voter) beginTake() error {
-	v.taking.Store(true)
+// beginAcquire says that a take is under way (R13); it is refused while a Patroni leader is left alone.
+func (v *voter) beginAcquire() error {
+	v.acquiring.Store(true)
 	s := v.snapshot.Load()
 	if v.accepting.Load() > 0 || s.Accepted(v.clock.Now()) {
-		v.taking.Store(false)
+		v.acquiring.Store(false)
 		return errors.New("a Patroni leader goes on without the store, and this member has accepted that")
 	}
 	return nil
 }
 
-func (v *voter) endTake() { v.taking.Store(false) }
+func (v *voter) endAcquire() { v.acquiring.Store(false) }
 
 // seen tells the voter of a record that was read: the cluster that it belongs to, and whether its list holds this
 // member. What has to be written is written beside the loop. Another cluster's memory says nothing about this one.
@@ -205,7 +205,7 @@ func (v *voter) seen(systemID string, stamp lease.Stamp, listed bool) {
 	if (!other && (listed || v.snapshot.Load().Joined())) || !v.joining.CompareAndSwap(false, true) {
 		return
 	}
-	v.beside(func() {
+	v.background(func() {
 		defer v.joining.Store(false)
 		v.mu.Lock()
 		defer v.mu.Unlock()

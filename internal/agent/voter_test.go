@@ -16,7 +16,7 @@ import (
 )
 
 func openTestVoter(dir, boot string, clock dcs.Clock) *voter {
-	v := openVoter(folder{state: dir}, boot, newGoroutines(clock), slog.New(slog.DiscardHandler), 8*time.Second)
+	v := openVoter(dirDisk{state: dir}, boot, newGoroutineHost(clock), slog.New(slog.DiscardHandler), 8*time.Second)
 	v.closed.Store(true)
 	return v
 }
@@ -86,14 +86,14 @@ func TestVoterFlags(t *testing.T) {
 	require.ErrorIs(t, err, rest.ErrPrimary)
 	v.primary.Store(false)
 
-	require.NoError(t, v.beginTake())
+	require.NoError(t, v.beginAcquire())
 	_, err = v.Accept("p")
 	require.ErrorContains(t, err, "taking the lease")
-	v.endTake()
+	v.endAcquire()
 	_, err = v.Accept("p")
 	require.NoError(t, err)
-	require.ErrorContains(t, v.beginTake(), "a Patroni leader goes on")
-	require.False(t, v.taking.Load())
+	require.ErrorContains(t, v.beginAcquire(), "a Patroni leader goes on")
+	require.False(t, v.acquiring.Load())
 	require.False(t, v.Vote(vote).Yes)
 }
 
@@ -116,7 +116,7 @@ func TestAcceptOrTake(t *testing.T) {
 		v := joinedVoter(t, dir, dcs.ProcessClock())
 		done := make(chan bool)
 		go func() { _, err := v.Accept("p"); done <- err == nil }()
-		took := v.beginTake() == nil
+		took := v.beginAcquire() == nil
 		require.False(t, <-done && took)
 		require.NoError(t, os.Remove(filepath.Join(dir, "voter.json")))
 	}

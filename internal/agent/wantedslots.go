@@ -15,14 +15,14 @@ import (
 
 // slotOwner is a member, and the cluster that its slots follow from. Its methods depend on nothing else.
 type slotOwner struct {
-	name    string
-	tags    cluster.Tags
-	leads   bool
-	ttl     time.Duration // member_slots_ttl
-	members []cluster.Member
-	leader  string
-	status  cluster.LeaderStatus
-	told    map[string]wal.LSN // how far members say that they have received, beside what the store has
+	name     string
+	tags     cluster.Tags
+	leads    bool
+	ttl      time.Duration // member_slots_ttl
+	members  []cluster.Member
+	leader   string
+	status   cluster.LeaderStatus
+	reported map[string]wal.LSN // how far members say that they have received, beside what the store has
 	// permanent slots, and whether this is a standby cluster
 	permanent map[string]cluster.PermanentSlot
 	standby   bool
@@ -67,7 +67,7 @@ func (o slotOwner) slots() (wanted map[string]postgres.SlotWish, faults []string
 		slot, at := o.permanent[name], o.status.Slots[name]
 		_, taken := wanted[name]
 		switch {
-		case !o.counts(slot):
+		case !o.applies(slot):
 		case slot.Logical() && (taken || name == own):
 			faults = append(faults, fmt.Sprintf("the permanent logical slot %s has the name of a member's slot: give it another one", name))
 		case slot.Logical():
@@ -120,13 +120,13 @@ func (o slotOwner) reached(slot string, m cluster.Member) wal.LSN {
 	leader, _ := o.member(o.leader)
 	major, err := strconv.Atoi(strings.Split(leader.Version, ".")[0])
 	if m.Tags.ReplicateFrom() != "" || err == nil && major < 4 { // which does not write it for members
-		return max(at, m.Location, o.told[m.Name])
+		return max(at, m.Location, o.reported[m.Name])
 	}
 	return at
 }
 
-// counts reports whether a permanent slot is for this member.
-func (o slotOwner) counts(slot cluster.PermanentSlot) bool {
+// applies reports whether a permanent slot is for this member.
+func (o slotOwner) applies(slot cluster.PermanentSlot) bool {
 	other := "standby"
 	if o.standby {
 		other = cluster.RolePrimary

@@ -48,14 +48,14 @@ func WhatIf(snap dcs.Snapshot, answers []rest.Answer, lost ...string) (Forecast,
 			return Forecast{}, fmt.Errorf("ha: %q is not a member of this cluster", name)
 		}
 	}
-	f, _, _ := foresee(snap, answers, lost)
+	f, _, _ := forecast(snap, answers, lost)
 	return f, nil
 }
 
-// foresee makes a forecast, and returns what it is made from: the cluster at that time, and who leads then.
-func foresee(snap dcs.Snapshot, answers []rest.Answer, lost []string) (f Forecast, w *future, next *survivor) {
+// forecast makes a forecast, and returns what it is made from: the cluster at that time, and who leads then.
+func forecast(snap dcs.Snapshot, answers []rest.Answer, lost []string) (f Forecast, w *simulation, next *simMember) {
 	f.Lost = slices.Compact(slices.Sorted(slices.Values(lost)))
-	w = newFutureWithDCS(snap, answers, f.Lost)
+	w = newSimulationWithDCS(snap, answers, f.Lost)
 	now := w.now
 	next, after := w.run()
 	if next == nil || !next.runs() {
@@ -68,7 +68,7 @@ func foresee(snap dcs.Snapshot, answers []rest.Answer, lost []string) (f Forecas
 		f.Loses, f.Lacks = w.loses(next)
 	}
 	wait := w.commits(next.Member)
-	f.Outage, f.Why, f.Writes = max(f.Outage, wait.pause), wait.why, wait.why == ""
+	f.Outage, f.Why, f.Writes = max(f.Outage, wait.duration), wait.why, wait.why == ""
 	if !f.Writes {
 		f.Remedies = wait.remedies
 	}
@@ -87,7 +87,7 @@ func (n *Node) WhatIf(ctx context.Context, lost ...string) (Forecast, error) {
 		if err != nil {
 			return snap, err
 		}
-		answers = n.everybody(ctx, Decode(snap))
+		answers = n.pollAll(ctx, Decode(snap))
 		return snap, nil
 	})
 	if err != nil {

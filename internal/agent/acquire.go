@@ -1,0 +1,129 @@
+package agent
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"reflect"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/lease"
+)
+
+// acquire is rules R4 to R6.
+func (n *Node) acquire(ctx context.Context, a policy.Take) error {
+	v := n.failsafe.loadedVoter()
+	if err := v.beginAcquire(); err != nil {
+		return err
+	}
+	defer v.endAcquire()
+	sent := n.host.Now()
+	if err := n.lease.renewSession(ctx); err != nil {
+		return err
+	}
+	fresh, configured := n.lease.fresh(), n.store.Config.Present
+	step, err := n.lease.Take(n.host.Now(), sent, n.lease.sessionID(), n.lease.recordTTL(), fresh)
+	if err != nil {
+		return err
+	}
+	if err := n.fillAcquireTxn(&step, a, fresh); err != nil {
+		return err
+	}
+	res, err := n.lease.send(ctx, step.Txn)
+	deadline := n.lease.Settle(step, res, err)
+	if err != nil {
+		return err
+	}
+	if a.Bootstrap {
+		n.bootstrap.began(n.lease.epoch(), n.guard.Nonce, !configured)
+	}
+	n.counters["takes"]++
+	n.applySnapshot(n.store.Snap.After(step.Txn, res), sent)
+	n.store.markAcquired()
+	n.server.leads()
+	n.slots.leads()
+	v.closed.Store(false) // before it is so: in doubt no vote and no promise
+	term := n.lease.term(deadline, sent)
+	if err := n.withTimeout(ctx, guardTimeout, func(ctx context.Context) error {
+		return n.guard.OpenEpoch(ctx, term)
+	}); err != nil {
+		n.closeEpoch() // the guard has no such epoch, so nothing can run under it: give it back (R8)
+		return fmt.Errorf("the guard did not open epoch %d: %w", n.lease.epoch(), err)
+	}
+	n.publisher.leadsUntil(n.lease.until())
+	n.log.Info("took the lease", "epoch", n.lease.epoch())
+	return nil
+}
+
+// fillAcquireTxn adds to the transaction of a take what goes with it: the promotion to come, the cluster's first keys, the
+// request.
+func (n *Node) fillAcquireTxn(step *lease.Step, a policy.Take, fresh bool) error {
+	if p := a.Announce; p.Timeline != 0 {
+		p.ID = cluster.PromotionID(step.Epoch(), n.cfg.Name, n.lease.sessionID())
+		if note := n.leaderNote(p); note != nil { // else a renewal announces it
+			if err := step.WriteNote(note); err != nil {
+				return err
+			}
+		}
+	}
+	if a.Without != "" {
+		step.Txn.If = append(step.Txn.If, dcs.Cond{Key: cluster.MembersPrefix + a.Without, Version: dcs.Absent})
+	}
+	step.Txn.Then = append(step.Txn.Then, n.dropSyncKeyOps()...)
+	if n.config.SynchronousMode != "" { // who may take it was judged by that
+		step.Txn.If = append(step.Txn.If, dcs.Cond{Key: cluster.KeySync, Version: dcs.Version(n.store.Sync.Version)})
+		now := votes(n.store.Sync)
+		if next := now.Taken(n.cfg.Name, n.inheritsFrom()); !reflect.DeepEqual(next, now) {
+			step.Txn.Then = append(step.Txn.Then, putVotes(next))
+		}
+	}
+	if fresh || a.Bootstrap {
+		step.Txn.If = append(step.Txn.If, dcs.Cond{Key: cluster.KeyInitialize,
+			Version: dcs.Version(n.store.Initialize.Version)})
+	}
+	if a.Bootstrap {
+		step.Txn.Then = append(step.Txn.Then, dcs.Put(cluster.KeyInitialize, []byte(n.server.Control.SystemID)))
+		if c := n.store.Config; !c.Present {
+			b, err := json.Marshal(n.firstConfig())
+			if err != nil {
+				return fmt.Errorf("the bootstrap configuration: %w", err)
+			}
+			step.Txn.If = append(step.Txn.If, dcs.Cond{Key: cluster.KeyConfig, Version: dcs.Absent})
+			step.Txn.Then = append(step.Txn.Then, dcs.Put(cluster.KeyConfig, b))
+		}
+	}
+	if a.ClearFailover {
+		if a.Why != "" {
+			n.log.Warn("the switchover failed", "why", a.Why)
+		}
+		c := n.store.clearFailover(a.Why)
+		step.Txn.If, step.Txn.Then = append(step.Txn.If, c.If...), append(step.Txn.Then, c.Then...)
+	}
+	return nil
+}
+
+// inheritsFrom is the last leader, when it was stopped in order and all of its WAL is here; empty: that is not so.
+func (n *Node) inheritsFrom() string {
+	r, _, ok, _ := n.lease.Record()
+	note, known := n.lease.note()
+	if !ok || !known || note.End.LSN == 0 ||
+		n.lineage.branch().End.LSN < max(note.End.LSN, n.store.Status.Optime) {
+		return ""
+	}
+	return r.Holder
+}
+
+// raceInitialize claims the bootstrap: the key is empty and hangs on our session, so that a claimant that dies does
+// not block the others (hazard C8).
+func (l *leaseHolder) raceInitialize(ctx context.Context) error {
+	if err := l.renewSession(ctx); err != nil {
+		return err
+	}
+	return l.commit(ctx, dcs.Txn{
+		If: []dcs.Cond{{Key: cluster.KeyInitialize, Version: dcs.Absent},
+			{Key: cluster.KeyLeader, Version: dcs.Absent}},
+		Then: []dcs.Op{dcs.PutSession(cluster.KeyInitialize, nil, l.session.ID())},
+	})
+}

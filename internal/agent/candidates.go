@@ -1,0 +1,155 @@
+package agent
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/policy"
+)
+
+// candidate is whether a member who is left could lead, as somebody without a part in it finds, and else why not, and
+// what would have to change for that.
+type candidate struct {
+	policy.Candidate
+	needs []string
+}
+
+// candidates judges all who are left, at the time at which one of them leads, or nobody does any more.
+func (w *simulation) candidates() map[string]candidate {
+	all := map[string]candidate{}
+	for _, s := range w.remaining {
+		v := w.observerView(s)
+		p := candidate{Candidate: promotable(v, w.rules, s.Member)}
+		if !p.May {
+			p.needs = w.needs(v, s)
+		}
+		if s.dcsFailure != "" {
+			p = candidate{Candidate: policy.Candidate{Peer: p.Peer, Why: s.dcsFailure}}
+		}
+		all[s.Member] = p
+	}
+	return all
+}
+
+// observerView is the view of somebody who sees what a member sees, and that member, but has no part in it.
+func (w *simulation) observerView(s *simMember) policy.View {
+	v := w.view(s, w.at)
+	v.Self, v.Server, v.Peers = policy.Self{}, policy.Server{}, append(slices.Clone(v.Peers), s.peer)
+	return v
+}
+
+func promotable(v policy.View, c policy.Config, name string) policy.Candidate {
+	all := policy.Promotable(v, c)
+	return all[slices.IndexFunc(all, func(c policy.Candidate) bool { return c.Name == name })]
+}
+
+// change is one of the things that can keep a member from leading, as it would be if it were otherwise.
+type change struct {
+	text  string // continues "it could if"
+	apply func(*policy.View, *policy.Peer)
+}
+
+// changes are all that an operator can see to, the least first.
+func (w *simulation) changes(s *simMember) []change {
+	name, line, voter := s.Member, w.bestBranch(s.Member), "it were a synchronous standby (synchronous_node_count)"
+	if s.peer.Tags.NoSync() {
+		voter = "it were a synchronous standby (it is tagged nosync)"
+	}
+	changes := []change{
+		{"it were not tagged nofailover", func(_ *policy.View, p *policy.Peer) {
+			tags := cluster.Tags{}
+			maps.Copy(tags, p.Tags)
+			tags["nofailover"], p.Tags = false, tags
+		}},
+		{"that were put right", func(_ *policy.View, p *policy.Peer) { p.Unfit, p.Says = false, "" }},
+		{"its PostgreSQL ran", func(_ *policy.View, p *policy.Peer) { p.Running, p.InRecovery = true, true }},
+		{"it reached the store", func(_ *policy.View, p *policy.Peer) { p.StoreAge = 0 }},
+	}
+	if w.now.Leader.Name == "" { // who would have to be there for the others
+		return changes
+	}
+	return append(changes, []change{
+		{"the leader had taken it into the failsafe list, which it does by itself", func(v *policy.View,
+			_ *policy.Peer) {
+			if f := &v.Failsafe; len(f.Ballot) > 0 && !slices.Contains(f.Ballot, name) {
+				f.Ballot = append(slices.Clone(f.Ballot), name)
+			}
+		}},
+		{"it had the rest of the leader's WAL", func(_ *policy.View, p *policy.Peer) {
+			if p.End.LSN > 0 && p.End.Timeline <= line.End.Timeline {
+				p.End.LSN = max(p.End.LSN, line.End.LSN)
+			}
+		}},
+		{voter, func(v *policy.View, _ *policy.Peer) {
+			v.Cluster.Sync.Standbys = append(slices.Clone(v.Cluster.Sync.Standbys), name)
+		}},
+		{"its data were made anew (pgregent reinit " + name + ")", func(_ *policy.View, p *policy.Peer) {
+			p.End, p.History, p.Promotions = line.End, line.History, line.Promotions
+		}},
+	}...)
+}
+
+// bestBranch is the WAL of the leader, who is lost, or else of another member that has more than the rest.
+func (w *simulation) bestBranch(name string) (best cluster.Branch) {
+	for _, a := range w.polled {
+		p := a.Peer(cluster.Member{})
+		if a.Err == nil && a.Member != name && (a.Member == w.now.Leader.Name || best.End.Compare(p.End) < 0) {
+			best = cluster.Branch{End: p.End, History: p.History, Promotions: p.Promotions}
+			if a.Member == w.now.Leader.Name {
+				break
+			}
+		}
+	}
+	return best
+}
+
+// needs are the changes without which a member could not lead, and with which it could. None: there is no such way.
+func (w *simulation) needs(v policy.View, s *simMember) (texts []string) {
+	left := w.changes(s)
+	enough := func(these []change) bool {
+		with, peer := v, s.peer
+		for _, c := range these {
+			c.apply(&with, &peer)
+		}
+		with.Peers = slices.Clone(v.Peers)
+		with.Peers[len(with.Peers)-1] = peer
+		return promotable(with, w.rules, s.Member).May
+	}
+	if !enough(left) {
+		return nil
+	}
+	for i := len(left) - 1; i >= 0; i-- { // the greatest first
+		if fewer := slices.Delete(slices.Clone(left), i, i+1); enough(fewer) {
+			left = fewer
+		}
+	}
+	for _, c := range left {
+		texts = append(texts, c.text)
+	}
+	return texts
+}
+
+// describeCandidate says whether a member could lead if the leader were lost now.
+func (s *clusterView) describeCandidate(name string) (text string, able bool) {
+	p, ok := s.candidates[name]
+	switch {
+	case s.successor != nil && s.successor.Member == name:
+		return "would lead if the leader were lost now", true
+	case !ok:
+		return "cannot lead: it does not answer", false
+	case !p.May:
+		text = map[bool]string{true: "cannot lead yet: ", false: "cannot lead: "}[p.Soon] + p.Why
+		if len(p.needs) > 0 {
+			text += "; it could if " + strings.Join(p.needs, ", and ")
+		}
+		return text, false
+	case s.successor == nil:
+		return "could lead, but nobody takes over now: " + s.next.Why, false
+	case p.Why != "":
+		return fmt.Sprintf("could lead, but %s goes first: %s", s.successor.Member, p.Why), true
+	}
+	return fmt.Sprintf("could lead, but %s goes first", s.successor.Member), true
+}

@@ -1,0 +1,376 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// Surroundings are what a node works with. Its own work calls them, so that whatever takes time there lets other work
+// of the node go on.
+type Surroundings struct {
+	Host     Host
+	Store    Store
+	Postgres postgres.Controller
+	Peers    Peers
+	Machine  Machine
+	Scripts  Scripts // nil: there are none
+	// Disk holds what must survive the process. Votes is the same disk for the memory of promises, which is written
+	// without the host: a member is answered whatever the node is doing.
+	Disk, Votes Disk
+	// Watch begins to tell of changes of the store, and returns what waits until that has ended, which it does with
+	// ctx.
+	Watch func(ctx context.Context, changed func(record bool)) (ended func())
+	// Instance is of this node alone; PID is the process that it runs in.
+	Instance string
+	PID      int
+	// Decide is policy.Decide, for who wants to see what is decided on what; nil: that itself.
+	Decide func(policy.View, policy.Config) policy.Decision
+	// Decode is the Decode of a Decoder, which nodes that run one at a time, as in a model, may share; nil: one of the
+	// node's own.
+	Decode func(dcs.Snapshot) cluster.Cluster
+}
+
+// Store is a dcs.Store with what its client knows.
+type Store interface {
+	// Read is dcs.Store.Read.
+	Read(ctx context.Context) (dcs.Snapshot, error)
+	// Commit is dcs.Store.Commit.
+	Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error)
+	// OpenSession is dcs.Store.OpenSession.
+	OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error)
+	// Limits is dcs.Store.Limits.
+	Limits() dcs.Limits
+	// Stats are what the client has counted.
+	Stats() dcs.Stats
+	// Problems is what is wrong with the store, by subject, a sentence each.
+	Problems() map[string]string
+}
+
+// Machine is what a node needs of the machine that it runs on.
+type Machine interface {
+	// OpenGuard connects to the guard, and starts one where none is.
+	OpenGuard(ctx context.Context) (Guard, error)
+	// Listen begins to hand on what the guard notices, until it or ctx ends.
+	Listen(ctx context.Context, g Guard, noticed func(fence.Event))
+	// GuardAlive reports whether the process of a guard is there.
+	GuardAlive(pid int) bool
+	// FindPostmaster finds what runs in the data directory.
+	FindPostmaster() (pid int, ok bool)
+	// EndAll kills that, past the guard.
+	EndAll() error
+}
+
+// Disk keeps small files.
+type Disk interface {
+	// Load returns what was saved last under the name; an error for which errors.Is(err, fs.ErrNotExist) holds:
+	// nothing.
+	Load(name string) ([]byte, error)
+	// Save returns when the file would survive a loss of power. After ctx has ended it changes nothing.
+	Save(ctx context.Context, name string, b []byte) error
+}
+
+// The adapters below wrap a node's production dependencies so that every blocking call goes through Host.Call, which
+// releases the node's lock. They must not embed what they wrap: a promoted method would block with the lock held.
+// Without embedding, a method that is added to an interface does not compile until its adapter has it.
+
+// callValue makes a call that has an answer and an error.
+func callValue[T any](h Host, f func() (T, error)) (answer T, err error) {
+	h.Call(func() { answer, err = f() })
+	return answer, err
+}
+
+// enter runs f under the host, for somebody outside.
+func enter[T any](h Host, f func() (T, error)) (answer T, err error) {
+	h.Do(func() { answer, err = f() })
+	return answer, err
+}
+
+// callErr makes a call that has an error.
+func callErr(h Host, f func() error) (err error) {
+	h.Call(func() { err = f() })
+	return err
+}
+
+type storeAdapter struct {
+	client *dcs.Client
+	host   Host
+}
+
+func (s storeAdapter) Read(ctx context.Context) (dcs.Snapshot, error) {
+	return callValue(s.host, func() (dcs.Snapshot, error) { return s.client.Read(ctx) })
+}
+
+func (s storeAdapter) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
+	return callValue(s.host, func() (dcs.Result, error) { return s.client.Commit(ctx, txn) })
+}
+
+func (s storeAdapter) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
+	session, err := callValue(s.host, func() (dcs.Session, error) { return s.client.OpenSession(ctx, ttl) })
+	if err != nil {
+		return nil, err
+	}
+	return sessionAdapter{session, s.host}, nil
+}
+
+func (s storeAdapter) Limits() dcs.Limits { return s.client.Limits() }
+
+func (s storeAdapter) Stats() dcs.Stats { return s.client.Stats() }
+
+func (s storeAdapter) Problems() map[string]string { return s.client.Problems() }
+
+var _ dcs.Follower = storeAdapter{}
+
+func (s storeAdapter) Followed() (snap dcs.Snapshot, age time.Duration, ok bool) {
+	return s.client.Followed()
+}
+
+type sessionAdapter struct {
+	session dcs.Session
+	host    Host
+}
+
+func (s sessionAdapter) ID() string { return s.session.ID() }
+
+func (s sessionAdapter) TTL() time.Duration { return s.session.TTL() }
+
+func (s sessionAdapter) Close(ctx context.Context) error {
+	return callErr(s.host, func() error { return s.session.Close(ctx) })
+}
+
+func (s sessionAdapter) Renew(ctx context.Context) error {
+	return callErr(s.host, func() error { return s.session.Renew(ctx) })
+}
+
+func (s sessionAdapter) Renewed() (ago time.Duration, ok bool) {
+	if r, by := s.session.(dcs.RenewedByWrites); by {
+		return r.Renewed()
+	}
+	return 0, false
+}
+
+// peersGrace is theirsGrace for a question to a member, which an election waits for.
+const peersGrace = 20 * time.Millisecond
+
+type peersAdapter struct {
+	peers Peers
+	host  Host
+}
+
+func (p peersAdapter) Status(ctx context.Context, apiURL string) (rest.Status, error) {
+	return callUserCode(ctx, p.host, peersGrace, func() (rest.Status, error) { return p.peers.Status(ctx, apiURL) })
+}
+
+// Events are asked for where the peers can do that. Nobody waits for them but who looks at an overview.
+func (p peersAdapter) Events(ctx context.Context, apiURL string, since time.Time,
+	newest int) (events.Lines, error) {
+	able, ok := p.peers.(eventSource)
+	if !ok {
+		return nil, errors.ErrUnsupported
+	}
+	return callUserCode(ctx, p.host, peersGrace, func() (events.Lines, error) {
+		return able.Events(ctx, apiURL, since, newest)
+	})
+}
+
+func (p peersAdapter) Post(ctx context.Context, url string, body []byte) (text string, code int, err error) {
+	type answer struct {
+		text string
+		code int
+	}
+	got, err := callUserCode(ctx, p.host, peersGrace, func() (a answer, err error) {
+		a.text, a.code, err = p.peers.Post(ctx, url, body)
+		return a, err
+	})
+	return got.text, got.code, err
+}
+
+type guardAdapter struct {
+	guard Guard
+	host  Host
+}
+
+func (g guardAdapter) State(ctx context.Context) (fence.State, error) {
+	return callValue(g.host, func() (fence.State, error) { return g.guard.State(ctx) })
+}
+
+func (g guardAdapter) Start(ctx context.Context, req fence.StartRequest) (int, error) {
+	return callValue(g.host, func() (int, error) { return g.guard.Start(ctx, req) })
+}
+
+func (g guardAdapter) Stop(ctx context.Context, mode fence.Mode) error {
+	return callErr(g.host, func() error { return g.guard.Stop(ctx, mode) })
+}
+
+func (g guardAdapter) Adopt(ctx context.Context, pid int) error {
+	return callErr(g.host, func() error { return g.guard.Adopt(ctx, pid) })
+}
+
+func (g guardAdapter) OpenEpoch(ctx context.Context, t fence.Term) error {
+	return callErr(g.host, func() error { return g.guard.OpenEpoch(ctx, t) })
+}
+
+func (g guardAdapter) Extend(ctx context.Context, t fence.Term) error {
+	return callErr(g.host, func() error { return g.guard.Extend(ctx, t) })
+}
+
+func (g guardAdapter) Retire(ctx context.Context, epoch uint64) (fence.Proof, error) {
+	return callValue(g.host, func() (fence.Proof, error) { return g.guard.Retire(ctx, epoch) })
+}
+
+func (g guardAdapter) CloseEpoch(ctx context.Context, epoch uint64) error {
+	return callErr(g.host, func() error { return g.guard.CloseEpoch(ctx, epoch) })
+}
+
+func (g guardAdapter) AllowPromote(ctx context.Context, epoch uint64) error {
+	return callErr(g.host, func() error { return g.guard.AllowPromote(ctx, epoch) })
+}
+
+func (g guardAdapter) Shutdown(ctx context.Context) error {
+	return callErr(g.host, func() error { return g.guard.Shutdown(ctx) })
+}
+
+func (g guardAdapter) Events() <-chan fence.Event { return g.guard.Events() }
+
+func (g guardAdapter) Close() error { return g.guard.Close() }
+
+type postgresAdapter struct {
+	pg   postgres.Controller
+	host Host
+}
+
+func (c postgresAdapter) Places() postgres.Places { return c.pg.Places() }
+
+func (c postgresAdapter) Close() error { return callErr(c.host, c.pg.Close) }
+
+func (c postgresAdapter) Observe(ctx context.Context) (s postgres.Status) {
+	c.host.Call(func() { s = c.pg.Observe(ctx) })
+	return s
+}
+
+func (c postgresAdapter) Glance(ctx context.Context) (s postgres.Status) {
+	c.host.Call(func() { s = c.pg.Glance(ctx) })
+	return s
+}
+
+func (c postgresAdapter) WALEnd(ctx context.Context) (wal.Position, error) {
+	return callValue(c.host, func() (wal.Position, error) { return c.pg.WALEnd(ctx) })
+}
+
+func (c postgresAdapter) FlushEnd(ctx context.Context, end wal.Position) (wal.LSN, error) {
+	return callValue(c.host, func() (wal.LSN, error) { return c.pg.FlushEnd(ctx, end) })
+}
+
+func (c postgresAdapter) Identify(ctx context.Context, from postgres.Source) (postgres.Line, error) {
+	return callValue(c.host, func() (postgres.Line, error) { return c.pg.Identify(ctx, from) })
+}
+
+func (c postgresAdapter) SetSyncStandbys(ctx context.Context, names string) (wal.LSN, error) {
+	return callValue(c.host, func() (wal.LSN, error) { return c.pg.SetSyncStandbys(ctx, names) })
+}
+
+func (c postgresAdapter) CheckWAL(ctx context.Context, from postgres.Source, at wal.Position) error {
+	return callErr(c.host, func() error { return c.pg.CheckWAL(ctx, from, at) })
+}
+
+func (c postgresAdapter) Archive(ctx context.Context, from wal.LSN, past wal.History) ([]string, error) {
+	return callValue(c.host, func() ([]string, error) { return c.pg.Archive(ctx, from, past) })
+}
+
+func (c postgresAdapter) Configure(ctx context.Context, s postgres.Settings, role postgres.Role,
+	up postgres.Upstream) (postgres.Configured, error) {
+	return callValue(c.host, func() (postgres.Configured, error) { return c.pg.Configure(ctx, s, role, up) })
+}
+
+func (c postgresAdapter) Command(ctx context.Context, role postgres.Role) (postgres.Command, error) {
+	return callValue(c.host, func() (postgres.Command, error) { return c.pg.Command(ctx, role) })
+}
+
+func (c postgresAdapter) Initdb(ctx context.Context, progress func(postgres.Progress)) error {
+	return callErr(c.host, func() error { return c.pg.Initdb(ctx, progress) })
+}
+
+func (c postgresAdapter) PrepareCluster(ctx context.Context) error {
+	return callErr(c.host, func() error { return c.pg.PrepareCluster(ctx) })
+}
+
+func (c postgresAdapter) AbandonCluster(ctx context.Context) (string, error) {
+	return callValue(c.host, func() (string, error) { return c.pg.AbandonCluster(ctx) })
+}
+
+func (c postgresAdapter) CheckClone(ctx context.Context, from postgres.Source) error {
+	return callErr(c.host, func() error { return c.pg.CheckClone(ctx, from) })
+}
+
+func (c postgresAdapter) Clone(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
+	return callErr(c.host, func() error { return c.pg.Clone(ctx, from, progress) })
+}
+
+func (c postgresAdapter) SetAside(ctx context.Context, fork, end wal.Position) (postgres.Loss, error) {
+	return callValue(c.host, func() (postgres.Loss, error) { return c.pg.SetAside(ctx, fork, end) })
+}
+
+func (c postgresAdapter) Rewind(ctx context.Context, from postgres.Source) error {
+	return callErr(c.host, func() error { return c.pg.Rewind(ctx, from) })
+}
+
+func (c postgresAdapter) Promote(ctx context.Context) error {
+	return callErr(c.host, func() error { return c.pg.Promote(ctx) })
+}
+
+func (c postgresAdapter) UnblockReplay(ctx context.Context) {
+	c.host.Call(func() { c.pg.UnblockReplay(ctx) })
+}
+
+func (c postgresAdapter) ExpediteShutdown(ctx context.Context, plan postgres.Shutdown) (lingering []string) {
+	c.host.Call(func() { lingering = c.pg.ExpediteShutdown(ctx, plan) })
+	return lingering
+}
+
+func (c postgresAdapter) Reload(ctx context.Context) error {
+	return callErr(c.host, func() error { return c.pg.Reload(ctx) })
+}
+
+func (c postgresAdapter) Checkpoint(ctx context.Context) error {
+	return callErr(c.host, func() error { return c.pg.Checkpoint(ctx) })
+}
+
+func (c postgresAdapter) SyncSlots(ctx context.Context, w postgres.SlotWishes) ([]string, error) {
+	return callValue(c.host, func() ([]string, error) { return c.pg.SyncSlots(ctx, w) })
+}
+
+func (c postgresAdapter) CopySlots(ctx context.Context, w postgres.SlotWishes, names []string) error {
+	return callErr(c.host, func() error { return c.pg.CopySlots(ctx, w, names) })
+}
+
+func (c postgresAdapter) StopReceiving(ctx context.Context) error {
+	return callErr(c.host, func() error { return c.pg.StopReceiving(ctx) })
+}
+
+func (c postgresAdapter) WaitAccepting(ctx context.Context) error {
+	return callErr(c.host, func() error { return c.pg.WaitAccepting(ctx) })
+}
+
+type diskAdapter struct {
+	disk Disk
+	host Host
+}
+
+func (d diskAdapter) Load(name string) ([]byte, error) { return d.disk.Load(name) }
+
+func (d diskAdapter) Save(ctx context.Context, name string, b []byte) error {
+	if isEvents(name) { // nobody waits for a disk that hangs only to have it remember
+		_, err := callUserCode(ctx, d.host, 0, func() (struct{}, error) { return struct{}{}, d.disk.Save(ctx, name, b) })
+		return err
+	}
+	return callErr(d.host, func() error { return d.disk.Save(ctx, name, b) })
+}

@@ -1,0 +1,50 @@
+package agent
+
+import (
+	"context"
+	"reflect"
+	"testing"
+)
+
+// recordingHost records that the node's lock was released, and skips the call.
+type recordingHost struct {
+	Host
+	released bool
+}
+
+func (h *recordingHost) Call(func()) { h.released = true }
+
+// TestAdaptersReleaseTheLock checks that no adapter embeds what it wraps, and that every method that takes a context
+// goes through Host.Call. The adapters wrap nil, so a method that calls its dependency directly panics.
+//
+//make:test
+func TestAdaptersReleaseTheLock(t *testing.T) {
+	host := &recordingHost{}
+	adapters := []any{storeAdapter{host: host}, sessionAdapter{host: host}, guardAdapter{host: host},
+		postgresAdapter{host: host}, diskAdapter{host: host}}
+	for _, adapter := range adapters {
+		value := reflect.ValueOf(adapter)
+		typ := value.Type()
+		for i := range typ.NumField() {
+			if field := typ.Field(i); field.Anonymous {
+				t.Errorf("%v embeds %v", typ, field.Type)
+			}
+		}
+		for i := range typ.NumMethod() {
+			method := value.Method(i)
+			signature := method.Type()
+			if signature.NumIn() == 0 || signature.In(0) != reflect.TypeFor[context.Context]() {
+				continue
+			}
+			args := []reflect.Value{reflect.ValueOf(t.Context())}
+			for j := 1; j < signature.NumIn(); j++ {
+				args = append(args, reflect.Zero(signature.In(j)))
+			}
+			host.released = false
+			method.Call(args)
+			if !host.released {
+				t.Errorf("%v.%s blocks with the node's lock held", typ, typ.Method(i).Name)
+			}
+		}
+	}
+}

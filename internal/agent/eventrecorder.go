@@ -1,0 +1,328 @@
+package agent
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// recorder makes events of what the loop sees and decides, turn by turn. It is told, asks nobody, and decides nothing.
+type recorder struct {
+	name string
+	recorderState
+	conditions
+	out []events.Event
+
+	leader      seenLeader        // the last one that was seen
+	acquisition *events.Event     // what the present lease was taken with
+	stopCause   *events.Event     // what is about to end the server here
+	follows     events.Event      // the last of that kind
+	changes     []writeTransition // that are not written down yet
+	vacant      bool              // nobody leads, and that was said
+	reason      policy.Reason     // of the last decision
+	first       uint64            // the epoch that this life has found in the store
+	history     uint64            // the version of the key history that was looked at last
+	notes       int               // decisions written down since the last steady state
+}
+
+// recorderState is what a recorder must know of the life before it.
+type recorderState struct {
+	Leads uint64 `json:"leads,omitempty"` // the epoch in which this node takes writes; 0: it takes none
+	Led   bool   `json:"led,omitempty"`   // it has led, and not followed since
+	// Aside is what was done since with WAL that the leader lacks; nil: nothing.
+	Aside *events.Aside `json:"aside,omitempty"`
+	// End is how far its WAL was when it was last seen to take writes.
+	End wal.Position `json:"end,omitzero"`
+	// Patroni is when a member that runs Patroni was last there.
+	Patroni time.Time `json:"patroni,omitzero"`
+	// Line is when the newest line of the key history was made that is known here.
+	Line time.Time `json:"line,omitzero"`
+}
+
+// cycleInput is one turn of the loop.
+type cycleInput struct {
+	policy.View
+	policy.Config
+	decision   policy.Decision
+	ended      *rest.Operation
+	date       time.Time // at View.Now
+	changes    []writeTransition
+	record     lease.Record  // as it was last read; zero: there is none
+	replayed   time.Time     // when the last commit was made that was replayed here
+	exitReason string        // why PostgreSQL ended, in its own words
+	unseen     bool          // nobody has watched the server for a while since its last change
+	alive      time.Time     // when the last life was there
+	started    time.Time     // when the postmaster was
+	observedAt time.Duration // when the look at PostgreSQL was begun that View is made of
+	promised   time.Duration // when this node last gave a promise
+}
+
+func (m cycleInput) when(at time.Duration) time.Time {
+	return m.date.Add(at - m.Now).Round(time.Millisecond)
+}
+
+// cycle returns what there is to remember of a turn.
+func (r *recorder) cycle(m cycleInput) []events.Event {
+	r.out = nil
+	r.recordConditions(m)
+	r.changes = append(r.changes, m.changes...)
+	for len(r.changes) > 0 {
+		c := r.changes[0]
+		if c.writes && len(r.changes) == 1 && m.Server.Role != policy.RolePrimary {
+			break // the next look tells on which timeline
+		}
+		r.changes = r.changes[1:]
+		if c.writes {
+			r.recordWritesStarted(m, c)
+		} else {
+			r.recordWritesStopped(m, c)
+		}
+	}
+	if r.Leads != 0 && m.Lease.Open && r.Leads != m.Lease.Epoch {
+		r.Leads = m.Lease.Epoch
+		r.emit(events.Event{At: m.date.Round(time.Millisecond), What: events.GoesOn, Epoch: r.Leads,
+			Detail: "this node took the lease anew, and PostgreSQL went on"})
+	}
+	if r.first == 0 {
+		r.first = m.record.Epoch
+	}
+	r.recordPromotions(m)
+	if r.Leads != 0 && m.Server.Role == policy.RolePrimary {
+		r.End = m.Server.Branch.End
+	}
+	r.trackLeader(m)
+	if steady(m.decision.Reason) {
+		r.notes, r.stopCause = 0, nil // what was to end the server has not
+	}
+	for _, a := range m.decision.Actions {
+		r.trackAction(m, a)
+	}
+	if !m.Dynamic.StandbyCluster && !m.Lease.Open {
+		r.recordOtherLeader(m)
+	}
+	r.recordDecision(m)
+	if op := m.ended; op != nil && op.Kind != "repoint" {
+		r.emit(events.Event{At: m.date.Round(time.Millisecond), What: events.Operation, Reason: op.Kind,
+			Epoch: op.Epoch, Took: rounded(op.Took), Phases: phasesOf(op)})
+	}
+	return r.out
+}
+
+func (r *recorder) emit(e events.Event) {
+	e.Member = r.name
+	if len(e.Detail) > maxDetailBytes {
+		e.Detail = e.Detail[:maxDetailBytes] + "..."
+	}
+	r.out = append(r.out, e)
+}
+
+const (
+	maxDetailBytes = 400 // bytes of a sentence
+	maxDecisions   = 8   // decisions on the way from one steady state to the next
+)
+
+func rounded(s lease.Seconds) lease.Seconds {
+	return lease.Seconds(time.Duration(s).Round(time.Millisecond))
+}
+
+func phasesOf(op *rest.Operation) []events.Phase {
+	phases := slices.Clone(op.Phases[:min(len(op.Phases), 2*maxDecisions)])
+	for i := range phases {
+		phases[i].Took = rounded(phases[i].Took)
+	}
+	return phases
+}
+
+// recordWritesStarted writes down that this node takes writes from now on.
+func (r *recorder) recordWritesStarted(m cycleInput, c writeTransition) {
+	if !m.Lease.Open { // nobody may rely on that, and it is ended at once
+		return
+	}
+	e := events.Event{Reason: string(policy.ReasonRestarting), Detail: "PostgreSQL was started again in place"}
+	switch {
+	case r.Leads == m.Lease.Epoch && c.after == 0: // the first look of this agent
+		e = events.Event{What: events.GoesOn, Detail: "PostgreSQL has gone on while its agent was away"}
+	case c.after == 0:
+		e = events.Event{Detail: "PostgreSQL took writes already when its agent began"}
+	case r.acquisition != nil && r.acquisition.Epoch < m.Lease.Epoch:
+		e = *r.acquisition
+	}
+	e.What, e.Epoch = cmp.Or(e.What, events.Leads), m.Lease.Epoch
+	if m.Server.Role == policy.RolePrimary {
+		e.Timeline = m.Server.Branch.End.Timeline
+	}
+	e.At, e.Unseen = m.when(c.at), c.unseen && r.Led
+	if e.Since = m.when(c.after); c.after == 0 {
+		e.Since = m.alive
+		if m.alive.IsZero() && !m.started.IsZero() { // nobody has written anything down here yet, or it is lost
+			if e.Since = m.started; e.Timeline <= 1 {
+				e.At, e.Since = m.started, time.Time{} // it was never promoted
+			}
+		}
+		if at := promotedAt(m, events.Event{Other: r.name, Timeline: e.Timeline}); at.After(e.Since) {
+			e.At, e.Since = at, time.Time{}
+		}
+	}
+	r.Leads, r.Led, r.vacant, r.stopCause, r.acquisition, r.Aside = m.Lease.Epoch, true, false, nil, nil, nil
+	r.leader = seenLeader{name: r.name, epoch: m.Lease.Epoch}
+	r.emit(e)
+}
+
+// recordWritesStopped writes down that it takes none any more, and why.
+func (r *recorder) recordWritesStopped(m cycleInput, c writeTransition) {
+	if r.Leads == 0 {
+		return
+	}
+	e := events.Event{Reason: events.ReasonCrashed, Detail: "PostgreSQL ended by itself"}
+	switch {
+	case r.stopCause != nil && c.ordered:
+		e = *r.stopCause
+	case !m.Lease.Open:
+		e = events.Event{Reason: string(policy.ReasonDeadline),
+			Detail: "the guard has ended PostgreSQL: the lease was not renewed before its deadline, or no agent was there"}
+	case m.exitReason != "":
+		e.Detail += ": " + m.exitReason
+	}
+	e.What, e.At, e.Epoch = events.Stops, m.when(c.at), r.Leads
+	if e.Since = m.when(c.after); c.after == 0 { // its last life knew it
+		e.Since, e.Reason, e.Detail = m.alive, events.ReasonLost, "PostgreSQL had ended when its agent was back"
+	}
+	r.Leads, r.stopCause = 0, nil
+	r.emit(e)
+}
+
+// trackAction keeps what a decision means for the events to come.
+func (r *recorder) trackAction(m cycleInput, a policy.Action) {
+	order := &events.Event{Reason: string(m.decision.Reason), Detail: m.decision.Detail}
+	switch a := a.(type) {
+	case policy.Take:
+		last := r.last(m)
+		last.Taken = m.date.Round(time.Millisecond)
+		has := policy.Inherits(m.View, m.Config)
+		last.Complete = has.Complete && last.Member == m.record.Holder && last.Epoch == m.record.Epoch
+		last.Kept, last.Lacked = has.Kept, has.Lacks
+		last.RolledBack = has.RolledBack
+		last.Synchronous = m.Dynamic.SynchronousMode
+		last.Patroni = m.date.Sub(r.Patroni) < time.Hour
+		order.Last, order.Other, order.Epoch = &last, last.Member, m.record.Epoch
+		r.acquisition = order
+	case policy.Promote:
+		if r.acquisition != nil {
+			r.acquisition.Last.From = m.Server.Branch.End
+		}
+	case policy.Demote:
+		order.Other, order.Planned = a.Target, true
+		r.stopCause = order
+	case policy.Fence, policy.Restart:
+		r.stopCause = order
+	case policy.Clone:
+		aside := events.Aside{End: m.Server.Branch.End}
+		if r.Aside != nil {
+			aside = *r.Aside
+		}
+		aside.Copied = true
+		r.Aside = &aside
+	}
+}
+
+// recordOtherLeader writes down who leads, when it is another, and that nobody does.
+func (r *recorder) recordOtherLeader(m cycleInput) {
+	switch m.decision.Reason {
+	case policy.ReasonFollower:
+		e := events.Event{What: events.Follows, Other: m.Cluster.Leader.Name, Timeline: m.Server.Branch.End.Timeline}
+		if m.record.Holder == e.Other {
+			e.Epoch = m.record.Epoch
+		}
+		if e.Epoch != 0 && e.Epoch != r.first { // else it was there before this agent looked
+			e.Since = m.when(m.Now - m.Lease.LedFor)
+		}
+		if l, ok := m.Cluster.Member(e.Other); e.Timeline < m.Lease.Note.Promotion.Timeline ||
+			ok && l.Pgregent == "" && (l.Role != cluster.RolePrimary || e.Timeline != l.Timeline) ||
+			ok && l.Pgregent != "" && e.Epoch == 0 {
+			return // what it has made, or is about to make, is still on its way
+		}
+		if f := r.follows; !r.vacant && !r.Led && f.Other == e.Other && f.Epoch == e.Epoch && f.Timeline == e.Timeline {
+			return
+		}
+		r.follows = e
+		e.At, e.Began = m.when(m.observedAt), promotedAt(m, e)
+		if r.Led {
+			e.Unseen = m.unseen
+			e.Aside = cmp.Or(r.Aside, r.replaced(m), &events.Aside{})
+		}
+		r.vacant, r.Led, r.Aside = false, false, nil
+		r.emit(e)
+	case policy.ReasonNoLeader, policy.ReasonWaitLease, policy.ReasonWaitTarget, policy.ReasonNotEligible,
+		policy.ReasonNotBest, policy.ReasonWaitVotes:
+		if last := r.last(m); !r.vacant && last.Member != "" {
+			r.vacant = true
+			r.emit(events.Event{What: events.Vacant, At: m.date.Round(time.Millisecond), Other: last.Member,
+				Epoch: last.Epoch, Last: &last})
+		}
+	}
+}
+
+// replaced says that somebody else has replaced the data here since this node led, such as Patroni; nil: it does not
+// look like that.
+func (r *recorder) replaced(m cycleInput) *events.Aside {
+	if r.End.LSN == 0 || m.Server.Branch.History.Contains(r.End) || r.End.Timeline == m.Server.Branch.End.Timeline {
+		return nil
+	}
+	return &events.Aside{End: r.End, Copied: true}
+}
+
+// recordPromotions writes down who made which timeline by the key history, as far as that is news.
+func (r *recorder) recordPromotions(m cycleInput) {
+	key := m.Cluster.History
+	if key.Version == r.history || key.Err != nil {
+		return
+	}
+	r.history = key.Version
+	lines := key.Lines[max(0, len(key.Lines)-maxLearnedPromotions):]
+	for i, l := range lines {
+		at, err := time.Parse(time.RFC3339Nano, l.At)
+		filled := i+1 < len(lines) && lines[i+1].At == l.At // by who made the next one, and knows nothing of this one
+		if err == nil && l.NewLeader != "" && at.After(r.Line) && !filled {
+			r.Line = at
+			r.emit(events.Event{At: m.date.Round(time.Millisecond), Began: at, What: events.Promoted,
+				Other: l.NewLeader, Timeline: l.Timeline + 1})
+		}
+	}
+}
+
+// maxLearnedPromotions is how many promotions a member learns from the key history when it joins.
+const maxLearnedPromotions = 100
+
+// promotedAt is since when a leader has taken writes by its own word in the key history; zero: it does not stand there.
+func promotedAt(m cycleInput, e events.Event) time.Time {
+	lines := m.Cluster.History.Lines
+	if len(lines) == 0 {
+		return time.Time{}
+	}
+	last := lines[len(lines)-1]
+	at, err := time.Parse(time.RFC3339Nano, last.At)
+	if err != nil || last.NewLeader != e.Other || last.Timeline+1 != e.Timeline {
+		return time.Time{}
+	}
+	return at
+}
+
+// recordDecision writes decisions down that are on the way to another state, the first ones.
+func (r *recorder) recordDecision(m cycleInput) {
+	d := m.decision
+	switch {
+	case steady(d.Reason), d.Reason == r.reason, d.Reason == policy.ReasonBusy, r.notes == maxDecisions:
+	default:
+		r.notes++
+		r.emit(events.Event{At: m.date.Round(time.Millisecond), What: events.Decided, Reason: string(d.Reason),
+			Detail: d.Detail, Epoch: m.Lease.Epoch})
+	}
+	r.reason = d.Reason
+}

@@ -1,0 +1,321 @@
+package agent
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/lease"
+)
+
+// simulation is a cluster from the moment on in which members are lost.
+type simulation struct {
+	now       cluster.Cluster // what the store holds until the sessions of those have ended
+	later     cluster.Cluster // ... and then
+	snap      dcs.Snapshot    // the same as later
+	rules     policy.Config
+	polled    []rest.Answer
+	lost      []string
+	request   cluster.Failover
+	remaining []*simMember
+	voters    []string      // who votes, too, and of whom nothing else is known
+	dcsDown   bool          // the store is lost, too
+	at        time.Duration // when somebody led, or until when nobody did
+
+	// dcsFailure is why silent is set although the DCS was not named as lost; see noteDCSFailures.
+	dcsFailure string
+}
+
+// simMember is a member that is left, and the lease as it sees it.
+type simMember struct {
+	rest.Answer
+	peer     policy.Peer // as the others see it
+	lease    *lease.Lease
+	session  string
+	decision policy.Decision // the last one
+	early    bool            // it need not wait for the lease of the one who is lost
+
+	dcsFailure string // why it can neither renew nor acquire the lease; empty: it can
+}
+
+func newSimulation(snap dcs.Snapshot, answers []rest.Answer, lost []string) *simulation {
+	w := &simulation{now: Decode(snap), polled: answers, lost: lost}
+	w.rules.Dynamic = w.now.Config.Dynamic
+	_, member := w.now.Member(LostStore)
+	w.dcsDown = slices.Contains(lost, LostStore) && !member
+	for _, a := range answers {
+		if m, ok := w.now.Member(a.Member); ok && a.Err == nil && !slices.Contains(lost, a.Member) {
+			w.remaining = append(w.remaining, w.newMember(a, m, snap))
+		}
+	}
+	here := func(name string) bool {
+		return slices.ContainsFunc(w.remaining, func(s *simMember) bool { return s.Member == name })
+	}
+	w.snap.Items = slices.DeleteFunc(slices.Clone(snap.Items), func(i dcs.Item) bool {
+		name, member := strings.CutPrefix(i.Key, cluster.MembersPrefix)
+		return member && !here(name) || i.Key == cluster.KeyLeader && !here(string(i.Value))
+	})
+	w.later = Decode(w.snap)
+	slices.SortFunc(w.remaining, func(a, b *simMember) int { // who decides by Patroni's rules waits a little longer
+		return cmp.Or(boolLast(a.peer.Patroni, b.peer.Patroni), strings.Compare(a.Member, b.Member))
+	})
+	w.noteDCSFailures()
+	return w
+}
+
+// newMember begins at the moment of the loss, at which the clock is 0. The guard of who leads holds the epoch.
+func (w *simulation) newMember(a rest.Answer, m cluster.Member, snap dcs.Snapshot) *simMember {
+	s := &simMember{Answer: a, peer: a.Peer(m)}
+	s.peer.EndAge, s.peer.StoreAge = 0, 0
+	it, _ := snap.Item(lease.KeyLease)
+	r, err := lease.ParseRecord(it.Value)
+	id := lease.Identity{Name: a.Member}
+	if err == nil && r.Holder == a.Member {
+		id.Nonce, s.session = r.Nonce, r.Session
+	}
+	s.lease = lease.NewLease(id)
+	s.lease.KnowTTL(w.rules.Dynamic.TTL)
+	s.lease.SetFailsafe(w.rules.Dynamic.FailsafeMode, 0)
+	s.lease.KnowMembers(slices.Collect(maps.Keys(w.now.Failsafe.Members)))
+	if id.Nonce != "" && r.State == lease.Held && w.now.Leader.Name == a.Member {
+		s.lease.Resume(r.Epoch, true, lease.Validity(time.Duration(r.TTL)))
+	}
+	s.lease.Observe(snap, 0)
+	return s
+}
+
+// run asks everybody who is left for one moment after the other, until one of them leads or nobody will any more. It
+// returns who it is, and when.
+func (w *simulation) run() (next *simMember, at time.Duration) {
+	d := w.rules.Dynamic
+	if w.dcsDown {
+		return w.leaderWithoutDCS(), 0
+	}
+	// Longer than anybody leaves the lease to somebody else.
+	end := 2*(d.TTL+d.RetryTimeout+d.LoopWait) + 15*time.Second
+	var longestGrant time.Duration
+	for _, s := range w.remaining {
+		longestGrant = max(longestGrant, s.grantLeft(0))
+	}
+	end += longestGrant * 101 / 100 // The steps below grow with end.
+	for ; at <= end; at += max(end/500, 50*time.Millisecond) {
+		for _, s := range w.remaining {
+			if w.leads(s, at) {
+				w.at = at
+				return s, at
+			}
+		}
+	}
+	w.at = end
+	return nil, 0
+}
+
+// leads reports whether a member leads at that time, or takes the lease.
+func (w *simulation) leads(s *simMember, at time.Duration) bool {
+	if s.peer.Patroni && w.now.Leader.Name == s.Member {
+		return !w.dcsDown || w.patroniSurvivesOutage()
+	}
+	if at >= w.rules.Dynamic.TTL {
+		s.lease.Observe(w.snap, at)
+	}
+	v := w.view(s, at)
+	s.decision = policy.Decide(v, w.rules)
+	gone := func(a policy.Action) bool {
+		switch a.(type) {
+		case policy.Release, policy.Demote, policy.Fence:
+			return true
+		}
+		return false
+	}
+	keeps := v.Lease.Open && !slices.ContainsFunc(s.decision.Actions, gone)
+	tries := slices.ContainsFunc(s.decision.Actions, func(a policy.Action) bool { _, take := a.(policy.Take); return take })
+	return keeps || tries && s.dcsFailure == ""
+}
+
+// view is what a member sees at that time. All members were asked a moment ago.
+func (w *simulation) view(s *simMember, at time.Duration) policy.View {
+	c := w.later
+	if at < w.rules.Dynamic.TTL {
+		c = w.now
+	}
+	c.Failover, c.Config.Dynamic = w.request, w.rules.Dynamic
+	s.lease.TakeEndless(w.request.Candidate == s.Member)
+	v := policy.View{Now: at, Store: policy.Store{Known: true}, Cluster: c, Failsafe: w.votes(s, at),
+		Lease: policyLease(s.lease, s.session, at, !c.Initialize.Present), Server: s.server(w.now.Leader.Name),
+		Self: policy.Self{Name: s.Member, Session: s.session, Tags: s.peer.Tags,
+			FencePause: lease.FenceHeadStart(w.rules.Dynamic.TTL)}}
+	if own := s.Status.Pgregent; own != nil && own.Yields {
+		v.Self.Yields = own.Unfit
+	} else if s.peer.Unfit {
+		v.Self.Unfit = s.peer.Says
+	}
+	if r, _, ok, _ := s.lease.Record(); ok {
+		v.Lease.Note, _ = cluster.ParseNote(r.Note)
+	}
+	if v.Lease.Open {
+		v.Lease.Left, v.Lease.RenewEvery = lease.Validity(v.Lease.TTL), time.Hour
+	}
+	if w.dcsDown {
+		v.Store.Failed, v.Store.Silent = true, at
+		if !w.hasEnoughGrants(s) {
+			v.Lease.Left -= at
+		}
+	}
+	for _, m := range c.Known(w.rules.Dynamic.FailsafeMode) {
+		p := policy.Peer{Name: m.Name, Tags: m.Tags, Asked: true, Patroni: m.Pgregent == "", Voteless: m.NoVote}
+		if i := slices.IndexFunc(w.remaining, func(o *simMember) bool { return o.Member == m.Name }); i >= 0 {
+			p = w.remaining[i].peer
+			p.Connected = slices.Contains(s.Status.Streams, m.Name)
+		}
+		if m.Name != s.Member {
+			v.Peers = append(v.Peers, p)
+		}
+	}
+	w.revoke(s, &v)
+	return v
+}
+
+// votes has everybody who is left vote for a taker, if it needs that.
+func (w *simulation) votes(s *simMember, at time.Duration) policy.Failsafe {
+	r, _, _, _ := s.lease.Record()
+	f := policy.Failsafe{List: r.Members, Voteless: w.rules.Dynamic.FailsafeMode && s.peer.Voteless}
+	if left := s.grantLeft(at); left > 0 {
+		f.PromisedTo = s.failsafe().PromisedTo
+		f.PromisedFor = left
+		f.Accepted = s.failsafe().PromisedToPatroni
+	}
+	b, needed := s.lease.Ballot(!w.now.Initialize.Present)
+	if !needed {
+		return f
+	}
+	f.Ballot, f.Polled, f.Voted = b.Members, true, time.Hour
+	for _, m := range b.Members {
+		if slices.Contains(w.voters, m) || slices.ContainsFunc(w.remaining, func(o *simMember) bool {
+			votes := !o.peer.Patroni && !o.peer.Voteless && o.grantLeft(at) == 0
+			return o.Member == m && votes
+		}) {
+			s.lease.Voted(b.Version, m)
+		} else {
+			f.Refused = append(f.Refused, policy.Refusal{Member: m, Why: "it does not vote"})
+		}
+	}
+	return f
+}
+
+// server is a member's PostgreSQL, as far as it says.
+func (s *simMember) server(leader string) policy.Server {
+	p, own := s.peer, s.Status.Pgregent
+	v := policy.Server{Data: policy.DataReady, SystemID: s.Status.SystemID,
+		Branch: cluster.Branch{History: p.History, End: p.End, Promotions: p.Promotions}}
+	v.Replayed = p.Replayed
+	// The member has compared itself with its recorded position; p.End may be older than the DCS snapshot.
+	v.Rollback.Verified = !p.RolledBack
+	v.WasPrimary = !p.InRecovery || own != nil && own.WasPrimary
+	switch {
+	case s.Status.Role == cluster.RoleUninitialized:
+		v.Data = policy.DataEmpty
+		fallthrough
+	case !s.runs() && s.Status.State != cluster.StateStarting:
+		v.Process = policy.ProcessNone
+	default:
+		v.Process, v.Answers, v.Starting = policy.ProcessRunning, p.Running, !p.Running
+		v.StartedAs, v.Role = policy.RoleReplica, policy.RoleReplica
+		if !p.InRecovery {
+			v.StartedAs, v.Role = policy.RolePrimary, policy.RolePrimary
+		}
+		if s.Status.ReplicationState == cluster.ReplicationStreaming {
+			v.Streaming, v.Upstream = true, cmp.Or(p.Tags.ReplicateFrom(), leader)
+		}
+	}
+	return v
+}
+
+// runs reports whether its PostgreSQL runs: one that does not is started again and again, so something is wrong there.
+func (s *simMember) runs() bool { return s.peer.Running || acceptsWrites(s.Answer) }
+
+// why says why nobody leads, in the words of those who are left.
+func (w *simulation) why(next *simMember) string {
+	if next != nil {
+		return next.Member + " takes the lease, but its PostgreSQL does not run"
+	}
+	switch {
+	case len(w.remaining) == 0:
+		return "no other member answers"
+	case w.dcsFailure != "":
+		outage := *w
+		outage.dcsFailure = ""
+		return w.dcsFailure + ", and " + outage.why(nil)
+	case w.dcsDown && !w.rules.Dynamic.FailsafeMode &&
+		slices.ContainsFunc(w.remaining, func(s *simMember) bool { return s.Member == w.now.Leader.Name }):
+		return "without the store the leader stops when its lease ends, because failsafe_mode is off"
+	case w.dcsDown:
+		return w.describeMissingGrants()
+	}
+	var all []string
+	for _, s := range w.remaining {
+		all = append(all, s.Member+": "+cmp.Or(s.dcsFailure, s.decision.Detail))
+	}
+	return strings.Join(all, "; ")
+}
+
+// remedies are what somebody could do so that one leads. Each is tried.
+func (w *simulation) remedies(snap dcs.Snapshot, answers []rest.Answer) (all []string) {
+	try := func(text string, lost []string, change func(*simulation)) {
+		other := newSimulationWithDCS(snap, answers, lost)
+		change(other)
+		if next, _ := other.run(); next != nil && next.runs() {
+			all = append(all, text)
+		}
+	}
+	if slices.ContainsFunc(w.remaining, func(s *simMember) bool { return s.dcsFailure != "" }) {
+		if next, _ := newSimulation(snap, withoutDCSFailures(answers), w.lost).run(); next != nil && next.runs() {
+			all = append(all, dcsRepaired)
+		}
+	}
+	if w.dcsFailure != "" {
+		return all
+	}
+	if w.dcsDown { // later nothing else helps: the leader has stopped, and nobody can ask for anything
+		answers = withoutDCSFailures(answers)
+		try(dcsRestored, slices.DeleteFunc(slices.Clone(w.lost), func(n string) bool { return n == LostStore }),
+			func(*simulation) {})
+		return all
+	}
+	resumed := func(o *simulation) { o.rules.Dynamic.Pause = false }
+	back := " comes back"
+	if w.rules.Dynamic.Pause { // in which nothing is started
+		try("the pause ends", w.lost, resumed)
+		back = " comes back, and the pause ends"
+	}
+	for _, name := range w.lost {
+		try(name+back, slices.DeleteFunc(slices.Clone(w.lost), func(n string) bool { return n == name }), resumed)
+	}
+	item, _ := snap.Item(lease.KeyLease)
+	last, _ := lease.ParseRecord(item.Value)
+	for _, name := range last.Members { // who has left the store still has a vote
+		if _, known := w.now.Member(name); !known {
+			try(name+back, w.lost, func(o *simulation) { resumed(o); o.voters = append(o.voters, name) })
+		}
+	}
+	if w.rules.Dynamic.FailsafeMode {
+		try("failsafe_mode is set to false, by somebody who knows that nothing runs any more on "+last.Holder,
+			w.lost, func(o *simulation) {
+				o.rules.Dynamic.FailsafeMode = false
+				for _, s := range o.remaining {
+					s.lease.SetFailsafe(false, 0)
+				}
+			})
+	}
+	for _, s := range w.remaining {
+		try("a failover to "+s.Member+" is asked for, which gives up what it lacks", w.lost, func(o *simulation) {
+			o.request = cluster.Failover{Candidate: s.Member}
+		})
+	}
+	return all
+}

@@ -1,0 +1,125 @@
+package agent
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/lease"
+)
+
+// dcsRestored is the remedy for its loss.
+const dcsRestored = "the store comes back"
+
+// revocationTime is after how long the standbys of a leader that is lost have agreed on that, and receive nothing from it.
+const revocationTime = time.Second
+
+// revoke has those who are left replace the leader as soon as they have (rule R15).
+func (w *simulation) revoke(s *simMember, v *policy.View) {
+	lost := func(o *simMember) bool { return o.Member == v.Lease.Holder }
+	if s.lease.Revoke(false); v.Now < revocationTime || w.dcsDown || !w.waits() || s.peer.Patroni ||
+		slices.ContainsFunc(w.remaining, lost) {
+		return
+	}
+	v.Lease.HolderSilent, v.Server.Barred = v.Now, v.Server.Answers
+	for i := range v.Peers {
+		v.Peers[i].Barred = v.Peers[i].Running && !v.Peers[i].Patroni
+	}
+	if s.early = policy.Revoked(*v, w.rules); s.early {
+		s.lease.Revoke(true)
+		t := s.lease.Takeable(v.Now, false)
+		v.Lease.Takeable, v.Lease.TakeIn, v.Lease.TakeWhy, v.Lease.NeedVotes = t.Allowed, t.In, t.Why, t.NeedVotes
+	}
+}
+
+// whyWaitsForLease says why the leader, when it is lost, is replaced only when its lease has run out.
+func (w *simulation) whyWaitsForLease() string {
+	leader, _ := w.now.Member(w.now.Leader.Name)
+	able, key := 0, w.now.Sync
+	for _, s := range w.remaining {
+		if key.Votes(s.Member) && s.peer.Running && !s.peer.Patroni {
+			able++
+		}
+	}
+	switch why := policy.WhyLate(key, w.rules, leader.Name); {
+	case why != "":
+		return why
+	case !w.waits() || leader.Unwaited:
+		return "synchronous_commit has commits wait for nobody"
+	case leader.Pgregent == "":
+		return "the leader is a Patroni member"
+	}
+	return fmt.Sprintf("that takes %d synchronous standbys that run pgregent, and %d do", key.Quorum+1, able)
+}
+
+// leaderWithoutDCS is who leads without the store when its lease would have ended; nil: nobody.
+func (w *simulation) leaderWithoutDCS() *simMember {
+	for _, s := range w.remaining {
+		if w.leads(s, lease.Validity(w.rules.Dynamic.TTL)) {
+			return s
+		}
+	}
+	return nil
+}
+
+// hasEnoughGrants reports whether those who are left promise a leader enough to go on without the store (rule R12).
+func (w *simulation) hasEnoughGrants(s *simMember) bool {
+	// Its last renewal has counted, which the lease here has not seen.
+	step, err := s.lease.Renew(0, s.session, w.rules.Dynamic.TTL, nil)
+	if err != nil {
+		return false
+	}
+	item, _ := w.snap.Item(lease.KeyLease)
+	s.lease.Settle(step, dcs.Result{Versions: map[string]dcs.Version{lease.KeyLease: item.Version + 1,
+		lease.KeyLeader: item.Version + 1}}, nil)
+	round, err := s.lease.Round(0, w.rules.Dynamic.TTL)
+	if err != nil || !w.rules.Dynamic.FailsafeMode {
+		return false
+	}
+	for _, o := range w.remaining {
+		switch {
+		case o.peer.Patroni:
+			round.Accepted(o.Member)
+		case o.grantsToHolder():
+			round.Promised(o.Member)
+		}
+	}
+	return round.Enough()
+}
+
+// describeMissingGrants says who does not promise that, of how many that are needed.
+func (w *simulation) describeMissingGrants() string {
+	item, _ := w.snap.Item(lease.KeyLease)
+	r, _ := lease.ParseRecord(item.Value)
+	l := r.List()
+	here := func(name string) bool {
+		return slices.ContainsFunc(w.remaining, func(s *simMember) bool {
+			return s.Member == name && (s.peer.Patroni || s.grantsToHolder())
+		})
+	}
+	missing := slices.DeleteFunc(slices.Clone(l.Members), here)
+	switch {
+	case !here(w.now.Leader.Name):
+		return "nobody can take over without the store"
+	case len(l.Members) == 0:
+		return "the leader stops without the store, because there is no failsafe list yet"
+	case len(missing) == 0:
+		return "the leader does not go on without the store"
+	}
+	return fmt.Sprintf("without the store the leader needs %s of the failsafe list (%s), its own included, and gets %d: "+
+		"nothing comes from %s", plural(l.Promises(), "promise"), strings.Join(l.Members, ", "),
+		len(l.Members)-len(missing), strings.Join(missing, ", "))
+}
+
+// patroniSurvivesOutage is the same of a Patroni leader, who needs the consent of everybody.
+func (w *simulation) patroniSurvivesOutage() bool {
+	for name := range w.now.Failsafe.Members {
+		if !slices.ContainsFunc(w.remaining, func(s *simMember) bool { return s.Member == name }) {
+			return false
+		}
+	}
+	return w.rules.Dynamic.FailsafeMode
+}

@@ -1,0 +1,98 @@
+package agent
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/syncrep"
+)
+
+// loses reports whether commits that were acknowledged may be lost when next takes over, and how many bytes of WAL it
+// lacks now.
+func (w *simulation) loses(next *simMember) (some bool, lacks int64) {
+	end := w.now.Status.Optime
+	for _, a := range w.polled {
+		if a.Member == w.now.Leader.Name && a.Err == nil {
+			end = max(end, a.Peer(cluster.Member{}).End.LSN)
+		}
+	}
+	if have := next.peer.End.LSN; end > have {
+		lacks = int64(end - have)
+	}
+	return !w.rules.Dynamic.StandbyCluster && (w.now.Sync.Leader == "" || !w.waits()), lacks
+}
+
+// waits reports whether commits wait for standbys at all.
+func (w *simulation) waits() bool {
+	parameters, _ := w.rules.Dynamic.PostgreSQL["parameters"].(map[string]any)
+	return w.rules.Dynamic.SynchronousMode != "" && cluster.WaitsForStandbys(parameters["synchronous_commit"])
+}
+
+// commitStall is what keeps commits from being acknowledged.
+type commitStall struct {
+	duration time.Duration // until they need nobody any more who is lost
+	why      string        // ... or why that does not come by itself
+	remedies []string
+}
+
+// commits says whether commits are acknowledged under a leader: package syncrep is asked for one step after the other.
+func (w *simulation) commits(leader string) commitStall {
+	d := w.rules.Dynamic
+	switch {
+	case d.StandbyCluster:
+		return commitStall{why: "this cluster follows another one, which takes the writes"}
+	case !w.waits():
+		return commitStall{}
+	}
+	key := votes(w.now.Sync)
+	state := syncrep.State{Votes: key}
+	if leader == w.now.Leader.Name {
+		state.Acks = syncrep.Acks{Count: len(key.Voters) - key.Quorum, Members: key.Voters}
+	} else if key.Leader != "" {
+		state = state.Promoted(leader, d.SynchronousNodeCount)
+	}
+	wanted := w.wanted(leader)
+	switch now := state.Waits(wanted.Active); {
+	case state.Settled(wanted).Waits(wanted.Active):
+		h := commitStall{why: fmt.Sprintf(
+			"commits wait for a synchronous standby, and none is left beside %s (synchronous_mode_strict)", leader)}
+		for _, name := range w.lost {
+			if m, ok := w.now.Member(name); ok && !m.Tags.NoSync() {
+				h.remedies = append(h.remedies, name+" comes back")
+			}
+		}
+		h.remedies = append(h.remedies, "synchronous_mode_strict is set to false: then commits are on one machine alone")
+		return h
+	case now && w.dcsDown: // which says who votes, so nothing changes without it
+		return commitStall{why: "commits wait for a synchronous standby that is lost, and without the store no other takes its place",
+			remedies: []string{dcsRestored}}
+	case now:
+		return commitStall{duration: d.TTL + d.LoopWait} // by then their keys are gone, and the leader does without them
+	}
+	return commitStall{}
+}
+
+// wanted is what that leader sees and wants; see commits.wanted.
+func (w *simulation) wanted(leader string) syncrep.Wanted {
+	d := w.rules.Dynamic
+	v := syncrep.Wanted{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: leader,
+		Count: max(d.SynchronousNodeCount, 1)}
+	var names []string
+	for _, s := range w.remaining {
+		if s.Member != leader && s.peer.Running && !s.peer.Tags.NoSync() {
+			names = append(names, s.Member)
+		}
+	}
+	voters := w.now.Sync.Standbys
+	slices.SortStableFunc(names, func(a, b string) int { // who is one stays one
+		return boolLast(!slices.Contains(voters, a), !slices.Contains(voters, b))
+	})
+	if v.All {
+		names = names[:min(len(names), v.Count)]
+	}
+	v.Active = syncrep.Set(names...)
+	v.Ready = v.Active
+	return v
+}

@@ -1,0 +1,120 @@
+package agent
+
+import (
+	"context"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// observe gathers what the policy may know: it reads the store, and takes the last answers of everything else.
+func (n *Node) observe(ctx context.Context) policy.View {
+	asked := n.host.Now()
+	n.server.requestRefresh()
+	n.readGuard(ctx) // first: a guard that is gone is replaced without waiting for the store
+	if snap, sent, ok := n.store.read(ctx, n.lease.callTimeout(), n.config.LoopWait*3/2); ok {
+		n.applySnapshot(snap, sent)
+	}
+	n.server.noteStall()
+	after := uint64(0)
+	if n.tasks.Current != nil && n.tasks.Current.finishedRunning {
+		after = n.tasks.Current.observations
+	}
+	if t := n.tasks.settle(n.server.refresh(ctx, asked, after)); t != nil && t.kind == policy.TaskClone &&
+		t.failed == nil {
+		n.requests.reinitialize(nil)
+	}
+	n.failsafe.updateVoter()
+	if n.store.Seen {
+		n.config.setSlotSettings(n.slots.settings())
+	}
+	if n.guard.adoptForeign(ctx, n.server.Status) {
+		n.readGuard(ctx)
+	}
+	_, leads := n.lease.Open()
+	n.server.noteDown(leads, n.guard.Postmaster.Running)
+	n.server.noteAlone()
+	n.tasks.noteOutage()
+	n.tasks.reportDataProblems()
+	n.reportAbandonedBootstrap()
+	n.tasks.trackPromotion()
+	// it is back from an operator's request
+	if n.guard.Postmaster.Running && n.server.Answered && n.tasks.Current == nil && n.requests.Reinit == nil {
+		n.requests.serverBack()
+		n.lineage.clearRestartDue()
+	}
+	note, _ := n.lease.note()
+	if n.lease.outdated() != "" { // The DCS was restored. As during an outage, the last record that was read counts.
+		note, _ = cluster.ParseNote([]byte(n.store.Tracker.Note))
+	}
+	n.lineage.learn(leads, note, n.peers.shares(note.Promotion))
+	n.rollback.observe()
+	return n.view()
+}
+
+// readGuard asks the guard. Another one than before is a new identity.
+func (n *Node) readGuard(ctx context.Context) {
+	other := n.guard.refresh(ctx, n.onGuard)
+	if n.guard.Err != nil {
+		return
+	}
+	if other {
+		if !n.guard.Postmaster.Running {
+			n.publisher.released(n.lease.epoch()) // the server of the old guard went with it
+		}
+		n.lease.newLease()
+		n.lease.Observe(n.store.Snap, n.host.Now())
+		n.lease.SetFailsafe(n.config.FailsafeMode, n.host.Now())
+	}
+	if epoch, open := n.lease.Open(); open && (!n.guard.Open || n.guard.Epoch != epoch) {
+		// The guard closed the epoch by itself: its deadline passed, or no agent was there.
+		n.closeEpoch()
+		if t := n.tasks.Current; t != nil && (t.kind == policy.TaskDemote || t.kind == policy.TaskFence) {
+			return // as it was told to
+		}
+		n.log.Warn("the guard has ended PostgreSQL: the lease was not renewed before its deadline, or no agent was there for too long", "epoch", epoch)
+		n.publisher.released(epoch)
+	}
+}
+
+// onGuard is told what the guard notices.
+func (n *Node) onGuard(e fence.Event) {
+	switch e.Kind {
+	case fence.EventExit:
+		n.lineage.setWALEnd(wal.Position{})
+		n.tasks.exited(e)
+	case fence.EventJump:
+		n.log.Warn("the wall clock jumped forward: if this machine was paused, the lease is that much older, so the guard has shortened the deadline by as much", "by", e.By)
+	case fence.EventGuardLost:
+		n.guard.lost()
+	}
+}
+
+// applySnapshot takes over what the store holds, by an answer to something that was sent at that time.
+func (n *Node) applySnapshot(snap dcs.Snapshot, sent time.Duration) {
+	if n.store.update(snap, sent) {
+		n.peers.forget()
+	}
+	n.lease.observe(snap, sent, n.failsafe.loadedVoter().snapshot.Load().State().Known, n.lineage.Promotions)
+	me, _ := n.store.Member(n.cfg.Name)
+	n.publisher.detectDuplicate(me, n.lease.sessionID())
+	if was := n.config.Remote; n.config.applyStored() {
+		if now := n.config.Remote; now.Host != was.Host || now.Port != was.Port {
+			n.config.setFallbackHost("")
+			n.peers.resetProbe()
+		}
+		n.lease.KnowTTL(n.config.TTL)
+		n.scripts.configureScripts()
+	}
+	confirmed := n.lease.confirm(snap)
+	n.server.checkLineageAfterStall(sent, n.store.Tracker.walMayBeReplaced(n.lease.Stored()))
+	if keyValue(snap, cluster.KeyRestored) != n.store.Tracker.Keys[cluster.KeyRestored] {
+		n.publisher.forgetKeys() // The restore has reverted what this member had published.
+	}
+	n.store.Tracker.observe(snap, &n.store.Cluster, n.lease.Stored(), confirmed)
+	n.failsafe.observeFailsafe()
+}

@@ -1,0 +1,96 @@
+package agent
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/ha/rest"
+)
+
+// unreachableLeader is what a member, which tells it, knows of a leader that answers it as little as the store does; ok: that is
+// enough to say that nobody takes writes as far as it knows.
+func (s *clusterView) unreachableLeader(by string, now time.Time) (u events.Unheard, ok bool) {
+	leader := s.Leader.Name
+	if err := s.answer(leader).Err; !s.dcsDown || leader == "" || err == nil || unreachableState(err) != stateUnreachable {
+		return u, false
+	}
+	if s.Config.StandbyCluster { // the other cluster takes the writes, as it did before
+		return u, false
+	}
+	u = events.Unheard{By: by, Leader: leader, Heard: s.lastContact(leader)}
+	streams := false // somebody still does, or does not know yet that the leader's machine is gone
+	for _, a := range s.answers {
+		switch {
+		case a.Err != nil && a.Member != leader:
+			u.Mute = append(u.Mute, a.Member)
+		case a.Err != nil:
+		case acceptsWrites(a):
+			return u, false
+		case a.Status.ReplicationState == cluster.ReplicationStreaming:
+			streams = true
+		}
+		if p := a.Status.Pgregent; a.Err == nil && a.Member == by && p != nil {
+			u.Store = now.Add(-time.Duration(p.StoreAge * float64(time.Second)))
+		}
+	}
+	if u.Heard.IsZero() { // since this one began: then the store still had it
+		u.Heard = u.Store
+	}
+	m, _ := s.Member(leader)
+	ends := !s.Config.Pause && m.Pgregent != ""
+	if ends {
+		u.Lease = u.Heard.Add(s.Config.TTL)
+	}
+	// A leader that goes on without the store asks for promises all the time, and is heard of by that.
+	if streams {
+		return u, ends && !now.Before(u.Lease)
+	}
+	return u, now.Sub(u.Heard) > s.Config.LoopWait+peerTimeout
+}
+
+// acceptsWrites reports whether a member says that it does.
+func acceptsWrites(a rest.Answer) bool {
+	if own := a.Status.Pgregent; a.Err == nil && own != nil && own.Writable {
+		return true // also while the agent is locked out and knows no position
+	}
+	return a.Err == nil && !a.Status.InRecovery && a.Status.HasPosition
+}
+
+// correctForDCSOutage says in an overview what the member that tells it knows better than the store held: that nobody takes writes,
+// as far as it knows, or that another one does.
+func (s *clusterView) correctForDCSOutage(o *rest.Overview) {
+	if other := slices.IndexFunc(s.answers, acceptsWrites); s.dcsDown && other >= 0 && !o.Writes {
+		s.showNewLeader(o, s.answers[other].Member)
+		return
+	}
+	u, ok := s.unreachableLeader(o.By, o.At)
+	if !ok {
+		return
+	}
+	o.Leaderships, o.Outages = u.Presume(o.Leaderships, o.Outages, o.At)
+	o.Outages = append(s.withAdvice(o.Outages[:1]), o.Outages[1:]...)
+	o.Leader, o.Since, o.Why = "", time.Time{}, ""
+	const until = "nobody can take over before the store answers again"
+	none := "nobody leads as far as " + o.By + " knows"
+	o.Commits, o.LostLeader = "none are made, because "+none, none+", and "+until
+	o.Summary = fmt.Sprintf("Nobody takes writes as far as %s knows, since about %s: neither %s, which led, nor the store answers it",
+		o.By, o.Outages[0].Began.Format("15:04:05 MST"), u.Leader)
+}
+
+// showNewLeader says that another one leads than the store had last. What would become of the cluster cannot be foretold.
+func (s *clusterView) showNewLeader(o *rest.Overview, leader string) {
+	const unknown = "not known while the store does not answer "
+	o.Leader, o.Writes, o.Well = leader, true, false
+	o.Since, o.Why = incidentReport{leaderships: o.Leaderships, outages: o.Outages}.leaderSince(leader)
+	o.Commits, o.LostLeader = unknown+o.By, unknown+o.By
+	o.Summary = fmt.Sprintf("%s leads and takes writes, as it says itself, but the store does not answer %s, which knows no more",
+		leader, o.By)
+	for i := range o.Members {
+		m := &o.Members[i]
+		m.Role = map[bool]string{true: "leader", false: cluster.RoleReplica}[m.Name == leader]
+		m.Next, m.IfLost, m.Able, m.Lag = "", "", false, nil
+	}
+}

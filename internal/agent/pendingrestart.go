@@ -1,0 +1,45 @@
+package agent
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+)
+
+// pendingRestarts is what a member waits for, a sentence each: a restart that settings need, one that is scheduled.
+func pendingRestarts(m cluster.Member) (all []string) {
+	if m.PendingRestart {
+		text := "PostgreSQL has to be restarted"
+		var changes []string
+		for _, name := range slices.Sorted(maps.Keys(m.PendingRestartReason)) {
+			c := m.PendingRestartReason[name]
+			changes = append(changes, fmt.Sprintf("%s (%s -> %s)", name, c.Old, c.New))
+		}
+		if len(changes) > 0 {
+			text += " for " + strings.Join(changes, ", ") + " to count"
+		}
+		all = append(all, text+": pgregent restart "+m.Name+" --pending")
+	}
+	if at, ok := m.ScheduledRestart["schedule"]; ok {
+		all = append(all, fmt.Sprintf("a restart of PostgreSQL is scheduled at %v", at))
+	}
+	return all
+}
+
+// scheduled is the switchover that is to come; empty: none is.
+func scheduled(f cluster.Failover) string {
+	if f.ScheduledAt.IsZero() || !f.Requested() {
+		return ""
+	}
+	text := "a switchover"
+	if f.Leader != "" {
+		text += " from " + f.Leader
+	}
+	if f.Candidate != "" {
+		text += " to " + f.Candidate
+	}
+	return text + " at " + cluster.ISOFormat(f.ScheduledAt)
+}
