@@ -11,8 +11,8 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// TestPostBootstrapTimeout: a script that hangs is killed with its process group, and fails the preparation. What there
-// is of the cluster is set aside with its WAL folder, and another one can be made in its place.
+// TestPostBootstrapTimeout checks that a hung script is killed with its process group and fails the bootstrap. The data
+// and its WAL directory are preserved, and a new cluster can be created.
 func TestPostBootstrapTimeout(t *testing.T) {
 	waldir := filepath.Join(t.TempDir(), "wal")
 	a := newRig(t, "15", func(c *Config) {

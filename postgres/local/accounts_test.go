@@ -8,13 +8,13 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// hurried makes the clock by which passwords are looked after run ten times as fast.
+// hurried makes the clock for password checks run ten times as fast.
 func hurried(c *Config) {
 	began := time.Now()
 	c.Now = func() time.Duration { return time.Hour + 10*time.Since(began) }
 }
 
-// pair is a primary and a replica of it, both with passwords that are asked for.
+// pair returns a primary and its replica, both with password authentication.
 func pair(t *testing.T) (p, r *rig) {
 	p = newRig(t, "15", hurried).primary()
 	r = newRig(t, "15", func(c *Config) {
@@ -27,7 +27,7 @@ func pair(t *testing.T) (p, r *rig) {
 	return p, r
 }
 
-// again ends the receiver's connection, and waits until it streams over another.
+// again terminates the WAL receiver's connection and waits until it streams again.
 func (r *rig) again(primary *rig) {
 	r.t.Helper()
 	old := primary.sql("SELECT pid FROM pg_stat_replication")
@@ -47,8 +47,8 @@ func (r *rig) accountsWith(replication string) Accounts {
 func refusedNow(st postgres.Status) bool  { return len(st.Problems) > 0 }
 func acceptedNow(st postgres.Status) bool { return len(st.Problems) == 0 }
 
-// TestNewPasswordInTheFileFirst: until the server has it, the one before is used and the operator told; from then on
-// the new one is.
+// TestNewPasswordInTheFileFirst checks that the previous password is used, with a warning, until the server has the new
+// one.
 func TestNewPasswordInTheFileFirst(t *testing.T) {
 	p, r := pair(t)
 	warnings, err := r.SetAccounts(t.Context(), r.accountsWith("new"))
@@ -63,8 +63,8 @@ func TestNewPasswordInTheFileFirst(t *testing.T) {
 	r.again(p)
 }
 
-// TestNewPasswordInTheServerFirst: the agent notices while the connections still live, and says so; the reload mends
-// it.
+// TestNewPasswordInTheServerFirst checks that the agent reports the change while connections are still open, and that a
+// reload fixes it.
 func TestNewPasswordInTheServerFirst(t *testing.T) {
 	p, r := pair(t)
 	p.sql("ALTER ROLE repl PASSWORD 'new'")
@@ -78,7 +78,8 @@ func TestNewPasswordInTheServerFirst(t *testing.T) {
 	r.again(p)
 }
 
-// TestNewPasswordOfTheSuperuser: the own connection goes on, the next one is made with what works, in either order.
+// TestNewPasswordOfTheSuperuser checks that the agent's connection survives a rotation in either order, and that new
+// connections use the working password.
 func TestNewPasswordOfTheSuperuser(t *testing.T) {
 	p := newRig(t, "15", hurried).primary()
 	lose := func() {
@@ -113,7 +114,7 @@ func TestNewPasswordOfTheSuperuser(t *testing.T) {
 	}
 }
 
-// TestNewUser: an account that the server does not know is refused before the replication hangs on it.
+// TestNewUser checks that an unknown user is rejected before replication depends on it.
 func TestNewUser(t *testing.T) {
 	p, r := pair(t)
 	next := r.cfg.accounts()

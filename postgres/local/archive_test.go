@@ -12,8 +12,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// TestInherited: what of the WAL before a history's tip the archive has to have.
-func TestInherited(t *testing.T) {
+// TestInheritedWALFiles checks which files of earlier timelines must be archived.
+func TestInheritedWALFiles(t *testing.T) {
 	const mb = wal.LSN(1 << 20)
 	history := wal.History{Tip: 4, Switches: []wal.Switch{{Timeline: 1, LSN: 40 * mb}, {Timeline: 2, LSN: 41 * mb},
 		{Timeline: 3, LSN: 64 * mb}}}
@@ -24,9 +24,8 @@ func TestInherited(t *testing.T) {
 	require.Empty(t, inheritedWALFiles(wal.History{Tip: 1}, 5*mb, 16<<20))
 }
 
-// TestIsBeyond: nothing of a timeline that ended without successors comes into the archive, where another one may have
-// its number.
-func TestIsBeyond(t *testing.T) {
+// TestIsAfterFork checks that nothing of an abandoned timeline is archived, because its number may be reused.
+func TestIsAfterFork(t *testing.T) {
 	fork := wal.Position{Timeline: 2, LSN: 40 << 20}
 	for file, want := range map[string]bool{"00000002.history": false, "00000003.history": true,
 		"000000020000000000000001": false, "000000020000000000000002": true, "000000030000000000000001": true,
@@ -37,8 +36,8 @@ func TestIsBeyond(t *testing.T) {
 	}
 }
 
-// TestArchiveOfALostPrimary: the archive gets from a new primary what the last one had not archived, though its command
-// takes no file twice (hazard B12).
+// TestArchiveOfALostPrimary checks that a new primary archives what the old one did not, even if archive_command
+// rejects duplicates (hazard B12).
 //
 //make:test
 func TestArchiveOfALostPrimary(t *testing.T) {
@@ -79,8 +78,8 @@ func TestArchiveOfALostPrimary(t *testing.T) {
 	require.Equal(t, waits, wal.SegmentName(1, a.Observe(t.Context()).Archived, 16<<20))
 	b.waitRows(a)
 	a.proc.Kill()
-	// Of the last file that a standby received it may not know that, and archives it after its promotion with the next
-	// checkpoint, which this archive refuses.
+	// The last segment that a standby received may lack a status file. The first checkpoint after promotion then
+	// archives it again, which this archive rejects.
 	b.must(b.setArchiveStatus(twice, dotDone, dotReady))
 
 	b.must(b.Promote(t.Context()))
@@ -102,12 +101,12 @@ func TestArchiveOfALostPrimary(t *testing.T) {
 	own := b.sql("SELECT pg_walfile_name(pg_switch_wal())")
 	b.eventually("its own files come in", func() bool { return exists(filepath.Join(archive, own)) })
 
-	// What is nowhere is missing, and what only the archive has is not, if it can be asked.
+	// A file is missing only if it is neither local nor retrievable from the archive.
 	b.must(os.Remove(b.walFile(waits)))
 	missing, err = b.Archive(t.Context(), signaledAt, history)
 	require.NoError(t, err)
 	require.Empty(t, missing, "it was archived already")
-	b.archived = archivedFiles{} // as in another run of the agent
+	b.archived = archivedFiles{} // as after an agent restart
 	_, err = b.Archive(t.Context(), signaledAt, history)
 	require.Error(t, err, "one refusal may be an upload that failed")
 	b.eventually("what is refused again and again is there", func() bool {

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// What cannot be used of postgresql.auto.conf stays in it as a comment, however the file ends, and stays asked for.
+// An unusable setting in postgresql.auto.conf is commented out and remains requested, with or without a final newline.
 func TestAlteredSettingsAreNotLost(t *testing.T) {
 	s := &Server{cfg: Config{DataDir: t.TempDir()}, log: slog.New(slog.DiscardHandler)}
 	path := filepath.Join(s.cfg.DataDir, "postgresql.auto.conf")
@@ -23,7 +23,7 @@ func TestAlteredSettingsAreNotLost(t *testing.T) {
 		{"work_mem = '5MB'\nfoo=bar", "work_mem = '4MB'\n" + disabledPrefix + "foo = 'bar'\n" + disabledPrefix +
 			"work_mem = '5MB'\n", map[string]string{"work_mem": "4MB"}},
 		{"work_mem = '5MB'", "work_mem = '5MB'\njit = 'off'\n", map[string]string{"work_mem": "5MB", "jit": "off"}},
-		{"primary_conninfo = 'host=a password=b'\n", "", nil}, // ours, and a secret
+		{"primary_conninfo = 'host=a password=b'\n", "", nil}, // managed by pgregent, and contains a secret
 	} {
 		require.NoError(t, os.WriteFile(path, []byte(step.before), 0o600))
 		wanted, err := s.alterSystemParameters()
@@ -46,8 +46,7 @@ func TestAlteredSettingsAreNotLost(t *testing.T) {
 	}
 }
 
-// TestSuspectsAreNamed: a start that fails is told in the words in which an operator knows the settings, with the
-// server's own.
+// TestSuspectsAreNamed checks that a failed start reports the settings' user-facing names and the server's message.
 func TestSuspectsAreNamed(t *testing.T) {
 	s := &Server{cfg: Config{StateDir: t.TempDir()}, log: slog.New(slog.DiscardHandler)}
 	s.loadHistory().LastWorking = configItems{"work_mem": "4MB"}
@@ -59,8 +58,8 @@ func TestSuspectsAreNamed(t *testing.T) {
 	}, s.history.Failures)
 }
 
-// TestOneTroubleOneSentence: what is told of a file that cannot be written is the same each time.
-func TestOneTroubleOneSentence(t *testing.T) {
+// TestWriteErrorIsStable checks that the error for an unwritable file is the same each time.
+func TestWriteErrorIsStable(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "missing", "file")
 	_, first := writeFile(path, nil, 0o600)
 	_, second := writeFile(path, nil, 0o600)
@@ -68,8 +67,8 @@ func TestOneTroubleOneSentence(t *testing.T) {
 	require.Equal(t, first.Error(), second.Error())
 }
 
-// TestNoSecretsInReasons: PostgreSQL quotes what it does not understand in pg_hba.conf, passwords of LDAP and RADIUS
-// too. Reasons are published to everybody.
+// TestNoSecretsInReasons checks that published reasons omit the LDAP and RADIUS passwords that PostgreSQL quotes from
+// pg_hba.conf.
 func TestNoSecretsInReasons(t *testing.T) {
 	for _, message := range []string{
 		`authentication option not in name=value format: hunter2 and more hunter2`,

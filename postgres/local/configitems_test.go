@@ -9,9 +9,8 @@ import (
 	"testing"
 )
 
-// TestSift: whatever the culprits are, and whether the reason names them or not, the others pass and every culprit is
-// found.
-func TestSift(t *testing.T) {
+// TestBisectConfig checks that every culprit is found and all other items pass, whether or not the error names the culprits.
+func TestBisectConfig(t *testing.T) {
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 1))
 		last, wanted := configItems{}, configItems{}
@@ -58,7 +57,7 @@ func TestSift(t *testing.T) {
 			t.Errorf("seed %d: %d trials for %d culprits, named: %v", seed, tries, len(bad), telling)
 		}
 	}
-	// Nothing passes: no part is to blame.
+	// If nothing passes, no item is blamed.
 	none := func(context.Context, configItems) (string, error) { return "no disk", nil }
 	if usable, refused, ok, err := bisectConfig(t.Context(), configItems{"a": "1"}, configItems{"a": "2"}, none); ok || err != nil ||
 		!slices.Equal(refused, []rejectedItem{{"", "no disk"}}) || usable["a"] != "2" {

@@ -14,8 +14,8 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// TestFailoverStartsNothing: between the loss of an upstream and the next one, a look and another upstream cost neither
-// a program nor a session beside the kept one. New processes are what a busy machine is slowest at.
+// TestFailoverStartsNothing checks that observing a replica and changing its upstream need no new process or session.
+// Starting processes is slow on a busy machine.
 func TestFailoverStartsNothing(t *testing.T) {
 	a := newRig(t, "15", nil).primary()
 	b := newRig(t, "15", nil).follow(a)
@@ -28,7 +28,7 @@ func TestFailoverStartsNothing(t *testing.T) {
 	if st := b.Observe(t.Context()); !st.Streaming || st.Timeline != 1 {
 		t.Fatalf("a replica is seen as %+v", st)
 	}
-	closeConn(b.observer.repl) // of a look that came before the receiver
+	closeConn(b.observer.repl) // opened by an observation before the receiver started
 	b.observer.repl = nil
 	a.proc.Stop(syscall.SIGINT)
 	deadline := time.Now().Add(10 * time.Second)
@@ -50,7 +50,7 @@ func TestFailoverStartsNothing(t *testing.T) {
 		t.Errorf("following another needs a program: %s", ran)
 	}
 
-	// What the operator wrote is tried each time that it is not what PostgreSQL accepted.
+	// User settings get a dry run whenever they differ from what PostgreSQL has accepted.
 	s := b.settings()
 	s.Parameters["work_mem"] = "much"
 	for range 2 {
@@ -66,8 +66,8 @@ func TestFailoverStartsNothing(t *testing.T) {
 	}
 }
 
-// TestPromotionGivenUp: a promotion whose context has ended leaves no order behind that the server could take later.
-func TestPromotionGivenUp(t *testing.T) {
+// TestPromoteCancelled checks that a cancelled promotion leaves no promote file for the server to act on later.
+func TestPromoteCancelled(t *testing.T) {
 	a := newRig(t, "15", nil).primary()
 	b := newRig(t, "15", nil).follow(a)
 	ctx, cancel := context.WithCancel(t.Context())

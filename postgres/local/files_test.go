@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// TestConfigurationFiles looks at the files after each kind of Configure (reference section 7).
+// TestConfigurationFiles checks the files after each kind of Configure.
 func TestConfigurationFiles(t *testing.T) {
 	r := newRig(t, "15", nil)
 	ctx := t.Context()
@@ -89,7 +89,7 @@ include_if_exists 'postgresql.sync.conf'
 	if after, err := os.Stat(r.configFile()); err != nil || !os.SameFile(before, after) {
 		t.Errorf("an unchanged file was written again: %v", err)
 	}
-	// Members of two clusters may have the same names, and commits wait for names.
+	// Members of two clusters may share a name, and synchronous standbys are matched by name.
 	external := up
 	external.Outside = true
 	if _, err := r.Configure(ctx, s, postgres.RoleReplica, external); err != nil {
@@ -121,7 +121,7 @@ func (r *rig) checkFile(path, want string, mode fs.FileMode) {
 	}
 }
 
-// TestFromPatroni takes over a directory as Patroni leaves it: base.conf and its own postgresql.conf are there.
+// TestFromPatroni adopts a data directory with Patroni's postgresql.conf and postgresql.base.conf.
 func TestFromPatroni(t *testing.T) {
 	r := newRig(t, "15", func(c *Config) { c.InitdbOptions = append(c.InitdbOptions, "allow-group-access") })
 	r.must(r.Initdb(t.Context(), nil))
@@ -150,7 +150,7 @@ func TestFromPatroni(t *testing.T) {
 	}
 }
 
-// TestCommandLine checks the arguments and their order (reference section 4.6).
+// TestCommandLine checks that the arguments and their order match Patroni's.
 func TestCommandLine(t *testing.T) {
 	r := newRig(t, "15", func(c *Config) { c.ServerLog = "/tmp/log" })
 	r.must(r.Initdb(t.Context(), nil))

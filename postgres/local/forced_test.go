@@ -11,11 +11,11 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// TestHeldParameters: what has to stay as it is under this program's hand cannot be changed by the settings, by the
-// operator's file or by ALTER SYSTEM, neither for ordinary sessions nor for those that send WAL to the standbys.
+// TestForcedParameters checks that neither the settings, the base file nor ALTER SYSTEM can override a forced parameter,
+// in ordinary sessions or in WAL senders.
 //
 //make:test
-func TestHeldParameters(t *testing.T) {
+func TestForcedParameters(t *testing.T) {
 	for _, major := range postgrestest.Versions() {
 		t.Run(major, func(t *testing.T) {
 			number, err := strconv.Atoi(major)
@@ -33,7 +33,7 @@ func TestHeldParameters(t *testing.T) {
 				settings = with(settings, strings.ToUpper(h.Name), bad[h.Name])
 				base += h.Name + " = " + bad[h.Name] + "\n"
 			}
-			// as the operator's, it is kept and included
+			// a user-written file is preserved and included
 			r.must(os.WriteFile(r.data("postgresql.conf"), []byte(base), 0o600))
 			r.start(postgres.RolePrimary, settings, postgres.Upstream{})
 			r.must(r.PrepareCluster(t.Context()))
@@ -67,13 +67,13 @@ func TestHeldParameters(t *testing.T) {
 	}
 }
 
-// TestOtherMajor: a server of another major version is neither asked for its WAL nor copied, and both say so.
+// TestOtherMajor checks that Identify and Clone reject a server of another major version.
 func TestOtherMajor(t *testing.T) {
 	versions := postgrestest.Versions()
 	for i, major := range versions {
 		other := versions[(i+1)%len(versions)]
 		if other == major {
-			continue // there is only one
+			continue // only one version is installed
 		}
 		t.Run(other+" from "+major, func(t *testing.T) {
 			source, r := newRig(t, major, nil).primary(), newRig(t, other, nil)

@@ -13,7 +13,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// follow makes a replica of a primary.
+// follow makes r a replica of a.
 func (r *rig) follow(a *rig) *rig {
 	r.t.Helper()
 	r.must(r.Clone(r.t.Context(), a.source(), nil))
@@ -43,11 +43,10 @@ func (r *rig) waitRows(a *rig) {
 	}
 }
 
-// TestOutsideFolders clones a source with a tablespace into a server with a WAL folder of its own, twice (hazard D8).
+// TestOutsideFolders clones a source with a tablespace twice, into a server with an external WAL directory (hazard D8).
 func TestOutsideFolders(t *testing.T) {
 	a := newRig(t, "15", nil).primary()
-	// Both servers are on this machine, so the copy's tablespace has to go somewhere else; the second copy goes over
-	// it.
+	// Both servers share this machine, so the clone's tablespace must be remapped. The second clone replaces it.
 	space := t.TempDir()
 	there, here := filepath.Join(space, "the=re"), filepath.Join(space, "here")
 	a.must(os.Mkdir(there, 0o700))
@@ -73,7 +72,7 @@ func TestOutsideFolders(t *testing.T) {
 	}
 	b.proc.Stop(syscall.SIGINT)
 	b.must(b.WALEndError())
-	// The source moves to the machine it was on: from now on its tablespace is at the path that the copy uses.
+	// As on separate machines, the source's tablespace now has the same path as the clone's.
 	b.cfg.BasebackupOptions = b.cfg.BasebackupOptions[:1]
 	a.proc.Stop(syscall.SIGINT)
 	a.must(os.Rename(there, filepath.Join(space, "source")))
@@ -133,8 +132,8 @@ func TestTablespaceInPlace(t *testing.T) {
 	}
 }
 
-// TestNoRoomBeside: where nothing can be renamed, an empty data directory is filled in place, with a marker.
-func TestNoRoomBeside(t *testing.T) {
+// TestCloneInPlace checks that an empty data directory that cannot be renamed is filled in place, with a marker.
+func TestCloneInPlace(t *testing.T) {
 	a := newRig(t, "15", nil).primary()
 	parent := filepath.Join(t.TempDir(), "parent")
 	b := newRig(t, "15", func(c *Config) {
@@ -143,7 +142,7 @@ func TestNoRoomBeside(t *testing.T) {
 	b.must(os.MkdirAll(b.cfg.DataDir, 0o700))
 	b.must(os.Chmod(parent, 0o500))
 	t.Cleanup(func() { os.Chmod(parent, 0o700) })
-	// As a clone leaves it that was killed on the way.
+	// Simulate an interrupted clone.
 	b.must(b.mark(markClone, "in place"))
 	b.must(os.WriteFile(b.data("PG_VERSION"), []byte("15\n"), 0o600))
 	if st := b.Observe(t.Context()); st.Data != postgres.DataInterrupted {
@@ -160,7 +159,7 @@ func TestNoRoomBeside(t *testing.T) {
 	}
 }
 
-// TestLink: a data directory behind a symbolic link is replaced where it is, and the link stays.
+// TestLink checks that a symlinked data directory is replaced at its target and the link is kept.
 func TestLink(t *testing.T) {
 	a := newRig(t, "15", nil).primary()
 	var link string
@@ -177,8 +176,8 @@ func TestLink(t *testing.T) {
 	}
 }
 
-// TestConfigFolder: with a configuration folder of its own a server is made, cloned, killed and rewound.
-func TestConfigFolder(t *testing.T) {
+// TestConfigDir bootstraps, clones, kills and rewinds a server with a separate ConfigDir.
+func TestConfigDir(t *testing.T) {
 	apart := func(c *Config) { c.ConfigDir = filepath.Join(filepath.Dir(c.DataDir), "etc") }
 	a := newRig(t, "15", apart).primary()
 	b := newRig(t, "15", apart).follow(a)
@@ -201,9 +200,9 @@ func TestConfigFolder(t *testing.T) {
 	}
 }
 
-// TestUnixSocket: the own server is reached through its socket, the folder is taken from what the server says.
+// TestUnixSocket checks that the agent connects through the socket directory that the server reports.
 func TestUnixSocket(t *testing.T) {
-	folder, err := os.MkdirTemp("", "s") // the name of a socket must be short
+	folder, err := os.MkdirTemp("", "s") // socket paths are limited in length
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -224,8 +223,8 @@ func TestUnixSocket(t *testing.T) {
 	}
 }
 
-// TestCrashedReplica: the WAL of a killed replica is found on the timeline that it had come to, although pg_control
-// still knows only the one before.
+// TestCrashedReplica checks that a killed replica's end of WAL is found on its latest timeline, although pg_control
+// still shows the previous one.
 func TestCrashedReplica(t *testing.T) {
 	a := newRig(t, "15", nil).primary()
 	b := newRig(t, "15", nil).follow(a)
@@ -248,7 +247,7 @@ func TestCrashedReplica(t *testing.T) {
 	if st.Streaming || st.Timeline != 2 {
 		t.Errorf("a replica that lost its upstream is seen on timeline %d", st.Timeline)
 	}
-	// As after a restart of this program, and as where nobody looked while the timeline changed.
+	// Simulate an agent restart, and a timeline switch that was not observed.
 	for _, known := range []wal.Timeline{0, 1} {
 		if c.observer.timeline.timeline = known; c.Observe(t.Context()).Timeline != 2 {
 			t.Errorf("a replica without a receiver is seen on another timeline by an observer that knows of %d", known)

@@ -37,8 +37,8 @@ func config(t *testing.T, major string, s postgrestest.Setup) local.Config {
 	}
 }
 
-// TestController runs the conformance suite on every PostgreSQL version that is there: all of it on the newest, and on
-// the others what may depend on the version.
+// TestController runs the full conformance suite on the newest installed PostgreSQL version, and the version-dependent
+// cases on the others.
 //
 //make:test
 func TestController(t *testing.T) {

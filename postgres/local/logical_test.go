@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// logicalWishes are those of a member: a logical slot, and on the primary that of the standby.
+// logicalWishes returns the desired slots: a logical slot on both servers, and the standby's slot on the primary.
 func logicalWishes(leader, standby *rig) (onLeader, onStandby postgres.SlotWishes) {
 	slot := postgres.SlotWish{Database: "postgres", Plugin: "test_decoding", Used: true}
 	onLeader = postgres.SlotWishes{Settled: true, Wanted: map[string]postgres.SlotWish{"l": slot,
@@ -55,7 +55,7 @@ func (r *rig) behind(a *rig) postgres.Upstream {
 	return postgres.Upstream{Name: "a", Host: "127.0.0.1", Port: a.port, Slot: r.cfg.Name}
 }
 
-// slot is the logical slot l as a look sees it.
+// slot returns the observed state of the logical slot l.
 func (r *rig) slot() (postgres.Slot, bool) {
 	slots := r.Observe(r.t.Context()).Slots
 	i := slices.IndexFunc(slots, func(s postgres.Slot) bool { return s.Name == "l" && s.Type == "logical" })
@@ -65,7 +65,7 @@ func (r *rig) slot() (postgres.Slot, bool) {
 	return slots[i], true
 }
 
-// failOver consumes, promotes the standby, and finds there what was not consumed.
+// failOver consumes some changes, promotes the standby, and checks that it delivers the remaining ones.
 func failOver(t *testing.T, a, b *rig, sync func()) {
 	t.Helper()
 	consume(t, a, b, sync)
@@ -79,13 +79,13 @@ func failOver(t *testing.T, a, b *rig, sync func()) {
 	}
 }
 
-// consume moves the slot on until a consumer could go on with that of the standby.
+// consume advances the slot until the standby's copy is ready for failover.
 func consume(t *testing.T, a, b *rig, sync func()) {
 	t.Helper()
 	a.sql("CREATE TABLE public.t (i int)")
 	for deadline := time.Now().Add(time.Minute); ; {
 		a.sql("INSERT INTO public.t VALUES (1)")
-		a.must(a.Checkpoint(t.Context())) // it writes down who runs, from where a slot moves on
+		a.must(a.Checkpoint(t.Context())) // logs the running transactions, which lets a slot advance
 		a.sql("SELECT count(*) FROM pg_logical_slot_get_changes('l', NULL, NULL)")
 		sync()
 		if slot, ok := b.slot(); ok && slot.Unready == "" {
@@ -97,8 +97,8 @@ func consume(t *testing.T, a, b *rig, sync func()) {
 	}
 }
 
-// TestSyncedSlotGoes: PostgreSQL drops on a standby what the primary has dropped, and lets nobody else.
-func TestSyncedSlotGoes(t *testing.T) {
+// TestSyncedSlotIsDropped checks that a synced slot, which only PostgreSQL may drop, disappears with the primary's.
+func TestSyncedSlotIsDropped(t *testing.T) {
 	a, b := logicalPair(t, postgrestest.Newest())
 	onLeader, onStandby := logicalWishes(a, b)
 	sync := func() {
@@ -117,8 +117,8 @@ func TestSyncedSlotGoes(t *testing.T) {
 	b.eventually("it is gone", func() bool { sync(); _, ok := b.slot(); return !ok })
 }
 
-// TestLogicalSlotCopied: before PostgreSQL 17 a logical slot gets to a replica as a file, moves on there, and its
-// consumer loses nothing by a failover.
+// TestLogicalSlotCopied checks that before PostgreSQL 17 a logical slot is copied to a replica as a file and advanced
+// there, and that a failover loses no changes.
 func TestLogicalSlotCopied(t *testing.T) {
 	a, b := logicalPair(t, "15")
 	_, wishes := logicalWishes(a, b)
@@ -130,12 +130,12 @@ func TestLogicalSlotCopied(t *testing.T) {
 		if i > 100 {
 			t.Fatal("the slot is never there to be copied")
 		}
-		a.must(a.Checkpoint(t.Context())) // which writes down who runs: a slot moves on from there
+		a.must(a.Checkpoint(t.Context())) // logs the running transactions, which lets a slot advance
 		a.sql("SELECT count(*) FROM pg_logical_slot_get_changes('l', NULL, NULL)")
 		missing, err = b.SyncSlots(t.Context(), wishes)
 		b.must(err)
 	}
-	// One that may not be read there is no reason to restart a replica again and again.
+	// An unreadable state file must not cause repeated restarts of the replica.
 	rights := "EXECUTE ON FUNCTION pg_catalog.pg_read_binary_file(text) "
 	a.sql("REVOKE " + rights + "FROM " + a.credentials(rewind).Username)
 	if missing, err := b.SyncSlots(t.Context(), wishes); err == nil || len(missing) > 0 {
@@ -163,7 +163,7 @@ func TestLogicalSlotCopied(t *testing.T) {
 	})
 }
 
-// TestLogicalSlotSynced: from PostgreSQL 17 on the server itself keeps the slot, and nothing is restarted.
+// TestLogicalSlotSynced checks that PostgreSQL 17 and later synchronize the slot without a restart.
 func TestLogicalSlotSynced(t *testing.T) {
 	for _, major := range []string{"17", "18", "19"} {
 		t.Run(major, func(t *testing.T) {
@@ -192,8 +192,8 @@ func TestLogicalSlotSynced(t *testing.T) {
 	}
 }
 
-// TestSlotsOfADemotedCluster: a cluster that follows another one has no logical slots, and those that it had would hold
-// WAL back there until the disk is full. From PostgreSQL 17 on a replica is rid of its own only while it is stopped.
+// TestSlotsOfADemotedCluster checks that a standby cluster drops its logical slots, which would retain WAL until the
+// disk is full. On PostgreSQL 17 and later, a replica must be stopped for that.
 func TestSlotsOfADemotedCluster(t *testing.T) {
 	for _, major := range []string{"15", "17", "18", "19"} {
 		t.Run(major, func(t *testing.T) {
@@ -236,8 +236,8 @@ func TestSlotsOfADemotedCluster(t *testing.T) {
 	}
 }
 
-// TestSlotsInTheWay: what becomes of slots that nobody asks for, or that are other ones than they should be.
-func TestSlotsInTheWay(t *testing.T) {
+// TestUndesiredSlots covers slots that are not desired or differ from their definition.
+func TestUndesiredSlots(t *testing.T) {
 	r := newRig(t, "17", nil)
 	r.must(r.Initdb(t.Context(), nil))
 	r.start(postgres.RolePrimary, r.logicalSettings(), postgres.Upstream{})
@@ -278,9 +278,9 @@ func TestSlotsInTheWay(t *testing.T) {
 	}
 }
 
-// TestSlotsBesideALongTransaction: a logical slot can only be made when all transactions have ended that run now. A
-// standby does not wait for its own that long.
-func TestSlotsBesideALongTransaction(t *testing.T) {
+// TestSlotsDuringLongTransaction checks that a standby's slot is not delayed by the creation of a logical slot, which
+// waits for all running transactions.
+func TestSlotsDuringLongTransaction(t *testing.T) {
 	a := newRig(t, "15", nil)
 	a.must(a.Initdb(t.Context(), nil))
 	a.start(postgres.RolePrimary, a.logicalSettings(), postgres.Upstream{})

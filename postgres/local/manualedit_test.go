@@ -17,9 +17,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// TestByHandBeforeCrash: what an operator wrote into the server's own files, by ALTER SYSTEM or an editor, outlives a
-// crash that comes before this program has looked at it.
-func TestByHandBeforeCrash(t *testing.T) {
+// TestManualEditSurvivesCrash checks that manual edits and ALTER SYSTEM settings survive a crash that occurs before the agent
+// has seen them.
+func TestManualEditSurvivesCrash(t *testing.T) {
 	r := newRig(t, postgrestest.Newest(), nil).primary()
 	r.sql("ALTER SYSTEM SET work_mem = '7MB'")
 	const line = "host app app 10.0.0.0/8 scram-sha-256"
@@ -40,8 +40,8 @@ func TestByHandBeforeCrash(t *testing.T) {
 	}
 }
 
-// TestOuterCauses: a start that fails for want of something outside does not cost the settings that are new with it.
-func TestOuterCauses(t *testing.T) {
+// TestEnvironmentalStartFailure checks that a start that fails for an environmental reason does not reject new settings.
+func TestEnvironmentalStartFailure(t *testing.T) {
 	r := newRig(t, postgrestest.Newest(), nil).primary()
 	s := with(r.settings(), "max_connections", "77")
 	r.refused(r.configure(s))
@@ -64,8 +64,8 @@ func TestOuterCauses(t *testing.T) {
 	}
 }
 
-// TestWrongPasswordAndAccess: lines of pg_hba.conf that shut this program out because of its password are used when
-// that is right.
+// TestWrongPasswordAndAccess checks that pg_hba.conf lines that locked the agent out because of a wrong password are
+// applied once the password is corrected.
 func TestWrongPasswordAndAccess(t *testing.T) {
 	r := newRig(t, postgrestest.Newest(), nil).primary()
 	s := r.settings()
@@ -85,9 +85,8 @@ func TestWrongPasswordAndAccess(t *testing.T) {
 	}
 }
 
-// TestAlteredAndRefused: what ALTER SYSTEM asked for and cannot be used stays asked for, until it can, or is taken
-// back.
-func TestAlteredAndRefused(t *testing.T) {
+// TestRejectedAlterSystem checks that a rejected ALTER SYSTEM setting stays requested until it works or is reset.
+func TestRejectedAlterSystem(t *testing.T) {
 	r := newRig(t, postgrestest.Newest(), nil).primary()
 	certificate := filepath.Join(t.TempDir(), "root.crt")
 	r.sql("ALTER SYSTEM SET work_mem = '7MB'")
@@ -114,8 +113,8 @@ func TestAlteredAndRefused(t *testing.T) {
 	r.refused(r.configure(r.settings()))
 }
 
-// TestRefusedByHand: lines that an operator wrote into pg_hba.conf and that cannot be used are kept for him.
-func TestRefusedByHand(t *testing.T) {
+// TestRejectedManualEdit checks that a rejected manual edit of pg_hba.conf is preserved.
+func TestRejectedManualEdit(t *testing.T) {
 	r := newRig(t, postgrestest.Newest(), nil).primary()
 	path := r.data("pg_hba.conf")
 	before, err := os.ReadFile(path)
@@ -131,9 +130,9 @@ func TestRefusedByHand(t *testing.T) {
 	}
 }
 
-// TestNoRoomToTry: where nothing can be tried, a server starts with what it ran with, and new settings wait and say
-// why.
-func TestNoRoomToTry(t *testing.T) {
+// TestDryRunImpossible checks that without a dry run the server starts with its last working settings, and that new ones are
+// rejected with a reason.
+func TestDryRunImpossible(t *testing.T) {
 	r := newRig(t, postgrestest.Newest(), nil).primary()
 	r.must(os.Chmod(r.cfg.StateDir, 0o500))
 	t.Cleanup(func() { _ = os.Chmod(r.cfg.StateDir, 0o700) })
@@ -149,8 +148,8 @@ func TestNoRoomToTry(t *testing.T) {
 	}
 }
 
-// TestPreparedIsNotAPrimary: a directory that is prepared for recovery is not configured as a primary, which would take
-// what it was prepared for out of its files.
+// TestPreparedIsNotAPrimary checks that a restored backup is not configured as a primary, which would erase its
+// recovery parameters.
 func TestPreparedIsNotAPrimary(t *testing.T) {
 	r := newRig(t, postgrestest.Newest(), nil).primary()
 	r.proc.Stop(syscall.SIGINT)
@@ -168,8 +167,8 @@ func TestPreparedIsNotAPrimary(t *testing.T) {
 	}
 }
 
-// TestOriginalAccess: lines of pg_hba that are taken out of the settings are gone on every member, also on those that
-// were copied while they were there.
+// TestOriginalAccess checks that pg_hba lines removed from the settings disappear on every member, including those
+// cloned while the lines were in effect.
 func TestOriginalAccess(t *testing.T) {
 	r := newRig(t, postgrestest.Newest(), nil).primary()
 	original, err := os.ReadFile(r.data("pg_hba.conf"))
@@ -193,7 +192,7 @@ func TestOriginalAccess(t *testing.T) {
 	}
 }
 
-// TestHangingStart: a setting with which PostgreSQL hangs is found among others in the time that a change may take.
+// TestHangingStart checks that a setting that hangs PostgreSQL is isolated within the time allowed for a change.
 func TestHangingStart(t *testing.T) {
 	r := newRig(t, "15", nil).primary()
 	r.dryRunTimeout = bisectTimeout

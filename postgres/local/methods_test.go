@@ -16,13 +16,13 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// repository is one of pgBackRest's, on the disk of this machine.
+// repository is a local pgBackRest repository.
 type repository struct {
 	t    *testing.T
 	conf string
 }
 
-// newRepository writes pgBackRest's configuration for the stanza demo of a server that is not there yet.
+// newRepository writes the pgBackRest configuration for the stanza demo, before its server exists.
 func newRepository(t *testing.T, a *rig) repository {
 	t.Helper()
 	dir := t.TempDir()
@@ -57,7 +57,7 @@ func (r repository) section(more ...any) map[string]any {
 	return m
 }
 
-// archived is a primary with a backup.
+// archived returns a primary with a backup.
 func archived(t *testing.T) (*rig, repository) {
 	t.Helper()
 	a := newRig(t, "15", nil)
@@ -82,7 +82,8 @@ func (r *rig) eventually(what string, ok func() bool) {
 	require.Eventually(r.t, ok, 30*time.Second, 100*time.Millisecond, what)
 }
 
-// TestReplicaFromBackRest: the data comes from the repository, the rest from the archive and the primary.
+// TestReplicaFromBackRest checks that a replica is restored from the repository and catches up from the archive and the
+// primary.
 //
 //make:test
 func TestReplicaFromBackRest(t *testing.T) {
@@ -90,7 +91,7 @@ func TestReplicaFromBackRest(t *testing.T) {
 	a.sql("INSERT INTO public.t SELECT 'after', g FROM generate_series(1, 1000) g")
 	a.sql("SELECT pg_switch_wal()")
 	a.sql("CHECKPOINT")
-	a.sql("CHECKPOINT") // the primary itself has no more what the backup needs
+	a.sql("CHECKPOINT") // the primary no longer has the WAL that the backup needs
 	b := newRig(t, "15", nil)
 	from := a.source()
 	from.SystemID = a.Observe(t.Context()).Control.SystemID
@@ -107,7 +108,7 @@ func TestReplicaFromBackRest(t *testing.T) {
 	from.SystemID = "7000000000000000001"
 	require.ErrorIs(t, newRig(t, "15", nil).Clone(t.Context(), from, nil), postgres.ErrSystemID)
 
-	// Without a server to copy it is a restored backup, which leads only where nobody else can.
+	// Without a source it counts as a restored backup, which becomes the leader only as a last resort.
 	c := newRig(t, "15", nil)
 	alone := postgres.Source{SystemID: a.Observe(t.Context()).Control.SystemID, Methods: from.Methods}
 	require.ErrorContains(t, c.Clone(t.Context(), alone, nil), "no_leader")
@@ -117,14 +118,15 @@ func TestReplicaFromBackRest(t *testing.T) {
 	require.True(t, c.Observe(t.Context()).Control.Restore.Prepared)
 	c.start(postgres.RoleReplica, c.settings(), postgres.Upstream{})
 	c.eventually("it has what was archived", func() bool { return c.sql("SELECT count(*) FROM public.t") == "21000" })
-	// Once it follows a leader it is a replica like any other, which may lead after that one.
+	// Once it follows a leader, it is an ordinary replica and a failover candidate.
 	_, err := c.Configure(t.Context(), c.settings(), postgres.RoleReplica, a.asUpstream())
 	c.must(err)
 	c.eventually("it streams", func() bool { return c.Observe(t.Context()).Streaming })
 	require.False(t, c.Observe(t.Context()).Control.Restore.Prepared)
 }
 
-// TestRestoreOutlivesItsSource: what was restored is kept when the primary is lost meanwhile, and follows the next one.
+// TestRestoreOutlivesItsSource checks that a restore is kept if the primary is lost meanwhile, and follows the next
+// primary.
 func TestRestoreOutlivesItsSource(t *testing.T) {
 	a, repo := archived(t)
 	a.proc.Stop(syscall.SIGINT)
@@ -150,10 +152,10 @@ func TestRestoreOutlivesItsSource(t *testing.T) {
 	b.streamsFrom(next)
 }
 
-// TestMethodsInTheirOrder: what fails gives way to the next, with its reason, and takes nothing with it.
+// TestMethodFallback checks that a failed method reports its reason, destroys nothing, and falls back to the next.
 //
 //make:test
-func TestMethodsInTheirOrder(t *testing.T) {
+func TestMethodFallback(t *testing.T) {
 	a := newRig(t, "15", nil).primary()
 	b := newRig(t, "15", func(c *Config) { c.CopyIdle = time.Second })
 	ctx, dir := t.Context(), t.TempDir()
@@ -188,7 +190,7 @@ mkdir -p "$d"; echo half > "$d/PG_VERSION"; sleep 600`)
 	b.streamsFrom(a)
 	b.proc.Stop(syscall.SIGINT)
 
-	// What was there comes back when nothing works, also after this program was killed meanwhile.
+	// The old data is restored if all methods fail, even after the agent was killed.
 	require.NoError(t, os.WriteFile(b.data("mine"), nil, 0o600))
 	from.Methods = from.Methods[:2]
 	require.ErrorContains(t, b.Clone(ctx, from, nil), "exit status 7")
@@ -205,7 +207,7 @@ mkdir -p "$d"; echo half > "$d/PG_VERSION"; sleep 600`)
 	require.NoFileExists(t, b.data("mine"))
 	require.FileExists(t, filepath.Join(b.oldDir(), "mine"), "the old data is kept")
 
-	// A script that works over the old data gets it as it is, and a half of it is never started.
+	// A keep_data script gets the old data unchanged, and its partial result is never started.
 	require.NoError(t, os.WriteFile(b.data("mine"), nil, 0o600))
 	over := script("over", `test -e `+b.data("mine")+` && echo over; exit 9`)
 	over["keep_data"], over["no_params"] = true, true
@@ -218,8 +220,8 @@ mkdir -p "$d"; echo half > "$d/PG_VERSION"; sleep 600`)
 	require.Equal(t, postgres.DataReady, b.Observe(ctx).Data)
 }
 
-// TestClusterFromBackRest: a new cluster to a point in time, beside the original, with whose archive and members it has
-// nothing to do.
+// TestClusterFromBackRest bootstraps a cluster by point-in-time recovery, and checks that it is independent of the
+// original's archive and members.
 //
 //make:test
 func TestClusterFromBackRest(t *testing.T) {
@@ -237,7 +239,7 @@ func TestClusterFromBackRest(t *testing.T) {
 	require.NotEqual(t, was, now.SystemID)
 	require.Equal(t, postgres.ControlShutDown, now.State)
 	require.EqualValues(t, 1, now.TimelineHistory.Tip)
-	// With the original's own archive_command nothing comes into its stanza.
+	// Even the original's archive_command must not write into the original's stanza.
 	settings := repo.settings(b.settings())
 	settings.Parameters["archive_command"] += " --pg1-path=" + b.cfg.DataDir
 	b.start(postgres.RolePrimary, settings, postgres.Upstream{})
@@ -264,8 +266,8 @@ func (r *rig) archives() {
 	})
 }
 
-// TestClusterOfItsOwn has every version make another cluster out of a copy, and lose what ties it to the original.
-func TestClusterOfItsOwn(t *testing.T) {
+// TestNewClusterIdentity checks on every version that a cluster bootstrapped from a copy gets a new identity.
+func TestNewClusterIdentity(t *testing.T) {
 	for _, major := range postgrestest.Versions() {
 		t.Run(major, func(t *testing.T) {
 			a := newRig(t, major, nil).primary()
@@ -295,8 +297,8 @@ func TestClusterOfItsOwn(t *testing.T) {
 	}
 }
 
-// TestClusterFromScript: a script's backup, with the recovery that the configuration has, or the one that the script
-// prepared.
+// TestClusterFromScript bootstraps from a script's backup, with recovery parameters from the configuration or from the
+// script.
 //
 //make:test
 func TestClusterFromScript(t *testing.T) {
@@ -342,8 +344,8 @@ func TestClusterFromScript(t *testing.T) {
 	require.Equal(t, postgres.DataEmpty, b.Observe(t.Context()).Data)
 }
 
-// TestClusterWithTablespaces: a restore that failed leaves nothing in the way of the next one, and those of the
-// original, which lives on the same machine, are left alone.
+// TestClusterWithTablespaces checks that a failed restore does not block the next one, and that the original's
+// tablespaces on the same machine are untouched.
 func TestClusterWithTablespaces(t *testing.T) {
 	a, repo := archived(t)
 	remote, ours := t.TempDir(), filepath.Join(t.TempDir(), "ts")
@@ -366,7 +368,7 @@ func TestClusterWithTablespaces(t *testing.T) {
 	require.Equal(t, "1", a.sql("SELECT n FROM public.s"))
 	b.proc.Stop(syscall.SIGINT)
 
-	c := newRig(t, "15", nil) // a replica on this machine needs a place of its own, too
+	c := newRig(t, "15", nil) // a replica on this machine also needs its own location
 	from, place := a.source(), filepath.Join(t.TempDir(), "ts")
 	from.Methods = []postgres.Method{{Name: "pgbackrest",
 		Section: repo.section("options", []any{"tablespace-map=ts=" + place})}}

@@ -8,9 +8,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestNewClusterLetsMembersIn: a program that says nothing of access gets a cluster that the other members can copy,
-// and nobody enters without a password. Whoever gives a list, also an empty one, gets that.
-func TestNewClusterLetsMembersIn(t *testing.T) {
+// TestDefaultBootstrapHBA checks that by default other members can clone a new cluster and all logins need a
+// password. An explicit BootstrapHBA, even an empty one, replaces the default.
+func TestDefaultBootstrapHBA(t *testing.T) {
 	rules := func(change func(*Config)) (lines []string, checksums bool) {
 		r := newRig(t, "15", change)
 		r.must(r.Initdb(t.Context(), nil))

@@ -10,9 +10,8 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// TestGlance: while nothing happens a glance says what a look says, without reading the files; what happens to the
-// server it sees at once.
-func TestGlance(t *testing.T) {
+// TestObserveCached checks that ObserveCached matches Observe without reading the files, and notices server changes at once.
+func TestObserveCached(t *testing.T) {
 	r := newRig(t, "15", nil).primary()
 	same := func(what string) {
 		t.Helper()

@@ -12,7 +12,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// until looks until the status is as it should be.
+// until polls until the status satisfies ok.
 func (r *rig) until(what string, ok func(postgres.Status) bool) postgres.Status {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(r.t.Context(), 20*time.Second)
@@ -39,8 +39,8 @@ func with(s postgres.Settings, pairs ...string) postgres.Settings {
 	return s
 }
 
-// TestPendingCommandLine: what waits for a restart is told with its old and new values, also of parameters that stand
-// on the command line, and is gone after the restart.
+// TestPendingCommandLine checks that pending changes, including those of command line parameters, are reported with
+// their old and new values and are cleared by a restart.
 func TestPendingCommandLine(t *testing.T) {
 	r := newRig(t, postgrestest.Newest(), nil).primary()
 	ctx := t.Context()
@@ -69,8 +69,8 @@ func TestPendingCommandLine(t *testing.T) {
 	}
 }
 
-// TestTakenBackWaitsForNothing: what was taken back before the server was restarted needs no restart.
-func TestTakenBackWaitsForNothing(t *testing.T) {
+// TestRevertedChangeIsNotPending checks that a change that is reverted before a restart is no longer pending.
+func TestRevertedChangeIsNotPending(t *testing.T) {
 	r := newRig(t, postgrestest.Newest(), nil).primary()
 	r.refused(r.configure(with(r.settings(), "logging_collector", "on", "wal_buffers", "4MB",
 		"max_files_per_process", "500")))
@@ -79,9 +79,8 @@ func TestTakenBackWaitsForNothing(t *testing.T) {
 	r.until("nothing waits", func(st postgres.Status) bool { return st.Answered && len(st.PendingRestart) == 0 })
 }
 
-// TestPromotedWaitsForNothing: what a standby had of recovery parameters and the primary has not is no reason for a
-// restart.
-func TestPromotedWaitsForNothing(t *testing.T) {
+// TestNothingPendingAfterPromotion checks that recovery parameters removed by a promotion are not pending a restart.
+func TestNothingPendingAfterPromotion(t *testing.T) {
 	source := newRig(t, "15", nil)
 	ctx := t.Context()
 	source.must(source.Initdb(ctx, nil))
@@ -104,9 +103,9 @@ func TestPromotedWaitsForNothing(t *testing.T) {
 	}
 }
 
-// TestLowerOnStandby: a standby does not start with lower values than pg_control has from its primary: it takes those
-// and shows that the lower ones wait for a restart, which come into force once the primary was restarted (reference
-// section 4.6). Raised on the primary first, they pause the replay of the standby, which says so.
+// TestLowerOnStandby checks that a standby starts with the primary's higher values from pg_control, and reports its
+// lower values as pending until the primary has restarted. Raising them on the primary first pauses the standby's
+// replay, which is reported.
 func TestLowerOnStandby(t *testing.T) {
 	source := newRig(t, "15", nil)
 	ctx := t.Context()

@@ -10,9 +10,9 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// TestPastTheQueue: a port that takes connections and answers none, as when the clients of a lost leader all come back
-// at once, does not keep this program out of its own server.
-func TestPastTheQueue(t *testing.T) {
+// TestSocketFallback checks that the agent can still connect when the TCP port accepts connections but does not respond,
+// as when all clients reconnect after a failover.
+func TestSocketFallback(t *testing.T) {
 	r := newRig(t, "15", nil)
 	r.must(r.Initdb(t.Context(), nil))
 	settings := r.settings()

@@ -10,8 +10,8 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// TestReadingItsOwnWAL: a replica that was started anew, and whose upstream is gone, has flushed and acknowledged more
-// than it has read until now, and says so. When it has read everything its position is right again.
+// TestReadingItsOwnWAL checks that a restarted replica without an upstream reports that it is still replaying WAL that
+// it has acknowledged, and reports its true position afterwards.
 func TestReadingItsOwnWAL(t *testing.T) {
 	a := newRig(t, "15", nil).primary()
 	b := newRig(t, "15", nil).follow(a)

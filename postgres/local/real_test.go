@@ -74,7 +74,8 @@ func TestControlFile(t *testing.T) {
 	}
 }
 
-// TestMarkers: what has begun and not ended is never taken for ready (hazards D3, D5), and a clone mends it.
+// TestMarkers checks that an interrupted operation is never reported as ready (hazards D3, D5), and that a clone fixes
+// it.
 func TestMarkers(t *testing.T) {
 	source := newRig(t, "15", nil).primary()
 	r := newRig(t, "15", nil)
@@ -105,7 +106,7 @@ func TestMarkers(t *testing.T) {
 			t.Error("an unfinished directory or a password file was left")
 		}
 	}
-	// An empty directory of a member that had data is a missing mount, not a new member (hazard D2).
+	// An empty directory on a member that had data indicates a missing mount, not a new member (hazard D2).
 	r.must(os.RemoveAll(r.cfg.DataDir))
 	if err := r.Initdb(ctx, nil); !errors.Is(err, postgres.ErrDataDir) || !strings.Contains(err.Error(), "mounted") {
 		t.Errorf("initdb where data was: %v", err)
@@ -113,7 +114,7 @@ func TestMarkers(t *testing.T) {
 	r.must(r.Clone(ctx, source.source(), nil))
 }
 
-// TestInvalidDirectories: what cannot be read is told in one sentence and never touched.
+// TestInvalidDirectories checks that an unreadable data directory is reported in one sentence and never modified.
 func TestInvalidDirectories(t *testing.T) {
 	r := newRig(t, "15", nil)
 	r.must(os.Mkdir(r.cfg.DataDir, 0o700))
@@ -139,7 +140,7 @@ func TestInvalidDirectories(t *testing.T) {
 	r.must(os.Chmod(r.data("global"), 0o700))
 }
 
-// TestStuckStorage: a read that hangs holds a look no longer than its context, and holds no other look back.
+// TestStuckStorage checks that a hung read blocks neither an observation beyond its context nor later observations.
 func TestStuckStorage(t *testing.T) {
 	r := newRig(t, "15", nil)
 	r.must(os.Mkdir(r.cfg.DataDir, 0o700))
@@ -159,7 +160,7 @@ func TestStuckStorage(t *testing.T) {
 		})
 	}
 	all.Wait()
-	// The storage comes back.
+	// The storage recovers.
 	r.must(os.Rename(pipe, r.data("pipe")))
 	r.must(os.WriteFile(pipe, []byte("15\n"), 0o600))
 	f, err := os.OpenFile(r.data("pipe"), os.O_WRONLY, 0)
@@ -170,7 +171,7 @@ func TestStuckStorage(t *testing.T) {
 	}
 }
 
-// TestOtherServer: a server that answers at this one's address and is another's is not taken for this one.
+// TestOtherServer checks that a different server at the local address is not mistaken for the local one.
 func TestOtherServer(t *testing.T) {
 	a := newRig(t, "15", nil).primary()
 	b := newRig(t, "15", func(c *Config) { c.Listen = a.cfg.Listen })
@@ -183,7 +184,7 @@ func TestOtherServer(t *testing.T) {
 	}
 }
 
-// TestPendingRestart tells old and new values.
+// TestPendingRestart checks that the old and new values are reported.
 func TestPendingRestart(t *testing.T) {
 	r := newRig(t, "15", nil).primary()
 	s := r.settings()
@@ -207,8 +208,8 @@ func TestPendingRestart(t *testing.T) {
 	}
 }
 
-// TestCanary: while a cluster is made, cloned and rewound, no password is in an argument, an environment, a log or a
-// file that others may read (hazard E2).
+// TestCanary checks that bootstrap, clone and rewind expose no password in an argument, an environment, a log or a file
+// that others can read (hazard E2).
 func TestCanary(t *testing.T) {
 	secret := regexp.MustCompile(`canary-47\d\d`)
 	stop := make(chan struct{})

@@ -14,8 +14,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// TestStopReceiving: a replica whose upstream was taken away receives nothing from the end of the call on, although it
-// has much to read, and its upstream lives and writes. Afterwards it can follow again.
+// TestStopReceiving checks that a replica receives no WAL after the call returns, despite a replay backlog and an
+// active primary, and that it can follow again afterwards.
 func TestStopReceiving(t *testing.T) {
 	for _, major := range []string{"15", postgrestest.Newest()} {
 		t.Run(major, func(t *testing.T) {
@@ -45,7 +45,7 @@ func TestStopReceiving(t *testing.T) {
 	}
 }
 
-// TestNoUpstream: a replica that is to follow nobody does not follow whom the operator's own file names.
+// TestNoUpstream checks that a replica without an upstream ignores primary_conninfo in the base file.
 func TestNoUpstream(t *testing.T) {
 	a := newRig(t, "15", nil).primary()
 	b := newRig(t, "15", nil).follow(a)
@@ -59,8 +59,8 @@ func TestNoUpstream(t *testing.T) {
 	b.must(b.StopReceiving(t.Context()))
 }
 
-// TestStopReceivingGivenUp: the startup process is busy for longer than the caller waits. It is not left paused.
-func TestStopReceivingGivenUp(t *testing.T) {
+// TestStopReceivingTimeout checks that replay is not left paused if the call times out on a busy startup process.
+func TestStopReceivingTimeout(t *testing.T) {
 	a := newRig(t, "15", nil).primary()
 	b := newRig(t, "15", nil).follow(a)
 	_, err := b.Configure(t.Context(), b.settings(), postgres.RoleReplica, postgres.Upstream{})

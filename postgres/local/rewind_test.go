@@ -17,7 +17,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// TestArchiveBeforeRewind: WAL files that the archive waits for are in it before a rewind removes them (hazard B12).
+// TestArchiveBeforeRewind checks that pending WAL files are archived before a rewind removes them (hazard B12).
 func TestArchiveBeforeRewind(t *testing.T) {
 	archive := t.TempDir()
 	gate := filepath.Join(archive, "open")
@@ -55,8 +55,8 @@ func TestArchiveBeforeRewind(t *testing.T) {
 	}
 }
 
-// TestSameTimelineElsewhere: a server of another cluster that was promoted apart, at the same place and to the same
-// number, has other WAL under it, which only that WAL tells (hazard B10).
+// TestSameTimelineElsewhere checks that comparing WAL detects a remote server that was promoted independently, at the
+// same LSN and to the same timeline number (hazard B10).
 func TestSameTimelineElsewhere(t *testing.T) {
 	a := newRig(t, "15", nil).primary()
 	b, c := newRig(t, "15", nil).follow(a), newRig(t, "15", nil).follow(a)
@@ -77,8 +77,8 @@ func TestSameTimelineElsewhere(t *testing.T) {
 	}
 }
 
-// TestSeveralHosts: of the servers of another cluster the one that takes writes is asked. While none does, it is the
-// one that has most: a primary that was demoted has commits that its replicas may not have.
+// TestSeveralHosts checks that the primary is chosen among a remote cluster's hosts, or else the most advanced server:
+// a demoted primary may have commits that its replicas lack.
 func TestSeveralHosts(t *testing.T) {
 	port := strconv.Itoa(postgrestest.FreePort(t))
 	at := func(host string) *rig {
@@ -107,7 +107,7 @@ func TestSeveralHosts(t *testing.T) {
 	check(true)
 }
 
-// TestRewindImpossible: a rewind that cannot work says so and leaves the directory as it was.
+// TestRewindImpossible checks that an impossible rewind is reported and leaves the directory unchanged.
 func TestRewindImpossible(t *testing.T) {
 	a := newRig(t, "15", nil)
 	a.must(a.Initdb(t.Context(), nil))
@@ -146,7 +146,7 @@ func TestRewindImpossible(t *testing.T) {
 	a.must(a.Rewind(t.Context(), b.source()))
 }
 
-// stoppedRewind rewinds until it has ended or until returns, and checks what is left of the directory.
+// stoppedRewind runs a rewind, cancels it when until returns, and checks the resulting state of the directory.
 func (r *rig) stoppedRewind(from *rig, until func(context.Context)) (left postgres.DataState, err error) {
 	ctx, cancel := context.WithCancel(r.t.Context())
 	defer cancel()
@@ -161,8 +161,8 @@ func (r *rig) stoppedRewind(from *rig, until func(context.Context)) (left postgr
 	return st.Data, err
 }
 
-// TestRewindKilled stops a rewind at many points. Whatever it leaves is either a directory that a later rewind mends,
-// or one that is marked and never started (hazards B11, D5).
+// TestRewindKilled interrupts a rewind at many points. The directory must either be repairable by another rewind, or be
+// marked and never started (hazards B11, D5).
 func TestRewindKilled(t *testing.T) {
 	a := newRig(t, "15", nil).primary()
 	b := newRig(t, "15", nil).follow(a)
@@ -171,7 +171,7 @@ func TestRewindKilled(t *testing.T) {
 	a.proc.Kill()
 	b.start(postgres.RoleReplica, b.settings(), postgres.Upstream{})
 	b.must(b.Promote(t.Context()))
-	b.must(b.slotsAt(map[string]wal.LSN{"a": 0})) // the WAL since the fork stays
+	b.must(b.slotsAt(map[string]wal.LSN{"a": 0})) // retain the WAL since the fork
 	b.sql("CREATE TABLE public.big AS SELECT generate_series(1, 300000) AS i, repeat('x', 100) AS t")
 	b.must(b.Checkpoint(t.Context()))
 	copyTo := func(from, to string) {
@@ -220,8 +220,8 @@ func TestRewindKilled(t *testing.T) {
 	}
 }
 
-// TestRewindWithoutWAL: the source has removed WAL that the rewound server would need. It is told, and not started to
-// wait for ever (hazard B11).
+// TestRewindWithoutWAL checks that a rewind fails if the source has removed WAL that the server would wait for forever
+// (hazard B11).
 func TestRewindWithoutWAL(t *testing.T) {
 	small := func(c *Config) { c.InitdbOptions = append(c.InitdbOptions, "wal-segsize=1") }
 	a := newRig(t, "15", small).primary()

@@ -10,14 +10,14 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// rig is one server of these tests.
+// rig is a server under test.
 type rig struct {
 	*Server
 	t    *testing.T
 	proc *postgrestest.Server
 }
 
-// newRig opens a server with a data directory of its own. change may bend the configuration.
+// newRig opens a server with its own data directory. change, if not nil, modifies the configuration.
 func newRig(t *testing.T, major string, change func(*Config)) *rig {
 	t.Helper()
 	cfg := valid(t)
@@ -42,7 +42,7 @@ func newRig(t *testing.T, major string, change func(*Config)) *rig {
 func (r *rig) settings() postgres.Settings {
 	return postgres.Settings{UseSlots: true, Parameters: map[string]string{
 		"unix_socket_directories": "", "shared_buffers": "16MB",
-		"wal_retrieve_retry_interval": "200ms", // PostgreSQL's 5 s would be most of what some tests take
+		"wal_retrieve_retry_interval": "200ms", // the default of 5 s would dominate some tests
 	}}
 }
 
@@ -64,7 +64,7 @@ func (r *rig) start(role postgres.Role, s postgres.Settings, up postgres.Upstrea
 	r.must(r.WaitAccepting(ctx))
 }
 
-// primary makes a cluster.
+// primary bootstraps a cluster.
 func (r *rig) primary() *rig {
 	r.t.Helper()
 	r.must(r.Initdb(r.t.Context(), nil))
@@ -77,7 +77,7 @@ func (r *rig) source() postgres.Source {
 	return postgres.Source{Name: "source", Host: "127.0.0.1", Port: r.port}
 }
 
-// slotsAt has the server have physical slots that nobody reads there.
+// slotsAt reconciles the server to the given unused physical slots.
 func (r *rig) slotsAt(at map[string]wal.LSN) error {
 	w := postgres.SlotWishes{Settled: true, Wanted: map[string]postgres.SlotWish{}}
 	for name, at := range at {

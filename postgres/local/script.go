@@ -189,7 +189,7 @@ func (s *Server) restoreOldData() error {
 	for link := range externalTargets(aside) {
 		at, moved := strings.CutSuffix(link, ".old")
 		if !moved && !exists(link) {
-			link, moved = at+".old", true // clearPlace was interrupted between its two steps
+			link, moved = at+".old", true // moveOldData was interrupted between its two steps
 		}
 		if !moved || !exists(link) {
 			continue

@@ -16,13 +16,13 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// filled is a server whose data directory a script fills.
+// filled returns a server for running scripts that fill dir.
 func filled(dir string, idle time.Duration) *Server {
 	return &Server{cfg: Config{DataDir: filepath.Join(dir, "data"), StateDir: dir, CopyIdle: idle},
 		log: slog.New(slog.DiscardHandler)}
 }
 
-// gone reports whether the process ended whose number a file has.
+// gone reports whether the process whose PID is in file has exited.
 func gone(t *testing.T, file string) bool {
 	t.Helper()
 	text, err := os.ReadFile(file)
@@ -33,8 +33,8 @@ func gone(t *testing.T, file string) bool {
 	return syscall.Kill(pid, 0) != nil || strings.Contains(string(stat), ") Z ")
 }
 
-// TestScriptLeavesNothing: what a script has left in the background, as ssh does, is no failure, and writes nothing any
-// more once the script has ended, however that was.
+// TestScriptLeavesNothing checks that a script's background processes, such as those of ssh, do not fail it and are
+// killed when it exits for any reason.
 func TestScriptLeavesNothing(t *testing.T) {
 	dir := t.TempDir()
 	s, left := filled(dir, 0), filepath.Join(dir, "left")
@@ -45,8 +45,8 @@ func TestScriptLeavesNothing(t *testing.T) {
 	require.True(t, gone(t, left))
 }
 
-// TestScriptOfKilledAgent: the kernel ends the script with this program, and not what that had started. It would go on
-// to write into the data that has come back.
+// TestScriptOfKilledAgent checks that the children of a killed agent's script, which the kernel does not kill, cannot
+// write into the restored data.
 func TestScriptOfKilledAgent(t *testing.T) {
 	if dir := os.Getenv("SCRIPT_OF_KILLED_AGENT"); dir != "" {
 		line := "sh -c 'sleep 600 >/dev/null 2>&1 & echo $! >" + dir + "/left; kill -9 $PPID; wait'"
@@ -62,7 +62,7 @@ func TestScriptOfKilledAgent(t *testing.T) {
 	require.True(t, gone(t, filepath.Join(dir, "left")))
 }
 
-// TestScriptFilledByOthers: a script may only ask a backup server to send the data, as Barman's do, and wait.
+// TestScriptFilledByOthers covers a script that only waits while a backup server sends the data, as with Barman.
 func TestScriptFilledByOthers(t *testing.T) {
 	dir := t.TempDir()
 	s, fifo := filled(dir, time.Second), filepath.Join(dir, "fifo")
@@ -85,7 +85,8 @@ func TestScriptFilledByOthers(t *testing.T) {
 	require.NoError(t, <-ended)
 }
 
-// TestBackupWithTablespaces: those are elsewhere, and how much of a backup is theirs pgBackRest does not say.
+// TestBackupWithTablespaces checks that the space check is skipped, because pgBackRest does not report tablespace
+// sizes.
 func TestBackupWithTablespaces(t *testing.T) {
 	dir := t.TempDir()
 	s, program := filled(dir, 0), filepath.Join(dir, "pgbackrest")
@@ -101,9 +102,9 @@ echo '[{"backup":[{"label":"1F","info":{"size":9000000000000000},"tablespace":[{
 	require.ErrorContains(t, err, "it has begun")
 }
 
-// TestOldDataComesBack: this program was killed while a script made the data anew. What was there may be the only copy
-// when it starts again, and the leader is gone.
-func TestOldDataComesBack(t *testing.T) {
+// TestOldDataIsRestored checks that the old data is restored after the agent was killed during a script. It may be the
+// only copy if the leader is gone.
+func TestOldDataIsRestored(t *testing.T) {
 	dir := t.TempDir()
 	killed := filled(dir, 0)
 	require.NoError(t, os.Mkdir(killed.cfg.DataDir, 0o700))
@@ -119,9 +120,9 @@ func TestOldDataComesBack(t *testing.T) {
 	require.NoFileExists(t, s.data("mine"), "a script of this very process is at work")
 }
 
-// TestHalfCopyGoes: this program was killed while it made a copy beside data that is good still. No other copy may ever
-// come to remove the half, which can be as large as the data.
-func TestHalfCopyGoes(t *testing.T) {
+// TestPartialCloneIsRemoved checks that a partial clone next to intact data is deleted after the agent was killed. It can be as
+// large as the data, and no later clone may come to remove it.
+func TestPartialCloneIsRemoved(t *testing.T) {
 	s := filled(t.TempDir(), 0)
 	half := s.cfg.DataDir + ".new-ABCDEFGHIJKL"
 	require.NoError(t, os.MkdirAll(filepath.Join(half, "base"), 0o700))

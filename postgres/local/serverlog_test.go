@@ -14,8 +14,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// What PostgreSQL 15 to 18 wrote in these situations, with prefixes of several kinds.
-func TestLastWords(t *testing.T) {
+// The inputs are real output of PostgreSQL 15 to 18, with various log_line_prefix values.
+func TestFindExitReason(t *testing.T) {
 	for name, c := range map[string]struct {
 		text, want string
 		served     bool
@@ -60,7 +60,7 @@ LOG:  terminating any other active server processes`,
 	}
 }
 
-// failStart starts a server that does not come up, and returns why.
+// failStart starts a server that is expected to fail, and returns the reason.
 func (r *rig) failStart(s postgres.Settings) string {
 	r.t.Helper()
 	ctx := r.t.Context()
@@ -77,7 +77,7 @@ func (r *rig) failStart(s postgres.Settings) string {
 	return err.Error()
 }
 
-// The reason why a server does not start is told wherever PostgreSQL writes it.
+// The reason for a failed start is found with every log destination.
 func TestStartFails(t *testing.T) {
 	r := newRig(t, "15", nil)
 	r.must(r.Initdb(t.Context(), nil))
@@ -104,7 +104,7 @@ func TestStartFails(t *testing.T) {
 	}
 }
 
-// The log of a server that goes on running does not grow without bound, and what it says afterwards is still there.
+// The log of a running server is rotated, and later output is kept.
 func TestServerLogIsBounded(t *testing.T) {
 	r := newRig(t, "15", nil).primary()
 	path := r.cfg.ServerLog
@@ -125,7 +125,7 @@ func TestServerLogIsBounded(t *testing.T) {
 	require.NotContains(t, string(b), "\x00", "the server appends: there is no hole")
 }
 
-// TestLongStatement: a statement of several lines is no last word.
+// TestLongStatement checks that a multi-line statement is not mistaken for an exit reason.
 func TestLongStatement(t *testing.T) {
 	got := findExitReason(parseText("LOG:  database system is ready to accept connections\n"+
 		"FATAL:  terminating connection due to idle-session timeout\nSTATEMENT:  SELECT a\n\tFROM b\n\tWHERE c\n"), true)

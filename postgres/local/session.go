@@ -30,7 +30,8 @@ func (s *Server) agentSessionSettings() map[string]string {
 	return session
 }
 
-// useServerDefault is a placeholder value that cancels an override of ownSession, so that the session can report the default.
+// useServerDefault is a placeholder value that cancels an override in agentSessionSettings, so that the session can
+// report the default.
 const useServerDefault = "as clients"
 
 // connectLocal connects to the local server as superuser and verifies its data directory. Commits on the connection do

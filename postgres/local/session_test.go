@@ -8,9 +8,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// TestBarredSessions: what keeps the sessions of clients out stands in the catalog, where no trial of settings sees it.
-// It does not cost the cluster its primary at the next start, is said, and is over when it is taken back.
-func TestBarredSessions(t *testing.T) {
+// TestRejectedSessions covers catalog settings that block sessions, which a dry run cannot see. They must not prevent the
+// primary's next start, and are reported until they are reverted.
+func TestRejectedSessions(t *testing.T) {
 	r := newRig(t, postgrestest.Newest(), func(c *Config) { c.Superuser.Username = "postgres" }).primary()
 	r.sql("CREATE ROLE app")
 	for _, c := range []struct{ in, statement, back, said string }{

@@ -12,7 +12,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// TestWeaknessesAreShown: what lets acknowledged commits be lost is a problem where it does (hazards B5 and B15).
+// TestWeaknessesAreShown checks that settings that can lose acknowledged commits are reported (hazards B5 and B15).
 func TestWeaknessesAreShown(t *testing.T) {
 	for _, major := range []string{"15", postgrestest.Newest()} {
 		r := newRig(t, major, nil).primary()
@@ -49,8 +49,8 @@ func TestWeaknessesAreShown(t *testing.T) {
 	}
 }
 
-// TestStandstillIsShown: settings with which no client can write are said on a primary, wherever they stand.
-func TestStandstillIsShown(t *testing.T) {
+// TestWriteBlockers checks that a primary reports settings that block all writes, wherever they are set.
+func TestWriteBlockers(t *testing.T) {
 	r := newRig(t, postgrestest.Newest(), nil).primary()
 	r.refused(r.configure(with(r.settings(), "synchronous_standby_names", "ANY 1 (nobody)")))
 	r.sql("ALTER SYSTEM SET default_transaction_read_only = on")
@@ -73,8 +73,8 @@ func TestManyExemptionsAreNotAllNamed(t *testing.T) {
 	require.Contains(t, text, "for all roles, role a, role b, role c, role d, 2 more: ")
 }
 
-// TestCancelledWaitsAreCounted: the client of a commit that nobody has acknowledged is told that it was made (hazard
-// B3). The log says so, wherever it goes.
+// TestCancelledWaitsAreCounted checks that cancelled synchronous replication waits are counted with every log
+// destination (hazard B3).
 func TestCancelledWaitsAreCounted(t *testing.T) {
 	for _, collector := range []string{"off", "on"} {
 		r := newRig(t, postgrestest.Newest(), nil)

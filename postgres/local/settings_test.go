@@ -25,7 +25,7 @@ func (r *rig) configure(s postgres.Settings) postgres.Configured {
 	return done
 }
 
-// refused checks that exactly these settings are refused, each with a reason that has the words.
+// refused checks that exactly the given settings are rejected, each with a reason that contains the given text.
 func (r *rig) refused(done postgres.Configured, pairs ...string) {
 	r.t.Helper()
 	if len(done.Refused) != len(pairs)/2 {
@@ -38,7 +38,7 @@ func (r *rig) refused(done postgres.Configured, pairs ...string) {
 	}
 }
 
-// restart kills the server and starts it as after a crash, with a new controller, which knows only what is on disk.
+// restart kills the server and restarts it with a new controller, which has only the state on disk.
 func (r *rig) restart(s postgres.Settings) {
 	r.t.Helper()
 	r.proc.Kill()
@@ -50,8 +50,8 @@ func (r *rig) restart(s postgres.Settings) {
 	r.start(postgres.RolePrimary, s, postgres.Upstream{})
 }
 
-// TestTimeBombs: what a reload accepts and the next start does not survive is refused by name, the others of the same
-// change are in force, a crash in between costs nothing, and taking the setting back leaves no trace.
+// TestTimeBombs covers settings that a reload accepts but that would prevent the next start. They are rejected by name,
+// the rest of the change is applied, a crash is harmless, and reverting them leaves no trace.
 func TestTimeBombs(t *testing.T) {
 	bombs := []struct{ name, value, reason string }{
 		{"min_wal_size", "2", "wal_segment_size"},
@@ -97,9 +97,8 @@ func TestTimeBombs(t *testing.T) {
 	}
 }
 
-// TestNoSharedMemoryFolder: settings are tried where nobody may write into /dev/shm, too, which PostgreSQL itself does
-// without.
-func TestNoSharedMemoryFolder(t *testing.T) {
+// TestDryRunWithoutDevShm checks that the dry run works without a writable /dev/shm, as PostgreSQL itself can.
+func TestDryRunWithoutDevShm(t *testing.T) {
 	r := newRig(t, postgrestest.Newest(), func(c *Config) {
 		program := filepath.Join(t.TempDir(), "postgres")
 		text := fmt.Sprintf(`#!/bin/sh
@@ -115,9 +114,9 @@ exec unshare --user --map-current-user --keep-caps --mount sh -c '
 	r.refused(r.configure(with(r.settings(), "min_wal_size", "2")), "min_wal_size", "wal_segment_size")
 }
 
-// TestOwnAccess: settings that would shut this program out are taken back at once, also when they are first read at a
-// start, and the way back needs no login.
-func TestOwnAccess(t *testing.T) {
+// TestLockoutIsReverted checks that settings that lock the agent out are reverted at once and without a login, even if they are
+// first read at a start.
+func TestLockoutIsReverted(t *testing.T) {
 	for _, major := range postgrestest.Versions() {
 		t.Run(major, func(t *testing.T) {
 			r := newRig(t, major, nil).primary()
@@ -152,8 +151,8 @@ func TestOwnAccess(t *testing.T) {
 	}
 }
 
-// TestOwnSessions: limits that are meant for clients do not end what this program does.
-func TestOwnSessions(t *testing.T) {
+// TestAgentSessionIgnoresClientLimits checks that limits meant for clients do not affect the agent's sessions.
+func TestAgentSessionIgnoresClientLimits(t *testing.T) {
 	r := newRig(t, postgrestest.Newest(), nil).primary()
 	s := with(r.settings(), "statement_timeout", "1ms", "lock_timeout", "1ms", "idle_session_timeout", "1ms",
 		"default_transaction_read_only", "on")
@@ -171,7 +170,7 @@ func TestOwnSessions(t *testing.T) {
 	}
 }
 
-// TestOperatorsFiles: what an operator breaks in files of his own, or by ALTER SYSTEM, is not in the way of a start.
+// TestOperatorsFiles checks that errors in user-managed files or from ALTER SYSTEM do not prevent a start.
 func TestOperatorsFiles(t *testing.T) {
 	custom := filepath.Join(t.TempDir(), "custom.conf")
 	write := func(path, text string) {
@@ -211,7 +210,7 @@ func TestOperatorsFiles(t *testing.T) {
 	}
 }
 
-// makeCertificate makes the server's own, where it looks for it.
+// makeCertificate creates a server certificate at its default path.
 func (r *rig) makeCertificate() (path string) {
 	r.t.Helper()
 	key, path := r.data("server.key"), r.data("server.crt")
@@ -224,8 +223,8 @@ func (r *rig) makeCertificate() (path string) {
 	return path
 }
 
-// TestFailedStart: what only a real start finds is left out of the next one, and so is a library that was there when it
-// was accepted.
+// TestFailedStart checks that a setting that fails only in a real start is excluded from the next one, as is a library
+// that has disappeared since it was accepted.
 func TestFailedStart(t *testing.T) {
 	r := newRig(t, postgrestest.Newest(), nil).primary()
 	fails := func(s postgres.Settings) {
@@ -240,7 +239,7 @@ func TestFailedStart(t *testing.T) {
 		}
 	}
 	s := with(r.settings(), "logging_collector", "on", "log_directory", "/proc/no/such/folder", "work_mem", "5MB")
-	// So it is beside a setting that was refused before.
+	// The same holds together with a setting that was already rejected.
 	both := with(s, "min_wal_size", "2")
 	fails(both)
 	r.start(postgres.RolePrimary, both, postgres.Upstream{})
@@ -250,7 +249,7 @@ func TestFailedStart(t *testing.T) {
 	if done := r.configure(s); len(done.Refused) == 0 || !strings.Contains(done.Refused[0].Reason, "log_directory") {
 		t.Errorf("refused are %+v", done.Refused)
 	}
-	// Once what is to blame is taken back, nothing is held against what had changed beside it.
+	// Once the culprit is reverted, the settings that changed with it are accepted.
 	r.refused(r.configure(with(r.settings(), "work_mem", "5MB")))
 	if got := r.sql("SHOW work_mem"); got != "5MB" {
 		t.Errorf("work_mem is %s", got)
@@ -271,7 +270,7 @@ func TestFailedStart(t *testing.T) {
 	}
 }
 
-func TestLetsIn(t *testing.T) {
+func TestHBAAllows(t *testing.T) {
 	local := hbaLogin{user: "postgres", database: "postgres"}
 	here := hbaLogin{user: "postgres", database: "postgres", from: netip.MustParseAddr("127.0.0.1")}
 	replica := hbaLogin{user: "repl", from: netip.MustParseAddr("10.0.0.6")}

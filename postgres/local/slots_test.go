@@ -13,9 +13,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// TestSlotsInOrder: once there are the slots that should be, nobody logs in for them any more, not even to advance one,
-// until something is missing. The password that is wrong meanwhile shows it.
-func TestSlotsInOrder(t *testing.T) {
+// TestSyncSlotsFastPath checks that SyncSlots opens no connection while all slots exist, even to advance them. A wrong
+// password would reveal a login.
+func TestSyncSlotsFastPath(t *testing.T) {
 	r := newRig(t, "15", nil).primary()
 	want := map[string]wal.LSN{"b": 0, "c": 0}
 	r.must(r.slotsAt(want))
@@ -58,8 +58,8 @@ func TestSlotsInOrder(t *testing.T) {
 	}
 }
 
-// TestSlotReadNowAndThen: a consumer may fetch changes by SQL, and is never seen reading. Its slot moves.
-func TestSlotReadNowAndThen(t *testing.T) {
+// TestPolledSlot covers a consumer that polls with SQL: its slot is never seen active, but advances.
+func TestPolledSlot(t *testing.T) {
 	now := time.Hour
 	r := newRig(t, "15", func(c *Config) { c.Now = func() time.Duration { return now } }).primary()
 	r.sql("SELECT pg_create_physical_replication_slot('theirs', true)")
@@ -79,15 +79,15 @@ func TestSlotReadNowAndThen(t *testing.T) {
 	require.Equal(t, 0, sync())
 }
 
-// TestStrides: a consumer that was away for a night is far ahead when it is back.
-func TestStrides(t *testing.T) {
+// TestAdvanceSteps covers advancing a slot over a long distance.
+func TestAdvanceSteps(t *testing.T) {
 	const gb = 1 << 30
 	require.Equal(t, []wal.LSN{7}, advanceSteps(5, 7))
 	require.Equal(t, []wal.LSN{5 + gb, 5 + 2*gb, 6 + 2*gb}, advanceSteps(5, 6+2*gb))
 	require.Equal(t, []wal.LSN{5 + gb}, advanceSteps(5, 5+gb))
 }
 
-// TestLostSlot: PostgreSQL lets a consumer go on with a slot that was made anew, behind the gap, and says nothing.
+// TestLostSlot covers a recreated slot, with which PostgreSQL silently lets a consumer skip the gap.
 func TestLostSlot(t *testing.T) {
 	var log strings.Builder
 	r := newRig(t, "15", func(c *Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) })

@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// locked makes a folder whose entries cannot be renamed, as a mount point's cannot.
+// locked makes the entries of dir impossible to rename, like mount points.
 func locked(t *testing.T, dir string) {
 	t.Helper()
 	if err := os.Chmod(dir, 0o500); err != nil {
@@ -20,8 +20,7 @@ func locked(t *testing.T, dir string) {
 	t.Cleanup(func() { _ = os.Chmod(dir, 0o700) })
 }
 
-// A data directory and a WAL folder that cannot be renamed are copied anew all the same, and what was there is kept
-// within them.
+// A data directory and a WAL directory that cannot be renamed are still cloned, and keep their old contents inside.
 func TestCloneInFixedFolders(t *testing.T) {
 	a := newRig(t, postgrestest.Newest(), nil).primary()
 	outer, state := t.TempDir(), t.TempDir()
@@ -34,7 +33,7 @@ func TestCloneInFixedFolders(t *testing.T) {
 	})
 	b.follow(a)
 	b.must(os.WriteFile(b.data("of-the-first-copy"), nil, 0o600))
-	for range 2 { // the second time an earlier copy has to go
+	for range 2 { // the second clone must delete an earlier copy
 		a.sql("CREATE TABLE IF NOT EXISTS public.t AS SELECT 1 AS i")
 		b.must(b.CheckClone(t.Context(), a.source())) // while it runs
 		b.proc.Stop(syscall.SIGINT)
@@ -55,7 +54,7 @@ func TestCloneInFixedFolders(t *testing.T) {
 	}
 }
 
-// A change of the content that was interrupted anywhere is settled by the next copy: no file is lost or mixed.
+// The next clone recovers from a content swap that was interrupted at any point, without losing or mixing files.
 func TestInterruptedContent(t *testing.T) {
 	for text, want := range map[string]string{movingOut: "old", movingIn: "new"} {
 		s := &Server{cfg: valid(t), log: slog.New(slog.DiscardHandler)}
@@ -69,7 +68,7 @@ func TestInterruptedContent(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if text == movingOut { // one of two files is aside, and the new ones wait
+		if text == movingOut { // one of two files was moved out, and the new ones are staged
 			put("old", oldInside, "a")
 			put("old", "b")
 			put("new", newInside, "a")
@@ -97,7 +96,7 @@ func TestInterruptedContent(t *testing.T) {
 	}
 }
 
-// What a copy needs is missed before anything is stopped, and named.
+// CheckClone names a missing prerequisite before anything is stopped.
 func TestCheckClone(t *testing.T) {
 	a := newRig(t, "15", nil).primary()
 	other := newRig(t, "15", nil).primary()
@@ -122,7 +121,7 @@ func TestCheckClone(t *testing.T) {
 	at := filepath.Join(space, "ts")
 	b.must(os.Mkdir(at, 0o700))
 	a.sql("CREATE TABLESPACE ts LOCATION '" + at + "'")
-	b.waitRows(a) // which gives the folder to its user again
+	b.waitRows(a) // this restores the directory's permissions
 	locked(t, at)
 	refused("a tablespace that cannot be written", at+" is to hold a part of the copy, and cannot be written to", a)
 	a.proc.Stop(syscall.SIGINT)
@@ -132,8 +131,8 @@ func TestCheckClone(t *testing.T) {
 	}
 }
 
-// A bootstrap that failed leaves a folder that cannot be renamed empty, so that the next one can begin.
-func TestAbandonInFixedFolder(t *testing.T) {
+// A failed bootstrap empties a directory that cannot be renamed, so that the next one can start.
+func TestAbandonUnmovableDir(t *testing.T) {
 	outer := t.TempDir()
 	data := filepath.Join(outer, "data")
 	if err := os.Mkdir(data, 0o700); err != nil {

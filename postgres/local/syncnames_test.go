@@ -10,8 +10,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// TestSyncStandbys: from the end of the call on commits wait by the new value, which outlives the server; taken back,
-// it leaves what the settings say.
+// TestSyncStandbys checks that a new value applies when the call returns and survives a restart, and that clearing it
+// restores the configured one.
 func TestSyncStandbys(t *testing.T) {
 	for _, major := range []string{"15", postgrestest.Newest()} {
 		r := newRig(t, major, nil).primary()
@@ -43,7 +43,7 @@ func TestSyncStandbys(t *testing.T) {
 	}
 }
 
-// commitWaits reports whether a commit waits for a standby for so long.
+// commitWaits reports whether a commit blocks on a standby for the given duration.
 func (r *rig) commitWaits(long time.Duration) bool {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(r.t.Context(), long)
@@ -55,11 +55,11 @@ func (r *rig) commitWaits(long time.Duration) bool {
 	return err != nil
 }
 
-// TestCopyAcknowledgesNothing: a member that is being copied receives WAL, and is no standby yet.
+// TestCopyAcknowledgesNothing checks that a member that receives WAL during a clone does not count as a standby.
 func TestCopyAcknowledgesNothing(t *testing.T) {
 	a := newRig(t, "15", nil).primary()
 	b := newRig(t, "15", func(c *Config) {
-		// It takes some seconds, and says every second how far it has got.
+		// The clone takes a few seconds and reports its position every second.
 		c.Name, c.BasebackupOptions = "b", []string{"max-rate=3M", "status-interval=1"}
 	})
 	_, err := a.SetSyncStandbys(t.Context(), "b")
@@ -71,7 +71,7 @@ func TestCopyAcknowledgesNothing(t *testing.T) {
 		require.Empty(t, copied, "it has ended too early")
 		<-time.After(10 * time.Millisecond)
 	}
-	time.AfterFunc(200*time.Millisecond, func() { a.sql("SELECT pg_switch_wal()") }) // what is complete it flushes
+	time.AfterFunc(200*time.Millisecond, func() { a.sql("SELECT pg_switch_wal()") }) // it flushes complete segments
 	require.True(t, a.commitWaits(4*time.Second), "a commit was acknowledged")
 	require.Empty(t, copied, "it has ended too early")
 	cancel()

@@ -10,7 +10,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// TestTriggerFile: whoever may change a setting does not promote every replica by it, whatever road the setting takes.
+// TestTriggerFile checks that no way of setting a trigger file promotes the replicas.
 func TestTriggerFile(t *testing.T) {
 	for _, major := range postgrestest.Versions() {
 		t.Run(major, func(t *testing.T) {
@@ -20,7 +20,7 @@ func TestTriggerFile(t *testing.T) {
 			trigger := filepath.Join(t.TempDir(), "trigger")
 			r.must(os.WriteFile(trigger, nil, 0o666))
 			s := r.settings()
-			if major < "16" { // later versions do not know it, and would not start with it in a file of somebody else's
+			if major < "16" { // later versions lack the parameter and would not start with it in the base file
 				base, err := os.OpenFile(r.data("postgresql.conf"), os.O_APPEND|os.O_WRONLY, 0)
 				r.must(err)
 				_, err = base.WriteString("\npromote_trigger_file = '" + trigger + "'\n")

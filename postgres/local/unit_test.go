@@ -18,7 +18,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// valid is a configuration that Open takes, in a folder of its own.
+// valid returns a configuration that Open accepts, in a temporary directory.
 func valid(t *testing.T) Config {
 	t.Helper()
 	dir := t.TempDir()
@@ -159,7 +159,7 @@ func TestSplitListen(t *testing.T) {
 	}
 }
 
-// TestConnect: what the other members are told is an address that they can use, or nothing starts.
+// TestConnect checks that Open fails unless the advertised address is usable by other members.
 func TestConnect(t *testing.T) {
 	for listen, want := range map[string]string{
 		"127.0.0.1:5433": "localhost:5433", "localhost": "localhost:5432", "[::1]:5433": "[::1]:5433",
@@ -195,7 +195,7 @@ func TestParseBool(t *testing.T) {
 	}
 }
 
-// TestParameterNames: a name that holds a line break cannot bring other parameters along.
+// TestParameterNames checks that a newline in a name cannot inject parameters.
 func TestParameterNames(t *testing.T) {
 	s, err := Open(valid(t))
 	if err != nil {
@@ -273,7 +273,7 @@ func TestConninfo(t *testing.T) {
 	}
 }
 
-// FuzzConninfo: what is written is read back.
+// FuzzConninfo checks that connection strings round-trip.
 func FuzzConninfo(f *testing.F) {
 	f.Add("user", `pa ss'\`, "host=x")
 	f.Add("a=b", "", "it's")
@@ -302,9 +302,9 @@ func TestRecordEnd(t *testing.T) {
 	}{
 		{0x1000028, 50, 0x1000060},            // rounded up to 8
 		{0x1001FE0, 32, 0x1002000},            // fills its page
-		{0x1001FE0, 40, 0x1002000 + 24 + 8},   // goes on behind a page header
-		{0x1FFFFF0, 24, 0x2000000 + 40 + 8},   // goes on behind a segment header
-		{0x1001FE0, 8208, 0x1004000 + 24 + 8}, // over a whole page
+		{0x1001FE0, 40, 0x1002000 + 24 + 8},   // continues after a page header
+		{0x1FFFFF0, 24, 0x2000000 + 40 + 8},   // continues after a segment header
+		{0x1001FE0, 8208, 0x1004000 + 24 + 8}, // spans a whole page
 	}
 	for _, c := range cases {
 		if got := recordEnd(c.at, c.length, size); got != c.want {
@@ -319,7 +319,7 @@ func TestRecordEnd(t *testing.T) {
 	}
 }
 
-// TestInvalidRecord knows the sentences of each version.
+// TestInvalidRecord covers the messages of each version.
 func TestInvalidRecord(t *testing.T) {
 	for text, want := range map[string]wal.LSN{
 		"pg_waldump: fatal: error in WAL record at 0/1A2B3C8: invalid record length at 0/1A2B430: wanted 24, got 0":            0x1A2B430,
@@ -382,7 +382,7 @@ func TestFindFork(t *testing.T) {
 	}
 }
 
-// TestEnvironment: no secret of this program's settings reaches a server or a tool (hazard E2).
+// TestEnvironment checks that no secret in the agent's environment reaches a server or a tool (hazard E2).
 func TestEnvironment(t *testing.T) {
 	in := []string{"PATH=/bin", "PATRONI_SUPERUSER_PASSWORD=x", "KUBERNETES_PORT=1", "NOTIFY_SOCKET=/x", "PGREGENT_X=1",
 		"PGPASSWORD=x", "PGOPTIONS=-c x=1", "LANG=de_DE", "LC_TIME=C", "HOME=/h"}
@@ -411,8 +411,8 @@ func TestCredentialsHidePassword(t *testing.T) {
 	}
 }
 
-// The history of a timeline is read again when the server was started anew: a copy in between may have brought another
-// promotion to the same number (hazard B10).
+// A timeline's history is read again after a server restart, because a clone may have brought a different promotion
+// with the same number (hazard B10).
 func TestHistoryAfterACopy(t *testing.T) {
 	s, err := Open(valid(t))
 	if err != nil {

@@ -50,9 +50,9 @@ func TestWALEndTruth(t *testing.T) {
 	}
 }
 
-// Files that PostgreSQL has made for later, and not written to, are in the way of nothing. (A switchover under load
-// leaves them, and a node that could not read its WAL would be copied anew.)
-func TestWALEndBesideFilesForLater(t *testing.T) {
+// Preallocated, empty WAL segments must not break WALEnd. A switchover under load leaves them, and a member that cannot
+// read its WAL would be reinitialized.
+func TestWALEndWithPreallocatedSegments(t *testing.T) {
 	const size = 1 << 20
 	r := newRig(t, postgrestest.Newest(), func(c *Config) {
 		c.InitdbOptions = append(c.InitdbOptions, "wal-segsize=1")
@@ -80,8 +80,8 @@ func TestWALEndBesideFilesForLater(t *testing.T) {
 	}
 }
 
-// A shutdown with an archive ends the file that is written to: what that skips is no data, and without an archive there
-// is none, wherever the checkpoint is.
+// With archiving, a shutdown switches to a new segment, and the skipped range holds no data. Without archiving, no
+// switch is reported wherever the checkpoint is.
 func TestSwitchedByShutdown(t *testing.T) {
 	const size = 1 << 20
 	for _, major := range postgrestest.Versions() {
@@ -103,7 +103,7 @@ func TestSwitchedByShutdown(t *testing.T) {
 			r.proc.Stop(syscall.SIGINT)
 			c, err = ReadControl(r.cfg.DataDir)
 			r.must(err)
-			// PostgreSQL may have logged what runs meanwhile
+			// PostgreSQL may have logged the running transactions meanwhile.
 			if c.Switched < end || c.Switched > end+1000 || c.Checkpoint.LSN != end-end%size+size+segmentHeader {
 				t.Errorf("written was up to %v; it was switched at %v, and the checkpoint is at %v", end, c.Switched,
 					c.Checkpoint.LSN)
@@ -133,7 +133,7 @@ func (r *rig) flushed(statement string) wal.LSN {
 func (r *rig) fillTo(size int) wal.LSN {
 	r.t.Helper()
 	at := r.flushed("SELECT 1")
-	overhead := 150 // of a message and its commit; measured as it goes
+	overhead := 150 // of a message and its commit; adjusted by measurement
 	conn, err := r.connectLocal(r.t.Context(), nil)
 	r.must(err)
 	defer closeConn(conn)
@@ -143,7 +143,7 @@ func (r *rig) fillTo(size int) wal.LSN {
 			return at
 		}
 		length := inPage - overhead
-		if length < 400 { // shorter messages have another overhead: over to the next page
+		if length < 400 { // shorter messages have a different overhead, so aim for the next page
 			length = inPage + 400
 		}
 		r.must(execute(r.t.Context(), conn, fmt.Sprintf("SELECT pg_logical_emit_message(true, 'x', repeat('x', %d))",
@@ -155,7 +155,7 @@ func (r *rig) fillTo(size int) wal.LSN {
 		if length+overhead <= inPage && int(now-at)-length < 300 {
 			overhead = int(now-at) - length
 			if now%pageSize < 1024 && now%pageSize > 0 {
-				overhead -= pageHeader // it went over
+				overhead -= pageHeader // it crossed a page boundary
 			}
 		}
 		at = now
