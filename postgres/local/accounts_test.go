@@ -8,17 +8,17 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// hurried makes the clock for password checks run ten times as fast.
-func hurried(c *Config) {
+// fastClock makes the clock for password checks run ten times as fast.
+func fastClock(c *Config) {
 	began := time.Now()
 	c.Now = func() time.Duration { return time.Hour + 10*time.Since(began) }
 }
 
 // pair returns a primary and its replica, both with password authentication.
 func pair(t *testing.T) (p, r *rig) {
-	p = newRig(t, "15", hurried).primary()
+	p = newRig(t, "15", fastClock).primary()
 	r = newRig(t, "15", func(c *Config) {
-		hurried(c)
+		fastClock(c)
 		c.Name, c.Superuser, c.Replication = "replica", p.cfg.Superuser, p.cfg.Replication
 	})
 	r.must(r.Clone(t.Context(), p.source(), nil))
@@ -27,8 +27,8 @@ func pair(t *testing.T) (p, r *rig) {
 	return p, r
 }
 
-// again terminates the WAL receiver's connection and waits until it streams again.
-func (r *rig) again(primary *rig) {
+// reconnectReceiver terminates the WAL receiver's connection and waits until it streams again.
+func (r *rig) reconnectReceiver(primary *rig) {
 	r.t.Helper()
 	old := primary.sql("SELECT pid FROM pg_stat_replication")
 	primary.sql("SELECT pg_terminate_backend(" + old + ")")
@@ -57,10 +57,10 @@ func TestNewPasswordInTheFileFirst(t *testing.T) {
 		strings.Contains(warnings[0], "canary") {
 		t.Errorf("remarks %q", warnings)
 	}
-	r.again(p)
+	r.reconnectReceiver(p)
 	p.sql("ALTER ROLE repl PASSWORD 'new'")
 	r.until("the new password is accepted", acceptedNow)
-	r.again(p)
+	r.reconnectReceiver(p)
 }
 
 // TestNewPasswordInTheServerFirst checks that the agent reports the change while connections are still open, and that a
@@ -75,13 +75,13 @@ func TestNewPasswordInTheServerFirst(t *testing.T) {
 	_, err := r.SetAccounts(t.Context(), r.accountsWith("new"))
 	r.must(err)
 	r.until("the new password is accepted", acceptedNow)
-	r.again(p)
+	r.reconnectReceiver(p)
 }
 
 // TestNewPasswordOfTheSuperuser checks that the agent's connection survives a rotation in either order, and that new
 // connections use the working password.
 func TestNewPasswordOfTheSuperuser(t *testing.T) {
-	p := newRig(t, "15", hurried).primary()
+	p := newRig(t, "15", fastClock).primary()
 	lose := func() {
 		p.until("an answer", func(st postgres.Status) bool { return st.Answered })
 		p.observer.sem <- struct{}{}
@@ -122,7 +122,7 @@ func TestNewUser(t *testing.T) {
 	if _, err := r.SetAccounts(t.Context(), next); err == nil || !strings.Contains(err.Error(), "replication user") {
 		t.Errorf("a user that is not there: %v", err)
 	}
-	r.again(p)
+	r.reconnectReceiver(p)
 	p.sql("CREATE ROLE rep2 REPLICATION LOGIN PASSWORD 'x'")
 	if _, err := r.SetAccounts(t.Context(), next); err != nil {
 		t.Fatal(err)

@@ -202,15 +202,15 @@ func TestConfigDir(t *testing.T) {
 
 // TestUnixSocket checks that the agent connects through the socket directory that the server reports.
 func TestUnixSocket(t *testing.T) {
-	folder, err := os.MkdirTemp("", "s") // socket paths are limited in length
+	dir, err := os.MkdirTemp("", "s") // socket paths are limited in length
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { os.RemoveAll(folder) })
+	t.Cleanup(func() { os.RemoveAll(dir) })
 	r := newRig(t, "15", func(c *Config) { c.UseUnixSocket, c.UseUnixSocketRepl = true, true })
 	r.must(r.Initdb(t.Context(), nil))
 	s := r.settings()
-	s.Parameters["unix_socket_directories"] = folder
+	s.Parameters["unix_socket_directories"] = dir
 	s.HBA = []string{"local all all scram-sha-256", "local replication all scram-sha-256",
 		"host replication all 127.0.0.1/32 scram-sha-256"}
 	r.start(postgres.RolePrimary, s, postgres.Upstream{})
@@ -218,7 +218,7 @@ func TestUnixSocket(t *testing.T) {
 	if st := r.Observe(t.Context()); !st.Answered {
 		t.Errorf("over the socket: %v", st.Err)
 	}
-	if host, port := r.localAddress(true); host != folder || port != r.port {
+	if host, port := r.localAddress(true); host != dir || port != r.port {
 		t.Errorf("the local address is %s %d", host, port)
 	}
 }

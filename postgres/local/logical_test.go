@@ -15,8 +15,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// logicalWishes returns the desired slots: a logical slot on both servers, and the standby's slot on the primary.
-func logicalWishes(leader, standby *rig) (onLeader, onStandby postgres.SlotWishes) {
+// desiredLogicalSlots returns the desired slots: a logical slot on both servers, and the standby's slot on the primary.
+func desiredLogicalSlots(leader, standby *rig) (onLeader, onStandby postgres.SlotWishes) {
 	slot := postgres.SlotWish{Database: "postgres", Plugin: "test_decoding", Used: true}
 	onLeader = postgres.SlotWishes{Settled: true, Wanted: map[string]postgres.SlotWish{"l": slot,
 		standby.cfg.Name: {Used: true}}}
@@ -34,7 +34,7 @@ func logicalPair(t *testing.T, major string) (a, b *rig) {
 	a.must(a.Initdb(t.Context(), nil))
 	a.start(postgres.RolePrimary, a.logicalSettings(), postgres.Upstream{})
 	a.must(a.PrepareCluster(t.Context()))
-	wishes, _ := logicalWishes(a, b)
+	wishes, _ := desiredLogicalSlots(a, b)
 	missing, err := a.SyncSlots(t.Context(), wishes)
 	if err != nil || len(missing) > 0 {
 		t.Fatal(missing, err)
@@ -100,7 +100,7 @@ func consume(t *testing.T, a, b *rig, sync func()) {
 // TestSyncedSlotIsDropped checks that a synced slot, which only PostgreSQL may drop, disappears with the primary's.
 func TestSyncedSlotIsDropped(t *testing.T) {
 	a, b := logicalPair(t, postgrestest.Newest())
-	onLeader, onStandby := logicalWishes(a, b)
+	onLeader, onStandby := desiredLogicalSlots(a, b)
 	sync := func() {
 		_, err := b.SyncSlots(t.Context(), onStandby)
 		b.must(err)
@@ -121,7 +121,7 @@ func TestSyncedSlotIsDropped(t *testing.T) {
 // there, and that a failover loses no changes.
 func TestLogicalSlotCopied(t *testing.T) {
 	a, b := logicalPair(t, "15")
-	_, wishes := logicalWishes(a, b)
+	_, wishes := desiredLogicalSlots(a, b)
 	missing, err := b.SyncSlots(t.Context(), wishes)
 	if err != nil || len(missing) > 0 {
 		t.Errorf("a replica without the WAL that the slot needs is to be restarted for %v, %v", missing, err)
@@ -177,7 +177,7 @@ func TestLogicalSlotSynced(t *testing.T) {
 			if same, err := clearSyncedFlag(state); err != nil || !slices.Equal(same, state) {
 				t.Errorf("the checksum is another one: %v\n% x\n% x", err, state[:16], same[:16])
 			}
-			_, wishes := logicalWishes(a, b)
+			_, wishes := desiredLogicalSlots(a, b)
 			failOver(t, a, b, func() {
 				if missing, err := b.SyncSlots(t.Context(), wishes); err != nil || len(missing) > 0 {
 					t.Fatal(missing, err)
@@ -198,7 +198,7 @@ func TestSlotsOfADemotedCluster(t *testing.T) {
 	for _, major := range []string{"15", "17", "18", "19"} {
 		t.Run(major, func(t *testing.T) {
 			a, b := logicalPair(t, major)
-			_, onStandby := logicalWishes(a, b)
+			_, onStandby := desiredLogicalSlots(a, b)
 			if major != "15" {
 				consume(t, a, b, func() { _, err := b.SyncSlots(t.Context(), onStandby); b.must(err) })
 			}

@@ -16,8 +16,8 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// filled returns a server for running scripts that fill dir.
-func filled(dir string, idle time.Duration) *Server {
+// scriptServer returns a server for running scripts that fill dir.
+func scriptServer(dir string, idle time.Duration) *Server {
 	return &Server{cfg: Config{DataDir: filepath.Join(dir, "data"), StateDir: dir, CopyIdle: idle},
 		log: slog.New(slog.DiscardHandler)}
 }
@@ -37,7 +37,7 @@ func gone(t *testing.T, file string) bool {
 // killed when it exits for any reason.
 func TestScriptLeavesNothing(t *testing.T) {
 	dir := t.TempDir()
-	s, left := filled(dir, 0), filepath.Join(dir, "left")
+	s, left := scriptServer(dir, 0), filepath.Join(dir, "left")
 	require.NoError(t, s.runUserCommand(t.Context(), "sh -c 'setsid sleep 600 & echo $! >"+left+"'", nil, nil))
 	require.True(t, gone(t, left))
 	err := s.runUserCommand(t.Context(), "sh -c 'sleep 600 & echo $! >"+left+"; exit 3'", nil, nil)
@@ -50,7 +50,7 @@ func TestScriptLeavesNothing(t *testing.T) {
 func TestScriptOfKilledAgent(t *testing.T) {
 	if dir := os.Getenv("SCRIPT_OF_KILLED_AGENT"); dir != "" {
 		line := "sh -c 'sleep 600 >/dev/null 2>&1 & echo $! >" + dir + "/left; kill -9 $PPID; wait'"
-		_ = filled(dir, 0).runUserCommand(t.Context(), line, nil, nil)
+		_ = scriptServer(dir, 0).runUserCommand(t.Context(), line, nil, nil)
 		return
 	}
 	dir := t.TempDir()
@@ -58,14 +58,14 @@ func TestScriptOfKilledAgent(t *testing.T) {
 	cmd.Env = append(os.Environ(), "SCRIPT_OF_KILLED_AGENT="+dir)
 	require.ErrorContains(t, cmd.Run(), "killed")
 	require.False(t, gone(t, filepath.Join(dir, "left")), "or this test shows nothing")
-	require.Error(t, filled(dir, 0).Initdb(t.Context(), nil), "there are no programs")
+	require.Error(t, scriptServer(dir, 0).Initdb(t.Context(), nil), "there are no programs")
 	require.True(t, gone(t, filepath.Join(dir, "left")))
 }
 
 // TestScriptFilledByOthers covers a script that only waits while a backup server sends the data, as with Barman.
 func TestScriptFilledByOthers(t *testing.T) {
 	dir := t.TempDir()
-	s, fifo := filled(dir, time.Second), filepath.Join(dir, "fifo")
+	s, fifo := scriptServer(dir, time.Second), filepath.Join(dir, "fifo")
 	require.NoError(t, os.Mkdir(s.cfg.DataDir, 0o700))
 	require.NoError(t, syscall.Mkfifo(fifo, 0o600))
 	ended := make(chan error, 1)
@@ -89,7 +89,7 @@ func TestScriptFilledByOthers(t *testing.T) {
 // sizes.
 func TestBackupWithTablespaces(t *testing.T) {
 	dir := t.TempDir()
-	s, program := filled(dir, 0), filepath.Join(dir, "pgbackrest")
+	s, program := scriptServer(dir, 0), filepath.Join(dir, "pgbackrest")
 	require.NoError(t, os.WriteFile(program, []byte(`#!/bin/sh
 case "$*" in *restore) echo "it has begun" >&2; exit 3;; esac
 echo '[{"backup":[{"label":"1F","info":{"size":9000000000000000},"tablespace":[{"name":"t","destination":"`+dir+`/t"}]}]}]'
@@ -106,12 +106,12 @@ echo '[{"backup":[{"label":"1F","info":{"size":9000000000000000},"tablespace":[{
 // only copy if the leader is gone.
 func TestOldDataIsRestored(t *testing.T) {
 	dir := t.TempDir()
-	killed := filled(dir, 0)
+	killed := scriptServer(dir, 0)
 	require.NoError(t, os.Mkdir(killed.cfg.DataDir, 0o700))
 	require.NoError(t, os.WriteFile(killed.data("mine"), nil, 0o600))
 	require.NoError(t, killed.moveOldData())
 	require.NoError(t, os.Mkdir(killed.cfg.DataDir, 0o700))
-	s := filled(dir, 0)
+	s := scriptServer(dir, 0)
 	s.readFiles()
 	require.FileExists(t, s.data("mine"))
 	require.NoFileExists(t, s.cfg.DataDir+beforeScriptSuffix)
@@ -123,7 +123,7 @@ func TestOldDataIsRestored(t *testing.T) {
 // TestPartialCloneIsRemoved checks that a partial clone next to intact data is deleted after the agent was killed. It can be as
 // large as the data, and no later clone may come to remove it.
 func TestPartialCloneIsRemoved(t *testing.T) {
-	s := filled(t.TempDir(), 0)
+	s := scriptServer(t.TempDir(), 0)
 	half := s.cfg.DataDir + ".new-ABCDEFGHIJKL"
 	require.NoError(t, os.MkdirAll(filepath.Join(half, "base"), 0o700))
 	require.NoError(t, os.MkdirAll(s.data("base"), 0o700))
