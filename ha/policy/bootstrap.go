@@ -8,8 +8,8 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// bootstrap decides while the cluster has no system identifier: one node creates it, the others wait for that one
-// (reference section 5.3, hazard C8).
+// bootstrap decides while the cluster has no system identifier. As in Patroni, one node creates the cluster and the
+// others wait for it.
 func bootstrap(v View, c Config) Decision {
 	key := v.Cluster.Initialize
 	switch {
@@ -24,7 +24,8 @@ func bootstrap(v View, c Config) Decision {
 		Detail: fmt.Sprintf("the key initialize holds %q, which is not a system identifier: write the cluster's there, or delete the key", key.SystemID)}
 }
 
-// uninitialized: the first to claim the bootstrap wins; an existing primary's directory is adopted.
+// uninitialized decides while the initialize key is absent. The first node to claim the key bootstraps the cluster. An
+// existing data directory of a primary is adopted instead.
 func uninitialized(v View, c Config) Decision {
 	switch {
 	case v.Lease.Present && v.Lease.Held && !v.Lease.Takeable:
@@ -47,10 +48,10 @@ func uninitialized(v View, c Config) Decision {
 		return Decision{Reason: ReasonWaitBootstrap,
 			Detail: "this node may not create the cluster: waiting for another member to do it", Wake: time.Second}
 	}
-	if nothingToFollow(v, c) { // asked before the claim: with it, this node would claim and give back without a pause
+	if nothingToFollow(v, c) { // checked before claiming, to avoid a claim and release loop
 		return Decision{Reason: ReasonDataProblem, Detail: textNothingToFollow, Wake: 5 * time.Second}
 	}
-	if wait := retry(v, creation(c)); wait > 0 { // whoever else can, may: the claim is free
+	if wait := retry(v, creation(c)); wait > 0 { // the key stays free for other members meanwhile
 		return Decision{Reason: ReasonWaitBootstrap, Wake: max(wait, 5*time.Millisecond),
 			Detail: fmt.Sprintf("the cluster could not be created here (%s): the next try begins in %v",
 				v.Tries.of(creation(c)).Failed, round(wait))}
@@ -61,12 +62,12 @@ func uninitialized(v View, c Config) Decision {
 
 const textNothingToFollow = "this cluster is to follow another one, and standby_cluster names neither a host to copy it from nor a method that needs none (no_leader): name one, or put a backup into the data directory"
 
-// nothingToFollow reports whether a standby cluster has nowhere to get its first data from.
+// lacksRemoteSource reports whether a standby cluster has no source for its initial data.
 func nothingToFollow(v View, c Config) bool {
 	return c.Dynamic.StandbyCluster && c.Dynamic.Remote.Host == "" && !v.Self.Restores
 }
 
-// creation is how a cluster is created: a standby cluster is a copy of another one.
+// bootstrapTask returns the task that creates the cluster. A standby cluster is cloned from the remote cluster.
 func creation(c Config) TaskKind {
 	if c.Dynamic.StandbyCluster {
 		return TaskClone
@@ -74,7 +75,7 @@ func creation(c Config) TaskKind {
 	return TaskInitdb
 }
 
-// withData names another member that says that it has data; empty: nobody does.
+// memberWithData returns another member that reports having data, or "" if there is none.
 func withData(v View) string {
 	for _, m := range v.Cluster.Members {
 		if m.Name != v.Self.Name && m.Role != "" && m.Role != cluster.RoleUninitialized {
@@ -84,7 +85,7 @@ func withData(v View) string {
 	return ""
 }
 
-// bootstrapping: the claim is ours.
+// bootstrapping decides for the node that has claimed the initialize key.
 func bootstrapping(v View, c Config) Decision {
 	d := Decision{Reason: ReasonBootstrapping, Detail: "creating the cluster", Wake: lookSoon}
 	switch v.Server.Data {
@@ -93,7 +94,7 @@ func bootstrapping(v View, c Config) Decision {
 			return askVotes(v, "the cluster is created")
 		}
 		if !v.Lease.Takeable {
-			return waitForLease(v) // an earlier cluster's leader may still run
+			return waitForLease(v) // the leader of an earlier cluster may still be running
 		}
 		d.Detail = "the cluster is created: taking the lease"
 		d.Actions = []Action{Take{Bootstrap: true}}
@@ -106,7 +107,7 @@ func bootstrapping(v View, c Config) Decision {
 			return d
 		}
 		switch {
-		case nothingToFollow(v, c): // it was changed just now
+		case nothingToFollow(v, c): // the configuration changed after the claim
 			d.Reason, d.Detail = ReasonDataProblem, textNothingToFollow
 			d.Actions, d.Wake = []Action{DropInitialize{}}, 5*time.Second
 			return d
@@ -124,8 +125,8 @@ func bootstrapping(v View, c Config) Decision {
 	return d
 }
 
-// adopting takes over a directory that exists while the store is empty: only what was written by a primary last, and
-// only the most advanced of those that answer (hazard D7).
+// adopting initializes an empty DCS from an existing data directory. The directory must have been last written by a
+// primary, and must be the most advanced among the reachable members.
 func adopting(v View, c Config) Decision {
 	if d, ok := prepare(v, c); ok {
 		return d
@@ -152,8 +153,8 @@ func adopting(v View, c Config) Decision {
 	if !v.Lease.mayTake() {
 		return waitForLease(v)
 	}
-	// A replica that is as far cannot adopt its data, so it is no rival here; one that is further is. Both say what
-	// they have of the commits that were acknowledged.
+	// A replica at the same position cannot adopt its data, so it does not compete. A replica that is ahead does. The
+	// positions of both still count toward the synchronous quorum.
 	v.Peers = slices.Clone(v.Peers)
 	for i := range v.Peers {
 		if p := &v.Peers[i]; p.Answered && p.Running && p.InRecovery && p.End == v.Server.Branch.End {

@@ -7,18 +7,18 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// rewinding rewinds where that can help, and clones otherwise.
+// rewinding runs pg_rewind if that can work, and reinitializes the member otherwise.
 func rewinding(v View, c Config, d Decision, name string, a Rewind) Decision {
 	if wait, ok := awaitSource(v, name, d.Detail); ok {
 		return wait
 	}
 	m, _ := v.Cluster.Member(name)
-	if v.Cluster.Config.Remote.Host != "" { // the leader is a replica itself, which can only be copied
+	if v.Cluster.Config.Remote.Host != "" { // a standby leader is in recovery and cannot be a rewind source
 		a.Member, m.CheckpointAfterPromo = cluster.RemotePrimary, true
 		if name != cluster.RemotePrimary && m.ReplicationState != cluster.ReplicationStreaming {
-			// What was compared with is not the source's WAL yet: the leader may have to leave its own for it.
+			// The standby leader's WAL is not the remote primary's yet: the leader may itself have to rewind.
 			b := v.Server.Branch
-			newer := leftNote(knownNote(v), b.History, b.End, b.Promotions, "") == "" // than what the leader has
+			newer := leftNote(knownNote(v), b.History, b.End, b.Promotions, "") == "" // than the leader's WAL
 			if !newer && idle(v) > max(15*time.Second, 3*c.Dynamic.LoopWait) {
 				return cloning(v, c, name, d.Detail+"; "+name+" receives nothing from the other cluster", true)
 			}
@@ -36,14 +36,14 @@ func rewinding(v View, c Config, d Decision, name string, a Rewind) Decision {
 	case v.Last.Kind == TaskRewind && v.Last.Member == a.Member && v.Last.Failed == "" && v.Last.Ago < time.Minute:
 		return cloning(v, c, name, "pg_rewind saw nothing to do, and "+d.Detail, false)
 	case !m.CheckpointAfterPromo:
-		// Its control file still shows the timeline before the promotion (hazard B11).
+		// Its control file still shows the timeline from before the promotion.
 		d.Detail += "; waiting for its checkpoint before the rewind"
 		return d
 	}
 	return attempt(v, TaskRewind, d, a)
 }
 
-// idle is how long this node has known the leader, and has done nothing.
+// idleFor returns how long this node has known the current leader without finishing a task.
 func idle(v View) time.Duration {
 	if v.Last.Kind == TaskNone {
 		return v.Lease.LedFor
@@ -51,8 +51,9 @@ func idle(v View) time.Duration {
 	return min(v.Lease.LedFor, v.Last.Ago)
 }
 
-// cloning makes a new copy of the leader. What is in the directory is renamed aside, and nothing begins before the
-// leader has answered, because this may be the last copy (hazard C10, invariant I16).
+// cloning reinitializes the data directory from the leader or a clonefrom member. The existing data is preserved under
+// another name. Nothing starts before the leader has responded, because the local data may be the last copy (invariant
+// I16).
 func cloning(v View, c Config, name, why string, fromLeader bool) Decision {
 	d := Decision{Reason: ReasonCloning, Detail: why + "; waiting for " + name, Wake: lookSoon}
 	if ok, reason := lineKnown(v, name); !ok {
@@ -63,7 +64,7 @@ func cloning(v View, c Config, name, why string, fromLeader bool) Decision {
 		return d
 	}
 	source := name
-	// As long as the key `sync` says that this member has every commit, it is not to come back with those of a replica.
+	// While the sync key claims that this member has every commit, it must not be cloned from a replica, which may lag.
 	fromLeader = fromLeader || v.Cluster.Sync.Votes(v.Self.Name)
 	for _, m := range v.Cluster.Members {
 		if !fromLeader && name != cluster.RemotePrimary && m.Tags.CloneFrom() && !m.Incomplete &&
@@ -74,13 +75,14 @@ func cloning(v View, c Config, name, why string, fromLeader bool) Decision {
 		}
 	}
 	if v.Last.Kind == TaskClone && v.Last.Failed != "" && v.Last.Member != name {
-		source = name // the other source failed
+		source = name // cloning from the clonefrom member failed
 	}
 	if wait, ok := awaitSource(v, source, why); ok {
 		return wait
 	}
 	d.Detail = fmt.Sprintf("%s; copying %s", why, source)
-	// Data that does not start, or whose next WAL is nowhere, may have come from a backup: not again from there.
+	// Data that does not start, or whose next WAL is unavailable, may have come from a backup. Do not use backups
+	// again.
 	plain := fromLeader || v.Server.Missing != "" || v.Tries.of(TaskStartReplica).Damaged
 	return attempt(v, TaskClone, d, Clone{Member: source, Plain: plain})
 }

@@ -8,27 +8,29 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// Config is what the decision may depend on beside the View: the dynamic configuration in force.
+// Config holds the inputs of a decision other than the View: the dynamic configuration in effect.
 type Config struct {
 	Dynamic cluster.Dynamic
 }
 
-// Timing of the decisions. The loop looks again at once when something happens; these are for when nothing does.
+// The HA loop runs immediately when an event occurs. These intervals apply when none does.
 const (
-	lineFresh  = 5 * time.Second        // an older account of the leader's WAL is asked for again
-	lookSoon   = 250 * time.Millisecond // between two looks while nobody leads: each is time without a primary
-	storePause = 500 * time.Millisecond // between two tries while the store is silent
+	lineFresh  = 5 * time.Second        // the leader's TimelineInfo is fetched again after this long
+	lookSoon   = 250 * time.Millisecond // between HA cycles while there is no leader; adds to the downtime
+	storePause = 500 * time.Millisecond // between retries during a DCS outage
 )
 
-// Decide is the whole of the decision making. What is urgent comes first: ending a primary that may not run. Then what
-// is running is left to run, and then the situation decides.
+// Decide returns what the node should do next. It is a pure function and is safe for concurrent use.
+//
+// Fencing a primary that must not run has the highest priority. Next, a running task is left to finish. Otherwise the
+// decision depends on the state of the cluster.
 func Decide(v View, c Config) Decision {
 	d := holdTake(v, awaitConfirmation(v, keepLease(v, c, refuseFailover(v, c, situation(v, c)))))
 	if d.Wake <= 0 {
 		d.Wake = c.Dynamic.LoopWait
 	}
 	if soon := v.Lease.TakeIn - v.Lease.TTL/25; soon > 0 && v.Cluster.Sync.Quorum > 0 {
-		d.Wake = min(d.Wake, soon) // whoever asks then hears where the WAL ends when nobody writes any more
+		d.Wake = min(d.Wake, soon) // poll the peers once the old leader can no longer write
 	}
 	if v.Lease.Open && !c.Dynamic.Pause {
 		d.Wake = min(d.Wake, max(v.Lease.Left-v.Self.FencePause, 5*time.Millisecond))
@@ -36,7 +38,7 @@ func Decide(v View, c Config) Decision {
 	return d
 }
 
-// holdTake waits with a take when the last ones failed: each costs the store requests, and the cluster an epoch.
+// backOffAcquire delays an acquisition after repeated failures. Each attempt costs DCS requests and an epoch.
 func holdTake(v View, d Decision) Decision {
 	i := slices.IndexFunc(d.Actions, func(a Action) bool { _, take := a.(Take); return take })
 	if i < 0 || v.Lease.TakePause <= 0 {
@@ -85,7 +87,8 @@ func situation(v View, c Config) Decision {
 	case v.Lease.Open:
 		return leader(v, c)
 	case v.Cluster.Leader.Name != "" && v.Cluster.Leader.Name != v.Self.Name && !v.Lease.mayTake():
-		// A dead holder's key goes with the take (rule R5): failover does not wait for the store to end its session.
+		// The acquisition removes a dead holder's leader key (rule R5), so failover does not wait for its DCS session
+		// to expire.
 		d := follower(v, c)
 		if in := v.Lease.TakeIn; in > 0 {
 			d.Wake = shorter(d.Wake, in)
@@ -97,19 +100,19 @@ func situation(v View, c Config) Decision {
 		}
 		return noLeader(v, c)
 	case !v.Cluster.Initialize.Valid() && !v.Lease.Present:
-		// A lease record is proof that the cluster exists: then a missing key `initialize` makes nobody create another
-		// one over it, and the next leader writes it again.
+		// A lease record proves that the cluster exists. With one, a missing initialize key does not cause a second
+		// bootstrap, and the next leader restores the key.
 		return bootstrap(v, c)
 	default:
 		return noLeader(v, c)
 	}
 }
 
-// fenceFirst ends what must not run: a primary whose lease is lost, another's, or about to end, and one that has none.
+// fenceFirst fences a primary that has no lease, or whose lease is lost or about to expire.
 //
-// Safety: every way in which a primary may be running without a lease that is good for longer than the fence takes
-// leads here, before anything else is considered (hazards A2, A4, A6, A15, A17; invariants I1, I2, I14). The guard
-// enforces the same deadline on its own; this is the orderly way.
+// Safety: this runs before any other rule, and covers every case in which a primary may be running without a lease that
+// outlasts the time needed for fencing (invariants I1, I2, I14). The guard enforces the same deadline independently;
+// this is the graceful path.
 func fenceFirst(v View, c Config) (Decision, bool) {
 	if v.Task.Kind == TaskFence {
 		return Decision{Reason: ReasonFencing, Detail: fmt.Sprintf("fencing for %v", round(v.Task.For)),
@@ -118,7 +121,7 @@ func fenceFirst(v View, c Config) (Decision, bool) {
 	fence := func(reason Reason, format string, args ...any) (Decision, bool) {
 		why := fmt.Sprintf(format, args...)
 		d := Decision{Reason: reason, Detail: why, Actions: []Action{Fence{Why: why}}, Wake: 100 * time.Millisecond}
-		if standsBy(v) { // the epoch ends, and nothing runs in it that could acknowledge a write
+		if standsBy(v) { // nothing is running that could acknowledge a write
 			d.Actions = []Action{Release{}}
 		}
 		return d, true
@@ -134,7 +137,7 @@ func fenceFirst(v View, c Config) (Decision, bool) {
 			v.Cluster.Leader.Name, v.Lease.Epoch)
 	case v.Lease.Open && !pause && v.Lease.Left <= v.Self.FencePause:
 		since := fmt.Sprintf("for %v", round(v.Lease.Renewed))
-		if v.Lease.Renewed > v.Lease.LedFor { // this agent has come since, and has not renewed it at all
+		if v.Lease.Renewed > v.Lease.LedFor { // the agent has restarted and has not renewed the lease since
 			since = "in time"
 		}
 		return fence(ReasonDeadline, "the lease was not renewed %s and %v are left, which the fence needs", since,
@@ -147,13 +150,13 @@ func fenceFirst(v View, c Config) (Decision, bool) {
 		(!pause || (v.Lease.Held && v.Lease.Holder != v.Self.Name)):
 		return fence(ReasonNoLease, "PostgreSQL runs as primary and this node holds no lease")
 	case v.Server.Process == ProcessOrphans && !v.Lease.Open && v.Task.Kind != TaskDemote && v.Task.Kind != TaskStop &&
-		(v.Task.Kind != TaskRestart || v.Task.Member == "") && !pause: // a replica's restart ends them itself
+		(v.Task.Kind != TaskRestart || v.Task.Member == "") && !pause: // restarting a replica kills the orphans
 		return fence(ReasonOrphans, "processes of a postmaster that is gone are left, and could still acknowledge a write")
 	}
 	return Decision{}, false
 }
 
-// busy leaves a running task alone, and goes on renewing.
+// busy decides while a task is running. The task continues unless there is a reason to cancel it.
 func busy(v View) Decision {
 	d := refuseBusy(v, Decision{Reason: ReasonBusy, Detail: fmt.Sprintf("%s is running", taskName(v.Task))})
 	if v.Stop && (v.Task.Kind == TaskClone || v.Task.Kind == TaskInitdb || v.Task.Kind == TaskMeasure ||
@@ -161,14 +164,14 @@ func busy(v View) Decision {
 		d.Actions = append(d.Actions, Cancel{Why: "this node is stopping"})
 	}
 	if v.Task.Kind == TaskStartReplica && v.Server.Starting && (v.Stop || waitsForAnother(v)) {
-		// It may take hours to recover, or wait for WAL that only the new leader has. The server goes on until the next
-		// decision.
+		// Recovery may take hours, or wait for WAL that only the new leader has. Only the task is canceled; the server
+		// keeps running until the next decision.
 		d.Actions = append(d.Actions, Cancel{Why: "PostgreSQL is still recovering"})
 	}
 	if v.Stop && v.Task.Kind == TaskStartPrimary && !v.Lease.Open && (v.Store.Failed || !v.Lease.Unreleased) {
-		// The epoch is closed, so the guard starts nothing any more. What is left of the task is to tell the store that
-		// a bootstrap failed, and that is done, or cannot be done now. While it can be, the task goes on: a mere
-		// release would leave the key initialize to a cluster that nobody has.
+		// The epoch is closed, so the guard starts nothing more. The task only has to record a failed bootstrap in the
+		// DCS, which is either done or impossible now. While it is possible, the task continues: a plain release would
+		// leave the initialize key naming a cluster whose data no member has.
 		d.Actions = append(d.Actions, Cancel{Why: "this node is stopping, and its epoch is closed"})
 	}
 	if v.Store.Failed {
@@ -176,13 +179,12 @@ func busy(v View) Decision {
 	}
 	if name := v.Cluster.Leader.Name; v.Task.Kind == TaskStop && name != "" && name != v.Self.Name && !v.Store.Failed &&
 		v.Server.Answers && v.Server.Role == RoleReplica {
-		d = detach(v, d, name) // a stop may take long, and its old upstream may come back with other WAL meanwhile
+		d = detach(v, d, name) // during a slow stop, the old upstream may return with different WAL
 	}
 	return d
 }
 
-// waitsForAnother reports whether the server that is being started gets its WAL from a member that it is not to follow
-// any more.
+// startsWithOldUpstream reports whether the starting server streams from a member that it should no longer follow.
 func waitsForAnother(v View) bool {
 	name := v.Cluster.Leader.Name
 	return name != "" && name != v.Self.Name && v.Task.Member != name && v.Task.Member != upstream(v, name)
@@ -202,9 +204,9 @@ func shorter(a, b time.Duration) time.Duration {
 	return min(a, b)
 }
 
-// foreignData refuses to do anything with a data directory of another cluster (hazard D1): nothing is started, joined,
-// or deleted. In pause it is left as it is until the pause ends (reference section 5.18): whoever exchanges a data
-// directory does so in pause. A lease that is held while nothing runs is given back all the same.
+// foreignData refuses to start, join or delete a data directory that belongs to another cluster. As in Patroni, a
+// running server is left alone while the cluster is paused, because that is when operators replace data directories. A
+// lease that is held while nothing runs is released even then.
 func foreignData(v View, c Config) (Decision, bool) {
 	id := v.Cluster.Initialize
 	if !id.Valid() || v.Server.SystemID == "" || v.Server.SystemID == id.SystemID {
@@ -226,8 +228,8 @@ func foreignData(v View, c Config) (Decision, bool) {
 	return d, true
 }
 
-// tidyLease gives back what this node holds by accident (rules R8, R9): a record under a closed epoch, and a key on our
-// session that our record does not cover.
+// cleanUpLease releases what this node should no longer hold (rules R8, R9): a lease record whose epoch is closed, and
+// a leader key that is bound to its session without a matching record.
 func tidyLease(v View) (Decision, bool) {
 	switch {
 	case v.Lease.Unreleased && v.Server.Role != RolePrimary && v.Server.Process != ProcessUnknown &&
@@ -249,7 +251,7 @@ func tidyLease(v View) (Decision, bool) {
 			goOnInPlace(v, &d)
 		}
 		return d, true
-	// a Patroni member takes it at once
+	// A Patroni member acquires the key as soon as it is free, so no process may be unaccounted for.
 	case v.Lease.Orphan && v.Server.Process != ProcessUnknown && v.Server.Process != ProcessOrphans:
 		return Decision{Reason: ReasonOrphanKey,
 			Detail:  "the key leader is bound to this node's session, but the lease is not this node's",
@@ -258,16 +260,16 @@ func tidyLease(v View) (Decision, bool) {
 	return Decision{}, false
 }
 
-// stopFailed reports whether a demotion has just ended the server the hard way, and that this node could go on: its WAL
-// may hold acknowledged commits that no replica has received, so it is the one to lead.
+// demotionFailed reports whether a demotion has just ended in an unclean shutdown and this node can still be the
+// leader. It should be, because its WAL may hold acknowledged commits that no replica has received.
 func stopFailed(v View) bool {
 	return v.Last.Kind == TaskDemote && v.Last.Failed != "" && v.Last.Ago < 30*time.Second &&
 		v.Server.Data == DataReady && v.Server.WasPrimary && !v.Stop && v.Self.Unfit == "" && v.Self.Yields == ""
 }
 
-// goOnInPlace takes the lease anew for this node itself: the closed epoch stays closed (rule R8), and the record is
-// still held under this node's own guard (rule R4c), so that nobody else can come in between. The request goes with it,
-// and whoever made it hears why.
+// reacquireInPlace changes d to acquire the lease again for this node. The closed epoch stays closed (rule R8). The
+// record is still held under this node's guard (rule R4c), so no other member can intervene. A pending failover request
+// is cleared, and the reason is reported to its sender.
 func goOnInPlace(v View, d *Decision) {
 	why := "the demotion failed: " + v.Last.Failed
 	t := Take{}

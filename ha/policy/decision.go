@@ -11,38 +11,43 @@ import (
 
 // Decision is what a node does next, and why.
 //
-// Actions run in order; the first that fails ends the Decision, and the node looks again. A long action starts a task
-// and counts as done when the task has begun; at most one is in a Decision, as its last action, and none while a task
-// runs, except Cancel, Fence and Demote-by-lease-loss, which replace it. Release never precedes the end of a Fence or
-// Demote: it appears only in a later Decision, whose View shows that nothing runs (invariant I13).
+// Actions run in order. The first failure ends the Decision, and the node starts a new HA cycle. A long-running action
+// starts a task and counts as done once the task has started. A Decision has at most one such action, as its last, and
+// none while a task is running. The exceptions are Cancel, Fence, and a Demote caused by losing the lease, which
+// replace the running task.
+//
+// Release never precedes the end of a Fence or Demote. It appears only in a later Decision, whose View shows that
+// nothing is running.
 type Decision struct {
 	Reason  Reason
-	Detail  string // a sentence with the facts, for the log and for people
+	Detail  string // human-readable explanation, for logs and status output
 	Actions []Action
-	Wake    time.Duration // look again after this long at the latest
-	// Ask asks the peers over HTTP, and looks again as soon as all answered or the short deadline passed.
+	Wake    time.Duration // maximum time until the next HA cycle
+	// Ask requests a poll of the peers over HTTP. The next cycle starts when all have responded or the poll times out.
 	Ask bool
-	// Promises asks the failsafe list for promises (R12), Votes for votes (R13); both look again when the answers are
-	// in.
+	// Promises requests failsafe grants from the members of the failsafe list, and Votes requests their votes. The next
+	// cycle starts when the responses have arrived.
 	Promises, Votes bool
-	// Probe names the member whose Line is wanted; empty: none.
+	// Probe names the member whose TimelineInfo should be fetched, if any.
 	Probe string
 }
 
-// Action is one step. The set is sealed.
+// Action is one step of a Decision. Only this package implements it.
 type Action interface {
 	fmt.Stringer
 	action()
 }
 
-// Store actions: done by the loop itself, in one store transaction each.
+// DCS actions. The HA loop performs each of them synchronously, in one transaction.
 type (
-	// Take takes the lease by rule R4 and puts `leader`. With Bootstrap it also writes the dynamic configuration if
-	// there is none, and the system identifier over our own `initialize`. With ClearFailover it empties `failover` in
-	// the same transaction, and Why, unless empty, is why the request was not carried out. Announce, when it has a
-	// timeline, is written into the note as the promotion to come, like that of Renew; the caller adds the ID, which
-	// the new epoch gives. Without is the last leader, whose WAL the take gives up because it is gone: the transaction
-	// holds only while it has no member key.
+	// Take acquires the lease and writes the leader key. Its fields extend the transaction:
+	//   - Bootstrap writes the system identifier to this node's initialize key, and the dynamic configuration if there
+	//     is none.
+	//   - ClearFailover clears the failover key. Why, if set, is the reason that the request was not carried out.
+	//   - Announce, if it has a timeline, is recorded in the lease metadata as the upcoming promotion, as with Renew.
+	//     The caller derives its ID from the new epoch.
+	//   - IfAbsent names the previous leader, whose WAL is given up because that member is gone. The transaction
+	//     succeeds only while it has no member key.
 	Take struct {
 		Bootstrap     bool
 		ClearFailover bool
@@ -50,106 +55,111 @@ type (
 		Announce      cluster.Promotion
 		Without       string
 	}
-	// Renew renews by rule R1, and puts `leader` again when it is absent. The caller keeps the note: it names the
-	// promotion of a primary, and Announce, when that has an ID, before it is made (hazard B10).
+	// Renew renews the lease, and writes the leader key again if it is absent. The caller maintains the lease metadata,
+	// which records the primary's promotion. Announce, if it has an ID, is recorded before that promotion happens.
 	Renew struct{ Announce cluster.Promotion }
-	// Release gives the lease back by rule R8. The caller adds the proof, which it has from the guard and pg_control.
+	// Release releases the lease. The caller adds the proof that nothing can accept writes, which it gets from the
+	// guard and pg_control.
 	Release struct {
-		Target string       // the member that a switchover is for; empty: anybody
-		End    wal.Position // where the WAL ends, when known
-		// Unable reports whether this node cannot lead: whoever takes over need not have all of its WAL.
+		Target string       // the switchover target; empty for any member
+		End    wal.Position // the end of the WAL, if known
+		// Unable indicates that this node cannot be the leader, so its successor does not need all of its WAL.
 		Unable bool
 	}
-	// DropOrphan deletes `leader` when it hangs on our session and the record is not ours (R9).
+	// DropOrphan deletes a leader key that is bound to this node's session although the node does not hold the lease.
 	DropOrphan struct{}
-	// RaceInitialize creates `initialize` empty, bound to our session, if it is absent.
+	// RaceInitialize creates an empty initialize key, bound to this node's session, if the key is absent.
 	RaceInitialize struct{}
-	// DropInitialize deletes our own empty `initialize` after a failed bootstrap.
+	// DropInitialize deletes this node's empty initialize key after a failed bootstrap.
 	DropInitialize struct{}
-	// WriteInitialize writes the system identifier into `initialize` when it is absent or invalid, as the leader.
+	// WriteInitialize makes the leader write the system identifier to an absent or invalid initialize key.
 	WriteInitialize struct{ SystemID string }
-	// ClearFailover empties `failover` at the version that was read.
+	// ClearFailover clears the failover key if it has not changed since it was read.
 	ClearFailover struct{ Why string }
 )
 
-// Quick actions on PostgreSQL.
+// Short actions on PostgreSQL.
 type (
-	// Follow re-points a running replica: write the configuration, reload.
-	Follow struct{ Member string } // empty: nobody
-	// Cancel ends the running task.
+	// Follow changes the upstream of a running replica by rewriting and reloading its configuration.
+	Follow struct{ Member string } // an empty Member means no upstream
+	// Cancel cancels the running task.
 	Cancel struct{ Why string }
 )
 
-// Tasks: long actions.
+// Long-running actions. Each starts a task.
 type (
-	// Initdb creates a new cluster, not yet running.
+	// Initdb creates a new database cluster without starting it.
 	Initdb struct{}
-	// Clone replaces the data directory by a copy of Member, by the configured methods, or with Plain by a base backup;
-	// what was there is set aside. Without a member only those methods count that need none.
+	// Clone replaces the data directory with a copy of Member and preserves the old contents. It uses the configured
+	// replica creation methods, or a base backup if BaseBackup is set. If Member is empty, only methods that need no
+	// source member are used.
 	Clone struct {
 		Member string
 		Plain  bool
 	}
-	// Measure reads where the WAL of a stopped server ends.
+	// Measure finds the end of the WAL of a stopped server.
 	Measure struct{}
-	// Rewind saves the WAL after Fork, then runs pg_rewind against Member.
+	// Rewind saves the WAL after Fork and then runs pg_rewind against Member.
 	Rewind struct {
 		Member string
 		Fork   wal.Position
 	}
-	// StartPrimary starts PostgreSQL as primary on its own timeline, under the open epoch; after a bootstrap it also
-	// creates the users.
+	// StartPrimary starts PostgreSQL as primary on its current timeline, under the open epoch. After a bootstrap it
+	// also creates the users.
 	StartPrimary struct{}
-	// StartReplica starts PostgreSQL as a standby of Member; empty: read-only without upstream.
+	// StartReplica starts PostgreSQL as a standby of Member, or without an upstream if Member is empty.
 	StartReplica struct{ Member string }
-	// Promote records the intent durably (hazard D4), promotes the running replica under the open epoch, and ends when
-	// it accepts writes.
+	// Promote durably records the intent to promote, and then promotes the running replica under the open epoch. The
+	// task ends when the server accepts writes.
 	Promote struct{ Promotion cluster.Promotion }
-	// Demote is the planned way down: checkpoint while writes still flow, fast stop, until nothing is left or
-	// pg_control says "shut down"; then the guard closes the epoch. It fails, and nothing is stopped, when Target does
-	// not receive what is written here; with Anyway the lease then goes to whoever has it all.
+	// Demote stops the primary gracefully. It runs a checkpoint while writes continue, and performs a fast shutdown.
+	// Once no process is left or pg_control says "shut down", the guard closes the epoch.
+	//
+	// If Target is not receiving this node's WAL, the task fails without stopping anything. With Force it continues,
+	// and the lease goes to any member that has all of the WAL.
 	Demote struct {
 		Target string
 		Anyway bool
 	}
-	// Fence is the forced way down, by the guard's ladder: fast stop, at the deadline immediate, then kill, until
-	// nothing is left; then the guard closes the epoch. It needs no store, SQL or disk (invariant I21).
-	// If StepDown is not empty, it is the reason why this member then leaves the lease to others for a while.
+	// Fence stops the primary forcibly. The guard escalates from a fast shutdown to an immediate shutdown at the
+	// deadline and then to SIGKILL, and closes the epoch once no process is left. Fencing does not depend on the DCS,
+	// SQL or the disk. If StepDown is not empty, it is the reason why this member then leaves the lease to others for a
+	// while.
 	Fence struct {
 		Why      string
 		StepDown string
 	}
-	// Stop stops a replica (fast).
+	// Stop performs a fast shutdown of a replica.
 	Stop struct{}
-	// Bar has this replica receive nothing from the holder of the lease any more, until the record has changed (R15).
+	// Bar makes this replica stop streaming from the lease holder until the lease record changes.
 	Bar struct{}
-	// Restart stops PostgreSQL in order and starts it again as what it was: as the primary under the open epoch, on its
-	// own timeline, or as a replica of Member (empty: of nobody). It ends when SQL is answered, or after the limit of
-	// the request, which fails it and leaves the server starting.
+	// Restart performs a fast shutdown and starts PostgreSQL in the same role: as primary on its current timeline under
+	// the open epoch, or as a replica of Member (without an upstream if Member is empty). The task ends when the server
+	// responds to SQL. If the request's timeout expires first, the task fails and the server continues to start.
 	Restart struct {
 		Primary   bool
 		Member    string
-		Scheduled bool // it carries out View.Scheduled, otherwise View.Restart, if any
+		Scheduled bool // carries out View.Scheduled instead of View.Restart
 	}
 )
 
-// Revive notes that PostgreSQL, which is down in pause, is to come back (Server.Due): that is the restart that was
-// asked for.
+// Revive marks PostgreSQL to be started although the cluster is paused (see Server.StartPending). It carries out a
+// restart request for a server that is down.
 type Revive struct{}
 
-// Request names what an operator asked a node for.
+// Request is a kind of operator request to a node.
 type Request string
 
-// Requests.
+// Operator requests.
 const (
 	RequestRestart   Request = "restart"
 	RequestScheduled Request = "scheduled restart"
 	RequestReinit    Request = "reinitialize"
 )
 
-// Refuse ends a request that is not carried out. Why is for the operator.
+// Refuse rejects an operator request. Why is reported to the operator.
 type Refuse struct {
-	// Unneeded reports whether a scheduled restart is dropped because its own conditions make it unnecessary.
+	// Unneeded indicates that a scheduled restart is dropped because its own conditions make it unnecessary.
 	Unneeded bool
 	Request  Request
 	Why      string

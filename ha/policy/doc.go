@@ -1,15 +1,16 @@
-// Package policy is the whole of the decision making: Decide maps a View, everything one node can see at one instant,
-// to a Decision, the actions it takes and why. It is pure: it reads no clock, no file and no network, keeps nothing
-// between calls, and the same View always gives the same Decision. testdata holds the specification as stories.
+// Package policy makes all high availability decisions. [Decide] maps a [View], which is everything that one node
+// observes at one instant, to a [Decision], which lists the actions to take and the reason for them. It is a pure
+// function: it reads no clock, file or network and keeps no state, so the same View always yields the same Decision.
+// The scenarios in testdata are its specification.
 //
-// It does not talk to the store or to PostgreSQL (package ha does), and it does not contain the lease protocol: whether
-// a lease may be renewed, taken or released is judged by lease.Lease and appears in the View as Lease.
+// The package does not access the DCS or PostgreSQL; package ha does. Nor does it implement the lease protocol. Whether
+// the lease may be renewed, acquired or released is an input, [View.Lease].
 //
-// Where the answer to a question is:
-//
-//	what does this node do now?                  Decide, and after it one file for each situation: leader.go, noleader.go, follower.go, pause.go, ...
-//	who may be promoted, and why not the others? Promotable
-//	what keeps the lease, whatever is decided?   keepLease
-//	is some WAL the cluster's?                   line.go
-//	when is what failed tried again?             Tries
+// Where to start reading:
+//   - What a node does next: Decide, and one file per situation, such as leader.go, noleader.go, follower.go and
+//     pause.go.
+//   - Which members may be promoted, and why others may not: [Promotable].
+//   - How the lease is renewed regardless of the decision: keeplease.go.
+//   - Whether a member's WAL belongs to the cluster's history: lineage.go.
+//   - When failed tasks are retried: retry.go.
 package policy

@@ -9,41 +9,41 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// Failsafe is what a node knows of failsafe mode (lease rules R12 to R14): a leader without the store goes on with
-// promises of the other members, and a taker needs votes.
+// Failsafe is a node's view of failsafe mode. In this mode a leader that cannot reach the DCS keeps running on grants
+// from the other members, and a candidate needs their votes to acquire an expired lease.
 type Failsafe struct {
-	List []string // the list in the lease record; empty: promises count for nothing, and votes are not needed
+	List []string // the failsafe list in the lease record; if empty, grants are void and no votes are needed
 
-	// As the holder.
-	Unsettled bool          // the list in the record is not yet the wanted one
-	Asking    bool          // a round of promises is under way
-	Asked     time.Duration // since the last round began; meaningless before the first of this epoch
-	Yes, No   []string      // who promised in the last round, and who did not
-	Need      int           // how many must promise, the holder included
-	Enough    bool          // the last round lengthened the deadline, and no renewal has counted since
+	// State of the lease holder.
+	Unsettled bool          // the list in the record differs from the desired list
+	Asking    bool          // a round of grant requests is in progress
+	Asked     time.Duration // time since the last round began; undefined before the epoch's first round
+	Yes, No   []string      // the members that did and did not give a grant in the last round
+	Need      int           // number of grants required, including the holder's own
+	Enough    bool          // the last round extended the deadline, and no renewal has succeeded since
 
-	// As a member that was asked.
-	PromisedTo  string // whom this node has promised to let go on; empty: nobody
+	// State of a member that gives grants.
+	PromisedTo  string // the leader that holds this node's grant, if any
 	PromisedFor time.Duration
-	Accepted    bool // that was to a Patroni leader: no rule lets anybody take meanwhile
-	Voteless    bool // this member lost its memory of promises, so that it neither votes nor promises
+	Accepted    bool // the grant went to a Patroni leader; no rule allows an acquisition while it lasts
+	Voteless    bool // this member lost its voter state, so it gives neither votes nor grants
 
-	// As a taker; who is missing stands in Lease.TakeWhy.
-	Ballot  []string      // the members whose votes a take needs; empty: it needs none
-	Voting  bool          // the members are being asked for votes
-	Voted   time.Duration // since they were asked last
-	Polled  bool          // all of them have been asked about the present version
-	Refused []Refusal     // what those who gave no vote said, ascending by name
+	// State of a candidate. Lease.AcquireDetail describes missing votes.
+	Ballot  []string      // the members that vote on an acquisition; empty if no votes are needed
+	Voting  bool          // vote requests are in progress
+	Voted   time.Duration // time since votes were last requested
+	Polled  bool          // all voters have been asked about the current version of the record
+	Refused []Refusal     // the reasons of the members that did not vote, sorted by name
 }
 
-// Refusal is why a member gave no vote or no promise.
+// Refusal is a member's reason for refusing a vote or a grant.
 type Refusal struct{ Member, Why string }
 
-// votePause is between two times that the members are asked for votes.
+// voteInterval is the time between two rounds of vote requests.
 const votePause = 500 * time.Millisecond
 
-// whyNoVote says why a member cannot take as long as a take needs votes (R13): its own must be among them. Nobody waits
-// for such a member. Empty: it can.
+// whyNoVote returns why a member cannot acquire the lease while votes are required (R13), or "" if it can. A candidate
+// needs its own vote. Other members do not wait for one that cannot vote.
 func (f Failsafe) whyNoVote(member string, lost bool) string {
 	switch {
 	case len(f.Ballot) == 0:
@@ -57,27 +57,27 @@ func (f Failsafe) whyNoVote(member string, lost bool) string {
 	return ""
 }
 
-// DropAfter is how long the store must have answered before the leader takes a member whose key is gone out of the
-// list: a silence ends everybody's session, and the members write their keys again with their next look. A list that
-// shrank to the leader alone meanwhile could let nobody in if it died then.
+// DropAfter returns how long the DCS must have been reachable before the leader removes a member without a member key
+// from the failsafe list. A DCS outage expires all sessions, and members restore their keys in their next HA cycle. If
+// the list shrank to the leader alone in that time and the leader then failed, no member could replace it.
 func DropAfter(d cluster.Dynamic) time.Duration { return 2*d.LoopWait + time.Second }
 
-// ListHolder is the leader whose list is to be worked out.
+// ListHolder describes the leader for which FailsafeList computes the list.
 type ListHolder struct {
 	Self      string
-	Voteless  bool          // it lost its memory of promises
-	List      []string      // the list in the record, of which nobody is dropped before DropAfter
-	All       bool          // that list is unanimous
-	Answering time.Duration // how long the store has answered
+	Voteless  bool          // the leader lost its voter state
+	List      []string      // the list in the record; see FailsafeRemovalDelay
+	All       bool          // List is unanimous
+	Answering time.Duration // how long the DCS has been reachable
 }
 
-// FailsafeList is the list that the leader wants (R12): itself, and every member whose key is there and that can be
-// asked; without failsafe mode nobody. Whether all of it must promise depends on whether one of it is a Patroni member.
+// FailsafeList returns the failsafe list that the leader should publish: itself and every member that has a member key
+// and can vote. The list is empty if failsafe mode is off. It is unanimous, which means that all of its members must
+// give a grant, if it contains a Patroni member.
 //
 // A member that stops gracefully leaves the list at once, although its key remains until its session expires.
 //
-// A leader without a memory of promises leaves the list, too: once it has read a record that lacks it, it begins anew
-// (R14).
+// A leader that lost its voter state also leaves the list. It can rejoin after reading a record that does not list it.
 func FailsafeList(c cluster.Cluster, d cluster.Dynamic, h ListHolder) (members []string, unanimous bool) {
 	if !d.FailsafeMode {
 		return nil, false
@@ -104,8 +104,8 @@ func FailsafeList(c cluster.Cluster, d cluster.Dynamic, h ListHolder) (members [
 	return members, unanimous
 }
 
-// FailsafeURLs is the key `failsafe` for a list: where each member is asked. A member whose own key is gone keeps the
-// address that it had.
+// FailsafeURLs returns the value of the failsafe key for a list: the API URL of each member. A member whose key is gone
+// keeps its previous URL.
 func FailsafeURLs(c cluster.Cluster, members []string, self, url string) map[string]string {
 	urls := map[string]string{}
 	for _, name := range members {
@@ -122,11 +122,12 @@ func FailsafeURLs(c cluster.Cluster, members []string, self, url string) map[str
 	return urls
 }
 
-// mayTake reports whether rule R4 allows a take now, apart from the votes of R13.
+// mayAcquire reports whether rule R4 allows an acquisition now, disregarding the votes of R13.
 func (l Lease) mayTake() bool { return l.Takeable || l.NeedVotes }
 
-// promised follows the leader to whom this node has promised not to vote: it leads without the store, and its key may
-// be gone. A release ends the matter, unless it is a Patroni leader, who knows of no release.
+// followGrantee follows the leader that holds this node's failsafe grant. That leader runs without the DCS, so its key
+// may be gone. A release of the lease ends this, unless the grant went to a Patroni leader, which does not use the
+// lease.
 func promised(v View, c Config) (Decision, bool) {
 	f, l := v.Failsafe, v.Lease
 	if f.PromisedTo == "" || f.PromisedTo == v.Self.Name || l.Takeable && !f.Accepted {
@@ -146,8 +147,8 @@ func promised(v View, c Config) (Decision, bool) {
 	return d, true
 }
 
-// askVotes asks the failsafe list for votes (R13) on behalf of the best candidate, and says what an operator can do
-// when they do not come.
+// requestVotes requests votes from the failsafe list (R13) for this node, the best candidate. If they are refused, the
+// decision includes the remedy for the operator.
 func askVotes(v View, why string) Decision {
 	f := v.Failsafe
 	d := Decision{Reason: ReasonNoLeader, Detail: "asking the failsafe list for votes", Wake: votePause}

@@ -10,11 +10,11 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// follower decides while another member leads. It never starts, streams or rewinds against a leader whose WAL was not
-// compared with its own first (hazards B9, B13), and never before that leader is a primary.
+// follower decides while another member is the leader. It starts, streams or rewinds only after that member has become
+// a primary and its WAL has been compared with the local WAL.
 func follower(v View, c Config) Decision { return follow(v, c, v.Cluster.Leader.Name) }
 
-// follow keeps this node's server behind a leader: a member, or that of another cluster.
+// follow keeps the local server replicating from a leader, which is a member or the primary of the remote cluster.
 func follow(v View, c Config, name string) Decision {
 	switch v.Server.Data {
 	case DataEmpty, DataInterrupted:
@@ -34,7 +34,7 @@ func follow(v View, c Config, name string) Decision {
 			Detail: "a postmaster that this node did not start runs in the data directory: it is stopped, and started again under the guard"}
 	case ProcessUnknown:
 		d := Decision{Reason: ReasonGuardSilent, Detail: "the guard does not answer", Wake: time.Second}
-		if v.Server.Answers && v.Server.Role == RoleReplica { // which needs no guard
+		if v.Server.Answers && v.Server.Role == RoleReplica { // detaching does not need the guard
 			d = detach(v, d, upstream(v, name))
 		}
 		return d
@@ -45,8 +45,8 @@ func follow(v View, c Config, name string) Decision {
 	return following(v, c, name)
 }
 
-// upstream is the member to stream from: replicatefrom if it is a replica that runs, nobody with nostream, else the
-// leader.
+// upstream returns the member to stream from: none with nostream, the replicatefrom member if it is a running replica,
+// and otherwise the leader.
 func upstream(v View, leader string) string {
 	if v.Self.Tags.NoStream() {
 		return ""
@@ -57,12 +57,12 @@ func upstream(v View, leader string) string {
 	return cmp.Or(v.Cluster.Upstream(v.Self.Name, v.Self.Tags), leader)
 }
 
-// following keeps a running replica on the leader.
+// following keeps a running replica streaming from its upstream.
 func following(v View, c Config, name string) Decision {
 	want := upstream(v, name)
-	rest := c.Dynamic.LoopWait + 500*time.Millisecond // the leader's renewal wakes this node before that
+	rest := c.Dynamic.LoopWait + 500*time.Millisecond // the leader's renewal normally wakes this node earlier
 	if v.Server.TooLow != "" && v.Server.ReplayPaused && !c.Dynamic.Pause {
-		// PostgreSQL 14 and later pause the replay instead of ending; a restart takes the value from pg_control.
+		// PostgreSQL 14 and later pause replay instead of exiting. A restart takes the value from pg_control.
 		d, _ := restart(v, c, Restart{}, "the replay waits for a restart: "+v.Server.TooLow)
 		d.Reason = ReasonParameters
 		if wait := retry(v, TaskRestart); wait > 0 {
@@ -91,7 +91,7 @@ func following(v View, c Config, name string) Decision {
 	if ok, why := lineKnown(v, name); !ok {
 		d = asking(v, d, name, why)
 		if staysAway(v) {
-			return d // which looks again within a second
+			return d // the next cycle is at most a second away
 		}
 		return detach(v, d, want)
 	}
@@ -105,9 +105,9 @@ func following(v View, c Config, name string) Decision {
 	switch rel, fork := compareLine(v); rel {
 	case cluster.RelationBehind:
 		if v.Server.Upstream == want && v.Line.Age > d.Wake/2 {
-			d.Probe = name // it may have moved on; its answer wakes the loop, so it is not asked again at once
+			d.Probe = name // it may have advanced; the age check prevents a loop, as the response starts a cycle
 		}
-		d.Actions = []Action{Follow{Member: want}} // also ends the receiver's pause between two tries
+		d.Actions = []Action{Follow{Member: want}} // also cuts the WAL receiver's retry delay short
 	case cluster.RelationDiverged, cluster.RelationOtherPromotion, cluster.RelationRestored:
 		d.Reason, d.Detail = ReasonDiverged, divergence(v, name, rel, fork)+": PostgreSQL is stopped first"
 		d.Actions = []Action{Stop{}}
@@ -117,7 +117,7 @@ func following(v View, c Config, name string) Decision {
 	return d
 }
 
-// notFollowing says why a running replica is to be compared with the leader.
+// notFollowing returns the initial decision for a running replica whose WAL must be compared with the leader's.
 func notFollowing(v View, name, want string) Decision {
 	d := Decision{Reason: ReasonNotStreaming, Wake: time.Second}
 	switch {
@@ -133,20 +133,21 @@ func notFollowing(v View, name, want string) Decision {
 	return d
 }
 
-// unnamed reports whether it is to be found out that this node's timeline is the one that the leader has made. Who
-// streams from the leader knows it. Who streams from another replica has to ask as long as the WAL is there that shows
-// it: once its upstream is lost it could not be told from another promotion to the same number, and would be copied.
+// timelineUnverified reports whether this node must still verify that its timeline was created by the leader's
+// promotion. A direct standby of the leader knows that. A cascading standby has to check while the WAL that proves it
+// still exists. Otherwise, after losing its upstream, it could not rule out another promotion to the same timeline ID
+// and would be reinitialized.
 func unnamed(v View, leader string) bool {
 	made, tl := v.Lease.Note.Promotion, v.Server.Branch.End.Timeline
 	return made.Timeline == tl && made.Maker() == leader && promotionID(v.Server.Branch.Promotions, tl) == "" &&
 		(v.Line.Member != leader || !v.Line.Compared || v.Line.Age > time.Minute)
 }
 
-// starved copies a replica anew whose next WAL is gone everywhere: it would lag for ever.
+// walUnavailable reinitializes a replica whose next WAL is no longer available anywhere.
 //
-// Safety: it is stopped only while another member leads as a primary of this cluster, whose history has all that is
-// here, and which can be copied: so this is not the last copy of anything (hazard C10, invariant I16). The old data is
-// kept aside.
+// Safety: the replica is stopped only while another member is the primary of this cluster, can be cloned, and has a
+// history that includes all local WAL. So this is not the last copy of any data (invariant I16). The old data is
+// preserved.
 func starved(v View, c Config, name string) Decision {
 	d := Decision{Reason: ReasonWALMissing, Detail: v.Server.Missing, Wake: c.Dynamic.LoopWait}
 	switch {
@@ -176,10 +177,10 @@ func starved(v View, c Config, name string) Decision {
 	return attempt(v, TaskStop, d, Stop{})
 }
 
-// promotionTime is how long a new leader's server may take to be promoted before it is asked how far it is.
+// promotionTime is how long a new leader is given to finish its promotion before it is probed.
 const promotionTime = 3 * time.Second
 
-// stillPromoting reports whether a new leader has not told yet that its server is promoted. It does so with a renewal,
+// stillPromoting reports whether a new leader has not yet published that it is promoted. It does so with a renewal,
 // which wakes this node.
 func stillPromoting(v View, leader string) bool {
 	m, ok := v.Cluster.Member(leader)
@@ -188,8 +189,8 @@ func stillPromoting(v View, leader string) bool {
 		v.Lease.LedFor < promotionTime
 }
 
-// asking asks the leader for its own account of its WAL. Not while it promotes: each question costs its server a
-// process, at the moment when every client waits for it, and the answer would be that it is not promoted yet.
+// probeLeader requests the leader's TimelineInfo, unless the leader is still being promoted. Each probe starts a
+// backend there just when all clients are waiting, and would only show that the promotion is unfinished.
 func asking(v View, d Decision, leader, why string) Decision {
 	if stillPromoting(v, leader) {
 		why, d.Wake = "it is not promoted yet", time.Second
@@ -202,8 +203,8 @@ func asking(v View, d Decision, leader, why string) Decision {
 	return d
 }
 
-// detach ends the receiver of a replica that may not follow the leader yet. Left alone it would go on trying the old
-// upstream, and stream from it without being asked when that comes back with other WAL under the same numbers.
+// detach removes the upstream of a replica that may not follow the leader yet. Otherwise the WAL receiver would keep
+// retrying the old upstream, and would stream from it if it returned with different WAL at the same positions.
 func detach(v View, d Decision, want string) Decision {
 	other := v.Server.Upstream != want || mayChange(v, want) || v.Server.Lost || leftLine(v) != ""
 	if v.Server.Upstream != "" && other && !v.Server.Streaming {
@@ -212,23 +213,24 @@ func detach(v View, d Decision, want string) Decision {
 	return d
 }
 
-// mayChange reports whether an upstream may come back with other WAL than it had. That of a primary only grows. Who
-// leads a standby cluster may have to rewind to the other cluster, or to copy it, and may be promoted right after that.
+// mayChange reports whether an upstream may return with different WAL than it had. A primary's WAL only grows. A
+// standby leader may be rewound to or cloned from the remote cluster, and may be promoted right afterwards.
 func mayChange(v View, upstream string) bool {
 	m, _ := v.Cluster.Member(upstream)
 	return v.Cluster.Config.StandbyCluster || m.Role != cluster.RolePrimary && m.Role != cluster.RoleDemoted
 }
 
-// staysAway reports whether the old upstream was stopped by its own word when the leader took over just now: it comes
-// back only after it has compared its WAL with that of the new leader, as this node does meanwhile. Then one change of
-// upstream is enough.
+// oldUpstreamStopped reports whether the leader has just taken over and the old upstream reports that it is stopping or
+// stopped. That member restarts only after comparing its WAL with the new leader's, as this node does meanwhile. There
+// is then no need to detach first.
 func staysAway(v View) bool {
 	m, ok := v.Cluster.Member(v.Server.Upstream)
 	return ok && m.Pgregent != "" && (m.State == cluster.StateStopping || m.State == cluster.StateStopped) &&
 		v.Lease.Held && v.Lease.LedFor < promotionTime
 }
 
-// awaitHistory waits until the leader has said more; its answer wakes the loop, so it is not asked again at once.
+// awaitHistory waits until the leader's history can be compared. The response to a probe starts an HA cycle, so probes
+// are rate limited.
 func awaitHistory(v View, d Decision, name string) Decision {
 	d.Detail += ": the two histories cannot be compared yet"
 	d.Wake = time.Second
@@ -238,8 +240,8 @@ func awaitHistory(v View, d Decision, name string) Decision {
 	return d
 }
 
-// compareLine compares the own WAL with the leader's. A leader that does not hold the lease record is a Patroni member:
-// it has no identities to tell, so that only switch points are left to compare, as it does itself.
+// compareWithLeader compares the local WAL with the leader's. A leader that does not hold the lease is a Patroni
+// member. It has no promotion IDs, so only timeline switch points are compared, as in Patroni.
 func compareLine(v View) (cluster.Relation, wal.Position) {
 	if mayHaveOtherVersion(v) {
 		return cluster.RelationRestored, wal.Position{}
@@ -247,7 +249,7 @@ func compareLine(v View) (cluster.Relation, wal.Position) {
 	return cluster.Compare(lines(v))
 }
 
-// lines are the two.
+// branches returns the local branch and the leader's, prepared for comparison.
 func lines(v View) (mine, theirs cluster.Branch) {
 	mine, theirs = v.Server.Branch, v.Line.Branch
 	if v.Lease.Holder != v.Line.Member || !v.Lease.Held {
@@ -260,7 +262,7 @@ func lines(v View) (mine, theirs cluster.Branch) {
 	}
 	tip := theirs.History.Tip
 	if v.Line.Replica && promotionID(mine.Promotions, tip) != "" && promotionID(theirs.Promotions, tip) == "" {
-		// A standby leader names no promotion that another cluster has made, now or later.
+		// A standby leader never records promotions made by the remote cluster.
 		begin, _ := theirs.History.Begin(tip)
 		theirs.Promotions = append(slices.Clip(theirs.Promotions),
 			cluster.Promotion{Timeline: tip, LSN: begin, ID: cluster.RemotePrimary})
@@ -278,7 +280,8 @@ func orNobody(name string) string {
 	return name
 }
 
-// followerSilent leaves a server that is starting up alone, unless it waits for WAL from a server that leads no more.
+// followerUnresponsive decides for a replica that runs but does not respond. A server that is starting up is left
+// alone, unless it is waiting for WAL from a former leader.
 func followerSilent(v View, c Config, name string) Decision {
 	d := Decision{Reason: ReasonStarting, Detail: "PostgreSQL is starting up", Wake: time.Second}
 	if !v.Server.Starting {
@@ -297,10 +300,11 @@ func followerSilent(v View, c Config, name string) Decision {
 	return d
 }
 
-// lineKnown says whether the leader's own account of its WAL is there, fresh, and a primary's.
+// leaderTimelineKnown reports whether the leader's TimelineInfo is available, is recent, and describes a server that
+// may be followed. If not, it returns the reason.
 func lineKnown(v View, name string) (ok bool, why string) {
 	l := v.Line
-	// said in an earlier epoch, which may have been its own
+	// The response predates the current epoch, even if the same member was the leader then.
 	earlier := v.Lease.Held && v.Lease.Holder == name && l.Age > v.Lease.LedFor
 	switch {
 	case l.Member != name || l.Age > lineFresh || earlier:
@@ -320,7 +324,8 @@ func lineKnown(v View, name string) (ok bool, why string) {
 	return true, ""
 }
 
-// rejoining brings a stopped server back behind the leader: measure its WAL, compare, then start, rewind or clone.
+// rejoining brings a stopped server back as a replica. It finds the end of the local WAL, compares it with the
+// leader's, and then starts, rewinds or clones.
 func rejoining(v View, c Config, name string) Decision {
 	if v.Server.Incomplete != "" {
 		return awaitComplete(v)
@@ -346,7 +351,7 @@ func rejoining(v View, c Config, name string) Decision {
 		if v.Server.Missing != "" {
 			return cloning(v, c, name, v.Server.Missing, false)
 		}
-		if v.Tries.spoilt(v.Now) { // a new copy heals no full disk, and no missing program
+		if v.Tries.spoilt(v.Now) { // a clone would not fix other causes, such as a full disk or a missing binary
 			return cloning(v, c, name, v.Tries.of(TaskStartReplica).Failed, false)
 		}
 		d.Detail = fmt.Sprintf("starting as a replica of %s at %v", orNobody(upstream(v, name)), v.Server.Branch.End)

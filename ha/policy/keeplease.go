@@ -9,14 +9,13 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// keepLease adds to a decision of the lease's holder what keeps the lease, whatever the decision is about: the renewal,
-// and while none gets through the promises of the others. Every decision passes here, so no rule adds any of it, and
-// none can forget it.
+// keepLease adds lease maintenance to any decision of the lease holder: the renewal and, while renewals fail, requests
+// for failsafe grants. Every decision passes through here, so individual rules need not handle either.
 //
-// Safety: the renewal comes first, and one that fails ends the Decision, so that nothing is done under a lease that
-// could not be renewed. No promise depends on whether the store answers (R12): the deadline is lengthened by
-// lease.Lease alone, from a moment before anybody was asked; whoever takes needs votes, and a member with a promise
-// gives none (R13).
+// Safety: the renewal is the first action, and its failure ends the Decision, so nothing is done under a lease that
+// could not be renewed. Grants are safe whether or not the DCS is reachable (R12). Only lease.Lease extends the
+// deadline, counting from before the first request. A candidate needs votes, and a member with an active grant does not
+// vote (R13).
 func keepLease(v View, c Config, d Decision) Decision {
 	if !v.Lease.Open || v.Lease.Verdict != VerdictMine || letBe(v, c, d) {
 		return d
@@ -25,10 +24,10 @@ func keepLease(v View, c Config, d Decision) Decision {
 	switch {
 	case silent:
 	case Overdue(v) && slices.ContainsFunc(d.Actions, isDemote):
-		// A store that refuses renewals would keep this node from stopping, which needs none.
+		// Demotion needs no renewal, and a DCS that rejects renewals must not block it.
 	case renewalDue(v, c):
-		// After a read that was refused, too: rule R1 needs none. The transaction holds only at the versions known
-		// here, and proves both keys.
+		// Renew even after a rejected read, because rule R1 needs no read. The transaction is conditional on the known
+		// versions of both keys.
 		d.Actions = append([]Action{Renew{}}, d.Actions...)
 		d.Wake = shorter(d.Wake, every)
 	default:
@@ -42,9 +41,10 @@ func keepLease(v View, c Config, d Decision) Decision {
 
 func isDemote(a Action) bool { _, is := a.(Demote); return is }
 
-// letBe reports whether nothing is added to a decision: it gives the lease up, ends the process, or renews by itself.
-// Nor is anything while the guard does not answer, unless a task may keep it busy: no deadline would come of a renewal,
-// and others would wait longer. In pause there is none.
+// skipRenewal reports whether a decision is left unchanged because it gives up the lease, exits the agent, or already
+// renews. Renewals are also skipped while the guard is unresponsive, unless a task may be keeping it busy: they could
+// not extend its deadline and would only delay failover. That does not apply while the cluster is paused, when the
+// guard has no deadline.
 func letBe(v View, c Config, d Decision) bool {
 	guardSilent := v.Server.Process == ProcessUnknown && v.Task.Kind == TaskNone && !v.Store.Failed && !c.Dynamic.Pause
 	if guardSilent || v.Task.Kind == TaskFence || d.Reason == ReasonStopped {
@@ -59,19 +59,19 @@ func letBe(v View, c Config, d Decision) bool {
 	})
 }
 
-// renewalDue reports whether the next renewal is to be made now: in time, or because there is something to tell with
-// it.
+// renewalDue reports whether to renew now, because the interval has elapsed or there is something to publish.
 func renewalDue(v View, c Config) bool {
 	return v.Lease.Renewed >= v.Lease.RenewEvery*9/10 ||
 		!v.Store.Failed && (c.Dynamic.EarlyFailover && lostStandby(v) || untoldPromotion(v) || untoldLine(v) ||
 			untoldStart(v) || v.Failsafe.Unsettled)
 }
 
-// Overdue reports whether a renewal of the leader was tried, or should have been, and did not get through.
+// Overdue reports whether this node holds the lease and its last successful renewal is significantly older than the
+// renewal interval.
 func Overdue(v View) bool { return v.Lease.Open && v.Lease.Renewed >= v.Lease.RenewEvery*5/4 }
 
-// untoldPromotion reports whether the record does not name this primary's own promotion as it came about: nobody can
-// compare with its timeline before it does (hazard B10), so that is not left to the next renewal.
+// promotionUnpublished reports whether the lease record does not yet describe this primary's promotion as it actually
+// happened. Other members cannot compare timelines until it does, so this does not wait for the next regular renewal.
 func untoldPromotion(v View) bool {
 	if v.Server.Role != RolePrimary {
 		return false
@@ -84,9 +84,9 @@ func untoldPromotion(v View) bool {
 	return false
 }
 
-// untoldLine reports whether the record does not say yet that this leader follows another cluster, or names other
-// promotions than its WAL has come along. Members compare theirs by it, so it is told before the server starts, and
-// before the WAL here is replaced, which may be the last of a line that the record names.
+// lineageUnpublished reports whether the lease record does not yet mark this node as a standby leader, or lists other
+// promotions than its WAL contains. Members compare their WAL with the record. So it is updated before the server
+// starts, and before the local WAL is replaced, which may be the last copy of the recorded lineage.
 func untoldLine(v View) bool {
 	note := v.Lease.Note
 	receives := v.Server.Streaming && v.Server.Upstream == cluster.RemotePrimary || v.Cluster.Config.Remote.Host == ""
@@ -96,9 +96,8 @@ func untoldLine(v View) bool {
 		(!note.Follows || !note.SameLine(now))
 }
 
-// untoldStart reports whether this node's server takes writes since the last renewal. The next one is made at once: it
-// wakes the members, which wait for this server to follow or to copy it, and would otherwise find out when they ask
-// again.
+// startUnpublished reports whether the local server began to accept writes after the last renewal. An immediate renewal
+// wakes the members that are waiting to follow or clone it. Otherwise they would only notice at their next probe.
 func untoldStart(v View) bool {
 	if !v.Server.Answers || v.Server.Role != RolePrimary || v.Last.Failed != "" || v.Lease.Renewed <= v.Last.Ago {
 		return false
@@ -106,17 +105,17 @@ func untoldStart(v View) bool {
 	return v.Last.Kind == TaskPromote || v.Last.Kind == TaskStartPrimary || v.Last.Kind == TaskRestart
 }
 
-// lostStandby reports whether a synchronous standby has gone since the last renewal. It may miss this node, and wait
-// for a sign that it lives to follow it again (rule R15): every commit may be waiting for that.
+// lostStandby reports whether a synchronous standby has disconnected since the last renewal. It may consider this node
+// dead and wait for a renewal before it streams again (rule R15), which may be blocking all commits.
 func lostStandby(v View) bool {
 	return v.Cluster.Sync.Leader != "" && v.Server.StandbyLost > 0 && v.Server.StandbyLost < v.Lease.Renewed
 }
 
-// promisePause is between two rounds of promises of which the first was not enough.
+// grantRetryInterval is the time until the next round of grant requests after an unsuccessful one.
 const promisePause = 200 * time.Millisecond
 
-// askPromises goes on asking the others for promises while renewals do not get through: the store is silent, or it
-// answers and takes no writes, as one that is full or read-only.
+// requestGrants keeps requesting failsafe grants while renewals fail, because the DCS is unreachable or rejects writes
+// (for example, when it is full or read-only).
 func askPromises(v View, c Config, d Decision) Decision {
 	f := v.Failsafe
 	if !c.Dynamic.FailsafeMode || len(f.List) == 0 || c.Dynamic.Pause {

@@ -8,23 +8,24 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// A leader that was shut down in order says in its release where its WAL ends. Everything up to there may have been
-// acknowledged, and all of it still exists: so it is given up by nobody's mere eagerness to lead.
+// After a clean shutdown, the leader records the end of its WAL when it releases the lease. All of that WAL may have
+// been acknowledged and it still exists, so it is not given up merely because another member is ready first.
 //
-// Safety (invariant I15): after such a release
-//   - whoever has it all may take, the target first;
-//   - who has less takes only when the last leader is gone, by the ordinary bounds of a failover, and in a transaction
-//     that holds only while it still is; or when the last leader is here and had ample time to come back, by the same
-//     bounds; or when an operator asks for a failover after it had some;
-//   - the last leader itself has it all, and resumes when nobody else does.
+// Safety (invariant I15): after such a release,
+//   - a member that has all of the WAL may acquire the lease, the switchover target first;
+//   - a member that has less may acquire it, within the usual failover limits, if the previous leader is gone (the
+//     transaction is conditional on that) or has had ample time to resume. It may also do so if an operator requests a
+//     failover after the previous leader has had some time;
+//   - the previous leader has all of the WAL, and resumes if no other member takes over.
 //
-// So a target that has stopped receiving, which nobody can see for certain before the leader is stopped, costs an
-// outage of seconds and no commit.
+// It cannot be known for certain before the shutdown that the target is still receiving WAL. If it is not, the cost is
+// an outage of seconds, and no commit is lost.
 
-// lacking is how many bytes of the last leader's WAL this node lacks, by the release; 0: none, or it did not say.
+// missingBytes returns how many bytes of the previous leader's WAL this node lacks, according to the release. It
+// returns 0 if the release records no position.
 func lacking(v View) int64 { return lackingAt(v, v.Server.Branch.End.LSN) }
 
-// lackingAt is the same of a member whose WAL ends there.
+// missingBytesAt is like missingBytes for a member whose WAL ends at the given position.
 func lackingAt(v View, at wal.LSN) int64 {
 	end := v.Lease.Note.End.LSN
 	if v.Lease.Held || !v.Lease.Present || end <= at {
@@ -33,9 +34,9 @@ func lackingAt(v View, at wal.LSN) int64 {
 	return int64(end - at)
 }
 
-// handBack is the release of an epoch that is closed, and of which nothing runs. It says where the WAL ends, unless
-// nobody is to wait for that: this node cannot lead, or its WAL has left the cluster's line, as when a Patroni member
-// has led meanwhile, or another cluster that this one followed has gone another way.
+// releaseAction returns the Release for a closed epoch of which nothing is running. It records the end of the WAL,
+// unless other members should not wait for that WAL: this node cannot be the leader, or its WAL has diverged from the
+// cluster's lineage. That happens if a Patroni member was the leader meanwhile, or the remote cluster has diverged.
 func handBack(v View) Release {
 	b, last := v.Server.Branch, v.Last
 	switch {
@@ -51,10 +52,10 @@ func handBack(v View) Release {
 	return Release{End: b.End}
 }
 
-// awaited is the last leader, when it is another member that can still come back with all of its WAL: its key is there,
-// and says that it has data. Empty: it is lost, or it is this node, or it is here and has not come back for so long
-// that it cannot: it may be tagged nofailover, or must not lead, or has data that it cannot use. In pause only an
-// operator gives it up.
+// awaitedLeader returns the previous leader if it is another member that can still resume with all of its WAL: its
+// member key exists and reports data. It returns "" if that member is gone, is this node, or has failed to resume for
+// so long that it is evidently unable to (it may be tagged nofailover, be ineligible, or have unusable data). While the
+// cluster is paused, that timeout does not apply.
 func awaited(v View, c Config) string {
 	m, ok := v.Cluster.Member(v.Lease.Holder)
 	if !ok || m.Name == v.Self.Name || m.Role == cluster.RoleUninitialized {
@@ -64,17 +65,17 @@ func awaited(v View, c Config) string {
 		return ""
 	}
 	had := v.releasedFor()
-	if here := v.Lease.HolderHere; here > 0 { // one that was away has had no time yet
+	if here := v.Lease.HolderHere; here > 0 { // time during which it was absent does not count
 		had = min(had, here)
 	}
-	if !c.Dynamic.Pause && had > 2*(v.Lease.TTL+waitTarget(c)) { // later than one that yields comes back; see patient
+	if !c.Dynamic.Pause && had > 2*(v.Lease.TTL+waitTarget(c)) { // outlasts withinYieldPeriod
 		return ""
 	}
 	return m.Name
 }
 
-// releasedFor is how long ago the lease was released, as far as somebody could come back since: not in a pause, nor
-// without the store.
+// releasedFor returns the time since the lease was released, counting only since the end of the last pause or DCS
+// outage, because no member could resume during those.
 func (v View) releasedFor() time.Duration {
 	if v.CalmFor > 0 {
 		return min(v.CalmFor, v.Lease.SeenFor)
@@ -82,27 +83,27 @@ func (v View) releasedFor() time.Duration {
 	return v.Lease.SeenFor
 }
 
-// resumes reports whether this node released the lease to another member after an orderly shutdown, and may have to go
-// on itself.
+// mayResume reports whether this node released the lease to another member after a clean shutdown, and so may have to
+// resume as the leader.
 func resumes(v View) bool {
 	n := v.Lease.Note
 	return v.Lease.Present && !v.Lease.Held && v.Lease.Holder == v.Self.Name && n.End.LSN != 0 && n.Target != "" &&
 		n.Target != v.Self.Name
 }
 
-// awaitLast leaves the lease to the last leader, or to a target that is about to have it all.
+// awaitLastLeader leaves the lease to the previous leader, or to a target that is about to have all of its WAL.
 func awaitLast(v View, last string) Decision {
 	n := v.Lease.Note
 	d := Decision{Reason: ReasonWaitTarget, Wake: lookSoon, Detail: fmt.Sprintf(
 		"the WAL of %s ends at %v, this node's at %v: only a member that has it all may lead while %s is here; if it cannot come back, stop its agent, or ask for a failover",
 		last, n.End, v.Server.Branch.End, last)}
 	if n.Target == v.Self.Name && v.Lease.SeenFor < time.Second {
-		d.Wake = 10 * time.Millisecond // the rest is on its way, and clients wait for it
+		d.Wake = 10 * time.Millisecond // the remaining WAL is in transit, and clients are waiting
 	}
 	return d
 }
 
-// notCarriedOut is why the request that a leader was stopped for has failed, when that leader takes the lease again.
+// whySwitchoverFailed returns why the switchover failed, for a demoted leader that acquires the lease again.
 func notCarriedOut(v View) string {
 	if !resumes(v) {
 		return ""
@@ -114,7 +115,8 @@ func notCarriedOut(v View) string {
 	return fmt.Sprintf("%s did not take over; %s goes on", n.Target, v.Self.Name)
 }
 
-// givesUp says what a take gives up, for the log and for people; empty: nothing that is known.
+// describeLoss returns a suffix for Decision.Detail that describes the WAL lost by an acquisition, or "" if no loss is
+// known.
 func givesUp(v View) string {
 	lag := max(lacking(v), lagBehind(v, v.Server.Branch.End.LSN))
 	if lag == 0 {

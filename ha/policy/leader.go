@@ -43,7 +43,7 @@ func leader(v View, c Config) Decision {
 	return leading(v, c)
 }
 
-// leading is the healthy case: requests, then the small duties.
+// leading decides for a healthy primary. Operator requests come before routine work.
 func leading(v View, c Config) Decision {
 	if d, ok := switchover(v, c); ok {
 		if d.Reason == ReasonScheduled {
@@ -63,7 +63,7 @@ func leading(v View, c Config) Decision {
 	return scheduledRestart(v, c, d)
 }
 
-// unfitLeader hands over when another member can lead; a primary that is unfit is better than none.
+// ineligibleLeader hands over to another member if one can be promoted. An ineligible primary is better than none.
 func unfitLeader(v View, c Config) Decision {
 	d := Decision{Reason: ReasonUnfit, Detail: "this node must not lead: " + v.Self.Unfit, Ask: !peersFresh(v),
 		Wake: c.Dynamic.LoopWait}
@@ -81,7 +81,7 @@ func unfitLeader(v View, c Config) Decision {
 	return d
 }
 
-// lostData gives the lease back: without data there is nothing to lead with (hazard D2).
+// lostData gives up the lease because the leader has no usable data directory.
 func lostData(v View) Decision {
 	d := Decision{Reason: ReasonDataLost, Detail: "the data directory is empty or cannot be used: " + v.Server.Problem,
 		Wake: lookSoon}
@@ -93,16 +93,16 @@ func lostData(v View) Decision {
 	return d
 }
 
-// promoting makes the replica a primary, under a lease with room left (invariant I12).
+// promoting promotes the local replica, provided that enough of the lease remains (invariant I12).
 func promoting(v View, c Config) Decision {
 	if d, ok := releaseRolledBack(v, c); ok {
 		return d
 	}
 	d := Decision{Reason: ReasonPromoting, Detail: fmt.Sprintf("this node took the lease (epoch %d): promoting from %v",
 		v.Lease.Epoch, v.Server.Branch.End)}
-	// The identity is what tells this promotion from another one to the same timeline number (hazard B10). It stands in
-	// the lease record before the promotion is made: a primary that dies before it told anybody would otherwise leave
-	// WAL that nobody can tell from the next one's.
+	// The ID distinguishes this promotion from others to the same timeline ID. It is written to the lease record before
+	// the promotion. Otherwise a primary that failed before publishing it would leave WAL that is indistinguishable
+	// from its successor's.
 	p := nextPromotion(v)
 	p.ID = cluster.PromotionID(v.Lease.Epoch, v.Self.Name, v.Self.Session)
 	if slices.ContainsFunc(v.Server.Branch.Promotions, func(made cluster.Promotion) bool {
@@ -122,7 +122,7 @@ func promoting(v View, c Config) Decision {
 	}
 	if why := leftLine(v); why != "" && !announced && !v.Server.Restore.Here {
 		if (v.Lease.Note.Promotion.ID != "" || v.Lease.Note.Follows) && !peersFresh(v) {
-			d.Ask, d.Wake = true, lookSoon // see knownNote
+			d.Ask, d.Wake = true, lookSoon // see effectiveMetadata
 			return d
 		}
 		d.Reason, d.Detail = ReasonNotEligible, "this node took the lease but must not lead: "+why
@@ -151,14 +151,15 @@ func promoting(v View, c Config) Decision {
 	return d
 }
 
-// nextPromotion is what a promotion of this replica would begin, without its ID.
+// nextPromotion returns the timeline and LSN at which this replica would be promoted. The ID is not set.
 func nextPromotion(v View) cluster.Promotion {
 	end := v.Server.Branch.End
 	return cluster.Promotion{Timeline: end.Timeline + 1, LSN: end.LSN}
 }
 
-// refusedPromotion gives the lease back, unless an earlier try got as far as the guard's consent: that promotion may
-// still come about, so the lease is kept, and renewed, until the server is gone. Outside a pause it is ended for that.
+// refusedPromotion releases the lease, unless the guard has authorized an earlier attempt. That promotion may still
+// complete, so the lease is kept and renewed until the server has exited. The server is fenced unless the cluster is
+// paused.
 func refusedPromotion(v View, c Config, d Decision) Decision {
 	d.Reason, d.Detail = ReasonNotEligible, "the lease goes back: "+v.Last.Failed
 	switch {
@@ -173,11 +174,11 @@ func refusedPromotion(v View, c Config, d Decision) Decision {
 	return d
 }
 
-// silentPatience is how long a leader's server may run without answering before it is taken for one that lets nobody
-// in. Its sessions may go on meanwhile, and what they have committed may not have reached anybody.
+// unresponsiveTimeout is how long the leader's server may run without responding before it is assumed to reject all
+// connections. Existing sessions may continue meanwhile, and their commits may not have been replicated.
 const silentPatience = 10 * time.Second
 
-// leaderSilent waits for a server that runs and does not answer, as long as primary_start_timeout allows.
+// leaderUnresponsive waits up to primary_start_timeout for a server that runs but does not respond.
 func leaderSilent(v View, c Config) Decision {
 	limit := startLimit(v, c)
 	d := Decision{Reason: ReasonStarting, Detail: fmt.Sprintf("PostgreSQL has not answered for %v (limit %v)",
@@ -190,7 +191,7 @@ func leaderSilent(v View, c Config) Decision {
 	overdue := v.Server.DownFor > cmp.Or(limit, silentPatience)
 	if overdue || v.Self.Yields != "" && v.Server.DownFor > silentPatience {
 		d.Reason = ReasonStartTimeout
-		if v.Self.Yields != "" { // on a full disk a server may come up and let nobody in
+		if v.Self.Yields != "" { // with a full disk, a server may start but reject all connections
 			d.Reason, d.Detail = ReasonUnfit, "PostgreSQL does not answer, and "+v.Self.Yields
 		}
 		if !peersFresh(v) {
@@ -207,7 +208,8 @@ func leaderSilent(v View, c Config) Decision {
 	return d
 }
 
-// startLimit is how long a primary may take to start (reference section 5.6.3).
+// startTimeout returns how long a primary may take to start. As in Patroni, the timeout of a restart request overrides
+// primary_start_timeout.
 func startLimit(v View, c Config) time.Duration {
 	if v.Server.StartLimit > 0 {
 		return v.Server.StartLimit
@@ -215,14 +217,14 @@ func startLimit(v View, c Config) time.Duration {
 	return c.Dynamic.PrimaryStartTimeout
 }
 
-// leaderDown starts PostgreSQL again in place, or gives the lease back.
+// leaderDown restarts PostgreSQL in place, or releases the lease.
 func leaderDown(v View, c Config) Decision {
 	if d, ok := releaseRolledBack(v, c); ok {
 		return d
 	}
 	limit := startLimit(v, c)
-	// Only for a failure that keeps this node from taking the lease back at once: without a new try there is no other
-	// hand-over.
+	// Hand over early only for a failure that also keeps this node from acquiring the lease again at once. For any
+	// other failure, the start is retried.
 	broken := v.Self.Yields
 	overdue := v.Server.DownFor > limit && v.Server.WasPrimary
 	if overdue || broken != "" {
@@ -263,9 +265,9 @@ func startLeader(v View, c Config) Decision {
 	return attempt(v, TaskStartReplica, d, StartReplica{})
 }
 
-// replacement is the member that is to lead instead of this node, whose PostgreSQL is down or silent. A server that is
-// down as well could be started there: until the time of this one is over, it has to have all of the WAL, so that
-// nothing is lost by a change that a little patience might have spared.
+// replacement returns the member that should replace this leader, whose PostgreSQL is down or unresponsive. A member
+// whose server is also down qualifies, because it can be started. Until the start timeout has expired, such a member
+// must have all of the local WAL, so that no data is lost in a failover that waiting might have avoided.
 func replacement(v View, c Config, overdue bool) (name string, ok bool) {
 	mine := v.Server.Branch.End.LSN
 	for _, p := range Promotable(v, c) {

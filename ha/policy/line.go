@@ -8,11 +8,11 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// The cluster's line is the WAL that every primary of it has continued. Whoever has left it must not lead, however far
-// its own WAL reaches.
+// The cluster's lineage is the WAL history that each of its primaries has continued. A member that has diverged from it
+// must not become the leader, however far its own WAL extends.
 
-// leftLine says why this node's WAL is not on the cluster's line, by the promotions that the lease record knows
-// (hazard B9: a dead branch can have the larger LSN); empty: it is, as far as is known.
+// whyDiverged returns why the local WAL is not on the cluster's lineage according to the promotions in the lease
+// record, or "" if no divergence is known. LSNs alone cannot show this: an abandoned branch can have the higher LSN.
 func leftLine(v View) string {
 	b := v.Server.Branch
 	from := v.Server.Upstream
@@ -22,8 +22,8 @@ func leftLine(v View) string {
 	return leftLineOf(v, b.History, b.End, b.Promotions, from)
 }
 
-// leftLineOf judges any branch, of a server that streams from the member from: by the record, or, when an operator
-// deleted that, by the key `history`.
+// whyBranchDiverged is like whyDiverged for the branch of any server, which streams from the member from. It uses the
+// lease record, or the history key if an operator has deleted the record.
 func leftLineOf(v View, h wal.History, end wal.Position, mine []cluster.Promotion, from string) string {
 	if v.Lease.Note.Promotion.ID == "" && !v.Lease.Note.Follows {
 		if why := offHistory(v.Cluster.History.Lines, h, end); why != "" && !nobodyOnHistory(v) {
@@ -32,7 +32,7 @@ func leftLineOf(v View, h wal.History, end wal.Position, mine []cluster.Promotio
 		return ""
 	}
 	note := knownNote(v)
-	if v.Cluster.Config.StandbyCluster { // whoever leads gets its data from there, whatever it has now
+	if v.Cluster.Config.StandbyCluster { // the leader gets its data from the remote cluster, whatever it has now
 		note.Outside = nil
 	}
 	if note.Follows && nobodyOnLine(v, note) {
@@ -41,9 +41,9 @@ func leftLineOf(v View, h wal.History, end wal.Position, mine []cluster.Promotio
 	return leftNote(note, h, end, mine, from)
 }
 
-// nobodyOnLine reports whether all members answer, among them whoever wrote the record while the cluster followed
-// another one, and that none has the WAL that the record names. That leader has replaced its data and could not tell
-// any more: then the line is nowhere, and keeps nobody from leading.
+// noMemberOnLineage reports whether all members have responded, including the standby leader that wrote the record, and
+// none has the WAL that the record describes. That leader replaced its data and could not update the record. The
+// recorded lineage then no longer exists and disqualifies no member.
 func nobodyOnLine(v View, note cluster.Note) bool {
 	b, writer := v.Server.Branch, v.Lease.Holder == v.Self.Name
 	for _, p := range v.Peers {
@@ -55,9 +55,9 @@ func nobodyOnLine(v View, note cluster.Note) bool {
 	return writer && leftNote(note, b.History, b.End, b.Promotions, v.Server.Upstream) != ""
 }
 
-// nobodyOnHistory reports whether all members answer and that none of them has the WAL that the key `history`
-// describes. Its writer may have led for a moment only, and others went another way before they wrote theirs: then the
-// key keeps nobody from leading.
+// noMemberOnHistory reports whether all members have responded and none has the WAL that the history key describes. Its
+// writer may have been the leader only briefly, and its successors may have diverged before updating the key. The key
+// then disqualifies no member.
 func nobodyOnHistory(v View) bool {
 	lines, b := v.Cluster.History.Lines, v.Server.Branch
 	return offHistory(lines, b.History, b.End) != "" && !slices.ContainsFunc(v.Peers, func(p Peer) bool {
@@ -65,7 +65,7 @@ func nobodyOnHistory(v View) bool {
 	})
 }
 
-// offHistory says why a branch is not the one that the key `history` describes.
+// whyOffHistory returns why a branch contradicts the history key, or "" if it does not.
 func offHistory(lines []cluster.HistoryLine, h wal.History, end wal.Position) string {
 	for _, l := range lines {
 		if end.Timeline == l.Timeline && end.LSN > l.LSN {
@@ -82,12 +82,12 @@ func offHistory(lines []cluster.HistoryLine, h wal.History, end wal.Position) st
 	return ""
 }
 
-// knownNote is the note without promotions that were announced and certainly never made. What such a one had replaced
-// is the cluster's line again.
+// effectiveMetadata returns the lease metadata without promotions that were announced but certainly never happened. The
+// lineage that such an announcement replaced applies again.
 func knownNote(v View) cluster.Note {
 	n := v.Lease.Note
 	for n.Promotion.ID != "" && (neverMade(v, n.Promotion) || neverMadeHere(v, n.Promotion)) {
-		if n.Before == nil { // those before it were made: the announcement went on with them
+		if n.Before == nil { // the earlier promotions did happen: the announcement continued their lineage
 			return n.Without()
 		}
 		n = n.Without()
@@ -95,8 +95,8 @@ func knownNote(v View) cluster.Note {
 	return n
 }
 
-// neverMade reports whether a promotion was announced and certainly never made: its maker answers, and is on an earlier
-// timeline, or has no data any more. It cannot be made any more either, once another member may take the lease.
+// neverPromoted reports whether an announced promotion certainly never happened: the announcing member responds, and is
+// on an earlier timeline or has no data. Once another member may acquire the lease, the promotion can no longer happen.
 func neverMade(v View, announced cluster.Promotion) bool {
 	maker := announced.Maker()
 	if maker == "" || !v.Lease.mayTake() && !v.Lease.Open || cameAbout(v, announced) {
@@ -113,9 +113,9 @@ func neverMade(v View, announced cluster.Promotion) bool {
 	return none || end.LSN != 0 && end.Timeline != 0 && end.Timeline < announced.Timeline && !primary
 }
 
-// neverMadeHere reports whether this member announced a promotion and did not make it, although its WAL may be on that
-// timeline: the leader of a standby cluster that is stalled after the announcement can receive the timeline from the
-// remote cluster. A member records a promotion before it makes it, so one that has kept its state knows.
+// neverPromotedHere reports whether this member announced a promotion and did not perform it, although its WAL may be
+// on that timeline: the leader of a standby cluster that is stalled after the announcement can receive the timeline
+// from the remote cluster. A member records a promotion before it performs it, so one that has kept its state knows.
 func neverMadeHere(v View, announced cluster.Promotion) bool {
 	s := v.Server
 	keptState := v.Store.LastHolder == v.Self.Name && !s.Restore.Here
@@ -128,16 +128,17 @@ func neverMadeHere(v View, announced cluster.Promotion) bool {
 	return s.Branch.End.LSN != 0 && neverPrimary && !made
 }
 
-// noData reports whether a member that answers has none. Its key has to say so, too: one that has just started knows
-// nothing of its data yet.
+// noData reports whether a reachable member has no data. Its member key must agree, because an agent that has just
+// started has not inspected its data directory yet.
 func noData(v View, p Peer) bool {
 	m, _ := v.Cluster.Member(p.Name)
 	return !p.Patroni && !p.Running && p.End == wal.Position{} && !p.History.Known() &&
 		m.Role == cluster.RoleUninitialized
 }
 
-// cameAbout reports whether a member other than its maker has come along a promotion: the maker may have lost its data
-// since, or another machine may answer under its name. What the maker knows is its announcement.
+// promotionWitnessed reports whether a member other than the announcing one has the promotion in its history. The
+// announcing member is no witness: it only knows its announcement, it may have lost its data since, and another machine
+// may respond under its name.
 func cameAbout(v View, made cluster.Promotion) bool {
 	is := func(p cluster.Promotion) bool { return p.ID == made.ID }
 	return v.Self.Name != made.Maker() && slices.ContainsFunc(v.Server.Branch.Promotions, is) ||
@@ -153,7 +154,7 @@ func leftNote(note cluster.Note, h wal.History, end wal.Position, mine []cluster
 		reached := func(m cluster.Promotion) bool { return m.ID == p.ID && (end.LSN == 0 || m.Timeline <= end.Timeline) }
 		if slices.ContainsFunc(mine, reached) {
 			sure = p.Timeline
-			break // under whatever number it came about; it vouches for what was before
+			break // whatever timeline ID it got, this promotion confirms all earlier ones
 		}
 		if end.Timeline < p.Timeline {
 			if end.LSN > p.LSN {
@@ -179,8 +180,8 @@ func leftNote(note cluster.Note, h wal.History, end wal.Position, mine []cluster
 			return fmt.Sprintf("its data is from before the cluster followed another one, and left that one's line at %v", p.LSN)
 		}
 	}
-	// Every promotion of a pgregent member is announced in the record: one that the record does not name any more was
-	// replaced by another line.
+	// Every promotion of a pgregent member is announced in the record. One that is no longer listed there was
+	// superseded by another lineage.
 	for _, m := range mine {
 		after := len(line) > 0 && m.Timeline > line[0].Timeline || len(line) == 0 && note.Follows
 		if _, on := h.Begin(m.Timeline); after && on && m.Timeline <= end.Timeline &&
@@ -202,9 +203,10 @@ func promotionID(all []cluster.Promotion, tl wal.Timeline) string {
 
 func tip(v View) wal.Timeline { return v.Server.Branch.History.Tip }
 
-// sameLine reports whether the stopped directory is certainly the cluster's last primary, so that it may go on writing
-// on its own timeline: it was a primary, and its timeline is the last one that the cluster knows, by the same promotion
-// (hazards B9, B10). In doubt the answer is no: then it starts as a replica and gets a timeline of its own.
+// mayContinueTimeline reports whether the stopped data directory certainly belongs to the cluster's last primary, so
+// that it may keep writing on its timeline: it was a primary, and its timeline is the latest that the cluster knows and
+// comes from the same promotion. If in doubt, it returns false, and the server starts as a replica and is promoted to a
+// new timeline.
 func sameLine(v View) bool {
 	if !v.Server.WasPrimary || v.Server.Restore.Prepared {
 		return false

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// failoverPatience is how long a candidate may be ineligible before it refuses the request that names it.
+// ineligibleTimeout is how long a candidate may be ineligible before it refuses the request that names it.
 const failoverPatience = 5 * time.Second
 
 // FailsafeRemedy tells an operator what to do when a failover lacks the votes of the failsafe list (R13).
@@ -53,7 +53,7 @@ func failoverObstacle(v View, c Config, d Decision) string {
 			"it, then repeat the failover", f.PromisedTo)
 	}
 
-	// After a release, the candidate and then the previous leader each have waitTarget to acquire the lease.
+	// After a release, the candidate and then the previous leader each have targetTimeout to acquire the lease.
 	handingOver := v.Lease.Present && !v.Lease.Held && v.releasedFor() <= 2*waitTarget(c)
 	if v.RequestedFor <= failoverPatience || handingOver {
 		return ""

@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// noLeader decides while nobody leads an initialised cluster: whether this node is the one to take the lease, and until
-// then what keeps it ready.
+// noLeader decides while an initialized cluster has no leader. It prepares this node for the leader race and determines
+// whether it should acquire the lease.
 func noLeader(v View, c Config) Decision {
 	if d, ok := prepare(v, c); ok {
 		return d
 	}
 	if (v.Server.Data == DataEmpty || v.Server.Data == DataInterrupted) && v.Self.Restores &&
 		v.Cluster.Initialize.Valid() {
-		// It cannot lead by itself then, but where nobody else can have data: see restored.
+		// Restored data becomes the leader automatically only if no other member can have data; see restored.
 		return attempt(v, TaskClone, Decision{Reason: ReasonCloning, Wake: lookSoon,
 			Detail: "nobody leads, and this node has no data: getting it from a backup"}, Clone{})
 	}
@@ -44,13 +44,14 @@ func noLeader(v View, c Config) Decision {
 	return contest(v, c, overrule)
 }
 
-// stayOut leaves the lease to others. They are asked all the same: their answers may show that what stands against this
-// node never came about, see knownNote.
+// stayOut leaves the lease to other members. It still polls them, because their responses may show that the promotion
+// that disqualifies this node never happened (see effectiveMetadata).
 func stayOut(v View, r Reason, why string) Decision {
 	return Decision{Reason: r, Detail: why, Ask: !peersFresh(v), Wake: time.Second}
 }
 
-// prepare does what an election needs: a server that is under the guard and whose end of WAL is known.
+// prepareForRace establishes the preconditions of the leader race: no server runs outside the guard, and the end of the
+// local WAL is known.
 func prepare(v View, c Config) (Decision, bool) {
 	d := Decision{Reason: ReasonNoLeader, Wake: lookSoon}
 	switch {
@@ -67,7 +68,8 @@ func prepare(v View, c Config) (Decision, bool) {
 	return d, false
 }
 
-// waitForLease waits until rule R4 allows a take, and asks the peers just before, so that nothing waits for them then.
+// waitForLease waits until rule R4 allows an acquisition. It polls the peers shortly before, so that the poll does not
+// delay the failover.
 func waitForLease(v View) Decision {
 	d := Decision{Reason: ReasonWaitLease, Detail: "nobody leads, and the lease may not be taken yet: " +
 		v.Lease.TakeWhy, Wake: lookSoon}
@@ -82,8 +84,8 @@ func waitForLease(v View) Decision {
 	return d
 }
 
-// leaveToOthers honours a release that names another member, and one that says where the WAL ends: nobody who has less
-// takes while somebody may have it all, the old leader itself included.
+// honorRelease waits if the release names another member or records a WAL position beyond the local one. A member with
+// less WAL does not acquire the lease while another, including the previous leader, may have all of it.
 func leaveToOthers(v View, c Config) (Decision, bool) {
 	if v.Lease.Held {
 		return Decision{}, false
@@ -96,8 +98,8 @@ func leaveToOthers(v View, c Config) (Decision, bool) {
 	d := Decision{Reason: ReasonWaitTarget, Wake: min(left, time.Second)}
 	switch {
 	case n.Target != "" && n.Target != v.Self.Name:
-		// A target that has not got it all, while this node has, is not waited for to the end: it is asked again once
-		// it had the time to see what it has.
+		// If this node has all of the WAL and the target does not, do not wait for the full timeout. Poll the target
+		// again once it has had time to determine its position.
 		if p, ok := peer(v, n.Target); ok && v.Lease.SeenFor > peerFresh && n.End.LSN != 0 &&
 			n.End.LSN <= v.Server.Branch.End.LSN {
 			if !p.Asked || p.Age > peerFresh/2 {
@@ -118,13 +120,13 @@ func leaveToOthers(v View, c Config) (Decision, bool) {
 	return Decision{}, false
 }
 
-// contest is the election itself, on answers that are fresh. A request that names a member decides among equals; with
-// overrule it decides alone.
+// leaderRace runs the election on recent responses from the peers. A request that names a member breaks ties. With
+// overrule set, the request wins regardless of WAL positions.
 func contest(v View, c Config, overrule bool) Decision {
 	if !peersFresh(v) {
 		d := Decision{Reason: ReasonNoLeader, Detail: "nobody leads: asking the members", Ask: true, Wake: time.Second}
 		if v.Lease.NeedVotes && v.Failsafe.Polled {
-			d = askVotes(v, "nobody leads") // still missing
+			d = askVotes(v, "nobody leads") // votes are still missing
 			d.Ask = true
 		}
 		return d
@@ -135,7 +137,7 @@ func contest(v View, c Config, overrule bool) Decision {
 			"nobody leads: %s is finding out where its WAL ends", all[i].Name), Ask: true, Wake: measureTime / 50}
 	}
 	lost := func(to Candidate, why string) Decision {
-		// Soon again: the positions were read at two moments, and the other may not act.
+		// Check again soon: the positions were read at different times, and the other member may not act.
 		return Decision{Reason: ReasonNotBest, Detail: why, Ask: to.Age > lookSoon, Wake: lookSoon}
 	}
 	if p := named(all, r.Candidate); p.May && p.Running && p.InRecovery && r.Err == nil && r.ScheduledAt.IsZero() &&
@@ -146,28 +148,28 @@ func contest(v View, c Config, overrule bool) Decision {
 	for _, p := range all {
 		switch {
 		case p.Patroni && p.Answered && p.Running && !p.InRecovery:
-			// Beside a Patroni primary that does not know yet that it lost its key nobody promotes (reference section
-			// 5.7.2).
+			// As in Patroni, do not promote while a Patroni primary has not yet noticed that it lost the leader key.
 			return lost(p, fmt.Sprintf("another member is to lead: %s (a Patroni member) still runs as primary",
 				p.Name))
 		case !p.May, overrule, order(p.Peer, me) > 0, namesThisNode(v) && p.End.LSN <= mine.LSN,
 			voterless(v, c, p.Peer):
 		case p.Patroni && (p.End == mine || v.Lease.SeenFor > 2*v.Lease.TTL+10*time.Second):
-			// A Patroni member gives way to anybody with more WAL, on whatever branch: nobody waits for it for ever.
+			// A Patroni member defers to any member with more WAL, on any branch, so do not wait for it indefinitely.
 		default:
 			return lost(p, "another member is to lead: "+ahead(p.Peer, me, "this node"))
 		}
 	}
 	if why := whyFewVoters(v, c); why != "" && !overrule {
 		return Decision{Reason: ReasonNotEligible, Detail: "nobody leads, and this node cannot: " + why, Ask: true,
-			Wake: lookSoon / 2} // an answer may have been too old
+			Wake: lookSoon / 2} // a response may have been too old
 	}
 	return take(v, fmt.Sprintf("this node is the best of %d candidates that answer, at %v", 1+answered(v), mine))
 }
 
-// measuring returns what says that a member has data and will know in a moment where its WAL ends. After a power
-// failure, or at the end of a pause, the first one that knows would take the lease otherwise, although another has more
-// of what was acknowledged. Who does not hear from the store cannot lead, and is not waited for.
+// positionPending returns a predicate for members that have data and are about to know the end of their WAL. Without
+// waiting for them, the first member to know its position after a power failure or a pause would acquire the lease,
+// even if another has more acknowledged commits. A member that cannot reach the DCS cannot become the leader and is not
+// waited for.
 func measuring(v View, c Config) func(Candidate) bool {
 	free := v.releasedFor()
 	if v.Lease.Held {
@@ -179,11 +181,10 @@ func measuring(v View, c Config) func(Candidate) bool {
 	}
 }
 
-// measureTime is how long others wait for a member that finds out where its WAL ends. It needs less than a second as a
-// rule.
+// positionTimeout is how long to wait for a member to find the end of its WAL. That usually takes less than a second.
 const measureTime = 4 * time.Second
 
-// thisNode is this node as a candidate beside the others.
+// thisNode returns this node as a Peer, for comparison with other candidates.
 func thisNode(v View) Peer {
 	s := v.Server
 	return Peer{Name: v.Self.Name, End: s.Branch.End, Tags: v.Self.Tags, Running: s.Process == ProcessRunning,
@@ -210,16 +211,16 @@ func take(v View, why string) Decision {
 		t.ClearFailover, t.Why = true, notCarriedOut(v)
 	}
 	if _, here := v.Cluster.Member(v.Lease.Holder); lacking(v) > 0 && !here {
-		t.Without = v.Lease.Holder // it may come back while the request is on its way
+		t.Without = v.Lease.Holder // it may return while the transaction is in flight
 	}
 	if v.Server.Answers && v.Server.Role == RoleReplica && !v.Cluster.Config.StandbyCluster {
-		// It was judged by the very record that this replaces, so nothing is to be looked at again before the
-		// announcement, and what writes wait for is one store transaction shorter.
+		// The lineage was checked against the record that this transaction replaces, so no further check is needed
+		// before the announcement. Combining the two shortens the outage by one DCS transaction.
 		t.Announce = nextPromotion(v)
 	}
 	return Decision{Reason: ReasonTaking, Detail: why + "; " + v.Lease.TakeWhy + givesUp(v), Wake: lookSoon,
 		Actions: []Action{t}}
 }
 
-// waitTarget is how long a release that names a member is left to it.
+// targetTimeout returns how long a released lease is reserved for the member that the release names.
 func waitTarget(c Config) time.Duration { return c.Dynamic.RetryTimeout + c.Dynamic.LoopWait }

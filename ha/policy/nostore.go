@@ -2,8 +2,9 @@ package policy
 
 import "fmt"
 
-// noStore decides while the store is silent: a leader serves until the fence, or goes on with promises; a replica goes
-// on, and nothing is promoted or taken (hazard C1: unknown is not lost). What was fenced comes back read-only.
+// dcsOutage decides while the DCS is unreachable, which does not mean that the lease is lost. A leader serves until it
+// must be fenced, or continues on failsafe grants. A replica keeps running, and is not promoted. A fenced primary is
+// restarted read-only.
 func noStore(v View, c Config) Decision {
 	d := Decision{Reason: ReasonStoreSilent, Wake: storePause}
 	switch {

@@ -7,18 +7,18 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// The texts that Patroni's clients know (reference section 2.8).
+// Patroni's messages, which its clients depend on.
 const (
 	textUnmet       = "restart conditions are not satisfied"
 	textInProgress  = " already in progress"
 	textNoLeader    = "Cluster has no leader, can not reinitialize"
 	textLeader      = "I am the leader, can not reinitialize"
 	textNotRestart  = "restart failed"
-	staleAfterLoops = 1.5 // a scheduled restart that is later than this many loop_wait is not made up for
+	staleAfterLoops = 1.5 // a scheduled restart is skipped if it is more than this many loop_wait late
 )
 
-// operator decides what an operator asked this node for. The loop hands over the request, and each is carried out or
-// refused; one that needs a renewal or an answer first waits for it.
+// operatorRequest carries out or refuses a pending restart or reinitialize request. A request that first needs a
+// renewal or a response from the leader stays pending.
 func operator(v View, c Config) (Decision, bool) {
 	if v.Restart != nil {
 		if d, ok := restartAsked(v, c); ok {
@@ -36,8 +36,8 @@ func refuse(r Request, why, detail string) Decision {
 		Wake: lookSoon}
 }
 
-// refuseBusy refuses what is asked for while a task runs, in the name of the task. A forced reinitialization ends the
-// task instead, unless that is one that must not be left half-way.
+// refuseBusy refuses a restart request while a task is running, and names the task. A forced reinitialization cancels
+// the task instead, if it can be interrupted safely.
 func refuseBusy(v View, d Decision) Decision {
 	if v.Restart != nil {
 		d.Actions = append(d.Actions, Refuse{Request: RequestRestart, Why: string(v.Task.Kind) + textInProgress})
@@ -51,7 +51,7 @@ func refuseBusy(v View, d Decision) Decision {
 	return d
 }
 
-// restartAsked is a restart for now (reference section 5.21).
+// restartRequested handles a request for an immediate restart.
 func restartAsked(v View, c Config) (Decision, bool) {
 	switch {
 	case v.Reinit != nil:
@@ -63,16 +63,16 @@ func restartAsked(v View, c Config) (Decision, bool) {
 	return restart(v, c, Restart{}, "an operator asked for a restart")
 }
 
-// restart begins one, or says why not.
+// restart starts a restart of PostgreSQL, or refuses it.
 //
-// Safety: a primary is restarted under its epoch and its lease, which stay open and renewed meanwhile: the record keeps
-// every other member away exactly as while the primary runs, so there is no second primary, and the task is not on the
-// fence's path. When the lease is lost or runs out in between, fenceFirst replaces the task; and the guard, which
-// judges by itself, starts nothing as primary once the epoch is closed or its deadline has passed (rule R7), whatever
-// the task goes on to ask for. The timeline is the one that it wrote until then under the same epoch, so it needs no
-// comparison. A replica comes back on the upstream that it streams from. One that receives nothing comes back without
-// any, and finds out first what the leader has: its upstream may have got other WAL under the same numbers since they
-// were compared.
+// Safety: a primary is restarted under its epoch, and the lease is renewed throughout. The record excludes other
+// members just as it does while the primary runs, and fencing does not depend on the task. If the lease is lost or
+// expires, fenceFirst replaces the task. Independently, the guard starts no primary once the epoch is closed or its
+// deadline has passed (rule R7). The server continues the timeline that it wrote in the same epoch, so no comparison is
+// needed.
+//
+// A streaming replica is restarted with the same upstream. Any other replica is restarted without one and then compares
+// its WAL with the leader's, because its upstream may have different WAL at the same positions by now.
 func restart(v View, c Config, a Restart, why string) (Decision, bool) {
 	request := RequestRestart
 	if a.Scheduled {
@@ -113,9 +113,9 @@ func restart(v View, c Config, a Restart, why string) (Decision, bool) {
 	return d, true
 }
 
-// revive starts a server that is down in pause because an operator asks for it: as a replica of the leader, as the
-// ordinary rules bring it back. Without a leader there is nothing to compare its WAL with, and nobody is promoted in
-// pause.
+// startWhilePaused handles a restart request for a server that is down while the cluster is paused. The server rejoins
+// as a replica by the usual rules. That requires a leader: without one there is nothing to compare the WAL with, and no
+// member is promoted while the cluster is paused.
 func revive(v View, why string) (Decision, bool) {
 	if v.Server.Incomplete != "" {
 		return refuse(RequestRestart, textNotRestart+": "+incompleteDetail(v), why+", but "+incompleteDetail(v)), true
@@ -130,7 +130,7 @@ func revive(v View, why string) (Decision, bool) {
 		Wake: lookSoon}, true
 }
 
-// unmet is why the conditions of a restart are not satisfied; empty: they are.
+// unmetCondition returns the condition of a restart request that is not satisfied, or "" if all are.
 func unmet(v View, r RestartRequest) string {
 	s, role := v.Server, cluster.RoleReplica
 	if s.Role == RolePrimary || s.Role == RoleUnknown && s.StartedAs == RolePrimary {
@@ -151,8 +151,8 @@ func unmet(v View, r RestartRequest) string {
 	return ""
 }
 
-// scheduledRestart carries out a scheduled restart in a healthy cluster that is not in pause; d is what would be done
-// without one (reference section 5.21).
+// scheduledRestart carries out a scheduled restart in a healthy cluster that is not paused. d is the decision that
+// applies otherwise.
 func scheduledRestart(v View, c Config, d Decision) Decision {
 	r := v.Scheduled
 	if r == nil || c.Dynamic.Pause {
@@ -179,9 +179,9 @@ func scheduledRestart(v View, c Config, d Decision) Decision {
 	return now
 }
 
-// reinitAsked makes a replica anew (reference section 5.5): PostgreSQL is stopped once the leader has answered, and the
-// copy is made beside the old data, which is kept (hazard C10). Without a leader, or as the leader, the request is
-// dropped: then this copy may be the one that is needed.
+// reinitRequested reinitializes a replica. PostgreSQL is stopped once the leader has responded, and the old data is
+// preserved. The request is refused on the leader and while there is no leader, because the local copy may then be
+// needed.
 func reinitAsked(v View, c Config) (Decision, bool) {
 	name := v.Cluster.Leader.Name
 	why := "an operator asked to make this replica anew"

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// paused decides while the cluster is in pause (reference section 5.18, hazard A20): the leader renews, nobody
-// takes the lease unless an unscheduled request names it, and PostgreSQL is neither started nor stopped, except to
-// finish what a requested switchover began. The guard holds no deadline meanwhile.
+// paused decides while the cluster is paused (Patroni's maintenance mode). The leader renews its lease, and a member
+// acquires the lease only if an unscheduled request names it. PostgreSQL is neither started nor stopped, except to
+// complete an operator's request. The guard has no deadline meanwhile.
 func paused(v View, c Config) Decision {
 	switch {
 	case v.Lease.Open && v.Lease.Verdict == VerdictMine && standsBy(v) && v.Server.Process == ProcessRunning:
@@ -61,9 +61,9 @@ func paused(v View, c Config) Decision {
 	return Decision{Reason: ReasonPaused, Detail: fmt.Sprintf("in pause: PostgreSQL is left as it is (%s)", what)}
 }
 
-// pausedLeader renews, and gives the lease back when PostgreSQL is not the primary any more, or pre_promote refused to
-// make it one: a request can then name another member. A promotion that failed otherwise is tried again. The guard
-// gives no lease back while a server runs that it has allowed to be promoted.
+// pausedLeader keeps the lease while the cluster is paused. It releases the lease if PostgreSQL is no longer the
+// primary or pre_promote refused the promotion, so that a request can name another member. A promotion that failed for
+// another reason is retried. The lease is not released while a server runs whose promotion the guard has authorized.
 func pausedLeader(v View, c Config) Decision {
 	d := Decision{Reason: ReasonPausedLeader, Detail: fmt.Sprintf("in pause: leader of epoch %d", v.Lease.Epoch)}
 	switch {
@@ -91,7 +91,8 @@ func pausedLeader(v View, c Config) Decision {
 	return d
 }
 
-// stoppedHere reports whether PostgreSQL is down because of a switchover that failed, and not by an operator's hand.
+// stoppedBySwitchover reports whether PostgreSQL is down because of a failed switchover, and not because an operator
+// stopped it.
 func stoppedHere(v View) bool {
 	switch v.Last.Kind {
 	case TaskDemote, TaskMeasure:

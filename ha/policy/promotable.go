@@ -9,28 +9,26 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Candidate is another member, and whether it may be promoted.
+// Candidate is another member together with its eligibility for promotion.
 type Candidate struct {
 	Peer
-	May bool // it may be promoted
-	// Why is a sentence for people: why it may not, or not now, or why another one goes first. Empty: it is the one to
-	// promote.
+	May bool // the member may be promoted
+	// Why explains why the member may not be promoted, or why another is preferred. It is empty for the best candidate.
 	Why string
-	// Soon reports whether it may not yet, for a reason that can pass by itself: after another change of the leader it
-	// is still on its way.
+	// Soon indicates that the member is ineligible for a transient reason, for example because it is still catching up
+	// after a leader change.
 	Soon bool
 }
 
-// Promotable says who may be promoted, and why not the others. Whoever asks that asks here: elections, switchovers, a
-// leader that cannot go on, the REST API, the command line.
+// Promotable evaluates all members other than v.Self for promotion. It returns the eligible members first, best to
+// worst, followed by the others sorted by name. A request in the failover key is taken into account.
 //
-// It judges all members but the one whose view it is: first those that may be promoted, best first, then the others by
-// name. A request in the key failover counts as it stands in the view. Who asks from outside, like a command, has the
-// leader's view, as far as it knows that.
+// Elections, switchovers, the REST API and the command line all use it. A caller outside the cluster passes as much of
+// the leader's View as it knows.
 func Promotable(v View, c Config) []Candidate {
 	all := make([]Candidate, len(v.Peers))
 	for i, p := range v.Peers {
-		p.Connected = p.Connected && runsPrimary(v) // nobody else sends the rest of its WAL
+		p.Connected = p.Connected && runsPrimary(v) // only a running primary sends its remaining WAL
 		why, soon := whyNot(v, c, p)
 		all[i] = Candidate{Peer: p, May: why == "", Why: why, Soon: soon}
 	}
@@ -52,7 +50,7 @@ func Promotable(v View, c Config) []Candidate {
 	return all
 }
 
-// first is the best of all, who may be promoted if anybody may; nobody, when there is no other member.
+// first returns the best candidate, which is eligible if any is. It returns the zero Candidate if all is empty.
 func first(all []Candidate) Candidate {
 	if len(all) == 0 {
 		return Candidate{}
@@ -60,7 +58,7 @@ func first(all []Candidate) Candidate {
 	return all[0]
 }
 
-// named is the one of that name; nobody, when it is no member.
+// named returns the candidate with the given name, or the zero Candidate if there is none.
 func named(all []Candidate, name string) Candidate {
 	i := slices.IndexFunc(all, func(p Candidate) bool { return p.Name == name })
 	if i < 0 {
@@ -69,16 +67,16 @@ func named(all []Candidate, name string) Candidate {
 	return all[i]
 }
 
-// runsPrimary reports whether this node's server runs as primary, so that whoever follows it is stopped for gets all of
-// its WAL.
+// runsPrimary reports whether the local server runs as primary, in which case a connected switchover target receives
+// all of its WAL.
 func runsPrimary(v View) bool {
 	return v.Server.Process == ProcessRunning &&
 		(v.Server.Role == RolePrimary || v.Server.Role == RoleUnknown && v.Server.StartedAs == RolePrimary)
 }
 
-// whyNot says why a member may not be promoted; empty: it may. soon says that this can pass by itself within seconds. A
-// primary that runs is followed only by a replica that runs; where there is none, a server that is down will do, and is
-// started first.
+// whyIneligible returns why a member may not be promoted, or "" if it may. soon is true if the reason can clear within
+// seconds. Only a running replica can replace a running primary. If no primary is running, a member whose server is
+// down also qualifies, and is started first.
 func whyNot(v View, c Config, p Peer) (why string, soon bool) {
 	planned, says := runsPrimary(v), ""
 	if p.Says != "" {
@@ -89,7 +87,7 @@ func whyNot(v View, c Config, p Peer) (why string, soon bool) {
 		return "it does not answer" + says, false
 	case p.Tags.NoFailover():
 		return "it is tagged nofailover", false
-	// among those with whom something is wrong the WAL decides as ever
+	// If this node is also degraded, WAL positions decide as usual.
 	case p.Unfit && !(v.Self.Yields != "" && !v.Lease.Open && patient(v, c)):
 		return "it says that it must not lead" + says, false
 	case !p.Running && (planned || p.Patroni):
@@ -113,8 +111,8 @@ func whyNot(v View, c Config, p Peer) (why string, soon bool) {
 			return why, true
 		}
 	}
-	asked := r.Err == nil && r.Candidate == p.Name && (r.Leader == "" || !planned) // by an operator who takes the loss
-	// A switchover, or a failover that was asked for before the leader went, gives up no commits.
+	asked := r.Err == nil && r.Candidate == p.Name && (r.Leader == "" || !planned) // the operator accepts data loss
+	// A switchover, or a failover that was requested before the leader was lost, must not lose commits.
 	accepted := asked && r.Leader == "" && (planned || overrules(v, c))
 	if p.RolledBack && !accepted {
 		return "it has lost WAL that it had flushed, and has not received it again", true
@@ -123,7 +121,7 @@ func whyNot(v View, c Config, p Peer) (why string, soon bool) {
 		return why, false
 	}
 	if lack := lackingAt(v, p.End.LSN); lack > 0 && lacking(v) == 0 && !asked {
-		// on whatever timeline: it waits, too
+		// This holds on any timeline, and that member waits as well.
 		return fmt.Sprintf("it lacks %d bytes of the last leader's WAL, which this node has", lack), false
 	}
 	if lag := lagBehind(v, p.End.LSN); lag > c.Dynamic.MaximumLagOnFailover && !asked {
@@ -133,12 +131,18 @@ func whyNot(v View, c Config, p Peer) (why string, soon bool) {
 	return "", false
 }
 
-// order is the one order of those who may be promoted: a total one, so that every node that knows the same comes to the
-// same winner. More WAL first, a later timeline before an earlier one (all of them are on the cluster's line, which was
-// checked before); then who runs; then the configured priority; then who has replayed more, because a promotion must
-// replay the rest; then the name, so that there is always one. Among members that stream from the leader that is to be
-// stopped, priority and replay come before the received WAL: the leader sends them the rest, and their positions were
-// read while it was flowing.
+// compareCandidates defines a total order of eligible members, so that nodes with the same information elect the same
+// winner. The criteria are, in order:
+//   - connected to the running primary;
+//   - a later timeline, then more WAL (the lineage has been checked already);
+//   - PostgreSQL is running;
+//   - a higher failover priority;
+//   - not in recovery;
+//   - more WAL replayed, because a promotion must replay the rest;
+//   - the name.
+//
+// Among members that stream from the primary that is about to stop, priority and replay come before received WAL. The
+// primary sends them the rest, and their positions were read while it was still writing.
 func order(a, b Peer) int {
 	far, wanted := b.End.Compare(a.End), cmp.Compare(b.Tags.FailoverPriority(), a.Tags.FailoverPriority())
 	replayed := cmp.Compare(b.Replayed, a.Replayed)
@@ -159,7 +163,7 @@ func boolFirst(a, b bool) int {
 	return 1
 }
 
-// ahead says in words why one member comes before another, who is called as given.
+// describePreference explains why a is preferred to b. The text refers to b as called.
 func ahead(a, b Peer, called string) string {
 	samePriority := a.Tags.FailoverPriority() == b.Tags.FailoverPriority()
 	switch {
@@ -176,7 +180,7 @@ func ahead(a, b Peer, called string) string {
 		a.Name, a.End, a.Tags.FailoverPriority(), called, b.End, b.Tags.FailoverPriority())
 }
 
-// whyNobody lists why each other member is not promoted.
+// describeRejections lists why each of the other members is not promoted.
 func whyNobody(all []Candidate) string {
 	if len(all) == 0 {
 		return "there is no other member"
@@ -188,7 +192,7 @@ func whyNobody(all []Candidate) string {
 	return strings.Join(why, "; ")
 }
 
-// lagBehind is how far a position is behind the leader's last published one.
+// lagBehind returns how many bytes a position is behind the last position that the leader published.
 func lagBehind(v View, at wal.LSN) int64 {
 	end := v.Cluster.Status.Optime
 	if end <= at {
@@ -197,8 +201,8 @@ func lagBehind(v View, at wal.LSN) int64 {
 	return int64(end - at)
 }
 
-// whyNotSelf is whyNot for this node, which knows more of itself; empty: it may take the lease. asked says that it was
-// named, by a request or by the last leader.
+// whySelfIneligible is like whyIneligible for this node, about which more is known. It returns "" if the node may
+// acquire the lease. asked is true if a request or the previous leader named this node.
 func whyNotSelf(v View, c Config, asked bool) string {
 	s := v.Server
 	switch {
@@ -232,7 +236,7 @@ func whyNotSelf(v View, c Config, asked bool) string {
 	if why := leftLine(v); why != "" {
 		return why
 	}
-	// Whom the last leader named, and that leader itself, have what it had: a Patroni member may have led since.
+	// The previous leader and its target had all of its WAL, but a Patroni member may have been the leader since.
 	if why := whyAsync(v, c, v.Self.Name, s.Branch.End.LSN); why != "" && !decided(v, c) {
 		return why
 	}
@@ -243,16 +247,16 @@ func whyNotSelf(v View, c Config, asked bool) string {
 	return ""
 }
 
-// leftToOthers reports whether this node, with which something is wrong, leaves the lease to a member that is better
-// off. Not for ever: what keeps that one from taking it may not be seen from here, and a primary on a disk that is
-// nearly full is better than none. Without a lease record nobody can say how long that has been, and a replica's data
-// is adopted by nobody: then it is left to nobody.
+// yieldsToHealthier reports whether this degraded node leaves the lease to a healthy member. It does so for a limited
+// time: that member may be blocked by something not visible here, and a primary with a nearly full disk is better than
+// none. Without a lease record it never yields, because the waiting time is unknown and a replica's data is not
+// adopted.
 func leftToOthers(v View, c Config) bool {
 	better := func(p Candidate) bool { return p.May && !p.Unfit }
 	return v.Lease.Present && patient(v, c) && (!peersFresh(v) || slices.ContainsFunc(Promotable(v, c), better))
 }
 
-// patient reports whether there is still time for another member to take the lease.
+// withinYieldPeriod reports whether other members still have time to acquire the lease before a degraded one does.
 func patient(v View, c Config) bool {
 	return !v.Lease.Present || v.Lease.SeenFor <= 2*v.Lease.TTL+waitTarget(c)
 }

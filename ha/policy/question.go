@@ -10,15 +10,15 @@ import (
 	"strings"
 )
 
-// Question is what a decision answers.
+// Question is the complete input of Decide, in a form that can be recorded and replayed.
 type Question struct {
 	View View
-	// Config are the rules in force; nil: those of View.Cluster, which other rules differ from where a setting there
-	// cannot be used, or was not read yet.
+	// Config is the configuration in effect. It is nil if that equals the one in View.Cluster. The two differ if a
+	// setting in the DCS is invalid or has not been read yet.
 	Config *Config `json:",omitempty"`
 }
 
-// Ask is the question on a view.
+// Ask returns the Input for a view and a configuration.
 func Ask(v View, c Config) Question {
 	if reflect.DeepEqual(c.Dynamic, v.Cluster.Config.Dynamic) {
 		return Question{View: v}
@@ -26,7 +26,7 @@ func Ask(v View, c Config) Question {
 	return Question{v, &c}
 }
 
-// Answer is what Decide says now.
+// Answer returns the result of Decide for the input.
 func (q Question) Answer() Decision {
 	c := Config{Dynamic: q.View.Cluster.Config.Dynamic}
 	if q.Config != nil {
@@ -35,7 +35,7 @@ func (q Question) Answer() Decision {
 	return Decide(q.View, c)
 }
 
-// After writes the question as JSON, for a story: what differs from the one before, in which null takes something away.
+// After returns the JSON differences between before and q, as used in scenario files. A null removes a value.
 func (q Question) After(before Question) (string, error) {
 	old, err := tree(before)
 	if err != nil {
@@ -48,7 +48,7 @@ func (q Question) After(before Question) (string, error) {
 	return layout(differences(old, now), 0), nil
 }
 
-// Next reads what After has written after this question.
+// Next applies differences that were written by Diff to q, and returns the result.
 func (q Question) Next(text string) (next Question, err error) {
 	all, err := tree(q)
 	if err != nil {
@@ -66,10 +66,10 @@ func (q Question) Next(text string) (next Question, err error) {
 	return next, json.Unmarshal(b, &next)
 }
 
-// String is the decision as stories have it: the reason, the facts, and a line for each action.
+// String formats the decision as in scenario files: the reason and the detail, then one line per action.
 func (d Decision) String() string {
 	text := string(d.Reason) + ": " + d.Detail
-	for strings.Contains(text, "\n\n") { // which ends a block
+	for strings.Contains(text, "\n\n") { // an empty line would end the block
 		text = strings.ReplaceAll(text, "\n\n", "\n")
 	}
 	for _, a := range d.Actions {
@@ -130,16 +130,16 @@ func merge(all, changes map[string]any) {
 	}
 }
 
-// lineWidth is from where on an object is written in several lines.
+// lineWidth is the length above which an object is split into several lines.
 const lineWidth = 110
 
-// layout writes an object on one line, or if that is too long each of its entries.
+// layout formats an object on one line or, if that is too long, with one entry per line.
 func layout(v any, indent int) string {
 	var line bytes.Buffer
 	e := json.NewEncoder(&line)
 	e.SetEscapeHTML(false)
 	if err := e.Encode(v); err != nil {
-		return fmt.Sprint(err) // it was read from JSON
+		return fmt.Sprint(err) // unreachable: v was decoded from JSON
 	}
 	text := strings.TrimSpace(line.String())
 	entries, ok := v.(map[string]any)

@@ -1,9 +1,9 @@
 package policy
 
-// Reason is why a Decision was taken: one of a closed set. Its text is stable; tools may match on it.
+// Reason identifies why a Decision was made. The values are stable, so tools may match on them.
 type Reason string
 
-// Reasons. Explain has a paragraph for each: what evidence it rests on, and what happens.
+// Reasons for decisions. Explain describes the evidence for each, and its effect.
 const (
 	ReasonLeader         Reason = "leader"
 	ReasonStandbyLeader  Reason = "standby-leader"
@@ -67,13 +67,13 @@ const (
 	ReasonStopped        Reason = "stopped"
 )
 
-// Explanation is a Reason in words.
+// Explanation describes a Reason.
 type Explanation struct {
 	Reason Reason
 	Text   string
 }
 
-// Explain lists every Reason, in the order of the constants.
+// Explain returns a description of every Reason, in the order of the constants.
 func Explain() []Explanation {
 	return []Explanation{
 		{ReasonLeader, "This node holds the lease, its key leader, and its PostgreSQL answers as primary. It renews, and has nothing else to do."},

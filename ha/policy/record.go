@@ -15,11 +15,11 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// A View and a Config as JSON are for people who look for the reason of a decision, and for `pgregent replay`, which
-// decides again on what was recorded. So they come back as they were, apart from what no decision depends on. Only what
-// differs from the zero value is written, durations as Go writes them, and lists whose entries have a name by that.
+// View and Config are recorded as JSON for operators who investigate a decision, and for `pgregent replay`, which
+// repeats it. Everything that a decision depends on survives the round trip. Zero values are omitted, durations use Go
+// syntax, and lists of named entries are written as objects keyed by name.
 
-// unrecorded are fields that decide nothing and may hold a password, or are long.
+// unrecorded reports whether a field is left out. Such fields affect no decision, and are large or may hold a password.
 func unrecorded(of reflect.Type, field string) bool {
 	switch of {
 	case reflect.TypeFor[cluster.Config]():
@@ -34,19 +34,19 @@ func unrecorded(of reflect.Type, field string) bool {
 	return false
 }
 
-// MarshalJSON writes the view without secrets.
+// MarshalJSON encodes the view without secrets.
 func (v View) MarshalJSON() ([]byte, error) { return json.Marshal(present(reflect.ValueOf(v))) }
 
-// UnmarshalJSON reads what MarshalJSON has written.
+// UnmarshalJSON decodes the output of MarshalJSON.
 func (v *View) UnmarshalJSON(b []byte) error { return restore(b, v) }
 
-// MarshalJSON writes the configuration without secrets.
+// MarshalJSON encodes the configuration without secrets.
 func (c Config) MarshalJSON() ([]byte, error) { return json.Marshal(present(reflect.ValueOf(c))) }
 
-// UnmarshalJSON reads what MarshalJSON has written.
+// UnmarshalJSON decodes the output of MarshalJSON.
 func (c *Config) UnmarshalJSON(b []byte) error { return restore(b, c) }
 
-// lean is a value as JSON has it, without what is zero in it; nil: all of it is.
+// compact converts v to a JSON value without zero fields. It returns nil if v itself is zero.
 func lean(v reflect.Value) any {
 	if v.IsZero() {
 		return nil
@@ -88,7 +88,7 @@ func put(fields map[string]any, name string, value any) {
 	}
 }
 
-// present is lean of something that is there even if it is zero.
+// compactOrZero is like compact but also represents a zero value.
 func present(v reflect.Value) any {
 	switch inner := lean(v); {
 	case inner != nil:
@@ -99,7 +99,7 @@ func present(v reflect.Value) any {
 	return v.Interface()
 }
 
-// leanList is a list, or a mapping by name where the entries have one and are in the order of theirs.
+// compactList converts a slice to a JSON array, or to an object keyed by name if its entries are named and sorted.
 func leanList(v reflect.Value) any {
 	list, entries, last := make([]any, v.Len()), map[string]any{}, ""
 	for i := range list {
@@ -119,7 +119,7 @@ func leanList(v reflect.Value) any {
 
 const nameField = "Name"
 
-// restore reads what lean has made.
+// decodeRecord decodes the JSON form of a value that compact produced.
 func restore(b []byte, into any) error {
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.UseNumber()
@@ -167,7 +167,7 @@ func fill(v reflect.Value, from any) error {
 	return json.Unmarshal(b, v.Addr().Interface())
 }
 
-// numberOf is a number as the decoders of the store's keys have it.
+// numberOf converts n to an int or float64, as the decoders of DCS keys do.
 func numberOf(n json.Number) any {
 	if i, err := strconv.Atoi(n.String()); err == nil {
 		return i
@@ -182,7 +182,7 @@ func fillMany(v reflect.Value, from any) error {
 	switch {
 	case v.Kind() == reflect.Struct && named:
 		for name, value := range entries {
-			if f := v.FieldByName(name); f.IsValid() { // another version may have others
+			if f := v.FieldByName(name); f.IsValid() { // another version may record other fields
 				if err := fill(f, value); err != nil {
 					return fmt.Errorf("%s: %w", name, err)
 				}

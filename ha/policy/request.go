@@ -2,10 +2,10 @@ package policy
 
 import "time"
 
-// requestDue reports whether a request, if there is one, is not for later.
+// requestDue reports whether the failover request, if any, is unscheduled or has reached its scheduled time.
 func requestDue(v View) bool { return v.Cluster.Failover.ScheduledAt.IsZero() || v.ScheduledIn <= 0 }
 
-// dueFor is how long the request could have been carried out.
+// dueFor returns how long the request has been due.
 func dueFor(v View) time.Duration {
 	if v.Cluster.Failover.ScheduledAt.IsZero() {
 		return v.RequestedFor
@@ -13,15 +13,15 @@ func dueFor(v View) time.Duration {
 	return min(v.RequestedFor, -v.ScheduledIn)
 }
 
-// namesThisNode reports whether a request names this node, and is due.
+// namesThisNode reports whether an unscheduled request names this node as the candidate.
 func namesThisNode(v View) bool {
 	r := v.Cluster.Failover
 	return r.Err == nil && r.Candidate == v.Self.Name && r.ScheduledAt.IsZero()
 }
 
-// overrules reports whether the operator asks for a failover, which names no leader, and knew that nobody leads: the
-// request is newer than the last leader's last word. Such a request overrules positions. One that a leader was stopped
-// for does not.
+// requestOverrules reports whether the operator requested a failover (a request that names no leader) knowing that the
+// cluster has no leader: the request is newer than the previous leader's last write. Such a request overrides WAL
+// positions. A request for which a leader was demoted does not.
 func overrules(v View, c Config) bool {
 	r := v.Cluster.Failover
 	if r.Err != nil || r.Candidate == "" || r.Leader != "" || !r.ScheduledAt.IsZero() {
@@ -33,7 +33,8 @@ func overrules(v View, c Config) bool {
 	return v.RequestedFor+lookSoon < v.Lease.SeenFor && v.Lease.SeenFor > waitTarget(c)
 }
 
-// decided reports whether this node takes over whatever the others have: an operator wants it so, or no other can.
+// forcedTakeover reports whether this node takes over regardless of the other members' WAL, because an operator
+// requested it or no other member can.
 func decided(v View, c Config) bool {
 	return namesThisNode(v) && overrules(v, c) || v.Lease.TakeAlone && !v.Cluster.Failover.Requested()
 }

@@ -8,20 +8,21 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// Restore is what is known of data that somebody restored from a backup into this node's data directory.
+// Restore describes data that was restored from a backup into this node's data directory.
 //
-// Such data is behind the cluster's by intention, so no position and no promotion can say whether it is to lead: only
-// the operator can, by a request that names the member. By itself it leads where no other member can have data.
-// Everybody else who is behind is stale, and none of this is for them.
+// Such data is intentionally behind the cluster, so WAL positions and promotions cannot determine whether it should
+// become the leader. That takes an operator's request that names the member, unless no other member can have data.
+// These rules do not apply to members that are merely stale.
 type Restore struct {
-	Here bool // the data was restored, and has neither led nor followed since
-	// it is a backup whose recovery is not over, a copy of our own included: it starts as a replica, never as primary
+	Here bool // the data was restored, and the node has been neither leader nor follower since
+	// Prepared indicates a backup, possibly one made by a clone, whose recovery has not finished. It is started as a
+	// replica, never as primary.
 	Prepared bool
-	Target   string // where that recovery is to end; empty: where the WAL ends
-	Action   string // recovery_target_action as it was prepared
+	Target   string // the recovery target; empty for the end of the WAL
+	Action   string // the configured recovery_target_action
 }
 
-// recovering starts a backup read-only while nobody leads, so that it recovers as it was prepared.
+// recovering starts a backup read-only while the cluster has no leader, so that it recovers as configured.
 func recovering(v View, d Decision) Decision {
 	d.Detail = "nobody leads: recovering the backup that is in the data directory"
 	if v.Server.Restore.Target != "" {
@@ -30,7 +31,7 @@ func recovering(v View, d Decision) Decision {
 	return attempt(v, TaskStartReplica, d, StartReplica{})
 }
 
-// restored decides for restored data while nobody leads.
+// restored decides for restored data while the cluster has no leader.
 func restored(v View, c Config) Decision {
 	if why := whyRestoredWaits(v); why != "" {
 		return stayOut(v, ReasonRestored, why)
@@ -44,15 +45,15 @@ func restored(v View, c Config) Decision {
 	return contest(v, c, chosen(v))
 }
 
-// chosen reports whether an operator asks for a failover to this node, and did so after its data was restored: a
-// request that was there when this node first saw the lease may be one that an earlier leader was stopped for.
+// explicitlyChosen reports whether an operator requested a failover to this node after its data was restored. A request
+// that already existed when this node first saw the lease may be one for which an earlier leader was demoted.
 func chosen(v View) bool {
 	return namesThisNode(v) && v.Cluster.Failover.Leader == "" &&
 		(!v.Lease.Present || v.RequestedFor+lookSoon < v.Lease.SeenFor)
 }
 
-// whyRestoredWaits says what keeps restored data from leading; empty: nothing, and neither its lag nor its history
-// counts.
+// whyRestoredWaits returns why restored data may not become the leader. If it returns "", neither the lag nor the
+// history of the data matters.
 func whyRestoredWaits(v View) string {
 	r := v.Server.Restore
 	byRequest := fmt.Sprintf("to lead with it: pgregent failover --candidate %s --force", v.Self.Name)
@@ -73,7 +74,7 @@ func whyRestoredWaits(v View) string {
 	return ""
 }
 
-// mayHaveData names another member that has data of this cluster, or of which nobody knows; empty: there is none.
+// mayHaveData returns another member that has data of this cluster or whose state is unknown, or "" if there is none.
 func mayHaveData(v View) string {
 	empty := []string{v.Self.Name, cluster.SlotName(v.Self.Name)}
 	for _, p := range v.Peers {
@@ -82,8 +83,8 @@ func mayHaveData(v View) string {
 		}
 		empty = append(empty, p.Name, cluster.SlotName(p.Name))
 	}
-	// The keys of members that are down are gone. Who was here within member_slots_ttl of the last leader's end stands
-	// in its status.
+	// Members that are down have no member key. The status key lists those that were present within member_slots_ttl of
+	// the last leader's end.
 	known := v.Cluster.Status.RetainSlots
 	if v.Cluster.Status.Optime != 0 && len(known) == 0 {
 		return "a member that is down"
@@ -96,8 +97,8 @@ func mayHaveData(v View) string {
 	return ""
 }
 
-// besideLeader leaves data alone that is restored to a point in time while another member leads: to follow would undo
-// the restore, and only the operator knows what it was for.
+// holdRestored leaves a point-in-time restore untouched while another member is the leader. Following the leader would
+// undo the restore, and only the operator knows its purpose.
 func besideLeader(v View, leader string) (Decision, bool) {
 	if v.Server.Restore.Target == "" {
 		return Decision{}, false

@@ -9,12 +9,12 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// Where commits wait for standbys, a leader that is lost is replaced before its lease has run out: when so many of them
-// receive nothing from it any more that it cannot acknowledge a commit, whatever it does (rule R15). All that can be
-// lost by that is a moment, so it begins as soon as those standbys agree that its machine answers nothing.
+// With synchronous replication, a failed leader is replaced before its lease expires: once enough synchronous standbys
+// have stopped streaming from it, it cannot acknowledge any commit (rule R15). A false alarm only delays commits
+// briefly, so the procedure starts as soon as those standbys agree that the leader's host is unreachable.
 
-// WhyLate says why a leader that is lost is replaced only when its lease has run out; empty: its standbys need not wait
-// for that, if enough of them are there.
+// WhyLate returns why a failed leader can only be replaced after its lease has expired. It returns "" if early failover
+// is possible, provided that enough synchronous standbys are available.
 func WhyLate(s cluster.Sync, c Config, leader string) string {
 	switch {
 	case c.Dynamic.Pause:
@@ -29,9 +29,9 @@ func WhyLate(s cluster.Sync, c Config, leader string) string {
 	return ""
 }
 
-// revocable reports whether this node may take part in that. Not while the leader's own key says that its commits wait
-// for nobody. Nor before that says that it leads: others would take it for a replica afterwards, and might stream from
-// it, see cluster.Cluster.Upstream.
+// revocable reports whether this node may take part in an early failover. It may not while the leader's member key
+// reports asynchronous commits. Nor may it while that key still reports a replica: other members would later mistake
+// the old leader for one and might stream from it (see cluster.Cluster.Upstream).
 func revocable(v View, c Config) bool {
 	s, holder := v.Cluster.Sync, v.Lease.Holder
 	m, _ := v.Cluster.Member(holder)
@@ -39,11 +39,11 @@ func revocable(v View, c Config) bool {
 		WhyLate(s, c, holder) == "" && s.Votes(v.Self.Name)
 }
 
-// Listens reports whether this node has to know whether the leader's machine answers.
+// Listens reports whether this node must monitor the reachability of the leader's host for early failover.
 func Listens(v View, c Config) bool { return revocable(v, c) && v.Server.Role == RoleReplica }
 
-// Revoked reports whether the holder of the lease acknowledges no commit any more: of any so many standbys that promote
-// one of themselves, one has each commit, and all of these receive nothing.
+// Revoked reports whether the lease holder can no longer acknowledge commits, because a quorum of synchronous standbys
+// has stopped streaming from it. Every acknowledged commit is on at least one member of any such quorum.
 func Revoked(v View, c Config) bool {
 	return revocable(v, c) && v.Server.Barred && v.Lease.HolderSilent > 0 && enough(v.Cluster.Sync, v, isBarred)
 }
@@ -52,7 +52,8 @@ func isBarred(p Peer) bool { return p.Barred }
 
 func missesLeader(p Peer) bool { return p.Barred || p.MissesLeader && p.Age <= lookSoon }
 
-// enough reports whether so many voters, this node among them, are as asked that they can promote one of themselves.
+// hasQuorum reports whether enough synchronous standbys, counting this node, satisfy the predicate to promote one of
+// themselves.
 func enough(s cluster.Sync, v View, are func(Peer) bool) bool {
 	have := 1
 	for _, p := range v.Peers {
@@ -63,9 +64,9 @@ func enough(s cluster.Sync, v View, are func(Peer) bool) bool {
 	return have > s.Quorum
 }
 
-// cutOff reports whether no other member answers this node, although the store knows of some beside the leader: then it
-// is this node that is cut off. Where every standby has each commit it would need nobody's consent, and would take the
-// lease from a leader whom all but itself can reach.
+// isolated reports whether the DCS lists members other than this node and the leader, and none of them responds. This
+// node is then the partitioned one. If every standby has every commit, it needs no agreement, and would otherwise
+// replace a leader that all other members can reach.
 func cutOff(v View) bool {
 	others := false
 	for _, m := range v.Cluster.Members {
@@ -80,21 +81,22 @@ func cutOff(v View) bool {
 	return others
 }
 
-// Between two questions to the others. It grows with the silence: each of them costs the store one, too.
+// Bounds of the interval between peer polls. It grows while the leader is unreachable, because each poll also causes a
+// DCS request.
 const (
 	revokePause     = 50 * time.Millisecond
 	revokePauseMost = time.Second
 )
 
-// triedInVain reports whether the leader has renewed its lease since this node received nothing the last time, and that
-// it is too soon for another try. They are made at ever longer intervals: it may be that nobody can take the lease, and
-// that the way to the leader stays broken.
+// revokeBackingOff reports whether the leader has renewed its lease since this node last disconnected from it, and it
+// is too early for another attempt. The intervals grow, because the leader may stay unreachable while no member can
+// acquire the lease.
 func triedInVain(v View) bool {
 	return v.Last.Kind == TaskBar && v.Last.Ago < v.Lease.HolderSilent/4 && !slices.ContainsFunc(v.Peers, isBarred)
 }
 
-// revoke decides while the leader's machine answers nothing. A standby that has heard from it keeps the others from
-// going on: then it is the way to it that is broken.
+// revoke decides while the leader's host is unreachable. A synchronous standby that can still reach it vetoes the early
+// failover, because then only the network path has failed.
 func revoke(v View, c Config) (Decision, bool) {
 	if !revocable(v, c) || v.Lease.mayTake() || !v.Server.Answers || v.Server.Role != RoleReplica {
 		return Decision{}, false

@@ -171,8 +171,8 @@ func acceptsLoss(v View) bool {
 }
 
 // aheadOfPrimary holds a standby that has more WAL than its primary on the same timeline. A primary sends only what it
-// has flushed, so the primary has lost WAL. The standby disconnects, because it would receive foreign WAL as soon as the
-// primary wrote past its position, and its data is not touched. The leader's account of its WAL must be known.
+// has flushed, so the primary has lost WAL. The standby disconnects, because it would receive foreign WAL as soon as
+// the primary wrote past its position, and its data is not touched. The leader's TimelineInfo must be known.
 func aheadOfPrimary(v View, leader string) (Decision, bool) {
 	timeline := v.Line.Branch.History.Tip
 	ahead := v.Line.Ahead || v.Server.Rollback.AheadOn == timeline

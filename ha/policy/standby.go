@@ -8,27 +8,26 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// A standby cluster follows another one (reference section 5.16). Its leader is a leader in all but one thing: its
-// server is a replica, too, of a primary outside. It holds an ordinary lease, so that there is one of it, and members
-// follow it as they follow any leader.
+// A standby cluster replicates from a remote cluster, as in Patroni. Its leader holds an ordinary lease and the other
+// members follow it as usual, but its server is a replica of the remote primary.
 //
-// Safety: where another cluster takes the writes, no epoch of this one ever has a primary. A primary that runs when the
-// section appears is stopped in order, with all of its WAL sent, before its server starts again as a replica. When the
-// section goes, the leader is promoted by the ordinary way, under the lease that it holds: promoting.
+// Safety: while the remote cluster accepts writes, no epoch of this cluster has a primary. A primary that is running
+// when the standby_cluster section is added is shut down cleanly, sends all of its WAL, and restarts as a replica. When
+// the section is removed, the leader is promoted in the usual way under the lease that it holds (see promoting).
 
-// standsBy reports whether this node is in a standby cluster, and nothing runs here but a replica.
+// isStandbyClusterReplica reports whether this node is in a standby cluster and runs a replica or no server at all.
 func standsBy(v View) bool {
 	return v.Cluster.Config.StandbyCluster && v.Server.Role != RolePrimary &&
 		(v.Server.Process == ProcessNone || v.Server.Process == ProcessRunning && v.Server.StartedAs == RoleReplica)
 }
 
-// followsNow reports whether this node's primary was just shut down for its cluster to follow another one.
+// demotedToStandby reports whether this node's primary was just shut down to turn the cluster into a standby cluster.
 func followsNow(v View) bool {
 	return v.Last.Kind == TaskDemote && v.Last.Member == cluster.RemotePrimary && v.Last.Failed == "" &&
 		v.Last.Ago < 30*time.Second && v.Server.Data == DataReady && !v.Stop
 }
 
-// standbyLeader decides for the holder of the lease in a standby cluster.
+// standbyLeader decides for the lease holder of a standby cluster.
 func standbyLeader(v View, c Config) Decision {
 	if runsPrimary(v) {
 		return attempt(v, TaskDemote, Decision{Reason: ReasonStandbyLeader, Wake: lookSoon,
@@ -53,8 +52,8 @@ func standbyLeader(v View, c Config) Decision {
 	return d
 }
 
-// followOutside keeps the leader's server behind the other cluster. While that does not answer, or has not received all
-// that is here, this one is readable all the same: it may be where the other one gets the rest from.
+// followRemote keeps the standby leader replicating from the remote cluster. The server stays readable while the remote
+// cluster is unreachable or behind, because the remote cluster may need to fetch the missing WAL from it.
 func followOutside(v View, c Config) Decision {
 	d := Decision{Reason: ReasonStandbyLeader, Wake: c.Dynamic.LoopWait}
 	known, why := lineKnown(v, cluster.RemotePrimary)
@@ -86,27 +85,28 @@ func followOutside(v View, c Config) Decision {
 		d.Wake = time.Second
 	}
 	if v.Line.Member != cluster.RemotePrimary || v.Line.Age >= min(d.Wake, c.Dynamic.LoopWait) {
-		d.Probe = cluster.RemotePrimary // how far it is, to tell what a promotion would give up
+		d.Probe = cluster.RemotePrimary // its position shows how much WAL a promotion would lose
 	}
 	return d
 }
 
-// behindHere reports whether a server has nothing that is not here, and is on an earlier timeline: a replica that will
-// come further.
+// leaderBehind reports whether the probed server is on an earlier timeline and has no WAL that this node lacks. Such a
+// server is a replica that will catch up.
 func behindHere(v View) bool {
 	mine, theirs := lines(v)
 	rel, _ := cluster.Compare(theirs, mine)
 	return rel == cluster.RelationBehind && theirs.End.Timeline < mine.End.Timeline
 }
 
-// apart reports whether the WAL here would have to be replaced to follow.
+// mustReplaceWAL reports whether following the probed server would require a rewind or a clone.
 func apart(v View) bool {
 	rel, _ := compareLine(v)
 	return rel == cluster.RelationDiverged || rel == cluster.RelationOtherPromotion || rel == cluster.RelationRestored
 }
 
-// abandoned reports whether what is only here will not come to a standby leader any more: it has told that its WAL did
-// not come along the promotion that this node's is on, and the other cluster takes writes, without that.
+// localWALAbandoned reports whether the standby leader will never receive the WAL that only this node has: its
+// published lineage lacks the promotion that created the local timeline, and the remote cluster accepts writes without
+// it.
 func abandoned(v View, leader string) bool {
 	m, member := v.Cluster.Member(leader)
 	id := promotionID(v.Server.Branch.Promotions, v.Server.Branch.End.Timeline)
@@ -114,10 +114,9 @@ func abandoned(v View, leader string) bool {
 		!slices.ContainsFunc(v.Lease.Note.Line(), func(p cluster.Promotion) bool { return p.ID == id })
 }
 
-// awaitRest holds the promotion of a standby leader back while there is more to come, because the other cluster was
-// shut down or demoted, and does not go on: a planned swap of the roles loses nothing. It is asked once more for that:
-// the last answer may be from before its end. One that is silent is given up, and so is WAL that does not begin to
-// arrive.
+// awaitRemoteWAL delays the promotion of a standby leader while WAL is outstanding from a remote cluster that was shut
+// down or demoted, so that a planned role swap loses nothing. The remote cluster is probed once more, because the last
+// response may predate its shutdown. The wait ends if it is unreachable or streaming does not start.
 func awaitRest(v View, d Decision) (Decision, bool) {
 	l, mine := v.Line, v.Server.Branch.End
 	if !v.Lease.Note.Follows || v.Server.Upstream != "?" {
@@ -142,11 +141,11 @@ func awaitRest(v View, d Decision) (Decision, bool) {
 	return d, true
 }
 
-// arrivalTime is how long a receiver may take to find the other cluster again after that was stopped.
+// reconnectTimeout is how long the WAL receiver may take to reconnect to the remote cluster after that was stopped.
 const arrivalTime = 10 * time.Second
 
-// mayHandOver reports whether a member can take the leadership without a loss: from a primary, who streams from it and
-// so gets all of its WAL; in a standby cluster, whoever runs, because the rest comes from the other cluster.
+// mayHandOver reports whether a member can take over without data loss. It must stream from the primary, so that it
+// receives all WAL. In a standby cluster it only has to be running, because the remote cluster supplies the rest.
 func mayHandOver(v View, to Candidate) bool {
 	return to.May && (to.Connected || standsBy(v) && to.Running)
 }

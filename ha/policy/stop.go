@@ -1,7 +1,7 @@
 package policy
 
-// stop decides after the process was asked to end: the leadership goes to the best member, PostgreSQL stops. In pause
-// everything is left as it is.
+// stop decides while the agent is shutting down: it hands leadership to the best member and stops PostgreSQL. While the
+// cluster is paused, it changes nothing.
 func stop(v View, c Config) Decision {
 	done := Decision{Reason: ReasonStopped, Detail: "nothing runs any more"}
 	if c.Dynamic.Pause {
@@ -12,10 +12,10 @@ func stop(v View, c Config) Decision {
 	switch {
 	case v.Lease.Open && running && (v.Server.Role == RolePrimary || v.Server.StartedAs == RolePrimary):
 		return stopLeader(v, c)
-	case v.Server.Process == ProcessUnknown: // which is not "nothing runs"; Run gives up after a while
+	case v.Server.Process == ProcessUnknown: // a server may still be running; Run eventually times out
 		d := Decision{Reason: ReasonStopping, Detail: "stopping: the guard does not answer", Wake: lookSoon}
 		if v.Server.Answers && v.Server.Role == RoleReplica {
-			d = detach(v, d, "") // its old upstream may come back with other WAL meanwhile
+			d = detach(v, d, "") // the old upstream may return with different WAL meanwhile
 		}
 		return d
 	case running:

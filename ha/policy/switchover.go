@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// switchover carries out the request in the key `failover`, as the leader (reference section 5.11). Every request that
-// is not carried out is cleared, with the reason.
+// switchover carries out the request in the failover key, on the leader. A request that cannot be carried out is
+// cleared, and the reason is reported.
 func switchover(v View, c Config) (Decision, bool) {
 	r := v.Cluster.Failover
 	if r.Err != nil || !r.Requested() {
@@ -59,11 +59,11 @@ func switchover(v View, c Config) (Decision, bool) {
 	return drop("the candidate %q cannot lead: %s", r.Candidate, to.Why)
 }
 
-// connectPatience is how long a planned change of the leader waits for its target to stream from it.
+// connectTimeout is how long a planned leader change waits for its target to stream from the leader.
 const connectPatience = 5 * time.Second
 
-// awaitConnection holds a planned change back. A clean shutdown sends everything to whom it is connected, and to nobody
-// else: handing over to a member that does not stream would lose acknowledged writes.
+// awaitConnection delays a switchover until the target streams. A clean shutdown sends the remaining WAL only to
+// connected standbys, so handing over to any other member would lose acknowledged writes.
 func awaitConnection(target string) Decision {
 	return Decision{Reason: ReasonSwitchover,
 		Detail: fmt.Sprintf("a switchover is requested: %s does not stream from this node yet", target), Ask: true,

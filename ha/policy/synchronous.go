@@ -10,31 +10,31 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Where replication is synchronous, the key `sync` says who may be promoted when its leader is gone: itself, or one of
-// the standbys that it lists, which in quorum mode has to be no less far than so many of the others. It was read
-// together with the lease record, and a take holds only while it is still the same (hazard B7).
+// With synchronous replication, the sync key determines who may be promoted when its leader is gone: that leader or one
+// of the listed standbys. In quorum mode the standby must also be at least as advanced as a quorum of the others. The
+// key is read together with the lease record, and the acquisition is conditional on its version.
 
-// hasAll reports whether a member whose WAL ends there has every commit, because the last leader was stopped in order
-// and said where its WAL ends. A Patroni member that has led since leaves the lease record as it was, but not the key
-// `status`.
+// hasAllWAL reports whether a member whose WAL ends at the given position has every commit, because the previous leader
+// shut down cleanly and recorded the end of its WAL. A Patroni member that has been the leader since leaves the lease
+// record unchanged, but updates the status key.
 func hasAll(v View, at wal.LSN) bool {
 	l := v.Lease
 	return l.Present && !l.Held && l.Note.End.LSN != 0 && at >= l.Note.End.LSN && lagBehind(v, l.Note.End.LSN) == 0
 }
 
-// Inheritance is what a member that takes the lease has of the last leader's commits.
+// Inheritance describes how much of the previous leader's data a member has when it acquires the lease.
 type Inheritance struct {
-	// Complete reports whether it has all of its WAL: that leader was stopped in order and said where it ends.
+	// Complete indicates that the previous leader shut down cleanly and the member has all of its WAL.
 	Complete bool
-	// Kept reports whether synchronous replication has seen to it that no commit is missing that was acknowledged.
+	// Kept indicates that synchronous replication guarantees that no acknowledged commit is missing.
 	Kept bool
-	// Lacks is how many bytes of the WAL are known to be missing.
+	// Lacks is the number of bytes of WAL that are known to be missing.
 	Lacks int64
 	// RolledBack names a member that has lost WAL: this node, or else the last primary. It is empty if neither has.
 	RolledBack string
 }
 
-// Inherits says what this node has when it takes the lease now.
+// Inherits returns the LossAssessment for this node if it acquires the lease now.
 func Inherits(v View, c Config) Inheritance {
 	end := v.Server.Branch.End.LSN
 	i := Inheritance{Complete: hasAll(v, end), Lacks: max(lacking(v), lagBehind(v, end))}
@@ -50,8 +50,8 @@ func Inherits(v View, c Config) Inheritance {
 	return i
 }
 
-// whyAsync says why a member whose WAL ends at a position may lack commits that were acknowledged; empty: it has them,
-// or nothing was promised.
+// whyAsync returns why a member whose WAL ends at the given position may lack acknowledged commits. It returns "" if
+// the member has them all or replication is asynchronous.
 func whyAsync(v View, c Config, name string, at wal.LSN) string {
 	s := v.Cluster.Sync
 	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || strings.EqualFold(s.Leader, name) || s.Votes(name) ||
@@ -63,11 +63,12 @@ func whyAsync(v View, c Config, name string, at wal.LSN) string {
 		s.Leader)
 }
 
-// whyFewVoters says that too few of the others are known to have no more than this node; empty: enough, or none are
-// needed.
+// whyNoQuorum returns an explanation if too few other synchronous standbys are known not to be ahead of this node, and
+// "" otherwise.
 //
-// The leader by the key `sync` needs none when it held the lease last, because nobody has written since. The key alone
-// is not enough: another may have led and been lost before it wrote its own, and its commits are with the others.
+// The leader named in the sync key needs no quorum if it was also the last lease holder, because no member has written
+// since. The key alone does not prove that: another member may have become the leader and failed before updating it,
+// and its commits are then on the other standbys.
 func whyFewVoters(v View, c Config) string {
 	s, mine := v.Cluster.Sync, v.Server.Branch.End
 	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || hasAll(v, mine.LSN) ||
@@ -91,8 +92,8 @@ func whyFewVoters(v View, c Config) string {
 		s.Quorum, have)
 }
 
-// voterless reports whether a member finds too few of the others to take the lease, as far as this node can tell: it is
-// not waited for then. The last leader, which needs none of them, may be back.
+// lacksQuorum reports whether, as far as this node can tell, a member has no quorum to acquire the lease. Such a member
+// is not waited for. This node may be the previous leader, which needs no quorum.
 func voterless(v View, c Config, p Peer) bool {
 	s, have := v.Cluster.Sync, 0
 	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || hasAll(v, p.End.LSN) || strings.EqualFold(s.Leader, p.Name) {
@@ -107,12 +108,13 @@ func voterless(v View, c Config, p Peer) bool {
 	return have < s.Quorum
 }
 
-// endsThere reports whether the WAL of a member certainly ends where it said: it had read all that it has, and looked
-// when the last leader could not write any more. Until then a commit may have been acknowledged that it has and this
-// node has not. That its server is down says nothing of when it was looked at: an agent that stood still for long may
-// say where the WAL ended before. A leader that is silent has ended long before its lease may be taken (see
-// docs/safety.md), whatever the rates of the clocks: 23/25 of the ttl allow for that. A member that is barred gets
-// nothing from it (rule R15).
+// positionIsFinal reports whether a member's WAL certainly ends at the position that it reported: it had read all of
+// its local WAL, and it took the position after the previous leader could no longer write. An earlier position may miss
+// an acknowledged commit that this node lacks. A stopped server proves nothing about when the position was taken,
+// because a stalled agent may report an old one.
+//
+// A leader that stops renewing is fenced well before its lease may be acquired (see docs/safety.md). The factor 23/25
+// of the ttl allows for clock drift. A member that has disconnected from the leader receives nothing more (rule R15).
 func endsThere(v View, p Peer) bool {
 	quiet := v.Lease.SeenFor
 	if v.Lease.Held {
@@ -121,8 +123,8 @@ func endsThere(v View, p Peer) bool {
 	return !p.Reading && (p.Barred || p.Patroni || !v.Lease.Present || p.Age+p.EndAge <= quiet)
 }
 
-// strayed reports whether a member is a former leader that has more than this node only beyond where the cluster's line
-// left its timeline: nobody acknowledged that.
+// onAbandonedBranch reports whether a member is a former leader that is ahead of this node only beyond the point where
+// the cluster's lineage left its timeline. That WAL was never acknowledged.
 func strayed(v View, p Peer) bool {
 	b := v.Server.Branch
 	return !p.Patroni && !slices.ContainsFunc(p.Promotions, func(made cluster.Promotion) bool {
@@ -132,5 +134,6 @@ func strayed(v View, p Peer) bool {
 	})
 }
 
-// quietAfter is when a leader that has not renewed a lease of this ttl acknowledges nothing any more.
+// writesEndAfter returns the time after which a leader that has not renewed a lease with this ttl acknowledges no
+// writes.
 func quietAfter(ttl time.Duration) time.Duration { return ttl * 23 / 25 }

@@ -6,28 +6,28 @@ import (
 	"time"
 )
 
-// Tries is how the long actions went that are done again when they fail. It is the one place that says how long to wait
-// before the next try. A Tries does not change: whoever notes something gets another one.
+// Tries records the recent failures of retryable tasks, and determines the backoff before the next attempt. It is
+// immutable: methods that record an event return a new value.
 type Tries []Try
 
-// Try is the last failure of one kind of task, and the row that it is in.
+// Try is the most recent failure of one kind of task.
 type Try struct {
 	Kind       TaskKind
 	Failed     string
-	Impossible bool          // as in Outcome, and
-	Damaged    bool          // ... this
-	Times      int           // failures in a row
-	At         time.Duration // when the last one was, on the node's clock
-	// Worked is when the server answered after a start; 0: it did not since it failed. The row goes on if it does not
-	// last. Of a copy, it is when the last one was complete.
+	Impossible bool          // see Outcome.Permanent
+	Damaged    bool          // see Outcome.Damaged
+	Times      int           // number of consecutive failures
+	At         time.Duration // time of the last failure, on the node's clock
+	// Worked is when the server responded after a start, or 0 if it has not since the failure. The failure count
+	// continues if the server exits soon afterwards. For a clone, it is when the last one completed.
 	Worked time.Duration
 }
 
-// proven is how long a server has to run before its start counts as a success.
+// minUptime is how long a server must run before its start counts as successful.
 const proven = 10 * time.Second
 
-// countsAs is the kind under which a task counts: a server that does not start as a primary does not start as a replica
-// either.
+// countsAs returns the kind under which a task's failures are counted. A server that does not start as a primary does
+// not start as a replica either.
 func countsAs(kind TaskKind, impossible bool) TaskKind {
 	if kind == TaskStartPrimary || kind == TaskRestart && impossible {
 		return TaskStartReplica
@@ -51,7 +51,7 @@ func (t Tries) with(e Try) Tries {
 	return append(out, e)
 }
 
-// Ended notes how a task ended.
+// Ended records the outcome of a task.
 func (t Tries) Ended(o Outcome, at time.Duration) Tries {
 	e := t.of(countsAs(o.Kind, o.Impossible))
 	e.Kind = countsAs(o.Kind, o.Impossible)
@@ -61,13 +61,13 @@ func (t Tries) Ended(o Outcome, at time.Duration) Tries {
 	case e.Kind == TaskStartReplica:
 		e.Worked = at
 		return t.with(e)
-	case e.Kind == TaskClone: // other data
+	case e.Kind == TaskClone: // earlier start failures do not apply to the new data
 		return t.with(Try{Kind: TaskStartReplica}).with(Try{Kind: TaskClone, Worked: at})
 	}
 	return t.with(Try{Kind: e.Kind})
 }
 
-// Crashed notes that the server ended by itself. Right after its start that start has failed, whatever it looked like.
+// Crashed records that the server exited unexpectedly. Shortly after a start, that counts as a failed start.
 func (t Tries) Crashed(why string, at time.Duration) Tries {
 	e := t.of(TaskStartReplica)
 	if e.Worked == 0 || at-e.Worked >= proven {
@@ -76,8 +76,7 @@ func (t Tries) Crashed(why string, at time.Duration) Tries {
 	return t.failed(e, Outcome{Failed: "PostgreSQL ended by itself right after its start: " + why}, at)
 }
 
-// Answers notes that the server answers. Its start may have been given up before: then it took longer than it was
-// waited for.
+// Answers records that the server responds. Its start may already have been counted as failed because it timed out.
 func (t Tries) Answers(at time.Duration) Tries {
 	e := t.of(TaskStartReplica)
 	if e.Failed == "" || e.Worked != 0 {
@@ -89,23 +88,23 @@ func (t Tries) Answers(at time.Duration) Tries {
 
 func (t Tries) failed(e Try, o Outcome, at time.Duration) Tries {
 	if e.Worked != 0 && at-e.Worked >= proven {
-		e.Times = 0 // it ran well meanwhile
+		e.Times = 0 // the server ran long enough in between
 	}
 	return t.with(Try{Kind: e.Kind, Failed: o.Failed, Impossible: o.Impossible, Damaged: o.Damaged, Times: e.Times + 1,
 		At: at})
 }
 
-// longestPause is the longest pause: so long it may take until a node notices that what was wrong is mended.
+// maxBackoff caps the retry delay, and so the time until a node notices that a problem is fixed.
 const longestPause = 30 * time.Second
 
-// pauseAfter is how long to wait after so many failures in a row. It grows with each, so that nothing loops hot.
+// backoff returns the delay after the given number of consecutive failures.
 func pauseAfter(times int) time.Duration {
 	return min(time.Duration(times*times)*500*time.Millisecond, longestPause)
 }
 
-// Unstartable says why a node leaves the lease to others: its server could not be started for a reason that does not
-// pass by itself. Not for ever, because it may be the only one: the others get a ttl to take over, and more time with
-// each failure, so that members that all fail do not pass the lease round and round.
+// Unstartable returns the error if the node should leave the lease to others because its server persistently fails to
+// start, and "" otherwise. The condition expires, because the node may be the only candidate. The others get one ttl to
+// take over, and more after each failure, so that members that all fail do not pass the lease around rapidly.
 func (t Tries) Unstartable(now, ttl time.Duration) string {
 	e := t.of(TaskStartReplica)
 	if !e.lasting() || now-e.At >= min(2*pauseAfter(e.Times), longestPause)+ttl {
@@ -114,16 +113,16 @@ func (t Tries) Unstartable(now, ttl time.Duration) string {
 	return e.Failed
 }
 
-// lasting reports whether trying again does not help, as far as one can see.
+// persistent reports whether a retry is unlikely to help.
 func (e Try) lasting() bool { return e.Failed != "" && e.Worked == 0 && (e.Impossible || e.Times >= 3) }
 
-// spoilt reports whether the server does not start for its data, and that a new copy of them was not made lately.
+// needsClone reports whether the server fails to start because its data is damaged, and no clone was made recently.
 func (t Tries) spoilt(now time.Duration) bool {
 	e, copied := t.of(TaskStartReplica), t.of(TaskClone)
 	return e.Damaged && e.Worked == 0 && e.Times >= 2 && (copied.Worked == 0 || now-copied.Worked > time.Hour)
 }
 
-// retry says how long to wait before a task that failed is tried again, 0: now.
+// retryIn returns the time until a failed task may be retried, or 0 if it may run now.
 func retry(v View, kind TaskKind) time.Duration {
 	e := v.Tries.of(kind)
 	if e.Failed == "" || e.Worked != 0 {
@@ -132,7 +131,7 @@ func retry(v View, kind TaskKind) time.Duration {
 	return max(pauseAfter(e.Times)-(v.Now-e.At), 0)
 }
 
-// attempt starts a task, or waits when its last try failed just now.
+// attempt adds an action that starts a task to d, unless that kind of task is backing off after a failure.
 func attempt(v View, kind TaskKind, d Decision, a Action) Decision {
 	if wait := retry(v, kind); wait > 0 {
 		d.Detail = fmt.Sprintf("%s; the last try failed (%s), the next one begins in %v", d.Detail,

@@ -8,125 +8,127 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// View is all that a decision may depend on. Unknown is not false: what could not be observed has a value of its own.
+// View is everything that a node has observed and on which a decision may depend. State that could not be observed has
+// a distinct value and is never treated as false.
 type View struct {
-	// CalmFor is for how long nothing has kept members from coming back, as far as this node can tell: the store
-	// answers, and there is no pause; 0: it is not known.
+	// CalmFor is how long the DCS has been reachable and the cluster has not been paused, so that members were able to
+	// resume. It is 0 if unknown.
 	CalmFor  time.Duration
-	Now      time.Duration // on this node's clock, since an arbitrary start
+	Now      time.Duration // the node's monotonic clock, with an arbitrary origin
 	Self     Self
 	Store    Store
-	Cluster  cluster.Cluster // as last read; empty when the store never answered
+	Cluster  cluster.Cluster // as last read; empty if the DCS has never responded
 	Lease    Lease
 	Failsafe Failsafe
 	Server   Server
-	Line     Line   // the leader's own account of its WAL
-	Peers    []Peer // the other members, ascending by name
-	Task     Task   // the long action that is running
+	Line     Line   // the result of the last probe of the leader's WAL
+	Peers    []Peer // the other members, sorted by name
+	Task     Task   // the running task
 	Last     Outcome
-	Tries    Tries // what failed, and is to be tried again
-	// ScheduledIn is how long until the failover request's scheduled_at; 0 or less: due. Meaningless without one. The
-	// caller does the arithmetic on wall clocks, so that the policy cannot.
+	Tries    Tries // recent task failures
+	// ScheduledIn is the time until the failover request's scheduled_at, and is 0 or less once that is due. It is
+	// undefined for an unscheduled request. The caller computes it, so that the policy needs no wall clock.
 	ScheduledIn time.Duration
-	// RequestedFor is how long the request in the key failover has been seen here.
+	// RequestedFor is the time since this node first saw the request in the failover key.
 	RequestedFor time.Duration
-	// What operators asked this node for; nil: nothing. Restart is for now, Scheduled waits for its time.
+	// Pending operator requests, or nil. Restart is immediate, and Scheduled is due at a later time.
 	Restart, Scheduled *RestartRequest
 	Reinit             *ReinitRequest
 
-	Stop    bool          // the process was asked to end: hand the leadership over, stop PostgreSQL
-	StopFor time.Duration // since when
+	Stop    bool          // the agent is shutting down: hand over leadership and stop PostgreSQL
+	StopFor time.Duration // time since the shutdown was requested
 }
 
-// Self is what a node knows of itself without looking anywhere.
+// Self is a node's identity, configuration and local health.
 type Self struct {
 	Name      string
-	Session   string // the ID of the session that this node's keys hang on; empty: none
+	Session   string // ID of the DCS session that this node's keys are bound to, if any
 	Tags      cluster.Tags
-	Bootstrap bool // the file allows this node to create a new cluster
-	// BootstrapFailed is why this node does not create a cluster again before it is restarted; empty: it may.
+	Bootstrap bool // the local configuration allows this node to create a new cluster
+	// BootstrapFailed, if set, is why this node does not attempt another bootstrap until it is restarted.
 	BootstrapFailed string
-	Restores        bool // there is a way to get data without a leader (no_leader)
-	CanRewind       bool // use_pg_rewind, and the data directory has checksums or wal_log_hints
-	// why this node must not lead whatever happens (an unsupported safety setting); empty: it may
+	Restores        bool // a replica creation method works without a leader (no_leader)
+	CanRewind       bool // use_pg_rewind is set, and the data directory has checksums or wal_log_hints
+	// Unfit, if set, is why this node must never be the leader, such as an unsupported safety setting.
 	Unfit string
-	// Yields is why another member is to lead if one can (a full disk, a server that does not start, or ends again and
-	// again); empty: nothing is wrong.
+	// Yields, if set, is why another member should be the leader if possible, such as a full disk or a server that
+	// fails to start or keeps crashing.
 	Yields     string
-	Unfenced   string        // why a primary must not even go on here (`fence: required` and no bound); empty: it may
-	FencePause time.Duration // g: the fence starts this long before the deadline (lease.FenceHeadStart)
+	Unfenced   string        // if set, why no primary may run here: fencing is required but not guaranteed
+	FencePause time.Duration // how long before the deadline fencing starts
 }
 
-// Store is whether the store answered.
+// Store describes the reachability of the DCS.
 type Store struct {
-	Known  bool          // some read ever succeeded
-	Silent time.Duration // since the last successful read was sent; small when the store answers
-	Failed bool          // the read of this very look failed
-	// Refused reports whether it failed at once: somebody is there, and may take a write.
+	Known  bool          // at least one read has succeeded
+	Silent time.Duration // time since the last successful read was sent
+	Failed bool          // the read of the current HA cycle failed
+	// Refused indicates that the read failed immediately, so the DCS is reachable and may accept a write.
 	Refused bool
 	// LastHolder is the holder in the newest lease record that this member has read for the cluster of the local data,
 	// even if the DCS has lost that record since. It is empty if unknown.
 	LastHolder string
 }
 
-// Verdict is what the lease record says of this node's open epoch (lease rule R2).
+// Verdict is the state of this node's open epoch according to the lease record.
 type Verdict int
 
-// Verdicts.
+// Verdict values.
 const (
-	VerdictNone Verdict = iota // no epoch is open here
-	// the record carries our epoch and nonce, and `leader` is ours or can be made so
+	VerdictNone Verdict = iota // this node has no open epoch
+	// VerdictMine means that the record has this node's epoch and nonce, and the leader key is its own or can be
+	// written.
 	VerdictMine
-	VerdictLost          // the record is foreign or absent: fence, close the epoch
-	VerdictLeaderForeign // the record is ours, but `leader` is another's: fence, close, release (R2)
+	VerdictLost          // the record is another holder's or absent: fence and close the epoch
+	VerdictLeaderForeign // the record is ours but the leader key is not: fence, close and release
 )
 
-// Lease is the lease as lease.Lease judges it.
+// Lease is the state of the lease as evaluated by the lease protocol.
 type Lease struct {
 	Open    bool // this node's guard has an open epoch
 	Epoch   uint64
 	Verdict Verdict
-	// Left is the time until the guard's deadline. Renewed is the age of the last renewal that counted. RenewEvery is
-	// how often one must start (lease rule R1). All three are meaningful only while Open.
+	// Left is the time until the guard's deadline. SinceRenewal is the age of the last successful renewal. RenewEvery
+	// is the maximum interval between renewals. All three are valid only while Open.
 	Left, Renewed, RenewEvery time.Duration
 
-	// Unreleased reports whether the record is still held under our guard's nonce while the epoch is closed: release it
-	// once nothing runs, or take it anew (R4c).
+	// Unreleased indicates that the epoch is closed but the record is still held under the nonce of this node's guard.
+	// The node must release it once nothing is running, or acquire it again.
 	Unreleased bool
-	// Orphan reports whether `leader` hangs on our session while the record is not ours (R9).
+	// Orphan indicates that the leader key is bound to this node's session although it does not hold the record.
 	Orphan bool
 
-	// The record, whoever's it is.
+	// The lease record, regardless of its holder.
 	Present bool
 	Holder  string
-	Held    bool // false: released
+	Held    bool // false if released
 	Note    cluster.Note
-	SeenFor time.Duration // how long this very version has been known here
-	LedFor  time.Duration // how long its epoch has been known here
-	// HolderHere is for how long the holder's key has been there without a break; 0: that is not known.
+	SeenFor time.Duration // time since this node first saw this version of the record
+	LedFor  time.Duration // time since this node first saw the record's epoch
+	// HolderHere is how long the holder's member key has existed without interruption, or 0 if unknown.
 	HolderHere time.Duration
 	TTL        time.Duration
 
-	// Takeable reports whether rule R4 allows a take now; otherwise TakeIn is when it will if nothing changes, and 0
-	// when waiting alone will not help. TakeWhy explains either in words.
+	// Takeable reports whether the lease may be acquired now. If not, AcquirableIn is the time until it may if nothing
+	// changes, or 0 if waiting is not sufficient. AcquireDetail explains either result.
 	Takeable bool
 	TakeIn   time.Duration
 	TakeWhy  string
-	// TakeAlone reports whether no other member may take this record by waiting: this node does not leave it to them.
+	// TakeAlone indicates that no other member may acquire this record by waiting, so this node does not defer to them.
 	TakeAlone bool
-	// HolderSilent is for how long the holder's machine has answered nothing, neither its agent nor its PostgreSQL; 0:
-	// it answers in the time that it needs, or nobody asks.
+	// HolderSilent is how long neither the holder's agent nor its PostgreSQL has responded. It is 0 if the holder
+	// responds in time or is not being monitored.
 	HolderSilent time.Duration
-	// TakePause is how long to wait with the next take after several that failed, and TakeFailed why the last one did.
+	// TakePause is the remaining backoff after repeated failures to acquire the lease. AcquireError is the last error.
 	TakePause  time.Duration
 	TakeFailed string
-	// NeedVotes reports whether only votes of the failsafe list are missing for a take (R13); TakeWhy says which.
+	// NeedVotes indicates that the acquisition only lacks votes of the failsafe list. AcquireDetail describes them.
 	NeedVotes bool
 	// Unconfirmed is what an acquisition has to wait for because the record may come from a backup (R17).
 	Unconfirmed Unconfirmed
 }
 
-// Role is a PostgreSQL server's role, seen or asked for.
+// Role is the observed or requested role of a PostgreSQL server.
 type Role int
 
 // Roles.
@@ -136,19 +138,19 @@ const (
 	RoleReplica
 )
 
-// Process is what the guard says of the postmaster.
+// Process is the state of the postmaster according to the guard.
 type Process int
 
 // Process states.
 const (
-	ProcessUnknown Process = iota // the guard did not answer
-	ProcessNone                   // nothing runs
-	ProcessRunning                // a postmaster runs under our guard
-	ProcessOrphans                // the postmaster is gone, some of its children are not (hazard A4)
-	ProcessForeign                // a postmaster that is not our guard's child runs in the data directory
+	ProcessUnknown Process = iota // the guard did not respond
+	ProcessNone                   // no process is running
+	ProcessRunning                // a postmaster is running under this node's guard
+	ProcessOrphans                // the postmaster has exited, but some of its children have not
+	ProcessForeign                // a postmaster that the guard did not start is running in the data directory
 )
 
-// Data is what is in the data directory.
+// Data is the state of the data directory.
 type Data int
 
 // Data states.
@@ -157,47 +159,48 @@ const (
 	DataEmpty            // missing or empty
 	DataReady            // can be started
 	DataInterrupted      // an initdb, base backup or rewind did not finish
-	DataInvalid          // not a cluster this program can read
+	DataInvalid          // not a database cluster that pgregent can read
 )
 
-// Server is this node's own PostgreSQL.
+// Server is the state of the local PostgreSQL server.
 type Server struct {
 	Process   Process
-	StartedAs Role // how the guard started or promoted what runs
-	Answers   bool // SQL was answered in this look
-	Starting  bool // it runs and rejects connections because it is starting up
-	Role      Role // by SQL; RoleUnknown when not answered
+	StartedAs Role // the role in which the guard started the server, or to which it promoted it
+	Answers   bool // the server responded to SQL in this HA cycle
+	Starting  bool // the server rejects connections because it is starting up
+	Role      Role // as reported by SQL; RoleUnknown without a response
 	Data      Data
-	Problem   string // why Data is unknown or invalid, a sentence
+	Problem   string // why Data is unknown or invalid
 	SystemID  string // from pg_control; empty when unknown
 	// Incomplete describes the unavailable parts of a data directory that is DataReady; empty: there are none.
 	Incomplete string
 	// LockedOut is the error with which the running server rejects the agent's login; empty: it does not.
 	LockedOut string
 
-	// Branch is this node's WAL: its history, its end, the identities of its promotions. End is 0 when unknown, as it
-	// is for a crashed server whose WAL was not read yet.
+	// Branch describes the local WAL: its timeline history, end position and promotions. End is 0 if unknown, for
+	// example after a crash until the WAL has been read.
 	Branch cluster.Branch
-	// WasPrimary reports whether pg_control was last written by a primary; CleanStop that it was shut down cleanly.
+	// WasPrimary reports whether pg_control was last written by a primary, and CleanStop whether the server was shut
+	// down cleanly.
 	WasPrimary, CleanStop bool
 
-	Upstream  string // the member it is configured to stream from; empty: none, "?": a host that is no member
+	Upstream  string // the member it is configured to stream from; "" for none, "?" for a host that is not a member
 	Streaming bool
-	// Lost reports whether the receiver has lost that member while the store was silent, so that nobody knows what
-	// it has now. Alone: it has found it again by itself since.
+	// Lost indicates that the WAL receiver lost its upstream during a DCS outage, so the upstream's current WAL is
+	// unknown. Reconnected indicates that the receiver has since reconnected without the agent's check.
 	Lost, Alone bool
-	// Missing says which WAL this replica needs next and cannot get any more, in a sentence; empty: none, as far as is
-	// known. NoCopy is why no new copy can be made either; empty: one can.
+	// Missing, if set, describes WAL that this replica needs next and that is no longer available. CloneBlocked, if
+	// set, is why the replica cannot be reinitialized either.
 	Missing, NoCopy string
 	ReplayPaused    bool
 	Replayed        wal.LSN // replay position of a running standby; otherwise 0
-	// Barred reports whether this replica receives nothing from the lease's holder since Branch.End was read, and will
-	// not before the record has changed (rule R15).
+	// Barred indicates that this replica has not streamed from the lease holder since Branch.End was read, and will not
+	// until the lease record changes.
 	Barred bool
-	// Slots are logical slots that come to this replica, or go, only when it is restarted, which is to be done now;
-	// empty: none.
+	// Slots, if set, names the logical slots that require a restart now to be copied to or dropped from this replica.
 	Slots string
-	// DownFor is how long PostgreSQL has not been running or answering while this node leads; 0 when it is well.
+	// DownFor is how long PostgreSQL has been down or unresponsive while this node is the leader, or 0 if it is
+	// healthy.
 	DownFor time.Duration
 
 	// Reading reports whether this standby is still replaying the WAL that it was started with, which may end beyond
@@ -206,85 +209,86 @@ type Server struct {
 	Rollback Rollback
 
 	Restore Restore
-	Outside bool // the data is another cluster's, and no promotion of this one has come along since
+	Outside bool // the data comes from a remote cluster, and this cluster has had no promotion since
 
-	Version        int  // server_version_num; 0: unknown
-	PendingRestart bool // a parameter waits for a restart
-	// TooLow says which parameter of this standby is lower than its primary's, so that PostgreSQL has paused the replay
-	// and waits for a restart (reference section 4.6); empty: none.
+	Version        int  // server_version_num, or 0 if unknown
+	PendingRestart bool // a parameter change requires a restart
+	// TooLow, if set, names a parameter that is lower on this standby than on its primary. PostgreSQL has paused replay
+	// and needs a restart.
 	TooLow string
-	// StandbyLost is how long ago a standby that streamed from here was gone; 0: none was.
+	// StandbyLost is the time since a standby of this server last disconnected, or 0 if none has.
 	StandbyLost time.Duration
-	// Due reports whether an operator's request stopped it and that it has not come back since: it is started again, in
-	// pause and after a restart of the agent too.
+	// Due indicates that an operator's request stopped the server and it has not started since. It is started even
+	// while the cluster is paused, and after a restart of the agent.
 	Due bool
-	// StartLimit is how long the operator's restart gives it to start; 0: primary_start_timeout.
+	// StartLimit is the timeout of the operator's restart request. If it is 0, primary_start_timeout applies.
 	StartLimit time.Duration
 }
 
-// RestartRequest is an operator's request to restart PostgreSQL, and its conditions (reference sections 2.8, 5.21).
+// RestartRequest is an operator's request to restart PostgreSQL, with the same conditions as in Patroni.
 type RestartRequest struct {
-	In      time.Duration // until it is due, by the wall clock; 0: now
-	Role    string        // primary, replica, standby_leader; empty: any
-	Below   int           // only while server_version_num is lower; 0: any
-	Pending bool          // only while a parameter waits for a restart
-	// Happened reports whether PostgreSQL was started anew since a scheduled restart was asked for.
+	In      time.Duration // wall clock time until it is due; 0 for an immediate restart
+	Role    string        // required role: primary, replica or standby_leader; empty for any
+	Below   int           // restart only if server_version_num is lower; 0 for any version
+	Pending bool          // restart only if a parameter change requires it
+	// Happened indicates that PostgreSQL has been restarted since the restart was scheduled.
 	Happened bool
 }
 
-// ReinitRequest is an operator's request to make the replica anew (reference section 5.5).
+// ReinitRequest is an operator's request to reinitialize a replica.
 type ReinitRequest struct {
-	Force      bool // a task that runs is cancelled
-	FromLeader bool // the leader is copied, whoever else offers itself
-	Copying    bool // its copy was begun
+	Force      bool // cancel a running task
+	FromLeader bool // clone from the leader even if a member is tagged clonefrom
+	Copying    bool // the clone for this request has started
 }
 
-// Line is what the leading member says of its WAL over the replication protocol.
+// Line describes the leader's WAL, as reported over the replication protocol.
 type Line struct {
-	Member   string // who was asked; empty: nobody
+	Member   string // the member that was probed, if any
 	Known    bool
-	Problem  string // why not
+	Problem  string // why Known is false
 	Age      time.Duration
 	SystemID string
-	Replica  bool // it is in recovery: not promoted yet
+	Replica  bool // the server is in recovery
 	Branch   cluster.Branch
-	// Ahead reports whether this node had more WAL on the primary's timeline before it asked than the primary reported.
+	// Ahead indicates that, before the probe, this node had more WAL on the primary's timeline than the primary
+	// reported.
 	Ahead    bool
-	Compared bool         // it was looked whether its timeline begins with the record that it begins with here
-	Other    wal.Timeline // of another cluster: a promotion under a number that this node's WAL has for another one
+	Compared bool         // the first WAL record of its timeline was compared with the local one
+	Other    wal.Timeline // a timeline of the remote cluster whose ID a different local promotion also uses
 }
 
-// Peer is what another member said when it was asked over HTTP (GET of its api_url).
+// Peer is the status of another member, from a GET request to its api_url.
 type Peer struct {
 	Name       string
-	Asked      bool          // an answer was waited for at all
-	Answered   bool          // false with Asked: unreachable
-	Age        time.Duration // since the question was sent
+	Asked      bool          // the member was polled
+	Answered   bool          // false if it was polled but is unreachable
+	Age        time.Duration // time since the request was sent
 	InRecovery bool
-	Running    bool // its PostgreSQL answered it
+	Running    bool // its PostgreSQL responds
 	End        wal.Position
 	Replayed   wal.LSN // replay position of a running standby; 0 if unknown
 	Tags       cluster.Tags
-	Unfit      bool          // it says that it cannot lead (watchdog_failed, an unsupported setting)
-	EndAge     time.Duration // how old End was when it answered; only pgregent members say; 0 otherwise
-	Reading    bool          // it has been started and still reads its own WAL, which may end beyond End
-	StoreAge   time.Duration // since it last heard from the store; only pgregent members say; 0 otherwise
+	Unfit      bool          // it reports that it cannot be the leader (watchdog_failed, an unsupported setting)
+	EndAge     time.Duration // age of End at the time of the response; 0 for Patroni members
+	Reading    bool          // it is still replaying its local WAL, which may end beyond End
+	StoreAge   time.Duration // time since it last reached the DCS; 0 for Patroni members
 	Patroni    bool          // not a pgregent member
-	Says       string        // why it is unfit, or does not answer, for people; empty: not known
-	HoldsLease bool          // it reports an open epoch; only pgregent members say
-	Voteless   bool          // it lost its memory of promises (lease rule R14)
+	Says       string        // why it is ineligible or unreachable, if known
+	HoldsLease bool          // it reports an open epoch; false for Patroni members
+	Voteless   bool          // it lost its failsafe voter state
 	RolledBack bool          // it reports that it has lost WAL; see RolledBack
-	// Barred and MissesLeader are what Server.Barred and Lease.HolderSilent say there.
+	// Barred is the member's Server.Disconnected. LeaderUnreachable indicates that it cannot reach the lease holder.
 	Barred, MissesLeader bool
-	Connected            bool // it streams from this node's PostgreSQL right now
+	Connected            bool // it is currently streaming from the local server
 	Promotions           []cluster.Promotion
 	History              wal.History
 }
 
-// TaskKind names a long action.
+// TaskKind identifies a long-running action.
 type TaskKind string
 
-// Tasks. Each is started by the action of the same name.
+// Task kinds. Each is started by the action of the same name.
 const (
 	TaskNone         TaskKind = ""
 	TaskInitdb       TaskKind = "initdb"
@@ -301,32 +305,32 @@ const (
 	TaskBar          TaskKind = "stop receiving"
 )
 
-// Task is the long action that runs beside the loop.
+// Task is a long-running action that runs concurrently with the HA loop.
 type Task struct {
 	Kind   TaskKind
-	Member string // clone, rewind, start replica: the other side; demote: the target
+	Member string // the source of a clone or rewind, the upstream of a start, or the target of a demotion
 	For    time.Duration
 	// StalledFor is how long a promotion has gone without replay progress. It is 0 for other tasks.
 	StalledFor time.Duration
 }
 
-// Outcome is how the last task ended; it stays until another one ends.
+// Outcome is the result of the most recently finished task.
 type Outcome struct {
 	Kind   TaskKind
 	Member string
 	Ago    time.Duration
-	Failed string // empty: it succeeded
-	// Impossible reports whether repeating it cannot help (pg_rewind that needs a clone instead, a promotion that
-	// pre_promote refused).
+	Failed string // the error; empty on success
+	// Impossible indicates that a retry cannot help, for example if pg_rewind cannot be used or pre_promote refused the
+	// promotion.
 	Impossible bool
-	Damaged    bool // a start failed for the data directory itself, so that a new copy may help
-	Times      int  // how often in a row this kind of task has failed
+	Damaged    bool // a start failed because of the data directory, so reinitializing may help
+	Times      int  // number of consecutive failures of this kind of task
 }
 
-// peerFresh is the age from which an answer does not decide an election any more.
+// maxPeerAge is the maximum age of a peer's response for use in an election.
 const peerFresh = 2 * time.Second
 
-// peersFresh reports whether every other member was asked a moment ago, whether it answered or not.
+// peersFresh reports whether all other members were polled recently, whether or not they responded.
 func peersFresh(v View) bool {
 	return !slices.ContainsFunc(v.Peers, func(p Peer) bool { return !p.Asked || p.Age > peerFresh })
 }

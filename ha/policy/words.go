@@ -5,35 +5,35 @@ import (
 	"slices"
 )
 
-// The words for what has a number in a View, in records.
+// Text forms of the enumerations in a recorded View.
 
 func roles() []string     { return []string{"unknown", "primary", "replica"} }
 func processes() []string { return []string{"unknown", "none", "running", "orphans", "foreign"} }
 func datas() []string     { return []string{"unknown", "empty", "ready", "interrupted", "invalid"} }
 func verdicts() []string  { return []string{"none", "mine", "lost", "leader foreign"} }
 
-// MarshalText is the role in a word.
+// MarshalText implements encoding.TextMarshaler.
 func (r Role) MarshalText() ([]byte, error) { return []byte(roles()[r]), nil }
 
-// UnmarshalText reads that.
+// UnmarshalText implements encoding.TextUnmarshaler.
 func (r *Role) UnmarshalText(b []byte) error { return parse(r, roles(), b) }
 
-// MarshalText is the state in a word.
+// MarshalText implements encoding.TextMarshaler.
 func (p Process) MarshalText() ([]byte, error) { return []byte(processes()[p]), nil }
 
-// UnmarshalText reads that.
+// UnmarshalText implements encoding.TextUnmarshaler.
 func (p *Process) UnmarshalText(b []byte) error { return parse(p, processes(), b) }
 
-// MarshalText is the state in a word.
+// MarshalText implements encoding.TextMarshaler.
 func (d Data) MarshalText() ([]byte, error) { return []byte(datas()[d]), nil }
 
-// UnmarshalText reads that.
+// UnmarshalText implements encoding.TextUnmarshaler.
 func (d *Data) UnmarshalText(b []byte) error { return parse(d, datas(), b) }
 
-// MarshalText is the verdict in a word or two.
+// MarshalText implements encoding.TextMarshaler.
 func (v Verdict) MarshalText() ([]byte, error) { return []byte(verdicts()[v]), nil }
 
-// UnmarshalText reads that.
+// UnmarshalText implements encoding.TextUnmarshaler.
 func (v *Verdict) UnmarshalText(b []byte) error { return parse(v, verdicts(), b) }
 
 func parse[T ~int](into *T, words []string, b []byte) error {

@@ -1,7 +1,7 @@
-// Package lease is the lease protocol: which node may lead, until when, and how that is kept in a dcs.Store. Its rules,
-// and what breaks without each of them, are in docs/protocol.md.
+// Package lease implements the lease protocol, which determines which node may be the leader and until when, and how
+// that is stored in a dcs.Store. docs/protocol.md lists its rules and what fails without each.
 //
-// Lease is one node's side of it, Voter a member's memory of what it has promised, Record the value of the key `lease`.
-// All of it is plain arithmetic on what the caller has read and sent: the package does no I/O, reads no clock, and
-// knows no PostgreSQL. A record carries an opaque Note for whoever holds it.
+// Lease is one node's protocol state, Voter is a member's record of its failsafe grants and votes, and Record is the
+// value of the lease key. The package performs no I/O, reads no clock, and knows nothing about PostgreSQL. A record
+// carries opaque metadata for its holder.
 package lease

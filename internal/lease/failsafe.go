@@ -12,14 +12,14 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// Stamp orders the writes of the lease record: the epoch, then the counter within it. Every take and every renewal has
-// a higher one than the write before.
+// Stamp orders the writes of the lease record by epoch and then by counter. Every acquisition and renewal has a higher
+// stamp than the previous write.
 type Stamp struct {
 	Epoch   uint64 `json:"epoch"`
 	Counter uint64 `json:"counter"`
 }
 
-// Compare is negative when s is older than o, and positive when it is newer.
+// Compare returns a negative number if s is older than o, a positive number if it is newer, and 0 otherwise.
 func (s Stamp) Compare(o Stamp) int {
 	return cmp.Or(cmp.Compare(s.Epoch, o.Epoch), cmp.Compare(s.Counter, o.Counter))
 }
@@ -33,19 +33,19 @@ func newer(a, b Stamp) Stamp {
 	return b
 }
 
-// List is the record's failsafe list (rule R12).
+// List returns the record's failsafe list (rule R12).
 func (r Record) List() List { return List{r.Members, r.Unanimous} }
 
-// sentList is a list, or a ttl, that a renewal may have put into force: it was sent and no answer came.
+// pendingRenewal is a renewal with an unknown outcome that may have changed the failsafe list or lowered the ttl.
 type sentList struct {
-	// the version that the renewal replaces; once that is gone, the renewal was performed or never will be
+	// base is the version that the renewal replaces. Once that is gone, the renewal has been applied or never will be.
 	base dcs.Version
 	list List
 	ttl  time.Duration
 }
 
-// WantMembers tells the lease which list the holder wants. Every renewal moves one member towards it, and nothing else
-// changes the list (R12). Before the first call the list stays as it is.
+// WantMembers sets the desired failsafe list. Each renewal moves the list toward it by one member, and nothing else
+// changes the list (R12). Until the first call, the list stays unchanged.
 func (l *Lease) WantMembers(want List) {
 	slices.Sort(want.Members)
 	want.Members = slices.Compact(want.Members)
@@ -53,12 +53,12 @@ func (l *Lease) WantMembers(want List) {
 	l.want = &want
 }
 
-// ListSettled reports whether the record's list is the wanted one and no change of it is unanswered.
+// ListSettled reports whether the record has the desired list and no change has an unknown outcome.
 func (l *Lease) ListSettled() bool {
 	return len(l.sent) == 0 && (l.want == nil || l.record.List().Equal(*l.want))
 }
 
-// nextList is the list of the next renewal.
+// nextList returns the list that the next renewal writes.
 func (l *Lease) nextList() List {
 	if l.want == nil {
 		return l.record.List()
@@ -66,15 +66,15 @@ func (l *Lease) nextList() List {
 	return l.record.List().toward(*l.want, l.id.Name)
 }
 
-// sending notes what a renewal that is about to be sent may put into force.
+// trackPending records the list and ttl that a renewal about to be sent may put into effect.
 func (l *Lease) sending(r Record) {
 	if !r.List().Equal(l.record.List()) || r.TTL < l.record.TTL {
 		l.sent = append(l.sent, sentList{l.item.Version, r.List(), time.Duration(r.TTL)})
 	}
 }
 
-// inForce are the lists that may be in force as far as the holder can tell (R12: Qp in the old AND in the new list),
-// and the shortest ttl.
+// possibleLists returns all lists that may be in effect as far as the holder knows, and the shortest such ttl. R12
+// requires a quorum of grants in both the old and the new list.
 func (l *Lease) inForce() (lists []List, ttl time.Duration) {
 	lists, ttl = []List{l.record.List()}, time.Duration(l.record.TTL)
 	for _, s := range l.sent {
@@ -83,26 +83,26 @@ func (l *Lease) inForce() (lists []List, ttl time.Duration) {
 	return lists, ttl
 }
 
-// PromiseRequest asks a member for a promise (R12).
+// PromiseRequest asks a member for a failsafe grant (R12).
 type PromiseRequest struct {
-	Holder string  // for people
-	Nonce  string  // the holder's guard
-	Stamp  Stamp   // of the newest write of this epoch that is known to have been performed
-	TTL    Seconds // how long the promise is to last, on the member's clock
+	Holder string  // member name, for messages
+	Nonce  string  // identifies the holder's guard
+	Stamp  Stamp   // the newest write of this epoch that is known to have been applied
+	TTL    Seconds // duration of the grant, on the granting member's clock
 }
 
 // VoteRequest asks a member for a vote (R13).
 type VoteRequest struct {
 	Taker string
-	Stamp Stamp // of the version that will be replaced
+	Stamp Stamp // the version of the record that will be replaced
 }
 
-// Round is one round of promises. It belongs to the caller until SettleRound, and is not safe for concurrent use.
+// Round is one round of grant requests. The caller owns it until SettleRound. It is not safe for concurrent use.
 type Round struct {
-	Sent    time.Duration // the moment before the first question
-	Epoch   uint64        // that is open
+	Sent    time.Duration // the time just before the first request
+	Epoch   uint64        // the open epoch
 	Request PromiseRequest
-	// Members are those to be asked: of every list that may be in force, without the holder itself.
+	// Members are the members to ask: those of every list that may be in effect, except the holder.
 	Members []string
 
 	lists    []List
@@ -110,22 +110,23 @@ type Round struct {
 	accepted map[string]bool
 }
 
-// ErrNotRenewed says that no write of this process has counted in the epoch yet.
+// ErrNotRenewed indicates that this process has not yet successfully written the record in the current epoch.
 var ErrNotRenewed = errors.New("no renewal of this process has counted yet")
 
-// ErrNoList says that the record has no failsafe list, so that no promises count.
+// ErrNoList indicates that the record has no failsafe list, so grants have no effect.
 var ErrNoList = errors.New("the lease record has no failsafe list")
 
-// otherTTL is for how long a member that promises in another way than by rule R14 remembers it at least: Patroni goes
-// by the ttl of the configuration, not by what it is asked for, and takes none below this. The configuration may have
-// been changed since the holder could read it.
+// patroniMinTTL is the minimum time for which a Patroni member honors its consent. Patroni uses the configured ttl
+// instead of the requested one, and accepts no ttl below this value. The configuration may have changed since the
+// holder last read it.
 const otherTTL = 20 * time.Second
 
-// Round begins a round of promises (R12): sent is the moment just now, before anybody is asked, and ttl is the longest
-// that a promise may be for. The epoch must be open, the record last known this node's, and the take or a renewal of
-// this very process must have counted: an earlier process of the node may have sent a renewal with another list that is
-// still under way, and only a later version makes that one harmless (R11: what an earlier process knew starts at
-// nothing).
+// Round starts a round of grant requests (R12). sent is the current time, before any request is sent, and ttl is the
+// maximum duration of a grant.
+//
+// The epoch must be open, and the last known record must be this node's. This process must also have acquired or
+// renewed the lease itself: an earlier process may have sent a renewal with another list that is still in flight, and
+// only a later version of the record invalidates it (R11).
 func (l *Lease) Round(sent, ttl time.Duration) (*Round, error) {
 	if !l.read {
 		return nil, ErrNotObserved
@@ -133,7 +134,7 @@ func (l *Lease) Round(sent, ttl time.Duration) (*Round, error) {
 	if !l.open || !l.recordMine() {
 		return nil, ErrNotHeld
 	}
-	if l.made == dcs.Absent { // the first renewal of a process puts `leader` anew (R6)
+	if l.made == dcs.Absent { // the first renewal of a process rewrites the leader key (R6)
 		return nil, ErrNotRenewed
 	}
 	lists, least := l.inForce()
@@ -160,13 +161,13 @@ func (l *Lease) Round(sent, ttl time.Duration) (*Round, error) {
 	return r, nil
 }
 
-// Promised notes a member's promise by rule R14.
+// Promised records a member's durable grant (R14).
 func (r *Round) Promised(member string) { r.promised[member] = true }
 
-// Accepted notes the consent of a member that keeps no promises by rule R14: it counts in unanimous lists only.
+// Accepted records the consent of a Patroni member, which gives no durable grants. It counts only in unanimous lists.
 func (r *Round) Accepted(member string) { r.accepted[member] = true }
 
-// Enough reports whether the round has the promises it needs in every list that may be in force.
+// Enough reports whether the round has a quorum of grants in every list that may be in effect.
 func (r *Round) Enough() bool { return r.enough(r.lists) }
 
 func (r *Round) enough(lists []List) bool {
@@ -188,10 +189,10 @@ func (r *Round) count(list List) int {
 	return n
 }
 
-// Yes are the members that consented, the holder included; No are the others of the lists.
+// Yes returns the members that consented, including the holder.
 func (r *Round) Yes() []string { return r.split(true) }
 
-// No are the members that were asked and did not consent, or not yet.
+// No returns the members that have not consented so far.
 func (r *Round) No() []string { return r.split(false) }
 
 func (r *Round) split(yes bool) []string {
@@ -207,12 +208,13 @@ func (r *Round) split(yes bool) []string {
 	return out
 }
 
-// SettleRound lengthens the deadline when the round has promises enough: to Sent + D(ttl), never less than it was. It
-// returns the deadline to hand to the guard, or 0 when the round gives none.
+// SettleRound extends the deadline to Sent + Validity(ttl) if the round has a quorum. It never shortens the deadline.
+// It returns the deadline to pass to the guard, or 0 if there is no extension.
 //
-// Safety (R12): Sent is before the first question, so every promise lasts longer on its member's clock than the
-// deadline on this one; whoever takes needs votes from members without one (R13). The lists are those in force when the
-// round began and now: a list that was sent meanwhile may be in the record already.
+// Safety (R12): Sent precedes the first request, so every grant lasts longer on its member's clock than the deadline
+// does on this one. A candidate needs votes from members without an active grant (R13). The quorum is required in the
+// lists from the start of the round and in the current ones, because a list sent meanwhile may already be in the
+// record.
 func (l *Lease) SettleRound(r *Round) (deadline time.Duration) {
 	if !l.open || !l.recordMine() || r.Epoch != l.epoch || r.Request.Nonce != l.id.Nonce {
 		return 0
@@ -229,9 +231,9 @@ func (l *Lease) SettleRound(r *Round) (deadline time.Duration) {
 	return until
 }
 
-// SetFailsafe tells the lease whether failsafe mode is on in the configuration as read. Switched off, a taker needs no
-// votes: that is how an operator says that the holder is gone for certain. The members stop promising then, and the
-// waiting time of R4 starts anew, so that those who hear of it have stopped before anybody takes.
+// SetFailsafe records whether failsafe mode is on in the configuration. If it is off, a candidate needs no votes; that
+// is how an operator declares the holder dead. Members then stop giving grants, and the waiting time of R4 restarts, so
+// that those who see the change have stopped before any acquisition.
 func (l *Lease) SetFailsafe(on bool, now time.Duration) {
 	if l.failsafe && !on {
 		l.since = now
@@ -239,24 +241,24 @@ func (l *Lease) SetFailsafe(on bool, now time.Duration) {
 	l.failsafe = on
 }
 
-// KnowMembers tells the lease the members of the copy of the list, for a take of an absent or unreadable record
-// (R4d with R13).
+// KnowMembers records the members in the copy of the failsafe list. They vote on the acquisition of an absent or
+// unreadable record (R4d, R13).
 func (l *Lease) KnowMembers(members []string) {
 	l.copied = slices.Sorted(slices.Values(members))
 }
 
-// Ballot is what rule R13 asks of a taker of the version last read.
+// Ballot describes the votes that rule R13 requires to replace the last read version of the record.
 type Ballot struct {
 	Version dcs.Version
 	Request VoteRequest
-	Members []string // to be asked, this node included
-	Have    []string // who voted yes for this version, ascending
-	Need    int      // votes needed; of several lists the most
-	Missing string   // why the votes do not suffice, in words; empty: they do
+	Members []string // the members to ask, including this node
+	Have    []string // the members that voted for this version, sorted
+	Need    int      // votes required; the maximum if there are several lists
+	Missing string   // why the votes are insufficient; empty if they suffice
 }
 
-// Ballot returns the ballot, and whether the take needs one: not for a released record, for one under this node's own
-// guard, for a new cluster, without a list, or with failsafe mode off.
+// Ballot returns the ballot and whether the acquisition requires one. It does not if the record is released or held
+// under this node's guard, the cluster is new, there is no list, or failsafe mode is off.
 func (l *Lease) Ballot(fresh bool) (Ballot, bool) {
 	fresh = l.isNew(fresh)
 	b := Ballot{Version: l.item.Version, Request: VoteRequest{Taker: l.id.Name, Stamp: l.record.Stamp()}}
@@ -265,9 +267,9 @@ func (l *Lease) Ballot(fresh bool) (Ballot, bool) {
 	case !l.failsafe || !l.read || fresh && l.item.Version == dcs.Absent:
 		return Ballot{}, false
 	case l.item.Version == dcs.Absent || l.recordErr != nil:
-		// R4d with R13. The list in force is not to be seen: every list that it may be must be satisfied, by the larger
-		// of the two numbers, which suffices for both. The stamp closes every epoch that is known; a member that knows
-		// of a later one says no.
+		// R4d with R13. The list in effect is unknown, so every possible list needs a quorum. The non-unanimous quorum
+		// is used, because it is the larger one. The stamp closes every known epoch; a member that knows a later one
+		// refuses.
 		b.Request.Stamp = Stamp{l.newest.Epoch, math.MaxUint64}
 		lists = nil
 		for _, members := range [][]string{l.copied, l.lastList.Members} {
@@ -276,7 +278,7 @@ func (l *Lease) Ballot(fresh bool) (Ballot, bool) {
 			}
 		}
 		if len(lists) == 0 && l.listKnown {
-			return Ballot{}, false // the last record that was read here had no list
+			return Ballot{}, false // the last record that this node read had no list
 		}
 	case l.record.State == Released || l.record.Nonce == l.id.Nonce || len(l.record.Members) == 0:
 		return Ballot{}, false
@@ -314,7 +316,7 @@ func (l *Lease) count(b *Ballot, lists []List) {
 	}
 }
 
-// Voted notes votes for the version, which is the one last read, or they are worth nothing.
+// Voted records votes for a version of the record. They are ignored unless that is the version last read.
 func (l *Lease) Voted(version dcs.Version, members ...string) {
 	if !l.read || version != l.item.Version {
 		return
@@ -327,7 +329,7 @@ func (l *Lease) Voted(version dcs.Version, members ...string) {
 	}
 }
 
-// withVotes adds rule R13 to a take that rules R4b and R4d allow.
+// withVotes applies rule R13 to an acquisition that R4b or R4d allows.
 func (l *Lease) withVotes(t Takeable, fresh bool) Takeable {
 	b, needed := l.Ballot(fresh)
 	if !t.Allowed || !needed {

@@ -8,11 +8,11 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// errOld is that of a record from a backup of the store. Whom it names held the lease once, and might give it back
-// while the last holder still takes writes: it is worth as much as one that cannot be read (R4d).
+// errStaleRecord marks a record from a backup of the DCS. Its holder might release it while the actual leader still
+// accepts writes, so it is treated like an unreadable record (R4d).
 var errOld = errors.New("the lease record is an old one, from a backup of the store")
 
-// ParseStamp reads what String writes.
+// ParseStamp parses the output of Stamp.String.
 func ParseStamp(s string) (Stamp, error) {
 	var out Stamp
 	if _, err := fmt.Sscanf(s, "%d.%d", &out.Epoch, &out.Counter); err != nil {
@@ -21,11 +21,11 @@ func ParseStamp(s string) (Stamp, error) {
 	return out, nil
 }
 
-// Stamp is the record's.
+// Stamp returns the record's stamp.
 func (r Record) Stamp() Stamp { return Stamp{max(r.Epoch, r.Rank), r.Counter} }
 
-// above makes the record, which is about to be written, newer than every write that is known of. That takes more than
-// the next counter when the holder took the lease, or renewed it, in a store that was restored from a backup.
+// above returns r with a stamp above newest, for writing. Incrementing the counter is not enough if the holder acquired
+// or renewed the lease in a DCS that was restored from a backup.
 func (r Record) above(newest Stamp) Record {
 	if r.Stamp().Compare(newest) <= 0 {
 		r.Rank = newest.Epoch + 1
@@ -33,18 +33,18 @@ func (r Record) above(newest Stamp) Record {
 	return r
 }
 
-// KnowStamp tells the lease of a write of the record that others know of now (R4d). It counts from the next read on
-// that Compare is told of. One that cannot be, see mostAhead, is ignored: it would use the epochs up. A real one is
-// kept by those who vote all the same, who refuse what is below it.
+// KnowStamp records a write of the record that another member reports (R4d). It takes effect with the next read that is
+// passed to CheckStale. An implausible stamp (see maxEpochJump) is ignored, because it could exhaust the epochs. If it
+// is genuine, the voters still know it and refuse anything lower.
 func (l *Lease) KnowStamp(s Stamp, now time.Duration) {
 	if s.Compare(l.heard) > 0 && (s.Epoch <= l.newest.Epoch || s.Epoch-l.newest.Epoch <= mostAhead) {
 		l.heard, l.heardAt = s, now
 	}
 }
 
-// Compare holds the record that was observed last to what others know of, when the read was sent after they had said
-// so: an older one is from a backup of the store. Whoever has waited for it begins anew, because its holder may have
-// renewed it long after.
+// Compare checks the last observed record against the stamps that other members reported before the read was sent. An
+// older record comes from a backup of the DCS. The waiting time then restarts, because the holder may have renewed long
+// after that record.
 func (l *Lease) Compare(sent, arrived time.Duration) {
 	if l.heardAt >= sent || l.heard.Compare(l.newest) <= 0 {
 		return
@@ -55,9 +55,9 @@ func (l *Lease) Compare(sent, arrived time.Duration) {
 	}
 }
 
-// Outdated is the newest write of the record that is known of, when the store has an older record than that; else zero.
-// The holder makes its record newer once it has heard of it. Of a record that is gone nobody is told: a cluster that
-// could not be created is forgotten, and another member may create it at once.
+// Outdated returns the newest known stamp if the DCS has an older record, and the zero Stamp otherwise. The holder
+// raises its record's stamp when it learns of that. An absent record is not reported, because a failed bootstrap is
+// discarded and another member may retry at once.
 func (l *Lease) Outdated() Stamp {
 	if errors.Is(l.recordErr, errOld) {
 		return l.newest
@@ -65,7 +65,7 @@ func (l *Lease) Outdated() Stamp {
 	return Stamp{}
 }
 
-// judge reads the record that was observed last, if there was one.
+// evaluateRecord parses the last observed record, if any, and checks whether it is stale.
 func (l *Lease) judge() {
 	if l.item.Version == dcs.Absent {
 		return
@@ -87,8 +87,8 @@ func (l *Lease) judge() {
 	l.lastList, l.listKnown = l.record.List(), true
 }
 
-// wrote reports whether a record is of the epoch that is open here. It stays this node's, however old it is: nobody
-// demotes a leader by hearsay. Once the epoch is closed, another one may have taken the lease after that record.
+// wrote reports whether r belongs to this node's open epoch. Such a record is never stale, so that another member's
+// report cannot demote a leader. Once the epoch is closed, another member may have acquired the lease after r.
 func (l *Lease) wrote(r Record) bool {
 	return l.open && r.Nonce == l.id.Nonce && r.Epoch == l.epoch
 }

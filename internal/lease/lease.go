@@ -11,115 +11,115 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// Lease is one node's side of the lease protocol: the rules R1 to R11 as a state machine. It does no I/O and reads no
-// clock. The caller feeds it what a Read returned (Observe), asks it for a Step (Renew, Take, Release, DropOrphan),
-// sends the step's transaction, and tells it how that ended (Settle). Simulation and production run this same code.
+// Lease is one node's state machine for rules R1 to R11 of the lease protocol. It performs no I/O and reads no clock.
+// The caller passes the result of each DCS read to Observe, obtains a Step from Renew, Acquire, Release or DropOrphan,
+// commits the step's transaction, and reports the outcome to Settle. The simulator runs the same code.
 //
-// Times are on one Clock of this process. Lease is not safe for concurrent use: the deciding loop owns it, and nothing
-// else renews (hazard A2).
+// All times are on one monotonic clock of this process. Lease is not safe for concurrent use: the HA loop owns it, so
+// that a stalled loop stops renewing.
 //
-// It does not fence. The deadline that Settle returns is worth something only because a guard enforces it: the caller
-// hands it over before it relies on it.
+// Lease does not fence. The deadline that Settle returns is effective only because the guard enforces it, so the caller
+// must pass it to the guard before relying on it.
 type Lease struct {
 	id Identity
 
-	// The epoch of this process's guard. open is false from the moment a release was sent, whatever came of it (R8).
+	// The epoch of this process's guard. open is false once a release has been sent, whatever its outcome (R8).
 	epoch    uint64
 	open     bool
 	deadline time.Duration
-	renewed  time.Duration // when the last counted renewal was begun
-	// made is the version of `leader` that a put of this epoch and this process returned; Absent when there is none.
-	// Only that version is OURS (R6).
+	renewed  time.Duration // start of the last successful renewal
+	// ownVersion is the version of the leader key that this process wrote in this epoch, or Absent. Only that version
+	// counts as ours (R6).
 	made        dcs.Version
 	madeSession string
 
 	// The record as last read.
-	read       bool     // some snapshot was observed
+	read       bool     // at least one snapshot has been observed
 	item       dcs.Item // zero when absent
 	record     Record
 	recordErr  error
-	since      time.Duration // when the first read of this very version, or of its absence, arrived (R4b, R4d)
-	sinceOf    dcs.Version   // the version that since is about
-	epochSince time.Duration // when the first read of the record with this epoch arrived
+	since      time.Duration // when this version, or the record's absence, was first observed (R4b, R4d)
+	sinceOf    dcs.Version   // the version that since refers to
+	epochSince time.Duration // when the record's epoch was first observed
 	leader     dcs.Item      // zero when absent
 
-	// revoked is the version of the record whose holder acknowledges no commit any more (R15); Absent: it may.
+	// revoked is the version of the record whose holder can no longer acknowledge commits (R15), or Absent.
 	revoked dcs.Version
 
-	endless     bool // what the next renewal writes
+	endless     bool // the value of Record.Paused in the next renewal
 	takeEndless bool
 
-	ttls    knownTTLs // that a holder may serve by (R4d)
-	newest  Stamp     // of the newest write that this process, or one that it believes, has seen (R4d)
-	heard   Stamp     // what another one has seen, see KnowStamp
+	ttls    knownTTLs // the ttls under which a holder may be serving (R4d)
+	newest  Stamp     // the newest write that this process has seen or has accepted from a report (R4d)
+	heard   Stamp     // the newest write that another member has reported; see ReportStamp
 	heardAt time.Duration
-	seen    bool // this process has seen a record, or its guard had an epoch: the cluster is not new (R4d)
+	seen    bool // a record was seen or the guard had an epoch, so the cluster is not new (R4d)
 
 	// Failsafe mode (R12, R13); see failsafe.go.
-	want      *List      // the list that the holder wants; nil: as it is
-	sent      []sentList // renewals without an answer that change the list
-	failsafe  bool       // it is on, as last read
-	lastList  List       // of the last record that could be read
+	want      *List      // the desired list; nil leaves the list unchanged
+	sent      []sentList // renewals with an unknown outcome that change the list or ttl
+	failsafe  bool       // failsafe mode is on, as last read
+	lastList  List       // from the last readable record
 	listKnown bool
-	copied    []string        // the copy of the list
+	copied    []string        // the copy of the list in the failsafe key
 	votes     map[string]bool // for the version last read
 }
 
-// Identity is who a Lease acts for.
+// Identity identifies the node that a Lease acts for.
 type Identity struct {
-	Name     string // member name, the value of `leader`
-	Instance string // anything that helps a person to find the process
-	Nonce    string // the guard's nonce: never used by another guard
-	// Earlier are the nonces of this node's earlier guards, which are gone with all that they started.
+	Name     string // member name, the value of the leader key
+	Instance string // free-form text that helps an operator find the process
+	Nonce    string // unique to one guard process
+	// Earlier lists the nonces of this node's previous guards, which have exited along with all of their processes.
 	Earlier []string
 }
 
-// NewLease returns the state of a process that holds nothing.
+// NewLease returns the state of a process that holds no lease.
 func NewLease(id Identity) *Lease { return &Lease{id: id} }
 
-// Resume tells the lease what the guard of an earlier process of this node still holds (rule R11). epoch and deadline
-// come from the guard, never from the record; a deadline that passed must have been reported as not open.
+// Resume restores the state that the guard holds for a previous agent process (rule R11). epoch and deadline must come
+// from the guard, never from the record. open must be false if the deadline has passed.
 func (l *Lease) Resume(epoch uint64, open bool, deadline time.Duration) {
 	l.epoch, l.open, l.deadline = epoch, open, deadline
 	l.newest.Epoch = max(l.newest.Epoch, epoch)
 	l.seen = l.seen || epoch != 0
-	l.made, l.madeSession = dcs.Absent, "" // what an earlier process put is not OURS (R6)
+	l.made, l.madeSession = dcs.Absent, "" // a key written by an earlier process does not count as ours (R6)
 }
 
-// KnowTTL tells the lease of the ttl that the configuration has from now on: a holder might use it (R4d).
+// KnowTTL records the currently configured ttl, which any holder might use (R4d).
 func (l *Lease) KnowTTL(ttl time.Duration) {
 	l.ttls.configured = ttl
 	l.ttls.know(ttl)
 }
 
-// Endless reports whether renewals from now on let the guard hold no deadline: the cluster is paused (hazard A20).
+// Endless sets whether future renewals mark the record as paused, which allows the guard to run without a deadline.
 //
-// The record says so before the guard does, and the guard has a deadline again before the record says that (the step's
-// Shorten, as for a lower ttl in R10). So while a guard may be without a deadline, the newest record says Endless, and
-// who reads it does not take the lease by waiting (TakeEndless): the holder's agent may be gone and never see the pause
-// end.
+// The record is marked before the guard drops its deadline, and the guard has a deadline again before the mark is
+// removed (Step.Shorten, as for a lower ttl in R10). So whenever a guard may have no deadline, the newest record is
+// marked. Such a record does not expire (but see AllowAcquirePaused), because the holder's agent may be dead and never
+// see the pause end.
 func (l *Lease) Endless(on bool) { l.endless = on }
 
-// TakeEndless allows to wait out a record that says Endless, as any other: somebody who knows that the holder is gone
-// named this node.
+// TakeEndless sets whether a paused record expires like any other. The caller enables it when an operator, who knows
+// that the holder is gone, has named this node.
 func (l *Lease) TakeEndless(on bool) { l.takeEndless = on }
 
-// Remember carries over what this process learned under its last guard and R4d asks for: the newest write and the ttls
-// known. A new guard is a new identity (R11); it is no reason to forget.
+// Remember copies what R4d requires from the Lease of this process's previous guard: the newest stamp and the known
+// ttls. A new guard is a new identity (R11), but that knowledge remains valid.
 func (l *Lease) Remember(last *Lease) {
 	l.newest, l.seen = newer(l.newest, last.newest), last.seen
 	l.ttls.add(last.ttls)
 }
 
-// Observe tells the lease what a Read returned, and when the reply arrived. Snapshots must be given in the order in
-// which their reads began; reads do not overlap.
+// Observe records the result of a DCS read and the time of its arrival. Reads must not overlap, and snapshots must be
+// passed in the order in which their reads began.
 func (l *Lease) Observe(snap dcs.Snapshot, arrived time.Duration) {
 	item, _ := snap.Item(KeyLease)
 	if !l.read || item.Version != l.sinceOf {
 		l.since, l.sinceOf = arrived, item.Version
 		l.votes = nil
 	}
-	// A renewal whose base is gone was performed, and is what was read or went by, or it never will be.
+	// A renewal whose base version is gone has either been applied or never will be.
 	l.sent = slices.DeleteFunc(l.sent, func(s sentList) bool { return s.base != item.Version })
 	before := l.record.Epoch
 	l.setRecord(item)
@@ -139,7 +139,7 @@ func (l *Lease) setRecord(item dcs.Item) {
 	l.judge()
 }
 
-// Errors of the methods that make a Step. They are refusals by the rules, before anything is sent.
+// Errors returned by the methods that create a Step, if the protocol forbids it. Nothing has been sent.
 var (
 	ErrNotHeld     = errors.New("the lease is not held here")
 	ErrMayNotTake  = errors.New("the lease may not be taken")
@@ -148,7 +148,7 @@ var (
 	ErrNotObserved = errors.New("the store was not read yet")
 )
 
-// stepKind is what a Step does.
+// stepKind identifies the operation of a Step.
 type stepKind int
 
 const (
@@ -161,10 +161,10 @@ const (
 // Step is one transaction of the protocol. The caller may add conditions and operations on other keys to Txn.
 type Step struct {
 	Txn dcs.Txn
-	// Sent is the moment before the first request of the sequence, session renewal included: the deadline counts from
-	// it (hazard A6).
+	// Sent is the time just before the first request of the sequence, including the session renewal. The deadline
+	// counts from it, so that a slow response cannot extend the lease.
 	Sent time.Duration
-	// Shorten, when not 0, is a deadline that the guard must have acknowledged before the transaction is sent (R10).
+	// Shorten, if not 0, is a deadline that the guard must acknowledge before the transaction is sent (R10).
 	Shorten time.Duration
 
 	kind      stepKind
@@ -173,11 +173,12 @@ type Step struct {
 	putLeader bool
 }
 
-// Renew returns the step of rule R1. sent is the moment before the session was renewed, which the caller did just now
-// for session, whose ttl is not shorter than ttl. note becomes the record's; nil keeps it.
+// Renew returns the step of rule R1. The caller has just renewed session, whose ttl must not be shorter than ttl, and
+// sent is the time just before that. note replaces the record's metadata unless it is nil.
 //
-// The transaction asks for both keys at once, so success proves that `leader` is OURS: at the version that this epoch
-// and process put, or put anew by it when the key was absent or an own one of an earlier life (R6, R11).
+// The transaction is conditional on both keys, so success proves that the leader key is ours. Either it has the version
+// that this process wrote in this epoch, or the step writes it because it was absent or left from an earlier epoch or
+// process of this node (R6, R11).
 func (l *Lease) Renew(sent time.Duration, session string, ttl time.Duration, note json.RawMessage) (Step, error) {
 	if !l.read {
 		return Step{}, ErrNotObserved
@@ -187,7 +188,7 @@ func (l *Lease) Renew(sent time.Duration, session string, ttl time.Duration, not
 	}
 	r := l.record
 	old := time.Duration(r.TTL)
-	ends := r.Endless && !l.endless // see Endless
+	ends := r.Endless && !l.endless // see SetPaused
 	r.Endless = l.endless
 	r.Counter++
 	ttl = min(ttl, MaxTTL)
@@ -197,7 +198,7 @@ func (l *Lease) Renew(sent time.Duration, session string, ttl time.Duration, not
 	}
 	next := l.nextList()
 	if len(next.Members) == 0 {
-		next.Members = nil // as it is read back
+		next.Members = nil // matches the decoded form
 	}
 	r.Members, r.Unanimous = next.Members, next.Unanimous
 	r = r.above(l.newest)
@@ -215,10 +216,11 @@ func (l *Lease) Renew(sent time.Duration, session string, ttl time.Duration, not
 	return step, step.fill(l.item.Version, l.leader.Version, l.id.Name)
 }
 
-// Members is the failsafe list that the step writes, so that its copy can go with it.
+// Members returns the failsafe list that the step writes, so that the caller can update its copy in the same
+// transaction.
 func (s Step) Members() []string { return s.record.Members }
 
-// fill completes the transaction: both keys, as read, and their new values.
+// fill builds the transaction: conditions on the versions of both keys, and the writes.
 func (s *Step) fill(lease, leader dcs.Version, name string) error {
 	value, err := s.record.Value()
 	if err != nil {
@@ -232,16 +234,16 @@ func (s *Step) fill(lease, leader dcs.Version, name string) error {
 	return nil
 }
 
-// Epoch is that of the record which the step writes.
+// Epoch returns the epoch of the record that the step writes.
 func (s *Step) Epoch() uint64 { return s.record.Epoch }
 
-// WriteNote lets the step write another note than the record had, before it is sent.
+// WriteNote replaces the metadata that the step writes. It must be called before the step is sent.
 func (s *Step) WriteNote(note json.RawMessage) error {
 	s.record.Note = note
 	return s.rewrite()
 }
 
-// rewrite puts the record into the transaction anew.
+// rewrite updates the record in the transaction.
 func (s *Step) rewrite() error {
 	value, err := s.record.Value()
 	if err != nil {
@@ -252,17 +254,17 @@ func (s *Step) rewrite() error {
 	return nil
 }
 
-// Forget makes a release that of a cluster that could not be created: nothing of it is left to go by.
+// Forget marks a release as the end of a failed bootstrap, and clears the metadata and the failsafe list.
 func (s *Step) Forget() error {
 	s.record.Void, s.record.Note, s.record.Members, s.record.Unanimous = true, nil, nil, false
 	return s.rewrite()
 }
 
-// Close tells the lease that the guard closed the epoch: nothing of it runs any more, and it never opens again.
+// Close records that the guard has closed the epoch: none of its processes is running, and it never reopens.
 func (l *Lease) Close() { l.open = false }
 
-// Release returns the step of rule R8. The epoch is closed: Close was called after the guard said so. After the step
-// was sent, whatever its outcome, the epoch is dead: release again or take anew.
+// Release returns the step of rule R8. Close must have been called. Once the step is sent the epoch is over, whatever
+// the outcome; the caller can only release again or acquire a new epoch.
 func (l *Lease) Release(proof string, note json.RawMessage) (Step, error) {
 	if l.open {
 		return Step{}, ErrNotClosed
@@ -294,7 +296,8 @@ func (l *Lease) Release(proof string, note json.RawMessage) (Step, error) {
 	return step, nil
 }
 
-// DropOrphan returns the step of rule R9: `leader` hangs on our own live session while the record is not our own.
+// DropOrphan returns the step of rule R9, which deletes a leader key that is bound to this node's session although the
+// node does not hold the record.
 func (l *Lease) DropOrphan(session string) (Step, error) {
 	if !l.Orphan(session) {
 		return Step{}, ErrForeignKey
@@ -305,14 +308,14 @@ func (l *Lease) DropOrphan(session string) (Step, error) {
 	}}, nil
 }
 
-// Settle tells the lease how a step ended: err is nil when Commit returned result. It returns the deadline up to which
-// the guard may now let PostgreSQL run as primary, or 0 when there is none (more) to hand over.
+// Settle records the outcome of a step; result and err are the return values of Commit. It returns the new deadline
+// until which the guard may run PostgreSQL as primary, or 0 if there is none to pass on.
 //
-// A refused or unknown outcome changes nothing but the need to Read before the next step (R2, R3): the old deadline
-// stands, and no later read ever yields one.
+// After a rejected or unknown outcome the old deadline stands, and the caller must read before the next step (R2, R3).
+// A read never extends the deadline.
 func (l *Lease) Settle(step Step, result dcs.Result, err error) (deadline time.Duration) {
 	if step.kind == stepRelease {
-		l.open = false // the epoch is dead, whatever the outcome
+		l.open = false // the epoch is over, whatever the outcome
 	}
 	if step.Shorten != 0 {
 		l.deadline = min(l.deadline, step.Shorten) // the guard acknowledged it before the step was sent (R10)
@@ -330,7 +333,7 @@ func (l *Lease) Settle(step Step, result dcs.Result, err error) (deadline time.D
 	l.newest, l.seen = newer(l.newest, step.record.Stamp()), true
 	l.ttls.know(time.Duration(step.record.TTL))
 	l.lastList, l.listKnown = step.record.List(), true
-	l.sent, l.votes = nil, nil // the base of every other renewal, and what was voted on, is gone
+	l.sent, l.votes = nil, nil // both refer to the version that was just replaced
 	if step.putLeader {
 		l.made, l.madeSession = result.Versions[KeyLeader], step.session
 		l.leader = dcs.Item{Key: KeyLeader, Value: []byte(l.id.Name), Version: l.made, Session: step.session}
@@ -346,8 +349,8 @@ func (l *Lease) Settle(step Step, result dcs.Result, err error) (deadline time.D
 		l.epoch, l.open, l.deadline = step.record.Epoch, true, 0
 	}
 	l.renewed = step.Sent
-	// Never less than what an earlier renewal or round of promises gave: that was sent before, and a lower ttl was
-	// shortened for already. What a resumed guard held for a pause is more than any renewal gives, and ends here.
+	// This is never less than the deadline from an earlier renewal or grant round: those were sent earlier, and Shorten
+	// has already accounted for a lower ttl. The unlimited deadline that a resumed guard held during a pause ends here.
 	l.deadline = step.Sent + Validity(time.Duration(step.record.TTL))
 	return l.deadline
 }

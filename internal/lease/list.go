@@ -5,18 +5,19 @@ import (
 	"strings"
 )
 
-// List is a failsafe list: whom a holder without the store asks for promises, and a taker for votes. An empty one is
-// failsafe mode switched off: no promises lengthen anything, and no votes are needed.
+// List is a failsafe list: the members that give grants to a holder that cannot reach the DCS, and votes to a
+// candidate. An empty list means that failsafe mode is off, so grants have no effect and no votes are needed.
 //
-// Safety (R12, R13): for every list that is not empty, Promises + Votes = n + 1. So the promises that keep a holder and
-// the votes that let a taker in have a member in common, which says no to the second of the two.
+// Safety (R12, R13): for a list of n > 0 members, GrantQuorum + VoteQuorum = n + 1. So the two quorums always share a
+// member, which refuses whichever request comes second.
 type List struct {
-	Members []string // ascending
-	// it holds a member that promises in another way than by rule R14 and never votes: all must promise
+	Members []string // sorted
+	// Unanimous indicates that the list contains a Patroni member, which never votes, so all members must consent.
 	Unanimous bool
 }
 
-// Promises is Qp, the number of promises that a holder needs, its own included: floor(n/2)+1, or n.
+// Promises returns the number of grants that a holder needs, including its own: a majority, or all if the list is
+// unanimous.
 func (l List) Promises() int {
 	if l.Unanimous {
 		return len(l.Members)
@@ -24,7 +25,7 @@ func (l List) Promises() int {
 	return len(l.Members)/2 + 1
 }
 
-// Votes is Qt, the number of votes that a taker needs, its own included: n-Qp+1, and 0 for an empty list.
+// Votes returns the number of votes that a candidate needs, including its own. It is 0 for an empty list.
 func (l List) Votes() int {
 	if len(l.Members) == 0 {
 		return 0
@@ -35,7 +36,7 @@ func (l List) Votes() int {
 // Has reports whether the member is in the list.
 func (l List) Has(member string) bool { return slices.Contains(l.Members, member) }
 
-// Equal reports whether two lists ask the same of the same members.
+// Equal reports whether two lists have the same members and quorums.
 func (l List) Equal(o List) bool {
 	return l.Unanimous == o.Unanimous && slices.Equal(l.Members, o.Members)
 }
@@ -47,9 +48,9 @@ func (l List) String() string {
 	return strings.Join(l.Members, ", ")
 }
 
-// toward is the list with one member more or less on the way to want (R12: one member at a time): additions first, so
-// that a list is never smaller than it must be; self is the first to come and the last to go. Unanimity comes with the
-// first step and goes with the last.
+// toward returns the list after one step toward want, which adds or removes one member (R12). Additions come first, so
+// that the list is never smaller than necessary. self is added first and removed last. Unanimous is set with the first
+// step and cleared with the last.
 func (l List) toward(want List, self string) List {
 	missing := func(from, in List) (m string, found bool) {
 		for _, m = range from.Members {

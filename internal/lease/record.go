@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// Keys of the lease protocol, relative to the prefix. KeyLeader is kept exactly as Patroni keeps it: the plain name of
-// the leader, bound to its session.
+// DCS keys of the lease protocol, relative to the cluster's prefix. KeyLeader has the same format as in Patroni: the
+// leader's name, bound to its session.
 const (
 	KeyLease  = "lease"
 	KeyLeader = "leader"
@@ -28,7 +28,7 @@ const (
 	ProofShutdown = "shutdown" // pg_control reads "shut down", written after the last client backend was gone
 )
 
-// Seconds is a duration that JSON holds as a number of seconds.
+// Seconds is a duration that is encoded in JSON as a number of seconds.
 type Seconds time.Duration
 
 // MarshalJSON writes seconds, with as many decimals as needed.
@@ -44,7 +44,7 @@ func (s *Seconds) UnmarshalJSON(b []byte) error {
 			return err
 		}
 	}
-	if f *= float64(time.Second); f >= math.MaxInt64 { // which a conversion would make negative
+	if f *= float64(time.Second); f >= math.MaxInt64 { // the conversion would overflow
 		*s = math.MaxInt64
 		return nil
 	}
@@ -52,34 +52,34 @@ func (s *Seconds) UnmarshalJSON(b []byte) error {
 	return nil
 }
 
-// Record is the value of the key `lease`. It is moved only by compare-and-swap and never deleted.
+// Record is the value of the lease key. It is changed only by compare-and-swap and is never deleted.
 type Record struct {
-	Epoch    uint64  `json:"epoch"`              // grows by one with every take
+	Epoch    uint64  `json:"epoch"`              // incremented by every acquisition
 	Holder   string  `json:"holder"`             // member name
-	Instance string  `json:"instance,omitempty"` // the process that wrote it, for people
-	Nonce    string  `json:"nonce"`              // the holder's guard: the identity that counts (hazard A15)
-	Counter  uint64  `json:"counter"`            // grows by one with every renewal of the epoch
-	TTL      Seconds `json:"ttl"`                // what a taker waits out on its own clock
-	Session  string  `json:"session"`            // the session that `leader` was bound to by this write
-	// Rank is what the epoch counts as when the holder has heard of a newer one, because the store was restored from a
-	// backup before it took the lease; 0: it counts as itself.
+	Instance string  `json:"instance,omitempty"` // the process that wrote it, for operators
+	Nonce    string  `json:"nonce"`              // identifies the holder's guard; unlike a name, it is unique
+	Counter  uint64  `json:"counter"`            // incremented by every renewal within the epoch
+	TTL      Seconds `json:"ttl"`                // how long a candidate waits, on its own clock
+	Session  string  `json:"session"`            // the session that this write bound the leader key to
+	// Rank, if not 0, replaces Epoch in the record's stamp. The holder sets it when it learns of a newer epoch, which
+	// means that the DCS was restored from a backup before it acquired the lease.
 	Rank uint64 `json:"rank,omitempty"`
-	// Endless reports whether the holder's guard may hold no deadline (the cluster is paused): waiting out the ttl
-	// proves nothing.
+	// Endless indicates that the cluster is paused and the holder's guard may have no deadline, so the record does not
+	// expire.
 	Endless bool     `json:"endless,omitempty"`
-	Members []string `json:"members,omitempty"` // the failsafe list (rule R12), ascending
-	// Unanimous reports whether the list holds a member of another kind, so that every one of it must promise (rule
-	// R12). It stands in the record, because holder and taker must count by the same numbers.
+	Members []string `json:"members,omitempty"` // the failsafe list (rule R12), sorted
+	// Unanimous indicates that the list contains a Patroni member, so all members must consent (rule R12). It is stored
+	// in the record because holder and candidate must use the same quorums.
 	Unanimous bool   `json:"unanimous,omitempty"`
 	State     string `json:"state"`
-	Proof     string `json:"proof,omitempty"` // with Released
-	// Void reports whether the epoch was to create the cluster and could not: another member may.
+	Proof     string `json:"proof,omitempty"` // set if State is Released
+	// Void indicates that the epoch's bootstrap failed, so another member may create the cluster.
 	Void bool            `json:"void,omitempty"`
-	Note json.RawMessage `json:"note,omitempty"` // the holder's own
+	Note json.RawMessage `json:"note,omitempty"` // lease metadata, opaque to this package
 }
 
-// ParseRecord reads a lease record. An unreadable one is an error; the caller treats the key as held by nobody knows
-// whom (rule R4d's waiting time applies).
+// ParseRecord parses and validates a lease record. On error, the caller must treat the lease as held by an unknown
+// member, so the waiting time of rule R4d applies.
 func ParseRecord(b []byte) (Record, error) {
 	var r Record
 	if err := json.Unmarshal(b, &r); err != nil {
@@ -99,29 +99,34 @@ func ParseRecord(b []byte) (Record, error) {
 	return r, nil
 }
 
-// Value is the record as it is stored.
+// Value returns the record as it is stored in the DCS.
 func (r Record) Value() ([]byte, error) { return json.Marshal(r) }
 
-// Rho is the assumed bound on clock rate errors: every clock runs within 1-Rho and 1+Rho of real time.
+// Rho is the assumed bound on clock drift: every clock runs at between 1-drift and 1+drift times the real rate.
 const Rho = 0.1
 
-// FenceBound is F: the time within which the guard's SIGKILL is pending on everything after the deadline
-// (docs/safety.md has the steps). 0.5 s gives D = 6.1 s at ttl 8.
+// FenceBound is the time after the deadline within which the guard has sent SIGKILL to all server processes (see
+// docs/safety.md). With 0.5 s, a ttl of 8 s has a Validity of 6.1 s.
 const FenceBound = 500 * time.Millisecond
 
-// Validity is D(ttl): how long after the moment before its first request a counted renewal lets the holder serve,
-// D = (1-rho) * (ttl/(1+rho) - F). A taker that waits ttl on its own clock starts after the holder's fence is done, for
-// all clocks within Rho (model-checked as tight: one tick more is unsafe). It is not positive for ttl below F*(1+rho).
+// Validity returns how long a successful renewal lets the holder serve, counted from just before its first request:
+//
+//	D = (1-drift) * (ttl/(1+drift) - FenceBound)
+//
+// If all clocks are within MaxClockDrift, a candidate that waits ttl on its own clock starts after the holder has been
+// fenced. Model checking shows that the bound is tight. The result is not positive for a ttl below
+// FenceBound*(1+drift).
 func Validity(ttl time.Duration) time.Duration {
 	return time.Duration((1 - Rho) * (float64(ttl)/(1+Rho) - float64(FenceBound)))
 }
 
-// FenceHeadStart is g: how long before the deadline the guard begins with a fast shutdown, min(1 s, D/5).
+// FenceHeadStart returns how long before the deadline the guard starts a fast shutdown.
 func FenceHeadStart(ttl time.Duration) time.Duration {
 	return min(time.Second, Validity(ttl)/5)
 }
 
-// RenewEvery is how often a renewal must start at the latest: min(loopWait, (D-g)/2) (lease rule R1).
+// RenewEvery returns the maximum interval between the starts of two renewals (rule R1). It allows two attempts before
+// fencing starts.
 func RenewEvery(ttl, loopWait time.Duration) time.Duration {
 	return min(loopWait, (Validity(ttl)-FenceHeadStart(ttl))/2)
 }

@@ -7,18 +7,18 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// Standing is what the record says of this node's open epoch (rule R2).
+// Standing is the state of this node's open epoch according to the record (rule R2).
 type Standing int
 
-// Standings.
+// Status values.
 const (
-	StandingNone    Standing = iota // no epoch is open here
-	StandingMine                    // record ours; `leader` ours, absent, or an own one to be written anew
-	StandingLost                    // record foreign or absent: fence, close
-	StandingForeign                 // record ours, `leader` another's: fence, close, release
+	StandingNone    Standing = iota // this node has no open epoch
+	StandingMine                    // the record is ours; the leader key is ours, absent or may be rewritten
+	StandingLost                    // the record is another holder's or absent: fence and close
+	StandingForeign                 // the record is ours but the leader key is not: fence, close and release
 )
 
-// Standing judges the last observation.
+// Standing evaluates the last observation.
 func (l *Lease) Standing(session string) Standing {
 	switch {
 	case !l.open || !l.read:
@@ -32,19 +32,21 @@ func (l *Lease) Standing(session string) Standing {
 	}
 }
 
-// recordMine: held, by our guard, in the epoch that is (or was last) open here.
+// holdsRecord reports whether the record is held by this node's guard in its current or most recent epoch.
 func (l *Lease) recordMine() bool {
 	return l.recordErr == nil && l.item.Version != dcs.Absent && l.record.State == Held &&
 		l.record.Nonce == l.id.Nonce && l.record.Epoch == l.epoch
 }
 
-// leaderOurs: the version is the one a put of this epoch and process returned, on the session that is renewed (R6).
+// leaderKeyCurrent reports whether the leader key has the version that this process wrote in this epoch, and is bound
+// to session (R6).
 func (l *Lease) leaderOurs(session string) bool {
 	return l.made != dcs.Absent && l.leader.Version == l.made && l.madeSession == session
 }
 
-// leaderOwn: an own key of an earlier put or life, to be written anew: our name, on our session or on the one that our
-// own record names. The name alone proves nothing: another program may run under it (R5).
+// leaderKeyRewritable reports whether the leader key is from an earlier write of this node: it has this node's name,
+// and is bound to session or to the session in this node's record. The name alone is not enough, because another
+// process may use it (R5).
 func (l *Lease) leaderOwn(session string) bool {
 	return string(l.leader.Value) == l.id.Name && l.leader.Session != "" &&
 		(l.leader.Session == session || (l.recordErr == nil && l.record.Nonce == l.id.Nonce &&
@@ -57,7 +59,7 @@ func (l *Lease) Unreleased() bool {
 		l.record.State == Held && l.record.Nonce == l.id.Nonce
 }
 
-// Orphan reports whether `leader` hangs on our session while the record is not our own (R9).
+// Orphan reports whether the leader key is bound to session although this node does not hold the record (R9).
 func (l *Lease) Orphan(session string) bool {
 	if !l.read || session == "" || l.leader.Version == dcs.Absent || l.leader.Session != session {
 		return false
@@ -66,18 +68,18 @@ func (l *Lease) Orphan(session string) bool {
 	return !mine
 }
 
-// Open reports whether this node's epoch is open, and which it is; the epoch stays known after it closed.
+// Open returns this node's most recent epoch and whether it is still open.
 func (l *Lease) Open() (epoch uint64, open bool) { return l.epoch, l.open }
 
-// Deadline is what the last counted renewal gave; meaningful while Open.
+// Deadline returns the current deadline. It is valid only while the epoch is open.
 func (l *Lease) Deadline() time.Duration { return l.deadline }
 
-// Renewed is when the last counted renewal began; meaningful while Open.
+// Renewed returns when the last successful renewal began. It is valid only while the epoch is open.
 func (l *Lease) Renewed() time.Duration { return l.renewed }
 
-// RenewEvery is how often a renewal must start (rule R1) when the configuration says ttl and loopWait: by the shorter
-// of that ttl and the record's. The guard's deadline comes of what the last renewal wrote, and a longer ttl is worth
-// nothing before a renewal has written it; a shorter one is about to be written.
+// RenewEvery returns the maximum interval between renewals (rule R1) for the configured ttl and loopWait. It uses the
+// shorter of that ttl and the record's. A longer ttl has no effect on the guard's deadline until a renewal has written
+// it, and a shorter one is about to be written.
 func (l *Lease) RenewEvery(ttl, loopWait time.Duration) time.Duration {
 	if l.open && l.recordMine() {
 		ttl = min(ttl, time.Duration(l.record.TTL))
@@ -85,17 +87,17 @@ func (l *Lease) RenewEvery(ttl, loopWait time.Duration) time.Duration {
 	return RenewEvery(ttl, loopWait)
 }
 
-// EpochSince is since when the record carries this epoch, as far as this lease has seen.
+// EpochSince returns when the record's current epoch was first observed.
 func (l *Lease) EpochSince() time.Duration { return l.epochSince }
 
-// Record is the record as last read, and since when this version is known. ok is false when it is absent or
-// unreadable; err says why it is unreadable.
+// Record returns the record as last read, and when this version was first observed. ok is false if the record is absent
+// or unreadable; in the latter case err is the reason.
 func (l *Lease) Record() (r Record, since time.Duration, ok bool, err error) {
 	return l.record, l.since, l.item.Version != dcs.Absent && l.recordErr == nil, l.recordErr
 }
 
-// Stored is the record as it was last read, also one that is too old to count (R4d); zero when it is absent or
-// unreadable.
+// Stored returns the record as last read, even if it is stale (R4d). It returns the zero Record if the record is absent
+// or unreadable.
 func (l *Lease) Stored() Record {
 	if errors.Is(l.recordErr, errOld) {
 		r, _ := ParseRecord(l.item.Value)

@@ -10,16 +10,16 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// Take returns the step of rules R4, R5 and R6: the record goes to the next epoch under our nonce, and `leader` to us,
-// in one transaction; the key of the replaced holder goes with the same transaction, never before. fresh says that the
-// cluster is new: `initialize` is absent or our own claim (R4d).
+// Take returns the step of rules R4, R5 and R6. One transaction writes the record with the next epoch and this node's
+// nonce, and writes the leader key. The previous holder's key is replaced in that transaction, never earlier. fresh
+// indicates a new cluster: the initialize key is absent or is this node's claim (R4d).
 func (l *Lease) Take(now, sent time.Duration, session string, ttl time.Duration, fresh bool) (Step, error) {
 	if t := l.Takeable(now, fresh); !t.Allowed {
 		return Step{}, fmt.Errorf("%w: %s", ErrMayNotTake, t.Why)
 	}
 	last := max(l.record.Stamp().Epoch, l.newest.Epoch)
 	if last == math.MaxUint64 {
-		// rather than begin again below it
+		// The epoch must not wrap around.
 		return Step{}, fmt.Errorf("%w: there is no later epoch than %d", ErrMayNotTake, uint64(math.MaxUint64))
 	}
 	r := Record{
@@ -31,21 +31,22 @@ func (l *Lease) Take(now, sent time.Duration, session string, ttl time.Duration,
 	return step, step.fill(l.item.Version, l.leader.Version, l.id.Name)
 }
 
-// Takeable is the judgement of rule R4.
+// Takeable is the result of evaluating rule R4.
 type Takeable struct {
 	Allowed bool
-	// In is how long until it will be allowed if nothing changes; 0 when waiting alone will not help, or Allowed.
+	// In is the time until the acquisition is allowed if nothing changes. It is 0 if Allowed is set or waiting is not
+	// sufficient.
 	In time.Duration
-	// NeedVotes reports whether rule R4 allows it and only votes of the failsafe list are missing (R13); see Ballot.
+	// NeedVotes indicates that rule R4 is satisfied and only failsafe votes are missing (R13); see Ballot.
 	NeedVotes bool
-	// Alone reports whether no other node may wait this record out: its guard was one of this node's, and held no
-	// deadline.
+	// Alone indicates that no other node may acquire this record by waiting: it is paused, and was written under a
+	// previous guard of this node.
 	Alone bool
-	// Why is the rule's reason, in words.
+	// Why explains the result.
 	Why string
 }
 
-// Takeable says whether rule R4 allows a take now. fresh: see Take.
+// Takeable evaluates whether rule R4 allows an acquisition now. See Acquire for fresh.
 func (l *Lease) Takeable(now time.Duration, fresh bool) Takeable {
 	fresh = l.isNew(fresh)
 	switch {
@@ -86,9 +87,9 @@ func (l *Lease) Takeable(now time.Duration, fresh bool) Takeable {
 	}
 }
 
-// Revoke says whether the holder of the record last read acknowledges no commit any more, because so many of those that
-// its commits wait for receive nothing from it while the record is as it is (rule R15). Then its deadline is not waited
-// for. The caller adds to the take the condition that the key which names them has not changed either.
+// Revoke records whether the holder of the last read record can no longer acknowledge commits, because enough
+// synchronous standbys have stopped streaming from it until the record changes (rule R15). If so, the lease may be
+// acquired before it expires. The caller must also make the acquisition conditional on the version of the sync key.
 func (l *Lease) Revoke(on bool) {
 	l.revoked = dcs.Absent
 	if on {
@@ -96,10 +97,9 @@ func (l *Lease) Revoke(on bool) {
 	}
 }
 
-// isNew doubts that the cluster is new. A store that lost all its keys looks like one, too; who has seen a record knows
-// better: its holder may serve to the end of its deadline, or longer by the promises of others. That somebody knows of
-// one is no reason for doubt: what a member has promised, and its data, may be from long ago or from another store, and
-// nobody has a list to vote by.
+// isNew reports whether the cluster is really new. A DCS that has lost all keys also looks new. A process that has seen
+// a record knows that its holder may serve until its deadline, or longer on failsafe grants. Another member's knowledge
+// of a record is not evidence: its grants and data may be old or from another DCS, and there is no list to vote with.
 func (l *Lease) isNew(fresh bool) bool { return fresh && !l.seen }
 
 func (l *Lease) waited(now, ttl time.Duration, what string) Takeable {
@@ -111,8 +111,9 @@ func (l *Lease) waited(now, ttl time.Duration, what string) Takeable {
 	return Takeable{Allowed: true, Why: fmt.Sprintf("%s, unchanged for %v", what, ttl)}
 }
 
-// leaderRemovable is rule R5: the key is the replaced holder's, and hangs on the very session that its record names.
+// leaderRemovable implements rule R5. It reports whether the leader key names the previous holder and is bound to the
+// session in that holder's record.
 func (l *Lease) leaderRemovable() bool {
-	r := l.Stored() // the key has come back with an old one
+	r := l.Stored() // a restore brings back the key together with a stale record
 	return r.Epoch != 0 && l.leader.Session != "" && string(l.leader.Value) == r.Holder && l.leader.Session == r.Session
 }

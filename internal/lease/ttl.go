@@ -5,32 +5,32 @@ import (
 	"time"
 )
 
-// MaxTTL is the longest ttl of a lease, and the only place that says so: the configuration, the lease record, promises
-// and the guard keep to it. Nobody waits longer for a holder that is lost.
+// MaxTTL is the maximum ttl of a lease, and so the longest wait for a failed holder. It applies to the configuration,
+// the lease record, failsafe grants and the guard.
 //
-// Safety: a guard takes no term of a longer ttl, so no deadline ever came of one. A record that says more, written by
-// hand or by a program that did not know better, is waited out as if it said MaxTTL.
+// Safety: the guard rejects a longer ttl, so no deadline is ever based on one. A record with a longer ttl, for example
+// one written by hand, expires after MaxTTL.
 const MaxTTL = time.Hour
 
-// knownTTL is a ttl that a holder may have a deadline by.
+// knownTTL is a ttl on which a holder's deadline may be based.
 type knownTTL struct {
 	ttl  time.Duration
-	gone time.Duration // since when reads show it neither in the record nor in the configuration; notGone: they do
+	gone time.Duration // since when neither the record nor the configuration has it, or notGone
 }
 
 const notGone = -1
 
-// knownTTLs are the ttls that rule R4d waits for when there is no record: the longest one that a holder may still serve
-// by.
+// knownTTLs tracks the ttls under which a holder may still be serving. If there is no record, rule R4d waits for the
+// longest of them.
 //
-// Safety: a ttl is forgotten when reads have not shown it for three times its length. Until the first such read it may
-// have been in force, however long ago it was seen, so the time counts from there. A holder that renews by it after
-// that has read the configuration before, and sends the renewal before the deadline that it had, within ttl of that
-// read; the deadline of that renewal is within another ttl; the third covers the clocks' rates (Rho). The absence of
-// the record is such a read, too: what was in force until then is waited for in full.
+// Safety: a ttl is dropped after reads have not shown it for three times its length. It may have been in effect until
+// the first such read, so the time counts from there. A holder that renews with it later has read the configuration
+// earlier, and sends the renewal before its previous deadline, which is within one ttl of that read. The new deadline
+// is within a second ttl, and the third covers clock drift. A read that finds no record counts too, so the ttl in
+// effect until then is waited for in full.
 type knownTTLs struct {
 	all        []knownTTL
-	configured time.Duration // by the configuration as last read
+	configured time.Duration // from the configuration as last read
 }
 
 func (k *knownTTLs) know(ttl time.Duration) {
@@ -45,7 +45,7 @@ func (k *knownTTLs) know(ttl time.Duration) {
 	}
 }
 
-// read notes what a read has shown: the record's ttl, 0 when it is absent or unreadable.
+// read records the result of a DCS read. record is the record's ttl, or 0 if the record is absent or unreadable.
 func (k *knownTTLs) read(record, now time.Duration) {
 	k.know(record)
 	k.know(k.configured)
@@ -57,7 +57,7 @@ func (k *knownTTLs) read(record, now time.Duration) {
 	k.all = slices.DeleteFunc(k.all, func(o knownTTL) bool { return o.gone != notGone && now-o.gone > 3*o.ttl })
 }
 
-// longest is 0 when none is known.
+// longest returns the longest known ttl, or 0 if there is none.
 func (k *knownTTLs) longest() (ttl time.Duration) {
 	for _, o := range k.all {
 		ttl = max(ttl, o.ttl)

@@ -6,49 +6,49 @@ import (
 	"time"
 )
 
-// Voter is one member's part in failsafe mode: the promises it gives to a holder without the store (R12), and the votes
-// it gives to a taker (R13). It does no I/O and reads no clock. The caller writes State durably before it passes a yes
-// on (R14), and serialises the calls.
+// Voter is one member's failsafe state: the grants that it gives to a holder that cannot reach the DCS (R12), and the
+// votes that it gives to candidates (R13). It performs no I/O and reads no clock. The caller must persist State before
+// sending a positive response (R14). Voter is not safe for concurrent use.
 type Voter struct{ s VoterState }
 
-// VoterState is what a Voter must remember over restarts (R14). Times are on the Clock of the boot that Boot names.
+// VoterState is the state that a Voter must keep across restarts (R14). Times are on the monotonic clock of the boot
+// that Boot identifies.
 type VoterState struct {
 	Boot string `json:"boot"`
-	// Joined reports whether this memory is whole since the member was last outside of every list: what it had promised
-	// before cannot matter any more. Without it there are no votes and no promises.
+	// Joined indicates that the state is complete since the member was last outside every list, so that earlier grants
+	// no longer matter. Until it is set, the member gives neither votes nor grants.
 	Joined  bool    `json:"joined"`
-	Closed  Stamp   `json:"closed,omitzero"` // voted against every holder whose newest write is not above this one
-	Known   Stamp   `json:"known,omitzero"`  // the newest stamp that a promise was asked for
+	Closed  Stamp   `json:"closed,omitzero"` // holders whose newest write is not above this stamp get no grant
+	Known   Stamp   `json:"known,omitzero"`  // the newest stamp for which a grant was given
 	Promise Promise `json:"promise,omitzero"`
-	// Barred is the newest write of a holder from which this member receives nothing while the record is as that write
-	// left it (R15).
+	// Barred is the stamp of a record from whose holder this member must not stream until the record changes (R15).
 	Barred Stamp `json:"barred,omitzero"`
 }
 
-// Promise is the last promise that was given.
+// Promise is the most recent failsafe grant.
 type Promise struct {
-	To    string        `json:"to"`    // member name, for people
-	Nonce string        `json:"nonce"` // whose it is; empty: none was given
+	To    string        `json:"to"`    // member name, for messages
+	Nonce string        `json:"nonce"` // the grantee's nonce; empty if no grant was given
 	TTL   Seconds       `json:"ttl"`
 	Given time.Duration `json:"given"`
 	Until time.Duration `json:"until"`
 }
 
-// VoterAnswer is what a Voter says.
+// VoterAnswer is a Voter's response to a request.
 type VoterAnswer struct {
 	Yes   bool
-	Why   string        // of a no
-	Left  time.Duration // of the promise that stands against it; 0: none does
-	Known Stamp         // the newest stamp that the voter knows of
+	Why   string        // the reason for a refusal
+	Left  time.Duration // remaining time of a conflicting grant, or 0
+	Known Stamp         // the newest stamp that the voter knows
 }
 
-// NewVoter returns a voter that remembers nothing: a new member, or one that lost its memory, which nobody can tell
-// apart. It neither votes nor promises before Join.
+// NewVoter returns a voter without state, for a new member or one that lost its state; the two are indistinguishable.
+// It gives neither votes nor grants before Join.
 func NewVoter(boot string) *Voter { return &Voter{VoterState{Boot: boot}} }
 
-// LoadVoter returns a voter as it was saved. In another boot the clock on which a promise was given is gone: a promise
-// counts again from bootAt, the reading of the present clock at boot, in full (R14). The same goes, from now, for a
-// clock that is behind the one it was given on.
+// LoadVoter returns a voter with saved state. After a reboot the clock on which a grant was given is gone, so the grant
+// restarts in full at bootAt, the time of the boot on the current clock (R14). If the clock has gone backwards, the
+// grant restarts at now.
 func LoadVoter(s VoterState, boot string, bootAt, now time.Duration) *Voter {
 	v := &Voter{s}
 	switch {
@@ -67,17 +67,17 @@ func (v *Voter) again(from time.Duration) {
 	}
 }
 
-// State is what to save.
+// State returns the state to persist.
 func (v *Voter) State() VoterState { return v.s }
 
-// Joined reports whether this voter may vote and promise.
+// Joined reports whether this voter may give votes and grants.
 func (v *Voter) Joined() bool { return v.s.Joined }
 
-// Join tells a voter without memory that a record was read whose list does not hold this member (R14). It says whether
-// anything changed, so that the state must be saved.
+// Join activates a voter without state, after a record was read whose list does not contain this member (R14). It
+// reports whether the state changed and must be persisted.
 //
-// Safety: a list that holds this member again is committed by a later write. Whoever holds or takes by an earlier list
-// has a stamp that is not above this one, gets no promise, and its compare-and-swap is refused.
+// Safety: a list that contains this member again is committed by a later write. A holder or candidate that uses an
+// earlier list has a stamp that is not above this one, so it gets no grant and its compare-and-swap fails.
 func (v *Voter) Join(stamp Stamp) bool {
 	if v.s.Joined {
 		return false
@@ -86,7 +86,7 @@ func (v *Voter) Join(stamp Stamp) bool {
 	return true
 }
 
-// Promised says to whom a promise stands, and for how much longer.
+// Promised returns the holder of the active grant and its remaining time, or zero values if there is none.
 func (v *Voter) Promised(now time.Duration) (to string, left time.Duration) {
 	if p := v.s.Promise; p.Nonce != "" && now < p.Until {
 		return p.To, p.Until - now
@@ -94,25 +94,25 @@ func (v *Voter) Promised(now time.Duration) (to string, left time.Duration) {
 	return "", 0
 }
 
-// Given is when the last promise was given, on this member's clock; 0: none was.
+// Given returns when the last grant was given, on this member's clock, or 0 if there was none.
 func (v *Voter) Given() time.Duration { return v.s.Promise.Given }
 
-// Accepted reports whether the promise that stands is one of Accept.
+// Accepted reports whether the active grant was given to a Patroni leader by Accept.
 func (v *Voter) Accepted(now time.Duration) bool {
 	_, left := v.Promised(now)
 	return left > 0 && strings.HasPrefix(v.s.Promise.Nonce, acceptedNonce)
 }
 
-// acceptedNonce begins what stands for a nonce in an accepted promise; no guard's nonce has a colon.
+// patroniNoncePrefix starts the placeholder nonce of a grant to a Patroni leader. A guard's nonce has no colon.
 const acceptedNonce = "accepted:"
 
-// mostAhead is how much further than all that a voter knows of a holder's epoch can be: one take a second for twelve
-// days that the voter has missed. A number made up, which it would then hold against every later vote and hand on to
-// takers, must not use up the epochs. Neither to promise nor to vote is always safe.
+// maxEpochJump is how far a holder's epoch can plausibly be ahead of all that a voter knows: one acquisition per second
+// for twelve days. The voter would hold a forged epoch against all later votes and pass it to candidates, which must
+// not exhaust the epochs. Refusing a grant or a vote is always safe.
 const mostAhead = 1 << 20
 
-// Promise answers a holder (R12, R13: only for stamps above the closed one). closed says that this member's own guard
-// has no open epoch.
+// Promise handles a holder's request for a grant (R12). The stamp must be above VoterState.Closed (R13). closed
+// indicates that this member's own guard has no open epoch.
 func (v *Voter) Promise(now time.Duration, closed bool, q PromiseRequest) VoterAnswer {
 	switch to, left := v.Promised(now); {
 	case q.TTL <= 0 || q.Nonce == "":
@@ -135,7 +135,7 @@ func (v *Voter) Promise(now time.Duration, closed bool, q PromiseRequest) VoterA
 	return VoterAnswer{Yes: true, Known: v.s.Known}
 }
 
-// beyond says why a stamp cannot be, see mostAhead; empty: it can.
+// whyImplausible returns why s exceeds maxEpochJump, or "" if it does not.
 func (v *Voter) beyond(s Stamp) string {
 	known := max(v.s.Known.Epoch, v.s.Closed.Epoch)
 	if s.Epoch > known && s.Epoch-known > mostAhead {
@@ -144,7 +144,7 @@ func (v *Voter) beyond(s Stamp) string {
 	return ""
 }
 
-// give sets the promise; one to the same holder never gets shorter.
+// give records a grant. An existing grant to the same holder is never shortened.
 func (v *Voter) give(now time.Duration, to, nonce string, ttl time.Duration) {
 	p := Promise{To: to, Nonce: nonce, TTL: Seconds(ttl), Given: now, Until: now + ttl}
 	if old := v.s.Promise; old.Nonce == nonce && old.Until > p.Until {
@@ -153,8 +153,9 @@ func (v *Voter) give(now time.Duration, to, nonce string, ttl time.Duration) {
 	v.s.Promise = p
 }
 
-// Accept answers a leader that keeps to another protocol, without epochs: while it stands, this member neither votes
-// nor promises. The caller refuses it itself while a take is under way (R13).
+// Accept handles the failsafe request of a Patroni leader, which has no epochs. While the resulting grant lasts, this
+// member gives no votes and no other grants. The caller must refuse the request itself while an acquisition is in
+// progress (R13).
 func (v *Voter) Accept(now time.Duration, closed bool, leader string, ttl time.Duration) VoterAnswer {
 	nonce := acceptedNonce + leader
 	switch to, left := v.Promised(now); {
@@ -167,8 +168,9 @@ func (v *Voter) Accept(now time.Duration, closed bool, leader string, ttl time.D
 	return VoterAnswer{Yes: true, Known: v.s.Known}
 }
 
-// Vote answers a taker (R13). A yes binds: no holder whose newest write is not above the stamp gets a promise any more.
-// A vote for a stamp below one that a promise was asked for is refused: that version is gone.
+// Vote handles a candidate's request for a vote (R13). A vote is binding: afterwards, a holder whose newest write is
+// not above the stamp gets no grant. A stamp below VoterState.Known is refused, because that version of the record is
+// gone.
 func (v *Voter) Vote(now time.Duration, closed bool, q VoteRequest) VoterAnswer {
 	switch to, left := v.Promised(now); {
 	case !v.s.Joined:
@@ -186,17 +188,17 @@ func (v *Voter) Vote(now time.Duration, closed bool, q VoteRequest) VoterAnswer 
 	return VoterAnswer{Yes: true, Known: v.s.Known}
 }
 
-// Bar has this member receive nothing from the holder of the record that has this stamp, until that has changed (R15).
-// The caller writes State durably, and then ends what receives, before it tells anybody. The holder gets no promise
-// either: whoever takes the lease on the word of this member does not wait for its deadline.
+// Bar records that this member must not stream from the holder of the record with this stamp until the record changes
+// (R15). The caller must persist State and then stop the WAL receiver before reporting this to other members. The
+// holder gets no more grants either, because a candidate that relies on this member does not wait for its deadline.
 func (v *Voter) Bar(stamp Stamp) {
 	v.s.Barred, v.s.Closed = stamp, newer(v.s.Closed, stamp)
 }
 
-// Bars reports whether this member must receive nothing from the holder of the record that has this stamp.
+// Bars reports whether this member must not stream from the holder of the record with this stamp.
 //
-// Safety: reads of the record are linearizable and versions do not come back, so one that differs from what was barred
-// is a later one, and the take that this member was asked for is refused by the store (R15).
+// Safety: reads of the record are linearizable and versions never repeat. So a different stamp is a later one, and the
+// DCS rejects the acquisition that relied on this member (R15).
 func (v *Voter) Bars(stamp Stamp) bool { return stamp == v.s.Barred && stamp != Stamp{} }
 
 func (v *Voter) no(left time.Duration, why string) VoterAnswer {
