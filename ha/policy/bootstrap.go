@@ -40,35 +40,35 @@ func uninitialized(v View, c Config) Decision {
 	case v.Server.Data != DataEmpty && v.Server.Data != DataInterrupted:
 		return Decision{Reason: ReasonDataProblem, Detail: "the data directory cannot be used: " + v.Server.Problem,
 			Wake: c.Dynamic.LoopWait}
-	case withData(v) != "":
+	case memberWithData(v) != "":
 		return Decision{Reason: ReasonWaitBootstrap, Wake: time.Second, Detail: fmt.Sprintf(
 			"the key initialize is missing, but %s has data: it is to lead, and no other cluster is created beside it",
-			withData(v))}
+			memberWithData(v))}
 	case !v.Self.Bootstrap || v.Self.Tags.NoFailover() || v.Self.Unfit != "" || v.Self.Yields != "":
 		return Decision{Reason: ReasonWaitBootstrap,
 			Detail: "this node may not create the cluster: waiting for another member to do it", Wake: time.Second}
 	}
-	if nothingToFollow(v, c) { // checked before claiming, to avoid a claim and release loop
-		return Decision{Reason: ReasonDataProblem, Detail: textNothingToFollow, Wake: 5 * time.Second}
+	if lacksRemoteSource(v, c) { // checked before claiming, to avoid a claim and release loop
+		return Decision{Reason: ReasonDataProblem, Detail: textNoRemoteSource, Wake: 5 * time.Second}
 	}
-	if wait := retry(v, creation(c)); wait > 0 { // the key stays free for other members meanwhile
+	if wait := retryIn(v, bootstrapTask(c)); wait > 0 { // the key stays free for other members meanwhile
 		return Decision{Reason: ReasonWaitBootstrap, Wake: max(wait, 5*time.Millisecond),
 			Detail: fmt.Sprintf("the cluster could not be created here (%s): the next try begins in %v",
-				v.Tries.of(creation(c)).Failed, round(wait))}
+				v.Tries.of(bootstrapTask(c)).Failed, round(wait))}
 	}
 	return Decision{Reason: ReasonBootstrapRace, Detail: "the cluster does not exist yet: claiming to create it",
-		Actions: []Action{RaceInitialize{}}, Wake: lookSoon}
+		Actions: []Action{RaceInitialize{}}, Wake: shortInterval}
 }
 
-const textNothingToFollow = "this cluster is to follow another one, and standby_cluster names neither a host to copy it from nor a method that needs none (no_leader): name one, or put a backup into the data directory"
+const textNoRemoteSource = "this cluster is to follow another one, and standby_cluster names neither a host to copy it from nor a method that needs none (no_leader): name one, or put a backup into the data directory"
 
 // lacksRemoteSource reports whether a standby cluster has no source for its initial data.
-func nothingToFollow(v View, c Config) bool {
+func lacksRemoteSource(v View, c Config) bool {
 	return c.Dynamic.StandbyCluster && c.Dynamic.Remote.Host == "" && !v.Self.Restores
 }
 
 // bootstrapTask returns the task that creates the cluster. A standby cluster is cloned from the remote cluster.
-func creation(c Config) TaskKind {
+func bootstrapTask(c Config) TaskKind {
 	if c.Dynamic.StandbyCluster {
 		return TaskClone
 	}
@@ -76,7 +76,7 @@ func creation(c Config) TaskKind {
 }
 
 // memberWithData returns another member that reports having data, or "" if there is none.
-func withData(v View) string {
+func memberWithData(v View) string {
 	for _, m := range v.Cluster.Members {
 		if m.Name != v.Self.Name && m.Role != "" && m.Role != cluster.RoleUninitialized {
 			return m.Name
@@ -87,11 +87,11 @@ func withData(v View) string {
 
 // bootstrapping decides for the node that has claimed the initialize key.
 func bootstrapping(v View, c Config) Decision {
-	d := Decision{Reason: ReasonBootstrapping, Detail: "creating the cluster", Wake: lookSoon}
+	d := Decision{Reason: ReasonBootstrapping, Detail: "creating the cluster", Wake: shortInterval}
 	switch v.Server.Data {
 	case DataReady:
 		if v.Lease.NeedVotes {
-			return askVotes(v, "the cluster is created")
+			return requestVotes(v, "the cluster is created")
 		}
 		if !v.Lease.Takeable {
 			return waitForLease(v) // the leader of an earlier cluster may still be running
@@ -100,15 +100,15 @@ func bootstrapping(v View, c Config) Decision {
 		d.Actions = []Action{Take{Bootstrap: true}}
 		return d
 	case DataEmpty, DataInterrupted:
-		if retry(v, creation(c)) > 0 {
+		if retryIn(v, bootstrapTask(c)) > 0 {
 			d.Detail = fmt.Sprintf("the cluster could not be created (%s): the claim goes back",
-				v.Tries.of(creation(c)).Failed)
+				v.Tries.of(bootstrapTask(c)).Failed)
 			d.Actions, d.Wake = []Action{DropInitialize{}}, 5*time.Second
 			return d
 		}
 		switch {
-		case nothingToFollow(v, c): // the configuration changed after the claim
-			d.Reason, d.Detail = ReasonDataProblem, textNothingToFollow
+		case lacksRemoteSource(v, c): // the configuration changed after the claim
+			d.Reason, d.Detail = ReasonDataProblem, textNoRemoteSource
 			d.Actions, d.Wake = []Action{DropInitialize{}}, 5*time.Second
 			return d
 		case c.Dynamic.StandbyCluster && c.Dynamic.Remote.Host == "":
@@ -128,7 +128,7 @@ func bootstrapping(v View, c Config) Decision {
 // adopting initializes an empty DCS from an existing data directory. The directory must have been last written by a
 // primary, and must be the most advanced among the reachable members.
 func adopting(v View, c Config) Decision {
-	if d, ok := prepare(v, c); ok {
+	if d, ok := prepareForRace(v, c); ok {
 		return d
 	}
 	if why := whyRestoredWaits(v); v.Server.Restore.Here && why != "" {
@@ -141,16 +141,16 @@ func adopting(v View, c Config) Decision {
 			Detail: "the key initialize is missing and this directory is a replica's: start the member whose directory is the primary's first"}
 	}
 	superseded := v.Store.LastHolder != "" && v.Store.LastHolder != v.Self.Name && !v.Server.Restore.Here
-	if superseded && c.Dynamic.SynchronousMode != "" && !chosen(v) {
+	if superseded && c.Dynamic.SynchronousMode != "" && !explicitlyChosen(v) {
 		return Decision{Reason: ReasonNotEligible, Wake: time.Second, Detail: fmt.Sprintf(
 			"the DCS has lost its keys, and %s was the last leader and may have acknowledged commits that are missing here: "+
 				"start it, or accept the loss with pgregent failover --candidate %s --force", v.Store.LastHolder, v.Self.Name)}
 	}
-	if why := whyNotSelf(v, c, false); why != "" {
+	if why := whySelfIneligible(v, c, false); why != "" {
 		return Decision{Reason: ReasonNotEligible,
 			Detail: "the key initialize is missing, and this node cannot adopt its data: " + why, Wake: time.Second}
 	}
-	if !v.Lease.mayTake() {
+	if !v.Lease.mayAcquire() {
 		return waitForLease(v)
 	}
 	// A replica at the same position cannot adopt its data, so it does not compete. A replica that is ahead does. The
@@ -161,7 +161,7 @@ func adopting(v View, c Config) Decision {
 			p.Tags = cluster.Tags{"nofailover": true}
 		}
 	}
-	d := contest(v, c, v.Server.Restore.Here && chosen(v))
+	d := leaderRace(v, c, v.Server.Restore.Here && explicitlyChosen(v))
 	if d.Reason == ReasonTaking {
 		d.Detail = "the store is empty and this directory was a primary's: adopting it"
 		if v.Server.Restore.Here {

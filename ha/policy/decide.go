@@ -15,9 +15,9 @@ type Config struct {
 
 // The HA loop runs immediately when an event occurs. These intervals apply when none does.
 const (
-	lineFresh  = 5 * time.Second        // the leader's TimelineInfo is fetched again after this long
-	lookSoon   = 250 * time.Millisecond // between HA cycles while there is no leader; adds to the downtime
-	storePause = 500 * time.Millisecond // between retries during a DCS outage
+	maxProbeAge      = 5 * time.Second        // the leader's TimelineInfo is fetched again after this long
+	shortInterval    = 250 * time.Millisecond // between HA cycles while there is no leader; adds to the downtime
+	dcsRetryInterval = 500 * time.Millisecond // between retries during a DCS outage
 )
 
 // Decide returns what the node should do next. It is a pure function and is safe for concurrent use.
@@ -25,7 +25,7 @@ const (
 // Fencing a primary that must not run has the highest priority. Next, a running task is left to finish. Otherwise the
 // decision depends on the state of the cluster.
 func Decide(v View, c Config) Decision {
-	d := holdTake(v, awaitConfirmation(v, keepLease(v, c, refuseFailover(v, c, situation(v, c)))))
+	d := backOffAcquire(v, awaitConfirmation(v, keepLease(v, c, refuseFailover(v, c, decideByState(v, c)))))
 	if d.Wake <= 0 {
 		d.Wake = c.Dynamic.LoopWait
 	}
@@ -39,7 +39,7 @@ func Decide(v View, c Config) Decision {
 }
 
 // backOffAcquire delays an acquisition after repeated failures. Each attempt costs DCS requests and an epoch.
-func holdTake(v View, d Decision) Decision {
+func backOffAcquire(v View, d Decision) Decision {
 	i := slices.IndexFunc(d.Actions, func(a Action) bool { _, take := a.(Take); return take })
 	if i < 0 || v.Lease.TakePause <= 0 {
 		return d
@@ -50,7 +50,7 @@ func holdTake(v View, d Decision) Decision {
 	return d
 }
 
-func situation(v View, c Config) Decision {
+func decideByState(v View, c Config) Decision {
 	if d, ok := fenceFirst(v, c); ok {
 		return d
 	}
@@ -64,15 +64,15 @@ func situation(v View, c Config) Decision {
 		return stop(v, c)
 	}
 	if v.Store.Failed || !v.Store.Known {
-		return noStore(v, c)
+		return dcsOutage(v, c)
 	}
 	if d, ok := foreignData(v, c); ok {
 		return d
 	}
-	if d, ok := tidyLease(v); ok {
+	if d, ok := cleanUpLease(v); ok {
 		return d
 	}
-	if d, ok := operator(v, c); ok {
+	if d, ok := operatorRequest(v, c); ok {
 		return d
 	}
 	if d, ok := revoke(v, c); ok {
@@ -86,7 +86,7 @@ func situation(v View, c Config) Decision {
 		return paused(v, c)
 	case v.Lease.Open:
 		return leader(v, c)
-	case v.Cluster.Leader.Name != "" && v.Cluster.Leader.Name != v.Self.Name && !v.Lease.mayTake():
+	case v.Cluster.Leader.Name != "" && v.Cluster.Leader.Name != v.Self.Name && !v.Lease.mayAcquire():
 		// The acquisition removes a dead holder's leader key (rule R5), so failover does not wait for its DCS session
 		// to expire.
 		d := follower(v, c)
@@ -95,7 +95,7 @@ func situation(v View, c Config) Decision {
 		}
 		return d
 	case v.Failsafe.PromisedTo != "":
-		if d, ok := promised(v, c); ok {
+		if d, ok := followGrantee(v, c); ok {
 			return d
 		}
 		return noLeader(v, c)
@@ -121,7 +121,7 @@ func fenceFirst(v View, c Config) (Decision, bool) {
 	fence := func(reason Reason, format string, args ...any) (Decision, bool) {
 		why := fmt.Sprintf(format, args...)
 		d := Decision{Reason: reason, Detail: why, Actions: []Action{Fence{Why: why}}, Wake: 100 * time.Millisecond}
-		if standsBy(v) { // nothing is running that could acknowledge a write
+		if isStandbyClusterReplica(v) { // nothing is running that could acknowledge a write
 			d.Actions = []Action{Release{}}
 		}
 		return d, true
@@ -163,7 +163,7 @@ func busy(v View) Decision {
 		v.Task.Kind == TaskRewind) {
 		d.Actions = append(d.Actions, Cancel{Why: "this node is stopping"})
 	}
-	if v.Task.Kind == TaskStartReplica && v.Server.Starting && (v.Stop || waitsForAnother(v)) {
+	if v.Task.Kind == TaskStartReplica && v.Server.Starting && (v.Stop || startsWithOldUpstream(v)) {
 		// Recovery may take hours, or wait for WAL that only the new leader has. Only the task is canceled; the server
 		// keeps running until the next decision.
 		d.Actions = append(d.Actions, Cancel{Why: "PostgreSQL is still recovering"})
@@ -175,7 +175,7 @@ func busy(v View) Decision {
 		d.Actions = append(d.Actions, Cancel{Why: "this node is stopping, and its epoch is closed"})
 	}
 	if v.Store.Failed {
-		d.Wake = storePause
+		d.Wake = dcsRetryInterval
 	}
 	if name := v.Cluster.Leader.Name; v.Task.Kind == TaskStop && name != "" && name != v.Self.Name && !v.Store.Failed &&
 		v.Server.Answers && v.Server.Role == RoleReplica {
@@ -185,7 +185,7 @@ func busy(v View) Decision {
 }
 
 // startsWithOldUpstream reports whether the starting server streams from a member that it should no longer follow.
-func waitsForAnother(v View) bool {
+func startsWithOldUpstream(v View) bool {
 	name := v.Cluster.Leader.Name
 	return name != "" && name != v.Self.Name && v.Task.Member != name && v.Task.Member != upstream(v, name)
 }
@@ -230,7 +230,7 @@ func foreignData(v View, c Config) (Decision, bool) {
 
 // cleanUpLease releases what this node should no longer hold (rules R8, R9): a lease record whose epoch is closed, and
 // a leader key that is bound to its session without a matching record.
-func tidyLease(v View) (Decision, bool) {
+func cleanUpLease(v View) (Decision, bool) {
 	switch {
 	case v.Lease.Unreleased && v.Server.Role != RolePrimary && v.Server.Process != ProcessUnknown &&
 		v.Server.Process != ProcessOrphans &&
@@ -238,31 +238,31 @@ func tidyLease(v View) (Decision, bool) {
 		if d, ok := measureOverwritten(v); ok {
 			return d, true
 		}
-		if followsNow(v) {
-			return Decision{Reason: ReasonTaking, Wake: lookSoon, Actions: []Action{Take{}},
+		if demotedToStandby(v) {
+			return Decision{Reason: ReasonTaking, Wake: shortInterval, Actions: []Action{Take{}},
 				Detail: "PostgreSQL is shut down to follow another cluster: this node takes the lease again, and leads on"}, true
 		}
-		r, detail := handBack(v), "the epoch is closed and nothing of it runs: the lease goes back"
+		r, detail := releaseAction(v), "the epoch is closed and nothing of it runs: the lease goes back"
 		if r.Target != "" {
 			detail = fmt.Sprintf("PostgreSQL is shut down: the lease goes to %s", r.Target)
 		}
-		d := Decision{Reason: ReasonReleasing, Detail: detail, Actions: []Action{r}, Wake: lookSoon}
-		if stopFailed(v) {
-			goOnInPlace(v, &d)
+		d := Decision{Reason: ReasonReleasing, Detail: detail, Actions: []Action{r}, Wake: shortInterval}
+		if demotionFailed(v) {
+			reacquireInPlace(v, &d)
 		}
 		return d, true
 	// A Patroni member acquires the key as soon as it is free, so no process may be unaccounted for.
 	case v.Lease.Orphan && v.Server.Process != ProcessUnknown && v.Server.Process != ProcessOrphans:
 		return Decision{Reason: ReasonOrphanKey,
 			Detail:  "the key leader is bound to this node's session, but the lease is not this node's",
-			Actions: []Action{DropOrphan{}}, Wake: lookSoon}, true
+			Actions: []Action{DropOrphan{}}, Wake: shortInterval}, true
 	}
 	return Decision{}, false
 }
 
 // demotionFailed reports whether a demotion has just ended in an unclean shutdown and this node can still be the
 // leader. It should be, because its WAL may hold acknowledged commits that no replica has received.
-func stopFailed(v View) bool {
+func demotionFailed(v View) bool {
 	return v.Last.Kind == TaskDemote && v.Last.Failed != "" && v.Last.Ago < 30*time.Second &&
 		v.Server.Data == DataReady && v.Server.WasPrimary && !v.Stop && v.Self.Unfit == "" && v.Self.Yields == ""
 }
@@ -270,7 +270,7 @@ func stopFailed(v View) bool {
 // reacquireInPlace changes d to acquire the lease again for this node. The closed epoch stays closed (rule R8). The
 // record is still held under this node's guard (rule R4c), so no other member can intervene. A pending failover request
 // is cleared, and the reason is reported to its sender.
-func goOnInPlace(v View, d *Decision) {
+func reacquireInPlace(v View, d *Decision) {
 	why := "the demotion failed: " + v.Last.Failed
 	t := Take{}
 	if f := v.Cluster.Failover; f.Err == nil && f.Requested() && requestDue(v) {

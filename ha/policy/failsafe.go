@@ -15,23 +15,24 @@ type Failsafe struct {
 	List []string // the failsafe list in the lease record; if empty, grants are void and no votes are needed
 
 	// State of the lease holder.
-	Unsettled bool          // the list in the record differs from the desired list
-	Asking    bool          // a round of grant requests is in progress
-	Asked     time.Duration // time since the last round began; undefined before the epoch's first round
-	Yes, No   []string      // the members that did and did not give a grant in the last round
-	Need      int           // number of grants required, including the holder's own
-	Enough    bool          // the last round extended the deadline, and no renewal has succeeded since
+	Unsettled bool          `json:"Unsettled"` // the list in the record differs from the desired list
+	Asking    bool          `json:"Asking"`    // a round of grant requests is in progress
+	Asked     time.Duration `json:"Asked"`     // time since the last round began; undefined before the epoch's first round
+	Yes       []string      `json:"Yes"`       // the members that gave a grant in the last round
+	No        []string      `json:"No"`        // the members that did not
+	Need      int           `json:"Need"`      // number of grants required, including the holder's own
+	Enough    bool          `json:"Enough"`    // the last round extended the deadline, and no renewal has succeeded since
 
 	// State of a member that gives grants.
-	PromisedTo  string // the leader that holds this node's grant, if any
-	PromisedFor time.Duration
-	Accepted    bool // the grant went to a Patroni leader; no rule allows an acquisition while it lasts
-	Voteless    bool // this member lost its voter state, so it gives neither votes nor grants
+	PromisedTo  string        `json:"PromisedTo"` // the leader that holds this node's grant, if any
+	PromisedFor time.Duration `json:"PromisedFor"`
+	Accepted    bool          `json:"Accepted"` // the grant went to a Patroni leader; no rule allows an acquisition while it lasts
+	Voteless    bool          `json:"Voteless"` // this member lost its voter state, so it gives neither votes nor grants
 
 	// State of a candidate. Lease.AcquireDetail describes missing votes.
-	Ballot  []string      // the members that vote on an acquisition; empty if no votes are needed
+	Ballot  []string      `json:"Ballot"` // the members that vote on an acquisition; empty if no votes are needed
 	Voting  bool          // vote requests are in progress
-	Voted   time.Duration // time since votes were last requested
+	Voted   time.Duration `json:"Voted"` // time since votes were last requested
 	Polled  bool          // all voters have been asked about the current version of the record
 	Refused []Refusal     // the reasons of the members that did not vote, sorted by name
 }
@@ -40,7 +41,7 @@ type Failsafe struct {
 type Refusal struct{ Member, Why string }
 
 // voteInterval is the time between two rounds of vote requests.
-const votePause = 500 * time.Millisecond
+const voteInterval = 500 * time.Millisecond
 
 // whyNoVote returns why a member cannot acquire the lease while votes are required (R13), or "" if it can. A candidate
 // needs its own vote. Other members do not wait for one that cannot vote.
@@ -123,12 +124,12 @@ func FailsafeURLs(c cluster.Cluster, members []string, self, url string) map[str
 }
 
 // mayAcquire reports whether rule R4 allows an acquisition now, disregarding the votes of R13.
-func (l Lease) mayTake() bool { return l.Takeable || l.NeedVotes }
+func (l Lease) mayAcquire() bool { return l.Takeable || l.NeedVotes }
 
 // followGrantee follows the leader that holds this node's failsafe grant. That leader runs without the DCS, so its key
 // may be gone. A release of the lease ends this, unless the grant went to a Patroni leader, which does not use the
 // lease.
-func promised(v View, c Config) (Decision, bool) {
+func followGrantee(v View, c Config) (Decision, bool) {
 	f, l := v.Failsafe, v.Lease
 	if f.PromisedTo == "" || f.PromisedTo == v.Self.Name || l.Takeable && !f.Accepted {
 		return Decision{}, false
@@ -149,10 +150,10 @@ func promised(v View, c Config) (Decision, bool) {
 
 // requestVotes requests votes from the failsafe list (R13) for this node, the best candidate. If they are refused, the
 // decision includes the remedy for the operator.
-func askVotes(v View, why string) Decision {
+func requestVotes(v View, why string) Decision {
 	f := v.Failsafe
-	d := Decision{Reason: ReasonNoLeader, Detail: "asking the failsafe list for votes", Wake: votePause}
-	d.Votes = !f.Voting && (!f.Polled || f.Voted >= votePause)
+	d := Decision{Reason: ReasonNoLeader, Detail: "asking the failsafe list for votes", Wake: voteInterval}
+	d.Votes = !f.Voting && (!f.Polled || f.Voted >= voteInterval)
 	if !f.Polled {
 		return d
 	}

@@ -23,7 +23,7 @@ func follow(v View, c Config, name string) Decision {
 		return Decision{Reason: ReasonDataProblem, Detail: "the data directory cannot be used: " + v.Server.Problem,
 			Wake: c.Dynamic.LoopWait}
 	}
-	if d, ok := besideLeader(v, name); ok {
+	if d, ok := holdRestored(v, name); ok {
 		return d
 	}
 	switch v.Server.Process {
@@ -40,7 +40,7 @@ func follow(v View, c Config, name string) Decision {
 		return d
 	}
 	if !v.Server.Answers {
-		return followerSilent(v, c, name)
+		return followerUnresponsive(v, c, name)
 	}
 	return following(v, c, name)
 }
@@ -65,13 +65,13 @@ func following(v View, c Config, name string) Decision {
 		// PostgreSQL 14 and later pause replay instead of exiting. A restart takes the value from pg_control.
 		d, _ := restart(v, c, Restart{}, "the replay waits for a restart: "+v.Server.TooLow)
 		d.Reason = ReasonParameters
-		if wait := retry(v, TaskRestart); wait > 0 {
+		if wait := retryIn(v, TaskRestart); wait > 0 {
 			d.Actions, d.Wake = nil, wait
 		}
 		return d
 	}
 	if v.Server.Missing != "" {
-		return starved(v, c, name)
+		return walUnavailable(v, c, name)
 	}
 	if v.Server.Upstream == want && v.Server.Streaming && v.Server.Slots != "" && !c.Dynamic.Pause {
 		d, _ := restart(v, c, Restart{}, "logical slots are copied from the leader, or dropped, which takes a restart: "+
@@ -82,15 +82,15 @@ func following(v View, c Config, name string) Decision {
 	if v.Server.Upstream == want && (v.Server.Streaming && !v.Server.Alone || want == "") {
 		d := Decision{Reason: ReasonFollower, Wake: rest,
 			Detail: fmt.Sprintf("following %s at %v", orNobody(want), v.Server.Branch.End)}
-		if want != name && unnamed(v, name) {
+		if want != name && timelineUnverified(v, name) {
 			d.Probe = name
 		}
 		return scheduledRestart(v, c, d)
 	}
 	d := notFollowing(v, name, want)
-	if ok, why := lineKnown(v, name); !ok {
-		d = asking(v, d, name, why)
-		if staysAway(v) {
+	if ok, why := leaderTimelineKnown(v, name); !ok {
+		d = probeLeader(v, d, name, why)
+		if oldUpstreamStopped(v) {
 			return d // the next cycle is at most a second away
 		}
 		return detach(v, d, want)
@@ -98,11 +98,11 @@ func following(v View, c Config, name string) Decision {
 	if d, ok := aheadOfPrimary(v, name); ok {
 		return d
 	}
-	if want != name && unnamed(v, name) {
+	if want != name && timelineUnverified(v, name) {
 		d.Detail, d.Probe, d.Wake = d.Detail+": finding out whether it has made the timeline here", name, time.Second
 		return detach(v, d, want)
 	}
-	switch rel, fork := compareLine(v); rel {
+	switch rel, fork := compareWithLeader(v); rel {
 	case cluster.RelationBehind:
 		if v.Server.Upstream == want && v.Line.Age > d.Wake/2 {
 			d.Probe = name // it may have advanced; the age check prevents a loop, as the response starts a cycle
@@ -122,7 +122,7 @@ func notFollowing(v View, name, want string) Decision {
 	d := Decision{Reason: ReasonNotStreaming, Wake: time.Second}
 	switch {
 	case v.Server.Upstream != want:
-		d.Reason, d.Wake = ReasonRepointing, lookSoon
+		d.Reason, d.Wake = ReasonRepointing, shortInterval
 		d.Detail = fmt.Sprintf("%s leads: following it instead of %s", name, orNobody(v.Server.Upstream))
 	case v.Server.Streaming:
 		d.Reason = ReasonFollower
@@ -137,7 +137,7 @@ func notFollowing(v View, name, want string) Decision {
 // promotion. A direct standby of the leader knows that. A cascading standby has to check while the WAL that proves it
 // still exists. Otherwise, after losing its upstream, it could not rule out another promotion to the same timeline ID
 // and would be reinitialized.
-func unnamed(v View, leader string) bool {
+func timelineUnverified(v View, leader string) bool {
 	made, tl := v.Lease.Note.Promotion, v.Server.Branch.End.Timeline
 	return made.Timeline == tl && made.Maker() == leader && promotionID(v.Server.Branch.Promotions, tl) == "" &&
 		(v.Line.Member != leader || !v.Line.Compared || v.Line.Age > time.Minute)
@@ -148,7 +148,7 @@ func unnamed(v View, leader string) bool {
 // Safety: the replica is stopped only while another member is the primary of this cluster, can be cloned, and has a
 // history that includes all local WAL. So this is not the last copy of any data (invariant I16). The old data is
 // preserved.
-func starved(v View, c Config, name string) Decision {
+func walUnavailable(v View, c Config, name string) Decision {
 	d := Decision{Reason: ReasonWALMissing, Detail: v.Server.Missing, Wake: c.Dynamic.LoopWait}
 	switch {
 	case c.Dynamic.Pause:
@@ -158,14 +158,14 @@ func starved(v View, c Config, name string) Decision {
 		d.Detail += ", and it cannot be copied anew: " + v.Server.NoCopy
 		return d
 	}
-	if ok, why := lineKnown(v, name); !ok {
+	if ok, why := leaderTimelineKnown(v, name); !ok {
 		d.Wake = time.Second
-		return asking(v, d, name, why)
+		return probeLeader(v, d, name, why)
 	}
 	if d, ok := aheadOfPrimary(v, name); ok {
 		return d
 	}
-	if rel, fork := compareLine(v); rel != cluster.RelationBehind {
+	if rel, fork := compareWithLeader(v); rel != cluster.RelationBehind {
 		d.Detail = divergence(v, name, rel, fork)
 		if rel != cluster.RelationUnknown {
 			d.Reason, d.Detail, d.Actions = ReasonDiverged, d.Detail+": PostgreSQL is stopped first", []Action{Stop{}}
@@ -191,7 +191,7 @@ func stillPromoting(v View, leader string) bool {
 
 // probeLeader requests the leader's TimelineInfo, unless the leader is still being promoted. Each probe starts a
 // backend there just when all clients are waiting, and would only show that the promotion is unfinished.
-func asking(v View, d Decision, leader, why string) Decision {
+func probeLeader(v View, d Decision, leader, why string) Decision {
 	if stillPromoting(v, leader) {
 		why, d.Wake = "it is not promoted yet", time.Second
 	} else {
@@ -206,7 +206,7 @@ func asking(v View, d Decision, leader, why string) Decision {
 // detach removes the upstream of a replica that may not follow the leader yet. Otherwise the WAL receiver would keep
 // retrying the old upstream, and would stream from it if it returned with different WAL at the same positions.
 func detach(v View, d Decision, want string) Decision {
-	other := v.Server.Upstream != want || mayChange(v, want) || v.Server.Lost || leftLine(v) != ""
+	other := v.Server.Upstream != want || mayChange(v, want) || v.Server.Lost || whyDiverged(v) != ""
 	if v.Server.Upstream != "" && other && !v.Server.Streaming {
 		d.Actions = append(d.Actions, Follow{})
 	}
@@ -223,7 +223,7 @@ func mayChange(v View, upstream string) bool {
 // oldUpstreamStopped reports whether the leader has just taken over and the old upstream reports that it is stopping or
 // stopped. That member restarts only after comparing its WAL with the new leader's, as this node does meanwhile. There
 // is then no need to detach first.
-func staysAway(v View) bool {
+func oldUpstreamStopped(v View) bool {
 	m, ok := v.Cluster.Member(v.Server.Upstream)
 	return ok && m.Pgregent != "" && (m.State == cluster.StateStopping || m.State == cluster.StateStopped) &&
 		v.Lease.Held && v.Lease.LedFor < promotionTime
@@ -242,15 +242,15 @@ func awaitHistory(v View, d Decision, name string) Decision {
 
 // compareWithLeader compares the local WAL with the leader's. A leader that does not hold the lease is a Patroni
 // member. It has no promotion IDs, so only timeline switch points are compared, as in Patroni.
-func compareLine(v View) (cluster.Relation, wal.Position) {
+func compareWithLeader(v View) (cluster.Relation, wal.Position) {
 	if mayHaveOtherVersion(v) {
 		return cluster.RelationRestored, wal.Position{}
 	}
-	return cluster.Compare(lines(v))
+	return cluster.Compare(branches(v))
 }
 
 // branches returns the local branch and the leader's, prepared for comparison.
-func lines(v View) (mine, theirs cluster.Branch) {
+func branches(v View) (mine, theirs cluster.Branch) {
 	mine, theirs = v.Server.Branch, v.Line.Branch
 	if v.Lease.Holder != v.Line.Member || !v.Lease.Held {
 		mine.Promotions, theirs.Promotions = nil, nil
@@ -282,7 +282,7 @@ func orNobody(name string) string {
 
 // followerUnresponsive decides for a replica that runs but does not respond. A server that is starting up is left
 // alone, unless it is waiting for WAL from a former leader.
-func followerSilent(v View, c Config, name string) Decision {
+func followerUnresponsive(v View, c Config, name string) Decision {
 	d := Decision{Reason: ReasonStarting, Detail: "PostgreSQL is starting up", Wake: time.Second}
 	if !v.Server.Starting {
 		d.Reason, d.Detail = ReasonNotAnswering, "PostgreSQL runs and does not answer"
@@ -302,20 +302,20 @@ func followerSilent(v View, c Config, name string) Decision {
 
 // leaderTimelineKnown reports whether the leader's TimelineInfo is available, is recent, and describes a server that
 // may be followed. If not, it returns the reason.
-func lineKnown(v View, name string) (ok bool, why string) {
+func leaderTimelineKnown(v View, name string) (ok bool, why string) {
 	l := v.Line
 	// The response predates the current epoch, even if the same member was the leader then.
 	earlier := v.Lease.Held && v.Lease.Holder == name && l.Age > v.Lease.LedFor
 	switch {
-	case l.Member != name || l.Age > lineFresh || earlier:
+	case l.Member != name || l.Age > maxProbeAge || earlier:
 		return false, "asking it for its timeline"
 	case !l.Known:
 		return false, "it does not answer: " + l.Problem
 	case l.Replica && !v.Cluster.Config.StandbyCluster:
 		return false, "it is not promoted yet"
-	case l.Replica && behindHere(v) && !abandoned(v, name):
+	case l.Replica && leaderBehind(v) && !localWALAbandoned(v, name):
 		return false, "it has not received all yet that is here"
-	case l.Replica && name == cluster.RemotePrimary && apart(v):
+	case l.Replica && name == cluster.RemotePrimary && mustReplaceWAL(v):
 		return false, "it takes no writes, and has other WAL: what is here is replaced by a primary's only"
 	case v.Cluster.Initialize.Valid() && l.SystemID != v.Cluster.Initialize.SystemID:
 		return false, fmt.Sprintf("it has the system identifier %s, the cluster has %s", l.SystemID,
@@ -331,27 +331,27 @@ func rejoining(v View, c Config, name string) Decision {
 		return awaitComplete(v)
 	}
 	d := Decision{Reason: ReasonRejoining, Detail: fmt.Sprintf("PostgreSQL is stopped and %s leads", name),
-		Wake: lookSoon}
+		Wake: shortInterval}
 	if v.Server.Branch.End.LSN == 0 {
 		d.Detail += ": finding out where the local WAL ends"
 		if e := v.Tries.of(TaskMeasure); e.Times >= 3 {
 			return cloning(v, c, name, "where the local WAL ends cannot be found out: "+e.Failed, false)
 		}
-		return attempt(v, TaskMeasure, asking(v, d, name, ""), Measure{})
+		return attempt(v, TaskMeasure, probeLeader(v, d, name, ""), Measure{})
 	}
-	if ok, why := lineKnown(v, name); !ok {
-		return asking(v, d, name, why)
+	if ok, why := leaderTimelineKnown(v, name); !ok {
+		return probeLeader(v, d, name, why)
 	}
 	if d, ok := aheadOfPrimary(v, name); ok {
 		return d
 	}
-	rel, fork := compareLine(v)
+	rel, fork := compareWithLeader(v)
 	switch rel {
 	case cluster.RelationBehind:
 		if v.Server.Missing != "" {
 			return cloning(v, c, name, v.Server.Missing, false)
 		}
-		if v.Tries.spoilt(v.Now) { // a clone would not fix other causes, such as a full disk or a missing binary
+		if v.Tries.needsClone(v.Now) { // a clone would not fix other causes, such as a full disk or a missing binary
 			return cloning(v, c, name, v.Tries.of(TaskStartReplica).Failed, false)
 		}
 		d.Detail = fmt.Sprintf("starting as a replica of %s at %v", orNobody(upstream(v, name)), v.Server.Branch.End)

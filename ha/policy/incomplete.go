@@ -18,7 +18,7 @@ func stopIncomplete(v View, c Config) (Decision, bool) {
 	if s.Incomplete == "" || !runsAsStandby || v.Lease.Open || c.Dynamic.Pause {
 		return Decision{}, false
 	}
-	d := Decision{Reason: ReasonDataIncomplete, Detail: incompleteDetail(v) + "; stopping PostgreSQL", Wake: lookSoon}
+	d := Decision{Reason: ReasonDataIncomplete, Detail: incompleteDetail(v) + "; stopping PostgreSQL", Wake: shortInterval}
 	return attempt(v, TaskStop, d, Stop{}), true
 }
 
@@ -36,7 +36,7 @@ func incompleteLeader(v View, c Config) Decision {
 		d.Ask = true
 		return d
 	}
-	overdue := v.Server.DownFor > startLimit(v, c)
+	overdue := v.Server.DownFor > startTimeout(v, c)
 	if best, ok := replacement(v, c, overdue); ok {
 		d.Detail = incompleteDetail(v) + "; releasing the lease for " + best
 		d.Actions = []Action{Release{Unable: true}}

@@ -17,12 +17,12 @@ import (
 // deadline, counting from before the first request. A candidate needs votes, and a member with an active grant does not
 // vote (R13).
 func keepLease(v View, c Config, d Decision) Decision {
-	if !v.Lease.Open || v.Lease.Verdict != VerdictMine || letBe(v, c, d) {
+	if !v.Lease.Open || v.Lease.Verdict != VerdictMine || skipRenewal(v, c, d) {
 		return d
 	}
-	every, silent := v.Lease.RenewEvery, v.Store.Failed && !v.Store.Refused
+	every, unreachable := v.Lease.RenewEvery, v.Store.Failed && !v.Store.Refused
 	switch {
-	case silent:
+	case unreachable:
 	case Overdue(v) && slices.ContainsFunc(d.Actions, isDemote):
 		// Demotion needs no renewal, and a DCS that rejects renewals must not block it.
 	case renewalDue(v, c):
@@ -33,8 +33,8 @@ func keepLease(v View, c Config, d Decision) Decision {
 	default:
 		d.Wake = shorter(d.Wake, max(every-v.Lease.Renewed, 5*time.Millisecond))
 	}
-	if silent || Overdue(v) {
-		return askPromises(v, c, d)
+	if unreachable || Overdue(v) {
+		return requestGrants(v, c, d)
 	}
 	return d
 }
@@ -45,9 +45,9 @@ func isDemote(a Action) bool { _, is := a.(Demote); return is }
 // renews. Renewals are also skipped while the guard is unresponsive, unless a task may be keeping it busy: they could
 // not extend its deadline and would only delay failover. That does not apply while the cluster is paused, when the
 // guard has no deadline.
-func letBe(v View, c Config, d Decision) bool {
-	guardSilent := v.Server.Process == ProcessUnknown && v.Task.Kind == TaskNone && !v.Store.Failed && !c.Dynamic.Pause
-	if guardSilent || v.Task.Kind == TaskFence || d.Reason == ReasonStopped {
+func skipRenewal(v View, c Config, d Decision) bool {
+	guardUnresponsive := v.Server.Process == ProcessUnknown && v.Task.Kind == TaskNone && !v.Store.Failed && !c.Dynamic.Pause
+	if guardUnresponsive || v.Task.Kind == TaskFence || d.Reason == ReasonStopped {
 		return true
 	}
 	return slices.ContainsFunc(d.Actions, func(a Action) bool {
@@ -62,8 +62,8 @@ func letBe(v View, c Config, d Decision) bool {
 // renewalDue reports whether to renew now, because the interval has elapsed or there is something to publish.
 func renewalDue(v View, c Config) bool {
 	return v.Lease.Renewed >= v.Lease.RenewEvery*9/10 ||
-		!v.Store.Failed && (c.Dynamic.EarlyFailover && lostStandby(v) || untoldPromotion(v) || untoldLine(v) ||
-			untoldStart(v) || v.Failsafe.Unsettled)
+		!v.Store.Failed && (c.Dynamic.EarlyFailover && lostStandby(v) || promotionUnpublished(v) || lineageUnpublished(v) ||
+			startUnpublished(v) || v.Failsafe.Unsettled)
 }
 
 // Overdue reports whether this node holds the lease and its last successful renewal is significantly older than the
@@ -72,7 +72,7 @@ func Overdue(v View) bool { return v.Lease.Open && v.Lease.Renewed >= v.Lease.Re
 
 // promotionUnpublished reports whether the lease record does not yet describe this primary's promotion as it actually
 // happened. Other members cannot compare timelines until it does, so this does not wait for the next regular renewal.
-func untoldPromotion(v View) bool {
+func promotionUnpublished(v View) bool {
 	if v.Server.Role != RolePrimary {
 		return false
 	}
@@ -87,18 +87,18 @@ func untoldPromotion(v View) bool {
 // lineageUnpublished reports whether the lease record does not yet mark this node as a standby leader, or lists other
 // promotions than its WAL contains. Members compare their WAL with the record. So it is updated before the server
 // starts, and before the local WAL is replaced, which may be the last copy of the recorded lineage.
-func untoldLine(v View) bool {
-	note := v.Lease.Note
+func lineageUnpublished(v View) bool {
+	meta := v.Lease.Note
 	receives := v.Server.Streaming && v.Server.Upstream == cluster.RemotePrimary || v.Cluster.Config.Remote.Host == ""
-	now := note.Of(v.Server.Branch, receives)
-	still := v.Server.Outside && (note.Follows || note.Promotion.ID == "")
+	now := meta.Of(v.Server.Branch, receives)
+	still := v.Server.Outside && (meta.Follows || meta.Promotion.ID == "")
 	return !runsPrimary(v) && (v.Cluster.Config.StandbyCluster || still) &&
-		(!note.Follows || !note.SameLine(now))
+		(!meta.Follows || !meta.SameLine(now))
 }
 
 // startUnpublished reports whether the local server began to accept writes after the last renewal. An immediate renewal
 // wakes the members that are waiting to follow or clone it. Otherwise they would only notice at their next probe.
-func untoldStart(v View) bool {
+func startUnpublished(v View) bool {
 	if !v.Server.Answers || v.Server.Role != RolePrimary || v.Last.Failed != "" || v.Lease.Renewed <= v.Last.Ago {
 		return false
 	}
@@ -112,21 +112,21 @@ func lostStandby(v View) bool {
 }
 
 // grantRetryInterval is the time until the next round of grant requests after an unsuccessful one.
-const promisePause = 200 * time.Millisecond
+const grantRetryInterval = 200 * time.Millisecond
 
 // requestGrants keeps requesting failsafe grants while renewals fail, because the DCS is unreachable or rejects writes
 // (for example, when it is full or read-only).
-func askPromises(v View, c Config, d Decision) Decision {
+func requestGrants(v View, c Config, d Decision) Decision {
 	f := v.Failsafe
 	if !c.Dynamic.FailsafeMode || len(f.List) == 0 || c.Dynamic.Pause {
 		return d
 	}
 	pause := v.Lease.RenewEvery / 2
 	if !f.Enough {
-		pause = min(pause, promisePause)
+		pause = min(pause, grantRetryInterval)
 	}
 	d.Promises = !f.Asking && (len(f.Yes) == 0 || f.Asked >= pause)
-	d.Wake = shorter(d.Wake, max(min(storePause, (v.Lease.Left-v.Self.FencePause)/3), 5*time.Millisecond))
+	d.Wake = shorter(d.Wake, max(min(dcsRetryInterval, (v.Lease.Left-v.Self.FencePause)/3), 5*time.Millisecond))
 	why := fmt.Sprintf("the lease has not been renewed for %v although the store answers", round(v.Lease.Renewed))
 	if v.Store.Failed {
 		why = fmt.Sprintf("the store has been silent for %v", round(v.Store.Silent))

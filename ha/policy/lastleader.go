@@ -23,10 +23,10 @@ import (
 
 // missingBytes returns how many bytes of the previous leader's WAL this node lacks, according to the release. It
 // returns 0 if the release records no position.
-func lacking(v View) int64 { return lackingAt(v, v.Server.Branch.End.LSN) }
+func missingBytes(v View) int64 { return missingBytesAt(v, v.Server.Branch.End.LSN) }
 
 // missingBytesAt is like missingBytes for a member whose WAL ends at the given position.
-func lackingAt(v View, at wal.LSN) int64 {
+func missingBytesAt(v View, at wal.LSN) int64 {
 	end := v.Lease.Note.End.LSN
 	if v.Lease.Held || !v.Lease.Present || end <= at {
 		return 0
@@ -37,7 +37,7 @@ func lackingAt(v View, at wal.LSN) int64 {
 // releaseAction returns the Release for a closed epoch of which nothing is running. It records the end of the WAL,
 // unless other members should not wait for that WAL: this node cannot be the leader, or its WAL has diverged from the
 // cluster's lineage. That happens if a Patroni member was the leader meanwhile, or the remote cluster has diverged.
-func handBack(v View) Release {
+func releaseAction(v View) Release {
 	b, last := v.Server.Branch, v.Last
 	switch {
 	case RolledBack(v):
@@ -46,7 +46,7 @@ func handBack(v View) Release {
 		return Release{Target: last.Member, End: b.End}
 	case v.Server.Incomplete != "":
 		return Release{Unable: true}
-	case v.Self.Yields != "" || offHistory(v.Cluster.History.Lines, b.History, b.End) != "" || leftLine(v) != "":
+	case v.Self.Yields != "" || whyOffHistory(v.Cluster.History.Lines, b.History, b.End) != "" || whyDiverged(v) != "":
 		return Release{Unable: true}
 	}
 	return Release{End: b.End}
@@ -56,7 +56,7 @@ func handBack(v View) Release {
 // member key exists and reports data. It returns "" if that member is gone, is this node, or has failed to resume for
 // so long that it is evidently unable to (it may be tagged nofailover, be ineligible, or have unusable data). While the
 // cluster is paused, that timeout does not apply.
-func awaited(v View, c Config) string {
+func awaitedLeader(v View, c Config) string {
 	m, ok := v.Cluster.Member(v.Lease.Holder)
 	if !ok || m.Name == v.Self.Name || m.Role == cluster.RoleUninitialized {
 		return ""
@@ -68,7 +68,7 @@ func awaited(v View, c Config) string {
 	if here := v.Lease.HolderHere; here > 0 { // time during which it was absent does not count
 		had = min(had, here)
 	}
-	if !c.Dynamic.Pause && had > 2*(v.Lease.TTL+waitTarget(c)) { // outlasts withinYieldPeriod
+	if !c.Dynamic.Pause && had > 2*(v.Lease.TTL+targetTimeout(c)) { // outlasts withinYieldPeriod
 		return ""
 	}
 	return m.Name
@@ -85,16 +85,16 @@ func (v View) releasedFor() time.Duration {
 
 // mayResume reports whether this node released the lease to another member after a clean shutdown, and so may have to
 // resume as the leader.
-func resumes(v View) bool {
+func mayResume(v View) bool {
 	n := v.Lease.Note
 	return v.Lease.Present && !v.Lease.Held && v.Lease.Holder == v.Self.Name && n.End.LSN != 0 && n.Target != "" &&
 		n.Target != v.Self.Name
 }
 
 // awaitLastLeader leaves the lease to the previous leader, or to a target that is about to have all of its WAL.
-func awaitLast(v View, last string) Decision {
+func awaitLastLeader(v View, last string) Decision {
 	n := v.Lease.Note
-	d := Decision{Reason: ReasonWaitTarget, Wake: lookSoon, Detail: fmt.Sprintf(
+	d := Decision{Reason: ReasonWaitTarget, Wake: shortInterval, Detail: fmt.Sprintf(
 		"the WAL of %s ends at %v, this node's at %v: only a member that has it all may lead while %s is here; if it cannot come back, stop its agent, or ask for a failover",
 		last, n.End, v.Server.Branch.End, last)}
 	if n.Target == v.Self.Name && v.Lease.SeenFor < time.Second {
@@ -104,8 +104,8 @@ func awaitLast(v View, last string) Decision {
 }
 
 // whySwitchoverFailed returns why the switchover failed, for a demoted leader that acquires the lease again.
-func notCarriedOut(v View) string {
-	if !resumes(v) {
+func whySwitchoverFailed(v View) string {
+	if !mayResume(v) {
 		return ""
 	}
 	n := v.Lease.Note
@@ -117,8 +117,8 @@ func notCarriedOut(v View) string {
 
 // describeLoss returns a suffix for Decision.Detail that describes the WAL lost by an acquisition, or "" if no loss is
 // known.
-func givesUp(v View) string {
-	lag := max(lacking(v), lagBehind(v, v.Server.Branch.End.LSN))
+func describeLoss(v View) string {
+	lag := max(missingBytes(v), lagBehind(v, v.Server.Branch.End.LSN))
 	if lag == 0 {
 		return ""
 	}

@@ -13,7 +13,7 @@ import (
 func leader(v View, c Config) Decision {
 	if v.Lease.Verdict != VerdictMine {
 		return Decision{Reason: ReasonLeaseUnclear, Detail: "the lease record was not read since the epoch was opened",
-			Wake: lookSoon}
+			Wake: shortInterval}
 	}
 	s := v.Server
 	if s.Data == DataEmpty || s.Data == DataInterrupted || s.Data == DataInvalid {
@@ -24,7 +24,7 @@ func leader(v View, c Config) Decision {
 		return Decision{Reason: ReasonOrphans, Detail: "the postmaster is gone, and the guard ends what is left of it",
 			Wake: 20 * time.Millisecond}
 	case s.Process == ProcessUnknown:
-		return Decision{Reason: ReasonGuardSilent, Detail: "the guard does not answer", Wake: lookSoon}
+		return Decision{Reason: ReasonGuardSilent, Detail: "the guard does not answer", Wake: shortInterval}
 	case s.Incomplete != "" && s.Process == ProcessNone:
 		return incompleteLeader(v, c)
 	case c.Dynamic.StandbyCluster:
@@ -36,7 +36,7 @@ func leader(v View, c Config) Decision {
 			Actions: []Action{Fence{Why: "the postmaster is not this node's guard's child"}},
 			Detail:  "a postmaster that this node did not start runs in the data directory: it is stopped, and started again under the guard"}
 	case !s.Answers:
-		return leaderSilent(v, c)
+		return leaderUnresponsive(v, c)
 	case s.Role == RoleReplica:
 		return promoting(v, c)
 	}
@@ -54,7 +54,7 @@ func leading(v View, c Config) Decision {
 	d := Decision{Reason: ReasonLeader, Detail: fmt.Sprintf("leader of epoch %d at %v", v.Lease.Epoch,
 		v.Server.Branch.End)}
 	if v.Self.Unfit != "" || v.Self.Yields != "" {
-		return unfitLeader(v, c)
+		return ineligibleLeader(v, c)
 	}
 	if !v.Cluster.Initialize.Valid() && v.Server.SystemID != "" {
 		d.Actions = append(d.Actions, WriteInitialize{SystemID: v.Server.SystemID})
@@ -64,7 +64,7 @@ func leading(v View, c Config) Decision {
 }
 
 // ineligibleLeader hands over to another member if one can be promoted. An ineligible primary is better than none.
-func unfitLeader(v View, c Config) Decision {
+func ineligibleLeader(v View, c Config) Decision {
 	d := Decision{Reason: ReasonUnfit, Detail: "this node must not lead: " + v.Self.Unfit, Ask: !peersFresh(v),
 		Wake: c.Dynamic.LoopWait}
 	if v.Self.Unfit == "" {
@@ -84,7 +84,7 @@ func unfitLeader(v View, c Config) Decision {
 // lostData gives up the lease because the leader has no usable data directory.
 func lostData(v View) Decision {
 	d := Decision{Reason: ReasonDataLost, Detail: "the data directory is empty or cannot be used: " + v.Server.Problem,
-		Wake: lookSoon}
+		Wake: shortInterval}
 	if v.Server.Process == ProcessNone {
 		d.Actions = []Action{Release{}}
 	} else {
@@ -120,9 +120,9 @@ func promoting(v View, c Config) Decision {
 		d.Actions = []Action{Release{}}
 		return d
 	}
-	if why := leftLine(v); why != "" && !announced && !v.Server.Restore.Here {
+	if why := whyDiverged(v); why != "" && !announced && !v.Server.Restore.Here {
 		if (v.Lease.Note.Promotion.ID != "" || v.Lease.Note.Follows) && !peersFresh(v) {
-			d.Ask, d.Wake = true, lookSoon // see effectiveMetadata
+			d.Ask, d.Wake = true, shortInterval // see effectiveMetadata
 			return d
 		}
 		d.Reason, d.Detail = ReasonNotEligible, "this node took the lease but must not lead: "+why
@@ -131,15 +131,15 @@ func promoting(v View, c Config) Decision {
 	}
 	if v.Lease.Left <= 2*v.Self.FencePause {
 		d.Detail = "promotion waits for a renewal: too little of the lease is left"
-		d.Wake = lookSoon
+		d.Wake = shortInterval
 		return d
 	}
-	if d, more := awaitRest(v, d); more {
+	if d, more := awaitRemoteWAL(v, d); more {
 		return d
 	}
 	if !announced {
 		d.Detail = fmt.Sprintf("%s: announcing it first", d.Detail)
-		d.Actions, d.Wake = []Action{Renew{Announce: p}}, lookSoon
+		d.Actions, d.Wake = []Action{Renew{Announce: p}}, shortInterval
 		return d
 	}
 	d = attempt(v, TaskPromote, d, Promote{Promotion: p})
@@ -176,11 +176,11 @@ func refusedPromotion(v View, c Config, d Decision) Decision {
 
 // unresponsiveTimeout is how long the leader's server may run without responding before it is assumed to reject all
 // connections. Existing sessions may continue meanwhile, and their commits may not have been replicated.
-const silentPatience = 10 * time.Second
+const unresponsiveTimeout = 10 * time.Second
 
 // leaderUnresponsive waits up to primary_start_timeout for a server that runs but does not respond.
-func leaderSilent(v View, c Config) Decision {
-	limit := startLimit(v, c)
+func leaderUnresponsive(v View, c Config) Decision {
+	limit := startTimeout(v, c)
 	d := Decision{Reason: ReasonStarting, Detail: fmt.Sprintf("PostgreSQL has not answered for %v (limit %v)",
 		round(v.Server.DownFor), limit), Wake: time.Second}
 	if v.Server.LockedOut != "" {
@@ -188,8 +188,8 @@ func leaderSilent(v View, c Config) Decision {
 		d.Detail = fmt.Sprintf("PostgreSQL has rejected the agent's login for %v (primary_start_timeout is %v): %s",
 			round(v.Server.DownFor), limit, v.Server.LockedOut)
 	}
-	overdue := v.Server.DownFor > cmp.Or(limit, silentPatience)
-	if overdue || v.Self.Yields != "" && v.Server.DownFor > silentPatience {
+	overdue := v.Server.DownFor > cmp.Or(limit, unresponsiveTimeout)
+	if overdue || v.Self.Yields != "" && v.Server.DownFor > unresponsiveTimeout {
 		d.Reason = ReasonStartTimeout
 		if v.Self.Yields != "" { // with a full disk, a server may start but reject all connections
 			d.Reason, d.Detail = ReasonUnfit, "PostgreSQL does not answer, and "+v.Self.Yields
@@ -210,7 +210,7 @@ func leaderSilent(v View, c Config) Decision {
 
 // startTimeout returns how long a primary may take to start. As in Patroni, the timeout of a restart request overrides
 // primary_start_timeout.
-func startLimit(v View, c Config) time.Duration {
+func startTimeout(v View, c Config) time.Duration {
 	if v.Server.StartLimit > 0 {
 		return v.Server.StartLimit
 	}
@@ -222,7 +222,7 @@ func leaderDown(v View, c Config) Decision {
 	if d, ok := releaseRolledBack(v, c); ok {
 		return d
 	}
-	limit := startLimit(v, c)
+	limit := startTimeout(v, c)
 	// Hand over early only for a failure that also keeps this node from acquiring the lease again at once. For any
 	// other failure, the start is retried.
 	broken := v.Self.Yields
@@ -242,7 +242,7 @@ func leaderDown(v View, c Config) Decision {
 			d.Actions = []Action{Release{Unable: true}}
 			return d
 		}
-		if broken != "" && v.Server.Branch.End.LSN == 0 && v.Server.Data == DataReady && retry(v, TaskMeasure) == 0 {
+		if broken != "" && v.Server.Branch.End.LSN == 0 && v.Server.Data == DataReady && retryIn(v, TaskMeasure) == 0 {
 			d.Detail += "; finding out where the local WAL ends, to compare it with that of the others"
 			d.Actions = []Action{Measure{}}
 			return d
@@ -254,11 +254,11 @@ func leaderDown(v View, c Config) Decision {
 // startLeader starts the leader's PostgreSQL again.
 func startLeader(v View, c Config) Decision {
 	d := Decision{Reason: ReasonRestarting}
-	if v.Tries.of(TaskStartPrimary).lasting() {
+	if v.Tries.of(TaskStartPrimary).persistent() {
 		d.Reason = ReasonStartFailed
 	}
-	if sameLine(v) {
-		d.Detail = fmt.Sprintf("PostgreSQL is down: starting it as primary on timeline %d", tip(v))
+	if mayContinueTimeline(v) {
+		d.Detail = fmt.Sprintf("PostgreSQL is down: starting it as primary on timeline %d", localTimeline(v))
 		return attempt(v, TaskStartPrimary, d, StartPrimary{})
 	}
 	d.Detail = "this node leads, and its PostgreSQL is down: starting it as a replica to promote it"

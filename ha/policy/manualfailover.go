@@ -7,7 +7,7 @@ import (
 )
 
 // ineligibleTimeout is how long a candidate may be ineligible before it refuses the request that names it.
-const failoverPatience = 5 * time.Second
+const ineligibleTimeout = 5 * time.Second
 
 // FailsafeRemedy tells an operator what to do when a failover lacks the votes of the failsafe list (R13).
 const FailsafeRemedy = "start the missing members; or, only if you are certain that the previous leader is down " +
@@ -17,7 +17,7 @@ const FailsafeRemedy = "start the missing members; or, only if you are certain t
 // refuseFailover removes a request that names this member and that it cannot carry out, and leaves the reason for the
 // operator. While the cluster has a leader, the leader does that (see switchover). d is the decision without a refusal.
 func refuseFailover(v View, c Config, d Decision) Decision {
-	leaderless := v.Cluster.Leader.Name == "" || v.Lease.mayTake()
+	leaderless := v.Cluster.Leader.Name == "" || v.Lease.mayAcquire()
 	idle := len(d.Actions) == 0 && !v.Lease.Open && !v.Stop
 	if !namesThisNode(v) || !leaderless || !idle || v.Store.Failed {
 		return d
@@ -28,7 +28,7 @@ func refuseFailover(v View, c Config, d Decision) Decision {
 	}
 	why = fmt.Sprintf("%s cannot become the leader: %s", v.Self.Name, why)
 	return Decision{Reason: ReasonRequestRefused, Detail: why, Actions: []Action{ClearFailover{Why: why}},
-		Wake: lookSoon}
+		Wake: shortInterval}
 }
 
 // failoverObstacle returns why the request has to be refused, or "" if it may still succeed.
@@ -54,8 +54,8 @@ func failoverObstacle(v View, c Config, d Decision) string {
 	}
 
 	// After a release, the candidate and then the previous leader each have targetTimeout to acquire the lease.
-	handingOver := v.Lease.Present && !v.Lease.Held && v.releasedFor() <= 2*waitTarget(c)
-	if v.RequestedFor <= failoverPatience || handingOver {
+	handingOver := v.Lease.Present && !v.Lease.Held && v.releasedFor() <= 2*targetTimeout(c)
+	if v.RequestedFor <= ineligibleTimeout || handingOver {
 		return ""
 	}
 	switch d.Reason {

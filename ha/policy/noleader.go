@@ -9,13 +9,13 @@ import (
 // noLeader decides while an initialized cluster has no leader. It prepares this node for the leader race and determines
 // whether it should acquire the lease.
 func noLeader(v View, c Config) Decision {
-	if d, ok := prepare(v, c); ok {
+	if d, ok := prepareForRace(v, c); ok {
 		return d
 	}
 	if (v.Server.Data == DataEmpty || v.Server.Data == DataInterrupted) && v.Self.Restores &&
 		v.Cluster.Initialize.Valid() {
 		// Restored data becomes the leader automatically only if no other member can have data; see restored.
-		return attempt(v, TaskClone, Decision{Reason: ReasonCloning, Wake: lookSoon,
+		return attempt(v, TaskClone, Decision{Reason: ReasonCloning, Wake: shortInterval,
 			Detail: "nobody leads, and this node has no data: getting it from a backup"}, Clone{})
 	}
 	if RolledBack(v) && (!v.Server.Restore.Here || v.Server.Process == ProcessNone) {
@@ -24,24 +24,24 @@ func noLeader(v View, c Config) Decision {
 	if v.Server.Restore.Here {
 		return restored(v, c)
 	}
-	overrule := decided(v, c)
-	targeted := !v.Lease.Held && v.Lease.Note.Target == v.Self.Name && lacking(v) == 0
-	if last := awaited(v, c); lacking(v) > 0 && last != "" && !overrule {
-		return awaitLast(v, last)
+	overrule := forcedTakeover(v, c)
+	targeted := !v.Lease.Held && v.Lease.Note.Target == v.Self.Name && missingBytes(v) == 0
+	if last := awaitedLeader(v, c); missingBytes(v) > 0 && last != "" && !overrule {
+		return awaitLastLeader(v, last)
 	}
-	if why := whyNotSelf(v, c, overrule || targeted || resumes(v)); why != "" {
+	if why := whySelfIneligible(v, c, overrule || targeted || mayResume(v)); why != "" {
 		return stayOut(v, ReasonNotEligible, "nobody leads, and this node cannot: "+why)
 	}
-	if !v.Lease.mayTake() {
+	if !v.Lease.mayAcquire() {
 		return waitForLease(v)
 	}
 	if targeted {
-		return take(v, "the lease was released for this node")
+		return acquire(v, "the lease was released for this node")
 	}
-	if d, ok := leaveToOthers(v, c); ok && !overrule {
+	if d, ok := honorRelease(v, c); ok && !overrule {
 		return d
 	}
-	return contest(v, c, overrule)
+	return leaderRace(v, c, overrule)
 }
 
 // stayOut leaves the lease to other members. It still polls them, because their responses may show that the promotion
@@ -52,8 +52,8 @@ func stayOut(v View, r Reason, why string) Decision {
 
 // prepareForRace establishes the preconditions of the leader race: no server runs outside the guard, and the end of the
 // local WAL is known.
-func prepare(v View, c Config) (Decision, bool) {
-	d := Decision{Reason: ReasonNoLeader, Wake: lookSoon}
+func prepareForRace(v View, c Config) (Decision, bool) {
+	d := Decision{Reason: ReasonNoLeader, Wake: shortInterval}
 	switch {
 	case v.Server.Data == DataReady && v.Server.Process == ProcessForeign:
 		d.Detail = "nobody leads, and a postmaster that this node did not start runs in the data directory: it is stopped first"
@@ -72,7 +72,7 @@ func prepare(v View, c Config) (Decision, bool) {
 // delay the failover.
 func waitForLease(v View) Decision {
 	d := Decision{Reason: ReasonWaitLease, Detail: "nobody leads, and the lease may not be taken yet: " +
-		v.Lease.TakeWhy, Wake: lookSoon}
+		v.Lease.TakeWhy, Wake: shortInterval}
 	if in := v.Lease.TakeIn; in > 0 {
 		d.Wake = in
 		if ahead := in - time.Second; ahead > 0 {
@@ -86,11 +86,11 @@ func waitForLease(v View) Decision {
 
 // honorRelease waits if the release names another member or records a WAL position beyond the local one. A member with
 // less WAL does not acquire the lease while another, including the previous leader, may have all of it.
-func leaveToOthers(v View, c Config) (Decision, bool) {
+func honorRelease(v View, c Config) (Decision, bool) {
 	if v.Lease.Held {
 		return Decision{}, false
 	}
-	left := waitTarget(c) - v.releasedFor()
+	left := targetTimeout(c) - v.releasedFor()
 	if left <= 0 {
 		return Decision{}, false
 	}
@@ -100,21 +100,21 @@ func leaveToOthers(v View, c Config) (Decision, bool) {
 	case n.Target != "" && n.Target != v.Self.Name:
 		// If this node has all of the WAL and the target does not, do not wait for the full timeout. Poll the target
 		// again once it has had time to determine its position.
-		if p, ok := peer(v, n.Target); ok && v.Lease.SeenFor > peerFresh && n.End.LSN != 0 &&
+		if p, ok := peer(v, n.Target); ok && v.Lease.SeenFor > maxPeerAge && n.End.LSN != 0 &&
 			n.End.LSN <= v.Server.Branch.End.LSN {
-			if !p.Asked || p.Age > peerFresh/2 {
-				d.Ask, d.Wake = true, lookSoon
+			if !p.Asked || p.Age > maxPeerAge/2 {
+				d.Ask, d.Wake = true, shortInterval
 			} else if !p.Answered || p.End.LSN < n.End.LSN {
 				return Decision{}, false
 			}
 		} else {
-			d.Wake = min(d.Wake, max(peerFresh-v.Lease.SeenFor, lookSoon))
+			d.Wake = min(d.Wake, max(maxPeerAge-v.Lease.SeenFor, shortInterval))
 		}
 		d.Detail = fmt.Sprintf("the lease was released for %s, which has %v to take it", n.Target, round(left))
 		return d, true
 	case n.End.LSN > v.Server.Branch.End.LSN:
 		d.Detail = fmt.Sprintf("the last leader's WAL ends at %v, this node's at %v: a member that has it all has %v to take the lease", n.End, v.Server.Branch.End, round(left))
-		d.Wake = min(d.Wake, lookSoon)
+		d.Wake = min(d.Wake, shortInterval)
 		return d, true
 	}
 	return Decision{}, false
@@ -122,26 +122,26 @@ func leaveToOthers(v View, c Config) (Decision, bool) {
 
 // leaderRace runs the election on recent responses from the peers. A request that names a member breaks ties. With
 // overrule set, the request wins regardless of WAL positions.
-func contest(v View, c Config, overrule bool) Decision {
+func leaderRace(v View, c Config, overrule bool) Decision {
 	if !peersFresh(v) {
 		d := Decision{Reason: ReasonNoLeader, Detail: "nobody leads: asking the members", Ask: true, Wake: time.Second}
 		if v.Lease.NeedVotes && v.Failsafe.Polled {
-			d = askVotes(v, "nobody leads") // votes are still missing
+			d = requestVotes(v, "nobody leads") // votes are still missing
 			d.Ask = true
 		}
 		return d
 	}
 	all, r, mine := Promotable(v, c), v.Cluster.Failover, v.Server.Branch.End
-	if i := slices.IndexFunc(all, measuring(v, c)); i >= 0 && !overrule {
+	if i := slices.IndexFunc(all, positionPending(v, c)); i >= 0 && !overrule {
 		return Decision{Reason: ReasonNoLeader, Detail: fmt.Sprintf(
-			"nobody leads: %s is finding out where its WAL ends", all[i].Name), Ask: true, Wake: measureTime / 50}
+			"nobody leads: %s is finding out where its WAL ends", all[i].Name), Ask: true, Wake: positionTimeout / 50}
 	}
 	lost := func(to Candidate, why string) Decision {
 		// Check again soon: the positions were read at different times, and the other member may not act.
-		return Decision{Reason: ReasonNotBest, Detail: why, Ask: to.Age > lookSoon, Wake: lookSoon}
+		return Decision{Reason: ReasonNotBest, Detail: why, Ask: to.Age > shortInterval, Wake: shortInterval}
 	}
 	if p := named(all, r.Candidate); p.May && p.Running && p.InRecovery && r.Err == nil && r.ScheduledAt.IsZero() &&
-		(overrules(v, c) || p.End.LSN >= mine.LSN) {
+		(requestOverrules(v, c) || p.End.LSN >= mine.LSN) {
 		return lost(p, fmt.Sprintf("a request names %s, which is healthy", p.Name))
 	}
 	me := thisNode(v)
@@ -151,38 +151,38 @@ func contest(v View, c Config, overrule bool) Decision {
 			// As in Patroni, do not promote while a Patroni primary has not yet noticed that it lost the leader key.
 			return lost(p, fmt.Sprintf("another member is to lead: %s (a Patroni member) still runs as primary",
 				p.Name))
-		case !p.May, overrule, order(p.Peer, me) > 0, namesThisNode(v) && p.End.LSN <= mine.LSN,
-			voterless(v, c, p.Peer):
+		case !p.May, overrule, compareCandidates(p.Peer, me) > 0, namesThisNode(v) && p.End.LSN <= mine.LSN,
+			lacksQuorum(v, c, p.Peer):
 		case p.Patroni && (p.End == mine || v.Lease.SeenFor > 2*v.Lease.TTL+10*time.Second):
 			// A Patroni member defers to any member with more WAL, on any branch, so do not wait for it indefinitely.
 		default:
-			return lost(p, "another member is to lead: "+ahead(p.Peer, me, "this node"))
+			return lost(p, "another member is to lead: "+describePreference(p.Peer, me, "this node"))
 		}
 	}
-	if why := whyFewVoters(v, c); why != "" && !overrule {
+	if why := whyNoQuorum(v, c); why != "" && !overrule {
 		return Decision{Reason: ReasonNotEligible, Detail: "nobody leads, and this node cannot: " + why, Ask: true,
-			Wake: lookSoon / 2} // a response may have been too old
+			Wake: shortInterval / 2} // a response may have been too old
 	}
-	return take(v, fmt.Sprintf("this node is the best of %d candidates that answer, at %v", 1+answered(v), mine))
+	return acquire(v, fmt.Sprintf("this node is the best of %d candidates that answer, at %v", 1+reachablePeers(v), mine))
 }
 
 // positionPending returns a predicate for members that have data and are about to know the end of their WAL. Without
 // waiting for them, the first member to know its position after a power failure or a pause would acquire the lease,
 // even if another has more acknowledged commits. A member that cannot reach the DCS cannot become the leader and is not
 // waited for.
-func measuring(v View, c Config) func(Candidate) bool {
+func positionPending(v View, c Config) func(Candidate) bool {
 	free := v.releasedFor()
 	if v.Lease.Held {
 		free = min(v.Lease.SeenFor-v.Lease.TTL, free)
 	}
 	return func(p Candidate) bool {
 		unknown := p.Soon && p.End.LSN == 0 && !p.Running || (p.May || p.RolledBack) && p.Reading
-		return free <= measureTime && unknown && !p.Patroni && p.History.Known() && p.StoreAge <= c.Dynamic.LoopWait
+		return free <= positionTimeout && unknown && !p.Patroni && p.History.Known() && p.StoreAge <= c.Dynamic.LoopWait
 	}
 }
 
 // positionTimeout is how long to wait for a member to find the end of its WAL. That usually takes less than a second.
-const measureTime = 4 * time.Second
+const positionTimeout = 4 * time.Second
 
 // thisNode returns this node as a Peer, for comparison with other candidates.
 func thisNode(v View) Peer {
@@ -191,7 +191,7 @@ func thisNode(v View) Peer {
 		Replayed: s.Replayed, InRecovery: s.Process == ProcessRunning || !s.WasPrimary}
 }
 
-func answered(v View) int {
+func reachablePeers(v View) int {
 	n := 0
 	for _, p := range v.Peers {
 		if p.Answered {
@@ -201,16 +201,16 @@ func answered(v View) int {
 	return n
 }
 
-func take(v View, why string) Decision {
+func acquire(v View, why string) Decision {
 	if v.Lease.NeedVotes {
-		return askVotes(v, why)
+		return requestVotes(v, why)
 	}
 	r := v.Cluster.Failover
 	t := Take{}
 	if r.Present && r.Err == nil && r.Requested() && requestDue(v) {
-		t.ClearFailover, t.Why = true, notCarriedOut(v)
+		t.ClearFailover, t.Why = true, whySwitchoverFailed(v)
 	}
-	if _, here := v.Cluster.Member(v.Lease.Holder); lacking(v) > 0 && !here {
+	if _, here := v.Cluster.Member(v.Lease.Holder); missingBytes(v) > 0 && !here {
 		t.Without = v.Lease.Holder // it may return while the transaction is in flight
 	}
 	if v.Server.Answers && v.Server.Role == RoleReplica && !v.Cluster.Config.StandbyCluster {
@@ -218,9 +218,9 @@ func take(v View, why string) Decision {
 		// before the announcement. Combining the two shortens the outage by one DCS transaction.
 		t.Announce = nextPromotion(v)
 	}
-	return Decision{Reason: ReasonTaking, Detail: why + "; " + v.Lease.TakeWhy + givesUp(v), Wake: lookSoon,
+	return Decision{Reason: ReasonTaking, Detail: why + "; " + v.Lease.TakeWhy + describeLoss(v), Wake: shortInterval,
 		Actions: []Action{t}}
 }
 
 // targetTimeout returns how long a released lease is reserved for the member that the release names.
-func waitTarget(c Config) time.Duration { return c.Dynamic.RetryTimeout + c.Dynamic.LoopWait }
+func targetTimeout(c Config) time.Duration { return c.Dynamic.RetryTimeout + c.Dynamic.LoopWait }

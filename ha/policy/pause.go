@@ -10,7 +10,7 @@ import (
 // complete an operator's request. The guard has no deadline meanwhile.
 func paused(v View, c Config) Decision {
 	switch {
-	case v.Lease.Open && v.Lease.Verdict == VerdictMine && standsBy(v) && v.Server.Process == ProcessRunning:
+	case v.Lease.Open && v.Lease.Verdict == VerdictMine && isStandbyClusterReplica(v) && v.Server.Process == ProcessRunning:
 		d := standbyLeader(v, c)
 		d.Detail = "in pause: " + d.Detail
 		if d.Reason == ReasonDiverged || d.Reason == ReasonWALMissing {
@@ -30,18 +30,18 @@ func paused(v View, c Config) Decision {
 		d := follower(v, c)
 		d.Detail = "in pause, after a switchover: " + d.Detail
 		return d
-	case resumes(v) && v.Cluster.Leader.Name == "" && v.Server.Process == ProcessNone:
+	case mayResume(v) && v.Cluster.Leader.Name == "" && v.Server.Process == ProcessNone:
 		d := noLeader(v, c)
 		d.Detail = "in pause, after a switchover: " + d.Detail
 		return d
-	case namesThisNode(v) && v.Cluster.Leader.Name == "" && v.Lease.mayTake():
-		if last := awaited(v, c); lacking(v) > 0 && last != "" && !overrules(v, c) {
-			return awaitLast(v, last)
+	case namesThisNode(v) && v.Cluster.Leader.Name == "" && v.Lease.mayAcquire():
+		if last := awaitedLeader(v, c); missingBytes(v) > 0 && last != "" && !requestOverrules(v, c) {
+			return awaitLastLeader(v, last)
 		}
-		if why := whyNotSelf(v, c, lacking(v) == 0 || overrules(v, c)); why != "" {
+		if why := whySelfIneligible(v, c, missingBytes(v) == 0 || requestOverrules(v, c)); why != "" {
 			return stayOut(v, ReasonNotEligible, "in pause: a request names this node, but it cannot lead: "+why)
 		}
-		return take(v, "in pause: a request names this node")
+		return acquire(v, "in pause: a request names this node")
 	}
 	if v.Server.Role == RoleReplica && v.Server.Process == ProcessRunning && v.Cluster.Leader.Name != "" &&
 		v.Cluster.Leader.Name != v.Self.Name {
@@ -81,7 +81,7 @@ func pausedLeader(v View, c Config) Decision {
 		d.Reason, d.Detail = ReasonReleasing, "in pause: a replica that this node did not start runs, so the lease is given back"
 		d.Actions = []Action{Release{}}
 		return d
-	case v.Server.Process == ProcessNone && (v.Server.Due || stoppedHere(v)):
+	case v.Server.Process == ProcessNone && (v.Server.Due || stoppedBySwitchover(v)):
 		return leader(v, c)
 	case v.Server.Process == ProcessNone:
 		d.Reason, d.Detail = ReasonReleasing, "in pause: PostgreSQL does not run, so the lease is given back"
@@ -93,7 +93,7 @@ func pausedLeader(v View, c Config) Decision {
 
 // stoppedBySwitchover reports whether PostgreSQL is down because of a failed switchover, and not because an operator
 // stopped it.
-func stoppedHere(v View) bool {
+func stoppedBySwitchover(v View) bool {
 	switch v.Last.Kind {
 	case TaskDemote, TaskMeasure:
 		return v.Last.Ago < time.Minute

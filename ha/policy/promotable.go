@@ -29,14 +29,14 @@ func Promotable(v View, c Config) []Candidate {
 	all := make([]Candidate, len(v.Peers))
 	for i, p := range v.Peers {
 		p.Connected = p.Connected && runsPrimary(v) // only a running primary sends its remaining WAL
-		why, soon := whyNot(v, c, p)
+		why, soon := whyIneligible(v, c, p)
 		all[i] = Candidate{Peer: p, May: why == "", Why: why, Soon: soon}
 	}
 	slices.SortStableFunc(all, func(a, b Candidate) int {
 		if !a.May || !b.May {
 			return boolFirst(a.May, b.May)
 		}
-		return order(a.Peer, b.Peer)
+		return compareCandidates(a.Peer, b.Peer)
 	})
 	for i := range all {
 		switch p := &all[i]; {
@@ -44,7 +44,7 @@ func Promotable(v View, c Config) []Candidate {
 		case runsPrimary(v) && !p.Connected:
 			p.Why = "it does not stream from the leader"
 		case i > 0:
-			p.Why = ahead(all[0].Peer, p.Peer, "it")
+			p.Why = describePreference(all[0].Peer, p.Peer, "it")
 		}
 	}
 	return all
@@ -77,7 +77,7 @@ func runsPrimary(v View) bool {
 // whyIneligible returns why a member may not be promoted, or "" if it may. soon is true if the reason can clear within
 // seconds. Only a running replica can replace a running primary. If no primary is running, a member whose server is
 // down also qualifies, and is started first.
-func whyNot(v View, c Config, p Peer) (why string, soon bool) {
+func whyIneligible(v View, c Config, p Peer) (why string, soon bool) {
 	planned, says := runsPrimary(v), ""
 	if p.Says != "" {
 		says = ": " + p.Says
@@ -88,7 +88,7 @@ func whyNot(v View, c Config, p Peer) (why string, soon bool) {
 	case p.Tags.NoFailover():
 		return "it is tagged nofailover", false
 	// If this node is also degraded, WAL positions decide as usual.
-	case p.Unfit && !(v.Self.Yields != "" && !v.Lease.Open && patient(v, c)):
+	case p.Unfit && !(v.Self.Yields != "" && !v.Lease.Open && withinYieldPeriod(v, c)):
 		return "it says that it must not lead" + says, false
 	case !p.Running && (planned || p.Patroni):
 		return "its PostgreSQL does not answer", false
@@ -107,20 +107,20 @@ func whyNot(v View, c Config, p Peer) (why string, soon bool) {
 		return why, false
 	}
 	if !planned && !p.Patroni {
-		if why := leftLineOf(v, p.History, p.End, p.Promotions, ""); why != "" {
+		if why := whyBranchDiverged(v, p.History, p.End, p.Promotions, ""); why != "" {
 			return why, true
 		}
 	}
 	asked := r.Err == nil && r.Candidate == p.Name && (r.Leader == "" || !planned) // the operator accepts data loss
 	// A switchover, or a failover that was requested before the leader was lost, must not lose commits.
-	accepted := asked && r.Leader == "" && (planned || overrules(v, c))
+	accepted := asked && r.Leader == "" && (planned || requestOverrules(v, c))
 	if p.RolledBack && !accepted {
 		return "it has lost WAL that it had flushed, and has not received it again", true
 	}
 	if why := whyAsync(v, c, p.Name, p.End.LSN); why != "" && !accepted {
 		return why, false
 	}
-	if lack := lackingAt(v, p.End.LSN); lack > 0 && lacking(v) == 0 && !asked {
+	if lack := missingBytesAt(v, p.End.LSN); lack > 0 && missingBytes(v) == 0 && !asked {
 		// This holds on any timeline, and that member waits as well.
 		return fmt.Sprintf("it lacks %d bytes of the last leader's WAL, which this node has", lack), false
 	}
@@ -143,13 +143,13 @@ func whyNot(v View, c Config, p Peer) (why string, soon bool) {
 //
 // Among members that stream from the primary that is about to stop, priority and replay come before received WAL. The
 // primary sends them the rest, and their positions were read while it was still writing.
-func order(a, b Peer) int {
-	far, wanted := b.End.Compare(a.End), cmp.Compare(b.Tags.FailoverPriority(), a.Tags.FailoverPriority())
+func compareCandidates(a, b Peer) int {
+	byWAL, byPriority := b.End.Compare(a.End), cmp.Compare(b.Tags.FailoverPriority(), a.Tags.FailoverPriority())
 	replayed := cmp.Compare(b.Replayed, a.Replayed)
 	if a.Connected && b.Connected {
-		far, wanted = cmp.Or(wanted, replayed), far
+		byWAL, byPriority = cmp.Or(byPriority, replayed), byWAL
 	}
-	return cmp.Or(boolFirst(a.Connected, b.Connected), far, boolFirst(a.Running, b.Running), wanted,
+	return cmp.Or(boolFirst(a.Connected, b.Connected), byWAL, boolFirst(a.Running, b.Running), byPriority,
 		boolFirst(!a.InRecovery, !b.InRecovery), replayed, cmp.Compare(a.Name, b.Name))
 }
 
@@ -164,7 +164,7 @@ func boolFirst(a, b bool) int {
 }
 
 // describePreference explains why a is preferred to b. The text refers to b as called.
-func ahead(a, b Peer, called string) string {
+func describePreference(a, b Peer, called string) string {
 	samePriority := a.Tags.FailoverPriority() == b.Tags.FailoverPriority()
 	switch {
 	case a.Connected && !b.Connected:
@@ -181,7 +181,7 @@ func ahead(a, b Peer, called string) string {
 }
 
 // describeRejections lists why each of the other members is not promoted.
-func whyNobody(all []Candidate) string {
+func describeRejections(all []Candidate) string {
 	if len(all) == 0 {
 		return "there is no other member"
 	}
@@ -203,12 +203,12 @@ func lagBehind(v View, at wal.LSN) int64 {
 
 // whySelfIneligible is like whyIneligible for this node, about which more is known. It returns "" if the node may
 // acquire the lease. asked is true if a request or the previous leader named this node.
-func whyNotSelf(v View, c Config, asked bool) string {
+func whySelfIneligible(v View, c Config, asked bool) string {
 	s := v.Server
 	switch {
 	case v.Self.Unfit != "":
 		return v.Self.Unfit
-	case v.Self.Yields != "" && !asked && leftToOthers(v, c):
+	case v.Self.Yields != "" && !asked && yieldsToHealthier(v, c):
 		return v.Self.Yields
 	case v.Self.Tags.NoFailover() && !asked:
 		return "it is tagged nofailover"
@@ -233,11 +233,11 @@ func whyNotSelf(v View, c Config, asked bool) string {
 		}
 		return why
 	}
-	if why := leftLine(v); why != "" {
+	if why := whyDiverged(v); why != "" {
 		return why
 	}
 	// The previous leader and its target had all of its WAL, but a Patroni member may have been the leader since.
-	if why := whyAsync(v, c, v.Self.Name, s.Branch.End.LSN); why != "" && !decided(v, c) {
+	if why := whyAsync(v, c, v.Self.Name, s.Branch.End.LSN); why != "" && !forcedTakeover(v, c) {
 		return why
 	}
 	if lag := lagBehind(v, s.Branch.End.LSN); lag > c.Dynamic.MaximumLagOnFailover && !asked {
@@ -251,12 +251,12 @@ func whyNotSelf(v View, c Config, asked bool) string {
 // time: that member may be blocked by something not visible here, and a primary with a nearly full disk is better than
 // none. Without a lease record it never yields, because the waiting time is unknown and a replica's data is not
 // adopted.
-func leftToOthers(v View, c Config) bool {
+func yieldsToHealthier(v View, c Config) bool {
 	better := func(p Candidate) bool { return p.May && !p.Unfit }
-	return v.Lease.Present && patient(v, c) && (!peersFresh(v) || slices.ContainsFunc(Promotable(v, c), better))
+	return v.Lease.Present && withinYieldPeriod(v, c) && (!peersFresh(v) || slices.ContainsFunc(Promotable(v, c), better))
 }
 
 // withinYieldPeriod reports whether other members still have time to acquire the lease before a degraded one does.
-func patient(v View, c Config) bool {
-	return !v.Lease.Present || v.Lease.SeenFor <= 2*v.Lease.TTL+waitTarget(c)
+func withinYieldPeriod(v View, c Config) bool {
+	return !v.Lease.Present || v.Lease.SeenFor <= 2*v.Lease.TTL+targetTimeout(c)
 }

@@ -103,11 +103,11 @@ func TestHistoryBindsBesideSomebodyOnIt(t *testing.T) {
 	v.Cluster.History.Lines = lines
 	v.Server.Branch.End = off
 	v.Peers = []Peer{{Name: "b", Answered: true, End: off}, {Name: "c", Answered: true, End: on}}
-	require.Contains(t, leftLine(v), "beyond 0/3000100, where the key history says that the timeline ended")
+	require.Contains(t, whyDiverged(v), "beyond 0/3000100, where the key history says that the timeline ended")
 	v.Peers[1].End = off
-	require.Empty(t, leftLine(v))
+	require.Empty(t, whyDiverged(v))
 	v.Peers[1].Answered = false
-	require.NotEmpty(t, leftLine(v), "who does not answer may be on it")
+	require.NotEmpty(t, whyDiverged(v), "who does not answer may be on it")
 }
 
 // A leader that follows another cluster replaces its data, and may be gone before it tells what it has then.
@@ -119,13 +119,13 @@ func TestALineThatIsNowhereBindsNobody(t *testing.T) {
 	off := wal.Position{Timeline: 1, LSN: 0x3000200}
 	v.Server.Branch.End = off
 	v.Peers = []Peer{{Name: "b", Answered: true, End: off}, {Name: "c", Answered: true, End: off}}
-	require.Empty(t, leftLine(v))
+	require.Empty(t, whyDiverged(v))
 
 	without := func(change func(v *View)) string {
 		v := v
 		v.Peers = slices.Clone(v.Peers)
 		change(&v)
-		return leftLine(v)
+		return whyDiverged(v)
 	}
 	require.NotEmpty(t, without(func(v *View) { v.Lease.Note.Follows = false }), "a primary's line is some server's")
 	require.NotEmpty(t, without(func(v *View) { v.Peers[1].Answered = false }), "who does not answer may be on it")

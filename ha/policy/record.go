@@ -10,6 +10,7 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/ha/cluster"
@@ -34,20 +35,48 @@ func unrecorded(of reflect.Type, field string) bool {
 	return false
 }
 
+// recordedName returns the key under which a field is recorded. The keys must not change when a field is renamed, or
+// existing records and scenarios could not be replayed. This package's types keep the original key in a json tag. The
+// json tags of package cluster describe the format in the DCS instead, so its renamed fields are listed here.
+func recordedName(of reflect.Type, f reflect.StructField) string {
+	tag, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+	switch {
+	case of.PkgPath() == reflect.TypeFor[View]().PkgPath() && tag != "":
+		return tag
+	case of == reflect.TypeFor[cluster.Note]() && f.Name == "StandbyLeader":
+		return "Follows"
+	case of == reflect.TypeFor[cluster.Note]() && f.Name == "RemotePromotions":
+		return "Outside"
+	case of == reflect.TypeFor[cluster.Outside]() && f.Name == "UnreachableSince":
+		return "Silent"
+	}
+	return f.Name
+}
+
+// recordedField returns the field of the struct v that is recorded under name, or the zero Value if there is none.
+func recordedField(v reflect.Value, name string) reflect.Value {
+	for i := range v.NumField() {
+		if recordedName(v.Type(), v.Type().Field(i)) == name {
+			return v.Field(i)
+		}
+	}
+	return v.FieldByName(name) // a field of an embedded struct
+}
+
 // MarshalJSON encodes the view without secrets.
-func (v View) MarshalJSON() ([]byte, error) { return json.Marshal(present(reflect.ValueOf(v))) }
+func (v View) MarshalJSON() ([]byte, error) { return json.Marshal(compactOrZero(reflect.ValueOf(v))) }
 
 // UnmarshalJSON decodes the output of MarshalJSON.
-func (v *View) UnmarshalJSON(b []byte) error { return restore(b, v) }
+func (v *View) UnmarshalJSON(b []byte) error { return decodeRecord(b, v) }
 
 // MarshalJSON encodes the configuration without secrets.
-func (c Config) MarshalJSON() ([]byte, error) { return json.Marshal(present(reflect.ValueOf(c))) }
+func (c Config) MarshalJSON() ([]byte, error) { return json.Marshal(compactOrZero(reflect.ValueOf(c))) }
 
 // UnmarshalJSON decodes the output of MarshalJSON.
-func (c *Config) UnmarshalJSON(b []byte) error { return restore(b, c) }
+func (c *Config) UnmarshalJSON(b []byte) error { return decodeRecord(b, c) }
 
 // compact converts v to a JSON value without zero fields. It returns nil if v itself is zero.
-func lean(v reflect.Value) any {
+func compact(v reflect.Value) any {
 	if v.IsZero() {
 		return nil
 	}
@@ -61,21 +90,21 @@ func lean(v reflect.Value) any {
 	}
 	switch v.Kind() {
 	case reflect.Pointer:
-		return present(v.Elem())
+		return compactOrZero(v.Elem())
 	case reflect.Struct:
 		fields := map[string]any{}
 		for i := range v.NumField() {
 			if f := v.Type().Field(i); !unrecorded(v.Type(), f.Name) {
-				put(fields, f.Name, lean(v.Field(i)))
+				put(fields, recordedName(v.Type(), f), compact(v.Field(i)))
 			}
 		}
 		return fields
 	case reflect.Slice:
-		return leanList(v)
+		return compactList(v)
 	case reflect.Map:
 		entries := map[string]any{}
 		for _, k := range v.MapKeys() {
-			entries[k.String()] = present(v.MapIndex(k))
+			entries[k.String()] = compactOrZero(v.MapIndex(k))
 		}
 		return entries
 	}
@@ -89,8 +118,8 @@ func put(fields map[string]any, name string, value any) {
 }
 
 // compactOrZero is like compact but also represents a zero value.
-func present(v reflect.Value) any {
-	switch inner := lean(v); {
+func compactOrZero(v reflect.Value) any {
+	switch inner := compact(v); {
 	case inner != nil:
 		return inner
 	case v.Kind() == reflect.Struct:
@@ -100,10 +129,10 @@ func present(v reflect.Value) any {
 }
 
 // compactList converts a slice to a JSON array, or to an object keyed by name if its entries are named and sorted.
-func leanList(v reflect.Value) any {
+func compactList(v reflect.Value) any {
 	list, entries, last := make([]any, v.Len()), map[string]any{}, ""
 	for i := range list {
-		list[i] = present(v.Index(i))
+		list[i] = compactOrZero(v.Index(i))
 		entry, _ := list[i].(map[string]any)
 		name, _ := entry[nameField].(string)
 		if name > last {
@@ -120,7 +149,7 @@ func leanList(v reflect.Value) any {
 const nameField = "Name"
 
 // decodeRecord decodes the JSON form of a value that compact produced.
-func restore(b []byte, into any) error {
+func decodeRecord(b []byte, into any) error {
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.UseNumber()
 	var from any
@@ -152,7 +181,7 @@ func fill(v reflect.Value, from any) error {
 		v.Set(reflect.New(v.Type().Elem()))
 		return fill(v.Elem(), from)
 	case reflect.Struct, reflect.Map, reflect.Slice:
-		return fillMany(v, from)
+		return fillComposite(v, from)
 	case reflect.Interface:
 		if n, ok := from.(json.Number); ok {
 			from = numberOf(n)
@@ -176,13 +205,13 @@ func numberOf(n json.Number) any {
 	return f
 }
 
-func fillMany(v reflect.Value, from any) error {
+func fillComposite(v reflect.Value, from any) error {
 	entries, named := from.(map[string]any)
 	list, listed := from.([]any)
 	switch {
 	case v.Kind() == reflect.Struct && named:
 		for name, value := range entries {
-			if f := v.FieldByName(name); f.IsValid() { // another version may record other fields
+			if f := recordedField(v, name); f.IsValid() { // another version may record other fields
 				if err := fill(f, value); err != nil {
 					return fmt.Errorf("%s: %w", name, err)
 				}

@@ -22,7 +22,7 @@ func namesThisNode(v View) bool {
 // requestOverrules reports whether the operator requested a failover (a request that names no leader) knowing that the
 // cluster has no leader: the request is newer than the previous leader's last write. Such a request overrides WAL
 // positions. A request for which a leader was demoted does not.
-func overrules(v View, c Config) bool {
+func requestOverrules(v View, c Config) bool {
 	r := v.Cluster.Failover
 	if r.Err != nil || r.Candidate == "" || r.Leader != "" || !r.ScheduledAt.IsZero() {
 		return false
@@ -30,11 +30,11 @@ func overrules(v View, c Config) bool {
 	if v.Lease.Held || v.Lease.Note.End.LSN == 0 {
 		return v.RequestedFor <= v.Lease.SeenFor
 	}
-	return v.RequestedFor+lookSoon < v.Lease.SeenFor && v.Lease.SeenFor > waitTarget(c)
+	return v.RequestedFor+shortInterval < v.Lease.SeenFor && v.Lease.SeenFor > targetTimeout(c)
 }
 
 // forcedTakeover reports whether this node takes over regardless of the other members' WAL, because an operator
 // requested it or no other member can.
-func decided(v View, c Config) bool {
-	return namesThisNode(v) && overrules(v, c) || v.Lease.TakeAlone && !v.Cluster.Failover.Requested()
+func forcedTakeover(v View, c Config) bool {
+	return namesThisNode(v) && requestOverrules(v, c) || v.Lease.TakeAlone && !v.Cluster.Failover.Requested()
 }

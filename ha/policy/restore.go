@@ -14,7 +14,7 @@ import (
 // become the leader. That takes an operator's request that names the member, unless no other member can have data.
 // These rules do not apply to members that are merely stale.
 type Restore struct {
-	Here bool // the data was restored, and the node has been neither leader nor follower since
+	Here bool `json:"Here"` // the data was restored, and the node has been neither leader nor follower since
 	// Prepared indicates a backup, possibly one made by a clone, whose recovery has not finished. It is started as a
 	// replica, never as primary.
 	Prepared bool
@@ -36,20 +36,20 @@ func restored(v View, c Config) Decision {
 	if why := whyRestoredWaits(v); why != "" {
 		return stayOut(v, ReasonRestored, why)
 	}
-	if why := whyNotSelf(v, c, false); why != "" {
+	if why := whySelfIneligible(v, c, false); why != "" {
 		return stayOut(v, ReasonNotEligible, "nobody leads, and this node cannot: "+why)
 	}
-	if !v.Lease.mayTake() {
+	if !v.Lease.mayAcquire() {
 		return waitForLease(v)
 	}
-	return contest(v, c, chosen(v))
+	return leaderRace(v, c, explicitlyChosen(v))
 }
 
 // explicitlyChosen reports whether an operator requested a failover to this node after its data was restored. A request
 // that already existed when this node first saw the lease may be one for which an earlier leader was demoted.
-func chosen(v View) bool {
+func explicitlyChosen(v View) bool {
 	return namesThisNode(v) && v.Cluster.Failover.Leader == "" &&
-		(!v.Lease.Present || v.RequestedFor+lookSoon < v.Lease.SeenFor)
+		(!v.Lease.Present || v.RequestedFor+shortInterval < v.Lease.SeenFor)
 }
 
 // whyRestoredWaits returns why restored data may not become the leader. If it returns "", neither the lag nor the
@@ -63,7 +63,7 @@ func whyRestoredWaits(v View) string {
 		return fmt.Sprintf("its data is being restored to %s, which the recovery has not reached: if it goes no further, "+
 			"the archive ends before; to lead with what is there: stop the agent, add \"%s = ''\" to postgresql.auto.conf, "+
 			"make an empty recovery.signal, and start it", r.Target, parameter)
-	case chosen(v):
+	case explicitlyChosen(v):
 		return ""
 	case r.Prepared && r.Target != "" && r.Action != "promote":
 		return fmt.Sprintf("its data was restored to %s, where the recovery is paused as it was prepared: have a look; %s", r.Target, byRequest)
@@ -78,7 +78,7 @@ func whyRestoredWaits(v View) string {
 func mayHaveData(v View) string {
 	empty := []string{v.Self.Name, cluster.SlotName(v.Self.Name)}
 	for _, p := range v.Peers {
-		if !p.Answered || p.Age > peerFresh || p.Patroni || p.Running || p.End.LSN != 0 || p.History.Known() {
+		if !p.Answered || p.Age > maxPeerAge || p.Patroni || p.Running || p.End.LSN != 0 || p.History.Known() {
 			return p.Name
 		}
 		empty = append(empty, p.Name, cluster.SlotName(p.Name))
@@ -99,7 +99,7 @@ func mayHaveData(v View) string {
 
 // holdRestored leaves a point-in-time restore untouched while another member is the leader. Following the leader would
 // undo the restore, and only the operator knows its purpose.
-func besideLeader(v View, leader string) (Decision, bool) {
+func holdRestored(v View, leader string) (Decision, bool) {
 	if v.Server.Restore.Target == "" {
 		return Decision{}, false
 	}

@@ -45,19 +45,19 @@ func Listens(v View, c Config) bool { return revocable(v, c) && v.Server.Role ==
 // Revoked reports whether the lease holder can no longer acknowledge commits, because a quorum of synchronous standbys
 // has stopped streaming from it. Every acknowledged commit is on at least one member of any such quorum.
 func Revoked(v View, c Config) bool {
-	return revocable(v, c) && v.Server.Barred && v.Lease.HolderSilent > 0 && enough(v.Cluster.Sync, v, isBarred)
+	return revocable(v, c) && v.Server.Barred && v.Lease.HolderSilent > 0 && hasQuorum(v.Cluster.Sync, v, isDisconnected)
 }
 
-func isBarred(p Peer) bool { return p.Barred }
+func isDisconnected(p Peer) bool { return p.Barred }
 
-func missesLeader(p Peer) bool { return p.Barred || p.MissesLeader && p.Age <= lookSoon }
+func cannotReachLeader(p Peer) bool { return p.Barred || p.MissesLeader && p.Age <= shortInterval }
 
 // hasQuorum reports whether enough synchronous standbys, counting this node, satisfy the predicate to promote one of
 // themselves.
-func enough(s cluster.Sync, v View, are func(Peer) bool) bool {
+func hasQuorum(s cluster.Sync, v View, pred func(Peer) bool) bool {
 	have := 1
 	for _, p := range v.Peers {
-		if p.Answered && s.Votes(p.Name) && are(p) {
+		if p.Answered && s.Votes(p.Name) && pred(p) {
 			have++
 		}
 	}
@@ -67,7 +67,7 @@ func enough(s cluster.Sync, v View, are func(Peer) bool) bool {
 // isolated reports whether the DCS lists members other than this node and the leader, and none of them responds. This
 // node is then the partitioned one. If every standby has every commit, it needs no agreement, and would otherwise
 // replace a leader that all other members can reach.
-func cutOff(v View) bool {
+func isolated(v View) bool {
 	others := false
 	for _, m := range v.Cluster.Members {
 		if m.Name == v.Self.Name || m.Name == v.Lease.Holder || m.APIURL == "" {
@@ -84,35 +84,35 @@ func cutOff(v View) bool {
 // Bounds of the interval between peer polls. It grows while the leader is unreachable, because each poll also causes a
 // DCS request.
 const (
-	revokePause     = 50 * time.Millisecond
-	revokePauseMost = time.Second
+	minRevokeInterval = 50 * time.Millisecond
+	maxRevokeInterval = time.Second
 )
 
 // revokeBackingOff reports whether the leader has renewed its lease since this node last disconnected from it, and it
 // is too early for another attempt. The intervals grow, because the leader may stay unreachable while no member can
 // acquire the lease.
-func triedInVain(v View) bool {
-	return v.Last.Kind == TaskBar && v.Last.Ago < v.Lease.HolderSilent/4 && !slices.ContainsFunc(v.Peers, isBarred)
+func revokeBackingOff(v View) bool {
+	return v.Last.Kind == TaskBar && v.Last.Ago < v.Lease.HolderSilent/4 && !slices.ContainsFunc(v.Peers, isDisconnected)
 }
 
 // revoke decides while the leader's host is unreachable. A synchronous standby that can still reach it vetoes the early
 // failover, because then only the network path has failed.
 func revoke(v View, c Config) (Decision, bool) {
-	if !revocable(v, c) || v.Lease.mayTake() || !v.Server.Answers || v.Server.Role != RoleReplica {
+	if !revocable(v, c) || v.Lease.mayAcquire() || !v.Server.Answers || v.Server.Role != RoleReplica {
 		return Decision{}, false
 	}
-	holder, silent := v.Lease.Holder, v.Lease.HolderSilent
-	d := Decision{Reason: ReasonRevoking, Wake: min(max(revokePause, silent/20), revokePauseMost), Ask: silent > 0}
+	holder, unreachable := v.Lease.Holder, v.Lease.HolderSilent
+	d := Decision{Reason: ReasonRevoking, Wake: min(max(minRevokeInterval, unreachable/20), maxRevokeInterval), Ask: unreachable > 0}
 	switch {
-	case v.Server.Barred && silent == 0:
+	case v.Server.Barred && unreachable == 0:
 		d.Detail = fmt.Sprintf("%s answers again: this node follows it when it has renewed its lease", holder)
 		return d, true
-	case silent == 0:
+	case unreachable == 0:
 		return Decision{}, false
 	}
-	d.Detail = fmt.Sprintf("%s has answered nothing for %v", holder, round(silent))
+	d.Detail = fmt.Sprintf("%s has answered nothing for %v", holder, round(unreachable))
 	for _, p := range v.Peers {
-		if p.Answered && p.Age <= lookSoon && v.Cluster.Sync.Votes(p.Name) && !missesLeader(p) {
+		if p.Answered && p.Age <= shortInterval && v.Cluster.Sync.Votes(p.Name) && !cannotReachLeader(p) {
 			d.Detail += fmt.Sprintf(", but %s hears from it", p.Name)
 			return d, true
 		}
@@ -120,9 +120,9 @@ func revoke(v View, c Config) (Decision, bool) {
 	switch {
 	case v.Server.Barred:
 		d.Detail += ": waiting until enough of its standbys receive nothing from it"
-	case triedInVain(v):
+	case revokeBackingOff(v):
 		d.Detail += ", but it renews its lease: trying again later"
-	case !cutOff(v) && enough(v.Cluster.Sync, v, missesLeader):
+	case !isolated(v) && hasQuorum(v.Cluster.Sync, v, cannotReachLeader):
 		d.Detail += ", and its other standbys say so, too: receiving nothing from it any more"
 		d = attempt(v, TaskBar, d, Bar{})
 	default:

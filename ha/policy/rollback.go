@@ -114,11 +114,11 @@ func releaseRolledBack(v View, c Config) (Decision, bool) {
 	if why == "" {
 		return Decision{}, false
 	}
-	if v.Server.Reading && v.Last.Ago < startLimit(v, c) {
-		return Decision{Reason: ReasonStarting, Wake: lookSoon / 5,
+	if v.Server.Reading && v.Last.Ago < startTimeout(v, c) {
+		return Decision{Reason: ReasonStarting, Wake: shortInterval / 5,
 			Detail: "waiting for PostgreSQL to replay its local WAL before the promotion"}, true
 	}
-	d := Decision{Reason: ReasonRolledBack, Detail: why + "; releasing the lease", Wake: lookSoon,
+	d := Decision{Reason: ReasonRolledBack, Detail: why + "; releasing the lease", Wake: shortInterval,
 		Actions: []Action{Release{Unable: true}}}
 	if v.Server.StartedAs == RolePrimary { // An earlier promotion may still complete.
 		d.Actions = []Action{Fence{Why: why}}
@@ -134,7 +134,7 @@ func measureOverwritten(v View) (Decision, bool) {
 	if !s.Rollback.Overwrote || s.Branch.End.LSN != 0 || !measurable {
 		return Decision{}, false
 	}
-	return Decision{Reason: ReasonReleasing, Wake: lookSoon, Actions: []Action{Measure{}},
+	return Decision{Reason: ReasonReleasing, Wake: shortInterval, Actions: []Action{Measure{}},
 		Detail: "finding the end of the local WAL before releasing the lease"}, true
 }
 
@@ -144,30 +144,30 @@ func measureOverwritten(v View) (Decision, bool) {
 func rolledBack(v View, c Config) Decision {
 	why := whyRolledBack(v)
 	if v.Server.Process == ProcessNone {
-		d := Decision{Reason: ReasonRolledBack, Detail: why + "; starting PostgreSQL read-only", Wake: lookSoon}
+		d := Decision{Reason: ReasonRolledBack, Detail: why + "; starting PostgreSQL read-only", Wake: shortInterval}
 		return attempt(v, TaskStartReplica, d, StartReplica{})
 	}
-	if v.Server.Reading && !chosen(v) {
-		return Decision{Reason: ReasonNoLeader, Wake: lookSoon,
+	if v.Server.Reading && !explicitlyChosen(v) {
+		return Decision{Reason: ReasonNoLeader, Wake: shortInterval,
 			Detail: "no leader: waiting for PostgreSQL to replay its local WAL"}
 	}
 	if !acceptsLoss(v) {
 		return stayOut(v, ReasonRolledBack, RollbackProblem(v))
 	}
-	if why := whyNotSelf(v, c, true); why != "" {
+	if why := whySelfIneligible(v, c, true); why != "" {
 		return stayOut(v, ReasonNotEligible, "no leader, and this node is ineligible: "+why)
 	}
-	if !v.Lease.mayTake() {
+	if !v.Lease.mayAcquire() {
 		return waitForLease(v)
 	}
-	return contest(v, c, true)
+	return leaderRace(v, c, true)
 }
 
 // acceptsLoss reports whether rolled-back data may become the primary. PostgreSQL must run as a standby, so that the
 // acquisition of the lease announces a promotion and thereby resets the recorded positions.
 func acceptsLoss(v View) bool {
 	onlyCopy := mayHaveData(v) == "" && len(v.Peers) == 0
-	return v.Server.Role == RoleReplica && (chosen(v) || onlyCopy)
+	return v.Server.Role == RoleReplica && (explicitlyChosen(v) || onlyCopy)
 }
 
 // aheadOfPrimary holds a standby that has more WAL than its primary on the same timeline. A primary sends only what it
@@ -179,10 +179,10 @@ func aheadOfPrimary(v View, leader string) (Decision, bool) {
 	if !ahead || v.Cluster.Config.StandbyCluster || v.Server.Branch.End.Timeline != timeline {
 		return Decision{}, false
 	}
-	if relation, _ := compareLine(v); relation != cluster.RelationBehind {
+	if relation, _ := compareWithLeader(v); relation != cluster.RelationBehind {
 		return Decision{}, false // Another promotion to the same timeline number.
 	}
-	d := Decision{Reason: ReasonAheadOfPrimary, Wake: lineFresh / 2, Detail: fmt.Sprintf(
+	d := Decision{Reason: ReasonAheadOfPrimary, Wake: maxProbeAge / 2, Detail: fmt.Sprintf(
 		"this standby has WAL on timeline %d that the primary %s has lost, so it does not stream from it. If %s stays "+
 			"the leader, stop it, or give up the local data with: pgregent reinit %s",
 		timeline, leader, leader, v.Self.Name)}

@@ -16,13 +16,13 @@ import (
 // the section is removed, the leader is promoted in the usual way under the lease that it holds (see promoting).
 
 // isStandbyClusterReplica reports whether this node is in a standby cluster and runs a replica or no server at all.
-func standsBy(v View) bool {
+func isStandbyClusterReplica(v View) bool {
 	return v.Cluster.Config.StandbyCluster && v.Server.Role != RolePrimary &&
 		(v.Server.Process == ProcessNone || v.Server.Process == ProcessRunning && v.Server.StartedAs == RoleReplica)
 }
 
 // demotedToStandby reports whether this node's primary was just shut down to turn the cluster into a standby cluster.
-func followsNow(v View) bool {
+func demotedToStandby(v View) bool {
 	return v.Last.Kind == TaskDemote && v.Last.Member == cluster.RemotePrimary && v.Last.Failed == "" &&
 		v.Last.Ago < 30*time.Second && v.Server.Data == DataReady && !v.Stop
 }
@@ -30,14 +30,14 @@ func followsNow(v View) bool {
 // standbyLeader decides for the lease holder of a standby cluster.
 func standbyLeader(v View, c Config) Decision {
 	if runsPrimary(v) {
-		return attempt(v, TaskDemote, Decision{Reason: ReasonStandbyLeader, Wake: lookSoon,
+		return attempt(v, TaskDemote, Decision{Reason: ReasonStandbyLeader, Wake: shortInterval,
 			Detail: "this cluster is to follow another one: PostgreSQL is stopped in order, and what it has written is sent"},
 			Demote{Target: cluster.RemotePrimary, Anyway: true})
 	}
 	for _, other := range []func() (Decision, bool){
-		func() (Decision, bool) { return unfitLeader(v, c), v.Self.Unfit != "" || v.Self.Yields != "" },
+		func() (Decision, bool) { return ineligibleLeader(v, c), v.Self.Unfit != "" || v.Self.Yields != "" },
 		func() (Decision, bool) {
-			return leaderSilent(v, c), v.Server.Process == ProcessRunning && !v.Server.Answers
+			return leaderUnresponsive(v, c), v.Server.Process == ProcessRunning && !v.Server.Answers
 		},
 		func() (Decision, bool) { return switchover(v, c) },
 	} {
@@ -45,7 +45,7 @@ func standbyLeader(v View, c Config) Decision {
 			return d
 		}
 	}
-	d := followOutside(v, c)
+	d := followRemote(v, c)
 	if len(d.Actions) == 0 && !v.Cluster.Initialize.Valid() && v.Server.SystemID != "" {
 		d.Actions = []Action{WriteInitialize{SystemID: v.Server.SystemID}}
 	}
@@ -54,10 +54,10 @@ func standbyLeader(v View, c Config) Decision {
 
 // followRemote keeps the standby leader replicating from the remote cluster. The server stays readable while the remote
 // cluster is unreachable or behind, because the remote cluster may need to fetch the missing WAL from it.
-func followOutside(v View, c Config) Decision {
+func followRemote(v View, c Config) Decision {
 	d := Decision{Reason: ReasonStandbyLeader, Wake: c.Dynamic.LoopWait}
-	known, why := lineKnown(v, cluster.RemotePrimary)
-	asked := v.Line.Member == cluster.RemotePrimary && v.Line.Age <= lineFresh
+	known, why := leaderTimelineKnown(v, cluster.RemotePrimary)
+	asked := v.Line.Member == cluster.RemotePrimary && v.Line.Age <= maxProbeAge
 	if c.Dynamic.Remote.Host == "" {
 		known, asked, why = false, true, "WAL comes from its archive"
 	}
@@ -92,22 +92,22 @@ func followOutside(v View, c Config) Decision {
 
 // leaderBehind reports whether the probed server is on an earlier timeline and has no WAL that this node lacks. Such a
 // server is a replica that will catch up.
-func behindHere(v View) bool {
-	mine, theirs := lines(v)
+func leaderBehind(v View) bool {
+	mine, theirs := branches(v)
 	rel, _ := cluster.Compare(theirs, mine)
 	return rel == cluster.RelationBehind && theirs.End.Timeline < mine.End.Timeline
 }
 
 // mustReplaceWAL reports whether following the probed server would require a rewind or a clone.
-func apart(v View) bool {
-	rel, _ := compareLine(v)
+func mustReplaceWAL(v View) bool {
+	rel, _ := compareWithLeader(v)
 	return rel == cluster.RelationDiverged || rel == cluster.RelationOtherPromotion || rel == cluster.RelationRestored
 }
 
 // localWALAbandoned reports whether the standby leader will never receive the WAL that only this node has: its
 // published lineage lacks the promotion that created the local timeline, and the remote cluster accepts writes without
 // it.
-func abandoned(v View, leader string) bool {
+func localWALAbandoned(v View, leader string) bool {
 	m, member := v.Cluster.Member(leader)
 	id := promotionID(v.Server.Branch.Promotions, v.Server.Branch.End.Timeline)
 	return member && m.Outside.End != 0 && !m.Outside.Replica && id != "" && v.Lease.Note.Follows &&
@@ -117,24 +117,24 @@ func abandoned(v View, leader string) bool {
 // awaitRemoteWAL delays the promotion of a standby leader while WAL is outstanding from a remote cluster that was shut
 // down or demoted, so that a planned role swap loses nothing. The remote cluster is probed once more, because the last
 // response may predate its shutdown. The wait ends if it is unreachable or streaming does not start.
-func awaitRest(v View, d Decision) (Decision, bool) {
+func awaitRemoteWAL(v View, d Decision) (Decision, bool) {
 	l, mine := v.Line, v.Server.Branch.End
 	if !v.Lease.Note.Follows || v.Server.Upstream != "?" {
 		return d, false
 	}
 	if l.Member != cluster.RemotePrimary {
-		d.Probe, d.Wake = cluster.RemotePrimary, lookSoon
+		d.Probe, d.Wake = cluster.RemotePrimary, shortInterval
 		d.Detail = "promoting once the other cluster has said how far its WAL is"
 		return d, true
 	}
-	rel, _ := compareLine(v)
+	rel, _ := compareWithLeader(v)
 	if !l.Known || !l.Replica || rel != cluster.RelationBehind || l.Branch.End.LSN <= mine.LSN ||
-		!v.Server.Streaming && l.Age > arrivalTime {
+		!v.Server.Streaming && l.Age > reconnectTimeout {
 		return d, false
 	}
 	d.Wake = 20 * time.Millisecond
-	if l.Age > arrivalTime {
-		d.Wake = lookSoon
+	if l.Age > reconnectTimeout {
+		d.Wake = shortInterval
 	}
 	d.Detail = fmt.Sprintf("promoting once the rest of the other cluster's WAL is here: it ends at %v, here at %v",
 		l.Branch.End, mine)
@@ -142,16 +142,16 @@ func awaitRest(v View, d Decision) (Decision, bool) {
 }
 
 // reconnectTimeout is how long the WAL receiver may take to reconnect to the remote cluster after that was stopped.
-const arrivalTime = 10 * time.Second
+const reconnectTimeout = 10 * time.Second
 
 // mayHandOver reports whether a member can take over without data loss. It must stream from the primary, so that it
 // receives all WAL. In a standby cluster it only has to be running, because the remote cluster supplies the rest.
 func mayHandOver(v View, to Candidate) bool {
-	return to.May && (to.Connected || standsBy(v) && to.Running)
+	return to.May && (to.Connected || isStandbyClusterReplica(v) && to.Running)
 }
 
 func handOver(v View, to Candidate) Action {
-	if standsBy(v) {
+	if isStandbyClusterReplica(v) {
 		return Release{Target: to.Name}
 	}
 	return Demote{Target: to.Name}

@@ -13,18 +13,18 @@ func stop(v View, c Config) Decision {
 	case v.Lease.Open && running && (v.Server.Role == RolePrimary || v.Server.StartedAs == RolePrimary):
 		return stopLeader(v, c)
 	case v.Server.Process == ProcessUnknown: // a server may still be running; Run eventually times out
-		d := Decision{Reason: ReasonStopping, Detail: "stopping: the guard does not answer", Wake: lookSoon}
+		d := Decision{Reason: ReasonStopping, Detail: "stopping: the guard does not answer", Wake: shortInterval}
 		if v.Server.Answers && v.Server.Role == RoleReplica {
 			d = detach(v, d, "") // the old upstream may return with different WAL meanwhile
 		}
 		return d
 	case running:
 		return Decision{Reason: ReasonStopping, Detail: "stopping the replica", Actions: []Action{Stop{}},
-			Wake: lookSoon}
+			Wake: shortInterval}
 	case (v.Lease.Open || v.Lease.Unreleased) && !v.Store.Failed && v.Store.Known:
-		r := handBack(v)
+		r := releaseAction(v)
 		return Decision{Reason: ReasonReleasing, Detail: "stopping: the lease goes to " + orAnyone(r.Target),
-			Actions: []Action{r}, Wake: lookSoon}
+			Actions: []Action{r}, Wake: shortInterval}
 	}
 	return done
 }
@@ -32,12 +32,12 @@ func stop(v View, c Config) Decision {
 func stopLeader(v View, c Config) Decision {
 	d := Decision{Reason: ReasonStopping, Detail: "stopping: handing the leadership over"}
 	if !peersFresh(v) && !v.Store.Failed {
-		d.Ask, d.Wake = true, lookSoon
+		d.Ask, d.Wake = true, shortInterval
 		return d
 	}
 	best := first(Promotable(v, c))
-	if best.May && !best.Connected && v.StopFor < connectPatience {
-		d.Detail, d.Wake = "stopping: no member that can lead streams from this node yet", lookSoon
+	if best.May && !best.Connected && v.StopFor < connectTimeout {
+		d.Detail, d.Wake = "stopping: no member that can lead streams from this node yet", shortInterval
 		return d
 	}
 	target := ""

@@ -15,7 +15,7 @@ func switchover(v View, c Config) (Decision, bool) {
 	drop := func(format string, args ...any) (Decision, bool) {
 		why := fmt.Sprintf(format, args...)
 		return Decision{Reason: ReasonRequestRefused, Detail: why, Actions: []Action{ClearFailover{Why: why}},
-			Wake: lookSoon}, true
+			Wake: shortInterval}, true
 	}
 	scheduled := !r.ScheduledAt.IsZero()
 	switch {
@@ -49,10 +49,10 @@ func switchover(v View, c Config) (Decision, bool) {
 	case mayHandOver(v, to):
 		return Decision{Reason: ReasonSwitchover, Detail: "a switchover is requested: handing over to " + to.Name,
 			Actions: []Action{handOver(v, to)}}, true
-	case (to.May || to.Soon && r.Candidate != "") && dueFor(v) <= connectPatience:
+	case (to.May || to.Soon && r.Candidate != "") && dueFor(v) <= connectTimeout:
 		return awaitConnection(to.Name), true
 	case r.Candidate == "":
-		return drop("no other member can lead: %s", whyNobody(all))
+		return drop("no other member can lead: %s", describeRejections(all))
 	case to.Name == "":
 		return drop("the candidate %q is not a member", r.Candidate)
 	}
@@ -60,12 +60,12 @@ func switchover(v View, c Config) (Decision, bool) {
 }
 
 // connectTimeout is how long a planned leader change waits for its target to stream from the leader.
-const connectPatience = 5 * time.Second
+const connectTimeout = 5 * time.Second
 
 // awaitConnection delays a switchover until the target streams. A clean shutdown sends the remaining WAL only to
 // connected standbys, so handing over to any other member would lose acknowledged writes.
 func awaitConnection(target string) Decision {
 	return Decision{Reason: ReasonSwitchover,
 		Detail: fmt.Sprintf("a switchover is requested: %s does not stream from this node yet", target), Ask: true,
-		Wake: lookSoon}
+		Wake: shortInterval}
 }

@@ -17,7 +17,7 @@ import (
 // hasAllWAL reports whether a member whose WAL ends at the given position has every commit, because the previous leader
 // shut down cleanly and recorded the end of its WAL. A Patroni member that has been the leader since leaves the lease
 // record unchanged, but updates the status key.
-func hasAll(v View, at wal.LSN) bool {
+func hasAllWAL(v View, at wal.LSN) bool {
 	l := v.Lease
 	return l.Present && !l.Held && l.Note.End.LSN != 0 && at >= l.Note.End.LSN && lagBehind(v, l.Note.End.LSN) == 0
 }
@@ -37,9 +37,9 @@ type Inheritance struct {
 // Inherits returns the LossAssessment for this node if it acquires the lease now.
 func Inherits(v View, c Config) Inheritance {
 	end := v.Server.Branch.End.LSN
-	i := Inheritance{Complete: hasAll(v, end), Lacks: max(lacking(v), lagBehind(v, end))}
+	i := Inheritance{Complete: hasAllWAL(v, end), Lacks: max(missingBytes(v), lagBehind(v, end))}
 	i.Kept = c.Dynamic.SynchronousMode != "" && v.Cluster.Sync.Leader != "" && !i.Complete &&
-		whyAsync(v, c, v.Self.Name, end) == "" && whyFewVoters(v, c) == ""
+		whyAsync(v, c, v.Self.Name, end) == "" && whyNoQuorum(v, c) == ""
 	if RolledBack(v) {
 		return Inheritance{Lacks: max(i.Lacks, lostBytes(v)), RolledBack: v.Self.Name}
 	}
@@ -55,7 +55,7 @@ func Inherits(v View, c Config) Inheritance {
 func whyAsync(v View, c Config, name string, at wal.LSN) string {
 	s := v.Cluster.Sync
 	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || strings.EqualFold(s.Leader, name) || s.Votes(name) ||
-		hasAll(v, at) {
+		hasAllWAL(v, at) {
 		return ""
 	}
 	return fmt.Sprintf(
@@ -69,15 +69,15 @@ func whyAsync(v View, c Config, name string, at wal.LSN) string {
 // The leader named in the sync key needs no quorum if it was also the last lease holder, because no member has written
 // since. The key alone does not prove that: another member may have become the leader and failed before updating it,
 // and its commits are then on the other standbys.
-func whyFewVoters(v View, c Config) string {
+func whyNoQuorum(v View, c Config) string {
 	s, mine := v.Cluster.Sync, v.Server.Branch.End
-	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || hasAll(v, mine.LSN) ||
+	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || hasAllWAL(v, mine.LSN) ||
 		strings.EqualFold(s.Leader, v.Self.Name) && v.Lease.Holder == v.Self.Name {
 		return ""
 	}
 	have := 0
 	for _, p := range v.Peers {
-		no := p.End.LSN <= mine.LSN && p.End.Timeline <= mine.Timeline && endsThere(v, p) || strayed(v, p)
+		no := p.End.LSN <= mine.LSN && p.End.Timeline <= mine.Timeline && positionIsFinal(v, p) || onAbandonedBranch(v, p)
 		if p.RolledBack {
 			continue // It may have acknowledged commits beyond the position that it reports.
 		}
@@ -94,9 +94,9 @@ func whyFewVoters(v View, c Config) string {
 
 // lacksQuorum reports whether, as far as this node can tell, a member has no quorum to acquire the lease. Such a member
 // is not waited for. This node may be the previous leader, which needs no quorum.
-func voterless(v View, c Config, p Peer) bool {
+func lacksQuorum(v View, c Config, p Peer) bool {
 	s, have := v.Cluster.Sync, 0
-	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || hasAll(v, p.End.LSN) || strings.EqualFold(s.Leader, p.Name) {
+	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || hasAllWAL(v, p.End.LSN) || strings.EqualFold(s.Leader, p.Name) {
 		return false
 	}
 	for _, o := range append(slices.Clip(v.Peers), Peer{Name: v.Self.Name, Answered: true, End: v.Server.Branch.End}) {
@@ -115,17 +115,17 @@ func voterless(v View, c Config, p Peer) bool {
 //
 // A leader that stops renewing is fenced well before its lease may be acquired (see docs/safety.md). The factor 23/25
 // of the ttl allows for clock drift. A member that has disconnected from the leader receives nothing more (rule R15).
-func endsThere(v View, p Peer) bool {
+func positionIsFinal(v View, p Peer) bool {
 	quiet := v.Lease.SeenFor
 	if v.Lease.Held {
-		quiet -= quietAfter(v.Lease.TTL)
+		quiet -= writesEndAfter(v.Lease.TTL)
 	}
 	return !p.Reading && (p.Barred || p.Patroni || !v.Lease.Present || p.Age+p.EndAge <= quiet)
 }
 
 // onAbandonedBranch reports whether a member is a former leader that is ahead of this node only beyond the point where
 // the cluster's lineage left its timeline. That WAL was never acknowledged.
-func strayed(v View, p Peer) bool {
+func onAbandonedBranch(v View, p Peer) bool {
 	b := v.Server.Branch
 	return !p.Patroni && !slices.ContainsFunc(p.Promotions, func(made cluster.Promotion) bool {
 		return made.Timeline > p.End.Timeline
@@ -136,4 +136,4 @@ func strayed(v View, p Peer) bool {
 
 // writesEndAfter returns the time after which a leader that has not renewed a lease with this ttl acknowledges no
 // writes.
-func quietAfter(ttl time.Duration) time.Duration { return ttl * 23 / 25 }
+func writesEndAfter(ttl time.Duration) time.Duration { return ttl * 23 / 25 }

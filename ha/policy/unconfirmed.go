@@ -10,7 +10,7 @@ import (
 // of the DCS, and a leader that it does not name may still accept writes (rule R17). The zero value means confirmed.
 type Unconfirmed struct {
 	// Left is the time until such a leader would have renewed its lease or stopped.
-	Left time.Duration
+	Left time.Duration `json:"Left"`
 	// Members are all members that this one has known. It is empty if this member has no saved state.
 	Members []string
 }
@@ -39,7 +39,7 @@ func awaitConfirmation(v View, d Decision) Decision {
 		round(u.Left), why)
 	d.Actions = d.Actions[:i]
 	d.Ask = true
-	d.Wake = min(u.Left, lookSoon)
+	d.Wake = min(u.Left, shortInterval)
 	return d
 }
 
@@ -59,7 +59,7 @@ func whyUnconfirmed(v View) string {
 		}
 		p, _ := peer(v, name)
 		switch {
-		case !p.Answered || p.Age > peerFresh:
+		case !p.Answered || p.Age > maxPeerAge:
 			return name + " has not responded"
 		case p.HoldsLease || p.Running && !p.InRecovery:
 			return name + " reports that it is the leader"

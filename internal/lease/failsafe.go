@@ -37,7 +37,7 @@ func newer(a, b Stamp) Stamp {
 func (r Record) List() List { return List{r.Members, r.Unanimous} }
 
 // pendingRenewal is a renewal with an unknown outcome that may have changed the failsafe list or lowered the ttl.
-type sentList struct {
+type pendingRenewal struct {
 	// base is the version that the renewal replaces. Once that is gone, the renewal has been applied or never will be.
 	base dcs.Version
 	list List
@@ -55,7 +55,7 @@ func (l *Lease) WantMembers(want List) {
 
 // ListSettled reports whether the record has the desired list and no change has an unknown outcome.
 func (l *Lease) ListSettled() bool {
-	return len(l.sent) == 0 && (l.want == nil || l.record.List().Equal(*l.want))
+	return len(l.pending) == 0 && (l.want == nil || l.record.List().Equal(*l.want))
 }
 
 // nextList returns the list that the next renewal writes.
@@ -67,17 +67,17 @@ func (l *Lease) nextList() List {
 }
 
 // trackPending records the list and ttl that a renewal about to be sent may put into effect.
-func (l *Lease) sending(r Record) {
+func (l *Lease) trackPending(r Record) {
 	if !r.List().Equal(l.record.List()) || r.TTL < l.record.TTL {
-		l.sent = append(l.sent, sentList{l.item.Version, r.List(), time.Duration(r.TTL)})
+		l.pending = append(l.pending, pendingRenewal{l.item.Version, r.List(), time.Duration(r.TTL)})
 	}
 }
 
 // possibleLists returns all lists that may be in effect as far as the holder knows, and the shortest such ttl. R12
 // requires a quorum of grants in both the old and the new list.
-func (l *Lease) inForce() (lists []List, ttl time.Duration) {
+func (l *Lease) possibleLists() (lists []List, ttl time.Duration) {
 	lists, ttl = []List{l.record.List()}, time.Duration(l.record.TTL)
-	for _, s := range l.sent {
+	for _, s := range l.pending {
 		lists, ttl = append(lists, s.list), min(ttl, s.ttl)
 	}
 	return lists, ttl
@@ -106,7 +106,7 @@ type Round struct {
 	Members []string
 
 	lists    []List
-	promised map[string]bool
+	granted  map[string]bool
 	accepted map[string]bool
 }
 
@@ -119,7 +119,7 @@ var ErrNoList = errors.New("the lease record has no failsafe list")
 // patroniMinTTL is the minimum time for which a Patroni member honors its consent. Patroni uses the configured ttl
 // instead of the requested one, and accepts no ttl below this value. The configuration may have changed since the
 // holder last read it.
-const otherTTL = 20 * time.Second
+const patroniMinTTL = 20 * time.Second
 
 // Round starts a round of grant requests (R12). sent is the current time, before any request is sent, and ttl is the
 // maximum duration of a grant.
@@ -131,19 +131,19 @@ func (l *Lease) Round(sent, ttl time.Duration) (*Round, error) {
 	if !l.read {
 		return nil, ErrNotObserved
 	}
-	if !l.open || !l.recordMine() {
+	if !l.open || !l.holdsRecord() {
 		return nil, ErrNotHeld
 	}
-	if l.made == dcs.Absent { // the first renewal of a process rewrites the leader key (R6)
+	if l.ownVersion == dcs.Absent { // the first renewal of a process rewrites the leader key (R6)
 		return nil, ErrNotRenewed
 	}
-	lists, least := l.inForce()
+	lists, least := l.possibleLists()
 	if slices.ContainsFunc(lists, func(list List) bool { return list.Unanimous }) {
-		least = min(least, otherTTL)
+		least = min(least, patroniMinTTL)
 	}
 	r := &Round{
 		Sent: sent, Epoch: l.epoch, lists: lists,
-		promised: map[string]bool{l.id.Name: true}, accepted: map[string]bool{},
+		granted: map[string]bool{l.id.Name: true}, accepted: map[string]bool{},
 		Request: PromiseRequest{Holder: l.id.Name, Nonce: l.id.Nonce, Stamp: l.record.Stamp(),
 			TTL: Seconds(min(ttl, least))},
 	}
@@ -162,7 +162,7 @@ func (l *Lease) Round(sent, ttl time.Duration) (*Round, error) {
 }
 
 // Promised records a member's durable grant (R14).
-func (r *Round) Promised(member string) { r.promised[member] = true }
+func (r *Round) Promised(member string) { r.granted[member] = true }
 
 // Accepted records the consent of a Patroni member, which gives no durable grants. It counts only in unanimous lists.
 func (r *Round) Accepted(member string) { r.accepted[member] = true }
@@ -182,7 +182,7 @@ func (r *Round) enough(lists []List) bool {
 func (r *Round) count(list List) int {
 	n := 0
 	for _, m := range list.Members {
-		if r.promised[m] || list.Unanimous && r.accepted[m] {
+		if r.granted[m] || list.Unanimous && r.accepted[m] {
 			n++
 		}
 	}
@@ -199,7 +199,7 @@ func (r *Round) split(yes bool) []string {
 	var out []string
 	for _, list := range r.lists {
 		for _, m := range list.Members {
-			if (r.promised[m] || r.accepted[m]) == yes && !slices.Contains(out, m) {
+			if (r.granted[m] || r.accepted[m]) == yes && !slices.Contains(out, m) {
 				out = append(out, m)
 			}
 		}
@@ -216,10 +216,10 @@ func (r *Round) split(yes bool) []string {
 // lists from the start of the round and in the current ones, because a list sent meanwhile may already be in the
 // record.
 func (l *Lease) SettleRound(r *Round) (deadline time.Duration) {
-	if !l.open || !l.recordMine() || r.Epoch != l.epoch || r.Request.Nonce != l.id.Nonce {
+	if !l.open || !l.holdsRecord() || r.Epoch != l.epoch || r.Request.Nonce != l.id.Nonce {
 		return 0
 	}
-	lists, ttl := l.inForce()
+	lists, ttl := l.possibleLists()
 	if !r.enough(r.lists) || !r.enough(lists) {
 		return 0
 	}
@@ -244,7 +244,7 @@ func (l *Lease) SetFailsafe(on bool, now time.Duration) {
 // KnowMembers records the members in the copy of the failsafe list. They vote on the acquisition of an absent or
 // unreadable record (R4d, R13).
 func (l *Lease) KnowMembers(members []string) {
-	l.copied = slices.Sorted(slices.Values(members))
+	l.listCopy = slices.Sorted(slices.Values(members))
 }
 
 // Ballot describes the votes that rule R13 requires to replace the last read version of the record.
@@ -272,7 +272,7 @@ func (l *Lease) Ballot(fresh bool) (Ballot, bool) {
 		// refuses.
 		b.Request.Stamp = Stamp{l.newest.Epoch, math.MaxUint64}
 		lists = nil
-		for _, members := range [][]string{l.copied, l.lastList.Members} {
+		for _, members := range [][]string{l.listCopy, l.lastList.Members} {
 			if len(members) > 0 {
 				lists = append(lists, List{Members: members})
 			}

@@ -30,8 +30,8 @@ type Lease struct {
 	renewed  time.Duration // start of the last successful renewal
 	// ownVersion is the version of the leader key that this process wrote in this epoch, or Absent. Only that version
 	// counts as ours (R6).
-	made        dcs.Version
-	madeSession string
+	ownVersion dcs.Version
+	ownSession string
 
 	// The record as last read.
 	read       bool     // at least one snapshot has been observed
@@ -46,22 +46,22 @@ type Lease struct {
 	// revoked is the version of the record whose holder can no longer acknowledge commits (R15), or Absent.
 	revoked dcs.Version
 
-	endless     bool // the value of Record.Paused in the next renewal
-	takeEndless bool
+	paused        bool // the value of Record.Paused in the next renewal
+	acquirePaused bool
 
-	ttls    knownTTLs // the ttls under which a holder may be serving (R4d)
-	newest  Stamp     // the newest write that this process has seen or has accepted from a report (R4d)
-	heard   Stamp     // the newest write that another member has reported; see ReportStamp
-	heardAt time.Duration
-	seen    bool // a record was seen or the guard had an epoch, so the cluster is not new (R4d)
+	ttls       knownTTLs // the ttls under which a holder may be serving (R4d)
+	newest     Stamp     // the newest write that this process has seen or has accepted from a report (R4d)
+	reported   Stamp     // the newest write that another member has reported; see ReportStamp
+	reportedAt time.Duration
+	seen       bool // a record was seen or the guard had an epoch, so the cluster is not new (R4d)
 
 	// Failsafe mode (R12, R13); see failsafe.go.
-	want      *List      // the desired list; nil leaves the list unchanged
-	sent      []sentList // renewals with an unknown outcome that change the list or ttl
-	failsafe  bool       // failsafe mode is on, as last read
-	lastList  List       // from the last readable record
+	want      *List            // the desired list; nil leaves the list unchanged
+	pending   []pendingRenewal // renewals with an unknown outcome that change the list or ttl
+	failsafe  bool             // failsafe mode is on, as last read
+	lastList  List             // from the last readable record
 	listKnown bool
-	copied    []string        // the copy of the list in the failsafe key
+	listCopy  []string        // the copy of the list in the failsafe key
 	votes     map[string]bool // for the version last read
 }
 
@@ -83,13 +83,13 @@ func (l *Lease) Resume(epoch uint64, open bool, deadline time.Duration) {
 	l.epoch, l.open, l.deadline = epoch, open, deadline
 	l.newest.Epoch = max(l.newest.Epoch, epoch)
 	l.seen = l.seen || epoch != 0
-	l.made, l.madeSession = dcs.Absent, "" // a key written by an earlier process does not count as ours (R6)
+	l.ownVersion, l.ownSession = dcs.Absent, "" // a key written by an earlier process does not count as ours (R6)
 }
 
 // KnowTTL records the currently configured ttl, which any holder might use (R4d).
 func (l *Lease) KnowTTL(ttl time.Duration) {
 	l.ttls.configured = ttl
-	l.ttls.know(ttl)
+	l.ttls.record(ttl)
 }
 
 // Endless sets whether future renewals mark the record as paused, which allows the guard to run without a deadline.
@@ -98,11 +98,11 @@ func (l *Lease) KnowTTL(ttl time.Duration) {
 // removed (Step.Shorten, as for a lower ttl in R10). So whenever a guard may have no deadline, the newest record is
 // marked. Such a record does not expire (but see AllowAcquirePaused), because the holder's agent may be dead and never
 // see the pause end.
-func (l *Lease) Endless(on bool) { l.endless = on }
+func (l *Lease) Endless(on bool) { l.paused = on }
 
 // TakeEndless sets whether a paused record expires like any other. The caller enables it when an operator, who knows
 // that the holder is gone, has named this node.
-func (l *Lease) TakeEndless(on bool) { l.takeEndless = on }
+func (l *Lease) TakeEndless(on bool) { l.acquirePaused = on }
 
 // Remember copies what R4d requires from the Lease of this process's previous guard: the newest stamp and the known
 // ttls. A new guard is a new identity (R11), but that knowledge remains valid.
@@ -120,7 +120,7 @@ func (l *Lease) Observe(snap dcs.Snapshot, arrived time.Duration) {
 		l.votes = nil
 	}
 	// A renewal whose base version is gone has either been applied or never will be.
-	l.sent = slices.DeleteFunc(l.sent, func(s sentList) bool { return s.base != item.Version })
+	l.pending = slices.DeleteFunc(l.pending, func(s pendingRenewal) bool { return s.base != item.Version })
 	before := l.record.Epoch
 	l.setRecord(item)
 	l.ttls.read(time.Duration(l.record.TTL), arrived)
@@ -136,7 +136,7 @@ func (l *Lease) setRecord(item dcs.Item) {
 		return
 	}
 	l.item, l.record, l.recordErr = item, Record{}, nil
-	l.judge()
+	l.evaluateRecord()
 }
 
 // Errors returned by the methods that create a Step, if the protocol forbids it. Nothing has been sent.
@@ -153,7 +153,7 @@ type stepKind int
 
 const (
 	stepRenew stepKind = iota
-	stepTake
+	stepAcquire
 	stepRelease
 	stepDropOrphan
 )
@@ -179,22 +179,22 @@ type Step struct {
 // The transaction is conditional on both keys, so success proves that the leader key is ours. Either it has the version
 // that this process wrote in this epoch, or the step writes it because it was absent or left from an earlier epoch or
 // process of this node (R6, R11).
-func (l *Lease) Renew(sent time.Duration, session string, ttl time.Duration, note json.RawMessage) (Step, error) {
+func (l *Lease) Renew(sent time.Duration, session string, ttl time.Duration, meta json.RawMessage) (Step, error) {
 	if !l.read {
 		return Step{}, ErrNotObserved
 	}
-	if !l.open || !l.recordMine() {
+	if !l.open || !l.holdsRecord() {
 		return Step{}, ErrNotHeld
 	}
 	r := l.record
 	old := time.Duration(r.TTL)
-	ends := r.Endless && !l.endless // see SetPaused
-	r.Endless = l.endless
+	pauseEnds := r.Endless && !l.paused // see SetPaused
+	r.Endless = l.paused
 	r.Counter++
 	ttl = min(ttl, MaxTTL)
 	r.TTL, r.Session, r.Instance = Seconds(ttl), session, l.id.Instance
-	if note != nil {
-		r.Note = note
+	if meta != nil {
+		r.Note = meta
 	}
 	next := l.nextList()
 	if len(next.Members) == 0 {
@@ -203,16 +203,16 @@ func (l *Lease) Renew(sent time.Duration, session string, ttl time.Duration, not
 	r.Members, r.Unanimous = next.Members, next.Unanimous
 	r = r.above(l.newest)
 	step := Step{Sent: sent, kind: stepRenew, record: r, session: session}
-	if ttl < old || ends {
+	if ttl < old || pauseEnds {
 		step.Shorten = min(l.deadline, sent+Validity(min(ttl, old)))
 	}
-	if !l.leaderOurs(session) {
-		if l.leader.Version != dcs.Absent && !l.leaderOwn(session) {
+	if !l.leaderKeyCurrent(session) {
+		if l.leader.Version != dcs.Absent && !l.leaderKeyRewritable(session) {
 			return Step{}, ErrForeignKey
 		}
 		step.putLeader = true
 	}
-	l.sending(r)
+	l.trackPending(r)
 	return step, step.fill(l.item.Version, l.leader.Version, l.id.Name)
 }
 
@@ -238,8 +238,8 @@ func (s *Step) fill(lease, leader dcs.Version, name string) error {
 func (s *Step) Epoch() uint64 { return s.record.Epoch }
 
 // WriteNote replaces the metadata that the step writes. It must be called before the step is sent.
-func (s *Step) WriteNote(note json.RawMessage) error {
-	s.record.Note = note
+func (s *Step) WriteNote(meta json.RawMessage) error {
+	s.record.Note = meta
 	return s.rewrite()
 }
 
@@ -265,7 +265,7 @@ func (l *Lease) Close() { l.open = false }
 
 // Release returns the step of rule R8. Close must have been called. Once the step is sent the epoch is over, whatever
 // the outcome; the caller can only release again or acquire a new epoch.
-func (l *Lease) Release(proof string, note json.RawMessage) (Step, error) {
+func (l *Lease) Release(proof string, meta json.RawMessage) (Step, error) {
 	if l.open {
 		return Step{}, ErrNotClosed
 	}
@@ -278,8 +278,8 @@ func (l *Lease) Release(proof string, note json.RawMessage) (Step, error) {
 	r := l.record
 	r.Counter++
 	r.State, r.Proof = Released, proof
-	if note != nil {
-		r.Note = note
+	if meta != nil {
+		r.Note = meta
 	}
 	r = r.above(l.newest)
 	step := Step{kind: stepRelease, record: r}
@@ -289,8 +289,8 @@ func (l *Lease) Release(proof string, note json.RawMessage) (Step, error) {
 	}
 	step.Txn.If = []dcs.Cond{{Key: KeyLease, Version: l.item.Version}}
 	step.Txn.Then = []dcs.Op{dcs.Put(KeyLease, value)}
-	if l.made != dcs.Absent && l.leader.Version == l.made {
-		step.Txn.If = append(step.Txn.If, dcs.Cond{Key: KeyLeader, Version: l.made})
+	if l.ownVersion != dcs.Absent && l.leader.Version == l.ownVersion {
+		step.Txn.If = append(step.Txn.If, dcs.Cond{Key: KeyLeader, Version: l.ownVersion})
 		step.Txn.Then = append(step.Txn.Then, dcs.Delete(KeyLeader))
 	}
 	return step, nil
@@ -324,28 +324,28 @@ func (l *Lease) Settle(step Step, result dcs.Result, err error) (deadline time.D
 		return 0
 	}
 	if step.kind == stepDropOrphan {
-		l.leader, l.made = dcs.Item{}, dcs.Absent
+		l.leader, l.ownVersion = dcs.Item{}, dcs.Absent
 		return 0
 	}
 	value, _ := step.record.Value()
 	l.item = dcs.Item{Key: KeyLease, Value: value, Version: result.Versions[KeyLease]}
 	l.record, l.recordErr = step.record, nil
 	l.newest, l.seen = newer(l.newest, step.record.Stamp()), true
-	l.ttls.know(time.Duration(step.record.TTL))
+	l.ttls.record(time.Duration(step.record.TTL))
 	l.lastList, l.listKnown = step.record.List(), true
-	l.sent, l.votes = nil, nil // both refer to the version that was just replaced
+	l.pending, l.votes = nil, nil // both refer to the version that was just replaced
 	if step.putLeader {
-		l.made, l.madeSession = result.Versions[KeyLeader], step.session
-		l.leader = dcs.Item{Key: KeyLeader, Value: []byte(l.id.Name), Version: l.made, Session: step.session}
+		l.ownVersion, l.ownSession = result.Versions[KeyLeader], step.session
+		l.leader = dcs.Item{Key: KeyLeader, Value: []byte(l.id.Name), Version: l.ownVersion, Session: step.session}
 	}
 	switch step.kind {
 	case stepRelease:
-		if l.made != dcs.Absent && l.leader.Version == l.made {
+		if l.ownVersion != dcs.Absent && l.leader.Version == l.ownVersion {
 			l.leader = dcs.Item{}
 		}
-		l.made = dcs.Absent
+		l.ownVersion = dcs.Absent
 		return 0
-	case stepTake:
+	case stepAcquire:
 		l.epoch, l.open, l.deadline = step.record.Epoch, true, 0
 	}
 	l.renewed = step.Sent

@@ -33,7 +33,7 @@ type knownTTLs struct {
 	configured time.Duration // from the configuration as last read
 }
 
-func (k *knownTTLs) know(ttl time.Duration) {
+func (k *knownTTLs) record(ttl time.Duration) {
 	ttl = min(ttl, MaxTTL)
 	i := slices.IndexFunc(k.all, func(o knownTTL) bool { return o.ttl == ttl })
 	switch {
@@ -47,8 +47,8 @@ func (k *knownTTLs) know(ttl time.Duration) {
 
 // read records the result of a DCS read. record is the record's ttl, or 0 if the record is absent or unreadable.
 func (k *knownTTLs) read(record, now time.Duration) {
-	k.know(record)
-	k.know(k.configured)
+	k.record(record)
+	k.record(k.configured)
 	for i := range k.all {
 		if o := &k.all[i]; o.gone == notGone && o.ttl != record && o.ttl != min(k.configured, MaxTTL) {
 			o.gone = now

@@ -53,15 +53,15 @@ func LoadVoter(s VoterState, boot string, bootAt, now time.Duration) *Voter {
 	v := &Voter{s}
 	switch {
 	case s.Boot != boot:
-		v.again(bootAt)
+		v.restartGrant(bootAt)
 	case now < s.Promise.Given:
-		v.again(now)
+		v.restartGrant(now)
 	}
 	v.s.Boot = boot
 	return v
 }
 
-func (v *Voter) again(from time.Duration) {
+func (v *Voter) restartGrant(from time.Duration) {
 	if p := &v.s.Promise; p.Nonce != "" {
 		p.Given, p.Until = from, from+time.Duration(p.TTL)
 	}
@@ -100,35 +100,35 @@ func (v *Voter) Given() time.Duration { return v.s.Promise.Given }
 // Accepted reports whether the active grant was given to a Patroni leader by Accept.
 func (v *Voter) Accepted(now time.Duration) bool {
 	_, left := v.Promised(now)
-	return left > 0 && strings.HasPrefix(v.s.Promise.Nonce, acceptedNonce)
+	return left > 0 && strings.HasPrefix(v.s.Promise.Nonce, patroniNoncePrefix)
 }
 
 // patroniNoncePrefix starts the placeholder nonce of a grant to a Patroni leader. A guard's nonce has no colon.
-const acceptedNonce = "accepted:"
+const patroniNoncePrefix = "accepted:"
 
 // maxEpochJump is how far a holder's epoch can plausibly be ahead of all that a voter knows: one acquisition per second
 // for twelve days. The voter would hold a forged epoch against all later votes and pass it to candidates, which must
 // not exhaust the epochs. Refusing a grant or a vote is always safe.
-const mostAhead = 1 << 20
+const maxEpochJump = 1 << 20
 
 // Promise handles a holder's request for a grant (R12). The stamp must be above VoterState.Closed (R13). closed
 // indicates that this member's own guard has no open epoch.
 func (v *Voter) Promise(now time.Duration, closed bool, q PromiseRequest) VoterAnswer {
 	switch to, left := v.Promised(now); {
 	case q.TTL <= 0 || q.Nonce == "":
-		return v.no(0, "the request has no nonce or no ttl")
+		return v.refuse(0, "the request has no nonce or no ttl")
 	case !v.s.Joined:
-		return v.no(0, "this member lost its memory of promises and must be taken into the list anew")
+		return v.refuse(0, "this member lost its memory of promises and must be taken into the list anew")
 	case !closed:
-		return v.no(0, "this member's own epoch is open")
+		return v.refuse(0, "this member's own epoch is open")
 	case q.Stamp.Compare(v.s.Closed) <= 0:
-		return v.no(0, fmt.Sprintf("this member voted for a taker of %v, and the holder knows no later write of its own than %v", v.s.Closed, q.Stamp))
+		return v.refuse(0, fmt.Sprintf("this member voted for a taker of %v, and the holder knows no later write of its own than %v", v.s.Closed, q.Stamp))
 	case left > 0 && v.s.Promise.Nonce != q.Nonce:
-		return v.no(left, fmt.Sprintf("a promise to %s stands", to))
-	case v.beyond(q.Stamp) != "":
-		return v.no(0, v.beyond(q.Stamp))
+		return v.refuse(left, fmt.Sprintf("a promise to %s stands", to))
+	case v.whyImplausible(q.Stamp) != "":
+		return v.refuse(0, v.whyImplausible(q.Stamp))
 	case q.Stamp.Epoch < v.s.Known.Epoch:
-		return v.no(0, fmt.Sprintf("a later epoch is known (%v)", v.s.Known))
+		return v.refuse(0, fmt.Sprintf("a later epoch is known (%v)", v.s.Known))
 	}
 	v.s.Known = newer(v.s.Known, q.Stamp)
 	v.give(now, q.Holder, q.Nonce, time.Duration(q.TTL))
@@ -136,9 +136,9 @@ func (v *Voter) Promise(now time.Duration, closed bool, q PromiseRequest) VoterA
 }
 
 // whyImplausible returns why s exceeds maxEpochJump, or "" if it does not.
-func (v *Voter) beyond(s Stamp) string {
+func (v *Voter) whyImplausible(s Stamp) string {
 	known := max(v.s.Known.Epoch, v.s.Closed.Epoch)
-	if s.Epoch > known && s.Epoch-known > mostAhead {
+	if s.Epoch > known && s.Epoch-known > maxEpochJump {
 		return fmt.Sprintf("epoch %d is beyond all that this member knows of (%d)", s.Epoch, known)
 	}
 	return ""
@@ -157,12 +157,12 @@ func (v *Voter) give(now time.Duration, to, nonce string, ttl time.Duration) {
 // member gives no votes and no other grants. The caller must refuse the request itself while an acquisition is in
 // progress (R13).
 func (v *Voter) Accept(now time.Duration, closed bool, leader string, ttl time.Duration) VoterAnswer {
-	nonce := acceptedNonce + leader
+	nonce := patroniNoncePrefix + leader
 	switch to, left := v.Promised(now); {
 	case !closed:
-		return v.no(0, "this member's own epoch is open")
+		return v.refuse(0, "this member's own epoch is open")
 	case left > 0 && v.s.Promise.Nonce != nonce:
-		return v.no(left, fmt.Sprintf("a promise to %s stands", to))
+		return v.refuse(left, fmt.Sprintf("a promise to %s stands", to))
 	}
 	v.give(now, leader, nonce, ttl)
 	return VoterAnswer{Yes: true, Known: v.s.Known}
@@ -174,15 +174,15 @@ func (v *Voter) Accept(now time.Duration, closed bool, leader string, ttl time.D
 func (v *Voter) Vote(now time.Duration, closed bool, q VoteRequest) VoterAnswer {
 	switch to, left := v.Promised(now); {
 	case !v.s.Joined:
-		return v.no(0, "this member lost its memory of promises and must be taken into the list anew")
+		return v.refuse(0, "this member lost its memory of promises and must be taken into the list anew")
 	case !closed:
-		return v.no(0, "this member's own epoch is open")
+		return v.refuse(0, "this member's own epoch is open")
 	case left > 0:
-		return v.no(left, fmt.Sprintf("a promise to %s stands", to))
-	case v.beyond(q.Stamp) != "":
-		return v.no(0, v.beyond(q.Stamp))
+		return v.refuse(left, fmt.Sprintf("a promise to %s stands", to))
+	case v.whyImplausible(q.Stamp) != "":
+		return v.refuse(0, v.whyImplausible(q.Stamp))
 	case q.Stamp.Compare(v.s.Known) < 0:
-		return v.no(0, fmt.Sprintf("a later write is known (%v)", v.s.Known))
+		return v.refuse(0, fmt.Sprintf("a later write is known (%v)", v.s.Known))
 	}
 	v.s.Closed = newer(v.s.Closed, q.Stamp)
 	return VoterAnswer{Yes: true, Known: v.s.Known}
@@ -201,6 +201,6 @@ func (v *Voter) Bar(stamp Stamp) {
 // DCS rejects the acquisition that relied on this member (R15).
 func (v *Voter) Bars(stamp Stamp) bool { return stamp == v.s.Barred && stamp != Stamp{} }
 
-func (v *Voter) no(left time.Duration, why string) VoterAnswer {
+func (v *Voter) refuse(left time.Duration, why string) VoterAnswer {
 	return VoterAnswer{Why: why, Left: left, Known: v.s.Known}
 }

@@ -19,21 +19,21 @@ const (
 
 // operatorRequest carries out or refuses a pending restart or reinitialize request. A request that first needs a
 // renewal or a response from the leader stays pending.
-func operator(v View, c Config) (Decision, bool) {
+func operatorRequest(v View, c Config) (Decision, bool) {
 	if v.Restart != nil {
-		if d, ok := restartAsked(v, c); ok {
+		if d, ok := restartRequested(v, c); ok {
 			return d, true
 		}
 	}
 	if v.Reinit != nil {
-		return reinitAsked(v, c)
+		return reinitRequested(v, c)
 	}
 	return Decision{}, false
 }
 
 func refuse(r Request, why, detail string) Decision {
 	return Decision{Reason: ReasonRequestRefused, Detail: detail, Actions: []Action{Refuse{Request: r, Why: why}},
-		Wake: lookSoon}
+		Wake: shortInterval}
 }
 
 // refuseBusy refuses a restart request while a task is running, and names the task. A forced reinitialization cancels
@@ -52,13 +52,13 @@ func refuseBusy(v View, d Decision) Decision {
 }
 
 // restartRequested handles a request for an immediate restart.
-func restartAsked(v View, c Config) (Decision, bool) {
+func restartRequested(v View, c Config) (Decision, bool) {
 	switch {
 	case v.Reinit != nil:
 		return refuse(RequestRestart, string(RequestReinit)+textInProgress,
 			"a restart was asked for while this replica is made anew"), true
-	case unmet(v, *v.Restart) != "":
-		return refuse(RequestRestart, textUnmet, "a restart was asked for: "+unmet(v, *v.Restart)), true
+	case unmetCondition(v, *v.Restart) != "":
+		return refuse(RequestRestart, textUnmet, "a restart was asked for: "+unmetCondition(v, *v.Restart)), true
 	}
 	return restart(v, c, Restart{}, "an operator asked for a restart")
 }
@@ -87,7 +87,7 @@ func restart(v View, c Config, a Restart, why string) (Decision, bool) {
 	primary := s.Role == RolePrimary || s.StartedAs == RolePrimary
 	switch {
 	case request == RequestRestart && s.Process == ProcessNone && c.Dynamic.Pause:
-		return revive(v, why)
+		return startWhilePaused(v, why)
 	case s.Incomplete != "":
 		return no("%s", incompleteDetail(v))
 	case s.Process == ProcessForeign:
@@ -105,7 +105,7 @@ func restart(v View, c Config, a Restart, why string) (Decision, bool) {
 	case !v.Lease.Open || v.Lease.Verdict != VerdictMine || s.Role == RoleReplica:
 		return no("PostgreSQL runs as primary without the lease, and a primary starts only under one")
 	case v.Lease.Left <= 2*v.Self.FencePause && !c.Dynamic.Pause:
-		d.Detail, d.Wake = why+": waiting for a renewal, too little of the lease is left", lookSoon
+		d.Detail, d.Wake = why+": waiting for a renewal, too little of the lease is left", shortInterval
 		return d, true
 	}
 	a.Primary = true
@@ -116,7 +116,7 @@ func restart(v View, c Config, a Restart, why string) (Decision, bool) {
 // startWhilePaused handles a restart request for a server that is down while the cluster is paused. The server rejoins
 // as a replica by the usual rules. That requires a leader: without one there is nothing to compare the WAL with, and no
 // member is promoted while the cluster is paused.
-func revive(v View, why string) (Decision, bool) {
+func startWhilePaused(v View, why string) (Decision, bool) {
 	if v.Server.Incomplete != "" {
 		return refuse(RequestRestart, textNotRestart+": "+incompleteDetail(v), why+", but "+incompleteDetail(v)), true
 	}
@@ -127,11 +127,11 @@ func revive(v View, why string) (Decision, bool) {
 	}
 	return Decision{Reason: ReasonRestartAsked,
 		Detail: "in pause: " + why + ", and PostgreSQL does not run: it is started", Actions: []Action{Revive{}},
-		Wake: lookSoon}, true
+		Wake: shortInterval}, true
 }
 
 // unmetCondition returns the condition of a restart request that is not satisfied, or "" if all are.
-func unmet(v View, r RestartRequest) string {
+func unmetCondition(v View, r RestartRequest) string {
 	s, role := v.Server, cluster.RoleReplica
 	if s.Role == RolePrimary || s.Role == RoleUnknown && s.StartedAs == RolePrimary {
 		role = cluster.RolePrimary
@@ -159,7 +159,7 @@ func scheduledRestart(v View, c Config, d Decision) Decision {
 		return d
 	}
 	forget := func(why string) Decision {
-		unneeded := r.Happened || unmet(v, *r) != ""
+		unneeded := r.Happened || unmetCondition(v, *r) != ""
 		d.Actions = append(d.Actions, Refuse{Request: RequestScheduled, Why: why, Unneeded: unneeded})
 		return d
 	}
@@ -172,8 +172,8 @@ func scheduledRestart(v View, c Config, d Decision) Decision {
 		return d
 	case late > time.Duration(staleAfterLoops*float64(c.Dynamic.LoopWait)):
 		return forget(fmt.Sprintf("it was due %v ago and is stale", late.Round(time.Second)))
-	case unmet(v, *r) != "":
-		return forget(textUnmet + ": " + unmet(v, *r))
+	case unmetCondition(v, *r) != "":
+		return forget(textUnmet + ": " + unmetCondition(v, *r))
 	}
 	now, _ := restart(v, c, Restart{Scheduled: true}, "a scheduled restart is due")
 	return now
@@ -182,25 +182,25 @@ func scheduledRestart(v View, c Config, d Decision) Decision {
 // reinitRequested reinitializes a replica. PostgreSQL is stopped once the leader has responded, and the old data is
 // preserved. The request is refused on the leader and while there is no leader, because the local copy may then be
 // needed.
-func reinitAsked(v View, c Config) (Decision, bool) {
+func reinitRequested(v View, c Config) (Decision, bool) {
 	name := v.Cluster.Leader.Name
 	why := "an operator asked to make this replica anew"
 	primary := v.Server.Role == RolePrimary || v.Server.StartedAs == RolePrimary && v.Server.Process == ProcessRunning
 	switch {
 	case v.Lease.Open || name == v.Self.Name:
 		return refuse(RequestReinit, textLeader, why+", but this node leads"), true
-	case name == "" || v.Lease.mayTake():
+	case name == "" || v.Lease.mayAcquire():
 		return refuse(RequestReinit, textNoLeader, why+", but nobody leads"), true
 	case primary:
 		return refuse(RequestReinit, "PostgreSQL runs as primary, can not reinitialize",
 			why+", but PostgreSQL runs as primary"), true
 	case v.Server.Process == ProcessUnknown:
-		return Decision{Reason: ReasonGuardSilent, Detail: why + ": the guard does not answer", Wake: lookSoon}, true
+		return Decision{Reason: ReasonGuardSilent, Detail: why + ": the guard does not answer", Wake: shortInterval}, true
 	case v.Server.Process == ProcessNone:
 		return cloning(v, c, name, why, v.Reinit.FromLeader), true
 	}
-	d := Decision{Reason: ReasonReinit, Detail: why, Wake: lookSoon}
-	if ok, reason := lineKnown(v, name); !ok {
+	d := Decision{Reason: ReasonReinit, Detail: why, Wake: shortInterval}
+	if ok, reason := leaderTimelineKnown(v, name); !ok {
 		d.Probe, d.Detail = name, why+"; "+name+": "+reason
 		return d, true
 	}

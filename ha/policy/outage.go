@@ -5,8 +5,8 @@ import "fmt"
 // dcsOutage decides while the DCS is unreachable, which does not mean that the lease is lost. A leader serves until it
 // must be fenced, or continues on failsafe grants. A replica keeps running, and is not promoted. A fenced primary is
 // restarted read-only.
-func noStore(v View, c Config) Decision {
-	d := Decision{Reason: ReasonStoreSilent, Wake: storePause}
+func dcsOutage(v View, c Config) Decision {
+	d := Decision{Reason: ReasonStoreSilent, Wake: dcsRetryInterval}
 	switch {
 	case !v.Store.Known:
 		d.Detail = "the store has not answered since this process started: waiting for it"
@@ -15,7 +15,7 @@ func noStore(v View, c Config) Decision {
 		left := v.Lease.Left - v.Self.FencePause
 		d.Detail = fmt.Sprintf("the store has been silent for %v: still leading for %v", round(v.Store.Silent),
 			round(left))
-		d.Wake = min(storePause, max(left, 0)/3)
+		d.Wake = min(dcsRetryInterval, max(left, 0)/3)
 		return d
 	}
 	d.Detail = fmt.Sprintf("the store has been silent for %v", round(v.Store.Silent))

@@ -10,7 +10,7 @@ import (
 
 // errStaleRecord marks a record from a backup of the DCS. Its holder might release it while the actual leader still
 // accepts writes, so it is treated like an unreadable record (R4d).
-var errOld = errors.New("the lease record is an old one, from a backup of the store")
+var errStaleRecord = errors.New("the lease record is an old one, from a backup of the store")
 
 // ParseStamp parses the output of Stamp.String.
 func ParseStamp(s string) (Stamp, error) {
@@ -37,8 +37,8 @@ func (r Record) above(newest Stamp) Record {
 // passed to CheckStale. An implausible stamp (see maxEpochJump) is ignored, because it could exhaust the epochs. If it
 // is genuine, the voters still know it and refuse anything lower.
 func (l *Lease) KnowStamp(s Stamp, now time.Duration) {
-	if s.Compare(l.heard) > 0 && (s.Epoch <= l.newest.Epoch || s.Epoch-l.newest.Epoch <= mostAhead) {
-		l.heard, l.heardAt = s, now
+	if s.Compare(l.reported) > 0 && (s.Epoch <= l.newest.Epoch || s.Epoch-l.newest.Epoch <= maxEpochJump) {
+		l.reported, l.reportedAt = s, now
 	}
 }
 
@@ -46,11 +46,11 @@ func (l *Lease) KnowStamp(s Stamp, now time.Duration) {
 // older record comes from a backup of the DCS. The waiting time then restarts, because the holder may have renewed long
 // after that record.
 func (l *Lease) Compare(sent, arrived time.Duration) {
-	if l.heardAt >= sent || l.heard.Compare(l.newest) <= 0 {
+	if l.reportedAt >= sent || l.reported.Compare(l.newest) <= 0 {
 		return
 	}
-	l.newest = l.heard
-	if l.judge(); errors.Is(l.recordErr, errOld) {
+	l.newest = l.reported
+	if l.evaluateRecord(); errors.Is(l.recordErr, errStaleRecord) {
 		l.since, l.votes = arrived, nil
 	}
 }
@@ -59,14 +59,14 @@ func (l *Lease) Compare(sent, arrived time.Duration) {
 // raises its record's stamp when it learns of that. An absent record is not reported, because a failed bootstrap is
 // discarded and another member may retry at once.
 func (l *Lease) Outdated() Stamp {
-	if errors.Is(l.recordErr, errOld) {
+	if errors.Is(l.recordErr, errStaleRecord) {
 		return l.newest
 	}
 	return Stamp{}
 }
 
 // evaluateRecord parses the last observed record, if any, and checks whether it is stale.
-func (l *Lease) judge() {
+func (l *Lease) evaluateRecord() {
 	if l.item.Version == dcs.Absent {
 		return
 	}
@@ -76,9 +76,9 @@ func (l *Lease) judge() {
 	}
 	l.seen = true
 	if s := l.record.Stamp(); s.Compare(l.newest) < 0 && !l.wrote(l.record) {
-		l.recordErr = fmt.Errorf("%w: it is of epoch %d, and epoch %d is known", errOld, s.Epoch, l.newest.Epoch)
+		l.recordErr = fmt.Errorf("%w: it is of epoch %d, and epoch %d is known", errStaleRecord, s.Epoch, l.newest.Epoch)
 		if s.Epoch == l.newest.Epoch {
-			l.recordErr = fmt.Errorf("%w: it is renewal %d, and renewal %d is known", errOld, s.Counter, l.newest.Counter)
+			l.recordErr = fmt.Errorf("%w: it is renewal %d, and renewal %d is known", errStaleRecord, s.Counter, l.newest.Counter)
 		}
 		l.record = Record{}
 		return

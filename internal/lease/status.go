@@ -23,9 +23,9 @@ func (l *Lease) Standing(session string) Standing {
 	switch {
 	case !l.open || !l.read:
 		return StandingNone
-	case !l.recordMine():
+	case !l.holdsRecord():
 		return StandingLost
-	case l.leader.Version != dcs.Absent && !l.leaderOurs(session) && !l.leaderOwn(session):
+	case l.leader.Version != dcs.Absent && !l.leaderKeyCurrent(session) && !l.leaderKeyRewritable(session):
 		return StandingForeign
 	default:
 		return StandingMine
@@ -33,21 +33,21 @@ func (l *Lease) Standing(session string) Standing {
 }
 
 // holdsRecord reports whether the record is held by this node's guard in its current or most recent epoch.
-func (l *Lease) recordMine() bool {
+func (l *Lease) holdsRecord() bool {
 	return l.recordErr == nil && l.item.Version != dcs.Absent && l.record.State == Held &&
 		l.record.Nonce == l.id.Nonce && l.record.Epoch == l.epoch
 }
 
 // leaderKeyCurrent reports whether the leader key has the version that this process wrote in this epoch, and is bound
 // to session (R6).
-func (l *Lease) leaderOurs(session string) bool {
-	return l.made != dcs.Absent && l.leader.Version == l.made && l.madeSession == session
+func (l *Lease) leaderKeyCurrent(session string) bool {
+	return l.ownVersion != dcs.Absent && l.leader.Version == l.ownVersion && l.ownSession == session
 }
 
 // leaderKeyRewritable reports whether the leader key is from an earlier write of this node: it has this node's name,
 // and is bound to session or to the session in this node's record. The name alone is not enough, because another
 // process may use it (R5).
-func (l *Lease) leaderOwn(session string) bool {
+func (l *Lease) leaderKeyRewritable(session string) bool {
 	return string(l.leader.Value) == l.id.Name && l.leader.Session != "" &&
 		(l.leader.Session == session || (l.recordErr == nil && l.record.Nonce == l.id.Nonce &&
 			l.leader.Session == l.record.Session))
@@ -81,7 +81,7 @@ func (l *Lease) Renewed() time.Duration { return l.renewed }
 // shorter of that ttl and the record's. A longer ttl has no effect on the guard's deadline until a renewal has written
 // it, and a shorter one is about to be written.
 func (l *Lease) RenewEvery(ttl, loopWait time.Duration) time.Duration {
-	if l.open && l.recordMine() {
+	if l.open && l.holdsRecord() {
 		ttl = min(ttl, time.Duration(l.record.TTL))
 	}
 	return RenewEvery(ttl, loopWait)
@@ -99,7 +99,7 @@ func (l *Lease) Record() (r Record, since time.Duration, ok bool, err error) {
 // Stored returns the record as last read, even if it is stale (R4d). It returns the zero Record if the record is absent
 // or unreadable.
 func (l *Lease) Stored() Record {
-	if errors.Is(l.recordErr, errOld) {
+	if errors.Is(l.recordErr, errStaleRecord) {
 		r, _ := ParseRecord(l.item.Value)
 		return r
 	}

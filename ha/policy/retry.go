@@ -14,17 +14,17 @@ type Tries []Try
 type Try struct {
 	Kind       TaskKind
 	Failed     string
-	Impossible bool          // see Outcome.Permanent
+	Impossible bool          `json:"Impossible"` // see Outcome.Permanent
 	Damaged    bool          // see Outcome.Damaged
-	Times      int           // number of consecutive failures
+	Times      int           `json:"Times"` // number of consecutive failures
 	At         time.Duration // time of the last failure, on the node's clock
 	// Worked is when the server responded after a start, or 0 if it has not since the failure. The failure count
 	// continues if the server exits soon afterwards. For a clone, it is when the last one completed.
-	Worked time.Duration
+	Worked time.Duration `json:"Worked"`
 }
 
 // minUptime is how long a server must run before its start counts as successful.
-const proven = 10 * time.Second
+const minUptime = 10 * time.Second
 
 // countsAs returns the kind under which a task's failures are counted. A server that does not start as a primary does
 // not start as a replica either.
@@ -70,7 +70,7 @@ func (t Tries) Ended(o Outcome, at time.Duration) Tries {
 // Crashed records that the server exited unexpectedly. Shortly after a start, that counts as a failed start.
 func (t Tries) Crashed(why string, at time.Duration) Tries {
 	e := t.of(TaskStartReplica)
-	if e.Worked == 0 || at-e.Worked >= proven {
+	if e.Worked == 0 || at-e.Worked >= minUptime {
 		return t
 	}
 	return t.failed(e, Outcome{Failed: "PostgreSQL ended by itself right after its start: " + why}, at)
@@ -87,7 +87,7 @@ func (t Tries) Answers(at time.Duration) Tries {
 }
 
 func (t Tries) failed(e Try, o Outcome, at time.Duration) Tries {
-	if e.Worked != 0 && at-e.Worked >= proven {
+	if e.Worked != 0 && at-e.Worked >= minUptime {
 		e.Times = 0 // the server ran long enough in between
 	}
 	return t.with(Try{Kind: e.Kind, Failed: o.Failed, Impossible: o.Impossible, Damaged: o.Damaged, Times: e.Times + 1,
@@ -95,11 +95,11 @@ func (t Tries) failed(e Try, o Outcome, at time.Duration) Tries {
 }
 
 // maxBackoff caps the retry delay, and so the time until a node notices that a problem is fixed.
-const longestPause = 30 * time.Second
+const maxBackoff = 30 * time.Second
 
 // backoff returns the delay after the given number of consecutive failures.
-func pauseAfter(times int) time.Duration {
-	return min(time.Duration(times*times)*500*time.Millisecond, longestPause)
+func backoff(times int) time.Duration {
+	return min(time.Duration(times*times)*500*time.Millisecond, maxBackoff)
 }
 
 // Unstartable returns the error if the node should leave the lease to others because its server persistently fails to
@@ -107,33 +107,35 @@ func pauseAfter(times int) time.Duration {
 // take over, and more after each failure, so that members that all fail do not pass the lease around rapidly.
 func (t Tries) Unstartable(now, ttl time.Duration) string {
 	e := t.of(TaskStartReplica)
-	if !e.lasting() || now-e.At >= min(2*pauseAfter(e.Times), longestPause)+ttl {
+	if !e.persistent() || now-e.At >= min(2*backoff(e.Times), maxBackoff)+ttl {
 		return ""
 	}
 	return e.Failed
 }
 
 // persistent reports whether a retry is unlikely to help.
-func (e Try) lasting() bool { return e.Failed != "" && e.Worked == 0 && (e.Impossible || e.Times >= 3) }
+func (e Try) persistent() bool {
+	return e.Failed != "" && e.Worked == 0 && (e.Impossible || e.Times >= 3)
+}
 
 // needsClone reports whether the server fails to start because its data is damaged, and no clone was made recently.
-func (t Tries) spoilt(now time.Duration) bool {
+func (t Tries) needsClone(now time.Duration) bool {
 	e, copied := t.of(TaskStartReplica), t.of(TaskClone)
 	return e.Damaged && e.Worked == 0 && e.Times >= 2 && (copied.Worked == 0 || now-copied.Worked > time.Hour)
 }
 
 // retryIn returns the time until a failed task may be retried, or 0 if it may run now.
-func retry(v View, kind TaskKind) time.Duration {
+func retryIn(v View, kind TaskKind) time.Duration {
 	e := v.Tries.of(kind)
 	if e.Failed == "" || e.Worked != 0 {
 		return 0
 	}
-	return max(pauseAfter(e.Times)-(v.Now-e.At), 0)
+	return max(backoff(e.Times)-(v.Now-e.At), 0)
 }
 
 // attempt adds an action that starts a task to d, unless that kind of task is backing off after a failure.
 func attempt(v View, kind TaskKind, d Decision, a Action) Decision {
-	if wait := retry(v, kind); wait > 0 {
+	if wait := retryIn(v, kind); wait > 0 {
 		d.Detail = fmt.Sprintf("%s; the last try failed (%s), the next one begins in %v", d.Detail,
 			v.Tries.of(kind).Failed, round(wait))
 		d.Wake = max(wait, 5*time.Millisecond)

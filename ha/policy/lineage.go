@@ -13,60 +13,60 @@ import (
 
 // whyDiverged returns why the local WAL is not on the cluster's lineage according to the promotions in the lease
 // record, or "" if no divergence is known. LSNs alone cannot show this: an abandoned branch can have the higher LSN.
-func leftLine(v View) string {
+func whyDiverged(v View) string {
 	b := v.Server.Branch
 	from := v.Server.Upstream
 	if v.Server.Alone {
 		from = ""
 	}
-	return leftLineOf(v, b.History, b.End, b.Promotions, from)
+	return whyBranchDiverged(v, b.History, b.End, b.Promotions, from)
 }
 
 // whyBranchDiverged is like whyDiverged for the branch of any server, which streams from the member from. It uses the
 // lease record, or the history key if an operator has deleted the record.
-func leftLineOf(v View, h wal.History, end wal.Position, mine []cluster.Promotion, from string) string {
+func whyBranchDiverged(v View, h wal.History, end wal.Position, mine []cluster.Promotion, from string) string {
 	if v.Lease.Note.Promotion.ID == "" && !v.Lease.Note.Follows {
-		if why := offHistory(v.Cluster.History.Lines, h, end); why != "" && !nobodyOnHistory(v) {
+		if why := whyOffHistory(v.Cluster.History.Lines, h, end); why != "" && !noMemberOnHistory(v) {
 			return why
 		}
 		return ""
 	}
-	note := knownNote(v)
+	meta := effectiveMetadata(v)
 	if v.Cluster.Config.StandbyCluster { // the leader gets its data from the remote cluster, whatever it has now
-		note.Outside = nil
+		meta.Outside = nil
 	}
-	if note.Follows && nobodyOnLine(v, note) {
+	if meta.Follows && noMemberOnLineage(v, meta) {
 		return ""
 	}
-	return leftNote(note, h, end, mine, from)
+	return whyOffLineage(meta, h, end, mine, from)
 }
 
 // noMemberOnLineage reports whether all members have responded, including the standby leader that wrote the record, and
 // none has the WAL that the record describes. That leader replaced its data and could not update the record. The
 // recorded lineage then no longer exists and disqualifies no member.
-func nobodyOnLine(v View, note cluster.Note) bool {
+func noMemberOnLineage(v View, meta cluster.Note) bool {
 	b, writer := v.Server.Branch, v.Lease.Holder == v.Self.Name
 	for _, p := range v.Peers {
-		if !p.Answered || !noData(v, p) && leftNote(note, p.History, p.End, p.Promotions, "") == "" {
+		if !p.Answered || !noData(v, p) && whyOffLineage(meta, p.History, p.End, p.Promotions, "") == "" {
 			return false
 		}
 		writer = writer || p.Name == v.Lease.Holder
 	}
-	return writer && leftNote(note, b.History, b.End, b.Promotions, v.Server.Upstream) != ""
+	return writer && whyOffLineage(meta, b.History, b.End, b.Promotions, v.Server.Upstream) != ""
 }
 
 // noMemberOnHistory reports whether all members have responded and none has the WAL that the history key describes. Its
 // writer may have been the leader only briefly, and its successors may have diverged before updating the key. The key
 // then disqualifies no member.
-func nobodyOnHistory(v View) bool {
+func noMemberOnHistory(v View) bool {
 	lines, b := v.Cluster.History.Lines, v.Server.Branch
-	return offHistory(lines, b.History, b.End) != "" && !slices.ContainsFunc(v.Peers, func(p Peer) bool {
-		return !p.Answered || !noData(v, p) && offHistory(lines, p.History, p.End) == ""
+	return whyOffHistory(lines, b.History, b.End) != "" && !slices.ContainsFunc(v.Peers, func(p Peer) bool {
+		return !p.Answered || !noData(v, p) && whyOffHistory(lines, p.History, p.End) == ""
 	})
 }
 
 // whyOffHistory returns why a branch contradicts the history key, or "" if it does not.
-func offHistory(lines []cluster.HistoryLine, h wal.History, end wal.Position) string {
+func whyOffHistory(lines []cluster.HistoryLine, h wal.History, end wal.Position) string {
 	for _, l := range lines {
 		if end.Timeline == l.Timeline && end.LSN > l.LSN {
 			return fmt.Sprintf("its WAL on timeline %d ends at %v, beyond %v, where the key history says that the timeline ended", end.Timeline, end.LSN, l.LSN)
@@ -84,9 +84,9 @@ func offHistory(lines []cluster.HistoryLine, h wal.History, end wal.Position) st
 
 // effectiveMetadata returns the lease metadata without promotions that were announced but certainly never happened. The
 // lineage that such an announcement replaced applies again.
-func knownNote(v View) cluster.Note {
+func effectiveMetadata(v View) cluster.Note {
 	n := v.Lease.Note
-	for n.Promotion.ID != "" && (neverMade(v, n.Promotion) || neverMadeHere(v, n.Promotion)) {
+	for n.Promotion.ID != "" && (neverPromoted(v, n.Promotion) || neverPromotedHere(v, n.Promotion)) {
 		if n.Before == nil { // the earlier promotions did happen: the announcement continued their lineage
 			return n.Without()
 		}
@@ -97,15 +97,15 @@ func knownNote(v View) cluster.Note {
 
 // neverPromoted reports whether an announced promotion certainly never happened: the announcing member responds, and is
 // on an earlier timeline or has no data. Once another member may acquire the lease, the promotion can no longer happen.
-func neverMade(v View, announced cluster.Promotion) bool {
-	maker := announced.Maker()
-	if maker == "" || !v.Lease.mayTake() && !v.Lease.Open || cameAbout(v, announced) {
+func neverPromoted(v View, announced cluster.Promotion) bool {
+	announcer := announced.Maker()
+	if announcer == "" || !v.Lease.mayAcquire() && !v.Lease.Open || promotionWitnessed(v, announced) {
 		return false
 	}
 	end, primary, none := v.Server.Branch.End, v.Server.Role == RolePrimary, v.Server.Data == DataEmpty
-	if maker != v.Self.Name {
-		p, ok := peer(v, maker)
-		if !ok || !p.Answered || p.Age > peerFresh {
+	if announcer != v.Self.Name {
+		p, ok := peer(v, announcer)
+		if !ok || !p.Answered || p.Age > maxPeerAge {
 			return false
 		}
 		end, primary, none = p.End, p.Running && !p.InRecovery, noData(v, p)
@@ -116,11 +116,11 @@ func neverMade(v View, announced cluster.Promotion) bool {
 // neverPromotedHere reports whether this member announced a promotion and did not perform it, although its WAL may be
 // on that timeline: the leader of a standby cluster that is stalled after the announcement can receive the timeline
 // from the remote cluster. A member records a promotion before it performs it, so one that has kept its state knows.
-func neverMadeHere(v View, announced cluster.Promotion) bool {
+func neverPromotedHere(v View, announced cluster.Promotion) bool {
 	s := v.Server
 	keptState := v.Store.LastHolder == v.Self.Name && !s.Restore.Here
-	leaseFree := v.Lease.mayTake() || v.Lease.Open
-	if announced.Maker() != v.Self.Name || !keptState || !leaseFree || cameAbout(v, announced) {
+	leaseFree := v.Lease.mayAcquire() || v.Lease.Open
+	if announced.Maker() != v.Self.Name || !keptState || !leaseFree || promotionWitnessed(v, announced) {
 		return false
 	}
 	made := slices.ContainsFunc(s.Branch.Promotions, func(p cluster.Promotion) bool { return p.ID == announced.ID })
@@ -139,7 +139,7 @@ func noData(v View, p Peer) bool {
 // promotionWitnessed reports whether a member other than the announcing one has the promotion in its history. The
 // announcing member is no witness: it only knows its announcement, it may have lost its data since, and another machine
 // may respond under its name.
-func cameAbout(v View, made cluster.Promotion) bool {
+func promotionWitnessed(v View, made cluster.Promotion) bool {
 	is := func(p cluster.Promotion) bool { return p.ID == made.ID }
 	return v.Self.Name != made.Maker() && slices.ContainsFunc(v.Server.Branch.Promotions, is) ||
 		slices.ContainsFunc(v.Peers, func(p Peer) bool {
@@ -147,13 +147,13 @@ func cameAbout(v View, made cluster.Promotion) bool {
 		})
 }
 
-func leftNote(note cluster.Note, h wal.History, end wal.Position, mine []cluster.Promotion, from string) string {
-	line, sure := note.Line(), wal.Timeline(0)
+func whyOffLineage(meta cluster.Note, h wal.History, end wal.Position, mine []cluster.Promotion, from string) string {
+	line, confirmed := meta.Line(), wal.Timeline(0)
 	for _, p := range slices.Backward(line) {
 		// The state directory can name a promotion that a rolled-back data directory has not reached.
 		reached := func(m cluster.Promotion) bool { return m.ID == p.ID && (end.LSN == 0 || m.Timeline <= end.Timeline) }
 		if slices.ContainsFunc(mine, reached) {
-			sure = p.Timeline
+			confirmed = p.Timeline
 			break // whatever timeline ID it got, this promotion confirms all earlier ones
 		}
 		if end.Timeline < p.Timeline {
@@ -173,9 +173,9 @@ func leftNote(note cluster.Note, h wal.History, end wal.Position, mine []cluster
 			return fmt.Sprintf("it is not known which promotion made its timeline %d, and it does not follow %s, which made the cluster's", p.Timeline, p.Maker())
 		}
 	}
-	for _, p := range note.Outside {
+	for _, p := range meta.Outside {
 		begin, on := h.Begin(p.Timeline)
-		if p.Timeline > sure && (end.Timeline < p.Timeline && end.LSN > p.LSN ||
+		if p.Timeline > confirmed && (end.Timeline < p.Timeline && end.LSN > p.LSN ||
 			end.Timeline >= p.Timeline && h.Known() && (!on || begin != p.LSN)) {
 			return fmt.Sprintf("its data is from before the cluster followed another one, and left that one's line at %v", p.LSN)
 		}
@@ -183,7 +183,7 @@ func leftNote(note cluster.Note, h wal.History, end wal.Position, mine []cluster
 	// Every promotion of a pgregent member is announced in the record. One that is no longer listed there was
 	// superseded by another lineage.
 	for _, m := range mine {
-		after := len(line) > 0 && m.Timeline > line[0].Timeline || len(line) == 0 && note.Follows
+		after := len(line) > 0 && m.Timeline > line[0].Timeline || len(line) == 0 && meta.Follows
 		if _, on := h.Begin(m.Timeline); after && on && m.Timeline <= end.Timeline &&
 			!slices.ContainsFunc(line, func(p cluster.Promotion) bool { return p.ID == m.ID }) {
 			return fmt.Sprintf("its timeline %d is not part of the cluster's history", m.Timeline)
@@ -201,18 +201,18 @@ func promotionID(all []cluster.Promotion, tl wal.Timeline) string {
 	return ""
 }
 
-func tip(v View) wal.Timeline { return v.Server.Branch.History.Tip }
+func localTimeline(v View) wal.Timeline { return v.Server.Branch.History.Tip }
 
 // mayContinueTimeline reports whether the stopped data directory certainly belongs to the cluster's last primary, so
 // that it may keep writing on its timeline: it was a primary, and its timeline is the latest that the cluster knows and
 // comes from the same promotion. If in doubt, it returns false, and the server starts as a replica and is promoted to a
 // new timeline.
-func sameLine(v View) bool {
+func mayContinueTimeline(v View) bool {
 	if !v.Server.WasPrimary || v.Server.Restore.Prepared {
 		return false
 	}
 	overwritten := flushedWAL(v).Overwritten.Timeline
-	if v.Server.Rollback.Unconfirmed || overwritten != 0 && overwritten == tip(v) {
+	if v.Server.Rollback.Unconfirmed || overwritten != 0 && overwritten == localTimeline(v) {
 		return false
 	}
 	last := v.Lease.Note.Promotion
@@ -220,11 +220,11 @@ func sameLine(v View) bool {
 	if lines := v.Cluster.History.Lines; len(lines) > 0 {
 		known = max(known, lines[len(lines)-1].Timeline+1)
 	}
-	if known != 0 && tip(v) != known {
+	if known != 0 && localTimeline(v) != known {
 		return false
 	}
-	if last.ID != "" && last.Timeline == tip(v) {
-		return promotionID(v.Server.Branch.Promotions, tip(v)) == last.ID
+	if last.ID != "" && last.Timeline == localTimeline(v) {
+		return promotionID(v.Server.Branch.Promotions, localTimeline(v)) == last.ID
 	}
 	return true
 }

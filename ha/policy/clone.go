@@ -18,8 +18,8 @@ func rewinding(v View, c Config, d Decision, name string, a Rewind) Decision {
 		if name != cluster.RemotePrimary && m.ReplicationState != cluster.ReplicationStreaming {
 			// The standby leader's WAL is not the remote primary's yet: the leader may itself have to rewind.
 			b := v.Server.Branch
-			newer := leftNote(knownNote(v), b.History, b.End, b.Promotions, "") == "" // than the leader's WAL
-			if !newer && idle(v) > max(15*time.Second, 3*c.Dynamic.LoopWait) {
+			newer := whyOffLineage(effectiveMetadata(v), b.History, b.End, b.Promotions, "") == "" // than the leader's WAL
+			if !newer && idleFor(v) > max(15*time.Second, 3*c.Dynamic.LoopWait) {
 				return cloning(v, c, name, d.Detail+"; "+name+" receives nothing from the other cluster", true)
 			}
 			d.Detail += "; waiting until that receives from the other cluster"
@@ -44,7 +44,7 @@ func rewinding(v View, c Config, d Decision, name string, a Rewind) Decision {
 }
 
 // idleFor returns how long this node has known the current leader without finishing a task.
-func idle(v View) time.Duration {
+func idleFor(v View) time.Duration {
 	if v.Last.Kind == TaskNone {
 		return v.Lease.LedFor
 	}
@@ -55,8 +55,8 @@ func idle(v View) time.Duration {
 // another name. Nothing starts before the leader has responded, because the local data may be the last copy (invariant
 // I16).
 func cloning(v View, c Config, name, why string, fromLeader bool) Decision {
-	d := Decision{Reason: ReasonCloning, Detail: why + "; waiting for " + name, Wake: lookSoon}
-	if ok, reason := lineKnown(v, name); !ok {
+	d := Decision{Reason: ReasonCloning, Detail: why + "; waiting for " + name, Wake: shortInterval}
+	if ok, reason := leaderTimelineKnown(v, name); !ok {
 		d.Probe, d.Detail = name, why+"; "+name+": "+reason
 		if v.Line.Member == name && !v.Line.Known {
 			d.Wake = time.Second

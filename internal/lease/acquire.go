@@ -27,7 +27,7 @@ func (l *Lease) Take(now, sent time.Duration, session string, ttl time.Duration,
 		Counter: 1, TTL: Seconds(min(ttl, MaxTTL)), Session: session, State: Held,
 		Members: l.record.Members, Unanimous: l.record.Unanimous, Note: l.record.Note,
 	}
-	step := Step{Sent: sent, kind: stepTake, record: r, session: session, putLeader: true}
+	step := Step{Sent: sent, kind: stepAcquire, record: r, session: session, putLeader: true}
 	return step, step.fill(l.item.Version, l.leader.Version, l.id.Name)
 }
 
@@ -54,7 +54,7 @@ func (l *Lease) Takeable(now time.Duration, fresh bool) Takeable {
 		return Takeable{Why: "the store was not read yet"}
 	case l.open:
 		return Takeable{Why: "this node's own epoch is open"}
-	case l.heard.Compare(l.newest) > 0:
+	case l.reported.Compare(l.newest) > 0:
 		return Takeable{Why: "another member knows of a newer lease record than the one that was read last"}
 	case l.leader.Version != dcs.Absent && !l.leaderRemovable():
 		return Takeable{Why: fmt.Sprintf("the key leader is held by %q", l.leader.Value)}
@@ -63,7 +63,7 @@ func (l *Lease) Takeable(now time.Duration, fresh bool) Takeable {
 			return Takeable{Allowed: true, Why: "the cluster is new"}
 		}
 		why := "the lease record is absent or unreadable"
-		if errors.Is(l.recordErr, errOld) {
+		if errors.Is(l.recordErr, errStaleRecord) {
 			why = l.recordErr.Error()
 		}
 		if l.ttls.longest() == 0 {
@@ -74,7 +74,7 @@ func (l *Lease) Takeable(now time.Duration, fresh bool) Takeable {
 		return Takeable{Allowed: true, Why: "released with proof " + l.record.Proof}
 	case l.record.Nonce == l.id.Nonce:
 		return Takeable{Allowed: true, Why: "held under this node's own guard, whose epoch is closed"}
-	case l.record.Endless && !l.takeEndless && !slices.Contains(l.id.Earlier, l.record.Nonce):
+	case l.record.Endless && !l.acquirePaused && !slices.Contains(l.id.Earlier, l.record.Nonce):
 		return Takeable{Why: fmt.Sprintf(
 			"held by %q, whose guard holds no deadline since a pause: waiting proves nothing; start its agent again, or, if you know that what it ran is gone, name a member in a failover request", l.record.Holder)}
 	case l.revoked == l.item.Version && !l.record.Endless:
@@ -82,7 +82,7 @@ func (l *Lease) Takeable(now time.Duration, fresh bool) Takeable {
 			"held by %q, which acknowledges nothing any more", l.record.Holder)}
 	default:
 		t := l.withVotes(l.waited(now, time.Duration(l.record.TTL), fmt.Sprintf("held by %q", l.record.Holder)), fresh)
-		t.Alone = l.record.Endless && !l.takeEndless
+		t.Alone = l.record.Endless && !l.acquirePaused
 		return t
 	}
 }

@@ -1,0 +1,46 @@
+package policy
+
+import (
+	"fmt"
+	"slices"
+)
+
+// Text forms of the enumerations in a recorded View.
+
+func roleNames() []string    { return []string{"unknown", "primary", "replica"} }
+func processNames() []string { return []string{"unknown", "none", "running", "orphans", "foreign"} }
+func dataNames() []string    { return []string{"unknown", "empty", "ready", "interrupted", "invalid"} }
+func verdictNames() []string { return []string{"none", "mine", "lost", "leader foreign"} }
+
+// MarshalText implements encoding.TextMarshaler.
+func (r Role) MarshalText() ([]byte, error) { return []byte(roleNames()[r]), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (r *Role) UnmarshalText(b []byte) error { return parse(r, roleNames(), b) }
+
+// MarshalText implements encoding.TextMarshaler.
+func (p Process) MarshalText() ([]byte, error) { return []byte(processNames()[p]), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (p *Process) UnmarshalText(b []byte) error { return parse(p, processNames(), b) }
+
+// MarshalText implements encoding.TextMarshaler.
+func (d Data) MarshalText() ([]byte, error) { return []byte(dataNames()[d]), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (d *Data) UnmarshalText(b []byte) error { return parse(d, dataNames(), b) }
+
+// MarshalText implements encoding.TextMarshaler.
+func (v Verdict) MarshalText() ([]byte, error) { return []byte(verdictNames()[v]), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (v *Verdict) UnmarshalText(b []byte) error { return parse(v, verdictNames(), b) }
+
+func parse[T ~int](into *T, names []string, b []byte) error {
+	i := slices.Index(names, string(b))
+	if i < 0 {
+		return fmt.Errorf("%q is none of %q", b, names)
+	}
+	*into = T(i)
+	return nil
+}
