@@ -14,7 +14,8 @@
 //	postgres/wal     positions, timelines, histories: values, parsing, comparing
 //	postgres/postgrestest   a Controller without PostgreSQL, and the conformance suite for real ones
 //
-//	ha               Node: the loop that observes, decides and acts
+//	ha               Node: run a member, query its status, switch over, fail over, pause
+//	ha/hatest        a cluster in memory, for unit tests of programs that embed a node
 //	ha/policy        View to Decision, a pure function; its testdata says in plain text what happens in each situation
 //	internal/sim/simcluster    a model cluster that these texts drive
 //	internal/sim    random schedules over the same model, each from a seed

@@ -141,10 +141,10 @@ func (d *daemon) run(ctx context.Context) error {
 		GuardProgram: guardProgram(c), Fence: d.releasing(c.Fence.Options), FenceRequired: c.Fence.Required,
 		Peers:   &d.peers,
 		Scripts: d.scripts, Callbacks: told, BeforeDemotion: pause, Tags: c.Tags,
-		NoBootstrap: !c.HasBootstrap, Bootstrap: c.Bootstrap, JoinAnyway: true, Local: c.Local, OnReload: d.reload,
+		NoBootstrap: !c.HasBootstrap, Bootstrap: c.Bootstrap, AllowInvalidBootstrap: true, Local: c.Local, OnReload: d.reload,
 		Ready: func() { notify("READY=1") }, Log: d.log, Version: programVersion(),
 		ForbidDCSCommands: c.ForbidDCSCommands, Warnings: c.SecurityProblems(), CertificateExpiry: c.CertificateExpiry(),
-		TakesAll: os.Getenv(firstEnv) != "",
+		StopOnExit: os.Getenv(firstEnv) != "",
 	})
 	if err != nil {
 		return err

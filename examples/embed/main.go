@@ -11,10 +11,11 @@ import (
 	"context"
 	"log"
 	"log/slog"
-	"net/http"
+	"net"
 	"os"
 	"os/signal"
 	"syscall"
+	"time"
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/dcs/etcd"
@@ -32,25 +33,63 @@ func main() {
 
 	store, err := etcd.Open(ctx, etcd.Config{Endpoints: []string{endpoint}, Prefix: "/service/orders"})
 	must(err)
-	server, err := local.Open(local.Config{Name: name, Scope: "orders", DataDir: data, Listen: listen,
-		Superuser:   local.Credentials{Username: "postgres", Password: os.Getenv("PGPASSWORD")},
-		Replication: local.Credentials{Username: "replicator", Password: os.Getenv("PGPASSWORD")}})
+	defer func() { _ = store.Close() }()
+
+	// If this program is killed, the guard stops PostgreSQL and runs the program again to release the lease, so that
+	// another member takes over without waiting for the lease to expire.
+	if ended, ok := fence.EndedEpoch(); ok {
+		control, err := local.ReadControl(data)
+		must(err)
+		must(ha.Release(ctx, store, control, ended))
+		log.Printf("released the lease of epoch %d", ended.Epoch)
+		return
+	}
+	self, err := fence.Self()
+	must(err)
+
+	pgPassword, apiPassword := secret("PGPASSWORD"), secret("API_PASSWORD")
+	server, err := local.Open(local.Config{
+		Name:        name,
+		Scope:       "orders",
+		DataDir:     data,
+		Listen:      listen,
+		Superuser:   local.Credentials{Username: "postgres", Password: pgPassword},
+		Replication: local.Credentials{Username: "replicator", Password: pgPassword},
+	})
 	must(err)
 	changed := callbacks.Func(func(_ context.Context, e callbacks.Event) error {
 		log.Printf("%s is %s now (epoch %d)", e.Member, e.Role, e.Epoch)
 		return nil // returning an error retries the callback
 	})
-	password := os.Getenv("API_PASSWORD") // the same on all members
-	if password == "" {
-		log.Fatal("API_PASSWORD is not set")
-	}
-	node, err := ha.New(ha.Config{Name: name, Scope: "orders", APIURL: "http://" + api + "/patroni", Store: store,
-		Postgres: server, Callbacks: []callbacks.Callback{changed}, Log: slog.Default(),
-		Peers: rest.NewClient(rest.ClientOptions{Username: "admin", Password: password})})
+	node, err := ha.New(ha.Config{
+		Name:      name,
+		Scope:     "orders",
+		Store:     store,
+		Postgres:  server,
+		APIURL:    "http://" + api + "/patroni",
+		Peers:     rest.NewClient(rest.ClientOptions{Username: "admin", Password: apiPassword}),
+		Fence:     fence.Options{AwaitAgent: time.Second, Release: self},
+		Callbacks: []callbacks.Callback{changed},
+		Log:       slog.Default(),
+	})
 	must(err)
-	handler := rest.NewHandler(node, rest.Options{Username: "admin", Password: password})
-	go func() { must(http.ListenAndServe(api, handler)) }()
+
+	// rest.NewServer sets timeouts. On an untrusted network, use ServeTLS and set rest.ClientOptions.TLS.
+	listener, err := net.Listen("tcp", api)
+	must(err)
+	handler := rest.NewHandler(node.API(), rest.Options{Username: "admin", Password: apiPassword})
+	go func() { must(rest.NewServer(handler, slog.Default()).Serve(listener)) }()
+
 	must(node.Run(ctx)) // when ctx is done, hands over leadership and returns
+}
+
+// secret returns a required environment variable.
+func secret(name string) string {
+	value := os.Getenv(name)
+	if value == "" {
+		log.Fatalf("%s is not set", name)
+	}
+	return value
 }
 
 func must(err error) {

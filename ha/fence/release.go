@@ -2,6 +2,7 @@ package fence
 
 import (
 	"encoding/json"
+	"fmt"
 	"os"
 )
 
@@ -10,6 +11,20 @@ type Program struct {
 	Args []string `json:"args,omitempty"` // the executable and its arguments
 	Env  []string `json:"env,omitempty"`  // added to the guard's environment; not passed to PostgreSQL
 	Dir  string   `json:"dir,omitempty"`  // working directory; default: /
+}
+
+// Self returns the running program with its current arguments, environment and working directory, for use as
+// Options.Release. The program must then check [EndedEpoch] before it starts a node.
+func Self() (Program, error) {
+	executable, err := os.Executable()
+	if err != nil {
+		return Program{}, fmt.Errorf("fence: find the executable: %w", err)
+	}
+	dir, err := os.Getwd()
+	if err != nil {
+		return Program{}, fmt.Errorf("fence: find the working directory: %w", err)
+	}
+	return Program{Args: append([]string{executable}, os.Args[1:]...), Env: os.Environ(), Dir: dir}, nil
 }
 
 // Ended describes an epoch that the guard closed while no agent was connected to release the lease. No write of that

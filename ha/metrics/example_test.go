@@ -18,7 +18,7 @@ import (
 func ExampleNewCollector() {
 	registry := prometheus.NewRegistry()
 	for _, scope := range []string{"orders", "stock"} {
-		node, err := ha.New(ha.Config{Name: "pg1", Scope: scope, JoinAnyway: true,
+		node, err := ha.New(ha.Config{Name: "pg1", Scope: scope, AllowInvalidBootstrap: true,
 			StateDir: "/srv/" + scope, ConnURL: "postgres://pg1:5432/postgres", Postgres: postgrestest.NewFake(),
 			Store: memory.NewServer(dcs.ProcessClock()).Open("/service/" + scope)})
 		if err != nil {

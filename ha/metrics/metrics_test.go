@@ -33,7 +33,7 @@ import (
 func withLeader(t *testing.T, f func(t *testing.T, node *ha.Node)) {
 	synctest.Test(t, func(t *testing.T) {
 		fake, clock := postgrestest.NewFake(), dcs.ProcessClock()
-		node, err := ha.New(ha.Config{Name: "pg1", Scope: "orders", JoinAnyway: true, StateDir: t.TempDir(),
+		node, err := ha.New(ha.Config{Name: "pg1", Scope: "orders", AllowInvalidBootstrap: true, StateDir: t.TempDir(),
 			ConnURL: "postgres://pg1:5432/postgres", Postgres: fake, Guard: fencetest.New(fake, clock, "guard of pg1"),
 			Store: memory.NewServer(clock).Open("/service/orders"), Clock: clock})
 		require.NoError(t, err)
@@ -54,7 +54,7 @@ func withLeader(t *testing.T, f func(t *testing.T, node *ha.Node)) {
 func TestSameAsTheAPI(t *testing.T) {
 	withLeader(t, func(t *testing.T, node *ha.Node) {
 		w := httptest.NewRecorder()
-		rest.Handler(node).ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
+		rest.Handler(node.API()).ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
 		parser := expfmt.NewTextParser(model.LegacyValidation)
 		want, err := parser.TextToMetricFamilies(w.Body)
 		require.NoError(t, err)

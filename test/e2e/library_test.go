@@ -74,7 +74,7 @@ func startLibWith(t *testing.T, store dcs.Store, name, root, bin string, bootstr
 				"host replication all 127.0.0.1/32 scram-sha-256"}},
 	})
 	require.NoError(t, err)
-	web := &http.Server{Handler: rest.Handler(n.node), ReadHeaderTimeout: time.Second}
+	web := &http.Server{Handler: rest.Handler(n.node.API()), ReadHeaderTimeout: time.Second}
 	go func() { _ = web.Serve(api) }()
 	ctx, cancel := context.WithCancel(context.Background())
 	n.cancel = cancel
@@ -180,13 +180,8 @@ func TestLibrary(t *testing.T) {
 	old.exec(t, "create table t(id int)")
 
 	began = time.Now()
-	ctx := context.Background()
-	c, err := old.node.ReadCluster(ctx)
+	_, err := old.node.Switchover(t.Context(), ha.SwitchoverOptions{Leader: old.name})
 	require.NoError(t, err)
-	require.Equal(t, old.name, c.Leader.Name)
-	f := c.Failover
-	f.Leader = old.name
-	require.NoError(t, old.node.WriteFailover(ctx, f, nil))
 	rig.Eventually(t, 20*time.Second, "switched over", func() bool {
 		l := leaderOf(nodes)
 		return l != nil && l != old

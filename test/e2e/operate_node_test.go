@@ -38,7 +38,7 @@ func (n *libNode) show(t *testing.T, name string) string {
 
 // configure merges a patch into the dynamic configuration.
 func (n *libNode) configure(t *testing.T, patch map[string]any) {
-	_, err := n.node.ChangeConfig(t.Context(), false, func(current json.RawMessage) (json.RawMessage, error) {
+	_, err := n.node.API().ChangeConfig(t.Context(), false, func(current json.RawMessage) (json.RawMessage, error) {
 		var config map[string]any
 		if err := json.Unmarshal(current, &config); err != nil {
 			return nil, err
@@ -88,7 +88,7 @@ func TestOperateNodes(t *testing.T) {
 		before := l.node.Report()
 		done := make(chan error, 1)
 		began := time.Now()
-		go func() { done <- l.node.Restart(context.Background(), rest.RestartRequest{Role: "primary"}) }()
+		go func() { done <- l.node.API().Restart(context.Background(), rest.RestartRequest{Role: "primary"}) }()
 		for restarted := false; !restarted; {
 			select {
 			case err := <-done:
@@ -114,7 +114,7 @@ func TestOperateNodes(t *testing.T) {
 		await("a restart is pending", all(func(n *libNode) bool {
 			return n.node.Report().PendingRestart["max_connections"].New == "130"
 		}))
-		require.NoError(t, l.node.Restart(t.Context(), rest.RestartRequest{Pending: true}))
+		require.NoError(t, l.node.API().Restart(t.Context(), rest.RestartRequest{Pending: true}))
 		// Replay is now paused on the replicas, and they restart by themselves.
 		await("all have it", all(func(n *libNode) bool {
 			return len(n.node.Report().PendingRestart) == 0 && n.show(t, "max_connections") == "130"
@@ -126,17 +126,17 @@ func TestOperateNodes(t *testing.T) {
 		await("a restart is pending", all(func(n *libNode) bool {
 			return n.node.Report().PendingRestart["max_connections"].New == "90"
 		}))
-		require.NoError(t, r.node.Restart(t.Context(), rest.RestartRequest{}))
+		require.NoError(t, r.node.API().Restart(t.Context(), rest.RestartRequest{}))
 		await("it has its primary's value, and still waits", all(func(n *libNode) bool {
 			return n.node.Report().PendingRestart["max_connections"].New == "90" &&
 				n.show(t, "max_connections") == "130"
 		}))
-		require.NoError(t, l.node.Restart(t.Context(), rest.RestartRequest{}))
+		require.NoError(t, l.node.API().Restart(t.Context(), rest.RestartRequest{}))
 		for _, n := range replicas {
 			await("the primary's value has arrived", func() bool {
 				return n.node.Report().Server.Control.Settings["max_connections"] == 90
 			})
-			require.NoError(t, n.node.Restart(t.Context(), rest.RestartRequest{Role: "replica", Pending: true}))
+			require.NoError(t, n.node.API().Restart(t.Context(), rest.RestartRequest{Role: "replica", Pending: true}))
 		}
 		await("all have it", all(func(n *libNode) bool {
 			return len(n.node.Report().PendingRestart) == 0 && n.show(t, "max_connections") == "90"
@@ -146,9 +146,9 @@ func TestOperateNodes(t *testing.T) {
 	t.Run("Reinitialize", func(t *testing.T) {
 		mark := filepath.Join(root, r.name, "old.mark")
 		require.NoError(t, os.WriteFile(mark, nil, 0o600))
-		require.NoError(t, r.node.Reinitialize(rest.ReinitializeRequest{FromLeader: true}))
+		require.NoError(t, r.node.API().Reinitialize(rest.ReinitializeRequest{FromLeader: true}))
 		var refusal *rest.Refusal
-		require.ErrorAs(t, r.node.Reinitialize(rest.ReinitializeRequest{}), &refusal)
+		require.ErrorAs(t, r.node.API().Reinitialize(rest.ReinitializeRequest{}), &refusal)
 		require.Equal(t, "reinitialize already in progress", refusal.Text)
 		await("it is copied anew", func() bool {
 			_, err := os.Stat(mark)
@@ -166,11 +166,11 @@ func TestOperateNodes(t *testing.T) {
 		l.configure(t, map[string]any{"pause": true})
 		await("all are paused", all(func(n *libNode) bool { return n.node.Report().Paused }))
 		for _, n := range []*libNode{r, l} {
-			require.NoError(t, n.node.Restart(t.Context(), rest.RestartRequest{}))
+			require.NoError(t, n.node.API().Restart(t.Context(), rest.RestartRequest{}))
 			await("healthy", func() bool { return healthy(nodes) })
 		}
 		before := r.node.Report().Server.PostmasterStart
-		require.NoError(t, r.node.Reinitialize(rest.ReinitializeRequest{}))
+		require.NoError(t, r.node.API().Reinitialize(rest.ReinitializeRequest{}))
 		await("it is copied anew", func() bool {
 			s := r.node.Report().Server
 			return s.Answered && !s.PostmasterStart.Equal(before) && r.node.Report().Task == "" && healthy(nodes)
@@ -181,7 +181,7 @@ func TestOperateNodes(t *testing.T) {
 		await("it is seen", func() bool { return r.node.Report().Reason == "paused" })
 		<-time.After(3 * time.Second)
 		require.False(t, r.node.Report().Server.Answered, "a server that crashes in pause stays down")
-		require.NoError(t, r.node.Restart(t.Context(), rest.RestartRequest{}), "until somebody asks for it")
+		require.NoError(t, r.node.API().Restart(t.Context(), rest.RestartRequest{}), "until somebody asks for it")
 		await("healthy", func() bool { return healthy(nodes) })
 		l.configure(t, map[string]any{"pause": nil})
 		await("healthy", func() bool { return healthy(nodes) })

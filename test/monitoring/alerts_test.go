@@ -33,7 +33,7 @@ func TestAlerts(t *testing.T) {
 			c.advance(5 * time.Minute)
 			before := c.requireLeader()
 			request := cluster.Failover{Leader: before.Report().Name}
-			require.NoError(c.t, before.WriteFailover(c.t.Context(), request, nil))
+			require.NoError(c.t, before.API().WriteFailover(c.t.Context(), request, nil))
 			c.advance(5 * time.Minute)
 			require.NotSame(c.t, before, c.requireLeader())
 		}, nil},

@@ -74,7 +74,7 @@ func run(t *testing.T, settings map[string]any, incident func(c *testCluster)) s
 			n := &node{fake: fake, guard: &guard{Guard: fencetest.New(fake, clock, "guard of "+name)},
 				store: server.Open("/service/orders"), done: make(chan error, 1)}
 			var err error
-			n.Node, err = ha.New(ha.Config{Name: name, Scope: "orders", JoinAnyway: true, StateDir: tmpfsDir(t),
+			n.Node, err = ha.New(ha.Config{Name: name, Scope: "orders", AllowInvalidBootstrap: true, StateDir: tmpfsDir(t),
 				APIURL: "http://" + name + "/patroni", ConnURL: "postgres://" + name + ":5432/postgres",
 				Store: n.store, Postgres: fake, Guard: n.guard, Peers: network{c, n}, Clock: clock, Bootstrap: settings,
 				CertificateExpiry: map[string]time.Time{"restapi.certfile": time.Now().AddDate(1, 0, 0)},
@@ -148,7 +148,7 @@ func (c *testCluster) advance(d time.Duration) {
 
 func scrape(t *testing.T, n *node) []byte {
 	w := httptest.NewRecorder()
-	rest.Handler(n).ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
+	rest.Handler(n.API()).ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
 	require.Equal(t, http.StatusOK, w.Code)
 	return w.Body.Bytes()
 }
@@ -216,6 +216,6 @@ func (c network) Post(ctx context.Context, to string, body []byte) (string, int,
 		return "", 0, err
 	}
 	w := httptest.NewRecorder()
-	rest.Handler(n).ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodPost, to, bytes.NewReader(body)))
+	rest.Handler(n.API()).ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodPost, to, bytes.NewReader(body)))
 	return w.Body.String(), cmp.Or(w.Code, http.StatusOK), nil
 }

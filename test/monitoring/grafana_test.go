@@ -49,7 +49,7 @@ func TestDashboard(t *testing.T) {
 	seen := run(t, nil, func(c *testCluster) {
 		c.advance(5 * time.Minute)
 		request := cluster.Failover{Leader: c.requireLeader().Report().Name}
-		require.NoError(t, c.requireLeader().WriteFailover(c.t.Context(), request, nil))
+		require.NoError(t, c.requireLeader().API().WriteFailover(c.t.Context(), request, nil))
 		c.advance(5 * time.Minute)
 		c.lose(c.requireLeader())
 		c.advance(5 * time.Minute)

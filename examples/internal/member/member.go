@@ -10,6 +10,7 @@ import (
 	"os/signal"
 	"strconv"
 	"syscall"
+	"time"
 
 	"github.com/pgregent/pgregent/dcs/etcd"
 	"github.com/pgregent/pgregent/ha"
@@ -27,6 +28,14 @@ func Run(change func(*ha.Config)) {
 	name, data, listen, api, endpoint := os.Args[1], os.Args[2], os.Args[3], os.Args[4], os.Args[5]
 	store, err := etcd.Open(ctx, etcd.Config{Endpoints: []string{endpoint}, Prefix: "/service/orders"})
 	Must(err)
+	if ended, ok := fence.EndedEpoch(); ok { // started by the guard after this program was killed
+		control, err := local.ReadControl(data)
+		Must(err)
+		Must(ha.Release(ctx, store, control, ended))
+		return
+	}
+	self, err := fence.Self()
+	Must(err)
 	machine, _, err := net.SplitHostPort(api)
 	Must(err)
 	server, err := local.Open(local.Config{Name: name, Scope: "orders", DataDir: data, Listen: listen,
@@ -34,7 +43,8 @@ func Run(change func(*ha.Config)) {
 		Superuser:   local.Credentials{Username: "postgres", Password: os.Getenv("PGPASSWORD")},
 		Replication: local.Credentials{Username: "replicator", Password: os.Getenv("PGPASSWORD")}})
 	Must(err)
-	c := ha.Config{Name: name, Scope: "orders", APIURL: "http://" + api + "/patroni", Store: store, Postgres: server}
+	c := ha.Config{Name: name, Scope: "orders", APIURL: "http://" + api + "/patroni", Store: store, Postgres: server,
+		Fence: fence.Options{AwaitAgent: time.Second, Release: self}}
 	password := os.Getenv("API_PASSWORD") // the same on all members
 	if password == "" {
 		log.Fatal("API_PASSWORD is not set")
@@ -43,8 +53,10 @@ func Run(change func(*ha.Config)) {
 	change(&c)
 	node, err := ha.New(c)
 	Must(err)
-	http.Handle("/", rest.NewHandler(node, rest.Options{Username: "admin", Password: password}))
-	go func() { Must(http.ListenAndServe(api, nil)) }()
+	http.Handle("/", rest.NewHandler(node.API(), rest.Options{Username: "admin", Password: password}))
+	listener, err := net.Listen("tcp", api)
+	Must(err)
+	go func() { Must(rest.NewServer(http.DefaultServeMux, c.Log).Serve(listener)) }()
 	Must(node.Run(ctx))
 }
 

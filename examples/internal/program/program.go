@@ -136,6 +136,14 @@ func (p *Program) Stop() {
 	p.Wait()
 }
 
+// Kill sends SIGKILL to the program and waits for it to exit.
+func (p *Program) Kill() {
+	p.once.Do(func() {
+		_ = p.cmd.Process.Kill()
+		<-p.done
+	})
+}
+
 // Wait waits for the program to exit.
 func (p *Program) Wait() {
 	p.t.Helper()

@@ -1,0 +1,123 @@
+package ha
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/rest"
+)
+
+// SwitchoverOptions configures [Node.Switchover]. The zero value switches over to the best replica immediately.
+type SwitchoverOptions struct {
+	// Candidate is the member to promote. If it is empty, the cluster chooses. It is required while the cluster is
+	// paused.
+	Candidate string
+	// Leader, if not empty, rejects the switchover unless this member is the leader. Set it to make a retry safe.
+	Leader string
+	// At, if not zero, schedules the switchover. It must be in the future.
+	At time.Time
+}
+
+// Switchover stops the primary gracefully and promotes a replica. It returns the name of the new leader once that member
+// has been promoted. This may be another member than the candidate, if the candidate failed meanwhile. A scheduled
+// switchover returns an empty name as soon as it is stored in the DCS.
+//
+// Switchover waits for at most 20 seconds or twice loop_wait, whichever is longer. After that, or when ctx is done, it
+// returns [ErrOutcomeUnknown] and the switchover continues.
+func (n *Node) Switchover(ctx context.Context, o SwitchoverOptions) (leader string, err error) {
+	if o.Leader == "" {
+		c, err := n.agent.ReadCluster(ctx)
+		if err != nil {
+			return "", fmt.Errorf("ha: switchover: %w: %w", ErrUnavailable, err)
+		}
+		if c.Leader.Name == "" {
+			return "", fmt.Errorf("ha: switchover: %w: the cluster has no leader", ErrRejected)
+		}
+		o.Leader = c.Leader.Name
+	}
+	leader, err = rest.Switchover(ctx, n.agent, cluster.Failover{Leader: o.Leader, Candidate: o.Candidate, ScheduledAt: o.At})
+	return leader, wrap("switchover", err)
+}
+
+// Failover promotes candidate even if the cluster has no leader, or if the candidate lags or is not a synchronous
+// standby. Commits that the candidate has not received are lost; prefer [Node.Switchover] while the primary is healthy.
+// The results are those of Switchover. If there is no leader, Failover may also wait for the lease to expire.
+func (n *Node) Failover(ctx context.Context, candidate string) (leader string, err error) {
+	leader, err = rest.Failover(ctx, n.agent, candidate)
+	return leader, wrap("failover", err)
+}
+
+// Pause puts the cluster into maintenance mode, in which no member is promoted, started or stopped automatically. It
+// returns when the setting is stored in the DCS; each member reports [Status.Paused] after its next HA cycle. Pausing a
+// paused cluster does nothing.
+func (n *Node) Pause(ctx context.Context) error {
+	return wrap("pause", rest.PatchConfig(ctx, n.agent, map[string]any{"pause": true}))
+}
+
+// Resume ends maintenance mode. Like [Node.Pause], it does not wait for the members.
+func (n *Node) Resume(ctx context.Context) error {
+	return wrap("resume", rest.PatchConfig(ctx, n.agent, map[string]any{"pause": nil}))
+}
+
+// PatchConfig merges patch into the cluster's dynamic configuration, like PATCH /config. Nested maps are merged, and a
+// nil value removes a setting. It returns when the result is stored in the DCS, or [ErrInvalid] if the patch introduces
+// an invalid or unsupported value.
+func (n *Node) PatchConfig(ctx context.Context, patch map[string]any) error {
+	return wrap("patch configuration", rest.PatchConfig(ctx, n.agent, patch))
+}
+
+// RestartOptions configures [Node.Restart]. The zero value restarts unconditionally.
+type RestartOptions struct {
+	// IfRole, if not empty, rejects the restart unless the server has this role: RolePrimary, RoleReplica or
+	// RoleStandbyLeader.
+	IfRole Role
+	// IfPending rejects the restart unless a changed parameter needs it.
+	IfPending bool
+	// Timeout limits the startup time. It defaults to primary_start_timeout.
+	Timeout time.Duration
+}
+
+// Restart restarts this node's PostgreSQL server and returns when it is running again. A primary keeps its lease and its
+// timeline. If ctx is done first, Restart returns [ErrOutcomeUnknown] and the restart continues.
+func (n *Node) Restart(ctx context.Context, o RestartOptions) error {
+	switch o.IfRole {
+	case "", RolePrimary, RoleReplica, RoleStandbyLeader:
+	default:
+		return fmt.Errorf("ha: restart: %w: IfRole is %q", ErrInvalid, o.IfRole)
+	}
+	if o.Timeout < 0 {
+		return fmt.Errorf("ha: restart: %w: Timeout is negative", ErrInvalid)
+	}
+	err := n.agent.Restart(ctx, rest.RestartRequest{Role: string(o.IfRole), Pending: o.IfPending, Timeout: o.Timeout})
+	var refusal *rest.Refusal
+	switch {
+	case err == nil || errors.As(err, &refusal):
+		return wrap("restart", err)
+	case ctx.Err() != nil:
+		return fmt.Errorf("ha: restart: %w: %w", ErrOutcomeUnknown, err)
+	}
+	return fmt.Errorf("ha: restart: %w: %w", ErrFailed, err)
+}
+
+// ReinitializeOptions configures [Node.Reinitialize].
+type ReinitializeOptions struct {
+	Force      bool // cancel a running task, such as a rewind, instead of rejecting the request
+	FromLeader bool // take a base backup from the leader, even if another source is configured
+}
+
+// Reinitialize moves this replica's data directory aside and clones another member. It returns as soon as the request is
+// accepted; follow the progress with [Node.Status]. It returns [ErrRejected], without stopping the server, if this node
+// is the leader, the cluster has no leader, or a preflight check of the clone fails.
+func (n *Node) Reinitialize(o ReinitializeOptions) error {
+	return wrap("reinitialize", n.agent.Reinitialize(rest.ReinitializeRequest{Force: o.Force, FromLeader: o.FromLeader}))
+}
+
+func wrap(operation string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("ha: %s: %w", operation, err)
+}

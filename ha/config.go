@@ -1,0 +1,188 @@
+package ha
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/pgregent/pgregent/callbacks"
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// Config configures a [Node]. Name, Scope, Store and Postgres are required. A cluster with more than one member also
+// needs APIURL.
+type Config struct {
+	// Name is the member's name. It must be unique in the cluster and must not contain a slash.
+	Name string
+	// Scope is the cluster's name. It must be the same on all members.
+	Scope string
+	// Store is the DCS. The caller closes it after Run has returned.
+	Store dcs.Store
+	// Postgres controls the member's PostgreSQL server.
+	Postgres postgres.Controller
+
+	// APIURL is where other members reach this node's REST API: http(s)://host:port/patroni. Without it the node can
+	// be the leader, but loses every election that another member can win.
+	APIURL string
+	// ConnURL is where clients and replicas reach the server: postgres://host:port/postgres. It defaults to the
+	// controller's address.
+	ConnURL string
+	// ProxyURL is the address of a connection pooler. It is only published in the DCS, for service discovery.
+	ProxyURL string
+	// Peers sends requests to other members. It defaults to a client without credentials; use rest.NewClient if their
+	// APIs require authentication.
+	Peers Peers
+
+	// StateDir is an absolute path outside the data directory for the guard's socket, the event log and other state
+	// that must survive a restart. It defaults to the controller's state directory.
+	StateDir string
+	// Tags are the member's Patroni tags, such as nofailover.
+	Tags cluster.Tags
+	// Local holds this member's PostgreSQL settings. They override the dynamic configuration.
+	Local postgres.Settings
+	// ForbidDCSCommands makes the node ignore, and report as a problem, settings of the dynamic configuration that run
+	// commands (see cluster.RunsCode). Only Local and Scripts can then supply them.
+	ForbidDCSCommands bool
+
+	// Bootstrap is the dynamic configuration of a new cluster, like bootstrap.dcs in Patroni. Durations are whole
+	// seconds. The defaults for ttl, loop_wait and retry_timeout are 8, 2 and 3.
+	Bootstrap map[string]any
+	// NoBootstrap prevents the node from creating a cluster. It waits for another member to do so.
+	NoBootstrap bool
+	// AllowInvalidBootstrap makes New accept an invalid Bootstrap. The node then joins an existing cluster but does not
+	// create one.
+	AllowInvalidBootstrap bool
+
+	// Fence configures the guard. Its DataDir is taken from the controller, and the addresses of Callbacks are added.
+	// See [Release] for AwaitAgent and Release.
+	Fence fence.Options
+	// FenceRequired prevents the node from becoming the leader unless the guard can guarantee that a primary stops by
+	// its lease deadline.
+	FenceRequired bool
+	// GuardProgram is the command that starts the guard. It defaults to the running executable, whose main function
+	// must call fence.Main first.
+	GuardProgram []string
+
+	// Callbacks are notified of changes of the member's role, for example to move a DNS name or a virtual IP address.
+	Callbacks []callbacks.Callback
+	// BeforeDemotion, if not nil, is called before a primary is stopped gracefully: for a switchover, for a restart,
+	// and at the end of Run. Use it to pause clients, and a callback to resume them. Its context is canceled after 10
+	// seconds, or earlier if the primary must be fenced. An error is only logged.
+	BeforeDemotion func(context.Context) error
+	// Scripts runs the pre_promote and before_stop hooks. If it is nil and the dynamic configuration names such a
+	// script, the node does not become the leader.
+	Scripts Scripts
+	// OnReload rereads the local configuration for [Node.Reload]. Calls are serialized and do not block the HA loop.
+	// After an error, all previous settings remain in effect. If it is nil, there is nothing to reload.
+	OnReload func(context.Context) (Reloaded, error)
+	// Ready, if not nil, is called once in its own goroutine after the first HA cycle.
+	Ready func()
+
+	// StopTimeout limits the graceful shutdown at the end of Run. It defaults to one minute.
+	StopTimeout time.Duration
+	// StopOnExit stops PostgreSQL when Run returns, even while the cluster is paused. Set it in containers.
+	StopOnExit bool
+
+	// Log receives the node's log; nil discards it. A blocked handler does not block the node: up to 4096 records are
+	// queued.
+	Log *slog.Logger
+	// Version is the program's version, as published in the DCS and the REST API. It defaults to "dev".
+	Version string
+	// Warnings describe weaknesses of the local configuration. They are reported in [Status.Problems].
+	Warnings []string
+	// CertificateExpiry maps the names of the program's certificates to their expiry, for the metrics.
+	CertificateExpiry map[string]time.Time
+
+	// Guard and Clock replace the guard process and the system's boot-time clock in tests. Package hatest sets them.
+	// Leave them nil in production.
+	Guard Guard
+	Clock dcs.Clock
+}
+
+// Guard is the part of [fence.Guard] that a node uses. Package fencetest implements it for tests.
+type Guard = agent.Guard
+
+// Peers sends requests to other members. [rest.Client] implements it. If the value also has that type's Events method,
+// the cluster overview includes the events of all members. Methods are called concurrently and must return when their
+// context is done.
+type Peers interface {
+	// Poster sends the requests for failsafe grants and votes.
+	rest.Poster
+	// Status fetches the status of the member whose REST API is at apiURL.
+	Status(ctx context.Context, apiURL string) (rest.Status, error)
+}
+
+// Scripts runs the hooks that precede a promotion and a graceful stop. Fencing does not wait for a hook; it cancels the
+// hook's context. A hook must return soon after that.
+type Scripts interface {
+	// Configure receives the `postgresql` section of the dynamic configuration, at startup and after each change. Calls
+	// are serialized, and no hook runs before the first has returned. It must not modify the map.
+	Configure(dynamic map[string]any)
+	// PrePromote runs after the node has acquired the lease and before PostgreSQL is promoted. An error cancels the
+	// promotion.
+	PrePromote(ctx context.Context) error
+	// BeforeStop runs before PostgreSQL is stopped gracefully. An error is only logged.
+	BeforeStop(ctx context.Context) error
+}
+
+// Reloaded is the result of [Config.OnReload].
+type Reloaded struct {
+	// Tags and Local replace the fields of the same names in Config.
+	Tags  cluster.Tags
+	Local postgres.Settings
+	// Waiting is a sentence that names the changes that have not taken effect and says how to apply them. It is
+	// reported in [Status.Problems] until the next reload. It is empty if all changes took effect.
+	Waiting string
+	// Remarks are additional sentences for the caller of [Node.Reload].
+	Remarks []string
+	// Warnings and CertificateExpiry replace the fields of the same names in Config.
+	Warnings          []string
+	CertificateExpiry map[string]time.Time
+}
+
+func (c Config) agentConfig() agent.Config {
+	a := agent.Config{
+		Name:              c.Name,
+		Scope:             c.Scope,
+		Store:             c.Store,
+		Postgres:          c.Postgres,
+		APIURL:            c.APIURL,
+		ConnURL:           c.ConnURL,
+		ProxyURL:          c.ProxyURL,
+		Peers:             c.Peers,
+		StateDir:          c.StateDir,
+		Tags:              c.Tags,
+		Local:             c.Local,
+		ForbidDCSCommands: c.ForbidDCSCommands,
+		Bootstrap:         c.Bootstrap,
+		NoBootstrap:       c.NoBootstrap,
+		JoinAnyway:        c.AllowInvalidBootstrap,
+		Fence:             c.Fence,
+		FenceRequired:     c.FenceRequired,
+		GuardProgram:      c.GuardProgram,
+		Callbacks:         c.Callbacks,
+		BeforeDemotion:    c.BeforeDemotion,
+		Scripts:           c.Scripts,
+		Ready:             c.Ready,
+		StopTimeout:       c.StopTimeout,
+		TakesAll:          c.StopOnExit,
+		Log:               c.Log,
+		Version:           c.Version,
+		Warnings:          c.Warnings,
+		CertificateExpiry: c.CertificateExpiry,
+		Guard:             c.Guard,
+		Clock:             c.Clock,
+	}
+	if c.OnReload != nil {
+		a.OnReload = func(ctx context.Context) (agent.Reloaded, error) {
+			r, err := c.OnReload(ctx)
+			return agent.Reloaded(r), err
+		}
+	}
+	return a
+}

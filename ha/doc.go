@@ -1,0 +1,34 @@
+// Package ha runs one member of a highly available PostgreSQL cluster inside a Go program.
+//
+// A [Node] connects a distributed configuration store (a [dcs.Store], such as etcd) to a PostgreSQL server (a
+// [postgres.Controller], usually from package postgres/local). It bootstraps or joins the cluster, takes part in leader
+// elections, and promotes, demotes and rewinds its server. It uses Patroni's keys and REST API, so a cluster may mix
+// both.
+//
+// # Running a node
+//
+// A program that embeds a node does the following; examples/embed is a complete one.
+//
+//  1. Call [fence.Main] first in main. The program's executable also serves as the guard, a separate process that stops
+//     a primary whose lease has expired, even if the program hangs.
+//  2. Open the DCS and the controller, and pass them to [New].
+//  3. Serve the REST API at [Config.APIURL], with authentication; see [Node.API]. Members query each other through it
+//     during an election.
+//  4. Call [Node.Run]. When its context is done, the node hands leadership over and stops PostgreSQL.
+//
+// If the program is killed, the other members wait for its lease to expire. See [Release] for how to let them take over
+// at once.
+//
+// # Operating a cluster
+//
+// [Node.Switchover], [Node.Failover], [Node.Pause], [Node.Resume] and [Node.PatchConfig] act on the cluster and may be
+// called on any member. [Node.Restart] and [Node.Reinitialize] act on the node's own server. They run the same code as
+// the REST API, without its access control and audit log. Their errors wrap [ErrInvalid], [ErrRejected],
+// [ErrUnavailable], [ErrFailed] or [ErrOutcomeUnknown].
+//
+// # Reacting to changes
+//
+// Use [Config.Callbacks] for anything that must follow the primary, such as a DNS name: a callback is retried until it
+// succeeds. Use [Node.Status] and [Node.Subscribe] to observe a node. Package hatest runs a cluster in memory, to test
+// such code across a failover.
+package ha

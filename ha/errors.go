@@ -1,0 +1,27 @@
+package ha
+
+import (
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/agent"
+)
+
+// Errors of administrative operations. Test for them with errors.Is; the message of the returned error gives the
+// reason.
+var (
+	// ErrInvalid means that the arguments are invalid. Nothing was changed.
+	ErrInvalid = rest.ErrInvalid
+	// ErrRejected means that the state of the cluster does not allow the operation, for example because no member can
+	// be promoted. Nothing was changed.
+	ErrRejected = rest.ErrRejected
+	// ErrUnavailable means that the DCS could not be read or written. Nothing was changed. The DCS's error is wrapped
+	// too.
+	ErrUnavailable = rest.ErrUnavailable
+	// ErrFailed means that the operation was accepted but did not succeed.
+	ErrFailed = rest.ErrFailed
+	// ErrOutcomeUnknown means that the operation may have taken effect or may still be in progress, for example
+	// because the context was canceled while waiting for it.
+	ErrOutcomeUnknown = rest.ErrOutcomeUnknown
+)
+
+// ErrNameTaken is wrapped by the error of [Node.Run] and [Node.CheckName] if a running member has the same name.
+var ErrNameTaken = agent.ErrNameTaken

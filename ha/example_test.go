@@ -1,0 +1,57 @@
+package ha_test
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"os"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/ha/fence/fencetest"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+)
+
+// This example bootstraps a cluster of one member. It simulates the DCS, PostgreSQL and the guard so that it runs
+// anywhere; examples/embed uses the real ones.
+func Example() {
+	dir, err := os.MkdirTemp("", "example")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+	clock, server := dcs.ProcessClock(), postgrestest.NewFake()
+	server.SetPlaces(postgres.Places{DataDir: dir + "-data", StateDir: dir, ConnURL: "postgres://pg1:5432/postgres"})
+
+	node, err := ha.New(ha.Config{
+		Name:     "pg1",
+		Scope:    "orders",
+		Store:    memory.NewServer(clock).Open("/service/orders"),
+		Postgres: server,
+		Guard:    fencetest.New(server, clock, "pg1"),
+		Clock:    clock,
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	subscription := node.Subscribe(context.Background())
+	done := make(chan error)
+	go func() { done <- node.Run(ctx) }()
+
+	for e := range subscription { // ends when Run returns
+		if e.What == events.Leads {
+			fmt.Println(e.Member, "accepts writes on timeline", e.Timeline)
+			stop()
+		}
+	}
+	fmt.Println("Run returned", <-done)
+	// Output:
+	// pg1 accepts writes on timeline 1
+	// Run returned <nil>
+}

@@ -1,0 +1,51 @@
+package ha
+
+import (
+	"context"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/agent"
+)
+
+// LostStore stands for the DCS among the lost members of [WhatIf], unless a member has that name.
+const LostStore = agent.LostStore
+
+// Forecast is the predicted state of a cluster after the loss of some members.
+type Forecast struct {
+	Lost   []string // the lost members, sorted
+	Leader string   // the leader afterward; empty if there is none
+	// Writes reports whether the cluster would acknowledge commits. Outage is about the longest time until it does, or
+	// zero if writes are not interrupted.
+	Writes bool
+	Outage time.Duration
+	// Loses reports whether acknowledged commits could be lost. Lacks is the number of bytes of WAL that Leader has not
+	// received at this moment.
+	Loses bool
+	Lacks int64
+	// Why explains why the cluster would not accept writes. Each of Remedies would be enough to change that.
+	Why      string
+	Remedies []string
+}
+
+// WhatIf predicts what would happen if the hosts of the given members failed now. It changes nothing. It reads the DCS
+// and polls the members, which takes less than a second if the DCS responds.
+func (n *Node) WhatIf(ctx context.Context, lost ...string) (Forecast, error) {
+	f, err := n.agent.WhatIf(ctx, lost...)
+	return Forecast(f), err
+}
+
+// WhatIf is like [Node.WhatIf], for a program that is not a member. It takes a snapshot of the DCS and the members'
+// statuses; a member without a status counts as lost.
+//
+// The forecast runs the real election rules for each remaining member. It ignores pending switchover requests and
+// assumes that Patroni members decide like pgregent.
+func WhatIf(snapshot dcs.Snapshot, answers []rest.Answer, lost ...string) (Forecast, error) {
+	f, err := agent.WhatIf(snapshot, answers, lost...)
+	return Forecast(f), err
+}
+
+// Decode returns the cluster state that a snapshot of the DCS holds.
+func Decode(snapshot dcs.Snapshot) cluster.Cluster { return agent.Decode(snapshot) }

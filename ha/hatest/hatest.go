@@ -1,0 +1,345 @@
+// Package hatest runs a cluster in memory, for unit tests of code that embeds a [ha.Node].
+//
+// The members are real nodes with the real HA loop and REST API. PostgreSQL, the guard, the DCS and the network are
+// simulated, so no server is needed. A test runs inside a [testing/synctest] bubble, where a failover takes
+// milliseconds of real time:
+//
+//	func TestFollowsPrimary(t *testing.T) {
+//		synctest.Test(t, func(t *testing.T) {
+//			var primary atomic.Value
+//			record := callbacks.Func(func(_ context.Context, e callbacks.Event) error {
+//				if e.Primary() {
+//					primary.Store(e.Member)
+//				}
+//				return nil
+//			})
+//			c := hatest.Start(t, hatest.Options{Callbacks: []callbacks.Callback{record}})
+//			c.Kill(c.WaitForLeader())
+//			if leader := c.WaitForLeader(); primary.Load() != leader {
+//				t.Errorf("primary = %v, want %s", primary.Load(), leader)
+//			}
+//		})
+//	}
+//
+// The code under test runs in the bubble too, so it should not wait for real network connections. The simulated servers
+// execute no SQL and replicate without lag.
+package hatest
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/pgregent/pgregent/callbacks"
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/ha/fence/fencetest"
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+)
+
+const (
+	scope = "test"
+	// stableCycles is the number of HA cycles without a change after which the cluster counts as stable.
+	stableCycles = 3
+
+	// Durations in simulated time.
+	startupTime  = 100 * time.Millisecond
+	pollInterval = 50 * time.Millisecond
+	waitTimeout  = 5 * time.Minute
+)
+
+// Options configures a [Cluster]. The zero value is a cluster of three members with default settings.
+type Options struct {
+	// Members is the number of members, which are named pg1, pg2 and so on. It defaults to 3.
+	Members int
+	// Callbacks are installed on every member, and so are called concurrently.
+	Callbacks []callbacks.Callback
+	// Configure, if not nil, may change a member's configuration each time the member starts. It may wrap Store and
+	// Postgres but must keep Name, Scope, APIURL, Peers, Guard and Clock.
+	Configure func(*ha.Config)
+}
+
+// Cluster is a cluster in memory. Its methods fail the test on an error, and so must be called from the test's
+// goroutine.
+type Cluster struct {
+	t       testing.TB
+	options Options
+	clock   dcs.Clock
+	members []*member
+}
+
+// member is a simulated host.
+type member struct {
+	name     string
+	stateDir string
+	postgres *postgrestest.Fake
+	guard    *fencetest.Guard
+	store    *memory.Store
+	boots    int
+
+	node   *ha.Node
+	cancel context.CancelFunc
+	done   chan struct{} // closed when Run has returned
+
+	handler     atomic.Pointer[rest.API]
+	killed      atomic.Bool
+	partitioned atomic.Bool
+}
+
+// Start creates a cluster and returns when pg1 is its leader and it is ready for a failover. It must be called
+// inside synctest.Test. The cluster is shut down when the test ends.
+func Start(t testing.TB, o Options) *Cluster {
+	t.Helper()
+	if o.Members < 0 {
+		t.Fatalf("hatest: Options.Members is %d", o.Members)
+	}
+	synctest.Wait() // panics outside a bubble, before anything is started
+	c := &Cluster{t: t, options: o, clock: dcs.ProcessClock()}
+	server := memory.NewServer(c.clock)
+	for i := range cmp.Or(o.Members, 3) {
+		m := &member{
+			name:     fmt.Sprintf("pg%d", i+1),
+			stateDir: t.TempDir(),
+			postgres: postgrestest.NewFake(),
+			store:    server.Open("/service/" + scope),
+		}
+		m.postgres.Update(func(s *postgrestest.FakeState) { s.StartTime = startupTime })
+		m.postgres.SetPlaces(postgres.Places{DataDir: t.TempDir()})
+		m.guard = fencetest.New(m.postgres, c.clock, m.name)
+		c.members = append(c.members, m)
+	}
+	c.connectReplication()
+	t.Cleanup(c.shutdown)
+
+	c.start(c.members[0])
+	c.WaitForLeader()
+	for _, m := range c.members[1:] {
+		c.start(m)
+	}
+	c.WaitForReplicas()
+	return c
+}
+
+func (c *Cluster) start(m *member) {
+	c.t.Helper()
+	config := ha.Config{
+		Name:      m.name,
+		Scope:     scope,
+		Store:     m.store,
+		Postgres:  m.postgres,
+		APIURL:    "http://" + m.name + "/patroni",
+		ConnURL:   "postgres://" + m.name + ":5432/postgres",
+		Peers:     rest.NewClient(rest.ClientOptions{Transport: transport{from: m, members: c.members}}),
+		StateDir:  m.stateDir,
+		Callbacks: append([]callbacks.Callback(nil), c.options.Callbacks...),
+		Guard:     m.guard,
+		Clock:     c.clock,
+	}
+	if c.options.Configure != nil {
+		c.options.Configure(&config)
+	}
+	node, err := ha.New(config)
+	if err != nil {
+		c.t.Fatalf("hatest: start %s: %v", m.name, err)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan struct{})
+	m.node, m.cancel, m.done = node, cancel, done
+	m.handler.Store(rest.NewHandler(node.API(), rest.Options{}))
+	go func() {
+		defer close(done)
+		if err := node.Run(ctx); err != nil {
+			c.t.Errorf("hatest: run %s: %v", m.name, err)
+		}
+	}()
+}
+
+// shutdown stops all members gracefully.
+func (c *Cluster) shutdown() {
+	for _, m := range c.members {
+		m.store.Clear()
+		if m.node != nil {
+			m.cancel()
+		}
+	}
+	for _, m := range c.members {
+		if m.node != nil {
+			<-m.done
+		}
+		m.powerOff() // a paused cluster leaves its servers running
+	}
+}
+
+// powerOff kills the server and replaces the guard.
+func (m *member) powerOff() {
+	m.boots++
+	m.guard.Replace(fmt.Sprintf("%s-%d", m.name, m.boots))
+	synctest.Wait()
+	for len(m.guard.Events()) > 0 { // the next node must not see the old server's exit
+		<-m.guard.Events()
+	}
+}
+
+func (c *Cluster) member(name string) *member {
+	c.t.Helper()
+	for _, m := range c.members {
+		if m.name == name {
+			return m
+		}
+	}
+	c.t.Fatalf("hatest: no member is named %q", name)
+	return nil
+}
+
+// Node returns a member's node. [Cluster.Revive] replaces it with a new one.
+func (c *Cluster) Node(name string) *ha.Node {
+	c.t.Helper()
+	return c.member(name).node
+}
+
+// Kill simulates the failure of a member's host. Its node and its server stop without releasing the lease and without a
+// demotion callback. Kill does not wait for a failover.
+func (c *Cluster) Kill(name string) {
+	c.t.Helper()
+	m := c.member(name)
+	if m.killed.Swap(true) {
+		c.t.Fatalf("hatest: %s was already killed", name)
+	}
+	m.connectStore()
+	c.connectReplication()
+	m.node.Detach()
+	<-m.done
+	m.cancel()
+	m.powerOff()
+}
+
+// Revive starts a killed member again, with the data that it had. It does not wait for the member to rejoin.
+func (c *Cluster) Revive(name string) {
+	c.t.Helper()
+	m := c.member(name)
+	if !m.killed.Swap(false) {
+		c.t.Fatalf("hatest: %s is already running", name)
+	}
+	m.connectStore()
+	c.connectReplication()
+	c.start(m)
+}
+
+// Partition cuts a member off from the DCS and from all other members. The member keeps running; a primary demotes
+// itself by its lease deadline. Partition does not wait for a failover.
+func (c *Cluster) Partition(name string) {
+	c.t.Helper()
+	c.setPartitioned(c.member(name), true)
+}
+
+// Heal ends the partition of a member. It does not wait for the member to rejoin.
+func (c *Cluster) Heal(name string) {
+	c.t.Helper()
+	c.setPartitioned(c.member(name), false)
+}
+
+func (c *Cluster) setPartitioned(m *member, partitioned bool) {
+	m.partitioned.Store(partitioned)
+	m.connectStore()
+	c.connectReplication()
+}
+
+// Switchover hands leadership to candidate, or to any replica if candidate is empty. It returns the new leader like
+// [Cluster.WaitForLeader].
+func (c *Cluster) Switchover(candidate string) string {
+	c.t.Helper()
+	node := c.Node(c.WaitForLeader())
+	if _, err := node.Switchover(c.t.Context(), ha.SwitchoverOptions{Candidate: candidate}); err != nil {
+		c.t.Fatalf("hatest: %v", err)
+	}
+	return c.WaitForLeader()
+}
+
+// WaitForLeader waits until a member that is neither killed nor partitioned accepts writes, and returns its name. By
+// then that member's callbacks have run, unless they are blocked or wait for a retry; use [Cluster.WaitFor] for those.
+func (c *Cluster) WaitForLeader() string {
+	c.t.Helper()
+	c.WaitFor("a leader", func() bool { return c.leader() != nil })
+	return c.leader().name
+}
+
+// WaitForReplicas waits until the cluster is ready for a failover: there is a leader, all other members that are neither
+// killed nor partitioned are streaming from it, and the leader has finished updating its failsafe list and its
+// synchronous standbys.
+func (c *Cluster) WaitForReplicas() {
+	c.t.Helper()
+	// Which members the leader registers depends on tags and settings, so wait until its records stop changing.
+	var records string
+	changed := time.Now()
+	c.WaitFor("streaming replicas", func() bool {
+		leader := c.leader()
+		if leader == nil || !c.allFollow(leader) {
+			changed = time.Now()
+			return false
+		}
+		r := leader.node.Report()
+		if now := fmt.Sprint(r.Cluster.Failsafe.Members, r.Cluster.Sync.Version); now != records {
+			records = now
+			changed = time.Now()
+		}
+		return time.Since(changed) >= stableCycles*r.LoopWait
+	})
+}
+
+func (c *Cluster) allFollow(leader *member) bool {
+	for _, m := range c.members {
+		if m != leader && m.connected() && !m.follows(leader) {
+			return false
+		}
+	}
+	return true
+}
+
+func (m *member) follows(leader *member) bool {
+	s := m.node.Status()
+	return s.Streaming && s.Leader == leader.name && s.Timeline == leader.node.Status().Timeline
+}
+
+func (c *Cluster) leader() *member {
+	for _, m := range c.members {
+		if m.node != nil && m.connected() && m.node.Status().Writable {
+			return m
+		}
+	}
+	return nil
+}
+
+// WaitFor advances the simulated time until condition returns true. It calls condition while all other goroutines of
+// the bubble are blocked. After five simulated minutes it fails the test with the description and each member's status.
+func (c *Cluster) WaitFor(description string, condition func() bool) {
+	c.t.Helper()
+	deadline := time.Now().Add(waitTimeout)
+	for synctest.Wait(); !condition(); synctest.Wait() {
+		if time.Now().After(deadline) {
+			c.t.Fatalf("hatest: timed out waiting for %s:%s", description, c.describe())
+		}
+		<-time.After(pollInterval)
+	}
+}
+
+func (c *Cluster) describe() string {
+	var b strings.Builder
+	for _, m := range c.members {
+		switch {
+		case m.killed.Load():
+			fmt.Fprintf(&b, "\n%s: killed", m.name)
+		case m.node != nil:
+			s := m.node.Status()
+			fmt.Fprintf(&b, "\n%s: %s, %s, %s: %s", m.name, s.Role, s.State, s.Reason, s.Detail)
+		}
+	}
+	return b.String()
+}

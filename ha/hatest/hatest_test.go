@@ -1,0 +1,97 @@
+package hatest_test
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/callbacks"
+	"github.com/pgregent/pgregent/ha"
+	"github.com/pgregent/pgregent/ha/hatest"
+)
+
+// recorder is a callback that records each event as "member role".
+type recorder struct {
+	mu     sync.Mutex
+	events []string
+}
+
+func (r *recorder) Apply(_ context.Context, e callbacks.Event) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.events = append(r.events, e.Member+" "+e.Role)
+	return nil
+}
+
+func (r *recorder) all() []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Clone(r.events)
+}
+
+// inEachMode runs a test on an asynchronous and on a synchronous cluster.
+func inEachMode(t *testing.T, test func(*testing.T, *hatest.Cluster, *recorder)) {
+	for name, synchronous := range map[string]bool{"asynchronous": false, "synchronous": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := &recorder{}
+				c := hatest.Start(t, hatest.Options{
+					Callbacks: []callbacks.Callback{r},
+					Configure: func(c *ha.Config) { c.Bootstrap = map[string]any{"synchronous_mode": synchronous} },
+				})
+				require.Equal(t, "pg1", c.WaitForLeader())
+				test(t, c, r)
+			})
+		})
+	}
+}
+
+func TestKill(t *testing.T) {
+	inEachMode(t, func(t *testing.T, c *hatest.Cluster, r *recorder) {
+		c.Kill("pg1")
+		leader := c.WaitForLeader()
+		require.NotEqual(t, "pg1", leader)
+		require.Contains(t, r.all(), leader+" primary")
+		require.NotContains(t, r.all(), "pg1 demoted")
+
+		c.Revive("pg1")
+		c.WaitForReplicas()
+		require.Equal(t, ha.RoleReplica, c.Node("pg1").Status().Role)
+	})
+}
+
+func TestPartition(t *testing.T) {
+	inEachMode(t, func(t *testing.T, c *hatest.Cluster, r *recorder) {
+		c.Partition("pg1")
+		require.NotEqual(t, "pg1", c.WaitForLeader())
+		c.WaitFor("the demotion", func() bool { return slices.Contains(r.all(), "pg1 demoted") })
+		require.False(t, c.Node("pg1").Status().Writable)
+
+		c.Heal("pg1")
+		c.WaitForReplicas()
+		require.Equal(t, ha.RoleReplica, c.Node("pg1").Status().Role)
+	})
+}
+
+func TestSwitchover(t *testing.T) {
+	inEachMode(t, func(t *testing.T, c *hatest.Cluster, r *recorder) {
+		leader := c.Switchover("")
+		require.NotEqual(t, "pg1", leader)
+		require.Contains(t, r.all(), leader+" primary")
+		require.Contains(t, r.all(), "pg1 demoted")
+	})
+}
+
+// The cluster shuts down cleanly in any state.
+func TestShutdownWhileDegraded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := hatest.Start(t, hatest.Options{})
+		require.NoError(t, c.Node("pg1").Pause(t.Context()))
+		c.Kill("pg2")
+		c.Partition("pg3")
+	})
+}

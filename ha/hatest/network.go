@@ -1,0 +1,69 @@
+package hatest
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+
+	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+)
+
+// connected reports whether the member can reach the DCS and other connected members.
+func (m *member) connected() bool { return !m.killed.Load() && !m.partitioned.Load() }
+
+// connectStore makes the member's DCS connection reflect its state.
+func (m *member) connectStore() {
+	m.store.Clear()
+	if !m.connected() {
+		m.store.Inject(memory.Refuse, 0)
+	}
+}
+
+// connectReplication lets the servers of connected members reach each other, and isolates all others.
+func (c *Cluster) connectReplication() {
+	// join connects the selected servers. To them, each of the others appears as a stopped server.
+	join := func(selected func(*member) bool) {
+		servers := map[string]*postgrestest.Fake{}
+		for _, m := range c.members {
+			if selected(m) {
+				servers[m.name] = m.postgres
+			} else {
+				servers[m.name] = postgrestest.NewFake()
+			}
+		}
+		postgrestest.Join(servers)
+	}
+	join((*member).connected)
+	for _, isolated := range c.members {
+		if !isolated.connected() {
+			join(func(m *member) bool { return m == isolated })
+		}
+	}
+}
+
+// transport passes one member's HTTP requests directly to the handlers of the others. A real connection would keep the
+// time in a synctest bubble from advancing.
+type transport struct {
+	from    *member
+	members []*member
+}
+
+// RoundTrip implements http.RoundTripper.
+func (t transport) RoundTrip(req *http.Request) (*http.Response, error) {
+	if req.Body != nil {
+		defer func() { _ = req.Body.Close() }()
+	}
+	for _, to := range t.members {
+		handler := to.handler.Load()
+		reachable := to == t.from || to.connected() && t.from.connected()
+		if to.name == req.URL.Hostname() && handler != nil && reachable {
+			received := httptest.NewRequestWithContext(req.Context(), req.Method, req.URL.String(), req.Body)
+			received.Header, received.ContentLength = req.Header.Clone(), req.ContentLength
+			response := httptest.NewRecorder()
+			handler.ServeHTTP(response, received)
+			return response.Result(), nil
+		}
+	}
+	return nil, fmt.Errorf("hatest: no route to host %s", req.URL.Hostname())
+}

@@ -1,0 +1,64 @@
+package ha
+
+import (
+	"context"
+	"sync/atomic"
+
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/agent"
+)
+
+// Node is one member of a cluster. Its methods are safe for concurrent use.
+type Node struct {
+	agent       *agent.Node
+	subscribers *subscribers
+	started     atomic.Bool
+}
+
+// New returns a node that is not running yet. It contacts neither the DCS nor PostgreSQL. The error lists every missing
+// or invalid field of c.
+func New(c Config) (*Node, error) {
+	subscribers := newSubscribers()
+	config := c.agentConfig()
+	config.OnEvent = subscribers.publish
+	a, err := agent.New(config)
+	if err != nil {
+		return nil, err
+	}
+	return &Node{agent: a, subscribers: subscribers}, nil
+}
+
+// Run runs the member until ctx is done. It then hands leadership over, stops PostgreSQL unless the cluster is paused,
+// and returns nil. Run may be called only once.
+//
+// Run outlasts failures of the DCS, of PostgreSQL and of other members. It returns an error only if the node cannot
+// continue: another member has its name ([ErrNameTaken]), the state directory or the guard is unusable, or the store
+// was closed (dcs.ErrClosed, after stopping PostgreSQL).
+func (n *Node) Run(ctx context.Context) error {
+	if n.started.CompareAndSwap(false, true) { // a second call fails and must not end the subscriptions
+		defer n.subscribers.close()
+	}
+	return n.agent.Run(ctx)
+}
+
+// CheckName returns an error that wraps [ErrNameTaken] if a running member has this node's name. It waits until the DCS
+// responds or ctx is done, unless PostgreSQL is already running here and so needs its agent at once. Run makes the same
+// check without waiting; call CheckName before it if startup may be delayed.
+func (n *Node) CheckName(ctx context.Context) error { return n.agent.CheckName(ctx) }
+
+// Detach makes Run return as soon as no task is running, and leaves PostgreSQL, the guard and the lease untouched. Use
+// it to upgrade the program: a new node that starts before the lease deadline continues without a failover.
+func (n *Node) Detach() { n.agent.Detach() }
+
+// Reload calls [Config.OnReload] and returns when the new settings are applied or ctx is done. The remarks explain
+// which changes have not taken effect. After an error, the previous settings remain in effect, and the node reports a
+// problem until a reload succeeds.
+func (n *Node) Reload(ctx context.Context) (remarks []string, err error) { return n.agent.Reload(ctx) }
+
+// API returns the node as package rest serves it:
+//
+//	handler := rest.NewHandler(node.API(), rest.Options{Username: "admin", Password: password})
+//	err := rest.NewServer(handler, logger).Serve(listener)
+//
+// The result also offers the less common operations of the REST API, such as scheduled restarts and the event history.
+func (n *Node) API() rest.Node { return n.agent }

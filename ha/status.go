@@ -1,0 +1,91 @@
+package ha
+
+import (
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// Role is the role of a member's PostgreSQL server. The values are Patroni's.
+type Role string
+
+// Roles.
+const (
+	RoleUninitialized Role = cluster.RoleUninitialized // the data directory is empty
+	RolePrimary       Role = cluster.RolePrimary
+	RoleReplica       Role = cluster.RoleReplica
+	RoleStandbyLeader Role = cluster.RoleStandbyLeader // the leader of a standby cluster
+	RoleDemoted       Role = cluster.RoleDemoted       // a former primary that is not a replica yet
+)
+
+// State is the state of a member's PostgreSQL server. The values are Patroni's.
+type State string
+
+// States.
+const (
+	StateInitializing    State = cluster.StateInitializing
+	StateCreatingReplica State = cluster.StateCreatingReplica
+	StateStarting        State = cluster.StateStarting
+	StateRunning         State = cluster.StateRunning
+	StateRestarting      State = cluster.StateRestarting
+	StateStopping        State = cluster.StateStopping
+	StateStopped         State = cluster.StateStopped
+	StateCrashed         State = cluster.StateCrashed
+	StateUnknown         State = cluster.StateUnknown // PostgreSQL is running, but the node cannot query it
+)
+
+// Status is a summary of a node as of its latest HA cycle.
+type Status struct {
+	Name     string
+	Role     Role
+	State    State
+	Timeline wal.Timeline // zero if unknown
+
+	// Leader is the name of the cluster's leader as of the last successful DCS read, or empty if there was none.
+	Leader string
+	// IsLeader reports whether this node holds an unexpired lease.
+	IsLeader bool
+	// Writable reports whether this node is the leader and its server accepts writes.
+	Writable bool
+	// Streaming reports whether the server is a standby that is receiving WAL.
+	Streaming bool
+	// Paused reports whether the cluster is in maintenance mode.
+	Paused bool
+	// PendingRestart reports whether a changed parameter needs a restart to take effect.
+	PendingRestart bool
+
+	// Reason is the reason code of the node's latest decision (see docs/reference/reasons.md). Detail explains it in a
+	// sentence whose wording may change between releases.
+	Reason, Detail string
+	// Problems lists the conditions that need an operator's attention, one sentence each.
+	Problems []string
+}
+
+// Status returns the node's status. It never blocks. IsLeader and Writable become false at the lease deadline even if
+// the HA loop hangs.
+func (n *Node) Status() Status {
+	r := n.agent.Report()
+	isLeader := r.IsLeader && time.Now().Before(r.LeaderUntil)
+	return Status{
+		Name:           r.Name,
+		Role:           Role(r.Role),
+		State:          State(r.State),
+		Timeline:       r.Server.Timeline,
+		Leader:         r.Cluster.Leader.Name,
+		IsLeader:       isLeader,
+		Writable:       isLeader && r.Writable,
+		Streaming:      r.Server.Streaming,
+		Paused:         r.Paused,
+		PendingRestart: len(r.PendingRestart) > 0,
+		Reason:         r.Reason,
+		Detail:         r.Detail,
+		Problems:       slices.Clone(r.Problems),
+	}
+}
+
+// Report returns the detailed snapshot from which [Node.Status], the REST API and the metrics are derived. It never
+// blocks. The caller may keep the result but must not modify it.
+func (n *Node) Report() *rest.Report { return n.agent.Report() }
