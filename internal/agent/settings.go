@@ -78,7 +78,9 @@ func standbySettings(s postgres.Settings, r cluster.Remote) postgres.Settings {
 func mergeParameters(local map[string]string, dynamic map[string]any) map[string]string {
 	merged := map[string]string{}
 	for k, v := range dynamic {
-		if v != nil { // null stands for nothing: an empty value keeps PostgreSQL from starting
+		if command, ok := cluster.BooleanCommand(k, v); ok {
+			merged[strings.ToLower(k)] = command
+		} else if v != nil { // null stands for nothing: an empty value keeps PostgreSQL from starting
 			merged[strings.ToLower(k)] = text(v)
 		}
 	}

@@ -103,6 +103,9 @@ func (r *reader) texts(path string) map[string]string {
 	out := map[string]string{}
 	for k, v := range m {
 		out[k] = scalar(v)
+		if command, ok := cluster.BooleanCommand(k, v); ok {
+			out[k] = command
+		}
 	}
 	return out
 }
