@@ -38,6 +38,8 @@ type sqlObserver struct {
 	row      statusRow
 	timeline timelineCache
 	history  historyCache
+
+	suspended suspension
 }
 
 // historyCache caches the history of the last observed timeline. It is valid only for one server start, because a clone
@@ -204,9 +206,14 @@ func (l *sqlObserver) sql(ctx context.Context, s *Server, st *postgres.Status) (
 	}
 	l.pollPasswordChanges(ctx, s)
 	s.certificates.poll(ctx, s, l.conn)
+	problems := row.durabilityProblems()
+	maps.Copy(problems, l.writeBlockers(ctx, s, row))
+	if text := l.suspended.check(ctx, s); text != "" {
+		problems[subjectSuspended] = text
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.settingProblems = row.durabilityProblems()
+	s.settingProblems = problems
 	s.replicas = s.replicas[:0:0]
 	for _, w := range st.Walsenders {
 		if w.User == s.credentials(replication).Username {
@@ -214,9 +221,6 @@ func (l *sqlObserver) sql(ctx context.Context, s *Server, st *postgres.Status) (
 		}
 	}
 	if s.configured != nil {
-		if st.Role == postgres.RolePrimary {
-			maps.Copy(s.settingProblems, writeBlockers(s.configured.items, st.Walsenders))
-		}
 		st.PendingRestart = addRaisedToPending(st.PendingRestart, row.Standby, s.configured.parameters)
 	}
 	return row.Standby, nil
@@ -244,7 +248,7 @@ func (l *sqlObserver) query(ctx context.Context, s *Server) (statusRow, error) {
 		l.drop()
 		l.since = s.cfg.Now()
 		conn, err := s.connectLocal(ctx, map[string]string{"statement_timeout": "2000",
-			"synchronous_commit": useServerDefault})
+			"synchronous_commit": useServerDefault, "default_transaction_read_only": useServerDefault})
 		if err != nil {
 			return statusRow{}, err
 		}

@@ -1,8 +1,10 @@
 package local
 
 import (
+	"context"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
@@ -57,18 +59,41 @@ func (r statusRow) durabilityProblems() map[string]string {
 	return found
 }
 
-// writeBlockers describes, by subject, the settings that block all writes on a primary. They may be intentional, but are
-// hard to diagnose because the server looks healthy.
-func writeBlockers(p configItems, senders []postgres.Walsender) map[string]string {
+// writeBlockers returns the settings in effect that keep every client from writing on a primary, by subject. It uses
+// the server's values, because ALTER SYSTEM and pg_reload_conf change them without the agent.
+func (l *sqlObserver) writeBlockers(ctx context.Context, s *Server, row statusRow) map[string]string {
 	found := map[string]string{}
-	if value := strings.ToLower(p.setting("default_transaction_read_only")); value != "" &&
-		(value == "on" || value == "1" || strings.HasPrefix("true", value) || strings.HasPrefix("yes", value)) {
+	if row.Recovery {
+		return found
+	}
+	if row.ReadOnly && l.sourceFile(ctx, "default_transaction_read_only") != "" {
 		found["default_transaction_read_only"] = "default_transaction_read_only is on: clients cannot write unless " +
 			"they ask for it; take it back when that is over"
 	}
-	names := p.setting("synchronous_standby_names")
+	if lacksSyncStandbys(row.SyncNames, row.Walsenders) {
+		// The caller of SetSyncStandbys reports on its own value.
+		if file := l.sourceFile(ctx, "synchronous_standby_names"); file != "" && file != s.syncFile() {
+			found["synchronous_standby_names"] = fmt.Sprintf("every commit waits: synchronous_standby_names is %q in %s, "+
+				"and too few of these standbys stream; correct it, or leave it to synchronous_mode", row.SyncNames, file)
+		}
+	}
+	return found
+}
+
+// sourceFile returns the base name of the configuration file that sets a parameter. It returns "" if the value has
+// another source, such as ALTER ROLE, or if the query fails.
+func (l *sqlObserver) sourceFile(ctx context.Context, name string) string {
+	path, err := queryText(ctx, l.conn, "SELECT sourcefile FROM pg_settings WHERE name = $1", name)
+	if err != nil || path == "" {
+		return ""
+	}
+	return filepath.Base(path)
+}
+
+// lacksSyncStandbys reports whether fewer standbys are synchronous than the value of synchronous_standby_names requires.
+func lacksSyncStandbys(names string, senders []postgres.Walsender) bool {
 	if names == "" {
-		return found
+		return false
 	}
 	need, have := 1, 0
 	if number := syncNumber.FindStringSubmatch(names); number != nil {
@@ -79,11 +104,7 @@ func writeBlockers(p configItems, senders []postgres.Walsender) map[string]strin
 			have++
 		}
 	}
-	if have < need {
-		found["synchronous_standby_names"] = fmt.Sprintf("every commit waits: synchronous_standby_names is %q, and "+
-			"too few of these standbys stream; correct it, or leave it to synchronous_mode", names)
-	}
-	return found
+	return have < need
 }
 
 // syncNumber matches the number of standbys in synchronous_standby_names. The default is one.

@@ -55,16 +55,20 @@ func TestWriteBlockers(t *testing.T) {
 	r.refused(r.configure(with(r.settings(), "synchronous_standby_names", "ANY 1 (nobody)")))
 	r.sql("ALTER SYSTEM SET default_transaction_read_only = on")
 	r.refused(r.configure(with(r.settings(), "synchronous_standby_names", "ANY 1 (nobody)")))
+	r.must(r.Reload(t.Context()))
+	require.Eventually(t, func() bool { return len(r.Observe(t.Context()).Problems) == 2 }, 10*time.Second,
+		20*time.Millisecond)
 	found := r.Observe(t.Context()).Problems
 	require.Contains(t, found["synchronous_standby_names"], "every commit waits")
 	require.Contains(t, found["default_transaction_read_only"], "clients cannot write")
 	r.sql("ALTER SYSTEM RESET default_transaction_read_only")
 	r.refused(r.configure(r.settings()))
-	require.Empty(t, r.Observe(t.Context()).Problems)
+	require.Eventually(t, func() bool { return len(r.Observe(t.Context()).Problems) == 0 }, 10*time.Second,
+		20*time.Millisecond)
 
 	senders := []postgres.Walsender{{SyncState: "sync"}, {SyncState: "potential"}}
-	require.Empty(t, writeBlockers(configItems{"synchronous_standby_names": "a, b"}, senders))
-	require.NotEmpty(t, writeBlockers(configItems{"synchronous_standby_names": "2 (a, b)"}, senders))
+	require.False(t, lacksSyncStandbys("a, b", senders))
+	require.True(t, lacksSyncStandbys("2 (a, b)", senders))
 }
 
 func TestManyExemptionsAreNotAllNamed(t *testing.T) {
@@ -103,4 +107,24 @@ func TestCancelledWaitsAreCounted(t *testing.T) {
 		}
 		r.proc.Stop(syscall.SIGINT)
 	}
+}
+
+// TestWriteBlockersFollowAlterSystem checks that ALTER SYSTEM with pg_reload_conf, which bypasses the agent, raises and
+// clears the problem.
+func TestWriteBlockersFollowAlterSystem(t *testing.T) {
+	r := newRig(t, postgrestest.Newest(), nil).primary()
+	for name, value := range map[string]string{"synchronous_standby_names": "gone", "default_transaction_read_only": "on"} {
+		reported := func() bool { return r.Observe(t.Context()).Problems[name] != "" }
+		r.sql("ALTER SYSTEM SET " + name + " = '" + value + "'")
+		r.sql("SELECT pg_reload_conf()")
+		require.Eventually(t, reported, 10*time.Second, 20*time.Millisecond, name)
+		r.sql("ALTER SYSTEM RESET " + name)
+		r.sql("SELECT pg_reload_conf()")
+		require.Eventually(t, func() bool { return !reported() }, 10*time.Second, 20*time.Millisecond, name)
+	}
+
+	r = newRig(t, postgrestest.Newest(), nil).primary()
+	r.sql("ALTER ROLE CURRENT_USER SET default_transaction_read_only = on")
+	r.observer.drop()
+	require.Empty(t, r.Observe(t.Context()).Problems, "a setting of the agent's role does not affect clients")
 }

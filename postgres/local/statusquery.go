@@ -34,6 +34,7 @@ const statusSQL = `SELECT json_build_object(
 		THEN '?' END) ORDER BY slot_name) FROM pg_replication_slots s WHERE NOT temporary),
 	'segment', CASE WHEN NOT r.rec AND current_setting('archive_mode') <> 'off' THEN
 		pg_size_bytes(current_setting('wal_segment_size')) END,
+	'read_only', current_setting('default_transaction_read_only')::bool,
 	'fsync', current_setting('fsync'), 'full_page_writes', current_setting('full_page_writes'),
 	'exempt', CASE WHEN NOT r.rec AND current_setting('synchronous_standby_names') <> '' THEN (SELECT json_agg(json_build_object(
 		'Role', CASE WHEN setrole <> 0 THEN pg_get_userbyid(setrole) END,
@@ -64,6 +65,8 @@ type statusRow struct {
 	Pending    map[string]string `json:"pending"`
 
 	Segment uint64 `json:"segment"` // WAL segment size; set only on a primary that archives
+
+	ReadOnly bool `json:"read_only"` // default_transaction_read_only
 
 	Fsync          string      `json:"fsync"`
 	FullPageWrites string      `json:"full_page_writes"`

@@ -12,12 +12,16 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 const (
 	// streamGrace is how long a replica may be disconnected before that is reported. A restart or promotion of its
 	// upstream usually takes less.
 	streamGrace = 10 * time.Second
+	// streamIdleGrace is how long a disconnected replica may have nothing to replay before that is reported without an
+	// error from the log.
+	streamIdleGrace = 30 * time.Second
 	// streamLogTail is how much of a log file is searched for the WAL receiver's error, in bytes.
 	streamLogTail = 64 << 10
 )
@@ -36,6 +40,9 @@ type streamError struct {
 	since     time.Duration    // when the replica was first seen disconnected
 	offsets   map[string]int64 // sizes of the log files at that time; nil: it is not disconnected
 	message   string           // the last error that was logged since
+	replayed  wal.LSN          // at the previous observation
+	activeAt  time.Duration    // when the replica last streamed or had WAL to replay
+	idle      bool             // activeAt is at least streamIdleGrace ago
 }
 
 type upstreamAddress struct {
@@ -53,6 +60,11 @@ func (s *Server) noteStreaming(ctx context.Context, st postgres.Status) {
 	// A receiver that fails right after connecting appears to stream for a moment.
 	steady := st.Streaming && e.streaming
 	e.streaming = st.Streaming
+	if !expected || st.Streaming || upstream != e.upstream || st.Replayed != e.replayed || st.Received > st.Replayed {
+		e.activeAt = st.At
+	}
+	e.replayed = st.Replayed
+	e.idle = st.At-e.activeAt >= streamIdleGrace
 	if !expected || steady || upstream != e.upstream {
 		e.upstream = upstream
 		e.offsets = nil
@@ -77,6 +89,9 @@ func (e *streamError) problem() string {
 	defer e.mu.Unlock()
 	remedy := "check the upstream server and the network"
 	switch {
+	case e.message == "" && e.idle:
+		return "this replica does not stream, and no error was found in PostgreSQL's log: check for a restore_command " +
+			"or WAL receiver process that hangs, and check the network"
 	case e.message == "", strings.Contains(e.message, "has already been removed"): // the HA loop reports missing WAL
 		return ""
 	case strings.Contains(e.message, "pg_hba.conf"), strings.Contains(e.message, "authentication failed"):

@@ -1,0 +1,28 @@
+package local
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+)
+
+// TestIdleReplicaWithoutLoggedError covers a restore_command or WAL receiver that hangs, which logs nothing.
+func TestIdleReplicaWithoutLoggedError(t *testing.T) {
+	r := newRig(t, postgrestest.Newest(), nil)
+	st := postgres.Status{Answered: true, Role: postgres.RoleReplica, FollowsHost: "primary", FollowsPort: 5432}
+	problemAfter := func(d time.Duration) string {
+		st.At += d
+		r.noteStreaming(t.Context(), st)
+		return r.streamError.problem()
+	}
+	require.Empty(t, problemAfter(time.Hour))
+	st.Replayed++
+	require.Empty(t, problemAfter(streamIdleGrace), "replay from the archive is advancing")
+	require.Contains(t, problemAfter(streamIdleGrace), "restore_command")
+	st.Streaming = true
+	require.Empty(t, problemAfter(time.Second))
+}

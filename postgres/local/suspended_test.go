@@ -1,0 +1,25 @@
+package local
+
+import (
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+)
+
+func TestSuspendedPostmasterIsReported(t *testing.T) {
+	r := newRig(t, postgrestest.Newest(), nil).primary()
+	require.Empty(t, r.Observe(t.Context()).Problems)
+	pid, err := r.postmaster()
+	r.must(err)
+	reported := func() bool { return r.Observe(t.Context()).Problems[subjectSuspended] != "" }
+
+	r.must(syscall.Kill(pid, syscall.SIGSTOP))
+	defer func() { _ = syscall.Kill(pid, syscall.SIGCONT) }()
+	require.Eventually(t, reported, 3*suspendedInterval, 100*time.Millisecond)
+	r.must(syscall.Kill(pid, syscall.SIGCONT))
+	require.Eventually(t, func() bool { return !reported() }, 3*suspendedInterval, 100*time.Millisecond)
+}
