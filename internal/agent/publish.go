@@ -158,6 +158,7 @@ func (n *Node) publish(ctx context.Context) {
 		n.server.checkpointAfterPromotion(ctx)
 	}
 	n.unblockStreaming(ctx)
+	n.reportPausedReplay()
 	n.formerRemote.reconcile(ctx)
 	n.reachability.reconcile(ctx)
 }

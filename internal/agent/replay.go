@@ -17,11 +17,31 @@ const (
 	replayStalledAfter = 10 * time.Second
 )
 
-// replayWatch is the state of unblockStreaming.
+// replayWatch is the state of unblockStreaming and reportPausedReplay.
 type replayWatch struct {
 	position    wal.LSN       // of replay, while the standby is disconnected; otherwise 0
 	since       time.Duration // when replay reached position
 	nextUnblock time.Duration // earliest time of the next call of UnblockReplay
+	paused      bool          // replay was paused in the previous HA cycle
+	pausedSince time.Duration
+}
+
+// reportPausedReplay reports a standby whose replay stays paused. It keeps streaming, so it looks healthy otherwise.
+// PostgreSQL's own pauses, for a parameter that is too low or at a recovery target, are reported elsewhere.
+func (n *Node) reportPausedReplay() {
+	s := &n.server
+	now := n.host.Now()
+	paused := s.Answered && s.ReplayPaused && s.Streaming && s.TooLow == "" && !s.Control.Restore.Prepared
+	if !s.replay.paused {
+		s.replay.pausedSince = now
+	}
+	s.replay.paused = paused
+	problem := ""
+	if paused && now-s.replay.pausedSince >= replayStalledAfter {
+		problem = "WAL replay is paused, so queries return stale data and a switchover to this member is refused: " +
+			"run SELECT pg_wal_replay_resume() on it"
+	}
+	n.problems.set("replay paused", problem)
 }
 
 // unblockStreaming reports a standby that does not stream because its replay is blocked. If commits may be waiting for
@@ -30,7 +50,7 @@ type replayWatch struct {
 // The startup process starts a WAL receiver only after it has replayed all local WAL. After a failover or a restart of
 // the primary, a standby with blocked replay therefore does not reconnect.
 func (n *Node) unblockStreaming(ctx context.Context) {
-	s := n.server
+	s := &n.server
 	now := n.host.Now()
 	disconnected := s.Answered && s.Role == postgres.RoleReplica && !s.Streaming && n.store.Leader.Name != ""
 	if !disconnected || s.Received <= s.Replayed {

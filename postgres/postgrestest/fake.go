@@ -57,6 +57,8 @@ type FakeState struct {
 	Archived wal.LSN  // reported by a primary; 0: archiving is off
 	Missing  []string // the files that Archive reports as missing
 
+	ReplayPaused   bool    // only reported; replay continues
+	ReplayLag      wal.LSN // subtracted from the reported replay position
 	CancelledWaits uint64
 	SyncNames      string
 	SyncCommit     string // empty: as the settings have it

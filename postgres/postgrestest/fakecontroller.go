@@ -103,6 +103,8 @@ func (f *Fake) fill(st *postgres.Status, streaming bool) {
 		st.Current, st.SyncNames, st.SyncCommit, st.Archived = s.LSN, s.SyncNames, s.SyncCommit, s.Archived
 	} else {
 		st.Received, st.Written, st.Replayed, st.LatestEnd = s.LSN, s.LSN, s.LSN, s.LSN
+		st.Replayed -= s.ReplayLag
+		st.ReplayPaused = s.ReplayPaused
 		if s.Upstream.Name != "" {
 			st.FollowsHost, st.FollowsPort = s.Upstream.Host, s.Upstream.Port
 		}

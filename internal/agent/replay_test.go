@@ -1,0 +1,43 @@
+package agent_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+)
+
+func TestPausedReplayIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		standby := b.replica()
+		reported := func() bool { return standby.says("pg_wal_replay_resume") }
+
+		standby.fake.Update(func(s *postgrestest.FakeState) { s.ReplayPaused = true })
+		time.Sleep(5 * time.Second)
+		require.False(t, reported(), "a short pause is not a problem")
+		b.until("the pause is reported", 20*time.Second, reported)
+		standby.fake.Update(func(s *postgrestest.FakeState) { s.ReplayPaused = false })
+		b.until("the problem is cleared", 10*time.Second, func() bool { return !reported() })
+	})
+}
+
+func TestStalledReplayOfDisconnectedStandbyIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		standby := b.replica()
+		reported := func() bool { return standby.says("replay is not advancing") }
+
+		standby.fake.Update(func(s *postgrestest.FakeState) { s.Cut, s.ReplayLag = true, 100 })
+		b.until("the stall is reported", 20*time.Second, reported)
+		standby.fake.Update(func(s *postgrestest.FakeState) { s.Cut, s.ReplayLag = false, 0 })
+		b.until("the problem is cleared", 10*time.Second, func() bool { return !reported() })
+	})
+}
