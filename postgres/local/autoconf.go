@@ -31,6 +31,30 @@ func (s *Server) alterSystemParameters() (map[string]string, error) {
 	return effective, nil
 }
 
+// installAutoConf is like writeAutoConf but preserves what ALTER SYSTEM has changed since c was prepared. The dry run in
+// between can take seconds. Like any other ALTER SYSTEM, such a change is checked by the next call of Configure.
+func (s *Server) installAutoConf(c *configChange, usable map[string]string) (changed bool, err error) {
+	current, err := s.alterSystemParameters()
+	if err != nil {
+		return false, err
+	}
+	if c.autoConf == nil {
+		c.autoConf = c.altered
+		c.alteredSince = map[string]bool{}
+	}
+	for _, name := range configItems(current).diff(c.autoConf) {
+		c.alteredSince[name] = true
+	}
+	names := slices.Collect(maps.Keys(c.alteredSince))
+	wanted := configItems(c.altered).withValuesFrom(current, names...)
+	usable = configItems(usable).withValuesFrom(current, names...)
+	if changed, err = s.writeAutoConf(wanted, usable); err == nil {
+		c.autoConf = maps.Clone(usable)
+		maps.Copy(c.autoConf, wanted)
+	}
+	return changed, err
+}
+
 // writeAutoConf comments out unusable settings in postgresql.auto.conf and removes recovery parameters from it. Other
 // lines are preserved.
 func (s *Server) writeAutoConf(wanted, usable map[string]string) (changed bool, err error) {

@@ -81,3 +81,25 @@ func TestNoSecretsInReasons(t *testing.T) {
 		}
 	}
 }
+
+func TestAlterSystemDuringDryRunIsPreserved(t *testing.T) {
+	s := &Server{cfg: Config{DataDir: t.TempDir()}, log: slog.New(slog.DiscardHandler)}
+	path := filepath.Join(s.cfg.DataDir, "postgresql.auto.conf")
+	require.NoError(t, os.WriteFile(path, []byte("work_mem = '5MB'\njit = 'off'\n"), 0o600))
+	altered, err := s.alterSystemParameters()
+	require.NoError(t, err)
+	c := &configChange{altered: altered}
+
+	const concurrent = "work_mem = '6MB'\nlock_timeout = '1s'\n" // changed, added, and jit is reset
+	require.NoError(t, os.WriteFile(path, []byte(concurrent), 0o600))
+	install := func(usable map[string]string) string {
+		_, err := s.installAutoConf(c, usable)
+		require.NoError(t, err)
+		content, err := os.ReadFile(path)
+		require.NoError(t, err)
+		return string(content)
+	}
+	require.Equal(t, concurrent, install(altered))
+	require.Equal(t, concurrent+"fsync = 'on'\n", install(map[string]string{"fsync": "on"}))
+	require.Equal(t, concurrent, install(altered), "the agent's own write is not mistaken for ALTER SYSTEM")
+}

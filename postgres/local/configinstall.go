@@ -122,7 +122,7 @@ func (s *Server) install(c *configChange, p configItems) (changed bool, err erro
 			note(writeFile(s.inConfigDir(f.include), []byte(base), s.fileMode()))
 		}
 	}
-	note(s.writeAutoConf(c.altered, p.withPrefix(itemAlterSystem)))
+	note(s.installAutoConf(c, p.withPrefix(itemAlterSystem)))
 	if c.role == postgres.RoleReplica {
 		var e error
 		f.recovery, e = s.recoverySection(p.withPrefix(itemRecovery), c.settings, c.up)

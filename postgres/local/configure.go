@@ -30,6 +30,10 @@ type configChange struct {
 	wanted   string            // digest of the requested configuration
 	// prepared holds the recovery parameters of a restore. They are not part of the settings and are never rejected.
 	prepared map[string]string
+	// autoConf is what postgresql.auto.conf requested after this change last wrote it, or nil before that.
+	autoConf map[string]string
+	// alteredSince holds the parameters that ALTER SYSTEM has set or reset since altered was read.
+	alteredSince map[string]bool
 }
 
 // Configure implements postgres.Controller. A reload is enough to follow a new leader, because all supported versions
