@@ -1,28 +1,31 @@
-// Package sim plays random schedules on the model cluster of package simcluster and checks the invariants after every
-// event. A seed fixes everything: the cluster, how the network behaves, the faults and their times, and every delay.
-// The same seed gives the same events (Result.Hash).
+// Package sim runs random fault schedules on the model cluster of package simcluster and checks the invariants after
+// every event. A seed determines everything: the cluster, the network's behavior, the faults and their timing, and
+// every delay. The same seed always produces the same events (Result.Hash).
 //
-// Each seed draws a profile first, the kinds of faults that it plays and how often (swarm testing), so that rare
-// combinations meet. After the faults everything heals, and the cluster has a bounded time to become healthy.
+// Each seed first selects the kinds of faults to inject and their frequencies (swarm testing), so that rare
+// combinations occur. At the end all faults are healed, and the cluster must become healthy within a bounded time.
 //
-// A failing seed prints itself as a story in simcluster's text format, shortened as far as it still fails:
+// A failing seed is minimized and printed as a scenario in simcluster's text format. To run the simulation:
 //
-//	go test ./internal/sim                  300 seeds, and every seeded mistake until an invariant notices it
-//	PROVE=full go test ./internal/sim       20,000 seeds; SEEDS=n any number
-//	SEED_BASE=n go test ./internal/sim      the seeds after n; CI derives n from the commit
+//	go test ./internal/sim               300 seeds, and each injected bug until an invariant detects it
+//	PROVE=full go test ./internal/sim    20,000 seeds; SEEDS=n sets the number
+//	SEED_BASE=n go test ./internal/sim   the seeds after n; CI derives n from the commit
 //	SEED=n go test -v -run TestSeeds ./internal/sim
 //
-// Agent, guard, postmaster and busy backends die and stand still one by one and together. What is checked: I1 and I2,
-// on everything that may acknowledge a write, orphans included; I3, I4, I10, I11, I12, I13, I14, I16, I18, L1, L4; that
-// nothing loops hot; and beside Patroni members G2 (no pgregent writes while a Patroni member rightly holds `leader`)
-// and G4 (no pgregent removes a live Patroni member's key).
+// The agent, the guard, the postmaster and busy backends crash and freeze, individually and together. The checks are
+// those of docs/protocol.md: I1 and I2 for every process that may acknowledge a write, including orphaned backends; I3,
+// I4, I10 to I14, I16, I18, L1 and L4; and, in clusters with Patroni members, G2 and G4. Busy loops are detected as
+// well.
 //
-// What is not held against anybody: the two named exceptions of package simcluster, about a node on which nobody is
-// left to fence, and about a crash before the mark at rest is written; WAL that a Patroni member's promotion mixed up,
-// because it leaves no identity; which branch counts after an operator deleted the lease record; what PostgreSQL's
-// receiver streams by itself while its agent is dead, frozen or without the store; one writer while a pause holds no
-// deadline; and becoming healthy beside Patroni members, which is counted and not promised.
+// The following are not treated as violations:
+//   - the two exceptions in package simcluster: a node on which no process is left to fence, and a crash before
+//     standby.signal is written;
+//   - WAL that is mixed because a Patroni member's promotion has no ID;
+//   - the choice of branch after an operator deleted the lease record;
+//   - WAL that PostgreSQL streams on its own while its agent is dead, frozen or cut off from the DCS;
+//   - a second writer while a guard has no deadline because the cluster is paused;
+//   - failure to recover in a cluster with Patroni members, which is only counted.
 //
-// The package contains no rules and no model of its own, and it does not replace the exhaustive check of the lease
-// protocol: it draws, it does not enumerate.
+// The package has no rules or model of its own. It samples schedules, and does not replace the exhaustive check of the
+// lease protocol.
 package sim

@@ -8,18 +8,19 @@ import (
 	"github.com/pgregent/pgregent/internal/sim/simcluster"
 )
 
-// failsafeStream keeps the draw of failsafe mode apart, so that a seed without it plays what it always did.
+// failsafeStream is a separate random stream for failsafe mode, so that it does not change the schedules of other
+// seeds.
 const failsafeStream = 0x6661696c73616665
 
-// drawFailsafe switches failsafe mode on in a third of the seeds, and adds the faults that concern it.
+// drawFailsafe enables failsafe mode in a third of the seeds, and adds the faults that exercise it.
 func (p *profile) drawFailsafe(seed uint64, o Options) {
 	r := rand.New(rand.NewPCG(seed, failsafeStream))
 	if o.Plain || !o.Failsafe && r.IntN(3) != 0 || o.Twin {
-		return // which of two machines under one name has promised is beyond the rules (hazard A15)
+		return // the protocol cannot tell which of two hosts with the same name gave a grant
 	}
 	p.cluster += " failsafe=on"
 	if len(p.names) == 3 && (r.IntN(4) == 0 || o.Only) {
-		p.cluster += " d e" // five members: two hold the leader up, and two others can vote
+		p.cluster += " d e" // five members: two give grants to the leader while two others can vote
 		p.names = append(p.names, "d", "e")
 	}
 	for _, k := range []kind{
@@ -38,7 +39,7 @@ func (p *profile) drawFailsafe(seed uint64, o Options) {
 	}
 }
 
-// failsafe plays a fault of failsafe mode; it says whether kind is one.
+// failsafe injects a failsafe mode fault. It returns false if kind is not one.
 func (g *generator) failsafe(kind string, n *simcluster.Node) bool {
 	r := g.r
 	ttl := time.Duration(g.p.ttl) * time.Second
@@ -50,7 +51,7 @@ func (g *generator) failsafe(kind string, n *simcluster.Node) bool {
 		}
 	}
 	switch kind {
-	case "store-silent": // for everybody, and something else happens meanwhile
+	case "store-silent": // a DCS outage for all members, combined with another fault
 		for _, m := range g.story.World().Nodes() {
 			g.do("cut %s store", m.Host())
 		}
@@ -71,7 +72,7 @@ func (g *generator) failsafe(kind string, n *simcluster.Node) bool {
 		if r.IntN(2) == 0 {
 			g.do("cut %s %s", p, q)
 		}
-	case "voter-restart": // a member that has promised forgets what it only had in memory
+	case "voter-restart": // a member that gave a grant loses its in-memory state
 		g.do("cut %s store", p)
 		g.do("cut %s %s", p, s)
 		g.do("run %v", between(r, ttl, 3*ttl))
@@ -81,11 +82,11 @@ func (g *generator) failsafe(kind string, n *simcluster.Node) bool {
 		}
 		g.do("run %v", between(r, 0, ttl/4))
 		g.do("restart %s", q)
-	case "voter-flip": // the holder has the promises of some members, then of others instead
+	case "voter-flip": // the holder gets grants from one set of members, then from another
 		g.flip(p)
-	case "list-lost": // the renewal that drops a member, or takes one back, is performed and its reply lost
+	case "list-lost": // a renewal that changes the list is applied, but its response is lost
 		g.loseList(p, q, s, ttl)
-	case "forget": // once, and not the leader: a list of which half lost its memory cannot let anybody in
+	case "forget": // once, and not on the leader: a list in which half lost their state cannot elect a leader
 		if !g.forgot && g.story.World().Healthy() && !n.RunsPatroni() && !n.Writable() {
 			g.forgot = true
 			g.do("kill %s", n.Host())
@@ -112,14 +113,14 @@ func (g *generator) loseList(p, q, s string, ttl time.Duration) {
 	g.do("run %v", between(g.r, ttl, 3*ttl))
 }
 
-// flip cuts the primary from the store, and leaves it links to just as many members as must promise; then one of those
-// links is cut and another healed.
+// flip cuts the primary off from the DCS and leaves it connected to just enough members for a grant quorum. It then
+// cuts one of those links and heals another.
 func (g *generator) flip(p string) {
 	ttl := time.Duration(g.p.ttl) * time.Second
 	others := g.others(p)
-	most := (len(others)+1)/2 - 1 // links that stay
+	most := (len(others)+1)/2 - 1 // links that stay up
 	if g.r.IntN(2) == 0 {
-		// it will vote, and not stand against those who were cut off longer
+		// This member votes, but must not compete with those that were cut off earlier.
 		g.do("tag %s nofailover=true", others[most])
 	}
 	for _, lost := range [][]string{others[most+1:],
@@ -144,7 +145,7 @@ func (g *generator) others(p string) []string {
 	return others
 }
 
-// three are a primary under the lease and two other nodes in a random order; empty without.
+// primaryAndTwo returns the primary and two other nodes in random order, or empty strings if there are not enough.
 func (g *generator) three() (p, q, s string) {
 	p = g.primary()
 	others := g.others(p)

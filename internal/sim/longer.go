@@ -2,9 +2,9 @@ package sim
 
 import "time"
 
-// Faults that take more than one command.
+// Faults that consist of several commands.
 
-// freezeReceiver has a standby receive nothing for a while, mostly before a switchover to it, or in the middle of one.
+// freezeReceiver stalls a standby's WAL receiver, usually before or during a switchover to that standby.
 func (g *generator) freezeReceiver(to string) {
 	r := g.r
 	g.do("freeze-receiver %s %v", to, between(r, time.Second, 20*time.Second))
@@ -15,7 +15,7 @@ func (g *generator) freezeReceiver(to string) {
 	}
 }
 
-// restoreLease has the store come back from a backup that is a leader or two old.
+// restoreLease restores the lease record from a backup that may predate the current leader.
 func (g *generator) restoreLease(to string) {
 	r := g.r
 	g.do("back-up-lease")
@@ -45,18 +45,18 @@ func (g *generator) restoreDCS(down, to string) {
 	}
 }
 
-// follow has a cluster outside take the writes for a while.
+// follow turns the cluster into a standby cluster of a remote cluster for a while.
 func (g *generator) follow() {
 	r := g.r
 	if g.story.World().Node("o") == nil {
-		if g.primary() == "" { // it would be another cluster's altogether
+		if g.primary() == "" { // the remote cluster would get a different system identifier
 			return
 		}
 		g.do("outside o")
 		g.do("run %v", between(r, 0, 3*time.Second))
 	}
 	if r.IntN(3) == 0 {
-		g.do("promote-outside o") // unplanned: both take writes
+		g.do("promote-outside o") // unplanned: both clusters accept writes
 		g.do("run %v", between(r, 0, 3*time.Second))
 	}
 	g.do("standby-cluster o")
@@ -65,7 +65,7 @@ func (g *generator) follow() {
 		g.do("promote-outside o")
 		g.do("run %v", between(r, 0, 10*time.Second))
 	}
-	// Nobody hands over to a site that has no server, nor leaves two sites that follow each other.
+	// An operator would not hand over to a site without a running server, or leave two sites following each other.
 	to := pick(r, g.story.World().Nodes()...)
 	swap := r.IntN(2) == 0 && !to.Stopped()
 	if swap {

@@ -2,16 +2,16 @@ package sim
 
 import "github.com/pgregent/pgregent/internal/sim/simcluster"
 
-// Row is one seeded mistake, the invariants that may notice it first, and what its seeds have in common. A mistake that
-// plain seeds seldom reach is given the faults it needs; it is not given their order or their times.
+// Row describes an injected bug, the invariants that may detect it first, and the options for its seeds. A bug that
+// ordinary seeds rarely trigger is given the kinds of faults that it needs, but not their order or timing.
 type Row struct {
 	Options
 	Expect []string
-	// the first seed that the short form plays: the mistake is rare, because a second rule covers for it; 0: the first
+	// From is the first seed of a short test run. It is set for bugs that a second rule usually masks.
 	From uint64
 }
 
-// Mistakes is the table of seeded mistakes.
+// Mistakes returns the table of injected bugs.
 func Mistakes() []Row {
 	return []Row{
 		{Options: Options{Mistake: simcluster.MistakeNoGuard}, Expect: []string{"I1", "I2", "I12", "I3"}},

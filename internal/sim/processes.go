@@ -6,10 +6,10 @@ import (
 	"github.com/pgregent/pgregent/internal/sim/simcluster"
 )
 
-// processes plays what befalls several processes of a node at one moment, or one of them with a statement in flight.
+// processes injects a fault that affects several processes of a node at once, or one with a statement in flight.
 func (g *generator) processes(kind string, n *simcluster.Node) {
 	r := g.r
-	if p := g.primary(); p != "" && r.IntN(4) > 0 { // nothing serves on the others
+	if p := g.primary(); p != "" && r.IntN(4) > 0 { // only the primary serves writes
 		n = g.story.World().Node(p)
 	}
 	a := n.Host()
@@ -25,10 +25,10 @@ func (g *generator) processes(kind string, n *simcluster.Node) {
 	case "kill-postmaster":
 		busy()
 		g.do("kill-postmaster %s", a)
-		if r.IntN(3) == 0 { // and the epoch ends right away
+		if r.IntN(3) == 0 { // end the epoch immediately afterwards
 			g.do("%s", pick(r, "stop ", "switchover ", "kill-guard ")+a)
 		}
-	case "lose-both": // agent and guard, and perhaps the postmaster
+	case "lose-both": // agent and guard, and possibly the postmaster
 		busy()
 		if r.IntN(2) == 0 {
 			g.do("%s %s", pick(r, "kill-postmaster", "kill-agent"), a)
@@ -37,7 +37,7 @@ func (g *generator) processes(kind string, n *simcluster.Node) {
 		}
 		g.do("kill-agent %s", a)
 		g.do("kill-guard %s", a)
-	case "still": // any two of the three stand still, or all
+	case "still": // freeze two or all three of the processes
 		busy()
 		not := r.IntN(4)
 		for i, what := range [...]string{"freeze", "freeze-guard", "freeze-postmaster"} {
@@ -45,10 +45,10 @@ func (g *generator) processes(kind string, n *simcluster.Node) {
 				g.do("%s %s %v", what, a, long())
 			}
 		}
-	case "lose-events": // which only another agent finds
+	case "lose-events": // only a restarted agent notices
 		g.do("%s %s", pick(r, "kill-agent", "kill", "stop"), a)
 		g.do("lose-events %s", a)
-	case "start-by-hand": // after a power cycle, by an administrator or a unit of the system
+	case "start-by-hand": // after a power cycle, by an administrator or a systemd unit
 		if !n.Stopped() {
 			g.do("kill %s", a)
 			g.do("run %v", between(r, 0, time.Duration(g.p.ttl)*2*time.Second))

@@ -10,19 +10,19 @@ import (
 	"github.com/pgregent/pgregent/internal/sim/simcluster"
 )
 
-// profile is what a seed draws before anything happens.
+// profile holds the parameters that a seed determines before the run starts.
 type profile struct {
-	model   string   // the command model
-	cluster string   // the command cluster
-	kinds   []string // the kinds of faults that this seed plays, with repetitions as weights
+	model   string   // the model command
+	cluster string   // the cluster command
+	kinds   []string // the kinds of faults to inject, repeated according to their weights
 	pause   time.Duration
 	faults  time.Duration // how long faults are injected
 	ttl     int
 	names   []string
-	early   bool // sessions may end early, operators delete leader
+	early   bool // sessions may expire early, and operators may delete the leader key
 }
 
-// kinds of faults and how often each is drawn when a seed plays it.
+// kind is a kind of fault and its relative frequency in seeds that include it.
 type kind struct {
 	name   string
 	weight int
@@ -40,7 +40,8 @@ func allKinds() []kind {
 	}
 }
 
-// early are the kinds with which a store or an operator lets a Patroni member in beside a pgregent that still holds.
+// breaksLeaderKey reports whether a kind of fault lets a Patroni member acquire the leader key while a pgregent member
+// still holds the lease.
 func early(name string) bool {
 	switch name {
 	case "delete-leader", "end-session", "delete-lease", "garbage", "restore-lease", "restore-dcs":
@@ -55,7 +56,7 @@ func between(r *rand.Rand, lo, hi time.Duration) time.Duration {
 
 func pick[T any](r *rand.Rand, list ...T) T { return list[r.IntN(len(list))] }
 
-// draw draws a profile. Options.Focus are kinds that are always among those played.
+// draw generates a random profile that includes the kinds in Options.Focus.
 func draw(r *rand.Rand, seed uint64, o Options) profile {
 	p := profile{faults: between(r, 40*time.Second, 100*time.Second), pause: between(r, time.Second, 12*time.Second)}
 	p.ttl = pick(r, 4, 8, 8, 8, 10, 20)
@@ -78,8 +79,8 @@ func draw(r *rand.Rand, seed uint64, o Options) profile {
 	return p
 }
 
-// operatorKinds are what operators ask of single nodes, and what hinders them. They are played with Options.Focus
-// alone, so that the seeds of the other runs stay what they are.
+// operatorKinds returns operator requests to single nodes, and faults that interfere with them. They are injected only
+// through Options.Focus, so that they do not change the schedules of other runs.
 func operatorKinds() []string {
 	return []string{"restart-postgres", "schedule-restart", "reinit", "cancel-reinit", "parameter-too-low",
 		"freeze-receiver", "break", "follow", "lose-events", "cut-members", "back-soon", "restore-lease", "restore-dcs", "roll-back"}
@@ -101,7 +102,7 @@ func drawKinds(r *rand.Rand, o Options) []string {
 		}
 	}
 	if slices.Contains(kinds, "delete-lease") || slices.Contains(kinds, "garbage") {
-		// Without both keys the store says that there is no cluster, which is how one asks for another one.
+		// Deleting both keys is how an operator asks for a new cluster.
 		kinds = slices.DeleteFunc(kinds, func(k string) bool { return k == "delete-initialize" })
 	}
 	for _, k := range operatorKinds() {
@@ -119,7 +120,7 @@ func drawModel(r *rand.Rand, seed uint64, ttl int, dishonest, late bool) string 
 	var b strings.Builder
 	fmt.Fprintf(&b, "model seed=%d writes=%v", seed, between(r, 300*time.Millisecond, 2*time.Second))
 	slowest := pick(r, 5*time.Millisecond, 50*time.Millisecond, 200*time.Millisecond)
-	if ttl < 8 { // three requests must fit into half of D
+	if ttl < 8 { // three requests must fit into half of lease.Validity
 		slowest = min(slowest, 50*time.Millisecond)
 	}
 	fmt.Fprintf(&b, " jitter=%v", between(r, time.Millisecond, slowest))
@@ -150,7 +151,7 @@ func (p *profile) drawNodes(r *rand.Rand, o Options) {
 	n := pick(r, 2, 3, 3, 3, 3, 4)
 	p.names = []string{"a", "b", "c", "d"}[:n]
 	patronis := 0
-	if o.Patroni || r.IntN(5) == 0 && o.Synchronous == "" { // Patroni members lose commits among themselves
+	if o.Patroni || r.IntN(5) == 0 && o.Synchronous == "" { // Patroni members can lose commits among themselves
 		patronis = 1 + r.IntN(n-1)
 	}
 	var b strings.Builder

@@ -11,48 +11,48 @@ import (
 	"github.com/pgregent/pgregent/internal/sim/simcluster"
 )
 
-// Options narrow what seeds play. The zero value is the whole range, with no mistake.
+// Options restricts the schedules that seeds generate. The zero value allows the default faults and injects no bug.
 type Options struct {
 	Mistake simcluster.Mistake
-	Focus   []string // kinds of faults that every seed plays
-	Only    bool     // and no others
+	Focus   []string // kinds of faults that every seed includes
+	Only    bool     // exclude all kinds that are not in Focus
 	Patroni bool     // every seed has a Patroni member
-	Honest  bool     // no early ends of sessions, no operators who delete keys
-	Late    bool     // requests may be performed late in every seed
-	Twin    bool     // a second machine runs under the name of another (hazard A15)
-	// Failsafe switches failsafe mode on in every seed, and plays its faults; otherwise in a third of them.
+	Honest  bool     // no early session expiry, and no keys deleted by operators
+	Late    bool     // requests may be applied late in every seed
+	Twin    bool     // a second host runs under the name of an existing member
+	// Failsafe enables failsafe mode and its faults in every seed, instead of in a third of them.
 	Failsafe bool
-	Plain    bool // no seed is in failsafe mode
-	// Synchronous are settings of synchronous replication, as the command cluster takes them.
+	Plain    bool // disable failsafe mode in every seed
+	// Synchronous holds synchronous replication settings, in the syntax of the cluster command.
 	Synchronous string
-	// Account has the members tell of their past at the end, which is compared with what was. Lie changes what they
-	// tell; nil: nobody does.
+	// Account compares the members' incident reports at the end of the run with what actually happened. Tamper, if not
+	// nil, modifies the reports first.
 	Account bool
 	Lie     func([]events.Leadership, []events.Outage) `json:"-"`
 }
 
-// Result is what one seed came to.
+// Result is the outcome of one seed.
 type Result struct {
 	Seed          uint64
 	Violations    []simcluster.Violation
-	Hash          uint64        // of every event
+	Hash          uint64        // digest of all events
 	Events        uint64        //
 	Time          time.Duration // simulated
-	Commands      []string      // the schedule: the story without its outputs
-	Outages       int           // that the members tell of
-	Misstatements []string      // what of it is wrong
-	Stuck         bool          // a cluster with Patroni members that did not become healthy: not promised, but counted
-	Err           error         // a command of the schedule was not understood: a mistake in this package
+	Commands      []string      // the schedule, as scenario commands without output
+	Outages       int           // number of outages that the members report
+	Misstatements []string      // errors in the members' reports
+	Stuck         bool          // a cluster with Patroni members did not recover; counted, but not a violation
+	Err           error         // a command of the schedule was invalid, which is a bug in this package
 }
 
-// scheduleStream keeps the schedule's draws apart from the model's.
+// scheduleStream separates the schedule's random stream from the model's.
 const scheduleStream = 0x7363686564
 
-// settle is how long the cluster may take to become healthy after the last fault, beside three ttl (invariant L1): two
-// elections, a crash recovery, and a base backup that fails once.
+// settle, plus three times the ttl, is how long the cluster may take to become healthy after the last fault (invariant
+// L1). It allows for two elections, a crash recovery, and a base backup that fails once.
 const settle = 60 * time.Second
 
-// Run plays one seed.
+// Run simulates one seed.
 func Run(seed uint64, o Options) Result {
 	r := rand.New(rand.NewPCG(seed, scheduleStream))
 	p := draw(r, seed, o)
@@ -82,7 +82,7 @@ func Run(seed uint64, o Options) Result {
 	}
 }
 
-// Replay plays a schedule and returns what was violated.
+// Replay runs a schedule and returns the invariant violations.
 func Replay(commands []string) []simcluster.Violation {
 	s := simcluster.NewStory(simcluster.Options{}, true)
 	for _, c := range commands {
@@ -100,7 +100,7 @@ func Replay(commands []string) []simcluster.Violation {
 	return s.World().Violations()
 }
 
-// generator draws commands and plays them.
+// generator generates random commands and runs them.
 type generator struct {
 	r        *rand.Rand
 	p        profile
@@ -122,7 +122,7 @@ func (g *generator) do(format string, args ...any) {
 	}
 }
 
-// bad reports whether playing on is of no use.
+// failed reports whether a command has failed or an invariant has been violated.
 func (g *generator) bad() bool { return g.err != nil || len(g.story.World().Violations()) > 0 }
 
 func (g *generator) play() {
@@ -138,7 +138,7 @@ func (g *generator) play() {
 		return
 	}
 	if o := g.o; o.Twin {
-		return // two machines under one name never come to rest
+		return // a cluster with two hosts under one name never stabilizes
 	}
 	g.do("calm")
 	g.do("settle %v", settle+3*time.Duration(g.p.ttl)*time.Second)
@@ -147,7 +147,7 @@ func (g *generator) play() {
 	}
 }
 
-// fault draws one fault and plays it; nodes that are down come back now and then.
+// fault injects one random fault. It also occasionally restarts nodes and heals the network.
 func (g *generator) fault() {
 	nodes := g.story.World().Nodes()
 	for _, n := range nodes {
@@ -161,7 +161,7 @@ func (g *generator) fault() {
 	g.kind(pick(g.r, g.p.kinds...), pick(g.r, nodes...), pick(g.r, nodes...))
 }
 
-// kind plays one kind of fault on node n; m is another node.
+// inject injects a fault of the given kind on node n. m is the second node for faults that need one.
 func (g *generator) kind(kind string, n, m *simcluster.Node) {
 	r := g.r
 	a, b := n.Host(), m.Host()
@@ -207,7 +207,7 @@ func (g *generator) kind(kind string, n, m *simcluster.Node) {
 	}
 }
 
-// operate plays what an operator does.
+// operate performs an operator action.
 func (g *generator) operate(kind, a, b string) {
 	r := g.r
 	switch kind {
@@ -245,9 +245,9 @@ func (g *generator) operate(kind, a, b string) {
 		g.do("pause off")
 	case "ttl":
 		g.do("set ttl=%d", pick(r, 4, 8, 10, 20))
-	case "ttl-lost": // the reply to the renewal that lowers the ttl is lost, and the holder hears nothing more
+	case "ttl-lost": // the response to the renewal that lowers the ttl is lost, then the DCS is cut off
 		g.loseTTL()
-	case "slow-cut": // the store answers slowly, then not at all
+	case "slow-cut": // the DCS becomes slow, then unreachable
 		if p := g.primary(); p != "" {
 			g.do("slow-store %s %v", p, between(r, 500*time.Millisecond, 3*time.Second))
 			g.do("run %v", between(r, time.Second, 6*time.Second))
@@ -281,7 +281,7 @@ func (g *generator) loseTTL() {
 	g.do("run %v", between(g.r, 5*time.Second, 20*time.Second))
 }
 
-// killNew waits for the next server that begins to accept writes, and ends its machine soon.
+// killNew kills the primary's host, waits for the next primary, and kills its host shortly afterwards.
 func (g *generator) killNew() {
 	before := g.primary()
 	if before != "" {
@@ -301,7 +301,7 @@ func (g *generator) killNew() {
 	}
 }
 
-// primary is a node that accepts writes.
+// primary returns the host of a node that accepts writes, or "" if there is none.
 func (g *generator) primary() string {
 	for _, n := range g.story.World().Nodes() {
 		if n.Writable() {
@@ -311,7 +311,7 @@ func (g *generator) primary() string {
 	return ""
 }
 
-// swap changes the program of a node, in clusters that have Patroni members or by chance begin to.
+// swap replaces pgregent with Patroni on a node, or the reverse.
 func (g *generator) swap(n *simcluster.Node) {
 	if n.RunsPatroni() {
 		g.do("swap %s pgregent", n.Host())
@@ -320,7 +320,7 @@ func (g *generator) swap(n *simcluster.Node) {
 	g.do("swap %s patroni", n.Host())
 }
 
-// wipe loses a data directory, unless that could be the last copy.
+// wipe deletes a data directory, unless it could be the last copy.
 func (g *generator) wipe(n *simcluster.Node) {
 	w := g.story.World()
 	if w.Healthy() && !n.Writable() {
@@ -328,7 +328,7 @@ func (g *generator) wipe(n *simcluster.Node) {
 	}
 }
 
-// Text is a schedule as a story.
+// Text formats a result as a scenario file.
 func Text(r Result) string {
 	var b strings.Builder
 	for _, v := range r.Violations {
@@ -341,7 +341,7 @@ func Text(r Result) string {
 	return strings.TrimRight(b.String(), "\n") + "\n"
 }
 
-// Shorten drops commands as long as what is left violates the same invariant.
+// Shorten minimizes a schedule by dropping commands as long as it still violates the invariant id.
 func Shorten(commands []string, id string) []string {
 	fails := func(c []string) bool {
 		for _, v := range Replay(c) {

@@ -9,24 +9,24 @@ import (
 	ha "github.com/pgregent/pgregent/internal/agent"
 )
 
-// past is what clients went through: who took writes when, and what was acknowledged. The account that the members give
-// of it is compared with that.
+// writeHistory is the ground truth of which server accepted writes when, and which commits were acknowledged. The
+// members' incident reports are checked against it.
 type past struct {
 	spells []spell
 	acks   []ack
-	late   []ack // what the store performed for agents that were dead by then
+	late   []ack // DCS writes that were applied after their agent had died
 }
 
-// spell is a time in which a server took writes.
+// writableInterval is a period during which a server accepted writes.
 type spell struct {
 	n           *Node
 	epoch       uint64
-	from, until time.Duration // until 0: it goes on
-	planned     bool          // it was stopped for another member to lead
-	clean       bool          // ... in order, whyever
-	acks        int           // how many writes were acknowledged
-	tip         *record       // its WAL when it began
-	last        *record       // ... and when it ended
+	from, until time.Duration // until is 0 while it lasts
+	planned     bool          // the server was stopped for a handover
+	clean       bool          // the server shut down cleanly, for any reason
+	acks        int           // number of acknowledged writes
+	tip         *record       // the end of its WAL at the start
+	last        *record       // the end of its WAL at the end
 }
 
 // ack is an acknowledged commit.
@@ -50,7 +50,7 @@ func (p *past) closed(n *Node) {
 	}
 }
 
-// left is told when a server has ended, or what it left has written.
+// walEnded updates the end of the WAL when a server has exited, or an orphaned backend has written.
 func (p *past) left(n *Node, ended bool) {
 	for i := range slices.Backward(p.spells) {
 		if s := &p.spells[i]; s.n == n {
@@ -81,7 +81,7 @@ func (p *past) heard(a *agent) {
 	}
 }
 
-// Remembered is what all members remember, of those that are lost, too.
+// Remembered returns the event logs of all members, including those that are down.
 func (w *World) Remembered() (all []events.Event) {
 	for _, n := range w.nodes {
 		if a := n.agent; a != nil && a.node != nil {
@@ -93,11 +93,11 @@ func (w *World) Remembered() (all []events.Event) {
 	return all
 }
 
-// Misstatements compares the account that the members give of their past with what was. It returns what is wrong, a
-// sentence each, and how many outages were told of.
+// Misstatements compares the incident reports reconstructed from the members' event logs with what actually happened.
+// It returns a description of each error, and the number of reported outages.
 func (w *World) Misstatements(change func([]events.Leadership, []events.Outage)) (wrong []string, outages int) {
 	if !slices.ContainsFunc(w.nodes, func(n *Node) bool { return n.agent != nil && n.agent.node != nil }) {
-		return nil, 0 // nobody is there who could know of the last ones
+		return nil, 0 // no running agent could have recorded the latest events
 	}
 	leaders, all := events.Account(w.Remembered(), wallClock(w.now))
 	if change != nil {
@@ -113,17 +113,17 @@ func (w *World) Misstatements(change func([]events.Leadership, []events.Outage))
 	return wrong, len(all)
 }
 
-// slack is how far a time may be off that is said to be seen.
+// slack is the tolerance for a time that is reported as observed.
 const slack = 2500 * time.Millisecond
 
-// startTime is how long a leader may take from the lease to the first write.
+// startTime is the maximum time from acquiring the lease to the first write.
 const startTime = 10 * time.Second
 
 func since(t time.Time) time.Duration { return t.Sub(wallClock(0)) }
 
 func near(a, b time.Duration) bool { return (a - b).Abs() <= slack }
 
-// checkLeadership: the member took writes then, and nobody else.
+// checkLeadership verifies that the member, and no other, accepted writes during the reported period.
 func (p *past) checkLeadership(l events.Leadership, say func(string, ...any)) {
 	from, until := since(l.From), time.Duration(1<<62)
 	if !l.Until.IsZero() {
@@ -141,7 +141,7 @@ func (p *past) checkLeadership(l events.Leadership, say func(string, ...any)) {
 				(s.until == 0 || s.until >= until-slack)
 	}
 	ended = ended || l.Presumed && slices.ContainsFunc(p.late, func(a ack) bool {
-		return a.n.name == l.Member && (a.at-until).Abs() < startTime // and nobody need have read it at once
+		return a.n.name == l.Member && (a.at-until).Abs() < startTime // other members may have seen the write later
 	})
 	if !began {
 		say("%s did not take writes from %.3fs on", l.Member, from.Seconds())
@@ -158,7 +158,7 @@ func (p *past) checkLeadership(l events.Leadership, say func(string, ...any)) {
 	}
 }
 
-// both reports whether two servers took writes at a time: that is judged elsewhere (I1).
+// twoWritersAt reports whether two servers accepted writes at the given time. Invariant I1 covers that case.
 func (p *past) both(at time.Duration) bool {
 	n := 0
 	for _, s := range p.spells {
@@ -169,11 +169,12 @@ func (p *past) both(at time.Duration) bool {
 	return n > 1
 }
 
-// ending is the spell that an outage ended with: the one of that member that began next to then; nil: there is none.
+// intervalAfter returns the interval that ended an outage: the one of the reported member that began closest to at. It
+// returns nil if there is none.
 func (p *past) ending(o events.Outage, at time.Duration) (found *spell) {
 	for i := range p.spells {
 		late := slack / 10
-		if p.spells[i].n.isPatroni { // whose times are whole seconds
+		if p.spells[i].n.isPatroni { // Patroni's timestamps are whole seconds
 			late = time.Second
 		}
 		if s := &p.spells[i]; s.n.name == o.To && (found == nil ||
@@ -184,11 +185,11 @@ func (p *past) ending(o events.Outage, at time.Duration) (found *spell) {
 	return found
 }
 
-// precedes is the spell before another one: the one that the account tells of, if nobody took writes after it, else the
-// last one. Where no write was acknowledged, nobody has noticed.
+// intervalBefore returns the interval before an outage: the reported one if no server accepted writes after it, and
+// otherwise the latest. Intervals without an acknowledged write are skipped, because no client noticed them.
 func (p *past) precedes(after *spell, o events.Outage) (found *spell) {
 	at, late := since(o.Began), slack
-	if o.AtMost { // it may have begun to write later than others say
+	if o.AtMost { // it may have begun to write later than other members report
 		late = startTime
 	}
 	for i := range slices.Backward(p.spells) {
@@ -207,7 +208,7 @@ func (p *past) precedes(after *spell, o events.Outage) (found *spell) {
 	return found
 }
 
-// checkOutage: nobody took writes then, and all else that is said of it.
+// checkOutage verifies that no write was acknowledged during a reported outage, and that its details are correct.
 func (p *past) checkOutage(o events.Outage, say func(string, ...any)) {
 	from, until := since(o.Began), time.Duration(1<<62)
 	if !o.Ended.IsZero() {
@@ -222,17 +223,17 @@ func (p *past) checkOutage(o events.Outage, say func(string, ...any)) {
 	}
 	after := p.ending(o, until)
 	before := p.precedes(after, o)
-	for o.AtMost && o.From != o.To && before != nil && before.n.name == o.To { // nobody remembers how often it began
+	for o.AtMost && o.From != o.To && before != nil && before.n.name == o.To { // the number of its restarts was not recorded
 		after = before
 		before = p.precedes(after, o)
 	}
 	if o.Unknown > 0 && before != nil && since(o.Began) <= before.from {
-		return // which is among those that are not known
+		return // the interval is among those reported as unknown
 	}
 	if o.Patroni && before != nil && since(o.Began) <= before.from+time.Second {
-		return // the same
+		return // likewise
 	}
-	if o.From == "" { // nobody knows
+	if o.From == "" { // the previous leader is unknown
 		return
 	}
 	if before == nil || before.n.name != o.From {
@@ -261,7 +262,7 @@ func (p *past) checkOutage(o events.Outage, say func(string, ...any)) {
 	p.checkLoss(o, before, after, of, say)
 }
 
-// checkLoss: what is said to be known of lost commits is so.
+// checkLoss verifies a data loss that is reported as certain.
 func (p *past) checkLoss(o events.Outage, before, after *spell, of string, say func(string, ...any)) {
 	if !o.Loss.Certain {
 		return
@@ -272,7 +273,7 @@ func (p *past) checkLoss(o events.Outage, before, after *spell, of string, say f
 			lost++
 		}
 	}
-	all := !slices.ContainsFunc(p.spells, func(s spell) bool { // it may have begun once more
+	all := !slices.ContainsFunc(p.spells, func(s spell) bool { // it may have been restarted in between
 		return s.n == before.n && s.from >= before.from && s.from < after.from && s.last != nil &&
 			!after.tip.holds(s.last)
 	})

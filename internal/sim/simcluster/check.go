@@ -11,53 +11,54 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// Violation is one broken invariant.
+// Violation is a violation of an invariant.
 type Violation struct {
-	ID string // I1, I2, ... of the invariants list; G2, G4 for clusters with Patroni members
+	ID string // the invariant's name in docs/protocol.md, such as I1 or G2
 	At time.Duration
-	// What is a sentence with the facts.
+	// What describes the violation.
 	What string
 }
 
-// String names the invariant, the time and the facts.
+// String returns the invariant, the time and the description.
 func (v Violation) String() string {
 	return fmt.Sprintf("%s violated at %.3fs: %s", v.ID, v.At.Seconds(), v.What)
 }
 
 const maxViolations = 20
 
-// truth is what the world knows and no node does.
+// truth is global knowledge of the simulator that no node has.
 type truth struct {
-	performing *sentStep // the lease step that is being performed at the store right now
+	performing *sentStep // the lease step that the DCS is applying right now
 
-	// The line is the WAL that counts: that of the server that was opened for clients last.
-	line        *record // its end as written
-	opened      *record // its end when it was opened
+	// The lineage is the authoritative WAL: that of the server that most recently began to accept writes.
+	line        *record // its current end
+	opened      *record // its end when the server began to accept writes
 	lineNode    *Node
-	patroniLine bool // that was a Patroni member
+	patroniLine bool // that server belongs to a Patroni member
 
-	nonces  []string // nonces[e] took epoch e
+	nonces  []string // nonces[e] acquired epoch e
 	highest uint64   // the highest epoch that was ever in the record
-	// an operator deleted or overwrote the record: epochs may repeat, identities are forgotten
+	// deleted is set once an operator has deleted or overwritten the record. Epochs may then repeat, and promotion IDs
+	// are lost.
 	deleted  bool
-	released map[uint64]string // epoch -> nonce: released with proof
+	released map[uint64]string // the nonce of each epoch that was released with a proof
 	revoked  map[uint64]bool   // epochs that were replaced before their deadline (rule R15)
 
-	promised *record // the last commit that synchronous standbys have
+	promised *record // the last commit that is guaranteed by synchronous replication
 
-	openedEpoch  uint64 // the highest epoch in which a server was opened for clients
-	acknowledged uint64 // the highest epoch of which a write was acknowledged
+	openedEpoch  uint64 // the highest epoch in which a server accepted writes
+	acknowledged uint64 // the highest epoch in which a write was acknowledged
 }
 
-// sentStep goes with a step of the lease protocol on its way to the store.
+// sentStep describes a step of the lease protocol that is in flight to the DCS.
 type sentStep struct {
 	n      *Node
 	sent   time.Duration // when the first request of the sequence was sent, on the sender's clock
 	record lease.Record
 	closed bool          // the sender's guard had no open epoch
-	clock  time.Duration // the sender's, when it was sent at at
+	clock  time.Duration // the sender's clock at the simulated time at
 	at     time.Duration
-	obs    seenRecord // what its process knew of the record
+	obs    seenRecord // what the sender knew about the record
 }
 
 func (w *World) violate(id, format string, args ...any) {
@@ -73,7 +74,7 @@ func (w *World) violate(id, format string, args ...any) {
 	}
 }
 
-// Violations are the broken invariants so far.
+// Violations returns the invariant violations so far.
 func (w *World) Violations() []Violation { return w.violations }
 
 // check runs after every event.
@@ -98,7 +99,7 @@ func (w *World) check() {
 	}
 }
 
-// twoWriters is I1. Beside Patroni members it holds between pgregent members.
+// twoWriters reports a violation of I1. In a cluster with Patroni members, I1 holds only among pgregent members.
 func (w *World) twoWriters(a, b *Node) {
 	if a.isPatroni || b.isPatroni || a.endless() || b.endless() {
 		return
@@ -108,7 +109,8 @@ func (w *World) twoWriters(a, b *Node) {
 	w.violate("I1", "%s (epoch %d) and %s (epoch %d) can both acknowledge writes", a.host, ea, b.host, eb)
 }
 
-// acknowledged is told when a write of an epoch is acknowledged. That is I1 over time: none after one of a later epoch.
+// acknowledged is called for each acknowledged write. It checks I1 over time: no write is acknowledged after one of a
+// later epoch.
 func (w *World) acknowledged(n *Node, epoch uint64) {
 	t := &w.truth
 	if n.isPatroni || n.endless() || t.deleted || n.excused() {
@@ -121,7 +123,7 @@ func (w *World) acknowledged(n *Node, epoch uint64) {
 	t.acknowledged = max(t.acknowledged, epoch)
 }
 
-// noteHelpless keeps until when nobody was able to end what serves at n.
+// trackUnfenceable records the last time at which no process could fence n.
 func (n *Node) noteHelpless() {
 	h := n.helpless()
 	if h || n.wasHelpless {
@@ -130,21 +132,22 @@ func (n *Node) noteHelpless() {
 	n.wasHelpless = h
 }
 
-// excused is the exception that docs/safety.md names: while agent and guard are both dead or stand still, and the
-// postmaster is dead or stands still too, nobody can end what it left: statements in flight, and, as long as a
-// postmaster that stands still keeps them, its sessions. Whoever is able to act again first has F for it. The other
-// exception is a server that is started by hand after a crash between its start as primary and the writing of
-// standby.signal, with what its postmaster leaves.
+// exempt reports whether one of the two exceptions in docs/safety.md applies.
+//
+// First, while the agent, the guard and the postmaster are all dead or frozen, nothing can terminate statements in
+// flight, or the sessions of a frozen postmaster. The first process that can act again has lease.FenceBound to do so.
+// Second, a server may be started manually after a crash between its start as primary and the writing of
+// standby.signal. That exception includes its orphaned backends.
 func (n *Node) excused() bool {
 	left := slices.ContainsFunc(n.orphans, func(s *statement) bool { return s.unmarked })
 	return n.pg.unmarked || left || n.wasHelpless || n.helplessUntil > 0 && n.w.now-n.helplessUntil <= lease.FenceBound
 }
 
-// endless reports whether the node's guard holds no deadline because the cluster was paused when it last renewed: until
-// it hears of the end of the pause, one writer is the operator's promise (hazard A20).
+// paused reports whether the node's guard has no deadline because the cluster was paused at its last renewal. Until it
+// learns that the pause has ended, the operator is responsible for there being only one writer.
 func (n *Node) endless() bool { return n.guard != nil && n.guard.open() && n.guard.endless() }
 
-// checkBelief is I2, and the second half of I13: a writer has an open epoch that was renewed by a write that counted.
+// checkRenewalCovers checks I2 and the second half of I13: a writer has an open epoch that a confirmed renewal covers.
 func (w *World) checkBelief(n *Node) {
 	epoch, g := n.serving()
 	if n.believed.epoch != epoch || n.clock() > n.believed.until+n.bound() {
@@ -162,12 +165,13 @@ func (w *World) checkBelief(n *Node) {
 	}
 }
 
-// bound is F on the node's clock.
+// bound returns lease.FenceBound on the node's clock.
 func (n *Node) bound() time.Duration {
 	return time.Duration(float64(lease.FenceBound)*n.rate) + time.Microsecond
 }
 
-// checkBesidePatroni is G2: with an honest store no pgregent writes while a Patroni member rightly holds `leader`.
+// checkPatroniLeader checks G2: if the DCS expires no session early, no pgregent member accepts writes while a Patroni
+// member legitimately holds the leader key.
 func (w *World) checkBesidePatroni(n *Node) {
 	if w.opt.Dishonest {
 		return
@@ -178,26 +182,26 @@ func (w *World) checkBesidePatroni(n *Node) {
 	}
 }
 
-// beyondRules: a Patroni member forgets with its process that it accepted a leader without the store, and a holder
-// cannot learn that a listed member runs Patroni now. One that started since shortly before the holder last wrote may
-// take `leader` while promises keep the holder, and so may one whose request for the key was under way for long; no
-// rule on our side can prevent that.
+// patroniMayIgnoreGrants reports whether the Patroni member other may acquire the leader key while n runs on failsafe
+// grants, which no rule of pgregent can prevent. Patroni forgets its consent when it restarts, and the holder cannot
+// learn that a listed member now runs Patroni. This applies to a member that started shortly before the holder's last
+// write or later, and to one whose request for the key was delayed.
 func (n *Node) beyondRules(other *Node) bool {
 	return n.believed.promised && (n.w.opt.Net.Late > 0 || other.patroniAt > n.believed.renewed-20*time.Second)
 }
 
-// belief is what counted renewals allow a node, worked out beside lease.Lease.
+// entitlement is how long confirmed renewals allow a node to write, computed independently of lease.Lease.
 type belief struct {
 	epoch uint64
 	until time.Duration // on the node's clock
-	// renewed is when a renewal was last confirmed; promised says that promises have lengthened the deadline since.
+	// renewed is when a renewal was last confirmed. promised indicates that grants have extended the deadline since.
 	renewed  time.Duration
-	sent     time.Duration // when the sequence began that it ended, on the node's clock
+	sent     time.Duration // when that renewal's first request was sent, on the node's clock
 	promised bool
 }
 
-// sending notes a transaction that writes the lease record before it is sent; nil: it does not. What a write is good
-// for counts from before the session was kept alive for it.
+// sending describes a transaction that is about to be sent, or returns nil if it does not write the lease record. The
+// write's validity counts from before the preceding session renewal.
 func (w *World) sending(a *agent, txn dcs.Txn) *sentStep {
 	for _, op := range txn.Then {
 		if op.Key == lease.KeyLease && !op.Delete {
@@ -209,7 +213,7 @@ func (w *World) sending(a *agent, txn dcs.Txn) *sentStep {
 	return nil
 }
 
-// checkStore judges a change of the store.
+// checkStore checks a change to the DCS.
 func (w *World) checkStore(by *Node, before []dcs.Item) {
 	old := dcs.Snapshot{Items: before}
 	was, _ := old.Item(lease.KeyLease)
@@ -225,21 +229,21 @@ func (w *World) checkStore(by *Node, before []dcs.Item) {
 	}
 }
 
-// checkRecord is I3, I4 and the first half of I13.
+// checkRecord checks I3, I4 and the first half of I13.
 func (w *World) checkRecord(before dcs.Snapshot, was, is dcs.Item) {
 	t := &w.truth
 	rec, err := w.record(is.Value)
 	if err != nil {
-		return // an operator's garbage
+		return // an operator wrote an invalid value
 	}
 	old, oldErr := w.record(was.Value)
 	known := was.Version != dcs.Absent && oldErr == nil
-	if known && rec.Epoch < old.Epoch && !t.deleted { // else the store was restored from a backup
+	if known && rec.Epoch < old.Epoch && !t.deleted { // otherwise the DCS was restored from a backup
 		w.violate("I4", "the epoch went back from %d to %d", old.Epoch, rec.Epoch)
 	}
 	s := t.performing
 	if s == nil {
-		return // an operator
+		return // written by an operator
 	}
 	if (!known || rec.Epoch != old.Epoch) && rec.State == lease.Held {
 		w.checkTake(s, before, old, known, rec)
@@ -249,7 +253,7 @@ func (w *World) checkRecord(before dcs.Snapshot, was, is dcs.Item) {
 		w.checkPatroniTarget(s.n, rec)
 		for _, n := range w.nodes {
 			epoch, g := n.serving()
-			shutDown := n.pg.state == pgStopping && n.disk.clean // what is left acknowledges nothing
+			shutDown := n.pg.state == pgStopping && n.disk.clean // the remaining processes acknowledge nothing
 			if (n.pg.state == pgStopped || n.pg.asPrimary) && !shutDown && epoch == rec.Epoch && g != nil &&
 				g.nonce == rec.Nonce {
 				w.violate("I13", "epoch %d is released while PostgreSQL of %s still runs in it", rec.Epoch, n.host)
@@ -258,9 +262,9 @@ func (w *World) checkRecord(before dcs.Snapshot, was, is dcs.Item) {
 	}
 }
 
-// checkPatroniTarget is I15 for a target that cannot read the release: a Patroni member takes the key leader as soon as
-// that is gone, so it must have all of the WAL before. Except when the leader ends, because somebody has to lead then,
-// and when the target ran pgregent a moment ago, because the leader may not know yet.
+// checkPatroniTarget checks I15 for a Patroni target. It cannot read the release and acquires the leader key as soon as
+// that is free, so it must already have all of the WAL. There are two exceptions: the leader's agent is stopping, so
+// some member has to take over, or the target ran pgregent until recently, which the leader may not know yet.
 func (w *World) checkPatroniTarget(by *Node, rec lease.Record) {
 	note, _ := cluster.ParseNote(rec.Note)
 	to := w.nodeOf(note.Target)
@@ -272,8 +276,8 @@ func (w *World) checkPatroniTarget(by *Node, rec lease.Record) {
 		to.host, position(to.disk.tip), note.End)
 }
 
-// checkTake is I3: released with proof, or unchanged for its ttl on the taker's clock, or the taker's own closed epoch,
-// or of a holder that acknowledges nothing any more.
+// checkAcquire checks I3: the replaced record was released with a proof, was unchanged for its ttl on the candidate's
+// clock, belongs to the candidate's own closed epoch, or has a holder that can no longer acknowledge commits.
 func (w *World) checkTake(s *sentStep, before dcs.Snapshot, old lease.Record, known bool, rec lease.Record) {
 	was, _ := before.Item(lease.KeyLease)
 	t := &w.truth
@@ -291,7 +295,7 @@ func (w *World) checkTake(s *sentStep, before dcs.Snapshot, old lease.Record, kn
 	if known {
 		w.checkHandover(s.n, before, old)
 	}
-	now := s.clock + w.now - s.at // its machine may have been started anew since
+	now := s.clock + w.now - s.at // its host may have rebooted since
 	waited := s.obs.read && s.obs.version == was.Version && now-s.obs.since >= time.Duration(old.TTL)
 	switch {
 	case known && old.State == lease.Released:
@@ -315,9 +319,9 @@ func (w *World) checkTake(s *sentStep, before dcs.Snapshot, old lease.Record, kn
 	}
 }
 
-// checkHandover is I15: after an orderly shutdown that said where the WAL ends, nobody takes with less while the last
-// leader is there to go on, unless an operator asks for a failover, or has said that the last leader is not to lead. A
-// release from a backup of the store is not the last one.
+// checkHandover checks I15: after a clean shutdown that recorded the end of the WAL, no member with less WAL acquires
+// the lease while the previous leader could resume, unless an operator requested a failover or tagged that leader
+// nofailover. A release that was restored from a backup of the DCS does not count.
 func (w *World) checkHandover(n *Node, before dcs.Snapshot, old lease.Record) {
 	note, _ := cluster.ParseNote(old.Note)
 	end := note.End
@@ -326,15 +330,15 @@ func (w *World) checkHandover(n *Node, before dcs.Snapshot, old lease.Record) {
 		return
 	}
 	if n.rolledBackAt != 0 && w.now-n.rolledBackAt < time.Second {
-		return // It decided before the rollback. It must release the lease again, which checkPromise verifies.
+		return // It decided before the rollback. It must release the lease again, which checkDurability verifies.
 	}
 	if last := w.nodeOf(old.Holder); last.rolledBackAt != 0 && last.disk.tip != nil && last.disk.tip.lsn < end.LSN {
-		return // The last leader was rolled back and cannot go on either.
+		return // The last leader was rolled back and cannot resume either.
 	}
 	c := ha.Decode(before)
 	last, there := c.Member(old.Holder)
 	if a := w.nodeOf(old.Holder).agent; w.opt.Follows && (a == nil || last.Session != a.store.session) {
-		return // its key may outlive it for long, and nobody has heard of what was started since
+		return // its stale key may live on for long, and no member has seen its new agent
 	}
 	if f := c.Failover; !there || last.Role == cluster.RoleUninitialized || f.Candidate == n.name && f.Leader == "" ||
 		w.nodeOf(old.Holder).tags.NoFailover() {
@@ -344,15 +348,15 @@ func (w *World) checkHandover(n *Node, before dcs.Snapshot, old lease.Record) {
 		position(n.disk.tip), old.Holder, end)
 }
 
-// newCluster reports whether the cluster is new in the sense of rule R4d: nobody claims to have initialised it but n
-// itself.
+// newCluster reports whether the cluster is new in the sense of rule R4d: no node other than n has claimed the
+// initialize key.
 func (w *World) newCluster(n *Node, before dcs.Snapshot) bool {
 	it, _ := before.Item(cluster.KeyInitialize)
 	se := w.store.sessions[it.Session]
 	return it.Version == dcs.Absent || se != nil && se.host == n
 }
 
-// confirmed notes that a lease write was acknowledged to its sender: from then on it may be believed.
+// confirmed records that the sender of a lease write has received the response, and may now rely on it.
 func (w *World) confirmed(s *sentStep) {
 	if s.record.State != lease.Held {
 		return

@@ -7,17 +7,17 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// openedPrimary is told when a server begins to accept writes; lineMoved when its WAL grows.
+// openedPrimary is called when a server begins to accept writes.
 func (w *World) openedPrimary(n *Node) {
 	t := &w.truth
-	if n.outside || w.follows != 0 { // what counts is the other cluster's
+	if n.outside || w.follows != 0 { // the remote cluster's WAL is authoritative
 		return
 	}
 	if n.excused() && !n.isPatroni && (n.pg.epoch < t.openedEpoch || t.patroniLine) {
-		return // a named exception: no other node can know of what it writes
+		return // a documented exception: no other node can know what it writes
 	}
 	if t.revoked[n.pg.epoch] {
-		return // it has no standbys, so what it writes is acknowledged to nobody
+		return // it has no standbys, so it acknowledges no commit
 	}
 	w.checkPromise(n)
 	t.openedEpoch = max(t.openedEpoch, n.pg.epoch)
@@ -33,7 +33,7 @@ func (w *World) lineMoved(n *Node) {
 	}
 }
 
-// checkPromote is I12: the lease is held with time left, and the WAL is on the line of the last primary.
+// checkPromote checks I12: the lease is held with time left, and the WAL is on the last primary's lineage.
 func (w *World) checkPromote(n *Node) {
 	w.checkEpoch(n, "promotes")
 	w.checkLineage(n)
@@ -57,9 +57,8 @@ func (w *World) checkEpoch(n *Node, does string) {
 	}
 }
 
-// checkLineage: every record of the candidate is on the last primary's line, or the other way round. A line that only a
-// Patroni member knew of is not held against a pgregent, which cannot know it; nor is one that an operator made the
-// store forget.
+// checkLineage checks that the candidate's WAL is a prefix of the last primary's, or the reverse. It skips lineages
+// that a pgregent member cannot know: those of a Patroni member, and those whose record an operator deleted.
 func (w *World) checkLineage(n *Node) {
 	t := &w.truth
 	if t.deleted || t.line == nil || n.disk.tip == nil || t.patroniLine {
@@ -74,9 +73,8 @@ func (w *World) checkLineage(n *Node) {
 	}
 }
 
-// checkStartPrimary is the start gate (I12, I14) for a start in place. A crash between the start as primary and the
-// writing of standby.signal leaves a directory that whoever starts it by hand gets a primary from: nothing can close
-// that.
+// checkStartPrimary checks I12 and I14 for a start as primary. There is one unavoidable exception: after a crash
+// between such a start and the writing of standby.signal, a manual start yields a primary.
 func (w *World) checkStartPrimary(n *Node, s start) {
 	if n.isPatroni {
 		return
@@ -97,11 +95,14 @@ func (w *World) checkStartPrimary(n *Node, s start) {
 	w.checkLineage(n)
 }
 
-// checkStream is I10: what is about to be streamed continues what is there, by content. WAL that came to be mixed
-// through a promotion that a Patroni member made, which leaves no identity, taints a directory and is not held against
-// anybody; nor is what PostgreSQL's receiver does by itself, under the old name, while the agent is dead, frozen or
-// without the store, nor what nobody can know after an operator made the store forget the record. An agent that knew
-// that the store is silent has to find out afterwards what the receiver did: before that the cluster is not Healthy.
+// checkStream checks I10: the WAL about to be streamed continues the local WAL by content. In the following cases the
+// directory is only marked as tainted:
+//   - the fork comes from a Patroni member's promotion, which has no ID;
+//   - the WAL receiver reconnects on its own while the agent is dead, frozen or cut off from the DCS;
+//   - an operator has deleted the lease record.
+//
+// An agent that knew of the DCS outage must check afterwards what the receiver did. Until then the cluster is not
+// Healthy.
 func (w *World) checkStream(n, up *Node) {
 	if up.disk.tainted {
 		n.disk.tainted = true
@@ -122,15 +123,15 @@ func (w *World) checkStream(n, up *Node) {
 		n.host, position(n.disk.tip), up.host, position(up.disk.tip))
 }
 
-// agentless reports whether the receiver is left to itself.
+// agentless reports whether the WAL receiver runs without the agent's supervision.
 func (n *Node) agentless() bool {
 	a := n.agent
 	return a == nil || n.w.now < a.frozen || a.store.failed ||
 		n.w.now-a.store.answers > a.node.Report().LoopWait+time.Second
 }
 
-// patroniForked reports whether one side of the fork between a and b was made by a Patroni member, which leaves no
-// identity.
+// patroniForked reports whether either side of the fork between a and b comes from a Patroni member's promotion, which
+// has no ID.
 func (w *World) patroniForked(a, b *record) bool {
 	c := a.common(b)
 	made := func(r *record) bool {
@@ -144,7 +145,7 @@ func (w *World) patroniForked(a, b *record) bool {
 	return made(a) || made(b)
 }
 
-// checkRewind is I11: pg_rewind believes numbers; when they lie, the result is a mixture.
+// checkRewind checks I11. pg_rewind trusts timeline IDs and LSNs, and corrupts the directory if they are misleading.
 func (w *World) checkRewind(n, src *Node, safe bool) {
 	if safe || w.truth.deleted || n.isPatroni || n.disk.tainted || src.disk.tainted ||
 		w.patroniForked(n.disk.tip, src.disk.tip) {
@@ -154,7 +155,8 @@ func (w *World) checkRewind(n, src *Node, safe bool) {
 		n.host, position(n.disk.tip), src.host, position(src.disk.tip))
 }
 
-// checkDestroy is I16: a data directory goes only when another member has what clients were last promised to find.
+// checkDestroy checks I16: a data directory is replaced only if another member has the WAL that the last primary
+// started with.
 func (w *World) checkDestroy(n, src *Node) {
 	t := &w.truth
 	if n.isPatroni || t.patroniLine || n.disk.tip == nil || t.opened == nil || !n.disk.tip.holds(t.opened) {
@@ -169,14 +171,14 @@ func (w *World) checkDestroy(n, src *Node) {
 		n.host, position(n.disk.tip), src.host, position(src.disk.tip), position(t.opened))
 }
 
-// copied is told when a copy of src was completed at n.
+// copied is called when n has finished copying from src.
 func (w *World) copied(n, src *Node) {
 	n.starved = false
 	w.logf(n, "  copy of %s is complete at %s", src.host, position(src.disk.tip))
 }
 
-// checkFence is L4: nobody fences a primary that is well while the record and `leader` are its own and time is left.
-// One that lets nobody in on a full disk is not.
+// checkFence checks L4: a healthy primary is not fenced while the record and the leader key are its own and time is
+// left. A primary that rejects connections because its disk is full is not healthy.
 func (w *World) checkFence(a *agent, why string) {
 	n, g := a.n, a.guard
 	if n.runsRolledBack == n.pg.life {
@@ -198,7 +200,7 @@ func (w *World) checkFence(a *agent, why string) {
 	}
 }
 
-// hotLooks is how many looks in a second of real time are taken for a hot loop.
+// busyLoopCycles is the number of HA cycles per simulated second that counts as a busy loop.
 const hotLooks = 300
 
 func (a *agent) checkHot() {

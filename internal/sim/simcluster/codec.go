@@ -8,10 +8,10 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// version is what this model claims to be, in the member field `pgregent`.
+// version is the pgregent version that simulated members publish.
 const version = "0.1.0"
 
-// memberValue is a Patroni member's record.
+// memberValue returns the value of a Patroni member's key.
 func (n *Node) memberValue() []byte {
 	m := cluster.Member{
 		Name: n.name, ConnURL: n.connURL(), APIURL: n.apiURL(),
@@ -51,7 +51,7 @@ func sameHistory(lines []cluster.HistoryLine, h wal.History) bool {
 	})
 }
 
-// historyValue is the key `history` (reference section 1.3).
+// historyValue returns the value of the history key, as Patroni writes it.
 func (n *Node) historyValue(old []cluster.HistoryLine) []byte {
 	var lines []cluster.HistoryLine
 	for i, s := range n.disk.tip.branch.history.Switches {

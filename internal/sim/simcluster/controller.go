@@ -12,7 +12,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// controller is the node's PostgreSQL as its agent works with it.
+// controller implements postgres.Controller on the node's simulated server.
 type controller struct {
 	a *agent
 	n *Node
@@ -25,14 +25,14 @@ func (c *controller) Places() postgres.Places { return postgres.Places{DataDir: 
 func (c *controller) Glance(ctx context.Context) postgres.Status { return c.Observe(ctx) }
 
 func (c *controller) Observe(ctx context.Context) postgres.Status {
-	// it takes the question in, and answers when it goes on
+	// A frozen server accepts the query and responds when it resumes.
 	if n := c.n; n.pg.state == pgRunning && n.pg.frozen > n.w.now {
 		_ = c.a.host.sleep(ctx, n.pg.frozen-n.w.now)
 	}
 	return c.n.observe(ctx.Err())
 }
 
-// observe is one look at the server and its files.
+// observe returns the current status of the server and its data directory.
 func (n *Node) observe(silent error) postgres.Status {
 	s := postgres.Status{At: n.clock(), Data: n.disk.data, Err: postgres.ErrNotRunning,
 		Disks: []postgres.Disk{{Name: "data", Free: 2, Need: 1}}}
@@ -81,9 +81,8 @@ func (n *Node) observe(silent error) postgres.Status {
 
 var errSilent = errors.New("the server does not answer")
 
-// control is what pg_control says: where a server that crashed had its last checkpoint, not where its WAL ends. Its
-// timeline is the newest all the same: a promotion writes that down before it lets anybody write, and a replica as it
-// replays.
+// control returns the contents of pg_control. After a crash it has the last checkpoint, not the end of the WAL. The
+// timeline history is current even then: a promotion records it before accepting writes, and a replica during replay.
 func (n *Node) control() postgres.Control {
 	d := &n.disk
 	b := d.tip.branch
@@ -99,7 +98,7 @@ func (n *Node) control() postgres.Control {
 		c.PostmasterPIDNow = n.pg.life
 	}
 	switch {
-	case d.clean && d.wasPrimary: // the postmaster may still be there
+	case d.clean && d.wasPrimary: // the postmaster may still be running
 		c.State, c.Checkpoint = postgres.ControlShutDown, d.tip.position()
 	case d.clean:
 		c.State, c.Checkpoint = postgres.ControlShutDownInRecovery, d.tip.position()
@@ -112,7 +111,7 @@ func (n *Node) control() postgres.Control {
 	return c
 }
 
-// walsenders are the replicas that stream from here.
+// walsenders returns the replicas that stream from this node.
 func (n *Node) walsenders() (out []postgres.Walsender) {
 	for _, o := range n.w.nodes {
 		if o.pg.streaming && o.pg.source == n {
@@ -141,7 +140,7 @@ func (c *controller) FlushEnd(_ context.Context, end wal.Position) (wal.LSN, err
 	return end.LSN, nil
 }
 
-// source is the node at an address, when it takes a connection from here.
+// source returns the node at an address if it accepts a connection from this node.
 func (c *controller) source(from postgres.Source) (*Node, error) {
 	to := c.n.w.Node(from.Host)
 	if to == nil || to == c.n || !to.accepts() || !c.n.w.link(c.n, to) {
@@ -211,7 +210,8 @@ func (c *controller) Configure(_ context.Context, s postgres.Settings, role post
 	return postgres.Configured{Changed: changed}, nil
 }
 
-// StopReceiving: the receiver went with the upstream; what it had sent is still on its way.
+// StopReceiving waits for the WAL receiver, which Configure has already disconnected. Its last messages may still be in
+// flight.
 func (c *controller) StopReceiving(ctx context.Context) error {
 	if err := c.span(ctx, 5*time.Millisecond, 40*time.Millisecond, 200*time.Millisecond); err != nil {
 		return err
@@ -264,7 +264,7 @@ func (c *controller) AbandonCluster(context.Context) (string, error) {
 	return "aside", nil
 }
 
-// Clone replaces the data directory by a base backup; what was there is set aside.
+// Clone replaces the data directory with a base backup.
 func (c *controller) Clone(ctx context.Context, from postgres.Source, _ func(postgres.Progress)) error {
 	n, w := c.n, c.n.w
 	src, err := c.source(from)
@@ -286,13 +286,14 @@ func (c *controller) Clone(ctx context.Context, from postgres.Source, _ func(pos
 	})
 }
 
-// copy is a base backup.
+// copy returns a base backup of d.
 func (d *disk) copy() disk {
 	return disk{data: postgres.DataReady, tip: d.tip, newest: d.newest, control: d.control, wasPrimary: true,
 		label: true, atRest: true, mixed: d.mixed, tainted: d.tainted, alone: d.alone}
 }
 
-// copy reads from src for d; when src goes away meanwhile it fails and leaves the directory as it is.
+// copy simulates reading from src for the duration d. If src becomes unavailable meanwhile, it fails and leaves the
+// directory unchanged.
 func (c *controller) copy(ctx context.Context, src *Node, d time.Duration, done func()) error {
 	life := src.pg.life
 	if err := c.a.host.sleep(ctx, d); err != nil {
@@ -310,7 +311,7 @@ func (c *controller) SetAside(_ context.Context, fork, end wal.Position) (postgr
 	return postgres.Loss{Fork: fork, End: end, Bytes: uint64(end.LSN - fork.LSN), SavedTo: "the folder aside"}, nil
 }
 
-// Rewind runs pg_rewind, which believes timeline numbers.
+// Rewind simulates pg_rewind, which trusts timeline IDs.
 func (c *controller) Rewind(ctx context.Context, from postgres.Source) error {
 	n, w := c.n, c.n.w
 	src, err := c.source(from)
@@ -380,7 +381,7 @@ func (c *controller) SyncSlots(context.Context, postgres.SlotWishes) ([]string, 
 
 func (c *controller) CopySlots(context.Context, postgres.SlotWishes, []string) error { return nil }
 
-// WaitAccepting looks again as often as the real one.
+// WaitAccepting polls at the same interval as the real controller.
 func (c *controller) WaitAccepting(ctx context.Context) error {
 	for {
 		switch n := c.n; {

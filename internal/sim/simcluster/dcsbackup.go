@@ -11,7 +11,7 @@ func (w *World) backUpDCS() {
 	w.dcsBackup = slices.DeleteFunc(slices.Clone(w.store.items), func(it dcs.Item) bool { return it.Session != "" })
 }
 
-// restoreDCS replaces all keys and ends all sessions. The keys get the versions that they had in the backup.
+// restoreDCS replaces all keys and expires all sessions. The keys get the versions that they had in the backup.
 func (w *World) restoreDCS(backup []dcs.Item) {
 	s := w.store
 	before := s.items

@@ -8,7 +8,7 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// forge sends a member a failsafe request that no member has made, and prints the answer.
+// forge sends a member a forged failsafe request and prints the response.
 func (s *Story) forge(a *words) {
 	kind, n, sender := a.next(), a.node(), a.next()
 	var send func(*ha.Node) lease.VoterAnswer

@@ -8,27 +8,27 @@ import (
 	"github.com/pgregent/pgregent/internal/fencerules"
 )
 
-// guard is one life of the guard process: the parent of the postmaster, which holds nonce, epoch and deadline and
-// outlives the agent. It goes by the rules that the guard of package fence goes by, and carries them out on the model's
-// processes. It can die and stand still like every process; then only the kernel works: its timer ends a guard that
-// stands still past the deadline, and its death signal asks the postmaster to end.
+// guard is one instance of the guard process: the postmaster's parent, which holds the nonce, epoch and deadline and
+// outlives the agent. It applies the same rules as the real guard to the model's processes. It can crash and freeze
+// like any process. Only the kernel acts then: its timer kills a guard that is frozen past the deadline, and the parent
+// death signal tells the postmaster to exit.
 type guard struct {
 	process
 	nonce   string
 	rules   *fencerules.Machine
-	server  int           // the life of the postmaster that it is in charge of
-	due     time.Duration // when the next step is, on the node's clock; 0: there is none
-	kernel  time.Duration // when the kernel ends this process, on the node's clock; 0: not set
-	proving int           // the life of the postmaster whose shutdown is waited for
-	killing int           // the life of the postmaster that SIGKILL is on its way to
-	answers []func()      // to be given
-	agent   *agent        // that is connected
+	server  int           // the generation of the postmaster that it supervises
+	due     time.Duration // time of the next step on the node's clock, or 0
+	kernel  time.Duration // expiry of the kernel timer on the node's clock, or 0
+	proving int           // the generation of the postmaster whose shutdown is awaited
+	killing int           // the generation of the postmaster for which SIGKILL is pending
+	answers []func()      // pending responses
+	agent   *agent        // the connected agent
 }
 
-// dying is how long a process is still there after SIGKILL.
+// killDelay is how long a process still exists after SIGKILL.
 const dying = 10 * time.Millisecond
 
-// MaxFenceLag is how late a signal may take effect so that the whole fence stays within lease.FenceBound.
+// MaxFenceLag is the longest signal delay with which fencing still completes within lease.FenceBound.
 const MaxFenceLag = 100 * time.Millisecond
 
 func (n *Node) newGuard() *guard {
@@ -37,13 +37,13 @@ func (n *Node) newGuard() *guard {
 	if n.w.broken(MistakeNameOnly) {
 		nonce = n.name
 	}
-	n.nonces = append(n.nonces, nonce) // on the disk, as the guard's folder
+	n.nonces = append(n.nonces, nonce) // persisted, like the real guard's directory
 	return &guard{process: process{n: n}, nonce: nonce, rules: fencerules.New(1)}
 }
 
-// openGuard starts a guard where none is. What an earlier one left is killed before anything else, because nobody else
-// counts it: a postmaster that did not take the death signal in, and orphans. A server that was started by hand is not
-// its business. Then the directory is at rest, and is marked as such.
+// openGuard starts a new guard. It first kills what an earlier guard left behind, because nothing else tracks it: a
+// postmaster that did not handle the death signal, and orphaned backends. A manually started server is left alone. If
+// no server is running, it then writes standby.signal.
 func (n *Node) openGuard() {
 	n.guard = n.newGuard()
 	if n.w.broken(MistakeLeftovers) {
@@ -58,24 +58,24 @@ func (n *Node) openGuard() {
 	}
 }
 
-// reopenGuard replaces a guard that is gone.
+// reopenGuard starts a guard if none is running.
 func (n *Node) reopenGuard() {
 	if n.guard == nil || n.guard.dead {
 		n.openGuard()
 	}
 }
 
-// What the guard says of itself.
+// Accessors for the guard's state.
 
 func (g *guard) epoch() uint64           { return g.rules.State().Epoch }
 func (g *guard) open() bool              { return g.rules.State().Open }
 func (g *guard) deadline() time.Duration { return g.rules.State().Deadline }
 
-// endless reports whether it holds no deadline, because of a pause (hazard A20).
+// paused reports whether the guard has no deadline because the cluster is paused.
 func (g *guard) endless() bool { return g.open() && g.rules.Endless(g.n.clock()) }
 
-// turn carries out what came of something that the rules were told, and tells them what is left of the server, as the
-// guard's loop does after everything.
+// iterate performs the effects of an input to the rules and then reports the remaining server processes to them, as the
+// real guard's loop does after every event.
 func (g *guard) turn(effects []fencerules.Effect) {
 	g.do(effects)
 	left := 0
@@ -86,19 +86,18 @@ func (g *guard) turn(effects []fencerules.Effect) {
 	g.arm()
 	answers := g.answers
 	g.answers = nil
-	for _, answer := range answers { // last: whoever gets one may ask for the next thing at once
+	for _, answer := range answers { // last, because a recipient may send its next request at once
 		answer()
 	}
 }
 
-// told is turn for what may have been refused.
+// iterateErr is like iterate for an input that the rules may have rejected.
 func (g *guard) told(effects []fencerules.Effect, err error) error {
 	g.turn(effects)
 	return err
 }
 
-// do carries out what the rules want. The model's servers have few sessions, so none is ever frozen, and no packet
-// filter.
+// do performs the effects. The model has no packet filter, and its servers have too few sessions to need freezing.
 func (g *guard) do(effects []fencerules.Effect) {
 	n := g.n
 	for _, e := range effects {
@@ -136,7 +135,7 @@ func (g *guard) do(effects []fencerules.Effect) {
 	}
 }
 
-// mark writes standby.signal, once the server is up as primary: before that it would read it.
+// writeStandbySignal writes standby.signal once the server is up as primary. Before that, the server would read it.
 func (g *guard) mark() {
 	n, life := g.n, g.n.pg.life
 	if !n.pg.marking || !n.pg.primary {
@@ -151,7 +150,7 @@ func (g *guard) mark() {
 	})
 }
 
-// kill is a round of SIGKILL to everything. It may be late, and comes no earlier for being sent again.
+// kill sends SIGKILL to all server processes. It may take effect late, and repeating it does not speed it up.
 func (g *guard) kill(e fencerules.Kill) {
 	n := g.n
 	if !e.Anew {
@@ -176,7 +175,7 @@ func (g *guard) kill(e fencerules.Kill) {
 	})
 }
 
-// setKernel sets the timer of the kernel that ends a guard which stands still.
+// setKernelTimer sets the kernel timer that kills a frozen guard.
 func (g *guard) setKernel(at time.Duration) {
 	n := g.n
 	if g.kernel = at; at == 0 || n.w.broken(MistakeNoGuard) || n.w.broken(MistakeNoKernelTimer) {
@@ -189,7 +188,7 @@ func (g *guard) setKernel(at time.Duration) {
 	}})
 }
 
-// arm waits for the next step.
+// arm schedules the next step.
 func (g *guard) arm() {
 	n := g.n
 	g.do(g.rules.Arm(n.clock()))
@@ -208,7 +207,7 @@ func (g *guard) arm() {
 	}
 }
 
-// rearm is for a clock that has begun to run at another rate.
+// rearm reschedules the timers after the clock's rate has changed.
 func (g *guard) rearm() {
 	g.due = 0
 	g.setKernel(g.kernel)
@@ -224,13 +223,13 @@ func (g *guard) step() {
 	g.turn(effects)
 }
 
-// started is told that a postmaster was started.
+// started is called when a postmaster has been started.
 func (g *guard) started(life int, s start) {
 	g.server = life
 	g.turn(g.rules.Started(life, s.primary, s.epoch))
 }
 
-// die ends the process. The kernel sends the postmaster SIGQUIT, and the agent sees its connection end.
+// die terminates the guard. The kernel sends SIGQUIT to the postmaster, and the agent sees its connection close.
 func (g *guard) die(why string) {
 	n := g.n
 	g.dead = true
@@ -241,7 +240,7 @@ func (g *guard) die(why string) {
 	n.tell(fence.Event{Kind: fence.EventGuardLost})
 }
 
-// lag is how late a signal takes effect.
+// lag returns a random delay for the delivery of a signal.
 func (w *World) lag() time.Duration {
 	if w.opt.FenceLag <= 0 || w.opt.Rand == nil {
 		return 0

@@ -12,7 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// machine is the machine as its agent sees it.
+// machine gives an agent access to its host's guard and processes.
 type machine struct{ a *agent }
 
 func (m machine) OpenGuard(ctx context.Context) (ha.Guard, error) {
@@ -27,7 +27,7 @@ func (m machine) OpenGuard(ctx context.Context) (ha.Guard, error) {
 		}
 		m.a.guard = n.guard
 		c := &guardClient{m.a, n.guard}
-		// One that is about to end, as its last agent told it, answers nobody any more.
+		// A guard that the previous agent told to exit no longer responds.
 		if err := c.ask(ctx, func(done func()) { c.g.serve(m.a); done() }); !errors.Is(err, fence.ErrGuardLost) {
 			return c, err
 		}
@@ -47,26 +47,25 @@ func (m machine) EndAll() error {
 	return nil
 }
 
-// tell is how the guard tells its agent at once what it noticed.
+// notifyAgent delivers a guard event to the agent without delay.
 func (n *Node) tell(e fence.Event) {
 	if a := n.agent; a != nil {
 		a.post(0, func() {
 			if a.noticed != nil {
 				a.noticed(e)
 			}
-			a.host.settle() // who waits for this guard
+			a.host.settle() // wake calls that are waiting for this guard
 		})
 	}
 }
 
-// guardClient is an agent's connection to a guard, which can be silent or end.
+// guardClient is an agent's connection to a guard, which may hang or exit.
 type guardClient struct {
 	a *agent
 	g *guard
 }
 
-// ask has the guard do something, and waits until it says that it is done. One that stands still takes it in when it
-// goes on.
+// ask runs do in the guard and waits until it calls done. A frozen guard handles the request when it resumes.
 func (c *guardClient) ask(ctx context.Context, do func(done func())) error {
 	if c.g.dead {
 		return fence.ErrGuardLost
@@ -84,7 +83,7 @@ func (c *guardClient) ask(ctx context.Context, do func(done func())) error {
 	return ctx.Err()
 }
 
-// rule has the guard judge something at once.
+// call runs a request that the guard responds to immediately.
 func (c *guardClient) rule(ctx context.Context, judge func() error) (err error) {
 	if lost := c.ask(ctx, func(done func()) { err = judge(); done() }); lost != nil {
 		return lost
@@ -125,7 +124,7 @@ func (c *guardClient) Start(ctx context.Context, req fence.StartRequest) (pid in
 		s := start{parent: g, primary: req.Primary, upstream: n.disk.upstream, epoch: req.Epoch}
 		var refused error
 		n.pgStart(s, func(err error) { refused = err })
-		if n.pg.state == pgStopped { // it was started, and has ended at once
+		if n.pg.state == pgStopped { // it exited immediately after starting
 			n.ended = refused
 			n.pg.life++
 			g.started(n.pg.life, s)
@@ -136,7 +135,7 @@ func (c *guardClient) Start(ctx context.Context, req fence.StartRequest) (pid in
 	return n.pg.life, err
 }
 
-// order has the guard do what it answers when it is done.
+// callAsync runs a request that the guard responds to on completion.
 func (c *guardClient) order(ctx context.Context,
 	tell func(now time.Duration, who any) []fencerules.Effect) (proof fence.Proof, err error) {
 	err = c.ask(ctx, func(done func()) {
@@ -198,7 +197,7 @@ func (c *guardClient) Extend(ctx context.Context, t fence.Term) error {
 			return err
 		}
 		if paused && !g.endless() {
-			n.helplessUntil = n.w.now // the deadline that begins to count again may have passed: F counts from here
+			n.helplessUntil = n.w.now // the restored deadline may have passed; FenceBound counts from now
 		}
 		n.w.lengthened(n, t)
 		return nil
@@ -238,8 +237,8 @@ func (c *guardClient) Close() error {
 	return nil
 }
 
-// lengthened notes that promises allow a node to go on: a deadline that no renewal gave. They may have been asked for
-// before a lower ttl was heard of, and are for as long as the record says.
+// extendedByGrants records a deadline that comes from failsafe grants instead of a renewal. The grants may have been
+// requested before the node learned of a lower ttl, and last for the ttl in the record.
 func (w *World) lengthened(n *Node, t fence.Term) {
 	rec, _ := w.record(w.store.item(lease.KeyLease).Value)
 	ttl := max(t.TTL, time.Duration(rec.TTL))

@@ -11,19 +11,19 @@ import (
 	ha "github.com/pgregent/pgregent/internal/agent"
 )
 
-// host is the ha.Host of one agent: the production member runs on it as coroutines, one at a time. Whatever takes time
-// hands control back to the world until the answer is due, so that the events of the world, and a seed, decide the
-// order of everything.
+// host implements ha.Host for one agent. It runs the production code as coroutines, one at a time. Every blocking
+// operation yields to the World until its result is due, so the event queue and the seed determine the order of
+// everything.
 type host struct {
 	p       *process
 	running *work
-	works   []*work // all that have not ended
+	works   []*work // all unfinished coroutines
 	waiting []*work // in the order in which they began to wait
 }
 
 var _ ha.Host = (*host)(nil)
 
-// work is one coroutine.
+// coroutine is one logical goroutine of the agent.
 type work struct {
 	next  func() (struct{}, bool)
 	stop  func()
@@ -31,11 +31,11 @@ type work struct {
 
 	ctx  context.Context
 	done func() bool
-	over bool // the limit of its wait has passed
-	wait int  // how many waits there were
+	over bool // its wait has timed out
+	wait int  // number of waits so far; identifies the current one
 }
 
-// errDied ends the coroutines of a process that is killed.
+// errDied unwinds the coroutines of a killed process.
 var errDied = errors.New("the process was killed")
 
 const forever = time.Duration(math.MaxInt64)
@@ -52,7 +52,7 @@ func (h *host) Go(f func()) {
 	})
 }
 
-// begin makes a coroutine of f, which resume starts.
+// begin creates a coroutine for f, which resume starts.
 func (h *host) begin(f func()) *work {
 	k := &work{}
 	k.next, k.stop = iter.Pull(func(yield func(struct{}) bool) {
@@ -68,7 +68,7 @@ func (h *host) begin(f func()) *work {
 	return k
 }
 
-// Do runs f at once. Who is outside must not let it wait: see Go.
+// Do runs f immediately. If the caller is not a coroutine, f must not block; see Go.
 func (h *host) Do(f func()) {
 	f()
 	if h.running == nil {
@@ -76,10 +76,10 @@ func (h *host) Do(f func()) {
 	}
 }
 
-// Call makes the call: what surrounds the member here waits by itself.
+// Call runs f directly, because simulated dependencies yield on their own.
 func (h *host) Call(f func()) { f() }
 
-// resume lets a coroutine run until it waits or ends.
+// resume runs a coroutine until it blocks or returns.
 func (h *host) resume(k *work) {
 	before := h.running
 	h.running = k
@@ -90,7 +90,7 @@ func (h *host) resume(k *work) {
 	}
 }
 
-// settle lets everybody go on whose wait is over, until nobody's is.
+// settle resumes ready coroutines until none is left.
 func (h *host) settle() {
 	for !h.p.dead {
 		i := slices.IndexFunc(h.waiting, (*work).ready)
@@ -129,11 +129,11 @@ func (h *host) Await(ctx context.Context, limit time.Duration, done func() bool)
 		}
 	}
 	k.over = false
-	k.wait++ // its timer is void
+	k.wait++ // invalidates its timer
 	return done()
 }
 
-// ring ends a wait when its time has come. It looks at the clock again then, whose rate may have changed.
+// setWaitTimer ends a wait at the given time. The timer checks the clock again, because its rate may have changed.
 func (h *host) ring(k *work, wait int, at time.Duration) {
 	h.p.timer(max(h.p.n.realAt(at), h.p.n.w.now+1), func() bool { return k.wait == wait }, func() {
 		if k.over = h.Now() >= at; !k.over {
@@ -144,7 +144,7 @@ func (h *host) ring(k *work, wait int, at time.Duration) {
 	})
 }
 
-// await waits for an answer that begin asks for. Without one it returns when ctx ends, with its error.
+// await starts an operation with begin and waits for it to call answer. It returns ctx.Err() if ctx is done first.
 func (h *host) await(ctx context.Context, begin func(answer func())) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -157,12 +157,12 @@ func (h *host) await(ctx context.Context, begin func(answer func())) error {
 	return ctx.Err()
 }
 
-// sleep lets d pass, unless ctx ends.
+// sleep waits for d or until ctx is done.
 func (h *host) sleep(ctx context.Context, d time.Duration) error {
 	return h.await(ctx, func(answer func()) { h.p.post(d, answer) })
 }
 
-// end ends all coroutines with their process.
+// end terminates all coroutines when their process exits.
 func (h *host) end() {
 	for _, k := range slices.Clone(h.works) {
 		h.running = k
@@ -171,7 +171,7 @@ func (h *host) end() {
 	h.running, h.works, h.waiting = nil, nil, nil
 }
 
-// scope is a context on the clock of a node. Of its methods, Err is all that a member looks at.
+// clockContext is a context on a node's clock. It overrides only Err, the only method that the agent uses.
 type scope struct {
 	context.Context
 	host   *host
@@ -193,7 +193,7 @@ func add(now, d time.Duration) time.Duration {
 	return now + d
 }
 
-// deadline is when a context ends at the latest, on the node's clock.
+// deadline returns a context's deadline on the node's clock.
 func deadline(ctx context.Context) time.Duration {
 	at := forever
 	for s, _ := ctx.(*scope); s != nil; s = s.parent {

@@ -17,24 +17,25 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// agent is one life of the agent process, on a host of this model: the member that runs in production, or Patroni.
+// agent is one instance of the agent process on a simulated host. It runs either the production code or the Patroni
+// model.
 type agent struct {
 	process
 	w       *World
 	host    *host
-	node    *ha.Node // nil: this is Patroni
-	patroni *patroni // nil: it is not
+	node    *ha.Node // nil for Patroni
+	patroni *patroni // nil for pgregent
 	store   *storeClient
-	guard   *guard            // the one that it is connected to
-	noticed func(fence.Event) // takes what that one notices
-	changed func(record bool) // takes changes of the store
+	guard   *guard            // the connected guard
+	noticed func(fence.Event) // receives the guard's events
+	changed func(record bool) // receives DCS change notifications
 
 	reason policy.Reason
-	looks  int // in this second of real time, to see a hot loop
+	looks  int // HA cycles in the current simulated second, to detect busy loops
 	second time.Duration
-	ticks  int // decisions so far
+	ticks  int // number of decisions so far
 	stop   bool
-	judged int // how many reads there had been when the member first decided to replace its data; -1: it has not
+	judged int // the number of DCS reads when it first decided to replace its data, or -1
 }
 
 func (n *Node) startAgent() {
@@ -86,7 +87,7 @@ func (a *agent) end() {
 	a.host.end()
 }
 
-// accept is POST /failsafe.
+// accept handles POST /failsafe.
 func (a *agent) accept(leader string) bool {
 	if a.patroni != nil {
 		return a.patroni.accept(leader)
@@ -95,7 +96,7 @@ func (a *agent) accept(leader string) bool {
 	return err == nil
 }
 
-// server lets PostgreSQL do something, and waits until it says what came of it.
+// server starts an operation on PostgreSQL and waits for its result.
 func (a *agent) server(ctx context.Context, begin func(done func(error))) (err error) {
 	waited := a.host.await(ctx, func(answer func()) {
 		begin(func(e error) {
@@ -109,7 +110,7 @@ func (a *agent) server(ctx context.Context, begin func(done func(error))) (err e
 	return err
 }
 
-// do lets the member do something that somebody outside asks for, if it runs.
+// do runs an operator's request in the node's agent, if that is running.
 func (n *Node) do(f func(ctx context.Context, m *ha.Node)) {
 	if a := n.agent; a != nil && a.node != nil {
 		a.host.Go(func() { f(context.Background(), a.node) })
@@ -120,7 +121,7 @@ func (n *Node) apiURL() string { return "http://" + n.host + ":8008/patroni" }
 
 func (n *Node) connURL() string { return "postgres://" + n.host + ":5432/postgres" }
 
-// decide shows what the policy decides.
+// decide calls the policy, and logs and checks its decision.
 func (a *agent) decide(v policy.View, c policy.Config) policy.Decision {
 	a.checkHot()
 	d := a.w.opt.Decide(v, c)
@@ -151,14 +152,14 @@ func replacesData(a policy.Action) bool {
 	return false
 }
 
-// checkLooks: what cannot be undone is decided twice, on two looks at the store.
+// checkDecidedTwice checks that a destructive action was decided on two separate DCS reads.
 func (a *agent) checkLooks(does string) {
 	if a.store.reads == a.judged {
 		a.w.violate("I11", "%s %s its data on the word of one look", a.n.host, does)
 	}
 }
 
-// journal shows what a member logs of its actions.
+// actionLog is a slog.Handler that writes a member's actions to the scenario output.
 type journal struct{ a *agent }
 
 func (j *journal) Enabled(context.Context, slog.Level) bool { return j.a.w.opt.Out != nil }
@@ -177,7 +178,7 @@ func (j *journal) Handle(_ context.Context, r slog.Record) error {
 	switch r.Message {
 	case "action done":
 		if attrs["action"] == (policy.Renew{}).String() {
-			return nil // the pulse, not news
+			return nil // renewals are routine
 		}
 		line = "  " + attrs["action"] + " -> done"
 	case "action failed":
@@ -191,7 +192,7 @@ func (j *journal) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-// files is what a node keeps beside its data directory.
+// files is the agent's state directory.
 type files struct{ n *Node }
 
 func (f files) Load(name string) ([]byte, error) {
@@ -210,7 +211,7 @@ func (f files) Save(_ context.Context, name string, b []byte) error {
 	return nil
 }
 
-// scripts refuses a promotion when the story says so.
+// scripts simulates the user's scripts. pre_promote fails if the scenario says so.
 type scripts struct{ n *Node }
 
 func (scripts) Configure(map[string]any) {}
@@ -224,10 +225,11 @@ func (s scripts) PrePromote(context.Context) error {
 
 func (scripts) BeforeStop(context.Context) error { return nil }
 
-// peers are the other members' REST API.
+// peers is a client of the other members' REST API.
 type peers struct{ a *agent }
 
-// send asks the member at a URL: answer runs there, and answered here, unless the reply is lost.
+// send makes a request to the member at url. answer runs on that member, and answered runs here unless the response is
+// lost.
 func (a *agent) send(url string, loss float64, answer func(to *Node), answered func()) {
 	w := a.w
 	host, _, _ := strings.Cut(strings.TrimPrefix(url, "http://"), ":")
@@ -258,7 +260,7 @@ func (p peers) Status(ctx context.Context, url string) (s rest.Status, err error
 	return s, err
 }
 
-// Events are what the member remembers.
+// Events returns a member's event log.
 func (p peers) Events(ctx context.Context, url string, since time.Time, newest int) (all events.Lines, err error) {
 	err = p.call(ctx, url, func(to *Node) {
 		if to.agent.node != nil {
@@ -286,7 +288,7 @@ func (p peers) Post(ctx context.Context, url string, body []byte) (text string, 
 	return text, code, err
 }
 
-// seen is GET of a member's api_url.
+// peerStatus returns the response to a GET of the member's api_url.
 func (n *Node) seen() rest.Status {
 	if n.agent.node != nil {
 		return n.agent.node.Report().Seen(wallClock(n.w.now))

@@ -1,9 +1,10 @@
 package simcluster
 
-// Mistake takes one means away from the model's machine. Without it the simulation must find what it is there for.
+// Mistake disables one safety mechanism of the model. The simulation must then find a violation that the mechanism
+// prevents.
 type Mistake string
 
-// Mistakes. The comment names the rule of the lease protocol or the hazard.
+// Injected bugs. The comments name the rule of the lease protocol or the hazard.
 const (
 	NoMistake            Mistake = ""
 	MistakeNoGuard       Mistake = "no guard: no deadline"                        // R7, A1

@@ -2,7 +2,7 @@ package simcluster
 
 import "time"
 
-// link reports whether a and b can talk to each other.
+// link reports whether a and b can reach each other.
 func (w *World) link(a, b *Node) bool {
 	if a == b {
 		return true
@@ -12,7 +12,7 @@ func (w *World) link(a, b *Node) bool {
 
 func (n *Node) storeLink() bool { return !n.cutStore && !n.alone }
 
-// trip is one way through the network.
+// trip returns a one-way network delay.
 func (w *World) trip() time.Duration {
 	d := w.opt.Net.Latency
 	if w.opt.Rand != nil && w.opt.Net.Jitter > 0 {
@@ -21,7 +21,7 @@ func (w *World) trip() time.Duration {
 	return d
 }
 
-// timer runs do at time t, unless live says by then that nobody waits for it any more.
+// timer runs do at time t, unless live returns false by then.
 func (p *process) timer(t time.Duration, live func() bool, do func()) {
 	p.n.w.schedule(event{at: t, live: live, do: func() {
 		p.run(func() {
@@ -32,16 +32,17 @@ func (p *process) timer(t time.Duration, live func() bool, do func()) {
 	}})
 }
 
-// process is one life of a program on a node: what was begun in it ends with it, and stands still while it is frozen.
+// process is one instance of a program on a node. Its scheduled work is dropped when it dies and deferred while it is
+// frozen.
 type process struct {
 	n        *Node
 	dead     bool
-	frozen   time.Duration // until then, in real time
+	frozen   time.Duration // frozen until this simulated time
 	deferred []func()
-	held     bool // the story holds it: see the command advance
+	held     bool // suspended by the scenario; see the advance command
 }
 
-// postAt runs do at time t in this process, later when it is frozen, never when it is dead.
+// postAt runs do in this process at time t, later if the process is frozen, and never if it is dead.
 func (p *process) postAt(t time.Duration, do func()) {
 	p.n.w.at(t, func() { p.run(do) })
 }
@@ -58,16 +59,16 @@ func (p *process) run(do func()) {
 
 func (p *process) post(d time.Duration, do func()) { p.postAt(p.n.w.now+d, do) }
 
-// still reports whether the process stands still.
+// isFrozen reports whether the process is frozen.
 func (p *process) still() bool { return !p.dead && p.n.w.now < p.frozen }
 
-// freeze stops the process for d of real time.
+// freeze suspends the process for d of simulated time.
 func (p *process) freeze(d time.Duration) {
 	p.frozen = max(p.frozen, p.n.w.now+d)
 	p.n.w.at(p.frozen, p.thaw)
 }
 
-// thaw runs what came in while the process stood still.
+// thaw runs the work that was deferred while the process was frozen.
 func (p *process) thaw() {
 	if p.dead || p.held || p.still() {
 		return

@@ -10,8 +10,8 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// Node is one machine: a clock, a data directory, and the programs that run now. host is the machine, name the member
-// name in its configuration; they differ only where a story gives two machines one name (hazard A15).
+// Node is one simulated host: a clock, a data directory, and its running processes. host is the host name and name is
+// the configured member name. They differ only if a scenario gives two hosts the same member name.
 type Node struct {
 	w     *World
 	host  string
@@ -22,56 +22,56 @@ type Node struct {
 	base, anchor time.Duration
 	rate         float64
 
-	nonces    []string // of this machine's guards, the last one included
-	guards    int      // how many there were
+	nonces    []string // of all guards of this host, including the current one
+	guards    int      // number of guards started
 	boots     int
-	lost      bool // the machine has lost its power, and has not come back
+	lost      bool // the host lost power and has not rebooted
 	instances int
 	disk      disk
-	files     map[string][]byte // what the agent keeps beside the data directory
-	ended     error             // why the last server could not be started, or ended by itself
+	files     map[string][]byte // the agent's state directory
+	ended     error             // why the last server failed to start or exited unexpectedly
 	pg        server
-	orphans   []*statement // busy backends of a postmaster that was killed
-	guard     *guard       // the one that lives, or the last one
+	orphans   []*statement // busy backends of a killed postmaster
+	guard     *guard       // the current or most recent guard
 	agent     *agent
-	releaser  *agent        // gives back the lease of an agent that was killed
-	isPatroni bool          // which program is installed
-	outside   bool          // it belongs to another cluster, and has no agent
+	releaser  *agent        // releases the lease of a killed agent
+	isPatroni bool          // Patroni is installed instead of pgregent
+	outside   bool          // the node belongs to a remote cluster and has no agent
 	patroniAt time.Duration // when Patroni was last started
 
 	tags cluster.Tags
 
 	unmounted bool // the file system of a tablespace is not mounted
 
-	alone     bool   // cut from everything
-	cutStore  bool   // cut from the store
-	cut       uint64 // bit i: cut from the node with index i
+	alone     bool   // cut off from everything
+	cutStore  bool   // cut off from the DCS
+	cut       uint64 // bit i is set if cut off from the node with index i
 	slowStore time.Duration
 	loseReply int
 	walDelay  time.Duration
-	deaf      time.Duration // until then the receiver stands still: connected, and it takes nothing in
-	missed    bool          // a watch event fell into a cut
+	deaf      time.Duration // until then, the WAL receiver is connected but receives nothing
+	missed    bool          // a watch event was lost during a partition
 	fail      []string
 	broken    broken
 
-	pendingRestart   bool // a parameter waits for a restart
-	starved          bool // the WAL that it needs next is gone
-	tooLow           bool // a parameter is lower than the primary's: the replay is paused
+	pendingRestart   bool // a parameter change requires a restart
+	starved          bool // the next WAL that it needs is no longer available
+	tooLow           bool // replay is paused because a parameter is lower than on the primary
 	checkpointPanics bool // every checkpoint crashes the server
 	replay           replayFault
 
 	snapshot            *snapshot     // nil: none was taken
 	rolledBackAt        time.Duration // 0: never
 	namesBeforeRollback *syncNames    // nil once the agent has set synchronous_standby_names again
-	runsRolledBack      int           // the life of the server whose WAL was rolled back while it ran
+	runsRolledBack      int           // the generation of the server whose WAL was rolled back while it ran
 
-	// For the invariants.
+	// State for the invariant checks.
 	believed      belief
 	wasHelpless   bool
-	helplessUntil time.Duration // when somebody was able to act again, or now
+	helplessUntil time.Duration // the last time at which no process could fence
 }
 
-// AddNode adds a machine with an empty data directory and starts its programs.
+// AddNode adds a host with an empty data directory. Start starts its processes.
 func (w *World) AddNode(host, member string, patroni bool) *Node {
 	n := &Node{
 		w: w, host: host, name: member, index: len(w.nodes), rate: 1,
@@ -83,7 +83,7 @@ func (w *World) AddNode(host, member string, patroni bool) *Node {
 	return n
 }
 
-// clock is CLOCK_BOOTTIME of this node.
+// clock returns the node's CLOCK_BOOTTIME.
 func (n *Node) clock() time.Duration {
 	d := n.w.now - n.anchor
 	if n.rate != 1 {
@@ -92,7 +92,7 @@ func (n *Node) clock() time.Duration {
 	return n.base + d
 }
 
-// real is how much real time passes while d passes on the node's clock, rounded up: a timer never fires early.
+// real converts a duration on the node's clock to simulated time. It rounds up, so that no timer fires early.
 func (n *Node) real(d time.Duration) time.Duration {
 	if n.rate == 1 {
 		return d
@@ -100,7 +100,7 @@ func (n *Node) real(d time.Duration) time.Duration {
 	return time.Duration(float64(d)/n.rate) + 1
 }
 
-// realAt is when the node's clock shows at.
+// realAt returns the simulated time at which the node's clock shows at.
 func (n *Node) realAt(at time.Duration) time.Duration { return n.w.now + n.real(at-n.clock()) }
 
 // drift changes the clock's rate from now on.
@@ -111,7 +111,8 @@ func (n *Node) drift(rate float64) {
 	}
 }
 
-// take reports whether the story wants the next operation of this kind to fail.
+// consumeFailure reports whether the scenario has requested a failure of this kind of operation, and removes the
+// request.
 func (n *Node) take(kind string) bool {
 	for i, k := range n.fail {
 		if k == kind {
@@ -122,7 +123,7 @@ func (n *Node) take(kind string) bool {
 	return false
 }
 
-// nodeOf is the machine that the member's record points to, as far as the store knows it.
+// nodeOf returns the node with the given member name, preferring one whose agent is running.
 func (w *World) nodeOf(member string) *Node {
 	var found *Node
 	for _, n := range w.nodes {
@@ -133,16 +134,16 @@ func (w *World) nodeOf(member string) *Node {
 	return found
 }
 
-// uptime is how long a machine takes to start its programs.
+// uptime is how long a host takes from boot to starting its processes.
 const uptime = time.Millisecond
 
-// Start starts the node's programs: all of them after Kill, the agent alone after KillAgent.
+// Start starts the node's processes: all of them after Kill, and only the agent after KillAgent.
 func (n *Node) Start() {
 	if n.outside {
 		return
 	}
 	if !n.isPatroni {
-		if n.lost { // the clock counts from the boot
+		if n.lost { // the clock restarts at boot
 			n.lost, n.boots, n.base, n.anchor, n.believed = false, n.boots+1, uptime, n.w.now, belief{}
 		}
 		n.reopenGuard()
@@ -152,7 +153,7 @@ func (n *Node) Start() {
 	}
 }
 
-// watched tells the agent what changed, and wakes it when that is a key that the loop watches.
+// deliverWatch notifies the agent of a DCS change, and wakes its HA loop if that watches the key.
 func (n *Node) watched(before []dcs.Item) {
 	wakes, follows := n.changedKey(before), n.w.opt.Follows && !n.isPatroni
 	switch {
@@ -172,7 +173,7 @@ func (n *Node) watched(before []dcs.Item) {
 	}
 }
 
-// changedRecord reports whether the lease record has changed, and no other key that wakes a member.
+// changedRecord reports whether the lease record is the only watched key that may have changed.
 func (n *Node) changedRecord(before []dcs.Item) bool {
 	i := slices.IndexFunc(before, func(it dcs.Item) bool { return it.Key == lease.KeyLease })
 	if i < 0 {
@@ -183,14 +184,14 @@ func (n *Node) changedRecord(before []dcs.Item) bool {
 	return !n.changedKey(rest)
 }
 
-// wake makes the loop look.
+// wake triggers an HA cycle.
 func (n *Node) wake() {
 	if a := n.agent; a != nil && a.changed != nil {
 		a.run(func() { a.changed(false) })
 	}
 }
 
-// changedKey compares the keys that wake a member; Patroni members watch `leader` and `failover`.
+// changedKey reports whether a watched key has changed. Patroni members do not watch the lease key.
 func (n *Node) changedKey(before []dcs.Item) bool {
 	old := dcs.Snapshot{Items: before}
 	for _, key := range [...]string{
@@ -207,14 +208,14 @@ func (n *Node) changedKey(before []dcs.Item) bool {
 	return false
 }
 
-// Host is the machine's name.
+// Host returns the host name.
 func (n *Node) Host() string { return n.host }
 
-// Up reports whether the node's agent runs, or its Patroni.
+// Up reports whether the node's agent, or Patroni, is running.
 func (n *Node) Up() bool { return n.agent != nil }
 
 // Stopped reports whether no postmaster runs on the node.
 func (n *Node) Stopped() bool { return n.pg.state == pgStopped }
 
-// RunsPatroni says which program is installed.
+// RunsPatroni reports whether Patroni is installed instead of pgregent.
 func (n *Node) RunsPatroni() bool { return n.isPatroni }

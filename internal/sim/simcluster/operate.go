@@ -18,7 +18,7 @@ func scheduleRestart(a *words) {
 	n.do(func(_ context.Context, m *ha.Node) { _ = m.ScheduleRestart(r) })
 }
 
-// restart is the conditions of a restart.
+// restart parses the conditions of a restart request.
 func (a *words) restart() (r rest.RestartRequest) {
 	for a.more() {
 		switch next := a.next(); next {

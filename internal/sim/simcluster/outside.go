@@ -7,9 +7,8 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// outside adds servers of another cluster. Nobody of this one has anything to say there, and the rules of this one are
-// not theirs. Each has a copy of what the primary here has, and follows it; where there is none, it is the primary of a
-// new cluster.
+// addRemote adds servers of a remote cluster, which has no agents and is not subject to the invariants. Each is a
+// replica of this cluster's primary or, if there is none, the primary of a new cluster.
 func outside(a *words) {
 	for a.more() {
 		name := a.newName()
@@ -31,16 +30,16 @@ func outside(a *words) {
 	}
 }
 
-// promoteOutside is a promotion there.
+// promoteRemote promotes a remote server.
 func promoteOutside(n *Node) { n.pgPromote(0, false, func(error) {}) }
 
-// demoteOutside shuts a server there down in order, and starts it as a replica of a member here.
+// demoteRemote shuts a remote server down cleanly and starts it as a replica of a local member.
 func demoteOutside(a *words) {
 	n, to := a.node(), a.node()
 	n.pgStop(func() { n.w.after(0, func() { n.pgStart(start{upstream: to.name}, func(error) {}) }) })
 }
 
-// standbyCluster switches the section on, to follow a server outside, or off.
+// standbyCluster sets the standby_cluster section to follow a remote server, or removes it.
 func standbyCluster(a *words) {
 	if a.left[0] == "off" {
 		a.next()
@@ -50,13 +49,13 @@ func standbyCluster(a *words) {
 	}
 	a.w.follows = a.w.now
 	t := &a.w.truth
-	t.line, t.opened, t.lineNode, t.promised = nil, nil, nil, nil // what counts is there now
+	t.line, t.opened, t.lineNode, t.promised = nil, nil, nil, nil // the remote WAL is now authoritative
 	a.w.set(map[string]any{"standby_cluster": follows(a.node().host)})
 }
 
-// checkFollows: where another cluster takes the writes, nobody here becomes a primary once the member has seen that.
+// checkStandbyCluster checks that no member becomes a primary after it has seen that this is a standby cluster.
 func (w *World) checkFollows(n *Node, does string) {
-	const task = 2 * time.Second // a promotion that had begun before
+	const task = 2 * time.Second // allows for a promotion that had already begun
 	if a := n.agent; w.follows != 0 && a != nil && a.store.answers > w.follows && w.now-w.follows > task {
 		w.violate("I12", "%s %s although its cluster has followed another one for %v", n.host, does, w.now-w.follows)
 	}

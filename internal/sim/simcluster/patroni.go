@@ -13,21 +13,21 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// patroni is a Patroni member reduced to what concerns its neighbours (reference sections 5.7 and 5.8): it knows the
-// key `leader` only, keeps it by its session, races for it when it is gone, and demotes when its loop notices that it
-// lost it. Nothing fences it.
+// patroni models the behavior of a Patroni member that other members can observe. It knows only the leader key, keeps
+// it through its session, races for it when it is absent, and demotes when its loop notices that the key is lost. It
+// has no fencing.
 type patroni struct {
 	*agent
-	session   dcs.Session // nil: there is none
+	session   dcs.Session // nil if there is none
 	snap      dcs.Snapshot
 	cl        cluster.Cluster
-	again     bool // something has happened since the last look
-	working   bool // on what takes longer than a look
+	again     bool // an event has occurred since the last cycle
+	working   bool // a long-running action is in progress
 	said      string
 	published string
 	sync      patroniSync
 
-	// Failsafe mode (reference section 5.17): the leader that it has accepted, and until when it pretends to see it.
+	// Failsafe mode: the leader that it has accepted, and until when it treats that member as the leader.
 	accepted string
 	until    time.Duration
 }
@@ -39,7 +39,7 @@ func (a *agent) runPatroni() {
 	a.changed = func(bool) { a.host.Do(func() { p.again = true }) }
 	a.w.logf(a.n, "Patroni starts")
 	a.host.Go(func() {
-		due := forever // the next look, if this one came earlier
+		due := forever // the next regular cycle, if this one ran early
 		for a.host.sleep(context.Background(), 0) == nil {
 			p.again = false
 			p.look()
@@ -58,7 +58,7 @@ func (p *patroni) within(limit time.Duration) context.Context {
 	return ctx
 }
 
-// soon is the context of one request to the store.
+// requestContext returns the context for one DCS request.
 func (p *patroni) soon() context.Context { return p.within(p.cl.Config.RetryTimeout) }
 
 func (p *patroni) say(what string) {
@@ -68,7 +68,7 @@ func (p *patroni) say(what string) {
 	}
 }
 
-// look is one look at the store. A primary demotes when that is not accessible, everybody else goes on.
+// cycle runs one HA cycle. If the DCS is unreachable, a primary demotes and other members continue.
 func (p *patroni) look() {
 	snap, err := p.store.Read(p.soon())
 	if err != nil {
@@ -107,14 +107,14 @@ func (p *patroni) look() {
 	}
 }
 
-// renew keeps the session, and reports whether the store has confirmed it.
+// renew renews the session and reports whether the DCS confirmed it.
 func (p *patroni) renew() bool {
 	err := p.session.Renew(p.soon())
 	p.check(err)
 	return err == nil
 }
 
-// check forgets a session that the store does not know any more.
+// check discards the session if err shows that it has expired.
 func (p *patroni) check(err error) {
 	if errors.Is(err, dcs.ErrSessionLost) {
 		p.session = nil
@@ -146,7 +146,7 @@ func (p *patroni) lead() {
 	}
 }
 
-// work does something that takes its time; the loop goes on meanwhile.
+// work starts a long-running action. The HA loop continues meanwhile.
 func (p *patroni) work(do func()) {
 	p.working = true
 	p.host.resume(p.host.begin(func() {
@@ -169,7 +169,7 @@ func (p *patroni) promote() {
 	}
 }
 
-// demote stops a primary at once and starts it again as a replica.
+// demote stops the primary and restarts it as a replica.
 func (p *patroni) demote(upstream string) {
 	if !p.working {
 		p.work(func() {
@@ -199,7 +199,7 @@ func (p *patroni) follow(leader string) {
 	}
 }
 
-// primary is the leader's machine, if it can be copied from.
+// primary returns the leader's node if it can be cloned, and nil otherwise.
 func (p *patroni) primary(leader string) *Node {
 	src := p.w.nodeOf(leader)
 	if src == nil || src.pg.state != pgRunning || !src.pg.primary || !p.w.link(p.n, src) {
@@ -208,7 +208,7 @@ func (p *patroni) primary(leader string) *Node {
 	return src
 }
 
-// join makes a base backup of the leader.
+// join takes a base backup from the leader.
 func (p *patroni) join(leader string, ok bool) {
 	src := p.primary(leader)
 	if !ok || src == nil {
@@ -228,7 +228,7 @@ func (p *patroni) replace(src *Node) {
 	}
 }
 
-// publish keeps the session and the member record.
+// publish renews the session and updates the member key.
 func (p *patroni) publish() {
 	if p.session == nil || !p.renew() {
 		return
@@ -252,7 +252,8 @@ func (p *patroni) publish() {
 	}
 }
 
-// ask asks all other members, by name and URL, at the same time, and returns what those say that answer in time.
+// ask sends a request to all other members concurrently, and returns the responses that arrive in time. members maps
+// names to URLs.
 func ask[T any](p *patroni, members map[string]string, limit time.Duration, loss float64,
 	question func(to *Node) T) map[string]T {
 	left, said := 0, map[string]T{}

@@ -10,11 +10,11 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// race: nobody holds the key. A member with at least as much WAL as every other that answers takes it.
+// race runs Patroni's leader race. A member acquires the key if no reachable member has more WAL.
 func (p *patroni) race() {
 	n, at, healthiest, votes, ahead := p.n, p.n.disk.tip.lsn, true, 0, false
 	for name, s := range ask(p, p.addresses(), time.Second, 0, (*Node).seen) {
-		if s.WatchdogFailed || !s.HasPosition { // one that cannot lead nobody waits for
+		if s.WatchdogFailed || !s.HasPosition { // a member that cannot be the leader is ignored
 			continue
 		}
 		more := max(s.Received, s.Replayed) > at
@@ -51,7 +51,7 @@ func (p *patroni) race() {
 	}
 }
 
-// addresses are those of the members, by name.
+// addresses returns the members' API URLs by name.
 func (p *patroni) addresses() map[string]string {
 	urls := map[string]string{}
 	for _, m := range p.cl.Members {
@@ -62,13 +62,14 @@ func (p *patroni) addresses() map[string]string {
 	return urls
 }
 
-// behindHistory: a running primary takes the key only when the key history knows of no later timeline.
+// behindHistory reports whether this is a running primary and the history key has a later timeline. Such a member does
+// not acquire the leader key.
 func (p *patroni) behindHistory() bool {
 	lines := p.cl.History.Lines
 	return p.n.pg.primary && len(lines) > 0 && p.n.disk.tip.branch.tli < lines[len(lines)-1].Timeline+1
 }
 
-// accept is POST /failsafe: it remembers the leader for ttl, which is 20 s at least for Patroni.
+// accept handles POST /failsafe. It remembers the leader for the ttl, which is at least 20 s in Patroni.
 func (p *patroni) accept(leader string) bool {
 	if !p.cl.Config.FailsafeMode || p.n.pg.primary && p.n.pg.state == pgRunning {
 		return false
@@ -77,7 +78,7 @@ func (p *patroni) accept(leader string) bool {
 	return true
 }
 
-// pretended is the leader that it pretends to see while the store shows none.
+// failsafeLeader returns the accepted leader, which applies while the DCS shows none.
 func (p *patroni) pretended() string {
 	if p.n.clock() < p.until {
 		return p.accepted
@@ -85,14 +86,14 @@ func (p *patroni) pretended() string {
 	return ""
 }
 
-// excluded: a member that a failsafe key does not list cannot win an election.
+// excluded reports whether the failsafe key omits this member, which then cannot win an election.
 func (p *patroni) excluded() bool {
 	m := p.cl.Failsafe.Members
 	_, listed := m[p.n.name]
 	return p.cl.Config.FailsafeMode && len(m) > 0 && !listed
 }
 
-// mayGoOn asks the members of the failsafe key whether this one may go on as the leader: all must consent.
+// failsafeCheck reports whether all members in the failsafe key accept this one as the leader.
 func (p *patroni) mayGoOn() bool {
 	members := p.cl.Failsafe.Members
 	if _, listed := members[p.n.name]; !p.cl.Config.FailsafeMode || !listed {
@@ -109,7 +110,8 @@ func (p *patroni) mayGoOn() bool {
 	return true
 }
 
-// failsafeKey is the key `failsafe` as a Patroni leader writes it: every member with an address, and itself.
+// failsafeKey returns the write of the failsafe key by a Patroni leader, which lists itself and every member with a
+// URL.
 func (p *patroni) failsafeKey() []dcs.Op {
 	if !p.cl.Config.FailsafeMode {
 		return nil
@@ -123,8 +125,8 @@ func (p *patroni) failsafeKey() []dcs.Op {
 	return []dcs.Op{dcs.Put(cluster.KeyFailsafe, value)}
 }
 
-// deferring reports whether every node runs Patroni, and that those whom the key `failsafe` lists wait for one that it
-// does not list and that has more WAL. They do so for ever, whoever wrote the key (reference sections 5.7.1 and 5.7.2).
+// patroniDeadlocked reports whether every node runs Patroni and the members in the failsafe key defer to an unlisted
+// member that has more WAL. Patroni stays in that state indefinitely, whoever wrote the key.
 func (w *World) deferring() bool {
 	var listed, others wal.LSN
 	for _, n := range w.nodes {

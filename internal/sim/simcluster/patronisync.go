@@ -11,26 +11,26 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// A Patroni member in the synchronous modes (reference section 5.9). As the leader it takes the steps
-// that ours takes: where Patroni is less careful with its own commits, no neighbour can help it. Its elections are
-// Patroni's, and so is what it does before a promotion.
+// This file models a Patroni member in the synchronous modes. As the leader it takes the same steps as pgregent,
+// because other members cannot compensate where Patroni is less careful with its own commits. Its elections and its
+// steps before a promotion are Patroni's.
 
-// patroniSync is what a Patroni leader knows of its standbys.
+// patroniSync is what a Patroni leader knows about its standbys.
 type patroniSync struct {
-	life int     // of the server that the rest is about
-	from wal.LSN // a standby that has this has what was acknowledged before commits waited as they do
+	life int     // the server generation that from refers to
+	from wal.LSN // a standby at this LSN has all commits from before the last change of synchronous_standby_names
 }
 
-// isSync reports whether the key `sync` counts.
+// isSync reports whether the sync key is in effect.
 func (p *patroni) isSync() bool { return p.cl.Config.SynchronousMode != "" && p.cl.Sync.Leader != "" }
 
-// votes reports whether a member has a vote by that key.
+// votes reports whether the sync key makes a member a voter.
 func (p *patroni) votes(name string) bool {
 	return strings.EqualFold(p.cl.Sync.Leader, name) || p.cl.Sync.Votes(name)
 }
 
-// elected is the end of an election that nothing else speaks against: so many voters have no more than this member, and
-// some are ahead.
+// elected applies the synchronous replication rule, the last check of an election. votes is the number of voters that
+// are not ahead of this member, and ahead reports whether any member is.
 func (p *patroni) elected(votes int, ahead bool) bool {
 	switch {
 	case !p.isSync():
@@ -43,14 +43,14 @@ func (p *patroni) elected(votes int, ahead bool) bool {
 	return votes >= p.cl.Sync.Quorum || !ahead && strings.EqualFold(p.cl.Sync.Leader, p.n.name)
 }
 
-// syncState is the state of synchronous replication here.
+// syncState returns the local state of synchronous replication.
 func (p *patroni) syncState() syncrep.State {
 	k := p.cl.Sync
 	return syncrep.State{Acks: p.n.pg.acks,
 		Votes: syncrep.Votes{Leader: k.Leader, Quorum: k.Quorum, Voters: syncrep.Set(k.Standbys...)}}
 }
 
-// writeSync changes the key `sync` as long as this member leads.
+// writeSync updates the sync key, provided that this member is still the leader.
 func (p *patroni) writeSync(v syncrep.Votes) bool {
 	leader, _ := p.snap.Item(lease.KeyLeader)
 	txn := dcs.Txn{If: []dcs.Cond{{Key: lease.KeyLeader, Version: leader.Version},
@@ -101,7 +101,7 @@ func (p *patroni) beforePromotion() bool {
 	}
 }
 
-// tendSync takes what steps there are.
+// reconcileSync performs the pending steps of synchronous replication.
 func (p *patroni) tendSync() {
 	d := p.cl.Config.Dynamic
 	for steps := 0; steps < 10 && d.SynchronousMode != "" && p.n.Writable(); steps++ {

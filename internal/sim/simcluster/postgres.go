@@ -18,32 +18,32 @@ const (
 	pgStopping
 )
 
-// server is a running one: a postmaster and its sessions; disk is what survives it.
+// server is the volatile state of a postmaster and its sessions. disk is the persistent state.
 type server struct {
 	state     pgState
-	master    *process // the postmaster: while it stands still it takes no signal in, and its sessions go on
-	parent    *guard   // whose child it is; nil: started by hand, or by Patroni
-	asPrimary bool     // how the guard started or promoted it
-	primary   bool     // out of recovery: it accepts writes
-	epoch     uint64   // the epoch it was started or promoted under; 0 beside a Patroni agent
+	master    *process // the postmaster; while frozen it handles no signals, but its sessions continue
+	parent    *guard   // nil if started manually or by Patroni
+	asPrimary bool     // the guard started it as primary or promoted it
+	primary   bool     // it has left recovery and accepts writes
+	epoch     uint64   // the epoch in which it was started or promoted; 0 under Patroni
 	began     time.Duration
-	life      int // changes whenever the postmaster begins or ends
+	life      int // incremented whenever the postmaster starts or exits
 	frozen    time.Duration
 	promoting bool
 	marking   bool // standby.signal is about to be written
-	stuck     bool // it does not end by a fast shutdown
-	retired   bool // it was told to stop for another member to lead
-	unmarked  bool // started by hand without it, and the model's named exception: see disk.window
+	stuck     bool // it ignores a fast shutdown
+	retired   bool // it was told to stop for a handover
+	unmarked  bool // started manually without standby.signal; see disk.signalMissed
 
-	upstream  string // primary_conninfo in force
+	upstream  string // the primary_conninfo in effect
 	streaming bool
-	source    *Node        // where the receiver is connected to
-	pending   bool         // WAL is on its way
-	busy      []*statement // in flight
-	syncNames              // what commits wait for
-	hidden    *record      // what clients that wait outside will see; nil: they are let in
-	waiting   []commit     // those that do
-	task      func(error)  // whoever waits for the start or the promotion
+	source    *Node        // the node that the WAL receiver is connected to
+	pending   bool         // WAL is in transit
+	busy      []*statement // statements in flight
+	syncNames              // synchronous_standby_names in effect
+	hidden    *record      // the WAL that clients will see once admitted; nil if they are admitted
+	waiting   []commit     // commits that are waiting for standbys
+	task      func(error)  // receives the result of the start or promotion
 	onExit    []func()
 }
 
@@ -54,27 +54,27 @@ type disk struct {
 	wasPrimary bool    // pg_control was last written by a primary
 	clean      bool    // shut down cleanly
 	syncNames
-	clientsOut bool   // pg_hba.conf keeps clients out
-	atRest     bool   // it holds standby.signal: whoever starts it gets a replica (hazard A17)
-	window     bool   // it ended between a start or promotion as primary and the writing of standby.signal
+	clientsOut bool   // pg_hba.conf rejects clients
+	atRest     bool   // standby.signal exists, so any start yields a replica
+	window     bool   // it crashed after becoming a primary and before standby.signal was written
 	upstream   string // primary_conninfo in its configuration
 	newest     wal.Timeline
 	control    wal.Timeline // timeline of the latest checkpoint in pg_control
-	host       string       // ... as it stands there
+	host       string       // the host in primary_conninfo
 	port       int
-	label      bool             // a base backup that was not started yet
+	label      bool             // a base backup that has not been started yet
 	restore    postgres.Restore // a backup was restored into it
-	tainted    bool             // mixed through a promotion by a Patroni member, which leaves no identity
-	alone      bool             // mixed by a receiver that was left to itself: the agent has to find that out
-	mixed      bool             // it holds WAL or blocks of two branches: what must never happen
+	tainted    bool             // it has mixed WAL for a reason that is not a violation; see checkStream
+	alone      bool             // an unsupervised WAL receiver mixed its WAL, which the agent must detect
+	mixed      bool             // it has WAL or blocks from two branches, which must never happen
 }
 
-// Writable reports whether the node's server serves clients who write at this instant.
+// Writable reports whether the node's server currently accepts writes.
 func (n *Node) Writable() bool {
 	return n.pg.state == pgRunning && n.pg.primary && n.pg.frozen <= n.w.now
 }
 
-// accepts reports whether the server takes a new connection: sessions go on without their postmaster, new ones need it.
+// accepts reports whether the server accepts new connections. Unlike existing sessions, those need the postmaster.
 func (n *Node) accepts() bool {
 	return n.pg.state == pgRunning && n.pg.frozen <= n.w.now && !n.pg.master.still()
 }
@@ -89,16 +89,16 @@ var (
 	errBroken      = errors.New("PostgreSQL cannot be started: no space left on device")
 )
 
-// start is how a postmaster is started.
+// start holds the parameters of a postmaster start.
 type start struct {
-	parent   *guard // nil: by hand, or by Patroni
+	parent   *guard // nil if started manually or by Patroni
 	primary  bool
 	upstream string
 	epoch    uint64
 }
 
-// pgStart starts a postmaster; done is called when it accepts connections or failed. PostgreSQL itself refuses while
-// anything of an earlier postmaster is attached to its shared memory.
+// pgStart starts a postmaster, and calls done when it accepts connections or has failed. Like PostgreSQL, it refuses
+// while a process of an earlier postmaster is attached to shared memory.
 func (n *Node) pgStart(s start, done func(error)) {
 	w := n.w
 	switch {
@@ -132,7 +132,7 @@ func (n *Node) pgStart(s start, done func(error)) {
 	if !n.disk.clean {
 		d += w.span(100*time.Millisecond, 300*time.Millisecond, 3*time.Second) // crash recovery
 	}
-	// which pg_control says as soon as the recovery begins
+	// pg_control reflects the new role as soon as recovery begins.
 	n.disk.wasPrimary = n.disk.wasPrimary && !(n.disk.label && !s.primary)
 	n.disk.clean, n.disk.label, n.disk.atRest, n.disk.upstream, n.ended = false, false, !s.primary, s.upstream, nil
 	if s.parent != nil {
@@ -141,7 +141,7 @@ func (n *Node) pgStart(s start, done func(error)) {
 	n.pg.master.post(d, func() { n.started(life) })
 }
 
-// started is when recovery ends, or a replica has reached consistency.
+// started is called when recovery ends or a replica reaches consistency.
 func (n *Node) started(life int) {
 	w := n.w
 	if n.pg.life != life || n.pg.state != pgStarting {
@@ -164,16 +164,16 @@ func (n *Node) started(life int) {
 	}
 }
 
-// broken is what is wrong with a node's PostgreSQL until it is mended.
+// broken is a fault of a node's PostgreSQL that lasts until it is fixed.
 type broken int
 
 const (
-	brokenStart broken = iota + 1 // it cannot be started
-	brokenSoon                    // it starts, and ends by itself soon after
-	brokenFull                    // it runs, and there is hardly any room left on its disk
+	brokenStart broken = iota + 1 // it fails to start
+	brokenSoon                    // it starts and crashes soon afterwards
+	brokenFull                    // it runs, but its disk is nearly full
 )
 
-// endByItself is a server that gives up.
+// exitUnexpectedly simulates a server that crashes on its own.
 func (n *Node) endByItself(life int) {
 	if n.pg.life != life || n.pg.state == pgStopped {
 		return
@@ -182,7 +182,7 @@ func (n *Node) endByItself(life int) {
 	n.pgCrash("ended by itself")
 }
 
-// settled tells whoever waits for a start or a promotion what came of it.
+// finishTask reports the result of a start or promotion to its caller.
 func (n *Node) settled(err error) {
 	if done := n.pg.task; done != nil {
 		n.pg.task = nil
@@ -226,8 +226,8 @@ func (n *Node) pgPromote(epoch uint64, patroni bool, done func(error)) {
 	})
 }
 
-// opened is the moment from which clients can write. From then on the guard may write standby.signal: a server that
-// starts would read it.
+// opened is called when the server begins to accept writes. Only from then on may the guard write standby.signal,
+// because a starting server would read it.
 func (n *Node) opened() {
 	n.pg.primary = true
 	n.disk.wasPrimary = true
@@ -236,7 +236,7 @@ func (n *Node) opened() {
 	}
 	n.w.openedPrimary(n)
 	n.w.past.opened(n)
-	if n.pg.hidden = n.disk.tip; !n.disk.clientsOut && !n.isPatroni { // which keeps nobody out, see hazard B4
+	if n.pg.hidden = n.disk.tip; !n.disk.clientsOut && !n.isPatroni { // Patroni admits clients immediately
 		n.show()
 	}
 	n.w.feed(n)
@@ -249,14 +249,14 @@ func (n *Node) opened() {
 	}
 }
 
-// mark writes standby.signal: the directory is at rest, whatever becomes of its server.
+// writeStandbySignal writes standby.signal, so that any later start yields a replica.
 func (d *disk) mark(w *World) {
 	if d.data == postgres.DataReady && !w.broken(MistakeNoSignal) {
 		d.atRest, d.window = true, false
 	}
 }
 
-// pgStop sends SIGINT, a fast shutdown; done is called when nothing is left, however that came.
+// pgStop requests a fast shutdown, and calls done when the server has exited for any reason.
 func (n *Node) pgStop(done func()) {
 	if n.pg.state == pgStopped {
 		done()
@@ -266,15 +266,15 @@ func (n *Node) pgStop(done func()) {
 	n.pgFast(n.pg.life)
 }
 
-// pgFast sends SIGINT.
+// pgFast sends SIGINT, which requests a fast shutdown.
 func (n *Node) pgFast(life int) {
 	if n.pg.life == life && n.pg.state != pgStopped && !n.pg.stuck {
 		n.pg.master.run(func() { n.shutdown(life) })
 	}
 }
 
-// shutdown is the fast shutdown: nobody is served from now on, what the walsenders hold is shipped, and a primary
-// writes its shutdown checkpoint.
+// shutdown performs a fast shutdown: sessions are terminated, a primary writes its shutdown checkpoint, and the
+// walsenders send the remaining WAL.
 func (n *Node) shutdown(life int) {
 	if n.pg.life != life || n.pg.state == pgStopping {
 		return
@@ -318,7 +318,7 @@ func (n *Node) shutdown(life int) {
 
 const shutdownCheckpoint wal.LSN = 0x78
 
-// pgQuit sends SIGQUIT: the postmaster ends, and every session with it, a busy one too.
+// pgQuit sends SIGQUIT, which terminates the postmaster and all sessions, including busy ones.
 func (n *Node) pgQuit(life int, why string) {
 	if n.pg.life != life || n.pg.state == pgStopped {
 		return
@@ -332,7 +332,7 @@ func (n *Node) pgQuit(life int, why string) {
 	})
 }
 
-// pgKill sends SIGKILL to everything.
+// pgKill sends SIGKILL to all server processes.
 func (n *Node) pgKill(why string) {
 	n.endOrphans()
 	if n.pg.state != pgStopped {
@@ -340,13 +340,13 @@ func (n *Node) pgKill(why string) {
 	}
 }
 
-// pgCrash is the end of the postmaster and everything below it, at once.
+// pgCrash immediately terminates the postmaster and its children.
 func (n *Node) pgCrash(why string) {
 	endStatements(n.pg.busy)
 	n.exit(why)
 }
 
-// exit is the end of the postmaster. The guard that is in charge of it sees it.
+// exit handles the exit of the postmaster and notifies its guard.
 func (n *Node) exit(why string) {
 	w := n.w
 	if !n.pg.primary && n.disk.tip != nil {

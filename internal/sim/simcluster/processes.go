@@ -7,10 +7,9 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// What befalls the processes of a node one by one: agent, guard, postmaster and backends die and stand still on their
-// own.
+// Faults of individual processes: the agent, the guard, the postmaster and backends crash and freeze independently.
 
-// Kill ends everything on the node at once: power loss.
+// Kill simulates a power loss, which terminates all processes on the node.
 func (n *Node) Kill() {
 	n.KillAgent()
 	n.endReleaser()
@@ -22,7 +21,7 @@ func (n *Node) Kill() {
 	n.lost = true
 }
 
-// KillAgent ends the agent; guard and PostgreSQL stay.
+// KillAgent kills only the agent. The guard and PostgreSQL keep running.
 func (n *Node) KillAgent() {
 	a := n.agent
 	if a == nil {
@@ -35,14 +34,15 @@ func (n *Node) KillAgent() {
 	}
 }
 
-// KillGuard ends the guard process alone.
+// KillGuard kills only the guard.
 func (n *Node) KillGuard() {
 	if n.guard != nil && !n.guard.dead {
 		n.guard.die("killed")
 	}
 }
 
-// endGuard ends the guard where there is nothing left to guard, or no machine to do it on.
+// endGuard removes the guard when it has nothing left to supervise or the host is lost. It reports whether one was
+// running.
 func (n *Node) endGuard() bool {
 	was := n.guard != nil && !n.guard.dead
 	if n.guard != nil {
@@ -53,17 +53,17 @@ func (n *Node) endGuard() bool {
 	return was
 }
 
-// KillPostgres ends the postmaster and its children; the guard sees it at once.
+// KillPostgres kills the postmaster and its children. The guard notices immediately.
 func (n *Node) KillPostgres() {
 	n.pgKill("killed")
 }
 
-// KillPostmaster ends the postmaster alone: idle sessions end with it, busy ones go on and acknowledge.
+// KillPostmaster kills only the postmaster. Idle sessions exit, and busy ones finish and acknowledge their commits.
 func (n *Node) KillPostmaster() {
 	if n.pg.state == pgStopped {
 		return
 	}
-	if n.isPatroni { // what becomes of its orphans is not this model's business
+	if n.isPatroni { // the model does not track orphans under Patroni
 		n.pgKill("killed")
 		return
 	}
@@ -74,8 +74,8 @@ func (n *Node) KillPostmaster() {
 	n.exit("the postmaster is killed")
 }
 
-// StartByHand starts PostgreSQL in the node's data directory past the guard, as an administrator or a unit of the
-// system does (hazard A17). It says whether it could be started.
+// StartByHand starts PostgreSQL without the guard, as an administrator or a systemd unit would. It reports whether a
+// start was possible.
 func (n *Node) StartByHand() bool {
 	if n.isPatroni || n.pg.state != pgStopped || len(n.orphans) > 0 || n.disk.data != postgres.DataReady {
 		return false
@@ -89,28 +89,28 @@ func (n *Node) StartByHand() bool {
 	return true
 }
 
-// Freeze stops the agent for d; FreezeGuard and FreezePostmaster the other two.
+// Freeze suspends the agent for d.
 func (n *Node) Freeze(d time.Duration) {
 	if n.agent != nil {
 		n.agent.freeze(d)
 	}
 }
 
-// FreezeGuard stops the guard for d. The kernel's timer works.
+// FreezeGuard suspends the guard for d. The kernel timer keeps running.
 func (n *Node) FreezeGuard(d time.Duration) {
 	if n.guard != nil {
 		n.guard.freeze(d)
 	}
 }
 
-// FreezePostmaster stops the postmaster for d: it takes no signal in, and its sessions go on.
+// FreezePostmaster suspends the postmaster for d. It handles no signals, but its sessions continue.
 func (n *Node) FreezePostmaster(d time.Duration) {
 	if n.pg.state != pgStopped {
 		n.pg.master.freeze(d)
 	}
 }
 
-// Pause stops everything on the node for d, with the clocks running on: the kernel's timer works.
+// Pause suspends all processes on the node for d. The clocks and the kernel timer keep running.
 func (n *Node) Pause(d time.Duration) {
 	n.Freeze(d)
 	n.FreezeGuard(d)
@@ -128,8 +128,8 @@ func (n *Node) Pause(d time.Duration) {
 	})
 }
 
-// helpless reports whether nobody is able to end what serves here: agent and guard are dead or stand still, and the
-// postmaster is dead or stands still too, so that it does not take the death signal in.
+// unfenceable reports whether no process can stop the node's sessions: the agent and the guard are dead or frozen, and
+// so is the postmaster, which therefore does not handle the death signal.
 func (n *Node) helpless() bool {
 	return !n.isPatroni && (n.agent == nil || n.agent.still()) && (n.guard == nil || n.guard.dead || n.guard.still()) &&
 		(n.pg.state == pgStopped || n.pg.master.still())

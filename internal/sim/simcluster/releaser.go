@@ -10,13 +10,13 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// serve is told that an agent has connected.
+// serve is called when an agent connects.
 func (g *guard) serve(a *agent) {
 	g.agent = a
 	g.rules.Served(g.n.w.opt.Return)
 }
 
-// miss is told that an agent's connection has ended. Who has left in order is not connected any more.
+// agentLost is called when an agent's connection closes. An agent that exited gracefully has already disconnected.
 func (g *guard) miss(a *agent) {
 	if g.agent == a {
 		g.agent = nil
@@ -25,8 +25,8 @@ func (g *guard) miss(a *agent) {
 	}
 }
 
-// release starts the program that gives the lease of an ended epoch back: a process with a client of the store, like an
-// agent, which runs what production runs. It outlives the guard.
+// release starts the process that releases the lease of a closed epoch. Like an agent, it has a DCS client and runs
+// production code. It outlives the guard.
 func (g *guard) release(e fencerules.Release) {
 	n, w := g.n, g.n.w
 	n.endReleaser()

@@ -18,7 +18,7 @@ const (
 
 const slowReplayRate wal.LSN = 100
 
-// replayFault holds replay at a position, for one life of the postmaster.
+// replayFault holds replay at a position, for one generation of the postmaster.
 type replayFault struct {
 	cause replayCause
 	at    wal.LSN

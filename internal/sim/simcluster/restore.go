@@ -7,8 +7,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// restoreBackup is what an operator does to a stopped node: its data directory is prepared for a recovery, out of an
-// archive that has all of its WAL. Without a target all of it comes back.
+// restoreBackup prepares a stopped node's data directory for recovery from an archive that has all of its WAL, as an
+// operator would. Without a target, all of the WAL is recovered.
 func restoreBackup(a *words) {
 	n := a.node()
 	if n.pg.state != pgStopped || n.disk.tip == nil {
@@ -26,7 +26,7 @@ func restoreBackup(a *words) {
 		restore: r}
 }
 
-// recovered ends the recovery with a promotion: the history says that it ended at a target.
+// recovered ends the recovery with a promotion. If there was a recovery target, the history records it.
 func (d *disk) recovered() {
 	if d.restore.Prepared && d.restore.Target != "" {
 		h := &d.tip.branch.history

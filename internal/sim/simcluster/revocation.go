@@ -6,9 +6,8 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// cannotAcknowledge reports whether the commits of a server wait for standbys, and so many of these will receive
-// nothing from it that no commit is acknowledged: not while the record has this stamp, nor when another one leads (rule
-// R15).
+// cannotAcknowledge reports whether the server's commits wait for standbys, and so many of those will not stream from
+// it that no commit can be acknowledged, either while the record has this stamp or under a new leader (rule R15).
 func (n *Node) cannotAcknowledge(stamp lease.Stamp) bool {
 	waitFor := []syncNames{n.disk.syncNames}
 	if n.namesBeforeRollback != nil && !n.pg.asPrimary {
@@ -31,14 +30,15 @@ func (n *Node) cannotAcknowledge(stamp lease.Stamp) bool {
 	return true
 }
 
-// bars reports whether the node's disk keeps it from receiving anything from the holder of that record.
+// mustNotStream reports whether the node's persisted state forbids streaming from the holder of the record with this
+// stamp.
 func (n *Node) bars(stamp lease.Stamp) bool {
 	var f struct{ State lease.VoterState }
 	return json.Unmarshal(n.files["voter.json"], &f) == nil && f.State.Barred == stamp
 }
 
-// isRevoked reports whether another one has taken the lease of the epoch that runs here because no commit of it is
-// acknowledged any more, and that this is still so.
+// isRevoked reports whether the lease of the server's epoch was acquired early because the server could not acknowledge
+// commits, and it still cannot.
 func (n *Node) isRevoked() bool {
 	have := 0
 	for _, m := range n.w.nodes {

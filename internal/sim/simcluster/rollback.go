@@ -22,7 +22,7 @@ func (n *Node) takeSnapshot() {
 	n.snapshot = &snapshot{disk: n.disk, files: maps.Clone(n.files)}
 }
 
-// rollBack is the command roll-back.
+// rollBack implements the roll-back command.
 func rollBack(a *words) {
 	n := a.node()
 	if n.snapshot == nil {
@@ -107,7 +107,7 @@ func (w *World) Undisturbed() bool {
 	return true
 }
 
-// checkContinues is I22: a primary does not continue a timeline on which another node has more WAL.
+// checkContinues checks I22: a primary does not continue a timeline on which another node has more WAL.
 func (w *World) checkContinues(n *Node) {
 	for _, other := range w.nodes {
 		if tip := other.disk.tip; tip != nil && tip.branch == n.disk.tip.branch && tip.lsn > n.disk.tip.lsn {

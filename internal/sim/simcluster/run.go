@@ -9,9 +9,9 @@ import (
 	"testing"
 )
 
-// Run plays the story in the file path, or every *.txt of the directory path as a subtest each, and compares what
-// happened with what the file records. With the flag -rewrite (to be defined by the test's own package, as a bool) it
-// writes what happened into the file instead. A broken invariant is an error in either case.
+// Run runs the scenario in the file path, or each *.txt file in the directory path as a subtest, and compares the
+// output with the recorded one. With the -rewrite flag, which the test's package must define as a bool, it updates the
+// file instead. An invariant violation fails the test in either case.
 func Run(t *testing.T, path string) {
 	t.Helper()
 	info, err := os.Stat(path)
@@ -72,8 +72,8 @@ func firstDifference(want, got string) string {
 	return fmt.Sprintf("line %d differs\nrecorded: %s\nhappened: %s", i+1, w[i], g[i])
 }
 
-// Play plays a story: text with the outputs replaced by what happened, and the invariants that were broken. The error
-// is about the story's own text.
+// Play runs a scenario. It returns text with the actual outputs, and the invariant violations. An error means that the
+// scenario itself is invalid.
 func Play(text string, opt Options) (string, []Violation, error) {
 	var out strings.Builder
 	env := NewStory(opt, false)
@@ -94,7 +94,7 @@ func Play(text string, opt Options) (string, []Violation, error) {
 			i++
 		}
 		block := lines[begin:i]
-		for i < len(lines) && strings.TrimSpace(lines[i]) != "" { // skip what was recorded
+		for i < len(lines) && strings.TrimSpace(lines[i]) != "" { // skip the recorded output
 			i++
 		}
 		result, err := env.block(block)

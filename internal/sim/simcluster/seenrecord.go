@@ -8,20 +8,20 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// seenRecord is what one process knows of the key `lease`, kept apart from lease.Lease, which is what is tested.
+// seenRecord is what one process has observed of the lease key. It is independent of lease.Lease, which is under test.
 type seenRecord struct {
 	version dcs.Version
 	read    bool
-	since   time.Duration // when the first read of this very version, or of its absence, arrived
+	since   time.Duration // when this version, or the key's absence, was first observed
 	epoch   uint64
 	ttls    []seenTTL
 }
 
-// seenTTL is a ttl that the record had, and when that was read last.
+// seenTTL is a ttl that the record had, and when it was last observed.
 type seenTTL struct{ ttl, last time.Duration }
 
-// waitsFor is how long rule R4d waits for a record that is gone since then: for every ttl by which a holder may still
-// serve. That excludes one that the record has not had for twice its length before.
+// waitsFor returns how long rule R4d must wait for a missing record: the longest ttl under which a holder may still
+// serve. It excludes a ttl that was last seen more than twice its length before the record vanished.
 func (s *seenRecord) waitsFor() (longest time.Duration) {
 	for _, t := range s.ttls {
 		if s.since-t.last <= 2*t.ttl {
@@ -32,7 +32,7 @@ func (s *seenRecord) waitsFor() (longest time.Duration) {
 }
 
 func (s *seenRecord) sawTTL(ttl, now time.Duration) {
-	s.ttls = slices.Clone(s.ttls) // copies of a seenRecord go with what was sent
+	s.ttls = slices.Clone(s.ttls) // steps in flight hold copies of s
 	for i := range s.ttls {
 		if s.ttls[i].ttl == ttl {
 			s.ttls[i].last = now
@@ -48,14 +48,14 @@ func (s *seenRecord) observe(snap dcs.Snapshot, parse func([]byte) (lease.Record
 		return
 	}
 	rec, err := parse(it.Value)
-	if err != nil { // or it is absent
+	if err != nil { // unreadable or absent
 		s.read, s.version, s.since, s.epoch = true, it.Version, now, 0
 		return
 	}
 	s.wrote(it.Version, rec, now)
 }
 
-// wrote is observe for what this process has written itself: the answer says which version it is.
+// wrote is like observe for a write of this process, whose response contains the version.
 func (s *seenRecord) wrote(version dcs.Version, rec lease.Record, now time.Duration) {
 	s.read, s.version, s.since, s.epoch = true, version, now, rec.Epoch
 	s.sawTTL(time.Duration(rec.TTL), now)

@@ -7,25 +7,24 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// statement is one in flight: a backend that is busy and acknowledges when it is done. It ends with its postmaster when
-// that ends in order or by SIGQUIT, and outlives one that is killed (hazard A4): then it is an orphan.
+// statement is a statement in flight: a busy backend that acknowledges its commit when it finishes. A fast or immediate
+// shutdown terminates it. If its postmaster is killed, it continues as an orphan.
 type statement struct {
 	n      *Node
-	parent *guard // of the postmaster that it was started under
-	life   int    // of that postmaster
+	parent *guard // the guard of its postmaster
+	life   int    // the generation of its postmaster
 	epoch  uint64
 	ends   time.Duration
 	frozen time.Duration
 	ended  bool
-	// deaf reports whether its commit waits for standbys, which it gives up without a word to its client when the
-	// postmaster is gone (PostgreSQL source, syncrep.c).
+	// unacknowledged indicates that its commit waits for standbys. When the postmaster dies, it exits without
+	// responding to the client (see syncrep.c in PostgreSQL).
 	deaf bool
-	// unmarked reports whether it runs on a server that was started by hand without standby.signal: see
-	// postgres.unmarked.
+	// unmarked indicates that its server was started manually without standby.signal; see server.unmarked.
 	unmarked bool
 }
 
-// Busy begins a statement that acknowledges after d; it says whether the server takes it.
+// Busy starts a statement that is acknowledged after d. It reports whether the server accepted it.
 func (n *Node) Busy(d time.Duration) bool {
 	if !n.Writable() {
 		return false
@@ -42,7 +41,7 @@ func (s *statement) finish() {
 	switch {
 	case s.ended:
 		return
-	case n.w.now < s.ends: // it stood still meanwhile
+	case n.w.now < s.ends: // it was frozen meanwhile
 		n.w.at(s.ends, s.finish)
 		return
 	}
@@ -63,7 +62,7 @@ func (s *statement) finish() {
 	n.w.logf(n, "postgres: a busy backend acknowledges %s", position(n.disk.tip))
 }
 
-// stand keeps the backend still until then.
+// freezeUntil suspends the backend until the given time.
 func (s *statement) stand(until time.Duration) {
 	s.ends += max(until-max(s.frozen, s.n.w.now), 0)
 	s.frozen = max(s.frozen, until)
@@ -75,13 +74,13 @@ func endStatements(list []*statement) {
 	}
 }
 
-// endOrphans is SIGKILL to what a postmaster left.
+// endOrphans kills the orphaned backends.
 func (n *Node) endOrphans() {
 	endStatements(n.orphans)
 	n.orphans = nil
 }
 
-// orphansOf counts what is left of the postmaster that the guard is in charge of.
+// orphansOf counts the orphaned backends of the postmaster that g supervises.
 func (n *Node) orphansOf(g *guard) int {
 	left := 0
 	for _, s := range n.orphans {
@@ -92,8 +91,8 @@ func (n *Node) orphansOf(g *guard) int {
 	return left
 }
 
-// mayAcknowledge reports whether some client could be told at this instant that its write is done: sessions are served,
-// or an orphan is busy.
+// mayAcknowledge reports whether a write could be acknowledged right now, by a session of the server or by an orphaned
+// backend.
 func (n *Node) mayAcknowledge() bool {
 	if n.Writable() {
 		return true
@@ -106,7 +105,7 @@ func (n *Node) mayAcknowledge() bool {
 	return false
 }
 
-// serving is the epoch of what may acknowledge, and the guard it was started under.
+// serving returns the epoch of the processes that may acknowledge writes, and the guard that started them.
 func (n *Node) serving() (uint64, *guard) {
 	if n.pg.state == pgStopped && len(n.orphans) > 0 {
 		return n.orphans[0].epoch, n.orphans[0].parent
@@ -114,7 +113,7 @@ func (n *Node) serving() (uint64, *guard) {
 	return n.pg.epoch, n.pg.parent
 }
 
-// keepWriting lets clients write; some statements take their time.
+// keepWriting simulates a continuous write load, with some slow statements.
 func (n *Node) keepWriting(life int) {
 	w := n.w
 	w.after(w.span(w.opt.Writes/4, w.opt.Writes, 2*w.opt.Writes), func() {
@@ -137,10 +136,11 @@ const (
 	longestStatement = 2 * time.Second
 )
 
-// Write is one transaction of so many bytes of WAL that is acknowledged at once; the server serves clients.
+// Write commits a transaction with the given amount of WAL. The server must be Writable.
 func (n *Node) Write(bytes wal.LSN) { n.acknowledge(bytes, n.pg.epoch) }
 
-// acknowledge is the end of a transaction under an epoch: its WAL is flushed, and its client is told.
+// acknowledge commits a transaction in an epoch. It flushes the WAL, and responds to the client once the synchronous
+// standbys, if any, have it.
 func (n *Node) acknowledge(bytes wal.LSN, epoch uint64) {
 	n.disk.tip = n.disk.tip.append(bytes)
 	n.pg.waiting = append(n.pg.waiting, commit{n.disk.tip, epoch})

@@ -12,11 +12,11 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// store is the model of the distributed store: one linearizable map of versioned keys, and sessions. Every request is
-// performed at one instant; what happens on the way to it and back is the network's business.
+// store models the DCS: a linearizable map of versioned keys, with sessions. Every request is applied atomically.
+// Delays and losses are part of the network model.
 type store struct {
 	w        *World
-	items    []dcs.Item // ascending by key; never changed in place, so that a snapshot is a slice header
+	items    []dcs.Item // sorted by key; copied on write, so a snapshot is a slice header
 	revision dcs.Version
 	sessions map[string]*session
 	opened   int
@@ -34,7 +34,7 @@ func newStore(w *World) *store { return &store{w: w, sessions: map[string]*sessi
 
 func (s *store) snapshot() dcs.Snapshot { return dcs.Snapshot{Items: s.items} }
 
-// moment is what the store held at one moment.
+// storeState is the contents of the DCS at one revision.
 type moment struct {
 	dcs.Snapshot
 	revision dcs.Version
@@ -54,9 +54,9 @@ func (s *store) find(key string) (int, bool) {
 	return slices.BinarySearchFunc(s.items, key, func(it dcs.Item, k string) int { return strings.Compare(it.Key, k) })
 }
 
-// commit performs a transaction as dcs.Store.Commit promises it.
+// commit applies a transaction with the semantics of dcs.Store.Commit.
 func (s *store) commit(by *Node, txn dcs.Txn) (dcs.Result, error) {
-	if err := txn.Validate(); err != nil { // it never could be performed, however often it is tried
+	if err := txn.Validate(); err != nil { // no retry can succeed
 		s.w.violate("L1", "no store performs this: %v", err)
 		return dcs.Result{}, err
 	}
@@ -111,7 +111,7 @@ func (s *store) open(n *Node, ttl time.Duration, patroni bool) *session {
 
 func (s *store) keep(se *session) { se.expires = s.w.now + se.ttl + s.w.opt.SessionSlack }
 
-// watchExpiry schedules the session's end; a session that was kept alive meanwhile is looked at again.
+// watchExpiry schedules the session's expiry, and reschedules it if the session is renewed.
 func (s *store) watchExpiry(se *session) {
 	s.w.at(se.expires, func() {
 		if s.sessions[se.id] != se {
@@ -125,7 +125,7 @@ func (s *store) watchExpiry(se *session) {
 	})
 }
 
-// renew is Session.Renew.
+// renew implements Session.Renew.
 func (s *store) renew(id string) error {
 	se := s.sessions[id]
 	if se == nil {
@@ -135,7 +135,7 @@ func (s *store) renew(id string) error {
 	return nil
 }
 
-// end ends a session and deletes its keys.
+// end expires a session and deletes its keys.
 func (s *store) end(id string) {
 	if s.sessions[id] == nil {
 		return
@@ -156,20 +156,20 @@ func (s *store) end(id string) {
 	s.w.storeChanged(nil, before)
 }
 
-// storeClient is an agent's client of the store.
+// storeClient is an agent's DCS client.
 type storeClient struct {
 	a       *agent
-	session string        // the last one
-	kept    time.Duration // when a request for it was last sent, on the node's clock
-	answers time.Duration // when the last read was answered, in real time
-	failed  bool          // the last read was not
+	session string        // the most recent session
+	kept    time.Duration // when the last session request was sent, on the node's clock
+	answers time.Duration // simulated time of the last successful read
+	failed  bool          // the last read failed
 	reads   int
-	seen    seenRecord // what this process knows of the record, for the invariants
-	shown   moment     // what the watches and answers have shown
+	seen    seenRecord // for the invariant checks
+	shown   moment     // the newest state seen in watch events and responses
 	heard   time.Duration
 }
 
-// shows takes in what a watch or an answer tells, which may come late.
+// updateCache records the state from a watch event or a response, which may be outdated.
 func (s *storeClient) shows(now moment) {
 	s.heard = s.a.w.now
 	if now.revision > s.shown.revision {
@@ -186,16 +186,16 @@ func (s *storeClient) Followed() (dcs.Snapshot, time.Duration, bool) {
 	return s.shown.Snapshot, s.a.w.now - s.heard, true
 }
 
-// reply is what a request to the store brings back.
+// reply is the response to a DCS request.
 type reply struct {
 	snap    dcs.Snapshot
 	result  dcs.Result
 	session *session
 	err     error
-	at      moment // after it was performed
+	at      moment // the state after the request was applied
 }
 
-// call sends one request: perform runs when it arrives, perhaps late, also after the sender is gone.
+// call sends one request. perform runs when it arrives, which may be late or after the sender has died.
 func (s *storeClient) call(ctx context.Context, perform func() reply) reply {
 	n, w := s.a.n, s.a.w
 	var got reply
@@ -209,11 +209,11 @@ func (s *storeClient) call(ctx context.Context, perform func() reply) reply {
 			return
 		}
 		w.after(arrives, func() {
-			if !late && !n.storeLink() { // a late one was under way before the link was cut
+			if !late && !n.storeLink() { // a late request was in flight before the link was cut
 				return
 			}
 			r := perform()
-			if s.a.patroni != nil && ctx.Err() != nil { // it has hung up
+			if s.a.patroni != nil && ctx.Err() != nil { // the client has disconnected
 				return
 			}
 			back := w.trip() + n.slowStore/2

@@ -13,23 +13,23 @@ import (
 	"github.com/pgregent/pgregent/ha/policy"
 )
 
-// Story plays commands, one at a time; Play plays a whole text.
+// Story runs scenario commands one at a time. Play runs a whole scenario file.
 type Story struct {
 	opt   Options
 	w     *World
-	asked map[string]policy.Question // the last one of each member, by the command decide
+	asked map[string]policy.Question // each member's last input to the decide command
 	lines []string
 	mute  bool
 	quiet bool
 }
 
-// NewStory returns a story in which nothing happened yet. With quiet nothing is printed, which makes it faster.
+// NewStory returns an empty scenario. quiet disables the output, which is faster.
 func NewStory(opt Options, quiet bool) *Story { return &Story{opt: opt, quiet: quiet} }
 
-// World is the story's world; nil before the command cluster.
+// World returns the scenario's world, or nil before the cluster command.
 func (s *Story) World() *World { return s.w }
 
-// Do plays one command. The error is about the command itself, not about what it led to.
+// Do runs one command. An error means that the command is invalid; it says nothing about the command's effects.
 func (s *Story) Do(command string) (err error) {
 	defer func() {
 		switch r := recover().(type) {
@@ -46,7 +46,7 @@ func (s *Story) Do(command string) (err error) {
 	return nil
 }
 
-// block plays the commands of one block and returns what they printed.
+// block runs the commands of one block and returns their output.
 func (s *Story) block(commands []string) (string, error) {
 	s.lines = nil
 	if member, ok := strings.CutPrefix(commands[0], "decide "); ok {
@@ -63,7 +63,7 @@ func (s *Story) block(commands []string) (string, error) {
 	return strings.Join(s.lines, "\n") + "\n", nil
 }
 
-// decide asks the policy what was once asked by a member: see policy.Question.
+// decide runs the policy on a member's recorded input.
 func (s *Story) decide(member, changes string) (string, error) {
 	q, err := s.asked[member].Next(changes)
 	if err != nil {
@@ -97,8 +97,8 @@ func (s *Story) command(name string) func(*words) {
 	panic(mistake{errors.New("unknown command")})
 }
 
-// cluster makes the world: `cluster a b c` runs until a leads and the others stream; `cluster empty a b c` only starts
-// them. A name with :patroni is a Patroni member; ttl=, loop_wait=, retry_timeout= and so on go into the configuration.
+// cluster creates the world. `cluster a b c` runs until a is the leader and the others stream; `cluster empty a b c`
+// only starts them. The suffix :patroni makes a Patroni member. Arguments such as ttl=30 set the dynamic configuration.
 func (s *Story) cluster(a *words) {
 	opt := s.opt
 	if !s.quiet {
@@ -141,7 +141,7 @@ func (s *Story) cluster(a *words) {
 	s.w.zero = s.w.now
 }
 
-// model sets how the model behaves, before the command cluster: what a simulation draws from its seed.
+// model sets the model's parameters, which a simulation derives from its seed. It must precede the cluster command.
 func (s *Story) model(a *words) {
 	o := &s.opt
 	spans := map[string]*time.Duration{
@@ -171,10 +171,11 @@ func (s *Story) model(a *words) {
 	o.FenceLag = min(o.FenceLag, MaxFenceLag)
 }
 
-// worldStream keeps the model's draws apart from those of whoever draws the schedule from the same seed.
+// worldStream separates the model's random stream from the schedule's, which uses the same seed.
 const worldStream = 0x6d6f64656c
 
-// Grow starts the first node, waits until it leads, starts the others, and waits until they stream.
+// Grow starts the first node, waits until it is the primary, starts the others, and waits until they stream. It reports
+// whether the cluster became healthy.
 func (w *World) Grow() bool {
 	w.nodes[0].Start()
 	first := w.nodes[0]
@@ -208,7 +209,7 @@ func (s *Story) timeCommands() map[string]func(*words) {
 	}
 }
 
-// tick lets the agents named, or all, look once.
+// tick runs one HA cycle of the named agents, or of all agents.
 func (s *Story) tick(words *words) {
 	s.w.hold(true)
 	for _, n := range words.nodes() {
@@ -226,7 +227,7 @@ func (s *Story) tick(words *words) {
 	}
 }
 
-// stabilize runs until nothing has been printed for some time, at most two minutes.
+// stabilize runs until there has been no output for 12 seconds, for at most two minutes.
 func (s *Story) stabilize(*words) {
 	w := s.w
 	w.hold(false)
@@ -236,8 +237,8 @@ func (s *Story) stabilize(*words) {
 	}
 }
 
-// calm ends every fault: cuts heal, what does not run is started, tags, requests and changes of the configuration are
-// taken back.
+// calm ends all faults: it heals the network, starts stopped processes, and reverts tags, requests and configuration
+// changes.
 func (s *Story) calm(*words) {
 	w := s.w
 	w.opt.Net.LoseReply, w.opt.Net.LoseRequest, w.opt.Net.Late = 0, 0, 0
@@ -259,8 +260,8 @@ func (s *Story) calm(*words) {
 	}
 }
 
-// settle runs until the cluster is healthy; taking longer than the given time violates L1, unless a Patroni member was
-// promoted, or only such are left and wait for each other: what is promised beside those is safety (docs/safety.md).
+// settle runs until the cluster is healthy. Exceeding the given time violates L1, unless a Patroni member was promoted
+// or only deadlocked Patroni members are left. With Patroni members, only safety is guaranteed (docs/safety.md).
 func (s *Story) settle(a *words) {
 	w, d := s.w, a.span()
 	w.hold(false)
@@ -273,7 +274,7 @@ func (s *Story) settle(a *words) {
 	}
 }
 
-// hold holds every agent's loop, or lets it go on.
+// hold suspends or resumes the HA loops of all agents.
 func (w *World) hold(on bool) {
 	w.wakesHeld = on
 	for _, n := range w.nodes {

@@ -2,7 +2,7 @@ package simcluster
 
 import "time"
 
-// ship gives every replica that is connected and alive what the walsenders of a clean shutdown still hold.
+// ship sends the remaining WAL to every connected, live replica during a clean shutdown.
 func (w *World) ship(up *Node) {
 	for _, n := range w.nodes {
 		if n.pg.streaming && n.pg.source == up && n.pg.state == pgRunning && n.pg.frozen <= w.now && n.deaf <= w.now &&
@@ -13,7 +13,7 @@ func (w *World) ship(up *Node) {
 	}
 }
 
-// connect is the receiver's attempt to stream from the server named in primary_conninfo.
+// connect makes the WAL receiver try to stream from the server in primary_conninfo.
 func (n *Node) connect() {
 	w := n.w
 	if n.pg.state != pgRunning || n.pg.asPrimary || n.pg.streaming || n.pg.upstream == "" {
@@ -29,7 +29,7 @@ func (n *Node) connect() {
 		return
 	}
 	if up.disk.tip.branch.sysid == n.disk.tip.branch.sysid && up.disk.tip.branch.tli >= n.disk.tip.branch.tli {
-		n.disk.newest = max(n.disk.newest, up.disk.tip.branch.tli) // the history files come first
+		n.disk.newest = max(n.disk.newest, up.disk.tip.branch.tli) // history files are fetched first
 	}
 	if !numbersAllow(n.disk.tip, up.disk.tip) {
 		n.retry()
@@ -53,7 +53,7 @@ func (n *Node) retry() {
 	})
 }
 
-// feed sends what the server has to whoever streams from it.
+// feed sends a server's new WAL to the replicas that stream from it.
 func (w *World) feed(up *Node) {
 	for _, n := range w.nodes {
 		if n.pg.streaming && n.pg.source == up && !n.pg.pending && n.disk.tip != up.disk.tip {
@@ -91,7 +91,7 @@ func (n *Node) received(life int, up *Node, upLife int) {
 	}
 }
 
-// serverDown ends the connections to it.
+// serverDown closes the replication connections to a server.
 func (w *World) serverDown(up *Node) {
 	for _, n := range w.nodes {
 		if n.pg.source == up {
@@ -105,7 +105,7 @@ func (n *Node) disconnect() {
 	n.retry()
 }
 
-// FreezeReceiver makes the receiver stand still: its server goes on, and its upstream sees a connection.
+// FreezeReceiver suspends the WAL receiver for d. The server keeps running, and the connection stays open.
 func (n *Node) FreezeReceiver(d time.Duration) {
 	n.deaf = n.w.now + d
 	n.w.after(d, func() {
@@ -115,7 +115,7 @@ func (n *Node) FreezeReceiver(d time.Duration) {
 	})
 }
 
-// follow re-points a running replica.
+// follow changes the upstream of a running replica.
 func (n *Node) follow(upstream string) {
 	if n.pg.upstream == upstream {
 		if !n.pg.streaming {

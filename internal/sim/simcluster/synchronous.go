@@ -17,13 +17,14 @@ type syncNames struct {
 	text string
 }
 
-// commit is one that waits for standbys.
+// commit is a commit that is waiting for synchronous standbys.
 type commit struct {
 	record *record
 	epoch  uint64
 }
 
-// SetSyncStandbys changes what commits wait for: at some time between the call and its end, for all at once.
+// SetSyncStandbys sets synchronous_standby_names. The change takes effect for all sessions at once, at some time during
+// the call.
 func (c *controller) SetSyncStandbys(ctx context.Context, names string) (wal.LSN, error) {
 	n := c.n
 	acks, err := syncrep.ParseAcks(names)
@@ -56,7 +57,7 @@ func (c *controller) SetSyncStandbys(ctx context.Context, names string) (wal.LSN
 	return n.disk.tip.lsn, nil
 }
 
-// release acknowledges what enough standbys have.
+// release acknowledges the commits that enough standbys have received.
 func (n *Node) release() {
 	if !n.pg.primary || n.pg.frozen > n.w.now {
 		return
@@ -89,20 +90,20 @@ func (n *Node) acknowledgeAll() {
 	}
 }
 
-// show lets clients in, who see everything that was there when the server began to take writes: also what nobody
-// acknowledged.
+// admitClients lets clients connect. They see all data that existed when the server began to accept writes, including
+// unacknowledged commits.
 func (n *Node) show() {
 	if r := n.pg.hidden; r != nil && n.pg.primary {
 		n.pg.hidden = nil
 		if r.parent != nil && r.parent.branch != r.branch {
-			r = r.parent // what ends the recovery is nothing to be read
+			r = r.parent // the end-of-recovery record has no visible data
 		}
 		n.w.promise(n, r)
 	}
 }
 
-// promise keeps the last commit that was acknowledged, or can be read, while the key `sync` says who has it. Where the
-// cluster follows another one, that one's commits count.
+// recordDurable records the last commit that was acknowledged or became visible while the sync key names a leader. In a
+// standby cluster only the remote cluster's commits count.
 func (w *World) promise(n *Node, r *record) {
 	it := w.store.item(cluster.KeySync)
 	key := cluster.Decode([]cluster.Item{{Key: it.Key, Value: it.Value, Version: uint64(it.Version)}}).Sync
@@ -111,14 +112,14 @@ func (w *World) promise(n *Node, r *record) {
 	}
 }
 
-// rightly reports whether a server takes writes by the rules: a Patroni member whose key is gone may go on for a while,
-// and what it acknowledges then is lost (see docs/safety.md).
+// legitimate reports whether a server is entitled to accept writes. A Patroni member may continue briefly after losing
+// its key, and the commits that it acknowledges then are lost (see docs/safety.md).
 func (n *Node) rightly() bool {
 	se := n.w.store.sessions[n.w.store.item(lease.KeyLeader).Session]
 	return !n.isPatroni || se != nil && se.host == n
 }
 
-// checkPromise: a new primary has what was acknowledged, and what clients have read.
+// checkDurability checks that a new primary has every commit that was acknowledged or visible to clients.
 func (w *World) checkPromise(n *Node) {
 	if r := w.truth.promised; r != nil && !n.disk.tip.holds(r) {
 		w.violate("I5", "%s takes writes at %s and lacks the commit at %s, which was acknowledged or read", n.host,

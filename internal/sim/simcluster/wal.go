@@ -4,16 +4,16 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// record is one record of the model's write-ahead log. Records form a tree: a server's WAL is the way from the root to
-// its tip, so that copying WAL is copying a pointer and "the same content" is "the same record".
+// record is one record of the model's write-ahead log. Records form a tree, and a server's WAL is the path from the
+// root to its tip. So copying WAL copies a pointer, and equal content means the same record.
 type record struct {
 	parent *record
 	branch *branch
-	lsn    wal.LSN // where the record ends
+	lsn    wal.LSN // the end of the record
 	n      int     // distance from the root
 }
 
-// branch is one timeline as one promotion made it. Two branches may share a number: that is hazard B10.
+// branch is a timeline as created by one promotion. Two branches may have the same timeline ID.
 type branch struct {
 	tli     wal.Timeline
 	start   wal.LSN
@@ -76,8 +76,8 @@ func (r *record) common(x *record) *record {
 	return r
 }
 
-// numbersAllow is PostgreSQL's own check before it streams from a server whose WAL ends at up: it compares timeline
-// numbers and positions only, never content.
+// mayStream is PostgreSQL's own check before streaming from a server whose WAL ends at up. It compares only timeline
+// IDs and LSNs, never content.
 func numbersAllow(mine, up *record) bool {
 	if mine.branch.sysid != up.branch.sysid {
 		return false
@@ -93,14 +93,14 @@ func numbersAllow(mine, up *record) bool {
 	return false
 }
 
-// rewindTarget is what pg_rewind concludes from the two histories: needed is false when it says that no rewind is
-// required; safe tells, from content, whether what it would copy makes the two the same.
+// rewindTarget returns what pg_rewind concludes from the two histories. needed is false if it reports that no rewind is
+// required. safe reports, based on content, whether the result would match the source.
 func rewindTarget(mine, source *record, mineControl, sourceControl wal.Timeline) (needed, safe bool) {
 	if mineControl == sourceControl {
 		return false, source.holds(mine) || mine.holds(source)
 	}
 	fork := forkByNumbers(mine.branch, source.branch)
-	if mine.lsn <= fork { // a direct ancestor, it says
+	if mine.lsn <= fork { // pg_rewind sees a direct ancestor
 		return false, source.holds(mine)
 	}
 	if c := mine.common(source); c == nil || c.lsn < fork {
@@ -109,7 +109,8 @@ func rewindTarget(mine, source *record, mineControl, sourceControl wal.Timeline)
 	return true, true
 }
 
-// otherBranch is the newest timeline that both have come along from the same place, when it is another promotion there.
+// otherBranch returns the newest timeline ID that both histories have with the same parent, if it comes from different
+// promotions, and 0 otherwise.
 func otherBranch(mine, theirs *record) wal.Timeline {
 	if mine == nil {
 		return 0
@@ -128,7 +129,7 @@ func otherBranch(mine, theirs *record) wal.Timeline {
 	return 0
 }
 
-// forkByNumbers is where two histories part as far as numbers tell.
+// apparentFork returns where two histories diverge, judging only by timeline IDs and LSNs.
 func forkByNumbers(a, b *branch) wal.LSN {
 	ha, hb := a.history, b.history
 	for i := 0; ; i++ {
@@ -148,7 +149,7 @@ func forkByNumbers(a, b *branch) wal.LSN {
 	}
 }
 
-// entry is the i-th timeline of a history and where it ended; the tip has no end.
+// entry returns the i-th timeline of a history and its end. The current timeline has no end.
 func entry(h wal.History, i int) (wal.Timeline, wal.LSN) {
 	switch {
 	case i < len(h.Switches):

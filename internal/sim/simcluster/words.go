@@ -13,8 +13,8 @@ var (
 	errNoWorld = errors.New("the story must begin with the command cluster")
 )
 
-// words are the arguments of a command, which takes one after the other. One that is missing or wrong ends the command:
-// the methods panic with a mistake, which Story.Do returns.
+// arguments holds the unparsed arguments of a command. If one is missing or invalid, the methods panic with a
+// commandError, which Scenario.Do recovers and returns.
 type words struct {
 	w    *World
 	left []string
@@ -22,7 +22,7 @@ type words struct {
 
 type mistake struct{ error }
 
-// must returns v, unless there is an error.
+// must returns v, or aborts the command if err is not nil.
 func must[T any](v T, err error) T {
 	if err != nil {
 		panic(mistake{err})
@@ -30,7 +30,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// want ends the command unless ok.
+// want aborts the command unless ok is true.
 func want(ok bool) {
 	if !ok {
 		panic(mistake{errUsage})
@@ -39,7 +39,7 @@ func want(ok bool) {
 
 func (a *words) more() bool { return len(a.left) > 0 }
 
-// next is the next one.
+// next consumes the next argument.
 func (a *words) next() string {
 	want(a.more())
 	next := a.left[0]
@@ -47,7 +47,7 @@ func (a *words) next() string {
 	return next
 }
 
-// last is the next one; empty when there is none.
+// last consumes the next argument, or returns "" if there is none.
 func (a *words) last() string {
 	if a.more() {
 		return a.next()
@@ -55,7 +55,7 @@ func (a *words) last() string {
 	return ""
 }
 
-// all takes all that are left.
+// all consumes all remaining arguments.
 func (a *words) all() []string {
 	all := a.left
 	a.left = nil
@@ -73,7 +73,7 @@ func (a *words) node() *Node {
 	return n
 }
 
-// nodes are all that are left; every node when none is named.
+// nodes consumes the remaining arguments as node names. It returns all nodes if there are none.
 func (a *words) nodes() []*Node {
 	if !a.more() {
 		return a.w.nodes
@@ -85,7 +85,7 @@ func (a *words) nodes() []*Node {
 	return named
 }
 
-// rate is how fast a clock runs.
+// rate consumes a clock rate.
 func (a *words) rate() float64 {
 	rate := must(strconv.ParseFloat(a.next(), 64))
 	want(rate > 0)
@@ -100,7 +100,7 @@ func (a *words) add(isPatroni bool) {
 	}
 }
 
-// newName is the name of a node that is to be added.
+// newName consumes the name of a node that does not exist yet.
 func (a *words) newName() string {
 	name := a.next()
 	if a.w.Node(name) != nil {
@@ -109,7 +109,7 @@ func (a *words) newName() string {
 	return name
 }
 
-// settings are all that are left, key=value each, as a configuration file would hold them.
+// settings consumes the remaining key=value arguments, typed as in a configuration file.
 func (a *words) settings() map[string]any {
 	all := map[string]any{}
 	for _, s := range a.all() {
@@ -128,7 +128,7 @@ func (a *words) settings() map[string]any {
 	return all
 }
 
-// yamlValue is how a configuration file would read v.
+// yamlValue converts v as a YAML parser would.
 func yamlValue(v string) any {
 	if b, err := strconv.ParseBool(v); err == nil && len(v) > 1 {
 		return b

@@ -14,57 +14,60 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// Options are what a World is made with. The zero value is a calm world: fixed durations, no faults, no output.
+// Options configures a World. The zero value means fixed durations, no faults and no output.
 type Options struct {
-	// Rand draws durations and delays; nil: every duration has its nominal value, so that stories read evenly.
+	// Rand generates durations and delays. If it is nil, every duration has its nominal value, which keeps scenario
+	// output readable.
 	Rand *rand.Rand
-	// Out receives one line for everything that happens; nil: nothing is formatted.
+	// Out, if not nil, receives one line for each logged event.
 	Out func(line string)
-	// Decide replaces policy.Decide; nil: policy.Decide itself.
+	// Decide, if not nil, replaces policy.Decide.
 	Decide func(policy.View, policy.Config) policy.Decision
-	// Mistake breaks one rule; see Mistakes.
+	// Mistake disables one safety mechanism.
 	Mistake Mistake
-	// Net is how the network treats requests to the store and between members.
+	// Net describes the network for requests to the DCS and between members.
 	Net Net
-	// FenceLag is how late the signals of guard and kernel take effect, at most MaxFenceLag: with it the ladder, the
-	// kernel's timer and a new guard's clearing up all end within FenceBound of package dcs.
+	// FenceLag is the maximum delay of signals from the guard and the kernel. It must not exceed MaxFenceLag, so that
+	// fencing, the kernel timer and a new guard's cleanup all finish within lease.FenceBound.
 	FenceLag time.Duration
-	// Return is how long a guard waits for another agent when one was killed (fence.Options.AwaitAgent); 0: for as long
-	// as the lease.
+	// Return is how long a guard waits for a new agent after one was killed (fence.await_agent). If it is 0, the guard
+	// waits until the lease expires.
 	Return time.Duration
-	// Hold is how long clients take to come to rest before a demotion (ha.Config.BeforeDemotion); 0: nobody asks them.
+	// Hold is how long clients take to drain before a demotion (ha.Config.BeforeDemotion). 0 disables draining.
 	Hold time.Duration
-	// Dishonest reports whether the store may end sessions early or that operators delete `leader`: what a Patroni
-	// member does meanwhile is not held against anybody ("What stays open" in docs/safety.md).
+	// Dishonest indicates that the DCS may expire sessions early or operators may delete the leader key. The resulting
+	// actions of Patroni members are not violations ("What stays open" in docs/safety.md).
 	Dishonest bool
-	// SessionSlack is how long after its ttl the store ends a session.
+	// SessionSlack is how long after its ttl the DCS expires a session.
 	SessionSlack time.Duration
-	// Follows reports whether the store is a dcs.Follower that likes long sessions, as the one of Kubernetes.
+	// Follows makes the DCS client serve a watch cache and prefer long sessions, like the Kubernetes backend.
 	Follows bool
-	// Writes makes clients write to every primary about this often; 0: only the command `write` writes.
+	// Writes is the approximate interval between client writes to each primary. If it is 0, only the write command
+	// writes.
 	Writes time.Duration
 }
 
-// Net is how requests fare. Probabilities are per request and need Options.Rand.
+// Net describes network delays and losses. Probabilities are per request and require Options.Rand.
 type Net struct {
-	Latency     time.Duration // one way; 0: a millisecond
-	Jitter      time.Duration // added at random
+	Latency     time.Duration // one way; defaults to a millisecond
+	Jitter      time.Duration // maximum random extra delay
 	LoseRequest float64       // the request never arrives
-	LoseReply   float64       // it is performed, the reply is lost
-	Late        float64       // it is performed late, up to LateBy, perhaps after its sender gave up or died
+	LoseReply   float64       // the request is applied, but the response is lost
+	Late        float64       // the request is applied up to LateBy late, possibly after its sender timed out or died
 	LateBy      time.Duration
 }
 
-// World is a model cluster: a store, nodes with agent, guard and PostgreSQL, a network, and real time, which jumps from
-// event to event. One World is used by one goroutine; the same Options and the same calls give the same events.
+// World is a model cluster: a DCS, a network, nodes with an agent, a guard and PostgreSQL, and simulated time, which
+// jumps from event to event. The same Options and calls always produce the same events. A World is not safe for
+// concurrent use.
 type World struct {
 	opt     Options
 	now     time.Duration
 	seq     uint64
 	queue   queue
 	store   *store
-	decoder ha.Decoder // one for all members: they read the same store
-	nodes   []*Node    // in the order of their creation; never a map, so that the order is always the same
+	decoder ha.Decoder // shared, because all members read the same DCS
+	nodes   []*Node    // in creation order; a slice, for determinism
 	hash    uint64
 	events  uint64
 
@@ -74,13 +77,13 @@ type World struct {
 	sysids     uint64
 	wakesHeld  bool
 	mixed      bool            // a Patroni member was promoted
-	follows    time.Duration   // since when the cluster is a standby cluster; 0: it is none
-	instant    int             // events at this instant so far
-	settings   map[string]any  // of the dynamic configuration, beside the defaults
-	records    [2]parsedRecord // the last ones
-	zero       time.Duration   // what printed times count from
-	quiet      time.Duration   // when something was last printed
-	backup     []byte          // of the lease's record
+	follows    time.Duration   // when the cluster became a standby cluster, or 0
+	instant    int             // number of events at the current instant
+	settings   map[string]any  // overrides of the default dynamic configuration
+	records    [2]parsedRecord // cache of recently parsed records
+	zero       time.Duration   // the origin of printed times
+	quiet      time.Duration   // time of the last output
+	backup     []byte          // of the lease record
 	dcsBackup  []dcs.Item      // of all permanent keys
 }
 
@@ -88,7 +91,7 @@ type event struct {
 	at  time.Duration
 	seq uint64
 	do  func()
-	// live says that the event still matters to somebody; nil: it does.
+	// live, if not nil, reports whether the event is still needed.
 	live func() bool
 }
 
@@ -106,7 +109,7 @@ func NewWorld(opt Options) *World {
 	return w
 }
 
-// record parses a lease record. Checks ask for the one that was just written, and for the one before, again and again.
+// record parses a lease record. It caches the last two, which the checks request repeatedly.
 func (w *World) record(value []byte) (lease.Record, error) {
 	for _, r := range w.records {
 		if r.value != nil && bytes.Equal(r.value, value) {
@@ -125,13 +128,13 @@ type parsedRecord struct {
 	err   error
 }
 
-// Now is the real time since the world began.
+// Now returns the simulated time since the World was created.
 func (w *World) Now() time.Duration { return w.now }
 
-// Hash is a digest of everything that happened so far.
+// Hash returns a digest of all events so far.
 func (w *World) Hash() uint64 { return w.hash }
 
-// at schedules do; events of one instant happen in the order in which they were scheduled.
+// at schedules do. Events at the same instant run in the order in which they were scheduled.
 func (w *World) at(t time.Duration, do func()) { w.schedule(event{at: t, do: do}) }
 
 func (w *World) schedule(e event) {
@@ -142,7 +145,7 @@ func (w *World) schedule(e event) {
 
 func (w *World) after(d time.Duration, do func()) { w.at(w.now+d, do) }
 
-// queue is a heap, for package container/heap.
+// queue implements heap.Interface.
 type queue []*event
 
 func (q queue) Len() int { return len(q) }
@@ -158,15 +161,16 @@ func (q *queue) Push(e any) { *q = append(*q, e.(*event)) }
 func (q *queue) Pop() any {
 	last := len(*q) - 1
 	e := (*q)[last]
-	(*q)[last] = nil // what it refers to may go
+	(*q)[last] = nil // allow garbage collection
 	*q = (*q)[:last]
 	return e
 }
 
-// Run lets d pass.
+// Run advances the simulation by d.
 func (w *World) Run(d time.Duration) { w.RunUntil(d, func() bool { return false }) }
 
-// RunUntil lets up to d pass, until done says so after some event; it says whether done did.
+// RunUntil advances the simulation by up to d, and stops early if done returns true after an event. It reports whether
+// that happened.
 func (w *World) RunUntil(d time.Duration, done func() bool) bool {
 	end := w.now + d
 	for len(w.queue) > 0 && w.queue[0].at <= end {
@@ -182,7 +186,7 @@ func (w *World) RunUntil(d time.Duration, done func() bool) bool {
 	return false
 }
 
-// instantEvents is how many events at one instant are taken for a loop that time does not get out of.
+// maxEventsPerInstant is the number of events at one instant that counts as an endless loop.
 const instantEvents = 20_000
 
 func (w *World) step() {
@@ -196,7 +200,7 @@ func (w *World) step() {
 	}
 	if w.instant++; w.instant == instantEvents {
 		w.violate("HOT", "more than %d events at one instant", instantEvents)
-		w.queue = nil // nothing more happens
+		w.queue = nil // stop the simulation
 		return
 	}
 	w.events++
@@ -208,7 +212,7 @@ func (w *World) step() {
 
 func (w *World) mix(x uint64) { w.hash = (w.hash ^ x) * 1099511628211 }
 
-// logf reports that something happened at node n; nil: to the cluster as a whole.
+// logf logs an event at node n, or of the whole cluster if n is nil.
 func (w *World) logf(n *Node, format string, args ...any) {
 	w.mix(uint64(len(format)))
 	if n != nil {
@@ -225,7 +229,7 @@ func (w *World) logf(n *Node, format string, args ...any) {
 	w.opt.Out(fmt.Sprintf("%7.2fs %s %s", (w.now - w.zero).Seconds(), who, fmt.Sprintf(format, args...)))
 }
 
-// span draws a duration between lo and hi; without Rand it is nominal.
+// span returns a random duration between lo and hi, or nominal without Options.Rand.
 func (w *World) span(lo, nominal, hi time.Duration) time.Duration {
 	if w.opt.Rand == nil {
 		return nominal
@@ -237,7 +241,7 @@ func (w *World) chance(p float64) bool {
 	return p > 0 && w.opt.Rand != nil && w.opt.Rand.Float64() < p
 }
 
-// storeChanged wakes whoever watches, after it was checked that the change was allowed.
+// storeChanged checks a DCS change against the invariants and notifies the watchers.
 func (w *World) storeChanged(by *Node, before []dcs.Item) {
 	w.checkStore(by, before)
 	for _, n := range w.nodes {
@@ -245,7 +249,7 @@ func (w *World) storeChanged(by *Node, before []dcs.Item) {
 	}
 }
 
-// Node is the node with that machine name; nil when there is none.
+// Node returns the node with the given host name, or nil if there is none.
 func (w *World) Node(host string) *Node {
 	for _, n := range w.nodes {
 		if n.host == host {
@@ -255,22 +259,22 @@ func (w *World) Node(host string) *Node {
 	return nil
 }
 
-// Nodes are the cluster's nodes in the order of their creation.
+// Nodes returns the cluster's nodes in creation order, without those of a remote cluster.
 func (w *World) Nodes() []*Node {
 	return slices.DeleteFunc(slices.Clone(w.nodes), func(n *Node) bool { return n.outside })
 }
 
-// Events is how many events happened.
+// Events returns the number of events so far.
 func (w *World) Events() uint64 { return w.events }
 
-// Mixed reports whether a healthy cluster is not promised: a Patroni member was promoted at some time, or only such are
-// left, and they wait for each other.
+// Mixed reports whether recovery is not guaranteed, because a Patroni member has been promoted or only deadlocked
+// Patroni members are left.
 func (w *World) Mixed() bool { return w.mixed || w.deferring() }
 
-// wallClock is the model's date, the same for everybody.
+// wallClock returns the wall clock time, which is the same on all nodes.
 func wallClock(t time.Duration) time.Time { return time.Unix(1_800_000_000, 0).UTC().Add(t) }
 
-// Close ends all agents. Their coroutines would keep the world in memory for ever.
+// Close terminates all agents, whose coroutines would otherwise keep the World in memory.
 func (w *World) Close() {
 	for _, n := range w.nodes {
 		if n.agent != nil {
