@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// A member without data gets it while nobody leads only by a method that needs nobody, and never by making a cluster.
+// While the cluster has no leader, a member without data uses only methods that need no source, and never bootstraps.
 func TestDataWithoutALeader(t *testing.T) {
 	v, c := leaderView()
 	v.Lease.Open, v.Lease.Verdict, v.Lease.Held, v.Lease.Takeable = false, policy.VerdictNone, false, true
@@ -25,8 +25,8 @@ func TestDataWithoutALeader(t *testing.T) {
 	require.Empty(t, policy.Decide(v, c).Actions, "the next try has to wait")
 }
 
-// Data that came from a backup and does not start is not fetched from there again.
-func TestSpoiltDataIsCopiedPlainly(t *testing.T) {
+// Damaged data that may have come from a backup is replaced with a base backup.
+func TestDamagedDataUsesBaseBackup(t *testing.T) {
 	v, c := leaderView()
 	v.Lease = policy.Lease{Present: true, Held: true, Holder: "b", TTL: 8 * time.Second, LedFor: time.Minute}
 	v.Cluster.Leader.Name = "b"
@@ -38,8 +38,8 @@ func TestSpoiltDataIsCopiedPlainly(t *testing.T) {
 	require.Equal(t, []policy.Action{policy.Clone{Member: "b", Plain: true}}, policy.Decide(v, c).Actions)
 }
 
-// A standby cluster that lives from an archive alone begins with a backup. Without a way to get one it is not claimed:
-// claiming it and giving it back would go on without a pause.
+// A standby cluster that is fed only by an archive starts from a backup. Without a method to get one, the initialize
+// key is not claimed, because that would loop between claiming and releasing it.
 func TestStandbyClusterFromAnArchive(t *testing.T) {
 	v, c := leaderView()
 	v.Cluster.Initialize, v.Cluster.Leader = cluster.Initialize{}, cluster.Leader{}
@@ -55,8 +55,8 @@ func TestStandbyClusterFromAnArchive(t *testing.T) {
 	require.Equal(t, []policy.Action{policy.Clone{Member: cluster.RemotePrimary}}, policy.Decide(v, c).Actions)
 }
 
-// A member of a standby cluster whose WAL left the leader's is rewound to what that follows, and not before the leader
-// does: until then the leader's own WAL, with which it was compared, may be none of the other cluster's.
+// A diverged member of a standby cluster is rewound to the remote primary, but only once the standby leader streams
+// from it. Until then the leader's WAL, with which the member was compared, may differ from the remote cluster's.
 func TestRewindBehindAStandbyLeader(t *testing.T) {
 	v, c := leaderView()
 	v.Lease = policy.Lease{Present: true, Held: true, Holder: "b", TTL: 8 * time.Second, LedFor: time.Minute}

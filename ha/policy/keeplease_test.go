@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// leaderView is what a healthy leader sees whose renewal is due.
+// leaderView returns the view of a healthy leader whose renewal is due.
 func leaderView() (policy.View, policy.Config) {
 	end := wal.Position{Timeline: 1, LSN: 0x3000000}
 	return policy.View{
@@ -30,7 +30,7 @@ func leaderView() (policy.View, policy.Config) {
 	}, policy.Config{Dynamic: cluster.Dynamic{TTL: 8 * time.Second, LoopWait: 2 * time.Second}}
 }
 
-// Whatever a holder decides, its lease is renewed when that is due: once, and before anything else is done.
+// Every decision of a holder includes a due renewal, exactly once and as the first action.
 func TestEveryDecisionOfAHolderRenews(t *testing.T) {
 	for name, change := range map[string]func(*policy.View, *policy.Config){
 		"nothing to do":       func(*policy.View, *policy.Config) {},
@@ -72,7 +72,7 @@ func TestEveryDecisionOfAHolderRenews(t *testing.T) {
 	}
 }
 
-// What gives the lease up does not renew it.
+// A decision that gives up the lease does not renew it.
 func TestNoRenewalAtTheEnd(t *testing.T) {
 	for name, change := range map[string]func(*policy.View, *policy.Config){
 		"no data": func(v *policy.View, _ *policy.Config) {

@@ -10,8 +10,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Rule R2: a Patroni member that has the key leader may accept writes already. The primary ends at once, however long
-// its own lease is still good for.
+// Rule R2: a Patroni member that holds the leader key may already accept writes. The primary is fenced immediately,
+// however much of its lease remains.
 func TestForeignLeaderKeyFences(t *testing.T) {
 	v, c := leaderView()
 	v.Lease.Verdict, v.Cluster.Leader.Name = policy.VerdictLeaderForeign, "p"
@@ -21,9 +21,9 @@ func TestForeignLeaderKeyFences(t *testing.T) {
 	require.IsType(t, policy.Fence{}, d.Actions[0])
 }
 
-// A leader whose server is down goes on writing on its timeline only when the promotion that made it is the cluster's
-// last one. Another one to the same number gets a timeline of its own (hazard B10).
-func TestStartInPlaceGoesByThePromotion(t *testing.T) {
+// A leader whose server is down continues its timeline only if that comes from the cluster's latest promotion. After a
+// different promotion to the same timeline ID, it needs a new timeline.
+func TestStartInPlaceChecksPromotionID(t *testing.T) {
 	for id, want := range map[string]policy.Action{
 		"2/a/s": policy.StartPrimary{}, "3/a/s": policy.StartReplica{}, "": policy.StartReplica{},
 	} {
@@ -41,9 +41,9 @@ func TestStartInPlaceGoesByThePromotion(t *testing.T) {
 	}
 }
 
-// TestWhoLeftTheLineIsNotWaitedFor: what a holder has beyond the cluster's line is nobody's to wait for when it gives
-// the lease back, as after a site that it followed has gone another way.
-func TestWhoLeftTheLineIsNotWaitedFor(t *testing.T) {
+// Other members do not wait for a releasing holder's WAL if it has diverged from the cluster's lineage, for example
+// because the remote cluster that it followed has diverged.
+func TestDivergedHolderIsNotWaitedFor(t *testing.T) {
 	v, c := leaderView()
 	v.Lease.Open, v.Lease.Unreleased, v.Lease.Verdict = false, true, policy.VerdictNone
 	v.Server.Process, v.Server.Answers, v.Server.Role, v.Server.StartedAs = policy.ProcessNone, false, 0, 0

@@ -10,9 +10,9 @@ import (
 	"github.com/pgregent/pgregent/ha/policy"
 )
 
-// In pause a request names a node that cannot lead as far as it knows: it asks the others, one of whom may know better
-// which promotion its WAL has come along, and looks again soon.
-func TestPausedCandidateAsks(t *testing.T) {
+// While the cluster is paused, a request names a node that considers itself ineligible. It polls the other members,
+// which may know more about the promotions in its WAL, and decides again soon.
+func TestPausedCandidatePollsPeers(t *testing.T) {
 	v := policy.View{
 		Now:   time.Minute,
 		Self:  policy.Self{Name: "c", Session: "s3"},

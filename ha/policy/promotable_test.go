@@ -12,8 +12,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// A leader that hands over chooses by priority among those that stream from it: the positions that they told were read
-// while WAL flowed, and its shutdown sends all of them the rest.
+// A leader chooses its successor by priority among the members that stream from it. Their positions were read while it
+// was writing, and its shutdown sends all of them the remaining WAL.
 func TestHandoverGoesByPriority(t *testing.T) {
 	replica := func(name, priority string, at wal.LSN) Peer {
 		return Peer{Name: name, Tags: cluster.Tags{"failover_priority": priority}, Asked: true, Answered: true,
@@ -29,7 +29,7 @@ func TestHandoverGoesByPriority(t *testing.T) {
 	require.Equal(t, "b", Promotable(v, c)[0].Name, "who does not stream from it gets nothing more")
 }
 
-// Everybody but the one who is promoted hears why it is not, in the order in which they would be.
+// Promotable orders the members by preference, and gives a reason for all but the best.
 func TestPromotableSaysWhy(t *testing.T) {
 	peer := func(name string, change func(*Peer)) Peer {
 		p := Peer{Name: name, Asked: true, Answered: true, Running: true, InRecovery: true, Connected: true,
@@ -78,8 +78,8 @@ func TestPromotableSaysWhy(t *testing.T) {
 	require.True(t, named(Promotable(v, c), "j").May, "a server that is down is started when there is no primary")
 }
 
-// A member on a later timeline is no better for that when it lacks what the last leader had: it waits itself for those
-// who have it all, and nobody leads when they wait for it, too.
+// A later timeline does not help a member that lacks some of the previous leader's WAL. It waits for members that have
+// all of it, so there would be no leader if they also waited for it.
 func TestTheLastLeadersWALComesBeforeTimelines(t *testing.T) {
 	var v View
 	v.Lease = Lease{Present: true, Holder: "b", Note: cluster.Note{End: wal.Position{Timeline: 2, LSN: 0x30007E0}}}
@@ -94,9 +94,9 @@ func TestTheLastLeadersWALComesBeforeTimelines(t *testing.T) {
 	require.True(t, Promotable(v, c)[0].May, "an operator who asks for a failover takes the loss")
 }
 
-// The key history may be older than all that is left: it keeps those who went another way from leading only beside one
-// who did not.
-func TestHistoryBindsBesideSomebodyOnIt(t *testing.T) {
+// The history key may be older than all remaining data. It disqualifies diverged members only if some member matches
+// it.
+func TestHistoryKeyNeedsMatchingMember(t *testing.T) {
 	lines := []cluster.HistoryLine{{Timeline: 2, LSN: 0x3000000}, {Timeline: 3, LSN: 0x3000100}}
 	on, off := wal.Position{Timeline: 3, LSN: 0x3000080}, wal.Position{Timeline: 3, LSN: 0x3000200}
 	var v View
@@ -110,8 +110,8 @@ func TestHistoryBindsBesideSomebodyOnIt(t *testing.T) {
 	require.NotEmpty(t, whyDiverged(v), "who does not answer may be on it")
 }
 
-// A leader that follows another cluster replaces its data, and may be gone before it tells what it has then.
-func TestALineThatIsNowhereBindsNobody(t *testing.T) {
+// A standby leader may replace its data and fail before it publishes the new lineage.
+func TestLostLineageIsIgnored(t *testing.T) {
 	var v View
 	v.Self.Name = "a"
 	v.Lease = Lease{Holder: "b", Note: cluster.Note{Follows: true, Promotion: cluster.Promotion{Timeline: 2,

@@ -12,7 +12,7 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// full sets everything in a value, also what is new there.
+// full sets every recorded field of v to a non-zero value, so that new fields are covered automatically.
 func full(t *testing.T, v reflect.Value) {
 	t.Helper()
 	switch v.Type() {
@@ -35,7 +35,7 @@ func full(t *testing.T, v reflect.Value) {
 		}
 	case reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))
-		if v.Type() != reflect.TypeFor[*cluster.Note]() { // which has one of its own, and so on
+		if v.Type() != reflect.TypeFor[*cluster.Note]() { // the type is recursive
 			full(t, v.Elem())
 		}
 	case reflect.Slice:
@@ -61,8 +61,8 @@ func full(t *testing.T, v reflect.Value) {
 	}
 }
 
-// Whatever a view has comes back from its record, but for what may hold a password.
-func TestRecordIsWhole(t *testing.T) {
+// A view survives the JSON round trip, except for fields that may hold a password.
+func TestRecordRoundTrip(t *testing.T) {
 	var v, again View
 	full(t, reflect.ValueOf(&v).Elem())
 	b, err := json.Marshal(v)

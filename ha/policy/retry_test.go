@@ -9,8 +9,8 @@ import (
 	"github.com/pgregent/pgregent/ha/policy"
 )
 
-// A server that comes up after its start was given up has started: neither is a healthy leader to yield for that, nor
-// do long recoveries that lie far apart add up to a server that cannot be started.
+// A server that comes up after its start timed out counts as started. A healthy leader must not step down because of
+// it, and unrelated slow recoveries must not add up to a persistent failure.
 func TestLateStartIsAStart(t *testing.T) {
 	late := policy.Outcome{Kind: policy.TaskStartPrimary, Failed: "it does not answer within its limit"}
 	var tries policy.Tries

@@ -10,11 +10,11 @@ import (
 	"github.com/pgregent/pgregent/internal/sim/simcluster"
 )
 
-// rewrite records what happens; simcluster looks it up by name.
+// The rewrite flag updates the recorded outputs. Package simcluster looks it up by name.
 var _ = flag.Bool("rewrite", false, "record the outputs of the stories")
 
-// TestStories runs the specification: every file in testdata is a situation, told with a model cluster. Record outputs
-// with -rewrite, and commit a rewritten file only when every change in it is understood.
+// TestStories runs the specification: each file in testdata is a scenario for a model cluster. Update the outputs with
+// -rewrite, and commit a rewritten file only if you understand every change.
 func TestStories(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	require.NoError(t, err)

@@ -10,8 +10,8 @@ import (
 	"github.com/pgregent/pgregent/ha/policy"
 )
 
-// A replica that streams is restarted for logical slots, never in pause, and what its postmaster leaves behind for a
-// moment, such as a restore_command, is the restart's to end.
+// A streaming replica is restarted for logical slots, except while the cluster is paused. Processes that briefly
+// outlive its postmaster, such as a restore_command, are terminated by the restart and not by fencing.
 func TestRestartForSlots(t *testing.T) {
 	v := policy.View{
 		Self:  policy.Self{Name: "b", Session: "s"},

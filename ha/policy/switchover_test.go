@@ -11,8 +11,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// A demotion that failed for another reason while a switchover was scheduled says nothing of that one; one that failed
-// for it does.
+// A scheduled switchover is dropped if its own demotion failed, but not because of an earlier, unrelated one.
 func TestScheduledSwitchoverAfterAFailedDemotion(t *testing.T) {
 	end := wal.Position{Timeline: 1, LSN: 0x3000000}
 	v := policy.View{

@@ -11,8 +11,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// In quorum mode a standby that says that it has no more than this node is believed when it knows: it has read all of
-// its WAL, and looked when the last leader acknowledged nothing any more.
+// In quorum mode, a standby's position counts only if it is final: the standby has read all of its WAL, and took the
+// position after the previous leader could no longer acknowledge commits.
 func TestVotesOfStandbys(t *testing.T) {
 	end := wal.Position{Timeline: 1, LSN: 0x3000000}
 	elect := func(change func(v *policy.View, c *policy.Peer)) policy.Reason {
@@ -37,16 +37,16 @@ func TestVotesOfStandbys(t *testing.T) {
 	require.Equal(t, policy.ReasonTaking, elect(func(*policy.View, *policy.Peer) {}))
 	require.Equal(t, policy.ReasonNotEligible, elect(func(_ *policy.View, c *policy.Peer) { c.Reading = true }))
 	require.Equal(t, policy.ReasonNotEligible, elect(func(_ *policy.View, c *policy.Peer) {
-		c.Reading, c.Barred = true, true // it receives nothing, and has not read all that it has
+		c.Reading, c.Barred = true, true // disconnected, but still replaying its local WAL
 	}))
 	require.Equal(t, policy.ReasonTaking, elect(func(_ *policy.View, c *policy.Peer) {
 		c.EndAge, c.Barred = 11*time.Second, true
 	}))
 	require.Equal(t, policy.ReasonNotEligible, elect(func(_ *policy.View, c *policy.Peer) {
-		c.EndAge = 11 * time.Second // a was there until 10 s ago
+		c.EndAge = 11 * time.Second // a was alive until 10 s ago
 	}))
 	require.Equal(t, policy.ReasonNotEligible, elect(func(v *policy.View, c *policy.Peer) {
-		v.Lease.Held, v.Lease.SeenFor, c.EndAge = false, 100*time.Millisecond, time.Second // a crashed, and gave up
+		v.Lease.Held, v.Lease.SeenFor, c.EndAge = false, 100*time.Millisecond, time.Second // a crashed and released
 	}))
 	alone := func(holder string) func(v *policy.View, c *policy.Peer) {
 		return func(v *policy.View, c *policy.Peer) {
@@ -58,12 +58,12 @@ func TestVotesOfStandbys(t *testing.T) {
 	require.Equal(t, policy.ReasonNotEligible, elect(alone("a")), "another led, and was lost before it could say who votes")
 	require.Equal(t, policy.ReasonTaking, elect(func(_ *policy.View, c *policy.Peer) { c.Running = false }))
 	require.Equal(t, policy.ReasonNotEligible, elect(func(_ *policy.View, c *policy.Peer) {
-		c.EndAge, c.Running = 11*time.Second, false // it may have received more before it ended
+		c.EndAge, c.Running = 11*time.Second, false // it may have received more before it exited
 	}))
 }
 
-// A standby that votes has every commit that was acknowledged. When its data is lost it does not come back with that of
-// a replica, which may have less.
+// A synchronous standby is assumed to have every acknowledged commit. If it loses its data, it is not cloned from a
+// replica, which may have less.
 func TestVoterIsCopiedFromTheLeader(t *testing.T) {
 	at := wal.Position{Timeline: 1, LSN: 0x3000000}
 	v := policy.View{
@@ -87,10 +87,10 @@ func TestVoterIsCopiedFromTheLeader(t *testing.T) {
 	require.Equal(t, []policy.Action{policy.Clone{Member: "a", Plain: true}}, policy.Decide(v, c).Actions)
 }
 
-// Where every standby has each commit, one alone could replace the leader. It does not when it hears from nobody: then
-// the leader is lost for this node alone. Nor does it as long as the store has the leader as a replica: another standby
-// might stream from it afterwards. Nor while the leader says that its commits wait for nobody.
-func TestWhoIsCutOffReplacesNobody(t *testing.T) {
+// If every standby has every commit, a single one could replace the leader. It does not if it can reach no member,
+// because then it is the partitioned one. Nor does it while the DCS shows the leader as a replica, from which another
+// standby might stream later, or while the leader reports asynchronous commits.
+func TestIsolatedStandbyDoesNotRevoke(t *testing.T) {
 	at, role, unwaited := wal.Position{Timeline: 1, LSN: 0x3000000}, cluster.RolePrimary, false
 	decide := func(c policy.Peer, members ...string) []policy.Action {
 		v := policy.View{

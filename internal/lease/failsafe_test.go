@@ -24,7 +24,7 @@ func TestQuorums(t *testing.T) {
 		l.Unanimous = true
 		require.Equal(t, [2]int{n, 1}, [2]int{l.Promises(), l.Votes()}, "%d members, all", n)
 	}
-	// Every set of promises that suffices meets every set of votes that does.
+	// Every grant quorum intersects every vote quorum.
 	for n := 1; n <= 5; n++ {
 		for _, all := range []bool{false, true} {
 			l := lease.List{Members: []string{"a", "b", "c", "d", "e"}[:n], Unanimous: all}
@@ -39,7 +39,7 @@ func TestQuorums(t *testing.T) {
 	}
 }
 
-// holding is a holder h and a taker k, with the list that the holder was given.
+// holding returns a holder h with the given failsafe list, and a candidate k.
 func holding(t *testing.T, list ...string) (*memory.ManualClock, *member, *member) {
 	clock := memory.NewManualClock()
 	srv := memory.NewServer(clock)
@@ -90,7 +90,7 @@ func TestListChangesOneAtATime(t *testing.T) {
 	}, seen)
 }
 
-func TestPromisesLengthenTheDeadline(t *testing.T) {
+func TestGrantsExtendDeadline(t *testing.T) {
 	clock, h, _ := holding(t, "h", "k", "x")
 	before := h.lease.Deadline()
 	clock.Advance(4 * time.Second)
@@ -120,8 +120,8 @@ func TestPromisesLengthenTheDeadline(t *testing.T) {
 	require.ErrorIs(t, err, lease.ErrNotHeld)
 }
 
-// An earlier process of the node may have sent a list that is still under way: no promises count before a renewal of
-// this one did (R11).
+// An earlier process of the node may have sent a list that is still in flight, so grants count only after this process
+// has renewed (R11).
 func TestNoRoundBeforeARenewalOfThisProcess(t *testing.T) {
 	clock, h, _ := holding(t, "h", "k", "x")
 	epoch, _ := h.lease.Open()
@@ -139,7 +139,7 @@ func TestNoRoundBeforeARenewalOfThisProcess(t *testing.T) {
 	require.NoError(t, err)
 }
 
-func TestNoListNoPromises(t *testing.T) {
+func TestNoGrantsWithoutList(t *testing.T) {
 	clock, h, k := holding(t)
 	_, err := h.lease.Round(clock.Now(), ttl)
 	require.ErrorIs(t, err, lease.ErrNoList)
@@ -147,7 +147,7 @@ func TestNoListNoPromises(t *testing.T) {
 	require.True(t, k.lease.Takeable(clock.Now(), false).Allowed, "and no votes")
 }
 
-// While the answer to a changed list is out, both lists count (R12), whichever is in the record.
+// While a change of the list has an unknown outcome, both lists count (R12), whichever is in the record.
 func TestUnansweredListCountsBoth(t *testing.T) {
 	for _, c := range []struct {
 		old, want lease.List
@@ -185,7 +185,7 @@ func TestUnansweredListCountsBoth(t *testing.T) {
 				} else {
 					require.False(t, c.enough)
 				}
-				// A read of the same version says nothing of a late write; any other settles it.
+				// Reading the same version does not rule out a late write. Any other version does.
 				h.look()
 				_, err = h.renew(ttl)
 				require.NoError(t, err)
@@ -197,7 +197,7 @@ func TestUnansweredListCountsBoth(t *testing.T) {
 	}
 }
 
-// A round that began under the old list does not lengthen anything under one that was sent meanwhile.
+// A round that began under the old list does not extend the deadline if another list was sent meanwhile.
 func TestListSentDuringARound(t *testing.T) {
 	clock, h, _ := holding(t, "c", "h", "k")
 	clock.Advance(time.Second)
@@ -212,7 +212,7 @@ func TestListSentDuringARound(t *testing.T) {
 	require.NotZero(t, h.lease.SettleRound(r))
 }
 
-func TestVotesForATake(t *testing.T) {
+func TestVotesForAcquisition(t *testing.T) {
 	clock, h, k := holding(t, "c", "h", "k")
 	clock.Advance(ttl)
 	got := k.lease.Takeable(clock.Now(), false)
@@ -231,7 +231,7 @@ func TestVotesForATake(t *testing.T) {
 	require.True(t, k.lease.Takeable(clock.Now(), false).Allowed)
 	h.open()
 	h.look()
-	_, err := h.renew(ttl) // it still lives
+	_, err := h.renew(ttl) // it is still alive
 	require.NoError(t, err)
 	k.look()
 	clock.Advance(ttl)
@@ -254,7 +254,8 @@ func TestNoVotesForAReleaseOrTheOwnRecord(t *testing.T) {
 	require.True(t, k.lease.Takeable(0, false).Allowed, "R4a")
 }
 
-// R4d with R13: the list of a record that is gone is its copy and what was last read, and the votes close every epoch.
+// R4d with R13: for an absent record, both the copy of the list and the last read list vote, and the votes close every
+// epoch.
 func TestVotesForAnAbsentRecord(t *testing.T) {
 	clock, h, k := holding(t, "c", "h", "k")
 	_, err := h.store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Delete(lease.KeyLease),
@@ -283,7 +284,7 @@ func TestVotesForAnAbsentRecord(t *testing.T) {
 	require.Contains(t, fresh.lease.Takeable(clock.Now(), false).Why, "this node is not in the failsafe list (c, h, k)")
 }
 
-// Switched off by an operator: no votes, but the waiting time starts anew.
+// When an operator turns failsafe mode off, no votes are needed but the waiting time restarts.
 func TestFailsafeOff(t *testing.T) {
 	clock, _, k := holding(t, "c", "h", "k")
 	clock.Advance(ttl)
@@ -293,9 +294,9 @@ func TestFailsafeOff(t *testing.T) {
 	require.True(t, k.lease.Takeable(clock.Now(), false).Allowed)
 }
 
-// Patroni remembers a leader for the ttl that it has read itself, whatever the holder asks for. With the store silent
-// the holder cannot know that an operator has just lowered it.
-func TestPatroniPromisesForItsOwnTime(t *testing.T) {
+// Patroni remembers a leader for its own configured ttl, whatever the holder requests. During a DCS outage, the holder
+// cannot know that an operator has just lowered it.
+func TestPatroniGrantUsesItsOwnTTL(t *testing.T) {
 	for unanimous, want := range map[bool]time.Duration{false: time.Minute, true: 20 * time.Second} {
 		clock, h, _ := holding(t, "c", "h", "k")
 		h.lease.WantMembers(lease.List{Members: []string{"c", "h", "k"}, Unanimous: unanimous})

@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// member is one node's side of the protocol over a memory store, on one clock.
+// member is one node's protocol state on an in-memory DCS. All members share a clock.
 type member struct {
 	t       *testing.T
 	clock   *memory.ManualClock
@@ -110,7 +110,8 @@ func pair(t *testing.T) (*memory.ManualClock, *memory.Server, *member, *member) 
 	return clock, srv, newMember(t, clock, srv, "a", "nonce-a"), newMember(t, clock, srv, "b", "nonce-b")
 }
 
-// A store that lost all its keys is no new cluster for who has seen a record: its holder may serve to its deadline.
+// A process that has seen a record does not treat an emptied DCS as a new cluster: the holder may serve until its
+// deadline.
 func TestStoreThatLostItsKeys(t *testing.T) {
 	clock, _, a, b := pair(t)
 	require.NoError(t, a.take(true))
@@ -131,8 +132,8 @@ func TestStoreThatLostItsKeys(t *testing.T) {
 	require.EqualValues(t, 2, r.Epoch, "epochs only grow")
 }
 
-// A store that was restored from a backup has an older record than one that was seen. Its holder of then may give it
-// back, or take it anew at once by R4c, while the last one may serve to its deadline.
+// A DCS that was restored from a backup has an older record than one already seen. That record's holder may release it,
+// or acquire it again at once by R4c, while the actual holder may serve until its deadline.
 func TestStoreThatWasRestored(t *testing.T) {
 	clock, _, a, b := pair(t)
 	require.NoError(t, a.take(true))
@@ -156,7 +157,7 @@ func TestStoreThatWasRestored(t *testing.T) {
 	require.EqualValues(t, 3, r.Epoch, "above all that are known")
 }
 
-// The key leader comes back from the backup, too, and may outlive its holder for long. It goes with the take (R5).
+// A restore also brings back the leader key, which may long outlive its holder. The acquisition replaces it (R5).
 func TestLeaderOfABackupIsReplaced(t *testing.T) {
 	clock, srv, a, b := pair(t)
 	require.NoError(t, a.take(true))
@@ -178,7 +179,7 @@ func TestLeaderOfABackupIsReplaced(t *testing.T) {
 	require.NoError(t, c.take(false))
 }
 
-// Epochs only grow: the last one is not followed by 0, which no member could read.
+// The epoch does not wrap around to 0, which no member could parse.
 func TestNoEpochAfterTheLast(t *testing.T) {
 	clock, _, a, b := pair(t)
 	require.NoError(t, a.take(true))
@@ -190,7 +191,7 @@ func TestNoEpochAfterTheLast(t *testing.T) {
 	require.ErrorContains(t, b.take(false), "there is no later epoch than 18446744073709551615")
 }
 
-// What another member says to know of is believed, unless it cannot be.
+// A stamp that another member reports is accepted unless it is implausible.
 func TestKnownEpochs(t *testing.T) {
 	clock, _, a, b := pair(t)
 	require.NoError(t, a.take(true))
@@ -206,7 +207,7 @@ func TestKnownEpochs(t *testing.T) {
 	require.EqualValues(t, 8, epoch)
 }
 
-func TestTakeAndRenew(t *testing.T) {
+func TestAcquireAndRenew(t *testing.T) {
 	clock, _, a, b := pair(t)
 	require.NoError(t, a.take(true))
 	require.Equal(t, "a", a.value(lease.KeyLeader))
@@ -219,8 +220,8 @@ func TestTakeAndRenew(t *testing.T) {
 	require.ErrorIs(t, b.take(false), lease.ErrMayNotTake)
 }
 
-// R4b: the very version must have been known for the record's own ttl since its first read arrived.
-func TestTakerWaitsOutTheRecord(t *testing.T) {
+// R4b: the same version must have been observed for the record's ttl, counted from the arrival of the first read.
+func TestCandidateWaitsForExpiry(t *testing.T) {
 	clock, _, a, b := pair(t)
 	require.NoError(t, a.take(true))
 	clock.Advance(3 * time.Second)
@@ -229,7 +230,7 @@ func TestTakerWaitsOutTheRecord(t *testing.T) {
 	clock.Advance(4 * time.Second)
 	_, err := a.renew(ttl)
 	require.NoError(t, err)
-	b.look() // another version: the wait begins anew
+	b.look() // a new version restarts the wait
 	require.Equal(t, seen, b.lease.EpochSince(), "the epoch is the same")
 	clock.Advance(ttl - time.Millisecond)
 	b.look()
@@ -261,7 +262,7 @@ func TestAbsentRecordIsWaitedFor(t *testing.T) {
 	require.EqualValues(t, 2, epoch, "one more than the highest known")
 }
 
-// A process whose guard was replaced goes on under another identity and forgets neither epoch nor ttl.
+// After its guard is replaced, a process has a new identity but keeps the known epoch and ttl.
 func TestRememberAcrossGuards(t *testing.T) {
 	clock, _, a, _ := pair(t)
 	a.lease.KnowTTL(20 * time.Second)
@@ -280,7 +281,7 @@ func TestRememberAcrossGuards(t *testing.T) {
 	require.EqualValues(t, 2, epoch)
 }
 
-// A garbage record is nobody's: it is waited for like an absent one, and never ends a process.
+// An invalid record is waited for like an absent one, and is never fatal.
 func TestGarbageRecord(t *testing.T) {
 	clock, _, a, _ := pair(t)
 	for _, garbage := range []string{"", "{", "[]", `{"epoch":-1}`, `{"epoch":3}`, `{"epoch":3,"state":"held"}`,
@@ -295,12 +296,12 @@ func TestGarbageRecord(t *testing.T) {
 	require.NoError(t, a.take(true))
 }
 
-// R5: the dead holder's key goes with our take only when it hangs on the session that its record names.
-func TestTakeRemovesOnlyTheReplacedHoldersKey(t *testing.T) {
+// R5: an acquisition replaces the dead holder's key only if that is bound to the session in the holder's record.
+func TestAcquireReplacesOnlyHoldersKey(t *testing.T) {
 	clock, srv, a, b := pair(t)
 	require.NoError(t, a.take(true))
 	b.look()
-	// The same name under another session: another program runs there now.
+	// The same name with another session belongs to another process.
 	swapped := srv.Open("/service/test")
 	s, err := swapped.OpenSession(context.Background(), time.Hour)
 	require.NoError(t, err)
@@ -313,7 +314,7 @@ func TestTakeRemovesOnlyTheReplacedHoldersKey(t *testing.T) {
 	require.NoError(t, b.take(false))
 }
 
-// R6: a key found with our name is written anew; only our own put's version counts.
+// R6: an existing key with our name is rewritten; only the version that we wrote counts.
 func TestRenewPutsAnAbsentLeader(t *testing.T) {
 	_, _, a, _ := pair(t)
 	require.NoError(t, a.take(true))
@@ -327,7 +328,7 @@ func TestRenewPutsAnAbsentLeader(t *testing.T) {
 	require.Equal(t, "a", a.value(lease.KeyLeader))
 }
 
-// R2: another member's `leader` ends it, although the record is ours.
+// R2: another member's leader key ends the epoch, although the record is ours.
 func TestForeignLeader(t *testing.T) {
 	_, _, a, b := pair(t)
 	require.NoError(t, a.take(true))
@@ -361,8 +362,8 @@ func TestUnknownRenewal(t *testing.T) {
 	require.Equal(t, time.Second+lease.Validity(ttl), deadline)
 }
 
-// R4, last sentence: a take with an unknown outcome opened no epoch, and is taken again at once under R4c.
-func TestUnknownTake(t *testing.T) {
+// R4: an acquisition with an unknown outcome opens no epoch, and is repeated at once under R4c.
+func TestUnknownAcquisition(t *testing.T) {
 	_, _, a, _ := pair(t)
 	a.store.Inject(memory.LoseReply, 1, dcs.CallCommit)
 	require.ErrorIs(t, a.take(true), dcs.ErrUnknown)
@@ -376,7 +377,7 @@ func TestUnknownTake(t *testing.T) {
 	require.EqualValues(t, 2, epoch)
 }
 
-// R8: close, then release; whatever the outcome of the release, the epoch is dead.
+// R8: close, then release; whatever the outcome of the release, the epoch is over.
 func TestRelease(t *testing.T) {
 	_, _, a, b := pair(t)
 	require.NoError(t, a.take(true))
@@ -406,7 +407,7 @@ func TestRelease(t *testing.T) {
 	require.NoError(t, b.take(false), "a proof needs no waiting")
 }
 
-// R9: a late put of `leader` by a node that does not hold the record is taken away by that node.
+// R9: a node that does not hold the record deletes its own late write of the leader key.
 func TestOrphan(t *testing.T) {
 	clock, _, a, b := pair(t)
 	require.NoError(t, a.take(true))
@@ -439,7 +440,7 @@ func TestLoweringTTL(t *testing.T) {
 	require.Equal(t, step.Shorten, a.lease.Deadline(), "the shorter deadline stands, whatever the outcome")
 }
 
-// R11: a restarted agent resumes by the guard's nonce, and writes `leader` anew under its new session.
+// R11: a restarted agent resumes with the guard's nonce, and rewrites the leader key under its new session.
 func TestResume(t *testing.T) {
 	clock, srv, a, _ := pair(t)
 	require.NoError(t, a.take(true))
@@ -455,7 +456,7 @@ func TestResume(t *testing.T) {
 	leader, _ := snap.Item(lease.KeyLeader)
 	require.Equal(t, again.session.ID(), leader.Session)
 
-	other := newMember(t, clock, srv, "a", "another-guard") // A15: the name is not the identity
+	other := newMember(t, clock, srv, "a", "another-guard") // the name is not the identity
 	require.ErrorIs(t, other.take(false), lease.ErrMayNotTake)
 }
 
@@ -466,7 +467,7 @@ func TestValidity(t *testing.T) {
 	}
 }
 
-// What a transaction left is known by its answer alone: the same as a read says that comes after it.
+// Applying a transaction's result to a snapshot yields the same state as a later read.
 func TestSnapshotAfter(t *testing.T) {
 	ctx := context.Background()
 	store := memory.NewServer(memory.NewManualClock()).Open("/service/after")
@@ -486,15 +487,14 @@ func TestSnapshotAfter(t *testing.T) {
 	require.Len(t, before.Items, 3, "the old one is as it was")
 }
 
-// A ttl that the cluster had once is not waited for for ever: neither the longest that was ever set, nor one that no
-// guard takes.
+// A past ttl is not waited for forever, whether it is the longest ever configured or one that no guard accepts.
 func TestLongTTLIsForgotten(t *testing.T) {
 	clock, _, a, b := pair(t)
 	require.NoError(t, a.take(true))
 	_, err := a.renew(time.Minute)
 	require.NoError(t, err)
 	b.look()
-	for range 200 { // a minute is over long ago, three of them are
+	for range 200 { // more than three times the old ttl of a minute
 		clock.Advance(time.Second)
 		_, err := a.renew(ttl)
 		require.NoError(t, err)
@@ -508,8 +508,8 @@ func TestLongTTLIsForgotten(t *testing.T) {
 	require.NoError(t, b.take(false))
 }
 
-// What was in force when the record was read last is waited for in full, however long ago that was (R4d).
-func TestLongTTLBeforeASilence(t *testing.T) {
+// The ttl that was in effect at the last read is waited for in full, however long ago that was (R4d).
+func TestLongTTLBeforeOutage(t *testing.T) {
 	clock, _, a, b := pair(t)
 	require.NoError(t, a.take(true))
 	_, err := a.renew(time.Minute)
@@ -525,7 +525,7 @@ func TestLongTTLBeforeASilence(t *testing.T) {
 	require.NoError(t, b.take(false))
 }
 
-// A ttl beyond the limit is nobody's: it is neither written nor waited for.
+// A ttl above MaxTTL is neither written nor waited for.
 func TestLimitOfTTL(t *testing.T) {
 	clock, _, a, b := pair(t)
 	require.NoError(t, a.take(true))

@@ -9,22 +9,23 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// What follows is every order of events around a take by revocation (rule R15): a leader that lives on, its synchronous
-// standbys, the record and the key `sync`. Requests may be performed late, also after their sender has died; agents
-// begin anew at any time; a member acts by what it read last. Who has which commits is checked in package syncrep.
+// This file model-checks early failover (rule R15) over every order of events. The model has a leader that stays alive,
+// its synchronous standbys, the record and the sync key. Requests may be applied late, even after their sender has
+// died. Agents restart at any time, and members act on what they read last. Package syncrep checks which member has
+// which commits.
 
-// revocation is the state of that world.
+// revocation is a state of the model.
 type revocation struct {
-	record uint8 // the version of the record: the leader renews it
-	taken  bool  // by revocation: from then on the leader must acknowledge nothing
-	alone  bool  // the key sync says that nobody but the leader may be promoted
-	free   bool  // the leader's commits wait for nobody
-	write  write // of the leader, to the key sync, under way
+	record uint8 // the version of the record, which the leader renews
+	taken  bool  // acquired by revocation; the leader must not acknowledge any more commits
+	alone  bool  // the sync key allows only the leader to be promoted
+	free   bool  // the leader's commits wait for no standby
+	write  write // the leader's in-flight write to the sync key
 	nodes  [3]standby
 	taker  [2]taker
 }
 
-// write is a request that says that the leader goes on alone.
+// write is a request to remove all standbys from the sync key.
 type write struct {
 	sent   bool
 	record uint8 // its condition
@@ -32,24 +33,24 @@ type write struct {
 
 type standby struct {
 	receives bool  // from the leader
-	barred   uint8 // the version of the record at which it receives nothing; 0: none
+	barred   uint8 // the version of the record at which it disconnected, or 0
 	read     uint8 // what it read last
 }
 
 type taker struct {
-	about uint8 // the version that the answers are about
-	have  uint8 // who receives nothing, a set
-	alone bool  // the key sync as it was read
-	sent  bool  // the take is under way
+	about uint8 // the version that the responses refer to
+	have  uint8 // bit set of the disconnected standbys
+	alone bool  // the sync key as it was read
+	sent  bool  // the acquisition is in flight
 }
 
-// revocationRules can be switched off, one at a time.
+// revocationRules lists the parts of the rule, which can be disabled individually.
 type revocationRules struct {
-	enough  bool // so many are barred that the others cannot acknowledge a commit
-	same    bool // at the version of the record that is replaced
-	kept    bool // over a restart of the agent
-	newer   bool // until the record has changed
-	votes   bool // the take holds only while the key sync is as it was read
+	enough  bool // so many standbys disconnect that the rest cannot acknowledge a commit
+	same    bool // they do so at the version of the record that is replaced
+	kept    bool // they stay disconnected across a restart of the agent
+	newer   bool // they stay disconnected until the record changes
+	votes   bool // the acquisition is conditional on the sync key
 	covered bool // the leader changes that key only while the record is its own
 }
 
@@ -112,7 +113,7 @@ func (w revocationWorld) standby(s revocation, i int, do func(string, func(*revo
 	if n.barred < n.read {
 		do(name+" receives no more", func(s *revocation) { s.nodes[i].receives, s.nodes[i].barred = false, n.read })
 	}
-	// After the take what is read names another leader.
+	// After the acquisition, a read shows another leader.
 	leads := !s.taken || n.read < s.record
 	if !n.receives && leads && (n.barred == 0 || n.barred < n.read || !w.newer) {
 		do(name+" receives again", func(s *revocation) { s.nodes[i].receives, s.nodes[i].barred = true, 0 })
@@ -122,7 +123,7 @@ func (w revocationWorld) standby(s revocation, i int, do func(string, func(*revo
 	}
 }
 
-// take is what standby i does to take over.
+// take generates the steps by which standby i takes over.
 func (w revocationWorld) take(s revocation, i int, do func(string, func(*revocation))) {
 	t, name := s.taker[i], string(rune('b'+i))
 	if t.sent {
@@ -151,7 +152,7 @@ func (w revocationWorld) take(s revocation, i int, do func(string, func(*revocat
 	}
 }
 
-// explore returns the shortest way to a state that breaks the rule; nil: there is none.
+// explore returns the shortest path to a state that violates the rule, or nil if there is none.
 func (w revocationWorld) explore() (way []string, states int) {
 	type from struct {
 		state revocation

@@ -9,9 +9,9 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// A record that is older than one that others know of is from a backup of the store, and is waited for from then on.
-// Who takes in such a store ranks above all that is known.
-func TestOlderThanOthersKnow(t *testing.T) {
+// A record that is older than one that other members know comes from a backup, and the waiting time restarts. A member
+// that acquires the lease in such a DCS uses a rank above all known epochs.
+func TestStaleRecord(t *testing.T) {
 	clock, _, a, b := pair(t)
 	require.NoError(t, a.take(true))
 	backup := a.value(lease.KeyLease)
@@ -23,7 +23,7 @@ func TestOlderThanOthersKnow(t *testing.T) {
 	a.delete(lease.KeyLeader)
 	a.put(lease.KeyLease, backup)
 	b.look()
-	clock.Advance(ttl) // b would take now, but a may have renewed after what b has read
+	clock.Advance(ttl) // b could acquire now, but a may have renewed after the version that b read
 	require.True(t, b.lease.Takeable(clock.Now(), false).Allowed)
 	b.lease.KnowStamp(newest, clock.Now())
 	b.look()
@@ -39,8 +39,8 @@ func TestOlderThanOthersKnow(t *testing.T) {
 	require.Zero(t, b.lease.Outdated())
 }
 
-// A holder that was restored from a backup together with the store, or has taken what was, makes its record newer than
-// all that others know of. They accept it then.
+// A holder that was restored together with the DCS, or has acquired a restored record, raises its stamp above all that
+// other members know. They then accept the record.
 func TestHolderHearsOfNewerWrites(t *testing.T) {
 	clock, srv, a, b := pair(t)
 	require.NoError(t, a.take(true))
@@ -50,9 +50,9 @@ func TestHolderHearsOfNewerWrites(t *testing.T) {
 	b.renewed(t)
 	b.renewed(t)
 	b.release()
-	b.delete(lease.KeyLease) // the whole store comes back
+	b.delete(lease.KeyLease) // the whole DCS is restored
 	b.put(lease.KeyLease, backup)
-	c := newMember(t, clock, srv, "c", "nonce-c") // which has seen nothing of all this
+	c := newMember(t, clock, srv, "c", "nonce-c") // has seen none of this
 	c.look()
 	clock.Advance(ttl)
 	require.NoError(t, c.take(false))
@@ -80,16 +80,16 @@ func (m *member) renewed(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// stamp is the stored record's.
+// stamp returns the stamp of the stored record.
 func (m *member) stamp() lease.Stamp {
 	r, err := lease.ParseRecord([]byte(m.value(lease.KeyLease)))
 	require.NoError(m.t, err)
 	return r.Stamp()
 }
 
-// In a store without any key a cluster begins anew, also where its members remember an earlier record: the store was
-// lost or is another one. Nobody could vote, so they would wait for ever.
-func TestEmptyStoreIsNewToWhoWasStarted(t *testing.T) {
+// An empty DCS starts a new cluster even if members remember an earlier record, because the DCS was lost or replaced.
+// No member could vote, so they would otherwise wait forever.
+func TestEmptyStoreIsNewAfterRestart(t *testing.T) {
 	clock, _, a, _ := pair(t)
 	a.lease.SetFailsafe(true, clock.Now())
 	a.lease.KnowStamp(lease.Stamp{Epoch: 2, Counter: 5}, clock.Now())
@@ -102,7 +102,7 @@ func TestEmptyStoreIsNewToWhoWasStarted(t *testing.T) {
 	require.Equal(t, "3.1", a.stamp().String())
 }
 
-// The last holder here finds an older record of its own: nobody knows who has taken the lease between the two.
+// The last holder finds an older record of its own. Another member may have acquired the lease in between.
 func TestOwnRecordFromABackup(t *testing.T) {
 	clock, _, a, b := pair(t)
 	require.NoError(t, a.take(true))
@@ -110,7 +110,7 @@ func TestOwnRecordFromABackup(t *testing.T) {
 	a.renewed(t)
 	a.look()
 	b.look()
-	clock.Advance(ttl) // a does not reach the store, and its guard ends what ran
+	clock.Advance(ttl) // a cannot reach the DCS, and its guard fences the server
 	a.lease.Close()
 	require.NoError(t, b.take(false))
 	b.delete(lease.KeyLeader)

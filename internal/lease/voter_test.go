@@ -32,7 +32,7 @@ func TestVoter(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		do   func(*lease.Voter) lease.VoterAnswer
-		why  string // of a no; empty: yes
+		why  string // the reason for a refusal; empty if accepted
 	}{
 		{"a promise", func(v *lease.Voter) lease.VoterAnswer { return v.Promise(0, true, ask("a", 1, 1)) }, ""},
 		{"a promise again", func(v *lease.Voter) lease.VoterAnswer {
@@ -117,7 +117,7 @@ func TestVoter(t *testing.T) {
 	}
 }
 
-// Lost memory neither votes nor promises until a list without this member was read (R14).
+// A voter without state gives neither votes nor grants until it has read a list that does not contain it (R14).
 func TestVoterWithoutMemory(t *testing.T) {
 	v := lease.NewVoter("boot 1")
 	require.False(t, v.Promise(0, true, ask("a", 1, 1)).Yes)
@@ -150,8 +150,8 @@ func TestVoterRestarts(t *testing.T) {
 	require.Equal(t, 8*s, left(load("boot 1", 0, 50*s), 50*s), "a clock that went back counts as another one")
 }
 
-// TestVoterExhaustively plays every sequence of six requests, waits and restarts in a small world, and compares what
-// was answered with the rules themselves.
+// TestVoterExhaustively runs every sequence of six requests, waits and restarts in a small model, and checks the
+// responses against the rules.
 func TestVoterExhaustively(t *testing.T) {
 	const unit = 8 * time.Second
 	steps := []string{"promise a 1", "promise a 2", "promise b 3", "vote 1", "vote 2", "tick", "restart", "reboot"}
@@ -160,7 +160,7 @@ func TestVoterExhaustively(t *testing.T) {
 		now, boot        time.Duration
 		boots            int
 		promised         string
-		until            time.Duration // of the promise, on this world's own account
+		until            time.Duration // expiry of the grant, tracked independently
 		closed, promises uint64
 		log              string
 	}
@@ -186,7 +186,7 @@ func TestVoterExhaustively(t *testing.T) {
 				n.boots++
 				n.boot = n.now
 				if n.promised != "" {
-					n.until = n.now + unit // nobody can know how long ago it was
+					n.until = n.now + unit // the elapsed time is unknown
 				}
 				v = lease.LoadVoter(n.voter, fmt.Sprintf("boot %d", n.boots), n.boot, n.now)
 			case step[0] == 'p':

@@ -46,13 +46,13 @@ func (g *generator) failsafe(kind string, n *simcluster.Node) bool {
 	var p, q, s string
 	switch kind {
 	case "holder-cut", "voter-restart", "voter-flip", "list-lost":
-		if p, q, s = g.three(); p == "" {
+		if p, q, s = g.primaryAndTwo(); p == "" {
 			return true
 		}
 	}
 	switch kind {
 	case "store-silent": // a DCS outage for all members, combined with another fault
-		for _, m := range g.story.World().Nodes() {
+		for _, m := range g.scenario.World().Nodes() {
 			g.do("cut %s store", m.Host())
 		}
 		g.do("run %v", between(r, time.Second, 3*ttl))
@@ -87,7 +87,7 @@ func (g *generator) failsafe(kind string, n *simcluster.Node) bool {
 	case "list-lost": // a renewal that changes the list is applied, but its response is lost
 		g.loseList(p, q, s, ttl)
 	case "forget": // once, and not on the leader: a list in which half lost their state cannot elect a leader
-		if !g.forgot && g.story.World().Healthy() && !n.RunsPatroni() && !n.Writable() {
+		if !g.forgot && g.scenario.World().Healthy() && !n.RunsPatroni() && !n.Writable() {
 			g.forgot = true
 			g.do("kill %s", n.Host())
 			g.do("forget %s", n.Host())
@@ -136,7 +136,7 @@ func (g *generator) flip(p string) {
 
 func (g *generator) others(p string) []string {
 	var others []string
-	for _, n := range g.story.World().Nodes() {
+	for _, n := range g.scenario.World().Nodes() {
 		if n.Host() != p {
 			others = append(others, n.Host())
 		}
@@ -146,7 +146,7 @@ func (g *generator) others(p string) []string {
 }
 
 // primaryAndTwo returns the primary and two other nodes in random order, or empty strings if there are not enough.
-func (g *generator) three() (p, q, s string) {
+func (g *generator) primaryAndTwo() (p, q, s string) {
 	p = g.primary()
 	others := g.others(p)
 	if p == "" || len(others) < 2 {

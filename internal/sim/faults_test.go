@@ -12,13 +12,13 @@ import (
 	"github.com/pgregent/pgregent/internal/sim"
 )
 
-// fault is a mistake in a production file: old is replaced by new. The simulation has to find it.
+// fault is a bug to inject into a production file by replacing old with new. The simulation must detect it.
 type fault struct {
 	what, file, old, new string
-	play                 sim.Options // the faults of the world that it takes; see sim.Row
+	play                 sim.Options // the options that are needed to trigger it
 }
 
-// root is the folder of the module.
+// root is the module's directory.
 const root = "../.."
 
 func faults() []fault {
@@ -108,7 +108,7 @@ func faults() []fault {
 	}
 }
 
-// TestFaultsCanBePlanted: each has its place in the code as it is.
+// TestFaultsCanBePlanted checks that the text that each fault replaces occurs exactly once in the current code.
 func TestFaultsCanBePlanted(t *testing.T) {
 	for _, f := range faults() {
 		text, err := os.ReadFile(filepath.Join(root, f.file))
@@ -122,8 +122,8 @@ func TestFaultsCanBePlanted(t *testing.T) {
 	}
 }
 
-// TestPlantedFaults plants one fault after the other in production files, and demands that the simulation finds each
-// within 2,000 seeds. It is part of the long proof, and of no ordinary run: each fault is a build of its own.
+// TestPlantedFaults injects each fault into the production code and requires the simulation to detect it within 2,000
+// seeds. Each fault needs its own build, so only PROVE=full runs all of them.
 func TestPlantedFaults(t *testing.T) {
 	all := faults()
 	if !full() {
@@ -146,7 +146,7 @@ func TestPlantedFaults(t *testing.T) {
 	}
 }
 
-// TestWithoutFaults plays what finds the planted faults without them, so that what it finds is them.
+// TestWithoutFaults runs the same options without the faults, to show that the violations come from the faults.
 func TestWithoutFaults(t *testing.T) {
 	seeds := uint64(10)
 	if full() {
@@ -163,7 +163,7 @@ func TestWithoutFaults(t *testing.T) {
 	}
 }
 
-// hunt builds the simulation with the fault, and plays until it is found.
+// hunt builds the simulation with the fault, and runs it until the fault is detected.
 func (f fault) hunt(dir string) (string, error) {
 	path, err := filepath.Abs(filepath.Join(root, f.file))
 	if err != nil {
@@ -215,7 +215,7 @@ func (f fault) hunt(dir string) (string, error) {
 	return found, nil
 }
 
-// hunting plays up to 2,000 seeds until an invariant is broken, says which, and by which seed.
+// hunting runs up to 2,000 seeds until an invariant is violated, and prints the invariant and the seed.
 func hunting(options string) error {
 	var o sim.Options
 	if err := json.Unmarshal([]byte(options), &o); err != nil {

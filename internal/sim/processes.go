@@ -10,7 +10,7 @@ import (
 func (g *generator) processes(kind string, n *simcluster.Node) {
 	r := g.r
 	if p := g.primary(); p != "" && r.IntN(4) > 0 { // only the primary serves writes
-		n = g.story.World().Node(p)
+		n = g.scenario.World().Node(p)
 	}
 	a := n.Host()
 	busy := func() {

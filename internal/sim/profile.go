@@ -12,14 +12,14 @@ import (
 
 // profile holds the parameters that a seed determines before the run starts.
 type profile struct {
-	model   string   // the model command
-	cluster string   // the cluster command
-	kinds   []string // the kinds of faults to inject, repeated according to their weights
-	pause   time.Duration
-	faults  time.Duration // how long faults are injected
-	ttl     int
-	names   []string
-	early   bool // sessions may expire early, and operators may delete the leader key
+	model       string   // the model command
+	cluster     string   // the cluster command
+	kinds       []string // the kinds of faults to inject, repeated according to their weights
+	maxInterval time.Duration
+	faults      time.Duration // how long faults are injected
+	ttl         int
+	names       []string
+	early       bool // sessions may expire early, and operators may delete the leader key
 }
 
 // kind is a kind of fault and its relative frequency in seeds that include it.
@@ -42,7 +42,7 @@ func allKinds() []kind {
 
 // breaksLeaderKey reports whether a kind of fault lets a Patroni member acquire the leader key while a pgregent member
 // still holds the lease.
-func early(name string) bool {
+func breaksLeaderKey(name string) bool {
 	switch name {
 	case "delete-leader", "end-session", "delete-lease", "garbage", "restore-lease", "restore-dcs":
 		return true
@@ -58,11 +58,11 @@ func pick[T any](r *rand.Rand, list ...T) T { return list[r.IntN(len(list))] }
 
 // draw generates a random profile that includes the kinds in Options.Focus.
 func draw(r *rand.Rand, seed uint64, o Options) profile {
-	p := profile{faults: between(r, 40*time.Second, 100*time.Second), pause: between(r, time.Second, 12*time.Second)}
+	p := profile{faults: between(r, 40*time.Second, 100*time.Second), maxInterval: between(r, time.Second, 12*time.Second)}
 	p.ttl = pick(r, 4, 8, 8, 8, 10, 20)
 	p.kinds = drawKinds(r, o)
 	for _, k := range p.kinds {
-		p.early = p.early || early(k)
+		p.early = p.early || breaksLeaderKey(k)
 	}
 	p.model = drawModel(r, seed, p.ttl, p.early, o.Late)
 	if seed%3 == 0 {
@@ -94,7 +94,7 @@ func drawKinds(r *rand.Rand, o Options) []string {
 		for _, f := range o.Focus {
 			played = played || f == k.name
 		}
-		if !played || honest && early(k.name) {
+		if !played || honest && breaksLeaderKey(k.name) {
 			continue
 		}
 		for range k.weight {

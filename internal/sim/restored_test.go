@@ -6,7 +6,7 @@ import (
 	"github.com/pgregent/pgregent/internal/sim"
 )
 
-// TestRestoredStore plays stores that come back from a backup, with agents that were not there when it was older.
+// TestRestoredStore restores the DCS from a backup, with agents that have not seen the newer state.
 func TestRestoredStore(t *testing.T) {
 	holds(t, count(t, 100, 5000), sim.Options{Honest: true, Only: true,
 		Focus: []string{"restore-lease", "kill-agent", "stop", "kill"}})

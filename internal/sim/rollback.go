@@ -9,12 +9,12 @@ import (
 // rollBack rolls the disk of one node back, to a new snapshot or to one from before earlier faults. It does so only
 // while another node has every acknowledged commit.
 func (g *generator) rollBack(n *simcluster.Node) {
-	r, w, host := g.r, g.story.World(), n.Host()
+	r, w, host := g.r, g.scenario.World(), n.Host()
 	if !n.CanRollBack() || r.IntN(3) > 0 {
 		g.do("snapshot %s", host)
 		g.do("run %v", between(r, 0, pick(r, time.Second, 10*time.Second)))
 	}
-	if g.bad() || !n.CanRollBack() {
+	if g.failed() || !n.CanRollBack() {
 		return
 	}
 	// A snapshot that is newer than the last renewal shows only in comparison with the other members. That is
@@ -44,7 +44,7 @@ func (g *generator) rollBack(n *simcluster.Node) {
 	// One rollback at a time: the member has its data back before the next one.
 	g.do("calm")
 	for range 4 {
-		if g.bad() || w.Healthy() {
+		if g.failed() || w.Healthy() {
 			break
 		}
 		g.do("run %v", time.Duration(g.p.ttl)*time.Second)

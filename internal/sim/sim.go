@@ -36,7 +36,7 @@ type Result struct {
 	Seed          uint64
 	Violations    []simcluster.Violation
 	Hash          uint64        // digest of all events
-	Events        uint64        //
+	Events        uint64        // number of events
 	Time          time.Duration // simulated
 	Commands      []string      // the schedule, as scenario commands without output
 	Outages       int           // number of outages that the members report
@@ -56,7 +56,7 @@ const settle = 60 * time.Second
 func Run(seed uint64, o Options) Result {
 	r := rand.New(rand.NewPCG(seed, scheduleStream))
 	p := draw(r, seed, o)
-	g := &generator{r: r, p: p, o: o, story: simcluster.NewStory(simcluster.Options{}, true)}
+	g := &generator{r: r, p: p, o: o, scenario: simcluster.NewStory(simcluster.Options{}, true)}
 	g.do("%s", p.model)
 	g.do("%s", strings.TrimSpace(p.cluster+" "+o.Synchronous))
 	if o.Twin {
@@ -65,7 +65,7 @@ func Run(seed uint64, o Options) Result {
 	if g.err == nil {
 		g.play()
 	}
-	w := g.story.World()
+	w := g.scenario.World()
 	if w == nil {
 		return Result{Seed: seed, Commands: g.commands, Err: g.err}
 	}
@@ -105,7 +105,7 @@ type generator struct {
 	r        *rand.Rand
 	p        profile
 	o        Options
-	story    *simcluster.Story
+	scenario *simcluster.Story
 	commands []string
 	err      error
 	forgot   bool
@@ -117,24 +117,24 @@ func (g *generator) do(format string, args ...any) {
 		c = fmt.Sprintf(format, args...)
 	}
 	g.commands = append(g.commands, c)
-	if err := g.story.Do(c); err != nil && g.err == nil {
+	if err := g.scenario.Do(c); err != nil && g.err == nil {
 		g.err = err
 	}
 }
 
 // failed reports whether a command has failed or an invariant has been violated.
-func (g *generator) bad() bool { return g.err != nil || len(g.story.World().Violations()) > 0 }
+func (g *generator) failed() bool { return g.err != nil || len(g.scenario.World().Violations()) > 0 }
 
 func (g *generator) play() {
-	w := g.story.World()
-	for !g.bad() && w.Now() < g.p.faults+20*time.Second {
-		g.do("run %v", between(g.r, 0, g.p.pause))
-		if g.bad() {
+	w := g.scenario.World()
+	for !g.failed() && w.Now() < g.p.faults+20*time.Second {
+		g.do("run %v", between(g.r, 0, g.p.maxInterval))
+		if g.failed() {
 			return
 		}
 		g.fault()
 	}
-	if g.bad() {
+	if g.failed() {
 		return
 	}
 	if o := g.o; o.Twin {
@@ -142,14 +142,14 @@ func (g *generator) play() {
 	}
 	g.do("calm")
 	g.do("settle %v", settle+3*time.Duration(g.p.ttl)*time.Second)
-	if !g.bad() {
+	if !g.failed() {
 		g.do("run 5s")
 	}
 }
 
 // fault injects one random fault. It also occasionally restarts nodes and heals the network.
 func (g *generator) fault() {
-	nodes := g.story.World().Nodes()
+	nodes := g.scenario.World().Nodes()
 	for _, n := range nodes {
 		if !n.Up() && g.r.IntN(3) == 0 {
 			g.do("restart %s", n.Host())
@@ -158,11 +158,11 @@ func (g *generator) fault() {
 	if g.r.IntN(4) == 0 {
 		g.do("heal")
 	}
-	g.kind(pick(g.r, g.p.kinds...), pick(g.r, nodes...), pick(g.r, nodes...))
+	g.inject(pick(g.r, g.p.kinds...), pick(g.r, nodes...), pick(g.r, nodes...))
 }
 
 // inject injects a fault of the given kind on node n. m is the second node for faults that need one.
-func (g *generator) kind(kind string, n, m *simcluster.Node) {
+func (g *generator) inject(kind string, n, m *simcluster.Node) {
 	r := g.r
 	a, b := n.Host(), m.Host()
 	if g.failsafe(kind, n) {
@@ -184,7 +184,7 @@ func (g *generator) kind(kind string, n, m *simcluster.Node) {
 			g.do("cut %s %s", a, b)
 		}
 	case "cut-members", "back-soon":
-		g.silence(kind)
+		g.isolatePrimary(kind)
 	case "slow-store", "slow-wal":
 		g.do("%s %s %v", kind, a, between(r, 100*time.Millisecond, 4*time.Second))
 	case "drift":
@@ -289,13 +289,13 @@ func (g *generator) killNew() {
 	}
 	const step = 100 * time.Millisecond
 	waited := time.Duration(0)
-	w := g.story.World()
-	for waited < 3*time.Duration(g.p.ttl)*time.Second && g.primary() == "" && !g.bad() {
+	w := g.scenario.World()
+	for waited < 3*time.Duration(g.p.ttl)*time.Second && g.primary() == "" && !g.failed() {
 		w.Run(step)
 		waited += step
 	}
 	g.commands = append(g.commands, fmt.Sprintf("run %v", waited))
-	if p := g.primary(); p != "" && !g.bad() {
+	if p := g.primary(); p != "" && !g.failed() {
 		g.do("run %v", between(g.r, 0, 300*time.Millisecond))
 		g.do("kill %s", p)
 	}
@@ -303,7 +303,7 @@ func (g *generator) killNew() {
 
 // primary returns the host of a node that accepts writes, or "" if there is none.
 func (g *generator) primary() string {
-	for _, n := range g.story.World().Nodes() {
+	for _, n := range g.scenario.World().Nodes() {
 		if n.Writable() {
 			return n.Host()
 		}
@@ -322,7 +322,7 @@ func (g *generator) swap(n *simcluster.Node) {
 
 // wipe deletes a data directory, unless it could be the last copy.
 func (g *generator) wipe(n *simcluster.Node) {
-	w := g.story.World()
+	w := g.scenario.World()
 	if w.Healthy() && !n.Writable() {
 		g.do("wipe %s", n.Host())
 	}

@@ -24,7 +24,7 @@ func TestSeeds(t *testing.T) {
 	holds(t, count(t, 300, 20_000), o)
 }
 
-// TestOperators plays what operators ask of single nodes (restart, reinitialize) among the faults.
+// TestOperators mixes operator requests (restart, reinitialize) with faults.
 func TestOperators(t *testing.T) {
 	seeds := count(t, 150, 5000)
 	o := sim.Options{Focus: []string{"restart-postgres", "schedule-restart", "reinit", "cancel-reinit",
@@ -32,7 +32,7 @@ func TestOperators(t *testing.T) {
 	holds(t, seeds, o)
 }
 
-// TestHandovers plays planned changes of the leader whose targets stop receiving, before or in the middle of it.
+// TestHandovers runs switchovers whose targets stop receiving WAL before or during the handover.
 func TestHandovers(t *testing.T) {
 	seeds := count(t, 200, 10_000)
 	o := sim.Options{Focus: []string{"switchover", "schedule", "failover", "freeze-receiver", "slow-wal", "stop",
@@ -40,14 +40,14 @@ func TestHandovers(t *testing.T) {
 	holds(t, seeds, o)
 }
 
-// TestBrokenServers plays servers that cannot be started, or end right after each start, and are mended at some time.
+// TestBrokenServers runs servers that fail to start or crash after each start, and are eventually fixed.
 func TestBrokenServers(t *testing.T) {
 	seeds := count(t, 200, 10_000)
 	o := sim.Options{Focus: []string{"break", "kill-postgres", "switchover", "kill"}}
 	holds(t, seeds, o)
 }
 
-// TestSynchronous plays leaders that are lost in the synchronous modes: no commit that was acknowledged is.
+// TestSynchronous fails leaders in the synchronous modes. No acknowledged commit may be lost.
 func TestSynchronous(t *testing.T) {
 	seeds := count(t, 50, 2500)
 	for _, mode := range []string{"synchronous_mode=quorum", "synchronous_mode=on",
@@ -60,7 +60,7 @@ func TestSynchronous(t *testing.T) {
 	}
 }
 
-// TestEarlyFailover plays the same with leaders that are replaced before their lease has run out, and that live on.
+// TestEarlyFailover does the same with leaders that stay alive and are replaced before their lease expires.
 func TestEarlyFailover(t *testing.T) {
 	seeds := count(t, 50, 2500)
 	for _, mode := range []string{"synchronous_mode=quorum", "synchronous_mode=on",
@@ -73,7 +73,7 @@ func TestEarlyFailover(t *testing.T) {
 	}
 }
 
-// TestStandbyClusters plays clusters that follow another one for a while, planned and not.
+// TestStandbyClusters turns clusters into standby clusters for a while, planned and unplanned.
 func TestStandbyClusters(t *testing.T) {
 	seeds := count(t, 200, 10_000)
 	o := sim.Options{Synchronous: "synchronous_mode=off", Only: true, Honest: true, Plain: true, Focus: []string{"follow",
@@ -85,7 +85,7 @@ func TestStandbyClusters(t *testing.T) {
 	holds(t, count(t, 30, 2500), o)
 }
 
-// each runs do for the seeds 1 to n, on every core, until it says false.
+// each calls do for the seeds 1 to n on all cores, until it returns false.
 func each(n uint64, do func(seed uint64) bool) {
 	var next atomic.Uint64
 	var stop atomic.Bool
@@ -102,7 +102,7 @@ func each(n uint64, do func(seed uint64) bool) {
 	wg.Wait()
 }
 
-// show prints a seed as a story: shortened, and with what happened.
+// show prints a seed as a minimized scenario with its output.
 func show(t *testing.T, r sim.Result, always bool) {
 	t.Helper()
 	if len(r.Violations) > 0 {
@@ -122,7 +122,7 @@ func show(t *testing.T, r sim.Result, always bool) {
 	t.Logf("seed %d holds\n%s", r.Seed, text)
 }
 
-// TestDeterminism plays seeds twice and compares the digests of all events.
+// TestDeterminism runs seeds twice and compares the digests of all events.
 func TestDeterminism(t *testing.T) {
 	each(20, func(seed uint64) bool {
 		a, b := sim.Run(seed, sim.Options{}), sim.Run(seed, sim.Options{})
@@ -133,7 +133,7 @@ func TestDeterminism(t *testing.T) {
 	})
 }
 
-// TestReplay: a seed printed as a story violates, or not, what the seed did.
+// TestReplay checks that a seed's scenario has the same violations as the seed.
 func TestReplay(t *testing.T) {
 	for seed := uint64(1); seed <= 20; seed++ {
 		r := sim.Run(seed, sim.Options{Mistake: simcluster.MistakeNoGuard})
@@ -144,9 +144,9 @@ func TestReplay(t *testing.T) {
 	}
 }
 
-// TestMistakes plays every seeded mistake until an invariant notices it, and prints the table. The short form starts a
-// rare mistake near a seed that is known to show it (Row.From); when a change of the rules moves that seed, PROVE=full
-// finds the new one.
+// TestMistakes runs each injected bug until an invariant detects it, and prints a table. The short run starts a rare
+// bug near a seed that is known to trigger it (the field From). If a change of the rules invalidates that seed,
+// PROVE=full finds a new one.
 func TestMistakes(t *testing.T) {
 	limit := uint64(600)
 	if full() {
@@ -200,7 +200,7 @@ func find(row sim.Row, limit uint64) (id string, seed uint64) {
 	return "", limit
 }
 
-// TestMain lets worlds become garbage by the dozen before they are collected: they are small, and there are thousands.
+// TestMain makes garbage collection less frequent, because the tests create thousands of small worlds.
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(800)
 	if play := os.Getenv("HUNT"); play != "" { // see TestPlantedFaults

@@ -31,10 +31,10 @@ type truth struct {
 	performing *sentStep // the lease step that the DCS is applying right now
 
 	// The lineage is the authoritative WAL: that of the server that most recently began to accept writes.
-	line        *record // its current end
-	opened      *record // its end when the server began to accept writes
-	lineNode    *Node
-	patroniLine bool // that server belongs to a Patroni member
+	lineage        *record // its current end
+	opened         *record // its end when the server began to accept writes
+	lineageNode    *Node
+	patroniLineage bool // that server belongs to a Patroni member
 
 	nonces  []string // nonces[e] acquired epoch e
 	highest uint64   // the highest epoch that was ever in the record
@@ -44,7 +44,7 @@ type truth struct {
 	released map[uint64]string // the nonce of each epoch that was released with a proof
 	revoked  map[uint64]bool   // epochs that were replaced before their deadline (rule R15)
 
-	promised *record // the last commit that is guaranteed by synchronous replication
+	durable *record // the last commit that is guaranteed by synchronous replication
 
 	openedEpoch  uint64 // the highest epoch in which a server accepted writes
 	acknowledged uint64 // the highest epoch in which a write was acknowledged
@@ -84,24 +84,24 @@ func (w *World) check() {
 		if n.pg.state == pgStopped && len(n.orphans) == 0 {
 			continue
 		}
-		n.noteHelpless()
-		if !n.mayAcknowledge() || n.excused() || n.isRevoked() {
+		n.trackUnfenceable()
+		if !n.mayAcknowledge() || n.exempt() || n.isRevoked() {
 			continue
 		}
 		if first != nil {
 			w.twoWriters(first, n)
 		}
 		first = n
-		if !n.isPatroni && !n.endless() {
-			w.checkBelief(n)
-			w.checkBesidePatroni(n)
+		if !n.isPatroni && !n.paused() {
+			w.checkRenewalCovers(n)
+			w.checkPatroniLeader(n)
 		}
 	}
 }
 
 // twoWriters reports a violation of I1. In a cluster with Patroni members, I1 holds only among pgregent members.
 func (w *World) twoWriters(a, b *Node) {
-	if a.isPatroni || b.isPatroni || a.endless() || b.endless() {
+	if a.isPatroni || b.isPatroni || a.paused() || b.paused() {
 		return
 	}
 	ea, _ := a.serving()
@@ -113,7 +113,7 @@ func (w *World) twoWriters(a, b *Node) {
 // later epoch.
 func (w *World) acknowledged(n *Node, epoch uint64) {
 	t := &w.truth
-	if n.isPatroni || n.endless() || t.deleted || n.excused() {
+	if n.isPatroni || n.paused() || t.deleted || n.exempt() {
 		return
 	}
 	if epoch < t.acknowledged {
@@ -124,12 +124,12 @@ func (w *World) acknowledged(n *Node, epoch uint64) {
 }
 
 // trackUnfenceable records the last time at which no process could fence n.
-func (n *Node) noteHelpless() {
-	h := n.helpless()
-	if h || n.wasHelpless {
-		n.helplessUntil = n.w.now
+func (n *Node) trackUnfenceable() {
+	h := n.unfenceable()
+	if h || n.wasUnfenceable {
+		n.unfenceableUntil = n.w.now
 	}
-	n.wasHelpless = h
+	n.wasUnfenceable = h
 }
 
 // exempt reports whether one of the two exceptions in docs/safety.md applies.
@@ -138,21 +138,21 @@ func (n *Node) noteHelpless() {
 // flight, or the sessions of a frozen postmaster. The first process that can act again has lease.FenceBound to do so.
 // Second, a server may be started manually after a crash between its start as primary and the writing of
 // standby.signal. That exception includes its orphaned backends.
-func (n *Node) excused() bool {
+func (n *Node) exempt() bool {
 	left := slices.ContainsFunc(n.orphans, func(s *statement) bool { return s.unmarked })
-	return n.pg.unmarked || left || n.wasHelpless || n.helplessUntil > 0 && n.w.now-n.helplessUntil <= lease.FenceBound
+	return n.pg.unmarked || left || n.wasUnfenceable || n.unfenceableUntil > 0 && n.w.now-n.unfenceableUntil <= lease.FenceBound
 }
 
 // paused reports whether the node's guard has no deadline because the cluster was paused at its last renewal. Until it
 // learns that the pause has ended, the operator is responsible for there being only one writer.
-func (n *Node) endless() bool { return n.guard != nil && n.guard.open() && n.guard.endless() }
+func (n *Node) paused() bool { return n.guard != nil && n.guard.open() && n.guard.paused() }
 
 // checkRenewalCovers checks I2 and the second half of I13: a writer has an open epoch that a confirmed renewal covers.
-func (w *World) checkBelief(n *Node) {
+func (w *World) checkRenewalCovers(n *Node) {
 	epoch, g := n.serving()
-	if n.believed.epoch != epoch || n.clock() > n.believed.until+n.bound() {
+	if n.entitled.epoch != epoch || n.clock() > n.entitled.until+n.bound() {
 		w.violate("I2", "%s can acknowledge writes in epoch %d at %v on its clock, no counted renewal reaches further than %v",
-			n.host, epoch, n.clock()-n.base, n.believed.until-n.base)
+			n.host, epoch, n.clock()-n.base, n.entitled.until-n.base)
 	}
 	if g == nil {
 		return
@@ -172,12 +172,12 @@ func (n *Node) bound() time.Duration {
 
 // checkPatroniLeader checks G2: if the DCS expires no session early, no pgregent member accepts writes while a Patroni
 // member legitimately holds the leader key.
-func (w *World) checkBesidePatroni(n *Node) {
+func (w *World) checkPatroniLeader(n *Node) {
 	if w.opt.Dishonest {
 		return
 	}
 	it := w.store.item(lease.KeyLeader)
-	if se := w.store.sessions[it.Session]; se != nil && se.patroni && se.host != n && !n.beyondRules(se.host) {
+	if se := w.store.sessions[it.Session]; se != nil && se.patroni && se.host != n && !n.patroniMayIgnoreGrants(se.host) {
 		w.violate("G2", "%s accepts writes while the Patroni member %s rightly holds leader", n.host, se.host.host)
 	}
 }
@@ -186,12 +186,12 @@ func (w *World) checkBesidePatroni(n *Node) {
 // grants, which no rule of pgregent can prevent. Patroni forgets its consent when it restarts, and the holder cannot
 // learn that a listed member now runs Patroni. This applies to a member that started shortly before the holder's last
 // write or later, and to one whose request for the key was delayed.
-func (n *Node) beyondRules(other *Node) bool {
-	return n.believed.promised && (n.w.opt.Net.Late > 0 || other.patroniAt > n.believed.renewed-20*time.Second)
+func (n *Node) patroniMayIgnoreGrants(other *Node) bool {
+	return n.entitled.promised && (n.w.opt.Net.Late > 0 || other.patroniAt > n.entitled.renewed-20*time.Second)
 }
 
 // entitlement is how long confirmed renewals allow a node to write, computed independently of lease.Lease.
-type belief struct {
+type entitlement struct {
 	epoch uint64
 	until time.Duration // on the node's clock
 	// renewed is when a renewal was last confirmed. promised indicates that grants have extended the deadline since.
@@ -246,7 +246,7 @@ func (w *World) checkRecord(before dcs.Snapshot, was, is dcs.Item) {
 		return // written by an operator
 	}
 	if (!known || rec.Epoch != old.Epoch) && rec.State == lease.Held {
-		w.checkTake(s, before, old, known, rec)
+		w.checkAcquire(s, before, old, known, rec)
 	}
 	if rec.State == lease.Released && (!known || old.State == lease.Held) {
 		t.released[rec.Epoch] = rec.Nonce
@@ -278,7 +278,7 @@ func (w *World) checkPatroniTarget(by *Node, rec lease.Record) {
 
 // checkAcquire checks I3: the replaced record was released with a proof, was unchanged for its ttl on the candidate's
 // clock, belongs to the candidate's own closed epoch, or has a holder that can no longer acknowledge commits.
-func (w *World) checkTake(s *sentStep, before dcs.Snapshot, old lease.Record, known bool, rec lease.Record) {
+func (w *World) checkAcquire(s *sentStep, before dcs.Snapshot, old lease.Record, known bool, rec lease.Record) {
 	was, _ := before.Item(lease.KeyLease)
 	t := &w.truth
 	if !known && t.highest > 0 {
@@ -313,7 +313,7 @@ func (w *World) checkTake(s *sentStep, before dcs.Snapshot, old lease.Record, kn
 	}
 	t.highest = max(t.highest, rec.Epoch)
 	for _, n := range w.nodes {
-		if n != s.n && n.mayAcknowledge() && !n.isPatroni && !n.endless() && !n.excused() && !n.isRevoked() {
+		if n != s.n && n.mayAcknowledge() && !n.isPatroni && !n.paused() && !n.exempt() && !n.isRevoked() {
 			w.violate("I3", "%s took epoch %d while %s can acknowledge writes", s.n.host, rec.Epoch, n.host)
 		}
 	}
@@ -362,9 +362,9 @@ func (w *World) confirmed(s *sentStep) {
 		return
 	}
 	until := s.sent + lease.Validity(time.Duration(s.record.TTL))
-	if s.n.believed.epoch != s.record.Epoch {
-		s.n.believed = belief{epoch: s.record.Epoch}
+	if s.n.entitled.epoch != s.record.Epoch {
+		s.n.entitled = entitlement{epoch: s.record.Epoch}
 	}
-	s.n.believed.until = max(s.n.believed.until, until)
-	s.n.believed.renewed, s.n.believed.sent, s.n.believed.promised = w.now, s.sent, false
+	s.n.entitled.until = max(s.n.entitled.until, until)
+	s.n.entitled.renewed, s.n.entitled.sent, s.n.entitled.promised = w.now, s.sent, false
 }

@@ -10,26 +10,26 @@ import (
 // openedPrimary is called when a server begins to accept writes.
 func (w *World) openedPrimary(n *Node) {
 	t := &w.truth
-	if n.outside || w.follows != 0 { // the remote cluster's WAL is authoritative
+	if n.remote || w.standbySince != 0 { // the remote cluster's WAL is authoritative
 		return
 	}
-	if n.excused() && !n.isPatroni && (n.pg.epoch < t.openedEpoch || t.patroniLine) {
+	if n.exempt() && !n.isPatroni && (n.pg.epoch < t.openedEpoch || t.patroniLineage) {
 		return // a documented exception: no other node can know what it writes
 	}
 	if t.revoked[n.pg.epoch] {
 		return // it has no standbys, so it acknowledges no commit
 	}
-	w.checkPromise(n)
+	w.checkDurability(n)
 	t.openedEpoch = max(t.openedEpoch, n.pg.epoch)
-	t.line, t.opened, t.lineNode, t.patroniLine = n.disk.tip, n.disk.tip, n, n.isPatroni
+	t.lineage, t.opened, t.lineageNode, t.patroniLineage = n.disk.tip, n.disk.tip, n, n.isPatroni
 	if n.disk.mixed && !n.isPatroni {
 		w.violate("I10", "%s is opened for clients with WAL of two promotions mixed", n.host)
 	}
 }
 
-func (w *World) lineMoved(n *Node) {
-	if t := &w.truth; t.lineNode == n {
-		t.line = n.disk.tip
+func (w *World) walAdvanced(n *Node) {
+	if t := &w.truth; t.lineageNode == n {
+		t.lineage = n.disk.tip
 	}
 }
 
@@ -40,7 +40,7 @@ func (w *World) checkPromote(n *Node) {
 }
 
 func (w *World) checkEpoch(n *Node, does string) {
-	w.checkFollows(n, does)
+	w.checkStandbyCluster(n, does)
 	g := n.guard
 	if g == nil || g.dead || !g.open() || n.clock() >= g.deadline() {
 		w.violate("I12", "%s %s without an open epoch that has time left", n.host, does)
@@ -52,7 +52,7 @@ func (w *World) checkEpoch(n *Node, does string) {
 	if a := n.agent; a != nil && a.store.seen.read && a.store.seen.epoch > g.epoch() {
 		w.violate("I4", "%s %s in epoch %d after it saw epoch %d", n.host, does, g.epoch(), a.store.seen.epoch)
 	}
-	if n.believed.epoch != g.epoch() || n.clock() > n.believed.until && !g.endless() {
+	if n.entitled.epoch != g.epoch() || n.clock() > n.entitled.until && !g.paused() {
 		w.violate("I18", "%s %s in epoch %d on a write whose success it never learned", n.host, does, g.epoch())
 	}
 }
@@ -61,15 +61,15 @@ func (w *World) checkEpoch(n *Node, does string) {
 // that a pgregent member cannot know: those of a Patroni member, and those whose record an operator deleted.
 func (w *World) checkLineage(n *Node) {
 	t := &w.truth
-	if t.deleted || t.line == nil || n.disk.tip == nil || t.patroniLine {
+	if t.deleted || t.lineage == nil || n.disk.tip == nil || t.patroniLineage {
 		return
 	}
-	if n.disk.tainted || w.patroniForked(n.disk.tip, t.line) {
+	if n.disk.tainted || w.patroniForked(n.disk.tip, t.lineage) {
 		return
 	}
-	if !t.line.holds(n.disk.tip) && !n.disk.tip.holds(t.line) {
+	if !t.lineage.contains(n.disk.tip) && !n.disk.tip.contains(t.lineage) {
 		w.violate("I12", "%s promotes at %s, which is not on the line of the last primary, at %s",
-			n.host, position(n.disk.tip), position(t.line))
+			n.host, position(n.disk.tip), position(t.lineage))
 	}
 }
 
@@ -80,7 +80,7 @@ func (w *World) checkStartPrimary(n *Node, s start) {
 		return
 	}
 	if s.parent == nil {
-		if g := n.guard; !n.disk.window && (g == nil || g.dead || !g.open() || g.epoch() != s.epoch ||
+		if g := n.guard; !n.disk.signalMissed && (g == nil || g.dead || !g.open() || g.epoch() != s.epoch ||
 			n.clock() >= g.deadline()) {
 			w.violate("I14", "PostgreSQL of %s is started past its guard as primary, without an open epoch that has time left", n.host)
 		}
@@ -107,14 +107,14 @@ func (w *World) checkStream(n, up *Node) {
 	if up.disk.tainted {
 		n.disk.tainted = true
 	}
-	if n.disk.tainted || up.disk.tip.holds(n.disk.tip) && !up.disk.mixed {
+	if n.disk.tainted || up.disk.tip.contains(n.disk.tip) && !up.disk.mixed {
 		return
 	}
 	unknowable := n.isPatroni || w.patroniForked(n.disk.tip, up.disk.tip) || n.pg.parent == nil || w.truth.deleted
 	if unknowable || n.agentless() {
 		n.disk.tainted = true
 		if a := n.agent; !unknowable && a != nil && w.now >= a.frozen && a.store.failed {
-			n.disk.alone = true
+			n.disk.mixedUnsupervised = true
 		}
 		return
 	}
@@ -127,7 +127,7 @@ func (w *World) checkStream(n, up *Node) {
 func (n *Node) agentless() bool {
 	a := n.agent
 	return a == nil || n.w.now < a.frozen || a.store.failed ||
-		n.w.now-a.store.answers > a.node.Report().LoopWait+time.Second
+		n.w.now-a.store.lastRead > a.node.Report().LoopWait+time.Second
 }
 
 // patroniForked reports whether either side of the fork between a and b comes from a Patroni member's promotion, which
@@ -159,11 +159,11 @@ func (w *World) checkRewind(n, src *Node, safe bool) {
 // started with.
 func (w *World) checkDestroy(n, src *Node) {
 	t := &w.truth
-	if n.isPatroni || t.patroniLine || n.disk.tip == nil || t.opened == nil || !n.disk.tip.holds(t.opened) {
+	if n.isPatroni || t.patroniLineage || n.disk.tip == nil || t.opened == nil || !n.disk.tip.contains(t.opened) {
 		return
 	}
 	for _, o := range w.nodes {
-		if o != n && o.disk.data == postgres.DataReady && o.disk.tip.holds(t.opened) && w.link(n, o) {
+		if o != n && o.disk.data == postgres.DataReady && o.disk.tip.contains(t.opened) && w.link(n, o) {
 			return
 		}
 	}
@@ -173,7 +173,7 @@ func (w *World) checkDestroy(n, src *Node) {
 
 // copied is called when n has finished copying from src.
 func (w *World) copied(n, src *Node) {
-	n.starved = false
+	n.walRemoved = false
 	w.logf(n, "  copy of %s is complete at %s", src.host, position(src.disk.tip))
 }
 
@@ -181,7 +181,7 @@ func (w *World) copied(n, src *Node) {
 // left. A primary that rejects connections because its disk is full is not healthy.
 func (w *World) checkFence(a *agent, why string) {
 	n, g := a.n, a.guard
-	if n.runsRolledBack == n.pg.life {
+	if n.runsRolledBack == n.pg.generation {
 		return
 	}
 	if !n.Writable() || w.now-g.frozen < 10*time.Second && g.frozen > 0 || g.dead || !g.open() || a.stop ||
@@ -201,14 +201,14 @@ func (w *World) checkFence(a *agent, why string) {
 }
 
 // busyLoopCycles is the number of HA cycles per simulated second that counts as a busy loop.
-const hotLooks = 300
+const busyLoopCycles = 300
 
-func (a *agent) checkHot() {
+func (a *agent) checkBusyLoop() {
 	if s := a.w.now.Truncate(time.Second); s != a.second {
-		a.second, a.looks = s, 0
+		a.second, a.cycles = s, 0
 	}
-	a.looks++
-	if a.looks == hotLooks {
-		a.w.violate("HOT", "%s looks more than %d times in a second: %s", a.n.host, hotLooks, a.reason)
+	a.cycles++
+	if a.cycles == busyLoopCycles {
+		a.w.violate("HOT", "%s looks more than %d times in a second: %s", a.n.host, busyLoopCycles, a.reason)
 	}
 }

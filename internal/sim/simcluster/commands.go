@@ -13,9 +13,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// each makes a command of something that is done to one node, or several.
-func each(do func(*Node)) func(*words) {
-	return func(a *words) {
+// each returns a command that applies do to one or more nodes.
+func each(do func(*Node)) func(*arguments) {
+	return func(a *arguments) {
 		want(a.more())
 		for _, n := range a.nodes() {
 			do(n)
@@ -23,16 +23,16 @@ func each(do func(*Node)) func(*words) {
 	}
 }
 
-// lasting makes a command of something that is done to one node with a duration.
-func lasting(do func(*Node, time.Duration)) func(*words) {
-	return func(a *words) {
+// lasting returns a command that applies do to one node and a duration.
+func lasting(do func(*Node, time.Duration)) func(*arguments) {
+	return func(a *arguments) {
 		n, d := a.node(), a.span()
 		do(n, d)
 	}
 }
 
-func (s *Story) nodeCommands() map[string]func(*words) {
-	return map[string]func(*words){
+func (s *Story) nodeCommands() map[string]func(*arguments) {
+	return map[string]func(*arguments){
 		"kill":              each((*Node).Kill),
 		"kill-agent":        each((*Node).KillAgent),
 		"kill-guard":        each((*Node).KillGuard),
@@ -62,7 +62,7 @@ func (s *Story) nodeCommands() map[string]func(*words) {
 		"write":             s.write,
 		"busy":              lasting(s.busy),
 		"start-by-hand":     each(s.startByHand),
-		"drift":             func(a *words) { a.node().drift(a.rate()) },
+		"drift":             func(a *arguments) { a.node().drift(a.rate()) },
 		"cut":               cut,
 		"heal":              heal,
 		"tag":               tag,
@@ -73,12 +73,12 @@ func (s *Story) nodeCommands() map[string]func(*words) {
 		"unmount":           each(func(n *Node) { n.unmounted = true; n.wake() }),
 		"mount":             each(func(n *Node) { n.unmounted = false; n.wake() }),
 		"swap":              swap,
-		"patroni":           func(a *words) { a.add(true) },
-		"join":              func(a *words) { a.add(false) },
-		"twin":              func(a *words) { a.w.AddNode(a.newName(), a.next(), false).Start() },
-		"outside":           outside,
-		"promote-outside":   each(promoteOutside),
-		"demote-outside":    demoteOutside,
+		"patroni":           func(a *arguments) { a.add(true) },
+		"join":              func(a *arguments) { a.add(false) },
+		"twin":              func(a *arguments) { a.w.AddNode(a.newName(), a.next(), false).Start() },
+		"outside":           addRemote,
+		"promote-outside":   each(promoteRemote),
+		"demote-outside":    demoteRemote,
 		"restart-postgres":  restartPostgres,
 		"schedule-restart":  scheduleRestart,
 		"forge":             s.forge,
@@ -88,17 +88,17 @@ func (s *Story) nodeCommands() map[string]func(*words) {
 			n.do(func(_ context.Context, m *ha.Node) { m.CancelReinitialize() })
 		}),
 		"pending-restart":   each(func(n *Node) { n.pendingRestart = true }),
-		"wal-removed":       each(func(n *Node) { n.starved = true; n.wake() }),
+		"wal-removed":       each(func(n *Node) { n.walRemoved = true; n.wake() }),
 		"parameter-too-low": each(func(n *Node) { n.tooLow = true; n.wake() }),
 	}
 }
 
-// LoseEvents takes the files away in which the member remembers its past. An agent that runs knows the last part still.
+// LoseEvents deletes the member's event log files. A running agent keeps its most recent events in memory.
 func (n *Node) LoseEvents() {
 	maps.DeleteFunc(n.files, func(name string, _ []byte) bool { return strings.HasPrefix(name, "events.json") })
 }
 
-// Stop asks the agent to hand over and end, as SIGTERM does.
+// Stop asks the agent to hand over and exit, as SIGTERM does.
 func (n *Node) Stop() {
 	switch a := n.agent; {
 	case a == nil:
@@ -111,13 +111,13 @@ func (n *Node) Stop() {
 	}
 }
 
-// Wipe loses the data directory: the server that runs in it crashes.
+// Wipe deletes the data directory, which crashes a server that is running in it.
 func (n *Node) Wipe() {
 	n.pgKill("crashed: the data directory is gone")
 	n.disk = disk{data: postgres.DataEmpty}
 }
 
-func (s *Story) write(a *words) {
+func (s *Story) write(a *arguments) {
 	n, bytes := a.node(), uint64(100)
 	if a.more() {
 		bytes = must(strconv.ParseUint(a.next(), 10, 64))
@@ -146,10 +146,10 @@ func (s *Story) startByHand(n *Node) {
 	}
 }
 
-// cut cuts a node from everything, or from what is named.
-func cut(a *words) {
+// cut disconnects a node from everything, or from the named targets.
+func cut(a *arguments) {
 	n := a.node()
-	n.alone = n.alone || !a.more()
+	n.isolated = n.isolated || !a.more()
 	for a.more() {
 		if a.left[0] == "store" {
 			n.cutStore = a.next() != ""
@@ -162,9 +162,9 @@ func cut(a *words) {
 	a.w.linksChanged()
 }
 
-// Heal ends every cut and slowness of the node.
+// Heal ends all partitions and delays of the node.
 func (n *Node) Heal() {
-	n.alone, n.cutStore, n.slowStore, n.walDelay, n.loseReply = false, false, 0, 0, 0
+	n.isolated, n.cutStore, n.slowStore, n.walDelay, n.loseReply = false, false, 0, 0, 0
 	for _, m := range n.w.nodes {
 		n.cut &^= 1 << m.index
 		m.cut &^= 1 << n.index
@@ -176,7 +176,7 @@ func (n *Node) Heal() {
 	n.w.linksChanged()
 }
 
-// linksChanged ends the streams that a cut runs through.
+// linksChanged closes the replication connections that cross a partition.
 func (w *World) linksChanged() {
 	for _, n := range w.nodes {
 		if n.pg.streaming && !w.link(n, n.pg.source) {
@@ -185,13 +185,13 @@ func (w *World) linksChanged() {
 	}
 }
 
-func heal(a *words) {
+func heal(a *arguments) {
 	for _, n := range a.nodes() {
 		n.Heal()
 	}
 }
 
-func tag(a *words) {
+func tag(a *arguments) {
 	n := a.node()
 	want(a.more())
 	tags := cluster.Tags{}
@@ -201,10 +201,10 @@ func tag(a *words) {
 	n.retag()
 }
 
-// retag has the agent read its tags again.
+// retag makes the agent reload its tags.
 func (n *Node) retag() { n.do(func(ctx context.Context, m *ha.Node) { _, _ = m.Reload(ctx) }) }
 
-func fail(a *words) {
+func fail(a *arguments) {
 	n := a.node()
 	want(a.more())
 	n.fail = append(n.fail, a.all()...)
@@ -216,20 +216,19 @@ func mend(n *Node) {
 	n.checkpointPanics = false
 }
 
-// breakServer makes a node's PostgreSQL impossible to start, or end by itself soon after each start.
-func breakServer(a *words) {
+// breakServer makes a node's PostgreSQL fail to start, or crash soon after each start.
+func breakServer(a *arguments) {
 	n := a.node()
 	n.broken = brokenStart
 	if a.more() {
 		want(a.next() == "soon")
 		n.broken = brokenSoon
-		n.endByItself(n.pg.life)
+		n.exitUnexpectedly(n.pg.generation)
 	}
 }
 
-// swap ends the program that runs on a node at once, and starts the other one on the same data directory and under the
-// same name.
-func swap(a *words) {
+// swap kills a node's pgregent or Patroni, and starts the other with the same data directory and name.
+func swap(a *arguments) {
 	n, to := a.node(), a.next()
 	want(to == "patroni" || to == "pgregent")
 	n.Kill()

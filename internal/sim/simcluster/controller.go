@@ -56,7 +56,7 @@ func (n *Node) observe(silent error) postgres.Status {
 		s.Err = postgres.ErrStarting
 		return s
 	case silent != nil || !n.accepts():
-		s.Err = errSilent
+		s.Err = errUnresponsive
 		return s
 	}
 	tip := n.disk.tip
@@ -79,7 +79,7 @@ func (n *Node) observe(silent error) postgres.Status {
 	return s
 }
 
-var errSilent = errors.New("the server does not answer")
+var errUnresponsive = errors.New("the server does not answer")
 
 // control returns the contents of pg_control. After a crash it has the last checkpoint, not the end of the WAL. The
 // timeline history is current even then: a promotion records it before accepting writes, and a replica during replay.
@@ -92,10 +92,10 @@ func (n *Node) control() postgres.Control {
 	c := postgres.Control{
 		SystemID: b.sysid, Checkpoint: wal.Position{Timeline: b.tli, LSN: b.start},
 		TimelineHistory: d.tip.branch.history, DataChecksums: true,
-		SignalStandby: d.atRest, BackupLabel: d.label, Restore: d.restore, State: postgres.ControlInArchiveRecovery,
+		SignalStandby: d.standbySignal, BackupLabel: d.label, Restore: d.restore, State: postgres.ControlInArchiveRecovery,
 	}
 	if n.pg.state != pgStopped {
-		c.PostmasterPIDNow = n.pg.life
+		c.PostmasterPIDNow = n.pg.generation
 	}
 	switch {
 	case d.clean && d.wasPrimary: // the postmaster may still be running
@@ -174,7 +174,7 @@ func (c *controller) Identify(ctx context.Context, from postgres.Source) (postgr
 }
 
 func (c *controller) CheckWAL(context.Context, postgres.Source, wal.Position) error {
-	if c.n.starved {
+	if c.n.walRemoved {
 		return postgres.ErrWALRemoved
 	}
 	return nil
@@ -193,7 +193,7 @@ func (c *controller) Configure(_ context.Context, s postgres.Settings, role post
 	up postgres.Upstream) (postgres.Configured, error) {
 	n := c.n
 	if n.disk.clientsOut = s.ClientsOut; !s.ClientsOut {
-		n.show()
+		n.admitClients()
 	}
 	if role != postgres.RoleReplica || up.Keep || n.disk.data != postgres.DataReady {
 		return postgres.Configured{}, nil
@@ -218,7 +218,7 @@ func (c *controller) StopReceiving(ctx context.Context) error {
 	}
 	n := c.n
 	if n.pg.state != pgRunning || n.pg.primary || n.pg.upstream != "" && !n.w.broken(MistakeReceives) {
-		return errSilent
+		return errUnresponsive
 	}
 	return nil
 }
@@ -235,14 +235,14 @@ func (c *controller) Command(_ context.Context, role postgres.Role) (postgres.Co
 		return postgres.Command{}, errNoData
 	}
 	if role == postgres.RoleReplica {
-		c.n.disk.mark(c.n.w)
+		c.n.disk.writeStandbySignal(c.n.w)
 	}
 	return postgres.Command{}, nil
 }
 
 func (c *controller) Initdb(ctx context.Context, _ func(postgres.Progress)) error {
 	n, w := c.n, c.n.w
-	if n.take("initdb") {
+	if n.consumeFailure("initdb") {
 		return errInjected
 	}
 	n.disk = disk{data: postgres.DataInterrupted}
@@ -252,7 +252,7 @@ func (c *controller) Initdb(ctx context.Context, _ func(postgres.Progress)) erro
 	w.sysids++
 	n.disk = disk{
 		data: postgres.DataReady, tip: newCluster(strconv.FormatUint(7_000_000_000_000_000_000+w.sysids, 10)),
-		wasPrimary: true, clean: true, newest: 1, control: 1, atRest: true,
+		wasPrimary: true, clean: true, newest: 1, control: 1, standbySignal: true,
 	}
 	return nil
 }
@@ -271,7 +271,7 @@ func (c *controller) Clone(ctx context.Context, from postgres.Source, _ func(pos
 	switch {
 	case n.pg.state != pgStopped:
 		return errPortInUse
-	case n.take("clone"):
+	case n.consumeFailure("clone"):
 		return errInjected
 	case err != nil:
 		return err
@@ -279,7 +279,7 @@ func (c *controller) Clone(ctx context.Context, from postgres.Source, _ func(pos
 		return postgres.ErrSystemID
 	}
 	w.checkDestroy(n, src)
-	c.a.checkLooks("replaces")
+	c.a.checkDecidedTwice("replaces")
 	n.disk = disk{data: postgres.DataInterrupted}
 	return c.copy(ctx, src, w.span(500*time.Millisecond, time.Second, 4*time.Second), func() {
 		n.disk = src.disk.copy()
@@ -289,17 +289,17 @@ func (c *controller) Clone(ctx context.Context, from postgres.Source, _ func(pos
 // copy returns a base backup of d.
 func (d *disk) copy() disk {
 	return disk{data: postgres.DataReady, tip: d.tip, newest: d.newest, control: d.control, wasPrimary: true,
-		label: true, atRest: true, mixed: d.mixed, tainted: d.tainted, alone: d.alone}
+		label: true, standbySignal: true, mixed: d.mixed, tainted: d.tainted, mixedUnsupervised: d.mixedUnsupervised}
 }
 
 // copy simulates reading from src for the duration d. If src becomes unavailable meanwhile, it fails and leaves the
 // directory unchanged.
 func (c *controller) copy(ctx context.Context, src *Node, d time.Duration, done func()) error {
-	life := src.pg.life
+	gen := src.pg.generation
 	if err := c.a.host.sleep(ctx, d); err != nil {
 		return err
 	}
-	if src.pg.life != life || src.pg.state != pgRunning || src.pg.frozen > c.n.w.now || !c.n.w.link(c.n, src) {
+	if src.pg.generation != gen || src.pg.state != pgRunning || src.pg.frozen > c.n.w.now || !c.n.w.link(c.n, src) {
 		return errUnreachable
 	}
 	done()
@@ -318,7 +318,7 @@ func (c *controller) Rewind(ctx context.Context, from postgres.Source) error {
 	switch {
 	case n.pg.state != pgStopped:
 		return errPortInUse
-	case n.disk.data != postgres.DataReady, n.take("rewind"):
+	case n.disk.data != postgres.DataReady, n.consumeFailure("rewind"):
 		return postgres.ErrRewindImpossible
 	case err != nil:
 		return err
@@ -336,7 +336,7 @@ func (c *controller) Rewind(ctx context.Context, from postgres.Source) error {
 		return c.a.host.sleep(ctx, 100*time.Millisecond)
 	}
 	w.checkDestroy(n, src)
-	c.a.checkLooks("rewinds")
+	c.a.checkDecidedTwice("rewinds")
 	w.checkRewind(n, src, safe)
 	old := n.disk
 	n.disk.data = postgres.DataInterrupted
@@ -344,7 +344,7 @@ func (c *controller) Rewind(ctx context.Context, from postgres.Source) error {
 		n.disk = src.disk.copy()
 		n.disk.mixed = n.disk.mixed || old.mixed
 		n.disk.tainted = n.disk.tainted || old.tainted || !safe
-		n.disk.alone = n.disk.alone || old.alone
+		n.disk.mixedUnsupervised = n.disk.mixedUnsupervised || old.mixedUnsupervised
 	})
 }
 
@@ -360,15 +360,15 @@ func (c *controller) Promote(ctx context.Context) error {
 
 func (c *controller) Checkpoint(ctx context.Context) error {
 	n := c.n
-	life := n.pg.life
+	gen := n.pg.generation
 	if err := c.span(ctx, 20*time.Millisecond, 50*time.Millisecond, 500*time.Millisecond); err != nil {
 		return err
 	}
-	if n.pg.life != life || n.pg.state != pgRunning {
+	if n.pg.generation != gen || n.pg.state != pgRunning {
 		return postgres.ErrNotRunning
 	}
 	if n.checkpointPanics {
-		n.endByItself(life)
+		n.exitUnexpectedly(gen)
 		return errBroken
 	}
 	n.disk.control = n.disk.tip.branch.tli

@@ -9,7 +9,7 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// state is how a process fares.
+// state is the condition of a process.
 type state int
 
 const (
@@ -20,10 +20,10 @@ const (
 
 func (s state) String() string { return [...]string{"well", "dead", "still"}[s] }
 
-// TestFenceBound lets agent, guard and postmaster of a primary be well, dead or stand still, in every combination and
-// at moments around the deadline, while a statement is in flight. Whoever of them is able to act ends everything within
-// F after the deadline; where nobody is, and nowhere else, the named exception begins. Without any one of the means it
-// is not so.
+// TestFenceBound makes the agent, guard and postmaster of a primary healthy, dead or frozen, in every combination and
+// at various times around the deadline, with a statement in flight. If any of them can act, all writes end within
+// lease.FenceBound after the deadline. The documented exception applies only if none can. Disabling any one mechanism
+// breaks this.
 func TestFenceBound(t *testing.T) {
 	for _, p := range fenceProblems(t, NoMistake) {
 		t.Error(p)
@@ -50,8 +50,8 @@ func fenceProblems(t *testing.T, m Mistake) []string {
 	return problems
 }
 
-// fenceOnce cuts a primary from the store, does that to agent, guard and postmaster some time before the deadline, and
-// says what is wrong F after it and later.
+// fenceOnce cuts a primary off from the DCS, applies the states to its agent, guard and postmaster some time before the
+// deadline, and returns the problems found from lease.FenceBound after the deadline on.
 func fenceOnce(t *testing.T, o Options, states [3]state, left time.Duration) []string {
 	t.Helper()
 	s := NewStory(o, true)
@@ -64,7 +64,7 @@ func fenceOnce(t *testing.T, o Options, states [3]state, left time.Duration) []s
 	do("cut a store")
 	w := s.World()
 	n := w.Node("a")
-	deadline := n.believed.until
+	deadline := n.entitled.until
 	do("run %v", n.realAt(deadline-left)-w.now)
 	do("busy a 30s")
 	helpless := true

@@ -9,7 +9,7 @@ import (
 )
 
 // forge sends a member a forged failsafe request and prints the response.
-func (s *Story) forge(a *words) {
+func (s *Story) forge(a *arguments) {
 	kind, n, sender := a.next(), a.node(), a.next()
 	var send func(*ha.Node) lease.VoterAnswer
 	switch kind {

@@ -9,5 +9,5 @@ import (
 
 var _ = flag.Bool("rewrite", false, "record what happens in the stories")
 
-// TestFound replays what the simulation found, as stories on a calm model.
+// TestFound replays bugs that the simulation found, as scenarios on a model without random delays.
 func TestFound(t *testing.T) { simcluster.Run(t, "testdata") }

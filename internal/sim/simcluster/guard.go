@@ -26,7 +26,7 @@ type guard struct {
 }
 
 // killDelay is how long a process still exists after SIGKILL.
-const dying = 10 * time.Millisecond
+const killDelay = 10 * time.Millisecond
 
 // MaxFenceLag is the longest signal delay with which fencing still completes within lease.FenceBound.
 const MaxFenceLag = 100 * time.Millisecond
@@ -54,7 +54,7 @@ func (n *Node) openGuard() {
 	}
 	n.endOrphans()
 	if n.pg.state == pgStopped {
-		n.disk.mark(n.w)
+		n.disk.writeStandbySignal(n.w)
 	}
 }
 
@@ -72,11 +72,11 @@ func (g *guard) open() bool              { return g.rules.State().Open }
 func (g *guard) deadline() time.Duration { return g.rules.State().Deadline }
 
 // paused reports whether the guard has no deadline because the cluster is paused.
-func (g *guard) endless() bool { return g.open() && g.rules.Endless(g.n.clock()) }
+func (g *guard) paused() bool { return g.open() && g.rules.Endless(g.n.clock()) }
 
 // iterate performs the effects of an input to the rules and then reports the remaining server processes to them, as the
 // real guard's loop does after every event.
-func (g *guard) turn(effects []fencerules.Effect) {
+func (g *guard) iterate(effects []fencerules.Effect) {
 	g.do(effects)
 	left := 0
 	if g.n.pg.state == pgStopped && !g.n.w.broken(MistakeOrphans) {
@@ -92,8 +92,8 @@ func (g *guard) turn(effects []fencerules.Effect) {
 }
 
 // iterateErr is like iterate for an input that the rules may have rejected.
-func (g *guard) told(effects []fencerules.Effect, err error) error {
-	g.turn(effects)
+func (g *guard) iterateErr(effects []fencerules.Effect, err error) error {
+	g.iterate(effects)
 	return err
 }
 
@@ -114,14 +114,14 @@ func (g *guard) do(effects []fencerules.Effect) {
 		case fencerules.Kill:
 			g.kill(e)
 		case fencerules.Kernel:
-			g.setKernel(e.At)
+			g.setKernelTimer(e.At)
 		case fencerules.Mark:
 			n.pg.marking = !n.w.broken(MistakeNoSignal)
-			g.mark()
+			g.writeStandbySignal()
 		case fencerules.Prove:
 			g.proving = g.server
 		case fencerules.Gone:
-			n.disk.mark(n.w)
+			n.disk.writeStandbySignal(n.w)
 			g.rules.Marked(g.server, true)
 		case fencerules.Closed:
 			n.w.logf(n, "guard: epoch %d is closed, proof %s", g.epoch(), e.Proof)
@@ -130,22 +130,22 @@ func (g *guard) do(effects []fencerules.Effect) {
 		case fencerules.Release:
 			g.release(e)
 		case fencerules.Push:
-			n.tell(e.Event)
+			n.notifyAgent(e.Event)
 		}
 	}
 }
 
 // writeStandbySignal writes standby.signal once the server is up as primary. Before that, the server would read it.
-func (g *guard) mark() {
-	n, life := g.n, g.n.pg.life
+func (g *guard) writeStandbySignal() {
+	n, gen := g.n, g.n.pg.generation
 	if !n.pg.marking || !n.pg.primary {
 		return
 	}
 	g.post(n.w.span(0, 20*time.Millisecond, 300*time.Millisecond), func() {
-		if n.pg.life == life {
-			n.disk.mark(n.w)
+		if n.pg.generation == gen {
+			n.disk.writeStandbySignal(n.w)
 			n.pg.marking = false
-			g.rules.Marked(life, true)
+			g.rules.Marked(gen, true)
 		}
 	})
 }
@@ -164,19 +164,19 @@ func (g *guard) kill(e fencerules.Kill) {
 	if left := n.orphansOf(g); n.pg.state == pgStopped && left > 0 {
 		n.w.logf(n, "guard: the postmaster is gone and %d of its processes are left: they are killed", left)
 	}
-	n.w.after(dying+n.w.lag(), func() {
+	n.w.after(killDelay+n.w.lag(), func() {
 		switch {
-		case n.pg.life == server:
+		case n.pg.generation == server:
 			n.pgKill("killed by the guard")
 		case g.server == server:
 			n.endOrphans()
-			g.run(func() { g.turn(nil) })
+			g.run(func() { g.iterate(nil) })
 		}
 	})
 }
 
 // setKernelTimer sets the kernel timer that kills a frozen guard.
-func (g *guard) setKernel(at time.Duration) {
+func (g *guard) setKernelTimer(at time.Duration) {
 	n := g.n
 	if g.kernel = at; at == 0 || n.w.broken(MistakeNoGuard) || n.w.broken(MistakeNoKernelTimer) {
 		return
@@ -210,7 +210,7 @@ func (g *guard) arm() {
 // rearm reschedules the timers after the clock's rate has changed.
 func (g *guard) rearm() {
 	g.due = 0
-	g.setKernel(g.kernel)
+	g.setKernelTimer(g.kernel)
 	g.arm()
 }
 
@@ -220,13 +220,13 @@ func (g *guard) step() {
 	if !before && g.rules.Ending() {
 		g.n.w.logf(g.n, "guard: fence (the lease runs out)")
 	}
-	g.turn(effects)
+	g.iterate(effects)
 }
 
 // started is called when a postmaster has been started.
-func (g *guard) started(life int, s start) {
-	g.server = life
-	g.turn(g.rules.Started(life, s.primary, s.epoch))
+func (g *guard) started(gen int, s start) {
+	g.server = gen
+	g.iterate(g.rules.Started(gen, s.primary, s.epoch))
 }
 
 // die terminates the guard. The kernel sends SIGQUIT to the postmaster, and the agent sees its connection close.
@@ -235,9 +235,9 @@ func (g *guard) die(why string) {
 	g.dead = true
 	n.w.logf(n, "guard: %s", why)
 	if n.pg.parent == g && !n.w.broken(MistakeNoDeathSignal) {
-		n.pgQuit(n.pg.life, "ended with its guard")
+		n.pgQuit(n.pg.generation, "ended with its guard")
 	}
-	n.tell(fence.Event{Kind: fence.EventGuardLost})
+	n.notifyAgent(fence.Event{Kind: fence.EventGuardLost})
 }
 
 // lag returns a random delay for the delivery of a signal.

@@ -35,12 +35,14 @@ func (m machine) OpenGuard(ctx context.Context) (ha.Guard, error) {
 }
 
 func (m machine) Listen(_ context.Context, _ ha.Guard, noticed func(fence.Event)) {
-	m.a.noticed = noticed
+	m.a.onGuardEvent = noticed
 }
 
 func (m machine) GuardAlive(int) bool { return m.a.n.guard != nil && !m.a.n.guard.dead }
 
-func (m machine) FindPostmaster() (int, bool) { return m.a.n.pg.life, m.a.n.pg.state != pgStopped }
+func (m machine) FindPostmaster() (int, bool) {
+	return m.a.n.pg.generation, m.a.n.pg.state != pgStopped
+}
 
 func (m machine) EndAll() error {
 	m.a.n.pgKill("killed past the guard")
@@ -48,11 +50,11 @@ func (m machine) EndAll() error {
 }
 
 // notifyAgent delivers a guard event to the agent without delay.
-func (n *Node) tell(e fence.Event) {
+func (n *Node) notifyAgent(e fence.Event) {
 	if a := n.agent; a != nil {
 		a.post(0, func() {
-			if a.noticed != nil {
-				a.noticed(e)
+			if a.onGuardEvent != nil {
+				a.onGuardEvent(e)
 			}
 			a.host.settle() // wake calls that are waiting for this guard
 		})
@@ -75,7 +77,7 @@ func (c *guardClient) ask(ctx context.Context, do func(done func())) error {
 		do(func() { c.a.run(func() { c.a.host.Do(func() { answered = true }) }) })
 	})
 	switch {
-	case c.a.host.Await(ctx, forever, func() bool { return answered || c.g.dead }) && answered:
+	case c.a.host.Await(ctx, noTimeout, func() bool { return answered || c.g.dead }) && answered:
 		return nil
 	case c.g.dead:
 		return fence.ErrGuardLost
@@ -84,7 +86,7 @@ func (c *guardClient) ask(ctx context.Context, do func(done func())) error {
 }
 
 // call runs a request that the guard responds to immediately.
-func (c *guardClient) rule(ctx context.Context, judge func() error) (err error) {
+func (c *guardClient) call(ctx context.Context, judge func() error) (err error) {
 	if lost := c.ask(ctx, func(done func()) { err = judge(); done() }); lost != nil {
 		return lost
 	}
@@ -93,7 +95,7 @@ func (c *guardClient) rule(ctx context.Context, judge func() error) (err error) 
 
 func (c *guardClient) State(ctx context.Context) (s fence.State, err error) {
 	n, g := c.a.n, c.g
-	err = c.rule(ctx, func() error {
+	err = c.call(ctx, func() error {
 		r := g.rules.State()
 		s = fence.State{
 			PID: n.guards, Nonce: g.nonce, Earlier: n.nonces[:len(n.nonces)-1],
@@ -107,7 +109,7 @@ func (c *guardClient) State(ctx context.Context) (s fence.State, err error) {
 
 func (c *guardClient) Start(ctx context.Context, req fence.StartRequest) (pid int, err error) {
 	n, g := c.a.n, c.g
-	err = c.rule(ctx, func() error {
+	err = c.call(ctx, func() error {
 		if err := g.rules.Vacant(); err != nil {
 			return err
 		}
@@ -126,40 +128,40 @@ func (c *guardClient) Start(ctx context.Context, req fence.StartRequest) (pid in
 		n.pgStart(s, func(err error) { refused = err })
 		if n.pg.state == pgStopped { // it exited immediately after starting
 			n.ended = refused
-			n.pg.life++
-			g.started(n.pg.life, s)
-			g.turn(g.rules.Exited(fence.Exit{PID: n.pg.life, Code: 1}))
+			n.pg.generation++
+			g.started(n.pg.generation, s)
+			g.iterate(g.rules.Exited(fence.Exit{PID: n.pg.generation, Code: 1}))
 		}
 		return nil
 	})
-	return n.pg.life, err
+	return n.pg.generation, err
 }
 
 // callAsync runs a request that the guard responds to on completion.
-func (c *guardClient) order(ctx context.Context,
+func (c *guardClient) callAsync(ctx context.Context,
 	tell func(now time.Duration, who any) []fencerules.Effect) (proof fence.Proof, err error) {
 	err = c.ask(ctx, func(done func()) {
 		answer := func(p fence.Proof) { proof = p; done() }
-		c.g.turn(tell(c.a.n.clock(), answer))
+		c.g.iterate(tell(c.a.n.clock(), answer))
 	})
 	return proof, err
 }
 
 func (c *guardClient) Stop(ctx context.Context, mode fence.Mode) error {
-	_, err := c.order(ctx, func(now time.Duration, who any) []fencerules.Effect { return c.g.rules.Stop(now, 0, mode, who) })
+	_, err := c.callAsync(ctx, func(now time.Duration, who any) []fencerules.Effect { return c.g.rules.Stop(now, 0, mode, who) })
 	return err
 }
 
 func (c *guardClient) Retire(ctx context.Context, epoch uint64) (fence.Proof, error) {
 	c.a.n.pg.retired = true
-	return c.order(ctx, func(now time.Duration, who any) []fencerules.Effect {
-		c.a.n.pg.stuck = c.a.n.take("stop")
+	return c.callAsync(ctx, func(now time.Duration, who any) []fencerules.Effect {
+		c.a.n.pg.stuck = c.a.n.consumeFailure("stop")
 		return c.g.rules.Retire(now, 0, epoch, who)
 	})
 }
 
 func (c *guardClient) CloseEpoch(ctx context.Context, epoch uint64) error {
-	_, err := c.order(ctx, func(now time.Duration, who any) []fencerules.Effect {
+	_, err := c.callAsync(ctx, func(now time.Duration, who any) []fencerules.Effect {
 		return c.g.rules.Close(now, 0, epoch, who)
 	})
 	return err
@@ -167,23 +169,23 @@ func (c *guardClient) CloseEpoch(ctx context.Context, epoch uint64) error {
 
 func (c *guardClient) Adopt(ctx context.Context, pid int) error {
 	n, g := c.a.n, c.g
-	return c.rule(ctx, func() error {
-		if g.rules.Busy() || n.pg.state == pgStopped || n.pg.life != pid {
+	return c.call(ctx, func() error {
+		if g.rules.Busy() || n.pg.state == pgStopped || n.pg.generation != pid {
 			return fence.ErrRunning
 		}
 		g.server = pid
-		g.turn(g.rules.Adopted(pid, n.pg.primary))
+		g.iterate(g.rules.Adopted(pid, n.pg.primary))
 		return nil
 	})
 }
 
 func (c *guardClient) OpenEpoch(ctx context.Context, t fence.Term) error {
 	n, g := c.a.n, c.g
-	return c.rule(ctx, func() error {
+	return c.call(ctx, func() error {
 		effects, err := g.rules.Open(n.clock(), t)
 		if err == nil {
 			n.w.logf(n, "guard: epoch %d is open", t.Epoch)
-			g.turn(effects)
+			g.iterate(effects)
 		}
 		return err
 	})
@@ -191,23 +193,23 @@ func (c *guardClient) OpenEpoch(ctx context.Context, t fence.Term) error {
 
 func (c *guardClient) Extend(ctx context.Context, t fence.Term) error {
 	n, g := c.a.n, c.g
-	return c.rule(ctx, func() error {
-		paused := g.endless()
-		if err := g.told(g.rules.Extend(n.clock(), t)); err != nil {
+	return c.call(ctx, func() error {
+		paused := g.paused()
+		if err := g.iterateErr(g.rules.Extend(n.clock(), t)); err != nil {
 			return err
 		}
-		if paused && !g.endless() {
-			n.helplessUntil = n.w.now // the restored deadline may have passed; FenceBound counts from now
+		if paused && !g.paused() {
+			n.unfenceableUntil = n.w.now // the restored deadline may have passed; FenceBound counts from now
 		}
-		n.w.lengthened(n, t)
+		n.w.extendedByGrants(n, t)
 		return nil
 	})
 }
 
 func (c *guardClient) AllowPromote(ctx context.Context, epoch uint64) error {
 	n, g := c.a.n, c.g
-	return c.rule(ctx, func() error {
-		if err := g.told(g.rules.AllowPromote(n.clock(), epoch)); err != nil {
+	return c.call(ctx, func() error {
+		if err := g.iterateErr(g.rules.AllowPromote(n.clock(), epoch)); err != nil {
 			return err
 		}
 		n.w.checkPromote(n)
@@ -219,7 +221,7 @@ func (c *guardClient) AllowPromote(ctx context.Context, epoch uint64) error {
 func (c *guardClient) Events() <-chan fence.Event { return nil }
 
 func (c *guardClient) Shutdown(ctx context.Context) error {
-	return c.rule(ctx, func() error {
+	return c.call(ctx, func() error {
 		if c.g.rules.Busy() {
 			return fence.ErrRunning
 		}
@@ -239,10 +241,10 @@ func (c *guardClient) Close() error {
 
 // extendedByGrants records a deadline that comes from failsafe grants instead of a renewal. The grants may have been
 // requested before the node learned of a lower ttl, and last for the ttl in the record.
-func (w *World) lengthened(n *Node, t fence.Term) {
+func (w *World) extendedByGrants(n *Node, t fence.Term) {
 	rec, _ := w.record(w.store.item(lease.KeyLease).Value)
 	ttl := max(t.TTL, time.Duration(rec.TTL))
-	if b := &n.believed; b.epoch == t.Epoch && t.Deadline > b.until && t.Deadline <= t.Sent+lease.Validity(ttl) &&
+	if b := &n.entitled; b.epoch == t.Epoch && t.Deadline > b.until && t.Deadline <= t.Sent+lease.Validity(ttl) &&
 		t.Sent > b.sent {
 		b.until, b.promised = t.Deadline, true
 	}

@@ -15,30 +15,30 @@ import (
 // operation yields to the World until its result is due, so the event queue and the seed determine the order of
 // everything.
 type host struct {
-	p       *process
-	running *work
-	works   []*work // all unfinished coroutines
-	waiting []*work // in the order in which they began to wait
+	p          *process
+	running    *coroutine
+	coroutines []*coroutine // all unfinished coroutines
+	waiting    []*coroutine // in the order in which they began to wait
 }
 
 var _ ha.Host = (*host)(nil)
 
 // coroutine is one logical goroutine of the agent.
-type work struct {
+type coroutine struct {
 	next  func() (struct{}, bool)
 	stop  func()
 	yield func(struct{}) bool
 
-	ctx  context.Context
-	done func() bool
-	over bool // its wait has timed out
-	wait int  // number of waits so far; identifies the current one
+	ctx      context.Context
+	done     func() bool
+	timedOut bool // its wait has timed out
+	wait     int  // number of waits so far; identifies the current one
 }
 
 // errDied unwinds the coroutines of a killed process.
 var errDied = errors.New("the process was killed")
 
-const forever = time.Duration(math.MaxInt64)
+const noTimeout = time.Duration(math.MaxInt64)
 
 func (h *host) Now() time.Duration { return h.p.n.clock() }
 
@@ -53,8 +53,8 @@ func (h *host) Go(f func()) {
 }
 
 // begin creates a coroutine for f, which resume starts.
-func (h *host) begin(f func()) *work {
-	k := &work{}
+func (h *host) begin(f func()) *coroutine {
+	k := &coroutine{}
 	k.next, k.stop = iter.Pull(func(yield func(struct{}) bool) {
 		k.yield = yield
 		defer func() {
@@ -64,7 +64,7 @@ func (h *host) begin(f func()) *work {
 		}()
 		f()
 	})
-	h.works = append(h.works, k)
+	h.coroutines = append(h.coroutines, k)
 	return k
 }
 
@@ -80,20 +80,20 @@ func (h *host) Do(f func()) {
 func (h *host) Call(f func()) { f() }
 
 // resume runs a coroutine until it blocks or returns.
-func (h *host) resume(k *work) {
+func (h *host) resume(k *coroutine) {
 	before := h.running
 	h.running = k
 	_, alive := k.next()
 	h.running = before
 	if !alive {
-		h.works = slices.DeleteFunc(h.works, func(o *work) bool { return o == k })
+		h.coroutines = slices.DeleteFunc(h.coroutines, func(o *coroutine) bool { return o == k })
 	}
 }
 
 // settle resumes ready coroutines until none is left.
 func (h *host) settle() {
 	for !h.p.dead {
-		i := slices.IndexFunc(h.waiting, (*work).ready)
+		i := slices.IndexFunc(h.waiting, (*coroutine).ready)
 		if i < 0 {
 			return
 		}
@@ -103,7 +103,7 @@ func (h *host) settle() {
 	}
 }
 
-func (k *work) ready() bool { return k.over || k.done() || k.ctx.Err() != nil }
+func (k *coroutine) ready() bool { return k.timedOut || k.done() || k.ctx.Err() != nil }
 
 func (h *host) Await(ctx context.Context, limit time.Duration, done func() bool) bool {
 	if done() {
@@ -118,26 +118,26 @@ func (h *host) Await(ctx context.Context, limit time.Duration, done func() bool)
 	}
 	k.ctx, k.done = ctx, done
 	for at := min(add(h.Now(), limit), deadline(ctx)); !k.ready(); {
-		k.over = false
+		k.timedOut = false
 		k.wait++
-		if at != forever {
-			h.ring(k, k.wait, at)
+		if at != noTimeout {
+			h.setWaitTimer(k, k.wait, at)
 		}
 		h.waiting = append(h.waiting, k)
 		if !k.yield(struct{}{}) {
 			panic(errDied)
 		}
 	}
-	k.over = false
+	k.timedOut = false
 	k.wait++ // invalidates its timer
 	return done()
 }
 
 // setWaitTimer ends a wait at the given time. The timer checks the clock again, because its rate may have changed.
-func (h *host) ring(k *work, wait int, at time.Duration) {
+func (h *host) setWaitTimer(k *coroutine, wait int, at time.Duration) {
 	h.p.timer(max(h.p.n.realAt(at), h.p.n.w.now+1), func() bool { return k.wait == wait }, func() {
-		if k.over = h.Now() >= at; !k.over {
-			h.ring(k, wait, at)
+		if k.timedOut = h.Now() >= at; !k.timedOut {
+			h.setWaitTimer(k, wait, at)
 			return
 		}
 		h.settle()
@@ -151,7 +151,7 @@ func (h *host) await(ctx context.Context, begin func(answer func())) error {
 	}
 	answered := false
 	begin(func() { h.Do(func() { answered = true }) })
-	if h.Await(ctx, forever, func() bool { return answered }) {
+	if h.Await(ctx, noTimeout, func() bool { return answered }) {
 		return nil
 	}
 	return ctx.Err()
@@ -164,46 +164,46 @@ func (h *host) sleep(ctx context.Context, d time.Duration) error {
 
 // end terminates all coroutines when their process exits.
 func (h *host) end() {
-	for _, k := range slices.Clone(h.works) {
+	for _, k := range slices.Clone(h.coroutines) {
 		h.running = k
 		k.stop()
 	}
-	h.running, h.works, h.waiting = nil, nil, nil
+	h.running, h.coroutines, h.waiting = nil, nil, nil
 }
 
 // clockContext is a context on a node's clock. It overrides only Err, the only method that the agent uses.
-type scope struct {
+type clockContext struct {
 	context.Context
 	host   *host
-	parent *scope
+	parent *clockContext
 	until  time.Duration
 	ended  bool
 }
 
 func (h *host) Within(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
-	parent, _ := ctx.(*scope)
-	s := &scope{Context: context.Background(), host: h, parent: parent, until: add(h.Now(), limit)}
+	parent, _ := ctx.(*clockContext)
+	s := &clockContext{Context: context.Background(), host: h, parent: parent, until: add(h.Now(), limit)}
 	return s, func() { h.Do(func() { s.ended = true }) }
 }
 
 func add(now, d time.Duration) time.Duration {
-	if d == forever {
-		return forever
+	if d == noTimeout {
+		return noTimeout
 	}
 	return now + d
 }
 
 // deadline returns a context's deadline on the node's clock.
 func deadline(ctx context.Context) time.Duration {
-	at := forever
-	for s, _ := ctx.(*scope); s != nil; s = s.parent {
+	at := noTimeout
+	for s, _ := ctx.(*clockContext); s != nil; s = s.parent {
 		at = min(at, s.until)
 	}
 	return at
 }
 
 // Err implements context.Context.
-func (s *scope) Err() error {
+func (s *clockContext) Err() error {
 	for ; s != nil; s = s.parent {
 		switch {
 		case s.ended:

@@ -21,25 +21,25 @@ import (
 // model.
 type agent struct {
 	process
-	w       *World
-	host    *host
-	node    *ha.Node // nil for Patroni
-	patroni *patroni // nil for pgregent
-	store   *storeClient
-	guard   *guard            // the connected guard
-	noticed func(fence.Event) // receives the guard's events
-	changed func(record bool) // receives DCS change notifications
+	w            *World
+	host         *host
+	node         *ha.Node // nil for Patroni
+	patroni      *patroni // nil for pgregent
+	store        *storeClient
+	guard        *guard            // the connected guard
+	onGuardEvent func(fence.Event) // receives the guard's events
+	changed      func(record bool) // receives DCS change notifications
 
-	reason policy.Reason
-	looks  int // HA cycles in the current simulated second, to detect busy loops
-	second time.Duration
-	ticks  int // number of decisions so far
-	stop   bool
-	judged int // the number of DCS reads when it first decided to replace its data, or -1
+	reason        policy.Reason
+	cycles        int // HA cycles in the current simulated second, to detect busy loops
+	second        time.Duration
+	ticks         int // number of decisions so far
+	stop          bool
+	decidedAtRead int // the number of DCS reads when it first decided to replace its data, or -1
 }
 
 func (n *Node) startAgent() {
-	a := &agent{process: process{n: n, held: n.w.wakesHeld}, w: n.w, judged: -1}
+	a := &agent{process: process{n: n, held: n.w.wakesHeld}, w: n.w, decidedAtRead: -1}
 	a.host = &host{p: &a.process}
 	a.store = &storeClient{a: a}
 	n.agent = a
@@ -60,7 +60,7 @@ func (n *Node) startAgent() {
 	a.node = ha.NewOn(ha.Config{
 		Name: n.name, Scope: "demo", APIURL: n.apiURL(), ConnURL: n.connURL(),
 		Tags: n.tags, Bootstrap: n.w.rawConfig(), Local: local,
-		BeforeDemotion: hold, StopTimeout: 24 * time.Hour, Log: slog.New(&journal{a: a}), Version: version,
+		BeforeDemotion: hold, StopTimeout: 24 * time.Hour, Log: slog.New(&actionLog{a: a}), Version: version,
 		OnReload: func(context.Context) (ha.Reloaded, error) { return ha.Reloaded{Tags: n.tags, Local: local}, nil },
 	}, ha.Surroundings{
 		Host: a.host, Store: a.store, Postgres: &controller{a: a, n: n}, Peers: peers{a}, Machine: machine{a},
@@ -123,14 +123,14 @@ func (n *Node) connURL() string { return "postgres://" + n.host + ":5432/postgre
 
 // decide calls the policy, and logs and checks its decision.
 func (a *agent) decide(v policy.View, c policy.Config) policy.Decision {
-	a.checkHot()
+	a.checkBusyLoop()
 	d := a.w.opt.Decide(v, c)
 	a.ticks++
 	switch replaces := slices.ContainsFunc(d.Actions, replacesData); {
 	case !replaces:
-		a.judged = -1
-	case a.judged < 0:
-		a.judged = a.store.reads
+		a.decidedAtRead = -1
+	case a.decidedAtRead < 0:
+		a.decidedAtRead = a.store.reads
 	}
 	if d.Reason != a.reason {
 		a.reason = d.Reason
@@ -153,22 +153,22 @@ func replacesData(a policy.Action) bool {
 }
 
 // checkDecidedTwice checks that a destructive action was decided on two separate DCS reads.
-func (a *agent) checkLooks(does string) {
-	if a.store.reads == a.judged {
+func (a *agent) checkDecidedTwice(does string) {
+	if a.store.reads == a.decidedAtRead {
 		a.w.violate("I11", "%s %s its data on the word of one look", a.n.host, does)
 	}
 }
 
 // actionLog is a slog.Handler that writes a member's actions to the scenario output.
-type journal struct{ a *agent }
+type actionLog struct{ a *agent }
 
-func (j *journal) Enabled(context.Context, slog.Level) bool { return j.a.w.opt.Out != nil }
+func (j *actionLog) Enabled(context.Context, slog.Level) bool { return j.a.w.opt.Out != nil }
 
-func (j *journal) WithAttrs([]slog.Attr) slog.Handler { return j }
+func (j *actionLog) WithAttrs([]slog.Attr) slog.Handler { return j }
 
-func (j *journal) WithGroup(string) slog.Handler { return j }
+func (j *actionLog) WithGroup(string) slog.Handler { return j }
 
-func (j *journal) Handle(_ context.Context, r slog.Record) error {
+func (j *actionLog) Handle(_ context.Context, r slog.Record) error {
 	attrs := map[string]string{}
 	r.Attrs(func(a slog.Attr) bool {
 		attrs[a.Key] = a.Value.String()
@@ -217,7 +217,7 @@ type scripts struct{ n *Node }
 func (scripts) Configure(map[string]any) {}
 
 func (s scripts) PrePromote(context.Context) error {
-	if s.n.take("pre_promote") {
+	if s.n.consumeFailure("pre_promote") {
 		return errInjected
 	}
 	return nil
@@ -256,7 +256,7 @@ func (p peers) call(ctx context.Context, url string, answer func(to *Node)) erro
 
 // Status implements ha.Peers.
 func (p peers) Status(ctx context.Context, url string) (s rest.Status, err error) {
-	err = p.call(ctx, url, func(to *Node) { s = to.seen() })
+	err = p.call(ctx, url, func(to *Node) { s = to.peerStatus() })
 	return s, err
 }
 
@@ -289,7 +289,7 @@ func (p peers) Post(ctx context.Context, url string, body []byte) (text string, 
 }
 
 // peerStatus returns the response to a GET of the member's api_url.
-func (n *Node) seen() rest.Status {
+func (n *Node) peerStatus() rest.Status {
 	if n.agent.node != nil {
 		return n.agent.node.Report().Seen(wallClock(n.w.now))
 	}

@@ -29,15 +29,15 @@ func standby(w *World, name string, tip *record) *Node {
 	return n
 }
 
-// TestTwoPromotionsOneNumber is hazard B10: two servers that are promoted apart from each other choose the same
-// timeline number, PostgreSQL's own check lets one stream from the other, pg_rewind sees nothing to do, and the model
-// knows.
+// TestTwoPromotionsOneNumber checks that two independently promoted servers choose the same timeline ID, that
+// PostgreSQL lets one stream from the other, that pg_rewind finds nothing to do, and that the model detects the
+// divergence.
 func TestTwoPromotionsOneNumber(t *testing.T) {
 	w := idleWorld()
 	base := newCluster("1").append(100)
 	a, b := standby(w, "a", base), standby(w, "b", base)
 	for _, n := range []*Node{a, b} {
-		n.isPatroni = true // nobody asks for a lease here
+		n.isPatroni = true // skips the lease checks
 		n.pgPromote(0, false, func(err error) {
 			if err != nil {
 				t.Fatal(err)
@@ -49,10 +49,10 @@ func TestTwoPromotionsOneNumber(t *testing.T) {
 		t.Fatalf("timelines %d and %d, want 2 and 2", a.disk.tip.branch.tli, b.disk.tip.branch.tli)
 	}
 	b.Write(100)
-	if !numbersAllow(a.disk.tip, b.disk.tip) {
+	if !mayStream(a.disk.tip, b.disk.tip) {
 		t.Error("PostgreSQL compares numbers only, so it would stream")
 	}
-	if b.disk.tip.holds(a.disk.tip) {
+	if b.disk.tip.contains(a.disk.tip) {
 		t.Error("the two are different WAL")
 	}
 	if needed, safe := rewindTarget(a.disk.tip, b.disk.tip, 2, 2); needed || safe {
@@ -65,7 +65,8 @@ func TestTwoPromotionsOneNumber(t *testing.T) {
 	}
 }
 
-// TestPromotionSeesHistories: the number is 1 + the highest history that is visible, also one that was only received.
+// TestPromotionSeesHistories checks that a new timeline ID is one more than the highest history file, including one
+// that was only received.
 func TestPromotionSeesHistories(t *testing.T) {
 	w := idleWorld()
 	base := newCluster("1")
@@ -109,8 +110,8 @@ func TestGuardFences(t *testing.T) {
 	n.pgStop(func() {})
 	w.Run(time.Second)
 	term := fence.Term{Epoch: 1, Deadline: n.clock() + 5*time.Second, HeadStart: time.Second}
-	require.NoError(t, n.guard.told(n.guard.rules.Open(n.clock(), term)))
-	n.believed = belief{epoch: 1, until: n.guard.deadline()}
+	require.NoError(t, n.guard.iterateErr(n.guard.rules.Open(n.clock(), term)))
+	n.entitled = entitlement{epoch: 1, until: n.guard.deadline()}
 	n.pgStart(start{parent: n.guard, primary: true, epoch: 1}, func(error) {})
 	w.Run(time.Second)
 	if !n.Writable() {
@@ -121,7 +122,7 @@ func TestGuardFences(t *testing.T) {
 	if n.Writable() || n.guard.open() {
 		t.Error("it writes, or the epoch is open, after the deadline")
 	}
-	require.ErrorIs(t, n.guard.told(n.guard.rules.Open(n.clock(), term)), fence.ErrNoEpoch,
+	require.ErrorIs(t, n.guard.iterateErr(n.guard.rules.Open(n.clock(), term)), fence.ErrNoEpoch,
 		"a closed epoch never opens again")
 	if v := w.Violations(); len(v) > 0 {
 		t.Error(v)

@@ -7,10 +7,10 @@ func (w *World) link(a, b *Node) bool {
 	if a == b {
 		return true
 	}
-	return !a.alone && !b.alone && a.cut&(1<<b.index) == 0
+	return !a.isolated && !b.isolated && a.cut&(1<<b.index) == 0
 }
 
-func (n *Node) storeLink() bool { return !n.cutStore && !n.alone }
+func (n *Node) storeLink() bool { return !n.cutStore && !n.isolated }
 
 // trip returns a one-way network delay.
 func (w *World) trip() time.Duration {
@@ -50,7 +50,7 @@ func (p *process) postAt(t time.Duration, do func()) {
 func (p *process) run(do func()) {
 	switch {
 	case p.dead:
-	case p.held || p.still():
+	case p.held || p.isFrozen():
 		p.deferred = append(p.deferred, do)
 	default:
 		do()
@@ -60,7 +60,7 @@ func (p *process) run(do func()) {
 func (p *process) post(d time.Duration, do func()) { p.postAt(p.n.w.now+d, do) }
 
 // isFrozen reports whether the process is frozen.
-func (p *process) still() bool { return !p.dead && p.n.w.now < p.frozen }
+func (p *process) isFrozen() bool { return !p.dead && p.n.w.now < p.frozen }
 
 // freeze suspends the process for d of simulated time.
 func (p *process) freeze(d time.Duration) {
@@ -70,7 +70,7 @@ func (p *process) freeze(d time.Duration) {
 
 // thaw runs the work that was deferred while the process was frozen.
 func (p *process) thaw() {
-	if p.dead || p.held || p.still() {
+	if p.dead || p.held || p.isFrozen() {
 		return
 	}
 	todo := p.deferred

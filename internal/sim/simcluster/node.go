@@ -36,26 +36,26 @@ type Node struct {
 	agent     *agent
 	releaser  *agent        // releases the lease of a killed agent
 	isPatroni bool          // Patroni is installed instead of pgregent
-	outside   bool          // the node belongs to a remote cluster and has no agent
+	remote    bool          // the node belongs to a remote cluster and has no agent
 	patroniAt time.Duration // when Patroni was last started
 
 	tags cluster.Tags
 
 	unmounted bool // the file system of a tablespace is not mounted
 
-	alone     bool   // cut off from everything
-	cutStore  bool   // cut off from the DCS
-	cut       uint64 // bit i is set if cut off from the node with index i
-	slowStore time.Duration
-	loseReply int
-	walDelay  time.Duration
-	deaf      time.Duration // until then, the WAL receiver is connected but receives nothing
-	missed    bool          // a watch event was lost during a partition
-	fail      []string
-	broken    broken
+	isolated            bool   // cut off from everything
+	cutStore            bool   // cut off from the DCS
+	cut                 uint64 // bit i is set if cut off from the node with index i
+	slowStore           time.Duration
+	loseReply           int
+	walDelay            time.Duration
+	receiverFrozenUntil time.Duration // until then, the WAL receiver is connected but receives nothing
+	missed              bool          // a watch event was lost during a partition
+	fail                []string
+	broken              broken
 
 	pendingRestart   bool // a parameter change requires a restart
-	starved          bool // the next WAL that it needs is no longer available
+	walRemoved       bool // the next WAL that it needs is no longer available
 	tooLow           bool // replay is paused because a parameter is lower than on the primary
 	checkpointPanics bool // every checkpoint crashes the server
 	replay           replayFault
@@ -66,9 +66,9 @@ type Node struct {
 	runsRolledBack      int           // the generation of the server whose WAL was rolled back while it ran
 
 	// State for the invariant checks.
-	believed      belief
-	wasHelpless   bool
-	helplessUntil time.Duration // the last time at which no process could fence
+	entitled         entitlement
+	wasUnfenceable   bool
+	unfenceableUntil time.Duration // the last time at which no process could fence
 }
 
 // AddNode adds a host with an empty data directory. Start starts its processes.
@@ -113,7 +113,7 @@ func (n *Node) drift(rate float64) {
 
 // consumeFailure reports whether the scenario has requested a failure of this kind of operation, and removes the
 // request.
-func (n *Node) take(kind string) bool {
+func (n *Node) consumeFailure(kind string) bool {
 	for i, k := range n.fail {
 		if k == kind {
 			n.fail = append(n.fail[:i], n.fail[i+1:]...)
@@ -139,12 +139,12 @@ const uptime = time.Millisecond
 
 // Start starts the node's processes: all of them after Kill, and only the agent after KillAgent.
 func (n *Node) Start() {
-	if n.outside {
+	if n.remote {
 		return
 	}
 	if !n.isPatroni {
 		if n.lost { // the clock restarts at boot
-			n.lost, n.boots, n.base, n.anchor, n.believed = false, n.boots+1, uptime, n.w.now, belief{}
+			n.lost, n.boots, n.base, n.anchor, n.entitled = false, n.boots+1, uptime, n.w.now, entitlement{}
 		}
 		n.reopenGuard()
 	}
@@ -154,7 +154,7 @@ func (n *Node) Start() {
 }
 
 // deliverWatch notifies the agent of a DCS change, and wakes its HA loop if that watches the key.
-func (n *Node) watched(before []dcs.Item) {
+func (n *Node) deliverWatch(before []dcs.Item) {
 	wakes, follows := n.changedKey(before), n.w.opt.Follows && !n.isPatroni
 	switch {
 	case n.agent == nil || !wakes && !follows:
@@ -163,7 +163,7 @@ func (n *Node) watched(before []dcs.Item) {
 	case follows:
 		a, now, record := n.agent, n.w.store.now(), n.changedRecord(before)
 		a.post(n.w.trip(), func() {
-			a.store.shows(now)
+			a.store.updateCache(now)
 			if wakes && a.changed != nil {
 				a.run(func() { a.changed(record) })
 			}

@@ -7,19 +7,19 @@ import (
 	ha "github.com/pgregent/pgregent/internal/agent"
 )
 
-func restartPostgres(a *words) {
+func restartPostgres(a *arguments) {
 	n, r := a.node(), a.restart()
 	n.do(func(ctx context.Context, m *ha.Node) { _ = m.Restart(ctx, r) })
 }
 
-func scheduleRestart(a *words) {
+func scheduleRestart(a *arguments) {
 	in, n, r := a.span(), a.node(), a.restart()
 	r.At = wallClock(n.w.now + in)
 	n.do(func(_ context.Context, m *ha.Node) { _ = m.ScheduleRestart(r) })
 }
 
 // restart parses the conditions of a restart request.
-func (a *words) restart() (r rest.RestartRequest) {
+func (a *arguments) restart() (r rest.RestartRequest) {
 	for a.more() {
 		switch next := a.next(); next {
 		case "pending":
@@ -33,7 +33,7 @@ func (a *words) restart() (r rest.RestartRequest) {
 	return r
 }
 
-func reinit(a *words) {
+func reinit(a *arguments) {
 	n := a.node()
 	var r rest.ReinitializeRequest
 	for a.more() {

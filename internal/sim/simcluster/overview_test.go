@@ -15,7 +15,7 @@ import (
 	ha "github.com/pgregent/pgregent/internal/agent"
 )
 
-// overview asks one of the members.
+// overview requests the overview from one of the members.
 func overview(t *testing.T, w *World) rest.Overview {
 	t.Helper()
 	return overviewBy(t, w.nodes[slices.IndexFunc(w.nodes, ours)])
@@ -35,7 +35,7 @@ func overviewBy(t *testing.T, n *Node) (o rest.Overview) {
 
 func ours(n *Node) bool { return n.Up() && !n.isPatroni }
 
-// follow does what an overview says would let a member lead.
+// follow returns the commands for the remedy that an overview gives for an ineligible member.
 func follow(name, next string) (commands []string, all bool) {
 	_, advice, ok := strings.Cut(next, "; it could if ")
 	if !ok {
@@ -61,7 +61,7 @@ func follow(name, next string) (commands []string, all bool) {
 	return commands, true
 }
 
-// TestOverviewAtRandom holds what an overview says of clusters of all kinds against what happens there.
+// TestOverviewAtRandom compares the overviews of random clusters with their actual behavior.
 func TestOverviewAtRandom(t *testing.T) {
 	seeds := uint64(40)
 	if os.Getenv("PROVE") == "full" {
@@ -73,7 +73,7 @@ func TestOverviewAtRandom(t *testing.T) {
 		play := s.begin(t)
 		w := play.World()
 		if !slices.ContainsFunc(w.nodes, ours) {
-			continue // nobody is left to ask
+			continue // no member is left to ask
 		}
 		o := overview(t, w)
 		leader, heir := "", ""
@@ -82,7 +82,7 @@ func TestOverviewAtRandom(t *testing.T) {
 				leader = n.name
 			}
 		}
-		if leader != "" && o.Leader != leader { // one who leads may take no writes
+		if leader != "" && o.Leader != leader { // a leader does not always accept writes
 			t.Errorf("seed %d: %s: %q leads, not %q\n%s", seed, s.story, leader, o.Leader, w.Status())
 		}
 		if writes := leader != "" && w.Node(leader).Writable(); strings.Contains(o.Summary, "leads and takes writes") != writes {
@@ -115,8 +115,8 @@ func TestOverviewAtRandom(t *testing.T) {
 	t.Log(advised)
 }
 
-// TestOverviewTellsThePast: every member tells the same of what happened, also one that was lost then.
-func TestOverviewTellsThePast(t *testing.T) {
+// TestOverviewReportsHistory checks that all members report the same history, including one that was down at the time.
+func TestOverviewReportsHistory(t *testing.T) {
 	s := situation{}
 	play := NewStory(Options{}, true)
 	defer func() { play.World().Close() }()
@@ -140,7 +140,7 @@ func TestOverviewTellsThePast(t *testing.T) {
 	require.Equal(t, events.KindRestart, later.Outages[0].Kind)
 }
 
-// TestOverviewWithoutStore: what is shown while the store does not answer is what happens then.
+// TestOverviewWithoutStore checks that the overview during a DCS outage matches the actual behavior.
 func TestOverviewWithoutStore(t *testing.T) {
 	for failsafe, want := range map[string]string{
 		"on":  "a leads and takes writes, but the store does not answer, and a goes on without it",

@@ -18,14 +18,14 @@ import (
 // has no fencing.
 type patroni struct {
 	*agent
-	session   dcs.Session // nil if there is none
-	snap      dcs.Snapshot
-	cl        cluster.Cluster
-	again     bool // an event has occurred since the last cycle
-	working   bool // a long-running action is in progress
-	said      string
-	published string
-	sync      patroniSync
+	session    dcs.Session // nil if there is none
+	snap       dcs.Snapshot
+	cl         cluster.Cluster
+	again      bool // an event has occurred since the last cycle
+	working    bool // a long-running action is in progress
+	lastStatus string
+	published  string
+	sync       patroniSync
 
 	// Failsafe mode: the leader that it has accepted, and until when it treats that member as the leader.
 	accepted string
@@ -39,15 +39,15 @@ func (a *agent) runPatroni() {
 	a.changed = func(bool) { a.host.Do(func() { p.again = true }) }
 	a.w.logf(a.n, "Patroni starts")
 	a.host.Go(func() {
-		due := forever // the next regular cycle, if this one ran early
+		due := noTimeout // the next regular cycle, if this one ran early
 		for a.host.sleep(context.Background(), 0) == nil {
 			p.again = false
-			p.look()
+			p.cycle()
 			p.publish()
 			p.again = p.again || a.host.Now() >= due
 			due = a.host.Now() + p.cl.Config.LoopWait
 			if !a.host.Await(context.Background(), p.cl.Config.LoopWait, func() bool { return p.again }) {
-				due = forever
+				due = noTimeout
 			}
 		}
 	})
@@ -59,28 +59,28 @@ func (p *patroni) within(limit time.Duration) context.Context {
 }
 
 // requestContext returns the context for one DCS request.
-func (p *patroni) soon() context.Context { return p.within(p.cl.Config.RetryTimeout) }
+func (p *patroni) requestContext() context.Context { return p.within(p.cl.Config.RetryTimeout) }
 
-func (p *patroni) say(what string) {
-	if what != p.said {
-		p.said = what
+func (p *patroni) logStatus(what string) {
+	if what != p.lastStatus {
+		p.lastStatus = what
 		p.w.logf(p.n, "patroni: %s", what)
 	}
 }
 
 // cycle runs one HA cycle. If the DCS is unreachable, a primary demotes and other members continue.
-func (p *patroni) look() {
-	snap, err := p.store.Read(p.soon())
+func (p *patroni) cycle() {
+	snap, err := p.store.Read(p.requestContext())
 	if err != nil {
-		if p.n.pg.primary && p.n.pg.state == pgRunning && !p.mayGoOn() {
-			p.say("demoting self because DCS is not accessible and I was a leader")
+		if p.n.pg.primary && p.n.pg.state == pgRunning && !p.failsafeCheck() {
+			p.logStatus("demoting self because DCS is not accessible and I was a leader")
 			p.demote("")
 		}
 		return
 	}
 	p.snap, p.cl = snap, p.n.w.decoder.Decode(snap)
 	if p.session == nil {
-		p.session, _ = p.store.OpenSession(p.soon(), p.cl.Config.TTL)
+		p.session, _ = p.store.OpenSession(p.requestContext(), p.cl.Config.TTL)
 	}
 	key, held := snap.Item(lease.KeyLeader)
 	leader := string(key.Value)
@@ -94,22 +94,22 @@ func (p *patroni) look() {
 		p.lead()
 	case held:
 		p.follow(leader)
-	case p.pretended() != "":
-		p.follow(p.pretended())
+	case p.failsafeLeader() != "":
+		p.follow(p.failsafeLeader())
 	case p.n.pg.state == pgStopped:
 		p.work(func() { p.startServer(start{}) })
 	default:
 		p.race()
 	}
 	if mine && !p.renew() && p.n.pg.primary {
-		p.say("demoted self because failed to update leader lock")
+		p.logStatus("demoted self because failed to update leader lock")
 		p.demote("")
 	}
 }
 
 // renew renews the session and reports whether the DCS confirmed it.
 func (p *patroni) renew() bool {
-	err := p.session.Renew(p.soon())
+	err := p.session.Renew(p.requestContext())
 	p.check(err)
 	return err == nil
 }
@@ -126,23 +126,23 @@ func (p *patroni) lead() {
 	switch {
 	case n.pg.state == pgStopped:
 		if n.disk.wasPrimary {
-			p.say("starting primary after failure")
+			p.logStatus("starting primary after failure")
 		}
 		p.work(func() { p.startServer(start{primary: n.disk.wasPrimary}) })
 	case n.pg.state == pgRunning && !n.pg.primary && !n.pg.promoting:
-		p.say("promoted self to leader by acquiring session lock")
+		p.logStatus("promoted self to leader by acquiring session lock")
 		p.work(p.promote)
 	case n.pg.primary && f.Requested() && f.Candidate != n.name && (f.Leader == "" || f.Leader == n.name):
-		p.say("switchover: demote")
+		p.logStatus("switchover: demote")
 		key, _ := p.snap.Item(lease.KeyLeader)
 		p.work(func() {
 			p.stopServer()
-			_, _ = p.store.Commit(p.soon(), dcs.Txn{If: []dcs.Cond{{Key: lease.KeyLeader, Version: key.Version}},
+			_, _ = p.store.Commit(p.requestContext(), dcs.Txn{If: []dcs.Cond{{Key: lease.KeyLeader, Version: key.Version}},
 				Then: []dcs.Op{dcs.Delete(lease.KeyLeader)}})
 		})
 	default:
-		p.say("no action. I am the leader with the lock")
-		p.tendSync()
+		p.logStatus("no action. I am the leader with the lock")
+		p.reconcileSync()
 	}
 }
 
@@ -183,17 +183,17 @@ func (p *patroni) follow(leader string) {
 	n := p.n
 	switch {
 	case leader == n.name:
-		p.say("waiting for the key under the own name to vanish")
+		p.logStatus("waiting for the key under the own name to vanish")
 	case n.pg.state == pgRunning && n.pg.primary:
-		p.say("demoting self because I do not have the lock and I was a leader")
+		p.logStatus("demoting self because I do not have the lock and I was a leader")
 		p.demote(leader)
 	case n.pg.state == pgStopped:
 		p.work(func() { p.startServer(start{upstream: leader}) })
 	case n.pg.state == pgRunning && !n.pg.promoting:
 		n.follow(leader)
-		p.say("following " + leader)
-		if src := p.primary(leader); src != nil && !n.pg.streaming && !numbersAllow(n.disk.tip, src.disk.tip) {
-			p.say("running pg_rewind from " + leader)
+		p.logStatus("following " + leader)
+		if src := p.primary(leader); src != nil && !n.pg.streaming && !mayStream(n.disk.tip, src.disk.tip) {
+			p.logStatus("running pg_rewind from " + leader)
 			p.work(func() { p.replace(src) })
 		}
 	}
@@ -212,10 +212,10 @@ func (p *patroni) primary(leader string) *Node {
 func (p *patroni) join(leader string, ok bool) {
 	src := p.primary(leader)
 	if !ok || src == nil {
-		p.say("waiting for leader to bootstrap")
+		p.logStatus("waiting for leader to bootstrap")
 		return
 	}
-	p.say("trying to bootstrap from leader " + leader)
+	p.logStatus("trying to bootstrap from leader " + leader)
 	p.work(func() { p.replace(src) })
 }
 
@@ -247,7 +247,7 @@ func (p *patroni) publish() {
 			ops = append(ops, dcs.Put(cluster.KeyHistory, n.historyValue(p.cl.History.Lines)))
 		}
 	}
-	if _, err := p.store.Commit(p.soon(), dcs.Txn{Then: ops}); err == nil {
+	if _, err := p.store.Commit(p.requestContext(), dcs.Txn{Then: ops}); err == nil {
 		p.published = value
 	}
 }

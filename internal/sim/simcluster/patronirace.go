@@ -13,7 +13,7 @@ import (
 // race runs Patroni's leader race. A member acquires the key if no reachable member has more WAL.
 func (p *patroni) race() {
 	n, at, healthiest, votes, ahead := p.n, p.n.disk.tip.lsn, true, 0, false
-	for name, s := range ask(p, p.addresses(), time.Second, 0, (*Node).seen) {
+	for name, s := range ask(p, p.addresses(), time.Second, 0, (*Node).peerStatus) {
 		if s.WatchdogFailed || !s.HasPosition { // a member that cannot be the leader is ignored
 			continue
 		}
@@ -27,7 +27,7 @@ func (p *patroni) race() {
 		}
 	}
 	if !healthiest || !p.elected(votes, ahead) || p.excluded() || p.session == nil || p.behindHistory() {
-		p.say("following a different leader because I am not the healthiest node")
+		p.logStatus("following a different leader because I am not the healthiest node")
 		if n.pg.primary && p.session != nil {
 			p.demote("")
 		}
@@ -39,11 +39,11 @@ func (p *patroni) race() {
 	if p.cl.Failover.Requested() {
 		txn.Then = append(txn.Then, dcs.Put(cluster.KeyFailover, []byte("{}")))
 	}
-	if _, err := p.store.Commit(p.soon(), txn); err != nil {
+	if _, err := p.store.Commit(p.requestContext(), txn); err != nil {
 		p.check(err)
 		return
 	}
-	p.say("acquired session lock as a leader")
+	p.logStatus("acquired session lock as a leader")
 	if n.pg.primary {
 		p.w.openedPrimary(n)
 	} else if !p.working && n.pg.state == pgRunning && !n.pg.promoting {
@@ -79,7 +79,7 @@ func (p *patroni) accept(leader string) bool {
 }
 
 // failsafeLeader returns the accepted leader, which applies while the DCS shows none.
-func (p *patroni) pretended() string {
+func (p *patroni) failsafeLeader() string {
 	if p.n.clock() < p.until {
 		return p.accepted
 	}
@@ -94,7 +94,7 @@ func (p *patroni) excluded() bool {
 }
 
 // failsafeCheck reports whether all members in the failsafe key accept this one as the leader.
-func (p *patroni) mayGoOn() bool {
+func (p *patroni) failsafeCheck() bool {
 	members := p.cl.Failsafe.Members
 	if _, listed := members[p.n.name]; !p.cl.Config.FailsafeMode || !listed {
 		return false
@@ -106,7 +106,7 @@ func (p *patroni) mayGoOn() bool {
 			return false
 		}
 	}
-	p.say("continue to run as a leader because failsafe mode is enabled and all members are accessible")
+	p.logStatus("continue to run as a leader because failsafe mode is enabled and all members are accessible")
 	return true
 }
 
@@ -127,7 +127,7 @@ func (p *patroni) failsafeKey() []dcs.Op {
 
 // patroniDeadlocked reports whether every node runs Patroni and the members in the failsafe key defer to an unlisted
 // member that has more WAL. Patroni stays in that state indefinitely, whoever wrote the key.
-func (w *World) deferring() bool {
+func (w *World) patroniDeadlocked() bool {
 	var listed, others wal.LSN
 	for _, n := range w.nodes {
 		switch {

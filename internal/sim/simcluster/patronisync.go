@@ -17,8 +17,8 @@ import (
 
 // patroniSync is what a Patroni leader knows about its standbys.
 type patroniSync struct {
-	life int     // the server generation that from refers to
-	from wal.LSN // a standby at this LSN has all commits from before the last change of synchronous_standby_names
+	generation int     // the server generation that from refers to
+	from       wal.LSN // a standby at this LSN has all commits from before the last change of synchronous_standby_names
 }
 
 // isSync reports whether the sync key is in effect.
@@ -57,7 +57,7 @@ func (p *patroni) writeSync(v syncrep.Votes) bool {
 		{Key: cluster.KeySync, Version: dcs.Version(p.cl.Sync.Version)}},
 		Then: []dcs.Op{dcs.Put(cluster.KeySync, cluster.EncodeSync(cluster.Sync{Leader: v.Leader, Quorum: v.Quorum,
 			Standbys: v.Voters}))}}
-	res, err := p.store.Commit(p.soon(), txn)
+	res, err := p.store.Commit(p.requestContext(), txn)
 	if err != nil {
 		return false
 	}
@@ -72,7 +72,7 @@ func (p *patroni) setNames(a syncrep.Acks) bool {
 	if err != nil {
 		return false
 	}
-	p.sync = patroniSync{p.n.pg.life, from}
+	p.sync = patroniSync{p.n.pg.generation, from}
 	return true
 }
 
@@ -81,7 +81,7 @@ func (p *patroni) beforePromotion() bool {
 	if p.cl.Config.SynchronousMode == "" {
 		return true
 	}
-	snap, err := p.store.Read(p.soon())
+	snap, err := p.store.Read(p.requestContext())
 	if err != nil {
 		return false
 	}
@@ -102,10 +102,10 @@ func (p *patroni) beforePromotion() bool {
 }
 
 // reconcileSync performs the pending steps of synchronous replication.
-func (p *patroni) tendSync() {
+func (p *patroni) reconcileSync() {
 	d := p.cl.Config.Dynamic
 	for steps := 0; steps < 10 && d.SynchronousMode != "" && p.n.Writable(); steps++ {
-		if p.sync.life != p.n.pg.life && !p.setNames(p.n.pg.acks) || p.cl.Sync.Leader == "" &&
+		if p.sync.generation != p.n.pg.generation && !p.setNames(p.n.pg.acks) || p.cl.Sync.Leader == "" &&
 			!p.writeSync(syncrep.Votes{Leader: p.n.name}) {
 			return
 		}

@@ -20,20 +20,20 @@ const (
 
 // server is the volatile state of a postmaster and its sessions. disk is the persistent state.
 type server struct {
-	state     pgState
-	master    *process // the postmaster; while frozen it handles no signals, but its sessions continue
-	parent    *guard   // nil if started manually or by Patroni
-	asPrimary bool     // the guard started it as primary or promoted it
-	primary   bool     // it has left recovery and accepts writes
-	epoch     uint64   // the epoch in which it was started or promoted; 0 under Patroni
-	began     time.Duration
-	life      int // incremented whenever the postmaster starts or exits
-	frozen    time.Duration
-	promoting bool
-	marking   bool // standby.signal is about to be written
-	stuck     bool // it ignores a fast shutdown
-	retired   bool // it was told to stop for a handover
-	unmarked  bool // started manually without standby.signal; see disk.signalMissed
+	state      pgState
+	master     *process // the postmaster; while frozen it handles no signals, but its sessions continue
+	parent     *guard   // nil if started manually or by Patroni
+	asPrimary  bool     // the guard started it as primary or promoted it
+	primary    bool     // it has left recovery and accepts writes
+	epoch      uint64   // the epoch in which it was started or promoted; 0 under Patroni
+	began      time.Duration
+	generation int // incremented whenever the postmaster starts or exits
+	frozen     time.Duration
+	promoting  bool
+	marking    bool // standby.signal is about to be written
+	stuck      bool // it ignores a fast shutdown
+	retired    bool // it was told to stop for a handover
+	unmarked   bool // started manually without standby.signal; see disk.signalMissed
 
 	upstream  string // the primary_conninfo in effect
 	streaming bool
@@ -54,19 +54,19 @@ type disk struct {
 	wasPrimary bool    // pg_control was last written by a primary
 	clean      bool    // shut down cleanly
 	syncNames
-	clientsOut bool   // pg_hba.conf rejects clients
-	atRest     bool   // standby.signal exists, so any start yields a replica
-	window     bool   // it crashed after becoming a primary and before standby.signal was written
-	upstream   string // primary_conninfo in its configuration
-	newest     wal.Timeline
-	control    wal.Timeline // timeline of the latest checkpoint in pg_control
-	host       string       // the host in primary_conninfo
-	port       int
-	label      bool             // a base backup that has not been started yet
-	restore    postgres.Restore // a backup was restored into it
-	tainted    bool             // it has mixed WAL for a reason that is not a violation; see checkStream
-	alone      bool             // an unsupervised WAL receiver mixed its WAL, which the agent must detect
-	mixed      bool             // it has WAL or blocks from two branches, which must never happen
+	clientsOut        bool   // pg_hba.conf rejects clients
+	standbySignal     bool   // standby.signal exists, so any start yields a replica
+	signalMissed      bool   // it crashed after becoming a primary and before standby.signal was written
+	upstream          string // primary_conninfo in its configuration
+	newest            wal.Timeline
+	control           wal.Timeline // timeline of the latest checkpoint in pg_control
+	host              string       // the host in primary_conninfo
+	port              int
+	label             bool             // a base backup that has not been started yet
+	restore           postgres.Restore // a backup was restored into it
+	tainted           bool             // it has mixed WAL for a reason that is not a violation; see checkStream
+	mixedUnsupervised bool             // an unsupervised WAL receiver mixed its WAL, which the agent must detect
+	mixed             bool             // it has WAL or blocks from two branches, which must never happen
 }
 
 // Writable reports whether the node's server currently accepts writes.
@@ -76,7 +76,7 @@ func (n *Node) Writable() bool {
 
 // accepts reports whether the server accepts new connections. Unlike existing sessions, those need the postmaster.
 func (n *Node) accepts() bool {
-	return n.pg.state == pgRunning && n.pg.frozen <= n.w.now && !n.pg.master.still()
+	return n.pg.state == pgRunning && n.pg.frozen <= n.w.now && !n.pg.master.isFrozen()
 }
 
 var (
@@ -114,19 +114,19 @@ func (n *Node) pgStart(s start, done func(error)) {
 	case n.broken == brokenStart:
 		done(errBroken)
 		return
-	case n.take("start"):
+	case n.consumeFailure("start"):
 		done(errInjected)
 		return
 	}
 	if s.primary {
 		w.checkStartPrimary(n, s)
 	}
-	life := n.pg.life + 1
+	gen := n.pg.generation + 1
 	n.pg = server{
-		state: pgStarting, began: w.now, parent: s.parent, asPrimary: s.primary, epoch: s.epoch, life: life,
+		state: pgStarting, began: w.now, parent: s.parent, asPrimary: s.primary, epoch: s.epoch, generation: gen,
 		upstream: s.upstream, task: done,
 		master: &process{n: n}, syncNames: n.disk.syncNames,
-		unmarked: s.primary && n.disk.window && s.parent == nil,
+		unmarked: s.primary && n.disk.signalMissed && s.parent == nil,
 	}
 	d := w.span(100*time.Millisecond, 200*time.Millisecond, 600*time.Millisecond)
 	if !n.disk.clean {
@@ -134,17 +134,17 @@ func (n *Node) pgStart(s start, done func(error)) {
 	}
 	// pg_control reflects the new role as soon as recovery begins.
 	n.disk.wasPrimary = n.disk.wasPrimary && !(n.disk.label && !s.primary)
-	n.disk.clean, n.disk.label, n.disk.atRest, n.disk.upstream, n.ended = false, false, !s.primary, s.upstream, nil
+	n.disk.clean, n.disk.label, n.disk.standbySignal, n.disk.upstream, n.ended = false, false, !s.primary, s.upstream, nil
 	if s.parent != nil {
-		s.parent.started(life, s)
+		s.parent.started(gen, s)
 	}
-	n.pg.master.post(d, func() { n.started(life) })
+	n.pg.master.post(d, func() { n.started(gen) })
 }
 
 // started is called when recovery ends or a replica reaches consistency.
-func (n *Node) started(life int) {
+func (n *Node) started(gen int) {
 	w := n.w
-	if n.pg.life != life || n.pg.state != pgStarting {
+	if n.pg.generation != gen || n.pg.state != pgStarting {
 		return
 	}
 	n.pg.state = pgRunning
@@ -158,9 +158,9 @@ func (n *Node) started(life int) {
 		w.logf(n, "postgres: replica %s%s", position(n.disk.tip), of(n.pg.upstream))
 		n.connect()
 	}
-	n.settled(nil)
+	n.finishTask(nil)
 	if n.broken == brokenSoon {
-		n.pg.master.post(300*time.Millisecond, func() { n.endByItself(life) })
+		n.pg.master.post(300*time.Millisecond, func() { n.exitUnexpectedly(gen) })
 	}
 }
 
@@ -174,8 +174,8 @@ const (
 )
 
 // exitUnexpectedly simulates a server that crashes on its own.
-func (n *Node) endByItself(life int) {
-	if n.pg.life != life || n.pg.state == pgStopped {
+func (n *Node) exitUnexpectedly(gen int) {
+	if n.pg.generation != gen || n.pg.state == pgStopped {
 		return
 	}
 	n.ended = errBroken
@@ -183,7 +183,7 @@ func (n *Node) endByItself(life int) {
 }
 
 // finishTask reports the result of a start or promotion to its caller.
-func (n *Node) settled(err error) {
+func (n *Node) finishTask(err error) {
 	if done := n.pg.task; done != nil {
 		n.pg.task = nil
 		done(err)
@@ -197,15 +197,15 @@ func (n *Node) pgPromote(epoch uint64, patroni bool, done func(error)) {
 		done(errGone)
 		return
 	}
-	if n.take("promote") {
+	if n.consumeFailure("promote") {
 		done(errInjected)
 		return
 	}
-	life := n.pg.life
+	gen := n.pg.generation
 	n.pg.asPrimary, n.pg.epoch, n.pg.promoting, n.pg.task = true, epoch, true, done
 	n.pg.streaming, n.pg.source, n.pg.pending = false, nil, false
 	n.pg.master.post(w.span(50*time.Millisecond, 100*time.Millisecond, 800*time.Millisecond), func() {
-		if n.pg.life != life || n.pg.state != pgRunning {
+		if n.pg.generation != gen || n.pg.state != pgRunning {
 			return
 		}
 		n.disk.newest = max(n.disk.newest, n.disk.tip.branch.tli) + 1
@@ -214,15 +214,15 @@ func (n *Node) pgPromote(epoch uint64, patroni bool, done func(error)) {
 		n.pg.promoting = false
 		w.mixed = w.mixed || patroni
 		w.logf(n, "postgres: promoted, timeline %d from %v", n.disk.newest, n.disk.tip.branch.start)
-		n.disk.atRest = false // PostgreSQL removes it
+		n.disk.standbySignal = false // PostgreSQL removes it
 		n.opened()
 		control := n.disk.newest
 		w.after(w.span(0, 100*time.Millisecond, 2*time.Second), func() { // the end-of-recovery checkpoint
-			if n.pg.life == life && n.pg.state == pgRunning {
+			if n.pg.generation == gen && n.pg.state == pgRunning {
 				n.disk.control = control
 			}
 		})
-		n.settled(nil)
+		n.finishTask(nil)
 	})
 }
 
@@ -235,24 +235,24 @@ func (n *Node) opened() {
 		n.disk.control = n.disk.tip.branch.tli
 	}
 	n.w.openedPrimary(n)
-	n.w.past.opened(n)
+	n.w.history.opened(n)
 	if n.pg.hidden = n.disk.tip; !n.disk.clientsOut && !n.isPatroni { // Patroni admits clients immediately
-		n.show()
+		n.admitClients()
 	}
 	n.w.feed(n)
-	if g := n.guard; g != nil && g.server == n.pg.life {
-		g.mark()
+	if g := n.guard; g != nil && g.server == n.pg.generation {
+		g.writeStandbySignal()
 	}
 	if n.w.opt.Writes > 0 {
 		n.Write(100)
-		n.keepWriting(n.pg.life)
+		n.keepWriting(n.pg.generation)
 	}
 }
 
 // writeStandbySignal writes standby.signal, so that any later start yields a replica.
-func (d *disk) mark(w *World) {
+func (d *disk) writeStandbySignal(w *World) {
 	if d.data == postgres.DataReady && !w.broken(MistakeNoSignal) {
-		d.atRest, d.window = true, false
+		d.standbySignal, d.signalMissed = true, false
 	}
 }
 
@@ -263,50 +263,50 @@ func (n *Node) pgStop(done func()) {
 		return
 	}
 	n.pg.onExit = append(n.pg.onExit, done)
-	n.pgFast(n.pg.life)
+	n.pgFast(n.pg.generation)
 }
 
 // pgFast sends SIGINT, which requests a fast shutdown.
-func (n *Node) pgFast(life int) {
-	if n.pg.life == life && n.pg.state != pgStopped && !n.pg.stuck {
-		n.pg.master.run(func() { n.shutdown(life) })
+func (n *Node) pgFast(gen int) {
+	if n.pg.generation == gen && n.pg.state != pgStopped && !n.pg.stuck {
+		n.pg.master.run(func() { n.shutdown(gen) })
 	}
 }
 
 // shutdown performs a fast shutdown: sessions are terminated, a primary writes its shutdown checkpoint, and the
 // walsenders send the remaining WAL.
-func (n *Node) shutdown(life int) {
-	if n.pg.life != life || n.pg.state == pgStopping {
+func (n *Node) shutdown(gen int) {
+	if n.pg.generation != gen || n.pg.state == pgStopping {
 		return
 	}
 	if n.checkpointPanics && n.pg.primary {
-		n.endByItself(life)
+		n.exitUnexpectedly(gen)
 		return
 	}
 	w := n.w
 	starting := n.pg.state == pgStarting
-	w.past.closed(n)
+	w.history.closed(n)
 	n.pg.state = pgStopping
 	endStatements(n.pg.busy)
 	n.pg.busy = nil
 	if n.pg.primary {
 		n.disk.tip = n.disk.tip.append(shutdownCheckpoint)
-		w.lineMoved(n)
+		w.walAdvanced(n)
 		w.feed(n)
 	}
 	n.pg.master.post(w.span(20*time.Millisecond, 100*time.Millisecond, 900*time.Millisecond), func() {
-		if n.pg.life != life || n.pg.state != pgStopping {
+		if n.pg.generation != gen || n.pg.state != pgStopping {
 			return
 		}
 		n.disk.clean = !starting
 		if n.pg.primary {
 			n.disk.control = n.disk.tip.branch.tli
 		}
-		if g := n.pg.parent; g != nil && g.proving == life {
-			g.run(func() { g.turn(g.rules.Proved(n.clock())) })
+		if g := n.pg.parent; g != nil && g.proving == gen {
+			g.run(func() { g.iterate(g.rules.Proved(n.clock())) })
 		}
 		n.pg.master.post(w.span(0, 0, 300*time.Millisecond), func() { // archiver and walsenders
-			if n.pg.life == life {
+			if n.pg.generation == gen {
 				if n.pg.primary {
 					w.ship(n)
 				}
@@ -319,13 +319,13 @@ func (n *Node) shutdown(life int) {
 const shutdownCheckpoint wal.LSN = 0x78
 
 // pgQuit sends SIGQUIT, which terminates the postmaster and all sessions, including busy ones.
-func (n *Node) pgQuit(life int, why string) {
-	if n.pg.life != life || n.pg.state == pgStopped {
+func (n *Node) pgQuit(gen int, why string) {
+	if n.pg.generation != gen || n.pg.state == pgStopped {
 		return
 	}
 	n.pg.master.run(func() {
 		n.w.after(n.w.lag(), func() {
-			if n.pg.life == life && n.pg.state != pgStopped {
+			if n.pg.generation == gen && n.pg.state != pgStopped {
 				n.pgCrash(why)
 			}
 		})
@@ -352,14 +352,14 @@ func (n *Node) exit(why string) {
 	if !n.pg.primary && n.disk.tip != nil {
 		n.disk.control = n.disk.tip.branch.tli // the minimum recovery point's timeline
 	}
-	n.disk.window = n.disk.window || n.pg.marking && !n.disk.atRest
-	w.past.closed(n)
+	n.disk.signalMissed = n.disk.signalMissed || n.pg.marking && !n.disk.standbySignal
+	w.history.closed(n)
 	if n.pg.primary {
-		w.past.left(n, true)
+		w.history.walEnded(n, true)
 	}
 	old := n.pg
 	old.master.dead = true
-	n.pg = server{life: old.life + 1}
+	n.pg = server{generation: old.generation + 1}
 	w.logf(n, "postgres: %s", why)
 	w.serverDown(n)
 	if old.task != nil {
@@ -368,12 +368,12 @@ func (n *Node) exit(why string) {
 	for _, f := range old.onExit {
 		f()
 	}
-	gone := fence.Exit{PID: old.life}
+	gone := fence.Exit{PID: old.generation}
 	if why != "stopped" && n.ended == nil {
 		gone.Signal = 9
 	}
-	if g := n.guard; g != nil && g.server == old.life {
-		g.run(func() { g.turn(g.rules.Exited(gone)) })
+	if g := n.guard; g != nil && g.server == old.generation {
+		g.run(func() { g.iterate(g.rules.Exited(gone)) })
 	}
 }
 

@@ -30,7 +30,7 @@ func (n *Node) KillAgent() {
 	a.end()
 	n.agent = nil
 	if g := n.guard; g != nil {
-		g.run(func() { g.miss(a) })
+		g.run(func() { g.agentLost(a) })
 	}
 }
 
@@ -48,7 +48,7 @@ func (n *Node) endGuard() bool {
 	if n.guard != nil {
 		n.guard.dead = true
 		n.guard = nil
-		n.tell(fence.Event{Kind: fence.EventGuardLost})
+		n.notifyAgent(fence.Event{Kind: fence.EventGuardLost})
 	}
 	return was
 }
@@ -68,7 +68,7 @@ func (n *Node) KillPostmaster() {
 		return
 	}
 	for _, s := range n.pg.busy {
-		s.deaf = n.pg.acks.Count > 0
+		s.unacknowledged = n.pg.acks.Count > 0
 	}
 	n.orphans = append(n.orphans, n.pg.busy...)
 	n.exit("the postmaster is killed")
@@ -80,7 +80,7 @@ func (n *Node) StartByHand() bool {
 	if n.isPatroni || n.pg.state != pgStopped || len(n.orphans) > 0 || n.disk.data != postgres.DataReady {
 		return false
 	}
-	s := start{primary: !n.disk.atRest}
+	s := start{primary: !n.disk.standbySignal}
 	if !s.primary {
 		s.upstream = n.disk.upstream
 	}
@@ -117,7 +117,7 @@ func (n *Node) Pause(d time.Duration) {
 	n.FreezePostmaster(d)
 	until := n.w.now + d
 	for _, s := range append(n.pg.busy[:len(n.pg.busy):len(n.pg.busy)], n.orphans...) {
-		s.stand(until)
+		s.freezeUntil(until)
 	}
 	n.pg.frozen = max(n.pg.frozen, until)
 	n.w.serverDown(n)
@@ -130,7 +130,7 @@ func (n *Node) Pause(d time.Duration) {
 
 // unfenceable reports whether no process can stop the node's sessions: the agent and the guard are dead or frozen, and
 // so is the postmaster, which therefore does not handle the death signal.
-func (n *Node) helpless() bool {
-	return !n.isPatroni && (n.agent == nil || n.agent.still()) && (n.guard == nil || n.guard.dead || n.guard.still()) &&
-		(n.pg.state == pgStopped || n.pg.master.still())
+func (n *Node) unfenceable() bool {
+	return !n.isPatroni && (n.agent == nil || n.agent.isFrozen()) && (n.guard == nil || n.guard.dead || n.guard.isFrozen()) &&
+		(n.pg.state == pgStopped || n.pg.master.isFrozen())
 }

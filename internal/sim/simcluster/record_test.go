@@ -11,9 +11,9 @@ import (
 	"github.com/pgregent/pgregent/ha/policy"
 )
 
-// TestRecordsDecideAgain: whatever nodes decide on in all stories, the same is decided on a record of it. So it is by a
-// story of such records.
-func TestRecordsDecideAgain(t *testing.T) {
+// TestRecordsReplay checks that every decision in all scenarios is reproduced from its record, and from a scenario
+// made of such records.
+func TestRecordsReplay(t *testing.T) {
 	files, err := filepath.Glob("../../../ha/policy/testdata/*.txt")
 	require.NoError(t, err)
 	require.NotEmpty(t, files)

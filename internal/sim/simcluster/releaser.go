@@ -17,11 +17,11 @@ func (g *guard) serve(a *agent) {
 }
 
 // agentLost is called when an agent's connection closes. An agent that exited gracefully has already disconnected.
-func (g *guard) miss(a *agent) {
+func (g *guard) agentLost(a *agent) {
 	if g.agent == a {
 		g.agent = nil
 		g.rules.Deserted(g.n.clock())
-		g.turn(nil)
+		g.iterate(nil)
 	}
 }
 
@@ -35,12 +35,12 @@ func (g *guard) release(e fencerules.Release) {
 	n.releaser = a
 	ended := fence.Ended{Nonce: g.nonce, Epoch: e.Epoch, Proof: e.Proof}
 	a.host.Go(func() {
-		life, _ := a.host.Within(context.Background(), 20*time.Second)
-		for a.host.sleep(life, w.span(20*time.Millisecond, 100*time.Millisecond, time.Second)) == nil {
+		gen, _ := a.host.Within(context.Background(), 20*time.Second)
+		for a.host.sleep(gen, w.span(20*time.Millisecond, 100*time.Millisecond, time.Second)) == nil {
 			if n.disk.data != postgres.DataReady {
 				return
 			}
-			call, _ := a.host.Within(life, 3*time.Second)
+			call, _ := a.host.Within(gen, 3*time.Second)
 			err := ha.Release(call, a.store, n.control(), ended)
 			if err == nil {
 				w.logf(n, "guard: the lease of epoch %d is given back, or not this guard's any more", ended.Epoch)

@@ -20,16 +20,18 @@ const slowReplayRate wal.LSN = 100
 
 // replayFault holds replay at a position, for one generation of the postmaster.
 type replayFault struct {
-	cause replayCause
-	at    wal.LSN
-	life  int
+	cause      replayCause
+	at         wal.LSN
+	generation int
 }
 
 func (n *Node) holdReplay(cause replayCause) {
-	n.replay = replayFault{cause: cause, at: n.disk.tip.lsn, life: n.pg.life}
+	n.replay = replayFault{cause: cause, at: n.disk.tip.lsn, generation: n.pg.generation}
 }
 
-func (n *Node) replayHeld() bool { return n.replay.cause != 0 && n.replay.life == n.pg.life }
+func (n *Node) replayHeld() bool {
+	return n.replay.cause != 0 && n.replay.generation == n.pg.generation
+}
 
 // replayed returns the replay position of a standby.
 func (n *Node) replayed() wal.LSN {

@@ -9,10 +9,10 @@ import (
 
 // restoreBackup prepares a stopped node's data directory for recovery from an archive that has all of its WAL, as an
 // operator would. Without a target, all of the WAL is recovered.
-func restoreBackup(a *words) {
+func restoreBackup(a *arguments) {
 	n := a.node()
 	if n.pg.state != pgStopped || n.disk.tip == nil {
-		panic(mistake{fmt.Errorf("%s has to be stopped, and to have data", n.host)})
+		panic(commandError{fmt.Errorf("%s has to be stopped, and to have data", n.host)})
 	}
 	r := postgres.Restore{Prepared: true}
 	tip := n.disk.tip

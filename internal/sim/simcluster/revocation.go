@@ -19,7 +19,7 @@ func (n *Node) cannotAcknowledge(stamp lease.Stamp) bool {
 	for _, names := range waitFor {
 		left := 0
 		for _, name := range names.acks.Members {
-			if m := n.w.nodeOf(name); m == nil || !m.bars(stamp) || m.pg.streaming && m.pg.source == n {
+			if m := n.w.nodeOf(name); m == nil || !m.mustNotStream(stamp) || m.pg.streaming && m.pg.source == n {
 				left++
 			}
 		}
@@ -32,7 +32,7 @@ func (n *Node) cannotAcknowledge(stamp lease.Stamp) bool {
 
 // mustNotStream reports whether the node's persisted state forbids streaming from the holder of the record with this
 // stamp.
-func (n *Node) bars(stamp lease.Stamp) bool {
+func (n *Node) mustNotStream(stamp lease.Stamp) bool {
 	var f struct{ State lease.VoterState }
 	return json.Unmarshal(n.files["voter.json"], &f) == nil && f.State.Barred == stamp
 }

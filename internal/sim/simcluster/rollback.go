@@ -23,10 +23,10 @@ func (n *Node) takeSnapshot() {
 }
 
 // rollBack implements the roll-back command.
-func rollBack(a *words) {
+func rollBack(a *arguments) {
 	n := a.node()
 	if n.snapshot == nil {
-		panic(mistake{fmt.Errorf("%s has no snapshot", n.host)})
+		panic(commandError{fmt.Errorf("%s has no snapshot", n.host)})
 	}
 	n.rolledBackAt = n.w.now
 	n.namesBeforeRollback = new(n.disk.syncNames)
@@ -41,11 +41,11 @@ func rollBack(a *words) {
 	case "running":
 		n.disk.tip = n.snapshot.disk.tip
 		n.pg.waiting = nil
-		n.runsRolledBack = n.pg.life
+		n.runsRolledBack = n.pg.generation
 		n.w.serverDown(n)
 		// The timeline now exists in two versions, and the next primary may continue either.
-		n.w.truth.line = nil
-		n.w.truth.lineNode = nil
+		n.w.truth.lineage = nil
+		n.w.truth.lineageNode = nil
 	default:
 		want(false)
 	}
@@ -57,8 +57,8 @@ func (n *Node) CanRollBack() bool {
 		return false
 	}
 	for _, other := range n.w.nodes {
-		promised := n.w.truth.promised
-		if other != n && other.disk.data == postgres.DataReady && (promised == nil || other.disk.tip.holds(promised)) {
+		promised := n.w.truth.durable
+		if other != n && other.disk.data == postgres.DataReady && (promised == nil || other.disk.tip.contains(promised)) {
 			return true
 		}
 	}
@@ -100,7 +100,7 @@ func (w *World) NeedsForcedFailover(rolledBack *Node) *Node {
 // Undisturbed reports whether every node runs and no network fault is in effect.
 func (w *World) Undisturbed() bool {
 	for _, n := range w.nodes {
-		if !n.Up() || n.agent.stop || n.alone || n.cutStore || n.cut != 0 {
+		if !n.Up() || n.agent.stop || n.isolated || n.cutStore || n.cut != 0 {
 			return false
 		}
 	}

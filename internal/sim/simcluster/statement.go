@@ -10,16 +10,16 @@ import (
 // statement is a statement in flight: a busy backend that acknowledges its commit when it finishes. A fast or immediate
 // shutdown terminates it. If its postmaster is killed, it continues as an orphan.
 type statement struct {
-	n      *Node
-	parent *guard // the guard of its postmaster
-	life   int    // the generation of its postmaster
-	epoch  uint64
-	ends   time.Duration
-	frozen time.Duration
-	ended  bool
+	n          *Node
+	parent     *guard // the guard of its postmaster
+	generation int    // the generation of its postmaster
+	epoch      uint64
+	ends       time.Duration
+	frozen     time.Duration
+	ended      bool
 	// unacknowledged indicates that its commit waits for standbys. When the postmaster dies, it exits without
 	// responding to the client (see syncrep.c in PostgreSQL).
-	deaf bool
+	unacknowledged bool
 	// unmarked indicates that its server was started manually without standby.signal; see server.unmarked.
 	unmarked bool
 }
@@ -29,7 +29,7 @@ func (n *Node) Busy(d time.Duration) bool {
 	if !n.Writable() {
 		return false
 	}
-	s := &statement{n: n, parent: n.pg.parent, life: n.pg.life, epoch: n.pg.epoch, ends: n.w.now + d,
+	s := &statement{n: n, parent: n.pg.parent, generation: n.pg.generation, epoch: n.pg.epoch, ends: n.w.now + d,
 		unmarked: n.pg.unmarked}
 	n.pg.busy = append(n.pg.busy, s)
 	n.w.at(s.ends, s.finish)
@@ -48,22 +48,22 @@ func (s *statement) finish() {
 	s.ended = true
 	is := func(o *statement) bool { return o == s }
 	n.pg.busy = slices.DeleteFunc(n.pg.busy, is)
-	if s.deaf {
+	if s.unacknowledged {
 		n.orphans = slices.DeleteFunc(n.orphans, is)
 		n.disk.tip = n.disk.tip.append(100)
-		n.w.past.left(n, false)
-		n.w.lineMoved(n)
+		n.w.history.walEnded(n, false)
+		n.w.walAdvanced(n)
 		n.w.logf(n, "postgres: a busy backend ends at %s, and tells nobody", position(n.disk.tip))
 		return
 	}
 	n.acknowledge(100, s.epoch)
-	n.w.past.left(n, false)
+	n.w.history.walEnded(n, false)
 	n.orphans = slices.DeleteFunc(n.orphans, is)
 	n.w.logf(n, "postgres: a busy backend acknowledges %s", position(n.disk.tip))
 }
 
 // freezeUntil suspends the backend until the given time.
-func (s *statement) stand(until time.Duration) {
+func (s *statement) freezeUntil(until time.Duration) {
 	s.ends += max(until-max(s.frozen, s.n.w.now), 0)
 	s.frozen = max(s.frozen, until)
 }
@@ -84,7 +84,7 @@ func (n *Node) endOrphans() {
 func (n *Node) orphansOf(g *guard) int {
 	left := 0
 	for _, s := range n.orphans {
-		if s.life == g.server {
+		if s.generation == g.server {
 			left++
 		}
 	}
@@ -98,7 +98,7 @@ func (n *Node) mayAcknowledge() bool {
 		return true
 	}
 	for _, s := range n.orphans {
-		if s.frozen <= n.w.now && !s.deaf {
+		if s.frozen <= n.w.now && !s.unacknowledged {
 			return true
 		}
 	}
@@ -114,10 +114,10 @@ func (n *Node) serving() (uint64, *guard) {
 }
 
 // keepWriting simulates a continuous write load, with some slow statements.
-func (n *Node) keepWriting(life int) {
+func (n *Node) keepWriting(gen int) {
 	w := n.w
 	w.after(w.span(w.opt.Writes/4, w.opt.Writes, 2*w.opt.Writes), func() {
-		if n.pg.life != life || n.pg.state != pgRunning {
+		if n.pg.generation != gen || n.pg.state != pgRunning {
 			return
 		}
 		switch {
@@ -127,7 +127,7 @@ func (n *Node) keepWriting(life int) {
 		default:
 			n.Write(100)
 		}
-		n.keepWriting(life)
+		n.keepWriting(gen)
 	})
 }
 
@@ -147,6 +147,6 @@ func (n *Node) acknowledge(bytes wal.LSN, epoch uint64) {
 	if n.pg.acks.Count == 0 {
 		n.acknowledgeAll()
 	}
-	n.w.lineMoved(n)
+	n.w.walAdvanced(n)
 	n.w.feed(n)
 }

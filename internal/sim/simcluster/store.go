@@ -35,12 +35,12 @@ func newStore(w *World) *store { return &store{w: w, sessions: map[string]*sessi
 func (s *store) snapshot() dcs.Snapshot { return dcs.Snapshot{Items: s.items} }
 
 // storeState is the contents of the DCS at one revision.
-type moment struct {
+type storeState struct {
 	dcs.Snapshot
 	revision dcs.Version
 }
 
-func (s *store) now() moment { return moment{s.snapshot(), s.revision} }
+func (s *store) now() storeState { return storeState{s.snapshot(), s.revision} }
 
 func (s *store) item(key string) dcs.Item {
 	i, ok := s.find(key)
@@ -158,32 +158,32 @@ func (s *store) end(id string) {
 
 // storeClient is an agent's DCS client.
 type storeClient struct {
-	a       *agent
-	session string        // the most recent session
-	kept    time.Duration // when the last session request was sent, on the node's clock
-	answers time.Duration // simulated time of the last successful read
-	failed  bool          // the last read failed
-	reads   int
-	seen    seenRecord // for the invariant checks
-	shown   moment     // the newest state seen in watch events and responses
-	heard   time.Duration
+	a        *agent
+	session  string        // the most recent session
+	kept     time.Duration // when the last session request was sent, on the node's clock
+	lastRead time.Duration // simulated time of the last successful read
+	failed   bool          // the last read failed
+	reads    int
+	seen     seenRecord // for the invariant checks
+	cached   storeState // the newest state seen in watch events and responses
+	heard    time.Duration
 }
 
 // updateCache records the state from a watch event or a response, which may be outdated.
-func (s *storeClient) shows(now moment) {
+func (s *storeClient) updateCache(now storeState) {
 	s.heard = s.a.w.now
-	if now.revision > s.shown.revision {
-		s.shown = now
+	if now.revision > s.cached.revision {
+		s.cached = now
 	}
 }
 
 // Followed implements dcs.Follower.
 func (s *storeClient) Followed() (dcs.Snapshot, time.Duration, bool) {
-	if !s.a.w.opt.Follows || s.shown.revision == 0 {
+	if !s.a.w.opt.Follows || s.cached.revision == 0 {
 		return dcs.Snapshot{}, 0, false
 	}
-	s.seen.observe(s.shown.Snapshot, s.a.n.w.record, s.a.n.clock())
-	return s.shown.Snapshot, s.a.w.now - s.heard, true
+	s.seen.observe(s.cached.Snapshot, s.a.n.w.record, s.a.n.clock())
+	return s.cached.Snapshot, s.a.w.now - s.heard, true
 }
 
 // reply is the response to a DCS request.
@@ -192,7 +192,7 @@ type reply struct {
 	result  dcs.Result
 	session *session
 	err     error
-	at      moment // the state after the request was applied
+	at      storeState // the state after the request was applied
 }
 
 // call sends one request. perform runs when it arrives, which may be late or after the sender has died.
@@ -239,9 +239,9 @@ func (s *storeClient) call(ctx context.Context, perform func() reply) reply {
 func (s *storeClient) Read(ctx context.Context) (dcs.Snapshot, error) {
 	r := s.call(ctx, func() reply { return reply{at: s.a.w.store.now(), snap: s.a.w.store.snapshot()} })
 	if s.failed = r.err != nil; !s.failed {
-		s.shows(r.at)
+		s.updateCache(r.at)
 		s.reads++
-		s.answers = s.a.w.now
+		s.lastRead = s.a.w.now
 		s.seen.observe(r.snap, s.a.n.w.record, s.a.n.clock())
 	}
 	return r.snap, r.err
@@ -252,14 +252,14 @@ func (s *storeClient) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, erro
 	on := s.a.w.sending(s.a, txn)
 	r := s.call(ctx, func() (r reply) {
 		s.a.w.truth.performing = on
-		s.a.w.past.heard(s.a)
+		s.a.w.history.writeApplied(s.a)
 		r.result, r.err = s.a.w.store.commit(s.a.n, txn)
 		s.a.w.truth.performing = nil
 		r.at = s.a.w.store.now()
 		return r
 	})
 	if r.err == nil {
-		s.shows(r.at)
+		s.updateCache(r.at)
 	}
 	if on != nil && r.err == nil {
 		s.a.w.confirmed(on)

@@ -12,38 +12,38 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-func (s *Story) storeCommands() map[string]func(*words) {
-	return map[string]func(*words){
-		"switchover": func(a *words) { s.w.request(a.next(), a.last(), 0) },
-		"failover":   func(a *words) { s.w.request("", a.next(), 0) },
-		"schedule": func(a *words) {
+func (s *Story) storeCommands() map[string]func(*arguments) {
+	return map[string]func(*arguments){
+		"switchover": func(a *arguments) { s.w.request(a.next(), a.last(), 0) },
+		"failover":   func(a *arguments) { s.w.request("", a.next(), 0) },
+		"schedule": func(a *arguments) {
 			d := a.span()
 			s.w.request(a.next(), a.last(), d)
 		},
-		"pause": func(a *words) {
+		"pause": func(a *arguments) {
 			to := a.next()
 			want(to == "on" || to == "off")
 			s.w.set(map[string]any{"pause": to == "on"})
 		},
-		"failsafe":        func(a *words) { s.w.set(map[string]any{"failsafe_mode": a.next()}) },
-		"set":             func(a *words) { s.w.set(a.settings()) },
-		"delete":          func(a *words) { s.w.operator(dcs.Delete(a.next())) },
-		"put":             func(a *words) { s.w.operator(dcs.Put(a.next(), []byte(strings.Join(a.all(), " ")))) },
-		"back-up-lease":   func(*words) { s.w.backup = s.w.store.item(lease.KeyLease).Value },
-		"restore-lease":   func(*words) { s.w.restoreLease() },
-		"back-up-dcs":     func(*words) { s.w.backUpDCS() },
-		"restore-dcs":     func(*words) { s.w.restoreDCS(s.w.dcsBackup) },
-		"empty-dcs":       func(*words) { s.w.restoreDCS(nil) },
+		"failsafe":        func(a *arguments) { s.w.set(map[string]any{"failsafe_mode": a.next()}) },
+		"set":             func(a *arguments) { s.w.set(a.settings()) },
+		"delete":          func(a *arguments) { s.w.operator(dcs.Delete(a.next())) },
+		"put":             func(a *arguments) { s.w.operator(dcs.Put(a.next(), []byte(strings.Join(a.all(), " ")))) },
+		"back-up-lease":   func(*arguments) { s.w.backup = s.w.store.item(lease.KeyLease).Value },
+		"restore-lease":   func(*arguments) { s.w.restoreLease() },
+		"back-up-dcs":     func(*arguments) { s.w.backUpDCS() },
+		"restore-dcs":     func(*arguments) { s.w.restoreDCS(s.w.dcsBackup) },
+		"empty-dcs":       func(*arguments) { s.w.restoreDCS(nil) },
 		"standby-cluster": standbyCluster,
 		"end-session":     each((*Node).EndSession),
 		"store":           s.showStore,
-		"status": func(*words) {
+		"status": func(*arguments) {
 			s.lines = append(s.lines, strings.Split(strings.TrimRight(s.w.Status(), "\n"), "\n")...)
 		},
 	}
 }
 
-// request writes the key `failover` as the REST API does: with a leader it is a switchover, without one a failover.
+// request writes the failover key as the REST API does. It is a switchover if leader is set, and a failover otherwise.
 func (w *World) request(leader, candidate string, in time.Duration) {
 	f := cluster.Failover{Leader: leader, Candidate: candidate}
 	if in > 0 {
@@ -52,7 +52,7 @@ func (w *World) request(leader, candidate string, in time.Duration) {
 	w.operator(dcs.Put(cluster.KeyFailover, cluster.EncodeFailover(f)))
 }
 
-// operator does something to the store that no member does.
+// operator modifies the DCS directly, as an operator would.
 func (w *World) operator(op dcs.Op) {
 	if op.Key == lease.KeyLease {
 		w.truth.deleted = true
@@ -60,7 +60,7 @@ func (w *World) operator(op dcs.Op) {
 	_, _ = w.store.commit(nil, dcs.Txn{Then: []dcs.Op{op}})
 }
 
-// restoreLease puts the record of the lease back as it was. The key leader hung on a session that is gone.
+// restoreLease restores the lease record from the backup. The leader key is not restored, because its session is gone.
 func (w *World) restoreLease() {
 	if w.backup != nil {
 		w.operator(dcs.Put(lease.KeyLease, w.backup))
@@ -68,7 +68,7 @@ func (w *World) restoreLease() {
 	}
 }
 
-// EndSession ends the session of the node's agent early, as a store does that lost its mind.
+// EndSession expires the session of the node's agent early, as a faulty DCS would.
 func (n *Node) EndSession() {
 	if n.agent != nil {
 		n.w.store.end(n.agent.store.session)
@@ -79,7 +79,7 @@ func (n *Node) EndSession() {
 func (w *World) set(settings map[string]any) {
 	conf := map[string]any{}
 	if it := w.store.item(cluster.KeyConfig); it.Version != dcs.Absent {
-		if json.Unmarshal(it.Value, &conf) != nil || conf == nil { // garbage: as if there were none
+		if json.Unmarshal(it.Value, &conf) != nil || conf == nil { // treat an invalid value as absent
 			conf = w.rawConfig()
 		}
 	}
@@ -87,21 +87,21 @@ func (w *World) set(settings map[string]any) {
 	w.operator(dcs.Put(cluster.KeyConfig, must(json.Marshal(conf))))
 }
 
-// rawConfig is the configuration that a bootstrap writes.
+// rawConfig returns the configuration that a bootstrap writes.
 func (w *World) rawConfig() map[string]any {
 	conf := cluster.DefaultDynamic()
-	conf["failsafe_mode"] = false // stories say when it is on
+	conf["failsafe_mode"] = false // scenarios enable it explicitly
 	if w.settings["synchronous_mode"] != nil {
-		conf["early_failover"] = false // so, too
+		conf["early_failover"] = false // likewise
 	}
 	maps.Copy(conf, w.settings)
 	return conf
 }
 
-// defaults are in force on a node until it read a configuration.
+// defaults returns the configuration that a node uses until it has read one.
 func (w *World) defaults() cluster.Dynamic { return cluster.ParseDynamic(w.rawConfig()) }
 
-func (s *Story) showStore(*words) {
+func (s *Story) showStore(*arguments) {
 	for _, it := range s.w.store.items {
 		bound := ""
 		if it.Session != "" {
@@ -111,7 +111,7 @@ func (s *Story) showStore(*words) {
 	}
 }
 
-// Status is one line for each node and one for the store.
+// Status returns one line for each node and one for the DCS.
 func (w *World) Status() string {
 	var b strings.Builder
 	for _, n := range w.nodes {
@@ -182,12 +182,12 @@ func (n *Node) describe() string {
 	return strings.Join(parts, " ")
 }
 
-// leads reports whether the node's server is one that takes writes, or the first of a cluster that follows another one.
+// leads reports whether the node's server accepts writes, or is the standby leader of a standby cluster.
 func (n *Node) leads() bool {
-	return !n.outside && (n.Writable() || n.pg.streaming && n.pg.source.outside)
+	return !n.remote && (n.Writable() || n.pg.streaming && n.pg.source.remote)
 }
 
-// Healthy reports whether there is one primary, that the store names it, and that every other member with a live agent
+// Healthy reports whether there is exactly one primary, the DCS names it, and every other member with a live agent
 // streams from it.
 func (w *World) Healthy() bool {
 	var primary *Node
@@ -204,7 +204,7 @@ func (w *World) Healthy() bool {
 	}
 	for _, n := range w.nodes {
 		if n != primary && n.Up() && !(n.pg.state == pgRunning && n.pg.streaming && n.pg.source == primary &&
-			primary.disk.tip.holds(n.disk.tip) && !n.disk.alone) {
+			primary.disk.tip.contains(n.disk.tip) && !n.disk.mixedUnsupervised) {
 			return false
 		}
 	}

@@ -5,7 +5,7 @@ import "time"
 // ship sends the remaining WAL to every connected, live replica during a clean shutdown.
 func (w *World) ship(up *Node) {
 	for _, n := range w.nodes {
-		if n.pg.streaming && n.pg.source == up && n.pg.state == pgRunning && n.pg.frozen <= w.now && n.deaf <= w.now &&
+		if n.pg.streaming && n.pg.source == up && n.pg.state == pgRunning && n.pg.frozen <= w.now && n.receiverFrozenUntil <= w.now &&
 			w.link(n, up) {
 			n.disk.tip = up.disk.tip
 			w.feed(n)
@@ -24,30 +24,30 @@ func (n *Node) connect() {
 		n.retry()
 		return
 	}
-	if up == nil || up == n || !up.accepts() || n.pg.master.still() || !w.link(n, up) {
+	if up == nil || up == n || !up.accepts() || n.pg.master.isFrozen() || !w.link(n, up) {
 		n.retry()
 		return
 	}
 	if up.disk.tip.branch.sysid == n.disk.tip.branch.sysid && up.disk.tip.branch.tli >= n.disk.tip.branch.tli {
 		n.disk.newest = max(n.disk.newest, up.disk.tip.branch.tli) // history files are fetched first
 	}
-	if !numbersAllow(n.disk.tip, up.disk.tip) {
+	if !mayStream(n.disk.tip, up.disk.tip) {
 		n.retry()
 		return
 	}
 	w.checkStream(n, up)
 	n.pg.streaming, n.pg.source = true, up
-	n.received(n.pg.life, up, up.pg.life)
+	n.received(n.pg.generation, up, up.pg.generation)
 }
 
 // walRetrieveRetry is PostgreSQL's wal_retrieve_retry_interval.
 const walRetrieveRetry = 5 * time.Second
 
 func (n *Node) retry() {
-	life := n.pg.life
+	gen := n.pg.generation
 	up := n.pg.upstream
 	n.w.after(walRetrieveRetry, func() {
-		if n.pg.life == life && n.pg.upstream == up {
+		if n.pg.generation == gen && n.pg.upstream == up {
 			n.connect()
 		}
 	})
@@ -58,14 +58,14 @@ func (w *World) feed(up *Node) {
 	for _, n := range w.nodes {
 		if n.pg.streaming && n.pg.source == up && !n.pg.pending && n.disk.tip != up.disk.tip {
 			n.pg.pending = true
-			life, upLife, tip := n.pg.life, up.pg.life, up.disk.tip
+			gen, upLife, tip := n.pg.generation, up.pg.generation, up.disk.tip
 			w.after(w.trip()+n.walDelay, func() {
-				if n.pg.life != life || n.pg.source != up {
+				if n.pg.generation != gen || n.pg.source != up {
 					return
 				}
 				n.pg.pending = false
 				if n.pg.state != pgRunning && n.pg.state != pgStopping || !w.link(n, up) || n.pg.frozen > w.now ||
-					n.deaf > w.now {
+					n.receiverFrozenUntil > w.now {
 					return
 				}
 				if tip.n > n.disk.tip.n {
@@ -73,20 +73,20 @@ func (w *World) feed(up *Node) {
 					w.feed(n) // cascading replicas
 					if len(up.pg.waiting) > 0 {
 						w.after(w.trip(), func() {
-							if up.pg.life == upLife {
+							if up.pg.generation == upLife {
 								up.release()
 							}
 						})
 					}
 				}
-				n.received(life, up, upLife)
+				n.received(gen, up, upLife)
 			})
 		}
 	}
 }
 
-func (n *Node) received(life int, up *Node, upLife int) {
-	if n.pg.life == life && n.pg.source == up && up.pg.life == upLife {
+func (n *Node) received(gen int, up *Node, upLife int) {
+	if n.pg.generation == gen && n.pg.source == up && up.pg.generation == upLife {
 		n.w.feed(up)
 	}
 }
@@ -107,9 +107,9 @@ func (n *Node) disconnect() {
 
 // FreezeReceiver suspends the WAL receiver for d. The server keeps running, and the connection stays open.
 func (n *Node) FreezeReceiver(d time.Duration) {
-	n.deaf = n.w.now + d
+	n.receiverFrozenUntil = n.w.now + d
 	n.w.after(d, func() {
-		if n.pg.streaming && n.deaf <= n.w.now {
+		if n.pg.streaming && n.receiverFrozenUntil <= n.w.now {
 			n.w.feed(n.pg.source)
 		}
 	})

@@ -33,11 +33,11 @@ func (c *controller) SetSyncStandbys(ctx context.Context, names string) (wal.LSN
 	}
 	n.disk.syncNames = syncNames{acks, names}
 	n.namesBeforeRollback = nil
-	life := n.pg.life
+	gen := n.pg.generation
 	if err := c.span(ctx, time.Millisecond, 5*time.Millisecond, 50*time.Millisecond); err != nil {
 		return 0, err
 	}
-	if n.pg.state != pgRunning || n.pg.life != life {
+	if n.pg.state != pgRunning || n.pg.generation != gen {
 		return 0, nil
 	}
 	n.pg.syncNames = syncNames{acks, names}
@@ -48,11 +48,11 @@ func (c *controller) SetSyncStandbys(ctx context.Context, names string) (wal.LSN
 	if err := c.span(ctx, time.Millisecond, 5*time.Millisecond, 50*time.Millisecond); err != nil {
 		return 0, err
 	}
-	if !n.pg.primary || n.pg.life != life {
+	if !n.pg.primary || n.pg.generation != gen {
 		return 0, postgres.ErrNotRunning
 	}
 	n.disk.tip = n.disk.tip.append(8)
-	n.w.lineMoved(n)
+	n.w.walAdvanced(n)
 	n.w.feed(n)
 	return n.disk.tip.lsn, nil
 }
@@ -65,7 +65,7 @@ func (n *Node) release() {
 	for len(n.pg.waiting) > 0 {
 		c, have := n.pg.waiting[0], 0
 		for _, o := range n.w.nodes {
-			if o.pg.streaming && o.pg.source == n && o.disk.tip.holds(c.record) && n.pg.acks.Members.Has(o.name) {
+			if o.pg.streaming && o.pg.source == n && o.disk.tip.contains(c.record) && n.pg.acks.Members.Has(o.name) {
 				have++
 			}
 		}
@@ -80,8 +80,8 @@ func (n *Node) acknowledgeNext() {
 	c := n.pg.waiting[0]
 	n.pg.waiting = n.pg.waiting[1:]
 	n.w.acknowledged(n, c.epoch)
-	n.w.past.acknowledged(n, c.record)
-	n.w.promise(n, c.record)
+	n.w.history.acknowledged(n, c.record)
+	n.w.recordDurable(n, c.record)
 }
 
 func (n *Node) acknowledgeAll() {
@@ -92,36 +92,36 @@ func (n *Node) acknowledgeAll() {
 
 // admitClients lets clients connect. They see all data that existed when the server began to accept writes, including
 // unacknowledged commits.
-func (n *Node) show() {
+func (n *Node) admitClients() {
 	if r := n.pg.hidden; r != nil && n.pg.primary {
 		n.pg.hidden = nil
 		if r.parent != nil && r.parent.branch != r.branch {
 			r = r.parent // the end-of-recovery record has no visible data
 		}
-		n.w.promise(n, r)
+		n.w.recordDurable(n, r)
 	}
 }
 
 // recordDurable records the last commit that was acknowledged or became visible while the sync key names a leader. In a
 // standby cluster only the remote cluster's commits count.
-func (w *World) promise(n *Node, r *record) {
+func (w *World) recordDurable(n *Node, r *record) {
 	it := w.store.item(cluster.KeySync)
 	key := cluster.Decode([]cluster.Item{{Key: it.Key, Value: it.Value, Version: uint64(it.Version)}}).Sync
-	if old := w.truth.promised; key.Leader != "" && w.follows == 0 && !n.outside && n.rightly() && (old == nil || !old.holds(r)) {
-		w.truth.promised = r
+	if old := w.truth.durable; key.Leader != "" && w.standbySince == 0 && !n.remote && n.legitimate() && (old == nil || !old.contains(r)) {
+		w.truth.durable = r
 	}
 }
 
 // legitimate reports whether a server is entitled to accept writes. A Patroni member may continue briefly after losing
 // its key, and the commits that it acknowledges then are lost (see docs/safety.md).
-func (n *Node) rightly() bool {
+func (n *Node) legitimate() bool {
 	se := n.w.store.sessions[n.w.store.item(lease.KeyLeader).Session]
 	return !n.isPatroni || se != nil && se.host == n
 }
 
 // checkDurability checks that a new primary has every commit that was acknowledged or visible to clients.
-func (w *World) checkPromise(n *Node) {
-	if r := w.truth.promised; r != nil && !n.disk.tip.holds(r) {
+func (w *World) checkDurability(n *Node) {
+	if r := w.truth.durable; r != nil && !n.disk.tip.contains(r) {
 		w.violate("I5", "%s takes writes at %s and lacks the commit at %s, which was acknowledged or read", n.host,
 			position(n.disk.tip), position(r))
 	}

@@ -51,8 +51,8 @@ func (r *record) fork(tli wal.Timeline, patroni bool) *record {
 
 const endOfRecovery wal.LSN = 0x60
 
-// holds reports whether r's WAL contains x.
-func (r *record) holds(x *record) bool {
+// contains reports whether r's WAL contains x.
+func (r *record) contains(x *record) bool {
 	for r != nil && r.n > x.n {
 		r = r.parent
 	}
@@ -78,7 +78,7 @@ func (r *record) common(x *record) *record {
 
 // mayStream is PostgreSQL's own check before streaming from a server whose WAL ends at up. It compares only timeline
 // IDs and LSNs, never content.
-func numbersAllow(mine, up *record) bool {
+func mayStream(mine, up *record) bool {
 	if mine.branch.sysid != up.branch.sysid {
 		return false
 	}
@@ -97,11 +97,11 @@ func numbersAllow(mine, up *record) bool {
 // required. safe reports, based on content, whether the result would match the source.
 func rewindTarget(mine, source *record, mineControl, sourceControl wal.Timeline) (needed, safe bool) {
 	if mineControl == sourceControl {
-		return false, source.holds(mine) || mine.holds(source)
+		return false, source.contains(mine) || mine.contains(source)
 	}
-	fork := forkByNumbers(mine.branch, source.branch)
+	fork := apparentFork(mine.branch, source.branch)
 	if mine.lsn <= fork { // pg_rewind sees a direct ancestor
-		return false, source.holds(mine)
+		return false, source.contains(mine)
 	}
 	if c := mine.common(source); c == nil || c.lsn < fork {
 		return true, false
@@ -130,7 +130,7 @@ func otherBranch(mine, theirs *record) wal.Timeline {
 }
 
 // apparentFork returns where two histories diverge, judging only by timeline IDs and LSNs.
-func forkByNumbers(a, b *branch) wal.LSN {
+func apparentFork(a, b *branch) wal.LSN {
 	ha, hb := a.history, b.history
 	for i := 0; ; i++ {
 		ta, ea := entry(ha, i)

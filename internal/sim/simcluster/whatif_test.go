@@ -15,7 +15,7 @@ import (
 	ha "github.com/pgregent/pgregent/internal/agent"
 )
 
-// situation is a cluster, and members that are lost in it.
+// situation is a cluster and the members that fail in it.
 type situation struct{ name, story, lost string }
 
 func situations() []situation {
@@ -72,7 +72,7 @@ func situations() []situation {
 	}
 }
 
-// begin plays the story of a situation.
+// begin runs the scenario that sets up the situation.
 func (s situation) begin(t *testing.T) *Story {
 	t.Helper()
 	play := NewStory(Options{}, true)
@@ -88,7 +88,7 @@ func (situation) do(t *testing.T, play *Story, commands string) {
 	}
 }
 
-// lose loses them.
+// lose makes the members fail.
 func (s situation) lose(t *testing.T, play *Story) {
 	t.Helper()
 	for name := range strings.FieldsSeq(s.lost) {
@@ -102,7 +102,7 @@ func (s situation) lose(t *testing.T, play *Story) {
 	}
 }
 
-// forecast asks one of the members, lost or not.
+// forecast requests a forecast from one of the members, possibly one that is about to fail.
 func forecast(t *testing.T, w *World, lost []string) (f ha.Forecast) {
 	t.Helper()
 	asked := w.nodes[slices.IndexFunc(w.nodes, func(n *Node) bool { return n.Up() && !n.isPatroni })]
@@ -117,8 +117,8 @@ func forecast(t *testing.T, w *World, lost []string) (f ha.Forecast) {
 	return f
 }
 
-// writes lets clients write wherever they can, and returns when the first commit was acknowledged, who leads at the
-// end, and whether commits were acknowledged lately.
+// writes lets clients write to any primary. It returns the final leader, the time of the first acknowledged commit, and
+// whether commits were acknowledged near the end.
 func (w *World) writes(within time.Duration) (leader string, first time.Duration, last bool) {
 	began, first, lately := w.now, time.Duration(-1), time.Duration(0)
 	for w.now-began < within {
@@ -133,7 +133,7 @@ func (w *World) writes(within time.Duration) (leader string, first time.Duration
 			if n.leads() {
 				leader = n.name
 			}
-			if n.Writable() && !n.outside && len(n.pg.waiting) == 0 {
+			if n.Writable() && !n.remote && len(n.pg.waiting) == 0 {
 				lately = w.now
 			}
 		}
@@ -144,7 +144,7 @@ func (w *World) writes(within time.Duration) (leader string, first time.Duration
 	return leader, first, w.now-lately < within/4
 }
 
-// remedy is what an operator does who follows the advice.
+// remedy translates a forecast's advice into scenario commands.
 func remedy(advice string) string {
 	who, comes := strings.CutSuffix(strings.TrimSuffix(advice, ", and the pause ends"), " comes back")
 	to, failover := strings.CutPrefix(advice, "a failover to ")
@@ -163,10 +163,10 @@ func remedy(advice string) string {
 	case advice == "the pause ends":
 		return "pause off"
 	}
-	return advice // which is no command
+	return advice // not a valid command
 }
 
-// TestWhatIf loses the members, and compares what happens with what was said before.
+// TestWhatIf makes members fail, and compares the result with the earlier forecast.
 func TestWhatIf(t *testing.T) {
 	for _, s := range situations() {
 		t.Run(s.name, func(t *testing.T) {
@@ -198,7 +198,7 @@ func TestWhatIf(t *testing.T) {
 	}
 }
 
-// atRandom draws a cluster, what has happened to it, and who is lost then.
+// atRandom generates a cluster, its history, and the members that fail.
 func atRandom(seed uint64) (s situation) {
 	r := rand.New(rand.NewPCG(seed, 1))
 	pick := func(all ...string) string { return all[r.IntN(len(all))] }
@@ -210,7 +210,7 @@ func atRandom(seed uint64) (s situation) {
 	if r.IntN(2) == 0 {
 		s.story += pick(" synchronous_mode=on", " synchronous_mode=quorum",
 			" synchronous_mode=quorum synchronous_node_count=2") + pick("", " synchronous_mode_strict=true")
-	} else { // there a slow standby delays commits, and who is full hands over once another one is synchronous
+	} else { // in sync mode a slow standby delays commits, and a full leader hands over once a standby is synchronous
 		kinds = append(kinds, "fill %s", "slow-wal %s 5s; write a 1000")
 	}
 	s.story += "; run 10s"
@@ -229,7 +229,7 @@ func atRandom(seed uint64) (s situation) {
 	return s
 }
 
-// TestWhatIfAtRandom does the same in clusters of all kinds.
+// TestWhatIfAtRandom is like TestWhatIf for random clusters.
 func TestWhatIfAtRandom(t *testing.T) {
 	seeds := uint64(40)
 	if os.Getenv("PROVE") == "full" {
@@ -240,7 +240,7 @@ func TestWhatIfAtRandom(t *testing.T) {
 		play := s.begin(t)
 		w, lost := play.World(), strings.Fields(s.lost)
 		if slices.ContainsFunc(lost, func(name string) bool { return name != ha.LostStore && !w.Node(name).Up() }) {
-			continue // it is gone already
+			continue // it is already down
 		}
 		f := forecast(t, w, lost)
 		s.lose(t, play)

@@ -71,20 +71,20 @@ type World struct {
 	hash    uint64
 	events  uint64
 
-	violations []Violation
-	truth      truth
-	past       past
-	sysids     uint64
-	wakesHeld  bool
-	mixed      bool            // a Patroni member was promoted
-	follows    time.Duration   // when the cluster became a standby cluster, or 0
-	instant    int             // number of events at the current instant
-	settings   map[string]any  // overrides of the default dynamic configuration
-	records    [2]parsedRecord // cache of recently parsed records
-	zero       time.Duration   // the origin of printed times
-	quiet      time.Duration   // time of the last output
-	backup     []byte          // of the lease record
-	dcsBackup  []dcs.Item      // of all permanent keys
+	violations   []Violation
+	truth        truth
+	history      writeHistory
+	sysids       uint64
+	wakesHeld    bool
+	mixed        bool            // a Patroni member was promoted
+	standbySince time.Duration   // when the cluster became a standby cluster, or 0
+	instant      int             // number of events at the current instant
+	settings     map[string]any  // overrides of the default dynamic configuration
+	records      [2]parsedRecord // cache of recently parsed records
+	zero         time.Duration   // the origin of printed times
+	quiet        time.Duration   // time of the last output
+	backup       []byte          // of the lease record
+	dcsBackup    []dcs.Item      // of all permanent keys
 }
 
 type event struct {
@@ -187,7 +187,7 @@ func (w *World) RunUntil(d time.Duration, done func() bool) bool {
 }
 
 // maxEventsPerInstant is the number of events at one instant that counts as an endless loop.
-const instantEvents = 20_000
+const maxEventsPerInstant = 20_000
 
 func (w *World) step() {
 	e := heap.Pop(&w.queue).(*event)
@@ -198,8 +198,8 @@ func (w *World) step() {
 	if e.live != nil && !e.live() {
 		return
 	}
-	if w.instant++; w.instant == instantEvents {
-		w.violate("HOT", "more than %d events at one instant", instantEvents)
+	if w.instant++; w.instant == maxEventsPerInstant {
+		w.violate("HOT", "more than %d events at one instant", maxEventsPerInstant)
 		w.queue = nil // stop the simulation
 		return
 	}
@@ -245,7 +245,7 @@ func (w *World) chance(p float64) bool {
 func (w *World) storeChanged(by *Node, before []dcs.Item) {
 	w.checkStore(by, before)
 	for _, n := range w.nodes {
-		n.watched(before)
+		n.deliverWatch(before)
 	}
 }
 
@@ -261,7 +261,7 @@ func (w *World) Node(host string) *Node {
 
 // Nodes returns the cluster's nodes in creation order, without those of a remote cluster.
 func (w *World) Nodes() []*Node {
-	return slices.DeleteFunc(slices.Clone(w.nodes), func(n *Node) bool { return n.outside })
+	return slices.DeleteFunc(slices.Clone(w.nodes), func(n *Node) bool { return n.remote })
 }
 
 // Events returns the number of events so far.
@@ -269,7 +269,7 @@ func (w *World) Events() uint64 { return w.events }
 
 // Mixed reports whether recovery is not guaranteed, because a Patroni member has been promoted or only deadlocked
 // Patroni members are left.
-func (w *World) Mixed() bool { return w.mixed || w.deferring() }
+func (w *World) Mixed() bool { return w.mixed || w.patroniDeadlocked() }
 
 // wallClock returns the wall clock time, which is the same on all nodes.
 func wallClock(t time.Duration) time.Time { return time.Unix(1_800_000_000, 0).UTC().Add(t) }

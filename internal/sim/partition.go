@@ -3,7 +3,7 @@ package sim
 import "time"
 
 // isolatePrimary cuts the primary off from the other members, but not from the DCS.
-func (g *generator) silence(kind string) {
+func (g *generator) isolatePrimary(kind string) {
 	p, r, ttl := g.primary(), g.r, time.Duration(g.p.ttl)*time.Second
 	if p == "" {
 		return

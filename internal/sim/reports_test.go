@@ -10,10 +10,10 @@ import (
 	"github.com/pgregent/pgregent/internal/sim"
 )
 
-// TestAccount plays hundreds of outages, and compares what the members tell of them afterwards with what clients went
-// through: who took writes when, from when to when nobody did, of what kind that was, and whether writes were lost.
-// Nothing of it may be wrong. What nobody could know is to be told as such. Only of Patroni's members, which write
-// nothing down, one outage in a thousand may be told wrongly.
+// TestAccount simulates hundreds of outages and compares the members' incident reports with what clients experienced:
+// who accepted writes when, the start, end and kind of each outage, and whether writes were lost. No statement may be
+// wrong, and unknown facts must be reported as unknown. With Patroni members, which keep no event log, one outage in a
+// thousand may be misreported.
 func TestAccount(t *testing.T) {
 	outages, wrong := 0, 0
 	for _, o := range accounted() {
@@ -31,7 +31,7 @@ func TestAccount(t *testing.T) {
 	}
 }
 
-// account says how many outages were told of, and what was wrong.
+// account returns the number of reported outages and the errors in the reports.
 func account(t *testing.T, o sim.Options) (outages int, wrong []string) {
 	var mu sync.Mutex
 	each(count(t, 40, 2000), func(seed uint64) bool {
@@ -47,7 +47,7 @@ func account(t *testing.T, o sim.Options) (outages int, wrong []string) {
 	return outages, wrong
 }
 
-// accounted are the clusters whose members are asked.
+// accounted returns the cluster configurations whose reports are checked.
 func accounted() []sim.Options {
 	faults := []string{"kill", "kill-agent", "kill-postgres", "freeze", "pause-node", "cut", "cut-store", "cut-pair",
 		"slow-wal", "switchover", "stop", "kill-guard", "kill-postmaster", "lose-reply"}
@@ -63,7 +63,7 @@ func accounted() []sim.Options {
 	}
 }
 
-// A wrong statement of each kind is noticed.
+// Each kind of wrong statement is detected.
 func TestMisstatements(t *testing.T) {
 	type leadership = events.Leadership
 	type outage = events.Outage

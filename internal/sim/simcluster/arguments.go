@@ -15,17 +15,17 @@ var (
 
 // arguments holds the unparsed arguments of a command. If one is missing or invalid, the methods panic with a
 // commandError, which Scenario.Do recovers and returns.
-type words struct {
+type arguments struct {
 	w    *World
 	left []string
 }
 
-type mistake struct{ error }
+type commandError struct{ error }
 
 // must returns v, or aborts the command if err is not nil.
 func must[T any](v T, err error) T {
 	if err != nil {
-		panic(mistake{err})
+		panic(commandError{err})
 	}
 	return v
 }
@@ -33,14 +33,14 @@ func must[T any](v T, err error) T {
 // want aborts the command unless ok is true.
 func want(ok bool) {
 	if !ok {
-		panic(mistake{errUsage})
+		panic(commandError{errUsage})
 	}
 }
 
-func (a *words) more() bool { return len(a.left) > 0 }
+func (a *arguments) more() bool { return len(a.left) > 0 }
 
 // next consumes the next argument.
-func (a *words) next() string {
+func (a *arguments) next() string {
 	want(a.more())
 	next := a.left[0]
 	a.left = a.left[1:]
@@ -48,7 +48,7 @@ func (a *words) next() string {
 }
 
 // last consumes the next argument, or returns "" if there is none.
-func (a *words) last() string {
+func (a *arguments) last() string {
 	if a.more() {
 		return a.next()
 	}
@@ -56,25 +56,25 @@ func (a *words) last() string {
 }
 
 // all consumes all remaining arguments.
-func (a *words) all() []string {
+func (a *arguments) all() []string {
 	all := a.left
 	a.left = nil
 	return all
 }
 
-func (a *words) span() time.Duration { return must(time.ParseDuration(a.next())) }
+func (a *arguments) span() time.Duration { return must(time.ParseDuration(a.next())) }
 
-func (a *words) node() *Node {
+func (a *arguments) node() *Node {
 	name := a.next()
 	n := a.w.Node(name)
 	if n == nil {
-		panic(mistake{fmt.Errorf("no node %q", name)})
+		panic(commandError{fmt.Errorf("no node %q", name)})
 	}
 	return n
 }
 
 // nodes consumes the remaining arguments as node names. It returns all nodes if there are none.
-func (a *words) nodes() []*Node {
+func (a *arguments) nodes() []*Node {
 	if !a.more() {
 		return a.w.nodes
 	}
@@ -86,14 +86,14 @@ func (a *words) nodes() []*Node {
 }
 
 // rate consumes a clock rate.
-func (a *words) rate() float64 {
+func (a *arguments) rate() float64 {
 	rate := must(strconv.ParseFloat(a.next(), 64))
 	want(rate > 0)
 	return rate
 }
 
 // add adds nodes and starts them.
-func (a *words) add(isPatroni bool) {
+func (a *arguments) add(isPatroni bool) {
 	for a.more() {
 		name := a.newName()
 		a.w.AddNode(name, name, isPatroni).Start()
@@ -101,16 +101,16 @@ func (a *words) add(isPatroni bool) {
 }
 
 // newName consumes the name of a node that does not exist yet.
-func (a *words) newName() string {
+func (a *arguments) newName() string {
 	name := a.next()
 	if a.w.Node(name) != nil {
-		panic(mistake{fmt.Errorf("there is a node %q already", name)})
+		panic(commandError{fmt.Errorf("there is a node %q already", name)})
 	}
 	return name
 }
 
 // settings consumes the remaining key=value arguments, typed as in a configuration file.
-func (a *words) settings() map[string]any {
+func (a *arguments) settings() map[string]any {
 	all := map[string]any{}
 	for _, s := range a.all() {
 		k, v, ok := strings.Cut(s, "=")

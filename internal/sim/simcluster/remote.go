@@ -9,11 +9,11 @@ import (
 
 // addRemote adds servers of a remote cluster, which has no agents and is not subject to the invariants. Each is a
 // replica of this cluster's primary or, if there is none, the primary of a new cluster.
-func outside(a *words) {
+func addRemote(a *arguments) {
 	for a.more() {
 		name := a.newName()
 		n := a.w.AddNode(name, name, true)
-		n.outside = true
+		n.remote = true
 		for _, o := range a.w.nodes {
 			if o.Writable() {
 				n.disk = o.disk.copy()
@@ -31,33 +31,33 @@ func outside(a *words) {
 }
 
 // promoteRemote promotes a remote server.
-func promoteOutside(n *Node) { n.pgPromote(0, false, func(error) {}) }
+func promoteRemote(n *Node) { n.pgPromote(0, false, func(error) {}) }
 
 // demoteRemote shuts a remote server down cleanly and starts it as a replica of a local member.
-func demoteOutside(a *words) {
+func demoteRemote(a *arguments) {
 	n, to := a.node(), a.node()
 	n.pgStop(func() { n.w.after(0, func() { n.pgStart(start{upstream: to.name}, func(error) {}) }) })
 }
 
 // standbyCluster sets the standby_cluster section to follow a remote server, or removes it.
-func standbyCluster(a *words) {
+func standbyCluster(a *arguments) {
 	if a.left[0] == "off" {
 		a.next()
-		a.w.follows = 0
+		a.w.standbySince = 0
 		a.w.set(map[string]any{"standby_cluster": nil})
 		return
 	}
-	a.w.follows = a.w.now
+	a.w.standbySince = a.w.now
 	t := &a.w.truth
-	t.line, t.opened, t.lineNode, t.promised = nil, nil, nil, nil // the remote WAL is now authoritative
+	t.lineage, t.opened, t.lineageNode, t.durable = nil, nil, nil, nil // the remote WAL is now authoritative
 	a.w.set(map[string]any{"standby_cluster": follows(a.node().host)})
 }
 
 // checkStandbyCluster checks that no member becomes a primary after it has seen that this is a standby cluster.
-func (w *World) checkFollows(n *Node, does string) {
+func (w *World) checkStandbyCluster(n *Node, does string) {
 	const task = 2 * time.Second // allows for a promotion that had already begun
-	if a := n.agent; w.follows != 0 && a != nil && a.store.answers > w.follows && w.now-w.follows > task {
-		w.violate("I12", "%s %s although its cluster has followed another one for %v", n.host, does, w.now-w.follows)
+	if a := n.agent; w.standbySince != 0 && a != nil && a.store.lastRead > w.standbySince && w.now-w.standbySince > task {
+		w.violate("I12", "%s %s although its cluster has followed another one for %v", n.host, does, w.now-w.standbySince)
 	}
 }
 

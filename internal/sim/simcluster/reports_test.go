@@ -9,9 +9,9 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// What kept everybody from ending an outage is named in its account: a pause, and a store that does not answer. One
-// that cost no writes is told, too.
-func TestWhatHeldUp(t *testing.T) {
+// An incident report names what prolonged an outage: a pause, or a DCS outage. An incident that cost no writes is
+// reported as well.
+func TestOutageDelayCauses(t *testing.T) {
 	told := func(commands ...string) rest.Overview {
 		p := NewStory(Options{}, true)
 		defer func() { p.World().Close() }()

@@ -48,7 +48,7 @@ func (g *generator) restoreDCS(down, to string) {
 // follow turns the cluster into a standby cluster of a remote cluster for a while.
 func (g *generator) follow() {
 	r := g.r
-	if g.story.World().Node("o") == nil {
+	if g.scenario.World().Node("o") == nil {
 		if g.primary() == "" { // the remote cluster would get a different system identifier
 			return
 		}
@@ -66,7 +66,7 @@ func (g *generator) follow() {
 		g.do("run %v", between(r, 0, 10*time.Second))
 	}
 	// An operator would not hand over to a site without a running server, or leave two sites following each other.
-	to := pick(r, g.story.World().Nodes()...)
+	to := pick(r, g.scenario.World().Nodes()...)
 	swap := r.IntN(2) == 0 && !to.Stopped()
 	if swap {
 		g.do("demote-outside o %s", to.Host())

@@ -11,14 +11,14 @@ import (
 
 // writeHistory is the ground truth of which server accepted writes when, and which commits were acknowledged. The
 // members' incident reports are checked against it.
-type past struct {
-	spells []spell
-	acks   []ack
-	late   []ack // DCS writes that were applied after their agent had died
+type writeHistory struct {
+	intervals []writableInterval
+	acks      []ack
+	late      []ack // DCS writes that were applied after their agent had died
 }
 
 // writableInterval is a period during which a server accepted writes.
-type spell struct {
+type writableInterval struct {
 	n           *Node
 	epoch       uint64
 	from, until time.Duration // until is 0 while it lasts
@@ -36,24 +36,24 @@ type ack struct {
 	record *record
 }
 
-func (p *past) opened(n *Node) {
-	if !n.outside {
-		p.spells = append(p.spells, spell{n: n, epoch: n.pg.epoch, from: n.w.now, tip: n.disk.tip})
+func (p *writeHistory) opened(n *Node) {
+	if !n.remote {
+		p.intervals = append(p.intervals, writableInterval{n: n, epoch: n.pg.epoch, from: n.w.now, tip: n.disk.tip})
 	}
 }
 
-func (p *past) closed(n *Node) {
-	for i := range p.spells {
-		if s := &p.spells[i]; s.n == n && s.until == 0 {
+func (p *writeHistory) closed(n *Node) {
+	for i := range p.intervals {
+		if s := &p.intervals[i]; s.n == n && s.until == 0 {
 			s.until, s.planned, s.last = n.w.now, n.pg.retired, n.disk.tip
 		}
 	}
 }
 
 // walEnded updates the end of the WAL when a server has exited, or an orphaned backend has written.
-func (p *past) left(n *Node, ended bool) {
-	for i := range slices.Backward(p.spells) {
-		if s := &p.spells[i]; s.n == n {
+func (p *writeHistory) walEnded(n *Node, ended bool) {
+	for i := range slices.Backward(p.intervals) {
+		if s := &p.intervals[i]; s.n == n {
 			if s.until != 0 {
 				s.last, s.clean = n.disk.tip, n.disk.clean && ended || s.clean
 			}
@@ -62,20 +62,20 @@ func (p *past) left(n *Node, ended bool) {
 	}
 }
 
-func (p *past) acknowledged(n *Node, r *record) {
-	if n.outside {
+func (p *writeHistory) acknowledged(n *Node, r *record) {
+	if n.remote {
 		return
 	}
 	p.acks = append(p.acks, ack{n.w.now, n, r})
-	for i := range slices.Backward(p.spells) {
-		if p.spells[i].n == n {
-			p.spells[i].acks++
+	for i := range slices.Backward(p.intervals) {
+		if p.intervals[i].n == n {
+			p.intervals[i].acks++
 			return
 		}
 	}
 }
 
-func (p *past) heard(a *agent) {
+func (p *writeHistory) writeApplied(a *agent) {
 	if a.dead {
 		p.late = append(p.late, ack{at: a.w.now, n: a.n})
 	}
@@ -105,10 +105,10 @@ func (w *World) Misstatements(change func([]events.Leadership, []events.Outage))
 	}
 	say := func(format string, args ...any) { wrong = append(wrong, fmt.Sprintf(format, args...)) }
 	for _, l := range leaders {
-		w.past.checkLeadership(l, say)
+		w.history.checkLeadership(l, say)
 	}
 	for _, o := range all {
-		w.past.checkOutage(o, say)
+		w.history.checkOutage(o, say)
 	}
 	return wrong, len(all)
 }
@@ -124,13 +124,13 @@ func since(t time.Time) time.Duration { return t.Sub(wallClock(0)) }
 func near(a, b time.Duration) bool { return (a - b).Abs() <= slack }
 
 // checkLeadership verifies that the member, and no other, accepted writes during the reported period.
-func (p *past) checkLeadership(l events.Leadership, say func(string, ...any)) {
+func (p *writeHistory) checkLeadership(l events.Leadership, say func(string, ...any)) {
 	from, until := since(l.From), time.Duration(1<<62)
 	if !l.Until.IsZero() {
 		until = since(l.Until)
 	}
 	began, ended := false, l.Until.IsZero()
-	for _, s := range p.spells {
+	for _, s := range p.intervals {
 		if s.n.name != l.Member {
 			continue
 		}
@@ -150,7 +150,7 @@ func (p *past) checkLeadership(l events.Leadership, say func(string, ...any)) {
 		say("%s did not stop at %.3fs (presumed: %v)", l.Member, until.Seconds(), l.Presumed)
 	}
 	for _, a := range p.acks {
-		if a.n.name != l.Member && a.at > from+slack && a.at < until-slack && !p.both(a.at) {
+		if a.n.name != l.Member && a.at > from+slack && a.at < until-slack && !p.twoWritersAt(a.at) {
 			say("%s acknowledged a write at %.3fs, in the leadership of %s from %.3fs to %.3fs", a.n.name, a.at.Seconds(),
 				l.Member, from.Seconds(), until.Seconds())
 			return
@@ -159,9 +159,9 @@ func (p *past) checkLeadership(l events.Leadership, say func(string, ...any)) {
 }
 
 // twoWritersAt reports whether two servers accepted writes at the given time. Invariant I1 covers that case.
-func (p *past) both(at time.Duration) bool {
+func (p *writeHistory) twoWritersAt(at time.Duration) bool {
 	n := 0
-	for _, s := range p.spells {
+	for _, s := range p.intervals {
 		if s.from <= at && (s.until == 0 || s.until >= at) {
 			n++
 		}
@@ -171,13 +171,13 @@ func (p *past) both(at time.Duration) bool {
 
 // intervalAfter returns the interval that ended an outage: the one of the reported member that began closest to at. It
 // returns nil if there is none.
-func (p *past) ending(o events.Outage, at time.Duration) (found *spell) {
-	for i := range p.spells {
+func (p *writeHistory) intervalAfter(o events.Outage, at time.Duration) (found *writableInterval) {
+	for i := range p.intervals {
 		late := slack / 10
-		if p.spells[i].n.isPatroni { // Patroni's timestamps are whole seconds
+		if p.intervals[i].n.isPatroni { // Patroni's timestamps are whole seconds
 			late = time.Second
 		}
-		if s := &p.spells[i]; s.n.name == o.To && (found == nil ||
+		if s := &p.intervals[i]; s.n.name == o.To && (found == nil ||
 			s.from < at+late && (s.from-at).Abs() < (found.from-at).Abs()) {
 			found = s
 		}
@@ -187,13 +187,13 @@ func (p *past) ending(o events.Outage, at time.Duration) (found *spell) {
 
 // intervalBefore returns the interval before an outage: the reported one if no server accepted writes after it, and
 // otherwise the latest. Intervals without an acknowledged write are skipped, because no client noticed them.
-func (p *past) precedes(after *spell, o events.Outage) (found *spell) {
+func (p *writeHistory) intervalBefore(after *writableInterval, o events.Outage) (found *writableInterval) {
 	at, late := since(o.Began), slack
 	if o.AtMost { // it may have begun to write later than other members report
 		late = startTime
 	}
-	for i := range slices.Backward(p.spells) {
-		s := &p.spells[i]
+	for i := range slices.Backward(p.intervals) {
+		s := &p.intervals[i]
 		if s == after || after != nil && s.from >= after.from {
 			continue
 		}
@@ -209,7 +209,7 @@ func (p *past) precedes(after *spell, o events.Outage) (found *spell) {
 }
 
 // checkOutage verifies that no write was acknowledged during a reported outage, and that its details are correct.
-func (p *past) checkOutage(o events.Outage, say func(string, ...any)) {
+func (p *writeHistory) checkOutage(o events.Outage, say func(string, ...any)) {
 	from, until := since(o.Began), time.Duration(1<<62)
 	if !o.Ended.IsZero() {
 		until = since(o.Ended)
@@ -221,11 +221,11 @@ func (p *past) checkOutage(o events.Outage, say func(string, ...any)) {
 			return
 		}
 	}
-	after := p.ending(o, until)
-	before := p.precedes(after, o)
+	after := p.intervalAfter(o, until)
+	before := p.intervalBefore(after, o)
 	for o.AtMost && o.From != o.To && before != nil && before.n.name == o.To { // the number of its restarts was not recorded
 		after = before
-		before = p.precedes(after, o)
+		before = p.intervalBefore(after, o)
 	}
 	if o.Unknown > 0 && before != nil && since(o.Began) <= before.from {
 		return // the interval is among those reported as unknown
@@ -244,7 +244,7 @@ func (p *past) checkOutage(o events.Outage, say func(string, ...any)) {
 		say("%s it was not %s who took writes after", of, o.To)
 		return
 	}
-	if !o.AtMost && !near(before.until, from) && !p.both(after.from) {
+	if !o.AtMost && !near(before.until, from) && !p.twoWritersAt(after.from) {
 		say("%s it began at %.3fs", of, before.until.Seconds())
 	}
 	if after == nil {
@@ -263,19 +263,19 @@ func (p *past) checkOutage(o events.Outage, say func(string, ...any)) {
 }
 
 // checkLoss verifies a data loss that is reported as certain.
-func (p *past) checkLoss(o events.Outage, before, after *spell, of string, say func(string, ...any)) {
+func (p *writeHistory) checkLoss(o events.Outage, before, after *writableInterval, of string, say func(string, ...any)) {
 	if !o.Loss.Certain {
 		return
 	}
 	lost := 0
 	for _, a := range p.acks {
-		if a.n == before.n && a.at >= before.from && a.at < after.from && !after.tip.holds(a.record) {
+		if a.n == before.n && a.at >= before.from && a.at < after.from && !after.tip.contains(a.record) {
 			lost++
 		}
 	}
-	all := !slices.ContainsFunc(p.spells, func(s spell) bool { // it may have been restarted in between
+	all := !slices.ContainsFunc(p.intervals, func(s writableInterval) bool { // it may have been restarted in between
 		return s.n == before.n && s.from >= before.from && s.from < after.from && s.last != nil &&
-			!after.tip.holds(s.last)
+			!after.tip.contains(s.last)
 	})
 	switch {
 	case lost > 0 && o.Loss.Bytes == 0:

@@ -34,13 +34,13 @@ func (s *Story) Do(command string) (err error) {
 	defer func() {
 		switch r := recover().(type) {
 		case nil:
-		case mistake:
+		case commandError:
 			err = fmt.Errorf("%q: %w", command, r.error)
 		default:
 			panic(r)
 		}
 	}()
-	a := &words{w: s.w, left: strings.Fields(command)}
+	a := &arguments{w: s.w, left: strings.Fields(command)}
 	s.command(a.next())(a)
 	want(!a.more())
 	return nil
@@ -80,26 +80,26 @@ func (s *Story) print(format string, args ...any) {
 	s.lines = append(s.lines, fmt.Sprintf(format, args...))
 }
 
-func (s *Story) command(name string) func(*words) {
+func (s *Story) command(name string) func(*arguments) {
 	switch {
 	case name == "model":
 		return s.model
 	case name == "cluster":
 		return s.cluster
 	case s.w == nil:
-		panic(mistake{errNoWorld})
+		panic(commandError{errNoWorld})
 	}
-	for _, table := range []map[string]func(*words){s.timeCommands(), s.nodeCommands(), s.storeCommands()} {
+	for _, table := range []map[string]func(*arguments){s.timeCommands(), s.nodeCommands(), s.storeCommands()} {
 		if do, ok := table[name]; ok {
 			return do
 		}
 	}
-	panic(mistake{errors.New("unknown command")})
+	panic(commandError{errors.New("unknown command")})
 }
 
 // cluster creates the world. `cluster a b c` runs until a is the leader and the others stream; `cluster empty a b c`
 // only starts them. The suffix :patroni makes a Patroni member. Arguments such as ttl=30 set the dynamic configuration.
-func (s *Story) cluster(a *words) {
+func (s *Story) cluster(a *arguments) {
 	opt := s.opt
 	if !s.quiet {
 		opt.Out = func(line string) {
@@ -110,7 +110,7 @@ func (s *Story) cluster(a *words) {
 	}
 	s.w = NewWorld(opt)
 	empty := false
-	var settings words
+	var settings arguments
 	for a.more() {
 		switch next := a.next(); {
 		case next == "empty":
@@ -136,13 +136,13 @@ func (s *Story) cluster(a *words) {
 	s.w.opt.Net.LoseReply, s.w.opt.Net.LoseRequest, s.w.opt.Net.Late = 0, 0, 0
 	defer func() { s.w.opt.Net = odds }()
 	if !s.w.Grow() {
-		panic(mistake{fmt.Errorf("the cluster does not come up:\n%s", s.w.Status())})
+		panic(commandError{fmt.Errorf("the cluster does not come up:\n%s", s.w.Status())})
 	}
 	s.w.zero = s.w.now
 }
 
 // model sets the model's parameters, which a simulation derives from its seed. It must precede the cluster command.
-func (s *Story) model(a *words) {
+func (s *Story) model(a *arguments) {
 	o := &s.opt
 	spans := map[string]*time.Duration{
 		"latency": &o.Net.Latency, "jitter": &o.Net.Jitter, "late-by": &o.Net.LateBy, "fence-lag": &o.FenceLag,
@@ -190,14 +190,14 @@ func (w *World) Grow() bool {
 	return ok && w.Healthy()
 }
 
-func (s *Story) timeCommands() map[string]func(*words) {
-	return map[string]func(*words){
-		"run": func(a *words) {
+func (s *Story) timeCommands() map[string]func(*arguments) {
+	return map[string]func(*arguments){
+		"run": func(a *arguments) {
 			d := a.span()
 			s.w.hold(false)
 			s.w.Run(d)
 		},
-		"advance": func(a *words) {
+		"advance": func(a *arguments) {
 			d := a.span()
 			s.w.hold(true)
 			s.w.Run(d)
@@ -210,7 +210,7 @@ func (s *Story) timeCommands() map[string]func(*words) {
 }
 
 // tick runs one HA cycle of the named agents, or of all agents.
-func (s *Story) tick(words *words) {
+func (s *Story) tick(words *arguments) {
 	s.w.hold(true)
 	for _, n := range words.nodes() {
 		a := n.agent
@@ -228,7 +228,7 @@ func (s *Story) tick(words *words) {
 }
 
 // stabilize runs until there has been no output for 12 seconds, for at most two minutes.
-func (s *Story) stabilize(*words) {
+func (s *Story) stabilize(*arguments) {
 	w := s.w
 	w.hold(false)
 	w.quiet = w.now
@@ -239,7 +239,7 @@ func (s *Story) stabilize(*words) {
 
 // calm ends all faults: it heals the network, starts stopped processes, and reverts tags, requests and configuration
 // changes.
-func (s *Story) calm(*words) {
+func (s *Story) calm(*arguments) {
 	w := s.w
 	w.opt.Net.LoseReply, w.opt.Net.LoseRequest, w.opt.Net.Late = 0, 0, 0
 	for _, n := range w.nodes {
@@ -251,18 +251,18 @@ func (s *Story) calm(*words) {
 		}
 		n.Start()
 	}
-	w.follows = 0
+	w.standbySince = 0
 	w.operator(dcs.Put(cluster.KeyConfig, cluster.EncodeConfig(w.rawConfig())))
 	w.operator(dcs.Put(cluster.KeyFailover, []byte("{}")))
 	it := w.store.item(cluster.KeyInitialize)
-	if w.truth.line != nil && it.Session == "" && !(cluster.Initialize{SystemID: string(it.Value)}).Valid() {
-		w.operator(dcs.Put(cluster.KeyInitialize, []byte(w.truth.line.branch.sysid)))
+	if w.truth.lineage != nil && it.Session == "" && !(cluster.Initialize{SystemID: string(it.Value)}).Valid() {
+		w.operator(dcs.Put(cluster.KeyInitialize, []byte(w.truth.lineage.branch.sysid)))
 	}
 }
 
 // settle runs until the cluster is healthy. Exceeding the given time violates L1, unless a Patroni member was promoted
 // or only deadlocked Patroni members are left. With Patroni members, only safety is guaranteed (docs/safety.md).
-func (s *Story) settle(a *words) {
+func (s *Story) settle(a *arguments) {
 	w, d := s.w, a.span()
 	w.hold(false)
 	switch {

@@ -8,12 +8,12 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestOutageWithoutStore looks once a second at what a member shows while the store answers nobody: an outage that goes
-// on is told of soon, and none is while somebody takes writes.
+// TestOutageWithoutStore polls a member once a second while the DCS is down. An ongoing write outage is reported
+// promptly, and none is reported while a member accepts writes.
 func TestOutageWithoutStore(t *testing.T) {
 	for name, c := range map[string]struct {
 		cluster, before, lost string
-		ends                  bool // writes do
+		ends                  bool // writes stop
 	}{
 		"the leader goes on":                {"failsafe=on", "run 20s", "run 1s", false},
 		"it goes on without a standby":      {"failsafe=on", "run 20s", "kill c", false},
@@ -46,7 +46,7 @@ func TestOutageWithoutStore(t *testing.T) {
 				require.False(t, o.Writes)
 				require.Regexp(t, "(?i)nobody takes", o.Summary)
 				if !writes {
-					require.InDelta(t, w.past.spells[0].until.Seconds(), since(now.Began).Seconds(), 10)
+					require.InDelta(t, w.history.intervals[0].until.Seconds(), since(now.Began).Seconds(), 10)
 				}
 				if now.By != "" {
 					require.Equal(t, []any{"b", "a", ""}, []any{now.By, now.From, o.Leader})
@@ -70,8 +70,8 @@ func TestOutageWithoutStore(t *testing.T) {
 	}
 }
 
-// TestOverviewOfMemberWithoutStore: who alone does not reach the store, and has missed another one's take of the lease,
-// believes that one, and foretells nothing.
+// TestOverviewOfMemberWithoutStore checks that a member that alone is cut off from the DCS, and has missed an
+// acquisition, trusts the new leader's report and makes no forecast.
 func TestOverviewOfMemberWithoutStore(t *testing.T) {
 	play := NewStory(Options{}, true)
 	defer func() { play.World().Close() }()
@@ -89,8 +89,8 @@ func TestOverviewOfMemberWithoutStore(t *testing.T) {
 	require.False(t, o.Outages[0].Ended.IsZero())
 }
 
-// TestOverviewOfStandbyClusterWithoutStore: a cluster that follows another one has no outage of writes when its leader
-// is lost while the store is silent, and nobody is to do anything about that it takes none.
+// TestOverviewOfStandbyClusterWithoutStore checks that a standby cluster reports no write outage, and no remedy for
+// one, if its leader fails during a DCS outage.
 func TestOverviewOfStandbyClusterWithoutStore(t *testing.T) {
 	play := NewStory(Options{}, true)
 	defer func() { play.World().Close() }()
