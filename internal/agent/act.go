@@ -14,8 +14,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// act carries the decision out: actions in order, the first failure ends it. It returns what failed, and whether the
-// next turn should begin at once because something has changed.
+// act carries out a decision. Its actions run in order until one fails. It returns a description of the failure, and
+// whether the next HA cycle should start immediately because something has changed.
 func (n *Node) act(ctx context.Context, v policy.View, d policy.Decision) (failed string, again bool) {
 	if d.Ask {
 		silent := ""
@@ -40,8 +40,8 @@ func (n *Node) act(ctx context.Context, v policy.View, d policy.Decision) (faile
 		n.lease.leave()
 	}
 	if n.lease.sessionDue() && (failed == "" || !leads) {
-		// A member that does not lead still shows that it lives, whatever it is busy with, and whether that works:
-		// "follow", say, at each turn.
+		// A member that is not the leader renews its session even if it is busy, or if an action such as "follow" fails
+		// in every cycle.
 		if err := n.lease.renewSession(ctx); err != nil && ctx.Err() == nil && failed == "" {
 			failed = err.Error()
 		}
@@ -49,7 +49,7 @@ func (n *Node) act(ctx context.Context, v policy.View, d policy.Decision) (faile
 	return failed, again
 }
 
-// actions does them in order, up to the first that fails.
+// actions runs the actions in order and stops at the first failure.
 func (n *Node) actions(ctx context.Context, v policy.View, all []policy.Action) (failed string, again bool) {
 	for _, a := range all {
 		changed, err := n.do(ctx, v, a)
@@ -58,7 +58,7 @@ func (n *Node) actions(ctx context.Context, v policy.View, all []policy.Action) 
 			n.log.Log(ctx, n.repeats.level(a.String()+err.Error(), n.host.Now()), "action failed", "action", a.String(),
 				"error", err)
 			n.counters["action_failures"]++
-			// A refused or unknown outcome asks for a new look, not for a pause.
+			// After a conflict or an unknown outcome, read the DCS again without delay.
 			return fmt.Sprintf("%v: %v", a, err), errors.Is(err, dcs.ErrConflict) || errors.Is(err, dcs.ErrUnknown) ||
 				again
 		}
@@ -69,7 +69,7 @@ func (n *Node) actions(ctx context.Context, v policy.View, all []policy.Action) 
 	return "", again
 }
 
-// do does one action. changed says that the next look will see another world.
+// do runs one action. changed reports whether the next observation will differ as a result.
 func (n *Node) do(ctx context.Context, v policy.View, a policy.Action) (changed bool, err error) {
 	switch a := a.(type) {
 	case policy.Renew:
@@ -114,7 +114,7 @@ func (n *Node) do(ctx context.Context, v policy.View, a policy.Action) (changed 
 	}
 }
 
-// startTask starts the task of a long action.
+// startTask starts the background task for a long-running action.
 func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) error {
 	switch a := a.(type) {
 	case policy.Initdb:
@@ -189,7 +189,7 @@ func (n *Node) beginStartReplica(ctx context.Context, a policy.StartReplica) {
 	n.server.compared()
 	n.lineage.settleIntent()
 	up, settings, limit := n.upstreamOf(a.Member), n.config.Settings, time.Duration(0)
-	if _, leads := n.lease.Open(); leads { // it is to be promoted, and everybody waits for it
+	if _, leads := n.lease.Open(); leads { // It is about to be promoted, so the cluster is waiting for it.
 		limit = n.config.startTimeout()
 	}
 	n.server.expectEnd(false)

@@ -10,7 +10,7 @@ import (
 	"github.com/pgregent/pgregent/ha/policy"
 )
 
-// withAdvice adds to each outage what the cluster as it is now has to do with it.
+// withAdvice returns a copy of outages with a time breakdown and advice based on the current state of the cluster.
 func (s *clusterView) withAdvice(outages []events.Outage) []events.Outage {
 	outages = slices.Clone(outages)
 	for i := range outages {
@@ -26,7 +26,7 @@ func (s *clusterView) withAdvice(outages []events.Outage) []events.Outage {
 	return outages
 }
 
-// advice says when an outage happens again, and what to do about it.
+// advice explains when such an outage recurs and what to do about it.
 func (s *clusterView) advice(o events.Outage) string {
 	server := fmt.Sprintf("it may happen again until that is put right: see the last lines of PostgreSQL's log on %s", o.From)
 	switch {
@@ -67,7 +67,7 @@ func (s *clusterView) advice(o events.Outage) string {
 	return "see " + o.Reason + " in docs/reference/reasons.md"
 }
 
-// describeDelays says what has made an outage longer than it had to be, and can be seen to.
+// describeDelays describes the avoidable delays that prolonged an outage.
 func describeDelays(o events.Outage) (text string) {
 	for _, p := range o.Phases {
 		switch {
@@ -81,7 +81,7 @@ func describeDelays(o events.Outage) (text string) {
 	return text
 }
 
-// describeRemedies lists remedies.
+// describeRemedies formats the remedies of a forecast.
 func describeRemedies(f Forecast) string {
 	if len(f.Remedies) == 0 {
 		return ""
@@ -89,7 +89,7 @@ func describeRemedies(f Forecast) string {
 	return "; what would help: " + strings.Join(f.Remedies, "; or ")
 }
 
-// describePhases says in words where the time of an outage went: what took long, one after the other.
+// describePhases lists the phases of an outage that took noticeable time, in order.
 func describePhases(o events.Outage) string {
 	var parts []string
 	took, doing := time.Duration(0), ""
@@ -109,7 +109,7 @@ func describePhases(o events.Outage) string {
 	return strings.Join(parts, ", ")
 }
 
-// describePhase are what is done in a phase, in words.
+// describePhase describes what happens during a phase.
 func describePhase(phase string, o events.Outage) string {
 	switch policy.Reason(phase) {
 	case events.PhaseNotice:

@@ -9,33 +9,34 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// archive has archived what the leaders before this one had not archived when they were lost, and tells the others how
-// far the archive is (hazard B12). PostgreSQL itself forgets what a standby received.
+// archive archives the WAL that previous leaders had not archived when they failed, and publishes the archive position
+// (hazard B12). PostgreSQL itself does not archive WAL that it received as a standby.
 type archive struct {
 	*base
-	timeline       wal.Timeline  // which the rest is about: this node's, while it leads; 0: it does not
-	from           wal.LSN       // what the last leader had not archived; 0: nothing, as far as is known
-	settled        bool          // everything from there on was seen to
-	missing        []string      // and these files were not found
-	inFlight       bool          // the server is at it
-	cancel         func()        // ends that; nil: it never was
-	next           time.Duration // when it is asked again
+	timeline       wal.Timeline  // that this node leads on and the other fields refer to; 0 if not the leader
+	from           wal.LSN       // start of the WAL that the previous leader had not archived; 0 if none is known
+	settled        bool          // all WAL since from has been processed
+	missing        []string      // WAL files that were not found
+	inFlight       bool          // a call to Archive is running
+	cancel         func()        // cancels that call; nil before the first one
+	next           time.Duration // time of the next attempt
 	backoff        time.Duration
-	leaderPosition wal.LSN // how far it is by what the leader itself says, while it is asked
+	leaderPosition wal.LSN // archive position reported by the leader, while it is polled directly
 }
 
-// Limits of having WAL archived: one call, and the pauses between two, the first of which doubles.
+// Timeout of one call to Archive, and the exponential backoff between calls.
 const (
-	archiveTimeout     = 10 * time.Minute
-	archiveMinBackoff  = time.Second
-	archiveReportAfter = 10 * time.Second // from this pause on it is worth telling: at first the archiver has to begin
+	archiveTimeout    = 10 * time.Minute
+	archiveMinBackoff = time.Second
+	// errors are reported above this backoff, once the archiver has had time to start
+	archiveReportAfter = 10 * time.Second
 	archiveMaxBackoff  = 5 * time.Minute
 )
 
 const subjectArchive = "archive"
 
-// status is what the others are told. Until everything is seen to, they are told what the last leader told: the next
-// one goes on there if this one is lost.
+// status returns the archive state to publish. Until the backlog is processed, it returns the previous leader's state,
+// so that the next leader resumes from there if this one fails.
 func (a *archive) status() cluster.Archive {
 	seen, last := a.server.Status, a.store.Status.Archive
 	if seen.Archived == 0 {
@@ -45,12 +46,12 @@ func (a *archive) status() cluster.Archive {
 		return last
 	}
 	if a.timeline != seen.Timeline {
-		// What waits for the archive here may have got there through another leader meanwhile.
+		// WAL that is pending here may have been archived by another leader in the meantime.
 		from := min(last.Until, seen.Archived)
 		*a = archive{base: a.base, timeline: seen.Timeline, from: from, inFlight: a.inFlight, cancel: a.cancel, backoff: archiveMinBackoff,
-			next: a.host.Now() + a.config.LoopWait} // after the first moments, which are the clients'
+			next: a.host.Now() + a.config.LoopWait} // leave the first moments to clients
 		if len(seen.History.Switches) == 0 || last.Until == 0 || last.Timeline == seen.Timeline {
-			a.settled = true // by an earlier run of this node, say
+			a.settled = true // for example by an earlier run of this agent
 			if last.Timeline == seen.Timeline {
 				a.missing = last.Missing
 			}
@@ -63,13 +64,14 @@ func (a *archive) status() cluster.Archive {
 	return cluster.Archive{Until: seen.Archived, Timeline: seen.Timeline, Missing: a.missing}
 }
 
-// reconcile has the server archive what is left, until nothing is missing. A former leader that comes back may bring it.
+// reconcile archives the backlog, and retries while files are missing, because a former leader that rejoins may supply
+// them.
 func (a *archive) reconcile(ctx context.Context) {
 	_, leads := a.lease.Open()
 	seen, now := a.server.Status, a.host.Now()
 	if !leads {
 		if a.timeline = 0; a.cancel != nil {
-			a.cancel() // a replica fetches its own WAL from the archive
+			a.cancel() // A replica restores its own WAL from the archive.
 		}
 		a.problems.set(subjectArchive, "")
 		return
@@ -112,15 +114,15 @@ func (a *archive) handleResult(of wal.Timeline, missing []string, err error) {
 	a.problems.set(subjectArchive, cluster.Archive{Missing: a.missing}.Gap())
 }
 
-// setLeaderPosition takes in what the leader itself says while the store is silent; 0: it is not asked.
+// setLeaderPosition records the archive position that the leader reported directly, or 0 when the leader is not polled.
 func (a *archive) setLeaderPosition(until wal.LSN) { a.leaderPosition = until }
 
-// heldBack is how far the slots on a replica may move, so that it keeps the WAL files that the leader has not archived,
-// for the case that this is lost; 0: it keeps none for that. They take no more than a third of the space that is there
-// without them. A slot anywhere in a file keeps it, so where archiving works no slot stands still.
+// heldBack returns how far the slots on a replica may advance while still retaining the WAL that the leader has not
+// archived, or 0 for no limit. The retained WAL uses at most a third of the space that would otherwise be free. A slot
+// retains the whole segment that it points into, so slots are not held back while archiving works.
 func (a *archive) heldBack() wal.LSN {
 	until := max(a.store.Status.Archive.Until, a.leaderPosition)
-	end := max(a.store.Status.Optime, a.server.Position().LSN) // the store may be silent for long
+	end := max(a.store.Status.Optime, a.server.Position().LSN) // The DCS may be unreachable for a long time.
 	for _, disk := range a.server.Disks {
 		if until < end && uint64(end-until) > disk.Free/2 {
 			return 0

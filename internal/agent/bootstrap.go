@@ -14,36 +14,37 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// bootstrap is the creation of a cluster by this very process.
+// bootstrap is the state of a cluster creation by this process.
 type bootstrap struct {
-	Failed  string        // why this node creates no cluster any more; empty: it may
-	Seeded  bool          // the key config was written by this node's bootstrap
-	Epoch   uint64        // in which the cluster was created; 0: this process created none
+	Failed  string        // why this node no longer tries to create a cluster; empty if it may
+	Seeded  bool          // this node's bootstrap wrote the config key
+	Epoch   uint64        // in which this process created the cluster; 0 if it did not
 	Nonce   string        // of the guard in which that epoch was opened
-	Next    time.Duration // when the users of an earlier bootstrap are made again after a failure
+	Next    time.Duration // next attempt to create the users of an earlier bootstrap
 	backoff time.Duration
 }
 
-// began reports whether this node has taken the lease to create a cluster.
+// began records that this node has acquired the lease to create a cluster.
 func (b *bootstrap) began(epoch uint64, nonce string, seeded bool) {
 	b.Epoch, b.Nonce, b.Seeded = epoch, nonce, seeded
 }
 
-// failed says that nothing came of it.
+// failed records why the bootstrap failed.
 func (b *bootstrap) failed(why error) { b.Failed = why.Error() }
 
-// postpone puts the next try off, longer each time, and returns for how long.
+// postpone schedules the next attempt with exponential backoff and returns the delay.
 func (b *bootstrap) postpone(now time.Duration) time.Duration {
 	b.backoff = min(max(2*b.backoff, prepareMinBackoff), prepareMaxBackoff)
 	b.Next = now + b.backoff
 	return b.backoff
 }
 
-// bootstrapConfig is the dynamic configuration that a new cluster gets: what the file says, with our defaults.
+// bootstrapConfig returns the dynamic configuration for a new cluster: the file's settings merged with pgregent's
+// defaults.
 func bootstrapConfig(file map[string]any) map[string]any {
 	merged := cluster.DefaultDynamic()
 	if file["ttl"] != nil || file["loop_wait"] != nil || file["retry_timeout"] != nil {
-		// A file that names one of the three was written with Patroni's others in mind.
+		// A file that sets one of these three assumes Patroni's defaults for the others.
 		delete(merged, "ttl")
 		delete(merged, "loop_wait")
 		delete(merged, "retry_timeout")
@@ -53,8 +54,9 @@ func bootstrapConfig(file map[string]any) map[string]any {
 	return cluster.Usable(merged, ours)
 }
 
-// firstConfig is the dynamic configuration for a store that has none. A cluster that was there before keeps its last
-// one: bootstrap.dcs may have no synchronous_mode or slots by now, or a cluster to follow that is long behind.
+// firstConfig returns the dynamic configuration to write to a DCS that has none. An existing cluster keeps its last
+// configuration, because bootstrap.dcs may be outdated: it may lack synchronous_mode or slots, or still name a remote
+// cluster to follow.
 func (n *Node) firstConfig() map[string]any {
 	if last := n.config.stored(); last != nil && !n.lineage.Unprepared {
 		return last
@@ -74,20 +76,20 @@ func (n *Node) initdb(ctx context.Context, t *task) error {
 	return n.inLoop(ctx, func() error { return n.lineage.created(made.SystemID, made.TimelineHistory.Tip) })
 }
 
-// Pauses between two tries to make the users of a cluster that an earlier process created.
+// Backoff between attempts to create the users of a cluster that an earlier process created.
 const (
 	prepareMinBackoff = 10 * time.Second
 	prepareMaxBackoff = 5 * time.Minute
 )
 
-// prepareCluster makes the new cluster's users and runs post_bootstrap: once, or again when the agent was killed before
-// it had written down that they were done.
+// prepareCluster creates the new cluster's users and runs post_bootstrap. It runs again if the agent was killed before
+// it recorded completion.
 //
-// Safety. A bootstrap that fails is undone only by the process that took the lease to create the cluster, in that
-// epoch: it has never been complete, and its data is kept aside (reference section 5.3). What an earlier process
-// created may have been in use for long, and hold the only copy of acknowledged commits (invariant I16): there the
-// failure is reported, and tried again after a pause that grows. It is no failure of the task: the server runs, and
-// when it crashes it is started again at once.
+// Safety: a failed bootstrap is undone only by the process that acquired the lease to create the cluster, and only in
+// that epoch. Such a cluster was never complete, and its data is preserved. A cluster that an earlier process created
+// may have been in use and hold the only copy of acknowledged commits (invariant I16), so there the failure is reported
+// and retried with backoff. The task still succeeds: the server is running, and must be restarted without delay if it
+// crashes.
 func (n *Node) prepareCluster(ctx context.Context, epoch uint64) error {
 	var unprepared bool
 	if err := n.inLoop(ctx, func() error { unprepared = n.lineage.Unprepared; return nil }); err != nil || !unprepared {
@@ -98,7 +100,7 @@ func (n *Node) prepareCluster(ctx context.Context, epoch uint64) error {
 	case err == nil:
 		return n.inLoop(ctx, func() error { n.lineage.prepared(); return nil })
 	case ctx.Err() != nil:
-		return err // this node is stopping, or fenced: the next start goes on with it
+		return err // This node is stopping or fenced. The next start resumes the bootstrap.
 	case n.bootstrap.Epoch == epoch:
 		return n.abandonBootstrap(ctx, epoch, err)
 	}
@@ -109,7 +111,7 @@ func (n *Node) prepareCluster(ctx context.Context, epoch uint64) error {
 	})
 }
 
-// resumeBootstrap goes on with a bootstrap whose agent was restarted while it made the users.
+// resumeBootstrap continues a bootstrap that an agent restart interrupted while it was creating the users.
 func (n *Node) resumeBootstrap(ctx context.Context) {
 	epoch, open := n.lease.Open()
 	if !n.lineage.Unprepared || !open || n.server.Role != postgres.RolePrimary || n.host.Now() < n.bootstrap.Next {
@@ -121,9 +123,9 @@ func (n *Node) resumeBootstrap(ctx context.Context) {
 	})
 }
 
-// abandonBootstrap undoes the creation of a cluster whose users or post_bootstrap script failed (reference section
-// 5.3): PostgreSQL is ended, its data set aside, and the store left as if nothing had been claimed, so that another
-// member can create the cluster. This node does not try again before it is restarted.
+// abandonBootstrap undoes a bootstrap whose user creation or post_bootstrap script failed. It stops PostgreSQL, moves
+// the data directory away and removes the cluster's keys from the DCS, so that another member can create the cluster.
+// This node does not try again until it is restarted.
 func (n *Node) abandonBootstrap(ctx context.Context, epoch uint64, why error) error {
 	why = fmt.Errorf("the bootstrap failed: %w", why)
 	var nonce string
@@ -157,10 +159,10 @@ func (n *Node) abandonBootstrap(ctx context.Context, epoch uint64, why error) er
 	return errors.Join(why, err)
 }
 
-// errGuardReplaced ends the attempts to take back what was written for a bootstrap that failed.
+// errGuardReplaced ends the attempts to remove the keys of a failed bootstrap.
 var errGuardReplaced = errors.New("the guard that held its lease was replaced, and took the proof with it that nothing of it runs")
 
-// awaitKeysRemoved has the store forget the cluster: until it has, or nobody may ask for it any more.
+// awaitKeysRemoved retries removeClusterKeys until it succeeds or is no longer permitted.
 func (n *Node) awaitKeysRemoved(ctx context.Context, epoch uint64, nonce string) error {
 	for ctx.Err() == nil {
 		err := n.inLoop(ctx, func() error { return n.removeClusterKeys(ctx, epoch, nonce) })
@@ -175,18 +177,18 @@ func (n *Node) awaitKeysRemoved(ctx context.Context, epoch uint64, nonce string)
 		n.log.Warn("the keys of the failed bootstrap are not deleted yet; trying again", "error", err)
 		n.sleep(ctx, time.Second)
 	}
-	return nil // this node is stopping, or fenced
+	return nil // This node is stopping or fenced.
 }
 
-// removeClusterKeys takes back what Take wrote for the bootstrap in an epoch, in one transaction. The lease is released,
-// and says that there is no cluster. A record that was read since, and is released or another guard's, is success: the
-// transaction was performed and its reply lost, or somebody else has cleared the keys.
+// removeClusterKeys removes, in one transaction, the keys that the acquisition of the given epoch wrote for the
+// bootstrap. It releases the lease with a record that says that no cluster exists. A record that is already released or
+// belongs to another guard counts as success: either the response was lost, or another member has removed the keys.
 //
-// Safety: this is a release like any other (rule R8). The guard has ended what ran and has closed the epoch, for ever,
-// before it is sent, so that whoever reads it may take the lease at once (R4a).
+// Safety: this is an ordinary release (rule R8). The guard has stopped PostgreSQL and permanently closed the epoch
+// beforehand, so any member that reads the record may acquire the lease immediately (R4a).
 //
-// nonce is that of the guard under which the cluster was created. Only that guard closed the epoch; another one in its
-// place knows nothing of it, so errForsaken: the record stays, and is waited out like any other (rule R4b).
+// nonce identifies the guard under which the cluster was created. A replacement guard cannot prove that the epoch is
+// closed, so the result is then errGuardReplaced and the record is left to expire (rule R4b).
 func (n *Node) removeClusterKeys(ctx context.Context, epoch uint64, nonce string) error {
 	r, _, ok, err := n.lease.Record()
 	if err == nil && (!ok || r.Epoch != epoch || r.Nonce != nonce || r.State == lease.Released) {

@@ -10,10 +10,10 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// sourceOf is a member that data is copied from, and how; plain: by a base backup. Without a member only those methods
-// count that need none.
+// sourceOf returns the source and the methods for cloning from a member. plain forces a base backup. Without a member,
+// only the methods that need no leader apply.
 func (b *base) sourceOf(member string, plain bool) (src postgres.Source, err error) {
-	if member == cluster.RemotePrimary && b.config.Remote.Host == "" { // the archive of another cluster
+	if member == cluster.RemotePrimary && b.config.Remote.Host == "" { // the remote cluster's archive
 		src = postgres.Source{Name: member, Outside: true}
 	} else if member != "" {
 		if src, err = b.config.source(member); err != nil {
@@ -29,8 +29,8 @@ func (b *base) sourceOf(member string, plain bool) (src postgres.Source, err err
 	return src, nil
 }
 
-// restores reports whether there is a way to get data without a server to copy: for a standby cluster that does not
-// exist yet among those of its own section, as it is the other cluster's data.
+// restores reports whether a replica creation method works without a source server. A standby cluster that does not
+// exist yet needs the remote cluster's data, so only the methods in standby_cluster count.
 func (b *base) restores() bool {
 	known := b.config.Settings.Methods
 	order := known.Order
@@ -40,18 +40,18 @@ func (b *base) restores() bool {
 	return len(postgres.WithoutLeader(known.Named(order))) > 0
 }
 
-// subjectClone is the problem that data could not be got in the way that was meant.
+// subjectClone is the problem of a clone that had to fall back to another method.
 const subjectClone = "copy"
 
-// cloneProblemRetention is how long it is shown that another way had to do: nothing else would end it.
+// cloneProblemRetention is how long that problem is reported. No event would clear it.
 const cloneProblemRetention = time.Hour
 
 func (n *Node) clone(ctx context.Context, t *task, src postgres.Source, note cluster.Note) error {
-	was := n.peers.lastTimelineInfo() // compared with what is here now
+	was := n.peers.lastTimelineInfo() // It was compared with the data that is about to be replaced.
 	defer n.postgres.lock()()
 	n.eventLog.recordDivergence(ctx, nil)
 	method, failed := "", ""
-	// A directory with data is renamed aside as a whole, which keeps all of its WAL.
+	// An existing data directory is renamed as a whole, which preserves all its WAL.
 	err := n.postgres.Clone(ctx, src, func(p postgres.Progress) {
 		t.progress.Store(&p)
 		method = p.Method
@@ -63,7 +63,7 @@ func (n *Node) clone(ctx context.Context, t *task, src postgres.Source, note clu
 		return err
 	}
 	line := note.Line()
-	if method != "" && method != "basebackup" { // a backup may be from before the leader's last promotions
+	if method != "" && method != "basebackup" { // A backup may predate the leader's latest promotions.
 		tip := n.server.observeNow(ctx).Control.TimelineHistory.Tip
 		line = slices.DeleteFunc(slices.Clone(line), func(p cluster.Promotion) bool { return p.Timeline > tip })
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// common is what every part of a node works with.
+// common holds the dependencies that all components of a node share.
 type common struct {
 	cfg          Config
 	deps         Surroundings
@@ -20,24 +20,24 @@ type common struct {
 	trace        *tracer
 	writeTracker *writeTracker
 
-	// inbox is what observers, tasks and requests have found out, for the loop to take between two turns. What a turn
-	// relies on is changed by nobody else.
+	// inbox holds callbacks from observers, tasks and API requests, which the loop runs between two HA cycles. State
+	// that a cycle relies on changes only this way.
 	inbox     []func()
-	runCalled bool // Run was called
-	runEnded  bool // Run has returned, or is about to
+	runCalled bool
+	runEnded  bool // Run has returned or is about to
 }
 
-// post hands f to the loop and wakes it.
+// post queues f for the loop and wakes it.
 func (c *common) post(f func()) {
 	if !c.runEnded {
 		c.inbox = append(c.inbox, f)
 	}
 }
 
-// postExternal is post for somebody outside.
+// postExternal is like post for callers that do not run under the host.
 func (c *common) postExternal(f func()) { c.host.Do(func() { c.post(f) }) }
 
-// drainInbox runs what the inbox holds, and returns how much that was.
+// drainInbox runs the queued callbacks and returns their number.
 func (c *common) drainInbox() (taken int) {
 	for ; len(c.inbox) > 0; taken++ {
 		f := c.inbox[0]
@@ -47,8 +47,8 @@ func (c *common) drainInbox() (taken int) {
 	return taken
 }
 
-// inLoop runs f between two turns of the loop, and waits for it: a task or a request changes nothing by itself that a
-// turn relies on.
+// inLoop runs f between two HA cycles and waits for it. Tasks and API requests use it to change state that a cycle
+// relies on.
 func (c *common) inLoop(ctx context.Context, f func() error) (err error) {
 	done := false
 	c.post(func() { err, done = f(), true })
@@ -62,11 +62,11 @@ func (c *common) inLoop(ctx context.Context, f func() error) (err error) {
 	return ctx.Err()
 }
 
-// requestTimeout is how long the loop may take to take a request in that comes without a context. It waits for nothing but
-// store calls, which are shorter.
+// requestTimeout limits how long a request without a context waits for the loop. The loop blocks only on DCS calls,
+// which take less time.
 const requestTimeout = 15 * time.Second
 
-// request is inLoop for somebody outside. Without a loop it waits for none.
+// request is like inLoop for callers that do not run under the host. It fails immediately if Run has not been called.
 func (c *common) request(f func() error) error {
 	ctx, cancel := c.host.Within(context.Background(), requestTimeout)
 	defer cancel()
@@ -79,14 +79,14 @@ func (c *common) request(f func() error) error {
 	return err
 }
 
-// withTimeout calls f with a context that ends after limit.
+// withTimeout calls f with a context that expires after limit.
 func (c *common) withTimeout(ctx context.Context, limit time.Duration, f func(context.Context) error) error {
 	call, cancel := c.host.Within(ctx, limit)
 	defer cancel()
 	return f(call)
 }
 
-// sleep waits for d; it returns false when ctx ended first.
+// sleep waits for d. It returns false if ctx is done first.
 func (c *common) sleep(ctx context.Context, d time.Duration) bool {
 	c.host.Await(ctx, d, func() bool { return false })
 	return ctx.Err() == nil

@@ -1,12 +1,16 @@
-// Package agent runs one member of a highly available PostgreSQL cluster: Node looks at the store, its PostgreSQL and its
-// peers, lets package policy decide, and acts.
+// Package agent implements the HA loop of one member of a highly available PostgreSQL cluster. In each HA cycle, a Node
+// observes the DCS, its PostgreSQL server and the other members, asks package policy for a decision, and carries it
+// out.
 //
-// One goroutine decides. It waits for nothing but store calls; PostgreSQL and the peers are observed beside it, and
-// long work (a base backup, a start, a promotion) is a task that it watches and can cancel. Only this goroutine renews
-// the lease, so a hung loop loses it (hazard A2).
+// A single goroutine runs the loop, and it blocks only on DCS calls. PostgreSQL and the other members are observed in
+// the background. Long operations, such as a base backup, a start or a promotion, are tasks that the loop monitors and
+// can cancel. Only the loop renews the lease, so a stalled loop loses it.
 //
-// The package contains no rule about who may lead: that is policy. It contains no lease arithmetic: that is
-// lease.Lease. It never forks or kills a postmaster: the guard (package fence) does.
+// The election rules are in package policy, and the lease timing is in package lease. This package never starts or
+// kills a postmaster itself; the guard (package fence) does.
+//
+// To read the code, start with Node.cycle in node.go, then observe.go, view.go and act.go. host.go describes the
+// concurrency model.
 package agent
 
 import (
@@ -33,63 +37,65 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// Config is what a Node is made of. Name, Scope, Store and Postgres are required.
+// Config configures a Node. Name, Scope, Store and Postgres are required.
 type Config struct {
-	// Name is this member's name: unique in the cluster, without a slash.
+	// Name is the member name. It must be unique in the cluster and must not contain a slash.
 	Name string
-	// Scope is the cluster's name, the same for all members: they answer nobody from another one.
+	// Scope is the cluster name. It must be the same on all members, which reject requests from another scope.
 	Scope string
-	// APIURL is where the other members reach this node's REST API: http(s)://host:port/patroni. Without it the node
-	// can lead, but no other node can ask it, so it loses every election that another can win.
+	// APIURL is the address at which other members reach this node's REST API, as http(s)://host:port/patroni. Without
+	// it the node can be the leader, but loses every election that another member can win.
 	APIURL string
-	// ConnURL is where clients and replicas reach this PostgreSQL: postgres://host:port/postgres. Empty: what the
-	// Controller says (postgres.Places).
+	// ConnURL is the address at which clients and replicas reach PostgreSQL, as postgres://host:port/postgres. The
+	// default comes from Postgres.
 	ConnURL string
 	// ProxyURL is published for discovery only.
 	ProxyURL string
 
-	// Store is the caller's to close, once Run has returned.
+	// Store is the DCS. The caller closes it after Run has returned.
 	Store    dcs.Store
 	Postgres postgres.Controller
 
-	// StateDir holds what must survive a restart and does not belong into the data directory: the guard's socket,
-	// the promotions this node knows. Empty: what the Controller says (postgres.Places).
+	// StateDir is the directory for state that must survive a restart and does not belong in the data directory, such
+	// as the guard's socket and the known promotions. The default comes from Postgres.
 	StateDir string
-	// GuardProgram starts the guard; nil re-executes this program, whose main must begin with fence.Main().
+	// GuardProgram is the command that starts the guard. If nil, the current executable is started again, and its main
+	// function must begin with fence.Main().
 	GuardProgram []string
-	// Fence are the guard's optional rungs, and what it does when this program was killed (AwaitAgent). DataDir is the
-	// Controller's, and the addresses of Callbacks are added.
+	// Fence configures the guard's optional fencing mechanisms and its behavior when the agent is killed. DataDir is
+	// taken from Postgres, and the addresses that Callbacks manage are added.
 	Fence fence.Options
-	// FenceRequired refuses to lead when the guard cannot promise that a primary ends by its deadline.
+	// FenceRequired makes this node ineligible as leader if the guard cannot guarantee that a primary stops by its
+	// deadline.
 	FenceRequired bool
-	// Guard replaces the guard, in tests. nil: a guard in StateDir.
+	// Guard replaces the guard in tests. If nil, the guard in StateDir is used.
 	Guard Guard
 
-	// Peers asks other members; nil: a client without credentials.
+	// Peers is the client for the other members' REST API. If nil, a client without credentials is used.
 	Peers Peers
 
-	// Callbacks make the outside agree with what this member is: a DNS name, a virtual IP.
+	// Callbacks keep external systems, such as a DNS record or a virtual IP, in line with this member's role.
 	Callbacks []callbacks.Callback
-	// BeforeDemotion is called before a primary is stopped in order: for a switchover, for a restart, and at the end of
-	// Run. Whoever holds clients back does so here, and lets them go on by one of the Callbacks. Its context ends after
-	// ten seconds, or when a fence cannot wait; an error is logged and changes nothing. nil: nobody is told.
+	// BeforeDemotion, if not nil, is called before a graceful stop of the primary: for a switchover, for a restart, and
+	// when Run ends. Use it to pause clients, and resume them from one of the Callbacks. Its context is canceled after
+	// ten seconds, or when the primary must be fenced. An error is logged and otherwise ignored.
 	BeforeDemotion func(context.Context) error
-	// Scripts run before a promotion and before an orderly stop; nil: none, and a dynamic configuration that names
-	// one keeps this node from leading.
+	// Scripts run before a promotion and before a graceful stop. If nil, a dynamic configuration that names a script
+	// makes this node ineligible as leader.
 	Scripts Scripts
-	// Tags are this member's tags (reference section 4.8).
+	// Tags are this member's tags, as in Patroni.
 	Tags cluster.Tags
 
 	// NoBootstrap keeps this node from creating a new cluster.
 	NoBootstrap bool
-	// Bootstrap is the dynamic configuration that a new cluster gets. Missing ttl, loop_wait and retry_timeout become
-	// 8, 2 and 3, with which a lost leader is replaced in under ten seconds. Times are whole numbers of seconds. New
-	// refuses what cannot be used.
+	// Bootstrap is the dynamic configuration of a new cluster. Durations are whole seconds. ttl, loop_wait and
+	// retry_timeout default to 8, 2 and 3, which replaces a failed leader in under ten seconds. New rejects invalid
+	// values.
 	Bootstrap map[string]any
-	// JoinAnyway has New take a Bootstrap that cannot be used, for a file that nobody has needed since the cluster was
-	// created: this node then creates no cluster, says why, and joins that of others.
+	// JoinAnyway makes New accept an invalid Bootstrap, which an existing cluster no longer needs. The node then joins
+	// an existing cluster, but refuses to create one and reports why.
 	JoinAnyway bool
-	// Local is the local part of PostgreSQL's settings; it wins over the dynamic configuration (reference section 4.1).
+	// Local holds the local PostgreSQL settings. As in Patroni, they override the dynamic configuration.
 	Local postgres.Settings
 	// ForbidDCSCommands makes this node ignore the settings of the dynamic configuration that run code (see
 	// cluster.RunsCode) and report them as a problem. Only Local and Scripts can then supply them.
@@ -99,79 +105,80 @@ type Config struct {
 	// CertificateExpiry maps the names of the certificates that the caller uses to their expiry, for the metrics.
 	CertificateExpiry map[string]time.Time
 
-	// StopTimeout bounds the orderly end after Run's context ended; 0: one minute.
+	// StopTimeout limits the graceful shutdown after Run's context is done. The default is one minute.
 	StopTimeout time.Duration
-	// TakesAll says that nothing outlives this program, as in a container that ends with it: then PostgreSQL is stopped
-	// in pause, too.
+	// TakesAll stops PostgreSQL when Run returns, even while the cluster is paused. Set it if no process outlives the
+	// agent, as in a container.
 	TakesAll bool
-	// OnReload reads the local settings again, for Reload. It is called beside the loop, one call at a time, and may
-	// take until its context ends. After an error the old settings stay in force, all of them. nil: nothing reloads.
+	// OnReload rereads the local settings for Reload. Calls run in the background, one at a time, and may block until
+	// their context is done. After an error, all previous settings stay in effect. If nil, Reload does nothing.
 	OnReload func(context.Context) (Reloaded, error)
-	// Ready is called once, beside the loop, when that turns for the first time. nil: nobody is told.
+	// Ready, if not nil, is called once, in its own goroutine, after the first HA cycle.
 	Ready func()
 	// OnEvent, if not nil, is called from the HA loop for each new entry of the event log. It must not block.
 	OnEvent func(events.Event)
 
-	Clock dcs.Clock // nil: CLOCK_BOOTTIME
-	// Log gets what the node does. A handler that stands still holds up nothing: lines wait for it, 4096 at most. nil:
-	// discard
+	Clock dcs.Clock // defaults to CLOCK_BOOTTIME
+	// Log receives the node's log; nil discards it. A blocked handler does not block the node: up to 4096 records are
+	// queued.
 	Log     *slog.Logger
-	Version string // our own version, published; empty: "dev"
+	Version string // published in the member key; defaults to "dev"
 }
 
-// Reloaded is what a reload of the local settings brings.
+// Reloaded is the result of rereading the local settings.
 type Reloaded struct {
 	Tags  cluster.Tags
 	Local postgres.Settings
-	// Waiting says in one sentence which changes are not in force yet, and what puts them there. It is shown wherever a
-	// node's problems are, until a later reload says otherwise. Empty: everything counts.
+	// Waiting describes, in one sentence, the changes that are not in effect yet and how to apply them. It is reported
+	// as a problem until a later reload clears it. It is empty if all changes are in effect.
 	Waiting string
-	// Remarks are further sentences for whoever asked for the reload.
+	// Remarks are additional messages for the caller of Reload.
 	Remarks []string
 	// Warnings and CertificateExpiry replace the fields of the same names in Config.
 	Warnings          []string
 	CertificateExpiry map[string]time.Time
 }
 
-// Guard is what the loop needs of the guard; *fence.Guard is one.
+// Guard is the loop's interface to the guard process. *fence.Guard implements it.
 type Guard interface {
-	// State asks how things stand.
+	// State returns the guard's current state.
 	State(ctx context.Context) (fence.State, error)
-	// Start starts a postmaster; as primary only under the open epoch (rule R7).
+	// Start starts a postmaster. A primary is started only under the open epoch (rule R7).
 	Start(ctx context.Context, req fence.StartRequest) (pid int, err error)
-	// Stop stops it, and returns when nothing of it is left.
+	// Stop stops the postmaster and returns when all its processes have exited.
 	Stop(ctx context.Context, mode fence.Mode) error
 	// Adopt puts the guard in charge of a postmaster that it did not start.
 	Adopt(ctx context.Context, pid int) error
 	// OpenEpoch opens an epoch with its first deadline on CLOCK_BOOTTIME.
 	OpenEpoch(ctx context.Context, t fence.Term) error
-	// Extend moves the open epoch's deadline, either way.
+	// Extend sets the deadline of the open epoch. The new deadline may be earlier.
 	Extend(ctx context.Context, t fence.Term) error
-	// Retire ends the primary of the epoch in order and closes the epoch as soon as there is a proof (rule R8).
+	// Retire shuts the epoch's primary down gracefully, and closes the epoch as soon as there is proof that it accepts
+	// no more writes (rule R8).
 	Retire(ctx context.Context, epoch uint64) (fence.Proof, error)
-	// CloseEpoch closes the epoch for ever, ending what runs under it (rule R8).
+	// CloseEpoch permanently closes the epoch and terminates whatever runs under it (rule R8).
 	CloseEpoch(ctx context.Context, epoch uint64) error
 	// AllowPromote lets the running replica become primary under the epoch.
 	AllowPromote(ctx context.Context, epoch uint64) error
-	// Events are pushed at once; the channel ends with the guard.
+	// Events returns the guard's events. The channel is closed when the guard exits.
 	Events() <-chan fence.Event
-	// Shutdown ends the guard when nothing runs under it.
+	// Shutdown makes the guard exit if no server runs under it.
 	Shutdown(ctx context.Context) error
-	// Close leaves the guard, which goes on guarding.
+	// Close disconnects from the guard, which keeps running.
 	Close() error
 }
 
-// Peers asks other members; *rest.Client is one. If it has the method Events of that, too, Node.Overview tells what
-// they remember, and not only this one.
+// Peers is a client for the other members' REST API. *rest.Client implements it. If the value also has the Events
+// method of rest.Client, Node.Overview includes the other members' events.
 type Peers interface {
-	// Post sends a request to a member: promises and votes (lease rules R12, R13).
+	// Post sends a failsafe grant or vote request to a member (lease rules R12, R13).
 	rest.Poster
-	// Status asks the member at its api_url, and returns by ctx.
+	// Status fetches the status of the member at apiURL. It returns when ctx is done at the latest.
 	Status(ctx context.Context, apiURL string) (rest.Status, error)
 }
 
-// New checks a Config and returns a Node that has not started yet: nothing is contacted before Run. Contradictory or
-// missing settings are refused, all of them in one error, each with its field.
+// New validates c and returns a Node. Nothing is contacted until Run. The error lists every missing or contradictory
+// field.
 func New(c Config) (*Node, error) {
 	c.Log = logqueue.New(c.Log)
 	if err := c.check(); err != nil {
@@ -191,8 +198,7 @@ func New(c Config) (*Node, error) {
 	return newNode(c), nil
 }
 
-// client is the store behind a dcs.Client: a backend of the caller's own may overlook the end of a context, and the
-// loop must not wait for it.
+// client wraps the store in a dcs.Client, so that a custom backend that ignores cancellation cannot block the loop.
 func (c *Config) client() *dcs.Client {
 	if client, ok := c.Store.(*dcs.Client); ok {
 		return client
@@ -200,8 +206,7 @@ func (c *Config) client() *dcs.Client {
 	return dcs.NewClient(c.Store, nil)
 }
 
-// check fills in what the Controller knows, and refuses what is contradictory or missing: all of it in one error, each
-// with its field.
+// check fills in defaults from the Controller and returns one error that lists every missing or contradictory field.
 func (c *Config) check() error {
 	var errs []error
 	refuse := func(format string, args ...any) { errs = append(errs, fmt.Errorf("ha: "+format, args...)) }
@@ -273,8 +278,8 @@ func (c *Config) checkBootstrap(refuse func(string, ...any)) {
 	}
 }
 
-// normalizeJSON gives mappings and lists the types that they have when they are read from JSON, so that a map[string]string is
-// a mapping, too.
+// normalizeJSON converts maps and slices to the types that encoding/json produces, so that a map[string]string is
+// accepted as an object.
 func normalizeJSON(v any) any {
 	switch r := reflect.ValueOf(v); {
 	case r.Kind() == reflect.Map && r.Type().Key().Kind() == reflect.String:
@@ -293,8 +298,8 @@ func normalizeJSON(v any) any {
 	return v
 }
 
-// checkPaths asks the Controller where its server is. Without the data directory the guard could not take charge of a
-// postmaster that it did not start: a primary without a lease would go on taking writes.
+// checkPaths validates the Controller's paths and fills in defaults from them. Without the data directory, the guard
+// could not adopt a postmaster that it did not start, and a primary without a lease would keep accepting writes.
 func (c *Config) checkPaths(refuse func(string, ...any)) {
 	p := c.Postgres.Places()
 	if !filepath.IsAbs(p.DataDir) {
@@ -314,8 +319,7 @@ func (c *Config) checkPaths(refuse func(string, ...any)) {
 	}
 }
 
-// isNil sees through an interface that holds a nil pointer: what a failed constructor leaves when its error is
-// overlooked.
+// isNil reports whether v is nil or holds a nil pointer, as results from ignoring a constructor's error.
 func isNil(v any) bool {
 	if v == nil {
 		return true

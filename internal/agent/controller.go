@@ -14,21 +14,21 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// controller is what changes PostgreSQL.
+// controller serializes the calls that change PostgreSQL, and applies settings.
 type controller struct {
 	*common
 	postgres.Controller
-	busy             bool               // somebody calls it: one at a time, Observe and Identify apart
-	cancelBackground context.CancelFunc // ends the call that runs aside; nil: there was none
+	busy             bool               // a call is running; only Observe and Identify may run concurrently
+	cancelBackground context.CancelFunc // cancels the background call; nil before the first one
 
-	// What PostgreSQL was last configured with. A change of the settings is handed over beside the loop, and again
-	// until it has arrived.
-	applied *postgres.Settings // nil: they are due
+	// The next fields describe the settings last applied. Changes are applied in the background and retried until they
+	// succeed.
+	applied *postgres.Settings // nil forces the next attempt
 	role    postgres.Role
 	at      time.Duration
-	due     bool // also when the settings are the same
-	refused bool // some are not in force: what they need may be there later
-	failed  bool // they could not be handed over
+	due     bool // apply the settings even if they are unchanged
+	refused bool // some settings were rejected, and may become valid later
+	failed  bool // the last attempt failed
 	backoff time.Duration
 
 	certificateChanges uint64 // the last value of postgres.Status.CertificateChanges
@@ -36,7 +36,7 @@ type controller struct {
 	unknown []string // parameters that warnUnknown has logged
 }
 
-// configure hands settings to the Controller, and shows which of them are not used.
+// configure passes settings to the Controller and reports the rejected ones as a problem.
 func (p *controller) configure(ctx context.Context, s postgres.Settings, role postgres.Role,
 	up postgres.Upstream) (postgres.Configured, error) {
 	done, err := p.Configure(ctx, s, role, up)
@@ -64,8 +64,8 @@ func (p *controller) warnUnknown(all []postgres.Refused) (others []postgres.Refu
 	return others
 }
 
-// reconcileSettings applies a changed configuration to the running server, also when it does not answer: what keeps it from
-// that may be the very settings that were corrected. reloaded is called when it has read them.
+// reconcileSettings applies changed settings to the running server. It does so even if the server is unresponsive,
+// because the old settings may be the cause. It calls reloaded after the server has reloaded them.
 func (p *controller) reconcileSettings(ctx context.Context, settings postgres.Settings, role postgres.Role,
 	up postgres.Upstream, reloaded func()) {
 	now := p.host.Now()
@@ -80,13 +80,13 @@ func (p *controller) reconcileSettings(ctx context.Context, settings postgres.Se
 	if p.applied != nil && reflect.DeepEqual(*p.applied, settings) {
 		return
 	}
-	wanted := settings // which goes on living; the comparison above is made in every turn
+	wanted := settings // A separate variable keeps the comparison above free of heap allocations.
 	p.applied, p.role, p.at = &wanted, role, now
 	begun := p.background(ctx, "configuration", applyTimeout, func(ctx context.Context) error {
 		done, err := p.configure(ctx, wanted, role, up)
 		p.failed = err != nil
 		switch {
-		case err != nil && errors.Is(ctx.Err(), context.Canceled): // somebody else needs the server
+		case err != nil && errors.Is(ctx.Err(), context.Canceled): // preempted by lock
 			p.due = true
 			return err
 		case err != nil:
@@ -98,11 +98,11 @@ func (p *controller) reconcileSettings(ctx context.Context, settings postgres.Se
 		return nil
 	})
 	if !begun {
-		p.due = true // another call has the server: the next turn does it
+		p.due = true // The Controller is busy. Retry in the next cycle.
 	}
 }
 
-// settingsDue has the settings handed over again.
+// settingsDue makes the next cycle apply the settings again.
 func (p *controller) settingsDue() { p.due = true }
 
 // noteCertificateChanges schedules a reload if PostgreSQL's TLS files have changed. The reload goes through Configure,
@@ -114,7 +114,8 @@ func (p *controller) noteCertificateChanges(count uint64) {
 	}
 }
 
-// settingsOf are those that a role runs with: new ones are tried when nobody waits for that.
+// settingsOf returns the settings last applied for the role, or now if there are none. This keeps untested settings off
+// the critical path.
 func (p *controller) settingsOf(role postgres.Role, now postgres.Settings) postgres.Settings {
 	if p.applied != nil && p.role == role {
 		return *p.applied
@@ -122,7 +123,7 @@ func (p *controller) settingsOf(role postgres.Role, now postgres.Settings) postg
 	return now
 }
 
-// refusedText names what is refused, each with its reason.
+// refusedText lists the rejected settings with their reasons.
 func refusedText(refused []postgres.Refused) string {
 	if len(refused) == 0 {
 		return ""
@@ -135,7 +136,7 @@ func refusedText(refused []postgres.Refused) string {
 		strings.Join(all, "; ")
 }
 
-// background runs a call on the Controller beside the loop, when nothing else has it; it says whether it does.
+// background runs f in the background if the Controller is idle, and reports whether it did.
 func (p *controller) background(ctx context.Context, what string, limit time.Duration, f func(context.Context) error) bool {
 	if p.busy {
 		return false
@@ -153,8 +154,8 @@ func (p *controller) background(ctx context.Context, what string, limit time.Dur
 	return true
 }
 
-// lock takes the Controller for what cannot wait: a call that runs aside ends, and is made again later. The
-// returned function gives it back.
+// lock reserves the Controller for an urgent operation and returns the function that releases it. A running background
+// call is canceled and retried later.
 func (p *controller) lock() (done func()) {
 	if p.cancelBackground != nil {
 		p.cancelBackground()
@@ -167,19 +168,19 @@ func (p *controller) lock() (done func()) {
 }
 
 const (
-	// applyTimeout is enough to find the culprit among many settings. Whoever needs PostgreSQL meanwhile ends it.
+	// applyTimeout leaves time to find the invalid setting among many. lock cancels the call earlier.
 	applyTimeout = 30 * time.Second
-	// refusedRetryInterval is how often settings are tried that were refused.
+	// refusedRetryInterval is the time between attempts to apply rejected settings.
 	refusedRetryInterval = 30 * time.Second
 )
 
-// runsAs is the running server's role, and whom it follows. One that does not answer is what the guard started it as,
-// and follows whom its files name.
+// runsAs returns the role and upstream of the running server. An unresponsive server has the role that the guard
+// started it in, and keeps the upstream in its configuration files.
 func (n *Node) runsAs() (postgres.Role, postgres.Upstream) {
 	s, p := n.server.Status, n.guard.Postmaster
 	switch {
 	case s.Answered && s.Role == postgres.RoleReplica && n.server.upstream() == "?":
-		return postgres.RoleUnknown, postgres.Upstream{} // not before it is known whom it follows
+		return postgres.RoleUnknown, postgres.Upstream{} // Wait until the upstream is known.
 	case s.Answered:
 		return s.Role, n.upstreamOf(n.server.upstream())
 	case !p.Running || p.Foreign || errors.Is(s.Err, postgres.ErrNotRunning):
@@ -190,7 +191,7 @@ func (n *Node) runsAs() (postgres.Role, postgres.Upstream) {
 	return postgres.RoleReplica, postgres.Upstream{Keep: true}
 }
 
-// follow re-points the running replica.
+// follow points the running replica at a member.
 func (n *Node) follow(ctx context.Context, member string) error {
 	defer n.postgres.lock()()
 	call, cancel := n.host.Within(ctx, 2*time.Second)
@@ -205,7 +206,7 @@ func (n *Node) follow(ctx context.Context, member string) error {
 	}
 	n.server.requestRefresh()
 	if !done.Changed {
-		// A reload also ends the pause that a receiver makes after a failed connection (wal_retrieve_retry_interval).
+		// A reload also cuts short the WAL receiver's wait after a failed connection (wal_retrieve_retry_interval).
 		return n.postgres.Reload(call)
 	}
 	n.log.Info("following", "leader", member)
@@ -213,11 +214,11 @@ func (n *Node) follow(ctx context.Context, member string) error {
 	return nil
 }
 
-// upstreamOf is where a replica streams from.
+// upstreamOf returns the connection details for streaming from a member.
 func (n *Node) upstreamOf(member string) postgres.Upstream {
 	if r := n.lease.Stored(); member == r.Holder && n.failsafe.loadedVoter().bars(r.Stamp()) {
-		// Others may act on that nothing is received from it (rule R15), also when this node has heard meanwhile that
-		// the record is an old one.
+		// Other members may rely on this replica not streaming from the holder (rule R15), even if this node has since
+		// learned that the record is outdated.
 		member = ""
 	}
 	up := postgres.Upstream{Name: member, Outside: n.roleName(postgres.RoleReplica) == cluster.RoleStandbyLeader}

@@ -15,32 +15,30 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Surroundings are what a node works with. Its own work calls them, so that whatever takes time there lets other work
-// of the node go on.
+// Surroundings holds a node's dependencies. The node calls them under its Host, so they must yield while they block.
 type Surroundings struct {
 	Host     Host
 	Store    Store
 	Postgres postgres.Controller
 	Peers    Peers
 	Machine  Machine
-	Scripts  Scripts // nil: there are none
-	// Disk holds what must survive the process. Votes is the same disk for the memory of promises, which is written
-	// without the host: a member is answered whatever the node is doing.
+	Scripts  Scripts // may be nil
+	// Disk holds persistent state. Votes is the same disk for failsafe grants and votes. It is used without the host,
+	// so that members get a response whatever the node is doing.
 	Disk, Votes Disk
-	// Watch begins to tell of changes of the store, and returns what waits until that has ended, which it does with
-	// ctx.
+	// Watch starts to report DCS changes until ctx is done. It returns a function that waits until the watch has ended.
 	Watch func(ctx context.Context, changed func(record bool)) (ended func())
-	// Instance is of this node alone; PID is the process that it runs in.
+	// Instance uniquely identifies this node. PID is the ID of its process.
 	Instance string
 	PID      int
-	// Decide is policy.Decide, for who wants to see what is decided on what; nil: that itself.
+	// Decide replaces policy.Decide, for example to observe decisions. It may be nil.
 	Decide func(policy.View, policy.Config) policy.Decision
-	// Decode is the Decode of a Decoder, which nodes that run one at a time, as in a model, may share; nil: one of the
-	// node's own.
+	// Decode is the Decode method of a Decoder that nodes can share if they never run concurrently, as in a simulation.
+	// If nil, the node uses its own.
 	Decode func(dcs.Snapshot) cluster.Cluster
 }
 
-// Store is a dcs.Store with what its client knows.
+// Store is the part of dcs.Client that the node uses.
 type Store interface {
 	// Read is dcs.Store.Read.
 	Read(ctx context.Context) (dcs.Snapshot, error)
@@ -50,32 +48,31 @@ type Store interface {
 	OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error)
 	// Limits is dcs.Store.Limits.
 	Limits() dcs.Limits
-	// Stats are what the client has counted.
+	// Stats returns the client's counters.
 	Stats() dcs.Stats
-	// Problems is what is wrong with the store, by subject, a sentence each.
+	// Problems returns the current DCS problems by subject, one sentence each.
 	Problems() map[string]string
 }
 
-// Machine is what a node needs of the machine that it runs on.
+// Machine provides access to the processes of the local machine.
 type Machine interface {
-	// OpenGuard connects to the guard, and starts one where none is.
+	// OpenGuard connects to the guard, starting it if necessary.
 	OpenGuard(ctx context.Context) (Guard, error)
-	// Listen begins to hand on what the guard notices, until it or ctx ends.
+	// Listen starts to forward the guard's events to noticed, until the guard exits or ctx is done.
 	Listen(ctx context.Context, g Guard, noticed func(fence.Event))
-	// GuardAlive reports whether the process of a guard is there.
+	// GuardAlive reports whether the guard process exists.
 	GuardAlive(pid int) bool
-	// FindPostmaster finds what runs in the data directory.
+	// FindPostmaster returns the postmaster that runs in the data directory.
 	FindPostmaster() (pid int, ok bool)
-	// EndAll kills that, past the guard.
+	// EndAll kills all processes of the data directory, bypassing the guard.
 	EndAll() error
 }
 
-// Disk keeps small files.
+// Disk stores small files.
 type Disk interface {
-	// Load returns what was saved last under the name; an error for which errors.Is(err, fs.ErrNotExist) holds:
-	// nothing.
+	// Load returns the content last saved under name, or an error that wraps fs.ErrNotExist.
 	Load(name string) ([]byte, error)
-	// Save returns when the file would survive a loss of power. After ctx has ended it changes nothing.
+	// Save returns once the file would survive a power failure. It changes nothing after ctx is done.
 	Save(ctx context.Context, name string, b []byte) error
 }
 
@@ -83,19 +80,19 @@ type Disk interface {
 // releases the node's lock. They must not embed what they wrap: a promoted method would block with the lock held.
 // Without embedding, a method that is added to an interface does not compile until its adapter has it.
 
-// callValue makes a call that has an answer and an error.
+// callValue runs f through Host.Call and returns its results.
 func callValue[T any](h Host, f func() (T, error)) (answer T, err error) {
 	h.Call(func() { answer, err = f() })
 	return answer, err
 }
 
-// enter runs f under the host, for somebody outside.
+// enter runs f through Host.Do and returns its results.
 func enter[T any](h Host, f func() (T, error)) (answer T, err error) {
 	h.Do(func() { answer, err = f() })
 	return answer, err
 }
 
-// callErr makes a call that has an error.
+// callErr runs f through Host.Call and returns its error.
 func callErr(h Host, f func() error) (err error) {
 	h.Call(func() { err = f() })
 	return err
@@ -158,7 +155,7 @@ func (s sessionAdapter) Renewed() (ago time.Duration, ok bool) {
 	return 0, false
 }
 
-// peersGrace is theirsGrace for a question to a member, which an election waits for.
+// peersGrace replaces userCodeGrace for requests to members, because elections wait for them.
 const peersGrace = 20 * time.Millisecond
 
 type peersAdapter struct {
@@ -170,7 +167,7 @@ func (p peersAdapter) Status(ctx context.Context, apiURL string) (rest.Status, e
 	return callUserCode(ctx, p.host, peersGrace, func() (rest.Status, error) { return p.peers.Status(ctx, apiURL) })
 }
 
-// Events are asked for where the peers can do that. Nobody waits for them but who looks at an overview.
+// Events fetches a member's events if the client supports that. Only overviews wait for it.
 func (p peersAdapter) Events(ctx context.Context, apiURL string, since time.Time,
 	newest int) (events.Lines, error) {
 	able, ok := p.peers.(eventSource)
@@ -368,7 +365,7 @@ type diskAdapter struct {
 func (d diskAdapter) Load(name string) ([]byte, error) { return d.disk.Load(name) }
 
 func (d diskAdapter) Save(ctx context.Context, name string, b []byte) error {
-	if isEvents(name) { // nobody waits for a disk that hangs only to have it remember
+	if isEvents(name) { // The event log is not worth waiting for a stalled disk.
 		_, err := callUserCode(ctx, d.host, 0, func() (struct{}, error) { return struct{}{}, d.disk.Save(ctx, name, b) })
 		return err
 	}

@@ -4,5 +4,5 @@ package agent
 
 import "errors"
 
-// exchange is not known here; the caller renames.
+// exchange is not supported on this platform. The caller falls back to a rename.
 func exchange(_, _ string) error { return errors.ErrUnsupported }

@@ -19,38 +19,38 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// config is the configuration in force: the dynamic one as far as it can be used, and PostgreSQL's settings, which the
-// local file has a part in.
+// config is the configuration in effect: the valid part of the dynamic configuration, and the PostgreSQL settings
+// merged from it and the local file.
 //
-// Somebody may write into the key `config` what no part of pgregent would: each value that cannot be used leaves the
-// last one that could in force, and is shown.
+// Other tools can write invalid values to the config key. Each invalid value is reported, and its last valid value
+// stays in effect.
 type config struct {
 	*common
 	store *store
 
 	cluster.Dynamic
 	Settings postgres.Settings
-	Unpaused time.Duration  // when the last pause ended; 0: there was none
-	merged   bool           // the store's configuration counts already
-	raw      map[string]any // Dynamic, in the form of the key; nil: nothing was read yet
-	// what is wrong with the configuration that a new cluster would get from here; empty: nothing
+	Unpaused time.Duration  // when the cluster was last resumed; 0 if never
+	merged   bool           // the configuration from the DCS has been applied
+	raw      map[string]any // Dynamic in the form of the config key; nil until one is read
+	// BootstrapError explains why bootstrap.dcs is invalid. It is empty if bootstrap.dcs is valid.
 	BootstrapError string
 
 	slots postgres.SlotSettings
-	// fallbackHost is the one of several hosts of the other cluster that is followed while none of them takes writes.
+	// fallbackHost is the host of the remote cluster to follow while none of its hosts is a primary.
 	fallbackHost string
 
-	copied  []byte // what the copy in the data directory holds
-	copying bool   // it is being written
+	copied  []byte // content of the copy in the data directory
+	copying bool   // the copy is being written
 
 	audit configAudit
 
-	reloading bool       // one at a time
-	reading   sync.Mutex // held by Config.OnReload, which may have been left behind
+	reloading bool       // serializes reloads
+	reading   sync.Mutex // held during Config.OnReload, which may outlive its reload
 }
 
-// load takes the configuration that was last in force here, before the store is asked. Without a file, or
-// with one that is damaged, `bootstrap.dcs` stays in force.
+// load restores the last applied configuration from disk, before the DCS is read. If the file is missing or corrupt,
+// bootstrap.dcs stays in effect.
 func (c *config) load() {
 	b, err := c.deps.Disk.Load(dynamicFile)
 	var raw map[string]any
@@ -73,7 +73,7 @@ func (c *config) load() {
 		dynamicFile)
 }
 
-// usable is what counts of a configuration.
+// usable returns the valid and permitted part of a configuration.
 func (c *config) usable(stored cluster.Config) cluster.Dynamic {
 	if len(stored.Dynamic.Unusable) == 0 {
 		c.raw = stored.Raw
@@ -83,7 +83,7 @@ func (c *config) usable(stored cluster.Config) cluster.Dynamic {
 	return c.permitted(cluster.ParseDynamic(c.raw))
 }
 
-// stored is the configuration in force, in the form of the key; nil: none was read yet.
+// stored returns the configuration in effect in the form of the config key, or nil if none has been read.
 func (c *config) stored() map[string]any { return c.raw }
 
 func (c *config) use(d cluster.Dynamic) {
@@ -91,7 +91,7 @@ func (c *config) use(d cluster.Dynamic) {
 	c.Settings.Slots = c.slots
 }
 
-// address is where a member's server is reached, or that outside which the leader of a standby cluster follows.
+// address returns the PostgreSQL address of a member, or of the remote cluster for cluster.RemotePrimary.
 func (c *config) address(name string) (host string, port int) {
 	if name == cluster.RemotePrimary {
 		return cmp.Or(c.fallbackHost, c.Remote.Host), c.Remote.Port
@@ -100,16 +100,15 @@ func (c *config) address(name string) (host string, port int) {
 	return m.HostPort()
 }
 
-// setFallbackHost says which of several hosts of the other cluster is followed while none of them takes writes; empty: one
-// does.
+// setFallbackHost sets the remote host to follow while none of them is a primary. An empty host means that one is.
 func (c *config) setFallbackHost(host string) {
 	if c.Remote.Host == "" {
-		host = "" // none is followed any more
+		host = "" // This is no longer a standby cluster.
 	}
 	c.fallbackHost = host
 }
 
-// source is where its data are copied from.
+// source returns the named member as a source for cloning, rewinding or probing.
 func (c *config) source(name string) (postgres.Source, error) {
 	host, port := c.address(name)
 	if host == "" {
@@ -118,20 +117,21 @@ func (c *config) source(name string) (postgres.Source, error) {
 	return postgres.Source{Name: name, Host: host, Port: port, Outside: name == cluster.RemotePrimary}, nil
 }
 
-// setSlotSettings takes over what logical slots need: it follows from who is there, and from the configuration.
+// setSlotSettings sets the PostgreSQL settings that logical slots require. They depend on the members and the
+// configuration.
 func (c *config) setSlotSettings(s postgres.SlotSettings) { c.slots, c.Settings.Slots = s, s }
 
-// applyStored takes over what the store holds, and says whether it is another configuration.
+// applyStored applies the configuration last read from the DCS and reports whether it changed.
 func (c *config) applyStored() bool {
 	c.reportProblems()
 	c.audit.observe(c.log, c.store.Snap, c.store.Config, c.raw)
 	stored := c.store.Config
 	if !stored.Present || stored.Err != nil {
-		return false // the configuration in force stays (reference section 1.3)
+		return false // As in Patroni, the current configuration stays in effect.
 	}
 	now := c.usable(stored)
-	// The first one of the store counts even when it says what the file said: until then PostgreSQL had the local
-	// settings alone.
+	// The first configuration from the DCS is applied even if it equals the file's, because until then PostgreSQL had
+	// only the local settings.
 	if c.merged && reflect.DeepEqual(now, c.Dynamic) {
 		return false
 	}
@@ -146,8 +146,8 @@ func (c *config) applyStored() bool {
 	return true
 }
 
-// reportProblems shows what is wrong with the dynamic configuration, until it is mended, and with the one for a new cluster,
-// until there is a cluster.
+// reportProblems reports an invalid dynamic configuration until it is fixed, and an invalid bootstrap.dcs until the
+// cluster exists.
 func (c *config) reportProblems() {
 	stored, text := c.store.Config, ""
 	switch {
@@ -174,9 +174,9 @@ func faultTexts(faults []cluster.Fault) string {
 	return strings.Join(all, "; ")
 }
 
-// startTimeout is how long PostgreSQL may take to start before the rules for a primary that does not come up apply.
+// startTimeout returns how long PostgreSQL may take to start before the start counts as failed.
 func (c *config) startTimeout() time.Duration {
-	return max(c.PrimaryStartTimeout, 10*time.Second) // 0 means at once; the policy has the same floor
+	return max(c.PrimaryStartTimeout, 10*time.Second) // 0 means immediately. The policy uses the same minimum.
 }
 
 // Subjects of problems that come from the local settings.
@@ -185,9 +185,9 @@ const (
 	problemWaiting = "local settings that wait"
 )
 
-// Reload reads the local settings again (Config.OnReload), and returns when the loop has taken them over, or with ctx.
-// The remarks say what of them does not count yet, and why. After an error the old settings are in force, all of them,
-// and the node says so (rest.Status, `list`) until a reload succeeds.
+// Reload rereads the local settings with Config.OnReload and waits until the loop has applied them or ctx is done. The
+// returned messages describe the changes that are not in effect yet. After an error, all previous settings stay in
+// effect, and the node reports a problem until a reload succeeds.
 func (n *Node) Reload(ctx context.Context) ([]string, error) {
 	if n.cfg.OnReload == nil {
 		return nil, nil
@@ -195,7 +195,7 @@ func (n *Node) Reload(ctx context.Context) ([]string, error) {
 	return enter(n.host, func() ([]string, error) { return n.config.reload(ctx, n.postgres.settingsDue) })
 }
 
-// reload reads the local settings, and calls taken when they are in force.
+// reload rereads the local settings and calls taken once they are in effect.
 func (c *config) reload(ctx context.Context, taken func()) ([]string, error) {
 	if !c.host.Await(ctx, noTimeout, func() bool { return !c.reloading }) {
 		return nil, fmt.Errorf("another reload is under way: %w", ctx.Err())
@@ -203,7 +203,7 @@ func (c *config) reload(ctx context.Context, taken func()) ([]string, error) {
 	c.reloading = true
 	defer func() { c.reloading = false }()
 	r, err := callUserCode(ctx, c.host, userCodeGrace, func() (Reloaded, error) {
-		c.reading.Lock() // one that was left behind has not ended
+		c.reading.Lock() // An abandoned call may still be running.
 		defer c.reading.Unlock()
 		return c.cfg.OnReload(ctx)
 	})
@@ -214,7 +214,7 @@ func (c *config) reload(ctx context.Context, taken func()) ([]string, error) {
 		c.post(func() {})
 		return nil, errors.New(reason)
 	}
-	err = c.inLoop(ctx, func() error { // also when ctx ends meanwhile
+	err = c.inLoop(ctx, func() error { // This runs even if ctx is done in the meantime.
 		c.cfg.Tags, c.cfg.Local = deepCopy(r.Tags), deepCopy(r.Local)
 		c.use(c.Dynamic)
 		c.problems.set(problemReload, "")
@@ -234,13 +234,13 @@ func (c *config) reload(ctx context.Context, taken func()) ([]string, error) {
 	return r.Remarks, nil
 }
 
-// dynamicFile is Patroni's copy of the key `config` in the data directory: what counts until the store has answered
-// (reference sections 4.1 and 7). The file that another program wrote there is read too.
+// dynamicFile is the copy of the config key in the data directory. It applies until the DCS responds. Patroni uses the
+// same file, and a copy that it wrote is read too.
 const dynamicFile = "patroni.dynamic.json"
 
-// saveCopy keeps the copy as the key is, but for what cannot be used there: that would cost the last good values with
-// the next start. One copy is written at a time, so that an older one never replaces a newer one; what the key says
-// when that has ended is written then. It is written beside the loop: a disk that hangs must not hold that.
+// saveCopy keeps dynamicFile equal to the config key. It leaves out invalid values, so that the last valid ones survive
+// a restart. Writes run in the background, because a stalled disk must not block the loop, and one at a time, so that
+// an older copy never replaces a newer one.
 func (c *config) saveCopy(ctx context.Context) {
 	stored := c.store.Config
 	it, ok := c.store.Snap.Item(cluster.KeyConfig)
@@ -255,7 +255,7 @@ func (c *config) saveCopy(ctx context.Context) {
 		return
 	}
 	value = bytes.Clone(value)
-	c.copied, c.copying = value, true // with an error too: the next change tries again
+	c.copied, c.copying = value, true // A failed write is retried at the next change.
 	c.host.Go(func() {
 		err := c.deps.Disk.Save(ctx, dynamicFile, value)
 		c.copying = false
@@ -268,11 +268,11 @@ func (c *config) saveCopy(ctx context.Context) {
 	})
 }
 
-// copyGrace is how long Run waits, when it ends, for a copy that is just being written.
+// copyGrace is how long Run waits on exit for a file that is being written.
 const copyGrace = time.Second
 
-// awaitCopy ends the copy with Run, whose context has ended. A disk that hangs does not keep Run from returning: what
-// it still holds back then replaces nothing, unless it is the rename itself.
+// awaitCopy waits up to copyGrace for a write in progress when Run returns. The write's context is already canceled, so
+// a write that is stalled on the disk does not replace the file later, unless it is stalled in the rename itself.
 func (c *config) awaitCopy() {
 	if !c.host.Await(context.Background(), copyGrace, func() bool {
 		return !c.copying

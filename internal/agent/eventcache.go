@@ -15,27 +15,27 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// eventCache are what the members have told of their past, for who looks at it again and again: only what is new is asked
-// for, and an account is made only when there is something new.
+// eventCache caches the members' events for repeated overviews. Only new events are fetched, and the incident report is
+// rebuilt only if there are any.
 type eventCache struct {
-	byMember map[string]memberEvents // by member; those in it are never changed
-	Changed  bool                    // since the last account
+	byMember map[string]memberEvents // the values are immutable
+	Changed  bool                    // since the last report
 	Last     incidentReport
 }
 
-// memberEvents is what one member has told, oldest first.
+// memberEvents holds one member's events, oldest first.
 type memberEvents struct {
 	old    packed
-	recent events.Lines // from since on, which is asked for again
+	recent events.Lines // the events from since on, which are fetched again
 	since  time.Time
 }
 
-// packed are events in a tenth of the memory that their lines take.
+// packed holds events compressed to about a tenth of their size.
 type packed []byte
 
 func pack(lines events.Lines) packed {
 	var b bytes.Buffer
-	w, _ := flate.NewWriter(&b, flate.BestSpeed) // the level is a valid one, and a buffer takes everything
+	w, _ := flate.NewWriter(&b, flate.BestSpeed) // The level is valid, and writes to a buffer cannot fail.
 	_, _ = w.Write(lines)
 	_ = w.Close()
 	return bytes.Clone(b.Bytes())
@@ -46,41 +46,41 @@ func (p packed) lines() events.Lines {
 	return lines
 }
 
-// eventSource are Peers that can be asked for what they remember, as rest.Client can.
+// eventSource is implemented by Peers that can fetch a member's events, such as rest.Client.
 type eventSource interface {
 	Events(ctx context.Context, apiURL string, since time.Time, newest int) (events.Lines, error)
 }
 
 const (
-	// maxCachedEvents bounds what is kept of one member: it is months of them, and a third of a megabyte.
+	// maxCachedEvents limits the events per member. That is typically months of events and a third of a megabyte.
 	maxCachedEvents = 1000
-	// eventOverlap is how much earlier than others an event may have been that is told later.
+	// eventOverlap is how far out of chronological order a member may record an event.
 	eventOverlap = time.Minute
-	// maxTimelineEvents are as many events as an account is made of: the newest ones. It takes less than a tenth of a
-	// second for a thousand outages.
+	// maxTimelineEvents is how many of the newest events a report uses. A thousand outages take less than 100 ms.
 	maxTimelineEvents = 15_000
 )
 
-// incidentReport is one of the past.
+// incidentReport is the history reconstructed from the members' events.
 type incidentReport struct {
 	leaderships []events.Leadership
 	outages     []events.Outage
 	remarks     []events.Remark
 }
 
-// newIncidentReport makes one of all that is remembered, in any order. It sorts that.
+// newIncidentReport builds a report from events in any order. It sorts all in place.
 func newIncidentReport(all []events.Event, now time.Time) incidentReport {
 	slices.SortStableFunc(all, func(a, b events.Event) int { return a.At.Compare(b.At) })
 	cut := max(0, len(all)-maxTimelineEvents)
 	leaderships, outages := events.Account(all[cut:], now)
-	if cut > 0 && len(outages) > 1 { // what the oldest ones rest on may be missing
+	if cut > 0 && len(outages) > 1 { // The oldest entries may depend on events that were cut off.
 		leaderships, outages = leaderships[:len(leaderships)-1], outages[:len(outages)-1]
 	}
 	return incidentReport{leaderships: append([]events.Leadership{}, leaderships...),
 		outages: append([]events.Outage{}, outages...), remarks: events.Remarks(all, now)}
 }
 
-// leaderSince is since when a member has led, and why it does. A restart does not end that. Zero: nobody remembers.
+// leaderSince returns since when and why a member has been the leader, ignoring restarts. The time is zero if it is
+// unknown.
 func (a incidentReport) leaderSince(leader string) (since time.Time, why string) {
 	for i, l := range a.leaderships {
 		if l.Member != leader || i == 0 && !l.Until.IsZero() {
@@ -96,8 +96,8 @@ func (a incidentReport) leaderSince(leader string) (since time.Time, why string)
 	return since, why
 }
 
-// fetchEvents asks members for what they remember, each for as long as for its status, and says in their answers who has
-// told something.
+// fetchEvents fetches the members' events concurrently, each within peerTimeout. It sets Events to a non-nil value in
+// the answers of those that responded.
 func (n *Node) fetchEvents(ctx context.Context, members []cluster.Member, answers []rest.Answer) {
 	left := 0
 	for i := range answers {
@@ -121,8 +121,8 @@ func (n *Node) fetchEvents(ctx context.Context, members []cluster.Member, answer
 	n.host.Await(context.WithoutCancel(ctx), noTimeout, func() bool { return left == 0 })
 }
 
-// memberEvents is what a member remembers from a time on. This one has it on its disk, which may hang: the loop does not
-// wait for that.
+// memberEvents returns a member's events since the given time. The local ones are read from disk, without blocking the
+// loop.
 func (n *Node) memberEvents(ctx context.Context, m cluster.Member, since time.Time) (events.Lines, error) {
 	if m.Name == n.cfg.Name {
 		return callUserCode(ctx, n.host, 0, func() (events.Lines, error) { return n.Events(since, maxCachedEvents), nil })
@@ -133,7 +133,7 @@ func (n *Node) memberEvents(ctx context.Context, m cluster.Member, since time.Ti
 	return nil, errors.ErrUnsupported
 }
 
-// cacheEvents takes what a member tells, from the time on from which it was asked.
+// cacheEvents merges newly fetched events into a member's cached ones.
 func (n *Node) cacheEvents(member string, last memberEvents, got events.Lines) {
 	if last.old != nil && bytes.Equal(last.recent, got) {
 		return
@@ -153,13 +153,13 @@ func (m *eventCache) put(member string, r memberEvents) {
 	m.byMember[member], m.Changed = r, true
 }
 
-// setReport keeps an account of all that is remembered.
+// setReport stores the report for the currently cached events.
 func (m *eventCache) setReport(a incidentReport) { m.Last, m.Changed = a, false }
 
-// clone may be read beside the node.
+// clone returns a copy that may be read without the host's lock.
 func (m *eventCache) clone() eventCache { return eventCache{byMember: maps.Clone(m.byMember)} }
 
-// merge is the newest of what a member has told by now. Its clock may have been ahead once.
+// merge returns the newest events of r and got. It allows for a member whose clock was ahead at some point.
 func (r memberEvents) merge(got events.Lines, now time.Time) (next memberEvents) {
 	told := slices.Concat(r.old.lines(), got)
 	all := entries(told)
@@ -185,7 +185,7 @@ func (r memberEvents) merge(got events.Lines, now time.Time) (next memberEvents)
 	return next
 }
 
-// all are the events that the members have told.
+// all returns the cached events of all members.
 func (m eventCache) all() (all []events.Event) {
 	for _, name := range slices.Sorted(maps.Keys(m.byMember)) {
 		all = append(all, m.byMember[name].old.lines().Parse()...)

@@ -8,21 +8,21 @@ import (
 	"github.com/pgregent/pgregent/ha/events"
 )
 
-// conditions is what goes on around a node: it explains why nobody did anything.
+// conditions tracks the circumstances that explain why no failover took place.
 type conditions struct {
-	paused time.Time // since when the cluster is
-	silent time.Time // since when the store does not answer
-	here   []string  // the members that are there, as the store has them
+	paused time.Time // start of the current pause
+	silent time.Time // start of the current DCS outage
+	here   []string  // the members present in the DCS
 	away   map[string]time.Time
 }
 
 const (
-	minRecordedOutage  = 3 * time.Second  // the shortest silence of the store that is worth a word
-	minRecordedAbsence = 10 * time.Second // ... and the shortest absence of a member: agents are restarted
-	maxAbsentMembers   = 100              // members that may be away: some never come back
+	minRecordedOutage  = 3 * time.Second  // shorter DCS outages are not recorded
+	minRecordedAbsence = 10 * time.Second // shorter absences, such as agent restarts, are not recorded
+	maxAbsentMembers   = 100              // some members never return
 )
 
-// recordConditions writes down when a pause begins and ends, and that the store did not answer for a while.
+// recordConditions records the start and end of a pause, DCS outages, and absences of members.
 func (r *recorder) recordConditions(m cycleInput) {
 	now := m.date.Round(time.Millisecond)
 	switch on := m.Dynamic.Pause; {
@@ -50,7 +50,7 @@ func (r *recorder) recordConditions(m cycleInput) {
 	}
 }
 
-// recordMembers looks who is there, and who is back.
+// recordMembers tracks which members are present and records those that return.
 func (r *recorder) recordMembers(members []cluster.Member, now time.Time) {
 	if slices.EqualFunc(r.here, members, func(name string, m cluster.Member) bool { return m.Name == name }) {
 		return

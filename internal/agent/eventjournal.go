@@ -17,31 +17,31 @@ import (
 	"github.com/pgregent/pgregent/ha/events"
 )
 
-// journal keeps events on the disk: lines of JSON in files of a bounded size, of which the oldest gives way. It is
-// written beside the loop, some time after the last event, and while nobody waits for a failover: an fsync there would
-// cost the clients time. A disk that is full or broken costs the memory, and nothing else.
+// journal stores events as JSON lines in a ring of files of bounded size. Writes are deferred and run in the
+// background, outside of failovers, where an fsync would prolong the outage. A full or broken disk loses events and has
+// no other effect.
 type journal struct {
 	disk Disk
 
-	mu     sync.Mutex // it is read from any goroutine
+	mu     sync.Mutex // readers run on any goroutine
 	head   fileHeader
-	lines  []byte // of the file that grows
-	full   []byte // the file before it, while that is not written yet
+	lines  []byte // content of the current file
+	full   []byte // the previous file, until it has been written
 	saving bool
-	dirty  time.Duration // since when something waits to be written; 0: nothing does
+	dirty  time.Duration // time of the oldest unwritten event; 0 if there is none
 }
 
 // fileHeader is the first line of a file.
 type fileHeader struct {
-	File  uint64    `json:"file"`           // its number; the first one has 1
-	Alive time.Time `json:"alive,omitzero"` // when the node was there; only in the file that grows
-	Over  bool      `json:"over,omitempty"` // its last life has ended in order
+	File  uint64    `json:"file"`           // sequence number, starting at 1
+	Alive time.Time `json:"alive,omitzero"` // last heartbeat; only in the current file
+	Over  bool      `json:"over,omitempty"` // the agent exited gracefully
 	recorderState
 }
 
 const (
-	eventsFile     = "events.json" // the one that grows; the others have their number behind it
-	eventsFileSize = 32 << 10      // bytes of a file
+	eventsFile     = "events.json" // the current file; older ones have a numeric suffix
+	eventsFileSize = 32 << 10      // in bytes
 	eventsFiles    = 32
 )
 
@@ -49,7 +49,7 @@ func isEvents(name string) bool { return strings.HasPrefix(name, eventsFile) }
 
 func oldEvents(file uint64) string { return fmt.Sprintf("%s.%d", eventsFile, file%eventsFiles) }
 
-// load returns a file's head and lines. The error is fs.ErrNotExist where there is none.
+// load returns a file's header and lines. The error wraps fs.ErrNotExist if the file does not exist.
 func (j *journal) load(name string) (h fileHeader, lines []byte, err error) {
 	b, err := j.disk.Load(name)
 	if err != nil {
@@ -62,12 +62,12 @@ func (j *journal) load(name string) (h fileHeader, lines []byte, err error) {
 	return h, lines, nil
 }
 
-// open goes on with what an earlier life has left. lost reports whether its last file is not there any more, or cannot
-// be read, and since is when the last event was that is left; zero: none is.
+// open continues the journal of the previous run. lost reports whether its current file is missing or unreadable. In
+// that case since is the time of the last surviving event, or zero if there is none.
 func (j *journal) open() (lost bool, since time.Time) {
 	h, lines, err := j.load(eventsFile)
 	lost = err != nil && !errors.Is(err, fs.ErrNotExist)
-	for i := uint64(0); err != nil && i < eventsFiles; i++ { // it is damaged, or was never there
+	for i := uint64(0); err != nil && i < eventsFiles; i++ { // The current file is corrupt or missing.
 		old, text, bad := j.load(oldEvents(i))
 		lost = lost || !errors.Is(bad, fs.ErrNotExist)
 		if bad == nil && old.File >= h.File {
@@ -84,7 +84,7 @@ func (j *journal) open() (lost bool, since time.Time) {
 	return lost, since
 }
 
-// add appends events, which are written later.
+// add appends events. save writes them to disk.
 func (j *journal) add(now time.Duration, all ...events.Event) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -112,7 +112,7 @@ func (j *journal) file(h fileHeader) []byte {
 	return slices.Concat(first, []byte("\n"), j.lines)
 }
 
-// save writes what waits for it, and says how that went.
+// save writes the header and all pending events.
 func (j *journal) save(ctx context.Context, alive time.Time, known recorderState, over bool) error {
 	j.mu.Lock()
 	j.head.Alive, j.head.recorderState, j.head.Over = alive, known, over
@@ -130,7 +130,7 @@ func (j *journal) save(ctx context.Context, alive time.Time, known recorderState
 	return j.disk.Save(ctx, eventsFile, now)
 }
 
-// entry is one event, or what a damaged one has left: then it has no kind.
+// entry is one line of the journal. A corrupt line has an empty What.
 type entry struct {
 	events.Head
 	text []byte
@@ -143,8 +143,8 @@ func entries(text []byte) (all []entry) {
 	return all
 }
 
-// since returns what is remembered from a time on, oldest first; zero: everything. Of more than newest events only the
-// last ones count; 0: all do. Where something was lost that is said: see events.Forgot.
+// since returns the events since from, oldest first. If newest is positive, only that many of the latest are returned.
+// A gap is represented by an events.LogGap event.
 func (j *journal) since(from time.Time, newest int) events.Lines {
 	j.mu.Lock()
 	file, parts := j.head.File, [][]entry{entries(j.lines)}
@@ -189,7 +189,8 @@ func count(all []entry, of func(entry) bool) (n int) {
 	return n
 }
 
-// markGaps says of events that are damaged when they were: between the last one and the next that are not.
+// markGaps replaces each run of corrupt entries with a gap event that spans the time between the intact entries around
+// it.
 func markGaps(all []entry) (out []entry) {
 	last := time.Time{}
 	for i, one := range all {

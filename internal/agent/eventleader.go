@@ -9,21 +9,21 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// seenLeader is a leader that was heard of.
+// seenLeader is what this node has observed of a leader.
 type seenLeader struct {
 	name     string
 	epoch    uint64
 	timeline wal.Timeline // of a Patroni member, which has no epochs
-	version  uint64       // of the key that changes while it leads
+	version  uint64       // of the key that the leader keeps updating
 	heard    time.Time
 	by       string
-	asked    time.Time // when it last asked for a promise; it need not have taken writes then
-	read     time.Time // when the store last answered
-	// missed is when it had last answered before a while without an answer, which ended at back.
+	asked    time.Time // its last grant request, which does not imply that it accepted writes
+	read     time.Time // the last successful DCS read
+	// missed and back are the last read before and the first read after the latest DCS outage.
 	missed, back time.Time
 }
 
-// trackLeader keeps when the leader was last heard of.
+// trackLeader updates the time of the leader's last sign of life.
 func (r *recorder) trackLeader(m cycleInput) {
 	name := m.Cluster.Leader.Name
 	if name == "" || name == r.name {
@@ -46,16 +46,16 @@ func (r *recorder) trackLeader(m cycleInput) {
 	}
 	if l := r.leader; l.name != name || l.epoch != now.epoch || l.timeline != now.timeline {
 		now.missed, now.back = l.missed, l.back
-		r.leader = now // when it wrote that is not known
+		r.leader = now // The time of the write is unknown.
 		return
 	}
-	if now.read.Sub(r.leader.back) < long { // it may have written long before it was read
+	if now.read.Sub(r.leader.back) < long { // The write may be much older than the read.
 		at = r.leader.missed
 	}
 	r.leader.read = now.read
 	now.missed, now.back, now.asked = r.leader.missed, r.leader.back, r.leader.asked
 	if ok && member.State == cluster.StateRunning && now.version != r.leader.version &&
-		(now.epoch != 0 || member.Role == cluster.RolePrimary) { // a Patroni member may be back as a replica
+		(now.epoch != 0 || member.Role == cluster.RolePrimary) { // A Patroni member may have restarted as a replica.
 		now.heard = at
 		r.leader = now
 	}
@@ -67,10 +67,10 @@ func (r *recorder) trackLeader(m cycleInput) {
 	}
 }
 
-// commitHeard is how a leader was heard of whose commit was the last sign of it.
+// commitHeard is the evidence recorded when a replicated commit was the leader's last sign of life.
 const commitHeard = "a commit that was replicated"
 
-// last is what is known of the last leader.
+// last returns what is known about the previous leader.
 func (r *recorder) last(m cycleInput) events.Last {
 	l := events.Last{Member: r.leader.name, Epoch: r.leader.epoch, Timeline: r.leader.timeline, Heard: r.leader.heard,
 		By: r.leader.by}

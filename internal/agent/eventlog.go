@@ -9,44 +9,45 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// eventLog is what this node remembers of itself and of who led, for an account of what happened (see package events).
-// Nothing is decided by it.
+// eventLog is the node's persistent log of its own state changes and of leader changes, from which package events
+// reconstructs incidents. No decision depends on it.
 type eventLog struct {
 	*base
 	recorder
 	journal
-	before fileHeader    // what the last life has left
-	lost   events.Event  // what is missing of that; zero: nothing
-	alive  time.Duration // when it was last written that this one is there
+	before fileHeader    // as the previous run left it
+	lost   events.Event  // describes a gap in the log; zero if there is none
+	alive  time.Duration // when the heartbeat was last written
 	began  bool
-	failed bool // the disk refused the last events
+	failed bool // the last write failed
 }
 
 const (
-	// eventsFlushDelay is how long events wait in a calm cluster, for those that come with them. Where it is not calm they
-	// wait for that, up to eventsWait.
+	// eventsFlushDelay batches the writes of events in a stable cluster. In an unstable one, writes are deferred for up
+	// to eventsMaxFlushDelay.
 	eventsFlushDelay    = time.Second
 	eventsMaxFlushDelay = 30 * time.Second
-	// heartbeatInterval is how often a leader writes down that it is there: if everything is lost at once, nobody else knows.
+	// heartbeatInterval is how often a leader records that it is alive. If all members fail at once, that is the only
+	// evidence of when it happened.
 	heartbeatInterval = time.Minute
-	// eventsFlushTimeout is how long the end of Run waits for the disk.
+	// eventsFlushTimeout limits how long a synchronous flush waits for the disk.
 	eventsFlushTimeout = time.Second
 )
 
-// Events are what this node remembers from a time on, oldest first; zero: everything. Of more than newest events only
-// the last ones count; 0: all do. They are kept in the state folder, about a megabyte of them.
+// Events returns this node's events since the given time, oldest first. The zero time selects all events. If newest is
+// positive, only that many of the latest are returned. About a megabyte of events is kept in the state directory.
 func (n *Node) Events(since time.Time, newest int) events.Lines {
 	return n.eventLog.since(since, newest)
 }
 
-// EventsOn are what the node remembers that keeps its state on a disk, and that may have ended long ago.
+// EventsOn returns the events stored on d. The node that wrote them need not be running.
 func EventsOn(d Disk) []events.Event {
 	j := journal{disk: d}
 	j.open()
 	return j.since(time.Time{}, 0).Parse()
 }
 
-// open goes on where the last life has ended. lived: there was one.
+// open continues the log of the previous run. lived reports whether there was one.
 func (d *eventLog) open(lived bool) {
 	d.name, d.disk = d.cfg.Name, d.deps.Disk
 	lost, since := d.journal.open()
@@ -55,7 +56,7 @@ func (d *eventLog) open(lived bool) {
 	}
 }
 
-// startEvents tells of the begin of a life.
+// startEvents returns the events that mark the start of the agent.
 func (d *eventLog) startEvents(date time.Time) (all []events.Event) {
 	e := events.Event{At: date.Round(time.Millisecond), Member: d.name, What: events.Started}
 	if d.lost.What != "" {
@@ -69,7 +70,7 @@ func (d *eventLog) startEvents(date time.Time) (all []events.Event) {
 	return append(all, e)
 }
 
-// recordCycle is told what the loop has seen and decided, and when this node last gave a promise.
+// recordCycle records the events of an HA cycle. promised is when this node last gave a failsafe grant.
 func (d *eventLog) recordCycle(ctx context.Context, v policy.View, made policy.Decision, ended *rest.Operation,
 	promised time.Duration) {
 	now := d.host.Now()
@@ -90,7 +91,7 @@ func (d *eventLog) recordCycle(ctx context.Context, v policy.View, made policy.D
 	d.reconcile(ctx, now, steady(made.Reason))
 }
 
-// reconcile has written what waits for it, when the time is right.
+// reconcile writes pending events or a heartbeat in the background when they are due.
 func (d *eventLog) reconcile(ctx context.Context, now time.Duration, calm bool) {
 	waits := d.dirty != 0 && (calm && now-d.dirty >= eventsFlushDelay || now-d.dirty >= eventsMaxFlushDelay)
 	lives := d.Leads != 0 && calm && now-d.alive >= heartbeatInterval
@@ -113,7 +114,7 @@ func (d *eventLog) logSaveError(err error) {
 	d.failed = err != nil
 }
 
-// lastContact is when another member was last heard of, which leads; zero: it was not yet.
+// lastContact returns the last sign of life of another member that is the leader, or the zero time if there was none.
 func (d *eventLog) lastContact(leader string) time.Time {
 	if leader == "" || leader != d.leader.name || leader == d.name {
 		return time.Time{}
@@ -124,8 +125,8 @@ func (d *eventLog) lastContact(leader string) time.Time {
 	return d.leader.heard
 }
 
-// recordDivergence is called before the data here is replaced, with what was set aside for it; nil: the decision has said it.
-// It waits a moment for the disk: afterwards nobody could tell any more that there was something.
+// recordDivergence is called before the local data is replaced. aside describes the preserved WAL, or is nil if the
+// decision has already recorded it. It flushes the log, because the divergence cannot be detected afterwards.
 func (d *eventLog) recordDivergence(ctx context.Context, aside *events.Aside) {
 	if aside != nil {
 		d.Aside = aside
@@ -133,10 +134,10 @@ func (d *eventLog) recordDivergence(ctx context.Context, aside *events.Aside) {
 	d.flush(ctx, false, eventsFlushTimeout)
 }
 
-// flush writes everything at once.
+// flush writes the log synchronously, waiting at most limit.
 func (d *eventLog) flush(ctx context.Context, over bool, limit time.Duration) {
 	if !d.host.Await(ctx, limit, func() bool { return !d.saving }) {
-		return // the disk hangs
+		return // The disk is stalled.
 	}
 	d.saving = true
 	defer func() { d.saving = false }()
@@ -144,8 +145,8 @@ func (d *eventLog) flush(ctx context.Context, over bool, limit time.Duration) {
 	d.logSaveError(d.withTimeout(ctx, limit, func(ctx context.Context) error { return d.save(ctx, date, known, over) }))
 }
 
-// close writes down that this life ends, and waits a moment for the disk: a short one if another agent is to go on,
-// because nobody renews the lease meanwhile.
+// close records that the agent is exiting and flushes the log. When detaching it waits less, because the lease is not
+// renewed until the next agent runs.
 func (d *eventLog) close(ctx context.Context, why string, detaching bool) {
 	date, limit := d.host.Date(), eventsFlushTimeout
 	if detaching {
@@ -155,7 +156,7 @@ func (d *eventLog) close(ctx context.Context, why string, detaching bool) {
 	d.flush(ctx, true, limit)
 }
 
-// exitReason are why Run returns.
+// exitReason describes why Run returns.
 func (n *Node) exitReason(err error) string {
 	switch {
 	case err != nil:

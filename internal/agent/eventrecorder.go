@@ -13,40 +13,40 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// recorder makes events of what the loop sees and decides, turn by turn. It is told, asks nobody, and decides nothing.
+// recorder derives events from the view and decision of each HA cycle. It performs no I/O and affects no decision.
 type recorder struct {
 	name string
 	recorderState
 	conditions
 	out []events.Event
 
-	leader      seenLeader        // the last one that was seen
-	acquisition *events.Event     // what the present lease was taken with
-	stopCause   *events.Event     // what is about to end the server here
-	follows     events.Event      // the last of that kind
-	changes     []writeTransition // that are not written down yet
-	vacant      bool              // nobody leads, and that was said
+	leader      seenLeader        // the last leader seen
+	acquisition *events.Event     // why the current lease was acquired
+	stopCause   *events.Event     // why the local server is about to be stopped
+	follows     events.Event      // the last Follows event
+	changes     []writeTransition // not yet recorded
+	vacant      bool              // the absence of a leader has been recorded
 	reason      policy.Reason     // of the last decision
-	first       uint64            // the epoch that this life has found in the store
-	history     uint64            // the version of the key history that was looked at last
-	notes       int               // decisions written down since the last steady state
+	first       uint64            // the epoch found in the DCS at startup
+	history     uint64            // the version of the history key last processed
+	notes       int               // decisions recorded since the last steady state
 }
 
-// recorderState is what a recorder must know of the life before it.
+// recorderState is the part of the recorder's state that survives a restart.
 type recorderState struct {
-	Leads uint64 `json:"leads,omitempty"` // the epoch in which this node takes writes; 0: it takes none
-	Led   bool   `json:"led,omitempty"`   // it has led, and not followed since
-	// Aside is what was done since with WAL that the leader lacks; nil: nothing.
+	Leads uint64 `json:"leads,omitempty"` // the epoch in which this node accepts writes, or 0
+	Led   bool   `json:"led,omitempty"`   // it was the leader and has not followed another since
+	// Aside describes what has happened since to WAL that the new leader lacks, or is nil.
 	Aside *events.Aside `json:"aside,omitempty"`
-	// End is how far its WAL was when it was last seen to take writes.
+	// End is the end of the WAL when this node was last seen accepting writes.
 	End wal.Position `json:"end,omitzero"`
-	// Patroni is when a member that runs Patroni was last there.
+	// Patroni is when a Patroni member was last present.
 	Patroni time.Time `json:"patroni,omitzero"`
-	// Line is when the newest line of the key history was made that is known here.
+	// Line is the time of the newest known entry of the history key.
 	Line time.Time `json:"line,omitzero"`
 }
 
-// cycleInput is one turn of the loop.
+// cycleInput is what the recorder receives from one HA cycle.
 type cycleInput struct {
 	policy.View
 	policy.Config
@@ -54,21 +54,21 @@ type cycleInput struct {
 	ended      *rest.Operation
 	date       time.Time // at View.Now
 	changes    []writeTransition
-	record     lease.Record  // as it was last read; zero: there is none
-	replayed   time.Time     // when the last commit was made that was replayed here
-	exitReason string        // why PostgreSQL ended, in its own words
-	unseen     bool          // nobody has watched the server for a while since its last change
-	alive      time.Time     // when the last life was there
-	started    time.Time     // when the postmaster was
-	observedAt time.Duration // when the look at PostgreSQL was begun that View is made of
-	promised   time.Duration // when this node last gave a promise
+	record     lease.Record  // as last read; zero if there is none
+	replayed   time.Time     // commit time of the last transaction replayed here
+	exitReason string        // why PostgreSQL exited, according to its log
+	unseen     bool          // the server was unobserved for a while since its last transition
+	alive      time.Time     // last heartbeat of the previous run
+	started    time.Time     // start time of the postmaster
+	observedAt time.Duration // start of the PostgreSQL observation in View
+	promised   time.Duration // when this node last gave a failsafe grant
 }
 
 func (m cycleInput) when(at time.Duration) time.Time {
 	return m.date.Add(at - m.Now).Round(time.Millisecond)
 }
 
-// cycle returns what there is to remember of a turn.
+// cycle returns the events of one HA cycle.
 func (r *recorder) cycle(m cycleInput) []events.Event {
 	r.out = nil
 	r.recordConditions(m)
@@ -76,7 +76,7 @@ func (r *recorder) cycle(m cycleInput) []events.Event {
 	for len(r.changes) > 0 {
 		c := r.changes[0]
 		if c.writes && len(r.changes) == 1 && m.Server.Role != policy.RolePrimary {
-			break // the next look tells on which timeline
+			break // Wait for the next observation, which shows the timeline.
 		}
 		r.changes = r.changes[1:]
 		if c.writes {
@@ -99,7 +99,7 @@ func (r *recorder) cycle(m cycleInput) []events.Event {
 	}
 	r.trackLeader(m)
 	if steady(m.decision.Reason) {
-		r.notes, r.stopCause = 0, nil // what was to end the server has not
+		r.notes, r.stopCause = 0, nil // The planned stop did not happen.
 	}
 	for _, a := range m.decision.Actions {
 		r.trackAction(m, a)
@@ -124,8 +124,8 @@ func (r *recorder) emit(e events.Event) {
 }
 
 const (
-	maxDetailBytes = 400 // bytes of a sentence
-	maxDecisions   = 8   // decisions on the way from one steady state to the next
+	maxDetailBytes = 400 // of an event's Detail
+	maxDecisions   = 8   // recorded between two steady states
 )
 
 func rounded(s lease.Seconds) lease.Seconds {
@@ -140,14 +140,14 @@ func phasesOf(op *rest.Operation) []events.Phase {
 	return phases
 }
 
-// recordWritesStarted writes down that this node takes writes from now on.
+// recordWritesStarted records that this node has started to accept writes.
 func (r *recorder) recordWritesStarted(m cycleInput, c writeTransition) {
-	if !m.Lease.Open { // nobody may rely on that, and it is ended at once
+	if !m.Lease.Open { // A primary without the lease is fenced immediately.
 		return
 	}
 	e := events.Event{Reason: string(policy.ReasonRestarting), Detail: "PostgreSQL was started again in place"}
 	switch {
-	case r.Leads == m.Lease.Epoch && c.after == 0: // the first look of this agent
+	case r.Leads == m.Lease.Epoch && c.after == 0: // the agent's first observation
 		e = events.Event{What: events.GoesOn, Detail: "PostgreSQL has gone on while its agent was away"}
 	case c.after == 0:
 		e = events.Event{Detail: "PostgreSQL took writes already when its agent began"}
@@ -161,9 +161,9 @@ func (r *recorder) recordWritesStarted(m cycleInput, c writeTransition) {
 	e.At, e.Unseen = m.when(c.at), c.unseen && r.Led
 	if e.Since = m.when(c.after); c.after == 0 {
 		e.Since = m.alive
-		if m.alive.IsZero() && !m.started.IsZero() { // nobody has written anything down here yet, or it is lost
+		if m.alive.IsZero() && !m.started.IsZero() { // There is no earlier log.
 			if e.Since = m.started; e.Timeline <= 1 {
-				e.At, e.Since = m.started, time.Time{} // it was never promoted
+				e.At, e.Since = m.started, time.Time{} // It was never promoted.
 			}
 		}
 		if at := promotedAt(m, events.Event{Other: r.name, Timeline: e.Timeline}); at.After(e.Since) {
@@ -175,7 +175,7 @@ func (r *recorder) recordWritesStarted(m cycleInput, c writeTransition) {
 	r.emit(e)
 }
 
-// recordWritesStopped writes down that it takes none any more, and why.
+// recordWritesStopped records that this node has stopped accepting writes, and why.
 func (r *recorder) recordWritesStopped(m cycleInput, c writeTransition) {
 	if r.Leads == 0 {
 		return
@@ -191,14 +191,14 @@ func (r *recorder) recordWritesStopped(m cycleInput, c writeTransition) {
 		e.Detail += ": " + m.exitReason
 	}
 	e.What, e.At, e.Epoch = events.Stops, m.when(c.at), r.Leads
-	if e.Since = m.when(c.after); c.after == 0 { // its last life knew it
+	if e.Since = m.when(c.after); c.after == 0 { // Only the previous run saw it accept writes.
 		e.Since, e.Reason, e.Detail = m.alive, events.ReasonLost, "PostgreSQL had ended when its agent was back"
 	}
 	r.Leads, r.stopCause = 0, nil
 	r.emit(e)
 }
 
-// trackAction keeps what a decision means for the events to come.
+// trackAction remembers the details of an action that later events need.
 func (r *recorder) trackAction(m cycleInput, a policy.Action) {
 	order := &events.Event{Reason: string(m.decision.Reason), Detail: m.decision.Detail}
 	switch a := a.(type) {
@@ -232,7 +232,7 @@ func (r *recorder) trackAction(m cycleInput, a policy.Action) {
 	}
 }
 
-// recordOtherLeader writes down who leads, when it is another, and that nobody does.
+// recordOtherLeader records that this node follows another leader, or that the cluster has no leader.
 func (r *recorder) recordOtherLeader(m cycleInput) {
 	switch m.decision.Reason {
 	case policy.ReasonFollower:
@@ -240,13 +240,13 @@ func (r *recorder) recordOtherLeader(m cycleInput) {
 		if m.record.Holder == e.Other {
 			e.Epoch = m.record.Epoch
 		}
-		if e.Epoch != 0 && e.Epoch != r.first { // else it was there before this agent looked
+		if e.Epoch != 0 && e.Epoch != r.first { // Otherwise the epoch predates this agent.
 			e.Since = m.when(m.Now - m.Lease.LedFor)
 		}
 		if l, ok := m.Cluster.Member(e.Other); e.Timeline < m.Lease.Note.Promotion.Timeline ||
 			ok && l.Pgregent == "" && (l.Role != cluster.RolePrimary || e.Timeline != l.Timeline) ||
 			ok && l.Pgregent != "" && e.Epoch == 0 {
-			return // what it has made, or is about to make, is still on its way
+			return // The leader's new timeline has not arrived here yet.
 		}
 		if f := r.follows; !r.vacant && !r.Led && f.Other == e.Other && f.Epoch == e.Epoch && f.Timeline == e.Timeline {
 			return
@@ -269,8 +269,8 @@ func (r *recorder) recordOtherLeader(m cycleInput) {
 	}
 }
 
-// replaced says that somebody else has replaced the data here since this node led, such as Patroni; nil: it does not
-// look like that.
+// replaced detects that another tool, such as Patroni, has replaced the data since this node was the leader. It returns
+// nil if there is no sign of that.
 func (r *recorder) replaced(m cycleInput) *events.Aside {
 	if r.End.LSN == 0 || m.Server.Branch.History.Contains(r.End) || r.End.Timeline == m.Server.Branch.End.Timeline {
 		return nil
@@ -278,7 +278,7 @@ func (r *recorder) replaced(m cycleInput) *events.Aside {
 	return &events.Aside{End: r.End, Copied: true}
 }
 
-// recordPromotions writes down who made which timeline by the key history, as far as that is news.
+// recordPromotions records the new entries of the history key.
 func (r *recorder) recordPromotions(m cycleInput) {
 	key := m.Cluster.History
 	if key.Version == r.history || key.Err != nil {
@@ -288,7 +288,7 @@ func (r *recorder) recordPromotions(m cycleInput) {
 	lines := key.Lines[max(0, len(key.Lines)-maxLearnedPromotions):]
 	for i, l := range lines {
 		at, err := time.Parse(time.RFC3339Nano, l.At)
-		filled := i+1 < len(lines) && lines[i+1].At == l.At // by who made the next one, and knows nothing of this one
+		filled := i+1 < len(lines) && lines[i+1].At == l.At // backfilled by the next leader, with its own time
 		if err == nil && l.NewLeader != "" && at.After(r.Line) && !filled {
 			r.Line = at
 			r.emit(events.Event{At: m.date.Round(time.Millisecond), Began: at, What: events.Promoted,
@@ -297,10 +297,11 @@ func (r *recorder) recordPromotions(m cycleInput) {
 	}
 }
 
-// maxLearnedPromotions is how many promotions a member learns from the key history when it joins.
+// maxLearnedPromotions is how many promotions a joining member reads from the history key.
 const maxLearnedPromotions = 100
 
-// promotedAt is since when a leader has taken writes by its own word in the key history; zero: it does not stand there.
+// promotedAt returns when the leader in e was promoted according to the history key, or the zero time if it has no
+// entry.
 func promotedAt(m cycleInput, e events.Event) time.Time {
 	lines := m.Cluster.History.Lines
 	if len(lines) == 0 {
@@ -314,7 +315,7 @@ func promotedAt(m cycleInput, e events.Event) time.Time {
 	return at
 }
 
-// recordDecision writes decisions down that are on the way to another state, the first ones.
+// recordDecision records the first maxDecisions decisions between two steady states.
 func (r *recorder) recordDecision(m cycleInput) {
 	d := m.decision
 	switch {

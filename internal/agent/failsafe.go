@@ -18,7 +18,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// failsafe is what the loop knows of failsafe mode (lease rules R12 to R14); it is the loop's own but for the voter.
+// failsafe is the loop's state for failsafe mode (lease rules R12 to R14). Only voter and filter may be used from other
+// goroutines.
 type failsafe struct {
 	*base
 	peers     *peers
@@ -29,10 +30,10 @@ type failsafe struct {
 
 	filter atomic.Pointer[requestFilter] // set before voter
 
-	round  *lease.Round  // the last one
+	round  *lease.Round  // the last round of grant requests
 	asked  time.Duration // when it began
 	asking bool
-	enough bool // the last round that ended, or lengthened the deadline, was enough
+	enough bool // the last round that ended or extended the deadline had a quorum
 	yes    []string
 	no     []string
 
@@ -45,7 +46,8 @@ type failsafe struct {
 
 var _ rest.Voter = (*Node)(nil)
 
-// Promise, Vote and Accept answer other members, from any goroutine and without the loop.
+// Promise handles a leader's request for a failsafe grant (rule R12). It is safe for concurrent use and does not wait
+// for the loop.
 func (n *Node) Promise(q lease.PromiseRequest) lease.VoterAnswer {
 	v := n.failsafe.loadedVoter()
 	if v.serving() {
@@ -56,7 +58,7 @@ func (n *Node) Promise(q lease.PromiseRequest) lease.VoterAnswer {
 	return v.Promise(q)
 }
 
-// Vote is rule R13; see Promise.
+// Vote handles a candidate's vote request (rule R13). It is safe for concurrent use and does not wait for the loop.
 func (n *Node) Vote(q lease.VoteRequest) lease.VoterAnswer {
 	v := n.failsafe.loadedVoter()
 	if v.serving() {
@@ -67,7 +69,7 @@ func (n *Node) Vote(q lease.VoteRequest) lease.VoterAnswer {
 	return v.Vote(q)
 }
 
-// Accept answers a Patroni leader; see Promise.
+// Accept handles a Patroni leader's failsafe request. It is safe for concurrent use and does not wait for the loop.
 func (n *Node) Accept(leader string) (wal.LSN, error) {
 	v := n.failsafe.loadedVoter()
 	if v.serving() && !v.primary.Load() { // A primary refuses every sender, in Patroni's words.
@@ -78,19 +80,19 @@ func (n *Node) Accept(leader string) (wal.LSN, error) {
 	return v.Accept(leader)
 }
 
-// open loads what this member has promised.
+// open loads the request filter and the voter's state.
 func (f *failsafe) open() {
 	f.filter.Store(openRequestFilter(f.deps.Votes, f.host, f.log, f.config.TTL))
 	f.voter.Store(openVoter(f.deps.Votes, f.guard.BootID, f.host, f.log, f.config.TTL))
 }
 
-// loadedVoter is that; nil before it is loaded.
+// loadedVoter returns the voter, or nil before open.
 func (f *failsafe) loadedVoter() *voter { return f.voter.Load() }
 
 // requestFilter returns the filter for other members' requests. It is not nil once the voter is loaded.
 func (f *failsafe) requestFilter() *requestFilter { return f.filter.Load() }
 
-// observeFailsafe takes in what a read of the store says about failsafe mode.
+// observeFailsafe updates the failsafe state from the last DCS read.
 func (f *failsafe) observeFailsafe() {
 	now, on := f.host.Now(), f.config.FailsafeMode
 	f.lease.SetFailsafe(on, now)
@@ -123,7 +125,8 @@ func (f *failsafe) observeFailsafe() {
 	}
 }
 
-// updateVoter tells the voter what it cannot see. closed is certain only while the guard answers.
+// updateVoter passes the state of the guard and of PostgreSQL to the voter. The epoch counts as closed only while the
+// guard responds.
 func (f *failsafe) updateVoter() {
 	v := f.loadedVoter()
 	st := f.guard.State
@@ -133,7 +136,8 @@ func (f *failsafe) updateVoter() {
 	v.lsn.Store(uint64(f.server.Position().LSN))
 }
 
-// failsafeKey is the copy of the list for Patroni members, to travel with the renewal that changes it.
+// failsafeKey returns the write of the failsafe key, if it has changed. The key mirrors the list for Patroni members,
+// and is written with the renewal that changes the list.
 func (f *failsafe) failsafeKey(members []string) []dcs.Op {
 	if !f.config.FailsafeMode {
 		return nil
@@ -145,7 +149,7 @@ func (f *failsafe) failsafeKey(members []string) []dcs.Op {
 	return []dcs.Op{dcs.Put(cluster.KeyFailsafe, cluster.EncodeFailsafe(urls))}
 }
 
-// failsafeView is what the policy sees.
+// failsafeView returns the policy's view of failsafe mode.
 func (f *failsafe) failsafeView(now time.Duration) policy.Failsafe {
 	r, _, _, _ := f.lease.Record()
 	v := policy.Failsafe{List: r.Members, Asking: f.asking, Asked: now - f.asked, Voting: f.voting,
@@ -168,16 +172,16 @@ func (f *failsafe) failsafeView(now time.Duration) policy.Failsafe {
 	return v
 }
 
-// voteless reports whether this member lost its memory of promises (R14).
+// voteless reports whether this member has lost the record of its grants (R14).
 func (f *failsafe) voteless() bool {
 	return f.config.FailsafeMode && !f.loadedVoter().snapshot.Load().Joined()
 }
 
-// askedMember is a member to be asked, and what is known of its program.
+// askedMember is the recipient of a failsafe request. If neither flag is set, its software is unknown.
 type askedMember struct {
 	name, url string
-	patroni   bool // certainly
-	pgregent  bool // certainly
+	patroni   bool // known to run Patroni
+	pgregent  bool // known to run pgregent
 }
 
 func (f *failsafe) toAsk(names []string) []askedMember {
@@ -199,8 +203,8 @@ func (f *failsafe) question(to string) rest.Question {
 	return rest.Question{Scope: f.cfg.Scope, From: f.cfg.Name, To: to}
 }
 
-// requestGrants asks the failsafe list, all at once (R12). The deadline moves as soon as there are enough: a silent
-// member delays nothing.
+// requestGrants requests grants from all members of the failsafe list concurrently (R12). The deadline is extended as
+// soon as there is a quorum, so an unreachable member causes no delay.
 func (f *failsafe) requestGrants(ctx context.Context) {
 	sent := f.host.Now()
 	r, err := f.lease.Round(sent, f.config.TTL)
@@ -208,7 +212,7 @@ func (f *failsafe) requestGrants(ctx context.Context) {
 		return
 	}
 	if f.round == nil || f.round.Sent <= f.lease.Renewed() {
-		f.yes, f.no, f.enough = nil, nil, false // those were of an earlier silence
+		f.yes, f.no, f.enough = nil, nil, false // These belong to an earlier DCS outage.
 	}
 	f.round, f.asked, f.asking = r, sent, true
 	members := f.toAsk(r.Members)
@@ -245,7 +249,7 @@ func (f *failsafe) requestGrants(ctx context.Context) {
 	}
 }
 
-// requestGrant asks one member, by its own protocol. r.Request is not changed by anybody.
+// requestGrant requests a grant from one member, using pgregent's or Patroni's protocol.
 func (f *failsafe) requestGrant(ctx context.Context, m askedMember, leader rest.PatroniLeader,
 	q lease.PromiseRequest) (promised, accepted bool, reached wal.LSN) {
 	var err error
@@ -268,8 +272,8 @@ func (f *failsafe) requestGrant(ctx context.Context, m askedMember, leader rest.
 	return false, false, 0
 }
 
-// settleRound lengthens the deadline once, when the round has promises enough, and hands it to the guard: only then it
-// is worth something.
+// settleRound extends the deadline, once per round, when the round has a quorum. The extension takes effect only when
+// the guard has it.
 func (f *failsafe) settleRound(ctx context.Context, r *lease.Round) {
 	deadline := f.lease.SettleRound(r)
 	if deadline == 0 {
@@ -297,7 +301,7 @@ func (f *failsafe) endRound(r *lease.Round) {
 	}
 }
 
-// requestVotes asks the failsafe list for votes, this node among them (R13).
+// requestVotes requests votes from the failsafe list, including this node (R13).
 func (f *failsafe) requestVotes(ctx context.Context) {
 	b, needed := f.lease.Ballot(f.lease.fresh())
 	if f.voting || !needed {
@@ -326,7 +330,7 @@ func (f *failsafe) requestVotes(ctx context.Context) {
 		f.host.Go(func() {
 			var a lease.VoterAnswer
 			if m.name == f.cfg.Name {
-				f.host.Call(func() { a = v.Vote(b.Request) }) // which writes
+				f.host.Call(func() { a = v.Vote(b.Request) }) // This writes to disk.
 			} else {
 				a = f.requestVote(ctx, m, b.Request)
 			}

@@ -14,32 +14,32 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// simulation is a cluster from the moment on in which members are lost.
+// simulation models a cluster from the moment at which some members fail.
 type simulation struct {
-	now       cluster.Cluster // what the store holds until the sessions of those have ended
-	later     cluster.Cluster // ... and then
-	snap      dcs.Snapshot    // the same as later
+	now       cluster.Cluster // the DCS content until the failed members' sessions expire
+	later     cluster.Cluster // the DCS content afterwards
+	snap      dcs.Snapshot    // later as a snapshot
 	rules     policy.Config
 	polled    []rest.Answer
 	lost      []string
 	request   cluster.Failover
 	remaining []*simMember
-	voters    []string      // who votes, too, and of whom nothing else is known
-	dcsDown   bool          // the store is lost, too
-	at        time.Duration // when somebody led, or until when nobody did
+	voters    []string      // additional members that only vote
+	dcsDown   bool          // the DCS has failed too
+	at        time.Duration // when a leader was found, or when the simulation ended
 
-	// dcsFailure is why silent is set although the DCS was not named as lost; see noteDCSFailures.
+	// dcsFailure explains why dcsDown is set although the DCS was not named as failed. See noteDCSFailures.
 	dcsFailure string
 }
 
-// simMember is a member that is left, and the lease as it sees it.
+// simMember is a remaining member, with its own view of the lease.
 type simMember struct {
 	rest.Answer
-	peer     policy.Peer // as the others see it
+	peer     policy.Peer // as the other members see it
 	lease    *lease.Lease
 	session  string
-	decision policy.Decision // the last one
-	early    bool            // it need not wait for the lease of the one who is lost
+	decision policy.Decision // its latest decision
+	early    bool            // it need not wait for the failed leader's lease to expire
 
 	dcsFailure string // why it can neither renew nor acquire the lease; empty: it can
 }
@@ -62,14 +62,14 @@ func newSimulation(snap dcs.Snapshot, answers []rest.Answer, lost []string) *sim
 		return member && !here(name) || i.Key == cluster.KeyLeader && !here(string(i.Value))
 	})
 	w.later = Decode(w.snap)
-	slices.SortFunc(w.remaining, func(a, b *simMember) int { // who decides by Patroni's rules waits a little longer
+	slices.SortFunc(w.remaining, func(a, b *simMember) int { // Patroni members wait slightly longer.
 		return cmp.Or(boolLast(a.peer.Patroni, b.peer.Patroni), strings.Compare(a.Member, b.Member))
 	})
 	w.noteDCSFailures()
 	return w
 }
 
-// newMember begins at the moment of the loss, at which the clock is 0. The guard of who leads holds the epoch.
+// newMember returns a member's state at the moment of the failure, which is time 0. The leader's epoch is open.
 func (w *simulation) newMember(a rest.Answer, m cluster.Member, snap dcs.Snapshot) *simMember {
 	s := &simMember{Answer: a, peer: a.Peer(m)}
 	s.peer.EndAge, s.peer.StoreAge = 0, 0
@@ -90,14 +90,14 @@ func (w *simulation) newMember(a rest.Answer, m cluster.Member, snap dcs.Snapsho
 	return s
 }
 
-// run asks everybody who is left for one moment after the other, until one of them leads or nobody will any more. It
-// returns who it is, and when.
+// run advances time in steps and runs the policy for every remaining member, until one is the leader or none can become
+// it. It returns that member and the time.
 func (w *simulation) run() (next *simMember, at time.Duration) {
 	d := w.rules.Dynamic
 	if w.dcsDown {
 		return w.leaderWithoutDCS(), 0
 	}
-	// Longer than anybody leaves the lease to somebody else.
+	// This exceeds the longest time that a member defers to another.
 	end := 2*(d.TTL+d.RetryTimeout+d.LoopWait) + 15*time.Second
 	var longestGrant time.Duration
 	for _, s := range w.remaining {
@@ -116,7 +116,7 @@ func (w *simulation) run() (next *simMember, at time.Duration) {
 	return nil, 0
 }
 
-// leads reports whether a member leads at that time, or takes the lease.
+// leads reports whether a member holds or acquires the lease at the given time.
 func (w *simulation) leads(s *simMember, at time.Duration) bool {
 	if s.peer.Patroni && w.now.Leader.Name == s.Member {
 		return !w.dcsDown || w.patroniSurvivesOutage()
@@ -138,7 +138,7 @@ func (w *simulation) leads(s *simMember, at time.Duration) bool {
 	return keeps || tries && s.dcsFailure == ""
 }
 
-// view is what a member sees at that time. All members were asked a moment ago.
+// view returns a member's view at the given time, assuming that it has just polled all members.
 func (w *simulation) view(s *simMember, at time.Duration) policy.View {
 	c := w.later
 	if at < w.rules.Dynamic.TTL {
@@ -181,7 +181,7 @@ func (w *simulation) view(s *simMember, at time.Duration) policy.View {
 	return v
 }
 
-// votes has everybody who is left vote for a taker, if it needs that.
+// votes returns a member's failsafe view. If it needs votes, every remaining member that is able to vote does.
 func (w *simulation) votes(s *simMember, at time.Duration) policy.Failsafe {
 	r, _, _, _ := s.lease.Record()
 	f := policy.Failsafe{List: r.Members, Voteless: w.rules.Dynamic.FailsafeMode && s.peer.Voteless}
@@ -208,7 +208,7 @@ func (w *simulation) votes(s *simMember, at time.Duration) policy.Failsafe {
 	return f
 }
 
-// server is a member's PostgreSQL, as far as it says.
+// server returns the policy's view of the member's PostgreSQL, derived from its status.
 func (s *simMember) server(leader string) policy.Server {
 	p, own := s.peer, s.Status.Pgregent
 	v := policy.Server{Data: policy.DataReady, SystemID: s.Status.SystemID,
@@ -236,10 +236,11 @@ func (s *simMember) server(leader string) policy.Server {
 	return v
 }
 
-// runs reports whether its PostgreSQL runs: one that does not is started again and again, so something is wrong there.
+// runs reports whether the member's PostgreSQL is running. Agents restart a stopped server, so one that is down has a
+// fault.
 func (s *simMember) runs() bool { return s.peer.Running || acceptsWrites(s.Answer) }
 
-// why says why nobody leads, in the words of those who are left.
+// why explains why the cluster has no leader, using the remaining members' decisions.
 func (w *simulation) why(next *simMember) string {
 	if next != nil {
 		return next.Member + " takes the lease, but its PostgreSQL does not run"
@@ -264,7 +265,7 @@ func (w *simulation) why(next *simMember) string {
 	return strings.Join(all, "; ")
 }
 
-// remedies are what somebody could do so that one leads. Each is tried.
+// remedies returns the operator actions that would give the cluster a leader. Each one is verified by a simulation.
 func (w *simulation) remedies(snap dcs.Snapshot, answers []rest.Answer) (all []string) {
 	try := func(text string, lost []string, change func(*simulation)) {
 		other := newSimulationWithDCS(snap, answers, lost)
@@ -281,7 +282,7 @@ func (w *simulation) remedies(snap dcs.Snapshot, answers []rest.Answer) (all []s
 	if w.dcsFailure != "" {
 		return all
 	}
-	if w.dcsDown { // later nothing else helps: the leader has stopped, and nobody can ask for anything
+	if w.dcsDown { // Once the leader has stopped, nothing helps without the DCS.
 		answers = withoutDCSFailures(answers)
 		try(dcsRestored, slices.DeleteFunc(slices.Clone(w.lost), func(n string) bool { return n == LostStore }),
 			func(*simulation) {})
@@ -289,7 +290,7 @@ func (w *simulation) remedies(snap dcs.Snapshot, answers []rest.Answer) (all []s
 	}
 	resumed := func(o *simulation) { o.rules.Dynamic.Pause = false }
 	back := " comes back"
-	if w.rules.Dynamic.Pause { // in which nothing is started
+	if w.rules.Dynamic.Pause { // Nothing is started while the cluster is paused.
 		try("the pause ends", w.lost, resumed)
 		back = " comes back, and the pause ends"
 	}
@@ -298,7 +299,7 @@ func (w *simulation) remedies(snap dcs.Snapshot, answers []rest.Answer) (all []s
 	}
 	item, _ := snap.Item(lease.KeyLease)
 	last, _ := lease.ParseRecord(item.Value)
-	for _, name := range last.Members { // who has left the store still has a vote
+	for _, name := range last.Members { // A member whose key has expired still has a vote.
 		if _, known := w.now.Member(name); !known {
 			try(name+back, w.lost, func(o *simulation) { resumed(o); o.voters = append(o.voters, name) })
 		}

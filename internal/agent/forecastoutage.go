@@ -11,13 +11,13 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// dcsRestored is the remedy for its loss.
+// dcsRestored is the remedy for a DCS outage.
 const dcsRestored = "the store comes back"
 
-// revocationTime is after how long the standbys of a leader that is lost have agreed on that, and receive nothing from it.
+// revocationTime is how long the standbys take to agree that the leader has failed and to disconnect from it.
 const revocationTime = time.Second
 
-// revoke has those who are left replace the leader as soon as they have (rule R15).
+// revoke simulates the early revocation of a failed leader's lease (rule R15).
 func (w *simulation) revoke(s *simMember, v *policy.View) {
 	lost := func(o *simMember) bool { return o.Member == v.Lease.Holder }
 	if s.lease.Revoke(false); v.Now < revocationTime || w.dcsDown || !w.waits() || s.peer.Patroni ||
@@ -35,7 +35,7 @@ func (w *simulation) revoke(s *simMember, v *policy.View) {
 	}
 }
 
-// whyWaitsForLease says why the leader, when it is lost, is replaced only when its lease has run out.
+// whyWaitsForLease explains why a failed leader is replaced only after its lease has expired.
 func (w *simulation) whyWaitsForLease() string {
 	leader, _ := w.now.Member(w.now.Leader.Name)
 	able, key := 0, w.now.Sync
@@ -55,7 +55,8 @@ func (w *simulation) whyWaitsForLease() string {
 	return fmt.Sprintf("that takes %d synchronous standbys that run pgregent, and %d do", key.Quorum+1, able)
 }
 
-// leaderWithoutDCS is who leads without the store when its lease would have ended; nil: nobody.
+// leaderWithoutDCS returns the member that is still the leader during a DCS outage after its lease would have expired,
+// or nil.
 func (w *simulation) leaderWithoutDCS() *simMember {
 	for _, s := range w.remaining {
 		if w.leads(s, lease.Validity(w.rules.Dynamic.TTL)) {
@@ -65,9 +66,10 @@ func (w *simulation) leaderWithoutDCS() *simMember {
 	return nil
 }
 
-// hasEnoughGrants reports whether those who are left promise a leader enough to go on without the store (rule R12).
+// hasEnoughGrants reports whether the remaining members give a leader enough grants to continue without the DCS (rule
+// R12).
 func (w *simulation) hasEnoughGrants(s *simMember) bool {
-	// Its last renewal has counted, which the lease here has not seen.
+	// Replay the leader's last successful renewal, which the simulated lease has not seen.
 	step, err := s.lease.Renew(0, s.session, w.rules.Dynamic.TTL, nil)
 	if err != nil {
 		return false
@@ -90,7 +92,7 @@ func (w *simulation) hasEnoughGrants(s *simMember) bool {
 	return round.Enough()
 }
 
-// describeMissingGrants says who does not promise that, of how many that are needed.
+// describeMissingGrants explains how many grants the leader needs and which are missing.
 func (w *simulation) describeMissingGrants() string {
 	item, _ := w.snap.Item(lease.KeyLease)
 	r, _ := lease.ParseRecord(item.Value)
@@ -114,7 +116,8 @@ func (w *simulation) describeMissingGrants() string {
 		len(l.Members)-len(missing), strings.Join(missing, ", "))
 }
 
-// patroniSurvivesOutage is the same of a Patroni leader, who needs the consent of everybody.
+// patroniSurvivesOutage is the counterpart of hasEnoughGrants for a Patroni leader, which needs the consent of every
+// member.
 func (w *simulation) patroniSurvivesOutage() bool {
 	for name := range w.now.Failsafe.Members {
 		if !slices.ContainsFunc(w.remaining, func(s *simMember) bool { return s.Member == name }) {

@@ -9,8 +9,8 @@ import (
 	"github.com/pgregent/pgregent/internal/syncrep"
 )
 
-// loses reports whether commits that were acknowledged may be lost when next takes over, and how many bytes of WAL it
-// lacks now.
+// loses reports whether acknowledged commits may be lost if next takes over, and how many bytes of WAL it currently
+// lacks.
 func (w *simulation) loses(next *simMember) (some bool, lacks int64) {
 	end := w.now.Status.Optime
 	for _, a := range w.polled {
@@ -24,20 +24,20 @@ func (w *simulation) loses(next *simMember) (some bool, lacks int64) {
 	return !w.rules.Dynamic.StandbyCluster && (w.now.Sync.Leader == "" || !w.waits()), lacks
 }
 
-// waits reports whether commits wait for standbys at all.
+// waits reports whether commits wait for synchronous standbys.
 func (w *simulation) waits() bool {
 	parameters, _ := w.rules.Dynamic.PostgreSQL["parameters"].(map[string]any)
 	return w.rules.Dynamic.SynchronousMode != "" && cluster.WaitsForStandbys(parameters["synchronous_commit"])
 }
 
-// commitStall is what keeps commits from being acknowledged.
+// commitStall describes what blocks commits.
 type commitStall struct {
-	duration time.Duration // until they need nobody any more who is lost
-	why      string        // ... or why that does not come by itself
+	duration time.Duration // until the failed standbys are no longer required
+	why      string        // why commits stay blocked, if they do
 	remedies []string
 }
 
-// commits says whether commits are acknowledged under a leader: package syncrep is asked for one step after the other.
+// commits determines whether commits complete under the given leader, by running package syncrep until it settles.
 func (w *simulation) commits(leader string) commitStall {
 	d := w.rules.Dynamic
 	switch {
@@ -65,16 +65,16 @@ func (w *simulation) commits(leader string) commitStall {
 		}
 		h.remedies = append(h.remedies, "synchronous_mode_strict is set to false: then commits are on one machine alone")
 		return h
-	case now && w.dcsDown: // which says who votes, so nothing changes without it
+	case now && w.dcsDown: // The synchronous standbys cannot change without the sync key.
 		return commitStall{why: "commits wait for a synchronous standby that is lost, and without the store no other takes its place",
 			remedies: []string{dcsRestored}}
 	case now:
-		return commitStall{duration: d.TTL + d.LoopWait} // by then their keys are gone, and the leader does without them
+		return commitStall{duration: d.TTL + d.LoopWait} // By then the failed members' keys have expired.
 	}
 	return commitStall{}
 }
 
-// wanted is what that leader sees and wants; see commits.wanted.
+// wanted is the simulated counterpart of syncReplication.wanted.
 func (w *simulation) wanted(leader string) syncrep.Wanted {
 	d := w.rules.Dynamic
 	v := syncrep.Wanted{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: leader,
@@ -86,7 +86,7 @@ func (w *simulation) wanted(leader string) syncrep.Wanted {
 		}
 	}
 	voters := w.now.Sync.Standbys
-	slices.SortStableFunc(names, func(a, b string) int { // who is one stays one
+	slices.SortStableFunc(names, func(a, b string) int { // Current synchronous standbys are preferred.
 		return boolLast(!slices.Contains(voters, a), !slices.Contains(voters, b))
 	})
 	if v.All {

@@ -8,25 +8,25 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// formerRemote is the cluster that this one followed until it was promoted. Nobody there may know of that: a site that was
-// cut off, or is back, takes writes as it did before, and the two drift apart. They have no store in common, so the
-// leader here asks, and shows it.
+// formerRemote monitors the remote cluster that this one followed until it was promoted. A site that was partitioned or
+// has come back may still accept writes, and the two clusters then diverge. They share no DCS, so the leader polls the
+// remote cluster and reports a problem.
 type formerRemote struct {
 	*base
 	lineage *lineage
 
 	asking bool
-	asked  time.Duration // when it was asked last
+	asked  time.Duration // time of the last poll
 }
 
 const (
 	subjectFormer      = "former cluster"
 	formerPollInterval = 10 * time.Second
-	// formerPollPeriod is how long after the promotion it is asked: by then the addresses may be somebody else's.
+	// formerPollPeriod is how long polling continues after the promotion. Later the addresses may have been reassigned.
 	formerPollPeriod = 30 * 24 * time.Hour
 )
 
-// reconcile remembers who is followed, and asks him once he is not any more.
+// reconcile records the remote cluster while it is followed, and polls it afterwards.
 func (f *formerRemote) reconcile(ctx context.Context) {
 	now, date := f.host.Now(), f.host.Date()
 	if f.config.StandbyCluster {
@@ -59,14 +59,15 @@ func (f *formerRemote) reconcile(ctx context.Context) {
 	})
 }
 
-// handleResult takes the answer in. A replica there is no good sign by itself: its site may be about to come back.
+// handleResult processes the result of a poll. A replica there does not end the monitoring, because its primary may
+// come back.
 func (f *formerRemote) handleResult(to followed, got postgres.Line, err error) {
 	f.asking = false
 	text := ""
 	switch {
 	case to != f.lineage.Followed || err != nil:
 	case got.SystemID != f.server.Control.SystemID,
-		got.Replica && got.Other == 0 && got.Position.Timeline >= f.server.Timeline: // it follows this cluster
+		got.Replica && got.Other == 0 && got.Position.Timeline >= f.server.Timeline: // It follows this cluster.
 		f.lineage.setFollowed(followed{})
 	case !got.Replica:
 		host, port, _ := f.store.Address()

@@ -14,8 +14,8 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// guard is the guard that this node is connected to, the nth one, and what it said last. The loop replaces one that is
-// gone while tasks still talk to it.
+// guard is the connection to the guard and its last known state. The loop may replace a dead guard while tasks still
+// use it. generation counts the connections.
 type guard struct {
 	*common
 	Guard
@@ -38,8 +38,8 @@ func (g *guard) open(ctx, runCtx context.Context, noticed func(fence.Event)) err
 	return nil
 }
 
-// probe has a guard end what an earlier one left, before anybody waits for the store, and says whether something runs
-// under it, or may lead.
+// probe connects to a guard briefly, which makes it terminate what its predecessor left, before the agent waits for the
+// DCS. It reports whether a server is running or an epoch is open.
 func (g *guard) probe(ctx context.Context) (busy bool) {
 	call, cancel := g.host.Within(ctx, guardTimeout)
 	defer cancel()
@@ -50,13 +50,14 @@ func (g *guard) probe(ctx context.Context) (busy bool) {
 		to = opened
 		defer func() { _ = to.Close() }()
 	} else {
-		return false // Run says so
+		return false // Run reports the error.
 	}
 	s, err := to.State(call)
 	return err == nil && (s.Open || s.Postmaster.Running)
 }
 
-// attach makes to the guard of this node, for as long as life. What an earlier one still has to say does not count.
+// attach makes to the node's guard and listens to its events until runCtx is done. Events from earlier guards are
+// dropped.
 func (g *guard) attach(runCtx context.Context, to Guard, noticed func(fence.Event)) {
 	g.Guard = to
 	g.generation++
@@ -70,7 +71,7 @@ func (g *guard) attach(runCtx context.Context, to Guard, noticed func(fence.Even
 				g.writeTracker.stopped(g.host.Now())
 			}
 			if e.Kind == fence.EventGuardLost {
-				g.killUnguarded() // at once: the loop may be waiting for the store
+				g.killUnguarded() // Do not wait for the loop, which may be blocked on the DCS.
 			}
 			g.post(func() {
 				if g.generation == nth {
@@ -81,29 +82,29 @@ func (g *guard) attach(runCtx context.Context, to Guard, noticed func(fence.Even
 	})
 }
 
-// killUnguarded ends what a guard that is gone has left. The kernel told the postmaster, but not one that is stopped,
-// and not its orphans. A server that was started by hand is nobody's.
+// killUnguarded kills the processes that a dead guard has left. The kernel signals the postmaster, but that affects
+// neither a stopped process nor orphaned backends. A manually started server is left alone.
 func (g *guard) killUnguarded() {
 	if !g.deps.Machine.GuardAlive(g.PID) && !g.Postmaster.Foreign {
 		g.killAll()
 	}
 }
 
-// killAll kills what runs in the data directory, past the guard.
+// killAll kills all processes of the data directory, bypassing the guard.
 func (g *guard) killAll() {
 	if err := g.deps.Machine.EndAll(); err != nil {
 		g.log.Error("PostgreSQL could not be ended", "error", err)
 	}
 }
 
-// shutdown ends the guard, which has nothing to guard any more. One that stays ends by itself after a while.
+// shutdown asks an idle guard to exit. If that fails, the guard exits by itself after a while.
 func (g *guard) shutdown(ctx context.Context) {
 	if err := g.withTimeout(ctx, time.Second, g.Shutdown); err != nil {
 		g.log.Warn("the guard did not end yet; it ends by itself", "error", err)
 	}
 }
 
-// disconnect ends the connection, and a guard that guards nothing.
+// disconnect closes the connection, and shuts the guard down if it is idle.
 func (g *guard) disconnect(ctx context.Context) {
 	if g.Guard == nil {
 		return
@@ -129,8 +130,8 @@ func (g *guard) process() policy.Process {
 	}
 }
 
-// refresh asks the guard how things stand, over a socket on this host. A guard that is gone is replaced, and its PostgreSQL
-// went with it. It says whether this is another one.
+// refresh fetches the guard's state over the local socket. It replaces a dead guard, whose PostgreSQL has died with it,
+// and reports whether the guard is a new one.
 func (g *guard) refresh(ctx context.Context, noticed func(fence.Event)) (other bool) {
 	call, cancel := g.host.Within(ctx, guardTimeout)
 	defer cancel()
@@ -152,7 +153,7 @@ func (g *guard) refresh(ctx context.Context, noticed func(fence.Event)) (other b
 	return other
 }
 
-// lost notes that the connection is.
+// lost records that the connection is lost.
 func (g *guard) lost() {
 	g.Err = errors.New("the connection to the guard is lost")
 	if g.deps.Machine.GuardAlive(g.PID) {
@@ -162,8 +163,8 @@ func (g *guard) lost() {
 	g.log.Error("the guard is gone, and PostgreSQL with it")
 }
 
-// adoptForeign looks for a postmaster in the data directory that our guard did not start, and puts the guard in charge.
-// It says whether it did.
+// adoptForeign looks for a postmaster in the data directory that the guard did not start, and has the guard adopt it.
+// It reports whether it did.
 func (g *guard) adoptForeign(ctx context.Context, seen postgres.Status) bool {
 	if g.Err != nil || g.Postmaster.Running || g.Orphans > 0 || seen.Control.PostmasterPIDNow == 0 && !seen.Answered {
 		return false
@@ -180,14 +181,14 @@ func (g *guard) adoptForeign(ctx context.Context, seen postgres.Status) bool {
 	return true
 }
 
-// guardTimeout is how long the guard, a process on this host, may take to answer the loop.
+// guardTimeout limits the loop's calls to the guard, which is a local process.
 const guardTimeout = 500 * time.Millisecond
 
 func (g *guard) guardExtend(ctx context.Context, t fence.Term) error {
 	return g.withTimeout(ctx, guardTimeout, func(ctx context.Context) error { return g.Extend(ctx, t) })
 }
 
-// logFence tells which rungs are active and what they guarantee.
+// logFence logs the active fencing mechanisms and their guarantee.
 func (g *guard) logFence(st fence.State) {
 	log := g.log.Info
 	if !st.Bounded {

@@ -14,15 +14,18 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Release gives back the lease of an epoch that a guard has closed while no agent was there (rule R8): for the program
-// that fence.Options.Release names. control is what pg_control says now; where PostgreSQL was shut down in order,
-// nobody leads with less than it has. nil: the lease is not this epoch's any more. After an error it can be called
-// again: until then the lease runs out.
+// Release releases the lease of an epoch that the guard closed while no agent was running (rule R8). It is meant for
+// the program named in fence.Options.Release. control is the current content of pg_control. After a clean shutdown, the
+// release records the end of the WAL, so that no member with less WAL becomes the leader.
+//
+// Release returns nil if the lease no longer belongs to the epoch. After an error it can be called again; until then
+// the lease runs toward expiry.
 //
 //	if ended, ok := fence.EndedEpoch(); ok {
 //		control, err := local.ReadControl(dataDir)
 //		...
 //		err = ha.Release(ctx, store, control, ended)
+//	}
 func Release(ctx context.Context, store interface {
 	Read(ctx context.Context) (dcs.Snapshot, error)
 	Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error)
@@ -35,11 +38,11 @@ func Release(ctx context.Context, store interface {
 	l.Resume(ended.Epoch, false, 0)
 	l.Observe(snap, 0)
 	record, _, _, _ := l.Record()
-	if !l.Unreleased() || record.Epoch != ended.Epoch { // an agent that is back may have taken it anew
+	if !l.Unreleased() || record.Epoch != ended.Epoch { // A restarted agent may have reacquired the lease.
 		return nil
 	}
 	note, err := cluster.ParseNote(record.Note)
-	var b json.RawMessage // it stays as it is
+	var b json.RawMessage // nil keeps the metadata unchanged
 	if err == nil {
 		note.Target, note.End = "", wal.Position{}
 		rolledBack := endsBeforeFlushed(control.Checkpoint, note.Flushed.For(control.SystemID), record.Holder)
@@ -61,8 +64,8 @@ func Release(ctx context.Context, store interface {
 	return nil
 }
 
-// endsAt adds to a release where the WAL ends: followers judge their lag by it (reference section 1.3). The rest of a
-// file that the shutdown has ended early is nothing that they lack.
+// endsAt adds the end of the WAL to a release as the status key's optime, from which replicas compute their lag. The
+// unused rest of a segment that the shutdown switched does not count as lag.
 func endsAt(step *lease.Step, s cluster.LeaderStatus, end wal.LSN, control postgres.Control) {
 	if end != 0 {
 		s.Optime = min(end, cmp.Or(control.Switched, end))

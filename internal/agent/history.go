@@ -6,7 +6,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// historyKey is the key `history` as it should be (reference section 5.24); nil: it stays.
+// historyKey returns the new value of the history key in Patroni's format, or nil if no update is needed.
 func (s *server) historyKey() []byte {
 	key := s.store.History
 	if s.Timeline <= 1 {
@@ -21,7 +21,7 @@ func (s *server) historyKey() []byte {
 	if k, l := len(key.Lines), len(s.History.Switches); k > 0 && l > 0 && key.Lines[k-1].NewLeader != "" &&
 		key.Lines[k-1].Timeline == s.History.Switches[l-1].Timeline &&
 		key.Lines[k-1].LSN == s.History.Switches[l-1].LSN {
-		return nil // of this very promotion, and not of another to the same number
+		return nil // The key already has this promotion, not just its timeline number.
 	}
 	old := map[wal.Timeline]cluster.HistoryLine{}
 	for _, l := range key.Lines {

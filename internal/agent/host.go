@@ -9,39 +9,37 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// Host lets a node be more than one thing at a time. All of a node's work runs under its host, one thing at a time, so
-// that what a node keeps needs no lock. What takes time, a call to the store, to PostgreSQL or to another member, or
-// waiting, lets the other work go on meanwhile: between two such calls nothing changes that a node did not change
-// itself.
+// Host is a node's cooperative scheduler. All of a node's work runs under its host, one activity at a time, so the
+// node's state needs no locks. An activity yields only when it waits or makes a blocking call, for example to the DCS,
+// PostgreSQL or another member. Between two such points, no other activity changes the state.
 //
-// In production the host is goroutines that hand one lock on; the model (package simcluster) runs the same code on its
-// own event queue, where a seed decides the order of everything.
+// In production, activities are goroutines that share one mutex. The simulator runs the same code on an event queue,
+// where a seed determines the order.
 type Host interface {
-	// Now is the time on this machine's clock, which counts on while the machine sleeps and which nobody can set.
+	// Now returns the time of a monotonic clock that keeps counting while the machine is suspended.
 	Now() time.Duration
-	// Date is the wall clock.
+	// Date returns the wall-clock time.
 	Date() time.Time
-	// Go runs work beside the caller, as soon as that takes time.
+	// Go starts work as a new activity. It runs once the caller yields.
 	Go(work func())
-	// Do runs work for somebody outside, and returns when it is over.
+	// Do runs work under the host and waits for it. It is for callers that do not run under the host.
 	Do(work func())
-	// Call makes a call that takes time and touches nothing of the node's.
+	// Call yields while it runs f, which may block and must not access the node's state.
 	Call(f func())
-	// Await waits until done says so, which is asked again whenever other work of the node has run. It returns false
-	// when limit has passed or ctx has ended before; see forever.
+	// Await yields until done returns true, and evaluates done again whenever another activity has run. It returns
+	// false if limit passes or ctx is done first. limit may be noTimeout.
 	Await(ctx context.Context, limit time.Duration, done func() bool) bool
-	// Within returns a context that ends after limit, or with cancel; see forever.
+	// Within is like context.WithTimeout on the host's clock. limit may be noTimeout.
 	Within(ctx context.Context, limit time.Duration) (call context.Context, cancel context.CancelFunc)
 }
 
-// noTimeout is a limit that is none.
+// noTimeout disables a timeout.
 const noTimeout = time.Duration(math.MaxInt64)
 
-// goroutineHost is the Host of production.
+// goroutineHost is the Host used in production.
 type goroutineHost struct {
 	clock dcs.Clock
-	// running is held by whoever runs. next is closed when that has run, for those who wait for what it may have
-	// changed.
+	// running is held by the current activity. next is closed when that activity yields, to wake those in Await.
 	running sync.Mutex
 	next    chan struct{}
 	waiting int
@@ -55,7 +53,7 @@ func (g *goroutineHost) Now() time.Duration { return g.clock.Now() }
 
 func (g *goroutineHost) Date() time.Time { return time.Now() }
 
-// broadcast has those who wait look again at what they wait for, once this one rests.
+// broadcast makes the activities in Await check their conditions again once the current one yields.
 func (g *goroutineHost) broadcast() {
 	if g.waiting > 0 {
 		close(g.next)
@@ -97,7 +95,7 @@ func (g *goroutineHost) Await(ctx context.Context, limit time.Duration, done fun
 	defer func() { g.waiting-- }()
 	for ended := false; !ended; {
 		next := g.next
-		g.running.Unlock() // looking has changed nothing, so nobody is told
+		g.running.Unlock() // Checking the condition changed nothing, so there is no broadcast.
 		select {
 		case <-next:
 		case <-over:

@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// leaseHolder is what this node holds of the lease.
+// leaseHolder manages this node's side of the lease and its DCS session.
 type leaseHolder struct {
 	*common
 	store  *store
@@ -23,10 +23,10 @@ type leaseHolder struct {
 	guard  *guard
 	*lease.Lease
 	session          dcs.Session
-	sessionRenewedAt time.Duration // when the session was last renewed
-	took             time.Duration // how long the store took for the last transaction
-	leaving          bool          // this node is about to end: its keys are to vanish soon after it
-	raw              []byte        // the note in the record, as it was last read
+	sessionRenewedAt time.Duration
+	took             time.Duration // duration of the last DCS transaction
+	leaving          bool          // the agent is exiting, so its keys should expire soon
+	raw              []byte        // the lease metadata as last read
 	parsed           cluster.Note
 	noteErr          error
 	acquireBackoff   backoff
@@ -35,10 +35,10 @@ type leaseHolder struct {
 	confirmation confirmation
 }
 
-// One limit has two names, because package cluster knows of no store: this compiles only while they say the same.
+// Package cluster does not import package lease, so MaxTTL is defined twice. This compiles only if both are equal.
 const _ = -uint64(lease.MaxTTL ^ cluster.MaxTTL)
 
-// newLease starts the lease under the nonce of the guard (rule R11): a new guard is a new identity.
+// newLease creates the lease state under the guard's nonce. A new guard is a new identity (rule R11).
 func (l *leaseHolder) newLease() {
 	st := l.guard.State
 	last := l.Lease
@@ -53,8 +53,8 @@ func (l *leaseHolder) newLease() {
 	l.Resume(st.Epoch, st.Open && st.Deadline > l.host.Now(), st.Deadline)
 }
 
-// observe takes in what a read returned that was sent at that time, and what is known of the record elsewhere: by the
-// others, and by what outlives this agent, its promises and the promotions that its data has come along.
+// observe processes a DCS read that was sent at the given time. It also passes on every other known stamp: from the
+// other members, and from this member's persistent grants and promotions.
 func (l *leaseHolder) observe(snap dcs.Snapshot, sent time.Duration, promised lease.Stamp, made []cluster.Promotion) {
 	now := l.host.Now()
 	l.Observe(snap, now)
@@ -74,7 +74,7 @@ func (l *leaseHolder) observe(snap dcs.Snapshot, sent time.Duration, promised le
 	}
 }
 
-// outdated is the newest write of the record that is known here when the store has an older one; else empty.
+// outdated returns the newest known stamp if the DCS holds an older record, or "".
 func (l *leaseHolder) outdated() string {
 	if s := l.Outdated(); s != (lease.Stamp{}) {
 		return s.String()
@@ -82,7 +82,7 @@ func (l *leaseHolder) outdated() string {
 	return ""
 }
 
-// recordAcquire notes how a take ended.
+// recordAcquire records the result of an attempt to acquire the lease.
 func (l *leaseHolder) recordAcquire(err error) { l.acquireBackoff.ended(err, l.host.Now()) }
 
 func (l *leaseHolder) epoch() uint64 { e, _ := l.Open(); return e }
@@ -94,7 +94,7 @@ func (l *leaseHolder) leaseTTL() time.Duration {
 	return l.config.TTL
 }
 
-// note is the note in the lease record.
+// note returns the metadata in the lease record, and whether it is present and valid.
 func (l *leaseHolder) note() (cluster.Note, bool) {
 	r, _, ok, _ := l.Record()
 	if !ok {
@@ -103,36 +103,37 @@ func (l *leaseHolder) note() (cluster.Note, bool) {
 	if !bytes.Equal(l.raw, r.Note) || l.raw == nil {
 		l.raw = r.Note
 		l.parsed, l.noteErr = cluster.ParseNote(r.Note)
-		l.parsed.Promotions = slices.Clip(l.parsed.Promotions) // others append to it
+		l.parsed.Promotions = slices.Clip(l.parsed.Promotions) // Callers append to it.
 	}
 	return l.parsed, l.noteErr == nil
 }
 
-// fresh reports whether the cluster is new in the sense of rule R4d: nobody initialised it, or we are about to.
+// fresh reports whether the cluster is new in the sense of rule R4d: it is uninitialized, or this node is about to
+// initialize it.
 func (l *leaseHolder) fresh() bool {
 	i := l.store.Initialize
 	return l.store.Seen && (!i.Present || (i.SystemID == "" && i.Session != "" && i.Session == l.sessionID()))
 }
 
-// unbounded reports whether the guard holds no deadline, and that the record tells everybody so (lease.Lease.Endless):
-// nobody takes the lease by waiting. So it goes on after a pause, until a renewal has counted, and a store that was
-// silent at its end costs no primary.
+// unbounded reports whether the guard has no deadline and the record says so (lease.Lease.Endless), so that the lease
+// does not expire for other members. This lasts beyond the end of a pause until a renewal succeeds, so a DCS outage at
+// that moment does not stop the primary.
 func (l *leaseHolder) unbounded() bool {
 	r, _, ok, _ := l.Record()
 	return ok && r.Endless && l.guard.Open && l.guard.Deadline-l.host.Now() > 24*time.Hour
 }
 
-// term is the open epoch up to a deadline that counts from sent, as the guard takes it.
+// term describes the open epoch to the guard, with a deadline that counts from sent.
 func (l *leaseHolder) term(deadline, sent time.Duration) fence.Term {
-	// as policy has it, while a changed ttl is on its way into the record
+	// This matches the policy while a changed ttl has not yet reached the record.
 	head := lease.FenceHeadStart(min(l.config.TTL, l.leaseTTL()))
 	other := func(m cluster.Member) bool { return m.Name != l.cfg.Name && !m.Tags.NoFailover() }
 	return fence.Term{Epoch: l.epoch(), Deadline: deadline, Sent: sent, HeadStart: head, TTL: l.config.TTL,
 		LoopWait: l.config.LoopWait, Alone: !slices.ContainsFunc(l.store.Members, other)}
 }
 
-// extend hands the deadline to the guard; only then it is worth something. In pause the guard holds none (hazard
-// A20), once the record says so (lease.Lease.Endless).
+// extend passes a deadline to the guard; only then is it in effect. While the record marks the cluster as paused
+// (lease.Lease.Endless), the guard has no deadline (hazard A20).
 func (l *leaseHolder) extend(ctx context.Context, deadline, sent time.Duration) error {
 	if r, _, ok, _ := l.Record(); ok && r.Endless {
 		deadline = l.host.Now() + 100*365*24*time.Hour
@@ -143,7 +144,7 @@ func (l *leaseHolder) extend(ctx context.Context, deadline, sent time.Duration) 
 	return nil
 }
 
-// until is when the epoch ends if it is not renewed; the zero time: never, in a pause.
+// until returns when the epoch ends without a renewal, or the zero time while the cluster is paused.
 func (l *leaseHolder) until() time.Time {
 	if r, _, ok, _ := l.Record(); ok && r.Endless {
 		return time.Time{}
@@ -151,14 +152,14 @@ func (l *leaseHolder) until() time.Time {
 	return l.host.Date().Add(l.Deadline() - l.host.Now())
 }
 
-// callTimeout is how long one store call may take: what is left until the fence begins, cut so that three endpoints can
-// be tried (lease rule R1), and never more than retry_timeout.
+// callTimeout returns the timeout of one DCS call. It is at most retry_timeout and, on the leader, at most the time
+// until fencing begins (lease rule R1).
 func (l *leaseHolder) callTimeout() time.Duration {
 	limit := l.config.RetryTimeout
 	if _, open := l.Open(); open && !l.config.Pause && !l.unbounded() {
 		left := l.Deadline() - lease.FenceHeadStart(l.leaseTTL()) - l.host.Now()
 		if r, _, ok, _ := l.Record(); ok && len(r.Members) > 0 && l.config.FailsafeMode {
-			// Time must be left to ask for promises when this call gets no answer (R12).
+			// Leave time to request failsafe grants if this call times out (R12).
 			left = max(left-peerTimeout, left/2)
 			if l.store.Err != nil {
 				limit = min(limit, time.Second)
@@ -167,12 +168,12 @@ func (l *leaseHolder) callTimeout() time.Duration {
 		return min(limit, left)
 	}
 	if l.store.Err != nil {
-		limit = min(limit, time.Second) // the store is silent: the loop has other things to do meanwhile
+		limit = min(limit, time.Second) // During a DCS outage the loop has other work to do.
 	}
 	return limit
 }
 
-// commit sends one transaction within the limit of a store call.
+// commit sends one transaction within callTimeout.
 func (l *leaseHolder) commit(ctx context.Context, txn dcs.Txn) error {
 	_, err := l.send(ctx, txn)
 	return err
@@ -193,20 +194,20 @@ func (l *leaseHolder) send(ctx context.Context, txn dcs.Txn) (dcs.Result, error)
 		l.store.allowCache(false)
 	}
 	if errors.Is(err, dcs.ErrSessionLost) {
-		l.sessionRenewedAt = -time.Hour // nothing is left of it, however long it was to last
+		l.sessionRenewedAt = -time.Hour // Force a new session, whatever the old one's ttl.
 	}
 	return res, err
 }
 
-// pausedClientsTTL is the ttl of the lease while clients have been asked to wait for this node's next step. Should the machine
-// be lost before it, nobody but the next leader lets them go on, and that one waits for as long as the record says.
+// pausedClientsTTL is the lease's ttl while clients are paused for a demotion or restart. If the machine fails then,
+// only the next leader resumes them, and it has to wait for the lease to expire.
 const pausedClientsTTL = 3 * time.Second
 
-// canShorten reports whether the store answers so soon that waitedTTL leaves time for several renewals.
+// canShorten reports whether the DCS is fast enough for several renewals within pausedClientsTTL.
 func (l *leaseHolder) canShorten() bool { return !l.unbounded() && l.took <= pausedClientsTTL/20 }
 
-// renewSession opens or renews the session that our keys hang on. Its ttl is never shorter than the lease record's
-// (rule R1): raising comes before the record, lowering after it.
+// renewSession opens or renews the session that owns this member's keys. Its ttl is never shorter than the lease
+// record's (rule R1), so it is raised before the record's and lowered after it.
 func (l *leaseHolder) renewSession(ctx context.Context) (err error) {
 	defer func() { l.writes.session.record(err, l.host.Now()) }()
 	call, cancel := l.host.Within(ctx, max(l.callTimeout(), time.Millisecond))
@@ -230,35 +231,36 @@ func (l *leaseHolder) renewSession(ctx context.Context) (err error) {
 	s, err := l.store.OpenSession(call, ttl)
 	if err != nil {
 		if old := l.session; old != nil && old.TTL() < ttl && old.Renew(call) == nil {
-			l.sessionRenewedAt = sent // the ttl was raised, and the store does not follow: the record keeps to what the session has
+			l.sessionRenewedAt = sent // The DCS rejects the higher ttl, so the record keeps the session's ttl.
 			return nil
 		}
 		return fmt.Errorf("open a session: %w", err)
 	}
-	l.session, l.sessionRenewedAt = s, sent // the old one ends by itself, with what still hangs on it
+	l.session, l.sessionRenewedAt = s, sent // The old session expires by itself, with its remaining keys.
 	return nil
 }
 
-// sessionTTL is how long the session is to last: the ttl, or longer where each renewal costs the store much.
+// sessionTTL returns the desired ttl of the session: the configured one, or longer if renewals are expensive for the
+// DCS.
 func (l *leaseHolder) sessionTTL() time.Duration {
 	_, _, led, _ := l.Record()
-	if l.leaving || !led && !l.store.Initialize.Valid() { // others wait for the end of who creates the cluster
+	// Other members may be waiting for the bootstrapping member's session to expire.
+	if l.leaving || !led && !l.store.Initialize.Valid() {
 		return l.supportedTTL()
 	}
 	return max(l.supportedTTL(), l.store.Limits().RestfulTTL)
 }
 
-// leave says that this node leads no more and is about to end.
+// leave records that this node is no longer the leader and is about to exit.
 func (l *leaseHolder) leave() { l.leaving = true }
 
-// sessionLasts reports whether the session outlives a lease record that is written now, without another renewal (rule
-// R1).
+// sessionLasts reports whether the session, without a renewal, outlives a lease record written now (rule R1).
 func (l *leaseHolder) sessionLasts() bool {
 	return l.store.Limits().RestfulTTL > 0 && l.session != nil && !l.leaving && l.session.TTL() >= l.sessionTTL() &&
 		l.sessionAge() < l.sessionRenewInterval()
 }
 
-// sessionAge is how long ago the session was renewed, by itself or with something else.
+// sessionAge returns the time since the session was last renewed, explicitly or by a write.
 func (l *leaseHolder) sessionAge() time.Duration {
 	since := l.host.Now() - l.sessionRenewedAt
 	if s, ok := l.session.(dcs.RenewedByWrites); ok && l.sessionRenewedAt >= 0 {
@@ -269,7 +271,7 @@ func (l *leaseHolder) sessionAge() time.Duration {
 	return since
 }
 
-// sessionRenewInterval is how long the session goes without a renewal.
+// sessionRenewInterval returns the time between renewals of the session.
 func (l *leaseHolder) sessionRenewInterval() time.Duration {
 	ttl := l.session.TTL()
 	rests := min(l.config.LoopWait, ttl/3)
@@ -279,7 +281,7 @@ func (l *leaseHolder) sessionRenewInterval() time.Duration {
 	return rests * 9 / 10
 }
 
-// supportedTTL is the ttl of the configuration, as far as the store keeps sessions that long.
+// supportedTTL returns the configured ttl, capped at the longest session that the DCS supports.
 func (l *leaseHolder) supportedTTL() time.Duration {
 	ttl, most, text := l.config.TTL, l.store.Limits().MaxTTL, ""
 	if most > 0 && ttl > most {
@@ -290,11 +292,10 @@ func (l *leaseHolder) supportedTTL() time.Duration {
 	return ttl
 }
 
-// recordTTL is the ttl that the record gets: never longer than that of the session (rule R1).
+// recordTTL returns the ttl for the lease record, which never exceeds the session's (rule R1).
 func (l *leaseHolder) recordTTL() time.Duration { return min(l.config.TTL, l.session.TTL()) }
 
-// sessionDue reports whether the session was not renewed for a loop_wait, or for as long as its own ttl allows, or that
-// it is shorter than the ttl in force now.
+// sessionDue reports whether the session must be opened, renewed, or replaced by one with another ttl.
 func (l *leaseHolder) sessionDue() bool {
 	if l.store.Err != nil || l.session == nil {
 		return l.store.Err == nil
@@ -312,18 +313,18 @@ func (l *leaseHolder) sessionID() string {
 	return l.session.ID()
 }
 
-// isMine reports whether the store has the lease as that of the epoch which is open here.
+// isMine reports whether the lease in the DCS belongs to the epoch that is open here.
 func (l *leaseHolder) isMine() bool { return l.Standing(l.sessionID()) == lease.StandingMine }
 
 func (l *leaseHolder) leaseView(now time.Duration) policy.Lease {
 	f := l.store.Failover
 	l.TakeEndless(f.Err == nil && f.Candidate == l.cfg.Name && f.ScheduledAt.IsZero())
 	v := policyLease(l.Lease, l.sessionID(), now, l.fresh())
-	if !v.Held { // others are given time by it, and the last one may have been made short for its end
+	if !v.Held { // Grace periods derive from the ttl, which the last leader may have shortened before it stopped.
 		v.TTL = max(v.TTL, l.config.TTL)
 	}
 	if v.Open {
-		// The guard may have shortened the deadline by itself, when the wall clock jumped.
+		// The guard shortens the deadline by itself when the wall clock jumps.
 		v.Left, v.Renewed = min(l.Deadline(), l.guard.Deadline)-now, now-l.Renewed()
 		if l.unbounded() {
 			v.Left = max(v.Left, lease.Validity(l.leaseTTL()))
@@ -340,7 +341,7 @@ func (l *leaseHolder) leaseView(now time.Duration) policy.Lease {
 	return v
 }
 
-// policyLease is what a lease says of itself, in the policy's words, without the note.
+// policyLease returns the policy's view of a lease, without the metadata.
 func policyLease(l *lease.Lease, session string, now time.Duration, fresh bool) policy.Lease {
 	epoch, open := l.Open()
 	v := policy.Lease{Open: open, Epoch: epoch, Unreleased: l.Unreleased(), Orphan: l.Orphan(session)}

@@ -16,11 +16,11 @@ import (
 	"github.com/pgregent/pgregent/internal/logqueue"
 )
 
-// Node is one member of a cluster. New makes it, Run runs it; the other exported methods may be called from any
-// goroutine at any time.
+// Node is one member of a cluster. Create it with New and start it with Run. Its other exported methods are safe for
+// concurrent use at any time.
 //
-// It consists of parts. Each owns its data: nobody else changes it, and the others read no more of it than what begins
-// with a capital.
+// Internally, a Node consists of components. Each one modifies only its own fields, and reads only the capitalized
+// fields of the others.
 type Node struct {
 	*base
 	lineage         lineage
@@ -46,12 +46,12 @@ type Node struct {
 	rollback   rollback
 
 	stopping    bool
-	stopAt      time.Duration // when it was asked to end
-	storeClosed bool          // it ends because its store was closed
-	detaching   bool          // Run is to return and to leave everything as it is
+	stopAt      time.Duration // when the stop was requested
+	storeClosed bool          // the node is stopping because its store was closed
+	detaching   bool          // Run is to return without stopping anything
 }
 
-// base are the parts that the others work with: they know nothing of those.
+// base holds the core components. The other components depend on them, never the reverse.
 type base struct {
 	*common
 	store    store
@@ -62,7 +62,7 @@ type base struct {
 	server   server
 }
 
-// assemble gives every part what it works with.
+// assemble wires the components together.
 func (n *Node) assemble() {
 	b, c := n.base, n.common
 	b.store.common, b.guard.common, b.postgres.common = c, c, c
@@ -84,7 +84,8 @@ func (n *Node) assemble() {
 	n.revocation.base, n.revocation.peers, n.revocation.report = b, &n.peers, &n.report
 }
 
-// NewOn is New for a node in other surroundings, such as a model of them. Of c it takes what is not among those.
+// NewOn is like New but takes the node's dependencies explicitly, for example from a simulator. They replace the
+// corresponding fields of c.
 func NewOn(c Config, deps Surroundings) *Node {
 	log := c.Log.With("member", c.Name)
 	n := &Node{
@@ -122,10 +123,10 @@ func NewOn(c Config, deps Surroundings) *Node {
 	return n
 }
 
-// Run runs the member until ctx ends, then hands the leadership over, stops PostgreSQL (unless the cluster is paused),
-// and returns nil. It returns an error when the node cannot go on at all: another member runs under this name, the
-// state folder or the guard cannot be used. When the store is closed meanwhile, it stops PostgreSQL and returns
-// dcs.ErrClosed. Run may be called once.
+// Run runs the member until ctx is done. It then hands over the leadership, stops PostgreSQL unless the cluster is
+// paused, and returns nil. It returns an error if the node cannot run: its name is in use, or the state directory or
+// the guard is unusable. If the store is closed while the node runs, Run stops PostgreSQL and returns an error that
+// wraps dcs.ErrClosed. Run may be called only once.
 func (n *Node) Run(ctx context.Context) (err error) {
 	n.host.Do(func() {
 		if n.runCalled {
@@ -134,7 +135,7 @@ func (n *Node) Run(ctx context.Context) (err error) {
 		}
 		n.runCalled = true
 		if ctx.Err() != nil {
-			n.stopping, n.stopAt = true, n.host.Now() // before it claims anything
+			n.stopping, n.stopAt = true, n.host.Now() // Stop before acquiring anything.
 		}
 		defer context.AfterFunc(ctx, n.Stop)()
 		err = n.serve(ctx)
@@ -143,10 +144,10 @@ func (n *Node) Run(ctx context.Context) (err error) {
 	return err
 }
 
-// logFlushTimeout is how long the end of Run waits for a log that stands still.
+// logFlushTimeout is how long Run waits on exit for a blocked log handler.
 const logFlushTimeout = time.Second
 
-// Stop asks Run to hand over and to return, as the end of its context does.
+// Stop begins a graceful shutdown, as canceling Run's context does. It does not wait for Run to return.
 func (n *Node) Stop() {
 	n.postExternal(func() {
 		if !n.stopping {
@@ -157,10 +158,10 @@ func (n *Node) Stop() {
 
 func (n *Node) serve(ctx context.Context) error {
 	defer n.releaseName()
-	// The loop outlives ctx: the orderly end needs the store and PostgreSQL.
+	// The loop outlives ctx, because a graceful shutdown needs the DCS and PostgreSQL.
 	runCtx, end := n.host.Within(context.WithoutCancel(ctx), noTimeout)
 	defer end()
-	// The guard first: it ends what an earlier one left, and that waits for no store.
+	// Open the guard first. It terminates what its predecessor left, which must not wait for the DCS.
 	err := n.open(ctx, runCtx)
 	if err == nil || errors.Is(err, fence.ErrInUse) {
 		if taken := n.peers.checkName(ctx); taken != nil {
@@ -169,7 +170,7 @@ func (n *Node) serve(ctx context.Context) error {
 		}
 	}
 	if err != nil && ctx.Err() != nil {
-		return nil // asked to end before it had begun: what runs already has its deadline
+		return nil // Stopped during startup. A running primary still has its deadline.
 	}
 	if err != nil {
 		return err
@@ -184,12 +185,12 @@ func (n *Node) serve(ctx context.Context) error {
 	n.host.Await(context.WithoutCancel(ctx), noTimeout, func() bool { return n.server.ObserverDone })
 	n.config.awaitCopy()
 	n.store.Tracker.awaitSave(context.WithoutCancel(ctx))
-	n.host.Call(n.publisher.close) // an address that moves is theirs until the guard is left
+	n.host.Call(n.publisher.close) // Callbacks own a virtual IP until the guard is disconnected.
 	_ = n.guard.Close()
 	return err
 }
 
-// open connects to the guard, and loads what survived. What is begun here ends with life.
+// open loads the persistent state and connects to the guard. Background work that it starts ends with runCtx.
 func (n *Node) open(ctx, runCtx context.Context) error {
 	if err := n.lineage.open(); err != nil {
 		return err
@@ -203,21 +204,21 @@ func (n *Node) open(ctx, runCtx context.Context) error {
 	}
 	n.failsafe.open()
 	n.lease.newLease()
-	if _, open := n.lease.Open(); open { // a primary that ran on: what follows it ends with its deadline, too
+	if _, open := n.lease.Open(); open { // The primary outlived the previous agent. Callbacks need its deadline too.
 		n.publisher.leadsUntil(n.lease.until())
 	}
 	return nil
 }
 
-// releaseName takes the name back: who asks from now on hears that nobody runs here.
+// releaseName clears the published instance, so that a name check by another node finds the name free.
 func (n *Node) releaseName() {
 	n.report.change(func(r *rest.Report) { r.Instance = "" })
 	n.runEnded = true
 }
 
 func (n *Node) loop(runCtx context.Context) error {
-	busyCycles := 0 // turns in a row that changed something
-	n.drainInbox()  // it may have been asked to end already
+	busyCycles := 0 // consecutive cycles that changed something
+	n.drainInbox()  // A stop may already have been requested.
 	for turn := 0; ; turn++ {
 		d, again := n.cycle(runCtx)
 		n.stopIfStoreClosed()
@@ -253,7 +254,7 @@ func (n *Node) notifyReady() {
 	}
 }
 
-// stopIfStoreClosed ends a node whose store was closed: nobody could renew its lease any more.
+// stopIfStoreClosed begins a shutdown if the store was closed, because the lease can no longer be renewed.
 func (n *Node) stopIfStoreClosed() {
 	if n.store.Closed && !n.stopping && !n.detaching {
 		n.log.Error("the store was closed while this node runs: it stops PostgreSQL and ends")
@@ -261,7 +262,7 @@ func (n *Node) stopIfStoreClosed() {
 	}
 }
 
-// storeClosedError is the error of a Run that could not do its work because the store was closed.
+// storeClosedError returns Run's error if closing the store prevented a graceful handover, or nil.
 func (n *Node) storeClosedError() error {
 	if !n.store.Closed || !n.storeClosed && !n.lease.Unreleased() {
 		return nil
@@ -270,8 +271,8 @@ func (n *Node) storeClosedError() error {
 		dcs.ErrClosed, n.cfg.Name)
 }
 
-// cycle is one turn of the loop: look, decide, act. again says that the world has just been changed, so that the next
-// turn should not wait.
+// cycle runs one HA cycle: observe, decide, act. again reports that something has changed, so the next cycle should
+// start immediately.
 func (n *Node) cycle(ctx context.Context) (d policy.Decision, again bool) {
 	began, date := n.host.Now(), n.host.Date()
 	n.awaitIntent(ctx)
@@ -286,7 +287,7 @@ func (n *Node) cycle(ctx context.Context) (d policy.Decision, again bool) {
 		rules.Dynamic = n.config.Dynamic
 		d = n.deps.Decide(v, rules)
 	}
-	n.store.allowCache(isPassive(d)) // until a write fails
+	n.store.allowCache(isPassive(d)) // A failed write disallows it again.
 	n.report.logDecision(v, d)
 	n.reportRestore(v, d)
 	n.rollback.record(v, d)
@@ -299,7 +300,7 @@ func (n *Node) cycle(ctx context.Context) (d policy.Decision, again bool) {
 	n.requests.expire(d)
 	n.expireOverview()
 	n.store.Tracker.save(ctx)
-	// a promotion waits for this turn's end; the others can wait for the next one's
+	// A promotion waits for this cycle to end, so publishing is left to the next one.
 	if t := n.tasks.Current; !n.store.JustAcquired && (t == nil || t == last || t.kind != policy.TaskPromote) {
 		n.publish(ctx)
 	}
@@ -308,8 +309,8 @@ func (n *Node) cycle(ctx context.Context) (d policy.Decision, again bool) {
 	return d, again
 }
 
-// destructive reports whether a decision replaces data, which nobody can undo: it is made again on another look, and
-// carried out if it still stands.
+// destructive reports whether a decision irreversibly replaces data. Such a decision is carried out only if a second
+// observation confirms it.
 func destructive(d policy.Decision) bool {
 	return slices.ContainsFunc(d.Actions, func(a policy.Action) bool {
 		switch a.(type) {
@@ -320,8 +321,7 @@ func destructive(d policy.Decision) bool {
 	})
 }
 
-// isPassive reports whether a decision leaves everything as it is: the lease is renewed, at the version that is known, or
-// nothing is done.
+// isPassive reports whether a decision does nothing except possibly renew the lease at its known version.
 func isPassive(d policy.Decision) bool {
 	return !slices.ContainsFunc(d.Actions, func(a policy.Action) bool {
 		r, renews := a.(policy.Renew)
@@ -329,13 +329,13 @@ func isPassive(d policy.Decision) bool {
 	})
 }
 
-// wait waits for news, or until wake has passed. It returns false when the time for an orderly end is over.
+// wait blocks until a loop event arrives or wake has passed. It returns false if StopTimeout has expired.
 func (n *Node) wait(ctx context.Context, wake time.Duration, busyCycles int) bool {
 	n.store.forceRead()
 	news := 0
 	if busyCycles > 0 {
-		// A turn that changed something is followed by another at once; a row of them is slowed down, so that
-		// nothing loops hot whatever the store answers.
+		// A cycle that changed something is followed by another immediately. A long run of them is throttled, so that
+		// no DCS response can cause a busy loop.
 		news, wake = 1, 0
 		if busyCycles > 4 {
 			wake = min(time.Duration(busyCycles)*10*time.Millisecond, 500*time.Millisecond)

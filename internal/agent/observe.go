@@ -11,11 +11,11 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// observe gathers what the policy may know: it reads the store, and takes the last answers of everything else.
+// observe builds the view for the policy. It reads the DCS and uses the latest results of all other observers.
 func (n *Node) observe(ctx context.Context) policy.View {
 	asked := n.host.Now()
 	n.server.requestRefresh()
-	n.readGuard(ctx) // first: a guard that is gone is replaced without waiting for the store
+	n.readGuard(ctx) // First, so that a dead guard is replaced without waiting for the DCS.
 	if snap, sent, ok := n.store.read(ctx, n.lease.callTimeout(), n.config.LoopWait*3/2); ok {
 		n.applySnapshot(snap, sent)
 	}
@@ -42,7 +42,7 @@ func (n *Node) observe(ctx context.Context) policy.View {
 	n.tasks.reportDataProblems()
 	n.reportAbandonedBootstrap()
 	n.tasks.trackPromotion()
-	// it is back from an operator's request
+	// PostgreSQL is running again after an operator's request.
 	if n.guard.Postmaster.Running && n.server.Answered && n.tasks.Current == nil && n.requests.Reinit == nil {
 		n.requests.serverBack()
 		n.lineage.clearRestartDue()
@@ -56,7 +56,7 @@ func (n *Node) observe(ctx context.Context) policy.View {
 	return n.view()
 }
 
-// readGuard asks the guard. Another one than before is a new identity.
+// readGuard refreshes the guard's state. A new guard gives this node a new lease identity.
 func (n *Node) readGuard(ctx context.Context) {
 	other := n.guard.refresh(ctx, n.onGuard)
 	if n.guard.Err != nil {
@@ -64,24 +64,24 @@ func (n *Node) readGuard(ctx context.Context) {
 	}
 	if other {
 		if !n.guard.Postmaster.Running {
-			n.publisher.released(n.lease.epoch()) // the server of the old guard went with it
+			n.publisher.released(n.lease.epoch()) // The old guard's server has died with it.
 		}
 		n.lease.newLease()
 		n.lease.Observe(n.store.Snap, n.host.Now())
 		n.lease.SetFailsafe(n.config.FailsafeMode, n.host.Now())
 	}
 	if epoch, open := n.lease.Open(); open && (!n.guard.Open || n.guard.Epoch != epoch) {
-		// The guard closed the epoch by itself: its deadline passed, or no agent was there.
+		// The guard closed the epoch by itself, because the deadline passed or no agent was connected.
 		n.closeEpoch()
 		if t := n.tasks.Current; t != nil && (t.kind == policy.TaskDemote || t.kind == policy.TaskFence) {
-			return // as it was told to
+			return // The task requested this.
 		}
 		n.log.Warn("the guard has ended PostgreSQL: the lease was not renewed before its deadline, or no agent was there for too long", "epoch", epoch)
 		n.publisher.released(epoch)
 	}
 }
 
-// onGuard is told what the guard notices.
+// onGuard handles an event from the guard.
 func (n *Node) onGuard(e fence.Event) {
 	switch e.Kind {
 	case fence.EventExit:
@@ -94,7 +94,7 @@ func (n *Node) onGuard(e fence.Event) {
 	}
 }
 
-// applySnapshot takes over what the store holds, by an answer to something that was sent at that time.
+// applySnapshot updates all components from a DCS snapshot. sent is when the request that returned it was sent.
 func (n *Node) applySnapshot(snap dcs.Snapshot, sent time.Duration) {
 	if n.store.update(snap, sent) {
 		n.peers.forget()

@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// The texts that Patroni's clients know (reference section 2.8); the policy has the others.
+// Messages that Patroni's clients expect. Package policy has the others.
 const (
 	textInProgress    = " already in progress"
 	textScheduled     = "Another restart is already scheduled"
@@ -25,19 +25,19 @@ const (
 	textLeader        = "I am the leader, can not reinitialize"
 )
 
-// Detach makes Run return as soon as no task runs, and leave guard, PostgreSQL and lease as they are: for an upgrade of
-// the agent. Another agent that comes before the deadline of the lease goes on as if nothing had happened (rule R11).
+// Detach makes Run return as soon as no task is running, leaving the guard, PostgreSQL and the lease untouched. Use it
+// to upgrade the agent: a new agent that starts before the lease's deadline continues without interruption (rule R11).
 func (n *Node) Detach() {
 	n.postExternal(func() { n.detaching = true })
 }
 
-// ReadCluster reads the store now.
+// ReadCluster reads the current cluster state from the DCS.
 func (n *Node) ReadCluster(ctx context.Context) (cluster.Cluster, error) {
 	return enter(n.host, func() (cluster.Cluster, error) { return n.store.readCluster(ctx) })
 }
 
-// WriteFailover writes the key `failover` and wakes the loop. version nil writes unconditionally; otherwise a key that
-// has changed since is refused with dcs.ErrConflict. An empty f clears the request.
+// WriteFailover writes the failover key and wakes the loop. If version is not nil and the key has changed since, it
+// returns dcs.ErrConflict. An empty f clears the request.
 func (n *Node) WriteFailover(ctx context.Context, f cluster.Failover, version *uint64) error {
 	txn := dcs.Txn{Then: []dcs.Op{dcs.Put(cluster.KeyFailover, cluster.EncodeFailover(f))}}
 	if version != nil {
@@ -51,15 +51,16 @@ func (n *Node) WriteFailover(ctx context.Context, f cluster.Failover, version *u
 	return err
 }
 
-// Restart restarts PostgreSQL and returns when it runs again, with ctx, or with a *rest.Refusal in Patroni's words. The
-// restart goes on when the caller has gone. A primary keeps its epoch, its lease and its timeline: see policy.Restart.
+// Restart restarts PostgreSQL and waits until it is running again or ctx is done. A refused or failed restart returns a
+// *rest.Refusal with Patroni's message. Canceling ctx does not cancel the restart. A primary keeps its epoch, lease and
+// timeline; see policy.Restart.
 func (n *Node) Restart(ctx context.Context, r rest.RestartRequest) (err error) {
 	n.host.Do(func() { err = n.requests.awaitRestart(ctx, r) })
 	return err
 }
 
-// ScheduleRestart keeps a request for r.At in memory and in the member's key, `scheduled_restart`: it is lost with the
-// process (reference section 5.21). There is one at a time.
+// ScheduleRestart schedules a restart for r.At and publishes it in the member key as scheduled_restart. Only one
+// restart can be scheduled. As in Patroni, it is lost when the agent exits.
 func (n *Node) ScheduleRestart(r rest.RestartRequest) error {
 	return n.request(func() error {
 		if n.requests.Scheduled != nil {
@@ -71,15 +72,15 @@ func (n *Node) ScheduleRestart(r rest.RestartRequest) error {
 	})
 }
 
-// CancelRestart forgets the scheduled restart, and says whether there was one.
+// CancelRestart cancels the scheduled restart and reports whether there was one.
 func (n *Node) CancelRestart() (had bool) {
 	_ = n.request(func() error { had = n.requests.schedule(nil); return nil })
 	return had
 }
 
-// Reinitialize makes this replica anew from another member, when its leader answers; the old data is set aside. It
-// returns as soon as the request is taken, or with a *rest.Refusal (reference section 5.5): what would keep the copy
-// from being made is found out before, so that no replica is stopped for it.
+// Reinitialize clones this replica again from another member, once the leader is reachable, and preserves the old data
+// directory. It returns as soon as the request is accepted. It first checks that cloning is possible, and otherwise
+// returns a *rest.Refusal without stopping the replica.
 func (n *Node) Reinitialize(r rest.ReinitializeRequest) error {
 	var from postgres.Source
 	err := n.request(func() (err error) {
@@ -112,10 +113,10 @@ func (n *Node) Reinitialize(r rest.ReinitializeRequest) error {
 	})
 }
 
-// checkCloneTimeout is how long it may take to find out whether a copy can be made.
+// checkCloneTimeout limits the preflight check of a clone.
 const checkCloneTimeout = 10 * time.Second
 
-// checkReinitialize refuses what the situation does not allow.
+// checkReinitialize returns a *rest.Refusal if the member cannot be reinitialized now.
 func (n *Node) checkReinitialize(r rest.ReinitializeRequest) error {
 	_, open := n.lease.Open()
 	leader := n.store.Leader.Name
@@ -138,8 +139,8 @@ func (n *Node) checkReinitialize(r rest.ReinitializeRequest) error {
 	return nil
 }
 
-// CancelReinitialize ends a running or waiting reinitialization; the member then comes back in the ordinary way, with
-// the data that it had, or a copy of its own accord where it has none. It says whether there was one.
+// CancelReinitialize cancels a running or pending reinitialization and reports whether there was one. The member then
+// starts normally with its previous data, or clones automatically if it has none.
 func (n *Node) CancelReinitialize() (had bool) {
 	_ = n.request(func() error {
 		if had = n.requests.Reinit != nil; !had {
@@ -155,21 +156,21 @@ func (n *Node) CancelReinitialize() (had bool) {
 	return had
 }
 
-// validateConfigChange refuses a configuration that brings in what cannot be used.
+// validateConfigChange rejects a configuration change that introduces invalid values.
 func validateConfigChange(current, next json.RawMessage) error {
 	var before, after map[string]any
 	if err := json.Unmarshal(next, &after); err != nil || after == nil {
 		return errors.New("ha: the dynamic configuration is a JSON object")
 	}
-	_ = json.Unmarshal(current, &before) // what cannot be read holds nothing
+	_ = json.Unmarshal(current, &before) // An unreadable configuration counts as empty.
 	if faults := cluster.Refused(before, after); len(faults) > 0 {
 		return fmt.Errorf("ha: the dynamic configuration: %s", faultTexts(faults))
 	}
 	return nil
 }
 
-// ChangeConfig changes the key `config` by compare-and-swap and wakes the loop; see rest.Operator. Values that cannot
-// be used are refused. An outcome that is unknown (dcs.ErrUnknown) is read again once.
+// ChangeConfig updates the config key by compare-and-swap and wakes the loop; see rest.Operator. It rejects invalid
+// values. After dcs.ErrUnknown it reads the key once to find out whether the write succeeded.
 func (n *Node) ChangeConfig(ctx context.Context, once bool,
 	change func(json.RawMessage) (json.RawMessage, error)) (json.RawMessage, error) {
 	return enter(n.host, func() (json.RawMessage, error) { return n.store.changeConfig(ctx, once, change) })

@@ -16,22 +16,22 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// clusterView is what an overview is made from.
+// clusterView holds the inputs of an overview.
 type clusterView struct {
 	cluster.Cluster
 	snap    dcs.Snapshot
 	answers []rest.Answer
-	dcsDown bool // the store does not answer, and snap is what it held before
+	dcsDown bool // the DCS is unreachable, and snap is its last known content
 
-	// The cluster once its leader is lost: what is said of that, who leads then, nil: nobody, and why not the others.
+	// The next fields describe the cluster after a failure of its leader. successor is nil if no member takes over.
 	next       Forecast
 	simulation *simulation
 	successor  *simMember
 	candidates map[string]candidate
 }
 
-// NewOverview says how a cluster is at a moment, why, and what happened to it. snap is what its store holds, and
-// answers is what the members say of themselves, and remember. What would become of it is found out as in WhatIf.
+// NewOverview describes the state of a cluster, the reasons for it, and its history. snap is the DCS content, and
+// answers holds the members' status and events. Forecasts are computed as in WhatIf.
 func NewOverview(scope string, snap dcs.Snapshot, answers []rest.Answer, now time.Time) rest.Overview {
 	s := &clusterView{Cluster: Decode(snap), snap: snap, answers: answers}
 	var all []events.Event
@@ -41,7 +41,7 @@ func NewOverview(scope string, snap dcs.Snapshot, answers []rest.Answer, now tim
 	return s.overview(scope, newIncidentReport(all, now), now)
 }
 
-// without is what becomes of the cluster if members are lost now.
+// without forecasts what happens if the given members fail now.
 func (s *clusterView) without(members ...string) (f Forecast, w *simulation, next *simMember) {
 	if s.dcsDown {
 		members = append(members, LostStore)
@@ -69,7 +69,7 @@ func (s *clusterView) overview(scope string, past incidentReport, now time.Time)
 	return o
 }
 
-// since is when the leader made its timeline, as far as the store tells.
+// since returns when the leader was promoted according to the history key, or the zero time.
 func (s *clusterView) since() time.Time {
 	lines := s.History.Lines
 	if len(lines) == 0 || s.Leader.Name == "" || lines[len(lines)-1].NewLeader != s.Leader.Name {
@@ -79,7 +79,8 @@ func (s *clusterView) since() time.Time {
 	return at
 }
 
-// withoutEvents are the members who do not tell what they remember, also one whose key has gone with it in the last outage.
+// withoutEvents returns the members whose events are unavailable, including those of the last outage whose keys have
+// expired.
 func (s *clusterView) withoutEvents(o rest.Overview) (names []string) {
 	for _, m := range o.Members {
 		names = append(names, m.Name)
@@ -102,7 +103,7 @@ func (s *clusterView) answer(name string) rest.Answer {
 	return s.answers[i]
 }
 
-// end is where the leader's WAL ends, as far as is known.
+// end returns the last known end of the leader's WAL.
 func (s *clusterView) end() wal.LSN {
 	return max(s.Status.Optime, s.answer(s.Leader.Name).Status.Location)
 }
@@ -114,7 +115,7 @@ func (s *clusterView) member(m cluster.Member) rest.MemberOverview {
 	if host, port := m.HostPort(); host != "" {
 		o.Host = net.JoinHostPort(host, strconv.Itoa(port))
 	}
-	if m.Pgregent != "" { // Patroni has none
+	if m.Pgregent != "" { // Patroni has no status page.
 		o.Page = rest.PageOf(m.APIURL)
 	}
 	if a.Err == nil {
@@ -153,7 +154,7 @@ func (s *clusterView) member(m cluster.Member) rest.MemberOverview {
 	return o
 }
 
-// unreachableState says what is known of a member that does not tell: what the store has of it may be long over.
+// unreachableState returns the state to show for a member without a status. Its state in the DCS may be long outdated.
 func unreachableState(err error) string {
 	switch {
 	case errors.Is(err, rest.ErrNoStatus):
@@ -166,7 +167,7 @@ func unreachableState(err error) string {
 
 const stateUnreachable = "does not answer"
 
-// lastContact is when the others last heard of the leader. Nobody watches another member.
+// lastContact returns when any member last heard from the given one. Only the leader is monitored.
 func (s *clusterView) lastContact(member string) (at time.Time) {
 	for _, a := range s.answers {
 		if p := a.Status.Pgregent; a.Err == nil && p != nil && member == s.Leader.Name && p.LeaderHeard.After(at) {
@@ -176,7 +177,7 @@ func (s *clusterView) lastContact(member string) (at time.Time) {
 	return at
 }
 
-// role is the one that `list` shows.
+// role returns the role that `pgregent list` shows.
 func (s *clusterView) role(m cluster.Member) string {
 	for _, v := range rest.ViewCluster(s.Cluster, "").Members {
 		if v.Name == m.Name {
@@ -186,8 +187,7 @@ func (s *clusterView) role(m cluster.Member) string {
 	return cluster.RoleReplica
 }
 
-// gone says which members are not in the store any more, and have slots that the leader keeps for them: they were lost,
-// or have ended.
+// gone describes the members that have left the DCS and whose slots the leader still retains.
 func (s *clusterView) gone() string {
 	names := slices.DeleteFunc(slices.Clone(s.Status.RetainSlots), func(slot string) bool {
 		of := func(m cluster.Member) bool { return cluster.SlotName(m.Name) == slot }
@@ -200,7 +200,7 @@ func (s *clusterView) gone() string {
 	return fmt.Sprintf("%s disappeared less than %s ago", strings.Join(names, ", "), ago)
 }
 
-// problems are what is wrong with the cluster, each as a part of a sentence, and how many members could take over.
+// problems returns the cluster's problems as sentence fragments, and the number of members that could take over.
 func (s *clusterView) problems(o rest.Overview) (wrong []string, able int) {
 	var mute, ill []string
 	for _, m := range o.Members {
@@ -232,7 +232,7 @@ func (s *clusterView) problems(o rest.Overview) (wrong []string, able int) {
 	return wrong, able
 }
 
-// summary says in a sentence how the cluster is.
+// summary describes the cluster in one sentence and reports whether it is healthy.
 func (s *clusterView) summary(o rest.Overview) (text string, well bool) {
 	wrong, able := s.problems(o)
 	a := s.answer(o.Leader)
@@ -275,5 +275,5 @@ func (s *clusterView) summary(o rest.Overview) (text string, well bool) {
 	return text + ", but " + strings.Join(wrong, ", "), false
 }
 
-// errNotAsked is in the place of a member's answer that nobody waited for.
+// errNotAsked is the error of a member that was not polled.
 var errNotAsked = errors.New("it has no address at which it can be asked")

@@ -10,23 +10,23 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// overviewCache is the last overview, for all who ask until it is too old: many who look cost no more than one.
+// overviewCache holds the last overview, so that many clients cost no more than one.
 type overviewCache struct {
 	last rest.Overview
 	err  error
 	made bool
 	at   time.Duration
-	busy bool // another one is being made
+	busy bool // a refresh is in progress
 }
 
 const (
 	overviewMaxAge      = time.Second
-	overviewReadTimeout = 2 * time.Second // for the store
-	overviewRetention   = time.Minute     // what is remembered for those who look is kept so long when nobody does
+	overviewReadTimeout = 2 * time.Second // for reading the DCS
+	overviewRetention   = time.Minute     // cached events are dropped after this long without a request
 )
 
-// Overview says how the cluster is, and why: see NewOverview. It reads the store and asks the members, once a second at
-// most, whoever asks. What it returns may be kept, but not changed.
+// Overview describes the state of the cluster; see NewOverview. It reads the DCS and polls the members at most once per
+// second, however many callers there are. The result may be retained but must not be modified.
 func (n *Node) Overview(ctx context.Context) (rest.Overview, error) {
 	return enter(n.host, func() (rest.Overview, error) {
 		g := &n.overviewCache
@@ -45,7 +45,7 @@ func (n *Node) Overview(ctx context.Context) (rest.Overview, error) {
 	})
 }
 
-// expireOverview lets go of the past that was kept for those who look, when nobody does any more.
+// expireOverview frees the cached events when no overview has been requested for overviewRetention.
 func (n *Node) expireOverview() {
 	if g := &n.overviewCache; g.made && !g.busy && n.host.Now()-g.at >= overviewRetention {
 		n.eventCache, g.made = eventCache{}, false
@@ -56,7 +56,7 @@ func (n *Node) expireOverview() {
 func (n *Node) overview(ctx context.Context) (o rest.Overview, err error) {
 	limit := overviewReadTimeout
 	if n.store.Err != nil {
-		limit /= 10 // nobody waits for what is known: who comes back is heard of by the loop
+		limit /= 10 // Do not wait for a DCS that is known to be down. The loop notices its recovery.
 	}
 	call, cancel := n.host.Within(ctx, limit)
 	defer cancel()
@@ -71,7 +71,7 @@ func (n *Node) overview(ctx context.Context) (o rest.Overview, err error) {
 	state := Decode(snap)
 	answers := n.pollAll(ctx, state)
 	n.fetchEvents(ctx, state.Known(true), answers)
-	// Beside the node, which has a lease to renew, and which a mistake here does not end.
+	// Compute without the host's lock and recover from panics, so that neither delay nor a bug affects the lease.
 	now, past, told := n.host.Date(), n.eventCache.Last, n.eventCache.clone()
 	news := n.eventCache.Changed || past.outages == nil
 	err = callErr(n.host, func() error {
@@ -81,7 +81,7 @@ func (n *Node) overview(ctx context.Context) (o rest.Overview, err error) {
 			}
 			s := &clusterView{Cluster: state, snap: snap, answers: answers, dcsDown: silent}
 			o = s.overview(n.cfg.Scope, past, now)
-			past.outages = o.Outages // the same, explained: it is not kept twice
+			past.outages = o.Outages // Keep only the annotated copy.
 			o.By = n.cfg.Name
 			s.correctForDCSOutage(&o)
 			return nil
@@ -93,7 +93,7 @@ func (n *Node) overview(ctx context.Context) (o rest.Overview, err error) {
 	return o, err
 }
 
-// carryLastContact says of members that do not answer when they did last, as far as the last overview tells.
+// carryLastContact fills in the last contact with unreachable members from the previous overview.
 func carryLastContact(members []rest.MemberOverview, last rest.Overview) {
 	for i := range members {
 		m := &members[i]
@@ -107,7 +107,7 @@ func carryLastContact(members []rest.MemberOverview, last rest.Overview) {
 	}
 }
 
-// pollAll asks all members for their status, this one without the network.
+// pollAll fetches the status of all members. The local status is read directly.
 func (n *Node) pollAll(ctx context.Context, c cluster.Cluster) []rest.Answer {
 	others := slices.DeleteFunc(slices.Clone(c.Known(c.Config.FailsafeMode)), func(m cluster.Member) bool {
 		return m.Name == n.cfg.Name || m.APIURL == ""

@@ -9,7 +9,7 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// pendingRestarts is what a member waits for, a sentence each: a restart that settings need, one that is scheduled.
+// pendingRestarts describes a member's pending and scheduled restarts, one sentence each.
 func pendingRestarts(m cluster.Member) (all []string) {
 	if m.PendingRestart {
 		text := "PostgreSQL has to be restarted"
@@ -29,7 +29,7 @@ func pendingRestarts(m cluster.Member) (all []string) {
 	return all
 }
 
-// scheduled is the switchover that is to come; empty: none is.
+// scheduled describes the scheduled switchover, or returns "" if there is none.
 func scheduled(f cluster.Failover) string {
 	if f.ScheduledAt.IsZero() || !f.Requested() {
 		return ""

@@ -15,34 +15,34 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// syncReplication is what commits wait for while this node leads: synchronous replication. Package syncrep decides; here its
-// steps are taken, one at a time, each when the one before is in force.
+// syncReplication manages synchronous replication while this node is the leader. Package syncrep plans the steps. This
+// type applies them one at a time, each after the previous one has taken effect.
 type syncReplication struct {
 	*base
 	server          *server
-	postmasterStart time.Time     // when the postmaster began that the rest is about; zero: this node does not lead
-	acks            syncrep.Acks  // what commits wait for there
-	text            string        // ... as synchronous_standby_names has it
-	known           bool          // that is certain, and so is from
-	from            wal.LSN       // a standby that has flushed this has all that was acknowledged before acks counted
-	next            *syncrep.Acks // what they are to wait for: neither is certain until the change has come through
-	seen            time.Duration // when a standby was last here
-	refreshPending  bool          // PostgreSQL is about to be looked at again
-	mismatch        bool          // the server says that commits wait for others than they were told to
-	// writeInDoubt reports whether a change of the key `sync` may still be on its way, whose outcome nobody here knows: what
-	// commits wait for must not change by what the key says before.
+	postmasterStart time.Time     // of the server that the other fields describe; zero if not the leader
+	acks            syncrep.Acks  // the synchronous standbys in effect
+	text            string        // acks as a value of synchronous_standby_names
+	known           bool          // acks and from are known to be accurate
+	from            wal.LSN       // a standby that has flushed this has every commit acknowledged before acks
+	next            *syncrep.Acks // the change in progress; until it completes, either value may apply
+	seen            time.Duration // when an eligible standby was last connected
+	refreshPending  bool          // refreshSoon has scheduled an observation
+	mismatch        bool          // the server reports a value other than text
+	// writeInDoubt reports whether a write to the sync key with an unknown outcome may still be applied. Until that is
+	// resolved, synchronous_standby_names must not be changed based on the key's old value.
 	writeInDoubt bool
 	// writeFailed reports whether the last attempt to update the `sync` key failed.
 	writeFailed bool
 	checks      map[string]*senderCheck // by member name
 }
 
-// holdClients is asked before a server takes writes. again: this node was the last to do so, and may have commits that
-// no standby has, however its server ended. Everybody reads them from now on, and they would be gone after a failover:
-// so clients wait until standbys have them, unless nobody else may be promoted anyway (hazard B4). That survives this
-// agent.
+// holdClients is called before a server starts to accept writes, and reports whether it must reject clients at first.
+// again means that this node was also the previous primary. However it stopped, it may have commits that no standby
+// has. They would become visible now and be lost in a failover, so clients are rejected until the standbys have caught
+// up, unless no other member can be promoted (hazard B4). This state survives an agent restart.
 //
-// Sessions that are open on a replica when it is promoted go on. They see nothing that they did not see before.
+// Sessions that are open on a replica survive its promotion. They see nothing that they could not see before.
 func (n *Node) holdClients(again bool) bool {
 	key := n.store.Sync
 	alone := key.Leader == "" || len(key.Standbys) == 0 && strings.EqualFold(key.Leader, n.cfg.Name)
@@ -50,7 +50,7 @@ func (n *Node) holdClients(again bool) bool {
 	return n.lineage.ClientsOut
 }
 
-// admitClients lets clients in when enough standbys have what was there before commits waited for them.
+// admitClients admits clients once enough synchronous standbys have the WAL that predates their becoming synchronous.
 func (n *Node) admitClients(ready syncrep.Names) {
 	c, have := &n.syncRep, 0
 	for _, name := range ready {
@@ -64,10 +64,10 @@ func (n *Node) admitClients(ready syncrep.Names) {
 	}
 }
 
-// reconcileSyncRep takes the next step, at the end of a leader's turn.
+// reconcileSyncRep takes the next step of synchronous replication at the end of the leader's HA cycle.
 //
-// Safety: an open epoch is not enough. In a pause a leader that was replaced may go on to its deadline: the key `sync`
-// is the next one's, also when that has given the lease back.
+// Safety: an open epoch is not sufficient. While the cluster is paused, a replaced leader may keep running until its
+// deadline. The sync key then belongs to its successor, even if that has released the lease.
 func (n *Node) reconcileSyncRep(ctx context.Context) {
 	c, s, key := &n.syncRep, n.server.Status, n.store.Sync
 	leads := n.lease.isMine()
@@ -90,16 +90,17 @@ func (n *Node) reconcileSyncRep(ctx context.Context) {
 	case !on && n.lineage.ClientsOut:
 		n.lineage.holdClients(false)
 	case !on && key.Leader != "":
-		n.writeSyncKey(ctx, dcs.Delete(cluster.KeySync)) // first: it promises what commits are about to stop waiting for
+		// Delete the key first: it must not guarantee more than commits wait for.
+		n.writeSyncKey(ctx, dcs.Delete(cluster.KeySync))
 	case !on && c.acks.Count > 0:
-		c.applyAcks(ctx, syncrep.Acks{}) // what the settings have counts again
+		c.applyAcks(ctx, syncrep.Acks{}) // The configured value applies again.
 	case !on:
 	case !c.known:
 		c.applyAcks(ctx, c.acks)
 	case c.changedExternally(s.SyncNames):
 		c.refreshSoon(ctx)
 	case c.writeInDoubt && strings.EqualFold(key.Leader, n.cfg.Name):
-		n.writeSyncKey(ctx, putVotes(votes(key))) // a new version: what is on its way is refused
+		n.writeSyncKey(ctx, putVotes(votes(key))) // A new version makes the in-doubt write fail.
 	case key.Leader == "":
 		n.writeSyncKey(ctx, putVotes(syncrep.Votes{Leader: n.cfg.Name}))
 	default:
@@ -126,7 +127,7 @@ func (n *Node) stepSyncRep(ctx context.Context, state syncrep.State) {
 		return
 	}
 	if len(wanted.Active) == 0 && !wanted.Strict && n.host.Now()-c.seen < n.config.LoopWait {
-		c.refreshSoon(ctx) // after a change of the leader, or a restart, they are about to come
+		c.refreshSoon(ctx) // Standbys reconnect shortly after a leader change or a restart.
 		return
 	}
 	switch step := syncrep.Next(state, wanted); {
@@ -135,7 +136,7 @@ func (n *Node) stepSyncRep(ctx context.Context, state syncrep.State) {
 	case step.Kind == syncrep.StepAcks:
 		c.applyAcks(ctx, step.Acks)
 	case syncStandbyNames(c.acks, wanted.All) != c.text:
-		c.applyAcks(ctx, c.acks) // the mode has changed, and with it the form
+		c.applyAcks(ctx, c.acks) // The mode has changed, and with it the syntax.
 	case len(wanted.Ready) < len(wanted.Active):
 		c.refreshSoon(ctx)
 	}
@@ -168,8 +169,8 @@ func (n *Node) reportBlockedCommits() {
 	n.problems.set(subjectBlockedCommits, text)
 }
 
-// reportProblems shows what makes commits less than synchronous_mode promises, until it is over. A standby that is away for a
-// moment is nothing.
+// reportProblems reports a problem while commits are less durable than synchronous_mode implies. It ignores a brief
+// absence of standbys.
 func (c *syncReplication) reportProblems(w syncrep.Wanted) {
 	text, away := "", len(w.Active) == 0 && c.host.Now()-c.seen >= c.config.LoopWait
 	level := c.config.Settings.For(cluster.RolePrimary).Parameters["synchronous_commit"]
@@ -190,11 +191,11 @@ func (c *syncReplication) reportProblems(w syncrep.Wanted) {
 	c.problems.set(subjectCommits, text)
 }
 
-// begin learns what a server says that has just become the leader's. Whatever it is, commits wait by it; who has what
-// was acknowledged before has to be found out.
+// begin resets the state for a server that has just become the leader's primary. Its current synchronous_standby_names
+// is in effect, but it is not yet known which standbys have the earlier commits.
 func (c *syncReplication) begin(s postgres.Status) {
 	*c = syncReplication{base: c.base, server: c.server, postmasterStart: s.PostmasterStart, text: s.SyncNames, seen: c.host.Now(),
-		writeInDoubt: true} // an earlier agent may have left one
+		writeInDoubt: true} // An earlier agent may have a write in flight.
 	c.checks = map[string]*senderCheck{}
 	var err error
 	if c.acks, err = c.store.parseSyncStandbyNames(s.SyncNames); err != nil {
@@ -202,8 +203,9 @@ func (c *syncReplication) begin(s postgres.Status) {
 	}
 }
 
-// changedExternally notices that commits wait for others than they were told to: somebody has changed that past the settings.
-// One look may have been begun before the last change of our own; after the second one nothing is certain any more.
+// changedExternally reports whether synchronous_standby_names differs from the value that this agent set. The first
+// mismatch may come from an observation that predates the agent's own change. The second one invalidates the known
+// state.
 func (c *syncReplication) changedExternally(names string) bool {
 	again := c.mismatch
 	c.mismatch = names != c.text
@@ -211,14 +213,14 @@ func (c *syncReplication) changedExternally(names string) bool {
 	return c.mismatch
 }
 
-// applyAcks changes synchronous_standby_names beside the loop.
+// applyAcks sets synchronous_standby_names in the background.
 func (c *syncReplication) applyAcks(ctx context.Context, acks syncrep.Acks) {
 	c.next = &acks
 	text, began := syncStandbyNames(acks, c.config.SynchronousMode == "on"), c.postmasterStart
 	begun := c.postgres.background(ctx, "synchronous_standby_names", 10*time.Second, func(ctx context.Context) error {
 		from, err := c.postgres.SetSyncStandbys(ctx, text)
 		if err != nil || from == 0 || !c.postmasterStart.Equal(began) {
-			return err // 0: the server has ended, and what was seen of its standbys proves nothing
+			return err // If from is 0, the server has stopped and its standbys' positions prove nothing.
 		}
 		if text != c.text {
 			c.log.Info("what commits wait for has changed", "synchronous_standby_names", text)
@@ -233,7 +235,7 @@ func (c *syncReplication) applyAcks(ctx context.Context, acks syncrep.Acks) {
 	}
 }
 
-// refreshSoon looks at PostgreSQL before the loop would: the next step waits for what changes there by itself.
+// refreshSoon schedules an early observation of PostgreSQL, because the next step waits for a change there.
 func (c *syncReplication) refreshSoon(ctx context.Context) {
 	if c.refreshPending {
 		return
@@ -256,7 +258,7 @@ func putVotes(v syncrep.Votes) dcs.Op {
 		Standbys: v.Voters}))
 }
 
-// writeSyncKey changes the key `sync`, if it is as it was read and this node still holds the lease.
+// writeSyncKey writes the sync key, provided that it is unchanged and this node still holds the lease.
 func (n *Node) writeSyncKey(ctx context.Context, op dcs.Op) {
 	record, _ := n.store.Snap.Item(lease.KeyLease)
 	txn := dcs.Txn{Then: []dcs.Op{op}, If: []dcs.Cond{{Key: lease.KeyLease, Version: record.Version},
@@ -276,7 +278,7 @@ func (n *Node) writeSyncKey(ctx context.Context, op dcs.Op) {
 	n.post(func() {})
 }
 
-// wanted is what the leader sees and wants (reference section 5.9.1).
+// wanted returns the target state of synchronous replication, using Patroni's selection rules.
 func (c *syncReplication) wanted() syncrep.Wanted {
 	d := c.config.Dynamic
 	w := syncrep.Wanted{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: c.cfg.Name,
@@ -295,7 +297,7 @@ func (c *syncReplication) wanted() syncrep.Wanted {
 	return w
 }
 
-// standby is a member that streams from here and may be synchronous.
+// standby is a member that streams from this server and is eligible to be synchronous.
 type standby struct {
 	name     string
 	tags     cluster.Tags
@@ -303,7 +305,7 @@ type standby struct {
 	postgres.Walsender
 }
 
-// standbys are those that may be synchronous, the preferred first.
+// standbys returns the eligible standbys in order of preference.
 func (c *syncReplication) standbys() []standby {
 	var all []standby
 	most, at := wal.LSN(0), c.position()
@@ -336,7 +338,7 @@ func (c *syncReplication) standbys() []standby {
 	return all
 }
 
-// position returns what tells how far a standby is, as far as commits wait for it.
+// position returns a function that selects the standby position that synchronous_commit waits for.
 func (c *syncReplication) position() func(postgres.Walsender) wal.LSN {
 	switch c.config.Settings.For(cluster.RolePrimary).Parameters["synchronous_commit"] {
 	case "remote_apply":
@@ -357,7 +359,7 @@ func boolLast(a, b bool) int {
 	return -1
 }
 
-// memberOf is the running member that calls itself so when it streams.
+// memberOf returns the running member that streams under the given application_name.
 func (c *syncReplication) memberOf(application string) (cluster.Member, bool) {
 	i := slices.IndexFunc(c.store.Members, func(m cluster.Member) bool {
 		return strings.EqualFold(m.Name, application) && m.State == cluster.StateRunning
@@ -368,9 +370,9 @@ func (c *syncReplication) memberOf(application string) (cluster.Member, bool) {
 	return c.store.Members[i], true
 }
 
-// beforePromotion has the commits of the primary that this node is about to become wait for those whom the next
-// election will ask: whoever leads after it has them. Where nobody has said yet who that is, as in a cluster that has
-// followed another one, they wait until somebody is known to have them.
+// beforePromotion sets synchronous_standby_names to the members that the next election will consult, so that the next
+// leader has every commit. If there is no sync key yet, as in a former standby cluster, commits block until a
+// synchronous standby is chosen.
 func (n *Node) beforePromotion(ctx context.Context) error {
 	key := n.store.Sync
 	if n.holdClients(strings.EqualFold(key.Leader, n.cfg.Name) || n.lineage.isOwnTimeline()) {
@@ -383,9 +385,9 @@ func (n *Node) beforePromotion(ctx context.Context) error {
 	return n.waitForVoters(ctx)
 }
 
-// waitForVoters has the commits of the primary that is about to run here wait for those whom the next election will
-// ask. Those of a server that is started again may have waited for others: whoever has taken the lease since, and led
-// for no moment, has changed who votes.
+// waitForVoters sets synchronous_standby_names to the members that the next election will consult. A restarted server
+// may have an outdated value: a member that acquired the lease in the meantime has changed the sync key, even if it
+// never accepted writes.
 func (n *Node) waitForVoters(ctx context.Context) error {
 	key, d := n.store.Sync, n.config.Dynamic
 	if d.SynchronousMode == "" {
@@ -402,9 +404,9 @@ func (n *Node) waitForVoters(ctx context.Context) error {
 	return err
 }
 
-// awaitRemoval is called before a standby is stopped in order: it returns when the leader's commits do not wait for it any
-// more, or cannot do without it. The leader sees by the member key that this one is stopping, once in a loop_wait
-// (reference section 5.9.5).
+// awaitRemoval is called before a graceful stop of a standby. It waits until the leader has removed it from the
+// synchronous standbys or cannot do without it. The leader learns of the stop from the member key, which it reads once
+// per loop_wait.
 func (c *syncReplication) awaitRemoval(ctx context.Context) {
 	if !c.needed() {
 		return
@@ -412,10 +414,10 @@ func (c *syncReplication) awaitRemoval(ctx context.Context) {
 	began := c.host.Now()
 	c.host.Await(ctx, min(2*c.config.LoopWait+time.Second, 25*time.Second), func() bool { return !c.needed() })
 	c.log.Info("this standby is about to stop", "still synchronous", c.needed(), "waited", c.host.Now()-began)
-	c.sleep(ctx, 500*time.Millisecond) // the key changes first, then what commits wait for
+	c.sleep(ctx, 500*time.Millisecond) // The sync key changes before synchronous_standby_names does.
 }
 
-// needed reports whether each commit of the leader waits for this standby, and could wait for less.
+// needed reports whether every commit waits for this standby although the leader could do without it.
 func (c *syncReplication) needed() bool {
 	key, leader := c.store.Sync, c.store.Leader.Name
 	return c.config.SynchronousMode != "" && c.store.Err == nil && key.Quorum == 0 && key.Votes(c.cfg.Name) &&
@@ -423,7 +425,7 @@ func (c *syncReplication) needed() bool {
 		(!c.config.SynchronousModeStrict || c.others(leader))
 }
 
-// others reports whether there is another member beside the leader that can be a synchronous standby.
+// others reports whether a member other than this one and the leader can be a synchronous standby.
 func (c *syncReplication) others(leader string) bool {
 	return slices.ContainsFunc(c.store.Members, func(m cluster.Member) bool {
 		return m.Name != c.cfg.Name && m.Name != leader && m.State == cluster.StateRunning && !m.Tags.NoSync()
