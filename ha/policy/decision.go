@@ -25,8 +25,8 @@ type Decision struct {
 	Wake    time.Duration // maximum time until the next HA cycle
 	// Ask requests a poll of the peers over HTTP. The next cycle starts when all have responded or the poll times out.
 	Ask bool
-	// Promises requests failsafe grants from the members of the failsafe list, and Votes requests their votes. The next
-	// cycle starts when the responses have arrived.
+	// Promises requests failsafe grants from the members of the failsafe list, and RequestVotes requests their votes.
+	// The next cycle starts when the responses have arrived.
 	Promises, Votes bool
 	// Probe names the member whose TimelineInfo should be fetched, if any.
 	Probe string

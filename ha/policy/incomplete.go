@@ -4,7 +4,7 @@ import "time"
 
 // A member whose data directory is incomplete (Server.Incomplete) waits until the missing part is back. It is not
 // started, promoted, rewound or reinitialized automatically: the missing files probably still exist, and WAL replayed
-// without them would corrupt them (hazard D8). Self.Unfit keeps it from acquiring the lease.
+// without them would corrupt them. Self.Ineligible keeps it from acquiring the lease.
 
 func incompleteDetail(v View) string {
 	return "the data directory is incomplete: " + v.Server.Incomplete
