@@ -1,158 +1,16 @@
-// Command pgregent is the reference daemon and command line over the library: it reads Patroni's configuration, wires
-// store, PostgreSQL, HTTP API and loop together, and handles signals. It decides nothing.
+// Command pgregent keeps a PostgreSQL cluster highly available. It reads Patroni's configuration file.
 //
-// Called through a link named patronictl it takes that program's commands, options and configuration. Through one named
-// patroni it runs the node, so that an image of Patroni's needs no other start script.
+// Invoked through a link named patronictl, it accepts that program's commands, options and configuration. Invoked
+// through a link named patroni, it runs the member, so a Patroni image needs no other start script.
+//
+// The implementation is in package [github.com/pgregent/pgregent/cmd/daemon].
 package main
 
-import (
-	"context"
-	"errors"
-	"fmt"
-	"io"
-	"log/slog"
-	"os"
-	"os/signal"
-	"path/filepath"
-	"runtime/debug"
-	"strings"
-	"syscall"
+import "github.com/pgregent/pgregent/cmd/daemon"
 
-	"github.com/spf13/cobra"
-	"golang.org/x/term"
-
-	"github.com/pgregent/pgregent/cmd/internal/config"
-	"github.com/pgregent/pgregent/cmd/internal/ctl"
-	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/fence"
-	"github.com/pgregent/pgregent/ha/rest"
-)
-
-// version is stamped by the build (make build).
-var version = ""
+// version is set at link time with -X main.version.
+var version string
 
 func main() {
-	fence.Main() // serves and does not return when this process was started as a guard
-	name := filepath.Base(os.Args[0])
-	root := commands(name == "patronictl", os.Stdin, os.Stdout, os.Stderr)
-	args := os.Args[1:]
-	if name == "patroni" {
-		args = asPatroni(args)
-	}
-	root.SetArgs(args)
-	err := root.ExecuteContext(context.Background())
-	var code exitCode
-	switch {
-	case err == nil:
-	case errors.As(err, &code):
-		os.Exit(int(code))
-	case name == "patronictl":
-		fmt.Fprintln(os.Stderr, "Error:", err)
-		os.Exit(ctl.ExitCode(err))
-	default:
-		fmt.Fprintln(os.Stderr, "pgregent:", err)
-		os.Exit(ctl.ExitCode(err))
-	}
-}
-
-// asPatroni is what the arguments of Patroni's daemon are here.
-func asPatroni(args []string) []string {
-	switch {
-	case len(args) == 0 || !strings.HasPrefix(args[0], "-"):
-		return append([]string{"run"}, args...)
-	case args[0] == "--validate-config":
-		return append([]string{"validate"}, args[1:]...)
-	}
-	return args
-}
-
-// exitCode ends the process with a code and without a message.
-type exitCode int
-
-func (e exitCode) Error() string { return fmt.Sprintf("exit %d", int(e)) }
-
-// commands is the whole command line.
-func commands(classic bool, in io.Reader, out, errOut io.Writer) *cobra.Command {
-	env := ctl.Env{
-		In: in, Out: out, Err: errOut, Environ: os.Environ(), Version: programVersion(),
-		Members: "/etc/pgregent/*.yml",
-		Client:  func(c *config.Config) (*rest.Client, error) { return peerClient(c.Ctl) },
-		Open: func(ctx context.Context, c *config.Config) (dcs.Store, error) {
-			return openStore(ctx, c, false, slog.New(slog.DiscardHandler))
-		},
-	}
-	if f, ok := out.(*os.File); ok {
-		env.Terminal = term.IsTerminal(int(f.Fd()))
-	}
-	var root *cobra.Command
-	if classic {
-		root = ctl.Patronictl(env)
-	} else {
-		root = &cobra.Command{
-			Use: "pgregent", Short: "pgregent keeps one PostgreSQL cluster highly available.", SilenceUsage: true,
-			SilenceErrors: true,
-			Long:          "pgregent keeps one PostgreSQL cluster highly available.\n\nEvery command explains itself with -h. Configuration files are Patroni's; PATRONI_* variables override them.",
-		}
-		root.AddCommand(
-			daemonCommand("run", "Run this node", runDaemon),
-			validateCommand(in),
-			daemonCommand("detach", "End the daemon of this node and nothing else, for an upgrade", runDetach),
-			hidden(daemonCommand(releaseName, "Give back the lease of a daemon that was killed", runRelease)),
-		)
-		root.AddCommand(ctl.Commands(env, false)...)
-		root.AddCommand(ofTheBuild(root)...)
-		root.Version = programVersion()
-	}
-	root.SetIn(in)
-	root.SetOut(out)
-	root.SetErr(errOut)
-	// A second signal kills: the first ends what is being done.
-	run := root.PersistentPreRun
-	root.PersistentPreRun = func(c *cobra.Command, args []string) {
-		if run != nil {
-			run(c, args)
-		}
-		if c.Name() != "run" {
-			ctx, _ := signal.NotifyContext(c.Context(), syscall.SIGINT,
-				syscall.SIGTERM) //nolint:govet // until the process ends
-			c.SetContext(ctx)
-		}
-	}
-	return root
-}
-
-// daemonCommand is a command for the node itself, which its configuration file describes, or the environment.
-func daemonCommand(name, short string, f func(ctx context.Context, path string, environ []string, out,
-	errOut io.Writer) error) *cobra.Command {
-	c := &cobra.Command{Use: name + " FILE.yml", Short: short, DisableFlagsInUseLine: true}
-	c.SetFlagErrorFunc(ctl.Misused)
-	c.RunE = func(c *cobra.Command, args []string) error {
-		path := ""
-		switch {
-		case len(args) == 1:
-			path = args[0]
-		case len(args) > 1:
-			return fmt.Errorf("%s takes one configuration file, not %d", name, len(args))
-		case os.Getenv("PATRONI_CONFIGURATION") == "" && os.Getenv("PATRONI_NAME") == "":
-			return fmt.Errorf("%s needs the path of a configuration file", name)
-		}
-		return f(c.Context(), path, os.Environ(), c.OutOrStdout(), c.ErrOrStderr())
-	}
-	return c
-}
-
-func hidden(c *cobra.Command) *cobra.Command {
-	c.Hidden = true
-	return c
-}
-
-// programVersion is what the build stamped, or what Go knows of the module.
-func programVersion() string {
-	if version != "" {
-		return version
-	}
-	if b, ok := debug.ReadBuildInfo(); ok && b.Main.Version != "" && b.Main.Version != "(devel)" {
-		return b.Main.Version
-	}
-	return "0.0.0-dev"
+	daemon.Main(version)
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/test/e2e/rig"
 )
 
-// TestRunbook runs the documentation's operator commands on a cluster that matches the text. A test in cmd/pgregent
+// TestRunbook runs the documentation's operator commands on a cluster that matches the text. A test in cmd/daemon
 // checks that the other documented commands exist.
 //
 //make:test

@@ -1,0 +1,127 @@
+package daemon
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"sync/atomic"
+	"time"
+
+	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/ha/rest"
+)
+
+// apiServer is the node's REST API on its listen address.
+type apiServer struct {
+	server  *http.Server
+	api     *rest.API
+	log     *slog.Logger
+	tls     atomic.Pointer[tls.Config] // nil: plain HTTP, which a reload does not change
+	inForce config.RestAPI
+}
+
+// serveAPI listens, and serves until stop.
+func serveAPI(c *config.Config, node rest.Node, log *slog.Logger) (*apiServer, error) {
+	r := c.RestAPI
+	a := &apiServer{api: rest.NewHandler(node, rest.Options{}), log: log, inForce: r}
+	take, err := a.prepare(r)
+	if err != nil {
+		return nil, err
+	}
+	take(context.Background())
+	host, port, _ := net.SplitHostPort(r.Listen)
+	if host == "*" {
+		host = ""
+	}
+	l, err := net.Listen("tcp", net.JoinHostPort(host, port))
+	if err != nil {
+		return nil, fmt.Errorf("restapi.listen %q: %w; another program uses the port, or the address is not this machine's", r.Listen, err)
+	}
+	if r.CertFile != "" {
+		l = tls.NewListener(l, rest.LatestTLS(&a.tls))
+	}
+	a.server = rest.NewServer(a.api, log)
+	go func() {
+		if err := a.server.Serve(l); err != nil && !errors.Is(err, http.ErrServerClosed) {
+			log.Error("the REST API ended", "error", err)
+		}
+	}()
+	return a, nil
+}
+
+// prepare reads the files that the section names now: certificates, also when only their contents changed, and the
+// audit log. take puts the section in force: users, lists, headers and these files. The listen address, and whether
+// there is TLS at all, change with a restart (config.Compare).
+func (a *apiServer) prepare(r config.RestAPI) (take func(context.Context), err error) {
+	if was := a.inForce; (was.CertFile == "") != (r.CertFile == "") {
+		r.TLSOptions, r.ClientCert = was.TLSOptions, was.ClientCert
+	}
+	var certificates *tls.Config
+	if r.CertFile != "" {
+		if certificates, err = r.TLSOptions.Config(); err != nil {
+			return nil, err
+		}
+	}
+	o := r.Served()
+	o.Log = a.log
+	if o.Audit, err = openAudit(r.AuditLog); err != nil {
+		return nil, err
+	}
+	return func(ctx context.Context) {
+		a.inForce = r
+		a.tls.Store(certificates)
+		a.api.Configure(ctx, o)
+	}, nil
+}
+
+func (a *apiServer) stop() {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	if a.server.Shutdown(ctx) != nil {
+		_ = a.server.Close()
+	}
+}
+
+// openAudit opens the file of that name; nil without one. It is opened again at each reload, so that it can be rotated;
+// the one before is closed by the garbage collector when the last request has let go of it.
+func openAudit(name string) (io.Writer, error) {
+	switch name {
+	case "":
+		return nil, nil
+	case "stderr":
+		return os.Stderr, nil
+	}
+	file, err := os.OpenFile(name, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	if err != nil {
+		return nil, fmt.Errorf("restapi.access.audit_log: %w", err)
+	}
+	return file, nil
+}
+
+// peerClient is how members and tools ask the REST API (section ctl, reference section 2.10).
+func peerClient(c config.Ctl) (*rest.Client, error) {
+	// without a CA nothing can be verified, as with Patroni
+	t := &tls.Config{InsecureSkipVerify: c.Insecure || c.CACert == ""}
+	if c.CACert != "" {
+		pool, err := rest.LoadPool("ctl.cacert", c.CACert)
+		if err != nil {
+			return nil, err
+		}
+		t.RootCAs = pool
+	}
+	if c.CertFile != "" {
+		pair, err := rest.LoadKeyPair("ctl", c.CertFile, c.KeyFile, c.KeyPassword)
+		if err != nil {
+			return nil, err
+		}
+		t.Certificates = []tls.Certificate{pair}
+	}
+	return rest.NewClient(rest.ClientOptions{Username: c.Username, Password: c.Password, TLS: t,
+		RequireTLS: c.RequireTLS}), nil
+}

@@ -1,0 +1,140 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+
+	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/postgres/local"
+)
+
+// machineCheck checks a configuration against the files and programs of this machine. It connects to nothing.
+type machineCheck struct {
+	config   *config.Config
+	warnings []string
+	errs     []error
+}
+
+// checkMachine returns an error for everything that c refers to and that is missing or unusable. What may depend on
+// the calling user, such as permissions and PATH, is only a warning: the daemon often runs as another one.
+func checkMachine(ctx context.Context, c *config.Config) (warnings []string, err error) {
+	m := &machineCheck{config: c}
+	m.checkPrograms(ctx)
+	m.checkFiles()
+	m.checkServerCertificates()
+	if len(m.errs) == 0 { // else the same files would be named again
+		m.checkAPICertificates()
+	}
+	return m.warnings, errors.Join(m.errs...)
+}
+
+func (m *machineCheck) report(setting string, err error) {
+	switch {
+	case err == nil:
+	case errors.Is(err, fs.ErrPermission):
+		m.warn(setting, err)
+	default:
+		m.errs = append(m.errs, fmt.Errorf("%s: %w", setting, err))
+	}
+}
+
+func (m *machineCheck) warn(setting string, err error) {
+	m.warnings = append(m.warnings, fmt.Sprintf("%s cannot be checked: %v", setting, err))
+}
+
+// dynamic returns the postgresql section of bootstrap.dcs.
+func (m *machineCheck) dynamic() map[string]any {
+	section, _ := m.config.Bootstrap["postgresql"].(map[string]any)
+	return section
+}
+
+func (m *machineCheck) checkPrograms(ctx context.Context) {
+	var names []string
+	for _, pg := range []map[string]any{m.config.Section("postgresql"), m.dynamic()} {
+		for _, section := range cluster.ParameterSections() {
+			parameters, _ := pg[section].(map[string]any)
+			names = append(names, slices.Sorted(maps.Keys(parameters))...)
+		}
+	}
+	unknown, err := local.CheckPrograms(ctx, m.config.PostgreSQL, names)
+	if err != nil && m.config.PostgreSQL.BinDir == "" {
+		m.warn("PostgreSQL", err)
+	} else {
+		m.report("postgresql.bin_dir", err)
+	}
+	for _, name := range unknown {
+		m.warnings = append(m.warnings,
+			fmt.Sprintf("the parameter %s is ignored: this version of PostgreSQL does not recognize it", name))
+	}
+	if m.config.GuardProgram != "" {
+		_, err := exec.LookPath(m.config.GuardProgram)
+		m.report("pgregent.guard", err)
+	}
+}
+
+// checkFiles checks that the certificates and keys of the agent's connections exist.
+func (m *machineCheck) checkFiles() {
+	check := func(section string, names ...string) {
+		for _, name := range names {
+			m.checkFile(section+"."+name, config.Section(m.config.Section(section)).Text(name))
+		}
+	}
+	check("restapi", "certfile", "keyfile", "cafile")
+	check("ctl", "cacert", "certfile", "keyfile")
+	check(m.config.Store(), "cacert", "cert", "key")
+	for _, account := range []string{"superuser", "replication", "rewind"} {
+		for _, name := range []string{"sslcert", "sslkey", "sslrootcert", "sslcrl", "sslcrldir"} {
+			setting := "authentication." + account + "." + name
+			path := config.Section(m.config.Section("postgresql")).Text(setting)
+			if name != "sslrootcert" || path != "system" { // libpq's name for the system's certificates
+				m.checkFile("postgresql."+setting, path)
+			}
+		}
+	}
+	if path := m.config.PostgreSQL.CustomConf; filepath.IsAbs(path) {
+		m.checkFile("postgresql.custom_conf", path)
+	}
+}
+
+// checkServerCertificates checks PostgreSQL's own certificate files. A relative path is in the data directory, which
+// may not exist yet.
+func (m *machineCheck) checkServerCertificates() {
+	parameters := config.Section{}
+	for _, pg := range []map[string]any{m.dynamic(), m.config.Section("postgresql")} {
+		section, _ := pg["parameters"].(map[string]any)
+		maps.Copy(parameters, section)
+	}
+	if !parameters.Bool("ssl") {
+		return
+	}
+	for _, name := range []string{"ssl_cert_file", "ssl_key_file", "ssl_ca_file", "ssl_crl_file", "ssl_dh_params_file"} {
+		if path := parameters.Text(name); filepath.IsAbs(path) {
+			m.checkFile("postgresql.parameters."+name, path)
+		}
+	}
+}
+
+func (m *machineCheck) checkFile(setting, path string) {
+	if path != "" {
+		_, err := os.Stat(path)
+		m.report(setting, err)
+	}
+}
+
+// checkAPICertificates loads the certificates of the REST API and its client, as the daemon does.
+func (m *machineCheck) checkAPICertificates() {
+	if api := m.config.RestAPI; api.CertFile != "" {
+		_, err := api.TLSOptions.Config()
+		m.report("restapi", err)
+	}
+	_, err := peerClient(m.config.Ctl)
+	m.report("ctl", err)
+}

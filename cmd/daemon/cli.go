@@ -1,0 +1,71 @@
+package daemon
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/pgregent/pgregent/cmd/internal/config"
+)
+
+// validateCommand returns the validate command.
+func validateCommand(in io.Reader) *cobra.Command {
+	var syntaxOnly bool
+	c := daemonCommand("validate", "Check a configuration file; - is the input", validate(in, &syntaxOnly))
+	c.Flags().BoolVar(&syntaxOnly, "syntax-only", false,
+		"do not check certificate files and programs; for a configuration of another machine")
+	return c
+}
+
+// validate is `pgregent validate FILE.yml`. The file may also be that of vip-manager, which becomes a section of ours.
+// Unless *syntaxOnly is set, it also checks the files and programs that the configuration refers to.
+func validate(in io.Reader, syntaxOnly *bool) func(_ context.Context, path string, environ []string, out, errOut io.Writer) error {
+	return func(ctx context.Context, path string, environ []string, out, errOut io.Writer) error {
+		path, text, err := content(path, in)
+		if err != nil {
+			return fmt.Errorf("the configuration cannot be read: %w", err)
+		}
+		section, warnings, translated, err := config.FromVIPManager(text, environ)
+		var c *config.Config
+		if !translated {
+			c, warnings, err = config.Validate(path, text, environ)
+		}
+		if c != nil {
+			warnings = append(warnings, c.SecurityWarnings()...)
+		}
+		if c != nil && err == nil && !*syntaxOnly {
+			var more []string
+			more, err = checkMachine(ctx, c)
+			warnings = append(warnings, more...)
+		}
+		for _, w := range warnings {
+			fmt.Fprintln(errOut, "warning:", w)
+		}
+		if err != nil {
+			return err
+		}
+		if translated {
+			fmt.Fprintf(out, "# %s is for vip-manager. In the file of each member of the cluster it becomes\n%s", path, section)
+			return nil
+		}
+		fmt.Fprintf(out, "%s: valid, member %s of cluster %s\n", path, c.Name, c.Scope)
+		return nil
+	}
+}
+
+// content is what a file holds, and what people call it. It is read once: a pipe has nothing more then. Nil: it is a
+// folder, or the environment has the configuration.
+func content(path string, in io.Reader) (name string, text []byte, err error) {
+	if path == "-" || path == "/dev/stdin" {
+		text, err = io.ReadAll(in)
+		return "the input", text, err
+	}
+	if info, err := os.Stat(path); path == "" || err == nil && info.IsDir() {
+		return path, nil, nil
+	}
+	text, err = os.ReadFile(path)
+	return path, text, err
+}

@@ -1,0 +1,222 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+)
+
+const (
+	// firstConnectTimeout is short, so that the cause of a failure is logged early.
+	firstConnectTimeout = 2 * time.Second
+	connectTimeout      = 10 * time.Second
+	connectBackoff      = 500 * time.Millisecond
+	// rejectedBackoff follows an error that only an operator can fix.
+	rejectedBackoff = 5 * time.Second
+	// connectGrace is how long startup waits for the first attempt. It must stay well below fence.await_agent: a
+	// restarted agent has to attach to its guard whether or not the DCS is available.
+	connectGrace = 250 * time.Millisecond
+)
+
+// connectingStore is a dcs.Store that opens its backend in the background and retries until it succeeds. Until then,
+// each call waits for the current attempt and returns its error. It is safe for concurrent use.
+type connectingStore struct {
+	// unavailable is closed after the first attempt that found the DCS unavailable.
+	unavailable chan struct{}
+	// rejected receives the first error that is caused by the configuration.
+	rejected chan error
+
+	cancel context.CancelFunc
+	done   chan struct{} // closed when no more attempts are made
+
+	mu      sync.Mutex
+	client  *dcs.Client   // nil until connected
+	err     error         // of the last attempt
+	attempt chan struct{} // closed when the current attempt has finished
+}
+
+var _ dcs.Follower = (*connectingStore)(nil)
+
+// connectStore starts connecting and returns immediately. Close stops it.
+func connectStore(open func(context.Context) (*dcs.Client, error), log *slog.Logger) *connectingStore {
+	ctx, cancel := context.WithCancel(context.Background())
+	s := &connectingStore{
+		unavailable: make(chan struct{}),
+		rejected:    make(chan error, 1),
+		cancel:      cancel,
+		done:        make(chan struct{}),
+		attempt:     make(chan struct{}),
+	}
+	go s.run(ctx, open, log)
+	return s
+}
+
+func (s *connectingStore) run(ctx context.Context, open func(context.Context) (*dcs.Client, error), log *slog.Logger) {
+	defer close(s.done)
+	started := time.Now()
+	markUnavailable := sync.OnceFunc(func() { close(s.unavailable) })
+	timeout := firstConnectTimeout
+	for attempts := 1; ; attempts++ {
+		call, cancel := context.WithTimeout(ctx, timeout)
+		client, err := open(call)
+		timedOut := call.Err() != nil
+		cancel()
+		timeout = connectTimeout
+
+		backoff := connectBackoff
+		switch {
+		case err == nil:
+		case timedOut || errors.Is(err, dcs.ErrUnavailable):
+			markUnavailable()
+		default:
+			backoff = rejectedBackoff
+			select {
+			case s.rejected <- err:
+			default:
+			}
+		}
+		s.finishAttempt(client, err)
+		if err == nil {
+			if attempts > 1 {
+				log.Info("connected to the DCS", "waited", time.Since(started).Round(time.Second))
+			}
+			return
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(backoff):
+		}
+	}
+}
+
+func (s *connectingStore) finishAttempt(client *dcs.Client, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.client = client
+	s.err = err
+	close(s.attempt)
+	s.attempt = make(chan struct{})
+}
+
+// connected returns the backend's client, or nil if it is not open yet.
+func (s *connectingStore) connected() *dcs.Client {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.client
+}
+
+// await returns the backend's client. If it is not open yet, await waits for the current attempt or for ctx.
+func (s *connectingStore) await(ctx context.Context) (*dcs.Client, error) {
+	s.mu.Lock()
+	client, attempt := s.client, s.attempt
+	s.mu.Unlock()
+	if client != nil {
+		return client, nil
+	}
+	closed := false
+	select {
+	case <-attempt:
+	case <-ctx.Done():
+	case <-s.done:
+		closed = true
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case s.client != nil:
+		return s.client, nil
+	case closed:
+		return nil, dcs.ErrClosed
+	case s.err != nil:
+		return nil, s.err
+	}
+	return nil, fmt.Errorf("not connected yet: %w", context.Cause(ctx))
+}
+
+// checkConfiguration waits up to connectGrace for the first attempt, and returns its error if the configuration is
+// the cause.
+func (s *connectingStore) checkConfiguration() error {
+	select {
+	case err := <-s.rejected:
+		return err
+	case <-s.done:
+	case <-time.After(connectGrace):
+	}
+	return nil
+}
+
+// Read implements dcs.Store.
+func (s *connectingStore) Read(ctx context.Context) (dcs.Snapshot, error) {
+	client, err := s.await(ctx)
+	if err != nil {
+		return dcs.Snapshot{}, err
+	}
+	return client.Backend().Read(ctx)
+}
+
+// Commit implements dcs.Store.
+func (s *connectingStore) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
+	client, err := s.await(ctx)
+	if err != nil {
+		return dcs.Result{}, err
+	}
+	return client.Backend().Commit(ctx, txn)
+}
+
+// Watch implements dcs.Store.
+func (s *connectingStore) Watch(ctx context.Context, keys ...string) (<-chan struct{}, error) {
+	client, err := s.await(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return client.Backend().Watch(ctx, keys...)
+}
+
+// OpenSession implements dcs.Store.
+func (s *connectingStore) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
+	client, err := s.await(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return client.Backend().OpenSession(ctx, ttl)
+}
+
+// Limits implements dcs.Store. The limits are zero, which means unknown, until the backend is open.
+func (s *connectingStore) Limits() dcs.Limits {
+	if client := s.connected(); client != nil {
+		return client.Limits()
+	}
+	return dcs.Limits{}
+}
+
+// Followed implements dcs.Follower.
+func (s *connectingStore) Followed() (snap dcs.Snapshot, age time.Duration, ok bool) {
+	if client := s.connected(); client != nil {
+		return client.Followed()
+	}
+	return snap, 0, false
+}
+
+// Problems returns the problems that the backend reports.
+func (s *connectingStore) Problems() map[string]string {
+	if client := s.connected(); client != nil {
+		return client.Problems()
+	}
+	return nil
+}
+
+// Close implements dcs.Store.
+func (s *connectingStore) Close() error {
+	s.cancel()
+	<-s.done
+	if client := s.connected(); client != nil {
+		return client.Close()
+	}
+	return nil
+}

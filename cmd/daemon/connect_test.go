@@ -1,0 +1,90 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/dcs/memory"
+)
+
+// TestOpenErrorsAreClassified checks that every backend distinguishes an outage from a configuration error.
+func TestOpenErrorsAreClassified(t *testing.T) {
+	t.Setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
+	t.Setenv("KUBERNETES_SERVICE_PORT", "1")
+	// A DNS label of more than 63 bytes fails to resolve without a query.
+	unresolvable := fmt.Sprintf("%070d.invalid", 0)
+	for section, unavailable := range map[string]bool{
+		`etcd3: {hosts: "127.0.0.1:1"}`:                                       true,
+		`etcd3: {hosts: "` + unresolvable + `:2379"}`:                         true,
+		`etcd3: {srv: "` + unresolvable + `"}`:                                true,
+		`consul: {host: "127.0.0.1:1"}`:                                       true,
+		`consul: {host: "` + unresolvable + `:8500"}`:                         true,
+		`zookeeper: {hosts: ["127.0.0.1:1"]}`:                                 true,
+		`zookeeper: {hosts: ["` + unresolvable + `:2181"]}`:                   true,
+		`exhibitor: {hosts: [127.0.0.1], port: 1}`:                            true,
+		`etcd3: {hosts: "127.0.0.1:1", cacert: /missing}`:                     false,
+		`etcd3: {hosts: "127.0.0.1:1", protocol: ftp}`:                        false,
+		`consul: {host: "127.0.0.1:1", scheme: https, cacert: /missing}`:      false,
+		`zookeeper: {hosts: ["127.0.0.1:1"], use_ssl: true, cacert: /absent}`: false,
+		`kubernetes: {labels: {app: db}, use_endpoints: true, service: db}`:   false,
+	} {
+		t.Run(section, func(t *testing.T) {
+			c, _, err := config.Load("", []string{"PATRONI_CONFIGURATION=" + section + `
+scope: demo
+name: pg1
+restapi: {listen: "127.0.0.1:8008"}
+postgresql: {listen: "127.0.0.1:5432", data_dir: /data}`})
+			require.NoError(t, err)
+			ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+			defer cancel()
+			_, err = openStore(ctx, c, true, slog.New(slog.DiscardHandler))
+			require.Error(t, err)
+			require.Equal(t, unavailable, errors.Is(err, dcs.ErrUnavailable), "%v", err)
+		})
+	}
+}
+
+func TestConnectingStoreRetries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var up atomic.Bool
+		store := connectStore(func(context.Context) (*dcs.Client, error) {
+			if !up.Load() {
+				return nil, dcs.ErrUnavailable
+			}
+			return dcs.NewClient(memory.NewServer(dcs.ProcessClock()).Open("/service/demo"), nil), nil
+		}, slog.New(slog.DiscardHandler))
+		require.NoError(t, store.checkConfiguration())
+		<-store.unavailable
+		_, err := store.Read(t.Context())
+		require.ErrorIs(t, err, dcs.ErrUnavailable)
+
+		up.Store(true)
+		_, err = store.Read(t.Context())
+		require.NoError(t, err)
+		require.NoError(t, store.Close())
+		_, err = store.Read(t.Context())
+		require.ErrorIs(t, err, dcs.ErrClosed)
+	})
+}
+
+func TestConnectingStoreReportsConfigurationErrors(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rejected := errors.New("wrong password")
+		store := connectStore(func(context.Context) (*dcs.Client, error) { return nil, rejected },
+			slog.New(slog.DiscardHandler))
+		require.ErrorIs(t, store.checkConfiguration(), rejected)
+		require.NoError(t, store.Close())
+		_, err := store.Read(t.Context())
+		require.ErrorIs(t, err, dcs.ErrClosed)
+	})
+}

@@ -1,0 +1,134 @@
+package daemon
+
+import (
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/base64"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/pgregent/pgregent/dcs/kubernetes"
+)
+
+// kubeconfig is what of kubectl's file is needed.
+type kubeconfig struct {
+	Current  string `yaml:"current-context"`
+	Contexts []struct {
+		Name    string
+		Context struct{ Cluster, User string }
+	}
+	Clusters []struct {
+		Name    string
+		Cluster struct {
+			Server   string
+			CA       string `yaml:"certificate-authority"`
+			CAData   string `yaml:"certificate-authority-data"`
+			Insecure bool   `yaml:"insecure-skip-tls-verify"`
+		}
+	}
+	Users []struct {
+		Name string
+		User struct {
+			Token     string
+			TokenFile string `yaml:"tokenFile"`
+			Cert      string `yaml:"client-certificate"`
+			CertData  string `yaml:"client-certificate-data"`
+			Key       string `yaml:"client-key"`
+			KeyData   string `yaml:"client-key-data"`
+		}
+	}
+}
+
+// kubectlAccess fills in where the API server is and how it is asked, from kubectl's file: the one that KUBECONFIG
+// names, or ~/.kube/config. An empty context is the file's current one.
+func kubectlAccess(k *kubernetes.Config, context string) error {
+	home, _ := os.UserHomeDir() // then there is no file either
+	file := cmp.Or(os.Getenv("KUBECONFIG"), filepath.Join(home, ".kube", "config"))
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return fmt.Errorf("%w: %w", errKubeconfig, err)
+	}
+	var f kubeconfig
+	if err := yaml.Unmarshal(text, &f); err != nil {
+		return fmt.Errorf("%w: %s: %w", errKubeconfig, file, err)
+	}
+	context = cmp.Or(context, f.Current)
+	for _, c := range f.Contexts {
+		if c.Name == context {
+			return f.access(k, filepath.Dir(file), c.Context.Cluster, c.Context.User)
+		}
+	}
+	return fmt.Errorf("%w: %s has no context %q (set kubernetes.context)", errKubeconfig, file, context)
+}
+
+// access is kubectlAccess for a cluster and a user of the file, which is in dir.
+func (f kubeconfig) access(k *kubernetes.Config, dir, cluster, user string) error {
+	t := &tls.Config{MinVersion: tls.VersionTLS12}
+	for _, c := range f.Clusters {
+		if c.Name != cluster {
+			continue
+		}
+		k.Addresses = []string{c.Cluster.Server}
+		t.InsecureSkipVerify = c.Cluster.Insecure
+		pem, err := contents(dir, c.Cluster.CA, c.Cluster.CAData)
+		if err != nil {
+			return err
+		}
+		if len(pem) > 0 {
+			t.RootCAs = x509.NewCertPool()
+			t.RootCAs.AppendCertsFromPEM(pem)
+		}
+	}
+	if len(k.Addresses) == 0 {
+		return fmt.Errorf("%w: it has no cluster %q", errKubeconfig, cluster)
+	}
+	for _, u := range f.Users {
+		if u.Name != user {
+			continue
+		}
+		k.Token, k.TokenFile = u.User.Token, u.User.TokenFile
+		cert, err := contents(dir, u.User.Cert, u.User.CertData)
+		if err != nil {
+			return err
+		}
+		key, err := contents(dir, u.User.Key, u.User.KeyData)
+		if err != nil {
+			return err
+		}
+		if len(cert) > 0 {
+			pair, err := tls.X509KeyPair(cert, key)
+			if err != nil {
+				return fmt.Errorf("%w: the certificate of %q: %w", errKubeconfig, user, err)
+			}
+			t.Certificates = []tls.Certificate{pair}
+		}
+	}
+	k.TLS = t
+	return nil
+}
+
+// contents is data in base64, or else what the file holds; nothing when neither is given.
+func contents(dir, file, data string) ([]byte, error) {
+	if data != "" {
+		text, err := base64.StdEncoding.DecodeString(data)
+		if err != nil {
+			return nil, fmt.Errorf("%w: %w", errKubeconfig, err)
+		}
+		return text, nil
+	}
+	if file == "" {
+		return nil, nil
+	}
+	if !filepath.IsAbs(file) {
+		file = filepath.Join(dir, file)
+	}
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", errKubeconfig, err)
+	}
+	return text, nil
+}

@@ -1,0 +1,130 @@
+package daemon
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"slices"
+
+	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/dcs/kubernetes"
+	"github.com/pgregent/pgregent/ha/cluster"
+)
+
+// openKubernetes opens the store, from a Pod or with the file of kubectl. That of a member also moves the Service and
+// labels its Pod.
+func openKubernetes(ctx context.Context, c *config.Config, prefix string, member bool, log *slog.Logger) (dcs.Store,
+	error) {
+	section := config.Section(c.Section("kubernetes"))
+	k, err := kubernetesConfig(section)
+	if err != nil {
+		return nil, err
+	}
+	k.Prefix, k.Logger = prefix, log
+	if c.PostgreSQL.DataDir != "" {
+		k.Label = podLabels(section)
+		if k.Service, err = podService(section, c); err != nil && member {
+			return nil, err
+		}
+	}
+	if os.Getenv("KUBERNETES_SERVICE_HOST") == "" {
+		if err := kubectlAccess(&k, section.Text("context")); err != nil {
+			return nil, err
+		}
+	}
+	return kubernetes.Open(ctx, k)
+}
+
+// kubernetesConfig reads what the section kubernetes says of the objects (reference section 4.2).
+func kubernetesConfig(s config.Section) (kubernetes.Config, error) {
+	labels, err := texts(s, "labels")
+	return kubernetes.Config{Labels: labels, ScopeLabel: s.Text("scope_label"), UseEndpoints: s.Bool("use_endpoints"),
+		CACert: s.Text("cacert")}, err
+}
+
+// texts is a mapping of texts.
+func texts(s config.Section, name string) (map[string]string, error) {
+	given, ok := s[name].(map[string]any)
+	if s[name] != nil && !ok {
+		return nil, fmt.Errorf("%s is %v, expected a mapping", name, s[name])
+	}
+	all := make(map[string]string, len(given))
+	for k, v := range given {
+		all[k] = fmt.Sprint(v)
+	}
+	return all, nil
+}
+
+// podService is where clients find this member, as Patroni's settings pod_ip and ports say.
+func podService(s config.Section, c *config.Config) (*kubernetes.Service, error) {
+	host, _, _ := net.SplitHostPort(c.PostgreSQL.Connect) // empty when there is none
+	v := &kubernetes.Service{Pod: c.Name, IP: cmp.Or(s.Text("pod_ip"), host), Name: s.Text("service")}
+	switch {
+	case s.Bool("use_endpoints") && v.Name != "":
+		return nil, fmt.Errorf("service is %q: with use_endpoints the Service is named like the cluster; leave one of them out", v.Name)
+	case (s.Bool("use_endpoints") || v.Name != "") && net.ParseIP(v.IP) == nil:
+		return nil, fmt.Errorf("pod_ip is %q: the Pod's address must be there, for the Service", v.IP)
+	}
+	ports, _ := s["ports"].([]any)
+	if len(ports) == 0 {
+		ports = []any{map[string]any{}}
+	}
+	for _, p := range ports {
+		m, ok := p.(map[string]any)
+		if !ok {
+			return nil, fmt.Errorf("ports has %v, expected name, port and protocol", p)
+		}
+		port := config.Section(m)
+		number, err := port.Number("port")
+		if err != nil {
+			return nil, fmt.Errorf("ports: %w", err)
+		}
+		v.Ports = append(v.Ports, kubernetes.Port{Name: port.Text("name"), Port: cmp.Or(number, 5432),
+			Protocol: cmp.Or(port.Text("protocol"), "TCP")})
+	}
+	return v, nil
+}
+
+// podLabels is how Patroni labels the Pods, by which Services select them (reference section 1.10).
+func podLabels(s config.Section) func(member []byte, leads bool) map[string]string {
+	role, second := cmp.Or(s.Text("role_label"), "role"), s.Text("tmp_role_label")
+	bootstrap, _ := texts(s, "bootstrap_labels") // its type was checked with the file
+	return func(member []byte, leads bool) map[string]string {
+		all := make(map[string]string)
+		found := cluster.Decode([]cluster.Item{{Key: cluster.MembersPrefix + "x", Value: member}}).Members
+		if len(found) != 1 || found[0].Err != nil {
+			return nil
+		}
+		m := found[0]
+		var value, plain string
+		switch {
+		case leads && m.Role == cluster.RoleStandbyLeader:
+			value, plain = cmp.Or(s.Text("standby_leader_label_value"), "primary"), "primary"
+		case leads:
+			value, plain = cmp.Or(s.Text("leader_label_value"), "primary"), "primary"
+		case m.State == cluster.StateRunning && m.Role == cluster.RoleReplica:
+			value, plain = cmp.Or(s.Text("follower_label_value"), "replica"), m.Role
+		case m.State == cluster.StateRunning && m.Role != cluster.RolePrimary:
+			value, plain = m.Role, m.Role
+		}
+		all[role] = value
+		if second != "" {
+			all[second] = plain
+		}
+		for name, text := range bootstrap {
+			if !slices.Contains([]string{cluster.StateInitializing, cluster.StateCreatingReplica,
+				"running custom bootstrap script", "starting after custom bootstrap"}, m.State) {
+				text = ""
+			}
+			all[name] = text
+		}
+		return all
+	}
+}
+
+var errKubeconfig = errors.New("this is no Pod, and the file of kubectl does not help")

@@ -1,0 +1,104 @@
+package daemon
+
+import (
+	"encoding/base64"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/dcs/kubernetes"
+	"github.com/pgregent/pgregent/internal/testserver/certs"
+)
+
+func TestKubernetesConfig(t *testing.T) {
+	s := config.Section{"labels": map[string]any{"application": "spilo", "n": 1}, "scope_label": "c",
+		"use_endpoints": true, "cacert": "ca", "pod_ip": "10.0.0.7",
+		"ports": []any{map[string]any{"name": "postgresql", "port": 6432}, map[string]any{}}}
+	got, err := kubernetesConfig(s)
+	require.NoError(t, err)
+	require.Equal(t, kubernetes.Config{Labels: map[string]string{"application": "spilo", "n": "1"}, ScopeLabel: "c",
+		UseEndpoints: true, CACert: "ca"}, got)
+	_, err = kubernetesConfig(config.Section{"labels": "x"})
+	require.ErrorContains(t, err, "expected a mapping")
+
+	c := &config.Config{Name: "demo-0"}
+	v, err := podService(s, c)
+	require.NoError(t, err)
+	require.Equal(t, &kubernetes.Service{Pod: "demo-0", IP: "10.0.0.7", Ports: []kubernetes.Port{
+		{Name: "postgresql", Port: 6432, Protocol: "TCP"}, {Port: 5432, Protocol: "TCP"}}}, v)
+	delete(s, "pod_ip")
+	_, err = podService(s, c)
+	require.ErrorContains(t, err, `pod_ip is ""`)
+	c.PostgreSQL.Connect = "10.0.0.8:5432"
+	v, err = podService(s, c)
+	require.NoError(t, err)
+	require.Equal(t, "10.0.0.8", v.IP)
+
+	s["service"] = "orders"
+	_, err = podService(s, c)
+	require.ErrorContains(t, err, "leave one of them out")
+	s["use_endpoints"] = false
+	v, err = podService(s, c)
+	require.NoError(t, err)
+	require.Equal(t, "orders", v.Name)
+}
+
+// The labels are those of reference section 1.10.
+func TestPodLabels(t *testing.T) {
+	label := podLabels(config.Section{"tmp_role_label": "old-role", "leader_label_value": "master",
+		"bootstrap_labels": map[string]any{"booting": true}})
+	for _, c := range []struct {
+		member          string
+		leads           bool
+		role, old, boot string
+	}{
+		{`{"state":"running","role":"primary"}`, true, "master", "primary", ""},
+		{`{"state":"running","role":"standby_leader"}`, true, "primary", "primary", ""},
+		{`{"state":"running","role":"replica"}`, false, "replica", "replica", ""},
+		{`{"state":"running","role":"primary"}`, false, "", "", ""},
+		{`{"state":"stopped","role":"replica"}`, false, "", "", ""},
+		{`{"state":"creating replica","role":"replica"}`, false, "", "", "true"},
+	} {
+		require.Equal(t, map[string]string{"role": c.role, "old-role": c.old, "booting": c.boot},
+			label([]byte(c.member), c.leads), c.member)
+	}
+}
+
+func TestKubectlAccess(t *testing.T) {
+	a := certs.New(t)
+	a.Client("me")
+	data := func(name string) string {
+		text, err := os.ReadFile(a.File(name))
+		require.NoError(t, err)
+		return base64.StdEncoding.EncodeToString(text)
+	}
+	file := filepath.Join(filepath.Dir(a.File("ca.crt")), "kubeconfig")
+	t.Setenv("KUBECONFIG", file)
+	var k kubernetes.Config
+	require.ErrorIs(t, kubectlAccess(&k, ""), errKubeconfig)
+	require.NoError(t, os.WriteFile(file, []byte(`
+current-context: one
+contexts:
+- {name: one, context: {cluster: c, user: by-token}}
+- {name: two, context: {cluster: c, user: by-certificate}}
+- {name: three, context: {cluster: none, user: none}}
+clusters:
+- {name: c, cluster: {server: 'https://a:6443', certificate-authority: ca.crt}}
+users:
+- {name: by-token, user: {token: secret}}
+- {name: by-certificate, user: {client-certificate-data: `+data("me.crt")+`, client-key-data: `+data("me.key")+`}}
+`), 0o600))
+	require.NoError(t, kubectlAccess(&k, ""))
+	require.Equal(t, []string{"https://a:6443"}, k.Addresses)
+	require.Equal(t, "secret", k.Token)
+	require.NotNil(t, k.TLS.RootCAs)
+	require.Empty(t, k.TLS.Certificates)
+	k = kubernetes.Config{}
+	require.NoError(t, kubectlAccess(&k, "two"))
+	require.Len(t, k.TLS.Certificates, 1)
+	require.ErrorContains(t, kubectlAccess(new(kubernetes.Config), "three"), `no cluster "none"`)
+	require.ErrorContains(t, kubectlAccess(new(kubernetes.Config), "four"), `no context "four"`)
+}

@@ -1,0 +1,114 @@
+package daemon
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// TestMan: every command that is listed has a page with its options.
+func TestMan(t *testing.T) {
+	dir := t.TempDir()
+	root := commands(false, strings.NewReader(""), &bytes.Buffer{}, &bytes.Buffer{})
+	out, err := exec.CommandContext(t.Context(), "go", "run", "-tags", "man", "../pgregent", "man", dir).CombinedOutput()
+	require.NoError(t, err, string(out))
+	for _, c := range root.Commands() {
+		if c.Hidden || c.Name() == "help" {
+			continue
+		}
+		b, err := os.ReadFile(filepath.Join(dir, "pgregent-"+c.Name()+".1"))
+		require.NoError(t, err)
+		require.Contains(t, string(b), c.Short[:12])
+	}
+	b, err := os.ReadFile(filepath.Join(dir, "pgregent-restart.1"))
+	require.NoError(t, err)
+	require.Contains(t, string(b), "dry-run")
+}
+
+// TestCompletion: the shells that people have get a script.
+func TestCompletion(t *testing.T) {
+	for _, shell := range []string{"bash", "zsh", "fish"} {
+		var out bytes.Buffer
+		root := commands(false, strings.NewReader(""), &out, &bytes.Buffer{})
+		root.SetArgs([]string{"completion", shell})
+		require.NoError(t, root.Execute())
+		require.Contains(t, out.String(), "pgregent", shell)
+	}
+}
+
+// TestAsPatroni: through a link named patroni it takes what images and unit files give to Patroni.
+func TestAsPatroni(t *testing.T) {
+	for given, want := range map[string]string{
+		"":                               "run",
+		"/home/postgres/postgres.yml":    "run /home/postgres/postgres.yml",
+		"--validate-config postgres.yml": "validate postgres.yml",
+		"--version":                      "--version",
+		"-h":                             "-h",
+	} {
+		require.Equal(t, strings.Fields(want), asPatroni(strings.Fields(given)), given)
+	}
+}
+
+// TestCommandLines: a command that is not there, and options that are wrong, are named, and patronictl has no commands
+// of the daemon.
+func TestCommandLines(t *testing.T) {
+	for _, c := range []struct {
+		classic bool
+		args    string
+		want    string
+	}{
+		{false, "lisst", `unknown command "lisst"`},
+		{false, "list --no-such", "unknown flag: --no-such"},
+		{false, "restart -r nobody", "one of leader, primary"},
+		{true, "run x.yml", `unknown command "run"`},
+		{true, "restart", "requires at least 1 arg"},
+		{true, "remove", "accepts 1 arg"},
+		{false, "flush demo pg1 nothing", "flush what: restart or switchover"},
+		{false, "config diff", "say what is to be changed"},
+	} {
+		root := commands(c.classic, strings.NewReader(""), &bytes.Buffer{}, &bytes.Buffer{})
+		root.SetArgs(strings.Fields(c.args))
+		require.ErrorContains(t, root.Execute(), c.want, c.args)
+	}
+}
+
+// TestValidateVIPManager: what is printed for a file of vip-manager can be pasted; what is not in it is said beside.
+func TestValidateVIPManager(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "vip-manager.yml")
+	require.NoError(t, os.WriteFile(path, []byte(`{ip: 10.0.0.5, netmask: 24, interface: eth0, interval: 500,
+		trigger-key: /service/demo/leader}`), 0o600))
+	var out, errOut bytes.Buffer
+	root := commands(false, strings.NewReader(""), &out, &errOut)
+	root.SetArgs([]string{"validate", path})
+	require.NoError(t, root.Execute())
+	require.Contains(t, out.String(), "\nvip:\n  interface: eth0\n  addresses: [10.0.0.5/24]\n")
+	require.Contains(t, errOut.String(), "warning: not taken over: interval: ")
+}
+
+// TestValidatePipes: a configuration that somebody pipes in can be read once, and is checked like a file.
+func TestValidatePipes(t *testing.T) {
+	const text = "{name: pg1, scope: demo, etcd3: {host: h}, restapi: {listen: 'h:1', connect_address: 'h:1'}, postgresql: {data_dir: /d, " +
+		"connect_address: 'h:2', listen: 'h:2', authentication: {replication: {username: r}, superuser: {username: s}}}}"
+	r, w, err := os.Pipe()
+	require.NoError(t, err)
+	defer r.Close()
+	_, err = w.WriteString(text)
+	require.NoError(t, err)
+	require.NoError(t, w.Close())
+	for _, path := range []string{"-", "/dev/stdin", fmt.Sprintf("/dev/fd/%d", r.Fd())} {
+		var out bytes.Buffer
+		root := commands(false, strings.NewReader(text), &out, &bytes.Buffer{})
+		root.SetArgs([]string{"validate", path})
+		require.NoError(t, root.Execute(), path)
+		require.Contains(t, out.String(), ": valid, member pg1 of cluster demo\n")
+	}
+	root := commands(false, strings.NewReader("{name: pg1}"), &bytes.Buffer{}, &bytes.Buffer{})
+	root.SetArgs([]string{"validate", "-"})
+	require.ErrorContains(t, root.Execute(), "scope is missing")
+}

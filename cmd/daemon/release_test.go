@@ -1,0 +1,28 @@
+package daemon
+
+import (
+	"log/slog"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/ha/fence"
+)
+
+// The guard gets what its own environment does not have, and runs the command where the daemon ran.
+func TestReleasing(t *testing.T) {
+	d := &daemon{path: "pg1.yml", log: slog.New(slog.DiscardHandler),
+		environ: []string{"PATRONI_NAME=pg1", "NOTIFY_SOCKET=/run/x", "PATRONI_SUPERUSER_PASSWORD=secret"}}
+	here, err := os.Getwd()
+	require.NoError(t, err)
+	o := d.releasing(fence.Options{AwaitAgent: time.Second})
+	require.Equal(t, time.Second, o.AwaitAgent)
+	require.Equal(t, []string{"release", "pg1.yml"}, o.Release.Args[1:])
+	require.Equal(t, []string{"PATRONI_NAME=pg1", "PATRONI_SUPERUSER_PASSWORD=secret"}, o.Release.Env)
+	require.Equal(t, here, o.Release.Dir)
+	require.Len(t, d.environ, 3, "it is the daemon's own")
+
+	require.ErrorContains(t, runRelease(t.Context(), "pg1.yml", nil, nil, nil), "is run by the guard")
+}

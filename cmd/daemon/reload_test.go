@@ -1,0 +1,259 @@
+package daemon
+
+import (
+	"bytes"
+	"context"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"go.yaml.in/yaml/v3"
+
+	"github.com/pgregent/pgregent/cmd/internal/config"
+)
+
+// settingsFile is a file with the settings, by their dotted paths, over what every file needs.
+func settingsFile(t *testing.T, settings map[string]any) string {
+	t.Helper()
+	all := map[string]any{
+		"name": "pg1", "scope": "demo", "restapi.listen": "127.0.0.1:8008", "etcd3.host": "127.0.0.1:2379",
+		"postgresql.listen": "127.0.0.1:5432", "postgresql.data_dir": "/srv/pg",
+		"postgresql.authentication.superuser.username":   "postgres",
+		"postgresql.authentication.replication.username": "rep",
+	}
+	maps.Copy(all, settings)
+	tree := map[string]any{}
+	for path, v := range all {
+		if v == nil {
+			continue
+		}
+		parts := strings.Split(path, ".")
+		at := tree
+		for _, p := range parts[:len(parts)-1] {
+			if _, ok := at[p].(map[string]any); !ok {
+				at[p] = map[string]any{}
+			}
+			at = at[p].(map[string]any)
+		}
+		at[parts[len(parts)-1]] = v
+	}
+	text, err := yaml.Marshal(tree)
+	require.NoError(t, err)
+	path := filepath.Join(t.TempDir(), "pg1.yml")
+	require.NoError(t, os.WriteFile(path, text, 0o600))
+	return path
+}
+
+// values are two that a setting may have, the first of them without the setting where that is possible.
+func values(t *testing.T, s config.Setting) (before, after map[string]any) {
+	if secret, ok := strings.CutSuffix(s.Path, "_file"); ok && s.Path != "dns.key_file" {
+		before, after = values(t, config.Setting{Path: secret, Type: s.Type})
+		after[secret] = nil
+		after[s.Path] = filepath.Join(t.TempDir(), "secret")
+		require.NoError(t, os.WriteFile(after[s.Path].(string), []byte("from-a-file\n"), 0o600))
+		return before, after
+	}
+	examples := map[string]any{
+		"a text": "x", "a whole number": 7, "true or false": true, "a list": []any{"x"},
+		"a mapping":         map[string]any{"x": "y"},
+		"a list of options": []any{"x"}, "a text or a list": []any{"x"}, "anything": "x",
+	}
+	v := examples[s.Type]
+	before, after = map[string]any{}, map[string]any{}
+	store, _, _ := strings.Cut(s.Path, ".")
+	switch {
+	case store == "consul" || store == "zookeeper" || store == "exhibitor":
+		before["etcd3.host"], after["etcd3.host"] = nil, nil
+		before[store+".hosts"], after[store+".hosts"] = []any{"a"}, []any{"a"}
+		if store == "consul" {
+			delete(before, "consul.hosts")
+			delete(after, "consul.hosts")
+			before["consul.host"], after["consul.host"] = "a", "a"
+		}
+	case store == "kubernetes":
+		before["etcd3.host"], after["etcd3.host"] = nil, nil
+		before["kubernetes.scope_label"], after["kubernetes.scope_label"] = "a", "a"
+	case s.Path == "restapi.authentication.username" || s.Path == "restapi.authentication.password":
+		before["restapi.authentication.username"], before["restapi.authentication.password"] = "a", "a"
+		maps.Copy(after, before)
+	case store == "vip":
+		before["vip.interface"], after["vip.interface"] = "eth0", "eth0"
+		before["vip.addresses"], after["vip.addresses"] = []any{"10.0.0.5/24"}, []any{"10.0.0.5/24"}
+	case store == "pgbouncer":
+		before["pgbouncer.consoles"], after["pgbouncer.consoles"] = []any{"postgres://a@b:6432/pgbouncer"},
+			[]any{"postgres://a@b:6432/pgbouncer"}
+	case store == "dns":
+		for _, m := range []map[string]any{before, after} {
+			m["dns.servers"], m["dns.zone"], m["dns.name"] = "10.0.0.53", "example.com", "db.example.com"
+			m["dns.targets"], m["dns.key"] = "pg1.example.com", "pgregent:c2VjcmV0"
+		}
+		if s.Path == "dns.key_file" {
+			delete(after, "dns.key")
+		}
+	case s.Path == "ctl.authentication.password":
+		before["ctl.authentication.username"], after["ctl.authentication.username"] = "a", "a"
+	case s.Path == "postgresql.authentication.rewind.username": // the others need it
+	case strings.HasPrefix(s.Path, "postgresql.authentication.rewind."):
+		before["postgresql.authentication.rewind.username"], after["postgresql.authentication.rewind.username"] = "rw",
+			"rw"
+	}
+	for path, value := range map[string]any{
+		"log": map[string]any{"level": "DEBUG"}, "restapi.listen": "127.0.0.1:8009",
+		"restapi.connect_address": "127.0.0.1:8009",
+		"restapi.server_tokens":   "productonly", "restapi.access.credentials": []any{map[string]any{"name": "a",
+			"password": "p", "role": "operator"}},
+		"restapi.access.audit_log": "stderr", "watchdog.mode": "off", "watchdog.driver": "testing", "fence": "required",
+		"fence.mode":   "required",
+		"fence.cgroup": "off", "fence.admission": "automatic", "etcd3.protocol": "https",
+		"postgresql.pgbackrest": map[string]any{"stanza": "demo"},
+		"bootstrap.pgbackrest":  map[string]any{"stanza": "demo"},
+		"postgresql.listen":     "127.0.0.1:5433", "postgresql.create_replica_methods": []any{"basebackup"},
+		"postgresql.create_replica_method": "basebackup",
+		"pgbouncer.consoles":               []any{"postgres://a@c:6432/pgbouncer"},
+		"pgbouncer.server":                 "10.0.0.9:5432",
+		"dns.targets":                      []any{"pg1.example.com"},
+		"vip.addresses":                    []any{"10.0.0.6/24"},
+		"dns.zone":                         "db.example.com", "dns.name": "www.example.com",
+		"dns.key":       "other:c2VjcmV0",
+		"dns.key_file":  "testdata/tsig.key",
+		"consul.verify": false, "bootstrap.method": "initdb",
+		"bootstrap.dcs": map[string]any{"ttl": 20},
+	} {
+		if s.Path == path {
+			v = value
+		}
+	}
+	switch s.Path {
+	case "restapi.access.credentials", "restapi.access.protect_reads":
+		for _, m := range []map[string]any{before, after} {
+			m["restapi.authentication.username"], m["restapi.authentication.password"] = "a", "p"
+		}
+	case "restapi.access.certificates":
+		v = map[string]any{"pg": "operator"}
+		for _, m := range []map[string]any{before, after} {
+			m["restapi.certfile"], m["restapi.verify_client"], m["ctl.certfile"] = "a.pem", "optional", "a.pem"
+		}
+	case "restapi.certfile":
+		before[s.Path] = "y"
+	}
+	after[s.Path] = v
+	return before, after
+}
+
+// TestEverySettingIsReloadedOrNamed: nothing that is changed in the file is accepted and ignored in silence. A setting
+// of which the reference says that a reload is enough is in what a reload puts in force; every other one is named,
+// until it is changed back.
+func TestEverySettingIsReloadedOrNamed(t *testing.T) {
+	all := config.Settings()
+	for _, s := range all {
+		if s.Type == "a mapping" && slices.ContainsFunc(all, func(o config.Setting) bool {
+			return strings.HasPrefix(o.Path, s.Path+".")
+		}) {
+			continue // its settings are looked at
+		}
+		before, after := values(t, s)
+		old, _, err := config.Load(settingsFile(t, before), nil)
+		if s.Change == config.ChangeRefused {
+			_, _, err = config.Load(settingsFile(t, after), nil)
+			require.ErrorContains(t, err, s.Path)
+			continue
+		}
+		require.NoError(t, err, s.Path)
+		changed, _, err := config.Load(settingsFile(t, after), nil)
+		require.NoError(t, err, s.Path)
+		differs := config.Compare(old, changed)
+		switch s.Change {
+		case config.ChangeReload:
+			was, err := reloadableOf(old, old)
+			require.NoError(t, err)
+			is, err := reloadableOf(old, changed)
+			require.NoError(t, err)
+			require.False(t, reflect.DeepEqual(was, is), "a reload ignores %s", s.Path)
+			require.Empty(t, differs.Waiting(), s.Path)
+		case config.ChangeAgent:
+			require.Contains(t, differs.Waiting(), s.Path)
+		default:
+			require.Contains(t, strings.Join(differs.Remarks(), "\n"), s.Path)
+		}
+		require.Empty(t, config.Compare(old, old))
+	}
+}
+
+// reloading is a daemon as far as reload needs one.
+func reloading(t *testing.T, path string) (*daemon, *bytes.Buffer) {
+	t.Helper()
+	c, _, err := config.Load(path, nil)
+	require.NoError(t, err)
+	out := &bytes.Buffer{}
+	logs, err := newLogs(c.Log, out)
+	require.NoError(t, err)
+	d := &daemon{config: c, path: path, log: logs.log, logs: logs, scripts: newScripts(c.Scripts)}
+	ask, err := d.peers.prepare(c.Ctl)
+	require.NoError(t, err)
+	ask()
+	return d, out
+}
+
+// TestReloadOfTheLog: level, form and folder change at once, also for those parts that have their logger already.
+func TestReloadOfTheLog(t *testing.T) {
+	path := settingsFile(t, nil)
+	d, out := reloading(t, path)
+	part := d.log.With("member", "pg1")
+	part.Debug("too fine")
+	require.Empty(t, out.String())
+	folder := t.TempDir()
+	change := func(log map[string]any) {
+		text, err := os.ReadFile(settingsFile(t, map[string]any{"log": log}))
+		require.NoError(t, err)
+		require.NoError(t, os.WriteFile(path, text, 0o600))
+		r, err := d.reload(context.Background())
+		require.NoError(t, err)
+		require.Empty(t, r.Waiting)
+	}
+	change(map[string]any{"level": "DEBUG", "type": "json"})
+	part.Debug("fine enough")
+	require.Contains(t, out.String(), `"msg":"fine enough","member":"pg1"`)
+	change(map[string]any{"dir": folder})
+	part.Info("elsewhere")
+	part.Debug("too fine")
+	text, err := os.ReadFile(filepath.Join(folder, "pgregent.log"))
+	require.NoError(t, err)
+	require.Contains(t, string(text), "INFO: elsewhere member=pg1")
+	require.NotContains(t, out.String()+string(text), "too fine")
+}
+
+// TestReloadOfAFileThatCannotBeUsed: all of the old configuration stays in force, and the error says what is wrong.
+func TestReloadOfAFileThatCannotBeUsed(t *testing.T) {
+	path := settingsFile(t, map[string]any{"restapi.authentication.username": "a",
+		"restapi.authentication.password": "old"})
+	d, _ := reloading(t, path)
+	for want, bad := range map[string]map[string]any{
+		"restapi.listen":      {"restapi.listen": "nonsense", "log": map[string]any{"level": "DEBUG"}},
+		"ctl.cacert":          {"ctl.cacert": "/no/such/file", "log": map[string]any{"level": "DEBUG"}},
+		"log.dir":             {"log": map[string]any{"level": "DEBUG", "dir": "/no/such/folder"}},
+		"postgresql.data_dir": {"postgresql.data_dir": nil, "log": map[string]any{"level": "DEBUG"}},
+		"more than one store": {"consul.host": "a", "log": map[string]any{"level": "DEBUG"}},
+		"bootstrap.dcs: citus": {"bootstrap.dcs": map[string]any{"citus": map[string]any{"group": 0}},
+			"log": map[string]any{"level": "DEBUG"}},
+	} {
+		d.path = settingsFile(t, bad)
+		_, err := d.reload(t.Context())
+		require.ErrorContains(t, err, want)
+		require.False(t, d.log.Enabled(t.Context(), slog.LevelDebug), want)
+		require.Equal(t, "old", d.peers.now.Load().as.Password, want)
+	}
+	d.path = settingsFile(t, map[string]any{"postgresql.listen": "127.0.0.1:9999", "name": "pg2"})
+	r, err := d.reload(t.Context())
+	require.NoError(t, err)
+	require.Contains(t, r.Waiting, "name, postgresql.listen")
+	d.path = path
+	r, err = d.reload(t.Context())
+	require.NoError(t, err)
+	require.Empty(t, r.Waiting, "what is taken back waits for nothing")
+}

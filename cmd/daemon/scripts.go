@@ -1,0 +1,88 @@
+package daemon
+
+import (
+	"context"
+	"maps"
+	"sync"
+
+	"github.com/pgregent/pgregent/callbacks"
+	"github.com/pgregent/pgregent/callbacks/exec"
+	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/ha"
+)
+
+// scripts are the programs that the file and the dynamic configuration name: callbacks, pre_promote and before_stop.
+// What the file says wins, the callbacks as a whole (reference section 4.1).
+type scripts struct {
+	callbacks *exec.Scripts
+
+	mu      sync.Mutex
+	local   config.Scripts
+	dynamic map[string]any
+}
+
+var _ ha.Scripts = (*scripts)(nil)
+
+func newScripts(local config.Scripts) *scripts {
+	s := &scripts{callbacks: exec.New(nil)}
+	s.reload(local)
+	return s
+}
+
+// reload takes over what the file says now.
+func (s *scripts) reload(local config.Scripts) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.local = local
+	s.apply()
+}
+
+// Configure implements ha.Scripts.
+func (s *scripts) Configure(dynamic map[string]any) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.dynamic = maps.Clone(dynamic)
+	s.apply()
+}
+
+func (s *scripts) apply() {
+	commands := map[callbacks.Action]string{}
+	for action, line := range s.local.Callbacks {
+		commands[callbacks.Action(action)] = line
+	}
+	if dynamic, ok := s.dynamic["callbacks"].(map[string]any); ok && len(commands) == 0 {
+		for action, line := range dynamic {
+			if text, ok := line.(string); ok {
+				commands[callbacks.Action(action)] = text
+			}
+		}
+	}
+	s.callbacks.Set(commands, s.local.CallbackTimeout)
+}
+
+// PrePromote implements ha.Scripts.
+func (s *scripts) PrePromote(ctx context.Context) error {
+	return s.run(ctx, "pre_promote", &s.local.PrePromote)
+}
+
+// BeforeStop implements ha.Scripts.
+func (s *scripts) BeforeStop(ctx context.Context) error {
+	return s.run(ctx, "before_stop", &s.local.BeforeStop)
+}
+
+// run runs the command line that the file has, else the dynamic configuration's under the key, within the limit that is
+// the file's alone. No line is none to run. The lock is not held while it runs: a reload does not wait for a program.
+func (s *scripts) run(ctx context.Context, key string, ofFile *config.Script) error {
+	s.mu.Lock()
+	line, limit := ofFile.Line, ofFile.Limit
+	if line == "" {
+		line, _ = s.dynamic[key].(string)
+	}
+	s.mu.Unlock()
+	if line == "" {
+		return nil
+	}
+	call, cancel := exec.Limit(ctx, limit)
+	defer cancel()
+	return exec.Run(call, line)
+}

@@ -1,0 +1,61 @@
+package daemon
+
+import (
+	"context"
+
+	"github.com/pgregent/pgregent/ha"
+)
+
+// awaitDCS waits until the DCS responds and checks that no other member uses this member's name (see
+// ha.Node.CheckName). If the DCS is unavailable, it starts the REST API first, so that health checks and operators can
+// see why the member is waiting. It returns an error if the configuration is rejected, and nil if ctx is canceled.
+func (d *daemon) awaitDCS(ctx context.Context, node *ha.Node) error {
+	call, cancel := context.WithCancel(ctx)
+	defer cancel()
+	checked := make(chan error, 1)
+	go func() { checked <- node.CheckName(call) }()
+	abort := func(err error) error {
+		cancel()
+		<-checked
+		return err
+	}
+	unavailable := d.store.unavailable
+	for {
+		select {
+		case err := <-checked:
+			if ctx.Err() != nil {
+				return nil
+			}
+			return err
+		case err := <-d.store.rejected:
+			return abort(err)
+		case <-unavailable:
+			unavailable = nil
+			if err := d.startAPI(node); err != nil {
+				return abort(err)
+			}
+			// Without this, systemd stops a unit of Type=notify after TimeoutStartSec.
+			notify("READY=1")
+		}
+	}
+}
+
+// startAPI starts the REST API unless it is running.
+func (d *daemon) startAPI(node *ha.Node) error {
+	if d.api.Load() != nil {
+		return nil
+	}
+	api, err := serveAPI(d.config, node.API(), d.log)
+	if err != nil {
+		return err
+	}
+	d.api.Store(api)
+	return nil
+}
+
+// stopAPI stops the REST API if it is running.
+func (d *daemon) stopAPI() {
+	if api := d.api.Load(); api != nil {
+		api.stop()
+	}
+}

@@ -1,0 +1,117 @@
+package daemon
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"path"
+	"reflect"
+	"strconv"
+	"strings"
+
+	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/dcs/consul"
+	"github.com/pgregent/pgregent/dcs/etcd"
+)
+
+// openStore opens the store that the file names, at the cluster's prefix /<namespace>/<scope> (reference section 1.1).
+// member: for a daemon, which the file has to describe as a whole.
+func openStore(ctx context.Context, c *config.Config, member bool, log *slog.Logger) (*dcs.Client, error) {
+	prefix := path.Join("/", c.Namespace, c.Scope)
+	var store dcs.Store
+	var err error
+	switch name := c.Store(); name {
+	case "etcd3":
+		store, err = openEtcd(ctx, c.Section(name), prefix, log)
+	case "consul":
+		store, err = openConsul(ctx, c, prefix, log)
+	case "zookeeper", "exhibitor":
+		store, err = openZooKeeper(ctx, c, prefix, log)
+	case "kubernetes":
+		store, err = openKubernetes(ctx, c, prefix, member, log)
+	default:
+		err = fmt.Errorf("no store is configured: add one of the sections %s", strings.Join(config.Stores(), ", "))
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", c.Store(), err)
+	}
+	return dcs.NewClient(store, nil), nil
+}
+
+// liveSettings are what the next file can give the store that the daemon was started with, while it is in use: all
+// settings of etcd, token and certificates of Consul. nil: none.
+func liveSettings(started, next *config.Config) (settings any, err error) {
+	name := started.Store()
+	if next.Store() != name {
+		next = started // another store needs a restart (config.Compare)
+	}
+	switch name {
+	case "etcd3":
+		settings, err = etcdConfig(next.Section(name))
+	case "consul":
+		s := maps.Clone(started.Section(name))
+		for _, key := range []string{"token", "cacert", "cert", "key", "verify"} {
+			s[key] = next.Section(name)[key]
+		}
+		settings, err = consulConfig(s)
+	}
+	if err != nil {
+		err = fmt.Errorf("%s: %w", name, err)
+	}
+	return settings, err
+}
+
+// reloadStore puts changed settings in force. What they say may be right and the servers not ready for it, so an error
+// is no reason to refuse the file: the settings before stay in force.
+func (d *daemon) reloadStore(ctx context.Context, next any) (err error) {
+	if d.store == nil || reflect.DeepEqual(next, d.stored) {
+		return nil
+	}
+	client := d.store.connected()
+	if client == nil {
+		return fmt.Errorf("the changed settings of %s are not applied because the agent has not connected to the DCS yet: restart the agent", d.config.Store())
+	}
+	switch s := client.Backend().(type) {
+	case *etcd.Store:
+		err = s.Reconfigure(ctx, next.(etcd.Config))
+	case interface {
+		Reconfigure(context.Context, consul.Config) error
+	}: // with its catalog or without
+		err = s.Reconfigure(ctx, next.(consul.Config))
+	}
+	if err != nil {
+		return fmt.Errorf("the changed settings of %s are not in force, those before are: %w: correct them, or reload again when the store takes them", d.config.Store(), err)
+	}
+	d.stored = next
+	return nil
+}
+
+func openEtcd(ctx context.Context, s config.Section, prefix string, log *slog.Logger) (dcs.Store, error) {
+	e, err := etcdConfig(s)
+	if err != nil {
+		return nil, err
+	}
+	e.Prefix, e.Logger = prefix, log
+	return etcd.Open(ctx, e)
+}
+
+// etcdConfig reads the section etcd3 (reference section 4.2).
+func etcdConfig(s config.Section) (etcd.Config, error) {
+	e := etcd.Config{
+		Host: s.Text("host"), Hosts: s.List("hosts"), URL: s.Text("url"), Proxy: s.Text("proxy"), SRV: s.Text("srv"),
+		SRVSuffix: s.Text("srv_suffix"),
+		Protocol:  s.Text("protocol"), Username: s.Text("username"), Password: s.Text("password"),
+		CACert: s.Text("cacert"), Cert: s.Text("cert"), Key: s.Text("key"),
+		UseProxies: s.Bool("use_proxies"),
+	}
+	if p := s.Text("port"); p != "" {
+		port, err := strconv.Atoi(p)
+		if err != nil || port < 1 || port > 65535 {
+			return etcd.Config{}, fmt.Errorf("port is %q, expected a number from 1 to 65535", p)
+		}
+		e.Port = port
+	}
+	return e, nil
+}

@@ -1,0 +1,58 @@
+package daemon
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/dcs/zookeeper"
+)
+
+func openZooKeeper(ctx context.Context, c *config.Config, prefix string, log *slog.Logger) (dcs.Store, error) {
+	z, err := zookeeperConfig(c.Section("zookeeper"), c.Section("exhibitor"))
+	if err != nil {
+		return nil, err
+	}
+	z.Prefix, z.Logger = prefix, log
+	return zookeeper.Open(ctx, z)
+}
+
+// zookeeperConfig reads the section zookeeper, or exhibitor instead of it (reference section 4.2).
+func zookeeperConfig(s, exhibitor config.Section) (zookeeper.Config, error) {
+	z := zookeeper.Config{
+		Hosts: s.List("hosts"), UseSSL: s.Bool("use_ssl"), CACert: s.Text("cacert"), Cert: s.Text("cert"),
+		Key:         s.Text("key"),
+		KeyPassword: s.Text("key_password"), Insecure: s.Refused("verify"),
+		Exhibitor: zookeeper.Exhibitor{Hosts: exhibitor.List("hosts")},
+	}
+	acls, _ := s["set_acls"].(map[string]any)
+	for principal, list := range acls {
+		names, ok := list.([]any)
+		if !ok {
+			return z, fmt.Errorf("set_acls: %s has %v, expected a list of permissions", principal, list)
+		}
+		if z.SetACLs == nil {
+			z.SetACLs = make(map[string][]string)
+		}
+		for _, n := range names {
+			z.SetACLs[principal] = append(z.SetACLs[principal], fmt.Sprint(n))
+		}
+	}
+	auth, _ := s["auth_data"].(map[string]any)
+	for scheme, credential := range auth {
+		if z.AuthData == nil {
+			z.AuthData = make(map[string]string)
+		}
+		z.AuthData[scheme] = fmt.Sprint(credential)
+	}
+	var err error
+	if z.Exhibitor.Port, err = exhibitor.Number("port"); err != nil {
+		return z, err
+	}
+	seconds, err := exhibitor.Number("poll_interval")
+	z.Exhibitor.PollInterval = time.Duration(seconds) * time.Second
+	return z, err
+}

@@ -1,8 +1,0 @@
-//go:build !man
-
-package main
-
-import "github.com/spf13/cobra"
-
-// ofTheBuild are commands that only building needs: see man.go.
-func ofTheBuild(*cobra.Command) []*cobra.Command { return nil }
