@@ -16,8 +16,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
-// The configuration of what stands between clients and a cluster, written from its members' keys. The times suit a
-// change of the leader that takes less than a second: docs/operating.md says how long clients wait.
+// This file generates proxy and client configuration from the member keys. The timeouts are tuned for a leader change
+// that takes less than a second; docs/operating.md gives the resulting client wait times.
 
 func (a *app) configHAProxy() *cobra.Command {
 	var primary, replicas string
@@ -56,8 +56,8 @@ defaults
     timeout server 24h
 `
 
-// proxyService has a member out after three checks that fail, which is more than an upgrade of the agent takes, and in
-// with the first that succeeds: no member says yes that is not sure. Who is connected to one that is out is cut off.
+// proxyService marks a member down after three failed checks, which outlasts an agent upgrade. One successful check
+// marks it up, because a member only passes when it is certain of its role. Marking a member down closes its sessions.
 const proxyService = `
 listen %s
     bind %s%s
@@ -120,7 +120,8 @@ func (a *app) configDSN() *cobra.Command {
 	return c
 }
 
-// everyHost is for libpq and for pgx. Two seconds are the least that libpq waits for a host.
+// multiHostDSN returns a connection string for libpq and pgx that lists all members. Two seconds is libpq's minimum
+// connect_timeout.
 func everyHost(members []cluster.Member, replicas bool) (string, error) {
 	var hosts, ports []string
 	for _, m := range members {
@@ -155,7 +156,7 @@ func (a *app) configPgBouncer() *cobra.Command {
 	return c
 }
 
-// movingAddress is where the primary is reached, whoever that is.
+// primaryAddress returns an address that follows the primary across failovers.
 func (s *session) movingAddress(given string) string {
 	port := local.Port(s.config.PostgreSQL.Listen)
 	switch c := s.config; {

@@ -22,21 +22,21 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// errNoConfig is that of a cluster without a dynamic configuration.
+// errNoConfig returns the error for a cluster without a dynamic configuration.
 func (s *session) errNoConfig() error {
 	return fmt.Errorf("The config key does not exist in the cluster %s", s.config.Scope)
 }
 
 func (a *app) showConfig() *cobra.Command {
 	return a.onSeen("show-config", "Show the dynamic configuration", func(_ context.Context, s *session) error {
-		if c := s.state.Config; c.Present { // what cannot be read counts as empty, as for Patroni
+		if c := s.state.Config; c.Present { // as in Patroni, an unparsable value counts as empty
 			a.say("%s", yamlText(clone(c.Raw)))
 		}
 		return nil
 	})
 }
 
-// changes are what the options say is to be changed.
+// configChanges are the configuration changes requested on the command line.
 type changes struct {
 	set, pg        []string
 	apply, replace string
@@ -54,7 +54,7 @@ func (o changes) any() bool {
 	return len(o.set) > 0 || len(o.pg) > 0 || o.apply != "" || o.replace != ""
 }
 
-// to is the configuration after the changes. before is not changed.
+// applyTo returns a copy of before with the changes applied.
 func (o changes) to(before map[string]any, a *app) (map[string]any, error) {
 	after := clone(before)
 	if o.replace != "" {
@@ -83,7 +83,7 @@ func (o changes) to(before map[string]any, a *app) (map[string]any, error) {
 	return after, nil
 }
 
-// clone copies a configuration through JSON, which is what it is stored as: numbers keep their digits.
+// clone deep-copies a configuration through JSON, its storage format. Numbers keep their exact digits.
 func clone(m map[string]any) map[string]any {
 	b, err := json.Marshal(m)
 	if err != nil {
@@ -98,7 +98,7 @@ func clone(m map[string]any) map[string]any {
 	return out
 }
 
-// content is what a file holds, or the input, which is called -.
+// readInput returns the contents of a file, or of standard input if path is "-".
 func (a *app) content(path string) ([]byte, error) {
 	if path == "-" {
 		return io.ReadAll(a.In)
@@ -114,7 +114,7 @@ func (a *app) readYAML(path string) (map[string]any, error) {
 	return parseYAML(path, b)
 }
 
-// parseYAML reads a document that is to be a configuration.
+// parseYAML parses a configuration, which must be a YAML mapping.
 func parseYAML(name string, b []byte) (map[string]any, error) {
 	v, _, err := yaml11.Read(b, true)
 	if err != nil {
@@ -127,8 +127,8 @@ func parseYAML(name string, b []byte) (map[string]any, error) {
 	return m, nil
 }
 
-// setPath sets one value. Behind postgresql.parameters all dots belong to the name. null removes the key, and a mapping
-// that is empty then with it.
+// setPath applies one "path=value" assignment. Dots after postgresql.parameters are part of the parameter name. A null
+// value removes the key, along with any mapping that becomes empty.
 func setPath(m map[string]any, pair string) error {
 	path, text, ok := strings.Cut(pair, "=")
 	if !ok || strings.TrimSpace(path) == "" {
@@ -184,7 +184,7 @@ func (s *session) edit(ctx context.Context, ch changes, o acting, quiet bool) er
 	if !have.Present {
 		return s.errNoConfig()
 	}
-	before := clone(have.Raw) // what cannot be read counts as empty, and is replaced
+	before := clone(have.Raw) // an unparsable value counts as empty and is replaced
 	after, err := ch.to(before, a)
 	text := ""
 	switch {
@@ -250,7 +250,7 @@ func (a *app) author() string {
 	return fmt.Sprintf("%s on %s (edit-config)", name, host)
 }
 
-// refused says why a change is not made: it would bring in values that cannot be used.
+// validateChange returns an error if the change introduces invalid values.
 func refused(before, after map[string]any) error {
 	var errs []error
 	for _, f := range cluster.Refused(before, after) {
@@ -259,7 +259,7 @@ func refused(before, after map[string]any) error {
 	return errors.Join(errs...)
 }
 
-// warn says what a change brings in that is moved to a limit, means nothing, or is not supported.
+// warn prints a warning for each newly introduced setting that is clamped, has no effect, or is unsupported.
 func (a *app) warn(before, after map[string]any) {
 	was, will := cluster.ParseDynamic(before), cluster.ParseDynamic(after)
 	old := slices.Concat(was.Warnings, was.Unsupported)
@@ -270,8 +270,8 @@ func (a *app) warn(before, after map[string]any) {
 	}
 }
 
-// editor has somebody edit the configuration, and returns what was written, and what it means. What cannot be taken is
-// kept in its file: nobody has to write it again.
+// editor opens the configuration in the user's editor and returns the edited text and its parsed form. If the result is
+// invalid, the temporary file is kept so that the edits are not lost.
 func (a *app) editor(ctx context.Context, before map[string]any, name string) (string, map[string]any, error) {
 	program := a.env("EDITOR")
 	for _, p := range []string{"editor", "vi"} {

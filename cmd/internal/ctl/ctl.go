@@ -1,9 +1,8 @@
-// Package ctl is the command line of an operator: what patronictl has (reference section 3), with its options and its
-// output, and what it has not. It reads the store and asks the members' REST APIs; it decides nothing, and leads
-// nobody.
+// Package ctl implements the operator commands: those of patronictl, with the same options and output, and pgregent's
+// additions. It reads the DCS and calls the members' REST APIs. It makes no HA decisions.
 //
-// A command that changes something asks first, unless --force is given, and --dry-run says what would happen instead.
-// Without an answer, as when nobody is at the other end of the input, nothing is changed.
+// A command that modifies the cluster asks for confirmation unless --force is given, and --dry-run prints what it would
+// do. If the prompt gets no answer, for example at end of input, nothing is changed.
 package ctl
 
 import (
@@ -26,40 +25,39 @@ import (
 	"github.com/pgregent/pgregent/internal/agent"
 )
 
-// Env is what the commands need of the program around them.
+// Env holds the dependencies that the main program provides to the commands.
 type Env struct {
 	In       io.Reader
 	Out, Err io.Writer
 	Environ  []string
 	Version  string
-	// Members is where the configurations of this machine's members are, as a pattern of files.
+	// Members is a glob pattern that matches the configuration files of the members on this machine.
 	Members string
-	// Terminal reports whether Out is one: colours and a cleared screen are for people.
+	// Terminal reports whether Out is a terminal, which enables colors and clearing the screen.
 	Terminal bool
 	Open     func(ctx context.Context, c *config.Config) (dcs.Store, error)
 	Client   func(c *config.Config) (*rest.Client, error)
 }
 
-// Limits of the talk with the store and with members. patronictl has none, and waits for ever for a member that is
-// stuck.
+// Timeouts for requests to the DCS and to members. patronictl has none and waits indefinitely for a hung member.
 const (
 	storeLimit  = 10 * time.Second
 	memberLimit = 10 * time.Second
 	moveLimit   = 90 * time.Second
 )
 
-// app is one call of the program.
+// app holds the state of one invocation.
 type app struct {
 	Env
-	classic  bool // as patronictl: the cluster's name stands before the members
+	classic  bool // behave like patronictl; the cluster name precedes the member names
 	file     string
 	url      string
 	insecure bool
 	answers  *bufio.Reader
 }
 
-// Commands are the commands of an operator, for the program's own tree. classic: they are patronictl's, by its rules
-// for arguments.
+// Commands returns the operator commands, to be added to a root command. If classic is set, they follow patronictl's
+// argument rules.
 func Commands(env Env, classic bool) []*cobra.Command {
 	a := newApp(env, classic)
 	cmds := a.commands()
@@ -70,13 +68,13 @@ func Commands(env Env, classic bool) []*cobra.Command {
 	return cmds
 }
 
-// Patronictl is the program that is called through a link of this name.
+// Patronictl returns the root command used when the binary is invoked through a link named patronictl.
 func Patronictl(env Env) *cobra.Command {
 	a := newApp(env, true)
 	root := &cobra.Command{Use: "patronictl",
 		Short: "Command-line interface for interacting with a Patroni or pgregent cluster", SilenceUsage: true,
 		SilenceErrors:    true,
-		TraverseChildren: true} // its own options stand before the command, which may have others of the same letters
+		TraverseChildren: true} // global flags precede the subcommand, which may reuse their letters
 	root.SetFlagErrorFunc(Misused)
 	root.Args = cobra.ArbitraryArgs
 	root.RunE = func(c *cobra.Command, args []string) error {
@@ -100,7 +98,7 @@ func (a *app) flags(c *cobra.Command) {
 		f = c.Flags()
 	}
 	file, url := "c", "d"
-	if c.Name() == "query" { // whose -c and -d are others; patronictl has these before the command
+	if c.Name() == "query" { // query has its own -c and -d
 		file, url = "", ""
 	}
 	f.StringVarP(&a.file, "config-file", file, "",
@@ -110,13 +108,13 @@ func (a *app) flags(c *cobra.Command) {
 	f.BoolVarP(&a.insecure, "insecure", "k", false, "verify no certificates of members")
 }
 
-// usage is a mistake in the command line itself.
+// usageError is an error in the command line.
 type usage struct{ error }
 
-// Unwrap is the mistake.
+// Unwrap returns the underlying error.
 func (u usage) Unwrap() error { return u.error }
 
-// Misused is for cobra's SetFlagErrorFunc.
+// Misused marks a flag error as a usage error. Pass it to cobra's SetFlagErrorFunc.
 func Misused(_ *cobra.Command, err error) error {
 	var value *pflag.InvalidValueError
 	var number *strconv.NumError
@@ -126,8 +124,7 @@ func Misused(_ *cobra.Command, err error) error {
 	return usage{err}
 }
 
-// ExitCode is how a program ends with an error of a command, as patronictl does: 2 for a mistake in the command line, 1
-// for everything else.
+// ExitCode returns the exit status for a command's error, as in patronictl: 2 for a usage error and 1 otherwise.
 func ExitCode(err error) int {
 	var u usage
 	if errors.As(err, &u) {
@@ -156,21 +153,21 @@ func (a *app) commands() []*cobra.Command {
 	return cmds
 }
 
-// env is a variable of the environment.
+// env returns the value of an environment variable.
 func (a *app) env(name string) string { return config.Lookup(a.Environ, name) }
 
-// session is one cluster in its store.
+// session is a connection to one cluster's DCS and members.
 type session struct {
 	app    *app
 	config *config.Config
 	store  dcs.Store
 	client *rest.Client
 	snap   dcs.Snapshot
-	state  cluster.Cluster // what it says
-	held   *rest.Stored    // the same, as a member told it while the store did not answer; nil: it did
+	state  cluster.Cluster // decoded from snap
+	held   *rest.Stored    // a member's cached copy of the DCS; nil if the DCS responded
 }
 
-// open reads the configuration for a cluster, its own when the name is empty, and the cluster itself.
+// open loads the configuration and reads the named cluster from the DCS. An empty name selects the configured cluster.
 func (a *app) open(ctx context.Context, name string) (*session, error) {
 	s, err := a.configured(name)
 	if err != nil {
@@ -179,7 +176,7 @@ func (a *app) open(ctx context.Context, name string) (*session, error) {
 	return s, s.open(ctx)
 }
 
-// configured is a session that has not asked the store yet.
+// newSession loads the configuration and returns a session that has not yet connected to the DCS.
 func (a *app) configured(name string) (*session, error) {
 	environ := a.Environ
 	if name != "" {
@@ -223,7 +220,7 @@ func (s *session) close() {
 	}
 }
 
-// read reads the cluster again.
+// read refreshes the cluster state from the DCS.
 func (s *session) read(ctx context.Context) error {
 	call, cancel := context.WithTimeout(ctx, storeLimit)
 	defer cancel()
@@ -235,8 +232,8 @@ func (s *session) read(ctx context.Context) error {
 	return nil
 }
 
-// write writes a key, if nobody else has changed it since it was read: then conflict is the error. The operations
-// in also are part of the same transaction.
+// write sets a key if it still has the given version, and otherwise returns an error with the text conflict. The
+// operations in also are part of the same transaction.
 func (s *session) write(ctx context.Context, key string, value []byte, version uint64, conflict string,
 	also ...dcs.Op) error {
 	call, cancel := context.WithTimeout(ctx, storeLimit)
@@ -249,8 +246,8 @@ func (s *session) write(ctx context.Context, key string, value []byte, version u
 	return err
 }
 
-// clusterAndRest takes the cluster's name off the arguments. patronictl wants it first; here it may be left out, since
-// the file names it.
+// splitClusterArg separates the cluster name from the other arguments. patronictl requires it as the first argument.
+// pgregent makes it optional, because the configuration file names the cluster.
 func (a *app) clusterAndRest(args []string) (string, []string) {
 	if len(args) > 0 && (a.classic || args[0] == a.scope()) {
 		return args[0], args[1:]
@@ -258,7 +255,7 @@ func (a *app) clusterAndRest(args []string) (string, []string) {
 	return "", args
 }
 
-// scope is the cluster's name in the configuration; empty: none.
+// scope returns the configured cluster name, or "" if there is none.
 func (a *app) scope() string {
 	file := a.configFile()
 	if !exists(file) {
@@ -272,18 +269,18 @@ func (a *app) scope() string {
 
 func (a *app) say(format string, args ...any) { fmt.Fprintf(a.Out, format+"\n", args...) }
 
-// now is the beginning of a line that tells of a success, as patronictl has it.
+// now returns the timestamp that patronictl puts before a result message.
 func now() string { return time.Now().Format("2006-01-02 15:04:05.00000") }
 
-// errNoAnswer is the end of a question that nobody answers.
+// errNoAnswer is returned when the input ends at a prompt.
 var errNoAnswer = errors.New("the question was not answered, so nothing was changed; --force does not ask")
 
-// ask asks for a text. An empty answer is the default.
+// ask prompts for a line of text and shows the default, which an empty answer selects.
 func (a *app) ask(question, otherwise string) (string, error) {
 	return a.prompt(question+" ["+otherwise+"]", otherwise)
 }
 
-// prompt asks with the default left unsaid.
+// prompt is like ask but does not show the default.
 func (a *app) prompt(question, otherwise string) (string, error) {
 	fmt.Fprint(a.Out, question+": ")
 	line, err := a.answers.ReadString('\n')
@@ -297,7 +294,7 @@ func (a *app) prompt(question, otherwise string) (string, error) {
 	return line, nil
 }
 
-// confirm asks a question that is answered with yes or no.
+// confirm asks a yes-or-no question. The default is no.
 func (a *app) confirm(question string) (bool, error) {
 	for {
 		answer, err := a.prompt(question+" [y/N]", "")
@@ -314,7 +311,7 @@ func (a *app) confirm(question string) (bool, error) {
 	}
 }
 
-// insist asks a question, and returns what otherwise says as an error unless the answer is yes.
+// confirmOrAbort asks a yes-or-no question and returns an error with the text otherwise unless the answer is yes.
 func (a *app) insist(question, otherwise string) error {
 	ok, err := a.confirm(question)
 	if err == nil && !ok {

@@ -13,7 +13,8 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// config is what is ours about configurations: the dynamic one, and those of what clients come through.
+// config returns the config command, which previews changes to the dynamic configuration and generates proxy and client
+// configuration. patronictl has no equivalent.
 func (a *app) config() *cobra.Command {
 	root := &cobra.Command{Use: "config", Hidden: a.classic,
 		Short: "Look at a change of the dynamic configuration before it is made; write configurations for clients"}
@@ -97,7 +98,7 @@ func orNothing(s string) string {
 	return strings.ReplaceAll(s, "\n", "; ")
 }
 
-// parameters asks a member's server what its parameters are.
+// parameters queries a member's PostgreSQL server for its current settings.
 func (s *session) parameters(ctx context.Context, m cluster.Member) (map[string]agent.Parameter, error) {
 	call, cancel := context.WithTimeout(ctx, memberLimit)
 	defer cancel()
@@ -117,7 +118,7 @@ func (s *session) parameters(ctx context.Context, m cluster.Member) (map[string]
 	return out, nil
 }
 
-// showDiff prints two texts as a unified diff, in colours for people.
+// showDiff prints a unified diff of two texts, in color on a terminal.
 func (a *app) showDiff(before, after string) {
 	for _, l := range unified(lines(before), lines(after)) {
 		colour := ""
@@ -138,8 +139,8 @@ func (a *app) showDiff(before, after string) {
 
 func lines(text string) []string { return strings.Split(strings.TrimRight(text, "\n"), "\n") }
 
-// unified is a unified diff with three lines of context. The texts are small: the longest common subsequence is found
-// by the table.
+// unified returns a unified diff with three lines of context. The texts are small, so a quadratic longest common
+// subsequence algorithm is sufficient.
 func unified(a, b []string) []string {
 	common := make([][]int, len(a)+1)
 	for i := range common {
@@ -171,17 +172,17 @@ func unified(a, b []string) []string {
 	return hunks(append(ops, diffOp{" ", len(a), len(b)}))
 }
 
-// diffOp is a line of a diff, and where either text is before it.
+// diffOp is one line of a diff. i and j are the offsets in the old and new text before that line.
 type diffOp struct {
 	text string
 	i, j int
 }
 
-// hunks are the changes with the lines around them. The last of ops is the end of both texts.
+// hunks groups the changed lines and their context into hunks. The last op marks the end of both texts.
 func hunks(ops []diffOp) (out []string) {
 	const context = 3
 	end := len(ops) - 1
-	near := make([]bool, len(ops)) // a change
+	near := make([]bool, len(ops)) // whether the line is within context of a change
 	for k, o := range ops {
 		if strings.HasPrefix(o.text, " ") {
 			continue

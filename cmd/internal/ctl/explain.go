@@ -14,15 +14,15 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// explaining are the options of explain.
+// explainOptions are the options of the explain command.
 type explaining struct {
 	format string
 	all    bool
 	outage int
-	notes  bool // with the decisions around it
+	notes  bool // also print the decisions made around the outage
 }
 
-// explain says who leads and why, and what happened.
+// explain returns the command that reports which member is the leader, why, and what outages occurred.
 func (a *app) explain() *cobra.Command {
 	var o explaining
 	c := a.onMembers("explain", "Say why the leader leads and the others do not, what happened, and what would", nil)
@@ -47,7 +47,8 @@ func (a *app) explain() *cobra.Command {
 	return c
 }
 
-// told is the overview of a cluster. If the store does not answer here, the member says it whose file this is.
+// fetchOverview returns the cluster overview, including events. If the DCS is unreachable, the overview comes from the
+// member that the configuration file describes.
 func (s *session) told(ctx context.Context) (o rest.Overview, err error) {
 	if err = s.look(ctx); err != nil {
 		return o, err
@@ -105,7 +106,7 @@ func (a *app) explained(o rest.Overview, names []string, how explaining) error {
 	return nil
 }
 
-// page lays an overview out as text: every sentence in it comes with it.
+// page formats an overview as text. The explanations themselves come from the overview.
 type page struct {
 	out io.Writer
 	rest.Overview
@@ -116,14 +117,14 @@ const (
 	pageLabel = 17
 )
 
-// line prints what is said under a word, unless it is empty.
+// line prints a labeled text, unless the text is empty.
 func (p page) line(word, text string) {
 	if text != "" {
 		p.fill(fmt.Sprintf("  %-*s", pageLabel-2, word+":"), pageLabel, text)
 	}
 }
 
-// fill prints a text behind what begins its first line. What is too long goes on below, at a column.
+// wrap prints begin followed by text, wrapped at pageWidth. Continuation lines are indented to column.
 func (p page) fill(begin string, column int, text string) {
 	line := begin
 	for word := range strings.FieldsSeq(text) {
@@ -172,7 +173,7 @@ func (p page) member(m rest.MemberOverview) {
 	}
 }
 
-// problems are told once, whoever has them.
+// problems prints each distinct problem once, with the members that report it.
 func (p page) problems() {
 	var all []string
 	of := map[string][]string{}
@@ -189,7 +190,7 @@ func (p page) problems() {
 	}
 }
 
-// remarksShown are enough for who asks what has just happened.
+// maxWarnings is the number of warnings printed without --all.
 const remarksShown = 5
 
 func (p page) outages(how explaining) {

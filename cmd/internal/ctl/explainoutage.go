@@ -7,7 +7,7 @@ import (
 	"github.com/pgregent/pgregent/ha/events"
 )
 
-// outage tells of one in full.
+// outage prints the full report of one outage.
 func (p page) outage(number int, o events.Outage) {
 	fmt.Fprintf(p.out, "\nOutage %d: %s\n", number, change(o))
 	when := clock(o.Began) + ", and it goes on"
@@ -25,7 +25,7 @@ func (p page) outage(number int, o events.Outage) {
 	p.line("Again?", o.Advice)
 }
 
-// notes are the decisions around an outage.
+// notes prints the decisions made around an outage.
 func (p page) notes(o events.Outage) {
 	for _, n := range o.Notes {
 		begin := fmt.Sprintf("  %s %s %s: ", n.At.Local().Format("15:04:05.000"), n.Member, n.Reason)
@@ -33,7 +33,7 @@ func (p page) notes(o events.Outage) {
 	}
 }
 
-// change is what an outage was about.
+// outageTitle returns a one-line description of an outage.
 func change(o events.Outage) string {
 	switch {
 	case o.Kind == events.KindRestart:
@@ -48,7 +48,7 @@ func change(o events.Outage) string {
 	return o.Kind + " from " + o.From + " to " + o.To
 }
 
-// lasted is for how long nobody could write.
+// outageDuration formats how long the cluster did not accept writes.
 func lasted(o events.Outage, now time.Time) string {
 	end := o.Ended
 	if end.IsZero() {
@@ -61,10 +61,10 @@ func lasted(o events.Outage, now time.Time) string {
 	return text
 }
 
-// clock is a moment as the clock on the wall here shows it.
+// formatTime formats t in the local time zone.
 func clock(t time.Time) string { return t.Local().Format("2006-01-02 15:04:05 MST") }
 
-// passed is a time that has passed, as exactly as people want to know it.
+// formatDuration formats d with a unit and precision that suit its size.
 func passed(d time.Duration) string {
 	switch {
 	case d < 10*time.Second:

@@ -21,7 +21,7 @@ func exists(path string) bool {
 	return path != "" && err == nil
 }
 
-// watch are the options of a command that can repeat itself.
+// watch holds the options of a command that can run repeatedly.
 type watch struct {
 	every2 bool
 	every  float64
@@ -33,7 +33,7 @@ func (w *watch) flags(c *cobra.Command) {
 	c.Flags().Float64VarP(&w.every, "watch", "w", 0, "print again every so many `seconds`")
 }
 
-// repeat calls f once, or until ctx ends.
+// repeat calls f once or, if w sets an interval, repeatedly until f fails or ctx is done.
 func (a *app) repeat(ctx context.Context, w watch, clear bool, f func() error) error {
 	every := time.Duration(w.every * float64(time.Second))
 	if w.every2 && every <= 0 {
@@ -85,7 +85,7 @@ func (a *app) list() *cobra.Command {
 				s.copies(c.Context())
 				o, err := s.overview(c.Context(), false)
 				s.printCurrentProblems(c.Context(), o)
-				if err != nil && s.held != nil && !verbose { // the table is what can be had
+				if err != nil && s.held != nil && !verbose { // only the table is available
 					return nil
 				}
 				if err != nil {
@@ -113,7 +113,7 @@ func (a *app) topology() *cobra.Command {
 	return c
 }
 
-// members prints the members as patronictl does (reference section 3.3).
+// printMembers prints the member table as patronictl does.
 func (s *session) members(extended bool, format string) error {
 	v := rest.ViewCluster(s.state, s.config.Scope)
 	t := table{title: " Cluster: " + s.config.Scope + " (" + s.initialize() + ") ",
@@ -147,7 +147,7 @@ func (s *session) members(extended bool, format string) error {
 			if text := givesUp(s.state); text != "" {
 				fmt.Fprintln(s.app.Out, " "+text)
 			}
-			if format == "topology" { // list asks the members first
+			if format == "topology" { // list prints problems after querying the members
 				printProblems(s.app.Out, s.state.Members)
 			}
 		}
@@ -166,7 +166,7 @@ func (s *session) initialize() string {
 	}
 }
 
-// dropEmpty leaves out the columns from the first on that no member with an address has something in.
+// dropEmpty removes the columns at index first or later that are empty for every member with a host.
 func (t *table) dropEmpty(first int) {
 	for i := len(t.columns) - 1; i >= first; i-- {
 		if slices.ContainsFunc(t.rows, func(r []any) bool { return r[2] != "" && cellText(r[i], true) != "" }) {
@@ -179,7 +179,7 @@ func (t *table) dropEmpty(first int) {
 	}
 }
 
-// withPort reports whether hosts are shown with their ports: somebody is not at 5432, or two share a host.
+// needsPorts reports whether hosts must be shown with ports: a member does not use 5432, or two share a host.
 func withPort(members []rest.MemberView) bool {
 	seen := map[string]bool{}
 	for _, m := range members {
@@ -201,7 +201,7 @@ func memberRow(scope string, m rest.MemberView, ports, pretty bool) []any {
 	}
 	receiveLSN, receiveLag, replayLSN, replayLag := m.ReceiveLSN, megabytes(m.ReceiveLag), m.ReplayLSN,
 		megabytes(m.ReplayLag)
-	// a member of an older Patroni
+	// Older Patroni versions publish a single LSN.
 	if receiveLSN == "unknown" && replayLSN == "unknown" && m.LSN != "" && m.LSN != "unknown" {
 		if m.State == cluster.ReplicationStreaming {
 			receiveLSN, receiveLag = m.LSN, megabytes(m.Lag)
@@ -241,7 +241,7 @@ func scheduledRestart(m rest.MemberView) string {
 	return text
 }
 
-// megabytes rounds as Python does: halves to the even one.
+// megabytes converts a lag in bytes to megabytes, rounding half to even as Python does.
 func megabytes(lag any) any {
 	var bytes float64
 	switch v := lag.(type) {
@@ -265,7 +265,7 @@ func title(role string) string {
 	return strings.Join(words, " ")
 }
 
-// byUpstream sorts members below those that they stream from, as far as their tags tell, and indents their names.
+// byUpstream orders the members as a tree according to their replicatefrom tags and indents their names.
 func byUpstream(members []rest.MemberView) []rest.MemberView {
 	leader, replicas := "", map[string]bool{}
 	for _, m := range members {
@@ -293,7 +293,7 @@ func byUpstream(members []rest.MemberView) []rest.MemberView {
 	descend = func(name string, level int) {
 		for _, m := range below[name] {
 			if seen[m.Name] {
-				continue // two that name each other
+				continue // a replicatefrom cycle
 			}
 			seen[m.Name] = true
 			own := m.Name
@@ -306,7 +306,7 @@ func byUpstream(members []rest.MemberView) []rest.MemberView {
 	return out
 }
 
-// printProblems prints what the members say needs an operator's eye.
+// printProblems prints the problems that the members report.
 func printProblems(out io.Writer, members []cluster.Member) {
 	for _, m := range members {
 		for _, p := range m.Problems {
@@ -315,7 +315,7 @@ func printProblems(out io.Writer, members []cluster.Member) {
 	}
 }
 
-// serviceInfo is what stands below the table.
+// printFooter prints the maintenance mode and any scheduled switchover below the member table.
 func serviceInfo(out io.Writer, v rest.ClusterView) {
 	if v.Pause {
 		fmt.Fprintln(out, " Maintenance mode: on")

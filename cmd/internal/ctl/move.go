@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// move is a change of the leader that is asked for.
+// move is a requested switchover or failover.
 type move struct {
 	acting
 	action                       string
@@ -99,8 +99,8 @@ func (s *session) move(ctx context.Context, m move) error {
 	return s.members(false, "pretty")
 }
 
-// askToMove asks a member for it, or writes the request into the store when no member answers. patronictl does not tell
-// a refusal by its exit status: then neither moved nor an error is returned.
+// requestMove sends the request to a member, or writes it to the DCS if that member is unreachable. patronictl exits
+// with status 0 on a refusal, so in classic mode a refusal returns false and no error.
 func (s *session) askToMove(ctx context.Context, by cluster.Member, m move, at time.Time, body map[string]any) (
 	moved bool, err error) {
 	a := s.app
@@ -135,7 +135,7 @@ func (s *session) askToMove(ctx context.Context, by cluster.Member, m move, at t
 	return true, nil
 }
 
-// complete fills in who leads and who is to lead, and refuses what cannot be.
+// complete fills in the leader and the candidate, prompting if necessary, and validates them.
 func (s *session) complete(m *move) (err error) {
 	a, leads := s.app, s.state.Leader.Name
 	ask := !m.force && !m.dry
@@ -158,7 +158,7 @@ func (s *session) complete(m *move) (err error) {
 			return fmt.Errorf("Member %s is not the leader of cluster %s", m.leader, s.config.Scope)
 		}
 	}
-	// patronictl offers these, by their keys alone; who of them may be promoted is policy.Promotable's to say
+	// Like patronictl, offer candidates based on the member keys alone. policy.Promotable decides who is eligible.
 	var names []string
 	for _, o := range s.state.Members {
 		if o.Name != leads && !o.Tags.NoFailover() {
@@ -219,8 +219,8 @@ func (s *session) sureToMove(m move, when string) error {
 	return s.app.insist(question, "Aborting "+what)
 }
 
-// wouldMove says who would lead, and why not the others: by the rules that the leader goes by when the time comes, and
-// by what the members say of themselves now.
+// wouldMove prints which member would become the leader and why the others would not. It applies the rules that the
+// leader uses to the members' current statuses.
 func (s *session) wouldMove(ctx context.Context, m move, when string) {
 	a, leads := s.app, s.state.Leader.Name
 	to := ""
@@ -251,7 +251,7 @@ func (s *session) wouldMove(ctx context.Context, m move, when string) {
 	}
 }
 
-// writeFailover writes the request into the store, where the leader finds it.
+// writeFailover writes the request to the DCS for the leader to act on.
 func (s *session) writeFailover(ctx context.Context, f cluster.Failover, version uint64) error {
 	return s.write(ctx, cluster.KeyFailover, cluster.EncodeFailover(f), version,
 		"somebody else changed the request meanwhile; nothing was written")

@@ -66,7 +66,7 @@ func (s *session) pause(ctx context.Context, on, wait, dry bool) error {
 	return errors.New("Can not find accessible cluster member")
 }
 
-// awaitPause waits until every member says that it has seen the pause, or its end.
+// awaitPause waits up to about loop_wait for every member to publish the requested pause state.
 func (s *session) awaitPause(ctx context.Context, on bool, word, state string) error {
 	a, loopWait := s.app, s.state.Config.LoopWait
 	known := map[string]bool{}

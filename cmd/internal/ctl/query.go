@@ -39,7 +39,7 @@ func (a *app) dsn() *cobra.Command {
 	return c
 }
 
-// queryOptions are those of query.
+// queryOptions are the options of the query command.
 type queryOptions struct {
 	watch
 	role                                    role
@@ -93,7 +93,7 @@ func (s *session) query(ctx context.Context, q queryOptions) error {
 	}
 	return a.repeat(ctx, q.watch, false, func() error {
 		t, err := s.queryOnce(ctx, q, password)
-		if err != nil { // as a row, which is how it looks in a watched file
+		if err != nil { // print the error as a timestamped row, which suits --watch output
 			t = table{rows: [][]any{{time.Now().Format("2006-01-02 15:04:05"), err.Error()}}}
 			if q.format != "tsv" && q.format != "pretty" {
 				return err
@@ -103,7 +103,7 @@ func (s *session) query(ctx context.Context, q queryOptions) error {
 	})
 }
 
-// secret asks for what is not shown.
+// readSecret prompts for a value without echoing it.
 func (a *app) secret(question string) (string, error) {
 	fmt.Fprint(a.Err, question)
 	defer fmt.Fprintln(a.Err)
@@ -152,7 +152,7 @@ func (s *session) queryOnce(ctx context.Context, q queryOptions, password string
 	return run(ctx, conn, q.command)
 }
 
-// run runs SQL of any number of statements, and returns what the last one that has rows returned.
+// run executes one or more SQL statements and returns the last result set.
 func run(ctx context.Context, conn *pgconn.PgConn, command string) (t table, err error) {
 	results := conn.Exec(ctx, command)
 	for results.NextResult() {
@@ -182,7 +182,7 @@ func run(ctx context.Context, conn *pgconn.PgConn, command string) (t table, err
 	return t, nil
 }
 
-// texts runs one statement and returns its rows as PostgreSQL prints them; a null is empty.
+// queryStrings executes one statement and returns its rows in text format. NULL becomes "".
 func texts(ctx context.Context, conn *pgconn.PgConn, command string) ([][]string, error) {
 	results, err := conn.Exec(ctx, command).ReadAll()
 	if err != nil {
@@ -199,7 +199,7 @@ func texts(ctx context.Context, conn *pgconn.PgConn, command string) ([][]string
 	return rows, nil
 }
 
-// sqlError is an error as patronictl shows it.
+// sqlError formats an error as patronictl does.
 func sqlError(err error) error {
 	var e *pgconn.PgError
 	if errors.As(err, &e) {
@@ -208,8 +208,8 @@ func sqlError(err error) error {
 	return fmt.Errorf("ERROR, SQLSTATE: %s", strings.ReplaceAll(err.Error(), "\n", " "))
 }
 
-// connect connects to a member's server at its conn_url. What is not given comes from libpq's environment (PGUSER,
-// PGPASSWORD, PGPASSFILE, ...), so that no password is on a command line.
+// connect connects to a member's server at its conn_url. Unspecified settings come from the libpq environment (PGUSER,
+// PGPASSWORD, PGPASSFILE, ...), which keeps passwords off the command line.
 func (s *session) connect(ctx context.Context, m cluster.Member, user, password, database string) (*pgconn.PgConn,
 	error) {
 	host, port := m.HostPort()

@@ -72,7 +72,7 @@ func (s *session) reinitOne(ctx context.Context, m cluster.Member, force, fromLe
 	}
 }
 
-// awaitCopies waits until no member is made anew any more.
+// awaitReinit waits until all members have finished or abandoned their reinitialization.
 func (s *session) awaitCopies(ctx context.Context, members []cluster.Member) error {
 	said := 0
 	var dropped []error
@@ -101,7 +101,7 @@ func (s *session) awaitCopies(ctx context.Context, members []cluster.Member) err
 				return false
 			}
 			if body.Pgregent != nil && body.Pgregent.Task != "" {
-				return false // it is being stopped before the copy, or started after it
+				return false // still stopping before the clone, or starting after it
 			}
 			if body.Pgregent != nil {
 				for _, problem := range body.Pgregent.Problems {

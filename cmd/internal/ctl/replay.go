@@ -17,7 +17,7 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// record is a rest.DecisionRecord with what it rested on.
+// record is a rest.DecisionRecord with the inputs of the decision.
 type record struct {
 	rest.DecisionRecord
 	View   *policy.View   `json:"view"`
@@ -26,15 +26,15 @@ type record struct {
 
 func (r record) question() policy.Question { return policy.Question{View: *r.View, Config: r.Config} }
 
-// member is whose decision it was.
+// member returns the name of the member that made the decision.
 func (r record) member() string { return r.View.Self.Name }
 
-// then is what was decided, as policy.Decision says it.
+// recorded returns the recorded decision in the format of policy.Decision.String.
 func (r record) then() string {
 	return strings.Join(append([]string{r.Reason + ": " + r.Detail}, r.Actions...), "\n  ")
 }
 
-// replay decides again on what was recorded.
+// replay returns the command that reruns the policy on recorded inputs.
 func (a *app) replay() *cobra.Command {
 	var story, from, to string
 	c := &cobra.Command{Use: "replay FILE...", Args: cobra.MinimumNArgs(1), Hidden: a.classic,
@@ -63,7 +63,7 @@ func (a *app) replay() *cobra.Command {
 	return c
 }
 
-// records reads what members have answered to GET /decisions.
+// records reads saved responses of GET /decisions and returns the records in time order.
 func (a *app) records(files []string) (all []record, err error) {
 	for _, file := range files {
 		b, err := a.content(file)
@@ -83,16 +83,16 @@ func (a *app) records(files []string) (all []record, err error) {
 	slices.SortStableFunc(all, func(a, b record) int {
 		return cmp.Or(a.At.Compare(b.At), strings.Compare(a.member(), b.member()))
 	})
-	// Two answers of a member, or one that is named twice, have the same records.
+	// Records repeat if several files come from the same member.
 	return slices.CompactFunc(all, func(a, b record) bool { return a.At.Equal(b.At) && a.member() == b.member() }), nil
 }
 
-// within leaves out what was decided at another time; an empty bound is none.
+// within returns the records between from and to, inclusive. An empty bound is open.
 func within(records []record, from, to string) ([]record, error) {
 	first, last := records[0].At, records[len(records)-1].At
 	for _, bound := range []struct {
 		text  string
-		other int // how what is left out compares with it
+		other int // the result of Compare for a record outside this bound
 	}{{from, -1}, {to, 1}} {
 		if bound.text == "" {
 			continue
@@ -109,7 +109,7 @@ func within(records []record, from, to string) ([]record, error) {
 	return records, nil
 }
 
-// moment reads a time as people write it, and as these commands print it. Without a zone it is that of the wall here.
+// parseTime parses a time in a common format, including the one these commands print. A time without a zone is local.
 func moment(text string) (time.Time, error) {
 	for _, form := range []string{time.DateOnly, "2006-01-02 15:04", time.DateTime, "2006-01-02T15:04",
 		"2006-01-02T15:04:05", "2006-01-02 15:04:05 MST"} {
@@ -124,7 +124,8 @@ func moment(text string) (time.Time, error) {
 	return at, nil
 }
 
-// compare asks this version, and says what it decides otherwise. The words may have changed.
+// compare reruns the policy on each record, prints the decisions that differ, and returns their indexes. It compares
+// reasons and actions but not the detail text, which may have been reworded.
 func (a *app) compare(records []record) (others []int) {
 	var text strings.Builder
 	members := map[string]bool{}
@@ -155,8 +156,8 @@ func actionsOf(d policy.Decision) (names []string) {
 
 func indented(d policy.Decision) string { return strings.ReplaceAll(d.String(), "\n", "\n  ") }
 
-// incident is what a story is to be about: what is decided otherwise now, with what came before; or else the last
-// operation of a member.
+// incident selects the records for a scenario: the range of decisions that differ or, if none do, the last operation of
+// any member. The preceding record is included for context.
 func incident(records []record, others []int) []record {
 	if len(others) > 0 {
 		return records[max(others[0]-1, 0) : others[len(others)-1]+1]
@@ -170,7 +171,7 @@ func incident(records []record, others []int) []record {
 	return records
 }
 
-// writeStory writes a story of records, with what this version decides.
+// writeScenario writes the records as a policy test scenario that expects this version's decisions.
 func (a *app) writeStory(file string, records []record) error {
 	var text strings.Builder
 	last, began := map[string]policy.Question{}, records[0].At

@@ -11,12 +11,12 @@ import (
 	"github.com/pgregent/pgregent/internal/agent"
 )
 
-// onCluster makes a command for a cluster: "NAME [CLUSTER]".
+// onCluster returns a command of the form "NAME [CLUSTER]".
 func (a *app) onCluster(use, short string, f func(context.Context, *session) error) *cobra.Command {
 	return forCluster(use, short, a.eachCluster, f)
 }
 
-// onSeen makes one that only reads; see look.
+// onClusterReadOnly is like onCluster for a read-only command. See openReadOnly.
 func (a *app) onSeen(use, short string, f func(context.Context, *session) error) *cobra.Command {
 	return forCluster(use, short, a.eachSeen, f)
 }
@@ -29,12 +29,12 @@ func forCluster(use, short string, each func(context.Context, []string, func(*se
 		}}
 }
 
-// eachCluster opens the clusters that are named, or that of the configuration.
+// eachCluster calls f with a session for each named cluster, or for the configured cluster if names is empty.
 func (a *app) eachCluster(ctx context.Context, names []string, f func(*session) error) error {
 	return a.each(names, func(s *session) error { return s.open(ctx) }, f)
 }
 
-// eachSeen does the same for who only reads; see look.
+// eachClusterReadOnly is like eachCluster for a read-only command. See openReadOnly.
 func (a *app) eachSeen(ctx context.Context, names []string, f func(*session) error) error {
 	return a.each(names, func(s *session) error { return s.look(ctx) }, f)
 }
@@ -60,15 +60,16 @@ func (a *app) each(names []string, open, f func(*session) error) error {
 	return nil
 }
 
-// How long who only reads waits.
+// Timeouts of read-only commands.
 const (
-	storePatience  = time.Second     // for the store alone
-	memberPatience = time.Second     // for a member in its place
-	readPatience   = 3 * time.Second // for the store in all: its servers may have to elect a leader
+	storePatience  = time.Second     // wait for the DCS before trying a member
+	memberPatience = time.Second     // wait for that member
+	readPatience   = 3 * time.Second // total wait for the DCS, which may be electing a leader
 )
 
-// look reads the cluster for who changes nothing. While the store does not answer, the member whose file this is says
-// what it held last; that is then in held. patronictl waits for the store.
+// openReadOnly reads the cluster for a read-only command. If the DCS is unreachable, it falls back on the cached copy
+// of the member that the configuration file describes and sets s.cached. Classic mode waits for the DCS, as patronictl
+// does.
 func (s *session) look(ctx context.Context) error {
 	if s.app.classic {
 		return s.open(ctx)
@@ -101,7 +102,7 @@ func (s *session) look(ctx context.Context) error {
 	held, silent := s.client.Stored(limited, s.config.RestAPI.URL())
 	if silent == nil {
 		stop()
-		go func() { // it may have come about all the same
+		go func() { // the open may still succeed
 			if <-opened == nil {
 				try.close()
 			}

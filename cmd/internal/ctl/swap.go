@@ -8,7 +8,7 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// successor is the cluster that follows this one and is to take over, by its configuration file.
+// successor opens the standby cluster that file describes and checks that it can take over from this cluster.
 func (s *session) successor(ctx context.Context, file string) (*session, error) {
 	a := *s.app
 	a.file, a.url = file, ""
@@ -23,7 +23,7 @@ func (s *session) successor(ctx context.Context, file string) (*session, error) 
 	return next, nil
 }
 
-// cannotSucceed says why this cluster cannot take over from another one at once. Empty: it can.
+// whyCannotTakeOver returns the reason why this cluster cannot take over from another right now, or "" if it can.
 func (s *session) cannotSucceed(from cluster.Cluster) string {
 	leader, _ := s.state.Member(s.state.Leader.Name)
 	switch {
@@ -40,8 +40,8 @@ func (s *session) cannotSucceed(from cluster.Cluster) string {
 	return ""
 }
 
-// swap has this cluster follow the one that follows it now, which takes the writes from then on. Nothing is lost: that
-// one is promoted when it has everything.
+// swap exchanges the roles of this cluster and its standby cluster. No data is lost, because the standby cluster is
+// promoted only after it has received all WAL.
 func (s *session) swap(ctx context.Context, o acting, file string, section map[string]any) error {
 	next, err := s.successor(ctx, file)
 	if err != nil {

@@ -11,15 +11,15 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// table is what is printed, in one of patronictl's formats.
+// table is tabular output that can be printed in any of patronictl's formats.
 type table struct {
-	title   string // of the pretty form; with one the first column is the cluster's name, which that form leaves out
+	title   string // for the pretty format, which then omits the first column (the cluster name)
 	columns []string
 	rows    [][]any
-	right   []string // columns that are aligned to the right
+	right   []string // right-aligned columns
 }
 
-// formats are those that a table can be printed in.
+// formats lists the supported output formats.
 const formats = "pretty, tsv, json, yaml"
 
 func (t table) print(out io.Writer, format, delimiter string) error {
@@ -55,7 +55,7 @@ func (t table) print(out io.Writer, format, delimiter string) error {
 	return nil
 }
 
-// record is a row by its columns; of a table with a title without the cells that are empty.
+// record returns a row as a map keyed by column. Empty cells are omitted if the table has a title.
 func (t table) record(row []any) map[string]any {
 	m := map[string]any{}
 	for i, c := range row {
@@ -66,7 +66,7 @@ func (t table) record(row []any) map[string]any {
 	return m
 }
 
-// object is a row as JSON in the order of the columns, in the form that Python gives it.
+// object returns a row as a JSON object in column order, formatted as Python does.
 func (t table) object(row []any) string {
 	var parts []string
 	for i, c := range row {
@@ -77,10 +77,10 @@ func (t table) object(row []any) string {
 	return "{" + strings.Join(parts, ", ") + "}"
 }
 
-// jsonPart is a text in JSON, or what separates its values.
+// jsonPart matches a JSON string or separator.
 var jsonPart = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|[,:]`)
 
-// pythonJSON is a value with a space after each comma and colon.
+// pythonJSON encodes v as JSON with a space after each comma and colon.
 func pythonJSON(v any) string {
 	return jsonPart.ReplaceAllStringFunc(string(cluster.JSON(v)), func(part string) string {
 		if part == "," || part == ":" {
@@ -90,7 +90,7 @@ func pythonJSON(v any) string {
 	})
 }
 
-// cellText is a cell as people read it; null and booleans are Python's words.
+// cellText formats a cell for display. Null and booleans use Python's spelling.
 func cellText(c any, flow bool) string {
 	switch v := c.(type) {
 	case nil:
@@ -111,8 +111,8 @@ func cellText(c any, flow bool) string {
 	return fmt.Sprint(c)
 }
 
-// pretty draws the table, with its title in the upper border. A cell of several lines has all rows ruled. flow:
-// mappings are written on one line.
+// pretty draws the table with its title in the top border. If any cell spans several lines, all rows are separated by
+// rules. If flow is set, mappings are written in YAML flow style.
 func (t table) pretty(out io.Writer, flow bool) {
 	columns, rows := t.columns, t.rows
 	if t.title != "" && len(columns) > 0 && columns[0] == "Cluster" {

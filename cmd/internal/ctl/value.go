@@ -5,14 +5,14 @@ import (
 	"strconv"
 )
 
-// Object identifiers of types, which never change (PostgreSQL's pg_type.dat). pgx has them, too, in a package that
-// makes the daemon a megabyte larger.
+// Type OIDs from PostgreSQL's pg_type.dat, which never change. Importing them from pgx would add a megabyte to the
+// binary.
 const (
 	oidBool, oidInt8, oidInt2, oidInt4 = 16, 20, 21, 23
 	oidOID, oidFloat4, oidFloat8       = 26, 700, 701
 )
 
-// value is a field in text form, as the types make it: numbers and booleans are no texts in JSON and YAML.
+// decodeField converts a field from text format, so that numbers and booleans are not quoted in JSON and YAML.
 func value(v []byte, oid uint32) any {
 	if v == nil {
 		return nil

@@ -12,7 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent"
 )
 
-// whatIf asks what the loss of members would mean.
+// whatIf returns the command that forecasts the effect of losing members.
 func (a *app) whatIf() *cobra.Command {
 	var lost []string
 	var format string
@@ -71,7 +71,7 @@ func (s *session) whatIf(ctx context.Context, cases []string, format string) err
 	if format != "pretty" {
 		return t.print(s.app.Out, format, "\t")
 	}
-	t.columns = t.columns[:5] // the longer ones are below
+	t.columns = t.columns[:5] // the long columns are printed below the table
 	for i, row := range t.rows {
 		t.rows[i] = []any{row[0], row[1], "for good", "no", row[4]}
 		if row[2] != nil {
@@ -85,7 +85,7 @@ func (s *session) whatIf(ctx context.Context, cases []string, format string) err
 	return nil
 }
 
-// without are the members that a case is about, and the store if it is lost already.
+// lostInCase returns the members named in one --lost case, plus the DCS if it is already unreachable.
 func (s *session) without(lost string) []string {
 	all := strings.Split(lost, ",")
 	if s.held != nil && s.held.Silent {
@@ -94,7 +94,7 @@ func (s *session) without(lost string) []string {
 	return all
 }
 
-// commitsAfter says which commits may be lost.
+// commitsAfter describes which commits may be lost.
 func commitsAfter(f agent.Forecast) string {
 	switch {
 	case f.Leader == "":

@@ -13,11 +13,11 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// YAML as Python's safe_dump writes it (PyYAML 6, allow_unicode, width 200), which is what people have in their scripts
-// and their eyes. Go's libraries read the same, but write something else: long lines, texts of several lines and signs
-// beyond Unicode's first plane come out in another form.
+// This file writes YAML exactly as Python's safe_dump does (PyYAML 6, allow_unicode, width 200), because users and
+// their scripts expect patronictl's output. Go libraries format long lines, multi-line strings and characters outside
+// the Basic Multilingual Plane differently.
 
-// yamlWidth is the column behind which lines are folded.
+// yamlWidth is the column after which lines are folded.
 const yamlWidth = 200
 
 const yamlBreaks = "\n\u0085\u2028\u2029"
@@ -25,10 +25,10 @@ const yamlBreaks = "\n\u0085\u2028\u2029"
 //nolint:gochecknoglobals // compiled once
 var (
 	yamlPieces = regexp.MustCompile(` +|[` + yamlBreaks + `]+|[^ ` + yamlBreaks + `]+`)
-	// yamlDouble finds what only double quotes can hold: what is not printed, and spaces beside line breaks.
+	// yamlDouble matches strings that need double quotes: unprintable characters, or spaces next to line breaks.
 	yamlDouble = regexp.MustCompile(`[^\n -~\x{85}\x{a0}-\x{fefe}\x{ff00}-\x{fffd}\x{10000}-\x{10fffe}]| [` +
 		yamlBreaks + `]|[` + yamlBreaks + `] `)
-	// yamlSingle finds what would mean something else without quotes, and yamlSingleFlow what does so between brackets.
+	// yamlSingle matches strings that need quotes. yamlSingleFlow matches those that need them only in flow style.
 	yamlSingle = regexp.MustCompile(`^(?:---|\.\.\.|[-?](?: |$)|[ #,\[\]{}&*!|>'"%@` + "`" + `])|:(?: |$)| #| $|[` +
 		yamlBreaks + `]`)
 	yamlSingleFlow = regexp.MustCompile(`[,?\[\]{}:]`)
@@ -36,21 +36,21 @@ var (
 
 func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
 
-// yamlText is a mapping or a list as a document in block form.
+// yamlText formats a mapping or list as a block-style document.
 func yamlText(v any) string {
 	var w yamlWriter
 	w.block(v, "", 0)
 	return w.String() + "\n"
 }
 
-// yamlFlow is a mapping or a list on one line, or more where it is long.
+// yamlFlow formats a mapping or list in flow style, folding long lines.
 func yamlFlow(v any) string {
 	w := yamlWriter{flow: true}
 	w.inline(v, 2)
 	return w.String()
 }
 
-// yamlWriter writes, and knows where on the line it is.
+// yamlWriter builds YAML text and tracks the current column.
 type yamlWriter struct {
 	strings.Builder
 	column int
@@ -67,7 +67,7 @@ func (w *yamlWriter) put(text string) {
 
 func newLine(indent int) string { return "\n" + strings.Repeat(" ", indent) }
 
-// size is the number of things in a mapping or a list; anything else has none.
+// size returns the length of a mapping or list, and 0 for any other value.
 func size(v any) int {
 	switch v := v.(type) {
 	case map[string]any:
@@ -78,7 +78,7 @@ func size(v any) int {
 	return 0
 }
 
-// block writes a value behind what separates it from the text before. Further lines of it stand at indent.
+// block writes the separator before, then v in block style. Subsequent lines are indented by indent.
 func (w *yamlWriter) block(v any, before string, indent int) {
 	w.put(before)
 	if size(v) == 0 {
@@ -110,7 +110,7 @@ func (w *yamlWriter) block(v any, before string, indent int) {
 	}
 }
 
-// inline writes a value that is one text or number, empty, or in brackets.
+// inline writes a scalar, or a collection in flow style.
 func (w *yamlWriter) inline(v any, indent int) {
 	switch v := v.(type) {
 	case []any:
@@ -138,7 +138,7 @@ func (w *yamlWriter) inline(v any, indent int) {
 	}
 }
 
-// item writes what stands before an item in brackets.
+// item writes the separator before item i of a flow collection.
 func (w *yamlWriter) item(i, indent int) {
 	if i == 0 {
 		w.space("", indent)
@@ -148,7 +148,7 @@ func (w *yamlWriter) item(i, indent int) {
 	w.space(" ", indent)
 }
 
-// space writes a space, or a new line where this one is full.
+// space writes space, or a line break if the line is full.
 func (w *yamlWriter) space(space string, indent int) {
 	if w.column > yamlWidth {
 		space = newLine(indent)
@@ -156,7 +156,7 @@ func (w *yamlWriter) space(space string, indent int) {
 	w.put(space)
 }
 
-// key writes a key, and says whether it is one without a question mark.
+// key writes a mapping key and reports whether it is a simple key, which needs no "?" indicator.
 func (w *yamlWriter) key(k string, indent int) bool {
 	simple := k != "" && utf8.RuneCountInString(k) <= 122 && !strings.ContainsAny(k, yamlBreaks)
 	if !simple {
@@ -166,8 +166,8 @@ func (w *yamlWriter) key(k string, indent int) bool {
 	return simple
 }
 
-// text writes a text in the plainest form that is read as the same. A line is folded at a single space; a line break is
-// an empty line.
+// text writes a string in the plainest style that preserves its value. Lines are folded at single spaces, and a line
+// break is written as an empty line.
 func (w *yamlWriter) text(text string, indent int, fold bool) {
 	quote := ""
 	switch {
@@ -194,7 +194,7 @@ func (w *yamlWriter) text(text string, indent int, fold bool) {
 	w.put(quote)
 }
 
-// double writes in double quotes. A line is folded at a space or beside what is escaped.
+// double writes a double-quoted string. Lines are folded at spaces or next to escape sequences.
 func (w *yamlWriter) double(text []rune, indent int, fold bool) {
 	w.put(`"`)
 	wasEscaped := false
@@ -219,7 +219,7 @@ func (w *yamlWriter) double(text []rune, indent int, fold bool) {
 	w.put(`"`)
 }
 
-// yamlEscape is a sign behind a backslash; empty: it stands for itself.
+// yamlEscape returns the escape sequence for r, or "" if it needs none.
 func yamlEscape(r rune) string {
 	i := slices.Index([]rune("\x00\a\b\t\n\v\f\r\x1b\"\\"+yamlBreaks[1:]), r)
 	switch {
@@ -235,7 +235,7 @@ func yamlEscape(r rune) string {
 	return fmt.Sprintf(`\U%08X`, r)
 }
 
-// yamlScalar writes what is no text. A fraction or an exponent makes a number of JSON a float, as in Python.
+// yamlScalar formats a scalar other than a string. As in Python, a JSON number with a fraction or exponent is a float.
 func yamlScalar(v any) string {
 	if v == nil {
 		return "null"

@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// demoteCluster has a cluster follow another one.
+// demoteCluster returns the command that turns a cluster into a standby cluster.
 func (a *app) demoteCluster() *cobra.Command {
 	var o acting
 	var host, restore, slot, next string
@@ -49,7 +49,7 @@ func (a *app) demoteCluster() *cobra.Command {
 	return c
 }
 
-// promoteCluster ends that.
+// promoteCluster returns the command that turns a standby cluster into a primary cluster.
 func (a *app) promoteCluster() *cobra.Command {
 	var o acting
 	c := a.onCluster("promote-cluster", "Have a standby cluster take writes, and follow nobody any more",
@@ -58,10 +58,11 @@ func (a *app) promoteCluster() *cobra.Command {
 	return c
 }
 
-// roleChange is how demoting and promoting a cluster differ, in patronictl's words.
+// roleChange holds patronictl's wording and the leader's target role for a cluster demotion or promotion.
 type roleChange struct{ verb, done, noun, role string }
 
-// changeRole writes the section standby_cluster, nil: takes it out, and waits until the leader has the role.
+// changeRole writes the standby_cluster section, or removes it if section is nil, and waits until the leader has its
+// new role.
 func (s *session) changeRole(ctx context.Context, o acting, section map[string]any) error {
 	a, name, leader := s.app, s.config.Scope, s.state.Leader.Name
 	r := roleChange{"promote", "promoted", "promotion", cluster.RolePrimary}
@@ -83,7 +84,7 @@ func (s *session) changeRole(ctx context.Context, o acting, section map[string]a
 		if err := s.members(false, "pretty"); err != nil {
 			return err
 		}
-		if !a.classic && section != nil { // what a promotion gives up stands below the members
+		if !a.classic && section != nil { // for a promotion, printMembers has already shown the risk
 			s.sayRisk(ctx, m)
 		}
 	}
@@ -112,7 +113,7 @@ func (s *session) changeRole(ctx context.Context, o acting, section map[string]a
 	return s.members(false, "pretty")
 }
 
-// isOwn reports whether the section names a member of this cluster.
+// isOwn reports whether the section points to a member of this cluster.
 func (s *session) isOwn(section map[string]any) bool {
 	to := cluster.ParseDynamic(map[string]any{"standby_cluster": section}).Remote
 	return slices.ContainsFunc(s.state.Members, func(m cluster.Member) bool {
@@ -121,7 +122,7 @@ func (s *session) isOwn(section map[string]any) bool {
 	})
 }
 
-// sayRisk tells the operator what a demotion may cost.
+// printDemotionRisk warns of possible data loss if no remote standby streams from the leader.
 func (s *session) sayRisk(ctx context.Context, leader cluster.Member) {
 	at := s.answers(ctx, []cluster.Member{leader})[0]
 	outside := slices.DeleteFunc(slices.Clone(at.Status.Streams), func(name string) bool {
@@ -133,14 +134,15 @@ func (s *session) sayRisk(ctx context.Context, leader cluster.Member) {
 	}
 }
 
-// roleLimit is how long the change of a cluster's role is waited for: an archive may take its time.
+// roleChangeTimeout bounds the wait for a cluster role change. It is long because restoring from an archive can be
+// slow.
 const roleLimit = 5 * time.Minute
 
-// awaitRole waits until the leader has the role, and after a demotion until the former leader runs again.
+// awaitRole waits until the leader has its new role and, after a demotion, until the former leader is running again.
 func (s *session) awaitRole(ctx context.Context, r roleChange, before string) error {
 	a := s.app
 	const layout = "2006-01-02 15:04:05"
-	tick := time.NewTicker(50 * time.Millisecond) // nobody takes writes meanwhile
+	tick := time.NewTicker(50 * time.Millisecond) // poll often: writes are unavailable
 	defer tick.Stop()
 	for end, tell := time.Now().Add(roleLimit), time.Now().Add(time.Second); ; {
 		if err := s.read(ctx); err != nil {
@@ -173,8 +175,8 @@ func (s *session) awaitRole(ctx context.Context, r roleChange, before string) er
 	}
 }
 
-// givesUp says what a standby cluster lacks of the cluster that it follows, as its leader last knew: what a promotion
-// gives up. Empty: it is none, or a Patroni member leads it, which does not say.
+// describePromotionLoss describes the WAL that promoting a standby cluster would lose, as last known to its leader. It
+// returns "" if c is not a standby cluster or its leader runs Patroni, which does not publish this.
 func givesUp(c cluster.Cluster) string {
 	m, ok := c.Member(c.Leader.Name)
 	out, r := m.Outside, c.Config.Remote

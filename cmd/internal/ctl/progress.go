@@ -11,7 +11,8 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// copies says of members that are getting their data how far they are: only they know.
+// printProgress prints the progress of members that are being initialized or cloned. It queries the members, because
+// progress is not stored in the DCS.
 func (s *session) copies(ctx context.Context) {
 	for _, m := range s.state.Members {
 		if m.Pgregent == "" || !slices.Contains([]string{cluster.StateCreatingReplica, cluster.StateInitializing}, m.State) {

@@ -12,7 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent"
 )
 
-// answers are what members say of themselves, in the same order. All are asked at the same time.
+// fetchStatuses queries the members concurrently and returns their statuses in the same order.
 func (s *session) answers(ctx context.Context, members []cluster.Member) []rest.Answer {
 	all := make([]rest.Answer, len(members))
 	var asked sync.WaitGroup
@@ -28,8 +28,8 @@ func (s *session) answers(ctx context.Context, members []cluster.Member) []rest.
 	return all
 }
 
-// doubts says what the table cannot: who does not answer, so that what stands there of it may be over, who is missing
-// there since lately, and why nobody leads.
+// printCaveats prints what the member table does not show: unreachable members, whose rows may be stale, members that
+// recently left the DCS, and the reason why there is no leader.
 func (s *session) doubts(o rest.Overview) {
 	for _, m := range o.Members {
 		if m.Answers {
@@ -53,7 +53,7 @@ func (s *session) doubts(o rest.Overview) {
 	}
 }
 
-// fences prints what the fence of every member guarantees, and what the cluster gives and takes as it is.
+// printFences prints the guarantee of each member's fence, followed by the guarantees of the cluster's configuration.
 func (s *session) fences(o rest.Overview) {
 	t := table{title: " Fences ", columns: []string{"Member", "Version", "Bounded", "Rungs", "Guarantee"}}
 	for _, m := range o.Members {
@@ -70,8 +70,8 @@ func (s *session) fences(o rest.Overview) {
 	}
 }
 
-// overview asks all members, and says how the cluster is. With past they are also asked for what they remember. While
-// the store does not answer, a member says it: it knows more of that.
+// overview queries all members and summarizes the cluster. If withEvents is set, it also fetches their event logs.
+// During a DCS outage it returns the overview of the configured member, which knows more about the outage.
 func (s *session) overview(ctx context.Context, past bool) (rest.Overview, error) {
 	if s.held != nil {
 		limit := memberPatience
@@ -90,7 +90,7 @@ func (s *session) overview(ctx context.Context, past bool) (rest.Overview, error
 			asked.Go(func() {
 				call, cancel := context.WithTimeout(ctx, memberLimit)
 				defer cancel()
-				// One that does not tell is silent in the overview.
+				// If this fails, the overview lists the member's events as missing.
 				if told, err := s.client.Events(call, members[i].APIURL, time.Time{}, 0); err == nil {
 					answers[i].Events = told.Parse()
 				}

@@ -15,12 +15,12 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// roles are the roles that members can be chosen by.
+// roles returns the values accepted by --role.
 func roles() []string {
 	return []string{"leader", "primary", "standby-leader", "replica", "standby", "any"}
 }
 
-// role is an option with a member's role.
+// role is the value of the --role flag.
 type role string
 
 // Set implements pflag.Value.
@@ -43,31 +43,31 @@ func (r *role) flag(c *cobra.Command, what string) {
 	_ = c.RegisterFlagCompletionFunc("role", cobra.FixedCompletions(roles(), cobra.ShellCompDirectiveNoFileComp))
 }
 
-// withRole are the members in a role. The leader is who holds the lock; primary and standby-leader ask for the role
-// that it publishes, too.
+// withRole returns the members that have role r. "leader" matches the holder of the leader lock; "primary" and
+// "standby-leader" also check the role that it publishes.
 func (s *session) withRole(r role) []cluster.Member {
 	var out []cluster.Member
 	for _, m := range s.state.Members {
-		leads := m.Name == s.state.Leader.Name
+		matches := m.Name == s.state.Leader.Name
 		switch r {
 		case "leader":
 		case "primary":
-			leads = leads && m.Role != cluster.RoleStandbyLeader
+			matches = matches && m.Role != cluster.RoleStandbyLeader
 		case "standby-leader":
-			leads = leads && m.Role != cluster.RolePrimary && m.Role != "master"
+			matches = matches && m.Role != cluster.RolePrimary && m.Role != "master"
 		case "replica", "standby":
-			leads = !leads
+			matches = !matches
 		default:
-			leads = true
+			matches = true
 		}
-		if leads {
+		if matches {
 			out = append(out, m)
 		}
 	}
 	return out
 }
 
-// anyMember is the first in a role, or the one of the name.
+// anyMember returns the named member, or the first member with role r. The default is the leader.
 func (s *session) anyMember(r role, name string) (cluster.Member, bool, error) {
 	switch {
 	case name != "" && r != "":
@@ -85,8 +85,8 @@ func (s *session) anyMember(r role, name string) (cluster.Member, bool, error) {
 	return cluster.Member{}, false, nil
 }
 
-// choose are the members that a command is for: named, or all in the role. Without --force the cluster is shown first,
-// and a reinitialization asks which.
+// selectMembers prints the cluster and returns the members that a command applies to: the named ones, or all with role
+// r. A reinitialization never defaults to all members; without force, it prompts for one.
 func (s *session) choose(names []string, r role, force bool, action string) ([]cluster.Member, error) {
 	candidates := s.withRole(r)
 	known := namesOf(candidates)
@@ -136,7 +136,7 @@ func namesOf(members []cluster.Member) (names []string) {
 
 func memberNames(members []cluster.Member) string { return strings.Join(namesOf(members), ", ") }
 
-// sure asks whether an action is meant.
+// confirmAction asks for confirmation unless force is set. It returns an error if the user declines.
 func (a *app) sure(force bool, members []cluster.Member, action string, at string, pending bool) error {
 	if force {
 		return nil
@@ -152,7 +152,7 @@ func (a *app) sure(force bool, members []cluster.Member, action string, at strin
 	return a.insist(question, "Aborted "+what)
 }
 
-// request asks a member's REST API, at the host of its api_url.
+// request calls a member's REST API at the host of its api_url.
 func (s *session) request(ctx context.Context, m cluster.Member, method, path string, body any,
 	limit time.Duration) (code int, text string, err error) {
 	if m.APIURL == "" {
@@ -178,7 +178,7 @@ func (s *session) request(ctx context.Context, m cluster.Member, method, path st
 	return code, text, err
 }
 
-// leaderFirst are the members that have an API, the leader before the others.
+// leaderFirst returns the members that publish an api_url, starting with the leader.
 func (s *session) leaderFirst() []cluster.Member {
 	var out []cluster.Member
 	for _, m := range s.state.Members {
@@ -193,7 +193,7 @@ func (s *session) leaderFirst() []cluster.Member {
 	return out
 }
 
-// report prints how a member answered, in patronictl's words, and says whether it agreed.
+// report prints a member's response as patronictl does and reports whether the request succeeded.
 func (a *app) report(action string, m cluster.Member, code int, text string, err error) bool {
 	if err != nil || code >= http.StatusBadRequest {
 		a.failed(action, m, code, text, err)

@@ -15,10 +15,10 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// acting are the options of a command that changes something.
+// actionOptions are the options shared by commands that modify the cluster.
 type acting struct {
 	force, dry bool
-	shown      bool // how the cluster is: what its members said of the other one since is old
+	shown      bool // skip printing the topology, which would be stale after the first half of a swap
 }
 
 func (o *acting) flags(a *app, c *cobra.Command) {
@@ -32,7 +32,7 @@ func (o *acting) dryRun(a *app, c *cobra.Command) {
 	}
 }
 
-// onMembers makes a command for chosen members: "NAME [CLUSTER] [MEMBER...]".
+// onMembers returns a command of the form "NAME [CLUSTER] [MEMBER...]".
 func (a *app) onMembers(use, short string, f func(context.Context, *session, []string) error) *cobra.Command {
 	c := &cobra.Command{Use: use + " [CLUSTER] [MEMBER...]", Short: short}
 	if a.classic {
@@ -46,7 +46,7 @@ func (a *app) onMembers(use, short string, f func(context.Context, *session, []s
 	return c
 }
 
-// would prints what --dry-run says.
+// would prints a line of --dry-run output.
 func (a *app) would(format string, args ...any) { a.say("Would "+format, args...) }
 
 func (a *app) reload() *cobra.Command {
@@ -74,7 +74,7 @@ func (a *app) reload() *cobra.Command {
 				case http.StatusAccepted:
 					a.say("Reload request received for member %s and will be processed within %d seconds", m.Name,
 						int(s.state.Config.LoopWait.Seconds()))
-					_, remarks, _ := strings.Cut(text, "\n") // a Patroni member has none
+					_, remarks, _ := strings.Cut(text, "\n") // Patroni members send no warnings
 					for remark := range strings.Lines(remarks) {
 						a.say("  %s: %s", m.Name, strings.TrimSpace(remark))
 					}
@@ -117,7 +117,7 @@ type restartOptions struct {
 	scheduled, below, timeout string
 }
 
-// body is what a member is asked for.
+// body returns the body of the restart request.
 func (q restartOptions) body(when string) (map[string]any, error) {
 	body := map[string]any{}
 	if q.pending {
@@ -145,7 +145,7 @@ func (s *session) restart(ctx context.Context, members []cluster.Member, q resta
 	if err != nil {
 		return err
 	}
-	if q.pending && at.IsZero() { // who needs one may be others by then
+	if q.pending && at.IsZero() { // a scheduled restart checks the flag when it is due
 		members = slices.DeleteFunc(members, func(m cluster.Member) bool { return !m.PendingRestart })
 	}
 	if q.one && len(members) > 1 {
@@ -214,7 +214,7 @@ func (s *session) restartOne(ctx context.Context, m cluster.Member, body map[str
 			a.failed("flush scheduled restart", m, code, text, err)
 		}
 	}
-	// The member's own limits, and a little more; patronictl waits for ever.
+	// Allow for the member's own timeouts plus a margin. patronictl waits indefinitely.
 	limit := s.state.Config.PrimaryStartTimeout + s.state.Config.PrimaryStopTimeout + moveLimit
 	code, text, err := s.request(ctx, m, http.MethodPost, "/restart", body, limit)
 	switch code {
@@ -229,7 +229,8 @@ func (s *session) restartOne(ctx context.Context, m cluster.Member, body map[str
 	}
 }
 
-// schedule reads a time, or asks for it; "" and "now" are none. Without a time zone it is local time.
+// schedule parses a time, prompting for it if text is empty and ask is set. It returns the zero time for "" and "now".
+// A time without a zone is local.
 func (a *app) schedule(text string, ask bool, question string) (_ time.Time, err error) {
 	if text == "" && ask {
 		text, err = a.ask(fmt.Sprintf(question, time.Now().Add(time.Hour).Format("2006-01-02T15:04")), "now")

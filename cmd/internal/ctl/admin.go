@@ -39,7 +39,7 @@ func (a *app) history() *cobra.Command {
 	return c
 }
 
-// phases are the operations of all members that answer, the oldest first.
+// phases prints the recent operations of all reachable members, oldest first.
 func (s *session) phases(ctx context.Context, format string) error {
 	type line struct {
 		member string
@@ -92,7 +92,7 @@ func (a *app) version() *cobra.Command {
 	return c
 }
 
-// versions prints those of the members that are named, or of all.
+// versions prints the versions of the named members, or of all members if names is empty.
 func (s *session) versions(ctx context.Context, names []string) error {
 	a := s.app
 	members := slices.DeleteFunc(s.state.Members, func(m cluster.Member) bool {
@@ -151,7 +151,7 @@ func (s *session) sureToRemove(name string) error {
 			"You did not specify the current leader of the cluster"},
 	} {
 		if q[1] == "" {
-			continue // nobody leads
+			continue // the cluster has no leader
 		}
 		answer, err := a.prompt(q[0], "")
 		if err != nil {
@@ -164,7 +164,7 @@ func (s *session) sureToRemove(name string) error {
 	return nil
 }
 
-// removeAll deletes what is there now. Keys that appear meanwhile are a member's that runs.
+// removeAll deletes all current keys of the cluster. A running member may create new ones concurrently.
 func (s *session) removeAll(ctx context.Context) error {
 	call, cancel := context.WithTimeout(ctx, storeLimit)
 	defer cancel()

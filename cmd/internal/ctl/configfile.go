@@ -8,9 +8,9 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/config"
 )
 
-// configFile is the file that a command reads. One that somebody named need not exist, which is a mistake then. Without
-// a name it is patronictl's own, or that of the only member of this machine; empty: there is none, and the environment
-// has to say all.
+// configFile returns the configuration file to read. An explicitly named file is returned even if it does not exist.
+// The default is patronictl's own file, or else the file of the only member on this machine. An empty result means that
+// the configuration must come from the environment.
 func (a *app) configFile() string {
 	if named := cmp.Or(a.file, a.env("PATRONICTL_CONFIG_FILE")); named != "" {
 		return named
@@ -25,7 +25,7 @@ func (a *app) configFile() string {
 	if _, _, err := config.LoadTool("", a.url, a.Environ); err == nil {
 		return ""
 	}
-	members, _ := filepath.Glob(a.Members) // what cannot be read is not there
+	members, _ := filepath.Glob(a.Members) // unreadable directories are skipped
 	members = slices.DeleteFunc(members, func(f string) bool { return filepath.Base(f) == "example.yml" })
 	if len(members) != 1 {
 		return ""
