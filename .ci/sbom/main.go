@@ -1,5 +1,5 @@
-// Command sbom lists the modules that programs are made of, as CycloneDX: what the linker wrote into them, and nothing
-// of what only stands in a go.mod file.
+// Command sbom writes a CycloneDX bill of materials for Go binaries. It lists the modules that the linker recorded in
+// them, not those that only appear in a go.mod file.
 //
 //	go run ./.ci/sbom VERSION PROGRAM...
 package main
@@ -63,7 +63,7 @@ func run(out io.Writer, version string, programs []string) error {
 		if err != nil {
 			return err
 		}
-		// The modules of this repository have one version, which the linker does not know before they are published.
+		// This repository's modules share one version, which the linker does not know until they are published.
 		self = of("application", strings.TrimSuffix(info.Main.Path, "/cmd"), "v"+version, "")
 		all = append(all, of("library", "std", strings.TrimPrefix(info.GoVersion, "go"), ""))
 		for _, m := range info.Deps {
@@ -88,7 +88,7 @@ func ofModule(m *debug.Module) component {
 	return of("library", m.Path, m.Version, m.Sum)
 }
 
-// of is a module; sum is as in go.sum, "h1:" and a SHA-256 in base64.
+// newComponent describes a module. sum is in go.sum format: "h1:" followed by a base64 SHA-256 hash.
 func of(kind, path, version, sum string) component {
 	purl := "pkg:golang/" + path + "@" + strings.ReplaceAll(version, "+", "%2B")
 	c := component{Type: kind, Ref: purl, Name: path, Version: version, PURL: purl}

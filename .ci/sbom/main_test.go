@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-func TestSBOMNamesWhatTheLinkerWrote(t *testing.T) {
+func TestSBOMNamesLinkedModules(t *testing.T) {
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -27,11 +27,11 @@ func TestSBOMNamesWhatTheLinkerWrote(t *testing.T) {
 		t.Errorf("the program is %s", got)
 	}
 	if len(b.Components) != 1 || !strings.HasPrefix(runtime.Version(), "go"+b.Components[0].Version) {
-		t.Errorf("of two programs that are Go's library alone, not that once: %+v", b.Components)
+		t.Errorf("want the standard library exactly once, got: %+v", b.Components)
 	}
 }
 
-func TestSBOMNamesWhatReplacesAModule(t *testing.T) {
+func TestSBOMNamesReplacementModule(t *testing.T) {
 	got := ofModule(&debug.Module{Path: "example.org/a", Version: "v1.0.0", Replace: &debug.Module{
 		Path: "example.org/b", Version: "v2.0.0+incompatible", Sum: "h1:AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="}})
 	if got.PURL != "pkg:golang/example.org/b@v2.0.0%2Bincompatible" {

@@ -8,22 +8,23 @@ import (
 	"strings"
 )
 
-// Changes are the settings that one file has otherwise than another, by what makes them count; paths, sorted.
+// Changes lists the sorted paths of the settings that differ between two configurations, grouped by when they take
+// effect.
 type Changes map[Change][]string
 
-// Compare says what is different in next. What a setting that is not there means is not looked at: to write down a
-// default is a change.
+// Compare returns the settings that differ in next. It does not resolve defaults, so setting a default explicitly
+// counts as a change.
 func Compare(running, next *Config) Changes {
 	out := Changes{}
 	for _, path := range slices.Sorted(maps.Keys(schema())) {
 		a, b := running.tree.at(path), next.tree.at(path)
 		if isTable(a) && isTable(b) && hasInner(path) {
-			continue // its own settings are looked at
+			continue // its nested settings are compared individually
 		}
 		if !equal(a, b) {
 			c := schema()[path].Change
 			if path == "restapi.certfile" && (a == nil) != (b == nil) {
-				c = ChangeAgent // TLS is there from the start or not at all
+				c = ChangeAgent // TLS can only be enabled or disabled at startup
 			}
 			out[c] = append(out[c], path)
 		}
@@ -34,7 +35,8 @@ func Compare(running, next *Config) Changes {
 	return out
 }
 
-// Waiting names what waits for a restart of the agent, and says how to do that; empty: nothing.
+// Waiting returns a message that lists the changes pending an agent restart and how to restart, or "" if there are
+// none.
 func (c Changes) Waiting() string {
 	if len(c[ChangeAgent]) == 0 {
 		return ""
@@ -43,7 +45,7 @@ func (c Changes) Waiting() string {
 		strings.Join(c[ChangeAgent], ", ")
 }
 
-// Remarks are about changes that never count for a running cluster.
+// Remarks returns warnings about changes that have no effect on a running cluster.
 func (c Changes) Remarks() []string {
 	var out []string
 	if paths := c[ChangeBootstrap]; len(paths) > 0 {
@@ -64,7 +66,7 @@ func isTable(v any) bool {
 	return ok || v == nil
 }
 
-// equal compares values as they are read: 5432 and "5432" are the same.
+// equal compares scalars by their text, so 5432 equals "5432", and other values deeply.
 func equal(a, b any) bool {
 	plain := func(v any) bool {
 		switch v.(type) {

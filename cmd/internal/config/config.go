@@ -1,9 +1,9 @@
-// Package config reads what a pgregent daemon is told: Patroni's YAML file and PATRONI_* variables (reference sections
-// 4.1 to 4.3). It reports wrong types with key, value and expectation, names unknown keys, and refuses settings that
-// change safety and are not supported.
+// Package config loads the local configuration of the pgregent daemon from Patroni's YAML file and PATRONI_*
+// environment variables. It reports type errors with the key, value and expected type, warns about unknown keys, and
+// rejects unsupported settings that affect safety.
 //
-// It contacts nothing and checks nothing about the machine: whether a port is free or a program exists is found out by
-// who uses it.
+// It opens no connections and does not check whether a port is free or a program exists. That is left to the component
+// that uses the setting.
 package config
 
 import (
@@ -26,7 +26,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
-// Config is the whole local configuration.
+// Config is the local configuration of a member.
 type Config struct {
 	Name, Scope, Namespace string
 	RestAPI                RestAPI
@@ -41,25 +41,25 @@ type Config struct {
 	GuardProgram           string
 	Fence                  Fence
 	VIP                    []vip.Options
-	Poolers                *pgbouncer.Poolers // nil: there are none
+	Poolers                *pgbouncer.Poolers // nil if none are configured
 	DNS                    []dns.Options
 	Log                    Log
 	ForbidDCSCommands      bool
 
 	tree    Section
-	remarks []string // of build
+	remarks []string // collected by build
 
 	weaknesses []weakness
 }
 
-// Log is what of the section log has an effect.
+// Log holds the supported settings of the log section.
 type Log struct {
 	Level slog.Level
 	JSON  bool
-	Dir   string // a folder; empty: standard error
+	Dir   string // log directory; empty means standard error
 }
 
-// Ctl is how other members and tools are contacted.
+// Ctl holds the client settings that members and tools use to call the REST API.
 type Ctl struct {
 	Insecure                  bool
 	CACert, CertFile, KeyFile string
@@ -69,16 +69,16 @@ type Ctl struct {
 	RequireTLS bool
 }
 
-// Section returns a mapping of the merged tree, for the store backends: "etcd3".
+// Section returns a top-level section of the merged configuration, such as "etcd3", for use by a DCS backend.
 func (c *Config) Section(name string) map[string]any {
 	m, _ := c.tree[name].(map[string]any)
 	return m
 }
 
-// Stores are the sections that can name the store.
+// Stores returns the names of the sections that configure a DCS.
 func Stores() []string { return []string{"etcd3", "consul", "zookeeper", "exhibitor", "kubernetes"} }
 
-// Store is the section that names the store; empty when there is none.
+// Store returns the name of the configured DCS section, or "" if there is none.
 func (c *Config) Store() string {
 	if found := c.stores(); len(found) > 0 {
 		return found[0]
@@ -90,7 +90,7 @@ func (c *Config) stores() []string {
 	return slices.DeleteFunc(Stores(), func(s string) bool { return len(c.Section(s)) == 0 })
 }
 
-// checkStore asks for one store. Two are refused: nobody could tell which of them decides.
+// checkStore requires exactly one DCS section. With more, it would be unclear which one is authoritative.
 func (c *Config) checkStore() error {
 	switch found := c.stores(); len(found) {
 	case 0:
@@ -102,17 +102,16 @@ func (c *Config) checkStore() error {
 	}
 }
 
-// Load reads a file (or a folder of *.yml and *.yaml files, merged in sorted order) and lays the environment over it.
-// Warnings name what is ignored. The error names every setting that is wrong, one line each.
+// Load reads a file, or a directory of *.yml and *.yaml files merged in sorted order, and applies the environment on
+// top. The warnings list ignored settings. The error lists every invalid setting, one per line.
 //
-// What cannot be used below bootstrap.dcs is no error: it counts for a new cluster alone, which the node does not
-// create then.
+// Invalid values under bootstrap.dcs are not errors, because they only matter for a new cluster. The node refuses to
+// bootstrap one with them.
 func Load(path string, environ []string) (c *Config, warnings []string, err error) {
 	return readFile(path, nil, environ, false)
 }
 
-// Validate is Load for somebody who asks what is wrong with a file: bootstrap.dcs is checked, too. text is what the
-// file holds; nil: that is still to be read.
+// Validate is like Load but also checks bootstrap.dcs. If text is not nil, it is used as the contents of the file.
 func Validate(path string, text []byte, environ []string) (c *Config, warnings []string, err error) {
 	return readFile(path, text, environ, true)
 }
@@ -141,7 +140,7 @@ func readFile(path string, text []byte, environ []string, all bool) (c *Config, 
 	return c, warnings, nil
 }
 
-// gather reads file and environment into one tree, and checks names and types. text is as in Validate.
+// loadTree merges the file and the environment into one tree and checks names and types. text is as in Validate.
 func gather(path string, text []byte, environ []string) (tree map[string]any, warnings []string, errs []error) {
 	tree = map[string]any{}
 	var err error
@@ -151,7 +150,7 @@ func gather(path string, text []byte, environ []string) (tree map[string]any, wa
 		tree, warnings, err = readTree(path)
 	} else if doc := Lookup(environ, "PATRONI_CONFIGURATION"); doc != "" {
 		tree, warnings, err = parseTree("PATRONI_CONFIGURATION", []byte(doc))
-		environ = nil // reference section 4.1: a whole document is not overridden
+		environ = nil // as in Patroni, other variables do not override a complete document
 	}
 	if err != nil {
 		return nil, nil, []error{err}
@@ -164,7 +163,7 @@ func gather(path string, text []byte, environ []string) (tree map[string]any, wa
 	return tree, slices.Concat(warnings, more, w), append(errs, e...)
 }
 
-// raiseName puts the member's name where it belongs. Spilo's files have it below postgresql, where Patroni looks, too.
+// hoistName moves postgresql.name to the top level. Spilo puts the member name there, and Patroni accepts that.
 func raiseName(tree map[string]any) {
 	if section, _ := tree["postgresql"].(map[string]any); section["name"] != nil {
 		if tree["name"] == nil {
@@ -174,7 +173,7 @@ func raiseName(tree map[string]any) {
 	}
 }
 
-// bracket writes addresses as everybody but Patroni has them: it takes an IPv6 address with a port without brackets.
+// bracketIPv6 adds brackets to IPv6 addresses with a port, which Patroni accepts without them.
 func bracket(tree map[string]any) {
 	for _, name := range []string{"postgresql", "restapi"} {
 		section, _ := tree[name].(map[string]any)
@@ -187,7 +186,7 @@ func bracket(tree map[string]any) {
 	}
 }
 
-// Lookup is a variable of an environment; empty: it is not there.
+// Lookup returns the value of a variable in environ, or "" if it is not set.
 func Lookup(environ []string, name string) string {
 	for _, kv := range environ {
 		if v, ok := strings.CutPrefix(kv, name+"="); ok {
@@ -228,7 +227,7 @@ func readTree(path string) (tree map[string]any, warnings []string, err error) {
 	return tree, warnings, nil
 }
 
-// build makes the typed configuration out of a tree whose types are right.
+// build converts a type-checked tree into a Config.
 func build(tree map[string]any) (*Config, []error) {
 	r := &reader{Section: tree}
 	c := &Config{
@@ -259,11 +258,11 @@ func build(tree map[string]any) (*Config, []error) {
 		c.Ctl.CACert = c.RestAPI.CAFile
 	}
 	c.Ctl.RequireTLS = c.RestAPI.CertFile != ""
-	if c.RestAPI.Listen == "" { // a file for tools only
+	if c.RestAPI.Listen == "" { // a file used only by tools
 		c.Ctl.RequireTLS = c.Ctl.RequireTLS || c.Ctl.CACert != "" || c.Ctl.CertFile != ""
 	}
 	c.ForbidDCSCommands = r.Bool("pgregent.forbid_dcs_commands")
-	r.errs = append(r.errs, c.checkPeers()) // nil is none
+	r.errs = append(r.errs, c.checkPeers()) // errors.Join drops nil errors
 	c.PostgreSQL = buildPostgreSQL(r)
 	c.PostgreSQL.Name, c.PostgreSQL.Scope = c.Name, c.Scope
 	c.Local = postgres.Settings{
@@ -288,7 +287,7 @@ func build(tree map[string]any) (*Config, []error) {
 	return c, append(r.errs, c.checkStore())
 }
 
-// address looks at what was read; nothing at all is not looked at.
+// checkAddress records an error unless addr is empty or a valid host:port.
 func (r *reader) address(path, addr string) {
 	if addr == "" {
 		return
@@ -316,7 +315,8 @@ func level(s string) slog.Level {
 	return slog.LevelInfo
 }
 
-// refuse lists the settings that change safety and are not supported. Who set one relies on it, so none is ignored.
+// rejectUnsupported returns an error for each unsupported setting that affects safety. Ignoring one would be dangerous,
+// because the operator relies on it.
 func refuse(tree map[string]any) []error {
 	r := &reader{Section: tree}
 	no := func(path, why string) { r.wrong("%s is not supported: %s", path, why) }

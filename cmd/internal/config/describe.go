@@ -7,33 +7,33 @@ import (
 	"sync"
 )
 
-// Change is what makes a changed setting of the file count.
+// Change describes when a change to a setting takes effect.
 type Change string
 
-// Changes.
+// Values of Change.
 const (
-	ChangeReload    Change = "reload"        // SIGHUP or POST /reload
-	ChangeAgent     Change = "agent"         // a restart of the agent: pgregent detach, then start; PostgreSQL goes on
-	ChangeBootstrap Change = "new cluster"   // it counts when a cluster is created, and never again
+	ChangeReload    Change = "reload"        // on SIGHUP or POST /reload
+	ChangeAgent     Change = "agent"         // on agent restart (pgregent detach, then start); PostgreSQL keeps running
+	ChangeBootstrap Change = "new cluster"   // only when a cluster is created
 	ChangeTools     Change = "at once"       // read by each command
-	ChangeIgnored   Change = "accepted only" // Patroni's; accepted, and without effect here
-	ChangeRefused   Change = "refused"       // Patroni's; the daemon does not start with it
+	ChangeIgnored   Change = "accepted only" // a Patroni setting that is accepted but has no effect
+	ChangeRefused   Change = "refused"       // a Patroni setting that prevents the daemon from starting
 )
 
-// Setting is one setting of the local file, for the reference documentation.
+// Setting describes one setting of the local file, for the reference documentation.
 type Setting struct {
-	Path     string // dotted
+	Path     string // dot-separated
 	Type     string
-	Default  string // in words; empty: none
+	Default  string // in prose; empty if there is no default
 	Change   Change
 	Env      []string // environment variables that set it, sorted
-	Dynamic  bool     // it may stand in the dynamic configuration too, where the file wins
+	Dynamic  bool     // also valid in the dynamic configuration; the file takes precedence
 	Required bool
-	Ours     bool // Patroni does not know it
+	Ours     bool // specific to pgregent
 	Text     string
 }
 
-// Settings are all settings of the local file, sorted by path.
+// Settings returns all settings of the local file, sorted by path.
 func Settings() []Setting {
 	variables := map[string][]string{}
 	for name, path := range envNames() {
@@ -48,10 +48,11 @@ func Settings() []Setting {
 	return out
 }
 
-// schema has every setting that Patroni's file knows (reference section 4.2), and our own under `pgregent` and `fence`,
-// by its path. It reads the lines of descriptions: path, type, flags, default, what it is. Flags: r reload, a agent, b
-// new cluster, t tools, i ignored, x refused; q required, o ours, d may be dynamic. The three accounts of PostgreSQL
-// (*) have the same settings.
+// schema maps paths to settings, both Patroni's and pgregent's. It parses the lines of descriptions, whose fields are
+// path, type, flags, default and description.
+//
+// These flags select the Change: r reload, a agent, b bootstrap, t tools, i ignored, x refused. The others are q
+// required, o specific to pgregent, and d dynamic. A * in a path stands for each of the three PostgreSQL accounts.
 var schema = sync.OnceValue(func() map[string]Setting {
 	changes := map[rune]Change{'r': ChangeReload, 'a': ChangeAgent, 'b': ChangeBootstrap, 't': ChangeTools,
 		'i': ChangeIgnored, 'x': ChangeRefused}
@@ -73,7 +74,7 @@ var schema = sync.OnceValue(func() map[string]Setting {
 	return out
 })
 
-// hasInner reports whether there are settings below the path.
+// hasChildren reports whether any setting is nested under path.
 func hasInner(path string) bool {
 	for p := range schema() {
 		if strings.HasPrefix(p, path+".") {

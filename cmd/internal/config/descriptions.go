@@ -1,6 +1,6 @@
 package config
 
-// descriptions has a line for each setting that the file may have; schema says how it is read.
+// descriptions has one line for each setting of the local file. See schema for the format.
 const descriptions = `
 name | a text | aq | - | The member's name, unique in the cluster regardless of case. A name that is longer than 63 bytes or not printable ASCII is shortened to a prefix and a hash in application_name.
 scope | a text | aq | - | The cluster's name. PostgreSQL gets it as cluster_name.

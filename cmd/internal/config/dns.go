@@ -7,7 +7,8 @@ import (
 	"github.com/pgregent/pgregent/callbacks/dns"
 )
 
-// dnsNames are that of the section `dns`, or none. It points at where clients reach PostgreSQL, unless it says otherwise.
+// dnsNames returns the options of the dns section, if present. The target defaults to the host of
+// postgresql.connect_address.
 func dnsNames(r *reader) []dns.Options {
 	if r.at("dns") == nil {
 		return nil

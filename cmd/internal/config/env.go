@@ -8,8 +8,8 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/yaml11"
 )
 
-// environment turns PATRONI_* variables into the tree they stand for (reference section 4.3). Variables that no
-// setting has are errors only in their values; unknown names are returned as warnings.
+// environment converts PATRONI_* variables into a configuration tree. Invalid values are errors, and unknown names are
+// warnings.
 func environment(environ []string) (tree map[string]any, warnings []string, errs []error) {
 	tree = map[string]any{}
 	names := envNames()
@@ -36,7 +36,7 @@ func environment(environ []string) (tree map[string]any, warnings []string, errs
 	return tree, warnings, errs
 }
 
-// envNames maps the name behind PATRONI_ to the setting.
+// envNames maps variable names, without the PATRONI_ prefix, to setting paths.
 func envNames() map[string]string {
 	m := map[string]string{}
 	add := func(path, name string) { m[strings.ToUpper(name)] = path }
@@ -65,7 +65,7 @@ func envNames() map[string]string {
 	return m
 }
 
-// envValue reads a value by the setting's kind; lists and mappings are YAML, with or without their brackets.
+// envValue parses a value according to the setting's type. Lists and mappings are YAML, with optional brackets.
 func envValue(path, value string) (any, error) {
 	k := schema()[path].Type
 	switch k {
@@ -85,7 +85,7 @@ func envValue(path, value string) (any, error) {
 	return value, nil
 }
 
-// set puts v at a dotted path.
+// set stores v at a dotted path.
 func set(tree map[string]any, path string, v any) {
 	parts := strings.Split(path, ".")
 	for _, p := range parts[:len(parts)-1] {
@@ -99,7 +99,7 @@ func set(tree map[string]any, path string, v any) {
 	tree[parts[len(parts)-1]] = v
 }
 
-// merge lays over onto base, mapping by mapping.
+// merge merges over into base recursively. Values in over take precedence.
 func merge(base, over map[string]any) {
 	for k, v := range over {
 		a, ok1 := base[k].(map[string]any)

@@ -12,18 +12,18 @@ import (
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
-// Fence is what the file says about the fence: our own section `fence`, which is a mode or a mapping, and Patroni's
-// section `watchdog` (reference section 4.2).
+// Fence holds the fencing configuration: pgregent's fence section, which is a mode or a mapping, and Patroni's watchdog
+// section.
 type Fence struct {
-	// Required refuses to run as primary without a bound.
+	// Required prevents the member from running as primary unless its fence guarantees a time bound.
 	Required bool
 	Options  fence.Options
 }
 
-// awaitAgent is how long a killed agent has to come back. A supervisor starts it again within a part of that.
+// awaitAgent is the default time that a killed agent has to come back. A supervisor restarts it well within that.
 const awaitAgent = time.Second
 
-// buildFence reads both sections. Values outside of what is listed are errors: a misspelt mode must not weaken a fence.
+// buildFence reads both sections. Unknown values are errors, so that a misspelled mode cannot weaken the fence.
 func buildFence(r *reader) Fence {
 	choice := func(path, fallback string, allowed ...string) string {
 		v := word(r.at(path))
@@ -59,7 +59,7 @@ func buildFence(r *reader) Fence {
 	return f
 }
 
-// watchdog is Patroni's section, with its aliases.
+// watchdog reads Patroni's watchdog section, including the aliases of its modes.
 func watchdog(r *reader) fence.Watchdog {
 	w := fence.Watchdog{Device: r.Text("watchdog.device"), Margin: 5 * time.Second}
 	switch m := word(r.at("watchdog.mode")); m {
@@ -90,5 +90,5 @@ func watchdog(r *reader) fence.Watchdog {
 	return w
 }
 
-// word is a value in lower case; YAML reads an unquoted off as false and on as true.
+// lowerScalar returns v as lowercase text. It restores an unquoted on or off, which YAML parses as a boolean.
 func word(v any) string { return strings.ToLower(scalar(v)) }

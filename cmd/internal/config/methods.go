@@ -9,11 +9,11 @@ import (
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
-// copyTimeout is how long a program that gets data may move next to none.
+// copyTimeout is the default time that a program copying data may run with almost no progress.
 const copyTimeout = 30 * time.Minute
 
-// bootstrapMethod is how a new cluster is made. Patroni runs initdb when the section is missing: an empty cluster where
-// a backup was meant.
+// bootstrapMethod returns the method that creates a new cluster. A missing section is an error. Patroni runs initdb in
+// that case, which creates an empty cluster where a restore was intended.
 func bootstrapMethod(r *reader) postgres.Method {
 	m := postgres.Method{Name: r.Text("bootstrap.method")}
 	if m.Name == "" || m.Name == "initdb" {
@@ -28,12 +28,12 @@ func bootstrapMethod(r *reader) postgres.Method {
 	return m
 }
 
-// replicaMethods are how replicas get their data.
+// replicaMethods returns the methods that create a replica.
 func replicaMethods(r *reader) postgres.Methods {
 	pg := r.table("postgresql")
 	all := postgres.Methods{Order: cluster.ReplicaMethods(pg), Sections: cluster.MethodSections(pg)}
 	for _, m := range all.Named(all.Order) {
-		// the dynamic configuration may have the section
+		// A missing section may be in the dynamic configuration.
 		if err := local.CheckMethod(m); err != nil && m.Section != nil {
 			r.wrong("postgresql.%s: %w", m.Name, err)
 		}
@@ -47,7 +47,7 @@ func replicaMethods(r *reader) postgres.Methods {
 	return all
 }
 
-// describesMethod reports whether a mapping that the schema does not know is that of a method.
+// describesMethod reports whether a mapping that is not in the schema configures a bootstrap or replica method.
 func describesMethod(tree map[string]any, path string) bool {
 	r := &reader{Section: tree}
 	for _, name := range cluster.ReplicaMethods(r.table("postgresql")) {

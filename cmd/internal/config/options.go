@@ -6,8 +6,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
-// options are those that the file gives a program of PostgreSQL. As in Patroni a value that is one word in quotes loses
-// them, and one that cannot be set is left out: a file that served until today starts the agent, too.
+// options returns the command-line options configured for a PostgreSQL program. As in Patroni, a single quoted word is
+// unquoted and a disallowed option is dropped, so that a file that works with Patroni also starts the agent.
 func (r *reader) options(path, program string) []string {
 	var out []string
 	for _, option := range postgres.Options(unquoted(r.at(path))) {
@@ -20,7 +20,7 @@ func (r *reader) options(path, program string) []string {
 	return out
 }
 
-// unquoted takes the quotes off the values of options.
+// unquoted removes shell quoting from option values.
 func unquoted(v any) any {
 	switch v := v.(type) {
 	case []any:

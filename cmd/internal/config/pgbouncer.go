@@ -10,7 +10,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
-// poolers are those of the section `pgbouncer`; nil: there are none.
+// poolers returns the poolers of the pgbouncer section, or nil if it is absent.
 func poolers(r *reader) *pgbouncer.Poolers {
 	if r.at("pgbouncer") == nil {
 		return nil

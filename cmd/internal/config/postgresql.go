@@ -8,7 +8,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
-// roles is what the file sets for one role only (reference section 5.20).
+// roles returns the role-specific settings, such as postgresql.parameters_primary.
 func roles(r *reader) map[string]postgres.RoleSettings {
 	out := map[string]postgres.RoleSettings{}
 	for _, role := range []string{cluster.RolePrimary, cluster.RoleReplica, cluster.RoleStandbyLeader} {
@@ -36,7 +36,7 @@ func buildPostgreSQL(r *reader) local.Config {
 		Database:          r.Text("postgresql.database"), KerberosService: r.Text("postgresql.krbsrvname"),
 		PGPass:        r.Text("postgresql.pgpass"),
 		InitdbOptions: r.options("bootstrap.initdb", "initdb"),
-		// as Patroni has it, where there are none
+		// As in Patroni, this is the fallback when no pg_hba rules are configured.
 		BootstrapHBA:      append([]string{}, r.List("bootstrap.pg_hba")...),
 		PostBootstrap:     r.Text("bootstrap.post_bootstrap"),
 		BasebackupOptions: r.options("postgresql.basebackup", "pg_basebackup"),
@@ -51,7 +51,7 @@ func buildPostgreSQL(r *reader) local.Config {
 	if p.PostBootstrap == "" {
 		p.PostBootstrap = r.Text("bootstrap.post_init")
 	}
-	delete(p.BinNames, "pg_ctl") // nothing here runs them
+	delete(p.BinNames, "pg_ctl") // pgregent does not run these programs
 	delete(p.BinNames, "pg_controldata")
 	delete(p.BinNames, "pg_isready")
 	for _, path := range []*string{&p.DataDir, &p.ConfigDir, &p.StateDir, &p.PGPass} {

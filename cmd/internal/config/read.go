@@ -7,7 +7,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/yaml11"
 )
 
-// parseTree reads a document of settings as Patroni reads it.
+// parseTree parses a configuration document as Patroni does.
 func parseTree(name string, b []byte) (tree map[string]any, warnings []string, err error) {
 	v, repeated, err := yaml11.Read(b, false)
 	if err != nil {
@@ -23,7 +23,7 @@ func parseTree(name string, b []byte) (tree map[string]any, warnings []string, e
 	return tree, warnings, nil
 }
 
-// plain has numbers as int or float64.
+// convertNumbers replaces each json.Number in v with an int or float64.
 func plain(v any) any {
 	switch v := v.(type) {
 	case json.Number:

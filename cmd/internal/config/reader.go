@@ -8,15 +8,15 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// Section is a mapping of the file, whose types were checked. Its settings are found by their dotted paths; those that
-// are not there are empty.
+// Section is a type-checked mapping from the configuration. Its methods take dotted paths and return the zero value for
+// a missing setting.
 type Section map[string]any
 
-// reader takes typed values out of the tree, and collects what is wrong with them.
+// reader extracts typed values from the tree and collects errors and warnings.
 type reader struct {
 	Section
 	errs    []error
-	remarks []string // what is ignored
+	remarks []string // about ignored settings
 }
 
 func (r *reader) wrong(format string, args ...any) {
@@ -27,7 +27,7 @@ func (r *reader) remark(format string, args ...any) {
 	r.remarks = append(r.remarks, fmt.Sprintf(format, args...))
 }
 
-// need is a text that has to be there.
+// required returns a string setting and records an error if it is missing.
 func (r *reader) need(path string) string {
 	v := r.Text(path)
 	if v == "" {
@@ -48,7 +48,7 @@ func (s Section) at(path string) any {
 	return v
 }
 
-// Text is a text or a number.
+// Text returns a string or numeric setting as a string.
 func (s Section) Text(path string) string {
 	v := s.at(path)
 	if v == nil {
@@ -57,13 +57,13 @@ func (s Section) Text(path string) string {
 	return fmt.Sprint(v)
 }
 
-// Bool reports whether a switch is on.
+// Bool reports whether a boolean setting is true.
 func (s Section) Bool(path string) bool { return cluster.ParseBool(s.at(path)) }
 
-// Refused reports whether a switch is there, and off.
+// Refused reports whether a boolean setting is explicitly set to false.
 func (s Section) Refused(path string) bool { return s.at(path) != nil && !s.Bool(path) }
 
-// Number is a whole number.
+// Number returns an integer setting, or an error if the value is not an integer.
 func (s Section) Number(path string) (int, error) {
 	if s.at(path) == nil {
 		return 0, nil
@@ -75,7 +75,7 @@ func (s Section) Number(path string) (int, error) {
 	return n, nil
 }
 
-// List is a list, or a text as one.
+// List returns a list setting. A string is returned as a list with one element.
 func (s Section) List(path string) []string {
 	switch v := s.at(path).(type) {
 	case []any:

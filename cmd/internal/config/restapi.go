@@ -11,17 +11,17 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// RestAPI is the section restapi. request_queue_size and thread_pool_size are accepted and mean nothing here: every
-// connection has its own thread of execution.
+// RestAPI holds the restapi section. request_queue_size and thread_pool_size are accepted but have no effect, because
+// each connection has its own goroutine.
 type RestAPI struct {
 	Listen, Connect string
-	rest.Options    // without the logs
+	rest.Options    // the loggers are not set
 	rest.TLSOptions
 	HeadersTLS map[string]string
-	AuditLog   string // a file, or stderr; empty: none
+	AuditLog   string // a file or "stderr"; empty disables the audit log
 }
 
-// URL is the api_url that the other members ask.
+// URL returns the api_url that the member publishes.
 func (r RestAPI) URL() string {
 	scheme := "http"
 	if r.CertFile != "" {
@@ -30,7 +30,7 @@ func (r RestAPI) URL() string {
 	return scheme + "://" + r.Connect + "/patroni"
 }
 
-// Served are the options with the headers that TLS adds.
+// Served returns the server options, including https_extra_headers if TLS is enabled.
 func (r RestAPI) Served() rest.Options {
 	o := r.Options
 	if r.CertFile != "" {
@@ -41,7 +41,7 @@ func (r RestAPI) Served() rest.Options {
 	return o
 }
 
-// restAPI reads the section. What is wrong in it is named without a value that could be a password.
+// restAPI reads the restapi section. Its errors never include a value that could be a password.
 func restAPI(r *reader) RestAPI {
 	c := RestAPI{
 		Listen: r.need("restapi.listen"), Connect: r.Text("restapi.connect_address"),
@@ -79,7 +79,7 @@ func restAPI(r *reader) RestAPI {
 	return c
 }
 
-// readAccess reads the users of the section restapi.access, which Patroni does not have.
+// readAccess reads the users and certificates of restapi.access, a pgregent extension.
 func (c *RestAPI) readAccess(r *reader) {
 	items, _ := r.at("restapi.access.credentials").([]any)
 	for i, it := range items {
@@ -110,7 +110,7 @@ func (c *RestAPI) readAccess(r *reader) {
 	}
 }
 
-// credential reads one user: name, role, and password or password_file.
+// credential parses one user: name, role, and password or password_file.
 func credential(v any) (rest.Credential, error) {
 	var c rest.Credential
 	m, ok := v.(map[string]any)
@@ -151,8 +151,8 @@ func credential(v any) (rest.Credential, error) {
 	return c, nil
 }
 
-// checkPeers refuses users and names among which the members are not: their questions to each other would be turned
-// away, and failsafe mode would not hold.
+// checkPeers rejects access rules that exclude the members themselves. Their requests to each other would be denied,
+// which breaks failsafe mode.
 func (c *Config) checkPeers() error {
 	a := c.RestAPI
 	switch {
@@ -167,7 +167,7 @@ func (c *Config) checkPeers() error {
 	return errors.New("ctl.authentication must be a user of restapi with the role operator, or ctl.certfile a certificate with it: the members ask each other with it")
 }
 
-// peerWarnings names what turns members away in settings that Patroni takes, too.
+// peerWarnings warns about settings that Patroni also accepts but that may deny requests between members.
 func (c *Config) peerWarnings() []string {
 	switch o := c.RestAPI; {
 	case o.ClientCert && c.Ctl.CertFile == "":
@@ -178,7 +178,7 @@ func (c *Config) peerWarnings() []string {
 	return nil
 }
 
-// passwordFile reads a password, without the end of its line.
+// passwordFile reads a password from a file and strips trailing newlines.
 func passwordFile(name string) (string, error) {
 	info, err := os.Stat(name)
 	if err != nil {

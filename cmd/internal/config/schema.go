@@ -10,21 +10,21 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// The types of settings: what a value must be, in words.
+// Setting types, worded as they appear in error messages.
 const (
 	kindText = "a text"
 	kindInt  = "a whole number"
 	kindBool = "true or false"
-	kindList = "a list" // of texts
+	kindList = "a list" // of strings
 	kindMap  = "a mapping"
-	// of texts or of one-entry maps, or a map: as initdb's and pg_basebackup's options
+	// A list of strings or single-entry mappings, or a mapping, as used for initdb and pg_basebackup options.
 	kindOptions    = "a list of options"
 	kindTextOrList = "a text or a list"
 	kindAny        = "anything"
 )
 
-// check walks the tree against the schema: wrong types are errors with key, value and expectation; unknown keys are
-// warnings, with the known key they may have meant.
+// check validates the tree against the schema. A wrong type is an error that gives the key, value and expected type. An
+// unknown key is a warning that suggests the nearest known key.
 func check(tree map[string]any) (warnings []string, errs []error) {
 	var walk func(prefix string, m map[string]any)
 	walk = func(prefix string, m map[string]any) {
@@ -56,7 +56,7 @@ func check(tree map[string]any) (warnings []string, errs []error) {
 	return warnings, errs
 }
 
-// show prints a value, but no secret.
+// show formats a value for an error message, hiding secrets.
 func show(path string, v any) string {
 	if strings.Contains(path, "password") || strings.Contains(path, "token") || path == "pgbouncer.consoles" ||
 		path == "dns.key" {
@@ -68,7 +68,8 @@ func show(path string, v any) string {
 	return fmt.Sprint(v)
 }
 
-// quotes is the remedy where an unquoted on, off, yes or no stands for a text: YAML 1.1 has them for switches.
+// quotingHint returns a hint for an unquoted on, off, yes or no in a string setting, which YAML 1.1 parses as a
+// boolean.
 func quotes(k string, v any) string {
 	if _, isBool := v.(bool); isBool && k == kindText {
 		return "; a text such as yes, no, on or off stands in quotes"

@@ -6,22 +6,22 @@ import (
 	"time"
 )
 
-// Scripts are the command lines of the file that are run beside PostgreSQL. post_bootstrap is in local.Config, because
-// it runs inside of the bootstrap.
+// Scripts holds the configured callback and hook commands. post_bootstrap is in local.Config instead, because it runs
+// as part of the bootstrap.
 type Scripts struct {
-	Callbacks              map[string]string // by action, such as on_start
+	Callbacks              map[string]string // keyed by action, such as on_start
 	CallbackTimeout        time.Duration
 	PrePromote, BeforeStop Script
 }
 
-// Script is a command line, and how long it may take.
+// Script is a command line and its timeout.
 type Script struct {
 	Line  string
 	Limit time.Duration
 }
 
-// Time-outs of scripts when the file sets none. Patroni has none at all: a script that hangs there keeps the cluster
-// without a primary, or keeps a server from being stopped.
+// Default script timeouts. Patroni has none, so a hung script can leave its cluster without a primary or keep a server
+// from stopping.
 const (
 	callbackTimeout      = 5 * time.Minute
 	prePromoteTimeout    = time.Minute
@@ -40,7 +40,7 @@ func buildScripts(r *reader) Scripts {
 	}
 }
 
-// seconds is a number of seconds greater than 0.
+// seconds reads a positive number of seconds. It returns byDefault if the setting is missing or invalid.
 func (r *reader) seconds(path string, byDefault time.Duration) time.Duration {
 	if r.at(path) == nil {
 		return byDefault

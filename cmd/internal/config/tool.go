@@ -9,9 +9,8 @@ import (
 	"strings"
 )
 
-// LoadTool reads what a command-line tool needs, which may be much less than a daemon's file: the store, and scope. A
-// storeURL that is not empty replaces the stores of the file: [scheme://]host[:port][/namespace] (reference section
-// 3.1).
+// LoadTool loads the configuration for a command-line tool, which requires only a DCS and a scope. A non-empty
+// storeURL, of the form [scheme://]host[:port][/namespace], replaces the file's DCS section as in patronictl.
 func LoadTool(path, storeURL string, environ []string) (c *Config, warnings []string, err error) {
 	tree, warnings, errs := gather(path, nil, environ)
 	if len(errs) > 0 {
@@ -35,7 +34,7 @@ func LoadTool(path, storeURL string, environ []string) (c *Config, warnings []st
 	return c, warnings, nil
 }
 
-// storePorts are the ports that stores listen on when none is named.
+// storePorts returns the default port of each DCS.
 func storePorts() map[string]int {
 	return map[string]int{"etcd3": 2379, "consul": 8500, "zookeeper": 2181, "exhibitor": 8181}
 }
@@ -56,7 +55,7 @@ func replaceStore(tree map[string]any, text string) error {
 	}
 	scheme := u.Scheme
 	switch scheme {
-	case "etcd": // API v2 is gone; whoever has it in a script means etcd
+	case "etcd": // API v2 is not supported; scripts that say etcd get v3
 		scheme = "etcd3"
 	case "":
 		scheme = "etcd3"

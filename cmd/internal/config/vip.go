@@ -9,7 +9,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
-// virtualAddresses are those of the section `vip`, all on one interface.
+// virtualAddresses returns the addresses of the vip section, which share one interface.
 func virtualAddresses(r *reader) (all []vip.Options) {
 	for _, address := range r.List("vip.addresses") {
 		o := vip.Options{Address: address, Interface: r.Text("vip.interface")}
@@ -30,8 +30,8 @@ func virtualAddresses(r *reader) (all []vip.Options) {
 	return all
 }
 
-// answersAt reports whether a server with this postgresql.listen can be reached at an address that comes later. A name
-// may stand for any.
+// listensOn reports whether a server with this postgresql.listen accepts connections on ip once that address is added
+// to the host. A host name other than localhost is assumed to match.
 func answersAt(listen string, ip netip.Addr) bool {
 	for host := range strings.SplitSeq(listen, ",") {
 		if name, _, err := net.SplitHostPort(host); err == nil {

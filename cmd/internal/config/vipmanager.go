@@ -14,7 +14,8 @@ import (
 	"github.com/pgregent/pgregent/callbacks/vip"
 )
 
-// notTakenOver are the settings of vip-manager that the section `vip` has no use for, and why.
+// droppedVIPManagerSettings returns the vip-manager settings that have no equivalent in the vip section, with the
+// reason.
 func notTakenOver() map[string]string {
 	const (
 		lease  = "the address follows this member's own lease, so no store and no API is asked"
@@ -31,12 +32,12 @@ func notTakenOver() map[string]string {
 	}
 }
 
-// FromVIPManager translates a configuration of vip-manager, which VIP_* variables override, to the section `vip`. ours
-// says that the text is one.
+// FromVIPManager translates a vip-manager configuration, overridden by VIP_* variables, into a vip section. recognized
+// reports whether text is a vip-manager configuration.
 func FromVIPManager(text []byte, environ []string) (section string, warnings []string, ours bool, err error) {
 	tree, _, err := parseTree("", text)
 	if err != nil || tree["scope"] != nil || tree["postgresql"] != nil {
-		return "", nil, false, nil // others say what is wrong with it
+		return "", nil, false, nil // the caller's own validation reports any errors
 	}
 	settings := map[string]string{}
 	for name, value := range tree {
@@ -80,7 +81,7 @@ func vipSection(settings map[string]string) (string, error) {
 		return "", fmt.Errorf("ip is %q, expected an IP address", settings["ip"])
 	}
 	bits, err := strconv.Atoi(settings["netmask"])
-	if ip.Is4() && (err != nil || bits < 1 || bits > 32) { // then vip-manager takes that of the address's class
+	if ip.Is4() && (err != nil || bits < 1 || bits > 32) { // vip-manager falls back on the classful mask
 		bits, _ = net.IP(ip.AsSlice()).DefaultMask().Size()
 	} else if err != nil || bits < 1 || bits > ip.BitLen() {
 		return "", fmt.Errorf("netmask is %q, expected the length of the network's prefix, such as 64",
@@ -96,7 +97,7 @@ func vipSection(settings map[string]string) (string, error) {
 	return fmt.Sprintf("vip:\n  interface: %s\n  addresses: [%s]\n", o.Interface, o.Address), nil
 }
 
-// followsPrimary reports whether vip-manager watches who leads: Patroni's key, or one of the paths of its API.
+// followsPrimary reports whether vip-manager tracks the leader, through Patroni's leader key or a REST API endpoint.
 func followsPrimary(settings map[string]string) bool {
 	key := settings["trigger-key"]
 	if settings["dcs-type"] != "patroni" {

@@ -16,19 +16,19 @@ import (
 )
 
 // actionOptions are the options shared by commands that modify the cluster.
-type acting struct {
-	force, dry bool
-	shown      bool // skip printing the topology, which would be stale after the first half of a swap
+type actionOptions struct {
+	force, isDryRun bool
+	skipTopology    bool // skip printing the topology, which would be stale after the first half of a swap
 }
 
-func (o *acting) flags(a *app, c *cobra.Command) {
+func (o *actionOptions) flags(a *app, c *cobra.Command) {
 	c.Flags().BoolVar(&o.force, "force", false, "do not ask for confirmation")
-	o.dryRun(a, c)
+	o.dryRunFlag(a, c)
 }
 
-func (o *acting) dryRun(a *app, c *cobra.Command) {
+func (o *actionOptions) dryRunFlag(a *app, c *cobra.Command) {
 	if !a.classic {
-		c.Flags().BoolVar(&o.dry, "dry-run", false, "say what would happen, and change nothing")
+		c.Flags().BoolVar(&o.isDryRun, "dry-run", false, "say what would happen, and change nothing")
 	}
 }
 
@@ -40,43 +40,43 @@ func (a *app) onMembers(use, short string, f func(context.Context, *session, []s
 		c.Args = cobra.MinimumNArgs(1)
 	}
 	c.RunE = func(c *cobra.Command, args []string) error {
-		name, members := a.clusterAndRest(args)
+		name, members := a.splitClusterArg(args)
 		return a.eachCluster(c.Context(), []string{name}, func(s *session) error { return f(c.Context(), s, members) })
 	}
 	return c
 }
 
 // would prints a line of --dry-run output.
-func (a *app) would(format string, args ...any) { a.say("Would "+format, args...) }
+func (a *app) would(format string, args ...any) { a.printLine("Would "+format, args...) }
 
 func (a *app) reload() *cobra.Command {
-	var o acting
+	var o actionOptions
 	r := role("any")
 	c := a.onMembers("reload", "Have members read their configuration files again",
 		func(ctx context.Context, s *session, names []string) error {
-			members, err := s.choose(names, r, o.force || o.dry, "reload")
+			members, err := s.selectMembers(names, r, o.force || o.isDryRun, "reload")
 			if err != nil {
 				return err
 			}
-			if o.dry {
+			if o.isDryRun {
 				a.would("ask %s to read their files again; a changed parameter is reloaded, or waits for a restart",
 					memberNames(members))
 				return nil
 			}
-			if err := a.sure(o.force, members, "reload", "", false); err != nil {
+			if err := a.confirmAction(o.force, members, "reload", "", false); err != nil {
 				return err
 			}
 			for _, m := range members {
-				code, text, err := s.request(ctx, m, http.MethodPost, "/reload", nil, memberLimit)
+				code, text, err := s.request(ctx, m, http.MethodPost, "/reload", nil, memberTimeout)
 				switch code {
 				case http.StatusOK:
-					a.say("No changes to apply on member %s", m.Name)
+					a.printLine("No changes to apply on member %s", m.Name)
 				case http.StatusAccepted:
-					a.say("Reload request received for member %s and will be processed within %d seconds", m.Name,
+					a.printLine("Reload request received for member %s and will be processed within %d seconds", m.Name,
 						int(s.state.Config.LoopWait.Seconds()))
-					_, remarks, _ := strings.Cut(text, "\n") // Patroni members send no warnings
-					for remark := range strings.Lines(remarks) {
-						a.say("  %s: %s", m.Name, strings.TrimSpace(remark))
+					_, warnings, _ := strings.Cut(text, "\n") // Patroni members send no warnings
+					for warning := range strings.Lines(warnings) {
+						a.printLine("  %s: %s", m.Name, strings.TrimSpace(warning))
 					}
 				default:
 					a.failed("reload", m, code, text, err)
@@ -90,12 +90,12 @@ func (a *app) reload() *cobra.Command {
 }
 
 func (a *app) restart() *cobra.Command {
-	var o acting
+	var o actionOptions
 	var q restartOptions
 	r := role("any")
 	c := a.onMembers("restart", "Restart PostgreSQL on members",
 		func(ctx context.Context, s *session, names []string) error {
-			members, err := s.choose(names, r, o.force || o.dry, "restart")
+			members, err := s.selectMembers(names, r, o.force || o.isDryRun, "restart")
 			if err != nil {
 				return err
 			}
@@ -138,9 +138,9 @@ func (q restartOptions) body(when string) (map[string]any, error) {
 	return body, nil
 }
 
-func (s *session) restart(ctx context.Context, members []cluster.Member, q restartOptions, o acting) (err error) {
+func (s *session) restart(ctx context.Context, members []cluster.Member, q restartOptions, o actionOptions) (err error) {
 	a := s.app
-	ask := !o.force && !o.dry
+	ask := !o.force && !o.isDryRun
 	at, err := a.schedule(q.scheduled, ask, "When should the restart take place (e.g. %s) ")
 	if err != nil {
 		return err
@@ -157,7 +157,7 @@ func (s *session) restart(ctx context.Context, members []cluster.Member, q resta
 		when = cluster.ISOFormat(at)
 	}
 	if ask {
-		if err := a.sure(false, members, "restart", strings.Replace(when, "T", " ", 1), q.pending); err != nil {
+		if err := a.confirmAction(false, members, "restart", strings.Replace(when, "T", " ", 1), q.pending); err != nil {
 			return err
 		}
 		if q.below == "" {
@@ -175,7 +175,7 @@ func (s *session) restart(ctx context.Context, members []cluster.Member, q resta
 		return err
 	}
 	for _, m := range members {
-		if o.dry {
+		if o.isDryRun {
 			s.wouldRestart(m, body)
 			continue
 		}
@@ -210,20 +210,20 @@ func (s *session) restartOne(ctx context.Context, m cluster.Member, body map[str
 	a := s.app
 	if body["schedule"] != nil && force && len(m.ScheduledRestart) > 0 {
 		if code, text, err := s.request(ctx, m, http.MethodDelete, "/restart", nil,
-			memberLimit); code >= http.StatusBadRequest {
+			memberTimeout); code >= http.StatusBadRequest {
 			a.failed("flush scheduled restart", m, code, text, err)
 		}
 	}
 	// Allow for the member's own timeouts plus a margin. patronictl waits indefinitely.
-	limit := s.state.Config.PrimaryStartTimeout + s.state.Config.PrimaryStopTimeout + moveLimit
-	code, text, err := s.request(ctx, m, http.MethodPost, "/restart", body, limit)
+	timeout := s.state.Config.PrimaryStartTimeout + s.state.Config.PrimaryStopTimeout + moveTimeout
+	code, text, err := s.request(ctx, m, http.MethodPost, "/restart", body, timeout)
 	switch code {
 	case http.StatusOK:
-		a.say("Success: restart on member %s", m.Name)
+		a.printLine("Success: restart on member %s", m.Name)
 	case http.StatusAccepted:
-		a.say("Success: restart scheduled on member %s", m.Name)
+		a.printLine("Success: restart scheduled on member %s", m.Name)
 	case http.StatusConflict:
-		a.say("Failed: another restart is already scheduled on member %s", m.Name)
+		a.printLine("Failed: another restart is already scheduled on member %s", m.Name)
 	default:
 		a.failed("restart", m, code, text, err)
 	}
@@ -251,16 +251,16 @@ func (a *app) schedule(text string, ask bool, question string) (_ time.Time, err
 }
 
 func (a *app) flush() *cobra.Command {
-	var o acting
+	var o actionOptions
 	r := role("any")
 	c := &cobra.Command{Use: "flush [CLUSTER] [MEMBER...] {restart|switchover}", Short: "Discard scheduled events",
 		Args: cobra.MinimumNArgs(1)}
 	c.RunE = func(c *cobra.Command, args []string) error {
 		target := args[len(args)-1]
 		if target != "restart" && target != "switchover" {
-			return usage{fmt.Errorf("flush what: restart or switchover, not %q", target)}
+			return usageError{fmt.Errorf("flush what: restart or switchover, not %q", target)}
 		}
-		name, names := a.clusterAndRest(args[:len(args)-1])
+		name, names := a.splitClusterArg(args[:len(args)-1])
 		return a.eachCluster(c.Context(), []string{name}, func(s *session) error {
 			if target == "switchover" {
 				return s.flushSwitchover(c.Context(), o)
@@ -273,54 +273,54 @@ func (a *app) flush() *cobra.Command {
 	return c
 }
 
-func (s *session) flushRestarts(ctx context.Context, names []string, r role, o acting) error {
+func (s *session) flushRestarts(ctx context.Context, names []string, r role, o actionOptions) error {
 	a := s.app
-	members, err := s.choose(names, r, o.force || o.dry, "flush")
+	members, err := s.selectMembers(names, r, o.force || o.isDryRun, "flush")
 	if err != nil {
 		return err
 	}
-	if err := a.sure(o.force || o.dry, members, "flush", "", false); err != nil {
+	if err := a.confirmAction(o.force || o.isDryRun, members, "flush", "", false); err != nil {
 		return err
 	}
 	for _, m := range members {
 		switch {
 		case len(m.ScheduledRestart) == 0:
-			a.say("No scheduled restart for member %s", m.Name)
-		case o.dry:
+			a.printLine("No scheduled restart for member %s", m.Name)
+		case o.isDryRun:
 			a.would("forget the restart of %s at %v", m.Name, m.ScheduledRestart["schedule"])
 		default:
-			code, text, err := s.request(ctx, m, http.MethodDelete, "/restart", nil, memberLimit)
+			code, text, err := s.request(ctx, m, http.MethodDelete, "/restart", nil, memberTimeout)
 			a.report("flush scheduled restart", m, code, text, err)
 		}
 	}
 	return nil
 }
 
-func (s *session) flushSwitchover(ctx context.Context, o acting) error {
+func (s *session) flushSwitchover(ctx context.Context, o actionOptions) error {
 	a, f := s.app, s.state.Failover
 	if f.ScheduledAt.IsZero() {
-		a.say("No pending scheduled switchover")
+		a.printLine("No pending scheduled switchover")
 		return nil
 	}
-	if o.dry {
+	if o.isDryRun {
 		a.would("forget the switchover at %s", cluster.ISOFormat(f.ScheduledAt))
 		return nil
 	}
 	for _, m := range s.leaderFirst() {
-		code, text, err := s.request(ctx, m, http.MethodDelete, "/switchover", nil, memberLimit)
+		code, text, err := s.request(ctx, m, http.MethodDelete, "/switchover", nil, memberTimeout)
 		switch {
 		case err != nil:
 			fmt.Fprintf(a.Err, "Member %s is not accessible: %v\n", m.Name, err)
 		case code == http.StatusOK:
-			a.say("Success: %s", text)
+			a.printLine("Success: %s", text)
 			return nil
 		case code == http.StatusNotFound:
-			a.say("Failed: %s", text)
+			a.printLine("Failed: %s", text)
 			return nil
 		default:
-			a.say("Failed: member=%s, status_code=%d, (%s)", m.Name, code, text)
+			a.printLine("Failed: member=%s, status_code=%d, (%s)", m.Name, code, text)
 		}
 	}
-	a.say("%s Could not find any accessible member of cluster %s", now(), s.config.Scope)
+	a.printLine("%s Could not find any accessible member of cluster %s", now(), s.config.Scope)
 	return s.writeFailover(ctx, cluster.Failover{}, f.Version)
 }

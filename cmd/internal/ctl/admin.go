@@ -20,7 +20,7 @@ import (
 func (a *app) history() *cobra.Command {
 	var format string
 	var phases bool
-	c := a.onSeen("history", "Show the changes of timeline; with --phases, where their time went",
+	c := a.onClusterReadOnly("history", "Show the changes of timeline; with --phases, where their time went",
 		func(ctx context.Context, s *session) error {
 			if phases {
 				return s.phases(ctx, format)
@@ -47,7 +47,7 @@ func (s *session) phases(ctx context.Context, format string) error {
 	}
 	var all []line
 	for _, m := range s.state.Members {
-		code, text, err := s.request(ctx, m, http.MethodGet, "/operations", nil, memberLimit)
+		code, text, err := s.request(ctx, m, http.MethodGet, "/operations", nil, memberTimeout)
 		var ops []rest.Operation
 		if err == nil && code == http.StatusOK {
 			err = json.Unmarshal([]byte(text), &ops)
@@ -79,15 +79,15 @@ func (a *app) version() *cobra.Command {
 		Short: "Print versions: this program's, and the members' when a cluster is named"}
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if a.classic {
-			a.say("patronictl version %s", cluster.ProtocolVersion)
+			a.printLine("patronictl version %s", cluster.ProtocolVersion)
 		} else {
-			a.say("pgregent %s", a.Version)
+			a.printLine("pgregent %s", a.Version)
 		}
 		if len(args) == 0 {
 			return nil
 		}
-		a.say("")
-		return a.eachSeen(c.Context(), args[:1], func(s *session) error { return s.versions(c.Context(), args[1:]) })
+		a.printLine("")
+		return a.eachClusterReadOnly(c.Context(), args[:1], func(s *session) error { return s.versions(c.Context(), args[1:]) })
 	}
 	return c
 }
@@ -98,9 +98,9 @@ func (s *session) versions(ctx context.Context, names []string) error {
 	members := slices.DeleteFunc(s.state.Members, func(m cluster.Member) bool {
 		return m.APIURL == "" || len(names) > 0 && !slices.Contains(names, m.Name)
 	})
-	for _, o := range s.answers(ctx, members) {
+	for _, o := range s.fetchStatuses(ctx, members) {
 		if o.Err != nil {
-			a.say("%s: failed to get version: %v", o.Member, o.Err)
+			a.printLine("%s: failed to get version: %v", o.Member, o.Err)
 			continue
 		}
 		st := o.Status
@@ -111,36 +111,36 @@ func (s *session) versions(ctx context.Context, names []string) error {
 		if v := st.ServerVersion; v != 0 {
 			text += fmt.Sprintf(" PostgreSQL %d.%d", v/10000, v%10000)
 		}
-		a.say("%s", text)
+		a.printLine("%s", text)
 	}
 	return nil
 }
 
 func (a *app) remove() *cobra.Command {
-	var o acting
+	var o actionOptions
 	var format string
 	c := a.onCluster("remove", "Delete everything that the store has of a cluster",
 		func(ctx context.Context, s *session) error {
-			if err := s.members(false, format); err != nil {
+			if err := s.printMembers(false, format); err != nil {
 				return err
 			}
-			if o.dry {
+			if o.isDryRun {
 				a.would("delete every key below /%s/%s; members that run would stop leading and wait",
 					strings.Trim(s.config.Namespace, "/"), s.config.Scope)
 				return nil
 			}
-			if err := s.sureToRemove(s.config.Scope); err != nil {
+			if err := s.confirmRemove(s.config.Scope); err != nil {
 				return err
 			}
 			return s.removeAll(ctx)
 		})
 	c.Use, c.Args = "remove CLUSTER", cobra.ExactArgs(1)
 	c.Flags().StringVarP(&format, "format", "f", "pretty", "output `format`: "+formats)
-	o.dryRun(a, c)
+	o.dryRunFlag(a, c)
 	return c
 }
 
-func (s *session) sureToRemove(name string) error {
+func (s *session) confirmRemove(name string) error {
 	a := s.app
 	const aware = "Yes I am aware"
 	for _, q := range [][3]string{
@@ -166,7 +166,7 @@ func (s *session) sureToRemove(name string) error {
 
 // removeAll deletes all current keys of the cluster. A running member may create new ones concurrently.
 func (s *session) removeAll(ctx context.Context) error {
-	call, cancel := context.WithTimeout(ctx, storeLimit)
+	call, cancel := context.WithTimeout(ctx, dcsTimeout)
 	defer cancel()
 	snap, err := s.store.Read(call)
 	if err != nil {

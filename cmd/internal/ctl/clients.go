@@ -21,7 +21,7 @@ import (
 
 func (a *app) configHAProxy() *cobra.Command {
 	var primary, replicas string
-	c := a.onSeen("haproxy", "Write a configuration of HAProxy: a port for the primary, and one for the replicas",
+	c := a.onClusterReadOnly("haproxy", "Write a configuration of HAProxy: a port for the primary, and one for the replicas",
 		func(_ context.Context, s *session) error {
 			caFile := s.config.Ctl.CACert
 			if s.config.Ctl.Insecure {
@@ -108,11 +108,11 @@ func address(host string, port int) string { return net.JoinHostPort(host, strco
 
 func (a *app) configDSN() *cobra.Command {
 	var replicas bool
-	c := a.onSeen("dsn", "Print a connection string that names all members and finds the primary",
+	c := a.onClusterReadOnly("dsn", "Print a connection string that names all members and finds the primary",
 		func(_ context.Context, s *session) error {
-			text, err := everyHost(s.state.Members, replicas)
+			text, err := multiHostDSN(s.state.Members, replicas)
 			if err == nil {
-				a.say("%s", text)
+				a.printLine("%s", text)
 			}
 			return err
 		})
@@ -122,7 +122,7 @@ func (a *app) configDSN() *cobra.Command {
 
 // multiHostDSN returns a connection string for libpq and pgx that lists all members. Two seconds is libpq's minimum
 // connect_timeout.
-func everyHost(members []cluster.Member, replicas bool) (string, error) {
+func multiHostDSN(members []cluster.Member, replicas bool) (string, error) {
 	var hosts, ports []string
 	for _, m := range members {
 		if host, port := m.HostPort(); host != "" {
@@ -142,13 +142,13 @@ func everyHost(members []cluster.Member, replicas bool) (string, error) {
 
 func (a *app) configPgBouncer() *cobra.Command {
 	var server string
-	c := a.onSeen("pgbouncer", "Write a configuration of PgBouncer, which has its server where the primary is",
+	c := a.onClusterReadOnly("pgbouncer", "Write a configuration of PgBouncer, which has its server where the primary is",
 		func(_ context.Context, s *session) error {
-			host, port, err := net.SplitHostPort(s.movingAddress(server))
+			host, port, err := net.SplitHostPort(s.primaryAddress(server))
 			if err != nil {
-				return usage{fmt.Errorf("invalid --server: %w", err)}
+				return usageError{fmt.Errorf("invalid --server: %w", err)}
 			}
-			fmt.Fprintf(a.Out, pooler, s.config.Scope, host, port)
+			fmt.Fprintf(a.Out, pgBouncerTemplate, s.config.Scope, host, port)
 			return nil
 		})
 	c.Flags().StringVar(&server, "server", "",
@@ -157,7 +157,7 @@ func (a *app) configPgBouncer() *cobra.Command {
 }
 
 // primaryAddress returns an address that follows the primary across failovers.
-func (s *session) movingAddress(given string) string {
+func (s *session) primaryAddress(given string) string {
 	port := local.Port(s.config.PostgreSQL.Listen)
 	switch c := s.config; {
 	case given != "":
@@ -171,7 +171,7 @@ func (s *session) movingAddress(given string) string {
 	return "127.0.0.1:5000"
 }
 
-const pooler = `; PgBouncer for the PostgreSQL cluster %s
+const pgBouncerTemplate = `; PgBouncer for the PostgreSQL cluster %s
 [databases]
 * = host=%s port=%s
 [pgbouncer]

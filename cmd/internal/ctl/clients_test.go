@@ -27,7 +27,7 @@ func TestConfigurationsForClients(t *testing.T) {
 	require.Contains(t, text, "OPTIONS /replica\n")
 	require.Contains(t, text, `check-ssl verify required ca-file "/etc/ca.crt"`)
 
-	text, err = everyHost(members, true)
+	text, err = multiHostDSN(members, true)
 	require.NoError(t, err)
 	require.Equal(t, "host=10.0.0.1,fd00::2 port=5432,5433 target_session_attrs=prefer-standby connect_timeout=2", text)
 
@@ -41,6 +41,6 @@ func TestConfigurationsForClients(t *testing.T) {
 	require.ErrorContains(t, err, "member pg2 does not publish")
 	_, err = haproxy("demo", nil, "*:5000", "", "")
 	require.ErrorContains(t, err, "no members")
-	_, err = everyHost(nil, false)
+	_, err = multiHostDSN(nil, false)
 	require.Error(t, err)
 }

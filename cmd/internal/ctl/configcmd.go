@@ -28,21 +28,21 @@ func (s *session) errNoConfig() error {
 }
 
 func (a *app) showConfig() *cobra.Command {
-	return a.onSeen("show-config", "Show the dynamic configuration", func(_ context.Context, s *session) error {
+	return a.onClusterReadOnly("show-config", "Show the dynamic configuration", func(_ context.Context, s *session) error {
 		if c := s.state.Config; c.Present { // as in Patroni, an unparsable value counts as empty
-			a.say("%s", yamlText(clone(c.Raw)))
+			a.printLine("%s", yamlText(clone(c.Raw)))
 		}
 		return nil
 	})
 }
 
 // configChanges are the configuration changes requested on the command line.
-type changes struct {
+type configChanges struct {
 	set, pg        []string
 	apply, replace string
 }
 
-func (o *changes) flags(c *cobra.Command) {
+func (o *configChanges) flags(c *cobra.Command) {
 	f := c.Flags()
 	f.StringArrayVarP(&o.set, "set", "s", nil, "set a value, as `path.to.key=value` (YAML; null removes it)")
 	f.StringArrayVarP(&o.pg, "pg", "p", nil, "set a parameter of PostgreSQL, as `name=value`")
@@ -50,12 +50,12 @@ func (o *changes) flags(c *cobra.Command) {
 	f.StringVar(&o.replace, "replace", "", "replace the configuration by a YAML `file`; - is the input")
 }
 
-func (o changes) any() bool {
+func (o configChanges) any() bool {
 	return len(o.set) > 0 || len(o.pg) > 0 || o.apply != "" || o.replace != ""
 }
 
 // applyTo returns a copy of before with the changes applied.
-func (o changes) to(before map[string]any, a *app) (map[string]any, error) {
+func (o configChanges) applyTo(before map[string]any, a *app) (map[string]any, error) {
 	after := clone(before)
 	if o.replace != "" {
 		m, err := a.readYAML(o.replace)
@@ -99,7 +99,7 @@ func clone(m map[string]any) map[string]any {
 }
 
 // readInput returns the contents of a file, or of standard input if path is "-".
-func (a *app) content(path string) ([]byte, error) {
+func (a *app) readInput(path string) ([]byte, error) {
 	if path == "-" {
 		return io.ReadAll(a.In)
 	}
@@ -107,7 +107,7 @@ func (a *app) content(path string) ([]byte, error) {
 }
 
 func (a *app) readYAML(path string) (map[string]any, error) {
-	b, err := a.content(path)
+	b, err := a.readInput(path)
 	if err != nil {
 		return nil, err
 	}
@@ -167,8 +167,8 @@ func put(m map[string]any, keys []string, v any) {
 }
 
 func (a *app) editConfig() *cobra.Command {
-	var o acting
-	var ch changes
+	var o actionOptions
+	var ch configChanges
 	var quiet bool
 	c := a.onCluster("edit-config", "Change the dynamic configuration", func(ctx context.Context, s *session) error {
 		return s.edit(ctx, ch, o, quiet)
@@ -179,13 +179,13 @@ func (a *app) editConfig() *cobra.Command {
 	return c
 }
 
-func (s *session) edit(ctx context.Context, ch changes, o acting, quiet bool) error {
+func (s *session) edit(ctx context.Context, ch configChanges, o actionOptions, quiet bool) error {
 	a, have := s.app, s.state.Config
 	if !have.Present {
 		return s.errNoConfig()
 	}
 	before := clone(have.Raw) // an unparsable value counts as empty and is replaced
-	after, err := ch.to(before, a)
+	after, err := ch.applyTo(before, a)
 	text := ""
 	switch {
 	case err != nil:
@@ -203,23 +203,23 @@ func (s *session) edit(ctx context.Context, ch changes, o acting, quiet bool) er
 	}
 	if reflect.DeepEqual(before, after) {
 		if !quiet {
-			a.say("Not changed")
+			a.printLine("Not changed")
 		}
 		return nil
 	}
 	if !quiet {
 		a.showDiff(yamlText(before), text)
 	}
-	if err := refused(before, after); err != nil {
+	if err := validateChange(before, after); err != nil {
 		return err
 	}
 	a.warn(before, after)
 	switch {
-	case o.dry:
+	case o.isDryRun:
 		a.would("write this into the store; pgregent config diff says what it does on each member")
 		return nil
 	case (ch.apply == "-" || ch.replace == "-") && !o.force:
-		a.say("Use --force option to apply changes")
+		a.printLine("Use --force option to apply changes")
 		return nil
 	}
 	if !o.force {
@@ -232,7 +232,7 @@ func (s *session) edit(ctx context.Context, ch changes, o acting, quiet bool) er
 	err = s.write(ctx, cluster.KeyConfig, value, have.Version, "Config modification aborted due to concurrent changes",
 		author)
 	if err == nil {
-		a.say("Configuration changed")
+		a.printLine("Configuration changed")
 	}
 	return err
 }
@@ -251,7 +251,7 @@ func (a *app) author() string {
 }
 
 // validateChange returns an error if the change introduces invalid values.
-func refused(before, after map[string]any) error {
+func validateChange(before, after map[string]any) error {
 	var errs []error
 	for _, f := range cluster.Refused(before, after) {
 		errs = append(errs, errors.New(f.Text))
@@ -310,7 +310,7 @@ func (a *app) editor(ctx context.Context, before map[string]any, name string) (s
 	}
 	after, err := parseYAML("what was edited", b)
 	if err == nil {
-		err = refused(before, after)
+		err = validateChange(before, after)
 	}
 	if err != nil {
 		keep = true

@@ -26,7 +26,7 @@ func TestWhichFile(t *testing.T) {
 		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o700))
 		require.NoError(t, os.WriteFile(path, []byte("scope: "+scope+"\netcd3: {host: nowhere}\n"), 0o600))
 	}
-	asked := errors.New("asked")
+	wg := errors.New("asked")
 	scope := func(environ []string, args ...string) string {
 		var out bytes.Buffer
 		var found string
@@ -35,12 +35,12 @@ func TestWhichFile(t *testing.T) {
 			Environ: append(environ, "HOME="+home),
 			Open: func(_ context.Context, c *config.Config) (dcs.Store, error) {
 				found = c.Scope
-				return nil, asked
+				return nil, wg
 			},
 			Client: func(*config.Config) (*rest.Client, error) { return rest.NewClient(rest.ClientOptions{}), nil },
 		}, false)...)
 		root.SetArgs(append([]string{"show-config"}, args...))
-		if err := root.ExecuteContext(t.Context()); !errors.Is(err, asked) {
+		if err := root.ExecuteContext(t.Context()); !errors.Is(err, wg) {
 			return err.Error()
 		}
 		return found

@@ -41,9 +41,9 @@ type Env struct {
 
 // Timeouts for requests to the DCS and to members. patronictl has none and waits indefinitely for a hung member.
 const (
-	storeLimit  = 10 * time.Second
-	memberLimit = 10 * time.Second
-	moveLimit   = 90 * time.Second
+	dcsTimeout    = 10 * time.Second
+	memberTimeout = 10 * time.Second
+	moveTimeout   = 90 * time.Second
 )
 
 // app holds the state of one invocation.
@@ -53,7 +53,7 @@ type app struct {
 	file     string
 	url      string
 	insecure bool
-	answers  *bufio.Reader
+	input    *bufio.Reader
 }
 
 // Commands returns the operator commands, to be added to a root command. If classic is set, they follow patronictl's
@@ -79,7 +79,7 @@ func Patronictl(env Env) *cobra.Command {
 	root.Args = cobra.ArbitraryArgs
 	root.RunE = func(c *cobra.Command, args []string) error {
 		if len(args) > 0 {
-			return usage{fmt.Errorf("unknown command %q", args[0])}
+			return usageError{fmt.Errorf("unknown command %q", args[0])}
 		}
 		return c.Help()
 	}
@@ -89,7 +89,7 @@ func Patronictl(env Env) *cobra.Command {
 }
 
 func newApp(env Env, classic bool) *app {
-	return &app{Env: env, classic: classic, answers: bufio.NewReader(env.In)}
+	return &app{Env: env, classic: classic, input: bufio.NewReader(env.In)}
 }
 
 func (a *app) flags(c *cobra.Command) {
@@ -109,10 +109,10 @@ func (a *app) flags(c *cobra.Command) {
 }
 
 // usageError is an error in the command line.
-type usage struct{ error }
+type usageError struct{ error }
 
 // Unwrap returns the underlying error.
-func (u usage) Unwrap() error { return u.error }
+func (u usageError) Unwrap() error { return u.error }
 
 // Misused marks a flag error as a usage error. Pass it to cobra's SetFlagErrorFunc.
 func Misused(_ *cobra.Command, err error) error {
@@ -121,12 +121,12 @@ func Misused(_ *cobra.Command, err error) error {
 	if errors.As(err, &value) && errors.As(err, &number) {
 		err = fmt.Errorf("--%s is %q, expected a number", value.GetFlag().Name, value.GetValue())
 	}
-	return usage{err}
+	return usageError{err}
 }
 
 // ExitCode returns the exit status for a command's error, as in patronictl: 2 for a usage error and 1 otherwise.
 func ExitCode(err error) int {
-	var u usage
+	var u usageError
 	if errors.As(err, &u) {
 		return 2
 	}
@@ -144,7 +144,7 @@ func (a *app) commands() []*cobra.Command {
 		if args := c.Args; args != nil {
 			c.Args = func(c *cobra.Command, given []string) error {
 				if err := args(c, given); err != nil {
-					return usage{err}
+					return usageError{err}
 				}
 				return nil
 			}
@@ -164,12 +164,12 @@ type session struct {
 	client *rest.Client
 	snap   dcs.Snapshot
 	state  cluster.Cluster // decoded from snap
-	held   *rest.Stored    // a member's cached copy of the DCS; nil if the DCS responded
+	cached *rest.Stored    // a member's cached copy of the DCS; nil if the DCS responded
 }
 
 // open loads the configuration and reads the named cluster from the DCS. An empty name selects the configured cluster.
 func (a *app) open(ctx context.Context, name string) (*session, error) {
-	s, err := a.configured(name)
+	s, err := a.newSession(name)
 	if err != nil {
 		return nil, err
 	}
@@ -177,7 +177,7 @@ func (a *app) open(ctx context.Context, name string) (*session, error) {
 }
 
 // newSession loads the configuration and returns a session that has not yet connected to the DCS.
-func (a *app) configured(name string) (*session, error) {
+func (a *app) newSession(name string) (*session, error) {
 	environ := a.Environ
 	if name != "" {
 		environ = append(append([]string{}, environ...), "PATRONI_SCOPE="+name)
@@ -202,7 +202,7 @@ func (a *app) configured(name string) (*session, error) {
 }
 
 func (s *session) open(ctx context.Context) (err error) {
-	call, cancel := context.WithTimeout(ctx, storeLimit)
+	call, cancel := context.WithTimeout(ctx, dcsTimeout)
 	defer cancel()
 	if s.store, err = s.app.Open(call, s.config); err != nil {
 		return err
@@ -222,7 +222,7 @@ func (s *session) close() {
 
 // read refreshes the cluster state from the DCS.
 func (s *session) read(ctx context.Context) error {
-	call, cancel := context.WithTimeout(ctx, storeLimit)
+	call, cancel := context.WithTimeout(ctx, dcsTimeout)
 	defer cancel()
 	snap, err := s.store.Read(call)
 	if err != nil {
@@ -236,7 +236,7 @@ func (s *session) read(ctx context.Context) error {
 // operations in also are part of the same transaction.
 func (s *session) write(ctx context.Context, key string, value []byte, version uint64, conflict string,
 	also ...dcs.Op) error {
-	call, cancel := context.WithTimeout(ctx, storeLimit)
+	call, cancel := context.WithTimeout(ctx, dcsTimeout)
 	defer cancel()
 	_, err := s.store.Commit(call, dcs.Txn{If: []dcs.Cond{{Key: key, Version: dcs.Version(version)}},
 		Then: append([]dcs.Op{dcs.Put(key, value)}, also...)})
@@ -248,7 +248,7 @@ func (s *session) write(ctx context.Context, key string, value []byte, version u
 
 // splitClusterArg separates the cluster name from the other arguments. patronictl requires it as the first argument.
 // pgregent makes it optional, because the configuration file names the cluster.
-func (a *app) clusterAndRest(args []string) (string, []string) {
+func (a *app) splitClusterArg(args []string) (string, []string) {
 	if len(args) > 0 && (a.classic || args[0] == a.scope()) {
 		return args[0], args[1:]
 	}
@@ -267,7 +267,7 @@ func (a *app) scope() string {
 	return a.env("PATRONI_SCOPE")
 }
 
-func (a *app) say(format string, args ...any) { fmt.Fprintf(a.Out, format+"\n", args...) }
+func (a *app) printLine(format string, args ...any) { fmt.Fprintf(a.Out, format+"\n", args...) }
 
 // now returns the timestamp that patronictl puts before a result message.
 func now() string { return time.Now().Format("2006-01-02 15:04:05.00000") }
@@ -283,7 +283,7 @@ func (a *app) ask(question, otherwise string) (string, error) {
 // prompt is like ask but does not show the default.
 func (a *app) prompt(question, otherwise string) (string, error) {
 	fmt.Fprint(a.Out, question+": ")
-	line, err := a.answers.ReadString('\n')
+	line, err := a.input.ReadString('\n')
 	if err != nil && line == "" {
 		fmt.Fprintln(a.Out)
 		return "", errNoAnswer
@@ -307,12 +307,12 @@ func (a *app) confirm(question string) (bool, error) {
 		case "", "n", "no":
 			return false, nil
 		}
-		a.say("Error: invalid input")
+		a.printLine("Error: invalid input")
 	}
 }
 
 // confirmOrAbort asks a yes-or-no question and returns an error with the text otherwise unless the answer is yes.
-func (a *app) insist(question, otherwise string) error {
+func (a *app) confirmOrAbort(question, otherwise string) error {
 	ok, err := a.confirm(question)
 	if err == nil && !ok {
 		err = errors.New(otherwise)

@@ -18,7 +18,7 @@ import (
 func (a *app) config() *cobra.Command {
 	root := &cobra.Command{Use: "config", Hidden: a.classic,
 		Short: "Look at a change of the dynamic configuration before it is made; write configurations for clients"}
-	var ch changes
+	var ch configChanges
 	c := &cobra.Command{Use: "diff [CLUSTER]",
 		Short: "Say what a change would do, on which member: reload, restart, nothing", Args: cobra.MaximumNArgs(1)}
 	ch.flags(c)
@@ -32,18 +32,18 @@ func (a *app) config() *cobra.Command {
 	return root
 }
 
-func (s *session) diff(ctx context.Context, ch changes) error {
+func (s *session) diff(ctx context.Context, ch configChanges) error {
 	a, have := s.app, s.state.Config
 	if !have.Present || have.Err != nil {
 		return s.errNoConfig()
 	}
 	before := clone(have.Raw)
-	after, err := ch.to(before, a)
+	after, err := ch.applyTo(before, a)
 	if err != nil {
 		return err
 	}
 	a.showDiff(yamlText(before), yamlText(after))
-	if err := refused(before, after); err != nil {
+	if err := validateChange(before, after); err != nil {
 		return err
 	}
 	warned := map[string]bool{}
@@ -67,13 +67,13 @@ func (s *session) diff(ctx context.Context, ch changes) error {
 			}
 			warned[w] = true
 		}
-		a.say("%s (%s): %s", m.Name, role, summary(p))
+		a.printLine("%s (%s): %s", m.Name, role, summary(p))
 		for _, c := range p.Changes {
 			why := ""
 			if c.Why != "" {
 				why = " (" + c.Why + ")"
 			}
-			a.say("  %s: %s -> %s: %s%s", c.Name, orNothing(c.Old), orNothing(c.New), c.Effect, why)
+			a.printLine("  %s: %s -> %s: %s%s", c.Name, orNothing(c.Old), orNothing(c.New), c.Effect, why)
 		}
 	}
 	return nil
@@ -100,14 +100,14 @@ func orNothing(s string) string {
 
 // parameters queries a member's PostgreSQL server for its current settings.
 func (s *session) parameters(ctx context.Context, m cluster.Member) (map[string]agent.Parameter, error) {
-	call, cancel := context.WithTimeout(ctx, memberLimit)
+	call, cancel := context.WithTimeout(ctx, memberTimeout)
 	defer cancel()
 	conn, err := s.connect(call, m, s.config.PostgreSQL.Superuser.Username, s.config.PostgreSQL.Superuser.Password, "")
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = conn.Close(context.WithoutCancel(call)) }()
-	rows, err := texts(call, conn, agent.PlanSQL)
+	rows, err := queryStrings(call, conn, agent.PlanSQL)
 	if err != nil {
 		return nil, err
 	}

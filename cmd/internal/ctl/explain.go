@@ -15,7 +15,7 @@ import (
 )
 
 // explainOptions are the options of the explain command.
-type explaining struct {
+type explainOptions struct {
 	format string
 	all    bool
 	outage int
@@ -24,20 +24,20 @@ type explaining struct {
 
 // explain returns the command that reports which member is the leader, why, and what outages occurred.
 func (a *app) explain() *cobra.Command {
-	var o explaining
+	var o explainOptions
 	c := a.onMembers("explain", "Say why the leader leads and the others do not, what happened, and what would", nil)
 	c.RunE = func(c *cobra.Command, args []string) error {
 		o.notes = c.Flags().Changed("outage")
-		name, members := a.clusterAndRest(args)
-		s, err := a.configured(name)
+		name, members := a.splitClusterArg(args)
+		s, err := a.newSession(name)
 		if err != nil {
 			return err
 		}
-		over, err := s.told(c.Context())
+		over, err := s.fetchOverview(c.Context())
 		if err != nil {
 			return err
 		}
-		return a.explained(over, members, o)
+		return a.printExplanation(over, members, o)
 	}
 	c.Hidden = a.classic
 	f := c.Flags()
@@ -49,15 +49,15 @@ func (a *app) explain() *cobra.Command {
 
 // fetchOverview returns the cluster overview, including events. If the DCS is unreachable, the overview comes from the
 // member that the configuration file describes.
-func (s *session) told(ctx context.Context) (o rest.Overview, err error) {
-	if err = s.look(ctx); err != nil {
+func (s *session) fetchOverview(ctx context.Context) (o rest.Overview, err error) {
+	if err = s.openReadOnly(ctx); err != nil {
 		return o, err
 	}
 	defer s.close()
 	return s.overview(ctx, true)
 }
 
-func (a *app) explained(o rest.Overview, names []string, how explaining) error {
+func (a *app) printExplanation(o rest.Overview, names []string, how explainOptions) error {
 	for _, name := range names {
 		if !slices.ContainsFunc(o.Members, func(m rest.MemberOverview) bool { return m.Name == name }) {
 			var all []string
@@ -88,11 +88,11 @@ func (a *app) explained(o rest.Overview, names []string, how explaining) error {
 		if err != nil {
 			return err
 		}
-		a.say("%s", b)
+		a.printLine("%s", b)
 		return nil
 	case "pretty":
 	default:
-		return usage{fmt.Errorf("there is no format %q: pretty, json", how.format)}
+		return usageError{fmt.Errorf("there is no format %q: pretty, json", how.format)}
 	}
 	p.leader()
 	if len(names) == 0 {
@@ -120,12 +120,12 @@ const (
 // line prints a labeled text, unless the text is empty.
 func (p page) line(word, text string) {
 	if text != "" {
-		p.fill(fmt.Sprintf("  %-*s", pageLabel-2, word+":"), pageLabel, text)
+		p.wrap(fmt.Sprintf("  %-*s", pageLabel-2, word+":"), pageLabel, text)
 	}
 }
 
 // wrap prints begin followed by text, wrapped at pageWidth. Continuation lines are indented to column.
-func (p page) fill(begin string, column int, text string) {
+func (p page) wrap(begin string, column int, text string) {
 	line := begin
 	for word := range strings.FieldsSeq(text) {
 		if len(line)+len(word) > pageWidth && strings.TrimSpace(line) != "" {
@@ -138,9 +138,9 @@ func (p page) fill(begin string, column int, text string) {
 }
 
 func (p page) leader() {
-	p.fill("", 0, p.Summary+".")
+	p.wrap("", 0, p.Summary+".")
 	if !p.Since.IsZero() {
-		p.line("Leads since", fmt.Sprintf("%s, for %s", clock(p.Since), passed(p.At.Sub(p.Since))))
+		p.line("Leads since", fmt.Sprintf("%s, for %s", formatTime(p.Since), formatDuration(p.At.Sub(p.Since))))
 	}
 	p.line("Why "+p.Leader, p.Why)
 }
@@ -156,20 +156,20 @@ func (p page) cluster() {
 func (p page) member(m rest.MemberOverview) {
 	state := strings.TrimSuffix(m.Role+", "+m.State, ", ")
 	if !m.Heard.IsZero() {
-		state += " since " + clock(m.Heard)
+		state += " since " + formatTime(m.Heard)
 	}
 	if m.Lag != nil {
 		state += fmt.Sprintf(", %d bytes behind", *m.Lag)
 	}
 	fmt.Fprintf(p.out, "\n%s (%s)\n", m.Name, state)
 	for _, text := range m.Due {
-		p.fill("  ", 4, strings.ToUpper(text[:1])+text[1:]+".")
+		p.wrap("  ", 4, strings.ToUpper(text[:1])+text[1:]+".")
 	}
 	if m.Next != "" {
-		p.fill("  ", 4, m.Name+" "+m.Next+".")
+		p.wrap("  ", 4, m.Name+" "+m.Next+".")
 	}
 	if m.IfLost != "" {
-		p.fill("  ", 4, "If "+m.Name+" is lost now, "+m.IfLost+".")
+		p.wrap("  ", 4, "If "+m.Name+" is lost now, "+m.IfLost+".")
 	}
 }
 
@@ -186,14 +186,14 @@ func (p page) problems() {
 		}
 	}
 	for _, problem := range all {
-		p.fill("\n", 2, "Problem on "+strings.Join(of[problem], ", ")+": "+problem)
+		p.wrap("\n", 2, "Problem on "+strings.Join(of[problem], ", ")+": "+problem)
 	}
 }
 
 // maxWarnings is the number of warnings printed without --all.
-const remarksShown = 5
+const maxWarnings = 5
 
-func (p page) outages(how explaining) {
+func (p page) outages(how explainOptions) {
 	if len(p.Outages) == 0 {
 		fmt.Fprintln(p.out, "\nNo outage is remembered.")
 	}
@@ -209,22 +209,22 @@ func (p page) outages(how explaining) {
 		fmt.Fprintln(p.out, "\nOther outages (--outage N tells of one, --all of all)")
 		for i, o := range p.Outages {
 			if i+1 != how.outage {
-				fmt.Fprintf(p.out, "  %3d  %s  %s, %s\n", i+1, clock(o.Began), change(o), lasted(o, p.At))
+				fmt.Fprintf(p.out, "  %3d  %s  %s, %s\n", i+1, formatTime(o.Began), outageTitle(o), outageDuration(o, p.At))
 			}
 		}
 	}
 	if len(p.Silent) > 0 {
-		p.fill("\n", 0, "Not everybody tells what they remember, so something may be missing here: nothing comes from "+
+		p.wrap("\n", 0, "Not everybody tells what they remember, so something may be missing here: nothing comes from "+
 			strings.Join(p.Silent, ", ")+".")
 	}
 	if len(p.Remarks) > 0 {
 		fmt.Fprintln(p.out)
 	}
 	for i, r := range p.Remarks {
-		if i == remarksShown && !how.all {
+		if i == maxWarnings && !how.all {
 			fmt.Fprintf(p.out, "(%d more: --all)\n", len(p.Remarks)-i)
 			break
 		}
-		p.fill("", 2, strings.ToUpper(r.Text[:1])+r.Text[1:]+".")
+		p.wrap("", 2, strings.ToUpper(r.Text[:1])+r.Text[1:]+".")
 	}
 }

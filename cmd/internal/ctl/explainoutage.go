@@ -9,13 +9,13 @@ import (
 
 // outage prints the full report of one outage.
 func (p page) outage(number int, o events.Outage) {
-	fmt.Fprintf(p.out, "\nOutage %d: %s\n", number, change(o))
-	when := clock(o.Began) + ", and it goes on"
+	fmt.Fprintf(p.out, "\nOutage %d: %s\n", number, outageTitle(o))
+	when := formatTime(o.Began) + ", and it goes on"
 	if !o.Ended.IsZero() {
-		when = clock(o.Began) + " to " + o.Ended.Local().Format("15:04:05")
+		when = formatTime(o.Began) + " to " + o.Ended.Local().Format("15:04:05")
 	}
 	p.line("When", when)
-	p.line("Nobody wrote", "for "+lasted(o, p.At))
+	p.line("Nobody wrote", "for "+outageDuration(o, p.At))
 	p.line(map[bool]string{true: "In between", false: "Not certain"}[o.By == ""], o.Between)
 	p.line("Cause", o.Cause)
 	p.line("Why "+o.To, o.Why)
@@ -29,12 +29,12 @@ func (p page) outage(number int, o events.Outage) {
 func (p page) notes(o events.Outage) {
 	for _, n := range o.Notes {
 		begin := fmt.Sprintf("  %s %s %s: ", n.At.Local().Format("15:04:05.000"), n.Member, n.Reason)
-		p.fill(begin, pageLabel, n.Detail)
+		p.wrap(begin, pageLabel, n.Detail)
 	}
 }
 
 // outageTitle returns a one-line description of an outage.
-func change(o events.Outage) string {
+func outageTitle(o events.Outage) string {
 	switch {
 	case o.Kind == events.KindRestart:
 		return "restart of PostgreSQL on " + o.From
@@ -49,12 +49,12 @@ func change(o events.Outage) string {
 }
 
 // outageDuration formats how long the cluster did not accept writes.
-func lasted(o events.Outage, now time.Time) string {
+func outageDuration(o events.Outage, now time.Time) string {
 	end := o.Ended
 	if end.IsZero() {
-		return passed(now.Sub(o.Began)) + " so far"
+		return formatDuration(now.Sub(o.Began)) + " so far"
 	}
-	text := passed(end.Sub(o.Began))
+	text := formatDuration(end.Sub(o.Began))
 	if o.AtMost {
 		text += " at most"
 	}
@@ -62,10 +62,10 @@ func lasted(o events.Outage, now time.Time) string {
 }
 
 // formatTime formats t in the local time zone.
-func clock(t time.Time) string { return t.Local().Format("2006-01-02 15:04:05 MST") }
+func formatTime(t time.Time) string { return t.Local().Format("2006-01-02 15:04:05 MST") }
 
 // formatDuration formats d with a unit and precision that suit its size.
-func passed(d time.Duration) string {
+func formatDuration(d time.Duration) string {
 	switch {
 	case d < 10*time.Second:
 		return fmt.Sprintf("%.1f s", d.Seconds())

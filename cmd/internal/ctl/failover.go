@@ -34,7 +34,7 @@ func (s *session) announceLoss(candidate string, answers []rest.Answer) {
 		return
 	}
 	if text := describeLoss(candidate, has, last, exact); text != "" {
-		s.app.say("%s", text)
+		s.app.printLine("%s", text)
 	}
 }
 
@@ -72,7 +72,7 @@ func (s *session) leaderShutDownCleanly() bool {
 // awaitMove waits for the outcome of a request that was written directly into the DCS.
 func (s *session) awaitMove(ctx context.Context, m move) error {
 	previous := s.state.Leader.Name
-	timeout := time.After(s.state.Config.TTL + moveLimit)
+	timeout := time.After(s.state.Config.TTL + moveTimeout)
 	tick := time.NewTicker(250 * time.Millisecond)
 	defer tick.Stop()
 	for {

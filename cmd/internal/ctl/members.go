@@ -71,10 +71,10 @@ func (a *app) list() *cobra.Command {
 	c.RunE = func(c *cobra.Command, args []string) error {
 		return a.repeat(c.Context(), w, true, func() error {
 			if stamp {
-				a.say("%s", time.Now().Format("2006-01-02 15:04:05"))
+				a.printLine("%s", time.Now().Format("2006-01-02 15:04:05"))
 			}
-			return a.eachSeen(c.Context(), args, func(s *session) error {
-				err := s.members(extended, format)
+			return a.eachClusterReadOnly(c.Context(), args, func(s *session) error {
+				err := s.printMembers(extended, format)
 				if err != nil || a.classic || format != "pretty" {
 					return err
 				}
@@ -82,17 +82,17 @@ func (a *app) list() *cobra.Command {
 					s.printUnlistedProblems(c.Context())
 					return nil
 				}
-				s.copies(c.Context())
+				s.printProgress(c.Context())
 				o, err := s.overview(c.Context(), false)
 				s.printCurrentProblems(c.Context(), o)
-				if err != nil && s.held != nil && !verbose { // only the table is available
+				if err != nil && s.cached != nil && !verbose { // only the table is available
 					return nil
 				}
 				if err != nil {
 					return err
 				}
-				if s.doubts(o); verbose {
-					s.fences(o)
+				if s.printCaveats(o); verbose {
+					s.printFences(o)
 				}
 				return nil
 			})
@@ -107,21 +107,21 @@ func (a *app) topology() *cobra.Command {
 	w.flags(c)
 	c.RunE = func(c *cobra.Command, args []string) error {
 		return a.repeat(c.Context(), w, true, func() error {
-			return a.eachSeen(c.Context(), args, func(s *session) error { return s.members(false, "topology") })
+			return a.eachClusterReadOnly(c.Context(), args, func(s *session) error { return s.printMembers(false, "topology") })
 		})
 	}
 	return c
 }
 
 // printMembers prints the member table as patronictl does.
-func (s *session) members(extended bool, format string) error {
+func (s *session) printMembers(extended bool, format string) error {
 	v := rest.ViewCluster(s.state, s.config.Scope)
 	t := table{title: " Cluster: " + s.config.Scope + " (" + s.initialize() + ") ",
 		right: []string{"TL", "Receive LSN", "Replay LSN", "Lag"}}
 	t.columns = []string{"Cluster", "Member", "Host", "Role", "State", "TL", "Receive LSN", "Receive Lag", "Replay LSN",
 		"Replay Lag", "Pending restart", "Pending restart reason", "Scheduled restart", "Tags"}
 	pretty := format == "pretty" || format == "topology"
-	members, hosts := v.Members, withPort(v.Members)
+	members, hosts := v.Members, needsPorts(v.Members)
 	if format == "topology" {
 		members = byUpstream(members)
 	}
@@ -142,9 +142,9 @@ func (s *session) members(extended bool, format string) error {
 		return err
 	}
 	if pretty {
-		serviceInfo(s.app.Out, v)
+		printFooter(s.app.Out, v)
 		if !s.app.classic {
-			if text := givesUp(s.state); text != "" {
+			if text := describePromotionLoss(s.state); text != "" {
 				fmt.Fprintln(s.app.Out, " "+text)
 			}
 			if format == "topology" { // list prints problems after querying the members
@@ -180,7 +180,7 @@ func (t *table) dropEmpty(first int) {
 }
 
 // needsPorts reports whether hosts must be shown with ports: a member does not use 5432, or two share a host.
-func withPort(members []rest.MemberView) bool {
+func needsPorts(members []rest.MemberView) bool {
 	seen := map[string]bool{}
 	for _, m := range members {
 		if m.Host == "" {
@@ -316,7 +316,7 @@ func printProblems(out io.Writer, members []cluster.Member) {
 }
 
 // printFooter prints the maintenance mode and any scheduled switchover below the member table.
-func serviceInfo(out io.Writer, v rest.ClusterView) {
+func printFooter(out io.Writer, v rest.ClusterView) {
 	if v.Pause {
 		fmt.Fprintln(out, " Maintenance mode: on")
 	}

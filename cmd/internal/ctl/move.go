@@ -17,7 +17,7 @@ import (
 
 // move is a requested switchover or failover.
 type move struct {
-	acting
+	actionOptions
 	action                       string
 	leader, candidate, scheduled string
 }
@@ -45,8 +45,8 @@ func (a *app) move(m *move, short string) *cobra.Command {
 
 func (s *session) move(ctx context.Context, m move) error {
 	a := s.app
-	a.say("Current cluster topology")
-	if err := s.members(false, "pretty"); err != nil {
+	a.printLine("Current cluster topology")
+	if err := s.printMembers(false, "pretty"); err != nil {
 		return err
 	}
 	if err := s.complete(&m); err != nil {
@@ -71,48 +71,48 @@ func (s *session) move(ctx context.Context, m move) error {
 	if s.state.Leader.Name == "" {
 		var answers []rest.Answer
 		if !a.classic { // patronictl uses the member keys alone.
-			answers = s.answers(ctx, s.state.Known(s.state.Config.FailsafeMode))
+			answers = s.fetchStatuses(ctx, s.state.Known(s.state.Config.FailsafeMode))
 		}
 		s.announceLoss(m.candidate, answers)
-		if why := rest.MissingVotes(s.state, m.candidate, answers); why != "" && m.dry {
-			a.say("Would refuse the %s: %s", m.action, why)
+		if why := rest.MissingVotes(s.state, m.candidate, answers); why != "" && m.isDryRun {
+			a.printLine("Would refuse the %s: %s", m.action, why)
 			return nil
 		}
 	}
-	if m.dry {
+	if m.isDryRun {
 		s.wouldMove(ctx, m, when)
 		return nil
 	}
-	if err := s.sureToMove(m, when); err != nil {
+	if err := s.confirmMove(m, when); err != nil {
 		return err
 	}
 	member, ok := s.state.Member(s.state.Leader.Name)
 	if !ok {
 		member, _ = s.state.Member(m.candidate)
 	}
-	if moved, err := s.askToMove(ctx, member, m, at, body); !moved {
+	if moved, err := s.requestMove(ctx, member, m, at, body); !moved {
 		return err
 	}
 	if err := s.read(ctx); err != nil {
 		return err
 	}
-	return s.members(false, "pretty")
+	return s.printMembers(false, "pretty")
 }
 
 // requestMove sends the request to a member, or writes it to the DCS if that member is unreachable. patronictl exits
 // with status 0 on a refusal, so in classic mode a refusal returns false and no error.
-func (s *session) askToMove(ctx context.Context, by cluster.Member, m move, at time.Time, body map[string]any) (
+func (s *session) requestMove(ctx context.Context, by cluster.Member, m move, at time.Time, body map[string]any) (
 	moved bool, err error) {
 	a := s.app
-	code, text, err := s.request(ctx, by, http.MethodPost, "/"+m.action, body, moveLimit)
+	code, text, err := s.request(ctx, by, http.MethodPost, "/"+m.action, body, moveTimeout)
 	if err == nil && code == http.StatusNotImplemented && m.action == "switchover" &&
 		strings.Contains(text, "Server does not support this operation") {
-		code, text, err = s.request(ctx, by, http.MethodPost, "/failover", body, moveLimit)
+		code, text, err = s.request(ctx, by, http.MethodPost, "/failover", body, moveTimeout)
 	}
 	switch {
 	case err != nil:
 		fmt.Fprintln(a.Err, err)
-		a.say("%s Could not %s using Patroni api, falling back to DCS", now(), m.action)
+		a.printLine("%s Could not %s using Patroni api, falling back to DCS", now(), m.action)
 		err := s.writeFailover(ctx, cluster.Failover{Leader: m.leader, Candidate: m.candidate, ScheduledAt: at},
 			s.state.Failover.Version)
 		if err == nil && at.IsZero() && !a.classic {
@@ -120,13 +120,13 @@ func (s *session) askToMove(ctx context.Context, by cluster.Member, m move, at t
 		}
 		return err == nil, err
 	case code == http.StatusOK || code == http.StatusAccepted:
-		a.say("%s %s", now(), text)
+		a.printLine("%s %s", now(), text)
 	default:
 		result := "failed"
 		if strings.Contains(text, "status unknown") {
 			result = "result unknown"
 		}
-		a.say("%s %s, details: %d, %s", title(m.action), result, code, text)
+		a.printLine("%s %s, details: %d, %s", title(m.action), result, code, text)
 		if a.classic {
 			return false, nil
 		}
@@ -137,31 +137,31 @@ func (s *session) askToMove(ctx context.Context, by cluster.Member, m move, at t
 
 // complete fills in the leader and the candidate, prompting if necessary, and validates them.
 func (s *session) complete(m *move) (err error) {
-	a, leads := s.app, s.state.Leader.Name
-	ask := !m.force && !m.dry
+	a, leaderName := s.app, s.state.Leader.Name
+	ask := !m.force && !m.isDryRun
 	if m.action == "switchover" {
-		if leads == "" {
+		if leaderName == "" {
 			return errors.New("This cluster has no leader")
 		}
 		if m.leader == "" {
-			if m.leader = leads; ask {
+			if m.leader = leaderName; ask {
 				what := "Primary"
 				if s.state.Config.StandbyCluster {
 					what = "Standby Leader"
 				}
-				if m.leader, err = a.ask(what, leads); err != nil {
+				if m.leader, err = a.ask(what, leaderName); err != nil {
 					return err
 				}
 			}
 		}
-		if m.leader != leads {
+		if m.leader != leaderName {
 			return fmt.Errorf("Member %s is not the leader of cluster %s", m.leader, s.config.Scope)
 		}
 	}
 	// Like patronictl, offer candidates based on the member keys alone. policy.Promotable decides who is eligible.
 	var names []string
 	for _, o := range s.state.Members {
-		if o.Name != leads && !o.Tags.NoFailover() {
+		if o.Name != leaderName && !o.Tags.NoFailover() {
 			names = append(names, o.Name)
 		}
 	}
@@ -177,7 +177,7 @@ func (s *session) complete(m *move) (err error) {
 	switch {
 	case m.candidate == "" && m.action == "failover":
 		return errors.New("Failover could be performed only to a specific candidate")
-	case m.candidate == leads && leads != "":
+	case m.candidate == leaderName && leaderName != "":
 		return fmt.Errorf("Member %s is already the leader of cluster %s", m.candidate, s.config.Scope)
 	case m.candidate != "" && !slices.Contains(names, m.candidate):
 		return fmt.Errorf("Member %s does not exist in cluster %s or is tagged as nofailover", m.candidate,
@@ -185,7 +185,7 @@ func (s *session) complete(m *move) (err error) {
 	}
 	if c := s.state.Config; ask && m.action == "failover" && c.SynchronousMode != "" && s.state.Sync.Leader != "" &&
 		!s.state.Sync.Votes(m.candidate) {
-		return a.insist(fmt.Sprintf("Are you sure you want to failover to the asynchronous node %s?", m.candidate),
+		return a.confirmOrAbort(fmt.Sprintf("Are you sure you want to failover to the asynchronous node %s?", m.candidate),
 			"Aborting failover")
 	}
 	return nil
@@ -195,20 +195,20 @@ func (s *session) when(m move) (at time.Time, err error) {
 	if m.action != "switchover" {
 		return at, nil
 	}
-	at, err = s.app.schedule(m.scheduled, !m.force && !m.dry, "When should the switchover take place (e.g. %s ) ")
+	at, err = s.app.schedule(m.scheduled, !m.force && !m.isDryRun, "When should the switchover take place (e.g. %s ) ")
 	if err == nil && !at.IsZero() && s.state.Config.Pause {
 		err = errors.New("Can't schedule switchover in the paused state")
 	}
 	return at, err
 }
 
-func (s *session) sureToMove(m move, when string) error {
+func (s *session) confirmMove(m move, when string) error {
 	if m.force {
 		return nil
 	}
 	demoting := ""
-	if leads := s.state.Leader.Name; leads != "" {
-		demoting = ", demoting current leader " + leads
+	if leaderName := s.state.Leader.Name; leaderName != "" {
+		demoting = ", demoting current leader " + leaderName
 	}
 	question, what := fmt.Sprintf("Are you sure you want to %s cluster %s%s?", m.action, s.config.Scope, demoting),
 		m.action
@@ -216,38 +216,38 @@ func (s *session) sureToMove(m move, when string) error {
 		question, what = fmt.Sprintf("Are you sure you want to schedule switchover of cluster %s at %s%s?",
 			s.config.Scope, when, demoting), "scheduled "+m.action
 	}
-	return s.app.insist(question, "Aborting "+what)
+	return s.app.confirmOrAbort(question, "Aborting "+what)
 }
 
 // wouldMove prints which member would become the leader and why the others would not. It applies the rules that the
 // leader uses to the members' current statuses.
 func (s *session) wouldMove(ctx context.Context, m move, when string) {
-	a, leads := s.app, s.state.Leader.Name
+	a, leaderName := s.app, s.state.Leader.Name
 	to := ""
 	for _, p := range rest.Promotable(s.state, cluster.Failover{Leader: m.leader, Candidate: m.candidate},
-		s.answers(ctx, s.state.Members)) {
+		s.fetchStatuses(ctx, s.state.Members)) {
 		switch {
 		case m.candidate != "" && p.Name != m.candidate:
-			a.say("  %s: not asked for", p.Name)
-		case !p.May || leads != "" && !p.Connected:
-			a.say("  %s: cannot lead now: %s", p.Name, p.Why)
+			a.printLine("  %s: not asked for", p.Name)
+		case !p.May || leaderName != "" && !p.Connected:
+			a.printLine("  %s: cannot lead now: %s", p.Name, p.Why)
 		case to != "":
-			a.say("  %s: could lead, but %s", p.Name, p.Why)
+			a.printLine("  %s: could lead, but %s", p.Name, p.Why)
 		default:
 			to = p.Name
-			a.say("  %s: would lead, priority %d, WAL received to %v", p.Name, p.Tags.FailoverPriority(), p.End.LSN)
+			a.printLine("  %s: would lead, priority %d, WAL received to %v", p.Name, p.Tags.FailoverPriority(), p.End.LSN)
 		}
 	}
 	switch {
 	case to == "":
-		a.say("Would refuse the %s: no member could lead now", m.action)
+		a.printLine("Would refuse the %s: no member could lead now", m.action)
 	case when != "":
 		a.would("switch over at %s; if it were now, %s would lead", when, to)
-	case leads == "":
+	case leaderName == "":
 		a.would("have %s take the lease, as far as the rules allow it", to)
 	default:
 		a.would("shut %s down in order, hand the lease to %s, which is promoted, and start %s as a replica of it",
-			leads, to, leads)
+			leaderName, to, leaderName)
 	}
 }
 

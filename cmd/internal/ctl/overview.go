@@ -13,31 +13,31 @@ import (
 )
 
 // fetchStatuses queries the members concurrently and returns their statuses in the same order.
-func (s *session) answers(ctx context.Context, members []cluster.Member) []rest.Answer {
+func (s *session) fetchStatuses(ctx context.Context, members []cluster.Member) []rest.Answer {
 	all := make([]rest.Answer, len(members))
-	var asked sync.WaitGroup
+	var wg sync.WaitGroup
 	for i, m := range members {
-		asked.Go(func() {
+		wg.Go(func() {
 			call, cancel := context.WithTimeout(ctx, 2*time.Second)
 			defer cancel()
 			st, err := s.client.Status(call, m.APIURL)
 			all[i] = rest.Answer{Member: m.Name, Status: st, Err: err}
 		})
 	}
-	asked.Wait()
+	wg.Wait()
 	return all
 }
 
 // printCaveats prints what the member table does not show: unreachable members, whose rows may be stale, members that
 // recently left the DCS, and the reason why there is no leader.
-func (s *session) doubts(o rest.Overview) {
+func (s *session) printCaveats(o rest.Overview) {
 	for _, m := range o.Members {
 		if m.Answers {
 			continue
 		}
 		since := ""
 		if !m.Heard.IsZero() {
-			since = " since " + clock(m.Heard)
+			since = " since " + formatTime(m.Heard)
 		}
 		what := "what stands above of it is what the store has"
 		if _, listed := s.state.Member(m.Name); !listed {
@@ -54,7 +54,7 @@ func (s *session) doubts(o rest.Overview) {
 }
 
 // printFences prints the guarantee of each member's fence, followed by the guarantees of the cluster's configuration.
-func (s *session) fences(o rest.Overview) {
+func (s *session) printFences(o rest.Overview) {
 	t := table{title: " Fences ", columns: []string{"Member", "Version", "Bounded", "Rungs", "Guarantee"}}
 	for _, m := range o.Members {
 		bounded := map[bool]string{true: "yes", false: "no"}[m.Bounded]
@@ -72,31 +72,31 @@ func (s *session) fences(o rest.Overview) {
 
 // overview queries all members and summarizes the cluster. If withEvents is set, it also fetches their event logs.
 // During a DCS outage it returns the overview of the configured member, which knows more about the outage.
-func (s *session) overview(ctx context.Context, past bool) (rest.Overview, error) {
-	if s.held != nil {
-		limit := memberPatience
-		if past {
-			limit = memberLimit
+func (s *session) overview(ctx context.Context, withEvents bool) (rest.Overview, error) {
+	if s.cached != nil {
+		timeout := fallbackTimeout
+		if withEvents {
+			timeout = memberTimeout
 		}
-		call, cancel := context.WithTimeout(ctx, limit)
+		call, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		return s.client.Overview(call, s.config.RestAPI.URL())
 	}
 	members := s.state.Known(s.state.Config.FailsafeMode)
-	answers := s.answers(ctx, members)
-	var asked sync.WaitGroup
+	answers := s.fetchStatuses(ctx, members)
+	var wg sync.WaitGroup
 	for i, a := range answers {
-		if past && a.Err == nil && a.Status.Pgregent != nil {
-			asked.Go(func() {
-				call, cancel := context.WithTimeout(ctx, memberLimit)
+		if withEvents && a.Err == nil && a.Status.Pgregent != nil {
+			wg.Go(func() {
+				call, cancel := context.WithTimeout(ctx, memberTimeout)
 				defer cancel()
 				// If this fails, the overview lists the member's events as missing.
-				if told, err := s.client.Events(call, members[i].APIURL, time.Time{}, 0); err == nil {
-					answers[i].Events = told.Parse()
+				if eventLog, err := s.client.Events(call, members[i].APIURL, time.Time{}, 0); err == nil {
+					answers[i].Events = eventLog.Parse()
 				}
 			})
 		}
 	}
-	asked.Wait()
+	wg.Wait()
 	return agent.NewOverview(s.config.Scope, s.snap, answers, time.Now()), nil
 }

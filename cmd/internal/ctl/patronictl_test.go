@@ -81,10 +81,10 @@ func TestPatronictl(t *testing.T) {
 func play(t *testing.T, c recorded, clusters map[string]map[string]string) (r result) {
 	t.Helper()
 	dir := t.TempDir()
-	var asked sync.Mutex // several members are asked at a time
+	var wg sync.Mutex // several members are asked at a time
 	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
-		asked.Lock()
-		defer asked.Unlock()
+		wg.Lock()
+		defer wg.Unlock()
 		answer(w, q, c.Answers, &r)
 	}))
 	defer api.Close()

@@ -16,11 +16,11 @@ func (a *app) pause(on bool) *cobra.Command {
 	if on {
 		use, short = "pause", "Disable auto failover"
 	}
-	var o acting
+	var o actionOptions
 	var wait bool
-	c := a.onCluster(use, short, func(ctx context.Context, s *session) error { return s.pause(ctx, on, wait, o.dry) })
+	c := a.onCluster(use, short, func(ctx context.Context, s *session) error { return s.pause(ctx, on, wait, o.isDryRun) })
 	c.Flags().BoolVar(&wait, "wait", false, "wait until all nodes have seen it")
-	o.dryRun(a, c)
+	o.dryRunFlag(a, c)
 	return c
 }
 
@@ -49,17 +49,17 @@ func (s *session) pause(ctx context.Context, on, wait, dry bool) error {
 		value = true
 	}
 	for _, m := range s.leaderFirst() {
-		code, text, err := s.request(ctx, m, http.MethodPatch, "/config", map[string]any{"pause": value}, memberLimit)
+		code, text, err := s.request(ctx, m, http.MethodPatch, "/config", map[string]any{"pause": value}, memberTimeout)
 		switch {
 		case err != nil:
 			fmt.Fprintf(a.Err, "Member %s is not accessible: %v\n", m.Name, err)
 			continue
 		case code != http.StatusOK:
-			a.say("Failed: %s cluster management status code=%d, (%s)", word, code, text)
+			a.printLine("Failed: %s cluster management status code=%d, (%s)", word, code, text)
 		case wait:
 			return s.awaitPause(ctx, on, word, state)
 		default:
-			a.say("Success: cluster management is %s", state)
+			a.printLine("Success: cluster management is %s", state)
 		}
 		return nil
 	}
@@ -73,7 +73,7 @@ func (s *session) awaitPause(ctx context.Context, on bool, word, state string) e
 	for _, m := range s.state.Members {
 		known[m.Name] = m.APIURL != ""
 	}
-	a.say("'%s' request sent, waiting until it is recognized by all nodes", word)
+	a.printLine("'%s' request sent, waiting until it is recognized by all nodes", word)
 	tick := time.NewTicker(250 * time.Millisecond)
 	defer tick.Stop()
 	for end := time.Now().Add(loopWait + time.Second); ; {
@@ -88,10 +88,10 @@ func (s *session) awaitPause(ctx context.Context, on bool, word, state string) e
 		}
 		switch {
 		case len(missing) == 0:
-			a.say("Success: cluster management is %s", state)
+			a.printLine("Success: cluster management is %s", state)
 			return nil
 		case time.Now().After(end):
-			a.say("%s members didn't recognized pause state after %d seconds", strings.Join(missing, ", "),
+			a.printLine("%s members didn't recognized pause state after %d seconds", strings.Join(missing, ", "),
 				int(loopWait.Seconds()))
 			return nil
 		}

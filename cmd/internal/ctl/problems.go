@@ -32,7 +32,7 @@ func (s *session) printUnlistedProblems(ctx context.Context) {
 	if s.config.Name == "" || s.config.RestAPI.Connect == "" {
 		return
 	}
-	call, cancel := context.WithTimeout(ctx, memberPatience)
+	call, cancel := context.WithTimeout(ctx, fallbackTimeout)
 	defer cancel()
 	status, err := s.client.Status(call, s.config.RestAPI.URL())
 	if err != nil || status.Pgregent == nil || status.Scope != s.config.Scope {

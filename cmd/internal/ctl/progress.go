@@ -13,12 +13,12 @@ import (
 
 // printProgress prints the progress of members that are being initialized or cloned. It queries the members, because
 // progress is not stored in the DCS.
-func (s *session) copies(ctx context.Context) {
+func (s *session) printProgress(ctx context.Context) {
 	for _, m := range s.state.Members {
 		if m.Pgregent == "" || !slices.Contains([]string{cluster.StateCreatingReplica, cluster.StateInitializing}, m.State) {
 			continue
 		}
-		_, text, err := s.request(ctx, m, http.MethodGet, "/patroni", nil, memberLimit)
+		_, text, err := s.request(ctx, m, http.MethodGet, "/patroni", nil, memberTimeout)
 		var body struct {
 			Pgregent struct {
 				Progress *postgres.Progress `json:"task_progress"`

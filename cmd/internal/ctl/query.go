@@ -21,7 +21,7 @@ import (
 func (a *app) dsn() *cobra.Command {
 	var r role
 	var member string
-	c := a.onSeen("dsn", "Print how to connect to a member, the leader when none is named",
+	c := a.onClusterReadOnly("dsn", "Print how to connect to a member, the leader when none is named",
 		func(_ context.Context, s *session) error {
 			m, ok, err := s.anyMember(r, member)
 			if err != nil {
@@ -31,7 +31,7 @@ func (a *app) dsn() *cobra.Command {
 			if !ok || host == "" {
 				return errors.New("Can not find a suitable member")
 			}
-			a.say("host=%s port=%d", host, port)
+			a.printLine("host=%s port=%d", host, port)
 			return nil
 		})
 	r.flag(c, "a member with this role")
@@ -50,7 +50,7 @@ type queryOptions struct {
 
 func (a *app) query() *cobra.Command {
 	var q queryOptions
-	c := a.onSeen("query", "Run SQL on a member", func(ctx context.Context, s *session) error {
+	c := a.onClusterReadOnly("query", "Run SQL on a member", func(ctx context.Context, s *session) error {
 		return s.query(ctx, q)
 	})
 	q.role.flag(c, "a member with this role")
@@ -75,7 +75,7 @@ func (s *session) query(ctx context.Context, q queryOptions) error {
 	case q.file == "" && q.command == "":
 		return errors.New("You need to specify either --command or --file")
 	case q.file != "":
-		b, err := a.content(q.file)
+		b, err := a.readInput(q.file)
 		if err != nil {
 			return err
 		}
@@ -87,7 +87,7 @@ func (s *session) query(ctx context.Context, q queryOptions) error {
 	password := ""
 	if q.ask {
 		var err error
-		if password, err = a.secret("Password: "); err != nil {
+		if password, err = a.readSecret("Password: "); err != nil {
 			return err
 		}
 	}
@@ -104,14 +104,14 @@ func (s *session) query(ctx context.Context, q queryOptions) error {
 }
 
 // readSecret prompts for a value without echoing it.
-func (a *app) secret(question string) (string, error) {
+func (a *app) readSecret(question string) (string, error) {
 	fmt.Fprint(a.Err, question)
 	defer fmt.Fprintln(a.Err)
 	if f, ok := a.In.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
 		b, err := term.ReadPassword(int(f.Fd()))
 		return string(b), err
 	}
-	line, err := a.answers.ReadString('\n')
+	line, err := a.input.ReadString('\n')
 	if err != nil && line == "" {
 		return "", errNoAnswer
 	}
@@ -141,7 +141,7 @@ func (s *session) queryOnce(ctx context.Context, q queryOptions, password string
 	}
 	defer func() { _ = conn.Close(context.WithoutCancel(ctx)) }()
 	if q.role != "" && q.role != "any" && q.role != "leader" {
-		recovery, err := texts(ctx, conn, "SELECT pg_catalog.pg_is_in_recovery()")
+		recovery, err := queryStrings(ctx, conn, "SELECT pg_catalog.pg_is_in_recovery()")
 		if err != nil {
 			return t, sqlError(err)
 		}
@@ -164,7 +164,7 @@ func run(ctx context.Context, conn *pgconn.PgConn, command string) (t table, err
 		for r.NextRow() {
 			var row []any
 			for i, v := range r.Values() {
-				row = append(row, value(v, r.FieldDescriptions()[i].DataTypeOID))
+				row = append(row, decodeField(v, r.FieldDescriptions()[i].DataTypeOID))
 			}
 			now.rows = append(now.rows, row)
 		}
@@ -183,7 +183,7 @@ func run(ctx context.Context, conn *pgconn.PgConn, command string) (t table, err
 }
 
 // queryStrings executes one statement and returns its rows in text format. NULL becomes "".
-func texts(ctx context.Context, conn *pgconn.PgConn, command string) ([][]string, error) {
+func queryStrings(ctx context.Context, conn *pgconn.PgConn, command string) ([][]string, error) {
 	results, err := conn.Exec(ctx, command).ReadAll()
 	if err != nil {
 		return nil, err

@@ -17,15 +17,15 @@ import (
 )
 
 func (a *app) reinit() *cobra.Command {
-	var o acting
+	var o actionOptions
 	var fromLeader, wait bool
 	c := a.onMembers("reinit", "Copy a replica's data anew; what it has is set aside",
 		func(ctx context.Context, s *session, names []string) error {
-			members, err := s.choose(names, "replica", o.force || o.dry, "reinitialize")
+			members, err := s.selectMembers(names, "replica", o.force || o.isDryRun, "reinitialize")
 			if err != nil {
 				return err
 			}
-			if o.dry {
+			if o.isDryRun {
 				source := "the leader, or a running member with the tag clonefrom"
 				if fromLeader {
 					source = "the leader"
@@ -35,7 +35,7 @@ func (a *app) reinit() *cobra.Command {
 				}
 				return nil
 			}
-			if err := a.sure(o.force, members, "reinitialize", "", false); err != nil {
+			if err := a.confirmAction(o.force, members, "reinitialize", "", false); err != nil {
 				return err
 			}
 			var started []cluster.Member
@@ -47,7 +47,7 @@ func (a *app) reinit() *cobra.Command {
 			if !wait {
 				return nil
 			}
-			return s.awaitCopies(ctx, started)
+			return s.awaitReinit(ctx, started)
 		})
 	c.Flags().BoolVar(&fromLeader, "from-leader", false, "copy from the leader")
 	c.Flags().BoolVar(&wait, "wait", false, "wait until it is done")
@@ -59,7 +59,7 @@ func (s *session) reinitOne(ctx context.Context, m cluster.Member, force, fromLe
 	a := s.app
 	for again := force; ; {
 		code, text, err := s.request(ctx, m, http.MethodPost, "/reinitialize",
-			map[string]any{"force": again, "from_leader": fromLeader}, memberLimit)
+			map[string]any{"force": again, "from_leader": fromLeader}, memberTimeout)
 		if a.report("reinitialize", m, code, text, err) {
 			return true
 		}
@@ -73,14 +73,14 @@ func (s *session) reinitOne(ctx context.Context, m cluster.Member, force, fromLe
 }
 
 // awaitReinit waits until all members have finished or abandoned their reinitialization.
-func (s *session) awaitCopies(ctx context.Context, members []cluster.Member) error {
+func (s *session) awaitReinit(ctx context.Context, members []cluster.Member) error {
 	said := 0
 	var dropped []error
 	tick := time.NewTicker(2 * time.Second)
 	defer tick.Stop()
 	for len(members) > 0 {
 		if said != len(members) {
-			s.app.say("Waiting for reinitialize to complete on: %s", memberNames(members))
+			s.app.printLine("Waiting for reinitialize to complete on: %s", memberNames(members))
 			said = len(members)
 		}
 		select {
@@ -89,7 +89,7 @@ func (s *session) awaitCopies(ctx context.Context, members []cluster.Member) err
 		case <-tick.C:
 		}
 		members = slices.DeleteFunc(members, func(m cluster.Member) bool {
-			_, text, err := s.request(ctx, m, http.MethodGet, "/patroni", nil, memberLimit)
+			_, text, err := s.request(ctx, m, http.MethodGet, "/patroni", nil, memberTimeout)
 			var body struct {
 				State    string `json:"state"`
 				Pgregent *struct {
@@ -111,7 +111,7 @@ func (s *session) awaitCopies(ctx context.Context, members []cluster.Member) err
 					}
 				}
 			}
-			s.app.say("Reinitialize is completed on: %s", m.Name)
+			s.app.printLine("Reinitialize is completed on: %s", m.Name)
 			return true
 		})
 	}

@@ -30,13 +30,13 @@ func (r record) question() policy.Question { return policy.Question{View: *r.Vie
 func (r record) member() string { return r.View.Self.Name }
 
 // recorded returns the recorded decision in the format of policy.Decision.String.
-func (r record) then() string {
+func (r record) recorded() string {
 	return strings.Join(append([]string{r.Reason + ": " + r.Detail}, r.Actions...), "\n  ")
 }
 
 // replay returns the command that reruns the policy on recorded inputs.
 func (a *app) replay() *cobra.Command {
-	var story, from, to string
+	var scenario, from, to string
 	c := &cobra.Command{Use: "replay FILE...", Args: cobra.MinimumNArgs(1), Hidden: a.classic,
 		Short: "Decide again on records of GET /decisions, and say what this version decides otherwise"}
 	c.RunE = func(_ *cobra.Command, files []string) error {
@@ -48,16 +48,16 @@ func (a *app) replay() *cobra.Command {
 			return err
 		}
 		others := a.compare(records)
-		if story == "" {
+		if scenario == "" {
 			return nil
 		}
 		if from == "" && to == "" {
 			records = incident(records, others)
 		}
-		return a.writeStory(story, records)
+		return a.writeScenario(scenario, records)
 	}
 	f := c.Flags()
-	f.StringVar(&story, "story", "", "write the incident as a story for ha/policy/testdata into this `file`")
+	f.StringVar(&scenario, "story", "", "write the incident as a story for ha/policy/testdata into this `file`")
 	f.StringVar(&from, "from", "", "leave out what was decided before this `time`, such as \"2026-12-24 08:07\"")
 	f.StringVar(&to, "to", "", "leave out what was decided after this `time`")
 	return c
@@ -66,7 +66,7 @@ func (a *app) replay() *cobra.Command {
 // records reads saved responses of GET /decisions and returns the records in time order.
 func (a *app) records(files []string) (all []record, err error) {
 	for _, file := range files {
-		b, err := a.content(file)
+		b, err := a.readInput(file)
 		if err != nil {
 			return nil, err
 		}
@@ -97,20 +97,20 @@ func within(records []record, from, to string) ([]record, error) {
 		if bound.text == "" {
 			continue
 		}
-		at, err := moment(bound.text)
+		at, err := parseTime(bound.text)
 		if err != nil {
-			return nil, usage{err}
+			return nil, usageError{err}
 		}
 		records = slices.DeleteFunc(records, func(r record) bool { return r.At.Compare(at) == bound.other })
 	}
 	if len(records) == 0 {
-		return nil, fmt.Errorf("nothing was decided at that time: the records are from %s to %s", clock(first), clock(last))
+		return nil, fmt.Errorf("nothing was decided at that time: the records are from %s to %s", formatTime(first), formatTime(last))
 	}
 	return records, nil
 }
 
 // parseTime parses a time in a common format, including the one these commands print. A time without a zone is local.
-func moment(text string) (time.Time, error) {
+func parseTime(text string) (time.Time, error) {
 	for _, form := range []string{time.DateOnly, "2006-01-02 15:04", time.DateTime, "2006-01-02T15:04",
 		"2006-01-02T15:04:05", "2006-01-02 15:04:05 MST"} {
 		if at, err := time.ParseInLocation(form, text, time.Local); err == nil {
@@ -133,7 +133,7 @@ func (a *app) compare(records []record) (others []int) {
 		members[r.member()] = true
 		if now := r.question().Answer(); string(now.Reason) != r.Reason || !slices.Equal(actionsOf(now), r.Actions) {
 			others = append(others, i)
-			fmt.Fprintf(&text, "\n%s %s decided\n  %s\nand this version decides\n  %s\n", clock(r.At), r.member(), r.then(),
+			fmt.Fprintf(&text, "\n%s %s decided\n  %s\nand this version decides\n  %s\n", formatTime(r.At), r.member(), r.recorded(),
 				indented(now))
 		}
 	}
@@ -141,8 +141,8 @@ func (a *app) compare(records []record) (others []int) {
 	if len(others) > 0 {
 		verdict = fmt.Sprintf("this version decides %d of them otherwise", len(others))
 	}
-	a.say("%d decisions of %s from %s to %s: %s.", len(records), strings.Join(sortedKeys(members), ", "),
-		clock(records[0].At), clock(records[len(records)-1].At), verdict)
+	a.printLine("%d decisions of %s from %s to %s: %s.", len(records), strings.Join(sortedKeys(members), ", "),
+		formatTime(records[0].At), formatTime(records[len(records)-1].At), verdict)
 	fmt.Fprint(a.Out, text.String())
 	return others
 }
@@ -172,11 +172,11 @@ func incident(records []record, others []int) []record {
 }
 
 // writeScenario writes the records as a policy test scenario that expects this version's decisions.
-func (a *app) writeStory(file string, records []record) error {
+func (a *app) writeScenario(file string, records []record) error {
 	var text strings.Builder
 	last, began := map[string]policy.Question{}, records[0].At
 	fmt.Fprintf(&text, "# What was decided on %s, from a bug report. SAY HERE WHAT HAPPENED, AND WHAT SHOULD HAVE.\n",
-		clock(began))
+		formatTime(began))
 	for _, r := range records {
 		q, now := r.question(), r.question().Answer()
 		changes, err := q.After(last[r.member()])
@@ -196,7 +196,7 @@ func (a *app) writeStory(file string, records []record) error {
 	}
 	_, err = f.WriteString(text.String())
 	if err = errors.Join(err, f.Close()); err == nil {
-		a.say("\n%s is a story of %d of them: look it over, and put it into ha/policy/testdata.", file, len(records))
+		a.printLine("\n%s is a story of %d of them: look it over, and put it into ha/policy/testdata.", file, len(records))
 	}
 	return err
 }

@@ -40,7 +40,7 @@ func decided(t *testing.T) (all []rest.DecisionRecord) {
 // A user's records become a story, which is a test from then on.
 func TestReplay(t *testing.T) {
 	records, dir, run := decided(t), t.TempDir(), program(t, nil)
-	file, story := filepath.Join(dir, "decisions.json"), filepath.Join(dir, "story.txt")
+	file, scenario := filepath.Join(dir, "decisions.json"), filepath.Join(dir, "story.txt")
 	write := func() {
 		b, err := json.Marshal(records)
 		require.NoError(t, err)
@@ -54,11 +54,11 @@ func TestReplay(t *testing.T) {
 	i := len(records) - 2
 	records[i].Reason, records[i].Actions = "not-best", nil
 	write()
-	said := run("replay", file, "--story", story)
+	said := run("replay", file, "--story", scenario)
 	t.Log(said)
 	require.Contains(t, said, ": this version decides 1 of them otherwise.\n")
 	require.Contains(t, said, " b decided\n  not-best: ")
-	text, err := os.ReadFile(story)
+	text, err := os.ReadFile(scenario)
 	require.NoError(t, err)
 	t.Logf("\n%s", text)
 	require.Equal(t, 2, strings.Count(string(text), "\ndecide b\n"))
@@ -66,7 +66,7 @@ func TestReplay(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, string(text), again)
 
-	require.Contains(t, run("replay", file, "--story", story), "file exists")
+	require.Contains(t, run("replay", file, "--story", scenario), "file exists")
 	for _, late := range []string{"2030-01-01T00:00:00Z", "2030-01-01", "2030-01-01 10:00", "2030-01-01 10:00:00 UTC"} {
 		require.Contains(t, run("replay", file, "--from", late), "nothing was decided at that time: the records are from 2026-")
 	}

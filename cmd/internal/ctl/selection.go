@@ -87,13 +87,13 @@ func (s *session) anyMember(r role, name string) (cluster.Member, bool, error) {
 
 // selectMembers prints the cluster and returns the members that a command applies to: the named ones, or all with role
 // r. A reinitialization never defaults to all members; without force, it prompts for one.
-func (s *session) choose(names []string, r role, force bool, action string) ([]cluster.Member, error) {
+func (s *session) selectMembers(names []string, r role, force bool, action string) ([]cluster.Member, error) {
 	candidates := s.withRole(r)
 	known := namesOf(candidates)
 	if len(names) == 0 && len(known) == 0 {
 		return nil, fmt.Errorf("%s cluster doesn't have any members", s.config.Scope)
 	}
-	if err := s.members(false, "pretty"); err != nil {
+	if err := s.printMembers(false, "pretty"); err != nil {
 		return nil, err
 	}
 	switch {
@@ -137,7 +137,7 @@ func namesOf(members []cluster.Member) (names []string) {
 func memberNames(members []cluster.Member) string { return strings.Join(namesOf(members), ", ") }
 
 // confirmAction asks for confirmation unless force is set. It returns an error if the user declines.
-func (a *app) sure(force bool, members []cluster.Member, action string, at string, pending bool) error {
+func (a *app) confirmAction(force bool, members []cluster.Member, action string, at string, pending bool) error {
 	if force {
 		return nil
 	}
@@ -149,12 +149,12 @@ func (a *app) sure(force bool, members []cluster.Member, action string, at strin
 			question = "The nodes needing a restart will be identified at the scheduled time, and might be different from the ones showing pending restart right now. Is this fine?"
 		}
 	}
-	return a.insist(question, "Aborted "+what)
+	return a.confirmOrAbort(question, "Aborted "+what)
 }
 
 // request calls a member's REST API at the host of its api_url.
 func (s *session) request(ctx context.Context, m cluster.Member, method, path string, body any,
-	limit time.Duration) (code int, text string, err error) {
+	timeout time.Duration) (code int, text string, err error) {
 	if m.APIURL == "" {
 		return 0, "", fmt.Errorf("member %s publishes no api_url", m.Name)
 	}
@@ -168,12 +168,12 @@ func (s *session) request(ctx context.Context, m cluster.Member, method, path st
 			return 0, "", err
 		}
 	}
-	call, cancel := context.WithTimeout(ctx, limit)
+	call, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	text, code, err = s.client.Do(call, method, u.Scheme+"://"+u.Host+path, b)
 	if err != nil && call.Err() != nil && ctx.Err() == nil {
 		err = fmt.Errorf("member %s did not answer %s %s within %v; it may still be working on it", m.Name, method,
-			path, limit)
+			path, timeout)
 	}
 	return code, text, err
 }
@@ -199,14 +199,14 @@ func (a *app) report(action string, m cluster.Member, code int, text string, err
 		a.failed(action, m, code, text, err)
 		return false
 	}
-	a.say("Success: %s for member %s", action, m.Name)
+	a.printLine("Success: %s for member %s", action, m.Name)
 	return true
 }
 
 func (a *app) failed(action string, m cluster.Member, code int, text string, err error) {
 	if err != nil {
-		a.say("Failed: %s for member %s, %v", action, m.Name, err)
+		a.printLine("Failed: %s for member %s, %v", action, m.Name, err)
 		return
 	}
-	a.say("Failed: %s for member %s, status code=%d, (%s)", action, m.Name, code, text)
+	a.printLine("Failed: %s for member %s, status code=%d, (%s)", action, m.Name, code, text)
 }

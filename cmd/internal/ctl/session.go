@@ -17,8 +17,8 @@ func (a *app) onCluster(use, short string, f func(context.Context, *session) err
 }
 
 // onClusterReadOnly is like onCluster for a read-only command. See openReadOnly.
-func (a *app) onSeen(use, short string, f func(context.Context, *session) error) *cobra.Command {
-	return forCluster(use, short, a.eachSeen, f)
+func (a *app) onClusterReadOnly(use, short string, f func(context.Context, *session) error) *cobra.Command {
+	return forCluster(use, short, a.eachClusterReadOnly, f)
 }
 
 func forCluster(use, short string, each func(context.Context, []string, func(*session) error) error,
@@ -35,8 +35,8 @@ func (a *app) eachCluster(ctx context.Context, names []string, f func(*session) 
 }
 
 // eachClusterReadOnly is like eachCluster for a read-only command. See openReadOnly.
-func (a *app) eachSeen(ctx context.Context, names []string, f func(*session) error) error {
-	return a.each(names, func(s *session) error { return s.look(ctx) }, f)
+func (a *app) eachClusterReadOnly(ctx context.Context, names []string, f func(*session) error) error {
+	return a.each(names, func(s *session) error { return s.openReadOnly(ctx) }, f)
 }
 
 func (a *app) each(names []string, open, f func(*session) error) error {
@@ -44,7 +44,7 @@ func (a *app) each(names []string, open, f func(*session) error) error {
 		names = []string{""}
 	}
 	for _, name := range names {
-		s, err := a.configured(name)
+		s, err := a.newSession(name)
 		if err != nil {
 			return err
 		}
@@ -62,19 +62,19 @@ func (a *app) each(names []string, open, f func(*session) error) error {
 
 // Timeouts of read-only commands.
 const (
-	storePatience  = time.Second     // wait for the DCS before trying a member
-	memberPatience = time.Second     // wait for that member
-	readPatience   = 3 * time.Second // total wait for the DCS, which may be electing a leader
+	fallbackDelay   = time.Second     // wait for the DCS before trying a member
+	fallbackTimeout = time.Second     // wait for that member
+	readOnlyTimeout = 3 * time.Second // total wait for the DCS, which may be electing a leader
 )
 
 // openReadOnly reads the cluster for a read-only command. If the DCS is unreachable, it falls back on the cached copy
 // of the member that the configuration file describes and sets s.cached. Classic mode waits for the DCS, as patronictl
 // does.
-func (s *session) look(ctx context.Context) error {
+func (s *session) openReadOnly(ctx context.Context) error {
 	if s.app.classic {
 		return s.open(ctx)
 	}
-	call, stop := context.WithTimeout(ctx, readPatience)
+	call, stop := context.WithTimeout(ctx, readOnlyTimeout)
 	if s.config.RestAPI.Connect == "" {
 		defer stop()
 		err := s.open(call)
@@ -95,24 +95,24 @@ func (s *session) look(ctx context.Context) error {
 			return nil
 		}
 		opened <- err
-	case <-time.After(storePatience):
+	case <-time.After(fallbackDelay):
 	}
-	limited, cancel := context.WithTimeout(ctx, memberPatience)
+	limited, cancel := context.WithTimeout(ctx, fallbackTimeout)
 	defer cancel()
-	held, silent := s.client.Stored(limited, s.config.RestAPI.URL())
-	if silent == nil {
+	cached, memberErr := s.client.Stored(limited, s.config.RestAPI.URL())
+	if memberErr == nil {
 		stop()
 		go func() { // the open may still succeed
 			if <-opened == nil {
 				try.close()
 			}
 		}()
-		s.held, s.snap = &held, held.Snapshot()
+		s.cached, s.snap = &cached, cached.Snapshot()
 		s.state = agent.Decode(s.snap)
-		fmt.Fprintf(s.app.Err, "The store does not answer here. This is what it held at %s, as %s tells.\n", clock(held.At),
-			held.By)
-		if held.Error != "" {
-			fmt.Fprintf(s.app.Err, "Its last read failed: %s\n", held.Error)
+		fmt.Fprintf(s.app.Err, "The store does not answer here. This is what it held at %s, as %s tells.\n", formatTime(cached.At),
+			cached.By)
+		if cached.Error != "" {
+			fmt.Fprintf(s.app.Err, "Its last read failed: %s\n", cached.Error)
 		}
 		return nil
 	}
@@ -122,5 +122,5 @@ func (s *session) look(ctx context.Context) error {
 		return nil
 	}
 	return fmt.Errorf("the store cannot be read: %w\nnor does %s answer, whose file this is: %w\nsee whether they run and can be reached from here, or name the file of a member that runs: -c FILE.yml",
-		err, cmp.Or(s.config.Name, "the member"), silent)
+		err, cmp.Or(s.config.Name, "the member"), memberErr)
 }

@@ -16,7 +16,7 @@ import (
 
 // demoteCluster returns the command that turns a cluster into a standby cluster.
 func (a *app) demoteCluster() *cobra.Command {
-	var o acting
+	var o actionOptions
 	var host, restore, slot, next string
 	var port int
 	c := a.onCluster("demote-cluster", "Have a cluster follow another one, as its standby cluster",
@@ -51,7 +51,7 @@ func (a *app) demoteCluster() *cobra.Command {
 
 // promoteCluster returns the command that turns a standby cluster into a primary cluster.
 func (a *app) promoteCluster() *cobra.Command {
-	var o acting
+	var o actionOptions
 	c := a.onCluster("promote-cluster", "Have a standby cluster take writes, and follow nobody any more",
 		func(ctx context.Context, s *session) error { return s.changeRole(ctx, o, nil) })
 	o.flags(a, c)
@@ -63,7 +63,7 @@ type roleChange struct{ verb, done, noun, role string }
 
 // changeRole writes the standby_cluster section, or removes it if section is nil, and waits until the leader has its
 // new role.
-func (s *session) changeRole(ctx context.Context, o acting, section map[string]any) error {
+func (s *session) changeRole(ctx context.Context, o actionOptions, section map[string]any) error {
 	a, name, leader := s.app, s.config.Scope, s.state.Leader.Name
 	r := roleChange{"promote", "promoted", "promotion", cluster.RolePrimary}
 	var value any
@@ -79,28 +79,28 @@ func (s *session) changeRole(ctx context.Context, o acting, section map[string]a
 	case section != nil && s.isOwn(section):
 		return errors.New("The address is that of a member of this very cluster, which cannot follow itself")
 	}
-	if !o.shown {
-		a.say("Current cluster topology")
-		if err := s.members(false, "pretty"); err != nil {
+	if !o.skipTopology {
+		a.printLine("Current cluster topology")
+		if err := s.printMembers(false, "pretty"); err != nil {
 			return err
 		}
 		if !a.classic && section != nil { // for a promotion, printMembers has already shown the risk
-			s.sayRisk(ctx, m)
+			s.printDemotionRisk(ctx, m)
 		}
 	}
-	if o.dry {
+	if o.isDryRun {
 		a.would("write %s into the dynamic configuration, with which %s becomes %s",
 			cluster.JSON(map[string]any{"standby_cluster": value}), leader, strings.ReplaceAll(r.role, "_", " "))
 		return nil
 	}
 	if !o.force {
-		err := a.insist(fmt.Sprintf("Are you sure you want to %s %s cluster?", r.verb, name), "Aborted cluster "+r.noun)
+		err := a.confirmOrAbort(fmt.Sprintf("Are you sure you want to %s %s cluster?", r.verb, name), "Aborted cluster "+r.noun)
 		if err != nil {
 			return err
 		}
 	}
 	code, text, err := s.request(ctx, m, http.MethodPatch, "/config", map[string]any{"standby_cluster": value},
-		memberLimit)
+		memberTimeout)
 	if err == nil && code != http.StatusOK {
 		err = fmt.Errorf("/config PATCH status code=%d, (%s)", code, text)
 	}
@@ -110,7 +110,7 @@ func (s *session) changeRole(ctx context.Context, o acting, section map[string]a
 	if err := s.awaitRole(ctx, r, leader); err != nil {
 		return err
 	}
-	return s.members(false, "pretty")
+	return s.printMembers(false, "pretty")
 }
 
 // isOwn reports whether the section points to a member of this cluster.
@@ -123,20 +123,20 @@ func (s *session) isOwn(section map[string]any) bool {
 }
 
 // printDemotionRisk warns of possible data loss if no remote standby streams from the leader.
-func (s *session) sayRisk(ctx context.Context, leader cluster.Member) {
-	at := s.answers(ctx, []cluster.Member{leader})[0]
+func (s *session) printDemotionRisk(ctx context.Context, leader cluster.Member) {
+	at := s.fetchStatuses(ctx, []cluster.Member{leader})[0]
 	outside := slices.DeleteFunc(slices.Clone(at.Status.Streams), func(name string) bool {
 		_, member := s.state.Member(name)
 		return member
 	})
 	if at.Err == nil && len(outside) == 0 {
-		s.app.say("Nobody but members streams from %s. If the other cluster takes writes already, what only this one has is set aside. If it is still to be promoted, it first has to get the last WAL from here or from the archive", leader.Name)
+		s.app.printLine("Nobody but members streams from %s. If the other cluster takes writes already, what only this one has is set aside. If it is still to be promoted, it first has to get the last WAL from here or from the archive", leader.Name)
 	}
 }
 
 // roleChangeTimeout bounds the wait for a cluster role change. It is long because restoring from an archive can be
 // slow.
-const roleLimit = 5 * time.Minute
+const roleChangeTimeout = 5 * time.Minute
 
 // awaitRole waits until the leader has its new role and, after a demotion, until the former leader is running again.
 func (s *session) awaitRole(ctx context.Context, r roleChange, before string) error {
@@ -144,28 +144,28 @@ func (s *session) awaitRole(ctx context.Context, r roleChange, before string) er
 	const layout = "2006-01-02 15:04:05"
 	tick := time.NewTicker(50 * time.Millisecond) // poll often: writes are unavailable
 	defer tick.Stop()
-	for end, tell := time.Now().Add(roleLimit), time.Now().Add(time.Second); ; {
+	for end, nextReport := time.Now().Add(roleChangeTimeout), time.Now().Add(time.Second); ; {
 		if err := s.read(ctx); err != nil {
 			return err
 		}
-		leads := s.state.Leader.Name
-		m, _ := s.state.Member(leads)
+		leaderName := s.state.Leader.Name
+		m, _ := s.state.Member(leaderName)
 		old, _ := s.state.Member(before)
-		if leads != "" && m.Role == r.role && m.State == cluster.StateRunning &&
+		if leaderName != "" && m.Role == r.role && m.State == cluster.StateRunning &&
 			(r.role == cluster.RolePrimary || old.State == cluster.StateRunning) {
-			a.say("%s cluster is successfully %s", time.Now().Format(layout), r.done)
+			a.printLine("%s cluster is successfully %s", time.Now().Format(layout), r.done)
 			return nil
 		}
 		if now := time.Now(); now.After(end) {
-			return fmt.Errorf("the cluster is not %s after %v; `pgregent list` shows why, and the change stays in the configuration", r.done, roleLimit)
-		} else if now.After(tell) {
-			tell = now.Add(time.Second)
+			return fmt.Errorf("the cluster is not %s after %v; `pgregent list` shows why, and the change stays in the configuration", r.done, roleChangeTimeout)
+		} else if now.After(nextReport) {
+			nextReport = now.Add(time.Second)
 			text := fmt.Sprintf("%s cluster is unlocked: %s, leader role: %s, leader state: %s", now.Format(layout),
-				title(fmt.Sprint(leads == "")), m.Role, m.State)
-			if r.role != cluster.RolePrimary && leads != "" && leads != before && old.State != "" {
+				title(fmt.Sprint(leaderName == "")), m.Role, m.State)
+			if r.role != cluster.RolePrimary && leaderName != "" && leaderName != before && old.State != "" {
 				text += ", previous leader state: '" + old.State + "'"
 			}
-			a.say("%s", text)
+			a.printLine("%s", text)
 		}
 		select {
 		case <-ctx.Done():
@@ -177,7 +177,7 @@ func (s *session) awaitRole(ctx context.Context, r roleChange, before string) er
 
 // describePromotionLoss describes the WAL that promoting a standby cluster would lose, as last known to its leader. It
 // returns "" if c is not a standby cluster or its leader runs Patroni, which does not publish this.
-func givesUp(c cluster.Cluster) string {
+func describePromotionLoss(c cluster.Cluster) string {
 	m, ok := c.Member(c.Leader.Name)
 	out, r := m.Outside, c.Config.Remote
 	if !ok || !c.Config.StandbyCluster || m.Pgregent == "" {

@@ -16,7 +16,7 @@ func (s *session) successor(ctx context.Context, file string) (*session, error) 
 	if err != nil {
 		return nil, err
 	}
-	if why := next.cannotSucceed(s.state); why != "" {
+	if why := next.whyCannotTakeOver(s.state); why != "" {
 		next.close()
 		return nil, fmt.Errorf("%s cannot take over from %s: %s; nothing was changed", next.config.Scope, s.config.Scope, why)
 	}
@@ -24,7 +24,7 @@ func (s *session) successor(ctx context.Context, file string) (*session, error) 
 }
 
 // whyCannotTakeOver returns the reason why this cluster cannot take over from another right now, or "" if it can.
-func (s *session) cannotSucceed(from cluster.Cluster) string {
+func (s *session) whyCannotTakeOver(from cluster.Cluster) string {
 	leader, _ := s.state.Member(s.state.Leader.Name)
 	switch {
 	case !s.state.Config.StandbyCluster:
@@ -42,7 +42,7 @@ func (s *session) cannotSucceed(from cluster.Cluster) string {
 
 // swap exchanges the roles of this cluster and its standby cluster. No data is lost, because the standby cluster is
 // promoted only after it has received all WAL.
-func (s *session) swap(ctx context.Context, o acting, file string, section map[string]any) error {
+func (s *session) swap(ctx context.Context, o actionOptions, file string, section map[string]any) error {
 	next, err := s.successor(ctx, file)
 	if err != nil {
 		return err
@@ -59,7 +59,7 @@ func (s *session) swap(ctx context.Context, o acting, file string, section map[s
 	if err := s.changeRole(ctx, o, section); err != nil {
 		return err
 	}
-	o.force, o.shown = true, true
+	o.force, o.skipTopology = true, true
 	if err = next.read(ctx); err == nil {
 		err = next.changeRole(ctx, o, nil)
 	}

@@ -28,7 +28,7 @@ func TestCannotSucceed(t *testing.T) {
 			Members: []cluster.Member{{Name: "a", Role: cluster.RoleStandbyLeader, State: cluster.StateRunning}},
 			Config:  cluster.Config{Dynamic: cluster.Dynamic{StandbyCluster: true}}}}
 		c.change(&next.state)
-		if why := next.cannotSucceed(from); c.why == "" {
+		if why := next.whyCannotTakeOver(from); c.why == "" {
 			require.Empty(t, why, name)
 		} else {
 			require.Contains(t, why, c.why, name)

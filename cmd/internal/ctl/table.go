@@ -50,7 +50,7 @@ func (t table) print(out io.Writer, format, delimiter string) error {
 		}
 		fmt.Fprintln(out, yamlText(all))
 	default:
-		return usage{fmt.Errorf("there is no format %q: %s", format, formats)}
+		return usageError{fmt.Errorf("there is no format %q: %s", format, formats)}
 	}
 	return nil
 }

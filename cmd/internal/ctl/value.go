@@ -13,7 +13,7 @@ const (
 )
 
 // decodeField converts a field from text format, so that numbers and booleans are not quoted in JSON and YAML.
-func value(v []byte, oid uint32) any {
+func decodeField(v []byte, oid uint32) any {
 	if v == nil {
 		return nil
 	}

@@ -16,7 +16,7 @@ import (
 func (a *app) whatIf() *cobra.Command {
 	var lost []string
 	var format string
-	c := a.onSeen("whatif", "Say who would lead if members were lost, how soon, and what would be lost with them",
+	c := a.onClusterReadOnly("whatif", "Say who would lead if members were lost, how soon, and what would be lost with them",
 		func(ctx context.Context, s *session) error { return s.whatIf(ctx, lost, format) })
 	c.Hidden = a.classic
 	c.Flags().StringArrayVar(&lost, "lost", nil,
@@ -32,7 +32,7 @@ func (s *session) whatIf(ctx context.Context, cases []string, format string) err
 	if len(cases) == 0 {
 		cases = namesOf(s.state.Members)
 	}
-	answers := s.answers(ctx, s.state.Members)
+	answers := s.fetchStatuses(ctx, s.state.Members)
 	for _, a := range answers {
 		if errors.Is(a.Err, rest.ErrNoStatus) {
 			return fmt.Errorf("%s does not tell how it is, so nothing can be foretold: %w; see ctl.authentication", a.Member,
@@ -53,7 +53,7 @@ func (s *session) whatIf(ctx context.Context, cases []string, format string) err
 	}
 	var more []string
 	for _, lost := range cases {
-		f, err := agent.WhatIf(s.snap, answers, s.without(lost)...)
+		f, err := agent.WhatIf(s.snap, answers, s.lostInCase(lost)...)
 		if err != nil {
 			return err
 		}
@@ -86,9 +86,9 @@ func (s *session) whatIf(ctx context.Context, cases []string, format string) err
 }
 
 // lostInCase returns the members named in one --lost case, plus the DCS if it is already unreachable.
-func (s *session) without(lost string) []string {
+func (s *session) lostInCase(lost string) []string {
 	all := strings.Split(lost, ",")
-	if s.held != nil && s.held.Silent {
+	if s.cached != nil && s.cached.Silent {
 		all = append(all, agent.LostStore)
 	}
 	return all

@@ -50,8 +50,8 @@ func program(t *testing.T, answers map[string]string) (say func(args ...string) 
 		require.NoError(t, err)
 	}
 	if answers["leader"] == "" {
-		leads := dcs.PutSession("leader", []byte("pg1"), session.ID())
-		_, err = open().Commit(t.Context(), dcs.Txn{Then: []dcs.Op{leads}})
+		leaderName := dcs.PutSession("leader", []byte("pg1"), session.ID())
+		_, err = open().Commit(t.Context(), dcs.Txn{Then: []dcs.Op{leaderName}})
 		require.NoError(t, err)
 	}
 	return func(args ...string) string {

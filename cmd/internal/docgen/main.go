@@ -1,5 +1,5 @@
-// Command docgen writes the reference documentation, docs/reference, out of the code: settings, metrics and reasons.
-// Its test fails when the files are not what it would write. Run it in the root of the repository.
+// Command docgen generates the settings, metrics and reasons pages of docs/reference from the code. Its test fails if
+// the files are out of date. Run it from the root of the repository.
 package main
 
 import (
@@ -17,7 +17,7 @@ func main() {
 	}
 }
 
-// write writes all pages.
+// write writes all pages to dir.
 func write(dir string) error {
 	if _, err := os.Stat("go.work"); err != nil {
 		return fmt.Errorf("run it in the root of the repository: %w", err)
@@ -35,7 +35,7 @@ func write(dir string) error {
 	return nil
 }
 
-// pages are the files by name.
+// pages returns the contents of the pages, keyed by file name.
 func pages() map[string]string {
 	return map[string]string{"settings.md": settings(), "metrics.md": metrics(), "reasons.md": reasons()}
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestReference: the committed files are what the code says.
+// TestReference checks that the committed pages match the generated ones.
 func TestReference(t *testing.T) {
 	for name, want := range pages() {
 		got, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "reference", name))

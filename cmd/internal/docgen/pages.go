@@ -12,7 +12,7 @@ import (
 
 const generated = "<!-- Written by `go run ./cmd/internal/docgen`: change the code, not this file. -->\n\n"
 
-// page collects Markdown.
+// page builds a Markdown document.
 type page struct{ strings.Builder }
 
 func newPage(title string) *page {
@@ -23,7 +23,7 @@ func newPage(title string) *page {
 
 func (p *page) text(format string, args ...any) { fmt.Fprintf(&p.Builder, format, args...) }
 
-// row writes a row of a table.
+// row writes a table row.
 func (p *page) row(cells ...string) {
 	for i, c := range cells {
 		cells[i] = strings.ReplaceAll(c, "|", `\|`)
@@ -43,7 +43,7 @@ func code(s string) string {
 	return "`" + s + "`"
 }
 
-// settings are the local file and the dynamic configuration.
+// settings returns the page on the local file and the dynamic configuration.
 func settings() string {
 	p := newPage("Settings")
 	p.text("The local file is Patroni's: `pgregent run FILE.yml`, a file or a folder of them, with the environment's variables laid over it.\n" +
@@ -80,7 +80,7 @@ func settings() string {
 	return p.String()
 }
 
-// fromPatroni says which of Patroni's settings are not here what they are there.
+// fromPatroni lists the settings that behave differently than in Patroni.
 func fromPatroni(p *page) {
 	p.text("## Coming from Patroni\n\nEvery setting of Patroni 4.1 is known here, and does what it does there, but for these:\n\n")
 	p.table("Patroni's setting", "here")
@@ -103,7 +103,7 @@ func fromPatroni(p *page) {
 	}
 }
 
-// reasons are the words of the decisions.
+// reasons returns the page on decision reason codes.
 func reasons() string {
 	p := newPage("Reasons")
 	p.text("Each turn of the loop has one reason. It is shown by `GET /patroni` below `pgregent` and `GET /decisions`, and in the log when it changes.\nTools may match on it.\n\n")
@@ -114,7 +114,7 @@ func reasons() string {
 	return p.String()
 }
 
-// metrics are what GET /metrics and the collector of ha/metrics show.
+// metrics returns the page on the metrics exported by GET /metrics and the ha/metrics collector.
 func metrics() string {
 	p := newPage("Metrics")
 	p.text("`GET /metrics`, in Prometheus' text format. Each has the labels `scope` and `name`. Those that begin with `patroni_` are Patroni's, by name and\ntype. " +

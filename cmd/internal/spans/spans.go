@@ -1,6 +1,6 @@
-// Package spans tells an OpenTelemetry collector of a node's operations: each becomes a span whose children are its
-// phases. It is off unless an endpoint is set in the environment, decides nothing, and an unreachable collector costs
-// nothing but a line in the log.
+// Package spans exports a node's operations to an OpenTelemetry collector. Each operation becomes a span with one child
+// per phase. Export is disabled unless the environment sets an endpoint. It does not affect HA decisions, and an
+// unreachable collector only causes a log message.
 package spans
 
 import (
@@ -19,15 +19,15 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// Wanted reports whether the environment names a collector, by the variables of the OpenTelemetry specification
-// (https://opentelemetry.io/docs/specs/otel/protocol/exporter/), which set everything else, too.
+// Wanted reports whether the environment configures a collector. The exporter is configured entirely through the
+// standard OpenTelemetry variables (https://opentelemetry.io/docs/specs/otel/protocol/exporter/).
 func Wanted() bool {
 	return os.Getenv("OTEL_SDK_DISABLED") != "true" &&
 		(os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT") != "" || os.Getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT") != "")
 }
 
-// Run exports the operations of the node until ctx ends. Call it in a goroutine of its own. An error is one of the
-// settings.
+// Run exports the node's operations and blocks until ctx is done. It returns an error only if the exporter settings are
+// invalid.
 func Run(ctx context.Context, report func() *rest.Report, log *slog.Logger) error {
 	exporter, err := otlptracehttp.New(ctx)
 	if err != nil {
@@ -62,7 +62,7 @@ func export(ctx context.Context, exporter sdk.SpanExporter, report func() *rest.
 	}
 }
 
-// tell makes spans of the operations that began after last, and returns when the newest one began.
+// emitSpans creates spans for the operations that began after last and returns the start time of the newest one.
 func tell(tracer trace.Tracer, operations []rest.Operation, last time.Time) time.Time {
 	for _, o := range operations {
 		if !o.Began.After(last) {

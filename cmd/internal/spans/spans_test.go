@@ -32,7 +32,7 @@ func failover(began time.Time) rest.Operation {
 			{Name: "promote", Took: 80e6}}}
 }
 
-// TestSpans: an operation is a span, its phases are its children, one after the other, and none is told twice.
+// TestSpans checks that an operation becomes one span, with its phases as consecutive child spans.
 func TestSpans(t *testing.T) {
 	began := time.Unix(1000, 0)
 	r := &rest.Report{Name: "pg1", Scope: "demo", PgregentStatus: rest.PgregentStatus{Version: "1"},
@@ -51,12 +51,12 @@ func TestSpans(t *testing.T) {
 	require.Equal(t, 90*time.Millisecond, whole.EndTime.Sub(whole.StartTime))
 }
 
-// keep holds on to the spans when the provider is shut down.
+// keep retains the spans when the provider shuts down.
 type keep struct{ *tracetest.InMemoryExporter }
 
 func (keep) Shutdown(context.Context) error { return nil }
 
-// TestCollector: a real exporter reaches a collector that the environment names.
+// TestCollector checks that a real exporter reaches the collector configured in the environment.
 func TestCollector(t *testing.T) {
 	got := make(chan int, 10)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
@@ -76,7 +76,7 @@ func TestCollector(t *testing.T) {
 	case n := <-got:
 		require.Positive(t, n)
 	case <-time.After(20 * time.Second):
-		t.Fatal("the collector was told nothing")
+		t.Fatal("the collector received no spans")
 	}
 	cancel()
 	require.NoError(t, <-done)

@@ -1,5 +1,5 @@
-// Package yaml11 reads YAML 1.1 as Python's safe_load does, and so as Patroni does: on, no and yes are switches, 0o17
-// is a text, 010 is 8, and of two equal keys the last one counts.
+// Package yaml11 parses YAML 1.1 as Python's safe_load, and therefore Patroni, does: on, no and yes are booleans, 0o17
+// is a string, 010 is 8, and the last of two duplicate keys wins.
 package yaml11
 
 import (
@@ -16,9 +16,9 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// Read reads one document: what JSON has, numbers being json.Number. Nothing at all is nil. repeated names keys that a
-// mapping has twice, each with its line. What JSON has no form for, a date or a number such as infinity, is an error if
-// strict is set, and otherwise the text that was written.
+// Read parses one document into JSON-compatible values, with numbers as json.Number. Empty input yields nil. repeated
+// describes each duplicate key with its line. A value that JSON cannot represent, such as a date or infinity, is an
+// error if strict is set and is otherwise returned as its source text.
 func Read(b []byte, strict bool) (value any, repeated []string, err error) {
 	var doc, second yaml.Node
 	d := yaml.NewDecoder(bytes.NewReader(b))
@@ -41,7 +41,7 @@ func Read(b []byte, strict bool) (value any, repeated []string, err error) {
 	return value, r.repeated, err
 }
 
-// Limits end what refers to itself, and what is small only as it is written.
+// These limits stop recursive aliases and exponential alias expansion.
 const (
 	maxDepth = 100
 	maxNodes = 1_000_000
@@ -76,7 +76,7 @@ func (r *reader) node(n *yaml.Node, depth int) (any, error) {
 	return r.scalar(n)
 }
 
-// mapping takes what it is merged with first: its own keys win, wherever they stand.
+// mapping converts a mapping node. Its own keys override merged keys, regardless of their order.
 func (r *reader) mapping(n *yaml.Node, depth int) (any, error) {
 	out, own := map[string]any{}, map[string]bool{}
 	for i := 0; i+1 < len(n.Content); i += 2 {
@@ -103,7 +103,8 @@ func (r *reader) mapping(n *yaml.Node, depth int) (any, error) {
 	return out, nil
 }
 
-// mergeInto adds the keys that are missing. Of several mappings the first counts.
+// mergeInto adds the missing keys from a mapping or list of mappings; earlier mappings win. It returns false if v is
+// neither.
 func mergeInto(out map[string]any, v any) bool {
 	all, isList := v.([]any)
 	if !isList {
@@ -123,7 +124,7 @@ func mergeInto(out map[string]any, v any) bool {
 	return true
 }
 
-// key is a key as Python's JSON writes it.
+// key converts a mapping key to a string, as Python's JSON encoder does.
 func (r *reader) key(n *yaml.Node, depth int) (string, error) {
 	strict := r.strict
 	r.strict = true
@@ -161,7 +162,7 @@ func (r *reader) scalar(n *yaml.Node) (any, error) {
 	return n.Value, nil
 }
 
-// integer reads what YAML 1.1 calls an integer: a leading 0 is octal, colons are sixties.
+// integer parses a YAML 1.1 integer: a leading 0 means octal, and colons separate base-60 digits.
 func integer(n *yaml.Node) (any, error) {
 	text := strings.ReplaceAll(n.Value, "_", "")
 	parts, base := strings.Split(strings.TrimLeft(text, "+-"), ":"), 0
@@ -192,7 +193,7 @@ func (r *reader) float(n *yaml.Node) (any, error) {
 	return json.Number(cluster.PythonFloat(f)), nil
 }
 
-// odd is a value that JSON has no form for.
+// unrepresentable handles a scalar that JSON cannot represent.
 func (r *reader) odd(n *yaml.Node, what string) (any, error) {
 	if r.strict {
 		return nil, fmt.Errorf("line %d: %s is a %s, which a configuration cannot hold; put a text in quotes", n.Line,

@@ -4,7 +4,7 @@ import (
 	"regexp"
 )
 
-// scalarKind is one of YAML 1.1's kinds of plain scalars that are no texts.
+// scalarKind is a YAML 1.1 type, other than string, that a plain scalar can resolve to.
 type scalarKind string
 
 const (
@@ -18,7 +18,7 @@ const (
 	kindTag       scalarKind = "tag"
 )
 
-// resolvers are PyYAML's, in its order.
+// resolvers are PyYAML's implicit resolvers, in the same order.
 var resolvers = []struct {
 	kind scalarKind
 	is   *regexp.Regexp
@@ -33,10 +33,10 @@ var resolvers = []struct {
 	{kindTag, regexp.MustCompile(`^[!&*]$`)},
 }
 
-// IsText reports whether a text needs no quotes to be read as one.
+// IsText reports whether text, as an unquoted scalar, resolves to a string.
 func IsText(text string) bool { return implicit(text) == "" }
 
-// implicit is what YAML 1.1 takes a plain text for; empty: a text.
+// implicit returns the type that YAML 1.1 resolves a plain scalar to, or "" for a string.
 func implicit(text string) scalarKind {
 	for _, r := range resolvers {
 		if r.is.MatchString(text) {
