@@ -64,11 +64,11 @@ func run(out io.Writer, version string, programs []string) error {
 			return err
 		}
 		// This repository's modules share one version, which the linker does not know until they are published.
-		self = of("application", strings.TrimSuffix(info.Main.Path, "/cmd"), "v"+version, "")
-		all = append(all, of("library", "std", strings.TrimPrefix(info.GoVersion, "go"), ""))
+		self = newComponent("application", strings.TrimSuffix(info.Main.Path, "/cmd"), "v"+version, "")
+		all = append(all, newComponent("library", "std", strings.TrimPrefix(info.GoVersion, "go"), ""))
 		for _, m := range info.Deps {
 			if !strings.HasPrefix(m.Path+"/", self.Name+"/") {
-				all = append(all, ofModule(m))
+				all = append(all, moduleComponent(m))
 			}
 		}
 	}
@@ -81,15 +81,15 @@ func run(out io.Writer, version string, programs []string) error {
 	})
 }
 
-func ofModule(m *debug.Module) component {
+func moduleComponent(m *debug.Module) component {
 	if m.Replace != nil {
 		m = m.Replace
 	}
-	return of("library", m.Path, m.Version, m.Sum)
+	return newComponent("library", m.Path, m.Version, m.Sum)
 }
 
 // newComponent describes a module. sum is in go.sum format: "h1:" followed by a base64 SHA-256 hash.
-func of(kind, path, version, sum string) component {
+func newComponent(kind, path, version, sum string) component {
 	purl := "pkg:golang/" + path + "@" + strings.ReplaceAll(version, "+", "%2B")
 	c := component{Type: kind, Ref: purl, Name: path, Version: version, PURL: purl}
 	if raw, err := base64.StdEncoding.DecodeString(strings.TrimPrefix(sum, "h1:")); err == nil && len(raw) > 0 {

@@ -32,7 +32,7 @@ func TestSBOMNamesLinkedModules(t *testing.T) {
 }
 
 func TestSBOMNamesReplacementModule(t *testing.T) {
-	got := ofModule(&debug.Module{Path: "example.org/a", Version: "v1.0.0", Replace: &debug.Module{
+	got := moduleComponent(&debug.Module{Path: "example.org/a", Version: "v1.0.0", Replace: &debug.Module{
 		Path: "example.org/b", Version: "v2.0.0+incompatible", Sum: "h1:AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="}})
 	if got.PURL != "pkg:golang/example.org/b@v2.0.0%2Bincompatible" {
 		t.Errorf("purl %s", got.PURL)

@@ -18,7 +18,7 @@ func Compare(running, next *Config) Changes {
 	out := Changes{}
 	for _, path := range slices.Sorted(maps.Keys(schema())) {
 		a, b := running.tree.at(path), next.tree.at(path)
-		if isTable(a) && isTable(b) && hasInner(path) {
+		if isTable(a) && isTable(b) && hasChildren(path) {
 			continue // its nested settings are compared individually
 		}
 		if !equal(a, b) {

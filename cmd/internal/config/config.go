@@ -46,8 +46,8 @@ type Config struct {
 	Log                    Log
 	ForbidDCSCommands      bool
 
-	tree    Section
-	remarks []string // collected by build
+	tree     Section
+	warnings []string // collected by build
 
 	weaknesses []weakness
 }
@@ -117,12 +117,12 @@ func Validate(path string, text []byte, environ []string) (c *Config, warnings [
 }
 
 func readFile(path string, text []byte, environ []string, all bool) (c *Config, warnings []string, err error) {
-	tree, warnings, errs := gather(path, text, environ)
+	tree, warnings, errs := loadTree(path, text, environ)
 	errs = append(errs, readSecretFiles(tree, false)...)
 	if len(errs) == 0 {
 		c, errs = build(tree)
-		errs = append(errs, refuse(tree)...)
-		warnings = slices.Concat(warnings, c.peerWarnings(), c.Tags.Warnings(), c.remarks)
+		errs = append(errs, rejectUnsupported(tree)...)
+		warnings = slices.Concat(warnings, c.peerWarnings(), c.Tags.Warnings(), c.warnings)
 		c.weaknesses = c.findWeaknesses(path)
 	}
 	if all {
@@ -141,7 +141,7 @@ func readFile(path string, text []byte, environ []string, all bool) (c *Config, 
 }
 
 // loadTree merges the file and the environment into one tree and checks names and types. text is as in Validate.
-func gather(path string, text []byte, environ []string) (tree map[string]any, warnings []string, errs []error) {
+func loadTree(path string, text []byte, environ []string) (tree map[string]any, warnings []string, errs []error) {
 	tree = map[string]any{}
 	var err error
 	if text != nil {
@@ -157,14 +157,14 @@ func gather(path string, text []byte, environ []string) (tree map[string]any, wa
 	}
 	env, more, errs := environment(environ)
 	merge(tree, env)
-	raiseName(tree)
-	bracket(tree)
+	hoistName(tree)
+	bracketIPv6(tree)
 	w, e := check(tree)
 	return tree, slices.Concat(warnings, more, w), append(errs, e...)
 }
 
 // hoistName moves postgresql.name to the top level. Spilo puts the member name there, and Patroni accepts that.
-func raiseName(tree map[string]any) {
+func hoistName(tree map[string]any) {
 	if section, _ := tree["postgresql"].(map[string]any); section["name"] != nil {
 		if tree["name"] == nil {
 			tree["name"] = section["name"]
@@ -174,7 +174,7 @@ func raiseName(tree map[string]any) {
 }
 
 // bracketIPv6 adds brackets to IPv6 addresses with a port, which Patroni accepts without them.
-func bracket(tree map[string]any) {
+func bracketIPv6(tree map[string]any) {
 	for _, name := range []string{"postgresql", "restapi"} {
 		section, _ := tree[name].(map[string]any)
 		for _, setting := range []string{"listen", "connect_address", "proxy_address"} {
@@ -231,7 +231,7 @@ func readTree(path string) (tree map[string]any, warnings []string, err error) {
 func build(tree map[string]any) (*Config, []error) {
 	r := &reader{Section: tree}
 	c := &Config{
-		Name: r.need("name"), Scope: r.need("scope"), Namespace: r.Text("namespace"), tree: tree,
+		Name: r.required("name"), Scope: r.required("scope"), Namespace: r.Text("namespace"), tree: tree,
 		Ctl: Ctl{
 			Insecure: r.Bool("ctl.insecure"), CACert: r.Text("ctl.cacert"), CertFile: r.Text("ctl.certfile"),
 			KeyFile:     r.Text("ctl.keyfile"),
@@ -266,16 +266,16 @@ func build(tree map[string]any) (*Config, []error) {
 	c.PostgreSQL = buildPostgreSQL(r)
 	c.PostgreSQL.Name, c.PostgreSQL.Scope = c.Name, c.Scope
 	c.Local = postgres.Settings{
-		Parameters: r.texts("postgresql.parameters"), HBA: r.List("postgresql.pg_hba"),
+		Parameters: r.stringMap("postgresql.parameters"), HBA: r.List("postgresql.pg_hba"),
 		Ident:        r.List("postgresql.pg_ident"),
-		RecoveryConf: r.texts("postgresql.recovery_conf"), UseSlots: true,
+		RecoveryConf: r.stringMap("postgresql.recovery_conf"), UseSlots: true,
 		UseRewind: r.Bool("postgresql.use_pg_rewind"),
 		NoRewind:  r.Refused("postgresql.use_pg_rewind"),
 		Roles:     roles(r),
 		Methods:   replicaMethods(r),
 	}
-	r.address("restapi.listen", c.RestAPI.Listen)
-	r.address("restapi.connect_address", c.RestAPI.Connect)
+	r.checkAddress("restapi.listen", c.RestAPI.Listen)
+	r.checkAddress("restapi.connect_address", c.RestAPI.Connect)
 	c.Fence = buildFence(r)
 	c.VIP = virtualAddresses(r)
 	c.Poolers = poolers(r)
@@ -283,12 +283,12 @@ func build(tree map[string]any) (*Config, []error) {
 	c.Scripts = buildScripts(r)
 	c.PostgreSQL.PostBootstrapTimeout = r.seconds("pgregent.timeouts.post_bootstrap", postBootstrapTimeout)
 	warnIgnored(r)
-	c.remarks = r.remarks
+	c.warnings = r.warnings
 	return c, append(r.errs, c.checkStore())
 }
 
 // checkAddress records an error unless addr is empty or a valid host:port.
-func (r *reader) address(path, addr string) {
+func (r *reader) checkAddress(path, addr string) {
 	if addr == "" {
 		return
 	}
@@ -299,7 +299,7 @@ func (r *reader) address(path, addr string) {
 		}
 	}
 	if err != nil {
-		r.wrong("%s is %q, expected host:port: %w", path, addr, err)
+		r.errorf("%s is %q, expected host:port: %w", path, addr, err)
 	}
 }
 
@@ -317,9 +317,9 @@ func level(s string) slog.Level {
 
 // rejectUnsupported returns an error for each unsupported setting that affects safety. Ignoring one would be dangerous,
 // because the operator relies on it.
-func refuse(tree map[string]any) []error {
+func rejectUnsupported(tree map[string]any) []error {
 	r := &reader{Section: tree}
-	no := func(path, why string) { r.wrong("%s is not supported: %s", path, why) }
+	no := func(path, why string) { r.errorf("%s is not supported: %s", path, why) }
 	if r.at("citus") != nil {
 		no("citus", "this version runs no Citus clusters; remove the section or keep this cluster on Patroni")
 	}
@@ -329,7 +329,7 @@ func refuse(tree map[string]any) []error {
 		}
 	}
 	for _, w := range cluster.ParseDynamic(r.table("bootstrap.dcs")).Unsupported {
-		r.wrong("bootstrap.dcs: %s", w)
+		r.errorf("bootstrap.dcs: %s", w)
 	}
 	return r.errs
 }

@@ -231,7 +231,7 @@ func TestAnswersAt(t *testing.T) {
 		"10.0.0.1:5432":     {false, false}, "127.0.0.1,10.0.0.5:5432": {true, false}, "localhost": {false, false},
 		"10.0.0.1": {false, false}, "pg1.example.com:5432": {true, true}, "::": {false, true},
 	} {
-		require.Equal(t, want, [2]bool{answersAt(listen, four), answersAt(listen, six)}, listen)
+		require.Equal(t, want, [2]bool{listensOn(listen, four), listensOn(listen, six)}, listen)
 	}
 	_, warnings, err := load(t, strings.Replace(full, "*:5432", "10.0.0.1:5432", 1)+
 		"vip: {interface: eth0, addresses: [10.0.0.5/24]}\n")

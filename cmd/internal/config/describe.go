@@ -75,7 +75,7 @@ var schema = sync.OnceValue(func() map[string]Setting {
 })
 
 // hasChildren reports whether any setting is nested under path.
-func hasInner(path string) bool {
+func hasChildren(path string) bool {
 	for p := range schema() {
 		if strings.HasPrefix(p, path+".") {
 			return true

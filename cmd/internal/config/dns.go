@@ -23,19 +23,19 @@ func dnsNames(r *reader) []dns.Options {
 	}
 	var err error
 	if o.Port, err = r.Number("dns.port"); err != nil {
-		r.wrong("%w", err)
+		r.errorf("%w", err)
 	}
 	if file := r.Text("dns.key_file"); file != "" {
 		if o.Key != "" {
-			r.wrong("dns.key and dns.key_file are both there; keep one")
+			r.errorf("dns.key and dns.key_file are both there; keep one")
 		}
 		if o.Key, err = dns.ReadKey(file); err != nil {
-			r.wrong("dns.key_file: %w", err)
+			r.errorf("dns.key_file: %w", err)
 			return nil
 		}
 	}
 	if _, err := dns.New(o); err != nil {
-		r.wrong("section %w", err)
+		r.errorf("section %w", err)
 	}
 	return []dns.Options{o}
 }

@@ -80,7 +80,7 @@ func envValue(path, value string) (any, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%q is not %s: %w", value, k, err)
 		}
-		return plain(v), nil
+		return convertNumbers(v), nil
 	}
 	return value, nil
 }

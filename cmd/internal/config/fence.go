@@ -26,18 +26,18 @@ const awaitAgent = time.Second
 // buildFence reads both sections. Unknown values are errors, so that a misspelled mode cannot weaken the fence.
 func buildFence(r *reader) Fence {
 	choice := func(path, fallback string, allowed ...string) string {
-		v := word(r.at(path))
+		v := lowerScalar(r.at(path))
 		if v == "" || slices.Contains(allowed, v) {
 			return cmp.Or(v, fallback)
 		}
-		r.wrong("%s is %q, expected one of %s", path, v, strings.Join(allowed, ", "))
+		r.errorf("%s is %q, expected one of %s", path, v, strings.Join(allowed, ", "))
 		return fallback
 	}
 	f := Fence{Options: fence.Options{AwaitAgent: awaitAgent}}
 	if section, ok := r.at("fence").(map[string]any); ok {
 		for _, key := range slices.Sorted(maps.Keys(section)) {
 			if _, known := schema()["fence."+key]; !known {
-				r.wrong("fence.%s is not a known setting; known are mode, cgroup, admission, pid_namespace, await_agent", key)
+				r.errorf("fence.%s is not a known setting; known are mode, cgroup, admission, pid_namespace, await_agent", key)
 			}
 		}
 		f.Required = choice("fence.mode", "automatic", "automatic", "required") == "required"
@@ -62,7 +62,7 @@ func buildFence(r *reader) Fence {
 // watchdog reads Patroni's watchdog section, including the aliases of its modes.
 func watchdog(r *reader) fence.Watchdog {
 	w := fence.Watchdog{Device: r.Text("watchdog.device"), Margin: 5 * time.Second}
-	switch m := word(r.at("watchdog.mode")); m {
+	switch m := lowerScalar(r.at("watchdog.mode")); m {
 	case "", "automatic", "auto":
 		w.Mode = fence.WatchdogAutomatic
 	case "off", "disable", "disabled":
@@ -70,25 +70,25 @@ func watchdog(r *reader) fence.Watchdog {
 	case "required", "require":
 		w.Mode = fence.WatchdogRequired
 	default:
-		r.wrong("watchdog.mode is %q, expected one of off, automatic, required", m)
+		r.errorf("watchdog.mode is %q, expected one of off, automatic, required", m)
 	}
 	if r.at("watchdog.safety_margin") != nil {
 		n, err := strconv.Atoi(r.Text("watchdog.safety_margin"))
 		if err != nil || n < -1 {
-			r.wrong("watchdog.safety_margin is %v, expected seconds, or -1 for half of the ttl",
+			r.errorf("watchdog.safety_margin is %v, expected seconds, or -1 for half of the ttl",
 				r.at("watchdog.safety_margin"))
 		}
 		w.Margin = time.Duration(n) * time.Second
 	}
-	switch d := word(r.at("watchdog.driver")); d {
+	switch d := lowerScalar(r.at("watchdog.driver")); d {
 	case "", "default":
 	case "testing":
 		w.Testing = true
 	default:
-		r.wrong("watchdog.driver is %q, expected default or testing", d)
+		r.errorf("watchdog.driver is %q, expected default or testing", d)
 	}
 	return w
 }
 
 // lowerScalar returns v as lowercase text. It restores an unquoted on or off, which YAML parses as a boolean.
-func word(v any) string { return strings.ToLower(scalar(v)) }
+func lowerScalar(v any) string { return strings.ToLower(scalar(v)) }

@@ -19,9 +19,9 @@ func warnIgnored(r *reader) {
 		switch {
 		case value == nil:
 		case setting.Change == ChangeIgnored:
-			r.remark("%s is ignored. %s", path, setting.Text)
+			r.warnf("%s is ignored. %s", path, setting.Text)
 		case setting.Type == kindText && (isFraction || isInteger && isSecret):
-			r.remark("%s is read as a number, which changes values such as 0123 and 1.10; put it in quotes", path)
+			r.warnf("%s is read as a number, which changes values such as 0123 and 1.10; put it in quotes", path)
 		}
 	}
 	for _, pair := range [][2]string{
@@ -31,19 +31,19 @@ func warnIgnored(r *reader) {
 	} {
 		used, ignored := r.Text(pair[0]), r.Text(pair[1])
 		if used != "" && ignored != "" && strings.Trim(used, "/") != ignored {
-			r.remark("%s is ignored because %s is set", pair[1], pair[0])
+			r.warnf("%s is ignored because %s is set", pair[1], pair[0])
 		}
 	}
 	if r.Text("ctl.authentication.password") != "" && r.Text("ctl.authentication.username") == "" {
-		r.remark("ctl.authentication.password is ignored because ctl.authentication.username is not set")
+		r.warnf("ctl.authentication.password is ignored because ctl.authentication.username is not set")
 	}
 	if mode := r.Text("consul.consistency"); mode != "" && mode != "consistent" {
-		r.remark("consul.consistency is ignored: reads are always consistent")
+		r.warnf("consul.consistency is ignored: reads are always consistent")
 	}
 	if r.Text("restapi.certfile") == "" {
 		for _, name := range []string{"keyfile", "ciphers"} {
 			if r.at("restapi."+name) != nil {
-				r.remark("restapi.%s is ignored because restapi.certfile is not set: the API does not use TLS", name)
+				r.warnf("restapi.%s is ignored because restapi.certfile is not set: the API does not use TLS", name)
 			}
 		}
 	}
@@ -61,37 +61,37 @@ func warnIgnoredLog(r *reader) {
 		case value == "", name == "dir":
 		case name == "level":
 			if !slices.Contains(levels, strings.ToUpper(value)) {
-				r.remark("log.level is %q; INFO is used; expected DEBUG, INFO, WARNING or ERROR", value)
+				r.warnf("log.level is %q; INFO is used; expected DEBUG, INFO, WARNING or ERROR", value)
 			}
 		case name == "type":
 			if value != "plain" && value != "json" {
-				r.remark("log.type is %q; plain is used; expected plain or json", value)
+				r.warnf("log.type is %q; plain is used; expected plain or json", value)
 			}
 		default:
 			unused = append(unused, "log."+name)
 		}
 	}
 	if len(unused) > 0 {
-		r.remark("ignoring %s: only log.type, log.level and log.dir are supported", strings.Join(unused, ", "))
+		r.warnf("ignoring %s: only log.type, log.level and log.dir are supported", strings.Join(unused, ", "))
 	}
 }
 
 // checkParameters checks the PostgreSQL parameters of the local file.
 func checkParameters(r *reader) {
-	r.remarks = append(r.remarks, cluster.IgnoredParameters(r.table("postgresql"))...)
+	r.warnings = append(r.warnings, cluster.IgnoredParameters(r.table("postgresql"))...)
 	for _, section := range cluster.ParameterSections() {
 		parameters := r.table("postgresql." + section)
 		for _, name := range slices.Sorted(maps.Keys(parameters)) {
 			path := "postgresql." + section + "." + name
 			switch parameters[name].(type) {
 			case []any, map[string]any:
-				r.wrong("%s is a list or a mapping, expected a single value; separate the items of a list with commas", path)
+				r.errorf("%s is a list or a mapping, expected a single value; separate the items of a list with commas", path)
 			}
 			if p, ok := postgres.ProtectedParameter(name); ok && !p.FileOnly {
-				r.remark("%s is ignored: it must be the same on all members; set it in bootstrap.dcs or with pgregent edit-config", path)
+				r.warnf("%s is ignored: it must be the same on all members; set it in bootstrap.dcs or with pgregent edit-config", path)
 			}
 			if held, ok := postgres.HeldParameter(name); ok && scalar(parameters[name]) != held.Value {
-				r.remark("%s is ignored and always %s: %s", path, held.Value, held.Why)
+				r.warnf("%s is ignored and always %s: %s", path, held.Value, held.Why)
 			}
 		}
 	}

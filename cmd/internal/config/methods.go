@@ -21,9 +21,9 @@ func bootstrapMethod(r *reader) postgres.Method {
 	}
 	m.Section = r.table("bootstrap." + m.Name)
 	if m.Section["command"] == nil && m.Name != "pgbackrest" {
-		r.wrong("bootstrap.method = %s is not supported: there is no section bootstrap.%[1]s with a command", m.Name)
+		r.errorf("bootstrap.method = %s is not supported: there is no section bootstrap.%[1]s with a command", m.Name)
 	} else if err := local.CheckMethod(m); err != nil {
-		r.wrong("bootstrap.%s: %w", m.Name, err)
+		r.errorf("bootstrap.%s: %w", m.Name, err)
 	}
 	return m
 }
@@ -35,12 +35,12 @@ func replicaMethods(r *reader) postgres.Methods {
 	for _, m := range all.Named(all.Order) {
 		// A missing section may be in the dynamic configuration.
 		if err := local.CheckMethod(m); err != nil && m.Section != nil {
-			r.wrong("postgresql.%s: %w", m.Name, err)
+			r.errorf("postgresql.%s: %w", m.Name, err)
 		}
 		for name := range m.Section {
 			if m.Name == "pgbackrest" && m.Command() == "" &&
 				(name == "same_cluster" || strings.HasPrefix(name, "target_")) {
-				r.wrong("postgresql.pgbackrest: %s is for a new cluster, in bootstrap.pgbackrest: a replica gets all that its leader has", name)
+				r.errorf("postgresql.pgbackrest: %s is for a new cluster, in bootstrap.pgbackrest: a replica gets all that its leader has", name)
 			}
 		}
 	}

@@ -12,7 +12,7 @@ func (r *reader) options(path, program string) []string {
 	var out []string
 	for _, option := range postgres.Options(unquoted(r.at(path))) {
 		if err := local.CheckOption(program, option); err != nil {
-			r.remark("%s: an option is ignored: %v", path, err)
+			r.warnf("%s: an option is ignored: %v", path, err)
 			continue
 		}
 		out = append(out, option)

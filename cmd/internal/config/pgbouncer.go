@@ -25,7 +25,7 @@ func poolers(r *reader) *pgbouncer.Poolers {
 	}
 	p, err := pgbouncer.New(o)
 	if err != nil {
-		r.wrong("section pgbouncer: %w", err)
+		r.errorf("section pgbouncer: %w", err)
 	}
 	return p
 }

@@ -13,7 +13,7 @@ func roles(r *reader) map[string]postgres.RoleSettings {
 	out := map[string]postgres.RoleSettings{}
 	for _, role := range []string{cluster.RolePrimary, cluster.RoleReplica, cluster.RoleStandbyLeader} {
 		s := postgres.RoleSettings{
-			Parameters: r.texts("postgresql.parameters_" + role),
+			Parameters: r.stringMap("postgresql.parameters_" + role),
 			HBA:        r.List("postgresql.pg_hba_" + role), Ident: r.List("postgresql.pg_ident_" + role),
 		}
 		if len(s.Parameters) > 0 || s.HBA != nil || s.Ident != nil {
@@ -25,11 +25,11 @@ func roles(r *reader) map[string]postgres.RoleSettings {
 
 func buildPostgreSQL(r *reader) local.Config {
 	p := local.Config{
-		DataDir: r.need("postgresql.data_dir"), BinDir: r.Text("postgresql.bin_dir"),
-		BinNames:  r.texts("postgresql.bin_name"),
+		DataDir: r.required("postgresql.data_dir"), BinDir: r.Text("postgresql.bin_dir"),
+		BinNames:  r.stringMap("postgresql.bin_name"),
 		ConfigDir: r.Text("postgresql.config_dir"), ConfigBaseName: r.Text("postgresql.config_base_name"),
 		CustomConf: r.Text("postgresql.custom_conf"),
-		StateDir:   r.Text("pgregent.state_dir"), Listen: r.need("postgresql.listen"),
+		StateDir:   r.Text("pgregent.state_dir"), Listen: r.required("postgresql.listen"),
 		Connect:           r.Text("postgresql.connect_address"),
 		UseUnixSocket:     r.Bool("postgresql.use_unix_socket"),
 		UseUnixSocketRepl: r.Bool("postgresql.use_unix_socket_repl"),

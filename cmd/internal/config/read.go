@@ -13,7 +13,7 @@ func parseTree(name string, b []byte) (tree map[string]any, warnings []string, e
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s is not a YAML mapping: %w", name, err)
 	}
-	tree, ok := plain(v).(map[string]any)
+	tree, ok := convertNumbers(v).(map[string]any)
 	if !ok {
 		return nil, nil, fmt.Errorf("%s is empty, or no YAML mapping", name)
 	}
@@ -24,7 +24,7 @@ func parseTree(name string, b []byte) (tree map[string]any, warnings []string, e
 }
 
 // convertNumbers replaces each json.Number in v with an int or float64.
-func plain(v any) any {
+func convertNumbers(v any) any {
 	switch v := v.(type) {
 	case json.Number:
 		if i, err := v.Int64(); err == nil {
@@ -36,11 +36,11 @@ func plain(v any) any {
 		return v.String()
 	case []any:
 		for i := range v {
-			v[i] = plain(v[i])
+			v[i] = convertNumbers(v[i])
 		}
 	case map[string]any:
 		for k := range v {
-			v[k] = plain(v[k])
+			v[k] = convertNumbers(v[k])
 		}
 	}
 	return v

@@ -15,23 +15,23 @@ type Section map[string]any
 // reader extracts typed values from the tree and collects errors and warnings.
 type reader struct {
 	Section
-	errs    []error
-	remarks []string // about ignored settings
+	errs     []error
+	warnings []string // about ignored settings
 }
 
-func (r *reader) wrong(format string, args ...any) {
+func (r *reader) errorf(format string, args ...any) {
 	r.errs = append(r.errs, fmt.Errorf(format, args...))
 }
 
-func (r *reader) remark(format string, args ...any) {
-	r.remarks = append(r.remarks, fmt.Sprintf(format, args...))
+func (r *reader) warnf(format string, args ...any) {
+	r.warnings = append(r.warnings, fmt.Sprintf(format, args...))
 }
 
 // required returns a string setting and records an error if it is missing.
-func (r *reader) need(path string) string {
+func (r *reader) required(path string) string {
 	v := r.Text(path)
 	if v == "" {
-		r.wrong("%s is missing", path)
+		r.errorf("%s is missing", path)
 	}
 	return v
 }
@@ -95,7 +95,7 @@ func (r *reader) table(path string) map[string]any {
 	return m
 }
 
-func (r *reader) texts(path string) map[string]string {
+func (r *reader) stringMap(path string) map[string]string {
 	m := r.table(path)
 	if m == nil {
 		return nil

@@ -44,19 +44,19 @@ func (r RestAPI) Served() rest.Options {
 // restAPI reads the restapi section. Its errors never include a value that could be a password.
 func restAPI(r *reader) RestAPI {
 	c := RestAPI{
-		Listen: r.need("restapi.listen"), Connect: r.Text("restapi.connect_address"),
+		Listen: r.required("restapi.listen"), Connect: r.Text("restapi.connect_address"),
 		Options: rest.Options{
 			Username: r.Text("restapi.authentication.username"), Password: r.Text("restapi.authentication.password"),
 			ProtectReads: r.Bool("restapi.access.protect_reads"),
 			Allow:        r.List("restapi.allowlist"), AllowMembers: r.Bool("restapi.allowlist_include_members"),
-			Headers: r.texts("restapi.http_extra_headers"),
+			Headers: r.stringMap("restapi.http_extra_headers"),
 		},
 		TLSOptions: rest.TLSOptions{
 			CertFile: r.Text("restapi.certfile"), KeyFile: r.Text("restapi.keyfile"),
 			KeyPassword: r.Text("restapi.keyfile_password"), CAFile: r.Text("restapi.cafile"),
 			VerifyClient: strings.ToLower(r.Text("restapi.verify_client")), Ciphers: r.Text("restapi.ciphers"),
 		},
-		HeadersTLS: r.texts("restapi.https_extra_headers"), AuditLog: r.Text("restapi.access.audit_log"),
+		HeadersTLS: r.stringMap("restapi.https_extra_headers"), AuditLog: r.Text("restapi.access.audit_log"),
 	}
 	if c.Connect == "" {
 		c.Connect = c.Listen
@@ -67,14 +67,14 @@ func restAPI(r *reader) RestAPI {
 	case "productonly":
 		c.Token = "pgregent"
 	default:
-		r.wrong("restapi.server_tokens is %q, expected original, minimal or productonly", tokens)
+		r.errorf("restapi.server_tokens is %q, expected original, minimal or productonly", tokens)
 	}
 	if (c.Username == "") != (c.Password == "") {
-		r.wrong("restapi.authentication needs both username and password")
+		r.errorf("restapi.authentication needs both username and password")
 	}
 	c.readAccess(r)
 	if len(c.Certificates) > 0 && !c.ClientCert {
-		r.wrong("restapi.access.certificates needs restapi.certfile, cafile, and verify_client optional or required: nobody shows a certificate otherwise")
+		r.errorf("restapi.access.certificates needs restapi.certfile, cafile, and verify_client optional or required: nobody shows a certificate otherwise")
 	}
 	return c
 }
@@ -85,19 +85,19 @@ func (c *RestAPI) readAccess(r *reader) {
 	for i, it := range items {
 		u, err := credential(it)
 		if err != nil {
-			r.wrong("restapi.access.credentials[%d]%w", i, err)
+			r.errorf("restapi.access.credentials[%d]%w", i, err)
 			continue
 		}
 		if slices.ContainsFunc(c.Credentials, func(o rest.Credential) bool { return o.Name == u.Name }) {
-			r.wrong("restapi.access.credentials[%d].name is there twice", i)
+			r.errorf("restapi.access.credentials[%d].name is there twice", i)
 		}
 		c.Credentials = append(c.Credentials, u)
 	}
-	names := r.texts("restapi.access.certificates")
+	names := r.stringMap("restapi.access.certificates")
 	for _, cn := range slices.Sorted(maps.Keys(names)) {
 		role, err := rest.ParseRole(names[cn])
 		if err != nil {
-			r.wrong("restapi.access.certificates.%s: %w", cn, err)
+			r.errorf("restapi.access.certificates.%s: %w", cn, err)
 			continue
 		}
 		if c.Certificates == nil {
@@ -106,7 +106,7 @@ func (c *RestAPI) readAccess(r *reader) {
 		c.Certificates[cn] = role
 	}
 	if c.ProtectReads && len(items) == 0 && len(names) == 0 && c.Username == "" {
-		r.wrong("restapi.access.protect_reads needs credentials or certificates: nobody could read otherwise")
+		r.errorf("restapi.access.protect_reads needs credentials or certificates: nobody could read otherwise")
 	}
 }
 

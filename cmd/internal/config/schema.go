@@ -33,11 +33,11 @@ func check(tree map[string]any) (warnings []string, errs []error) {
 			setting, leaf := schema()[path]
 			table, _ := v.(map[string]any)
 			switch k := setting.Type; {
-			case leaf && (table == nil || !hasInner(path)):
-				if v != nil && !fits(k, v) {
-					errs = append(errs, fmt.Errorf("%s is %s, expected %s%s", path, show(path, v), k, quotes(k, v)))
+			case leaf && (table == nil || !hasChildren(path)):
+				if v != nil && !matchesType(k, v) {
+					errs = append(errs, fmt.Errorf("%s is %s, expected %s%s", path, show(path, v), k, quotingHint(k, v)))
 				}
-			case hasInner(path):
+			case hasChildren(path):
 				if table == nil && v != nil {
 					errs = append(errs, fmt.Errorf("%s is %s, expected a mapping", path, show(path, v)))
 				}
@@ -70,14 +70,14 @@ func show(path string, v any) string {
 
 // quotingHint returns a hint for an unquoted on, off, yes or no in a string setting, which YAML 1.1 parses as a
 // boolean.
-func quotes(k string, v any) string {
+func quotingHint(k string, v any) string {
 	if _, isBool := v.(bool); isBool && k == kindText {
 		return "; a text such as yes, no, on or off stands in quotes"
 	}
 	return ""
 }
 
-func fits(k string, v any) bool {
+func matchesType(k string, v any) bool {
 	switch v := v.(type) {
 	case string:
 		switch k {

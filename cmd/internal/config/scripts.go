@@ -31,7 +31,7 @@ const (
 
 func buildScripts(r *reader) Scripts {
 	return Scripts{
-		Callbacks:       r.texts("postgresql.callbacks"),
+		Callbacks:       r.stringMap("postgresql.callbacks"),
 		CallbackTimeout: r.seconds("pgregent.timeouts.callback", callbackTimeout),
 		PrePromote: Script{r.Text("postgresql.pre_promote"),
 			r.seconds("pgregent.timeouts.pre_promote", prePromoteTimeout)},
@@ -47,7 +47,7 @@ func (r *reader) seconds(path string, byDefault time.Duration) time.Duration {
 	}
 	n, err := strconv.ParseInt(strings.TrimSpace(r.Text(path)), 0, 32)
 	if err != nil || n < 1 {
-		r.wrong("%s is %s, expected a number of seconds from 1 on", path, r.Text(path))
+		r.errorf("%s is %s, expected a number of seconds from 1 on", path, r.Text(path))
 		return byDefault
 	}
 	return time.Duration(n) * time.Second

@@ -12,7 +12,7 @@ import (
 // LoadTool loads the configuration for a command-line tool, which requires only a DCS and a scope. A non-empty
 // storeURL, of the form [scheme://]host[:port][/namespace], replaces the file's DCS section as in patronictl.
 func LoadTool(path, storeURL string, environ []string) (c *Config, warnings []string, err error) {
-	tree, warnings, errs := gather(path, nil, environ)
+	tree, warnings, errs := loadTree(path, nil, environ)
 	if len(errs) > 0 {
 		return nil, warnings, errors.Join(errs...)
 	}

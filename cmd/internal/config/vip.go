@@ -14,25 +14,25 @@ func virtualAddresses(r *reader) (all []vip.Options) {
 	for _, address := range r.List("vip.addresses") {
 		o := vip.Options{Address: address, Interface: r.Text("vip.interface")}
 		if _, err := vip.New(o); err != nil {
-			r.wrong("section vip: %w", err)
+			r.errorf("section vip: %w", err)
 			continue
 		}
 		ip := netip.MustParsePrefix(address).Addr()
 		all = append(all, o)
-		if listen := r.Text("postgresql.listen"); !answersAt(listen, ip) {
-			r.remark("postgresql.listen is %q: PostgreSQL does not answer at the virtual address %v; have it listen on all addresses, *:%d",
+		if listen := r.Text("postgresql.listen"); !listensOn(listen, ip) {
+			r.warnf("postgresql.listen is %q: PostgreSQL does not answer at the virtual address %v; have it listen on all addresses, *:%d",
 				listen, ip, local.Port(listen))
 		}
 	}
 	if len(r.List("vip.addresses")) == 0 && r.at("vip") != nil {
-		r.wrong("vip.addresses is missing: list the virtual addresses, such as 10.0.0.5/24, or remove the section vip")
+		r.errorf("vip.addresses is missing: list the virtual addresses, such as 10.0.0.5/24, or remove the section vip")
 	}
 	return all
 }
 
 // listensOn reports whether a server with this postgresql.listen accepts connections on ip once that address is added
 // to the host. A host name other than localhost is assumed to match.
-func answersAt(listen string, ip netip.Addr) bool {
+func listensOn(listen string, ip netip.Addr) bool {
 	for host := range strings.SplitSeq(listen, ",") {
 		if name, _, err := net.SplitHostPort(host); err == nil {
 			host = name

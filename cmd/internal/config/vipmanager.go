@@ -16,7 +16,7 @@ import (
 
 // droppedVIPManagerSettings returns the vip-manager settings that have no equivalent in the vip section, with the
 // reason.
-func notTakenOver() map[string]string {
+func droppedVIPManagerSettings() map[string]string {
 	const (
 		lease  = "the address follows this member's own lease, so no store and no API is asked"
 		retry  = "what fails is tried again until it succeeds, and shown by \"pgregent list\" meanwhile"
@@ -34,7 +34,7 @@ func notTakenOver() map[string]string {
 
 // FromVIPManager translates a vip-manager configuration, overridden by VIP_* variables, into a vip section. recognized
 // reports whether text is a vip-manager configuration.
-func FromVIPManager(text []byte, environ []string) (section string, warnings []string, ours bool, err error) {
+func FromVIPManager(text []byte, environ []string) (section string, warnings []string, recognized bool, err error) {
 	tree, _, err := parseTree("", text)
 	if err != nil || tree["scope"] != nil || tree["postgresql"] != nil {
 		return "", nil, false, nil // the caller's own validation reports any errors
@@ -43,7 +43,7 @@ func FromVIPManager(text []byte, environ []string) (section string, warnings []s
 	for name, value := range tree {
 		settings[strings.ToLower(name)] = scalar(value)
 	}
-	taken, dropped := []string{"ip", "netmask", "interface", "manager-type"}, notTakenOver()
+	taken, dropped := []string{"ip", "netmask", "interface", "manager-type"}, droppedVIPManagerSettings()
 	if settings["ip"] == "" && settings["trigger-key"] == "" {
 		return "", nil, false, nil
 	}
@@ -103,6 +103,6 @@ func followsPrimary(settings map[string]string) bool {
 	if settings["dcs-type"] != "patroni" {
 		return strings.HasSuffix(key, "/leader")
 	}
-	leads := []string{"", "/", "/leader", "/primary", "/master", "/read-write"}
-	return cmp.Or(settings["trigger-value"], "200") == "200" && slices.Contains(leads, key)
+	leaderPaths := []string{"", "/", "/leader", "/primary", "/master", "/read-write"}
+	return cmp.Or(settings["trigger-value"], "200") == "200" && slices.Contains(leaderPaths, key)
 }

@@ -22,7 +22,7 @@ etcd-password: canary
 retry-num: 3
 `
 
-func fromVIPManager(t *testing.T, text string, environ ...string) (section string, warnings []string, ours bool,
+func fromVIPManager(t *testing.T, text string, environ ...string) (section string, warnings []string, recognized bool,
 	err error) {
 	t.Helper()
 	return FromVIPManager([]byte(text), environ)
@@ -31,10 +31,10 @@ func fromVIPManager(t *testing.T, text string, environ ...string) (section strin
 // TestVIPManager: vip-manager's file, which its variables override, becomes a section that is valid, and each setting
 // that is not in it is named with the reason.
 func TestVIPManager(t *testing.T) {
-	section, warnings, ours, err := fromVIPManager(t, vipManager, "VIP_INTERFACE=eth1", "VIP_CONSUL_TOKEN=canary",
+	section, warnings, recognized, err := fromVIPManager(t, vipManager, "VIP_INTERFACE=eth1", "VIP_CONSUL_TOKEN=canary",
 		"VIP_SOMETHING=else")
 	require.NoError(t, err)
-	require.True(t, ours)
+	require.True(t, recognized)
 	require.Equal(t, "vip:\n  interface: eth1\n  addresses: [10.0.0.5/24]\n", section)
 	_, more, err := load(t, full+section)
 	require.NoError(t, err)
@@ -94,13 +94,13 @@ func TestNotFromVIPManager(t *testing.T) {
 		"ip: fd00::5\nnetmask: -1":                                    "netmask",
 		"interface: ''":                                               "the interface is missing",
 	} {
-		_, _, ours, err := fromVIPManager(t, changed(vipManager, change))
-		require.True(t, ours, change)
+		_, _, recognized, err := fromVIPManager(t, changed(vipManager, change))
+		require.True(t, recognized, change)
 		require.ErrorContains(t, err, want, change)
 	}
-	_, _, ours, err := fromVIPManager(t, full)
+	_, _, recognized, err := fromVIPManager(t, full)
 	require.NoError(t, err)
-	require.False(t, ours)
-	_, _, ours, _ = FromVIPManager(nil, nil)
-	require.False(t, ours)
+	require.False(t, recognized)
+	_, _, recognized, _ = FromVIPManager(nil, nil)
+	require.False(t, recognized)
 }

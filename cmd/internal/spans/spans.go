@@ -49,7 +49,7 @@ func export(ctx context.Context, exporter sdk.SpanExporter, report func() *rest.
 	for {
 		select {
 		case <-ctx.Done():
-			_ = tell(tracer, report().Operations, last)
+			_ = emitSpans(tracer, report().Operations, last)
 			end, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 			defer cancel()
 			if err := provider.Shutdown(end); err != nil {
@@ -57,13 +57,13 @@ func export(ctx context.Context, exporter sdk.SpanExporter, report func() *rest.
 			}
 			return nil
 		case <-tick.C:
-			last = tell(tracer, report().Operations, last)
+			last = emitSpans(tracer, report().Operations, last)
 		}
 	}
 }
 
 // emitSpans creates spans for the operations that began after last and returns the start time of the newest one.
-func tell(tracer trace.Tracer, operations []rest.Operation, last time.Time) time.Time {
+func emitSpans(tracer trace.Tracer, operations []rest.Operation, last time.Time) time.Time {
 	for _, o := range operations {
 		if !o.Began.After(last) {
 			continue

@@ -157,7 +157,7 @@ func (r *reader) scalar(n *yaml.Node) (any, error) {
 	case kindFloat:
 		return r.float(n)
 	case kindTimestamp:
-		return r.odd(n, "date")
+		return r.unrepresentable(n, "date")
 	}
 	return n.Value, nil
 }
@@ -188,13 +188,13 @@ func (r *reader) float(n *yaml.Node) (any, error) {
 	var f float64
 	if _, err := fmt.Sscanf(text, "%g", &f); err != nil || strings.ContainsAny(text, ":") ||
 		strings.Contains(text, "inf") || strings.Contains(text, "nan") {
-		return r.odd(n, "number")
+		return r.unrepresentable(n, "number")
 	}
 	return json.Number(cluster.PythonFloat(f)), nil
 }
 
 // unrepresentable handles a scalar that JSON cannot represent.
-func (r *reader) odd(n *yaml.Node, what string) (any, error) {
+func (r *reader) unrepresentable(n *yaml.Node, what string) (any, error) {
 	if r.strict {
 		return nil, fmt.Errorf("line %d: %s is a %s, which a configuration cannot hold; put a text in quotes", n.Line,
 			n.Value, what)
