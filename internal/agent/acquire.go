@@ -12,7 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// acquire is rules R4 to R6.
+// acquire acquires the lease and opens the epoch (rules R4 to R6).
 func (n *Node) acquire(ctx context.Context, a policy.Take) error {
 	v := n.failsafe.loadedVoter()
 	if err := v.beginAcquire(); err != nil {
@@ -44,12 +44,12 @@ func (n *Node) acquire(ctx context.Context, a policy.Take) error {
 	n.store.markAcquired()
 	n.server.leads()
 	n.slots.leads()
-	v.closed.Store(false) // before it is so: in doubt no vote and no promise
+	v.closed.Store(false) // Clear it before the epoch opens: when in doubt, give no vote or grant.
 	term := n.lease.term(deadline, sent)
 	if err := n.withTimeout(ctx, guardTimeout, func(ctx context.Context) error {
 		return n.guard.OpenEpoch(ctx, term)
 	}); err != nil {
-		n.closeEpoch() // the guard has no such epoch, so nothing can run under it: give it back (R8)
+		n.closeEpoch() // The guard has no such epoch, so nothing runs under it and it can be released (R8).
 		return fmt.Errorf("the guard did not open epoch %d: %w", n.lease.epoch(), err)
 	}
 	n.publisher.leadsUntil(n.lease.until())
@@ -57,12 +57,12 @@ func (n *Node) acquire(ctx context.Context, a policy.Take) error {
 	return nil
 }
 
-// fillAcquireTxn adds to the transaction of a take what goes with it: the promotion to come, the cluster's first keys, the
-// request.
+// fillAcquireTxn adds the related writes to an acquisition: the announced promotion, the sync key, a new cluster's
+// first keys, and the removal of the failover request.
 func (n *Node) fillAcquireTxn(step *lease.Step, a policy.Take, fresh bool) error {
 	if p := a.Announce; p.Timeline != 0 {
 		p.ID = cluster.PromotionID(step.Epoch(), n.cfg.Name, n.lease.sessionID())
-		if note := n.leaderNote(p); note != nil { // else a renewal announces it
+		if note := n.leaderNote(p); note != nil { // Otherwise a renewal announces it.
 			if err := step.WriteNote(note); err != nil {
 				return err
 			}
@@ -72,7 +72,7 @@ func (n *Node) fillAcquireTxn(step *lease.Step, a policy.Take, fresh bool) error
 		step.Txn.If = append(step.Txn.If, dcs.Cond{Key: cluster.MembersPrefix + a.Without, Version: dcs.Absent})
 	}
 	step.Txn.Then = append(step.Txn.Then, n.dropSyncKeyOps()...)
-	if n.config.SynchronousMode != "" { // who may take it was judged by that
+	if n.config.SynchronousMode != "" { // Eligibility was decided from the sync key.
 		step.Txn.If = append(step.Txn.If, dcs.Cond{Key: cluster.KeySync, Version: dcs.Version(n.store.Sync.Version)})
 		now := votes(n.store.Sync)
 		if next := now.Taken(n.cfg.Name, n.inheritsFrom()); !reflect.DeepEqual(next, now) {
@@ -104,7 +104,7 @@ func (n *Node) fillAcquireTxn(step *lease.Step, a policy.Take, fresh bool) error
 	return nil
 }
 
-// inheritsFrom is the last leader, when it was stopped in order and all of its WAL is here; empty: that is not so.
+// inheritsFrom returns the previous leader if it shut down cleanly and this node has all its WAL, or "".
 func (n *Node) inheritsFrom() string {
 	r, _, ok, _ := n.lease.Record()
 	note, known := n.lease.note()
@@ -115,8 +115,8 @@ func (n *Node) inheritsFrom() string {
 	return r.Holder
 }
 
-// raceInitialize claims the bootstrap: the key is empty and hangs on our session, so that a claimant that dies does
-// not block the others (hazard C8).
+// raceInitialize claims the bootstrap by creating an empty initialize key. The key belongs to this node's session, so
+// that a claimant that dies does not block the others (hazard C8).
 func (l *leaseHolder) raceInitialize(ctx context.Context) error {
 	if err := l.renewSession(ctx); err != nil {
 		return err

@@ -10,14 +10,14 @@ import (
 	"github.com/pgregent/pgregent/ha/policy"
 )
 
-// candidate is whether a member who is left could lead, as somebody without a part in it finds, and else why not, and
-// what would have to change for that.
+// candidate is a remaining member's eligibility as leader, seen by a neutral observer. needs lists the changes that
+// would make it eligible.
 type candidate struct {
 	policy.Candidate
 	needs []string
 }
 
-// candidates judges all who are left, at the time at which one of them leads, or nobody does any more.
+// candidates evaluates all remaining members at the time at which the simulation ended.
 func (w *simulation) candidates() map[string]candidate {
 	all := map[string]candidate{}
 	for _, s := range w.remaining {
@@ -34,7 +34,7 @@ func (w *simulation) candidates() map[string]candidate {
 	return all
 }
 
-// observerView is the view of somebody who sees what a member sees, and that member, but has no part in it.
+// observerView returns a member's view as seen by a non-candidate, with the member itself among the peers.
 func (w *simulation) observerView(s *simMember) policy.View {
 	v := w.view(s, w.at)
 	v.Self, v.Server, v.Peers = policy.Self{}, policy.Server{}, append(slices.Clone(v.Peers), s.peer)
@@ -46,13 +46,13 @@ func promotable(v policy.View, c policy.Config, name string) policy.Candidate {
 	return all[slices.IndexFunc(all, func(c policy.Candidate) bool { return c.Name == name })]
 }
 
-// change is one of the things that can keep a member from leading, as it would be if it were otherwise.
+// change is a hypothetical fix for one reason why a member is ineligible.
 type change struct {
 	text  string // continues "it could if"
 	apply func(*policy.View, *policy.Peer)
 }
 
-// changes are all that an operator can see to, the least first.
+// changes returns the fixes that an operator can make, least invasive first.
 func (w *simulation) changes(s *simMember) []change {
 	name, line, voter := s.Member, w.bestBranch(s.Member), "it were a synchronous standby (synchronous_node_count)"
 	if s.peer.Tags.NoSync() {
@@ -68,7 +68,7 @@ func (w *simulation) changes(s *simMember) []change {
 		{"its PostgreSQL ran", func(_ *policy.View, p *policy.Peer) { p.Running, p.InRecovery = true, true }},
 		{"it reached the store", func(_ *policy.View, p *policy.Peer) { p.StoreAge = 0 }},
 	}
-	if w.now.Leader.Name == "" { // who would have to be there for the others
+	if w.now.Leader.Name == "" { // The other fixes require a leader.
 		return changes
 	}
 	return append(changes, []change{
@@ -92,7 +92,7 @@ func (w *simulation) changes(s *simMember) []change {
 	}...)
 }
 
-// bestBranch is the WAL of the leader, who is lost, or else of another member that has more than the rest.
+// bestBranch returns the WAL of the failed leader, or else of the most advanced member other than name.
 func (w *simulation) bestBranch(name string) (best cluster.Branch) {
 	for _, a := range w.polled {
 		p := a.Peer(cluster.Member{})
@@ -106,7 +106,7 @@ func (w *simulation) bestBranch(name string) (best cluster.Branch) {
 	return best
 }
 
-// needs are the changes without which a member could not lead, and with which it could. None: there is no such way.
+// needs returns a minimal set of changes that make a member eligible, or nil if there is none.
 func (w *simulation) needs(v policy.View, s *simMember) (texts []string) {
 	left := w.changes(s)
 	enough := func(these []change) bool {
@@ -121,7 +121,7 @@ func (w *simulation) needs(v policy.View, s *simMember) (texts []string) {
 	if !enough(left) {
 		return nil
 	}
-	for i := len(left) - 1; i >= 0; i-- { // the greatest first
+	for i := len(left) - 1; i >= 0; i-- { // Try to drop the most invasive first.
 		if fewer := slices.Delete(slices.Clone(left), i, i+1); enough(fewer) {
 			left = fewer
 		}
@@ -132,7 +132,7 @@ func (w *simulation) needs(v policy.View, s *simMember) (texts []string) {
 	return texts
 }
 
-// describeCandidate says whether a member could lead if the leader were lost now.
+// describeCandidate describes whether a member could take over if the leader failed now.
 func (s *clusterView) describeCandidate(name string) (text string, able bool) {
 	p, ok := s.candidates[name]
 	switch {

@@ -10,9 +10,10 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// What is said of a cluster to people, here and nowhere else: each follows a word like "Commits:".
+// This file formats the descriptions of a cluster for operators. Each one follows a label such as "Commits:".
 
-// describeDurability says what commits survive right now, by what the store has: the key `sync` never promises more than is so.
+// describeDurability describes which failures commits currently survive, according to the sync key, which never
+// overstates that.
 func describeDurability(c cluster.Cluster) string {
 	d, key, leader := c.Config.Dynamic, c.Sync, c.Leader.Name
 	parameters, _ := d.PostgreSQL["parameters"].(map[string]any)
@@ -51,7 +52,7 @@ func describeDurability(c cluster.Cluster) string {
 		max(len(c.Members), len(key.Standbys)+1), mode, by)
 }
 
-// replacement says how soon the leader is replaced if its machine is lost, and why not sooner.
+// replacement describes how soon the leader is replaced if its machine fails, and why not sooner.
 func (s *clusterView) replacement() string {
 	f := s.next
 	switch {
@@ -73,7 +74,7 @@ func (s *clusterView) replacement() string {
 		f.Outage, s.simulation.whyWaitsForLease())
 }
 
-// describeDCSOutage says what becomes of the leader while the store does not answer.
+// describeDCSOutage describes what happens to the leader during a DCS outage.
 func (s *clusterView) describeDCSOutage() string {
 	const silent = "the store does not answer"
 	switch f, _, _ := s.without(); {
@@ -86,7 +87,7 @@ func (s *clusterView) describeDCSOutage() string {
 	}
 }
 
-// describeArchive says whether the archive has all WAL, and what changes of the leader have cost it.
+// describeArchive describes whether the WAL archive is complete, and any gaps from leader changes.
 func describeArchive(c cluster.Cluster) string {
 	a := c.Status.Archive
 	leader, _ := c.Member(c.Leader.Name)
@@ -103,7 +104,7 @@ func describeArchive(c cluster.Cluster) string {
 	return "has all WAL files before " + a.Until.String() + "; the last change of the leader left no gap"
 }
 
-// describeFailsafe says what failsafe mode takes and gives, as the leader sees it, or whoever answers.
+// describeFailsafe describes the failsafe quorum according to the leader or, failing that, any member that responded.
 func describeFailsafe(leader string, answers []rest.Answer) string {
 	var f *rest.FailsafeStatus
 	for _, a := range answers {
@@ -123,7 +124,7 @@ func describeFailsafe(leader string, answers []rest.Answer) string {
 		whom, strings.Join(f.List, ", "), plural(f.Votes, "vote"))
 }
 
-// plural is a number of things.
+// plural formats a count with its noun.
 func plural[T int | int64](n T, thing string) string {
 	if n != 1 {
 		thing += "s"
@@ -131,7 +132,7 @@ func plural[T int | int64](n T, thing string) string {
 	return fmt.Sprintf("%d %s", n, thing)
 }
 
-// describeFence says what the fence of a member guarantees.
+// describeFence describes what a member's fencing guarantees.
 func describeFence(a rest.Answer, paused bool) string {
 	p := a.Status.Pgregent
 	switch {
@@ -147,7 +148,7 @@ func describeFence(a rest.Answer, paused bool) string {
 	return cmp.Or(p.Fence.Guarantee, "does not say")
 }
 
-// describeForecast says what a forecast means for those who write. leader is who leads now.
+// describeForecast describes what a forecast means for writing clients. leader is the current leader.
 func describeForecast(f Forecast, leader string) string {
 	after, lost := "", "no acknowledged commit is lost"
 	if f.Outage > 0 {

@@ -7,20 +7,20 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// duplicateMember is another node under this one's name. Run finds one by its REST API. Where that is not served, both write the
-// member's key, which leads replicas and clients to one and then to the other.
+// duplicateMember detects another node that runs under this node's name. Run finds such a node through its REST API. If
+// that is not served, both nodes write the member key, and replicas and clients alternate between them.
 type duplicateMember struct {
-	version uint64        // of the last value of our key that it wrote
-	times   int           // how many those were
-	at      time.Duration // when that was
+	version uint64        // of its last write to this member's key
+	times   int           // number of its writes
+	at      time.Duration // time of the last one
 }
 
 const (
-	duplicateThreshold = 3           // that are no accident: a request of an earlier session of ours may be performed late
-	duplicateRetention = time.Minute // without another one, it is gone
+	duplicateThreshold = 3           // fewer may be delayed writes from an earlier session
+	duplicateRetention = time.Minute // the problem is cleared after this long without a write
 )
 
-// detectDuplicate looks who has written this member's key, which it wrote in the session before.
+// detectDuplicate checks whether another session has overwritten the member key that this node wrote.
 func (t *publisher) detectDuplicate(m cluster.Member, session string) {
 	const subject = "name"
 	r, now := &t.duplicate, t.host.Now()

@@ -10,35 +10,35 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// lineage is what the WAL in the data directory has come through.
+// lineage tracks which promotions the WAL in the data directory has passed through.
 type lineage struct {
 	*base
 
-	*state              // what is on the disk
-	end    wal.Position // where the WAL ends, measured on the stopped server; zero when not
+	*state              // the persistent part
+	end    wal.Position // end of the WAL, measured on the stopped server; zero if unknown
 }
 
-// open loads the state.
+// open loads the persistent state.
 func (p *lineage) open() (err error) {
 	p.state, err = loadState(p.deps.Disk)
 	return err
 }
 
-// persist saves the state. What fails is tried again; see tend.
+// persist saves the state and logs a failure. reconcile retries it.
 func (p *lineage) persist() {
 	if err := p.save(); err != nil {
 		p.log.Error("the node's state cannot be saved", "error", err)
 	}
 }
 
-// reconcile saves what could not be saved before.
+// reconcile retries a failed save.
 func (p *lineage) reconcile() {
 	if p.unsaved {
 		p.persist()
 	}
 }
 
-// setFollowed says which other cluster this one follows, or did.
+// setFollowed records the remote cluster that this one follows or followed.
 func (p *lineage) setFollowed(to followed) {
 	if p.Followed != to {
 		p.Followed = to
@@ -46,19 +46,20 @@ func (p *lineage) setFollowed(to followed) {
 	}
 }
 
-// setWALEnd says where the WAL ends; zero: it may end elsewhere now.
+// setWALEnd records the end of the WAL. The zero position invalidates it.
 func (p *lineage) setWALEnd(end wal.Position) { p.end = end }
 
-// replaced says that the data is now that of a server on a line of promotions.
+// replaced records that the data now comes from a server with the given promotions.
 func (p *lineage) replaced(line []cluster.Promotion) error {
 	p.end = wal.Position{}
 	p.replace(line)
 	return p.save()
 }
 
-// replacedFromRemote says that the data is now that of a server of another cluster, with that line, which does not say who made
-// its promotions. They are named as the record names them, and as this node does, as far as the histories agree. From
-// line.Other on they do not: that one gets an identity of its own, because the members know another under its number.
+// replacedFromRemote records that the data now comes from a remote cluster, whose timeline history does not identify
+// its promotions. As far as the histories agree, they keep the identities known from the lease record and from this
+// node. From line.Other on they differ. That promotion gets a new identity, because the members know another one under
+// its number.
 func (p *lineage) replacedFromRemote(note cluster.Note, line postgres.Line) error {
 	now := cluster.Branch{History: line.History}
 	for _, made := range p.Promotions {
@@ -77,28 +78,28 @@ func (p *lineage) replacedFromRemote(note cluster.Note, line postgres.Line) erro
 	return p.save()
 }
 
-// created says that this node made a new cluster, whose users are not made yet. One that was restored in the place of a
-// lost one goes on with its timelines.
+// created records that this node has created a cluster whose users do not exist yet. A cluster that was restored from a
+// backup continues its timelines, so on may be greater than 1.
 func (p *lineage) created(systemID string, on wal.Timeline) error {
 	p.setSystemID(systemID)
 	p.Promotions, p.Intent, p.Unprepared, p.Born = nil, nil, true, on
 	return p.save()
 }
 
-// prepared says that its users are made.
+// prepared records that the new cluster's users exist.
 func (p *lineage) prepared() {
 	p.Unprepared = false
 	p.persist()
 }
 
-// abandoned says that it was given up; aside: its data is gone from here.
+// abandoned records that the bootstrap was given up. aside reports whether its data was moved away.
 func (p *lineage) abandoned(aside bool) error {
-	p.Unprepared, p.Promotions = !aside, nil // what is still there has no users yet
+	p.Unprepared, p.Promotions = !aside, nil // Data that remains still has no users.
 	return p.save()
 }
 
-// stopsFor records durably, before PostgreSQL is stopped for an operator's request, that it is to come back: also in
-// pause and after a restart of the agent.
+// stopsFor is called before PostgreSQL is stopped for an operator's request. It durably records that the server must be
+// started again, even in a pause or after an agent restart.
 func (p *lineage) stopsForRequest() error {
 	p.Due = true
 	if err := p.save(); err != nil {
@@ -108,8 +109,8 @@ func (p *lineage) stopsForRequest() error {
 	return nil
 }
 
-// isOwnTimeline reports whether this node made the timeline that its WAL ends on: then nobody else has written there,
-// whatever the key `sync` says, which it may not have reached as the leader.
+// isOwnTimeline reports whether this node created the timeline on which its WAL ends. If so, no other member has
+// written on it, whatever the sync key says: this node may not have updated the key as the leader.
 func (p *lineage) isOwnTimeline() bool {
 	b := p.branch()
 	return slices.ContainsFunc(b.Promotions, func(made cluster.Promotion) bool {
@@ -117,7 +118,7 @@ func (p *lineage) isOwnTimeline() bool {
 	})
 }
 
-// holdClients says whether clients wait from now on.
+// holdClients durably records whether clients are rejected.
 func (p *lineage) holdClients(yes bool) {
 	if p.ClientsOut != yes {
 		p.ClientsOut = yes
@@ -125,7 +126,7 @@ func (p *lineage) holdClients(yes bool) {
 	}
 }
 
-// clearRestartDue says that it has come back.
+// clearRestartDue records that PostgreSQL is running again.
 func (p *lineage) clearRestartDue() {
 	if p.Due {
 		p.Due = false
@@ -133,8 +134,8 @@ func (p *lineage) clearRestartDue() {
 	}
 }
 
-// unverifiedPromotion is a promotion to the timeline that a replica here is on, when it is not known yet that it is the one that made
-// it; else zero.
+// unverifiedPromotion returns made if the local replica is on its timeline and the promotion behind that timeline is
+// not identified yet. Otherwise it returns the zero value.
 func (p *lineage) unverifiedPromotion(made cluster.Promotion) cluster.Promotion {
 	if s := p.server; !s.Answered || s.Role != postgres.RoleReplica || s.Timeline != made.Timeline ||
 		p.named(s.Timeline) {
@@ -143,8 +144,8 @@ func (p *lineage) unverifiedPromotion(made cluster.Promotion) cluster.Promotion 
 	return made
 }
 
-// learn records what is newly known about the promotions that the local WAL has come along (hazard B10). note is the
-// leader's word on its own. shares: the WAL itself has shown that the one here has come along that.
+// learn records new knowledge about the promotions in the local WAL (hazard B10). note is the leader's lease metadata.
+// shares reports whether a comparison of the WAL has shown that it includes the leader's promotion.
 func (p *lineage) learn(leads bool, note cluster.Note, shares bool) {
 	s := p.server
 	if s.Data == postgres.DataReady && s.Control.SystemID != "" {
@@ -155,18 +156,19 @@ func (p *lineage) learn(leads bool, note cluster.Note, shares bool) {
 	p.learnRestore(leads)
 	m := p.guard.Postmaster
 	if !s.Answered || s.Timeline == 0 || !m.Running || m.Foreign {
-		return // nobody compared the WAL of a server that was started by hand with that of whom it is pointed at
+		return // The WAL of a manually started server was never compared with its upstream's.
 	}
 	switch s.Role {
 	case postgres.RolePrimary:
 		p.learnOwn()
 	case postgres.RoleReplica:
-		// A replica is pointed at a member only after their WAL was compared: on that member's timeline, it is on its
-		// promotion, whether it is connected right now or not. Unless another one is known: then that member has had to
-		// replace its data since, for another cluster that it followed.
-		// One that streams from another replica, or from nobody, has nothing but the WAL to tell; nor has one that lost
-		// its upstream while the store was silent. When that was on this timeline already, and it has found that
-		// upstream again by itself, it has not even that: what was received may have been written over.
+		// A replica is pointed at a member only after their WAL has been compared. So if it is on that member's
+		// timeline, it is on that member's promotion, whether or not it is connected. The exception is a timeline
+		// already known under another promotion: the member has then replaced its data to follow a remote cluster.
+		//
+		// Only the WAL itself is evidence for a replica that cascades, has no upstream, or lost its upstream during a
+		// DCS outage. If it was already on this timeline then and has reconnected by itself, not even the WAL is
+		// evidence, because what it had received may have been overwritten.
 		made := note.Promotion
 		compared := made.Maker() == s.upstream() && !s.Lost || shares && (!s.Alone || s.lostOn < made.Timeline)
 		if made.Timeline == s.Timeline && made.Maker() != "" && compared &&
@@ -180,8 +182,8 @@ func (p *lineage) learn(leads bool, note cluster.Note, shares bool) {
 	}
 }
 
-// promotedUnprepared ends a bootstrap whose users were not all made when its cluster was promoted, whoever did that: it
-// has been in use, so post_bootstrap does not run in it any more. It says whether it did.
+// promotedUnprepared ends an incomplete bootstrap if the cluster has been promoted since, and reports whether it did.
+// Such a cluster has been in use, so post_bootstrap must not run in it.
 func (p *lineage) promotedUnprepared() bool {
 	tip := max(p.server.Timeline, p.server.Control.TimelineHistory.Tip)
 	if !p.Unprepared || (tip <= max(p.Born, 1) && len(p.Promotions) == 0) {
@@ -193,8 +195,7 @@ func (p *lineage) promotedUnprepared() bool {
 	return true
 }
 
-// learnOwn completes a promotion that was begun: its timeline is known now, and where it begins, once the history was
-// read.
+// learnOwn turns the intent into a recorded promotion once its timeline and start LSN are known.
 func (p *lineage) learnOwn() {
 	in, s := p.Intent, p.server
 	if in == nil || s.Timeline == in.From.Timeline {
@@ -202,16 +203,16 @@ func (p *lineage) learnOwn() {
 	}
 	begin, ok := s.History.Begin(s.Timeline)
 	if !ok {
-		return // nobody can compare with it before that either
+		return // Until the history is read, no member can compare with it either.
 	}
 	p.addPromotion(cluster.Promotion{Timeline: s.Timeline, LSN: begin, ID: in.ID})
 	p.Intent = nil
 	p.persist()
 }
 
-// learnRestore notices a backup that was restored into the data directory. What this node knew of the promotions that
-// its WAL had come along was said of other data. It is remembered beside the data, because PostgreSQL forgets with the
-// end of the recovery, until the data has led or followed: then it is the cluster's like any other.
+// learnRestore detects a backup that was restored into the data directory, which invalidates the known promotions.
+// PostgreSQL forgets the restore when recovery ends, so the state file remembers it until the server has been the
+// leader or has streamed from one.
 func (p *lineage) learnRestore(leads bool) {
 	s, prepared := p.server, p.server.Control.Restore
 	over := s.Answered && !prepared.Prepared && (s.Streaming || leads && s.Role == postgres.RolePrimary)
@@ -229,7 +230,7 @@ func (p *lineage) learnRestore(leads bool) {
 	p.persist()
 }
 
-// restoreView is what the policy knows of restored data.
+// restoreView returns the policy's view of restored data.
 func (p *lineage) restoreView() policy.Restore {
 	c := p.server.Control
 	return policy.Restore{
@@ -238,7 +239,7 @@ func (p *lineage) restoreView() policy.Restore {
 	}
 }
 
-// branch is the local WAL as others compare it.
+// branch describes the local WAL for comparison with other members.
 func (p *lineage) branch() cluster.Branch {
 	s := p.server
 	b := cluster.Branch{Promotions: p.Promotions}
@@ -247,11 +248,12 @@ func (p *lineage) branch() cluster.Branch {
 		return b
 	}
 	if s.Data != postgres.DataReady && !p.guard.Postmaster.Running {
-		return b // what was measured here is not here any more: nobody is to wait for it
+		return b // The measured WAL is gone, so no member should wait for it.
 	}
 	b.History = s.Control.TimelineHistory
 	if own, ok := p.intended(b.History); ok {
-		// It was promoted and ended before this program saw it: the promotion is known all the same (hazard D4).
+		// The server was promoted and exited before the agent observed it. The intent identifies the promotion (hazard
+		// D4).
 		b.Promotions = append(slices.Clone(b.Promotions), own)
 	}
 	if p.guard.Postmaster.Running {
@@ -259,19 +261,19 @@ func (p *lineage) branch() cluster.Branch {
 	}
 	b.End = p.end
 	if s.Control.BackupLabel && b.End.LSN == 0 {
-		b.End = s.Control.Checkpoint // a fresh base backup: all of it is its source's
+		b.End = s.Control.Checkpoint // A fresh base backup has no WAL of its own.
 	}
 	return b
 }
 
-// ordered reports whether this node has ever begun to make a promotion, which may have come about then.
+// ordered reports whether this node has ever started the given promotion, which may then have taken place.
 func (p *lineage) ordered(id string) bool {
 	return p.Intent != nil && p.Intent.ID == id ||
 		slices.ContainsFunc(p.Promotions, func(made cluster.Promotion) bool { return made.ID == id })
 }
 
-// recordIntent writes the intent of a promotion durably. Promotions of later timelines than its own are none that its WAL has
-// come along, and one of the number that it gets now would be taken for this one (hazard B10): they are forgotten.
+// recordIntent durably records the intent to promote. It drops known promotions to later timelines: the local WAL does
+// not include them, and one with the new timeline's number would be mistaken for this promotion (hazard B10).
 func (p *lineage) recordIntent(in intent) error {
 	in.Postmaster = p.postmaster()
 	before, promotions := p.Intent, p.Promotions
@@ -286,7 +288,8 @@ func (p *lineage) recordIntent(in intent) error {
 	return nil
 }
 
-// settleIntent ends the intent, if it can be, before PostgreSQL streams from another: what comes then is not its doing.
+// settleIntent resolves the intent, if possible, before PostgreSQL streams from another member. A timeline that arrives
+// afterwards is not the result of that promotion.
 func (p *lineage) settleIntent() {
 	in := p.Intent
 	if in == nil {
@@ -298,7 +301,7 @@ func (p *lineage) settleIntent() {
 	case p.guard.Err != nil || m.Foreign || p.guard.Orphans > 0:
 		return
 	case m.Running && (!s.Answered || s.Role != postgres.RoleReplica || m.Primary):
-		return // it may still come about
+		return // The promotion may still happen.
 	case m.Running:
 		h, over = s.History, in.Postmaster != "" && in.Postmaster == p.postmaster()
 	default:
@@ -310,12 +313,12 @@ func (p *lineage) settleIntent() {
 	p.log.Info("the outcome of the promotion that was ordered here is known", "id", in.ID, "came_about",
 		p.promoted(in.ID))
 	if err := p.save(); err != nil {
-		p.Intent = in // as it is on disk; a later turn does it
+		p.Intent = in // Match the disk. A later cycle retries.
 		p.log.Error("the node's state cannot be saved", "error", err)
 	}
 }
 
-// postmaster identifies the running postmaster among all that there were; empty: it is not known.
+// postmaster returns a unique identifier of the running postmaster, or "" if it is unknown.
 func (p *lineage) postmaster() string {
 	m, started := p.guard.Postmaster, p.server.PostmasterStart
 	if !m.Running || !p.server.Answered || started.IsZero() {

@@ -10,18 +10,18 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// unreachableLeader is what a member, which tells it, knows of a leader that answers it as little as the store does; ok: that is
-// enough to say that nobody takes writes as far as it knows.
+// unreachableLeader describes what member by knows when it reaches neither the leader nor the DCS. ok reports whether
+// that is enough to presume that no member accepts writes.
 func (s *clusterView) unreachableLeader(by string, now time.Time) (u events.Unheard, ok bool) {
 	leader := s.Leader.Name
 	if err := s.answer(leader).Err; !s.dcsDown || leader == "" || err == nil || unreachableState(err) != stateUnreachable {
 		return u, false
 	}
-	if s.Config.StandbyCluster { // the other cluster takes the writes, as it did before
+	if s.Config.StandbyCluster { // The remote cluster accepts the writes, as before.
 		return u, false
 	}
 	u = events.Unheard{By: by, Leader: leader, Heard: s.lastContact(leader)}
-	streams := false // somebody still does, or does not know yet that the leader's machine is gone
+	streams := false // a member still streams, or has not noticed the failure yet
 	for _, a := range s.answers {
 		switch {
 		case a.Err != nil && a.Member != leader:
@@ -36,7 +36,7 @@ func (s *clusterView) unreachableLeader(by string, now time.Time) (u events.Unhe
 			u.Store = now.Add(-time.Duration(p.StoreAge * float64(time.Second)))
 		}
 	}
-	if u.Heard.IsZero() { // since this one began: then the store still had it
+	if u.Heard.IsZero() { // No contact since this agent started. Use the last DCS read.
 		u.Heard = u.Store
 	}
 	m, _ := s.Member(leader)
@@ -44,23 +44,23 @@ func (s *clusterView) unreachableLeader(by string, now time.Time) (u events.Unhe
 	if ends {
 		u.Lease = u.Heard.Add(s.Config.TTL)
 	}
-	// A leader that goes on without the store asks for promises all the time, and is heard of by that.
+	// A leader in failsafe mode keeps requesting grants, which counts as contact.
 	if streams {
 		return u, ends && !now.Before(u.Lease)
 	}
 	return u, now.Sub(u.Heard) > s.Config.LoopWait+peerTimeout
 }
 
-// acceptsWrites reports whether a member says that it does.
+// acceptsWrites reports whether a member says that it accepts writes.
 func acceptsWrites(a rest.Answer) bool {
 	if own := a.Status.Pgregent; a.Err == nil && own != nil && own.Writable {
-		return true // also while the agent is locked out and knows no position
+		return true // This holds even if the agent cannot log in and knows no position.
 	}
 	return a.Err == nil && !a.Status.InRecovery && a.Status.HasPosition
 }
 
-// correctForDCSOutage says in an overview what the member that tells it knows better than the store held: that nobody takes writes,
-// as far as it knows, or that another one does.
+// correctForDCSOutage corrects an overview that is based on outdated DCS content, if the reporting member knows that no
+// member, or another one, accepts writes.
 func (s *clusterView) correctForDCSOutage(o *rest.Overview) {
 	if other := slices.IndexFunc(s.answers, acceptsWrites); s.dcsDown && other >= 0 && !o.Writes {
 		s.showNewLeader(o, s.answers[other].Member)
@@ -80,7 +80,7 @@ func (s *clusterView) correctForDCSOutage(o *rest.Overview) {
 		o.By, o.Outages[0].Began.Format("15:04:05 MST"), u.Leader)
 }
 
-// showNewLeader says that another one leads than the store had last. What would become of the cluster cannot be foretold.
+// showNewLeader shows a leader other than the last one in the DCS. No forecast is possible then.
 func (s *clusterView) showNewLeader(o *rest.Overview, leader string) {
 	const unknown = "not known while the store does not answer "
 	o.Leader, o.Writes, o.Well = leader, true, false

@@ -16,38 +16,38 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// peers are the other members, and what they said last.
+// peers polls the other members and holds their latest responses.
 type peers struct {
 	*base
 	Peers
 	lastProbe probeResult
-	Remote    cluster.Outside // what a standby cluster follows
+	Remote    cluster.Outside // status of the cluster that a standby cluster follows
 	answers   map[string]answer
 	asking    bool
-	asked     time.Duration // when the members were asked last
-	// those who did not answer last are being asked, apart from the others
+	asked     time.Duration // time of the last poll
+	// askingUnreachable is set while previously unreachable members are polled separately.
 	askingUnreachable bool
-	probing           probeID // whose answer counts; zero: none is under way
+	probing           probeID // the probe in progress; zero if there is none
 
-	nameFree bool // it was looked whether another has our name
+	nameFree bool // CheckName has already run
 }
 
-// answer is what a peer said last.
+// answer is a member's latest response.
 type answer struct {
 	sent   time.Duration
 	status rest.Status
 	err    error
 }
 
-// forget forgets what the members said: before the leader went, or before a request, that decides nothing.
+// forget discards all responses. Those from before a leader change or a failover request must not affect the decision.
 func (p *peers) forget() {
 	p.asked = 0
 	clear(p.answers)
 }
 
-// askPeers asks every other member but one that is silent at once, and wakes the loop when all have answered or the
-// time is over. The time is short, so that a dead host does not stretch an election. While the leader is silent even
-// that is too long: who did not answer last is asked apart from the others.
+// askPeers polls all other members concurrently, except the unreachable leader named by silent, and wakes the loop when
+// all have responded or timed out. The timeout is short, so that a dead host does not prolong an election. While the
+// leader is unreachable even that is too long, so members that failed last time are polled separately.
 func (p *peers) askPeers(ctx context.Context, silent string) {
 	pause := minPollInterval
 	if silent != "" {
@@ -61,7 +61,7 @@ func (p *peers) askPeers(ctx context.Context, silent string) {
 	for _, m := range p.store.Known(p.config.FailsafeMode) {
 		switch {
 		case m.Name == p.cfg.Name:
-		case m.Name == silent: // it was asked a moment ago, and keeps nobody waiting
+		case m.Name == silent: // Its heartbeat has just failed, so do not wait for it.
 			p.answers[m.Name] = answer{sent: p.asked, err: errLeaderUnreachable}
 		case m.APIURL == "":
 		case silent != "" && p.answers[m.Name].err != nil:
@@ -76,7 +76,7 @@ func (p *peers) askPeers(ctx context.Context, silent string) {
 	}
 }
 
-// askRound asks members at once; asking says that this is under way.
+// askRound polls members in the background. *asking is true until the results are applied.
 func (p *peers) askRound(ctx context.Context, members []cluster.Member, asking *bool) {
 	*asking = true
 	sent := p.host.Now()
@@ -86,7 +86,7 @@ func (p *peers) askRound(ctx context.Context, members []cluster.Member, asking *
 			*asking = false
 			for _, a := range got {
 				p.answers[a.Member] = answer{sent: sent, status: a.Status, err: a.Err}
-				if g := a.Status.Pgregent; a.Err == nil && g != nil && g.LeaseLeft > 0 { // it leads
+				if g := a.Status.Pgregent; a.Err == nil && g != nil && g.LeaseLeft > 0 { // It is the leader.
 					p.lease.KnowStamp(lease.Stamp{Epoch: g.Epoch}, p.host.Now())
 				}
 			}
@@ -94,7 +94,8 @@ func (p *peers) askRound(ctx context.Context, members []cluster.Member, asking *
 	})
 }
 
-// Ask asks members for their status, all at once, each for less than a second. The answers are in the members' order.
+// Ask fetches the status of the members concurrently, with a timeout of under a second. The results are in the order of
+// members.
 func (n *Node) Ask(ctx context.Context, members []cluster.Member) (got []rest.Answer) {
 	n.host.Do(func() { got = n.peers.ask(ctx, members) })
 	return got
@@ -118,8 +119,8 @@ func (p *peers) ask(ctx context.Context, members []cluster.Member) []rest.Answer
 	return got
 }
 
-// checkIdentity says that it was not member m of this cluster that answered; nil: it was. Some versions of Patroni do not say
-// who they are.
+// checkIdentity returns an error if the status does not come from member m of this cluster. Some Patroni versions do
+// not report their name and scope.
 func (p *peers) checkIdentity(m cluster.Member, s rest.Status) error {
 	switch {
 	case s.Name != "" && s.Name != m.Name:
@@ -131,7 +132,7 @@ func (p *peers) checkIdentity(m cluster.Member, s rest.Status) error {
 	return nil
 }
 
-// barred is the stamp of the record from whose holder a member has said that it receives nothing.
+// barred returns the stamp of the lease record from whose holder a member reports to be disconnected.
 func (p *peers) barred(member string) lease.Stamp {
 	if g := p.answers[member].status.Pgregent; g != nil {
 		return g.Barred
@@ -148,7 +149,7 @@ func (p *peers) peersView(now time.Duration) []policy.Peer {
 		one := policy.Peer{Name: m.Name, Tags: m.Tags, Patroni: m.Pgregent == "", Voteless: m.NoVote,
 			Connected: p.server.connected(m.Name)}
 		if m.APIURL == "" {
-			one.Asked = true // nobody can ask it, so nobody waits for its answer
+			one.Asked = true // It cannot be polled, so the election does not wait for it.
 		} else if a, ok := p.answers[m.Name]; ok {
 			connected := one.Connected
 			one = rest.Answer{Member: m.Name, Status: a.status, Err: a.err}.Peer(m)
@@ -159,32 +160,32 @@ func (p *peers) peersView(now time.Duration) []policy.Peer {
 	return peers
 }
 
-// probeResult is the leader's account of its own WAL.
+// probeResult is what a member reported about its WAL over the replication protocol.
 type probeResult struct {
 	member string
 	sent   time.Duration
-	limit  time.Duration // for the answer
+	limit  time.Duration // the timeout used
 	got    postgres.Line
 	err    error
 	asked  bool
-	// compared: it was looked whether the timeline there is the one here
+	// compared reports whether the member's timeline was compared with the local one.
 	compared bool
-	// shares is the promotion that has made it, if it is; else empty.
+	// shares is the ID of the promotion behind the timeline if both are the same, and otherwise empty.
 	shares string
 	// ahead is policy.Line.Ahead.
 	ahead bool
 }
 
-// probeID is one for a member's account of its WAL.
+// probeID identifies a probe.
 type probeID struct {
 	member string
 	sent   time.Duration
 }
 
-// probe asks a member over the replication protocol where its WAL comes from and ends. It is not asked again at once,
-// unless the lease was written since the last question was sent: that may have been its word that it takes writes now.
-// made is a promotion of which it is to be found out whether the WAL here has come along it; zero: none. end is where
-// the local WAL is known to end before the question is sent.
+// probe asks a member for its timeline history and WAL position over the replication protocol. Probes are rate-limited,
+// unless the lease was written since the last one, which may signal that the member now accepts writes. If made is not
+// zero, the probe also checks whether the local WAL includes that promotion. end is the known end of the local WAL
+// before the probe is sent.
 func (p *peers) probe(ctx context.Context, member string, made cluster.Promotion, end wal.Position) {
 	recent := p.lastProbe.asked && p.lastProbe.member == member && p.host.Now()-p.lastProbe.sent < minPollInterval
 	if p.probing.member == member || recent && p.lastProbe.sent >= p.store.LeaseAt {
@@ -193,8 +194,8 @@ func (p *peers) probe(ctx context.Context, member string, made cluster.Promotion
 	from, err := p.config.source(member)
 	switch {
 	case err == nil && member == cluster.RemotePrimary:
-		from.Host = p.config.Remote.Host // all of them
-	case member == cluster.RemotePrimary && p.server.upstream() == "?": // it has just left the configuration
+		from.Host = p.config.Remote.Host // all of its hosts
+	case member == cluster.RemotePrimary && p.server.upstream() == "?": // It was just removed from the configuration.
 		from = postgres.Source{Name: member, Host: p.server.FollowsHost, Port: p.server.FollowsPort}
 	case err != nil:
 		return
@@ -202,7 +203,8 @@ func (p *peers) probe(ctx context.Context, member string, made cluster.Promotion
 	from.Compare = made.ID != "" && made.Maker() == member
 	limit := probeTimeout
 	if p.lastProbe.member == member && errors.Is(p.lastProbe.err, context.DeadlineExceeded) {
-		limit = min(2*p.lastProbe.limit, 8*probeTimeout) // all clients of a new leader come at once: who gives up waits anew
+		// A new leader is flooded with connections, and a retry queues again.
+		limit = min(2*p.lastProbe.limit, 8*probeTimeout)
 	}
 	sent := p.host.Now()
 	asked := probeID{member, sent}
@@ -212,7 +214,7 @@ func (p *peers) probe(ctx context.Context, member string, made cluster.Promotion
 		defer cancel()
 		got, err := p.postgres.Identify(call, from)
 		p.post(func() {
-			if p.probing != asked { // another one leads meanwhile
+			if p.probing != asked { // The leader has changed.
 				return
 			}
 			p.probing = probeID{}
@@ -230,22 +232,22 @@ func (p *peers) probe(ctx context.Context, member string, made cluster.Promotion
 	})
 }
 
-// shares reports whether the member that was asked last has shown that the WAL here has come along a promotion.
+// shares reports whether the last probe showed that the local WAL includes a promotion.
 func (p *peers) shares(made cluster.Promotion) bool {
 	return made.ID != "" && p.lastProbe.shares == made.ID
 }
 
-// lastTimelineInfo is what the member that was asked last said of its WAL.
+// lastTimelineInfo returns the result of the last probe.
 func (p *peers) lastTimelineInfo() postgres.Line { return p.lastProbe.got }
 
-// resetProbe forgets it, and what is under way: it was compared with data that is not here any more, or is another
-// server's than the one to follow now.
+// resetProbe discards the last probe and any in progress, after the local data or the upstream has been replaced.
 func (p *peers) resetProbe() { p.lastProbe, p.probing = probeResult{}, probeID{} }
 
 // dataReplaced forgets that the previous data directory was ahead of the primary.
 func (p *peers) dataReplaced() { p.lastProbe.ahead = false }
 
-// recordRemote keeps what a promotion would be measured by.
+// recordRemote records the remote cluster's position and reachability, against which a promotion of the standby cluster
+// is checked.
 func (p *peers) recordRemote(got postgres.Line, err error) {
 	switch {
 	case err == nil:
@@ -259,8 +261,8 @@ func (p *peers) recordRemote(got postgres.Line, err error) {
 	}
 }
 
-// noteMajor shows that this member cannot join because the leader's PostgreSQL is of another major version. An answer
-// that does not come changes nothing.
+// noteMajor reports that this member cannot join because the leader runs another major version of PostgreSQL. Other
+// errors leave the problem unchanged.
 func (p *peers) noteMajor(err error) {
 	const subject = "postgresql major version"
 	switch {
@@ -285,7 +287,7 @@ func (p *peers) lineView(now time.Duration) policy.Line {
 	v.Ahead = l.ahead
 	v.SystemID, v.Replica = l.got.SystemID, l.got.Replica
 	v.Branch, v.Other = cluster.Branch{History: l.got.History, End: l.got.Position}, l.got.Other
-	// The identities of its promotions stand in the lease record when it is the holder.
+	// If the member holds the lease, the lease metadata identifies its promotions.
 	if r, _, ok, _ := p.lease.Record(); ok && r.Holder == l.member {
 		if note, ok := p.lease.note(); ok {
 			v.Branch.Promotions = note.Line()
@@ -294,13 +296,14 @@ func (p *peers) lineView(now time.Duration) policy.Line {
 	return v
 }
 
-// ErrNameTaken ends a node whose name a live member uses already.
+// ErrNameTaken is returned if a running member already uses the node's name.
 var ErrNameTaken = errors.New("a member of this name is running already")
 
-// CheckName refuses a name that a live member uses already (reference section 5.0, hazard A15). It waits until the
-// store answers, or for ctx, unless PostgreSQL runs here already: a primary may live on, and needs its agent before its
-// lease runs out. Run looks by itself, but waits for nobody: call this before it where a node may as well start a
-// little later.
+// CheckName returns an error that wraps ErrNameTaken if a running member already uses this node's name. It waits until
+// the DCS responds or ctx is done. It skips the check if PostgreSQL is already running here, because a primary needs
+// its agent before the lease expires.
+//
+// Run makes the same check but does not wait for the DCS. Call CheckName before Run if a delayed start is acceptable.
 func (n *Node) CheckName(ctx context.Context) (err error) {
 	n.host.Do(func() {
 		if !n.guard.probe(ctx) {
@@ -325,11 +328,11 @@ func (p *peers) awaitName(ctx context.Context, waiting func(error)) error {
 	return p.nameTaken(ctx, c)
 }
 
-// nameCheckTimeout is how long Run may look whether its name is taken: this may be the restart of a leader's agent, whose
-// lease goes on running out.
+// nameCheckTimeout limits Run's name check. It is short because this may be a leader's restarted agent, whose lease is
+// running down.
 const nameCheckTimeout = time.Second
 
-// checkName is CheckName for Run: a store that does not answer keeps nobody from starting.
+// checkName is Run's version of CheckName. An unreachable DCS does not prevent the start.
 func (p *peers) checkName(ctx context.Context) error {
 	if p.nameFree {
 		return nil
@@ -343,8 +346,8 @@ func (p *peers) checkName(ctx context.Context) error {
 	return p.nameTaken(ctx, c)
 }
 
-// nameTaken asks whoever answers at the address of the member with our name whether it is that member, and not this
-// very node.
+// nameTaken contacts the address published under this node's name, and returns an error if another node with that name
+// responds.
 func (p *peers) nameTaken(ctx context.Context, c cluster.Cluster) error {
 	if twin := caseTwin(c.Members, p.cfg.Name); twin != "" {
 		return fmt.Errorf("ha: %w: %q differs from the member %q only in case, which PostgreSQL ignores; "+
@@ -363,14 +366,14 @@ func (p *peers) nameTaken(ctx context.Context, c cluster.Cluster) error {
 	call, cancel := p.host.Within(ctx, peerTimeout)
 	defer cancel()
 	s, err := p.Status(call, m.APIURL)
-	if errors.Is(err, rest.ErrNoStatus) { // also one that turns us away is running
+	if errors.Is(err, rest.ErrNoStatus) { // A member that rejects the request is running too.
 		return fmt.Errorf("ha: %w: %q, or something else, answers at %s (%w); give this node another name, or stop the other", ErrNameTaken, p.cfg.Name, m.APIURL, err)
 	}
 	if err != nil || s.Name != "" && s.Name != p.cfg.Name {
-		return nil // nobody is there, or somebody else
+		return nil // There is no response, or it comes from another member.
 	}
 	if own := s.Pgregent; own != nil && (own.Instance == p.deps.Instance || own.Instance == "") {
-		return nil // this very node, or one that has ended while its program goes on serving its API
+		return nil // It is this node, or a stopped one whose process still serves the API.
 	}
 	return fmt.Errorf("ha: %w: %q answers at %s; give this node another name, or stop the other", ErrNameTaken,
 		p.cfg.Name, m.APIURL)

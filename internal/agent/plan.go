@@ -13,61 +13,59 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// PlanSQL asks a server for what PlanChange wants to know of its parameters: one row of five texts for each, in the
-// order of the fields of Parameter, the name first. It needs no privileges.
+// PlanSQL is the query for the server parameters that PlanChange needs. Each row has five text columns: the name, then
+// the fields of Parameter in order. It requires no privileges.
 const PlanSQL = `SELECT name, setting, COALESCE(unit, ''), vartype, context FROM pg_catalog.pg_settings ORDER BY name`
 
-// Parameter is what a running server says of one of its parameters (a row of PlanSQL).
+// Parameter describes a parameter of a running server. It is one row of PlanSQL.
 type Parameter struct {
-	Setting string // the value in force, in Unit
-	Unit    string // "8kB", "ms", ...; empty: none
+	Setting string // the current value, in Unit
+	Unit    string // such as "8kB" or "ms"; may be empty
 	Type    string // bool, integer, real, string, enum
 	Context string // internal, postmaster, sighup, backend, superuser-backend, superuser, user
 }
 
-// Effect is what it takes to bring a changed setting into force.
+// Effect is what a changed setting needs to take effect.
 type Effect string
 
-// Effects, the weakest first.
+// Effects, in increasing order of disruption.
 const (
-	EffectNone    Effect = "nothing" // the value in force stays as it is: the local file wins, or both mean the same
-	EffectLoop    Effect = "at once" // the agent reads it with its next turn; PostgreSQL is not told
-	EffectReload  Effect = "reload"  // PostgreSQL reads its files again
+	EffectNone    Effect = "nothing" // no change: overridden locally, or an equivalent value
+	EffectLoop    Effect = "at once" // applied by the agent in its next HA cycle
+	EffectReload  Effect = "reload"  // PostgreSQL reloads its configuration
 	EffectRestart Effect = "restart" // pending_restart until PostgreSQL is restarted
 )
 
-// PlannedChange is one setting that differs.
+// PlannedChange describes one changed setting.
 type PlannedChange struct {
 	// Name is a PostgreSQL parameter, or the path of another setting in the dynamic configuration ("ttl",
 	// "postgresql.pg_hba").
 	Name string `json:"name"`
-	// Old and New are the values as they are written; empty: absent.
+	// Old and New are the values as written, or empty if absent.
 	Old    string `json:"old_value"`
 	New    string `json:"new_value"`
 	Effect Effect `json:"effect"`
-	// Why explains an effect that the name does not: empty when there is nothing to say.
+	// Why optionally explains the effect.
 	Why string `json:"why,omitempty"`
 }
 
-// Plan is what a change of the configuration would do on one member.
+// Plan describes what a configuration change would do on one member.
 type Plan struct {
-	Changes []PlannedChange `json:"changes"` // by name: parameters first
-	// Reload reports whether PostgreSQL would read its files again; Restart that some parameter would wait for a
-	// restart.
+	Changes []PlannedChange `json:"changes"` // sorted by name, parameters first
+	// Reload reports whether PostgreSQL would reload its configuration, and Restart whether it would need a restart.
 	Reload  bool `json:"reload"`
 	Restart bool `json:"restart"`
-	// Refused says why the change is not made at all: values that cannot be used.
+	// Refused lists the invalid values for which the whole change would be rejected.
 	Refused []string `json:"refused,omitempty"`
-	// Warnings are the new configuration's: values that are clamped, names that mean nothing, settings that are not
-	// supported.
+	// Warnings lists clamped values, unknown names and unsupported settings in the new configuration.
 	Warnings []string `json:"warnings,omitempty"`
 }
 
-// PlanChange says what changing the key `config` from old to new would do on a member with the local settings, in the
-// role ("primary", "replica", "standby_leader"), whose server describes its parameters as server does. It does
-// nothing. local may be empty where another member's file cannot be read: then what that file overrides is not seen.
-// server may be nil where the server does not answer: then only the parameters that are passed on the command line are
-// known to need a restart, and the others are taken for a reload, with a note.
+// PlanChange is a dry run of changing the config key from old to new on one member. local holds the member's local
+// settings, role is "primary", "replica" or "standby_leader", and server holds the result of PlanSQL by name.
+//
+// If local is empty, overrides in the member's file are not detected. If server is nil, only the parameters that are
+// passed on the command line are known to need a restart; the others are reported as a reload, with a caveat.
 func PlanChange(local postgres.Settings, old, new map[string]any, role string, server map[string]Parameter) Plan {
 	var p Plan
 	for _, f := range cluster.Refused(old, new) {
@@ -90,7 +88,7 @@ func PlanChange(local postgres.Settings, old, new map[string]any, role string, s
 	return p
 }
 
-// parameters compares the parameters of PostgreSQL.
+// parameters adds the changed PostgreSQL parameters.
 func (p *Plan) parameters(was, will postgres.Settings, server map[string]Parameter) {
 	for _, name := range namesOf(was.Parameters, will.Parameters) {
 		a, had := was.Parameters[name]
@@ -104,14 +102,14 @@ func (p *Plan) parameters(was, will postgres.Settings, server map[string]Paramet
 	}
 }
 
-// namesOf are the names in either map, in order.
+// namesOf returns the sorted union of the keys of a and b.
 func namesOf[V any](a, b map[string]V) []string {
 	names := slices.AppendSeq(slices.Collect(maps.Keys(a)), maps.Keys(b))
 	slices.Sort(names)
 	return slices.Compact(names)
 }
 
-// effectOf judges one parameter by what the server says of it.
+// effectOf determines the effect of one parameter from the server's description of it.
 func effectOf(name, value string, given bool, server map[string]Parameter) (Effect, string) {
 	row, known := server[strings.ToLower(name)]
 	if h, ok := postgres.HeldParameter(name); ok {
@@ -162,7 +160,7 @@ func protectedEffect(d postgres.Protected) Effect {
 	return EffectRestart
 }
 
-// others compares what is not a parameter of PostgreSQL and still ends up in its files.
+// others adds the changes to the postgresql section that are not parameters.
 func (p *Plan) others(was, will postgres.Settings) {
 	add := func(name string, a, b []string, same bool) {
 		if !same {
@@ -192,8 +190,7 @@ func pairs(m map[string]string) []string {
 	return out
 }
 
-// overridden names the parameters whose change in the dynamic configuration does nothing, because the local file has
-// them.
+// overridden adds the changed parameters that have no effect because the local file overrides them.
 func (p *Plan) overridden(local postgres.Settings, before, after cluster.Dynamic) {
 	a, b := section(before.PostgreSQL, "parameters"), section(after.PostgreSQL, "parameters")
 	for _, name := range slices.Sorted(maps.Keys(local.Parameters)) {
@@ -208,7 +205,7 @@ func (p *Plan) overridden(local postgres.Settings, before, after cluster.Dynamic
 	}
 }
 
-// loop compares the settings of the agents themselves.
+// loop adds the changed settings of the agent itself.
 func (p *Plan) loop(old, new map[string]any) {
 	for _, n := range namesOf(old, new) {
 		if n != "postgresql" && !reflect.DeepEqual(old[n], new[n]) {
@@ -225,8 +222,8 @@ func plain(v any) string {
 	return text(v)
 }
 
-// sameSetting reports whether a value as it is written in a file is the one in force (reference section 4.6): by type,
-// and with the units that PostgreSQL takes.
+// sameSetting reports whether a value in configuration file syntax equals the server's current one, taking its type and
+// unit into account.
 func sameSetting(row Parameter, value string) bool {
 	value = strings.TrimSpace(value)
 	switch row.Type {
@@ -251,7 +248,7 @@ func sameSetting(row Parameter, value string) bool {
 	return row.Setting == value
 }
 
-// quantity is a number with its unit, in bytes or in milliseconds; a number alone has the parameter's own unit.
+// quantity parses a number with a unit into bytes or milliseconds. own is the default unit.
 func quantity(text, own string) (float64, bool) {
 	digits := strings.TrimRight(text, "kKMGTBbmsinhdu ")
 	n, err := strconv.ParseFloat(digits, 64)

@@ -9,17 +9,16 @@ import (
 	"time"
 )
 
-// problems is what keeps this node from being as it should be and needs an operator's eye: a setting that is not taken
-// over, a server that does not start, a disk that is full. Each part of the node owns the subjects that it names. They
-// are shown in the member's key (and so by `list` for every member), in GET /patroni and in the metrics, until they are
-// over, and logged once.
+// problems holds the conditions that need an operator's attention, such as a rejected setting, a server that does not
+// start, or a full disk. Each component owns its subjects. A problem is logged once, and is shown in the member key, in
+// GET /patroni and in the metrics until it is cleared.
 type problems struct {
 	log   *slog.Logger
 	texts map[string]string // by subject
 }
 
-// set says what is wrong with the subject, and what to do about it, in one sentence that does not change while the
-// problem is the same: no counts, no ages. An empty text says that it is over.
+// set sets the problem for a subject, or clears it if text is empty. text is one sentence with the cause and the
+// remedy. It must stay the same while the problem does, so it must not contain counts or ages.
 func (p *problems) set(subject, text string) {
 	old := p.texts[subject]
 	switch {
@@ -39,9 +38,9 @@ func (p *problems) set(subject, text string) {
 // has reports whether there is a problem with the subject.
 func (p *problems) has(subject string) bool { return p.texts[subject] != "" }
 
-// from takes over all problems of a part of the node: those that it does not have any more are over.
+// from replaces all problems of one component with found.
 func (p *problems) from(part string, found map[string]string) {
-	if len(p.texts)+len(found) == 0 { // as at nearly every turn
+	if len(p.texts)+len(found) == 0 { // the common case
 		return
 	}
 	over := slices.DeleteFunc(slices.Collect(maps.Keys(p.texts)), func(subject string) bool {
@@ -56,7 +55,7 @@ func (p *problems) from(part string, found map[string]string) {
 	}
 }
 
-// all are the sentences, ordered by subject.
+// all returns the problems, sorted by subject.
 func (p *problems) all() []string {
 	if len(p.texts) == 0 {
 		return nil
@@ -68,8 +67,8 @@ func (p *problems) all() []string {
 	return out
 }
 
-// rootCause is the innermost cause of an error, for a text that is to stay the same: the layers around it name keys, servers
-// and ports, which change.
+// rootCause returns the innermost error. Its text is stable, whereas the wrappers name keys, servers and ports that
+// vary.
 func rootCause(err error) error {
 	for next := errors.Unwrap(err); next != nil; next = errors.Unwrap(err) {
 		err = next
@@ -77,14 +76,14 @@ func rootCause(err error) error {
 	return err
 }
 
-// repeatInterval is how long the log is spared a sentence that it has.
+// repeatInterval is the minimum time between two warnings with the same text.
 const repeatInterval = time.Minute
 
-// logLimiter keeps what fails at every turn from filling the log: the same sentence is a warning once in a while, and in
-// between only for who asks for everything. It is the loop's own.
+// logLimiter keeps a failure that recurs in every HA cycle from flooding the log. A message is a warning once per
+// repeatInterval and a debug message otherwise. Only the loop uses it.
 type logLimiter struct{ said map[string]time.Duration }
 
-// level is that of a sentence now.
+// level returns the level at which to log a message now.
 func (r *logLimiter) level(sentence string, now time.Duration) slog.Level {
 	for s, at := range r.said {
 		if now-at >= repeatInterval {
@@ -101,8 +100,7 @@ func (r *logLimiter) level(sentence string, now time.Duration) slog.Level {
 	return slog.LevelWarn
 }
 
-// backoff says how long to wait after something that fails again and again: not at all after the first failure, then
-// longer each time. It is the loop's own.
+// backoff computes the delay before a retry: none after the first failure, then increasing. Only the loop uses it.
 type backoff struct {
 	why   string
 	times int

@@ -30,7 +30,7 @@ func newNode(c Config) *Node {
 	})
 }
 
-// watch tells of changes of the keys that decide something, and of the lease record apart from the others.
+// watch reports changes of the keys that affect decisions. record is true for changes of the lease record.
 func watch(ctx context.Context, store dcs.Store, changed func(record bool)) (ended func()) {
 	var done sync.WaitGroup
 	follow := func(record bool, keys ...string) {
@@ -46,7 +46,7 @@ func watch(ctx context.Context, store dcs.Store, changed func(record bool)) (end
 					return
 				}
 			}
-			// The loop's own reads report what is wrong with the store.
+			// The loop's own reads report DCS errors.
 			pause, cancel := context.WithTimeout(ctx, time.Second)
 			<-pause.Done()
 			cancel()
@@ -59,11 +59,11 @@ func watch(ctx context.Context, store dcs.Store, changed func(record bool)) (end
 	return done.Wait
 }
 
-// machine is this one.
+// machine is the Machine used in production.
 type machine struct {
 	cfg   Config
 	host  Host
-	given bool // Config.Guard: there is no other one
+	given bool // Config.Guard has been handed out, and cannot be replaced
 }
 
 func (m *machine) OpenGuard(ctx context.Context) (Guard, error) {
@@ -117,7 +117,8 @@ func (m *machine) EndAll() error {
 	return callErr(m.host, func() error { return fence.EndAll(m.cfg.Postgres.Places().DataDir, m.cfg.Fence.Program) })
 }
 
-// dirDisk is the Disk of production: the state folder, and the data directory for the copy of the dynamic configuration.
+// dirDisk is the Disk used in production. Files are in the state directory, except dynamicFile, which is in the data
+// directory.
 type dirDisk struct {
 	state, data string
 	writeCopy   func(ctx context.Context, path string, b []byte) error
@@ -136,7 +137,7 @@ func (f dirDisk) Save(ctx context.Context, name string, b []byte) error {
 	if name == dynamicFile {
 		return f.writeCopy(ctx, f.path(name), b)
 	}
-	if isEvents(name) { // no room is kept for them on a full disk
+	if isEvents(name) { // No space is reserved for events.
 		spare := f.path(name) + ".tmp"
 		if err := overwrite(spare, b); err != nil {
 			return errors.Join(err, os.Remove(spare))
@@ -146,8 +147,8 @@ func (f dirDisk) Save(ctx context.Context, name string, b []byte) error {
 	return writeDurably(f.path(name), b)
 }
 
-// writeBeside replaces a file by a new one, with the permissions that its folder gives to others (reference section 7).
-// After ctx has ended it replaces nothing.
+// writeBeside replaces a file by renaming a temporary one over it. The file is group-readable if its directory is.
+// Nothing is replaced after ctx is done.
 func writeBeside(ctx context.Context, path string, b []byte) error {
 	mode := fs.FileMode(0o600)
 	if info, err := os.Stat(filepath.Dir(path)); err == nil && info.Mode().Perm()&0o040 != 0 {
@@ -171,16 +172,16 @@ func writeBeside(ctx context.Context, path string, b []byte) error {
 	return err
 }
 
-// writeDurably replaces a small file: a new one beside it, synced, and put into its place in one step.
+// writeDurably atomically replaces a small file with a synced temporary one.
 //
-// What was there becomes the file beside it, and its room is used by the next write. So the state can be saved, and
-// votes and promises be given (lease rule R14), while the disk is full.
+// The old file becomes the next temporary file, which reserves its space. The state, votes and grants (lease rule R14)
+// can therefore be saved even if the disk is full.
 func writeDurably(path string, b []byte) error {
 	spare := path + ".tmp"
 	if err := overwrite(spare, b); err != nil {
 		return err
 	}
-	if exchange(spare, path) != nil { // there is none yet, or the file system cannot do it
+	if exchange(spare, path) != nil { // The file does not exist yet, or the file system cannot swap.
 		if err := os.Rename(spare, path); err != nil {
 			return err
 		}
@@ -193,7 +194,7 @@ func writeDurably(path string, b []byte) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// overwrite writes a file where it stands, without giving its room away first.
+// overwrite writes a file in place, without freeing its blocks first.
 func overwrite(path string, b []byte) error {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// beginPromote asks the operator's script, and records the intent durably before anything can promote (hazard D4): the
-// identity of the promotion, so that a crash right after it is recognised. See intent for the order.
+// beginPromote starts the promotion task. The task runs pre_promote and durably records the intent before it promotes,
+// so that the promotion can be identified after a crash (hazard D4). See intent for the order of steps.
 func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote) {
 	epoch, limit := n.lease.epoch(), n.config.PrimaryStartTimeout
 	in := intent{Epoch: epoch, ID: a.Promotion.ID, From: v.Server.Branch.End}
@@ -72,24 +72,24 @@ func (t *task) stalledFor(now time.Duration) time.Duration {
 	return now - t.replayedAt
 }
 
-// errReplaced ends a promotion whose task another one has replaced.
+// errReplaced ends a promotion whose task has been replaced.
 var errReplaced = errors.New("the promotion was cancelled, because something else is more urgent")
 
-// errMoved ends a promotion of a server that is not where it was when the promotion was decided.
+// errMoved ends a promotion if the server's WAL position has changed since the decision.
 var errMoved = errors.New("PostgreSQL is not where it was when the promotion was decided")
 
-// recordIntent writes the intent of task t durably. Nothing may promote before it has returned without an error.
+// recordIntent durably records the intent of task t. The promotion must not proceed unless it returns nil.
 //
-// in.From is where the decision saw the server, and what it compared with the lease note and the members. The
-// operator's script may have run for long since: a server that is elsewhere by the loop's last look has WAL that nobody
-// compared (invariant I12), so its promotion is given up, and decided anew.
+// in.From is the position that the decision compared with the lease metadata and the other members. pre_promote may
+// have run for a long time since. A server at another position has WAL that was never compared (invariant I12), so the
+// promotion is abandoned and decided again.
 func (n *Node) recordIntent(ctx context.Context, t *task, in intent) error {
 	return n.inLoop(ctx, func() error {
 		t.intended = true
 		if n.tasks.Current != t || ctx.Err() != nil {
-			return errReplaced // after a fence, say: nothing will be promoted, so nothing is intended
+			return errReplaced // For example by a fence. Nothing is promoted, so no intent is needed.
 		}
-		n.lineage.settleIntent() // of an earlier try, which may have come about
+		n.lineage.settleIntent() // An earlier attempt may have succeeded.
 		if s := n.server.Status; !s.Answered || s.Role != postgres.RoleReplica || s.Position() != in.From {
 			return fmt.Errorf("%w (%v): it is at %v", errMoved, in.From, s.Position())
 		}
@@ -97,11 +97,11 @@ func (n *Node) recordIntent(ctx context.Context, t *task, in intent) error {
 	})
 }
 
-// intentWait is how long the loop waits for a promotion that has just begun to ask for its intent.
+// intentWait is how long the loop waits for a new promotion task to submit its intent.
 const intentWait = 20 * time.Millisecond
 
-// awaitIntent lets a promotion that has just begun write its intent before the loop looks again, which takes a store
-// call, and every client waits. One that is held up by the operator's script is not waited for again.
+// awaitIntent lets a new promotion task write its intent before the loop reads the DCS again, which would prolong the
+// outage. A task that is delayed by pre_promote is waited for only once.
 func (n *Node) awaitIntent(ctx context.Context) {
 	t := n.tasks.Current
 	if t == nil || t.kind != policy.TaskPromote || t.finishedRunning || t.intended || n.host.Now()-t.since >= intentWait {
@@ -112,12 +112,12 @@ func (n *Node) awaitIntent(ctx context.Context) {
 			return
 		}
 		n.drainInbox()
-		n.store.forceRead() // whatever it was about, this turn has more news than one
+		n.store.forceRead() // The cycle now has more than the echo of its own write to process.
 	}
 }
 
-// refusedPromotion says that pre_promote refused less than a ttl ago: so long this node leaves the lease to others
-// (reference section 5.7.1); empty: it did not.
+// refusedPromotion returns the error of pre_promote if it refused a promotion less than a ttl ago, or "". During that
+// time this node leaves the lease to other members.
 func (n *Node) refusedPromotion() string {
 	l := n.tasks.Last
 	if l.Kind != policy.TaskPromote || !l.Impossible || n.host.Now()-l.at >= n.config.TTL {

@@ -12,26 +12,27 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// publisher is what others heard from this node last, so that nothing is written or told that did not change.
+// publisher remembers what this node last wrote to the DCS and sent to the callbacks, so that only changes are
+// published.
 type publisher struct {
 	*common
-	keys      map[string]dcs.Op // the store, by key
+	keys      map[string]dcs.Op // the last write of each key
 	callbacks *callbacks.Runner
-	notified  bool   // the callbacks know of this server
-	role      string // what they heard last that it is
-	copied    bool   // this process copied the data from another cluster
+	notified  bool   // the callbacks have been notified of this server
+	role      string // the role last sent to the callbacks
+	copied    bool   // this process cloned the data from a remote cluster
 	duplicate duplicateMember
-	// WasPrimary reports whether they know this server as the primary, or as demoted.
+	// WasPrimary reports whether the role last sent to the callbacks was primary or demoted.
 	WasPrimary bool
 }
 
-// changed reports whether the store was not told this last.
+// changed reports whether op differs from the last write of its key.
 func (t *publisher) changed(op dcs.Op) bool {
 	last, ok := t.keys[op.Key]
 	return !ok || !bytes.Equal(last.Value, op.Value) || last.Session != op.Session
 }
 
-// wrote remembers what was written.
+// wrote records successful writes.
 func (t *publisher) wrote(ops []dcs.Op) {
 	for _, op := range ops {
 		t.keys[op.Key] = op
@@ -41,10 +42,10 @@ func (t *publisher) wrote(ops []dcs.Op) {
 // forgetKeys makes this member publish its keys again.
 func (t *publisher) forgetKeys() { clear(t.keys) }
 
-// callbackGrace is how long a callback may go on when Run ends.
+// callbackGrace is how long a running callback may continue when Run ends.
 const callbackGrace = 5 * time.Second
 
-// notify hands an event to the callbacks, which run by themselves and never on the way of a fence (hazard E4).
+// notify sends an event to the callbacks. They run asynchronously and never delay fencing (hazard E4).
 func (t *publisher) notify(action callbacks.Action, role string, epoch uint64) {
 	if action != callbacks.OnReload {
 		t.notified = true
@@ -54,12 +55,12 @@ func (t *publisher) notify(action callbacks.Action, role string, epoch uint64) {
 	t.callbacks.Call(callbacks.Event{Action: action, Role: role, Scope: t.cfg.Scope, Member: t.cfg.Name, Epoch: epoch})
 }
 
-// dataCopied says that this process copied the data from another cluster.
+// dataCopied records that this process cloned the data from a remote cluster.
 func (t *publisher) dataCopied() { t.copied = true }
 
-// startedReplica tells of a replica's start. A former primary tells its change of role and nothing else (reference
-// section 5.13.2). Data that was here before joins as a replica, also where it leads a standby cluster from the start:
-// under Patroni it would take the lease only then, and scripts wait for that change.
+// startedReplica notifies the callbacks that a replica has started. As in Patroni, a former primary reports only a role
+// change. A standby leader with existing data first reports a start as a replica and then a role change, because
+// Patroni acquires the lease in that order and scripts depend on it.
 func (t *publisher) startedReplica(role string) {
 	switch {
 	case t.WasPrimary:
@@ -73,11 +74,11 @@ func (t *publisher) startedReplica(role string) {
 	t.notify(callbacks.OnStart, role, 0)
 }
 
-// leadsUntil tells the callbacks until when this member leads if it is not heard of again.
+// leadsUntil notifies the callbacks of when the leadership ends unless it is renewed.
 func (t *publisher) leadsUntil(until time.Time) { t.callbacks.Renewed(until) }
 
-// joined tells the callbacks of a PostgreSQL that ran already when this agent started (reference section 5.23), of a
-// promotion that came about after its task had given it up, and of who leads a standby cluster.
+// joined notifies the callbacks of a role that no task has reported: a server that was already running when the agent
+// started, a promotion that completed after its task gave up, or a change of the standby leader.
 func (t *publisher) joined(role string, epoch uint64, leads bool) {
 	if role == cluster.RolePrimary && !leads {
 		return
@@ -93,22 +94,22 @@ func (t *publisher) joined(role string, epoch uint64, leads bool) {
 	}
 }
 
-// released tells the callbacks of a former leader whose PostgreSQL could not be started again, and which they still
-// know as the primary.
+// released notifies the callbacks of a demotion if they still know this member as the primary, as happens when
+// PostgreSQL could not be restarted.
 func (t *publisher) released(epoch uint64) {
 	if t.role == cluster.RolePrimary {
 		t.notify(callbacks.OnRoleChange, cluster.RoleDemoted, epoch)
 	}
 }
 
-// problems are what the callbacks could not bring into force.
+// problems returns the callbacks' failures.
 func (t *publisher) problems() map[string]string { return t.callbacks.Problems() }
 
-// close lets callbacks that run go on for a while.
+// close waits up to callbackGrace for running callbacks.
 func (t *publisher) close() { t.callbacks.Close(callbackGrace) }
 
-// publish brings the member's own key, and what hangs on the observation, up to date at the end of a turn. Failures
-// are reported and tried again: nothing here decides anything.
+// publish runs at the end of an HA cycle. It updates the member key and reconciles replication, slots and settings.
+// Failures are reported and retried, and do not affect the decision.
 func (n *Node) publish(ctx context.Context) {
 	defer n.reportBlockedCommits()
 	n.reportRefusedRejoin()
@@ -136,7 +137,7 @@ func (n *Node) publish(ctx context.Context) {
 	if n.tasks.Current != nil {
 		return
 	}
-	n.reconcileSyncRep(ctx) // first: clients may wait for it
+	n.reconcileSyncRep(ctx) // First, because clients may be waiting for it.
 	n.walAvailability.reconcile(ctx, n.peers.Remote.End)
 	n.archive.reconcile(ctx)
 	n.slots.reconcile(ctx)
@@ -151,7 +152,7 @@ func (n *Node) publish(ctx context.Context) {
 			n.publisher.notify(callbacks.OnReload, n.roleName(role), epoch)
 		})
 	}
-	if n.server.Data == postgres.DataReady { // nothing is put into a directory that is about to be made
+	if n.server.Data == postgres.DataReady { // Do not write into a directory that is about to be initialized.
 		n.config.saveCopy(ctx)
 	}
 	if _, leads := n.lease.Open(); leads {
@@ -163,7 +164,7 @@ func (n *Node) publish(ctx context.Context) {
 	n.reachability.reconcile(ctx)
 }
 
-// memberKey is the put of the own member key, or nil when it is as it should be (reference section 1.4).
+// memberKey returns the write of this member's key, or nil if the key is up to date.
 func (n *Node) memberKey() []dcs.Op {
 	op := dcs.PutSession(cluster.MembersPrefix+n.cfg.Name, cluster.EncodeMember(n.member()), n.lease.sessionID())
 	if have, ok := n.store.Member(n.cfg.Name); ok && have.Session == op.Session && !n.publisher.changed(op) {
@@ -172,9 +173,9 @@ func (n *Node) memberKey() []dcs.Op {
 	return []dcs.Op{op}
 }
 
-// dropSyncKeyOps takes the key `sync` back when this node leads a cluster that follows another one: commits are made
-// there, and nobody here votes for them. That goes with the lease: should this node be lost before its server runs as a
-// replica, the key would keep everybody from leading.
+// dropSyncKeyOps returns the deletion of the sync key if this node leads a standby cluster, which has no commits of its
+// own. It is part of the lease transaction: if this node failed before its server ran as a replica, the key would make
+// every member ineligible.
 func (n *Node) dropSyncKeyOps() []dcs.Op {
 	if m := n.guard.Postmaster; !n.config.StandbyCluster || n.store.Sync.Leader == "" || n.guard.Err != nil ||
 		m.Running && m.Primary {
@@ -183,7 +184,7 @@ func (n *Node) dropSyncKeyOps() []dcs.Op {
 	return []dcs.Op{dcs.Delete(cluster.KeySync)}
 }
 
-// leaderKeys are the leader's own keys that have changed, to travel with a renewal.
+// leaderKeys returns the writes of the leader's changed keys, which are sent with a renewal.
 func (n *Node) leaderKeys() []dcs.Op {
 	ops := append(n.memberKey(), n.dropSyncKeyOps()...)
 	if !n.server.Answered || n.server.Role != postgres.RolePrimary && !n.config.StandbyCluster {
@@ -198,7 +199,7 @@ func (n *Node) leaderKeys() []dcs.Op {
 	return ops
 }
 
-// member is this member as the others should see it.
+// member returns the content of this member's key.
 func (n *Node) member() cluster.Member {
 	s := n.server.Status
 	state, role := n.stateAndRole()
@@ -239,7 +240,7 @@ func (n *Node) member() cluster.Member {
 	return m
 }
 
-// stateAndRole are the member's state and role (reference section 1.5).
+// stateAndRole returns the member's state and role in Patroni's terms.
 func (n *Node) stateAndRole() (state, role string) {
 	s := n.server.Status
 	role = cluster.RoleReplica
@@ -281,7 +282,7 @@ func (n *Node) stateAndRole() (state, role string) {
 		return cluster.StateStarting, role
 	case n.guard.Postmaster.Running:
 		return cluster.StateStarting, role
-	case n.server.crashed() && !n.config.Pause: // in pause it stays down, and tools wait for "stopped"
+	case n.server.crashed() && !n.config.Pause: // In a pause it stays down, and tools wait for "stopped".
 		return cluster.StateCrashed, role
 	}
 	return cluster.StateStopped, role

@@ -11,9 +11,9 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// reachability finds out whether the members reach each other's REST API before they need it: in an election, and in failsafe
-// mode. Nobody can tell of himself, behind a proxy or in a container, so another member asks, in the way that will
-// count, and publishes what came of it. Who is not reached reads that, and shows it as a problem of his own.
+// reachability checks that members can reach each other's REST API before an election or failsafe mode depends on it. A
+// member behind a proxy or in a container cannot test this itself, so another member polls it and publishes the result.
+// The unreachable member reads that and reports it as its own problem.
 type reachability struct {
 	*base
 	peers *peers
@@ -22,24 +22,24 @@ type reachability struct {
 	tried  map[string]pollResult // by member
 }
 
-// pollResult is how it went the last time.
+// pollResult is the result of the last poll of a member.
 type pollResult struct {
 	url   string
 	at    time.Duration
-	fails int // in a row
+	fails int // consecutive failures
 	why   string
-	since time.Duration // of the first of them
-	key   uint64        // the version of the member's key then
+	since time.Duration // time of the first failure
+	key   uint64        // version of the member's key at the first failure
 }
 
 const (
-	firstPollDelay        = time.Minute      // before a new member is asked: its program may serve the API last
-	reachPollInterval     = 5 * time.Minute  // ... one that has answered
-	reachRetryInterval    = 10 * time.Second // ... one that has not
-	reachFailureThreshold = 2                // that count: it may just be starting
+	firstPollDelay        = time.Minute      // for a new member, whose API may start late
+	reachPollInterval     = 5 * time.Minute  // after a success
+	reachRetryInterval    = 10 * time.Second // after a failure
+	reachFailureThreshold = 2                // one failure may just be a restart
 )
 
-// reconcile shows what another member says of this one, and asks those that are due.
+// reconcile reports whether this member is unreachable for others, and polls the members that are due.
 func (r *reachability) reconcile(ctx context.Context) {
 	r.reportProblem()
 	now := r.host.Now()
@@ -60,7 +60,7 @@ func (r *reachability) reconcile(ctx context.Context) {
 	r.host.Go(func() {
 		got := r.peers.ask(ctx, due)
 		before := r.unreached()
-		r.recordResults(due, got, now) // no turn relies on it, and none is needed while nothing changes
+		r.recordResults(due, got, now) // No cycle relies on this, so it need not run in the loop.
 		if !maps.Equal(before, r.unreached()) {
 			r.post(func() {})
 		}
@@ -78,8 +78,8 @@ func (r *reachability) nextTry(member string) time.Duration {
 	return t.at + reachPollInterval
 }
 
-// watches says whether it is this member that asks m: the leader does, and the first of the others asks the leader. So
-// a problem has one witness.
+// watches reports whether this member polls m. The leader polls the others, and the first of the others polls the
+// leader, so that each problem has one reporter.
 func (r *reachability) watches(m cluster.Member) bool {
 	able := func(o cluster.Member) bool { return o.Name != m.Name && o.Pgregent != "" }
 	if m.Name == r.cfg.Name || m.Pgregent == "" || m.APIURL == "" || r.store.Leader.Name == "" {
@@ -107,7 +107,7 @@ func (r *reachability) recordResults(asked []cluster.Member, got []rest.Answer, 
 	}
 }
 
-// unreached is what the others are told: why, by member.
+// unreached returns the errors to publish, by member.
 func (r *reachability) unreached() map[string]string {
 	var all map[string]string
 	for name, t := range r.tried {
@@ -121,15 +121,15 @@ func (r *reachability) unreached() map[string]string {
 	return all
 }
 
-// isAlive reports whether a member has given a sign of life since it was first asked in vain. One that was lost has no
-// such problem, and may be in the store for minutes: on Kubernetes, a member's key outlives it for long.
+// isAlive reports whether a member has shown a sign of life since its first failed poll. A dead member has no
+// reachability problem, but its key can outlive it by minutes on Kubernetes.
 func (r *reachability) isAlive(name string, t pollResult) bool {
 	m, _ := r.store.Member(name)
 	return m.Key.Version != t.key || name == r.store.Leader.Name && r.store.LeaseAt > t.since ||
 		r.server.connected(name)
 }
 
-// reportProblem makes a problem of what another member says of this one.
+// reportProblem reports a problem if another member cannot reach this one.
 func (r *reachability) reportProblem() {
 	text := ""
 	for _, m := range r.store.Members {

@@ -12,8 +12,8 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// release is rule R8. The epoch is closed with a proof, the guard's; without one nothing is sent. What pg_control says
-// adds where the WAL ends.
+// release releases the lease (rule R8). Nothing is sent unless the guard has proved that the epoch is closed.
+// pg_control supplies the end of the WAL.
 func (n *Node) release(ctx context.Context, a policy.Release, proof fence.Proof) error {
 	call, cancel := n.host.Within(ctx, guardTimeout)
 	defer cancel()
@@ -30,11 +30,11 @@ func (n *Node) release(ctx context.Context, a policy.Release, proof fence.Proof)
 		}
 	}
 	n.closeEpoch()
-	n.publisher.released(n.lease.epoch()) // whether the store's answer comes or not: another one may lead at once
+	n.publisher.released(n.lease.epoch()) // Whether or not the DCS responds, another member may take over at once.
 	note, _ := n.lease.note()
 	if p, b := note.Promotion, n.lineage.branch(); p.ID != "" && p.Maker() == n.cfg.Name && !n.lineage.ordered(p.ID) &&
 		b.End.Timeline != 0 && b.End.Timeline < p.Timeline {
-		note = note.Without() // it was announced, and nobody is to follow, or to be measured by, what never was
+		note = note.Without() // The announced promotion never happened. No member may follow it or be compared with it.
 	}
 	note = n.standbyNote(note)
 	note.Target, note.End = a.Target, a.End
@@ -69,8 +69,8 @@ func (l *leaseHolder) dropOrphan(ctx context.Context) error {
 	return err
 }
 
-// closeEpoch notes that the guard has closed the epoch, and tells so at once: from here on another member may lead,
-// before this node's next turn, and whoever looks for the primary must not find two.
+// closeEpoch records that the guard has closed the epoch, and updates the report immediately. Another member may become
+// the leader before this node's next cycle, and health checks must not find two primaries.
 func (n *Node) closeEpoch() {
 	n.lease.Close()
 	n.store.awaitEcho(false)

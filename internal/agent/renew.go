@@ -12,7 +12,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// renew is rule R1. The leader's status and member key travel in the same transaction when they have changed.
+// renew renews the lease (rule R1). The same transaction writes the leader's other keys if they have changed.
 func (n *Node) renew(ctx context.Context, a policy.Renew) error {
 	sent := n.host.Now()
 	if !n.lease.sessionLasts() {
@@ -20,8 +20,8 @@ func (n *Node) renew(ctx context.Context, a policy.Renew) error {
 			return err
 		}
 	}
-	// The first renewal after a pause leaves it at that when the last one is too long ago to be a deadline: the next
-	// one ends it.
+	// After a pause, the lease stays unbounded for one more renewal if the previous renewal is too old to serve as a
+	// deadline.
 	n.lease.Endless(n.config.Pause || n.lease.unbounded() &&
 		n.lease.Deadline()-n.host.Now() < lease.Validity(n.lease.leaseTTL())/2)
 	ttl := n.lease.recordTTL()
@@ -33,7 +33,7 @@ func (n *Node) renew(ctx context.Context, a policy.Renew) error {
 		return err
 	}
 	if step.Shorten != 0 {
-		// R10: the guard shortens before the write is sent.
+		// R10: the guard's deadline is shortened before the write is sent.
 		if err := n.guard.guardExtend(ctx, n.lease.term(step.Shorten, sent)); err != nil {
 			return fmt.Errorf("the guard did not shorten its deadline: %w", err)
 		}
@@ -56,8 +56,8 @@ func (n *Node) renew(ctx context.Context, a policy.Renew) error {
 	return nil
 }
 
-// pauseClients has the importer hold the clients back, under a lease that is short from before that until the task has
-// ended. A store that takes its time keeps the lease as it is: a stop in order is worth more.
+// pauseClients calls Config.BeforeDemotion, after shortening the lease for the rest of the task. If the DCS is slow,
+// the lease is left unchanged, because a graceful stop matters more.
 func (n *Node) pauseClients(ctx context.Context) {
 	if n.cfg.BeforeDemotion == nil {
 		return
@@ -75,8 +75,8 @@ func (n *Node) pauseClients(ctx context.Context) {
 	n.scripts.beforeDemotion(ctx)
 }
 
-// leaderNote is the record's note as it should be, or nil when it need not change: it names the promotion that this
-// node is about to make, and the one that it made, once it is primary on that timeline (hazard B10).
+// leaderNote returns the new lease metadata, or nil if it is unchanged. The metadata names the promotion that this node
+// is about to make or, once it is the primary on that timeline, has made (hazard B10).
 func (n *Node) leaderNote(announce cluster.Promotion) json.RawMessage {
 	note, ok := n.lease.note()
 	if !ok {
@@ -113,8 +113,8 @@ func (n *Node) leaderNote(announce cluster.Promotion) json.RawMessage {
 	return b
 }
 
-// standbyNote is the note when this node follows another cluster, or has its data from there and nobody here was
-// promoted since; else it is as it was.
+// standbyNote adapts the metadata if this node follows a remote cluster, or has its data from one and no member has
+// been promoted since. Otherwise it returns note unchanged.
 func (n *Node) standbyNote(note cluster.Note) cluster.Note {
 	still := n.lineage.Outside && (note.Follows || note.Promotion.ID == "")
 	if (n.config.StandbyCluster || still) && n.server.Role != postgres.RolePrimary {

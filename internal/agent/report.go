@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/logqueue"
 )
 
-// report is what others may see of this node, from any goroutine.
+// report holds the node's published status and recent decisions, which any goroutine may read.
 type report struct {
 	*common
 	atomic.Pointer[rest.Report]
@@ -24,7 +24,7 @@ type report struct {
 	vacancy  vacancy
 }
 
-// change changes what is shown before the turn is over.
+// change updates the published status before the cycle ends.
 func (r *report) change(f func(*rest.Report)) {
 	now := *r.Load()
 	f(&now)
@@ -33,13 +33,13 @@ func (r *report) change(f func(*rest.Report)) {
 
 var _ rest.Node = (*Node)(nil)
 
-// Report is what the node last saw and decided. It never blocks.
+// Report returns the node's latest status and decision. It never blocks.
 func (n *Node) Report() *rest.Report { return n.report.Load() }
 
-// Decisions are the last decision records, oldest first.
+// Decisions returns the most recent decision records, oldest first.
 func (n *Node) Decisions() []rest.DecisionRecord { return n.report.all() }
 
-// sendReport publishes what the REST API answers from.
+// sendReport publishes the status that the REST API serves.
 func (n *Node) sendReport(v policy.View, d policy.Decision) {
 	state, role := n.stateAndRole()
 	s := n.server.Status
@@ -92,7 +92,7 @@ func (n *Node) sendReport(v policy.View, d policy.Decision) {
 	if n.tasks.Current != nil {
 		r.Task, r.Progress = n.taskName(), n.tasks.Current.progress.Load()
 	}
-	// a release of this turn ends it
+	// The lease may have been released during this cycle.
 	if _, open := n.lease.Open(); open && v.Lease.Open && v.Lease.Verdict == policy.VerdictMine && v.Lease.Left > 0 {
 		r.IsLeader, r.LeaderUntil = true, n.host.Date().Add(v.Lease.Left)
 		if n.config.Pause {
@@ -103,7 +103,7 @@ func (n *Node) sendReport(v policy.View, d policy.Decision) {
 	n.report.Store(r)
 }
 
-// logProblem is for whoever looks here because no log comes.
+// logProblem describes a blocked log handler, or returns "".
 func logProblem(log *slog.Logger) string {
 	if !logqueue.Stuck(log) {
 		return ""
@@ -111,7 +111,7 @@ func logProblem(log *slog.Logger) string {
 	return "nobody takes the log of this node, and lines of it will be lost: look at what reads it, or at its disk (in a Go program: at the handler of Config.Log)"
 }
 
-// taskName is the name of the running task, for people: the steps of a reinitialization have one.
+// taskName returns the display name of the running task. All steps of a reinitialization share one name.
 func (n *Node) taskName() string {
 	if k := n.tasks.Current.kind; n.requests.Reinit == nil || k != policy.TaskStop && k != policy.TaskClone {
 		return string(k)
@@ -119,7 +119,7 @@ func (n *Node) taskName() string {
 	return string(policy.RequestReinit)
 }
 
-// logDecision logs a decision when its reason changes, once.
+// logDecision logs a decision if its reason or actions differ from the previous one's.
 func (r *report) logDecision(v policy.View, d policy.Decision) {
 	if d.Reason != r.decision.Reason || !sameActions(d.Actions, r.decision.Actions) {
 		r.log.Info(d.Detail, "reason", string(d.Reason), "actions", actionNames(d.Actions), "epoch", v.Lease.Epoch)
@@ -127,7 +127,7 @@ func (r *report) logDecision(v policy.View, d policy.Decision) {
 	r.decision = d
 }
 
-// sameActions compares what is worth a line in the log: a renewal is not.
+// sameActions compares two lists of actions, ignoring renewals.
 func sameActions(a, b []policy.Action) bool {
 	renewal := func(name string) bool { return name == (policy.Renew{}).String() }
 	return slices.Equal(slices.DeleteFunc(actionNames(a), renewal), slices.DeleteFunc(actionNames(b), renewal))
@@ -141,7 +141,7 @@ func actionNames(as []policy.Action) []string {
 	return names
 }
 
-// recordDecision leaves a decision record.
+// recordDecision stores a decision record.
 func (r *report) recordDecision(q policy.Question, d policy.Decision, failed string, began time.Duration, date time.Time,
 	ended *rest.Operation) {
 	took := r.host.Now() - began
@@ -156,7 +156,7 @@ func (r *report) recordDecision(q policy.Question, d policy.Decision, failed str
 	r.add(record)
 }
 
-// ring keeps the last decision records. Of turns in a row that decided and did the same only the last one is kept.
+// ring holds the most recent decision records. Of consecutive identical ones it keeps only the last.
 type ring struct {
 	mu      sync.Mutex
 	records []rest.DecisionRecord
@@ -182,8 +182,7 @@ func (r *ring) add(d rest.DecisionRecord) {
 	r.records = append(r.records, d)
 }
 
-// notable leaves out the renewal that a healthy leader makes in every other turn: it would fill the ring within
-// minutes.
+// notable drops a lone renewal. A healthy leader renews in every other cycle, which would fill the ring within minutes.
 func notable(actions []string) []string {
 	if len(actions) == 1 && actions[0] == (policy.Renew{}).String() {
 		return nil
@@ -197,7 +196,7 @@ func (r *ring) all() []rest.DecisionRecord {
 	return slices.Clone(r.records)
 }
 
-// reportRestore shows what an operator has to do about restored data.
+// reportRestore reports restored data that needs an operator's action.
 func (n *Node) reportRestore(v policy.View, d policy.Decision) {
 	const subject = "restore"
 	r := v.Server.Restore
@@ -211,14 +210,14 @@ func (n *Node) reportRestore(v policy.View, d policy.Decision) {
 	}
 }
 
-// vacancy is how long nobody has led, and when that was last explained.
+// vacancy tracks since when the cluster has had no leader, and when that was last reported.
 type vacancy struct {
 	since, told time.Duration
 	reason      policy.Reason
 }
 
-// reportNoLeader shows why this node does not lead when nobody does for longer than a failover takes, which is ttl: then
-// somebody has to do something about it, and the reason stands nowhere else that all members can be seen.
+// reportNoLeader reports why this node does not take over once the cluster has had no leader for longer than a failover
+// takes. An operator has to act then, and problems are the only place that shows the reasons of all members.
 func (r *report) reportNoLeader(d policy.Decision, known, settled bool, ttl time.Duration) {
 	const subject = "leader"
 	now, vacant := r.host.Now(), &r.vacancy
@@ -230,7 +229,8 @@ func (r *report) reportNoLeader(d policy.Decision, known, settled bool, ttl time
 	case vacant.since == 0:
 		vacant.since = now
 	case now-vacant.since < 2*ttl, d.Reason != policy.ReasonNotEligible && d.Reason != policy.ReasonWaitVotes,
-		d.Reason == vacant.reason && now-vacant.told < repeatInterval: // the numbers in the detail may change all the time
+		// The numbers in the detail may change in every cycle.
+		d.Reason == vacant.reason && now-vacant.told < repeatInterval:
 	default:
 		vacant.reason, vacant.told = d.Reason, now
 		r.problems.set(subject, d.Detail)

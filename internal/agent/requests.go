@@ -11,14 +11,14 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// requests are what operators asked this node for. They are lost with the process.
+// requests holds the operators' pending requests. They are not persisted.
 type requests struct {
 	*base
 
 	restart      *pendingRestart
 	Scheduled    *scheduledRestart
 	Reinit       *pendingReinit
-	StartTimeout time.Duration // of the restart that PostgreSQL has not come back from; 0: primary_start_timeout
+	StartTimeout time.Duration // of the restart in progress; 0 means primary_start_timeout
 
 	droppedAt time.Duration // when an accepted request was last reported as dropped
 }
@@ -27,24 +27,24 @@ type pendingRestart struct {
 	rest.RestartRequest
 	since time.Duration
 	begun bool
-	// revived reports whether PostgreSQL was down, so that the restart is over as soon as it answers.
+	// revived reports whether PostgreSQL was down, so that the restart is complete as soon as it responds.
 	revived bool
-	// answered reports whether it is over, and err how.
+	// answered reports whether the restart has ended, with err as its result.
 	answered bool
 	err      error
 }
 
 type scheduledRestart struct {
 	rest.RestartRequest
-	started time.Time // when the postmaster was started that it is meant for
+	started time.Time // start time of the postmaster to be restarted
 }
 
 type pendingReinit struct {
 	rest.ReinitializeRequest
-	copying bool // its copy was begun
+	copying bool // the clone has started
 }
 
-// view puts what operators asked for into the policy's words.
+// view adds the pending requests to the policy's view.
 func (w *requests) view(v *policy.View) {
 	if r := w.restart; r != nil && !r.begun {
 		v.Restart = &policy.RestartRequest{Role: r.Role, Below: r.Below, Pending: r.Pending}
@@ -61,7 +61,7 @@ func (w *requests) view(v *policy.View) {
 	}
 }
 
-// awaitRestart asks for a restart, and waits until it is over.
+// awaitRestart requests a restart and waits for its result.
 func (w *requests) awaitRestart(ctx context.Context, r rest.RestartRequest) error {
 	own := &pendingRestart{RestartRequest: r}
 	err := w.inLoop(ctx, func() error {
@@ -83,8 +83,8 @@ func (w *requests) awaitRestart(ctx context.Context, r rest.RestartRequest) erro
 	return own.err
 }
 
-// begin takes the request that a restart is for. It returns the limit that came with it, and whether somebody waits for
-// the end.
+// begin claims the request for a restart that is starting. It returns the request's timeout and whether a caller is
+// waiting.
 func (w *requests) begin(scheduled bool) (limit time.Duration, awaited bool) {
 	switch r := w.restart; {
 	case scheduled && w.Scheduled != nil:
@@ -95,7 +95,7 @@ func (w *requests) begin(scheduled bool) (limit time.Duration, awaited bool) {
 	return limit, awaited
 }
 
-// setStartTimeout says that PostgreSQL is to come back from a restart within a limit, which it returns.
+// setStartTimeout records the start timeout of a restart and returns the effective value.
 func (w *requests) setStartTimeout(limit time.Duration) time.Duration {
 	if w.StartTimeout = limit; limit == 0 {
 		return w.config.startTimeout()
@@ -103,14 +103,14 @@ func (w *requests) setStartTimeout(limit time.Duration) time.Duration {
 	return limit
 }
 
-// revive says that the restart that was asked for is one of a server that is down.
+// revive records that the requested restart applies to a server that is down.
 func (w *requests) revive() {
 	if r := w.restart; r != nil {
 		r.begun, r.revived, r.since = true, true, w.host.Now()
 	}
 }
 
-// serverBack says that PostgreSQL answers again.
+// serverBack records that PostgreSQL responds again.
 func (w *requests) serverBack() {
 	w.StartTimeout = 0
 	if r := w.restart; r != nil && r.revived {
@@ -118,14 +118,14 @@ func (w *requests) serverBack() {
 	}
 }
 
-// respond tells whoever waits for a restart, and forgets the request.
+// respond delivers the result of a restart and removes the request.
 func (w *requests) respond(err error) {
 	if r := w.restart; r != nil {
 		r.answered, r.err, w.restart = true, err, nil
 	}
 }
 
-// refuse ends a request that the policy does not carry out.
+// refuse ends a request that the policy has refused.
 func (w *requests) refuse(a policy.Refuse) {
 	w.log.Info("a request is not carried out", "request", string(a.Request), "why", a.Why)
 	switch a.Request {
@@ -142,7 +142,7 @@ func (w *requests) refuse(a policy.Refuse) {
 	}
 }
 
-// expire refuses a restart that the situation has not let begin: somebody waits for an answer.
+// expire fails a restart that has not started or completed in time, because its caller is waiting.
 func (w *requests) expire(d policy.Decision) {
 	if w.host.Now()-w.droppedAt > droppedRequestRetention {
 		w.clearDropped()
@@ -157,7 +157,7 @@ func (w *requests) expire(d policy.Decision) {
 	}
 }
 
-// schedule notes a restart for later; nil: none. It says whether there was one.
+// schedule sets the scheduled restart, or clears it if r is nil. It reports whether there was one.
 func (w *requests) schedule(r *rest.RestartRequest) (had bool) {
 	had, w.Scheduled = w.Scheduled != nil, nil
 	if r != nil {
@@ -167,7 +167,7 @@ func (w *requests) schedule(r *rest.RestartRequest) (had bool) {
 	return had
 }
 
-// reinitialize notes that the data is to be copied anew; nil: it is not, any more.
+// reinitialize sets the pending reinitialization, or clears it if r is nil.
 func (w *requests) reinitialize(r *rest.ReinitializeRequest) {
 	if w.Reinit = nil; r != nil {
 		w.clearDropped()
@@ -175,14 +175,14 @@ func (w *requests) reinitialize(r *rest.ReinitializeRequest) {
 	}
 }
 
-// copying says that a copy begins.
+// copying records that the clone has started.
 func (w *requests) copying() {
 	if w.Reinit != nil {
 		w.Reinit.copying = true
 	}
 }
 
-// scheduledKey is the scheduled restart as the member's key shows it (reference section 1.4); nil: none.
+// scheduledKey returns the member key's scheduled_restart value, or nil.
 func (w *requests) scheduledKey() map[string]any {
 	r := w.Scheduled
 	if r == nil {

@@ -13,52 +13,53 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// revocation is this replica's part in replacing a leader before its lease has run out (lease rule R15): whether the
-// leader's machine answers, and from which leader nothing is received any more.
+// revocation is a replica's part in replacing a leader before its lease expires (lease rule R15). It monitors the
+// leader's machine and tracks which leader the replica has disconnected from.
 type revocation struct {
 	*base
 	peers  *peers
 	report *report
 
 	monitoring bool
-	to         string        // whom it listened to last
-	slowest    time.Duration // how long an answer has taken of late
+	to         string        // the leader being monitored
+	slowest    time.Duration // the longest recent response time
 	byAgent    heartbeat
 	byServer   heartbeat
 
-	DisconnectedFrom lease.Stamp   // of the record from whose holder nothing is received
-	at               time.Duration // since when, at the latest
+	DisconnectedFrom lease.Stamp   // the record whose holder it no longer streams from
+	at               time.Duration // streaming had stopped by this time
 }
 
-// Limits of listening. A question costs the leader as much as a look at its status page.
+// Heartbeat timing. A heartbeat costs the leader one status request.
 const (
-	heartbeatPollInterval = 200 * time.Millisecond // between two questions
-	tickInterval          = 50 * time.Millisecond  // between two looks at the clock while one is not answered
-	heartbeatTimeout      = time.Second            // for an answer
-	// minUnreachableTime is how long a machine may answer nothing at least before it counts as lost: a pause of a few hundred
-	// milliseconds is nothing. One that has needed longer of late is given slownessFactor times that. Where connections
-	// are refused nothing is merely slow.
+	heartbeatPollInterval = 200 * time.Millisecond // between two heartbeats
+	tickInterval          = 50 * time.Millisecond  // between two checks while a response is overdue
+	heartbeatTimeout      = time.Second
+	// minUnreachableTime is the least time without a response after which the leader's machine counts as failed. It
+	// tolerates stalls of a few hundred milliseconds. A slow machine gets slownessFactor times its recent response
+	// time. If connections are refused, slowness is ruled out and minRefusedTime applies.
 	minUnreachableTime = 600 * time.Millisecond
 	slownessFactor     = 3
 	minRefusedTime     = 300 * time.Millisecond
-	// An agent that has answered nothing for agentGone is gone, or serves no REST API. Then the server there is asked,
-	// which costs it a process each time: every serverPause.
+	// An agent that has not responded for agentGone is down or serves no REST API. Its PostgreSQL is then polled only
+	// every serverPollInterval, because each poll costs it a process.
 	agentGone          = 3 * time.Second
 	serverPollInterval = time.Second
 )
 
-// errLeaderUnreachable is why the leader is not asked for its position: that would cost the time that is to be saved.
+// errLeaderUnreachable is the error recorded for an unreachable leader, which is not polled because that would delay
+// the failover.
 var errLeaderUnreachable = errors.New("its machine answers nothing")
 
-// heartbeat is what is known of somebody on the leader's machine: when a question was last sent, when one that was
-// answered, and whether the last one was refused.
+// heartbeat tracks the leader's agent or its PostgreSQL: when the last request was sent, when the last answered one was
+// sent, and whether the last connection was refused.
 type heartbeat struct {
 	sent, heard time.Duration
 	refused     bool
 }
 
-// monitor asks the leader's machine again and again whether it is there, as long as that matters: its agent, and when
-// that does not answer its PostgreSQL, which the guard there looks after.
+// monitor sends heartbeats to the leader's machine while early revocation is possible. It polls the agent and, if that
+// does not respond, PostgreSQL, which keeps running under the guard.
 func (r *revocation) monitor(ctx context.Context) {
 	for pause := heartbeatPollInterval; r.sleep(ctx, pause); {
 		pause = heartbeatPollInterval
@@ -93,7 +94,7 @@ func (r *revocation) monitor(ctx context.Context) {
 	}
 }
 
-// ask asks somebody on the leader's machine.
+// ask sends one heartbeat in the background.
 func (r *revocation) ask(ctx context.Context, leader string, of *heartbeat, question func(context.Context) error) {
 	sent := r.host.Now()
 	of.sent = sent
@@ -111,15 +112,15 @@ func (r *revocation) ask(ctx context.Context, leader string, of *heartbeat, ques
 	})
 }
 
-// isAnswer reports whether somebody has answered, be it with an error: a server that turns this node away as it has
-// no connection left takes commits all the same. One that is starting or shutting down (57P03) does not.
+// isAnswer reports whether err shows that the other side responded. A server that is out of connections still accepts
+// commits, so that counts. One that is starting or shutting down (57P03) does not.
 func isAnswer(err error) bool {
 	var said interface{ SQLState() string }
 	return err == nil || errors.Is(err, rest.ErrNoStatus) || errors.Is(err, postgres.ErrMajor) ||
 		errors.As(err, &said) && said.SQLState() != "57P03"
 }
 
-// serverInterval is between two questions to the leader's server.
+// serverInterval returns the time between two polls of the leader's PostgreSQL.
 func (r *revocation) serverInterval() time.Duration {
 	if r.host.Now()-r.byAgent.heard > agentGone {
 		return serverPollInterval
@@ -127,7 +128,7 @@ func (r *revocation) serverInterval() time.Duration {
 	return heartbeatPollInterval
 }
 
-// publish lets the others know at once whether this node hears from the leader's machine: they wait for that.
+// publish updates the report as soon as the leader's reachability changes, because the other members wait for that.
 func (r *revocation) publish() {
 	if silent := r.unreachableFor() > 0; silent != r.report.Load().MissesLeader {
 		r.report.change(func(now *rest.Report) { now.MissesLeader = silent })
@@ -135,7 +136,7 @@ func (r *revocation) publish() {
 	}
 }
 
-// unreachableFor is for how long the leader's machine has answered nothing; 0: it has not been longer than it may need.
+// unreachableFor returns how long the leader's machine has been unreachable, or 0 if that is within the tolerance.
 func (r *revocation) unreachableFor() time.Duration {
 	if r.to == "" || r.to != r.store.Leader.Name {
 		return 0
@@ -150,10 +151,11 @@ func (r *revocation) unreachableFor() time.Duration {
 	return 0
 }
 
-// evaluate adds to a view what it needs to replace the leader at once, and tells the lease when nothing stands against it.
+// evaluate adds the inputs for early revocation to a view, and marks the lease as revoked if the policy allows it.
 func (r *revocation) evaluate(v *policy.View, c policy.Config) {
 	record, _, ok, _ := r.lease.Record()
-	// Nobody takes over from a guard without a deadline, and nobody need be there to renew: the wait might never end.
+	// A lease without a deadline is never taken over, and its holder may never renew it, so a replica could stay
+	// disconnected forever.
 	r.monitoring = ok && !record.Endless && policy.Listens(*v, c) && r.commitsWait()
 	if !r.monitoring {
 		r.lease.Revoke(false)
@@ -173,23 +175,24 @@ func (r *revocation) evaluate(v *policy.View, c policy.Config) {
 	}
 }
 
-// commitsWait reports whether the settings have commits wait for standbys. Where they do not, the leader acknowledges them
-// until its deadline, whoever receives what.
+// commitsWait reports whether synchronous_commit makes commits wait for standbys. If not, the leader acknowledges
+// commits until its deadline even without any standby.
 func (r *revocation) commitsWait() bool {
 	return cluster.WaitsForStandbys(r.config.Settings.For(cluster.RolePrimary).Parameters["synchronous_commit"])
 }
 
-// markDisconnected notes that nothing is received any more: what is seen of the server from now on is where its WAL ends.
+// markDisconnected records that streaming has stopped. Observations from now on show the final end of the WAL.
 func (r *revocation) markDisconnected(stamp lease.Stamp) {
 	r.DisconnectedFrom, r.at = stamp, r.host.Now()
 	r.log.Info("nothing is received from the leader any more until it has renewed its lease", "stamp", stamp.String())
 }
 
-// beginStopStreaming has this replica receive nothing from the holder of the lease while its record is as it is now.
+// beginStopStreaming starts the task that disconnects this replica from the lease holder for as long as the record is
+// unchanged.
 //
-// Safety: others act on this as soon as it is told. So it is on the disk first, where a restart of this agent finds it;
-// then the configuration names no upstream; then what receives has ended; and only then it is read how far the WAL
-// goes.
+// Safety: other members act on this as soon as it is published, so the order matters. It is saved to disk, to survive
+// an agent restart. Then the upstream is removed from the configuration, and the WAL receiver is stopped. Only then is
+// the end of the WAL read.
 func (n *Node) beginStopStreaming(ctx context.Context) {
 	record, _, _, _ := n.lease.Record()
 	stamp, settings := record.Stamp(), n.postgres.settingsOf(postgres.RoleReplica,

@@ -10,9 +10,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// rewind saves what would be lost, and then rewinds: no data goes without a trace.
+// rewind preserves the WAL that would be lost and then runs pg_rewind.
 func (n *Node) rewind(ctx context.Context, src postgres.Source, fork, end wal.Position, note cluster.Note) error {
-	was := n.peers.lastTimelineInfo() // compared with what is here now
+	was := n.peers.lastTimelineInfo() // It was compared with the data that is about to be replaced.
 	defer n.postgres.lock()()
 	n.trace.step(stepSetAside)
 	loss, err := n.postgres.SetAside(ctx, fork, end)
@@ -27,8 +27,8 @@ func (n *Node) rewind(ctx context.Context, src postgres.Source, fork, end wal.Po
 	if err := n.postgres.Rewind(ctx, src); err != nil {
 		return err
 	}
-	// pg_rewind goes by checkpoints: against a leader that has made none since its promotion it finds nothing to do,
-	// and says that all is well. Who believed that would take this WAL for the leader's (hazards B10, B11).
+	// pg_rewind relies on checkpoints. If the leader has made none since its promotion, pg_rewind does nothing and
+	// reports success. Trusting that would mistake the local WAL for the leader's (hazards B10, B11).
 	if tip := n.server.observeNow(ctx).Control.TimelineHistory.Tip; !src.Outside && tip != 0 &&
 		tip < note.Promotion.Timeline {
 		return fmt.Errorf("pg_rewind has changed nothing: the WAL here is still on timeline %d, and that of %s on %d",

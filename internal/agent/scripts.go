@@ -8,46 +8,45 @@ import (
 	"time"
 )
 
-// Scripts are the programs that an operator's configuration puts on the way of planned changes (reference section
-// 5.23). A fence waits for none of them: it replaces the task that does, which ends their context (hazard E4).
+// Scripts runs the operator's pre_promote and before_stop hooks during planned role changes. Fencing never waits for a
+// script: it cancels the script's context.
 type Scripts interface {
-	// Configure is called with the `postgresql` section of the dynamic configuration, at the start and whenever the
-	// dynamic configuration changed, one call after the other. It does not change the map. No script runs before it has
-	// returned.
+	// Configure receives the postgresql section of the dynamic configuration, at startup and after every change. Calls
+	// do not overlap, and no script runs until the latest has returned. It must not modify the map.
 	Configure(dynamic map[string]any)
-	// PrePromote runs before this node's replica is promoted, while the node holds the lease. An error refuses the
-	// promotion. It returns soon after ctx ended.
+	// PrePromote runs before the local replica is promoted, while the node holds the lease. An error cancels the
+	// promotion. It must return soon after ctx is done.
 	PrePromote(ctx context.Context) error
-	// BeforeStop runs before PostgreSQL is stopped in order. An error is logged and changes nothing. It returns soon
-	// after ctx ended.
+	// BeforeStop runs before a graceful stop of PostgreSQL. An error is logged and otherwise ignored. It must return
+	// soon after ctx is done.
 	BeforeStop(ctx context.Context) error
 }
 
-// prePromoteTimeout is how long pre_promote may run when primary_start_timeout sets no other limit: so long the cluster
-// has no primary.
+// prePromoteTimeout limits pre_promote if primary_start_timeout does not. The cluster has no primary in the meantime.
 const prePromoteTimeout = time.Minute
 
-// errPrePromote is the cause of a promotion that the operator's script refused.
+// errPrePromote marks a promotion that pre_promote refused.
 var errPrePromote = errors.New("pre_promote refused the promotion")
 
-// scripts are the operator's.
+// scripts runs the operator's Scripts.
 type scripts struct {
 	*base
 	Scripts
-	heard *scriptsConfig // how they took the last configuration over; nil: there are none
+	heard *scriptsConfig // the latest call to Configure; nil without Scripts
 }
 
-// scriptsConfig is how the scripts took a configuration over.
+// scriptsConfig is the result of a call to Scripts.Configure.
 type scriptsConfig struct {
 	done bool
-	err  error // then: why they have not
+	err  error // valid once done is set
 }
 
-// scriptsConfigureWait is how long the loop waits for that: enough for what only notes it, so that a callback of the same turn
-// runs by it, too.
+// scriptsConfigureWait is how long the loop waits for Scripts.Configure. That is enough for a quick implementation, so
+// that callbacks of the same cycle already use the new configuration.
 const scriptsConfigureWait = 20 * time.Millisecond
 
-// configureScripts tells the scripts what the dynamic configuration says of them. One that hangs costs no lease.
+// configureScripts passes the dynamic configuration to the scripts in the background, so that a blocked call cannot
+// cost the lease.
 func (s *scripts) configureScripts() {
 	if s.Scripts == nil {
 		return
@@ -68,7 +67,7 @@ func (s *scripts) configureScripts() {
 	s.host.Await(ctx, scriptsConfigureWait, func() bool { return now.done })
 }
 
-// script runs one of the scripts by the configuration in force: an old one may name another program.
+// script runs f once the scripts have the current configuration, because an old one may name another program.
 func (s *scripts) script(ctx context.Context, f func(context.Context) error) error {
 	h := s.heard
 	if !s.host.Await(ctx, noTimeout, func() bool { return h.done }) || h.err != nil {
@@ -77,7 +76,7 @@ func (s *scripts) script(ctx context.Context, f func(context.Context) error) err
 	return s.callUserCode(ctx, f)
 }
 
-// prePromote asks the operator's script, within limit.
+// prePromote runs pre_promote with a timeout.
 func (s *scripts) prePromote(ctx context.Context, limit time.Duration) error {
 	if s.Scripts == nil {
 		return nil
@@ -92,7 +91,7 @@ func (s *scripts) prePromote(ctx context.Context, limit time.Duration) error {
 	return fmt.Errorf("%w: %w", errPrePromote, err)
 }
 
-// beforeStop runs the operator's script before an orderly stop, within limit. No fence comes here.
+// beforeStop runs before_stop with a timeout. It is not used for fencing.
 func (s *scripts) beforeStop(ctx context.Context, limit time.Duration) {
 	if s.Scripts == nil || ctx.Err() != nil {
 		return
@@ -102,10 +101,10 @@ func (s *scripts) beforeStop(ctx context.Context, limit time.Duration) {
 	}
 }
 
-// beforeDemotionTimeout is how long BeforeDemotion may take.
+// beforeDemotionTimeout limits Config.BeforeDemotion.
 const beforeDemotionTimeout = 10 * time.Second
 
-// beforeDemotion tells the importer that a primary is about to be stopped in order. No fence comes here.
+// beforeDemotion calls Config.BeforeDemotion before a graceful stop of the primary. It is not used for fencing.
 func (s *scripts) beforeDemotion(ctx context.Context) {
 	if s.cfg.BeforeDemotion == nil || ctx.Err() != nil {
 		return
@@ -116,7 +115,7 @@ func (s *scripts) beforeDemotion(ctx context.Context) {
 	}
 }
 
-// callUserCode calls code of an importer on the way of a task.
+// callUserCode calls user code from a task.
 func (s *scripts) callUserCode(ctx context.Context, f func(context.Context) error) error {
 	_, err := callUserCode(ctx, s.host, userCodeGrace, func() (struct{}, error) { return struct{}{}, f(ctx) })
 	return err

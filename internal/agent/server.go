@@ -15,8 +15,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// server is PostgreSQL as it was last seen. It is looked at beside the loop, so that a hung one never delays a renewal
-// (invariant I21).
+// server holds the last observed status of PostgreSQL. Observation runs in the background, so that a hung server never
+// delays a renewal (invariant I21).
 type server struct {
 	*common
 	store    *store
@@ -24,41 +24,41 @@ type server struct {
 	postgres *controller
 
 	postgres.Status
-	begun time.Duration // when the look was that gave it
-	// StandbyLost is when one that streamed from here was last seen to be gone; 0: none was.
+	begun time.Duration // start of the observation that produced Status
+	// StandbyLost is when a streaming standby last disconnected, or 0.
 	StandbyLost time.Duration
-	// Lost reports whether the receiver has lost its upstream while this node did not hear from the store: that may
-	// have other WAL since, under the same numbers. Alone: it has found it again by itself since. lostOn is the
-	// timeline on which it was then, the last time.
+	// Lost reports whether the WAL receiver lost its upstream while this node could not read the DCS. The upstream may
+	// have different WAL at the same positions since. Alone reports whether the receiver has then reconnected by
+	// itself. lostOn is its timeline at the latest such loss.
 	Lost, Alone  bool
 	lostOn       wal.Timeline
 	stall        stall
 	observer     observer
-	Observations uint64 // how many were begun
-	ObserverDone bool   // there will be none any more
+	Observations uint64 // number of observations started
+	ObserverDone bool   // the observer has exited
 
-	expected bool            // an end of the postmaster is expected
-	ending   int             // the postmaster that a restart stops: its end is expected, its successor's is not
-	Crashes  []time.Duration // its unexpected ends of the last minutes
-	Signal   int             // that ended it last; 0: none
-	led      time.Duration   // when this node took the lease last
-	down     time.Duration   // since when PostgreSQL is not well while this node leads; 0: it is well
+	expected bool            // the postmaster is expected to exit
+	ending   int             // PID of the postmaster that a restart is stopping
+	Crashes  []time.Duration // times of the unexpected exits in the last five minutes
+	Signal   int             // that caused the last crash, or 0
+	led      time.Duration   // when this node last acquired the lease
+	down     time.Duration   // since when the leader's PostgreSQL is unavailable, or 0
 
-	Checkpointed, checkpointing bool // the checkpoint after a promotion: done, and running
+	Checkpointed, checkpointing bool // state of the checkpoint after a promotion
 
 	replay replayWatch
 
-	Full string          // why another member is to lead: PostgreSQL cannot write; empty: there is room
+	Full string          // why PostgreSQL cannot write to its disks; empty if it can
 	full map[string]bool // by postgres.Disk.Name
 }
 
-// expectEnd reports whether the end of the postmaster is expected from now on.
+// expectEnd sets whether the postmaster is expected to exit.
 func (s *server) expectEnd(yes bool) { s.expected = yes }
 
-// expectEndOf is for a restart.
+// expectEndOf expects only the given postmaster to exit, as in a restart.
 func (s *server) expectEndOf(pid int) { s.expected, s.ending = false, pid }
 
-// ended is told of an end, and says whether nobody had asked for it.
+// ended records an exit of the postmaster and reports whether it was unexpected.
 func (s *server) ended(e fence.Event) bool {
 	if s.expected || e.PID != 0 && e.PID == s.ending {
 		return false
@@ -69,7 +69,7 @@ func (s *server) ended(e fence.Event) bool {
 	return true
 }
 
-// whyEnded is why PostgreSQL has ended, in its own words, or by the signal that it got from somebody else.
+// whyEnded returns why PostgreSQL exited: its last fatal log entry, or else the signal that killed it.
 func (s *server) whyEnded() string {
 	switch {
 	case s.Ended != "" || s.Signal == 0:
@@ -80,18 +80,18 @@ func (s *server) whyEnded() string {
 	return fmt.Sprintf("by signal %d", s.Signal)
 }
 
-// crashed reports whether it is down without anybody's wish.
+// crashed reports whether PostgreSQL is down after a crash.
 func (s *server) crashed() bool {
 	c := s.Control.State
 	return len(s.Crashes) > 0 && !s.expected && c != postgres.ControlShutDown && c != postgres.ControlShutDownInRecovery
 }
 
-// crashLimit is how many unexpected ends in five minutes it takes for another member to be preferred.
+// crashLimit is the number of crashes in five minutes after which another member is preferred as leader.
 const crashLimit = 6
 
-// crashLoopReason says why another member is preferred to a leader whose server runs: it has ended again and again since the
-// lease was taken. Each time it is started in place, because a replica may lack commits; once it runs, they get them,
-// and the leadership is handed over in order.
+// crashLoopReason returns why the leader should step down if its server keeps crashing, or "". After each crash the
+// server is restarted in place, because replicas may lack commits. Once it runs, they catch up and a graceful handover
+// follows.
 func (s *server) crashLoopReason() string {
 	n := len(s.Crashes)
 	if n < crashLimit || s.Crashes[n-1] < s.led {
@@ -100,7 +100,7 @@ func (s *server) crashLoopReason() string {
 	return fmt.Sprintf("its PostgreSQL ended by itself %d times in five minutes", n)
 }
 
-// noteDown keeps since when PostgreSQL is not well while this node leads.
+// noteDown tracks since when the leader's PostgreSQL is unavailable, and forgets old crashes.
 func (s *server) noteDown(leads, runs bool) {
 	now := s.host.Now()
 	switch {
@@ -112,7 +112,7 @@ func (s *server) noteDown(leads, runs bool) {
 	s.Crashes = slices.DeleteFunc(s.Crashes, func(at time.Duration) bool { return at < now-5*time.Minute })
 }
 
-// downFor is how long that is; 0: it is well.
+// downFor returns how long the leader's PostgreSQL has been unavailable, or 0.
 func (s *server) downFor(now time.Duration) time.Duration {
 	if s.down == 0 {
 		return 0
@@ -120,9 +120,8 @@ func (s *server) downFor(now time.Duration) time.Duration {
 	return max(now-s.down, time.Millisecond)
 }
 
-// noteDisks judges whether there is room below the server, shows where there is not, and says whether there is again: a
-// primary that cannot write its WAL ends. There has to be twice the room for that, so that a leadership does not go
-// back and forth.
+// noteDisks reports full disks as problems, because a primary that cannot write WAL crashes. It returns true when the
+// last of them has recovered. Recovery requires twice the minimum free space, so that the leadership does not flap.
 func (s *server) noteDisks() (over bool) {
 	var why []string
 	for _, disk := range s.Disks {
@@ -136,7 +135,7 @@ func (s *server) noteDisks() (over bool) {
 		}
 		s.problems.set("disk "+disk.Name, text)
 	}
-	if len(s.Disks) > 0 { // else it could not be looked at
+	if len(s.Disks) > 0 { // Otherwise the disks could not be examined.
 		s.Full = strings.Join(why, "; ")
 		s.problems.set("slots that fill the disk", s.describeSlotsFillingDisk(s.Disks[len(s.Disks)-1]))
 	}
@@ -176,51 +175,52 @@ func diskProblem(d postgres.Disk, before bool) string {
 	return ""
 }
 
-// Limits of an observation.
+// Timing of observations and polls.
 const (
-	observeTimeout = 3 * time.Second // one look at PostgreSQL
-	// how long a turn waits for the look that it asked for; a hung server costs it once
+	observeTimeout = 3 * time.Second // one observation of PostgreSQL
+	// observeWait is how long a cycle waits for the observation that it requested. A hung server causes this delay only
+	// once.
 	observeWait  = 100 * time.Millisecond
-	observeEvery = time.Second     // without being asked: a replica that lost its leader is to notice
-	observeIdle  = 2 * time.Second // ... where the loop takes its time, too
-	// a look that is older than this and the pause between two says nothing any more
+	observeEvery = time.Second     // between periodic observations, so that a replica notices a lost upstream
+	observeIdle  = 2 * time.Second // replaces observeEvery if loop_wait is long
+	// An observation is stale once it is older than observeStale plus the poll interval.
 	observeStale = 3 * time.Second
-	peerTimeout  = 700 * time.Millisecond // one peer's answer
-	probeTimeout = 2 * time.Second        // the leader's account of its WAL
-	// between two questions to the same: an answer, or a refusal, may come at once
+	peerTimeout  = 700 * time.Millisecond // one request to another member
+	probeTimeout = 2 * time.Second        // one probe of the leader's WAL
+	// minPollInterval is the least time between two requests to the same member, which may respond or refuse instantly.
 	minPollInterval = 100 * time.Millisecond
 )
 
-// observer are the looks at PostgreSQL.
+// observer is the state of the background observation of PostgreSQL.
 type observer struct {
-	kicked bool // somebody asks for a new one
+	kicked bool // a new observation has been requested
 	last   postgres.Status
-	begun  time.Duration // when the one that gave last was begun
-	nth    uint64        // its number
-	// When the last one was begun that somebody asked for, and its number. Without a newer one no turn that asked is
-	// content with a glance.
+	begun  time.Duration // start of the observation that produced last
+	nth    uint64        // its sequence number
+	// asked and askedNth are the start and number of the last requested observation. A cycle that requested one does
+	// not accept a periodic observation, which may use cached data.
 	asked    time.Duration
 	askedNth uint64
-	busy     time.Duration // when the one that is under way was begun; 0: none is
+	busy     time.Duration // start of the observation in progress, or 0
 }
 
-// requestRefresh asks for a new look; several before one begins are one.
+// requestRefresh requests a new observation. Requests are coalesced until it starts.
 func (s *server) requestRefresh() { s.observer.kicked = true }
 
-// pollInterval is the pause between two looks that nobody asks for. They cost an idle agent more than all else that it does,
-// and nothing hangs on a second where the lease is long: that a server ended the guard tells at once, and within half a
-// second that one was promoted by hand.
+// pollInterval returns the time between periodic observations, which are the main cost of an idle agent. A longer
+// interval is harmless with a long lease: the guard reports an exit immediately, and a manual promotion within half a
+// second.
 func (s *server) pollInterval() time.Duration {
 	switch {
 	case s.config.SynchronousMode != "" && s.Role == postgres.RolePrimary:
-		return observeEvery / 2 // commits may wait for a standby that is gone
+		return observeEvery / 2 // Commits may be waiting for a failed standby.
 	case s.config.LoopWait > 5*time.Second:
 		return observeIdle
 	}
 	return observeEvery
 }
 
-// observe looks at PostgreSQL again and again until ctx has ended.
+// observe polls PostgreSQL until ctx is done.
 func (s *server) observe(ctx context.Context) {
 	l := &s.observer
 	defer func() { s.ObserverDone = true }()
@@ -249,7 +249,8 @@ func (s *server) observe(ctx context.Context) {
 			s.counters["commit_waits_cancelled_total"] = float64(n)
 		}
 		changed := affectsDecision(l.last, seen) ||
-			s.config.SynchronousMode != "" && standbysOf(l.last) != standbysOf(seen) // commits may wait for that
+			// Commits may be waiting for a standby.
+			s.config.SynchronousMode != "" && standbysOf(l.last) != standbysOf(seen)
 		if standbysOf(seen) < standbysOf(l.last) {
 			s.StandbyLost = s.host.Now()
 		}
@@ -259,18 +260,18 @@ func (s *server) observe(ctx context.Context) {
 			l.asked, l.askedNth = begun, nth
 		}
 		if changed || late {
-			s.post(func() {}) // the turn that asked has gone on without this, or none did
+			s.post(func() {}) // No cycle is waiting for this result, so start one.
 		}
 	}
 }
 
-// affectsDecision reports whether a decision may depend on the difference.
+// affectsDecision reports whether the difference between a and b can change a decision.
 func affectsDecision(a, b postgres.Status) bool {
 	return a.Answered != b.Answered || a.Role != b.Role || a.Data != b.Data || a.Timeline != b.Timeline ||
 		a.Streaming != b.Streaming || a.Incomplete != b.Incomplete || a.LockedOut != b.LockedOut
 }
 
-// standbysOf counts those who stream from there.
+// standbysOf counts the streaming standbys.
 func standbysOf(s postgres.Status) (n int) {
 	for _, w := range s.Walsenders {
 		if w.State == "streaming" {
@@ -280,8 +281,9 @@ func standbysOf(s postgres.Status) (n int) {
 	return n
 }
 
-// refresh takes over the newest look and returns its number, waiting a moment for the one that was just asked for, and
-// that comes after a certain one. Of a look that is too old the SQL part does not count: unknown is not false.
+// refresh makes the newest observation the current Status and returns its number. It waits briefly for a requested one
+// that started at asked or later and has a number above after. If the newest is stale, its SQL results are discarded as
+// unknown.
 func (s *server) refresh(ctx context.Context, asked time.Duration, after uint64) (nth uint64) {
 	l := &s.observer
 	content := func() bool { return l.asked >= asked && l.askedNth > after }
@@ -296,27 +298,27 @@ func (s *server) refresh(ctx context.Context, asked time.Duration, after uint64)
 	return l.nth
 }
 
-// seenSince reports whether Status is of a look that was begun after a time.
+// seenSince reports whether Status comes from an observation that started at the given time or later.
 func (s *server) seenSince(at time.Duration) bool { return s.begun >= at }
 
-// age is how long ago the look was begun that gave Status.
+// age returns the time since the observation behind Status started.
 func (s *server) age() time.Duration { return s.host.Now() - s.begun }
 
-// observeNow looks at once, for a task that needs to know before it goes on.
+// observeNow observes PostgreSQL synchronously, for a task that needs the result to continue.
 func (s *server) observeNow(ctx context.Context) postgres.Status {
 	call, cancel := s.host.Within(ctx, observeTimeout)
 	defer cancel()
 	return s.store.withMemberNames(s.postgres.Observe(call))
 }
 
-// setStatus takes over what a task has seen.
+// setStatus makes a task's observation the current Status.
 func (s *server) setStatus(seen postgres.Status) { s.Status, s.begun = seen, s.host.Now() }
 
-// leads says that this node has just taken the lease.
+// leads records that this node has just acquired the lease.
 func (s *server) leads() { s.Checkpointed, s.led = false, s.host.Now() }
 
-// checkpointAfterPromotion runs the checkpoint after a promotion, without which nobody can rewind from this primary
-// (hazard B11; reference section 5.8.4).
+// checkpointAfterPromotion runs a checkpoint after a promotion. Without it, no member can rewind from this primary
+// (hazard B11).
 func (s *server) checkpointAfterPromotion(ctx context.Context) {
 	if s.Checkpointed || s.checkpointing || !s.Answered || s.Role != postgres.RolePrimary {
 		return
@@ -338,37 +340,38 @@ func (s *server) checkpointAfterPromotion(ctx context.Context) {
 	})
 }
 
-// noteAlone keeps Lost and Alone, until the server is pointed at a member anew.
+// noteAlone updates Lost and Alone. They stay set until the server is pointed at a member again.
 func (s *server) noteAlone() {
 	switch {
 	case s.Answered && s.Role != postgres.RoleReplica:
 		s.compared()
 	case !s.Answered:
-	case s.Streaming: // what it did before this process began, nobody knows while the store is silent
+	case s.Streaming: // Without the DCS, it is unknown what happened before this agent started.
 		s.Alone = s.Alone || s.Lost || !s.store.Seen
 	case s.store.Err != nil:
 		s.Lost, s.lostOn = true, s.Timeline
 	}
 }
 
-// compared says that the WAL here was compared with that of the member that the server is pointed at.
+// compared records that the local WAL has been compared with that of the server's upstream.
 func (s *server) compared() { s.Lost, s.Alone = false, false }
 
-// connected reports whether a member streams from the server here.
+// connected reports whether a member streams from the local server.
 func (s *server) connected(member string) bool {
 	return slices.ContainsFunc(s.Walsenders, func(w postgres.Walsender) bool {
 		return w.ApplicationName == member && w.State == "streaming"
 	})
 }
 
-// upstream is the member that the server is configured to stream from: "" none, "?" a host that is no member.
+// upstream returns the member that the server is configured to stream from, "" if there is none, or "?" if the host is
+// not a member.
 func (s *server) upstream() string {
 	if s.FollowsHost == "" {
 		return ""
 	}
 	for _, m := range s.store.Members {
 		if !strings.Contains(m.ConnURL, s.FollowsHost) {
-			continue // taking it apart costs more than all the rest here
+			continue // Avoid parsing the URL, which is the expensive part.
 		}
 		h, p := m.HostPort()
 		if h == s.FollowsHost && p == s.FollowsPort {

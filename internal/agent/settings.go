@@ -9,16 +9,15 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// protected are the parameters that only the dynamic configuration sets, because all members must agree on them
-// (reference section 4.6).
+// protected reports whether only the dynamic configuration may set a parameter, because all members must agree on it.
 func protected(name string) bool {
 	p, ok := postgres.ProtectedParameter(name)
 	return ok && !p.FileOnly
 }
 
-// mergeSettings lays the local settings over the dynamic configuration's `postgresql` section (reference section 4.1):
-// parameter by parameter the local one wins, except for the protected ones; a list that is given locally replaces. The
-// same holds for each role's part (reference section 5.20).
+// mergeSettings merges the local settings over the postgresql section of the dynamic configuration, as Patroni does.
+// Local parameters take precedence unless they are protected, and a local list replaces the dynamic one. The same
+// applies to role-specific settings.
 func mergeSettings(local postgres.Settings, dynamic map[string]any) postgres.Settings {
 	s := local
 	s.Parameters = mergeParameters(local.Parameters, section(dynamic, "parameters"))
@@ -34,7 +33,7 @@ func mergeSettings(local postgres.Settings, dynamic map[string]any) postgres.Set
 		s.RecoveryConf = merged
 	}
 	if _, ok := s.Parameters["wal_retrieve_retry_interval"]; !ok && s.RecoveryConf["restore_command"] == "" {
-		// PostgreSQL's own 5 s would be most of the time that a member needs to come back.
+		// PostgreSQL's default of 5 s would dominate the time that a member needs to rejoin.
 		s.Parameters["wal_retrieve_retry_interval"] = "500ms"
 	}
 	s.Roles = mergeRoles(local.Roles, dynamic)
@@ -49,7 +48,7 @@ func mergeSettings(local postgres.Settings, dynamic map[string]any) postgres.Set
 	return s
 }
 
-// standbySettings lays what standby_cluster says of the recovery over a member's own settings (reference section 5.16).
+// standbySettings merges the recovery settings of standby_cluster over a member's own settings.
 func standbySettings(s postgres.Settings, r cluster.Remote) postgres.Settings {
 	over := func(base map[string]string, name, value string) map[string]string {
 		if value == "" {
@@ -74,13 +73,13 @@ func standbySettings(s postgres.Settings, r cluster.Remote) postgres.Settings {
 	return s
 }
 
-// mergeParameters takes the protected parameters from the dynamic configuration alone.
+// mergeParameters merges local over dynamic, except for protected parameters.
 func mergeParameters(local map[string]string, dynamic map[string]any) map[string]string {
 	merged := map[string]string{}
 	for k, v := range dynamic {
 		if command, ok := cluster.BooleanCommand(k, v); ok {
 			merged[strings.ToLower(k)] = command
-		} else if v != nil { // null stands for nothing: an empty value keeps PostgreSQL from starting
+		} else if v != nil { // null means unset. An empty value would keep PostgreSQL from starting.
 			merged[strings.ToLower(k)] = text(v)
 		}
 	}
@@ -92,7 +91,8 @@ func mergeParameters(local map[string]string, dynamic map[string]any) map[string
 	return merged
 }
 
-// mergeMethods takes the order from the local file when that has one, and each method's section as a whole.
+// mergeMethods merges the replica creation methods. A local order takes precedence, and so does each local method
+// section as a whole.
 func mergeMethods(local postgres.Methods, dynamic map[string]any) postgres.Methods {
 	m := postgres.Methods{Order: local.Order, Sections: cluster.MethodSections(dynamic)}
 	if len(m.Order) == 0 {
@@ -113,7 +113,7 @@ func mergeList(local []string, dynamic any) []string {
 	return list(dynamic)
 }
 
-// mergeRoles merges what applies in one role only. nil: nothing does.
+// mergeRoles merges the role-specific settings. It returns nil if there are none.
 func mergeRoles(local map[string]postgres.RoleSettings, dynamic map[string]any) map[string]postgres.RoleSettings {
 	var out map[string]postgres.RoleSettings
 	for _, role := range [...]string{cluster.RolePrimary, cluster.RoleReplica, cluster.RoleStandbyLeader} {
@@ -136,7 +136,7 @@ func mergeRoles(local map[string]postgres.RoleSettings, dynamic map[string]any) 
 	return out
 }
 
-// roleName is the name of a server's role here, under which it has settings of its own.
+// roleName returns the role name that selects the server's role-specific settings.
 func (b *base) roleName(r postgres.Role) string {
 	switch _, leads := b.lease.Open(); {
 	case r == postgres.RolePrimary:
@@ -164,7 +164,7 @@ func list(v any) []string {
 	return out
 }
 
-// text is a parameter as postgresql.conf takes it.
+// text formats a value for postgresql.conf.
 func text(v any) string {
 	switch v := v.(type) {
 	case string:

@@ -11,27 +11,27 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// copies are the logical slots that only a restart brings to this replica: before PostgreSQL 17 their files are copied
-// (reference section 5.14.3, step 6).
+// copies tracks the logical slots that this replica can get only through a restart. Before PostgreSQL 17, their files
+// are copied from the leader, as in Patroni.
 type copies struct {
 	missing []string
-	since   time.Duration // when some were first missing
+	since   time.Duration // when slots were first missing
 	made    map[string]slotCopy
 }
 
-// slotCopy is when a slot may be copied once more.
+// slotCopy is the backoff for copying one slot.
 type slotCopy struct{ next, pause time.Duration }
 
 const (
-	// slotCopyStagger is how long the replicas leave each other to restart: one after the other.
+	// slotCopyStagger separates the restarts of different replicas.
 	slotCopyStagger      = 2 * time.Second
-	slotCopyMinBackoff   = time.Minute // between the first two copies of one slot; it doubles
+	slotCopyMinBackoff   = time.Minute // between copies of one slot; doubles each time
 	slotCopyMaxBackoff   = 4 * time.Hour
 	slotsCatchUpTimeout  = 5 * time.Second
-	slotsCatchUpInterval = 200 * time.Millisecond // between two looks at whether they have followed
+	slotsCatchUpInterval = 200 * time.Millisecond // between polls of the candidate's slots
 )
 
-// found takes in which slots are missing.
+// found records which slots are missing.
 func (s *slots) found(missing []string) {
 	if len(missing) == 0 {
 		s.since = 0
@@ -41,7 +41,7 @@ func (s *slots) found(missing []string) {
 	s.missing = missing
 }
 
-// toCopy are the missing slots that it is time for.
+// toCopy returns the missing slots that are due to be copied.
 func (s *slots) toCopy() []string {
 	if len(s.missing) == 0 {
 		return nil
@@ -58,8 +58,8 @@ func (s *slots) toCopy() []string {
 	return slices.DeleteFunc(slices.Clone(s.missing), func(name string) bool { return now < s.made[name].next })
 }
 
-// copiesToo reports whether another replica gets logical slots by a restart as well: from PostgreSQL 17 on only one
-// that streams from a replica does. Where the cluster has begun to follow another one all may have to get rid of some.
+// copiesToo reports whether another replica also needs a restart to get logical slots. From PostgreSQL 17 on, only
+// cascading replicas do. In a standby cluster, any member may need one to remove slots.
 func (s *slots) copiesToo(m cluster.Member) bool {
 	o := s.owner()
 	if o.standby {
@@ -69,15 +69,15 @@ func (s *slots) copiesToo(m cluster.Member) bool {
 	return len(o.logical()) > 0 && (s.server.Version < 170000 || len(o.path()) > 1)
 }
 
-// Waits says which slots this replica is to be restarted for; empty: none.
+// Waits lists the slots for which this replica needs a restart, or returns "".
 func (s *slots) Waits() string { return strings.Join(s.toCopy(), ", ") }
 
-// copy is called while a replica is stopped for a restart: whatever that is for, what is missing comes along.
+// copy copies the missing slots while the replica is stopped for a restart, whatever the reason for the restart.
 func (s *slots) copy(ctx context.Context) {
 	if len(s.missing) == 0 {
 		return
 	}
-	var wishes postgres.SlotWishes // those by which they were missing: there is no server now to follow from
+	var wishes postgres.SlotWishes // as last desired; the stopped server cannot be consulted
 	var names []string
 	if s.inLoop(ctx, func() error { wishes, names = s.lastDesired, s.toCopy(); return nil }) != nil || len(names) == 0 {
 		return
@@ -106,16 +106,17 @@ func (s *slots) copy(ctx context.Context) {
 	})
 }
 
-// switchoverPending reports whether all members know that somebody else is to lead: a request in the store wakes them. From
-// PostgreSQL 17 on nobody needs to hurry, nor could: the server keeps the slots in step by itself.
+// switchoverPending reports whether a recent switchover request, which wakes all members, requires the slots to catch
+// up quickly. From PostgreSQL 17 on, the server synchronizes slots itself.
 func (s *slots) switchoverPending() bool {
 	request := s.store.Failover
 	return s.server.Version < 170000 && request.Requested() && request.ScheduledAt.IsZero() &&
 		s.host.Now()-s.store.RequestAt < 2*slotsCatchUpTimeout
 }
 
-// consumers are where the consumers of logical slots are now, as far as another leader can be expected to be there at
-// once. Elsewhere it is enough that it has the slots: a consumer that does not know its place gets some changes again.
+// consumers returns the positions that the logical slots should have on the next leader. Unless a switchover is
+// pending, the slots only need to exist, and a consumer that does not track its own position receives some changes
+// again.
 func (s *slots) consumers() map[string]wal.LSN {
 	out, all := map[string]wal.LSN{}, s.status().Slots
 	for _, name := range s.owner().logical() {
@@ -129,9 +130,9 @@ func (s *slots) consumers() map[string]wal.LSN {
 	return out
 }
 
-// awaitCandidate waits, while writes still flow, until the target of a planned change has the logical slots, at the places that
-// consumers says: so that none of them loses changes, or gets many again. It does not wait for long, nor for a Patroni
-// member, which does not tell.
+// awaitCandidate waits, while the primary still accepts writes, until the candidate's logical slots have reached the
+// given positions, so that consumers neither lose changes nor receive many again. It waits at most slotsCatchUpTimeout,
+// and not at all for a Patroni member, which does not report its slots.
 func (s *slots) awaitCandidate(ctx context.Context, to cluster.Member, consumers map[string]wal.LSN) {
 	if len(consumers) == 0 || to.Pgregent == "" || to.APIURL == "" {
 		return

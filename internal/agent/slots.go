@@ -14,36 +14,36 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// slots keeps the replication slots of the server here as they should be (reference section 5.14).
+// slots reconciles the replication slots of the local server.
 type slots struct {
 	*base
 	peers   *peers
 	archive *archive
 
-	seen map[string]time.Duration // when a member's slot was last wanted by one that is here
+	seen map[string]time.Duration // by slot: when its member was last present
 
-	lastDesired  postgres.SlotWishes // which they were last asked to fulfil
-	at           time.Duration       // when
-	again        bool                // something came in between
-	fails        int                 // in a row
-	limit        time.Duration       // for the next call: a logical slot may take long to be made, or to be advanced
-	leaderSlots  map[string]wal.LSN  // what the leader itself says of its slots, while it is asked
-	reached      map[string]wal.LSN  // how far members have received, as they told this leader while the store is silent
-	unreadySince time.Duration       // since when a consumer would lose something by a failover to here; 0: none would
+	lastDesired  postgres.SlotWishes // as passed to the last SyncSlots
+	at           time.Duration       // time of that call
+	again        bool                // the call was skipped or canceled, so repeat it
+	fails        int                 // consecutive failures
+	limit        time.Duration       // timeout of the next call; logical slots can be slow
+	leaderSlots  map[string]wal.LSN  // positions reported by the leader, while it is polled directly
+	reached      map[string]wal.LSN  // positions that members reported during a DCS outage
+	unreadySince time.Duration       // since when a logical slot is not ready for a failover, or 0
 
 	copies
 }
 
-// slotsInterval is how often the slots are looked at that are as they should be.
+// slotsInterval is the time between checks of slots that are up to date.
 const slotsInterval = 10 * time.Second
 
-// Limits of one call: a statement that waits for transactions to end, or reads much WAL, gets more time with each try.
+// Timeout of one call. It grows with each attempt, because a statement may wait for transactions or read much WAL.
 const (
 	slotsTimeout    = 5 * time.Second
 	slotsMaxTimeout = time.Minute
 )
 
-// owner is this member.
+// owner returns this member as a slotOwner.
 func (s *slots) owner() slotOwner {
 	_, leads := s.lease.Open()
 	o := newSlotOwner(s.store.Cluster, s.config.Dynamic, s.cfg.Name, s.cfg.Tags,
@@ -55,7 +55,7 @@ func (s *slots) owner() slotOwner {
 	return o
 }
 
-// status is the key `status`: our position, and how far every slot's owner has received.
+// status returns the content of the status key: the leader's position and the position of each slot.
 func (s *slots) status() cluster.LeaderStatus {
 	seen := s.server.Status
 	st := cluster.LeaderStatus{Optime: seen.Position().LSN, Slots: map[string]wal.LSN{}, RetainSlots: s.retained(),
@@ -79,8 +79,8 @@ func (s *slots) status() cluster.LeaderStatus {
 	return st
 }
 
-// retained are the slots of members that were here within member_slots_ttl, so that a member that comes back finds its
-// slot, and the WAL behind it (reference section 5.14.5). A new leader goes on with what the last one retained.
+// retained returns the slots of members that were present within member_slots_ttl, so that a returning member finds its
+// slot and its WAL. A new leader continues with the previous leader's list.
 func (s *slots) retained() []string {
 	now := s.host.Now()
 	if s.seen == nil {
@@ -107,10 +107,10 @@ func (s *slots) retained() []string {
 	return names
 }
 
-// leads says that this node has just taken the lease: what the last leader retained is retained from now on.
+// leads is called when this node has acquired the lease. It restarts the retention of the previous leader's slots.
 func (s *slots) leads() { s.seen = nil }
 
-// desired are what the server is asked for.
+// desired returns the slots that the server should have.
 func (s *slots) desired() postgres.SlotWishes {
 	o, seen := s.owner(), s.server.Status
 	w := postgres.SlotWishes{Keep: s.config.Pause || s.store.Err != nil, Unasked: s.config.MemberSlotsTTL,
@@ -119,18 +119,18 @@ func (s *slots) desired() postgres.SlotWishes {
 	var faults []string
 	w.Wanted, faults = o.slots()
 	var held wal.LSN
-	if seen.Role == postgres.RoleReplica { // a primary keeps by itself what it has not archived
+	if seen.Role == postgres.RoleReplica { // A primary retains unarchived WAL by itself.
 		held = s.archive.heldBack()
 	}
 	for name, slot := range w.Wanted {
 		switch {
 		case slot.Used:
-			slot.At = 0 // it moves by itself
+			slot.At = 0 // Its consumer advances it.
 		case !slot.Logical() && held != 0:
 			slot.At = min(slot.At, held)
 		case slot.Logical() && slot.At != 0 && s.leaderSlots == nil && s.store.Status.Version == s.store.OldStatus:
-			// A consumer may have been ahead of every standby when the last leader was lost. What the present one wrote
-			// there instead is still to come: nobody may skip it.
+			// A consumer may have been ahead of every standby when the previous leader failed. It must not skip what
+			// the new leader wrote at those positions.
 			slot.At = 1
 		}
 		w.Wanted[name] = slot
@@ -139,15 +139,16 @@ func (s *slots) desired() postgres.SlotWishes {
 		w.Ignored = append(w.Ignored, postgres.SlotMatch(m))
 	}
 	if seen.Role == postgres.RoleReplica && o.leader != "" && o.leader != o.name {
-		w.Leader, _ = s.config.source(o.leader) // without an address it is asked nothing
+		w.Leader, _ = s.config.source(o.leader) // Without an address, the leader is not contacted.
 		w.Direct = s.server.upstream() == o.leader
 	}
 	s.problems.set("slot names", strings.Join(faults, "; "))
 	return w
 }
 
-// due reports whether the server is to be asked again: at once when other slots are wanted, since standbys wait for
-// theirs, and where there are permanent ones with each loop in which readers have moved on, or before which it failed.
+// due reports whether the slots should be synchronized now. A changed set of slots is due immediately, because standbys
+// wait for theirs. With permanent slots, it is also due once per loop_wait if positions have changed or the last call
+// failed.
 func (s *slots) due(w postgres.SlotWishes) bool {
 	since := s.host.Now() - s.at
 	if s.again || since >= slotsInterval {
@@ -159,7 +160,7 @@ func (s *slots) due(w postgres.SlotWishes) bool {
 	return !reflect.DeepEqual(withoutPositions(w), withoutPositions(s.lastDesired))
 }
 
-// withoutPositions are the wishes without positions.
+// withoutPositions returns a copy of w with all positions cleared.
 func withoutPositions(w postgres.SlotWishes) postgres.SlotWishes {
 	all := make(map[string]postgres.SlotWish, len(w.Wanted))
 	for name, slot := range w.Wanted {
@@ -170,8 +171,8 @@ func withoutPositions(w postgres.SlotWishes) postgres.SlotWishes {
 	return w
 }
 
-// reconcile keeps a slot for every member on every node, so that a receiver finds its slot right after a promotion
-// (reference section 5.14.3), the permanent ones besides, and advances those that nobody reads here.
+// reconcile keeps a slot for every member on every node, so that standbys find theirs right after a promotion. It also
+// maintains the permanent slots, and advances the slots that have no local consumer.
 func (s *slots) reconcile(ctx context.Context) {
 	if !s.server.Answered || !s.config.Settings.UseSlots {
 		return
@@ -202,19 +203,19 @@ func (s *slots) reconcile(ctx context.Context) {
 		s.found(missing)
 		if asks && every == slotsCatchUpInterval {
 			s.sleep(ctx, every)
-			s.post(func() {}) // and once more
+			s.post(func() {}) // Poll again.
 		} else if len(missing) > 0 {
-			s.post(func() {}) // the next turn sees to that
+			s.post(func() {}) // The next cycle handles them.
 		}
 		return s.ended(ctx, err)
 	})
-	if !begun { // another call has the server: the next turn does it, since standbys wait for their slots
+	if !begun { // The Controller is busy. Standbys wait for their slots, so retry in the next cycle.
 		s.again = true
 	}
 }
 
-// recordReceived takes in how far a member has received. The slot here of one that streams from another member moves only by
-// that.
+// recordReceived records how far a member has received WAL. That is the only way to advance the slot of a cascading
+// member.
 func (s *slots) recordReceived(member string, at wal.LSN) {
 	if at == 0 {
 		return
@@ -225,10 +226,10 @@ func (s *slots) recordReceived(member string, at wal.LSN) {
 	s.reached[member] = at
 }
 
-// ended notes how a call went. What fails again and again is shown instead of filling the log.
+// ended records the result of a call. Repeated failures are reported as a problem instead of being logged.
 func (s *slots) ended(ctx context.Context, err error) error {
 	switch {
-	case errors.Is(ctx.Err(), context.Canceled): // somebody else needs the server
+	case errors.Is(ctx.Err(), context.Canceled): // preempted by controller.lock
 		s.again = true
 		return err
 	case err == nil:
@@ -246,9 +247,9 @@ func (s *slots) ended(ctx context.Context, err error) error {
 	return nil
 }
 
-// pollsLeader reports whether a replica asks the leader itself where its slots are, and how often: while the store is silent,
-// since slots that stand still hold back all WAL until a disk is full, and while somebody else is to lead, which waits
-// for the logical slots here. By the store they would get there loops later.
+// pollsLeader reports whether a replica polls the leader directly for slot positions, and how often. It does so during
+// a DCS outage, because slots that do not advance would fill the disk, and during a switchover, which waits for the
+// logical slots and would be delayed by going through the DCS.
 func (s *slots) pollsLeader() (every time.Duration, ok bool) {
 	switch {
 	case s.server.Role != postgres.RoleReplica:
@@ -259,7 +260,7 @@ func (s *slots) pollsLeader() (every time.Duration, ok bool) {
 	return slotsCatchUpInterval, len(s.config.Slots) > 0 && s.switchoverPending()
 }
 
-// pollLeader asks the leader where its slots are.
+// pollLeader fetches the slot and archive positions from the leader.
 func (s *slots) pollLeader(ctx context.Context) {
 	leader, ok := s.store.Member(s.store.Leader.Name)
 	if !ok || leader.APIURL == "" || leader.Name == s.cfg.Name {
@@ -271,15 +272,15 @@ func (s *slots) pollLeader(ctx context.Context) {
 	}
 }
 
-// settings are what logical slots need of the configuration (reference section 5.14.4).
+// settings returns the PostgreSQL settings that logical slots require.
 func (s *slots) settings() postgres.SlotSettings {
 	var out postgres.SlotSettings
 	if !s.config.Settings.UseSlots || s.config.StandbyCluster {
 		return out
 	}
 	o := s.owner()
-	// One that nobody asks for any more goes from a replica as it came: PostgreSQL drops it once the leader has, and
-	// lets nobody else.
+	// A synchronized slot that is no longer configured still needs these settings: only PostgreSQL can drop it from a
+	// replica, after the leader has dropped it.
 	left := s.server.Version >= 170000 && s.server.Role == postgres.RoleReplica &&
 		slices.ContainsFunc(s.server.Slots, func(l postgres.Slot) bool { return l.Type == "logical" })
 	out.Feedback = o.feedback() || left
@@ -301,8 +302,8 @@ func (s *slots) settings() postgres.SlotSettings {
 	return out
 }
 
-// positions are the positions that other members ask for: on a primary also that of the archive, on a replica those of
-// logical slots with which a consumer can go on there.
+// positions returns the positions to publish in the REST API. A primary publishes all slots and the archive position. A
+// replica publishes the logical slots that are ready for a failover.
 func (s *slots) positions() (out map[string]wal.LSN, archived wal.LSN) {
 	if !s.server.Answered || !s.config.Settings.UseSlots {
 		return nil, 0
@@ -322,13 +323,13 @@ func (s *slots) positions() (out map[string]wal.LSN, archived wal.LSN) {
 	return out, 0
 }
 
-// unreadySlots says which consumers of logical slots would lose changes if this replica were promoted now, and why.
+// unreadySlots describes the logical slots whose consumers would lose changes if this replica were promoted now.
 func (s *slots) unreadySlots() string {
 	var out []string
 	ready, _ := s.positions()
 	for _, name := range s.owner().logical() {
 		if _, ok := ready[name]; ok || s.store.Status.Slots[name] == 0 {
-			continue // where the leader has none either, nothing is lost
+			continue // If the leader has no such slot either, nothing is lost.
 		}
 		why := "there is none here yet: one comes when its consumer moves on"
 		for _, slot := range s.server.Slots {
@@ -344,10 +345,10 @@ func (s *slots) unreadySlots() string {
 	return strings.Join(out, "; ")
 }
 
-// slotReadyTimeout is how long a logical slot may take to be usable before somebody has to look.
+// slotReadyTimeout is how long a logical slot may be unready before that is reported.
 const slotReadyTimeout = 2 * time.Minute
 
-// reportUnready shows that a failover to here would cost consumers of logical slots something, when that does not pass.
+// reportUnready reports logical slots that have not been ready for a failover for slotReadyTimeout.
 func (s *slots) reportUnready() {
 	text := ""
 	if s.server.Role == postgres.RoleReplica {
@@ -367,7 +368,7 @@ func (s *slots) reportUnready() {
 	s.problems.set("logical slots", text)
 }
 
-// beforePromotion says whom it costs something. It keeps nobody from being promoted.
+// beforePromotion logs the slots whose consumers will lose changes. It never prevents the promotion.
 func (s *slots) beforePromotion() {
 	if text := s.unreadySlots(); text != "" {
 		s.log.Warn("consumers of logical slots lose changes by this promotion: they have to be synchronised anew",

@@ -16,8 +16,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// startPrimary starts PostgreSQL as primary on its own timeline, under the open epoch: the guard refuses without
-// (rule R7, hazard A17).
+// startPrimary starts PostgreSQL as primary on its current timeline. The guard refuses unless the epoch is open (rule
+// R7, hazard A17).
 func (n *Node) startPrimary(ctx context.Context, epoch uint64, limit time.Duration) error {
 	defer n.postgres.lock()()
 	settings := n.loopSettings(ctx, postgres.RolePrimary, true)
@@ -34,7 +34,7 @@ func (n *Node) startPrimary(ctx context.Context, epoch uint64, limit time.Durati
 	if err := n.startWithin(ctx, limit, postgres.RolePrimary, settings, postgres.Upstream{}, epoch); err != nil {
 		return err
 	}
-	if n.bootstrap.Epoch == epoch { // tendBootstrap goes on with an earlier one
+	if n.bootstrap.Epoch == epoch { // resumeBootstrap handles a bootstrap from an earlier epoch.
 		if err := n.prepareCluster(ctx, epoch); err != nil {
 			return err
 		}
@@ -43,8 +43,8 @@ func (n *Node) startPrimary(ctx context.Context, epoch uint64, limit time.Durati
 	return nil
 }
 
-// startReplica starts PostgreSQL as a replica. It may recover for hours; limit is how long that is waited for, 0: until
-// it is over.
+// startReplica starts PostgreSQL as a replica and waits up to limit, or indefinitely if limit is 0. Recovery can take
+// hours.
 func (n *Node) startReplica(ctx context.Context, s postgres.Settings, up postgres.Upstream, limit time.Duration) error {
 	defer n.postgres.lock()()
 	if err := n.startWithin(ctx, cmp.Or(limit, noTimeout), postgres.RoleReplica, s, up, 0); err != nil {
@@ -54,15 +54,15 @@ func (n *Node) startReplica(ctx context.Context, s postgres.Settings, up postgre
 	return nil
 }
 
-// errStillStarting ends a restart whose server did not answer in time; it goes on starting, and the rules for a primary
-// that takes too long to start apply (reference section 5.6.3).
+// errStillStarting is returned if the server does not accept connections in time. It keeps starting, and the rules of
+// primary_start_timeout apply.
 var errStillStarting = errors.New("PostgreSQL was started and does not answer within its limit")
 
-// errFollows keeps a task from starting a primary when the cluster has begun to follow another one meanwhile: what
-// clients wrote here now would be in no cluster.
+// errFollows prevents the start of a primary if the cluster has become a standby cluster in the meantime. Its writes
+// would be lost.
 var errFollows = errors.New("the cluster follows another one now")
 
-// startWithin is run with a limit. A server that has not answered by then goes on starting.
+// startWithin is configureAndStart with a timeout. A server that is not ready by then keeps starting.
 func (n *Node) startWithin(ctx context.Context, limit time.Duration, role postgres.Role, s postgres.Settings,
 	up postgres.Upstream, epoch uint64) error {
 	call, cancel := n.host.Within(ctx, limit)
@@ -74,8 +74,8 @@ func (n *Node) startWithin(ctx context.Context, limit time.Duration, role postgr
 	return err
 }
 
-// configureAndStart configures, starts through the guard, and waits until SQL is answered. A server that ends instead is started once
-// more at once when that leads to other settings: the last ones that it ran with.
+// configureAndStart configures PostgreSQL, starts it through the guard, and waits until it accepts connections. If the
+// server exits and the Controller falls back to the last working settings, it is started once more.
 func (n *Node) configureAndStart(ctx context.Context, role postgres.Role, s postgres.Settings, up postgres.Upstream,
 	epoch uint64) error {
 	s = s.For(n.roleName(role))
@@ -83,7 +83,7 @@ func (n *Node) configureAndStart(ctx context.Context, role postgres.Role, s post
 	if _, err := n.postgres.configure(ctx, s, role, up); err != nil {
 		return notStarted(ctx, err)
 	}
-	defer n.postgres.settingsDue() // what it did not like may show only now
+	defer n.postgres.settingsDue() // Rejected settings may become apparent only now.
 	if role == postgres.RolePrimary && n.config.StandbyCluster {
 		return errFollows
 	}
@@ -99,14 +99,15 @@ func (n *Node) configureAndStart(ctx context.Context, role postgres.Role, s post
 	return n.launch(ctx, role, epoch)
 }
 
-// launch starts the configured server through the guard, and waits until SQL is answered.
+// launch starts the configured server through the guard and waits until it accepts connections.
 func (n *Node) launch(ctx context.Context, role postgres.Role, epoch uint64) error {
 	cmd, err := n.postgres.Command(ctx, role)
 	if err != nil {
 		return notStarted(ctx, err)
 	}
 	if ctx.Err() != nil {
-		if role == postgres.RolePrimary { // the directory stays at rest: standby.signal comes back (hazard A17)
+		// Restore standby.signal, which a stopped data directory must have (hazard A17).
+		if role == postgres.RolePrimary {
 			_, err = n.postgres.Command(context.WithoutCancel(ctx), postgres.RoleReplica)
 		}
 		return errors.Join(ctx.Err(), err)
@@ -128,8 +129,8 @@ func (n *Node) launch(ctx context.Context, role postgres.Role, epoch uint64) err
 	return err
 }
 
-// notStarted is the error of a start that ended before there was a process. Nothing comes of doing the same again,
-// unless the guard refused: that is about the lease, or about what is left of another server, and passes.
+// notStarted classifies the error of a start that created no process. It is permanent, unless the guard refused because
+// of the lease or the remains of another server.
 func notStarted(ctx context.Context, err error) error {
 	for _, passes := range []error{fence.ErrRunning, fence.ErrNoEpoch, fence.ErrGuardLost, fence.ErrInUse,
 		fence.ErrWatchdog} {
@@ -143,7 +144,7 @@ func notStarted(ctx context.Context, err error) error {
 	return &postgres.StartError{Err: err}
 }
 
-// revive notes that a server that is down in pause is to come back, which is the restart that was asked for.
+// revive carries out a requested restart of a server that is down while the cluster is paused.
 func (n *Node) revive() error {
 	err := n.markRestartDue()
 	if err == nil {
@@ -152,7 +153,7 @@ func (n *Node) revive() error {
 	return err
 }
 
-// markRestartDue is called before PostgreSQL is stopped, or left down, for a restart.
+// markRestartDue durably records that PostgreSQL must be started again. If that fails, so does the restart request.
 func (n *Node) markRestartDue() error {
 	err := n.lineage.stopsForRequest()
 	if err != nil {
@@ -161,7 +162,7 @@ func (n *Node) markRestartDue() error {
 	return err
 }
 
-// beginRestart starts the task of a restart, for an operator or because a parameter demands it.
+// beginRestart starts the restart task, for an operator or because a parameter requires it.
 func (n *Node) beginRestart(ctx context.Context, a policy.Restart) error {
 	limit, awaited := n.requests.begin(a.Scheduled)
 	if err := n.markRestartDue(); err != nil {
@@ -190,35 +191,34 @@ func (n *Node) beginRestart(ctx context.Context, a policy.Restart) error {
 	return nil
 }
 
-// restart is how PostgreSQL is restarted.
+// restart holds the parameters of a restart.
 type restart struct {
 	role        postgres.Role
 	up          postgres.Upstream
 	epoch       uint64
-	start, stop time.Duration // limits; stop 0: half a minute
+	start, stop time.Duration // timeouts; a stop of 0 means fastShutdownTimeout
 }
 
-// restartServer stops PostgreSQL in order and starts it as what it was.
+// restartServer performs a fast shutdown and starts PostgreSQL again in the same role.
 //
-// Safety: nothing here knows whether the lease still holds. The guard does: it starts a primary only under the epoch
-// that is open, before its deadline (lease rule R7), and it ends what runs at the deadline whatever this task does. The
-// loop goes on renewing meanwhile, and replaces this task by a fence when the lease is lost: then ctx has ended, and
-// nothing is started. So the primary that comes back is the only one there can be, on the timeline that it wrote
-// before.
+// Safety: this function does not check the lease; the guard does. It starts a primary only under the open epoch and
+// before its deadline (lease rule R7), and terminates it at the deadline regardless of this task. The loop keeps
+// renewing in the meantime. If the lease is lost, it replaces this task with a fence, which cancels ctx, so nothing is
+// started. The restarted primary is therefore the only one, and continues its own timeline.
 func (n *Node) restartServer(ctx context.Context, r restart) error {
 	defer n.postgres.lock()()
 	if r.stop <= 0 {
 		r.stop = fastShutdownTimeout
 	}
 	n.trace.step(stepConfigure)
-	// Settings that changed a moment ago are tried while the old ones still serve.
+	// Validate recently changed settings while the server is still running.
 	try, cancel := n.host.Within(ctx, applyTimeout)
 	if _, err := n.postgres.configure(try, n.loopSettings(ctx, r.role, false), r.role, r.up); err != nil {
 		n.log.Warn("the settings could not be applied before the restart", "error", err)
 	}
 	cancel()
 	n.trace.step(stepCheckpoint)
-	if r.role == postgres.RolePrimary { // while writes still flow, so that the one at shutdown is short
+	if r.role == postgres.RolePrimary { // This shortens the shutdown checkpoint.
 		if err := n.withTimeout(ctx, r.stop, n.postgres.Checkpoint); err != nil {
 			n.log.Warn("the checkpoint before the restart failed", "error", err)
 		}
@@ -257,8 +257,8 @@ func (n *Node) restartServer(ctx context.Context, r restart) error {
 	return nil
 }
 
-// loopSettings are the settings of a role once the turn is over that may be changing them; starts says that a server is
-// about to be started with them.
+// loopSettings returns the settings for a role, read between two HA cycles. starts reports whether a server is about to
+// be started with them.
 func (n *Node) loopSettings(ctx context.Context, role postgres.Role, starts bool) (s postgres.Settings) {
 	_ = n.inLoop(ctx, func() error {
 		s = n.config.Settings.For(n.roleName(role))

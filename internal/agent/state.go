@@ -13,25 +13,24 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// state is what must survive the process and the data directory (hazards B10, D2, D4): which promotions the WAL in the
-// data directory has come along, and a promotion that was begun. A timeline number alone does not tell two promotions
-// apart, their identities do.
+// state is the node's persistent state, which must outlive both the process and the data directory (hazards B10, D2,
+// D4). It holds the promotions that the local WAL has passed through and any promotion in progress. Promotions have IDs
+// because two of them can share a timeline number.
 type state struct {
 	disk    Disk
-	unsaved bool // the disk refused what changed last
+	unsaved bool // the last save failed
 
-	// SystemID is the cluster that the rest belongs to; another one empties it.
+	// SystemID identifies the cluster that the other fields belong to. A different one resets them.
 	SystemID   string              `json:"system_id,omitempty"`
 	Promotions []cluster.Promotion `json:"promotions,omitempty"` // ascending by timeline
-	// Intent is a promotion that was ordered and whose timeline is not known yet; see intent.
+	// Intent is a started promotion whose timeline is not known yet.
 	Intent *intent `json:"intent,omitempty"`
-	// Unprepared reports whether this node created the cluster SystemID and that its users were not all made yet. It
-	// ends with whatever shows that the data here is another's or in use: a copy, a rewind, a promotion, another
-	// identifier.
+	// Unprepared reports whether this node created the cluster and has not created all its users yet. It is cleared by
+	// a clone, a rewind, a promotion or another system identifier, which show that the data was replaced or is in use.
 	Unprepared bool `json:"unprepared,omitempty"`
-	// Born is the timeline on which this node created it.
+	// Born is the timeline on which this node created the cluster.
 	Born wal.Timeline `json:"born,omitempty"`
-	// Restored reports whether somebody restored the data here from a backup, and that it has neither led nor followed
+	// Restored reports whether the data was restored from a backup and has been neither the leader nor its replica
 	// since.
 	Restored bool `json:"restored,omitempty"`
 	// AheadOn is the timeline on which the data here was found ahead of its primary; 0 if it was not. It is kept
@@ -39,26 +38,26 @@ type state struct {
 	AheadOn wal.Timeline `json:"ahead_on,omitempty"`
 	// OverwroteOn is the timeline on which the server here ran as primary after it had lost WAL; 0 if it did not.
 	OverwroteOn wal.Timeline `json:"overwrote_on,omitempty"`
-	// Outside reports whether the data here was copied from another cluster, or rewound to it, and that no promotion of
-	// this one has come along since: the lease record is to say so.
+	// Outside reports whether the data was cloned from or rewound to a remote cluster and has seen no local promotion
+	// since. The lease metadata must say so.
 	Outside bool `json:"outside,omitempty"`
-	// Followed is the other cluster that this one follows, or followed last; zero: none.
+	// Followed is the remote cluster that this one follows or last followed, if any.
 	Followed followed `json:"followed,omitzero"`
-	// Due reports whether an operator's request stopped PostgreSQL, and that it has not come back since.
+	// Due reports whether PostgreSQL was stopped for an operator's request and has not been started again.
 	Due bool `json:"due,omitempty"`
-	// ClientsOut reports whether clients wait for standbys to have what is in a primary here.
+	// ClientsOut reports whether the primary rejects clients until its standbys have caught up.
 	ClientsOut bool `json:"clients_out,omitempty"`
 }
 
-// followed is where another cluster is. Until is how long it is asked once this one does not follow it any more; zero
-// while it does.
+// followed is the address of a remote cluster. Until is when its monitoring ends after a promotion. It is zero while
+// the cluster is followed.
 type followed struct {
 	Host  string    `json:"host"`
 	Port  int       `json:"port"`
 	Until time.Time `json:"until,omitzero"`
 }
 
-// stateFile is its name on the disk.
+// stateFile holds the state in the state directory.
 const stateFile = "state.json"
 
 func loadState(d Disk) (*state, error) {
@@ -91,7 +90,8 @@ func (s *state) save() error {
 	return nil
 }
 
-// addPromotion records that the local WAL is on p, and forgets promotions of later timelines. It says whether anything changed.
+// addPromotion records that the local WAL is on p and drops promotions to later timelines. It reports whether anything
+// changed.
 func (s *state) addPromotion(p cluster.Promotion) bool {
 	i, found := slices.BinarySearchFunc(s.Promotions, p.Timeline,
 		func(have cluster.Promotion, tl wal.Timeline) int { return int(have.Timeline) - int(tl) })
@@ -109,14 +109,14 @@ func (s *state) addPromotion(p cluster.Promotion) bool {
 	return true
 }
 
-// replace takes over the promotions of the server that the data directory was copied from, or rewound to.
+// replace adopts the promotions of the server that the data directory was cloned from or rewound to.
 func (s *state) replace(all []cluster.Promotion) {
 	s.Promotions, s.Intent, s.Unprepared, s.Restored, s.Outside = all, nil, false, false, false
 	s.AheadOn = 0
 	s.OverwroteOn = 0
 }
 
-// setSystemID empties everything that is said of another cluster. It says whether it did.
+// setSystemID resets the state if it belongs to another cluster, and reports whether it did.
 func (s *state) setSystemID(systemID string) bool {
 	if s.SystemID == systemID {
 		return false
@@ -127,36 +127,34 @@ func (s *state) setSystemID(systemID string) bool {
 	return true
 }
 
-// intent is a promotion that was ordered and whose timeline is not known yet (hazards B10, D4). It is written before
-// the order and answers one question: is the newest timeline of the WAL here this node's own promotion? To forget it
-// too early leaves a timeline that nobody can tell from another promotion to the same number; to keep it for too long
-// names another's promotion as the own one, so that a healthy replica is cloned anew and the last copy may not lead.
+// intent is a started promotion whose timeline is not known yet (hazards B10, D4). It answers one question: is the
+// newest local timeline this node's own promotion? Dropping it too early leaves a timeline that cannot be told from
+// another promotion to the same number. Keeping it too long attributes another member's promotion to this node, so that
+// a healthy replica is cloned again and the last copy of the data may be ineligible as leader.
 //
-// Order: the operator's script, the intent on disk, the guard's consent (AllowPromote), the order to PostgreSQL.
-// Nothing promotes before the third, so a crash at any point leaves either no promotion or an intent for it. A script
-// that refuses leaves none, because nothing was ordered.
+// The order of steps is pre_promote, saving the intent, the guard's AllowPromote, and the promotion. Nothing is
+// promoted before the third step, so a crash at any point leaves either no promotion or an intent for it. If
+// pre_promote refuses, no intent is written.
 //
-// Forgetting: an intent ends when its promotion is recorded, or when it neither came about nor can any more:
-//   - A replica runs that the guard never let be promoted, and it is the very postmaster that the intent was written for.
-//     Nobody ordered it anything, and no earlier one had a promotion of that name.
-//   - Nothing runs, and the WAL was read to its end since: it ends on the timeline where the promotion would have begun.
-//     PostgreSQL removes an order that a postmaster did not carry out (the file `promote`) when the next one starts.
-//   - The WAL is on a later timeline whose promotion is known by name: a promotion takes a number above all that the WAL
-//     has
-//     come along, so the own one is that, or one before it that it vouches for (cluster.Compare).
+// An intent is dropped when its promotion is recorded, or when the promotion has not happened and no longer can:
+//   - The postmaster that the intent was written for is running as a replica, and the guard never allowed its
+//     promotion. It received no request to promote, and no earlier postmaster had a promotion with that ID.
+//   - No server is running, and the WAL, read to its end since, ends on the timeline where the promotion would have
+//     started. PostgreSQL removes a leftover promote file at the next start.
+//   - The WAL is on a later timeline whose promotion is identified. A promotion takes a number above all timelines in
+//     its history, so this node's promotion is that one or an ancestor that it vouches for (cluster.Compare).
 //
-// In every other case it stays: after the guard's consent the promotion may still come about, until that postmaster is
-// gone (which the guard sees to before the lease goes on), and pg_control may be older than the last change of
-// timeline.
+// In all other cases the intent stays. After AllowPromote, the promotion can still happen until that postmaster has
+// exited, which the guard ensures before the lease passes on, and pg_control may predate the last timeline switch.
 type intent struct {
 	Epoch uint64       `json:"epoch"`
 	ID    string       `json:"id"`
 	From  wal.Position `json:"from"`
-	// Postmaster is the one that was to be promoted; see past.postmaster. Empty: an earlier version wrote it.
+	// Postmaster identifies the postmaster to be promoted; see lineage.postmaster. Earlier versions left it empty.
 	Postmaster string `json:"postmaster,omitempty"`
 }
 
-// intended is the intent's promotion, when the history shows that it came about and nobody recorded it yet.
+// intended returns the intent's promotion if h shows that it happened and it is not recorded yet.
 func (s *state) intended(h wal.History) (cluster.Promotion, bool) {
 	in := s.Intent
 	if in == nil || h.Tip <= in.From.Timeline || s.named(h.Tip) {
@@ -166,9 +164,9 @@ func (s *state) intended(h wal.History) (cluster.Promotion, bool) {
 	return cluster.Promotion{Timeline: h.Tip, LSN: begin, ID: in.ID}, true
 }
 
-// settle ends the intent as its comment says: recorded when h shows that the promotion came about, forgotten when h is
-// on a later timeline that is known by name, or when over says that it neither came about nor can. It says whether it
-// did.
+// settle resolves the intent, as described at its type, and reports whether it did. The promotion is recorded if h
+// shows that it happened. The intent is dropped if h is on a later, identified timeline, or if over says that the
+// promotion has not happened and no longer can.
 func (s *state) settle(h wal.History, over bool) bool {
 	if s.Intent == nil {
 		return false
@@ -182,12 +180,12 @@ func (s *state) settle(h wal.History, over bool) bool {
 	return true
 }
 
-// named reports whether it is known whose promotion a timeline is.
+// named reports whether the promotion that created a timeline is identified.
 func (s *state) named(tl wal.Timeline) bool {
 	return slices.ContainsFunc(s.Promotions, func(p cluster.Promotion) bool { return p.Timeline == tl && p.ID != "" })
 }
 
-// promoted reports whether the local WAL is known to have come along a promotion.
+// promoted reports whether the local WAL is known to include a promotion.
 func (s *state) promoted(id string) bool {
 	return slices.ContainsFunc(s.Promotions, func(p cluster.Promotion) bool { return p.ID == id })
 }

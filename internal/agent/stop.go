@@ -17,33 +17,33 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Limits of the hard ways to stop: none of them waits for what may never come (hazard A5).
+// Timeouts of a shutdown. No step may wait indefinitely (hazard A5).
 const (
-	quitTimeout         = 200 * time.Millisecond // from SIGQUIT to SIGKILL, as the guard's own ladder has it
-	fastShutdownTimeout = 30 * time.Second       // for a fast shutdown that nobody waits for
+	quitTimeout         = 200 * time.Millisecond // from SIGQUIT to SIGKILL, as in the guard's own escalation
+	fastShutdownTimeout = 30 * time.Second       // when no other member waits for the shutdown
 )
 
-// Limits of a planned change of the leader.
+// Timeouts of a switchover.
 const (
-	// receiveTimeout is how long its target may take to have what was written here when it was looked at.
+	// receiveTimeout is how long the candidate has to receive the WAL written so far.
 	receiveTimeout = 5 * time.Second
-	// takeoverTimeout is how long whoever takes over has for it, before what is left of the old server, which may be sending
-	// the last WAL, is ended for this node to go on.
+	// takeoverTimeout is how long the candidate has to take over. After that, the old server's remaining processes,
+	// which may still be sending WAL, are terminated so that this node can resume.
 	takeoverTimeout = 3 * time.Second
-	// releaseRetryInterval is between two tries to release the lease. The loop reads the store meanwhile.
+	// releaseRetryInterval is the time between attempts to release the lease. The loop reads the DCS in between.
 	releaseRetryInterval = 100 * time.Millisecond
 )
 
-// demotion is one planned way down, as the loop knew things when it began.
+// demotion holds the parameters of a planned demotion, captured when it began.
 type demotion struct {
 	epoch  uint64
-	target string        // cluster.RemotePrimary: the cluster follows another one, and this node goes on leading it
-	anyway bool          // this node stops for good: without a target the lease goes to whoever has all of the WAL
-	limit  time.Duration // of each step
-	// a target that is asked whether it has everything before the lease is released; see patroniHas
+	target string        // cluster.RemotePrimary if this node becomes the standby leader
+	anyway bool          // proceed even without the target; any member with all WAL may take over
+	limit  time.Duration // timeout of each step
+	// waits is a Patroni candidate, which must have all WAL before the release; see awaitPatroniCandidate.
 	waits     cluster.Member
 	to        cluster.Member
-	consumers map[string]wal.LSN // of logical slots, where they are
+	consumers map[string]wal.LSN // positions of the logical slots
 	// unhealthy is why this primary is expected to fail, such as a full disk. It is empty for a healthy one.
 	unhealthy string
 }
@@ -65,9 +65,9 @@ func (n *Node) beginDemote(ctx context.Context, a policy.Demote) {
 	})
 }
 
-// demote is the planned way down. The checkpoint runs while writes still flow, so that the one at shutdown is short.
-// The lease goes on as soon as the guard has a proof: an archiver or a replica that is slow to receive does not hold it
-// (hazard A19).
+// demote performs a planned demotion. A checkpoint runs while writes are still accepted, to shorten the shutdown
+// checkpoint. The lease is released as soon as the guard has proof of the shutdown, without waiting for the archiver or
+// slow replicas (hazard A19).
 func (n *Node) demote(ctx context.Context, d demotion) error {
 	if err := n.beforeDemotion(ctx, &d); err != nil {
 		return err
@@ -75,7 +75,7 @@ func (n *Node) demote(ctx context.Context, d demotion) error {
 	n.trace.step(stepStop)
 	plan := n.server.planShutdown(ctx, d.target)
 	stop, cancel := n.host.Within(ctx, d.limit)
-	n.server.expediteShutdown(stop, plan, func([]string) {}) // Retire returns at the checkpoint; see stopRest.
+	n.server.expediteShutdown(stop, plan, func([]string) {}) // Retire returns at the checkpoint; see stopRemaining.
 	n.writeTracker.stopping(n.host.Now())
 	proof, err := n.guard.Retire(stop, d.epoch)
 	cancel()
@@ -113,9 +113,9 @@ func (n *Node) demote(ctx context.Context, d demotion) error {
 	case err != nil:
 		return err
 	case kept != nil:
-		// nothing was released: this node takes the lease anew, and nobody comes in between
+		// The lease was not released, so this node reacquires it before any other member can.
 		return errors.Join(kept, n.guard.stopHard(ctx))
-	case d.target == cluster.RemotePrimary: // the other cluster gets all of the WAL, however far away it is
+	case d.target == cluster.RemotePrimary: // The remote cluster must get all WAL, however slow it is.
 		if err := n.guard.stopServer(ctx); err != nil {
 			return err
 		}
@@ -132,12 +132,12 @@ func (n *Node) demote(ctx context.Context, d demotion) error {
 	return nil
 }
 
-// beforeDemotion does what can be done while writes still flow. When it fails nothing was stopped, and this node goes
-// on.
+// beforeDemotion runs the steps of a demotion during which writes are still accepted. If it fails, nothing was stopped
+// and this node remains the primary.
 func (n *Node) beforeDemotion(ctx context.Context, d *demotion) error {
 	n.trace.step(stepCheckpoint)
 	n.slots.awaitCandidate(ctx, d.to, d.consumers)
-	why := n.server.awaitReceived(ctx, d.target) // before the checkpoint, which may take long
+	why := n.server.awaitReceived(ctx, d.target) // Check before the checkpoint, which may be slow.
 	// On an unhealthy primary the checkpoint may panic, and that would call the handover off.
 	if (why == nil || d.anyway) && d.unhealthy == "" {
 		if err := n.withTimeout(ctx, d.limit, n.postgres.Checkpoint); err != nil {
@@ -162,18 +162,19 @@ func (n *Node) beforeDemotion(ctx context.Context, d *demotion) error {
 		d.target, d.waits = "", cluster.Member{}
 	}
 	n.trace.step(stepBeforeStop)
-	n.scripts.beforeStop(ctx, d.limit)     // late: what it does to the clients is undone by nobody if this node goes on
-	if d.target != cluster.RemotePrimary { // nobody in this cluster would let the clients go on
+	// Run it late, because nothing undoes its effects if the demotion is canceled.
+	n.scripts.beforeStop(ctx, d.limit)
+	if d.target != cluster.RemotePrimary { // Otherwise no member of this cluster would resume the clients.
 		n.pauseClients(ctx)
 	}
-	return ctx.Err() // replaced by a fence: the script was ended, and waits for nobody
+	return ctx.Err() // A fence may have replaced this task and canceled the script.
 }
 
-// awaitReceived waits until the target has what is written here now. A connection alone proves nothing: a receiver that
-// stands still looks well until wal_sender_timeout. Writes go on meanwhile, so what comes later is not waited for.
+// awaitReceived waits until the target has flushed the WAL written so far. A connection alone proves nothing, because a
+// stalled WAL receiver looks healthy until wal_sender_timeout.
 //
-// Safety: this is what keeps an outage short, not what keeps commits. Those are kept by the release, which says where
-// the WAL ends.
+// This keeps the outage short and is not needed for durability. The release ensures that, by recording the end of the
+// WAL.
 func (s *server) awaitReceived(ctx context.Context, target string) error {
 	if target == "" || target == cluster.RemotePrimary {
 		return nil
@@ -196,14 +197,14 @@ func (s *server) awaitReceived(ctx context.Context, target string) error {
 				target, receiveTimeout, seen.Walsenders[i].Flushed, mark)
 		}
 		if seen = s.observeNow(ctx); mark == 0 {
-			mark = seen.Current // it had not answered
+			mark = seen.Current // The first observation failed.
 		}
 	}
 }
 
-// awaitPatroniCandidate waits until a target that is a Patroni member has received everything. It takes the key leader as soon as
-// that is gone, whatever it has, so that it must not be gone before. A pgregent member reads the release, and judges
-// itself.
+// awaitPatroniCandidate waits until a Patroni candidate has received all WAL. Patroni acquires the leader key as soon
+// as it is free, whatever WAL it has, so the key must not be released earlier. A pgregent member checks its own
+// position against the release.
 func (p *peers) awaitPatroniCandidate(ctx context.Context, m cluster.Member, end wal.LSN) error {
 	if m.APIURL == "" {
 		return nil
@@ -220,26 +221,25 @@ func (p *peers) awaitPatroniCandidate(ctx context.Context, m cluster.Member, end
 	}
 }
 
-// retryRelease sends the release again that failed, while an archiver or walsenders still run: every client waits for
-// it.
+// retryRelease retries a failed release without waiting for the archiver and WAL senders to exit, because the cluster
+// has no primary until it succeeds.
 func (n *Node) retryRelease(ctx context.Context, target string, failed error) {
 	for began := n.host.Now(); failed != nil && !errors.Is(failed, dcs.ErrClosed); {
 		n.log.Warn("the lease was not released yet", "error", failed)
 		if n.host.Now()-began >= takeoverTimeout || !n.sleep(ctx, releaseRetryInterval) {
-			return // the next turns do it, once nothing is left
+			return // A later cycle releases it, once all processes have exited.
 		}
 		failed = n.inLoop(ctx, func() error {
 			if !n.lease.Unreleased() {
-				return nil // it did get through
+				return nil // The earlier attempt succeeded.
 			}
 			return n.release(ctx, policy.Release{Target: target}, fence.ProofShutdown)
 		})
 	}
 }
 
-// stopRemaining ends what is left of a server whose lease has been released, archiver and walsenders, in order. When nobody
-// takes the lease over, the receiver that they wait for will not have it all: then they are ended for this node to go
-// on.
+// stopRemaining waits for the archiver and WAL senders to exit after the lease has been released. If no member takes
+// over, the standby that they wait for will not catch up, so they are terminated and this node can resume.
 func (n *Node) stopRemaining(ctx context.Context) error {
 	if err := n.guard.stop(ctx, takeoverTimeout, fence.ModeFast); err == nil || ctx.Err() != nil {
 		return ctx.Err()
@@ -256,11 +256,11 @@ func (n *Node) stopRemaining(ctx context.Context) error {
 	return n.stopPostgres(ctx, postgres.Shutdown{})
 }
 
-// unknownSuccessor is the result of taker while the DCS is unreachable.
+// unknownSuccessor is the result of successor while the DCS is unreachable.
 const unknownSuccessor = "?"
 
-// successor is who has taken the lease since this node's epoch ended; empty: nobody. A store that does not answer counts as
-// somebody.
+// successor returns the member that has acquired the lease since this node's epoch ended, "" if there is none, or
+// unknownSuccessor.
 func (s *store) successor(ctx context.Context) string {
 	call, cancel := s.host.Within(ctx, time.Second)
 	defer cancel()
@@ -270,13 +270,13 @@ func (s *store) successor(ctx context.Context) string {
 	}
 	leader, _ := snap.Item(lease.KeyLeader)
 	if string(leader.Value) == s.cfg.Name {
-		return "" // it was not even released
+		return "" // The lease has not been released.
 	}
 	return string(leader.Value)
 }
 
-// fence is the forced way down. It waits for no store, SQL or disk (invariant I21): a fast shutdown while there is
-// time, then an immediate one, then SIGKILL.
+// fence forcibly stops the primary: a fast shutdown while there is time, then an immediate one, then SIGKILL. It never
+// waits for the DCS, SQL or the disk (invariant I21).
 func (n *Node) fence(ctx context.Context, epoch uint64, left time.Duration) error {
 	if err := n.guard.stop(ctx, min(max(left, 0), time.Second), fence.ModeFast); err != nil {
 		if err := n.guard.stopHard(ctx); err != nil {
@@ -304,13 +304,13 @@ func (n *Node) stopReplica(ctx context.Context, _ *task) error {
 	return err
 }
 
-// stop stops what runs in one way, within limit.
+// stop stops the server in the given mode, with a timeout.
 func (g *guard) stop(ctx context.Context, limit time.Duration, mode fence.Mode) error {
 	g.writeTracker.stopping(g.host.Now())
 	return g.withTimeout(ctx, limit, func(ctx context.Context) error { return g.Stop(ctx, mode) })
 }
 
-// stopServer stops what runs, in order while that takes no longer than it may.
+// stopServer performs a fast shutdown and escalates if it times out.
 func (g *guard) stopServer(ctx context.Context) error {
 	err := g.stop(ctx, fastShutdownTimeout, fence.ModeFast)
 	if err != nil && ctx.Err() == nil {
@@ -319,7 +319,7 @@ func (g *guard) stopServer(ctx context.Context) error {
 	return err
 }
 
-// stopHard is an immediate shutdown, and SIGKILL to everything when that takes longer than it may.
+// stopHard performs an immediate shutdown, and kills all processes if it times out.
 func (g *guard) stopHard(ctx context.Context) error {
 	err := g.stop(ctx, quitTimeout, fence.ModeImmediate)
 	if err == nil || ctx.Err() != nil {

@@ -11,58 +11,58 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// store is the store, and what was read from it last.
+// store is the DCS client and the result of the last read.
 type store struct {
 	*common
 	Store
 	cluster.Cluster
-	Snap      dcs.Snapshot // which Cluster was read from
+	Snap      dcs.Snapshot // from which Cluster was decoded
 	Sent      time.Duration
 	Date      time.Time
-	Seen      bool          // some read succeeded
+	Seen      bool          // a read has succeeded at least once
 	Err       error         // of the last read
-	Refused   bool          // Err came at once
-	Closed    bool          // by the program that runs this node: it never answers again
-	Since     time.Duration // when it began to answer
-	LeaseAt   time.Duration // when the lease record was last seen to have changed
-	RequestAt time.Duration // when the present request in the key failover was seen first
-	// PresentSince is since when each member has been there without a break.
+	Refused   bool          // Err was immediate, not a timeout
+	Closed    bool          // the caller has closed the store
+	Since     time.Duration // start of the current series of successful reads
+	LeaseAt   time.Duration // when a change of the lease record was last observed
+	RequestAt time.Duration // when the current failover request was first observed
+	// PresentSince holds since when each member has been continuously present.
 	PresentSince map[string]time.Duration
-	// OldStatus is the version of the key status when the present leader was seen first: another one wrote that.
+	// OldStatus is the version of the status key when the current leader was first observed, which a previous leader
+	// wrote.
 	OldStatus uint64
 	decode    func(dcs.Snapshot) cluster.Cluster
 	Tracker   stateTracker // the newest content that this member has read
 
-	// JustAcquired reports whether what the store holds is known from its answer to our take, which wrote lease and leader at
-	// once (rule R7): the next turn need not read it.
+	// JustAcquired reports whether the DCS content is known from the response to this node's acquisition, which wrote
+	// the lease and leader keys atomically (rule R7). The next cycle skips its read.
 	JustAcquired bool
-	// renewed reports whether our renewal changed the lease record since the watch last told of a change; echo that
-	// this is all the news since the last turn: what the store holds is known from its answer to the renewal.
+	// renewed reports whether this node has renewed the lease since the last watch event. echo reports whether the
+	// watch event for that renewal is the only event since the last cycle, so the DCS content is already known.
 	renewed, echo bool
-	// cacheAllowed reports whether the last turn did nothing but renew the lease, and no key but its record has changed since:
-	// the next one may see what the watches have shown. Shown reports whether it did.
+	// cacheAllowed reports whether the next cycle may use the watch cache, because the last one only renewed the lease
+	// and no other key has changed since. FromCache reports whether the current cycle did.
 	cacheAllowed, FromCache bool
 }
 
-// refusedWithin tells a read that was refused from one that got no answer: there the loop has no time for a write that
-// gets none, too.
+// refusedWithin distinguishes a refused read from one that timed out. After a timeout, the loop has no time left for a
+// write that would time out too.
 const refusedWithin = 100 * time.Millisecond
 
-// read reads everything below the prefix, and says whether it did. A failed read leaves the last records in place and
-// is remembered. fresh is how long ago the store may last have been heard of where it keeps what its watches show.
+// read reads all keys of the cluster and reports whether it returns a snapshot. A failure is recorded in Err and leaves
+// the last content in place. fresh is the maximum age of the watch cache.
 func (s *store) read(ctx context.Context, limit, fresh time.Duration) (snap dcs.Snapshot, sent time.Duration, ok bool) {
 	s.FromCache = false
 	if s.JustAcquired {
-		// The others' news can wait for the turn after this one, which begins at once, too. Every client waits for this
-		// one.
+		// Clients are waiting for this cycle. The next one starts immediately and reads the other members' changes.
 		s.JustAcquired = false
 		s.post(func() {})
 		return snap, 0, false
 	}
 	if s.echo && s.Err == nil {
-		// Nothing is risked by that: what this turn writes is written at the versions known here, so a change that the
-		// watch joined with our own refuses it; who takes the lease writes `leader`, too, which wakes this loop for a
-		// read; and the deadline is the guard's.
+		// Skipping the read is safe. This cycle writes at the known versions, so a change that the watch coalesced with
+		// the renewal makes the write fail. A member that acquires the lease also writes the leader key, which triggers
+		// a read. And the guard enforces the deadline.
 		return snap, 0, false
 	}
 	if limit <= 0 {
@@ -70,8 +70,8 @@ func (s *store) read(ctx context.Context, limit, fresh time.Duration) (snap dcs.
 		return snap, 0, false
 	}
 	if f, follows := s.Store.(dcs.Follower); follows && s.cacheAllowed && s.Seen && s.Err == nil {
-		// Nothing is decided on that but to go on: see Node.turn. When the lease is not renewed in time, the store is
-		// asked.
+		// Only passive decisions are based on the cache; see Node.cycle. If the lease is not renewed in time, the DCS
+		// is read.
 		if shown, age, up := f.Followed(); up && age < fresh && s.Tracker.planRepair(shown) == nil {
 			s.FromCache = true
 			return shown, s.host.Now() - age, true
@@ -98,7 +98,7 @@ func (s *store) read(ctx context.Context, limit, fresh time.Duration) (snap dcs.
 	return snap, sent, true
 }
 
-// errorText says why the last read failed, in one line; empty: it did not.
+// errorText returns the error of the last read on one line, or "".
 func (s *store) errorText() string {
 	if s.Err == nil {
 		return ""
@@ -106,7 +106,7 @@ func (s *store) errorText() string {
 	return strings.ReplaceAll(s.Err.Error(), "\n", "; ")
 }
 
-// update takes over what the store holds. It says whether another leads, or another request was made, than before.
+// update stores a snapshot and reports whether the leader or the failover request has changed.
 func (s *store) update(snap dcs.Snapshot, sent time.Duration) (other bool) {
 	s.Sent, s.Date = sent, s.host.Date()
 	before, _ := s.Snap.Item(lease.KeyLease)
@@ -122,7 +122,7 @@ func (s *store) update(snap dcs.Snapshot, sent time.Duration) (other bool) {
 	s.PresentSince = make(map[string]time.Duration, len(s.Members))
 	for _, m := range s.Members {
 		since, ok := were[m.Name]
-		// The key of one that was lost stays for a while. It is back when it has written another.
+		// A failed member's key remains for a while. A new session shows that it has returned.
 		if old, _ := last.Member(m.Name); !ok || old.Session != m.Session {
 			since = s.host.Now()
 		}
@@ -134,8 +134,8 @@ func (s *store) update(snap dcs.Snapshot, sent time.Duration) (other bool) {
 	return leader != s.Leader.Version || request != s.Failover.Version
 }
 
-// changed is told that one of the keys has changed that decide something, which wakes the loop. Positions (members,
-// status) do not: every write would wake every node. record says that it was the lease record alone.
+// changed wakes the loop when a key that affects decisions has changed. record is true for the lease record. The member
+// and status keys are not watched, because every write would wake every node.
 func (s *store) changed(record bool) {
 	s.postExternal(func() {
 		if record {
@@ -146,25 +146,25 @@ func (s *store) changed(record bool) {
 	})
 }
 
-// allowCache says whether the next turn may see what the watches have shown.
+// allowCache sets whether the next cycle may use the watch cache.
 func (s *store) allowCache(calm bool) { s.cacheAllowed = calm }
 
-// awaitEcho reports whether the watch is to tell next of what this node wrote itself.
+// awaitEcho sets whether the next watch event is expected to be this node's own renewal.
 func (s *store) awaitEcho(renewed bool) { s.renewed = renewed }
 
-// markAcquired says that this node has taken the lease, and knows what the store answered.
+// markAcquired records that this node has acquired the lease and knows the resulting DCS content.
 func (s *store) markAcquired() { s.JustAcquired = true }
 
-// forceRead says that there is more news than what this node wrote itself.
+// forceRead records that there are events other than the echo of this node's own renewal.
 func (s *store) forceRead() { s.echo = false }
 
-// Decode reads the shared records out of what a store's Read returned.
+// Decode decodes the cluster state from a DCS snapshot.
 func Decode(snap dcs.Snapshot) cluster.Cluster { return new(Decoder).Decode(snap) }
 
-// Decoder is a cluster.Decoder of what a store's Read returned, one snapshot after the other.
+// Decoder decodes successive DCS snapshots with a cluster.Decoder.
 type Decoder struct{ cluster.Decoder }
 
-// Decode does what the function Decode does, faster where little has changed.
+// Decode is like the function Decode, but faster if little has changed since the previous call.
 func (d *Decoder) Decode(snap dcs.Snapshot) cluster.Cluster { return d.Decoder.Decode(records(snap)) }
 
 func records(snap dcs.Snapshot) []cluster.Item {
@@ -183,13 +183,13 @@ func (s *store) readCluster(ctx context.Context) (cluster.Cluster, error) {
 	return Decode(snap), nil
 }
 
-// initialize changes the key `initialize`, if it is as it was read.
+// initialize returns a transaction that changes the initialize key, provided that it is unchanged.
 func (s *store) initialize(op dcs.Op) dcs.Txn {
 	return dcs.Txn{If: []dcs.Cond{{Key: cluster.KeyInitialize, Version: dcs.Version(s.Initialize.Version)}},
 		Then: []dcs.Op{op}}
 }
 
-// clearFailover takes the request out of the store, and leaves why it was not carried out for whoever made it.
+// clearFailover returns a transaction that removes the failover request and leaves the reason for the requester.
 func (s *store) clearFailover(why string) dcs.Txn {
 	return dcs.Txn{
 		If:   []dcs.Cond{{Key: cluster.KeyFailover, Version: dcs.Version(s.Failover.Version)}},

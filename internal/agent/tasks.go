@@ -14,28 +14,28 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// tasks are the long action that runs, and how the last one ended.
+// tasks holds the running task and the outcome of the previous one.
 type tasks struct {
 	*base
-	Current *task // nil: none runs
+	Current *task // nil if no task is running
 	Last    outcome
 
 	steppedDown stepDown
 }
 
-// task is the long action that runs beside the loop.
+// task is a long-running action that runs concurrently with the loop.
 type task struct {
 	kind            policy.TaskKind
 	member          string
 	since           time.Duration
 	cancel          context.CancelFunc
-	finishedRunning bool // it has ended, at finished, with failed
-	intended        bool // a promotion has asked for its intent to be written
-	clientsPaused   bool // clients have been asked to wait until it has ended
+	finishedRunning bool // it has returned; see finished and failed
+	intended        bool // a promotion has submitted its intent
+	clientsPaused   bool // clients are paused until it ends
 	finished        time.Duration
-	observations    uint64 // how many looks at PostgreSQL had been begun then
+	observations    uint64 // the server's observation count when it returned
 	failed          error
-	done            func(error) // told how it ended, on the loop's goroutine; may be nil
+	done            func(error) // if not nil, called in the loop with the result
 	progress        atomic.Pointer[postgres.Progress]
 
 	// replayed is the replay position of a promotion, and replayedAt is when it last changed.
@@ -48,11 +48,11 @@ type outcome struct {
 	policy.Outcome
 	at    time.Duration
 	err   error
-	tries policy.Tries  // how this and earlier ones went
-	crash time.Duration // when the server ended by itself, while that is not in tries; 0: it did not
+	tries policy.Tries  // the results of this and earlier tasks
+	crash time.Duration // time of a crash that is not yet in tries, or 0
 }
 
-// start runs f beside the loop. A running task is cancelled first; its end no longer counts.
+// start runs f as the current task. A running task is canceled, and its outcome is ignored.
 func (t *tasks) start(ctx context.Context, kind policy.TaskKind, member string,
 	f func(context.Context, *task) error) *task {
 	if t.Current != nil {
@@ -73,8 +73,8 @@ func (t *tasks) start(ctx context.Context, kind policy.TaskKind, member string,
 	return next
 }
 
-// ended notes a task's end. For the policy it goes on running until PostgreSQL was looked at again: a decision on what
-// was seen before the task did its work could do it once more.
+// ended records that a task has returned. The policy sees it as running until PostgreSQL has been observed again,
+// because a decision based on an older observation could repeat the task.
 func (t *tasks) ended(old *task, err error) {
 	now := t.host.Now()
 	took := now - old.since
@@ -94,7 +94,8 @@ func (t *tasks) ended(old *task, err error) {
 	t.server.requestRefresh()
 }
 
-// notify tells who waits for a task that is over. Not before settle: what they ask next would find it running still.
+// notify calls done for a finished task. For the current task this waits until settle, or the caller's next request
+// would find it still running.
 func (t *task) notify() {
 	if t.finishedRunning && t.done != nil {
 		t.done(t.failed)
@@ -102,8 +103,8 @@ func (t *task) notify() {
 	}
 }
 
-// settle turns a task that has ended into the last outcome, once a look at PostgreSQL was begun after its end. It
-// returns the task; nil: there is none.
+// settle turns a finished task into the last outcome, once an observation of PostgreSQL has started after its end. It
+// returns that task, or nil.
 func (t *tasks) settle(look uint64) *task {
 	old := t.Current
 	if old == nil || !old.finishedRunning || look <= old.observations {
@@ -120,7 +121,7 @@ func (t *tasks) settle(look uint64) *task {
 		}
 		next.Impossible = errors.Is(err, postgres.ErrRewindImpossible) || errors.Is(err, postgres.ErrSystemID) ||
 			errors.Is(err, errPrePromote) ||
-			// another member is to lead, if one can
+			// Another member should take over if it can.
 			old.kind == policy.TaskStartReplica && errors.Is(err, errStillStarting)
 		if start := (*postgres.StartError)(nil); errors.As(err, &start) {
 			next.Impossible, next.Damaged = true, start.Damaged
@@ -135,7 +136,7 @@ func (t *tasks) settle(look uint64) *task {
 	return old
 }
 
-// exited is told that the postmaster ended, which it may have done by itself.
+// exited records that the postmaster has exited, possibly in a crash.
 func (t *tasks) exited(e fence.Event) {
 	if t.server.ended(e) && e.Signal == 0 {
 		t.Last.crash = t.host.Now()
@@ -145,7 +146,7 @@ func (t *tasks) exited(e fence.Event) {
 // subjectServer is the problem that PostgreSQL does not run although it should.
 const subjectServer = "postgresql"
 
-// noteOutage shows why PostgreSQL does not run: what it said itself when it ended, or what keeps it from being started.
+// noteOutage reports why PostgreSQL is not running: its last fatal log entry, or the error that prevents its start.
 func (t *tasks) noteOutage() {
 	if t.Last.crash != 0 && t.Current == nil {
 		why := cmp.Or(t.server.Ended, "it did not say why")
@@ -167,6 +168,6 @@ func (t *tasks) noteOutage() {
 		t.problems.set(subjectServer, "PostgreSQL does not run: "+start.Err.Error())
 	}
 	if t.server.noteDisks() {
-		t.Last.tries = nil // what failed for want of room is tried at once
+		t.Last.tries = nil // Retry immediately what failed for lack of space.
 	}
 }

@@ -11,13 +11,13 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// tracer cuts the time between two steady states into phases. The loop tells it the reason of each decision, tasks tell
-// it their steps. It decides nothing.
+// tracer splits the time between two steady states into phases, from the reasons of decisions and the steps of tasks.
+// It affects no decision.
 type tracer struct {
 	clock func() time.Duration // monotonic
 	date  func() time.Time
 
-	from   policy.Reason // the steady state before; empty: the agent has just started
+	from   policy.Reason // the previous steady state; empty after the agent's start
 	open   bool
 	began  time.Duration
 	wall   time.Time
@@ -26,18 +26,18 @@ type tracer struct {
 	phases []rest.Phase
 	seen   map[string]bool // reasons and steps
 
-	// What there was so far, for Report. Who has it may keep it: it is replaced, and never changed.
-	Operations []rest.Operation // the last ones, oldest first
-	// how long they and their phases took, by the name of the metric, with its labels
+	// The next fields are shared with Report, so they are replaced and never modified.
+	Operations []rest.Operation // the most recent, oldest first
+	// Histograms holds the durations of operations and phases, by metric name with labels.
 	Histograms map[string]rest.Histogram
 }
 
 const (
 	maxOperations = 50
-	maxPhases     = 200 // of one operation; what follows is one phase, "more"
+	maxPhases     = 200 // per operation; the rest is merged into a phase "more"
 )
 
-// steady are the reasons of decisions that end an operation.
+// steady reports whether a decision with reason r ends an operation.
 func steady(r policy.Reason) bool {
 	switch r {
 	case policy.ReasonLeader, policy.ReasonFollower, policy.ReasonPaused, policy.ReasonPausedLeader,
@@ -48,7 +48,7 @@ func steady(r policy.Reason) bool {
 	return false
 }
 
-// traceDecision tells the tracer what was decided, unless a task runs, which tells its steps itself.
+// traceDecision passes a decision to the tracer, unless a task is running, which reports its own steps.
 func (n *Node) traceDecision(v policy.View, d policy.Decision) *rest.Operation {
 	if n.tasks.Current != nil && !n.tasks.Current.finishedRunning {
 		return nil
@@ -61,7 +61,7 @@ func (n *Node) traceDecision(v policy.View, d policy.Decision) *rest.Operation {
 	return op
 }
 
-// decided is told the reason of every decision that no task runs beside. It returns the operation that ended with it.
+// decided records a decision made while no task is running. It returns the operation that the decision ends, or nil.
 func (t *tracer) decided(r policy.Reason, released bool, epoch uint64) *rest.Operation {
 	if !steady(r) {
 		t.step(string(r))
@@ -89,8 +89,7 @@ func (t *tracer) decided(r policy.Reason, released bool, epoch uint64) *rest.Ope
 	return &op
 }
 
-// step is told the step of a task, or the reason of a decision, that begins now: it ends the phase before. The same
-// name again goes on with it.
+// step ends the current phase and starts the named one, unless it is the same.
 func (t *tracer) step(name string) {
 	now := t.clock()
 	if !t.open {
@@ -109,13 +108,13 @@ func (t *tracer) end() {
 	case t.phase == "":
 	case len(t.phases) < maxPhases:
 		t.phases = append(t.phases, rest.Phase{Name: t.phase, Took: lease.Seconds(t.clock() - t.since)})
-	default: // nobody may lead for hours, or a server crashes again and again: the sum stays right
+	default: // A long outage or a crash loop has many phases. Keep the total correct.
 		last := &t.phases[len(t.phases)-1]
 		last.Name, last.Took = "more", last.Took+lease.Seconds(t.clock()-t.since)
 	}
 }
 
-// kind says what an operation was that ends with r; see rest.Operation.
+// kind classifies an operation that ends with r; see rest.Operation.
 func (t *tracer) kind(r policy.Reason) string {
 	leads := func(r policy.Reason) bool {
 		return r == policy.ReasonLeader || r == policy.ReasonPausedLeader || r == policy.ReasonScheduled ||
@@ -149,7 +148,7 @@ func (t *tracer) kind(r policy.Reason) string {
 	return "repoint"
 }
 
-// bounds of the histograms, in seconds.
+// bounds returns the histogram buckets in seconds.
 func bounds() []float64 { return []float64{.005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60} }
 
 func (t *tracer) count(name string, took time.Duration) {
@@ -164,18 +163,18 @@ func (t *tracer) count(name string, took time.Duration) {
 	t.Histograms[name] = h
 }
 
-// Steps of tasks, as phases are named.
+// Phase names for the steps of tasks.
 const (
 	stepCheckpoint = "checkpoint"
 	stepBeforeStop = "before-stop" // the script
 	stepStop       = "stop"
 	stepRelease    = "release"
-	stepRest       = "rest" // what is left of a server whose lease has been released: archiver, walsenders
+	stepRest       = "rest" // waiting for the archiver and WAL senders after the release
 	stepConfigure  = "configure"
 	stepStart      = "start"
 	stepAccept     = "accept"
 	stepPromote    = "promote"
 	stepSetAside   = "set-aside"
 	stepRewind     = "rewind"
-	stepObserve    = "look" // after a task, at what it did
+	stepObserve    = "look" // observing the result of a task
 )

@@ -7,13 +7,13 @@ import (
 	"time"
 )
 
-// What an importer hands over is theirs: it may panic, overlook the end of a context, or be changed later. A node that
-// keeps a database up must not depend on that.
+// This file protects the node from code and values that the importing program supplies. Such code may panic or ignore
+// its context, and such values may be modified later.
 
-// userCodeGrace is how long code of an importer may take to return once its context has ended.
+// userCodeGrace is how long user code may take to return after its context is done.
 const userCodeGrace = time.Second
 
-// recoverPanic makes a panic in code of an importer its error.
+// recoverPanic calls f and converts a panic into an error.
 func recoverPanic(f func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -23,8 +23,8 @@ func recoverPanic(f func() error) (err error) {
 	return f()
 }
 
-// callUserCode calls code of an importer. A panic is its error, and when it heeds no context it is left behind, a grace after
-// that has ended.
+// callUserCode calls f and converts a panic into an error. If f has not returned within grace after ctx is done, it is
+// abandoned.
 func callUserCode[T any](ctx context.Context, h Host, grace time.Duration, f func() (T, error)) (T, error) {
 	var answer T
 	var err error
@@ -43,8 +43,8 @@ func callUserCode[T any](ctx context.Context, h Host, grace time.Duration, f fun
 	return none, fmt.Errorf("it does not return: %w", ctx.Err())
 }
 
-// deepCopy is v with maps, slices and structs of its own, all the way down: who made it may go on changing it, and a map
-// that is changed while it is read ends the program.
+// deepCopy copies v with all its maps, slices and structs. The caller may keep modifying the original, and concurrent
+// access to a map would crash the program.
 func deepCopy[T any](v T) T {
 	return deepCopyValue(reflect.ValueOf(&v).Elem()).Interface().(T)
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// view puts it all into the policy's words.
+// view assembles the policy's input from all components.
 func (n *Node) view() policy.View {
 	now := n.host.Now()
 	v := policy.View{
@@ -71,7 +71,7 @@ func (n *Node) view() policy.View {
 func (n *Node) serverView(now time.Duration) policy.Server {
 	s := n.server.Status
 	if n.guard.Err == nil && !n.guard.Postmaster.Running {
-		s.Answered = false // an answer of a server that is gone
+		s.Answered = false // The response came from a server that has since exited.
 	}
 	v := policy.Server{
 		Process: n.guard.process(), Answers: s.Answered, Starting: isStarting(s),
@@ -112,13 +112,13 @@ func (n *Node) serverView(now time.Duration) policy.Server {
 
 func isStarting(s postgres.Status) bool { return !s.Answered && errors.Is(s.Err, postgres.ErrStarting) }
 
-// Roles and states of the data are numbered alike by both packages: these compile only while they are.
+// Packages postgres and policy must number roles and data states alike. These constants compile only if they do.
 const (
 	_ = -uint(int(postgres.RoleReplica) ^ int(policy.RoleReplica))
 	_ = -uint(int(postgres.DataInvalid) ^ int(policy.DataInvalid))
 )
 
-// ineligibleReason is why this node must not lead; empty: it may.
+// ineligibleReason returns why this node must not be the leader, or "".
 func (n *Node) ineligibleReason() string {
 	why := slices.Clone(n.config.Unsupported)
 	for _, w := range []string{n.guard.unfenced(), n.refusedPromotion(), n.scriptsMissing(), n.server.incomplete()} {
@@ -134,7 +134,7 @@ func (n *Node) ineligibleReason() string {
 	return strings.Join(why, "; ")
 }
 
-// unfenced is why a primary must not run here at all.
+// unfenced returns why no primary may run here for lack of fencing, or "".
 func (g *guard) unfenced() string {
 	if !g.cfg.FenceRequired || g.Err != nil || g.Bounded {
 		return ""
@@ -143,7 +143,7 @@ func (g *guard) unfenced() string {
 		g.Guarantee)
 }
 
-// scriptsMissing says that the dynamic configuration names a script that this program cannot run; empty: it does not.
+// scriptsMissing returns a message if the dynamic configuration names a script and this node has no Scripts, or "".
 func (n *Node) scriptsMissing() string {
 	for _, key := range [...]string{"pre_promote", "before_stop"} {
 		if line, _ := n.config.PostgreSQL[key].(string); line != "" && n.scripts.Scripts == nil {
@@ -153,7 +153,7 @@ func (n *Node) scriptsMissing() string {
 	return ""
 }
 
-// yieldReason says why another member is to lead if one can; empty: nothing is wrong.
+// yieldReason returns why another member should be the leader if one is eligible, or "".
 func (n *Node) yieldReason() string {
 	if n.server.Full != "" {
 		return n.server.Full

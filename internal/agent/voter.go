@@ -16,58 +16,58 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// voter answers promises, votes and Patroni leaders (lease rules R12 to R14) from any goroutine, without the loop: it
-// may be waiting for a silent store. What it needs to know of the loop are flags that the loop sets; in doubt they say
-// no.
+// voter handles grant, vote and Patroni failsafe requests (lease rules R12 to R14). It is safe for concurrent use and
+// independent of the loop, which may be blocked on the DCS. The loop passes its state in atomic flags, which err on the
+// side of refusing.
 //
-// The mutex is held while the state is written, so the loop never takes it: it must not wait for a disk (invariant
-// I21). The loop reads the snapshot, and has the rest done beside it.
+// mu is held during disk writes, so the loop never acquires it (invariant I21). The loop reads snapshot, and its writes
+// run in the background.
 type voter struct {
 	disk  Disk
 	clock interface{ Now() time.Duration }
-	// background runs what has to be written for the loop, which must not wait for it.
+	// background runs a write on behalf of the loop without blocking it.
 	background func(func())
 	log        *slog.Logger
 
 	mu    sync.Mutex
 	voter *lease.Voter
-	scope string // the system identifier that the state belongs to; empty: not known yet
+	scope string // the system identifier that the state belongs to, if known
 
-	snapshot  atomic.Pointer[lease.Voter] // what was last saved; never changed
+	snapshot  atomic.Pointer[lease.Voter] // the last saved state; immutable
 	scopeSeen atomic.Pointer[string]
 
 	// Set by the loop.
 	enabled   atomic.Bool  // failsafe mode is on, as last read
-	ttl       atomic.Int64 // of the configuration in force: how long an accepted Patroni leader is left alone
+	ttl       atomic.Int64 // how long an accepted Patroni leader is not challenged
 	closed    atomic.Bool  // the guard's epoch is certainly closed
 	primary   atomic.Bool  // PostgreSQL runs as primary here
 	lsn       atomic.Uint64
-	acquiring atomic.Bool // a take is under way
+	acquiring atomic.Bool // an acquisition is in progress
 	joining   atomic.Bool
 
-	accepting atomic.Int32 // requests that may be accepting a leader right now
+	accepting atomic.Int32 // number of Accept calls in progress
 }
 
-// voterFile is the voter's state as it is stored.
+// voterFile is the voter's persistent state.
 type voterFile struct {
 	Version  int              `json:"version"`
 	SystemID string           `json:"system_id,omitempty"`
 	State    lease.VoterState `json:"state"`
 }
 
-// voterFileName is its name on the disk.
+// voterFileName holds the voterFile in the state directory.
 const voterFileName = "voter.json"
 
 var errSaveVoter = errors.New("the promise could not be saved")
 
-// openVoter loads what the member remembers. A memory that is gone or damaged is lost: no promises and no votes before
-// the leader has taken this member into the list anew (R14).
+// openVoter loads the voter's state. If it is missing or corrupt, the member gives no grants or votes until the leader
+// has added it to the failsafe list again (R14).
 func openVoter(d Disk, boot string, host Host, log *slog.Logger, ttl time.Duration) *voter {
 	v := &voter{disk: d, clock: host, log: log, voter: lease.NewVoter(boot), background: func(write func()) {
 		host.Go(func() { host.Call(write) })
 	}}
 	v.ttl.Store(int64(ttl))
-	v.enabled.Store(true) // until it is known: a promise too many harms nobody
+	v.enabled.Store(true) // Until the configuration is known, an unneeded grant is harmless.
 	b, err := d.Load(voterFileName)
 	var f voterFile
 	switch {
@@ -94,13 +94,13 @@ func (v *voter) publish() {
 	v.scopeSeen.Store(&scope)
 }
 
-// save makes the state durable, and then visible. mu is held.
+// save writes the state durably and then publishes it. The caller holds mu.
 func (v *voter) save() error {
 	b, err := json.Marshal(voterFile{Version: 1, SystemID: v.scope, State: v.voter.State()})
 	if err == nil {
 		err = v.disk.Save(context.Background(), voterFileName, append(b, '\n'))
 	}
-	v.publish() // also when it failed: what it forbids is forbidden, and nobody was told of a yes
+	v.publish() // Publish even on failure: the restrictions still apply, and nothing was granted.
 	if err != nil {
 		v.log.Error("the memory of promises cannot be saved", "error", err)
 		return errSaveVoter
@@ -136,21 +136,21 @@ func (v *voter) answer(f func(now time.Duration) lease.VoterAnswer) lease.VoterA
 	return a
 }
 
-// Promise is rule R12. The time is read before the state is written: writing takes from the promise, never adds to what
-// the holder believes, who counts from before it asked.
+// Promise implements rule R12. It reads the time before it saves the state. The holder counts from before its request,
+// so a slow disk shortens the grant's useful life and never extends what the holder assumes.
 func (v *voter) Promise(q lease.PromiseRequest) lease.VoterAnswer {
 	return v.answer(func(now time.Duration) lease.VoterAnswer {
 		return v.voter.Promise(now, v.closed.Load() && !v.primary.Load(), q)
 	})
 }
 
-// Vote is rule R13.
+// Vote implements rule R13.
 func (v *voter) Vote(q lease.VoteRequest) lease.VoterAnswer {
 	return v.answer(func(now time.Duration) lease.VoterAnswer { return v.voter.Vote(now, v.closed.Load(), q) })
 }
 
-// Accept leaves a Patroni leader alone for a ttl. It and beginTake exclude each other without a lock: each says what it
-// is about to do before it looks whether the other does.
+// Accept agrees not to challenge a Patroni leader for one ttl. Accept and beginAcquire exclude each other without a
+// lock: each sets its own flag before it checks the other's.
 func (v *voter) Accept(leader string) (wal.LSN, error) {
 	if v == nil {
 		return 0, errStarting
@@ -174,7 +174,7 @@ func (v *voter) Accept(leader string) (wal.LSN, error) {
 	return wal.LSN(v.lsn.Load()), nil
 }
 
-// bar is rule R15; it returns when it is on the disk.
+// bar durably records that this replica must not stream from the holder of the record with that stamp (rule R15).
 func (v *voter) bar(stamp lease.Stamp) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -182,10 +182,10 @@ func (v *voter) bar(stamp lease.Stamp) error {
 	return v.save()
 }
 
-// bars reports whether nothing must be received from the holder of that record.
+// bars reports whether this replica must not stream from the holder of the record with that stamp.
 func (v *voter) bars(stamp lease.Stamp) bool { return v.snapshot.Load().Bars(stamp) }
 
-// beginAcquire says that a take is under way (R13); it is refused while a Patroni leader is left alone.
+// beginAcquire marks an acquisition as in progress (R13). It fails while a Patroni leader is accepted.
 func (v *voter) beginAcquire() error {
 	v.acquiring.Store(true)
 	s := v.snapshot.Load()
@@ -198,8 +198,8 @@ func (v *voter) beginAcquire() error {
 
 func (v *voter) endAcquire() { v.acquiring.Store(false) }
 
-// seen tells the voter of a record that was read: the cluster that it belongs to, and whether its list holds this
-// member. What has to be written is written beside the loop. Another cluster's memory says nothing about this one.
+// seen processes a lease record that was read. listed reports whether its failsafe list includes this member. State
+// that belongs to another cluster is discarded. Any write runs in the background.
 func (v *voter) seen(systemID string, stamp lease.Stamp, listed bool) {
 	other := systemID != "" && *v.scopeSeen.Load() != systemID
 	if (!other && (listed || v.snapshot.Load().Joined())) || !v.joining.CompareAndSwap(false, true) {
@@ -218,6 +218,6 @@ func (v *voter) seen(systemID string, stamp lease.Stamp, listed bool) {
 		if !listed {
 			v.voter.Join(stamp)
 		}
-		_ = v.save() // said in the log; the next look tries again
+		_ = v.save() // The error is logged, and the next read retries.
 	})
 }

@@ -11,50 +11,49 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// subjectWAL is the problem of a replica whose WAL is gone.
+// subjectWAL is the problem of a replica that needs WAL that has been removed.
 const subjectWAL = "wal"
 
-// Pauses of a replica that gets no WAL although its leader has more.
+// Timing for a replica that receives no WAL although the leader has more.
 const (
-	walCheckDelay      = 3 * time.Second // before its leader is asked whether the WAL is there still
-	walArchiveWait     = 5 * time.Minute // with a restore_command: an archive may be slow, or out of order for a while
-	walCheckMinBackoff = 5 * time.Second // between the first two questions; it doubles
+	walCheckDelay      = 3 * time.Second // before checking whether the leader still has the WAL
+	walArchiveWait     = 5 * time.Minute // with a restore_command, as the archive may be slow or down
+	walCheckMinBackoff = 5 * time.Second // between checks; doubles each time
 	walCheckMaxBackoff = 5 * time.Minute
-	recloneMinBackoff  = 2 * time.Minute // between the first two copies of a node's own accord; it doubles
+	recloneMinBackoff  = 2 * time.Minute // between automatic clones; doubles each time
 	recloneMaxBackoff  = 4 * time.Hour
 )
 
-// walAvailability is what is known of where a replica's WAL comes from. A receiver whose WAL was removed connects, is refused,
-// and connects again, and at most looks it seems to stream; what tells is that nothing arrives.
+// walAvailability detects that the WAL a replica needs has been removed. Its WAL receiver then reconnects in a loop and
+// mostly appears to be streaming, so the only reliable sign is that its position does not advance.
 type walAvailability struct {
 	*base
 	walGap
-	copied time.Duration // when the data was last copied
+	copied time.Duration // when the data was last cloned
 }
 
-// walGap is a place in the WAL that the replica does not get beyond.
+// walGap is a WAL position at which the replica is stuck.
 type walGap struct {
-	from   string // the leader that is asked
+	from   string // the leader that is checked
 	at     wal.Position
-	since  time.Duration // when the replica got that far
+	since  time.Duration // when the replica reached at
 	asking bool
-	next   time.Duration // when it is asked again
+	next   time.Duration // time of the next check
 	pause  time.Duration
-	misses int // how often in a row it said that the WAL is gone
+	misses int // consecutive checks that found the WAL removed
 
-	Missing string // which WAL is gone, in a sentence; empty: none, as far as is known
-	NoCopy  string // why the data cannot be copied anew; empty: it can
+	Missing string // describes the removed WAL; empty if none is known
+	NoCopy  string // why the replica cannot be cloned again; empty if it can
 
-	// A copy of this node's own accord replaces the data that an earlier one has set aside: the next is not made before
-	// notBefore.
+	// An automatic clone replaces the data that the previous one preserved, so the next one waits until notBefore.
 	notBefore, between time.Duration
 
-	// the last reload that only ended a receiver's pause, and the pause before the next one
+	// nudged is the time of the last reload that only made the WAL receiver retry, and nudges is the backoff.
 	nudged, nudges time.Duration
 }
 
-// reconcile asks the leader about the WAL that this replica needs next, when nothing has arrived for a while although there
-// is more. The leader of a standby cluster asks the server outside, whose WAL ends at outside.
+// reconcile checks whether the leader still has the WAL that this replica needs, if the replica is behind and has not
+// advanced for a while. A standby leader checks the remote cluster, whose WAL ends at outside.
 func (s *walAvailability) reconcile(ctx context.Context, outside wal.LSN) {
 	seen, now, leader, end := s.server.Status, s.host.Now(), s.store.Leader.Name, s.store.Status.Optime
 	if now-s.copied > cloneProblemRetention {
@@ -64,7 +63,7 @@ func (s *walAvailability) reconcile(ctx context.Context, outside wal.LSN) {
 		leader, end = cluster.RemotePrimary, outside
 	}
 	if !seen.Answered && leader == s.from {
-		return // what was found out holds while the server is stopped for a copy
+		return // Keep the result while the server is stopped for a clone.
 	}
 	at := seen.Position()
 	if seen.Role != postgres.RoleReplica || leader == "" || leader == s.cfg.Name || leader != s.from || at != s.at ||
@@ -77,7 +76,7 @@ func (s *walAvailability) reconcile(ctx context.Context, outside wal.LSN) {
 		return
 	}
 	sources := make([]postgres.Source, 0, 2)
-	for _, name := range []string{leader, s.server.upstream()} { // with replicatefrom either of them may help
+	for _, name := range []string{leader, s.server.upstream()} { // With replicatefrom, either may have the WAL.
 		if src, err := s.config.source(name); err == nil && (len(sources) == 0 || name != leader) {
 			sources = append(sources, src)
 		}
@@ -95,8 +94,7 @@ func (s *walAvailability) reconcile(ctx context.Context, outside wal.LSN) {
 	})
 }
 
-// ask says whether none of the sources has the WAL any more, and what would keep a copy of the first one from being
-// made.
+// ask reports whether all sources have removed the WAL and, if so, what would prevent a clone from the first one.
 func (s *walAvailability) ask(ctx context.Context, sources []postgres.Source, at wal.Position) (gone bool, noCopy error) {
 	for _, src := range sources {
 		if err := s.postgres.CheckWAL(ctx, src, at); !errors.Is(err, postgres.ErrWALRemoved) {
@@ -106,7 +104,8 @@ func (s *walAvailability) ask(ctx context.Context, sources []postgres.Source, at
 	return true, s.postgres.CheckClone(ctx, sources[0])
 }
 
-// handleResult takes the answer in. One "gone" is none yet: the replica may just have had it from the archive.
+// handleResult processes the result of a check. It takes two misses, because the replica may just have restored the WAL
+// from the archive.
 func (s *walAvailability) handleResult(leader string, at wal.Position, archive, gone bool, noCopy error) {
 	now := s.host.Now()
 	s.asking = false
@@ -143,7 +142,7 @@ func (s *walAvailability) handleResult(leader string, at wal.Position, archive, 
 	}
 }
 
-// recloned forgets what was missing: the data was just copied.
+// recloned resets the state after a clone.
 func (s *walAvailability) recloned() {
 	s.copied = s.host.Now()
 	now, after := s.host.Now(), walGap{asking: s.asking, notBefore: s.notBefore, between: s.between}
@@ -157,9 +156,8 @@ func (s *walAvailability) recloned() {
 	s.walGap = after
 }
 
-// nudge reports whether a receiver that is configured as it should be is to try again at once: often at first, when its
-// leader has just come, and ever more rarely. Each try costs the leader a session and both servers a line in their
-// logs.
+// nudge reports whether a correctly configured WAL receiver should be made to retry now. It backs off exponentially,
+// because each attempt costs the leader a session and both servers a log line.
 func (s *walAvailability) nudge() bool {
 	now := s.host.Now()
 	if now-s.nudged < s.nudges {
@@ -169,7 +167,7 @@ func (s *walAvailability) nudge() bool {
 	return true
 }
 
-// replicationState is how the replica gets its WAL, as members and clients should see it (reference section 1.4).
+// replicationState returns the replication_state to publish.
 func (s *walAvailability) replicationState() string {
 	switch {
 	case s.server.Streaming && s.misses < 2:

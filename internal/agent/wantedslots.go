@@ -13,7 +13,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// slotOwner is a member, and the cluster that its slots follow from. Its methods depend on nothing else.
+// slotOwner computes the slots of one member from the cluster state. Its methods are pure functions.
 type slotOwner struct {
 	name     string
 	tags     cluster.Tags
@@ -22,8 +22,8 @@ type slotOwner struct {
 	members  []cluster.Member
 	leader   string
 	status   cluster.LeaderStatus
-	reported map[string]wal.LSN // how far members say that they have received, beside what the store has
-	// permanent slots, and whether this is a standby cluster
+	reported map[string]wal.LSN // positions that members reported directly, bypassing the DCS
+	// permanent holds the configured slots. standby is true in a standby cluster.
 	permanent map[string]cluster.PermanentSlot
 	standby   bool
 }
@@ -33,8 +33,8 @@ func newSlotOwner(c cluster.Cluster, d cluster.Dynamic, name string, tags cluste
 		leader: c.Leader.Name, status: c.Status, permanent: d.Slots, standby: d.StandbyCluster}
 }
 
-// slots are those that the member should have (reference section 5.14.2): a slot for every other member, so that all of
-// them find theirs after a failover, and the permanent ones. faults say what cannot be as it was asked for.
+// slots returns the slots that the member should have: one for every other member, so that each finds its slot after a
+// failover, and the permanent ones. faults describes name conflicts.
 func (o slotOwner) slots() (wanted map[string]postgres.SlotWish, faults []string) {
 	wanted = map[string]postgres.SlotWish{}
 	owners := map[string]string{}
@@ -55,11 +55,12 @@ func (o slotOwner) slots() (wanted map[string]postgres.SlotWish, faults []string
 	}
 	own := cluster.SlotName(o.name)
 	if o.neverLeads() {
-		return wanted, faults // it needs no slots but for those that stream from it
+		return wanted, faults // It needs slots only for the members that stream from it.
 	}
 	for _, slot := range o.status.RetainSlots {
 		if _, ok := wanted[slot]; !ok && slot != own {
-			// On the leader it waits for its owner as it is: made anew, it would hold back none of the WAL from before.
+			// The leader leaves the slot untouched for its absent owner. A recreated slot would not retain the older
+			// WAL.
 			wanted[slot] = postgres.SlotWish{At: o.status.Slots[slot], Used: o.leads}
 		}
 	}
@@ -79,13 +80,14 @@ func (o slotOwner) slots() (wanted map[string]postgres.SlotWish, faults []string
 	return wanted, faults
 }
 
-// neverLeads reports whether the member has no use for a leader's slots. One that may not lead by its tag can do so all
-// the same: it led when it got the tag, or an operator has asked for it.
+// neverLeads reports whether the member has no use for a leader's slots. A member tagged nofailover can still be the
+// leader, if it was when it got the tag or an operator promoted it.
 func (o slotOwner) neverLeads() bool { return o.tags.NoFailover() && !o.isLeader() }
 
 func (o slotOwner) isLeader() bool { return o.leads || o.name == o.leader }
 
-// physical is a permanent physical slot. One with the name of a member is for that, wherever it streams from.
+// physical returns a permanent physical slot. One that is named after a member tracks that member, wherever it streams
+// from.
 func (o slotOwner) physical(name string) postgres.SlotWish {
 	for _, m := range o.members {
 		if cluster.SlotName(m.Name) == name {
@@ -95,7 +97,7 @@ func (o slotOwner) physical(name string) postgres.SlotWish {
 	return postgres.SlotWish{At: o.status.Slots[name], Used: o.leads}
 }
 
-// feeds reports whether another member is to stream from this one.
+// feeds reports whether m should stream from this member.
 func (o slotOwner) feeds(m cluster.Member) bool {
 	from := o.source(m.Name, m.Tags)
 	if o.leads {
@@ -104,7 +106,7 @@ func (o slotOwner) feeds(m cluster.Member) bool {
 	return from == o.name && m.Name != o.leader
 }
 
-// source is the member that another one cascades from; empty: it follows the leader.
+// source returns the member that another one cascades from, or "" if it follows the leader.
 func (o slotOwner) source(name string, tags cluster.Tags) string {
 	return (&cluster.Cluster{Members: o.members}).Upstream(name, tags)
 }
@@ -113,32 +115,33 @@ func (o slotOwner) member(name string) (cluster.Member, bool) {
 	return (&cluster.Cluster{Members: o.members}).Member(name)
 }
 
-// reached is how far the owner of a slot has come. The key status has what the leader's slots say, which do not move
+// reached returns the position of a slot's owner. The status key reflects the leader's slots, which do not advance
 // while their owner streams from another member.
 func (o slotOwner) reached(slot string, m cluster.Member) wal.LSN {
 	at := o.status.Slots[slot]
 	leader, _ := o.member(o.leader)
 	major, err := strconv.Atoi(strings.Split(leader.Version, ".")[0])
-	if m.Tags.ReplicateFrom() != "" || err == nil && major < 4 { // which does not write it for members
+	// Patroni before version 4 does not publish member slots.
+	if m.Tags.ReplicateFrom() != "" || err == nil && major < 4 {
 		return max(at, m.Location, o.reported[m.Name])
 	}
 	return at
 }
 
-// applies reports whether a permanent slot is for this member.
+// applies reports whether a permanent slot belongs on this member.
 func (o slotOwner) applies(slot cluster.PermanentSlot) bool {
 	other := "standby"
 	if o.standby {
 		other = cluster.RolePrimary
 	}
-	if slot.ClusterType == other { // any other text is none, as in Patroni: nobody loses a slot for a slip
+	if slot.ClusterType == other { // As in Patroni, any other value is ignored, so that a typo drops no slot.
 		return false
 	}
 	return !slot.Logical() || !o.standby && (o.isLeader() || len(o.path()) > 0)
 }
 
-// path are the members by which this one gets its WAL, from itself up to the one that follows the leader. Empty: it
-// comes from an archive somewhere in between, or members cascade from each other in a circle.
+// path returns the replication chain from this member up to the one that follows the leader. It is empty if the chain
+// includes a nostream member or has a cycle.
 func (o slotOwner) path() (names []string) {
 	name, tags := o.name, o.tags
 	for range len(o.members) + 1 {
@@ -156,7 +159,7 @@ func (o slotOwner) path() (names []string) {
 	return nil
 }
 
-// through is the slot on the leader that holds back what this member needs; empty: none does.
+// through returns the slot on the leader that retains what this member needs, or "".
 func (o slotOwner) through() string {
 	if path := o.path(); len(path) > 0 {
 		return cluster.SlotName(path[len(path)-1])
@@ -164,8 +167,8 @@ func (o slotOwner) through() string {
 	return ""
 }
 
-// asksForLogical reports whether there is a permanent logical slot at all, for whomever. Mostly there is none, and the
-// rest need not be worked out at each turn.
+// asksForLogical reports whether any permanent logical slot is configured. It is a shortcut for the common case of
+// none.
 func (o slotOwner) asksForLogical() bool {
 	for _, slot := range o.permanent {
 		if slot.Logical() {
@@ -175,7 +178,7 @@ func (o slotOwner) asksForLogical() bool {
 	return false
 }
 
-// logical are the logical slots among those that the member should have as a replica.
+// logical returns the logical slots that the member should have as a replica.
 func (o slotOwner) logical() (names []string) {
 	if !o.asksForLogical() {
 		return nil
@@ -191,8 +194,8 @@ func (o slotOwner) logical() (names []string) {
 	return names
 }
 
-// feedback reports whether the member has to tell its upstream which rows are still needed: for logical slots of its
-// own, or of members that get their WAL through it (reference section 5.14.4).
+// feedback reports whether the member needs hot_standby_feedback, for its own logical slots or those of members that
+// cascade from it.
 func (o slotOwner) feedback() bool {
 	if !o.asksForLogical() {
 		return false

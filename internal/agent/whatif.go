@@ -12,34 +12,32 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// Forecast is what becomes of a cluster when members are lost; see WhatIf.
+// Forecast describes a cluster after a failure of some members; see WhatIf.
 type Forecast struct {
-	Lost   []string // who is lost, ascending
-	Leader string   // who leads then; empty: nobody
-	// Writes reports whether commits are acknowledged then, and Outage after about how long at most; 0: nobody who
-	// writes notices anything.
+	Lost   []string // the failed members, sorted
+	Leader string   // the resulting leader; empty if there is none
+	// Writes reports whether commits succeed afterwards. Outage is the approximate longest interruption of writes, or 0
+	// if there is none.
 	Writes bool
 	Outage time.Duration
-	// Loses reports whether commits that were acknowledged may be lost: those that had not reached Leader. Lacks is how
-	// many bytes of WAL that is at this moment.
+	// Loses reports whether acknowledged commits that have not reached Leader may be lost. Lacks is the number of WAL
+	// bytes that Leader currently lacks.
 	Loses bool
 	Lacks int64
-	// Why says what keeps the cluster from taking writes; empty: nothing does. Remedies are what would change that,
-	// each by itself.
+	// Why explains what prevents writes, and is empty if nothing does. Each of the Remedies would restore them.
 	Why      string
 	Remedies []string
 }
 
-// LostStore has WhatIf lose the store, unless a member has that name.
+// LostStore makes WhatIf simulate a DCS outage, unless a member has this name.
 const LostStore = "store"
 
-// WhatIf says what becomes of a cluster when members are lost at this moment, with all that runs on their machines.
-// snap is what the store holds, and answers is what the members say of themselves: one that is missing there, or does
-// not answer, counts as lost, too.
+// WhatIf forecasts what happens if the machines of the named members fail now. snap is the DCS content, and answers
+// holds the members' status. A member that is missing from answers or unreachable also counts as failed.
 //
-// There are no rules here. The policy and the lease are asked on behalf of each member that is left, with what that one
-// would see, for one moment after the other until somebody leads. Requests of operators are left out. Of a Patroni
-// member it is taken that it decides as we do; in truth it may be a little faster than one with as much WAL.
+// WhatIf has no rules of its own. It runs the real policy and lease logic for each remaining member, advancing time
+// until one becomes the leader. It ignores pending operator requests. It assumes that Patroni members decide like
+// pgregent, although they may be slightly faster than a member with the same WAL.
 func WhatIf(snap dcs.Snapshot, answers []rest.Answer, lost ...string) (Forecast, error) {
 	now := Decode(snap)
 	for _, name := range lost {
@@ -52,7 +50,7 @@ func WhatIf(snap dcs.Snapshot, answers []rest.Answer, lost ...string) (Forecast,
 	return f, nil
 }
 
-// forecast makes a forecast, and returns what it is made from: the cluster at that time, and who leads then.
+// forecast returns a forecast, the simulation behind it, and the resulting leader.
 func forecast(snap dcs.Snapshot, answers []rest.Answer, lost []string) (f Forecast, w *simulation, next *simMember) {
 	f.Lost = slices.Compact(slices.Sorted(slices.Values(lost)))
 	w = newSimulationWithDCS(snap, answers, f.Lost)
@@ -75,11 +73,10 @@ func forecast(snap dcs.Snapshot, answers []rest.Answer, lost []string) (f Foreca
 	return f, w, next
 }
 
-// promotionTime is what passes between the take of the lease and the first write, rounded up.
+// promotionTime is the time from the acquisition of the lease to the first write, rounded up.
 const promotionTime = 500 * time.Millisecond
 
-// WhatIf says what would become of the cluster if members were lost now: see the function WhatIf. It reads the store
-// and asks the members, which takes less than a second if they answer.
+// WhatIf reads the DCS, polls the members, and calls the function WhatIf. Polling takes less than a second.
 func (n *Node) WhatIf(ctx context.Context, lost ...string) (Forecast, error) {
 	var answers []rest.Answer
 	snap, err := enter(n.host, func() (dcs.Snapshot, error) {
@@ -93,12 +90,12 @@ func (n *Node) WhatIf(ctx context.Context, lost ...string) (Forecast, error) {
 	if err != nil {
 		return Forecast{}, err
 	}
-	// Beside the node, which has a lease to renew: with many members this may take seconds.
+	// Simulate without the host's lock. With many members this can take seconds, and the lease must be renewed.
 	return WhatIf(snap, answers, lost...)
 }
 
-// View is what the node last decided on: for a program that asks the policy itself, as in policy.Promotable. It may be
-// kept, but not changed.
+// View returns the input of the node's last decision, for use with functions such as policy.Promotable. The result may
+// be retained but must not be modified.
 func (n *Node) View() policy.View {
 	all := n.report.all()
 	if len(all) == 0 {

@@ -7,44 +7,48 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// writeTracker are the times in which PostgreSQL here takes writes, and those in which it takes none, as whoever sees or
-// orders a change tells. They decide nothing: the node remembers them (see diary).
+// writeTracker records when the local PostgreSQL starts and stops accepting writes, from observations and from the
+// agent's own commands. It feeds the event log and affects no decision.
 type writeTracker struct {
 	known         bool
 	writes        bool
-	seen          time.Duration // when that was last seen to be so
+	seen          time.Duration // when writes was last confirmed
 	unseen        bool
-	stopRequested time.Duration     // when the server was told to stop, and has not yet; 0: it was not
-	changes       []writeTransition // that nobody has taken yet, oldest first
+	stopRequested time.Duration     // time of a pending stop request, or 0
+	changes       []writeTransition // not yet drained, oldest first
 }
 
-// writeTransition is a change from the one to the other. Nobody sees the very moment: it lies between after and at.
+// writeTransition is a change between accepting and not accepting writes. It happened at some point between after and
+// at.
 type writeTransition struct {
 	writes    bool
 	after, at time.Duration
-	ordered   bool // the server was told to stop
-	unseen    bool // nobody has looked for a while since the last change: it may have changed twice
+	ordered   bool // the server was asked to stop
+	unseen    bool // a gap in the observations may hide further transitions
 }
 
 const (
-	// stopGrace is how long a server that was told to stop may go on answering. One that still does has not heard it.
+	// stopGrace is how long a server may still respond after a stop request. If it responds later, it has not received
+	// the request.
 	stopGrace = time.Second
-	// promptStopTime is how long it may take to end, for the order to count as the end of writes. One that takes longer may
-	// not have heard it at once.
+	// promptStopTime is how soon a server must exit for the stop request to count as the end of writes. A slower one
+	// may have received the request late.
 	promptStopTime = 3 * time.Second
-	// maxObservationGap is how long a server would need to take writes, and to end again, between two looks.
+	// maxObservationGap is the gap between two observations in which a server could start to accept writes and exit
+	// again.
 	maxObservationGap = 5 * time.Second
-	// maxTransitions is more than happens between two turns of the loop.
+	// maxTransitions is more than can happen between two HA cycles.
 	maxTransitions = 20
 )
 
-// observed is told what a look has seen that was begun at that time. One that was answered nothing proves nothing:
-// sessions may go on.
+// observed records an observation that started at begun. One without a response proves nothing, because existing
+// sessions may continue.
 func (s *writeTracker) observed(begun time.Duration, seen postgres.Status) {
 	down := errors.Is(seen.Err, postgres.ErrNotRunning) || errors.Is(seen.Err, postgres.ErrStarting)
 	writes := seen.Answered && seen.Role == postgres.RolePrimary
 	switch {
-	case begun < s.seen || begun == s.seen && s.known || !seen.Answered && !down: // it may be older than what is known
+	// It may be older than the known state.
+	case begun < s.seen || begun == s.seen && s.known || !seen.Answered && !down:
 	case !writes:
 		s.stopped(begun)
 	case s.stopRequested != 0 && begun-s.stopRequested < stopGrace:
@@ -54,18 +58,19 @@ func (s *writeTracker) observed(begun time.Duration, seen postgres.Status) {
 	}
 }
 
-// stopping is told that the server is told to stop: from then on it takes no writes, if it does stop.
+// stopping records a stop request. If the server does stop, writes ended at this time.
 func (s *writeTracker) stopping(now time.Duration) {
 	if s.stopRequested == 0 {
 		s.stopRequested = now
 	}
 }
 
-// stopped is told that the server has ended, or is a replica.
+// stopped records that the server has exited or is a replica.
 func (s *writeTracker) stopped(now time.Duration) {
 	c := writeTransition{at: now}
 	if s.stopRequested != 0 {
-		if c.ordered = true; now-s.stopRequested < promptStopTime { // which takes its time, but nobody can write any more
+		// The shutdown takes time, but writes ended with the request.
+		if c.ordered = true; now-s.stopRequested < promptStopTime {
 			c.at = max(s.stopRequested, s.seen)
 		} else {
 			s.seen = max(s.stopRequested, s.seen)
@@ -75,7 +80,7 @@ func (s *writeTracker) stopped(now time.Duration) {
 	s.seen, s.stopRequested = max(s.seen, now), 0
 }
 
-// accepting is told that the server has begun to take writes.
+// accepting records that the server has started to accept writes.
 func (s *writeTracker) accepting(now time.Duration) {
 	s.stopRequested = 0
 	s.transition(writeTransition{writes: true, at: now})
@@ -90,7 +95,7 @@ func (s *writeTracker) transition(c writeTransition) {
 	s.known, s.writes, s.seen = true, c.writes, c.at
 }
 
-// drain returns what has changed since it was last called.
+// drain returns the transitions since the last call.
 func (s *writeTracker) drain() []writeTransition {
 	changes := s.changes
 	s.changes = nil
