@@ -24,6 +24,8 @@ import (
 //	...
 //	config.Fence = fence.Options{AwaitAgent: time.Second, Release: self}
 //
+// The guard does this only if another member can take over and the cluster is not paused.
+//
 // control is the current content of pg_control; after a clean shutdown, no member with less WAL is promoted. Release
 // returns nil if the lease no longer belongs to the ended epoch. It may be retried after an error; otherwise the lease
 // expires as usual.

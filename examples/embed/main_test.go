@@ -1,10 +1,14 @@
 package main
 
 import (
+	"bytes"
 	"encoding/json"
 	"os"
+	"path/filepath"
+	"slices"
 	"testing"
 
+	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/etcd"
 	"github.com/pgregent/pgregent/examples/internal/program"
 	"github.com/pgregent/pgregent/internal/lease"
@@ -17,25 +21,43 @@ func TestMain(m *testing.M) {
 	os.Exit(postgrestest.Main(m))
 }
 
-// TestKilled checks that the guard has the lease released when the program is killed.
+// TestKilled checks that the guard runs the program to release the lease after the primary's program is killed.
 func TestKilled(t *testing.T) {
 	endpoint := etcdserver.Start(t, 1).URLs()[0]
-	member := program.Member(t, "pg1", endpoint)
-	member.Await("pg1 is primary now (epoch 1)")
+	data := filepath.Join(t.TempDir(), "pg1")
+	args := []string{"pg1", data, program.Address(t), program.Address(t), endpoint}
+	first := program.Start(t, args...)
+	first.Await("pg1 is primary now (epoch 1)")
+	second := program.Member(t, "pg2", endpoint)
+	program.Until(t, "pg2 streams", second.IsStreaming)
+	awaitSuccessor(t, endpoint, "pg2")
+
+	first.Kill()
+	program.Until(t, "the lease is released", func() bool {
+		log, _ := os.ReadFile(filepath.Join(data+".pgregent", "guard.log"))
+		return bytes.Contains(log, []byte("released the lease of epoch 1"))
+	})
+	second.Await("pg2 is primary now (epoch 2)")
+	program.Start(t, args...).Await("pg1 is replica now")
+}
+
+// awaitSuccessor waits until the leader has renewed a lease that lists the member. Only then does its guard know that
+// another member can take over.
+func awaitSuccessor(t *testing.T, endpoint, name string) {
 	store, err := etcd.Open(t.Context(), etcd.Config{Endpoints: []string{endpoint}, Prefix: "/service/orders"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer store.Close()
-	member.Kill()
-	program.Until(t, "the lease is released", func() bool {
-		snapshot, err := store.Read(t.Context())
-		if err != nil {
-			return false
-		}
+	versions := map[dcs.Version]bool{}
+	program.Until(t, "the lease lists "+name, func() bool {
+		snapshot, _ := store.Read(t.Context())
 		item, _ := snapshot.Item(lease.KeyLease)
 		var record lease.Record
-		return json.Unmarshal(item.Value, &record) == nil && record.State == lease.Released
+		if json.Unmarshal(item.Value, &record) == nil && slices.Contains(record.Members, name) {
+			versions[item.Version] = true
+		}
+		return len(versions) > 1
 	})
 }
 

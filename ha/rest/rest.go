@@ -3,7 +3,7 @@
 //
 // Status requests are served from the node's latest [Report] and never wait for PostgreSQL or the HA loop. The package
 // makes no HA decisions: it validates switchover and failover requests and writes them to the DCS, where the policy
-// acts on them. It does not import package ha, which implements [Node] and uses the client.
+// acts on them. It does not import package ha; ha.Node.API returns the [Node] to serve.
 package rest
 
 import (

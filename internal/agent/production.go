@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"sync"
 	"time"
 
@@ -186,6 +187,9 @@ func writeDurably(path string, b []byte) error {
 			return err
 		}
 		_ = overwrite(spare, b)
+	}
+	if runtime.GOOS == "windows" { // Windows cannot sync a directory; only tests run a node there.
+		return nil
 	}
 	d, err := os.Open(filepath.Dir(path))
 	if err != nil {
