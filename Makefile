@@ -1,26 +1,26 @@
-# These do everything on a fresh Debian machine with Go:
-#   make demo    a cluster of three nodes on an etcd, to play with
-#   make test    installs what is missing and runs what matters most, in minutes
-#   make test-all  the same with every test, on every version of every server
-# "make help" lists the others.
+# On a fresh Debian machine with Go, these targets need no other setup:
+#   make demo      start an interactive three-node cluster on etcd
+#   make test      install missing dependencies and run the most important tests, in minutes
+#   make test-all  run every test against every supported server version
+# "make help" lists the other targets.
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
 
-# The version that the programs report: the tag, the commit since it, and whether the tree was changed.
+# The version that the binaries report: the latest tag, the current commit, and whether the tree is dirty.
 VERSION ?= $(shell git describe --tags --match 'v*' --dirty 2>/dev/null || \
 	{ h=$$(git describe --always --dirty 2>/dev/null) && echo "0.1.0-dev+$$h"; } || echo 0.1.0-dev)
 LDFLAGS := -s -w -X main.version=$(patsubst v%,%,$(VERSION))
-# Without gRPC's pages for browsers the linker can tell what is never called: the daemon is a quarter smaller.
+# Omitting gRPC's HTML trace pages lets the linker remove unused code, which makes the daemon a quarter smaller.
 GOBUILD := CGO_ENABLED=0 go build -tags grpcnotrace -trimpath -ldflags '$(LDFLAGS)'
 
-# full: as many seeds as the promise names, minutes; short: what continuous integration can afford.
+# full runs the documented number of seeds and takes minutes; short is sized for CI.
 PROVE ?= full
 PROVE_CMD ?= .ci/gotest -timeout 90m ./internal/agent ./internal/lease ./internal/fencerules ./internal/syncrep ./ha/policy ./internal/sim/...
-# On real servers, after the simulation. Its short form is part of "make test-all".
+# Tests on real servers, run after the simulation. "make test-all" includes their short form.
 PROVE_REAL ?= CI=true .ci/gotest -p 1 -timeout 90m ./test/e2e/onewriter ./test/e2e/durable ./test/e2e/settings
 
-# More arguments for the measuring programs, such as BENCH='-run switchover -n 20': see docs/performance.md.
+# Extra arguments for the benchmarks, such as BENCH='-run switchover -n 20'. See docs/performance.md.
 BENCH ?=
 SCALE ?=
 
@@ -29,21 +29,21 @@ help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' $(MAKEFILE_LIST) | expand -t 18
 
 .PHONY: demo
-demo: ## a cluster of three nodes, live; without a terminal a tour that checks itself
+demo: ## start a three-node cluster; without a terminal, run a self-checking tour
 	@.ci/deps demo
 	@$(GOBUILD) -o bin/ ./cmd/pgregent ./cmd/pgregent-guard ./test/demo
 	@eval "$$(.ci/env)"; bin/demo -bin bin
 
 .PHONY: test
-test: ## install what is missing and run what matters most of every part, in minutes
+test: ## install missing dependencies and run the most important tests, in minutes
 	@.ci/deps test
 	@.ci/test quick
 
-# all: everything; rest: what continuous integration runs after "make test"; see .ci/test.
+# all runs everything; rest runs what CI runs after "make test". See .ci/test.
 ALL ?= all
 
 .PHONY: test-all
-test-all: ## install what is missing and run every test, on every version of every server
+test-all: ## install missing dependencies and run every test against every server version
 	@.ci/deps all
 	@.ci/test $(ALL)
 
@@ -52,15 +52,15 @@ build: ## bin/pgregent and bin/pgregent-guard
 	$(GOBUILD) -o bin/ ./cmd/pgregent ./cmd/pgregent-guard
 
 .PHONY: man
-man: ## man pages in bin/man; "pgregent completion bash" writes what the shells complete by
+man: ## generate man pages in bin/man; for shell completion, see "pgregent completion"
 	@CGO_ENABLED=0 go run -tags man,grpcnotrace -trimpath -ldflags '$(LDFLAGS)' ./cmd/pgregent man bin/man
 
 .PHONY: packages
-packages: ## deb, rpm and what they are made of in bin/packages: make packages VERSION=v0.2.0
+packages: ## build the deb, rpm and SBOM in bin/packages: make packages VERSION=v0.2.0
 	@.ci/packages '$(VERSION)'
 
 .PHONY: prove
-prove: ## the simulation, then one writer, durable commits and changing settings on real servers, at length (PROVE=full or short)
+prove: ## run the simulation, then the single-writer, durability and settings tests on real servers (PROVE=full or short)
 	export PROVE='$(PROVE)' GOTESTSUM_FORMAT=standard-verbose; $(PROVE_CMD)
 ifeq ($(PROVE),full)
 	@.ci/deps all
@@ -69,13 +69,13 @@ endif
 
 ifneq ($(wildcard test/bench/*.go),)
 .PHONY: bench
-bench: build ## measure against the bare PostgreSQL commands of the same machine
+bench: build ## benchmark against plain PostgreSQL commands on the same machine
 	@.ci/deps all
 	@go build -o bin/pgregent-bench ./test/bench
 	@eval "$$(.ci/env)"; bin/pgregent-bench -bin bin $(BENCH)
 
 .PHONY: scale
-scale: ## how many clusters one etcd carries
+scale: ## measure how many clusters one etcd can serve
 	@.ci/deps all
 	@eval "$$(.ci/env)"; go run ./test/scale $(SCALE)
 endif
@@ -91,18 +91,18 @@ tidy: ## go mod tidy for every module of the workspace
 	.ci/tidy
 
 .PHONY: acceptance
-acceptance: build ## Patroni's own acceptance suite against our daemon: PATRONI=CHECKOUT, FEATURES='features/recovery.feature'
+acceptance: build ## run Patroni's acceptance suite against pgregent: PATRONI=CHECKOUT, FEATURES='features/recovery.feature'
 	@.ci/deps all
 	@.ci/acceptance '$(PATRONI)' $(FEATURES)
 
 .PHONY: release
-release: ## tag every module: make release VERSION=v0.2.0; tried from outside first, and nothing is pushed
+release: ## verify and tag every module without pushing: make release VERSION=v0.2.0
 	@.ci/release '$(VERSION)'
 
 .PHONY: deps
-deps: ## install what all tests need, and nothing else
+deps: ## install the dependencies of all tests
 	@.ci/deps all
 
 .PHONY: clean
-clean: ## remove bin/; the cache outside the tree stays
+clean: ## remove bin/; the cache is kept
 	rm -rf bin

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # usage: etcd.sh [FILE]
 #
-# Builds the etcd server that test/servers/etcd/go.mod pins, unless it is in the cache already (PGREGENT_CACHE, see env),
-# and prints where it is. FILE, when given, becomes a link to it. Several may run at once; a file that exists is whole.
+# Builds the etcd version pinned in test/servers/etcd/go.mod, unless it is cached (PGREGENT_CACHE, see env), and prints
+# its path. FILE, if given, becomes a symlink to it. Concurrent runs are safe; the binary appears atomically.
 set -euo pipefail
 umask 022
 file=${1:-}
@@ -21,9 +21,9 @@ mkdir -p "$cache/bin"
 if ! [ -x "$bin" ]; then
 	exec 8>"$cache/bin/.etcd.lock"
 	flock -w 1800 8 || { echo "etcd.sh: another run has held $cache/bin/.etcd.lock for half an hour" >&2; exit 1; }
-	if ! [ -x "$bin" ]; then # nobody built it while we waited
+	if ! [ -x "$bin" ]; then # no other run built it while we waited for the lock
 		trap 'rm -f "$bin.new"' EXIT
-		# Not in the workspace: the server is built with the versions that its own module pins.
+		# Build outside the workspace, with the dependency versions that the server's module pins.
 		GOWORK=off GOFLAGS=-mod=readonly CGO_ENABLED=0 go build -trimpath -ldflags '-s -w' -o "$bin.new" go.etcd.io/etcd/server/v3 >&2
 		"$bin.new" --version >/dev/null
 		mv "$bin.new" "$bin"

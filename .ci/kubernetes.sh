@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
 # usage: kubernetes.sh [FILE]
 #
-# Gets the API server of Kubernetes, unless it is in the cache already (PGREGENT_CACHE, see env), and prints where it is: with micromamba from
-# conda-forge where that is installed, which takes seconds; otherwise it builds the one that test/servers/kubernetes/go.mod
-# pins, which takes minutes. FILE, when given, becomes a link to it. Several may run at once; a file that exists is whole.
+# Provides the Kubernetes API server, unless it is cached (PGREGENT_CACHE, see env), and prints its path. If micromamba
+# is installed, it downloads the server from conda-forge, which takes seconds. Otherwise it builds the version pinned in
+# test/servers/kubernetes/go.mod, which takes minutes. FILE, if given, becomes a symlink to it. Concurrent runs are
+# safe; the binary appears atomically.
 set -euo pipefail
 umask 022
 file=${1:-}
@@ -16,11 +17,11 @@ else cache=${XDG_CACHE_HOME:-$HOME/.cache}/pgregent; fi
 
 version=$(sed -nE 's|^[[:space:]]*(require )?k8s\.io/kubernetes v([^ ]+).*|\2|p' go.mod)
 [ -n "$version" ] || { echo "kubernetes.sh: $PWD/go.mod does not pin k8s.io/kubernetes" >&2; exit 1; }
-forge=1.34.3 # the newest that conda-forge has
+forge=1.34.3 # the latest version on conda-forge
 mkdir -p "$cache/bin"
 
-# there: the server in the cache, if any.
-there() {
+# cached prints the path of the cached server, or fails.
+cached() {
 	local v
 	for v in "$version" "$forge"; do
 		if [ -x "$cache/bin/kube-apiserver-$v" ]; then echo "$cache/bin/kube-apiserver-$v"; return; fi
@@ -28,7 +29,7 @@ there() {
 	return 1
 }
 
-# download gets it from conda-forge; it fails where that does not work.
+# download fetches the server from conda-forge, or fails.
 download() {
 	command -v micromamba >/dev/null || return
 	work=$(mktemp -d)
@@ -38,20 +39,20 @@ download() {
 }
 
 build() {
-	# Not in the workspace: the server is built with the versions that its own module pins.
+	# Build outside the workspace, with the dependency versions that the server's module pins.
 	GOWORK=off GOFLAGS=-mod=readonly CGO_ENABLED=0 go build -trimpath -ldflags "-s -w -X k8s.io/component-base/version.gitVersion=v$version" -o "$cache/bin/.kube-apiserver.new" k8s.io/kubernetes/cmd/kube-apiserver >&2
 	"$cache/bin/.kube-apiserver.new" --version >&2
 	mv "$cache/bin/.kube-apiserver.new" "$cache/bin/kube-apiserver-$version"
 }
 
-if ! bin=$(there); then
+if ! bin=$(cached); then
 	exec 8>"$cache/bin/.kubernetes.lock"
 	flock -w 1800 8 || { echo "kubernetes.sh: another run has held $cache/bin/.kubernetes.lock for half an hour" >&2; exit 1; }
-	if ! bin=$(there); then # nobody got it while we waited
+	if ! bin=$(cached); then # no other run fetched it while we waited for the lock
 		work=
 		trap 'rm -rf "$cache/bin/.kube-apiserver.new" ${work:+"$work"}' EXIT
 		download || build
-		bin=$(there)
+		bin=$(cached)
 	fi
 fi
 

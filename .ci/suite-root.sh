@@ -1,18 +1,18 @@
 #!/usr/bin/env bash
 # usage: suite-root.sh [-n] SUITE[,SUITE...] DIR PACKAGE...
 #
-# Unpacks packages of other Debian suites below DIR without installing anything: apt works in a private root (own
-# package lists, own empty dpkg status), the archives are extracted, and every ELF program is pointed at the loader and
-# the libraries of the same suite, so that DIR/usr/lib/postgresql/18/bin/postgres runs on an older system as it is.
-# The mirror is the one that this system's apt uses already. Works unprivileged, too.
+# Unpacks packages from other Debian suites under DIR without installing them. apt runs in a private root with its own
+# package lists and an empty dpkg status. Every extracted ELF program is patched to use the loader and libraries of its
+# suite, so that DIR/usr/lib/postgresql/18/bin/postgres runs on an older system. The script uses the system's apt mirror
+# and does not need root.
 #
-# Of several suites, the named packages come in the newest version that any of them has, and what they depend on from the
-# first that has it; experimental comes last in any case.
+# With several suites, the named packages are taken in the newest version available, and their dependencies from the
+# first suite that has them. experimental always comes last.
 #
-#   -n   only the named packages, without what they depend on (for programs of the system's own interpreter)
+#   -n   unpack only the named packages, without dependencies (for programs run by the system's interpreter)
 #
-# Done once: DIR/.suite-root holds the request, and a call with the same request returns at once. A folder without it is
-# a broken-off attempt and is built again from nothing.
+# DIR/.suite-root records the request, and repeating it returns immediately. A directory without that file is left over
+# from an interrupted run and is rebuilt.
 set -euo pipefail
 umask 022
 
@@ -72,8 +72,8 @@ if [ "$closure" = yes ]; then
 	loader=$(find "$dir" -type f -name 'ld-linux*.so.*' -print -quit)
 	[ -n "$loader" ] || fail "no dynamic loader among the packages of $suite"
 	libraries=$(find "$dir" -maxdepth 3 -type d -path '*/lib/*-linux-gnu*' | paste -sd:)
-	# DT_RPATH, not DT_RUNPATH: only the former also serves what the libraries themselves ask for. Loader, libc and the
-	# libraries stay as they are.
+	# Use DT_RPATH, because DT_RUNPATH does not apply to indirect dependencies. The loader, libc and the other libraries
+	# are not modified.
 	while IFS= read -r -d '' file; do
 		[ "$(LC_ALL=C head -c 4 "$file" | tr -d '\0')" = $'\x7fELF' ] || continue
 		if patchelf --print-interpreter "$file" >/dev/null 2>&1; then patchelf --set-interpreter "$loader" "$file"; fi

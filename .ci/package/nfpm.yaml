@@ -1,4 +1,5 @@
-# What .ci/packages puts into the deb and the rpm. Names, and what is only suggested, are as in Debian's package of Patroni.
+# The contents of the deb and the rpm built by .ci/packages. Names and suggested packages follow Debian's Patroni
+# package.
 name: pgregent
 arch: ${ARCH}
 version: ${VERSION}
@@ -11,7 +12,7 @@ description: |-
   An agent on every database machine keeps one primary and its replicas
   running. It reads Patroni's configuration and can take over its clusters.
 
-# The account postgres is that of PostgreSQL's own packages, and none of these starts a server.
+# These dependencies create the postgres user without starting a server.
 overrides:
   deb:
     depends: [postgresql-common]
@@ -30,7 +31,7 @@ contents:
 - {src: bin/pgregent, dst: /usr/bin/pgregent, file_info: {mode: 0755}}
 - {src: bin/pgregent-guard, dst: /usr/bin/pgregent-guard, file_info: {mode: 0755}}
 - {src: docs/systemd/pgregent@.service, dst: /usr/lib/systemd/system/pgregent@.service, file_info: {mode: 0644}}
-# Configurations hold passwords.
+# Configuration files contain passwords.
 - {dst: /etc/pgregent, type: dir, file_info: {mode: 0750, group: postgres}}
 - {src: docs/systemd/example.yml, dst: /etc/pgregent/example.yml, type: config, file_info: {mode: 0644}}
 - {src: bin/package/man/*.gz, dst: /usr/share/man/man1/, file_info: {mode: 0644}}

@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// TestValidateNamesEachLine: every line of the file that has a remark is named, with what it should be.
+// TestValidateNamesEachLine checks that every annotated line of the test file is reported with the expected correction.
 func TestValidateNamesEachLine(t *testing.T) {
 	_, warnings, err := Validate("testdata/dcs-typos.yml", nil, nil)
 	require.Error(t, err)
@@ -28,8 +28,8 @@ func TestValidateNamesEachLine(t *testing.T) {
 	require.NoError(t, err, "a node of a cluster that exists does not need the section")
 }
 
-// TestSwitchesAsPatroniReadsThem: no, off, on and yes are what they are in YAML 1.1, everywhere.
-func TestSwitchesAsPatroniReadsThem(t *testing.T) {
+// TestYAML11Booleans checks that no, off, on and yes are YAML 1.1 booleans in every section.
+func TestYAML11Booleans(t *testing.T) {
 	c, warnings, err := Validate("testdata/tags-yes-no.yml", nil, nil)
 	require.NoError(t, err)
 	require.Empty(t, warnings)
@@ -56,7 +56,7 @@ func TestSwitchesAsPatroniReadsThem(t *testing.T) {
 	require.ErrorContains(t, err, "name is true, expected a text; a text such as yes, no, on or off stands in quotes")
 }
 
-// TestNameBelowPostgreSQL: Spilo's files have the member's name there, and Patroni takes it when there is no other.
+// TestNameBelowPostgreSQL checks that postgresql.name, which Spilo uses, is the fallback for name, as in Patroni.
 func TestNameBelowPostgreSQL(t *testing.T) {
 	below := strings.Replace(full, "postgresql:\n", "postgresql:\n  name: demo-0\n", 1)
 	for text, want := range map[string]string{below: "pg1", strings.Replace(below, "name: pg1\n", "", 1): "demo-0"} {
@@ -68,7 +68,8 @@ func TestNameBelowPostgreSQL(t *testing.T) {
 	}
 }
 
-// TestAddressesWithoutBrackets: Patroni takes them, and '$(POD_IP):5432' becomes one where Pods have IPv6.
+// TestAddressesWithoutBrackets covers IPv6 addresses without brackets. Patroni accepts them, and '$(POD_IP):5432'
+// expands to one on an IPv6 Pod.
 func TestAddressesWithoutBrackets(t *testing.T) {
 	for _, host := range []string{"fd00::5", "[fd00::5]"} {
 		c, _, err := load(t, full, "PATRONI_POSTGRESQL_CONNECT_ADDRESS="+host+":5432", "PATRONI_RESTAPI_LISTEN=:::8008",
@@ -80,7 +81,7 @@ func TestAddressesWithoutBrackets(t *testing.T) {
 	}
 }
 
-// TestRepeatedKeys: the last one counts, as with Patroni, and it is said.
+// TestRepeatedKeys checks that the last duplicate key wins, as in Patroni, and causes a warning.
 func TestRepeatedKeys(t *testing.T) {
 	c, warnings, err := load(t, full+"name: pg2\n")
 	require.NoError(t, err)

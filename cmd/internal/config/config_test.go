@@ -97,7 +97,7 @@ func TestWholeDocumentInTheEnvironment(t *testing.T) {
 	require.Equal(t, "pg1", c.Name)
 }
 
-func TestFolder(t *testing.T) {
+func TestConfigDirectory(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "a.yml"), []byte(full), 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "b.yaml"),
@@ -109,7 +109,7 @@ func TestFolder(t *testing.T) {
 	require.Equal(t, "1GB", c.Local.Parameters["shared_buffers"])
 }
 
-func TestWrongSettings(t *testing.T) {
+func TestInvalidSettings(t *testing.T) {
 	for _, c := range []struct{ old, with, says string }{
 		{"use_pg_rewind: on", "use_pg_rewind: maybe", `postgresql.use_pg_rewind is "maybe", expected true or false`},
 		{"listen: 0.0.0.0:8008", "listen: 8008", `restapi.listen is "8008", expected host:port`},
@@ -152,7 +152,7 @@ func TestWrongSettings(t *testing.T) {
 	}
 }
 
-// Each section of a store selects it, from the file and from the environment.
+// Each DCS section selects its backend, whether it comes from the file or the environment.
 func TestStores(t *testing.T) {
 	etcd := "etcd3:\n  hosts: [10.0.0.1:2379, 10.0.0.2:2379]\n"
 	require.Contains(t, full, etcd)
@@ -221,9 +221,9 @@ func TestVIP(t *testing.T) {
 	}
 }
 
-// TestAnswersAt: a server that does not listen at the virtual address is the mistake that nobody sees before a client
-// does.
-func TestAnswersAt(t *testing.T) {
+// TestListensOn covers a server that does not listen on the virtual address, a mistake that otherwise goes unnoticed
+// until a client fails to connect.
+func TestListensOn(t *testing.T) {
 	four, six := netip.MustParseAddr("10.0.0.5"), netip.MustParseAddr("2001:db8::5")
 	for listen, want := range map[string][2]bool{
 		"*:5432": {true, true}, "0.0.0.0:5432": {true, false}, "[::]:5432": {false, true},
@@ -289,7 +289,7 @@ func TestUnknownKeysAreNamed(t *testing.T) {
 	}, warnings)
 }
 
-// A member that nobody meant to keep from leading is hard to find otherwise. The words are Patroni's.
+// Contradictory tags cause Patroni's warning, because they can make a member ineligible by accident.
 func TestTagsThatContradict(t *testing.T) {
 	for tags, want := range map[string][]string{
 		"nofailover: true, failover_priority: 1": {"nofailover: True and failover_priority: 1. Defaulting to nofailover: True"},
@@ -308,7 +308,7 @@ func TestTagsThatContradict(t *testing.T) {
 	}
 }
 
-func TestToolNeedsLittle(t *testing.T) {
+func TestLoadToolMinimalConfig(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "ctl.yml")
 	require.NoError(t, os.WriteFile(path, []byte("scope: demo\netcd3: {host: localhost:2379}"), 0o600))
 	c, _, err := LoadTool(path, "", nil)
@@ -326,7 +326,7 @@ func FuzzLoad(f *testing.F) {
 	})
 }
 
-// TestScripts: command lines and time-outs; a time-out that ends nothing is refused.
+// TestScripts checks command lines and timeouts, and that an invalid timeout is rejected.
 func TestScripts(t *testing.T) {
 	with := func(extra string) (*Config, error) {
 		c, _, err := load(t, full+extra)

@@ -6,8 +6,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestDescriptions: every setting is described, with what makes a change of it count, and its default is the
-// one that the reference shows.
+// TestDescriptions checks that every setting has a description and a Change, and that its default matches the
+// documented one.
 func TestDescriptions(t *testing.T) {
 	for _, s := range Settings() {
 		require.NotEmpty(t, s.Text, "descriptions has no line for %s", s.Path)

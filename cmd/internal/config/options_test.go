@@ -7,8 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestOptions: options of PostgreSQL's programs mean what they mean to Patroni, and one that cannot be set does not
-// keep the agent of a cluster that has run with it for years from starting.
+// TestOptions checks that options of PostgreSQL programs are interpreted as in Patroni, and that a disallowed option
+// does not keep the agent from starting.
 func TestOptions(t *testing.T) {
 	text := strings.Replace(full, "  - locale: C\n", "  - locale: '\"C.UTF-8\"'\n  - no-sync\n  - wal-segsize:\n", 1)
 	c, warnings, err := load(t, strings.Replace(text, "  use_pg_rewind: on\n", `  use_pg_rewind: on

@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// api is a whole configuration with another section restapi.
+// api returns a complete configuration with the given restapi section.
 func api(section string) string {
 	return "name: a\nscope: demo\netcd3: {host: localhost:2379}\npostgresql: {listen: 127.0.0.1:5432, data_dir: /d, authentication: {superuser: {username: u}, replication: {username: r}}}\nrestapi:\n  listen: 127.0.0.1:8008\n" + section
 }
@@ -64,8 +64,8 @@ func TestRestAPI(t *testing.T) {
 		c.RestAPI.Served())
 }
 
-// What is wrong is named, and no password is repeated.
-func TestWrongRestAPI(t *testing.T) {
+// Errors name the invalid setting and never include a password.
+func TestInvalidRestAPI(t *testing.T) {
 	for section, want := range map[string]string{
 		"  server_tokens: loud\n":                                                                                       `restapi.server_tokens is "loud"`,
 		"  authentication: {username: u}\n":                                                                             "needs both username and password",
@@ -90,8 +90,8 @@ func TestWrongRestAPI(t *testing.T) {
 	}
 }
 
-// The members must be among those who may ask.
-func TestPeersAreLetIn(t *testing.T) {
+// The access rules must admit the members themselves.
+func TestPeersAreAuthorized(t *testing.T) {
 	const users = "  access: {credentials: [{name: w, role: read, password: p}, {name: o, role: operator, password: p}]}\n"
 	const tls = "  certfile: /c\n  cafile: /ca\n  verify_client: optional\n"
 	for _, c := range []struct {

@@ -28,8 +28,8 @@ func fromVIPManager(t *testing.T, text string, environ ...string) (section strin
 	return FromVIPManager([]byte(text), environ)
 }
 
-// TestVIPManager: vip-manager's file, which its variables override, becomes a section that is valid, and each setting
-// that is not in it is named with the reason.
+// TestVIPManager checks that a vip-manager file, with environment overrides, becomes a valid section, and that each
+// dropped setting is reported with a reason.
 func TestVIPManager(t *testing.T) {
 	section, warnings, recognized, err := fromVIPManager(t, vipManager, "VIP_INTERFACE=eth1", "VIP_CONSUL_TOKEN=canary",
 		"VIP_SOMETHING=else")
@@ -52,7 +52,7 @@ func TestVIPManager(t *testing.T) {
 	require.NotContains(t, strings.Join(warnings, "\n"), "canary")
 
 	for change, want := range map[string]string{
-		"netmask: -1":              "[10.0.0.5/8]", // that of its class
+		"netmask: -1":              "[10.0.0.5/8]", // the classful mask
 		"ip: fd00::5\nnetmask: 64": "['fd00::5/64']",
 		"dcs-type: patroni\ntrigger-key: /leader\ntrigger-value: 200": "[10.0.0.5/24]",
 		"manager-type: basic\n":         "[10.0.0.5/24]",
@@ -65,7 +65,7 @@ func TestVIPManager(t *testing.T) {
 	}
 }
 
-// changed has other values for some settings.
+// changed returns text with some settings overridden by lines.
 func changed(text, lines string) string {
 	if strings.HasPrefix(lines, "VIP_") {
 		return text
@@ -83,7 +83,7 @@ func changed(text, lines string) string {
 	return text
 }
 
-// TestNotFromVIPManager: what cannot be said in the section is refused, and other files are left to others.
+// TestNotFromVIPManager checks that untranslatable configurations are rejected and other files are not recognized.
 func TestNotFromVIPManager(t *testing.T) {
 	for change, want := range map[string]string{
 		"manager-type: hetzner":                                       "Hetzner's API",

@@ -9,8 +9,8 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// TestConfigurationsForClients: members with other addresses and TLS. That the configurations work is tried with the
-// programs, in test/e2e/operate.
+// TestConfigurationsForClients covers members with separate API addresses and TLS. test/e2e/operate runs the generated
+// configurations with the real programs.
 func TestConfigurationsForClients(t *testing.T) {
 	members := []cluster.Member{
 		{Name: "pg1", ConnURL: "postgres://10.0.0.1:5432/postgres", APIURL: "http://10.0.0.1:8008/patroni"},

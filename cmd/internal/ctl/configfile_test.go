@@ -18,9 +18,9 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// TestWhichFile: without a word about it a command takes the file of the machine's only member, and no other when
-// somebody said anything else.
-func TestWhichFile(t *testing.T) {
+// TestDefaultConfigFile checks that a command defaults to the file of the machine's only member, but only if no other
+// configuration is given.
+func TestDefaultConfigFile(t *testing.T) {
 	dir, home := t.TempDir(), t.TempDir()
 	write := func(path, scope string) {
 		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o700))

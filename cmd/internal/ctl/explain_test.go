@@ -9,8 +9,7 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// TestExplain: the sentences of an overview, laid out for people and as JSON. Whether they are true is tried on
-// clusters of all kinds, in internal/sim/simcluster.
+// TestExplain checks the text and JSON formatting of an overview. internal/sim/simcluster checks its contents.
 func TestExplain(t *testing.T) {
 	say := program(t, statuses())
 	all := say("explain")
@@ -40,7 +39,7 @@ func TestExplain(t *testing.T) {
 	require.Equal(t, `--outage is "x", expected a number`, say("explain", "--outage", "x"))
 }
 
-// Without an answer of any member there is the store.
+// If no member responds, explain uses the DCS alone.
 func TestExplainWithoutMembers(t *testing.T) {
 	all := program(t, nil)("explain")
 	require.Contains(t, all, "pg1 leads as far as the store knows, but does not answer")

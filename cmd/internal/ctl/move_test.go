@@ -22,8 +22,8 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// TestDryRunOfMoves: the command says who would lead and why not the others, by the rules and the order of the leader,
-// and changes nothing.
+// TestDryRunOfMoves checks that a dry run ranks the candidates as the leader would, gives the reasons, and changes
+// nothing.
 func TestDryRunOfMoves(t *testing.T) {
 	replica := func(at int, more string) string {
 		return fmt.Sprintf(`{"state":"running","role":"replica","xlog":{"received_location":%d,"replayed_location":%d},"timeline":2%s}`, at, at, more)

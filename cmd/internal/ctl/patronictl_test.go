@@ -28,16 +28,16 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// recorded is a call of the real patronictl over the keys of testdata/clusters.yml, and what it did. The test
-// TestSameAsPatronictl in test/e2e/operate makes these calls, records them and repeats them.
+// recorded is an invocation of the real patronictl on the keys in testdata/clusters.yml, with its result.
+// TestSameAsPatronictl in test/e2e/operate records and verifies these.
 type recorded struct {
 	Scope   string
 	Args    []string
 	Input   string
-	Answers map[string]string // of the members' APIs, by method and path
+	Answers map[string]string // REST API responses, keyed by method and path
 	Files   map[string]string
 	Env     []string
-	Own     string // why pgregent does something else; the code is the same all the same
+	Own     string // why pgregent deliberately differs; the exit status must still match
 	Want    result
 }
 
@@ -48,7 +48,7 @@ type result struct {
 	Changed        map[string]string
 }
 
-// TestPatronictl: called by that name, the program prints, asks and writes what the real one does.
+// TestPatronictl checks that, when invoked as patronictl, pgregent prints, prompts and writes as the real one does.
 func TestPatronictl(t *testing.T) {
 	keys := map[string]map[string]string{}
 	b, err := os.ReadFile("testdata/clusters.yml")
@@ -77,11 +77,11 @@ func TestPatronictl(t *testing.T) {
 	require.Greater(t, n, 250)
 }
 
-// play makes a call with a store in memory.
+// play replays an invocation against an in-memory DCS.
 func play(t *testing.T, c recorded, clusters map[string]map[string]string) (r result) {
 	t.Helper()
 	dir := t.TempDir()
-	var wg sync.Mutex // several members are asked at a time
+	var wg sync.Mutex // members are queried concurrently
 	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		wg.Lock()
 		defer wg.Unlock()
@@ -103,7 +103,7 @@ func play(t *testing.T, c recorded, clusters map[string]map[string]string) (r re
 			require.NoError(t, err)
 		}
 	}
-	input, output, err := os.Pipe() // an editor does not eat what the questions are answered with
+	input, output, err := os.Pipe() // a pipe keeps the editor from consuming the answers to prompts
 	require.NoError(t, err)
 	_, err = output.WriteString(c.Input)
 	require.NoError(t, err)
@@ -138,7 +138,7 @@ func play(t *testing.T, c recorded, clusters map[string]map[string]string) (r re
 		r.Code = ctl.ExitCode(err)
 		r.Stderr = "Error: " + err.Error()
 	}
-	if c.Want.Stderr == "" { // Patroni's logs say it, or "Aborted!"
+	if c.Want.Stderr == "" { // patronictl logs the error or prints "Aborted!"
 		r.Stderr = ""
 	}
 	tidy := strings.NewReplacer(addr, "API", dir, "DIR").Replace
@@ -162,7 +162,7 @@ func answer(w http.ResponseWriter, q *http.Request, answers map[string]string, r
 	_, _ = io.WriteString(w, text[4:])
 }
 
-// plain takes out what differs from call to call.
+// plain removes the parts of the output that vary between runs.
 func plain(text string) string {
 	for _, p := range [][2]string{
 		{`patronictl version \S+`, "patronictl version X"}, {`\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(\.\d+)?`, "TIME"},
@@ -173,7 +173,7 @@ func plain(text string) string {
 	return text
 }
 
-// changed are the keys that are others than before; empty: deleted.
+// changed returns the keys that differ from before. A deleted key has an empty value.
 func changed(t *testing.T, store dcs.Store, before map[string]string, tidy func(string) string) map[string]string {
 	t.Helper()
 	snap, err := store.Read(t.Context())
@@ -199,7 +199,7 @@ func changed(t *testing.T, store dcs.Store, before map[string]string, tidy func(
 	return out
 }
 
-// sorted is a JSON value with its keys in order, which have none.
+// sorted returns a JSON value with its keys sorted, for comparison.
 func sorted(text string) string {
 	var v any
 	d := json.NewDecoder(strings.NewReader(text))

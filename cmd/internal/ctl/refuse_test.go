@@ -19,8 +19,8 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// TestUnusableSettings: no way of the command line writes what cannot be used, under either name, and what is doubtful
-// is said. patronictl writes all of it.
+// TestUnusableSettings checks that every way of editing the configuration, as pgregent or as patronictl, rejects
+// invalid values and warns about doubtful ones. The real patronictl writes them all.
 func TestUnusableSettings(t *testing.T) {
 	const stored = `{"ttl":20,"postgresql":{"parameters":{"max_connections":300}}}`
 	dir := t.TempDir()

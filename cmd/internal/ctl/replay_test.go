@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/sim/simcluster"
 )
 
-// decided is what member b decides while its leader is lost, as GET /decisions has it.
+// decided returns the decisions of member b after it loses its leader, in the format of GET /decisions.
 func decided(t *testing.T) (all []rest.DecisionRecord) {
 	t.Helper()
 	began := time.Date(2026, 5, 4, 3, 2, 0, 0, time.UTC)
@@ -37,7 +37,7 @@ func decided(t *testing.T) (all []rest.DecisionRecord) {
 	return all
 }
 
-// A user's records become a story, which is a test from then on.
+// Decision records from a user can be turned into a regression scenario.
 func TestReplay(t *testing.T) {
 	records, dir, run := decided(t), t.TempDir(), program(t, nil)
 	file, scenario := filepath.Join(dir, "decisions.json"), filepath.Join(dir, "story.txt")

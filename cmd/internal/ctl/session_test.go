@@ -21,7 +21,7 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// member is the REST API of pg1 while the store is lost, which it has read before.
+// member serves the REST API of pg1 during a DCS outage, with a cached copy of the DCS.
 func member(t *testing.T) (address string) {
 	t.Helper()
 	var api *httptest.Server
@@ -52,7 +52,7 @@ func member(t *testing.T) (address string) {
 	return strings.TrimPrefix(api.URL, "http://")
 }
 
-// While the store does not answer, the member tells what it held whose file is used, to all who change nothing.
+// During a DCS outage, read-only commands use the cached copy of the configured member.
 func TestWithoutStore(t *testing.T) {
 	at := member(t)
 	refuses := func(context.Context, *config.Config) (dcs.Store, error) { return nil, errors.New("no route") }
@@ -90,7 +90,7 @@ func TestWithoutStore(t *testing.T) {
 	require.Contains(t, run(refuses, "", "list"), "no route")
 	require.Contains(t, run(refuses, "127.0.0.1:1", "list"), "no route\nnor does the member answer, whose file this is: ")
 
-	// With neither of them nobody waits for long, and is told what to look at.
+	// If the member is unreachable too, the command fails quickly and says what to check.
 	for _, address := range []string{"", "127.0.0.1:1"} {
 		began = time.Now()
 		said = run(hangs, address, "list")
@@ -100,8 +100,8 @@ func TestWithoutStore(t *testing.T) {
 	}
 }
 
-// Below the table stands what the store does not know: who does not answer, and why nobody leads.
-func TestListSaysMoreThanTheStore(t *testing.T) {
+// Below the table, list prints what the DCS does not show: unreachable members, and why there is no leader.
+func TestListPrintsCaveats(t *testing.T) {
 	require.NotContains(t, program(t, statuses())("list"), "answer")
 	one := statuses()
 	delete(one, "pg1 /patroni")
@@ -116,7 +116,7 @@ func TestListSaysMoreThanTheStore(t *testing.T) {
 	require.Regexp(t, `\n Nobody leads, so nobody can write: .*nofailover`, said)
 }
 
-// A member whose machine is lost leaves the store after a while, and with it the table: it is named below that.
+// The key of a lost member expires, which removes it from the table. It is then mentioned below the table.
 func TestListWithoutMember(t *testing.T) {
 	answers := statuses()
 	const line = " pg3 disappeared less than 30m ago: see whether its machine and its agent run\n"

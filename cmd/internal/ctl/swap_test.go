@@ -9,8 +9,9 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// TestCannotSucceed: a cluster that is not ready to take over is refused before the other one stops taking writes.
-func TestCannotSucceed(t *testing.T) {
+// TestWhyCannotTakeOver checks that a standby cluster that is not ready is rejected before the primary cluster stops
+// accepting writes.
+func TestWhyCannotTakeOver(t *testing.T) {
 	from := cluster.Cluster{Initialize: cluster.Initialize{SystemID: "7"}}
 	for name, c := range map[string]struct {
 		change func(*cluster.Cluster)

@@ -21,8 +21,8 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// program is the command line beside a cluster of which pg1 leads, unless there is an answer to "leader". answers are what its members say at a path of their
-// REST API, which is named like "pg1 /patroni".
+// program returns a function that runs commands against a cluster whose leader is pg1, unless answers has the key
+// "leader". answers holds the members' REST API responses, with keys such as "pg1 /patroni".
 func program(t *testing.T, answers map[string]string) (say func(args ...string) string) {
 	t.Helper()
 	server := memory.NewServer(dcs.Boottime())
@@ -70,7 +70,7 @@ func program(t *testing.T, answers map[string]string) (say func(args ...string) 
 	}
 }
 
-// statuses are two members that are well.
+// statuses returns the responses of two healthy members.
 func statuses() map[string]string {
 	return map[string]string{
 		"pg1 /patroni": `{"state":"running","role":"primary","xlog":{"location":5000},"timeline":1,"pgregent":{"version":"1","epoch":1}}`,
@@ -78,8 +78,8 @@ func statuses() map[string]string {
 	}
 }
 
-// TestWhatIf: one row for each case, in every format. What the answers are worth is tried on clusters, in
-// internal/sim/simcluster and test/e2e/operate.
+// TestWhatIf checks that each case yields one row in every format. internal/sim/simcluster and test/e2e/operate check
+// the accuracy of the forecasts.
 func TestWhatIf(t *testing.T) {
 	run := program(t, statuses())
 	say := func(args ...string) string { return run(append([]string{"whatif"}, args...)...) }

@@ -11,7 +11,8 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/yaml11"
 )
 
-// TestYAML: values come out as Python writes them, and are read as what they were (testdata/python.py writes the file).
+// TestYAML checks that values are written as Python writes them and survive a round trip. testdata/python.py generates
+// the cases.
 func TestYAML(t *testing.T) {
 	b, err := os.ReadFile("testdata/python.jsonl")
 	require.NoError(t, err)
@@ -32,7 +33,7 @@ func TestYAML(t *testing.T) {
 	require.Greater(t, n, 200)
 }
 
-// TestReadDocument: what YAML 1.1 means, which Python reads.
+// TestReadDocument checks that documents are parsed as YAML 1.1, as in Python.
 func TestReadDocument(t *testing.T) {
 	for text, want := range map[string]any{
 		"": nil, "~": nil, "null": nil, "on": true, "Yes": true, "off": false, "NO": false, "y": "y", "true": true,
