@@ -28,6 +28,8 @@
 //
 //	callbacks        Callback, what a program wants to be told; callbacks/exec runs scripts, as Patroni does
 //
+// Package cmd/daemon is the daemon as a library, for binaries with their own callbacks or DCS backends.
+//
 // The programs are cmd/pgregent, a daemon that reads Patroni's configuration file, and those below examples. Programs
 // wire the parts; a package of the library never imports a backend or a program. .golangci.yml enforces this.
 //

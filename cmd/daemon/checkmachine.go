@@ -89,7 +89,9 @@ func (m *machineCheck) checkFiles() {
 	}
 	check("restapi", "certfile", "keyfile", "cafile")
 	check("ctl", "cacert", "certfile", "keyfile")
-	check(m.config.Store(), "cacert", "cert", "key")
+	if store := m.config.Store(); slices.Contains(config.Stores(), store) { // a custom backend defines its own keys
+		check(store, "cacert", "cert", "key")
+	}
 	for _, account := range []string{"superuser", "replication", "rewind"} {
 		for _, name := range []string{"sslcert", "sslkey", "sslrootcert", "sslcrl", "sslcrldir"} {
 			setting := "authentication." + account + "." + name

@@ -12,9 +12,9 @@ import (
 )
 
 // validateCommand returns the validate command.
-func validateCommand(in io.Reader) *cobra.Command {
+func (o Options) validateCommand(in io.Reader) *cobra.Command {
 	var syntaxOnly bool
-	c := daemonCommand("validate", "Check a configuration file; - is the input", validate(in, &syntaxOnly))
+	c := daemonCommand("validate", "Check a configuration file; - is the input", o.validate(in, &syntaxOnly))
 	c.Flags().BoolVar(&syntaxOnly, "syntax-only", false,
 		"do not check certificate files and programs; for a configuration of another machine")
 	return c
@@ -22,7 +22,7 @@ func validateCommand(in io.Reader) *cobra.Command {
 
 // validate is `pgregent validate FILE.yml`. The file may also be that of vip-manager, which becomes a section of ours.
 // Unless *syntaxOnly is set, it also checks the files and programs that the configuration refers to.
-func validate(in io.Reader, syntaxOnly *bool) func(_ context.Context, path string, environ []string, out, errOut io.Writer) error {
+func (o Options) validate(in io.Reader, syntaxOnly *bool) func(_ context.Context, path string, environ []string, out, errOut io.Writer) error {
 	return func(ctx context.Context, path string, environ []string, out, errOut io.Writer) error {
 		path, text, err := content(path, in)
 		if err != nil {
@@ -31,7 +31,7 @@ func validate(in io.Reader, syntaxOnly *bool) func(_ context.Context, path strin
 		section, warnings, translated, err := config.FromVIPManager(text, environ)
 		var c *config.Config
 		if !translated {
-			c, warnings, err = config.Validate(path, text, environ)
+			c, warnings, err = config.Validate(path, text, environ, o.sections()...)
 		}
 		if c != nil {
 			warnings = append(warnings, c.SecurityWarnings()...)

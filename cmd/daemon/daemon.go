@@ -28,14 +28,14 @@ import (
 )
 
 // runDaemon is `pgregent run FILE.yml`.
-func runDaemon(ctx context.Context, path string, environ []string, _, errOut io.Writer) error {
+func (o Options) runDaemon(ctx context.Context, path string, environ []string, _, errOut io.Writer) error {
 	if os.Geteuid() == 0 {
 		return errors.New("PostgreSQL refuses to run as root, so pgregent does too: start it as the user who owns the data directory, such as postgres")
 	}
 	if os.Getpid() == 1 {
 		return runFirst(errOut)
 	}
-	c, warnings, err := config.Load(path, environ)
+	c, warnings, err := config.Load(path, environ, o.sections()...)
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
@@ -55,7 +55,7 @@ func runDaemon(ctx context.Context, path string, environ []string, _, errOut io.
 	}
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
-	d := &daemon{config: c, path: path, environ: environ, log: log, logs: logs, scripts: newScripts(c.Scripts)}
+	d := &daemon{options: o, config: c, path: path, environ: environ, log: log, logs: logs, scripts: newScripts(c.Scripts)}
 	return d.end(d.run(ctx))
 }
 
@@ -85,6 +85,7 @@ func hideEnvironment(environ []string) {
 }
 
 type daemon struct {
+	options Options
 	config  *config.Config // as the daemon was started
 	path    string
 	environ []string
@@ -112,7 +113,9 @@ func (d *daemon) run(ctx context.Context) error {
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, syscall.SIGHUP)
 	defer signal.Stop(hup)
-	d.store = connectStore(func(ctx context.Context) (*dcs.Client, error) { return openStore(ctx, c, true, d.log) }, d.log)
+	d.store = connectStore(func(ctx context.Context) (*dcs.Client, error) {
+		return d.options.openStore(ctx, c, true, d.log)
+	}, d.log)
 	defer func() { _ = d.store.Close() }()
 	if err := d.store.checkConfiguration(); err != nil {
 		return err
@@ -142,7 +145,7 @@ func (d *daemon) run(ctx context.Context) error {
 		Peers:   &d.peers,
 		Scripts: d.scripts, Callbacks: told, BeforeDemotion: pause, Tags: c.Tags,
 		NoBootstrap: !c.HasBootstrap, Bootstrap: c.Bootstrap, AllowInvalidBootstrap: true, Local: c.Local, OnReload: d.reload,
-		Ready: func() { notify("READY=1") }, Log: d.log, Version: programVersion(),
+		Ready: func() { notify("READY=1") }, Log: d.log, Version: d.options.version(),
 		ForbidDCSCommands: c.ForbidDCSCommands, Warnings: c.SecurityProblems(), CertificateExpiry: c.CertificateExpiry(),
 		StopOnExit: os.Getenv(firstEnv) != "",
 	})
@@ -160,7 +163,7 @@ func (d *daemon) run(ctx context.Context) error {
 	go onDetach(ctx, node)
 	context.AfterFunc(ctx, func() { notify("STOPPING=1") })
 	defer d.exportSpans(ctx, node)()
-	d.log.Info("pgregent starts", "version", programVersion(), "member", c.Name, "cluster", c.Scope, "api",
+	d.log.Info("pgregent starts", "version", d.options.version(), "member", c.Name, "cluster", c.Scope, "api",
 		c.RestAPI.URL())
 	return node.Run(ctx)
 }
@@ -201,7 +204,11 @@ func (d *daemon) callbacks() ([]callbacks.Callback, error) {
 		}
 		all = append(all, name)
 	}
-	return all, nil
+	custom, err := d.options.customCallbacks(d.config, d.log)
+	if err != nil {
+		return nil, err
+	}
+	return append(all, custom...), nil
 }
 
 func proxyURL(c *config.Config) string {

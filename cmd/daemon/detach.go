@@ -24,8 +24,8 @@ const detachTimeout = time.Minute
 
 // runDetach is `pgregent detach FILE.yml`: the daemon of the file ends and leaves guard, PostgreSQL and lease as they
 // are.
-func runDetach(ctx context.Context, path string, environ []string, out, _ io.Writer) error {
-	c, _, err := config.Load(path, environ)
+func (o Options) runDetach(ctx context.Context, path string, environ []string, out, _ io.Writer) error {
+	c, _, err := config.Load(path, environ, o.sections()...)
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}

@@ -1,4 +1,3 @@
-// Package daemon is the pgregent program as a library.
 package daemon
 
 import (
@@ -24,15 +23,29 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// version is the argument of Main.
-var version = ""
+// Options customizes the program. The zero value is the stock pgregent.
+type Options struct {
+	// Version is reported by --version, in the log and by the REST API. It defaults to the version of this module in
+	// the binary's build information.
+	Version string
+	// Extensions are additional callbacks and DCS backends.
+	Extensions []Extension
+}
 
-// Main runs the pgregent command line.
-func Main(v string) {
-	version = v
+// Main runs the command in os.Args. It returns if the command succeeds. Otherwise it prints the error and exits the
+// process with a non-zero status. It panics if the section name of an extension is empty, contains a dot, or is in use.
+//
+// Call Main once, as the first thing in func main: it handles signals, and it executes the binary again to start helper
+// processes such as the fencing guard, so any code before the call also runs in those.
+//
+// If the binary is invoked as patroni or patronictl, Main accepts the arguments of that program.
+func Main(o Options) {
 	fence.Main() // serves and does not return when this process was started as a guard
+	if err := o.checkExtensions(); err != nil {
+		panic("daemon: " + err.Error())
+	}
 	name := filepath.Base(os.Args[0])
-	root := commands(name == "patronictl", os.Stdin, os.Stdout, os.Stderr)
+	root := o.commands(name == "patronictl", os.Stdin, os.Stdout, os.Stderr)
 	args := os.Args[1:]
 	if name == "patroni" {
 		args = asPatroni(args)
@@ -70,13 +83,13 @@ type exitCode int
 func (e exitCode) Error() string { return fmt.Sprintf("exit %d", int(e)) }
 
 // commands is the whole command line.
-func commands(classic bool, in io.Reader, out, errOut io.Writer) *cobra.Command {
+func (o Options) commands(classic bool, in io.Reader, out, errOut io.Writer) *cobra.Command {
 	env := ctl.Env{
-		In: in, Out: out, Err: errOut, Environ: os.Environ(), Version: programVersion(),
+		In: in, Out: out, Err: errOut, Environ: os.Environ(), Version: o.version(), Sections: o.sections(),
 		Members: "/etc/pgregent/*.yml",
 		Client:  func(c *config.Config) (*rest.Client, error) { return peerClient(c.Ctl) },
 		Open: func(ctx context.Context, c *config.Config) (dcs.Store, error) {
-			return openStore(ctx, c, false, slog.New(slog.DiscardHandler))
+			return o.openStore(ctx, c, false, slog.New(slog.DiscardHandler))
 		},
 	}
 	if f, ok := out.(*os.File); ok {
@@ -92,14 +105,14 @@ func commands(classic bool, in io.Reader, out, errOut io.Writer) *cobra.Command 
 			Long:          "pgregent keeps one PostgreSQL cluster highly available.\n\nEvery command explains itself with -h. Configuration files are Patroni's; PATRONI_* variables override them.",
 		}
 		root.AddCommand(
-			daemonCommand("run", "Run this node", runDaemon),
-			validateCommand(in),
-			daemonCommand("detach", "End the daemon of this node and nothing else, for an upgrade", runDetach),
-			hidden(daemonCommand(releaseName, "Give back the lease of a daemon that was killed", runRelease)),
+			daemonCommand("run", "Run this node", o.runDaemon),
+			o.validateCommand(in),
+			daemonCommand("detach", "End the daemon of this node and nothing else, for an upgrade", o.runDetach),
+			hidden(daemonCommand(releaseName, "Give back the lease of a daemon that was killed", o.runRelease)),
 		)
 		root.AddCommand(ctl.Commands(env, false)...)
 		root.AddCommand(ofTheBuild(root)...)
-		root.Version = programVersion()
+		root.Version = o.version()
 	}
 	root.SetIn(in)
 	root.SetOut(out)
@@ -144,13 +157,20 @@ func hidden(c *cobra.Command) *cobra.Command {
 	return c
 }
 
-// programVersion is what the build stamped, or what Go knows of the module.
-func programVersion() string {
-	if version != "" {
-		return version
+// modulePath is the module that contains this package.
+const modulePath = "github.com/pgregent/pgregent/cmd"
+
+// version returns o.Version or its default.
+func (o Options) version() string {
+	if o.Version != "" {
+		return o.Version
 	}
-	if b, ok := debug.ReadBuildInfo(); ok && b.Main.Version != "" && b.Main.Version != "(devel)" {
-		return b.Main.Version
+	if info, ok := debug.ReadBuildInfo(); ok {
+		for _, m := range append(info.Deps, &info.Main) {
+			if m.Path == modulePath && m.Version != "" && m.Version != "(devel)" {
+				return m.Version
+			}
+		}
 	}
 	return "0.0.0-dev"
 }

@@ -24,7 +24,7 @@ func manCommand(root *cobra.Command) *cobra.Command {
 			}
 			root.DisableAutoGenTag = true
 			if err := doc.GenManTree(root, &doc.GenManHeader{Title: "PGREGENT", Section: "1",
-				Source: "pgregent " + programVersion(), Manual: "pgregent"}, args[0]); err != nil {
+				Source: "pgregent " + root.Version, Manual: "pgregent"}, args[0]); err != nil {
 				return fmt.Errorf("man: %w", err)
 			}
 			return nil

@@ -40,12 +40,12 @@ func (d *daemon) releasing(o fence.Options) fence.Options {
 }
 
 // runRelease is what releasing has the guard run.
-func runRelease(ctx context.Context, path string, environ []string, _, errOut io.Writer) error {
+func (o Options) runRelease(ctx context.Context, path string, environ []string, _, errOut io.Writer) error {
 	ended, ok := fence.EndedEpoch()
 	if !ok {
 		return errors.New("release is run by the guard, when the daemon was killed and does not come back")
 	}
-	c, _, err := config.Load(path, environ)
+	c, _, err := config.Load(path, environ, o.sections()...)
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
@@ -53,7 +53,7 @@ func runRelease(ctx context.Context, path string, environ []string, _, errOut io
 	if err != nil {
 		return err
 	}
-	store, err := openStore(ctx, c, true, slog.New(slog.DiscardHandler))
+	store, err := o.openStore(ctx, c, true, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return err
 	}

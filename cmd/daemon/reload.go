@@ -40,7 +40,7 @@ func reloadableOf(started, c *config.Config) (reloadable, error) {
 // reload reads the file again. Everything that can be wrong is looked at first, so that a file that cannot be used
 // changes nothing. What needs a restart of the agent keeps its old value and is named.
 func (d *daemon) reload(ctx context.Context) (ha.Reloaded, error) {
-	c, warnings, err := config.Load(d.path, d.environ)
+	c, warnings, err := config.Load(d.path, d.environ, d.options.sections()...)
 	if err != nil {
 		return ha.Reloaded{}, fmt.Errorf("%s: %w", d.path, err)
 	}

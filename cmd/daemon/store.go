@@ -5,10 +5,8 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"path"
 	"reflect"
 	"strconv"
-	"strings"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/dcs"
@@ -18,8 +16,8 @@ import (
 
 // openStore opens the store that the file names, at the cluster's prefix /<namespace>/<scope> (reference section 1.1).
 // member: for a daemon, which the file has to describe as a whole.
-func openStore(ctx context.Context, c *config.Config, member bool, log *slog.Logger) (*dcs.Client, error) {
-	prefix := path.Join("/", c.Namespace, c.Scope)
+func (o Options) openStore(ctx context.Context, c *config.Config, member bool, log *slog.Logger) (*dcs.Client, error) {
+	prefix := newEnv(c, log).Prefix
 	var store dcs.Store
 	var err error
 	switch name := c.Store(); name {
@@ -32,7 +30,7 @@ func openStore(ctx context.Context, c *config.Config, member bool, log *slog.Log
 	case "kubernetes":
 		store, err = openKubernetes(ctx, c, prefix, member, log)
 	default:
-		err = fmt.Errorf("no store is configured: add one of the sections %s", strings.Join(config.Stores(), ", "))
+		store, err = o.openCustomStore(ctx, c, log)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", c.Store(), err)

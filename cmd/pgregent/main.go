@@ -12,5 +12,5 @@ import "github.com/pgregent/pgregent/cmd/daemon"
 var version string
 
 func main() {
-	daemon.Main(version)
+	daemon.Main(daemon.Options{Version: version})
 }

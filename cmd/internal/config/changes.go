@@ -29,6 +29,11 @@ func Compare(running, next *Config) Changes {
 			out[c] = append(out[c], path)
 		}
 	}
+	for _, s := range next.custom {
+		if !reflect.DeepEqual(running.tree[s.Name], next.tree[s.Name]) {
+			out[ChangeAgent] = append(out[ChangeAgent], s.Name)
+		}
+	}
 	if running.Store() != next.Store() {
 		out[ChangeAgent] = append(out[ChangeAgent], next.Store())
 	}

@@ -47,6 +47,7 @@ type Config struct {
 	ForbidDCSCommands      bool
 
 	tree     Section
+	custom   []CustomSection
 	warnings []string // collected by build
 
 	weaknesses []weakness
@@ -87,14 +88,17 @@ func (c *Config) Store() string {
 }
 
 func (c *Config) stores() []string {
-	return slices.DeleteFunc(Stores(), func(s string) bool { return len(c.Section(s)) == 0 })
+	builtIn := slices.DeleteFunc(Stores(), func(s string) bool { return len(c.Section(s)) == 0 })
+	custom := slices.DeleteFunc(customStores(c.custom), func(s string) bool { return c.Section(s) == nil })
+	return append(builtIn, custom...)
 }
 
 // checkStore requires exactly one DCS section. With more, it would be unclear which one is authoritative.
 func (c *Config) checkStore() error {
 	switch found := c.stores(); len(found) {
 	case 0:
-		return fmt.Errorf("no store is configured: one of the sections %s is needed", strings.Join(Stores(), ", "))
+		names := append(Stores(), customStores(c.custom)...)
+		return fmt.Errorf("no store is configured: one of the sections %s is needed", strings.Join(names, ", "))
 	case 1:
 		return nil
 	default:
@@ -107,20 +111,20 @@ func (c *Config) checkStore() error {
 //
 // Invalid values under bootstrap.dcs are not errors, because they only matter for a new cluster. The node refuses to
 // bootstrap one with them.
-func Load(path string, environ []string) (c *Config, warnings []string, err error) {
-	return readFile(path, nil, environ, false)
+func Load(path string, environ []string, custom ...CustomSection) (c *Config, warnings []string, err error) {
+	return readFile(path, nil, environ, false, custom)
 }
 
 // Validate is like Load but also checks bootstrap.dcs. If text is not nil, it is used as the contents of the file.
-func Validate(path string, text []byte, environ []string) (c *Config, warnings []string, err error) {
-	return readFile(path, text, environ, true)
+func Validate(path string, text []byte, environ []string, custom ...CustomSection) (c *Config, warnings []string, err error) {
+	return readFile(path, text, environ, true, custom)
 }
 
-func readFile(path string, text []byte, environ []string, all bool) (c *Config, warnings []string, err error) {
-	tree, warnings, errs := loadTree(path, text, environ)
+func readFile(path string, text []byte, environ []string, all bool, custom []CustomSection) (c *Config, warnings []string, err error) {
+	tree, warnings, errs := loadTree(path, text, environ, custom)
 	errs = append(errs, readSecretFiles(tree, false)...)
 	if len(errs) == 0 {
-		c, errs = build(tree)
+		c, errs = build(tree, custom)
 		errs = append(errs, rejectUnsupported(tree)...)
 		warnings = slices.Concat(warnings, c.peerWarnings(), c.Tags.Warnings(), c.warnings)
 		c.weaknesses = c.findWeaknesses(path)
@@ -141,7 +145,7 @@ func readFile(path string, text []byte, environ []string, all bool) (c *Config, 
 }
 
 // loadTree merges the file and the environment into one tree and checks names and types. text is as in Validate.
-func loadTree(path string, text []byte, environ []string) (tree map[string]any, warnings []string, errs []error) {
+func loadTree(path string, text []byte, environ []string, custom []CustomSection) (tree map[string]any, warnings []string, errs []error) {
 	tree = map[string]any{}
 	var err error
 	if text != nil {
@@ -159,7 +163,7 @@ func loadTree(path string, text []byte, environ []string) (tree map[string]any, 
 	merge(tree, env)
 	hoistName(tree)
 	bracketIPv6(tree)
-	w, e := check(tree)
+	w, e := checkWithCustom(tree, custom)
 	return tree, slices.Concat(warnings, more, w), append(errs, e...)
 }
 
@@ -228,10 +232,10 @@ func readTree(path string) (tree map[string]any, warnings []string, err error) {
 }
 
 // build converts a type-checked tree into a Config.
-func build(tree map[string]any) (*Config, []error) {
+func build(tree map[string]any, custom []CustomSection) (*Config, []error) {
 	r := &reader{Section: tree}
 	c := &Config{
-		Name: r.required("name"), Scope: r.required("scope"), Namespace: r.Text("namespace"), tree: tree,
+		Name: r.required("name"), Scope: r.required("scope"), Namespace: r.Text("namespace"), tree: tree, custom: custom,
 		Ctl: Ctl{
 			Insecure: r.Bool("ctl.insecure"), CACert: r.Text("ctl.cacert"), CertFile: r.Text("ctl.certfile"),
 			KeyFile:     r.Text("ctl.keyfile"),

@@ -261,7 +261,7 @@ func TestDNS(t *testing.T) {
 	require.Empty(t, warnings)
 	require.Equal(t, []dns.Options{{Servers: []string{"10.0.0.53"}, Zone: "example.com", Name: "db.example.com",
 		Targets: []string{"10.0.0.1"}, TTL: 9 * time.Second, Key: "pgregent:c2VjcmV0"}}, c.DNS)
-	c, _, err = load(t, full+strings.Replace(section, "ttl", "key_file: ../testdata/tsig.key, ttl", 1))
+	c, _, err = load(t, full+strings.Replace(section, "ttl", "key_file: testdata/tsig.key, ttl", 1))
 	require.NoError(t, err)
 	require.Equal(t, "hmac-sha256:pgregent:c2VjcmV0", c.DNS[0].Key)
 	for text, want := range map[string]string{

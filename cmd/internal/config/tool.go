@@ -11,12 +11,15 @@ import (
 
 // LoadTool loads the configuration for a command-line tool, which requires only a DCS and a scope. A non-empty
 // storeURL, of the form [scheme://]host[:port][/namespace], replaces the file's DCS section as in patronictl.
-func LoadTool(path, storeURL string, environ []string) (c *Config, warnings []string, err error) {
-	tree, warnings, errs := loadTree(path, nil, environ)
+func LoadTool(path, storeURL string, environ []string, custom ...CustomSection) (c *Config, warnings []string, err error) {
+	tree, warnings, errs := loadTree(path, nil, environ, custom)
 	if len(errs) > 0 {
 		return nil, warnings, errors.Join(errs...)
 	}
 	if storeURL != "" {
+		for _, name := range customStores(custom) {
+			delete(tree, name)
+		}
 		if err := replaceStore(tree, storeURL); err != nil {
 			return nil, warnings, err
 		}
@@ -24,7 +27,7 @@ func LoadTool(path, storeURL string, environ []string) (c *Config, warnings []st
 	if errs := readSecretFiles(tree, true); len(errs) > 0 {
 		return nil, warnings, errors.Join(errs...)
 	}
-	c, _ = build(tree)
+	c, _ = build(tree, custom)
 	if c.Scope == "" {
 		return nil, warnings, errors.New("scope is missing: the cluster's name")
 	}

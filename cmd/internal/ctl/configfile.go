@@ -22,7 +22,7 @@ func (a *app) configFile() string {
 	if own := dir + "/patroni/patronictl.yaml"; dir != "" && exists(own) {
 		return own
 	}
-	if _, _, err := config.LoadTool("", a.url, a.Environ); err == nil {
+	if _, _, err := config.LoadTool("", a.url, a.Environ, a.Sections...); err == nil {
 		return ""
 	}
 	members, _ := filepath.Glob(a.Members) // unreadable directories are skipped

@@ -37,6 +37,8 @@ type Env struct {
 	Terminal bool
 	Open     func(ctx context.Context, c *config.Config) (dcs.Store, error)
 	Client   func(c *config.Config) (*rest.Client, error)
+	// Sections are the configuration sections that a custom build adds.
+	Sections []config.CustomSection
 }
 
 // Timeouts for requests to the DCS and to members. patronictl has none and waits indefinitely for a hung member.
@@ -186,7 +188,7 @@ func (a *app) newSession(name string) (*session, error) {
 	if file != "" && !exists(file) {
 		return nil, fmt.Errorf("Provided config file %s not existing or no read rights. Check the -c/--config-file parameter", file)
 	}
-	c, _, err := config.LoadTool(file, a.url, environ)
+	c, _, err := config.LoadTool(file, a.url, environ, a.Sections...)
 	if err != nil {
 		if file == "" {
 			err = fmt.Errorf("%w (name the configuration file with -c FILE.yml, or set PATRONICTL_CONFIG_FILE)", err)
@@ -261,7 +263,7 @@ func (a *app) scope() string {
 	if !exists(file) {
 		file = ""
 	}
-	if c, _, err := config.LoadTool(file, a.url, a.Environ); err == nil {
+	if c, _, err := config.LoadTool(file, a.url, a.Environ, a.Sections...); err == nil {
 		return c.Scope
 	}
 	return a.env("PATRONI_SCOPE")

@@ -1,0 +1,52 @@
+package config
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+)
+
+// CustomSection is a top-level section that a custom build of the daemon adds to the configuration.
+type CustomSection struct {
+	Name string
+	// DCS reports whether the section configures a DCS backend.
+	DCS bool
+	// Check validates the settings of the section.
+	Check func(settings map[string]any) error
+}
+
+// checkWithCustom is like check, but validates the custom sections with their own Check functions.
+func checkWithCustom(tree map[string]any, custom []CustomSection) (warnings []string, errs []error) {
+	builtIn := maps.Clone(tree)
+	for _, s := range custom {
+		delete(builtIn, s.Name)
+		switch v := tree[s.Name].(type) {
+		case nil:
+		case map[string]any:
+			if err := s.Check(v); err != nil {
+				errs = append(errs, fmt.Errorf("%s: %w", s.Name, err))
+			}
+		default:
+			errs = append(errs, fmt.Errorf("%s must be a mapping", s.Name))
+		}
+	}
+	warnings, more := check(builtIn)
+	return warnings, append(errs, more...)
+}
+
+// Reserved reports whether name is a top-level key of pgregent's or Patroni's configuration.
+func Reserved(name string) bool {
+	_, isSetting := schema()[name]
+	return isSetting || hasChildren(name) || slices.Contains([]string{"citus", "etcd", "raft"}, name)
+}
+
+// customStores returns the names of the custom sections that configure a DCS backend.
+func customStores(custom []CustomSection) []string {
+	var names []string
+	for _, s := range custom {
+		if s.DCS {
+			names = append(names, s.Name)
+		}
+	}
+	return names
+}
