@@ -71,7 +71,8 @@ func (n *Node) clone(ctx context.Context, t *task, src postgres.Source, note clu
 		n.problems.set(subjectClone, failed)
 		n.walAvailability.recloned()
 		if src.SystemID != "" {
-			n.lineage.setSystemID(src.SystemID) // Otherwise the next observation discards the lineage, and a new member clones twice.
+			// Otherwise the next observation discards the lineage, and a new member clones twice.
+			n.lineage.setSystemID(src.SystemID)
 		}
 		n.peers.dataReplaced()
 		if src.Outside && src.Host != "" {

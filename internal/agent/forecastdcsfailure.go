@@ -63,8 +63,8 @@ func (w *simulation) noteDCSFailures() {
 	}
 }
 
-// newSimulationWithDCS is like newFuture, but also treats a leader as lost if only it is cut off from the DCS and failsafe
-// mode does not keep it running: it stops when its lease expires.
+// newSimulationWithDCS is like newSimulation, but also treats a leader as lost if only it is cut off from the DCS and
+// failsafe mode does not keep it running: it stops when its lease expires.
 func newSimulationWithDCS(snap dcs.Snapshot, answers []rest.Answer, lost []string) *simulation {
 	w := newSimulation(snap, answers, lost)
 	i := slices.IndexFunc(w.remaining, func(s *simMember) bool { return s.Member == w.now.Leader.Name })

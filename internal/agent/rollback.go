@@ -58,7 +58,8 @@ func (r *rollback) observe() {
 	recorded := note.Flushed.For(s.Control.SystemID).Members[r.cfg.Name]
 	lost := at.Timeline == recorded.Timeline && at.LSN < recorded.LSN
 	if s.Role == postgres.RolePrimary && r.guard.Postmaster.Running && lost {
-		r.lineage.markOverwritten(at.Timeline) // Also in a pause and without the lease, when the policy does not fence it.
+		// Also in a pause and without the lease, when the policy does not fence it.
+		r.lineage.markOverwritten(at.Timeline)
 	}
 	if s.Role == postgres.RoleReplica && known && r.store.Err == nil && at.LSN >= recorded.LSN {
 		r.verifiedStart = s.PostmasterStart
@@ -66,8 +67,8 @@ func (r *rollback) observe() {
 	r.lineage.reachedTimeline(s.Timeline)
 }
 
-// overwrittenEnd returns the end of the WAL that the local server wrote on rolled-back data, or the highest possible LSN
-// if that is unknown. It returns the zero Position if the server wrote none.
+// overwrittenEnd returns the end of the WAL that the local server wrote on rolled-back data, or the highest possible
+// LSN if that is unknown. It returns the zero Position if the server wrote none.
 func (r *rollback) overwrittenEnd() wal.Position {
 	timeline, end := r.lineage.OverwroteOn, r.lineage.branch().End
 	switch {
@@ -213,9 +214,9 @@ func (r *rollback) checkRestart(ctx context.Context) error {
 	return nil
 }
 
-// checkWAL verifies that the stopped primary still has all WAL that it is known to have flushed, and that no standby has
-// more. It runs immediately before the start, because the data directory can be replaced at any time while PostgreSQL
-// is stopped. It returns errStartDeclined if the primary must not continue its timeline.
+// checkWAL verifies that the stopped primary still has all WAL that it is known to have flushed, and that no standby
+// has more. It runs immediately before the start, because the data directory can be replaced at any time while
+// PostgreSQL is stopped. It returns errStartDeclined if the primary must not continue its timeline.
 func (r *rollback) checkWAL(ctx context.Context) error {
 	standbys := r.standbyPositions(ctx)
 	end, err := r.postgres.WALEnd(ctx)
@@ -281,8 +282,8 @@ type standbyPosition struct {
 }
 
 // standbyPositions asks every member that may have received WAL from this node for its position. It takes at most
-// askLimit. It asks PostgreSQL, because the status of an agent is cached, and the agent, which knows the position of a
-// stopped server.
+// peerTimeout. It asks PostgreSQL, because the status of an agent is cached, and the agent, which knows the position of
+// a stopped server.
 func (r *rollback) standbyPositions(ctx context.Context) []standbyPosition {
 	note, _ := r.lease.note()
 	names := slices.Collect(maps.Keys(note.Flushed.For(r.server.Control.SystemID).Members))

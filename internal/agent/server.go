@@ -142,8 +142,8 @@ func (s *server) noteDisks() (over bool) {
 	return over && s.Full == ""
 }
 
-// describeSlotsFillingDisk says which slots fill the disk that the WAL is on: those that nobody reads, and that hold back more than there
-// is room for once more. A slot that retains less than disk.Need is not the cause of a full disk.
+// describeSlotsFillingDisk describes the inactive slots that retain more WAL than the disk has free space. A slot that
+// retains less than disk.Need is not the cause of a full disk.
 func (s *server) describeSlotsFillingDisk(disk postgres.Disk) string {
 	var names []string
 	for _, slot := range s.Slots {
