@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// beforeTake does something between the decision to take the lease and its transaction.
+// beforeTake runs a hook between the decision to acquire the lease and its transaction.
 type beforeTake struct {
 	dcs.Store
 	do func()
@@ -27,7 +27,8 @@ func (s *beforeTake) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error
 	return s.Store.Commit(ctx, txn)
 }
 
-// A member that gives up WAL of the last leader does so only while that one is gone: it may come back in between.
+// A member that lacks WAL of the previous leader acquires the lease only while that leader is absent, even if it
+// returns just before the transaction.
 func TestTakeWithoutTheLastLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b")
@@ -48,7 +49,7 @@ func TestTakeWithoutTheLastLeader(t *testing.T) {
 			require.NoError(t, err)
 		}}
 		b.start(other.name)
-		<-time.After(15 * time.Second) // less than it waits for one that is here
+		<-time.After(15 * time.Second) // shorter than the wait for a present member
 		require.Equal(t, 1, tried)
 		require.False(t, other.node.Report().IsLeader)
 		b.start(old.name)

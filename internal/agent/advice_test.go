@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// The phases of an outage are told in words, those that mean the same as one.
+// Consecutive phases with the same description are merged.
 func TestSpent(t *testing.T) {
 	phase := func(name string, s float64) events.Phase {
 		return events.Phase{Name: name, Took: lease.Seconds(s * float64(time.Second))}
@@ -21,7 +21,7 @@ func TestSpent(t *testing.T) {
 	require.Equal(t, "1.8 s until b noticed, 5.5 s until the lease of a had run out, 0.5 s promoting PostgreSQL", describePhases(o))
 }
 
-// Who is told of a lost leader is told, too, what has kept the others from taking over, and that it can be seen to.
+// The advice for a failover names the avoidable delays.
 func TestDelayed(t *testing.T) {
 	o := events.Outage{Kind: events.KindFailover, From: "a", To: "b", Reason: events.ReasonLost,
 		Phases: []events.Phase{{Name: events.PhaseStore, Took: lease.Seconds(7 * time.Second)},

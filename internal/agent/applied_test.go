@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// A correction reaches a server that does not answer: what was wrong may be why it does not.
+// Corrected settings are applied to an unresponsive server, because the old ones may be the cause.
 func TestSettingsReachAServerThatDoesNotAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b")
@@ -35,8 +35,7 @@ func TestSettingsReachAServerThatDoesNotAnswer(t *testing.T) {
 	})
 }
 
-// Settings that cannot be handed over, because a disk takes nothing, say, are shown, tried again after pauses, and in
-// force when that is over.
+// Settings that cannot be written, for example on a full disk, are reported and retried with backoff.
 func TestSettingsThatCannotBeHandedOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a")
@@ -65,8 +64,8 @@ func TestSettingsThatCannotBeHandedOver(t *testing.T) {
 	})
 }
 
-// A standby waits when its slot is missing. So one that could not be made, because something else was being done to the
-// server, is made right after that.
+// A slot that could not be created while the Controller was busy is created right afterwards, because a standby waits
+// for it.
 func TestSlotAfterSomethingElse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a")

@@ -15,8 +15,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// TestArchiveAfterFailover: a new leader has archived what the last one had not, from where that one said, and says
-// when something is nowhere. Until then nobody forgets from where on (hazard B12).
+// A new leader archives the previous leader's backlog and reports missing files. Until then, the previous archive
+// position stays published (hazard B12).
 func TestArchiveAfterFailover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")
@@ -35,7 +35,7 @@ func TestArchiveAfterFailover(t *testing.T) {
 		b.until("it says how far the archive is", 20*time.Second, func() bool {
 			return told().Until == archived && told().Timeline == 1
 		})
-		for range 100 { // while the archive is out of order
+		for range 100 { // Archiving is failing.
 			old.fake.Write(1 << 20)
 		}
 		held := func(n *bubbleNode) bool {
@@ -72,7 +72,7 @@ func TestArchiveAfterFailover(t *testing.T) {
 		b.until("so does the store", time.Minute, func() bool { return len(told().Missing) == 2 })
 		require.Equal(t, cluster.Archive{Until: 0x8000000, Timeline: 2, Missing: []string{nowhere[0], nowhere[2]}},
 			told())
-		l.fake.Update(func(s *postgrestest.FakeState) { s.Missing = nil }) // the lost one brought it
+		l.fake.Update(func(s *postgrestest.FakeState) { s.Missing = nil }) // The former leader supplied the files.
 		b.until("nothing is missing any more", 10*time.Minute, func() bool { return !problem("neither here nor") && len(told().Missing) == 0 })
 		b.start(old.name)
 	})

@@ -7,7 +7,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// bare is a node whose loop does nothing but take what is posted: for tests of one part.
+// bare returns a node whose loop only drains the inbox, for tests of a single component.
 func bare(t *testing.T, c Config) *Node {
 	c.Log = slog.New(slog.DiscardHandler)
 	n := NewOn(c, Surroundings{Host: newGoroutineHost(dcs.ProcessClock())})
@@ -19,7 +19,7 @@ func bare(t *testing.T, c Config) *Node {
 	return n
 }
 
-// intends is what a promotion does before anything can promote.
+// intends calls recordIntent under the host.
 func (n *Node) intends(t *testing.T, task *task, in intent) (err error) {
 	n.host.Do(func() { err = n.recordIntent(t.Context(), task, in) })
 	return err

@@ -15,8 +15,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// failingBootstrap is a cluster of a, whose bootstrap fails and is just being undone, and of b, which was not started
-// yet.
+// failingBootstrap returns a cluster in which member a is undoing a failed bootstrap and member b has not started.
 func failingBootstrap(t *testing.T, dynamic map[string]any) (b *bubble, other *bubbleNode) {
 	b = newBubbleWith(t, dynamic)
 	postgrestest.Join(map[string]*postgrestest.Fake{"a": b.make("a"), "b": b.make("b")})
@@ -29,7 +28,7 @@ func failingBootstrap(t *testing.T, dynamic map[string]any) (b *bubble, other *b
 	return b, other
 }
 
-// absent reports whether the store has none of the keys.
+// absent reports whether the DCS has none of the keys.
 func (b *bubble) absent(keys ...string) bool {
 	snap, err := b.server.Open("/service/demo").Read(b.t.Context())
 	require.NoError(b.t, err)
@@ -41,10 +40,10 @@ func (b *bubble) absent(keys ...string) bool {
 	return true
 }
 
-// A bootstrap that failed is taken back, and the reply is lost: what the node reads then is enough for it. Another
-// member makes the cluster, and the node that failed joins that.
+// The response to the removal of a failed bootstrap's keys is lost, and the next read resolves that. Another member
+// creates the cluster, and the failed one joins it.
 func TestForgottenBootstrapWhoseReplyIsLost(t *testing.T) {
-	for _, early := range []bool{false, true} { // b claims the cluster before a has read again
+	for _, early := range []bool{false, true} { // early: b claims the cluster before a reads again
 		synctest.Test(t, func(t *testing.T) {
 			b, other := failingBootstrap(t, nil)
 			defer b.stop()
@@ -72,8 +71,8 @@ func TestForgottenBootstrapWhoseReplyIsLost(t *testing.T) {
 	}
 }
 
-// A member that saw the record of the bootstrap that failed creates the cluster at once, too: the record says that
-// there is none.
+// A member that saw the failed bootstrap's lease record need not wait either, because the release says that no cluster
+// exists.
 func TestWhoSawTheForgottenLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, other := failingBootstrap(t, nil)
@@ -89,8 +88,7 @@ func TestWhoSawTheForgottenLease(t *testing.T) {
 	})
 }
 
-// A node that is asked to stop does not wait for a store that is silent, once the epoch of its failed bootstrap is
-// closed.
+// Once the epoch of a failed bootstrap is closed, a stopping node does not wait for an unreachable DCS.
 func TestStopWhileTheStoreForgetsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, _ := failingBootstrap(t, nil)
@@ -107,8 +105,8 @@ func TestStopWhileTheStoreForgetsNothing(t *testing.T) {
 	})
 }
 
-// A guard that is replaced while its bootstrap fails takes the proof with it that nothing of the epoch runs: the record
-// may not be deleted any more. The node says so, and how the keys are removed, and does not try for ever.
+// A replacement guard cannot prove that the failed bootstrap's epoch is closed, so the keys must stay. The node stops
+// retrying and logs how to remove them.
 func TestForgottenBootstrapAfterTheGuardWasReplaced(t *testing.T) {
 	const waits = "the keys of the failed bootstrap are not deleted yet; trying again"
 	forsaken := func(b *bubble) {
@@ -146,7 +144,7 @@ func TestForgottenBootstrapAfterTheGuardWasReplaced(t *testing.T) {
 				return strings.Contains(a.logged.String(), waits)
 			})
 			a.guard.Replace("nonce-a2")
-			<-time.After(2500 * time.Millisecond) // the loop looks at its guard meanwhile
+			<-time.After(2500 * time.Millisecond) // The loop notices the new guard.
 			a.store.Clear()
 			forsaken(b)
 		})

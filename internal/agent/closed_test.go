@@ -12,7 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent"
 )
 
-// ended is what Run returns.
+// ended waits for Run's result.
 func ended(t *testing.T, n *bubbleNode) error {
 	t.Helper()
 	select {
@@ -24,8 +24,8 @@ func ended(t *testing.T, n *bubbleNode) error {
 	}
 }
 
-// A program that closes the store while Run uses it is told so by Run, which stops PostgreSQL in order first: nobody
-// could renew the lease any more.
+// If the store is closed during Run, the lease cannot be renewed, so Run stops PostgreSQL gracefully and returns
+// dcs.ErrClosed.
 func TestStoreClosedDuringRun(t *testing.T) {
 	for what, of := range map[string]func(*bubble) *bubbleNode{
 		"leader": (*bubble).leader, "replica": (*bubble).replica,
@@ -51,7 +51,8 @@ func TestStoreClosedDuringRun(t *testing.T) {
 	}
 }
 
-// Who ends the context and closes the store at once learns that the leadership was not handed over, and nothing else.
+// If the store is closed right after the context is canceled, only the leader returns an error, because it could not
+// hand over.
 func TestStoreClosedBeforeRunReturns(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, b *bubble) {
 		for what, n := range map[string]*bubbleNode{"replica": b.replica(), "leader": b.leader()} {
@@ -70,7 +71,7 @@ func TestStoreClosedBeforeRunReturns(t *testing.T) {
 	})
 }
 
-// Nobody waits for a store that was closed.
+// CheckName does not wait for a closed store.
 func TestStoreClosedBeforeRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := complete()

@@ -10,12 +10,12 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// On a full disk no further file can be made: the state has to get by with the room that it has.
+// No file can be created on a full disk, so the state must reuse its two files.
 func TestStateNeedsNoNewFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state.json")
 	files := map[uint64]bool{}
 	for i := range 20 {
-		text := strings.Repeat("x", 200-7*i) // shorter ones leave nothing behind
+		text := strings.Repeat("x", 200-7*i) // A shorter text must leave no trailing bytes.
 		require.NoError(t, writeDurably(path, []byte(text)))
 		b, err := os.ReadFile(path)
 		require.NoError(t, err)

@@ -18,15 +18,15 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// slowDisk is where the copy of the dynamic configuration goes; it waits for a word before each write.
+// slowDisk receives the copy of the dynamic configuration. Each write blocks until word is signaled.
 type slowDisk struct {
 	word chan struct{}
 
 	mu      sync.Mutex
 	writing int
 	most    int
-	begun   []string // marks, as they came
-	last    string   // the mark of the file
+	begun   []string // marks of the started writes, in order
+	last    string   // mark of the last completed write
 }
 
 func (d *slowDisk) set(f func()) {
@@ -41,7 +41,7 @@ func (d *slowDisk) state() (begun []string, last string, most int) {
 	return append(begun, d.begun...), d.last, d.most
 }
 
-// write waits for its word whatever ctx says, as a disk that hangs does.
+// write ignores its context, like a stalled disk.
 func (d *slowDisk) write(_ context.Context, _ string, b []byte) error {
 	var m struct {
 		Mark string `json:"mark"`
@@ -82,7 +82,7 @@ func slowCopy(t *testing.T) (*bubble, *slowDisk) {
 	return b, disk
 }
 
-// While a copy is being written on a disk that is slow, no other one is: the newest value is written after it.
+// Copies are written one at a time, and the newest value follows a slow write.
 func TestOneCopyAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, disk := slowCopy(t)
@@ -107,7 +107,7 @@ func TestOneCopyAtATime(t *testing.T) {
 	})
 }
 
-// A disk that hangs keeps Run from returning for a moment at most, and no fence waits for it.
+// A stalled disk delays Run's return only briefly, and fencing not at all.
 func TestHungCopyDoesNotKeepRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, disk := slowCopy(t)
@@ -132,7 +132,7 @@ func TestHungCopyDoesNotKeepRun(t *testing.T) {
 	})
 }
 
-// Run waits for a copy that is about to be written: afterwards nothing of it writes any more.
+// Run waits for a write in progress, so that nothing is written after it returns.
 func TestRunWaitsForItsCopy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, disk := slowCopy(t)
@@ -144,7 +144,7 @@ func TestRunWaitsForItsCopy(t *testing.T) {
 	})
 }
 
-// A copy that comes too late replaces nothing, and leaves nothing behind.
+// A canceled write neither replaces the file nor leaves a temporary one.
 func TestLateCopyReplacesNothing(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "patroni.dynamic.json")
 	ctx, cancel := context.WithCancel(t.Context())

@@ -18,15 +18,14 @@ func toLines(t *testing.T, all ...events.Event) (lines events.Lines) {
 	return lines
 }
 
-// A member is asked for the last minute again and again: what it told before stays, in a bounded number, and in a small
-// part of the memory.
+// The last minute of events is fetched repeatedly. Older events stay cached, bounded in number and compressed.
 func TestRecollection(t *testing.T) {
 	var all []events.Event
 	for n := range 2 * maxCachedEvents {
 		all = append(all, incident(n))
 	}
 	now := all[len(all)-1].At
-	future := incident(1 << 20) // its clock was ahead
+	future := incident(1 << 20) // The member's clock was ahead.
 	r := memberEvents{}.merge(toLines(t, append(all[:maxCachedEvents:maxCachedEvents], future)...), now)
 	require.Equal(t, all[maxCachedEvents-1].At.Add(-eventOverlap), r.since)
 	require.Equal(t, toLines(t, all[maxCachedEvents-1], future), r.recent)
@@ -39,7 +38,7 @@ func TestRecollection(t *testing.T) {
 	require.Equal(t, r, r.merge(r.recent, now))
 }
 
-// BenchmarkRecollection is what somebody waits for who is the first to look, of a member that has much to tell.
+// BenchmarkRecollection measures the first overview's cost for a member with many events.
 func BenchmarkRecollection(b *testing.B) {
 	var lines events.Lines
 	for n := range maxCachedEvents {

@@ -16,7 +16,7 @@ import (
 	"github.com/pgregent/pgregent/ha/events"
 )
 
-// heap is a disk in memory; full: it takes nothing.
+// heap is an in-memory Disk. Writes fail while full is set.
 type heap struct {
 	files map[string][]byte
 	full  bool
@@ -44,7 +44,7 @@ func (h *heap) size() (sum int) {
 	return sum
 }
 
-// incident is the nth event, an hour after the one before.
+// incident returns the nth event of an hourly series.
 func incident(n int) events.Event {
 	return events.Event{At: time.Unix(int64(3600*n), 0).UTC(), Member: "a", What: events.Stops, Epoch: uint64(n),
 		Reason: "switchover", Detail: "a switchover is requested: handing over to b" + strings.Repeat(" and on", 20)}
@@ -56,13 +56,13 @@ func opened(disk Disk) *journal {
 	return j
 }
 
-// A journal holds some thousand events in about a megabyte, forgets the oldest, and goes on after a restart.
+// A journal holds a few thousand events in about a megabyte, drops the oldest, and survives a restart.
 func TestJournalIsBounded(t *testing.T) {
 	disk := &heap{files: map[string][]byte{}}
 	j := opened(disk)
 	const total = 6000
 	for n := 1; n <= total; n++ {
-		if n%1000 == 0 { // another life
+		if n%1000 == 0 { // Restart.
 			require.NoError(t, j.save(t.Context(), time.Time{}, recorderState{Leads: uint64(n)}, false))
 			j = opened(disk)
 			require.Equal(t, uint64(n), j.head.Leads)
@@ -88,7 +88,7 @@ func TestJournalIsBounded(t *testing.T) {
 	require.Equal(t, all[len(all)-7:], j.since(all[len(all)-7].At, 10).Parse())
 }
 
-// A disk that takes nothing costs no more than the memory, of a bounded size, and what it held stays.
+// On a full disk, the journal's memory use is bounded and existing files are kept.
 func TestJournalOnFullDisk(t *testing.T) {
 	disk := &heap{files: map[string][]byte{}}
 	j := opened(disk)
@@ -107,7 +107,7 @@ func TestJournalOnFullDisk(t *testing.T) {
 	require.Equal(t, all, opened(disk).since(time.Time{}, 0).Parse())
 }
 
-// A damaged file costs what it held, and no more, and that it is missing is known.
+// A corrupt file loses only its own events, and the gap is reported.
 func TestJournalDamaged(t *testing.T) {
 	disk := &heap{files: map[string][]byte{}}
 	j := opened(disk)

@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent"
 )
 
-// remembered is what all members remember together.
+// remembered returns the events of all members.
 func (b *bubble) remembered() (all []events.Event) {
 	for _, n := range b.nodes {
 		all = append(all, n.node.Events(time.Time{}, 0).Parse()...)
@@ -19,7 +19,7 @@ func (b *bubble) remembered() (all []events.Event) {
 	return all
 }
 
-// The members tell of a switchover together, also when all of them have been started again.
+// The members' events together describe a switchover, also after all agents have restarted.
 func TestEventsOfSwitchover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")
@@ -54,7 +54,7 @@ func TestEventsOfSwitchover(t *testing.T) {
 	})
 }
 
-// A disk that never returns from writing events holds up nothing: no renewal, no switchover, no end of Run.
+// A disk that hangs on event writes blocks neither renewals, nor a switchover, nor Run's return.
 func TestEventsOnHungDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		end := make(chan struct{})

@@ -9,7 +9,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// SetWriteCopy replaces what writes the copy of the dynamic configuration; before Run.
+// SetWriteCopy replaces the function that writes the copy of the dynamic configuration. Call it before Run.
 func (n *Node) SetWriteCopy(f func(ctx context.Context, path string, b []byte) error) {
 	disk := n.deps.Disk.(diskAdapter)
 	files := disk.disk.(dirDisk)
@@ -17,13 +17,13 @@ func (n *Node) SetWriteCopy(f func(ctx context.Context, path string, b []byte) e
 	n.deps.Disk = diskAdapter{files, disk.host}
 }
 
-// FenceOptions are what the guard is told.
+// FenceOptions returns the options passed to the guard.
 func (n *Node) FenceOptions() fence.Options { return n.cfg.Fence }
 
-// WriteBeside is what writes it.
+// WriteBeside is the default function for that.
 var WriteBeside = writeBeside
 
-// WantedSlots are the slots that a member should have, and whether it has to tell its upstream which rows are needed.
+// WantedSlots returns the slots that a member should have, and whether it needs hot_standby_feedback.
 func WantedSlots(c cluster.Cluster, d cluster.Dynamic, name string, tags cluster.Tags,
 	leads bool) (wanted map[string]postgres.SlotWish, faults []string, feedback bool) {
 	o := newSlotOwner(c, d, name, tags, leads)
@@ -31,10 +31,10 @@ func WantedSlots(c cluster.Cluster, d cluster.Dynamic, name string, tags cluster
 	return wanted, faults, o.feedback()
 }
 
-// hung is a disk that never returns from writing events.
+// hung is a disk on which event writes block.
 type hung struct {
 	Disk
-	end <-chan struct{} // of the test
+	end <-chan struct{} // closed when the test ends
 }
 
 func (h hung) Save(ctx context.Context, name string, b []byte) error {
@@ -45,13 +45,13 @@ func (h hung) Save(ctx context.Context, name string, b []byte) error {
 	return h.Disk.Save(ctx, name, b)
 }
 
-// HangEvents has the disk never return from writing events, until end is closed; before Run.
+// HangEvents makes event writes block until end is closed. Call it before Run.
 func (n *Node) HangEvents(end <-chan struct{}) {
 	disk := n.deps.Disk.(diskAdapter)
 	n.deps.Disk = diskAdapter{hung{disk.disk, end}, disk.host}
 }
 
-// hungDisk answers no question for what it holds until a channel is closed.
+// hungDisk blocks reads until end is closed.
 type hungDisk struct {
 	Disk
 	end <-chan struct{}
@@ -62,7 +62,7 @@ func (d hungDisk) Load(name string) ([]byte, error) {
 	return d.Disk.Load(name)
 }
 
-// HangPast has the disk hang from which older events are read.
+// HangPast makes reads of older events block until end is closed.
 func (n *Node) HangPast(end <-chan struct{}) {
 	n.host.Do(func() {
 		j := &n.eventLog.journal
@@ -70,7 +70,7 @@ func (n *Node) HangPast(end <-chan struct{}) {
 	})
 }
 
-// Recollects reports whether the node keeps what members have told for those who look.
+// Recollects reports whether the node has cached the members' events.
 func (n *Node) Recollects() (yes bool) {
 	n.host.Do(func() { yes = n.eventCache.Last.outages != nil && n.overviewCache.made })
 	return yes

@@ -16,7 +16,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// freeze makes the store silent for every node.
+// freeze makes the DCS hang for every node.
 func (b *bubble) freeze() {
 	for _, n := range b.nodes {
 		n.store.Inject(memory.Hang, 0)
@@ -39,7 +39,7 @@ func (b *bubble) listed() []string {
 	return names
 }
 
-// outage is how long no write was acknowledged during d.
+// outage returns for how long no member accepted writes during d.
 func (b *bubble) outage(d time.Duration) time.Duration {
 	var down time.Duration
 	const step = 50 * time.Millisecond
@@ -57,8 +57,8 @@ func (b *bubble) outage(d time.Duration) time.Duration {
 	return down
 }
 
-// The store is silent for more than two ttl. With failsafe mode, the default of a new cluster, there is no write
-// outage, also with one replica of two down; without it the leader ends, and one clean return follows.
+// The DCS hangs for more than two ttl. With failsafe mode, the default, writes continue, even with one of two replicas
+// down. Without it the leader stops, and the cluster recovers afterwards.
 func TestStoreFrozen(t *testing.T) {
 	for name, c := range map[string]struct {
 		bootstrap map[string]any
@@ -114,12 +114,12 @@ func TestStoreFrozen(t *testing.T) {
 	}
 }
 
-// Promises count as a renewal for callbacks, too: a virtual IP that lives as long as the lease stays with the leader.
+// Callbacks see failsafe grants as renewals, so a virtual IP that expires with the lease stays on the leader.
 func TestCallbacksHearOfPromises(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t)
 		defer b.stop()
-		var until atomic.Int64 // what is applied lasts so long
+		var until atomic.Int64 // expiry of the last callback event
 		fakes := map[string]*postgrestest.Fake{}
 		for _, name := range []string{"a", "b", "c"} {
 			fakes[name] = b.make(name)
@@ -145,8 +145,8 @@ func TestCallbacksHearOfPromises(t *testing.T) {
 	})
 }
 
-// The leader alone is cut from the store, and then lost: the others leave it alone as long as they have promised, then
-// one takes with votes.
+// The leader is cut off from the DCS and then fails. The others wait for their grants to expire, and one acquires the
+// lease with votes.
 func TestLeaderGoesOnAndIsLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")
@@ -157,7 +157,7 @@ func TestLeaderGoesOnAndIsLost(t *testing.T) {
 		old.store.Inject(memory.Hang, 0)
 		require.Zero(t, b.outage(20*time.Second), b.status())
 		require.Equal(t, old, b.leader())
-		for name := range b.nodes { // nobody answers it any more
+		for name := range b.nodes { // Make the others unreachable.
 			if name != old.name {
 				b.down.set(true, name)
 			}
@@ -181,8 +181,8 @@ func TestLeaderGoesOnAndIsLost(t *testing.T) {
 	})
 }
 
-// The store answers reads and refuses writes, as one that is full, or read-only, or that took this user's permission
-// away; or the other way round. The leader is well, and nobody else can take its place: it goes on.
+// The DCS serves reads but refuses writes, as when it is full or permissions were revoked, or the reverse. The healthy
+// leader keeps running, because no member can replace it.
 func TestStoreRefusesHalf(t *testing.T) {
 	writes := []dcs.Call{dcs.CallCommit, dcs.CallOpenSession}
 	for name, c := range map[string]struct {
@@ -223,8 +223,7 @@ func TestStoreRefusesHalf(t *testing.T) {
 	}
 }
 
-// The lease record is gone and every agent was started anew: nobody knows of an epoch but those who are asked for
-// votes.
+// The lease record is deleted and all agents restart, so only the voters know the last epoch.
 func TestLeaseGoneAndAgentsRestarted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")

@@ -16,16 +16,16 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// following is a store that keeps what its watches show, likes long sessions, and takes a renewal of the lease for one
-// of the session, as the one of Kubernetes.
+// following imitates the Kubernetes store: it has a watch cache, prefers long sessions, and renews the session with the
+// lease.
 type following struct {
 	readStore
 	renewals atomic.Int64
-	old      atomic.Pointer[dcs.Snapshot] // what the watches show while they hear nothing; nil: they hear
+	old      atomic.Pointer[dcs.Snapshot] // the cached content while watches lag; otherwise nil
 
 	mu    sync.Mutex
-	lease dcs.Version // as last shown,
-	heard time.Time   // and since when it is
+	lease dcs.Version // the version last returned
+	heard time.Time   // when that version was first returned
 	last  *countedSession
 }
 
@@ -98,9 +98,8 @@ func (s *countedSession) Renew(ctx context.Context) error {
 
 func (s *countedSession) Renewed() (time.Duration, bool) { return time.Since(*s.renewed.Load()), true }
 
-// Where the store keeps what its watches show, members that have nothing to do ask it for nothing but to renew the
-// lease, and a session now and then. Who has something to do reads first, and a lost leader is replaced as fast as
-// elsewhere. A session that somebody ended is replaced at once.
+// With a watch cache, idle members only renew the lease and occasionally their sessions. A member reads the DCS before
+// it acts, a leader change is as fast as without the cache, and an expired session is replaced promptly.
 func TestFollowing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"ttl": 30, "loop_wait": 10, "retry_timeout": 10})
@@ -116,7 +115,7 @@ func TestFollowing(t *testing.T) {
 		}
 		defer b.stop()
 		b.until("healthy", time.Minute, b.healthy)
-		<-time.After(5 * time.Minute) // what a new cluster has to write is written
+		<-time.After(5 * time.Minute) // Let the new cluster settle.
 		for _, s := range stores {
 			s.reads.Store(0)
 			s.renewals.Store(0)
@@ -141,9 +140,9 @@ func TestFollowing(t *testing.T) {
 		})
 		require.Same(t, l, b.leader())
 
-		// Watches may lag. In a pause nobody starts a server that has crashed, whoever has not heard of the pause.
+		// Watches may lag. A member whose cache lacks the pause must still not restart a crashed server.
 		other := b.others()[0]
-		<-time.After(time.Minute) // it rests again
+		<-time.After(time.Minute) // It is idle again.
 		snap, err = other.store.Read(t.Context())
 		require.NoError(t, err)
 		stores[other.name].old.Store(&snap)
@@ -161,7 +160,7 @@ func TestFollowing(t *testing.T) {
 		l.cancel()
 		err = <-l.done
 		require.NoError(t, err)
-		l.done <- err // for the end of the test
+		l.done <- err // for stop
 		b.until("who has ended leaves the list", 35*time.Second, func() bool {
 			snap, err := other.store.Read(t.Context())
 			_, there := snap.Item("members/" + l.name)

@@ -20,7 +20,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// What a guard ended without an agent is given back, and nothing that anybody has taken since.
+// Release releases the epoch that the guard closed, but not a lease that has been acquired since.
 func TestRelease(t *testing.T) {
 	end := wal.Position{Timeline: 3, LSN: 0x5000028}
 	ended := fence.Ended{Nonce: "n", Epoch: 7, Proof: fence.ProofShutdown}
@@ -69,7 +69,7 @@ func TestRelease(t *testing.T) {
 	}
 }
 
-// archiving is a server whose shutdown ends a WAL file early, for the archive.
+// archiving is a server whose shutdown switches to a new WAL segment for archiving.
 type archiving struct{ *postgrestest.Fake }
 
 func (a archiving) Observe(ctx context.Context) postgres.Status {
@@ -81,8 +81,7 @@ func (a archiving) Observe(ctx context.Context) postgres.Status {
 	return st
 }
 
-// A replica that was away when the leader was shut down lacks a few bytes, and the rest of a WAL file that nobody wrote
-// to: it may lead.
+// A replica that missed the leader's shutdown is eligible: the unused rest of a switched segment does not count as lag.
 func TestReleaseAfterASwitch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t)

@@ -16,7 +16,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// lingering is a guard whose server leaves an archiver when it has been shut down, until that is ended the hard way.
+// lingering is a guard whose server leaves an archiver running after a shutdown, until an immediate stop.
 type lingering struct {
 	*fencetest.Guard
 	archiver atomic.Bool
@@ -39,8 +39,7 @@ func (g *lingering) Stop(ctx context.Context, mode fence.Mode) error {
 	return g.Guard.Stop(ctx, mode)
 }
 
-// The release of a leader that was shut down gets lost on its way: it is sent again at once, and not when the last
-// archiver has ended.
+// A lost release is retried immediately, without waiting for the archiver to exit.
 func TestLostReleaseIsSentAgain(t *testing.T) {
 	for name, fault := range map[string]memory.Fault{"request": memory.LoseRequest, "reply": memory.LoseReply,
 		"refused": memory.Refuse} {
@@ -57,7 +56,7 @@ func TestLostReleaseIsSentAgain(t *testing.T) {
 				old := b.leader()
 				old.scripts.set(func(s *bubbleScripts) {
 					s.beforeStop = func(context.Context) error {
-						// what the turn publishes is written: the next commit is the release
+						// Let the cycle publish, so that the next transaction is the release.
 						<-time.After(50 * time.Millisecond)
 						old.store.Inject(fault, 1, dcs.CallCommit)
 						return nil

@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/memory"
 )
 
-// A second Run returns at once and leaves the first one alone.
+// A second Run fails immediately and does not affect the first.
 func TestRunTwice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b")
@@ -26,8 +26,7 @@ func TestRunTwice(t *testing.T) {
 	})
 }
 
-// A leader that is to end does so in order while the store refuses everything: no renewal gets through, and none is
-// needed for that.
+// A leader stops gracefully even if the DCS refuses every request, because that needs no renewal.
 func TestStopWhileTheStoreRefuses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b")

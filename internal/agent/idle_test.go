@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// readStore counts what a node reads.
+// readStore counts a node's reads.
 type readStore struct {
 	dcs.Store
 	reads atomic.Int64
@@ -25,7 +25,7 @@ func (s *readStore) Read(ctx context.Context) (dcs.Snapshot, error) {
 	return s.Store.Read(ctx)
 }
 
-// newIdle is a healthy cluster of three that has nothing to do, and what its members read.
+// newIdle returns an idle, healthy cluster of three, and each member's read counter.
 func newIdle(t *testing.T) (*bubble, map[string]*readStore) {
 	b := newBubbleWith(t, map[string]any{"ttl": 30, "loop_wait": 10, "retry_timeout": 10})
 	stores, fakes := map[string]*readStore{}, map[string]*postgrestest.Fake{}
@@ -40,12 +40,11 @@ func newIdle(t *testing.T) (*bubble, map[string]*readStore) {
 		b.start(name)
 	}
 	b.until("healthy", time.Minute, b.healthy)
-	<-time.After(5 * time.Minute) // what a new cluster has to write is written
+	<-time.After(5 * time.Minute) // Let the new cluster settle.
 	return b, stores
 }
 
-// Where nothing happens, each member reads the store once for each renewal of the lease: the leader, too, which has
-// read before it. More would be paid for all day.
+// In an idle cluster, each member, including the leader, reads the DCS once per lease renewal.
 func TestIdleCost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, stores := newIdle(t)
@@ -62,8 +61,7 @@ func TestIdleCost(t *testing.T) {
 	})
 }
 
-// A leader does not take somebody else's change of the lease record for its own renewal: it reads at once, long before
-// it renews again.
+// A leader does not mistake another client's change of the lease record for its own renewal, and reads immediately.
 func TestLeaseDeletedUnderItsLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, stores := newIdle(t)

@@ -19,7 +19,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// others are the members that do not lead, ascending by name.
+// others returns the members other than the leader, sorted by name.
 func (b *bubble) others() []*bubbleNode {
 	var out []*bubbleNode
 	l := b.leader()
@@ -31,7 +31,7 @@ func (b *bubble) others() []*bubbleNode {
 	return out
 }
 
-// ask writes a request into the key failover.
+// ask writes a request to the failover key.
 func (b *bubble) ask(leader, candidate string) {
 	b.t.Helper()
 	n := b.nodes[candidate]
@@ -54,8 +54,8 @@ func (n *bubbleNode) state(t *testing.T) string {
 	return string(b)
 }
 
-// A promotion that pre_promote refused was never ordered: when another member's has taken the same timeline number, and
-// this one's server stops and comes back, its WAL is not taken for a promotion of its own.
+// A promotion that pre_promote refused leaves no intent. After another member is promoted to the same timeline number,
+// a restart of this server does not attribute that promotion to this node.
 func TestRefusedPromotionLeavesNoIntent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")
@@ -84,15 +84,16 @@ func TestRefusedPromotionLeavesNoIntent(t *testing.T) {
 	})
 }
 
-// A guard that refuses ends a promotion after its intent was written: nothing was ordered, and the intent is forgotten
-// before the server follows another. At the guard's consent it is on disk.
+// The intent is on disk before the guard is asked. If the guard refuses, nothing is promoted, and the intent is dropped
+// before the server follows another member.
 func TestRefusedByTheGuard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
 		n, other := b.others()[0], b.others()[1]
-		other.fake.Delay("Promote", 50*time.Millisecond) // or the loop may act on a look of the very instant before
+		// Otherwise the loop may act on an observation from the same instant.
+		other.fake.Delay("Promote", 50*time.Millisecond)
 		var asked atomic.Int32
 		n.guard.OnPromote = func() error {
 			asked.Add(1)
@@ -118,7 +119,7 @@ func TestRefusedByTheGuard(t *testing.T) {
 	})
 }
 
-// crashing is a server that dies at the end of its next promotion, before anybody has seen it.
+// crashing is a server that dies at the end of its next promotion, before it is observed.
 type crashing struct {
 	*postgrestest.Fake
 	armed atomic.Bool
@@ -134,7 +135,7 @@ func (c *crashing) Promote(ctx context.Context) error {
 	return postgres.ErrNotRunning
 }
 
-// named is the promotion of timeline 2 as a node tells it.
+// named returns the member to which the node attributes timeline 2.
 func (n *bubbleNode) named() string {
 	for _, p := range n.node.Report().Promotions {
 		if p.Timeline == 2 {
@@ -144,9 +145,9 @@ func (n *bubbleNode) named() string {
 	return ""
 }
 
-// A promotion that came about, and whose server died before anybody saw it, is never forgotten (hazards B10, D4): the
-// node says that timeline 2 is its own, stopped, and running as a replica after the fence. The next leader's timeline
-// has the same number, so the node is copied anew instead of streaming.
+// A promotion is remembered even if the server dies before it is observed (hazards B10, D4): the node reports timeline
+// 2 as its own, both while stopped and as a fenced replica. The next leader's timeline has the same number, so the node
+// is cloned again.
 func TestUnseenPromotionIsNotForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"failsafe_mode": false})
@@ -189,8 +190,7 @@ func TestUnseenPromotionIsNotForgotten(t *testing.T) {
 	})
 }
 
-// A replica whose position changes while pre_promote runs is not promoted by what was decided before: it is decided
-// anew, for where it is then.
+// If a replica's position changes while pre_promote runs, the promotion is decided again.
 func TestMovedWhilePrePromoteRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b")
@@ -202,8 +202,8 @@ func TestMovedWhilePrePromoteRuns(t *testing.T) {
 		n.scripts.set(func(s *bubbleScripts) {
 			s.prePromote = func(context.Context) error {
 				if asked.Add(1) == 1 {
-					n.fake.Update(func(s *postgrestest.FakeState) { s.LSN += 100 }) // from the archive, say
-					<-time.After(5 * time.Second)                                   // the loop looks meanwhile
+					n.fake.Update(func(s *postgrestest.FakeState) { s.LSN += 100 }) // for example from the archive
+					<-time.After(5 * time.Second)                                   // The loop observes the change.
 				}
 				return nil
 			}

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// stopped is a log handler that takes nothing until it may.
+// stopped is a log handler that blocks until may is closed.
 type stopped struct {
 	slog.Handler
 	may chan struct{}
@@ -23,8 +23,7 @@ func (s stopped) Handle(context.Context, slog.Record) error {
 
 func (s stopped) WithAttrs([]slog.Attr) slog.Handler { return s }
 
-// A program's log handler that never returns costs neither the lease, nor a switchover, nor the end of Run, and is
-// shown where somebody looks who gets no log.
+// A blocked log handler affects neither the lease, nor a switchover, nor Run's return, and is reported as a problem.
 func TestLogHandlerThatNeverReturns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t)

@@ -14,15 +14,15 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// A second node under a name that is in use does not start, and says why; the first one goes on. One whose agent comes
-// back does.
+// A second node with a name that is in use refuses to start and does not affect the first. A restarted agent does
+// start.
 func TestNameIsTaken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b")
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
 		first := b.nodes["b"]
-		other := newBubble(t) // on another machine, with the same store
+		other := newBubble(t) // another machine with the same DCS
 		other.server, other.nodes["b"] = b.server, nil
 		other.make("b")
 		second := other.nodes["b"]
@@ -43,8 +43,7 @@ func TestNameIsTaken(t *testing.T) {
 	})
 }
 
-// Two nodes of one name that cannot find each other by the REST API, which nobody serves, say so both, until one is
-// gone.
+// Two nodes with the same name that cannot reach each other's REST API both report a problem until one stops.
 func TestTwoOfOneName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b")
@@ -68,8 +67,8 @@ func TestTwoOfOneName(t *testing.T) {
 	})
 }
 
-// Who waits for the store to say whether the name is free waits for nobody's server: an agent that comes back while the
-// store is silent has a lease to keep, by promises of the others.
+// CheckName does not wait for the DCS while a server is running: an agent that restarts during an outage must keep its
+// lease through failsafe grants.
 func TestNameIsNotWaitedForBesideAServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b")
@@ -90,7 +89,7 @@ func TestNameIsNotWaitedForBesideAServer(t *testing.T) {
 	})
 }
 
-// ending answers for a node that has ended, whose program serves its API still.
+// ending responds for a stopped node whose process still serves the API.
 type ending struct {
 	*bubble
 	node *agent.Node
@@ -104,8 +103,7 @@ func (e ending) Status(ctx context.Context, apiURL string) (rest.Status, error) 
 	return rest.Status{Name: r.Name, Pgregent: &rest.PgregentStatus{Instance: r.Instance}}, nil
 }
 
-// Scripts of an importer that panic, or that return when they like, delay a switchover by their limit and cost nothing
-// else.
+// A script that panics or ignores its context delays a switchover by at most its timeout.
 func TestScriptsOfOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"primary_stop_timeout": 7}, "a", "b")

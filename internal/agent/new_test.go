@@ -22,7 +22,7 @@ func complete() agent.Config {
 	return agent.Config{Name: "a", Scope: "demo", Store: memory.NewServer(dcs.ProcessClock()).Open("/service/demo"), Postgres: fake}
 }
 
-// A program whose cluster could never be created is told so at once, with the key that is wrong.
+// New rejects an invalid Bootstrap and names the invalid keys.
 func TestNewRefusesBootstrap(t *testing.T) {
 	c := complete()
 	c.Bootstrap = map[string]any{"ttl": "thirty", "loop_wait": 10 * time.Second, "retry_timeout": 3,
@@ -38,7 +38,7 @@ func TestNewRefusesBootstrap(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// Mappings and lists are taken as a Go program writes them.
+// Bootstrap accepts any Go map and slice types.
 func TestNewTakesGoTypes(t *testing.T) {
 	c := complete()
 	c.Bootstrap = map[string]any{"ttl": int64(20), "postgresql": map[string]any{
@@ -48,7 +48,7 @@ func TestNewTakesGoTypes(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// What only a running node can do is answered at once by one that does not run.
+// Requests that need a running node fail immediately before Run.
 func TestRequestsBeforeRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node, err := agent.New(complete())

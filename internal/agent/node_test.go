@@ -34,7 +34,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// hosts is a set of them, for several goroutines.
+// hosts is a set of host names that is safe for concurrent use.
 type hosts struct{ sync.Map }
 
 func (h *hosts) set(in bool, names ...string) {
@@ -60,8 +60,8 @@ type bubble struct {
 	nodes  map[string]*bubbleNode
 	// bootstrap is the dynamic configuration that the cluster is created with.
 	bootstrap map[string]any
-	down      hosts // that nobody reaches
-	// serving are the *agent.Node by host: the others ask while a test starts one again.
+	down      hosts // unreachable hosts
+	// serving maps hosts to their *agent.Node. Peers read it while a test restarts a node.
 	serving sync.Map
 }
 
@@ -75,21 +75,21 @@ type bubbleNode struct {
 	done   chan error
 	events chan callbacks.Event
 
-	peers     agent.Peers // nil: the bubble
-	api       string      // the host of its APIURL; empty: its name
-	scope     string      // empty: demo
+	peers     agent.Peers // defaults to the bubble
+	api       string      // host of its APIURL; defaults to its name
+	scope     string      // defaults to "demo"
 	scripts   *bubbleScripts
-	callbacks []callbacks.Callback // further ones
+	callbacks []callbacks.Callback // additional ones
 	stateDir  string
-	control   postgres.Controller // what the node calls; nil: fake
-	through   dcs.Store           // ... ; nil: store
-	guarded   agent.Guard         // ... ; nil: guard
-	prepare   func(*agent.Node)   // called before Run; nil: nothing
+	control   postgres.Controller // defaults to fake
+	through   dcs.Store           // defaults to store
+	guarded   agent.Guard         // defaults to guard
+	prepare   func(*agent.Node)   // if not nil, called before Run
 	tags      cluster.Tags
 	local     postgres.Settings
 	reload    func(context.Context) (agent.Reloaded, error)
 	logged    bubbleLog
-	log       *slog.Logger // nil: to logged
+	log       *slog.Logger // defaults to writing to logged
 }
 
 // bubbleLog is what a node has logged.
@@ -110,7 +110,7 @@ func (l *bubbleLog) String() string {
 	return l.text.String()
 }
 
-// reach is the node that answers at a URL.
+// reach returns the node that serves a URL.
 func (b *bubble) reach(to string) (*agent.Node, error) {
 	u, err := url.Parse(to)
 	if err != nil {
@@ -123,7 +123,7 @@ func (b *bubble) reach(to string) (*agent.Node, error) {
 	return n.(*agent.Node), nil
 }
 
-// Status asks another node's report directly: a network would not stand still in a bubble.
+// Status reads another node's report directly, because real network I/O does not work in a synctest bubble.
 func (b *bubble) Status(_ context.Context, apiURL string) (rest.Status, error) {
 	n, err := b.reach(apiURL)
 	if err != nil {
@@ -141,7 +141,7 @@ func (b *bubble) Status(_ context.Context, apiURL string) (rest.Status, error) {
 	}, nil
 }
 
-// Events are what another node remembers.
+// Events returns another node's events.
 func (b *bubble) Events(_ context.Context, apiURL string, since time.Time, newest int) (events.Lines, error) {
 	n, err := b.reach(apiURL)
 	if err != nil {
@@ -175,7 +175,7 @@ func newBubbleWith(t *testing.T, bootstrap map[string]any, names ...string) *bub
 	return b
 }
 
-// join makes nodes that are not started, and copy from each other.
+// join creates nodes that can clone from each other, without starting them.
 func (b *bubble) join(names ...string) {
 	fakes := map[string]*postgrestest.Fake{}
 	for _, name := range names {
@@ -184,7 +184,7 @@ func (b *bubble) join(names ...string) {
 	postgrestest.Join(fakes)
 }
 
-// make makes a node that is not started.
+// make creates a node without starting it.
 func (b *bubble) make(name string) *postgrestest.Fake {
 	f := postgrestest.NewFake()
 	f.Update(func(s *postgrestest.FakeState) { s.StartTime = 100 * time.Millisecond })
@@ -196,7 +196,7 @@ func (b *bubble) make(name string) *postgrestest.Fake {
 
 func (b *bubble) start(name string) {
 	n := b.nodes[name]
-	if n.stateDir == "" { // not when its agent is started again
+	if n.stateDir == "" { // A restarted agent keeps its directory.
 		n.stateDir = b.t.TempDir()
 	}
 	if n.control == nil {
@@ -236,7 +236,7 @@ func (b *bubble) start(name string) {
 	go func() { n.done <- node.Run(ctx) }()
 }
 
-// stop ends every node in order.
+// stop stops every node gracefully.
 func (b *bubble) stop() {
 	for _, n := range b.nodes {
 		n.store.Clear()
@@ -248,7 +248,7 @@ func (b *bubble) stop() {
 	}
 }
 
-// requireShown fails when something was counted that rest.Metrics does not show.
+// requireShown fails if the report has a counter that rest.Metrics does not export.
 func requireShown(t *testing.T, r *rest.Report) {
 	shown := map[string]int{}
 	for _, m := range rest.Metrics() {
@@ -277,7 +277,7 @@ func (b *bubble) leader() *bubbleNode {
 	return nil
 }
 
-// until lets the bubble's time pass until ok, at most for a while.
+// until advances time until ok returns true, and fails the test after within.
 func (b *bubble) until(what string, within time.Duration, ok func() bool) time.Duration {
 	b.t.Helper()
 	began := time.Now()
@@ -333,8 +333,8 @@ func TestBootstrapAndSwitchover(t *testing.T) {
 	})
 }
 
-// What a new cluster's configuration says of PostgreSQL is in force on every member from the first run on, also where
-// the store gives back exactly what the file of this member says.
+// The PostgreSQL settings of a new cluster apply on every member from the first run, even if the DCS returns exactly
+// what the member's file says.
 func TestBootstrapConfigurationIsInForce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"postgresql": map[string]any{
@@ -354,7 +354,7 @@ func TestBootstrapConfigurationIsInForce(t *testing.T) {
 	})
 }
 
-// The store hangs for the leader alone: it ends before another may begin (invariants I1, I2).
+// If the DCS hangs only for the leader, it stops accepting writes before another member starts (invariants I1, I2).
 func TestLeaderCutFromTheStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"failsafe_mode": false}, "a", "b", "c")
@@ -395,7 +395,7 @@ func TestPostgresCrash(t *testing.T) {
 	})
 }
 
-// A hung server costs no renewal: the loop waits for store calls only (invariant I21).
+// A hung server does not delay renewals, because the loop blocks only on DCS calls (invariant I21).
 func TestHungPostgresDoesNotStopTheLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b")
@@ -420,7 +420,7 @@ func TestNewRefuses(t *testing.T) {
 		"Config.StateDir"} {
 		require.ErrorContains(t, err, field)
 	}
-	var store *memory.Store // of an Open whose error was overlooked
+	var store *memory.Store // as from an Open whose error was ignored
 	var server *postgrestest.Fake
 	var scripts *bubbleScripts
 	_, err = agent.New(agent.Config{Name: "a", Scope: "demo", Store: store, Postgres: server, Scripts: scripts,
@@ -432,13 +432,13 @@ func TestNewRefuses(t *testing.T) {
 	}
 }
 
-// moving is a Callback that gives the primary an address.
+// moving is a Callback that manages a virtual IP.
 type moving struct{ netip.Addr }
 
 func (moving) Apply(context.Context, callbacks.Event) error { return nil }
 func (m moving) Addresses() []netip.Addr                    { return []netip.Addr{m.Addr} }
 
-// The guard is told of the addresses of callbacks: nobody else has to think of that.
+// The addresses of callbacks are passed to the guard automatically.
 func TestGuardHearsOfAddresses(t *testing.T) {
 	own, theirs := netip.MustParseAddr("10.0.0.4"), netip.MustParseAddr("10.0.0.5")
 	fake := postgrestest.NewFake()
@@ -451,7 +451,7 @@ func TestGuardHearsOfAddresses(t *testing.T) {
 	require.Equal(t, []netip.Addr{own, theirs}, node.FenceOptions().Addresses)
 }
 
-// watched is a guard that says when its agent leaves it.
+// watched is a guard that signals when the agent disconnects.
 type watched struct {
 	agent.Guard
 	left chan struct{}
@@ -459,7 +459,7 @@ type watched struct {
 
 func (w watched) Close() error { close(w.left); return w.Guard.Close() }
 
-// The guard takes addresses away when the agent leaves it. Until then a callback may wait for the next primary.
+// The guard removes addresses when the agent disconnects, so callbacks must finish first.
 func TestCallbacksEndBeforeTheGuardIsLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleWith(t, nil)
@@ -483,10 +483,10 @@ func TestCallbacksEndBeforeTheGuardIsLeft(t *testing.T) {
 	})
 }
 
-// decorated is a Controller around another one, as an importer writes it to count or to log.
+// decorated wraps a Controller, as a user would to add metrics or logging.
 type decorated struct{ postgres.Controller }
 
-// A Controller around another one keeps what the guard needs; one that has it not is refused.
+// A wrapped Controller still supplies the paths that the guard needs. One without them is rejected.
 func TestDecoratedController(t *testing.T) {
 	fake := postgrestest.NewFake()
 	c := agent.Config{Name: "a", Scope: "demo", Store: memory.NewServer(dcs.ProcessClock()).Open("/service/demo"),
@@ -508,7 +508,7 @@ func TestDecoratedController(t *testing.T) {
 	require.ErrorContains(t, err, "within the data directory")
 }
 
-// What happened is still told after a long quiet time, in which a leader does nothing but renew its lease.
+// Routine renewals do not push older decisions out of the ring.
 func TestRoutineFillsNoRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b")
@@ -522,7 +522,7 @@ func TestRoutineFillsNoRecords(t *testing.T) {
 	})
 }
 
-// A callback is applied until it holds; meanwhile everybody sees what is not in force.
+// A failed callback is retried until it succeeds, and is reported as a problem in the meantime.
 func TestCallbacksAreTriedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t)

@@ -47,7 +47,7 @@ func refused(t *testing.T, err error, text string) {
 	require.Equal(t, text, r.Text)
 }
 
-// Whoever has the answer to a restart may ask for the next one.
+// A restart can be requested as soon as the previous one has returned.
 func TestRestartAgain(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, b *bubble) {
 		for _, n := range []*bubbleNode{b.leader(), b.replica()} {
@@ -59,7 +59,7 @@ func TestRestartAgain(t *testing.T) {
 	})
 }
 
-// A primary restarts in place: the same epoch, the same timeline, the lease renewed meanwhile; nobody else leads.
+// A primary restarts in place, keeping its epoch, its timeline and the lease.
 func TestRestartPrimary(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, b *bubble) {
 		l := b.leader()
@@ -105,7 +105,7 @@ func TestRestartConditions(t *testing.T) {
 	})
 }
 
-// A primary that does not come back within its limit is fenced as soon as another can lead: the rule for every start.
+// A primary that does not restart in time is fenced as soon as another member is eligible, as with any start.
 func TestRestartTakesTooLong(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, b *bubble) {
 		l := b.leader()
@@ -115,18 +115,18 @@ func TestRestartTakesTooLong(t *testing.T) {
 		b.until("another leads", 20*time.Second, func() bool { n := b.leader(); return n != nil && n != l })
 		require.False(t, l.fake.Write(1))
 		l.fake.Update(func(s *postgrestest.FakeState) { s.StartTime = 0 })
-		if p := l.fake.Process(); p != nil { // it would take its hour
+		if p := l.fake.Process(); p != nil { // Otherwise its start would take an hour.
 			p.Signal(syscall.SIGKILL)
 		}
 		b.until("healthy", 40*time.Second, b.healthy)
 	})
 }
 
-// The lease is lost while the primary is down for its restart: nothing starts as primary again.
+// If the lease is lost while the primary is down for a restart, it is not started as primary again.
 func TestRestartLosesTheLease(t *testing.T) {
 	inBubble(t, map[string]any{"failsafe_mode": false}, func(t *testing.T, b *bubble) {
 		l := b.leader()
-		l.fake.Delay("Command", 20*time.Second) // it is stopped, and not started yet
+		l.fake.Delay("Command", 20*time.Second) // between the stop and the start
 		done := make(chan error, 1)
 		go func() { done <- l.node.Restart(t.Context(), rest.RestartRequest{}) }()
 		b.until("it is down", 5*time.Second, func() bool { return l.fake.Process() == nil })
@@ -243,7 +243,7 @@ func TestChangeConfig(t *testing.T) {
 			}
 			return true
 		})
-		// Somebody else writes in between.
+		// Another client writes concurrently.
 		tries := 0
 		change := func(json.RawMessage) (json.RawMessage, error) {
 			tries++
@@ -269,7 +269,7 @@ func TestChangeConfig(t *testing.T) {
 			return nil, no
 		})
 		require.ErrorIs(t, err, no)
-		// Parameters that are no mapping are not taken over; what stands beside them is.
+		// Parameters that are not a mapping are ignored, but the other settings apply.
 		const unusable = `{"ttl":8,"loop_wait":2,"retry_timeout":3,"maximum_lag_on_failover":3,"postgresql":{"parameters":[1]}}`
 		_, err = r.node.ChangeConfig(t.Context(), false, set(unusable))
 		require.ErrorContains(t, err, "postgresql.parameters is a list, expected a mapping")
@@ -280,7 +280,7 @@ func TestChangeConfig(t *testing.T) {
 	})
 }
 
-// What an operator asked for is not left waiting when the node stops, or is not running.
+// Requests fail instead of blocking once the node has stopped.
 func TestRequestsEndWithTheNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a")
@@ -297,7 +297,7 @@ func TestRequestsEndWithTheNode(t *testing.T) {
 	})
 }
 
-// A role's own parameters come with the role and go with it (reference section 5.20).
+// Role-specific settings follow the role.
 func TestRoleSettings(t *testing.T) {
 	inBubble(t, map[string]any{"ttl": 8, "loop_wait": 2, "retry_timeout": 3, "postgresql": map[string]any{
 		"parameters":         map[string]any{"work_mem": "4MB"},

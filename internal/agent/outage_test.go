@@ -22,7 +22,7 @@ func (n *bubbleNode) says(text string) bool {
 	return slices.ContainsFunc(n.node.Report().Problems, func(p string) bool { return strings.Contains(p, text) })
 }
 
-// Why PostgreSQL does not run is shown until it does, whether it said so itself or could not be started at all.
+// The reason why PostgreSQL is down is reported until it runs again, whether it exited or could not be started.
 func TestWhyPostgresDoesNotRunIsShown(t *testing.T) {
 	for name, trouble := range map[string]func(f *postgrestest.Fake, text string){
 		"it says so": func(f *postgrestest.Fake, text string) {
@@ -58,8 +58,8 @@ func failure(text string) error {
 	return errors.New(text)
 }
 
-// A leader whose PostgreSQL cannot be started again hands over at once where somebody healthy is there, also when no
-// process came about (garbage in postmaster.pid, a missing program).
+// A leader whose PostgreSQL cannot be restarted hands over immediately to a healthy member, even if no process was
+// created (a corrupt postmaster.pid, a missing binary).
 func TestLeaderThatCannotStartHandsOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")
@@ -85,8 +85,8 @@ func TestLeaderThatCannotStartHandsOver(t *testing.T) {
 	})
 }
 
-// A leader without room for its WAL hands over while it can still be shut down in order, says so, and is a candidate
-// again when there is room.
+// A leader with a full WAL disk reports it and hands over while a graceful shutdown is still possible. It is eligible
+// again once there is space.
 func TestFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b")
@@ -117,8 +117,8 @@ func TestFullDisk(t *testing.T) {
 	})
 }
 
-// After a power cut without the last leader, whoever takes the lease starts its server as a replica, to promote it.
-// When that goes on recovering for longer than primary_start_timeout, another member gets its turn.
+// After a power failure without the previous leader, the new lease holder starts its server as a replica to promote it.
+// If recovery exceeds primary_start_timeout, another member takes over.
 func TestReplicaThatRecoversForEverHandsOver(t *testing.T) {
 	inBubble(t, map[string]any{"primary_start_timeout": 20}, func(t *testing.T, b *bubble) {
 		lost := b.leader()
@@ -143,8 +143,7 @@ func TestReplicaThatRecoversForEverHandsOver(t *testing.T) {
 	})
 }
 
-// A replica that starts up waits for WAL of its leader. When another member leads meanwhile it is started anew, to get
-// it from there.
+// A starting replica waits for WAL from its leader. After a leader change it is restarted to follow the new one.
 func TestReplicaThatStartsFollowsTheNextLeader(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, b *bubble) {
 		old, slow := b.leader(), b.replica()
@@ -165,7 +164,7 @@ func TestReplicaThatStartsFollowsTheNextLeader(t *testing.T) {
 	})
 }
 
-// Where nobody leads for longer than a failover takes, each member shows why it does not, until somebody does.
+// If the cluster has no leader for longer than a failover takes, each member reports why it does not take over.
 func TestWhyNobodyLeadsIsShown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")
@@ -174,7 +173,7 @@ func TestWhyNobodyLeadsIsShown(t *testing.T) {
 		b.until("the list is complete", 20*time.Second, func() bool { return len(b.listed()) == 3 })
 		left := b.replica()
 		for _, n := range b.nodes {
-			b.down.set(true, n.name) // nobody reaches anybody
+			b.down.set(true, n.name) // Partition all members.
 			if n != left {
 				n.store.Inject(memory.Hang, 0)
 			}

@@ -12,7 +12,7 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// A node says how its cluster is, and makes that once a second at most.
+// An overview describes the cluster and is computed at most once per second.
 func TestOverview(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b")
@@ -56,7 +56,7 @@ func TestOverview(t *testing.T) {
 	})
 }
 
-// A disk that hangs when the past is read costs the overview a part of that, and the leader nothing.
+// A disk that hangs on event reads leaves the overview incomplete and does not affect the leader.
 func TestOverviewOnHungDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b")
@@ -76,7 +76,7 @@ func TestOverviewOnHungDisk(t *testing.T) {
 	})
 }
 
-// What a member has told is remembered when it does not answer any more: that is when people ask.
+// A member's cached events remain available when it becomes unreachable.
 func TestOverviewOfLostMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")
@@ -101,7 +101,7 @@ func TestOverviewOfLostMember(t *testing.T) {
 		b.down.set(true, next.name)
 		after := look()
 		for _, m := range after.Members {
-			if m.Name == next.name { // the store still says that it is running
+			if m.Name == next.name { // The DCS still shows it as running.
 				require.Equal(t, "does not answer", m.State)
 				require.WithinDuration(t, lost, m.Heard, 3*time.Second)
 			} else {
@@ -116,8 +116,8 @@ func TestOverviewOfLostMember(t *testing.T) {
 	})
 }
 
-// A leader that does not answer while the store is silent may go on all the same: the others hear of it when it asks
-// for promises. Nobody is told that writes have ended.
+// During a DCS outage, an unreachable leader may still be running, as its grant requests show. The overview does not
+// claim that writes have ended.
 func TestOverviewOfMuteLeaderWithoutStore(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, b *bubble) {
 		<-time.After(10 * time.Second)
@@ -138,14 +138,14 @@ func TestOverviewOfMuteLeaderWithoutStore(t *testing.T) {
 	})
 }
 
-// A replica that has ended leaves the list with its session. Nobody is to believe that all is well.
+// A stopped replica disappears with its session, but the overview does not report the cluster as healthy.
 func TestOverviewWithoutMember(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, b *bubble) {
 		<-time.After(10 * time.Second)
 		gone := b.others()[0]
 		gone.cancel()
 		require.NoError(t, <-gone.done)
-		gone.done <- nil // for the end of the test
+		gone.done <- nil // for stop
 		<-time.After(30 * time.Second)
 		o, err := b.leader().node.Overview(t.Context())
 		require.NoError(t, err)
@@ -164,7 +164,7 @@ func TestOverviewWithoutMember(t *testing.T) {
 	})
 }
 
-// A member that has lost its records says since when, and the account claims nothing that they could contradict.
+// A member that has lost its events reports the gap, and the report claims nothing that they could contradict.
 func TestOverviewWithoutRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b")

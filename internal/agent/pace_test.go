@@ -18,7 +18,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// pace is the dynamic configuration of one moment.
+// pace holds the timing settings of the dynamic configuration.
 type pace struct {
 	TTL          int  `json:"ttl"`
 	LoopWait     int  `json:"loop_wait"`
@@ -34,7 +34,7 @@ func (b *bubble) set(p pace) {
 	require.NoError(b.t, err)
 }
 
-// keeps changes the pace step by step, and demands that neither the primary nor a member's key goes away.
+// keeps applies each step and checks that neither the primary nor a member key goes away.
 func keeps(t *testing.T, steps []pace, waits []time.Duration) {
 	t.Helper()
 	b := newBubble(t, "a", "b")
@@ -56,7 +56,7 @@ func keeps(t *testing.T, steps []pace, waits []time.Duration) {
 	}
 }
 
-// Raising ttl and loop_wait together: the renewal may take the new pace only once the new ttl is in the lease.
+// When ttl and loop_wait are raised together, renewals may slow down only after the new ttl is in the lease record.
 func TestRaisedPaceKeepsThePrimary(t *testing.T) {
 	for range 3 {
 		synctest.Test(t, func(t *testing.T) {
@@ -68,11 +68,11 @@ func TestRaisedPaceKeepsThePrimary(t *testing.T) {
 	}
 }
 
-// Whatever is changed to whatever, a healthy primary stays.
+// No change of the timing settings stops a healthy primary.
 func TestAnyPaceKeepsThePrimary(t *testing.T) {
 	for seed := range uint64(25) {
 		synctest.Test(t, func(t *testing.T) {
-			r := rand.New(rand.NewPCG(seed, 7)) // a schedule that can be played again
+			r := rand.New(rand.NewPCG(seed, 7)) // reproducible
 			var steps []pace
 			var waits []time.Duration
 			for range 12 {
@@ -88,7 +88,7 @@ func TestAnyPaceKeepsThePrimary(t *testing.T) {
 	}
 }
 
-// shortSessions is a store whose servers keep no long sessions, which it learns when it asks for one, as ZooKeeper.
+// shortSessions imitates ZooKeeper, whose session limit is learned only when a longer session is requested.
 type shortSessions struct {
 	dcs.Store
 	most    time.Duration
@@ -111,7 +111,7 @@ func (s *shortSessions) Limits() dcs.Limits {
 	return l
 }
 
-// A ttl beyond what the store keeps neither ends a primary nor keeps a new one away, and is shown.
+// A ttl above the DCS's limit is reported, and neither stops a primary nor prevents an election.
 func TestTTLBeyondTheStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := &bubble{t: t, clock: dcs.ProcessClock(), nodes: map[string]*bubbleNode{}}
@@ -144,8 +144,7 @@ func TestTTLBeyondTheStore(t *testing.T) {
 	})
 }
 
-// A take that fails again and again, here at the guard, pauses longer each time: neither the store nor the epoch pays
-// for it.
+// Acquisitions that keep failing, here at the guard, back off, which spares the DCS and the epoch counter.
 func TestFailingTakesPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a")
@@ -161,7 +160,7 @@ func TestFailingTakesPause(t *testing.T) {
 			return r.Epoch
 		}
 		l.guard.RefuseEpochs(true)
-		l.guard.Replace("another") // its server goes with it, and its epoch
+		l.guard.Replace("another") // This also ends its server and its epoch.
 		before := epoch()
 		<-time.After(2 * time.Minute)
 		synctest.Wait()

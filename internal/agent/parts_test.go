@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Each part of a node owns its data: the others read what begins with a capital, and change nothing.
+// Each component of a node modifies only its own fields, and reads only the capitalized fields of the others.
 func TestPartsKeepToThemselves(t *testing.T) {
 	files, err := filepath.Glob("*.go")
 	require.NoError(t, err)
@@ -34,7 +34,7 @@ func TestPartsKeepToThemselves(t *testing.T) {
 			return true
 		})
 	}
-	parts := map[string]string{} // the type of a part, by the name that it has in a node
+	parts := map[string]string{} // component types by field name
 	for _, whole := range []string{"Node", "base"} {
 		for _, field := range structs[whole].Fields.List {
 			if kind, ok := field.Type.(*ast.Ident); ok && len(field.Names) == 1 && structs[kind.Name] != nil {
@@ -54,8 +54,7 @@ func TestPartsKeepToThemselves(t *testing.T) {
 	}
 }
 
-// reaches finds where a function uses a field of a part that is not its own, other than to read one that begins with a
-// capital.
+// reaches finds where a function writes a field of another component or reads one that is not capitalized.
 func reaches(fn *ast.FuncDecl, parts map[string]string, structs map[string]*ast.StructType) map[token.Pos]string {
 	own := ""
 	if fn.Recv != nil {

@@ -40,8 +40,8 @@ func (b *bubble) writePause(on bool) {
 	require.NoError(b.t, err)
 }
 
-// In pause a pre_promote that refuses gives the lease back: a request that names another member, or the same one when
-// its script was repaired, is carried out.
+// In a pause, a refusal by pre_promote releases the lease. A later request for another member succeeds, and so does one
+// for the same member once its script is fixed.
 func TestPausedPrePromoteRefuses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")
@@ -66,11 +66,11 @@ func TestPausedPrePromoteRefuses(t *testing.T) {
 		b.ask(other.name, refuses.name)
 		b.until("it leads", 10*time.Second, func() bool { return b.leader() == refuses })
 		b.until("healthy", 20*time.Second, b.healthy)
-		b.pause(false) // or PostgreSQL outlives the test
+		b.pause(false) // Otherwise PostgreSQL outlives the test.
 	})
 }
 
-// In pause a promotion that fails is tried again under the same lease, however often; nothing is stopped for it.
+// In a pause, a failed promotion is retried indefinitely under the same lease, without stopping the server.
 func TestPausedPromotionIsTriedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")
@@ -87,12 +87,12 @@ func TestPausedPromotionIsTriedAgain(t *testing.T) {
 		require.Same(t, server, n.fake.Process(), "its server was not stopped")
 		require.EqualValues(t, 2, n.node.Report().Epoch, "the same lease")
 		b.until("healthy", 20*time.Second, b.healthy)
-		b.pause(false) // or PostgreSQL outlives the test
+		b.pause(false) // Otherwise PostgreSQL outlives the test.
 	})
 }
 
-// In pause a promotion fails after the guard had allowed it, and then pre_promote refuses: the promotion may still come
-// about, so the lease is neither given back nor left to run out.
+// In a pause, a promotion fails after the guard allowed it, and then pre_promote refuses. The promotion may still
+// happen, so the lease is neither released nor left to expire.
 func TestPausedPromotionMayStillComeAbout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")
@@ -119,11 +119,11 @@ func TestPausedPromotionMayStillComeAbout(t *testing.T) {
 		n.scripts.set(func(s *bubbleScripts) { s.prePromote = nil })
 		b.until("it leads", 40*time.Second, func() bool { return b.leader() == n })
 		require.EqualValues(t, 2, n.node.Report().Epoch, "the same lease")
-		b.pause(false) // or PostgreSQL outlives the test
+		b.pause(false) // Otherwise PostgreSQL outlives the test.
 	})
 }
 
-// In pause nobody starts a server that was killed: it is stopped, as tools expect, and not on its way back.
+// In a pause, a killed server is not restarted and is shown as stopped, as tools expect.
 func TestPausedServerThatWasKilledIsStopped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b")

@@ -9,7 +9,7 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// What a member waits for is said with what ends it.
+// Pending and scheduled operations are described, with the command that a pending restart needs.
 func TestDue(t *testing.T) {
 	require.Empty(t, pendingRestarts(cluster.Member{Name: "a"}))
 	require.Equal(t, []string{"PostgreSQL has to be restarted for max_connections (100 -> 200) to count: " +

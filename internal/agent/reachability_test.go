@@ -12,7 +12,7 @@ import (
 
 const unreached = "does not reach the REST API of this node"
 
-// A member whose REST API nobody serves, or nobody can reach, says so before somebody needs it, and no other does.
+// A member whose REST API is unreachable reports that, and no other member does.
 func TestUnreachedMemberSaysSo(t *testing.T) {
 	for what, of := range map[string]func(*bubble) *bubbleNode{
 		"leader": (*bubble).leader, "replica": (*bubble).replica,
@@ -38,7 +38,7 @@ func unreachTwice(t *testing.T, b *bubble, n *bubbleNode) {
 	require.Equal(t, 2, strings.Count(n.logged.String(), `msg="a problem needs attention"`), "once each time")
 }
 
-// One that was never served is found soon after the start.
+// An API that was never served is detected soon after the start.
 func TestNeverServed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t)
@@ -53,7 +53,7 @@ func TestNeverServed(t *testing.T) {
 	})
 }
 
-// An address at which another member answers is none, and that one's answers do not count for this one.
+// An address at which another member responds counts as unreachable.
 func TestAddressOfAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t)
@@ -71,7 +71,7 @@ func TestAddressOfAnother(t *testing.T) {
 	})
 }
 
-// Members of two clusters that share a prefix of the store are told so.
+// Members with different scopes under one DCS prefix report that.
 func TestAnotherScope(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t)
@@ -86,7 +86,7 @@ func TestAnotherScope(t *testing.T) {
 	})
 }
 
-// A member that is gone is no such problem, to nobody, also while its key is still there.
+// A detached member is not reported as unreachable, even while its key exists.
 func TestGoneIsNotUnreached(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, b *bubble) {
 		<-time.After(time.Minute)
@@ -105,7 +105,7 @@ func TestGoneIsNotUnreached(t *testing.T) {
 	})
 }
 
-// A lost member has no such problem either, and nobody writes it down.
+// A failed member is not published as unreachable either.
 func TestLostIsNotUnreached(t *testing.T) {
 	inBubble(t, map[string]any{"ttl": 600}, func(t *testing.T, b *bubble) {
 		<-time.After(2 * time.Minute)

@@ -10,8 +10,8 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// TestReload: what does not count yet, and a file that cannot be used, are shown until they are mended or taken back;
-// after an error the old settings are in force.
+// Pending changes and an invalid file are reported until a later reload clears them. After an error the old settings
+// stay in effect.
 func TestReload(t *testing.T) {
 	var next Reloaded
 	var failure error
@@ -37,7 +37,7 @@ func TestReload(t *testing.T) {
 	require.Equal(t, cluster.Tags{"a": "1"}, n.cfg.Tags)
 }
 
-// A reload that hangs keeps nobody else for longer than they have time.
+// A reload that waits for a hung one returns when its context is done.
 func TestReloadBesideOneThatHangs(t *testing.T) {
 	began, release := make(chan struct{}), make(chan struct{})
 	n := bare(t, Config{OnReload: func(context.Context) (Reloaded, error) {

@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestARefusalIsAnAnswer: while the leader's agent is started again, its server may have no connection left for those
-// who ask whether it is there. That replaces nobody.
+// While the leader's agent restarts, its server may be out of connections for heartbeats. That must not trigger a
+// failover.
 func TestARefusalIsAnAnswer(t *testing.T) {
 	says := func(code string) error { return fmt.Errorf("local: identify a: %w", &pgconn.PgError{Code: code}) }
 	require.True(t, isAnswer(nil))

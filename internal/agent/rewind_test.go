@@ -13,8 +13,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// idleRewind is a pg_rewind that finds nothing to do at first, as the real one does against a leader that has made no
-// checkpoint since its promotion, and says that all is well.
+// idleRewind is a pg_rewind that at first does nothing and reports success, as the real one does if the leader has made
+// no checkpoint since its promotion.
 type idleRewind struct {
 	*postgrestest.Fake
 	idle int
@@ -27,7 +27,7 @@ func (r *idleRewind) Rewind(ctx context.Context, from postgres.Source) error {
 	return r.Fake.Rewind(ctx, from)
 }
 
-// Nobody believes a rewind that has changed nothing: the old leader's WAL is still another than the new one's.
+// A rewind that changed nothing counts as failed, because the WAL still diverges.
 func TestRewindWithoutEffect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"failsafe_mode": false,

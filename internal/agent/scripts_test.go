@@ -20,7 +20,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// bubbleScripts are a node's scripts, which do what a test says.
+// bubbleScripts implements agent.Scripts with hooks that a test sets.
 type bubbleScripts struct {
 	mu         sync.Mutex
 	dynamic    map[string]any
@@ -73,7 +73,7 @@ func hang(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// A node whose pre_promote refuses gives the lease back, keeps its replica running, and another member is promoted.
+// A node whose pre_promote refuses releases the lease and keeps its replica running. Another member is promoted.
 func TestPrePromoteRefuses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")
@@ -110,7 +110,7 @@ func TestPrePromoteRefuses(t *testing.T) {
 	})
 }
 
-// A pre_promote that hangs is ended when primary_start_timeout is over, and refuses. The loop renews meanwhile.
+// A hung pre_promote is canceled after primary_start_timeout and counts as a refusal. The loop keeps renewing.
 func TestPrePromoteHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"primary_start_timeout": 20}, "a", "b")
@@ -133,7 +133,7 @@ func TestPrePromoteHangs(t *testing.T) {
 	})
 }
 
-// before_stop runs before an orderly stop. One that hangs costs a planned stop no more than its limit.
+// before_stop runs before a graceful stop, and delays it by at most its timeout.
 func TestBeforeStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"primary_stop_timeout": 7}, "a", "b")
@@ -154,8 +154,8 @@ func TestBeforeStop(t *testing.T) {
 	})
 }
 
-// A hung before_stop, in the middle of a switchover, does not delay the fence of a leader that loses the store: the
-// server is down before its deadline, and no script was asked on that way (hazard E4).
+// A hung before_stop during a switchover does not delay fencing when the leader loses the DCS. The server stops before
+// its deadline, and fencing runs no script (hazard E4).
 func TestHungScriptDoesNotDelayTheFence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"failsafe_mode": false, "primary_stop_timeout": 600}, "a", "b")
@@ -200,8 +200,8 @@ func TestHungScriptDoesNotDelayTheFence(t *testing.T) {
 	})
 }
 
-// A bootstrap whose users or post_bootstrap fail is undone: the data is set aside, the store says nothing of the
-// cluster, another member creates it, and the one that failed joins that.
+// A bootstrap whose user creation or post_bootstrap fails is undone: the data is moved away and the keys are removed.
+// Another member creates the cluster, and the failed one joins it.
 func TestBootstrapFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t)
@@ -241,7 +241,7 @@ func calls(n *bubbleNode, method string) int {
 	return count
 }
 
-// The scripts hear what the dynamic configuration says of them.
+// The scripts receive the dynamic configuration.
 func TestScriptsHearTheConfiguration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"postgresql": map[string]any{"pre_promote": "/bin/true"}}, "a", "b")
@@ -255,8 +255,7 @@ func TestScriptsHearTheConfiguration(t *testing.T) {
 	})
 }
 
-// Scripts that hang or panic while they are told of a new configuration cost nobody the lease, and none runs by the old
-// one.
+// If Configure hangs or panics, the lease is unaffected and no script runs with the old configuration.
 func TestScriptsThatDoNotTakeTheConfiguration(t *testing.T) {
 	inBubble(t, map[string]any{"primary_start_timeout": 10}, func(t *testing.T, b *bubble) {
 		old, other := b.leader(), b.replica()
@@ -287,7 +286,7 @@ func TestScriptsThatDoNotTakeTheConfiguration(t *testing.T) {
 	})
 }
 
-// Settings that change while another call has the server, or that cannot be written, are applied by a later turn.
+// Settings that could not be applied are retried in a later cycle.
 func TestSettingsAreNotForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b")
@@ -315,14 +314,14 @@ func TestSettingsAreNotForgotten(t *testing.T) {
 	})
 }
 
-// A leader that has stopped its server for another member does not call itself the primary any more, from before the
-// lease is released: the store's reply to that may take long, and proxies would find two.
+// A demoted leader stops reporting itself as primary before it releases the lease. The DCS may respond slowly, and
+// proxies would otherwise find two primaries.
 func TestReleasedIsNoPrimary(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, b *bubble) {
 		old := b.leader()
 		old.scripts.set(func(s *bubbleScripts) {
 			s.beforeStop = func(context.Context) error {
-				// what the turn publishes is written: the next commit is the release
+				// Let the cycle publish, so that the next transaction is the release.
 				<-time.After(50 * time.Millisecond)
 				old.store.Inject(memory.Mute, 1, dcs.CallCommit)
 				return nil
@@ -342,13 +341,13 @@ func TestReleasedIsNoPrimary(t *testing.T) {
 	})
 }
 
-// The same where the lease goes back because pre_promote refused, and the store falls silent.
+// The same holds if the lease is released because pre_promote refused, and the DCS stops responding.
 func TestRefusedIsNoLeader(t *testing.T) {
 	inBubble(t, map[string]any{"failsafe_mode": false}, func(t *testing.T, b *bubble) {
 		old, refuses, asked := b.leader(), b.replica(), make(chan struct{})
 		refuses.scripts.set(func(s *bubbleScripts) {
 			s.prePromote = func(context.Context) error {
-				// what the turn publishes is written: the next commit is the release
+				// Let the cycle publish, so that the next transaction is the release.
 				<-time.After(50 * time.Millisecond)
 				close(asked)
 				refuses.store.Inject(memory.Mute, 1, dcs.CallCommit)
@@ -357,7 +356,7 @@ func TestRefusedIsNoLeader(t *testing.T) {
 		})
 		b.ask(old.name, refuses.name)
 		<-asked
-		<-time.After(time.Second) // the release is performed, and its reply waited for
+		<-time.After(time.Second) // The release is applied, and its response is pending.
 		refuses.store.Inject(memory.Hang, 0, dcs.CallRead)
 		for range 5000 {
 			require.False(t, refuses.node.Report().IsLeader)

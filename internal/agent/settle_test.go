@@ -12,14 +12,14 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// at is a replica that has received its WAL up to there.
+// at returns s with the given received position.
 func at(s postgres.Status, lsn wal.LSN) postgres.Status {
 	s.Received = lsn
 	return s
 }
 
-// What becomes of an intent before the server streams from another: kept while its promotion may still come about or
-// may have come about unseen, recorded when it did, forgotten otherwise (hazard B10).
+// Before the server streams from another member, an intent is kept if its promotion may still happen or may have
+// happened unobserved, recorded if it did happen, and dropped otherwise (hazard B10).
 func TestSettleIntent(t *testing.T) {
 	started := time.Unix(1000, 0)
 	stayed, moved := wal.History{Tip: 1}, wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 50}}}
@@ -41,7 +41,7 @@ func TestSettleIntent(t *testing.T) {
 		guard  fence.State
 		walEnd wal.Position
 		known  []cluster.Promotion
-		other  bool // another postmaster than the one that was to be promoted
+		other  bool // the postmaster is not the one to be promoted
 		want   string
 	}{
 		{"the replica that nobody was allowed to promote", replica(stayed), fence.State{Postmaster: runs},
@@ -92,7 +92,7 @@ func TestSettleIntent(t *testing.T) {
 	}
 }
 
-// A task that was replaced intends nothing any more, whenever the loop comes to it.
+// A replaced task records no intent.
 func TestReplacedPromotionIntendsNothing(t *testing.T) {
 	s, err := loadState(dirDisk{state: t.TempDir()})
 	require.NoError(t, err)
@@ -102,7 +102,7 @@ func TestReplacedPromotionIntendsNothing(t *testing.T) {
 	require.Nil(t, s.Intent)
 }
 
-// intending is a node whose loop answers one call of intend.
+// intending returns a node with a current task that is ready for recordIntent.
 func intending(t *testing.T, status postgres.Status) (*Node, *task) {
 	s, err := loadState(dirDisk{state: t.TempDir()})
 	require.NoError(t, err)
@@ -112,8 +112,7 @@ func intending(t *testing.T, status postgres.Status) (*Node, *task) {
 	return n, n.tasks.Current
 }
 
-// pre_promote may run for long: a server that is elsewhere since is not promoted by what was decided before. The WAL
-// that it has now was compared with nobody's.
+// A server whose position changed while pre_promote ran is not promoted, because its WAL was never compared.
 func TestMovedSinceItWasDecided(t *testing.T) {
 	one, two := wal.History{Tip: 1}, wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 50}}}
 	running := func(h wal.History, lsn wal.LSN) postgres.Status {
@@ -145,8 +144,8 @@ func TestMovedSinceItWasDecided(t *testing.T) {
 	}
 }
 
-// The state may name a promotion that the WAL is not on, as after a restore by hand. The own one to that number, which
-// nobody saw come about, is not taken for it.
+// After a manual restore, the state may name a promotion that the WAL lacks. This node's unobserved promotion to the
+// same number is not mistaken for it.
 func TestIntentForgetsLaterPromotions(t *testing.T) {
 	n, task := intending(t, postgres.Status{Answered: true, Role: postgres.RoleReplica, Timeline: 2,
 		History: wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 20}}}, Received: 50})
@@ -159,8 +158,7 @@ func TestIntentForgetsLaterPromotions(t *testing.T) {
 	require.Equal(t, cluster.Promotion{Timeline: 3, LSN: 50, ID: "5-b/s"}, p)
 }
 
-// The own promotion begins where the history says that its timeline does, whatever the server came along after the
-// intent was written.
+// The start LSN of this node's promotion comes from the timeline history, not from the intent.
 func TestLearnOwnPromotion(t *testing.T) {
 	n, _ := intending(t, postgres.Status{Answered: true, Role: postgres.RolePrimary, Timeline: 3})
 	n.lineage.Intent = &intent{Epoch: 5, ID: "5-b/s", From: wal.Position{Timeline: 1, LSN: 40}}

@@ -16,8 +16,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// TestLogicalSlots: a permanent logical slot gets to every replica, by one restart each, one after the other; it moves
-// there as its consumer does, also while the store is silent, and is there after a failover.
+// A permanent logical slot reaches every replica through staggered restarts. It follows its consumer there, also during
+// a DCS outage.
 func TestLogicalSlots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")
@@ -80,8 +80,8 @@ func TestLogicalSlots(t *testing.T) {
 	})
 }
 
-// TestLastLogicalSlot: from PostgreSQL 17 on nobody but the server itself can drop a slot on a replica that it has
-// synced, and it does that only while it syncs slots. So that goes on until the last one is gone.
+// From PostgreSQL 17 on, only slot synchronization can drop a synchronized slot from a replica, so it stays enabled
+// until the last one is gone.
 func TestLastLogicalSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t)
@@ -110,8 +110,7 @@ func TestLastLogicalSlot(t *testing.T) {
 	})
 }
 
-// TestLogicalSlotsAtSwitchover: when another member is to lead, its slots get to where their consumers are long before
-// the members' loops would bring them there.
+// In a switchover, the candidate's logical slots catch up without waiting for loop_wait.
 func TestLogicalSlotsAtSwitchover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b")
@@ -132,8 +131,8 @@ func TestLogicalSlotsAtSwitchover(t *testing.T) {
 	})
 }
 
-// TestSlotsOfLostLeader: a consumer may have been ahead of all standbys when its leader was lost. Its place there means
-// nothing on the new timeline: a standby whose slot went there would lose what the consumer has yet to get.
+// A consumer may have been ahead of all standbys when the leader failed. Advancing a standby's slot to that position
+// would skip changes on the new timeline.
 func TestSlotsOfLostLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")
@@ -170,8 +169,7 @@ func TestSlotsOfLostLeader(t *testing.T) {
 	})
 }
 
-// TestSlotsTriedAgain: a permanent slot that could not be made, say before the restart that wal_level needs, is there
-// soon after it can be.
+// A permanent slot that could not be created, for example before a restart for wal_level, is retried soon.
 func TestSlotsTriedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a")
@@ -195,7 +193,7 @@ func TestSlotsTriedAgain(t *testing.T) {
 	})
 }
 
-// archives has the store say how far the leader's archive is.
+// archives makes the leader publish an archive position.
 func (b *bubble) archives(leader *bubbleNode) {
 	leader.fake.Update(func(f *postgrestest.FakeState) { f.Archived = 0x1000000 })
 	b.until("the store has how far the archive is", 20*time.Second, func() bool {
@@ -204,8 +202,8 @@ func (b *bubble) archives(leader *bubbleNode) {
 	})
 }
 
-// TestSlotsWithoutStore: while the store is silent the leader writes on, and the slots of members move on the replicas,
-// too. They would hold back all WAL of the outage there, until a disk is full.
+// During a DCS outage, member slots keep advancing on the replicas. Otherwise they would retain WAL until the disk is
+// full.
 func TestSlotsWithoutStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")
@@ -235,8 +233,7 @@ func TestSlotsWithoutStore(t *testing.T) {
 	})
 }
 
-// TestSlotOfCascadeWithoutStore: the leader's slot for a member that streams from another one moves by what that member
-// says when it is asked for its promise.
+// During a DCS outage, the leader's slot for a cascading member advances by the position in its grant responses.
 func TestSlotOfCascadeWithoutStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b")
@@ -259,7 +256,7 @@ func TestSlotOfCascadeWithoutStore(t *testing.T) {
 	})
 }
 
-// TestSlotThatFillsTheDisk: who is to look before the disk is full has to hear which slot it is.
+// A slot that is filling the disk is named before the disk is full.
 func TestSlotThatFillsTheDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a")

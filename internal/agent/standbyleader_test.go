@@ -16,7 +16,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// standbyBubble has nodes that are not started, of a cluster that follows another one.
+// standbyBubble returns a standby cluster whose nodes have not started.
 func standbyBubble(t *testing.T, names ...string) *bubble {
 	far := postgrestest.NewFake()
 	require.NoError(t, far.Initdb(t.Context(), nil))
@@ -36,7 +36,8 @@ func standbyBubble(t *testing.T, names ...string) *bubble {
 	return b
 }
 
-// holding is a replica that has a slot from before its cluster followed another one, and is rid of it while stopped.
+// holding is a replica with a slot from before its cluster became a standby cluster. The slot is removed during a
+// restart.
 type holding struct {
 	*postgrestest.Fake
 	rid atomic.Pointer[time.Time]
@@ -56,7 +57,7 @@ func (h *holding) CopySlots(context.Context, postgres.SlotWishes, []string) erro
 	return nil
 }
 
-// Not all replicas are away at once for that.
+// The replicas do not all restart at once to remove such slots.
 func TestSlotsFromBeforeAStandbyCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := standbyBubble(t, "a", "b", "c")
@@ -81,8 +82,8 @@ func TestSlotsFromBeforeAStandbyCluster(t *testing.T) {
 	})
 }
 
-// TestStandbyLeaderIsTold: scripts written for Patroni wait for the change of role by which a server that was here
-// before becomes the standby leader; one that was just copied starts as it.
+// As in Patroni, an existing server becomes the standby leader through a role change, which scripts wait for. A newly
+// cloned one starts in that role.
 func TestStandbyLeaderIsTold(t *testing.T) {
 	for name, want := range map[string][]string{
 		"data that was here": {"on_start replica", "on_role_change standby_leader"},

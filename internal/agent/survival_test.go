@@ -8,7 +8,7 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// TestWhatCommitsSurvive reads the keys as pgregent and Patroni write them.
+// TestWhatCommitsSurvive covers the keys as both pgregent and Patroni write them.
 func TestWhatCommitsSurvive(t *testing.T) {
 	const alone = "on pg1 alone when they are acknowledged, and the last ones may be lost with it: "
 	for name, c := range map[string]struct{ config, leader, sync, members, want string }{

@@ -21,7 +21,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// endedServer is a server that ends whenever it is told what commits wait for: the value counts from its next start on.
+// endedServer is a server that exits whenever synchronous_standby_names is set, so the value applies from its next
+// start.
 type endedServer struct {
 	*postgrestest.Fake
 	lives atomic.Bool
@@ -35,8 +36,8 @@ func (e *endedServer) SetSyncStandbys(ctx context.Context, names string) (wal.LS
 	return from, err
 }
 
-// Who may be promoted must have what was acknowledged, and a server that ended in between has not said where that is
-// (hazard B2). What was seen of its standbys before says nothing.
+// A member becomes promotable only once it has all acknowledged commits. A server that exited has not reported that
+// position, and earlier observations of its standbys prove nothing (hazard B2).
 func TestNobodyVotesWithoutAPosition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"synchronous_mode": true})
@@ -63,7 +64,7 @@ func TestNobodyVotesWithoutAPosition(t *testing.T) {
 	})
 }
 
-// A standby that is stopped in order, or restarted, leaves when no commit waits for it any more: writes go on.
+// A synchronous standby that is stopped gracefully or restarted first waits until commits no longer depend on it.
 func TestStandbyStepsOut(t *testing.T) {
 	inBubble(t, map[string]any{"synchronous_mode": true}, func(t *testing.T, b *bubble) {
 		names := func() (names string) {
@@ -109,7 +110,7 @@ func TestStandbyStepsOut(t *testing.T) {
 	})
 }
 
-// lateVotes is a store to which one change of the key `sync` is under way for long.
+// lateVotes is a store that delays one write of the sync key.
 type lateVotes struct {
 	*memory.Store
 	next atomic.Bool
@@ -123,8 +124,8 @@ func (s *lateVotes) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error)
 	return s.Store.Commit(ctx, txn)
 }
 
-// A standby leaves, and the leader does not hear whether the other one may now be promoted without asking it. It comes
-// back, and acknowledges commits again: then the change must not come about any more.
+// A standby leaves, and the leader's write of the sync key has an unknown outcome. Once the standby acknowledges
+// commits again, the delayed write must fail.
 func TestLateVotes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"synchronous_mode": "quorum"})

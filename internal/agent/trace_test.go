@@ -12,7 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// noted is what happens to a tracer: after so many milliseconds a decision with this reason, or the step of a task.
+// noted is a decision or a task step that a tracer receives after a delay in milliseconds.
 type noted struct {
 	after int
 	what  string // a reason, or a step
@@ -71,7 +71,7 @@ func TestTrace(t *testing.T) {
 	}
 }
 
-// TestTraceKept: the history is bounded, and the durations count everything.
+// The list of operations is bounded, but the histograms count all of them.
 func TestTraceKept(t *testing.T) {
 	tr := &tracer{clock: func() time.Duration { return 0 }, date: time.Now}
 	for range 3 * maxOperations {
@@ -86,7 +86,7 @@ func TestTraceKept(t *testing.T) {
 	require.Len(t, h.Counts, len(h.Bounds)+1)
 }
 
-// TestTracePhasesKept: an operation that does not end for days takes no more room, and its phases still add up.
+// An operation that lasts for days has a bounded number of phases, which still add up to its duration.
 func TestTracePhasesKept(t *testing.T) {
 	lines := []noted{{0, "follower"}, {1000, "no-leader"}}
 	for range 2 * maxPhases {

@@ -17,7 +17,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// remembers has a node begin with what an earlier agent wrote down.
+// remembers makes a node start with the given state file.
 func remembers(t *testing.T, n *bubbleNode, text string) {
 	t.Helper()
 	n.prepare = func(*agent.Node) {
@@ -25,13 +25,13 @@ func remembers(t *testing.T, n *bubbleNode, text string) {
 	}
 }
 
-// A node that once began to create a cluster joins another one, and leads that later: nothing of the old bootstrap is
-// done to it. Its scripts would run in production, and a failure would throw the cluster away.
+// A node with an unfinished bootstrap joins another cluster and later leads it. The old bootstrap must not resume: its
+// scripts would run in production, and a failure would discard the cluster.
 func TestUnpreparedIsOfOneCluster(t *testing.T) {
 	for what, text := range map[string]string{
 		"another cluster":    `{"system_id":"6999999999999999999","unprepared":true}`,
 		"an earlier version": `{"unprepared":true}`,
-		// and the directory was emptied since
+		// The data directory has been emptied since.
 		"the same identifier": `{"system_id":"7000000000000000001","unprepared":true}`,
 	} {
 		t.Run(what, func(t *testing.T) {
@@ -59,8 +59,8 @@ func TestUnpreparedIsOfOneCluster(t *testing.T) {
 	}
 }
 
-// An agent that was killed while it made the users of a new cluster goes on with it when it is back. When that fails,
-// the cluster stays: somebody may use it already.
+// An agent that was killed while creating a new cluster's users resumes after a restart. A failure then keeps the
+// cluster, which may already be in use.
 func TestUnpreparedIsNotUndoneByAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a")
@@ -90,8 +90,8 @@ func TestUnpreparedIsNotUndoneByAnother(t *testing.T) {
 	})
 }
 
-// A later timeline than the first shows that the cluster is in use, whoever promoted it: no Patroni member says which
-// promotion that was.
+// A later timeline shows that the cluster is in use, even if a Patroni member was promoted and the promotion is
+// unidentified.
 func TestUnpreparedEndsWithTheFirstTimeline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a")
@@ -113,7 +113,7 @@ func TestUnpreparedEndsWithTheFirstTimeline(t *testing.T) {
 	})
 }
 
-// Users that cannot be made do not delay the restart of a primary that crashed.
+// Failing user creation does not delay the restart of a crashed primary.
 func TestUnpreparedDoesNotDelayARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a")
@@ -132,7 +132,7 @@ func TestUnpreparedDoesNotDelayARestart(t *testing.T) {
 	})
 }
 
-// That the users were made is written down as soon as the disk lets it be, and they are not made again.
+// A completed bootstrap is saved as soon as the disk allows, and is not repeated.
 func TestPreparedIsWrittenDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t)

@@ -20,8 +20,8 @@ func (b *bubble) writeConfig(value string) {
 	require.NoError(b.t, err)
 }
 
-// Another tool writes parameters as a list. What was in force stays so, over a restart of the agent too, while the
-// settings beside it count; it is shown until it is corrected.
+// Another tool writes the parameters as a list. The previous value stays in effect, also after an agent restart, the
+// other settings apply, and a problem is reported until it is fixed.
 func TestUnusableConfigurationCostsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const timing = `{"ttl":8,"loop_wait":2,"retry_timeout":3,`
@@ -66,7 +66,7 @@ func TestUnusableConfigurationCostsNothing(t *testing.T) {
 	})
 }
 
-// A new cluster does not begin with settings that nobody meant; an existing one does not ask for them.
+// Invalid bootstrap settings prevent creating a cluster, but not joining one.
 func TestNoClusterFromUnusableSettings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"loop_wait": "2s", "failsafe_mode": false})

@@ -17,7 +17,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// deafPeers never return.
+// deafPeers ignore their context and never return.
 type deafPeers struct{ end chan struct{} }
 
 func (p deafPeers) Status(context.Context, string) (rest.Status, error) {
@@ -30,7 +30,7 @@ func (p deafPeers) Post(context.Context, string, []byte) (string, int, error) {
 	return "", 0, errors.New("too late")
 }
 
-// Peers that overlook the end of their context cost no failover.
+// Peers that ignore their context do not prevent a failover.
 func TestPeersThatNeverReturn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t)
@@ -57,7 +57,7 @@ type deafServer struct {
 
 func (s deafServer) Promote(context.Context) error { <-s.end; return errors.New("too late") }
 
-// A promotion that does not come about is shown.
+// A stalled promotion is reported.
 func TestPromotionThatNeverEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t)
@@ -76,7 +76,7 @@ func TestPromotionThatNeverEnds(t *testing.T) {
 	})
 }
 
-// oddStore brings neither sessions nor watches, and no error, until it is mended.
+// oddStore returns nil sessions and watches without an error while odd is set.
 type oddStore struct {
 	dcs.Store
 	odd *atomic.Bool
@@ -93,12 +93,12 @@ func (s oddStore) Watch(ctx context.Context, keys ...string) (<-chan struct{}, e
 	if s.odd.Load() {
 		return nil, nil
 	}
-	closed := make(chan struct{}) // before its time
+	closed := make(chan struct{}) // prematurely
 	close(closed)
 	return closed, nil
 }
 
-// A wrapped store that keeps less than its contract costs speed, and neither the program nor the end of Run.
+// A store that violates its contract slows the node down, but neither crashes it nor blocks Run's return.
 func TestOddStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t)
@@ -115,7 +115,7 @@ func TestOddStore(t *testing.T) {
 	})
 }
 
-// What a Config and a Reloaded hold is the caller's to change. The node has its own.
+// The node copies Config and Reloaded, so the caller may modify them afterwards.
 func TestConfigIsCopied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tags := cluster.Tags{"clonefrom": true}
@@ -146,7 +146,7 @@ func TestConfigIsCopied(t *testing.T) {
 	})
 }
 
-// A reload that panics, or does not return, is a reload that failed.
+// A reload that panics or hangs fails.
 func TestReloadThatFailsBadly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t)
@@ -175,7 +175,7 @@ func TestReloadThatFailsBadly(t *testing.T) {
 	})
 }
 
-// A node that is asked to end before it runs claims nothing.
+// A node that is stopped before Run acquires nothing.
 func TestEndedBeforeRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, stop := range []bool{false, true} {

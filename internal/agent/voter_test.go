@@ -35,7 +35,7 @@ func promiseTo(nonce string, counter uint64) lease.PromiseRequest {
 		TTL: lease.Seconds(8 * time.Second)}
 }
 
-// Promise and vote are on disk before they are answered (R14): a voter that is opened anew knows them.
+// Grants and votes are saved before the response (R14), so a reopened voter knows them.
 func TestVoterRemembers(t *testing.T) {
 	dir, clock := t.TempDir(), memory.NewManualClock()
 	v := joinedVoter(t, dir, clock)
@@ -56,7 +56,7 @@ func TestVoterRemembers(t *testing.T) {
 	require.False(t, v.Vote(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 9}}).Yes)
 }
 
-// A memory that cannot be written promises nothing.
+// A voter that cannot save its state grants nothing.
 func TestVoterThatCannotWrite(t *testing.T) {
 	dir := t.TempDir()
 	v := joinedVoter(t, dir, memory.NewManualClock())
@@ -97,7 +97,7 @@ func TestVoterFlags(t *testing.T) {
 	require.False(t, v.Vote(vote).Yes)
 }
 
-// The memory of another cluster says nothing about this one.
+// State from another cluster is discarded.
 func TestVoterOfAnotherCluster(t *testing.T) {
 	v := joinedVoter(t, t.TempDir(), memory.NewManualClock())
 	require.True(t, v.Vote(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 9, Counter: 2}}).Yes)
@@ -109,7 +109,7 @@ func TestVoterOfAnotherCluster(t *testing.T) {
 	require.True(t, v.Promise(promiseTo("n", 2)).Yes)
 }
 
-// Accept and beginTake never both succeed, however they interleave.
+// Accept and beginAcquire never both succeed, however they interleave.
 func TestAcceptOrTake(t *testing.T) {
 	dir := t.TempDir()
 	for range 30 {

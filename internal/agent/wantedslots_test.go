@@ -12,20 +12,20 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// slotCase is a cluster of the members a, b, c, d, of which a leads.
+// slotCase describes a cluster of the members a, b, c and d, with a as the leader.
 type slotCase struct {
 	tags      map[string]cluster.Tags
-	away      []string // members that are there and do not run
+	away      []string // members that are present but stopped
 	ttl       time.Duration
 	permanent map[string]cluster.PermanentSlot
 	standby   bool
 	retained  []string
 	want      map[string]map[string]postgres.SlotWish // by member
-	feedback  []string                                // who needs it
+	feedback  []string                                // members that need hot_standby_feedback
 	faults    int
 }
 
-// TestWantedSlots goes through reference section 5.14.2.
+// TestWantedSlots covers Patroni's rules for which slots a member has.
 func TestWantedSlots(t *testing.T) {
 	at := func(lsn wal.LSN) postgres.SlotWish { return postgres.SlotWish{At: lsn} }
 	used := func(lsn wal.LSN) postgres.SlotWish { return postgres.SlotWish{At: lsn, Used: true} }

@@ -10,7 +10,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// TestCommitsThatDoNotWaitAreShown: synchronous_mode promises something that the settings take back.
+// Settings that keep commits from waiting despite synchronous_mode are reported.
 func TestCommitsThatDoNotWaitAreShown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const timing = `{"ttl":8,"loop_wait":2,"retry_timeout":3,`
@@ -30,7 +30,7 @@ func TestCommitsThatDoNotWaitAreShown(t *testing.T) {
 		b.until("nothing was promised", 10*time.Second, func() bool { return !shown() })
 
 		b.writeConfig(timing + `"synchronous_mode":true}`)
-		l.fake.Update(func(s *postgrestest.FakeState) { s.SyncCommit = "off" }) // ALTER SYSTEM, which no setting tells of
+		l.fake.Update(func(s *postgrestest.FakeState) { s.SyncCommit = "off" }) // as after ALTER SYSTEM
 		b.until("what is in force counts", 10*time.Second, func() bool {
 			m, _ := l.node.Report().Cluster.Member(l.name)
 			return m.Unwaited && l.says("synchronous_commit is off on this server")

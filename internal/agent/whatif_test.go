@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent"
 )
 
-// An embedder asks a node itself, without its REST API. How good the forecast is, is tried in simcluster.
+// A program can query a node without the REST API. The simulator tests the accuracy of forecasts.
 func TestNodeAnswersItsProgram(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b")
@@ -39,7 +39,7 @@ func TestNodeAnswersItsProgram(t *testing.T) {
 		_, err = node.WhatIf(t.Context(), "c")
 		require.ErrorContains(t, err, `"c" is not a member`)
 
-		// Whoever has its records can ask again, as pgregent replay does.
+		// The decision records can be replayed, as `pgregent replay` does.
 		text, err := json.Marshal(node.Decisions())
 		require.NoError(t, err)
 		var records []struct {
@@ -54,13 +54,13 @@ func TestNodeAnswersItsProgram(t *testing.T) {
 	})
 }
 
-// A member that has left the store still has a vote: its return helps before anything that needs courage.
+// A member whose key has expired still has a vote, so its return is suggested before any risky remedy.
 func TestRemedyOfWhoIsGone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"failsafe_mode": true}, "a", "b", "c")
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
-		<-time.After(30 * time.Second) // the list of who votes is whole
+		<-time.After(30 * time.Second) // The failsafe list is complete.
 		l, left, gone := b.leader(), b.others()[0], b.others()[1]
 		snap, err := l.store.Read(t.Context())
 		require.NoError(t, err)
@@ -74,13 +74,13 @@ func TestRemedyOfWhoIsGone(t *testing.T) {
 	})
 }
 
-// Who is told that promises are missing, is told how many are needed, and whose do not come.
+// The forecast says how many grants are needed and which are missing.
 func TestWhosePromisesAreMissing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"failsafe_mode": true}, "a", "b", "c")
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
-		<-time.After(30 * time.Second) // the list of who votes is whole
+		<-time.After(30 * time.Second) // The failsafe list is complete.
 		others := []string{b.others()[0].name, b.others()[1].name}
 		slices.Sort(others)
 		f, err := b.leader().node.WhatIf(t.Context(), others[0], others[1], agent.LostStore)
