@@ -14,13 +14,13 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// beforeTake runs a hook between the decision to acquire the lease and its transaction.
-type beforeTake struct {
+// beforeAcquire runs a hook between the decision to acquire the lease and its transaction.
+type beforeAcquire struct {
 	dcs.Store
 	do func()
 }
 
-func (s *beforeTake) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
+func (s *beforeAcquire) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	if slices.ContainsFunc(txn.Then, func(o dcs.Op) bool { return o.Key == lease.KeyLeader && !o.Delete }) {
 		s.do()
 	}
@@ -29,7 +29,7 @@ func (s *beforeTake) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error
 
 // A member that lacks WAL of the previous leader acquires the lease only while that leader is absent, even if it
 // returns just before the transaction.
-func TestTakeWithoutTheLastLeader(t *testing.T) {
+func TestAcquireWithoutPreviousLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b")
 		defer b.stop()
@@ -42,7 +42,7 @@ func TestTakeWithoutTheLastLeader(t *testing.T) {
 		require.NoError(t, <-old.done)
 
 		back, tried := b.server.Open("/service/demo"), 0
-		other.through = &beforeTake{other.store, func() {
+		other.through = &beforeAcquire{other.store, func() {
 			tried++
 			_, err := back.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Put(cluster.MembersPrefix+old.name,
 				[]byte(`{"role":"replica","state":"stopped"}`))}})

@@ -12,7 +12,7 @@ import (
 )
 
 // Consecutive phases with the same description are merged.
-func TestSpent(t *testing.T) {
+func TestDescribePhases(t *testing.T) {
 	phase := func(name string, s float64) events.Phase {
 		return events.Phase{Name: name, Took: lease.Seconds(s * float64(time.Second))}
 	}

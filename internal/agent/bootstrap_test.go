@@ -73,7 +73,7 @@ func TestForgottenBootstrapWhoseReplyIsLost(t *testing.T) {
 
 // A member that saw the failed bootstrap's lease record need not wait either, because the release says that no cluster
 // exists.
-func TestWhoSawTheForgottenLease(t *testing.T) {
+func TestBootstrapAfterSeeingFailedOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, other := failingBootstrap(t, nil)
 		defer b.stop()
@@ -89,7 +89,7 @@ func TestWhoSawTheForgottenLease(t *testing.T) {
 }
 
 // Once the epoch of a failed bootstrap is closed, a stopping node does not wait for an unreachable DCS.
-func TestStopWhileTheStoreForgetsNothing(t *testing.T) {
+func TestStopAfterFailedBootstrapDuringDCSOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, _ := failingBootstrap(t, nil)
 		a := b.nodes["a"]

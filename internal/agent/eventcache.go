@@ -25,9 +25,9 @@ type eventCache struct {
 
 // memberEvents holds one member's events, oldest first.
 type memberEvents struct {
-	old    packed
-	recent events.Lines // the events from since on, which are fetched again
-	since  time.Time
+	compressed packed
+	recent     events.Lines // the events from since on, which are fetched again
+	since      time.Time
 }
 
 // packed holds events compressed to about a tenth of their size.
@@ -135,7 +135,7 @@ func (n *Node) memberEvents(ctx context.Context, m cluster.Member, since time.Ti
 
 // cacheEvents merges newly fetched events into a member's cached ones.
 func (n *Node) cacheEvents(member string, last memberEvents, got events.Lines) {
-	if last.old != nil && bytes.Equal(last.recent, got) {
+	if last.compressed != nil && bytes.Equal(last.recent, got) {
 		return
 	}
 	now := n.host.Date()
@@ -161,8 +161,8 @@ func (m *eventCache) clone() eventCache { return eventCache{byMember: maps.Clone
 
 // merge returns the newest events of r and got. It allows for a member whose clock was ahead at some point.
 func (r memberEvents) merge(got events.Lines, now time.Time) (next memberEvents) {
-	told := slices.Concat(r.old.lines(), got)
-	all := entries(told)
+	merged := slices.Concat(r.compressed.lines(), got)
+	all := entries(merged)
 	all = all[max(0, len(all)-maxCachedEvents):]
 	newest := time.Time{}
 	for _, e := range all {
@@ -173,7 +173,7 @@ func (r memberEvents) merge(got events.Lines, now time.Time) (next memberEvents)
 	if !newest.IsZero() {
 		next.since = newest.Add(-eventOverlap)
 	}
-	old := make(events.Lines, 0, len(told))
+	old := make(events.Lines, 0, len(merged))
 	for _, e := range all {
 		to := &old
 		if !e.At.Before(next.since) {
@@ -181,14 +181,14 @@ func (r memberEvents) merge(got events.Lines, now time.Time) (next memberEvents)
 		}
 		*to = append(append(*to, e.text...), '\n')
 	}
-	next.old = pack(old)
+	next.compressed = pack(old)
 	return next
 }
 
 // all returns the cached events of all members.
 func (m eventCache) all() (all []events.Event) {
 	for _, name := range slices.Sorted(maps.Keys(m.byMember)) {
-		all = append(all, m.byMember[name].old.lines().Parse()...)
+		all = append(all, m.byMember[name].compressed.lines().Parse()...)
 		all = append(all, m.byMember[name].recent.Parse()...)
 	}
 	return all

@@ -19,7 +19,7 @@ func toLines(t *testing.T, all ...events.Event) (lines events.Lines) {
 }
 
 // The last minute of events is fetched repeatedly. Older events stay cached, bounded in number and compressed.
-func TestRecollection(t *testing.T) {
+func TestMemberEventsMerge(t *testing.T) {
 	var all []events.Event
 	for n := range 2 * maxCachedEvents {
 		all = append(all, incident(n))
@@ -29,7 +29,7 @@ func TestRecollection(t *testing.T) {
 	r := memberEvents{}.merge(toLines(t, append(all[:maxCachedEvents:maxCachedEvents], future)...), now)
 	require.Equal(t, all[maxCachedEvents-1].At.Add(-eventOverlap), r.since)
 	require.Equal(t, toLines(t, all[maxCachedEvents-1], future), r.recent)
-	require.Less(t, 10*len(r.old), len(r.old.lines()))
+	require.Less(t, 10*len(r.compressed), len(r.compressed.lines()))
 
 	r = r.merge(toLines(t, all[maxCachedEvents-1:]...), now)
 	m := eventCache{byMember: map[string]memberEvents{"a": r, "b": {}}}
@@ -38,8 +38,8 @@ func TestRecollection(t *testing.T) {
 	require.Equal(t, r, r.merge(r.recent, now))
 }
 
-// BenchmarkRecollection measures the first overview's cost for a member with many events.
-func BenchmarkRecollection(b *testing.B) {
+// BenchmarkMemberEventsMerge measures the first overview's cost for a member with many events.
+func BenchmarkMemberEventsMerge(b *testing.B) {
 	var lines events.Lines
 	for n := range maxCachedEvents {
 		line, _ := json.Marshal(incident(n))

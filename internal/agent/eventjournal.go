@@ -173,11 +173,11 @@ func (j *journal) since(from time.Time, newest int) events.Lines {
 	if newest > 0 {
 		all = all[max(0, len(all)-newest):]
 	}
-	var told events.Lines
+	var result events.Lines
 	for _, one := range all {
-		told = append(append(told, one.text...), '\n')
+		result = append(append(result, one.text...), '\n')
 	}
-	return told
+	return result
 }
 
 func count(all []entry, of func(entry) bool) (n int) {

@@ -16,20 +16,20 @@ import (
 	"github.com/pgregent/pgregent/ha/events"
 )
 
-// heap is an in-memory Disk. Writes fail while full is set.
-type heap struct {
+// memDisk is an in-memory Disk. Writes fail while full is set.
+type memDisk struct {
 	files map[string][]byte
 	full  bool
 }
 
-func (h *heap) Load(name string) ([]byte, error) {
+func (h *memDisk) Load(name string) ([]byte, error) {
 	if b, ok := h.files[name]; ok {
 		return b, nil
 	}
 	return nil, fs.ErrNotExist
 }
 
-func (h *heap) Save(_ context.Context, name string, b []byte) error {
+func (h *memDisk) Save(_ context.Context, name string, b []byte) error {
 	if h.full {
 		return errors.New("no space left on device")
 	}
@@ -37,7 +37,7 @@ func (h *heap) Save(_ context.Context, name string, b []byte) error {
 	return nil
 }
 
-func (h *heap) size() (sum int) {
+func (h *memDisk) size() (sum int) {
 	for _, b := range h.files {
 		sum += len(b)
 	}
@@ -58,7 +58,7 @@ func opened(disk Disk) *journal {
 
 // A journal holds a few thousand events in about a megabyte, drops the oldest, and survives a restart.
 func TestJournalIsBounded(t *testing.T) {
-	disk := &heap{files: map[string][]byte{}}
+	disk := &memDisk{files: map[string][]byte{}}
 	j := opened(disk)
 	const total = 6000
 	for n := 1; n <= total; n++ {
@@ -90,7 +90,7 @@ func TestJournalIsBounded(t *testing.T) {
 
 // On a full disk, the journal's memory use is bounded and existing files are kept.
 func TestJournalOnFullDisk(t *testing.T) {
-	disk := &heap{files: map[string][]byte{}}
+	disk := &memDisk{files: map[string][]byte{}}
 	j := opened(disk)
 	j.add(0, incident(1))
 	require.NoError(t, j.save(t.Context(), time.Time{}, recorderState{}, false))
@@ -109,7 +109,7 @@ func TestJournalOnFullDisk(t *testing.T) {
 
 // A corrupt file loses only its own events, and the gap is reported.
 func TestJournalDamaged(t *testing.T) {
-	disk := &heap{files: map[string][]byte{}}
+	disk := &memDisk{files: map[string][]byte{}}
 	j := opened(disk)
 	for n := 1; n <= 400; n++ {
 		j.add(0, incident(n))
@@ -154,6 +154,6 @@ func TestJournalDamaged(t *testing.T) {
 	require.Empty(t, opened(disk).since(time.Time{}, 0).Parse())
 	lost, since := (&journal{disk: disk}).open()
 	require.True(t, lost && since.IsZero())
-	lost, _ = (&journal{disk: &heap{}}).open()
+	lost, _ = (&journal{disk: &memDisk{}}).open()
 	require.False(t, lost, "there was nothing")
 }

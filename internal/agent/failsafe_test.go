@@ -115,7 +115,7 @@ func TestStoreFrozen(t *testing.T) {
 }
 
 // Callbacks see failsafe grants as renewals, so a virtual IP that expires with the lease stays on the leader.
-func TestCallbacksHearOfPromises(t *testing.T) {
+func TestCallbacksSeeFailsafeGrants(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t)
 		defer b.stop()

@@ -10,24 +10,24 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// stopped is a log handler that blocks until may is closed.
-type stopped struct {
+// blockedHandler is a log handler that blocks until may is closed.
+type blockedHandler struct {
 	slog.Handler
 	may chan struct{}
 }
 
-func (s stopped) Handle(context.Context, slog.Record) error {
+func (s blockedHandler) Handle(context.Context, slog.Record) error {
 	<-s.may
 	return nil
 }
 
-func (s stopped) WithAttrs([]slog.Attr) slog.Handler { return s }
+func (s blockedHandler) WithAttrs([]slog.Attr) slog.Handler { return s }
 
 // A blocked log handler affects neither the lease, nor a switchover, nor Run's return, and is reported as a problem.
 func TestLogHandlerThatNeverReturns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t)
-		handler := stopped{slog.NewTextHandler(t.Output(), nil), make(chan struct{})}
+		handler := blockedHandler{slog.NewTextHandler(t.Output(), nil), make(chan struct{})}
 		defer close(handler.may)
 		b.join("a", "b")
 		for _, name := range []string{"a", "b"} {

@@ -69,7 +69,7 @@ func TestTwoOfOneName(t *testing.T) {
 
 // CheckName does not wait for the DCS while a server is running: an agent that restarts during an outage must keep its
 // lease through failsafe grants.
-func TestNameIsNotWaitedForBesideAServer(t *testing.T) {
+func TestCheckNameSkippedWhileServerRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b")
 		defer b.stop()

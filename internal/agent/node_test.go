@@ -432,21 +432,21 @@ func TestNewRefuses(t *testing.T) {
 	}
 }
 
-// moving is a Callback that manages a virtual IP.
-type moving struct{ netip.Addr }
+// virtualIP is a Callback that manages a virtual IP.
+type virtualIP struct{ netip.Addr }
 
-func (moving) Apply(context.Context, callbacks.Event) error { return nil }
-func (m moving) Addresses() []netip.Addr                    { return []netip.Addr{m.Addr} }
+func (virtualIP) Apply(context.Context, callbacks.Event) error { return nil }
+func (m virtualIP) Addresses() []netip.Addr                    { return []netip.Addr{m.Addr} }
 
 // The addresses of callbacks are passed to the guard automatically.
-func TestGuardHearsOfAddresses(t *testing.T) {
+func TestGuardReceivesAddresses(t *testing.T) {
 	own, theirs := netip.MustParseAddr("10.0.0.4"), netip.MustParseAddr("10.0.0.5")
 	fake := postgrestest.NewFake()
 	fake.SetPlaces(postgres.Places{DataDir: "/srv/pg", StateDir: "/srv/pg.pgregent",
 		ConnURL: "postgres://pg1:5432/postgres"})
 	node, err := agent.New(agent.Config{Name: "a", Scope: "demo", Store: memory.NewServer(dcs.ProcessClock()).Open("/service/demo"),
 		Postgres: fake, Fence: fence.Options{Addresses: []netip.Addr{own}},
-		Callbacks: []callbacks.Callback{callbacks.With(moving{theirs}, callbacks.Options{Renew: true})}})
+		Callbacks: []callbacks.Callback{callbacks.With(virtualIP{theirs}, callbacks.Options{Renew: true})}})
 	require.NoError(t, err)
 	require.Equal(t, []netip.Addr{own, theirs}, node.FenceOptions().Addresses)
 }

@@ -165,7 +165,7 @@ func TestReplicaThatStartsFollowsTheNextLeader(t *testing.T) {
 }
 
 // If the cluster has no leader for longer than a failover takes, each member reports why it does not take over.
-func TestWhyNobodyLeadsIsShown(t *testing.T) {
+func TestNoLeaderIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")
 		defer b.stop()

@@ -202,14 +202,14 @@ func (s *clusterView) gone() string {
 
 // problems returns the cluster's problems as sentence fragments, and the number of members that could take over.
 func (s *clusterView) problems(o rest.Overview) (wrong []string, able int) {
-	var mute, ill []string
+	var unreachable, ill []string
 	for _, m := range o.Members {
 		if m.Able {
 			able++
 		}
 		switch {
 		case !m.Answers:
-			mute = append(mute, m.Name)
+			unreachable = append(unreachable, m.Name)
 		case len(m.Problems) > 0:
 			ill = append(ill, m.Name)
 		}
@@ -220,8 +220,8 @@ func (s *clusterView) problems(o rest.Overview) (wrong []string, able int) {
 	if p := s.answer(o.Leader).Status.Pgregent; p != nil && p.DCSWriteError != "" && !s.dcsDown {
 		wrong = append(wrong, "the DCS does not accept its writes")
 	}
-	if len(mute) > 0 {
-		wrong = append(wrong, "nothing is heard from "+strings.Join(mute, ", "))
+	if len(unreachable) > 0 {
+		wrong = append(wrong, "nothing is heard from "+strings.Join(unreachable, ", "))
 	}
 	if o.Gone != "" {
 		wrong = append(wrong, o.Gone)

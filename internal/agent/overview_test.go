@@ -118,21 +118,21 @@ func TestOverviewOfLostMember(t *testing.T) {
 
 // During a DCS outage, an unreachable leader may still be running, as its grant requests show. The overview does not
 // claim that writes have ended.
-func TestOverviewOfMuteLeaderWithoutStore(t *testing.T) {
+func TestOverviewOfUnreachableLeaderWithoutDCS(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, b *bubble) {
 		<-time.After(10 * time.Second)
-		mute, other := b.leader(), b.others()[0]
+		unreachable, other := b.leader(), b.others()[0]
 		b.freeze()
 		defer b.thaw()
-		b.down.set(true, mute.name)
+		b.down.set(true, unreachable.name)
 		for range 20 {
 			<-time.After(2 * time.Second)
 			o, err := other.node.Overview(t.Context())
 			require.NoError(t, err)
-			require.Equal(t, mute.name+" leads as far as the store knows, but does not answer; if it is lost, nobody takes over: "+
+			require.Equal(t, unreachable.name+" leads as far as the store knows, but does not answer; if it is lost, nobody takes over: "+
 				"nobody can take over without the store; what would help: the store comes back", o.Summary)
 			require.Empty(t, o.Outages)
-			require.Equal(t, mute.name, o.Leader)
+			require.Equal(t, unreachable.name, o.Leader)
 			require.False(t, o.Writes)
 		}
 	})

@@ -72,12 +72,12 @@ func (n *Node) overview(ctx context.Context) (o rest.Overview, err error) {
 	answers := n.pollAll(ctx, state)
 	n.fetchEvents(ctx, state.Known(true), answers)
 	// Compute without the host's lock and recover from panics, so that neither delay nor a bug affects the lease.
-	now, past, told := n.host.Date(), n.eventCache.Last, n.eventCache.clone()
+	now, past, cached := n.host.Date(), n.eventCache.Last, n.eventCache.clone()
 	news := n.eventCache.Changed || past.outages == nil
 	err = callErr(n.host, func() error {
 		return recoverPanic(func() error {
 			if news {
-				past = newIncidentReport(told.all(), now)
+				past = newIncidentReport(cached.all(), now)
 			}
 			s := &clusterView{Cluster: state, snap: snap, answers: answers, dcsDown: silent}
 			o = s.overview(n.cfg.Scope, past, now)

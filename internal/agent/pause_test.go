@@ -93,7 +93,7 @@ func TestPausedPromotionIsTriedAgain(t *testing.T) {
 
 // In a pause, a promotion fails after the guard allowed it, and then pre_promote refuses. The promotion may still
 // happen, so the lease is neither released nor left to expire.
-func TestPausedPromotionMayStillComeAbout(t *testing.T) {
+func TestPausedPromotionMayStillHappen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")
 		defer b.stop()

@@ -57,7 +57,7 @@ func (p *peers) askPeers(ctx context.Context, silent string) {
 		return
 	}
 	p.asked = p.host.Now()
-	var members, mute []cluster.Member
+	var members, unreachable []cluster.Member
 	for _, m := range p.store.Known(p.config.FailsafeMode) {
 		switch {
 		case m.Name == p.cfg.Name:
@@ -65,14 +65,14 @@ func (p *peers) askPeers(ctx context.Context, silent string) {
 			p.answers[m.Name] = answer{sent: p.asked, err: errLeaderUnreachable}
 		case m.APIURL == "":
 		case silent != "" && p.answers[m.Name].err != nil:
-			mute = append(mute, m)
+			unreachable = append(unreachable, m)
 		default:
 			members = append(members, m)
 		}
 	}
 	p.askRound(ctx, members, &p.asking)
-	if len(mute) > 0 && !p.askingUnreachable {
-		p.askRound(ctx, mute, &p.askingUnreachable)
+	if len(unreachable) > 0 && !p.askingUnreachable {
+		p.askRound(ctx, unreachable, &p.askingUnreachable)
 	}
 }
 

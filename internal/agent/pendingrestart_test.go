@@ -10,7 +10,7 @@ import (
 )
 
 // Pending and scheduled operations are described, with the command that a pending restart needs.
-func TestDue(t *testing.T) {
+func TestPendingRestarts(t *testing.T) {
 	require.Empty(t, pendingRestarts(cluster.Member{Name: "a"}))
 	require.Equal(t, []string{"PostgreSQL has to be restarted for max_connections (100 -> 200) to count: " +
 		"pgregent restart a --pending", "a restart of PostgreSQL is scheduled at 2030-01-01T00:00:00+00:00"},

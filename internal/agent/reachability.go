@@ -24,12 +24,12 @@ type reachability struct {
 
 // pollResult is the result of the last poll of a member.
 type pollResult struct {
-	url   string
-	at    time.Duration
-	fails int // consecutive failures
-	why   string
-	since time.Duration // time of the first failure
-	key   uint64        // version of the member's key at the first failure
+	url      string
+	at       time.Duration
+	failures int // consecutive failures
+	why      string
+	since    time.Duration // time of the first failure
+	key      uint64        // version of the member's key at the first failure
 }
 
 const (
@@ -72,7 +72,7 @@ func (r *reachability) nextTry(member string) time.Duration {
 	switch {
 	case !ok:
 		return r.store.PresentSince[member] + firstPollDelay
-	case t.fails > 0:
+	case t.failures > 0:
 		return t.at + reachRetryInterval
 	}
 	return t.at + reachPollInterval
@@ -98,8 +98,8 @@ func (r *reachability) recordResults(asked []cluster.Member, got []rest.Answer, 
 		t := pollResult{url: m.APIURL, at: at}
 		if err := got[i].Err; err != nil {
 			last := r.tried[m.Name]
-			t.fails, t.why, t.since, t.key = last.fails+1, rootCause(err).Error(), last.since, last.key
-			if last.fails == 0 {
+			t.failures, t.why, t.since, t.key = last.failures+1, rootCause(err).Error(), last.since, last.key
+			if last.failures == 0 {
 				t.since, t.key = at, m.Key.Version
 			}
 		}
@@ -111,7 +111,7 @@ func (r *reachability) recordResults(asked []cluster.Member, got []rest.Answer, 
 func (r *reachability) unreached() map[string]string {
 	var all map[string]string
 	for name, t := range r.tried {
-		if t.fails >= reachFailureThreshold && r.isAlive(name, t) {
+		if t.failures >= reachFailureThreshold && r.isAlive(name, t) {
 			if all == nil {
 				all = map[string]string{}
 			}

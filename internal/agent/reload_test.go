@@ -38,7 +38,7 @@ func TestReload(t *testing.T) {
 }
 
 // A reload that waits for a hung one returns when its context is done.
-func TestReloadBesideOneThatHangs(t *testing.T) {
+func TestReloadBehindHungReload(t *testing.T) {
 	began, release := make(chan struct{}), make(chan struct{})
 	n := bare(t, Config{OnReload: func(context.Context) (Reloaded, error) {
 		close(began)

@@ -212,8 +212,8 @@ func (n *Node) reportRestore(v policy.View, d policy.Decision) {
 
 // vacancy tracks since when the cluster has had no leader, and when that was last reported.
 type vacancy struct {
-	since, told time.Duration
-	reason      policy.Reason
+	since, reportedAt time.Duration
+	reason            policy.Reason
 }
 
 // reportNoLeader reports why this node does not take over once the cluster has had no leader for longer than a failover
@@ -230,9 +230,9 @@ func (r *report) reportNoLeader(d policy.Decision, known, settled bool, ttl time
 		vacant.since = now
 	case now-vacant.since < 2*ttl, d.Reason != policy.ReasonNotEligible && d.Reason != policy.ReasonWaitVotes,
 		// The numbers in the detail may change in every cycle.
-		d.Reason == vacant.reason && now-vacant.told < repeatInterval:
+		d.Reason == vacant.reason && now-vacant.reportedAt < repeatInterval:
 	default:
-		vacant.reason, vacant.told = d.Reason, now
+		vacant.reason, vacant.reportedAt = d.Reason, now
 		r.problems.set(subject, d.Detail)
 	}
 }

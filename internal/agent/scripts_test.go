@@ -242,7 +242,7 @@ func calls(n *bubbleNode, method string) int {
 }
 
 // The scripts receive the dynamic configuration.
-func TestScriptsHearTheConfiguration(t *testing.T) {
+func TestScriptsReceiveConfiguration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"postgresql": map[string]any{"pre_promote": "/bin/true"}}, "a", "b")
 		defer b.stop()

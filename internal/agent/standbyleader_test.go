@@ -84,7 +84,7 @@ func TestSlotsFromBeforeAStandbyCluster(t *testing.T) {
 
 // As in Patroni, an existing server becomes the standby leader through a role change, which scripts wait for. A newly
 // cloned one starts in that role.
-func TestStandbyLeaderIsTold(t *testing.T) {
+func TestStandbyLeaderCallbacks(t *testing.T) {
 	for name, want := range map[string][]string{
 		"data that was here": {"on_start replica", "on_role_change standby_leader"},
 		"data just copied":   {"on_start standby_leader"},

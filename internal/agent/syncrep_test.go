@@ -110,13 +110,13 @@ func TestStandbyStepsOut(t *testing.T) {
 	})
 }
 
-// lateVotes is a store that delays one write of the sync key.
-type lateVotes struct {
+// delayedSyncStore is a store that delays one write of the sync key.
+type delayedSyncStore struct {
 	*memory.Store
 	next atomic.Bool
 }
 
-func (s *lateVotes) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
+func (s *delayedSyncStore) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	if slices.ContainsFunc(txn.Then, func(op dcs.Op) bool { return op.Key == cluster.KeySync }) &&
 		s.next.CompareAndSwap(true, false) {
 		s.Inject(memory.Late, 1, dcs.CallCommit)
@@ -130,10 +130,10 @@ func TestLateVotes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"synchronous_mode": "quorum"})
 		defer b.stop()
-		fakes, stores := map[string]*postgrestest.Fake{}, map[string]*lateVotes{}
+		fakes, stores := map[string]*postgrestest.Fake{}, map[string]*delayedSyncStore{}
 		for _, name := range []string{"a", "b", "c"} {
 			fakes[name] = b.make(name)
-			stores[name] = &lateVotes{Store: b.nodes[name].store}
+			stores[name] = &delayedSyncStore{Store: b.nodes[name].store}
 			b.nodes[name].through = stores[name]
 		}
 		postgrestest.Join(fakes)

@@ -12,13 +12,13 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// noted is a decision or a task step that a tracer receives after a delay in milliseconds.
-type noted struct {
+// traceStep is a decision or a task step that a tracer receives after a delay in milliseconds.
+type traceStep struct {
 	after int
 	what  string // a reason, or a step
 }
 
-func traceOf(t *testing.T, lines []noted, released bool) []rest.Operation {
+func traceOf(t *testing.T, lines []traceStep, released bool) []rest.Operation {
 	t.Helper()
 	var now time.Duration
 	tr := &tracer{clock: func() time.Duration { return now }, date: time.Now}
@@ -40,7 +40,7 @@ func ms(name string, n int) rest.Phase {
 }
 
 func TestTrace(t *testing.T) {
-	take := []noted{{0, "follower"}, {1000, "no-leader"}, {5, "taking"}, {4, "promoting"}, {2, "promoting"},
+	take := []traceStep{{0, "follower"}, {1000, "no-leader"}, {5, "taking"}, {4, "promoting"}, {2, "promoting"},
 		{3, "promote"}, {70, stepObserve}, {6, "leader"}, {2000, "leader"}}
 	want := []rest.Phase{ms("no-leader", 5), ms("taking", 4), ms("promoting", 5), ms("promote", 70), ms("look", 6)}
 	for released, kind := range map[bool]string{true: "switchover", false: "failover"} {
@@ -53,7 +53,7 @@ func TestTrace(t *testing.T) {
 		require.EqualValues(t, 2, ops[0].Epoch)
 	}
 
-	for kind, lines := range map[string][]noted{
+	for kind, lines := range map[string][]traceStep{
 		"handover": {{0, "leader"}, {1, "switchover"}, {1, "demote"}, {0, stepCheckpoint}, {1, stepStop},
 			{1, stepRelease}, {1, stepObserve}, {1, "rejoining"}, {1, "follower"}},
 		"demotion":  {{0, "leader"}, {1, "deadline"}, {1, "fencing"}, {1, "rejoining"}, {1, "follower"}},
@@ -88,11 +88,11 @@ func TestTraceKept(t *testing.T) {
 
 // An operation that lasts for days has a bounded number of phases, which still add up to its duration.
 func TestTracePhasesKept(t *testing.T) {
-	lines := []noted{{0, "follower"}, {1000, "no-leader"}}
+	lines := []traceStep{{0, "follower"}, {1000, "no-leader"}}
 	for range 2 * maxPhases {
-		lines = append(lines, noted{1, "not-best"}, noted{1, "no-leader"})
+		lines = append(lines, traceStep{1, "not-best"}, traceStep{1, "no-leader"})
 	}
-	ops := traceOf(t, append(lines, noted{1, "follower"}), false)
+	ops := traceOf(t, append(lines, traceStep{1, "follower"}), false)
 	require.Len(t, ops, 1)
 	require.Len(t, ops[0].Phases, maxPhases)
 	require.Equal(t, "more", ops[0].Phases[maxPhases-1].Name)

@@ -17,15 +17,15 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// deafPeers ignore their context and never return.
-type deafPeers struct{ end chan struct{} }
+// blockingPeers ignore their context and never return.
+type blockingPeers struct{ end chan struct{} }
 
-func (p deafPeers) Status(context.Context, string) (rest.Status, error) {
+func (p blockingPeers) Status(context.Context, string) (rest.Status, error) {
 	<-p.end
 	return rest.Status{}, errors.New("too late")
 }
 
-func (p deafPeers) Post(context.Context, string, []byte) (string, int, error) {
+func (p blockingPeers) Post(context.Context, string, []byte) (string, int, error) {
 	<-p.end
 	return "", 0, errors.New("too late")
 }
@@ -39,7 +39,7 @@ func TestPeersThatNeverReturn(t *testing.T) {
 		defer close(end)
 		b.join("a", "b", "c")
 		for _, name := range []string{"a", "b", "c"} {
-			b.nodes[name].peers = deafPeers{end}
+			b.nodes[name].peers = blockingPeers{end}
 			b.start(name)
 		}
 		b.until("healthy", 20*time.Second, b.healthy)
@@ -49,13 +49,13 @@ func TestPeersThatNeverReturn(t *testing.T) {
 	})
 }
 
-// deafServer is a Controller whose Promote never returns.
-type deafServer struct {
+// blockingServer is a Controller whose Promote never returns.
+type blockingServer struct {
 	postgres.Controller
 	end chan struct{}
 }
 
-func (s deafServer) Promote(context.Context) error { <-s.end; return errors.New("too late") }
+func (s blockingServer) Promote(context.Context) error { <-s.end; return errors.New("too late") }
 
 // A stalled promotion is reported.
 func TestPromotionThatNeverEnds(t *testing.T) {
@@ -66,7 +66,7 @@ func TestPromotionThatNeverEnds(t *testing.T) {
 		defer close(end)
 		b.join("a", "b")
 		for _, name := range []string{"a", "b"} {
-			b.nodes[name].control = deafServer{b.nodes[name].fake, end}
+			b.nodes[name].control = blockingServer{b.nodes[name].fake, end}
 			b.start(name)
 		}
 		b.until("healthy", 20*time.Second, b.healthy)
@@ -76,20 +76,20 @@ func TestPromotionThatNeverEnds(t *testing.T) {
 	})
 }
 
-// oddStore returns nil sessions and watches without an error while odd is set.
-type oddStore struct {
+// brokenStore returns nil sessions and watches without an error while odd is set.
+type brokenStore struct {
 	dcs.Store
 	odd *atomic.Bool
 }
 
-func (s oddStore) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
+func (s brokenStore) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
 	if s.odd.Load() {
 		return nil, nil
 	}
 	return s.Store.OpenSession(ctx, ttl)
 }
 
-func (s oddStore) Watch(ctx context.Context, keys ...string) (<-chan struct{}, error) {
+func (s brokenStore) Watch(ctx context.Context, keys ...string) (<-chan struct{}, error) {
 	if s.odd.Load() {
 		return nil, nil
 	}
@@ -99,14 +99,14 @@ func (s oddStore) Watch(ctx context.Context, keys ...string) (<-chan struct{}, e
 }
 
 // A store that violates its contract slows the node down, but neither crashes it nor blocks Run's return.
-func TestOddStore(t *testing.T) {
+func TestBrokenStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t)
 		defer b.stop()
 		b.join("a")
 		var odd atomic.Bool
 		odd.Store(true)
-		b.nodes["a"].through = oddStore{b.nodes["a"].store, &odd}
+		b.nodes["a"].through = brokenStore{b.nodes["a"].store, &odd}
 		b.start("a")
 		<-time.After(10 * time.Second)
 		require.Contains(t, b.nodes["a"].logged.String(), "the backend returned nil, and no error")

@@ -110,7 +110,7 @@ func TestVoterOfAnotherCluster(t *testing.T) {
 }
 
 // Accept and beginAcquire never both succeed, however they interleave.
-func TestAcceptOrTake(t *testing.T) {
+func TestAcceptExcludesAcquire(t *testing.T) {
 	dir := t.TempDir()
 	for range 30 {
 		v := joinedVoter(t, dir, dcs.ProcessClock())

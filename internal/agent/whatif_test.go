@@ -55,7 +55,7 @@ func TestNodeAnswersItsProgram(t *testing.T) {
 }
 
 // A member whose key has expired still has a vote, so its return is suggested before any risky remedy.
-func TestRemedyOfWhoIsGone(t *testing.T) {
+func TestRemedyNamesAbsentVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"failsafe_mode": true}, "a", "b", "c")
 		defer b.stop()
@@ -75,7 +75,7 @@ func TestRemedyOfWhoIsGone(t *testing.T) {
 }
 
 // The forecast says how many grants are needed and which are missing.
-func TestWhosePromisesAreMissing(t *testing.T) {
+func TestForecastNamesMissingGrants(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"failsafe_mode": true}, "a", "b", "c")
 		defer b.stop()

@@ -18,15 +18,15 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// pace holds the timing settings of the dynamic configuration.
-type pace struct {
+// timing holds the timing settings of the dynamic configuration.
+type timing struct {
 	TTL          int  `json:"ttl"`
 	LoopWait     int  `json:"loop_wait"`
 	RetryTimeout int  `json:"retry_timeout"`
 	FailsafeMode bool `json:"failsafe_mode"`
 }
 
-func (b *bubble) set(p pace) {
+func (b *bubble) set(p timing) {
 	b.t.Helper()
 	_, err := b.nodes["a"].node.ChangeConfig(b.t.Context(), false, func(json.RawMessage) (json.RawMessage, error) {
 		return json.Marshal(p)
@@ -35,7 +35,7 @@ func (b *bubble) set(p pace) {
 }
 
 // keeps applies each step and checks that neither the primary nor a member key goes away.
-func keeps(t *testing.T, steps []pace, waits []time.Duration) {
+func keeps(t *testing.T, steps []timing, waits []time.Duration) {
 	t.Helper()
 	b := newBubble(t, "a", "b")
 	defer b.stop()
@@ -60,7 +60,7 @@ func keeps(t *testing.T, steps []pace, waits []time.Duration) {
 func TestRaisedPaceKeepsThePrimary(t *testing.T) {
 	for range 3 {
 		synctest.Test(t, func(t *testing.T) {
-			keeps(t, []pace{{8, 2, 3, true}, {30, 10, 10, true}, {8, 2, 3, false}, {300, 100, 100, false},
+			keeps(t, []timing{{8, 2, 3, true}, {30, 10, 10, true}, {8, 2, 3, false}, {300, 100, 100, false},
 				{3, 1, 1, true}},
 				[]time.Duration{10 * time.Second, 45 * time.Second, 45 * time.Second, 400 * time.Second,
 					30 * time.Second})
@@ -73,10 +73,10 @@ func TestAnyPaceKeepsThePrimary(t *testing.T) {
 	for seed := range uint64(25) {
 		synctest.Test(t, func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 7)) // reproducible
-			var steps []pace
+			var steps []timing
 			var waits []time.Duration
 			for range 12 {
-				p := pace{TTL: 3 + r.IntN(40), LoopWait: 1 + r.IntN(30), RetryTimeout: 1 + r.IntN(15),
+				p := timing{TTL: 3 + r.IntN(40), LoopWait: 1 + r.IntN(30), RetryTimeout: 1 + r.IntN(15),
 					FailsafeMode: r.IntN(2) == 0}
 				if r.IntN(6) == 0 {
 					p.TTL *= 100
@@ -128,7 +128,7 @@ func TestTTLBeyondTheStore(t *testing.T) {
 		b.until("healthy", 20*time.Second, b.healthy)
 		l := b.leader()
 		server := l.fake.Process()
-		b.set(pace{TTL: 60, LoopWait: 10, RetryTimeout: 10, FailsafeMode: true})
+		b.set(timing{TTL: 60, LoopWait: 10, RetryTimeout: 10, FailsafeMode: true})
 		require.Zero(t, b.outage(3*time.Minute), b.status())
 		require.Same(t, server, l.fake.Process())
 		require.Contains(t, l.logged.String(), "the store keeps no session longer than 40s")
@@ -145,7 +145,7 @@ func TestTTLBeyondTheStore(t *testing.T) {
 }
 
 // Acquisitions that keep failing, here at the guard, back off, which spares the DCS and the epoch counter.
-func TestFailingTakesPause(t *testing.T) {
+func TestFailingAcquisitionsBackOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a")
 		defer b.stop()

@@ -12,7 +12,7 @@ import (
 )
 
 // Each component of a node modifies only its own fields, and reads only the capitalized fields of the others.
-func TestPartsKeepToThemselves(t *testing.T) {
+func TestComponentsOwnTheirFields(t *testing.T) {
 	files, err := filepath.Glob("*.go")
 	require.NoError(t, err)
 	set := token.NewFileSet()

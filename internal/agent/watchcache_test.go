@@ -16,9 +16,9 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// following imitates the Kubernetes store: it has a watch cache, prefers long sessions, and renews the session with the
+// watchCacheStore imitates the Kubernetes store: it has a watch cache, prefers long sessions, and renews the session with the
 // lease.
-type following struct {
+type watchCacheStore struct {
 	readStore
 	renewals atomic.Int64
 	old      atomic.Pointer[dcs.Snapshot] // the cached content while watches lag; otherwise nil
@@ -29,7 +29,7 @@ type following struct {
 	last  *countedSession
 }
 
-func (s *following) Followed() (dcs.Snapshot, time.Duration, bool) {
+func (s *watchCacheStore) Followed() (dcs.Snapshot, time.Duration, bool) {
 	if old := s.old.Load(); old != nil {
 		return *old, 0, true
 	}
@@ -42,7 +42,7 @@ func (s *following) Followed() (dcs.Snapshot, time.Duration, bool) {
 	return snap, time.Since(s.heard), err == nil
 }
 
-func (s *following) Watch(ctx context.Context, keys ...string) (<-chan struct{}, error) {
+func (s *watchCacheStore) Watch(ctx context.Context, keys ...string) (<-chan struct{}, error) {
 	events, err := s.Store.Watch(ctx, keys...)
 	heard := make(chan struct{}, 1)
 	go func() {
@@ -56,13 +56,13 @@ func (s *following) Watch(ctx context.Context, keys ...string) (<-chan struct{},
 	return heard, err
 }
 
-func (s *following) Limits() dcs.Limits {
+func (s *watchCacheStore) Limits() dcs.Limits {
 	l := s.Store.Limits()
 	l.RestfulTTL = 5 * time.Minute
 	return l
 }
 
-func (s *following) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
+func (s *watchCacheStore) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
 	session, err := s.Store.OpenSession(ctx, ttl)
 	last := &countedSession{Session: session, renewals: &s.renewals}
 	last.renewed.Store(new(time.Now()))
@@ -72,7 +72,7 @@ func (s *following) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Ses
 	return last, err
 }
 
-func (s *following) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
+func (s *watchCacheStore) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	sent := time.Now()
 	res, err := s.readStore.Commit(ctx, txn)
 	if _, renews := res.Versions[lease.KeyLease]; renews && err == nil {
@@ -100,13 +100,13 @@ func (s *countedSession) Renewed() (time.Duration, bool) { return time.Since(*s.
 
 // With a watch cache, idle members only renew the lease and occasionally their sessions. A member reads the DCS before
 // it acts, a leader change is as fast as without the cache, and an expired session is replaced promptly.
-func TestFollowing(t *testing.T) {
+func TestWatchCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubbleWith(t, map[string]any{"ttl": 30, "loop_wait": 10, "retry_timeout": 10})
-		stores, fakes := map[string]*following{}, map[string]*postgrestest.Fake{}
+		stores, fakes := map[string]*watchCacheStore{}, map[string]*postgrestest.Fake{}
 		for _, name := range []string{"a", "b", "c"} {
 			fakes[name] = b.make(name)
-			stores[name] = &following{readStore: readStore{Store: b.nodes[name].store}}
+			stores[name] = &watchCacheStore{readStore: readStore{Store: b.nodes[name].store}}
 			b.nodes[name].through = stores[name]
 		}
 		postgrestest.Join(fakes)
