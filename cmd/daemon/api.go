@@ -17,24 +17,24 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// apiServer is the node's REST API on its listen address.
+// apiServer serves the node's REST API.
 type apiServer struct {
 	server  *http.Server
 	api     *rest.API
 	log     *slog.Logger
-	tls     atomic.Pointer[tls.Config] // nil: plain HTTP, which a reload does not change
-	inForce config.RestAPI
+	tls     atomic.Pointer[tls.Config] // nil for plain HTTP; a reload cannot turn TLS on or off
+	applied config.RestAPI
 }
 
-// serveAPI listens, and serves until stop.
+// serveAPI listens on restapi.listen and serves in the background until stop is called.
 func serveAPI(c *config.Config, node rest.Node, log *slog.Logger) (*apiServer, error) {
 	r := c.RestAPI
-	a := &apiServer{api: rest.NewHandler(node, rest.Options{}), log: log, inForce: r}
-	take, err := a.prepare(r)
+	a := &apiServer{api: rest.NewHandler(node, rest.Options{}), log: log, applied: r}
+	apply, err := a.prepare(r)
 	if err != nil {
 		return nil, err
 	}
-	take(context.Background())
+	apply(context.Background())
 	host, port, _ := net.SplitHostPort(r.Listen)
 	if host == "*" {
 		host = ""
@@ -55,11 +55,11 @@ func serveAPI(c *config.Config, node rest.Node, log *slog.Logger) (*apiServer, e
 	return a, nil
 }
 
-// prepare reads the files that the section names now: certificates, also when only their contents changed, and the
-// audit log. take puts the section in force: users, lists, headers and these files. The listen address, and whether
-// there is TLS at all, change with a restart (config.Compare).
-func (a *apiServer) prepare(r config.RestAPI) (take func(context.Context), err error) {
-	if was := a.inForce; (was.CertFile == "") != (r.CertFile == "") {
+// prepare loads the certificates, whose contents may have changed, and opens the audit log. Calling apply puts these
+// files and the section's users, allowlists and headers into effect. Changing the listen address or turning TLS on or
+// off needs a restart (config.Compare).
+func (a *apiServer) prepare(r config.RestAPI) (apply func(context.Context), err error) {
+	if was := a.applied; (was.CertFile == "") != (r.CertFile == "") {
 		r.TLSOptions, r.ClientCert = was.TLSOptions, was.ClientCert
 	}
 	var certificates *tls.Config
@@ -74,7 +74,7 @@ func (a *apiServer) prepare(r config.RestAPI) (take func(context.Context), err e
 		return nil, err
 	}
 	return func(ctx context.Context) {
-		a.inForce = r
+		a.applied = r
 		a.tls.Store(certificates)
 		a.api.Configure(ctx, o)
 	}, nil
@@ -88,8 +88,8 @@ func (a *apiServer) stop() {
 	}
 }
 
-// openAudit opens the file of that name; nil without one. It is opened again at each reload, so that it can be rotated;
-// the one before is closed by the garbage collector when the last request has let go of it.
+// openAudit opens the audit log, or returns nil if name is empty. Each reload reopens the file so that it can be
+// rotated. The garbage collector closes the previous file once no request uses it.
 func openAudit(name string) (io.Writer, error) {
 	switch name {
 	case "":
@@ -104,9 +104,9 @@ func openAudit(name string) (io.Writer, error) {
 	return file, nil
 }
 
-// peerClient is how members and tools ask the REST API (section ctl, reference section 2.10).
+// peerClient returns the REST client that members and commands use, as configured by the ctl section.
 func peerClient(c config.Ctl) (*rest.Client, error) {
-	// without a CA nothing can be verified, as with Patroni
+	// As in Patroni, certificates are not verified without a CA.
 	t := &tls.Config{InsecureSkipVerify: c.Insecure || c.CACert == ""}
 	if c.CACert != "" {
 		pool, err := rest.LoadPool("ctl.cacert", c.CACert)

@@ -17,14 +17,14 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// apiNode is a node that only reloads.
+// apiNode is a node that supports only Report and Reload.
 type apiNode struct{ rest.Node }
 
 func (apiNode) Report() *rest.Report { return &rest.Report{Name: "a"} }
 
 func (apiNode) Reload(context.Context) ([]string, error) { return nil, nil }
 
-// A reload replaces users and lists, and opens the audit log again, so that a rotated file is let go.
+// A reload replaces users and allowlists, and reopens the audit log so that it can be rotated.
 func TestReloadOfTheAPI(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -57,9 +57,9 @@ func TestReloadOfTheAPI(t *testing.T) {
 
 	require.NoError(t, os.Rename(audit, audit+".1"))
 	c.RestAPI.Credentials = []rest.Credential{{Name: "ops", Password: "p", Role: rest.RoleOperator}}
-	take, err := a.prepare(c.RestAPI)
+	apply, err := a.prepare(c.RestAPI)
 	require.NoError(t, err)
-	take(t.Context())
+	apply(t.Context())
 	require.Equal(t, 401, post(""))
 	require.Equal(t, 202, post("ops"))
 	require.Equal(t, []int{1, 2}, []int{lines(audit + ".1"), lines(audit)})
@@ -67,16 +67,16 @@ func TestReloadOfTheAPI(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, os.FileMode(0o600), info.Mode().Perm())
 
-	// What is wrong leaves the old in force.
-	c.RestAPI.AuditLog = "/no/such/folder/audit.log"
+	// Invalid settings leave the previous ones in effect.
+	c.RestAPI.AuditLog = "/no/such/dir/audit.log"
 	_, err = a.prepare(c.RestAPI)
 	require.ErrorContains(t, err, "restapi.access.audit_log")
 	require.Equal(t, 202, post("ops"))
 
-	// Whether there is TLS is for the next start.
+	// Turning TLS on or off needs a restart.
 	c.RestAPI.AuditLog, c.RestAPI.CertFile = audit, "/no/such/file"
-	take, err = a.prepare(c.RestAPI)
+	apply, err = a.prepare(c.RestAPI)
 	require.NoError(t, err)
-	take(t.Context())
+	apply(t.Context())
 	require.Equal(t, 202, post("ops"))
 }

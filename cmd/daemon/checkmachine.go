@@ -30,7 +30,7 @@ func checkMachine(ctx context.Context, c *config.Config) (warnings []string, err
 	m.checkPrograms(ctx)
 	m.checkFiles()
 	m.checkServerCertificates()
-	if len(m.errs) == 0 { // else the same files would be named again
+	if len(m.errs) == 0 { // otherwise the same files would be reported twice
 		m.checkAPICertificates()
 	}
 	return m.warnings, errors.Join(m.errs...)

@@ -16,8 +16,8 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// openConsul opens the store. Of a daemon (with a name) whose file says register_service, the store also keeps the
-// member's entry in the catalog.
+// openConsul opens the Consul backend. If c describes a member and sets register_service, the store also maintains the
+// member's entry in Consul's service catalog.
 func openConsul(ctx context.Context, c *config.Config, prefix string, log *slog.Logger) (dcs.Store, error) {
 	section := c.Section("consul")
 	k, err := consulConfig(section)
@@ -41,8 +41,7 @@ func openConsul(ctx context.Context, c *config.Config, prefix string, log *slog.
 	return newCatalog(store, consul.NewRegistrar(store), entry, log), nil
 }
 
-// consulConfig reads the section consul (reference section 4.2). The setting consistency has no effect: reads are
-// always consistent.
+// consulConfig parses the consul section. The consistency setting is ignored: reads are always consistent.
 func consulConfig(s config.Section) (consul.Config, error) {
 	port, err := s.Number("port")
 	return consul.Config{
@@ -53,7 +52,7 @@ func consulConfig(s config.Section) (consul.Config, error) {
 	}, err
 }
 
-// consulService reads what the section says of the catalog.
+// consulService parses the service catalog settings of the consul section.
 func consulService(s config.Section) (consul.Service, error) {
 	v := consul.Service{Tags: s.List("service_tags"), TLSServerName: s.Text("service_check_tls_server_name")}
 	if s["service_check_interval"] != nil {
@@ -70,67 +69,67 @@ func consulService(s config.Section) (consul.Service, error) {
 	return v, nil
 }
 
-// catalogRetry is how long after an error the catalog is written again; catalogLimit is how long one attempt may take,
-// and catalogLast the one at the end, when the server was stopped a moment ago.
+// catalogBackoff is the delay after a failed catalog update, and catalogTimeout bounds one attempt. catalogCloseTimeout
+// bounds the final attempt in Close, which reports that the server has just stopped.
 const (
-	catalogRetry = 10 * time.Second
-	catalogLimit = 3 * time.Second
-	catalogLast  = time.Second
+	catalogBackoff      = 10 * time.Second
+	catalogTimeout      = 3 * time.Second
+	catalogCloseTimeout = time.Second
 )
 
-// registrar is consul.Registrar.
+// registrar is the part of consul.Registrar that catalog uses.
 type registrar interface {
 	Update(ctx context.Context, v consul.Service) error
 	Forget()
 }
 
-// catalog is a Store that tells Consul's catalog of every change of the member's own key, beside the loop: what it says
-// may be late and may fail, and no call of the loop waits for it.
+// catalog is a dcs.Store that mirrors the member key to Consul's service catalog. Updates run in the background and may
+// be late or fail; the HA loop never waits for them.
 type catalog struct {
 	dcs.Store
 	registrar registrar
-	entry     consul.Service // what does not change
+	entry     consul.Service // the constant fields
 	log       *slog.Logger
 
-	ttl    atomic.Int64                   // of the last session, in nanoseconds
-	anew   atomic.Bool                    // what the catalog has is not known any more
-	want   atomic.Pointer[consul.Service] // what the catalog is to have; nil: it has it
-	news   chan struct{}
-	cancel context.CancelFunc
-	done   chan struct{}
+	ttl     atomic.Int64                   // of the last session, in nanoseconds
+	stale   atomic.Bool                    // the catalog's contents are unknown
+	pending atomic.Pointer[consul.Service] // the entry to write, or nil if the catalog is up to date
+	wake    chan struct{}
+	cancel  context.CancelFunc
+	done    chan struct{}
 }
 
 func newCatalog(s dcs.Store, r registrar, entry consul.Service, log *slog.Logger) *catalog {
 	ctx, cancel := context.WithCancel(context.Background())
-	c := &catalog{Store: s, registrar: r, entry: entry, log: log, news: make(chan struct{}, 1), cancel: cancel,
+	c := &catalog{Store: s, registrar: r, entry: entry, log: log, wake: make(chan struct{}, 1), cancel: cancel,
 		done: make(chan struct{})}
 	go c.run(ctx)
 	return c
 }
 
-// OpenSession implements dcs.Store, and notes the ttl. What ended the last session may have ended the entry, too: an
-// agent that was replaced, or lost its data. The member's key, which follows, is told in any case.
+// OpenSession implements dcs.Store and records the ttl. The previous session may have been lost together with the
+// entry, if the Consul agent was replaced or lost its data, so the next update is written unconditionally.
 func (c *catalog) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
 	c.ttl.Store(int64(ttl))
-	c.anew.Store(true)
+	c.stale.Store(true)
 	return c.Store.OpenSession(ctx, ttl)
 }
 
-// Commit implements dcs.Store, and looks for the member's key.
+// Commit implements dcs.Store and publishes writes to the member key.
 func (c *catalog) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	result, err := c.Store.Commit(ctx, txn)
 	if err == nil {
 		for _, o := range txn.Then {
 			if o.Key == cluster.MembersPrefix+c.entry.Member && !o.Delete {
-				c.tell(o.Value)
+				c.publish(o.Value)
 			}
 		}
 	}
 	return result, err
 }
 
-// tell hands over what the key says now. A server that is on its way to another state keeps its entry.
-func (c *catalog) tell(value []byte) {
+// publish queues a catalog update for a new value of the member key. A server in a transitional state keeps its entry.
+func (c *catalog) publish(value []byte) {
 	all := cluster.Decode([]cluster.Item{{Key: cluster.MembersPrefix + c.entry.Member, Value: value}}).Members
 	if len(all) != 1 || all[0].Err != nil {
 		return
@@ -142,36 +141,36 @@ func (c *catalog) tell(value []byte) {
 		!slices.Contains([]string{cluster.RolePrimary, cluster.RoleReplica, cluster.RoleStandbyLeader}, m.Role)) {
 		return
 	}
-	c.want.Store(&v)
+	c.pending.Store(&v)
 	select {
-	case c.news <- struct{}{}:
-	default: // run has not looked yet
+	case c.wake <- struct{}{}:
+	default: // a wakeup is already pending
 	}
 }
 
-// run writes the catalog until Close, and then once more what it has not.
+// run updates the catalog until Close is called, and then makes a final attempt to write any pending entry.
 func (c *catalog) run(ctx context.Context) {
 	defer close(c.done)
 	var retry <-chan time.Time
-	for limit := catalogLimit; limit != catalogLast; {
+	for timeout := catalogTimeout; timeout != catalogCloseTimeout; {
 		select {
 		case <-ctx.Done():
-			limit = catalogLast
-		case <-c.news:
+			timeout = catalogCloseTimeout
+		case <-c.wake:
 		case <-retry:
 		}
-		if v := c.want.Load(); v != nil && c.write(context.WithoutCancel(ctx), *v, limit) == nil {
-			c.want.CompareAndSwap(v, nil)
+		if v := c.pending.Load(); v != nil && c.write(context.WithoutCancel(ctx), *v, timeout) == nil {
+			c.pending.CompareAndSwap(v, nil)
 		} else if v != nil {
-			retry = time.After(catalogRetry)
+			retry = time.After(catalogBackoff)
 		}
 	}
 }
 
-func (c *catalog) write(ctx context.Context, v consul.Service, limit time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
+func (c *catalog) write(ctx context.Context, v consul.Service, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	if c.anew.Swap(false) {
+	if c.stale.Swap(false) {
 		c.registrar.Forget()
 	}
 	err := c.registrar.Update(ctx, v)
@@ -182,7 +181,7 @@ func (c *catalog) write(ctx context.Context, v consul.Service, limit time.Durati
 	return err
 }
 
-// Reconfigure is that of the store.
+// Reconfigure reconfigures the underlying store.
 func (c *catalog) Reconfigure(ctx context.Context, k consul.Config) error {
 	s, ok := c.Store.(*consul.Store)
 	if !ok {
@@ -191,7 +190,7 @@ func (c *catalog) Reconfigure(ctx context.Context, k consul.Config) error {
 	return s.Reconfigure(ctx, k)
 }
 
-// Close implements dcs.Store. It waits for the catalog, for seconds at most.
+// Close implements dcs.Store. It waits a few seconds at most for the final catalog update.
 func (c *catalog) Close() error {
 	c.cancel()
 	<-c.done

@@ -40,7 +40,7 @@ func TestConsulConfig(t *testing.T) {
 	require.ErrorContains(t, err, "service_check_interval")
 }
 
-// recorder is a registrar that fails as often as it is told to.
+// recorder is a registrar that records its calls and fails a given number of times.
 type recorder struct {
 	fails   int
 	forgets int
@@ -58,7 +58,7 @@ func (r *recorder) Update(_ context.Context, v consul.Service) error {
 	return nil
 }
 
-// The catalog hears of the member's own key, of the last value when it is slow, and of nothing else.
+// Only the member's own key is published. If the catalog is slow, only the latest value is written.
 func TestCatalog(t *testing.T) {
 	r := &recorder{calls: make(chan consul.Service)}
 	c := newCatalog(memory.NewServer(dcs.ProcessClock()).Open("/service/x"), r,
@@ -97,13 +97,12 @@ func TestCatalog(t *testing.T) {
 	require.NoError(t, c.Close())
 	select {
 	case v := <-r.calls:
-		t.Errorf("a Commit that was refused was told: %+v", v)
+		t.Errorf("a failed Commit was published: %+v", v)
 	default:
 	}
 }
 
-// A new session may mean that the agent is another, or has lost its data: the entry is written whatever was written
-// before.
+// After a new session the entry is written even if unchanged: the Consul agent may have lost its data.
 func TestCatalogAfterLostSession(t *testing.T) {
 	r := &recorder{calls: make(chan consul.Service)}
 	c := newCatalog(memory.NewServer(dcs.ProcessClock()).Open("/service/x"), r,

@@ -27,13 +27,13 @@ import (
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
-// runDaemon is `pgregent run FILE.yml`.
+// runDaemon implements `pgregent run FILE.yml`.
 func (o Options) runDaemon(ctx context.Context, path string, environ []string, _, errOut io.Writer) error {
 	if os.Geteuid() == 0 {
 		return errors.New("PostgreSQL refuses to run as root, so pgregent does too: start it as the user who owns the data directory, such as postgres")
 	}
 	if os.Getpid() == 1 {
-		return runFirst(errOut)
+		return runInit(errOut)
 	}
 	c, warnings, err := config.Load(path, environ, o.sections()...)
 	if err != nil {
@@ -42,7 +42,7 @@ func (o Options) runDaemon(ctx context.Context, path string, environ []string, _
 	hideEnvironment(environ)
 	fence.Prioritize()
 	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(25) // a quarter of what the runtime lets gather: an idle node collects twice a minute
+		debug.SetGCPercent(25) // keeps the heap small; an idle member collects about twice a minute
 	}
 	logs, err := newLogs(c.Log, errOut)
 	if err != nil {
@@ -56,26 +56,27 @@ func (o Options) runDaemon(ctx context.Context, path string, environ []string, _
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
 	d := &daemon{options: o, config: c, path: path, environ: environ, log: log, logs: logs, scripts: newScripts(c.Scripts)}
-	return d.end(d.run(ctx))
+	return d.logFatal(d.run(ctx))
 }
 
-// end says in the log why the daemon ends, where the next person looks.
-func (d *daemon) end(err error) error {
+// logFatal logs the error that stops the daemon and returns the error for Main. It does nothing if err is nil.
+func (d *daemon) logFatal(err error) error {
 	if err == nil {
 		return nil
 	}
 	message := "the daemon cannot go on"
-	if errors.Is(err, ha.ErrNameTaken) { // in Patroni's words: monitoring knows them
+	if errors.Is(err, ha.ErrNameTaken) { // Patroni's message, which monitoring may match
 		message = fmt.Sprintf("Can't start; there is already a node named '%s' running", d.config.Name)
 	}
 	d.log.Log(context.Background(), levelCritical, message, "error", err)
 	if d.config.Log.Dir == "" {
-		return exitCode(1) // it stands on standard error already
+		return exitCode(1) // the log is standard error, so do not print it twice
 	}
 	return err
 }
 
-// hideEnvironment keeps our settings, passwords among them, from what this process starts (hazard E2).
+// hideEnvironment unsets the PATRONI_* variables, which may hold passwords, so that child processes do not inherit them
+// (hazard E2).
 func hideEnvironment(environ []string) {
 	for _, kv := range environ {
 		if name, _, _ := strings.Cut(kv, "="); strings.HasPrefix(name, "PATRONI_") {
@@ -86,26 +87,26 @@ func hideEnvironment(environ []string) {
 
 type daemon struct {
 	options Options
-	config  *config.Config // as the daemon was started
+	config  *config.Config // as loaded at startup
 	path    string
 	environ []string
 	log     *slog.Logger
 
-	// What a reload changes.
-	logs    *logs
-	scripts *scripts
-	peers   peers
-	store   *connectingStore
-	stored  any // the settings of the store that are in force
-	server  *local.Server
-	api     atomic.Pointer[apiServer] // nil: not yet
+	// Components that a reload reconfigures.
+	logs          *logs
+	scripts       *scripts
+	peers         peers
+	store         *connectingStore
+	storeSettings any // the reloadable DCS settings in effect
+	server        *local.Server
+	api           atomic.Pointer[apiServer] // nil until the REST API is started
 }
 
-// run wires everything together and runs the node until ctx ends.
+// run creates the components and runs the node until ctx is canceled.
 func (d *daemon) run(ctx context.Context) error {
 	c := d.config
 	var err error
-	if d.stored, err = liveSettings(c, c); err != nil {
+	if d.storeSettings, err = reloadableStoreSettings(c, c); err != nil {
 		return err
 	}
 	c.PostgreSQL.Log = d.log
@@ -125,12 +126,12 @@ func (d *daemon) run(ctx context.Context) error {
 		return fmt.Errorf("postgresql: %w", err)
 	}
 	defer d.server.Close()
-	ask, err := d.peers.prepare(c.Ctl)
+	applyPeers, err := d.peers.prepare(c.Ctl)
 	if err != nil {
 		return err
 	}
-	ask()
-	told, err := d.callbacks()
+	applyPeers()
+	allCallbacks, err := d.callbacks()
 	if err != nil {
 		return err
 	}
@@ -141,13 +142,13 @@ func (d *daemon) run(ctx context.Context) error {
 	node, err := ha.New(ha.Config{
 		Name: c.Name, Scope: c.Scope, APIURL: c.RestAPI.URL(), ProxyURL: proxyURL(c), Store: d.store,
 		Postgres:     d.server,
-		GuardProgram: guardProgram(c), Fence: d.releasing(c.Fence.Options), FenceRequired: c.Fence.Required,
+		GuardProgram: guardProgram(c), Fence: d.withRelease(c.Fence.Options), FenceRequired: c.Fence.Required,
 		Peers:   &d.peers,
-		Scripts: d.scripts, Callbacks: told, BeforeDemotion: pause, Tags: c.Tags,
+		Scripts: d.scripts, Callbacks: allCallbacks, BeforeDemotion: pause, Tags: c.Tags,
 		NoBootstrap: !c.HasBootstrap, Bootstrap: c.Bootstrap, AllowInvalidBootstrap: true, Local: c.Local, OnReload: d.reload,
-		Ready: func() { notify("READY=1") }, Log: d.log, Version: d.options.version(),
+		Ready: func() { notifySystemd("READY=1") }, Log: d.log, Version: d.options.version(),
 		ForbidDCSCommands: c.ForbidDCSCommands, Warnings: c.SecurityProblems(), CertificateExpiry: c.CertificateExpiry(),
-		StopOnExit: os.Getenv(firstEnv) != "",
+		StopOnExit: os.Getenv(inContainerEnv) != "",
 	})
 	if err != nil {
 		return err
@@ -161,30 +162,31 @@ func (d *daemon) run(ctx context.Context) error {
 	}
 	go d.onHUP(ctx, node, hup)
 	go onDetach(ctx, node)
-	context.AfterFunc(ctx, func() { notify("STOPPING=1") })
+	context.AfterFunc(ctx, func() { notifySystemd("STOPPING=1") })
 	defer d.exportSpans(ctx, node)()
 	d.log.Info("pgregent starts", "version", d.options.version(), "member", c.Name, "cluster", c.Scope, "api",
 		c.RestAPI.URL())
 	return node.Run(ctx)
 }
 
-// exportSpans begins to, where that is wanted. It ends after end was called, with what the orderly end of the node did.
+// exportSpans starts exporting OpenTelemetry spans if that is configured. The export outlives ctx, so that it includes
+// the node's shutdown. The returned function stops the export and waits for it.
 func (d *daemon) exportSpans(ctx context.Context, node *ha.Node) (end func()) {
 	if !spans.Wanted() {
 		return func() {}
 	}
 	exported := make(chan struct{})
-	life, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	exportCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	go func() {
 		defer close(exported)
-		if err := spans.Run(life, node.Report, d.log); err != nil {
+		if err := spans.Run(exportCtx, node.Report, d.log); err != nil {
 			d.log.Error("no spans are exported", "error", err)
 		}
 	}()
 	return func() { cancel(); <-exported }
 }
 
-// callbacks are told what this member is: the scripts, and what keeps addresses right.
+// callbacks returns the configured callbacks: scripts, virtual IPs, poolers, DNS names and extensions.
 func (d *daemon) callbacks() ([]callbacks.Callback, error) {
 	all := []callbacks.Callback{callbacks.With(d.scripts.callbacks, callbacks.Options{Name: "scripts", Once: true})}
 	for _, o := range d.config.VIP {
@@ -218,7 +220,8 @@ func proxyURL(c *config.Config) string {
 	return "postgres://" + c.ProxyAddress + "/postgres"
 }
 
-// guardProgram is the second small main beside this program, or this program itself.
+// guardProgram returns the command that runs the guard: the configured program, or else pgregent-guard in this
+// executable's directory. A nil result selects this executable.
 func guardProgram(c *config.Config) []string {
 	if c.GuardProgram != "" {
 		return []string{c.GuardProgram}
@@ -227,9 +230,9 @@ func guardProgram(c *config.Config) []string {
 	if err != nil {
 		return nil
 	}
-	beside := filepath.Join(filepath.Dir(self), "pgregent-guard")
-	if info, err := os.Stat(beside); err == nil && info.Mode()&0o111 != 0 {
-		return []string{beside}
+	sibling := filepath.Join(filepath.Dir(self), "pgregent-guard")
+	if info, err := os.Stat(sibling); err == nil && info.Mode()&0o111 != 0 {
+		return []string{sibling}
 	}
 	return nil
 }
@@ -240,17 +243,17 @@ func (d *daemon) onHUP(ctx context.Context, node *ha.Node, hup <-chan os.Signal)
 		case <-ctx.Done():
 			return
 		case <-hup:
-			notify("RELOADING=1\n" + monotonicUsec())
+			notifySystemd("RELOADING=1\n" + monotonicUsec())
 			if _, err := node.Reload(ctx); err != nil {
 				d.log.Error("the configuration was not reloaded", "error", err)
 			}
-			notify("READY=1")
+			notifySystemd("READY=1")
 		}
 	}
 }
 
-// notify tells systemd, when it asked to be told.
-func notify(state string) {
+// notifySystemd sends state to systemd, as sd_notify does. It does nothing if NOTIFY_SOCKET is unset.
+func notifySystemd(state string) {
 	socket := os.Getenv("NOTIFY_SOCKET")
 	if socket == "" {
 		return

@@ -19,11 +19,11 @@ import (
 	"github.com/pgregent/pgregent/ha/fence"
 )
 
-// detachTimeout is how long `pgregent detach` waits for the daemon: it lets a long action end first.
+// detachTimeout is how long `pgregent detach` waits for the daemon, which first finishes any action in progress.
 const detachTimeout = time.Minute
 
-// runDetach is `pgregent detach FILE.yml`: the daemon of the file ends and leaves guard, PostgreSQL and lease as they
-// are.
+// runDetach implements `pgregent detach FILE.yml`. It makes the daemon exit without affecting the guard, PostgreSQL or
+// the lease.
 func (o Options) runDetach(ctx context.Context, path string, environ []string, out, _ io.Writer) error {
 	c, _, err := config.Load(path, environ, o.sections()...)
 	if err != nil {
@@ -45,12 +45,12 @@ func (o Options) runDetach(ctx context.Context, path string, environ []string, o
 	return nil
 }
 
-// stateDir is where the guard of the file's node lives.
+// stateDir returns the member's state directory, where its guard can be reached.
 func stateDir(c *config.Config) string {
 	return cmp.Or(c.PostgreSQL.StateDir, strings.TrimRight(c.PostgreSQL.DataDir, "/")+".pgregent")
 }
 
-// signalAndWait signals a process that is not a child, and waits for its end.
+// signalAndWait signals a process, which need not be a child, and waits for it to exit.
 func signalAndWait(ctx context.Context, pid int, sig syscall.Signal) error {
 	fd, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
@@ -72,7 +72,7 @@ func signalAndWait(ctx context.Context, pid int, sig syscall.Signal) error {
 	return ctx.Err()
 }
 
-// onDetach lets SIGUSR2 end this program without ending anything else.
+// onDetach detaches the node on SIGUSR2.
 func onDetach(ctx context.Context, node *ha.Node) {
 	usr2 := make(chan os.Signal, 1)
 	signal.Notify(usr2, syscall.SIGUSR2)

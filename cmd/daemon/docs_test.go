@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestCommandsInDocs: every command that the documentation tells somebody to type exists, with these options and so
-// many arguments. What they do is shown by test/e2e/operate (TestRunbook).
+// TestCommandsInDocs checks that the commands in the documentation exist and accept the options and arguments shown.
+// TestRunbook in test/e2e/operate checks their effects.
 func TestCommandsInDocs(t *testing.T) {
 	files, err := filepath.Glob("../../docs/*.md")
 	require.NoError(t, err)
@@ -40,7 +40,7 @@ func TestCommandsInDocs(t *testing.T) {
 	require.Greater(t, seen, 60, "where are the commands?")
 }
 
-// checkCommand parses a command line as the program would. One that is only mentioned may lack its arguments.
+// checkCommand parses a command line as the program would. Unless whole is set, arguments may be missing.
 func checkCommand(t *testing.T, file, line string, whole bool) {
 	t.Helper()
 	quoted := regexp.MustCompile(`"[^"]*"|'[^']*'`)
@@ -63,7 +63,7 @@ func checkCommand(t *testing.T, file, line string, whole bool) {
 	}
 }
 
-// TestLinksInDocs: what the documentation links to within the project is there, with its heading.
+// TestLinksInDocs checks that the documentation's relative links and their anchors resolve.
 func TestLinksInDocs(t *testing.T) {
 	link := regexp.MustCompile(`\]\(([^)\s:]+)\)`)
 	heading := regexp.MustCompile(`(?m)^#+ (.+)$`)

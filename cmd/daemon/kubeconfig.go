@@ -14,7 +14,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/kubernetes"
 )
 
-// kubeconfig is what of kubectl's file is needed.
+// kubeconfig is the supported subset of a kubeconfig file.
 type kubeconfig struct {
 	Current  string `yaml:"current-context"`
 	Contexts []struct {
@@ -43,10 +43,10 @@ type kubeconfig struct {
 	}
 }
 
-// kubectlAccess fills in where the API server is and how it is asked, from kubectl's file: the one that KUBECONFIG
-// names, or ~/.kube/config. An empty context is the file's current one.
-func kubectlAccess(k *kubernetes.Config, context string) error {
-	home, _ := os.UserHomeDir() // then there is no file either
+// loadKubeconfig sets the API server's address and credentials in k from $KUBECONFIG or ~/.kube/config. An empty
+// context selects the file's current context.
+func loadKubeconfig(k *kubernetes.Config, context string) error {
+	home, _ := os.UserHomeDir() // without a home directory, reading the file fails below
 	file := cmp.Or(os.Getenv("KUBECONFIG"), filepath.Join(home, ".kube", "config"))
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -59,14 +59,14 @@ func kubectlAccess(k *kubernetes.Config, context string) error {
 	context = cmp.Or(context, f.Current)
 	for _, c := range f.Contexts {
 		if c.Name == context {
-			return f.access(k, filepath.Dir(file), c.Context.Cluster, c.Context.User)
+			return f.configure(k, filepath.Dir(file), c.Context.Cluster, c.Context.User)
 		}
 	}
 	return fmt.Errorf("%w: %s has no context %q (set kubernetes.context)", errKubeconfig, file, context)
 }
 
-// access is kubectlAccess for a cluster and a user of the file, which is in dir.
-func (f kubeconfig) access(k *kubernetes.Config, dir, cluster, user string) error {
+// configure sets the named cluster and user in k. Relative paths are resolved against dir.
+func (f kubeconfig) configure(k *kubernetes.Config, dir, cluster, user string) error {
 	t := &tls.Config{MinVersion: tls.VersionTLS12}
 	for _, c := range f.Clusters {
 		if c.Name != cluster {
@@ -74,7 +74,7 @@ func (f kubeconfig) access(k *kubernetes.Config, dir, cluster, user string) erro
 		}
 		k.Addresses = []string{c.Cluster.Server}
 		t.InsecureSkipVerify = c.Cluster.Insecure
-		pem, err := contents(dir, c.Cluster.CA, c.Cluster.CAData)
+		pem, err := dataOrFile(dir, c.Cluster.CA, c.Cluster.CAData)
 		if err != nil {
 			return err
 		}
@@ -91,11 +91,11 @@ func (f kubeconfig) access(k *kubernetes.Config, dir, cluster, user string) erro
 			continue
 		}
 		k.Token, k.TokenFile = u.User.Token, u.User.TokenFile
-		cert, err := contents(dir, u.User.Cert, u.User.CertData)
+		cert, err := dataOrFile(dir, u.User.Cert, u.User.CertData)
 		if err != nil {
 			return err
 		}
-		key, err := contents(dir, u.User.Key, u.User.KeyData)
+		key, err := dataOrFile(dir, u.User.Key, u.User.KeyData)
 		if err != nil {
 			return err
 		}
@@ -111,8 +111,8 @@ func (f kubeconfig) access(k *kubernetes.Config, dir, cluster, user string) erro
 	return nil
 }
 
-// contents is data in base64, or else what the file holds; nothing when neither is given.
-func contents(dir, file, data string) ([]byte, error) {
+// dataOrFile returns data decoded from base64, or else the contents of file. It returns nil if both are empty.
+func dataOrFile(dir, file, data string) ([]byte, error) {
 	if data != "" {
 		text, err := base64.StdEncoding.DecodeString(data)
 		if err != nil {

@@ -16,8 +16,8 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
-// openKubernetes opens the store, from a Pod or with the file of kubectl. That of a member also moves the Service and
-// labels its Pod.
+// openKubernetes opens the Kubernetes backend, using the Pod's service account or a kubeconfig file. For a member, the
+// store also points the Service at the leader and labels the member's Pod.
 func openKubernetes(ctx context.Context, c *config.Config, prefix string, member bool, log *slog.Logger) (dcs.Store,
 	error) {
 	section := config.Section(c.Section("kubernetes"))
@@ -33,22 +33,22 @@ func openKubernetes(ctx context.Context, c *config.Config, prefix string, member
 		}
 	}
 	if os.Getenv("KUBERNETES_SERVICE_HOST") == "" {
-		if err := kubectlAccess(&k, section.Text("context")); err != nil {
+		if err := loadKubeconfig(&k, section.Text("context")); err != nil {
 			return nil, err
 		}
 	}
 	return kubernetes.Open(ctx, k)
 }
 
-// kubernetesConfig reads what the section kubernetes says of the objects (reference section 4.2).
+// kubernetesConfig parses the settings of the kubernetes section that describe the API objects.
 func kubernetesConfig(s config.Section) (kubernetes.Config, error) {
-	labels, err := texts(s, "labels")
+	labels, err := stringMap(s, "labels")
 	return kubernetes.Config{Labels: labels, ScopeLabel: s.Text("scope_label"), UseEndpoints: s.Bool("use_endpoints"),
 		CACert: s.Text("cacert")}, err
 }
 
-// texts is a mapping of texts.
-func texts(s config.Section, name string) (map[string]string, error) {
+// stringMap returns the named mapping with its values converted to strings.
+func stringMap(s config.Section, name string) (map[string]string, error) {
 	given, ok := s[name].(map[string]any)
 	if s[name] != nil && !ok {
 		return nil, fmt.Errorf("%s is %v, expected a mapping", name, s[name])
@@ -60,9 +60,9 @@ func texts(s config.Section, name string) (map[string]string, error) {
 	return all, nil
 }
 
-// podService is where clients find this member, as Patroni's settings pod_ip and ports say.
+// podService returns the endpoint at which clients reach this member, from Patroni's pod_ip and ports settings.
 func podService(s config.Section, c *config.Config) (*kubernetes.Service, error) {
-	host, _, _ := net.SplitHostPort(c.PostgreSQL.Connect) // empty when there is none
+	host, _, _ := net.SplitHostPort(c.PostgreSQL.Connect) // empty if connect_address is not set
 	v := &kubernetes.Service{Pod: c.Name, IP: cmp.Or(s.Text("pod_ip"), host), Name: s.Text("service")}
 	switch {
 	case s.Bool("use_endpoints") && v.Name != "":
@@ -90,11 +90,11 @@ func podService(s config.Section, c *config.Config) (*kubernetes.Service, error)
 	return v, nil
 }
 
-// podLabels is how Patroni labels the Pods, by which Services select them (reference section 1.10).
-func podLabels(s config.Section) func(member []byte, leads bool) map[string]string {
-	role, second := cmp.Or(s.Text("role_label"), "role"), s.Text("tmp_role_label")
-	bootstrap, _ := texts(s, "bootstrap_labels") // its type was checked with the file
-	return func(member []byte, leads bool) map[string]string {
+// podLabels returns a function that computes the Pod's labels as Patroni does. Services select Pods by these labels.
+func podLabels(s config.Section) func(member []byte, isLeader bool) map[string]string {
+	role, tmpRoleLabel := cmp.Or(s.Text("role_label"), "role"), s.Text("tmp_role_label")
+	bootstrap, _ := stringMap(s, "bootstrap_labels") // the type was checked when the file was loaded
+	return func(member []byte, isLeader bool) map[string]string {
 		all := make(map[string]string)
 		found := cluster.Decode([]cluster.Item{{Key: cluster.MembersPrefix + "x", Value: member}}).Members
 		if len(found) != 1 || found[0].Err != nil {
@@ -103,9 +103,9 @@ func podLabels(s config.Section) func(member []byte, leads bool) map[string]stri
 		m := found[0]
 		var value, plain string
 		switch {
-		case leads && m.Role == cluster.RoleStandbyLeader:
+		case isLeader && m.Role == cluster.RoleStandbyLeader:
 			value, plain = cmp.Or(s.Text("standby_leader_label_value"), "primary"), "primary"
-		case leads:
+		case isLeader:
 			value, plain = cmp.Or(s.Text("leader_label_value"), "primary"), "primary"
 		case m.State == cluster.StateRunning && m.Role == cluster.RoleReplica:
 			value, plain = cmp.Or(s.Text("follower_label_value"), "replica"), m.Role
@@ -113,8 +113,8 @@ func podLabels(s config.Section) func(member []byte, leads bool) map[string]stri
 			value, plain = m.Role, m.Role
 		}
 		all[role] = value
-		if second != "" {
-			all[second] = plain
+		if tmpRoleLabel != "" {
+			all[tmpRoleLabel] = plain
 		}
 		for name, text := range bootstrap {
 			if !slices.Contains([]string{cluster.StateInitializing, cluster.StateCreatingReplica,

@@ -46,13 +46,13 @@ func TestKubernetesConfig(t *testing.T) {
 	require.Equal(t, "orders", v.Name)
 }
 
-// The labels are those of reference section 1.10.
+// The labels match Patroni's.
 func TestPodLabels(t *testing.T) {
 	label := podLabels(config.Section{"tmp_role_label": "old-role", "leader_label_value": "master",
 		"bootstrap_labels": map[string]any{"booting": true}})
 	for _, c := range []struct {
 		member          string
-		leads           bool
+		isLeader        bool
 		role, old, boot string
 	}{
 		{`{"state":"running","role":"primary"}`, true, "master", "primary", ""},
@@ -63,11 +63,11 @@ func TestPodLabels(t *testing.T) {
 		{`{"state":"creating replica","role":"replica"}`, false, "", "", "true"},
 	} {
 		require.Equal(t, map[string]string{"role": c.role, "old-role": c.old, "booting": c.boot},
-			label([]byte(c.member), c.leads), c.member)
+			label([]byte(c.member), c.isLeader), c.member)
 	}
 }
 
-func TestKubectlAccess(t *testing.T) {
+func TestLoadKubeconfig(t *testing.T) {
 	a := certs.New(t)
 	a.Client("me")
 	data := func(name string) string {
@@ -78,7 +78,7 @@ func TestKubectlAccess(t *testing.T) {
 	file := filepath.Join(filepath.Dir(a.File("ca.crt")), "kubeconfig")
 	t.Setenv("KUBECONFIG", file)
 	var k kubernetes.Config
-	require.ErrorIs(t, kubectlAccess(&k, ""), errKubeconfig)
+	require.ErrorIs(t, loadKubeconfig(&k, ""), errKubeconfig)
 	require.NoError(t, os.WriteFile(file, []byte(`
 current-context: one
 contexts:
@@ -91,14 +91,14 @@ users:
 - {name: by-token, user: {token: secret}}
 - {name: by-certificate, user: {client-certificate-data: `+data("me.crt")+`, client-key-data: `+data("me.key")+`}}
 `), 0o600))
-	require.NoError(t, kubectlAccess(&k, ""))
+	require.NoError(t, loadKubeconfig(&k, ""))
 	require.Equal(t, []string{"https://a:6443"}, k.Addresses)
 	require.Equal(t, "secret", k.Token)
 	require.NotNil(t, k.TLS.RootCAs)
 	require.Empty(t, k.TLS.Certificates)
 	k = kubernetes.Config{}
-	require.NoError(t, kubectlAccess(&k, "two"))
+	require.NoError(t, loadKubeconfig(&k, "two"))
 	require.Len(t, k.TLS.Certificates, 1)
-	require.ErrorContains(t, kubectlAccess(new(kubernetes.Config), "three"), `no cluster "none"`)
-	require.ErrorContains(t, kubectlAccess(new(kubernetes.Config), "four"), `no context "four"`)
+	require.ErrorContains(t, loadKubeconfig(new(kubernetes.Config), "three"), `no cluster "none"`)
+	require.ErrorContains(t, loadKubeconfig(new(kubernetes.Config), "four"), `no context "four"`)
 }

@@ -14,33 +14,33 @@ import (
 	"github.com/pgregent/pgregent/internal/logqueue"
 )
 
-// logs is where the log goes and what of it, which a reload may change: level, form and folder. The file is opened
-// again at each reload, so that it can be rotated.
+// logs is the daemon's log. A reload can change its level, format and directory, and reopens the file so that it can be
+// rotated.
 type logs struct {
-	standard io.Writer                 // without log.dir
-	to       atomic.Pointer[io.Writer] // what the handlers write to, by way of Write
+	fallback io.Writer                 // used if log.dir is not set
+	to       atomic.Pointer[io.Writer] // the current destination of Write
 	level    slog.LevelVar
 	json     atomic.Bool
-	log      *slog.Logger // for all parts of the program
+	log      *slog.Logger // shared by all components
 }
 
 // newLogs opens the log.
-func newLogs(c config.Log, standard io.Writer) (*logs, error) {
-	l := &logs{standard: standard}
-	take, err := l.prepare(c)
+func newLogs(c config.Log, fallback io.Writer) (*logs, error) {
+	l := &logs{fallback: fallback}
+	apply, err := l.prepare(c)
 	if err != nil {
 		return nil, err
 	}
-	take()
+	apply()
 	l.log = logqueue.New(slog.New(&logHandler{newPlainLog(l, &l.level),
 		slog.NewJSONHandler(l, &slog.HandlerOptions{Level: &l.level}), &l.json}))
 	return l, nil
 }
 
-// prepare opens what the file asks for now; take puts it in the place of what there was, which the garbage collector
-// closes when the last line is written.
-func (l *logs) prepare(c config.Log) (take func(), err error) {
-	to := l.standard
+// prepare opens the log file. Calling apply switches to it and sets the level and format. The garbage collector closes
+// the previous file after the last write.
+func (l *logs) prepare(c config.Log) (apply func(), err error) {
+	to := l.fallback
 	if c.Dir != "" {
 		to, err = os.OpenFile(filepath.Join(c.Dir, "pgregent.log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o640)
 		if err != nil {
@@ -57,12 +57,12 @@ func (l *logs) prepare(c config.Log) (take func(), err error) {
 // Write implements io.Writer for the handlers.
 func (l *logs) Write(b []byte) (int, error) { return (*l.to.Load()).Write(b) }
 
-// close waits a moment for whoever reads the log.
+// close flushes the log, waiting at most a second.
 func (l *logs) close() { logqueue.Flush(l.log, time.Second) }
 
-// logHandler writes each record in the form that is in force when it comes.
+// logHandler writes each record in the format currently in effect.
 type logHandler struct {
-	slog.Handler // the plain form
+	slog.Handler // the plain format
 	json         slog.Handler
 	isJSON       *atomic.Bool
 }

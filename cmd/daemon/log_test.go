@@ -12,8 +12,8 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/config"
 )
 
-// Whoever reads the log may stand still: a pipe, a container's log driver, a disk. That must not cost the lease, whose
-// loop logs.
+// The log's destination (a pipe, a container's log driver, a disk) may block. That must not block the HA loop, or the
+// lease would expire.
 func TestLogThatIsNotRead(t *testing.T) {
 	read, write := io.Pipe()
 	l, err := newLogs(config.Log{}, write)

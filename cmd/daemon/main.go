@@ -40,7 +40,7 @@ type Options struct {
 //
 // If the binary is invoked as patroni or patronictl, Main accepts the arguments of that program.
 func Main(o Options) {
-	fence.Main() // serves and does not return when this process was started as a guard
+	fence.Main() // does not return if this process was started as a guard
 	if err := o.checkExtensions(); err != nil {
 		panic("daemon: " + err.Error())
 	}
@@ -48,7 +48,7 @@ func Main(o Options) {
 	root := o.commands(name == "patronictl", os.Stdin, os.Stdout, os.Stderr)
 	args := os.Args[1:]
 	if name == "patroni" {
-		args = asPatroni(args)
+		args = translatePatroniArgs(args)
 	}
 	root.SetArgs(args)
 	err := root.ExecuteContext(context.Background())
@@ -66,8 +66,8 @@ func Main(o Options) {
 	}
 }
 
-// asPatroni is what the arguments of Patroni's daemon are here.
-func asPatroni(args []string) []string {
+// translatePatroniArgs converts the arguments of Patroni's daemon to pgregent's.
+func translatePatroniArgs(args []string) []string {
 	switch {
 	case len(args) == 0 || !strings.HasPrefix(args[0], "-"):
 		return append([]string{"run"}, args...)
@@ -77,13 +77,13 @@ func asPatroni(args []string) []string {
 	return args
 }
 
-// exitCode ends the process with a code and without a message.
+// exitCode is an error that makes Main exit with that status and print nothing.
 type exitCode int
 
 func (e exitCode) Error() string { return fmt.Sprintf("exit %d", int(e)) }
 
-// commands is the whole command line.
-func (o Options) commands(classic bool, in io.Reader, out, errOut io.Writer) *cobra.Command {
+// commands returns the root command: patronictl's if patronictl is set, otherwise pgregent's.
+func (o Options) commands(patronictl bool, in io.Reader, out, errOut io.Writer) *cobra.Command {
 	env := ctl.Env{
 		In: in, Out: out, Err: errOut, Environ: os.Environ(), Version: o.version(), Sections: o.sections(),
 		Members: "/etc/pgregent/*.yml",
@@ -96,7 +96,7 @@ func (o Options) commands(classic bool, in io.Reader, out, errOut io.Writer) *co
 		env.Terminal = term.IsTerminal(int(f.Fd()))
 	}
 	var root *cobra.Command
-	if classic {
+	if patronictl {
 		root = ctl.Patronictl(env)
 	} else {
 		root = &cobra.Command{
@@ -108,16 +108,16 @@ func (o Options) commands(classic bool, in io.Reader, out, errOut io.Writer) *co
 			daemonCommand("run", "Run this node", o.runDaemon),
 			o.validateCommand(in),
 			daemonCommand("detach", "End the daemon of this node and nothing else, for an upgrade", o.runDetach),
-			hidden(daemonCommand(releaseName, "Give back the lease of a daemon that was killed", o.runRelease)),
+			hidden(daemonCommand(releaseCommand, "Give back the lease of a daemon that was killed", o.runRelease)),
 		)
 		root.AddCommand(ctl.Commands(env, false)...)
-		root.AddCommand(ofTheBuild(root)...)
+		root.AddCommand(buildCommands(root)...)
 		root.Version = o.version()
 	}
 	root.SetIn(in)
 	root.SetOut(out)
 	root.SetErr(errOut)
-	// A second signal kills: the first ends what is being done.
+	// SIGINT and SIGTERM cancel the command's context. The run command handles signals itself.
 	run := root.PersistentPreRun
 	root.PersistentPreRun = func(c *cobra.Command, args []string) {
 		if run != nil {
@@ -132,7 +132,8 @@ func (o Options) commands(classic bool, in io.Reader, out, errOut io.Writer) *co
 	return root
 }
 
-// daemonCommand is a command for the node itself, which its configuration file describes, or the environment.
+// daemonCommand returns a command that acts on the local member. The member is configured by the file in the only
+// argument, or by the environment.
 func daemonCommand(name, short string, f func(ctx context.Context, path string, environ []string, out,
 	errOut io.Writer) error) *cobra.Command {
 	c := &cobra.Command{Use: name + " FILE.yml", Short: short, DisableFlagsInUseLine: true}

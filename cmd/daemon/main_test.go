@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestMan: every command that is listed has a page with its options.
+// TestMan checks that every visible command has a man page with its options.
 func TestMan(t *testing.T) {
 	dir := t.TempDir()
 	root := Options{}.commands(false, strings.NewReader(""), &bytes.Buffer{}, &bytes.Buffer{})
@@ -31,7 +31,7 @@ func TestMan(t *testing.T) {
 	require.Contains(t, string(b), "dry-run")
 }
 
-// TestCompletion: the shells that people have get a script.
+// TestCompletion checks that completion scripts are generated for the common shells.
 func TestCompletion(t *testing.T) {
 	for _, shell := range []string{"bash", "zsh", "fish"} {
 		var out bytes.Buffer
@@ -42,7 +42,7 @@ func TestCompletion(t *testing.T) {
 	}
 }
 
-// TestAsPatroni: through a link named patroni it takes what images and unit files give to Patroni.
+// TestAsPatroni checks the translation of the arguments that images and unit files pass to Patroni.
 func TestAsPatroni(t *testing.T) {
 	for given, want := range map[string]string{
 		"":                               "run",
@@ -51,12 +51,12 @@ func TestAsPatroni(t *testing.T) {
 		"--version":                      "--version",
 		"-h":                             "-h",
 	} {
-		require.Equal(t, strings.Fields(want), asPatroni(strings.Fields(given)), given)
+		require.Equal(t, strings.Fields(want), translatePatroniArgs(strings.Fields(given)), given)
 	}
 }
 
-// TestCommandLines: a command that is not there, and options that are wrong, are named, and patronictl has no commands
-// of the daemon.
+// TestCommandLines checks the errors for unknown commands and invalid options, and that patronictl has no daemon
+// commands.
 func TestCommandLines(t *testing.T) {
 	for _, c := range []struct {
 		classic bool
@@ -78,7 +78,8 @@ func TestCommandLines(t *testing.T) {
 	}
 }
 
-// TestValidateVIPManager: what is printed for a file of vip-manager can be pasted; what is not in it is said beside.
+// TestValidateVIPManager checks that a vip-manager file is printed as a vip section, with warnings for the settings
+// that are dropped.
 func TestValidateVIPManager(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "vip-manager.yml")
 	require.NoError(t, os.WriteFile(path, []byte(`{ip: 10.0.0.5, netmask: 24, interface: eth0, interval: 500,
@@ -91,7 +92,7 @@ func TestValidateVIPManager(t *testing.T) {
 	require.Contains(t, errOut.String(), "warning: not taken over: interval: ")
 }
 
-// TestValidatePipes: a configuration that somebody pipes in can be read once, and is checked like a file.
+// TestValidatePipes checks that a configuration can be validated from a pipe, which can be read only once.
 func TestValidatePipes(t *testing.T) {
 	const text = "{name: pg1, scope: demo, etcd3: {host: h}, restapi: {listen: 'h:1', connect_address: 'h:1'}, postgresql: {data_dir: /d, " +
 		"connect_address: 'h:2', listen: 'h:2', authentication: {replication: {username: r}, superuser: {username: s}}}}"

@@ -10,11 +10,11 @@ import (
 	"github.com/spf13/cobra/doc"
 )
 
-// ofTheBuild are commands that only building needs: no node carries them.
+// buildCommands returns the commands that are needed only to build packages.
 func ofTheBuild(root *cobra.Command) []*cobra.Command { return []*cobra.Command{manCommand(root)} }
 
-// manCommand writes a man page for every command; "make man" calls it. What it takes (a reader of Markdown) would cost
-// every node a quarter of a megabyte.
+// manCommand returns the command that "make man" runs to write the man pages. It is behind a build tag because its
+// Markdown parser would add about 250 kB to the binary.
 func manCommand(root *cobra.Command) *cobra.Command {
 	return &cobra.Command{
 		Use: "man DIR", Short: "Write man pages", Hidden: true, Args: cobra.ExactArgs(1),

@@ -4,5 +4,5 @@ package daemon
 
 import "github.com/spf13/cobra"
 
-// ofTheBuild are commands that only building needs: see man.go.
-func ofTheBuild(*cobra.Command) []*cobra.Command { return nil }
+// buildCommands returns no commands without the man build tag. See man.go.
+func buildCommands(*cobra.Command) []*cobra.Command { return nil }

@@ -12,55 +12,55 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// peers asks the other members, with the users and certificates of the newest file. While passwords are replaced on one
-// member after another, those who were not reloaded yet want the ones before.
+// peers calls the REST API of other members with the credentials and certificates of the latest configuration. It also
+// keeps the previous credentials: during a password rotation, members that have not been reloaded still require them.
 type peers struct {
-	now atomic.Pointer[asking]
+	current atomic.Pointer[peerCredentials]
 }
 
-type asking struct {
-	as     config.Ctl
-	client *rest.Client
-	former *asking // nil: there was none
+type peerCredentials struct {
+	config   config.Ctl
+	client   *rest.Client
+	previous *peerCredentials // the client with the previous credentials, or nil
 }
 
 var _ ha.Peers = (*peers)(nil)
 
-// prepare reads the files of the section; take puts it in force.
-func (p *peers) prepare(c config.Ctl) (take func(), err error) {
+// prepare loads the certificates of the ctl section. Calling apply puts the section into effect.
+func (p *peers) prepare(c config.Ctl) (apply func(), err error) {
 	client, err := peerClient(c)
 	if err != nil {
 		return nil, err
 	}
 	return func() {
-		next, last := &asking{as: c, client: client}, p.now.Load()
+		next, last := &peerCredentials{config: c, client: client}, p.current.Load()
 		switch {
 		case last == nil:
-		case last.as.Username == c.Username && last.as.Password == c.Password:
-			next.former = last.former
+		case last.config.Username == c.Username && last.config.Password == c.Password:
+			next.previous = last.previous
 		default:
-			next.former = &asking{client: last.client}
+			next.previous = &peerCredentials{client: last.client}
 		}
-		p.now.Store(next)
+		p.current.Store(next)
 	}, nil
 }
 
 // Status implements ha.Peers.
 func (p *peers) Status(ctx context.Context, apiURL string) (rest.Status, error) {
-	return p.now.Load().client.Status(ctx, apiURL)
+	return p.current.Load().client.Status(ctx, apiURL)
 }
 
-// Events are what the member remembers.
+// Events returns a member's recent events.
 func (p *peers) Events(ctx context.Context, apiURL string, since time.Time, newest int) (events.Lines, error) {
-	return p.now.Load().client.Events(ctx, apiURL, since, newest)
+	return p.current.Load().client.Events(ctx, apiURL, since, newest)
 }
 
-// Post implements ha.Peers. A request that is refused for its user did nothing.
+// Post implements ha.Peers. A request rejected with 401 had no effect, so it is retried with the previous credentials.
 func (p *peers) Post(ctx context.Context, url string, body []byte) (text string, code int, err error) {
-	now := p.now.Load()
-	text, code, err = now.client.Post(ctx, url, body)
-	if err == nil && code == http.StatusUnauthorized && now.former != nil {
-		return now.former.client.Post(ctx, url, body)
+	current := p.current.Load()
+	text, code, err = current.client.Post(ctx, url, body)
+	if err == nil && code == http.StatusUnauthorized && current.previous != nil {
+		return current.previous.client.Post(ctx, url, body)
 	}
 	return text, code, err
 }

@@ -8,18 +8,18 @@ import (
 	"sync"
 )
 
-// levelCritical is for what ends the program; Patroni calls it so.
+// levelCritical is Patroni's CRITICAL level, for fatal errors.
 const levelCritical = slog.LevelError + 4
 
-// plainLog writes lines as Patroni's default log.format does, "2026-12-18 21:50:03,123 INFO: message", so that what
-// watches its logs goes on working, and the attributes behind the message as key=value.
+// plainLog is a slog.Handler that writes Patroni's default log.format, "2026-12-18 21:50:03,123 INFO: message", so that
+// existing log monitoring keeps working. Attributes follow the message as key=value.
 type plainLog struct {
 	out   *plainOut
-	attrs slog.Handler // writes them into out.line
+	attrs slog.Handler // formats the attributes into out.line
 	level slog.Leveler
 }
 
-// plainOut is shared by a logger and those made from it: a line is written whole.
+// plainOut is shared by a handler and those derived from it, so that lines are not interleaved.
 type plainOut struct {
 	mu   sync.Mutex
 	to   io.Writer
@@ -31,7 +31,7 @@ func newPlainLog(to io.Writer, level slog.Leveler) slog.Handler {
 	attrs := slog.NewTextHandler(&out.line, &slog.HandlerOptions{Level: level,
 		ReplaceAttr: func(groups []string, a slog.Attr) slog.Attr {
 			if len(groups) == 0 && (a.Key == slog.TimeKey || a.Key == slog.LevelKey || a.Key == slog.MessageKey) {
-				return slog.Attr{} // they stand in front
+				return slog.Attr{} // Handle writes these itself
 			}
 			return a
 		}})
@@ -56,7 +56,7 @@ func (h *plainLog) Handle(ctx context.Context, r slog.Record) error {
 	line.WriteString(r.Time.Format("2006-01-02 15:04:05,000 "))
 	line.WriteString(levelName(r.Level))
 	line.WriteString(": ")
-	// A line break in a message, of PostgreSQL's say, must not look like another line of ours.
+	// Escape newlines, as in PostgreSQL's messages, so that they do not look like separate records.
 	line.Write(bytes.ReplaceAll([]byte(r.Message), []byte("\n"), []byte(`\n`)))
 	line.WriteByte(' ')
 	if err := h.attrs.Handle(ctx, r); err != nil {
@@ -70,7 +70,7 @@ func (h *plainLog) Handle(ctx context.Context, r slog.Record) error {
 	return err
 }
 
-// levelName is a level as Python's logging names it.
+// levelName returns the name that Python's logging module uses for l.
 func levelName(l slog.Level) string {
 	switch {
 	case l >= levelCritical:

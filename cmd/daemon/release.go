@@ -18,28 +18,29 @@ import (
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
-// releaseName is the command that a guard runs, and nobody else.
-const releaseName = "release"
+// releaseCommand is the name of the hidden command that only the guard runs.
+const releaseCommand = "release"
 
-// releasing has the guard give the lease back when this daemon was killed and does not come back.
-func (d *daemon) releasing(o fence.Options) fence.Options {
+// withRelease returns o with the command that the guard runs to release the lease if this daemon is killed and not
+// restarted.
+func (d *daemon) withRelease(o fence.Options) fence.Options {
 	self, err := os.Executable()
 	if err != nil {
 		d.log.Warn("the lease will run out when this process is killed and does not come back", "error", err)
 		return o
 	}
-	o.Release.Args = []string{self, releaseName}
+	o.Release.Args = []string{self, releaseCommand}
 	if d.path != "" {
 		o.Release.Args = append(o.Release.Args, d.path)
 	}
-	o.Release.Dir, _ = filepath.Abs(".")                                              // where the paths of the file begin
-	o.Release.Env = slices.DeleteFunc(slices.Clone(d.environ), func(kv string) bool { // which the guard does not have
+	o.Release.Dir, _ = filepath.Abs(".")                                              // base of relative paths
+	o.Release.Env = slices.DeleteFunc(slices.Clone(d.environ), func(kv string) bool { // the guard does not inherit these
 		return !strings.HasPrefix(kv, "PATRONI_")
 	})
 	return o
 }
 
-// runRelease is what releasing has the guard run.
+// runRelease implements the command that withRelease configures. It retries until ctx is canceled.
 func (o Options) runRelease(ctx context.Context, path string, environ []string, _, errOut io.Writer) error {
 	ended, ok := fence.EndedEpoch()
 	if !ok {

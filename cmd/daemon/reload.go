@@ -13,8 +13,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/local"
 )
 
-// reloadable is what a reload puts in force, and all that it looks at: a setting that counts after a reload
-// (config.ChangeReload) is in here.
+// reloadable holds everything that a reload applies. Every setting marked config.ChangeReload must be represented here.
 type reloadable struct {
 	log     config.Log
 	ctl     config.Ctl
@@ -27,7 +26,7 @@ type reloadable struct {
 }
 
 func reloadableOf(started, c *config.Config) (reloadable, error) {
-	store, err := liveSettings(started, c)
+	store, err := reloadableStoreSettings(started, c)
 	ctl := c.Ctl
 	ctl.RequireTLS = started.Ctl.RequireTLS // TLS is turned on or off only by a restart
 	return reloadable{
@@ -37,8 +36,8 @@ func reloadableOf(started, c *config.Config) (reloadable, error) {
 	}, err
 }
 
-// reload reads the file again. Everything that can be wrong is looked at first, so that a file that cannot be used
-// changes nothing. What needs a restart of the agent keeps its old value and is named.
+// reload reads the configuration file again. It validates everything before it applies anything, so an invalid file
+// changes nothing. Settings that need a restart of the agent keep their values and are listed in the result.
 func (d *daemon) reload(ctx context.Context) (ha.Reloaded, error) {
 	c, warnings, err := config.Load(d.path, d.environ, d.options.sections()...)
 	if err != nil {
@@ -55,13 +54,13 @@ func (d *daemon) reload(ctx context.Context) (ha.Reloaded, error) {
 	if err != nil {
 		return ha.Reloaded{}, err
 	}
-	ask, err := d.peers.prepare(r.ctl)
+	applyPeers, err := d.peers.prepare(r.ctl)
 	if err != nil {
 		return ha.Reloaded{}, err
 	}
-	serve := func(context.Context) {}
+	applyAPI := func(context.Context) {}
 	if api := d.api.Load(); api != nil {
-		if serve, err = api.prepare(r.api); err != nil {
+		if applyAPI, err = api.prepare(r.api); err != nil {
 			return ha.Reloaded{}, err
 		}
 	}
@@ -72,8 +71,8 @@ func (d *daemon) reload(ctx context.Context) (ha.Reloaded, error) {
 		}
 	}
 	logs()
-	ask()
-	serve(ctx)
+	applyPeers()
+	applyAPI(ctx)
 	d.scripts.reload(r.scripts)
 	changes := config.Compare(d.config, c)
 	waiting := changes.Waiting()

@@ -18,7 +18,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/config"
 )
 
-// settingsFile is a file with the settings, by their dotted paths, over what every file needs.
+// settingsFile writes a minimal configuration overlaid with settings, keyed by dotted path, and returns its path.
 func settingsFile(t *testing.T, settings map[string]any) string {
 	t.Helper()
 	all := map[string]any{
@@ -50,7 +50,7 @@ func settingsFile(t *testing.T, settings map[string]any) string {
 	return path
 }
 
-// values are two that a setting may have, the first of them without the setting where that is possible.
+// values returns two configurations that differ in s. Where possible, before omits the setting.
 func values(t *testing.T, s config.Setting) (before, after map[string]any) {
 	if secret, ok := strings.CutSuffix(s.Path, "_file"); ok && s.Path != "dns.key_file" {
 		before, after = values(t, config.Setting{Path: secret, Type: s.Type})
@@ -98,7 +98,7 @@ func values(t *testing.T, s config.Setting) (before, after map[string]any) {
 		}
 	case s.Path == "ctl.authentication.password":
 		before["ctl.authentication.username"], after["ctl.authentication.username"] = "a", "a"
-	case s.Path == "postgresql.authentication.rewind.username": // the others need it
+	case s.Path == "postgresql.authentication.rewind.username": // required by the other rewind settings
 	case strings.HasPrefix(s.Path, "postgresql.authentication.rewind."):
 		before["postgresql.authentication.rewind.username"], after["postgresql.authentication.rewind.username"] = "rw",
 			"rw"
@@ -146,16 +146,15 @@ func values(t *testing.T, s config.Setting) (before, after map[string]any) {
 	return before, after
 }
 
-// TestEverySettingIsReloadedOrNamed: nothing that is changed in the file is accepted and ignored in silence. A setting
-// of which the reference says that a reload is enough is in what a reload puts in force; every other one is named,
-// until it is changed back.
+// TestEverySettingIsReloadedOrNamed checks that no change is silently ignored. A setting documented as reloadable is
+// applied by a reload; any other is reported until it is reverted.
 func TestEverySettingIsReloadedOrNamed(t *testing.T) {
 	all := config.Settings()
 	for _, s := range all {
 		if s.Type == "a mapping" && slices.ContainsFunc(all, func(o config.Setting) bool {
 			return strings.HasPrefix(o.Path, s.Path+".")
 		}) {
-			continue // its settings are looked at
+			continue // its nested settings are tested
 		}
 		before, after := values(t, s)
 		old, _, err := config.Load(settingsFile(t, before), nil)
@@ -185,8 +184,8 @@ func TestEverySettingIsReloadedOrNamed(t *testing.T) {
 	}
 }
 
-// reloading is a daemon as far as reload needs one.
-func reloading(t *testing.T, path string) (*daemon, *bytes.Buffer) {
+// newReloadableDaemon returns a daemon with only the parts that reload needs, and its log output.
+func newReloadableDaemon(t *testing.T, path string) (*daemon, *bytes.Buffer) {
 	t.Helper()
 	c, _, err := config.Load(path, nil)
 	require.NoError(t, err)
@@ -194,20 +193,20 @@ func reloading(t *testing.T, path string) (*daemon, *bytes.Buffer) {
 	logs, err := newLogs(c.Log, out)
 	require.NoError(t, err)
 	d := &daemon{config: c, path: path, log: logs.log, logs: logs, scripts: newScripts(c.Scripts)}
-	ask, err := d.peers.prepare(c.Ctl)
+	applyPeers, err := d.peers.prepare(c.Ctl)
 	require.NoError(t, err)
-	ask()
+	applyPeers()
 	return d, out
 }
 
-// TestReloadOfTheLog: level, form and folder change at once, also for those parts that have their logger already.
+// TestReloadOfTheLog checks that level, format and directory change at once, also for loggers derived earlier.
 func TestReloadOfTheLog(t *testing.T) {
 	path := settingsFile(t, nil)
-	d, out := reloading(t, path)
+	d, out := newReloadableDaemon(t, path)
 	part := d.log.With("member", "pg1")
 	part.Debug("too fine")
 	require.Empty(t, out.String())
-	folder := t.TempDir()
+	dir := t.TempDir()
 	change := func(log map[string]any) {
 		text, err := os.ReadFile(settingsFile(t, map[string]any{"log": log}))
 		require.NoError(t, err)
@@ -219,24 +218,24 @@ func TestReloadOfTheLog(t *testing.T) {
 	change(map[string]any{"level": "DEBUG", "type": "json"})
 	part.Debug("fine enough")
 	require.Contains(t, out.String(), `"msg":"fine enough","member":"pg1"`)
-	change(map[string]any{"dir": folder})
+	change(map[string]any{"dir": dir})
 	part.Info("elsewhere")
 	part.Debug("too fine")
-	text, err := os.ReadFile(filepath.Join(folder, "pgregent.log"))
+	text, err := os.ReadFile(filepath.Join(dir, "pgregent.log"))
 	require.NoError(t, err)
 	require.Contains(t, string(text), "INFO: elsewhere member=pg1")
 	require.NotContains(t, out.String()+string(text), "too fine")
 }
 
-// TestReloadOfAFileThatCannotBeUsed: all of the old configuration stays in force, and the error says what is wrong.
+// TestReloadOfAFileThatCannotBeUsed checks that an invalid file changes nothing and that the error names the cause.
 func TestReloadOfAFileThatCannotBeUsed(t *testing.T) {
 	path := settingsFile(t, map[string]any{"restapi.authentication.username": "a",
 		"restapi.authentication.password": "old"})
-	d, _ := reloading(t, path)
+	d, _ := newReloadableDaemon(t, path)
 	for want, bad := range map[string]map[string]any{
 		"restapi.listen":      {"restapi.listen": "nonsense", "log": map[string]any{"level": "DEBUG"}},
 		"ctl.cacert":          {"ctl.cacert": "/no/such/file", "log": map[string]any{"level": "DEBUG"}},
-		"log.dir":             {"log": map[string]any{"level": "DEBUG", "dir": "/no/such/folder"}},
+		"log.dir":             {"log": map[string]any{"level": "DEBUG", "dir": "/no/such/dir"}},
 		"postgresql.data_dir": {"postgresql.data_dir": nil, "log": map[string]any{"level": "DEBUG"}},
 		"more than one store": {"consul.host": "a", "log": map[string]any{"level": "DEBUG"}},
 		"bootstrap.dcs: citus": {"bootstrap.dcs": map[string]any{"citus": map[string]any{"group": 0}},
@@ -246,7 +245,7 @@ func TestReloadOfAFileThatCannotBeUsed(t *testing.T) {
 		_, err := d.reload(t.Context())
 		require.ErrorContains(t, err, want)
 		require.False(t, d.log.Enabled(t.Context(), slog.LevelDebug), want)
-		require.Equal(t, "old", d.peers.now.Load().as.Password, want)
+		require.Equal(t, "old", d.peers.current.Load().config.Password, want)
 	}
 	d.path = settingsFile(t, map[string]any{"postgresql.listen": "127.0.0.1:9999", "name": "pg2"})
 	r, err := d.reload(t.Context())

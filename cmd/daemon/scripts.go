@@ -11,8 +11,8 @@ import (
 	"github.com/pgregent/pgregent/ha"
 )
 
-// scripts are the programs that the file and the dynamic configuration name: callbacks, pre_promote and before_stop.
-// What the file says wins, the callbacks as a whole (reference section 4.1).
+// scripts runs the callback, pre_promote and before_stop scripts. As in Patroni, the local configuration overrides the
+// dynamic configuration, and its callbacks replace the dynamic ones as a whole.
 type scripts struct {
 	callbacks *exec.Scripts
 
@@ -29,7 +29,7 @@ func newScripts(local config.Scripts) *scripts {
 	return s
 }
 
-// reload takes over what the file says now.
+// reload applies a new local configuration.
 func (s *scripts) reload(local config.Scripts) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -70,11 +70,12 @@ func (s *scripts) BeforeStop(ctx context.Context) error {
 	return s.run(ctx, "before_stop", &s.local.BeforeStop)
 }
 
-// run runs the command line that the file has, else the dynamic configuration's under the key, within the limit that is
-// the file's alone. No line is none to run. The lock is not held while it runs: a reload does not wait for a program.
-func (s *scripts) run(ctx context.Context, key string, ofFile *config.Script) error {
+// run runs the script from the local configuration, or else the one under key in the dynamic configuration, if any. The
+// timeout always comes from the local configuration. The lock is released first, so that a reload does not wait for the
+// script.
+func (s *scripts) run(ctx context.Context, key string, local *config.Script) error {
 	s.mu.Lock()
-	line, limit := ofFile.Line, ofFile.Limit
+	line, timeout := local.Line, local.Limit
 	if line == "" {
 		line, _ = s.dynamic[key].(string)
 	}
@@ -82,7 +83,7 @@ func (s *scripts) run(ctx context.Context, key string, ofFile *config.Script) er
 	if line == "" {
 		return nil
 	}
-	call, cancel := exec.Limit(ctx, limit)
+	call, cancel := exec.Limit(ctx, timeout)
 	defer cancel()
 	return exec.Run(call, line)
 }

@@ -35,7 +35,7 @@ func (d *daemon) awaitDCS(ctx context.Context, node *ha.Node) error {
 				return abort(err)
 			}
 			// Without this, systemd stops a unit of Type=notify after TimeoutStartSec.
-			notify("READY=1")
+			notifySystemd("READY=1")
 		}
 	}
 }

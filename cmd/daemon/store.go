@@ -14,8 +14,8 @@ import (
 	"github.com/pgregent/pgregent/dcs/etcd"
 )
 
-// openStore opens the store that the file names, at the cluster's prefix /<namespace>/<scope> (reference section 1.1).
-// member: for a daemon, which the file has to describe as a whole.
+// openStore opens the configured DCS at the cluster's prefix, /<namespace>/<scope>. member is set for a daemon, which
+// needs a complete member configuration, and unset for other commands.
 func (o Options) openStore(ctx context.Context, c *config.Config, member bool, log *slog.Logger) (*dcs.Client, error) {
 	prefix := newEnv(c, log).Prefix
 	var store dcs.Store
@@ -38,12 +38,12 @@ func (o Options) openStore(ctx context.Context, c *config.Config, member bool, l
 	return dcs.NewClient(store, nil), nil
 }
 
-// liveSettings are what the next file can give the store that the daemon was started with, while it is in use: all
-// settings of etcd, token and certificates of Consul. nil: none.
-func liveSettings(started, next *config.Config) (settings any, err error) {
+// reloadableStoreSettings returns the settings from next that can be applied to the open DCS client: all settings for
+// etcd, and the token and certificates for Consul. It returns nil for other backends.
+func reloadableStoreSettings(started, next *config.Config) (settings any, err error) {
 	name := started.Store()
 	if next.Store() != name {
-		next = started // another store needs a restart (config.Compare)
+		next = started // changing the backend needs a restart (config.Compare)
 	}
 	switch name {
 	case "etcd3":
@@ -61,10 +61,10 @@ func liveSettings(started, next *config.Config) (settings any, err error) {
 	return settings, err
 }
 
-// reloadStore puts changed settings in force. What they say may be right and the servers not ready for it, so an error
-// is no reason to refuse the file: the settings before stay in force.
+// reloadStore applies changed DCS settings. On error the previous settings stay in effect. The caller does not reject
+// the file then, because the settings may be correct and the servers not yet ready for them.
 func (d *daemon) reloadStore(ctx context.Context, next any) (err error) {
-	if d.store == nil || reflect.DeepEqual(next, d.stored) {
+	if d.store == nil || reflect.DeepEqual(next, d.storeSettings) {
 		return nil
 	}
 	client := d.store.connected()
@@ -76,13 +76,13 @@ func (d *daemon) reloadStore(ctx context.Context, next any) (err error) {
 		err = s.Reconfigure(ctx, next.(etcd.Config))
 	case interface {
 		Reconfigure(context.Context, consul.Config) error
-	}: // with its catalog or without
+	}: // *consul.Store or *catalog
 		err = s.Reconfigure(ctx, next.(consul.Config))
 	}
 	if err != nil {
 		return fmt.Errorf("the changed settings of %s are not in force, those before are: %w: correct them, or reload again when the store takes them", d.config.Store(), err)
 	}
-	d.stored = next
+	d.storeSettings = next
 	return nil
 }
 
@@ -95,7 +95,7 @@ func openEtcd(ctx context.Context, s config.Section, prefix string, log *slog.Lo
 	return etcd.Open(ctx, e)
 }
 
-// etcdConfig reads the section etcd3 (reference section 4.2).
+// etcdConfig parses the etcd3 section.
 func etcdConfig(s config.Section) (etcd.Config, error) {
 	e := etcd.Config{
 		Host: s.Text("host"), Hosts: s.List("hosts"), URL: s.Text("url"), Proxy: s.Text("proxy"), SRV: s.Text("srv"),

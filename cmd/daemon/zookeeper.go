@@ -20,7 +20,7 @@ func openZooKeeper(ctx context.Context, c *config.Config, prefix string, log *sl
 	return zookeeper.Open(ctx, z)
 }
 
-// zookeeperConfig reads the section zookeeper, or exhibitor instead of it (reference section 4.2).
+// zookeeperConfig parses the zookeeper section, or the exhibitor section that replaces it.
 func zookeeperConfig(s, exhibitor config.Section) (zookeeper.Config, error) {
 	z := zookeeper.Config{
 		Hosts: s.List("hosts"), UseSSL: s.Bool("use_ssl"), CACert: s.Text("cacert"), Cert: s.Text("cert"),

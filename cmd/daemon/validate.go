@@ -20,11 +20,11 @@ func (o Options) validateCommand(in io.Reader) *cobra.Command {
 	return c
 }
 
-// validate is `pgregent validate FILE.yml`. The file may also be that of vip-manager, which becomes a section of ours.
-// Unless *syntaxOnly is set, it also checks the files and programs that the configuration refers to.
+// validate implements `pgregent validate FILE.yml`. Unless *syntaxOnly is set, it also checks the files and programs
+// that the configuration refers to. Given a vip-manager file, it prints the equivalent vip section.
 func (o Options) validate(in io.Reader, syntaxOnly *bool) func(_ context.Context, path string, environ []string, out, errOut io.Writer) error {
 	return func(ctx context.Context, path string, environ []string, out, errOut io.Writer) error {
-		path, text, err := content(path, in)
+		path, text, err := readInput(path, in)
 		if err != nil {
 			return fmt.Errorf("the configuration cannot be read: %w", err)
 		}
@@ -56,9 +56,9 @@ func (o Options) validate(in io.Reader, syntaxOnly *bool) func(_ context.Context
 	}
 }
 
-// content is what a file holds, and what people call it. It is read once: a pipe has nothing more then. Nil: it is a
-// folder, or the environment has the configuration.
-func content(path string, in io.Reader) (name string, text []byte, err error) {
+// readInput returns the display name and the contents of a configuration file. The file is read only once, because it
+// may be a pipe. text is nil if path is a directory or is empty.
+func readInput(path string, in io.Reader) (name string, text []byte, err error) {
 	if path == "-" || path == "/dev/stdin" {
 		text, err = io.ReadAll(in)
 		return "the input", text, err
