@@ -16,8 +16,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// watchCacheStore imitates the Kubernetes store: it has a watch cache, prefers long sessions, and renews the session with the
-// lease.
+// watchCacheStore imitates the Kubernetes store: it has a watch cache, prefers long sessions, and renews the session
+// with the lease.
 type watchCacheStore struct {
 	readStore
 	renewals atomic.Int64
