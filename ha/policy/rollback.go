@@ -152,6 +152,9 @@ func rolledBack(v View, c Config) Decision {
 			Detail: "no leader: waiting for PostgreSQL to replay its local WAL"}
 	}
 	if !acceptsLoss(v) {
+		if v.Lease.TakeAlone && v.Server.Role == RoleReplica && !v.Cluster.Failover.Requested() {
+			return acquireToRelease(v, why)
+		}
 		return stayOut(v, ReasonRolledBack, RollbackProblem(v))
 	}
 	if why := whySelfIneligible(v, c, true); why != "" {
@@ -161,6 +164,21 @@ func rolledBack(v View, c Config) Decision {
 		return waitForLease(v)
 	}
 	return leaderRace(v, c, true)
+}
+
+// acquireToRelease acquires a record that this node renewed in a pause, which no other member can acquire by waiting
+// (rule R4b). It announces no promotion, so the recorded positions remain and releaseRolledBack releases the lease.
+func acquireToRelease(v View, why string) Decision {
+	why += "; this member held the lease in a pause, and acquires it only to release it"
+	switch {
+	case !v.Lease.mayAcquire():
+		d := waitForLease(v)
+		d.Reason, d.Detail = ReasonRolledBack, why
+		return d
+	case v.Lease.NeedVotes:
+		return requestVotes(v, why)
+	}
+	return Decision{Reason: ReasonTaking, Detail: why, Wake: shortInterval, Actions: []Action{Take{}}}
 }
 
 // acceptsLoss reports whether rolled-back data may become the primary. PostgreSQL must run as a standby, so that the
