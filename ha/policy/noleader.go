@@ -64,8 +64,18 @@ func prepareForRace(v View, c Config) (Decision, bool) {
 	case v.Server.Data == DataReady && v.Server.Process == ProcessNone && v.Server.Branch.End.LSN == 0:
 		d.Detail = "nobody leads: finding out where the local WAL ends"
 		return attempt(v, TaskMeasure, d, Measure{}), true
+	case v.Server.Data == DataReady && v.Server.Process == ProcessNone && historyIncomplete(v) && whyDiverged(v) != "":
+		d.Detail = "no leader: starting PostgreSQL read-only to read the history of its latest timeline"
+		return attempt(v, TaskStartReplica, d, StartReplica{}), true
 	}
 	return d, false
+}
+
+// historyIncomplete reports whether a standby's WAL ends on a later timeline than its known history. A stopped server's
+// history comes from pg_control, which lacks a timeline switch after a crash before the next restartpoint.
+func historyIncomplete(v View) bool {
+	b := v.Server.Branch
+	return !v.Server.WasPrimary && b.History.Known() && b.End.Timeline > b.History.Tip
 }
 
 // waitForLease waits until rule R4 allows an acquisition. It polls the peers shortly before, so that the poll does not

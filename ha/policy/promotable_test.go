@@ -110,6 +110,20 @@ func TestHistoryKeyNeedsMatchingMember(t *testing.T) {
 	require.NotEmpty(t, whyDiverged(v), "who does not answer may be on it")
 }
 
+// A standby that crashed soon after a timeline switch appears to contradict the history key until it runs again.
+func TestCrashedStandbyStartsToReadItsHistory(t *testing.T) {
+	end := wal.Position{Timeline: 2, LSN: 0x3000200}
+	history := wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 0x3000100}}}
+	var v View
+	v.Cluster.History.Lines = []cluster.HistoryLine{{Timeline: 1, LSN: 0x3000100}}
+	v.Peers = []Peer{{Name: "b", Answered: true, End: end, History: history}}
+	v.Server = Server{Data: DataReady, Process: ProcessNone, Branch: cluster.Branch{History: wal.History{Tip: 1}, End: end}}
+	require.Equal(t, []Action{StartReplica{}}, noLeader(v, Config{}).Actions)
+
+	v.Server.Branch.History = history
+	require.Empty(t, whyDiverged(v))
+}
+
 // A standby leader may replace its data and fail before it publishes the new lineage.
 func TestLostLineageIsIgnored(t *testing.T) {
 	var v View
