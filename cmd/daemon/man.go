@@ -11,7 +11,7 @@ import (
 )
 
 // buildCommands returns the commands that are needed only to build packages.
-func ofTheBuild(root *cobra.Command) []*cobra.Command { return []*cobra.Command{manCommand(root)} }
+func buildCommands(root *cobra.Command) []*cobra.Command { return []*cobra.Command{manCommand(root)} }
 
 // manCommand returns the command that "make man" runs to write the man pages. It is behind a build tag because its
 // Markdown parser would add about 250 kB to the binary.
