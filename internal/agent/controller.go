@@ -31,6 +31,9 @@ type controller struct {
 	failed  bool // the last attempt failed
 	backoff time.Duration
 
+	// newUpstream is the upstream that was last configured, until an observation shows it; see expectedUpstream.
+	newUpstream *string
+
 	certificateChanges uint64 // the last value of postgres.Status.CertificateChanges
 
 	unknown []string // parameters that warnUnknown has logged
@@ -40,6 +43,10 @@ type controller struct {
 func (p *controller) configure(ctx context.Context, s postgres.Settings, role postgres.Role,
 	up postgres.Upstream) (postgres.Configured, error) {
 	done, err := p.Configure(ctx, s, role, up)
+	// A failed attempt to disconnect may have taken effect, and must not be undone either.
+	if role == postgres.RoleReplica && !up.Keep && (err == nil || up.Name == "") {
+		p.newUpstream = new(up.Name)
+	}
 	if err != nil {
 		return done, err
 	}
@@ -100,6 +107,18 @@ func (p *controller) reconcileSettings(ctx context.Context, settings postgres.Se
 	if !begun {
 		p.due = true // The Controller is busy. Retry in the next cycle.
 	}
+}
+
+// expectedUpstream returns the upstream that a change of settings has to preserve, given the observed one.
+//
+// Safety: the observation may predate the last change of the upstream. Writing it back would reconnect a replica that
+// was just disconnected, without a comparison of its WAL with the upstream's (invariant I10).
+func (p *controller) expectedUpstream(observed string) string {
+	if p.newUpstream != nil && *p.newUpstream != observed {
+		return *p.newUpstream
+	}
+	p.newUpstream = nil
+	return observed
 }
 
 // settingsDue makes the next cycle apply the settings again.
@@ -178,11 +197,14 @@ const (
 // started it in, and keeps the upstream in its configuration files.
 func (n *Node) runsAs() (postgres.Role, postgres.Upstream) {
 	s, p := n.server.Status, n.guard.Postmaster
+	if !p.Running || p.Foreign || s.Answered && s.Role == postgres.RolePrimary {
+		n.postgres.newUpstream = nil
+	}
 	switch {
 	case s.Answered && s.Role == postgres.RoleReplica && n.server.upstream() == "?":
 		return postgres.RoleUnknown, postgres.Upstream{} // Wait until the upstream is known.
 	case s.Answered:
-		return s.Role, n.upstreamOf(n.server.upstream())
+		return s.Role, n.upstreamOf(n.postgres.expectedUpstream(n.server.upstream()))
 	case !p.Running || p.Foreign || errors.Is(s.Err, postgres.ErrNotRunning):
 		return postgres.RoleUnknown, postgres.Upstream{}
 	case p.Primary:

@@ -119,7 +119,11 @@ func (t *stateTracker) walMayBeReplaced(record lease.Record) bool {
 	before, _ := cluster.ParseNote([]byte(t.Note))
 	after, _ := cluster.ParseNote(record.Note)
 	skippedEpoch := record.Stamp().Epoch > t.Stamp.Epoch+1
-	return before.Follows || after.Follows || len(after.Outside) > len(before.Outside) || skippedEpoch
+	followed := before.Follows || after.Follows || len(after.Outside) > len(before.Outside)
+	// A second rewind to the same remote timeline leaves Outside as it was, but removes the promotion from the lineage.
+	abandoned := before.Promotion.ID != "" &&
+		!slices.ContainsFunc(after.Line(), func(p cluster.Promotion) bool { return p.ID == before.Promotion.ID })
+	return followed || abandoned || skippedEpoch
 }
 
 // observeKeys copies knownKeys and reports whether a change has to be saved. The status key changes with every commit,
