@@ -232,6 +232,15 @@ func (r *recorder) trackAction(m cycleInput, a policy.Action) {
 	}
 }
 
+// leaderAwaitsPromotion reports whether the lease holder runs as a replica and has not announced its promotion yet.
+func leaderAwaitsPromotion(m cycleInput) bool {
+	leader, ok := m.Cluster.Member(m.Cluster.Leader.Name)
+	announced := m.Lease.Note.Promotion.By(m.record.Epoch, leader.Name)
+	primary := leader.Role == cluster.RolePrimary
+	return ok && leader.Pgregent != "" && !primary && !announced &&
+		!m.Cluster.Config.StandbyCluster
+}
+
 // recordOtherLeader records that this node follows another leader, or that the cluster has no leader.
 func (r *recorder) recordOtherLeader(m cycleInput) {
 	switch m.decision.Reason {
@@ -247,6 +256,9 @@ func (r *recorder) recordOtherLeader(m cycleInput) {
 			ok && l.Pgregent == "" && (l.Role != cluster.RolePrimary || e.Timeline != l.Timeline) ||
 			ok && l.Pgregent != "" && e.Epoch == 0 {
 			return // The leader's new timeline has not arrived here yet.
+		}
+		if leaderAwaitsPromotion(m) {
+			return // Streaming from it does not show that it accepts writes.
 		}
 		if f := r.follows; !r.vacant && !r.Led && f.Other == e.Other && f.Epoch == e.Epoch && f.Timeline == e.Timeline {
 			return
