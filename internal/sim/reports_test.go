@@ -2,6 +2,7 @@ package sim_test
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -34,7 +35,14 @@ func TestAccount(t *testing.T) {
 // account returns the number of reported outages and the errors in the reports.
 func account(t *testing.T, o sim.Options) (outages int, wrong []string) {
 	var mu sync.Mutex
-	each(count(t, 40, 2000), func(seed uint64) bool {
+	seeds := failedSeeds(t)
+	for i := range count(t, 40, 2000) {
+		if !slices.Contains(seeds, i+1) {
+			seeds = append(seeds, i+1)
+		}
+	}
+	each(uint64(len(seeds)), func(i uint64) bool {
+		seed := seeds[i-1]
 		r := sim.Run(seed, o)
 		mu.Lock()
 		defer mu.Unlock()

@@ -3,6 +3,7 @@ package simcluster
 import (
 	"fmt"
 	"maps"
+	"slices"
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/cluster"
@@ -81,7 +82,10 @@ func (n *Node) RollbackIsRecorded() bool {
 // without its rolled-back leader, as while standbys are being added to it. Otherwise it returns nil.
 func (w *World) NeedsForcedFailover(rolledBack *Node) *Node {
 	c := ha.Decode(dcs.Snapshot{Items: []dcs.Item{w.store.item(cluster.KeySync)}})
-	leaderless := len(w.store.item(lease.KeyLeader).Value) == 0
+	// The leader key is no evidence: it remains until its session expires, which can be long after the lease has ended.
+	leaderless := !slices.ContainsFunc(w.nodes, func(n *Node) bool {
+		return n.guard != nil && !n.guard.dead && n.guard.open()
+	})
 	if !leaderless || c.Sync.Leader != rolledBack.name || c.Sync.Quorum < len(c.Sync.Standbys) {
 		return nil
 	}
