@@ -15,8 +15,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// This example bootstraps a cluster of one member. It simulates the DCS, PostgreSQL and the guard so that it runs
-// anywhere; examples/embed uses the real ones.
+// This example bootstraps a cluster of one member. It simulates the DCS, PostgreSQL and the guard so that it needs no
+// servers; examples/embed uses the real ones.
 func Example() {
 	dir, err := os.MkdirTemp("", "example")
 	if err != nil {
