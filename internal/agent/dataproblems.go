@@ -79,9 +79,9 @@ func oneLine(text string) string { return strings.ReplaceAll(text, "\n", "; ") }
 // reportRefusedRejoin publishes that PostgreSQL stays stopped because the leader refuses the replication connection
 // that is needed to compare timelines.
 func (n *Node) reportRefusedRejoin() {
-	probe, text := n.peers.lastProbe, ""
-	waiting := !n.guard.Postmaster.Running && probe.member == n.store.Leader.Name && probe.member != n.cfg.Name
-	if refusal := serverRefusal(probe.err); waiting && refusal != "" {
+	leader, text := n.store.Leader.Name, ""
+	waiting := !n.guard.Postmaster.Running && leader != n.cfg.Name
+	if refusal := serverRefusal(n.peers.probeError(leader)); waiting && refusal != "" {
 		text = "this member cannot join, because the leader refuses its replication connection (" + refusal +
 			"): check max_wal_senders and pg_hba on the leader, and postgresql.authentication.replication"
 	}

@@ -25,6 +25,7 @@ type peers struct {
 	answers   map[string]answer
 	asking    bool
 	asked     time.Duration // time of the last poll
+	hasAsked  bool          // asked is valid; zero is a valid time
 	// askingUnreachable is set while previously unreachable members are polled separately.
 	askingUnreachable bool
 	probing           probeID // the probe in progress; zero if there is none
@@ -39,9 +40,17 @@ type answer struct {
 	err    error
 }
 
+// probeError returns the error of the last timeline probe if it was sent to member, and nil otherwise.
+func (p *peers) probeError(member string) error {
+	if p.lastProbe.member != member {
+		return nil
+	}
+	return p.lastProbe.err
+}
+
 // forget discards all responses. Those from before a leader change or a failover request must not affect the decision.
 func (p *peers) forget() {
-	p.asked = 0
+	p.hasAsked = false
 	clear(p.answers)
 }
 
@@ -53,10 +62,11 @@ func (p *peers) askPeers(ctx context.Context, silent string) {
 	if silent != "" {
 		pause = tickInterval
 	}
-	if p.asking || (p.asked != 0 && p.host.Now()-p.asked < pause) {
+	if p.asking || (p.hasAsked && p.host.Now()-p.asked < pause) {
 		return
 	}
 	p.asked = p.host.Now()
+	p.hasAsked = true
 	var members, unreachable []cluster.Member
 	for _, m := range p.store.Known(p.config.FailsafeMode) {
 		switch {
