@@ -5,18 +5,19 @@
 #   pgregent validate /etc/pgregent/NAME.yml
 #   systemctl enable --now pgregent@NAME
 #
-# One member creates the cluster, the others copy it. Between the machines only `name` and the addresses differ, and passwords
-# are the same. A configuration of Patroni is used as it is. docs/reference/settings.md explains every setting.
+# One member bootstraps the cluster and the others clone it. Only `name` and the addresses differ between machines; the
+# passwords must be the same. A Patroni configuration file works unchanged. docs/reference/settings.md explains every
+# setting.
 
-# The cluster, and this member of it.
+# The names of the cluster and of this member.
 scope: demo
 name: pg1
 
-# The store, the same for all members: this, or a section consul, zookeeper or kubernetes.
+# The DCS, which all members share. Alternatively, use a consul, zookeeper or kubernetes section.
 etcd3:
   hosts: [127.0.0.1:2379]
 
-# Where the members ask each other, and load balancers whether this is the primary. The second is this machine as others reach it.
+# The REST API, used by other members and by load balancer health checks. They connect to connect_address.
 # For several machines, replace 127.0.0.1 in listen and connect_address, here and below, and see docs/tasks/tls.md.
 restapi:
   listen: 127.0.0.1:8008
@@ -31,16 +32,16 @@ pgregent:
 postgresql:
   listen: 127.0.0.1:5432
   connect_address: 127.0.0.1:5432
-  # The folder above it belongs to the user postgres. Red Hat's packages: /var/lib/pgsql/pg1
+  # The user postgres should own the parent directory. Red Hat's packages: /var/lib/pgsql/pg1
   data_dir: /var/lib/postgresql/pg1
-  # PostgreSQL's own programs, 14 to 19. Red Hat's packages: /usr/bin, those of postgresql.org: /usr/pgsql-17/bin
+  # The PostgreSQL binaries, version 14 to 19. Red Hat's packages: /usr/bin; postgresql.org's: /usr/pgsql-17/bin
   bin_dir: /usr/lib/postgresql/15/bin
-  # These users are made with the cluster.
+  # These users are created at bootstrap.
   authentication:
     superuser: {username: postgres, password: CHANGE-ME}
     replication: {username: replicator, password: CHANGE-ME}
     rewind: {username: rewinder, password: CHANGE-ME}
-  # Who may connect: people of this machine by their own name, others with a password. Add the network of the other members.
+  # Local users connect with peer authentication, all others with a password. Add the other members' network.
   pg_hba:
   - local all all peer
   - host all all 127.0.0.1/32 scram-sha-256
@@ -48,7 +49,7 @@ postgresql:
   #- host all all 10.0.0.0/8 scram-sha-256
   #- host replication replicator 10.0.0.0/8 scram-sha-256
 
-# Used once, when the cluster is created; afterwards "pgregent edit-config" changes what is below dcs.
+# Used only when the cluster is created. Afterwards, change the dcs settings with "pgregent edit-config".
 bootstrap:
   initdb: [encoding: UTF8, data-checksums]
   dcs:
