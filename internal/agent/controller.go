@@ -121,6 +121,9 @@ func (p *controller) expectedUpstream(observed string) string {
 	return observed
 }
 
+// forgetUpstream discards the last configured upstream, once the server is no longer the replica it was meant for.
+func (p *controller) forgetUpstream() { p.newUpstream = nil }
+
 // settingsDue makes the next cycle apply the settings again.
 func (p *controller) settingsDue() { p.due = true }
 
@@ -198,7 +201,7 @@ const (
 func (n *Node) runsAs() (postgres.Role, postgres.Upstream) {
 	s, p := n.server.Status, n.guard.Postmaster
 	if !p.Running || p.Foreign || s.Answered && s.Role == postgres.RolePrimary {
-		n.postgres.newUpstream = nil
+		n.postgres.forgetUpstream()
 	}
 	switch {
 	case s.Answered && s.Role == postgres.RoleReplica && n.server.upstream() == "?":
