@@ -227,7 +227,12 @@ func (n Note) With(p Promotion, mine Branch) Note {
 			line = append(line, old)
 		}
 	}
+	relabeled := false
 	for _, old := range n.Line() {
+		if p.ID != "" && n.isAmbiguous(old, mine) {
+			old.ID = unverifiedPrefix + strconv.FormatUint(p.Epoch(), 10)
+			relabeled = true
+		}
 		add(old)
 	}
 	for _, own := range mine.Promotions {
@@ -237,7 +242,7 @@ func (n Note) With(p Promotion, mine Branch) Note {
 	if k := len(line); k > MaxPromotions {
 		line = line[k-MaxPromotions:]
 	}
-	replaced := n.Promotion.ID != "" && n.Promotion.ID != p.ID && !slices.Contains(line, n.Promotion)
+	replaced := n.Promotion.ID != "" && n.Promotion.ID != p.ID && (relabeled || !slices.Contains(line, n.Promotion))
 	before := n.Before.truncateChain(maxBefore - 1)
 	if n.Before = nil; replaced {
 		n.Before = &Note{Promotion: n.Promotion, Promotions: n.Promotions, Follows: n.Follows, Outside: n.Outside,
@@ -248,6 +253,25 @@ func (n Note) With(p Promotion, mine Branch) Note {
 	}
 	n.Promotions, n.Promotion, n.Follows = line, p, false
 	return n
+}
+
+// unverifiedPrefix starts the ID of a timeline that exists in two versions, when the promoted member does not know which
+// one it has. No other member has that ID, so none streams or rewinds across that timeline by mistake.
+const unverifiedPrefix = "unverified:"
+
+// isAmbiguous reports whether the timeline of old, a promotion in n, exists in two versions, and mine does not show
+// which one it has. The ID RemotePrimary is given only to a timeline that both clusters have created.
+func (n Note) isAmbiguous(old Promotion, mine Branch) bool {
+	if old.ID != RemotePrimary && !strings.HasPrefix(old.ID, unverifiedPrefix) {
+		return false
+	}
+	if _, known := promotionIDAt(mine, old.Timeline); known {
+		return false
+	}
+	return !slices.ContainsFunc(n.Line(), func(later Promotion) bool {
+		id, _ := promotionIDAt(mine, later.Timeline)
+		return later.Timeline > old.Timeline && later.ID == id
+	})
 }
 
 // remotePromotions returns the latest promotions in h that are not in own.
