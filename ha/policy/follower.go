@@ -98,7 +98,7 @@ func following(v View, c Config, name string) Decision {
 	if d, ok := aheadOfPrimary(v, name); ok {
 		return d
 	}
-	if want != name && timelineUnverified(v, name) {
+	if timelineUnverified(v, name) {
 		d.Detail, d.Probe, d.Wake = d.Detail+": finding out whether it has made the timeline here", name, time.Second
 		return detach(v, d, want)
 	}
@@ -136,7 +136,8 @@ func notFollowing(v View, name, want string) Decision {
 // timelineUnverified reports whether this node must still verify that its timeline was created by the leader's
 // promotion. A direct standby of the leader knows that. A cascading standby has to check while the WAL that proves it
 // still exists. Otherwise, after losing its upstream, it could not rule out another promotion to the same timeline ID
-// and would be reinitialized.
+// and would be reinitialized. So does a standby that received the timeline before it was pointed at the leader, from
+// the archive or through a former leader that has rejoined.
 func timelineUnverified(v View, leader string) bool {
 	made, tl := v.Lease.Note.Promotion, v.Server.Branch.End.Timeline
 	return made.Timeline == tl && made.Maker() == leader && promotionID(v.Server.Branch.Promotions, tl) == "" &&

@@ -145,7 +145,16 @@ func (f *Fake) Identify(ctx context.Context, from postgres.Source) (postgres.Lin
 	if err := f.enter(ctx, "Identify", from.Name); err != nil {
 		return postgres.Line{}, err
 	}
-	return f.identifyPeer(from)
+	line, err := f.identifyPeer(from)
+	if err != nil || !from.Compare {
+		return line, err
+	}
+	// A Fake has no WAL records, so timelines with the same ID and switch point count as the same.
+	tip, local := line.History.Tip, f.State().History
+	if _, on := local.Begin(tip); on && local.From(tip) == line.History.From(tip) {
+		line.Same = tip
+	}
+	return line, nil
 }
 
 func (f *Fake) identifyPeer(from postgres.Source) (postgres.Line, error) {

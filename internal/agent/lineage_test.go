@@ -1,0 +1,33 @@
+package agent_test
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// A replica that is repointed late receives the new timeline through the former leader, which is a replica by then. It
+// verifies the timeline against the new leader's WAL and keeps its data.
+func TestTimelineReceivedThroughFormerLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b", "c")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		former, next, late := b.leader(), b.others()[0], b.others()[1]
+		server := late.fake.Process()
+		late.fake.Fail("Configure", errors.New("no space left on device"))
+		b.ask(former.name, next.name)
+		b.until("the replica has the new timeline", 20*time.Second, func() bool { return late.fake.State().Timeline == 2 })
+		require.Equal(t, former.name, late.fake.State().Upstream.Name)
+
+		late.fake.Fail("Configure", nil)
+		b.until("the replica follows the new leader", 20*time.Second, func() bool {
+			return late.fake.State().Upstream.Name == next.name && b.healthy()
+		})
+		require.Same(t, server, late.fake.Process(), "the replica was not stopped")
+		require.Equal(t, next.node.Report().Promotions, late.node.Report().Promotions)
+	})
+}
