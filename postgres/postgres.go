@@ -160,6 +160,10 @@ type Status struct {
 	SyncNames      string // effective synchronous_standby_names
 	SyncCommit     string // effective default of synchronous_commit
 	CancelledWaits uint64 // synchronous replication waits cancelled by clients, counted from the server log
+
+	// RecoveryCommandIdle reports that a promotion is waiting for a command, such as restore_command, that has
+	// transferred almost no data for several seconds.
+	RecoveryCommandIdle bool
 }
 
 // Disk is a file system that the server needs to write to.

@@ -37,11 +37,16 @@ type controller struct {
 	certificateChanges uint64 // the last value of postgres.Status.CertificateChanges
 
 	unknown []string // parameters that warnUnknown has logged
+
+	restoreSuspended bool // restore_command is left out of the configuration; see trackHungRestore
 }
 
 // configure passes settings to the Controller and reports the rejected ones as a problem.
 func (p *controller) configure(ctx context.Context, s postgres.Settings, role postgres.Role,
 	up postgres.Upstream) (postgres.Configured, error) {
+	if p.restoreSuspended {
+		s = withoutRestoreCommand(s)
+	}
 	done, err := p.Configure(ctx, s, role, up)
 	// A failed attempt to disconnect may have taken effect, and must not be undone either.
 	if role == postgres.RoleReplica && !up.Keep && (err == nil || up.Name == "") {

@@ -42,6 +42,7 @@ func (n *Node) observe(ctx context.Context) policy.View {
 	n.tasks.reportDataProblems()
 	n.reportAbandonedBootstrap()
 	n.tasks.trackPromotion()
+	n.trackHungRestore()
 	// PostgreSQL is running again after an operator's request.
 	if n.guard.Postmaster.Running && n.server.Answered && n.tasks.Current == nil && n.requests.Reinit == nil {
 		n.requests.serverBack()

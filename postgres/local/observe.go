@@ -98,6 +98,7 @@ func (s *Server) completeStatus(st postgres.Status) postgres.Status {
 		}
 	}
 	s.certificates.report(&st, time.Now())
+	st.RecoveryCommandIdle = s.recoveryCommandIdle.Load()
 	st.CancelledWaits = s.serverLog.cancelled.Load()
 	return st
 }

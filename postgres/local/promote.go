@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"syscall"
 	"time"
 
@@ -50,6 +51,9 @@ func (s *Server) Promote(ctx context.Context) (err error) {
 		return err
 	}
 	defer s.startUnblockingReplay(ctx)()
+	watch, stopWatching := context.WithCancel(ctx)
+	defer stopWatching()
+	go s.watchRecoveryCommand(watch, pid)
 	for again := time.Now().Add(promoteRetryInterval); !s.isPrimary(); {
 		if isGone(pid) {
 			return postgres.ErrNotRunning
@@ -106,6 +110,9 @@ func sleep(ctx context.Context, d time.Duration) error {
 // Checkpoint implements postgres.Controller.
 func (s *Server) Checkpoint(ctx context.Context) (err error) {
 	defer wrap(&err, "checkpoint")
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go s.resumeCheckpointer(ctx)
 	conn, err := s.connectLocal(ctx, map[string]string{"statement_timeout": "0"})
 	if err != nil {
 		return err
@@ -115,6 +122,20 @@ func (s *Server) Checkpoint(ctx context.Context) (err error) {
 		err = s.classify(err)
 	}
 	return err
+}
+
+// resumeCheckpointer resumes the checkpointer whenever it is stopped by a signal, until ctx ends.
+func (s *Server) resumeCheckpointer(ctx context.Context) {
+	for sleep(ctx, shutdownGrace) == nil {
+		postmaster, err := s.postmaster()
+		if err != nil {
+			return
+		}
+		checkpointers := slices.DeleteFunc(childrenOf(postmaster), func(c childProcess) bool { return !c.is("checkpointer") })
+		for _, c := range resumeStopped(checkpointers) {
+			s.log.WarnContext(ctx, "resumed the stopped checkpointer", "pid", c.innerPID)
+		}
+	}
 }
 
 // afterStart records the working settings, copies the configuration files for later clones, and records the system

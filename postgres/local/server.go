@@ -78,6 +78,8 @@ type Server struct {
 	readable      string
 	needsStart    map[string]bool // parameters that require a restart
 	dryRunTimeout time.Duration   // dryRunTimeout; shorter in tests
+
+	recoveryCommandIdle atomic.Bool // see watchRecoveryCommand
 }
 
 var _ postgres.Controller = (*Server)(nil)

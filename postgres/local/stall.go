@@ -71,13 +71,7 @@ func processGroupIO(group int) (sum uint64, ok bool) {
 		}
 		counts, err := os.ReadFile(filepath.Join(dir, "io"))
 		ok = ok || err == nil
-		for line := range strings.Lines(string(counts)) {
-			name, value, _ := strings.Cut(line, ": ")
-			n, err := strconv.ParseUint(strings.TrimSpace(value), 10, 64)
-			if err == nil && (name == "rchar" || name == "wchar") {
-				sum += n
-			}
-		}
+		sum += transferredBytes(string(counts))
 	}
 	return sum, ok
 }
