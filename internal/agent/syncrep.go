@@ -35,6 +35,7 @@ type syncReplication struct {
 	// writeFailed reports whether the last attempt to update the `sync` key failed.
 	writeFailed bool
 	checks      map[string]*senderCheck // by member name
+	progress    senderProgress
 }
 
 // holdClients is called before a server starts to accept writes, and reports whether it must reject clients at first.
@@ -75,6 +76,7 @@ func (n *Node) reconcileSyncRep(ctx context.Context) {
 	if !leads || !on {
 		n.problems.set(subjectCommits, "")
 		n.problems.set(subjectImpostor, "")
+		n.problems.set(subjectStalledStandby, "")
 		n.problems.set(subjectSyncNames, "")
 	}
 	if !leads || !s.Answered || s.Role != postgres.RolePrimary {
@@ -115,6 +117,7 @@ func (n *Node) stepSyncRep(ctx context.Context, state syncrep.State) {
 		c.refreshSoon(ctx)
 	}
 	c.problems.set(subjectSyncNames, c.unusableNames())
+	c.trackStalledStandbys()
 	wanted := c.wanted()
 	n.admitClients(wanted.Ready)
 	if len(wanted.Active) > 0 {
@@ -302,6 +305,7 @@ type standby struct {
 	name     string
 	tags     cluster.Tags
 	diskFull bool
+	stalled  bool // it is connected but confirms no WAL
 	postgres.Walsender
 }
 
@@ -314,7 +318,8 @@ func (c *syncReplication) standbys() []standby {
 		eligible := ok && !m.Tags.NoSync() && !m.Incomplete && m.Name != c.cfg.Name
 		identified := ok && !c.isSuspect(m.Name) && whyNameNotSynchronous(c.store.Members, m) == ""
 		if eligible && identified && s.State == "streaming" && s.Flushed != 0 {
-			all = append(all, standby{name: m.Name, tags: m.Tags, diskFull: m.DiskFull, Walsender: s})
+			all = append(all, standby{name: m.Name, tags: m.Tags, diskFull: m.DiskFull,
+				stalled: c.progress[idOfSender(s)].stalled, Walsender: s})
 			most = max(most, at(s))
 		}
 	}
@@ -331,6 +336,7 @@ func (c *syncReplication) standbys() []standby {
 	}
 	slices.SortFunc(all, func(a, b standby) int {
 		return cmp.Or(boolLast(a.tags.NoFailover(), b.tags.NoFailover()),
+			boolLast(a.stalled, b.stalled),
 			boolLast(a.diskFull, b.diskFull), // Its promotion would probably fail.
 			cmp.Compare(b.tags.SyncPriority(), a.tags.SyncPriority()), cmp.Compare(rank(a), rank(b)),
 			cmp.Compare(at(b.Walsender), at(a.Walsender)), strings.Compare(a.name, b.name))

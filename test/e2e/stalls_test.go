@@ -1,0 +1,90 @@
+package e2e
+
+import (
+	"fmt"
+	"net/http"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/test/e2e/rig"
+)
+
+// suspendProcess stops a server process with SIGSTOP, and returns a function that resumes it.
+func suspendProcess(t *testing.T, node *rig.Node, backendType string) (resume func()) {
+	t.Helper()
+	var pid int
+	require.NoError(t, openSession(t, node, "").QueryRow(t.Context(),
+		"SELECT pid FROM pg_stat_activity WHERE backend_type = $1", backendType).Scan(&pid))
+	require.NoError(t, syscall.Kill(pid, syscall.SIGSTOP))
+	resume = func() { _ = syscall.Kill(pid, syscall.SIGCONT) }
+	t.Cleanup(resume)
+	return resume
+}
+
+// TestHungRestoreCommand loses the leader while restore_command hangs on every standby. One of them is promoted without
+// the command, and the problem clears on both.
+//
+//make:ci
+func TestHungRestoreCommand(t *testing.T) {
+	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig,
+		Extra: "  recovery_conf: {restore_command: 'test -e ../hang && sleep 600; exit 1'}\n"})
+	c.StartAll()
+	primary := c.Leader()
+	standbys := c.Others(primary)
+	for _, node := range standbys {
+		runSQL(t, openSession(t, node, ""), "COPY (SELECT 1) TO PROGRAM 'cat >../hang'")
+	}
+	primary.Lose()
+	took := rig.Eventually(t, 3*time.Minute, "a standby is promoted", func() bool {
+		return standbys[0].Primary() || standbys[1].Primary()
+	})
+	t.Logf("promoted after %v", took)
+	promoted, other := standbys[0], standbys[1]
+	if other.Primary() {
+		promoted, other = other, promoted
+	}
+	requireLogged(t, promoted, "restore_command hung")
+	rig.Eventually(t, time.Minute, "the problem clears", func() bool {
+		return !says(promoted, "restore_command hung") && !says(other, "restore_command hung")
+	})
+}
+
+// TestStoppedProcesses stops the WAL receiver of the synchronous standby, which is replaced, and then the checkpointer
+// of the primary, which does not delay a switchover.
+//
+//make:ci
+func TestStoppedProcesses(t *testing.T) {
+	c := rig.New(t, rig.Options{PG: "15", Nodes: 3, DCS: fastConfig + "\n    synchronous_mode: on",
+		Parameters: []string{"wal_sender_timeout: 0"}})
+	c.StartAll()
+	primary := c.Leader()
+	admin := openSession(t, primary, "")
+	const synchronous = "(SELECT string_agg(application_name, ',') FROM pg_stat_replication WHERE sync_state = 'sync')"
+	var name string
+	rig.Eventually(t, time.Minute, "a standby is synchronous", func() bool {
+		return admin.QueryRow(t.Context(), "SELECT "+synchronous).Scan(&name) == nil
+	})
+	stalled, healthy := c.Others(primary)[0], c.Others(primary)[1]
+	if healthy.Name == name {
+		stalled, healthy = healthy, stalled
+	}
+	w := c.StartWriter()
+
+	began := time.Now()
+	resume := suspendProcess(t, stalled, "walreceiver")
+	awaitSQL(t, admin, synchronous+" = '"+healthy.Name+"'")
+	t.Logf("stopped WAL receiver: outage %v", w.Outage(began, time.Minute))
+	rig.Eventually(t, time.Minute, "the standby is reported", func() bool { return says(primary, "confirm no WAL") })
+	resume()
+	rig.Eventually(t, time.Minute, "the problem clears", func() bool { return !says(primary, "confirm no WAL") })
+
+	suspendProcess(t, primary, "checkpointer")
+	code, text := primary.Post("/switchover", fmt.Sprintf(`{"leader":%q,"candidate":%q}`, primary.Name, healthy.Name))
+	require.Equal(t, http.StatusOK, code, text)
+	rig.Eventually(t, time.Minute, "the candidate is the primary", healthy.Primary)
+	require.Zero(t, w.Lost())
+	requireLogged(t, primary, "checkpointer")
+}
