@@ -60,6 +60,12 @@ func forecast(snap dcs.Snapshot, answers []rest.Answer, lost []string) (f Foreca
 		f.Why, f.Remedies = w.why(next), w.remedies(snap, answers)
 		return f, w, nil
 	}
+	if w.dependsOnFullDisk(next, snap, answers) {
+		f.Why = next.Member + " is the only candidate, and its file system is full, out of inodes or read-only, so its " +
+			"promotion is expected to fail"
+		f.Remedies = []string{"the file system of " + next.Member + " has room and is writable again"}
+		return f, w, nil
+	}
 	f.Leader = next.Member
 	if changes := next.Member != now.Leader.Name; changes {
 		f.Outage = (after + promotionTime).Round(100 * time.Millisecond)
@@ -71,6 +77,18 @@ func forecast(snap dcs.Snapshot, answers []rest.Answer, lost []string) (f Foreca
 		f.Remedies = wait.remedies
 	}
 	return f, w, next
+}
+
+// dependsOnFullDisk reports whether next would have to be promoted with a full disk, and no member with room would take
+// over if that failed.
+func (w *simulation) dependsOnFullDisk(next *simMember, snap dcs.Snapshot, answers []rest.Answer) bool {
+	if m, _ := w.now.Member(next.Member); !m.DiskFull || next.Member == w.now.Leader.Name {
+		return false
+	}
+	retry := newSimulationWithDCS(snap, answers, append(slices.Clone(w.lost), next.Member))
+	retry.voters = []string{next.Member} // Its agent keeps running.
+	other, _ := retry.run()
+	return other == nil || !other.runs() || retry.dependsOnFullDisk(other, snap, answers)
 }
 
 // promotionTime is the time from the acquisition of the lease to the first write, rounded up.

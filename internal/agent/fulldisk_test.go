@@ -1,0 +1,40 @@
+package agent_test
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
+)
+
+func TestForecastWithoutInodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubble(t, "a", "b", "c")
+		defer b.stop()
+		b.until("healthy", 20*time.Second, b.healthy)
+		leader, standbys := b.leader(), b.others()
+		forecastWithFull := func(full ...*bubbleNode) agent.Forecast {
+			for _, n := range standbys {
+				disk := postgres.Disk{Name: "data", Free: 1 << 30, NoFiles: slices.Contains(full, n)}
+				n.fake.Update(func(s *postgrestest.FakeState) { s.Disks = []postgres.Disk{disk} })
+			}
+			<-time.After(30 * time.Second)
+			f, err := leader.node.WhatIf(t.Context(), leader.name)
+			require.NoError(t, err)
+			return f
+		}
+		require.True(t, forecastWithFull(standbys[0]).Writes)
+		require.True(t, forecastWithFull(standbys[1]).Writes)
+		f := forecastWithFull(standbys...)
+		require.False(t, f.Writes)
+		require.Empty(t, f.Leader)
+		require.NotEmpty(t, f.Remedies)
+		require.True(t, forecastWithFull().Writes)
+	})
+}
