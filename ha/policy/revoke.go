@@ -120,6 +120,8 @@ func revoke(v View, c Config) (Decision, bool) {
 	switch {
 	case v.Server.Barred:
 		d.Detail += ": waiting until enough of its standbys receive nothing from it"
+	case revokeBackingOff(v) && v.Last.Failed != "":
+		d.Detail += ", but disconnecting from it failed (" + v.Last.Failed + "): trying again later"
 	case revokeBackingOff(v):
 		d.Detail += ", but it renews its lease: trying again later"
 	case !isolated(v) && hasQuorum(v.Cluster.Sync, v, cannotReachLeader):

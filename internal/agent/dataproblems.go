@@ -85,7 +85,24 @@ func (n *Node) reportRefusedRejoin() {
 		text = "this member cannot join, because the leader refuses its replication connection (" + refusal +
 			"): check max_wal_senders and pg_hba on the leader, and postgresql.authentication.replication"
 	}
+	// A running replica that already points at the leader reports the error of its WAL receiver instead.
+	redirecting := probe.member == n.store.Leader.Name && probe.member != n.cfg.Name && n.server.upstream() != probe.member
+	if cause := certificateError(probe.err); cause != "" && (waiting || redirecting) {
+		text = "this member cannot join, because it cannot verify the leader's certificate (" + cause +
+			"): check the certificate, and sslmode and sslrootcert in postgresql.authentication.replication"
+	}
 	n.problems.set("refused rejoin", text)
+}
+
+// certificateError returns the reason if err says that the server's certificate was rejected, or "".
+func certificateError(err error) string {
+	if err == nil {
+		return ""
+	}
+	_, cause, _ := strings.Cut(err.Error(), "x509: ")
+	cause, _, _ = strings.Cut(cause, "\n")
+	cause, _, _ = strings.Cut(cause, ": current time") // The text of a problem must not change.
+	return cause
 }
 
 // serverRefusal returns PostgreSQL's error if err says that it is out of connections or rejects the login, or "".

@@ -70,6 +70,9 @@ func (n *Node) view() policy.View {
 
 func (n *Node) serverView(now time.Duration) policy.Server {
 	s := n.server.Status
+	if s.Data == postgres.DataUnknown && s.DataErr == "" {
+		s.DataErr = "it has not been inspected yet"
+	}
 	if n.guard.Err == nil && !n.guard.Postmaster.Running {
 		s.Answered = false // The response came from a server that has since exited.
 	}

@@ -2,6 +2,7 @@ package local
 
 import (
 	"context"
+	"slices"
 	"strings"
 )
 
@@ -51,7 +52,7 @@ func (s *Server) recordStartFailure(why string) {
 		return
 	}
 	l.Passed, l.Tried, l.StartFailed = nil, "", true
-	suspects := s.configured.items.diff(l.LastWorking)
+	suspects := narrowSuspects(s.configured.items.diff(l.LastWorking), why)
 	if l.LastWorking == nil || len(suspects) == 0 {
 		l.clearFailures(func(d itemFailure) bool { return d.ConfigDigest == "" })
 	} else {
@@ -68,6 +69,14 @@ func (s *Server) recordStartFailure(why string) {
 		}
 	}
 	s.saveHistory()
+}
+
+// narrowSuspects removes the changed items that cannot have caused a failed start, given the logged reason.
+func narrowSuspects(changed []string, why string) []string {
+	if !strings.Contains(why, "could not restore file") {
+		return changed
+	}
+	return slices.DeleteFunc(changed, func(name string) bool { return !strings.HasSuffix(name, "restore_command") })
 }
 
 // revertLockout reverts the settings that lock the agent out of a newly started server. It reports whether that helped.
