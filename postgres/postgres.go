@@ -172,12 +172,13 @@ type Disk struct {
 	Path string `json:"path"`
 	// Free is the space available to the server's user, and Size the total, in bytes. If Free is below Need, the server
 	// will soon panic because it cannot create the next WAL segment.
-	Free     uint64 `json:"free"`
-	Size     uint64 `json:"size"`
-	Need     uint64 `json:"need"`
-	ReadOnly bool   `json:"read_only,omitempty"` // mounted read-only, manually or by the kernel after an error
-	NoFiles  bool   `json:"no_files,omitempty"`  // too few inodes are free for PostgreSQL to keep running
-	FewFiles bool   `json:"few_files,omitempty"` // fewer than twice that many inodes are free
+	Free      uint64 `json:"free"`
+	Size      uint64 `json:"size"`
+	Need      uint64 `json:"need"`
+	ReadOnly  bool   `json:"read_only,omitempty"` // mounted read-only, manually or by the kernel after an error
+	NoFiles   bool   `json:"no_files,omitempty"`  // too few inodes are free for PostgreSQL to keep running
+	FewFiles  bool   `json:"few_files,omitempty"` // fewer than twice that many inodes are free
+	Exhausted bool   `json:"exhausted,omitempty"` // too few inodes or blocks are free for a promotion
 }
 
 // Change is a parameter change that is pending a restart.

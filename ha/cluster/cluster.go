@@ -137,6 +137,8 @@ type Member struct {
 	// DiskFull reports that the file system of its data directory or WAL is full, out of inodes or read-only. The
 	// leader prefers other members as synchronous standbys. Patroni does not set it.
 	DiskFull bool
+	// DiskUnwritable reports that no file can be created on one of these file systems, so that a promotion fails.
+	DiskUnwritable bool
 	// AheadOfEpoch is the epoch whose primary has lost WAL that this standby has. Patroni does not set it.
 	AheadOfEpoch uint64
 	// LeaseSeen is the newest version of the lease record that the member has seen, as epoch.counter. It is set only

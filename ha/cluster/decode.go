@@ -259,6 +259,7 @@ func decodeMember(k Key, name string, value []byte) Member {
 	m.NoVote, m.Unwaited, m.LeaseSeen = o["no_vote"] == true, o["unwaited"] == true, str(o["lease_seen"])
 	m.Incomplete = o["incomplete"] == true
 	m.DiskFull = o["disk_full"] == true
+	m.DiskUnwritable = o["disk_unwritable"] == true
 	m.Stopping = o["stopping"] == true
 	m.AheadOfEpoch = uint64(lsn(o["ahead_of_epoch"]))
 	if all, ok := o["problems"].([]any); ok {

@@ -111,6 +111,7 @@ type memberJSON struct {
 	Unwaited             bool                     `json:"unwaited,omitempty"`
 	Incomplete           bool                     `json:"incomplete,omitempty"`
 	DiskFull             bool                     `json:"disk_full,omitempty"`
+	DiskUnwritable       bool                     `json:"disk_unwritable,omitempty"`
 	AheadOfEpoch         uint64                   `json:"ahead_of_epoch,omitempty"`
 	LeaseSeen            string                   `json:"lease_seen,omitempty"`
 	Problems             []string                 `json:"problems,omitempty"`
@@ -137,10 +138,11 @@ func EncodeMember(m Member) []byte {
 	j := memberJSON{
 		ConnURL: m.ConnURL, APIURL: m.APIURL, State: m.State, Role: m.Role, Version: m.Version, Pgregent: m.Pgregent,
 		NoVote: m.NoVote, Unwaited: m.Unwaited, LeaseSeen: m.LeaseSeen,
-		Incomplete: m.Incomplete,
-		DiskFull:   m.DiskFull,
-		Stopping:   m.Stopping,
-		Problems:   m.Problems, Unreached: m.Unreached, Outside: m.Outside, ProxyURL: m.ProxyURL,
+		Incomplete:     m.Incomplete,
+		DiskFull:       m.DiskFull,
+		DiskUnwritable: m.DiskUnwritable,
+		Stopping:       m.Stopping,
+		Problems:       m.Problems, Unreached: m.Unreached, Outside: m.Outside, ProxyURL: m.ProxyURL,
 		AheadOfEpoch:   m.AheadOfEpoch,
 		Tags:           normalize(m.Tags).(map[string]any),
 		PendingRestart: m.PendingRestart, Location: uint64(m.Location),

@@ -21,7 +21,7 @@ func TestForecastWithoutInodes(t *testing.T) {
 		leader, standbys := b.leader(), b.others()
 		forecastWithFull := func(full ...*bubbleNode) agent.Forecast {
 			for _, n := range standbys {
-				disk := postgres.Disk{Name: "data", Free: 1 << 30, NoFiles: slices.Contains(full, n)}
+				disk := postgres.Disk{Name: "data", Free: 1 << 30, Exhausted: slices.Contains(full, n)}
 				n.fake.Update(func(s *postgrestest.FakeState) { s.Disks = []postgres.Disk{disk} })
 			}
 			<-time.After(30 * time.Second)

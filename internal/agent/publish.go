@@ -3,6 +3,7 @@ package agent
 import (
 	"bytes"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/pgregent/pgregent/callbacks"
@@ -210,6 +211,7 @@ func (n *Node) member() cluster.Member {
 		NoVote:               n.failsafe.voteless(),
 		Incomplete:           s.Incomplete != "",
 		DiskFull:             n.server.Full != "",
+		DiskUnwritable:       slices.ContainsFunc(n.server.Disks, func(d postgres.Disk) bool { return d.ReadOnly || d.Exhausted }),
 		Stopping:             n.stopping && !leads && n.config.FailsafeMode,
 		AheadOfEpoch:         n.rollback.AheadOfEpoch,
 		LeaseSeen:            n.lease.outdated(),

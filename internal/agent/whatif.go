@@ -79,10 +79,10 @@ func forecast(snap dcs.Snapshot, answers []rest.Answer, lost []string) (f Foreca
 	return f, w, next
 }
 
-// dependsOnFullDisk reports whether next would have to be promoted with a full disk, and no member with room would take
+// dependsOnFullDisk reports whether next would have to be promoted with an unwritable disk, and no member with room would take
 // over if that failed.
 func (w *simulation) dependsOnFullDisk(next *simMember, snap dcs.Snapshot, answers []rest.Answer) bool {
-	if m, _ := w.now.Member(next.Member); !m.DiskFull || next.Member == w.now.Leader.Name {
+	if m, _ := w.now.Member(next.Member); !m.DiskUnwritable || next.Member == w.now.Leader.Name {
 		return false
 	}
 	retry := newSimulationWithDCS(snap, answers, append(slices.Clone(w.lost), next.Member))

@@ -15,6 +15,9 @@ import (
 // PostgreSQL removes when it exits, which must not make the file system look healthy again.
 const minFreeInodes = 64
 
+// promotionInodes is the least that a promotion needs: the promote file and the timeline history file.
+const promotionInodes = 2
+
 // disks inspects the file systems of the data directory and, if separate, of the WAL. Tablespaces are ignored: a full
 // one fails individual statements but does not stop the server.
 func (s *Server) disks(segment uint64) []postgres.Disk {
@@ -56,8 +59,9 @@ func diskOf(name, path string) (postgres.Disk, bool) {
 	limited := st.Files > 0 // Some file systems have no inode limit.
 	return postgres.Disk{
 		Name: name, Path: path, Free: st.Bavail * block, Size: st.Blocks * block,
-		ReadOnly: st.Flags&unix.ST_RDONLY != 0,
-		NoFiles:  limited && st.Ffree < minFreeInodes,
-		FewFiles: limited && st.Ffree < 2*minFreeInodes,
+		ReadOnly:  st.Flags&unix.ST_RDONLY != 0,
+		NoFiles:   limited && st.Ffree < minFreeInodes,
+		FewFiles:  limited && st.Ffree < 2*minFreeInodes,
+		Exhausted: limited && st.Ffree < promotionInodes || st.Blocks > 0 && st.Bfree == 0,
 	}, true
 }
