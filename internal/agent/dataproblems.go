@@ -86,8 +86,8 @@ func (n *Node) reportRefusedRejoin() {
 			"): check max_wal_senders and pg_hba on the leader, and postgresql.authentication.replication"
 	}
 	// A running replica that already points at the leader reports the error of its WAL receiver instead.
-	redirecting := probe.member == n.store.Leader.Name && probe.member != n.cfg.Name && n.server.upstream() != probe.member
-	if cause := certificateError(probe.err); cause != "" && (waiting || redirecting) {
+	redirecting := leader != n.cfg.Name && n.server.upstream() != leader
+	if cause := certificateError(n.peers.probeError(leader)); cause != "" && (waiting || redirecting) {
 		text = "this member cannot join, because it cannot verify the leader's certificate (" + cause +
 			"): check the certificate, and sslmode and sslrootcert in postgresql.authentication.replication"
 	}
