@@ -24,18 +24,23 @@ func (n *Node) trackHungRestore() {
 	otherIsPrimary := leader.Name != n.cfg.Name && leader.Role == cluster.RolePrimary
 	isPrimary := s.Answered && s.Role == postgres.RolePrimary
 
-	suspend := (n.postgres.restoreSuspended || hung) && !isPrimary && !otherIsPrimary && !n.config.StandbyCluster
-	if suspend == n.postgres.restoreSuspended {
+	n.postgres.updateRestoreSuspension(hung, isPrimary || otherIsPrimary || n.config.StandbyCluster)
+}
+
+// updateRestoreSuspension suspends restore_command from when hung is true until over is true.
+func (p *controller) updateRestoreSuspension(hung, over bool) {
+	suspend := (p.restoreSuspended || hung) && !over
+	if suspend == p.restoreSuspended {
 		return
 	}
-	n.postgres.restoreSuspended = suspend
-	n.postgres.settingsDue()
+	p.restoreSuspended = suspend
+	p.settingsDue()
 	problem := ""
 	if suspend {
 		problem = "restore_command hung during a promotion, so PostgreSQL is restarted without it until the cluster has " +
 			"a primary, and WAL that exists only in the archive is not replayed: check the archive"
 	}
-	n.problems.set("hung restore_command", problem)
+	p.problems.set("hung restore_command", problem)
 }
 
 // withoutRestoreCommand returns a copy of the settings with no restore_command.
