@@ -21,13 +21,13 @@ func Example() {
 	join := func(name string) (*lease.Lease, dcs.Session) {
 		session, _ := store.OpenSession(ctx, ttl)
 		lease := lease.NewLease(lease.Identity{Name: name, Nonce: "guard of " + name})
-		lease.KnowTTL(ttl)
+		lease.SetConfiguredTTL(ttl)
 		return lease, session
 	}
 	take := func(lease *lease.Lease, session dcs.Session, fresh bool) error {
 		snapshot, _ := store.Read(ctx)
 		lease.Observe(snapshot, clock.Now())
-		step, err := lease.Take(clock.Now(), clock.Now(), session.ID(), ttl, fresh)
+		step, err := lease.Acquire(clock.Now(), clock.Now(), session.ID(), ttl, fresh)
 		if err != nil {
 			return err
 		}

@@ -54,9 +54,9 @@ type Callback interface {
 	Apply(ctx context.Context, e Event) error
 }
 
-// Addressed is a Callback that assigns IP addresses to the primary's host. The node passes the addresses to its guard,
+// AddressOwner is a Callback that assigns IP addresses to the primary's host. The node passes the addresses to its guard,
 // which removes them if the host no longer runs a primary and the agent cannot do so.
-type Addressed interface {
+type AddressOwner interface {
 	Callback
 	// Addresses returns the addresses that the callback manages. The result must not change.
 	Addresses() []netip.Addr
@@ -73,17 +73,17 @@ type Options struct {
 	// Name identifies the callback in logs, the REST API and "pgregent list". The default is its position in the list
 	// of callbacks.
 	Name string
-	// Limit is the timeout of one call. Zero means 30 seconds, or no timeout if Once is set.
-	Limit time.Duration
-	// Pause is the maximum backoff between retries. Zero means one minute. The backoff starts at one second, or at
+	// Timeout is the timeout of one call. Zero means 30 seconds, or no timeout if Once is set.
+	Timeout time.Duration
+	// MaxBackoff is the maximum backoff between retries. Zero means one minute. The backoff starts at one second, or at
 	// Pause if that is shorter, and doubles with each retry.
-	Pause time.Duration
-	// Renew reapplies the last event after each lease renewal, with a later Event.Until. Use it for resources that must
+	MaxBackoff time.Duration
+	// ReapplyOnRenewal reapplies the last event after each lease renewal, with a later Event.Until. Use it for resources that must
 	// expire if the agent dies.
-	Renew bool
-	// Once delivers each event once, without retries, the way Patroni runs its callback scripts. Reload events are
+	ReapplyOnRenewal bool
+	// NoRetry delivers each event once, without retries, the way Patroni runs its callback scripts. Reload events are
 	// delivered too; they neither cancel other events nor wait for them.
-	Once bool
+	NoRetry bool
 }
 
 // With returns c with the options o. It must be the outermost wrapper. Any other wrapper of an Addressed callback must

@@ -27,7 +27,7 @@ func TestCallbacksAreIsolated(t *testing.T) {
 			callbacks.Func(func(_ context.Context, e callbacks.Event) error { received = append(received, e); return nil }),
 		}, slog.New(slog.NewTextHandler(&log, nil)))
 		for epoch := range uint64(3) {
-			r.Call(callbacks.Event{Action: callbacks.OnRoleChange, Role: "primary", Epoch: epoch})
+			r.Notify(callbacks.Event{Action: callbacks.OnRoleChange, Role: "primary", Epoch: epoch})
 			synctest.Wait()
 		}
 		require.Len(t, received, 3)
@@ -56,9 +56,9 @@ func TestNewestEventWins(t *testing.T) {
 				done = append(done, e.Epoch)
 			}
 			return ctx.Err()
-		}), callbacks.Options{Limit: time.Hour})}, nil)
+		}), callbacks.Options{Timeout: time.Hour})}, nil)
 		for epoch := range uint64(4) {
-			r.Call(callbacks.Event{Action: callbacks.OnRoleChange, Epoch: epoch})
+			r.Notify(callbacks.Event{Action: callbacks.OnRoleChange, Epoch: epoch})
 			synctest.Wait()
 		}
 		r.Close(time.Hour)
@@ -79,7 +79,7 @@ func TestRetriesUntilSuccess(t *testing.T) {
 				}
 				return nil
 			}), callbacks.Options{Name: "dns"})}, nil)
-		r.Call(callbacks.Event{Action: callbacks.OnRoleChange, Role: "primary", Epoch: 3})
+		r.Notify(callbacks.Event{Action: callbacks.OnRoleChange, Role: "primary", Epoch: 3})
 		synctest.Wait()
 		require.Equal(t, map[string]string{"dns": "the callback dns fails for the role primary, and is tried again: SERVFAIL"},
 			r.Problems())
@@ -96,8 +96,8 @@ func TestMaxBackoff(t *testing.T) {
 		tries := 0
 		r := callbacks.NewRunner([]callbacks.Callback{callbacks.With(callbacks.Func(
 			func(context.Context, callbacks.Event) error { tries++; return errors.New("SERVFAIL") }),
-			callbacks.Options{Pause: 500 * time.Millisecond})}, nil)
-		r.Call(callbacks.Event{Role: "primary", Epoch: 3})
+			callbacks.Options{MaxBackoff: 500 * time.Millisecond})}, nil)
+		r.Notify(callbacks.Event{Role: "primary", Epoch: 3})
 		<-time.After(time.Minute + time.Millisecond)
 		r.Close(time.Second)
 		require.Equal(t, 121, tries)
@@ -115,10 +115,10 @@ func TestNewerReplacesFailing(t *testing.T) {
 			}
 			return nil
 		})}, nil)
-		r.Call(callbacks.Event{Action: callbacks.OnRoleChange, Role: "primary", Epoch: 3})
+		r.Notify(callbacks.Event{Action: callbacks.OnRoleChange, Role: "primary", Epoch: 3})
 		synctest.Wait()
-		r.Call(callbacks.Event{Action: callbacks.OnReload, Role: "primary"})
-		r.Call(callbacks.Event{Action: callbacks.OnStop, Role: "demoted"})
+		r.Notify(callbacks.Event{Action: callbacks.OnReload, Role: "primary"})
+		r.Notify(callbacks.Event{Action: callbacks.OnStop, Role: "demoted"})
 		<-time.After(time.Hour)
 		synctest.Wait()
 		require.Equal(t, []string{"primary", "demoted"}, received)
@@ -134,11 +134,11 @@ func TestCallTimeout(t *testing.T) {
 			callbacks.With(callbacks.Func(func(ctx context.Context, _ callbacks.Event) error {
 				<-ctx.Done()
 				return ctx.Err()
-			}), callbacks.Options{Name: "slow", Limit: 2 * time.Second}),
+			}), callbacks.Options{Name: "slow", Timeout: 2 * time.Second}),
 			callbacks.With(callbacks.Func(func(context.Context, callbacks.Event) error { <-release; return nil }),
 				callbacks.Options{Name: "deaf"}),
 		}, nil)
-		r.Call(callbacks.Event{Action: callbacks.OnRoleChange, Role: "primary", Epoch: 3})
+		r.Notify(callbacks.Event{Action: callbacks.OnRoleChange, Role: "primary", Epoch: 3})
 		<-time.After(11 * time.Second)
 		require.Contains(t, r.Problems()["slow"], "it took longer than 2s")
 		require.Contains(t, r.Problems()["deaf"], "has not returned since")
@@ -159,24 +159,24 @@ func TestRenewed(t *testing.T) {
 					return errors.New("no such interface")
 				}
 				return nil
-			}), callbacks.Options{Renew: true})}, nil)
+			}), callbacks.Options{ReapplyOnRenewal: true})}, nil)
 		defer r.Close(time.Second)
-		r.Renewed(began.Add(1)) // no event yet
-		r.Call(callbacks.Event{Role: "primary", Epoch: 3})
+		r.LeaseRenewed(began.Add(1)) // no event yet
+		r.Notify(callbacks.Event{Role: "primary", Epoch: 3})
 		synctest.Wait()
-		r.Renewed(began.Add(2))
+		r.LeaseRenewed(began.Add(2))
 		synctest.Wait()
 		require.Equal(t, []time.Duration{1, 2}, until)
 		fails = true
-		r.Renewed(began.Add(3))
+		r.LeaseRenewed(began.Add(3))
 		synctest.Wait()
-		r.Renewed(began.Add(4)) // does not wait for the backoff
+		r.LeaseRenewed(began.Add(4)) // does not wait for the backoff
 		synctest.Wait()
 		require.Len(t, until, 4)
 		fails = false
-		r.Call(callbacks.Event{Role: "demoted", Epoch: 3})
+		r.Notify(callbacks.Event{Role: "demoted", Epoch: 3})
 		synctest.Wait()
-		r.Renewed(began.Add(5))
+		r.LeaseRenewed(began.Add(5))
 		synctest.Wait()
 		require.Len(t, until, 5)
 	})
@@ -192,7 +192,7 @@ func TestSameProblem(t *testing.T) {
 				return &net.OpError{Op: "read", Net: "udp", Addr: server, Err: errors.New("connection refused"),
 					Source: &net.UDPAddr{IP: net.IPv4(10, 0, 0, 1), Port: 40000 + tries}}
 			}), callbacks.Options{Name: "dns"})}, nil)
-		r.Call(callbacks.Event{Role: "primary", Epoch: 3})
+		r.Notify(callbacks.Event{Role: "primary", Epoch: 3})
 		synctest.Wait()
 		first := r.Problems()
 		require.Contains(t, first["dns"], "read udp 10.0.0.9:53: connection refused")
@@ -215,11 +215,11 @@ func TestOneStackForEachEvent(t *testing.T) {
 					return errors.New("SERVFAIL")
 				}
 				panic("no such zone")
-			}), callbacks.Options{Name: "zone", Renew: true})}, slog.New(slog.NewTextHandler(&log, nil)))
+			}), callbacks.Options{Name: "zone", ReapplyOnRenewal: true})}, slog.New(slog.NewTextHandler(&log, nil)))
 		for epoch := range 2 {
-			r.Call(callbacks.Event{Role: "primary", Epoch: uint64(epoch)})
+			r.Notify(callbacks.Event{Role: "primary", Epoch: uint64(epoch)})
 			<-time.After(time.Minute)
-			r.Renewed(time.Now())
+			r.LeaseRenewed(time.Now())
 			synctest.Wait()
 			require.Equal(t, epoch+1, strings.Count(log.String(), "stack="))
 		}
@@ -239,7 +239,7 @@ func TestCloseLogsAbandonedCallbacks(t *testing.T) {
 			callbacks.With(callbacks.Func(func(context.Context, callbacks.Event) error { return nil }),
 				callbacks.Options{Name: "fine"}),
 		}, slog.New(slog.NewTextHandler(&log, nil)))
-		r.Call(callbacks.Event{Role: "primary", Epoch: 3})
+		r.Notify(callbacks.Event{Role: "primary", Epoch: 3})
 		r.Close(time.Second)
 		require.Contains(t, log.String(), "callback=deaf")
 		require.NotContains(t, log.String(), "fine")

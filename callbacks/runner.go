@@ -69,7 +69,7 @@ func NewRunner(all []Callback, log *slog.Logger) *Runner {
 			w.Name = strconv.Itoa(i + 1)
 		}
 		r.workers = append(r.workers, &w)
-		if w.Once {
+		if w.NoRetry {
 			reloadWorker := w
 			reloadWorker.reloads = true
 			r.workers = append(r.workers, &reloadWorker)
@@ -78,8 +78,8 @@ func NewRunner(all []Callback, log *slog.Logger) *Runner {
 	return r
 }
 
-// Call queues an event for delivery. It does not block.
-func (r *Runner) Call(e Event) {
+// Notify queues an event for delivery. It does not block.
+func (r *Runner) Notify(e Event) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.closed {
@@ -94,15 +94,15 @@ func (r *Runner) Call(e Event) {
 	}
 }
 
-// Renewed reports a lease renewal: the member remains the primary until the given time, or indefinitely if it is zero.
+// LeaseRenewed reports a lease renewal: the member remains the primary until the given time, or indefinitely if it is zero.
 // Callbacks with Options.Renew reapply the last event.
-func (r *Runner) Renewed(until time.Time) {
+func (r *Runner) LeaseRenewed(until time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.until = until
 	for _, w := range r.workers {
 		idleAsPrimary := !w.busy && w.event != nil && w.event.Primary()
-		if w.Renew && idleAsPrimary && !r.closed {
+		if w.ReapplyOnRenewal && idleAsPrimary && !r.closed {
 			r.start(w)
 		}
 	}
@@ -127,8 +127,8 @@ func (r *Runner) applyNewest(w *worker) {
 	if e.Primary() {
 		e.Until = r.until
 	}
-	timeout := w.Limit
-	if timeout == 0 && !w.Once {
+	timeout := w.Timeout
+	if timeout == 0 && !w.NoRetry {
 		timeout = defaultTimeout
 	}
 	if timeout == 0 {
@@ -157,12 +157,12 @@ func (r *Runner) finishCall(w *worker, err error) {
 		r.applyNewest(w)
 	case err == nil:
 		w.failures, w.lastError = 0, ""
-	case !w.Once:
+	case !w.NoRetry:
 		w.lastError = localEndpoint.ReplaceAllString(err.Error(), "")
 		if r.closed {
 			return
 		}
-		backoff := min(initialBackoff<<min(w.failures, 10), cmp.Or(w.Pause, maxBackoff))
+		backoff := min(initialBackoff<<min(w.failures, 10), cmp.Or(w.MaxBackoff, maxBackoff))
 		w.failures++
 		w.retryTimer = time.AfterFunc(backoff, func() {
 			r.mu.Lock()
@@ -191,7 +191,7 @@ func (r *Runner) apply(ctx context.Context, w *worker, e Event) error {
 	if cause := context.Cause(ctx); err != nil && errors.Is(err, context.DeadlineExceeded) && cause != nil {
 		err = cause
 	}
-	if err != nil && w.Once {
+	if err != nil && w.NoRetry {
 		log.Warn("callback failed", "error", err)
 	}
 	return err
@@ -236,7 +236,7 @@ func (r *Runner) Problems() map[string]string {
 // tell. A callback with Options.Once has no desired state, so it never has a problem.
 func (w *worker) problem() string {
 	switch {
-	case w.Once || w.event == nil:
+	case w.NoRetry || w.event == nil:
 		return ""
 	case w.lastError != "":
 		return fmt.Sprintf("the callback %s fails for the role %s, and is tried again: %s", w.Name, w.event.Role, w.lastError)

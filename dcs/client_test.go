@@ -207,7 +207,7 @@ func TestClientClosesALateSession(t *testing.T) {
 		}
 		close(answer)
 		synctest.Wait()
-		if srv.EndSession("session-1") {
+		if srv.ExpireSession("session-1") {
 			t.Error("the late session is still open")
 		}
 	})

@@ -113,9 +113,9 @@ func (s Snapshot) Item(key string) (Item, bool) {
 	return Item{}, false
 }
 
-// After returns a copy of s with the committed transaction txn applied; res is its result. The copy lacks changes that
+// Apply returns a copy of s with the committed transaction txn applied; res is its result. The copy lacks changes that
 // other clients have made to other keys since s was read.
-func (s Snapshot) After(txn Txn, res Result) Snapshot {
+func (s Snapshot) Apply(txn Txn, res Result) Snapshot {
 	changed := make(map[string]bool, len(txn.Then))
 	for _, op := range txn.Then {
 		changed[op.Key] = true
@@ -185,15 +185,15 @@ type Result struct {
 
 // Limits describes the limits of a backend.
 type Limits struct {
-	MinTTL       time.Duration // minimum session TTL; OpenSession raises a lower one
-	MaxTTL       time.Duration // maximum session TTL; OpenSession rejects a higher one; 0 if unlimited or unknown
-	MaxValue     int           // maximum size of a value in bytes; 0 if unknown
-	MaxOps       int           // maximum conditions plus operations in a transaction; 0 if unknown
-	SessionSlack time.Duration // maximum delay of a session's expiry after its TTL, on a healthy server
+	MinTTL         time.Duration // minimum session TTL; OpenSession raises a lower one
+	MaxTTL         time.Duration // maximum session TTL; OpenSession rejects a higher one; 0 if unlimited or unknown
+	MaxValue       int           // maximum size of a value in bytes; 0 if unknown
+	MaxOps         int           // maximum conditions plus operations in a transaction; 0 if unknown
+	MaxExpiryDelay time.Duration // maximum delay of a session's expiry after its TTL, on a healthy server
 
-	// RestfulTTL is the recommended session TTL for a backend where renewals are expensive. A caller that can tolerate
+	// PreferredTTL is the recommended session TTL for a backend where renewals are expensive. A caller that can tolerate
 	// its keys outliving it by this long should use this TTL and renew rarely. Zero means no recommendation.
-	RestfulTTL time.Duration
+	PreferredTTL time.Duration
 }
 
 // Follower is implemented by a Store that maintains a cache from its watches, so that a caller can check for changes

@@ -24,7 +24,7 @@ func Example() {
 	}
 	defer os.RemoveAll(dir)
 	clock, server := dcs.ProcessClock(), postgrestest.NewFake()
-	server.SetPlaces(postgres.Places{DataDir: dir + "-data", StateDir: dir, ConnURL: "postgres://pg1:5432/postgres"})
+	server.SetPaths(postgres.Paths{DataDir: dir + "-data", StateDir: dir, ConnURL: "postgres://pg1:5432/postgres"})
 
 	node, err := ha.New(ha.Config{
 		Name:     "pg1",
@@ -45,7 +45,7 @@ func Example() {
 	go func() { done <- node.Run(ctx) }()
 
 	for e := range subscription { // ends when Run returns
-		if e.What == events.Leads {
+		if e.What == events.BecamePrimary {
 			fmt.Println(e.Member, "accepts writes on timeline", e.Timeline)
 			stop()
 		}

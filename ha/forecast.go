@@ -42,7 +42,7 @@ func (n *Node) WhatIf(ctx context.Context, lost ...string) (Forecast, error) {
 //
 // The forecast runs the real election rules for each remaining member. It ignores pending switchover requests and
 // assumes that Patroni members decide like pgregent.
-func WhatIf(snapshot dcs.Snapshot, answers []rest.Answer, lost ...string) (Forecast, error) {
+func WhatIf(snapshot dcs.Snapshot, answers []rest.PollResult, lost ...string) (Forecast, error) {
 	f, err := agent.WhatIf(snapshot, answers, lost...)
 	return Forecast(f), err
 }

@@ -143,7 +143,7 @@ func TestSubscribe(t *testing.T) {
 		for e := range subscription {
 			kinds = append(kinds, e.What)
 		}
-		require.Contains(t, kinds, events.Leads)
+		require.Contains(t, kinds, events.BecamePrimary)
 
 		c.Kill("pg3")
 		_, open := <-c.Node("pg3").Subscribe(t.Context())

@@ -15,7 +15,7 @@ import (
 // If no new node connects within fence.Options.AwaitAgent, the guard shuts the primary down and runs the program
 // fence.Options.Release, which calls this function. That is usually the embedding program itself:
 //
-//	if ended, ok := fence.EndedEpoch(); ok {
+//	if ended, ok := fence.ClosedEpochFromEnv(); ok {
 //		control, err := local.ReadControl(dataDir)
 //		...
 //		return ha.Release(ctx, store, control, ended)
@@ -29,6 +29,6 @@ import (
 // control is the current content of pg_control; after a clean shutdown, no member with less WAL is promoted. Release
 // returns nil if the lease no longer belongs to the ended epoch. It may be retried after an error; otherwise the lease
 // expires as usual.
-func Release(ctx context.Context, store dcs.Store, control postgres.Control, ended fence.Ended) error {
+func Release(ctx context.Context, store dcs.Store, control postgres.Control, ended fence.ClosedEpoch) error {
 	return agent.Release(ctx, store, control, ended)
 }

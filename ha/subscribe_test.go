@@ -17,10 +17,10 @@ func TestSlowSubscriberIsToldOfGap(t *testing.T) {
 	for range subscriptionBuffer {
 		require.Equal(t, events.Decided, (<-received).What)
 	}
-	s.publish(events.Event{What: events.Leads})
+	s.publish(events.Event{What: events.BecamePrimary})
 	s.close()
-	require.Equal(t, events.Forgot, (<-received).What)
-	require.Equal(t, events.Leads, (<-received).What)
+	require.Equal(t, events.LogGap, (<-received).What)
+	require.Equal(t, events.BecamePrimary, (<-received).What)
 	_, open := <-received
 	require.False(t, open)
 }

@@ -50,17 +50,17 @@ const (
 
 // Control holds the contents of pg_control and related files. It is available whether or not the server is running.
 type Control struct {
-	State         ControlState
-	SystemID      string       // decimal, as in the DCS key initialize
-	Checkpoint    wal.Position // latest checkpoint location, and its timeline
-	MinRecovery   wal.Position // minimum recovery ending location, and its timeline; zero on a primary
-	DataChecksums bool
-	WALLogHints   bool
-	CatalogMajor  int    // PostgreSQL major version of the directory (PG_VERSION)
-	WALFile       uint64 // WAL segment size in bytes
-	// Switched is the LSN at which a shutdown switched to a new WAL segment for archiving, or 0 if it did not. The WAL
+	State          ControlState
+	SystemID       string       // decimal, as in the DCS key initialize
+	Checkpoint     wal.Position // latest checkpoint location, and its timeline
+	MinRecovery    wal.Position // minimum recovery ending location, and its timeline; zero on a primary
+	DataChecksums  bool
+	WALLogHints    bool
+	CatalogMajor   int    // PostgreSQL major version of the directory (PG_VERSION)
+	WALSegmentSize uint64 // WAL segment size in bytes
+	// SwitchLSN is the LSN at which a shutdown switched to a new WAL segment for archiving, or 0 if it did not. The WAL
 	// from there to Checkpoint contains no data.
-	Switched wal.LSN
+	SwitchLSN wal.LSN
 	// max_connections, max_worker_processes, max_wal_senders, max_prepared_transactions, max_locks_per_transaction
 	Settings       map[string]int
 	SignalStandby  bool // standby.signal exists
@@ -106,17 +106,17 @@ type Status struct {
 	// Rewind return ErrIncomplete for such a directory; Rewind and Clone also do so for such a source.
 	Incomplete string
 
-	// Answered reports whether the status query succeeded. If not, the SQL fields are zero and Err holds the cause:
+	// Responding reports whether the status query succeeded. If not, the SQL fields are zero and Err holds the cause:
 	// ErrNotRunning, ErrStarting, or another error.
-	Answered bool
-	Err      error
+	Responding bool
+	Err        error
 	// LockedOut is the error with which a running server rejects the agent's login, for example because of pg_hba.conf,
 	// TLS or max_connections. Responding is false then, but other clients may be unaffected. It is empty if the login
 	// is not rejected.
 	LockedOut string
-	// Ended is the human-readable reason for the server's last exit, taken from its log. It is empty while the server
+	// ExitReason is the human-readable reason for the server's last exit, taken from its log. It is empty while the server
 	// runs, after a requested shutdown, and if no reason was logged.
-	Ended string
+	ExitReason string
 
 	// Problems lists, by subject, conditions that need an operator's attention but do not stop the server. Each value
 	// is one sentence that includes the remedy and stays constant while the problem persists.
@@ -143,16 +143,16 @@ type Status struct {
 	LatestEnd    wal.LSN // the upstream's end of WAL as last reported to the receiver
 	ReplayPaused bool
 	Reading      bool // replica: still replaying the WAL it started with, so it has acknowledged more than it reports
-	// TooLow describes, in a sentence, a replica parameter that is lower than its WAL requires, which makes PostgreSQL
+	// InsufficientParameter describes, in a sentence, a replica parameter that is lower than its WAL requires, which makes PostgreSQL
 	// pause replay. It is empty if there is none.
-	TooLow         string
-	Streaming      bool   // the receiver is streaming
-	RestoreCommand bool   // restore_command is set
-	FollowsHost    string // host in the effective primary_conninfo; empty: none
-	FollowsPort    int
-	UpstreamHost   string // pg_stat_wal_receiver
-	UpstreamPort   int
-	History        wal.History // from the history file of Timeline, which is its current timeline
+	InsufficientParameter string
+	Streaming             bool   // the receiver is streaming
+	RestoreCommand        bool   // restore_command is set
+	FollowsHost           string // host in the effective primary_conninfo; empty: none
+	FollowsPort           int
+	UpstreamHost          string // pg_stat_wal_receiver
+	UpstreamPort          int
+	History               wal.History // from the history file of Timeline, which is its current timeline
 
 	Walsenders     []Walsender
 	Slots          []Slot
@@ -199,7 +199,7 @@ func (s Status) Position() wal.Position {
 
 // RunsAsPrimary reports whether the server is running as a primary. It uses pg_control if the agent is locked out.
 func (s Status) RunsAsPrimary() bool {
-	if s.Answered {
+	if s.Responding {
 		return s.Role == RolePrimary
 	}
 	return s.LockedOut != "" && s.Data == DataReady && s.Control.State == ControlInProduction
@@ -221,21 +221,21 @@ type Upstream struct {
 	Port int
 	Slot string // primary_slot_name; empty: none
 	Keep bool   // keep the upstream that is in the configuration files and ignore the other fields
-	// Outside reports whether this replica is a standby leader, which replicates from a remote cluster: by streaming
+	// Remote reports whether this replica is a standby leader, which replicates from a remote cluster: by streaming
 	// from Host, if set, and from an archive. Host may be a comma-separated list, from which the server that accepts
 	// writes is chosen. A former primary archives its last WAL segment before it starts in this mode, because the
 	// remote cluster may have no other way to get it.
-	Outside bool
+	Remote bool
 }
 
-// Configured is the result of Controller.Configure.
-type Configured struct {
-	Changed bool      // files were rewritten, or the running server reloaded files that it had not read yet
-	Refused []Refused // requested settings that are not in effect
+// ConfigureResult is the result of Controller.Configure.
+type ConfigureResult struct {
+	Changed  bool              // files were rewritten, or the running server reloaded files that it had not read yet
+	Rejected []RejectedSetting // requested settings that are not in effect
 }
 
-// Refused is a setting that was not applied. Setting is its user-facing name.
-type Refused struct {
+// RejectedSetting is a setting that was not applied. Setting is its user-facing name.
+type RejectedSetting struct {
 	Setting string
 	Reason  string // usually PostgreSQL's own message
 	// Unknown reports whether this version of PostgreSQL has no such parameter. Templates that serve several versions
@@ -251,31 +251,31 @@ type Source struct {
 	SystemID string // expected system identifier, if known; data of another cluster is rejected
 	// Methods are the replica creation methods, in the order in which they are tried. Nil means basebackup.
 	Methods []Method
-	// Outside reports whether the source belongs to a remote cluster, which does not publish who performed its
+	// Remote reports whether the source belongs to a remote cluster, which does not publish who performed its
 	// promotions. See TimelineInfo.ConflictingTimeline.
-	Outside bool
+	Remote bool
 	// Compare requests TimelineInfo.MatchingTimeline.
 	Compare bool
 }
 
-// Line describes a server's WAL as reported by the replication commands IDENTIFY_SYSTEM and TIMELINE_HISTORY.
-type Line struct {
+// TimelineInfo describes a server's WAL as reported by the replication commands IDENTIFY_SYSTEM and TIMELINE_HISTORY.
+type TimelineInfo struct {
 	SystemID string
 	Position wal.Position // timeline and flushed end
 	History  wal.History
 	Replica  bool // the server is in recovery
 	// Host is the server that was chosen from the source's hosts: the primary, or else the most advanced replica.
 	Host string
-	// Other is a timeline that starts at the same position in both histories but, judging by its WAL, comes from
+	// ConflictingTimeline is a timeline that starts at the same position in both histories but, judging by its WAL, comes from
 	// different promotions. It is 0 if none is known, and is determined only for a remote Source.
-	Other wal.Timeline
-	// Same is the server's current timeline if it starts with the same WAL record as the local timeline of that number.
+	ConflictingTimeline wal.Timeline
+	// MatchingTimeline is the server's current timeline if it starts with the same WAL record as the local timeline of that number.
 	// It is 0 if they differ or the answer is unknown, and is determined only if Source.Compare is set.
-	Same wal.Timeline
+	MatchingTimeline wal.Timeline
 }
 
-// Loss describes the local WAL beyond the point where it forks from the leader's history.
-type Loss struct {
+// DivergedWAL describes the local WAL beyond the point where it forks from the leader's history.
+type DivergedWAL struct {
 	Fork     wal.Position // the last common position
 	End      wal.Position // where the local WAL ends
 	Bytes    uint64
@@ -283,8 +283,8 @@ type Loss struct {
 	Segments []string // file names
 }
 
-// Places holds the directories and the address of a server. They do not change while its Controller is in use.
-type Places struct {
+// Paths holds the directories and the address of a server. They do not change while its Controller is in use.
+type Paths struct {
 	// DataDir is the absolute path of the data directory. The guard uses it to find a postmaster that was started by
 	// another agent or manually, and the orphaned processes of one that crashed.
 	DataDir string
@@ -303,17 +303,17 @@ type Places struct {
 //
 // There are no optional extension interfaces, so a Controller that wraps another cannot hide functionality by accident.
 type Controller interface {
-	// Places returns the server's directories and address. It performs no I/O.
-	Places() Places
+	// Paths returns the server's directories and address. It performs no I/O.
+	Paths() Paths
 
 	// Observe reads pg_control and queries the server over a persistent connection with a statement timeout. It returns
 	// whatever could be observed; for an unreachable server, Status.Responding is false.
 	Observe(ctx context.Context) Status
 
-	// Glance is like Observe but may reuse Control and DataErr from the previous observation of the same server. They
+	// ObserveCached is like Observe but may reuse Control and DataErr from the previous observation of the same server. They
 	// are read again when the server stops responding or its role or timeline changes. The agent uses it to detect
 	// changes between HA cycles. An implementation may simply call Observe.
-	Glance(ctx context.Context) Status
+	ObserveCached(ctx context.Context) Status
 
 	// WALEnd returns the end of a stopped server's WAL by reading it from the last checkpoint. After a crash, this is
 	// the only way to learn the true position.
@@ -325,7 +325,7 @@ type Controller interface {
 
 	// Identify queries another server for its system identifier, position and timeline history. It returns ErrMajor if
 	// that server runs a different major version. It is safe for concurrent use.
-	Identify(ctx context.Context, from Source) (Line, error)
+	Identify(ctx context.Context, from Source) (TimelineInfo, error)
 
 	// CheckWAL checks that another server still has the WAL at the given position, which must precede its end of WAL.
 	// It returns ErrWALRemoved if not. It is safe for concurrent use.
@@ -337,7 +337,7 @@ type Controller interface {
 	// A setting that would prevent the server from starting, or lock the agent out, is rejected, and its last working
 	// value is used instead. The rejection clears when the setting is no longer requested. Configure works even if the
 	// server does not respond.
-	Configure(ctx context.Context, s Settings, role Role, up Upstream) (Configured, error)
+	Configure(ctx context.Context, s Settings, role Role, up Upstream) (ConfigureResult, error)
 
 	// Command returns the command that starts the server in the role, and creates or removes standby.signal
 	// accordingly. Configure must have been called first.
@@ -367,9 +367,9 @@ type Controller interface {
 	// tried. progress may be nil.
 	Clone(ctx context.Context, from Source, progress func(Progress)) error
 
-	// SetAside copies the WAL between fork and end, together with a report, to a directory outside the data directory,
+	// PreserveDivergedWAL copies the WAL between fork and end, together with a report, to a directory outside the data directory,
 	// so that a rewind or clone does not silently destroy it.
-	SetAside(ctx context.Context, fork, end wal.Position) (Loss, error)
+	PreserveDivergedWAL(ctx context.Context, fork, end wal.Position) (DivergedWAL, error)
 
 	// Rewind runs pg_rewind against from. The server must be stopped. After ErrRewindImpossible the caller should clone
 	// instead.
@@ -404,11 +404,11 @@ type Controller interface {
 	// SyncSlots creates the desired replication slots, advances those without a local consumer, and drops others as far
 	// as w allows. It never drops an active slot. On a replica it returns the logical slots that only CopySlots can
 	// create or drop.
-	SyncSlots(ctx context.Context, w SlotWishes) (missing []string, err error)
+	SyncSlots(ctx context.Context, w DesiredSlots) (missing []string, err error)
 
 	// CopySlots copies logical slots from the leader into the data directory of a stopped replica, and removes those
 	// that are not desired. It skips slots that are missing on the leader or defined differently there.
-	CopySlots(ctx context.Context, w SlotWishes, names []string) error
+	CopySlots(ctx context.Context, w DesiredSlots, names []string) error
 
 	// SetSyncStandbys overrides synchronous_standby_names until the next call. An empty value restores the configured
 	// one.

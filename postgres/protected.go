@@ -43,17 +43,17 @@ func ProtectedParameter(name string) (Protected, bool) {
 	return Protected{}, false
 }
 
-// Held is a parameter that pgregent forces to one value on the postmaster's command line, where neither a configuration
+// Forced is a parameter that pgregent forces to one value on the postmaster's command line, where neither a configuration
 // file nor ALTER SYSTEM can override it.
-type Held struct {
+type Forced struct {
 	Name, Value string
 	Since       int    // the first major version that has it
 	Why         string // why the value is forced, phrased as the end of a sentence
 }
 
-// HeldParameters returns the forced parameters in command line order.
-func HeldParameters() []Held {
-	return []Held{
+// ForcedParameters returns the forced parameters in command line order.
+func ForcedParameters() []Forced {
+	return []Forced{
 		{Name: "restart_after_crash", Value: "off", Since: 14,
 			Why: "a server that restarts by itself would come back as a replica, or write without a lease"},
 		// A lease release records the end of WAL, and the next leader must have reached it. WAL that a shutdown
@@ -63,14 +63,14 @@ func HeldParameters() []Held {
 	}
 }
 
-// HeldParameter looks up a forced parameter by name, ignoring case.
-func HeldParameter(name string) (Held, bool) {
-	for _, h := range HeldParameters() {
+// ForcedParameter looks up a forced parameter by name, ignoring case.
+func ForcedParameter(name string) (Forced, bool) {
+	for _, h := range ForcedParameters() {
 		if strings.EqualFold(h.Name, name) {
 			return h, true
 		}
 	}
-	return Held{}, false
+	return Forced{}, false
 }
 
 func oneOf(values ...string) func(string) bool {

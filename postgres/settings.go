@@ -14,9 +14,9 @@ type Settings struct {
 	UseRewind    bool
 	NoRewind     bool    // set in the local file: never rewind, regardless of the dynamic configuration
 	Methods      Methods // replica creation methods; see Source.Methods
-	// ClientsOut restricts pg_hba.conf to the cluster's own accounts, which authenticate as usual. Existing sessions
+	// RejectClients restricts pg_hba.conf to the cluster's own accounts, which authenticate as usual. Existing sessions
 	// are not affected.
-	ClientsOut bool
+	RejectClients bool
 	// Roles holds overrides for the roles primary, replica and standby_leader. The HA loop applies them with For before
 	// it passes Settings to a Controller.
 	Roles map[string]RoleSettings

@@ -23,8 +23,8 @@ type Slot struct {
 	Unready string
 }
 
-// SlotWish describes a replication slot that a server should have.
-type SlotWish struct {
+// DesiredSlot describes a replication slot that a server should have.
+type DesiredSlot struct {
 	Database, Plugin string // set for a logical slot, empty for a physical one
 	// At is the consumer's known position, or 0 if it is unknown. A slot without a local consumer is advanced to it, so
 	// that it retains no more WAL than needed.
@@ -35,31 +35,31 @@ type SlotWish struct {
 }
 
 // Logical reports whether it is a logical slot.
-func (w SlotWish) Logical() bool { return w.Plugin != "" }
+func (w DesiredSlot) Logical() bool { return w.Plugin != "" }
 
 // SlotMatch selects the slots that match all of its non-empty fields. The zero value matches every slot.
 type SlotMatch struct{ Name, Type, Database, Plugin string }
 
-// SlotWishes is the desired state of a server's replication slots, which SyncSlots reconciles.
-type SlotWishes struct {
-	Wanted  map[string]SlotWish // by name
-	Ignored []SlotMatch         // left alone
-	Keep    bool                // drop no slots
-	// Unasked is how long a slot that is not desired, and that pgregent did not create, may stay unused on a primary
+// DesiredSlots is the desired state of a server's replication slots, which SyncSlots reconciles.
+type DesiredSlots struct {
+	Wanted  map[string]DesiredSlot // by name
+	Ignored []SlotMatch            // left alone
+	Keep    bool                   // drop no slots
+	// UnusedTimeout is how long a slot that is not desired, and that pgregent did not create, may stay unused on a primary
 	// before it is dropped. Its consumer may be only temporarily disconnected.
-	Unasked time.Duration
-	// Settled reports whether the leader is known. Until then, a slot keeps what it retains for a standby that may
+	UnusedTimeout time.Duration
+	// LeaderKnown reports whether the leader is known. Until then, a slot keeps what it retains for a standby that may
 	// reconnect.
-	Settled bool
+	LeaderKnown bool
 	// Leader is the source of a replica's logical slots. It has no host if the cluster has no leader.
 	Leader Source
-	// Through is the leader's physical slot for this replica, or for the cascading member that it streams from.
-	Through string
+	// LeaderSlot is the leader's physical slot for this replica, or for the cascading member that it streams from.
+	LeaderSlot string
 	// Direct reports whether this replica streams directly from the leader. PostgreSQL 17 and later then synchronize
 	// failover slots themselves (SlotSettings.Synced).
 	Direct bool
-	// Outside reports whether the leader is a standby leader, from which PostgreSQL does not synchronize slots.
-	Outside bool
+	// StandbyCluster reports whether the leader is a standby leader, from which PostgreSQL does not synchronize slots.
+	StandbyCluster bool
 }
 
 // SlotSettings holds the settings that logical slots need to survive a failover. They override Settings.Parameters

@@ -49,7 +49,7 @@ const (
 
 // callbackOptions returns the options with which a node calls the Callback.
 func callbackOptions() callbacks.Options {
-	return callbacks.Options{Name: "dns", Renew: true, Pause: retryBackoff}
+	return callbacks.Options{Name: "dns", ReapplyOnRenewal: true, MaxBackoff: retryBackoff}
 }
 
 // New returns a Callback that manages one DNS name. If o is invalid, the error names the field.

@@ -104,7 +104,7 @@ func TestFollowsTheLeader(t *testing.T) {
 		made, err := New(o)
 		require.NoError(t, err)
 		r := callbacks.NewRunner([]callbacks.Callback{made}, nil)
-		r.Call(primaryEvent("pg1", uint64(epoch+1)))
+		r.Notify(primaryEvent("pg1", uint64(epoch+1)))
 		took := b.Await("db.example.com", c.kind, c.want, 5*time.Second)
 		t.Logf("%s: right after %v", c.want, took)
 		r.Close(5 * time.Second)
@@ -126,7 +126,7 @@ func TestServerComesBack(t *testing.T) {
 			return err
 		}), callbackOptions())}, nil)
 	defer r.Close(time.Second)
-	r.Call(primaryEvent("pg2", 2))
+	r.Notify(primaryEvent("pg2", 2))
 	for range 6 {
 		require.ErrorContains(t, <-tries, "no DNS server listens there")
 	}

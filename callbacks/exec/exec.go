@@ -49,7 +49,7 @@ func (s *Scripts) Apply(ctx context.Context, e callbacks.Event) error {
 	if strings.TrimSpace(line) == "" {
 		return nil
 	}
-	call, cancel := Limit(ctx, limit)
+	call, cancel := WithTimeout(ctx, limit)
 	defer cancel()
 	err := Run(call, line, string(e.Action), e.Role, e.Scope)
 	switch {
@@ -61,8 +61,8 @@ func (s *Scripts) Apply(ctx context.Context, e callbacks.Event) error {
 	return fmt.Errorf("exec: callback %s: %w", e.Action, err)
 }
 
-// Limit is like context.WithTimeout, with a cause that states the timeout. A limit of 0 or less disables the timeout.
-func Limit(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
+// WithTimeout is like context.WithTimeout, with a cause that states the timeout. A limit of 0 or less disables the timeout.
+func WithTimeout(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
 	if limit <= 0 {
 		return context.WithCancel(ctx)
 	}

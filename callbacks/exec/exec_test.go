@@ -102,17 +102,17 @@ func TestNewestWins(t *testing.T) {
 		callbacks.OnRoleChange} {
 		all[a] = line
 	}
-	r := callbacks.NewRunner([]callbacks.Callback{callbacks.With(New(all), callbacks.Options{Once: true})}, nil)
+	r := callbacks.NewRunner([]callbacks.Callback{callbacks.With(New(all), callbacks.Options{NoRetry: true})}, nil)
 	has := func(want string) func() bool {
 		return func() bool { return strings.Contains(strings.Join(lines(log), "\n"), want) }
 	}
-	r.Call(callbacks.Event{Action: callbacks.OnStop, Role: "demoted"})
+	r.Notify(callbacks.Event{Action: callbacks.OnStop, Role: "demoted"})
 	eventually(t, "the first one runs", has("on_stop demoted begins"))
-	r.Call(callbacks.Event{Action: callbacks.OnReload, Role: "replica"})
+	r.Notify(callbacks.Event{Action: callbacks.OnReload, Role: "replica"})
 	eventually(t, "a reload runs concurrently", has("on_reload replica ends"))
-	r.Call(callbacks.Event{Action: callbacks.OnStart, Role: "replica"})
-	r.Call(callbacks.Event{Action: callbacks.OnRestart, Role: "replica"})
-	r.Call(callbacks.Event{Action: callbacks.OnRoleChange, Role: "primary"})
+	r.Notify(callbacks.Event{Action: callbacks.OnStart, Role: "replica"})
+	r.Notify(callbacks.Event{Action: callbacks.OnRestart, Role: "replica"})
+	r.Notify(callbacks.Event{Action: callbacks.OnRoleChange, Role: "primary"})
 	eventually(t, "the newest runs", has("on_role_change primary ends"))
 	r.Close(0)
 	got := strings.Join(lines(log), "\n")
@@ -128,13 +128,13 @@ func TestClose(t *testing.T) {
 		callbacks.OnStop:   script(t, `sleep 0.3; echo stopped >`+out),
 		callbacks.OnReload: script(t, `sleep 600`),
 	})
-	r := callbacks.NewRunner([]callbacks.Callback{callbacks.With(s, callbacks.Options{Once: true})}, nil)
-	r.Call(callbacks.Event{Action: callbacks.OnStop, Role: "replica"})
+	r := callbacks.NewRunner([]callbacks.Callback{callbacks.With(s, callbacks.Options{NoRetry: true})}, nil)
+	r.Notify(callbacks.Event{Action: callbacks.OnStop, Role: "replica"})
 	r.Close(10 * time.Second)
 	require.Equal(t, []string{"stopped"}, lines(out))
 
-	r = callbacks.NewRunner([]callbacks.Callback{callbacks.With(s, callbacks.Options{Once: true})}, nil)
-	r.Call(callbacks.Event{Action: callbacks.OnReload, Role: "replica"})
+	r = callbacks.NewRunner([]callbacks.Callback{callbacks.With(s, callbacks.Options{NoRetry: true})}, nil)
+	r.Notify(callbacks.Event{Action: callbacks.OnReload, Role: "replica"})
 	began := time.Now()
 	r.Close(200 * time.Millisecond)
 	require.Less(t, time.Since(began), 5*time.Second)

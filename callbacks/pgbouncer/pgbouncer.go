@@ -31,9 +31,9 @@ type Options struct {
 	// Server is the host:port at which the poolers reach the primary. Clients are resumed once it accepts connections,
 	// or immediately if Server is empty.
 	Server string
-	// Limit is how long Pause waits for transactions to finish. Zero means one second. The demotion aborts transactions
+	// DrainTimeout is how long Pause waits for transactions to finish. Zero means one second. The demotion aborts transactions
 	// that take longer.
-	Limit time.Duration
+	DrainTimeout time.Duration
 }
 
 // Poolers controls the PgBouncer instances of one cluster.
@@ -55,7 +55,7 @@ type pooler struct {
 
 // New validates the options. It does not connect to the poolers.
 func New(o Options) (*Poolers, error) {
-	p := &Poolers{server: o.Server, limit: o.Limit}
+	p := &Poolers{server: o.Server, limit: o.DrainTimeout}
 	if p.limit == 0 {
 		p.limit = time.Second
 	}
@@ -98,7 +98,7 @@ func (p *Poolers) Callbacks() (all []callbacks.Callback) {
 	for _, b := range p.all {
 		apply := func(ctx context.Context, e callbacks.Event) error { return b.apply(ctx, e, p.server) }
 		all = append(all, callbacks.With(callbacks.Func(apply), callbacks.Options{Name: "pgbouncer " + b.address(),
-			Limit: applyTimeout, Renew: true}))
+			Timeout: applyTimeout, ReapplyOnRenewal: true}))
 	}
 	return all
 }

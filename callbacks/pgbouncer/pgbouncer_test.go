@@ -41,7 +41,7 @@ type member struct {
 
 func join(t *testing.T, limit time.Duration, all ...*bouncerserver.Server) *member {
 	t.Helper()
-	o := pgbouncer.Options{Limit: limit}
+	o := pgbouncer.Options{DrainTimeout: limit}
 	for _, s := range all {
 		o.Consoles = append(o.Consoles, s.Console())
 	}

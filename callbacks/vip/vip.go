@@ -35,7 +35,7 @@ func New(o Options) (callbacks.Callback, error) {
 		return nil, errors.New("vip: the interface is missing: name the one that is to get the address, such as eth0")
 	}
 	return callbacks.With(&address{prefix, o.Interface}, callbacks.Options{Name: "vip " + prefix.Addr().String(),
-		Limit: callTimeout, Renew: true}), nil
+		Timeout: callTimeout, ReapplyOnRenewal: true}), nil
 }
 
 // address is one address on one interface.

@@ -68,7 +68,7 @@ func (a *apiServer) prepare(r config.RestAPI) (apply func(context.Context), err 
 			return nil, err
 		}
 	}
-	o := r.Served()
+	o := r.ServerOptions()
 	o.Log = a.log
 	if o.Audit, err = openAudit(r.AuditLog); err != nil {
 		return nil, err

@@ -47,7 +47,7 @@ func consulConfig(s config.Section) (consul.Config, error) {
 	return consul.Config{
 		Host: s.Text("host"), URL: s.Text("url"), Port: port, Scheme: s.Text("scheme"), Token: s.Text("token"),
 		Datacenter: s.Text("dc"),
-		CACert:     s.Text("cacert"), Cert: s.Text("cert"), Key: s.Text("key"), SkipVerify: s.Refused("verify"),
+		CACert:     s.Text("cacert"), Cert: s.Text("cert"), Key: s.Text("key"), SkipVerify: s.Disabled("verify"),
 		Checks: s.List("checks"),
 	}, err
 }

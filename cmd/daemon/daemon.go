@@ -172,7 +172,7 @@ func (d *daemon) run(ctx context.Context) error {
 // exportSpans starts exporting OpenTelemetry spans if that is configured. The export outlives ctx, so that it includes
 // the node's shutdown. The returned function stops the export and waits for it.
 func (d *daemon) exportSpans(ctx context.Context, node *ha.Node) (end func()) {
-	if !spans.Wanted() {
+	if !spans.Enabled() {
 		return func() {}
 	}
 	exported := make(chan struct{})
@@ -188,7 +188,7 @@ func (d *daemon) exportSpans(ctx context.Context, node *ha.Node) (end func()) {
 
 // callbacks returns the configured callbacks: scripts, virtual IPs, poolers, DNS names and extensions.
 func (d *daemon) callbacks() ([]callbacks.Callback, error) {
-	all := []callbacks.Callback{callbacks.With(d.scripts.callbacks, callbacks.Options{Name: "scripts", Once: true})}
+	all := []callbacks.Callback{callbacks.With(d.scripts.callbacks, callbacks.Options{Name: "scripts", NoRetry: true})}
 	for _, o := range d.config.VIP {
 		address, err := vip.New(o)
 		if err != nil {

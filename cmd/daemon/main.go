@@ -137,7 +137,7 @@ func (o Options) commands(patronictl bool, in io.Reader, out, errOut io.Writer) 
 func daemonCommand(name, short string, f func(ctx context.Context, path string, environ []string, out,
 	errOut io.Writer) error) *cobra.Command {
 	c := &cobra.Command{Use: name + " FILE.yml", Short: short, DisableFlagsInUseLine: true}
-	c.SetFlagErrorFunc(ctl.Misused)
+	c.SetFlagErrorFunc(ctl.FlagError)
 	c.RunE = func(c *cobra.Command, args []string) error {
 		path := ""
 		switch {

@@ -42,7 +42,7 @@ func (d *daemon) withRelease(o fence.Options) fence.Options {
 
 // runRelease implements the command that withRelease configures. It retries until ctx is canceled.
 func (o Options) runRelease(ctx context.Context, path string, environ []string, _, errOut io.Writer) error {
-	ended, ok := fence.EndedEpoch()
+	ended, ok := fence.ClosedEpochFromEnv()
 	if !ok {
 		return errors.New("release is run by the guard, when the daemon was killed and does not come back")
 	}

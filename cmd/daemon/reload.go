@@ -75,11 +75,11 @@ func (d *daemon) reload(ctx context.Context) (ha.Reloaded, error) {
 	applyAPI(ctx)
 	d.scripts.reload(r.scripts)
 	changes := config.Compare(d.config, c)
-	waiting := changes.Waiting()
+	waiting := changes.PendingRestartMessage()
 	if err := d.reloadStore(ctx, r.store); err != nil {
 		waiting = strings.TrimPrefix(waiting+"; "+err.Error(), "; ")
 	}
 	return ha.Reloaded{Tags: r.tags, Local: r.local, Waiting: waiting,
 		Warnings: c.SecurityProblems(), CertificateExpiry: c.CertificateExpiry(),
-		Remarks: slices.Concat(refused, changes.Remarks(), warnings)}, nil
+		Remarks: slices.Concat(refused, changes.Warnings(), warnings)}, nil
 }

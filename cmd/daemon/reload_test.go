@@ -174,11 +174,11 @@ func TestEverySettingIsReloadedOrNamed(t *testing.T) {
 			is, err := reloadableOf(old, changed)
 			require.NoError(t, err)
 			require.False(t, reflect.DeepEqual(was, is), "a reload ignores %s", s.Path)
-			require.Empty(t, differs.Waiting(), s.Path)
+			require.Empty(t, differs.PendingRestartMessage(), s.Path)
 		case config.ChangeAgent:
-			require.Contains(t, differs.Waiting(), s.Path)
+			require.Contains(t, differs.PendingRestartMessage(), s.Path)
 		default:
-			require.Contains(t, strings.Join(differs.Remarks(), "\n"), s.Path)
+			require.Contains(t, strings.Join(differs.Warnings(), "\n"), s.Path)
 		}
 		require.Empty(t, config.Compare(old, old))
 	}

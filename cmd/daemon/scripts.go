@@ -75,7 +75,7 @@ func (s *scripts) BeforeStop(ctx context.Context) error {
 // script.
 func (s *scripts) run(ctx context.Context, key string, local *config.Script) error {
 	s.mu.Lock()
-	line, timeout := local.Line, local.Limit
+	line, timeout := local.Command, local.Timeout
 	if line == "" {
 		line, _ = s.dynamic[key].(string)
 	}
@@ -83,7 +83,7 @@ func (s *scripts) run(ctx context.Context, key string, local *config.Script) err
 	if line == "" {
 		return nil
 	}
-	call, cancel := exec.Limit(ctx, timeout)
+	call, cancel := exec.WithTimeout(ctx, timeout)
 	defer cancel()
 	return exec.Run(call, line)
 }

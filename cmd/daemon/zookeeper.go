@@ -25,7 +25,7 @@ func zookeeperConfig(s, exhibitor config.Section) (zookeeper.Config, error) {
 	z := zookeeper.Config{
 		Hosts: s.List("hosts"), UseSSL: s.Bool("use_ssl"), CACert: s.Text("cacert"), Cert: s.Text("cert"),
 		Key:         s.Text("key"),
-		KeyPassword: s.Text("key_password"), Insecure: s.Refused("verify"),
+		KeyPassword: s.Text("key_password"), Insecure: s.Disabled("verify"),
 		Exhibitor: zookeeper.Exhibitor{Hosts: exhibitor.List("hosts")},
 	}
 	acls, _ := s["set_acls"].(map[string]any)

@@ -130,7 +130,7 @@ func (h *holder) step() error {
 	if open {
 		step, err = h.lease.Renew(sent, h.ses.ID(), ttl, nil)
 	} else {
-		step, err = h.lease.Take(h.clock.Now(), sent, h.ses.ID(), ttl, true)
+		step, err = h.lease.Acquire(h.clock.Now(), sent, h.ses.ID(), ttl, true)
 	}
 	if err != nil {
 		return err

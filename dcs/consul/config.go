@@ -71,7 +71,7 @@ const defaultPort = 8500
 // normalize validates c and applies the defaults. In the result, Addresses holds URLs, and URL, Host, Port and Scheme
 // are cleared.
 func (c Config) normalize() (Config, error) {
-	if err := settings.Common(c.Prefix, &c.Logger, &c.Timeout); err != nil {
+	if err := settings.ApplyDefaults(c.Prefix, &c.Logger, &c.Timeout); err != nil {
 		return c, err
 	}
 	if c.SessionTTLMin <= 0 {

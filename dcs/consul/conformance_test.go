@@ -42,13 +42,13 @@ func TestConformanceOneServer(t *testing.T) {
 	// With Consul's default of 10 s, the cases that wait for a session to expire would take minutes.
 	const least = 2 * time.Second
 	c := consulserver.StartWith(t, consulserver.Options{Config: map[string]any{"session_ttl_min": least.String()}})
-	h := dcstest.Through(t, []string{c.Addr(0)}, func(t testing.TB, addrs []string, prefix string) dcs.Store {
+	h := dcstest.NewProxyHarness(t, []string{c.Addr(0)}, func(t testing.TB, addrs []string, prefix string) dcs.Store {
 		t.Helper()
 		return open(t, consul.Config{Addresses: addrs, Prefix: prefix, SessionTTLMin: least})
 	})
 	h.Restart = func(testing.TB) { c.Restart(0) }
-	h.RestartPatience = 30 * time.Second
-	h.Sessions, h.Alone = 1000, true
+	h.RecoveryTimeout = 30 * time.Second
+	h.Sessions, h.SingleServer = 1000, true
 	if r := dcstest.Run(t, h); len(r.NotRun) > 0 {
 		t.Errorf("not run: %v", r.NotRun)
 	}

@@ -69,7 +69,7 @@ func newStore(config Config) (*Store, error) {
 	}
 	s := &Store{config: config, prefix: config.Prefix[1:] + "/", pool: p}
 	s.ctx, s.close = context.WithCancel(context.Background()) // canceled by Close, not by the context of Open
-	s.watches = hedged.Watches[*endpoint, *target]{First: p.First, Leave: p.Leave, Logger: config.Logger,
+	s.watches = hedged.Watches[*endpoint, *target]{First: p.First, Deprioritize: p.Deprioritize, Logger: config.Logger,
 		Name: "consul", Closed: s.ctx}
 	s.minTTL.Store(int64(config.SessionTTLMin))
 	return s, nil
@@ -85,7 +85,7 @@ func (s *Store) Close() error {
 // Limits implements dcs.Store. MinTTL increases if the servers reject a session because of their session_ttl_min.
 func (s *Store) Limits() dcs.Limits {
 	minTTL := time.Duration(s.minTTL.Load())
-	return dcs.Limits{MinTTL: minTTL, MaxValue: maxValue, MaxOps: maxOps, SessionSlack: minTTL + sessionSlack}
+	return dcs.Limits{MinTTL: minTTL, MaxValue: maxValue, MaxOps: maxOps, MaxExpiryDelay: minTTL + sessionSlack}
 }
 
 // Read implements dcs.Store with one recursive listing in consistent mode, in which the leader confirms its leadership
@@ -94,7 +94,7 @@ func (s *Store) Limits() dcs.Limits {
 // An empty result is verified with a second request. Consul does not tell a client without a token that ACLs filtered a
 // listing, but it does reject the read of a single key.
 func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
-	pairs, err := run(ctx, s, hedged.Reading, func(ctx context.Context, cl *api.Client) (api.KVPairs, error) {
+	pairs, err := run(ctx, s, hedged.ReadOnly, func(ctx context.Context, cl *api.Client) (api.KVPairs, error) {
 		pairs, meta, err := cl.KV().List(s.prefix, (&api.QueryOptions{RequireConsistent: true}).WithContext(ctx))
 		if err != nil {
 			return nil, err
@@ -142,7 +142,7 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	if err != nil {
 		return dcs.Result{}, err
 	}
-	resp, err := run(ctx, s, hedged.MannerOf(txn), func(ctx context.Context, cl *api.Client) (*api.TxnResponse, error) {
+	resp, err := run(ctx, s, hedged.RetryPolicyOf(txn), func(ctx context.Context, cl *api.Client) (*api.TxnResponse, error) {
 		// Consul treats a transaction without writes as a read, which must be consistent: otherwise a newly elected
 		// leader responds from what it has applied so far. Check ops rather than txn.Then, because the delete of a key
 		// that must be absent is omitted.

@@ -46,13 +46,13 @@ func classify(err error, sent bool, status int) (hedged.Verdict, error) {
 	case errors.Is(err, errRetryable):
 		return hedged.Failed, err
 	case errors.Is(err, errNotConsul):
-		return hedged.Barred, err
+		return hedged.Misconfigured, err
 	case refusesCertificate(err):
-		return hedged.Barred, fmt.Errorf("it refuses the client's certificate; check cert and key: %w", err)
+		return hedged.Misconfigured, fmt.Errorf("it refuses the client's certificate; check cert and key: %w", err)
 	case !sent:
 		why, setting := explainDialError(err)
 		if setting {
-			return hedged.Barred, why
+			return hedged.Misconfigured, why
 		}
 		return hedged.Failed, why
 	case status == 0, status == http.StatusOK, status == http.StatusConflict: // 200 and 409: the body was truncated
@@ -82,12 +82,12 @@ func classifyStatus(err error, status int) (hedged.Verdict, error) {
 		return hedged.Refused, fmt.Errorf("%w: %w", dcs.ErrTooLarge, err)
 	case status == http.StatusBadRequest:
 		if contains("HTTP request to an HTTPS server") {
-			return hedged.Barred, fmt.Errorf("it wants TLS; use https: %w", err)
+			return hedged.Misconfigured, fmt.Errorf("it wants TLS; use https: %w", err)
 		}
 		return hedged.Refused, err
 	case status == http.StatusNotFound, status == http.StatusMethodNotAllowed, status == http.StatusNotImplemented,
 		status >= 300 && status < 400:
-		return hedged.Barred, fmt.Errorf("%w (status %d): %w", errNotConsul, status, err)
+		return hedged.Misconfigured, fmt.Errorf("%w (status %d): %w", errNotConsul, status, err)
 	case contains("rate limit", "rate limiting"):
 		return hedged.Failed, err
 	case status == http.StatusInternalServerError &&
@@ -97,7 +97,7 @@ func classifyStatus(err error, status int) (hedged.Verdict, error) {
 		// anything is forwarded to the leader or appended to its log.
 		return hedged.Failed, err
 	case contains("No path to datacenter"):
-		return hedged.Barred, fmt.Errorf("check the datacenter (dc): %w", err)
+		return hedged.Misconfigured, fmt.Errorf("check the datacenter (dc): %w", err)
 	}
 	return hedged.Unknown, err
 }

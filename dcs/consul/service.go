@@ -124,7 +124,7 @@ func (r *Registrar) remove(ctx context.Context, v Service) error {
 
 // call sends an idempotent request to the agent.
 func (r *Registrar) call(ctx context.Context, do func(*api.Agent, context.Context) error) error {
-	_, err := run(ctx, r.store, hedged.Again, func(ctx context.Context, cl *api.Client) (struct{}, error) {
+	_, err := run(ctx, r.store, hedged.Idempotent, func(ctx context.Context, cl *api.Client) (struct{}, error) {
 		return struct{}{}, do(cl.Agent(), ctx)
 	})
 	return err

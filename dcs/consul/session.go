@@ -33,7 +33,7 @@ func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session
 		granted := max((ttl + time.Second - 1).Truncate(time.Second), minTTL)
 		// The server expires a session after twice its TTL.
 		sentTTL := max((granted+1)/2, minTTL).Round(time.Millisecond)
-		id, err := run(ctx, s, hedged.Again, func(ctx context.Context, cl *api.Client) (string, error) {
+		id, err := run(ctx, s, hedged.Idempotent, func(ctx context.Context, cl *api.Client) (string, error) {
 			return s.create(ctx, cl, sentTTL)
 		})
 		if bound, ok := parseMinTTL(err); ok && bound > minTTL {
@@ -103,7 +103,7 @@ func (n *session) Renew(ctx context.Context) error {
 	if n.ended.Load() {
 		return dcs.ErrSessionLost
 	}
-	_, err := run(ctx, n.store, hedged.Again, func(ctx context.Context, cl *api.Client) (struct{}, error) {
+	_, err := run(ctx, n.store, hedged.Idempotent, func(ctx context.Context, cl *api.Client) (struct{}, error) {
 		entry, _, err := cl.Session().Renew(n.id, new(api.WriteOptions).WithContext(ctx))
 		if err != nil || entry != nil {
 			return struct{}{}, err
@@ -131,7 +131,7 @@ func (n *session) Close(ctx context.Context) error {
 	if n.ended.Load() {
 		return nil
 	}
-	_, err := run(ctx, n.store, hedged.Again, func(ctx context.Context, cl *api.Client) (struct{}, error) {
+	_, err := run(ctx, n.store, hedged.Idempotent, func(ctx context.Context, cl *api.Client) (struct{}, error) {
 		// Destroying an expired session is not an error.
 		_, err := cl.Session().Destroy(n.id, new(api.WriteOptions).WithContext(ctx))
 		return struct{}{}, err

@@ -79,7 +79,7 @@ func (t *target) poll(ctx context.Context, e *endpoint) (established bool, err e
 		}
 		established = true
 		if !changed {
-			hedged.Pause(ctx, pollBackoff)
+			hedged.Sleep(ctx, pollBackoff)
 			continue
 		}
 		select {

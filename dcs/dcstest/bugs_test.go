@@ -23,7 +23,7 @@ func TestCasesPassOnMemory(t *testing.T) {
 				t.Parallel()
 			}
 			w := newWorld()
-			w.h.Patience, w.h.RestartPatience = 10*time.Second, 10*time.Second
+			w.h.CallTimeout, w.h.RecoveryTimeout = 10*time.Second, 10*time.Second
 			if got := record(t, w.h, c); len(got) > 0 {
 				t.Errorf("reported on a sound store: %q", got)
 			}
@@ -196,7 +196,7 @@ func sessionBugs() []bug {
 				}
 				b.closing = func() error {
 					for _, id := range ids {
-						w.srv.EndSession(id)
+						w.srv.ExpireSession(id)
 					}
 					return s.Close()
 				}
@@ -341,7 +341,7 @@ func otherBugs() []bug {
 			onSession(func(b *brokenSession) { ids = append(ids, b.Session.ID()) })(w)
 			w.h.Restart = func(testing.TB) {
 				for _, id := range ids {
-					w.srv.EndSession(id)
+					w.srv.ExpireSession(id)
 				}
 			}
 		}},

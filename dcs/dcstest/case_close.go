@@ -41,7 +41,7 @@ func closeOthers(e *env) {
 		e.Fatalf("Close: %v", err)
 	}
 	e.bind(other, "k", "v", ses)
-	e.wantNotification(ch, e.h.Patience, "a put, after another client was closed")
+	e.wantNotification(ch, e.h.CallTimeout, "a put, after another client was closed")
 	e.mustRenew(ses, "after another client was closed")
 }
 
@@ -103,8 +103,8 @@ func closeAfterOutage(e *env) {
 		if err != nil {
 			e.Logf("Close during the outage: %v", err)
 		}
-	case <-time.After(e.h.Patience):
-		e.Errorf("Close did not return within %v during the outage", e.h.Patience)
+	case <-time.After(e.h.CallTimeout):
+		e.Errorf("Close did not return within %v during the outage", e.h.CallTimeout)
 	}
 	unblock()
 	e.wantNoNewGoroutines(before)
@@ -113,7 +113,7 @@ func closeAfterOutage(e *env) {
 // closeConnections checks that a closed client leaves no connection open.
 func closeConnections(e *env) {
 	none := func() bool { return e.h.Connections() == 0 }
-	e.eventually(e.h.Patience, "the connections of earlier cases are gone", none)
+	e.eventually(e.h.CallTimeout, "the connections of earlier cases are gone", none)
 	e.use()
-	e.eventually(e.h.Patience, "the connections of a closed client are gone", none)
+	e.eventually(e.h.CallTimeout, "the connections of a closed client are gone", none)
 }

@@ -75,7 +75,7 @@ func keysOddValues(e *env) {
 func keysLimits(e *env) {
 	s := e.open()
 	l := s.Limits()
-	if l.MinTTL < 0 || l.MaxValue < 0 || l.MaxOps < 0 || l.SessionSlack < 0 {
+	if l.MinTTL < 0 || l.MaxValue < 0 || l.MaxOps < 0 || l.MaxExpiryDelay < 0 {
 		e.Fatalf("Limits has a negative value: %+v", l)
 	}
 	if l.MaxValue > 0 {

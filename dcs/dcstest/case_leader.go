@@ -10,7 +10,7 @@ func leaderCalls(e *env) {
 	old := e.put(s, "k", "1")
 	at := e.put(s, "k", "2")
 	restore := e.disturb(e.h.LoseLeader)
-	e.waitForRecoveryWithin(s, e.h.RestartPatience, "works again without the servers' leader")
+	e.waitForRecoveryWithin(s, e.h.RecoveryTimeout, "works again without the servers' leader")
 	if it, _ := e.read(s).Item("k"); string(it.Value) != "2" || it.Version != at {
 		e.Errorf("the key was put as 2 at version %d, and without that leader is %+v", at, it)
 	}
@@ -44,7 +44,7 @@ func leaderSessions(e *env) {
 		}
 		e.pass(short.TTL() / 20)
 	}
-	e.eventually(e.h.RestartPatience, "Renew succeeds under the new leader", func() bool {
+	e.eventually(e.h.RecoveryTimeout, "Renew succeeds under the new leader", func() bool {
 		return e.renew(long) == nil
 	})
 	e.wantValue(s, "lasting", "v")

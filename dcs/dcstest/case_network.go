@@ -14,7 +14,7 @@ func networkSlow(e *env) {
 	e.drain(ch)
 	undo := e.disturb(e.in(Slow))
 	at := e.put(s, "k", "v")
-	e.wantNotification(ch, e.h.Patience, "a put, with slow answers")
+	e.wantNotification(ch, e.h.CallTimeout, "a put, with slow answers")
 	e.wantValue(s, "k", "v")
 	e.wantCommitError(s, dcs.Txn{If: cond("k", at+1<<40), Then: []dcs.Op{dcs.Put("k", []byte("w"))}}, dcs.ErrConflict,
 		"a condition that fails, with slow answers")
@@ -31,7 +31,7 @@ func networkTooSlow(e *env) { e.wantAccurateErrors(e.in(Slow), slowDelay/2) }
 // networkThin limits the bandwidth so that 100 kB take half a second.
 func networkThin(e *env) {
 	s, _ := e.openConnected()
-	undo := e.disturb(e.in(Thin))
+	undo := e.disturb(e.in(LowBandwidth))
 	value := bytes.Repeat([]byte("v"), 100_000)
 	e.commit(s, dcs.Txn{Then: []dcs.Op{dcs.Put("k", value)}})
 	it, ok := e.read(s).Item("k")
@@ -42,19 +42,19 @@ func networkThin(e *env) {
 }
 
 // networkDeaf drops requests only. Messages from the server still arrive, so the connection looks healthy.
-func networkDeaf(e *env) { e.wantAccurateErrors(e.in(Deaf), 300*time.Millisecond) }
+func networkDeaf(e *env) { e.wantAccurateErrors(e.in(RequestLoss), 300*time.Millisecond) }
 
 // networkStalled drops all traffic on open connections without closing them. New connections work.
 func networkStalled(e *env) {
-	e.wantReconnect(Stalled, e.h.StallPatience, "replaces a stalled connection")
+	e.wantReconnect(Stalled, e.h.StallTimeout, "replaces a stalled connection")
 }
 
 func networkHalfClosed(e *env) {
-	e.wantReconnect(HalfClosed, e.h.RestartPatience, "replaces a half-closed connection")
+	e.wantReconnect(HalfClosed, e.h.RecoveryTimeout, "replaces a half-closed connection")
 }
 
 // wantReconnect asserts that calls and watches recover during a fault that affects only existing connections.
-func (e *env) wantReconnect(trouble Trouble, limit time.Duration, what string) {
+func (e *env) wantReconnect(trouble NetworkFault, limit time.Duration, what string) {
 	e.Helper()
 	direct := e.direct()
 	s, _ := e.openConnected()
@@ -67,7 +67,7 @@ func (e *env) wantReconnect(trouble Trouble, limit time.Duration, what string) {
 	e.waitForRecoveryWithin(s, limit, what)
 	e.eventually(limit, "Renew succeeds again", func() bool { return e.renew(ses) == nil })
 	e.wantValue(direct, "bound", "v")
-	e.wantWatchedValue(s, ch, "after", max(limit-time.Since(start), e.h.Patience))
+	e.wantWatchedValue(s, ch, "after", max(limit-time.Since(start), e.h.CallTimeout))
 	e.report.measured(what+", watches included", time.Since(start))
 	undo()
 	e.waitForRecovery(s)

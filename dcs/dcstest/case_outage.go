@@ -72,7 +72,7 @@ func (e *env) wantReturn(ctx context.Context, end time.Time, list []call) {
 			case isRejection(r.err):
 				e.Errorf("%s reports a rejection although the server never responded: %v", c.name, r.err)
 			}
-		case <-time.After(time.Until(end) + overrun + e.h.Patience):
+		case <-time.After(time.Until(end) + overrun + e.h.CallTimeout):
 			e.Errorf("%s did not return", c.name)
 		}
 	}
@@ -99,14 +99,14 @@ func (e *env) openConnected() (dcs.Store, dcs.Session) {
 // waitForRecovery waits until a client works again.
 func (e *env) waitForRecovery(s dcs.Store) {
 	e.Helper()
-	e.waitForRecoveryWithin(s, e.h.RestartPatience, "works again after a disturbance")
+	e.waitForRecoveryWithin(s, e.h.RecoveryTimeout, "works again after a disturbance")
 }
 
 // waitForRecoveryWithin retries for at most limit and reports the time taken. Each attempt gets one second, or more
 // with a slow store.
 func (e *env) waitForRecoveryWithin(s dcs.Store, limit time.Duration, what string) {
 	e.Helper()
-	start, try := time.Now(), min(max(time.Second, 4*e.latency), e.h.Patience)
+	start, try := time.Now(), min(max(time.Second, 4*e.latency), e.h.CallTimeout)
 	e.eventually(limit, "Read and Commit succeed again", func() bool {
 		ctx, cancel := context.WithTimeout(e.base(), try)
 		defer cancel()
@@ -206,7 +206,7 @@ func outageWatch(e *env) {
 	unblock()
 	e.waitForRecovery(other)
 	e.put(other, "k", "after")
-	e.wantWatchedValue(s, ch, "after", e.h.RestartPatience)
+	e.wantWatchedValue(s, ch, "after", e.h.RecoveryTimeout)
 }
 
 // outageChange checks that a watch reports a change made during an outage, even if nothing changes afterward.
@@ -219,7 +219,7 @@ func outageChange(e *env) {
 	e.put(direct, "k", "during")
 	wait(300 * time.Millisecond)
 	unblock()
-	e.wantWatchedValue(s, ch, "during", e.h.RestartPatience)
+	e.wantWatchedValue(s, ch, "during", e.h.RecoveryTimeout)
 }
 
 // outageSettled checks that a Commit with an unknown outcome cannot take effect after a later conditional write to its
@@ -237,7 +237,7 @@ func outageSettled(e *env) {
 		}
 		unblock()
 		e.waitForRecovery(s)
-		e.eventually(e.h.RestartPatience, "a write at the version read succeeds", func() bool {
+		e.eventually(e.h.RecoveryTimeout, "a write at the version read succeeds", func() bool {
 			it, _ := e.read(s).Item("k")
 			_, err := e.tryCommit(s, dcs.Txn{If: cond("k", it.Version),
 				Then: []dcs.Op{dcs.Put("k", []byte("settled"))}})
@@ -270,7 +270,7 @@ func (e *env) wantWatchedValue(s dcs.Store, ch <-chan struct{}, want string, lim
 
 // outageLostReply lets the server apply every request and drops the responses.
 func outageLostReply(e *env) {
-	if s, keys := e.wantAccurateErrors(e.h.Mute, 300*time.Millisecond); !e.has(s, keys[0]) {
+	if s, keys := e.wantAccurateErrors(e.h.DropReplies, 300*time.Millisecond); !e.has(s, keys[0]) {
 		e.Errorf("the first Commit did not happen: the harness's Mute does not let requests through")
 	}
 }
@@ -280,7 +280,7 @@ func outageLostReply(e *env) {
 func outageReplyCutOff(e *env) {
 	for i := range 3 {
 		s, _ := e.openConnected()
-		unmute := e.disturb(e.h.Mute)
+		unmute := e.disturb(e.h.DropReplies)
 		time.AfterFunc(200*time.Millisecond, unmute)
 		key := fmt.Sprintf("cut %d", i)
 		ctx, cancel := context.WithTimeout(e.base(), 2*time.Second)

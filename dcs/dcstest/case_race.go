@@ -81,7 +81,7 @@ func raceUpdate(e *env) { e.raceUpdates(racers, func(round int) bool { return ro
 
 // raceLong runs two racers for a thousand rounds, or as many as Harness.Effort allows.
 func raceLong(e *env) {
-	end := time.Now().Add(e.h.Effort)
+	end := time.Now().Add(e.h.RaceDuration)
 	e.raceUpdates(2, func(round int) bool { return round < 1000 && (round < 50 || time.Now().Before(end)) })
 }
 

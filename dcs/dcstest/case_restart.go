@@ -11,7 +11,7 @@ func restartStays(e *env) {
 	e.bind(s, "bound", "v", ses)
 	before := e.read(s)
 	e.h.Restart(e.TB)
-	e.waitForRecoveryWithin(s, e.h.RestartPatience, "works again after a restart")
+	e.waitForRecoveryWithin(s, e.h.RecoveryTimeout, "works again after a restart")
 	after := e.read(s)
 	for _, key := range []string{"k", "bound"} {
 		was, _ := before.Item(key)
@@ -20,7 +20,7 @@ func restartStays(e *env) {
 			e.Errorf("%q was %+v before the restart and is %+v after it", key, was, is)
 		}
 	}
-	e.eventually(e.h.RestartPatience, "Renew succeeds after the restart", func() bool { return e.renew(ses) == nil })
+	e.eventually(e.h.RecoveryTimeout, "Renew succeeds after the restart", func() bool { return e.renew(ses) == nil })
 	e.wantValue(s, "bound", "v")
 	e.remove(s, "k")
 	now := e.put(s, "k", "2")

@@ -104,7 +104,7 @@ func sessionRenew(e *env) {
 	s := e.open()
 	ses := e.session(s, e.ttl(s))
 	e.bind(s, "k", "v", ses)
-	for end := e.now() + 2*ses.TTL() + s.Limits().SessionSlack; e.now() < end; {
+	for end := e.now() + 2*ses.TTL() + s.Limits().MaxExpiryDelay; e.now() < end; {
 		e.pass(ses.TTL() / 4)
 		e.mustRenew(ses, "every quarter of its TTL")
 	}
@@ -135,7 +135,7 @@ func sessionExpire(e *env) {
 func (e *env) wantExpiry(s dcs.Store, ses dcs.Session, sent time.Duration, meanwhile func()) (late time.Duration) {
 	e.Helper()
 	answered := e.now()
-	earliest, latest := sent+ses.TTL(), answered+ses.TTL()+s.Limits().SessionSlack
+	earliest, latest := sent+ses.TTL(), answered+ses.TTL()+s.Limits().MaxExpiryDelay
 	for {
 		begun := e.now()
 		meanwhile()
@@ -147,7 +147,7 @@ func (e *env) wantExpiry(s dcs.Store, ses dcs.Session, sent time.Duration, meanw
 		}
 		if begun > latest {
 			e.Fatalf("the session still exists %v after its last renewal; TTL %v, slack %v", begun-answered, ses.TTL(),
-				s.Limits().SessionSlack)
+				s.Limits().MaxExpiryDelay)
 		}
 		e.pass(expiryStep(e.now(), earliest, latest, ses.TTL()))
 	}
@@ -176,7 +176,7 @@ func sessionEnded(e *env) {
 		e.bind(s, fmt.Sprintf("ended %d", i), "v", ses)
 		ended = append(ended, ses)
 	}
-	for end := e.now() + ended[2].TTL() + s.Limits().SessionSlack + time.Millisecond; e.now() < end; {
+	for end := e.now() + ended[2].TTL() + s.Limits().MaxExpiryDelay + time.Millisecond; e.now() < end; {
 		e.pass(min(ended[2].TTL()/4, max(end-e.now(), time.Millisecond)))
 		e.mustRenew(living, "while others end")
 	}

@@ -33,7 +33,7 @@ func sessionLoad(e *env) {
 			return e.busy(stores[i], fmt.Sprintf("busy %d", i), done)
 		}
 		defer close(done)
-		for end := e.now() + 2*ses.TTL() + s.Limits().SessionSlack; e.now() < end; {
+		for end := e.now() + 2*ses.TTL() + s.Limits().MaxExpiryDelay; e.now() < end; {
 			e.pass(ses.TTL() / 4)
 			wait(time.Millisecond) // with a manual clock, let the other goroutines run
 			if err := e.renew(ses); err != nil {
@@ -50,7 +50,7 @@ func sessionLoad(e *env) {
 
 // busy writes and reads continuously until done is closed and it has made 100 rounds or used up Harness.Effort.
 func (e *env) busy(s dcs.Store, key string, done <-chan struct{}) error {
-	end := time.Now().Add(e.h.Effort)
+	end := time.Now().Add(e.h.RaceDuration)
 	for n := 0; ; n++ {
 		select {
 		case <-done:
@@ -129,7 +129,7 @@ func sessionShortOutage(e *env) {
 	}
 	unblock()
 	e.waitForRecovery(s)
-	e.eventually(e.h.RestartPatience, "Renew succeeds after the outage", func() bool { return e.renew(ses) == nil })
+	e.eventually(e.h.RecoveryTimeout, "Renew succeeds after the outage", func() bool { return e.renew(ses) == nil })
 	if it, ok := e.read(s).Item("k"); !ok || it.Session != ses.ID() {
 		e.Errorf("after an outage shorter than the TTL the key is bound to %q (exists: %v)", it.Session, ok)
 	}

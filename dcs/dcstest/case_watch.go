@@ -64,7 +64,7 @@ func (e *env) verifiedWatch(s, writer dcs.Store) <-chan struct{} {
 	e.Helper()
 	ch := e.watch(e.watchContext(), s, "k")
 	e.put(writer, "k", "before")
-	e.wantNotification(ch, e.h.Patience, "a put before any trouble")
+	e.wantNotification(ch, e.h.CallTimeout, "a put before any trouble")
 	e.drain(ch)
 	return ch
 }
@@ -78,12 +78,12 @@ func (e *env) wantNotificationAfterEach(disturbances ...func()) {
 	for i, disturb := range append([]func(){func() {}}, disturbances...) {
 		disturb()
 		value := fmt.Sprintf("after %d disturbances", i)
-		e.eventually(e.h.RestartPatience, "a put succeeds "+value, func() bool {
+		e.eventually(e.h.RecoveryTimeout, "a put succeeds "+value, func() bool {
 			return e.tryPut(other, "k", value) == nil
 		})
 		start := time.Now()
-		e.wantWatchedValue(s, all, value, e.h.RestartPatience)
-		e.wantWatchedValue(s, one, value, e.h.RestartPatience)
+		e.wantWatchedValue(s, all, value, e.h.RecoveryTimeout)
+		e.wantWatchedValue(s, one, value, e.h.RecoveryTimeout)
 		e.report.measured("wakes a watch after the loss of a server", time.Since(start))
 	}
 }
@@ -117,7 +117,7 @@ func watchChanges(e *env) {
 		e.drain(slices.Collect(maps.Values(watches))...)
 		step.do()
 		for name, ch := range watches {
-			e.wantNotification(ch, e.h.Patience, step.what+", watching "+name)
+			e.wantNotification(ch, e.h.CallTimeout, step.what+", watching "+name)
 		}
 	}
 }
@@ -133,7 +133,7 @@ func watchExpiry(e *env) {
 	e.wantNotification(all, limit, "the key's session expired, watching all keys")
 	e.wantNotification(one, limit, "the key's session expired, watching the key")
 	// Spurious notifications are allowed, so read until the key is gone.
-	e.eventually(e.h.Patience+s.Limits().SessionSlack, "the key is gone", func() bool { return !e.has(s, "k") })
+	e.eventually(e.h.CallTimeout+s.Limits().MaxExpiryDelay, "the key is gone", func() bool { return !e.has(s, "k") })
 }
 
 // watchKeys checks that several watches on one Store each report their own keys.
@@ -152,7 +152,7 @@ func watchKeys(e *env) {
 	for i, ch := range chans {
 		e.drain(ch)
 		e.put(s, fmt.Sprintf("k%d", i), "v")
-		e.wantNotification(ch, e.h.Patience, "a put of its key, after another watch ended")
+		e.wantNotification(ch, e.h.CallTimeout, "a put of its key, after another watch ended")
 	}
 }
 
@@ -170,7 +170,7 @@ func watchCoalesces(e *env) {
 		e.Errorf("%d changes in a row left %d wake-ups; want few, and at least one", changes, n)
 	}
 	e.put(other, "k", "once more")
-	e.wantNotification(ch, e.h.Patience, "a put after many unread notifications")
+	e.wantNotification(ch, e.h.CallTimeout, "a put after many unread notifications")
 }
 
 // watchLosesNothing checks that a client that reads only when notified sees the last change.
@@ -180,21 +180,21 @@ func watchLosesNothing(e *env) {
 	for round := range 25 {
 		want := fmt.Sprint("round ", round)
 		e.put(other, "k", want)
-		e.wantWatchedValue(s, ch, want, e.h.Patience)
+		e.wantWatchedValue(s, ch, want, e.h.CallTimeout)
 	}
 }
 
 // wantClosed asserts that the channel is closed soon.
 func (e *env) wantClosed(ch <-chan struct{}) {
 	e.Helper()
-	for end := time.After(e.h.Patience); ; {
+	for end := time.After(e.h.CallTimeout); ; {
 		select {
 		case _, ok := <-ch:
 			if !ok {
 				return
 			}
 		case <-end:
-			e.Errorf("the channel of a watch is still open %v after its context ended", e.h.Patience)
+			e.Errorf("the channel of a watch is still open %v after its context ended", e.h.CallTimeout)
 			return
 		}
 	}
@@ -219,5 +219,5 @@ func watchCloses(e *env) {
 	}
 	again := e.watch(e.watchContext(), s)
 	e.put(other, "k", "x")
-	e.wantNotification(again, e.h.Patience, "a put, on a watch that was set up after others ended")
+	e.wantNotification(again, e.h.CallTimeout, "a put, on a watch that was set up after others ended")
 }

@@ -28,10 +28,10 @@ type env struct {
 // newEnv applies the defaults of h and chooses a prefix that is unique, even across runs on the same server.
 func newEnv(t testing.TB, h Harness) *env {
 	t.Helper()
-	h.Patience = cmp.Or(h.Patience, 5*time.Second)
-	h.RestartPatience = cmp.Or(h.RestartPatience, 15*time.Second)
-	h.StallPatience = cmp.Or(h.StallPatience, 30*time.Second)
-	h.Effort = cmp.Or(h.Effort, 5*time.Second)
+	h.CallTimeout = cmp.Or(h.CallTimeout, 5*time.Second)
+	h.RecoveryTimeout = cmp.Or(h.RecoveryTimeout, 15*time.Second)
+	h.StallTimeout = cmp.Or(h.StallTimeout, 30*time.Second)
+	h.RaceDuration = cmp.Or(h.RaceDuration, 5*time.Second)
 	h.Sessions = cmp.Or(h.Sessions, 30)
 	h = h.withProxyHooks()
 	now := time.Now()
@@ -86,7 +86,7 @@ func (e *env) base() context.Context { return context.WithoutCancel(e.Context())
 
 // callContext returns a context for one call to a healthy server.
 func (e *env) callContext() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(e.base(), e.h.Patience)
+	return context.WithTimeout(e.base(), e.h.CallTimeout)
 }
 
 // tryCommit calls Commit with the default timeout. It may be called from any goroutine.
@@ -285,12 +285,12 @@ func (e *env) pass(d time.Duration) {
 // abandon advances a manual clock past the expiry of a session, and returns how much real time the expiry may still
 // take.
 func (e *env) abandon(s dcs.Store, ses dcs.Session) time.Duration {
-	limit := ses.TTL() + s.Limits().SessionSlack
+	limit := ses.TTL() + s.Limits().MaxExpiryDelay
 	if e.h.Advance == nil {
-		return limit + e.h.Patience
+		return limit + e.h.CallTimeout
 	}
 	e.pass(limit + time.Nanosecond)
-	return e.h.Patience
+	return e.h.CallTimeout
 }
 
 // wait sleeps for d.
@@ -311,8 +311,8 @@ func (e *env) eventually(limit time.Duration, what string, cond func() bool) {
 }
 
 // in returns the hook that causes a trouble, for disturb.
-func (e *env) in(trouble Trouble) func(testing.TB) func() {
-	return func(t testing.TB) func() { return e.h.Disturb(t, trouble) }
+func (e *env) in(trouble NetworkFault) func(testing.TB) func() {
+	return func(t testing.TB) func() { return e.h.InjectFault(t, trouble) }
 }
 
 // disturb calls a fault hook and ensures that it is undone, at the latest when the case finishes.

@@ -38,9 +38,9 @@ type Harness struct {
 	// accepted, but get no response. With a Proxy, use SetMode(BlackHole) and SetMode(Pass).
 	Block func(t testing.TB) (unblock func())
 
-	// Mute lets the server apply requests but drops its responses, for all clients, until unmute is called. With a
+	// DropReplies lets the server apply requests but drops its responses, for all clients, until unmute is called. With a
 	// Proxy, use SetMode(DropReplies) and SetMode(Pass).
-	Mute func(t testing.TB) (unmute func())
+	DropReplies func(t testing.TB) (unmute func())
 
 	// Refuse closes all connections and refuses new ones until accept is called. With a Proxy, use SetMode(Refuse) and
 	// SetMode(Pass).
@@ -57,8 +57,8 @@ type Harness struct {
 	// other clients are cut off.
 	Direct func(t testing.TB, prefix string) dcs.Store
 
-	// Disturb applies a network fault to all clients of Open until undo is called.
-	Disturb func(t testing.TB, trouble Trouble) (undo func())
+	// InjectFault applies a network fault to all clients of Open until undo is called.
+	InjectFault func(t testing.TB, trouble NetworkFault) (undo func())
 
 	// Connections returns the number of open connections of Open's clients.
 	Connections func() int
@@ -67,8 +67,8 @@ type Harness struct {
 	// the election. restore brings the server back and returns when it is up. For a single server, set Alone instead.
 	LoseLeader func(t testing.TB) (restore func())
 
-	// Alone means that the DCS is a single server, so the cases that need LoseLeader do not apply.
-	Alone bool
+	// SingleServer means that the DCS is a single server, so the cases that need LoseLeader do not apply.
+	SingleServer bool
 
 	// NoNetwork means that there is no network between client and DCS, as with a file or a library. The cases about
 	// outages, lost responses and connections then do not apply, and run only if their hooks are set.
@@ -82,18 +82,18 @@ type Harness struct {
 	// times the write latency. Without Advance, each expiry case takes about TTL + Limits.SessionSlack.
 	TTL time.Duration
 
-	// Patience is the timeout for one call or notification on a healthy server. Zero means 5 s.
-	Patience time.Duration
+	// CallTimeout is the timeout for one call or notification on a healthy server. Zero means 5 s.
+	CallTimeout time.Duration
 
-	// RestartPatience is the timeout for calls and watches to recover after a restart or an outage. Zero means 15 s.
-	RestartPatience time.Duration
+	// RecoveryTimeout is the timeout for calls and watches to recover after a restart or an outage. Zero means 15 s.
+	RecoveryTimeout time.Duration
 
-	// StallPatience is the timeout for a client to replace a connection that silently drops all traffic. Zero means 30
+	// StallTimeout is the timeout for a client to replace a connection that silently drops all traffic. Zero means 30
 	// s.
-	StallPatience time.Duration
+	StallTimeout time.Duration
 
-	// Effort is how long a case keeps repeating a race. Zero means 5 s.
-	Effort time.Duration
+	// RaceDuration is how long a case keeps repeating a race. Zero means 5 s.
+	RaceDuration time.Duration
 
 	// Sessions is the number of concurrent sessions that the store must support. Zero means 30.
 	Sessions int
@@ -152,7 +152,7 @@ func (h Harness) exempt(hook string) bool {
 	case "", "Restart":
 		return false
 	case "LoseLeader":
-		return h.Alone
+		return h.SingleServer
 	}
 	return h.NoNetwork
 }
@@ -160,8 +160,8 @@ func (h Harness) exempt(hook string) bool {
 // missing returns the first of the space-separated hooks that is nil, or "".
 func (h Harness) missing(hooks string) string {
 	there := map[string]bool{
-		"Block": h.Block != nil, "Mute": h.Mute != nil, "Refuse": h.Refuse != nil, "Restart": h.Restart != nil,
-		"Direct": h.Direct != nil, "Disturb": h.Disturb != nil, "Connections": h.Connections != nil,
+		"Block": h.Block != nil, "Mute": h.DropReplies != nil, "Refuse": h.Refuse != nil, "Restart": h.Restart != nil,
+		"Direct": h.Direct != nil, "Disturb": h.InjectFault != nil, "Connections": h.Connections != nil,
 		"LoseLeader": h.LoseLeader != nil,
 	}
 	for _, hook := range strings.Fields(hooks) {

@@ -105,7 +105,7 @@ func (e *env) clients(n int, limit time.Duration) ([]*historyClient, *recording)
 }
 
 func historyNoFaults(e *env) {
-	clients, rec := e.clients(4, e.h.Patience)
+	clients, rec := e.clients(4, e.h.CallTimeout)
 	e.concurrently(len(clients), func(i int) error {
 		for range 60 {
 			if err := clients[i].step(); err != nil {
@@ -154,7 +154,7 @@ func (e *env) historyThrough(hook func(testing.TB) func(), limit time.Duration, 
 		close(done)
 		all.Wait()
 		for _, c := range clients {
-			e.eventually(e.h.RestartPatience, "a call succeeds after the disturbance", func() bool {
+			e.eventually(e.h.RecoveryTimeout, "a call succeeds after the disturbance", func() bool {
 				return c.step() == nil
 			})
 		}
@@ -167,21 +167,21 @@ func (e *env) historyThrough(hook func(testing.TB) func(), limit time.Duration, 
 func historyMuted(e *env) {
 	// After a short disturbance, a call fails with its connection. During a long one, it times out.
 	const short, long = 150 * time.Millisecond, 400 * time.Millisecond
-	e.historyThrough(e.h.Mute, 300*time.Millisecond, short, long, short, short, short)
+	e.historyThrough(e.h.DropReplies, 300*time.Millisecond, short, long, short, short, short)
 }
 
 // historyLossy repeatedly cuts connections in the middle of calls.
 func historyLossy(e *env) {
-	e.historyThrough(e.in(Lossy), min(2*time.Second, e.h.Patience), time.Second, time.Second)
+	e.historyThrough(e.in(Lossy), min(2*time.Second, e.h.CallTimeout), time.Second, time.Second)
 }
 
 // historyRestart restarts the server in the middle of calls. No acknowledged write may be lost.
 func historyRestart(e *env) {
 	restart := func(t testing.TB) func() { e.h.Restart(t); return func() {} }
-	e.historyThrough(restart, min(time.Second, e.h.Patience), 0, 0)
+	e.historyThrough(restart, min(time.Second, e.h.CallTimeout), 0, 0)
 }
 
 // historyLeader removes and restores the DCS leader in the middle of calls. A former leader must not serve stale data.
 func historyLeader(e *env) {
-	e.historyThrough(e.h.LoseLeader, min(time.Second, e.h.Patience), 2*time.Second, time.Second)
+	e.historyThrough(e.h.LoseLeader, min(time.Second, e.h.CallTimeout), 2*time.Second, time.Second)
 }

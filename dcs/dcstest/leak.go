@@ -48,5 +48,5 @@ func (e *env) wantNoNewGoroutines(before map[string]string) {
 			e.Logf("goroutines left:\n%s", strings.Join(left, "\n\n"))
 		}
 	})
-	e.eventually(e.h.Patience, "every goroutine of a closed client is gone", gone)
+	e.eventually(e.h.CallTimeout, "every goroutine of a closed client is gone", gone)
 }

@@ -22,7 +22,7 @@ func lifecycleBugs() []bug {
 				onOpened(w, func(s dcs.Store, b *broken, opened func() []dcs.Session) {
 					b.closing = func() error {
 						for _, ses := range opened() {
-							w.srv.EndSession(ses.ID())
+							w.srv.ExpireSession(ses.ID())
 						}
 						return s.Close()
 					}
@@ -34,7 +34,7 @@ func lifecycleBugs() []bug {
 				b.commit = func(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 					if commits.Add(1) >= 50 {
 						for _, ses := range opened() {
-							w.srv.EndSession(ses.ID())
+							w.srv.ExpireSession(ses.ID())
 						}
 					}
 					return s.Commit(ctx, txn)
@@ -71,7 +71,7 @@ func lifecycleBugs() []bug {
 				each(func(_ dcs.Store, b *broken) { b.limits = func() dcs.Limits { return limits } })(w)
 				w.h.Restart = func(testing.TB) {
 					late := limits
-					late.SessionSlack = time.Hour
+					late.MaxExpiryDelay = time.Hour
 					w.srv.SetLimits(late)
 					w.srv.Restart()
 				}
@@ -279,8 +279,8 @@ func impatient(w *world) {
 
 // onTrouble calls f when a trouble begins and when it ends.
 func onTrouble(w *world, f func(on bool)) {
-	disturb := w.h.Disturb
-	w.h.Disturb = func(t testing.TB, trouble Trouble) func() {
+	disturb := w.h.InjectFault
+	w.h.InjectFault = func(t testing.TB, trouble NetworkFault) func() {
 		t.Helper()
 		undo := disturb(t, trouble)
 		f(true)
@@ -333,7 +333,7 @@ func leaderBugs() []bug {
 			lose(func(w *world, _ testing.TB) {
 				for _, opened := range all {
 					for _, ses := range opened() {
-						w.srv.EndSession(ses.ID())
+						w.srv.ExpireSession(ses.ID())
 					}
 				}
 			})(w)

@@ -44,7 +44,7 @@ func TestReportWithoutANetwork(t *testing.T) {
 	clock := memory.NewManualClock()
 	srv := memory.NewServer(clock)
 	h := Harness{Open: func(_ testing.TB, prefix string) dcs.Store { return srv.Open(prefix) }, Advance: clock.Advance,
-		Restart: func(testing.TB) { srv.Restart() }, Alone: true, NoNetwork: true, Effort: 100 * time.Millisecond}
+		Restart: func(testing.TB) { srv.Restart() }, SingleServer: true, NoNetwork: true, RaceDuration: 100 * time.Millisecond}
 	r := Run(t, h)
 	if len(r.NotRun) > 0 {
 		t.Errorf("not run: %v", r.NotRun)

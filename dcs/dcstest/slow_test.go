@@ -20,7 +20,7 @@ func TestSlowStoreConforms(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld()
 				w.srv = memory.NewServer(dcs.ProcessClock())
-				w.h.Advance, w.h.Patience, w.h.RestartPatience, w.h.StallPatience = nil, 0, 0, 0
+				w.h.Advance, w.h.CallTimeout, w.h.RecoveryTimeout, w.h.StallTimeout = nil, 0, 0, 0
 				w.setSlow(900 * time.Millisecond)
 				if got := record(t, w.h, c); len(got) > 0 {
 					t.Errorf("reported on a slow store: %q", got)

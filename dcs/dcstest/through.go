@@ -7,17 +7,17 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// Trouble is a network fault for Harness.Disturb.
-type Trouble int
+// NetworkFault is a network fault for Harness.Disturb.
+type NetworkFault int
 
 // The network faults.
 const (
 	// Slow delays every response by 200 ms.
-	Slow Trouble = iota + 1
-	// Thin limits each direction of a connection to 200 kB per second.
-	Thin
-	// Deaf drops what clients send and forwards what the server sends.
-	Deaf
+	Slow NetworkFault = iota + 1
+	// LowBandwidth limits each direction of a connection to 200 kB per second.
+	LowBandwidth
+	// RequestLoss drops what clients send and forwards what the server sends.
+	RequestLoss
 	// Lossy drops one in ten responses and resets its connection.
 	Lossy
 	// Stalled drops all traffic on existing connections without closing them. New connections work.
@@ -29,10 +29,10 @@ const (
 // slowDelay is the response delay of Slow.
 const slowDelay = 200 * time.Millisecond
 
-// Through returns a Harness for the servers at the TCP addresses targets. open must create a client that connects only
+// NewProxyHarness returns a Harness for the servers at the TCP addresses targets. open must create a client that connects only
 // to addrs, with endpoint discovery disabled. Open's clients connect through a Proxy per server, and Direct's connect
 // directly. All network hooks are set; the caller must add Restart, and either LoseLeader or Alone.
-func Through(t testing.TB, targets []string, open func(t testing.TB, addrs []string, prefix string) dcs.Store) Harness {
+func NewProxyHarness(t testing.TB, targets []string, open func(t testing.TB, addrs []string, prefix string) dcs.Store) Harness {
 	t.Helper()
 	h := Harness{Direct: func(t testing.TB, prefix string) dcs.Store {
 		t.Helper()
@@ -58,14 +58,14 @@ func (h Harness) withProxyHooks() Harness {
 	mode := func(m Mode) func(testing.TB) func() {
 		return func(testing.TB) func() { return disturbed(h.Proxies, m, Faults{}) }
 	}
-	for hook, m := range map[*func(testing.TB) func()]Mode{&h.Block: BlackHole, &h.Mute: DropReplies,
+	for hook, m := range map[*func(testing.TB) func()]Mode{&h.Block: BlackHole, &h.DropReplies: DropReplies,
 		&h.Refuse: Refuse} {
 		if *hook == nil {
 			*hook = mode(m)
 		}
 	}
-	if h.Disturb == nil {
-		h.Disturb = func(t testing.TB, trouble Trouble) func() {
+	if h.InjectFault == nil {
+		h.InjectFault = func(t testing.TB, trouble NetworkFault) func() {
 			t.Helper()
 			m, f := network(t, trouble)
 			return disturbed(h.Proxies, m, f)
@@ -83,14 +83,14 @@ func (h Harness) withProxyHooks() Harness {
 }
 
 // network returns the proxy settings that cause a trouble.
-func network(t testing.TB, trouble Trouble) (Mode, Faults) {
+func network(t testing.TB, trouble NetworkFault) (Mode, Faults) {
 	t.Helper()
 	switch trouble {
 	case Slow:
 		return Pass, Faults{ReplyDelay: slowDelay}
-	case Thin:
+	case LowBandwidth:
 		return Pass, Faults{Rate: 200_000}
-	case Deaf:
+	case RequestLoss:
 		return DropRequests, Faults{}
 	case Lossy:
 		return Pass, Faults{ReplyLoss: 0.1}

@@ -31,13 +31,13 @@ func newWorld() *world {
 		return func(testing.TB) func() { return w.inject(f, 0) }
 	}
 	w.h = Harness{
-		Open:    func(_ testing.TB, prefix string) dcs.Store { return w.open(prefix) },
-		Direct:  func(_ testing.TB, prefix string) dcs.Store { return w.srv.Open(prefix) },
-		Block:   hook(memory.Hang),
-		Mute:    hook(memory.Mute),
-		Refuse:  hook(memory.Refuse),
-		Disturb: w.disturb,
-		Restart: func(testing.TB) { w.srv.Restart() },
+		Open:        func(_ testing.TB, prefix string) dcs.Store { return w.open(prefix) },
+		Direct:      func(_ testing.TB, prefix string) dcs.Store { return w.srv.Open(prefix) },
+		Block:       hook(memory.Hang),
+		DropReplies: hook(memory.DropResponse),
+		Refuse:      hook(memory.Refuse),
+		InjectFault: w.disturb,
+		Restart:     func(testing.TB) { w.srv.Restart() },
 		LoseLeader: func(testing.TB) func() {
 			w.srv.Restart()
 			return w.inject(memory.LoseReply, 1)
@@ -48,10 +48,10 @@ func newWorld() *world {
 			return len(w.stores)
 		},
 		Advance:         clock.Advance,
-		Patience:        400 * time.Millisecond,
-		RestartPatience: 400 * time.Millisecond,
-		StallPatience:   2 * time.Second,
-		Effort:          200 * time.Millisecond,
+		CallTimeout:     400 * time.Millisecond,
+		RecoveryTimeout: 400 * time.Millisecond,
+		StallTimeout:    2 * time.Second,
+		RaceDuration:    200 * time.Millisecond,
 		Sessions:        200,
 	}
 	return w
@@ -75,7 +75,7 @@ func (w *world) inject(f memory.Fault, count int) (undo func()) {
 	}
 }
 
-func (w *world) disturb(_ testing.TB, trouble Trouble) (undo func()) {
+func (w *world) disturb(_ testing.TB, trouble NetworkFault) (undo func()) {
 	slowly := func(d time.Duration) func() {
 		w.setSlow(d)
 		return func() { w.setSlow(0) }
@@ -83,9 +83,9 @@ func (w *world) disturb(_ testing.TB, trouble Trouble) (undo func()) {
 	switch trouble {
 	case Slow:
 		return slowly(slowDelay)
-	case Thin:
+	case LowBandwidth:
 		return slowly(slowDelay / 4)
-	case Deaf:
+	case RequestLoss:
 		return w.inject(memory.Hang, 0)
 	case Lossy:
 		w.setLossy(true)

@@ -13,15 +13,15 @@ import (
 )
 
 // run makes a hedged call (see package hedged) and returns by the deadline of ctx.
-func run[R any](ctx context.Context, s *Store, m hedged.Manner,
+func run[R any](ctx context.Context, s *Store, m hedged.RetryPolicy,
 	do func(context.Context, *endpoint, *clientv3.Client) (R, error)) (R, error) {
-	caller := &hedged.Caller[*endpoint]{List: s.pool.list, Leave: s.pool.leave, Alive: alive, Closed: s.ctx,
+	caller := &hedged.Caller[*endpoint]{List: s.pool.list, Deprioritize: s.pool.leave, Alive: alive, Closed: s.ctx,
 		Timeout: s.config.Timeout}
 	r, err := hedged.Do(ctx, caller, m, func(ctx context.Context, e *endpoint, sent *atomic.Bool) (R, hedged.Verdict,
 		error) {
 		result, fresh, err := attemptAt(ctx, e, sent, do)
 		v, why := classify(err, sent.Load())
-		if v == hedged.Barred && !fresh && !sent.Load() {
+		if v == hedged.Misconfigured && !fresh && !sent.Load() {
 			v = hedged.Failed // an older connection may have used certificates that were replaced since
 		}
 		return result, v, why

@@ -80,7 +80,7 @@ func TestRun(t *testing.T) {
 	http := status.Error(codes.Unimplemented, "HTTP")
 	for _, c := range []struct {
 		name   string
-		manner hedged.Manner
+		manner hedged.RetryPolicy
 		behave []behavior
 		want   string
 		kind   error  // of the error; nil for none
@@ -88,26 +88,26 @@ func TestRun(t *testing.T) {
 		words  string // in the error
 		calls  []int64
 	}{
-		{name: "the first answers", manner: hedged.Once, behave: []behavior{responds("a"), responds("b")}, want: "a",
+		{name: "the first answers", manner: hedged.AtMostOnce, behave: []behavior{responds("a"), responds("b")}, want: "a",
 			calls: []int64{1, 0}},
-		{name: "the first refuses connections", manner: hedged.Once, behave: []behavior{fails, responds("b")},
+		{name: "the first refuses connections", manner: hedged.AtMostOnce, behave: []behavior{fails, responds("b")},
 			want: "b", calls: []int64{1, 1}},
-		{name: "once, the first breaks after sending", manner: hedged.Once,
+		{name: "once, the first breaks after sending", manner: hedged.AtMostOnce,
 			behave: []behavior{breaks(gone), responds("b")}, kind: dcs.ErrUnknown,
 			words: "the connection broke", calls: []int64{1, 0}},
-		{name: "once, the first is dead after sending", manner: hedged.Once, behave: []behavior{hangs, responds("b")},
+		{name: "once, the first is dead after sending", manner: hedged.AtMostOnce, behave: []behavior{hangs, responds("b")},
 			kind: dcs.ErrUnknown, calls: []int64{1, 0}},
-		{name: "once, the first takes no connection", manner: hedged.Once, behave: []behavior{blackHole, responds("b")},
+		{name: "once, the first takes no connection", manner: hedged.AtMostOnce, behave: []behavior{blackHole, responds("b")},
 			want: "b", calls: []int64{1, 1}},
-		{name: "fenced, refused at once", manner: hedged.Fenced,
+		{name: "fenced, refused at once", manner: hedged.Conditional,
 			behave: []behavior{breaks(dcs.ErrConflict), responds("b")}, kind: dcs.ErrConflict, not: dcs.ErrUnknown,
 			words: "http://127.0.0.1:1", calls: []int64{1, 0}},
-		{name: "fenced, the first breaks, the second conflicts with it", manner: hedged.Fenced,
+		{name: "fenced, the first breaks, the second conflicts with it", manner: hedged.Conditional,
 			behave: []behavior{breaks(gone), breaks(dcs.ErrConflict)}, kind: dcs.ErrUnknown,
 			not: dcs.ErrConflict, words: "perhaps because of the first attempt", calls: []int64{1, 1}},
-		{name: "all endpoints are misconfigured", manner: hedged.Reading, behave: []behavior{breaks(http), breaks(http)},
+		{name: "all endpoints are misconfigured", manner: hedged.ReadOnly, behave: []behavior{breaks(http), breaks(http)},
 			words: "does not speak the API of etcd", calls: []int64{1, 1}},
-		{name: "one endpoint is misconfigured", manner: hedged.Reading, behave: []behavior{breaks(http), responds("b")}, want: "b"},
+		{name: "one endpoint is misconfigured", manner: hedged.ReadOnly, behave: []behavior{breaks(http), responds("b")}, want: "b"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s, do, calls := fake(t, c.behave...)
@@ -188,7 +188,7 @@ func TestIdentify(t *testing.T) {
 		}
 		for _, sent := range []bool{false, true} {
 			v, _ := classify(err, sent)
-			if want := map[bool]hedged.Verdict{false: hedged.Barred, true: hedged.Unknown}[sent]; err != nil &&
+			if want := map[bool]hedged.Verdict{false: hedged.Misconfigured, true: hedged.Unknown}[sent]; err != nil &&
 				v != want {
 				t.Errorf("sent %v: verdict %d, want %d", sent, v, want)
 			}

@@ -84,7 +84,7 @@ const defaultPort = 2379
 
 // normalize validates c, applies the defaults and resolves the endpoints to URLs in Endpoints.
 func (c Config) normalize(ctx context.Context) (Config, error) {
-	if err := settings.Common(c.Prefix, &c.Logger, &c.Timeout); err != nil {
+	if err := settings.ApplyDefaults(c.Prefix, &c.Logger, &c.Timeout); err != nil {
 		return c, err
 	}
 	if c.lookup == nil {

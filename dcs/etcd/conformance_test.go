@@ -42,13 +42,13 @@ func logger(t testing.TB) *slog.Logger {
 //make:test
 func TestConformanceOneMember(t *testing.T) {
 	c := etcdserver.Start(t, 1)
-	h := dcstest.Through(t, []string{c.Addr(0)}, func(t testing.TB, addrs []string, prefix string) dcs.Store {
+	h := dcstest.NewProxyHarness(t, []string{c.Addr(0)}, func(t testing.TB, addrs []string, prefix string) dcs.Store {
 		t.Helper()
 		// The member's advertised address would bypass the proxy.
 		return open(t, etcd.Config{Endpoints: addrs, Prefix: prefix, UseProxies: true})
 	})
 	h.Restart = func(testing.TB) { c.Restart(0) }
-	h.Sessions, h.Alone = 1000, true
+	h.Sessions, h.SingleServer = 1000, true
 	if r := dcstest.Run(t, h); len(r.NotRun) > 0 {
 		t.Errorf("not run: %v", r.NotRun)
 	}

@@ -31,7 +31,7 @@ func classify(err error, sent bool) (hedged.Verdict, error) {
 	}
 	var foreign *wrongClusterError
 	if errors.As(err, &foreign) && !sent {
-		return hedged.Barred, err
+		return hedged.Misconfigured, err
 	}
 	var serverErr rpctypes.EtcdError
 	if errors.As(rpctypes.Error(err), &serverErr) {
@@ -43,12 +43,12 @@ func classify(err error, sent bool) (hedged.Verdict, error) {
 		}
 		why, setting := explainDialError(err)
 		if setting {
-			return hedged.Barred, why
+			return hedged.Misconfigured, why
 		}
 		return hedged.Failed, why
 	}
 	if status.Code(err) == codes.Unimplemented {
-		return hedged.Barred, fmt.Errorf("it does not speak the API of etcd v3 (is it a proxy?): %w", err)
+		return hedged.Misconfigured, fmt.Errorf("it does not speak the API of etcd v3 (is it a proxy?): %w", err)
 	}
 	return hedged.Unknown, err
 }

@@ -22,7 +22,7 @@ func TestClassifyGRPCCodes(t *testing.T) {
 		err := status.Error(code, "from a proxy")
 		want := hedged.Unknown
 		if code == codes.Unimplemented {
-			want = hedged.Barred
+			want = hedged.Misconfigured
 		}
 		if v, why := classify(err, true); v != want || errors.Is(why, dcs.ErrConflict) ||
 			errors.Is(why, dcs.ErrSessionLost) {

@@ -65,7 +65,7 @@ func Open(ctx context.Context, config Config) (*Store, error) {
 func newStore(config Config) *Store {
 	s := &Store{config: config, prefix: config.Prefix + "/", pool: newPool(config), started: time.Now()}
 	s.ctx, s.close = context.WithCancel(context.Background()) // canceled by Close, not by the context of Open
-	s.watches = hedged.Watches[*endpoint, *watch]{First: s.pool.first, Leave: s.pool.leave, Logger: config.Logger,
+	s.watches = hedged.Watches[*endpoint, *watch]{First: s.pool.first, Deprioritize: s.pool.leave, Logger: config.Logger,
 		Name: "etcd", Closed: s.ctx}
 	s.minTTL.Store(minTTL)
 	s.discovered.Store(-int64(discoveryInterval))
@@ -74,7 +74,7 @@ func newStore(config Config) *Store {
 
 // checkConnection reads the prefix and logs the server's known bugs.
 func (s *Store) checkConnection(ctx context.Context) error {
-	_, err := run(ctx, s, hedged.Reading, func(ctx context.Context, _ *endpoint, cl *clientv3.Client) (struct{},
+	_, err := run(ctx, s, hedged.ReadOnly, func(ctx context.Context, _ *endpoint, cl *clientv3.Client) (struct{},
 		error) {
 		_, err := cl.Get(ctx, s.prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
 		return struct{}{}, err
@@ -110,12 +110,12 @@ func (s *Store) Endpoints() []string {
 // Limits implements dcs.Store. MinTTL increases if a granted lease reveals a longer election timeout.
 func (s *Store) Limits() dcs.Limits {
 	return dcs.Limits{MinTTL: time.Duration(s.minTTL.Load()) * time.Second, MaxValue: maxValue, MaxOps: maxOps,
-		SessionSlack: sessionSlack}
+		MaxExpiryDelay: sessionSlack}
 }
 
 // Read implements dcs.Store with one linearizable range request.
 func (s *Store) Read(ctx context.Context) (dcs.Snapshot, error) {
-	resp, err := run(ctx, s, hedged.Reading,
+	resp, err := run(ctx, s, hedged.ReadOnly,
 		func(ctx context.Context, _ *endpoint, cl *clientv3.Client) (*clientv3.GetResponse, error) {
 			return cl.Get(ctx, s.prefix, clientv3.WithPrefix())
 		})
@@ -145,7 +145,7 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	if err != nil {
 		return dcs.Result{}, err
 	}
-	resp, err := run(ctx, s, hedged.MannerOf(txn),
+	resp, err := run(ctx, s, hedged.RetryPolicyOf(txn),
 		func(ctx context.Context, _ *endpoint, cl *clientv3.Client) (*clientv3.TxnResponse, error) {
 			resp, err := cl.Txn(ctx).If(conds...).Then(ops...).Else(reads...).Commit()
 			if err == nil && !resp.Succeeded {

@@ -41,7 +41,7 @@ func (s *Store) discoverIfDue() {
 // discover adds the members' client URLs to the endpoints. Unreachable ones are harmless, because the configured
 // endpoints come first.
 func (s *Store) discover(ctx context.Context) error {
-	urls, err := run(ctx, s, hedged.Reading,
+	urls, err := run(ctx, s, hedged.ReadOnly,
 		func(ctx context.Context, _ *endpoint, cl *clientv3.Client) ([]string, error) {
 			resp, err := cl.MemberList(ctx)
 			if err != nil {

@@ -28,7 +28,7 @@ var _ dcs.Session = (*session)(nil)
 // election timeouts. An unknown outcome leaves at most a lease without keys, which expires.
 func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
 	seconds := max(int64(math.Ceil(ttl.Seconds())), s.minTTL.Load())
-	resp, err := run(ctx, s, hedged.Again, func(ctx context.Context, _ *endpoint,
+	resp, err := run(ctx, s, hedged.Idempotent, func(ctx context.Context, _ *endpoint,
 		cl *clientv3.Client) (*clientv3.LeaseGrantResponse, error) {
 		return cl.Grant(ctx, seconds)
 	})
@@ -53,7 +53,7 @@ func (n *session) Renew(ctx context.Context) error {
 	if n.ended.Load() {
 		return dcs.ErrSessionLost
 	}
-	_, err := run(ctx, n.store, hedged.Again,
+	_, err := run(ctx, n.store, hedged.Idempotent,
 		func(ctx context.Context, e *endpoint, cl *clientv3.Client) (struct{}, error) {
 			return struct{}{}, e.keepAlive(ctx, cl.ActiveConnection(), n.lease)
 		})
@@ -68,7 +68,7 @@ func (n *session) Close(ctx context.Context) error {
 	if n.ended.Load() {
 		return nil
 	}
-	_, err := run(ctx, n.store, hedged.Again,
+	_, err := run(ctx, n.store, hedged.Idempotent,
 		func(ctx context.Context, _ *endpoint, cl *clientv3.Client) (struct{}, error) {
 			_, err := cl.Revoke(ctx, n.lease)
 			if errors.Is(err, rpctypes.ErrLeaseNotFound) {

@@ -37,7 +37,7 @@ func TestTTL(t *testing.T) {
 // Sessions expire no earlier than their TTL and within the slack after it.
 func TestExpiry(t *testing.T) {
 	s := open(t, etcd.Config{Endpoints: etcdserver.Start(t, 1).URLs()})
-	slack := s.Limits().SessionSlack
+	slack := s.Limits().MaxExpiryDelay
 	type lived struct {
 		ttl, after time.Duration
 		err        error

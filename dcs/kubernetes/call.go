@@ -101,8 +101,8 @@ var (
 )
 
 // call makes a hedged request (see package hedged) and returns by the deadline of ctx.
-func (s *Store) call(ctx context.Context, m hedged.Manner, r request) (response, error) {
-	caller := &hedged.Caller[*endpoint]{List: s.pool.All, Leave: s.pool.leave, Slow: s.pool.idle, Closed: s.ctx,
+func (s *Store) call(ctx context.Context, m hedged.RetryPolicy, r request) (response, error) {
+	caller := &hedged.Caller[*endpoint]{List: s.pool.All, Deprioritize: s.pool.leave, Slow: s.pool.idle, Closed: s.ctx,
 		Timeout: s.config.Timeout}
 	return hedged.Do(ctx, caller, m, func(ctx context.Context, e *endpoint, sent *atomic.Bool) (response, hedged.Verdict,
 		error) {
@@ -167,7 +167,7 @@ func classifyTransportError(err error, sent bool) hedged.Verdict {
 	case sent:
 		return hedged.Unknown
 	case errors.Is(err, settings.ErrFiles), errors.As(err, &invalid):
-		return hedged.Barred
+		return hedged.Misconfigured
 	}
 	return hedged.Failed
 }
@@ -193,7 +193,7 @@ func classifyResponse(e *endpoint, resp *http.Response, a response, broken error
 	case code < 300, code >= 500:
 		return hedged.Unknown, errors.Join(serverErr, broken)
 	case !own:
-		return hedged.Barred, fmt.Errorf("%w (status %d)", errNotKubernetes, code)
+		return hedged.Misconfigured, fmt.Errorf("%w (status %d)", errNotKubernetes, code)
 	case code == http.StatusUnauthorized:
 		return hedged.Failed, fmt.Errorf("it does not accept the token or certificate: %w", serverErr)
 	case code == http.StatusForbidden:

@@ -378,7 +378,7 @@ func (s *Store) writeMember(ctx context.Context, c *view, o dcs.Op, versions map
 		versions[o.Key] = e.Version
 	}
 	all = append(all, s.labels(c, name, o.Value)...)
-	a, err := s.call(ctx, hedged.Fenced, request{method: http.MethodPatch, path: "pods/" + name, format: formatJSONPatch,
+	a, err := s.call(ctx, hedged.Conditional, request{method: http.MethodPatch, path: "pods/" + name, format: formatJSONPatch,
 		body: all})
 	if errors.Is(err, errInvalid) || errors.Is(err, errAbsent) {
 		err = fmt.Errorf("%w: %w", errStale, err)

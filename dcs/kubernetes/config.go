@@ -75,7 +75,7 @@ var objectName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9.]{0,211}[a-z0-9])?$`)
 
 // normalize validates c and applies the defaults.
 func (c Config) normalize() (Config, error) {
-	if err := settings.Common(c.Prefix, &c.Logger, &c.Timeout); err != nil {
+	if err := settings.ApplyDefaults(c.Prefix, &c.Logger, &c.Timeout); err != nil {
 		return c, err
 	}
 	parts := strings.Split(c.Prefix, "/")

@@ -16,7 +16,7 @@ import (
 func TestConformance(t *testing.T) {
 	c := kubernetesserver.Start(t, 1)
 	c.Namespace("dcstest")
-	h := dcstest.Through(t, []string{c.Addr(0)}, func(t testing.TB, addrs []string, prefix string) dcs.Store {
+	h := dcstest.NewProxyHarness(t, []string{c.Addr(0)}, func(t testing.TB, addrs []string, prefix string) dcs.Store {
 		t.Helper()
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 		defer cancel()
@@ -28,8 +28,8 @@ func TestConformance(t *testing.T) {
 		return s
 	})
 	h.Restart = func(testing.TB) { c.Restart(0) }
-	h.RestartPatience, h.Alone = 30*time.Second, true
-	h.Patience = 15 * time.Second // all writers contend for one object, and the losers must read again
+	h.RecoveryTimeout, h.SingleServer = 30*time.Second, true
+	h.CallTimeout = 15 * time.Second // all writers contend for one object, and the losers must read again
 	if r := dcstest.Run(t, h); len(r.NotRun) > 0 {
 		t.Errorf("not run: %v", r.NotRun)
 	}

@@ -61,14 +61,14 @@ func (e *endpoint) throttled() error {
 // leave moves a server to the end of the list, unless it is only throttling: it still responds, so the streams stay.
 func (p *pool) leave(e *endpoint, why error) {
 	if b := (*busy)(nil); !errors.As(why, &b) {
-		p.Leave(e, why)
+		p.Deprioritize(e, why)
 	}
 }
 
 // waitIfThrottled waits for the full Retry-After. Only streams can afford that.
 func (e *endpoint) waitIfThrottled(ctx context.Context) {
 	if b := e.busy.Load(); b != nil && time.Since(b.since) < b.retryAfter {
-		hedged.Pause(ctx, b.retryAfter-time.Since(b.since))
+		hedged.Sleep(ctx, b.retryAfter-time.Since(b.since))
 	}
 }
 

@@ -55,7 +55,7 @@ func (s *Store) lacks(o object) map[string]string {
 // cluster or to members with other settings, and is left alone to avoid fighting over it.
 func (s *Store) claim(ctx context.Context, name string) error {
 	path := s.kind + "/" + s.name(name)
-	a, err := s.call(ctx, hedged.Reading, request{method: http.MethodGet, path: path})
+	a, err := s.call(ctx, hedged.ReadOnly, request{method: http.MethodGet, path: path})
 	if errors.Is(err, errAbsent) {
 		return nil
 	}
@@ -66,7 +66,7 @@ func (s *Store) claim(ctx context.Context, name string) error {
 		}
 	}
 	if err == nil && len(lacks) > 0 {
-		_, err = s.call(ctx, hedged.Again, request{method: http.MethodPatch, path: path, format: formatMergePatch,
+		_, err = s.call(ctx, hedged.Idempotent, request{method: http.MethodPatch, path: path, format: formatMergePatch,
 			body: map[string]any{"metadata": map[string]any{"labels": lacks, "resourceVersion": a.Metadata.Version}}})
 		if err == nil {
 			s.config.Logger.WarnContext(ctx, "kubernetes: somebody has taken labels off an object of the cluster: they are back", "object", path, "labels", lacks)

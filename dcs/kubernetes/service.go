@@ -95,7 +95,7 @@ func (s *Store) updateEndpointSlice(next txnLog) {
 	p.work.Go(func() {
 		ctx, cancel := context.WithTimeout(s.ctx, sliceWriteTimeout)
 		defer cancel()
-		_, err := s.call(ctx, hedged.Again, request{method: http.MethodPatch, group: "/apis/discovery.k8s.io/v1",
+		_, err := s.call(ctx, hedged.Idempotent, request{method: http.MethodPatch, group: "/apis/discovery.k8s.io/v1",
 			path: "endpointslices/" + v.Name, query: url.Values{"fieldManager": {"pgregent"}, "force": {"true"}},
 			format: formatApply, body: v.slice(s.config.namespace(), s.config.labels())})
 		s.mu.Lock()

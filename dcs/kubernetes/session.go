@@ -44,7 +44,7 @@ func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session
 	for {
 		sent := s.clock.Now()
 		// Not repeatable: a duplicate that arrives after Close would revive the session.
-		a, err := s.call(ctx, hedged.Once, request{method: http.MethodPatch, path: s.kind + "/" + s.name(sessions),
+		a, err := s.call(ctx, hedged.AtMostOnce, request{method: http.MethodPatch, path: s.kind + "/" + s.name(sessions),
 			format: formatMergePatch, body: patch(change, s.sessionsManagedFields(), nil)})
 		if errors.Is(err, errAbsent) {
 			a.object, err = s.write(ctx, sessions, object{}, change, nil)
@@ -94,7 +94,7 @@ type step struct {
 }
 
 // patchSession patches a session's annotation. It returns errAbsent if there is none.
-func (s *Store) patchSession(ctx context.Context, m hedged.Manner, id string, all ...step) (response, error) {
+func (s *Store) patchSession(ctx context.Context, m hedged.RetryPolicy, id string, all ...step) (response, error) {
 	for i := range all {
 		all[i].Path = "/metadata/annotations/" + id
 	}
@@ -111,7 +111,7 @@ func (s *Store) patchSession(ctx context.Context, m hedged.Manner, id string, al
 		case !errors.Is(err, errInvalid):
 			return a, err
 		}
-		now, again := s.call(ctx, hedged.Reading, request{method: http.MethodGet, path: path})
+		now, again := s.call(ctx, hedged.ReadOnly, request{method: http.MethodGet, path: path})
 		if again != nil {
 			return now, again
 		}
@@ -136,7 +136,7 @@ func (n *session) Renew(ctx context.Context) error {
 	n.mu.Unlock()
 	for !n.ended.Load() {
 		sent := n.store.clock.Now()
-		a, err := n.store.patchSession(ctx, hedged.Again, n.id, step{Op: "test", Value: was},
+		a, err := n.store.patchSession(ctx, hedged.Idempotent, n.id, step{Op: "test", Value: was},
 			step{Op: "replace", Value: value})
 		now := a.Metadata.Annotations[n.id]
 		switch {
@@ -184,7 +184,7 @@ func (n *session) Close(ctx context.Context) error {
 	if n.ended.Load() {
 		return nil
 	}
-	_, err := n.store.patchSession(ctx, hedged.Again, n.id, step{Op: "remove"})
+	_, err := n.store.patchSession(ctx, hedged.Idempotent, n.id, step{Op: "remove"})
 	if err == nil || errors.Is(err, errAbsent) {
 		n.end()
 		return nil
@@ -282,7 +282,7 @@ func (s *Store) due(c *view) (over map[string]string, next time.Duration) {
 func (s *Store) expire(ctx context.Context, c *view) (*view, error) {
 	over, _ := s.due(c)
 	for id, value := range over {
-		a, err := s.patchSession(ctx, hedged.Fenced, id, step{Op: "test", Value: value}, step{Op: "remove"})
+		a, err := s.patchSession(ctx, hedged.Conditional, id, step{Op: "test", Value: value}, step{Op: "remove"})
 		if errors.Is(err, errAbsent) || errors.Is(err, errInvalid) || errors.Is(err, dcs.ErrUnknown) {
 			return nil, fmt.Errorf("%w: %w", errStale, err)
 		}

@@ -74,7 +74,7 @@ func Open(ctx context.Context, c Config) (*Store, error) {
 		s.kind = "endpoints"
 	}
 	s.ctx, s.close = context.WithCancel(context.Background()) // ends with Close, not with the context of Open
-	s.watches = hedged.Watches[*endpoint, *follower]{First: s.pool.First, Leave: s.pool.Leave, Logger: c.Logger,
+	s.watches = hedged.Watches[*endpoint, *follower]{First: s.pool.First, Deprioritize: s.pool.Deprioritize, Logger: c.Logger,
 		Name: "kubernetes", Closed: s.ctx}
 	if _, err = s.Read(ctx); err == nil {
 		err = s.checkObjectKind()
@@ -95,7 +95,7 @@ func (s *Store) Close() error {
 
 // Limits implements dcs.Store. In addition, a cluster's keys share about 256 KiB, after compression.
 func (s *Store) Limits() dcs.Limits {
-	return dcs.Limits{MinTTL: minTTL, MaxValue: maxValue, SessionSlack: sessionSlack, RestfulTTL: restfulTTL}
+	return dcs.Limits{MinTTL: minTTL, MaxValue: maxValue, MaxExpiryDelay: sessionSlack, PreferredTTL: restfulTTL}
 }
 
 // Read implements dcs.Store. The keys in Endpoints or ConfigMaps form a consistent snapshot. Those in Pods come from a
@@ -206,10 +206,10 @@ func (s *Store) list(ctx context.Context) (*view, error) {
 	var podsErr error
 	var wait sync.WaitGroup
 	wait.Go(func() {
-		pods, podsErr = s.call(ctx, hedged.Reading, request{method: http.MethodGet, path: "pods",
+		pods, podsErr = s.call(ctx, hedged.ReadOnly, request{method: http.MethodGet, path: "pods",
 			query: s.config.selector()})
 	})
-	all, err := s.call(ctx, hedged.Reading, request{method: http.MethodGet, path: s.kind, query: s.config.selector()})
+	all, err := s.call(ctx, hedged.ReadOnly, request{method: http.MethodGet, path: s.kind, query: s.config.selector()})
 	if err != nil {
 		cancel()
 	}
@@ -258,13 +258,13 @@ func (s *Store) write(ctx context.Context, name string, was object, change map[s
 			// Without this, the Kubernetes controllers delete Endpoints that have no Service when they start.
 			next.Metadata.Annotations["control-plane.alpha.kubernetes.io/leader"] = ""
 		}
-		a, err := s.call(ctx, hedged.Once, request{method: http.MethodPost, path: s.kind, format: formatJSON, body: next})
+		a, err := s.call(ctx, hedged.AtMostOnce, request{method: http.MethodPost, path: s.kind, format: formatJSON, body: next})
 		if errors.Is(err, errStale) { // it already exists
 			err = cmp.Or(s.claim(ctx, name), errStale)
 		}
 		return a.object, err
 	}
-	a, err := s.call(ctx, hedged.Fenced, request{method: http.MethodPatch, path: s.kind + "/" + s.name(name),
+	a, err := s.call(ctx, hedged.Conditional, request{method: http.MethodPatch, path: s.kind + "/" + s.name(name),
 		format: formatMergePatch, body: patch(change, was, subsets)})
 	if errors.Is(err, errAbsent) { // it was deleted
 		err = fmt.Errorf("%w: %w", errStale, err)

@@ -38,14 +38,14 @@ func (n *network) fault(f memory.Fault) func(testing.TB) func() {
 func harness(srv *memory.Server, wrap func(dcs.Store) dcs.Store) dcstest.Harness {
 	n := &network{srv: srv}
 	return dcstest.Harness{
-		Open:    func(_ testing.TB, prefix string) dcs.Store { return wrap(n.open(prefix)) },
-		Direct:  func(_ testing.TB, prefix string) dcs.Store { return srv.Open(prefix) },
-		Block:   n.fault(memory.Hang),
-		Mute:    n.fault(memory.Mute),
-		Refuse:  n.fault(memory.Refuse),
-		Restart: func(testing.TB) { srv.Restart() },
-		Alone:   true,
-		Effort:  time.Second,
+		Open:         func(_ testing.TB, prefix string) dcs.Store { return wrap(n.open(prefix)) },
+		Direct:       func(_ testing.TB, prefix string) dcs.Store { return srv.Open(prefix) },
+		Block:        n.fault(memory.Hang),
+		DropReplies:  n.fault(memory.DropResponse),
+		Refuse:       n.fault(memory.Refuse),
+		Restart:      func(testing.TB) { srv.Restart() },
+		SingleServer: true,
+		RaceDuration: time.Second,
 	}
 }
 
@@ -73,7 +73,7 @@ func TestConformance(t *testing.T) {
 func TestConformanceWithSlack(t *testing.T) {
 	clock := memory.NewManualClock()
 	srv := memory.NewServer(clock)
-	srv.SetLimits(dcs.Limits{MinTTL: 2 * time.Second, SessionSlack: 3 * time.Second})
+	srv.SetLimits(dcs.Limits{MinTTL: 2 * time.Second, MaxExpiryDelay: 3 * time.Second})
 	h := harness(srv, bare)
 	h.Advance = clock.Advance
 	run(t, h)

@@ -18,14 +18,14 @@ const (
 	Refuse Fault = iota + 1
 	// Hang blocks the call, without applying it, until its context is done or Clear is called.
 	Hang
-	// Mute is like Hang, but the call is applied: only the response is lost.
-	Mute
+	// DropResponse is like Hang, but the call is applied: only the response is lost.
+	DropResponse
 	// LoseRequest fails the call immediately with dcs.ErrUnknown (ErrLost for reads), without applying it.
 	LoseRequest
 	// LoseReply applies the call and fails it immediately with dcs.ErrUnknown (ErrLost for reads).
 	LoseReply
-	// Late is like LoseRequest, but the request stays in flight until DeliverLate applies it.
-	Late
+	// DelayRequest is like LoseRequest, but the request stays in flight until DeliverLate applies it.
+	DelayRequest
 	// Stale makes Read return the keys as they were when the fault was injected. Other calls are not affected.
 	Stale
 )

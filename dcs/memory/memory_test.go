@@ -45,10 +45,10 @@ func TestFaultsOfCommit(t *testing.T) {
 	}{
 		"refuse":       {memory.Refuse, memory.ErrRefused, "old", "old"},
 		"hang":         {memory.Hang, dcs.ErrUnknown, "old", "old"},
-		"mute":         {memory.Mute, dcs.ErrUnknown, "new", "new"},
+		"mute":         {memory.DropResponse, dcs.ErrUnknown, "new", "new"},
 		"lose request": {memory.LoseRequest, dcs.ErrUnknown, "old", "old"},
 		"lose reply":   {memory.LoseReply, dcs.ErrUnknown, "new", "new"},
-		"late":         {memory.Late, dcs.ErrUnknown, "old", "new"},
+		"late":         {memory.DelayRequest, dcs.ErrUnknown, "old", "new"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -127,7 +127,7 @@ func TestFaultsUntilClear(t *testing.T) {
 func TestSessionExpiresOnTheClock(t *testing.T) {
 	clock := memory.NewManualClock()
 	srv := memory.NewServer(clock)
-	srv.SetLimits(dcs.Limits{MinTTL: 2 * time.Second, SessionSlack: time.Second})
+	srv.SetLimits(dcs.Limits{MinTTL: 2 * time.Second, MaxExpiryDelay: time.Second})
 	s := srv.Open("p")
 	ses, err := s.OpenSession(t.Context(), time.Second)
 	if err != nil {
@@ -168,7 +168,7 @@ func TestEndSessionEarly(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !srv.EndSession(ses.ID()) || srv.EndSession(ses.ID()) {
+	if !srv.ExpireSession(ses.ID()) || srv.ExpireSession(ses.ID()) {
 		t.Error("EndSession must find the session once")
 	}
 	if err := ses.Renew(t.Context()); !errors.Is(err, dcs.ErrSessionLost) {

@@ -80,8 +80,8 @@ func (s *Server) Open(prefix string) *Store {
 	return &Store{prefix: prefix, Faults: Faults{server: s}}
 }
 
-// EndSession expires a session early, like a server that lost it, and reports whether the session existed.
-func (s *Server) EndSession(id string) bool {
+// ExpireSession expires a session early, like a server that lost it, and reports whether the session existed.
+func (s *Server) ExpireSession(id string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.expire()
@@ -239,7 +239,7 @@ func (s *Server) expire() {
 // expiryOf returns the expiry time of a session that is renewed now.
 func (s *Server) expiryOf(ttl time.Duration) time.Duration {
 	now := s.clock.Now()
-	if end := now + ttl + s.limits.SessionSlack; end > now {
+	if end := now + ttl + s.limits.MaxExpiryDelay; end > now {
 		return end
 	}
 	return math.MaxInt64 // the sum overflowed

@@ -45,14 +45,14 @@ func (s *Store) do(ctx context.Context, call dcs.Call, perform func() error, sta
 		return perform()
 	case Refuse:
 		return ErrRefused
-	case Hang, Mute:
-		if f == Mute {
+	case Hang, DropResponse:
+		if f == DropResponse {
 			_ = perform()
 		}
 		return lost(call, from.hang(ctx))
 	case LoseRequest:
 		return lost(call, ErrLost)
-	case Late:
+	case DelayRequest:
 		s.late = append(s.late, func() { _ = perform() })
 		return lost(call, ErrLost)
 	case LoseReply:

@@ -253,7 +253,7 @@ func TestSessionTooLong(t *testing.T) {
 func TestMinTTL(t *testing.T) {
 	e := zookeeperserver.StartWith(t, zookeeperserver.Options{Tick: 2 * time.Second})
 	s := open(t, zookeeper.Config{Hosts: e.Addrs()})
-	if got := s.Limits(); got.MinTTL != 4*time.Second || got.SessionSlack < 4*time.Second {
+	if got := s.Limits(); got.MinTTL != 4*time.Second || got.MaxExpiryDelay < 4*time.Second {
 		t.Errorf("with ticks of 2 s: %+v, want a MinTTL of 4 s", got)
 	}
 }

@@ -198,7 +198,7 @@ func (w *write) commit(ctx context.Context, l *link, prefix *node, nodes map[str
 		return r, false, w.createParents(ctx, l)
 	case isNoResponse(err):
 		w.unknownCause = err
-		if hedged.MannerOf(w.txn) != hedged.Fenced {
+		if hedged.RetryPolicyOf(w.txn) != hedged.Conditional {
 			return r, false, fmt.Errorf("%w: %w", dcs.ErrUnknown, w.unknownCause)
 		}
 		w.leave(ctx, l, err)
@@ -219,7 +219,7 @@ func isRejection(err error) bool {
 // send commits the multi. If it may be repeated, it gets only a share of the remaining time.
 func (w *write) send(ctx context.Context, l *link, ops []any) ([]zk.MultiResponse, error) {
 	do := request[[]zk.MultiResponse]
-	if hedged.MannerOf(w.txn) == hedged.Fenced {
+	if hedged.RetryPolicyOf(w.txn) == hedged.Conditional {
 		do = hedgedRequest[[]zk.MultiResponse]
 	}
 	return do(ctx, l, func(c *zk.Conn) ([]zk.MultiResponse, error) {

@@ -59,7 +59,7 @@ const defaultPort = 2181
 
 // normalize validates c and applies the defaults. In the result, Hosts are host:port.
 func (c Config) normalize() (Config, error) {
-	if err := settings.Common(c.Prefix, &c.Logger, &c.Timeout); err != nil {
+	if err := settings.ApplyDefaults(c.Prefix, &c.Logger, &c.Timeout); err != nil {
 		return c, err
 	}
 	var err error

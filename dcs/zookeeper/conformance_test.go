@@ -40,12 +40,12 @@ func logger(t testing.TB) *slog.Logger {
 // The three-server suite is in package threeservers, so that both slow suites run in parallel.
 func TestConformanceOneServer(t *testing.T) {
 	e := zookeeperserver.Start(t, 1)
-	h := dcstest.Through(t, e.Addrs(), func(t testing.TB, addrs []string, prefix string) dcs.Store {
+	h := dcstest.NewProxyHarness(t, e.Addrs(), func(t testing.TB, addrs []string, prefix string) dcs.Store {
 		t.Helper()
 		return open(t, zookeeper.Config{Hosts: addrs, Prefix: prefix})
 	})
 	h.Restart = func(testing.TB) { e.Restart(0) }
-	h.Alone = true
+	h.SingleServer = true
 	if r := dcstest.Run(t, h); len(r.NotRun) > 0 {
 		t.Errorf("not run: %v", r.NotRun)
 	}

@@ -152,7 +152,7 @@ func (l *link) backOff() error {
 	begin := l.failures%max(len(l.hosts()), 1) == 0
 	l.mu.Unlock()
 	if rounds > 0 && begin {
-		hedged.Pause(l.ctx, min(initialBackoff<<min(rounds-1, 8), maxBackoff))
+		hedged.Sleep(l.ctx, min(initialBackoff<<min(rounds-1, 8), maxBackoff))
 	}
 	return context.Cause(l.ctx)
 }

@@ -149,7 +149,7 @@ func (s *Store) rotation() []string {
 func (s *Store) Limits() dcs.Limits {
 	shortest := time.Duration(s.minTTL.Load())
 	return dcs.Limits{MinTTL: shortest, MaxTTL: time.Duration(s.maxTTL.Load()), MaxValue: maxValue, MaxOps: maxOps,
-		SessionSlack: max(sessionSlack, shortest)}
+		MaxExpiryDelay: max(sessionSlack, shortest)}
 }
 
 // withTimeout applies Config.Timeout to a context without a deadline.
@@ -174,7 +174,7 @@ func (s *Store) maintainConnection() {
 		if err != nil {
 			failed++
 			if n := len(s.Hosts()); failed%n == 0 {
-				hedged.Pause(s.ctx, min(initialBackoff<<min(failed/n-1, 8), maxBackoff))
+				hedged.Sleep(s.ctx, min(initialBackoff<<min(failed/n-1, 8), maxBackoff))
 			}
 			continue
 		}

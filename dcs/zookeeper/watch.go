@@ -137,7 +137,7 @@ func (h *hub) run() {
 		}
 		if err := h.round(); err != nil && !isRetryable(err) && h.store.ctx.Err() == nil {
 			h.store.config.Logger.WarnContext(h.store.ctx, "zookeeper: the watches cannot be set", "error", err)
-			hedged.Pause(h.store.ctx, watchBackoff)
+			hedged.Sleep(h.store.ctx, watchBackoff)
 			h.wake()
 		}
 	}

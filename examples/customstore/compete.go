@@ -28,7 +28,7 @@ func compete(ctx context.Context, store dcs.Store, name string, ttl time.Duratio
 	nonce := fmt.Sprintf("%s-%d-%d", name, os.Getpid(), time.Now().UnixNano())
 	m := &member{store: store, clock: dcs.Boottime(), ttl: ttl, out: out}
 	m.lease = lease.NewLease(lease.Identity{Name: name, Nonce: nonce})
-	m.lease.KnowTTL(ttl)
+	m.lease.SetConfiguredTTL(ttl)
 	for ctx.Err() == nil {
 		m.round(ctx)
 		sleep(ctx, ttl/4)
@@ -50,7 +50,7 @@ func (m *member) round(ctx context.Context) {
 	switch {
 	case err == nil:
 		m.printChange("holds the lease, epoch %d", record.Epoch)
-	case errors.Is(err, lease.ErrMayNotTake):
+	case errors.Is(err, lease.ErrMayNotAcquire):
 		m.printChange("waits, %s holds the lease", record.Holder)
 	default:
 		m.printChange("%v", err)
@@ -78,7 +78,7 @@ func (m *member) step(ctx context.Context, sent time.Duration) (err error) {
 		step, err = m.lease.Renew(sent, m.ses.ID(), m.ttl, nil)
 	} else {
 		_, known := snap.Item(lease.KeyLease)
-		step, err = m.lease.Take(m.clock.Now(), sent, m.ses.ID(), m.ttl, !known)
+		step, err = m.lease.Acquire(m.clock.Now(), sent, m.ses.ID(), m.ttl, !known)
 	}
 	if err != nil {
 		return err

@@ -85,8 +85,8 @@ func open(t testing.TB, addrs []string, prefix string) dcs.Store {
 // TestConformance runs the full conformance suite. Restarts are immediate shutdowns.
 func TestConformance(t *testing.T) {
 	d := startDatabase(t)
-	h := dcstest.Through(t, []string{d.addr}, open)
-	h.Alone = true
+	h := dcstest.NewProxyHarness(t, []string{d.addr}, open)
+	h.SingleServer = true
 	h.Restart = func(testing.TB) {
 		d.server.Stop(syscall.SIGQUIT)
 		d.start(t)

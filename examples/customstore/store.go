@@ -138,7 +138,7 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 // Limits implements dcs.Store. Sessions are expired by every Read and Commit, and twice a second by every watch. The
 // allowed expiry delay leaves room for a busy server.
 func (s *Store) Limits() dcs.Limits {
-	return dcs.Limits{MinTTL: time.Second, MaxValue: 1 << 20, MaxOps: 256, SessionSlack: 2 * time.Second}
+	return dcs.Limits{MinTTL: time.Second, MaxValue: 1 << 20, MaxOps: 256, MaxExpiryDelay: 2 * time.Second}
 }
 
 // Close implements dcs.Store.

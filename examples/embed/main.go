@@ -37,7 +37,7 @@ func main() {
 
 	// If this program is killed, the guard stops PostgreSQL and runs the program again to release the lease, so that
 	// another member takes over without waiting for the lease to expire.
-	if ended, ok := fence.EndedEpoch(); ok {
+	if ended, ok := fence.ClosedEpochFromEnv(); ok {
 		control, err := local.ReadControl(data)
 		must(err)
 		must(ha.Release(ctx, store, control, ended))

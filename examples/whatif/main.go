@@ -24,10 +24,10 @@ func main() {
 	snapshot, err := store.Read(ctx)
 	must(err)
 	client := rest.NewClient(rest.ClientOptions{})
-	var answers []rest.Answer
+	var answers []rest.PollResult
 	for _, m := range ha.Decode(snapshot).Members {
 		status, err := client.Status(ctx, m.APIURL) // an unreachable member counts as failed
-		answers = append(answers, rest.Answer{Member: m.Name, Status: status, Err: err})
+		answers = append(answers, rest.PollResult{Member: m.Name, Status: status, Err: err})
 	}
 	f, err := ha.WhatIf(snapshot, answers, os.Args[3:]...)
 	must(err)

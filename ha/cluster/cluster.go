@@ -147,8 +147,8 @@ type Member struct {
 	Problems  []string // conditions that need an operator's attention, one sentence each; pgregent only
 	// Unreached maps each member whose REST API this member cannot reach to the reason. Patroni does not set it.
 	Unreached             map[string]string
-	Outside               Outside // the remote server that a standby leader follows; pgregent only
-	CheckpointAfterPromo  bool    // rewinding from this primary is safe (`checkpoint_after_promote` is not false)
+	Outside               RemoteStatus // the remote server that a standby leader follows; pgregent only
+	CheckpointAfterPromo  bool         // rewinding from this primary is safe (`checkpoint_after_promote` is not false)
 	Tags                  Tags
 	PendingRestart        bool
 	PendingRestartReason  map[string]PendingChange
@@ -218,8 +218,8 @@ func (a Archive) Gap() string {
 		"far as is known, in the archive: no restore gets beyond it from an earlier backup, so make a new one"
 }
 
-// HistoryLine is one timeline switch in the `history` key.
-type HistoryLine struct {
+// HistoryEntry is one timeline switch in the `history` key.
+type HistoryEntry struct {
 	Timeline  wal.Timeline // the timeline that ended
 	LSN       wal.LSN
 	Reason    string
@@ -230,7 +230,7 @@ type HistoryLine struct {
 // History is the `history` key, which lists timeline switches.
 type History struct {
 	Key
-	Lines []HistoryLine
+	Lines []HistoryEntry
 }
 
 // Failsafe is the `failsafe` key, which maps member names to API URLs.
@@ -239,9 +239,9 @@ type Failsafe struct {
 	Members map[string]string
 }
 
-// Note is the lease metadata: the data that a pgregent leader stores in the opaque part of the lease record. It
+// LeaseMetadata is the lease metadata: the data that a pgregent leader stores in the opaque part of the lease record. It
 // identifies promotions, which timeline IDs alone cannot do.
-type Note struct {
+type LeaseMetadata struct {
 	// Promotion is the cluster's latest known promotion. The holder announces it before promoting, with the lowest
 	// timeline ID that PostgreSQL can choose, and corrects it once it runs as primary on its new timeline.
 	Promotion Promotion `json:"promotion,omitzero"`
@@ -251,16 +251,16 @@ type Note struct {
 	End wal.Position `json:"end,omitzero"`
 	// Target is the switchover candidate. For a limited time, only it may acquire the released lease.
 	Target string `json:"target,omitempty"`
-	// Follows reports whether the holder was a standby leader when it wrote the metadata. Its server made no promotion,
+	// StandbyLeader reports whether the holder was a standby leader when it wrote the metadata. Its server made no promotion,
 	// and may since have lost the promotions listed here.
-	Follows bool `json:"follows,omitempty"`
-	// Outside holds the latest promotions that remote clusters made and that this cluster replayed while following
+	StandbyLeader bool `json:"follows,omitempty"`
+	// RemotePromotions holds the latest promotions that remote clusters made and that this cluster replayed while following
 	// them. They have no IDs and are sorted oldest first. Data from before them no longer belongs to this cluster.
-	Outside []Promotion `json:"outside,omitempty"`
+	RemotePromotions []Promotion `json:"outside,omitempty"`
 	// Before is the metadata that was replaced when Promotion was announced, without End and Target. It still describes
 	// the cluster's lineage if Promotion turns out never to have happened. It is nil if Promotion continues that
 	// lineage or is known to have happened.
-	Before *Note `json:"before,omitempty"`
+	Before *LeaseMetadata `json:"before,omitempty"`
 	// RolledBack reports whether the holder released the lease because it had lost WAL.
 	RolledBack bool `json:"rolled_back,omitempty"`
 	// Flushed is how far the primary and its standbys have flushed WAL.
@@ -320,7 +320,7 @@ type Dynamic struct {
 	// Warnings describes clamped values and ignored settings, one sentence each.
 	Warnings []string
 	// Unusable lists invalid values. Each is replaced by its default, or by the previous value; see [EffectiveConfig].
-	Unusable []Fault
+	Unusable []InvalidValue
 	// Unsupported describes settings that affect safety but are not implemented, one sentence each, naming the key. A
 	// member does not acquire the lease while there are any.
 	Unsupported []string

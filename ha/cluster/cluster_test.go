@@ -105,8 +105,8 @@ func TestLookUps(t *testing.T) {
 		require.False(t, decode(KeyInitialize, bad).Initialize.Valid(), bad)
 	}
 	s := decode(KeySync, `{"leader":"Node-1","sync_standby":"Node-2"}`).Sync
-	require.True(t, s.Votes("node-2"), "names compare without case")
-	require.False(t, s.Votes("node-1"))
+	require.True(t, s.IsVoter("node-2"), "names compare without case")
+	require.False(t, s.IsVoter("node-1"))
 	require.Equal(t, "pg1", Tags{"replicatefrom": "pg1"}.ReplicateFrom())
 	require.Empty(t, Tags{"replicatefrom": true}.ReplicateFrom())
 }
@@ -153,42 +153,42 @@ func TestYAMLValues(t *testing.T) {
 // The lineage omits promotions on branches that a later promotion abandoned.
 func TestLineage(t *testing.T) {
 	a, b, c := Promotion{2, 100, "a"}, Promotion{3, 200, "b"}, Promotion{3, 150, "c"}
-	require.Empty(t, Note{}.Line())
-	require.Equal(t, []Promotion{a, b}, Note{Promotions: []Promotion{a}, Promotion: b}.Line())
-	require.Equal(t, []Promotion{a, c}, Note{Promotions: []Promotion{a, b}, Promotion: c}.Line(),
+	require.Empty(t, LeaseMetadata{}.Lineage())
+	require.Equal(t, []Promotion{a, b}, LeaseMetadata{Promotions: []Promotion{a}, Promotion: b}.Lineage())
+	require.Equal(t, []Promotion{a, c}, LeaseMetadata{Promotions: []Promotion{a, b}, Promotion: c}.Lineage(),
 		"the same number again")
 	require.Equal(t, []Promotion{{4, 90, "d"}},
-		Note{Promotions: []Promotion{a, b}, Promotion: Promotion{4, 90, "d"}}.Line(), "made before all of them")
+		LeaseMetadata{Promotions: []Promotion{a, b}, Promotion: Promotion{4, 90, "d"}}.Lineage(), "made before all of them")
 }
 
 // The lease metadata keeps the lineage that an announcement replaced until the promotion is known to have happened.
 func TestReplacedLineageIsKept(t *testing.T) {
-	old := Note{Promotions: []Promotion{{2, 10, "1-a/s"}}, Promotion: Promotion{3, 50, "2-b/s"}}
+	old := LeaseMetadata{Promotions: []Promotion{{2, 10, "1-a/s"}}, Promotion: Promotion{3, 50, "2-b/s"}}
 	behind := Branch{History: wal.History{Tip: 1}, End: wal.Position{Timeline: 1, LSN: 9}}
-	announced := old.With(Promotion{2, 9, "3-c/s"}, behind)
-	require.Equal(t, []Promotion{{2, 9, "3-c/s"}}, announced.Line())
-	require.Equal(t, old, announced.Without())
+	announced := old.WithPromotion(Promotion{2, 9, "3-c/s"}, behind)
+	require.Equal(t, []Promotion{{2, 9, "3-c/s"}}, announced.Lineage())
+	require.Equal(t, old, announced.WithoutPromotion())
 
-	again := announced.With(Promotion{2, 9, "4-d/s"}, behind)
-	require.Equal(t, announced, again.Without())
-	require.Equal(t, old, again.Without().Without())
+	again := announced.WithPromotion(Promotion{2, 9, "4-d/s"}, behind)
+	require.Equal(t, announced, again.WithoutPromotion())
+	require.Equal(t, old, again.WithoutPromotion().WithoutPromotion())
 
-	made := announced.With(Promotion{2, 10, "3-c/s"}, behind)
+	made := announced.WithPromotion(Promotion{2, 10, "3-c/s"}, behind)
 	require.Nil(t, made.Before, "it was corrected, so it was made")
 	on := Branch{History: wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 9}}},
 		End: wal.Position{Timeline: 2, LSN: 90}}
-	next := announced.With(Promotion{3, 90, "4-d/s"}, on)
+	next := announced.WithPromotion(Promotion{3, 90, "4-d/s"}, on)
 	require.Nil(t, next.Before, "the next one goes on with it")
-	require.Equal(t, []Promotion{{2, 9, "3-c/s"}}, next.Without().Line())
-	require.Equal(t, Promotion{2, 9, "3-c/s"}, next.Without().Promotion, "others are compared with it")
+	require.Equal(t, []Promotion{{2, 9, "3-c/s"}}, next.WithoutPromotion().Lineage())
+	require.Equal(t, Promotion{2, 9, "3-c/s"}, next.WithoutPromotion().Promotion, "others are compared with it")
 
 	for i := range 20 {
-		again = again.With(Promotion{2, 9, fmt.Sprintf("%d-c/s", i+5)}, behind)
+		again = again.WithPromotion(Promotion{2, 9, fmt.Sprintf("%d-c/s", i+5)}, behind)
 	}
 	depth := 0
 	for n := &again; n != nil; n = n.Before {
 		depth++
 	}
 	require.Equal(t, maxBefore+1, depth)
-	require.Empty(t, Note{Promotion: Promotion{2, 9, "3-c/s"}}.Without().Line())
+	require.Empty(t, LeaseMetadata{Promotion: Promotion{2, 9, "3-c/s"}}.WithoutPromotion().Lineage())
 }

@@ -195,9 +195,9 @@ func promotionIDAt(b Branch, tl wal.Timeline) (string, bool) {
 	return "", false
 }
 
-// Line returns the promotions in the cluster's WAL lineage, sorted by timeline. It omits promotions on abandoned
+// Lineage returns the promotions in the cluster's WAL lineage, sorted by timeline. It omits promotions on abandoned
 // branches, that is, those followed by a promotion from WAL that does not contain them.
-func (n Note) Line() []Promotion {
+func (n LeaseMetadata) Lineage() []Promotion {
 	var line []Promotion
 	for _, p := range append(slices.Clip(n.Promotions), n.Promotion) {
 		if p.ID == "" || p.Timeline == 0 {
@@ -211,11 +211,11 @@ func (n Note) Line() []Promotion {
 	return line
 }
 
-// With returns the metadata after a server with the WAL mine has made or announced promotion p. Promotion becomes p,
+// WithPromotion returns the metadata after a server with the WAL mine has made or announced promotion p. Promotion becomes p,
 // and Promotions becomes the earlier promotions in the history of mine. Promotions that n lacks because the lease
 // record was deleted are restored from mine. All other promotions in n are on an abandoned branch, which is kept in
 // Before in case p is announced but never happens.
-func (n Note) With(p Promotion, mine Branch) Note {
+func (n LeaseMetadata) WithPromotion(p Promotion, mine Branch) LeaseMetadata {
 	var line []Promotion
 	add := func(old Promotion) {
 		at, on := mine.History.Begin(old.Timeline)
@@ -228,7 +228,7 @@ func (n Note) With(p Promotion, mine Branch) Note {
 		}
 	}
 	relabeled := false
-	for _, old := range n.Line() {
+	for _, old := range n.Lineage() {
 		if p.ID != "" && n.isAmbiguous(old, mine) {
 			old.ID = unverifiedPrefix + strconv.FormatUint(p.Epoch(), 10)
 			relabeled = true
@@ -245,13 +245,13 @@ func (n Note) With(p Promotion, mine Branch) Note {
 	replaced := n.Promotion.ID != "" && n.Promotion.ID != p.ID && (relabeled || !slices.Contains(line, n.Promotion))
 	before := n.Before.truncateChain(maxBefore - 1)
 	if n.Before = nil; replaced {
-		n.Before = &Note{Promotion: n.Promotion, Promotions: n.Promotions, Follows: n.Follows, Outside: n.Outside,
+		n.Before = &LeaseMetadata{Promotion: n.Promotion, Promotions: n.Promotions, StandbyLeader: n.StandbyLeader, RemotePromotions: n.RemotePromotions,
 			Before: before}
 	}
-	if n.Follows || len(n.Outside) > 0 {
-		n.Outside = remotePromotions(mine.History, append(slices.Clip(line), p))
+	if n.StandbyLeader || len(n.RemotePromotions) > 0 {
+		n.RemotePromotions = remotePromotions(mine.History, append(slices.Clip(line), p))
 	}
-	n.Promotions, n.Promotion, n.Follows = line, p, false
+	n.Promotions, n.Promotion, n.StandbyLeader = line, p, false
 	return n
 }
 
@@ -261,14 +261,14 @@ const unverifiedPrefix = "unverified:"
 
 // isAmbiguous reports whether the timeline of old, a promotion in n, exists in two versions, and mine does not show
 // which one it has. The ID RemotePrimary is given only to a timeline that both clusters have created.
-func (n Note) isAmbiguous(old Promotion, mine Branch) bool {
+func (n LeaseMetadata) isAmbiguous(old Promotion, mine Branch) bool {
 	if old.ID != RemotePrimary && !strings.HasPrefix(old.ID, unverifiedPrefix) {
 		return false
 	}
 	if _, known := promotionIDAt(mine, old.Timeline); known {
 		return false
 	}
-	return !slices.ContainsFunc(n.Line(), func(later Promotion) bool {
+	return !slices.ContainsFunc(n.Lineage(), func(later Promotion) bool {
 		id, _ := promotionIDAt(mine, later.Timeline)
 		return later.Timeline > old.Timeline && later.ID == id
 	})
@@ -288,32 +288,32 @@ func remotePromotions(h wal.History, own []Promotion) (all []Promotion) {
 	return all[max(0, len(all)-maxRemotePromotions):]
 }
 
-// SameLine reports whether n and other describe the same WAL lineage.
-func (n Note) SameLine(other Note) bool {
-	return slices.Equal(n.Line(), other.Line()) && slices.Equal(n.Outside, other.Outside)
+// SameLineage reports whether n and other describe the same WAL lineage.
+func (n LeaseMetadata) SameLineage(other LeaseMetadata) bool {
+	return slices.Equal(n.Lineage(), other.Lineage()) && slices.Equal(n.RemotePromotions, other.RemotePromotions)
 }
 
-// Of returns the metadata for a standby leader whose server has the WAL mine. It lists this cluster's promotions that
+// ForStandbyLeader returns the metadata for a standby leader whose server has the WAL mine. It lists this cluster's promotions that
 // are in the history of mine; promotions by the remote cluster have no ID. The argument receives reports whether the
 // server receives WAL from the remote cluster. Until it does, mine may still be the server's previous WAL, so the list
 // of remote promotions is left unchanged.
-func (n Note) Of(mine Branch, receives bool) Note {
-	if n.Follows = true; !mine.History.Known() {
+func (n LeaseMetadata) ForStandbyLeader(mine Branch, receives bool) LeaseMetadata {
+	if n.StandbyLeader = true; !mine.History.Known() {
 		return n
 	}
-	outside := n.Outside
-	n = n.With(Promotion{Timeline: math.MaxUint32}, mine)
-	n.Follows = true
+	outside := n.RemotePromotions
+	n = n.WithPromotion(Promotion{Timeline: math.MaxUint32}, mine)
+	n.StandbyLeader = true
 	n.Before = nil
 	if !receives {
-		n.Outside = outside
+		n.RemotePromotions = outside
 	}
 	return n.popPromotion()
 }
 
 // popPromotion returns n with Promotion replaced by the last element of Promotions. Members are compared with Promotion
 // first.
-func (n Note) popPromotion() Note {
+func (n LeaseMetadata) popPromotion() LeaseMetadata {
 	n.Promotion = Promotion{}
 	if k := len(n.Promotions); k > 0 {
 		n.Promotion, n.Promotions = n.Promotions[k-1], slices.Clip(n.Promotions[:k-1])
@@ -322,26 +322,26 @@ func (n Note) popPromotion() Note {
 }
 
 // truncateChain returns a copy of n whose Before chain has at most the given length, including n itself.
-func (n *Note) truncateChain(maximum int) *Note {
+func (n *LeaseMetadata) truncateChain(maximum int) *LeaseMetadata {
 	if n == nil || maximum <= 0 {
 		return nil
 	}
-	return &Note{Promotion: n.Promotion, Promotions: n.Promotions, Follows: n.Follows, Outside: n.Outside,
+	return &LeaseMetadata{Promotion: n.Promotion, Promotions: n.Promotions, StandbyLeader: n.StandbyLeader, RemotePromotions: n.RemotePromotions,
 		Before: n.Before.truncateChain(maximum - 1)}
 }
 
-// Without returns the metadata as it was before Promotion was announced. Use it if that promotion never happened.
-func (n Note) Without() Note {
+// WithoutPromotion returns the metadata as it was before Promotion was announced. Use it if that promotion never happened.
+func (n LeaseMetadata) WithoutPromotion() LeaseMetadata {
 	if n.Before == nil { // the promotion continued the current lineage
 		return n.popPromotion()
 	}
-	n.Promotion, n.Promotions, n.Follows, n.Outside, n.Before = n.Before.Promotion, n.Before.Promotions,
-		n.Before.Follows, n.Before.Outside, n.Before.Before
+	n.Promotion, n.Promotions, n.StandbyLeader, n.RemotePromotions, n.Before = n.Before.Promotion, n.Before.Promotions,
+		n.Before.StandbyLeader, n.Before.RemotePromotions, n.Before.Before
 	return n
 }
 
-// Maker returns the name of the promoted member, or "" if the ID does not contain it.
-func (p Promotion) Maker() string {
+// Member returns the name of the promoted member, or "" if the ID does not contain it.
+func (p Promotion) Member() string {
 	_, rest, _ := strings.Cut(p.ID, "-")
 	name, _, ok := strings.Cut(rest, "/")
 	if !ok {
@@ -357,8 +357,8 @@ func (p Promotion) Epoch() uint64 {
 	return n
 }
 
-// By reports whether member announced the promotion in the given epoch.
-func (p Promotion) By(epoch uint64, member string) bool {
+// AnnouncedBy reports whether member announced the promotion in the given epoch.
+func (p Promotion) AnnouncedBy(epoch uint64, member string) bool {
 	return strings.HasPrefix(p.ID, PromotionID(epoch, member, ""))
 }
 

@@ -219,7 +219,7 @@ func decodeHistory(k Key, value []byte) History {
 		if !ok || tl <= 0 || tl > math.MaxUint32 {
 			return History{Key: k.withError(KeyHistory, fmt.Errorf("%v is not a timeline", l[0]))}
 		}
-		line := HistoryLine{Timeline: wal.Timeline(tl), LSN: lsn(l[1]), Reason: str(l[2])}
+		line := HistoryEntry{Timeline: wal.Timeline(tl), LSN: lsn(l[1]), Reason: str(l[2])}
 		if len(l) > 3 {
 			line.At = str(l[3])
 		}
@@ -276,7 +276,7 @@ func decodeMember(k Key, name string, value []byte) Member {
 	if out, ok := o["outside"].(map[string]any); ok {
 		m.Outside.End, _ = wal.ParseLSN(str(out["end"]))
 		m.Outside.Replica = out["replica"] == true
-		m.Outside.Silent, _ = time.Parse(time.RFC3339, str(out["silent"]))
+		m.Outside.UnreachableSince, _ = time.Parse(time.RFC3339, str(out["silent"]))
 	}
 	if m.Role == "master" {
 		m.Role = RolePrimary

@@ -116,7 +116,7 @@ type memberJSON struct {
 	LeaseSeen            string                   `json:"lease_seen,omitempty"`
 	Problems             []string                 `json:"problems,omitempty"`
 	Unreached            map[string]string        `json:"unreached,omitempty"`
-	Outside              Outside                  `json:"outside,omitzero"`
+	Outside              RemoteStatus             `json:"outside,omitzero"`
 	ProxyURL             string                   `json:"proxy_url,omitempty"`
 	CheckpointAfterPromo *bool                    `json:"checkpoint_after_promote,omitempty"`
 	Tags                 map[string]any           `json:"tags,omitempty"`
@@ -234,7 +234,7 @@ func EncodeStatus(s LeaderStatus) []byte {
 
 // Row returns the entry as a JSON array of its original length: three elements without timestamp and leader, four
 // without leader, and five otherwise.
-func (l HistoryLine) Row() []any {
+func (l HistoryEntry) Row() []any {
 	row := []any{l.Timeline, uint64(l.LSN), l.Reason}
 	if l.At != "" || l.NewLeader != "" {
 		row = append(row, l.At)
@@ -246,7 +246,7 @@ func (l HistoryLine) Row() []any {
 }
 
 // EncodeHistory returns the value of the `history` key. An empty history is [], which readers interpret as timeline 1.
-func EncodeHistory(lines []HistoryLine) []byte {
+func EncodeHistory(lines []HistoryEntry) []byte {
 	rows := make([][]any, len(lines))
 	for i, l := range lines {
 		rows[i] = l.Row()

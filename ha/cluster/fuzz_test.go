@@ -41,10 +41,10 @@ func FuzzDecode(f *testing.F) {
 		require.Equal(t, c.Status.Present, true)
 		_ = decode(KeyLeader, string(value))
 		_ = decode(KeyInitialize, string(value)).Initialize.Valid()
-		if n, err := ParseNote(value); err == nil {
+		if n, err := ParseLeaseMetadata(value); err == nil {
 			first, err := json.Marshal(n)
 			require.NoError(t, err)
-			again, err := ParseNote(first)
+			again, err := ParseLeaseMetadata(first)
 			require.NoError(t, err)
 			second, err := json.Marshal(again)
 			require.NoError(t, err)

@@ -99,7 +99,7 @@ func TestEmptyRecords(t *testing.T) {
 	require.Equal(t, `{}`, string(EncodeFailsafe(nil)))
 	require.Equal(t, `{}`, string(EncodeConfig(nil)))
 	require.Equal(t, `{}`, string(EncodeMember(Member{CheckpointAfterPromo: true})))
-	require.Equal(t, `[[1,5,"x"],[2,6,"y","t"],[3,7,"z","","n"]]`, string(EncodeHistory([]HistoryLine{
+	require.Equal(t, `[[1,5,"x"],[2,6,"y","t"],[3,7,"z","","n"]]`, string(EncodeHistory([]HistoryEntry{
 		{Timeline: 1, LSN: 5, Reason: "x"}, {Timeline: 2, LSN: 6, Reason: "y", At: "t"},
 		{Timeline: 3, LSN: 7, Reason: "z", NewLeader: "n"}})))
 }
@@ -120,27 +120,27 @@ func TestMemberURLs(t *testing.T) {
 }
 
 func TestLeaseMetadata(t *testing.T) {
-	n := Note{Promotion: Promotion{Timeline: 2, LSN: 0x5000, ID: "b"},
+	n := LeaseMetadata{Promotion: Promotion{Timeline: 2, LSN: 0x5000, ID: "b"},
 		Promotions: []Promotion{{Timeline: 1, LSN: 1, ID: "a"}}, End: wal.Position{Timeline: 2, LSN: 0x6000},
 		Target: "pg2"}
 	b, err := json.Marshal(n)
 	require.NoError(t, err)
 	require.Equal(t, `{"promotion":{"timeline":2,"lsn":"0/5000","id":"b"},"promotions":[{"timeline":1,"lsn":"0/1","id":"a"}],"end":{"timeline":2,"lsn":"0/6000"},"target":"pg2"}`, string(b))
-	got, err := ParseNote(b)
+	got, err := ParseLeaseMetadata(b)
 	require.NoError(t, err)
 	require.Equal(t, n, got)
 
-	b, err = json.Marshal(Note{})
+	b, err = json.Marshal(LeaseMetadata{})
 	require.NoError(t, err)
 	require.Equal(t, `{}`, string(b))
-	got, err = ParseNote(nil)
+	got, err = ParseLeaseMetadata(nil)
 	require.NoError(t, err)
-	require.Equal(t, Note{}, got)
-	got, err = ParseNote([]byte(`{"later":[1],"target":"x"}`))
+	require.Equal(t, LeaseMetadata{}, got)
+	got, err = ParseLeaseMetadata([]byte(`{"later":[1],"target":"x"}`))
 	require.NoError(t, err)
-	require.Equal(t, Note{Target: "x"}, got)
+	require.Equal(t, LeaseMetadata{Target: "x"}, got)
 	for _, bad := range []string{"{", "x", "[]", `{"promotion":{"lsn":5}}`, `{"end":{"timeline":"1"}}`, `{} {}`} {
-		_, err := ParseNote([]byte(bad))
+		_, err := ParseLeaseMetadata([]byte(bad))
 		require.Error(t, err, bad)
 	}
 }

@@ -24,7 +24,7 @@ func (p *dynamicParser) warnUnimplemented(pg map[string]any) {
 	if p.int("primary_race_backoff", 0) != 0 {
 		p.warn("primary_race_backoff is ignored: a failover is not delayed; raise ttl to wait longer for a leader")
 	}
-	if value, ok := Switch(p.raw["check_timeline"]); ok && !value {
+	if value, ok := ParseBoolStrict(p.raw["check_timeline"]); ok && !value {
 		p.warn("check_timeline is ignored: timelines are always compared")
 	}
 	for _, name := range slices.Sorted(maps.Keys(pg)) {
@@ -161,7 +161,7 @@ func (t Tags) Warnings() []string {
 	known := slices.Concat(switches, priorities, []string{"nostream", "replicatefrom"})
 	for _, name := range slices.Sorted(maps.Keys(t)) {
 		value := t[name]
-		on, isSwitch := Switch(value)
+		on, isSwitch := ParseBoolStrict(value)
 		_, isNumber := parseInt(value)
 		_, isText := value.(string)
 		switch {

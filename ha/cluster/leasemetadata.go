@@ -5,15 +5,15 @@ import (
 	"fmt"
 )
 
-// ParseNote decodes lease metadata. Empty input yields the zero value, and unknown fields are ignored. Malformed input
+// ParseLeaseMetadata decodes lease metadata. Empty input yields the zero value, and unknown fields are ignored. Malformed input
 // yields an error and never a partial result, because a missing promotion ID could make two promotions look identical.
-func ParseNote(b []byte) (Note, error) {
-	var n Note
+func ParseLeaseMetadata(b []byte) (LeaseMetadata, error) {
+	var n LeaseMetadata
 	if len(b) == 0 {
 		return n, nil
 	}
 	if err := json.Unmarshal(b, &n); err != nil {
-		return Note{}, fmt.Errorf("cluster: the lease note cannot be read: %w", err)
+		return LeaseMetadata{}, fmt.Errorf("cluster: the lease note cannot be read: %w", err)
 	}
 	return n, nil
 }

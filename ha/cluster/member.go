@@ -52,8 +52,8 @@ func (c *Cluster) Upstream(name string, tags Tags) string {
 	return from
 }
 
-// Votes reports whether name is one of the synchronous standbys in the key. The comparison is case-insensitive.
-func (s Sync) Votes(name string) bool {
+// IsVoter reports whether name is one of the synchronous standbys in the key. The comparison is case-insensitive.
+func (s Sync) IsVoter(name string) bool {
 	return slices.ContainsFunc(s.Standbys, func(n string) bool { return strings.EqualFold(n, name) })
 }
 

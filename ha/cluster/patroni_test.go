@@ -46,7 +46,7 @@ func answer(t *testing.T, v vector) any {
 	case "seconds":
 		return orNil(ParseSeconds(v.In))
 	case "bool":
-		return orNil(Switch(v.In))
+		return orNil(ParseBoolStrict(v.In))
 	case "slot":
 		return SlotName(text)
 	case "tags":

@@ -84,12 +84,12 @@ func truthy(v any) bool {
 
 // ParseBool reports whether v is on, true, yes or 1, ignoring case, as Patroni does for the dynamic configuration.
 func ParseBool(v any) bool {
-	b, _ := Switch(v)
+	b, _ := ParseBoolStrict(v)
 	return b
 }
 
-// Switch is like ParseBool but also reports whether v is a valid boolean. The false values are off, false, no and 0.
-func Switch(v any) (value, ok bool) {
+// ParseBoolStrict is like ParseBool but also reports whether v is a valid boolean. The false values are off, false, no and 0.
+func ParseBoolStrict(v any) (value, ok bool) {
 	switch strings.ToLower(pyStr(v)) {
 	case "on", "true", "yes", "1":
 		return true, true

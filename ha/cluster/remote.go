@@ -56,12 +56,12 @@ func parseRemote(section map[string]any) (r Remote, ok bool) {
 	return r, true
 }
 
-// Outside is the standby leader's last observation of the remote server that it follows.
-type Outside struct {
+// RemoteStatus is the standby leader's last observation of the remote server that it follows.
+type RemoteStatus struct {
 	End     wal.LSN `json:"end,omitempty"`     // its end of WAL; 0 until it first responds
 	Replica bool    `json:"replica,omitempty"` // it does not accept writes
-	// Silent is the time since which the server has been unreachable, or zero if it responds.
-	Silent time.Time `json:"silent,omitzero"`
+	// UnreachableSince is the time since which the server has been unreachable, or zero if it responds.
+	UnreachableSince time.Time `json:"silent,omitzero"`
 }
 
 // Address returns the standby_cluster host and port with which another cluster can follow this one across leader

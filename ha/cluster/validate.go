@@ -10,20 +10,20 @@ import (
 	"strings"
 )
 
-// Fault describes an invalid value in the dynamic configuration.
-type Fault struct {
+// InvalidValue describes an invalid value in the dynamic configuration.
+type InvalidValue struct {
 	Path []string
 	// Text names the setting, the given value and the expected one. It omits values that could contain a password.
 	Text string
 }
 
 // String returns Text.
-func (f Fault) String() string { return f.Text }
+func (f InvalidValue) String() string { return f.Text }
 
-// Usable returns the effective configuration for raw, the value in the DCS. Each invalid value is replaced by its value
+// EffectiveConfig returns the effective configuration for raw, the value in the DCS. Each invalid value is replaced by its value
 // in last, or removed so that its default applies. The argument last is the previous result, or nil. A mistake in one
 // setting therefore affects neither other settings nor the value that was in effect.
-func Usable(raw, last map[string]any) map[string]any {
+func EffectiveConfig(raw, last map[string]any) map[string]any {
 	faults, _ := validate(raw)
 	for _, f := range faults {
 		value, ok := valueAt(last, f.Path)
@@ -32,11 +32,11 @@ func Usable(raw, last map[string]any) map[string]any {
 	return raw
 }
 
-// Refused returns the invalid values that a change from before to after would introduce. Invalid values that stay
+// ValidateChange returns the invalid values that a change from before to after would introduce. Invalid values that stay
 // unchanged are not reported, so that an operator can still pause the cluster or fix settings one at a time.
-func Refused(before, after map[string]any) []Fault {
+func ValidateChange(before, after map[string]any) []InvalidValue {
 	faults, _ := validate(after)
-	return slices.DeleteFunc(faults, func(f Fault) bool {
+	return slices.DeleteFunc(faults, func(f InvalidValue) bool {
 		is, _ := valueAt(after, f.Path)
 		was, ok := valueAt(before, f.Path)
 		return ok && sameRepr(was, is)
@@ -69,7 +69,7 @@ func withValue(m map[string]any, path []string, v any, keep bool) map[string]any
 }
 
 // validate returns the invalid values in raw and warnings about unknown keys. A null is always valid and means unset.
-func validate(raw map[string]any) (faults []Fault, warnings []string) {
+func validate(raw map[string]any) (faults []InvalidValue, warnings []string) {
 	for _, parent := range []string{"", "postgresql", "standby_cluster"} {
 		in, path := raw, []string{}
 		if parent != "" {
@@ -119,29 +119,29 @@ func isCustomMethod(pg map[string]any, name string) bool {
 }
 
 // validate checks v against the type.
-func (t Type) validate(path []string, v any) []Fault {
+func (t Type) validate(path []string, v any) []InvalidValue {
 	if v == nil {
 		return nil
 	}
 	name := strings.Join(path, ".")
 	if want := t.expects(name, v); want != "" {
-		return []Fault{{path, fmt.Sprintf("%s is %s, expected %s", name, t.describe(v), want)}}
+		return []InvalidValue{{path, fmt.Sprintf("%s is %s, expected %s", name, t.describe(v), want)}}
 	}
 	m, _ := v.(map[string]any)
 	if t != TypeParameters {
 		return nil
 	}
-	var out []Fault
+	var out []InvalidValue
 	for _, p := range slices.Sorted(maps.Keys(m)) {
 		at, full := append(slices.Clone(path), p), name+"."+sanitize(p)
 		switch _, isMap := m[p].(map[string]any); {
 		case len(p) > 127 || !parameterName.MatchString(p):
-			out = append(out, Fault{at, full + " is not the name of a parameter"})
+			out = append(out, InvalidValue{at, full + " is not the name of a parameter"})
 		case isMap || isList(m[p]):
-			out = append(out, Fault{at, fmt.Sprintf("%s is %s, expected a text, a number or a switch", full,
+			out = append(out, InvalidValue{at, fmt.Sprintf("%s is %s, expected a text, a number or a switch", full,
 				t.describe(m[p]))})
 		case strings.EqualFold(p, "promote_trigger_file") && m[p] != nil:
-			out = append(out, Fault{at, full + " would promote every replica beside the leader; ask for a switchover instead"})
+			out = append(out, InvalidValue{at, full + " would promote every replica beside the leader; ask for a switchover instead"})
 		}
 	}
 	return out
@@ -160,11 +160,11 @@ func (t Type) expects(name string, v any) string {
 			return "seconds, or a duration as 30min"
 		}
 	case TypeBool:
-		if _, ok := Switch(v); !ok {
+		if _, ok := ParseBoolStrict(v); !ok {
 			return "on or off"
 		}
 	case TypeSync:
-		if _, ok := Switch(v); !ok && !strings.EqualFold(pyStr(v), "quorum") {
+		if _, ok := ParseBoolStrict(v); !ok && !strings.EqualFold(pyStr(v), "quorum") {
 			return "on, off or quorum"
 		}
 	case TypeText:

@@ -53,9 +53,9 @@ func TestInvalidValues(t *testing.T) {
 		d := ParseDynamic(raw)
 		require.Len(t, d.Unusable, 1, text)
 		require.Equal(t, want, d.Unusable[0].Text)
-		require.Equal(t, d.Unusable, Refused(nil, raw), text)
-		require.Empty(t, Refused(raw, raw), "what is wrong already hinders nothing")
-		require.Empty(t, ParseDynamic(Usable(raw, nil)).Unusable, text)
+		require.Equal(t, d.Unusable, ValidateChange(nil, raw), text)
+		require.Empty(t, ValidateChange(raw, raw), "what is wrong already hinders nothing")
+		require.Empty(t, ParseDynamic(EffectiveConfig(raw, nil)).Unusable, text)
 		require.Equal(t, config(t, text), raw, "the one given stays as it is")
 	}
 }
@@ -106,17 +106,17 @@ func TestUnknownNames(t *testing.T) {
 func TestEffectiveConfig(t *testing.T) {
 	good := config(t, `{"ttl":20,"pause":false,"postgresql":{"parameters":{"max_connections":300,"archive_mode":"on"},"pg_hba":["a"],"use_slots":true}}`)
 	bad := config(t, `{"ttl":"20s","pause":true,"loop_wait":"x","postgresql":{"parameters":["archive_mode: on"],"pg_hba":["b"]}}`)
-	now := Usable(bad, good)
+	now := EffectiveConfig(bad, good)
 	require.Equal(t, config(t, `{"ttl":20,"pause":true,"postgresql":{"parameters":{"max_connections":300,"archive_mode":"on"},"pg_hba":["b"]}}`), now)
-	require.Equal(t, now, Usable(bad, now), "again and again")
-	require.Equal(t, config(t, `{"pause":true,"postgresql":{"pg_hba":["b"]}}`), Usable(bad, nil),
+	require.Equal(t, now, EffectiveConfig(bad, now), "again and again")
+	require.Equal(t, config(t, `{"pause":true,"postgresql":{"pg_hba":["b"]}}`), EffectiveConfig(bad, nil),
 		"without a last one the defaults count")
-	require.Equal(t, good, Usable(good, now))
-	require.Equal(t, good["postgresql"], Usable(map[string]any{"postgresql": "x"}, good)["postgresql"])
+	require.Equal(t, good, EffectiveConfig(good, now))
+	require.Equal(t, good["postgresql"], EffectiveConfig(map[string]any{"postgresql": "x"}, good)["postgresql"])
 	require.Equal(t, config(t, `{"postgresql":{"parameters":{"a":1}}}`),
-		Usable(config(t, `{"postgresql":{"parameters":{"a":[1],"b":[2]}}}`),
+		EffectiveConfig(config(t, `{"postgresql":{"parameters":{"a":[1],"b":[2]}}}`),
 			config(t, `{"postgresql":{"parameters":{"a":1,"c":2}}}`)))
-	require.Len(t, Refused(bad, config(t, `{"ttl":"21s","pause":true,"loop_wait":"x"}`)), 1,
+	require.Len(t, ValidateChange(bad, config(t, `{"ttl":"21s","pause":true,"loop_wait":"x"}`)), 1,
 		"another wrong value is a new one")
 }
 
@@ -128,12 +128,12 @@ func FuzzUsable(f *testing.F) {
 		if json.Unmarshal([]byte(a), &raw) != nil || json.Unmarshal([]byte(b), &last) != nil {
 			return
 		}
-		last = Usable(last, nil)
-		now := Usable(raw, last)
+		last = EffectiveConfig(last, nil)
+		now := EffectiveConfig(raw, last)
 		if d := ParseDynamic(now); len(d.Unusable) > 0 {
 			t.Fatalf("%s after %s: %v is still wrong: %v", a, b, now, d.Unusable)
 		}
-		if len(Refused(raw, now)) > 0 {
+		if len(ValidateChange(raw, now)) > 0 {
 			t.Fatal("a usable configuration is refused")
 		}
 	})

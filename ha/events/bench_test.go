@@ -20,20 +20,20 @@ func eventsFor(leaders int) (all []events.Event) {
 			e.At = now.Add(after)
 			all = append(all, e)
 		}
-		tell(events.Event{Member: last, What: events.Stops, Epoch: epoch - 1, Planned: true, Reason: "switchover"},
+		tell(events.Event{Member: last, What: events.StoppedWrites, Epoch: epoch - 1, Planned: true, Reason: "switchover"},
 			-time.Second)
 		for k := range 8 {
 			tell(events.Event{Member: names[k%3], What: events.Decided, Reason: "no-leader", Detail: fmt.Sprint(k)},
 				time.Duration(k-8)*time.Millisecond)
 		}
-		tell(events.Event{Member: next, What: events.Leads, Epoch: epoch, Timeline: on, Detail: "this node is the best",
-			Last: &events.Last{Member: last, Epoch: epoch - 1, Heard: now.Add(-time.Second), Released: true,
+		tell(events.Event{Member: next, What: events.BecamePrimary, Epoch: epoch, Timeline: on, Detail: "this node is the best",
+			Last: &events.PreviousLeader{Member: last, Epoch: epoch - 1, Heard: now.Add(-time.Second), Released: true,
 				Complete: true}}, 0)
 		tell(events.Event{Member: next, What: events.Operation, Took: lease.Seconds(2 * time.Second)}, time.Second)
 		for _, name := range names {
 			if name != next {
 				tell(events.Event{Member: name, What: events.Follows, Other: next, Epoch: epoch, Timeline: on,
-					Began: now, Aside: &events.Aside{}}, 2*time.Second)
+					Began: now, Aside: &events.Divergence{}}, 2*time.Second)
 			}
 		}
 	}
@@ -44,7 +44,7 @@ func eventsFor(leaders int) (all []events.Event) {
 func BenchmarkAccount(b *testing.B) {
 	all := eventsFor(1000)
 	for b.Loop() {
-		if _, outages := events.Account(all, at(1e7)); len(outages) < 999 {
+		if _, outages := events.Reconstruct(all, at(1e7)); len(outages) < 999 {
 			b.Fatal(len(outages))
 		}
 	}

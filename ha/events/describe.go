@@ -16,7 +16,7 @@ func thirdPerson(member, text string) string {
 
 // whyDeferredTo explains the choice of a leader that left no record, from the decision of a member that deferred to it.
 // It returns "" if there is no such decision.
-func whyDeferredTo(next term, notes []Note) (why string) {
+func whyDeferredTo(next term, notes []Decision) (why string) {
 	for _, n := range notes {
 		words := strings.FieldsFunc(n.Detail, func(r rune) bool { return r == ' ' || r == ',' })
 		if n.Reason == notBest && n.Member != next.member && slices.Contains(words, next.member) {
@@ -51,7 +51,7 @@ func (h *history) cause(t term) string {
 
 // nextRoleEvent returns the member's first role event after the term, or nil if that is unknown.
 func (h *history) nextRoleEvent(t term) *Event {
-	for e := range h.from(t.until.at, Follows, Leads) {
+	for e := range h.from(t.until.at, Follows, BecamePrimary) {
 		if e.Member == t.member && e.At.After(t.until.at) {
 			if h.gap(t.member, t.until.at, e.At) != nil {
 				return nil // an earlier one may be lost
@@ -104,7 +104,7 @@ func (h *history) after(last, next term) string {
 
 // beyond returns how many bytes the member's WAL extends past from, where the next leader's own WAL begins. It returns
 // 0 if there are none or the number is unknown.
-func (a *Aside) beyond(from wal.Position) int64 {
+func (a *Divergence) beyond(from wal.Position) int64 {
 	if from.LSN == 0 || a.End.Timeline != from.Timeline || a.End.LSN <= from.LSN {
 		return 0
 	}

@@ -9,20 +9,20 @@ import (
 
 // Values of Event.What.
 const (
-	Started   = "started"   // the member's agent started
-	Ended     = "ended"     // the agent shut down gracefully
-	Leads     = "leads"     // the member began to accept writes
-	Stops     = "stops"     // the member stopped accepting writes
-	GoesOn    = "goes-on"   // it kept accepting writes while its agent was down, or into a new epoch
-	Follows   = "follows"   // it follows Other, which accepts writes
-	Vacant    = "vacant"    // it sees no leader
-	Promoted  = "promoted"  // the `history` key shows that Other, a failed or Patroni member, created Timeline
-	Operation = "operation" // a state transition completed; see rest.Operation
-	Decided   = "decided"   // a decision during a state transition
-	Silent    = "silent"    // the member could not reach the DCS from Since to At
-	Paused    = "paused"    // the cluster is paused as of At, or was paused from Since to At
-	Missed    = "missed"    // Other was absent from the cluster from Since to At
-	Forgot    = "forgot"    // the member's events from Since (zero: the beginning) to At are lost or corrupt
+	Started          = "started"   // the member's agent started
+	AgentStopped     = "ended"     // the agent shut down gracefully
+	BecamePrimary    = "leads"     // the member began to accept writes
+	StoppedWrites    = "stops"     // the member stopped accepting writes
+	ContinuedPrimary = "goes-on"   // it kept accepting writes while its agent was down, or into a new epoch
+	Follows          = "follows"   // it follows Other, which accepts writes
+	NoLeader         = "vacant"    // it sees no leader
+	Promoted         = "promoted"  // the `history` key shows that Other, a failed or Patroni member, created Timeline
+	Operation        = "operation" // a state transition completed; see rest.Operation
+	Decided          = "decided"   // a decision during a state transition
+	DCSUnreachable   = "silent"    // the member could not reach the DCS from Since to At
+	Paused           = "paused"    // the cluster is paused as of At, or was paused from Since to At
+	MemberAbsent     = "missed"    // Other was absent from the cluster from Since to At
+	LogGap           = "forgot"    // the member's events from Since (zero: the beginning) to At are lost or corrupt
 )
 
 // Reasons for a stop that no decision caused.
@@ -54,21 +54,21 @@ type Event struct {
 
 	// Last describes the previous leader (leads, vacant), or the member's own previous run if that ended without a
 	// recorded shutdown (started).
-	Last *Last `json:"last,omitempty"`
+	Last *PreviousLeader `json:"last,omitempty"`
 	// Unseen reports whether the server went unmonitored for a while after it was last the primary (leads, follows). It
 	// may have accepted writes during that time.
 	Unseen bool `json:"unseen,omitempty"`
 	// Planned reports whether the server was stopped for a switchover (stops).
 	Planned bool `json:"planned,omitempty"`
 
-	Aside *Aside        `json:"aside,omitempty"`   // what happened to WAL that Other lacked (follows)
+	Aside *Divergence   `json:"aside,omitempty"`   // what happened to WAL that Other lacked (follows)
 	Took  lease.Seconds `json:"seconds,omitempty"` // operation
 	// Phases holds the phases of an operation.
 	Phases []Phase `json:"phases,omitempty"`
 }
 
-// Last describes the previous leader, as known to its successor or to a member that saw no leader.
-type Last struct {
+// PreviousLeader describes the previous leader, as known to its successor or to a member that saw no leader.
+type PreviousLeader struct {
 	Member   string `json:"member,omitempty"`
 	Epoch    uint64 `json:"epoch,omitempty"`
 	Released bool   `json:"released,omitempty"` // it had released the lease
@@ -99,8 +99,8 @@ type Last struct {
 	Patroni bool `json:"patroni,omitempty"`
 }
 
-// Aside describes the divergent WAL of a member that rejoined as a replica.
-type Aside struct {
+// Divergence describes the divergent WAL of a member that rejoined as a replica.
+type Divergence struct {
 	Fork    wal.Position `json:"fork,omitzero"` // the last common position
 	End     wal.Position `json:"end,omitzero"`  // the end of the member's own WAL
 	Bytes   int64        `json:"bytes,omitempty"`

@@ -66,10 +66,10 @@ type Outage struct {
 	// Between explains Unknown and Patroni.
 	Between string `json:"between,omitempty"`
 
-	Loss   Loss    `json:"loss"`
-	Phases []Phase `json:"phases,omitempty"` // where the time was spent, in order
-	Spent  string  `json:"spent,omitempty"`  // Phases as a sentence
-	Notes  []Note  `json:"notes,omitempty"`  // decisions around the outage, oldest first
+	Loss   Loss       `json:"loss"`
+	Phases []Phase    `json:"phases,omitempty"` // where the time was spent, in order
+	Spent  string     `json:"spent,omitempty"`  // Phases as a sentence
+	Notes  []Decision `json:"notes,omitempty"`  // decisions around the outage, oldest first
 }
 
 // Loss describes the acknowledged data that was lost in an outage.
@@ -88,8 +88,8 @@ type Phase struct {
 	Took lease.Seconds `json:"seconds"`
 }
 
-// Note is a decision from a member's event log.
-type Note struct {
+// Decision is a decision from a member's event log.
+type Decision struct {
 	At     time.Time `json:"at"`
 	Member string    `json:"member"`
 	Reason string    `json:"reason"` // docs/reference/reasons.md

@@ -35,20 +35,20 @@ func (l Lines) Parse() []Event {
 	return all
 }
 
-// Head holds the time, member and kind of an event.
-type Head struct {
+// Header holds the time, member and kind of an event.
+type Header struct {
 	At     time.Time `json:"at"`
 	Member string    `json:"member"`
 	What   string    `json:"what"`
 }
 
-// Heads iterates over the lines, without their newlines, and the Head of each. A corrupt line has a zero Head.
-func (l Lines) Heads() iter.Seq2[Head, []byte] {
-	return func(yield func(Head, []byte) bool) {
-		var h Head
+// Headers iterates over the lines, without their newlines, and the Head of each. A corrupt line has a zero Head.
+func (l Lines) Headers() iter.Seq2[Header, []byte] {
+	return func(yield func(Header, []byte) bool) {
+		var h Header
 		for line := range bytes.Lines(l) {
-			if h = (Head{}); json.Unmarshal(line, &h) != nil || h.What == "" {
-				h = Head{}
+			if h = (Header{}); json.Unmarshal(line, &h) != nil || h.What == "" {
+				h = Header{}
 			}
 			if !yield(h, bytes.TrimSuffix(line, []byte("\n"))) {
 				return

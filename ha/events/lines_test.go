@@ -21,11 +21,11 @@ func TestLines(t *testing.T) {
 	lines = append(lines, `{"at":"2026-05-04T03:`...)
 	require.Equal(t, all, lines.Parse())
 	n := 0
-	for head, line := range lines.Heads() {
+	for head, line := range lines.Headers() {
 		if head.What == "" {
 			continue
 		}
-		require.Equal(t, events.Head{At: all[n].At, Member: all[n].Member, What: all[n].What}, head)
+		require.Equal(t, events.Header{At: all[n].At, Member: all[n].Member, What: all[n].What}, head)
 		require.Equal(t, all[n:n+1], events.Lines(line).Parse())
 		n++
 	}

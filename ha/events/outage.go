@@ -80,11 +80,11 @@ func (h *history) kind(last, next term) string {
 }
 
 // predecessorInfo returns what the next leader recorded about the last one, or the zero value.
-func predecessorInfo(last, next term) Last {
+func predecessorInfo(last, next term) PreviousLeader {
 	if e := next.begin; e != nil && e.Last != nil && last.matches(*e.Last) {
 		return *e.Last
 	}
-	return Last{}
+	return PreviousLeader{}
 }
 
 // unrecordedLeaders returns a lower bound on the number of unrecorded leaders between two terms. It infers them from
@@ -161,12 +161,12 @@ func (h *history) mayHaveResumed(last, next term) bool {
 const outageMargin = 2 * time.Second
 
 // notes returns the decisions of all members around an outage.
-func (h *history) notes(from, to time.Time) (notes []Note) {
+func (h *history) notes(from, to time.Time) (notes []Decision) {
 	for e := range h.from(from.Add(-outageMargin), Decided) {
 		if e.At.After(to.Add(outageMargin)) {
 			break
 		}
-		notes = append(notes, Note{At: e.At, Member: e.Member, Reason: e.Reason, Detail: e.Detail})
+		notes = append(notes, Decision{At: e.At, Member: e.Member, Reason: e.Reason, Detail: e.Detail})
 	}
 	return notes
 }

@@ -30,7 +30,7 @@ type Remark struct {
 func Remarks(all []Event, now time.Time) (remarks []Remark) {
 	var some []Event // the few events that are relevant
 	for _, e := range all {
-		if slices.Contains([]string{Forgot, Silent, Paused, Started, Missed}, e.What) {
+		if slices.Contains([]string{LogGap, DCSUnreachable, Paused, Started, MemberAbsent}, e.What) {
 			some = append(some, e)
 		}
 	}
@@ -43,7 +43,7 @@ func Remarks(all []Event, now time.Time) (remarks []Remark) {
 		remarks = append(remarks, Remark{Kind: RemarkLost, Members: []string{e.Member}, From: e.Since, Until: e.At,
 			Text: fmt.Sprintf("the records of %s %s are lost or damaged, so what it did then may be missing here", e.Member, when)})
 	}
-	for _, a := range h.spans(Missed, func(e *Event) string { return e.Other }, true) {
+	for _, a := range h.spans(MemberAbsent, func(e *Event) string { return e.Other }, true) {
 		a.Text = fmt.Sprintf("%s was not there %s", a.Members[0], between(a.From, a.Until))
 		remarks = append(remarks, a)
 	}
@@ -97,7 +97,7 @@ func (h *history) gap(member string, from, to time.Time) *Event {
 
 // dcsOutages returns the intervals in which the DCS was unreachable, with overlapping ones merged.
 func (h *history) dcsOutages() []Remark {
-	return h.spans(Silent, func(e *Event) string { return e.Member }, false)
+	return h.spans(DCSUnreachable, func(e *Event) string { return e.Member }, false)
 }
 
 // spans returns the intervals that events of one kind describe. Overlapping intervals are merged per member if each is
@@ -110,7 +110,7 @@ func (h *history) spans(what string, whom func(*Event) string, each bool) (all [
 			i--
 		}
 		if i < 0 || !all[i].Until.After(e.Since) {
-			kind := map[string]string{Silent: RemarkStore, Missed: RemarkAway}[what]
+			kind := map[string]string{DCSUnreachable: RemarkStore, MemberAbsent: RemarkAway}[what]
 			all = append(all, Remark{Kind: kind, Members: []string{name}, From: e.Since, Until: e.At})
 			continue
 		}

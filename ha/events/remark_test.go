@@ -10,17 +10,17 @@ import (
 
 // A gap in a leader's log is reported, and the report claims nothing that the missing events could contradict.
 func TestReportWithLogGap(t *testing.T) {
-	forgot := events.Event{At: at(150), Member: "a", What: events.Forgot}
+	forgot := events.Event{At: at(150), Member: "a", What: events.LogGap}
 	all := []events.Event{
 		{At: at(10), Member: "b", What: events.Follows, Other: "a", Epoch: 1, Timeline: 1},
-		{At: at(109), Member: "b", What: events.Leads, Epoch: 2, Timeline: 2,
-			Last: &events.Last{Member: "a", Epoch: 1, Heard: at(100)}},
-		{At: at(120), Member: "b", What: events.Stops, Epoch: 2, Planned: true, Reason: "switchover"},
+		{At: at(109), Member: "b", What: events.BecamePrimary, Epoch: 2, Timeline: 2,
+			Last: &events.PreviousLeader{Member: "a", Epoch: 1, Heard: at(100)}},
+		{At: at(120), Member: "b", What: events.StoppedWrites, Epoch: 2, Planned: true, Reason: "switchover"},
 		forgot,
-		{At: at(150), Member: "a", What: events.Leads, Epoch: 3, Timeline: 3, Detail: "it took writes already"},
+		{At: at(150), Member: "a", What: events.BecamePrimary, Epoch: 3, Timeline: 3, Detail: "it took writes already"},
 		{At: at(151), Member: "b", What: events.Follows, Other: "a", Epoch: 3, Timeline: 3, Began: at(121)},
 	}
-	leaders, outages := events.Account(all, at(200))
+	leaders, outages := events.Reconstruct(all, at(200))
 	require.Len(t, leaders, 3)
 	require.True(t, leaders[0].About, "when it began to lead is lost")
 	require.Len(t, outages, 2)
@@ -39,11 +39,11 @@ func TestReportWithLogGap(t *testing.T) {
 
 // If a member rejoins after losing its log, the loss is reported as unknown, not as pending.
 func TestLossWithGap(t *testing.T) {
-	_, outages := events.Account([]events.Event{
+	_, outages := events.Reconstruct([]events.Event{
 		{At: at(10), Member: "b", What: events.Follows, Other: "a", Epoch: 1, Timeline: 1},
-		{At: at(109), Member: "b", What: events.Leads, Epoch: 2, Timeline: 2,
-			Last: &events.Last{Member: "a", Epoch: 1, Heard: at(100)}},
-		{At: at(150), Member: "a", What: events.Forgot},
+		{At: at(109), Member: "b", What: events.BecamePrimary, Epoch: 2, Timeline: 2,
+			Last: &events.PreviousLeader{Member: "a", Epoch: 1, Heard: at(100)}},
+		{At: at(150), Member: "a", What: events.LogGap},
 		{At: at(151), Member: "a", What: events.Follows, Other: "b", Epoch: 2, Timeline: 2},
 	}, at(200))
 	require.Len(t, outages, 1)
@@ -62,10 +62,10 @@ func TestRemarks(t *testing.T) {
 		return e
 	}
 	remarks := events.Remarks([]events.Event{
-		{Member: "a", What: events.Missed, Other: "c", Since: at(1), At: at(5)},
-		{Member: "b", What: events.Missed, Other: "c", Since: at(2), At: at(6)},
-		{Member: "b", What: events.Missed, Other: "a", Since: at(3), At: at(7)},
-		told("b", events.Silent, 11, 30), told("a", events.Silent, 10, 31), told("a", events.Silent, 100, 110),
+		{Member: "a", What: events.MemberAbsent, Other: "c", Since: at(1), At: at(5)},
+		{Member: "b", What: events.MemberAbsent, Other: "c", Since: at(2), At: at(6)},
+		{Member: "b", What: events.MemberAbsent, Other: "a", Since: at(3), At: at(7)},
+		told("b", events.DCSUnreachable, 11, 30), told("a", events.DCSUnreachable, 10, 31), told("a", events.DCSUnreachable, 100, 110),
 		told("a", events.Paused, 0, 200), told("b", events.Paused, 0, 201), told("b", events.Paused, 200, 260),
 		told("a", events.Paused, 200, 261), told("a", events.Started, 0, 300), told("a", events.Paused, 0, 400),
 		told("a", events.Started, 0, 450), told("a", events.Paused, 0, 450.5),

@@ -6,13 +6,13 @@ import (
 	"time"
 )
 
-// Account reconstructs the leaderships and the outages between them, newest first, from the events of all members.
+// Reconstruct reconstructs the leaderships and the outages between them, newest first, from the events of all members.
 // Anything that no member observed is marked as presumed, as an upper bound, or as unknown. The events may be in any
 // order and may contain duplicates. The argument now is the time of the report.
 //
 // The members' clocks may differ slightly. A failed member or a Patroni member contributes no events, so its part is
 // inferred from the events of the others.
-func Account(all []Event, now time.Time) (leaderships []Leadership, outages []Outage) {
+func Reconstruct(all []Event, now time.Time) (leaderships []Leadership, outages []Outage) {
 	h := newHistory(all, now)
 	terms := h.terms()
 	for i, t := range terms {
@@ -61,7 +61,7 @@ func newHistory(all []Event, now time.Time) *history {
 		if e.Last != nil && e.Last.Member != "" {
 			h.leaderInfos = append(h.leaderInfos, e)
 		}
-		if e.What == Forgot {
+		if e.What == LogGap {
 			h.gaps = append(h.gaps, e)
 		}
 	}

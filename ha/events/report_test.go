@@ -17,12 +17,12 @@ func at(seconds float64) time.Time {
 // A failed leader records no end, so it is inferred from the events of its successor.
 func TestReportOfFailover(t *testing.T) {
 	all := []events.Event{
-		{At: at(109), Member: "b", What: events.Leads, Epoch: 2, Timeline: 2, Detail: "this node is the best of 2",
-			Last: &events.Last{Member: "a", Epoch: 1, Heard: at(100)}},
-		{At: at(0), Member: "a", What: events.Leads, Epoch: 1, Timeline: 1},
-		{At: at(0), Member: "a", What: events.Leads, Epoch: 1, Timeline: 1},
+		{At: at(109), Member: "b", What: events.BecamePrimary, Epoch: 2, Timeline: 2, Detail: "this node is the best of 2",
+			Last: &events.PreviousLeader{Member: "a", Epoch: 1, Heard: at(100)}},
+		{At: at(0), Member: "a", What: events.BecamePrimary, Epoch: 1, Timeline: 1},
+		{At: at(0), Member: "a", What: events.BecamePrimary, Epoch: 1, Timeline: 1},
 	}
-	leaders, outages := events.Account(all, at(200))
+	leaders, outages := events.Reconstruct(all, at(200))
 	require.Equal(t, []events.Leadership{
 		{Member: "b", Epoch: 2, Timeline: 2, From: at(109)},
 		{Member: "a", Epoch: 1, Timeline: 1, From: at(0), Until: at(100), Presumed: true},
@@ -40,7 +40,7 @@ func TestReportOfPromotions(t *testing.T) {
 	learned := func(who string, on wal.Timeline, began float64) events.Event {
 		return events.Event{At: at(500), Member: "c", What: events.Promoted, Other: who, Timeline: on, Began: at(began)}
 	}
-	leaders, outages := events.Account([]events.Event{learned("a", 2, 100), learned("b", 3, 200),
+	leaders, outages := events.Reconstruct([]events.Event{learned("a", 2, 100), learned("b", 3, 200),
 		learned("a", 4, 300), learned("a", 4, 300)}, at(600))
 	require.Len(t, leaders, 3)
 	require.Equal(t, []string{"a", "b", "a"}, []string{leaders[0].Member, leaders[1].Member, leaders[2].Member})
@@ -52,14 +52,14 @@ func TestReportOfPromotions(t *testing.T) {
 func TestReportOfFailedSuccessor(t *testing.T) {
 	position := func(lsn wal.LSN) wal.Position { return wal.Position{Timeline: 1, LSN: lsn} }
 	all := []events.Event{
-		{At: at(0), Member: "a", What: events.Leads, Epoch: 1, Timeline: 1},
+		{At: at(0), Member: "a", What: events.BecamePrimary, Epoch: 1, Timeline: 1},
 		{At: at(108), Member: "c", What: events.Decided, Reason: "not-best",
 			Detail: "another member is to lead: b is at 1@0/500, this node at 1@0/400"},
 		{At: at(109), Member: "c", What: events.Follows, Other: "b", Epoch: 2, Timeline: 2, Began: at(109)},
 		{At: at(120), Member: "a", What: events.Follows, Other: "b", Epoch: 2, Timeline: 2, Began: at(109),
-			Aside: &events.Aside{Fork: position(0x500), End: position(0x600), Bytes: 0x100, SavedTo: "there"}},
+			Aside: &events.Divergence{Fork: position(0x500), End: position(0x600), Bytes: 0x100, SavedTo: "there"}},
 	}
-	_, outages := events.Account(all, at(200))
+	_, outages := events.Reconstruct(all, at(200))
 	require.Len(t, outages, 1)
 	o := outages[0]
 	require.Equal(t, "c left it the lease: another member is to lead: b is at 1@0/500, c at 1@0/400", o.Why)
@@ -67,7 +67,7 @@ func TestReportOfFailedSuccessor(t *testing.T) {
 		"received, with the commits in them; they are kept at a in there"}, o.Loss)
 
 	all[3].Other, all[3].Epoch, all[3].Timeline = "c", 3, 3 // it rejoined even later
-	_, outages = events.Account(all, at(200))
+	_, outages = events.Reconstruct(all, at(200))
 	require.NotContains(t, outages[len(outages)-1].Loss.Text, "when it is back")
 }
 
@@ -76,9 +76,9 @@ func TestReportWithPatroniMembers(t *testing.T) {
 	promoted := func(seconds float64, who string, on wal.Timeline, began float64) events.Event {
 		return events.Event{At: at(seconds), Member: "b", What: events.Promoted, Other: who, Timeline: on, Began: at(began)}
 	}
-	leads := events.Event{At: at(0), Member: "a", What: events.Leads, Epoch: 1, Timeline: 1,
-		Last: &events.Last{Patroni: true}}
-	stops := events.Event{At: at(50), Member: "a", What: events.Stops, Epoch: 1, Reason: events.ReasonCrashed}
+	leads := events.Event{At: at(0), Member: "a", What: events.BecamePrimary, Epoch: 1, Timeline: 1,
+		Last: &events.PreviousLeader{Patroni: true}}
+	stops := events.Event{At: at(50), Member: "a", What: events.StoppedWrites, Epoch: 1, Reason: events.ReasonCrashed}
 	for name, c := range map[string]struct {
 		all  []events.Event
 		want []string
@@ -90,10 +90,10 @@ func TestReportWithPatroniMembers(t *testing.T) {
 			{At: at(64), Member: "b", What: events.Follows, Other: "p", Timeline: 4}}, []string{"failover a p"}},
 		"one may lead whom nobody has seen": {[]events.Event{leads, stops}, []string{"vacancy a "}},
 		"a leader is gone whom only one has seen": {[]events.Event{leads, stops, promoted(60, "p", 2, 60),
-			{At: at(90), Member: "b", What: events.Vacant, Other: "a", Epoch: 1}},
+			{At: at(90), Member: "b", What: events.NoLeader, Other: "a", Epoch: 1}},
 			[]string{"vacancy p ", "failover a p"}},
 	} {
-		_, outages := events.Account(c.all, at(200))
+		_, outages := events.Reconstruct(c.all, at(200))
 		var got []string
 		for _, o := range outages {
 			got = append(got, o.Kind+" "+o.From+" "+o.To)
@@ -106,11 +106,11 @@ func TestReportWithPatroniMembers(t *testing.T) {
 
 // A restart of a member that did not record becoming the leader implies that it was the leader before.
 func TestReportWithUnrecordedStart(t *testing.T) {
-	leaders, outages := events.Account([]events.Event{
-		{At: at(0), Member: "a", What: events.Leads, Epoch: 1, Timeline: 1},
-		{At: at(10), Member: "a", What: events.Stops, Epoch: 1},
+	leaders, outages := events.Reconstruct([]events.Event{
+		{At: at(0), Member: "a", What: events.BecamePrimary, Epoch: 1, Timeline: 1},
+		{At: at(10), Member: "a", What: events.StoppedWrites, Epoch: 1},
 		{At: at(20), Member: "c", What: events.Follows, Other: "b", Epoch: 2, Timeline: 2, Began: at(15)},
-		{At: at(30), Since: at(29), Member: "b", What: events.Leads, Epoch: 2, Timeline: 2, Reason: "restarting"},
+		{At: at(30), Since: at(29), Member: "b", What: events.BecamePrimary, Epoch: 2, Timeline: 2, Reason: "restarting"},
 	}, at(200))
 	require.True(t, leaders[0].About)
 	require.Len(t, outages, 1)
@@ -120,9 +120,9 @@ func TestReportWithUnrecordedStart(t *testing.T) {
 // For a leader without events, the `history` key shows only when the entry was written. Its term may have begun
 // earlier.
 func TestReportWithLateHistoryEntry(t *testing.T) {
-	_, outages := events.Account([]events.Event{
-		{At: at(0), Member: "a", What: events.Leads, Epoch: 1, Timeline: 1},
-		{At: at(21), Member: "a", What: events.Stops, Epoch: 1},
+	_, outages := events.Reconstruct([]events.Event{
+		{At: at(0), Member: "a", What: events.BecamePrimary, Epoch: 1, Timeline: 1},
+		{At: at(21), Member: "a", What: events.StoppedWrites, Epoch: 1},
 		{At: at(40), Began: at(20), Member: "a", What: events.Promoted, Other: "b", Timeline: 2},
 	}, at(200))
 	require.Equal(t, at(20), outages[len(outages)-1].Ended)

@@ -36,7 +36,7 @@ func (t term) hasEpoch(member string, epoch uint64) bool {
 }
 
 // matches reports whether t is the term that l describes.
-func (t term) matches(l Last) bool {
+func (t term) matches(l PreviousLeader) bool {
 	return t.hasEpoch(l.Member, l.Epoch) && (t.last != 0 || l.Timeline == 0 || l.Timeline == t.timeline)
 }
 
@@ -124,18 +124,18 @@ const restarting = "restarting"
 // selfReported returns the terms that members recorded themselves, and the stop events of terms whose start is lost.
 func (h *history) selfReported() (terms []term, ends []*Event) {
 	open := map[string]int{} // index of the member's open term
-	for e := range h.of(Leads, GoesOn, Stops) {
+	for e := range h.of(BecamePrimary, ContinuedPrimary, StoppedWrites) {
 		i, is := open[e.Member]
 		forgot := is && terms[i].last != e.Epoch && h.gap(e.Member, terms[i].from.at, e.At) != nil
 		switch {
-		case e.What == Stops && (!is || forgot):
+		case e.What == StoppedWrites && (!is || forgot):
 			ends = append(ends, e)
 			delete(open, e.Member)
-		case is && e.What == GoesOn && !forgot:
+		case is && e.What == ContinuedPrimary && !forgot:
 			terms[i].last = max(terms[i].last, e.Epoch)
-		case is && e.What == Leads && e.Last == nil && e.Reason != restarting && terms[i].last == e.Epoch:
+		case is && e.What == BecamePrimary && e.Last == nil && e.Reason != restarting && terms[i].last == e.Epoch:
 			// The member lost its log and is repeating a known term.
-		case e.What == Stops:
+		case e.What == StoppedWrites:
 			t := &terms[i]
 			if t.until, t.end = instantOf(e), e; !t.from.observed() && !t.until.after.After(t.from.at) {
 				t.until.after = t.from.after // neither was observed
@@ -297,10 +297,10 @@ func (h *history) lastActivity(t term) (at time.Time) {
 // vacantSince returns when other members found the cluster without a leader after term t, or zero if they did not. A
 // member that never saw a Patroni member as the leader names the leader before it.
 func (h *history) vacantSince(t term) (at time.Time) {
-	for e := range h.of(Vacant, Follows) {
+	for e := range h.of(NoLeader, Follows) {
 		switch {
 		case !e.At.After(t.from.at):
-		case e.What == Vacant && at.IsZero() && (t.hasEpoch(e.Other, e.Epoch) || t.last == 0 && e.At.Sub(t.from.at) > observationWindow):
+		case e.What == NoLeader && at.IsZero() && (t.hasEpoch(e.Other, e.Epoch) || t.last == 0 && e.At.Sub(t.from.at) > observationWindow):
 			at = e.At
 		case e.What == Follows && t.hasEpoch(e.Other, e.Epoch):
 			at = time.Time{}

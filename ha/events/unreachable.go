@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// Unheard is what a member knows when it can reach neither the leader nor the DCS. No event describes such an outage
+// UnreachableLeader is what a member knows when it can reach neither the leader nor the DCS. No event describes such an outage
 // while it lasts.
-type Unheard struct {
+type UnreachableLeader struct {
 	By     string    // the reporting member
 	Leader string    // the last leader seen in the DCS
 	Heard  time.Time // the last sign of Leader seen by By or by a member that By can reach
@@ -21,7 +21,7 @@ type Unheard struct {
 
 // Presume adds the presumed outage to a report, unless the report already has an ongoing one. It does not modify its
 // arguments.
-func (u Unheard) Presume(leaderships []Leadership, outages []Outage, now time.Time) ([]Leadership, []Outage) {
+func (u UnreachableLeader) Presume(leaderships []Leadership, outages []Outage, now time.Time) ([]Leadership, []Outage) {
 	if len(outages) > 0 && outages[0].Ended.IsZero() {
 		return leaderships, outages
 	}
@@ -38,7 +38,7 @@ func (u Unheard) Presume(leaderships []Leadership, outages []Outage, now time.Ti
 }
 
 // caveats describes which members may still accept writes. It returns "" if none can.
-func (u Unheard) caveats(now time.Time) string {
+func (u UnreachableLeader) caveats(now time.Time) string {
 	var may []string
 	switch {
 	case u.Lease.IsZero():

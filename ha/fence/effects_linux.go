@@ -17,13 +17,13 @@ func (g *guard) apply(effects []fencerules.Effect) {
 			sig, _ := signalOf(e.Mode)
 			g.signal(sig)
 		case fencerules.Kill:
-			g.kill(e.Anew)
+			g.kill(e.First)
 		case fencerules.Freeze:
 			g.frozen = g.freeze()
 		case fencerules.StopFreezing:
 			g.frozen.end()
 			g.frozen = nil
-		case fencerules.Kernel:
+		case fencerules.SetKernelTimer:
 			if !unguarded {
 				g.kernel.set(e.At)
 			}
@@ -33,11 +33,11 @@ func (g *guard) apply(effects []fencerules.Effect) {
 			}
 		case fencerules.AdmitAll:
 			g.setProblem(&g.problems.admission, g.admission.open())
-		case fencerules.Mark:
+		case fencerules.WriteStandbySignal:
 			g.beginMark()
-		case fencerules.Prove:
+		case fencerules.WatchControlFile:
 			g.beginProof()
-		case fencerules.Gone:
+		case fencerules.ServerGone:
 			g.onServerGone()
 		case fencerules.Closed:
 			g.watchdog.disarm()
@@ -89,7 +89,7 @@ func (g *guard) observeSessions(now time.Duration) int {
 	if g.frozen.complete() {
 		g.rules.Frozen()
 	}
-	if !g.rules.Counts(now) {
+	if !g.rules.NeedsChildCount(now) {
 		return 0
 	}
 	return len(children(g.rules.State().Postmaster.PID))

@@ -63,7 +63,7 @@ const (
 	EventEmpty     = fencerules.EventEmpty
 	EventFenced    = fencerules.EventFenced
 	EventPrimary   = fencerules.EventPrimary
-	EventJump      = fencerules.EventJump
+	EventClockJump = fencerules.EventJump
 	EventGuardLost = fencerules.EventGuardLost
 )
 
@@ -134,17 +134,17 @@ type State struct {
 	Version int    `json:"version"` // protocol version
 	PID     int    `json:"pid"`
 	Nonce   string `json:"nonce"` // generated at startup; unique to this guard
-	// Earlier holds the nonces of previous guards in this directory. They and the servers they started are gone.
-	Earlier    []string      `json:"earlier,omitempty"`
-	BootID     string        `json:"boot_id"`
-	Epoch      uint64        `json:"epoch"` // the last epoch opened; 0 before the first
-	Open       bool          `json:"open"`
-	Deadline   time.Duration `json:"deadline"`
-	Postmaster Postmaster    `json:"postmaster"`
-	Orphans    int           `json:"orphans"` // processes that outlived the postmaster
-	LastExit   Exit          `json:"last_exit"`
-	// Rungs lists the active fencing mechanisms.
-	Rungs []Rung `json:"rungs,omitempty"`
+	// PreviousNonces holds the nonces of previous guards in this directory. They and the servers they started are gone.
+	PreviousNonces []string      `json:"earlier,omitempty"`
+	BootID         string        `json:"boot_id"`
+	Epoch          uint64        `json:"epoch"` // the last epoch opened; 0 before the first
+	Open           bool          `json:"open"`
+	Deadline       time.Duration `json:"deadline"`
+	Postmaster     Postmaster    `json:"postmaster"`
+	Orphans        int           `json:"orphans"` // processes that outlived the postmaster
+	LastExit       Exit          `json:"last_exit"`
+	// Mechanisms lists the active fencing mechanisms.
+	Mechanisms []Mechanism `json:"rungs,omitempty"`
 	// Bounded reports whether a primary stops by the deadline whatever happens to the agent.
 	Bounded bool `json:"bounded"`
 	// Guarantee describes what the active mechanisms guarantee.
@@ -153,18 +153,18 @@ type State struct {
 	Problem string `json:"problem,omitempty"`
 }
 
-// Rung is a fencing mechanism.
-type Rung string
+// Mechanism is a fencing mechanism.
+type Mechanism string
 
 // The fencing mechanisms, from the first to act to the last resort.
 const (
-	RungDeadline Rung = "deadline" // the guard stops the server in stages
-	// RungKernelTimer kills a guard that is frozen past the deadline, and PostgreSQL with it.
-	RungKernelTimer  Rung = "kernel-timer"
-	RungCgroup       Rung = "cgroup-kill"   // one write kills all PostgreSQL processes
-	RungAdmission    Rung = "admission"     // the kernel drops the packets of TCP clients
-	RungPIDNamespace Rung = "pid-namespace" // the kernel kills all PostgreSQL processes when the guard dies
-	RungWatchdog     Rung = "watchdog"      // the machine is reset
+	MechanismDeadline Mechanism = "deadline" // the guard stops the server in stages
+	// MechanismKernelTimer kills a guard that is frozen past the deadline, and PostgreSQL with it.
+	MechanismKernelTimer  Mechanism = "kernel-timer"
+	MechanismCgroup       Mechanism = "cgroup-kill"   // one write kills all PostgreSQL processes
+	MechanismAdmission    Mechanism = "admission"     // the kernel drops the packets of TCP clients
+	MechanismPIDNamespace Mechanism = "pid-namespace" // the kernel kills all PostgreSQL processes when the guard dies
+	MechanismWatchdog     Mechanism = "watchdog"      // the machine is reset
 )
 
 // StartRequest describes a postmaster to start.

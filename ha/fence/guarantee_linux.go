@@ -9,20 +9,20 @@ import (
 // problems.
 func (g *guard) updateGuarantee() {
 	s, p := &g.state, g.rules.State().Postmaster
-	s.Rungs = nil
-	add := func(r Rung, active bool) {
+	s.Mechanisms = nil
+	add := func(r Mechanism, active bool) {
 		if active {
-			s.Rungs = append(s.Rungs, r)
+			s.Mechanisms = append(s.Mechanisms, r)
 		}
 	}
-	foreign := p.Running && p.Foreign
+	foreign := p.Running && p.Adopted
 	namespace := g.options.PIDNamespace && !foreign
-	add(RungDeadline, !unguarded)
-	add(RungKernelTimer, !unguarded && g.kernel.ready && !foreign)
-	add(RungCgroup, g.cgroup != nil && !foreign)
-	add(RungAdmission, g.admission.active())
-	add(RungPIDNamespace, namespace)
-	add(RungWatchdog, g.watchdog.active())
+	add(MechanismDeadline, !unguarded)
+	add(MechanismKernelTimer, !unguarded && g.kernel.ready && !foreign)
+	add(MechanismCgroup, g.cgroup != nil && !foreign)
+	add(MechanismAdmission, g.admission.active())
+	add(MechanismPIDNamespace, namespace)
+	add(MechanismWatchdog, g.watchdog.active())
 	s.Bounded = !unguarded && g.kernel.ready && !foreign
 	switch {
 	case unguarded:

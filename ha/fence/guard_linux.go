@@ -131,7 +131,7 @@ func serve(dir string) error {
 		completions: make(chan func(), 1)}
 	g.idleSince = g.clock.Now()
 	g.state = State{Version: protocolVersion, PID: os.Getpid(), Nonce: rand.Text(), BootID: bootID()}
-	if g.state.Earlier, err = rememberNonce(dir, g.state.Nonce); err != nil {
+	if g.state.PreviousNonces, err = rememberNonce(dir, g.state.Nonce); err != nil {
 		return err
 	}
 	protect()
@@ -139,7 +139,7 @@ func serve(dir string) error {
 	closeInheritedOnExec()
 	g.problems.kernel = errorText(g.kernel.create())
 	go watchWallClock(g.clock, func(by time.Duration) {
-		g.completions <- func() { g.apply(g.rules.Jumped(g.clock.Now(), by)) }
+		g.completions <- func() { g.apply(g.rules.ClockJumped(g.clock.Now(), by)) }
 	})
 	g.updateGuarantee()
 	// The garbage collector allocates its own structures in its first cycles. Run them now, so that fencing needs no

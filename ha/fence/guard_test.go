@@ -33,7 +33,7 @@ func TestMain(m *testing.M) {
 		os.Exit(0)
 	}
 	fence.Main()
-	if e, ok := fence.EndedEpoch(); ok {
+	if e, ok := fence.ClosedEpochFromEnv(); ok {
 		recordRelease(e)
 	}
 	if dir := os.Getenv(agentEnv); dir != "" {

@@ -124,7 +124,7 @@ func TestFrozenGuard(t *testing.T) {
 	pid, err := g.Start(ctx(t), req)
 	require.NoError(t, err)
 	s := state(t, g)
-	require.Contains(t, s.Rungs, fence.RungKernelTimer)
+	require.Contains(t, s.Mechanisms, fence.MechanismKernelTimer)
 	require.True(t, s.Bounded)
 	require.NoError(t, syscall.Kill(s.PID, syscall.SIGSTOP))
 	require.NoError(t, syscall.Kill(s.PID, syscall.SIGCONT))
@@ -184,7 +184,7 @@ func TestWatchdog(t *testing.T) {
 		require.Equal(t, what, string(b))
 	}
 	expect("Ctimeout=7\n1") // not 8 s - 5 s: fencing needs lease.Validity + lease.FenceBound = 6.6 s
-	require.Contains(t, state(t, g).Rungs, fence.RungWatchdog)
+	require.Contains(t, state(t, g).Mechanisms, fence.MechanismWatchdog)
 	req, _ := stubborn(t)
 	_, err = g.Start(ctx(t), req)
 	require.NoError(t, err)
@@ -200,7 +200,7 @@ func TestWatchdog(t *testing.T) {
 	require.NoError(t, g.CloseEpoch(ctx(t), 1))
 	expect("V")
 	require.False(t, state(t, g).Postmaster.Running, "nothing is left when it is disarmed")
-	require.NotContains(t, state(t, g).Rungs, fence.RungWatchdog)
+	require.NotContains(t, state(t, g).Mechanisms, fence.MechanismWatchdog)
 
 	require.NoError(t, os.Remove(fifo))
 	err = g.OpenEpoch(ctx(t), fence.Term{Epoch: 2, Deadline: deadline, TTL: 8 * time.Second})
@@ -220,7 +220,7 @@ func TestPrivilegedCgroup(t *testing.T) {
 	require.NoError(t, err)
 	last := d.writer(d.connect("tcp"), long)
 	s := state(t, g)
-	require.Contains(t, s.Rungs, fence.RungCgroup, s.Problem)
+	require.Contains(t, s.Mechanisms, fence.MechanismCgroup, s.Problem)
 	own, err := os.ReadFile("/proc/self/cgroup")
 	require.NoError(t, err)
 	its, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cgroup")
@@ -248,7 +248,7 @@ func TestPrivilegedCgroup(t *testing.T) {
 	_, err = g.Start(ctx(t), d.start(false, 0))
 	require.NoError(t, err)
 	d.connect("tcp")
-	require.Contains(t, state(t, g).Rungs, fence.RungCgroup, "the next server gets a group that was not killed")
+	require.Contains(t, state(t, g).Mechanisms, fence.MechanismCgroup, "the next server gets a group that was not killed")
 }
 
 func nice(t *testing.T, pid int) string {
@@ -267,11 +267,11 @@ func TestPrivilegedPIDNamespace(t *testing.T) {
 	require.NoError(t, err)
 	last := d.writer(d.connect("tcp"), long)
 	s := state(t, g)
-	require.Contains(t, s.Rungs, fence.RungPIDNamespace)
+	require.Contains(t, s.Mechanisms, fence.MechanismPIDNamespace)
 	found, ok := fence.FindPostmaster(d.data)
 	require.True(t, ok)
 	require.Equal(t, pid, found, "postmaster.pid says 1")
-	require.Eventually(t, func() bool { return state(t, g).Postmaster.AtRest }, 10*time.Second, 2*time.Millisecond)
+	require.Eventually(t, func() bool { return state(t, g).Postmaster.StandbySignalWritten }, 10*time.Second, 2*time.Millisecond)
 	kill(t, pid, syscall.SIGSTOP)
 	kill(t, s.PID, syscall.SIGSTOP) // the kernel kills it after the deadline, and PostgreSQL with it
 	at := last()
@@ -289,7 +289,7 @@ func TestPrivilegedAdmission(t *testing.T) {
 	_, err := g.Start(ctx(t), d.start(true, 1))
 	require.NoError(t, err)
 	s := state(t, g)
-	require.Contains(t, s.Rungs, fence.RungAdmission, s.Problem)
+	require.Contains(t, s.Mechanisms, fence.MechanismAdmission, s.Problem)
 	require.NoError(t, g.Extend(ctx(t), fence.Term{Epoch: 1, Deadline: deadline + time.Second,
 		HeadStart: 500 * time.Millisecond}))
 	deadline += time.Second

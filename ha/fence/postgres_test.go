@@ -210,7 +210,7 @@ func TestStandbySignalAtRest(t *testing.T) {
 	require.NoError(t, err)
 	conn := d.connect("tcp")
 	require.Equal(t, "f", value(t, conn, "select pg_is_in_recovery()::text")[:1])
-	require.Eventually(t, func() bool { return state(t, g).Postmaster.AtRest }, 10*time.Second, 2*time.Millisecond)
+	require.Eventually(t, func() bool { return state(t, g).Postmaster.StandbySignalWritten }, 10*time.Second, 2*time.Millisecond)
 	require.FileExists(t, d.signal())
 	_, err = conn.Exec(ctx(t), "create table after_the_file(x int)")
 	require.NoError(t, err, "the file does not affect the running server")
@@ -233,11 +233,11 @@ func TestStandbySignalAtRest(t *testing.T) {
 	require.Error(t, g.Adopt(ctx(t), os.Getpid()))
 	require.NoError(t, g.Adopt(ctx(t), manual.Process.Pid))
 	s := state(t, g)
-	require.True(t, s.Postmaster.Running && s.Postmaster.Foreign && !s.Postmaster.Primary && !s.Bounded, "%+v", s)
+	require.True(t, s.Postmaster.Running && s.Postmaster.Adopted && !s.Postmaster.Primary && !s.Bounded, "%+v", s)
 	require.NoError(t, g.Stop(ctx(t), fence.ModeFast))
 	require.Zero(t, running(d.data))
 	s = state(t, g)
-	require.True(t, !s.Postmaster.Running && !s.Postmaster.Foreign && s.Bounded, "%+v", s)
+	require.True(t, !s.Postmaster.Running && !s.Postmaster.Adopted && s.Bounded, "%+v", s)
 }
 
 func value(t *testing.T, conn *pgx.Conn, query string) string {
@@ -256,7 +256,7 @@ func TestStandbySignalAfterPromotion(t *testing.T) {
 	conn := d.connect("tcp")
 	require.NoError(t, g.AllowPromote(ctx(t), 1))
 	require.Equal(t, "true", value(t, conn, "select pg_promote()::text"))
-	require.Eventually(t, func() bool { return state(t, g).Postmaster.AtRest }, 10*time.Second, 2*time.Millisecond)
+	require.Eventually(t, func() bool { return state(t, g).Postmaster.StandbySignalWritten }, 10*time.Second, 2*time.Millisecond)
 	require.FileExists(t, d.signal())
 	require.Equal(t, "false", value(t, conn, "select pg_is_in_recovery()::text"))
 }
@@ -273,7 +273,7 @@ func TestShutdownProof(t *testing.T) {
 	second := d.connect("tcp")
 	_, err = second.Exec(ctx(t), "select pg_switch_wal()")
 	require.NoError(t, err)
-	require.Eventually(t, func() bool { return state(t, g).Postmaster.AtRest }, 10*time.Second, 2*time.Millisecond)
+	require.Eventually(t, func() bool { return state(t, g).Postmaster.StandbySignalWritten }, 10*time.Second, 2*time.Millisecond)
 	proof, err := g.Retire(ctx(t), 1)
 	proved := dcs.Boottime().Now()
 	require.NoError(t, err)
@@ -380,7 +380,7 @@ func TestPrivilegedStaleLockFile(t *testing.T) {
 		require.NoError(t, err)
 		conn := d.connect("tcp")
 		require.Equal(t, "false", value(t, conn, "select pg_is_in_recovery()::text"))
-		require.Eventually(t, func() bool { return state(t, g).Postmaster.AtRest }, 10*time.Second, 2*time.Millisecond)
+		require.Eventually(t, func() bool { return state(t, g).Postmaster.StandbySignalWritten }, 10*time.Second, 2*time.Millisecond)
 		kill(t, pid, syscall.SIGKILL)
 		await(t, g, fence.EventEmpty)
 	}

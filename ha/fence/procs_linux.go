@@ -204,16 +204,16 @@ func (g *guard) killPredecessorProcesses() error {
 			return nil
 		}
 	}
-	if err := EndAll(g.dir, g.options.Program); err != nil {
+	if err := KillAll(g.dir, g.options.Program); err != nil {
 		return err
 	}
 	g.problems.atRest = errorText(writeSignal(g.dir))
 	return nil
 }
 
-// EndAll sends SIGKILL to all processes that run program (default "postgres") in the data directory. It retries for up
+// KillAll sends SIGKILL to all processes that run program (default "postgres") in the data directory. It retries for up
 // to a second, and returns ErrRunning if any remain. The agent uses it when its guard is dead or unresponsive.
-func EndAll(dataDir, program string) error {
+func KillAll(dataDir, program string) error {
 	if program == "" {
 		program = "postgres"
 	}
@@ -237,7 +237,7 @@ func clearLeftovers(dataDir, name string) error {
 	if pid, ok := FindPostmaster(dataDir); ok {
 		return fmt.Errorf("%w: the postmaster with process id %d, which this guard did not start", ErrRunning, pid)
 	}
-	return EndAll(dataDir, name)
+	return KillAll(dataDir, name)
 }
 
 // waitForExit waits up to d for a process that is not a child to exit.

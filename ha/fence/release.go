@@ -27,9 +27,9 @@ func Self() (Program, error) {
 	return Program{Args: append([]string{executable}, os.Args[1:]...), Env: os.Environ(), Dir: dir}, nil
 }
 
-// Ended describes an epoch that the guard closed while no agent was connected to release the lease. No write of that
+// ClosedEpoch describes an epoch that the guard closed while no agent was connected to release the lease. No write of that
 // epoch can ever be acknowledged again.
-type Ended struct {
+type ClosedEpoch struct {
 	Nonce string `json:"nonce"` // the guard's
 	Epoch uint64 `json:"epoch"`
 	Proof Proof  `json:"proof"`
@@ -38,9 +38,9 @@ type Ended struct {
 // endedEnv is the environment variable that passes Ended to Options.Release.
 const endedEnv = "PGREGENT_ENDED_EPOCH"
 
-// EndedEpoch returns the epoch whose lease must be released, if the guard started this process as Options.Release.
+// ClosedEpochFromEnv returns the epoch whose lease must be released, if the guard started this process as Options.Release.
 // Otherwise ok is false. The program should open the DCS and pass the epoch to ha.Release.
-func EndedEpoch() (e Ended, ok bool) {
+func ClosedEpochFromEnv() (e ClosedEpoch, ok bool) {
 	err := json.Unmarshal([]byte(os.Getenv(endedEnv)), &e)
 	return e, err == nil && e.Epoch != 0
 }

@@ -25,7 +25,7 @@ func releaseOptions(dir string) fence.Options {
 }
 
 // recordRelease is the Options.Release program. It records the closed epoch, its environment and its process ID.
-func recordRelease(e fence.Ended) {
+func recordRelease(e fence.ClosedEpoch) {
 	text := fmt.Sprintf("%d %s %s %s %d\n", e.Epoch, e.Proof, e.Nonce, os.Getenv("PGREGENT_TEST_SECRET"), os.Getpid())
 	if os.WriteFile("ended", []byte(text), 0o600) != nil {
 		os.Exit(1)

@@ -17,7 +17,7 @@ func (g *guard) handle(in incoming) {
 		if g.agent == c {
 			g.agent, g.idleSince = nil, g.clock.Now()
 			if !c.leaving {
-				g.rules.Deserted(g.clock.Now())
+				g.rules.AgentLost(g.clock.Now())
 			}
 		}
 		return
@@ -72,7 +72,7 @@ func (g *guard) hello(c *client, r request) reply {
 		return reply{ID: r.ID, Code: code(err), Error: err.Error()}
 	}
 	g.agent, g.exiting = c, false
-	g.rules.Served(r.Options.awaitAgent())
+	g.rules.AgentConnected(r.Options.awaitAgent())
 	return reply{ID: r.ID}
 }
 
@@ -175,7 +175,7 @@ func (g *guard) stop(r request, who waiter) {
 
 // feed sends the watchdog a keepalive. While the cluster is paused there is no deadline, so it disarms the watchdog.
 func (g *guard) feed(t Term) error {
-	if t.Endless(g.clock.Now()) {
+	if t.Paused(g.clock.Now()) {
 		g.watchdog.disarm()
 		g.updateGuarantee()
 		return nil

@@ -74,7 +74,7 @@ func (g *guard) beginProof() {
 		if pollUntil(serverCtx, proofInterval, cond) {
 			g.completions <- func() {
 				if serverCtx.Err() == nil {
-					g.apply(g.rules.Proved(g.clock.Now()))
+					g.apply(g.rules.ShutdownProved(g.clock.Now()))
 				}
 			}
 		}

@@ -36,14 +36,14 @@ func (g *guard) start(req StartRequest) (int, error) {
 }
 
 func (g *guard) startPostmaster(req StartRequest) (int, error) {
-	if err := g.rules.Vacant(); err != nil {
+	if err := g.rules.CheckStart(); err != nil {
 		return 0, err
 	}
 	if err := clearLeftovers(req.Dir, filepath.Base(req.Path)); err != nil {
 		return 0, err
 	}
 	if req.Primary {
-		if err := g.rules.Live(g.clock.Now(), req.Epoch); err != nil {
+		if err := g.rules.CheckEpoch(g.clock.Now(), req.Epoch); err != nil {
 			return 0, err
 		}
 		if err := removeSignal(req.Dir); err != nil {

@@ -112,7 +112,7 @@ func Start(t testing.TB, o Options) *Cluster {
 			store:    server.Open("/service/" + scope),
 		}
 		m.postgres.Update(func(s *postgrestest.FakeState) { s.StartTime = startupTime })
-		m.postgres.SetPlaces(postgres.Places{DataDir: t.TempDir()})
+		m.postgres.SetPaths(postgres.Paths{DataDir: t.TempDir()})
 		m.guard = fencetest.New(m.postgres, c.clock, m.name)
 		c.members = append(c.members, m)
 	}

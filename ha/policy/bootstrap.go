@@ -28,7 +28,7 @@ func bootstrap(v View, c Config) Decision {
 // existing data directory of a primary is adopted instead.
 func uninitialized(v View, c Config) Decision {
 	switch {
-	case v.Lease.Present && v.Lease.Held && !v.Lease.Takeable:
+	case v.Lease.Present && v.Lease.Held && !v.Lease.Acquirable:
 		return Decision{Reason: ReasonWaitLease,
 			Detail: "the key initialize is gone, but a lease is held: waiting for its holder", Wake: time.Second}
 	case v.Self.BootstrapFailed != "":
@@ -44,7 +44,7 @@ func uninitialized(v View, c Config) Decision {
 		return Decision{Reason: ReasonWaitBootstrap, Wake: time.Second, Detail: fmt.Sprintf(
 			"the key initialize is missing, but %s has data: it is to lead, and no other cluster is created beside it",
 			memberWithData(v))}
-	case !v.Self.Bootstrap || v.Self.Tags.NoFailover() || v.Self.Unfit != "" || v.Self.Yields != "":
+	case !v.Self.Bootstrap || v.Self.Tags.NoFailover() || v.Self.Ineligible != "" || v.Self.StepDown != "":
 		return Decision{Reason: ReasonWaitBootstrap,
 			Detail: "this node may not create the cluster: waiting for another member to do it", Wake: time.Second}
 	}
@@ -54,7 +54,7 @@ func uninitialized(v View, c Config) Decision {
 	if wait := retryIn(v, bootstrapTask(c)); wait > 0 { // the key stays free for other members meanwhile
 		return Decision{Reason: ReasonWaitBootstrap, Wake: max(wait, 5*time.Millisecond),
 			Detail: fmt.Sprintf("the cluster could not be created here (%s): the next try begins in %v",
-				v.Tries.of(bootstrapTask(c)).Failed, round(wait))}
+				v.Retries.of(bootstrapTask(c)).Failed, round(wait))}
 	}
 	return Decision{Reason: ReasonBootstrapRace, Detail: "the cluster does not exist yet: claiming to create it",
 		Actions: []Action{RaceInitialize{}}, Wake: shortInterval}
@@ -64,7 +64,7 @@ const textNoRemoteSource = "this cluster is to follow another one, and standby_c
 
 // lacksRemoteSource reports whether a standby cluster has no source for its initial data.
 func lacksRemoteSource(v View, c Config) bool {
-	return c.Dynamic.StandbyCluster && c.Dynamic.Remote.Host == "" && !v.Self.Restores
+	return c.Dynamic.StandbyCluster && c.Dynamic.Remote.Host == "" && !v.Self.CanCloneWithoutLeader
 }
 
 // bootstrapTask returns the task that creates the cluster. A standby cluster is cloned from the remote cluster.
@@ -93,16 +93,16 @@ func bootstrapping(v View, c Config) Decision {
 		if v.Lease.NeedVotes {
 			return requestVotes(v, "the cluster is created")
 		}
-		if !v.Lease.Takeable {
+		if !v.Lease.Acquirable {
 			return waitForLease(v) // the leader of an earlier cluster may still be running
 		}
 		d.Detail = "the cluster is created: taking the lease"
-		d.Actions = []Action{Take{Bootstrap: true}}
+		d.Actions = []Action{Acquire{Bootstrap: true}}
 		return d
 	case DataEmpty, DataInterrupted:
 		if retryIn(v, bootstrapTask(c)) > 0 {
 			d.Detail = fmt.Sprintf("the cluster could not be created (%s): the claim goes back",
-				v.Tries.of(bootstrapTask(c)).Failed)
+				v.Retries.of(bootstrapTask(c)).Failed)
 			d.Actions, d.Wake = []Action{DropInitialize{}}, 5*time.Second
 			return d
 		}
@@ -131,16 +131,16 @@ func adopting(v View, c Config) Decision {
 	if d, ok := prepareForRace(v, c); ok {
 		return d
 	}
-	if why := whyRestoredWaits(v); v.Server.Restore.Here && why != "" {
+	if why := whyRestoredWaits(v); v.Server.Restore.Present && why != "" {
 		return stayOut(v, ReasonRestored, why)
 	}
 	// A primary that was fenced during the DCS outage has been restarted read-only.
 	wasLeader := v.Server.WasPrimary || v.Store.LastHolder == v.Self.Name
-	if !wasLeader && !v.Server.Restore.Here && !c.Dynamic.StandbyCluster {
+	if !wasLeader && !v.Server.Restore.Present && !c.Dynamic.StandbyCluster {
 		return Decision{Reason: ReasonNotEligible, Wake: time.Second,
 			Detail: "the key initialize is missing and this directory is a replica's: start the member whose directory is the primary's first"}
 	}
-	superseded := v.Store.LastHolder != "" && v.Store.LastHolder != v.Self.Name && !v.Server.Restore.Here
+	superseded := v.Store.LastHolder != "" && v.Store.LastHolder != v.Self.Name && !v.Server.Restore.Present
 	if superseded && c.Dynamic.SynchronousMode != "" && !explicitlyChosen(v) {
 		return Decision{Reason: ReasonNotEligible, Wake: time.Second, Detail: fmt.Sprintf(
 			"the DCS has lost its keys, and %s was the last leader and may have acknowledged commits that are missing here: "+
@@ -157,17 +157,17 @@ func adopting(v View, c Config) Decision {
 	// positions of both still count toward the synchronous quorum.
 	v.Peers = slices.Clone(v.Peers)
 	for i := range v.Peers {
-		if p := &v.Peers[i]; p.Answered && p.Running && p.InRecovery && p.End == v.Server.Branch.End {
+		if p := &v.Peers[i]; p.Reachable && p.Running && p.InRecovery && p.End == v.Server.Branch.End {
 			p.Tags = cluster.Tags{"nofailover": true}
 		}
 	}
-	d := leaderRace(v, c, v.Server.Restore.Here && explicitlyChosen(v))
-	if d.Reason == ReasonTaking {
+	d := leaderRace(v, c, v.Server.Restore.Present && explicitlyChosen(v))
+	if d.Reason == ReasonAcquiring {
 		d.Detail = "the store is empty and this directory was a primary's: adopting it"
-		if v.Server.Restore.Here {
+		if v.Server.Restore.Present {
 			d.Detail = "the store is empty and this node has restored data: adopting it"
 		}
-		d.Actions = []Action{Take{Bootstrap: true, ClearFailover: v.Cluster.Failover.Requested() && requestDue(v)}}
+		d.Actions = []Action{Acquire{Bootstrap: true, ClearFailover: v.Cluster.Failover.Requested() && requestDue(v)}}
 	}
 	return d
 }

@@ -27,13 +27,13 @@ func rewinding(v View, c Config, d Decision, name string, a Rewind) Decision {
 		}
 	}
 	switch {
-	case v.Server.Alone:
+	case v.Server.Reconnected:
 		return cloning(v, c, name, d.Detail+"; PostgreSQL has received from there by itself, which pg_rewind cannot undo", false)
 	case !v.Self.CanRewind:
 		return cloning(v, c, name, d.Detail+"; pg_rewind is not possible (use_pg_rewind, and checksums or wal_log_hints)", false)
-	case v.Last.Kind == TaskRewind && v.Last.Failed != "" && (v.Last.Impossible || v.Last.Times >= 2):
-		return cloning(v, c, name, "pg_rewind failed: "+v.Last.Failed, false)
-	case v.Last.Kind == TaskRewind && v.Last.Member == a.Member && v.Last.Failed == "" && v.Last.Ago < time.Minute:
+	case v.LastTask.Kind == TaskRewind && v.LastTask.Failed != "" && (v.LastTask.Permanent || v.LastTask.Failures >= 2):
+		return cloning(v, c, name, "pg_rewind failed: "+v.LastTask.Failed, false)
+	case v.LastTask.Kind == TaskRewind && v.LastTask.Member == a.Member && v.LastTask.Failed == "" && v.LastTask.Ago < time.Minute:
 		return cloning(v, c, name, "pg_rewind saw nothing to do, and "+d.Detail, false)
 	case !m.CheckpointAfterPromo:
 		// Its control file still shows the timeline from before the promotion.
@@ -45,10 +45,10 @@ func rewinding(v View, c Config, d Decision, name string, a Rewind) Decision {
 
 // idleFor returns how long this node has known the current leader without finishing a task.
 func idleFor(v View) time.Duration {
-	if v.Last.Kind == TaskNone {
-		return v.Lease.LedFor
+	if v.LastTask.Kind == TaskNone {
+		return v.Lease.EpochAge
 	}
-	return min(v.Lease.LedFor, v.Last.Ago)
+	return min(v.Lease.EpochAge, v.LastTask.Ago)
 }
 
 // cloning reinitializes the data directory from the leader or a clonefrom member. The existing data is preserved under
@@ -58,14 +58,14 @@ func cloning(v View, c Config, name, why string, fromLeader bool) Decision {
 	d := Decision{Reason: ReasonCloning, Detail: why + "; waiting for " + name, Wake: shortInterval}
 	if ok, reason := leaderTimelineKnown(v, name); !ok {
 		d.Probe, d.Detail = name, why+"; "+name+": "+reason
-		if v.Line.Member == name && !v.Line.Known {
+		if v.Timeline.Member == name && !v.Timeline.Known {
 			d.Wake = time.Second
 		}
 		return d
 	}
 	source := name
 	// While the sync key claims that this member has every commit, it must not be cloned from a replica, which may lag.
-	fromLeader = fromLeader || v.Cluster.Sync.Votes(v.Self.Name)
+	fromLeader = fromLeader || v.Cluster.Sync.IsVoter(v.Self.Name)
 	for _, m := range v.Cluster.Members {
 		if !fromLeader && name != cluster.RemotePrimary && m.Tags.CloneFrom() && !m.Incomplete &&
 			m.Name != v.Self.Name && m.Name != name &&
@@ -74,7 +74,7 @@ func cloning(v View, c Config, name, why string, fromLeader bool) Decision {
 			break
 		}
 	}
-	if v.Last.Kind == TaskClone && v.Last.Failed != "" && v.Last.Member != name {
+	if v.LastTask.Kind == TaskClone && v.LastTask.Failed != "" && v.LastTask.Member != name {
 		source = name // cloning from the clonefrom member failed
 	}
 	if wait, ok := awaitSource(v, source, why); ok {
@@ -83,6 +83,6 @@ func cloning(v View, c Config, name, why string, fromLeader bool) Decision {
 	d.Detail = fmt.Sprintf("%s; copying %s", why, source)
 	// Data that does not start, or whose next WAL is unavailable, may have come from a backup. Do not use backups
 	// again.
-	plain := fromLeader || v.Server.Missing != "" || v.Tries.of(TaskStartReplica).Damaged
-	return attempt(v, TaskClone, d, Clone{Member: source, Plain: plain})
+	plain := fromLeader || v.Server.MissingWAL != "" || v.Retries.of(TaskStartReplica).Damaged
+	return attempt(v, TaskClone, d, Clone{Member: source, BaseBackup: plain})
 }

@@ -14,28 +14,28 @@ import (
 // While the cluster has no leader, a member without data uses only methods that need no source, and never bootstraps.
 func TestDataWithoutALeader(t *testing.T) {
 	v, c := leaderView()
-	v.Lease.Open, v.Lease.Verdict, v.Lease.Held, v.Lease.Takeable = false, policy.VerdictNone, false, true
+	v.Lease.Open, v.Lease.Verdict, v.Lease.Held, v.Lease.Acquirable = false, policy.VerdictNone, false, true
 	v.Cluster.Leader.Name = ""
 	v.Server = policy.Server{Data: policy.DataEmpty, Process: policy.ProcessNone}
 	require.Empty(t, policy.Decide(v, c).Actions)
-	v.Self.Restores = true
+	v.Self.CanCloneWithoutLeader = true
 	d := policy.Decide(v, c)
 	require.Equal(t, []policy.Action{policy.Clone{}}, d.Actions, d.Detail)
-	v.Tries = v.Tries.Ended(policy.Outcome{Kind: policy.TaskClone, Failed: "no backup"}, v.Now)
+	v.Retries = v.Retries.TaskFinished(policy.Outcome{Kind: policy.TaskClone, Failed: "no backup"}, v.Now)
 	require.Empty(t, policy.Decide(v, c).Actions, "the next try has to wait")
 }
 
 // Damaged data that may have come from a backup is replaced with a base backup.
 func TestDamagedDataUsesBaseBackup(t *testing.T) {
 	v, c := leaderView()
-	v.Lease = policy.Lease{Present: true, Held: true, Holder: "b", TTL: 8 * time.Second, LedFor: time.Minute}
+	v.Lease = policy.Lease{Present: true, Held: true, Holder: "b", TTL: 8 * time.Second, EpochAge: time.Minute}
 	v.Cluster.Leader.Name = "b"
 	v.Server = policy.Server{Data: policy.DataEmpty, Process: policy.ProcessNone}
-	v.Line = policy.Line{Member: "b", Known: true, SystemID: v.Cluster.Initialize.SystemID}
+	v.Timeline = policy.TimelineInfo{Member: "b", Known: true, SystemID: v.Cluster.Initialize.SystemID}
 	require.Equal(t, []policy.Action{policy.Clone{Member: "b"}}, policy.Decide(v, c).Actions)
 	spoilt := policy.Outcome{Kind: policy.TaskStartReplica, Failed: "no checkpoint", Damaged: true}
-	v.Tries = v.Tries.Ended(spoilt, v.Now)
-	require.Equal(t, []policy.Action{policy.Clone{Member: "b", Plain: true}}, policy.Decide(v, c).Actions)
+	v.Retries = v.Retries.TaskFinished(spoilt, v.Now)
+	require.Equal(t, []policy.Action{policy.Clone{Member: "b", BaseBackup: true}}, policy.Decide(v, c).Actions)
 }
 
 // A standby cluster that is fed only by an archive starts from a backup. Without a method to get one, the initialize
@@ -49,7 +49,7 @@ func TestStandbyClusterFromAnArchive(t *testing.T) {
 	d := policy.Decide(v, c)
 	require.Empty(t, d.Actions, d.Detail)
 	require.GreaterOrEqual(t, d.Wake, time.Second)
-	v.Self.Restores = true
+	v.Self.CanCloneWithoutLeader = true
 	require.Equal(t, []policy.Action{policy.RaceInitialize{}}, policy.Decide(v, c).Actions)
 	v.Cluster.Initialize = cluster.Initialize{Key: cluster.Key{Present: true, Session: v.Self.Session}}
 	require.Equal(t, []policy.Action{policy.Clone{Member: cluster.RemotePrimary}}, policy.Decide(v, c).Actions)
@@ -59,7 +59,7 @@ func TestStandbyClusterFromAnArchive(t *testing.T) {
 // from it. Until then the leader's WAL, with which the member was compared, may differ from the remote cluster's.
 func TestRewindBehindAStandbyLeader(t *testing.T) {
 	v, c := leaderView()
-	v.Lease = policy.Lease{Present: true, Held: true, Holder: "b", TTL: 8 * time.Second, LedFor: time.Minute}
+	v.Lease = policy.Lease{Present: true, Held: true, Holder: "b", TTL: 8 * time.Second, EpochAge: time.Minute}
 	remote := cluster.Remote{Host: "far"}
 	v.Cluster.Config.StandbyCluster, v.Cluster.Config.Remote = true, remote
 	c.Dynamic.StandbyCluster, c.Dynamic.Remote = true, remote
@@ -72,7 +72,7 @@ func TestRewindBehindAStandbyLeader(t *testing.T) {
 	}
 	v.Server = policy.Server{Data: policy.DataReady, Process: policy.ProcessNone,
 		SystemID: v.Cluster.Initialize.SystemID, Branch: at(1, 0x3002000)}
-	v.Line = policy.Line{Member: "b", Known: true, Replica: true, SystemID: v.Cluster.Initialize.SystemID,
+	v.Timeline = policy.TimelineInfo{Member: "b", Known: true, Replica: true, SystemID: v.Cluster.Initialize.SystemID,
 		Branch: at(2, 0x3003000, wal.Switch{Timeline: 1, LSN: 0x3001000})}
 	d := policy.Decide(v, c)
 	require.Equal(t, policy.ReasonDiverged, d.Reason, d.Detail)

@@ -29,24 +29,24 @@ func Decide(v View, c Config) Decision {
 	if d.Wake <= 0 {
 		d.Wake = c.Dynamic.LoopWait
 	}
-	if soon := v.Lease.TakeIn - v.Lease.TTL/25; soon > 0 && v.Cluster.Sync.Quorum > 0 {
+	if soon := v.Lease.AcquirableIn - v.Lease.TTL/25; soon > 0 && v.Cluster.Sync.Quorum > 0 {
 		d.Wake = min(d.Wake, soon) // poll the peers once the old leader can no longer write
 	}
 	if v.Lease.Open && !c.Dynamic.Pause {
-		d.Wake = min(d.Wake, max(v.Lease.Left-v.Self.FencePause, 5*time.Millisecond))
+		d.Wake = min(d.Wake, max(v.Lease.Remaining-v.Self.FenceHeadStart, 5*time.Millisecond))
 	}
 	return d
 }
 
 // backOffAcquire delays an acquisition after repeated failures. Each attempt costs DCS requests and an epoch.
 func backOffAcquire(v View, d Decision) Decision {
-	i := slices.IndexFunc(d.Actions, func(a Action) bool { _, take := a.(Take); return take })
-	if i < 0 || v.Lease.TakePause <= 0 {
+	i := slices.IndexFunc(d.Actions, func(a Action) bool { _, take := a.(Acquire); return take })
+	if i < 0 || v.Lease.AcquireBackoff <= 0 {
 		return d
 	}
-	d.Reason, d.Actions, d.Wake = ReasonWaitLease, d.Actions[:i], v.Lease.TakePause
+	d.Reason, d.Actions, d.Wake = ReasonWaitLease, d.Actions[:i], v.Lease.AcquireBackoff
 	d.Detail = fmt.Sprintf("%s; but taking the lease has failed again and again (%s): the next try begins in %v",
-		d.Detail, v.Lease.TakeFailed, round(v.Lease.TakePause))
+		d.Detail, v.Lease.AcquireError, round(v.Lease.AcquireBackoff))
 	return d
 }
 
@@ -60,7 +60,7 @@ func decideByState(v View, c Config) Decision {
 	if v.Task.Kind != TaskNone {
 		return busy(v)
 	}
-	if v.Stop {
+	if v.Stopping {
 		return stop(v, c)
 	}
 	if v.Store.Failed || !v.Store.Known {
@@ -90,11 +90,11 @@ func decideByState(v View, c Config) Decision {
 		// The acquisition removes a dead holder's leader key (rule R5), so failover does not wait for its DCS session
 		// to expire.
 		d := follower(v, c)
-		if in := v.Lease.TakeIn; in > 0 {
+		if in := v.Lease.AcquirableIn; in > 0 {
 			d.Wake = shorter(d.Wake, in)
 		}
 		return d
-	case v.Failsafe.PromisedTo != "":
+	case v.Failsafe.GrantedTo != "":
 		if d, ok := followGrantee(v, c); ok {
 			return d
 		}
@@ -135,17 +135,17 @@ func fenceFirst(v View, c Config) (Decision, bool) {
 	case v.Lease.Verdict == VerdictLeaderForeign && !pause:
 		return fence(ReasonLeaseLost, "the key leader is held by %q while this node holds the lease: epoch %d ends",
 			v.Cluster.Leader.Name, v.Lease.Epoch)
-	case v.Lease.Open && !pause && v.Lease.Left <= v.Self.FencePause:
-		since := fmt.Sprintf("for %v", round(v.Lease.Renewed))
-		if v.Lease.Renewed > v.Lease.LedFor { // the agent has restarted and has not renewed the lease since
+	case v.Lease.Open && !pause && v.Lease.Remaining <= v.Self.FenceHeadStart:
+		since := fmt.Sprintf("for %v", round(v.Lease.SinceRenewal))
+		if v.Lease.SinceRenewal > v.Lease.EpochAge { // the agent has restarted and has not renewed the lease since
 			since = "in time"
 		}
 		return fence(ReasonDeadline, "the lease was not renewed %s and %v are left, which the fence needs", since,
-			round(v.Lease.Left))
+			round(v.Lease.Remaining))
 	case !pause && whyPrimaryLostWAL(v) != "":
 		return fence(ReasonRolledBack, "%s", whyPrimaryLostWAL(v))
 	case primary && v.Self.Unfenced != "" && !pause:
-		return fence(ReasonUnfit, "PostgreSQL runs as primary and must not: %s", v.Self.Unfenced)
+		return fence(ReasonIneligibleLeader, "PostgreSQL runs as primary and must not: %s", v.Self.Unfenced)
 	case primary && !v.Lease.Open && v.Task.Kind != TaskDemote &&
 		(!pause || (v.Lease.Held && v.Lease.Holder != v.Self.Name)):
 		return fence(ReasonNoLease, "PostgreSQL runs as primary and this node holds no lease")
@@ -159,16 +159,16 @@ func fenceFirst(v View, c Config) (Decision, bool) {
 // busy decides while a task is running. The task continues unless there is a reason to cancel it.
 func busy(v View) Decision {
 	d := refuseBusy(v, Decision{Reason: ReasonBusy, Detail: fmt.Sprintf("%s is running", taskName(v.Task))})
-	if v.Stop && (v.Task.Kind == TaskClone || v.Task.Kind == TaskInitdb || v.Task.Kind == TaskMeasure ||
+	if v.Stopping && (v.Task.Kind == TaskClone || v.Task.Kind == TaskInitdb || v.Task.Kind == TaskFindWALEnd ||
 		v.Task.Kind == TaskRewind) {
 		d.Actions = append(d.Actions, Cancel{Why: "this node is stopping"})
 	}
-	if v.Task.Kind == TaskStartReplica && v.Server.Starting && (v.Stop || startsWithOldUpstream(v)) {
+	if v.Task.Kind == TaskStartReplica && v.Server.Starting && (v.Stopping || startsWithOldUpstream(v)) {
 		// Recovery may take hours, or wait for WAL that only the new leader has. Only the task is canceled; the server
 		// keeps running until the next decision.
 		d.Actions = append(d.Actions, Cancel{Why: "PostgreSQL is still recovering"})
 	}
-	if v.Stop && v.Task.Kind == TaskStartPrimary && !v.Lease.Open && (v.Store.Failed || !v.Lease.Unreleased) {
+	if v.Stopping && v.Task.Kind == TaskStartPrimary && !v.Lease.Open && (v.Store.Failed || !v.Lease.Unreleased) {
 		// The epoch is closed, so the guard starts nothing more. The task only has to record a failed bootstrap in the
 		// DCS, which is either done or impossible now. While it is possible, the task continues: a plain release would
 		// leave the initialize key naming a cluster whose data no member has.
@@ -178,7 +178,7 @@ func busy(v View) Decision {
 		d.Wake = dcsRetryInterval
 	}
 	if name := v.Cluster.Leader.Name; v.Task.Kind == TaskStop && name != "" && name != v.Self.Name && !v.Store.Failed &&
-		v.Server.Answers && v.Server.Role == RoleReplica {
+		v.Server.Responsive && v.Server.Role == RoleReplica {
 		d = detach(v, d, name) // during a slow stop, the old upstream may return with different WAL
 	}
 	return d
@@ -239,7 +239,7 @@ func cleanUpLease(v View) (Decision, bool) {
 			return d, true
 		}
 		if demotedToStandby(v) {
-			return Decision{Reason: ReasonTaking, Wake: shortInterval, Actions: []Action{Take{}},
+			return Decision{Reason: ReasonAcquiring, Wake: shortInterval, Actions: []Action{Acquire{}},
 				Detail: "PostgreSQL is shut down to follow another cluster: this node takes the lease again, and leads on"}, true
 		}
 		r, detail := releaseAction(v), "the epoch is closed and nothing of it runs: the lease goes back"
@@ -263,20 +263,20 @@ func cleanUpLease(v View) (Decision, bool) {
 // demotionFailed reports whether a demotion has just ended in an unclean shutdown and this node can still be the
 // leader. It should be, because its WAL may hold acknowledged commits that no replica has received.
 func demotionFailed(v View) bool {
-	return v.Last.Kind == TaskDemote && v.Last.Failed != "" && v.Last.Ago < 30*time.Second &&
-		v.Server.Data == DataReady && v.Server.WasPrimary && !v.Stop && v.Self.Unfit == "" && v.Self.Yields == ""
+	return v.LastTask.Kind == TaskDemote && v.LastTask.Failed != "" && v.LastTask.Ago < 30*time.Second &&
+		v.Server.Data == DataReady && v.Server.WasPrimary && !v.Stopping && v.Self.Ineligible == "" && v.Self.StepDown == ""
 }
 
 // reacquireInPlace changes d to acquire the lease again for this node. The closed epoch stays closed (rule R8). The
 // record is still held under this node's guard (rule R4c), so no other member can intervene. A pending failover request
 // is cleared, and the reason is reported to its sender.
 func reacquireInPlace(v View, d *Decision) {
-	why := "the demotion failed: " + v.Last.Failed
-	t := Take{}
+	why := "the demotion failed: " + v.LastTask.Failed
+	t := Acquire{}
 	if f := v.Cluster.Failover; f.Err == nil && f.Requested() && requestDue(v) {
 		t.ClearFailover, t.Why = true, why
 	}
-	d.Reason, d.Detail, d.Actions = ReasonTaking,
+	d.Reason, d.Detail, d.Actions = ReasonAcquiring,
 		why+"; this node takes the lease again, and starts PostgreSQL in place", []Action{t}
 }
 

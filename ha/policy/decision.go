@@ -23,11 +23,11 @@ type Decision struct {
 	Detail  string // human-readable explanation, for logs and status output
 	Actions []Action
 	Wake    time.Duration // maximum time until the next HA cycle
-	// Ask requests a poll of the peers over HTTP. The next cycle starts when all have responded or the poll times out.
-	Ask bool
-	// Promises requests failsafe grants from the members of the failsafe list, and RequestVotes requests their votes.
+	// PollPeers requests a poll of the peers over HTTP. The next cycle starts when all have responded or the poll times out.
+	PollPeers bool
+	// RequestGrants requests failsafe grants from the members of the failsafe list, and RequestVotes requests their votes.
 	// The next cycle starts when the responses have arrived.
-	Promises, Votes bool
+	RequestGrants, RequestVotes bool
 	// Probe names the member whose TimelineInfo should be fetched, if any.
 	Probe string
 }
@@ -40,7 +40,7 @@ type Action interface {
 
 // DCS actions. The HA loop performs each of them synchronously, in one transaction.
 type (
-	// Take acquires the lease and writes the leader key. Its fields extend the transaction:
+	// Acquire acquires the lease and writes the leader key. Its fields extend the transaction:
 	//   - Bootstrap writes the system identifier to this node's initialize key, and the dynamic configuration if there
 	//     is none.
 	//   - ClearFailover clears the failover key. Why, if set, is the reason that the request was not carried out.
@@ -48,12 +48,12 @@ type (
 	//     The caller derives its ID from the new epoch.
 	//   - IfAbsent names the previous leader, whose WAL is given up because that member is gone. The transaction
 	//     succeeds only while it has no member key.
-	Take struct {
+	Acquire struct {
 		Bootstrap     bool
 		ClearFailover bool
 		Why           string
 		Announce      cluster.Promotion
-		Without       string
+		IfAbsent      string
 	}
 	// Renew renews the lease, and writes the leader key again if it is absent. The caller maintains the lease metadata,
 	// which records the primary's promotion. Announce, if it has an ID, is recorded before that promotion happens.
@@ -94,11 +94,11 @@ type (
 	// replica creation methods, or a base backup if BaseBackup is set. If Member is empty, only methods that need no
 	// source member are used.
 	Clone struct {
-		Member string
-		Plain  bool
+		Member     string
+		BaseBackup bool
 	}
-	// Measure finds the end of the WAL of a stopped server.
-	Measure struct{}
+	// FindWALEnd finds the end of the WAL of a stopped server.
+	FindWALEnd struct{}
 	// Rewind saves the WAL after Fork and then runs pg_rewind against Member.
 	Rewind struct {
 		Member string
@@ -119,7 +119,7 @@ type (
 	// and the lease goes to any member that has all of the WAL.
 	Demote struct {
 		Target string
-		Anyway bool
+		Force  bool
 	}
 	// Fence stops the primary forcibly. The guard escalates from a fast shutdown to an immediate shutdown at the
 	// deadline and then to SIGKILL, and closes the epoch once no process is left. Fencing does not depend on the DCS,
@@ -131,8 +131,8 @@ type (
 	}
 	// Stop performs a fast shutdown of a replica.
 	Stop struct{}
-	// Bar makes this replica stop streaming from the lease holder until the lease record changes.
-	Bar struct{}
+	// Disconnect makes this replica stop streaming from the lease holder until the lease record changes.
+	Disconnect struct{}
 	// Restart performs a fast shutdown and starts PostgreSQL in the same role: as primary on its current timeline under
 	// the open epoch, or as a replica of Member (without an upstream if Member is empty). The task ends when the server
 	// responds to SQL. If the request's timeout expires first, the task fails and the server continues to start.
@@ -143,9 +143,9 @@ type (
 	}
 )
 
-// Revive marks PostgreSQL to be started although the cluster is paused (see Server.StartPending). It carries out a
+// StartWhilePaused marks PostgreSQL to be started although the cluster is paused (see Server.StartPending). It carries out a
 // restart request for a server that is down.
-type Revive struct{}
+type StartWhilePaused struct{}
 
 // Request is a kind of operator request to a node.
 type Request string
@@ -165,32 +165,32 @@ type Refuse struct {
 	Why      string
 }
 
-func (Take) action()            {}
-func (Renew) action()           {}
-func (Release) action()         {}
-func (DropOrphan) action()      {}
-func (RaceInitialize) action()  {}
-func (DropInitialize) action()  {}
-func (WriteInitialize) action() {}
-func (ClearFailover) action()   {}
-func (Follow) action()          {}
-func (Cancel) action()          {}
-func (Initdb) action()          {}
-func (Clone) action()           {}
-func (Measure) action()         {}
-func (Rewind) action()          {}
-func (StartPrimary) action()    {}
-func (StartReplica) action()    {}
-func (Promote) action()         {}
-func (Demote) action()          {}
-func (Fence) action()           {}
-func (Stop) action()            {}
-func (Bar) action()             {}
-func (Restart) action()         {}
-func (Refuse) action()          {}
-func (Revive) action()          {}
+func (Acquire) action()          {}
+func (Renew) action()            {}
+func (Release) action()          {}
+func (DropOrphan) action()       {}
+func (RaceInitialize) action()   {}
+func (DropInitialize) action()   {}
+func (WriteInitialize) action()  {}
+func (ClearFailover) action()    {}
+func (Follow) action()           {}
+func (Cancel) action()           {}
+func (Initdb) action()           {}
+func (Clone) action()            {}
+func (FindWALEnd) action()       {}
+func (Rewind) action()           {}
+func (StartPrimary) action()     {}
+func (StartReplica) action()     {}
+func (Promote) action()          {}
+func (Demote) action()           {}
+func (Fence) action()            {}
+func (Stop) action()             {}
+func (Disconnect) action()       {}
+func (Restart) action()          {}
+func (Refuse) action()           {}
+func (StartWhilePaused) action() {}
 
-func (a Take) String() string {
+func (a Acquire) String() string {
 	s := "take the lease"
 	if a.Bootstrap {
 		s += " (bootstrap)"
@@ -224,7 +224,7 @@ func (a Follow) String() string          { return "follow " + orNobody(a.Member)
 func (a Cancel) String() string          { return "cancel the task" }
 func (Initdb) String() string            { return "initdb" }
 func (a Clone) String() string           { return "clone " + cmp.Or(a.Member, "without a leader") }
-func (Measure) String() string           { return "measure the WAL" }
+func (FindWALEnd) String() string        { return "measure the WAL" }
 func (a Rewind) String() string          { return fmt.Sprintf("rewind to %s, fork %v", a.Member, a.Fork) }
 func (StartPrimary) String() string      { return "start as primary" }
 func (a StartReplica) String() string    { return "start as a replica of " + orNobody(a.Member) }
@@ -232,8 +232,8 @@ func (Promote) String() string           { return "promote" }
 func (a Demote) String() string          { return "demote for " + orAnyone(a.Target) }
 func (Fence) String() string             { return "fence" }
 func (Stop) String() string              { return "stop" }
-func (Bar) String() string               { return "receive nothing more" }
-func (Revive) String() string            { return "bring PostgreSQL back" }
+func (Disconnect) String() string        { return "receive nothing more" }
+func (StartWhilePaused) String() string  { return "bring PostgreSQL back" }
 func (a Refuse) String() string          { return fmt.Sprintf("refuse the %s: %s", a.Request, a.Why) }
 
 func (a Restart) String() string {

@@ -15,26 +15,26 @@ type Failsafe struct {
 	List []string // the failsafe list in the lease record; if empty, grants are void and no votes are needed
 
 	// State of the lease holder.
-	Unsettled bool          `json:"Unsettled"` // the list in the record differs from the desired list
-	Asking    bool          `json:"Asking"`    // a round of grant requests is in progress
-	Asked     time.Duration `json:"Asked"`     // time since the last round began; undefined before the epoch's first round
-	Yes       []string      `json:"Yes"`       // the members that gave a grant in the last round
-	No        []string      `json:"No"`        // the members that did not
-	Need      int           `json:"Need"`      // number of grants required, including the holder's own
-	Enough    bool          `json:"Enough"`    // the last round extended the deadline, and no renewal has succeeded since
+	ListPending  bool          `json:"Unsettled"` // the list in the record differs from the desired list
+	RoundActive  bool          `json:"Asking"`    // a round of grant requests is in progress
+	SinceRound   time.Duration `json:"Asked"`     // time since the last round began; undefined before the epoch's first round
+	Granted      []string      `json:"Yes"`       // the members that gave a grant in the last round
+	NotGranted   []string      `json:"No"`        // the members that did not
+	GrantsNeeded int           `json:"Need"`      // number of grants required, including the holder's own
+	Extended     bool          `json:"Enough"`    // the last round extended the deadline, and no renewal has succeeded since
 
 	// State of a member that gives grants.
-	PromisedTo  string        `json:"PromisedTo"` // the leader that holds this node's grant, if any
-	PromisedFor time.Duration `json:"PromisedFor"`
-	Accepted    bool          `json:"Accepted"` // the grant went to a Patroni leader; no rule allows an acquisition while it lasts
-	Voteless    bool          `json:"Voteless"` // this member lost its voter state, so it gives neither votes nor grants
+	GrantedTo        string        `json:"PromisedTo"` // the leader that holds this node's grant, if any
+	GrantRemaining   time.Duration `json:"PromisedFor"`
+	GrantedToPatroni bool          `json:"Accepted"` // the grant went to a Patroni leader; no rule allows an acquisition while it lasts
+	VoterStateLost   bool          `json:"Voteless"` // this member lost its voter state, so it gives neither votes nor grants
 
 	// State of a candidate. Lease.AcquireDetail describes missing votes.
-	Ballot  []string      `json:"Ballot"` // the members that vote on an acquisition; empty if no votes are needed
-	Voting  bool          // vote requests are in progress
-	Voted   time.Duration `json:"Voted"` // time since votes were last requested
-	Polled  bool          // all voters have been asked about the current version of the record
-	Refused []Refusal     // the reasons of the members that did not vote, sorted by name
+	Voters           []string      `json:"Ballot"` // the members that vote on an acquisition; empty if no votes are needed
+	Voting           bool          // vote requests are in progress
+	SinceVoteRequest time.Duration `json:"Voted"` // time since votes were last requested
+	Polled           bool          // all voters have been asked about the current version of the record
+	Refused          []Refusal     // the reasons of the members that did not vote, sorted by name
 }
 
 // Refusal is a member's reason for refusing a vote or a grant.
@@ -47,29 +47,29 @@ const voteInterval = 500 * time.Millisecond
 // needs its own vote. Other members do not wait for one that cannot vote.
 func (f Failsafe) whyNoVote(member string, lost bool) string {
 	switch {
-	case len(f.Ballot) == 0:
+	case len(f.Voters) == 0:
 		return ""
-	case !slices.Contains(f.Ballot, member):
+	case !slices.Contains(f.Voters, member):
 		return fmt.Sprintf("it is not in the failsafe list (%s), and the last holder may go on without the store",
-			strings.Join(f.Ballot, ", "))
+			strings.Join(f.Voters, ", "))
 	case lost:
 		return "it lost its memory of promises and must be taken into the failsafe list anew"
 	}
 	return ""
 }
 
-// DropAfter returns how long the DCS must have been reachable before the leader removes a member without a member key
+// FailsafeRemovalDelay returns how long the DCS must have been reachable before the leader removes a member without a member key
 // from the failsafe list. A DCS outage expires all sessions, and members restore their keys in their next HA cycle. If
 // the list shrank to the leader alone in that time and the leader then failed, no member could replace it.
-func DropAfter(d cluster.Dynamic) time.Duration { return 2*d.LoopWait + time.Second }
+func FailsafeRemovalDelay(d cluster.Dynamic) time.Duration { return 2*d.LoopWait + time.Second }
 
 // ListHolder describes the leader for which FailsafeList computes the list.
 type ListHolder struct {
-	Self      string
-	Voteless  bool          // the leader lost its voter state
-	List      []string      // the list in the record; see FailsafeRemovalDelay
-	All       bool          // List is unanimous
-	Answering time.Duration // how long the DCS has been reachable
+	Self           string
+	VoterStateLost bool          // the leader lost its voter state
+	List           []string      // the list in the record; see FailsafeRemovalDelay
+	Unanimous      bool          // List is unanimous
+	ReachableFor   time.Duration // how long the DCS has been reachable
 }
 
 // FailsafeList returns the failsafe list that the leader should publish: itself and every member that has a member key
@@ -83,12 +83,12 @@ func FailsafeList(c cluster.Cluster, d cluster.Dynamic, h ListHolder) (members [
 	if !d.FailsafeMode {
 		return nil, false
 	}
-	if !h.Voteless {
+	if !h.VoterStateLost {
 		members = []string{h.Self}
 	}
 	for _, name := range h.List {
-		if _, ok := c.Member(name); !ok && name != h.Self && h.Answering < DropAfter(d) {
-			members, unanimous = append(members, name), unanimous || h.All
+		if _, ok := c.Member(name); !ok && name != h.Self && h.ReachableFor < FailsafeRemovalDelay(d) {
+			members, unanimous = append(members, name), unanimous || h.Unanimous
 		}
 	}
 	self := h.Self
@@ -124,27 +124,27 @@ func FailsafeURLs(c cluster.Cluster, members []string, self, url string) map[str
 }
 
 // mayAcquire reports whether rule R4 allows an acquisition now, disregarding the votes of R13.
-func (l Lease) mayAcquire() bool { return l.Takeable || l.NeedVotes }
+func (l Lease) mayAcquire() bool { return l.Acquirable || l.NeedVotes }
 
 // followGrantee follows the leader that holds this node's failsafe grant. That leader runs without the DCS, so its key
 // may be gone. A release of the lease ends this, unless the grant went to a Patroni leader, which does not use the
 // lease.
 func followGrantee(v View, c Config) (Decision, bool) {
 	f, l := v.Failsafe, v.Lease
-	if f.PromisedTo == "" || f.PromisedTo == v.Self.Name || l.Takeable && !f.Accepted {
+	if f.GrantedTo == "" || f.GrantedTo == v.Self.Name || l.Acquirable && !f.GrantedToPatroni {
 		return Decision{}, false
 	}
-	if l.Held && l.Holder != f.PromisedTo && !f.Accepted {
+	if l.Held && l.Holder != f.GrantedTo && !f.GrantedToPatroni {
 		return Decision{}, false // it was replaced before its deadline (rule R15)
 	}
-	leader := f.PromisedTo
+	leader := f.GrantedTo
 	v.Cluster.Leader.Name = leader
 	d := follower(v, c)
 	if d.Reason == ReasonFollower {
-		d.Reason = ReasonPromised
+		d.Reason = ReasonFailsafeGranted
 	}
-	d.Detail = fmt.Sprintf("%s leads without the store, and this node has promised to leave it alone for another %v: %s", leader, round(f.PromisedFor), d.Detail)
-	d.Wake = shorter(d.Wake, max(f.PromisedFor, 5*time.Millisecond))
+	d.Detail = fmt.Sprintf("%s leads without the store, and this node has promised to leave it alone for another %v: %s", leader, round(f.GrantRemaining), d.Detail)
+	d.Wake = shorter(d.Wake, max(f.GrantRemaining, 5*time.Millisecond))
 	return d, true
 }
 
@@ -153,11 +153,11 @@ func followGrantee(v View, c Config) (Decision, bool) {
 func requestVotes(v View, why string) Decision {
 	f := v.Failsafe
 	d := Decision{Reason: ReasonNoLeader, Detail: "asking the failsafe list for votes", Wake: voteInterval}
-	d.Votes = !f.Voting && (!f.Polled || f.Voted >= voteInterval)
+	d.RequestVotes = !f.Voting && (!f.Polled || f.SinceVoteRequest >= voteInterval)
 	if !f.Polled {
 		return d
 	}
-	d.Reason, d.Detail = ReasonWaitVotes, why+"; "+v.Lease.TakeWhy
+	d.Reason, d.Detail = ReasonWaitVotes, why+"; "+v.Lease.AcquireDetail
 	holder := v.Lease.Holder
 	if holder == "" {
 		holder = "the last holder"

@@ -33,13 +33,13 @@ func follow(v View, c Config, name string) Decision {
 		return Decision{Reason: ReasonForeignServer, Actions: []Action{Stop{}}, Wake: time.Second,
 			Detail: "a postmaster that this node did not start runs in the data directory: it is stopped, and started again under the guard"}
 	case ProcessUnknown:
-		d := Decision{Reason: ReasonGuardSilent, Detail: "the guard does not answer", Wake: time.Second}
-		if v.Server.Answers && v.Server.Role == RoleReplica { // detaching does not need the guard
+		d := Decision{Reason: ReasonGuardUnresponsive, Detail: "the guard does not answer", Wake: time.Second}
+		if v.Server.Responsive && v.Server.Role == RoleReplica { // detaching does not need the guard
 			d = detach(v, d, upstream(v, name))
 		}
 		return d
 	}
-	if !v.Server.Answers {
+	if !v.Server.Responsive {
 		return followerUnresponsive(v, c, name)
 	}
 	return following(v, c, name)
@@ -61,16 +61,16 @@ func upstream(v View, leader string) string {
 func following(v View, c Config, name string) Decision {
 	want := upstream(v, name)
 	rest := c.Dynamic.LoopWait + 500*time.Millisecond // the leader's renewal normally wakes this node earlier
-	if v.Server.TooLow != "" && v.Server.ReplayPaused && !c.Dynamic.Pause {
+	if v.Server.ParameterTooLow != "" && v.Server.ReplayPaused && !c.Dynamic.Pause {
 		// PostgreSQL 14 and later pause replay instead of exiting. A restart takes the value from pg_control.
-		d, _ := restart(v, c, Restart{}, "the replay waits for a restart: "+v.Server.TooLow)
+		d, _ := restart(v, c, Restart{}, "the replay waits for a restart: "+v.Server.ParameterTooLow)
 		d.Reason = ReasonParameters
 		if wait := retryIn(v, TaskRestart); wait > 0 {
 			d.Actions, d.Wake = nil, wait
 		}
 		return d
 	}
-	if v.Server.Missing != "" {
+	if v.Server.MissingWAL != "" {
 		return walUnavailable(v, c, name)
 	}
 	if v.Server.Upstream == want && v.Server.Streaming && v.Server.Slots != "" && !c.Dynamic.Pause {
@@ -79,7 +79,7 @@ func following(v View, c Config, name string) Decision {
 		d.Reason = ReasonSlots
 		return d
 	}
-	if v.Server.Upstream == want && (v.Server.Streaming && !v.Server.Alone || want == "") {
+	if v.Server.Upstream == want && (v.Server.Streaming && !v.Server.Reconnected || want == "") {
 		d := Decision{Reason: ReasonFollower, Wake: rest,
 			Detail: fmt.Sprintf("following %s at %v", orNobody(want), v.Server.Branch.End)}
 		if want != name && timelineUnverified(v, name) {
@@ -104,7 +104,7 @@ func following(v View, c Config, name string) Decision {
 	}
 	switch rel, fork := compareWithLeader(v); rel {
 	case cluster.RelationBehind:
-		if v.Server.Upstream == want && v.Line.Age > d.Wake/2 {
+		if v.Server.Upstream == want && v.Timeline.Age > d.Wake/2 {
 			d.Probe = name // it may have advanced; the age check prevents a loop, as the response starts a cycle
 		}
 		d.Actions = []Action{Follow{Member: want}} // also cuts the WAL receiver's retry delay short
@@ -139,9 +139,9 @@ func notFollowing(v View, name, want string) Decision {
 // and would be reinitialized. So does a standby that received the timeline before it was pointed at the leader, from
 // the archive or through a former leader that has rejoined.
 func timelineUnverified(v View, leader string) bool {
-	made, tl := v.Lease.Note.Promotion, v.Server.Branch.End.Timeline
-	return made.Timeline == tl && made.Maker() == leader && promotionID(v.Server.Branch.Promotions, tl) == "" &&
-		(v.Line.Member != leader || !v.Line.Compared || v.Line.Age > time.Minute)
+	made, tl := v.Lease.Metadata.Promotion, v.Server.Branch.End.Timeline
+	return made.Timeline == tl && made.Member() == leader && promotionID(v.Server.Branch.Promotions, tl) == "" &&
+		(v.Timeline.Member != leader || !v.Timeline.Compared || v.Timeline.Age > time.Minute)
 }
 
 // walUnavailable reinitializes a replica whose next WAL is no longer available anywhere.
@@ -150,13 +150,13 @@ func timelineUnverified(v View, leader string) bool {
 // history that includes all local WAL. So this is not the last copy of any data (invariant I16). The old data is
 // preserved.
 func walUnavailable(v View, c Config, name string) Decision {
-	d := Decision{Reason: ReasonWALMissing, Detail: v.Server.Missing, Wake: c.Dynamic.LoopWait}
+	d := Decision{Reason: ReasonWALMissing, Detail: v.Server.MissingWAL, Wake: c.Dynamic.LoopWait}
 	switch {
 	case c.Dynamic.Pause:
 		d.Detail += ": it is copied anew after the pause"
 		return d
-	case v.Server.NoCopy != "":
-		d.Detail += ", and it cannot be copied anew: " + v.Server.NoCopy
+	case v.Server.CloneBlocked != "":
+		d.Detail += ", and it cannot be copied anew: " + v.Server.CloneBlocked
 		return d
 	}
 	if ok, why := leaderTimelineKnown(v, name); !ok {
@@ -187,7 +187,7 @@ func stillPromoting(v View, leader string) bool {
 	m, ok := v.Cluster.Member(leader)
 	return ok && m.Pgregent != "" && m.Role == cluster.RoleReplica && !v.Cluster.Config.StandbyCluster &&
 		v.Lease.Held && v.Lease.Holder == leader &&
-		v.Lease.LedFor < promotionTime
+		v.Lease.EpochAge < promotionTime
 }
 
 // probeLeader requests the leader's TimelineInfo, unless the leader is still being promoted. Each probe starts a
@@ -207,7 +207,7 @@ func probeLeader(v View, d Decision, leader, why string) Decision {
 // detach removes the upstream of a replica that may not follow the leader yet. Otherwise the WAL receiver would keep
 // retrying the old upstream, and would stream from it if it returned with different WAL at the same positions.
 func detach(v View, d Decision, want string) Decision {
-	other := v.Server.Upstream != want || mayChange(v, want) || v.Server.Lost || whyDiverged(v) != ""
+	other := v.Server.Upstream != want || mayChange(v, want) || v.Server.UpstreamLost || whyDiverged(v) != ""
 	if v.Server.Upstream != "" && other && !v.Server.Streaming {
 		d.Actions = append(d.Actions, Follow{})
 	}
@@ -227,7 +227,7 @@ func mayChange(v View, upstream string) bool {
 func oldUpstreamStopped(v View) bool {
 	m, ok := v.Cluster.Member(v.Server.Upstream)
 	return ok && m.Pgregent != "" && (m.State == cluster.StateStopping || m.State == cluster.StateStopped) &&
-		v.Lease.Held && v.Lease.LedFor < promotionTime
+		v.Lease.Held && v.Lease.EpochAge < promotionTime
 }
 
 // awaitHistory waits until the leader's history can be compared. The response to a probe starts an HA cycle, so probes
@@ -235,7 +235,7 @@ func oldUpstreamStopped(v View) bool {
 func awaitHistory(v View, d Decision, name string) Decision {
 	d.Detail += ": the two histories cannot be compared yet"
 	d.Wake = time.Second
-	if v.Line.Age > d.Wake/2 {
+	if v.Timeline.Age > d.Wake/2 {
 		d.Probe = name
 	}
 	return d
@@ -252,17 +252,17 @@ func compareWithLeader(v View) (cluster.Relation, wal.Position) {
 
 // branches returns the local branch and the leader's, prepared for comparison.
 func branches(v View) (mine, theirs cluster.Branch) {
-	mine, theirs = v.Server.Branch, v.Line.Branch
-	if v.Lease.Holder != v.Line.Member || !v.Lease.Held {
+	mine, theirs = v.Server.Branch, v.Timeline.Branch
+	if v.Lease.Holder != v.Timeline.Member || !v.Lease.Held {
 		mine.Promotions, theirs.Promotions = nil, nil
 	}
-	if tl := v.Line.Other; tl != 0 {
+	if tl := v.Timeline.ConflictingTimeline; tl != 0 {
 		begin, _ := theirs.History.Begin(tl)
 		mine.Promotions = []cluster.Promotion{{Timeline: tl, LSN: begin, ID: "here"}}
 		theirs.Promotions = []cluster.Promotion{{Timeline: tl, LSN: begin, ID: cluster.RemotePrimary}}
 	}
 	tip := theirs.History.Tip
-	if v.Line.Replica && promotionID(mine.Promotions, tip) != "" && promotionID(theirs.Promotions, tip) == "" {
+	if v.Timeline.Replica && promotionID(mine.Promotions, tip) != "" && promotionID(theirs.Promotions, tip) == "" {
 		// A standby leader never records promotions made by the remote cluster.
 		begin, _ := theirs.History.Begin(tip)
 		theirs.Promotions = append(slices.Clip(theirs.Promotions),
@@ -286,16 +286,16 @@ func orNobody(name string) string {
 func followerUnresponsive(v View, c Config, name string) Decision {
 	d := Decision{Reason: ReasonStarting, Detail: "PostgreSQL is starting up", Wake: time.Second}
 	if !v.Server.Starting {
-		d.Reason, d.Detail = ReasonNotAnswering, "PostgreSQL runs and does not answer"
+		d.Reason, d.Detail = ReasonUnresponsive, "PostgreSQL runs and does not answer"
 		if v.Server.LockedOut != "" {
 			d.Detail = "PostgreSQL rejects the agent's login: " + v.Server.LockedOut
 		}
 		return d
 	}
 	want := upstream(v, name)
-	if v.Last.Kind == TaskStartReplica && v.Last.Member != want && v.Last.Ago > 5*time.Second {
+	if v.LastTask.Kind == TaskStartReplica && v.LastTask.Member != want && v.LastTask.Ago > 5*time.Second {
 		d.Detail = fmt.Sprintf("PostgreSQL is starting up and waits for %s, but %s leads: it is started anew",
-			orNobody(v.Last.Member), name)
+			orNobody(v.LastTask.Member), name)
 		d.Actions = []Action{Stop{}}
 	}
 	return d
@@ -304,9 +304,9 @@ func followerUnresponsive(v View, c Config, name string) Decision {
 // leaderTimelineKnown reports whether the leader's TimelineInfo is available, is recent, and describes a server that
 // may be followed. If not, it returns the reason.
 func leaderTimelineKnown(v View, name string) (ok bool, why string) {
-	l := v.Line
+	l := v.Timeline
 	// The response predates the current epoch, even if the same member was the leader then.
-	earlier := v.Lease.Held && v.Lease.Holder == name && l.Age > v.Lease.LedFor
+	earlier := v.Lease.Held && v.Lease.Holder == name && l.Age > v.Lease.EpochAge
 	switch {
 	case l.Member != name || l.Age > maxProbeAge || earlier:
 		return false, "asking it for its timeline"
@@ -335,10 +335,10 @@ func rejoining(v View, c Config, name string) Decision {
 		Wake: shortInterval}
 	if v.Server.Branch.End.LSN == 0 {
 		d.Detail += ": finding out where the local WAL ends"
-		if e := v.Tries.of(TaskMeasure); e.Times >= 3 {
+		if e := v.Retries.of(TaskFindWALEnd); e.Failures >= 3 {
 			return cloning(v, c, name, "where the local WAL ends cannot be found out: "+e.Failed, false)
 		}
-		return attempt(v, TaskMeasure, probeLeader(v, d, name, ""), Measure{})
+		return attempt(v, TaskFindWALEnd, probeLeader(v, d, name, ""), FindWALEnd{})
 	}
 	if ok, why := leaderTimelineKnown(v, name); !ok {
 		return probeLeader(v, d, name, why)
@@ -349,11 +349,11 @@ func rejoining(v View, c Config, name string) Decision {
 	rel, fork := compareWithLeader(v)
 	switch rel {
 	case cluster.RelationBehind:
-		if v.Server.Missing != "" {
-			return cloning(v, c, name, v.Server.Missing, false)
+		if v.Server.MissingWAL != "" {
+			return cloning(v, c, name, v.Server.MissingWAL, false)
 		}
-		if v.Tries.needsClone(v.Now) { // a clone would not fix other causes, such as a full disk or a missing binary
-			return cloning(v, c, name, v.Tries.of(TaskStartReplica).Failed, false)
+		if v.Retries.needsClone(v.Now) { // a clone would not fix other causes, such as a full disk or a missing binary
+			return cloning(v, c, name, v.Retries.of(TaskStartReplica).Failed, false)
 		}
 		d.Detail = fmt.Sprintf("starting as a replica of %s at %v", orNobody(upstream(v, name)), v.Server.Branch.End)
 		return attempt(v, TaskStartReplica, d, StartReplica{Member: upstream(v, name)})

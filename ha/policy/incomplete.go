@@ -33,7 +33,7 @@ func awaitComplete(v View) Decision {
 func incompleteLeader(v View, c Config) Decision {
 	d := awaitComplete(v)
 	if !peersFresh(v) {
-		d.Ask = true
+		d.PollPeers = true
 		return d
 	}
 	overdue := v.Server.DownFor > startTimeout(v, c)

@@ -10,24 +10,24 @@ import (
 	"strings"
 )
 
-// Question is the complete input of Decide, in a form that can be recorded and replayed.
-type Question struct {
+// Input is the complete input of Decide, in a form that can be recorded and replayed.
+type Input struct {
 	View View
 	// Config is the configuration in effect. It is nil if that equals the one in View.Cluster. The two differ if a
 	// setting in the DCS is invalid or has not been read yet.
 	Config *Config `json:",omitempty"`
 }
 
-// Ask returns the Input for a view and a configuration.
-func Ask(v View, c Config) Question {
+// NewInput returns the Input for a view and a configuration.
+func NewInput(v View, c Config) Input {
 	if reflect.DeepEqual(c.Dynamic, v.Cluster.Config.Dynamic) {
-		return Question{View: v}
+		return Input{View: v}
 	}
-	return Question{v, &c}
+	return Input{v, &c}
 }
 
-// Answer returns the result of Decide for the input.
-func (q Question) Answer() Decision {
+// Decide returns the result of Decide for the input.
+func (q Input) Decide() Decision {
 	c := Config{Dynamic: q.View.Cluster.Config.Dynamic}
 	if q.Config != nil {
 		c = *q.Config
@@ -35,8 +35,8 @@ func (q Question) Answer() Decision {
 	return Decide(q.View, c)
 }
 
-// After returns the JSON differences between before and q, as used in scenario files. A null removes a value.
-func (q Question) After(before Question) (string, error) {
+// Diff returns the JSON differences between before and q, as used in scenario files. A null removes a value.
+func (q Input) Diff(before Input) (string, error) {
 	old, err := tree(before)
 	if err != nil {
 		return "", err
@@ -48,8 +48,8 @@ func (q Question) After(before Question) (string, error) {
 	return layout(differences(old, now), 0), nil
 }
 
-// Next applies differences that were written by Diff to q, and returns the result.
-func (q Question) Next(text string) (next Question, err error) {
+// Apply applies differences that were written by Diff to q, and returns the result.
+func (q Input) Apply(text string) (next Input, err error) {
 	all, err := tree(q)
 	if err != nil {
 		return next, err
@@ -78,7 +78,7 @@ func (d Decision) String() string {
 	return text
 }
 
-func tree(q Question) (map[string]any, error) {
+func tree(q Input) (map[string]any, error) {
 	b, err := json.Marshal(q)
 	if err != nil {
 		return nil, err

@@ -23,7 +23,7 @@ func keepLease(v View, c Config, d Decision) Decision {
 	every, unreachable := v.Lease.RenewEvery, v.Store.Failed && !v.Store.Refused
 	switch {
 	case unreachable:
-	case Overdue(v) && slices.ContainsFunc(d.Actions, isDemote):
+	case RenewalOverdue(v) && slices.ContainsFunc(d.Actions, isDemote):
 		// Demotion needs no renewal, and a DCS that rejects renewals must not block it.
 	case renewalDue(v, c):
 		// Renew even after a rejected read, because rule R1 needs no read. The transaction is conditional on the known
@@ -31,9 +31,9 @@ func keepLease(v View, c Config, d Decision) Decision {
 		d.Actions = append([]Action{Renew{}}, d.Actions...)
 		d.Wake = shorter(d.Wake, every)
 	default:
-		d.Wake = shorter(d.Wake, max(every-v.Lease.Renewed, 5*time.Millisecond))
+		d.Wake = shorter(d.Wake, max(every-v.Lease.SinceRenewal, 5*time.Millisecond))
 	}
-	if unreachable || Overdue(v) {
+	if unreachable || RenewalOverdue(v) {
 		return requestGrants(v, c, d)
 	}
 	return d
@@ -61,14 +61,16 @@ func skipRenewal(v View, c Config, d Decision) bool {
 
 // renewalDue reports whether to renew now, because the interval has elapsed or there is something to publish.
 func renewalDue(v View, c Config) bool {
-	return v.Lease.Renewed >= v.Lease.RenewEvery*9/10 ||
+	return v.Lease.SinceRenewal >= v.Lease.RenewEvery*9/10 ||
 		!v.Store.Failed && (c.Dynamic.EarlyFailover && lostStandby(v) || promotionUnpublished(v) || lineageUnpublished(v) ||
-			startUnpublished(v) || v.Failsafe.Unsettled)
+			startUnpublished(v) || v.Failsafe.ListPending)
 }
 
-// Overdue reports whether this node holds the lease and its last successful renewal is significantly older than the
+// RenewalOverdue reports whether this node holds the lease and its last successful renewal is significantly older than the
 // renewal interval.
-func Overdue(v View) bool { return v.Lease.Open && v.Lease.Renewed >= v.Lease.RenewEvery*5/4 }
+func RenewalOverdue(v View) bool {
+	return v.Lease.Open && v.Lease.SinceRenewal >= v.Lease.RenewEvery*5/4
+}
 
 // promotionUnpublished reports whether the lease record does not yet describe this primary's promotion as it actually
 // happened. Other members cannot compare timelines until it does, so this does not wait for the next regular renewal.
@@ -78,7 +80,7 @@ func promotionUnpublished(v View) bool {
 	}
 	for _, p := range v.Server.Branch.Promotions {
 		if p.Timeline == v.Server.Branch.History.Tip && p.ID != "" {
-			return p != v.Lease.Note.Promotion
+			return p != v.Lease.Metadata.Promotion
 		}
 	}
 	return false
@@ -88,27 +90,27 @@ func promotionUnpublished(v View) bool {
 // promotions than its WAL contains. Members compare their WAL with the record. So it is updated before the server
 // starts, and before the local WAL is replaced, which may be the last copy of the recorded lineage.
 func lineageUnpublished(v View) bool {
-	meta := v.Lease.Note
+	meta := v.Lease.Metadata
 	receives := v.Server.Streaming && v.Server.Upstream == cluster.RemotePrimary || v.Cluster.Config.Remote.Host == ""
-	now := meta.Of(v.Server.Branch, receives)
-	still := v.Server.Outside && (meta.Follows || meta.Promotion.ID == "")
+	now := meta.ForStandbyLeader(v.Server.Branch, receives)
+	still := v.Server.RemoteData && (meta.StandbyLeader || meta.Promotion.ID == "")
 	return !runsPrimary(v) && (v.Cluster.Config.StandbyCluster || still) &&
-		(!meta.Follows || !meta.SameLine(now))
+		(!meta.StandbyLeader || !meta.SameLineage(now))
 }
 
 // startUnpublished reports whether the local server began to accept writes after the last renewal. An immediate renewal
 // wakes the members that are waiting to follow or clone it. Otherwise they would only notice at their next probe.
 func startUnpublished(v View) bool {
-	if !v.Server.Answers || v.Server.Role != RolePrimary || v.Last.Failed != "" || v.Lease.Renewed <= v.Last.Ago {
+	if !v.Server.Responsive || v.Server.Role != RolePrimary || v.LastTask.Failed != "" || v.Lease.SinceRenewal <= v.LastTask.Ago {
 		return false
 	}
-	return v.Last.Kind == TaskPromote || v.Last.Kind == TaskStartPrimary || v.Last.Kind == TaskRestart
+	return v.LastTask.Kind == TaskPromote || v.LastTask.Kind == TaskStartPrimary || v.LastTask.Kind == TaskRestart
 }
 
 // lostStandby reports whether a synchronous standby has disconnected since the last renewal. It may consider this node
 // dead and wait for a renewal before it streams again (rule R15), which may be blocking all commits.
 func lostStandby(v View) bool {
-	return v.Cluster.Sync.Leader != "" && v.Server.StandbyLost > 0 && v.Server.StandbyLost < v.Lease.Renewed
+	return v.Cluster.Sync.Leader != "" && v.Server.SinceStandbyLost > 0 && v.Server.SinceStandbyLost < v.Lease.SinceRenewal
 }
 
 // grantRetryInterval is the time until the next round of grant requests after an unsuccessful one.
@@ -122,26 +124,26 @@ func requestGrants(v View, c Config, d Decision) Decision {
 		return d
 	}
 	pause := v.Lease.RenewEvery / 2
-	if !f.Enough {
+	if !f.Extended {
 		pause = min(pause, grantRetryInterval)
 	}
-	d.Promises = !f.Asking && (len(f.Yes) == 0 || f.Asked >= pause)
-	d.Wake = shorter(d.Wake, max(min(dcsRetryInterval, (v.Lease.Left-v.Self.FencePause)/3), 5*time.Millisecond))
-	why := fmt.Sprintf("the lease has not been renewed for %v although the store answers", round(v.Lease.Renewed))
+	d.RequestGrants = !f.RoundActive && (len(f.Granted) == 0 || f.SinceRound >= pause)
+	d.Wake = shorter(d.Wake, max(min(dcsRetryInterval, (v.Lease.Remaining-v.Self.FenceHeadStart)/3), 5*time.Millisecond))
+	why := fmt.Sprintf("the lease has not been renewed for %v although the store answers", round(v.Lease.SinceRenewal))
 	if v.Store.Failed {
-		why = fmt.Sprintf("the store has been silent for %v", round(v.Store.Silent))
+		why = fmt.Sprintf("the store has been silent for %v", round(v.Store.SinceRead))
 	}
 	switch {
-	case len(f.Yes) == 0:
-	case f.Enough && (d.Reason == ReasonLeader || d.Reason == ReasonStoreSilent):
+	case len(f.Granted) == 0:
+	case f.Extended && (d.Reason == ReasonLeader || d.Reason == ReasonDCSUnreachable):
 		d.Reason, d.Detail = ReasonFailsafe, fmt.Sprintf("%s: going on with the promises of %s", why,
-			strings.Join(f.Yes, ", "))
-	case !f.Enough:
-		if d.Reason != ReasonStoreSilent {
+			strings.Join(f.Granted, ", "))
+	case !f.Extended:
+		if d.Reason != ReasonDCSUnreachable {
 			d.Detail += "; " + why
 		}
-		d.Detail += fmt.Sprintf("; failsafe mode: %d promises of %d needed (%s), none of %s", len(f.Yes), f.Need,
-			strings.Join(f.Yes, ", "), strings.Join(f.No, ", "))
+		d.Detail += fmt.Sprintf("; failsafe mode: %d promises of %d needed (%s), none of %s", len(f.Granted), f.GrantsNeeded,
+			strings.Join(f.Granted, ", "), strings.Join(f.NotGranted, ", "))
 	}
 	return d
 }

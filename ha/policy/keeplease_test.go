@@ -15,17 +15,17 @@ import (
 func leaderView() (policy.View, policy.Config) {
 	end := wal.Position{Timeline: 1, LSN: 0x3000000}
 	return policy.View{
-		Self:  policy.Self{Name: "a", Session: "s", FencePause: time.Second},
+		Self:  policy.Self{Name: "a", Session: "s", FenceHeadStart: time.Second},
 		Store: policy.Store{Known: true},
 		Cluster: cluster.Cluster{Initialize: cluster.Initialize{SystemID: "7000000001"},
 			Leader: cluster.Leader{Name: "a"}},
 		Lease: policy.Lease{Open: true, Verdict: policy.VerdictMine, Present: true, Held: true, Holder: "a",
-			Left:    4 * time.Second,
-			Renewed: 2 * time.Second, RenewEvery: 2 * time.Second},
+			Remaining:    4 * time.Second,
+			SinceRenewal: 2 * time.Second, RenewEvery: 2 * time.Second},
 		Server: policy.Server{Data: policy.DataReady, SystemID: "7000000001", Process: policy.ProcessRunning,
-			Answers: true, Role: policy.RolePrimary,
+			Responsive: true, Role: policy.RolePrimary,
 			StartedAs: policy.RolePrimary, Branch: cluster.Branch{End: end}},
-		Peers: []policy.Peer{{Name: "b", Asked: true, Answered: true, Running: true, InRecovery: true, Connected: true,
+		Peers: []policy.Peer{{Name: "b", Polled: true, Reachable: true, Running: true, InRecovery: true, Connected: true,
 			End: end}},
 	}, policy.Config{Dynamic: cluster.Dynamic{TTL: 8 * time.Second, LoopWait: 2 * time.Second}}
 }
@@ -46,11 +46,11 @@ func TestEveryDecisionOfAHolderRenews(t *testing.T) {
 		"a task": func(v *policy.View, _ *policy.Config) {
 			v.Task = policy.Task{Kind: policy.TaskRestart}
 		},
-		"a full disk": func(v *policy.View, _ *policy.Config) { v.Self.Yields = "its disk is full" },
-		"the end":     func(v *policy.View, _ *policy.Config) { v.Stop = true },
+		"a full disk": func(v *policy.View, _ *policy.Config) { v.Self.StepDown = "its disk is full" },
+		"the end":     func(v *policy.View, _ *policy.Config) { v.Stopping = true },
 		"a pause":     func(_ *policy.View, c *policy.Config) { c.Dynamic.Pause = true },
 		"a server that is down": func(v *policy.View, _ *policy.Config) {
-			v.Server.Process, v.Server.Answers = policy.ProcessNone, false
+			v.Server.Process, v.Server.Responsive = policy.ProcessNone, false
 		},
 		"a store that refuses": func(v *policy.View, _ *policy.Config) {
 			v.Store.Failed, v.Store.Refused = true, true
@@ -65,7 +65,7 @@ func TestEveryDecisionOfAHolderRenews(t *testing.T) {
 		require.NotEmpty(t, d.Actions, name)
 		require.Equal(t, policy.Renew{}, d.Actions[0], name)
 		require.NotContains(t, d.Actions[1:], policy.Action(policy.Renew{}), name)
-		v.Lease.Renewed = 500 * time.Millisecond
+		v.Lease.SinceRenewal = 500 * time.Millisecond
 		d = policy.Decide(v, c)
 		require.NotContains(t, d.Actions, policy.Action(policy.Renew{}), "%s: it is not due", name)
 		require.LessOrEqual(t, d.Wake, 1500*time.Millisecond, "%s: it looks again in time", name)
@@ -79,11 +79,11 @@ func TestNoRenewalAtTheEnd(t *testing.T) {
 			v.Server.Data, v.Server.Process = policy.DataEmpty, policy.ProcessNone
 		},
 		"another one's data": func(v *policy.View, _ *policy.Config) { v.Server.SystemID = "8" },
-		"too little left":    func(v *policy.View, _ *policy.Config) { v.Lease.Left = time.Second },
+		"too little left":    func(v *policy.View, _ *policy.Config) { v.Lease.Remaining = time.Second },
 		"a guard that does not answer": func(v *policy.View, _ *policy.Config) {
 			v.Server.Process = policy.ProcessUnknown
 		},
-		"the end in pause": func(v *policy.View, c *policy.Config) { v.Stop, c.Dynamic.Pause = true, true },
+		"the end in pause": func(v *policy.View, c *policy.Config) { v.Stopping, c.Dynamic.Pause = true, true },
 	} {
 		v, c := leaderView()
 		change(&v, &c)

@@ -27,7 +27,7 @@ func missingBytes(v View) int64 { return missingBytesAt(v, v.Server.Branch.End.L
 
 // missingBytesAt is like missingBytes for a member whose WAL ends at the given position.
 func missingBytesAt(v View, at wal.LSN) int64 {
-	end := v.Lease.Note.End.LSN
+	end := v.Lease.Metadata.End.LSN
 	if v.Lease.Held || !v.Lease.Present || end <= at {
 		return 0
 	}
@@ -38,7 +38,7 @@ func missingBytesAt(v View, at wal.LSN) int64 {
 // unless other members should not wait for that WAL: this node cannot be the leader, or its WAL has diverged from the
 // cluster's lineage. That happens if a Patroni member was the leader meanwhile, or the remote cluster has diverged.
 func releaseAction(v View) Release {
-	b, last := v.Server.Branch, v.Last
+	b, last := v.Server.Branch, v.LastTask
 	switch {
 	case RolledBack(v):
 		return Release{Unable: true}
@@ -46,7 +46,7 @@ func releaseAction(v View) Release {
 		return Release{Target: last.Member, End: b.End}
 	case v.Server.Incomplete != "":
 		return Release{Unable: true}
-	case v.Self.Yields != "" || whyOffHistory(v.Cluster.History.Lines, b.History, b.End) != "" || whyDiverged(v) != "":
+	case v.Self.StepDown != "" || whyOffHistory(v.Cluster.History.Lines, b.History, b.End) != "" || whyDiverged(v) != "":
 		return Release{Unable: true}
 	}
 	return Release{End: b.End}
@@ -65,7 +65,7 @@ func awaitedLeader(v View, c Config) string {
 		return ""
 	}
 	had := v.releasedFor()
-	if here := v.Lease.HolderHere; here > 0 { // time during which it was absent does not count
+	if here := v.Lease.HolderPresentFor; here > 0 { // time during which it was absent does not count
 		had = min(had, here)
 	}
 	if !c.Dynamic.Pause && had > 2*(v.Lease.TTL+targetTimeout(c)) { // outlasts withinYieldPeriod
@@ -77,27 +77,27 @@ func awaitedLeader(v View, c Config) string {
 // releasedFor returns the time since the lease was released, counting only since the end of the last pause or DCS
 // outage, because no member could resume during those.
 func (v View) releasedFor() time.Duration {
-	if v.CalmFor > 0 {
-		return min(v.CalmFor, v.Lease.SeenFor)
+	if v.StableFor > 0 {
+		return min(v.StableFor, v.Lease.VersionAge)
 	}
-	return v.Lease.SeenFor
+	return v.Lease.VersionAge
 }
 
 // mayResume reports whether this node released the lease to another member after a clean shutdown, and so may have to
 // resume as the leader.
 func mayResume(v View) bool {
-	n := v.Lease.Note
+	n := v.Lease.Metadata
 	return v.Lease.Present && !v.Lease.Held && v.Lease.Holder == v.Self.Name && n.End.LSN != 0 && n.Target != "" &&
 		n.Target != v.Self.Name
 }
 
 // awaitLastLeader leaves the lease to the previous leader, or to a target that is about to have all of its WAL.
 func awaitLastLeader(v View, last string) Decision {
-	n := v.Lease.Note
+	n := v.Lease.Metadata
 	d := Decision{Reason: ReasonWaitTarget, Wake: shortInterval, Detail: fmt.Sprintf(
 		"the WAL of %s ends at %v, this node's at %v: only a member that has it all may lead while %s is here; if it cannot come back, stop its agent, or ask for a failover",
 		last, n.End, v.Server.Branch.End, last)}
-	if n.Target == v.Self.Name && v.Lease.SeenFor < time.Second {
+	if n.Target == v.Self.Name && v.Lease.VersionAge < time.Second {
 		d.Wake = 10 * time.Millisecond // the remaining WAL is in transit, and clients are waiting
 	}
 	return d
@@ -108,8 +108,8 @@ func whySwitchoverFailed(v View) string {
 	if !mayResume(v) {
 		return ""
 	}
-	n := v.Lease.Note
-	if p, ok := peer(v, n.Target); ok && p.Answered && p.End.LSN < n.End.LSN {
+	n := v.Lease.Metadata
+	if p, ok := peer(v, n.Target); ok && p.Reachable && p.End.LSN < n.End.LSN {
 		return fmt.Sprintf("%s has received the WAL up to %v only, and that of %s ends at %v; %s goes on, and nothing is lost", n.Target, p.End, v.Self.Name, n.End, v.Self.Name)
 	}
 	return fmt.Sprintf("%s did not take over; %s goes on", n.Target, v.Self.Name)

@@ -24,7 +24,7 @@ func leader(v View, c Config) Decision {
 		return Decision{Reason: ReasonOrphans, Detail: "the postmaster is gone, and the guard ends what is left of it",
 			Wake: 20 * time.Millisecond}
 	case s.Process == ProcessUnknown:
-		return Decision{Reason: ReasonGuardSilent, Detail: "the guard does not answer", Wake: shortInterval}
+		return Decision{Reason: ReasonGuardUnresponsive, Detail: "the guard does not answer", Wake: shortInterval}
 	case s.Incomplete != "" && s.Process == ProcessNone:
 		return incompleteLeader(v, c)
 	case c.Dynamic.StandbyCluster:
@@ -35,7 +35,7 @@ func leader(v View, c Config) Decision {
 		return Decision{Reason: ReasonForeignServer, Wake: time.Second,
 			Actions: []Action{Fence{Why: "the postmaster is not this node's guard's child"}},
 			Detail:  "a postmaster that this node did not start runs in the data directory: it is stopped, and started again under the guard"}
-	case !s.Answers:
+	case !s.Responsive:
 		return leaderUnresponsive(v, c)
 	case s.Role == RoleReplica:
 		return promoting(v, c)
@@ -53,7 +53,7 @@ func leading(v View, c Config) Decision {
 	}
 	d := Decision{Reason: ReasonLeader, Detail: fmt.Sprintf("leader of epoch %d at %v", v.Lease.Epoch,
 		v.Server.Branch.End)}
-	if v.Self.Unfit != "" || v.Self.Yields != "" {
+	if v.Self.Ineligible != "" || v.Self.StepDown != "" {
 		return ineligibleLeader(v, c)
 	}
 	if !v.Cluster.Initialize.Valid() && v.Server.SystemID != "" {
@@ -65,12 +65,12 @@ func leading(v View, c Config) Decision {
 
 // ineligibleLeader hands over to another member if one can be promoted. An ineligible primary is better than none.
 func ineligibleLeader(v View, c Config) Decision {
-	d := Decision{Reason: ReasonUnfit, Detail: "this node must not lead: " + v.Self.Unfit, Ask: !peersFresh(v),
+	d := Decision{Reason: ReasonIneligibleLeader, Detail: "this node must not lead: " + v.Self.Ineligible, PollPeers: !peersFresh(v),
 		Wake: c.Dynamic.LoopWait}
-	if v.Self.Unfit == "" {
-		d.Detail = "another member is to lead: " + v.Self.Yields
+	if v.Self.Ineligible == "" {
+		d.Detail = "another member is to lead: " + v.Self.StepDown
 	}
-	if d.Ask {
+	if d.PollPeers {
 		return d
 	}
 	if best := first(Promotable(v, c)); mayHandOver(v, best) {
@@ -110,8 +110,8 @@ func promoting(v View, c Config) Decision {
 	}) {
 		p.ID += fmt.Sprintf("+%d", p.Timeline) // A further promotion in the same epoch needs its own identity.
 	}
-	announced := v.Lease.Note.Promotion.ID == p.ID
-	if v.Last.Kind == TaskPromote && v.Last.Impossible && v.Last.Ago < c.Dynamic.TTL {
+	announced := v.Lease.Metadata.Promotion.ID == p.ID
+	if v.LastTask.Kind == TaskPromote && v.LastTask.Permanent && v.LastTask.Ago < c.Dynamic.TTL {
 		return refusedPromotion(v, c, d)
 	}
 	if v.Server.Incomplete != "" && v.Server.StartedAs != RolePrimary {
@@ -120,16 +120,16 @@ func promoting(v View, c Config) Decision {
 		d.Actions = []Action{Release{}}
 		return d
 	}
-	if why := whyDiverged(v); why != "" && !announced && !v.Server.Restore.Here {
-		if (v.Lease.Note.Promotion.ID != "" || v.Lease.Note.Follows) && !peersFresh(v) {
-			d.Ask, d.Wake = true, shortInterval // see effectiveMetadata
+	if why := whyDiverged(v); why != "" && !announced && !v.Server.Restore.Present {
+		if (v.Lease.Metadata.Promotion.ID != "" || v.Lease.Metadata.StandbyLeader) && !peersFresh(v) {
+			d.PollPeers, d.Wake = true, shortInterval // see effectiveMetadata
 			return d
 		}
 		d.Reason, d.Detail = ReasonNotEligible, "this node took the lease but must not lead: "+why
 		d.Actions = []Action{Release{}}
 		return d
 	}
-	if v.Lease.Left <= 2*v.Self.FencePause {
+	if v.Lease.Remaining <= 2*v.Self.FenceHeadStart {
 		d.Detail = "promotion waits for a renewal: too little of the lease is left"
 		d.Wake = shortInterval
 		return d
@@ -143,9 +143,9 @@ func promoting(v View, c Config) Decision {
 		return d
 	}
 	d = attempt(v, TaskPromote, d, Promote{Promotion: p})
-	if v.Last.Kind == TaskPromote && v.Last.Failed != "" && v.Last.Times >= 3 && !c.Dynamic.Pause {
-		d.Detail = fmt.Sprintf("promotion failed %d times (%s): another member should try", v.Last.Times, v.Last.Failed)
-		d.Actions = []Action{Fence{Why: d.Detail, StepDown: "its promotion failed: " + v.Last.Failed}}
+	if v.LastTask.Kind == TaskPromote && v.LastTask.Failed != "" && v.LastTask.Failures >= 3 && !c.Dynamic.Pause {
+		d.Detail = fmt.Sprintf("promotion failed %d times (%s): another member should try", v.LastTask.Failures, v.LastTask.Failed)
+		d.Actions = []Action{Fence{Why: d.Detail, StepDown: "its promotion failed: " + v.LastTask.Failed}}
 		return d
 	}
 	return d
@@ -161,7 +161,7 @@ func nextPromotion(v View) cluster.Promotion {
 // complete, so the lease is kept and renewed until the server has exited. The server is fenced unless the cluster is
 // paused.
 func refusedPromotion(v View, c Config, d Decision) Decision {
-	d.Reason, d.Detail = ReasonNotEligible, "the lease goes back: "+v.Last.Failed
+	d.Reason, d.Detail = ReasonNotEligible, "the lease goes back: "+v.LastTask.Failed
 	switch {
 	case v.Server.StartedAs != RolePrimary:
 		d.Actions = []Action{Release{}}
@@ -170,7 +170,7 @@ func refusedPromotion(v View, c Config, d Decision) Decision {
 		d.Actions = []Action{Fence{Why: d.Detail}}
 		return d
 	}
-	d.Detail = "in pause: the lease is kept, because an earlier promotion may still come about: " + v.Last.Failed
+	d.Detail = "in pause: the lease is kept, because an earlier promotion may still come about: " + v.LastTask.Failed
 	return d
 }
 
@@ -184,18 +184,18 @@ func leaderUnresponsive(v View, c Config) Decision {
 	d := Decision{Reason: ReasonStarting, Detail: fmt.Sprintf("PostgreSQL has not answered for %v (limit %v)",
 		round(v.Server.DownFor), limit), Wake: time.Second}
 	if v.Server.LockedOut != "" {
-		d.Reason = ReasonNotAnswering
+		d.Reason = ReasonUnresponsive
 		d.Detail = fmt.Sprintf("PostgreSQL has rejected the agent's login for %v (primary_start_timeout is %v): %s",
 			round(v.Server.DownFor), limit, v.Server.LockedOut)
 	}
 	overdue := v.Server.DownFor > cmp.Or(limit, unresponsiveTimeout)
-	if overdue || v.Self.Yields != "" && v.Server.DownFor > unresponsiveTimeout {
+	if overdue || v.Self.StepDown != "" && v.Server.DownFor > unresponsiveTimeout {
 		d.Reason = ReasonStartTimeout
-		if v.Self.Yields != "" { // with a full disk, a server may start but reject all connections
-			d.Reason, d.Detail = ReasonUnfit, "PostgreSQL does not answer, and "+v.Self.Yields
+		if v.Self.StepDown != "" { // with a full disk, a server may start but reject all connections
+			d.Reason, d.Detail = ReasonIneligibleLeader, "PostgreSQL does not answer, and "+v.Self.StepDown
 		}
 		if !peersFresh(v) {
-			d.Ask = true
+			d.PollPeers = true
 			return d
 		}
 		if best, ok := replacement(v, c, overdue); ok {
@@ -211,8 +211,8 @@ func leaderUnresponsive(v View, c Config) Decision {
 // startTimeout returns how long a primary may take to start. As in Patroni, the timeout of a restart request overrides
 // primary_start_timeout.
 func startTimeout(v View, c Config) time.Duration {
-	if v.Server.StartLimit > 0 {
-		return v.Server.StartLimit
+	if v.Server.StartTimeout > 0 {
+		return v.Server.StartTimeout
 	}
 	return c.Dynamic.PrimaryStartTimeout
 }
@@ -225,7 +225,7 @@ func leaderDown(v View, c Config) Decision {
 	limit := startTimeout(v, c)
 	// Hand over early only for a failure that also keeps this node from acquiring the lease again at once. For any
 	// other failure, the start is retried.
-	broken := v.Self.Yields
+	broken := v.Self.StepDown
 	overdue := v.Server.DownFor > limit && v.Server.WasPrimary
 	if overdue || broken != "" {
 		d := Decision{Reason: ReasonStartTimeout,
@@ -234,7 +234,7 @@ func leaderDown(v View, c Config) Decision {
 			d.Reason, d.Detail = ReasonStartFailed, broken
 		}
 		if !peersFresh(v) {
-			d.Ask, d.Wake = true, time.Second
+			d.PollPeers, d.Wake = true, time.Second
 			return d
 		}
 		if best, ok := replacement(v, c, overdue); ok {
@@ -242,9 +242,9 @@ func leaderDown(v View, c Config) Decision {
 			d.Actions = []Action{Release{Unable: true}}
 			return d
 		}
-		if broken != "" && v.Server.Branch.End.LSN == 0 && v.Server.Data == DataReady && retryIn(v, TaskMeasure) == 0 {
+		if broken != "" && v.Server.Branch.End.LSN == 0 && v.Server.Data == DataReady && retryIn(v, TaskFindWALEnd) == 0 {
 			d.Detail += "; finding out where the local WAL ends, to compare it with that of the others"
-			d.Actions = []Action{Measure{}}
+			d.Actions = []Action{FindWALEnd{}}
 			return d
 		}
 	}
@@ -254,7 +254,7 @@ func leaderDown(v View, c Config) Decision {
 // startLeader starts the leader's PostgreSQL again.
 func startLeader(v View, c Config) Decision {
 	d := Decision{Reason: ReasonRestarting}
-	if v.Tries.of(TaskStartPrimary).persistent() {
+	if v.Retries.of(TaskStartPrimary).persistent() {
 		d.Reason = ReasonStartFailed
 	}
 	if mayContinueTimeline(v) {
@@ -271,7 +271,7 @@ func startLeader(v View, c Config) Decision {
 func replacement(v View, c Config, overdue bool) (name string, ok bool) {
 	mine := v.Server.Branch.End.LSN
 	for _, p := range Promotable(v, c) {
-		if p.May && (p.Running || overdue || mine != 0 && p.End.LSN >= mine) {
+		if p.Eligible && (p.Running || overdue || mine != 0 && p.End.LSN >= mine) {
 			return p.Name, true
 		}
 	}

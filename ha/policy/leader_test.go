@@ -28,9 +28,9 @@ func TestStartInPlaceChecksPromotionID(t *testing.T) {
 		"2/a/s": policy.StartPrimary{}, "3/a/s": policy.StartReplica{}, "": policy.StartReplica{},
 	} {
 		v, c := leaderView()
-		v.Lease.Renewed = 0
-		v.Lease.Note.Promotion = cluster.Promotion{Timeline: 2, LSN: 0x3000000, ID: "2/a/s"}
-		v.Server.Process, v.Server.Answers, v.Server.Role = policy.ProcessNone, false, policy.RoleUnknown
+		v.Lease.SinceRenewal = 0
+		v.Lease.Metadata.Promotion = cluster.Promotion{Timeline: 2, LSN: 0x3000000, ID: "2/a/s"}
+		v.Server.Process, v.Server.Responsive, v.Server.Role = policy.ProcessNone, false, policy.RoleUnknown
 		v.Server.WasPrimary = true
 		v.Server.Branch = cluster.Branch{
 			End: wal.Position{Timeline: 2, LSN: 0x3000100}, History: wal.History{Tip: 2},
@@ -46,11 +46,11 @@ func TestStartInPlaceChecksPromotionID(t *testing.T) {
 func TestDivergedHolderIsNotWaitedFor(t *testing.T) {
 	v, c := leaderView()
 	v.Lease.Open, v.Lease.Unreleased, v.Lease.Verdict = false, true, policy.VerdictNone
-	v.Server.Process, v.Server.Answers, v.Server.Role, v.Server.StartedAs = policy.ProcessNone, false, 0, 0
+	v.Server.Process, v.Server.Responsive, v.Server.Role, v.Server.StartedAs = policy.ProcessNone, false, 0, 0
 	end := wal.Position{Timeline: 2, LSN: 0x3000000}
 	v.Server.Branch = cluster.Branch{End: end, History: wal.History{Tip: 2,
 		Switches: []wal.Switch{{Timeline: 1, LSN: 0x2000000}}}}
 	require.Equal(t, []policy.Action{policy.Release{End: end}}, policy.Decide(v, c).Actions)
-	v.Lease.Note.Promotion = cluster.Promotion{Timeline: 2, LSN: 0x2000000, ID: "2-a/s1"}
+	v.Lease.Metadata.Promotion = cluster.Promotion{Timeline: 2, LSN: 0x2000000, ID: "2-a/s1"}
 	require.Equal(t, []policy.Action{policy.Release{Unable: true}}, policy.Decide(v, c).Actions)
 }

@@ -16,7 +16,7 @@ import (
 func whyDiverged(v View) string {
 	b := v.Server.Branch
 	from := v.Server.Upstream
-	if v.Server.Alone {
+	if v.Server.Reconnected {
 		from = ""
 	}
 	return whyBranchDiverged(v, b.History, b.End, b.Promotions, from)
@@ -25,7 +25,7 @@ func whyDiverged(v View) string {
 // whyBranchDiverged is like whyDiverged for the branch of any server, which streams from the member from. It uses the
 // lease record, or the history key if an operator has deleted the record.
 func whyBranchDiverged(v View, h wal.History, end wal.Position, mine []cluster.Promotion, from string) string {
-	if v.Lease.Note.Promotion.ID == "" && !v.Lease.Note.Follows {
+	if v.Lease.Metadata.Promotion.ID == "" && !v.Lease.Metadata.StandbyLeader {
 		if why := whyOffHistory(v.Cluster.History.Lines, h, end); why != "" && !noMemberOnHistory(v) {
 			return why
 		}
@@ -33,9 +33,9 @@ func whyBranchDiverged(v View, h wal.History, end wal.Position, mine []cluster.P
 	}
 	meta := effectiveMetadata(v)
 	if v.Cluster.Config.StandbyCluster { // the leader gets its data from the remote cluster, whatever it has now
-		meta.Outside = nil
+		meta.RemotePromotions = nil
 	}
-	if meta.Follows && noMemberOnLineage(v, meta) {
+	if meta.StandbyLeader && noMemberOnLineage(v, meta) {
 		return ""
 	}
 	return whyOffLineage(meta, h, end, mine, from)
@@ -44,10 +44,10 @@ func whyBranchDiverged(v View, h wal.History, end wal.Position, mine []cluster.P
 // noMemberOnLineage reports whether all members have responded, including the standby leader that wrote the record, and
 // none has the WAL that the record describes. That leader replaced its data and could not update the record. The
 // recorded lineage then no longer exists and disqualifies no member.
-func noMemberOnLineage(v View, meta cluster.Note) bool {
+func noMemberOnLineage(v View, meta cluster.LeaseMetadata) bool {
 	b, writer := v.Server.Branch, v.Lease.Holder == v.Self.Name
 	for _, p := range v.Peers {
-		if !p.Answered || !noData(v, p) && whyOffLineage(meta, p.History, p.End, p.Promotions, "") == "" {
+		if !p.Reachable || !noData(v, p) && whyOffLineage(meta, p.History, p.End, p.Promotions, "") == "" {
 			return false
 		}
 		writer = writer || p.Name == v.Lease.Holder
@@ -61,12 +61,12 @@ func noMemberOnLineage(v View, meta cluster.Note) bool {
 func noMemberOnHistory(v View) bool {
 	lines, b := v.Cluster.History.Lines, v.Server.Branch
 	return whyOffHistory(lines, b.History, b.End) != "" && !slices.ContainsFunc(v.Peers, func(p Peer) bool {
-		return !p.Answered || !noData(v, p) && whyOffHistory(lines, p.History, p.End) == ""
+		return !p.Reachable || !noData(v, p) && whyOffHistory(lines, p.History, p.End) == ""
 	})
 }
 
 // whyOffHistory returns why a branch contradicts the history key, or "" if it does not.
-func whyOffHistory(lines []cluster.HistoryLine, h wal.History, end wal.Position) string {
+func whyOffHistory(lines []cluster.HistoryEntry, h wal.History, end wal.Position) string {
 	for _, l := range lines {
 		if end.Timeline == l.Timeline && end.LSN > l.LSN {
 			return fmt.Sprintf("its WAL on timeline %d ends at %v, beyond %v, where the key history says that the timeline ended", end.Timeline, end.LSN, l.LSN)
@@ -84,13 +84,13 @@ func whyOffHistory(lines []cluster.HistoryLine, h wal.History, end wal.Position)
 
 // effectiveMetadata returns the lease metadata without promotions that were announced but certainly never happened. The
 // lineage that such an announcement replaced applies again.
-func effectiveMetadata(v View) cluster.Note {
-	n := v.Lease.Note
+func effectiveMetadata(v View) cluster.LeaseMetadata {
+	n := v.Lease.Metadata
 	for n.Promotion.ID != "" && (neverPromoted(v, n.Promotion) || neverPromotedHere(v, n.Promotion)) {
 		if n.Before == nil { // the earlier promotions did happen: the announcement continued their lineage
-			return n.Without()
+			return n.WithoutPromotion()
 		}
-		n = n.Without()
+		n = n.WithoutPromotion()
 	}
 	return n
 }
@@ -98,14 +98,14 @@ func effectiveMetadata(v View) cluster.Note {
 // neverPromoted reports whether an announced promotion certainly never happened: the announcing member responds, and is
 // on an earlier timeline or has no data. Once another member may acquire the lease, the promotion can no longer happen.
 func neverPromoted(v View, announced cluster.Promotion) bool {
-	announcer := announced.Maker()
+	announcer := announced.Member()
 	if announcer == "" || !v.Lease.mayAcquire() && !v.Lease.Open || promotionWitnessed(v, announced) {
 		return false
 	}
 	end, primary, none := v.Server.Branch.End, v.Server.Role == RolePrimary, v.Server.Data == DataEmpty
 	if announcer != v.Self.Name {
 		p, ok := peer(v, announcer)
-		if !ok || !p.Answered || p.Age > maxPeerAge {
+		if !ok || !p.Reachable || p.Age > maxPeerAge {
 			return false
 		}
 		end, primary, none = p.End, p.Running && !p.InRecovery, noData(v, p)
@@ -118,9 +118,9 @@ func neverPromoted(v View, announced cluster.Promotion) bool {
 // from the remote cluster. A member records a promotion before it performs it, so one that has kept its state knows.
 func neverPromotedHere(v View, announced cluster.Promotion) bool {
 	s := v.Server
-	keptState := v.Store.LastHolder == v.Self.Name && !s.Restore.Here
+	keptState := v.Store.LastHolder == v.Self.Name && !s.Restore.Present
 	leaseFree := v.Lease.mayAcquire() || v.Lease.Open
-	if announced.Maker() != v.Self.Name || !keptState || !leaseFree || promotionWitnessed(v, announced) {
+	if announced.Member() != v.Self.Name || !keptState || !leaseFree || promotionWitnessed(v, announced) {
 		return false
 	}
 	made := slices.ContainsFunc(s.Branch.Promotions, func(p cluster.Promotion) bool { return p.ID == announced.ID })
@@ -141,14 +141,14 @@ func noData(v View, p Peer) bool {
 // may respond under its name.
 func promotionWitnessed(v View, made cluster.Promotion) bool {
 	is := func(p cluster.Promotion) bool { return p.ID == made.ID }
-	return v.Self.Name != made.Maker() && slices.ContainsFunc(v.Server.Branch.Promotions, is) ||
+	return v.Self.Name != made.Member() && slices.ContainsFunc(v.Server.Branch.Promotions, is) ||
 		slices.ContainsFunc(v.Peers, func(p Peer) bool {
-			return p.Answered && p.Name != made.Maker() && slices.ContainsFunc(p.Promotions, is)
+			return p.Reachable && p.Name != made.Member() && slices.ContainsFunc(p.Promotions, is)
 		})
 }
 
-func whyOffLineage(meta cluster.Note, h wal.History, end wal.Position, mine []cluster.Promotion, from string) string {
-	line, confirmed := meta.Line(), wal.Timeline(0)
+func whyOffLineage(meta cluster.LeaseMetadata, h wal.History, end wal.Position, mine []cluster.Promotion, from string) string {
+	line, confirmed := meta.Lineage(), wal.Timeline(0)
 	for _, p := range slices.Backward(line) {
 		// The state directory can name a promotion that a rolled-back data directory has not reached.
 		reached := func(m cluster.Promotion) bool { return m.ID == p.ID && (end.LSN == 0 || m.Timeline <= end.Timeline) }
@@ -169,11 +169,11 @@ func whyOffLineage(meta cluster.Note, h wal.History, end wal.Position, mine []cl
 		switch id := promotionID(mine, p.Timeline); {
 		case id != "":
 			return fmt.Sprintf("its timeline %d was made by another promotion than the cluster's", p.Timeline)
-		case p.Maker() != "" && p.Maker() != from:
-			return fmt.Sprintf("it is not known which promotion made its timeline %d, and it does not follow %s, which made the cluster's", p.Timeline, p.Maker())
+		case p.Member() != "" && p.Member() != from:
+			return fmt.Sprintf("it is not known which promotion made its timeline %d, and it does not follow %s, which made the cluster's", p.Timeline, p.Member())
 		}
 	}
-	for _, p := range meta.Outside {
+	for _, p := range meta.RemotePromotions {
 		begin, on := h.Begin(p.Timeline)
 		if p.Timeline > confirmed && (end.Timeline < p.Timeline && end.LSN > p.LSN ||
 			end.Timeline >= p.Timeline && h.Known() && (!on || begin != p.LSN)) {
@@ -183,7 +183,7 @@ func whyOffLineage(meta cluster.Note, h wal.History, end wal.Position, mine []cl
 	// Every promotion of a pgregent member is announced in the record. One that is no longer listed there was
 	// superseded by another lineage.
 	for _, m := range mine {
-		after := len(line) > 0 && m.Timeline > line[0].Timeline || len(line) == 0 && meta.Follows
+		after := len(line) > 0 && m.Timeline > line[0].Timeline || len(line) == 0 && meta.StandbyLeader
 		if _, on := h.Begin(m.Timeline); after && on && m.Timeline <= end.Timeline &&
 			!slices.ContainsFunc(line, func(p cluster.Promotion) bool { return p.ID == m.ID }) {
 			return fmt.Sprintf("its timeline %d is not part of the cluster's history", m.Timeline)
@@ -215,7 +215,7 @@ func mayContinueTimeline(v View) bool {
 	if v.Server.Rollback.Unconfirmed || overwritten != 0 && overwritten == localTimeline(v) {
 		return false
 	}
-	last := v.Lease.Note.Promotion
+	last := v.Lease.Metadata.Promotion
 	known := last.Timeline
 	if lines := v.Cluster.History.Lines; len(lines) > 0 {
 		known = max(known, lines[len(lines)-1].Timeline+1)

@@ -18,7 +18,7 @@ const FailsafeRemedy = "start the missing members; or, only if you are certain t
 // operator. While the cluster has a leader, the leader does that (see switchover). d is the decision without a refusal.
 func refuseFailover(v View, c Config, d Decision) Decision {
 	leaderless := v.Cluster.Leader.Name == "" || v.Lease.mayAcquire()
-	idle := len(d.Actions) == 0 && !v.Lease.Open && !v.Stop
+	idle := len(d.Actions) == 0 && !v.Lease.Open && !v.Stopping
 	if !namesThisNode(v) || !leaderless || !idle || v.Store.Failed {
 		return d
 	}
@@ -34,10 +34,10 @@ func refuseFailover(v View, c Config, d Decision) Decision {
 // failoverObstacle returns why the request has to be refused, or "" if it may still succeed.
 func failoverObstacle(v View, c Config, d Decision) string {
 	f := v.Failsafe
-	if why := f.whyNoVote(v.Self.Name, f.Voteless); why != "" {
+	if why := f.whyNoVote(v.Self.Name, f.VoterStateLost); why != "" {
 		return why + "; " + FailsafeRemedy
 	}
-	polledSinceRequest := f.Polled && !f.Voting && f.Voted <= v.RequestedFor
+	polledSinceRequest := f.Polled && !f.Voting && f.SinceVoteRequest <= v.RequestedFor
 	if d.Reason == ReasonWaitVotes && polledSinceRequest {
 		refusals := make([]string, len(f.Refused))
 		for i, r := range f.Refused {
@@ -47,10 +47,10 @@ func failoverObstacle(v View, c Config, d Decision) string {
 			FailsafeRemedy)
 	}
 	// A grant to a leader that has died expires within a ttl, like its lease. One that lasts longer was renewed.
-	granted := f.PromisedTo != "" && (!v.Lease.Takeable || f.Accepted)
-	if granted && v.RequestedFor+f.PromisedFor > c.Dynamic.TTL {
+	granted := f.GrantedTo != "" && (!v.Lease.Acquirable || f.GrantedToPatroni)
+	if granted && v.RequestedFor+f.GrantRemaining > c.Dynamic.TTL {
 		return fmt.Sprintf("%s is running on a failsafe grant of this member; restore its access to the DCS or stop "+
-			"it, then repeat the failover", f.PromisedTo)
+			"it, then repeat the failover", f.GrantedTo)
 	}
 
 	// After a release, the candidate and then the previous leader each have targetTimeout to acquire the lease.

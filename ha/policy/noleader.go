@@ -12,20 +12,20 @@ func noLeader(v View, c Config) Decision {
 	if d, ok := prepareForRace(v, c); ok {
 		return d
 	}
-	if (v.Server.Data == DataEmpty || v.Server.Data == DataInterrupted) && v.Self.Restores &&
+	if (v.Server.Data == DataEmpty || v.Server.Data == DataInterrupted) && v.Self.CanCloneWithoutLeader &&
 		v.Cluster.Initialize.Valid() {
 		// Restored data becomes the leader automatically only if no other member can have data; see restored.
 		return attempt(v, TaskClone, Decision{Reason: ReasonCloning, Wake: shortInterval,
 			Detail: "nobody leads, and this node has no data: getting it from a backup"}, Clone{})
 	}
-	if RolledBack(v) && (!v.Server.Restore.Here || v.Server.Process == ProcessNone) {
+	if RolledBack(v) && (!v.Server.Restore.Present || v.Server.Process == ProcessNone) {
 		return rolledBack(v, c)
 	}
-	if v.Server.Restore.Here {
+	if v.Server.Restore.Present {
 		return restored(v, c)
 	}
 	overrule := forcedTakeover(v, c)
-	targeted := !v.Lease.Held && v.Lease.Note.Target == v.Self.Name && missingBytes(v) == 0
+	targeted := !v.Lease.Held && v.Lease.Metadata.Target == v.Self.Name && missingBytes(v) == 0
 	if last := awaitedLeader(v, c); missingBytes(v) > 0 && last != "" && !overrule {
 		return awaitLastLeader(v, last)
 	}
@@ -47,7 +47,7 @@ func noLeader(v View, c Config) Decision {
 // stayOut leaves the lease to other members. It still polls them, because their responses may show that the promotion
 // that disqualifies this node never happened (see effectiveMetadata).
 func stayOut(v View, r Reason, why string) Decision {
-	return Decision{Reason: r, Detail: why, Ask: !peersFresh(v), Wake: time.Second}
+	return Decision{Reason: r, Detail: why, PollPeers: !peersFresh(v), Wake: time.Second}
 }
 
 // prepareForRace establishes the preconditions of the leader race: no server runs outside the guard, and the end of the
@@ -63,7 +63,7 @@ func prepareForRace(v View, c Config) (Decision, bool) {
 		return recovering(v, d), true
 	case v.Server.Data == DataReady && v.Server.Process == ProcessNone && v.Server.Branch.End.LSN == 0:
 		d.Detail = "nobody leads: finding out where the local WAL ends"
-		return attempt(v, TaskMeasure, d, Measure{}), true
+		return attempt(v, TaskFindWALEnd, d, FindWALEnd{}), true
 	case v.Server.Data == DataReady && v.Server.Process == ProcessNone && historyIncomplete(v) && whyDiverged(v) != "":
 		d.Detail = "no leader: starting PostgreSQL read-only to read the history of its latest timeline"
 		return attempt(v, TaskStartReplica, d, StartReplica{}), true
@@ -82,13 +82,13 @@ func historyIncomplete(v View) bool {
 // delay the failover.
 func waitForLease(v View) Decision {
 	d := Decision{Reason: ReasonWaitLease, Detail: "nobody leads, and the lease may not be taken yet: " +
-		v.Lease.TakeWhy, Wake: shortInterval}
-	if in := v.Lease.TakeIn; in > 0 {
+		v.Lease.AcquireDetail, Wake: shortInterval}
+	if in := v.Lease.AcquirableIn; in > 0 {
 		d.Wake = in
 		if ahead := in - time.Second; ahead > 0 {
 			d.Wake = ahead
 		} else if !peersFresh(v) {
-			d.Ask = true
+			d.PollPeers = true
 		}
 	}
 	return d
@@ -104,21 +104,21 @@ func honorRelease(v View, c Config) (Decision, bool) {
 	if left <= 0 {
 		return Decision{}, false
 	}
-	n := v.Lease.Note
+	n := v.Lease.Metadata
 	d := Decision{Reason: ReasonWaitTarget, Wake: min(left, time.Second)}
 	switch {
 	case n.Target != "" && n.Target != v.Self.Name:
 		// If this node has all of the WAL and the target does not, do not wait for the full timeout. Poll the target
 		// again once it has had time to determine its position.
-		if p, ok := peer(v, n.Target); ok && v.Lease.SeenFor > maxPeerAge && n.End.LSN != 0 &&
+		if p, ok := peer(v, n.Target); ok && v.Lease.VersionAge > maxPeerAge && n.End.LSN != 0 &&
 			n.End.LSN <= v.Server.Branch.End.LSN {
-			if !p.Asked || p.Age > maxPeerAge/2 {
-				d.Ask, d.Wake = true, shortInterval
-			} else if !p.Answered || p.End.LSN < n.End.LSN {
+			if !p.Polled || p.Age > maxPeerAge/2 {
+				d.PollPeers, d.Wake = true, shortInterval
+			} else if !p.Reachable || p.End.LSN < n.End.LSN {
 				return Decision{}, false
 			}
 		} else {
-			d.Wake = min(d.Wake, max(maxPeerAge-v.Lease.SeenFor, shortInterval))
+			d.Wake = min(d.Wake, max(maxPeerAge-v.Lease.VersionAge, shortInterval))
 		}
 		d.Detail = fmt.Sprintf("the lease was released for %s, which has %v to take it", n.Target, round(left))
 		return d, true
@@ -134,43 +134,43 @@ func honorRelease(v View, c Config) (Decision, bool) {
 // overrule set, the request wins regardless of WAL positions.
 func leaderRace(v View, c Config, overrule bool) Decision {
 	if !peersFresh(v) {
-		d := Decision{Reason: ReasonNoLeader, Detail: "nobody leads: asking the members", Ask: true, Wake: time.Second}
+		d := Decision{Reason: ReasonNoLeader, Detail: "nobody leads: asking the members", PollPeers: true, Wake: time.Second}
 		if v.Lease.NeedVotes && v.Failsafe.Polled {
 			d = requestVotes(v, "nobody leads") // votes are still missing
-			d.Ask = true
+			d.PollPeers = true
 		}
 		return d
 	}
 	all, r, mine := Promotable(v, c), v.Cluster.Failover, v.Server.Branch.End
 	if i := slices.IndexFunc(all, positionPending(v, c)); i >= 0 && !overrule {
 		return Decision{Reason: ReasonNoLeader, Detail: fmt.Sprintf(
-			"nobody leads: %s is finding out where its WAL ends", all[i].Name), Ask: true, Wake: positionTimeout / 50}
+			"nobody leads: %s is finding out where its WAL ends", all[i].Name), PollPeers: true, Wake: positionTimeout / 50}
 	}
 	lost := func(to Candidate, why string) Decision {
 		// Check again soon: the positions were read at different times, and the other member may not act.
-		return Decision{Reason: ReasonNotBest, Detail: why, Ask: to.Age > shortInterval, Wake: shortInterval}
+		return Decision{Reason: ReasonNotBest, Detail: why, PollPeers: to.Age > shortInterval, Wake: shortInterval}
 	}
-	if p := named(all, r.Candidate); p.May && p.Running && p.InRecovery && r.Err == nil && r.ScheduledAt.IsZero() &&
+	if p := named(all, r.Candidate); p.Eligible && p.Running && p.InRecovery && r.Err == nil && r.ScheduledAt.IsZero() &&
 		(requestOverrules(v, c) || p.End.LSN >= mine.LSN) {
 		return lost(p, fmt.Sprintf("a request names %s, which is healthy", p.Name))
 	}
 	me := thisNode(v)
 	for _, p := range all {
 		switch {
-		case p.Patroni && p.Answered && p.Running && !p.InRecovery:
+		case p.Patroni && p.Reachable && p.Running && !p.InRecovery:
 			// As in Patroni, do not promote while a Patroni primary has not yet noticed that it lost the leader key.
 			return lost(p, fmt.Sprintf("another member is to lead: %s (a Patroni member) still runs as primary",
 				p.Name))
-		case !p.May, overrule, compareCandidates(p.Peer, me) > 0, namesThisNode(v) && p.End.LSN <= mine.LSN,
+		case !p.Eligible, overrule, compareCandidates(p.Peer, me) > 0, namesThisNode(v) && p.End.LSN <= mine.LSN,
 			lacksQuorum(v, c, p.Peer):
-		case p.Patroni && (p.End == mine || v.Lease.SeenFor > 2*v.Lease.TTL+10*time.Second):
+		case p.Patroni && (p.End == mine || v.Lease.VersionAge > 2*v.Lease.TTL+10*time.Second):
 			// A Patroni member defers to any member with more WAL, on any branch, so do not wait for it indefinitely.
 		default:
 			return lost(p, "another member is to lead: "+describePreference(p.Peer, me, "this node"))
 		}
 	}
 	if why := whyNoQuorum(v, c); why != "" && !overrule {
-		return Decision{Reason: ReasonNotEligible, Detail: "nobody leads, and this node cannot: " + why, Ask: true,
+		return Decision{Reason: ReasonNotEligible, Detail: "nobody leads, and this node cannot: " + why, PollPeers: true,
 			Wake: shortInterval / 2} // a response may have been too old
 	}
 	return acquire(v, fmt.Sprintf("this node is the best of %d candidates that answer, at %v", 1+reachablePeers(v), mine))
@@ -183,10 +183,10 @@ func leaderRace(v View, c Config, overrule bool) Decision {
 func positionPending(v View, c Config) func(Candidate) bool {
 	free := v.releasedFor()
 	if v.Lease.Held {
-		free = min(v.Lease.SeenFor-v.Lease.TTL, free)
+		free = min(v.Lease.VersionAge-v.Lease.TTL, free)
 	}
 	return func(p Candidate) bool {
-		unknown := p.Soon && p.End.LSN == 0 && !p.Running || (p.May || p.RolledBack) && p.Reading
+		unknown := p.Transient && p.End.LSN == 0 && !p.Running || (p.Eligible || p.RolledBack) && p.ReplayingLocalWAL
 		return free <= positionTimeout && unknown && !p.Patroni && p.History.Known() && p.StoreAge <= c.Dynamic.LoopWait
 	}
 }
@@ -204,7 +204,7 @@ func thisNode(v View) Peer {
 func reachablePeers(v View) int {
 	n := 0
 	for _, p := range v.Peers {
-		if p.Answered {
+		if p.Reachable {
 			n++
 		}
 	}
@@ -216,19 +216,19 @@ func acquire(v View, why string) Decision {
 		return requestVotes(v, why)
 	}
 	r := v.Cluster.Failover
-	t := Take{}
+	t := Acquire{}
 	if r.Present && r.Err == nil && r.Requested() && requestDue(v) {
 		t.ClearFailover, t.Why = true, whySwitchoverFailed(v)
 	}
 	if _, here := v.Cluster.Member(v.Lease.Holder); missingBytes(v) > 0 && !here {
-		t.Without = v.Lease.Holder // it may return while the transaction is in flight
+		t.IfAbsent = v.Lease.Holder // it may return while the transaction is in flight
 	}
-	if v.Server.Answers && v.Server.Role == RoleReplica && !v.Cluster.Config.StandbyCluster {
+	if v.Server.Responsive && v.Server.Role == RoleReplica && !v.Cluster.Config.StandbyCluster {
 		// The lineage was checked against the record that this transaction replaces, so no further check is needed
 		// before the announcement. Combining the two shortens the outage by one DCS transaction.
 		t.Announce = nextPromotion(v)
 	}
-	return Decision{Reason: ReasonTaking, Detail: why + "; " + v.Lease.TakeWhy + describeLoss(v), Wake: shortInterval,
+	return Decision{Reason: ReasonAcquiring, Detail: why + "; " + v.Lease.AcquireDetail + describeLoss(v), Wake: shortInterval,
 		Actions: []Action{t}}
 }
 

@@ -42,9 +42,9 @@ func refuseBusy(v View, d Decision) Decision {
 	if v.Restart != nil {
 		d.Actions = append(d.Actions, Refuse{Request: RequestRestart, Why: string(v.Task.Kind) + textInProgress})
 	}
-	if r := v.Reinit; r != nil && r.Force && !r.Copying && !v.Lease.Open {
+	if r := v.Reinit; r != nil && r.Force && !r.CloneStarted && !v.Lease.Open {
 		switch v.Task.Kind {
-		case TaskClone, TaskRewind, TaskMeasure, TaskStartReplica, TaskRestart:
+		case TaskClone, TaskRewind, TaskFindWALEnd, TaskStartReplica, TaskRestart:
 			d.Actions = append(d.Actions, Cancel{Why: "an operator asked to make this replica anew"})
 		}
 	}
@@ -82,7 +82,7 @@ func restart(v View, c Config, a Restart, why string) (Decision, bool) {
 		detail := why + ", but " + fmt.Sprintf(format, args...)
 		return refuse(request, textNotRestart+": "+fmt.Sprintf(format, args...), detail), true
 	}
-	d := Decision{Reason: ReasonRestartAsked, Detail: why}
+	d := Decision{Reason: ReasonRestartRequested, Detail: why}
 	s := v.Server
 	primary := s.Role == RolePrimary || s.StartedAs == RolePrimary
 	switch {
@@ -97,14 +97,14 @@ func restart(v View, c Config, a Restart, why string) (Decision, bool) {
 	case !primary && v.Lease.Open && !c.Dynamic.StandbyCluster:
 		return refuse(request, string(TaskPromote)+textInProgress, why+", but this node is about to be promoted"), true
 	case !primary:
-		if s.Streaming && !s.Alone && s.Upstream != "?" {
+		if s.Streaming && !s.Reconnected && s.Upstream != "?" {
 			a.Member = s.Upstream
 		}
 		d.Actions = []Action{a}
 		return d, true
 	case !v.Lease.Open || v.Lease.Verdict != VerdictMine || s.Role == RoleReplica:
 		return no("PostgreSQL runs as primary without the lease, and a primary starts only under one")
-	case v.Lease.Left <= 2*v.Self.FencePause && !c.Dynamic.Pause:
+	case v.Lease.Remaining <= 2*v.Self.FenceHeadStart && !c.Dynamic.Pause:
 		d.Detail, d.Wake = why+": waiting for a renewal, too little of the lease is left", shortInterval
 		return d, true
 	}
@@ -125,8 +125,8 @@ func startWhilePaused(v View, why string) (Decision, bool) {
 		detail := "PostgreSQL does not run, and no other member leads that it could follow"
 		return refuse(RequestRestart, textNotRestart+": "+detail, why+", but "+detail), true
 	}
-	return Decision{Reason: ReasonRestartAsked,
-		Detail: "in pause: " + why + ", and PostgreSQL does not run: it is started", Actions: []Action{Revive{}},
+	return Decision{Reason: ReasonRestartRequested,
+		Detail: "in pause: " + why + ", and PostgreSQL does not run: it is started", Actions: []Action{StartWhilePaused{}},
 		Wake: shortInterval}, true
 }
 
@@ -141,10 +141,10 @@ func unmetCondition(v View, r RestartRequest) string {
 	switch {
 	case r.Role != "" && r.Role != role:
 		return fmt.Sprintf("only as %s, and this is a %s", r.Role, role)
-	case r.Below != 0 && s.Version == 0:
+	case r.BelowVersion != 0 && s.Version == 0:
 		return "only of an older version, and the server does not tell its version"
-	case r.Below != 0 && s.Version >= r.Below:
-		return fmt.Sprintf("only below version %d, and this is %d", r.Below, s.Version)
+	case r.BelowVersion != 0 && s.Version >= r.BelowVersion:
+		return fmt.Sprintf("only below version %d, and this is %d", r.BelowVersion, s.Version)
 	case r.Pending && !s.PendingRestart:
 		return "only when a parameter waits for it, and none does"
 	}
@@ -159,13 +159,13 @@ func scheduledRestart(v View, c Config, d Decision) Decision {
 		return d
 	}
 	forget := func(why string) Decision {
-		unneeded := r.Happened || unmetCondition(v, *r) != ""
+		unneeded := r.AlreadyRestarted || unmetCondition(v, *r) != ""
 		d.Actions = append(d.Actions, Refuse{Request: RequestScheduled, Why: why, Unneeded: unneeded})
 		return d
 	}
 	late := -r.In
 	switch {
-	case r.Happened:
+	case r.AlreadyRestarted:
 		return forget("PostgreSQL was started anew since it was scheduled")
 	case r.In > 0:
 		d.Wake = shorter(d.Wake, r.In)
@@ -195,7 +195,7 @@ func reinitRequested(v View, c Config) (Decision, bool) {
 		return refuse(RequestReinit, "PostgreSQL runs as primary, can not reinitialize",
 			why+", but PostgreSQL runs as primary"), true
 	case v.Server.Process == ProcessUnknown:
-		return Decision{Reason: ReasonGuardSilent, Detail: why + ": the guard does not answer", Wake: shortInterval}, true
+		return Decision{Reason: ReasonGuardUnresponsive, Detail: why + ": the guard does not answer", Wake: shortInterval}, true
 	case v.Server.Process == ProcessNone:
 		return cloning(v, c, name, why, v.Reinit.FromLeader), true
 	}

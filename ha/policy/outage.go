@@ -6,21 +6,21 @@ import "fmt"
 // must be fenced, or continues on failsafe grants. A replica keeps running, and is not promoted. A fenced primary is
 // restarted read-only.
 func dcsOutage(v View, c Config) Decision {
-	d := Decision{Reason: ReasonStoreSilent, Wake: dcsRetryInterval}
+	d := Decision{Reason: ReasonDCSUnreachable, Wake: dcsRetryInterval}
 	switch {
 	case !v.Store.Known:
 		d.Detail = "the store has not answered since this process started: waiting for it"
 		return d
 	case v.Lease.Open:
-		left := v.Lease.Left - v.Self.FencePause
-		d.Detail = fmt.Sprintf("the store has been silent for %v: still leading for %v", round(v.Store.Silent),
+		left := v.Lease.Remaining - v.Self.FenceHeadStart
+		d.Detail = fmt.Sprintf("the store has been silent for %v: still leading for %v", round(v.Store.SinceRead),
 			round(left))
 		d.Wake = min(dcsRetryInterval, max(left, 0)/3)
 		return d
 	}
-	d.Detail = fmt.Sprintf("the store has been silent for %v", round(v.Store.Silent))
+	d.Detail = fmt.Sprintf("the store has been silent for %v", round(v.Store.SinceRead))
 	startable := v.Server.Data == DataReady && v.Server.Incomplete == ""
-	if v.Server.Process == ProcessNone && startable && v.Last.Kind == TaskFence && !c.Dynamic.Pause {
+	if v.Server.Process == ProcessNone && startable && v.LastTask.Kind == TaskFence && !c.Dynamic.Pause {
 		d.Detail += ": starting read-only, without an upstream"
 		return attempt(v, TaskStartReplica, d, StartReplica{})
 	}

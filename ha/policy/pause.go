@@ -19,14 +19,14 @@ func paused(v View, c Config) Decision {
 		return d
 	case v.Lease.Open && v.Lease.Verdict == VerdictMine:
 		return pausedLeader(v, c)
-	case v.Server.Due && v.Server.Process == ProcessNone && v.Cluster.Leader.Name != "" &&
+	case v.Server.StartPending && v.Server.Process == ProcessNone && v.Cluster.Leader.Name != "" &&
 		v.Cluster.Leader.Name != v.Self.Name:
 		d := follower(v, c)
 		d.Detail = "in pause, as an operator asked for it: " + d.Detail
 		return d
-	case v.Last.Kind == TaskDemote && v.Server.Process == ProcessNone && v.Cluster.Leader.Name != "" &&
+	case v.LastTask.Kind == TaskDemote && v.Server.Process == ProcessNone && v.Cluster.Leader.Name != "" &&
 		v.Cluster.Leader.Name != v.Self.Name,
-		v.Last.Kind == TaskMeasure || v.Last.Kind == TaskRewind:
+		v.LastTask.Kind == TaskFindWALEnd || v.LastTask.Kind == TaskRewind:
 		d := follower(v, c)
 		d.Detail = "in pause, after a switchover: " + d.Detail
 		return d
@@ -72,16 +72,16 @@ func pausedLeader(v View, c Config) Decision {
 			return s
 		}
 	case v.Server.Process == ProcessRunning && v.Server.Role == RoleReplica && v.Server.Upstream == "?" &&
-		v.Lease.Note.Promotion.ID == "":
+		v.Lease.Metadata.Promotion.ID == "":
 		d.Detail += ", which follows no other cluster any more: it is promoted after the pause"
 	case v.Server.Process == ProcessRunning && v.Server.Role == RoleReplica &&
-		(v.Last.Kind != TaskPromote || v.Last.Failed != ""):
+		(v.LastTask.Kind != TaskPromote || v.LastTask.Failed != ""):
 		return promoting(v, c)
 	case v.Server.Process == ProcessForeign && v.Server.Role == RoleReplica:
 		d.Reason, d.Detail = ReasonReleasing, "in pause: a replica that this node did not start runs, so the lease is given back"
 		d.Actions = []Action{Release{}}
 		return d
-	case v.Server.Process == ProcessNone && (v.Server.Due || stoppedBySwitchover(v)):
+	case v.Server.Process == ProcessNone && (v.Server.StartPending || stoppedBySwitchover(v)):
 		return leader(v, c)
 	case v.Server.Process == ProcessNone:
 		d.Reason, d.Detail = ReasonReleasing, "in pause: PostgreSQL does not run, so the lease is given back"
@@ -94,11 +94,11 @@ func pausedLeader(v View, c Config) Decision {
 // stoppedBySwitchover reports whether PostgreSQL is down because of a failed switchover, and not because an operator
 // stopped it.
 func stoppedBySwitchover(v View) bool {
-	switch v.Last.Kind {
-	case TaskDemote, TaskMeasure:
-		return v.Last.Ago < time.Minute
+	switch v.LastTask.Kind {
+	case TaskDemote, TaskFindWALEnd:
+		return v.LastTask.Ago < time.Minute
 	case TaskStartPrimary:
-		return v.Last.Failed != ""
+		return v.LastTask.Failed != ""
 	}
 	return false
 }

@@ -21,12 +21,12 @@ func TestPausedCandidatePollsPeers(t *testing.T) {
 			Initialize: cluster.Initialize{SystemID: "7"}},
 		Server: policy.Server{Data: policy.DataReady, SystemID: "7", Process: policy.ProcessRunning,
 			Role: policy.RoleReplica, StartedAs: policy.RoleReplica},
-		Lease: policy.Lease{Present: true, Takeable: true},
+		Lease: policy.Lease{Present: true, Acquirable: true},
 		Peers: []policy.Peer{{Name: "b"}},
 	}
 	d := policy.Decide(v, policy.Config{Dynamic: cluster.Dynamic{Pause: true, TTL: 30 * time.Second,
 		LoopWait: 10 * time.Second}})
 	require.Equal(t, policy.ReasonNotEligible, d.Reason, d.Detail)
-	require.True(t, d.Ask)
+	require.True(t, d.PollPeers)
 	require.LessOrEqual(t, d.Wake, time.Second)
 }

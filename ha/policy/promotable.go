@@ -12,12 +12,12 @@ import (
 // Candidate is another member together with its eligibility for promotion.
 type Candidate struct {
 	Peer
-	May bool // the member may be promoted
+	Eligible bool // the member may be promoted
 	// Why explains why the member may not be promoted, or why another is preferred. It is empty for the best candidate.
 	Why string
-	// Soon indicates that the member is ineligible for a transient reason, for example because it is still catching up
+	// Transient indicates that the member is ineligible for a transient reason, for example because it is still catching up
 	// after a leader change.
-	Soon bool
+	Transient bool
 }
 
 // Promotable evaluates all members other than v.Self for promotion. It returns the eligible members first, best to
@@ -30,17 +30,17 @@ func Promotable(v View, c Config) []Candidate {
 	for i, p := range v.Peers {
 		p.Connected = p.Connected && runsPrimary(v) // only a running primary sends its remaining WAL
 		why, soon := whyIneligible(v, c, p)
-		all[i] = Candidate{Peer: p, May: why == "", Why: why, Soon: soon}
+		all[i] = Candidate{Peer: p, Eligible: why == "", Why: why, Transient: soon}
 	}
 	slices.SortStableFunc(all, func(a, b Candidate) int {
-		if !a.May || !b.May {
-			return boolFirst(a.May, b.May)
+		if !a.Eligible || !b.Eligible {
+			return boolFirst(a.Eligible, b.Eligible)
 		}
 		return compareCandidates(a.Peer, b.Peer)
 	})
 	for i := range all {
 		switch p := &all[i]; {
-		case !p.May:
+		case !p.Eligible:
 		case runsPrimary(v) && !p.Connected:
 			p.Why = "it does not stream from the leader"
 		case i > 0:
@@ -79,16 +79,16 @@ func runsPrimary(v View) bool {
 // down also qualifies, and is started first.
 func whyIneligible(v View, c Config, p Peer) (why string, soon bool) {
 	planned, says := runsPrimary(v), ""
-	if p.Says != "" {
-		says = ": " + p.Says
+	if p.Detail != "" {
+		says = ": " + p.Detail
 	}
 	switch {
-	case !p.Asked || !p.Answered:
+	case !p.Polled || !p.Reachable:
 		return "it does not answer" + says, false
 	case p.Tags.NoFailover():
 		return "it is tagged nofailover", false
 	// If this node is also degraded, WAL positions decide as usual.
-	case p.Unfit && !(v.Self.Yields != "" && !v.Lease.Open && withinYieldPeriod(v, c)):
+	case p.Ineligible && !(v.Self.StepDown != "" && !v.Lease.Open && withinYieldPeriod(v, c)):
 		return "it says that it must not lead" + says, false
 	case !p.Running && (planned || p.Patroni):
 		return "its PostgreSQL does not answer", false
@@ -103,7 +103,7 @@ func whyIneligible(v View, c Config, p Peer) (why string, soon bool) {
 	if v.Server.Role == RolePrimary && p.End.Timeline != 0 && mine != 0 && p.End.Timeline != mine {
 		return fmt.Sprintf("it is on timeline %d, not on %d", p.End.Timeline, mine), true
 	}
-	if why := v.Failsafe.whyNoVote(p.Name, p.Voteless); why != "" {
+	if why := v.Failsafe.whyNoVote(p.Name, p.VoterStateLost); why != "" {
 		return why, false
 	}
 	if !planned && !p.Patroni {
@@ -206,25 +206,25 @@ func lagBehind(v View, at wal.LSN) int64 {
 func whySelfIneligible(v View, c Config, asked bool) string {
 	s := v.Server
 	switch {
-	case v.Self.Unfit != "":
-		return v.Self.Unfit
-	case v.Self.Yields != "" && !asked && yieldsToHealthier(v, c):
-		return v.Self.Yields
+	case v.Self.Ineligible != "":
+		return v.Self.Ineligible
+	case v.Self.StepDown != "" && !asked && yieldsToHealthier(v, c):
+		return v.Self.StepDown
 	case v.Self.Tags.NoFailover() && !asked:
 		return "it is tagged nofailover"
 	case s.Data != DataReady:
 		return "its data directory is empty or cannot be used"
-	case s.Process == ProcessRunning && !s.Answers:
+	case s.Process == ProcessRunning && !s.Responsive:
 		return "its PostgreSQL does not answer"
 	case s.Process != ProcessRunning && s.Process != ProcessNone:
 		return "its PostgreSQL does not run under the guard"
 	case s.Branch.End.LSN == 0:
 		return "where its WAL ends is not known"
 	}
-	if why := v.Failsafe.whyNoVote(v.Self.Name, v.Failsafe.Voteless); why != "" {
+	if why := v.Failsafe.whyNoVote(v.Self.Name, v.Failsafe.VoterStateLost); why != "" {
 		return why
 	}
-	if s.Restore.Here {
+	if s.Restore.Present {
 		return whyRestoredWaits(v)
 	}
 	if why := whyRolledBack(v); why != "" {
@@ -252,11 +252,11 @@ func whySelfIneligible(v View, c Config, asked bool) string {
 // none. Without a lease record it never yields, because the waiting time is unknown and a replica's data is not
 // adopted.
 func yieldsToHealthier(v View, c Config) bool {
-	better := func(p Candidate) bool { return p.May && !p.Unfit }
+	better := func(p Candidate) bool { return p.Eligible && !p.Ineligible }
 	return v.Lease.Present && withinYieldPeriod(v, c) && (!peersFresh(v) || slices.ContainsFunc(Promotable(v, c), better))
 }
 
 // withinYieldPeriod reports whether other members still have time to acquire the lease before a degraded one does.
 func withinYieldPeriod(v View, c Config) bool {
-	return !v.Lease.Present || v.Lease.SeenFor <= 2*v.Lease.TTL+targetTimeout(c)
+	return !v.Lease.Present || v.Lease.VersionAge <= 2*v.Lease.TTL+targetTimeout(c)
 }

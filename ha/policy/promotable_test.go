@@ -16,7 +16,7 @@ import (
 // was writing, and its shutdown sends all of them the remaining WAL.
 func TestHandoverGoesByPriority(t *testing.T) {
 	replica := func(name, priority string, at wal.LSN) Peer {
-		return Peer{Name: name, Tags: cluster.Tags{"failover_priority": priority}, Asked: true, Answered: true,
+		return Peer{Name: name, Tags: cluster.Tags{"failover_priority": priority}, Polled: true, Reachable: true,
 			Running: true, InRecovery: true, Connected: true,
 			End: wal.Position{Timeline: 1, LSN: at}}
 	}
@@ -32,7 +32,7 @@ func TestHandoverGoesByPriority(t *testing.T) {
 // Promotable orders the members by preference, and gives a reason for all but the best.
 func TestPromotableSaysWhy(t *testing.T) {
 	peer := func(name string, change func(*Peer)) Peer {
-		p := Peer{Name: name, Asked: true, Answered: true, Running: true, InRecovery: true, Connected: true,
+		p := Peer{Name: name, Polled: true, Reachable: true, Running: true, InRecovery: true, Connected: true,
 			End: wal.Position{Timeline: 2, LSN: 0x3000000}}
 		change(&p)
 		return p
@@ -41,9 +41,9 @@ func TestPromotableSaysWhy(t *testing.T) {
 		Server: Server{Process: ProcessRunning, Role: RolePrimary,
 			Branch: cluster.Branch{End: wal.Position{Timeline: 2, LSN: 0x3000000}}},
 		Peers: []Peer{
-			peer("b", func(p *Peer) { p.Answered, p.Says = false, "no route" }),
+			peer("b", func(p *Peer) { p.Reachable, p.Detail = false, "no route" }),
 			peer("c", func(p *Peer) { p.Tags = cluster.Tags{"nofailover": true} }),
-			peer("d", func(p *Peer) { p.Unfit, p.Says = true, "its disk is full" }),
+			peer("d", func(p *Peer) { p.Ineligible, p.Detail = true, "its disk is full" }),
 			peer("e", func(p *Peer) { p.End.LSN = 0x1000000 }),
 			peer("f", func(p *Peer) { p.End.Timeline = 1 }),
 			peer("g", func(p *Peer) { p.Connected = false }),
@@ -57,7 +57,7 @@ func TestPromotableSaysWhy(t *testing.T) {
 	c := Config{Dynamic: cluster.Dynamic{MaximumLagOnFailover: 1 << 20, TTL: 8 * time.Second}}
 	var got []string
 	for _, p := range Promotable(v, c) {
-		got = append(got, fmt.Sprintf("%s %v %v %s", p.Name, p.May, p.Soon, p.Why))
+		got = append(got, fmt.Sprintf("%s %v %v %s", p.Name, p.Eligible, p.Transient, p.Why))
 	}
 	require.Equal(t, []string{
 		"i true false ",
@@ -73,40 +73,40 @@ func TestPromotableSaysWhy(t *testing.T) {
 	}, got)
 
 	v.Cluster.Failover = cluster.Failover{Candidate: "e"}
-	require.True(t, named(Promotable(v, c), "e").May, "an operator who asks for a failover to a member takes the loss")
+	require.True(t, named(Promotable(v, c), "e").Eligible, "an operator who asks for a failover to a member takes the loss")
 	v.Server = Server{}
-	require.True(t, named(Promotable(v, c), "j").May, "a server that is down is started when there is no primary")
+	require.True(t, named(Promotable(v, c), "j").Eligible, "a server that is down is started when there is no primary")
 }
 
 // A later timeline does not help a member that lacks some of the previous leader's WAL. It waits for members that have
 // all of it, so there would be no leader if they also waited for it.
 func TestTheLastLeadersWALComesBeforeTimelines(t *testing.T) {
 	var v View
-	v.Lease = Lease{Present: true, Holder: "b", Note: cluster.Note{End: wal.Position{Timeline: 2, LSN: 0x30007E0}}}
-	v.Server.Branch.End = v.Lease.Note.End
-	v.Peers = []Peer{{Name: "a", Asked: true, Answered: true, End: wal.Position{Timeline: 3, LSN: 0x30007C8}}}
+	v.Lease = Lease{Present: true, Holder: "b", Metadata: cluster.LeaseMetadata{End: wal.Position{Timeline: 2, LSN: 0x30007E0}}}
+	v.Server.Branch.End = v.Lease.Metadata.End
+	v.Peers = []Peer{{Name: "a", Polled: true, Reachable: true, End: wal.Position{Timeline: 3, LSN: 0x30007C8}}}
 	c := Config{Dynamic: cluster.Dynamic{MaximumLagOnFailover: 1 << 20}}
 	a := Promotable(v, c)[0]
-	require.False(t, a.May)
+	require.False(t, a.Eligible)
 	require.Equal(t, "it lacks 24 bytes of the last leader's WAL, which this node has", a.Why)
 
 	v.Cluster.Failover.Candidate = "a"
-	require.True(t, Promotable(v, c)[0].May, "an operator who asks for a failover takes the loss")
+	require.True(t, Promotable(v, c)[0].Eligible, "an operator who asks for a failover takes the loss")
 }
 
 // The history key may be older than all remaining data. It disqualifies diverged members only if some member matches
 // it.
 func TestHistoryKeyNeedsMatchingMember(t *testing.T) {
-	lines := []cluster.HistoryLine{{Timeline: 2, LSN: 0x3000000}, {Timeline: 3, LSN: 0x3000100}}
+	lines := []cluster.HistoryEntry{{Timeline: 2, LSN: 0x3000000}, {Timeline: 3, LSN: 0x3000100}}
 	on, off := wal.Position{Timeline: 3, LSN: 0x3000080}, wal.Position{Timeline: 3, LSN: 0x3000200}
 	var v View
 	v.Cluster.History.Lines = lines
 	v.Server.Branch.End = off
-	v.Peers = []Peer{{Name: "b", Answered: true, End: off}, {Name: "c", Answered: true, End: on}}
+	v.Peers = []Peer{{Name: "b", Reachable: true, End: off}, {Name: "c", Reachable: true, End: on}}
 	require.Contains(t, whyDiverged(v), "beyond 0/3000100, where the key history says that the timeline ended")
 	v.Peers[1].End = off
 	require.Empty(t, whyDiverged(v))
-	v.Peers[1].Answered = false
+	v.Peers[1].Reachable = false
 	require.NotEmpty(t, whyDiverged(v), "who does not answer may be on it")
 }
 
@@ -115,8 +115,8 @@ func TestCrashedStandbyStartsToReadItsHistory(t *testing.T) {
 	end := wal.Position{Timeline: 2, LSN: 0x3000200}
 	history := wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 0x3000100}}}
 	var v View
-	v.Cluster.History.Lines = []cluster.HistoryLine{{Timeline: 1, LSN: 0x3000100}}
-	v.Peers = []Peer{{Name: "b", Answered: true, End: end, History: history}}
+	v.Cluster.History.Lines = []cluster.HistoryEntry{{Timeline: 1, LSN: 0x3000100}}
+	v.Peers = []Peer{{Name: "b", Reachable: true, End: end, History: history}}
 	v.Server = Server{Data: DataReady, Process: ProcessNone, Branch: cluster.Branch{History: wal.History{Tip: 1}, End: end}}
 	require.Equal(t, []Action{StartReplica{}}, noLeader(v, Config{}).Actions)
 
@@ -128,11 +128,11 @@ func TestCrashedStandbyStartsToReadItsHistory(t *testing.T) {
 func TestLostLineageIsIgnored(t *testing.T) {
 	var v View
 	v.Self.Name = "a"
-	v.Lease = Lease{Holder: "b", Note: cluster.Note{Follows: true, Promotion: cluster.Promotion{Timeline: 2,
+	v.Lease = Lease{Holder: "b", Metadata: cluster.LeaseMetadata{StandbyLeader: true, Promotion: cluster.Promotion{Timeline: 2,
 		LSN: 0x3000000, ID: "3-c/s1"}}}
 	off := wal.Position{Timeline: 1, LSN: 0x3000200}
 	v.Server.Branch.End = off
-	v.Peers = []Peer{{Name: "b", Answered: true, End: off}, {Name: "c", Answered: true, End: off}}
+	v.Peers = []Peer{{Name: "b", Reachable: true, End: off}, {Name: "c", Reachable: true, End: off}}
 	require.Empty(t, whyDiverged(v))
 
 	without := func(change func(v *View)) string {
@@ -141,8 +141,8 @@ func TestLostLineageIsIgnored(t *testing.T) {
 		change(&v)
 		return whyDiverged(v)
 	}
-	require.NotEmpty(t, without(func(v *View) { v.Lease.Note.Follows = false }), "a primary's line is some server's")
-	require.NotEmpty(t, without(func(v *View) { v.Peers[1].Answered = false }), "who does not answer may be on it")
+	require.NotEmpty(t, without(func(v *View) { v.Lease.Metadata.StandbyLeader = false }), "a primary's line is some server's")
+	require.NotEmpty(t, without(func(v *View) { v.Peers[1].Reachable = false }), "who does not answer may be on it")
 	require.NotEmpty(t, without(func(v *View) { v.Peers[1].End.LSN = 0x2000000 }), "it is on it")
 	require.NotEmpty(t, without(func(v *View) { v.Peers = v.Peers[1:] }), "whoever wrote it may have it")
 }

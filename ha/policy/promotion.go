@@ -37,10 +37,10 @@ func stalledPromotion(v View, c Config) (Decision, bool) {
 	overdue := v.Task.StalledFor >= cmp.Or(c.Dynamic.PrimaryStartTimeout, lastResortTimeout)
 	successor, replaceable := replacement(v, c, true)
 	switch {
-	case v.Stop || overdue:
+	case v.Stopping || overdue:
 		d.Detail += "; stopping PostgreSQL"
 	case !peersFresh(v):
-		d.Ask = true
+		d.PollPeers = true
 		return d, true
 	case replaceable && !v.Store.Failed:
 		d.Detail += "; stopping PostgreSQL so that " + successor + " can take over"

@@ -43,11 +43,11 @@ func recordedName(of reflect.Type, f reflect.StructField) string {
 	switch {
 	case of.PkgPath() == reflect.TypeFor[View]().PkgPath() && tag != "":
 		return tag
-	case of == reflect.TypeFor[cluster.Note]() && f.Name == "StandbyLeader":
+	case of == reflect.TypeFor[cluster.LeaseMetadata]() && f.Name == "StandbyLeader":
 		return "Follows"
-	case of == reflect.TypeFor[cluster.Note]() && f.Name == "RemotePromotions":
+	case of == reflect.TypeFor[cluster.LeaseMetadata]() && f.Name == "RemotePromotions":
 		return "Outside"
-	case of == reflect.TypeFor[cluster.Outside]() && f.Name == "UnreachableSince":
+	case of == reflect.TypeFor[cluster.RemoteStatus]() && f.Name == "UnreachableSince":
 		return "Silent"
 	}
 	return f.Name

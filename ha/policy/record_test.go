@@ -35,7 +35,7 @@ func full(t *testing.T, v reflect.Value) {
 		}
 	case reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))
-		if v.Type() != reflect.TypeFor[*cluster.Note]() { // the type is recursive
+		if v.Type() != reflect.TypeFor[*cluster.LeaseMetadata]() { // the type is recursive
 			full(t, v.Elem())
 		}
 	case reflect.Slice:

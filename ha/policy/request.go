@@ -27,14 +27,14 @@ func requestOverrules(v View, c Config) bool {
 	if r.Err != nil || r.Candidate == "" || r.Leader != "" || !r.ScheduledAt.IsZero() {
 		return false
 	}
-	if v.Lease.Held || v.Lease.Note.End.LSN == 0 {
-		return v.RequestedFor <= v.Lease.SeenFor
+	if v.Lease.Held || v.Lease.Metadata.End.LSN == 0 {
+		return v.RequestedFor <= v.Lease.VersionAge
 	}
-	return v.RequestedFor+shortInterval < v.Lease.SeenFor && v.Lease.SeenFor > targetTimeout(c)
+	return v.RequestedFor+shortInterval < v.Lease.VersionAge && v.Lease.VersionAge > targetTimeout(c)
 }
 
 // forcedTakeover reports whether this node takes over regardless of the other members' WAL, because an operator
 // requested it or no other member can.
 func forcedTakeover(v View, c Config) bool {
-	return namesThisNode(v) && requestOverrules(v, c) || v.Lease.TakeAlone && !v.Cluster.Failover.Requested()
+	return namesThisNode(v) && requestOverrules(v, c) || v.Lease.SoleCandidate && !v.Cluster.Failover.Requested()
 }

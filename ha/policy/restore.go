@@ -14,7 +14,7 @@ import (
 // become the leader. That takes an operator's request that names the member, unless no other member can have data.
 // These rules do not apply to members that are merely stale.
 type Restore struct {
-	Here bool `json:"Here"` // the data was restored, and the node has been neither leader nor follower since
+	Present bool `json:"Here"` // the data was restored, and the node has been neither leader nor follower since
 	// Prepared indicates a backup, possibly one made by a clone, whose recovery has not finished. It is started as a
 	// replica, never as primary.
 	Prepared bool
@@ -49,7 +49,7 @@ func restored(v View, c Config) Decision {
 // that already existed when this node first saw the lease may be one for which an earlier leader was demoted.
 func explicitlyChosen(v View) bool {
 	return namesThisNode(v) && v.Cluster.Failover.Leader == "" &&
-		(!v.Lease.Present || v.RequestedFor+shortInterval < v.Lease.SeenFor)
+		(!v.Lease.Present || v.RequestedFor+shortInterval < v.Lease.VersionAge)
 }
 
 // whyRestoredWaits returns why restored data may not become the leader. If it returns "", neither the lag nor the
@@ -78,7 +78,7 @@ func whyRestoredWaits(v View) string {
 func mayHaveData(v View) string {
 	empty := []string{v.Self.Name, cluster.SlotName(v.Self.Name)}
 	for _, p := range v.Peers {
-		if !p.Answered || p.Age > maxPeerAge || p.Patroni || p.Running || p.End.LSN != 0 || p.History.Known() {
+		if !p.Reachable || p.Age > maxPeerAge || p.Patroni || p.Running || p.End.LSN != 0 || p.History.Known() {
 			return p.Name
 		}
 		empty = append(empty, p.Name, cluster.SlotName(p.Name))

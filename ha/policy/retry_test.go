@@ -13,17 +13,17 @@ import (
 // it, and unrelated slow recoveries must not add up to a persistent failure.
 func TestLateStartIsAStart(t *testing.T) {
 	late := policy.Outcome{Kind: policy.TaskStartPrimary, Failed: "it does not answer within its limit"}
-	var tries policy.Tries
+	var tries policy.Retries
 	now := time.Duration(0)
 	for range 4 {
 		now += 24 * time.Hour
-		tries = tries.Ended(late, now)
+		tries = tries.TaskFinished(late, now)
 		require.Empty(t, tries.Unstartable(now, 8*time.Second))
-		tries = tries.Answers(now + time.Second)
+		tries = tries.Responded(now + time.Second)
 	}
-	late.Impossible = true
-	tries = tries.Ended(late, now+time.Hour)
+	late.Permanent = true
+	tries = tries.TaskFinished(late, now+time.Hour)
 	require.NotEmpty(t, tries.Unstartable(now+time.Hour, 8*time.Second))
-	tries = tries.Answers(now + time.Hour + time.Second)
+	tries = tries.Responded(now + time.Hour + time.Second)
 	require.Empty(t, tries.Unstartable(now+time.Hour+time.Second, 8*time.Second))
 }

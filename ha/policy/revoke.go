@@ -13,9 +13,9 @@ import (
 // have stopped streaming from it, it cannot acknowledge any commit (rule R15). A false alarm only delays commits
 // briefly, so the procedure starts as soon as those standbys agree that the leader's host is unreachable.
 
-// WhyLate returns why a failed leader can only be replaced after its lease has expired. It returns "" if early failover
+// WhyNoEarlyFailover returns why a failed leader can only be replaced after its lease has expired. It returns "" if early failover
 // is possible, provided that enough synchronous standbys are available.
-func WhyLate(s cluster.Sync, c Config, leader string) string {
+func WhyNoEarlyFailover(s cluster.Sync, c Config, leader string) string {
 	switch {
 	case c.Dynamic.Pause:
 		return "the cluster is paused"
@@ -36,28 +36,30 @@ func revocable(v View, c Config) bool {
 	s, holder := v.Cluster.Sync, v.Lease.Holder
 	m, _ := v.Cluster.Member(holder)
 	return !v.Lease.Open && v.Lease.Held && holder != v.Self.Name && m.Role != cluster.RoleReplica && !m.Unwaited &&
-		WhyLate(s, c, holder) == "" && s.Votes(v.Self.Name)
+		WhyNoEarlyFailover(s, c, holder) == "" && s.IsVoter(v.Self.Name)
 }
 
-// Listens reports whether this node must monitor the reachability of the leader's host for early failover.
-func Listens(v View, c Config) bool { return revocable(v, c) && v.Server.Role == RoleReplica }
+// MonitorsLeader reports whether this node must monitor the reachability of the leader's host for early failover.
+func MonitorsLeader(v View, c Config) bool { return revocable(v, c) && v.Server.Role == RoleReplica }
 
 // Revoked reports whether the lease holder can no longer acknowledge commits, because a quorum of synchronous standbys
 // has stopped streaming from it. Every acknowledged commit is on at least one member of any such quorum.
 func Revoked(v View, c Config) bool {
-	return revocable(v, c) && v.Server.Barred && v.Lease.HolderSilent > 0 && hasQuorum(v.Cluster.Sync, v, isDisconnected)
+	return revocable(v, c) && v.Server.Disconnected && v.Lease.HolderUnreachableFor > 0 && hasQuorum(v.Cluster.Sync, v, isDisconnected)
 }
 
-func isDisconnected(p Peer) bool { return p.Barred }
+func isDisconnected(p Peer) bool { return p.Disconnected }
 
-func cannotReachLeader(p Peer) bool { return p.Barred || p.MissesLeader && p.Age <= shortInterval }
+func cannotReachLeader(p Peer) bool {
+	return p.Disconnected || p.LeaderUnreachable && p.Age <= shortInterval
+}
 
 // hasQuorum reports whether enough synchronous standbys, counting this node, satisfy the predicate to promote one of
 // themselves.
 func hasQuorum(s cluster.Sync, v View, pred func(Peer) bool) bool {
 	have := 1
 	for _, p := range v.Peers {
-		if p.Answered && s.Votes(p.Name) && pred(p) {
+		if p.Reachable && s.IsVoter(p.Name) && pred(p) {
 			have++
 		}
 	}
@@ -73,7 +75,7 @@ func isolated(v View) bool {
 		if m.Name == v.Self.Name || m.Name == v.Lease.Holder || m.APIURL == "" {
 			continue
 		}
-		if p, _ := peer(v, m.Name); p.Answered {
+		if p, _ := peer(v, m.Name); p.Reachable {
 			return false
 		}
 		others = true
@@ -92,19 +94,19 @@ const (
 // is too early for another attempt. The intervals grow, because the leader may stay unreachable while no member can
 // acquire the lease.
 func revokeBackingOff(v View) bool {
-	return v.Last.Kind == TaskBar && v.Last.Ago < v.Lease.HolderSilent/4 && !slices.ContainsFunc(v.Peers, isDisconnected)
+	return v.LastTask.Kind == TaskDisconnect && v.LastTask.Ago < v.Lease.HolderUnreachableFor/4 && !slices.ContainsFunc(v.Peers, isDisconnected)
 }
 
 // revoke decides while the leader's host is unreachable. A synchronous standby that can still reach it vetoes the early
 // failover, because then only the network path has failed.
 func revoke(v View, c Config) (Decision, bool) {
-	if !revocable(v, c) || v.Lease.mayAcquire() || !v.Server.Answers || v.Server.Role != RoleReplica {
+	if !revocable(v, c) || v.Lease.mayAcquire() || !v.Server.Responsive || v.Server.Role != RoleReplica {
 		return Decision{}, false
 	}
-	holder, unreachable := v.Lease.Holder, v.Lease.HolderSilent
-	d := Decision{Reason: ReasonRevoking, Wake: min(max(minRevokeInterval, unreachable/20), maxRevokeInterval), Ask: unreachable > 0}
+	holder, unreachable := v.Lease.Holder, v.Lease.HolderUnreachableFor
+	d := Decision{Reason: ReasonRevoking, Wake: min(max(minRevokeInterval, unreachable/20), maxRevokeInterval), PollPeers: unreachable > 0}
 	switch {
-	case v.Server.Barred && unreachable == 0:
+	case v.Server.Disconnected && unreachable == 0:
 		d.Detail = fmt.Sprintf("%s answers again: this node follows it when it has renewed its lease", holder)
 		return d, true
 	case unreachable == 0:
@@ -112,21 +114,21 @@ func revoke(v View, c Config) (Decision, bool) {
 	}
 	d.Detail = fmt.Sprintf("%s has answered nothing for %v", holder, round(unreachable))
 	for _, p := range v.Peers {
-		if p.Answered && p.Age <= shortInterval && v.Cluster.Sync.Votes(p.Name) && !cannotReachLeader(p) {
+		if p.Reachable && p.Age <= shortInterval && v.Cluster.Sync.IsVoter(p.Name) && !cannotReachLeader(p) {
 			d.Detail += fmt.Sprintf(", but %s hears from it", p.Name)
 			return d, true
 		}
 	}
 	switch {
-	case v.Server.Barred:
+	case v.Server.Disconnected:
 		d.Detail += ": waiting until enough of its standbys receive nothing from it"
-	case revokeBackingOff(v) && v.Last.Failed != "":
-		d.Detail += ", but disconnecting from it failed (" + v.Last.Failed + "): trying again later"
+	case revokeBackingOff(v) && v.LastTask.Failed != "":
+		d.Detail += ", but disconnecting from it failed (" + v.LastTask.Failed + "): trying again later"
 	case revokeBackingOff(v):
 		d.Detail += ", but it renews its lease: trying again later"
 	case !isolated(v) && hasQuorum(v.Cluster.Sync, v, cannotReachLeader):
 		d.Detail += ", and its other standbys say so, too: receiving nothing from it any more"
-		d = attempt(v, TaskBar, d, Bar{})
+		d = attempt(v, TaskDisconnect, d, Disconnect{})
 	default:
 		d.Detail += ": asking its other standbys"
 	}

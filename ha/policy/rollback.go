@@ -28,10 +28,10 @@ type Rollback struct {
 
 // flushedWAL returns the recorded positions that apply to the local data directory.
 func flushedWAL(v View) cluster.FlushedWAL {
-	if v.Cluster.Config.StandbyCluster || v.Lease.Note.Follows {
+	if v.Cluster.Config.StandbyCluster || v.Lease.Metadata.StandbyLeader {
 		return cluster.FlushedWAL{} // The WAL comes from the remote cluster, which still has it.
 	}
-	return v.Lease.Note.Flushed.For(v.Server.SystemID)
+	return v.Lease.Metadata.Flushed.For(v.Server.SystemID)
 }
 
 // endsBefore reports whether WAL that ends at end lacks the position at. WAL on a later timeline does not: a promotion
@@ -71,8 +71,8 @@ func RolledBack(v View) bool { return whyRolledBack(v) != "" }
 
 // whyRolledBack describes the evidence for RolledBack, or returns "" if there is none.
 func whyRolledBack(v View) string {
-	end, promotion := v.Server.Branch.End, v.Lease.Note.Promotion
-	forced := v.Lease.Open && promotion.Timeline > end.Timeline && promotion.By(v.Lease.Epoch, v.Self.Name)
+	end, promotion := v.Server.Branch.End, v.Lease.Metadata.Promotion
+	forced := v.Lease.Open && promotion.Timeline > end.Timeline && promotion.AnnouncedBy(v.Lease.Epoch, v.Self.Name)
 	switch {
 	case (v.Server.Rollback.Overwrote || isOverwritten(v)) && !forced:
 		return fmt.Sprintf("a primary ran on a rolled-back data directory, so timeline %d exists in two versions "+
@@ -114,7 +114,7 @@ func releaseRolledBack(v View, c Config) (Decision, bool) {
 	if why == "" {
 		return Decision{}, false
 	}
-	if v.Server.Reading && v.Last.Ago < startTimeout(v, c) {
+	if v.Server.ReplayingLocalWAL && v.LastTask.Ago < startTimeout(v, c) {
 		return Decision{Reason: ReasonStarting, Wake: shortInterval / 5,
 			Detail: "waiting for PostgreSQL to replay its local WAL before the promotion"}, true
 	}
@@ -130,11 +130,11 @@ func releaseRolledBack(v View, c Config) (Decision, bool) {
 // record it. After a failure the release goes ahead and records the whole timeline.
 func measureOverwritten(v View) (Decision, bool) {
 	s := v.Server
-	measurable := s.Process == ProcessNone && s.Data == DataReady && v.Tries.of(TaskMeasure).Failed == ""
+	measurable := s.Process == ProcessNone && s.Data == DataReady && v.Retries.of(TaskFindWALEnd).Failed == ""
 	if !s.Rollback.Overwrote || s.Branch.End.LSN != 0 || !measurable {
 		return Decision{}, false
 	}
-	return Decision{Reason: ReasonReleasing, Wake: shortInterval, Actions: []Action{Measure{}},
+	return Decision{Reason: ReasonReleasing, Wake: shortInterval, Actions: []Action{FindWALEnd{}},
 		Detail: "finding the end of the local WAL before releasing the lease"}, true
 }
 
@@ -147,12 +147,12 @@ func rolledBack(v View, c Config) Decision {
 		d := Decision{Reason: ReasonRolledBack, Detail: why + "; starting PostgreSQL read-only", Wake: shortInterval}
 		return attempt(v, TaskStartReplica, d, StartReplica{})
 	}
-	if v.Server.Reading && !explicitlyChosen(v) {
+	if v.Server.ReplayingLocalWAL && !explicitlyChosen(v) {
 		return Decision{Reason: ReasonNoLeader, Wake: shortInterval,
 			Detail: "no leader: waiting for PostgreSQL to replay its local WAL"}
 	}
 	if !acceptsLoss(v) {
-		if v.Lease.TakeAlone && v.Server.Role == RoleReplica && !v.Cluster.Failover.Requested() {
+		if v.Lease.SoleCandidate && v.Server.Role == RoleReplica && !v.Cluster.Failover.Requested() {
 			return acquireToRelease(v, why)
 		}
 		return stayOut(v, ReasonRolledBack, RollbackProblem(v))
@@ -178,7 +178,7 @@ func acquireToRelease(v View, why string) Decision {
 	case v.Lease.NeedVotes:
 		return requestVotes(v, why)
 	}
-	return Decision{Reason: ReasonTaking, Detail: why, Wake: shortInterval, Actions: []Action{Take{}}}
+	return Decision{Reason: ReasonAcquiring, Detail: why, Wake: shortInterval, Actions: []Action{Acquire{}}}
 }
 
 // acceptsLoss reports whether rolled-back data may become the primary. PostgreSQL must run as a standby, so that the
@@ -192,8 +192,8 @@ func acceptsLoss(v View) bool {
 // has flushed, so the primary has lost WAL. The standby disconnects, because it would receive foreign WAL as soon as
 // the primary wrote past its position, and its data is not touched. The leader's TimelineInfo must be known.
 func aheadOfPrimary(v View, leader string) (Decision, bool) {
-	timeline := v.Line.Branch.History.Tip
-	ahead := v.Line.Ahead || v.Server.Rollback.AheadOn == timeline
+	timeline := v.Timeline.Branch.History.Tip
+	ahead := v.Timeline.Ahead || v.Server.Rollback.AheadOn == timeline
 	if !ahead || v.Cluster.Config.StandbyCluster || v.Server.Branch.End.Timeline != timeline {
 		return Decision{}, false
 	}
@@ -204,7 +204,7 @@ func aheadOfPrimary(v View, leader string) (Decision, bool) {
 		"this standby has WAL on timeline %d that the primary %s has lost, so it does not stream from it. If %s stays "+
 			"the leader, stop it, or give up the local data with: pgregent reinit %s",
 		timeline, leader, leader, v.Self.Name)}
-	if v.Line.Age > d.Wake/2 {
+	if v.Timeline.Age > d.Wake/2 {
 		d.Probe = leader
 	}
 	if v.Server.Process == ProcessRunning && v.Server.Upstream != "" {
@@ -217,7 +217,7 @@ func aheadOfPrimary(v View, leader string) (Decision, bool) {
 // Neither streaming nor pg_rewind can detect that, so the member must be reinitialized.
 func mayHaveOtherVersion(v View) bool {
 	end, overwritten := v.Server.Branch.End, flushedWAL(v).Overwritten
-	for _, s := range v.Line.Branch.History.Switches {
+	for _, s := range v.Timeline.Branch.History.Switches {
 		switch {
 		case s.Timeline != end.Timeline:
 		case v.Server.Rollback.Overwrote:

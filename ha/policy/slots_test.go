@@ -20,7 +20,7 @@ func TestRestartForSlots(t *testing.T) {
 			Leader: cluster.Leader{Name: "a"}, Members: []cluster.Member{{Name: "a", State: cluster.StateRunning}}},
 		Lease: policy.Lease{Present: true, Held: true, Holder: "a"},
 		Server: policy.Server{Data: policy.DataReady, SystemID: "7000000000000000000", Process: policy.ProcessRunning,
-			Answers: true, Role: policy.RoleReplica, StartedAs: policy.RoleReplica, Upstream: "a", Streaming: true,
+			Responsive: true, Role: policy.RoleReplica, StartedAs: policy.RoleReplica, Upstream: "a", Streaming: true,
 			Slots: "l"},
 	}
 	c := policy.Config{Dynamic: cluster.Dynamic{TTL: 8 * time.Second, LoopWait: 2 * time.Second}}
@@ -34,7 +34,7 @@ func TestRestartForSlots(t *testing.T) {
 	v.Server.Streaming = false
 	require.NotEqual(t, policy.ReasonSlots, policy.Decide(v, c).Reason)
 
-	v.Server.Process, v.Server.Answers, v.Task = policy.ProcessOrphans, false, policy.Task{Kind: policy.TaskRestart,
+	v.Server.Process, v.Server.Responsive, v.Task = policy.ProcessOrphans, false, policy.Task{Kind: policy.TaskRestart,
 		Member: "a"}
 	require.Equal(t, policy.ReasonBusy, policy.Decide(v, c).Reason)
 	v.Task.Member = "" // of a primary whose epoch has ended

@@ -23,8 +23,8 @@ func isStandbyClusterReplica(v View) bool {
 
 // demotedToStandby reports whether this node's primary was just shut down to turn the cluster into a standby cluster.
 func demotedToStandby(v View) bool {
-	return v.Last.Kind == TaskDemote && v.Last.Member == cluster.RemotePrimary && v.Last.Failed == "" &&
-		v.Last.Ago < 30*time.Second && v.Server.Data == DataReady && !v.Stop
+	return v.LastTask.Kind == TaskDemote && v.LastTask.Member == cluster.RemotePrimary && v.LastTask.Failed == "" &&
+		v.LastTask.Ago < 30*time.Second && v.Server.Data == DataReady && !v.Stopping
 }
 
 // standbyLeader decides for the lease holder of a standby cluster.
@@ -32,16 +32,18 @@ func standbyLeader(v View, c Config) Decision {
 	if runsPrimary(v) {
 		return attempt(v, TaskDemote, Decision{Reason: ReasonStandbyLeader, Wake: shortInterval,
 			Detail: "this cluster is to follow another one: PostgreSQL is stopped in order, and what it has written is sent"},
-			Demote{Target: cluster.RemotePrimary, Anyway: true})
+			Demote{Target: cluster.RemotePrimary, Force: true})
 	}
 	for _, other := range []func() (Decision, bool){
-		func() (Decision, bool) { return ineligibleLeader(v, c), v.Self.Unfit != "" || v.Self.Yields != "" },
 		func() (Decision, bool) {
-			return leaderUnresponsive(v, c), v.Server.Process == ProcessRunning && !v.Server.Answers
+			return ineligibleLeader(v, c), v.Self.Ineligible != "" || v.Self.StepDown != ""
+		},
+		func() (Decision, bool) {
+			return leaderUnresponsive(v, c), v.Server.Process == ProcessRunning && !v.Server.Responsive
 		},
 		func() (Decision, bool) { return switchover(v, c) },
 	} {
-		if d, ok := other(); ok && (d.Ask || len(d.Actions) > 0) {
+		if d, ok := other(); ok && (d.PollPeers || len(d.Actions) > 0) {
 			return d
 		}
 	}
@@ -57,7 +59,7 @@ func standbyLeader(v View, c Config) Decision {
 func followRemote(v View, c Config) Decision {
 	d := Decision{Reason: ReasonStandbyLeader, Wake: c.Dynamic.LoopWait}
 	known, why := leaderTimelineKnown(v, cluster.RemotePrimary)
-	asked := v.Line.Member == cluster.RemotePrimary && v.Line.Age <= maxProbeAge
+	asked := v.Timeline.Member == cluster.RemotePrimary && v.Timeline.Age <= maxProbeAge
 	if c.Dynamic.Remote.Host == "" {
 		known, asked, why = false, true, "WAL comes from its archive"
 	}
@@ -76,7 +78,7 @@ func followRemote(v View, c Config) Decision {
 	default:
 		d.Detail = fmt.Sprintf("standby leader of epoch %d at %v; the other cluster: %s", v.Lease.Epoch, s.Branch.End,
 			why)
-		if s.Answers && s.Upstream != "" && s.Upstream != cluster.RemotePrimary {
+		if s.Responsive && s.Upstream != "" && s.Upstream != cluster.RemotePrimary {
 			d.Actions = []Action{Follow{}}
 		}
 		if c.Dynamic.Remote.Host == "" {
@@ -84,7 +86,7 @@ func followRemote(v View, c Config) Decision {
 		}
 		d.Wake = time.Second
 	}
-	if v.Line.Member != cluster.RemotePrimary || v.Line.Age >= min(d.Wake, c.Dynamic.LoopWait) {
+	if v.Timeline.Member != cluster.RemotePrimary || v.Timeline.Age >= min(d.Wake, c.Dynamic.LoopWait) {
 		d.Probe = cluster.RemotePrimary // its position shows how much WAL a promotion would lose
 	}
 	return d
@@ -110,16 +112,16 @@ func mustReplaceWAL(v View) bool {
 func localWALAbandoned(v View, leader string) bool {
 	m, member := v.Cluster.Member(leader)
 	id := promotionID(v.Server.Branch.Promotions, v.Server.Branch.End.Timeline)
-	return member && m.Outside.End != 0 && !m.Outside.Replica && id != "" && v.Lease.Note.Follows &&
-		!slices.ContainsFunc(v.Lease.Note.Line(), func(p cluster.Promotion) bool { return p.ID == id })
+	return member && m.Outside.End != 0 && !m.Outside.Replica && id != "" && v.Lease.Metadata.StandbyLeader &&
+		!slices.ContainsFunc(v.Lease.Metadata.Lineage(), func(p cluster.Promotion) bool { return p.ID == id })
 }
 
 // awaitRemoteWAL delays the promotion of a standby leader while WAL is outstanding from a remote cluster that was shut
 // down or demoted, so that a planned role swap loses nothing. The remote cluster is probed once more, because the last
 // response may predate its shutdown. The wait ends if it is unreachable or streaming does not start.
 func awaitRemoteWAL(v View, d Decision) (Decision, bool) {
-	l, mine := v.Line, v.Server.Branch.End
-	if !v.Lease.Note.Follows || v.Server.Upstream != "?" {
+	l, mine := v.Timeline, v.Server.Branch.End
+	if !v.Lease.Metadata.StandbyLeader || v.Server.Upstream != "?" {
 		return d, false
 	}
 	if l.Member != cluster.RemotePrimary {
@@ -147,7 +149,7 @@ const reconnectTimeout = 10 * time.Second
 // mayHandOver reports whether a member can take over without data loss. It must stream from the primary, so that it
 // receives all WAL. In a standby cluster it only has to be running, because the remote cluster supplies the rest.
 func mayHandOver(v View, to Candidate) bool {
-	return to.May && (to.Connected || isStandbyClusterReplica(v) && to.Running)
+	return to.Eligible && (to.Connected || isStandbyClusterReplica(v) && to.Running)
 }
 
 func handOver(v View, to Candidate) Action {

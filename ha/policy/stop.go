@@ -14,7 +14,7 @@ func stop(v View, c Config) Decision {
 		return stopLeader(v, c)
 	case v.Server.Process == ProcessUnknown: // a server may still be running; Run eventually times out
 		d := Decision{Reason: ReasonStopping, Detail: "stopping: the guard does not answer", Wake: shortInterval}
-		if v.Server.Answers && v.Server.Role == RoleReplica {
+		if v.Server.Responsive && v.Server.Role == RoleReplica {
 			d = detach(v, d, "") // the old upstream may return with different WAL meanwhile
 		}
 		return d
@@ -32,19 +32,19 @@ func stop(v View, c Config) Decision {
 func stopLeader(v View, c Config) Decision {
 	d := Decision{Reason: ReasonStopping, Detail: "stopping: handing the leadership over"}
 	if !peersFresh(v) && !v.Store.Failed {
-		d.Ask, d.Wake = true, shortInterval
+		d.PollPeers, d.Wake = true, shortInterval
 		return d
 	}
 	best := first(Promotable(v, c))
-	if best.May && !best.Connected && v.StopFor < connectTimeout {
+	if best.Eligible && !best.Connected && v.StoppingFor < connectTimeout {
 		d.Detail, d.Wake = "stopping: no member that can lead streams from this node yet", shortInterval
 		return d
 	}
 	target := ""
-	if best.May && best.Connected {
+	if best.Eligible && best.Connected {
 		target = best.Name
 	}
 	d.Detail = "stopping: handing the leadership over to " + orAnyone(target)
-	d.Actions = []Action{Demote{Target: target, Anyway: true}}
+	d.Actions = []Action{Demote{Target: target, Force: true}}
 	return d
 }

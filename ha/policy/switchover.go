@@ -33,11 +33,11 @@ func switchover(v View, c Config) (Decision, bool) {
 		return drop("the switchover was due %v ago and is stale", (-v.ScheduledIn).Round(time.Second))
 	case r.Candidate == "" && c.Dynamic.Pause:
 		return drop("in pause a switchover needs a candidate")
-	case v.Last.Kind == TaskDemote && v.Last.Failed != "" && v.Last.Ago < dueFor(v):
-		return drop("the demotion failed: %s", v.Last.Failed)
+	case v.LastTask.Kind == TaskDemote && v.LastTask.Failed != "" && v.LastTask.Ago < dueFor(v):
+		return drop("the demotion failed: %s", v.LastTask.Failed)
 	}
 	if !peersFresh(v) {
-		return Decision{Reason: ReasonSwitchover, Detail: "a switchover is requested: asking the members", Ask: true,
+		return Decision{Reason: ReasonSwitchover, Detail: "a switchover is requested: asking the members", PollPeers: true,
 			Wake: time.Second}, true
 	}
 	all := Promotable(v, c)
@@ -49,7 +49,7 @@ func switchover(v View, c Config) (Decision, bool) {
 	case mayHandOver(v, to):
 		return Decision{Reason: ReasonSwitchover, Detail: "a switchover is requested: handing over to " + to.Name,
 			Actions: []Action{handOver(v, to)}}, true
-	case (to.May || to.Soon && r.Candidate != "") && dueFor(v) <= connectTimeout:
+	case (to.Eligible || to.Transient && r.Candidate != "") && dueFor(v) <= connectTimeout:
 		return awaitConnection(to.Name), true
 	case r.Candidate == "":
 		return drop("no other member can lead: %s", describeRejections(all))
@@ -66,6 +66,6 @@ const connectTimeout = 5 * time.Second
 // connected standbys, so handing over to any other member would lose acknowledged writes.
 func awaitConnection(target string) Decision {
 	return Decision{Reason: ReasonSwitchover,
-		Detail: fmt.Sprintf("a switchover is requested: %s does not stream from this node yet", target), Ask: true,
+		Detail: fmt.Sprintf("a switchover is requested: %s does not stream from this node yet", target), PollPeers: true,
 		Wake: shortInterval}
 }

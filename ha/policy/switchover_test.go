@@ -22,19 +22,19 @@ func TestScheduledSwitchoverAfterAFailedDemotion(t *testing.T) {
 			Failover: cluster.Failover{Leader: "a", Candidate: "b", ScheduledAt: time.Unix(1, 0)},
 		},
 		Lease: policy.Lease{Open: true, Verdict: policy.VerdictMine, Present: true, Held: true, Holder: "a",
-			Left: 6 * time.Second, RenewEvery: 2 * time.Second},
-		Server: policy.Server{Data: policy.DataReady, SystemID: "7", Process: policy.ProcessRunning, Answers: true,
+			Remaining: 6 * time.Second, RenewEvery: 2 * time.Second},
+		Server: policy.Server{Data: policy.DataReady, SystemID: "7", Process: policy.ProcessRunning, Responsive: true,
 			Role: policy.RolePrimary, StartedAs: policy.RolePrimary,
 			Branch: cluster.Branch{End: end}},
-		Peers: []policy.Peer{{Name: "b", Asked: true, Answered: true, Running: true, InRecovery: true,
+		Peers: []policy.Peer{{Name: "b", Polled: true, Reachable: true, Running: true, InRecovery: true,
 			Connected: true, End: end}},
 		RequestedFor: time.Hour, ScheduledIn: -time.Second,
-		Last: policy.Outcome{Kind: policy.TaskDemote, Failed: "no", Ago: time.Minute},
+		LastTask: policy.Outcome{Kind: policy.TaskDemote, Failed: "no", Ago: time.Minute},
 	}
 	c := policy.Config{Dynamic: cluster.Dynamic{TTL: 8 * time.Second, LoopWait: 2 * time.Second}}
 	d := policy.Decide(v, c)
 	require.Equal(t, policy.ReasonSwitchover, d.Reason, d.Detail)
 	require.Equal(t, []policy.Action{policy.Demote{Target: "b"}}, d.Actions)
-	v.Last.Ago = 500 * time.Millisecond
+	v.LastTask.Ago = 500 * time.Millisecond
 	require.Equal(t, policy.ReasonRequestRefused, policy.Decide(v, c).Reason)
 }

@@ -19,32 +19,32 @@ import (
 // record unchanged, but updates the status key.
 func hasAllWAL(v View, at wal.LSN) bool {
 	l := v.Lease
-	return l.Present && !l.Held && l.Note.End.LSN != 0 && at >= l.Note.End.LSN && lagBehind(v, l.Note.End.LSN) == 0
+	return l.Present && !l.Held && l.Metadata.End.LSN != 0 && at >= l.Metadata.End.LSN && lagBehind(v, l.Metadata.End.LSN) == 0
 }
 
-// Inheritance describes how much of the previous leader's data a member has when it acquires the lease.
-type Inheritance struct {
+// LossAssessment describes how much of the previous leader's data a member has when it acquires the lease.
+type LossAssessment struct {
 	// Complete indicates that the previous leader shut down cleanly and the member has all of its WAL.
 	Complete bool
-	// Kept indicates that synchronous replication guarantees that no acknowledged commit is missing.
-	Kept bool
-	// Lacks is the number of bytes of WAL that are known to be missing.
-	Lacks int64
+	// Synchronous indicates that synchronous replication guarantees that no acknowledged commit is missing.
+	Synchronous bool
+	// MissingBytes is the number of bytes of WAL that are known to be missing.
+	MissingBytes int64
 	// RolledBack names a member that has lost WAL: this node, or else the last primary. It is empty if neither has.
 	RolledBack string
 }
 
-// Inherits returns the LossAssessment for this node if it acquires the lease now.
-func Inherits(v View, c Config) Inheritance {
+// AssessLoss returns the LossAssessment for this node if it acquires the lease now.
+func AssessLoss(v View, c Config) LossAssessment {
 	end := v.Server.Branch.End.LSN
-	i := Inheritance{Complete: hasAllWAL(v, end), Lacks: max(missingBytes(v), lagBehind(v, end))}
-	i.Kept = c.Dynamic.SynchronousMode != "" && v.Cluster.Sync.Leader != "" && !i.Complete &&
+	i := LossAssessment{Complete: hasAllWAL(v, end), MissingBytes: max(missingBytes(v), lagBehind(v, end))}
+	i.Synchronous = c.Dynamic.SynchronousMode != "" && v.Cluster.Sync.Leader != "" && !i.Complete &&
 		whyAsync(v, c, v.Self.Name, end) == "" && whyNoQuorum(v, c) == ""
 	if RolledBack(v) {
-		return Inheritance{Lacks: max(i.Lacks, lostBytes(v)), RolledBack: v.Self.Name}
+		return LossAssessment{MissingBytes: max(i.MissingBytes, lostBytes(v)), RolledBack: v.Self.Name}
 	}
 	last := flushedWAL(v).Primary
-	if p, _ := peer(v, last); p.RolledBack || last == v.Lease.Holder && v.Lease.Note.RolledBack {
+	if p, _ := peer(v, last); p.RolledBack || last == v.Lease.Holder && v.Lease.Metadata.RolledBack {
 		i.RolledBack = last
 	}
 	return i
@@ -54,7 +54,7 @@ func Inherits(v View, c Config) Inheritance {
 // the member has them all or replication is asynchronous.
 func whyAsync(v View, c Config, name string, at wal.LSN) string {
 	s := v.Cluster.Sync
-	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || strings.EqualFold(s.Leader, name) || s.Votes(name) ||
+	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || strings.EqualFold(s.Leader, name) || s.IsVoter(name) ||
 		hasAllWAL(v, at) {
 		return ""
 	}
@@ -81,7 +81,7 @@ func whyNoQuorum(v View, c Config) string {
 		if p.RolledBack {
 			continue // It may have acknowledged commits beyond the position that it reports.
 		}
-		if p.Answered && p.End.LSN != 0 && no && (s.Votes(p.Name) || strings.EqualFold(s.Leader, p.Name)) {
+		if p.Reachable && p.End.LSN != 0 && no && (s.IsVoter(p.Name) || strings.EqualFold(s.Leader, p.Name)) {
 			have++
 		}
 	}
@@ -99,9 +99,9 @@ func lacksQuorum(v View, c Config, p Peer) bool {
 	if c.Dynamic.SynchronousMode == "" || s.Leader == "" || hasAllWAL(v, p.End.LSN) || strings.EqualFold(s.Leader, p.Name) {
 		return false
 	}
-	for _, o := range append(slices.Clip(v.Peers), Peer{Name: v.Self.Name, Answered: true, End: v.Server.Branch.End}) {
-		votes := s.Votes(o.Name) || strings.EqualFold(s.Leader, o.Name)
-		if o.Name != p.Name && o.Answered && !o.RolledBack && votes && o.End.LSN <= p.End.LSN {
+	for _, o := range append(slices.Clip(v.Peers), Peer{Name: v.Self.Name, Reachable: true, End: v.Server.Branch.End}) {
+		votes := s.IsVoter(o.Name) || strings.EqualFold(s.Leader, o.Name)
+		if o.Name != p.Name && o.Reachable && !o.RolledBack && votes && o.End.LSN <= p.End.LSN {
 			have++
 		}
 	}
@@ -116,11 +116,11 @@ func lacksQuorum(v View, c Config, p Peer) bool {
 // A leader that stops renewing is fenced well before its lease may be acquired (see docs/safety.md). The factor 23/25
 // of the ttl allows for clock drift. A member that has disconnected from the leader receives nothing more (rule R15).
 func positionIsFinal(v View, p Peer) bool {
-	quiet := v.Lease.SeenFor
+	quiet := v.Lease.VersionAge
 	if v.Lease.Held {
 		quiet -= writesEndAfter(v.Lease.TTL)
 	}
-	return !p.Reading && (p.Barred || p.Patroni || !v.Lease.Present || p.Age+p.EndAge <= quiet)
+	return !p.ReplayingLocalWAL && (p.Disconnected || p.Patroni || !v.Lease.Present || p.Age+p.EndAge <= quiet)
 }
 
 // onAbandonedBranch reports whether a member is a former leader that is ahead of this node only beyond the point where

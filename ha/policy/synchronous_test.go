@@ -21,42 +21,42 @@ func TestVotesOfStandbys(t *testing.T) {
 			Store: policy.Store{Known: true},
 			Cluster: cluster.Cluster{Initialize: cluster.Initialize{SystemID: "7"},
 				Sync: cluster.Sync{Leader: "a", Quorum: 1, Standbys: []string{"b", "c"}}},
-			Lease: policy.Lease{Present: true, Held: true, Holder: "a", Takeable: true, TTL: 10 * time.Second,
-				SeenFor: 20 * time.Second},
-			Server: policy.Server{Data: policy.DataReady, SystemID: "7", Process: policy.ProcessRunning, Answers: true,
+			Lease: policy.Lease{Present: true, Held: true, Holder: "a", Acquirable: true, TTL: 10 * time.Second,
+				VersionAge: 20 * time.Second},
+			Server: policy.Server{Data: policy.DataReady, SystemID: "7", Process: policy.ProcessRunning, Responsive: true,
 				Role: policy.RoleReplica, StartedAs: policy.RoleReplica,
 				Branch: cluster.Branch{End: end, History: wal.History{Tip: 1}}},
 		}
-		c := policy.Peer{Name: "c", Asked: true, Answered: true, Running: true, InRecovery: true,
+		c := policy.Peer{Name: "c", Polled: true, Reachable: true, Running: true, InRecovery: true,
 			End: wal.Position{Timeline: 1, LSN: 0x2000000}, History: wal.History{Tip: 1}}
 		change(&v, &c)
-		v.Peers = []policy.Peer{{Name: "a", Asked: true}, c}
+		v.Peers = []policy.Peer{{Name: "a", Polled: true}, c}
 		return policy.Decide(v, policy.Config{Dynamic: cluster.Dynamic{TTL: 10 * time.Second, LoopWait: 2 * time.Second,
 			SynchronousMode: "quorum", MaximumLagOnFailover: 1 << 20}}).Reason
 	}
-	require.Equal(t, policy.ReasonTaking, elect(func(*policy.View, *policy.Peer) {}))
-	require.Equal(t, policy.ReasonNotEligible, elect(func(_ *policy.View, c *policy.Peer) { c.Reading = true }))
+	require.Equal(t, policy.ReasonAcquiring, elect(func(*policy.View, *policy.Peer) {}))
+	require.Equal(t, policy.ReasonNotEligible, elect(func(_ *policy.View, c *policy.Peer) { c.ReplayingLocalWAL = true }))
 	require.Equal(t, policy.ReasonNotEligible, elect(func(_ *policy.View, c *policy.Peer) {
-		c.Reading, c.Barred = true, true // disconnected, but still replaying its local WAL
+		c.ReplayingLocalWAL, c.Disconnected = true, true // disconnected, but still replaying its local WAL
 	}))
-	require.Equal(t, policy.ReasonTaking, elect(func(_ *policy.View, c *policy.Peer) {
-		c.EndAge, c.Barred = 11*time.Second, true
+	require.Equal(t, policy.ReasonAcquiring, elect(func(_ *policy.View, c *policy.Peer) {
+		c.EndAge, c.Disconnected = 11*time.Second, true
 	}))
 	require.Equal(t, policy.ReasonNotEligible, elect(func(_ *policy.View, c *policy.Peer) {
 		c.EndAge = 11 * time.Second // a was alive until 10 s ago
 	}))
 	require.Equal(t, policy.ReasonNotEligible, elect(func(v *policy.View, c *policy.Peer) {
-		v.Lease.Held, v.Lease.SeenFor, c.EndAge = false, 100*time.Millisecond, time.Second // a crashed and released
+		v.Lease.Held, v.Lease.VersionAge, c.EndAge = false, 100*time.Millisecond, time.Second // a crashed and released
 	}))
 	alone := func(holder string) func(v *policy.View, c *policy.Peer) {
 		return func(v *policy.View, c *policy.Peer) {
 			v.Cluster.Sync.Leader, v.Cluster.Sync.Standbys = "b", []string{"a", "c"}
-			v.Lease.Holder, c.Answered = holder, false
+			v.Lease.Holder, c.Reachable = holder, false
 		}
 	}
-	require.Equal(t, policy.ReasonTaking, elect(alone("b")), "it led last, and has everything")
+	require.Equal(t, policy.ReasonAcquiring, elect(alone("b")), "it led last, and has everything")
 	require.Equal(t, policy.ReasonNotEligible, elect(alone("a")), "another led, and was lost before it could say who votes")
-	require.Equal(t, policy.ReasonTaking, elect(func(_ *policy.View, c *policy.Peer) { c.Running = false }))
+	require.Equal(t, policy.ReasonAcquiring, elect(func(_ *policy.View, c *policy.Peer) { c.Running = false }))
 	require.Equal(t, policy.ReasonNotEligible, elect(func(_ *policy.View, c *policy.Peer) {
 		c.EndAge, c.Running = 11*time.Second, false // it may have received more before it exited
 	}))
@@ -75,16 +75,16 @@ func TestVoterIsCopiedFromTheLeader(t *testing.T) {
 				{Name: "c", State: cluster.StateRunning, ReplicationState: cluster.ReplicationStreaming,
 					Tags: cluster.Tags{"clonefrom": true}}},
 		},
-		Lease:  policy.Lease{Present: true, Held: true, Holder: "a", TTL: 8 * time.Second, TakeIn: 8 * time.Second},
+		Lease:  policy.Lease{Present: true, Held: true, Holder: "a", TTL: 8 * time.Second, AcquirableIn: 8 * time.Second},
 		Server: policy.Server{Data: policy.DataEmpty, Process: policy.ProcessNone},
-		Line: policy.Line{Member: "a", Known: true, SystemID: "7",
+		Timeline: policy.TimelineInfo{Member: "a", Known: true, SystemID: "7",
 			Branch: cluster.Branch{End: at, History: wal.History{Tip: 1}}},
 	}
 	c := policy.Config{Dynamic: cluster.Dynamic{TTL: 8 * time.Second, LoopWait: 2 * time.Second,
 		SynchronousMode: "on"}}
 	require.Equal(t, []policy.Action{policy.Clone{Member: "c"}}, policy.Decide(v, c).Actions)
 	v.Cluster.Sync = cluster.Sync{Leader: "a", Standbys: []string{"b"}}
-	require.Equal(t, []policy.Action{policy.Clone{Member: "a", Plain: true}}, policy.Decide(v, c).Actions)
+	require.Equal(t, []policy.Action{policy.Clone{Member: "a", BaseBackup: true}}, policy.Decide(v, c).Actions)
 }
 
 // If every standby has every commit, a single one could replace the leader. It does not if it can reach no member,
@@ -98,11 +98,11 @@ func TestIsolatedStandbyDoesNotRevoke(t *testing.T) {
 			Store: policy.Store{Known: true},
 			Cluster: cluster.Cluster{Initialize: cluster.Initialize{SystemID: "7"}, Leader: cluster.Leader{Name: "a"},
 				Sync: cluster.Sync{Leader: "a", Standbys: []string{"b", "c"}}},
-			Lease: policy.Lease{Present: true, Held: true, Holder: "a", TTL: 8 * time.Second, TakeIn: 7 * time.Second,
-				HolderSilent: time.Second},
-			Server: policy.Server{Data: policy.DataReady, SystemID: "7", Process: policy.ProcessRunning, Answers: true,
+			Lease: policy.Lease{Present: true, Held: true, Holder: "a", TTL: 8 * time.Second, AcquirableIn: 7 * time.Second,
+				HolderUnreachableFor: time.Second},
+			Server: policy.Server{Data: policy.DataReady, SystemID: "7", Process: policy.ProcessRunning, Responsive: true,
 				Role: policy.RoleReplica, Branch: cluster.Branch{End: at, History: wal.History{Tip: 1}}},
-			Peers: []policy.Peer{{Name: "a", Asked: true}, c},
+			Peers: []policy.Peer{{Name: "a", Polled: true}, c},
 		}
 		for _, name := range members {
 			v.Cluster.Members = append(v.Cluster.Members, cluster.Member{Name: name, APIURL: "http://" + name})
@@ -111,13 +111,13 @@ func TestIsolatedStandbyDoesNotRevoke(t *testing.T) {
 		return policy.Decide(v, policy.Config{Dynamic: cluster.Dynamic{TTL: 8 * time.Second, LoopWait: 2 * time.Second,
 			SynchronousMode: "on", EarlyFailover: true}}).Actions
 	}
-	c := policy.Peer{Name: "c", Asked: true}
+	c := policy.Peer{Name: "c", Polled: true}
 	require.Empty(t, decide(c, "a", "b", "c"))
-	require.Equal(t, []policy.Action{policy.Bar{}}, decide(c, "a", "b"), "there is no other member")
-	c.Answered, c.MissesLeader = true, true
-	require.Equal(t, []policy.Action{policy.Bar{}}, decide(c, "a", "b", "c"))
+	require.Equal(t, []policy.Action{policy.Disconnect{}}, decide(c, "a", "b"), "there is no other member")
+	c.Reachable, c.LeaderUnreachable = true, true
+	require.Equal(t, []policy.Action{policy.Disconnect{}}, decide(c, "a", "b", "c"))
 	role = cluster.RoleReplica
-	require.NotContains(t, decide(c, "a", "b", "c"), policy.Bar{})
+	require.NotContains(t, decide(c, "a", "b", "c"), policy.Disconnect{})
 	role, unwaited = cluster.RolePrimary, true
-	require.NotContains(t, decide(c, "a", "b", "c"), policy.Bar{})
+	require.NotContains(t, decide(c, "a", "b", "c"), policy.Disconnect{})
 }

@@ -9,8 +9,8 @@ import (
 // Unconfirmed says that this process has not seen a member write the lease record. The record may come from a backup
 // of the DCS, and a leader that it does not name may still accept writes (rule R17). The zero value means confirmed.
 type Unconfirmed struct {
-	// Left is the time until such a leader would have renewed its lease or stopped.
-	Left time.Duration `json:"Left"`
+	// Remaining is the time until such a leader would have renewed its lease or stopped.
+	Remaining time.Duration `json:"Left"`
 	// Members are all members that this one has known. It is empty if this member has no saved state.
 	Members []string
 }
@@ -22,12 +22,12 @@ func awaitConfirmation(v View, d Decision) Decision {
 	u := v.Lease.Unconfirmed
 	i := slices.IndexFunc(d.Actions, func(a Action) bool {
 		switch a.(type) {
-		case Take, Release:
+		case Acquire, Release:
 			return true
 		}
 		return false
 	})
-	if i < 0 || u.Left <= 0 || v.Lease.Open { // A release that closes an open epoch never waits.
+	if i < 0 || u.Remaining <= 0 || v.Lease.Open { // A release that closes an open epoch never waits.
 		return d
 	}
 	why := whyUnconfirmed(v)
@@ -36,10 +36,10 @@ func awaitConfirmation(v View, d Decision) Decision {
 	}
 	d.Reason = ReasonWaitLease
 	d.Detail = fmt.Sprintf("no leader: waiting up to %v in case the DCS was restored from a backup: %s",
-		round(u.Left), why)
+		round(u.Remaining), why)
 	d.Actions = d.Actions[:i]
-	d.Ask = true
-	d.Wake = min(u.Left, shortInterval)
+	d.PollPeers = true
+	d.Wake = min(u.Remaining, shortInterval)
 	return d
 }
 
@@ -59,7 +59,7 @@ func whyUnconfirmed(v View) string {
 		}
 		p, _ := peer(v, name)
 		switch {
-		case !p.Answered || p.Age > maxPeerAge:
+		case !p.Reachable || p.Age > maxPeerAge:
 			return name + " has not responded"
 		case p.HoldsLease || p.Running && !p.InRecovery:
 			return name + " reports that it is the leader"

@@ -11,21 +11,21 @@ import (
 // View is everything that a node has observed and on which a decision may depend. State that could not be observed has
 // a distinct value and is never treated as false.
 type View struct {
-	// CalmFor is how long the DCS has been reachable and the cluster has not been paused, so that members were able to
+	// StableFor is how long the DCS has been reachable and the cluster has not been paused, so that members were able to
 	// resume. It is 0 if unknown.
-	CalmFor  time.Duration `json:"CalmFor"`
-	Now      time.Duration // the node's monotonic clock, with an arbitrary origin
-	Self     Self
-	Store    Store
-	Cluster  cluster.Cluster // as last read; empty if the DCS has never responded
-	Lease    Lease
-	Failsafe Failsafe
-	Server   Server
-	Line     Line    `json:"Line"` // the result of the last probe of the leader's WAL
-	Peers    []Peer  // the other members, sorted by name
-	Task     Task    // the running task
-	Last     Outcome `json:"Last"`
-	Tries    Tries   `json:"Tries"` // recent task failures
+	StableFor time.Duration `json:"CalmFor"`
+	Now       time.Duration // the node's monotonic clock, with an arbitrary origin
+	Self      Self
+	Store     Store
+	Cluster   cluster.Cluster // as last read; empty if the DCS has never responded
+	Lease     Lease
+	Failsafe  Failsafe
+	Server    Server
+	Timeline  TimelineInfo `json:"Line"` // the result of the last probe of the leader's WAL
+	Peers     []Peer       // the other members, sorted by name
+	Task      Task         // the running task
+	LastTask  Outcome      `json:"Last"`
+	Retries   Retries      `json:"Tries"` // recent task failures
 	// ScheduledIn is the time until the failover request's scheduled_at, and is 0 or less once that is due. It is
 	// undefined for an unscheduled request. The caller computes it, so that the policy needs no wall clock.
 	ScheduledIn time.Duration
@@ -35,8 +35,8 @@ type View struct {
 	Restart, Scheduled *RestartRequest
 	Reinit             *ReinitRequest
 
-	Stop    bool          `json:"Stop"`    // the agent is shutting down: hand over leadership and stop PostgreSQL
-	StopFor time.Duration `json:"StopFor"` // time since the shutdown was requested
+	Stopping    bool          `json:"Stop"`    // the agent is shutting down: hand over leadership and stop PostgreSQL
+	StoppingFor time.Duration `json:"StopFor"` // time since the shutdown was requested
 }
 
 // Self is a node's identity, configuration and local health.
@@ -46,23 +46,23 @@ type Self struct {
 	Tags      cluster.Tags
 	Bootstrap bool // the local configuration allows this node to create a new cluster
 	// BootstrapFailed, if set, is why this node does not attempt another bootstrap until it is restarted.
-	BootstrapFailed string
-	Restores        bool `json:"Restores"` // a replica creation method works without a leader (no_leader)
-	CanRewind       bool // use_pg_rewind is set, and the data directory has checksums or wal_log_hints
+	BootstrapFailed       string
+	CanCloneWithoutLeader bool `json:"Restores"` // a replica creation method works without a leader (no_leader)
+	CanRewind             bool // use_pg_rewind is set, and the data directory has checksums or wal_log_hints
 	// Unfit, if set, is why this node must never be the leader, such as an unsupported safety setting.
-	Unfit string `json:"Unfit"`
+	Ineligible string `json:"Unfit"`
 	// Yields, if set, is why another member should be the leader if possible, such as a full disk or a server that
 	// fails to start or keeps crashing.
-	Yields     string        `json:"Yields"`
-	Unfenced   string        // if set, why no primary may run here: fencing is required but not guaranteed
-	FencePause time.Duration `json:"FencePause"` // how long before the deadline fencing starts
+	StepDown       string        `json:"Yields"`
+	Unfenced       string        // if set, why no primary may run here: fencing is required but not guaranteed
+	FenceHeadStart time.Duration `json:"FencePause"` // how long before the deadline fencing starts
 }
 
 // Store describes the reachability of the DCS.
 type Store struct {
-	Known  bool          // at least one read has succeeded
-	Silent time.Duration `json:"Silent"` // time since the last successful read was sent
-	Failed bool          // the read of the current HA cycle failed
+	Known     bool          // at least one read has succeeded
+	SinceRead time.Duration `json:"Silent"` // time since the last successful read was sent
+	Failed    bool          // the read of the current HA cycle failed
 	// Refused indicates that the read failed immediately, so the DCS is reachable and may accept a write.
 	Refused bool
 	// LastHolder is the holder in the newest lease record that this member has read for the cluster of the local data,
@@ -88,11 +88,11 @@ type Lease struct {
 	Open    bool // this node's guard has an open epoch
 	Epoch   uint64
 	Verdict Verdict
-	// Left is the time until the guard's deadline. SinceRenewal is the age of the last successful renewal. RenewEvery
+	// Remaining is the time until the guard's deadline. SinceRenewal is the age of the last successful renewal. RenewEvery
 	// is the maximum interval between renewals. All three are valid only while Open.
-	Left       time.Duration `json:"Left"`
-	Renewed    time.Duration `json:"Renewed"`
-	RenewEvery time.Duration
+	Remaining    time.Duration `json:"Left"`
+	SinceRenewal time.Duration `json:"Renewed"`
+	RenewEvery   time.Duration
 
 	// Unreleased indicates that the epoch is closed but the record is still held under the nonce of this node's guard.
 	// The node must release it once nothing is running, or acquire it again.
@@ -101,29 +101,29 @@ type Lease struct {
 	Orphan bool
 
 	// The lease record, regardless of its holder.
-	Present bool
-	Holder  string
-	Held    bool          // false if released
-	Note    cluster.Note  `json:"Note"`
-	SeenFor time.Duration `json:"SeenFor"` // time since this node first saw this version of the record
-	LedFor  time.Duration `json:"LedFor"`  // time since this node first saw the record's epoch
-	// HolderHere is how long the holder's member key has existed without interruption, or 0 if unknown.
-	HolderHere time.Duration `json:"HolderHere"`
-	TTL        time.Duration
+	Present    bool
+	Holder     string
+	Held       bool                  // false if released
+	Metadata   cluster.LeaseMetadata `json:"Note"`
+	VersionAge time.Duration         `json:"SeenFor"` // time since this node first saw this version of the record
+	EpochAge   time.Duration         `json:"LedFor"`  // time since this node first saw the record's epoch
+	// HolderPresentFor is how long the holder's member key has existed without interruption, or 0 if unknown.
+	HolderPresentFor time.Duration `json:"HolderHere"`
+	TTL              time.Duration
 
-	// Takeable reports whether the lease may be acquired now. If not, AcquirableIn is the time until it may if nothing
+	// Acquirable reports whether the lease may be acquired now. If not, AcquirableIn is the time until it may if nothing
 	// changes, or 0 if waiting is not sufficient. AcquireDetail explains either result.
-	Takeable bool          `json:"Takeable"`
-	TakeIn   time.Duration `json:"TakeIn"`
-	TakeWhy  string        `json:"TakeWhy"`
-	// TakeAlone indicates that no other member may acquire this record by waiting, so this node does not defer to them.
-	TakeAlone bool `json:"TakeAlone"`
-	// HolderSilent is how long neither the holder's agent nor its PostgreSQL has responded. It is 0 if the holder
+	Acquirable    bool          `json:"Takeable"`
+	AcquirableIn  time.Duration `json:"TakeIn"`
+	AcquireDetail string        `json:"TakeWhy"`
+	// SoleCandidate indicates that no other member may acquire this record by waiting, so this node does not defer to them.
+	SoleCandidate bool `json:"TakeAlone"`
+	// HolderUnreachableFor is how long neither the holder's agent nor its PostgreSQL has responded. It is 0 if the holder
 	// responds in time or is not being monitored.
-	HolderSilent time.Duration `json:"HolderSilent"`
-	// TakePause is the remaining backoff after repeated failures to acquire the lease. AcquireError is the last error.
-	TakePause  time.Duration `json:"TakePause"`
-	TakeFailed string        `json:"TakeFailed"`
+	HolderUnreachableFor time.Duration `json:"HolderSilent"`
+	// AcquireBackoff is the remaining backoff after repeated failures to acquire the lease. AcquireError is the last error.
+	AcquireBackoff time.Duration `json:"TakePause"`
+	AcquireError   string        `json:"TakeFailed"`
 	// NeedVotes indicates that the acquisition only lacks votes of the failsafe list. AcquireDetail describes them.
 	NeedVotes bool
 	// Unconfirmed is what an acquisition has to wait for because the record may come from a backup (R17).
@@ -166,14 +166,14 @@ const (
 
 // Server is the state of the local PostgreSQL server.
 type Server struct {
-	Process   Process
-	StartedAs Role // the role in which the guard started the server, or to which it promoted it
-	Answers   bool `json:"Answers"` // the server responded to SQL in this HA cycle
-	Starting  bool // the server rejects connections because it is starting up
-	Role      Role // as reported by SQL; RoleUnknown without a response
-	Data      Data
-	Problem   string // why Data is unknown or invalid
-	SystemID  string // from pg_control; empty when unknown
+	Process    Process
+	StartedAs  Role // the role in which the guard started the server, or to which it promoted it
+	Responsive bool `json:"Answers"` // the server responded to SQL in this HA cycle
+	Starting   bool // the server rejects connections because it is starting up
+	Role       Role // as reported by SQL; RoleUnknown without a response
+	Data       Data
+	Problem    string // why Data is unknown or invalid
+	SystemID   string // from pg_control; empty when unknown
 	// Incomplete describes the unavailable parts of a data directory that is DataReady; empty: there are none.
 	Incomplete string
 	// LockedOut is the error with which the running server rejects the agent's login; empty: it does not.
@@ -188,66 +188,66 @@ type Server struct {
 
 	Upstream  string // the member it is configured to stream from; "" for none, "?" for a host that is not a member
 	Streaming bool
-	// Lost indicates that the WAL receiver lost its upstream during a DCS outage, so the upstream's current WAL is
+	// UpstreamLost indicates that the WAL receiver lost its upstream during a DCS outage, so the upstream's current WAL is
 	// unknown. Reconnected indicates that the receiver has since reconnected without the agent's check.
-	Lost  bool `json:"Lost"`
-	Alone bool `json:"Alone"`
+	UpstreamLost bool `json:"Lost"`
+	Reconnected  bool `json:"Alone"`
 	// Missing, if set, describes WAL that this replica needs next and that is no longer available. CloneBlocked, if
 	// set, is why the replica cannot be reinitialized either.
-	Missing      string `json:"Missing"`
-	NoCopy       string `json:"NoCopy"`
+	MissingWAL   string `json:"Missing"`
+	CloneBlocked string `json:"NoCopy"`
 	ReplayPaused bool
 	Replayed     wal.LSN // replay position of a running standby; otherwise 0
-	// Barred indicates that this replica has not streamed from the lease holder since Branch.End was read, and will not
+	// Disconnected indicates that this replica has not streamed from the lease holder since Branch.End was read, and will not
 	// until the lease record changes.
-	Barred bool `json:"Barred"`
+	Disconnected bool `json:"Barred"`
 	// Slots, if set, names the logical slots that require a restart now to be copied to or dropped from this replica.
 	Slots string
 	// DownFor is how long PostgreSQL has been down or unresponsive while this node is the leader, or 0 if it is
 	// healthy.
 	DownFor time.Duration
 
-	// Reading reports whether this standby is still replaying the WAL that it was started with, which may end beyond
+	// ReplayingLocalWAL reports whether this standby is still replaying the WAL that it was started with, which may end beyond
 	// Branch.End.
-	Reading  bool `json:"Reading"`
-	Rollback Rollback
+	ReplayingLocalWAL bool `json:"Reading"`
+	Rollback          Rollback
 
-	Restore Restore
-	Outside bool `json:"Outside"` // the data comes from a remote cluster, and this cluster has had no promotion since
+	Restore    Restore
+	RemoteData bool `json:"Outside"` // the data comes from a remote cluster, and this cluster has had no promotion since
 
 	Version        int  // server_version_num, or 0 if unknown
 	PendingRestart bool // a parameter change requires a restart
 	// TooLow, if set, names a parameter that is lower on this standby than on its primary. PostgreSQL has paused replay
 	// and needs a restart.
-	TooLow string `json:"TooLow"`
-	// StandbyLost is the time since a standby of this server last disconnected, or 0 if none has.
-	StandbyLost time.Duration `json:"StandbyLost"`
-	// Due indicates that an operator's request stopped the server and it has not started since. It is started even
+	ParameterTooLow string `json:"TooLow"`
+	// SinceStandbyLost is the time since a standby of this server last disconnected, or 0 if none has.
+	SinceStandbyLost time.Duration `json:"StandbyLost"`
+	// StartPending indicates that an operator's request stopped the server and it has not started since. It is started even
 	// while the cluster is paused, and after a restart of the agent.
-	Due bool `json:"Due"`
-	// StartLimit is the timeout of the operator's restart request. If it is 0, primary_start_timeout applies.
-	StartLimit time.Duration `json:"StartLimit"`
+	StartPending bool `json:"Due"`
+	// StartTimeout is the timeout of the operator's restart request. If it is 0, primary_start_timeout applies.
+	StartTimeout time.Duration `json:"StartLimit"`
 }
 
 // RestartRequest is an operator's request to restart PostgreSQL, with the same conditions as in Patroni.
 type RestartRequest struct {
-	In      time.Duration // wall clock time until it is due; 0 for an immediate restart
-	Role    string        // required role: primary, replica or standby_leader; empty for any
-	Below   int           `json:"Below"` // restart only if server_version_num is lower; 0 for any version
-	Pending bool          // restart only if a parameter change requires it
-	// Happened indicates that PostgreSQL has been restarted since the restart was scheduled.
-	Happened bool `json:"Happened"`
+	In           time.Duration // wall clock time until it is due; 0 for an immediate restart
+	Role         string        // required role: primary, replica or standby_leader; empty for any
+	BelowVersion int           `json:"Below"` // restart only if server_version_num is lower; 0 for any version
+	Pending      bool          // restart only if a parameter change requires it
+	// AlreadyRestarted indicates that PostgreSQL has been restarted since the restart was scheduled.
+	AlreadyRestarted bool `json:"Happened"`
 }
 
 // ReinitRequest is an operator's request to reinitialize a replica.
 type ReinitRequest struct {
-	Force      bool // cancel a running task
-	FromLeader bool // clone from the leader even if a member is tagged clonefrom
-	Copying    bool `json:"Copying"` // the clone for this request has started
+	Force        bool // cancel a running task
+	FromLeader   bool // clone from the leader even if a member is tagged clonefrom
+	CloneStarted bool `json:"Copying"` // the clone for this request has started
 }
 
-// Line describes the leader's WAL, as reported over the replication protocol.
-type Line struct {
+// TimelineInfo describes the leader's WAL, as reported over the replication protocol.
+type TimelineInfo struct {
 	Member   string // the member that was probed, if any
 	Known    bool
 	Problem  string // why Known is false
@@ -257,37 +257,37 @@ type Line struct {
 	Branch   cluster.Branch
 	// Ahead indicates that, before the probe, this node had more WAL on the primary's timeline than the primary
 	// reported.
-	Ahead    bool
-	Compared bool         // the first WAL record of its timeline was compared with the local one
-	Other    wal.Timeline `json:"Other"` // a timeline of the remote cluster whose ID a different local promotion also uses
+	Ahead               bool
+	Compared            bool         // the first WAL record of its timeline was compared with the local one
+	ConflictingTimeline wal.Timeline `json:"Other"` // a timeline of the remote cluster whose ID a different local promotion also uses
 }
 
 // Peer is the status of another member, from a GET request to its api_url.
 type Peer struct {
-	Name       string
-	Asked      bool          `json:"Asked"`    // the member was polled
-	Answered   bool          `json:"Answered"` // false if it was polled but is unreachable
-	Age        time.Duration // time since the request was sent
-	InRecovery bool
-	Running    bool // its PostgreSQL responds
-	End        wal.Position
-	Replayed   wal.LSN // replay position of a running standby; 0 if unknown
-	Tags       cluster.Tags
-	Unfit      bool          `json:"Unfit"` // it reports that it cannot be the leader (watchdog_failed, an unsupported setting)
-	EndAge     time.Duration // age of End at the time of the response; 0 for Patroni members
-	Reading    bool          `json:"Reading"` // it is still replaying its local WAL, which may end beyond End
-	StoreAge   time.Duration // time since it last reached the DCS; 0 for Patroni members
-	Patroni    bool          // not a pgregent member
-	Says       string        `json:"Says"` // why it is ineligible or unreachable, if known
-	HoldsLease bool          // it reports an open epoch; false for Patroni members
-	Voteless   bool          `json:"Voteless"` // it lost its failsafe voter state
-	RolledBack bool          // it reports that it has lost WAL; see RolledBack
-	// Barred is the member's Server.Disconnected. LeaderUnreachable indicates that it cannot reach the lease holder.
-	Barred       bool `json:"Barred"`
-	MissesLeader bool `json:"MissesLeader"`
-	Connected    bool // it is currently streaming from the local server
-	Promotions   []cluster.Promotion
-	History      wal.History
+	Name              string
+	Polled            bool          `json:"Asked"`    // the member was polled
+	Reachable         bool          `json:"Answered"` // false if it was polled but is unreachable
+	Age               time.Duration // time since the request was sent
+	InRecovery        bool
+	Running           bool // its PostgreSQL responds
+	End               wal.Position
+	Replayed          wal.LSN // replay position of a running standby; 0 if unknown
+	Tags              cluster.Tags
+	Ineligible        bool          `json:"Unfit"` // it reports that it cannot be the leader (watchdog_failed, an unsupported setting)
+	EndAge            time.Duration // age of End at the time of the response; 0 for Patroni members
+	ReplayingLocalWAL bool          `json:"Reading"` // it is still replaying its local WAL, which may end beyond End
+	StoreAge          time.Duration // time since it last reached the DCS; 0 for Patroni members
+	Patroni           bool          // not a pgregent member
+	Detail            string        `json:"Says"` // why it is ineligible or unreachable, if known
+	HoldsLease        bool          // it reports an open epoch; false for Patroni members
+	VoterStateLost    bool          `json:"Voteless"` // it lost its failsafe voter state
+	RolledBack        bool          // it reports that it has lost WAL; see RolledBack
+	// Disconnected is the member's Server.Disconnected. LeaderUnreachable indicates that it cannot reach the lease holder.
+	Disconnected      bool `json:"Barred"`
+	LeaderUnreachable bool `json:"MissesLeader"`
+	Connected         bool // it is currently streaming from the local server
+	Promotions        []cluster.Promotion
+	History           wal.History
 }
 
 // TaskKind identifies a long-running action.
@@ -305,9 +305,9 @@ const (
 	TaskDemote       TaskKind = "demote"
 	TaskFence        TaskKind = "fence"
 	TaskStop         TaskKind = "stop"
-	TaskMeasure      TaskKind = "measure wal"
+	TaskFindWALEnd   TaskKind = "measure wal"
 	TaskRestart      TaskKind = "restart"
-	TaskBar          TaskKind = "stop receiving"
+	TaskDisconnect   TaskKind = "stop receiving"
 )
 
 // Task is a long-running action that runs concurrently with the HA loop.
@@ -325,11 +325,11 @@ type Outcome struct {
 	Member string
 	Ago    time.Duration
 	Failed string // the error; empty on success
-	// Impossible indicates that a retry cannot help, for example if pg_rewind cannot be used or pre_promote refused the
+	// Permanent indicates that a retry cannot help, for example if pg_rewind cannot be used or pre_promote refused the
 	// promotion.
-	Impossible bool `json:"Impossible"`
-	Damaged    bool // a start failed because of the data directory, so reinitializing may help
-	Times      int  `json:"Times"` // number of consecutive failures of this kind of task
+	Permanent bool `json:"Impossible"`
+	Damaged   bool // a start failed because of the data directory, so reinitializing may help
+	Failures  int  `json:"Times"` // number of consecutive failures of this kind of task
 }
 
 // maxPeerAge is the maximum age of a peer's response for use in an election.
@@ -337,7 +337,7 @@ const maxPeerAge = 2 * time.Second
 
 // peersFresh reports whether all other members were polled recently, whether or not they responded.
 func peersFresh(v View) bool {
-	return !slices.ContainsFunc(v.Peers, func(p Peer) bool { return !p.Asked || p.Age > maxPeerAge })
+	return !slices.ContainsFunc(v.Peers, func(p Peer) bool { return !p.Polled || p.Age > maxPeerAge })
 }
 
 func peer(v View, name string) (Peer, bool) {

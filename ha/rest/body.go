@@ -137,7 +137,7 @@ func (f *fields) text(keys ...string) (found string) {
 // bool reports whether any of the keys is true. It accepts the same forms as the dynamic configuration.
 func (f *fields) bool(keys ...string) (found bool) {
 	for _, k := range keys {
-		v, ok := cluster.Switch(f.m[k])
+		v, ok := cluster.ParseBoolStrict(f.m[k])
 		if !ok && f.m[k] != nil {
 			f.reject(k, "must be true or false")
 		}

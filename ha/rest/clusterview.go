@@ -75,7 +75,7 @@ func memberView(m cluster.Member, c cluster.Cluster) MemberView {
 		}
 		return v
 	}
-	if c.Config.SynchronousMode != "" && c.Sync.Votes(m.Name) {
+	if c.Config.SynchronousMode != "" && c.Sync.IsVoter(m.Name) {
 		v.Role = map[bool]string{true: "quorum_standby", false: "sync_standby"}[c.Config.SynchronousMode == "quorum"]
 	}
 	if m.ReplicationState != "" {

@@ -120,7 +120,7 @@ func updateConfig(ctx context.Context, n Node, change configChange,
 		if err != nil {
 			return nil, badRequest("%v", err)
 		}
-		if faults := cluster.Refused(old, next); len(faults) > 0 {
+		if faults := cluster.ValidateChange(old, next); len(faults) > 0 {
 			return nil, badRequest("%s", formatInvalid(faults))
 		}
 		if authorize != nil {
@@ -175,7 +175,7 @@ func rejectUnsupported(old, next map[string]any) *textResponse {
 }
 
 // formatInvalid lists several invalid values at once, so that the user does not have to find them one by one.
-func formatInvalid(faults []cluster.Fault) string {
+func formatInvalid(faults []cluster.InvalidValue) string {
 	const limit = 10
 	var all []string
 	for _, f := range faults[:min(limit, len(faults))] {

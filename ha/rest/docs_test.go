@@ -28,8 +28,8 @@ func docsTable() string {
 		if e.Body != "" {
 			parameters = append(parameters, "body: "+e.Body)
 		}
-		what := e.What
-		if e.Ours {
+		what := e.Description
+		if e.Extension {
 			what += " Patroni has no such endpoint."
 		}
 		cell := func(s string) string {
@@ -64,7 +64,7 @@ func TestEndpoints(t *testing.T) {
 	for _, e := range Endpoints() {
 		require.False(t, seen[e.Method+e.Path], e.Path)
 		seen[e.Method+e.Path] = true
-		require.NotEmpty(t, e.What)
+		require.NotEmpty(t, e.Description)
 		require.NotEmpty(t, e.Codes, e.Path)
 		for m := range strings.SplitSeq(e.Method, ", ") {
 			n := fuzzNode()

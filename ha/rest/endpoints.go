@@ -12,13 +12,13 @@ type Endpoint struct {
 	// Role is what a caller needs once access control is configured. Reading needs RoleNone unless Options.ProtectReads
 	// is set; then it needs RoleRead.
 	Role Role
-	// What is a one-sentence description. Query and Body list the accepted parameters, if any.
-	What, Query, Body string
+	// Description is a one-sentence description. Query and Body list the accepted parameters, if any.
+	Description, Query, Body string
 	// Codes lists the possible status codes, except those of access control (401, 403, 429) and body validation (400,
 	// 411, 413).
 	Codes string
-	// Ours reports whether the endpoint is a pgregent extension that Patroni does not have.
-	Ours bool
+	// Extension reports whether the endpoint is a pgregent extension that Patroni does not have.
+	Extension bool
 
 	member bool // used between members
 	open   bool // a health check, which stays public with ProtectReads but omits its body
@@ -38,7 +38,7 @@ func Endpoints() []Endpoint {
 func healthEndpoints() []Endpoint {
 	const lag, tags = "lag", "tag_<name>"
 	e := func(path, what, query string) Endpoint {
-		return Endpoint{Method: "GET, HEAD, OPTIONS", Path: path, What: what, Query: query, Codes: "200 503",
+		return Endpoint{Method: "GET, HEAD, OPTIONS", Path: path, Description: what, Query: query, Codes: "200 503",
 			open: true}
 	}
 	return []Endpoint{
@@ -55,39 +55,39 @@ func healthEndpoints() []Endpoint {
 		e("/read-only-quorum", "200 on the primary, and where /quorum is.", lag+", "+tags),
 		e("/health", "200 where PostgreSQL runs and answers.", tags),
 		{Method: "GET, HEAD, OPTIONS", Path: "/liveness",
-			What:  "200 while the loop turns: its last turn began less than ttl ago on a primary, 2 ttl elsewhere, or the cluster is paused.",
-			Codes: "200 503", open: true, serve: func(a *API, x *exchange) *textResponse {
+			Description: "200 while the loop turns: its last turn began less than ttl ago on a primary, 2 ttl elsewhere, or the cluster is paused.",
+			Codes:       "200 503", open: true, serve: func(a *API, x *exchange) *textResponse {
 				return x.status(liveness(x.report, x.now))
 			}},
 		{Method: "GET, HEAD, OPTIONS", Path: "/readiness",
-			What:  "200 on the leader, and on a replica that streams and has at most lag bytes still to come.",
-			Query: "lag, mode=apply|write", Codes: "200 503", open: true,
+			Description: "200 on the leader, and on a replica that streams and has at most lag bytes still to come.",
+			Query:       "lag, mode=apply|write", Codes: "200 503", open: true,
 			serve: func(a *API, x *exchange) *textResponse { return x.status(readiness(x.report, x.query(), x.now)) }},
 	}
 }
 
 func readEndpoints() []Endpoint {
 	e := func(path, what, codes string, serve func(*API, *exchange) *textResponse) Endpoint {
-		return Endpoint{Method: "GET", Path: path, What: what, Codes: codes, serve: serve}
+		return Endpoint{Method: "GET", Path: path, Description: what, Codes: codes, serve: serve}
 	}
 	decisions := e("/decisions", "The last decision records, oldest first.", "200", func(a *API, x *exchange) *textResponse {
 		return x.json(a.node.Decisions())
 	})
-	decisions.Ours = true
+	decisions.Extension = true
 	operations := e("/operations", "The last changes of this node's state, cut into phases, oldest first.", "200",
 		func(_ *API, x *exchange) *textResponse { return x.json(append([]Operation{}, x.report.Operations...)) })
-	operations.Ours = true
+	operations.Extension = true
 	eventLog := e("/events", "What this node remembers of the cluster's past, oldest first: who took writes when, and why not; see package events.",
 		"200 400", (*API).events)
-	eventLog.Ours, eventLog.Query = true, "since=TIME (RFC 3339), newest=N"
+	eventLog.Extension, eventLog.Query = true, "since=TIME (RFC 3339), newest=N"
 	overview := e("/overview", "The cluster at a glance, in sentences: who leads and why, who could, what would happen if a member were lost, and what has happened.",
 		"200 502", (*API).overview)
-	overview.Ours = true
+	overview.Extension = true
 	held := e("/store", "What the store held when this node last read it, key by key: for who cannot ask the store.",
 		"200 503", serveSnapshot)
-	held.Ours = true
+	held.Extension = true
 	ui := e("/ui", "The page of the cluster, for people; as "+eventStream+" what it shows, again whenever it changes.", "200 503", (*API).ui)
-	ui.Ours = true
+	ui.Extension = true
 	return []Endpoint{
 		e("/patroni", "The node's status; health checks have the same body.", "200", func(a *API, x *exchange) *textResponse {
 			return a.writeStatus(x, http.StatusOK)
@@ -108,13 +108,13 @@ func readEndpoints() []Endpoint {
 
 func changeEndpoints() []Endpoint {
 	e := func(method, path, what, body, codes string, serve func(*API, *exchange) *textResponse) Endpoint {
-		return Endpoint{Method: method, Path: path, Role: RoleOperator, What: what, Body: body, Codes: codes,
+		return Endpoint{Method: method, Path: path, Role: RoleOperator, Description: what, Body: body, Codes: codes,
 			serve: serve}
 	}
 	const commands = " Settings that run commands need the role admin."
 	cancel := e("DELETE", "/reinitialize", "Ends a reinitialization that runs or waits.", "", "200 404",
 		(*API).cancelReinitialize)
-	cancel.Ours = true
+	cancel.Extension = true
 	return []Endpoint{
 		e("PATCH", "/config", "Changes the dynamic configuration: null deletes a setting, mappings merge, other values replace."+commands,
 			"the settings", "200 409 422 503", (*API).patchConfig),
@@ -153,8 +153,8 @@ func noCitus(*API, *exchange) *textResponse {
 
 func memberEndpoints() []Endpoint {
 	e := func(path, what, body, codes string, ours bool, serve func(*API, *exchange) *textResponse) Endpoint {
-		return Endpoint{Method: "POST", Path: path, Role: RoleOperator, What: what, Body: body, Codes: codes,
-			Ours: ours, member: true, serve: serve}
+		return Endpoint{Method: "POST", Path: path, Role: RoleOperator, Description: what, Body: body, Codes: codes,
+			Extension: ours, member: true, serve: serve}
 	}
 	return []Endpoint{
 		e("/failsafe", "A Patroni leader without the store asks for consent.", "name, conn_url, api_url, slots",

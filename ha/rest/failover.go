@@ -184,7 +184,7 @@ func whyImpossible(ctx context.Context, n Node, c cluster.Cluster, f cluster.Fai
 		return "leader name does not match"
 	}
 	priority := c.Config.SynchronousMode == "on"
-	if f.Candidate != "" && action == "switchover" && priority && !c.Sync.Votes(f.Candidate) {
+	if f.Candidate != "" && action == "switchover" && priority && !c.Sync.IsVoter(f.Candidate) {
 		return "candidate name does not match with sync_standby"
 	}
 	var ask []cluster.Member
@@ -193,7 +193,7 @@ func whyImpossible(ctx context.Context, n Node, c cluster.Cluster, f cluster.Fai
 		if f.Candidate != "" {
 			asked = m.Name == f.Candidate
 		} else if priority {
-			asked = c.Sync.Votes(m.Name)
+			asked = c.Sync.IsVoter(m.Name)
 		}
 		if asked {
 			ask = append(ask, m)
@@ -218,7 +218,7 @@ func whyImpossible(ctx context.Context, n Node, c cluster.Cluster, f cluster.Fai
 	}
 	var why []string
 	for _, p := range Promotable(c, f, n.Ask(ctx, ask)) {
-		if p.May || p.Soon { // the leader waits briefly for a candidate that is almost ready
+		if p.Eligible || p.Transient { // the leader waits briefly for a candidate that is almost ready
 			return ""
 		}
 		why = append(why, p.Name+": "+p.Why)

@@ -21,9 +21,9 @@ import (
 // DCS outage. Grants and votes are persisted before they are returned.
 type Voter interface {
 	// Promise handles a failsafe grant request from a lease holder that cannot reach the DCS.
-	Promise(q lease.PromiseRequest) lease.VoterAnswer
+	Promise(q lease.GrantRequest) lease.VoterResponse
 	// Vote handles a vote request from a candidate for the lease.
-	Vote(q lease.VoteRequest) lease.VoterAnswer
+	Vote(q lease.VoteRequest) lease.VoterResponse
 	// Accept handles POST /failsafe from a Patroni leader that cannot reach the DCS. It returns the node's WAL
 	// position, or 0 if that is unknown.
 	Accept(leader string) (wal.LSN, error)
@@ -35,8 +35,8 @@ var (
 	ErrPrimary     = errors.New("Running as a leader") // Patroni's message
 )
 
-// Question is the body of POST /pgregent/promise and POST /pgregent/vote, which pgregent members send to each other.
-type Question struct {
+// FailsafeRequest is the body of POST /pgregent/promise and POST /pgregent/vote, which pgregent members send to each other.
+type FailsafeRequest struct {
 	Version int    `json:"version"` // failsafeProtocolVersion
 	Scope   string `json:"scope"`
 	From    string `json:"from"`
@@ -61,9 +61,9 @@ type failsafeResponse struct {
 	LSN wal.LSN `json:"lsn,omitempty"`
 }
 
-// Promise is a member's response to a failsafe grant request.
-type Promise struct {
-	lease.VoterAnswer
+// GrantResponse is a member's response to a failsafe grant request.
+type GrantResponse struct {
+	lease.VoterResponse
 	LSN wal.LSN // the member's received position; 0 if not reported
 }
 
@@ -74,8 +74,8 @@ const (
 
 // parseFailsafeRequest parses a request strictly: it must be a single object with a known version, only known fields,
 // and values in range.
-func parseFailsafeRequest(b []byte, promise bool) (Question, error) {
-	var q Question
+func parseFailsafeRequest(b []byte, promise bool) (FailsafeRequest, error) {
+	var q FailsafeRequest
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&q); err != nil {
@@ -130,10 +130,10 @@ func evaluateFailsafeRequest(n Voter, r *Report, promise bool, body []byte) (fai
 			fmt.Sprintf("this is member %q of %q: correct api_url of %q", r.Name, r.Scope, q.To)}
 	}
 	stamp := lease.Stamp{Epoch: q.Epoch, Counter: q.Counter}
-	var v lease.VoterAnswer
+	var v lease.VoterResponse
 	if promise {
 		ttl := time.Duration(math.Ceil(q.TTL * float64(time.Second)))
-		v = n.Promise(lease.PromiseRequest{Holder: q.From, Nonce: q.Nonce, Stamp: stamp, TTL: lease.Seconds(ttl)})
+		v = n.Promise(lease.GrantRequest{Holder: q.From, Nonce: q.Nonce, Stamp: stamp, TTL: lease.Seconds(ttl)})
 	} else {
 		v = n.Vote(lease.VoteRequest{Taker: q.From, Stamp: stamp})
 	}
@@ -141,9 +141,9 @@ func evaluateFailsafeRequest(n Voter, r *Report, promise bool, body []byte) (fai
 		Known: v.Known, LSN: r.Server.Position().LSN}, nil
 }
 
-// AnswerQuestion returns the response to POST /pgregent/promise, or to POST /pgregent/vote if promise is false, without
+// HandleFailsafeRequest returns the response to POST /pgregent/promise, or to POST /pgregent/vote if promise is false, without
 // using HTTP.
-func AnswerQuestion(n Voter, r *Report, promise bool, body []byte) (text string, code int) {
+func HandleFailsafeRequest(n Voter, r *Report, promise bool, body []byte) (text string, code int) {
 	v, rejection := evaluateFailsafeRequest(n, r, promise, body)
 	if rejection != nil {
 		return rejection.text, rejection.code
@@ -191,48 +191,48 @@ type Poster interface {
 // ErrNoVoter indicates that a member does not support grant and vote requests because it does not run pgregent.
 var ErrNoVoter = errors.New("the member does not know promises and votes")
 
-// AskPromise requests a failsafe grant from the member at apiURL. The fields Scope, From and To of q must be set.
-func AskPromise(ctx context.Context, p Poster, apiURL string, q Question, r lease.PromiseRequest) (Promise, error) {
+// RequestGrant requests a failsafe grant from the member at apiURL. The fields Scope, From and To of q must be set.
+func RequestGrant(ctx context.Context, p Poster, apiURL string, q FailsafeRequest, r lease.GrantRequest) (GrantResponse, error) {
 	q.Epoch, q.Counter, q.Nonce, q.TTL = r.Stamp.Epoch, r.Stamp.Counter, r.Nonce, time.Duration(r.TTL).Seconds()
 	return sendFailsafeRequest(ctx, p, apiURL, "/pgregent/promise", q)
 }
 
-// AskVote requests a vote from the member at apiURL. The fields Scope, From and To of q must be set.
-func AskVote(ctx context.Context, p Poster, apiURL string, q Question, r lease.VoteRequest) (lease.VoterAnswer, error) {
+// RequestVote requests a vote from the member at apiURL. The fields Scope, From and To of q must be set.
+func RequestVote(ctx context.Context, p Poster, apiURL string, q FailsafeRequest, r lease.VoteRequest) (lease.VoterResponse, error) {
 	q.Epoch, q.Counter = r.Stamp.Epoch, r.Stamp.Counter
 	a, err := sendFailsafeRequest(ctx, p, apiURL, "/pgregent/vote", q)
-	return a.VoterAnswer, err
+	return a.VoterResponse, err
 }
 
-func sendFailsafeRequest(ctx context.Context, p Poster, apiURL, path string, q Question) (Promise, error) {
+func sendFailsafeRequest(ctx context.Context, p Poster, apiURL, path string, q FailsafeRequest) (GrantResponse, error) {
 	q.Version = failsafeProtocolVersion
 	b, err := json.Marshal(q)
 	if err != nil {
-		return Promise{}, err
+		return GrantResponse{}, err
 	}
 	u, err := endpointURL(apiURL, path)
 	if err != nil {
-		return Promise{}, err
+		return GrantResponse{}, err
 	}
 	text, code, err := p.Post(ctx, u, b)
 	switch {
 	case err != nil:
-		return Promise{}, err
+		return GrantResponse{}, err
 	case code == http.StatusNotFound || code == http.StatusNotImplemented:
-		return Promise{}, ErrNoVoter
+		return GrantResponse{}, ErrNoVoter
 	case code != http.StatusOK:
-		return Promise{}, fmt.Errorf("rest: %s: %d %s", u, code, truncate(text))
+		return GrantResponse{}, fmt.Errorf("rest: %s: %d %s", u, code, truncate(text))
 	}
 	var r failsafeResponse
 	if err := json.Unmarshal([]byte(text), &r); err != nil || r.Version != failsafeProtocolVersion || r.From != q.To {
-		return Promise{}, fmt.Errorf("rest: %s: the answer is not one of member %q: %s", u, q.To, truncate(text))
+		return GrantResponse{}, fmt.Errorf("rest: %s: the answer is not one of member %q: %s", u, q.To, truncate(text))
 	}
-	return Promise{LSN: r.LSN, VoterAnswer: lease.VoterAnswer{Yes: r.Yes, Why: r.Why, Known: r.Known,
+	return GrantResponse{LSN: r.LSN, VoterResponse: lease.VoterResponse{Yes: r.Yes, Why: r.Why, Known: r.Known,
 		Left: time.Duration(r.Left * float64(time.Second))}}, nil
 }
 
-// AskPatroni sends POST /failsafe to a Patroni member. It returns an error unless the member accepts.
-func AskPatroni(ctx context.Context, p Poster, apiURL string, leader PatroniLeader) error {
+// RequestPatroniFailsafe sends POST /failsafe to a Patroni member. It returns an error unless the member accepts.
+func RequestPatroniFailsafe(ctx context.Context, p Poster, apiURL string, leader PatroniLeader) error {
 	b, err := json.Marshal(leader)
 	if err != nil {
 		return err

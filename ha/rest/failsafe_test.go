@@ -25,56 +25,56 @@ func TestPromiseAndVote(t *testing.T) {
 	srv := httptest.NewServer(NewHandler(n, o))
 	defer srv.Close()
 	client := NewClient(ClientOptions{Username: "admin", Password: "secret"})
-	q := Question{Scope: "demo", From: "b", To: "a"}
-	promise := lease.PromiseRequest{Holder: "b", Nonce: "n", Stamp: lease.Stamp{Epoch: 3, Counter: 7},
+	q := FailsafeRequest{Scope: "demo", From: "b", To: "a"}
+	promise := lease.GrantRequest{Holder: "b", Nonce: "n", Stamp: lease.Stamp{Epoch: 3, Counter: 7},
 		TTL: lease.Seconds(2500 * time.Millisecond)}
 
-	n.answer = lease.VoterAnswer{Yes: true, Known: lease.Stamp{Epoch: 3, Counter: 7}}
-	p, err := AskPromise(t.Context(), client, srv.URL+"/patroni", q, promise)
+	n.answer = lease.VoterResponse{Yes: true, Known: lease.Stamp{Epoch: 3, Counter: 7}}
+	p, err := RequestGrant(t.Context(), client, srv.URL+"/patroni", q, promise)
 	require.NoError(t, err)
-	require.Equal(t, Promise{VoterAnswer: n.answer, LSN: n.report.Server.Current}, p)
+	require.Equal(t, GrantResponse{VoterResponse: n.answer, LSN: n.report.Server.Current}, p)
 	require.NotZero(t, p.LSN)
-	require.Equal(t, []lease.PromiseRequest{promise}, n.promises)
+	require.Equal(t, []lease.GrantRequest{promise}, n.promises)
 
-	n.answer = lease.VoterAnswer{Why: "a promise to c stands", Left: 2 * time.Second,
+	n.answer = lease.VoterResponse{Why: "a promise to c stands", Left: 2 * time.Second,
 		Known: lease.Stamp{Epoch: 9, Counter: 1}}
-	a, err := AskVote(t.Context(), client, srv.URL+"/patroni", q, lease.VoteRequest{Taker: "b", Stamp: promise.Stamp})
+	a, err := RequestVote(t.Context(), client, srv.URL+"/patroni", q, lease.VoteRequest{Taker: "b", Stamp: promise.Stamp})
 	require.NoError(t, err)
 	require.Equal(t, n.answer, a)
 	require.Equal(t, []lease.VoteRequest{{Taker: "b", Stamp: promise.Stamp}}, n.votes)
 
 	q.To = "c"
-	_, err = AskVote(t.Context(), client, srv.URL+"/patroni", q, lease.VoteRequest{Stamp: promise.Stamp})
+	_, err = RequestVote(t.Context(), client, srv.URL+"/patroni", q, lease.VoteRequest{Stamp: promise.Stamp})
 	require.ErrorContains(t, err, `409 this is member "a" of "demo": correct api_url of "c"`)
 	q.To = "a"
-	_, err = AskVote(t.Context(), NewClient(ClientOptions{}), srv.URL+"/patroni", q,
+	_, err = RequestVote(t.Context(), NewClient(ClientOptions{}), srv.URL+"/patroni", q,
 		lease.VoteRequest{Stamp: promise.Stamp})
 	require.ErrorContains(t, err, "401")
 	require.Len(t, n.votes, 1)
 
-	require.NoError(t, AskPatroni(t.Context(), client, srv.URL+"/patroni",
+	require.NoError(t, RequestPatroniFailsafe(t.Context(), client, srv.URL+"/patroni",
 		PatroniLeader{Name: "p", ConnURL: "postgres://p", APIURL: "http://p/patroni"}))
 	require.Equal(t, []string{"p"}, n.accepted)
-	_, err = AskVote(t.Context(), client, "nonsense", q, lease.VoteRequest{})
+	_, err = RequestVote(t.Context(), client, "nonsense", q, lease.VoteRequest{})
 	require.ErrorContains(t, err, "api_url")
 }
 
 // Responses from a member that does not run pgregent, or from the wrong member, are errors.
 func TestInvalidFailsafeResponses(t *testing.T) {
-	q := Question{Scope: "demo", From: "b", To: "a"}
+	q := FailsafeRequest{Scope: "demo", From: "b", To: "a"}
 	for text, want := range map[string]string{
 		`{"version":1,"from":"c","yes":true}`: "the answer is not one of member",
 		`{"version":2,"from":"a","yes":true}`: "the answer is not one of member",
 		`yes`:                                 "the answer is not one of member",
 	} {
-		_, err := AskVote(t.Context(), canned{text, 200}, "http://a/patroni", q, lease.VoteRequest{})
+		_, err := RequestVote(t.Context(), canned{text, 200}, "http://a/patroni", q, lease.VoteRequest{})
 		require.ErrorContains(t, err, want)
 	}
-	_, err := AskVote(t.Context(), canned{"", 501}, "http://a/patroni", q, lease.VoteRequest{})
+	_, err := RequestVote(t.Context(), canned{"", 501}, "http://a/patroni", q, lease.VoteRequest{})
 	require.ErrorIs(t, err, ErrNoVoter)
 	for _, c := range []canned{{"Accepted\n", 200}, {"accepted", 200}, {"Accepted", 202},
 		{"Running as a leader", 500}} {
-		require.Error(t, AskPatroni(t.Context(), c, "http://a/patroni", PatroniLeader{}))
+		require.Error(t, RequestPatroniFailsafe(t.Context(), c, "http://a/patroni", PatroniLeader{}))
 	}
 }
 
@@ -148,7 +148,7 @@ func FuzzQuestion(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body string) {
 		for _, path := range []string{"/pgregent/promise", "/pgregent/vote", "/failsafe"} {
 			n := primaryNode()
-			n.answer = lease.VoterAnswer{Yes: true}
+			n.answer = lease.VoterResponse{Yes: true}
 			code, _, _ := call(n, Options{}, "POST", path, body)
 			asked := len(n.promises) + len(n.votes) + len(n.accepted)
 			if (code == 200) != (asked == 1) {

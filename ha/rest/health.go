@@ -37,7 +37,7 @@ func health(r *Report, path string, query url.Values, now time.Time) int {
 	case has("read-only") && !has("sync", "quorum"):
 		return tagged(h.primary || h.standbyLeader || h.replica)
 	case has("health"):
-		return tagged(r.State == cluster.StateRunning && (r.Server.Answered || r.Server.RunsAsPrimary()))
+		return tagged(r.State == cluster.StateRunning && (r.Server.Responding || r.Server.RunsAsPrimary()))
 	case !r.ClusterFresh:
 		return healthCode(false)
 	}
@@ -73,7 +73,7 @@ func checkRoles(r *Report, query url.Values, now time.Time) roleChecks {
 	standby := r.Cluster.Config.StandbyCluster
 	leads := r.IsLeader && now.Before(r.LeaderUntil)
 	isPrimary := s.RunsAsPrimary()
-	isReplica := s.Answered && s.Role == postgres.RoleReplica
+	isReplica := s.Responding && s.Role == postgres.RoleReplica
 	switch {
 	case !r.ClusterFresh && r.Paused:
 		// The DCS is unavailable and the cluster is paused, so the leader cannot change: trust the local role.
@@ -153,7 +153,7 @@ func tagText(v any) string {
 // liveness returns the status code of /liveness, which checks that the HA loop is running.
 func liveness(r *Report, now time.Time) int {
 	limit := 2 * r.TTL
-	if r.Server.Answered && r.Server.Role == postgres.RolePrimary {
+	if r.Server.Responding && r.Server.Role == postgres.RolePrimary {
 		limit = r.TTL
 	}
 	return healthCode(r.Paused || limit == 0 || now.Sub(r.LoopAt) < limit+r.LoopWait)
@@ -166,7 +166,7 @@ func readiness(r *Report, query url.Values, now time.Time) int {
 	if checkRoles(r, nil, now).leader {
 		return http.StatusOK
 	}
-	if !s.Answered || r.State != cluster.StateRunning || !s.Streaming {
+	if !s.Responding || r.State != cluster.StateRunning || !s.Streaming {
 		return http.StatusServiceUnavailable
 	}
 	end := leaderEnd(r)

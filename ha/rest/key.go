@@ -35,7 +35,7 @@ func decryptKey(file []byte, password string) ([]byte, error) {
 			der, err = decryptPKCS8(b.Bytes, password)
 			b = &pem.Block{Type: "PRIVATE KEY", Bytes: der}
 		case strings.Contains(b.Headers["Proc-Type"], "ENCRYPTED"):
-			//lint:ignore SA1019 files of this kind exist, and Patroni reads them
+			//nolint:staticcheck // Deprecated, but needed: files of this kind exist, and Patroni reads them
 			der, err = x509.DecryptPEMBlock(b, []byte(password))
 			b = &pem.Block{Type: b.Type, Bytes: der}
 		}

@@ -34,11 +34,11 @@ func counterMetrics() []Metric {
 	}{
 		{policy.TaskClone, "Base backups"}, {policy.TaskDemote, "Planned stops of the primary"},
 		{policy.TaskFence, "Fences"}, {policy.TaskInitdb, "Creations of a cluster"},
-		{policy.TaskMeasure, "Searches for the end of the WAL of a stopped server"},
+		{policy.TaskFindWALEnd, "Searches for the end of the WAL of a stopped server"},
 		{policy.TaskPromote, "Promotions"}, {policy.TaskRestart, "Restarts that an operator asked for"},
 		{policy.TaskRewind, "Rewinds"}, {policy.TaskStartPrimary, "Starts as primary"},
 		{policy.TaskStartReplica, "Starts as replica"}, {policy.TaskStop, "Stops of a replica"},
-		{policy.TaskBar, "Ends of receiving from a leader whose machine is silent"},
+		{policy.TaskDisconnect, "Ends of receiving from a leader whose machine is silent"},
 	} {
 		name := TaskCounter(task.kind)
 		all = append(all, counter(name+"_failed_total", task.what+" that failed."),

@@ -20,12 +20,12 @@ type Overview struct {
 	Since  time.Time `json:"since,omitzero"`
 	// Why explains why Leader was chosen. It is empty if no event records that.
 	Why string `json:"why,omitempty"`
-	// Writes reports whether Leader is reachable and accepts writes.
-	Writes bool `json:"writes"`
+	// AcceptsWrites reports whether Leader is reachable and accepts writes.
+	AcceptsWrites bool `json:"writes"`
 	// Summary describes the cluster's state in one sentence. Well reports whether the cluster accepts writes and needs
 	// no operator attention.
 	Summary string `json:"summary"`
-	Well    bool   `json:"well"`
+	Healthy bool   `json:"well"`
 	Paused  bool   `json:"paused,omitempty"`
 
 	Commits    string `json:"commits"`     // the current durability guarantee
@@ -40,9 +40,9 @@ type Overview struct {
 
 	// Leaderships and Outages are sorted newest first. Silent lists the members whose events are unavailable, which may
 	// leave both incomplete.
-	Leaderships []events.Leadership `json:"leaderships"`
-	Outages     []events.Outage     `json:"outages"`
-	Silent      []string            `json:"silent,omitempty"`
+	Leaderships   []events.Leadership `json:"leaderships"`
+	Outages       []events.Outage     `json:"outages"`
+	MissingEvents []string            `json:"silent,omitempty"`
 	// Remarks lists other past incidents, newest first: gaps in event logs, DCS outages and pauses.
 	Remarks []events.Remark `json:"remarks,omitempty"`
 }
@@ -60,17 +60,17 @@ type MemberOverview struct {
 	// LeaseLeft is the number of seconds for which the leader may keep running without a renewal. It is 0 for other
 	// members.
 	LeaseLeft float64 `json:"lease_left,omitempty"`
-	// Answers reports whether the member responded just now. If not, the other fields come from the DCS.
-	Answers bool `json:"answers"`
-	// Heard is the last contact with an unreachable member, or zero if that is unknown.
-	Heard   time.Time `json:"heard,omitzero"`
-	Fence   string    `json:"fence"` // the member's fencing guarantee, or why it is unreachable
-	Rungs   []string  `json:"rungs,omitempty"`
-	Bounded bool      `json:"bounded"`
-	Version string    `json:"version"` // the agent's version: "0.2.0", "Patroni 4.1.0"
+	// Reachable reports whether the member responded just now. If not, the other fields come from the DCS.
+	Reachable bool `json:"answers"`
+	// LastContact is the last contact with an unreachable member, or zero if that is unknown.
+	LastContact time.Time `json:"heard,omitzero"`
+	Fence       string    `json:"fence"` // the member's fencing guarantee, or why it is unreachable
+	Mechanisms  []string  `json:"rungs,omitempty"`
+	Bounded     bool      `json:"bounded"`
+	Version     string    `json:"version"` // the agent's version: "0.2.0", "Patroni 4.1.0"
 	// Next explains whether the member could be promoted if the leader failed now and, if not, what must change.
 	Next     string   `json:"next,omitempty"`
-	Able     bool     `json:"able"`
+	Eligible bool     `json:"able"`
 	IfLost   string   `json:"if_lost,omitempty"` // what would happen if the member failed now
 	Detail   string   `json:"detail,omitempty"`  // its last decision
 	Problems []string `json:"problems,omitempty"`

@@ -39,10 +39,10 @@ func (c healthCase) node() *fakeNode {
 	r.Server = postgres.Status{}
 	switch {
 	case c.Answered && c.Recovery:
-		r.Server = postgres.Status{Answered: true, Role: postgres.RoleReplica, Version: 150000,
+		r.Server = postgres.Status{Responding: true, Role: postgres.RoleReplica, Version: 150000,
 			Replayed: wal.LSN(c.Replayed), LatestEnd: wal.LSN(c.Latest)}
 	case c.Answered:
-		r.Server = postgres.Status{Answered: true, Role: postgres.RolePrimary, Version: 150000, Current: 1000}
+		r.Server = postgres.Status{Responding: true, Role: postgres.RolePrimary, Version: 150000, Current: 1000}
 	}
 	return n
 }

@@ -11,7 +11,7 @@ import (
 )
 
 func isPrimary(r *Report) bool { return r.Server.RunsAsPrimary() }
-func isReplica(r *Report) bool { return r.Server.Answered && r.Server.Role == postgres.RoleReplica }
+func isReplica(r *Report) bool { return r.Server.Responding && r.Server.Role == postgres.RoleReplica }
 
 func isStandbyLeader(r *Report) bool {
 	return isReplica(r) && r.Cluster.Config.StandbyCluster && r.Role == cluster.RoleStandbyLeader
@@ -26,7 +26,7 @@ func patroniMetrics() []Metric {
 		version,
 		boolGauge("patroni_postgres_running", "Value is 1 if Postgres is running, 0 otherwise.",
 			func(r *Report) bool {
-				return r.State == cluster.StateRunning && (r.Server.Answered || r.Server.RunsAsPrimary())
+				return r.State == cluster.StateRunning && (r.Server.Responding || r.Server.RunsAsPrimary())
 			}),
 		gauge("patroni_postmaster_start_time", "Epoch seconds since Postgres started.",
 			func(r *Report) float64 { return unixSeconds(r.Server.PostmasterStart) }),
@@ -53,7 +53,7 @@ func position(name, help string, at func(r *Report) float64) Metric {
 }
 
 func patroniReplication() []Metric {
-	answered := func(r *Report) bool { return r.Server.Answered } // Patroni requires a known version of 9.6 or later
+	answered := func(r *Report) bool { return r.Server.Responding } // Patroni requires a known version of 9.6 or later
 	return []Metric{
 		position("patroni_xlog_received_location",
 			"Current location of the received Postgres transaction log, 0 if this node is not a replica.",
@@ -138,7 +138,7 @@ func stateNumbers() string {
 // stateNumber returns the number of the member's state, or -1 if it has none.
 func stateNumber(r *Report) float64 {
 	for i, s := range states() {
-		if s[0] == r.State && (r.Server.Answered || r.Server.RunsAsPrimary() || r.State != cluster.StateRunning) {
+		if s[0] == r.State && (r.Server.Responding || r.Server.RunsAsPrimary() || r.State != cluster.StateRunning) {
 			return float64(i)
 		}
 	}

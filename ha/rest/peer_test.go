@@ -12,11 +12,11 @@ import (
 // members from waiting for a pgregent member, does not keep an operator from naming that member as the candidate.
 func TestPeerEligibility(t *testing.T) {
 	member := cluster.Member{Name: "b", Pgregent: "1"}
-	started := Answer{Member: "b", Status: Status{Pgregent: &PgregentStatus{Reason: ReasonStarting}}}
-	require.False(t, started.Peer(member).Answered)
-	cannot := Answer{Member: "b", Status: Status{WatchdogFailed: true,
+	started := PollResult{Member: "b", Status: Status{Pgregent: &PgregentStatus{Reason: ReasonStarting}}}
+	require.False(t, started.Peer(member).Reachable)
+	cannot := PollResult{Member: "b", Status: Status{WatchdogFailed: true,
 		Pgregent: &PgregentStatus{Reason: "not-eligible"}}}
-	require.True(t, cannot.Peer(member).Answered)
-	require.False(t, cannot.Peer(member).Unfit)
-	require.True(t, Answer{Member: "p", Status: Status{WatchdogFailed: true}}.Peer(cluster.Member{Name: "p"}).Unfit)
+	require.True(t, cannot.Peer(member).Reachable)
+	require.False(t, cannot.Peer(member).Ineligible)
+	require.True(t, PollResult{Member: "p", Status: Status{WatchdogFailed: true}}.Peer(cluster.Member{Name: "p"}).Ineligible)
 }

@@ -32,7 +32,7 @@ func pgregentMetrics() []Metric {
 			func(r *Report) float64 { return r.TTL.Seconds() }).when(func(r *Report) bool { return r.TTL > 0 }),
 		boolGauge("pgregent_unfit",
 			"Value is 1 if this node must not lead, or leaves that to others: GET /patroni says why.",
-			func(r *Report) bool { return r.Unfit != "" }),
+			func(r *Report) bool { return r.Ineligible != "" }),
 		gauge("pgregent_problems", "Number of problems that this node shows in list and GET /patroni.",
 			func(r *Report) float64 { return float64(len(r.Problems)) }),
 		gauge("go_goroutines", "Number of goroutines of the process.",
@@ -47,7 +47,7 @@ func fenceMetrics() []Metric {
 	for _, mechanism := range []string{"deadline", "kernel-timer", "cgroup-kill", "admission", "pid-namespace", "watchdog"} {
 		all = append(all, boolGauge("pgregent_fence_rung_"+strings.ReplaceAll(mechanism, "-", "_"),
 			"Value is 1 if this means of the fence is active.",
-			func(r *Report) bool { return slices.Contains(r.Fence.Rungs, mechanism) }))
+			func(r *Report) bool { return slices.Contains(r.Fence.Mechanisms, mechanism) }))
 	}
 	return all
 }

@@ -31,7 +31,7 @@ type Node interface {
 	// error wraps dcs.ErrConflict. An empty f clears the request.
 	WriteFailover(ctx context.Context, f cluster.Failover, version *uint64) error
 	// Ask polls the status of members concurrently, with a short timeout. Err is set for each unreachable member.
-	Ask(ctx context.Context, members []cluster.Member) []Answer
+	Ask(ctx context.Context, members []cluster.Member) []PollResult
 	// Reload rereads the local configuration, like SIGHUP, and returns when it is applied or ctx is done. The remarks
 	// explain which changes have not taken effect. After an error, the old configuration remains in effect.
 	Reload(ctx context.Context) (remarks []string, err error)
@@ -56,8 +56,8 @@ type Report struct {
 	State string // a member state such as cluster.StateRunning
 	Role  string // primary, replica, ...
 	// Server is the latest observation of PostgreSQL, and LookedAt is when that observation began.
-	Server   postgres.Status
-	LookedAt time.Time
+	Server     postgres.Status
+	ObservedAt time.Time
 	// SystemID is the cluster's system identifier, or that of the data directory while the cluster's is unknown.
 	SystemID string
 
@@ -120,7 +120,7 @@ type Histogram struct {
 
 // Fence is the guard's report of the active fencing mechanisms and their guarantee.
 type Fence struct {
-	Rungs []string `json:"rungs"`
+	Mechanisms []string `json:"rungs"`
 	// Bounded reports whether a primary stops by its lease deadline regardless of what happens to the agent.
 	Bounded   bool   `json:"bounded"`
 	Guarantee string `json:"guarantee"`
@@ -157,7 +157,7 @@ type PgregentStatus struct {
 	Detail     string             `json:"detail"`
 	Task       string             `json:"task,omitempty"` // the running task
 	Progress   *postgres.Progress `json:"task_progress,omitempty"`
-	Unfit      string             `json:"unfit,omitempty"`    // why this node must not become the leader; empty if it is eligible
+	Ineligible string             `json:"unfit,omitempty"`    // why this node must not become the leader; empty if it is eligible
 	Yields     bool               `json:"yields,omitempty"`   // despite Unfit, it becomes the leader if no other member can
 	Problems   []string           `json:"problems,omitempty"` // conditions that need attention, one sentence each
 	Epoch      uint64             `json:"epoch,omitempty"`
@@ -173,13 +173,13 @@ type PgregentStatus struct {
 	Replayed wal.LSN `json:"replayed,omitempty"`
 	// RolledBack reports whether the member has lost WAL that it had flushed; see policy.RolledBack.
 	RolledBack bool `json:"rolled_back,omitempty"`
-	// Barred is the stamp of the lease record whose holder this replica stopped streaming from before it read End, for
+	// DisconnectedFrom is the stamp of the lease record whose holder this replica stopped streaming from before it read End, for
 	// an early failover. MissesLeader reports that the holder's host is unreachable from this node.
-	Barred       lease.Stamp         `json:"barred,omitzero"`
-	MissesLeader bool                `json:"misses_leader,omitempty"`
-	HistoryTip   wal.Timeline        `json:"history_tip,omitempty"`
-	History      [][2]string         `json:"history,omitempty"` // [timeline, lsn] of each switch
-	Promotions   []cluster.Promotion `json:"promotions,omitempty"`
+	DisconnectedFrom lease.Stamp         `json:"barred,omitzero"`
+	MissesLeader     bool                `json:"misses_leader,omitempty"`
+	HistoryTip       wal.Timeline        `json:"history_tip,omitempty"`
+	History          [][2]string         `json:"history,omitempty"` // [timeline, lsn] of each switch
+	Promotions       []cluster.Promotion `json:"promotions,omitempty"`
 	// Slots holds the positions of replication slots. On a replica it includes only logical slots from which a consumer
 	// could resume there.
 	Slots    map[string]wal.LSN `json:"slots,omitempty"`
@@ -220,8 +220,8 @@ type FailsafeStatus struct {
 	BallotVotes int      `json:"ballot_votes,omitempty"`
 }
 
-// Answer is the result of polling one member.
-type Answer struct {
+// PollResult is the result of polling one member.
+type PollResult struct {
 	Member string
 	Status Status
 	Err    error

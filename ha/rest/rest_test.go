@@ -29,15 +29,15 @@ import (
 // fakeNode is a Node whose report and cluster are set by the test. If then is set, a failover request is executed
 // immediately.
 type fakeNode struct {
-	promises []lease.PromiseRequest
+	promises []lease.GrantRequest
 	votes    []lease.VoteRequest
 	accepted []string
-	answer   lease.VoterAnswer
+	answer   lease.VoterResponse
 	refuse   error
 	mu       sync.Mutex
 	report   Report
 	cluster  cluster.Cluster
-	answers  map[string]Answer
+	answers  map[string]PollResult
 	then     func(n *fakeNode)
 	written  []cluster.Failover
 	reloaded int
@@ -118,8 +118,8 @@ func (n *fakeNode) WriteFailover(_ context.Context, f cluster.Failover, version 
 	return nil
 }
 
-func (n *fakeNode) Ask(_ context.Context, members []cluster.Member) []Answer {
-	var out []Answer
+func (n *fakeNode) Ask(_ context.Context, members []cluster.Member) []PollResult {
+	var out []PollResult
 	for _, m := range members {
 		a := n.answers[m.Name]
 		a.Member = m.Name
@@ -132,12 +132,12 @@ func (n *fakeNode) Reload(context.Context) ([]string, error) {
 	return n.remarks, n.failWith
 }
 
-func (n *fakeNode) Promise(q lease.PromiseRequest) lease.VoterAnswer {
+func (n *fakeNode) Promise(q lease.GrantRequest) lease.VoterResponse {
 	n.promises = append(n.promises, q)
 	return n.answer
 }
 
-func (n *fakeNode) Vote(q lease.VoteRequest) lease.VoterAnswer {
+func (n *fakeNode) Vote(q lease.VoteRequest) lease.VoterResponse {
 	n.votes = append(n.votes, q)
 	return n.answer
 }
@@ -151,7 +151,7 @@ func (n *fakeNode) Overview(context.Context) (Overview, error) {
 }
 func (n *fakeNode) Events(since time.Time, newest int) (told events.Lines) {
 	all := []events.Event{{At: time.Unix(100, 0).UTC(), Member: "a", What: events.Started},
-		{At: time.Unix(200, 0).UTC(), Member: "a", What: events.Leads, Epoch: 3}}
+		{At: time.Unix(200, 0).UTC(), Member: "a", What: events.BecamePrimary, Epoch: 3}}
 	all = slices.DeleteFunc(all, func(e events.Event) bool { return e.At.Before(since) })
 	for _, e := range all[max(0, len(all)-cmp.Or(newest, 2)):] {
 		line, _ := json.Marshal(e)
@@ -173,10 +173,10 @@ func primaryNode() *fakeNode {
 	c.Status.Optime = 1000
 	c.Members[1].ReceiveLSN, c.Members[1].ReplayLSN, c.Members[1].Location = 900, 800, 900
 	c.Members[1].ReplicationState = "streaming"
-	good := Answer{Status: Status{InRecovery: true, HasPosition: true}}
-	return &fakeNode{cluster: c, answers: map[string]Answer{"b": good, "c": good}, report: Report{
+	good := PollResult{Status: Status{InRecovery: true, HasPosition: true}}
+	return &fakeNode{cluster: c, answers: map[string]PollResult{"b": good, "c": good}, report: Report{
 		Name: "a", Scope: "demo", State: "running", Role: "primary", SystemID: "7711086890896456014",
-		Server: postgres.Status{Answered: true, Role: postgres.RolePrimary, Version: 150018, Current: 1000,
+		Server: postgres.Status{Responding: true, Role: postgres.RolePrimary, Version: 150018, Current: 1000,
 			Timeline: 1, PostmasterStart: time.Unix(1795377324, 909680000)},
 		Cluster: c, ClusterAt: time.Now(), ClusterFresh: true, TTL: 8 * time.Second, LoopWait: 2 * time.Second,
 		MaxLag:   1 << 20,
@@ -188,7 +188,7 @@ func primaryNode() *fakeNode {
 func replicaNode() *fakeNode {
 	n := primaryNode()
 	n.report.Name, n.report.Role, n.report.IsLeader, n.report.Writable = "b", "replica", false, false
-	n.report.Server = postgres.Status{Answered: true, Role: postgres.RoleReplica, Version: 150018, Received: 900,
+	n.report.Server = postgres.Status{Responding: true, Role: postgres.RoleReplica, Version: 150018, Received: 900,
 		Replayed: 800, Streaming: true, LatestEnd: 1000, Timeline: 1}
 	return n
 }
@@ -360,7 +360,7 @@ func TestSwitchover(t *testing.T) {
 			n.cluster.Members[2].APIURL = ""
 		}, 412, "no good candidates", 0},
 		{"/switchover", `{"leader":"a"}`, nil, func(n *fakeNode) {
-			n.answers = map[string]Answer{"b": {Err: errors.New("no route")},
+			n.answers = map[string]PollResult{"b": {Err: errors.New("no route")},
 				"c": {Status: Status{HasPosition: true, WatchdogFailed: true}}}
 		}, 412, "found (b: it does not answer: no route; c: it says that it must not lead: its watchdog failed)", 0},
 		{"/switchover", `{"leader":"a"}`, nil, func(n *fakeNode) {

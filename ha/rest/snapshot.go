@@ -12,20 +12,20 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-// Stored is a member's last snapshot of the DCS, for clients that cannot reach the DCS themselves.
-type Stored struct {
+// DCSSnapshot is a member's last snapshot of the DCS, for clients that cannot reach the DCS themselves.
+type DCSSnapshot struct {
 	By string    `json:"by"` // the reporting member
 	At time.Time `json:"at"`
-	// Silent reports whether the snapshot is stale because the member has since been unable to read the DCS.
-	Silent bool `json:"silent"`
+	// Stale reports whether the snapshot is stale because the member has since been unable to read the DCS.
+	Stale bool `json:"silent"`
 	// Error is the error of the last read, which may be a rejection rather than an outage. It is empty if the read
 	// succeeded.
-	Error string      `json:"error,omitempty"`
-	Keys  []StoredKey `json:"keys"`
+	Error string   `json:"error,omitempty"`
+	Keys  []DCSKey `json:"keys"`
 }
 
-// StoredKey is one key of the snapshot.
-type StoredKey struct {
+// DCSKey is one key of the snapshot.
+type DCSKey struct {
 	Key     string      `json:"key"`
 	Value   string      `json:"value"`
 	Version dcs.Version `json:"version"`
@@ -33,7 +33,7 @@ type StoredKey struct {
 }
 
 // Snapshot converts s to the result of a DCS read.
-func (s Stored) Snapshot() (snap dcs.Snapshot) {
+func (s DCSSnapshot) Snapshot() (snap dcs.Snapshot) {
 	for _, k := range s.Keys {
 		snap.Items = append(snap.Items, dcs.Item{Key: k.Key, Value: []byte(k.Value), Version: k.Version,
 			Session: k.Session})
@@ -47,7 +47,7 @@ func serveSnapshot(_ *API, x *exchange) *textResponse {
 	if r.ClusterAt.IsZero() {
 		return &textResponse{http.StatusServiceUnavailable, "the store has not answered this node yet"}
 	}
-	s := Stored{By: r.Name, At: r.ClusterAt, Silent: !r.ClusterFresh, Error: r.StoreError}
+	s := DCSSnapshot{By: r.Name, At: r.ClusterAt, Stale: !r.ClusterFresh, Error: r.StoreError}
 	for _, it := range r.Snapshot.Items {
 		value := it.Value
 		switch {
@@ -64,7 +64,7 @@ func serveSnapshot(_ *API, x *exchange) *textResponse {
 		default:
 			value = []byte(cluster.RedactURLs(string(value)))
 		}
-		s.Keys = append(s.Keys, StoredKey{Key: it.Key, Value: string(value), Version: it.Version, Session: it.Session})
+		s.Keys = append(s.Keys, DCSKey{Key: it.Key, Value: string(value), Version: it.Version, Session: it.Session})
 	}
 	return x.json(s)
 }
@@ -82,8 +82,8 @@ func redactNonce(record []byte) []byte {
 	return nil
 }
 
-// Stored fetches a member's last snapshot of the DCS.
-func (c *Client) Stored(ctx context.Context, apiURL string) (s Stored, err error) {
+// DCSSnapshot fetches a member's last snapshot of the DCS.
+func (c *Client) DCSSnapshot(ctx context.Context, apiURL string) (s DCSSnapshot, err error) {
 	u, err := endpointURL(apiURL, "/store")
 	if err != nil {
 		return s, err

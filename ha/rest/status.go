@@ -78,14 +78,14 @@ func status(r *Report, now time.Time) statusJSON {
 		PendingRestart: len(r.PendingRestart) > 0, PendingReason: r.PendingRestart,
 		// Patroni members must neither elect nor wait for an ineligible member. This flag is how Patroni expresses
 		// "alive, but cannot become the leader".
-		WatchdogFailed: r.Unfit != "" || r.Reason == string(policy.ReasonNotEligible),
+		WatchdogFailed: r.Ineligible != "" || r.Reason == string(policy.ReasonNotEligible),
 		Patroni:        patroniJSON{cluster.ProtocolVersion, r.Scope, r.Name},
 		Pgregent:       pgregentStatus(r, now),
 	}
 	if r.ScheduledRestart != nil {
 		b.Scheduled = r.ScheduledRestart.Published()
 	}
-	if !s.Answered {
+	if !s.Responding {
 		if r.State == cluster.StateRunning && !s.RunsAsPrimary() {
 			b.State = cluster.StateUnknown
 		}
@@ -135,7 +135,7 @@ func replicationState(s postgres.Status) string {
 // syncRole reports whether the `sync` key lists this node as a synchronous or a quorum standby.
 func syncRole(r *Report) (sync, quorum bool) {
 	k := r.Cluster.Sync
-	if k.Leader == "" || r.Cluster.Config.SynchronousMode == "" || !k.Votes(r.Name) {
+	if k.Leader == "" || r.Cluster.Config.SynchronousMode == "" || !k.IsVoter(r.Name) {
 		return false, false
 	}
 	quorum = r.Cluster.Config.SynchronousMode == "quorum"
@@ -165,8 +165,8 @@ func pgregentStatus(r *Report, now time.Time) *PgregentStatus {
 	if r.IsLeader && !r.Paused {
 		p.LeaseLeft = max(r.LeaderUntil.Sub(now), 0).Seconds()
 	}
-	if !r.LookedAt.IsZero() {
-		p.EndAge = now.Sub(r.LookedAt).Seconds()
+	if !r.ObservedAt.IsZero() {
+		p.EndAge = now.Sub(r.ObservedAt).Seconds()
 	}
 	h := r.Server.History
 	if h.Tip == 0 {
@@ -209,8 +209,8 @@ func parseStatus(body []byte) (Status, error) {
 	return b.peerStatus(), nil
 }
 
-// Seen returns the status that another member would receive, without using HTTP.
-func (r *Report) Seen(now time.Time) Status { return status(r, now).peerStatus() }
+// PeerStatus returns the status that another member would receive, without using HTTP.
+func (r *Report) PeerStatus(now time.Time) Status { return status(r, now).peerStatus() }
 
 // peerStatus extracts the fields that other members need.
 func (b statusJSON) peerStatus() Status {

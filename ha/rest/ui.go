@@ -45,8 +45,8 @@ func (a *API) ui(x *exchange) *textResponse {
 	return x.write(http.StatusOK, "text/html; charset=utf-8", page)
 }
 
-// PageOf returns the URL of the web UI for a member's api_url, or "" if apiURL is not an HTTP URL.
-func PageOf(apiURL string) string {
+// UIURL returns the URL of the web UI for a member's api_url, or "" if apiURL is not an HTTP URL.
+func UIURL(apiURL string) string {
 	u, err := url.Parse(apiURL)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
 		return ""

@@ -262,6 +262,6 @@ func TestPageOf(t *testing.T) {
 		"https://u:p@[::1]:8008/patroni?a#b": "https://[::1]:8008/ui",
 		"https://proxy/pg1/patroni":          "https://proxy/pg1/ui",
 		"javascript:alert(1)":                "", "": "", "://": ""} {
-		require.Equal(t, want, PageOf(api), api)
+		require.Equal(t, want, UIURL(api), api)
 	}
 }

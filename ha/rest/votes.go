@@ -13,7 +13,7 @@ import (
 // MissingVotes returns why a candidate cannot get the votes that it needs to acquire the lease of a cluster without a
 // leader (rule R13), with the remedy. It returns "" if the candidate needs no votes or may get them. answers must
 // include every member of c.Known(true) that responds.
-func MissingVotes(c cluster.Cluster, candidate string, answers []Answer) string {
+func MissingVotes(c cluster.Cluster, candidate string, answers []PollResult) string {
 	own := failsafeOf(candidate, answers)
 	if c.Leader.Name != "" || !c.Config.FailsafeMode || own == nil {
 		return ""
@@ -40,8 +40,8 @@ func MissingVotes(c cluster.Cluster, candidate string, answers []Answer) string 
 }
 
 // whyNoVote returns why a member will not vote within one ttl, as a predicate, or "" if it may.
-func whyNoVote(member string, answers []Answer, ttl time.Duration) string {
-	i := slices.IndexFunc(answers, func(a Answer) bool { return a.Member == member && a.Err == nil })
+func whyNoVote(member string, answers []PollResult, ttl time.Duration) string {
+	i := slices.IndexFunc(answers, func(a PollResult) bool { return a.Member == member && a.Err == nil })
 	if i < 0 {
 		return "is unreachable"
 	}
@@ -60,7 +60,7 @@ func whyNoVote(member string, answers []Answer, ttl time.Duration) string {
 }
 
 // failsafeOf returns the failsafe state that a member reported, or nil.
-func failsafeOf(member string, answers []Answer) *FailsafeStatus {
+func failsafeOf(member string, answers []PollResult) *FailsafeStatus {
 	for _, a := range answers {
 		if a.Member == member && a.Err == nil && a.Status.Pgregent != nil {
 			return a.Status.Pgregent.Failsafe

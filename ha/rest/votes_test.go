@@ -12,25 +12,25 @@ import (
 )
 
 func TestMissingVotes(t *testing.T) {
-	member := func(name string, f FailsafeStatus) Answer {
-		return Answer{Member: name, Status: Status{Pgregent: &PgregentStatus{Failsafe: &f}}}
+	member := func(name string, f FailsafeStatus) PollResult {
+		return PollResult{Member: name, Status: Status{Pgregent: &PgregentStatus{Failsafe: &f}}}
 	}
 	ballot := FailsafeStatus{Ballot: []string{"a", "b", "c"}, BallotVotes: 2}
 	candidate := member("b", ballot)
 	ballot.NoVote = true
 	for name, c := range map[string]struct {
-		answers []Answer
+		answers []PollResult
 		refused bool
 	}{
-		"enough votes":      {[]Answer{candidate, member("c", FailsafeStatus{})}, false},
-		"no votes needed":   {[]Answer{member("b", FailsafeStatus{})}, false},
-		"grant expires":     {[]Answer{candidate, member("c", FailsafeStatus{PromisedFor: 5})}, false},
-		"long grant":        {[]Answer{candidate, member("c", FailsafeStatus{PromisedFor: 3600})}, true},
-		"voter unreachable": {[]Answer{candidate, {Member: "c", Err: errors.New("timeout")}}, true},
-		"voter lost state":  {[]Answer{candidate, member("c", FailsafeStatus{NoVote: true})}, true},
-		"not in the list": {[]Answer{member("b", FailsafeStatus{Ballot: []string{"a", "c"}, BallotVotes: 1}),
+		"enough votes":      {[]PollResult{candidate, member("c", FailsafeStatus{})}, false},
+		"no votes needed":   {[]PollResult{member("b", FailsafeStatus{})}, false},
+		"grant expires":     {[]PollResult{candidate, member("c", FailsafeStatus{PromisedFor: 5})}, false},
+		"long grant":        {[]PollResult{candidate, member("c", FailsafeStatus{PromisedFor: 3600})}, true},
+		"voter unreachable": {[]PollResult{candidate, {Member: "c", Err: errors.New("timeout")}}, true},
+		"voter lost state":  {[]PollResult{candidate, member("c", FailsafeStatus{NoVote: true})}, true},
+		"not in the list": {[]PollResult{member("b", FailsafeStatus{Ballot: []string{"a", "c"}, BallotVotes: 1}),
 			member("c", FailsafeStatus{})}, true},
-		"own vote missing": {[]Answer{member("a", FailsafeStatus{}), member("b", ballot),
+		"own vote missing": {[]PollResult{member("a", FailsafeStatus{}), member("b", ballot),
 			member("c", FailsafeStatus{})}, true},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 )
 
 // acquire acquires the lease and opens the epoch (rules R4 to R6).
-func (n *Node) acquire(ctx context.Context, a policy.Take) error {
+func (n *Node) acquire(ctx context.Context, a policy.Acquire) error {
 	v := n.failsafe.loadedVoter()
 	if err := v.beginAcquire(); err != nil {
 		return err
@@ -24,7 +24,7 @@ func (n *Node) acquire(ctx context.Context, a policy.Take) error {
 		return err
 	}
 	fresh, configured := n.lease.fresh(), n.store.Config.Present
-	step, err := n.lease.Take(n.host.Now(), sent, n.lease.sessionID(), n.lease.recordTTL(), fresh)
+	step, err := n.lease.Acquire(n.host.Now(), sent, n.lease.sessionID(), n.lease.recordTTL(), fresh)
 	if err != nil {
 		return err
 	}
@@ -40,7 +40,7 @@ func (n *Node) acquire(ctx context.Context, a policy.Take) error {
 		n.bootstrap.began(n.lease.epoch(), n.guard.Nonce, !configured)
 	}
 	n.counters["takes"]++
-	n.applySnapshot(n.store.Snap.After(step.Txn, res), sent)
+	n.applySnapshot(n.store.Snap.Apply(step.Txn, res), sent)
 	n.store.markAcquired()
 	n.server.leads()
 	n.slots.leads()
@@ -59,23 +59,23 @@ func (n *Node) acquire(ctx context.Context, a policy.Take) error {
 
 // fillAcquireTxn adds the related writes to an acquisition: the announced promotion, the sync key, a new cluster's
 // first keys, and the removal of the failover request.
-func (n *Node) fillAcquireTxn(step *lease.Step, a policy.Take, fresh bool) error {
+func (n *Node) fillAcquireTxn(step *lease.Step, a policy.Acquire, fresh bool) error {
 	if p := a.Announce; p.Timeline != 0 {
 		p.ID = cluster.PromotionID(step.Epoch(), n.cfg.Name, n.lease.sessionID())
 		if note := n.leaderNote(p); note != nil { // Otherwise a renewal announces it.
-			if err := step.WriteNote(note); err != nil {
+			if err := step.SetMetadata(note); err != nil {
 				return err
 			}
 		}
 	}
-	if a.Without != "" {
-		step.Txn.If = append(step.Txn.If, dcs.Cond{Key: cluster.MembersPrefix + a.Without, Version: dcs.Absent})
+	if a.IfAbsent != "" {
+		step.Txn.If = append(step.Txn.If, dcs.Cond{Key: cluster.MembersPrefix + a.IfAbsent, Version: dcs.Absent})
 	}
 	step.Txn.Then = append(step.Txn.Then, n.dropSyncKeyOps()...)
 	if n.config.SynchronousMode != "" { // Eligibility was decided from the sync key.
 		step.Txn.If = append(step.Txn.If, dcs.Cond{Key: cluster.KeySync, Version: dcs.Version(n.store.Sync.Version)})
 		now := votes(n.store.Sync)
-		if next := now.Taken(n.cfg.Name, n.inheritsFrom()); !reflect.DeepEqual(next, now) {
+		if next := now.AfterTakeover(n.cfg.Name, n.inheritsFrom()); !reflect.DeepEqual(next, now) {
 			step.Txn.Then = append(step.Txn.Then, putVotes(next))
 		}
 	}

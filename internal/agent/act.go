@@ -17,9 +17,9 @@ import (
 // act carries out a decision. Its actions run in order until one fails. It returns a description of the failure, and
 // whether the next HA cycle should start immediately because something has changed.
 func (n *Node) act(ctx context.Context, v policy.View, d policy.Decision) (failed string, again bool) {
-	if d.Ask {
+	if d.PollPeers {
 		silent := ""
-		if v.Lease.HolderSilent > 0 {
+		if v.Lease.HolderUnreachableFor > 0 {
 			silent = v.Lease.Holder
 		}
 		n.peers.askPeers(ctx, silent)
@@ -28,10 +28,10 @@ func (n *Node) act(ctx context.Context, v policy.View, d policy.Decision) (faile
 		note, _ := n.lease.note()
 		n.peers.probe(ctx, d.Probe, n.lineage.unverifiedPromotion(note.Promotion), v.Server.Branch.End)
 	}
-	if d.Promises {
+	if d.RequestGrants {
 		n.failsafe.requestGrants(ctx)
 	}
-	if d.Votes {
+	if d.RequestVotes {
 		n.failsafe.requestVotes(ctx)
 	}
 	failed, again = n.actions(ctx, v, d.Actions)
@@ -74,7 +74,7 @@ func (n *Node) do(ctx context.Context, v policy.View, a policy.Action) (changed 
 	switch a := a.(type) {
 	case policy.Renew:
 		return a.Announce.ID != "", n.renew(ctx, a)
-	case policy.Take:
+	case policy.Acquire:
 		err := n.acquire(ctx, a)
 		n.lease.recordAcquire(err)
 		return true, err
@@ -98,7 +98,7 @@ func (n *Node) do(ctx context.Context, v policy.View, a policy.Action) (changed 
 			n.server.compared()
 		}
 		return false, err
-	case policy.Revive:
+	case policy.StartWhilePaused:
 		return true, n.revive()
 	case policy.Refuse:
 		n.requests.refuse(a)
@@ -120,7 +120,7 @@ func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) er
 	case policy.Initdb:
 		n.tasks.start(ctx, policy.TaskInitdb, "", n.initdb)
 	case policy.Clone:
-		src, err := n.sourceOf(a.Member, a.Plain)
+		src, err := n.sourceOf(a.Member, a.BaseBackup)
 		if err != nil {
 			return err
 		}
@@ -129,8 +129,8 @@ func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) er
 		n.tasks.start(ctx, policy.TaskClone, a.Member, func(ctx context.Context, t *task) error {
 			return n.clone(ctx, t, src, note)
 		})
-	case policy.Measure:
-		n.tasks.start(ctx, policy.TaskMeasure, "", n.measureWALEnd)
+	case policy.FindWALEnd:
+		n.tasks.start(ctx, policy.TaskFindWALEnd, "", n.measureWALEnd)
 	case policy.Rewind:
 		return n.beginRewind(ctx, a, v.Server.Branch.End)
 	case policy.StartPrimary:
@@ -157,7 +157,7 @@ func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) er
 		})
 	case policy.Restart:
 		return n.beginRestart(ctx, a)
-	case policy.Bar:
+	case policy.Disconnect:
 		n.beginStopStreaming(ctx)
 	case policy.Stop:
 		if n.requests.Reinit != nil {

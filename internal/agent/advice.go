@@ -40,17 +40,17 @@ func (s *clusterView) advice(o events.Outage) string {
 		return "nobody takes over: " + s.next.Why + describeRemedies(s.next)
 	}
 	switch policy.Reason(o.Reason) {
-	case policy.ReasonSwitchover, policy.ReasonRestartAsked:
+	case policy.ReasonSwitchover, policy.ReasonRestartRequested:
 		return "nothing: it happens when somebody asks for it"
 	case policy.ReasonStopping:
 		return "nothing: it happens when the leader's agent is told to end; `pgregent detach` ends it alone, and PostgreSQL goes on"
-	case policy.ReasonDeadline, policy.ReasonLeaseLost, policy.ReasonStoreSilent, policy.ReasonNoLease:
+	case policy.ReasonDeadline, policy.ReasonLeaseLost, policy.ReasonDCSUnreachable, policy.ReasonNoLease:
 		text := fmt.Sprintf("it happens when the leader cannot renew its lease: see whether %s reaches the store, and how fast that answers", o.From)
 		if !s.Config.FailsafeMode {
 			text += "; with failsafe_mode a leader goes on without the store while the other members answer"
 		}
 		return text
-	case policy.ReasonUnfit, policy.ReasonDataLost, policy.ReasonForeignServer:
+	case policy.ReasonIneligibleLeader, policy.ReasonDataLost, policy.ReasonForeignServer:
 		return fmt.Sprintf("it may happen again until that is put right on %s", o.From)
 	case events.ReasonCrashed, policy.ReasonStartFailed, policy.ReasonStartTimeout, policy.ReasonOrphans:
 		return server
@@ -119,7 +119,7 @@ func describePhase(phase string, o events.Outage) string {
 	case events.PhaseStore:
 		return "while the store did not answer"
 	case policy.ReasonNotStreaming, policy.ReasonWaitLease, policy.ReasonNotBest, policy.ReasonRepointing,
-		policy.ReasonPromised:
+		policy.ReasonFailsafeGranted:
 		return fmt.Sprintf("until the lease of %s had run out", o.From)
 	case policy.ReasonRevoking:
 		return fmt.Sprintf("until the standbys of %s agreed that it is lost", o.From)
@@ -129,7 +129,7 @@ func describePhase(phase string, o events.Outage) string {
 		return "waiting for votes"
 	case policy.ReasonWaitTarget:
 		return "waiting for who was to lead"
-	case policy.ReasonTaking:
+	case policy.ReasonAcquiring:
 		return "taking the lease"
 	case policy.ReasonPromoting, stepPromote:
 		return "promoting PostgreSQL"
@@ -142,7 +142,7 @@ func describePhase(phase string, o events.Outage) string {
 		return "stopping PostgreSQL"
 	case policy.ReasonReleasing, stepRelease:
 		return "giving the lease back"
-	case policy.Reason(policy.TaskMeasure):
+	case policy.Reason(policy.TaskFindWALEnd):
 		return "finding out where the WAL ends"
 	case policy.ReasonNotEligible:
 		return fmt.Sprintf("until %s could lead", o.To)

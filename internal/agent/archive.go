@@ -76,7 +76,7 @@ func (a *archive) reconcile(ctx context.Context) {
 		a.problems.set(subjectArchive, "")
 		return
 	}
-	if !seen.Answered || seen.Role != postgres.RolePrimary || a.timeline != seen.Timeline ||
+	if !seen.Responding || seen.Role != postgres.RolePrimary || a.timeline != seen.Timeline ||
 		seen.History.Tip != a.timeline || a.from == 0 || a.inFlight || now < a.next {
 		return
 	}
@@ -128,7 +128,7 @@ func (a *archive) heldBack() wal.LSN {
 			return 0
 		}
 	}
-	if size := a.server.Control.WALFile; until != 0 && size != 0 {
+	if size := a.server.Control.WALSegmentSize; until != 0 && size != 0 {
 		until += wal.LSN(size) - 1
 	}
 	return until

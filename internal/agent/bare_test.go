@@ -10,7 +10,7 @@ import (
 // bare returns a node whose loop only drains the inbox, for tests of a single component.
 func bare(t *testing.T, c Config) *Node {
 	c.Log = slog.New(slog.DiscardHandler)
-	n := NewOn(c, Surroundings{Host: newGoroutineHost(dcs.ProcessClock())})
+	n := NewOn(c, Deps{Host: newGoroutineHost(dcs.ProcessClock())})
 	n.host.Go(func() {
 		for n.host.Await(t.Context(), noTimeout, func() bool { return len(n.inbox) > 0 }) {
 			n.drainInbox()

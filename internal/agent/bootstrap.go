@@ -51,7 +51,7 @@ func bootstrapConfig(file map[string]any) map[string]any {
 	}
 	ours := maps.Clone(merged)
 	maps.Copy(merged, file)
-	return cluster.Usable(merged, ours)
+	return cluster.EffectiveConfig(merged, ours)
 }
 
 // firstConfig returns the dynamic configuration to write to a DCS that has none. An existing cluster keeps its last
@@ -201,7 +201,7 @@ func (n *Node) removeClusterKeys(ctx context.Context, epoch uint64, nonce string
 	if err != nil {
 		return err
 	}
-	if err := step.Forget(); err != nil {
+	if err := step.MarkVoid(); err != nil {
 		return err
 	}
 	step.Txn.If = append(step.Txn.If, dcs.Cond{Key: cluster.KeyInitialize,

@@ -23,7 +23,7 @@ func (w *simulation) candidates() map[string]candidate {
 	for _, s := range w.remaining {
 		v := w.observerView(s)
 		p := candidate{Candidate: promotable(v, w.rules, s.Member)}
-		if !p.May {
+		if !p.Eligible {
 			p.needs = w.needs(v, s)
 		}
 		if s.dcsFailure != "" {
@@ -64,7 +64,7 @@ func (w *simulation) changes(s *simMember) []change {
 			maps.Copy(tags, p.Tags)
 			tags["nofailover"], p.Tags = false, tags
 		}},
-		{"that were put right", func(_ *policy.View, p *policy.Peer) { p.Unfit, p.Says = false, "" }},
+		{"that were put right", func(_ *policy.View, p *policy.Peer) { p.Ineligible, p.Detail = false, "" }},
 		{"its PostgreSQL ran", func(_ *policy.View, p *policy.Peer) { p.Running, p.InRecovery = true, true }},
 		{"it reached the store", func(_ *policy.View, p *policy.Peer) { p.StoreAge = 0 }},
 	}
@@ -74,8 +74,8 @@ func (w *simulation) changes(s *simMember) []change {
 	return append(changes, []change{
 		{"the leader had taken it into the failsafe list, which it does by itself", func(v *policy.View,
 			_ *policy.Peer) {
-			if f := &v.Failsafe; len(f.Ballot) > 0 && !slices.Contains(f.Ballot, name) {
-				f.Ballot = append(slices.Clone(f.Ballot), name)
+			if f := &v.Failsafe; len(f.Voters) > 0 && !slices.Contains(f.Voters, name) {
+				f.Voters = append(slices.Clone(f.Voters), name)
 			}
 		}},
 		{"it had the rest of the leader's WAL", func(_ *policy.View, p *policy.Peer) {
@@ -116,7 +116,7 @@ func (w *simulation) needs(v policy.View, s *simMember) (texts []string) {
 		}
 		with.Peers = slices.Clone(v.Peers)
 		with.Peers[len(with.Peers)-1] = peer
-		return promotable(with, w.rules, s.Member).May
+		return promotable(with, w.rules, s.Member).Eligible
 	}
 	if !enough(left) {
 		return nil
@@ -140,8 +140,8 @@ func (s *clusterView) describeCandidate(name string) (text string, able bool) {
 		return "would lead if the leader were lost now", true
 	case !ok:
 		return "cannot lead: it does not answer", false
-	case !p.May:
-		text = map[bool]string{true: "cannot lead yet: ", false: "cannot lead: "}[p.Soon] + p.Why
+	case !p.Eligible:
+		text = map[bool]string{true: "cannot lead yet: ", false: "cannot lead: "}[p.Transient] + p.Why
 		if len(p.needs) > 0 {
 			text += "; it could if " + strings.Join(p.needs, ", and ")
 		}

@@ -14,14 +14,14 @@ import (
 // only the methods that need no leader apply.
 func (b *base) sourceOf(member string, plain bool) (src postgres.Source, err error) {
 	if member == cluster.RemotePrimary && b.config.Remote.Host == "" { // the remote cluster's archive
-		src = postgres.Source{Name: member, Outside: true}
+		src = postgres.Source{Name: member, Remote: true}
 	} else if member != "" {
 		if src, err = b.config.source(member); err != nil {
 			return src, err
 		}
 	}
 	src.SystemID = b.store.Initialize.SystemID
-	if known := b.config.Settings.Methods; src.Outside {
+	if known := b.config.Settings.Methods; src.Remote {
 		src.Methods = known.Named(b.config.Remote.Methods)
 	} else if !plain {
 		src.Methods = known.Named(known.Order)
@@ -46,7 +46,7 @@ const subjectClone = "copy"
 // cloneProblemRetention is how long that problem is reported. No event would clear it.
 const cloneProblemRetention = time.Hour
 
-func (n *Node) clone(ctx context.Context, t *task, src postgres.Source, note cluster.Note) error {
+func (n *Node) clone(ctx context.Context, t *task, src postgres.Source, note cluster.LeaseMetadata) error {
 	was := n.peers.lastTimelineInfo() // It was compared with the data that is about to be replaced.
 	defer n.postgres.lock()()
 	n.eventLog.recordDivergence(ctx, nil)
@@ -62,7 +62,7 @@ func (n *Node) clone(ctx context.Context, t *task, src postgres.Source, note clu
 	if err != nil {
 		return err
 	}
-	line := note.Line()
+	line := note.Lineage()
 	if method != "" && method != "basebackup" { // A backup may predate the leader's latest promotions.
 		tip := n.server.observeNow(ctx).Control.TimelineHistory.Tip
 		line = slices.DeleteFunc(slices.Clone(line), func(p cluster.Promotion) bool { return p.Timeline > tip })
@@ -75,7 +75,7 @@ func (n *Node) clone(ctx context.Context, t *task, src postgres.Source, note clu
 			n.lineage.setSystemID(src.SystemID)
 		}
 		n.peers.dataReplaced()
-		if src.Outside && src.Host != "" {
+		if src.Remote && src.Host != "" {
 			n.peers.resetProbe()
 			n.publisher.dataCopied()
 			return n.lineage.replacedFromRemote(note, was)

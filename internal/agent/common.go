@@ -11,7 +11,7 @@ import (
 // common holds the dependencies that all components of a node share.
 type common struct {
 	cfg          Config
-	deps         Surroundings
+	deps         Deps
 	log          *slog.Logger
 	host         Host
 	problems     problems

@@ -242,7 +242,7 @@ func (c *Config) check() error {
 		}
 		if isNil(f) {
 			refuse("Config.Callbacks[%d] is nil: leave it out", i)
-		} else if a, ok := f.(callbacks.Addressed); ok {
+		} else if a, ok := f.(callbacks.AddressOwner); ok {
 			c.Fence.Addresses = slices.Concat(c.Fence.Addresses, a.Addresses())
 		}
 	}
@@ -301,7 +301,7 @@ func normalizeJSON(v any) any {
 // checkPaths validates the Controller's paths and fills in defaults from them. Without the data directory, the guard
 // could not adopt a postmaster that it did not start, and a primary without a lease would keep accepting writes.
 func (c *Config) checkPaths(refuse func(string, ...any)) {
-	p := c.Postgres.Places()
+	p := c.Postgres.Paths()
 	if !filepath.IsAbs(p.DataDir) {
 		refuse("Config.Postgres: Places().DataDir is %q: the guard needs the absolute path of the data directory, to find what runs in it", p.DataDir)
 	}

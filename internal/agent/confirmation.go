@@ -62,7 +62,7 @@ func (l *leaseHolder) unconfirmed(now time.Duration, systemID string) policy.Unc
 	if noCluster && !(known.Complete && known.describes(systemID)) {
 		return policy.Unconfirmed{} // As far as this member can tell, the cluster is new (rule R4d).
 	}
-	u := policy.Unconfirmed{Left: left}
+	u := policy.Unconfirmed{Remaining: left}
 	if known.Complete {
 		u.Members = slices.Clone(known.Members)
 	}

@@ -43,7 +43,7 @@ type controller struct {
 
 // configure passes settings to the Controller and reports the rejected ones as a problem.
 func (p *controller) configure(ctx context.Context, s postgres.Settings, role postgres.Role,
-	up postgres.Upstream) (postgres.Configured, error) {
+	up postgres.Upstream) (postgres.ConfigureResult, error) {
 	if p.restoreSuspended {
 		s = withoutRestoreCommand(s)
 	}
@@ -55,7 +55,7 @@ func (p *controller) configure(ctx context.Context, s postgres.Settings, role po
 	if err != nil {
 		return done, err
 	}
-	refused := p.warnUnknown(done.Refused)
+	refused := p.warnUnknown(done.Rejected)
 	p.refused = len(refused) > 0
 	p.problems.set("settings", refusedText(refused))
 	return done, nil
@@ -63,7 +63,7 @@ func (p *controller) configure(ctx context.Context, s postgres.Settings, role po
 
 // warnUnknown logs each parameter that PostgreSQL does not recognize once, and returns the other refused settings. An
 // unknown parameter is not a problem: it is often meant for another major version, and the server runs without it.
-func (p *controller) warnUnknown(all []postgres.Refused) (others []postgres.Refused) {
+func (p *controller) warnUnknown(all []postgres.RejectedSetting) (others []postgres.RejectedSetting) {
 	for _, r := range all {
 		switch {
 		case !r.Unknown:
@@ -151,7 +151,7 @@ func (p *controller) settingsOf(role postgres.Role, now postgres.Settings) postg
 }
 
 // refusedText lists the rejected settings with their reasons.
-func refusedText(refused []postgres.Refused) string {
+func refusedText(refused []postgres.RejectedSetting) string {
 	if len(refused) == 0 {
 		return ""
 	}
@@ -205,15 +205,15 @@ const (
 // started it in, and keeps the upstream in its configuration files.
 func (n *Node) runsAs() (postgres.Role, postgres.Upstream) {
 	s, p := n.server.Status, n.guard.Postmaster
-	if !p.Running || p.Foreign || s.Answered && s.Role == postgres.RolePrimary {
+	if !p.Running || p.Adopted || s.Responding && s.Role == postgres.RolePrimary {
 		n.postgres.forgetUpstream()
 	}
 	switch {
-	case s.Answered && s.Role == postgres.RoleReplica && n.server.upstream() == "?":
+	case s.Responding && s.Role == postgres.RoleReplica && n.server.upstream() == "?":
 		return postgres.RoleUnknown, postgres.Upstream{} // Wait until the upstream is known.
-	case s.Answered:
+	case s.Responding:
 		return s.Role, n.upstreamOf(n.postgres.expectedUpstream(n.server.upstream()))
-	case !p.Running || p.Foreign || errors.Is(s.Err, postgres.ErrNotRunning):
+	case !p.Running || p.Adopted || errors.Is(s.Err, postgres.ErrNotRunning):
 		return postgres.RoleUnknown, postgres.Upstream{}
 	case p.Primary:
 		return postgres.RolePrimary, postgres.Upstream{}
@@ -251,7 +251,7 @@ func (n *Node) upstreamOf(member string) postgres.Upstream {
 		// learned that the record is outdated.
 		member = ""
 	}
-	up := postgres.Upstream{Name: member, Outside: n.roleName(postgres.RoleReplica) == cluster.RoleStandbyLeader}
+	up := postgres.Upstream{Name: member, Remote: n.roleName(postgres.RoleReplica) == cluster.RoleStandbyLeader}
 	if member == "" {
 		return up
 	}

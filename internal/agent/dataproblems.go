@@ -33,7 +33,7 @@ func (t *tasks) reportDataProblems() {
 		t.problems.set(subjectIncomplete, "")
 		t.Last.tries = nil // Failures caused by the missing files must not lead to a reinitialization.
 	}
-	if t.Current == nil && t.server.Answered && t.guard.Postmaster.Running {
+	if t.Current == nil && t.server.Responding && t.guard.Postmaster.Running {
 		t.problems.set(subjectDataTask, "")
 	}
 }

@@ -180,7 +180,7 @@ func (s *store) repair(ctx context.Context, snap dcs.Snapshot, plan *repairPlan)
 	for _, op := range txn.Then[1:] {
 		written = append(written, op.Key)
 	}
-	repaired := snap.After(txn, result)
+	repaired := snap.Apply(txn, result)
 	s.log.Warn("the DCS was restored from a backup: wrote back the newer keys that this member had read",
 		"keys", written,
 		"settings", changedSettings(keyValue(snap, cluster.KeyConfig), keyValue(repaired, cluster.KeyConfig)),

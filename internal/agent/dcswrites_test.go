@@ -22,12 +22,12 @@ func settledBubble(t *testing.T, failsafe bool) *bubble {
 }
 
 // viewFromOutside returns what a command sees that can read the DCS and reach every member.
-func viewFromOutside(t *testing.T, b *bubble) (dcs.Snapshot, []rest.Answer) {
+func viewFromOutside(t *testing.T, b *bubble) (dcs.Snapshot, []rest.PollResult) {
 	snap, err := b.server.Open("/service/demo").Read(t.Context())
 	require.NoError(t, err)
-	var answers []rest.Answer
+	var answers []rest.PollResult
 	for _, n := range b.nodes {
-		answers = append(answers, rest.Answer{Member: n.name, Status: n.node.Report().Seen(time.Now())})
+		answers = append(answers, rest.PollResult{Member: n.name, Status: n.node.Report().PeerStatus(time.Now())})
 	}
 	return snap, answers
 }
@@ -62,15 +62,15 @@ func TestStatusWhileDCSRejectsWrites(t *testing.T) {
 
 				snap, answers := viewFromOutside(t, b)
 				overview := agent.NewOverview("demo", snap, answers, time.Now())
-				require.False(t, overview.Well)
+				require.False(t, overview.Healthy)
 				for _, m := range overview.Members {
-					require.False(t, m.Able, m.Name)
+					require.False(t, m.Eligible, m.Name)
 				}
 
 				b.server.Clear()
 				b.until("cleared", time.Minute, func() bool {
 					snap, answers := viewFromOutside(t, b)
-					return agent.NewOverview("demo", snap, answers, time.Now()).Well
+					return agent.NewOverview("demo", snap, answers, time.Now()).Healthy
 				})
 				require.NotEmpty(t, forecastFromOutside(t, b, leader.name).Leader)
 			})

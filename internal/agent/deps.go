@@ -15,8 +15,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Surroundings holds a node's dependencies. The node calls them under its Host, so they must yield while they block.
-type Surroundings struct {
+// Deps holds a node's dependencies. The node calls them under its Host, so they must yield while they block.
+type Deps struct {
 	Host     Host
 	Store    Store
 	Postgres postgres.Controller
@@ -64,8 +64,8 @@ type Machine interface {
 	GuardAlive(pid int) bool
 	// FindPostmaster returns the postmaster that runs in the data directory.
 	FindPostmaster() (pid int, ok bool)
-	// EndAll kills all processes of the data directory, bypassing the guard.
-	EndAll() error
+	// KillAll kills all processes of the data directory, bypassing the guard.
+	KillAll() error
 }
 
 // Disk stores small files.
@@ -245,7 +245,7 @@ type postgresAdapter struct {
 	host Host
 }
 
-func (c postgresAdapter) Places() postgres.Places { return c.pg.Places() }
+func (c postgresAdapter) Paths() postgres.Paths { return c.pg.Paths() }
 
 func (c postgresAdapter) Close() error { return callErr(c.host, c.pg.Close) }
 
@@ -254,8 +254,8 @@ func (c postgresAdapter) Observe(ctx context.Context) (s postgres.Status) {
 	return s
 }
 
-func (c postgresAdapter) Glance(ctx context.Context) (s postgres.Status) {
-	c.host.Call(func() { s = c.pg.Glance(ctx) })
+func (c postgresAdapter) ObserveCached(ctx context.Context) (s postgres.Status) {
+	c.host.Call(func() { s = c.pg.ObserveCached(ctx) })
 	return s
 }
 
@@ -267,8 +267,8 @@ func (c postgresAdapter) FlushEnd(ctx context.Context, end wal.Position) (wal.LS
 	return callValue(c.host, func() (wal.LSN, error) { return c.pg.FlushEnd(ctx, end) })
 }
 
-func (c postgresAdapter) Identify(ctx context.Context, from postgres.Source) (postgres.Line, error) {
-	return callValue(c.host, func() (postgres.Line, error) { return c.pg.Identify(ctx, from) })
+func (c postgresAdapter) Identify(ctx context.Context, from postgres.Source) (postgres.TimelineInfo, error) {
+	return callValue(c.host, func() (postgres.TimelineInfo, error) { return c.pg.Identify(ctx, from) })
 }
 
 func (c postgresAdapter) SetSyncStandbys(ctx context.Context, names string) (wal.LSN, error) {
@@ -284,8 +284,8 @@ func (c postgresAdapter) Archive(ctx context.Context, from wal.LSN, past wal.His
 }
 
 func (c postgresAdapter) Configure(ctx context.Context, s postgres.Settings, role postgres.Role,
-	up postgres.Upstream) (postgres.Configured, error) {
-	return callValue(c.host, func() (postgres.Configured, error) { return c.pg.Configure(ctx, s, role, up) })
+	up postgres.Upstream) (postgres.ConfigureResult, error) {
+	return callValue(c.host, func() (postgres.ConfigureResult, error) { return c.pg.Configure(ctx, s, role, up) })
 }
 
 func (c postgresAdapter) Command(ctx context.Context, role postgres.Role) (postgres.Command, error) {
@@ -312,8 +312,8 @@ func (c postgresAdapter) Clone(ctx context.Context, from postgres.Source, progre
 	return callErr(c.host, func() error { return c.pg.Clone(ctx, from, progress) })
 }
 
-func (c postgresAdapter) SetAside(ctx context.Context, fork, end wal.Position) (postgres.Loss, error) {
-	return callValue(c.host, func() (postgres.Loss, error) { return c.pg.SetAside(ctx, fork, end) })
+func (c postgresAdapter) PreserveDivergedWAL(ctx context.Context, fork, end wal.Position) (postgres.DivergedWAL, error) {
+	return callValue(c.host, func() (postgres.DivergedWAL, error) { return c.pg.PreserveDivergedWAL(ctx, fork, end) })
 }
 
 func (c postgresAdapter) Rewind(ctx context.Context, from postgres.Source) error {
@@ -341,11 +341,11 @@ func (c postgresAdapter) Checkpoint(ctx context.Context) error {
 	return callErr(c.host, func() error { return c.pg.Checkpoint(ctx) })
 }
 
-func (c postgresAdapter) SyncSlots(ctx context.Context, w postgres.SlotWishes) ([]string, error) {
+func (c postgresAdapter) SyncSlots(ctx context.Context, w postgres.DesiredSlots) ([]string, error) {
 	return callValue(c.host, func() ([]string, error) { return c.pg.SyncSlots(ctx, w) })
 }
 
-func (c postgresAdapter) CopySlots(ctx context.Context, w postgres.SlotWishes, names []string) error {
+func (c postgresAdapter) CopySlots(ctx context.Context, w postgres.DesiredSlots, names []string) error {
 	return callErr(c.host, func() error { return c.pg.CopySlots(ctx, w, names) })
 }
 

@@ -21,7 +21,7 @@ func describeDurability(c cluster.Cluster) string {
 	const none = "no member can be a synchronous standby now"
 	needed, here := len(key.Standbys)-key.Quorum, 0
 	for _, m := range c.Members {
-		if key.Votes(m.Name) && m.State == cluster.StateRunning {
+		if key.IsVoter(m.Name) && m.State == cluster.StateRunning {
 			here++
 		}
 	}
@@ -105,7 +105,7 @@ func describeArchive(c cluster.Cluster) string {
 }
 
 // describeFailsafe describes the failsafe quorum according to the leader or, failing that, any member that responded.
-func describeFailsafe(leader string, answers []rest.Answer) string {
+func describeFailsafe(leader string, answers []rest.PollResult) string {
 	var f *rest.FailsafeStatus
 	for _, a := range answers {
 		if p := a.Status.Pgregent; p != nil && p.Failsafe != nil && (f == nil || a.Member == leader) {
@@ -133,7 +133,7 @@ func plural[T int | int64](n T, thing string) string {
 }
 
 // describeFence describes what a member's fencing guarantees.
-func describeFence(a rest.Answer, paused bool) string {
+func describeFence(a rest.PollResult, paused bool) string {
 	p := a.Status.Pgregent
 	switch {
 	case paused && a.Err == nil:

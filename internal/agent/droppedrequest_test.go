@@ -16,7 +16,7 @@ import (
 // In these states the policy does not consider a reinitialization, so the request is refused instead of kept.
 func TestReinitializeThatCannotStart(t *testing.T) {
 	for reason, arrange := range map[policy.Reason]func(*testing.T, *bubble){
-		policy.ReasonStoreSilent: func(_ *testing.T, b *bubble) { b.freeze() },
+		policy.ReasonDCSUnreachable: func(_ *testing.T, b *bubble) { b.freeze() },
 		policy.ReasonForeignData: func(t *testing.T, b *bubble) {
 			b.leader().store.Inject(memory.Hang, 0) // It keeps the leader key until its session expires.
 			_, err := b.server.Open("/service/demo").Commit(t.Context(),

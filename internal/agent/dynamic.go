@@ -79,7 +79,7 @@ func (c *config) usable(stored cluster.Config) cluster.Dynamic {
 		c.raw = stored.Raw
 		return c.permitted(stored.Dynamic)
 	}
-	c.raw = cluster.Usable(stored.Raw, c.raw)
+	c.raw = cluster.EffectiveConfig(stored.Raw, c.raw)
 	return c.permitted(cluster.ParseDynamic(c.raw))
 }
 
@@ -114,7 +114,7 @@ func (c *config) source(name string) (postgres.Source, error) {
 	if host == "" {
 		return postgres.Source{}, fmt.Errorf("member %q publishes no conn_url to copy from", name)
 	}
-	return postgres.Source{Name: name, Host: host, Port: port, Outside: name == cluster.RemotePrimary}, nil
+	return postgres.Source{Name: name, Host: host, Port: port, Remote: name == cluster.RemotePrimary}, nil
 }
 
 // setSlotSettings sets the PostgreSQL settings that logical slots require. They depend on the members and the
@@ -166,7 +166,7 @@ func (c *config) reportProblems() {
 	c.problems.set("bootstrap", text)
 }
 
-func faultTexts(faults []cluster.Fault) string {
+func faultTexts(faults []cluster.InvalidValue) string {
 	var all []string
 	for _, f := range faults {
 		all = append(all, f.Text)

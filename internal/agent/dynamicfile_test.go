@@ -71,7 +71,7 @@ func slowCopy(t *testing.T) (*bubble, *slowDisk) {
 	disk := &slowDisk{word: make(chan struct{})}
 	b.make("a")
 	n := b.nodes["a"]
-	n.fake.SetPlaces(postgres.Places{DataDir: t.TempDir()})
+	n.fake.SetPaths(postgres.Paths{DataDir: t.TempDir()})
 	n.prepare = func(n *agent.Node) { n.SetWriteCopy(disk.write) }
 	b.start("a")
 	b.until("healthy", 20*time.Second, b.healthy)

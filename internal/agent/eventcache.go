@@ -71,7 +71,7 @@ type incidentReport struct {
 func newIncidentReport(all []events.Event, now time.Time) incidentReport {
 	slices.SortStableFunc(all, func(a, b events.Event) int { return a.At.Compare(b.At) })
 	cut := max(0, len(all)-maxTimelineEvents)
-	leaderships, outages := events.Account(all[cut:], now)
+	leaderships, outages := events.Reconstruct(all[cut:], now)
 	if cut > 0 && len(outages) > 1 { // The oldest entries may depend on events that were cut off.
 		leaderships, outages = leaderships[:len(leaderships)-1], outages[:len(outages)-1]
 	}
@@ -98,7 +98,7 @@ func (a incidentReport) leaderSince(leader string) (since time.Time, why string)
 
 // fetchEvents fetches the members' events concurrently, each within peerTimeout. It sets Events to a non-nil value in
 // the answers of those that responded.
-func (n *Node) fetchEvents(ctx context.Context, members []cluster.Member, answers []rest.Answer) {
+func (n *Node) fetchEvents(ctx context.Context, members []cluster.Member, answers []rest.PollResult) {
 	left := 0
 	for i := range answers {
 		a := &answers[i]

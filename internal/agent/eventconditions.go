@@ -38,7 +38,7 @@ func (r *recorder) recordConditions(m cycleInput) {
 		r.silent = now
 	case !m.Store.Failed && !r.silent.IsZero():
 		if now.Sub(r.silent) >= minRecordedOutage {
-			r.emit(events.Event{What: events.Silent, Since: r.silent, At: now})
+			r.emit(events.Event{What: events.DCSUnreachable, Since: r.silent, At: now})
 		}
 		r.silent = time.Time{}
 	}
@@ -60,7 +60,7 @@ func (r *recorder) recordMembers(members []cluster.Member, now time.Time) {
 	for _, m := range members {
 		r.here = append(r.here, m.Name)
 		if since, was := r.away[m.Name]; was && now.Sub(since) >= minRecordedAbsence {
-			r.emit(events.Event{What: events.Missed, Other: m.Name, Since: since, At: now})
+			r.emit(events.Event{What: events.MemberAbsent, Other: m.Name, Since: since, At: now})
 		}
 		delete(r.away, m.Name)
 	}

@@ -132,12 +132,12 @@ func (j *journal) save(ctx context.Context, alive time.Time, known recorderState
 
 // entry is one line of the journal. A corrupt line has an empty What.
 type entry struct {
-	events.Head
+	events.Header
 	text []byte
 }
 
 func entries(text []byte) (all []entry) {
-	for e, text := range events.Lines(text).Heads() {
+	for e, text := range events.Lines(text).Headers() {
 		all = append(all, entry{e, text})
 	}
 	return all
@@ -198,7 +198,7 @@ func markGaps(all []entry) (out []entry) {
 		case one.What != "":
 			last = one.At
 		case i+1 < len(all) && all[i+1].What != "":
-			one.Head = events.Head{What: events.Forgot, Member: all[i+1].Member, At: all[i+1].At}
+			one.Header = events.Header{What: events.LogGap, Member: all[i+1].Member, At: all[i+1].At}
 			one.text, _ = json.Marshal(events.Event{What: one.What, Member: one.Member, Since: last, At: one.At})
 		default:
 			continue

@@ -46,7 +46,7 @@ func (h *memDisk) size() (sum int) {
 
 // incident returns the nth event of an hourly series.
 func incident(n int) events.Event {
-	return events.Event{At: time.Unix(int64(3600*n), 0).UTC(), Member: "a", What: events.Stops, Epoch: uint64(n),
+	return events.Event{At: time.Unix(int64(3600*n), 0).UTC(), Member: "a", What: events.StoppedWrites, Epoch: uint64(n),
 		Reason: "switchover", Detail: "a switchover is requested: handing over to b" + strings.Repeat(" and on", 20)}
 }
 
@@ -140,9 +140,9 @@ func TestJournalDamaged(t *testing.T) {
 	for _, damage := range [][]byte{nil, []byte("\x00"), bytes.Replace(second, []byte("epoch"), []byte("\x00"), 1)} {
 		disk.files[oldEvents(2)] = damage
 		left := opened(disk).since(time.Time{}, 0).Parse()
-		i := slices.IndexFunc(left, func(e events.Event) bool { return e.What == events.Forgot })
+		i := slices.IndexFunc(left, func(e events.Event) bool { return e.What == events.LogGap })
 		require.Positive(t, i)
-		gap := events.Event{What: events.Forgot, Member: "a", Since: left[i-1].At, At: left[i+1].At}
+		gap := events.Event{What: events.LogGap, Member: "a", Since: left[i-1].At, At: left[i+1].At}
 		require.Equal(t, gap, left[i])
 		inside := func(e events.Event) bool { return e.At.After(gap.Since) && e.At.Before(gap.At) }
 		require.Equal(t, slices.DeleteFunc(slices.Clone(whole), inside), slices.Delete(left, i, i+1))

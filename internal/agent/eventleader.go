@@ -31,11 +31,11 @@ func (r *recorder) trackLeader(m cycleInput) {
 	}
 	member, ok := m.Cluster.Member(name)
 	now := seenLeader{name: name, version: member.Key.Version, by: "its member key",
-		read: m.when(m.Now - m.Store.Silent)}
+		read: m.when(m.Now - m.Store.SinceRead)}
 	at := now.read
 	if m.record.Holder == name && m.record.State == lease.Held {
 		now.epoch, now.version, now.by = m.record.Epoch, m.record.Counter, "the lease record"
-		at = m.when(m.Now - m.Lease.SeenFor)
+		at = m.when(m.Now - m.Lease.VersionAge)
 	}
 	if now.epoch == 0 {
 		now.timeline = member.Timeline
@@ -62,7 +62,7 @@ func (r *recorder) trackLeader(m cycleInput) {
 	if m.replayed.After(r.leader.heard) && m.Server.Streaming {
 		r.leader.heard, r.leader.by = m.replayed.Round(time.Millisecond), commitHeard
 	}
-	if m.Failsafe.PromisedTo == name {
+	if m.Failsafe.GrantedTo == name {
 		r.leader.asked = m.when(m.promised)
 	}
 }
@@ -71,8 +71,8 @@ func (r *recorder) trackLeader(m cycleInput) {
 const commitHeard = "a commit that was replicated"
 
 // last returns what is known about the previous leader.
-func (r *recorder) last(m cycleInput) events.Last {
-	l := events.Last{Member: r.leader.name, Epoch: r.leader.epoch, Timeline: r.leader.timeline, Heard: r.leader.heard,
+func (r *recorder) last(m cycleInput) events.PreviousLeader {
+	l := events.PreviousLeader{Member: r.leader.name, Epoch: r.leader.epoch, Timeline: r.leader.timeline, Heard: r.leader.heard,
 		By: r.leader.by}
 	if l.Member == "" {
 		l.Member, l.Epoch = m.record.Holder, m.record.Epoch

@@ -40,8 +40,8 @@ func (n *Node) Events(since time.Time, newest int) events.Lines {
 	return n.eventLog.since(since, newest)
 }
 
-// EventsOn returns the events stored on d. The node that wrote them need not be running.
-func EventsOn(d Disk) []events.Event {
+// ReadEvents returns the events stored on d. The node that wrote them need not be running.
+func ReadEvents(d Disk) []events.Event {
 	j := journal{disk: d}
 	j.open()
 	return j.since(time.Time{}, 0).Parse()
@@ -52,7 +52,7 @@ func (d *eventLog) open(lived bool) {
 	d.name, d.disk = d.cfg.Name, d.deps.Disk
 	lost, since := d.journal.open()
 	if d.before, d.recorderState = d.head, d.head.recorderState; lost || lived && d.head.Alive.IsZero() {
-		d.lost = events.Event{What: events.Forgot, Since: since}
+		d.lost = events.Event{What: events.LogGap, Since: since}
 	}
 }
 
@@ -64,7 +64,7 @@ func (d *eventLog) startEvents(date time.Time) (all []events.Event) {
 		all = append(all, d.lost)
 	}
 	if h := d.before; !h.Over && !h.Alive.IsZero() {
-		e.Last = &events.Last{Member: d.name, Epoch: h.Leads, Heard: h.Alive}
+		e.Last = &events.PreviousLeader{Member: d.name, Epoch: h.Leads, Heard: h.Alive}
 		e.Detail = "the agent's last life had ended without a word"
 	}
 	return append(all, e)
@@ -127,7 +127,7 @@ func (d *eventLog) lastContact(leader string) time.Time {
 
 // recordDivergence is called before the local data is replaced. aside describes the preserved WAL, or is nil if the
 // decision has already recorded it. It flushes the log, because the divergence cannot be detected afterwards.
-func (d *eventLog) recordDivergence(ctx context.Context, aside *events.Aside) {
+func (d *eventLog) recordDivergence(ctx context.Context, aside *events.Divergence) {
 	if aside != nil {
 		d.Aside = aside
 	}
@@ -152,7 +152,7 @@ func (d *eventLog) close(ctx context.Context, why string, detaching bool) {
 	if detaching {
 		limit /= 10
 	}
-	d.add(d.host.Now(), events.Event{At: date.Round(time.Millisecond), Member: d.name, What: events.Ended, Detail: why})
+	d.add(d.host.Now(), events.Event{At: date.Round(time.Millisecond), Member: d.name, What: events.AgentStopped, Detail: why})
 	d.flush(ctx, true, limit)
 }
 

@@ -31,7 +31,7 @@ func TestEventsOfSwitchover(t *testing.T) {
 		b.until("it leads", 10*time.Second, func() bool { return b.leader() == next })
 		b.until("healthy", 20*time.Second, b.healthy)
 		tell := func() {
-			leaders, outages := events.Account(b.remembered(), time.Now())
+			leaders, outages := events.Reconstruct(b.remembered(), time.Now())
 			require.GreaterOrEqual(t, len(leaders), 2)
 			require.Equal(t, old.name, leaders[len(leaders)-1].Member)
 			require.Equal(t, next.name, leaders[len(leaders)-2].Member)

@@ -37,7 +37,7 @@ type recorderState struct {
 	Leads uint64 `json:"leads,omitempty"` // the epoch in which this node accepts writes, or 0
 	Led   bool   `json:"led,omitempty"`   // it was the leader and has not followed another since
 	// Aside describes what has happened since to WAL that the new leader lacks, or is nil.
-	Aside *events.Aside `json:"aside,omitempty"`
+	Aside *events.Divergence `json:"aside,omitempty"`
 	// End is the end of the WAL when this node was last seen accepting writes.
 	End wal.Position `json:"end,omitzero"`
 	// Patroni is when a Patroni member was last present.
@@ -87,7 +87,7 @@ func (r *recorder) cycle(m cycleInput) []events.Event {
 	}
 	if r.Leads != 0 && m.Lease.Open && r.Leads != m.Lease.Epoch {
 		r.Leads = m.Lease.Epoch
-		r.emit(events.Event{At: m.date.Round(time.Millisecond), What: events.GoesOn, Epoch: r.Leads,
+		r.emit(events.Event{At: m.date.Round(time.Millisecond), What: events.ContinuedPrimary, Epoch: r.Leads,
 			Detail: "this node took the lease anew, and PostgreSQL went on"})
 	}
 	if r.first == 0 {
@@ -148,13 +148,13 @@ func (r *recorder) recordWritesStarted(m cycleInput, c writeTransition) {
 	e := events.Event{Reason: string(policy.ReasonRestarting), Detail: "PostgreSQL was started again in place"}
 	switch {
 	case r.Leads == m.Lease.Epoch && c.after == 0: // the agent's first observation
-		e = events.Event{What: events.GoesOn, Detail: "PostgreSQL has gone on while its agent was away"}
+		e = events.Event{What: events.ContinuedPrimary, Detail: "PostgreSQL has gone on while its agent was away"}
 	case c.after == 0:
 		e = events.Event{Detail: "PostgreSQL took writes already when its agent began"}
 	case r.acquisition != nil && r.acquisition.Epoch < m.Lease.Epoch:
 		e = *r.acquisition
 	}
-	e.What, e.Epoch = cmp.Or(e.What, events.Leads), m.Lease.Epoch
+	e.What, e.Epoch = cmp.Or(e.What, events.BecamePrimary), m.Lease.Epoch
 	if m.Server.Role == policy.RolePrimary {
 		e.Timeline = m.Server.Branch.End.Timeline
 	}
@@ -190,7 +190,7 @@ func (r *recorder) recordWritesStopped(m cycleInput, c writeTransition) {
 	case m.exitReason != "":
 		e.Detail += ": " + m.exitReason
 	}
-	e.What, e.At, e.Epoch = events.Stops, m.when(c.at), r.Leads
+	e.What, e.At, e.Epoch = events.StoppedWrites, m.when(c.at), r.Leads
 	if e.Since = m.when(c.after); c.after == 0 { // Only the previous run saw it accept writes.
 		e.Since, e.Reason, e.Detail = m.alive, events.ReasonLost, "PostgreSQL had ended when its agent was back"
 	}
@@ -202,12 +202,12 @@ func (r *recorder) recordWritesStopped(m cycleInput, c writeTransition) {
 func (r *recorder) trackAction(m cycleInput, a policy.Action) {
 	order := &events.Event{Reason: string(m.decision.Reason), Detail: m.decision.Detail}
 	switch a := a.(type) {
-	case policy.Take:
+	case policy.Acquire:
 		last := r.last(m)
 		last.Taken = m.date.Round(time.Millisecond)
-		has := policy.Inherits(m.View, m.Config)
+		has := policy.AssessLoss(m.View, m.Config)
 		last.Complete = has.Complete && last.Member == m.record.Holder && last.Epoch == m.record.Epoch
-		last.Kept, last.Lacked = has.Kept, has.Lacks
+		last.Kept, last.Lacked = has.Synchronous, has.MissingBytes
 		last.RolledBack = has.RolledBack
 		last.Synchronous = m.Dynamic.SynchronousMode
 		last.Patroni = m.date.Sub(r.Patroni) < time.Hour
@@ -223,7 +223,7 @@ func (r *recorder) trackAction(m cycleInput, a policy.Action) {
 	case policy.Fence, policy.Restart:
 		r.stopCause = order
 	case policy.Clone:
-		aside := events.Aside{End: m.Server.Branch.End}
+		aside := events.Divergence{End: m.Server.Branch.End}
 		if r.Aside != nil {
 			aside = *r.Aside
 		}
@@ -235,7 +235,7 @@ func (r *recorder) trackAction(m cycleInput, a policy.Action) {
 // leaderAwaitsPromotion reports whether the lease holder runs as a replica and has not announced its promotion yet.
 func leaderAwaitsPromotion(m cycleInput) bool {
 	leader, ok := m.Cluster.Member(m.Cluster.Leader.Name)
-	announced := m.Lease.Note.Promotion.By(m.record.Epoch, leader.Name)
+	announced := m.Lease.Metadata.Promotion.AnnouncedBy(m.record.Epoch, leader.Name)
 	primary := leader.Role == cluster.RolePrimary
 	return ok && leader.Pgregent != "" && !primary && !announced &&
 		!m.Cluster.Config.StandbyCluster
@@ -250,9 +250,9 @@ func (r *recorder) recordOtherLeader(m cycleInput) {
 			e.Epoch = m.record.Epoch
 		}
 		if e.Epoch != 0 && e.Epoch != r.first { // Otherwise the epoch predates this agent.
-			e.Since = m.when(m.Now - m.Lease.LedFor)
+			e.Since = m.when(m.Now - m.Lease.EpochAge)
 		}
-		if l, ok := m.Cluster.Member(e.Other); e.Timeline < m.Lease.Note.Promotion.Timeline ||
+		if l, ok := m.Cluster.Member(e.Other); e.Timeline < m.Lease.Metadata.Promotion.Timeline ||
 			ok && l.Pgregent == "" && (l.Role != cluster.RolePrimary || e.Timeline != l.Timeline) ||
 			ok && l.Pgregent != "" && e.Epoch == 0 {
 			return // The leader's new timeline has not arrived here yet.
@@ -267,7 +267,7 @@ func (r *recorder) recordOtherLeader(m cycleInput) {
 		e.At, e.Began = m.when(m.observedAt), promotedAt(m, e)
 		if r.Led {
 			e.Unseen = m.unseen
-			e.Aside = cmp.Or(r.Aside, r.replaced(m), &events.Aside{})
+			e.Aside = cmp.Or(r.Aside, r.replaced(m), &events.Divergence{})
 		}
 		r.vacant, r.Led, r.Aside = false, false, nil
 		r.emit(e)
@@ -275,7 +275,7 @@ func (r *recorder) recordOtherLeader(m cycleInput) {
 		policy.ReasonNotBest, policy.ReasonWaitVotes:
 		if last := r.last(m); !r.vacant && last.Member != "" {
 			r.vacant = true
-			r.emit(events.Event{What: events.Vacant, At: m.date.Round(time.Millisecond), Other: last.Member,
+			r.emit(events.Event{What: events.NoLeader, At: m.date.Round(time.Millisecond), Other: last.Member,
 				Epoch: last.Epoch, Last: &last})
 		}
 	}
@@ -283,11 +283,11 @@ func (r *recorder) recordOtherLeader(m cycleInput) {
 
 // replaced detects that another tool, such as Patroni, has replaced the data since this node was the leader. It returns
 // nil if there is no sign of that.
-func (r *recorder) replaced(m cycleInput) *events.Aside {
+func (r *recorder) replaced(m cycleInput) *events.Divergence {
 	if r.End.LSN == 0 || m.Server.Branch.History.Contains(r.End) || r.End.Timeline == m.Server.Branch.End.Timeline {
 		return nil
 	}
-	return &events.Aside{End: r.End, Copied: true}
+	return &events.Divergence{End: r.End, Copied: true}
 }
 
 // recordPromotions records the new entries of the history key.

@@ -25,7 +25,7 @@ var WriteBeside = writeBeside
 
 // WantedSlots returns the slots that a member should have, and whether it needs hot_standby_feedback.
 func WantedSlots(c cluster.Cluster, d cluster.Dynamic, name string, tags cluster.Tags,
-	leads bool) (wanted map[string]postgres.SlotWish, faults []string, feedback bool) {
+	leads bool) (wanted map[string]postgres.DesiredSlot, faults []string, feedback bool) {
 	o := newSlotOwner(c, d, name, tags, leads)
 	wanted, faults = o.slots()
 	return wanted, faults, o.feedback()

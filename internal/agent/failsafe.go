@@ -48,7 +48,7 @@ var _ rest.Voter = (*Node)(nil)
 
 // Promise handles a leader's request for a failsafe grant (rule R12). It is safe for concurrent use and does not wait
 // for the loop.
-func (n *Node) Promise(q lease.PromiseRequest) lease.VoterAnswer {
+func (n *Node) Promise(q lease.GrantRequest) lease.VoterResponse {
 	v := n.failsafe.loadedVoter()
 	if v.serving() {
 		if err := n.failsafe.requestFilter().checkGrant(q); err != nil {
@@ -59,7 +59,7 @@ func (n *Node) Promise(q lease.PromiseRequest) lease.VoterAnswer {
 }
 
 // Vote handles a candidate's vote request (rule R13). It is safe for concurrent use and does not wait for the loop.
-func (n *Node) Vote(q lease.VoteRequest) lease.VoterAnswer {
+func (n *Node) Vote(q lease.VoteRequest) lease.VoterResponse {
 	v := n.failsafe.loadedVoter()
 	if v.serving() {
 		if err := n.failsafe.requestFilter().checkVote(q); err != nil {
@@ -97,9 +97,9 @@ func (f *failsafe) observeFailsafe() {
 	now, on := f.host.Now(), f.config.FailsafeMode
 	f.lease.SetFailsafe(on, now)
 	if m := f.store.Failsafe.Members; len(m) > 0 {
-		f.lease.KnowMembers(slices.Sorted(maps.Keys(m)))
+		f.lease.SetListCopy(slices.Sorted(maps.Keys(m)))
 	} else if on && !f.store.Initialize.Valid() { // The DCS has lost its keys.
-		f.lease.KnowMembers(f.store.Tracker.failsafeMembers())
+		f.lease.SetListCopy(f.store.Tracker.failsafeMembers())
 	}
 	r, _, ok, _ := f.lease.Record()
 	v := f.loadedVoter()
@@ -119,9 +119,9 @@ func (f *failsafe) observeFailsafe() {
 	}
 	if _, open := f.lease.Open(); open && (on || len(r.Members) > 0) {
 		members, unanimous := policy.FailsafeList(f.store.Cluster, f.config.Dynamic, policy.ListHolder{
-			Self: f.cfg.Name, Voteless: f.voteless(), List: r.Members, All: r.Unanimous, Answering: now - f.store.Since,
+			Self: f.cfg.Name, VoterStateLost: f.voteless(), List: r.Members, Unanimous: r.Unanimous, ReachableFor: now - f.store.Since,
 		})
-		f.lease.WantMembers(lease.List{Members: members, Unanimous: unanimous})
+		f.lease.SetDesiredList(lease.List{Members: members, Unanimous: unanimous})
 	}
 }
 
@@ -131,7 +131,7 @@ func (f *failsafe) updateVoter() {
 	v := f.loadedVoter()
 	st := f.guard.State
 	v.closed.Store(f.guard.Err == nil && !st.Open)
-	v.primary.Store(f.server.Answered && f.server.Role == postgres.RolePrimary ||
+	v.primary.Store(f.server.Responding && f.server.Role == postgres.RolePrimary ||
 		st.Postmaster.Running && st.Postmaster.Primary)
 	v.lsn.Store(uint64(f.server.Position().LSN))
 }
@@ -152,23 +152,23 @@ func (f *failsafe) failsafeKey(members []string) []dcs.Op {
 // failsafeView returns the policy's view of failsafe mode.
 func (f *failsafe) failsafeView(now time.Duration) policy.Failsafe {
 	r, _, _, _ := f.lease.Record()
-	v := policy.Failsafe{List: r.Members, Asking: f.asking, Asked: now - f.asked, Voting: f.voting,
-		Voted: now - f.voted}
+	v := policy.Failsafe{List: r.Members, RoundActive: f.asking, SinceRound: now - f.asked, Voting: f.voting,
+		SinceVoteRequest: now - f.voted}
 	_, open := f.lease.Open()
-	v.Unsettled = open && !f.lease.ListSettled()
+	v.ListPending = open && !f.lease.ListSettled()
 	if f.round != nil && f.round.Epoch == f.lease.epoch() && f.round.Sent > f.lease.Renewed() {
-		v.Yes, v.No, v.Need, v.Enough = f.yes, f.no, r.List().Promises(), f.enough
+		v.Granted, v.NotGranted, v.GrantsNeeded, v.Extended = f.yes, f.no, r.List().GrantQuorum(), f.enough
 	}
 	if b, needed := f.lease.Ballot(f.lease.fresh()); needed {
-		v.Ballot = b.Members
+		v.Voters = b.Members
 		if v.Polled = f.polled && f.about == b.Version; v.Polled {
 			v.Refused = f.refused
 		}
 	}
 	m := f.loadedVoter().snapshot.Load()
-	v.PromisedTo, v.PromisedFor = m.Promised(now)
-	v.Accepted = m.Accepted(now)
-	v.Voteless = f.voteless()
+	v.GrantedTo, v.GrantRemaining = m.ActiveGrant(now)
+	v.GrantedToPatroni = m.GrantedToPatroni(now)
+	v.VoterStateLost = f.voteless()
 	return v
 }
 
@@ -199,8 +199,8 @@ func (f *failsafe) toAsk(names []string) []askedMember {
 	return out
 }
 
-func (f *failsafe) question(to string) rest.Question {
-	return rest.Question{Scope: f.cfg.Scope, From: f.cfg.Name, To: to}
+func (f *failsafe) question(to string) rest.FailsafeRequest {
+	return rest.FailsafeRequest{Scope: f.cfg.Scope, From: f.cfg.Name, To: to}
 }
 
 // requestGrants requests grants from all members of the failsafe list concurrently (R12). The deadline is extended as
@@ -236,9 +236,9 @@ func (f *failsafe) requestGrants(ctx context.Context) {
 			f.post(func() {
 				f.slots.recordReceived(m.name, reached)
 				if promised {
-					r.Promised(m.name)
+					r.AddGrant(m.name)
 				} else if accepted {
-					r.Accepted(m.name)
+					r.AddPatroniConsent(m.name)
 				}
 				f.settleRound(ctx, r)
 				if left--; left == 0 {
@@ -251,11 +251,11 @@ func (f *failsafe) requestGrants(ctx context.Context) {
 
 // requestGrant requests a grant from one member, using pgregent's or Patroni's protocol.
 func (f *failsafe) requestGrant(ctx context.Context, m askedMember, leader rest.PatroniLeader,
-	q lease.PromiseRequest) (promised, accepted bool, reached wal.LSN) {
+	q lease.GrantRequest) (promised, accepted bool, reached wal.LSN) {
 	var err error
 	if !m.patroni {
-		var a rest.Promise
-		a, err = rest.AskPromise(ctx, f.peers, m.url, f.question(m.name), q)
+		var a rest.GrantResponse
+		a, err = rest.RequestGrant(ctx, f.peers, m.url, f.question(m.name), q)
 		if err == nil && !a.Yes {
 			err = errors.New(a.Why)
 		} else if err == nil {
@@ -263,7 +263,7 @@ func (f *failsafe) requestGrant(ctx context.Context, m askedMember, leader rest.
 		}
 	}
 	if m.patroni || errors.Is(err, rest.ErrNoVoter) && !m.pgregent {
-		err = rest.AskPatroni(ctx, f.peers, m.url, leader)
+		err = rest.RequestPatroniFailsafe(ctx, f.peers, m.url, leader)
 		if err == nil {
 			return false, true, 0
 		}
@@ -279,7 +279,7 @@ func (f *failsafe) settleRound(ctx context.Context, r *lease.Round) {
 	if deadline == 0 {
 		return
 	}
-	f.enough, f.yes, f.no = true, r.Yes(), r.No()
+	f.enough, f.yes, f.no = true, r.Granted(), r.NotGranted()
 	if err := f.lease.extend(ctx, deadline, r.Sent); err != nil {
 		f.log.Warn("promises could not lengthen the deadline", "error", err)
 	} else {
@@ -292,12 +292,12 @@ func (f *failsafe) endRound(r *lease.Round) {
 	if f.round != r {
 		return
 	}
-	f.asking, f.yes, f.no = false, r.Yes(), r.No()
-	if !r.Enough() {
+	f.asking, f.yes, f.no = false, r.Granted(), r.NotGranted()
+	if !r.HasQuorum() {
 		f.enough = false
 		f.counters["failsafe_rounds_failed_total"]++
-		f.log.Warn("too few promises to go on without the store", "of", strings.Join(r.Yes(), ", "), "none of",
-			strings.Join(r.No(), ", "))
+		f.log.Warn("too few promises to go on without the store", "of", strings.Join(r.Granted(), ", "), "none of",
+			strings.Join(r.NotGranted(), ", "))
 	}
 }
 
@@ -311,10 +311,10 @@ func (f *failsafe) requestVotes(ctx context.Context) {
 	v := f.loadedVoter()
 	left := len(b.Members)
 	var refused []policy.Refusal
-	got := func(m string, a lease.VoterAnswer) {
-		f.lease.KnowStamp(a.Known, f.host.Now())
+	got := func(m string, a lease.VoterResponse) {
+		f.lease.ReportStamp(a.Known, f.host.Now())
 		if a.Yes {
-			f.lease.Voted(b.Version, m)
+			f.lease.AddVotes(b.Version, m)
 		} else {
 			refused = append(refused, policy.Refusal{Member: m, Why: a.Why})
 		}
@@ -328,7 +328,7 @@ func (f *failsafe) requestVotes(ctx context.Context) {
 	}
 	for _, m := range f.toAsk(b.Members) {
 		f.host.Go(func() {
-			var a lease.VoterAnswer
+			var a lease.VoterResponse
 			if m.name == f.cfg.Name {
 				f.host.Call(func() { a = v.Vote(b.Request) }) // This writes to disk.
 			} else {
@@ -342,15 +342,15 @@ func (f *failsafe) requestVotes(ctx context.Context) {
 	}
 }
 
-func (f *failsafe) requestVote(ctx context.Context, m askedMember, q lease.VoteRequest) lease.VoterAnswer {
+func (f *failsafe) requestVote(ctx context.Context, m askedMember, q lease.VoteRequest) lease.VoterResponse {
 	if m.patroni {
-		return lease.VoterAnswer{Why: "it is a Patroni member"}
+		return lease.VoterResponse{Why: "it is a Patroni member"}
 	}
 	call, cancel := f.host.Within(ctx, peerTimeout)
 	defer cancel()
-	a, err := rest.AskVote(call, f.peers, m.url, f.question(m.name), q)
+	a, err := rest.RequestVote(call, f.peers, m.url, f.question(m.name), q)
 	if err != nil {
-		return lease.VoterAnswer{Why: "it does not answer: " + err.Error()}
+		return lease.VoterResponse{Why: "it does not answer: " + err.Error()}
 	}
 	return a
 }

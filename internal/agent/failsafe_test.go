@@ -129,7 +129,7 @@ func TestCallbacksSeeFailsafeGrants(t *testing.T) {
 						until.Store(e.Until.UnixNano())
 					}
 					return nil
-				}), callbacks.Options{Renew: true})}
+				}), callbacks.Options{ReapplyOnRenewal: true})}
 		}
 		postgrestest.Join(fakes)
 		for name := range fakes {

@@ -20,7 +20,7 @@ type simulation struct {
 	later     cluster.Cluster // the DCS content afterwards
 	snap      dcs.Snapshot    // later as a snapshot
 	rules     policy.Config
-	polled    []rest.Answer
+	polled    []rest.PollResult
 	lost      []string
 	request   cluster.Failover
 	remaining []*simMember
@@ -34,7 +34,7 @@ type simulation struct {
 
 // simMember is a remaining member, with its own view of the lease.
 type simMember struct {
-	rest.Answer
+	rest.PollResult
 	peer     policy.Peer // as the other members see it
 	lease    *lease.Lease
 	session  string
@@ -44,7 +44,7 @@ type simMember struct {
 	dcsFailure string // why it can neither renew nor acquire the lease; empty: it can
 }
 
-func newSimulation(snap dcs.Snapshot, answers []rest.Answer, lost []string) *simulation {
+func newSimulation(snap dcs.Snapshot, answers []rest.PollResult, lost []string) *simulation {
 	w := &simulation{now: Decode(snap), polled: answers, lost: lost}
 	w.rules.Dynamic = w.now.Config.Dynamic
 	_, member := w.now.Member(LostStore)
@@ -70,8 +70,8 @@ func newSimulation(snap dcs.Snapshot, answers []rest.Answer, lost []string) *sim
 }
 
 // newMember returns a member's state at the moment of the failure, which is time 0. The leader's epoch is open.
-func (w *simulation) newMember(a rest.Answer, m cluster.Member, snap dcs.Snapshot) *simMember {
-	s := &simMember{Answer: a, peer: a.Peer(m)}
+func (w *simulation) newMember(a rest.PollResult, m cluster.Member, snap dcs.Snapshot) *simMember {
+	s := &simMember{PollResult: a, peer: a.Peer(m)}
 	s.peer.EndAge, s.peer.StoreAge = 0, 0
 	it, _ := snap.Item(lease.KeyLease)
 	r, err := lease.ParseRecord(it.Value)
@@ -80,9 +80,9 @@ func (w *simulation) newMember(a rest.Answer, m cluster.Member, snap dcs.Snapsho
 		id.Nonce, s.session = r.Nonce, r.Session
 	}
 	s.lease = lease.NewLease(id)
-	s.lease.KnowTTL(w.rules.Dynamic.TTL)
+	s.lease.SetConfiguredTTL(w.rules.Dynamic.TTL)
 	s.lease.SetFailsafe(w.rules.Dynamic.FailsafeMode, 0)
-	s.lease.KnowMembers(slices.Collect(maps.Keys(w.now.Failsafe.Members)))
+	s.lease.SetListCopy(slices.Collect(maps.Keys(w.now.Failsafe.Members)))
 	if id.Nonce != "" && r.State == lease.Held && w.now.Leader.Name == a.Member {
 		s.lease.Resume(r.Epoch, true, lease.Validity(time.Duration(r.TTL)))
 	}
@@ -134,7 +134,7 @@ func (w *simulation) leads(s *simMember, at time.Duration) bool {
 		return false
 	}
 	keeps := v.Lease.Open && !slices.ContainsFunc(s.decision.Actions, gone)
-	tries := slices.ContainsFunc(s.decision.Actions, func(a policy.Action) bool { _, take := a.(policy.Take); return take })
+	tries := slices.ContainsFunc(s.decision.Actions, func(a policy.Action) bool { _, take := a.(policy.Acquire); return take })
 	return keeps || tries && s.dcsFailure == ""
 }
 
@@ -145,30 +145,30 @@ func (w *simulation) view(s *simMember, at time.Duration) policy.View {
 		c = w.now
 	}
 	c.Failover, c.Config.Dynamic = w.request, w.rules.Dynamic
-	s.lease.TakeEndless(w.request.Candidate == s.Member)
+	s.lease.AllowAcquirePaused(w.request.Candidate == s.Member)
 	v := policy.View{Now: at, Store: policy.Store{Known: true}, Cluster: c, Failsafe: w.votes(s, at),
 		Lease: policyLease(s.lease, s.session, at, !c.Initialize.Present), Server: s.server(w.now.Leader.Name),
 		Self: policy.Self{Name: s.Member, Session: s.session, Tags: s.peer.Tags,
-			FencePause: lease.FenceHeadStart(w.rules.Dynamic.TTL)}}
+			FenceHeadStart: lease.FenceHeadStart(w.rules.Dynamic.TTL)}}
 	if own := s.Status.Pgregent; own != nil && own.Yields {
-		v.Self.Yields = own.Unfit
-	} else if s.peer.Unfit {
-		v.Self.Unfit = s.peer.Says
+		v.Self.StepDown = own.Ineligible
+	} else if s.peer.Ineligible {
+		v.Self.Ineligible = s.peer.Detail
 	}
 	if r, _, ok, _ := s.lease.Record(); ok {
-		v.Lease.Note, _ = cluster.ParseNote(r.Note)
+		v.Lease.Metadata, _ = cluster.ParseLeaseMetadata(r.Metadata)
 	}
 	if v.Lease.Open {
-		v.Lease.Left, v.Lease.RenewEvery = lease.Validity(v.Lease.TTL), time.Hour
+		v.Lease.Remaining, v.Lease.RenewEvery = lease.Validity(v.Lease.TTL), time.Hour
 	}
 	if w.dcsDown {
-		v.Store.Failed, v.Store.Silent = true, at
+		v.Store.Failed, v.Store.SinceRead = true, at
 		if !w.hasEnoughGrants(s) {
-			v.Lease.Left -= at
+			v.Lease.Remaining -= at
 		}
 	}
 	for _, m := range c.Known(w.rules.Dynamic.FailsafeMode) {
-		p := policy.Peer{Name: m.Name, Tags: m.Tags, Asked: true, Patroni: m.Pgregent == "", Voteless: m.NoVote}
+		p := policy.Peer{Name: m.Name, Tags: m.Tags, Polled: true, Patroni: m.Pgregent == "", VoterStateLost: m.NoVote}
 		if i := slices.IndexFunc(w.remaining, func(o *simMember) bool { return o.Member == m.Name }); i >= 0 {
 			p = w.remaining[i].peer
 			p.Connected = slices.Contains(s.Status.Streams, m.Name)
@@ -184,23 +184,23 @@ func (w *simulation) view(s *simMember, at time.Duration) policy.View {
 // votes returns a member's failsafe view. If it needs votes, every remaining member that is able to vote does.
 func (w *simulation) votes(s *simMember, at time.Duration) policy.Failsafe {
 	r, _, _, _ := s.lease.Record()
-	f := policy.Failsafe{List: r.Members, Voteless: w.rules.Dynamic.FailsafeMode && s.peer.Voteless}
+	f := policy.Failsafe{List: r.Members, VoterStateLost: w.rules.Dynamic.FailsafeMode && s.peer.VoterStateLost}
 	if left := s.grantLeft(at); left > 0 {
-		f.PromisedTo = s.failsafe().PromisedTo
-		f.PromisedFor = left
-		f.Accepted = s.failsafe().PromisedToPatroni
+		f.GrantedTo = s.failsafe().PromisedTo
+		f.GrantRemaining = left
+		f.GrantedToPatroni = s.failsafe().PromisedToPatroni
 	}
 	b, needed := s.lease.Ballot(!w.now.Initialize.Present)
 	if !needed {
 		return f
 	}
-	f.Ballot, f.Polled, f.Voted = b.Members, true, time.Hour
+	f.Voters, f.Polled, f.SinceVoteRequest = b.Members, true, time.Hour
 	for _, m := range b.Members {
 		if slices.Contains(w.voters, m) || slices.ContainsFunc(w.remaining, func(o *simMember) bool {
-			votes := !o.peer.Patroni && !o.peer.Voteless && o.grantLeft(at) == 0
+			votes := !o.peer.Patroni && !o.peer.VoterStateLost && o.grantLeft(at) == 0
 			return o.Member == m && votes
 		}) {
-			s.lease.Voted(b.Version, m)
+			s.lease.AddVotes(b.Version, m)
 		} else {
 			f.Refused = append(f.Refused, policy.Refusal{Member: m, Why: "it does not vote"})
 		}
@@ -224,7 +224,7 @@ func (s *simMember) server(leader string) policy.Server {
 	case !s.runs() && s.Status.State != cluster.StateStarting:
 		v.Process = policy.ProcessNone
 	default:
-		v.Process, v.Answers, v.Starting = policy.ProcessRunning, p.Running, !p.Running
+		v.Process, v.Responsive, v.Starting = policy.ProcessRunning, p.Running, !p.Running
 		v.StartedAs, v.Role = policy.RoleReplica, policy.RoleReplica
 		if !p.InRecovery {
 			v.StartedAs, v.Role = policy.RolePrimary, policy.RolePrimary
@@ -238,7 +238,7 @@ func (s *simMember) server(leader string) policy.Server {
 
 // runs reports whether the member's PostgreSQL is running. Agents restart a stopped server, so one that is down has a
 // fault.
-func (s *simMember) runs() bool { return s.peer.Running || acceptsWrites(s.Answer) }
+func (s *simMember) runs() bool { return s.peer.Running || acceptsWrites(s.PollResult) }
 
 // why explains why the cluster has no leader, using the remaining members' decisions.
 func (w *simulation) why(next *simMember) string {
@@ -266,7 +266,7 @@ func (w *simulation) why(next *simMember) string {
 }
 
 // remedies returns the operator actions that would give the cluster a leader. Each one is verified by a simulation.
-func (w *simulation) remedies(snap dcs.Snapshot, answers []rest.Answer) (all []string) {
+func (w *simulation) remedies(snap dcs.Snapshot, answers []rest.PollResult) (all []string) {
 	try := func(text string, lost []string, change func(*simulation)) {
 		other := newSimulationWithDCS(snap, answers, lost)
 		change(other)

@@ -16,7 +16,7 @@ const dcsRepaired = "the DCS accepts the members' requests again"
 //
 // An idle replica does not write, so it does not notice that the DCS refuses writes. It is assumed to be affected if
 // the leader's writes fail (without a leader: anybody's), unless one of its own has succeeded since.
-func dcsFailure(member rest.Answer, all []rest.Answer, leader string) string {
+func dcsFailure(member rest.PollResult, all []rest.PollResult, leader string) string {
 	own := member.Status.Pgregent
 	switch {
 	case own == nil:
@@ -39,7 +39,7 @@ func dcsFailure(member rest.Answer, all []rest.Answer, leader string) string {
 	return ""
 }
 
-func writesRefused(a rest.Answer) string {
+func writesRefused(a rest.PollResult) string {
 	return fmt.Sprintf("the DCS does not accept writes from %s (%s)", a.Member, a.Status.Pgregent.DCSWriteError)
 }
 
@@ -51,7 +51,7 @@ func (w *simulation) noteDCSFailures() {
 	}
 	usable := false
 	for _, s := range w.remaining {
-		s.dcsFailure = dcsFailure(s.Answer, w.polled, w.now.Leader.Name)
+		s.dcsFailure = dcsFailure(s.PollResult, w.polled, w.now.Leader.Name)
 		usable = usable || s.dcsFailure == ""
 		if own := s.Status.Pgregent; own != nil && own.DCSReadError != "" {
 			s.peer.StoreAge = time.Hour // it keeps growing, and the others do not wait for such a member
@@ -65,7 +65,7 @@ func (w *simulation) noteDCSFailures() {
 
 // newSimulationWithDCS is like newSimulation, but also treats a leader as lost if only it is cut off from the DCS and
 // failsafe mode does not keep it running: it stops when its lease expires.
-func newSimulationWithDCS(snap dcs.Snapshot, answers []rest.Answer, lost []string) *simulation {
+func newSimulationWithDCS(snap dcs.Snapshot, answers []rest.PollResult, lost []string) *simulation {
 	w := newSimulation(snap, answers, lost)
 	i := slices.IndexFunc(w.remaining, func(s *simMember) bool { return s.Member == w.now.Leader.Name })
 	if i < 0 || w.dcsDown || w.remaining[i].dcsFailure == "" || w.rules.Dynamic.Pause {
@@ -82,7 +82,7 @@ func newSimulationWithDCS(snap dcs.Snapshot, answers []rest.Answer, lost []strin
 }
 
 // withoutDCSFailures returns the answers that the members would give if they could use the DCS.
-func withoutDCSFailures(answers []rest.Answer) []rest.Answer {
+func withoutDCSFailures(answers []rest.PollResult) []rest.PollResult {
 	answers = slices.Clone(answers)
 	for i, a := range answers {
 		if a.Status.Pgregent != nil {

@@ -24,14 +24,14 @@ func (w *simulation) revoke(s *simMember, v *policy.View) {
 		slices.ContainsFunc(w.remaining, lost) {
 		return
 	}
-	v.Lease.HolderSilent, v.Server.Barred = v.Now, v.Server.Answers
+	v.Lease.HolderUnreachableFor, v.Server.Disconnected = v.Now, v.Server.Responsive
 	for i := range v.Peers {
-		v.Peers[i].Barred = v.Peers[i].Running && !v.Peers[i].Patroni
+		v.Peers[i].Disconnected = v.Peers[i].Running && !v.Peers[i].Patroni
 	}
 	if s.early = policy.Revoked(*v, w.rules); s.early {
 		s.lease.Revoke(true)
-		t := s.lease.Takeable(v.Now, false)
-		v.Lease.Takeable, v.Lease.TakeIn, v.Lease.TakeWhy, v.Lease.NeedVotes = t.Allowed, t.In, t.Why, t.NeedVotes
+		t := s.lease.CheckAcquire(v.Now, false)
+		v.Lease.Acquirable, v.Lease.AcquirableIn, v.Lease.AcquireDetail, v.Lease.NeedVotes = t.Allowed, t.In, t.Why, t.NeedVotes
 	}
 }
 
@@ -40,11 +40,11 @@ func (w *simulation) whyWaitsForLease() string {
 	leader, _ := w.now.Member(w.now.Leader.Name)
 	able, key := 0, w.now.Sync
 	for _, s := range w.remaining {
-		if key.Votes(s.Member) && s.peer.Running && !s.peer.Patroni {
+		if key.IsVoter(s.Member) && s.peer.Running && !s.peer.Patroni {
 			able++
 		}
 	}
-	switch why := policy.WhyLate(key, w.rules, leader.Name); {
+	switch why := policy.WhyNoEarlyFailover(key, w.rules, leader.Name); {
 	case why != "":
 		return why
 	case !w.waits() || leader.Unwaited:
@@ -84,12 +84,12 @@ func (w *simulation) hasEnoughGrants(s *simMember) bool {
 	for _, o := range w.remaining {
 		switch {
 		case o.peer.Patroni:
-			round.Accepted(o.Member)
+			round.AddPatroniConsent(o.Member)
 		case o.grantsToHolder():
-			round.Promised(o.Member)
+			round.AddGrant(o.Member)
 		}
 	}
-	return round.Enough()
+	return round.HasQuorum()
 }
 
 // describeMissingGrants explains how many grants the leader needs and which are missing.
@@ -112,7 +112,7 @@ func (w *simulation) describeMissingGrants() string {
 		return "the leader does not go on without the store"
 	}
 	return fmt.Sprintf("without the store the leader needs %s of the failsafe list (%s), its own included, and gets %d: "+
-		"nothing comes from %s", plural(l.Promises(), "promise"), strings.Join(l.Members, ", "),
+		"nothing comes from %s", plural(l.GrantQuorum(), "promise"), strings.Join(l.Members, ", "),
 		len(l.Members)-len(missing), strings.Join(missing, ", "))
 }
 

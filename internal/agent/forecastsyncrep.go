@@ -54,8 +54,8 @@ func (w *simulation) commits(leader string) commitStall {
 		state = state.Promoted(leader, d.SynchronousNodeCount)
 	}
 	wanted := w.wanted(leader)
-	switch now := state.Waits(wanted.Active); {
-	case state.Settled(wanted).Waits(wanted.Active):
+	switch now := state.BlocksCommits(wanted.Active); {
+	case state.Settled(wanted).BlocksCommits(wanted.Active):
 		h := commitStall{why: fmt.Sprintf(
 			"commits wait for a synchronous standby, and none is left beside %s (synchronous_mode_strict)", leader)}
 		for _, name := range w.lost {
@@ -75,9 +75,9 @@ func (w *simulation) commits(leader string) commitStall {
 }
 
 // wanted is the simulated counterpart of syncReplication.wanted.
-func (w *simulation) wanted(leader string) syncrep.Wanted {
+func (w *simulation) wanted(leader string) syncrep.Target {
 	d := w.rules.Dynamic
-	v := syncrep.Wanted{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: leader,
+	v := syncrep.Target{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: leader,
 		Count: max(d.SynchronousNodeCount, 1)}
 	var names []string
 	for _, s := range w.remaining {

@@ -54,20 +54,20 @@ func (f *formerRemote) reconcile(ctx context.Context) {
 		call, cancel := f.host.Within(ctx, 2*probeTimeout)
 		defer cancel()
 		got, err := f.postgres.Identify(call, postgres.Source{Name: "the cluster that was followed", Host: to.Host,
-			Port: to.Port, Outside: true})
+			Port: to.Port, Remote: true})
 		f.post(func() { f.handleResult(to, got, err) })
 	})
 }
 
 // handleResult processes the result of a poll. A replica there does not end the monitoring, because its primary may
 // come back.
-func (f *formerRemote) handleResult(to followed, got postgres.Line, err error) {
+func (f *formerRemote) handleResult(to followed, got postgres.TimelineInfo, err error) {
 	f.asking = false
 	text := ""
 	switch {
 	case to != f.lineage.Followed || err != nil:
 	case got.SystemID != f.server.Control.SystemID,
-		got.Replica && got.Other == 0 && got.Position.Timeline >= f.server.Timeline: // It follows this cluster.
+		got.Replica && got.ConflictingTimeline == 0 && got.Position.Timeline >= f.server.Timeline: // It follows this cluster.
 		f.lineage.setFollowed(followed{})
 	case !got.Replica:
 		host, port, _ := f.store.Address()

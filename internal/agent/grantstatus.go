@@ -18,13 +18,13 @@ func (f *failsafe) status(v policy.Failsafe) *rest.FailsafeStatus {
 	}
 	list := record.List()
 	status := &rest.FailsafeStatus{
-		List: list.Members, All: list.Unanimous, Promises: list.Promises(), Votes: list.Votes(),
-		PromisedTo: v.PromisedTo, PromisedFor: v.PromisedFor.Seconds(), PromisedToPatroni: v.Accepted,
-		NoVote: v.Voteless, Ballot: ballot.Members, BallotVotes: ballot.Need,
+		List: list.Members, All: list.Unanimous, Promises: list.GrantQuorum(), Votes: list.VoteQuorum(),
+		PromisedTo: v.GrantedTo, PromisedFor: v.GrantRemaining.Seconds(), PromisedToPatroni: v.GrantedToPatroni,
+		NoVote: v.VoterStateLost, Ballot: ballot.Members, BallotVotes: ballot.Need,
 	}
 	if stored := f.lease.Stored(); len(stored.Members) > 0 {
 		voter := f.loadedVoter().snapshot.Load().State()
-		grantedToOther := v.PromisedTo != "" && voter.Promise.Nonce != stored.Nonce
+		grantedToOther := v.GrantedTo != "" && voter.Grant.Nonce != stored.Nonce
 		status.RefusesHolder = grantedToOther || voter.Closed.Compare(stored.Stamp()) > 0
 	}
 	return status
@@ -34,19 +34,19 @@ func (f *failsafe) status(v policy.Failsafe) *rest.FailsafeStatus {
 // effect until it expires (R14).
 func (f *failsafe) reportUnexpectedGrant(v policy.Failsafe) {
 	const subject = "failsafe grant"
-	if v.PromisedTo == "" || !f.config.FailsafeMode {
+	if v.GrantedTo == "" || !f.config.FailsafeMode {
 		f.problems.set(subject, "")
 		return
 	}
 	record := f.lease.Stored()
-	grant := f.loadedVoter().snapshot.Load().State().Promise
+	grant := f.loadedVoter().snapshot.Load().State().Grant
 	leader := f.store.Leader.Name
-	otherProcess := record.Nonce != "" && !v.Accepted && grant.Nonce != record.Nonce
+	otherProcess := record.Nonce != "" && !v.GrantedToPatroni && grant.Nonce != record.Nonce
 	var faults []string
-	if leader != "" && (v.PromisedTo != leader || otherProcess) {
+	if leader != "" && (v.GrantedTo != leader || otherProcess) {
 		faults = append(faults, "was not requested by the current leader")
 	}
-	if v.PromisedFor > f.filter.Load().state.Load().MaxTTL+ttlTolerance {
+	if v.GrantRemaining > f.filter.Load().state.Load().MaxTTL+ttlTolerance {
 		faults = append(faults, "is longer than ttl")
 	}
 	if len(faults) == 0 {
@@ -55,7 +55,7 @@ func (f *failsafe) reportUnexpectedGrant(v policy.Failsafe) {
 	}
 	f.problems.set(subject, fmt.Sprintf("a failsafe grant of %v to %q is outstanding that %s: until it expires, "+
 		"this member does not vote in a failover; if no former leader requested it, restrict access to the REST API",
-		time.Duration(grant.TTL), v.PromisedTo, strings.Join(faults, " and ")))
+		time.Duration(grant.TTL), v.GrantedTo, strings.Join(faults, " and ")))
 }
 
 // announceVoteAhead tells the lease holder about a vote for a later stamp than the record's, which would make this
@@ -67,7 +67,7 @@ func (f *failsafe) announceVoteAhead() {
 	record, _, usable, _ := f.lease.Record()
 	voted := f.loadedVoter().snapshot.Load().State().Closed
 	if usable && voted.Compare(record.Stamp()) > 0 {
-		f.lease.KnowStamp(voted, f.host.Now())
+		f.lease.ReportStamp(voted, f.host.Now())
 	}
 }
 
@@ -85,4 +85,6 @@ func (s *simMember) failsafe() rest.FailsafeStatus {
 }
 
 // grantsToHolder reports whether a pgregent member would give the current lease holder a grant.
-func (s *simMember) grantsToHolder() bool { return !s.peer.Voteless && !s.failsafe().RefusesHolder }
+func (s *simMember) grantsToHolder() bool {
+	return !s.peer.VoterStateLost && !s.failsafe().RefusesHolder
+}

@@ -85,14 +85,14 @@ func (g *guard) attach(runCtx context.Context, to Guard, noticed func(fence.Even
 // killUnguarded kills the processes that a dead guard has left. The kernel signals the postmaster, but that affects
 // neither a stopped process nor orphaned backends. A manually started server is left alone.
 func (g *guard) killUnguarded() {
-	if !g.deps.Machine.GuardAlive(g.PID) && !g.Postmaster.Foreign {
+	if !g.deps.Machine.GuardAlive(g.PID) && !g.Postmaster.Adopted {
 		g.killAll()
 	}
 }
 
 // killAll kills all processes of the data directory, bypassing the guard.
 func (g *guard) killAll() {
-	if err := g.deps.Machine.EndAll(); err != nil {
+	if err := g.deps.Machine.KillAll(); err != nil {
 		g.log.Error("PostgreSQL could not be ended", "error", err)
 	}
 }
@@ -119,7 +119,7 @@ func (g *guard) process() policy.Process {
 	switch {
 	case g.Err != nil:
 		return policy.ProcessUnknown
-	case g.Postmaster.Running && g.Postmaster.Foreign && !g.Postmaster.Primary:
+	case g.Postmaster.Running && g.Postmaster.Adopted && !g.Postmaster.Primary:
 		return policy.ProcessForeign
 	case g.Postmaster.Running:
 		return policy.ProcessRunning
@@ -146,7 +146,7 @@ func (g *guard) refresh(ctx context.Context, noticed func(fence.Event)) (other b
 		return false
 	}
 	other = st.Nonce != g.Nonce
-	if other || !slices.Equal(st.Rungs, g.Rungs) || st.Problem != g.Problem {
+	if other || !slices.Equal(st.Mechanisms, g.Mechanisms) || st.Problem != g.Problem {
 		g.logFence(st)
 	}
 	g.State = st
@@ -166,7 +166,7 @@ func (g *guard) lost() {
 // adoptForeign looks for a postmaster in the data directory that the guard did not start, and has the guard adopt it.
 // It reports whether it did.
 func (g *guard) adoptForeign(ctx context.Context, seen postgres.Status) bool {
-	if g.Err != nil || g.Postmaster.Running || g.Orphans > 0 || seen.Control.PostmasterPIDNow == 0 && !seen.Answered {
+	if g.Err != nil || g.Postmaster.Running || g.Orphans > 0 || seen.Control.PostmasterPIDNow == 0 && !seen.Responding {
 		return false
 	}
 	pid, ok := g.deps.Machine.FindPostmaster()
@@ -201,14 +201,14 @@ func (g *guard) logFence(st fence.State) {
 }
 
 func mechanismNames(st fence.State) []string {
-	names := make([]string, len(st.Rungs))
-	for i, r := range st.Rungs {
+	names := make([]string, len(st.Mechanisms))
+	for i, r := range st.Mechanisms {
 		names[i] = string(r)
 	}
 	return names
 }
 
 func (g *guard) fenceReport() rest.Fence {
-	return rest.Fence{Rungs: mechanismNames(g.State), Bounded: g.Bounded && g.Err == nil, Guarantee: g.Guarantee,
+	return rest.Fence{Mechanisms: mechanismNames(g.State), Bounded: g.Bounded && g.Err == nil, Guarantee: g.Guarantee,
 		Problem: g.Problem, Required: g.cfg.FenceRequired}
 }

@@ -21,7 +21,7 @@ import (
 // Release returns nil if the lease no longer belongs to the epoch. After an error it can be called again; until then
 // the lease runs toward expiry.
 //
-//	if ended, ok := fence.EndedEpoch(); ok {
+//	if ended, ok := fence.ClosedEpochFromEnv(); ok {
 //		control, err := local.ReadControl(dataDir)
 //		...
 //		err = ha.Release(ctx, store, control, ended)
@@ -29,7 +29,7 @@ import (
 func Release(ctx context.Context, store interface {
 	Read(ctx context.Context) (dcs.Snapshot, error)
 	Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error)
-}, control postgres.Control, ended fence.Ended) error {
+}, control postgres.Control, ended fence.ClosedEpoch) error {
 	snap, err := store.Read(ctx)
 	if err != nil {
 		return fmt.Errorf("ha: the lease cannot be read: %w", err)
@@ -41,7 +41,7 @@ func Release(ctx context.Context, store interface {
 	if !l.Unreleased() || record.Epoch != ended.Epoch { // A restarted agent may have reacquired the lease.
 		return nil
 	}
-	note, err := cluster.ParseNote(record.Note)
+	note, err := cluster.ParseLeaseMetadata(record.Metadata)
 	var b json.RawMessage // nil keeps the metadata unchanged
 	if err == nil {
 		note.Target, note.End = "", wal.Position{}
@@ -68,7 +68,7 @@ func Release(ctx context.Context, store interface {
 // unused rest of a segment that the shutdown switched does not count as lag.
 func endsAt(step *lease.Step, s cluster.LeaderStatus, end wal.LSN, control postgres.Control) {
 	if end != 0 {
-		s.Optime = min(end, cmp.Or(control.Switched, end))
+		s.Optime = min(end, cmp.Or(control.SwitchLSN, end))
 		step.Txn.Then = append(step.Txn.Then, dcs.Put(cluster.KeyStatus, cluster.EncodeStatus(s)))
 	}
 }

@@ -23,7 +23,7 @@ import (
 // Release releases the epoch that the guard closed, but not a lease that has been acquired since.
 func TestRelease(t *testing.T) {
 	end := wal.Position{Timeline: 3, LSN: 0x5000028}
-	ended := fence.Ended{Nonce: "n", Epoch: 7, Proof: fence.ProofShutdown}
+	ended := fence.ClosedEpoch{Nonce: "n", Epoch: 7, Proof: fence.ProofShutdown}
 	for name, c := range map[string]struct {
 		record  lease.Record
 		control postgres.ControlState
@@ -39,7 +39,7 @@ func TestRelease(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			store := memory.NewServer(memory.NewManualClock()).Open("")
 			c.record.TTL, c.record.Holder = lease.Seconds(8*time.Second), "a"
-			c.record.Note = json.RawMessage(`{"promotion":{"timeline":3,"lsn":"0/9","id":"p"},"target":"b"}`)
+			c.record.Metadata = json.RawMessage(`{"promotion":{"timeline":3,"lsn":"0/9","id":"p"},"target":"b"}`)
 			before, err := c.record.Value()
 			require.NoError(t, err)
 			_, err = store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Put(lease.KeyLease, before),
@@ -59,9 +59,9 @@ func TestRelease(t *testing.T) {
 			after, err := lease.ParseRecord(item.Value)
 			require.NoError(t, err)
 			require.Equal(t, []any{lease.Released, "shutdown", uint64(7)}, []any{after.State, after.Proof, after.Epoch})
-			note, err := cluster.ParseNote(after.Note)
+			note, err := cluster.ParseLeaseMetadata(after.Metadata)
 			require.NoError(t, err)
-			require.Equal(t, cluster.Note{Promotion: cluster.Promotion{Timeline: 3, LSN: 9, ID: "p"}, End: c.end}, note)
+			require.Equal(t, cluster.LeaseMetadata{Promotion: cluster.Promotion{Timeline: 3, LSN: 9, ID: "p"}, End: c.end}, note)
 			require.Equal(t, c.end.LSN, agent.Decode(snap).Status.Optime)
 			leader, _ := snap.Item(lease.KeyLeader)
 			require.NotEqual(t, dcs.Absent, leader.Version, "it goes with the next take (rule R5)")
@@ -75,7 +75,7 @@ type archiving struct{ *postgrestest.Fake }
 func (a archiving) Observe(ctx context.Context) postgres.Status {
 	st := a.Fake.Observe(ctx)
 	if c := &st.Control; c.State == postgres.ControlShutDown {
-		c.Switched = c.Checkpoint.LSN
+		c.SwitchLSN = c.Checkpoint.LSN
 		c.Checkpoint.LSN += 16 << 20
 	}
 	return st

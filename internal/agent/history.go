@@ -23,13 +23,13 @@ func (s *server) historyKey() []byte {
 		key.Lines[k-1].LSN == s.History.Switches[l-1].LSN {
 		return nil // The key already has this promotion, not just its timeline number.
 	}
-	old := map[wal.Timeline]cluster.HistoryLine{}
+	old := map[wal.Timeline]cluster.HistoryEntry{}
 	for _, l := range key.Lines {
 		old[l.Timeline] = l
 	}
-	lines := make([]cluster.HistoryLine, 0, len(s.History.Switches))
+	lines := make([]cluster.HistoryEntry, 0, len(s.History.Switches))
 	for _, sw := range s.History.Switches {
-		l := cluster.HistoryLine{Timeline: sw.Timeline, LSN: sw.LSN, Reason: sw.Reason}
+		l := cluster.HistoryEntry{Timeline: sw.Timeline, LSN: sw.LSN, Reason: sw.Reason}
 		if o, ok := old[sw.Timeline]; ok && o.LSN == sw.LSN {
 			l.At, l.NewLeader = o.At, o.NewLeader
 		}

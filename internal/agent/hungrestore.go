@@ -22,7 +22,7 @@ func (n *Node) trackHungRestore() {
 	hung := promoting && s.RestoreCommand && s.RecoveryCommandIdle && t.stalledFor(n.host.Now()) >= timeout
 	leader, _ := n.store.Member(n.store.Leader.Name)
 	otherIsPrimary := leader.Name != n.cfg.Name && leader.Role == cluster.RolePrimary
-	isPrimary := s.Answered && s.Role == postgres.RolePrimary
+	isPrimary := s.Responding && s.Role == postgres.RolePrimary
 
 	n.postgres.updateRestoreSuspension(hung, isPrimary || otherIsPrimary || n.config.StandbyCluster)
 }

@@ -22,7 +22,7 @@ type impersonated struct {
 	name atomic.Pointer[string]
 }
 
-func (s *impersonated) Glance(ctx context.Context) postgres.Status { return s.Observe(ctx) }
+func (s *impersonated) ObserveCached(ctx context.Context) postgres.Status { return s.Observe(ctx) }
 
 func (s *impersonated) Observe(ctx context.Context) postgres.Status {
 	status := s.Fake.Observe(ctx)
@@ -36,7 +36,7 @@ func (s *impersonated) Observe(ctx context.Context) postgres.Status {
 func (b *bubble) isVoter(name string) bool {
 	snap, err := b.server.Open("/service/demo").Read(b.t.Context())
 	require.NoError(b.t, err)
-	return agent.Decode(snap).Sync.Votes(name)
+	return agent.Decode(snap).Sync.IsVoter(name)
 }
 
 func (n *bubbleNode) hasProblemWith(text string) bool {
@@ -68,7 +68,7 @@ func TestImpostorInPlaceOfStandby(t *testing.T) {
 				isVoter := func() bool { return b.isVoter(standby.name) }
 				b.until("the standby is synchronous", 20*time.Second, isVoter)
 
-				standby.fake.Update(func(s *postgrestest.FakeState) { s.Cut = true })
+				standby.fake.Update(func(s *postgrestest.FakeState) { s.Partitioned = true })
 				server.name.Store(&standby.name)
 				commit := func() { leader.fake.Update(func(s *postgrestest.FakeState) { s.LSN += 8 }) }
 				window := b.until("the standby is not promotable", 12*time.Second, func() bool {
@@ -83,7 +83,7 @@ func TestImpostorInPlaceOfStandby(t *testing.T) {
 				require.Equal(t, config["synchronous_mode_strict"] == true, leader.fake.State().SyncNames != "")
 
 				server.name.Store(nil)
-				standby.fake.Update(func(s *postgrestest.FakeState) { s.Cut = false })
+				standby.fake.Update(func(s *postgrestest.FakeState) { s.Partitioned = false })
 				b.until("the standby is synchronous again", 20*time.Second, func() bool {
 					commit()
 					return isVoter() && !leader.hasProblemWith("confirmed to be "+standby.name)

@@ -64,7 +64,7 @@ func TestRefusedPromotionLeavesNoIntent(t *testing.T) {
 		refuses, other := b.others()[0], b.others()[1]
 		refuse(refuses)
 		b.ask(b.leader().name, refuses.name)
-		b.until("it refuses", 10*time.Second, func() bool { return refuses.node.Report().Unfit != "" })
+		b.until("it refuses", 10*time.Second, func() bool { return refuses.node.Report().Ineligible != "" })
 		require.NotContains(t, refuses.state(t), `"intent"`)
 		b.ask("", other.name)
 		b.until("another one leads", 40*time.Second, func() bool {
@@ -77,7 +77,7 @@ func TestRefusedPromotionLeavesNoIntent(t *testing.T) {
 		require.NoError(t, refuses.guard.Stop(t.Context(), fence.ModeFast))
 		b.until("it is down", 5*time.Second, func() bool { return !b.healthy() })
 		for _, p := range refuses.node.Report().Promotions {
-			require.NotEqual(t, refuses.name, p.Maker())
+			require.NotEqual(t, refuses.name, p.Member())
 		}
 		b.until("it is back", 20*time.Second, b.healthy)
 		require.Equal(t, copies, calls(refuses, "Clone"), "a healthy replica is not copied anew")
@@ -139,7 +139,7 @@ func (c *crashing) Promote(ctx context.Context) error {
 func (n *bubbleNode) named() string {
 	for _, p := range n.node.Report().Promotions {
 		if p.Timeline == 2 {
-			return p.Maker()
+			return p.Member()
 		}
 	}
 	return ""
@@ -171,11 +171,11 @@ func TestUnseenPromotionIsNotForgotten(t *testing.T) {
 		b.until("it died", 10*time.Second, func() bool {
 			return n.fake.Process() == nil && n.fake.State().Timeline == 2
 		})
-		b.until("it has looked", 10*time.Second, func() bool { return !n.node.Report().Server.Answered })
+		b.until("it has looked", 10*time.Second, func() bool { return !n.node.Report().Server.Responding })
 		require.Equal(t, n.name, n.named(), "whoever asks hears it at once, stopped")
 		b.until("it runs read-only", 20*time.Second, func() bool {
 			r := n.node.Report()
-			return r.Server.Answered && r.Server.Role == postgres.RoleReplica
+			return r.Server.Responding && r.Server.Role == postgres.RoleReplica
 		})
 		require.Equal(t, n.name, n.named(), "a replica on the timeline that it made itself")
 		b.ask("", other.name)

@@ -90,7 +90,7 @@ func (t *stateTracker) observe(snap dcs.Snapshot, c *cluster.Cluster, record lea
 	}
 	if stamp := record.Stamp(); stamp.Compare(t.Stamp) > 0 {
 		changed = changed || t.lineageChanged(record)
-		t.Note = string(record.Note)
+		t.Note = string(record.Metadata)
 		t.Stamp = stamp
 		t.Holder = record.Holder
 	}
@@ -107,7 +107,7 @@ func (t *stateTracker) observe(snap dcs.Snapshot, c *cluster.Cluster, record lea
 // lineageChanged reports whether record is newer than the known one and has another epoch or another lineage.
 func (t *stateTracker) lineageChanged(record lease.Record) bool {
 	stamp := record.Stamp()
-	return stamp.Compare(t.Stamp) > 0 && (stamp.Epoch != t.Stamp.Epoch || string(record.Note) != t.Note)
+	return stamp.Compare(t.Stamp) > 0 && (stamp.Epoch != t.Stamp.Epoch || string(record.Metadata) != t.Note)
 }
 
 // walMayBeReplaced reports whether a leader may have replaced its WAL under the same timeline number between the known
@@ -116,13 +116,13 @@ func (t *stateTracker) walMayBeReplaced(record lease.Record) bool {
 	if t.SystemID == "" || !t.lineageChanged(record) {
 		return false
 	}
-	before, _ := cluster.ParseNote([]byte(t.Note))
-	after, _ := cluster.ParseNote(record.Note)
+	before, _ := cluster.ParseLeaseMetadata([]byte(t.Note))
+	after, _ := cluster.ParseLeaseMetadata(record.Metadata)
 	skippedEpoch := record.Stamp().Epoch > t.Stamp.Epoch+1
-	followed := before.Follows || after.Follows || len(after.Outside) > len(before.Outside)
+	followed := before.StandbyLeader || after.StandbyLeader || len(after.RemotePromotions) > len(before.RemotePromotions)
 	// A second rewind to the same remote timeline leaves Outside as it was, but removes the promotion from the lineage.
 	abandoned := before.Promotion.ID != "" &&
-		!slices.ContainsFunc(after.Line(), func(p cluster.Promotion) bool { return p.ID == before.Promotion.ID })
+		!slices.ContainsFunc(after.Lineage(), func(p cluster.Promotion) bool { return p.ID == before.Promotion.ID })
 	return followed || abandoned || skippedEpoch
 }
 

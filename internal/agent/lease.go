@@ -27,7 +27,7 @@ type leaseHolder struct {
 	took             time.Duration // duration of the last DCS transaction
 	leaving          bool          // the agent is exiting, so its keys should expire soon
 	raw              []byte        // the lease metadata as last read
-	parsed           cluster.Note
+	parsed           cluster.LeaseMetadata
 	noteErr          error
 	acquireBackoff   backoff
 	writes           dcsWrites
@@ -44,9 +44,9 @@ func (l *leaseHolder) newLease() {
 	last := l.Lease
 	l.Lease = lease.NewLease(lease.Identity{
 		Name: l.cfg.Name, Nonce: st.Nonce,
-		Instance: fmt.Sprintf("%s/%d", st.BootID, l.deps.PID), Earlier: st.Earlier,
+		Instance: fmt.Sprintf("%s/%d", st.BootID, l.deps.PID), PreviousNonces: st.PreviousNonces,
 	})
-	l.KnowTTL(l.config.TTL)
+	l.SetConfiguredTTL(l.config.TTL)
 	if last != nil {
 		l.Remember(last)
 	}
@@ -58,18 +58,18 @@ func (l *leaseHolder) newLease() {
 func (l *leaseHolder) observe(snap dcs.Snapshot, sent time.Duration, promised lease.Stamp, made []cluster.Promotion) {
 	now := l.host.Now()
 	l.Observe(snap, now)
-	l.Compare(sent, now)
-	l.KnowStamp(promised, now)
+	l.CheckStale(sent, now)
+	l.ReportStamp(promised, now)
 	for _, p := range made {
-		l.KnowStamp(lease.Stamp{Epoch: p.Epoch()}, now)
+		l.ReportStamp(lease.Stamp{Epoch: p.Epoch()}, now)
 	}
-	l.KnowStamp(parseRestoreMarker(keyValue(snap, cluster.KeyRestored)).Stamp, now)
+	l.ReportStamp(parseRestoreMarker(keyValue(snap, cluster.KeyRestored)).Stamp, now)
 	if l.Stored().Epoch == 0 { // The next epoch must be greater than those that the DCS has lost.
-		l.KnowStamp(l.store.Tracker.Stamp, now)
+		l.ReportStamp(l.store.Tracker.Stamp, now)
 	}
 	for _, m := range l.store.Members {
 		if s, err := lease.ParseStamp(m.LeaseSeen); err == nil {
-			l.KnowStamp(s, now)
+			l.ReportStamp(s, now)
 		}
 	}
 }
@@ -95,14 +95,14 @@ func (l *leaseHolder) leaseTTL() time.Duration {
 }
 
 // note returns the metadata in the lease record, and whether it is present and valid.
-func (l *leaseHolder) note() (cluster.Note, bool) {
+func (l *leaseHolder) note() (cluster.LeaseMetadata, bool) {
 	r, _, ok, _ := l.Record()
 	if !ok {
-		return cluster.Note{}, false
+		return cluster.LeaseMetadata{}, false
 	}
-	if !bytes.Equal(l.raw, r.Note) || l.raw == nil {
-		l.raw = r.Note
-		l.parsed, l.noteErr = cluster.ParseNote(r.Note)
+	if !bytes.Equal(l.raw, r.Metadata) || l.raw == nil {
+		l.raw = r.Metadata
+		l.parsed, l.noteErr = cluster.ParseLeaseMetadata(r.Metadata)
 		l.parsed.Promotions = slices.Clip(l.parsed.Promotions) // Callers append to it.
 	}
 	return l.parsed, l.noteErr == nil
@@ -120,7 +120,7 @@ func (l *leaseHolder) fresh() bool {
 // that moment does not stop the primary.
 func (l *leaseHolder) unbounded() bool {
 	r, _, ok, _ := l.Record()
-	return ok && r.Endless && l.guard.Open && l.guard.Deadline-l.host.Now() > 24*time.Hour
+	return ok && r.Paused && l.guard.Open && l.guard.Deadline-l.host.Now() > 24*time.Hour
 }
 
 // term describes the open epoch to the guard, with a deadline that counts from sent.
@@ -129,13 +129,13 @@ func (l *leaseHolder) term(deadline, sent time.Duration) fence.Term {
 	head := lease.FenceHeadStart(min(l.config.TTL, l.leaseTTL()))
 	other := func(m cluster.Member) bool { return m.Name != l.cfg.Name && !m.Tags.NoFailover() }
 	return fence.Term{Epoch: l.epoch(), Deadline: deadline, Sent: sent, HeadStart: head, TTL: l.config.TTL,
-		LoopWait: l.config.LoopWait, Alone: !slices.ContainsFunc(l.store.Members, other)}
+		LoopWait: l.config.LoopWait, NoCandidates: !slices.ContainsFunc(l.store.Members, other)}
 }
 
 // extend passes a deadline to the guard; only then is it in effect. While the record marks the cluster as paused
 // (lease.Lease.Endless), the guard has no deadline (hazard A20).
 func (l *leaseHolder) extend(ctx context.Context, deadline, sent time.Duration) error {
-	if r, _, ok, _ := l.Record(); ok && r.Endless {
+	if r, _, ok, _ := l.Record(); ok && r.Paused {
 		deadline = l.host.Now() + 100*365*24*time.Hour
 	}
 	if err := l.guard.guardExtend(ctx, l.term(deadline, sent)); err != nil {
@@ -146,7 +146,7 @@ func (l *leaseHolder) extend(ctx context.Context, deadline, sent time.Duration) 
 
 // until returns when the epoch ends without a renewal, or the zero time while the cluster is paused.
 func (l *leaseHolder) until() time.Time {
-	if r, _, ok, _ := l.Record(); ok && r.Endless {
+	if r, _, ok, _ := l.Record(); ok && r.Paused {
 		return time.Time{}
 	}
 	return l.host.Date().Add(l.Deadline() - l.host.Now())
@@ -248,7 +248,7 @@ func (l *leaseHolder) sessionTTL() time.Duration {
 	if l.leaving || !led && !l.store.Initialize.Valid() {
 		return l.supportedTTL()
 	}
-	return max(l.supportedTTL(), l.store.Limits().RestfulTTL)
+	return max(l.supportedTTL(), l.store.Limits().PreferredTTL)
 }
 
 // leave records that this node is no longer the leader and is about to exit.
@@ -256,7 +256,7 @@ func (l *leaseHolder) leave() { l.leaving = true }
 
 // sessionLasts reports whether the session, without a renewal, outlives a lease record written now (rule R1).
 func (l *leaseHolder) sessionLasts() bool {
-	return l.store.Limits().RestfulTTL > 0 && l.session != nil && !l.leaving && l.session.TTL() >= l.sessionTTL() &&
+	return l.store.Limits().PreferredTTL > 0 && l.session != nil && !l.leaving && l.session.TTL() >= l.sessionTTL() &&
 		l.sessionAge() < l.sessionRenewInterval()
 }
 
@@ -275,7 +275,7 @@ func (l *leaseHolder) sessionAge() time.Duration {
 func (l *leaseHolder) sessionRenewInterval() time.Duration {
 	ttl := l.session.TTL()
 	rests := min(l.config.LoopWait, ttl/3)
-	if l.store.Limits().RestfulTTL > 0 {
+	if l.store.Limits().PreferredTTL > 0 {
 		rests = max(rests, ttl-2*max(l.config.TTL, l.leaseTTL()))
 	}
 	return rests * 9 / 10
@@ -314,30 +314,30 @@ func (l *leaseHolder) sessionID() string {
 }
 
 // isMine reports whether the lease in the DCS belongs to the epoch that is open here.
-func (l *leaseHolder) isMine() bool { return l.Standing(l.sessionID()) == lease.StandingMine }
+func (l *leaseHolder) isMine() bool { return l.Status(l.sessionID()) == lease.StatusHeld }
 
 func (l *leaseHolder) leaseView(now time.Duration) policy.Lease {
 	f := l.store.Failover
-	l.TakeEndless(f.Err == nil && f.Candidate == l.cfg.Name && f.ScheduledAt.IsZero())
+	l.AllowAcquirePaused(f.Err == nil && f.Candidate == l.cfg.Name && f.ScheduledAt.IsZero())
 	v := policyLease(l.Lease, l.sessionID(), now, l.fresh())
 	if !v.Held { // Grace periods derive from the ttl, which the last leader may have shortened before it stopped.
 		v.TTL = max(v.TTL, l.config.TTL)
 	}
 	if v.Open {
 		// The guard shortens the deadline by itself when the wall clock jumps.
-		v.Left, v.Renewed = min(l.Deadline(), l.guard.Deadline)-now, now-l.Renewed()
+		v.Remaining, v.SinceRenewal = min(l.Deadline(), l.guard.Deadline)-now, now-l.Renewed()
 		if l.unbounded() {
-			v.Left = max(v.Left, lease.Validity(l.leaseTTL()))
+			v.Remaining = max(v.Remaining, lease.Validity(l.leaseTTL()))
 		}
 		v.RenewEvery = l.RenewEvery(l.config.TTL, l.config.LoopWait)
 	}
 	if v.Present {
-		v.Note, _ = l.note()
+		v.Metadata, _ = l.note()
 		if at, ok := l.store.PresentSince[v.Holder]; ok {
-			v.HolderHere = max(now-at, 1)
+			v.HolderPresentFor = max(now-at, 1)
 		}
 	}
-	v.TakePause, v.TakeFailed = l.acquireBackoff.left(now), l.acquireBackoff.why
+	v.AcquireBackoff, v.AcquireError = l.acquireBackoff.left(now), l.acquireBackoff.why
 	return v
 }
 
@@ -345,19 +345,19 @@ func (l *leaseHolder) leaseView(now time.Duration) policy.Lease {
 func policyLease(l *lease.Lease, session string, now time.Duration, fresh bool) policy.Lease {
 	epoch, open := l.Open()
 	v := policy.Lease{Open: open, Epoch: epoch, Unreleased: l.Unreleased(), Orphan: l.Orphan(session)}
-	switch l.Standing(session) {
-	case lease.StandingMine:
+	switch l.Status(session) {
+	case lease.StatusHeld:
 		v.Verdict = policy.VerdictMine
-	case lease.StandingLost:
+	case lease.StatusLost:
 		v.Verdict = policy.VerdictLost
-	case lease.StandingForeign:
+	case lease.StatusForeign:
 		v.Verdict = policy.VerdictLeaderForeign
 	}
 	if r, since, ok, _ := l.Record(); ok && !r.Void {
 		v.Present, v.Holder, v.Held = true, r.Holder, r.State == lease.Held
-		v.TTL, v.SeenFor, v.LedFor = time.Duration(r.TTL), now-since, now-l.EpochSince()
+		v.TTL, v.VersionAge, v.EpochAge = time.Duration(r.TTL), now-since, now-l.EpochSince()
 	}
-	t := l.Takeable(now, fresh)
-	v.Takeable, v.TakeIn, v.TakeWhy, v.NeedVotes, v.TakeAlone = t.Allowed, t.In, t.Why, t.NeedVotes, t.Alone
+	t := l.CheckAcquire(now, fresh)
+	v.Acquirable, v.AcquirableIn, v.AcquireDetail, v.NeedVotes, v.SoleCandidate = t.Allowed, t.In, t.Why, t.NeedVotes, t.SoleCandidate
 	return v
 }

@@ -60,20 +60,20 @@ func (p *lineage) replaced(line []cluster.Promotion) error {
 // its promotions. As far as the histories agree, they keep the identities known from the lease record and from this
 // node. From line.Other on they differ. That promotion gets a new identity, because the members know another one under
 // its number.
-func (p *lineage) replacedFromRemote(note cluster.Note, line postgres.Line) error {
+func (p *lineage) replacedFromRemote(note cluster.LeaseMetadata, line postgres.TimelineInfo) error {
 	now := cluster.Branch{History: line.History}
 	for _, made := range p.Promotions {
 		begin, on := line.History.Begin(made.Timeline)
-		if on && begin == made.LSN && (line.Other == 0 || made.Timeline < line.Other) {
+		if on && begin == made.LSN && (line.ConflictingTimeline == 0 || made.Timeline < line.ConflictingTimeline) {
 			now.Promotions = append(now.Promotions, made)
 		}
 	}
-	if begin, on := line.History.Begin(line.Other); on && line.Other != 0 {
+	if begin, on := line.History.Begin(line.ConflictingTimeline); on && line.ConflictingTimeline != 0 {
 		now.Promotions = append(now.Promotions,
-			cluster.Promotion{Timeline: line.Other, LSN: begin, ID: cluster.RemotePrimary})
+			cluster.Promotion{Timeline: line.ConflictingTimeline, LSN: begin, ID: cluster.RemotePrimary})
 	}
 	p.end = wal.Position{}
-	p.replace(note.Of(now, true).Line())
+	p.replace(note.ForStandbyLeader(now, true).Lineage())
 	p.Outside = true
 	return p.save()
 }
@@ -114,7 +114,7 @@ func (p *lineage) stopsForRequest() error {
 func (p *lineage) isOwnTimeline() bool {
 	b := p.branch()
 	return slices.ContainsFunc(b.Promotions, func(made cluster.Promotion) bool {
-		return made.Timeline == b.End.Timeline && made.Maker() == p.cfg.Name
+		return made.Timeline == b.End.Timeline && made.Member() == p.cfg.Name
 	})
 }
 
@@ -137,7 +137,7 @@ func (p *lineage) clearRestartDue() {
 // unverifiedPromotion returns made if the local replica is on its timeline and the promotion behind that timeline is
 // not identified yet. Otherwise it returns the zero value.
 func (p *lineage) unverifiedPromotion(made cluster.Promotion) cluster.Promotion {
-	if s := p.server; !s.Answered || s.Role != postgres.RoleReplica || s.Timeline != made.Timeline ||
+	if s := p.server; !s.Responding || s.Role != postgres.RoleReplica || s.Timeline != made.Timeline ||
 		p.named(s.Timeline) {
 		return cluster.Promotion{}
 	}
@@ -146,7 +146,7 @@ func (p *lineage) unverifiedPromotion(made cluster.Promotion) cluster.Promotion 
 
 // learn records new knowledge about the promotions in the local WAL (hazard B10). note is the leader's lease metadata.
 // shares reports whether a comparison of the WAL has shown that it includes the leader's promotion.
-func (p *lineage) learn(leads bool, note cluster.Note, shares bool) {
+func (p *lineage) learn(leads bool, note cluster.LeaseMetadata, shares bool) {
 	s := p.server
 	if s.Data == postgres.DataReady && s.Control.SystemID != "" {
 		if p.setSystemID(s.Control.SystemID) || p.promotedUnprepared() {
@@ -155,7 +155,7 @@ func (p *lineage) learn(leads bool, note cluster.Note, shares bool) {
 	}
 	p.learnRestore(leads)
 	m := p.guard.Postmaster
-	if !s.Answered || s.Timeline == 0 || !m.Running || m.Foreign {
+	if !s.Responding || s.Timeline == 0 || !m.Running || m.Adopted {
 		return // The WAL of a manually started server was never compared with its upstream's.
 	}
 	switch s.Role {
@@ -170,8 +170,8 @@ func (p *lineage) learn(leads bool, note cluster.Note, shares bool) {
 		// DCS outage. If it was already on this timeline then and has reconnected by itself, not even the WAL is
 		// evidence, because what it had received may have been overwritten.
 		made := note.Promotion
-		compared := made.Maker() == s.upstream() && !s.Lost || shares && (!s.Alone || s.lostOn < made.Timeline)
-		if made.Timeline == s.Timeline && made.Maker() != "" && compared &&
+		compared := made.Member() == s.upstream() && !s.Lost || shares && (!s.Alone || s.lostOn < made.Timeline)
+		if made.Timeline == s.Timeline && made.Member() != "" && compared &&
 			(!p.named(s.Timeline) || p.promoted(made.ID)) {
 			learned := p.addPromotion(made)
 			settled := !m.Primary && p.settle(s.History, false)
@@ -215,7 +215,7 @@ func (p *lineage) learnOwn() {
 // leader or has streamed from one.
 func (p *lineage) learnRestore(leads bool) {
 	s, prepared := p.server, p.server.Control.Restore
-	over := s.Answered && !prepared.Prepared && (s.Streaming || leads && s.Role == postgres.RolePrimary)
+	over := s.Responding && !prepared.Prepared && (s.Streaming || leads && s.Role == postgres.RolePrimary)
 	switch {
 	case prepared.Prepared && !p.Restored:
 		p.log.Warn("a backup was restored into the data directory", "target", prepared.Target, "action",
@@ -234,7 +234,7 @@ func (p *lineage) learnRestore(leads bool) {
 func (p *lineage) restoreView() policy.Restore {
 	c := p.server.Control
 	return policy.Restore{
-		Here: p.Restored, Prepared: c.Restore.Prepared || c.BackupLabel, Target: c.Restore.Target,
+		Present: p.Restored, Prepared: c.Restore.Prepared || c.BackupLabel, Target: c.Restore.Target,
 		Action: c.Restore.Action,
 	}
 }
@@ -243,7 +243,7 @@ func (p *lineage) restoreView() policy.Restore {
 func (p *lineage) branch() cluster.Branch {
 	s := p.server
 	b := cluster.Branch{Promotions: p.Promotions}
-	if s.Answered {
+	if s.Responding {
 		b.History, b.End = s.History, s.Position()
 		return b
 	}
@@ -298,9 +298,9 @@ func (p *lineage) settleIntent() {
 	s, m := p.server, p.guard.Postmaster
 	h, over := s.Control.TimelineHistory, false
 	switch {
-	case p.guard.Err != nil || m.Foreign || p.guard.Orphans > 0:
+	case p.guard.Err != nil || m.Adopted || p.guard.Orphans > 0:
 		return
-	case m.Running && (!s.Answered || s.Role != postgres.RoleReplica || m.Primary):
+	case m.Running && (!s.Responding || s.Role != postgres.RoleReplica || m.Primary):
 		return // The promotion may still happen.
 	case m.Running:
 		h, over = s.History, in.Postmaster != "" && in.Postmaster == p.postmaster()
@@ -321,7 +321,7 @@ func (p *lineage) settleIntent() {
 // postmaster returns a unique identifier of the running postmaster, or "" if it is unknown.
 func (p *lineage) postmaster() string {
 	m, started := p.guard.Postmaster, p.server.PostmasterStart
-	if !m.Running || !p.server.Answered || started.IsZero() {
+	if !m.Running || !p.server.Responding || started.IsZero() {
 		return ""
 	}
 	return fmt.Sprintf("%s/%d/%d", p.guard.Nonce, m.PID, started.UnixMicro())

@@ -34,12 +34,12 @@ func (l *lockable) Observe(ctx context.Context) postgres.Status {
 	return postgres.Status{At: st.At, Data: st.Data, Control: st.Control, Err: errors.New("rejected"), LockedOut: "rejected"}
 }
 
-func (l *lockable) Glance(ctx context.Context) postgres.Status { return l.Observe(ctx) }
+func (l *lockable) ObserveCached(ctx context.Context) postgres.Status { return l.Observe(ctx) }
 
 func (l *lockable) Configure(ctx context.Context, s postgres.Settings, role postgres.Role,
-	up postgres.Upstream) (postgres.Configured, error) {
+	up postgres.Upstream) (postgres.ConfigureResult, error) {
 	done, err := l.Controller.Configure(ctx, s, role, up)
-	done.Refused = append(done.Refused, postgres.Refused{Setting: "no_such", Unknown: true})
+	done.Rejected = append(done.Rejected, postgres.RejectedSetting{Setting: "no_such", Unknown: true})
 	return done, err
 }
 
@@ -62,7 +62,7 @@ func TestStatusWhileAgentIsLockedOut(t *testing.T) {
 		lock := func(n *bubbleNode, locked bool) {
 			n.control.(*lockable).locked.Store(locked)
 			b.until("noticed", time.Minute, func() bool {
-				return locked == (n.node.Report().Reason == string(policy.ReasonNotAnswering))
+				return locked == (n.node.Report().Reason == string(policy.ReasonUnresponsive))
 			})
 		}
 		check := func(n *bubbleNode, path string) int {
@@ -77,7 +77,7 @@ func TestStatusWhileAgentIsLockedOut(t *testing.T) {
 		require.Equal(t, cluster.RolePrimary, leader.node.Report().Role)
 		require.Equal(t, http.StatusOK, check(leader, "/primary"))
 		snap, answers := viewFromOutside(t, b)
-		require.True(t, agent.NewOverview("demo", snap, answers, time.Now()).Writes)
+		require.True(t, agent.NewOverview("demo", snap, answers, time.Now()).AcceptsWrites)
 		require.Equal(t, leader.name, forecastFromOutside(t, b, replica.name).Leader)
 		lock(leader, false)
 

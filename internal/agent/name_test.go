@@ -54,7 +54,7 @@ func TestTwoOfOneName(t *testing.T) {
 		other.server = b.server
 		other.make("b")
 		second := other.nodes["b"]
-		second.fake.SetPlaces(postgres.Places{DataDir: "/elsewhere"})
+		second.fake.SetPaths(postgres.Paths{DataDir: "/elsewhere"})
 		second.peers = b
 		other.start("b")
 		const text = "two nodes run as member b of demo"

@@ -17,7 +17,7 @@ import (
 
 func complete() agent.Config {
 	fake := postgrestest.NewFake()
-	fake.SetPlaces(postgres.Places{DataDir: "/srv/pg", StateDir: "/srv/pg.pgregent",
+	fake.SetPaths(postgres.Paths{DataDir: "/srv/pg", StateDir: "/srv/pg.pgregent",
 		ConnURL: "postgres://pg1:5432/postgres"})
 	return agent.Config{Name: "a", Scope: "demo", Store: memory.NewServer(dcs.ProcessClock()).Open("/service/demo"), Postgres: fake}
 }

@@ -86,7 +86,7 @@ func (n *Node) assemble() {
 
 // NewOn is like New but takes the node's dependencies explicitly, for example from a simulator. They replace the
 // corresponding fields of c.
-func NewOn(c Config, deps Surroundings) *Node {
+func NewOn(c Config, deps Deps) *Node {
 	log := c.Log.With("member", c.Name)
 	n := &Node{
 		base: &base{
@@ -98,7 +98,7 @@ func NewOn(c Config, deps Surroundings) *Node {
 			server:   server{full: map[string]bool{}, observer: observer{begun: -observeIdle - observeStale, asked: -1}},
 			config: config{
 				Dynamic:        cluster.ParseDynamic(bootstrapConfig(c.Bootstrap)),
-				BootstrapError: faultTexts(cluster.Refused(nil, c.Bootstrap)),
+				BootstrapError: faultTexts(cluster.ValidateChange(nil, c.Bootstrap)),
 				Settings:       mergeSettings(c.Local, nil),
 			},
 		},
@@ -294,7 +294,7 @@ func (n *Node) cycle(ctx context.Context) (d policy.Decision, again bool) {
 	n.report.reportNoLeader(d, n.store.Seen && n.store.Err == nil, n.store.Leader.Name != "" || n.config.Pause,
 		n.config.TTL)
 	ended := n.traceDecision(v, d)
-	n.eventLog.recordCycle(ctx, v, d, ended, n.failsafe.loadedVoter().snapshot.Load().Given())
+	n.eventLog.recordCycle(ctx, v, d, ended, n.failsafe.loadedVoter().snapshot.Load().GrantedAt())
 	last := n.tasks.Current
 	outcome, again := n.act(ctx, v, d)
 	n.requests.expire(d)
@@ -305,7 +305,7 @@ func (n *Node) cycle(ctx context.Context) (d policy.Decision, again bool) {
 		n.publish(ctx)
 	}
 	n.sendReport(v, d)
-	n.report.recordDecision(policy.Ask(v, rules), d, outcome, began, date, ended)
+	n.report.recordDecision(policy.NewInput(v, rules), d, outcome, began, date, ended)
 	return d, again
 }
 

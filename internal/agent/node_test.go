@@ -132,11 +132,11 @@ func (b *bubble) Status(_ context.Context, apiURL string) (rest.Status, error) {
 	r := n.Report()
 	s := r.Server
 	return rest.Status{
-		Name: r.Name, Scope: r.Scope, State: r.State, Role: r.Role, HasPosition: s.Answered,
+		Name: r.Name, Scope: r.Scope, State: r.State, Role: r.Role, HasPosition: s.Responding,
 		InRecovery: s.Role != postgres.RolePrimary, Timeline: s.Timeline,
 		Location: s.Current, Received: s.Received, Replayed: s.Replayed,
 		Pgregent: &rest.PgregentStatus{Instance: r.Instance, StoreAge: time.Since(r.ClusterAt).Seconds(), End: r.End,
-			WasPrimary: r.WasPrimary, Promotions: r.Promotions, Unfit: r.Unfit, Slots: r.Slots, Archived: r.Archived,
+			WasPrimary: r.WasPrimary, Promotions: r.Promotions, Ineligible: r.Ineligible, Slots: r.Slots, Archived: r.Archived,
 			Replayed: r.Replayed},
 	}, nil
 }
@@ -224,7 +224,7 @@ func (b *bubble) start(name string) {
 			func(_ context.Context, e callbacks.Event) error {
 				n.events <- e
 				return nil
-			}), callbacks.Options{Once: true})}, n.callbacks...),
+			}), callbacks.Options{NoRetry: true})}, n.callbacks...),
 	})
 	require.NoError(b.t, err)
 	if n.prepare != nil {
@@ -442,11 +442,11 @@ func (m virtualIP) Addresses() []netip.Addr                    { return []netip.
 func TestGuardReceivesAddresses(t *testing.T) {
 	own, theirs := netip.MustParseAddr("10.0.0.4"), netip.MustParseAddr("10.0.0.5")
 	fake := postgrestest.NewFake()
-	fake.SetPlaces(postgres.Places{DataDir: "/srv/pg", StateDir: "/srv/pg.pgregent",
+	fake.SetPaths(postgres.Paths{DataDir: "/srv/pg", StateDir: "/srv/pg.pgregent",
 		ConnURL: "postgres://pg1:5432/postgres"})
 	node, err := agent.New(agent.Config{Name: "a", Scope: "demo", Store: memory.NewServer(dcs.ProcessClock()).Open("/service/demo"),
 		Postgres: fake, Fence: fence.Options{Addresses: []netip.Addr{own}},
-		Callbacks: []callbacks.Callback{callbacks.With(virtualIP{theirs}, callbacks.Options{Renew: true})}})
+		Callbacks: []callbacks.Callback{callbacks.With(virtualIP{theirs}, callbacks.Options{ReapplyOnRenewal: true})}})
 	require.NoError(t, err)
 	require.Equal(t, []netip.Addr{own, theirs}, node.FenceOptions().Addresses)
 }
@@ -491,7 +491,7 @@ func TestDecoratedController(t *testing.T) {
 	fake := postgrestest.NewFake()
 	c := agent.Config{Name: "a", Scope: "demo", Store: memory.NewServer(dcs.ProcessClock()).Open("/service/demo"),
 		Postgres: decorated{fake}}
-	fake.SetPlaces(postgres.Places{DataDir: "/srv/pg", StateDir: "/srv/pg.pgregent",
+	fake.SetPaths(postgres.Paths{DataDir: "/srv/pg", StateDir: "/srv/pg.pgregent",
 		ConnURL: "postgres://pg1:5432/postgres"})
 	_, err := agent.New(c)
 	require.NoError(t, err)
@@ -499,10 +499,10 @@ func TestDecoratedController(t *testing.T) {
 	_, err = agent.New(c)
 	require.ErrorContains(t, err, "Config.Fence.DataDir")
 	c.Fence.DataDir = ""
-	fake.SetPlaces(postgres.Places{StateDir: "/srv/pg.pgregent", ConnURL: "postgres://pg1:5432/postgres"})
+	fake.SetPaths(postgres.Paths{StateDir: "/srv/pg.pgregent", ConnURL: "postgres://pg1:5432/postgres"})
 	_, err = agent.New(c)
 	require.ErrorContains(t, err, "the guard needs the absolute path of the data directory")
-	fake.SetPlaces(postgres.Places{DataDir: "/srv/pg", StateDir: "/srv/pg/state",
+	fake.SetPaths(postgres.Paths{DataDir: "/srv/pg", StateDir: "/srv/pg/state",
 		ConnURL: "postgres://pg1:5432/postgres"})
 	_, err = agent.New(c)
 	require.ErrorContains(t, err, "within the data directory")
@@ -539,7 +539,7 @@ func TestCallbacksAreTriedAgain(t *testing.T) {
 					return errors.New("told of an epoch that is over")
 				}
 				return nil
-			}), callbacks.Options{Name: "dns", Renew: true})}
+			}), callbacks.Options{Name: "dns", ReapplyOnRenewal: true})}
 		b.start("a")
 		b.until("healthy", 20*time.Second, b.healthy)
 		shown := func() bool { return b.nodes["a"].says("callback dns") }

@@ -44,13 +44,13 @@ func (n *Node) observe(ctx context.Context) policy.View {
 	n.tasks.trackPromotion()
 	n.trackHungRestore()
 	// PostgreSQL is running again after an operator's request.
-	if n.guard.Postmaster.Running && n.server.Answered && n.tasks.Current == nil && n.requests.Reinit == nil {
+	if n.guard.Postmaster.Running && n.server.Responding && n.tasks.Current == nil && n.requests.Reinit == nil {
 		n.requests.serverBack()
 		n.lineage.clearRestartDue()
 	}
 	note, _ := n.lease.note()
 	if n.lease.outdated() != "" { // The DCS was restored. As during an outage, the last record that was read counts.
-		note, _ = cluster.ParseNote([]byte(n.store.Tracker.Note))
+		note, _ = cluster.ParseLeaseMetadata([]byte(n.store.Tracker.Note))
 	}
 	n.lineage.learn(leads, note, n.peers.shares(note.Promotion))
 	n.rollback.observe()
@@ -88,7 +88,7 @@ func (n *Node) onGuard(e fence.Event) {
 	case fence.EventExit:
 		n.lineage.setWALEnd(wal.Position{})
 		n.tasks.exited(e)
-	case fence.EventJump:
+	case fence.EventClockJump:
 		n.log.Warn("the wall clock jumped forward: if this machine was paused, the lease is that much older, so the guard has shortened the deadline by as much", "by", e.By)
 	case fence.EventGuardLost:
 		n.guard.lost()
@@ -108,7 +108,7 @@ func (n *Node) applySnapshot(snap dcs.Snapshot, sent time.Duration) {
 			n.config.setFallbackHost("")
 			n.peers.resetProbe()
 		}
-		n.lease.KnowTTL(n.config.TTL)
+		n.lease.SetConfiguredTTL(n.config.TTL)
 		n.scripts.configureScripts()
 	}
 	confirmed := n.lease.confirm(snap)

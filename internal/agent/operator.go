@@ -163,7 +163,7 @@ func validateConfigChange(current, next json.RawMessage) error {
 		return errors.New("ha: the dynamic configuration is a JSON object")
 	}
 	_ = json.Unmarshal(current, &before) // An unreadable configuration counts as empty.
-	if faults := cluster.Refused(before, after); len(faults) > 0 {
+	if faults := cluster.ValidateChange(before, after); len(faults) > 0 {
 		return fmt.Errorf("ha: the dynamic configuration: %s", faultTexts(faults))
 	}
 	return nil

@@ -26,7 +26,7 @@ func (n *bubbleNode) says(text string) bool {
 func TestWhyPostgresDoesNotRunIsShown(t *testing.T) {
 	for name, trouble := range map[string]func(f *postgrestest.Fake, text string){
 		"it says so": func(f *postgrestest.Fake, text string) {
-			f.Update(func(s *postgrestest.FakeState) { s.Broken = text })
+			f.Update(func(s *postgrestest.FakeState) { s.StartFailure = text })
 		},
 		"there is no start": func(f *postgrestest.Fake, text string) { f.Fail("Command", failure(text)) },
 	} {
@@ -111,7 +111,7 @@ func TestFullDisk(t *testing.T) {
 			require.True(t, old.says("the file system of /wal "), "a little room is not enough")
 			disk(old, postgres.Disk{Free: 100 << 20})
 			b.until("it is over", 20*time.Second, func() bool {
-				return len(old.node.Report().Problems) == 0 && old.node.Report().Unfit == ""
+				return len(old.node.Report().Problems) == 0 && old.node.Report().Ineligible == ""
 			})
 		}
 	})

@@ -20,7 +20,7 @@ import (
 type clusterView struct {
 	cluster.Cluster
 	snap    dcs.Snapshot
-	answers []rest.Answer
+	answers []rest.PollResult
 	dcsDown bool // the DCS is unreachable, and snap is its last known content
 
 	// The next fields describe the cluster after a failure of its leader. successor is nil if no member takes over.
@@ -32,7 +32,7 @@ type clusterView struct {
 
 // NewOverview describes the state of a cluster, the reasons for it, and its history. snap is the DCS content, and
 // answers holds the members' status and events. Forecasts are computed as in WhatIf.
-func NewOverview(scope string, snap dcs.Snapshot, answers []rest.Answer, now time.Time) rest.Overview {
+func NewOverview(scope string, snap dcs.Snapshot, answers []rest.PollResult, now time.Time) rest.Overview {
 	s := &clusterView{Cluster: Decode(snap), snap: snap, answers: answers}
 	var all []events.Event
 	for _, a := range answers {
@@ -60,12 +60,12 @@ func (s *clusterView) overview(scope string, past incidentReport, now time.Time)
 	for _, m := range s.Known(s.Config.FailsafeMode) {
 		o.Members = append(o.Members, s.member(m))
 	}
-	o.Gone, o.Silent = s.gone(), s.withoutEvents(o)
+	o.Gone, o.MissingEvents = s.gone(), s.withoutEvents(o)
 	if o.Since, o.Why = past.leaderSince(o.Leader); o.Since.IsZero() {
 		o.Since = s.since()
 	}
-	o.Writes = acceptsWrites(s.answer(o.Leader))
-	o.Summary, o.Well = s.summary(o)
+	o.AcceptsWrites = acceptsWrites(s.answer(o.Leader))
+	o.Summary, o.Healthy = s.summary(o)
 	return o
 }
 
@@ -95,10 +95,10 @@ func (s *clusterView) withoutEvents(o rest.Overview) (names []string) {
 	})
 }
 
-func (s *clusterView) answer(name string) rest.Answer {
-	i := slices.IndexFunc(s.answers, func(a rest.Answer) bool { return a.Member == name })
+func (s *clusterView) answer(name string) rest.PollResult {
+	i := slices.IndexFunc(s.answers, func(a rest.PollResult) bool { return a.Member == name })
 	if i < 0 {
-		return rest.Answer{Member: name, Err: errNotAsked}
+		return rest.PollResult{Member: name, Err: errNotAsked}
 	}
 	return s.answers[i]
 }
@@ -111,12 +111,12 @@ func (s *clusterView) end() wal.LSN {
 func (s *clusterView) member(m cluster.Member) rest.MemberOverview {
 	a := s.answer(m.Name)
 	o := rest.MemberOverview{Name: m.Name, Role: s.role(m), State: m.State, Timeline: m.Timeline, LSN: m.Location,
-		Answers: a.Err == nil, Fence: describeFence(a, s.Config.Pause), Problems: m.Problems, Due: pendingRestarts(m)}
+		Reachable: a.Err == nil, Fence: describeFence(a, s.Config.Pause), Problems: m.Problems, Due: pendingRestarts(m)}
 	if host, port := m.HostPort(); host != "" {
 		o.Host = net.JoinHostPort(host, strconv.Itoa(port))
 	}
 	if m.Pgregent != "" { // Patroni has no status page.
-		o.Page = rest.PageOf(m.APIURL)
+		o.Page = rest.UIURL(m.APIURL)
 	}
 	if a.Err == nil {
 		st := a.Status
@@ -131,12 +131,12 @@ func (s *clusterView) member(m cluster.Member) rest.MemberOverview {
 					"): it cannot renew or acquire the lease, and its role and position in the DCS are out of date; "+
 					"check its connection to the DCS and its permissions")
 			}
-			o.LeaseLeft, o.Bounded, o.Rungs = p.LeaseLeft, p.Fence.Bounded && !s.Config.Pause, p.Fence.Rungs
+			o.LeaseLeft, o.Bounded, o.Mechanisms = p.LeaseLeft, p.Fence.Bounded && !s.Config.Pause, p.Fence.Mechanisms
 		}
 	}
-	if !o.Answers {
+	if !o.Reachable {
 		if o.State = unreachableState(a.Err); o.State == stateUnreachable {
-			o.Heard = s.lastContact(m.Name)
+			o.LastContact = s.lastContact(m.Name)
 		}
 	}
 	if m.Name == s.Leader.Name {
@@ -146,7 +146,7 @@ func (s *clusterView) member(m cluster.Member) rest.MemberOverview {
 	if end := s.end(); o.LSN > 0 && end > 0 {
 		o.Lag = new(int64(max(end, o.LSN) - o.LSN))
 	}
-	o.Next, o.Able = s.describeCandidate(m.Name)
+	o.Next, o.Eligible = s.describeCandidate(m.Name)
 	if a.Err == nil {
 		f, _, _ := s.without(m.Name)
 		o.IfLost = describeForecast(f, s.Leader.Name)
@@ -204,11 +204,11 @@ func (s *clusterView) gone() string {
 func (s *clusterView) problems(o rest.Overview) (wrong []string, able int) {
 	var unreachable, ill []string
 	for _, m := range o.Members {
-		if m.Able {
+		if m.Eligible {
 			able++
 		}
 		switch {
-		case !m.Answers:
+		case !m.Reachable:
 			unreachable = append(unreachable, m.Name)
 		case len(m.Problems) > 0:
 			ill = append(ill, m.Name)
@@ -251,9 +251,9 @@ func (s *clusterView) summary(o rest.Overview) (text string, well bool) {
 	case a.Err != nil:
 		return fmt.Sprintf("%s leads as far as the store knows, but does not answer; if it is lost, nobody takes over: %s%s",
 			o.Leader, s.next.Why, describeRemedies(s.next)), false
-	case !o.Writes && s.dcsDown:
+	case !o.AcceptsWrites && s.dcsDown:
 		return o.Leader + " leads, but takes no writes, and nobody takes over before the store answers again", false
-	case !o.Writes:
+	case !o.AcceptsWrites:
 		return o.Leader + " leads, but takes no writes", false
 	default:
 		text = o.Leader + " leads and takes writes"

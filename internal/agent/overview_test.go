@@ -25,12 +25,12 @@ func TestOverview(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, leader, o.Leader)
 		require.Equal(t, leader, o.By)
-		require.True(t, o.Well, o.Summary)
+		require.True(t, o.Healthy, o.Summary)
 		require.Equal(t, leader+" leads and takes writes, and 1 of 1 others could take over", o.Summary)
 		require.Len(t, o.Members, 2)
 		for _, m := range o.Members {
-			require.True(t, m.Answers)
-			require.Equal(t, m.Name != leader, m.Able)
+			require.True(t, m.Reachable)
+			require.Equal(t, m.Name != leader, m.Eligible)
 			if m.Name != leader {
 				require.Equal(t, "would lead if the leader were lost now", m.Next)
 				require.Equal(t, leader+" goes on leading, and nobody who writes notices", m.IfLost)
@@ -68,7 +68,7 @@ func TestOverviewOnHungDisk(t *testing.T) {
 		for range 30 {
 			o, err := leader.node.Overview(t.Context())
 			require.NoError(t, err)
-			require.Equal(t, []string{o.Leader}, o.Silent)
+			require.Equal(t, []string{o.Leader}, o.MissingEvents)
 			<-time.After(time.Second)
 		}
 		require.True(t, b.healthy())
@@ -96,14 +96,14 @@ func TestOverviewOfLostMember(t *testing.T) {
 		}
 		before := look()
 		require.NotEmpty(t, before.Outages[0].Why)
-		require.Empty(t, before.Silent)
+		require.Empty(t, before.MissingEvents)
 		lost := time.Now()
 		b.down.set(true, next.name)
 		after := look()
 		for _, m := range after.Members {
 			if m.Name == next.name { // The DCS still shows it as running.
 				require.Equal(t, "does not answer", m.State)
-				require.WithinDuration(t, lost, m.Heard, 3*time.Second)
+				require.WithinDuration(t, lost, m.LastContact, 3*time.Second)
 			} else {
 				require.Equal(t, "running", m.State)
 			}
@@ -112,7 +112,7 @@ func TestOverviewOfLostMember(t *testing.T) {
 			b.others()[0].name+" takes over within 8.5s", after.Summary)
 		require.Equal(t, before.Outages[0].Why, after.Outages[0].Why)
 		require.Equal(t, before.Outages[0].Phases, after.Outages[0].Phases)
-		require.Equal(t, []string{next.name}, after.Silent, "something new may be missing")
+		require.Equal(t, []string{next.name}, after.MissingEvents, "something new may be missing")
 	})
 }
 
@@ -133,7 +133,7 @@ func TestOverviewOfUnreachableLeaderWithoutDCS(t *testing.T) {
 				"nobody can take over without the store; what would help: the store comes back", o.Summary)
 			require.Empty(t, o.Outages)
 			require.Equal(t, unreachable.name, o.Leader)
-			require.False(t, o.Writes)
+			require.False(t, o.AcceptsWrites)
 		}
 	})
 }
@@ -150,7 +150,7 @@ func TestOverviewWithoutMember(t *testing.T) {
 		o, err := b.leader().node.Overview(t.Context())
 		require.NoError(t, err)
 		require.Len(t, o.Members, 2)
-		require.False(t, o.Well)
+		require.False(t, o.Healthy)
 		require.Equal(t, b.leader().name+" leads and takes writes, but "+gone.name+" disappeared less than 30m ago",
 			o.Summary)
 		<-gone.done

@@ -98,20 +98,20 @@ func carryLastContact(members []rest.MemberOverview, last rest.Overview) {
 	for i := range members {
 		m := &members[i]
 		at := slices.IndexFunc(last.Members, func(o rest.MemberOverview) bool { return o.Name == m.Name })
-		if at < 0 || m.State != stateUnreachable || !m.Heard.IsZero() {
+		if at < 0 || m.State != stateUnreachable || !m.LastContact.IsZero() {
 			continue
 		}
-		if m.Heard = last.Members[at].Heard; last.Members[at].Answers {
-			m.Heard = last.At
+		if m.LastContact = last.Members[at].LastContact; last.Members[at].Reachable {
+			m.LastContact = last.At
 		}
 	}
 }
 
 // pollAll fetches the status of all members. The local status is read directly.
-func (n *Node) pollAll(ctx context.Context, c cluster.Cluster) []rest.Answer {
+func (n *Node) pollAll(ctx context.Context, c cluster.Cluster) []rest.PollResult {
 	others := slices.DeleteFunc(slices.Clone(c.Known(c.Config.FailsafeMode)), func(m cluster.Member) bool {
 		return m.Name == n.cfg.Name || m.APIURL == ""
 	})
-	own := rest.Answer{Member: n.cfg.Name, Status: n.report.Load().Seen(n.host.Date())}
+	own := rest.PollResult{Member: n.cfg.Name, Status: n.report.Load().PeerStatus(n.host.Date())}
 	return append(n.peers.ask(ctx, others), own)
 }

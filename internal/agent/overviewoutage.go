@@ -12,7 +12,7 @@ import (
 
 // unreachableLeader describes what member by knows when it reaches neither the leader nor the DCS. ok reports whether
 // that is enough to presume that no member accepts writes.
-func (s *clusterView) unreachableLeader(by string, now time.Time) (u events.Unheard, ok bool) {
+func (s *clusterView) unreachableLeader(by string, now time.Time) (u events.UnreachableLeader, ok bool) {
 	leader := s.Leader.Name
 	if err := s.answer(leader).Err; !s.dcsDown || leader == "" || err == nil || unreachableState(err) != stateUnreachable {
 		return u, false
@@ -20,7 +20,7 @@ func (s *clusterView) unreachableLeader(by string, now time.Time) (u events.Unhe
 	if s.Config.StandbyCluster { // The remote cluster accepts the writes, as before.
 		return u, false
 	}
-	u = events.Unheard{By: by, Leader: leader, Heard: s.lastContact(leader)}
+	u = events.UnreachableLeader{By: by, Leader: leader, Heard: s.lastContact(leader)}
 	streams := false // a member still streams, or has not noticed the failure yet
 	for _, a := range s.answers {
 		switch {
@@ -52,7 +52,7 @@ func (s *clusterView) unreachableLeader(by string, now time.Time) (u events.Unhe
 }
 
 // acceptsWrites reports whether a member says that it accepts writes.
-func acceptsWrites(a rest.Answer) bool {
+func acceptsWrites(a rest.PollResult) bool {
 	if own := a.Status.Pgregent; a.Err == nil && own != nil && own.Writable {
 		return true // This holds even if the agent cannot log in and knows no position.
 	}
@@ -62,7 +62,7 @@ func acceptsWrites(a rest.Answer) bool {
 // correctForDCSOutage corrects an overview that is based on outdated DCS content, if the reporting member knows that no
 // member, or another one, accepts writes.
 func (s *clusterView) correctForDCSOutage(o *rest.Overview) {
-	if other := slices.IndexFunc(s.answers, acceptsWrites); s.dcsDown && other >= 0 && !o.Writes {
+	if other := slices.IndexFunc(s.answers, acceptsWrites); s.dcsDown && other >= 0 && !o.AcceptsWrites {
 		s.showNewLeader(o, s.answers[other].Member)
 		return
 	}
@@ -83,7 +83,7 @@ func (s *clusterView) correctForDCSOutage(o *rest.Overview) {
 // showNewLeader shows a leader other than the last one in the DCS. No forecast is possible then.
 func (s *clusterView) showNewLeader(o *rest.Overview, leader string) {
 	const unknown = "not known while the store does not answer "
-	o.Leader, o.Writes, o.Well = leader, true, false
+	o.Leader, o.AcceptsWrites, o.Healthy = leader, true, false
 	o.Since, o.Why = incidentReport{leaderships: o.Leaderships, outages: o.Outages}.leaderSince(leader)
 	o.Commits, o.LostLeader = unknown+o.By, unknown+o.By
 	o.Summary = fmt.Sprintf("%s leads and takes writes, as it says itself, but the store does not answer %s, which knows no more",
@@ -91,6 +91,6 @@ func (s *clusterView) showNewLeader(o *rest.Overview, leader string) {
 	for i := range o.Members {
 		m := &o.Members[i]
 		m.Role = map[bool]string{true: "leader", false: cluster.RoleReplica}[m.Name == leader]
-		m.Next, m.IfLost, m.Able, m.Lag = "", "", false, nil
+		m.Next, m.IfLost, m.Eligible, m.Lag = "", "", false, nil
 	}
 }

@@ -52,7 +52,7 @@ func TestPausedPrePromoteRefuses(t *testing.T) {
 		refuse(refuses)
 		server := refuses.fake.Process()
 		b.ask(b.leader().name, refuses.name)
-		b.until("it refuses", 10*time.Second, func() bool { return refuses.node.Report().Unfit != "" })
+		b.until("it refuses", 10*time.Second, func() bool { return refuses.node.Report().Ineligible != "" })
 		b.until("the lease is free", 5*time.Second, func() bool {
 			c, err := refuses.node.ReadCluster(t.Context())
 			return err == nil && c.Leader.Name == ""
@@ -62,7 +62,7 @@ func TestPausedPrePromoteRefuses(t *testing.T) {
 		b.until("the other one leads", 5*time.Second, func() bool { return b.leader() == other })
 		b.until("healthy", 20*time.Second, b.healthy)
 		refuses.scripts.set(func(s *bubbleScripts) { s.prePromote = nil })
-		b.until("it may lead again", 20*time.Second, func() bool { return refuses.node.Report().Unfit == "" })
+		b.until("it may lead again", 20*time.Second, func() bool { return refuses.node.Report().Ineligible == "" })
 		b.ask(other.name, refuses.name)
 		b.until("it leads", 10*time.Second, func() bool { return b.leader() == refuses })
 		b.until("healthy", 20*time.Second, b.healthy)
@@ -104,7 +104,7 @@ func TestPausedPromotionMayStillHappen(t *testing.T) {
 		b.ask(b.leader().name, n.name)
 		b.until("it was tried", 20*time.Second, func() bool { return calls(n, "Promote") == 1 })
 		refuse(n)
-		b.until("it refuses", 20*time.Second, func() bool { return n.node.Report().Unfit != "" })
+		b.until("it refuses", 20*time.Second, func() bool { return n.node.Report().Ineligible != "" })
 		b.ask("", b.others()[1].name)
 		for range 4 {
 			<-time.After(2 * time.Second)
@@ -132,7 +132,7 @@ func TestPausedServerThatWasKilledIsStopped(t *testing.T) {
 		replica := b.others()[0]
 		b.pause(true)
 		replica.fake.Process().Signal(syscall.SIGKILL)
-		b.until("it is down", 10*time.Second, func() bool { return !replica.node.Report().Server.Answered })
+		b.until("it is down", 10*time.Second, func() bool { return !replica.node.Report().Server.Responding })
 		b.until("the store says stopped", 5*time.Second, func() bool {
 			c, err := b.leader().node.ReadCluster(t.Context())
 			require.NoError(t, err)

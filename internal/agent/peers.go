@@ -21,7 +21,7 @@ type peers struct {
 	*base
 	Peers
 	lastProbe probeResult
-	Remote    cluster.Outside // status of the cluster that a standby cluster follows
+	Remote    cluster.RemoteStatus // status of the cluster that a standby cluster follows
 	answers   map[string]answer
 	asking    bool
 	asked     time.Duration // time of the last poll
@@ -97,7 +97,7 @@ func (p *peers) askRound(ctx context.Context, members []cluster.Member, asking *
 			for _, a := range got {
 				p.answers[a.Member] = answer{sent: sent, status: a.Status, err: a.Err}
 				if g := a.Status.Pgregent; a.Err == nil && g != nil && g.LeaseLeft > 0 { // It is the leader.
-					p.lease.KnowStamp(lease.Stamp{Epoch: g.Epoch}, p.host.Now())
+					p.lease.ReportStamp(lease.Stamp{Epoch: g.Epoch}, p.host.Now())
 				}
 			}
 		})
@@ -106,13 +106,13 @@ func (p *peers) askRound(ctx context.Context, members []cluster.Member, asking *
 
 // Ask fetches the status of the members concurrently, with a timeout of under a second. The results are in the order of
 // members.
-func (n *Node) Ask(ctx context.Context, members []cluster.Member) (got []rest.Answer) {
+func (n *Node) Ask(ctx context.Context, members []cluster.Member) (got []rest.PollResult) {
 	n.host.Do(func() { got = n.peers.ask(ctx, members) })
 	return got
 }
 
-func (p *peers) ask(ctx context.Context, members []cluster.Member) []rest.Answer {
-	got, left := make([]rest.Answer, len(members)), len(members)
+func (p *peers) ask(ctx context.Context, members []cluster.Member) []rest.PollResult {
+	got, left := make([]rest.PollResult, len(members)), len(members)
 	for i, m := range members {
 		p.host.Go(func() {
 			call, cancel := p.host.Within(ctx, peerTimeout)
@@ -121,7 +121,7 @@ func (p *peers) ask(ctx context.Context, members []cluster.Member) []rest.Answer
 			if err == nil {
 				err = p.checkIdentity(m, s)
 			}
-			got[i] = rest.Answer{Member: m.Name, Status: s, Err: err}
+			got[i] = rest.PollResult{Member: m.Name, Status: s, Err: err}
 			left--
 		})
 	}
@@ -145,7 +145,7 @@ func (p *peers) checkIdentity(m cluster.Member, s rest.Status) error {
 // barred returns the stamp of the lease record from whose holder a member reports to be disconnected.
 func (p *peers) barred(member string) lease.Stamp {
 	if g := p.answers[member].status.Pgregent; g != nil {
-		return g.Barred
+		return g.DisconnectedFrom
 	}
 	return lease.Stamp{}
 }
@@ -156,13 +156,13 @@ func (p *peers) peersView(now time.Duration) []policy.Peer {
 		if m.Name == p.cfg.Name {
 			continue
 		}
-		one := policy.Peer{Name: m.Name, Tags: m.Tags, Patroni: m.Pgregent == "", Voteless: m.NoVote,
+		one := policy.Peer{Name: m.Name, Tags: m.Tags, Patroni: m.Pgregent == "", VoterStateLost: m.NoVote,
 			Connected: p.server.connected(m.Name)}
 		if m.APIURL == "" {
-			one.Asked = true // It cannot be polled, so the election does not wait for it.
+			one.Polled = true // It cannot be polled, so the election does not wait for it.
 		} else if a, ok := p.answers[m.Name]; ok {
 			connected := one.Connected
-			one = rest.Answer{Member: m.Name, Status: a.status, Err: a.err}.Peer(m)
+			one = rest.PollResult{Member: m.Name, Status: a.status, Err: a.err}.Peer(m)
 			one.Age, one.Connected = now-a.sent, connected
 		}
 		peers = append(peers, one)
@@ -175,7 +175,7 @@ type probeResult struct {
 	member string
 	sent   time.Duration
 	limit  time.Duration // the timeout used
-	got    postgres.Line
+	got    postgres.TimelineInfo
 	err    error
 	asked  bool
 	// compared reports whether the member's timeline was compared with the local one.
@@ -210,7 +210,7 @@ func (p *peers) probe(ctx context.Context, member string, made cluster.Promotion
 	case err != nil:
 		return
 	}
-	from.Compare = made.ID != "" && made.Maker() == member
+	from.Compare = made.ID != "" && made.Member() == member
 	limit := probeTimeout
 	if p.lastProbe.member == member && errors.Is(p.lastProbe.err, context.DeadlineExceeded) {
 		// A new leader is flooded with connections, and a retry queues again.
@@ -231,7 +231,7 @@ func (p *peers) probe(ctx context.Context, member string, made cluster.Promotion
 			p.lastProbe = probeResult{member: member, sent: sent, limit: limit, got: got, err: err, asked: true,
 				compared: from.Compare}
 			p.lastProbe.ahead = err == nil && !got.Replica && end.Timeline == got.Position.Timeline && end.LSN > got.Position.LSN
-			if from.Compare && err == nil && !got.Replica && got.Same == made.Timeline {
+			if from.Compare && err == nil && !got.Replica && got.MatchingTimeline == made.Timeline {
 				p.lastProbe.shares = made.ID
 			}
 			p.noteMajor(err)
@@ -248,7 +248,7 @@ func (p *peers) shares(made cluster.Promotion) bool {
 }
 
 // lastTimelineInfo returns the result of the last probe.
-func (p *peers) lastTimelineInfo() postgres.Line { return p.lastProbe.got }
+func (p *peers) lastTimelineInfo() postgres.TimelineInfo { return p.lastProbe.got }
 
 // resetProbe discards the last probe and any in progress, after the local data or the upstream has been replaced.
 func (p *peers) resetProbe() { p.lastProbe, p.probing = probeResult{}, probeID{} }
@@ -258,16 +258,16 @@ func (p *peers) dataReplaced() { p.lastProbe.ahead = false }
 
 // recordRemote records the remote cluster's position and reachability, against which a promotion of the standby cluster
 // is checked.
-func (p *peers) recordRemote(got postgres.Line, err error) {
+func (p *peers) recordRemote(got postgres.TimelineInfo, err error) {
 	switch {
 	case err == nil:
-		p.Remote = cluster.Outside{End: got.Position.LSN, Replica: got.Replica}
+		p.Remote = cluster.RemoteStatus{End: got.Position.LSN, Replica: got.Replica}
 		if !got.Replica {
 			got.Host = ""
 		}
 		p.config.setFallbackHost(got.Host)
-	case p.Remote.Silent.IsZero():
-		p.Remote.Silent = p.host.Date().Truncate(time.Second)
+	case p.Remote.UnreachableSince.IsZero():
+		p.Remote.UnreachableSince = p.host.Date().Truncate(time.Second)
 	}
 }
 
@@ -284,23 +284,23 @@ func (p *peers) noteMajor(err error) {
 	}
 }
 
-func (p *peers) lineView(now time.Duration) policy.Line {
+func (p *peers) lineView(now time.Duration) policy.TimelineInfo {
 	l := p.lastProbe
 	if !l.asked {
-		return policy.Line{}
+		return policy.TimelineInfo{}
 	}
-	v := policy.Line{Member: l.member, Age: now - l.sent, Known: l.err == nil, Compared: l.compared}
+	v := policy.TimelineInfo{Member: l.member, Age: now - l.sent, Known: l.err == nil, Compared: l.compared}
 	if l.err != nil {
 		v.Problem = l.err.Error()
 		return v
 	}
 	v.Ahead = l.ahead
 	v.SystemID, v.Replica = l.got.SystemID, l.got.Replica
-	v.Branch, v.Other = cluster.Branch{History: l.got.History, End: l.got.Position}, l.got.Other
+	v.Branch, v.ConflictingTimeline = cluster.Branch{History: l.got.History, End: l.got.Position}, l.got.ConflictingTimeline
 	// If the member holds the lease, the lease metadata identifies its promotions.
 	if r, _, ok, _ := p.lease.Record(); ok && r.Holder == l.member {
 		if note, ok := p.lease.note(); ok {
-			v.Branch.Promotions = note.Line()
+			v.Branch.Promotions = note.Lineage()
 		}
 	}
 	return v

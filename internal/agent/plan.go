@@ -68,11 +68,11 @@ type Plan struct {
 // passed on the command line are known to need a restart; the others are reported as a reload, with a caveat.
 func PlanChange(local postgres.Settings, old, new map[string]any, role string, server map[string]Parameter) Plan {
 	var p Plan
-	for _, f := range cluster.Refused(old, new) {
+	for _, f := range cluster.ValidateChange(old, new) {
 		p.Refused = append(p.Refused, f.Text)
 	}
-	old = cluster.Usable(old, nil)
-	new = cluster.Usable(new, old)
+	old = cluster.EffectiveConfig(old, nil)
+	new = cluster.EffectiveConfig(new, old)
 	before, after := cluster.ParseDynamic(old), cluster.ParseDynamic(new)
 	p.Warnings = append(slices.Clone(after.Warnings), after.Unsupported...)
 	was := mergeSettings(local, before.PostgreSQL).For(role)
@@ -112,13 +112,13 @@ func namesOf[V any](a, b map[string]V) []string {
 // effectOf determines the effect of one parameter from the server's description of it.
 func effectOf(name, value string, given bool, server map[string]Parameter) (Effect, string) {
 	row, known := server[strings.ToLower(name)]
-	if h, ok := postgres.HeldParameter(name); ok {
+	if h, ok := postgres.ForcedParameter(name); ok {
 		return EffectNone, fmt.Sprintf("it is always %s: %s", h.Value, h.Why)
 	}
 	if d, ok := postgres.ProtectedParameter(name); ok {
 		switch {
 		case !given:
-			value, given = d.Default, true
+			value = d.Default
 		case !d.Accept(value):
 			why := fmt.Sprintf("%s is not accepted, %s is used", value, d.Default)
 			if known && sameSetting(row, d.Default) {

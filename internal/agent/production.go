@@ -21,8 +21,8 @@ import (
 
 func newNode(c Config) *Node {
 	host := newGoroutineHost(c.Clock)
-	client, disk := c.client(), dirDisk{state: c.StateDir, data: c.Postgres.Places().DataDir, writeCopy: writeBeside}
-	return NewOn(c, Surroundings{
+	client, disk := c.client(), dirDisk{state: c.StateDir, data: c.Postgres.Paths().DataDir, writeCopy: writeBeside}
+	return NewOn(c, Deps{
 		Host: host, Store: storeAdapter{client, host}, Postgres: postgresAdapter{c.Postgres, host},
 		Peers:   peersAdapter{c.Peers, host},
 		Machine: &machine{cfg: c, host: host}, Scripts: c.Scripts, Disk: diskAdapter{disk, host}, Votes: disk,
@@ -76,7 +76,7 @@ func (m *machine) OpenGuard(ctx context.Context) (Guard, error) {
 		return guardAdapter{g, m.host}, nil
 	}
 	options := m.cfg.Fence
-	options.DataDir = m.cfg.Postgres.Places().DataDir
+	options.DataDir = m.cfg.Postgres.Paths().DataDir
 	return callValue(m.host, func() (Guard, error) {
 		if err := os.MkdirAll(m.cfg.StateDir, 0o700); err != nil {
 			return nil, fmt.Errorf("the state folder cannot be made: %w; the folder above it and the data directory has to be there and belong to the user of this program", err)
@@ -110,12 +110,12 @@ func (m *machine) Listen(ctx context.Context, g Guard, noticed func(fence.Event)
 func (m *machine) GuardAlive(pid int) bool { return fence.Alive(pid) }
 
 func (m *machine) FindPostmaster() (pid int, ok bool) {
-	m.host.Call(func() { pid, ok = fence.FindPostmaster(m.cfg.Postgres.Places().DataDir) })
+	m.host.Call(func() { pid, ok = fence.FindPostmaster(m.cfg.Postgres.Paths().DataDir) })
 	return pid, ok
 }
 
-func (m *machine) EndAll() error {
-	return callErr(m.host, func() error { return fence.EndAll(m.cfg.Postgres.Places().DataDir, m.cfg.Fence.Program) })
+func (m *machine) KillAll() error {
+	return callErr(m.host, func() error { return fence.KillAll(m.cfg.Postgres.Paths().DataDir, m.cfg.Fence.Program) })
 }
 
 // dirDisk is the Disk used in production. Files are in the state directory, except dynamicFile, which is in the data

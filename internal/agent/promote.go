@@ -90,7 +90,7 @@ func (n *Node) recordIntent(ctx context.Context, t *task, in intent) error {
 			return errReplaced // For example by a fence. Nothing is promoted, so no intent is needed.
 		}
 		n.lineage.settleIntent() // An earlier attempt may have succeeded.
-		if s := n.server.Status; !s.Answered || s.Role != postgres.RoleReplica || s.Position() != in.From {
+		if s := n.server.Status; !s.Responding || s.Role != postgres.RoleReplica || s.Position() != in.From {
 			return fmt.Errorf("%w (%v): it is at %v", errMoved, in.From, s.Position())
 		}
 		return n.lineage.recordIntent(in)
@@ -120,7 +120,7 @@ func (n *Node) awaitIntent(ctx context.Context) {
 // time this node leaves the lease to other members.
 func (n *Node) refusedPromotion() string {
 	l := n.tasks.Last
-	if l.Kind != policy.TaskPromote || !l.Impossible || n.host.Now()-l.at >= n.config.TTL {
+	if l.Kind != policy.TaskPromote || !l.Permanent || n.host.Now()-l.at >= n.config.TTL {
 		return ""
 	}
 	return l.Failed

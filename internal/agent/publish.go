@@ -53,7 +53,7 @@ func (t *publisher) notify(action callbacks.Action, role string, epoch uint64) {
 		t.role = role
 		t.WasPrimary = role == cluster.RolePrimary || role == cluster.RoleDemoted
 	}
-	t.callbacks.Call(callbacks.Event{Action: action, Role: role, Scope: t.cfg.Scope, Member: t.cfg.Name, Epoch: epoch})
+	t.callbacks.Notify(callbacks.Event{Action: action, Role: role, Scope: t.cfg.Scope, Member: t.cfg.Name, Epoch: epoch})
 }
 
 // dataCopied records that this process cloned the data from a remote cluster.
@@ -76,7 +76,7 @@ func (t *publisher) startedReplica(role string) {
 }
 
 // leadsUntil notifies the callbacks of when the leadership ends unless it is renewed.
-func (t *publisher) leadsUntil(until time.Time) { t.callbacks.Renewed(until) }
+func (t *publisher) leadsUntil(until time.Time) { t.callbacks.LeaseRenewed(until) }
 
 // joined notifies the callbacks of a role that no task has reported: a server that was already running when the agent
 // started, a promotion that completed after its task gave up, or a change of the standby leader.
@@ -130,7 +130,7 @@ func (n *Node) publish(ctx context.Context) {
 			}
 		}
 	}
-	if epoch, leads := n.lease.Open(); n.tasks.Current == nil && n.server.Answered {
+	if epoch, leads := n.lease.Open(); n.tasks.Current == nil && n.server.Responding {
 		n.publisher.joined(n.roleName(n.server.Role), epoch, leads)
 		n.resumeBootstrap(ctx)
 	}
@@ -144,7 +144,7 @@ func (n *Node) publish(ctx context.Context) {
 	n.slots.reconcile(ctx)
 	if role, up := n.runsAs(); role != postgres.RoleUnknown {
 		settings := n.config.Settings.For(n.roleName(role))
-		settings.ClientsOut = n.lineage.ClientsOut && role == postgres.RolePrimary
+		settings.RejectClients = n.lineage.ClientsOut && role == postgres.RolePrimary
 		n.postgres.reconcileSettings(ctx, settings, role, up, func() {
 			epoch := uint64(0)
 			if role == postgres.RolePrimary {
@@ -188,7 +188,7 @@ func (n *Node) dropSyncKeyOps() []dcs.Op {
 // leaderKeys returns the writes of the leader's changed keys, which are sent with a renewal.
 func (n *Node) leaderKeys() []dcs.Op {
 	ops := append(n.memberKey(), n.dropSyncKeyOps()...)
-	if !n.server.Answered || n.server.Role != postgres.RolePrimary && !n.config.StandbyCluster {
+	if !n.server.Responding || n.server.Role != postgres.RolePrimary && !n.config.StandbyCluster {
 		return ops
 	}
 	if op := dcs.Put(cluster.KeyStatus, cluster.EncodeStatus(n.slots.status())); n.publisher.changed(op) {
@@ -231,7 +231,7 @@ func (n *Node) member() cluster.Member {
 		m.Outside = n.peers.Remote
 	}
 	m.ScheduledRestart = n.requests.scheduledKey()
-	if !s.Answered {
+	if !s.Responding {
 		return m
 	}
 	m.Location, m.Timeline = s.Position().LSN, s.Timeline
@@ -251,7 +251,7 @@ func (n *Node) stateAndRole() (state, role string) {
 		role = cluster.RoleUninitialized
 	case s.RunsAsPrimary():
 		role = cluster.RolePrimary
-	case !s.Answered && (s.Control.State == postgres.ControlShutDown ||
+	case !s.Responding && (s.Control.State == postgres.ControlShutDown ||
 		s.Control.State == postgres.ControlInProduction):
 		role = cluster.RoleDemoted
 	}
@@ -276,7 +276,7 @@ func (n *Node) stateAndRole() (state, role string) {
 		return cluster.StateStopping, role
 	}
 	switch {
-	case s.Answered, s.RunsAsPrimary():
+	case s.Responding, s.RunsAsPrimary():
 		return cluster.StateRunning, role
 	case s.LockedOut != "":
 		return cluster.StateUnknown, role

@@ -92,7 +92,7 @@ func (r *reachability) watches(m cluster.Member) bool {
 	return i >= 0 && r.store.Members[i].Name == r.cfg.Name
 }
 
-func (r *reachability) recordResults(asked []cluster.Member, got []rest.Answer, at time.Duration) {
+func (r *reachability) recordResults(asked []cluster.Member, got []rest.PollResult, at time.Duration) {
 	r.asking = false
 	for i, m := range asked {
 		t := pollResult{url: m.APIURL, at: at}

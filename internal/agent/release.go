@@ -32,9 +32,9 @@ func (n *Node) release(ctx context.Context, a policy.Release, proof fence.Proof)
 	n.closeEpoch()
 	n.publisher.released(n.lease.epoch()) // Whether or not the DCS responds, another member may take over at once.
 	note, _ := n.lease.note()
-	if p, b := note.Promotion, n.lineage.branch(); p.ID != "" && p.Maker() == n.cfg.Name && !n.lineage.ordered(p.ID) &&
+	if p, b := note.Promotion, n.lineage.branch(); p.ID != "" && p.Member() == n.cfg.Name && !n.lineage.ordered(p.ID) &&
 		b.End.Timeline != 0 && b.End.Timeline < p.Timeline {
-		note = note.Without() // The announced promotion never happened. No member may follow it or be compared with it.
+		note = note.WithoutPromotion() // The announced promotion never happened. No member may follow it or be compared with it.
 	}
 	note = n.standbyNote(note)
 	note.Target, note.End = a.Target, a.End

@@ -22,7 +22,7 @@ func (n *Node) renew(ctx context.Context, a policy.Renew) error {
 	}
 	// After a pause, the lease stays unbounded for one more renewal if the previous renewal is too old to serve as a
 	// deadline.
-	n.lease.Endless(n.config.Pause || n.lease.unbounded() &&
+	n.lease.SetPaused(n.config.Pause || n.lease.unbounded() &&
 		n.lease.Deadline()-n.host.Now() < lease.Validity(n.lease.leaseTTL())/2)
 	ttl := n.lease.recordTTL()
 	if t := n.tasks.Current; t != nil && t.clientsPaused && !t.finishedRunning {
@@ -47,7 +47,7 @@ func (n *Node) renew(ctx context.Context, a policy.Renew) error {
 		return err
 	}
 	n.publisher.wrote(ops)
-	n.applySnapshot(n.store.Snap.After(step.Txn, res), sent)
+	n.applySnapshot(n.store.Snap.Apply(step.Txn, res), sent)
 	n.store.awaitEcho(true)
 	if err := n.lease.extend(ctx, deadline, sent); err != nil {
 		return err
@@ -80,20 +80,20 @@ func (n *Node) pauseClients(ctx context.Context) {
 func (n *Node) leaderNote(announce cluster.Promotion) json.RawMessage {
 	note, ok := n.lease.note()
 	if !ok {
-		note = cluster.Note{}
+		note = cluster.LeaseMetadata{}
 	}
 	changed := note.Target != "" || note.End.LSN != 0
 	note.Target, note.End = "", wal.Position{}
 	last := note
 	note = n.standbyNote(note)
-	changed = changed || last.Follows != note.Follows || !last.SameLine(note)
+	changed = changed || last.StandbyLeader != note.StandbyLeader || !last.SameLineage(note)
 	if announce.ID != "" {
-		note, changed = note.With(announce, n.lineage.branch()), true
+		note, changed = note.WithPromotion(announce, n.lineage.branch()), true
 	}
-	if n.server.Answered && n.server.Role == postgres.RolePrimary {
+	if n.server.Responding && n.server.Role == postgres.RolePrimary {
 		for _, p := range n.lineage.Promotions {
 			if p.Timeline == n.server.Timeline && p != note.Promotion {
-				note, changed = note.With(p, n.lineage.branch()), true
+				note, changed = note.WithPromotion(p, n.lineage.branch()), true
 			}
 		}
 	}
@@ -115,11 +115,11 @@ func (n *Node) leaderNote(announce cluster.Promotion) json.RawMessage {
 
 // standbyNote adapts the metadata if this node follows a remote cluster, or has its data from one and no member has
 // been promoted since. Otherwise it returns note unchanged.
-func (n *Node) standbyNote(note cluster.Note) cluster.Note {
-	still := n.lineage.Outside && (note.Follows || note.Promotion.ID == "")
+func (n *Node) standbyNote(note cluster.LeaseMetadata) cluster.LeaseMetadata {
+	still := n.lineage.Outside && (note.StandbyLeader || note.Promotion.ID == "")
 	if (n.config.StandbyCluster || still) && n.server.Role != postgres.RolePrimary {
 		receives := n.server.Streaming && n.server.upstream() == cluster.RemotePrimary || n.config.Remote.Host == ""
-		return note.Of(n.lineage.branch(), receives)
+		return note.ForStandbyLeader(n.lineage.branch(), receives)
 	}
 	return note
 }

@@ -31,7 +31,7 @@ type replayWatch struct {
 func (n *Node) reportPausedReplay() {
 	s := &n.server
 	now := n.host.Now()
-	paused := s.Answered && s.ReplayPaused && s.Streaming && s.TooLow == "" && !s.Control.Restore.Prepared
+	paused := s.Responding && s.ReplayPaused && s.Streaming && s.InsufficientParameter == "" && !s.Control.Restore.Prepared
 	if !s.replay.paused {
 		s.replay.pausedSince = now
 	}
@@ -52,7 +52,7 @@ func (n *Node) reportPausedReplay() {
 func (n *Node) unblockStreaming(ctx context.Context) {
 	s := &n.server
 	now := n.host.Now()
-	disconnected := s.Answered && s.Role == postgres.RoleReplica && !s.Streaming && n.store.Leader.Name != ""
+	disconnected := s.Responding && s.Role == postgres.RoleReplica && !s.Streaming && n.store.Leader.Name != ""
 	if !disconnected || s.Received <= s.Replayed {
 		s.replay.position = 0
 		n.problems.set("replay", "")
@@ -72,7 +72,7 @@ func (n *Node) unblockStreaming(ctx context.Context) {
 	if n.config.SynchronousMode == "" || n.config.Pause {
 		return
 	}
-	required := n.config.SynchronousModeStrict && !n.cfg.Tags.NoSync() || n.store.Sync.Votes(n.cfg.Name)
+	required := n.config.SynchronousModeStrict && !n.cfg.Tags.NoSync() || n.store.Sync.IsVoter(n.cfg.Name)
 	if !required || now < s.replay.nextUnblock {
 		return
 	}

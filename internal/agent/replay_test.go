@@ -19,7 +19,7 @@ func TestPausedReplayIsReported(t *testing.T) {
 		reported := func() bool { return standby.says("pg_wal_replay_resume") }
 
 		standby.fake.Update(func(s *postgrestest.FakeState) { s.ReplayPaused = true })
-		time.Sleep(5 * time.Second)
+		<-time.After(5 * time.Second) // fake time
 		require.False(t, reported(), "a short pause is not a problem")
 		b.until("the pause is reported", 20*time.Second, reported)
 		standby.fake.Update(func(s *postgrestest.FakeState) { s.ReplayPaused = false })
@@ -35,9 +35,9 @@ func TestStalledReplayOfDisconnectedStandbyIsReported(t *testing.T) {
 		standby := b.replica()
 		reported := func() bool { return standby.says("replay is not advancing") }
 
-		standby.fake.Update(func(s *postgrestest.FakeState) { s.Cut, s.ReplayLag = true, 100 })
+		standby.fake.Update(func(s *postgrestest.FakeState) { s.Partitioned, s.ReplayLag = true, 100 })
 		b.until("the stall is reported", 20*time.Second, reported)
-		standby.fake.Update(func(s *postgrestest.FakeState) { s.Cut, s.ReplayLag = false, 0 })
+		standby.fake.Update(func(s *postgrestest.FakeState) { s.Partitioned, s.ReplayLag = false, 0 })
 		b.until("the problem is cleared", 10*time.Second, func() bool { return !reported() })
 	})
 }

@@ -53,31 +53,31 @@ func (n *Node) sendReport(v policy.View, d policy.Decision) {
 	r := &rest.Report{
 		PgregentStatus: rest.PgregentStatus{
 			Instance: n.deps.Instance, Version: n.cfg.Version, Reason: string(d.Reason), Detail: d.Detail,
-			Unfit: cmp.Or(v.Self.Unfit, v.Self.Yields), Yields: v.Self.Unfit == "" && v.Self.Yields != "",
+			Ineligible: cmp.Or(v.Self.Ineligible, v.Self.StepDown), Yields: v.Self.Ineligible == "" && v.Self.StepDown != "",
 			Problems: n.problems.all(), Epoch: v.Lease.Epoch,
 			Promotions: v.Server.Branch.Promotions, End: v.Server.Branch.End, WasPrimary: v.Server.WasPrimary,
 			Replayed: s.Replayed, Reading: s.Reading, Slots: slots, Archived: archived, Fence: n.guard.fenceReport(),
 		},
 		Name: n.cfg.Name, Scope: n.cfg.Scope, Tags: n.cfg.Tags,
-		State: state, Role: role, Server: s, LookedAt: n.host.Date().Add(-n.server.age()),
+		State: state, Role: role, Server: s, ObservedAt: n.host.Date().Add(-n.server.age()),
 		SystemID: n.store.Initialize.SystemID,
 		Cluster:  n.store.Cluster, Snapshot: n.store.Snap, ClusterAt: n.store.Date,
 		ClusterFresh: n.store.Seen && n.store.Err == nil, StoreError: n.store.errorText(), TTL: n.config.TTL,
 		LoopWait: n.config.LoopWait, MaxLag: n.config.MaximumLagOnFailover,
 		Paused: n.config.Pause, FailsafeEnabled: n.config.FailsafeMode,
 		Unlocked: n.store.Leader.Name == "", PendingRestart: s.PendingRestart, LoopAt: n.host.Date(),
-		LeaseLeft: v.Lease.Left, Counters: maps.Clone(n.counters),
+		LeaseLeft: v.Lease.Remaining, Counters: maps.Clone(n.counters),
 		Operations: n.trace.Operations, Histograms: n.trace.Histograms,
 	}
 	r.CertificateExpiry = n.cfg.CertificateExpiry
 	n.lease.describeWrites(r)
-	r.MissesLeader, r.LeaderHeard = v.Lease.HolderSilent > 0, n.eventLog.lastContact(n.store.Leader.Name)
+	r.MissesLeader, r.LeaderHeard = v.Lease.HolderUnreachableFor > 0, n.eventLog.lastContact(n.store.Leader.Name)
 	r.RolledBack = policy.RolledBack(v)
-	if v.Server.Barred {
-		r.Barred = n.revocation.DisconnectedFrom
+	if v.Server.Disconnected {
+		r.DisconnectedFrom = n.revocation.DisconnectedFrom
 	}
 	r.Failsafe = n.failsafe.status(v.Failsafe)
-	r.FailsafeActive = v.Failsafe.Enough && (v.Store.Failed || policy.Overdue(v)) || v.Failsafe.PromisedTo != ""
+	r.FailsafeActive = v.Failsafe.Extended && (v.Store.Failed || policy.RenewalOverdue(v)) || v.Failsafe.GrantedTo != ""
 	if r.SystemID == "" {
 		r.SystemID = s.Control.SystemID
 	}
@@ -93,8 +93,8 @@ func (n *Node) sendReport(v policy.View, d policy.Decision) {
 		r.Task, r.Progress = n.taskName(), n.tasks.Current.progress.Load()
 	}
 	// The lease may have been released during this cycle.
-	if _, open := n.lease.Open(); open && v.Lease.Open && v.Lease.Verdict == policy.VerdictMine && v.Lease.Left > 0 {
-		r.IsLeader, r.LeaderUntil = true, n.host.Date().Add(v.Lease.Left)
+	if _, open := n.lease.Open(); open && v.Lease.Open && v.Lease.Verdict == policy.VerdictMine && v.Lease.Remaining > 0 {
+		r.IsLeader, r.LeaderUntil = true, n.host.Date().Add(v.Lease.Remaining)
 		if n.config.Pause {
 			r.LeaderUntil = n.host.Date().Add(time.Hour)
 		}
@@ -105,7 +105,7 @@ func (n *Node) sendReport(v policy.View, d policy.Decision) {
 
 // logProblem describes a blocked log handler, or returns "".
 func logProblem(log *slog.Logger) string {
-	if !logqueue.Stuck(log) {
+	if !logqueue.Stalled(log) {
 		return ""
 	}
 	return "nobody takes the log of this node, and lines of it will be lost: look at what reads it, or at its disk (in a Go program: at the handler of Config.Log)"
@@ -142,7 +142,7 @@ func actionNames(as []policy.Action) []string {
 }
 
 // recordDecision stores a decision record.
-func (r *report) recordDecision(q policy.Question, d policy.Decision, failed string, began time.Duration, date time.Time,
+func (r *report) recordDecision(q policy.Input, d policy.Decision, failed string, began time.Duration, date time.Time,
 	ended *rest.Operation) {
 	took := r.host.Now() - began
 	r.counters.timed("loop_turns_total", "loop_seconds_total", "", took, nil)
@@ -203,9 +203,9 @@ func (n *Node) reportRestore(v policy.View, d policy.Decision) {
 	switch {
 	case d.Reason == policy.ReasonRestored:
 		n.problems.set(subject, d.Detail)
-	case v.Last.Kind == policy.TaskStartReplica && v.Last.Failed != "" && r.Here && r.Prepared:
-		n.problems.set(subject, "the recovery that was prepared in the data directory does not begin: "+v.Last.Failed)
-	case !r.Here || d.Reason == policy.ReasonTaking:
+	case v.LastTask.Kind == policy.TaskStartReplica && v.LastTask.Failed != "" && r.Present && r.Prepared:
+		n.problems.set(subject, "the recovery that was prepared in the data directory does not begin: "+v.LastTask.Failed)
+	case !r.Present || d.Reason == policy.ReasonAcquiring:
 		n.problems.set(subject, "")
 	}
 }

@@ -120,7 +120,7 @@ func (f *requestFilter) update(state *filterState) {
 }
 
 // checkGrant returns an error if the request cannot come from a lease holder.
-func (f *requestFilter) checkGrant(q lease.PromiseRequest) error {
+func (f *requestFilter) checkGrant(q lease.GrantRequest) error {
 	return f.check("grant", q.Holder, func(s *filterState, now time.Duration) error { return s.checkGrant(q, now) })
 }
 
@@ -169,7 +169,7 @@ func (s *filterState) checkSenderAndEpoch(sender string, epoch uint64) error {
 	return nil
 }
 
-func (s *filterState) checkGrant(q lease.PromiseRequest, now time.Duration) error {
+func (s *filterState) checkGrant(q lease.GrantRequest, now time.Duration) error {
 	if err := s.checkSenderAndEpoch(q.Holder, q.Stamp.Epoch); err != nil {
 		return err
 	}

@@ -18,7 +18,7 @@ func TestForgedRequestsAreLogged(t *testing.T) {
 		stamp := lease.Stamp{Epoch: 2, Counter: 1}
 		for want := 1; want <= 2; want++ {
 			for range 50 {
-				q := lease.PromiseRequest{Holder: "intruder", Nonce: "n", Stamp: stamp, TTL: lease.Seconds(time.Second)}
+				q := lease.GrantRequest{Holder: "intruder", Nonce: "n", Stamp: stamp, TTL: lease.Seconds(time.Second)}
 				require.False(t, n.node.Promise(q).Yes)
 				require.False(t, n.node.Vote(lease.VoteRequest{Taker: "intruder", Stamp: stamp}).Yes)
 				_, err := n.node.Accept("intruder")

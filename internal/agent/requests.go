@@ -47,17 +47,17 @@ type pendingReinit struct {
 // view adds the pending requests to the policy's view.
 func (w *requests) view(v *policy.View) {
 	if r := w.restart; r != nil && !r.begun {
-		v.Restart = &policy.RestartRequest{Role: r.Role, Below: r.Below, Pending: r.Pending}
+		v.Restart = &policy.RestartRequest{Role: r.Role, BelowVersion: r.Below, Pending: r.Pending}
 	}
 	if r := w.Scheduled; r != nil {
 		started := w.server.PostmasterStart
 		v.Scheduled = &policy.RestartRequest{
-			In: r.At.Sub(w.host.Date()), Role: r.Role, Below: r.Below, Pending: r.Pending,
-			Happened: w.server.Answered && !started.IsZero() && !r.started.IsZero() && !started.Equal(r.started),
+			In: r.At.Sub(w.host.Date()), Role: r.Role, BelowVersion: r.Below, Pending: r.Pending,
+			AlreadyRestarted: w.server.Responding && !started.IsZero() && !r.started.IsZero() && !started.Equal(r.started),
 		}
 	}
 	if r := w.Reinit; r != nil {
-		v.Reinit = &policy.ReinitRequest{Force: r.Force, FromLeader: r.FromLeader, Copying: r.copying}
+		v.Reinit = &policy.ReinitRequest{Force: r.Force, FromLeader: r.FromLeader, CloneStarted: r.copying}
 	}
 }
 

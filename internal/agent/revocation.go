@@ -156,22 +156,22 @@ func (r *revocation) evaluate(v *policy.View, c policy.Config) {
 	record, _, ok, _ := r.lease.Record()
 	// A lease without a deadline is never taken over, and its holder may never renew it, so a replica could stay
 	// disconnected forever.
-	r.monitoring = ok && !record.Endless && policy.Listens(*v, c) && r.commitsWait()
+	r.monitoring = ok && !record.Paused && policy.MonitorsLeader(*v, c) && r.commitsWait()
 	if !r.monitoring {
 		r.lease.Revoke(false)
 		return
 	}
-	v.Lease.HolderSilent = r.unreachableFor()
-	v.Server.Barred = r.DisconnectedFrom == record.Stamp() && r.server.Answered && r.server.seenSince(r.at)
+	v.Lease.HolderUnreachableFor = r.unreachableFor()
+	v.Server.Disconnected = r.DisconnectedFrom == record.Stamp() && r.server.Responding && r.server.seenSince(r.at)
 	for i := range v.Peers {
 		p := &v.Peers[i]
-		p.Barred = p.Answered && r.peers.barred(p.Name) == record.Stamp()
+		p.Disconnected = p.Reachable && r.peers.barred(p.Name) == record.Stamp()
 	}
 	revoked := policy.Revoked(*v, c)
 	r.lease.Revoke(revoked)
 	if revoked {
 		v.Lease = r.lease.leaseView(v.Now)
-		v.Lease.HolderSilent = r.unreachableFor()
+		v.Lease.HolderUnreachableFor = r.unreachableFor()
 	}
 }
 
@@ -197,7 +197,7 @@ func (n *Node) beginStopStreaming(ctx context.Context) {
 	record, _, _, _ := n.lease.Record()
 	stamp, settings := record.Stamp(), n.postgres.settingsOf(postgres.RoleReplica,
 		n.config.Settings.For(n.roleName(postgres.RoleReplica)))
-	n.tasks.start(ctx, policy.TaskBar, record.Holder, func(ctx context.Context, _ *task) error {
+	n.tasks.start(ctx, policy.TaskDisconnect, record.Holder, func(ctx context.Context, _ *task) error {
 		var err error
 		n.host.Call(func() { err = n.failsafe.loadedVoter().bar(stamp) })
 		if err != nil {

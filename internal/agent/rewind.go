@@ -11,17 +11,17 @@ import (
 )
 
 // rewind preserves the WAL that would be lost and then runs pg_rewind.
-func (n *Node) rewind(ctx context.Context, src postgres.Source, fork, end wal.Position, note cluster.Note) error {
+func (n *Node) rewind(ctx context.Context, src postgres.Source, fork, end wal.Position, note cluster.LeaseMetadata) error {
 	was := n.peers.lastTimelineInfo() // It was compared with the data that is about to be replaced.
 	defer n.postgres.lock()()
 	n.trace.step(stepSetAside)
-	loss, err := n.postgres.SetAside(ctx, fork, end)
+	loss, err := n.postgres.PreserveDivergedWAL(ctx, fork, end)
 	if err != nil {
 		return fmt.Errorf("the WAL that the leader lacks could not be set aside, so nothing was rewound: %w", err)
 	}
 	n.log.Warn("WAL that the leader lacks is set aside before the rewind",
 		"fork", loss.Fork.String(), "end", loss.End.String(), "bytes", loss.Bytes, "saved_to", loss.SavedTo)
-	n.eventLog.recordDivergence(ctx, &events.Aside{Fork: loss.Fork, End: loss.End, Bytes: int64(loss.Bytes),
+	n.eventLog.recordDivergence(ctx, &events.Divergence{Fork: loss.Fork, End: loss.End, Bytes: int64(loss.Bytes),
 		SavedTo: loss.SavedTo})
 	n.trace.step(stepRewind)
 	if err := n.postgres.Rewind(ctx, src); err != nil {
@@ -29,18 +29,18 @@ func (n *Node) rewind(ctx context.Context, src postgres.Source, fork, end wal.Po
 	}
 	// pg_rewind relies on checkpoints. If the leader has made none since its promotion, pg_rewind does nothing and
 	// reports success. Trusting that would mistake the local WAL for the leader's (hazards B10, B11).
-	if tip := n.server.observeNow(ctx).Control.TimelineHistory.Tip; !src.Outside && tip != 0 &&
+	if tip := n.server.observeNow(ctx).Control.TimelineHistory.Tip; !src.Remote && tip != 0 &&
 		tip < note.Promotion.Timeline {
 		return fmt.Errorf("pg_rewind has changed nothing: the WAL here is still on timeline %d, and that of %s on %d",
 			tip, src.Name, note.Promotion.Timeline)
 	}
 	return n.inLoop(ctx, func() error {
 		n.counters["rewound_bytes"] += float64(loss.Bytes)
-		if src.Outside {
+		if src.Remote {
 			n.peers.resetProbe()
 			return n.lineage.replacedFromRemote(note, was)
 		}
-		return n.lineage.replaced(note.Line())
+		return n.lineage.replaced(note.Lineage())
 	})
 }
 

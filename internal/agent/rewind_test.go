@@ -41,11 +41,11 @@ func TestRewindWithoutEffect(t *testing.T) {
 		}
 		b.until("healthy", 20*time.Second, b.healthy)
 		old, other := b.leader(), b.replica()
-		other.fake.Update(func(s *postgrestest.FakeState) { s.Cut = true })
+		other.fake.Update(func(s *postgrestest.FakeState) { s.Partitioned = true })
 		require.True(t, old.fake.Write(1000))
 		old.store.Inject(memory.Hang, 0)
 		b.until("the other leads", time.Minute, func() bool { return b.leader() == other })
-		other.fake.Update(func(s *postgrestest.FakeState) { s.Cut = false })
+		other.fake.Update(func(s *postgrestest.FakeState) { s.Partitioned = false })
 		old.store.Clear()
 		b.until("the old leader follows", time.Minute, b.healthy)
 		require.Contains(t, old.logged.String(),

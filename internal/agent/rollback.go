@@ -44,7 +44,7 @@ func (r *rollback) observe() {
 		r.flushed = wal.Position{}
 		r.unconfirmed = false
 	}
-	if !s.Answered {
+	if !s.Responding {
 		return
 	}
 	at := s.Position()
@@ -83,7 +83,7 @@ func (r *rollback) overwrittenEnd() wal.Position {
 // view returns the policy's view of r.
 func (r *rollback) view() policy.Rollback {
 	s := r.server.Status
-	standby := s.Answered && s.Role == postgres.RoleReplica
+	standby := s.Responding && s.Role == postgres.RoleReplica
 	return policy.Rollback{
 		Flushed:     r.flushed,
 		Verified:    standby && !r.verifiedStart.IsZero() && r.verifiedStart.Equal(s.PostmasterStart),
@@ -105,12 +105,12 @@ func (r *rollback) record(v policy.View, d policy.Decision) {
 			r.problems.set(subject, policy.RollbackProblem(v))
 		}
 	case policy.ReasonAheadOfPrimary:
-		if record, _, ok, _ := r.lease.Record(); ok && record.Holder == v.Line.Member {
+		if record, _, ok, _ := r.lease.Record(); ok && record.Holder == v.Timeline.Member {
 			r.AheadOfEpoch = record.Epoch
 		}
 		r.lineage.markAhead(timeline)
 		r.problems.set(subject, d.Detail)
-	case policy.ReasonBusy, policy.ReasonFencing, policy.ReasonReleasing, policy.ReasonStoreSilent:
+	case policy.ReasonBusy, policy.ReasonFencing, policy.ReasonReleasing, policy.ReasonDCSUnreachable:
 	default:
 		stillAhead := r.lineage.AheadOn != 0 && v.Cluster.Leader.Name != "" && !v.Lease.Open
 		if !stillAhead {
@@ -123,9 +123,9 @@ func (r *rollback) record(v policy.View, d policy.Decision) {
 }
 
 // flushedWAL returns the positions to publish with the next write of the lease, given the published ones.
-func (r *rollback) flushedWAL(note cluster.Note, announce cluster.Promotion) cluster.FlushedWAL {
+func (r *rollback) flushedWAL(note cluster.LeaseMetadata, announce cluster.Promotion) cluster.FlushedWAL {
 	s := r.server.Status
-	if note.Follows {
+	if note.StandbyLeader {
 		return cluster.FlushedWAL{}
 	}
 	if announce.ID != "" {
@@ -144,7 +144,7 @@ func (r *rollback) flushedWAL(note cluster.Note, announce cluster.Promotion) clu
 		}
 		return f
 	}
-	if !s.Answered || s.Role != postgres.RolePrimary || !s.History.Known() || s.Control.SystemID == "" {
+	if !s.Responding || s.Role != postgres.RolePrimary || !s.History.Known() || s.Control.SystemID == "" {
 		return note.Flushed
 	}
 	f := note.Flushed.For(s.Control.SystemID).Within(s.History, wal.Position{Timeline: s.Timeline, LSN: math.MaxUint64})
@@ -166,15 +166,15 @@ func (r *rollback) flushedWAL(note cluster.Note, announce cluster.Promotion) clu
 	}
 	return f.Retain(func(name string) bool {
 		_, present := r.store.Member(name)
-		voter := r.store.Sync.Votes(name) || strings.EqualFold(r.store.Sync.Leader, name)
+		voter := r.store.Sync.IsVoter(name) || strings.EqualFold(r.store.Sync.Leader, name)
 		return name == r.cfg.Name || present || voter || r.server.connected(name)
 	})
 }
 
 // releasedNote adds to the metadata of a release what this epoch found out about lost WAL. If WAL is lost, the release
 // must not say where the WAL ends: members would conclude that reaching that position means having every commit.
-func (r *rollback) releasedNote(note cluster.Note, rolledBack bool) cluster.Note {
-	if note.Follows || r.config.StandbyCluster {
+func (r *rollback) releasedNote(note cluster.LeaseMetadata, rolledBack bool) cluster.LeaseMetadata {
+	if note.StandbyLeader || r.config.StandbyCluster {
 		return note
 	}
 	f := note.Flushed.For(r.server.Control.SystemID)
@@ -297,7 +297,7 @@ func (r *rollback) standbyPositions(ctx context.Context) []standbyPosition {
 	})
 
 	systemID := r.server.Control.SystemID
-	lines := make([]postgres.Line, len(names))
+	lines := make([]postgres.TimelineInfo, len(names))
 	var members []cluster.Member
 	pending := 0
 	for i, name := range names {
@@ -327,7 +327,7 @@ func (r *rollback) standbyPositions(ctx context.Context) []standbyPosition {
 	positions := make([]standbyPosition, len(names))
 	for i, name := range names {
 		line, agent := lines[i], agents[name]
-		p := standbyPosition{name: name, current: line.Position.LSN != 0 && !agent.Reading}
+		p := standbyPosition{name: name, current: line.Position.LSN != 0 && !agent.ReplayingLocalWAL}
 		p.branch = cluster.Branch{History: line.History, End: line.Position, Promotions: agent.Promotions}
 		if agent.End.Compare(line.Position) > 0 {
 			p.branch.History = agent.History

@@ -98,14 +98,14 @@ func TestPrePromoteRefuses(t *testing.T) {
 		f.Leader, f.Candidate = old.name, refuses.name
 		require.NoError(t, old.node.WriteFailover(t.Context(), f, nil))
 		b.until("it says why", 10*time.Second, func() bool {
-			return refuses.node.Report().Unfit == "pre_promote refused the promotion: exit status 1"
+			return refuses.node.Report().Ineligible == "pre_promote refused the promotion: exit status 1"
 		})
 		b.until("another one leads", 10*time.Second, func() bool { return b.leader() == other || b.leader() == old })
 		require.Same(t, server, refuses.fake.Process(), "the replica runs on")
 		require.EqualValues(t, 2, b.leader().fake.State().Timeline)
 		b.until("healthy", 20*time.Second, b.healthy)
 		b.until("it may lead again after a ttl", 20*time.Second, func() bool {
-			return refuses.node.Report().Unfit == ""
+			return refuses.node.Report().Ineligible == ""
 		})
 	})
 }
@@ -249,7 +249,7 @@ func TestScriptsReceiveConfiguration(t *testing.T) {
 		b.until("healthy", 20*time.Second, b.healthy)
 		for _, n := range b.nodes {
 			n.scripts.set(func(s *bubbleScripts) { require.Equal(t, "/bin/true", s.dynamic["pre_promote"], n.name) })
-			require.Empty(t, n.node.Report().Unfit)
+			require.Empty(t, n.node.Report().Ineligible)
 			require.Equal(t, cluster.StateRunning, n.node.Report().State)
 		}
 	})
@@ -277,9 +277,9 @@ func TestScriptsThatDoNotTakeTheConfiguration(t *testing.T) {
 		require.True(t, b.healthy())
 		b.ask(old.name, other.name)
 		b.until("it does not promote", 30*time.Second, func() bool {
-			return strings.Contains(other.node.Report().Unfit, "pre_promote refused the promotion")
+			return strings.Contains(other.node.Report().Ineligible, "pre_promote refused the promotion")
 		})
-		require.NotContains(t, other.node.Report().Unfit, "by the old")
+		require.NotContains(t, other.node.Report().Ineligible, "by the old")
 		other.scripts.set(func(s *bubbleScripts) { s.configure, s.prePromote = nil, nil })
 		close(release)
 		b.until("healthy", time.Minute, b.healthy)
@@ -323,7 +323,7 @@ func TestReleasedIsNoPrimary(t *testing.T) {
 			s.beforeStop = func(context.Context) error {
 				// Let the cycle publish, so that the next transaction is the release.
 				<-time.After(50 * time.Millisecond)
-				old.store.Inject(memory.Mute, 1, dcs.CallCommit)
+				old.store.Inject(memory.DropResponse, 1, dcs.CallCommit)
 				return nil
 			}
 		})
@@ -337,7 +337,7 @@ func TestReleasedIsNoPrimary(t *testing.T) {
 			return false
 		})
 		r := old.node.Report()
-		require.False(t, r.IsLeader || r.Writable || r.Server.Answered, "it leads as well: %+v", r)
+		require.False(t, r.IsLeader || r.Writable || r.Server.Responding, "it leads as well: %+v", r)
 	})
 }
 
@@ -350,7 +350,7 @@ func TestRefusedIsNoLeader(t *testing.T) {
 				// Let the cycle publish, so that the next transaction is the release.
 				<-time.After(50 * time.Millisecond)
 				close(asked)
-				refuses.store.Inject(memory.Mute, 1, dcs.CallCommit)
+				refuses.store.Inject(memory.DropResponse, 1, dcs.CallCommit)
 				return errors.New("exit status 1")
 			}
 		})

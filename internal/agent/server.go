@@ -72,8 +72,8 @@ func (s *server) ended(e fence.Event) bool {
 // whyEnded returns why PostgreSQL exited: its last fatal log entry, or else the signal that killed it.
 func (s *server) whyEnded() string {
 	switch {
-	case s.Ended != "" || s.Signal == 0:
-		return s.Ended
+	case s.ExitReason != "" || s.Signal == 0:
+		return s.ExitReason
 	case s.Signal == int(syscall.SIGKILL):
 		return "killed by signal 9, as the kernel does when memory runs out (see its log)"
 	}
@@ -104,7 +104,7 @@ func (s *server) crashLoopReason() string {
 func (s *server) noteDown(leads, runs bool) {
 	now := s.host.Now()
 	switch {
-	case !leads || runs && s.Answered:
+	case !leads || runs && s.Responding:
 		s.down = 0
 	case s.down == 0:
 		s.down = now
@@ -230,7 +230,7 @@ func (s *server) observe(ctx context.Context) {
 			return
 		}
 		if l.kicked = false; !asked {
-			look = s.postgres.Glance
+			look = s.postgres.ObserveCached
 		}
 		begun := s.host.Now()
 		l.busy = begun
@@ -267,7 +267,7 @@ func (s *server) observe(ctx context.Context) {
 
 // affectsDecision reports whether the difference between a and b can change a decision.
 func affectsDecision(a, b postgres.Status) bool {
-	return a.Answered != b.Answered || a.Role != b.Role || a.Data != b.Data || a.Timeline != b.Timeline ||
+	return a.Responding != b.Responding || a.Role != b.Role || a.Data != b.Data || a.Timeline != b.Timeline ||
 		a.Streaming != b.Streaming || a.Incomplete != b.Incomplete || a.LockedOut != b.LockedOut
 }
 
@@ -320,7 +320,7 @@ func (s *server) leads() { s.Checkpointed, s.led = false, s.host.Now() }
 // checkpointAfterPromotion runs a checkpoint after a promotion. Without it, no member can rewind from this primary
 // (hazard B11).
 func (s *server) checkpointAfterPromotion(ctx context.Context) {
-	if s.Checkpointed || s.checkpointing || !s.Answered || s.Role != postgres.RolePrimary {
+	if s.Checkpointed || s.checkpointing || !s.Responding || s.Role != postgres.RolePrimary {
 		return
 	}
 	if s.Control.Checkpoint.Timeline == s.Timeline {
@@ -343,9 +343,9 @@ func (s *server) checkpointAfterPromotion(ctx context.Context) {
 // noteAlone updates Lost and Alone. They stay set until the server is pointed at a member again.
 func (s *server) noteAlone() {
 	switch {
-	case s.Answered && s.Role != postgres.RoleReplica:
+	case s.Responding && s.Role != postgres.RoleReplica:
 		s.compared()
-	case !s.Answered:
+	case !s.Responding:
 	case s.Streaming: // Without the DCS, it is unknown what happened before this agent started.
 		s.Alone = s.Alone || s.Lost || !s.store.Seen
 	case s.store.Err != nil:

@@ -24,7 +24,7 @@ func TestSettleIntent(t *testing.T) {
 	started := time.Unix(1000, 0)
 	stayed, moved := wal.History{Tip: 1}, wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 50}}}
 	replica := func(h wal.History) postgres.Status {
-		return postgres.Status{Answered: true, Role: postgres.RoleReplica, Timeline: h.Tip, History: h,
+		return postgres.Status{Responding: true, Role: postgres.RoleReplica, Timeline: h.Tip, History: h,
 			PostmasterStart: started,
 			Control:         postgres.Control{TimelineHistory: h}}
 	}
@@ -33,7 +33,7 @@ func TestSettleIntent(t *testing.T) {
 	}
 	runs := fence.Postmaster{Running: true, PID: 7}
 	allowed, foreign := runs, runs
-	allowed.Primary, foreign.Foreign = true, true
+	allowed.Primary, foreign.Adopted = true, true
 	const kept, forgotten, recorded = "kept", "forgotten", "recorded"
 	for _, c := range []struct {
 		what   string
@@ -116,7 +116,7 @@ func intending(t *testing.T, status postgres.Status) (*Node, *task) {
 func TestMovedSinceItWasDecided(t *testing.T) {
 	one, two := wal.History{Tip: 1}, wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 50}}}
 	running := func(h wal.History, lsn wal.LSN) postgres.Status {
-		return postgres.Status{Answered: true, Role: postgres.RoleReplica, Timeline: h.Tip, History: h, Received: lsn}
+		return postgres.Status{Responding: true, Role: postgres.RoleReplica, Timeline: h.Tip, History: h, Received: lsn}
 	}
 	decided := intent{Epoch: 2, ID: "2-b/s", From: wal.Position{Timeline: 1, LSN: 50}}
 	for what, c := range map[string]struct {
@@ -127,7 +127,7 @@ func TestMovedSinceItWasDecided(t *testing.T) {
 		"further":            {running(one, 60), true},
 		"another timeline":   {running(two, 50), true},
 		"it does not answer": {postgres.Status{Control: postgres.Control{TimelineHistory: one}}, true},
-		"it is a primary": {postgres.Status{Answered: true, Role: postgres.RolePrimary, Timeline: 1, History: one,
+		"it is a primary": {postgres.Status{Responding: true, Role: postgres.RolePrimary, Timeline: 1, History: one,
 			Current: 50}, true},
 	} {
 		t.Run(what, func(t *testing.T) {
@@ -147,7 +147,7 @@ func TestMovedSinceItWasDecided(t *testing.T) {
 // After a manual restore, the state may name a promotion that the WAL lacks. This node's unobserved promotion to the
 // same number is not mistaken for it.
 func TestIntentForgetsLaterPromotions(t *testing.T) {
-	n, task := intending(t, postgres.Status{Answered: true, Role: postgres.RoleReplica, Timeline: 2,
+	n, task := intending(t, postgres.Status{Responding: true, Role: postgres.RoleReplica, Timeline: 2,
 		History: wal.History{Tip: 2, Switches: []wal.Switch{{Timeline: 1, LSN: 20}}}, Received: 50})
 	n.lineage.Promotions = []cluster.Promotion{{Timeline: 2, LSN: 20, ID: "1-a/s"}, {Timeline: 3, LSN: 70, ID: "3-c/s"}}
 	require.NoError(t, n.intends(t, task, intent{Epoch: 5, ID: "5-b/s", From: wal.Position{Timeline: 2, LSN: 50}}))
@@ -160,7 +160,7 @@ func TestIntentForgetsLaterPromotions(t *testing.T) {
 
 // The start LSN of this node's promotion comes from the timeline history, not from the intent.
 func TestLearnOwnPromotion(t *testing.T) {
-	n, _ := intending(t, postgres.Status{Answered: true, Role: postgres.RolePrimary, Timeline: 3})
+	n, _ := intending(t, postgres.Status{Responding: true, Role: postgres.RolePrimary, Timeline: 3})
 	n.lineage.Intent = &intent{Epoch: 5, ID: "5-b/s", From: wal.Position{Timeline: 1, LSN: 40}}
 	n.lineage.learnOwn()
 	require.NotNil(t, n.lineage.Intent, "its history is not known yet")

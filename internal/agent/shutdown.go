@@ -20,8 +20,8 @@ const walsendersTimeout = 250 * time.Millisecond
 func (s *server) planShutdown(ctx context.Context, candidate string) postgres.Shutdown {
 	call, cancel := s.host.Within(ctx, walsendersTimeout)
 	defer cancel()
-	status := s.store.withMemberNames(s.postgres.Glance(call))
-	if !status.Answered {
+	status := s.store.withMemberNames(s.postgres.ObserveCached(call))
+	if !status.Responding {
 		status = s.Status
 	}
 	var plan postgres.Shutdown

@@ -77,7 +77,7 @@ func (s *slots) copy(ctx context.Context) {
 	if len(s.missing) == 0 {
 		return
 	}
-	var wishes postgres.SlotWishes // as last desired; the stopped server cannot be consulted
+	var wishes postgres.DesiredSlots // as last desired; the stopped server cannot be consulted
 	var names []string
 	if s.inLoop(ctx, func() error { wishes, names = s.lastDesired, s.toCopy(); return nil }) != nil || len(names) == 0 {
 		return

@@ -22,14 +22,14 @@ type slots struct {
 
 	seen map[string]time.Duration // by slot: when its member was last present
 
-	lastDesired  postgres.SlotWishes // as passed to the last SyncSlots
-	at           time.Duration       // time of that call
-	again        bool                // the call was skipped or canceled, so repeat it
-	fails        int                 // consecutive failures
-	limit        time.Duration       // timeout of the next call; logical slots can be slow
-	leaderSlots  map[string]wal.LSN  // positions reported by the leader, while it is polled directly
-	reached      map[string]wal.LSN  // positions that members reported during a DCS outage
-	unreadySince time.Duration       // since when a logical slot is not ready for a failover, or 0
+	lastDesired  postgres.DesiredSlots // as passed to the last SyncSlots
+	at           time.Duration         // time of that call
+	again        bool                  // the call was skipped or canceled, so repeat it
+	fails        int                   // consecutive failures
+	limit        time.Duration         // timeout of the next call; logical slots can be slow
+	leaderSlots  map[string]wal.LSN    // positions reported by the leader, while it is polled directly
+	reached      map[string]wal.LSN    // positions that members reported during a DCS outage
+	unreadySince time.Duration         // since when a logical slot is not ready for a failover, or 0
 
 	copies
 }
@@ -111,11 +111,11 @@ func (s *slots) retained() []string {
 func (s *slots) leads() { s.seen = nil }
 
 // desired returns the slots that the server should have.
-func (s *slots) desired() postgres.SlotWishes {
+func (s *slots) desired() postgres.DesiredSlots {
 	o, seen := s.owner(), s.server.Status
-	w := postgres.SlotWishes{Keep: s.config.Pause || s.store.Err != nil, Unasked: s.config.MemberSlotsTTL,
-		Through: o.through(), Outside: o.standby,
-		Settled: o.leader != "" && (o.leader != o.name || seen.Role == postgres.RolePrimary || o.standby)}
+	w := postgres.DesiredSlots{Keep: s.config.Pause || s.store.Err != nil, UnusedTimeout: s.config.MemberSlotsTTL,
+		LeaderSlot: o.through(), StandbyCluster: o.standby,
+		LeaderKnown: o.leader != "" && (o.leader != o.name || seen.Role == postgres.RolePrimary || o.standby)}
 	var faults []string
 	w.Wanted, faults = o.slots()
 	var held wal.LSN
@@ -149,7 +149,7 @@ func (s *slots) desired() postgres.SlotWishes {
 // due reports whether the slots should be synchronized now. A changed set of slots is due immediately, because standbys
 // wait for theirs. With permanent slots, it is also due once per loop_wait if positions have changed or the last call
 // failed.
-func (s *slots) due(w postgres.SlotWishes) bool {
+func (s *slots) due(w postgres.DesiredSlots) bool {
 	since := s.host.Now() - s.at
 	if s.again || since >= slotsInterval {
 		return true
@@ -161,8 +161,8 @@ func (s *slots) due(w postgres.SlotWishes) bool {
 }
 
 // withoutPositions returns a copy of w with all positions cleared.
-func withoutPositions(w postgres.SlotWishes) postgres.SlotWishes {
-	all := make(map[string]postgres.SlotWish, len(w.Wanted))
+func withoutPositions(w postgres.DesiredSlots) postgres.DesiredSlots {
+	all := make(map[string]postgres.DesiredSlot, len(w.Wanted))
 	for name, slot := range w.Wanted {
 		slot.At = 0
 		all[name] = slot
@@ -174,7 +174,7 @@ func withoutPositions(w postgres.SlotWishes) postgres.SlotWishes {
 // reconcile keeps a slot for every member on every node, so that standbys find theirs right after a promotion. It also
 // maintains the permanent slots, and advances the slots that have no local consumer.
 func (s *slots) reconcile(ctx context.Context) {
-	if !s.server.Answered || !s.config.Settings.UseSlots {
+	if !s.server.Responding || !s.config.Settings.UseSlots {
 		return
 	}
 	every, asks := s.pollsLeader()
@@ -293,7 +293,7 @@ func (s *slots) settings() postgres.SlotSettings {
 	}
 	for _, m := range s.store.Members {
 		slot := cluster.SlotName(m.Name)
-		votes := s.config.SynchronousMode == "" || s.store.Sync.Leader == "" || s.store.Sync.Votes(m.Name)
+		votes := s.config.SynchronousMode == "" || s.store.Sync.Leader == "" || s.store.Sync.IsVoter(m.Name)
 		if !m.Tags.NoFailover() && votes && s.server.connected(m.Name) &&
 			slices.ContainsFunc(s.server.Slots, func(l postgres.Slot) bool { return l.Name == slot && l.Active }) {
 			out.Standbys = append(out.Standbys, slot)
@@ -305,7 +305,7 @@ func (s *slots) settings() postgres.SlotSettings {
 // positions returns the positions to publish in the REST API. A primary publishes all slots and the archive position. A
 // replica publishes the logical slots that are ready for a failover.
 func (s *slots) positions() (out map[string]wal.LSN, archived wal.LSN) {
-	if !s.server.Answered || !s.config.Settings.UseSlots {
+	if !s.server.Responding || !s.config.Settings.UseSlots {
 		return nil, 0
 	}
 	if s.server.Role == postgres.RolePrimary {

@@ -276,6 +276,6 @@ func TestSlotThatFillsTheDisk(t *testing.T) {
 		require.False(t, leader.says("forgotten"))
 		free(9 << 30)
 		require.True(t, leader.says("forgotten"), leader.node.Report().Problems)
-		require.Empty(t, leader.node.Report().Unfit)
+		require.Empty(t, leader.node.Report().Ineligible)
 	})
 }

@@ -43,15 +43,15 @@ type holding struct {
 	rid atomic.Pointer[time.Time]
 }
 
-func (h *holding) SyncSlots(ctx context.Context, w postgres.SlotWishes) ([]string, error) {
+func (h *holding) SyncSlots(ctx context.Context, w postgres.DesiredSlots) ([]string, error) {
 	missing, err := h.Fake.SyncSlots(ctx, w)
-	if w.Outside && w.Leader.Host != "" && h.rid.Load() == nil {
+	if w.StandbyCluster && w.Leader.Host != "" && h.rid.Load() == nil {
 		missing = append(missing, "l")
 	}
 	return missing, err
 }
 
-func (h *holding) CopySlots(context.Context, postgres.SlotWishes, []string) error {
+func (h *holding) CopySlots(context.Context, postgres.DesiredSlots, []string) error {
 	now := time.Now()
 	h.rid.Store(&now)
 	return nil

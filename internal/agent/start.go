@@ -263,7 +263,7 @@ func (n *Node) loopSettings(ctx context.Context, role postgres.Role, starts bool
 	_ = n.inLoop(ctx, func() error {
 		s = n.config.Settings.For(n.roleName(role))
 		if role == postgres.RolePrimary {
-			s.ClientsOut = starts && n.holdClients(true) || !starts && n.lineage.ClientsOut
+			s.RejectClients = starts && n.holdClients(true) || !starts && n.lineage.ClientsOut
 		}
 		return nil
 	})

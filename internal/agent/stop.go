@@ -50,7 +50,7 @@ type demotion struct {
 
 func (n *Node) beginDemote(ctx context.Context, a policy.Demote) {
 	n.server.expectEnd(true)
-	d := demotion{epoch: n.lease.epoch(), target: a.Target, anyway: a.Anyway, limit: n.config.PrimaryStopTimeout}
+	d := demotion{epoch: n.lease.epoch(), target: a.Target, anyway: a.Force, limit: n.config.PrimaryStopTimeout}
 	if d.limit <= 0 {
 		d.limit = 30 * time.Second
 	}

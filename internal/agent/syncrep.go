@@ -79,7 +79,7 @@ func (n *Node) reconcileSyncRep(ctx context.Context) {
 		n.problems.set(subjectStalledStandby, "")
 		n.problems.set(subjectSyncNames, "")
 	}
-	if !leads || !s.Answered || s.Role != postgres.RolePrimary {
+	if !leads || !s.Responding || s.Role != postgres.RolePrimary {
 		c.postmasterStart = time.Time{}
 		return
 	}
@@ -156,7 +156,7 @@ const subjectBlockedCommits = "blocked commits"
 func (n *Node) reportBlockedCommits() {
 	c, s := &n.syncRep, n.server.Status
 	_, leads := n.lease.Open()
-	managed := leads && n.config.SynchronousMode != "" && s.Answered && c.postmasterStart.Equal(s.PostmasterStart)
+	managed := leads && n.config.SynchronousMode != "" && s.Responding && c.postmasterStart.Equal(s.PostmasterStart)
 	dcsFailing := n.store.Err != nil || c.writeFailed
 	text := ""
 	if managed && dcsFailing {
@@ -164,7 +164,7 @@ func (n *Node) reportBlockedCommits() {
 		for _, sender := range s.Walsenders {
 			connected = append(connected, sender.ApplicationName)
 		}
-		if (syncrep.State{Acks: c.acks}).Waits(syncrep.Set(connected...)) {
+		if (syncrep.State{Acks: c.acks}).BlocksCommits(syncrep.Set(connected...)) {
 			text = "commits wait for a disconnected synchronous standby, which cannot be replaced while the DCS " +
 				"is unavailable or rejects writes; repair the DCS, or bring the standby back"
 		}
@@ -174,7 +174,7 @@ func (n *Node) reportBlockedCommits() {
 
 // reportProblems reports a problem while commits are less durable than synchronous_mode implies. It ignores a brief
 // absence of standbys.
-func (c *syncReplication) reportProblems(w syncrep.Wanted) {
+func (c *syncReplication) reportProblems(w syncrep.Target) {
 	text, away := "", len(w.Active) == 0 && c.host.Now()-c.seen >= c.config.LoopWait
 	level := c.config.Settings.For(cluster.RolePrimary).Parameters["synchronous_commit"]
 	switch now := c.server.SyncCommit; {
@@ -277,14 +277,14 @@ func (n *Node) writeSyncKey(ctx context.Context, op dcs.Op) {
 		return
 	}
 	n.log.Info("others may be promoted", "sync", string(op.Value))
-	n.applySnapshot(n.store.Snap.After(txn, res), sent)
+	n.applySnapshot(n.store.Snap.Apply(txn, res), sent)
 	n.post(func() {})
 }
 
 // wanted returns the target state of synchronous replication, using Patroni's selection rules.
-func (c *syncReplication) wanted() syncrep.Wanted {
+func (c *syncReplication) wanted() syncrep.Target {
 	d := c.config.Dynamic
-	w := syncrep.Wanted{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: c.cfg.Name,
+	w := syncrep.Target{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: c.cfg.Name,
 		Count: max(d.SynchronousNodeCount, 1)}
 	all := c.standbys()
 	for i, s := range all {
@@ -383,7 +383,7 @@ func (n *Node) beforePromotion(ctx context.Context) error {
 	key := n.store.Sync
 	if n.holdClients(strings.EqualFold(key.Leader, n.cfg.Name) || n.lineage.isOwnTimeline()) {
 		s := n.config.Settings.For(n.roleName(postgres.RoleReplica))
-		s.ClientsOut = true
+		s.RejectClients = true
 		if _, err := n.postgres.configure(ctx, s, postgres.RoleReplica, postgres.Upstream{Keep: true}); err != nil {
 			n.log.Warn("clients are let in before standbys have every commit", "error", err)
 		}
@@ -404,7 +404,7 @@ func (n *Node) waitForVoters(ctx context.Context) error {
 		acks = syncrep.State{Votes: votes(key)}.Promoted(n.cfg.Name, d.SynchronousNodeCount).Acks
 	}
 	if acks.Count == 0 && (d.SynchronousModeStrict || key.Leader == "" && n.syncRep.others(n.cfg.Name)) {
-		acks = syncrep.Acks{Count: 1, Members: syncrep.Names{syncrep.Nobody}}
+		acks = syncrep.Acks{Count: 1, Members: syncrep.Names{syncrep.StrictPlaceholder}}
 	}
 	_, err := n.postgres.SetSyncStandbys(ctx, syncStandbyNames(acks, d.SynchronousMode == "on"))
 	return err
@@ -426,7 +426,7 @@ func (c *syncReplication) awaitRemoval(ctx context.Context) {
 // needed reports whether every commit waits for this standby although the leader could do without it.
 func (c *syncReplication) needed() bool {
 	key, leader := c.store.Sync, c.store.Leader.Name
-	return c.config.SynchronousMode != "" && c.store.Err == nil && key.Quorum == 0 && key.Votes(c.cfg.Name) &&
+	return c.config.SynchronousMode != "" && c.store.Err == nil && key.Quorum == 0 && key.IsVoter(c.cfg.Name) &&
 		leader != c.cfg.Name && strings.EqualFold(leader, key.Leader) &&
 		(!c.config.SynchronousModeStrict || c.others(leader))
 }

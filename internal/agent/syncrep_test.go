@@ -119,7 +119,7 @@ type delayedSyncStore struct {
 func (s *delayedSyncStore) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	if slices.ContainsFunc(txn.Then, func(op dcs.Op) bool { return op.Key == cluster.KeySync }) &&
 		s.next.CompareAndSwap(true, false) {
-		s.Inject(memory.Late, 1, dcs.CallCommit)
+		s.Inject(memory.DelayRequest, 1, dcs.CallCommit)
 	}
 	return s.Store.Commit(ctx, txn)
 }
@@ -153,9 +153,9 @@ func TestLateVotes(t *testing.T) {
 		b.until("both vote", 20*time.Second, func() bool { return len(state().Votes.Voters) == 2 })
 		late, other := stores[b.leader().name], b.replica().fake
 		late.next.Store(true)
-		other.Update(func(s *postgrestest.FakeState) { s.Cut = true })
+		other.Update(func(s *postgrestest.FakeState) { s.Partitioned = true })
 		b.until("the change is under way", 20*time.Second, func() bool { return !late.next.Load() })
-		other.Update(func(s *postgrestest.FakeState) { s.Cut = false })
+		other.Update(func(s *postgrestest.FakeState) { s.Partitioned = false })
 		b.until("both acknowledge", 20*time.Second, func() bool { return len(state().Acks.Members) == 2 })
 		late.DeliverLate()
 		require.NoError(t, state().Safe(b.leader().name), "%+v", state())

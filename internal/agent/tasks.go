@@ -48,8 +48,8 @@ type outcome struct {
 	policy.Outcome
 	at    time.Duration
 	err   error
-	tries policy.Tries  // the results of this and earlier tasks
-	crash time.Duration // time of a crash that is not yet in tries, or 0
+	tries policy.Retries // the results of this and earlier tasks
+	crash time.Duration  // time of a crash that is not yet in tries, or 0
 }
 
 // start runs f as the current task. A running task is canceled, and its outcome is ignored.
@@ -115,21 +115,21 @@ func (t *tasks) settle(look uint64) *task {
 	next := outcome{at: old.finished, err: old.failed, tries: t.Last.tries, crash: t.Last.crash,
 		Outcome: policy.Outcome{Kind: old.kind, Member: old.member}}
 	if err := old.failed; err != nil {
-		next.Failed, next.Times = err.Error(), 1
+		next.Failed, next.Failures = err.Error(), 1
 		if t.Last.Kind == old.kind && t.Last.Failed != "" {
-			next.Times += t.Last.Times
+			next.Failures += t.Last.Failures
 		}
-		next.Impossible = errors.Is(err, postgres.ErrRewindImpossible) || errors.Is(err, postgres.ErrSystemID) ||
+		next.Permanent = errors.Is(err, postgres.ErrRewindImpossible) || errors.Is(err, postgres.ErrSystemID) ||
 			errors.Is(err, errPrePromote) ||
 			// Another member should take over if it can.
 			old.kind == policy.TaskStartReplica && errors.Is(err, errStillStarting)
 		if start := (*postgres.StartError)(nil); errors.As(err, &start) {
-			next.Impossible, next.Damaged = true, start.Damaged
+			next.Permanent, next.Damaged = true, start.Damaged
 		}
 	}
 	// Neither says anything about the outcome of a next try.
 	if !errors.Is(old.failed, context.Canceled) && !errors.Is(old.failed, errStartDeclined) {
-		next.tries = next.tries.Ended(next.Outcome, next.at)
+		next.tries = next.tries.TaskFinished(next.Outcome, next.at)
 	}
 	t.reportDataTask(old)
 	t.Last = next
@@ -149,21 +149,21 @@ const subjectServer = "postgresql"
 // noteOutage reports why PostgreSQL is not running: its last fatal log entry, or the error that prevents its start.
 func (t *tasks) noteOutage() {
 	if t.Last.crash != 0 && t.Current == nil {
-		why := cmp.Or(t.server.Ended, "it did not say why")
+		why := cmp.Or(t.server.ExitReason, "it did not say why")
 		t.Last.tries, t.Last.crash = t.Last.tries.Crashed(why, t.Last.crash), 0
 	}
 	running := t.guard.Err != nil || t.guard.Postmaster.Running
 	var start *postgres.StartError
 	switch {
-	case t.server.Answered && running:
+	case t.server.Responding && running:
 		t.problems.set(subjectServer, "")
 		if t.Current == nil {
-			t.Last.tries = t.Last.tries.Answers(t.host.Now())
+			t.Last.tries = t.Last.tries.Responded(t.host.Now())
 		}
 	case t.server.Incomplete != "": // reportDataProblems reports the cause.
 		t.problems.set(subjectServer, "")
-	case t.server.Ended != "" && !running:
-		t.problems.set(subjectServer, "PostgreSQL does not run: "+t.server.Ended)
+	case t.server.ExitReason != "" && !running:
+		t.problems.set(subjectServer, "PostgreSQL does not run: "+t.server.ExitReason)
 	case t.Current == nil && errors.As(t.Last.err, &start):
 		t.problems.set(subjectServer, "PostgreSQL does not run: "+start.Err.Error())
 	}

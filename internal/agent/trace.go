@@ -42,7 +42,7 @@ func steady(r policy.Reason) bool {
 	switch r {
 	case policy.ReasonLeader, policy.ReasonFollower, policy.ReasonPaused, policy.ReasonPausedLeader,
 		policy.ReasonStopped, policy.ReasonScheduled,
-		policy.ReasonUnfit, policy.ReasonFailsafe, policy.ReasonPromised:
+		policy.ReasonIneligibleLeader, policy.ReasonFailsafe, policy.ReasonFailsafeGranted:
 		return true
 	}
 	return false
@@ -53,7 +53,7 @@ func (n *Node) traceDecision(v policy.View, d policy.Decision) *rest.Operation {
 	if n.tasks.Current != nil && !n.tasks.Current.finishedRunning {
 		return nil
 	}
-	released := d.Reason == policy.ReasonTaking && v.Lease.Present && !v.Lease.Held
+	released := d.Reason == policy.ReasonAcquiring && v.Lease.Present && !v.Lease.Held
 	op := n.trace.decided(d.Reason, released, v.Lease.Epoch)
 	if op != nil {
 		n.counters[fmt.Sprintf("operations_total{operation=%q,result=%q}", op.Kind, op.Result)]++

@@ -29,7 +29,7 @@ func TestUnusableConfigurationCostsNothing(t *testing.T) {
 		defer b.stop()
 		b.make("a")
 		n := b.nodes["a"]
-		n.fake.SetPlaces(postgres.Places{DataDir: t.TempDir()})
+		n.fake.SetPaths(postgres.Paths{DataDir: t.TempDir()})
 		b.start("a")
 		b.until("healthy", 20*time.Second, b.healthy)
 		archiving := func() bool { return n.fake.Settings().Parameters["archive_mode"] == "on" }

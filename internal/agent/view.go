@@ -22,35 +22,35 @@ func (n *Node) view() policy.View {
 		Self: policy.Self{
 			Name: n.cfg.Name, Session: n.lease.sessionID(), Tags: n.cfg.Tags,
 			Bootstrap: !n.cfg.NoBootstrap && n.config.BootstrapError == "", BootstrapFailed: n.bootstrap.Failed,
-			CanRewind: n.config.Settings.UseRewind && (n.server.Control.DataChecksums || n.server.Control.WALLogHints),
-			Restores:  n.restores(),
-			Unfit:     n.ineligibleReason(), Yields: n.yieldReason(), Unfenced: n.guard.unfenced(),
-			FencePause: lease.FenceHeadStart(n.lease.leaseTTL()),
+			CanRewind:             n.config.Settings.UseRewind && (n.server.Control.DataChecksums || n.server.Control.WALLogHints),
+			CanCloneWithoutLeader: n.restores(),
+			Ineligible:            n.ineligibleReason(), StepDown: n.yieldReason(), Unfenced: n.guard.unfenced(),
+			FenceHeadStart: lease.FenceHeadStart(n.lease.leaseTTL()),
 		},
 		Store: policy.Store{Known: n.store.Seen, Failed: n.store.Err != nil,
-			Refused: n.store.Err != nil && n.store.Refused, Silent: now - n.store.Sent},
+			Refused: n.store.Err != nil && n.store.Refused, SinceRead: now - n.store.Sent},
 		Cluster:  n.store.Cluster,
 		Lease:    n.lease.leaseView(now),
 		Server:   n.serverView(now),
-		Line:     n.peers.lineView(now),
+		Timeline: n.peers.lineView(now),
 		Failsafe: n.failsafe.failsafeView(now),
 		Peers:    n.peers.peersView(now),
-		Last:     n.tasks.Last.Outcome,
-		Tries:    n.tasks.Last.tries,
-		Stop:     n.stopping,
+		LastTask: n.tasks.Last.Outcome,
+		Retries:  n.tasks.Last.tries,
+		Stopping: n.stopping,
 	}
 	n.requests.view(&v)
 	if n.store.Tracker.describes(v.Server.SystemID) {
 		v.Store.LastHolder = n.store.Tracker.Holder
 	}
-	if v.Last.Kind != policy.TaskNone {
-		v.Last.Ago = now - n.tasks.Last.at
+	if v.LastTask.Kind != policy.TaskNone {
+		v.LastTask.Ago = now - n.tasks.Last.at
 	}
 	if since := max(n.config.Unpaused, n.store.Since); since > 0 {
-		v.CalmFor = max(now-since, time.Nanosecond)
+		v.StableFor = max(now-since, time.Nanosecond)
 	}
 	if n.stopping {
-		v.StopFor = now - n.stopAt
+		v.StoppingFor = now - n.stopAt
 	}
 	if n.store.Failover.Requested() {
 		v.RequestedFor = now - n.store.RequestAt
@@ -74,27 +74,27 @@ func (n *Node) serverView(now time.Duration) policy.Server {
 		s.DataErr = "it has not been inspected yet"
 	}
 	if n.guard.Err == nil && !n.guard.Postmaster.Running {
-		s.Answered = false // The response came from a server that has since exited.
+		s.Responding = false // The response came from a server that has since exited.
 	}
 	v := policy.Server{
-		Process: n.guard.process(), Answers: s.Answered, Starting: isStarting(s),
+		Process: n.guard.process(), Responsive: s.Responding, Starting: isStarting(s),
 		Data: policy.Data(s.Data), Problem: s.DataErr, SystemID: s.Control.SystemID,
 		Incomplete: s.Incomplete,
 		Branch:     n.lineage.branch(),
 		CleanStop:  s.Control.State == postgres.ControlShutDown || s.Control.State == postgres.ControlShutDownInRecovery,
 		Upstream:   n.server.upstream(),
-		Streaming:  s.Streaming && n.walAvailability.Missing == "", Lost: n.server.Lost, Alone: n.server.Alone,
-		Missing: n.walAvailability.Missing, NoCopy: n.walAvailability.NoCopy,
+		Streaming:  s.Streaming && n.walAvailability.Missing == "", UpstreamLost: n.server.Lost, Reconnected: n.server.Alone,
+		MissingWAL: n.walAvailability.Missing, CloneBlocked: n.walAvailability.NoCopy,
 		Replayed: s.Replayed, ReplayPaused: s.ReplayPaused, Slots: n.slots.Waits(),
-		Version: s.Version, PendingRestart: len(s.PendingRestart) > 0, TooLow: s.TooLow,
-		DownFor: n.server.downFor(now), Due: n.lineage.Due, StartLimit: n.requests.StartTimeout,
-		Restore: n.lineage.restoreView(), Outside: n.lineage.Outside,
+		Version: s.Version, PendingRestart: len(s.PendingRestart) > 0, ParameterTooLow: s.InsufficientParameter,
+		DownFor: n.server.downFor(now), StartPending: n.lineage.Due, StartTimeout: n.requests.StartTimeout,
+		Restore: n.lineage.restoreView(), RemoteData: n.lineage.Outside,
 	}
 	v.LockedOut = s.LockedOut
-	v.Reading = s.Answered && s.Reading
+	v.ReplayingLocalWAL = s.Responding && s.Reading
 	v.Rollback = n.rollback.view()
 	if at := n.server.StandbyLost; at > 0 {
-		v.StandbyLost = max(now-at, 1)
+		v.SinceStandbyLost = max(now-at, 1)
 	}
 	if n.guard.Postmaster.Running {
 		v.StartedAs = policy.RoleReplica
@@ -107,13 +107,15 @@ func (n *Node) serverView(now time.Duration) policy.Server {
 		postgres.ControlInCrashRecovery:
 		v.WasPrimary = true
 	}
-	if s.Answered {
+	if s.Responding {
 		v.Role = policy.Role(s.Role)
 	}
 	return v
 }
 
-func isStarting(s postgres.Status) bool { return !s.Answered && errors.Is(s.Err, postgres.ErrStarting) }
+func isStarting(s postgres.Status) bool {
+	return !s.Responding && errors.Is(s.Err, postgres.ErrStarting)
+}
 
 // Packages postgres and policy must number roles and data states alike. These constants compile only if they do.
 const (
@@ -161,7 +163,7 @@ func (n *Node) yieldReason() string {
 	if n.server.Full != "" {
 		return n.server.Full
 	}
-	if _, leads := n.lease.Open(); leads && n.server.Answered {
+	if _, leads := n.lease.Open(); leads && n.server.Responding {
 		if text := n.server.crashLoopReason(); text != "" {
 			return text
 		}

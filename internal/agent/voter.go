@@ -114,16 +114,16 @@ var errStarting = errors.New("this member is starting")
 func (v *voter) serving() bool { return v != nil && v.enabled.Load() }
 
 // refuse returns a negative answer without changing any state.
-func (v *voter) refuse(err error) lease.VoterAnswer {
-	return lease.VoterAnswer{Why: err.Error(), Known: v.snapshot.Load().State().Known}
+func (v *voter) refuse(err error) lease.VoterResponse {
+	return lease.VoterResponse{Why: err.Error(), Known: v.snapshot.Load().State().Known}
 }
 
-func (v *voter) answer(f func(now time.Duration) lease.VoterAnswer) lease.VoterAnswer {
+func (v *voter) answer(f func(now time.Duration) lease.VoterResponse) lease.VoterResponse {
 	if v == nil {
-		return lease.VoterAnswer{Why: errStarting.Error()}
+		return lease.VoterResponse{Why: errStarting.Error()}
 	}
 	if !v.enabled.Load() {
-		return lease.VoterAnswer{Why: rest.ErrFailsafeOff.Error()}
+		return lease.VoterResponse{Why: rest.ErrFailsafeOff.Error()}
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -138,15 +138,15 @@ func (v *voter) answer(f func(now time.Duration) lease.VoterAnswer) lease.VoterA
 
 // Promise implements rule R12. It reads the time before it saves the state. The holder counts from before its request,
 // so a slow disk shortens the grant's useful life and never extends what the holder assumes.
-func (v *voter) Promise(q lease.PromiseRequest) lease.VoterAnswer {
-	return v.answer(func(now time.Duration) lease.VoterAnswer {
-		return v.voter.Promise(now, v.closed.Load() && !v.primary.Load(), q)
+func (v *voter) Promise(q lease.GrantRequest) lease.VoterResponse {
+	return v.answer(func(now time.Duration) lease.VoterResponse {
+		return v.voter.Grant(now, v.closed.Load() && !v.primary.Load(), q)
 	})
 }
 
 // Vote implements rule R13.
-func (v *voter) Vote(q lease.VoteRequest) lease.VoterAnswer {
-	return v.answer(func(now time.Duration) lease.VoterAnswer { return v.voter.Vote(now, v.closed.Load(), q) })
+func (v *voter) Vote(q lease.VoteRequest) lease.VoterResponse {
+	return v.answer(func(now time.Duration) lease.VoterResponse { return v.voter.Vote(now, v.closed.Load(), q) })
 }
 
 // Accept agrees not to challenge a Patroni leader for one ttl. Accept and beginAcquire exclude each other without a
@@ -165,8 +165,8 @@ func (v *voter) Accept(leader string) (wal.LSN, error) {
 	case v.acquiring.Load():
 		return 0, errors.New("this member is taking the lease")
 	}
-	a := v.answer(func(now time.Duration) lease.VoterAnswer {
-		return v.voter.Accept(now, v.closed.Load(), leader, time.Duration(v.ttl.Load()))
+	a := v.answer(func(now time.Duration) lease.VoterResponse {
+		return v.voter.GrantToPatroni(now, v.closed.Load(), leader, time.Duration(v.ttl.Load()))
 	})
 	if !a.Yes {
 		return 0, errors.New(a.Why)
@@ -178,18 +178,18 @@ func (v *voter) Accept(leader string) (wal.LSN, error) {
 func (v *voter) bar(stamp lease.Stamp) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.voter.Bar(stamp)
+	v.voter.Disconnect(stamp)
 	return v.save()
 }
 
 // bars reports whether this replica must not stream from the holder of the record with that stamp.
-func (v *voter) bars(stamp lease.Stamp) bool { return v.snapshot.Load().Bars(stamp) }
+func (v *voter) bars(stamp lease.Stamp) bool { return v.snapshot.Load().MustNotStream(stamp) }
 
 // beginAcquire marks an acquisition as in progress (R13). It fails while a Patroni leader is accepted.
 func (v *voter) beginAcquire() error {
 	v.acquiring.Store(true)
 	s := v.snapshot.Load()
-	if v.accepting.Load() > 0 || s.Accepted(v.clock.Now()) {
+	if v.accepting.Load() > 0 || s.GrantedToPatroni(v.clock.Now()) {
 		v.acquiring.Store(false)
 		return errors.New("a Patroni leader goes on without the store, and this member has accepted that")
 	}

@@ -30,8 +30,8 @@ func joinedVoter(t *testing.T, dir string, clock dcs.Clock) *voter {
 	return v
 }
 
-func promiseTo(nonce string, counter uint64) lease.PromiseRequest {
-	return lease.PromiseRequest{Holder: "a", Nonce: nonce, Stamp: lease.Stamp{Epoch: 1, Counter: counter},
+func promiseTo(nonce string, counter uint64) lease.GrantRequest {
+	return lease.GrantRequest{Holder: "a", Nonce: nonce, Stamp: lease.Stamp{Epoch: 1, Counter: counter},
 		TTL: lease.Seconds(8 * time.Second)}
 }
 
@@ -42,7 +42,7 @@ func TestVoterRemembers(t *testing.T) {
 	require.True(t, v.Promise(promiseTo("n", 2)).Yes)
 	clock.Advance(3 * time.Second)
 	v = openTestVoter(dir, "boot", clock)
-	_, left := v.snapshot.Load().Promised(clock.Now())
+	_, left := v.snapshot.Load().ActiveGrant(clock.Now())
 	require.Equal(t, 5*time.Second, left)
 	require.False(t, v.Vote(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 2}}).Yes)
 	clock.Advance(5 * time.Second)

@@ -62,7 +62,7 @@ func (s *walAvailability) reconcile(ctx context.Context, outside wal.LSN) {
 	if leader == s.cfg.Name && s.config.Remote.Host != "" {
 		leader, end = cluster.RemotePrimary, outside
 	}
-	if !seen.Answered && leader == s.from {
+	if !seen.Responding && leader == s.from {
 		return // Keep the result while the server is stopped for a clone.
 	}
 	at := seen.Position()

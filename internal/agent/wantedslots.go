@@ -35,8 +35,8 @@ func newSlotOwner(c cluster.Cluster, d cluster.Dynamic, name string, tags cluste
 
 // slots returns the slots that the member should have: one for every other member, so that each finds its slot after a
 // failover, and the permanent ones. faults describes name conflicts.
-func (o slotOwner) slots() (wanted map[string]postgres.SlotWish, faults []string) {
-	wanted = map[string]postgres.SlotWish{}
+func (o slotOwner) slots() (wanted map[string]postgres.DesiredSlot, faults []string) {
+	wanted = map[string]postgres.DesiredSlot{}
 	owners := map[string]string{}
 	for _, m := range o.members {
 		used := o.feeds(m)
@@ -51,7 +51,7 @@ func (o slotOwner) slots() (wanted map[string]postgres.SlotWish, faults []string
 			faults = append(faults, fmt.Sprintf("the members %s and %s share the replication slot %s: give one of them another name", other, m.Name, slot))
 		}
 		owners[slot] = m.Name
-		wanted[slot] = postgres.SlotWish{At: o.reached(slot, m), Used: used}
+		wanted[slot] = postgres.DesiredSlot{At: o.reached(slot, m), Used: used}
 	}
 	own := cluster.SlotName(o.name)
 	if o.neverLeads() {
@@ -61,7 +61,7 @@ func (o slotOwner) slots() (wanted map[string]postgres.SlotWish, faults []string
 		if _, ok := wanted[slot]; !ok && slot != own {
 			// The leader leaves the slot untouched for its absent owner. A recreated slot would not retain the older
 			// WAL.
-			wanted[slot] = postgres.SlotWish{At: o.status.Slots[slot], Used: o.leads}
+			wanted[slot] = postgres.DesiredSlot{At: o.status.Slots[slot], Used: o.leads}
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(o.permanent)) {
@@ -72,7 +72,7 @@ func (o slotOwner) slots() (wanted map[string]postgres.SlotWish, faults []string
 		case slot.Logical() && (taken || name == own):
 			faults = append(faults, fmt.Sprintf("the permanent logical slot %s has the name of a member's slot: give it another one", name))
 		case slot.Logical():
-			wanted[name] = postgres.SlotWish{Database: slot.Database, Plugin: slot.Plugin, At: at, Used: o.leads}
+			wanted[name] = postgres.DesiredSlot{Database: slot.Database, Plugin: slot.Plugin, At: at, Used: o.leads}
 		case !taken && name != own:
 			wanted[name] = o.physical(name)
 		}
@@ -88,13 +88,13 @@ func (o slotOwner) isLeader() bool { return o.leads || o.name == o.leader }
 
 // physical returns a permanent physical slot. One that is named after a member tracks that member, wherever it streams
 // from.
-func (o slotOwner) physical(name string) postgres.SlotWish {
+func (o slotOwner) physical(name string) postgres.DesiredSlot {
 	for _, m := range o.members {
 		if cluster.SlotName(m.Name) == name {
-			return postgres.SlotWish{At: o.reached(name, m), Used: o.feeds(m)}
+			return postgres.DesiredSlot{At: o.reached(name, m), Used: o.feeds(m)}
 		}
 	}
-	return postgres.SlotWish{At: o.status.Slots[name], Used: o.leads}
+	return postgres.DesiredSlot{At: o.status.Slots[name], Used: o.leads}
 }
 
 // feeds reports whether m should stream from this member.

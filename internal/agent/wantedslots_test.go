@@ -20,22 +20,22 @@ type slotCase struct {
 	permanent map[string]cluster.PermanentSlot
 	standby   bool
 	retained  []string
-	want      map[string]map[string]postgres.SlotWish // by member
-	feedback  []string                                // members that need hot_standby_feedback
+	want      map[string]map[string]postgres.DesiredSlot // by member
+	feedback  []string                                   // members that need hot_standby_feedback
 	faults    int
 }
 
 // TestWantedSlots covers Patroni's rules for which slots a member has.
 func TestWantedSlots(t *testing.T) {
-	at := func(lsn wal.LSN) postgres.SlotWish { return postgres.SlotWish{At: lsn} }
-	used := func(lsn wal.LSN) postgres.SlotWish { return postgres.SlotWish{At: lsn, Used: true} }
+	at := func(lsn wal.LSN) postgres.DesiredSlot { return postgres.DesiredSlot{At: lsn} }
+	used := func(lsn wal.LSN) postgres.DesiredSlot { return postgres.DesiredSlot{At: lsn, Used: true} }
 	logical := cluster.PermanentSlot{Database: "db", Plugin: "p"}
-	wish := postgres.SlotWish{Database: "db", Plugin: "p", At: 7}
+	wish := postgres.DesiredSlot{Database: "db", Plugin: "p", At: 7}
 	usedWish := wish
 	usedWish.Used = true
 	from := func(member string) cluster.Tags { return cluster.Tags{"replicatefrom": member} }
-	type of = map[string]map[string]postgres.SlotWish
-	type slots = map[string]postgres.SlotWish
+	type of = map[string]map[string]postgres.DesiredSlot
+	type slots = map[string]postgres.DesiredSlot
 	for name, c := range map[string]slotCase{
 		"members": {ttl: time.Minute, want: of{
 			"a": {"b": used(2), "c": used(3), "d": used(4)}, "b": {"a": at(1), "c": at(3), "d": at(4)}}},

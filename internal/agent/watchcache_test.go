@@ -58,7 +58,7 @@ func (s *watchCacheStore) Watch(ctx context.Context, keys ...string) (<-chan str
 
 func (s *watchCacheStore) Limits() dcs.Limits {
 	l := s.Store.Limits()
-	l.RestfulTTL = 5 * time.Minute
+	l.PreferredTTL = 5 * time.Minute
 	return l
 }
 
@@ -132,7 +132,7 @@ func TestWatchCache(t *testing.T) {
 		snap, err := l.store.Read(t.Context())
 		require.NoError(t, err)
 		key, _ := snap.Item(lease.KeyLeader)
-		b.server.EndSession(key.Session)
+		b.server.ExpireSession(key.Session)
 		b.until("it has another session", 15*time.Second, func() bool {
 			snap, err := l.store.Read(t.Context())
 			now, ok := snap.Item(lease.KeyLeader)

@@ -43,13 +43,13 @@ func TestNodeAnswersItsProgram(t *testing.T) {
 		text, err := json.Marshal(node.Decisions())
 		require.NoError(t, err)
 		var records []struct {
-			policy.Question
+			policy.Input
 			Reason string
 		}
 		require.NoError(t, json.Unmarshal(text, &records))
 		require.Greater(t, len(records), 5)
 		for _, r := range records {
-			require.Equal(t, r.Reason, string(r.Answer().Reason), "%+v", r.View)
+			require.Equal(t, r.Reason, string(r.Decide().Reason), "%+v", r.View)
 		}
 	})
 }
@@ -65,8 +65,8 @@ func TestRemedyNamesAbsentVoter(t *testing.T) {
 		snap, err := l.store.Read(t.Context())
 		require.NoError(t, err)
 		snap.Items = slices.DeleteFunc(snap.Items, func(i dcs.Item) bool { return i.Key == "members/"+gone.name })
-		f, err := agent.WhatIf(snap, []rest.Answer{{Member: left.name, Status: left.node.Report().Seen(time.Now())},
-			{Member: l.name, Status: l.node.Report().Seen(time.Now())}}, l.name)
+		f, err := agent.WhatIf(snap, []rest.PollResult{{Member: left.name, Status: left.node.Report().PeerStatus(time.Now())},
+			{Member: l.name, Status: l.node.Report().PeerStatus(time.Now())}}, l.name)
 		require.NoError(t, err)
 		require.False(t, f.Writes)
 		require.Equal(t, []string{l.name + " comes back", gone.name + " comes back",

@@ -45,10 +45,10 @@ const (
 // sessions may continue.
 func (s *writeTracker) observed(begun time.Duration, seen postgres.Status) {
 	down := errors.Is(seen.Err, postgres.ErrNotRunning) || errors.Is(seen.Err, postgres.ErrStarting)
-	writes := seen.Answered && seen.Role == postgres.RolePrimary
+	writes := seen.Responding && seen.Role == postgres.RolePrimary
 	switch {
 	// It may be older than the known state.
-	case begun < s.seen || begun == s.seen && s.known || !seen.Answered && !down:
+	case begun < s.seen || begun == s.seen && s.known || !seen.Responding && !down:
 	case !writes:
 		s.stopped(begun)
 	case s.stopRequested != 0 && begun-s.stopRequested < stopGrace:

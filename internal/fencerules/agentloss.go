@@ -12,14 +12,14 @@ type agentLoss struct {
 	expired bool          // the grace period is over and the epoch is being closed
 }
 
-// Served records that an agent is connected. grace is how long to wait for another agent if this one is killed; 0 means
+// AgentConnected records that an agent is connected. grace is how long to wait for another agent if this one is killed; 0 means
 // until the lease deadline.
-func (m *Machine) Served(grace time.Duration) {
+func (m *Machine) AgentConnected(grace time.Duration) {
 	m.agentLoss = agentLoss{grace: grace, alone: m.agentLoss.alone}
 }
 
-// Deserted records that the agent disconnected without announcing it. A stalled agent is still connected.
-func (m *Machine) Deserted(now time.Duration) {
+// AgentLost records that the agent disconnected without announcing it. A stalled agent is still connected.
+func (m *Machine) AgentLost(now time.Duration) {
 	if m.agentLoss.grace > 0 && !m.agentLoss.alone {
 		m.agentLoss.until = now + m.agentLoss.grace
 	}

@@ -16,7 +16,7 @@ type (
 	//
 	// The caller must call Killing before sending the signal, and Killed once it is pending in every process.
 	Kill struct {
-		Anew bool // first round: no process has been signaled yet
+		First bool // first round: no process has been signaled yet
 	}
 	// Freeze sends SIGSTOP to all client backends, including new ones, until StopFreezing or Kill. It is a cheap
 	// substitute for a fast shutdown: the backends acknowledge nothing more, while walsenders still ship their WAL. The
@@ -24,8 +24,8 @@ type (
 	Freeze struct{}
 	// StopFreezing cancels Freeze, because the process IDs may soon be reused.
 	StopFreezing struct{}
-	// Kernel sets the kernel timer that kills the guard itself. An At of 0 clears it.
-	Kernel struct{ At time.Duration }
+	// SetKernelTimer sets the kernel timer that kills the guard itself. An At of 0 clears it.
+	SetKernelTimer struct{ At time.Duration }
 	// Admit lets TCP clients connect until the given time, if admission control is active.
 	Admit struct{ Until time.Duration }
 	// AdmitAll lifts admission control because no primary remains.
@@ -34,14 +34,14 @@ type (
 
 // Effects on files, observers and the agent.
 type (
-	// Mark writes standby.signal once the server is up as a primary, or as soon as it is Gone. The caller must then
+	// WriteStandbySignal writes standby.signal once the server is up as a primary, or as soon as it is Gone. The caller must then
 	// call Marked.
-	Mark struct{}
-	// Prove polls pg_control until its state is "shut down" or the server is Gone. In the first case the caller must
+	WriteStandbySignal struct{}
+	// WatchControlFile polls pg_control until its state is "shut down" or the server is Gone. In the first case the caller must
 	// call Proved.
-	Prove struct{}
-	// Gone reports that all server processes have exited, so their resources can be released.
-	Gone struct{}
+	WatchControlFile struct{}
+	// ServerGone reports that all server processes have exited, so their resources can be released.
+	ServerGone struct{}
 	// Closed reports that the epoch is closed permanently. No write of it can be acknowledged any more, so the watchdog
 	// can be disarmed.
 	Closed struct{ Proof Proof }
@@ -59,17 +59,17 @@ type (
 	Push struct{ Event Event }
 )
 
-func (Signal) effect()       {}
-func (Kill) effect()         {}
-func (Freeze) effect()       {}
-func (StopFreezing) effect() {}
-func (Kernel) effect()       {}
-func (Admit) effect()        {}
-func (AdmitAll) effect()     {}
-func (Mark) effect()         {}
-func (Prove) effect()        {}
-func (Gone) effect()         {}
-func (Closed) effect()       {}
-func (Answer) effect()       {}
-func (Release) effect()      {}
-func (Push) effect()         {}
+func (Signal) effect()             {}
+func (Kill) effect()               {}
+func (Freeze) effect()             {}
+func (StopFreezing) effect()       {}
+func (SetKernelTimer) effect()     {}
+func (Admit) effect()              {}
+func (AdmitAll) effect()           {}
+func (WriteStandbySignal) effect() {}
+func (WatchControlFile) effect()   {}
+func (ServerGone) effect()         {}
+func (Closed) effect()             {}
+func (Answer) effect()             {}
+func (Release) effect()            {}
+func (Push) effect()               {}

@@ -50,7 +50,7 @@ func (m *Machine) Arm(now time.Duration) []Effect {
 func (m *Machine) armKernel(now time.Duration) {
 	switch {
 	// An adopted postmaster would survive the guard's death.
-	case !m.hasPrimary() || m.Endless(now) || m.state.Postmaster.Foreign:
+	case !m.hasPrimary() || m.Endless(now) || m.state.Postmaster.Adopted:
 		m.setKernel(0)
 	case m.state.Open && m.escalation.stage != stageKill:
 		m.setKernel(m.kernelDeadline)
@@ -60,7 +60,7 @@ func (m *Machine) armKernel(now time.Duration) {
 func (m *Machine) setKernel(at time.Duration) {
 	if at != m.kernelTimer {
 		m.kernelTimer = at
-		m.emit(Kernel{At: at})
+		m.emit(SetKernelTimer{At: at})
 	}
 }
 
@@ -96,11 +96,11 @@ func (m *Machine) due(now time.Duration) bool {
 	return ok && now >= at
 }
 
-// Counts reports whether the step that is due depends on the number of the postmaster's children. Only then do Step,
+// NeedsChildCount reports whether the step that is due depends on the number of the postmaster's children. Only then do Step,
 // Stop, Close and Retire use their children argument.
-func (m *Machine) Counts(now time.Duration) bool {
+func (m *Machine) NeedsChildCount(now time.Duration) bool {
 	inTime := m.escalation.stage == stageNone && m.hasPrimary() && now < m.state.Deadline
-	return m.due(now) && !m.state.Postmaster.Foreign && (m.escalation.stage == stageFast || inTime)
+	return m.due(now) && !m.state.Postmaster.Adopted && (m.escalation.stage == stageFast || inTime)
 }
 
 // Step performs the step that is due, if any.
@@ -125,7 +125,7 @@ func (m *Machine) step(now time.Duration, children int) {
 	case stageKill, stageImmediate:
 		m.kill(now)
 	case stageFast:
-		if !m.state.Postmaster.Foreign && children > maxForImmediateStop {
+		if !m.state.Postmaster.Adopted && children > maxForImmediateStop {
 			m.kill(now)
 			return
 		}
@@ -155,7 +155,7 @@ func (m *Machine) step(now time.Duration, children int) {
 // exiting backends would starve the guard of CPU when SIGKILL is due; delays of up to six seconds were measured. An
 // adopted server is always signaled, because its shutdown must not depend on a guard that may die meanwhile.
 func (m *Machine) tooManyToStopGracefully(children int, within time.Duration) bool {
-	return !m.state.Postmaster.Foreign && time.Duration(children)*sessionExitCost > within*time.Duration(m.cpus)
+	return !m.state.Postmaster.Adopted && time.Duration(children)*sessionExitCost > within*time.Duration(m.cpus)
 }
 
 // Frozen records that all sessions that existed at the time of Freeze are stopped.
@@ -167,7 +167,7 @@ func (m *Machine) kill(now time.Duration) {
 		m.setEscalation(escalation{stage: stageKill})
 	}
 	m.escalation.at = now + killInterval
-	m.emit(Kill{Anew: first})
+	m.emit(Kill{First: first})
 }
 
 // Killing records the number of processes just before the first of them is sent SIGKILL.

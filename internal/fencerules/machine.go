@@ -88,7 +88,7 @@ func (m *Machine) Open(now time.Duration, t Term) ([]Effect, error) {
 	m.state.Epoch = t.Epoch
 	m.state.Open = true
 	m.state.HeadStart = t.HeadStart
-	m.agentLoss.alone = t.Alone
+	m.agentLoss.alone = t.NoCandidates
 	m.setDeadline(now, m.adjustForClockJumps(now, t))
 	if p := &m.state.Postmaster; p.Running && p.Primary {
 		p.Epoch = t.Epoch
@@ -108,7 +108,7 @@ func (m *Machine) Extend(now time.Duration, t Term) ([]Effect, error) {
 		return nil, fmt.Errorf("%w: the deadline of epoch %d has passed", ErrNoEpoch, t.Epoch)
 	}
 	m.state.HeadStart = t.HeadStart
-	m.agentLoss.alone = t.Alone
+	m.agentLoss.alone = t.NoCandidates
 	m.setDeadline(now, m.adjustForClockJumps(now, t))
 	switch m.escalation.stage {
 	case stageFast:
@@ -121,8 +121,8 @@ func (m *Machine) Extend(now time.Duration, t Term) ([]Effect, error) {
 	return m.takeEffects(), nil
 }
 
-// Live returns ErrNoEpoch unless the epoch is open and its deadline has not passed.
-func (m *Machine) Live(now time.Duration, epoch uint64) error {
+// CheckEpoch returns ErrNoEpoch unless the epoch is open and its deadline has not passed.
+func (m *Machine) CheckEpoch(now time.Duration, epoch uint64) error {
 	if !m.state.Open || epoch != m.state.Epoch {
 		return fmt.Errorf("%w: epoch %d is not open", ErrNoEpoch, epoch)
 	}
@@ -134,7 +134,7 @@ func (m *Machine) Live(now time.Duration, epoch uint64) error {
 
 // AllowPromote marks the running replica as a primary of the epoch, before its promotion. The epoch must be Live.
 func (m *Machine) AllowPromote(now time.Duration, epoch uint64) ([]Effect, error) {
-	if err := m.Live(now, epoch); err != nil {
+	if err := m.CheckEpoch(now, epoch); err != nil {
 		return nil, err
 	}
 	if !m.state.Postmaster.Running || m.escalation.stage != stageNone {
@@ -148,9 +148,9 @@ func (m *Machine) AllowPromote(now time.Duration, epoch uint64) ([]Effect, error
 	return m.takeEffects(), nil
 }
 
-// Vacant returns ErrRunning if the previous server prevents a start: two postmasters would be two writers, and an
+// CheckStart returns ErrRunning if the previous server prevents a start: two postmasters would be two writers, and an
 // orphan can still acknowledge a write.
-func (m *Machine) Vacant() error {
+func (m *Machine) CheckStart() error {
 	switch {
 	case m.Busy():
 		return ErrRunning
@@ -163,7 +163,7 @@ func (m *Machine) Vacant() error {
 // Starting must be called immediately before forking a primary. It checks the epoch again, because the preparations may
 // have been slow, and sets the kernel timer.
 func (m *Machine) Starting(now time.Duration, epoch uint64) ([]Effect, error) {
-	if err := m.Live(now, epoch); err != nil {
+	if err := m.CheckEpoch(now, epoch); err != nil {
 		return nil, err
 	}
 	if !m.Endless(now) {
@@ -185,7 +185,7 @@ func (m *Machine) Started(pid int, primary bool, epoch uint64) []Effect {
 
 // Adopted records that the guard has taken charge of a postmaster that it did not start.
 func (m *Machine) Adopted(pid int, primary bool) []Effect {
-	m.setPostmaster(Postmaster{Running: true, PID: pid, Foreign: true, Primary: primary})
+	m.setPostmaster(Postmaster{Running: true, PID: pid, Adopted: true, Primary: primary})
 	return m.takeEffects()
 }
 
@@ -226,32 +226,32 @@ func (m *Machine) startMark() {
 		return
 	}
 	m.marking = true
-	m.state.Postmaster.AtRest = false
-	m.emit(Mark{})
+	m.state.Postmaster.StandbySignalWritten = false
+	m.emit(WriteStandbySignal{})
 }
 
 // Marked records the result of a Mark effect for the postmaster with the given process ID.
 func (m *Machine) Marked(pid int, written bool) {
 	m.marking = false
 	if pid == m.state.Postmaster.PID {
-		m.state.Postmaster.AtRest = written
+		m.state.Postmaster.StandbySignalWritten = written
 	}
 }
 
 // adjustForClockJumps returns the deadline of a renewal, minus the wall clock jumps since it was sent.
 func (m *Machine) adjustForClockJumps(now time.Duration, t Term) time.Duration {
 	for _, l := range m.clockJumps {
-		if t.Sent != 0 && t.Sent < l.at && !t.Endless(now) {
+		if t.Sent != 0 && t.Sent < l.at && !t.Paused(now) {
 			t.Deadline -= l.by
 		}
 	}
 	return t.Deadline
 }
 
-// Jumped records that the wall clock was set forward. The machine may have been paused for that long without noticing,
+// ClockJumped records that the wall clock was set forward. The machine may have been paused for that long without noticing,
 // so the jump is subtracted from the deadline. The next renewal sent after the jump restores a full deadline. An
 // administrator who sets the clock forward causes at most one demotion.
-func (m *Machine) Jumped(now, by time.Duration) []Effect {
+func (m *Machine) ClockJumped(now, by time.Duration) []Effect {
 	if by < minClockJump {
 		return nil
 	}

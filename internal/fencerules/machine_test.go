@@ -173,7 +173,7 @@ func TestCounts(t *testing.T) {
 		held + "start primary 1; deaf; at 9.5s; extend 1 until 20s; at 11s": false,
 	} {
 		g := run(t, script)
-		require.Equal(t, want, g.m.Counts(g.now), script)
+		require.Equal(t, want, g.m.NeedsChildCount(g.now), script)
 	}
 }
 
@@ -186,14 +186,14 @@ func TestState(t *testing.T) {
 	require.Equal(t, fencerules.State{Epoch: 3, Open: true, Deadline: 10 * time.Second, HeadStart: time.Second,
 		Postmaster: fencerules.Postmaster{Running: true, PID: 7, Primary: true, Epoch: 3}}, m.State())
 	m.Marked(7, true)
-	require.True(t, m.State().Postmaster.AtRest)
+	require.True(t, m.State().Postmaster.StandbySignalWritten)
 	m.Exited(fencerules.Exit{PID: 7, Signal: 9})
 	m.Left(time.Second, 2)
 	require.Equal(t, 2, m.State().Orphans)
 	require.True(t, m.Busy())
 	m.Left(time.Second, 0)
 	require.Equal(t, fencerules.State{Epoch: 3, Open: true, Deadline: 10 * time.Second, HeadStart: time.Second,
-		Postmaster: fencerules.Postmaster{PID: 7, AtRest: true}, LastExit: fencerules.Exit{PID: 7, Signal: 9}}, m.State())
+		Postmaster: fencerules.Postmaster{PID: 7, StandbySignalWritten: true}, LastExit: fencerules.Exit{PID: 7, Signal: 9}}, m.State())
 }
 
 // The epoch is closed as soon as the last process of a fenced primary exits. Otherwise an agent that asks at that

@@ -61,13 +61,13 @@ type Term struct {
 	Sent     time.Duration `json:"sent,omitempty"`
 	TTL      time.Duration `json:"ttl,omitempty"`       // TTL of the lease, for the watchdog
 	LoopWait time.Duration `json:"loop_wait,omitempty"` // for the watchdog
-	// Alone means that no other member could become the leader. The guard then waits for a killed agent until the
+	// NoCandidates means that no other member could become the leader. The guard then waits for a killed agent until the
 	// deadline.
-	Alone bool `json:"alone,omitempty"`
+	NoCandidates bool `json:"alone,omitempty"`
 }
 
-// Endless reports whether there is no deadline because the cluster is paused.
-func (t Term) Endless(now time.Duration) bool { return t.Deadline-now > noDeadline }
+// Paused reports whether there is no deadline because the cluster is paused.
+func (t Term) Paused(now time.Duration) bool { return t.Deadline-now > noDeadline }
 
 // State is the observable state of a Machine.
 type State struct {
@@ -86,11 +86,11 @@ type Postmaster struct {
 	PID     int    `json:"pid"`
 	Primary bool   `json:"primary"` // started as primary, or allowed to be promoted
 	Epoch   uint64 `json:"epoch"`   // the epoch in which it is a primary
-	// Foreign means that the guard adopted the postmaster instead of starting it, which weakens the fencing guarantee.
-	Foreign bool `json:"foreign,omitempty"`
-	// AtRest means that standby.signal was written after the server came up as a primary. Any later start that bypasses
+	// Adopted means that the guard adopted the postmaster instead of starting it, which weakens the fencing guarantee.
+	Adopted bool `json:"foreign,omitempty"`
+	// StandbySignalWritten means that standby.signal was written after the server came up as a primary. Any later start that bypasses
 	// the guard is then read-only.
-	AtRest bool `json:"at_rest,omitempty"`
+	StandbySignalWritten bool `json:"at_rest,omitempty"`
 }
 
 // Exit is the exit status of a postmaster.

@@ -87,7 +87,7 @@ func (g *guard) command(words []string) error {
 	case "marked": // standby.signal is written
 		g.m.Marked(g.pid, true)
 	case "proved": // pg_control says "shut down"
-		g.apply(g.m.Proved(g.now))
+		g.apply(g.m.ShutdownProved(g.now))
 	case "stop":
 		g.apply(g.m.Stop(g.now, g.count(), fencerules.Mode(last), "stop"))
 	case "retire":
@@ -95,17 +95,17 @@ func (g *guard) command(words []string) error {
 	case "close":
 		g.apply(g.m.Close(g.now, g.count(), epoch, "close"))
 	case "served": // served 1s: an agent connects, with this grace period
-		g.m.Served(g.duration(last))
+		g.m.AgentConnected(g.duration(last))
 	case "alone", "others": // whether another candidate exists, for subsequent renewals
 		g.alone = words[0] == "alone"
 	case "deserted":
-		g.m.Deserted(g.now)
+		g.m.AgentLost(g.now)
 	case "sessions":
 		g.children = number
 	case "crash": // only the postmaster exits
 		g.running = false
 	case "jump": // the wall clock is set
-		g.apply(g.m.Jumped(g.now, g.duration(last)))
+		g.apply(g.m.ClockJumped(g.now, g.duration(last)))
 	case "deaf":
 		g.ignoresSignals = true
 	case "hung":
@@ -129,7 +129,7 @@ func (g *guard) duration(s string) time.Duration {
 func (g *guard) term(words []string) error {
 	epoch, err := strconv.ParseUint(words[1], 10, 64)
 	require.NoError(g.t, err)
-	term := fencerules.Term{Epoch: epoch, Deadline: g.duration(words[3]), HeadStart: g.headStart, Alone: g.alone}
+	term := fencerules.Term{Epoch: epoch, Deadline: g.duration(words[3]), HeadStart: g.headStart, NoCandidates: g.alone}
 	if len(words) > 5 {
 		term.Sent = g.duration(words[5])
 	}
@@ -140,7 +140,7 @@ func (g *guard) term(words []string) error {
 }
 
 func (g *guard) start(primary bool, epoch uint64) error {
-	if err := g.m.Vacant(); err != nil {
+	if err := g.m.CheckStart(); err != nil {
 		return err
 	}
 	if primary {
@@ -157,7 +157,7 @@ func (g *guard) start(primary bool, epoch uint64) error {
 }
 
 func (g *guard) count() int {
-	if !g.m.Counts(g.now) {
+	if !g.m.NeedsChildCount(g.now) {
 		return 0
 	}
 	return g.children
@@ -216,7 +216,7 @@ func (g *guard) apply(effects []fencerules.Effect) {
 			if !g.hung {
 				g.running, g.children = false, 0
 			}
-			if !e.Anew {
+			if !e.First {
 				g.apply(g.m.Killed())
 			}
 		case fencerules.Freeze:
@@ -224,7 +224,7 @@ func (g *guard) apply(effects []fencerules.Effect) {
 			if !g.slow {
 				g.m.Frozen()
 			}
-		case fencerules.Kernel:
+		case fencerules.SetKernelTimer:
 			if e.At == 0 {
 				g.record("kernel off")
 				continue
@@ -238,7 +238,7 @@ func (g *guard) apply(effects []fencerules.Effect) {
 			g.record("release %d: %s", e.Epoch, e.Proof)
 		case fencerules.Push:
 			g.record("event %s", e.Event.Kind)
-		case fencerules.StopFreezing, fencerules.AdmitAll, fencerules.Mark, fencerules.Prove, fencerules.Gone, fencerules.Closed:
+		case fencerules.StopFreezing, fencerules.AdmitAll, fencerules.WriteStandbySignal, fencerules.WatchControlFile, fencerules.ServerGone, fencerules.Closed:
 			g.record("%s", strings.ToLower(strings.TrimPrefix(fmt.Sprintf("%T", e), "rules.")))
 		default:
 			g.t.Fatalf("unhandled effect: %T", e)

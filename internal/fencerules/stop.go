@@ -72,16 +72,16 @@ func (m *Machine) closeEpoch(by Proof) {
 // From then on this server cannot acknowledge a write. The archiver and walsenders may still run, but they only ship
 // existing WAL.
 func (m *Machine) startProof() {
-	if m.proving || !m.state.Postmaster.AtRest || m.state.Postmaster.Foreign {
+	if m.proving || !m.state.Postmaster.StandbySignalWritten || m.state.Postmaster.Adopted {
 		return
 	}
 	m.proving = true
-	m.emit(Prove{})
+	m.emit(WatchControlFile{})
 }
 
-// Proved records that the state in pg_control is "shut down". It closes the epoch of a retiring server that has not
+// ShutdownProved records that the state in pg_control is "shut down". It closes the epoch of a retiring server that has not
 // exited yet; the server no longer counts as a primary.
-func (m *Machine) Proved(now time.Duration) []Effect {
+func (m *Machine) ShutdownProved(now time.Duration) []Effect {
 	m.proving = false
 	if !m.state.Postmaster.Running {
 		return nil
@@ -133,9 +133,9 @@ func (m *Machine) Left(now time.Duration, orphans int) []Effect {
 func (m *Machine) onEmpty(now time.Duration) {
 	m.setEscalation(escalation{})
 	m.setKernel(0)
-	m.emit(Gone{})
+	m.emit(ServerGone{})
 	m.proving = false
-	m.state.Postmaster = Postmaster{PID: m.state.Postmaster.PID, AtRest: m.state.Postmaster.AtRest}
+	m.state.Postmaster = Postmaster{PID: m.state.Postmaster.PID, StandbySignalWritten: m.state.Postmaster.StandbySignalWritten}
 	m.emit(AdmitAll{})
 	m.emit(Push{Event{Kind: EventEmpty}})
 	for _, w := range m.waiters {

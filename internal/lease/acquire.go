@@ -10,79 +10,79 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// Take returns the step of rules R4, R5 and R6. One transaction writes the record with the next epoch and this node's
+// Acquire returns the step of rules R4, R5 and R6. One transaction writes the record with the next epoch and this node's
 // nonce, and writes the leader key. The previous holder's key is replaced in that transaction, never earlier. fresh
 // indicates a new cluster: the initialize key is absent or is this node's claim (R4d).
-func (l *Lease) Take(now, sent time.Duration, session string, ttl time.Duration, fresh bool) (Step, error) {
-	if t := l.Takeable(now, fresh); !t.Allowed {
-		return Step{}, fmt.Errorf("%w: %s", ErrMayNotTake, t.Why)
+func (l *Lease) Acquire(now, sent time.Duration, session string, ttl time.Duration, fresh bool) (Step, error) {
+	if t := l.CheckAcquire(now, fresh); !t.Allowed {
+		return Step{}, fmt.Errorf("%w: %s", ErrMayNotAcquire, t.Why)
 	}
 	last := max(l.record.Stamp().Epoch, l.newest.Epoch)
 	if last == math.MaxUint64 {
 		// The epoch must not wrap around.
-		return Step{}, fmt.Errorf("%w: there is no later epoch than %d", ErrMayNotTake, uint64(math.MaxUint64))
+		return Step{}, fmt.Errorf("%w: there is no later epoch than %d", ErrMayNotAcquire, uint64(math.MaxUint64))
 	}
 	r := Record{
 		Epoch: last + 1, Holder: l.id.Name, Instance: l.id.Instance, Nonce: l.id.Nonce,
 		Counter: 1, TTL: Seconds(min(ttl, MaxTTL)), Session: session, State: Held,
-		Members: l.record.Members, Unanimous: l.record.Unanimous, Note: l.record.Note,
+		Members: l.record.Members, Unanimous: l.record.Unanimous, Metadata: l.record.Metadata,
 	}
 	step := Step{Sent: sent, kind: stepAcquire, record: r, session: session, putLeader: true}
 	return step, step.fill(l.item.Version, l.leader.Version, l.id.Name)
 }
 
-// Takeable is the result of evaluating rule R4.
-type Takeable struct {
+// AcquireCheck is the result of evaluating rule R4.
+type AcquireCheck struct {
 	Allowed bool
 	// In is the time until the acquisition is allowed if nothing changes. It is 0 if Allowed is set or waiting is not
 	// sufficient.
 	In time.Duration
 	// NeedVotes indicates that rule R4 is satisfied and only failsafe votes are missing (R13); see Ballot.
 	NeedVotes bool
-	// Alone indicates that no other node may acquire this record by waiting: it is paused, and was written under a
+	// SoleCandidate indicates that no other node may acquire this record by waiting: it is paused, and was written under a
 	// previous guard of this node.
-	Alone bool
+	SoleCandidate bool
 	// Why explains the result.
 	Why string
 }
 
-// Takeable evaluates whether rule R4 allows an acquisition now. See Acquire for fresh.
-func (l *Lease) Takeable(now time.Duration, fresh bool) Takeable {
+// CheckAcquire evaluates whether rule R4 allows an acquisition now. See Acquire for fresh.
+func (l *Lease) CheckAcquire(now time.Duration, fresh bool) AcquireCheck {
 	fresh = l.isNew(fresh)
 	switch {
 	case !l.read:
-		return Takeable{Why: "the store was not read yet"}
+		return AcquireCheck{Why: "the store was not read yet"}
 	case l.open:
-		return Takeable{Why: "this node's own epoch is open"}
+		return AcquireCheck{Why: "this node's own epoch is open"}
 	case l.reported.Compare(l.newest) > 0:
-		return Takeable{Why: "another member knows of a newer lease record than the one that was read last"}
+		return AcquireCheck{Why: "another member knows of a newer lease record than the one that was read last"}
 	case l.leader.Version != dcs.Absent && !l.leaderRemovable():
-		return Takeable{Why: fmt.Sprintf("the key leader is held by %q", l.leader.Value)}
+		return AcquireCheck{Why: fmt.Sprintf("the key leader is held by %q", l.leader.Value)}
 	case l.item.Version == dcs.Absent || l.recordErr != nil:
 		if fresh && l.item.Version == dcs.Absent {
-			return Takeable{Allowed: true, Why: "the cluster is new"}
+			return AcquireCheck{Allowed: true, Why: "the cluster is new"}
 		}
 		why := "the lease record is absent or unreadable"
 		if errors.Is(l.recordErr, errStaleRecord) {
 			why = l.recordErr.Error()
 		}
 		if l.ttls.longest() == 0 {
-			return Takeable{Why: why + ", and no ttl is known to wait for"}
+			return AcquireCheck{Why: why + ", and no ttl is known to wait for"}
 		}
 		return l.withVotes(l.waited(now, l.ttls.longest(), why), fresh)
 	case l.record.State == Released:
-		return Takeable{Allowed: true, Why: "released with proof " + l.record.Proof}
+		return AcquireCheck{Allowed: true, Why: "released with proof " + l.record.Proof}
 	case l.record.Nonce == l.id.Nonce:
-		return Takeable{Allowed: true, Why: "held under this node's own guard, whose epoch is closed"}
-	case l.record.Endless && !l.acquirePaused && !slices.Contains(l.id.Earlier, l.record.Nonce):
-		return Takeable{Why: fmt.Sprintf(
+		return AcquireCheck{Allowed: true, Why: "held under this node's own guard, whose epoch is closed"}
+	case l.record.Paused && !l.acquirePaused && !slices.Contains(l.id.PreviousNonces, l.record.Nonce):
+		return AcquireCheck{Why: fmt.Sprintf(
 			"held by %q, whose guard holds no deadline since a pause: waiting proves nothing; start its agent again, or, if you know that what it ran is gone, name a member in a failover request", l.record.Holder)}
-	case l.revoked == l.item.Version && !l.record.Endless:
-		return Takeable{Allowed: true, Why: fmt.Sprintf(
+	case l.revoked == l.item.Version && !l.record.Paused:
+		return AcquireCheck{Allowed: true, Why: fmt.Sprintf(
 			"held by %q, which acknowledges nothing any more", l.record.Holder)}
 	default:
 		t := l.withVotes(l.waited(now, time.Duration(l.record.TTL), fmt.Sprintf("held by %q", l.record.Holder)), fresh)
-		t.Alone = l.record.Endless && !l.acquirePaused
+		t.SoleCandidate = l.record.Paused && !l.acquirePaused
 		return t
 	}
 }
@@ -102,13 +102,13 @@ func (l *Lease) Revoke(on bool) {
 // of a record is not evidence: its grants and data may be old or from another DCS, and there is no list to vote with.
 func (l *Lease) isNew(fresh bool) bool { return fresh && !l.seen }
 
-func (l *Lease) waited(now, ttl time.Duration, what string) Takeable {
+func (l *Lease) waited(now, ttl time.Duration, what string) AcquireCheck {
 	left := l.since + ttl - now
 	if left > 0 {
-		return Takeable{In: left, Why: fmt.Sprintf("%s, unchanged for %v of %v", what,
+		return AcquireCheck{In: left, Why: fmt.Sprintf("%s, unchanged for %v of %v", what,
 			(now - l.since).Round(time.Millisecond), ttl)}
 	}
-	return Takeable{Allowed: true, Why: fmt.Sprintf("%s, unchanged for %v", what, ttl)}
+	return AcquireCheck{Allowed: true, Why: fmt.Sprintf("%s, unchanged for %v", what, ttl)}
 }
 
 // leaderRemovable implements rule R5. It reports whether the leader key names the previous holder and is bound to the

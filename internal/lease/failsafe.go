@@ -44,9 +44,9 @@ type pendingRenewal struct {
 	ttl  time.Duration
 }
 
-// WantMembers sets the desired failsafe list. Each renewal moves the list toward it by one member, and nothing else
+// SetDesiredList sets the desired failsafe list. Each renewal moves the list toward it by one member, and nothing else
 // changes the list (R12). Until the first call, the list stays unchanged.
-func (l *Lease) WantMembers(want List) {
+func (l *Lease) SetDesiredList(want List) {
 	slices.Sort(want.Members)
 	want.Members = slices.Compact(want.Members)
 	want.Unanimous = want.Unanimous && len(want.Members) > 0
@@ -83,8 +83,8 @@ func (l *Lease) possibleLists() (lists []List, ttl time.Duration) {
 	return lists, ttl
 }
 
-// PromiseRequest asks a member for a failsafe grant (R12).
-type PromiseRequest struct {
+// GrantRequest asks a member for a failsafe grant (R12).
+type GrantRequest struct {
 	Holder string  // member name, for messages
 	Nonce  string  // identifies the holder's guard
 	Stamp  Stamp   // the newest write of this epoch that is known to have been applied
@@ -101,7 +101,7 @@ type VoteRequest struct {
 type Round struct {
 	Sent    time.Duration // the time just before the first request
 	Epoch   uint64        // the open epoch
-	Request PromiseRequest
+	Request GrantRequest
 	// Members are the members to ask: those of every list that may be in effect, except the holder.
 	Members []string
 
@@ -144,7 +144,7 @@ func (l *Lease) Round(sent, ttl time.Duration) (*Round, error) {
 	r := &Round{
 		Sent: sent, Epoch: l.epoch, lists: lists,
 		granted: map[string]bool{l.id.Name: true}, accepted: map[string]bool{},
-		Request: PromiseRequest{Holder: l.id.Name, Nonce: l.id.Nonce, Stamp: l.record.Stamp(),
+		Request: GrantRequest{Holder: l.id.Name, Nonce: l.id.Nonce, Stamp: l.record.Stamp(),
 			TTL: Seconds(min(ttl, least))},
 	}
 	for _, list := range lists {
@@ -161,18 +161,18 @@ func (l *Lease) Round(sent, ttl time.Duration) (*Round, error) {
 	return r, nil
 }
 
-// Promised records a member's durable grant (R14).
-func (r *Round) Promised(member string) { r.granted[member] = true }
+// AddGrant records a member's durable grant (R14).
+func (r *Round) AddGrant(member string) { r.granted[member] = true }
 
-// Accepted records the consent of a Patroni member, which gives no durable grants. It counts only in unanimous lists.
-func (r *Round) Accepted(member string) { r.accepted[member] = true }
+// AddPatroniConsent records the consent of a Patroni member, which gives no durable grants. It counts only in unanimous lists.
+func (r *Round) AddPatroniConsent(member string) { r.accepted[member] = true }
 
-// Enough reports whether the round has a quorum of grants in every list that may be in effect.
-func (r *Round) Enough() bool { return r.enough(r.lists) }
+// HasQuorum reports whether the round has a quorum of grants in every list that may be in effect.
+func (r *Round) HasQuorum() bool { return r.enough(r.lists) }
 
 func (r *Round) enough(lists []List) bool {
 	for _, list := range lists {
-		if len(list.Members) == 0 || r.count(list) < list.Promises() {
+		if len(list.Members) == 0 || r.count(list) < list.GrantQuorum() {
 			return false
 		}
 	}
@@ -189,11 +189,11 @@ func (r *Round) count(list List) int {
 	return n
 }
 
-// Yes returns the members that consented, including the holder.
-func (r *Round) Yes() []string { return r.split(true) }
+// Granted returns the members that consented, including the holder.
+func (r *Round) Granted() []string { return r.split(true) }
 
-// No returns the members that have not consented so far.
-func (r *Round) No() []string { return r.split(false) }
+// NotGranted returns the members that have not consented so far.
+func (r *Round) NotGranted() []string { return r.split(false) }
 
 func (r *Round) split(yes bool) []string {
 	var out []string
@@ -241,9 +241,9 @@ func (l *Lease) SetFailsafe(on bool, now time.Duration) {
 	l.failsafe = on
 }
 
-// KnowMembers records the members in the copy of the failsafe list. They vote on the acquisition of an absent or
+// SetListCopy records the members in the copy of the failsafe list. They vote on the acquisition of an absent or
 // unreadable record (R4d, R13).
-func (l *Lease) KnowMembers(members []string) {
+func (l *Lease) SetListCopy(members []string) {
 	l.listCopy = slices.Sorted(slices.Values(members))
 }
 
@@ -305,9 +305,9 @@ func (l *Lease) count(b *Ballot, lists []List) {
 				b.Members = append(b.Members, m)
 			}
 		}
-		b.Need = max(b.Need, list.Votes())
-		if have < list.Votes() || list.Has(l.id.Name) && !l.votes[l.id.Name] {
-			b.Missing = fmt.Sprintf("%d of %d votes of the failsafe list (%v)", have, list.Votes(), list)
+		b.Need = max(b.Need, list.VoteQuorum())
+		if have < list.VoteQuorum() || list.Has(l.id.Name) && !l.votes[l.id.Name] {
+			b.Missing = fmt.Sprintf("%d of %d votes of the failsafe list (%v)", have, list.VoteQuorum(), list)
 		}
 	}
 	slices.Sort(b.Members)
@@ -316,8 +316,8 @@ func (l *Lease) count(b *Ballot, lists []List) {
 	}
 }
 
-// Voted records votes for a version of the record. They are ignored unless that is the version last read.
-func (l *Lease) Voted(version dcs.Version, members ...string) {
+// AddVotes records votes for a version of the record. They are ignored unless that is the version last read.
+func (l *Lease) AddVotes(version dcs.Version, members ...string) {
 	if !l.read || version != l.item.Version {
 		return
 	}
@@ -330,13 +330,13 @@ func (l *Lease) Voted(version dcs.Version, members ...string) {
 }
 
 // withVotes applies rule R13 to an acquisition that R4b or R4d allows.
-func (l *Lease) withVotes(t Takeable, fresh bool) Takeable {
+func (l *Lease) withVotes(t AcquireCheck, fresh bool) AcquireCheck {
 	b, needed := l.Ballot(fresh)
 	if !t.Allowed || !needed {
 		return t
 	}
 	if b.Missing != "" {
-		return Takeable{NeedVotes: true, Why: fmt.Sprintf("%s; %s", t.Why, b.Missing)}
+		return AcquireCheck{NeedVotes: true, Why: fmt.Sprintf("%s; %s", t.Why, b.Missing)}
 	}
 	t.Why = fmt.Sprintf("%s; votes of %s", t.Why, strings.Join(b.Have, ", "))
 	return t

@@ -16,13 +16,13 @@ import (
 func TestQuorums(t *testing.T) {
 	for n, want := range [][2]int{1: {1, 1}, 2: {2, 1}, 3: {2, 2}, 4: {3, 2}, 5: {3, 3}} {
 		if n == 0 {
-			require.Zero(t, lease.List{}.Votes())
+			require.Zero(t, lease.List{}.VoteQuorum())
 			continue
 		}
 		l := lease.List{Members: []string{"a", "b", "c", "d", "e"}[:n]}
-		require.Equal(t, want, [2]int{l.Promises(), l.Votes()}, "%d members", n)
+		require.Equal(t, want, [2]int{l.GrantQuorum(), l.VoteQuorum()}, "%d members", n)
 		l.Unanimous = true
-		require.Equal(t, [2]int{n, 1}, [2]int{l.Promises(), l.Votes()}, "%d members, all", n)
+		require.Equal(t, [2]int{n, 1}, [2]int{l.GrantQuorum(), l.VoteQuorum()}, "%d members, all", n)
 	}
 	// Every grant quorum intersects every vote quorum.
 	for n := 1; n <= 5; n++ {
@@ -30,7 +30,7 @@ func TestQuorums(t *testing.T) {
 			l := lease.List{Members: []string{"a", "b", "c", "d", "e"}[:n], Unanimous: all}
 			for p := range uint(1 << n) {
 				for v := range uint(1 << n) {
-					if bits.OnesCount(p) >= l.Promises() && bits.OnesCount(v) >= l.Votes() {
+					if bits.OnesCount(p) >= l.GrantQuorum() && bits.OnesCount(v) >= l.VoteQuorum() {
 						require.NotZero(t, p&v)
 					}
 				}
@@ -47,7 +47,7 @@ func holding(t *testing.T, list ...string) (*memory.ManualClock, *member, *membe
 	require.NoError(t, h.take(true))
 	h.lease.SetFailsafe(true, 0)
 	k.lease.SetFailsafe(true, 0)
-	h.lease.WantMembers(lease.List{Members: list})
+	h.lease.SetDesiredList(lease.List{Members: list})
 	for !h.lease.ListSettled() {
 		h.look()
 		_, err := h.renew(ttl)
@@ -69,7 +69,7 @@ func TestListChangesOneAtATime(t *testing.T) {
 	require.NoError(t, h.take(true))
 	var seen []string
 	step := func(want lease.List) {
-		h.lease.WantMembers(want)
+		h.lease.SetDesiredList(want)
 		for range 10 {
 			if h.lease.ListSettled() {
 				return
@@ -102,19 +102,19 @@ func TestGrantsExtendDeadline(t *testing.T) {
 	clock.Advance(time.Second)
 	require.Zero(t, h.lease.SettleRound(r), "one of three is too few")
 	require.Equal(t, before, h.lease.Deadline())
-	r.Accepted("x")
+	r.AddPatroniConsent("x")
 	require.Zero(t, h.lease.SettleRound(r), "consent without a memory does not count in a list of majorities")
-	r.Promised("k")
-	require.True(t, r.Enough())
-	require.Equal(t, []string{"h", "k", "x"}, r.Yes())
+	r.AddGrant("k")
+	require.True(t, r.HasQuorum())
+	require.Equal(t, []string{"h", "k", "x"}, r.Granted())
 	require.Equal(t, sent+lease.Validity(ttl), h.lease.SettleRound(r), "from before the first question")
 	require.Zero(t, h.lease.SettleRound(r), "twice gives nothing more")
 	r2, err := h.lease.Round(clock.Now(), 3*time.Second)
 	require.NoError(t, err)
-	r2.Promised("k")
+	r2.AddGrant("k")
 	require.Zero(t, h.lease.SettleRound(r2), "never less than it was")
 	h.lease.Close()
-	r.Promised("x")
+	r.AddGrant("x")
 	require.Zero(t, h.lease.SettleRound(r), "the epoch is closed")
 	_, err = h.lease.Round(clock.Now(), ttl)
 	require.ErrorIs(t, err, lease.ErrNotHeld)
@@ -144,7 +144,7 @@ func TestNoGrantsWithoutList(t *testing.T) {
 	_, err := h.lease.Round(clock.Now(), ttl)
 	require.ErrorIs(t, err, lease.ErrNoList)
 	clock.Advance(ttl)
-	require.True(t, k.lease.Takeable(clock.Now(), false).Allowed, "and no votes")
+	require.True(t, k.lease.CheckAcquire(clock.Now(), false).Allowed, "and no votes")
 }
 
 // While a change of the list has an unknown outcome, both lists count (R12), whichever is in the record.
@@ -166,7 +166,7 @@ func TestUnansweredListCountsBoth(t *testing.T) {
 		for _, performed := range []bool{false, true} {
 			t.Run(fmt.Sprint(c, performed), func(t *testing.T) {
 				clock, h, _ := holding(t, c.old.Members...)
-				h.lease.WantMembers(c.want)
+				h.lease.SetDesiredList(c.want)
 				step, err := h.lease.Renew(clock.Now(), h.session.ID(), ttl, nil)
 				require.NoError(t, err)
 				if performed {
@@ -179,7 +179,7 @@ func TestUnansweredListCountsBoth(t *testing.T) {
 				r, err := h.lease.Round(clock.Now(), ttl)
 				if err == nil {
 					for _, p := range c.promises {
-						r.Promised(p)
+						r.AddGrant(p)
 					}
 					require.Equal(t, c.enough, h.lease.SettleRound(r) != 0)
 				} else {
@@ -203,19 +203,19 @@ func TestListSentDuringARound(t *testing.T) {
 	clock.Advance(time.Second)
 	r, err := h.lease.Round(clock.Now(), ttl)
 	require.NoError(t, err)
-	r.Promised("c")
-	h.lease.WantMembers(lease.List{Members: []string{"h", "k"}})
+	r.AddGrant("c")
+	h.lease.SetDesiredList(lease.List{Members: []string{"h", "k"}})
 	_, err = h.lease.Renew(clock.Now(), h.session.ID(), ttl, nil)
 	require.NoError(t, err)
 	require.Zero(t, h.lease.SettleRound(r))
-	r.Promised("k")
+	r.AddGrant("k")
 	require.NotZero(t, h.lease.SettleRound(r))
 }
 
 func TestVotesForAcquisition(t *testing.T) {
 	clock, h, k := holding(t, "c", "h", "k")
 	clock.Advance(ttl)
-	got := k.lease.Takeable(clock.Now(), false)
+	got := k.lease.CheckAcquire(clock.Now(), false)
 	require.False(t, got.Allowed)
 	require.True(t, got.NeedVotes)
 	require.Contains(t, got.Why, "0 of 2 votes of the failsafe list (c, h, k)")
@@ -223,21 +223,21 @@ func TestVotesForAcquisition(t *testing.T) {
 	require.True(t, needed)
 	require.Equal(t, []string{"c", "h", "k"}, b.Members)
 	require.Equal(t, 2, b.Need)
-	k.lease.Voted(b.Version, "c", "h")
-	require.False(t, k.lease.Takeable(clock.Now(), false).Allowed, "its own is among them")
-	k.lease.Voted(b.Version+100, "k")
-	require.False(t, k.lease.Takeable(clock.Now(), false).Allowed, "votes for another version")
-	k.lease.Voted(b.Version, "k")
-	require.True(t, k.lease.Takeable(clock.Now(), false).Allowed)
+	k.lease.AddVotes(b.Version, "c", "h")
+	require.False(t, k.lease.CheckAcquire(clock.Now(), false).Allowed, "its own is among them")
+	k.lease.AddVotes(b.Version+100, "k")
+	require.False(t, k.lease.CheckAcquire(clock.Now(), false).Allowed, "votes for another version")
+	k.lease.AddVotes(b.Version, "k")
+	require.True(t, k.lease.CheckAcquire(clock.Now(), false).Allowed)
 	h.open()
 	h.look()
 	_, err := h.renew(ttl) // it is still alive
 	require.NoError(t, err)
 	k.look()
 	clock.Advance(ttl)
-	require.True(t, k.lease.Takeable(clock.Now(), false).NeedVotes, "another version, other votes")
+	require.True(t, k.lease.CheckAcquire(clock.Now(), false).NeedVotes, "another version, other votes")
 	b, _ = k.lease.Ballot(false)
-	k.lease.Voted(b.Version, "c", "k")
+	k.lease.AddVotes(b.Version, "c", "k")
 	require.NoError(t, k.take(false))
 	require.Equal(t, []string{"c", "h", "k"}, k.list().Members, "a take copies the list")
 }
@@ -245,13 +245,13 @@ func TestVotesForAcquisition(t *testing.T) {
 func TestNoVotesForAReleaseOrTheOwnRecord(t *testing.T) {
 	_, h, k := holding(t, "c", "h", "k")
 	h.lease.Close()
-	require.True(t, h.lease.Takeable(0, false).Allowed, "R4c")
+	require.True(t, h.lease.CheckAcquire(0, false).Allowed, "R4c")
 	step, err := h.lease.Release(lease.ProofEmpty, nil)
 	require.NoError(t, err)
 	_, err = h.send(step)
 	require.NoError(t, err)
 	k.look()
-	require.True(t, k.lease.Takeable(0, false).Allowed, "R4a")
+	require.True(t, k.lease.CheckAcquire(0, false).Allowed, "R4a")
 }
 
 // R4d with R13: for an absent record, both the copy of the list and the last read list vote, and the votes close every
@@ -263,25 +263,25 @@ func TestVotesForAnAbsentRecord(t *testing.T) {
 	require.NoError(t, err)
 	k.look()
 	clock.Advance(ttl)
-	require.True(t, k.lease.Takeable(clock.Now(), false).NeedVotes)
+	require.True(t, k.lease.CheckAcquire(clock.Now(), false).NeedVotes)
 	b, _ := k.lease.Ballot(false)
 	require.EqualValues(t, 1, b.Request.Stamp.Epoch)
 	v := joined()
 	require.True(t, v.Vote(0, true, b.Request).Yes)
-	require.False(t, v.Promise(0, true, ask("nonce-h", 1, 1<<60)).Yes)
-	k.lease.KnowMembers([]string{"k", "d", "e"})
-	k.lease.Voted(b.Version, "c", "k")
-	require.False(t, k.lease.Takeable(clock.Now(), false).Allowed, "both lists")
-	k.lease.Voted(b.Version, "e")
-	require.True(t, k.lease.Takeable(clock.Now(), false).Allowed)
+	require.False(t, v.Grant(0, true, ask("nonce-h", 1, 1<<60)).Yes)
+	k.lease.SetListCopy([]string{"k", "d", "e"})
+	k.lease.AddVotes(b.Version, "c", "k")
+	require.False(t, k.lease.CheckAcquire(clock.Now(), false).Allowed, "both lists")
+	k.lease.AddVotes(b.Version, "e")
+	require.True(t, k.lease.CheckAcquire(clock.Now(), false).Allowed)
 
 	fresh := newMember(t, clock, memory.NewServer(clock), "z", "nonce-z")
 	fresh.lease.SetFailsafe(true, 0)
 	fresh.look()
 	clock.Advance(ttl)
-	require.Contains(t, fresh.lease.Takeable(clock.Now(), false).Why, "no failsafe list is known")
-	fresh.lease.KnowMembers([]string{"c", "h", "k"})
-	require.Contains(t, fresh.lease.Takeable(clock.Now(), false).Why, "this node is not in the failsafe list (c, h, k)")
+	require.Contains(t, fresh.lease.CheckAcquire(clock.Now(), false).Why, "no failsafe list is known")
+	fresh.lease.SetListCopy([]string{"c", "h", "k"})
+	require.Contains(t, fresh.lease.CheckAcquire(clock.Now(), false).Why, "this node is not in the failsafe list (c, h, k)")
 }
 
 // When an operator turns failsafe mode off, no votes are needed but the waiting time restarts.
@@ -289,9 +289,9 @@ func TestFailsafeOff(t *testing.T) {
 	clock, _, k := holding(t, "c", "h", "k")
 	clock.Advance(ttl)
 	k.lease.SetFailsafe(false, clock.Now())
-	require.Equal(t, ttl, k.lease.Takeable(clock.Now(), false).In)
+	require.Equal(t, ttl, k.lease.CheckAcquire(clock.Now(), false).In)
 	clock.Advance(ttl)
-	require.True(t, k.lease.Takeable(clock.Now(), false).Allowed)
+	require.True(t, k.lease.CheckAcquire(clock.Now(), false).Allowed)
 }
 
 // Patroni remembers a leader for its own configured ttl, whatever the holder requests. During a DCS outage, the holder
@@ -299,7 +299,7 @@ func TestFailsafeOff(t *testing.T) {
 func TestPatroniGrantUsesItsOwnTTL(t *testing.T) {
 	for unanimous, want := range map[bool]time.Duration{false: time.Minute, true: 20 * time.Second} {
 		clock, h, _ := holding(t, "c", "h", "k")
-		h.lease.WantMembers(lease.List{Members: []string{"c", "h", "k"}, Unanimous: unanimous})
+		h.lease.SetDesiredList(lease.List{Members: []string{"c", "h", "k"}, Unanimous: unanimous})
 		for range 3 { // the list, and the ttl of the one before it
 			_, err := h.renew(time.Minute)
 			require.NoError(t, err)

@@ -70,8 +70,8 @@ type Identity struct {
 	Name     string // member name, the value of the leader key
 	Instance string // free-form text that helps an operator find the process
 	Nonce    string // unique to one guard process
-	// Earlier lists the nonces of this node's previous guards, which have exited along with all of their processes.
-	Earlier []string
+	// PreviousNonces lists the nonces of this node's previous guards, which have exited along with all of their processes.
+	PreviousNonces []string
 }
 
 // NewLease returns the state of a process that holds no lease.
@@ -86,23 +86,23 @@ func (l *Lease) Resume(epoch uint64, open bool, deadline time.Duration) {
 	l.ownVersion, l.ownSession = dcs.Absent, "" // a key written by an earlier process does not count as ours (R6)
 }
 
-// KnowTTL records the currently configured ttl, which any holder might use (R4d).
-func (l *Lease) KnowTTL(ttl time.Duration) {
+// SetConfiguredTTL records the currently configured ttl, which any holder might use (R4d).
+func (l *Lease) SetConfiguredTTL(ttl time.Duration) {
 	l.ttls.configured = ttl
 	l.ttls.record(ttl)
 }
 
-// Endless sets whether future renewals mark the record as paused, which allows the guard to run without a deadline.
+// SetPaused sets whether future renewals mark the record as paused, which allows the guard to run without a deadline.
 //
 // The record is marked before the guard drops its deadline, and the guard has a deadline again before the mark is
 // removed (Step.Shorten, as for a lower ttl in R10). So whenever a guard may have no deadline, the newest record is
 // marked. Such a record does not expire (but see AllowAcquirePaused), because the holder's agent may be dead and never
 // see the pause end.
-func (l *Lease) Endless(on bool) { l.paused = on }
+func (l *Lease) SetPaused(on bool) { l.paused = on }
 
-// TakeEndless sets whether a paused record expires like any other. The caller enables it when an operator, who knows
+// AllowAcquirePaused sets whether a paused record expires like any other. The caller enables it when an operator, who knows
 // that the holder is gone, has named this node.
-func (l *Lease) TakeEndless(on bool) { l.acquirePaused = on }
+func (l *Lease) AllowAcquirePaused(on bool) { l.acquirePaused = on }
 
 // Remember copies what R4d requires from the Lease of this process's previous guard: the newest stamp and the known
 // ttls. A new guard is a new identity (R11), but that knowledge remains valid.
@@ -141,11 +141,11 @@ func (l *Lease) setRecord(item dcs.Item) {
 
 // Errors returned by the methods that create a Step, if the protocol forbids it. Nothing has been sent.
 var (
-	ErrNotHeld     = errors.New("the lease is not held here")
-	ErrMayNotTake  = errors.New("the lease may not be taken")
-	ErrForeignKey  = errors.New("the key leader is another's")
-	ErrNotClosed   = errors.New("the epoch is still open")
-	ErrNotObserved = errors.New("the store was not read yet")
+	ErrNotHeld       = errors.New("the lease is not held here")
+	ErrMayNotAcquire = errors.New("the lease may not be taken")
+	ErrForeignKey    = errors.New("the key leader is another's")
+	ErrNotClosed     = errors.New("the epoch is still open")
+	ErrNotObserved   = errors.New("the store was not read yet")
 )
 
 // stepKind identifies the operation of a Step.
@@ -188,13 +188,13 @@ func (l *Lease) Renew(sent time.Duration, session string, ttl time.Duration, met
 	}
 	r := l.record
 	old := time.Duration(r.TTL)
-	pauseEnds := r.Endless && !l.paused // see SetPaused
-	r.Endless = l.paused
+	pauseEnds := r.Paused && !l.paused // see SetPaused
+	r.Paused = l.paused
 	r.Counter++
 	ttl = min(ttl, MaxTTL)
 	r.TTL, r.Session, r.Instance = Seconds(ttl), session, l.id.Instance
 	if meta != nil {
-		r.Note = meta
+		r.Metadata = meta
 	}
 	next := l.nextList()
 	if len(next.Members) == 0 {
@@ -237,9 +237,9 @@ func (s *Step) fill(lease, leader dcs.Version, name string) error {
 // Epoch returns the epoch of the record that the step writes.
 func (s *Step) Epoch() uint64 { return s.record.Epoch }
 
-// WriteNote replaces the metadata that the step writes. It must be called before the step is sent.
-func (s *Step) WriteNote(meta json.RawMessage) error {
-	s.record.Note = meta
+// SetMetadata replaces the metadata that the step writes. It must be called before the step is sent.
+func (s *Step) SetMetadata(meta json.RawMessage) error {
+	s.record.Metadata = meta
 	return s.rewrite()
 }
 
@@ -254,9 +254,9 @@ func (s *Step) rewrite() error {
 	return nil
 }
 
-// Forget marks a release as the end of a failed bootstrap, and clears the metadata and the failsafe list.
-func (s *Step) Forget() error {
-	s.record.Void, s.record.Note, s.record.Members, s.record.Unanimous = true, nil, nil, false
+// MarkVoid marks a release as the end of a failed bootstrap, and clears the metadata and the failsafe list.
+func (s *Step) MarkVoid() error {
+	s.record.Void, s.record.Metadata, s.record.Members, s.record.Unanimous = true, nil, nil, false
 	return s.rewrite()
 }
 
@@ -279,7 +279,7 @@ func (l *Lease) Release(proof string, meta json.RawMessage) (Step, error) {
 	r.Counter++
 	r.State, r.Proof = Released, proof
 	if meta != nil {
-		r.Note = meta
+		r.Metadata = meta
 	}
 	r = r.above(l.newest)
 	step := Step{kind: stepRelease, record: r}

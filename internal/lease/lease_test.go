@@ -29,7 +29,7 @@ const ttl = 8 * time.Second
 func newMember(t *testing.T, clock *memory.ManualClock, srv *memory.Server, name, nonce string) *member {
 	m := &member{t: t, clock: clock, store: srv.Open("/service/test")}
 	m.lease = lease.NewLease(lease.Identity{Name: name, Nonce: nonce, Instance: "test"})
-	m.lease.KnowTTL(ttl)
+	m.lease.SetConfiguredTTL(ttl)
 	m.open()
 	return m
 }
@@ -45,7 +45,7 @@ func (m *member) look() {
 	snap, err := m.store.Read(context.Background())
 	require.NoError(m.t, err)
 	m.lease.Observe(snap, m.clock.Now())
-	m.lease.Compare(sent, m.clock.Now())
+	m.lease.CheckStale(sent, m.clock.Now())
 }
 
 func (m *member) take(fresh bool) error {
@@ -53,7 +53,7 @@ func (m *member) take(fresh bool) error {
 		m.open()
 	}
 	m.look()
-	step, err := m.lease.Take(m.clock.Now(), m.clock.Now(), m.session.ID(), ttl, fresh)
+	step, err := m.lease.Acquire(m.clock.Now(), m.clock.Now(), m.session.ID(), ttl, fresh)
 	if err != nil {
 		return err
 	}
@@ -119,10 +119,10 @@ func TestStoreThatLostItsKeys(t *testing.T) {
 	clock.Advance(time.Second)
 	a.delete(lease.KeyLease)
 	a.delete(lease.KeyLeader)
-	require.ErrorIs(t, b.take(true), lease.ErrMayNotTake)
+	require.ErrorIs(t, b.take(true), lease.ErrMayNotAcquire)
 	require.Less(t, clock.Now(), a.lease.Deadline(), "the holder may still serve")
 	clock.Advance(ttl - time.Millisecond)
-	require.ErrorIs(t, b.take(true), lease.ErrMayNotTake)
+	require.ErrorIs(t, b.take(true), lease.ErrMayNotAcquire)
 	clock.Advance(time.Millisecond)
 	require.Greater(t, clock.Now(), a.lease.Deadline())
 	require.NoError(t, b.take(true))
@@ -145,7 +145,7 @@ func TestStoreThatWasRestored(t *testing.T) {
 	a.put(lease.KeyLease, old)
 	a.delete(lease.KeyLeader)
 	clock.Advance(time.Second)
-	require.ErrorIs(t, a.take(false), lease.ErrMayNotTake)
+	require.ErrorIs(t, a.take(false), lease.ErrMayNotAcquire)
 	_, err := a.lease.Release(lease.ProofEmpty, nil)
 	require.ErrorIs(t, err, lease.ErrNotHeld)
 	require.Less(t, clock.Now(), b.lease.Deadline(), "the last holder may still serve")
@@ -171,7 +171,7 @@ func TestLeaderOfABackupIsReplaced(t *testing.T) {
 	require.NoError(t, err)
 	c.look()
 	for range 2 {
-		require.ErrorIs(t, c.take(false), lease.ErrMayNotTake)
+		require.ErrorIs(t, c.take(false), lease.ErrMayNotAcquire)
 		clock.Advance(ttl / 2)
 		require.NoError(t, a.session.Renew(t.Context()))
 	}
@@ -196,9 +196,9 @@ func TestKnownEpochs(t *testing.T) {
 	clock, _, a, b := pair(t)
 	require.NoError(t, a.take(true))
 	b.look()
-	b.lease.KnowStamp(lease.Stamp{Epoch: 7}, clock.Now())
-	b.lease.KnowStamp(lease.Stamp{Epoch: math.MaxUint64}, clock.Now())
-	b.lease.KnowStamp(lease.Stamp{Epoch: 3}, clock.Now())
+	b.lease.ReportStamp(lease.Stamp{Epoch: 7}, clock.Now())
+	b.lease.ReportStamp(lease.Stamp{Epoch: math.MaxUint64}, clock.Now())
+	b.lease.ReportStamp(lease.Stamp{Epoch: 3}, clock.Now())
 	clock.Advance(time.Second)
 	b.look()
 	clock.Advance(ttl)
@@ -217,7 +217,7 @@ func TestAcquireAndRenew(t *testing.T) {
 	deadline, err := a.renew(ttl)
 	require.NoError(t, err)
 	require.Equal(t, 2*time.Second+lease.Validity(ttl), deadline)
-	require.ErrorIs(t, b.take(false), lease.ErrMayNotTake)
+	require.ErrorIs(t, b.take(false), lease.ErrMayNotAcquire)
 }
 
 // R4b: the same version must have been observed for the record's ttl, counted from the arrival of the first read.
@@ -234,7 +234,7 @@ func TestCandidateWaitsForExpiry(t *testing.T) {
 	require.Equal(t, seen, b.lease.EpochSince(), "the epoch is the same")
 	clock.Advance(ttl - time.Millisecond)
 	b.look()
-	require.Equal(t, time.Millisecond, b.lease.Takeable(clock.Now(), false).In)
+	require.Equal(t, time.Millisecond, b.lease.CheckAcquire(clock.Now(), false).In)
 	clock.Advance(time.Millisecond)
 	b.look()
 	require.NoError(t, b.take(false))
@@ -244,7 +244,7 @@ func TestCandidateWaitsForExpiry(t *testing.T) {
 	require.EqualValues(t, 2, epoch)
 
 	a.look()
-	require.Equal(t, lease.StandingLost, a.lease.Standing(a.session.ID()))
+	require.Equal(t, lease.StatusLost, a.lease.Status(a.session.ID()))
 	require.Equal(t, clock.Now(), a.lease.EpochSince())
 }
 
@@ -255,7 +255,7 @@ func TestAbsentRecordIsWaitedFor(t *testing.T) {
 	b.look()
 	b.delete(lease.KeyLease)
 	b.delete(lease.KeyLeader)
-	require.ErrorIs(t, b.take(false), lease.ErrMayNotTake)
+	require.ErrorIs(t, b.take(false), lease.ErrMayNotAcquire)
 	clock.Advance(ttl)
 	require.NoError(t, b.take(false))
 	epoch, _ := b.lease.Open()
@@ -265,7 +265,7 @@ func TestAbsentRecordIsWaitedFor(t *testing.T) {
 // After its guard is replaced, a process has a new identity but keeps the known epoch and ttl.
 func TestRememberAcrossGuards(t *testing.T) {
 	clock, _, a, _ := pair(t)
-	a.lease.KnowTTL(20 * time.Second)
+	a.lease.SetConfiguredTTL(20 * time.Second)
 	require.NoError(t, a.take(true))
 	last := a.lease
 	a.lease = lease.NewLease(lease.Identity{Name: "a", Nonce: "another"})
@@ -274,7 +274,7 @@ func TestRememberAcrossGuards(t *testing.T) {
 	a.delete(lease.KeyLeader)
 	a.look()
 	clock.Advance(ttl)
-	require.ErrorIs(t, a.take(false), lease.ErrMayNotTake)
+	require.ErrorIs(t, a.take(false), lease.ErrMayNotAcquire)
 	clock.Advance(12 * time.Second)
 	require.NoError(t, a.take(false))
 	epoch, _ := a.lease.Open()
@@ -287,7 +287,7 @@ func TestGarbageRecord(t *testing.T) {
 	for _, garbage := range []string{"", "{", "[]", `{"epoch":-1}`, `{"epoch":3}`, `{"epoch":3,"state":"held"}`,
 		"\xff"} {
 		a.put(lease.KeyLease, garbage)
-		require.ErrorIs(t, a.take(true), lease.ErrMayNotTake, garbage)
+		require.ErrorIs(t, a.take(true), lease.ErrMayNotAcquire, garbage)
 		_, _, ok, err := a.lease.Record()
 		require.False(t, ok)
 		require.Error(t, err, garbage)
@@ -309,7 +309,7 @@ func TestAcquireReplacesOnlyHoldersKey(t *testing.T) {
 		dcs.Txn{Then: []dcs.Op{dcs.PutSession(lease.KeyLeader, []byte("a"), s.ID())}})
 	require.NoError(t, err)
 	clock.Advance(ttl)
-	require.ErrorIs(t, b.take(false), lease.ErrMayNotTake)
+	require.ErrorIs(t, b.take(false), lease.ErrMayNotAcquire)
 	require.NoError(t, s.Close(context.Background()))
 	require.NoError(t, b.take(false))
 }
@@ -322,7 +322,7 @@ func TestRenewPutsAnAbsentLeader(t *testing.T) {
 	_, err := a.renew(ttl)
 	require.ErrorIs(t, err, dcs.ErrConflict, "a renewal without the key does not count")
 	a.look()
-	require.Equal(t, lease.StandingMine, a.lease.Standing(a.session.ID()))
+	require.Equal(t, lease.StatusHeld, a.lease.Status(a.session.ID()))
 	_, err = a.renew(ttl)
 	require.NoError(t, err)
 	require.Equal(t, "a", a.value(lease.KeyLeader))
@@ -338,7 +338,7 @@ func TestForeignLeader(t *testing.T) {
 	_, err = a.renew(ttl)
 	require.ErrorIs(t, err, dcs.ErrConflict)
 	a.look()
-	require.Equal(t, lease.StandingForeign, a.lease.Standing(a.session.ID()))
+	require.Equal(t, lease.StatusForeign, a.lease.Status(a.session.ID()))
 	_, err = a.renew(ttl)
 	require.ErrorIs(t, err, lease.ErrForeignKey)
 }
@@ -355,7 +355,7 @@ func TestUnknownRenewal(t *testing.T) {
 	require.Zero(t, deadline)
 	require.Equal(t, before, a.lease.Deadline())
 	a.look()
-	require.Equal(t, lease.StandingMine, a.lease.Standing(a.session.ID()), "it was our own write")
+	require.Equal(t, lease.StatusHeld, a.lease.Status(a.session.ID()), "it was our own write")
 	require.Equal(t, before, a.lease.Deadline(), "a read is no renewal")
 	deadline, err = a.renew(ttl)
 	require.NoError(t, err)
@@ -403,7 +403,7 @@ func TestRelease(t *testing.T) {
 	b.look()
 	r, _, ok, _ := b.lease.Record()
 	require.True(t, ok)
-	require.JSONEq(t, `{"target":"b"}`, string(r.Note))
+	require.JSONEq(t, `{"target":"b"}`, string(r.Metadata))
 	require.NoError(t, b.take(false), "a proof needs no waiting")
 }
 
@@ -448,7 +448,7 @@ func TestResume(t *testing.T) {
 	again := newMember(t, clock, srv, "a", "nonce-a")
 	again.lease.Resume(epoch, true, a.lease.Deadline())
 	again.look()
-	require.Equal(t, lease.StandingMine, again.lease.Standing(again.session.ID()))
+	require.Equal(t, lease.StatusHeld, again.lease.Status(again.session.ID()))
 	_, err := again.renew(ttl)
 	require.NoError(t, err)
 	snap, err := again.store.Read(context.Background())
@@ -457,7 +457,7 @@ func TestResume(t *testing.T) {
 	require.Equal(t, again.session.ID(), leader.Session)
 
 	other := newMember(t, clock, srv, "a", "another-guard") // the name is not the identity
-	require.ErrorIs(t, other.take(false), lease.ErrMayNotTake)
+	require.ErrorIs(t, other.take(false), lease.ErrMayNotAcquire)
 }
 
 // The table in docs/protocol.md.
@@ -483,7 +483,7 @@ func TestSnapshotAfter(t *testing.T) {
 	require.NoError(t, err)
 	after, err := store.Read(ctx)
 	require.NoError(t, err)
-	require.Equal(t, after, before.After(txn, res))
+	require.Equal(t, after, before.Apply(txn, res))
 	require.Len(t, before.Items, 3, "the old one is as it was")
 }
 
@@ -502,7 +502,7 @@ func TestLongTTLIsForgotten(t *testing.T) {
 	}
 	a.delete(lease.KeyLease)
 	a.delete(lease.KeyLeader)
-	require.ErrorIs(t, b.take(false), lease.ErrMayNotTake)
+	require.ErrorIs(t, b.take(false), lease.ErrMayNotAcquire)
 	clock.Advance(ttl)
 	require.Greater(t, clock.Now(), a.lease.Deadline())
 	require.NoError(t, b.take(false))
@@ -520,7 +520,7 @@ func TestLongTTLBeforeOutage(t *testing.T) {
 	a.delete(lease.KeyLeader)
 	b.look()
 	clock.Advance(time.Minute - time.Second)
-	require.ErrorIs(t, b.take(false), lease.ErrMayNotTake)
+	require.ErrorIs(t, b.take(false), lease.ErrMayNotAcquire)
 	clock.Advance(time.Second)
 	require.NoError(t, b.take(false))
 }
@@ -538,9 +538,9 @@ func TestLimitOfTTL(t *testing.T) {
 		a.put(lease.KeyLease, `{"epoch":7,"holder":"x","nonce":"n","counter":1,"ttl":`+ttl+
 			`,"session":"s","state":"held"}`)
 		a.delete(lease.KeyLeader)
-		require.ErrorIs(t, b.take(false), lease.ErrMayNotTake)
+		require.ErrorIs(t, b.take(false), lease.ErrMayNotAcquire)
 		clock.Advance(lease.MaxTTL)
 		b.look()
-		require.True(t, b.lease.Takeable(clock.Now(), false).Allowed, ttl)
+		require.True(t, b.lease.CheckAcquire(clock.Now(), false).Allowed, ttl)
 	}
 }

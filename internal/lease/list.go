@@ -16,21 +16,21 @@ type List struct {
 	Unanimous bool
 }
 
-// Promises returns the number of grants that a holder needs, including its own: a majority, or all if the list is
+// GrantQuorum returns the number of grants that a holder needs, including its own: a majority, or all if the list is
 // unanimous.
-func (l List) Promises() int {
+func (l List) GrantQuorum() int {
 	if l.Unanimous {
 		return len(l.Members)
 	}
 	return len(l.Members)/2 + 1
 }
 
-// Votes returns the number of votes that a candidate needs, including its own. It is 0 for an empty list.
-func (l List) Votes() int {
+// VoteQuorum returns the number of votes that a candidate needs, including its own. It is 0 for an empty list.
+func (l List) VoteQuorum() int {
 	if len(l.Members) == 0 {
 		return 0
 	}
-	return len(l.Members) - l.Promises() + 1
+	return len(l.Members) - l.GrantQuorum() + 1
 }
 
 // Has reports whether the member is in the list.

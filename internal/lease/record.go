@@ -64,9 +64,9 @@ type Record struct {
 	// Rank, if not 0, replaces Epoch in the record's stamp. The holder sets it when it learns of a newer epoch, which
 	// means that the DCS was restored from a backup before it acquired the lease.
 	Rank uint64 `json:"rank,omitempty"`
-	// Endless indicates that the cluster is paused and the holder's guard may have no deadline, so the record does not
+	// Paused indicates that the cluster is paused and the holder's guard may have no deadline, so the record does not
 	// expire.
-	Endless bool     `json:"endless,omitempty"`
+	Paused  bool     `json:"endless,omitempty"`
 	Members []string `json:"members,omitempty"` // the failsafe list (rule R12), sorted
 	// Unanimous indicates that the list contains a Patroni member, so all members must consent (rule R12). It is stored
 	// in the record because holder and candidate must use the same quorums.
@@ -74,8 +74,8 @@ type Record struct {
 	State     string `json:"state"`
 	Proof     string `json:"proof,omitempty"` // set if State is Released
 	// Void indicates that the epoch's bootstrap failed, so another member may create the cluster.
-	Void bool            `json:"void,omitempty"`
-	Note json.RawMessage `json:"note,omitempty"` // lease metadata, opaque to this package
+	Void     bool            `json:"void,omitempty"`
+	Metadata json.RawMessage `json:"note,omitempty"` // lease metadata, opaque to this package
 }
 
 // ParseRecord parses and validates a lease record. On error, the caller must treat the lease as held by an unknown
@@ -102,8 +102,8 @@ func ParseRecord(b []byte) (Record, error) {
 // Value returns the record as it is stored in the DCS.
 func (r Record) Value() ([]byte, error) { return json.Marshal(r) }
 
-// Rho is the assumed bound on clock drift: every clock runs at between 1-drift and 1+drift times the real rate.
-const Rho = 0.1
+// MaxClockDrift is the assumed bound on clock drift: every clock runs at between 1-drift and 1+drift times the real rate.
+const MaxClockDrift = 0.1
 
 // FenceBound is the time after the deadline within which the guard has sent SIGKILL to all server processes (see
 // docs/safety.md). With 0.5 s, a ttl of 8 s has a Validity of 6.1 s.
@@ -117,7 +117,7 @@ const FenceBound = 500 * time.Millisecond
 // fenced. Model checking shows that the bound is tight. The result is not positive for a ttl below
 // FenceBound*(1+drift).
 func Validity(ttl time.Duration) time.Duration {
-	return time.Duration((1 - Rho) * (float64(ttl)/(1+Rho) - float64(FenceBound)))
+	return time.Duration((1 - MaxClockDrift) * (float64(ttl)/(1+MaxClockDrift) - float64(FenceBound)))
 }
 
 // FenceHeadStart returns how long before the deadline the guard starts a fast shutdown.

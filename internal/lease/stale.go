@@ -33,19 +33,19 @@ func (r Record) above(newest Stamp) Record {
 	return r
 }
 
-// KnowStamp records a write of the record that another member reports (R4d). It takes effect with the next read that is
+// ReportStamp records a write of the record that another member reports (R4d). It takes effect with the next read that is
 // passed to CheckStale. An implausible stamp (see maxEpochJump) is ignored, because it could exhaust the epochs. If it
 // is genuine, the voters still know it and refuse anything lower.
-func (l *Lease) KnowStamp(s Stamp, now time.Duration) {
+func (l *Lease) ReportStamp(s Stamp, now time.Duration) {
 	if s.Compare(l.reported) > 0 && (s.Epoch <= l.newest.Epoch || s.Epoch-l.newest.Epoch <= maxEpochJump) {
 		l.reported, l.reportedAt = s, now
 	}
 }
 
-// Compare checks the last observed record against the stamps that other members reported before the read was sent. An
+// CheckStale checks the last observed record against the stamps that other members reported before the read was sent. An
 // older record comes from a backup of the DCS. The waiting time then restarts, because the holder may have renewed long
 // after that record.
-func (l *Lease) Compare(sent, arrived time.Duration) {
+func (l *Lease) CheckStale(sent, arrived time.Duration) {
 	if l.reportedAt >= sent || l.reported.Compare(l.newest) <= 0 {
 		return
 	}

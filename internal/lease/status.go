@@ -7,28 +7,28 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// Standing is the state of this node's open epoch according to the record (rule R2).
-type Standing int
+// Status is the state of this node's open epoch according to the record (rule R2).
+type Status int
 
 // Status values.
 const (
-	StandingNone    Standing = iota // this node has no open epoch
-	StandingMine                    // the record is ours; the leader key is ours, absent or may be rewritten
-	StandingLost                    // the record is another holder's or absent: fence and close
-	StandingForeign                 // the record is ours but the leader key is not: fence, close and release
+	StatusNone    Status = iota // this node has no open epoch
+	StatusHeld                  // the record is ours; the leader key is ours, absent or may be rewritten
+	StatusLost                  // the record is another holder's or absent: fence and close
+	StatusForeign               // the record is ours but the leader key is not: fence, close and release
 )
 
-// Standing evaluates the last observation.
-func (l *Lease) Standing(session string) Standing {
+// Status evaluates the last observation.
+func (l *Lease) Status(session string) Status {
 	switch {
 	case !l.open || !l.read:
-		return StandingNone
+		return StatusNone
 	case !l.holdsRecord():
-		return StandingLost
+		return StatusLost
 	case l.leader.Version != dcs.Absent && !l.leaderKeyCurrent(session) && !l.leaderKeyRewritable(session):
-		return StandingForeign
+		return StatusForeign
 	default:
-		return StandingMine
+		return StatusHeld
 	}
 }
 

@@ -17,16 +17,16 @@ type VoterState struct {
 	Boot string `json:"boot"`
 	// Joined indicates that the state is complete since the member was last outside every list, so that earlier grants
 	// no longer matter. Until it is set, the member gives neither votes nor grants.
-	Joined  bool    `json:"joined"`
-	Closed  Stamp   `json:"closed,omitzero"` // holders whose newest write is not above this stamp get no grant
-	Known   Stamp   `json:"known,omitzero"`  // the newest stamp for which a grant was given
-	Promise Promise `json:"promise,omitzero"`
-	// Barred is the stamp of a record from whose holder this member must not stream until the record changes (R15).
-	Barred Stamp `json:"barred,omitzero"`
+	Joined bool  `json:"joined"`
+	Closed Stamp `json:"closed,omitzero"` // holders whose newest write is not above this stamp get no grant
+	Known  Stamp `json:"known,omitzero"`  // the newest stamp for which a grant was given
+	Grant  Grant `json:"promise,omitzero"`
+	// Disconnected is the stamp of a record from whose holder this member must not stream until the record changes (R15).
+	Disconnected Stamp `json:"barred,omitzero"`
 }
 
-// Promise is the most recent failsafe grant.
-type Promise struct {
+// Grant is the most recent failsafe grant.
+type Grant struct {
 	To    string        `json:"to"`    // member name, for messages
 	Nonce string        `json:"nonce"` // the grantee's nonce; empty if no grant was given
 	TTL   Seconds       `json:"ttl"`
@@ -34,8 +34,8 @@ type Promise struct {
 	Until time.Duration `json:"until"`
 }
 
-// VoterAnswer is a Voter's response to a request.
-type VoterAnswer struct {
+// VoterResponse is a Voter's response to a request.
+type VoterResponse struct {
 	Yes   bool
 	Why   string        // the reason for a refusal
 	Left  time.Duration // remaining time of a conflicting grant, or 0
@@ -54,7 +54,7 @@ func LoadVoter(s VoterState, boot string, bootAt, now time.Duration) *Voter {
 	switch {
 	case s.Boot != boot:
 		v.restartGrant(bootAt)
-	case now < s.Promise.Given:
+	case now < s.Grant.Given:
 		v.restartGrant(now)
 	}
 	v.s.Boot = boot
@@ -62,7 +62,7 @@ func LoadVoter(s VoterState, boot string, bootAt, now time.Duration) *Voter {
 }
 
 func (v *Voter) restartGrant(from time.Duration) {
-	if p := &v.s.Promise; p.Nonce != "" {
+	if p := &v.s.Grant; p.Nonce != "" {
 		p.Given, p.Until = from, from+time.Duration(p.TTL)
 	}
 }
@@ -86,21 +86,21 @@ func (v *Voter) Join(stamp Stamp) bool {
 	return true
 }
 
-// Promised returns the holder of the active grant and its remaining time, or zero values if there is none.
-func (v *Voter) Promised(now time.Duration) (to string, left time.Duration) {
-	if p := v.s.Promise; p.Nonce != "" && now < p.Until {
+// ActiveGrant returns the holder of the active grant and its remaining time, or zero values if there is none.
+func (v *Voter) ActiveGrant(now time.Duration) (to string, left time.Duration) {
+	if p := v.s.Grant; p.Nonce != "" && now < p.Until {
 		return p.To, p.Until - now
 	}
 	return "", 0
 }
 
-// Given returns when the last grant was given, on this member's clock, or 0 if there was none.
-func (v *Voter) Given() time.Duration { return v.s.Promise.Given }
+// GrantedAt returns when the last grant was given, on this member's clock, or 0 if there was none.
+func (v *Voter) GrantedAt() time.Duration { return v.s.Grant.Given }
 
-// Accepted reports whether the active grant was given to a Patroni leader by Accept.
-func (v *Voter) Accepted(now time.Duration) bool {
-	_, left := v.Promised(now)
-	return left > 0 && strings.HasPrefix(v.s.Promise.Nonce, patroniNoncePrefix)
+// GrantedToPatroni reports whether the active grant was given to a Patroni leader by Accept.
+func (v *Voter) GrantedToPatroni(now time.Duration) bool {
+	_, left := v.ActiveGrant(now)
+	return left > 0 && strings.HasPrefix(v.s.Grant.Nonce, patroniNoncePrefix)
 }
 
 // patroniNoncePrefix starts the placeholder nonce of a grant to a Patroni leader. A guard's nonce has no colon.
@@ -111,10 +111,10 @@ const patroniNoncePrefix = "accepted:"
 // not exhaust the epochs. Refusing a grant or a vote is always safe.
 const maxEpochJump = 1 << 20
 
-// Promise handles a holder's request for a grant (R12). The stamp must be above VoterState.Closed (R13). closed
+// Grant handles a holder's request for a grant (R12). The stamp must be above VoterState.Closed (R13). closed
 // indicates that this member's own guard has no open epoch.
-func (v *Voter) Promise(now time.Duration, closed bool, q PromiseRequest) VoterAnswer {
-	switch to, left := v.Promised(now); {
+func (v *Voter) Grant(now time.Duration, closed bool, q GrantRequest) VoterResponse {
+	switch to, left := v.ActiveGrant(now); {
 	case q.TTL <= 0 || q.Nonce == "":
 		return v.refuse(0, "the request has no nonce or no ttl")
 	case !v.s.Joined:
@@ -123,7 +123,7 @@ func (v *Voter) Promise(now time.Duration, closed bool, q PromiseRequest) VoterA
 		return v.refuse(0, "this member's own epoch is open")
 	case q.Stamp.Compare(v.s.Closed) <= 0:
 		return v.refuse(0, fmt.Sprintf("this member voted for a taker of %v, and the holder knows no later write of its own than %v", v.s.Closed, q.Stamp))
-	case left > 0 && v.s.Promise.Nonce != q.Nonce:
+	case left > 0 && v.s.Grant.Nonce != q.Nonce:
 		return v.refuse(left, fmt.Sprintf("a promise to %s stands", to))
 	case v.whyImplausible(q.Stamp) != "":
 		return v.refuse(0, v.whyImplausible(q.Stamp))
@@ -132,7 +132,7 @@ func (v *Voter) Promise(now time.Duration, closed bool, q PromiseRequest) VoterA
 	}
 	v.s.Known = newer(v.s.Known, q.Stamp)
 	v.give(now, q.Holder, q.Nonce, time.Duration(q.TTL))
-	return VoterAnswer{Yes: true, Known: v.s.Known}
+	return VoterResponse{Yes: true, Known: v.s.Known}
 }
 
 // whyImplausible returns why s exceeds maxEpochJump, or "" if it does not.
@@ -146,33 +146,33 @@ func (v *Voter) whyImplausible(s Stamp) string {
 
 // give records a grant. An existing grant to the same holder is never shortened.
 func (v *Voter) give(now time.Duration, to, nonce string, ttl time.Duration) {
-	p := Promise{To: to, Nonce: nonce, TTL: Seconds(ttl), Given: now, Until: now + ttl}
-	if old := v.s.Promise; old.Nonce == nonce && old.Until > p.Until {
+	p := Grant{To: to, Nonce: nonce, TTL: Seconds(ttl), Given: now, Until: now + ttl}
+	if old := v.s.Grant; old.Nonce == nonce && old.Until > p.Until {
 		p.TTL, p.Given, p.Until = old.TTL, old.Given, old.Until
 	}
-	v.s.Promise = p
+	v.s.Grant = p
 }
 
-// Accept handles the failsafe request of a Patroni leader, which has no epochs. While the resulting grant lasts, this
+// GrantToPatroni handles the failsafe request of a Patroni leader, which has no epochs. While the resulting grant lasts, this
 // member gives no votes and no other grants. The caller must refuse the request itself while an acquisition is in
 // progress (R13).
-func (v *Voter) Accept(now time.Duration, closed bool, leader string, ttl time.Duration) VoterAnswer {
+func (v *Voter) GrantToPatroni(now time.Duration, closed bool, leader string, ttl time.Duration) VoterResponse {
 	nonce := patroniNoncePrefix + leader
-	switch to, left := v.Promised(now); {
+	switch to, left := v.ActiveGrant(now); {
 	case !closed:
 		return v.refuse(0, "this member's own epoch is open")
-	case left > 0 && v.s.Promise.Nonce != nonce:
+	case left > 0 && v.s.Grant.Nonce != nonce:
 		return v.refuse(left, fmt.Sprintf("a promise to %s stands", to))
 	}
 	v.give(now, leader, nonce, ttl)
-	return VoterAnswer{Yes: true, Known: v.s.Known}
+	return VoterResponse{Yes: true, Known: v.s.Known}
 }
 
 // Vote handles a candidate's request for a vote (R13). A vote is binding: afterwards, a holder whose newest write is
 // not above the stamp gets no grant. A stamp below VoterState.Known is refused, because that version of the record is
 // gone.
-func (v *Voter) Vote(now time.Duration, closed bool, q VoteRequest) VoterAnswer {
-	switch to, left := v.Promised(now); {
+func (v *Voter) Vote(now time.Duration, closed bool, q VoteRequest) VoterResponse {
+	switch to, left := v.ActiveGrant(now); {
 	case !v.s.Joined:
 		return v.refuse(0, "this member lost its memory of promises and must be taken into the list anew")
 	case !closed:
@@ -185,22 +185,22 @@ func (v *Voter) Vote(now time.Duration, closed bool, q VoteRequest) VoterAnswer 
 		return v.refuse(0, fmt.Sprintf("a later write is known (%v)", v.s.Known))
 	}
 	v.s.Closed = newer(v.s.Closed, q.Stamp)
-	return VoterAnswer{Yes: true, Known: v.s.Known}
+	return VoterResponse{Yes: true, Known: v.s.Known}
 }
 
-// Bar records that this member must not stream from the holder of the record with this stamp until the record changes
+// Disconnect records that this member must not stream from the holder of the record with this stamp until the record changes
 // (R15). The caller must persist State and then stop the WAL receiver before reporting this to other members. The
 // holder gets no more grants either, because a candidate that relies on this member does not wait for its deadline.
-func (v *Voter) Bar(stamp Stamp) {
-	v.s.Barred, v.s.Closed = stamp, newer(v.s.Closed, stamp)
+func (v *Voter) Disconnect(stamp Stamp) {
+	v.s.Disconnected, v.s.Closed = stamp, newer(v.s.Closed, stamp)
 }
 
-// Bars reports whether this member must not stream from the holder of the record with this stamp.
+// MustNotStream reports whether this member must not stream from the holder of the record with this stamp.
 //
 // Safety: reads of the record are linearizable and versions never repeat. So a different stamp is a later one, and the
 // DCS rejects the acquisition that relied on this member (R15).
-func (v *Voter) Bars(stamp Stamp) bool { return stamp == v.s.Barred && stamp != Stamp{} }
+func (v *Voter) MustNotStream(stamp Stamp) bool { return stamp == v.s.Disconnected && stamp != Stamp{} }
 
-func (v *Voter) refuse(left time.Duration, why string) VoterAnswer {
-	return VoterAnswer{Why: why, Left: left, Known: v.s.Known}
+func (v *Voter) refuse(left time.Duration, why string) VoterResponse {
+	return VoterResponse{Why: why, Left: left, Known: v.s.Known}
 }

@@ -18,8 +18,8 @@ func joined() *lease.Voter {
 	return v
 }
 
-func ask(nonce string, epoch, counter uint64) lease.PromiseRequest {
-	return lease.PromiseRequest{Holder: "h-" + nonce, Nonce: nonce, Stamp: lease.Stamp{Epoch: epoch, Counter: counter},
+func ask(nonce string, epoch, counter uint64) lease.GrantRequest {
+	return lease.GrantRequest{Holder: "h-" + nonce, Nonce: nonce, Stamp: lease.Stamp{Epoch: epoch, Counter: counter},
 		TTL: lease.Seconds(8 * time.Second)}
 }
 
@@ -31,82 +31,82 @@ func TestVoter(t *testing.T) {
 	const s = time.Second
 	for _, c := range []struct {
 		name string
-		do   func(*lease.Voter) lease.VoterAnswer
+		do   func(*lease.Voter) lease.VoterResponse
 		why  string // the reason for a refusal; empty if accepted
 	}{
-		{"a promise", func(v *lease.Voter) lease.VoterAnswer { return v.Promise(0, true, ask("a", 1, 1)) }, ""},
-		{"a promise again", func(v *lease.Voter) lease.VoterAnswer {
-			v.Promise(0, true, ask("a", 1, 1))
-			return v.Promise(s, true, ask("a", 1, 2))
+		{"a promise", func(v *lease.Voter) lease.VoterResponse { return v.Grant(0, true, ask("a", 1, 1)) }, ""},
+		{"a promise again", func(v *lease.Voter) lease.VoterResponse {
+			v.Grant(0, true, ask("a", 1, 1))
+			return v.Grant(s, true, ask("a", 1, 2))
 		}, ""},
-		{"a promise to another", func(v *lease.Voter) lease.VoterAnswer {
-			v.Promise(0, true, ask("a", 1, 1))
-			return v.Promise(s, true, ask("b", 2, 1))
+		{"a promise to another", func(v *lease.Voter) lease.VoterResponse {
+			v.Grant(0, true, ask("a", 1, 1))
+			return v.Grant(s, true, ask("b", 2, 1))
 		}, "a promise to h-a stands"},
-		{"a promise to another, later", func(v *lease.Voter) lease.VoterAnswer {
-			v.Promise(0, true, ask("a", 1, 1))
-			return v.Promise(8*s, true, ask("b", 2, 1))
+		{"a promise to another, later", func(v *lease.Voter) lease.VoterResponse {
+			v.Grant(0, true, ask("a", 1, 1))
+			return v.Grant(8*s, true, ask("b", 2, 1))
 		}, ""},
-		{"a promise to an earlier epoch", func(v *lease.Voter) lease.VoterAnswer {
-			v.Promise(0, true, ask("b", 2, 1))
-			return v.Promise(9*s, true, ask("a", 1, 7))
+		{"a promise to an earlier epoch", func(v *lease.Voter) lease.VoterResponse {
+			v.Grant(0, true, ask("b", 2, 1))
+			return v.Grant(9*s, true, ask("a", 1, 7))
 		}, "a later epoch is known (2.1)"},
-		{"a promise of a holder", func(v *lease.Voter) lease.VoterAnswer {
-			return v.Promise(0, false, ask("a", 1, 1))
+		{"a promise of a holder", func(v *lease.Voter) lease.VoterResponse {
+			return v.Grant(0, false, ask("a", 1, 1))
 		}, "this member's own epoch is open"},
-		{"a promise to an epoch that cannot be", func(v *lease.Voter) lease.VoterAnswer {
-			return v.Promise(0, true, ask("a", math.MaxUint64, 1))
+		{"a promise to an epoch that cannot be", func(v *lease.Voter) lease.VoterResponse {
+			return v.Grant(0, true, ask("a", math.MaxUint64, 1))
 		},
 			"epoch 18446744073709551615 is beyond all that this member knows of (0)"},
-		{"a promise far ahead", func(v *lease.Voter) lease.VoterAnswer {
-			return v.Promise(0, true, ask("a", 1<<20, 1))
+		{"a promise far ahead", func(v *lease.Voter) lease.VoterResponse {
+			return v.Grant(0, true, ask("a", 1<<20, 1))
 		}, ""},
-		{"a promise too far ahead", func(v *lease.Voter) lease.VoterAnswer {
-			v.Promise(0, true, ask("a", 5, 1))
-			return v.Promise(9*s, true, ask("a", 1<<20+6, 1))
+		{"a promise too far ahead", func(v *lease.Voter) lease.VoterResponse {
+			v.Grant(0, true, ask("a", 5, 1))
+			return v.Grant(9*s, true, ask("a", 1<<20+6, 1))
 		}, "epoch 1048582 is beyond all that this member knows of (5)"},
-		{"no nonce", func(v *lease.Voter) lease.VoterAnswer {
-			return v.Promise(0, true, ask("", 1, 1))
+		{"no nonce", func(v *lease.Voter) lease.VoterResponse {
+			return v.Grant(0, true, ask("", 1, 1))
 		}, "the request has no nonce or no ttl"},
-		{"a vote", func(v *lease.Voter) lease.VoterAnswer { return v.Vote(0, true, ballot(1, 1)) }, ""},
-		{"a vote on an epoch that cannot be", func(v *lease.Voter) lease.VoterAnswer {
+		{"a vote", func(v *lease.Voter) lease.VoterResponse { return v.Vote(0, true, ballot(1, 1)) }, ""},
+		{"a vote on an epoch that cannot be", func(v *lease.Voter) lease.VoterResponse {
 			return v.Vote(0, true, ballot(math.MaxUint64, 1))
 		},
 			"epoch 18446744073709551615 is beyond all that this member knows of (0)"},
-		{"a vote of a holder", func(v *lease.Voter) lease.VoterAnswer {
+		{"a vote of a holder", func(v *lease.Voter) lease.VoterResponse {
 			return v.Vote(0, false, ballot(1, 1))
 		}, "this member's own epoch is open"},
-		{"a vote under a promise", func(v *lease.Voter) lease.VoterAnswer {
-			v.Promise(0, true, ask("a", 1, 1))
+		{"a vote under a promise", func(v *lease.Voter) lease.VoterResponse {
+			v.Grant(0, true, ask("a", 1, 1))
 			return v.Vote(8*s-1, true, ballot(1, 1))
 		}, "a promise to h-a stands"},
-		{"a vote after a promise", func(v *lease.Voter) lease.VoterAnswer {
-			v.Promise(0, true, ask("a", 1, 1))
+		{"a vote after a promise", func(v *lease.Voter) lease.VoterResponse {
+			v.Grant(0, true, ask("a", 1, 1))
 			return v.Vote(8*s, true, ballot(1, 1))
 		}, ""},
-		{"a vote for a version that is gone", func(v *lease.Voter) lease.VoterAnswer {
-			v.Promise(0, true, ask("a", 1, 5))
+		{"a vote for a version that is gone", func(v *lease.Voter) lease.VoterResponse {
+			v.Grant(0, true, ask("a", 1, 5))
 			return v.Vote(8*s, true, ballot(1, 4))
 		}, "a later write is known (1.5)"},
-		{"a vote binds", func(v *lease.Voter) lease.VoterAnswer {
+		{"a vote binds", func(v *lease.Voter) lease.VoterResponse {
 			v.Vote(0, true, ballot(1, 3))
-			return v.Promise(s, true, ask("a", 1, 3))
+			return v.Grant(s, true, ask("a", 1, 3))
 		}, "this member voted for a taker of 1.3, and the holder knows no later write of its own than 1.3"},
-		{"a renewal lifts a vote", func(v *lease.Voter) lease.VoterAnswer {
+		{"a renewal lifts a vote", func(v *lease.Voter) lease.VoterResponse {
 			v.Vote(0, true, ballot(1, 3))
-			return v.Promise(s, true, ask("a", 1, 4))
+			return v.Grant(s, true, ask("a", 1, 4))
 		}, ""},
-		{"an accepted leader stops votes", func(v *lease.Voter) lease.VoterAnswer {
-			v.Accept(0, true, "p", 8*s)
+		{"an accepted leader stops votes", func(v *lease.Voter) lease.VoterResponse {
+			v.GrantToPatroni(0, true, "p", 8*s)
 			return v.Vote(s, true, ballot(1, 3))
 		}, "a promise to p stands"},
-		{"an accepted leader stops promises", func(v *lease.Voter) lease.VoterAnswer {
-			v.Accept(0, true, "p", 8*s)
-			return v.Promise(s, true, ask("a", 1, 4))
+		{"an accepted leader stops promises", func(v *lease.Voter) lease.VoterResponse {
+			v.GrantToPatroni(0, true, "p", 8*s)
+			return v.Grant(s, true, ask("a", 1, 4))
 		}, "a promise to p stands"},
-		{"a promise stops acceptance", func(v *lease.Voter) lease.VoterAnswer {
-			v.Promise(0, true, ask("a", 1, 4))
-			return v.Accept(s, true, "p", 8*s)
+		{"a promise stops acceptance", func(v *lease.Voter) lease.VoterResponse {
+			v.Grant(0, true, ask("a", 1, 4))
+			return v.GrantToPatroni(s, true, "p", 8*s)
 		}, "a promise to h-a stands"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -120,20 +120,20 @@ func TestVoter(t *testing.T) {
 // A voter without state gives neither votes nor grants until it has read a list that does not contain it (R14).
 func TestVoterWithoutMemory(t *testing.T) {
 	v := lease.NewVoter("boot 1")
-	require.False(t, v.Promise(0, true, ask("a", 1, 1)).Yes)
+	require.False(t, v.Grant(0, true, ask("a", 1, 1)).Yes)
 	require.False(t, v.Vote(0, true, ballot(1, 1)).Yes)
 	v = lease.LoadVoter(v.State(), "boot 1", 0, time.Second)
 	require.False(t, v.Vote(0, true, ballot(1, 1)).Yes, "a restart does not bring it back")
 	require.True(t, v.Join(lease.Stamp{Epoch: 2, Counter: 5}))
 	require.False(t, v.Join(lease.Stamp{Epoch: 9, Counter: 5}))
-	require.False(t, v.Promise(0, true, ask("a", 2, 5)).Yes)
-	require.True(t, v.Promise(0, true, ask("a", 2, 6)).Yes)
+	require.False(t, v.Grant(0, true, ask("a", 2, 5)).Yes)
+	require.True(t, v.Grant(0, true, ask("a", 2, 6)).Yes)
 }
 
 func TestVoterRestarts(t *testing.T) {
 	const s = time.Second
 	v := joined()
-	require.True(t, v.Promise(100*s, true, ask("a", 1, 1)).Yes)
+	require.True(t, v.Grant(100*s, true, ask("a", 1, 1)).Yes)
 	v.Vote(0, true, ballot(1, 1))
 	b, err := json.Marshal(v.State())
 	require.NoError(t, err)
@@ -142,7 +142,7 @@ func TestVoterRestarts(t *testing.T) {
 		require.NoError(t, json.Unmarshal(b, &st))
 		return lease.LoadVoter(st, boot, bootAt, now)
 	}
-	left := func(v *lease.Voter, now time.Duration) time.Duration { _, l := v.Promised(now); return l }
+	left := func(v *lease.Voter, now time.Duration) time.Duration { _, l := v.ActiveGrant(now); return l }
 	require.Equal(t, 5*s, left(load("boot 1", 0, 103*s), 103*s), "an agent restart keeps it")
 	require.Zero(t, left(load("boot 1", 0, 108*s), 108*s))
 	require.Equal(t, 5*s, left(load("boot 2", 0, 3*s), 3*s), "after a reboot it counts from boot, in full")
@@ -192,7 +192,7 @@ func TestVoterExhaustively(t *testing.T) {
 			case step[0] == 'p':
 				_, err := fmt.Sscanf(step, "promise %s %d", &nonce, &c)
 				require.NoError(t, err)
-				yes := v.Promise(n.now, true, ask(nonce, c, 1)).Yes
+				yes := v.Grant(n.now, true, ask(nonce, c, 1)).Yes
 				free := n.promised == nonce || n.now >= n.until
 				if want := c > n.closed && free && c >= n.promises; yes != want {
 					require.Equal(t, want, yes, n.log)

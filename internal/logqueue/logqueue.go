@@ -46,8 +46,8 @@ func Flush(l *slog.Logger, limit time.Duration) {
 	}
 }
 
-// Stuck reports whether the handler behind a logger returned by New has been blocked for more than 10 seconds.
-func Stuck(l *slog.Logger) bool {
+// Stalled reports whether the handler behind a logger returned by New has been blocked for more than 10 seconds.
+func Stalled(l *slog.Logger) bool {
 	h, ok := l.Handler().(*handler)
 	if !ok {
 		return false

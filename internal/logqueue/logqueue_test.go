@@ -71,7 +71,7 @@ func TestStalledHandler(t *testing.T) {
 		}
 		require.Zero(t, time.Since(second))
 		<-time.After(time.Minute)
-		require.True(t, logqueue.Stuck(log))
+		require.True(t, logqueue.Stalled(log))
 		logqueue.Flush(log, time.Second)
 		require.Equal(t, time.Minute+time.Second, time.Since(second))
 		require.Empty(t, text.String())
@@ -83,7 +83,7 @@ func TestStalledHandler(t *testing.T) {
 		require.Equal(t, second, s.lines[100].Time.Local())
 		require.True(t, strings.HasSuffix(text.String(), "n=99\n"+lineAt(second)+" n=100\n"), text.String())
 		synctest.Wait()
-		require.False(t, logqueue.Stuck(log))
+		require.False(t, logqueue.Stalled(log))
 		s.unblock = nil
 		log.Info("again")
 		require.Len(t, s.lines, 102, "written at once again")
@@ -139,5 +139,5 @@ func TestNewIsIdempotent(t *testing.T) {
 	require.Same(t, derived, logqueue.New(derived))
 	logqueue.New(nil).Info("discarded")
 	logqueue.Flush(logqueue.New(nil), time.Hour)
-	require.False(t, logqueue.Stuck(logqueue.New(nil)))
+	require.False(t, logqueue.Stalled(logqueue.New(nil)))
 }

@@ -90,7 +90,7 @@ func TestMisstatements(t *testing.T) {
 		noticed := 0
 		for seed := uint64(1); seed <= 30 && noticed == 0; seed++ {
 			r := sim.Run(seed, sim.Options{Account: true, Synchronous: "synchronous_mode=off", Only: true, Honest: true,
-				Focus: []string{"kill", "switchover", "slow-wal"}, Lie: func(leaders []leadership, outages []outage) {
+				Focus: []string{"kill", "switchover", "slow-wal"}, Tamper: func(leaders []leadership, outages []outage) {
 					for i := range outages {
 						lie(&leaders[min(i+1, len(leaders)-1)], &outages[i])
 					}

@@ -13,7 +13,7 @@ import (
 
 // Options restricts the schedules that seeds generate. The zero value allows the default faults and injects no bug.
 type Options struct {
-	Mistake simcluster.Mistake
+	Mistake simcluster.Bug
 	Focus   []string // kinds of faults that every seed includes
 	Only    bool     // exclude all kinds that are not in Focus
 	Patroni bool     // every seed has a Patroni member
@@ -28,7 +28,7 @@ type Options struct {
 	// Account compares the members' incident reports at the end of the run with what actually happened. Tamper, if not
 	// nil, modifies the reports first.
 	Account bool
-	Lie     func([]events.Leadership, []events.Outage) `json:"-"`
+	Tamper  func([]events.Leadership, []events.Outage) `json:"-"`
 }
 
 // Result is the outcome of one seed.
@@ -56,7 +56,7 @@ const settle = 60 * time.Second
 func Run(seed uint64, o Options) Result {
 	r := rand.New(rand.NewPCG(seed, scheduleStream))
 	p := draw(r, seed, o)
-	g := &generator{r: r, p: p, o: o, scenario: simcluster.NewStory(simcluster.Options{}, true)}
+	g := &generator{r: r, p: p, o: o, scenario: simcluster.NewScenario(simcluster.Options{}, true)}
 	g.do("%s", p.model)
 	g.do("%s", strings.TrimSpace(p.cluster+" "+o.Synchronous))
 	if o.Twin {
@@ -73,7 +73,7 @@ func Run(seed uint64, o Options) Result {
 	var wrong []string
 	outages := 0
 	if o.Account && len(w.Violations()) == 0 {
-		wrong, outages = w.Misstatements(o.Lie)
+		wrong, outages = w.CheckReports(o.Tamper)
 	}
 	return Result{
 		Outages: outages, Misstatements: wrong,
@@ -84,7 +84,7 @@ func Run(seed uint64, o Options) Result {
 
 // Replay runs a schedule and returns the invariant violations.
 func Replay(commands []string) []simcluster.Violation {
-	s := simcluster.NewStory(simcluster.Options{}, true)
+	s := simcluster.NewScenario(simcluster.Options{}, true)
 	for _, c := range commands {
 		if err := s.Do(c); err != nil {
 			return nil
@@ -105,7 +105,7 @@ type generator struct {
 	r        *rand.Rand
 	p        profile
 	o        Options
-	scenario *simcluster.Story
+	scenario *simcluster.Scenario
 	commands []string
 	err      error
 	forgot   bool

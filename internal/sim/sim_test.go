@@ -136,7 +136,7 @@ func TestDeterminism(t *testing.T) {
 // TestReplay checks that a seed's scenario has the same violations as the seed.
 func TestReplay(t *testing.T) {
 	for seed := uint64(1); seed <= 20; seed++ {
-		r := sim.Run(seed, sim.Options{Mistake: simcluster.MistakeNoGuard})
+		r := sim.Run(seed, sim.Options{Mistake: simcluster.BugNoGuard})
 		again := sim.Replay(r.Commands)
 		if fmt.Sprint(r.Violations) != fmt.Sprint(again) {
 			t.Errorf("seed %d: %v as a seed, %v as a story", seed, r.Violations, again)
@@ -152,7 +152,7 @@ func TestMistakes(t *testing.T) {
 	if full() {
 		limit = 5000
 	}
-	rows := sim.Mistakes()
+	rows := sim.Bugs()
 	lines := make([]string, len(rows))
 	var wg sync.WaitGroup
 	slots := make(chan struct{}, runtime.GOMAXPROCS(0))
@@ -177,12 +177,12 @@ func TestMistakes(t *testing.T) {
 	t.Logf("\n| %-62s | %-4s | %5s |\n%s", "mistake", "by", "seed", strings.Join(lines, "\n"))
 }
 
-func play(row sim.Row, seed uint64) sim.Result {
+func play(row sim.BugCase, seed uint64) sim.Result {
 	row.Plain = !row.Failsafe
 	return sim.Run(seed, row.Options)
 }
 
-func find(row sim.Row, limit uint64) (id string, seed uint64) {
+func find(row sim.BugCase, limit uint64) (id string, seed uint64) {
 	first := uint64(1)
 	if !full() {
 		first = max(first, row.From)

@@ -15,7 +15,7 @@ import (
 // eligible candidate has all acknowledged commits, and that the leader reaches its target from each state. States that
 // differ only in member names count as one.
 func TestEveryStateAndInterruption(t *testing.T) {
-	names, modes := Names{"a", "b", "c", "d", "e"}, []Wanted{{}, {Strict: true}, {All: true}, {All: true, Strict: true}}
+	names, modes := Names{"a", "b", "c", "d", "e"}, []Target{{}, {Strict: true}, {All: true}, {All: true, Strict: true}}
 	most := 4
 	if os.Getenv("PROVE") == "full" {
 		most = 5 // takes two minutes
@@ -41,7 +41,7 @@ func TestEveryStateAndInterruption(t *testing.T) {
 type walk struct {
 	t       *testing.T
 	members Names
-	mode    Wanted // All and Strict
+	mode    Target // All and Strict
 	seen    map[string]bool
 	todo    []*visit
 	steps   int
@@ -124,7 +124,7 @@ func (w *walk) observe(v *visit) {
 	others := w.members[1:]
 	for _, active := range subsets(others) {
 		for count := 1; count <= len(others) && (count == 1 || !w.mode.All); count++ {
-			wanted := Wanted{All: w.mode.All, Strict: w.mode.Strict, Leader: "a", Count: count, Active: active}
+			wanted := Target{All: w.mode.All, Strict: w.mode.Strict, Leader: "a", Count: count, Active: active}
 			w.converge(v, wanted)
 			for _, wanted.Ready = range subsets(active.intersect(v.Acks.Members).intersect(v.old)) {
 				w.steps++
@@ -197,7 +197,7 @@ func (w *walk) elect(v *visit) {
 		for _, next := range best {
 			// WAL that only the candidate and the former leader have becomes readable, so it counts as acknowledged.
 			s := v.State
-			s.Votes = s.Votes.Taken(next, "a")
+			s.Votes = s.Votes.AfterTakeover(next, "a")
 			for count := 1; count < len(w.members) && (count == 1 || !w.mode.All); count++ {
 				w.add(world{State: s.Promoted(next, count), old: Names{"a"}.plus(next)}, next, v, next+" is promoted")
 			}
@@ -215,7 +215,7 @@ func (w *walk) revoke(v *visit) {
 	for _, active := range subsets(w.members[1:]) {
 		for _, ready := range subsets(active) {
 			for count := 1; count <= len(w.members)-1; count++ {
-				step := Next(v.State, Wanted{All: w.mode.All, Strict: w.mode.Strict, Leader: "a", Count: count,
+				step := Next(v.State, Target{All: w.mode.All, Strict: w.mode.Strict, Leader: "a", Count: count,
 					Active: active, Ready: ready})
 				if step.Kind == StepAcks {
 					acks = append(acks, step.Acks)
@@ -233,7 +233,7 @@ func (w *walk) revoke(v *visit) {
 }
 
 // converge checks that the leader reaches its target if the standbys catch up and nothing else happens.
-func (w *walk) converge(v *visit, want Wanted) {
+func (w *walk) converge(v *visit, want Target) {
 	s := v.State
 	for range 20 {
 		want.Ready = want.Active.intersect(s.Acks.Members)

@@ -26,8 +26,8 @@ func (s Names) Has(name string) bool {
 // Equal reports whether both sets have the same names.
 func (s Names) Equal(t Names) bool { return slices.EqualFunc(s, t, strings.EqualFold) }
 
-// Within reports whether s is a subset of t.
-func (s Names) Within(t Names) bool { return len(s.minus(t)) == 0 }
+// SubsetOf reports whether s is a subset of t.
+func (s Names) SubsetOf(t Names) bool { return len(s.minus(t)) == 0 }
 
 func (s Names) plus(t ...string) Names { return Set(append(slices.Clone(s), t...)...) }
 

@@ -9,9 +9,9 @@ import (
 // Plan returns the steps that lead from s to w, or none if there is nothing to do. Execute only the first step and then
 // call Plan again, because later steps depend on the state observed after it. If the error wraps ErrState, the returned
 // steps are the safe prefix of the plan.
-func Plan(s State, w Wanted) ([]Step, error) {
+func Plan(s State, w Target) ([]Step, error) {
 	s.Acks.Count = min(s.Acks.Count, len(s.Acks.Members))
-	p := &planner{State: s, Wanted: w, confirmed: len(w.Ready.intersect(s.Acks.Members))}
+	p := &planner{State: s, Target: w, confirmed: len(w.Ready.intersect(s.Acks.Members))}
 	p.run()
 	if p.err != nil {
 		return p.merged(), fmt.Errorf("%w: %w", ErrState, p.err)
@@ -24,7 +24,7 @@ var ErrState = errors.New("the state of synchronous replication makes no sense")
 
 type planner struct {
 	State
-	Wanted
+	Target
 	confirmed int // number of synchronous standbys known to have every commit
 	steps     []Step
 	err       error // the first error; it stops planning
@@ -37,7 +37,7 @@ func (p *planner) merged() (out []Step) {
 			continue
 		}
 		out = append(out, s)
-		if s.Kind == StepLook {
+		if s.Kind == StepRefresh {
 			break
 		}
 	}
@@ -84,7 +84,7 @@ func (p *planner) setVotes(next Votes) {
 		if len(next.Voters) > 0 {
 			return
 		}
-		p.steps = append(p.steps, Step{Kind: StepLook, Votes: next})
+		p.steps = append(p.steps, Step{Kind: StepRefresh, Votes: next})
 	}
 	p.Votes = next
 	p.steps = append(p.steps, Step{Kind: StepVotes, Votes: next})
@@ -139,14 +139,14 @@ func (p *planner) finishInterrupted() {
 	acks, voters := p.Acks.Members, p.Votes.Voters
 	switch {
 	case acks.Equal(voters):
-	case acks.Within(voters):
+	case acks.SubsetOf(voters):
 		if inactive := voters.minus(acks).minus(p.Active); len(inactive) > 0 {
 			p.vote(len(voters)-len(inactive)-p.Acks.Count, voters.minus(inactive), len(acks.minus(p.Active)) == 0)
 		}
 		if back := p.Votes.Voters.intersect(p.Active).minus(acks); len(back) > 0 {
 			p.acknowledge(p.Acks.Count, acks.plus(back...))
 		}
-	case voters.Within(acks):
+	case voters.SubsetOf(acks):
 		p.finishGrowth()
 	}
 	if p.err == nil && !p.Acks.Members.Equal(p.Votes.Voters) {

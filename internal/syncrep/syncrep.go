@@ -36,8 +36,8 @@ type State struct {
 	Votes Votes
 }
 
-// Wanted holds the configuration and the leader's observations, which together determine the target state.
-type Wanted struct {
+// Target holds the configuration and the leader's observations, which together determine the target state.
+type Target struct {
 	All    bool   // all of Active must acknowledge (synchronous_mode on); otherwise Count of them (quorum)
 	Strict bool   // commits block while Active is empty (synchronous_mode_strict)
 	Leader string // the current leader
@@ -51,10 +51,10 @@ type StepKind int
 
 // Kinds of steps.
 const (
-	StepNone  StepKind = iota
-	StepVotes          // write Votes to the `sync` key
-	StepAcks           // set synchronous_standby_names to Acks
-	StepLook           // query PostgreSQL again before planning further
+	StepNone    StepKind = iota
+	StepVotes            // write Votes to the `sync` key
+	StepAcks             // set synchronous_standby_names to Acks
+	StepRefresh          // query PostgreSQL again before planning further
 )
 
 // Step is a single change. It takes effect when the DCS has accepted the write, or when PostgreSQL applies the new
@@ -77,7 +77,7 @@ func (s State) Safe(leader string) error {
 		return fmt.Errorf("%d of %v acknowledge a commit, and %d of %v promote another leader without any of them",
 			s.Acks.Count, s.Acks.Members, s.Votes.Quorum+1, voters)
 	}
-	if !voters.Within(members) && !members.Within(voters) {
+	if !voters.SubsetOf(members) && !members.SubsetOf(voters) {
 		return fmt.Errorf("%v acknowledge commits, and %v vote: neither has the other's members",
 			slices.Clone(members), voters)
 	}
@@ -86,7 +86,7 @@ func (s State) Safe(leader string) error {
 
 // Next returns the next step from s toward w. Its kind is StepNone if there is nothing to do, or if more standbys must
 // catch up first. Call Next again after the step has taken effect or failed.
-func Next(s State, w Wanted) Step {
+func Next(s State, w Target) Step {
 	switch {
 	case w.Strict && len(w.Active) == 0:
 		return s.blockCommits(w.Leader)
@@ -109,9 +109,9 @@ func Next(s State, w Wanted) Step {
 	return Step{}
 }
 
-// Nobody is Patroni's placeholder name for a standby that never connects. In strict mode it blocks commits until a real
+// StrictPlaceholder is Patroni's placeholder name for a standby that never connects. In strict mode it blocks commits until a real
 // standby is available.
-const Nobody = "__patroni_strict_sync_replica_placeholder__"
+const StrictPlaceholder = "__patroni_strict_sync_replica_placeholder__"
 
 // blockCommits returns the step that makes commits wait for the voters, or indefinitely if there are none. After a
 // leader change, the former leader becomes a voter.
@@ -122,7 +122,7 @@ func (s State) blockCommits(leader string) Step {
 	}
 	next := Acks{Count: max(len(members)-s.Votes.Quorum, 1), Members: members}
 	if len(s.Votes.Voters) == 0 {
-		next = Acks{Count: 1, Members: Names{Nobody}}
+		next = Acks{Count: 1, Members: Names{StrictPlaceholder}}
 	}
 	if next.Count == s.Acks.Count && next.Members.Equal(s.Acks.Members) {
 		return Step{}
@@ -132,10 +132,10 @@ func (s State) blockCommits(leader string) Step {
 
 // nextRequiringAll implements Next for the mode in which every synchronous standby acknowledges every commit, so that
 // any of them may be promoted. The voters are always a subset of Acks.Members, and the quorum is 0.
-func (s State) nextRequiringAll(w Wanted) Step {
+func (s State) nextRequiringAll(w Target) Step {
 	keep, all := s.Votes.Voters.intersect(w.Active).minus(Names{w.Leader}), s.Acks.Count == len(s.Acks.Members)
 	if s.Votes.Leader != w.Leader || s.Votes.Quorum != 0 || !keep.Equal(s.Votes.Voters) {
-		if !all || !keep.Within(s.Acks.Members) {
+		if !all || !keep.SubsetOf(s.Acks.Members) {
 			keep = nil
 		}
 		if s.Votes.Quorum != 0 {
@@ -155,7 +155,7 @@ func (s State) nextRequiringAll(w Wanted) Step {
 // withSafeQuorum returns next with a quorum large enough to include a member that has every commit. The current quorum
 // suffices for a subset of the current voters. Otherwise an election must involve more voters than are not ready.
 func (v Votes) withSafeQuorum(next Votes, ready Names) Votes {
-	if next.Quorum < v.Quorum || !next.Voters.Within(v.Voters.plus(v.Leader)) || len(v.Voters) == 0 {
+	if next.Quorum < v.Quorum || !next.Voters.SubsetOf(v.Voters.plus(v.Leader)) || len(v.Voters) == 0 {
 		next.Quorum = max(next.Quorum, len(next.Voters.minus(ready)))
 	}
 	next.Quorum = min(next.Quorum, len(next.Voters)) // a quorum cannot exceed the number of voters
@@ -164,7 +164,7 @@ func (v Votes) withSafeQuorum(next Votes, ready Names) Votes {
 
 // recoverySteps handles states for which Plan has no step because standbys were lost in the middle of a change. The
 // active members of Acks become the voters, with a quorum that includes one that has every commit.
-func (s State) recoverySteps(w Wanted) []Step {
+func (s State) recoverySteps(w Target) []Step {
 	connected := s.Acks.Members.intersect(w.Active)
 	next := s
 	next.Votes = Votes{Leader: w.Leader, Voters: connected,
@@ -187,7 +187,7 @@ func (s State) apply(step Step) State {
 }
 
 // Settled returns the state that repeated calls to Next converge to if w does not change.
-func (s State) Settled(w Wanted) State {
+func (s State) Settled(w Target) State {
 	for range 20 { // longer than any plan
 		step := Next(s, w)
 		if step.Kind == StepNone {
@@ -198,19 +198,19 @@ func (s State) Settled(w Wanted) State {
 	return s
 }
 
-// Waits reports whether commits need more acknowledgments than the connected standbys can give.
-func (s State) Waits(connected Names) bool {
+// BlocksCommits reports whether commits need more acknowledgments than the connected standbys can give.
+func (s State) BlocksCommits(connected Names) bool {
 	return len(s.Acks.Members.intersect(connected)) < s.Acks.Count
 }
 
-// Taken returns the votes that apply once next takes over from the leader. The last WAL that next received may exist
+// AfterTakeover returns the votes that apply once next takes over from the leader. The last WAL that next received may exist
 // only on next and the former leader: no standby need have acknowledged it, yet clients can read it as soon as next is
 // promoted. The quorum is therefore raised so that any later election includes one of the two, until more standbys have
 // that WAL.
 //
 // A member that is not a voter can take over if last, a leader that never wrote the `sync` key, shut down cleanly and
 // next has all of its WAL. Only these two are then known to have every commit. In all other cases last is empty.
-func (v Votes) Taken(next, last string) Votes {
+func (v Votes) AfterTakeover(next, last string) Votes {
 	switch all := v.Voters.plus(v.Leader); {
 	case v.Leader == "":
 	case !all.Has(next) && last != "":

@@ -28,7 +28,7 @@ type vector struct {
 func (v vector) plan() ([]Step, error) {
 	in := v.In
 	return Plan(State{Acks{in.Numsync, Set(in.Sync...)}, Votes{in.Leader, in.Quorum, Set(in.Voters...)}},
-		Wanted{Leader: in.Wanted, Count: in.Count, Active: Set(in.Active...),
+		Target{Leader: in.Wanted, Count: in.Count, Active: Set(in.Active...),
 			Ready: Set(in.Sync...)[:min(in.Confirmed, len(in.Sync))]})
 }
 
@@ -49,7 +49,7 @@ func TestVectors(t *testing.T) {
 				got = append(got, [4]any{"quorum", s.Votes.Leader, s.Votes.Quorum, s.Votes.Voters})
 			case StepAcks:
 				got = append(got, [4]any{"sync", s.Votes.Leader, s.Acks.Count, s.Acks.Members})
-			case StepLook:
+			case StepRefresh:
 				got = append(got, [4]any{"restart", s.Votes.Leader, s.Votes.Quorum, s.Votes.Voters})
 			}
 		}
@@ -113,7 +113,7 @@ func TestPromotionOfNonVoter(t *testing.T) {
 // becomes readable, but a does not.
 func TestTakeoverByNonVoter(t *testing.T) {
 	v := Votes{Leader: "a", Voters: Set("b")}
-	require.Equal(t, Votes{Leader: "b", Voters: Set("c")}, v.Taken("c", "b"))
-	require.Equal(t, v, v.Taken("c", ""), "an operator's choice, which may lack some")
-	require.Empty(t, Votes{}.Taken("c", "b").Leader, "nobody has promised anything")
+	require.Equal(t, Votes{Leader: "b", Voters: Set("c")}, v.AfterTakeover("c", "b"))
+	require.Equal(t, v, v.AfterTakeover("c", ""), "an operator's choice, which may lack some")
+	require.Empty(t, Votes{}.AfterTakeover("c", "b").Leader, "nobody has promised anything")
 }

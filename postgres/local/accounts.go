@@ -274,11 +274,11 @@ func (s *Server) maybeVerifyLogins(st postgres.Status) {
 	a := &s.accounts
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if st.Answered && st.Role == postgres.RolePrimary {
+	if st.Responding && st.Role == postgres.RolePrimary {
 		a.upstream = postgres.Upstream{}
 	}
 	switch {
-	case !st.Answered || st.Role != postgres.RoleReplica || st.Streaming || a.upstream.Host == "":
+	case !st.Responding || st.Role != postgres.RoleReplica || st.Streaming || a.upstream.Host == "":
 		a.disconnectedAt = 0
 	case a.disconnectedAt == 0:
 		a.disconnectedAt = st.At

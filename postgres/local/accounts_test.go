@@ -83,7 +83,7 @@ func TestNewPasswordInTheServerFirst(t *testing.T) {
 func TestNewPasswordOfTheSuperuser(t *testing.T) {
 	p := newRig(t, "15", fastClock).primary()
 	lose := func() {
-		p.until("an answer", func(st postgres.Status) bool { return st.Answered })
+		p.until("an answer", func(st postgres.Status) bool { return st.Responding })
 		p.observer.sem <- struct{}{}
 		p.observer.drop()
 		<-p.observer.sem
@@ -94,7 +94,7 @@ func TestNewPasswordOfTheSuperuser(t *testing.T) {
 		t.Fatal(err)
 	}
 	lose()
-	if st := p.Observe(t.Context()); !st.Answered || !refusedNow(st) {
+	if st := p.Observe(t.Context()); !st.Responding || !refusedNow(st) {
 		t.Errorf("before ALTER ROLE: %v, %v", st.Err, st.Problems)
 	}
 	p.sql("ALTER ROLE admin PASSWORD 'new'")
@@ -102,14 +102,14 @@ func TestNewPasswordOfTheSuperuser(t *testing.T) {
 
 	p.sql("ALTER ROLE admin PASSWORD 'newer'")
 	lose()
-	if st := p.Observe(t.Context()); st.Answered ||
+	if st := p.Observe(t.Context()); st.Responding ||
 		!strings.Contains(st.Problems["password of the superuser"], "correct it in the configuration") {
 		t.Errorf("with an old password: %v, %v", st.Err, st.Problems)
 	}
 	next.Superuser.Password, next.Rewind.Password = "newer", "newer"
 	warnings, err := p.SetAccounts(t.Context(), next)
 	p.must(err)
-	if st := p.Observe(t.Context()); !st.Answered || len(warnings) > 0 {
+	if st := p.Observe(t.Context()); !st.Responding || len(warnings) > 0 {
 		t.Errorf("after the reload: %v, %v", st.Err, warnings)
 	}
 }

@@ -134,7 +134,7 @@ func (w *certificateWatcher) report(st *postgres.Status, now time.Time) {
 	if !w.expiry.IsZero() {
 		st.CertificateExpiry = map[string]time.Time{"ssl_cert_file": w.expiry}
 	}
-	if !st.Answered || st.Problems == nil { // a stopped server reports its own error when it is started
+	if !st.Responding || st.Problems == nil { // a stopped server reports its own error when it is started
 		return
 	}
 	switch {

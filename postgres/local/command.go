@@ -53,7 +53,7 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 	if err != nil {
 		return postgres.Command{}, err
 	}
-	if role == postgres.RoleReplica && conf.change.up.Outside && control.State == postgres.ControlShutDown {
+	if role == postgres.RoleReplica && conf.change.up.Remote && control.State == postgres.ControlShutDown {
 		s.archiveLast(ctx, control)
 	}
 	parameters := conf.parameters
@@ -79,7 +79,7 @@ func (s *Server) commandArgs(dataDir, configFile string, parameters map[string]s
 			args = append(args, "--"+p.Name+"="+parameters[p.Name])
 		}
 	}
-	for _, h := range postgres.HeldParameters() {
+	for _, h := range postgres.ForcedParameters() {
 		if s.version >= h.Since {
 			args = append(args, "--"+h.Name+"="+h.Value)
 		}

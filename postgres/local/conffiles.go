@@ -107,7 +107,7 @@ func (s *Server) recoverySection(user map[string]string, settings postgres.Setti
 		}
 	}
 	login := s.connInfo(s.credentials(replication), up.Host, up.Port, passfile)
-	if up.Outside { // the remote primary must not mistake this server for a synchronous standby of the same name
+	if up.Remote { // the remote primary must not mistake this server for a synchronous standby of the same name
 		login = append(login, keyword{"application_name", s.cfg.Scope + "/" + s.cfg.Name}) // the last occurrence wins
 	}
 	out["primary_conninfo"] = login.String()

@@ -110,7 +110,7 @@ func (s *Server) install(c *configChange, p configItems) (changed bool, err erro
 		err = errors.Join(err, e)
 	}
 	f := confFiles{parameters: s.addSlotParameters(p.parameters(), c.settings.Slots)}
-	if c.settings.ClientsOut {
+	if c.settings.RejectClients {
 		p = p.withValuesFrom(configItems{itemHBA: s.withoutClients(p[itemHBA])}, itemHBA)
 	}
 	f.hba = s.installAccess(p, itemHBA, c.layout.hba, note)

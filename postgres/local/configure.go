@@ -43,19 +43,19 @@ type configChange struct {
 // reloaded. If the agent can then no longer log in, the last working files are restored. None of this requires a
 // working SQL connection, so a setting that breaks the connection can always be corrected.
 func (s *Server) Configure(ctx context.Context, settings postgres.Settings, role postgres.Role,
-	up postgres.Upstream) (_ postgres.Configured, err error) {
+	up postgres.Upstream) (_ postgres.ConfigureResult, err error) {
 	defer wrap(&err, "configure")
 	if _, err := readMajor(s.cfg.DataDir); err != nil {
-		return postgres.Configured{}, fmt.Errorf("%w: %w", postgres.ErrDataDir, err)
+		return postgres.ConfigureResult{}, fmt.Errorf("%w: %w", postgres.ErrDataDir, err)
 	}
 	if role != postgres.RolePrimary && role != postgres.RoleReplica {
-		return postgres.Configured{}, errors.New("the role is neither primary nor replica")
+		return postgres.ConfigureResult{}, errors.New("the role is neither primary nor replica")
 	}
 	s.accounts.setUpstream(up)
 	return s.configure(ctx, &configChange{settings: settings, role: role, up: up})
 }
 
-func (s *Server) configure(ctx context.Context, c *configChange) (done postgres.Configured, err error) {
+func (s *Server) configure(ctx context.Context, c *configChange) (done postgres.ConfigureResult, err error) {
 	if c.role == postgres.RoleReplica {
 		if c.prepared, err = s.pendingRestoreParameters(ctx, c); err != nil { // before any file is rewritten
 			return done, err
@@ -82,7 +82,7 @@ func (s *Server) configure(ctx context.Context, c *configChange) (done postgres.
 		return done, err
 	}
 	usable, lockouts, changed, err := s.applyConfig(ctx, c, usable)
-	done = postgres.Configured{Changed: changed, Refused: s.reportRejected(c, slices.Concat(invalid, refused, lockouts))}
+	done = postgres.ConfigureResult{Changed: changed, Rejected: s.reportRejected(c, slices.Concat(invalid, refused, lockouts))}
 	if err != nil {
 		return done, err
 	}

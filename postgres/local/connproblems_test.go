@@ -89,7 +89,7 @@ func TestLockoutIsReported(t *testing.T) {
 		})
 		require.True(t, st.RunsAsPrimary(), want)
 		restore()
-		r.awaitStatus("cleared: "+want, func(st postgres.Status) bool { return st.Answered && len(st.Problems) == 0 })
+		r.awaitStatus("cleared: "+want, func(st postgres.Status) bool { return st.Responding && len(st.Problems) == 0 })
 	}
 }
 
@@ -135,7 +135,7 @@ func TestStreamErrorIsReported(t *testing.T) {
 func TestUnknownParameters(t *testing.T) {
 	r := newRig(t, postgrestest.Newest(), nil).primary()
 	unknown := map[string]bool{}
-	for _, refused := range r.configure(with(r.settings(), "no_such", "1", "no_such_either", "1", "work_mem", "x")).Refused {
+	for _, refused := range r.configure(with(r.settings(), "no_such", "1", "no_such_either", "1", "work_mem", "x")).Rejected {
 		unknown[refused.Setting] = refused.Unknown
 	}
 	require.Equal(t, map[string]bool{"no_such": true, "no_such_either": true, "work_mem": false}, unknown)

@@ -84,7 +84,7 @@ func readControl(dataDir string) (control, error) {
 		}
 		var c control
 		if c, torn = parseControl(data); torn == nil {
-			c.Switched = switchedAt(dataDir, c)
+			c.SwitchLSN = switchedAt(dataDir, c)
 			return c, nil
 		}
 	}
@@ -112,7 +112,7 @@ func parseControl(data []byte) (control, error) {
 		return control{}, err
 	}
 	c := control{redo: wal.LSN(u64(atRedo)), segmentSize: uint64(u32(at.segmentSize))}
-	c.State, c.WALFile = state, c.segmentSize
+	c.State, c.WALSegmentSize = state, c.segmentSize
 	c.catalogVersion = u32(atCatalog)
 	c.SystemID = strconv.FormatUint(u64(atSystemID), 10)
 	c.Checkpoint = wal.Position{Timeline: wal.Timeline(u32(atTimeline)), LSN: wal.LSN(u64(atCheckpoint))}

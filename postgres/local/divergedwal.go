@@ -30,11 +30,11 @@ type divergenceReport struct {
 	DataDirectory string    `json:"data_directory"`
 }
 
-// SetAside implements postgres.Controller. It copies the WAL to StateDir/diverged/<UTC time>-<fork>, which pgregent
+// PreserveDivergedWAL implements postgres.Controller. It copies the WAL to StateDir/diverged/<UTC time>-<fork>, which pgregent
 // never cleans up. A repeated call for the same WAL, for example after a failed rewind, returns the existing copy.
-func (s *Server) SetAside(ctx context.Context, fork, end wal.Position) (loss postgres.Loss, err error) {
+func (s *Server) PreserveDivergedWAL(ctx context.Context, fork, end wal.Position) (loss postgres.DivergedWAL, err error) {
 	defer wrap(&err, "set diverged WAL aside")
-	loss = postgres.Loss{Fork: fork, End: end}
+	loss = postgres.DivergedWAL{Fork: fork, End: end}
 	if end.LSN <= fork.LSN {
 		return loss, nil
 	}

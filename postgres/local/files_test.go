@@ -91,7 +91,7 @@ include_if_exists 'postgresql.sync.conf'
 	}
 	// Members of two clusters may share a name, and synchronous standbys are matched by name.
 	external := up
-	external.Outside = true
+	external.Remote = true
 	if _, err := r.Configure(ctx, s, postgres.RoleReplica, external); err != nil {
 		t.Fatal(err)
 	}

@@ -25,7 +25,7 @@ func TestForcedParameters(t *testing.T) {
 			r := newRig(t, major, nil)
 			r.must(r.Initdb(t.Context(), nil))
 			bad, settings, base := map[string]string{}, r.settings(), ""
-			for _, h := range postgres.HeldParameters() {
+			for _, h := range postgres.ForcedParameters() {
 				if number < h.Since {
 					continue
 				}
@@ -53,7 +53,7 @@ func TestForcedParameters(t *testing.T) {
 				replication: true})
 			r.must(err)
 			defer closeConn(sender)
-			for _, h := range postgres.HeldParameters() {
+			for _, h := range postgres.ForcedParameters() {
 				if bad[h.Name] == "" {
 					continue
 				}

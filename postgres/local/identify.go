@@ -15,11 +15,11 @@ import (
 
 // Identify implements postgres.Controller. It uses a temporary replication connection, which every member accepts and
 // which needs no database.
-func (s *Server) Identify(ctx context.Context, from postgres.Source) (line postgres.Line, err error) {
+func (s *Server) Identify(ctx context.Context, from postgres.Source) (line postgres.TimelineInfo, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	hosts := strings.Split(from.Host, ",")
-	lines, errs, answered := make([]postgres.Line, len(hosts)), make([]error, len(hosts)), make(chan int, len(hosts))
+	lines, errs, answered := make([]postgres.TimelineInfo, len(hosts)), make([]error, len(hosts)), make(chan int, len(hosts))
 	for i, host := range hosts {
 		one := from
 		one.Host = host
@@ -46,7 +46,7 @@ func (s *Server) Identify(ctx context.Context, from postgres.Source) (line postg
 	return lines[best], nil
 }
 
-func (s *Server) identify(ctx context.Context, from postgres.Source) (line postgres.Line, err error) {
+func (s *Server) identify(ctx context.Context, from postgres.Source) (line postgres.TimelineInfo, err error) {
 	defer wrap(&err, fmt.Sprintf("identify %s at %s port %d", from.Name, from.Host, from.Port))
 	conn, err := s.connect(ctx, target{host: from.Host, port: from.Port, account: replication, replication: true})
 	if err != nil {
@@ -57,7 +57,7 @@ func (s *Server) identify(ctx context.Context, from postgres.Source) (line postg
 		return line, err
 	}
 	if err := s.sameMajor(from.Name, conn.ParameterStatus("server_version")); err != nil {
-		return postgres.Line{}, err
+		return postgres.TimelineInfo{}, err
 	}
 	// The server reports this setting by itself at the start of a session (PostgreSQL 14 and later).
 	line.Replica = conn.ParameterStatus("in_hot_standby") == "on"
@@ -71,13 +71,13 @@ func (s *Server) identify(ctx context.Context, from postgres.Source) (line postg
 			return line, err
 		}
 	}
-	if from.Outside {
-		if line.Other, err = s.conflictingTimeline(ctx, from, line.History); err != nil {
+	if from.Remote {
+		if line.ConflictingTimeline, err = s.conflictingTimeline(ctx, from, line.History); err != nil {
 			s.log.DebugContext(ctx, "whether a timeline is the same there is not known", "error", err)
 		}
 	}
 	if from.Compare {
-		line.Same, err = s.matchingTimeline(ctx, from, line.History)
+		line.MatchingTimeline, err = s.matchingTimeline(ctx, from, line.History)
 		if err != nil && !errors.Is(err, postgres.ErrWALRemoved) && !errors.Is(err, fs.ErrNotExist) {
 			return line, err // the source may be out of connections, and an unknown result would cause a full clone
 		}
@@ -97,20 +97,20 @@ func (s *Server) sameMajor(name, version string) error {
 }
 
 // identifySystem runs IDENTIFY_SYSTEM. A standby reports its flush or replay position.
-func identifySystem(ctx context.Context, conn *pgconn.PgConn) (postgres.Line, error) {
+func identifySystem(ctx context.Context, conn *pgconn.PgConn) (postgres.TimelineInfo, error) {
 	row, err := replicationRow(ctx, conn, "IDENTIFY_SYSTEM", 3)
 	if err != nil {
-		return postgres.Line{}, err
+		return postgres.TimelineInfo{}, err
 	}
 	timeline, err := wal.ParseTimeline(string(row[1]))
 	if err != nil {
-		return postgres.Line{}, fmt.Errorf("IDENTIFY_SYSTEM: %w", err)
+		return postgres.TimelineInfo{}, fmt.Errorf("IDENTIFY_SYSTEM: %w", err)
 	}
 	lsn, err := wal.ParseLSN(string(row[2]))
 	if err != nil {
-		return postgres.Line{}, fmt.Errorf("IDENTIFY_SYSTEM: %w", err)
+		return postgres.TimelineInfo{}, fmt.Errorf("IDENTIFY_SYSTEM: %w", err)
 	}
-	return postgres.Line{SystemID: string(row[0]), Position: wal.Position{Timeline: timeline, LSN: lsn}}, nil
+	return postgres.TimelineInfo{SystemID: string(row[0]), Position: wal.Position{Timeline: timeline, LSN: lsn}}, nil
 }
 
 // replicationRow runs a replication command that returns one row.

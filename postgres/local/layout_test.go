@@ -215,7 +215,7 @@ func TestUnixSocket(t *testing.T) {
 		"host replication all 127.0.0.1/32 scram-sha-256"}
 	r.start(postgres.RolePrimary, s, postgres.Upstream{})
 	r.must(r.PrepareCluster(t.Context()))
-	if st := r.Observe(t.Context()); !st.Answered {
+	if st := r.Observe(t.Context()); !st.Responding {
 		t.Errorf("over the socket: %v", st.Err)
 	}
 	if host, port := r.localAddress(true); host != dir || port != r.port {

@@ -16,13 +16,13 @@ import (
 )
 
 // desiredLogicalSlots returns the desired slots: a logical slot on both servers, and the standby's slot on the primary.
-func desiredLogicalSlots(leader, standby *rig) (onLeader, onStandby postgres.SlotWishes) {
-	slot := postgres.SlotWish{Database: "postgres", Plugin: "test_decoding", Used: true}
-	onLeader = postgres.SlotWishes{Settled: true, Wanted: map[string]postgres.SlotWish{"l": slot,
+func desiredLogicalSlots(leader, standby *rig) (onLeader, onStandby postgres.DesiredSlots) {
+	slot := postgres.DesiredSlot{Database: "postgres", Plugin: "test_decoding", Used: true}
+	onLeader = postgres.DesiredSlots{LeaderKnown: true, Wanted: map[string]postgres.DesiredSlot{"l": slot,
 		standby.cfg.Name: {Used: true}}}
 	slot.Used, slot.At = false, 1
-	onStandby = postgres.SlotWishes{Settled: true, Wanted: map[string]postgres.SlotWish{"l": slot}, Direct: true,
-		Leader: leader.source(), Through: standby.cfg.Name}
+	onStandby = postgres.DesiredSlots{LeaderKnown: true, Wanted: map[string]postgres.DesiredSlot{"l": slot}, Direct: true,
+		Leader: leader.source(), LeaderSlot: standby.cfg.Name}
 	return onLeader, onStandby
 }
 
@@ -183,7 +183,7 @@ func TestLogicalSlotSynced(t *testing.T) {
 					t.Fatal(missing, err)
 				}
 			})
-			_, err = b.SyncSlots(t.Context(), postgres.SlotWishes{Settled: true, Unasked: time.Hour})
+			_, err = b.SyncSlots(t.Context(), postgres.DesiredSlots{LeaderKnown: true, UnusedTimeout: time.Hour})
 			b.must(err)
 			if _, ok := b.slot(); ok {
 				t.Error("the slot is still there, which nobody asks for any more")
@@ -204,8 +204,8 @@ func TestSlotsOfADemotedCluster(t *testing.T) {
 			}
 			a.proc.Stop(syscall.SIGINT)
 			a.start(postgres.RoleReplica, a.logicalSettings(), postgres.Upstream{}) // WAL comes from an archive
-			w := postgres.SlotWishes{Unasked: time.Hour, Outside: true,
-				Wanted: map[string]postgres.SlotWish{b.cfg.Name: {Used: true}}}
+			w := postgres.DesiredSlots{UnusedTimeout: time.Hour, StandbyCluster: true,
+				Wanted: map[string]postgres.DesiredSlot{b.cfg.Name: {Used: true}}}
 			sync := func(r *rig) (missing []string, there bool) {
 				missing, err := r.SyncSlots(t.Context(), w)
 				r.must(err)
@@ -215,12 +215,12 @@ func TestSlotsOfADemotedCluster(t *testing.T) {
 			if _, there := sync(a); major != "15" && !there {
 				t.Error("the slot is gone before it is known who leads: this may be the primary again")
 			}
-			w.Settled = true
+			w.LeaderKnown = true
 			if missing, there := sync(a); there || len(missing) > 0 {
 				t.Error("the slot is still there")
 			}
 
-			w.Wanted, w.Leader, w.Direct, w.Through = nil, a.source(), true, b.cfg.Name
+			w.Wanted, w.Leader, w.Direct, w.LeaderSlot = nil, a.source(), true, b.cfg.Name
 			missing, there := sync(b)
 			if !there && len(missing) == 0 {
 				return
@@ -245,8 +245,8 @@ func TestUndesiredSlots(t *testing.T) {
 	r.sql("SELECT pg_create_logical_replication_slot('mine', 'test_decoding'), pg_create_physical_replication_slot('p')," +
 		"pg_create_logical_replication_slot('other', 'pgoutput'), pg_create_logical_replication_slot('survives', 'pgoutput', failover => true)," +
 		"pg_create_physical_replication_slot('l'), pg_create_logical_replication_slot('old', 'test_decoding')")
-	logical := postgres.SlotWish{Database: "postgres", Plugin: "test_decoding"}
-	w := postgres.SlotWishes{Settled: true, Unasked: time.Hour, Keep: true, Wanted: map[string]postgres.SlotWish{
+	logical := postgres.DesiredSlot{Database: "postgres", Plugin: "test_decoding"}
+	w := postgres.DesiredSlots{LeaderKnown: true, UnusedTimeout: time.Hour, Keep: true, Wanted: map[string]postgres.DesiredSlot{
 		"l":   logical,
 		"old": logical}}
 	names := func() string {
@@ -263,14 +263,14 @@ func TestUndesiredSlots(t *testing.T) {
 		{time.Hour, "l=test_decoding! mine=test_decoding old=test_decoding! other=pgoutput p= survives=pgoutput!"},
 		{0, "l=test_decoding! mine=test_decoding old=test_decoding! survives=pgoutput!"},
 	} {
-		w.Unasked, w.Ignored = c.unasked, []postgres.SlotMatch{{Plugin: "test_decoding", Type: "logical"}}
+		w.UnusedTimeout, w.Ignored = c.unasked, []postgres.SlotMatch{{Plugin: "test_decoding", Type: "logical"}}
 		_, err := r.SyncSlots(t.Context(), w)
 		r.must(err)
 		if got := names(); got != c.want {
 			t.Errorf("unasked for %v: %s, want %s", c.unasked, got, c.want)
 		}
 	}
-	w.Unasked, w.Ignored, w.Wanted = time.Hour, nil, nil // taken out of the configuration
+	w.UnusedTimeout, w.Ignored, w.Wanted = time.Hour, nil, nil // taken out of the configuration
 	_, err := r.SyncSlots(t.Context(), w)
 	r.must(err)
 	if got, want := names(), "mine=test_decoding survives=pgoutput!"; got != want {
@@ -292,7 +292,7 @@ func TestSlotsDuringLongTransaction(t *testing.T) {
 	a.must(execute(t.Context(), conn, "CREATE TABLE public.t ()"))
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 	defer cancel()
-	_, err = a.SyncSlots(ctx, postgres.SlotWishes{Settled: true, Wanted: map[string]postgres.SlotWish{
+	_, err = a.SyncSlots(ctx, postgres.DesiredSlots{LeaderKnown: true, Wanted: map[string]postgres.DesiredSlot{
 		"cdc": {Database: "postgres", Plugin: "test_decoding", Used: true}, "standby": {Used: true}}})
 	require.Error(t, err)
 	require.Equal(t, "standby", a.sql("SELECT string_agg(slot_name, ' ') FROM pg_replication_slots"))

@@ -94,10 +94,10 @@ func TestRejectedAlterSystem(t *testing.T) {
 	r.sql("ALTER SYSTEM SET ssl = on")
 	for range 2 {
 		done := r.configure(r.settings())
-		if !slices.ContainsFunc(done.Refused, func(f postgres.Refused) bool {
+		if !slices.ContainsFunc(done.Rejected, func(f postgres.RejectedSetting) bool {
 			return f.Setting == "ssl of ALTER SYSTEM"
 		}) {
-			t.Fatalf("refused are %+v", done.Refused)
+			t.Fatalf("refused are %+v", done.Rejected)
 		}
 	}
 	r.makeCertificate()

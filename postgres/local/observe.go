@@ -79,9 +79,9 @@ func (s *Server) Observe(ctx context.Context) postgres.Status {
 	return s.completeStatus(s.observe(ctx, nil))
 }
 
-// Glance implements postgres.Controller. It reuses the previous file data while the same server responds with the same
+// ObserveCached implements postgres.Controller. It reuses the previous file data while the same server responds with the same
 // role and timeline.
-func (s *Server) Glance(ctx context.Context) postgres.Status {
+func (s *Server) ObserveCached(ctx context.Context) postgres.Status {
 	return s.completeStatus(s.observe(ctx, s.fileCache.Load()))
 }
 
@@ -143,7 +143,7 @@ func (s *Server) observe(ctx context.Context, known *cachedFiles) postgres.Statu
 	st.Incomplete = seen.missing
 	if err != nil {
 		st = postgres.Status{At: st.At, Data: st.Data, DataErr: st.DataErr, Control: st.Control, Err: err,
-			Ended: seen.exitReason, Disks: seen.disks, Incomplete: seen.missing}
+			ExitReason: seen.exitReason, Disks: seen.disks, Incomplete: seen.missing}
 		s.noteLockout(&st, s.isReady(context.WithoutCancel(ctx)))
 		s.noteStreaming(ctx, st)
 		return st
@@ -151,11 +151,11 @@ func (s *Server) observe(ctx context.Context, known *cachedFiles) postgres.Statu
 	if st.Timeline != 0 && st.Data == postgres.DataReady {
 		s.fileCache.Store(&cachedFiles{seen, incarnation{st.PostmasterStart, st.Role, st.Timeline}})
 	}
-	st.Answered = true
+	st.Responding = true
 	s.noteLockout(&st, true)
 	s.noteStreaming(ctx, st)
 	if st.Role == postgres.RoleReplica {
-		st.TooLow = insufficientParameter(effective, st.Control.Settings)
+		st.InsufficientParameter = insufficientParameter(effective, st.Control.Settings)
 	}
 	if st.Role == postgres.RoleReplica && st.Timeline == 0 {
 		st.Timeline = max(st.Control.Checkpoint.Timeline, st.Control.MinRecovery.Timeline)

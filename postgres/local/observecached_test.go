@@ -15,34 +15,34 @@ func TestObserveCached(t *testing.T) {
 	r := newRig(t, "15", nil).primary()
 	same := func(what string) {
 		t.Helper()
-		look, glance := r.Observe(t.Context()), r.Glance(t.Context())
+		look, glance := r.Observe(t.Context()), r.ObserveCached(t.Context())
 		look.At, glance.At = 0, 0
 		require.Equal(t, look, glance, what)
 	}
 	same("a primary")
 	version, hidden := r.data("PG_VERSION"), r.data("hidden")
 	require.NoError(t, os.Rename(version, hidden))
-	require.Equal(t, postgres.DataReady, r.Glance(t.Context()).Data, "the file is not read")
+	require.Equal(t, postgres.DataReady, r.ObserveCached(t.Context()).Data, "the file is not read")
 	require.NotEqual(t, postgres.DataReady, r.Observe(t.Context()).Data)
 	require.NoError(t, os.Rename(hidden, version))
 
 	control := r.data("global", "pg_control")
 	require.NoError(t, os.Rename(control, hidden))
-	require.NotEqual(t, postgres.DataReady, r.Glance(t.Context()).Data,
+	require.NotEqual(t, postgres.DataReady, r.ObserveCached(t.Context()).Data,
 		"a lost directory is noticed: the server reads this file for each look")
 	require.NoError(t, os.Rename(hidden, control))
 
 	r.sql("CHECKPOINT")
 	flushed := r.sql("SELECT pg_current_wal_flush_lsn()")
-	require.Equal(t, flushed, r.Glance(t.Context()).Current.String(), "positions are new")
+	require.Equal(t, flushed, r.ObserveCached(t.Context()).Current.String(), "positions are new")
 	same("the same server later")
 
 	r.proc.Stop(syscall.SIGINT)
 	<-r.proc.Exited()
-	down := r.Glance(t.Context())
-	require.False(t, down.Answered)
+	down := r.ObserveCached(t.Context())
+	require.False(t, down.Responding)
 	require.Equal(t, postgres.ControlShutDown, down.Control.State, "the files are read as soon as it does not answer")
 	r.start(postgres.RoleReplica, r.settings(), postgres.Upstream{})
-	require.Equal(t, postgres.RoleReplica, r.Glance(t.Context()).Role)
+	require.Equal(t, postgres.RoleReplica, r.ObserveCached(t.Context()).Role)
 	same("a replica")
 }

@@ -34,7 +34,7 @@ func (s *Server) serverParameters(settings postgres.Settings) (parameters, recov
 	for _, name := range slices.Sorted(maps.Keys(settings.Parameters)) {
 		value := settings.Parameters[name]
 		name = strings.ToLower(name)
-		held, isHeld := postgres.HeldParameter(name)
+		held, isHeld := postgres.ForcedParameter(name)
 		switch {
 		case isHeld:
 			s.log.Warn("a parameter has no effect because this program sets it", "name", name, "value", held.Value,

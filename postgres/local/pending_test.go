@@ -63,7 +63,7 @@ func TestPendingCommandLine(t *testing.T) {
 	}
 	r.proc.Stop(syscall.SIGINT)
 	r.start(postgres.RolePrimary, changed, postgres.Upstream{})
-	r.until("nothing waits", func(st postgres.Status) bool { return st.Answered && len(st.PendingRestart) == 0 })
+	r.until("nothing waits", func(st postgres.Status) bool { return st.Responding && len(st.PendingRestart) == 0 })
 	if got := r.sql("SHOW max_connections"); got != "120" {
 		t.Errorf("max_connections is %s", got)
 	}
@@ -76,7 +76,7 @@ func TestRevertedChangeIsNotPending(t *testing.T) {
 		"max_files_per_process", "500")))
 	r.until("they wait", func(st postgres.Status) bool { return len(st.PendingRestart) == 3 })
 	r.refused(r.configure(r.settings()))
-	r.until("nothing waits", func(st postgres.Status) bool { return st.Answered && len(st.PendingRestart) == 0 })
+	r.until("nothing waits", func(st postgres.Status) bool { return st.Responding && len(st.PendingRestart) == 0 })
 }
 
 // TestNothingPendingAfterPromotion checks that recovery parameters removed by a promotion are not pending a restart.
@@ -97,7 +97,7 @@ func TestNothingPendingAfterPromotion(t *testing.T) {
 		t.Log("this PostgreSQL counts none of them") // nothing to leave out
 	}
 	if st := r.until("it is a primary", func(st postgres.Status) bool {
-		return st.Answered && st.Role == postgres.RolePrimary
+		return st.Responding && st.Role == postgres.RolePrimary
 	}); len(st.PendingRestart) != 0 {
 		t.Errorf("%+v", st.PendingRestart)
 	}
@@ -119,8 +119,8 @@ func TestLowerOnStandby(t *testing.T) {
 	low := with(r.settings(), "max_connections", "110")
 	r.start(postgres.RoleReplica, low, up)
 	st := r.until("it streams", func(st postgres.Status) bool { return st.Streaming })
-	if st.PendingRestart["max_connections"] != (postgres.Change{Old: "150", New: "110"}) || st.TooLow != "" {
-		t.Fatalf("pending %+v, too low %q", st.PendingRestart, st.TooLow)
+	if st.PendingRestart["max_connections"] != (postgres.Change{Old: "150", New: "110"}) || st.InsufficientParameter != "" {
+		t.Fatalf("pending %+v, too low %q", st.PendingRestart, st.InsufficientParameter)
 	}
 	if got := r.sql("SHOW max_connections"); got != "150" {
 		t.Errorf("max_connections is %s", got)
@@ -141,12 +141,12 @@ func TestLowerOnStandby(t *testing.T) {
 	}
 
 	restart(source, postgres.RolePrimary, high, postgres.Upstream{})
-	st = r.until("the replay is paused", func(st postgres.Status) bool { return st.ReplayPaused && st.TooLow != "" })
-	if !strings.Contains(st.TooLow, "max_connections is 110, and the primary has 150") {
-		t.Errorf("too low: %q", st.TooLow)
+	st = r.until("the replay is paused", func(st postgres.Status) bool { return st.ReplayPaused && st.InsufficientParameter != "" })
+	if !strings.Contains(st.InsufficientParameter, "max_connections is 110, and the primary has 150") {
+		t.Errorf("too low: %q", st.InsufficientParameter)
 	}
 	restart(r, postgres.RoleReplica, low, up)
 	r.until("it streams and replays", func(st postgres.Status) bool {
-		return st.Streaming && !st.ReplayPaused && st.TooLow == ""
+		return st.Streaming && !st.ReplayPaused && st.InsufficientParameter == ""
 	})
 }

@@ -105,7 +105,7 @@ func (s *Server) runPostBootstrap(ctx context.Context) error {
 	defer remove()
 	env = append(env, "PGOPTIONS=-c synchronous_commit=local -c statement_timeout=0")
 	args := append(words[1:], s.scriptConnInfo(s.credentials(superuser), host, port))
-	ctx, cancel := exec.Limit(ctx, s.cfg.PostBootstrapTimeout)
+	ctx, cancel := exec.WithTimeout(ctx, s.cfg.PostBootstrapTimeout)
 	defer cancel()
 	if _, err := s.run(ctx, tool{program: words[0], args: args, env: env, dir: ".", userProgram: true, echoOutput: true}); err != nil {
 		return fmt.Errorf("PostBootstrap: %w", err)

@@ -176,7 +176,7 @@ func TestOtherServer(t *testing.T) {
 	a := newRig(t, "15", nil).primary()
 	b := newRig(t, "15", func(c *Config) { c.Listen = a.cfg.Listen })
 	st := b.Observe(t.Context())
-	if st.Answered || !errors.Is(st.Err, errWrongServer) {
+	if st.Responding || !errors.Is(st.Err, errWrongServer) {
 		t.Errorf("another server is seen as %+v", st)
 	}
 	if err := b.Promote(t.Context()); err == nil {

@@ -125,7 +125,7 @@ func (s *Server) rewindable() (control, error) {
 }
 
 // findFork returns the point where the local WAL leaves the source's history, and whether end lies beyond it.
-func findFork(local wal.History, end wal.Position, source postgres.Line) (fork wal.Position, diverged bool, err error) {
+func findFork(local wal.History, end wal.Position, source postgres.TimelineInfo) (fork wal.Position, diverged bool, err error) {
 	if source.Position.Timeline == end.Timeline {
 		if !source.Replica && end.LSN > source.Position.LSN {
 			return wal.Position{}, false, fmt.Errorf(

@@ -68,10 +68,10 @@ func TestSameTimelineElsewhere(t *testing.T) {
 		other, same wal.Timeline
 	}{{c, 2, 0}, {b, 0, 2}} {
 		from := at.source()
-		from.Outside, from.Compare = true, true
+		from.Remote, from.Compare = true, true
 		line, err := b.Identify(t.Context(), from)
-		if err != nil || line.Position.Timeline != 2 || line.Other != at.other ||
-			line.Same != at.same {
+		if err != nil || line.Position.Timeline != 2 || line.ConflictingTimeline != at.other ||
+			line.MatchingTimeline != at.same {
 			t.Errorf("%+v, %v; the timeline that is another one: want %d, the same: want %d", line, err, at.other, at.same)
 		}
 	}
@@ -89,7 +89,7 @@ func TestSeveralHosts(t *testing.T) {
 	a := at("127.0.0.1").primary()
 	b := at("127.0.0.2").follow(a)
 	from := a.source()
-	from.Host, from.Outside = "127.0.0.2,127.0.0.1,127.0.0.3", true
+	from.Host, from.Remote = "127.0.0.2,127.0.0.1,127.0.0.3", true
 	check := func(replica bool) {
 		t.Helper()
 		line, err := b.Identify(t.Context(), from)

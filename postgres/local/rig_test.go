@@ -79,9 +79,9 @@ func (r *rig) source() postgres.Source {
 
 // slotsAt reconciles the server to the given unused physical slots.
 func (r *rig) slotsAt(at map[string]wal.LSN) error {
-	w := postgres.SlotWishes{Settled: true, Wanted: map[string]postgres.SlotWish{}}
+	w := postgres.DesiredSlots{LeaderKnown: true, Wanted: map[string]postgres.DesiredSlot{}}
 	for name, at := range at {
-		w.Wanted[name] = postgres.SlotWish{At: at}
+		w.Wanted[name] = postgres.DesiredSlot{At: at}
 	}
 	_, err := r.SyncSlots(r.t.Context(), w)
 	return err

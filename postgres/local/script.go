@@ -221,7 +221,7 @@ func (s *Server) preserveBeforeOverwrite(ctx context.Context, from postgres.Sour
 		return nil
 	}
 	if fork, ok := c.TimelineHistory.Fork(line.History, end); ok && fork.LSN < end.LSN {
-		_, err = s.SetAside(ctx, fork, end)
+		_, err = s.PreserveDivergedWAL(ctx, fork, end)
 	}
 	return err
 }

@@ -118,11 +118,11 @@ func (s *Server) Close() error {
 	return nil
 }
 
-// Places implements postgres.Controller.
-func (s *Server) Places() postgres.Places {
+// Paths implements postgres.Controller.
+func (s *Server) Paths() postgres.Paths {
 	u := url.URL{Scheme: "postgres", Host: net.JoinHostPort(s.peerHost, strconv.Itoa(s.peerPort)),
 		Path: "/" + s.cfg.Database}
-	return postgres.Places{DataDir: s.cfg.DataDir, StateDir: s.cfg.StateDir, ConnURL: u.String()}
+	return postgres.Paths{DataDir: s.cfg.DataDir, StateDir: s.cfg.StateDir, ConnURL: u.String()}
 }
 
 // findPrograms locates all programs, so that a missing one is reported at startup and not during a failover.

@@ -73,7 +73,7 @@ func (r *rig) failStart(s postgres.Settings) string {
 	var start *postgres.StartError
 	require.ErrorAs(r.t, err, &start)
 	require.ErrorIs(r.t, err, postgres.ErrNotRunning)
-	require.Equal(r.t, start.Err.Error(), r.Observe(ctx).Ended)
+	require.Equal(r.t, start.Err.Error(), r.Observe(ctx).ExitReason)
 	return err.Error()
 }
 
@@ -88,9 +88,9 @@ func TestStartFails(t *testing.T) {
 			s.Parameters["logging_collector"], s.Parameters["log_destination"] = "on", destination
 		}
 		r.start(postgres.RolePrimary, s, postgres.Upstream{})
-		require.Empty(t, r.Observe(t.Context()).Ended, "an earlier server's words are no reason")
+		require.Empty(t, r.Observe(t.Context()).ExitReason, "an earlier server's words are no reason")
 		r.proc.Stop(syscall.SIGINT)
-		require.Empty(t, r.Observe(t.Context()).Ended, "it was told to stop")
+		require.Empty(t, r.Observe(t.Context()).ExitReason, "it was told to stop")
 
 		segments, err := filepath.Glob(r.data("pg_wal", "0*"))
 		r.must(err)

@@ -31,7 +31,7 @@ func TestRejectedSessions(t *testing.T) {
 		closeConn(conn)
 		r.restart(r.settings())
 		r.refused(r.configure(r.settings()))
-		st := r.until("it answers", func(st postgres.Status) bool { return st.Answered })
+		st := r.until("it answers", func(st postgres.Status) bool { return st.Responding })
 		if said := st.Problems["sessions"]; !strings.Contains(said, c.said) || (said == "") != (c.said == "") {
 			t.Errorf("%s: said is %q", c.statement, said)
 		}

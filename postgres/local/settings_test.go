@@ -18,7 +18,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-func (r *rig) configure(s postgres.Settings) postgres.Configured {
+func (r *rig) configure(s postgres.Settings) postgres.ConfigureResult {
 	r.t.Helper()
 	done, err := r.Configure(r.t.Context(), s, postgres.RolePrimary, postgres.Upstream{})
 	r.must(err)
@@ -26,12 +26,12 @@ func (r *rig) configure(s postgres.Settings) postgres.Configured {
 }
 
 // refused checks that exactly the given settings are rejected, each with a reason that contains the given text.
-func (r *rig) refused(done postgres.Configured, pairs ...string) {
+func (r *rig) refused(done postgres.ConfigureResult, pairs ...string) {
 	r.t.Helper()
-	if len(done.Refused) != len(pairs)/2 {
-		r.t.Fatalf("refused are %+v, want %v", done.Refused, pairs)
+	if len(done.Rejected) != len(pairs)/2 {
+		r.t.Fatalf("refused are %+v, want %v", done.Rejected, pairs)
 	}
-	for i, f := range done.Refused {
+	for i, f := range done.Rejected {
 		if f.Setting != pairs[2*i] || !strings.Contains(f.Reason, pairs[2*i+1]) {
 			r.t.Errorf("refused is %+v, want %v", f, pairs[2*i:2*i+2])
 		}
@@ -77,15 +77,15 @@ func TestTimeBombs(t *testing.T) {
 				if got := r.sql("SHOW maintenance_work_mem"); got != "33MB" {
 					t.Errorf("with %s: maintenance_work_mem is %s", b.name, got)
 				}
-				if got := r.configure(r.settings()); len(got.Refused) > 0 {
-					t.Errorf("without %s: %+v", b.name, got.Refused)
+				if got := r.configure(r.settings()); len(got.Rejected) > 0 {
+					t.Errorf("without %s: %+v", b.name, got.Rejected)
 				}
 			}
 			all := r.settings()
 			for _, b := range bombs[:4] {
 				all = with(all, b.name, b.value)
 			}
-			if done := r.configure(all); len(done.Refused) != 4 {
+			if done := r.configure(all); len(done.Rejected) != 4 {
 				t.Errorf("four at once: %+v", done)
 			}
 			r.restart(all)
@@ -143,7 +143,7 @@ func TestLockoutIsReverted(t *testing.T) {
 			r.refused(r.configure(bad), "pg_hba", "lets in this program")
 			r.refused(r.configure(good))
 			begin := time.Now()
-			if done := r.configure(good); done.Changed || len(done.Refused) > 0 {
+			if done := r.configure(good); done.Changed || len(done.Rejected) > 0 {
 				t.Errorf("the same again: %+v", done)
 			}
 			t.Logf("the same again took %v", time.Since(begin))
@@ -160,12 +160,12 @@ func TestAgentSessionIgnoresClientLimits(t *testing.T) {
 	r.must(r.PrepareCluster(t.Context()))
 	r.must(r.Checkpoint(t.Context()))
 	r.must(r.slotsAt(map[string]wal.LSN{"b": 0}))
-	if st := r.Observe(t.Context()); !st.Answered {
+	if st := r.Observe(t.Context()); !st.Responding {
 		t.Errorf("a look: %v", st.Err)
 	}
 	kept := r.observer.conn
 	r.sql("SELECT pg_sleep(0.05)")
-	if st := r.Observe(t.Context()); !st.Answered || r.observer.conn != kept {
+	if st := r.Observe(t.Context()); !st.Responding || r.observer.conn != kept {
 		t.Errorf("the connection was not kept: %v", st.Err)
 	}
 }
@@ -193,8 +193,8 @@ func TestOperatorsFiles(t *testing.T) {
 	r.start(postgres.RolePrimary, s, postgres.Upstream{})
 	done := r.configure(s)
 	for _, name := range []string{custom, "pg_hba"} {
-		if !slices.ContainsFunc(done.Refused, func(f postgres.Refused) bool { return f.Setting == name }) {
-			t.Errorf("%s is not refused: %+v", name, done.Refused)
+		if !slices.ContainsFunc(done.Rejected, func(f postgres.RejectedSetting) bool { return f.Setting == name }) {
+			t.Errorf("%s is not refused: %+v", name, done.Rejected)
 		}
 	}
 	if got := r.sql("SHOW work_mem") + r.sql("SHOW shared_buffers"); got != "5MB16MB" {
@@ -246,8 +246,8 @@ func TestFailedStart(t *testing.T) {
 	r.refused(r.configure(r.settings()))
 	fails(s)
 	r.start(postgres.RolePrimary, s, postgres.Upstream{})
-	if done := r.configure(s); len(done.Refused) == 0 || !strings.Contains(done.Refused[0].Reason, "log_directory") {
-		t.Errorf("refused are %+v", done.Refused)
+	if done := r.configure(s); len(done.Rejected) == 0 || !strings.Contains(done.Rejected[0].Reason, "log_directory") {
+		t.Errorf("refused are %+v", done.Rejected)
 	}
 	// Once the culprit is reverted, the settings that changed with it are accepted.
 	r.refused(r.configure(with(r.settings(), "work_mem", "5MB")))

@@ -135,15 +135,15 @@ func (s *Server) saveHistory() {
 }
 
 // reportRejected converts rejected items to their user-facing form.
-func (s *Server) reportRejected(c *configChange, refused []rejectedItem) []postgres.Refused {
-	var out []postgres.Refused
+func (s *Server) reportRejected(c *configChange, refused []rejectedItem) []postgres.RejectedSetting {
+	var out []postgres.RejectedSetting
 	slices.SortFunc(refused, func(a, b rejectedItem) int { return strings.Compare(a.Item, b.Item) })
 	for _, r := range refused {
 		if s.isManuallyEdited(c, r.Item) {
 			_, own := s.accessFile(r.Item)
 			r.Reason += "; what you wrote there is kept in " + own + refusedSuffix
 		}
-		out = append(out, postgres.Refused{Setting: s.displayName(r.Item), Reason: r.Reason,
+		out = append(out, postgres.RejectedSetting{Setting: s.displayName(r.Item), Reason: r.Reason,
 			Unknown: isUnknownParameter(strings.TrimPrefix(r.Item, itemRecovery), r.Reason)})
 	}
 	return out

@@ -50,9 +50,9 @@ func (c *slotChecks) unready(v *slotView) (names []string) {
 
 // update updates readiness from the leader's slots and returns the slots that became ready.
 func (c *slotChecks) update(v *slotView, names []string, leader map[string]*leaderSlot) (ready []string) {
-	through := leader[v.Through]
+	through := leader[v.LeaderSlot]
 	if through == nil || through.CatalogXmin == 0 {
-		c.why = fmt.Sprintf("the slot %s on the leader holds no catalog rows back: hot_standby_feedback has to be on here, and on every member in between", v.Through)
+		c.why = fmt.Sprintf("the slot %s on the leader holds no catalog rows back: hot_standby_feedback has to be on here, and on every member in between", v.LeaderSlot)
 		return nil
 	}
 	c.why = "the leader may have removed catalog rows that it needs, before it had heard of this copy; this passes with the next transactions"
@@ -107,7 +107,7 @@ func (s *Server) checkLeaderSlots(ctx context.Context, v *slotView, missing []st
 		return unwanted, nil
 	}
 	// Fetch the state files too, to verify that they are readable before the replica is restarted for them.
-	leader, err := s.leaderSlots(ctx, v.Leader, len(missing) > 0, slices.Concat(missing, unready, []string{v.Through}))
+	leader, err := s.leaderSlots(ctx, v.Leader, len(missing) > 0, slices.Concat(missing, unready, []string{v.LeaderSlot}))
 	if err != nil {
 		return unwanted, fmt.Errorf("those of %s: %w", v.Leader.Name, err)
 	}
@@ -181,14 +181,14 @@ func (s *Server) leaderSlots(ctx context.Context, from postgres.Source, files bo
 }
 
 // CopySlots implements postgres.Controller.
-func (s *Server) CopySlots(ctx context.Context, w postgres.SlotWishes, names []string) (err error) {
+func (s *Server) CopySlots(ctx context.Context, w postgres.DesiredSlots, names []string) (err error) {
 	defer wrap(&err, "copy slots")
 	if err := s.mustBeStopped(); err != nil {
 		return err
 	}
 	var errs []error
 	for _, name := range names {
-		if !w.Wanted[name].Logical() && w.Outside && isSlotName(name) {
+		if !w.Wanted[name].Logical() && w.StandbyCluster && isSlotName(name) {
 			errs = append(errs, os.RemoveAll(s.data("pg_replslot", name)))
 			s.log.InfoContext(ctx, "dropped a replication slot", "slot", name, "type", "logical", "why",
 				"this cluster follows another one, and it would only hold WAL back")

@@ -44,7 +44,7 @@ type slotStep struct {
 
 // slotView holds the inputs for planning slot actions.
 type slotView struct {
-	postgres.SlotWishes
+	postgres.DesiredSlots
 	existing   map[string]*slotRow
 	inRecovery bool
 	major      int
@@ -112,7 +112,7 @@ func (v *slotView) steps() []slotStep {
 }
 
 // differs describes how a slot differs from the desired one, or returns "".
-func differs(w postgres.SlotWish, slot *slotRow) string {
+func differs(w postgres.DesiredSlot, slot *slotRow) string {
 	switch kind := "physical"; {
 	case w.Logical() && slot.Type == "logical":
 		if slot.Plugin != w.Plugin || slot.Database != w.Database {
@@ -140,17 +140,17 @@ func (v *slotView) unwanted(slot *slotRow) (slotAction, string) {
 	case v.Keep || slot.Active || slot.Temporary || slices.ContainsFunc(v.Ignored, slot.matches):
 	case slot.Failover && (v.inRecovery || !v.owned[slot.Name]):
 		switch {
-		case v.inRecovery && slot.Synced && v.Outside: // PostgreSQL neither drops a synced slot here nor allows dropping it
+		case v.inRecovery && slot.Synced && v.StandbyCluster: // PostgreSQL neither drops a synced slot here nor allows dropping it
 			return slotCopy, ""
-		case v.inRecovery && !slot.Synced && v.Settled:
+		case v.inRecovery && !slot.Synced && v.LeaderKnown:
 			return slotDrop, "it is from when this server was the primary: it holds WAL back, and keeps PostgreSQL from syncing the leader's"
 		}
 	case v.owned[slot.Name]:
 		return slotDrop, "nobody asks for it any more"
 	case v.inRecovery:
 		return slotDrop, "neither slots nor ignore_slots in the dynamic configuration names it, and on a replica it only holds WAL back"
-	case v.unused(slot.Name) >= v.Unasked:
-		return slotDrop, fmt.Sprintf("neither slots nor ignore_slots in the dynamic configuration names it, and nobody has used it for %v", v.Unasked)
+	case v.unused(slot.Name) >= v.UnusedTimeout:
+		return slotDrop, fmt.Sprintf("neither slots nor ignore_slots in the dynamic configuration names it, and nobody has used it for %v", v.UnusedTimeout)
 	}
 	return slotKeep, ""
 }
@@ -162,8 +162,8 @@ func (r *slotRow) matches(m postgres.SlotMatch) bool {
 }
 
 // physical chooses the action that keeps a physical slot usable and as far advanced as possible.
-func (v *slotView) physical(w postgres.SlotWish, slot *slotRow) (slotAction, string) {
-	mayDrop := v.Settled && !v.Keep
+func (v *slotView) physical(w postgres.DesiredSlot, slot *slotRow) (slotAction, string) {
+	mayDrop := v.LeaderKnown && !v.Keep
 	switch {
 	case slot.RestartLSN == 0:
 		return slotRecreate, "it holds no WAL back"
@@ -176,7 +176,7 @@ func (v *slotView) physical(w postgres.SlotWish, slot *slotRow) (slotAction, str
 }
 
 // logical chooses the action that keeps a logical slot at its consumer's position.
-func (v *slotView) logical(w postgres.SlotWish, slot *slotRow) (slotAction, string) {
+func (v *slotView) logical(w postgres.DesiredSlot, slot *slotRow) (slotAction, string) {
 	switch {
 	case !v.inRecovery && v.major >= 17 && !slot.Failover:
 		return slotFailover, ""

@@ -21,8 +21,8 @@ func TestAbandonedSlotWithXmin(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			v := slotView{
-				SlotWishes: postgres.SlotWishes{Keep: c.keep, Settled: c.settled,
-					Wanted: map[string]postgres.SlotWish{"b": {At: 200}}},
+				DesiredSlots: postgres.DesiredSlots{Keep: c.keep, LeaderKnown: c.settled,
+					Wanted: map[string]postgres.DesiredSlot{"b": {At: 200}}},
 				existing: map[string]*slotRow{
 					"b": {Slot: postgres.Slot{Name: "b", Type: "physical", RestartLSN: 100, HasXmin: true}}},
 			}

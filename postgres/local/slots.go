@@ -41,7 +41,7 @@ type slotIdleState struct {
 //
 // Most calls only advance slots or do nothing, and use the persistent status connection. A new connection, whose
 // password hashing costs more than everything else, is opened only for other changes.
-func (s *Server) SyncSlots(ctx context.Context, w postgres.SlotWishes) (missing []string, err error) {
+func (s *Server) SyncSlots(ctx context.Context, w postgres.DesiredSlots) (missing []string, err error) {
 	defer wrap(&err, "slots")
 	if s.advanceSlots(ctx, w) {
 		return nil, nil
@@ -103,7 +103,7 @@ func walIsGone(err error) bool {
 
 // advanceSlots is the fast path over the status connection. It returns false if it fails, or if more is needed than
 // advancing physical slots.
-func (s *Server) advanceSlots(ctx context.Context, w postgres.SlotWishes) (done bool) {
+func (s *Server) advanceSlots(ctx context.Context, w postgres.DesiredSlots) (done bool) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second) // this blocks the next observation
 	defer cancel()
 	if s.observer.acquire(ctx) != nil {
@@ -133,7 +133,7 @@ func (s *Server) advanceSlots(ctx context.Context, w postgres.SlotWishes) (done 
 }
 
 // viewSlots queries the existing slots.
-func (s *Server) viewSlots(ctx context.Context, conn *pgconn.PgConn, w postgres.SlotWishes) (*slotView, error) {
+func (s *Server) viewSlots(ctx context.Context, conn *pgconn.PgConn, w postgres.DesiredSlots) (*slotView, error) {
 	text, err := queryText(ctx, conn, `SELECT json_build_object('recovery', pg_is_in_recovery(), 'slots', (SELECT json_agg(json_build_object(
 		'Name', slot_name, 'Type', slot_type, 'Active', active, 'RestartLSN', restart_lsn, 'HasXmin', xmin IS NOT NULL, 'WALStatus', wal_status,
 		'Database', database, 'Plugin', plugin, 'Confirmed', confirmed_flush_lsn, 'temporary', temporary, 'catalog_xmin', catalog_xmin::text::bigint,
@@ -148,7 +148,7 @@ func (s *Server) viewSlots(ctx context.Context, conn *pgconn.PgConn, w postgres.
 	if err := json.Unmarshal([]byte(text), &answer); err != nil {
 		return nil, fmt.Errorf("the list of slots is not understood: %w", err)
 	}
-	v := &slotView{SlotWishes: w, existing: map[string]*slotRow{}, inRecovery: answer.Recovery, major: s.version}
+	v := &slotView{DesiredSlots: w, existing: map[string]*slotRow{}, inRecovery: answer.Recovery, major: s.version}
 	now, unused := s.cfg.Now(), map[string]slotIdleState{}
 	for _, slot := range answer.Slots {
 		v.existing[slot.Name] = slot

@@ -64,7 +64,7 @@ func TestPolledSlot(t *testing.T) {
 	r := newRig(t, "15", func(c *Config) { c.Now = func() time.Duration { return now } }).primary()
 	r.sql("SELECT pg_create_physical_replication_slot('theirs', true)")
 	sync := func() int {
-		_, err := r.SyncSlots(t.Context(), postgres.SlotWishes{Unasked: time.Minute})
+		_, err := r.SyncSlots(t.Context(), postgres.DesiredSlots{UnusedTimeout: time.Minute})
 		r.must(err)
 		return len(r.Observe(t.Context()).Slots)
 	}
@@ -96,7 +96,7 @@ func TestLostSlot(t *testing.T) {
 	s.Parameters["max_slot_wal_keep_size"], s.Parameters["min_wal_size"] = "1MB", "32MB"
 	r.start(postgres.RolePrimary, s, postgres.Upstream{})
 	r.must(r.PrepareCluster(t.Context()))
-	w := postgres.SlotWishes{Settled: true, Wanted: map[string]postgres.SlotWish{
+	w := postgres.DesiredSlots{LeaderKnown: true, Wanted: map[string]postgres.DesiredSlot{
 		"l": {Database: "postgres", Plugin: "test_decoding", Used: true}}}
 	sync := func() {
 		_, err := r.SyncSlots(t.Context(), w)

@@ -56,7 +56,7 @@ func (s *Server) noteStreaming(ctx context.Context, st postgres.Status) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	upstream := upstreamAddress{st.FollowsHost, st.FollowsPort}
-	expected := st.Answered && st.Role == postgres.RoleReplica && upstream.host != ""
+	expected := st.Responding && st.Role == postgres.RoleReplica && upstream.host != ""
 	// A receiver that fails right after connecting appears to stream for a moment.
 	steady := st.Streaming && e.streaming
 	e.streaming = st.Streaming

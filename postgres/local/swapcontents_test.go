@@ -126,7 +126,7 @@ func TestCheckClone(t *testing.T) {
 	refused("a tablespace that cannot be written", at+" is to hold a part of the copy, and cannot be written to", a)
 	a.proc.Stop(syscall.SIGINT)
 	refused("no source", "refused", a)
-	if !b.Observe(t.Context()).Answered {
+	if !b.Observe(t.Context()).Responding {
 		t.Error("the replica does not run any more")
 	}
 }

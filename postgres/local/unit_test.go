@@ -344,14 +344,14 @@ func TestFindFork(t *testing.T) {
 	history := func(tip wal.Timeline, switches ...wal.Switch) wal.History {
 		return wal.History{Tip: tip, Switches: switches}
 	}
-	line := func(at wal.LSN, h wal.History) postgres.Line {
-		return postgres.Line{Position: wal.Position{Timeline: h.Tip, LSN: at}, History: h}
+	line := func(at wal.LSN, h wal.History) postgres.TimelineInfo {
+		return postgres.TimelineInfo{Position: wal.Position{Timeline: h.Tip, LSN: at}, History: h}
 	}
 	cases := []struct {
 		name     string
 		local    wal.History
 		end      wal.Position
-		source   postgres.Line
+		source   postgres.TimelineInfo
 		fork     wal.Position
 		diverged bool
 		fails    bool

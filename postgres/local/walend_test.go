@@ -93,7 +93,7 @@ func TestSwitchedByShutdown(t *testing.T) {
 			r.proc.Stop(syscall.SIGINT)
 			c, err := ReadControl(r.cfg.DataDir)
 			r.must(err)
-			if c.State != postgres.ControlShutDown || c.Switched != 0 {
+			if c.State != postgres.ControlShutDown || c.SwitchLSN != 0 {
 				t.Errorf("without an archive: %+v", c)
 			}
 			s := r.settings()
@@ -104,8 +104,8 @@ func TestSwitchedByShutdown(t *testing.T) {
 			c, err = ReadControl(r.cfg.DataDir)
 			r.must(err)
 			// PostgreSQL may have logged the running transactions meanwhile.
-			if c.Switched < end || c.Switched > end+1000 || c.Checkpoint.LSN != end-end%size+size+segmentHeader {
-				t.Errorf("written was up to %v; it was switched at %v, and the checkpoint is at %v", end, c.Switched,
+			if c.SwitchLSN < end || c.SwitchLSN > end+1000 || c.Checkpoint.LSN != end-end%size+size+segmentHeader {
+				t.Errorf("written was up to %v; it was switched at %v, and the checkpoint is at %v", end, c.SwitchLSN,
 					c.Checkpoint.LSN)
 			}
 		})

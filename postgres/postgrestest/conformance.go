@@ -49,7 +49,7 @@ func RunController(t *testing.T, h Harness) {
 func testBootstrap(t *testing.T, h Harness) {
 	n := newNode(t, h, "a")
 	st := n.ctl.Observe(n.ctx())
-	if st.Data != postgres.DataEmpty || st.Answered || !errors.Is(st.Err, postgres.ErrNotRunning) {
+	if st.Data != postgres.DataEmpty || st.Responding || !errors.Is(st.Err, postgres.ErrNotRunning) {
 		t.Errorf("before initdb: %+v", st)
 	}
 	if _, err := n.ctl.Command(n.ctx(), postgres.RolePrimary); err == nil {
@@ -57,7 +57,7 @@ func testBootstrap(t *testing.T, h Harness) {
 	}
 	n.must("initdb", n.ctl.Initdb(n.ctx(), nil))
 	st = n.ctl.Observe(n.ctx())
-	if st.Data != postgres.DataReady || st.Answered || st.Control.State != postgres.ControlShutDown ||
+	if st.Data != postgres.DataReady || st.Responding || st.Control.State != postgres.ControlShutDown ||
 		st.Control.SystemID == "" {
 		t.Errorf("after initdb: %+v", st)
 	}
@@ -86,7 +86,7 @@ func testBootstrap(t *testing.T, h Harness) {
 func checkPrimary(t *testing.T, n *node) {
 	t.Helper()
 	st := n.ctl.Observe(n.ctx())
-	if !st.Answered || st.Role != postgres.RolePrimary || st.Timeline != 1 || st.Current == 0 || st.Err != nil {
+	if !st.Responding || st.Role != postgres.RolePrimary || st.Timeline != 1 || st.Current == 0 || st.Err != nil {
 		t.Errorf("a primary is seen as %+v", st)
 	}
 	if st.SystemID == "" || st.SystemID != st.Control.SystemID || st.Version < 140000 ||
@@ -193,7 +193,7 @@ func testFollow(t *testing.T, h Harness) {
 	b.must("slots", b.slots(map[string]wal.LSN{"c": 0, "a": 0}))
 	a.sql("CREATE TABLE t AS SELECT 1 AS i")
 	a.stop()
-	end := b.waitFor("caught up", func(st postgres.Status) bool { return st.Answered && !st.Streaming })
+	end := b.waitFor("caught up", func(st postgres.Status) bool { return st.Responding && !st.Streaming })
 	if end.Timeline != 1 {
 		t.Errorf("a replica that lost its upstream is on timeline %d", end.Timeline)
 	}
@@ -209,7 +209,7 @@ func testFollow(t *testing.T, h Harness) {
 	begin = time.Now()
 	done, err := c.ctl.Configure(c.ctx(), c.settings(), postgres.RoleReplica, b.upstream(c))
 	c.must("configure", err)
-	if !done.Changed || len(done.Refused) > 0 {
+	if !done.Changed || len(done.Rejected) > 0 {
 		t.Errorf("following another leader: %+v", done)
 	}
 	c.waitStreaming(b)
@@ -237,10 +237,10 @@ func testFollow(t *testing.T, h Harness) {
 
 // slots reconciles the server to the given unused physical slots, ignoring the slot named operators.
 func (n *node) slots(at map[string]wal.LSN) error {
-	w := postgres.SlotWishes{Settled: true, Ignored: []postgres.SlotMatch{{Name: "operators", Type: "physical"}},
-		Wanted: map[string]postgres.SlotWish{}}
+	w := postgres.DesiredSlots{LeaderKnown: true, Ignored: []postgres.SlotMatch{{Name: "operators", Type: "physical"}},
+		Wanted: map[string]postgres.DesiredSlot{}}
 	for name, at := range at {
-		w.Wanted[name] = postgres.SlotWish{At: at}
+		w.Wanted[name] = postgres.DesiredSlot{At: at}
 	}
 	_, err := n.ctl.SyncSlots(n.ctx(), w)
 	return err

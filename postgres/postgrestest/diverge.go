@@ -55,14 +55,14 @@ func testDiverged(t *testing.T, h Harness) {
 	if fork.LSN >= end.LSN {
 		t.Fatalf("no divergence: fork %X, end %X", uint64(fork.LSN), uint64(end.LSN))
 	}
-	loss, err := a.ctl.SetAside(a.ctx(), fork, end)
+	loss, err := a.ctl.PreserveDivergedWAL(a.ctx(), fork, end)
 	a.must("set aside", err)
 	checkDivergedWAL(t, a, loss, uint64(end.LSN-fork.LSN))
-	again, err := a.ctl.SetAside(a.ctx(), fork, end)
+	again, err := a.ctl.PreserveDivergedWAL(a.ctx(), fork, end)
 	if err != nil || again.SavedTo != loss.SavedTo {
 		t.Errorf("setting the same aside again: %+v, %v", again, err)
 	}
-	if none, err := a.ctl.SetAside(a.ctx(), fork, fork); err != nil || none.SavedTo != "" || none.Bytes != 0 {
+	if none, err := a.ctl.PreserveDivergedWAL(a.ctx(), fork, fork); err != nil || none.SavedTo != "" || none.Bytes != 0 {
 		t.Errorf("setting nothing aside: %+v, %v", none, err)
 	}
 	a.must("rewind", a.ctl.Rewind(a.ctx(), b.source()))
@@ -84,7 +84,7 @@ func testDiverged(t *testing.T, h Harness) {
 }
 
 // checkDivergedWAL checks the preserved WAL and its report.
-func checkDivergedWAL(t *testing.T, n *node, loss postgres.Loss, bytes uint64) {
+func checkDivergedWAL(t *testing.T, n *node, loss postgres.DivergedWAL, bytes uint64) {
 	t.Helper()
 	if loss.Bytes != bytes || len(loss.Segments) == 0 || loss.SavedTo == "" {
 		t.Fatalf("the loss is %+v, wanted %d bytes", loss, bytes)

@@ -31,7 +31,7 @@ type Fake struct {
 	calls    []Call
 	settings postgres.Settings
 	closed   bool
-	paths    postgres.Places
+	paths    postgres.Paths
 }
 
 // FakeState is the state of a Fake's data directory and server. Change it with Update.
@@ -46,16 +46,16 @@ type FakeState struct {
 	LSN      wal.LSN
 	History  wal.History
 
-	Role     postgres.Role     // of the running server
-	Upstream postgres.Upstream // as configured
-	Cut      bool              // the replica cannot reach its upstream
-	Hung     bool              // the server is running but does not respond
-	Disks    []postgres.Disk
-	Broken   string             // if set, the server exits at startup with this message
-	Slots    map[string]wal.LSN // physical slots
-	Logical  map[string]wal.LSN
-	Archived wal.LSN  // reported by a primary; 0: archiving is off
-	Missing  []string // the files that Archive reports as missing
+	Role         postgres.Role     // of the running server
+	Upstream     postgres.Upstream // as configured
+	Partitioned  bool              // the replica cannot reach its upstream
+	Hung         bool              // the server is running but does not respond
+	Disks        []postgres.Disk
+	StartFailure string             // if set, the server exits at startup with this message
+	Slots        map[string]wal.LSN // physical slots
+	Logical      map[string]wal.LSN
+	Archived     wal.LSN  // reported by a primary; 0: archiving is off
+	Missing      []string // the files that Archive reports as missing
 
 	ReplayPaused   bool    // only reported; replay continues
 	ReplayLag      wal.LSN // subtracted from the reported replay position
@@ -81,7 +81,7 @@ var _ postgres.Controller = (*Fake)(nil)
 func NewFake() *Fake {
 	return &Fake{
 		begin: time.Now(), peers: map[string]*Fake{}, fails: map[string]error{}, delays: map[string]time.Duration{},
-		paths: postgres.Places{DataDir: "/nonexistent/pgregent-fake"},
+		paths: postgres.Paths{DataDir: "/nonexistent/pgregent-fake"},
 		state: FakeState{Data: postgres.DataEmpty, NextSystemID: "7000000000000000001", Version: 150000,
 			Slots: map[string]wal.LSN{}, Logical: map[string]wal.LSN{}},
 	}
@@ -98,8 +98,8 @@ func Join(fakes map[string]*Fake) {
 	}
 }
 
-// SetPlaces sets the result of Paths. The default has only a DataDir, which does not exist.
-func (f *Fake) SetPlaces(p postgres.Places) {
+// SetPaths sets the result of Paths. The default has only a DataDir, which does not exist.
+func (f *Fake) SetPaths(p postgres.Paths) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.paths = p
@@ -257,13 +257,13 @@ func (f *Fake) responds() bool {
 }
 
 // timelineInfo returns what Identify reports about this server.
-func (f *Fake) timelineInfo() (postgres.Line, error) {
+func (f *Fake) timelineInfo() (postgres.TimelineInfo, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if !f.responds() {
-		return postgres.Line{}, postgres.ErrNotRunning
+		return postgres.TimelineInfo{}, postgres.ErrNotRunning
 	}
-	return postgres.Line{
+	return postgres.TimelineInfo{
 		SystemID: f.state.SystemID, Position: wal.Position{Timeline: f.state.Timeline, LSN: f.state.LSN},
 		History: f.state.History, Replica: f.state.Role == postgres.RoleReplica,
 	}, nil
@@ -272,7 +272,7 @@ func (f *Fake) timelineInfo() (postgres.Line, error) {
 // follow advances a streaming replica to its upstream's position. The caller must hold the lock, which is released
 // while the upstream's is held.
 func (f *Fake) follow() (streaming bool) {
-	if !f.responds() || f.state.Role != postgres.RoleReplica || f.state.Cut {
+	if !f.responds() || f.state.Role != postgres.RoleReplica || f.state.Partitioned {
 		return false
 	}
 	peer := f.peers[f.state.Upstream.Name]

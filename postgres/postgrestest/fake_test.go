@@ -58,14 +58,14 @@ func TestFakeLife(t *testing.T) {
 		if sa.Role != postgres.RolePrimary || !sb.Streaming || sb.Replayed != sa.Current {
 			t.Errorf("primary %+v, replica %+v", sa, sb)
 		}
-		b.Update(func(s *postgrestest.FakeState) { s.Cut = true })
+		b.Update(func(s *postgrestest.FakeState) { s.Partitioned = true })
 		a.Write(50)
 		pa.Signal(syscall.SIGKILL)
 		<-pa.Exited()
 		if err := b.Promote(ctx); err != nil {
 			t.Fatal(err)
 		}
-		b.Update(func(s *postgrestest.FakeState) { s.Cut = false })
+		b.Update(func(s *postgrestest.FakeState) { s.Partitioned = false })
 		end, err := a.WALEnd(ctx)
 		line, err2 := a.Identify(ctx, postgres.Source{Name: "b"})
 		if err := errors.Join(err, err2); err != nil {
@@ -121,11 +121,11 @@ func TestFakeFaults(t *testing.T) {
 		}
 		f.Update(func(s *postgrestest.FakeState) { s.Hung, s.StartTime = true, 0 })
 		p.Signal(syscall.SIGQUIT)
-		if st := f.Observe(t.Context()); st.Answered || errors.Is(st.Err, postgres.ErrNotRunning) {
+		if st := f.Observe(t.Context()); st.Responding || errors.Is(st.Err, postgres.ErrNotRunning) {
 			t.Errorf("hung: %+v", st)
 		}
 		p.Signal(syscall.SIGKILL)
-		if _, err := f.SyncSlots(t.Context(), postgres.SlotWishes{}); !errors.Is(err, postgres.ErrNotRunning) {
+		if _, err := f.SyncSlots(t.Context(), postgres.DesiredSlots{}); !errors.Is(err, postgres.ErrNotRunning) {
 			t.Errorf("slots: %v", err)
 		}
 		var methods []string

@@ -14,21 +14,21 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Places implements postgres.Controller.
-func (f *Fake) Places() postgres.Places {
+// Paths implements postgres.Controller.
+func (f *Fake) Paths() postgres.Paths {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.paths
 }
 
-// Glance implements postgres.Controller.
-func (f *Fake) Glance(ctx context.Context) postgres.Status { return f.Observe(ctx) }
+// ObserveCached implements postgres.Controller.
+func (f *Fake) ObserveCached(ctx context.Context) postgres.Status { return f.Observe(ctx) }
 
 // Observe implements postgres.Controller.
 func (f *Fake) Observe(ctx context.Context) postgres.Status {
 	err := f.enter(ctx, "Observe", "")
 	st := f.observe(err)
-	if st.Answered && st.Role == postgres.RolePrimary {
+	if st.Responding && st.Role == postgres.RolePrimary {
 		st.Walsenders = f.walsenders()
 	}
 	st.CancelledWaits = f.State().CancelledWaits
@@ -83,7 +83,7 @@ func (f *Fake) observe(err error) postgres.Status {
 	case err != nil:
 		st.Err = err
 	case f.process == nil:
-		st.Err, st.Ended = postgres.ErrNotRunning, s.Broken
+		st.Err, st.ExitReason = postgres.ErrNotRunning, s.StartFailure
 	case s.Hung:
 		st.Err = context.DeadlineExceeded
 	case !f.responds():
@@ -97,7 +97,7 @@ func (f *Fake) observe(err error) postgres.Status {
 // fill sets the fields that come from the status query.
 func (f *Fake) fill(st *postgres.Status, streaming bool) {
 	s := &f.state
-	st.Answered, st.Role, st.Version, st.PostmasterStart = true, s.Role, s.Version, f.process.started
+	st.Responding, st.Role, st.Version, st.PostmasterStart = true, s.Role, s.Version, f.process.started
 	st.SystemID, st.Timeline, st.History = s.SystemID, s.Timeline, s.History
 	if s.Role == postgres.RolePrimary {
 		st.Current, st.SyncNames, st.SyncCommit, st.Archived = s.LSN, s.SyncNames, s.SyncCommit, s.Archived
@@ -141,9 +141,9 @@ func (f *Fake) WALEnd(ctx context.Context) (wal.Position, error) {
 }
 
 // Identify implements postgres.Controller. Only peers connected by Join are reachable.
-func (f *Fake) Identify(ctx context.Context, from postgres.Source) (postgres.Line, error) {
+func (f *Fake) Identify(ctx context.Context, from postgres.Source) (postgres.TimelineInfo, error) {
 	if err := f.enter(ctx, "Identify", from.Name); err != nil {
-		return postgres.Line{}, err
+		return postgres.TimelineInfo{}, err
 	}
 	line, err := f.identifyPeer(from)
 	if err != nil || !from.Compare {
@@ -152,31 +152,31 @@ func (f *Fake) Identify(ctx context.Context, from postgres.Source) (postgres.Lin
 	// A Fake has no WAL records, so timelines with the same ID and switch point count as the same.
 	tip, local := line.History.Tip, f.State().History
 	if _, on := local.Begin(tip); on && local.From(tip) == line.History.From(tip) {
-		line.Same = tip
+		line.MatchingTimeline = tip
 	}
 	return line, nil
 }
 
-func (f *Fake) identifyPeer(from postgres.Source) (postgres.Line, error) {
+func (f *Fake) identifyPeer(from postgres.Source) (postgres.TimelineInfo, error) {
 	f.mu.Lock()
-	peer, cut := f.peers[from.Name], f.state.Cut
+	peer, cut := f.peers[from.Name], f.state.Partitioned
 	f.mu.Unlock()
 	if peer == nil || cut {
-		return postgres.Line{}, fmt.Errorf("fake: %s cannot be reached", from.Name)
+		return postgres.TimelineInfo{}, fmt.Errorf("fake: %s cannot be reached", from.Name)
 	}
 	return peer.timelineInfo()
 }
 
 // Configure implements postgres.Controller.
 func (f *Fake) Configure(ctx context.Context, s postgres.Settings, role postgres.Role,
-	up postgres.Upstream) (postgres.Configured, error) {
+	up postgres.Upstream) (postgres.ConfigureResult, error) {
 	if err := f.enter(ctx, "Configure", fmt.Sprintf("%d %s", role, up.Name)); err != nil {
-		return postgres.Configured{}, err
+		return postgres.ConfigureResult{}, err
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.state.Data != postgres.DataReady {
-		return postgres.Configured{}, postgres.ErrDataDir
+		return postgres.ConfigureResult{}, postgres.ErrDataDir
 	}
 	changed := !reflect.DeepEqual(f.settings, s)
 	f.settings = s
@@ -184,7 +184,7 @@ func (f *Fake) Configure(ctx context.Context, s postgres.Settings, role postgres
 		changed = changed || f.state.Upstream != up
 		f.state.Upstream = up
 	}
-	return postgres.Configured{Changed: changed}, nil
+	return postgres.ConfigureResult{Changed: changed}, nil
 }
 
 // Command implements postgres.Controller. Its Path is "fake", for Launch.
@@ -334,9 +334,9 @@ func (f *Fake) copyFrom(ctx context.Context, method string, from postgres.Source
 	return nil
 }
 
-// SetAside implements postgres.Controller.
-func (f *Fake) SetAside(ctx context.Context, fork, end wal.Position) (postgres.Loss, error) {
-	loss := postgres.Loss{Fork: fork, End: end}
+// PreserveDivergedWAL implements postgres.Controller.
+func (f *Fake) PreserveDivergedWAL(ctx context.Context, fork, end wal.Position) (postgres.DivergedWAL, error) {
+	loss := postgres.DivergedWAL{Fork: fork, End: end}
 	if err := f.enter(ctx, "SetAside", fmt.Sprintf("%d/%d to %d/%d", fork.Timeline, fork.LSN, end.Timeline,
 		end.LSN)); err != nil {
 		return loss, err
@@ -383,7 +383,7 @@ func (f *Fake) WaitAccepting(ctx context.Context) error {
 	}
 	for {
 		f.mu.Lock()
-		process, accepting, broken := f.process, f.responds(), f.state.Broken
+		process, accepting, broken := f.process, f.responds(), f.state.StartFailure
 		f.mu.Unlock()
 		if broken != "" {
 			if process != nil {

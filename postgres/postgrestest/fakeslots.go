@@ -12,7 +12,7 @@ import (
 )
 
 // SyncSlots implements postgres.Controller.
-func (f *Fake) SyncSlots(ctx context.Context, w postgres.SlotWishes) (missing []string, err error) {
+func (f *Fake) SyncSlots(ctx context.Context, w postgres.DesiredSlots) (missing []string, err error) {
 	names := slices.Sorted(maps.Keys(w.Wanted))
 	err = f.onServer(ctx, "SyncSlots", fmt.Sprint(names), func(s *FakeState) {
 		physical, logical := map[string]wal.LSN{}, map[string]wal.LSN{}
@@ -38,7 +38,7 @@ func (f *Fake) SyncSlots(ctx context.Context, w postgres.SlotWishes) (missing []
 }
 
 // CopySlots implements postgres.Controller.
-func (f *Fake) CopySlots(ctx context.Context, w postgres.SlotWishes, names []string) error {
+func (f *Fake) CopySlots(ctx context.Context, w postgres.DesiredSlots, names []string) error {
 	return f.do(ctx, "CopySlots", fmt.Sprint(names), func(s *FakeState) error {
 		if f.process != nil {
 			return errors.New("fake: the server runs")

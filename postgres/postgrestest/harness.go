@@ -190,7 +190,7 @@ func (n *node) waitFor(what string, condition func(postgres.Status) bool) postgr
 func (n *node) waitStreaming(from *node) postgres.Status {
 	n.t.Helper()
 	return n.waitFor("streaming from "+from.setup.Name, func(st postgres.Status) bool {
-		return st.Answered && st.Streaming && st.UpstreamPort == from.setup.Port
+		return st.Responding && st.Streaming && st.UpstreamPort == from.setup.Port
 	})
 }
 

@@ -33,7 +33,7 @@ func testNotRunning(t *testing.T, h Harness) {
 		}
 	}
 	st := n.ctl.Observe(ctx)
-	if st.Answered || !errors.Is(st.Err, postgres.ErrNotRunning) || st.Role != postgres.RoleUnknown ||
+	if st.Responding || !errors.Is(st.Err, postgres.ErrNotRunning) || st.Role != postgres.RoleUnknown ||
 		st.Control.State != postgres.ControlShutDown {
 		t.Errorf("a stopped server is seen as %+v", st)
 	}
@@ -52,7 +52,7 @@ func testNotRunning(t *testing.T, h Harness) {
 		t.Error("waiting for a server that was killed did not end")
 	}
 	st = n.ctl.Observe(ctx)
-	if st.Answered || !errors.Is(st.Err, postgres.ErrNotRunning) || st.Control.State != postgres.ControlInProduction {
+	if st.Responding || !errors.Is(st.Err, postgres.ErrNotRunning) || st.Control.State != postgres.ControlInProduction {
 		t.Errorf("a killed server is seen as %+v", st)
 	}
 }
@@ -73,7 +73,7 @@ func testStarting(t *testing.T, h Harness) {
 	}
 	b.launch(postgres.RoleReplica, postgres.Upstream{})
 	st := b.waitFor("starting", func(st postgres.Status) bool { return errors.Is(st.Err, postgres.ErrStarting) })
-	if st.Answered || st.Role != postgres.RoleUnknown {
+	if st.Responding || st.Role != postgres.RoleUnknown {
 		t.Errorf("a starting server is seen as %+v", st)
 	}
 	ctx, cancel := context.WithTimeout(b.ctx(), 300*time.Millisecond)
@@ -93,7 +93,7 @@ func testStarting(t *testing.T, h Harness) {
 // testFrozen checks that a hung server does not block Observe beyond its context.
 func testFrozen(t *testing.T, h Harness) {
 	n := newPrimary(t, h, "a")
-	if st := n.ctl.Observe(n.ctx()); !st.Answered {
+	if st := n.ctl.Observe(n.ctx()); !st.Responding {
 		t.Fatalf("not answered: %v", st.Err)
 	}
 	n.srv.Freeze()
@@ -103,8 +103,8 @@ func testFrozen(t *testing.T, h Harness) {
 		st := n.ctl.Observe(ctx)
 		took := time.Since(begin)
 		cancel()
-		if took > 3*time.Second || st.Answered || st.Err == nil {
-			t.Errorf("a look at a frozen server took %v: answered %v, %v", took, st.Answered, st.Err)
+		if took > 3*time.Second || st.Responding || st.Err == nil {
+			t.Errorf("a look at a frozen server took %v: answered %v, %v", took, st.Responding, st.Err)
 		}
 		if errors.Is(st.Err, postgres.ErrNotRunning) {
 			t.Errorf("a frozen server is seen as not running: %v", st.Err)
@@ -114,10 +114,10 @@ func testFrozen(t *testing.T, h Harness) {
 		}
 	}
 	n.srv.Thaw()
-	n.waitFor("answering", func(st postgres.Status) bool { return st.Answered })
+	n.waitFor("answering", func(st postgres.Status) bool { return st.Responding })
 	n.srv.Stop(syscall.SIGQUIT)
 	n.start(postgres.RolePrimary, postgres.Upstream{}) // a restart breaks the persistent connection
-	if st := n.ctl.Observe(n.ctx()); !st.Answered {
+	if st := n.ctl.Observe(n.ctx()); !st.Responding {
 		t.Errorf("the first look after a restart: %v", st.Err)
 	}
 }
@@ -142,7 +142,7 @@ func testWrongPassword(t *testing.T, h Harness) {
 	a.setup.SuperuserPassword = "wrong3"
 	a.open()
 	st := a.ctl.Observe(a.ctx())
-	if st.Answered || st.Err == nil || !strings.Contains(st.Err.Error(), "password") ||
+	if st.Responding || st.Err == nil || !strings.Contains(st.Err.Error(), "password") ||
 		errors.Is(st.Err, postgres.ErrNotRunning) {
 		t.Errorf("a look with a wrong password: %+v", st)
 	}
@@ -159,7 +159,7 @@ func testGarbagePID(t *testing.T, h Harness) {
 			t.Fatal(err)
 		}
 		st := n.ctl.Observe(n.ctx())
-		if st.Answered || !errors.Is(st.Err, postgres.ErrNotRunning) || st.Data != postgres.DataReady {
+		if st.Responding || !errors.Is(st.Err, postgres.ErrNotRunning) || st.Data != postgres.DataReady {
 			t.Errorf("with postmaster.pid %q: %+v", content, st)
 		}
 		if err := n.ctl.Reload(n.ctx()); !errors.Is(err, postgres.ErrNotRunning) {

@@ -171,18 +171,18 @@ func (c *cluster) leaderChangeEvents(i int, at time.Time) (all []events.Event) {
 		e.At = at.Add(after)
 		all = append(all, e)
 	}
-	was := events.Last{Member: last, Epoch: epoch - 1, Heard: at.Add(-time.Second), By: "the lease record",
+	was := events.PreviousLeader{Member: last, Epoch: epoch - 1, Heard: at.Add(-time.Second), By: "the lease record",
 		Version: uint64(i), Taken: at.Add(-100 * time.Millisecond), From: end}
 	if i%2 == 0 {
 		was.Released, was.Complete = true, true
-		emit(-time.Second, events.Event{Member: last, What: events.Stops, Epoch: epoch - 1, Planned: true, Other: next,
+		emit(-time.Second, events.Event{Member: last, What: events.StoppedWrites, Epoch: epoch - 1, Planned: true, Other: next,
 			Reason: "switchover", Detail: "a switchover from " + last + " to " + next + " was asked for"})
 	} else {
 		emit(time.Minute, events.Event{Member: last, What: events.Started, Detail: "the agent's last life had ended without a word",
-			Last: &events.Last{Member: last, Epoch: epoch - 1, Heard: at.Add(-30 * time.Second)}})
+			Last: &events.PreviousLeader{Member: last, Epoch: epoch - 1, Heard: at.Add(-30 * time.Second)}})
 	}
 	for _, who := range []string{next, other} {
-		emit(-200*time.Millisecond, events.Event{Member: who, What: events.Vacant, Other: last, Epoch: epoch - 1,
+		emit(-200*time.Millisecond, events.Event{Member: who, What: events.NoLeader, Other: last, Epoch: epoch - 1,
 			Last: &was})
 		emit(-200*time.Millisecond, events.Event{Member: who, What: events.Decided, Reason: "no-leader",
 			Epoch:  epoch - 1,
@@ -190,7 +190,7 @@ func (c *cluster) leaderChangeEvents(i int, at time.Time) (all []events.Event) {
 	}
 	emit(-100*time.Millisecond, events.Event{Member: next, What: events.Decided, Reason: "promoting", Epoch: epoch,
 		Detail: "this node takes the lease: it is the best of 2 that could lead, and has all of the last leader's WAL"})
-	emit(0, events.Event{Member: next, What: events.Leads, Epoch: epoch, Timeline: line, Other: last, Last: &was,
+	emit(0, events.Event{Member: next, What: events.BecamePrimary, Epoch: epoch, Timeline: line, Other: last, Last: &was,
 		Reason: "promoting", Detail: "this node is the best of 2 that could lead"})
 	emit(time.Second, events.Event{Member: next, What: events.Operation, Reason: "promote", Epoch: epoch,
 		Took: lease.Seconds(1100 * time.Millisecond), Phases: []events.Phase{
@@ -200,7 +200,7 @@ func (c *cluster) leaderChangeEvents(i int, at time.Time) (all []events.Event) {
 	emit(2*time.Second, events.Event{Member: other, What: events.Follows, Other: next, Epoch: epoch, Timeline: line,
 		Began: at, Since: at.Add(-50 * time.Millisecond)})
 	emit(time.Minute+time.Second, events.Event{Member: last, What: events.Follows, Other: next, Epoch: epoch,
-		Timeline: line, Began: at, Aside: &events.Aside{Fork: end, End: end}})
+		Timeline: line, Began: at, Aside: &events.Divergence{Fork: end, End: end}})
 	slices.SortStableFunc(all, func(a, b events.Event) int { return a.At.Compare(b.At) })
 	return all
 }

@@ -41,7 +41,7 @@ func TestAccount(t *testing.T) {
 	gaps := w.Gaps(100 * time.Millisecond)
 	var outages []events.Outage
 	rig.Eventually(t, 10*time.Second, "the lost member follows again", func() bool {
-		outages = accountOf(t, c)
+		outages = reportedOutages(t, c)
 		return len(outages) == 3 && outages[0].Loss.Certain
 	})
 	slices.Reverse(outages)
@@ -69,8 +69,8 @@ func TestAccount(t *testing.T) {
 	require.Zero(t, outages[0].Loss.Bytes+outages[1].Loss.Bytes)
 }
 
-// accountOf collects the events of all members and returns the outages.
-func accountOf(t *testing.T, c *rig.Cluster) []events.Outage {
+// reportedOutages collects the events of all members and returns the outages.
+func reportedOutages(t *testing.T, c *rig.Cluster) []events.Outage {
 	client := rest.NewClient(rest.ClientOptions{})
 	var all []events.Event
 	for _, d := range c.Nodes {
@@ -78,6 +78,6 @@ func accountOf(t *testing.T, c *rig.Cluster) []events.Outage {
 		require.NoError(t, err)
 		all = append(all, some.Parse()...)
 	}
-	_, outages := events.Account(all, time.Now())
+	_, outages := events.Reconstruct(all, time.Now())
 	return outages
 }

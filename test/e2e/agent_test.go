@@ -68,7 +68,7 @@ func TestAgentKilled(t *testing.T) {
 			server := old.Postmaster()
 			require.NoError(t, old.Cmd.Process.Signal(syscall.SIGUSR2)) // detach: an announced exit
 			old.Wait(20 * time.Second)
-			rig.Pause(t.Context(), 2*time.Second)
+			rig.Sleep(t.Context(), 2*time.Second)
 			old.Start()
 			rig.Eventually(t, 10*time.Second, "it leads again", old.Primary)
 			require.Equal(t, []int{server, failures}, []int{old.Postmaster(), w.Failures()}, "nothing has happened")

@@ -100,7 +100,7 @@ func (b backRest) join(d *rig.Node, name string, l *load) cost {
 	b.t.Helper()
 	leader := b.Leader()
 	b.methods(d, name)
-	forget(b.t, leader.Data, filepath.Dir(b.conf))
+	dropPageCache(b.t, leader.Data, filepath.Dir(b.conf))
 	b.sql(leader, "CHECKPOINT")
 	before := l.look(leader)
 	rig.Eventually(b.t, 5*time.Minute, "the load alone", func() bool {

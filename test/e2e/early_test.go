@@ -112,7 +112,7 @@ func TestPrivilegedNoLeaderIsReplacedForNothing(t *testing.T) {
 			string(group))
 	}
 	every := func(pause time.Duration, do func()) {
-		for until := time.Now().Add(during); time.Now().Before(until); rig.Pause(t.Context(), pause) {
+		for until := time.Now().Add(during); time.Now().Before(until); rig.Sleep(t.Context(), pause) {
 			do()
 		}
 	}
@@ -132,9 +132,9 @@ func TestPrivilegedNoLeaderIsReplacedForNothing(t *testing.T) {
 				for range clients {
 					all = append(all, c.StartWriterOn([]*rig.Node{leader}))
 				}
-				rig.Pause(t.Context(), during/6)
+				rig.Sleep(t.Context(), during/6)
 				checkpoint()
-				rig.Pause(t.Context(), during/6)
+				rig.Sleep(t.Context(), during/6)
 				for _, w := range all {
 					w.Stop()
 				}
@@ -143,19 +143,19 @@ func TestPrivilegedNoLeaderIsReplacedForNothing(t *testing.T) {
 		{"Pauses", func() {
 			every(time.Second, func() {
 				signal(syscall.SIGSTOP)
-				rig.Pause(t.Context(), 300*time.Millisecond)
+				rig.Sleep(t.Context(), 300*time.Millisecond)
 				signal(syscall.SIGCONT)
 			})
 		}},
 		{"Loss", func() {
-			network.Lose(100)
-			defer network.Lose(0)
-			rig.Pause(t.Context(), during)
+			network.SetPacketLoss(100)
+			defer network.SetPacketLoss(0)
+			rig.Sleep(t.Context(), during)
 		}},
 		{"Elections", func() {
 			every(min(during/2, time.Minute), func() {
 				rig.FreezeAll(c.Store)
-				rig.Pause(t.Context(), 1500*time.Millisecond)
+				rig.Sleep(t.Context(), 1500*time.Millisecond)
 				rig.ThawAll(c.Store)
 			})
 		}},

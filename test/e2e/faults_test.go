@@ -14,8 +14,8 @@ import (
 	"github.com/pgregent/pgregent/test/e2e/rig"
 )
 
-// endsSaying runs the daemon, requires it to exit with a nonzero status, and returns its log.
-func endsSaying(d *rig.Node, within time.Duration) string {
+// runUntilFailure runs the daemon, requires it to exit with a nonzero status, and returns its log.
+func runUntilFailure(d *rig.Node, within time.Duration) string {
 	d.C.T.Helper()
 	d.Start()
 	d.Wait(within)
@@ -34,31 +34,31 @@ func TestRefusals(t *testing.T) {
 	t.Run("MissingBinary", func(t *testing.T) {
 		n := d("nobin")
 		n.Replace("bin_dir: "+c.Bin, "bin_dir: /no/such/folder")
-		require.Contains(t, endsSaying(n, 10*time.Second), "/no/such/folder")
+		require.Contains(t, runUntilFailure(n, 10*time.Second), "/no/such/folder")
 	})
 	t.Run("WrongType", func(t *testing.T) {
 		n := d("types")
 		n.Replace("data_dir: "+n.Data, "data_dir: [a, b]")
-		require.Contains(t, endsSaying(n, 10*time.Second), "postgresql.data_dir is [a b], expected a text")
+		require.Contains(t, runUntilFailure(n, 10*time.Second), "postgresql.data_dir is [a b], expected a text")
 	})
 	t.Run("UnsupportedSafetySetting", func(t *testing.T) {
 		n := d("sync")
 		n.Replace("loop_wait: 2", "loop_wait: 2\n    citus: {group: 0}")
-		require.Contains(t, endsSaying(n, 10*time.Second), "citus = ")
+		require.Contains(t, runUntilFailure(n, 10*time.Second), "citus = ")
 	})
 	t.Run("APIPortInUse", func(t *testing.T) {
 		n := d("port")
 		l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(n.APIPort)))
 		require.NoError(t, err)
 		defer l.Close()
-		require.Contains(t, endsSaying(n, 20*time.Second), "restapi.listen")
+		require.Contains(t, runUntilFailure(n, 20*time.Second), "restapi.listen")
 	})
 	t.Run("NameInUse", func(t *testing.T) {
 		good.Start()
 		rig.Eventually(t, 30*time.Second, "it leads", good.Primary)
 		n := d("twin")
 		n.Replace("name: twin", "name: pg1")
-		out := endsSaying(n, 20*time.Second)
+		out := runUntilFailure(n, 20*time.Second)
 		require.Contains(t, out, "CRITICAL: Can't start; there is already a node named 'pg1' running")
 		require.True(t, good.Primary())
 	})

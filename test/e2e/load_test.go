@@ -36,7 +36,7 @@ func startLoad(c *rig.Cluster, sessions int, sql string) *load {
 		all.Go(func() {
 			for ctx.Err() == nil {
 				l.run(ctx, c.DSN())
-				rig.Pause(ctx, 5*time.Millisecond)
+				rig.Sleep(ctx, 5*time.Millisecond)
 			}
 		})
 	}
@@ -60,7 +60,7 @@ func (l *load) run(ctx context.Context, dsn string) {
 		if _, err = conn.Exec(ctx, l.sql); err == nil {
 			l.done.Add(1)
 		}
-		rig.Pause(ctx, 2*time.Millisecond)
+		rig.Sleep(ctx, 2*time.Millisecond)
 	}
 }
 
@@ -103,8 +103,8 @@ func counter(text []byte, name string) int64 {
 	return n
 }
 
-// forget evicts the files under dirs from the page cache.
-func forget(t *testing.T, dirs ...string) {
+// dropPageCache evicts the files under dirs from the page cache.
+func dropPageCache(t *testing.T, dirs ...string) {
 	t.Helper()
 	for _, dir := range dirs {
 		require.NoError(t, filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {

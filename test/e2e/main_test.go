@@ -25,15 +25,15 @@ func TestMain(m *testing.M) {
 		if err := mountSmallDisk(); err != nil {
 			fmt.Fprintln(os.Stderr, "e2e: a small file system cannot be mounted, so full disks are not tried:", err)
 		}
-		if code := apart(m); code != 0 {
+		if code := runNetworkTests(m); code != 0 {
 			return code
 		}
 		return postgrestest.Main(m)
 	}))
 }
 
-// apart runs the tests that need a rig.Net, if the environment supports one.
-func apart(m *testing.M) int {
+// runNetworkTests runs the tests that need a rig.Net, if the environment supports one.
+func runNetworkTests(m *testing.M) int {
 	if os.Geteuid() != 0 {
 		return 0
 	}

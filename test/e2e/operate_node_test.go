@@ -173,14 +173,14 @@ func TestOperateNodes(t *testing.T) {
 		require.NoError(t, r.node.API().Reinitialize(rest.ReinitializeRequest{}))
 		await("it is copied anew", func() bool {
 			s := r.node.Report().Server
-			return s.Answered && !s.PostmasterStart.Equal(before) && r.node.Report().Task == "" && healthy(nodes)
+			return s.Responding && !s.PostmasterStart.Equal(before) && r.node.Report().Task == "" && healthy(nodes)
 		})
 		pid := r.node.Report().Server.Control.PostmasterPIDNow
 		require.NotZero(t, pid)
 		require.NoError(t, syscall.Kill(pid, syscall.SIGQUIT))
 		await("it is seen", func() bool { return r.node.Report().Reason == "paused" })
 		<-time.After(3 * time.Second)
-		require.False(t, r.node.Report().Server.Answered, "a server that crashes in pause stays down")
+		require.False(t, r.node.Report().Server.Responding, "a server that crashes in pause stays down")
 		require.NoError(t, r.node.API().Restart(t.Context(), rest.RestartRequest{}), "until somebody asks for it")
 		await("healthy", func() bool { return healthy(nodes) })
 		l.configure(t, map[string]any{"pause": nil})

@@ -32,7 +32,7 @@ func virtualAddress(t *testing.T, c *rig.Cluster, address string) {
 	done.Go(func() {
 		var holder *rig.Node
 		var l net.Listener
-		for ; ctx.Err() == nil; rig.Pause(ctx, 5*time.Millisecond) {
+		for ; ctx.Err() == nil; rig.Sleep(ctx, 5*time.Millisecond) {
 			leader := c.Leader()
 			if leader == holder {
 				continue
@@ -145,7 +145,7 @@ func (p *pooled) transaction(ctx context.Context, dsn string, conn **pgx.Conn, i
 		if failed == nil {
 			failed = err
 		}
-		if rig.Pause(ctx, 10*time.Millisecond); ctx.Err() != nil {
+		if rig.Sleep(ctx, 10*time.Millisecond); ctx.Err() != nil {
 			break
 		}
 	}

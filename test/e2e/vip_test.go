@@ -157,7 +157,7 @@ func (v *virtual) promotions(nodes []*rig.Node) <-chan promoted {
 		require.NoError(v.t, err)
 		go func() {
 			defer func() { _ = conn.Close(context.Background()) }()
-			for replica := true; replica; rig.Pause(v.t.Context(), time.Millisecond) {
+			for replica := true; replica; rig.Sleep(v.t.Context(), time.Millisecond) {
 				if conn.QueryRow(v.t.Context(), "SELECT pg_is_in_recovery()").Scan(&replica) != nil {
 					return
 				}
@@ -284,7 +284,7 @@ func TestPrivilegedAddressMoves(t *testing.T) {
 func (v *virtual) stays(d *rig.Node, during time.Duration) {
 	v.t.Helper()
 	before := []hold{v.last(v.addresses[0], d.Name), v.last(v.addresses[1], d.Name)}
-	rig.Pause(v.t.Context(), during)
+	rig.Sleep(v.t.Context(), during)
 	rig.Eventually(v.t, 5*time.Second, "the addresses are there", func() bool { return v.count(d) == 2 })
 	for i, ip := range v.addresses {
 		require.Equal(v.t, before[i].from, v.last(ip, d.Name).from, "%v was away", ip)

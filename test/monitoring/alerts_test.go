@@ -71,7 +71,7 @@ func TestAlerts(t *testing.T) {
 			c.advance(5 * time.Minute)
 			for _, n := range c.nodes {
 				if n != c.leader() {
-					n.fake.Update(func(s *postgrestest.FakeState) { s.Cut = true })
+					n.fake.Update(func(s *postgrestest.FakeState) { s.Partitioned = true })
 				}
 			}
 			c.advance(10 * time.Minute)

@@ -54,7 +54,7 @@ type guard struct {
 
 func (g *guard) State(ctx context.Context) (fence.State, error) {
 	s, err := g.Guard.State(ctx)
-	s.Bounded, s.Rungs = !g.unbounded, []fence.Rung{fence.RungDeadline}
+	s.Bounded, s.Mechanisms = !g.unbounded, []fence.Mechanism{fence.MechanismDeadline}
 	return s, err
 }
 
@@ -175,7 +175,7 @@ func (c *testCluster) replica() *node {
 func (c *testCluster) lose(n *node) {
 	n.lost = true
 	n.store.Inject(memory.Hang, 0)
-	n.fake.Update(func(s *postgrestest.FakeState) { s.Cut, s.Hung = true, true })
+	n.fake.Update(func(s *postgrestest.FakeState) { s.Partitioned, s.Hung = true, true })
 }
 
 // network implements ha.Peers in memory, because real network I/O does not work with synctest.
@@ -204,7 +204,7 @@ func (c network) Status(_ context.Context, apiURL string) (rest.Status, error) {
 	r := n.Report()
 	s, own := r.Server, r.PgregentStatus
 	own.StoreAge = time.Since(r.ClusterAt).Seconds()
-	return rest.Status{Name: r.Name, Scope: r.Scope, State: r.State, Role: r.Role, HasPosition: s.Answered,
+	return rest.Status{Name: r.Name, Scope: r.Scope, State: r.State, Role: r.Role, HasPosition: s.Responding,
 		InRecovery: s.Role != postgres.RolePrimary, Timeline: s.Timeline, Location: s.Current,
 		Received: s.Received, Replayed: s.Replayed, Pgregent: &own}, nil
 }

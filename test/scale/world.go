@@ -100,7 +100,7 @@ func (w *world) Status(_ context.Context, apiURL string) (rest.Status, error) {
 	if m == nil {
 		return rest.Status{}, errors.New("no such member")
 	}
-	return m.node.Report().Seen(time.Now()), nil
+	return m.node.Report().PeerStatus(time.Now()), nil
 }
 
 // Post implements agent.Peers by calling the other member's handler directly.

@@ -40,9 +40,9 @@ func Compare(running, next *Config) Changes {
 	return out
 }
 
-// Waiting returns a message that lists the changes pending an agent restart and how to restart, or "" if there are
+// PendingRestartMessage returns a message that lists the changes pending an agent restart and how to restart, or "" if there are
 // none.
-func (c Changes) Waiting() string {
+func (c Changes) PendingRestartMessage() string {
 	if len(c[ChangeAgent]) == 0 {
 		return ""
 	}
@@ -50,8 +50,8 @@ func (c Changes) Waiting() string {
 		strings.Join(c[ChangeAgent], ", ")
 }
 
-// Remarks returns warnings about changes that have no effect on a running cluster.
-func (c Changes) Remarks() []string {
+// Warnings returns warnings about changes that have no effect on a running cluster.
+func (c Changes) Warnings() []string {
 	var out []string
 	if paths := c[ChangeBootstrap]; len(paths) > 0 {
 		text := "counts only when a cluster is created: " + strings.Join(paths, ", ")

@@ -274,7 +274,7 @@ func build(tree map[string]any, custom []CustomSection) (*Config, []error) {
 		Ident:        r.List("postgresql.pg_ident"),
 		RecoveryConf: r.stringMap("postgresql.recovery_conf"), UseSlots: true,
 		UseRewind: r.Bool("postgresql.use_pg_rewind"),
-		NoRewind:  r.Refused("postgresql.use_pg_rewind"),
+		NoRewind:  r.Disabled("postgresql.use_pg_rewind"),
 		Roles:     roles(r),
 		Methods:   replicaMethods(r),
 	}

@@ -335,14 +335,14 @@ func TestScripts(t *testing.T) {
 	c, err := with("")
 	require.NoError(t, err)
 	require.Equal(t, Scripts{Callbacks: map[string]string{"on_role_change": "/bin/true"},
-		CallbackTimeout: 5 * time.Minute, PrePromote: Script{Limit: time.Minute},
-		BeforeStop: Script{Limit: 10 * time.Second}},
+		CallbackTimeout: 5 * time.Minute, PrePromote: Script{Timeout: time.Minute},
+		BeforeStop: Script{Timeout: 10 * time.Second}},
 		c.Scripts)
 	require.Equal(t, time.Hour, c.PostgreSQL.PostBootstrapTimeout)
 	c, err = with("pgregent: {timeouts: {callback: 1, pre_promote: 2, before_stop: '3', post_bootstrap: 4}}\n")
 	require.NoError(t, err)
 	require.Equal(t, Scripts{Callbacks: c.Scripts.Callbacks, CallbackTimeout: time.Second,
-		PrePromote: Script{Limit: 2 * time.Second}, BeforeStop: Script{Limit: 3 * time.Second}}, c.Scripts)
+		PrePromote: Script{Timeout: 2 * time.Second}, BeforeStop: Script{Timeout: 3 * time.Second}}, c.Scripts)
 	require.Equal(t, 4*time.Second, c.PostgreSQL.PostBootstrapTimeout)
 	for _, name := range []string{"callback", "pre_promote", "before_stop", "post_bootstrap"} {
 		_, err = with("pgregent: {timeouts: {" + name + ": 0}}\n")

@@ -22,15 +22,15 @@ const (
 
 // Setting describes one setting of the local file, for the reference documentation.
 type Setting struct {
-	Path     string // dot-separated
-	Type     string
-	Default  string // in prose; empty if there is no default
-	Change   Change
-	Env      []string // environment variables that set it, sorted
-	Dynamic  bool     // also valid in the dynamic configuration; the file takes precedence
-	Required bool
-	Ours     bool // specific to pgregent
-	Text     string
+	Path      string // dot-separated
+	Type      string
+	Default   string // in prose; empty if there is no default
+	Change    Change
+	Env       []string // environment variables that set it, sorted
+	Dynamic   bool     // also valid in the dynamic configuration; the file takes precedence
+	Required  bool
+	Extension bool // specific to pgregent
+	Text      string
 }
 
 // Settings returns all settings of the local file, sorted by path.
@@ -64,7 +64,7 @@ var schema = sync.OnceValue(func() map[string]Setting {
 			if c, ok := changes[flag]; ok {
 				s.Change = c
 			}
-			s.Required, s.Ours, s.Dynamic = s.Required || flag == 'q', s.Ours || flag == 'o', s.Dynamic || flag == 'd'
+			s.Required, s.Extension, s.Dynamic = s.Required || flag == 'q', s.Extension || flag == 'o', s.Dynamic || flag == 'd'
 		}
 		for _, account := range []string{"superuser", "replication", "rewind"} {
 			s.Path = strings.Replace(f[0], "*", account, 1)

@@ -20,5 +20,5 @@ func TestDescriptions(t *testing.T) {
 	require.True(t, byPath["scope"].Required)
 	require.Equal(t, []string{"PATRONI_SUPERUSER_PASSWORD"}, byPath["postgresql.authentication.superuser.password"].Env)
 	require.Equal(t, ChangeReload, byPath["postgresql.pre_promote"].Change)
-	require.True(t, byPath["pgregent.timeouts.callback"].Ours)
+	require.True(t, byPath["pgregent.timeouts.callback"].Extension)
 }

@@ -90,7 +90,7 @@ func checkParameters(r *reader) {
 			if p, ok := postgres.ProtectedParameter(name); ok && !p.FileOnly {
 				r.warnf("%s is ignored: it must be the same on all members; set it in bootstrap.dcs or with pgregent edit-config", path)
 			}
-			if held, ok := postgres.HeldParameter(name); ok && scalar(parameters[name]) != held.Value {
+			if held, ok := postgres.ForcedParameter(name); ok && scalar(parameters[name]) != held.Value {
 				r.warnf("%s is ignored and always %s: %s", path, held.Value, held.Why)
 			}
 		}

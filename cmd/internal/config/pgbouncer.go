@@ -16,7 +16,7 @@ func poolers(r *reader) *pgbouncer.Poolers {
 		return nil
 	}
 	o := pgbouncer.Options{Consoles: r.List("pgbouncer.consoles"), Server: r.Text("pgbouncer.server"),
-		Limit: r.seconds("pgbouncer.pause_timeout", 0)}
+		DrainTimeout: r.seconds("pgbouncer.pause_timeout", 0)}
 	if all := r.List("vip.addresses"); len(all) > 0 {
 		port := strconv.Itoa(local.Port(r.Text("postgresql.listen")))
 		if prefix, err := netip.ParsePrefix(all[0]); err == nil {

@@ -60,8 +60,8 @@ func (s Section) Text(path string) string {
 // Bool reports whether a boolean setting is true.
 func (s Section) Bool(path string) bool { return cluster.ParseBool(s.at(path)) }
 
-// Refused reports whether a boolean setting is explicitly set to false.
-func (s Section) Refused(path string) bool { return s.at(path) != nil && !s.Bool(path) }
+// Disabled reports whether a boolean setting is explicitly set to false.
+func (s Section) Disabled(path string) bool { return s.at(path) != nil && !s.Bool(path) }
 
 // Number returns an integer setting, or an error if the value is not an integer.
 func (s Section) Number(path string) (int, error) {

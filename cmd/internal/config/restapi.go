@@ -30,8 +30,8 @@ func (r RestAPI) URL() string {
 	return scheme + "://" + r.Connect + "/patroni"
 }
 
-// Served returns the server options, including https_extra_headers if TLS is enabled.
-func (r RestAPI) Served() rest.Options {
+// ServerOptions returns the server options, including https_extra_headers if TLS is enabled.
+func (r RestAPI) ServerOptions() rest.Options {
 	o := r.Options
 	if r.CertFile != "" {
 		o.Headers = map[string]string{}

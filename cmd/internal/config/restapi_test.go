@@ -49,7 +49,7 @@ func TestRestAPI(t *testing.T) {
 			{Name: "oncall", Password: "from a file", Role: rest.RoleOperator}},
 		Certificates: map[string]rest.Role{"deploy.example": rest.RoleOperator},
 		Headers:      map[string]string{"X-A": "a", "X-B": "c"}, Token: "pgregent",
-	}, c.RestAPI.Served())
+	}, c.RestAPI.ServerOptions())
 	require.Equal(t, rest.TLSOptions{CertFile: "/c", KeyPassword: "secret", CAFile: "/ca",
 		VerifyClient: "optional", Ciphers: "HIGH"}, c.RestAPI.TLSOptions)
 	require.Equal(t, "https://127.0.0.1:8008/patroni", c.RestAPI.URL())
@@ -61,7 +61,7 @@ func TestRestAPI(t *testing.T) {
 	require.Len(t, warnings, 1)
 	require.Contains(t, warnings[0], "restapi.allowlist counts for the members, too")
 	require.Equal(t, rest.Options{Username: "u", Password: "p", Allow: []string{"10.0.0.1", "10.0.0.2"}},
-		c.RestAPI.Served())
+		c.RestAPI.ServerOptions())
 }
 
 // Errors name the invalid setting and never include a password.

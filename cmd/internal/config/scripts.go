@@ -16,8 +16,8 @@ type Scripts struct {
 
 // Script is a command line and its timeout.
 type Script struct {
-	Line  string
-	Limit time.Duration
+	Command string
+	Timeout time.Duration
 }
 
 // Default script timeouts. Patroni has none, so a hung script can leave its cluster without a primary or keep a server

@@ -253,7 +253,7 @@ func (a *app) author() string {
 // validateChange returns an error if the change introduces invalid values.
 func validateChange(before, after map[string]any) error {
 	var errs []error
-	for _, f := range cluster.Refused(before, after) {
+	for _, f := range cluster.ValidateChange(before, after) {
 		errs = append(errs, errors.New(f.Text))
 	}
 	return errors.Join(errs...)

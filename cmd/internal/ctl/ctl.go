@@ -65,7 +65,7 @@ func Commands(env Env, classic bool) []*cobra.Command {
 	cmds := a.commands()
 	for _, c := range cmds {
 		a.flags(c)
-		c.SetFlagErrorFunc(Misused)
+		c.SetFlagErrorFunc(FlagError)
 	}
 	return cmds
 }
@@ -77,7 +77,7 @@ func Patronictl(env Env) *cobra.Command {
 		Short: "Command-line interface for interacting with a Patroni or pgregent cluster", SilenceUsage: true,
 		SilenceErrors:    true,
 		TraverseChildren: true} // global flags precede the subcommand, which may reuse their letters
-	root.SetFlagErrorFunc(Misused)
+	root.SetFlagErrorFunc(FlagError)
 	root.Args = cobra.ArbitraryArgs
 	root.RunE = func(c *cobra.Command, args []string) error {
 		if len(args) > 0 {
@@ -116,8 +116,8 @@ type usageError struct{ error }
 // Unwrap returns the underlying error.
 func (u usageError) Unwrap() error { return u.error }
 
-// Misused marks a flag error as a usage error. Pass it to cobra's SetFlagErrorFunc.
-func Misused(_ *cobra.Command, err error) error {
+// FlagError marks a flag error as a usage error. Pass it to cobra's SetFlagErrorFunc.
+func FlagError(_ *cobra.Command, err error) error {
 	var value *pflag.InvalidValueError
 	var number *strconv.NumError
 	if errors.As(err, &value) && errors.As(err, &number) {
@@ -165,8 +165,8 @@ type session struct {
 	store  dcs.Store
 	client *rest.Client
 	snap   dcs.Snapshot
-	state  cluster.Cluster // decoded from snap
-	cached *rest.Stored    // a member's cached copy of the DCS; nil if the DCS responded
+	state  cluster.Cluster   // decoded from snap
+	cached *rest.DCSSnapshot // a member's cached copy of the DCS; nil if the DCS responded
 }
 
 // open loads the configuration and reads the named cluster from the DCS. An empty name selects the configured cluster.

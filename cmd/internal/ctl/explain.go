@@ -155,8 +155,8 @@ func (p page) cluster() {
 
 func (p page) member(m rest.MemberOverview) {
 	state := strings.TrimSuffix(m.Role+", "+m.State, ", ")
-	if !m.Heard.IsZero() {
-		state += " since " + formatTime(m.Heard)
+	if !m.LastContact.IsZero() {
+		state += " since " + formatTime(m.LastContact)
 	}
 	if m.Lag != nil {
 		state += fmt.Sprintf(", %d bytes behind", *m.Lag)
@@ -213,9 +213,9 @@ func (p page) outages(how explainOptions) {
 			}
 		}
 	}
-	if len(p.Silent) > 0 {
+	if len(p.MissingEvents) > 0 {
 		p.wrap("\n", 0, "Not everybody tells what they remember, so something may be missing here: nothing comes from "+
-			strings.Join(p.Silent, ", ")+".")
+			strings.Join(p.MissingEvents, ", ")+".")
 	}
 	if len(p.Remarks) > 0 {
 		fmt.Fprintln(p.out)

@@ -14,14 +14,14 @@ import (
 
 // announceLoss prints how much WAL a failover loses while the cluster has no leader. The members are asked, because
 // the member key of a stopped server has no position.
-func (s *session) announceLoss(candidate string, answers []rest.Answer) {
+func (s *session) announceLoss(candidate string, answers []rest.PollResult) {
 	member, _ := s.state.Member(candidate)
 	has := max(member.ReceiveLSN, member.ReplayLSN, member.Location)
 	last := s.state.Status.Optime
 	exact := s.leaderShutDownCleanly()
 	for _, a := range answers {
 		switch peer := a.Peer(cluster.Member{}); {
-		case a.Member == candidate && peer.Reading:
+		case a.Member == candidate && peer.ReplayingLocalWAL:
 			has = 0 // Its WAL may end later than it has read so far.
 		case a.Member == candidate:
 			has = cmp.Or(peer.End.LSN, has)
@@ -64,7 +64,7 @@ func (s *session) leaderShutDownCleanly() bool {
 	if err != nil || record.State != lease.Released {
 		return false
 	}
-	note, err := cluster.ParseNote(record.Note)
+	note, err := cluster.ParseLeaseMetadata(record.Metadata)
 	// A higher optime was written by a Patroni member that has been the leader since.
 	return err == nil && note.End.LSN != 0 && note.End.LSN >= s.state.Status.Optime
 }

@@ -69,7 +69,7 @@ func (s *session) move(ctx context.Context, m move) error {
 		body["scheduled_at"] = when
 	}
 	if s.state.Leader.Name == "" {
-		var answers []rest.Answer
+		var answers []rest.PollResult
 		if !a.classic { // patronictl uses the member keys alone.
 			answers = s.fetchStatuses(ctx, s.state.Known(s.state.Config.FailsafeMode))
 		}
@@ -184,7 +184,7 @@ func (s *session) complete(m *move) (err error) {
 			s.config.Scope)
 	}
 	if c := s.state.Config; ask && m.action == "failover" && c.SynchronousMode != "" && s.state.Sync.Leader != "" &&
-		!s.state.Sync.Votes(m.candidate) {
+		!s.state.Sync.IsVoter(m.candidate) {
 		return a.confirmOrAbort(fmt.Sprintf("Are you sure you want to failover to the asynchronous node %s?", m.candidate),
 			"Aborting failover")
 	}
@@ -229,7 +229,7 @@ func (s *session) wouldMove(ctx context.Context, m move, when string) {
 		switch {
 		case m.candidate != "" && p.Name != m.candidate:
 			a.printLine("  %s: not asked for", p.Name)
-		case !p.May || leaderName != "" && !p.Connected:
+		case !p.Eligible || leaderName != "" && !p.Connected:
 			a.printLine("  %s: cannot lead now: %s", p.Name, p.Why)
 		case to != "":
 			a.printLine("  %s: could lead, but %s", p.Name, p.Why)

@@ -13,15 +13,15 @@ import (
 )
 
 // fetchStatuses queries the members concurrently and returns their statuses in the same order.
-func (s *session) fetchStatuses(ctx context.Context, members []cluster.Member) []rest.Answer {
-	all := make([]rest.Answer, len(members))
+func (s *session) fetchStatuses(ctx context.Context, members []cluster.Member) []rest.PollResult {
+	all := make([]rest.PollResult, len(members))
 	var wg sync.WaitGroup
 	for i, m := range members {
 		wg.Go(func() {
 			call, cancel := context.WithTimeout(ctx, 2*time.Second)
 			defer cancel()
 			st, err := s.client.Status(call, m.APIURL)
-			all[i] = rest.Answer{Member: m.Name, Status: st, Err: err}
+			all[i] = rest.PollResult{Member: m.Name, Status: st, Err: err}
 		})
 	}
 	wg.Wait()
@@ -32,12 +32,12 @@ func (s *session) fetchStatuses(ctx context.Context, members []cluster.Member) [
 // recently left the DCS, and the reason why there is no leader.
 func (s *session) printCaveats(o rest.Overview) {
 	for _, m := range o.Members {
-		if m.Answers {
+		if m.Reachable {
 			continue
 		}
 		since := ""
-		if !m.Heard.IsZero() {
-			since = " since " + formatTime(m.Heard)
+		if !m.LastContact.IsZero() {
+			since = " since " + formatTime(m.LastContact)
 		}
 		what := "what stands above of it is what the store has"
 		if _, listed := s.state.Member(m.Name); !listed {
@@ -58,10 +58,10 @@ func (s *session) printFences(o rest.Overview) {
 	t := table{title: " Fences ", columns: []string{"Member", "Version", "Bounded", "Rungs", "Guarantee"}}
 	for _, m := range o.Members {
 		bounded := map[bool]string{true: "yes", false: "no"}[m.Bounded]
-		if !m.Answers {
+		if !m.Reachable {
 			bounded = "?"
 		}
-		t.rows = append(t.rows, []any{m.Name, m.Version, bounded, strings.Join(m.Rungs, ", "), m.Fence})
+		t.rows = append(t.rows, []any{m.Name, m.Version, bounded, strings.Join(m.Mechanisms, ", "), m.Fence})
 	}
 	t.pretty(s.app.Out, false)
 	for _, line := range [][2]string{{"Failsafe mode", o.Failsafe}, {"Commits", o.Commits},

@@ -24,7 +24,7 @@ type record struct {
 	Config *policy.Config `json:"config"`
 }
 
-func (r record) question() policy.Question { return policy.Question{View: *r.View, Config: r.Config} }
+func (r record) question() policy.Input { return policy.Input{View: *r.View, Config: r.Config} }
 
 // member returns the name of the member that made the decision.
 func (r record) member() string { return r.View.Self.Name }
@@ -131,7 +131,7 @@ func (a *app) compare(records []record) (others []int) {
 	members := map[string]bool{}
 	for i, r := range records {
 		members[r.member()] = true
-		if now := r.question().Answer(); string(now.Reason) != r.Reason || !slices.Equal(actionsOf(now), r.Actions) {
+		if now := r.question().Decide(); string(now.Reason) != r.Reason || !slices.Equal(actionsOf(now), r.Actions) {
 			others = append(others, i)
 			fmt.Fprintf(&text, "\n%s %s decided\n  %s\nand this version decides\n  %s\n", formatTime(r.At), r.member(), r.recorded(),
 				indented(now))
@@ -174,12 +174,12 @@ func incident(records []record, others []int) []record {
 // writeScenario writes the records as a policy test scenario that expects this version's decisions.
 func (a *app) writeScenario(file string, records []record) error {
 	var text strings.Builder
-	last, began := map[string]policy.Question{}, records[0].At
+	last, began := map[string]policy.Input{}, records[0].At
 	fmt.Fprintf(&text, "# What was decided on %s, from a bug report. SAY HERE WHAT HAPPENED, AND WHAT SHOULD HAVE.\n",
 		formatTime(began))
 	for _, r := range records {
-		q, now := r.question(), r.question().Answer()
-		changes, err := q.After(last[r.member()])
+		q, now := r.question(), r.question().Decide()
+		changes, err := q.Diff(last[r.member()])
 		if err != nil {
 			return err
 		}

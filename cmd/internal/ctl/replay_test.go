@@ -19,7 +19,7 @@ import (
 func decided(t *testing.T) (all []rest.DecisionRecord) {
 	t.Helper()
 	began := time.Date(2026, 5, 4, 3, 2, 0, 0, time.UTC)
-	play := simcluster.NewStory(simcluster.Options{Decide: func(v policy.View, c policy.Config) policy.Decision {
+	play := simcluster.NewScenario(simcluster.Options{Decide: func(v policy.View, c policy.Config) policy.Decision {
 		d := policy.Decide(v, c)
 		if v.Self.Name == "b" && (len(all) == 0 || all[len(all)-1].Reason != string(d.Reason)) {
 			r := rest.DecisionRecord{At: began.Add(v.Now), Reason: string(d.Reason), Detail: d.Detail, View: v}

@@ -99,7 +99,7 @@ func (s *session) openReadOnly(ctx context.Context) error {
 	}
 	limited, cancel := context.WithTimeout(ctx, fallbackTimeout)
 	defer cancel()
-	cached, memberErr := s.client.Stored(limited, s.config.RestAPI.URL())
+	cached, memberErr := s.client.DCSSnapshot(limited, s.config.RestAPI.URL())
 	if memberErr == nil {
 		stop()
 		go func() { // the open may still succeed

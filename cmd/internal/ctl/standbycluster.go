@@ -194,8 +194,8 @@ func describePromotionLoss(c cluster.Cluster) string {
 	switch {
 	case out.End == 0:
 		return whom + ", which has not answered yet: what a promotion gives up is not known"
-	case !out.Silent.IsZero():
-		return fmt.Sprintf("%s, which has not answered since %s: a promotion gives up %d bytes of WAL that it had then, and all that it has written since", whom, out.Silent.Format(time.DateTime+" MST"), lacks)
+	case !out.UnreachableSince.IsZero():
+		return fmt.Sprintf("%s, which has not answered since %s: a promotion gives up %d bytes of WAL that it had then, and all that it has written since", whom, out.UnreachableSince.Format(time.DateTime+" MST"), lacks)
 	case out.Replica:
 		return fmt.Sprintf("%s, which takes no writes: %d bytes of its WAL are not here yet, and a promotion waits for them", whom,
 			lacks)

@@ -34,7 +34,7 @@ func (s *session) whyCannotTakeOver(from cluster.Cluster) string {
 			from.Initialize.SystemID)
 	case leader.Role != cluster.RoleStandbyLeader || leader.State != cluster.StateRunning:
 		return "it has no standby leader that runs"
-	case !leader.Outside.Silent.IsZero():
+	case !leader.Outside.UnreachableSince.IsZero():
 		return "its leader gets no answer from the cluster that it follows"
 	}
 	return ""

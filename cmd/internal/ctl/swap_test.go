@@ -22,7 +22,7 @@ func TestWhyCannotTakeOver(t *testing.T) {
 		"another origin":  {func(c *cluster.Cluster) { c.Initialize.SystemID = "8" }, "another origin"},
 		"no leader":       {func(c *cluster.Cluster) { c.Leader.Name = "" }, "no standby leader"},
 		"leader is down":  {func(c *cluster.Cluster) { c.Members[0].State = cluster.StateStopped }, "no standby leader"},
-		"cut off":         {func(c *cluster.Cluster) { c.Members[0].Outside.Silent = time.Now() }, "gets no answer"},
+		"cut off":         {func(c *cluster.Cluster) { c.Members[0].Outside.UnreachableSince = time.Now() }, "gets no answer"},
 		"led as a normal": {func(c *cluster.Cluster) { c.Members[0].Role = cluster.RolePrimary }, "no standby leader"},
 	} {
 		next := session{state: cluster.Cluster{Initialize: from.Initialize, Leader: cluster.Leader{Name: "a"},

@@ -88,7 +88,7 @@ func (s *session) whatIf(ctx context.Context, cases []string, format string) err
 // lostInCase returns the members named in one --lost case, plus the DCS if it is already unreachable.
 func (s *session) lostInCase(lost string) []string {
 	all := strings.Split(lost, ",")
-	if s.cached != nil && s.cached.Silent {
+	if s.cached != nil && s.cached.Stale {
 		all = append(all, agent.LostStore)
 	}
 	return all

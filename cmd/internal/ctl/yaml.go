@@ -174,7 +174,7 @@ func (w *yamlWriter) text(text string, indent int, fold bool) {
 	case yamlDouble.MatchString(text):
 		w.double([]rune(text), indent, fold)
 		return
-	case !yaml11.IsText(text), yamlSingle.MatchString(text), w.flow && yamlSingleFlow.MatchString(text):
+	case !yaml11.IsString(text), yamlSingle.MatchString(text), w.flow && yamlSingleFlow.MatchString(text):
 		quote, text = "'", strings.ReplaceAll(text, "'", "''")
 	}
 	w.put(quote)

@@ -59,7 +59,7 @@ func settings() string {
 		if s.Required {
 			def = "required"
 		}
-		if s.Ours {
+		if s.Extension {
 			what += " *Ours.*"
 		}
 		if s.Dynamic {

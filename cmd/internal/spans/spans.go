@@ -19,9 +19,9 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// Wanted reports whether the environment configures a collector. The exporter is configured entirely through the
+// Enabled reports whether the environment configures a collector. The exporter is configured entirely through the
 // standard OpenTelemetry variables (https://opentelemetry.io/docs/specs/otel/protocol/exporter/).
-func Wanted() bool {
+func Enabled() bool {
 	return os.Getenv("OTEL_SDK_DISABLED") != "true" &&
 		(os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT") != "" || os.Getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT") != "")
 }

@@ -19,11 +19,11 @@ func TestWanted(t *testing.T) {
 	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", "")
 	t.Setenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "")
 	t.Setenv("OTEL_SDK_DISABLED", "")
-	require.False(t, Wanted(), "off unless an endpoint is set")
+	require.False(t, Enabled(), "off unless an endpoint is set")
 	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", "http://127.0.0.1:4318")
-	require.True(t, Wanted())
+	require.True(t, Enabled())
 	t.Setenv("OTEL_SDK_DISABLED", "true")
-	require.False(t, Wanted())
+	require.False(t, Enabled())
 }
 
 func failover(began time.Time) rest.Operation {

@@ -33,8 +33,8 @@ var resolvers = []struct {
 	{kindTag, regexp.MustCompile(`^[!&*]$`)},
 }
 
-// IsText reports whether text, as an unquoted scalar, resolves to a string.
-func IsText(text string) bool { return implicit(text) == "" }
+// IsString reports whether text, as an unquoted scalar, resolves to a string.
+func IsString(text string) bool { return implicit(text) == "" }
 
 // implicit returns the type that YAML 1.1 resolves a plain scalar to, or "" for a string.
 func implicit(text string) scalarKind {

@@ -25,7 +25,7 @@ func TestConformance(t *testing.T) {
 	for i := range servers {
 		addrs = append(addrs, c.Addr(i))
 	}
-	h := dcstest.Through(t, addrs, func(t testing.TB, addrs []string, prefix string) dcs.Store {
+	h := dcstest.NewProxyHarness(t, addrs, func(t testing.TB, addrs []string, prefix string) dcs.Store {
 		t.Helper()
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 		defer cancel()
@@ -44,7 +44,7 @@ func TestConformance(t *testing.T) {
 		}
 	}
 	// A restarted server waits for its old term to pass before it becomes the leader or follows one.
-	h.RestartPatience = 30 * time.Second
+	h.RecoveryTimeout = 30 * time.Second
 	h.Sessions = 1000
 	losses := 0
 	h.LoseLeader = func(t testing.TB) func() {

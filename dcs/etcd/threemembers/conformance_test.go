@@ -24,7 +24,7 @@ func TestConformance(t *testing.T) {
 	for i := range members {
 		addrs = append(addrs, c.Addr(i))
 	}
-	h := dcstest.Through(t, addrs, func(t testing.TB, addrs []string, prefix string) dcs.Store {
+	h := dcstest.NewProxyHarness(t, addrs, func(t testing.TB, addrs []string, prefix string) dcs.Store {
 		t.Helper()
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 		defer cancel()

@@ -23,7 +23,7 @@ const (
 // call is one logical DCS request, attempted at one or more endpoints until there is a response.
 type call[E Endpoint, R any] struct {
 	*Caller[E]
-	manner Manner
+	manner RetryPolicy
 	try    Try[E, R]
 
 	ctx     context.Context
@@ -122,7 +122,7 @@ func (c *call[E, R]) start(limit int) bool {
 
 // mayStart reports whether another concurrent attempt is allowed.
 func (c *call[E, R]) mayStart() bool {
-	return c.rejection == nil && (c.manner != Once || len(c.running) == 0)
+	return c.rejection == nil && (c.manner != AtMostOnce || len(c.running) == 0)
 }
 
 func (c *call[E, R]) attempt(e E) {
@@ -160,7 +160,7 @@ func (c *call[E, R]) handleReply(r reply[E, R]) (result R, finished bool, err er
 	case Done:
 		for _, slow := range c.running {
 			if slow.endpoint != e {
-				c.Leave(slow.endpoint, ErrSlow)
+				c.Deprioritize(slow.endpoint, ErrSlow)
 			}
 		}
 		return r.result, true, nil
@@ -172,15 +172,15 @@ func (c *call[E, R]) handleReply(r reply[E, R]) (result R, finished bool, err er
 		return result, c.rejectedAndIdle(), c.finalError() // a running attempt may still report success
 	case Unknown:
 		c.unknownCause, c.last[e], c.tried[e] = why, why, true
-		c.Leave(e, r.err)
-		return result, c.manner == Once || c.rejectedAndIdle(), c.finalError()
+		c.Deprioritize(e, r.err)
+		return result, c.manner == AtMostOnce || c.rejectedAndIdle(), c.finalError()
 	default:
 		c.tried[e] = true
 		// Keep an earlier configuration error: a TLS alert may be lost when the server closes the connection.
 		if !c.misconfigured[e] {
-			c.last[e], c.misconfigured[e] = why, r.verdict == Barred
+			c.last[e], c.misconfigured[e] = why, r.verdict == Misconfigured
 		}
-		c.Leave(e, r.err)
+		c.Deprioritize(e, r.err)
 		return result, c.rejectedAndIdle(), c.finalError()
 	}
 }
@@ -197,7 +197,7 @@ func (c *call[E, R]) finalError() error {
 // rejectionIsFinal reports whether a rejection is the outcome of the call. It is not if an earlier attempt may have
 // succeeded and thereby caused it.
 func (c *call[E, R]) rejectionIsFinal() bool {
-	return c.manner != Fenced || c.unknownCause == nil && !slices.ContainsFunc(c.running, func(a *attempt[E]) bool {
+	return c.manner != Conditional || c.unknownCause == nil && !slices.ContainsFunc(c.running, func(a *attempt[E]) bool {
 		return a.sent.Load()
 	})
 }
@@ -262,7 +262,7 @@ func (c *call[E, R]) onContextDone() (R, error) {
 				c.last[e] = fmt.Errorf("%s: no connection yet", e)
 			}
 			if errors.Is(cause, context.DeadlineExceeded) {
-				c.Leave(e, ErrSlow)
+				c.Deprioritize(e, ErrSlow)
 				if c.Slow != nil {
 					c.Slow()
 				}
@@ -295,7 +295,7 @@ func (c *call[E, R]) failure(cause error) error {
 	if c.rejection != nil { // not wrapped: errors.Is must not treat it as a definite rejection
 		all = append(all, errors.New(c.rejection.Error()+", perhaps because of the first attempt"))
 	}
-	if c.unknownCause != nil && c.manner != Reading {
+	if c.unknownCause != nil && c.manner != ReadOnly {
 		return fmt.Errorf("%w: %w", dcs.ErrUnknown, all)
 	}
 	return all

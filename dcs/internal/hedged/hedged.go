@@ -22,33 +22,33 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 )
 
-// Manner says whether a request may be repeated.
-type Manner int
+// RetryPolicy says whether a request may be repeated.
+type RetryPolicy int
 
 // The manners, from the least to the most restrictive.
 const (
-	Reading Manner = iota // read-only; may be repeated
-	Again                 // idempotent; may be repeated
-	// Fenced may be repeated because at most one attempt can succeed. That attempt may cause the rejection of others.
-	Fenced
-	Once // must not be repeated once a server may have received it
+	ReadOnly   RetryPolicy = iota // read-only; may be repeated
+	Idempotent                    // idempotent; may be repeated
+	// Conditional may be repeated because at most one attempt can succeed. That attempt may cause the rejection of others.
+	Conditional
+	AtMostOnce // must not be repeated once a server may have received it
 )
 
-// MannerOf returns the Manner of a transaction. One that puts or deletes a key and has a condition on that key's
+// RetryPolicyOf returns the Manner of a transaction. One that puts or deletes a key and has a condition on that key's
 // version can succeed only once, because versions are never reused. A condition on dcs.Absent is not enough: the key
 // may be deleted between two attempts.
-func MannerOf(txn dcs.Txn) Manner {
+func RetryPolicyOf(txn dcs.Txn) RetryPolicy {
 	if len(txn.Then) == 0 {
-		return Again
+		return Idempotent
 	}
 	for _, c := range txn.If {
 		for _, o := range txn.Then {
 			if c.Version != dcs.Absent && c.Key == o.Key {
-				return Fenced
+				return Conditional
 			}
 		}
 	}
-	return Once
+	return AtMostOnce
 }
 
 // Verdict classifies the result of one attempt.
@@ -56,11 +56,11 @@ type Verdict int
 
 // The verdicts. When in doubt, use Unknown.
 const (
-	Done    Verdict = iota
-	Refused         // the DCS rejected the request; another endpoint would too
-	Failed          // not applied; another endpoint or a later attempt may succeed
-	Barred          // not applied; this endpoint will fail until certificates or settings change
-	Unknown         // may have been applied, or may still be
+	Done          Verdict = iota
+	Refused               // the DCS rejected the request; another endpoint would too
+	Failed                // not applied; another endpoint or a later attempt may succeed
+	Misconfigured         // not applied; this endpoint will fail until certificates or settings change
+	Unknown               // may have been applied, or may still be
 )
 
 // Endpoint is one of the addresses of a DCS. Its String method identifies it in errors.
@@ -74,8 +74,8 @@ type Caller[E Endpoint] struct {
 	// List returns the endpoints in order of preference.
 	List func() []E
 
-	// Leave moves an endpoint to the end of the list, because it failed or another was faster.
-	Leave func(e E, why error)
+	// Deprioritize moves an endpoint to the end of the list, because it failed or another was faster.
+	Deprioritize func(e E, why error)
 
 	// Slow, if not nil, is called when a response is overdue, which suggests that idle connections are dead too.
 	Slow func()
@@ -97,7 +97,7 @@ type Try[E Endpoint, R any] func(ctx context.Context, e E, sent *atomic.Bool) (R
 
 // Do makes a call and returns by the deadline of ctx. The error is a rejection as defined by dcs.Store, dcs.ErrClosed,
 // or the last error of each endpoint. The latter wraps dcs.ErrUnknown if a write may have been applied.
-func Do[E Endpoint, R any](ctx context.Context, caller *Caller[E], m Manner, try Try[E, R]) (R, error) {
+func Do[E Endpoint, R any](ctx context.Context, caller *Caller[E], m RetryPolicy, try Try[E, R]) (R, error) {
 	var none R
 	if err := ctx.Err(); err != nil {
 		return none, err
@@ -120,8 +120,8 @@ func Do[E Endpoint, R any](ctx context.Context, caller *Caller[E], m Manner, try
 	return c.loop()
 }
 
-// Pause waits for d or until ctx is done.
-func Pause(ctx context.Context, d time.Duration) {
+// Sleep waits for d or until ctx is done.
+func Sleep(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {

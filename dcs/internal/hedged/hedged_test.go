@@ -33,7 +33,7 @@ func classify(err error, sent bool) hedged.Verdict {
 	case errors.Is(err, dcs.ErrConflict), errors.Is(err, dcs.ErrSessionLost):
 		return hedged.Refused
 	case errors.Is(err, errWrongProtocol):
-		return hedged.Barred
+		return hedged.Misconfigured
 	case sent:
 		return hedged.Unknown
 	}
@@ -109,7 +109,7 @@ func fake(behave ...behavior) *store {
 	}
 	closed, cancel := context.WithCancel(context.Background())
 	s.close = cancel
-	s.Caller = hedged.Caller[endpoint]{List: s.list, Leave: s.leave, Closed: closed, Timeout: time.Second,
+	s.Caller = hedged.Caller[endpoint]{List: s.list, Deprioritize: s.leave, Closed: closed, Timeout: time.Second,
 		Alive: func(ctx context.Context, _ endpoint) bool { <-ctx.Done(); return false }}
 	return s
 }
@@ -127,7 +127,7 @@ func (s *store) leave(e endpoint, _ error) {
 	s.order = append(slices.Delete(s.order, i, i+1), e)
 }
 
-func (s *store) run(ctx context.Context, m hedged.Manner) (string, error) {
+func (s *store) run(ctx context.Context, m hedged.RetryPolicy) (string, error) {
 	return hedged.Do(ctx, &s.Caller, m, func(ctx context.Context, e endpoint, sent *atomic.Bool) (string,
 		hedged.Verdict, error) {
 		s.calls[e-1].Add(1)
@@ -140,7 +140,7 @@ func TestDo(t *testing.T) {
 	const limit = 600 * time.Millisecond
 	for _, c := range []struct {
 		name   string
-		manner hedged.Manner
+		manner hedged.RetryPolicy
 		behave []behavior
 		want   string
 		kind   error         // of the error; nil for none
@@ -150,73 +150,73 @@ func TestDo(t *testing.T) {
 		after  time.Duration // at least
 		calls  []int64       // of each endpoint; -1 for any number
 	}{
-		{name: "the first answers", manner: hedged.Once, behave: []behavior{responds("a"), responds("b")}, want: "a",
+		{name: "the first answers", manner: hedged.AtMostOnce, behave: []behavior{responds("a"), responds("b")}, want: "a",
 			within: 100 * time.Millisecond, calls: []int64{1, 0}},
-		{name: "the first refuses connections", manner: hedged.Once, behave: []behavior{fails, responds("b")},
+		{name: "the first refuses connections", manner: hedged.AtMostOnce, behave: []behavior{fails, responds("b")},
 			want:   "b",
 			within: 100 * time.Millisecond, calls: []int64{1, 1}},
-		{name: "all refuse connections for a while", manner: hedged.Once, want: "b", within: limit,
+		{name: "all refuse connections for a while", manner: hedged.AtMostOnce, want: "b", within: limit,
 			calls:  []int64{2, 2},
 			behave: []behavior{sequence(fails), sequence(fails, responds("b"))}},
-		{name: "reading, the first is unresponsive", manner: hedged.Reading, behave: []behavior{hangs, responds("b")},
+		{name: "reading, the first is unresponsive", manner: hedged.ReadOnly, behave: []behavior{hangs, responds("b")},
 			want:  "b",
 			after: 150 * time.Millisecond, within: 350 * time.Millisecond, calls: []int64{1, 1}},
-		{name: "reading, two are unresponsive", manner: hedged.Reading, behave: []behavior{hangs, hangs, responds("c")},
+		{name: "reading, two are unresponsive", manner: hedged.ReadOnly, behave: []behavior{hangs, hangs, responds("c")},
 			want: "c", within: 550 * time.Millisecond, calls: []int64{1, 1, 1}},
-		{name: "reading, all are unresponsive", manner: hedged.Reading, behave: []behavior{hangs, hangs},
+		{name: "reading, all are unresponsive", manner: hedged.ReadOnly, behave: []behavior{hangs, hangs},
 			kind: context.DeadlineExceeded, not: dcs.ErrUnknown,
 			words: "http://127.0.0.1:2: no answer", after: limit, within: limit + 50*time.Millisecond,
 			calls: []int64{-1, -1}},
-		{name: "reading, the second time is answered", manner: hedged.Reading,
+		{name: "reading, the second time is answered", manner: hedged.ReadOnly,
 			behave: []behavior{sequence(hangs, responds("a")), hangs}, want: "a",
 			after: 350 * time.Millisecond, within: 550 * time.Millisecond, calls: []int64{2, 1}},
-		{name: "reading, the first breaks", manner: hedged.Reading, behave: []behavior{breaks(errGone), responds("b")},
+		{name: "reading, the first breaks", manner: hedged.ReadOnly, behave: []behavior{breaks(errGone), responds("b")},
 			want: "b", within: 100 * time.Millisecond, calls: []int64{1, 1}},
-		{name: "once, the first breaks after sending", manner: hedged.Once,
+		{name: "once, the first breaks after sending", manner: hedged.AtMostOnce,
 			behave: []behavior{breaks(errGone), responds("b")}, kind: dcs.ErrUnknown,
 			words: "the connection broke", within: 100 * time.Millisecond, calls: []int64{1, 0}},
-		{name: "once, the first is dead after sending", manner: hedged.Once, behave: []behavior{hangs, responds("b")},
+		{name: "once, the first is dead after sending", manner: hedged.AtMostOnce, behave: []behavior{hangs, responds("b")},
 			kind: dcs.ErrUnknown, within: 450 * time.Millisecond, calls: []int64{1, 0}},
-		{name: "once, the first takes no connection", manner: hedged.Once, behave: []behavior{blackHole, responds("b")},
+		{name: "once, the first takes no connection", manner: hedged.AtMostOnce, behave: []behavior{blackHole, responds("b")},
 			want: "b", within: 350 * time.Millisecond, calls: []int64{1, 1}},
-		{name: "once, no endpoint accepts a connection", manner: hedged.Once, behave: []behavior{blackHole},
+		{name: "once, no endpoint accepts a connection", manner: hedged.AtMostOnce, behave: []behavior{blackHole},
 			kind: context.DeadlineExceeded, not: dcs.ErrUnknown, within: limit + 50*time.Millisecond,
 			calls: []int64{-1}},
-		{name: "again, the first is unresponsive", manner: hedged.Again, behave: []behavior{hangs, responds("b")}, want: "b",
+		{name: "again, the first is unresponsive", manner: hedged.Idempotent, behave: []behavior{hangs, responds("b")}, want: "b",
 			within: 350 * time.Millisecond, calls: []int64{1, 1}},
-		{name: "again, all break", manner: hedged.Again, behave: []behavior{breaks(errGone), breaks(errGone)},
+		{name: "again, all break", manner: hedged.Idempotent, behave: []behavior{breaks(errGone), breaks(errGone)},
 			kind: dcs.ErrUnknown, within: limit + 50*time.Millisecond, calls: []int64{-1, -1}},
-		{name: "again, refused by the second", manner: hedged.Again,
+		{name: "again, refused by the second", manner: hedged.Idempotent,
 			behave: []behavior{hangs, breaks(dcs.ErrSessionLost)}, kind: dcs.ErrSessionLost, not: dcs.ErrUnknown,
 			within: 350 * time.Millisecond},
-		{name: "fenced, refused at once", manner: hedged.Fenced,
+		{name: "fenced, refused at once", manner: hedged.Conditional,
 			behave: []behavior{breaks(dcs.ErrConflict), responds("b")}, kind: dcs.ErrConflict, not: dcs.ErrUnknown,
 			words: "http://127.0.0.1:1", within: 100 * time.Millisecond, calls: []int64{1, 0}},
-		{name: "fenced, the first is unresponsive", manner: hedged.Fenced, behave: []behavior{hangs, responds("b")},
+		{name: "fenced, the first is unresponsive", manner: hedged.Conditional, behave: []behavior{hangs, responds("b")},
 			want: "b", within: 350 * time.Millisecond},
-		{name: "fenced, the first breaks, the second conflicts with it", manner: hedged.Fenced,
+		{name: "fenced, the first breaks, the second conflicts with it", manner: hedged.Conditional,
 			behave: []behavior{breaks(errGone), breaks(dcs.ErrConflict)}, kind: dcs.ErrUnknown, not: dcs.ErrConflict,
 			words: "perhaps because of the first attempt", within: 100 * time.Millisecond, calls: []int64{1, 1}},
-		{name: "fenced, the first is unresponsive, the second conflicts with it", manner: hedged.Fenced,
+		{name: "fenced, the first is unresponsive, the second conflicts with it", manner: hedged.Conditional,
 			behave: []behavior{hangs, breaks(dcs.ErrConflict)}, kind: dcs.ErrUnknown, not: dcs.ErrConflict,
 			within: limit + 50*time.Millisecond, calls: []int64{1, 1}},
-		{name: "fenced, the second conflicts with the first, which then answers", manner: hedged.Fenced, want: "a",
+		{name: "fenced, the second conflicts with the first, which then answers", manner: hedged.Conditional, want: "a",
 			within: 450 * time.Millisecond,
 			behave: []behavior{slow(300*time.Millisecond, responds("a")), breaks(dcs.ErrConflict)}},
-		{name: "fenced, the second conflicts with the first, which then breaks", manner: hedged.Fenced, kind: dcs.ErrUnknown,
+		{name: "fenced, the second conflicts with the first, which then breaks", manner: hedged.Conditional, kind: dcs.ErrUnknown,
 			not:    dcs.ErrConflict,
 			behave: []behavior{slow(300*time.Millisecond, breaks(errGone)), breaks(dcs.ErrConflict)},
 			within: 350 * time.Millisecond, calls: []int64{1, 1}},
-		{name: "fenced, both are refused, so neither has caused it", manner: hedged.Fenced, kind: dcs.ErrConflict,
+		{name: "fenced, both are refused, so neither has caused it", manner: hedged.Conditional, kind: dcs.ErrConflict,
 			not:    dcs.ErrUnknown,
 			behave: []behavior{slow(300*time.Millisecond, breaks(dcs.ErrConflict)), breaks(dcs.ErrConflict)},
 			within: 350 * time.Millisecond, calls: []int64{1, 1}},
-		{name: "reading, the first is unresponsive, the second comes back", manner: hedged.Reading,
+		{name: "reading, the first is unresponsive, the second comes back", manner: hedged.ReadOnly,
 			behave: []behavior{hangs, sequence(fails, responds("b"))},
 			want:   "b", after: 350 * time.Millisecond, within: 550 * time.Millisecond, calls: []int64{1, 2}},
-		{name: "all endpoints are misconfigured", manner: hedged.Reading, behave: []behavior{breaks(errWrongProtocol), breaks(errWrongProtocol)},
+		{name: "all endpoints are misconfigured", manner: hedged.ReadOnly, behave: []behavior{breaks(errWrongProtocol), breaks(errWrongProtocol)},
 			words: "does not speak this protocol", within: 100 * time.Millisecond, calls: []int64{1, 1}},
-		{name: "one endpoint is misconfigured", manner: hedged.Reading, behave: []behavior{breaks(errWrongProtocol), responds("b")},
+		{name: "one endpoint is misconfigured", manner: hedged.ReadOnly, behave: []behavior{breaks(errWrongProtocol), responds("b")},
 			want: "b", within: 100 * time.Millisecond},
 	} {
 		bubble(t, c.name, func(t *testing.T) {
@@ -254,7 +254,7 @@ func TestDoPrefersResponsiveEndpoint(t *testing.T) {
 		s := fake(hangs, responds("b"))
 		for range 3 {
 			ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
-			if got, err := s.run(ctx, hedged.Reading); got != "b" {
+			if got, err := s.run(ctx, hedged.ReadOnly); got != "b" {
 				t.Errorf("got %q, %v", got, err)
 			}
 			cancel()
@@ -269,18 +269,18 @@ func TestDoCancellation(t *testing.T) {
 	bubble(t, "a context that has ended", func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		if _, err := fake(hangs).run(ctx, hedged.Once); !errors.Is(err, context.Canceled) ||
+		if _, err := fake(hangs).run(ctx, hedged.AtMostOnce); !errors.Is(err, context.Canceled) ||
 			errors.Is(err, dcs.ErrUnknown) {
 			t.Error(err)
 		}
 	})
-	for _, m := range []hedged.Manner{hedged.Reading, hedged.Once} {
+	for _, m := range []hedged.RetryPolicy{hedged.ReadOnly, hedged.AtMostOnce} {
 		bubble(t, fmt.Sprintf("closed while it runs, manner %d", m), func(t *testing.T) {
 			s := fake(hangs)
 			time.AfterFunc(50*time.Millisecond, s.close)
 			start := time.Now()
 			_, err := s.run(t.Context(), m)
-			if !errors.Is(err, dcs.ErrClosed) || errors.Is(err, dcs.ErrUnknown) != (m == hedged.Once) ||
+			if !errors.Is(err, dcs.ErrClosed) || errors.Is(err, dcs.ErrUnknown) != (m == hedged.AtMostOnce) ||
 				time.Since(start) > time.Second {
 				t.Errorf("%v after %v", err, time.Since(start))
 			}
@@ -292,7 +292,7 @@ func TestDoCancellation(t *testing.T) {
 	bubble(t, "a context without a deadline", func(t *testing.T) {
 		s := fake(hangs)
 		s.Timeout = 50 * time.Millisecond
-		if _, err := s.run(t.Context(), hedged.Once); !errors.Is(err, dcs.ErrUnknown) {
+		if _, err := s.run(t.Context(), hedged.AtMostOnce); !errors.Is(err, dcs.ErrUnknown) {
 			t.Error(err)
 		}
 	})
@@ -308,18 +308,18 @@ func TestMannerOf(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		txn  dcs.Txn
-		want hedged.Manner
+		want hedged.RetryPolicy
 	}{
-		{"a put", dcs.Txn{Then: []dcs.Op{dcs.Put("k", nil)}}, hedged.Once},
-		{"a put if absent", dcs.Txn{If: cond("k", dcs.Absent), Then: []dcs.Op{dcs.Put("k", nil)}}, hedged.Once},
+		{"a put", dcs.Txn{Then: []dcs.Op{dcs.Put("k", nil)}}, hedged.AtMostOnce},
+		{"a put if absent", dcs.Txn{If: cond("k", dcs.Absent), Then: []dcs.Op{dcs.Put("k", nil)}}, hedged.AtMostOnce},
 		{"a put if another key is at a version", dcs.Txn{If: cond("l", 7), Then: []dcs.Op{dcs.Put("k", nil)}},
-			hedged.Once},
-		{"a put at a version", dcs.Txn{If: cond("k", 7), Then: []dcs.Op{dcs.Put("k", nil)}}, hedged.Fenced},
+			hedged.AtMostOnce},
+		{"a put at a version", dcs.Txn{If: cond("k", 7), Then: []dcs.Op{dcs.Put("k", nil)}}, hedged.Conditional},
 		{"a delete at a version", dcs.Txn{If: cond("k", 7), Then: []dcs.Op{dcs.Delete("k"), dcs.Put("l", nil)}},
-			hedged.Fenced},
-		{"nothing", dcs.Txn{If: cond("k", 7)}, hedged.Again},
+			hedged.Conditional},
+		{"nothing", dcs.Txn{If: cond("k", 7)}, hedged.Idempotent},
 	} {
-		if got := hedged.MannerOf(c.txn); got != c.want {
+		if got := hedged.RetryPolicyOf(c.txn); got != c.want {
 			t.Errorf("%s: manner %d, want %d", c.name, got, c.want)
 		}
 	}

@@ -36,8 +36,8 @@ func (o *Order[E]) First() (E, <-chan struct{}) {
 	return o.list[0], o.moved
 }
 
-// Leave moves e to the end of the list.
-func (o *Order[E]) Leave(e E, _ error) {
+// Deprioritize moves e to the end of the list.
+func (o *Order[E]) Deprioritize(e E, _ error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	i := slices.Index(o.list, e)

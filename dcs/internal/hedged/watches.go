@@ -25,8 +25,8 @@ type Watches[E Endpoint, W comparable] struct {
 	// First returns the preferred endpoint and a channel that is closed when another becomes preferred.
 	First func() (E, <-chan struct{})
 
-	// Leave moves an endpoint that failed to the end of the list.
-	Leave func(e E, why error)
+	// Deprioritize moves an endpoint that failed to the end of the list.
+	Deprioritize func(e E, why error)
 
 	// Logger receives messages about reestablished watches, prefixed with Name.
 	Logger *slog.Logger
@@ -81,9 +81,9 @@ func (s *Watches[E, W]) Keep(ctx context.Context, w W, serve func(ctx context.Co
 		s.Logger.Log(ctx, level, s.Name+": a watch is set up again", slog.String("endpoint", e.String()),
 			slog.Any("error", err))
 		if !errors.Is(err, ErrLagged) {
-			s.Leave(e, err)
+			s.Deprioritize(e, err)
 		}
-		Pause(ctx, wait)
+		Sleep(ctx, wait)
 		wait = min(2*wait, watchMaxBackoff)
 	}
 }

@@ -33,8 +33,8 @@ func CheckPrefix(prefix string) error {
 	return nil
 }
 
-// Common validates the prefix and applies the defaults of all backends: a logger that discards, and a timeout of 10 s.
-func Common(prefix string, log **slog.Logger, timeout *time.Duration) error {
+// ApplyDefaults validates the prefix and applies the defaults of all backends: a logger that discards, and a timeout of 10 s.
+func ApplyDefaults(prefix string, log **slog.Logger, timeout *time.Duration) error {
 	*log = logqueue.New(*log)
 	if *timeout <= 0 {
 		*timeout = 10 * time.Second

@@ -20,7 +20,7 @@ func TestConformance(t *testing.T) {
 	const servers = 2
 	c := kubernetesserver.Start(t, servers)
 	c.Namespace("dcstest")
-	h := dcstest.Through(t, []string{c.Addr(0), c.Addr(1)}, func(t testing.TB, addrs []string,
+	h := dcstest.NewProxyHarness(t, []string{c.Addr(0), c.Addr(1)}, func(t testing.TB, addrs []string,
 		prefix string) dcs.Store {
 		t.Helper()
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
@@ -39,8 +39,8 @@ func TestConformance(t *testing.T) {
 		}
 		all.Wait()
 	}
-	h.RestartPatience = 30 * time.Second
-	h.Patience = 15 * time.Second // see package kubernetes
+	h.RecoveryTimeout = 30 * time.Second
+	h.CallTimeout = 15 * time.Second // see package kubernetes
 	losses := 0
 	h.LoseLeader = func(testing.TB) func() {
 		i := losses / 2 % servers

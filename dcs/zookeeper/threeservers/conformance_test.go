@@ -18,7 +18,7 @@ import (
 func TestConformance(t *testing.T) {
 	const servers = 3
 	e := zookeeperserver.Start(t, servers)
-	h := dcstest.Through(t, e.Addrs(), func(t testing.TB, addrs []string, prefix string) dcs.Store {
+	h := dcstest.NewProxyHarness(t, e.Addrs(), func(t testing.TB, addrs []string, prefix string) dcs.Store {
 		t.Helper()
 		ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second)
 		defer cancel()

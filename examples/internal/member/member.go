@@ -28,7 +28,7 @@ func Run(change func(*ha.Config)) {
 	name, data, listen, api, endpoint := os.Args[1], os.Args[2], os.Args[3], os.Args[4], os.Args[5]
 	store, err := etcd.Open(ctx, etcd.Config{Endpoints: []string{endpoint}, Prefix: "/service/orders"})
 	Must(err)
-	if ended, ok := fence.EndedEpoch(); ok { // started by the guard after this program was killed
+	if ended, ok := fence.ClosedEpochFromEnv(); ok { // started by the guard after this program was killed
 		control, err := local.ReadControl(data)
 		Must(err)
 		Must(ha.Release(ctx, store, control, ended))

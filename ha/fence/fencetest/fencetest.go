@@ -189,5 +189,5 @@ func (g *Guard) Replace(nonce string) {
 		p.Signal(syscall.SIGKILL)
 	}
 	g.state = fence.State{Nonce: nonce, BootID: g.state.BootID,
-		Earlier: append(slices.Clone(g.state.Earlier), g.state.Nonce)}
+		PreviousNonces: append(slices.Clone(g.state.PreviousNonces), g.state.Nonce)}
 }

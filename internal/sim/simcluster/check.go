@@ -173,7 +173,7 @@ func (n *Node) bound() time.Duration {
 // checkPatroniLeader checks G2: if the DCS expires no session early, no pgregent member accepts writes while a Patroni
 // member legitimately holds the leader key.
 func (w *World) checkPatroniLeader(n *Node) {
-	if w.opt.Dishonest {
+	if w.opt.EarlyExpiry {
 		return
 	}
 	it := w.store.item(lease.KeyLeader)
@@ -266,7 +266,7 @@ func (w *World) checkRecord(before dcs.Snapshot, was, is dcs.Item) {
 // that is free, so it must already have all of the WAL. There are two exceptions: the leader's agent is stopping, so
 // some member has to take over, or the target ran pgregent until recently, which the leader may not know yet.
 func (w *World) checkPatroniTarget(by *Node, rec lease.Record) {
-	note, _ := cluster.ParseNote(rec.Note)
+	note, _ := cluster.ParseLeaseMetadata(rec.Metadata)
 	to := w.nodeOf(note.Target)
 	if to == nil || !to.isPatroni || w.now-to.patroniAt < time.Minute || by.agent == nil || by.agent.stop ||
 		to.disk.tip == nil || to.disk.tip.lsn >= note.End.LSN {
@@ -323,7 +323,7 @@ func (w *World) checkAcquire(s *sentStep, before dcs.Snapshot, old lease.Record,
 // the lease while the previous leader could resume, unless an operator requested a failover or tagged that leader
 // nofailover. A release that was restored from a backup of the DCS does not count.
 func (w *World) checkHandover(n *Node, before dcs.Snapshot, old lease.Record) {
-	note, _ := cluster.ParseNote(old.Note)
+	note, _ := cluster.ParseLeaseMetadata(old.Metadata)
 	end := note.End
 	if old.State != lease.Released || old.Epoch < w.truth.highest || end.LSN == 0 || old.Holder == n.name ||
 		n.disk.tip == nil || n.disk.tip.lsn >= end.LSN {
@@ -337,7 +337,7 @@ func (w *World) checkHandover(n *Node, before dcs.Snapshot, old lease.Record) {
 	}
 	c := ha.Decode(before)
 	last, there := c.Member(old.Holder)
-	if a := w.nodeOf(old.Holder).agent; w.opt.Follows && (a == nil || last.Session != a.store.session) {
+	if a := w.nodeOf(old.Holder).agent; w.opt.WatchCache && (a == nil || last.Session != a.store.session) {
 		return // its stale key may live on for long, and no member has seen its new agent
 	}
 	if f := c.Failover; !there || last.Role == cluster.RoleUninitialized || f.Candidate == n.name && f.Leader == "" ||

@@ -185,7 +185,7 @@ func (w *World) checkFence(a *agent, why string) {
 		return
 	}
 	if !n.Writable() || w.now-g.frozen < 10*time.Second && g.frozen > 0 || g.dead || !g.open() || a.stop ||
-		w.truth.deleted || w.opt.Dishonest || n.broken == brokenFull && !n.accepts() {
+		w.truth.deleted || w.opt.EarlyExpiry || n.broken == brokenFull && !n.accepts() {
 		return
 	}
 	rec, err := lease.ParseRecord(w.store.item(lease.KeyLease).Value)

@@ -45,17 +45,17 @@ func (n *Node) memberValue() []byte {
 	return cluster.EncodeMember(m)
 }
 
-func sameHistory(lines []cluster.HistoryLine, h wal.History) bool {
-	return slices.EqualFunc(lines, h.Switches, func(l cluster.HistoryLine, s wal.Switch) bool {
+func sameHistory(lines []cluster.HistoryEntry, h wal.History) bool {
+	return slices.EqualFunc(lines, h.Switches, func(l cluster.HistoryEntry, s wal.Switch) bool {
 		return l.Timeline == s.Timeline && l.LSN == s.LSN
 	})
 }
 
 // historyValue returns the value of the history key, as Patroni writes it.
-func (n *Node) historyValue(old []cluster.HistoryLine) []byte {
-	var lines []cluster.HistoryLine
+func (n *Node) historyValue(old []cluster.HistoryEntry) []byte {
+	var lines []cluster.HistoryEntry
 	for i, s := range n.disk.tip.branch.history.Switches {
-		l := cluster.HistoryLine{Timeline: s.Timeline, LSN: s.LSN, Reason: s.Reason,
+		l := cluster.HistoryEntry{Timeline: s.Timeline, LSN: s.LSN, Reason: s.Reason,
 			At: wallClock(n.w.now).Format("2006-01-02T15:04:05-07:00"), NewLeader: n.name}
 		if i < len(old) && old[i].Timeline == s.Timeline && old[i].LSN == s.LSN {
 			l = old[i]

@@ -31,7 +31,7 @@ func lasting(do func(*Node, time.Duration)) func(*arguments) {
 	}
 }
 
-func (s *Story) nodeCommands() map[string]func(*arguments) {
+func (s *Scenario) nodeCommands() map[string]func(*arguments) {
 	return map[string]func(*arguments){
 		"kill":              each((*Node).Kill),
 		"kill-agent":        each((*Node).KillAgent),
@@ -117,7 +117,7 @@ func (n *Node) Wipe() {
 	n.disk = disk{data: postgres.DataEmpty}
 }
 
-func (s *Story) write(a *arguments) {
+func (s *Scenario) write(a *arguments) {
 	n, bytes := a.node(), uint64(100)
 	if a.more() {
 		bytes = must(strconv.ParseUint(a.next(), 10, 64))
@@ -134,13 +134,13 @@ func (s *Story) write(a *arguments) {
 	s.print("%s acknowledges %s", n.host, position(n.disk.tip))
 }
 
-func (s *Story) busy(n *Node, d time.Duration) {
+func (s *Scenario) busy(n *Node, d time.Duration) {
 	if !n.Busy(d) {
 		s.print("%s refuses the statement", n.host)
 	}
 }
 
-func (s *Story) startByHand(n *Node) {
+func (s *Scenario) startByHand(n *Node) {
 	if !n.StartByHand() {
 		s.print("%s cannot be started", n.host)
 	}

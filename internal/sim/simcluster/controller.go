@@ -20,9 +20,9 @@ type controller struct {
 
 var _ postgres.Controller = (*controller)(nil)
 
-func (c *controller) Places() postgres.Places { return postgres.Places{DataDir: "/data"} }
+func (c *controller) Paths() postgres.Paths { return postgres.Paths{DataDir: "/data"} }
 
-func (c *controller) Glance(ctx context.Context) postgres.Status { return c.Observe(ctx) }
+func (c *controller) ObserveCached(ctx context.Context) postgres.Status { return c.Observe(ctx) }
 
 func (c *controller) Observe(ctx context.Context) postgres.Status {
 	// A frozen server accepts the query and responds when it resumes.
@@ -49,7 +49,7 @@ func (n *Node) observe(silent error) postgres.Status {
 	switch {
 	case n.pg.state == pgStopped:
 		if n.ended != nil {
-			s.Ended = n.ended.Error()
+			s.ExitReason = n.ended.Error()
 		}
 		return s
 	case n.pg.state != pgRunning:
@@ -60,7 +60,7 @@ func (n *Node) observe(silent error) postgres.Status {
 		return s
 	}
 	tip := n.disk.tip
-	s.Answered, s.Err, s.Role, s.Version, s.SystemID = true, nil, postgres.RoleReplica, 150000, tip.branch.sysid
+	s.Responding, s.Err, s.Role, s.Version, s.SystemID = true, nil, postgres.RoleReplica, 150000, tip.branch.sysid
 	s.PostmasterStart, s.Timeline, s.History = wallClock(n.pg.began), tip.branch.tli, tip.branch.history
 	if n.pendingRestart {
 		s.PendingRestart = map[string]postgres.Change{"max_connections": {Old: "100", New: "200"}}
@@ -74,7 +74,7 @@ func (n *Node) observe(silent error) postgres.Status {
 	s.FollowsPort = n.disk.port
 	s.ReplayPaused = s.Control.Restore.Prepared && s.Control.Restore.Target != ""
 	if n.tooLow {
-		s.TooLow, s.ReplayPaused = "max_connections is lower than the primary's", true
+		s.InsufficientParameter, s.ReplayPaused = "max_connections is lower than the primary's", true
 	}
 	return s
 }
@@ -149,24 +149,24 @@ func (c *controller) source(from postgres.Source) (*Node, error) {
 	return to, nil
 }
 
-func (c *controller) Identify(ctx context.Context, from postgres.Source) (postgres.Line, error) {
+func (c *controller) Identify(ctx context.Context, from postgres.Source) (postgres.TimelineInfo, error) {
 	if err := c.a.host.sleep(ctx, 2*c.n.w.trip()); err != nil {
-		return postgres.Line{}, err
+		return postgres.TimelineInfo{}, err
 	}
 	to, err := c.source(from)
 	if err != nil {
-		return postgres.Line{}, err
+		return postgres.TimelineInfo{}, err
 	}
 	tip := to.disk.tip
-	line := postgres.Line{SystemID: tip.branch.sysid, Position: tip.position(), History: tip.branch.history,
+	line := postgres.TimelineInfo{SystemID: tip.branch.sysid, Position: tip.position(), History: tip.branch.history,
 		Replica: !to.pg.primary}
-	if from.Outside {
-		line.Other = otherBranch(c.n.disk.tip, tip)
+	if from.Remote {
+		line.ConflictingTimeline = otherBranch(c.n.disk.tip, tip)
 	}
 	if mine := c.n.disk.tip; from.Compare && mine != nil {
 		for b := mine.branch; b != nil; b = b.parent {
 			if b == tip.branch {
-				line.Same = b.tli
+				line.MatchingTimeline = b.tli
 			}
 		}
 	}
@@ -190,13 +190,13 @@ func (c *controller) CheckClone(_ context.Context, from postgres.Source) error {
 }
 
 func (c *controller) Configure(_ context.Context, s postgres.Settings, role postgres.Role,
-	up postgres.Upstream) (postgres.Configured, error) {
+	up postgres.Upstream) (postgres.ConfigureResult, error) {
 	n := c.n
-	if n.disk.clientsOut = s.ClientsOut; !s.ClientsOut {
+	if n.disk.clientsOut = s.RejectClients; !s.RejectClients {
 		n.admitClients()
 	}
 	if role != postgres.RoleReplica || up.Keep || n.disk.data != postgres.DataReady {
-		return postgres.Configured{}, nil
+		return postgres.ConfigureResult{}, nil
 	}
 	changed := up.Host != n.disk.host || up.Port != n.disk.port
 	name := up.Name
@@ -204,10 +204,10 @@ func (c *controller) Configure(_ context.Context, s postgres.Settings, role post
 		name = up.Host
 	}
 	n.disk.upstream, n.disk.host, n.disk.port = name, up.Host, up.Port
-	if n.pg.state == pgRunning && !n.pg.primary && (name != "" || !n.w.broken(MistakeReceives)) {
+	if n.pg.state == pgRunning && !n.pg.primary && (name != "" || !n.w.broken(BugKeepsStreaming)) {
 		n.follow(name)
 	}
-	return postgres.Configured{Changed: changed}, nil
+	return postgres.ConfigureResult{Changed: changed}, nil
 }
 
 // StopReceiving waits for the WAL receiver, which Configure has already disconnected. Its last messages may still be in
@@ -217,7 +217,7 @@ func (c *controller) StopReceiving(ctx context.Context) error {
 		return err
 	}
 	n := c.n
-	if n.pg.state != pgRunning || n.pg.primary || n.pg.upstream != "" && !n.w.broken(MistakeReceives) {
+	if n.pg.state != pgRunning || n.pg.primary || n.pg.upstream != "" && !n.w.broken(BugKeepsStreaming) {
 		return errUnresponsive
 	}
 	return nil
@@ -307,8 +307,8 @@ func (c *controller) copy(ctx context.Context, src *Node, d time.Duration, done 
 	return nil
 }
 
-func (c *controller) SetAside(_ context.Context, fork, end wal.Position) (postgres.Loss, error) {
-	return postgres.Loss{Fork: fork, End: end, Bytes: uint64(end.LSN - fork.LSN), SavedTo: "the folder aside"}, nil
+func (c *controller) PreserveDivergedWAL(_ context.Context, fork, end wal.Position) (postgres.DivergedWAL, error) {
+	return postgres.DivergedWAL{Fork: fork, End: end, Bytes: uint64(end.LSN - fork.LSN), SavedTo: "the folder aside"}, nil
 }
 
 // Rewind simulates pg_rewind, which trusts timeline IDs.
@@ -375,11 +375,11 @@ func (c *controller) Checkpoint(ctx context.Context) error {
 	return nil
 }
 
-func (c *controller) SyncSlots(context.Context, postgres.SlotWishes) ([]string, error) {
+func (c *controller) SyncSlots(context.Context, postgres.DesiredSlots) ([]string, error) {
 	return nil, nil
 }
 
-func (c *controller) CopySlots(context.Context, postgres.SlotWishes, []string) error { return nil }
+func (c *controller) CopySlots(context.Context, postgres.DesiredSlots, []string) error { return nil }
 
 // WaitAccepting polls at the same interval as the real controller.
 func (c *controller) WaitAccepting(ctx context.Context) error {

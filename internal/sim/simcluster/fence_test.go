@@ -25,17 +25,17 @@ func (s state) String() string { return [...]string{"well", "dead", "still"}[s] 
 // lease.FenceBound after the deadline. The documented exception applies only if none can. Disabling any one mechanism
 // breaks this.
 func TestFenceBound(t *testing.T) {
-	for _, p := range fenceProblems(t, NoMistake) {
+	for _, p := range fenceProblems(t, NoBug) {
 		t.Error(p)
 	}
-	for _, m := range []Mistake{MistakeNoGuard, MistakeNoKernelTimer, MistakeNoDeathSignal, MistakeOrphans} {
+	for _, m := range []Bug{BugNoGuard, BugNoKernelTimer, BugNoDeathSignal, BugOrphans} {
 		if len(fenceProblems(t, m)) == 0 {
 			t.Errorf("nothing shows the mistake %q", m)
 		}
 	}
 }
 
-func fenceProblems(t *testing.T, m Mistake) []string {
+func fenceProblems(t *testing.T, m Bug) []string {
 	t.Helper()
 	before := []time.Duration{4 * time.Second, 1100 * time.Millisecond, 500 * time.Millisecond, 20 * time.Millisecond,
 		0,
@@ -43,7 +43,7 @@ func fenceProblems(t *testing.T, m Mistake) []string {
 	var problems []string
 	for what := range state(27) {
 		for i, left := range before {
-			o := Options{Rand: rand.New(rand.NewPCG(uint64(what), uint64(i))), FenceLag: MaxFenceLag, Mistake: m}
+			o := Options{Rand: rand.New(rand.NewPCG(uint64(what), uint64(i))), FenceLag: MaxFenceLag, Bug: m}
 			problems = append(problems, fenceOnce(t, o, [3]state{what % 3, what / 3 % 3, what / 9}, left)...)
 		}
 	}
@@ -54,7 +54,7 @@ func fenceProblems(t *testing.T, m Mistake) []string {
 // deadline, and returns the problems found from lease.FenceBound after the deadline on.
 func fenceOnce(t *testing.T, o Options, states [3]state, left time.Duration) []string {
 	t.Helper()
-	s := NewStory(o, true)
+	s := NewScenario(o, true)
 	do := func(format string, args ...any) {
 		if err := s.Do(fmt.Sprintf(format, args...)); err != nil {
 			t.Fatal(err)

@@ -9,28 +9,28 @@ import (
 )
 
 // forge sends a member a forged failsafe request and prints the response.
-func (s *Story) forge(a *arguments) {
+func (s *Scenario) forge(a *arguments) {
 	kind, n, sender := a.next(), a.node(), a.next()
-	var send func(*ha.Node) lease.VoterAnswer
+	var send func(*ha.Node) lease.VoterResponse
 	switch kind {
 	case "grant":
-		q := lease.PromiseRequest{Holder: sender, Nonce: "forged", Stamp: must(lease.ParseStamp(a.next()))}
+		q := lease.GrantRequest{Holder: sender, Nonce: "forged", Stamp: must(lease.ParseStamp(a.next()))}
 		q.TTL = lease.Seconds(a.span())
-		send = func(m *ha.Node) lease.VoterAnswer { return m.Promise(q) }
+		send = func(m *ha.Node) lease.VoterResponse { return m.Promise(q) }
 	case "vote":
 		q := lease.VoteRequest{Taker: sender, Stamp: must(lease.ParseStamp(a.next()))}
-		send = func(m *ha.Node) lease.VoterAnswer { return m.Vote(q) }
+		send = func(m *ha.Node) lease.VoterResponse { return m.Vote(q) }
 	case "failsafe":
-		send = func(m *ha.Node) lease.VoterAnswer {
+		send = func(m *ha.Node) lease.VoterResponse {
 			if _, err := m.Accept(sender); err != nil {
-				return lease.VoterAnswer{Why: err.Error()}
+				return lease.VoterResponse{Why: err.Error()}
 			}
-			return lease.VoterAnswer{Yes: true}
+			return lease.VoterResponse{Yes: true}
 		}
 	default:
 		want(false)
 	}
-	var answer *lease.VoterAnswer
+	var answer *lease.VoterResponse
 	n.do(func(_ context.Context, m *ha.Node) { answer = new(send(m)) })
 	want(s.w.RunUntil(time.Second, func() bool { return answer != nil }))
 	if answer.Yes {
@@ -41,7 +41,7 @@ func (s *Story) forge(a *arguments) {
 }
 
 // showProblems prints the problems that `pgregent list` shows for a member.
-func (s *Story) showProblems(n *Node) {
+func (s *Scenario) showProblems(n *Node) {
 	want(n.agent != nil && n.agent.node != nil)
 	for _, problem := range n.agent.node.Report().Problems {
 		s.print("%s: %s", n.host, problem)

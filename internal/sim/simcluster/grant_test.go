@@ -15,7 +15,7 @@ import (
 // expires, and is part of every forecast.
 func TestOutstandingGrant(t *testing.T) {
 	const ttl = 45 * time.Second
-	begin := func(t *testing.T, s situation) *Story {
+	begin := func(t *testing.T, s situation) *Scenario {
 		s.story = "cluster a b c failsafe=on; kill b"
 		play := s.begin(t)
 		files := play.World().Node("b").files
@@ -26,7 +26,7 @@ func TestOutstandingGrant(t *testing.T) {
 		}
 		require.NoError(t, json.Unmarshal(files["voter.json"], &file))
 		// After a reboot, a grant counts in full.
-		file.State.Promise = lease.Promise{To: "x", Nonce: "forged", TTL: lease.Seconds(ttl)}
+		file.State.Grant = lease.Grant{To: "x", Nonce: "forged", TTL: lease.Seconds(ttl)}
 		files["voter.json"] = must(json.Marshal(file))
 		s.do(t, play, "restart b; run 5s")
 		return play

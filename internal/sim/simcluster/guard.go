@@ -34,7 +34,7 @@ const MaxFenceLag = 100 * time.Millisecond
 func (n *Node) newGuard() *guard {
 	n.guards++
 	nonce := n.host + "-" + strconv.Itoa(n.guards)
-	if n.w.broken(MistakeNameOnly) {
+	if n.w.broken(BugNameOnly) {
 		nonce = n.name
 	}
 	n.nonces = append(n.nonces, nonce) // persisted, like the real guard's directory
@@ -46,7 +46,7 @@ func (n *Node) newGuard() *guard {
 // no server is running, it then writes standby.signal.
 func (n *Node) openGuard() {
 	n.guard = n.newGuard()
-	if n.w.broken(MistakeLeftovers) {
+	if n.w.broken(BugLeftovers) {
 		return
 	}
 	if n.pg.state != pgStopped && n.pg.parent != nil {
@@ -79,7 +79,7 @@ func (g *guard) paused() bool { return g.open() && g.rules.Endless(g.n.clock()) 
 func (g *guard) iterate(effects []fencerules.Effect) {
 	g.do(effects)
 	left := 0
-	if g.n.pg.state == pgStopped && !g.n.w.broken(MistakeOrphans) {
+	if g.n.pg.state == pgStopped && !g.n.w.broken(BugOrphans) {
 		left = g.n.orphansOf(g)
 	}
 	g.do(g.rules.Left(g.n.clock(), left))
@@ -103,7 +103,7 @@ func (g *guard) do(effects []fencerules.Effect) {
 	for _, e := range effects {
 		switch e := e.(type) {
 		case fencerules.Signal:
-			if n.w.broken(MistakeGivesBack) && g.agent == nil && g.open() {
+			if n.w.broken(BugEarlyRelease) && g.agent == nil && g.open() {
 				g.release(fencerules.Release{Epoch: g.epoch(), Proof: fencerules.ProofShutdown})
 			}
 			if e.Mode == fencerules.ModeFast {
@@ -113,14 +113,14 @@ func (g *guard) do(effects []fencerules.Effect) {
 			}
 		case fencerules.Kill:
 			g.kill(e)
-		case fencerules.Kernel:
+		case fencerules.SetKernelTimer:
 			g.setKernelTimer(e.At)
-		case fencerules.Mark:
-			n.pg.marking = !n.w.broken(MistakeNoSignal)
+		case fencerules.WriteStandbySignal:
+			n.pg.marking = !n.w.broken(BugNoSignal)
 			g.writeStandbySignal()
-		case fencerules.Prove:
+		case fencerules.WatchControlFile:
 			g.proving = g.server
-		case fencerules.Gone:
+		case fencerules.ServerGone:
 			n.disk.writeStandbySignal(n.w)
 			g.rules.Marked(g.server, true)
 		case fencerules.Closed:
@@ -153,7 +153,7 @@ func (g *guard) writeStandbySignal() {
 // kill sends SIGKILL to all server processes. It may take effect late, and repeating it does not speed it up.
 func (g *guard) kill(e fencerules.Kill) {
 	n := g.n
-	if !e.Anew {
+	if !e.First {
 		g.do(g.rules.Killed())
 	}
 	server := g.server
@@ -178,7 +178,7 @@ func (g *guard) kill(e fencerules.Kill) {
 // setKernelTimer sets the kernel timer that kills a frozen guard.
 func (g *guard) setKernelTimer(at time.Duration) {
 	n := g.n
-	if g.kernel = at; at == 0 || n.w.broken(MistakeNoGuard) || n.w.broken(MistakeNoKernelTimer) {
+	if g.kernel = at; at == 0 || n.w.broken(BugNoGuard) || n.w.broken(BugNoKernelTimer) {
 		return
 	}
 	n.w.schedule(event{at: n.realAt(at), live: func() bool { return !g.dead && g.kernel == at }, do: func() {
@@ -193,7 +193,7 @@ func (g *guard) arm() {
 	n := g.n
 	g.do(g.rules.Arm(n.clock()))
 	at, ok := g.rules.Next(n.clock())
-	if !ok || n.w.broken(MistakeNoGuard) && !g.rules.Ending() {
+	if !ok || n.w.broken(BugNoGuard) && !g.rules.Ending() {
 		at = 0
 	}
 	if at == g.due {
@@ -234,7 +234,7 @@ func (g *guard) die(why string) {
 	n := g.n
 	g.dead = true
 	n.w.logf(n, "guard: %s", why)
-	if n.pg.parent == g && !n.w.broken(MistakeNoDeathSignal) {
+	if n.pg.parent == g && !n.w.broken(BugNoDeathSignal) {
 		n.pgQuit(n.pg.generation, "ended with its guard")
 	}
 	n.notifyAgent(fence.Event{Kind: fence.EventGuardLost})

@@ -44,7 +44,7 @@ func (m machine) FindPostmaster() (int, bool) {
 	return m.a.n.pg.generation, m.a.n.pg.state != pgStopped
 }
 
-func (m machine) EndAll() error {
+func (m machine) KillAll() error {
 	m.a.n.pgKill("killed past the guard")
 	return nil
 }
@@ -98,9 +98,9 @@ func (c *guardClient) State(ctx context.Context) (s fence.State, err error) {
 	err = c.call(ctx, func() error {
 		r := g.rules.State()
 		s = fence.State{
-			PID: n.guards, Nonce: g.nonce, Earlier: n.nonces[:len(n.nonces)-1],
+			PID: n.guards, Nonce: g.nonce, PreviousNonces: n.nonces[:len(n.nonces)-1],
 			BootID: n.host + "#" + strconv.Itoa(n.boots), Epoch: r.Epoch, Open: r.Open, Deadline: r.Deadline,
-			Postmaster: r.Postmaster, Orphans: r.Orphans, LastExit: r.LastExit, Bounded: !r.Postmaster.Foreign,
+			Postmaster: r.Postmaster, Orphans: r.Orphans, LastExit: r.LastExit, Bounded: !r.Postmaster.Adopted,
 		}
 		return nil
 	})
@@ -110,7 +110,7 @@ func (c *guardClient) State(ctx context.Context) (s fence.State, err error) {
 func (c *guardClient) Start(ctx context.Context, req fence.StartRequest) (pid int, err error) {
 	n, g := c.a.n, c.g
 	err = c.call(ctx, func() error {
-		if err := g.rules.Vacant(); err != nil {
+		if err := g.rules.CheckStart(); err != nil {
 			return err
 		}
 		if n.pg.state != pgStopped || len(n.orphans) > 0 {

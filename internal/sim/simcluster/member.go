@@ -51,7 +51,7 @@ func (n *Node) startAgent() {
 	n.w.logf(n, "agent starts")
 	local := postgres.Settings{UseRewind: true}
 	var hold func(context.Context) error
-	if limit := n.w.opt.Hold; limit > 0 {
+	if limit := n.w.opt.DrainTime; limit > 0 {
 		hold = func(ctx context.Context) error {
 			a.host.Await(ctx, limit, func() bool { return false })
 			return ctx.Err()
@@ -62,7 +62,7 @@ func (n *Node) startAgent() {
 		Tags: n.tags, Bootstrap: n.w.rawConfig(), Local: local,
 		BeforeDemotion: hold, StopTimeout: 24 * time.Hour, Log: slog.New(&actionLog{a: a}), Version: version,
 		OnReload: func(context.Context) (ha.Reloaded, error) { return ha.Reloaded{Tags: n.tags, Local: local}, nil },
-	}, ha.Surroundings{
+	}, ha.Deps{
 		Host: a.host, Store: a.store, Postgres: &controller{a: a, n: n}, Peers: peers{a}, Machine: machine{a},
 		Scripts: scripts{n}, Disk: files{n}, Votes: files{n}, Decide: a.decide, Decode: n.w.decoder.Decode,
 		Instance: n.host + "#" + strconv.Itoa(n.instances), PID: n.instances,
@@ -282,7 +282,7 @@ func (p peers) Post(ctx context.Context, url string, body []byte) (text string, 
 		case to.agent.node == nil:
 			text, code = "", 404
 		default:
-			text, code = rest.AnswerQuestion(to.agent.node, to.agent.node.Report(), promise, body)
+			text, code = rest.HandleFailsafeRequest(to.agent.node, to.agent.node.Report(), promise, body)
 		}
 	})
 	return text, code, err
@@ -291,7 +291,7 @@ func (p peers) Post(ctx context.Context, url string, body []byte) (text string, 
 // peerStatus returns the response to a GET of the member's api_url.
 func (n *Node) peerStatus() rest.Status {
 	if n.agent.node != nil {
-		return n.agent.node.Report().Seen(wallClock(n.w.now))
+		return n.agent.node.Report().PeerStatus(wallClock(n.w.now))
 	}
 	s := rest.Status{Name: n.name, Tags: n.tags, InRecovery: !n.pg.primary, Role: "replica"}
 	if n.pg.state == pgRunning && n.pg.frozen <= n.w.now {

@@ -155,7 +155,7 @@ func (n *Node) Start() {
 
 // deliverWatch notifies the agent of a DCS change, and wakes its HA loop if that watches the key.
 func (n *Node) deliverWatch(before []dcs.Item) {
-	wakes, follows := n.changedKey(before), n.w.opt.Follows && !n.isPatroni
+	wakes, follows := n.changedKey(before), n.w.opt.WatchCache && !n.isPatroni
 	switch {
 	case n.agent == nil || !wakes && !follows:
 	case !n.storeLink():

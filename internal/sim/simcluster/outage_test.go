@@ -26,7 +26,7 @@ func TestOutageWithoutStore(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := situation{story: "cluster a b c " + c.cluster}
-			play := NewStory(Options{}, true)
+			play := NewScenario(Options{}, true)
 			defer func() { play.World().Close() }()
 			s.do(t, play, "model writes=500ms;"+s.story+"; run 30s;cut a store;cut b store;cut c store;"+c.before+";"+c.lost)
 			w := play.World()
@@ -43,7 +43,7 @@ func TestOutageWithoutStore(t *testing.T) {
 					first = w.now - lost
 				}
 				require.True(t, !writes || now.Between != "", "%+v\n%s", now, w.Status())
-				require.False(t, o.Writes)
+				require.False(t, o.AcceptsWrites)
 				require.Regexp(t, "(?i)nobody takes", o.Summary)
 				if !writes {
 					require.InDelta(t, w.history.intervals[0].until.Seconds(), since(now.Began).Seconds(), 10)
@@ -73,14 +73,14 @@ func TestOutageWithoutStore(t *testing.T) {
 // TestOverviewOfMemberWithoutStore checks that a member that alone is cut off from the DCS, and has missed an
 // acquisition, trusts the new leader's report and makes no forecast.
 func TestOverviewOfMemberWithoutStore(t *testing.T) {
-	play := NewStory(Options{}, true)
+	play := NewScenario(Options{}, true)
 	defer func() { play.World().Close() }()
 	situation{}.do(t, play, "cluster a b c; run 30s; cut b store; run 5s; kill a; run 30s")
 	require.True(t, play.World().Node("c").Writable())
 	o := overviewBy(t, play.World().Node("b"))
 	require.Equal(t, "c leads and takes writes, as it says itself, but the store does not answer b, which knows no more",
 		o.Summary)
-	require.Equal(t, []any{"c", true, false}, []any{o.Leader, o.Writes, o.Well})
+	require.Equal(t, []any{"c", true, false}, []any{o.Leader, o.AcceptsWrites, o.Healthy})
 	require.Equal(t, o.Leaderships[0].From, o.Since)
 	require.Equal(t, "replica replica leader", o.Members[0].Role+" "+o.Members[1].Role+" "+o.Members[2].Role)
 	for _, m := range o.Members {
@@ -92,7 +92,7 @@ func TestOverviewOfMemberWithoutStore(t *testing.T) {
 // TestOverviewOfStandbyClusterWithoutStore checks that a standby cluster reports no write outage, and no remedy for
 // one, if its leader fails during a DCS outage.
 func TestOverviewOfStandbyClusterWithoutStore(t *testing.T) {
-	play := NewStory(Options{}, true)
+	play := NewScenario(Options{}, true)
 	defer func() { play.World().Close() }()
 	situation{}.do(t, play, "cluster a b c; outside r; standby-cluster r; run 40s")
 	o := overviewBy(t, play.World().Node("b"))

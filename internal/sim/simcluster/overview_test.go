@@ -97,7 +97,7 @@ func TestOverviewAtRandom(t *testing.T) {
 				again := s.begin(t)
 				s.do(t, again, strings.Join(commands, ";")+"; run 60s")
 				if later := overview(t, again.World()); later.Leader != m.Name && !slices.ContainsFunc(later.Members,
-					func(o rest.MemberOverview) bool { return o.Name == m.Name && o.Able }) {
+					func(o rest.MemberOverview) bool { return o.Name == m.Name && o.Eligible }) {
 					t.Errorf("seed %d: %s: %s %s; that was done, and it still cannot:\n%+v\n%s", seed, s.story, m.Name, m.Next,
 						later.Members, again.World().Status())
 				}
@@ -118,7 +118,7 @@ func TestOverviewAtRandom(t *testing.T) {
 // TestOverviewReportsHistory checks that all members report the same history, including one that was down at the time.
 func TestOverviewReportsHistory(t *testing.T) {
 	s := situation{}
-	play := NewStory(Options{}, true)
+	play := NewScenario(Options{}, true)
 	defer func() { play.World().Close() }()
 	s.do(t, play, "cluster a b c; run 60s; kill a; run 30s; restart a; run 60s; switchover b c; run 60s")
 	o := overview(t, play.World())
@@ -126,7 +126,7 @@ func TestOverviewReportsHistory(t *testing.T) {
 	require.Equal(t, "c", o.Leader)
 	require.Equal(t, o.Leaderships[0].From, o.Since)
 	require.NotEmpty(t, o.Why)
-	require.Empty(t, o.Silent)
+	require.Empty(t, o.MissingEvents)
 	var changes []string
 	for _, out := range o.Outages {
 		changes = append(changes, out.Kind+" "+out.From+" "+out.To)
@@ -134,7 +134,7 @@ func TestOverviewReportsHistory(t *testing.T) {
 	require.Equal(t, []string{"switchover b c", "failover a b"}, changes)
 	s.do(t, play, "restart-postgres c; run 30s; kill-agent b; run 4s")
 	later := overview(t, play.World())
-	require.Equal(t, []string{"b"}, later.Silent)
+	require.Equal(t, []string{"b"}, later.MissingEvents)
 	require.Equal(t, o.Since, later.Since, "a restart is no other reign")
 	require.Equal(t, o.Why, later.Why)
 	require.Equal(t, events.KindRestart, later.Outages[0].Kind)

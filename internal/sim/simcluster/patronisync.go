@@ -26,7 +26,7 @@ func (p *patroni) isSync() bool { return p.cl.Config.SynchronousMode != "" && p.
 
 // votes reports whether the sync key makes a member a voter.
 func (p *patroni) votes(name string) bool {
-	return strings.EqualFold(p.cl.Sync.Leader, name) || p.cl.Sync.Votes(name)
+	return strings.EqualFold(p.cl.Sync.Leader, name) || p.cl.Sync.IsVoter(name)
 }
 
 // elected applies the synchronous replication rule, the last check of an election. votes is the number of voters that
@@ -61,7 +61,7 @@ func (p *patroni) writeSync(v syncrep.Votes) bool {
 	if err != nil {
 		return false
 	}
-	p.snap = p.snap.After(txn, res)
+	p.snap = p.snap.Apply(txn, res)
 	p.cl = p.n.w.decoder.Decode(p.snap)
 	return true
 }
@@ -109,7 +109,7 @@ func (p *patroni) reconcileSync() {
 			!p.writeSync(syncrep.Votes{Leader: p.n.name}) {
 			return
 		}
-		w := syncrep.Wanted{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: p.n.name,
+		w := syncrep.Target{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: p.n.name,
 			Count: max(d.SynchronousNodeCount, 1)}
 		for _, s := range p.n.walsenders() {
 			if w.All && len(w.Active) == w.Count {
@@ -122,7 +122,7 @@ func (p *patroni) reconcileSync() {
 		}
 		step := syncrep.Next(p.syncState(), w)
 		if step.Kind == syncrep.StepVotes && !p.writeSync(step.Votes) || step.Kind == syncrep.StepAcks &&
-			!p.setNames(step.Acks) || step.Kind == syncrep.StepNone || step.Kind == syncrep.StepLook {
+			!p.setNames(step.Acks) || step.Kind == syncrep.StepNone || step.Kind == syncrep.StepRefresh {
 			return
 		}
 	}

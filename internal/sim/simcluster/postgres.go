@@ -251,7 +251,7 @@ func (n *Node) opened() {
 
 // writeStandbySignal writes standby.signal, so that any later start yields a replica.
 func (d *disk) writeStandbySignal(w *World) {
-	if d.data == postgres.DataReady && !w.broken(MistakeNoSignal) {
+	if d.data == postgres.DataReady && !w.broken(BugNoSignal) {
 		d.standbySignal, d.signalMissed = true, false
 	}
 }
@@ -303,7 +303,7 @@ func (n *Node) shutdown(gen int) {
 			n.disk.control = n.disk.tip.branch.tli
 		}
 		if g := n.pg.parent; g != nil && g.proving == gen {
-			g.run(func() { g.iterate(g.rules.Proved(n.clock())) })
+			g.run(func() { g.iterate(g.rules.ShutdownProved(n.clock())) })
 		}
 		n.pg.master.post(w.span(0, 0, 300*time.Millisecond), func() { // archiver and walsenders
 			if n.pg.generation == gen {

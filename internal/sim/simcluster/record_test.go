@@ -24,19 +24,19 @@ func TestRecordsReplay(t *testing.T) {
 		}
 		text, err := os.ReadFile(f)
 		require.NoError(t, err)
-		last, said, again := map[string]policy.Question{}, map[string]policy.Reason{}, &Story{}
+		last, said, again := map[string]policy.Input{}, map[string]policy.Reason{}, &Scenario{}
 		decide := func(v policy.View, c policy.Config) policy.Decision {
 			d, name := policy.Decide(v, c), v.Self.Name
 			if d.Reason == said[name] {
 				return d
 			}
-			q := policy.Ask(v, c)
-			changes, err := q.After(last[name])
+			q := policy.NewInput(v, c)
+			changes, err := q.Diff(last[name])
 			require.NoError(t, err)
 			answer, err := again.block(append([]string{"decide " + name}, strings.Split(changes, "\n")...))
 			require.NoError(t, err, changes)
 			require.Equal(t, d.String()+"\n", answer, changes)
-			require.Equal(t, d, again.asked[name].Answer())
+			require.Equal(t, d, again.asked[name].Decide())
 			last[name], said[name], records, size = q, d.Reason, records+1, size+len(changes)
 			return d
 		}

@@ -13,14 +13,14 @@ import (
 // serve is called when an agent connects.
 func (g *guard) serve(a *agent) {
 	g.agent = a
-	g.rules.Served(g.n.w.opt.Return)
+	g.rules.AgentConnected(g.n.w.opt.AgentGracePeriod)
 }
 
 // agentLost is called when an agent's connection closes. An agent that exited gracefully has already disconnected.
 func (g *guard) agentLost(a *agent) {
 	if g.agent == a {
 		g.agent = nil
-		g.rules.Deserted(g.n.clock())
+		g.rules.AgentLost(g.n.clock())
 		g.iterate(nil)
 	}
 }
@@ -33,7 +33,7 @@ func (g *guard) release(e fencerules.Release) {
 	a := &agent{process: process{n: n}, w: w}
 	a.host, a.store = &host{p: &a.process}, &storeClient{a: a}
 	n.releaser = a
-	ended := fence.Ended{Nonce: g.nonce, Epoch: e.Epoch, Proof: e.Proof}
+	ended := fence.ClosedEpoch{Nonce: g.nonce, Epoch: e.Epoch, Proof: e.Proof}
 	a.host.Go(func() {
 		gen, _ := a.host.Within(context.Background(), 20*time.Second)
 		for a.host.sleep(gen, w.span(20*time.Millisecond, 100*time.Millisecond, time.Second)) == nil {

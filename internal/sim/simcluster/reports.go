@@ -81,25 +81,25 @@ func (p *writeHistory) writeApplied(a *agent) {
 	}
 }
 
-// Remembered returns the event logs of all members, including those that are down.
-func (w *World) Remembered() (all []events.Event) {
+// EventLogs returns the event logs of all members, including those that are down.
+func (w *World) EventLogs() (all []events.Event) {
 	for _, n := range w.nodes {
 		if a := n.agent; a != nil && a.node != nil {
 			all = append(all, a.node.Events(time.Time{}, 0).Parse()...)
 		} else {
-			all = append(all, ha.EventsOn(files{n})...)
+			all = append(all, ha.ReadEvents(files{n})...)
 		}
 	}
 	return all
 }
 
-// Misstatements compares the incident reports reconstructed from the members' event logs with what actually happened.
+// CheckReports compares the incident reports reconstructed from the members' event logs with what actually happened.
 // It returns a description of each error, and the number of reported outages.
-func (w *World) Misstatements(change func([]events.Leadership, []events.Outage)) (wrong []string, outages int) {
+func (w *World) CheckReports(change func([]events.Leadership, []events.Outage)) (wrong []string, outages int) {
 	if !slices.ContainsFunc(w.nodes, func(n *Node) bool { return n.agent != nil && n.agent.node != nil }) {
 		return nil, 0 // no running agent could have recorded the latest events
 	}
-	leaders, all := events.Account(w.Remembered(), wallClock(w.now))
+	leaders, all := events.Reconstruct(w.EventLogs(), wallClock(w.now))
 	if change != nil {
 		change(leaders, all)
 	}

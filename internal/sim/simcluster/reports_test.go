@@ -13,7 +13,7 @@ import (
 // reported as well.
 func TestOutageDelayCauses(t *testing.T) {
 	told := func(commands ...string) rest.Overview {
-		p := NewStory(Options{}, true)
+		p := NewScenario(Options{}, true)
 		defer func() { p.World().Close() }()
 		for _, c := range append([]string{"model writes=1s"}, commands...) {
 			require.NoError(t, p.Do(c), c)

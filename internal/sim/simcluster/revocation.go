@@ -34,7 +34,7 @@ func (n *Node) cannotAcknowledge(stamp lease.Stamp) bool {
 // stamp.
 func (n *Node) mustNotStream(stamp lease.Stamp) bool {
 	var f struct{ State lease.VoterState }
-	return json.Unmarshal(n.files["voter.json"], &f) == nil && f.State.Barred == stamp
+	return json.Unmarshal(n.files["voter.json"], &f) == nil && f.State.Disconnected == stamp
 }
 
 // isRevoked reports whether the lease of the server's epoch was acquired early because the server could not acknowledge

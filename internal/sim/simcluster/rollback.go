@@ -73,7 +73,7 @@ func (n *Node) RollbackIsRecorded() bool {
 	if err != nil {
 		return false
 	}
-	note, _ := cluster.ParseNote(record.Note)
+	note, _ := cluster.ParseLeaseMetadata(record.Metadata)
 	flushed, end := note.Flushed.Members[n.name], n.snapshot.disk.tip.position()
 	return end.Timeline <= flushed.Timeline && end.LSN < flushed.LSN
 }

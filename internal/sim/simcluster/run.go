@@ -76,7 +76,7 @@ func firstDifference(want, got string) string {
 // scenario itself is invalid.
 func Play(text string, opt Options) (string, []Violation, error) {
 	var out strings.Builder
-	env := NewStory(opt, false)
+	env := NewScenario(opt, false)
 	lines := strings.Split(strings.TrimRight(text, "\n"), "\n")
 	for i := 0; i < len(lines); {
 		line := lines[i]

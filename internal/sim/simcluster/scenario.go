@@ -13,24 +13,24 @@ import (
 	"github.com/pgregent/pgregent/ha/policy"
 )
 
-// Story runs scenario commands one at a time. Play runs a whole scenario file.
-type Story struct {
+// Scenario runs scenario commands one at a time. Play runs a whole scenario file.
+type Scenario struct {
 	opt   Options
 	w     *World
-	asked map[string]policy.Question // each member's last input to the decide command
+	asked map[string]policy.Input // each member's last input to the decide command
 	lines []string
 	mute  bool
 	quiet bool
 }
 
-// NewStory returns an empty scenario. quiet disables the output, which is faster.
-func NewStory(opt Options, quiet bool) *Story { return &Story{opt: opt, quiet: quiet} }
+// NewScenario returns an empty scenario. quiet disables the output, which is faster.
+func NewScenario(opt Options, quiet bool) *Scenario { return &Scenario{opt: opt, quiet: quiet} }
 
 // World returns the scenario's world, or nil before the cluster command.
-func (s *Story) World() *World { return s.w }
+func (s *Scenario) World() *World { return s.w }
 
 // Do runs one command. An error means that the command is invalid; it says nothing about the command's effects.
-func (s *Story) Do(command string) (err error) {
+func (s *Scenario) Do(command string) (err error) {
 	defer func() {
 		switch r := recover().(type) {
 		case nil:
@@ -47,7 +47,7 @@ func (s *Story) Do(command string) (err error) {
 }
 
 // block runs the commands of one block and returns their output.
-func (s *Story) block(commands []string) (string, error) {
+func (s *Scenario) block(commands []string) (string, error) {
 	s.lines = nil
 	if member, ok := strings.CutPrefix(commands[0], "decide "); ok {
 		return s.decide(member, strings.Join(commands[1:], "\n"))
@@ -64,23 +64,23 @@ func (s *Story) block(commands []string) (string, error) {
 }
 
 // decide runs the policy on a member's recorded input.
-func (s *Story) decide(member, changes string) (string, error) {
-	q, err := s.asked[member].Next(changes)
+func (s *Scenario) decide(member, changes string) (string, error) {
+	q, err := s.asked[member].Apply(changes)
 	if err != nil {
 		return "", fmt.Errorf("decide %s: %w", member, err)
 	}
 	if s.asked == nil {
-		s.asked = map[string]policy.Question{}
+		s.asked = map[string]policy.Input{}
 	}
 	s.asked[member] = q
-	return q.Answer().String() + "\n", nil
+	return q.Decide().String() + "\n", nil
 }
 
-func (s *Story) print(format string, args ...any) {
+func (s *Scenario) print(format string, args ...any) {
 	s.lines = append(s.lines, fmt.Sprintf(format, args...))
 }
 
-func (s *Story) command(name string) func(*arguments) {
+func (s *Scenario) command(name string) func(*arguments) {
 	switch {
 	case name == "model":
 		return s.model
@@ -99,7 +99,7 @@ func (s *Story) command(name string) func(*arguments) {
 
 // cluster creates the world. `cluster a b c` runs until a is the leader and the others stream; `cluster empty a b c`
 // only starts them. The suffix :patroni makes a Patroni member. Arguments such as ttl=30 set the dynamic configuration.
-func (s *Story) cluster(a *arguments) {
+func (s *Scenario) cluster(a *arguments) {
 	opt := s.opt
 	if !s.quiet {
 		opt.Out = func(line string) {
@@ -135,29 +135,29 @@ func (s *Story) cluster(a *arguments) {
 	odds := s.w.opt.Net
 	s.w.opt.Net.LoseReply, s.w.opt.Net.LoseRequest, s.w.opt.Net.Late = 0, 0, 0
 	defer func() { s.w.opt.Net = odds }()
-	if !s.w.Grow() {
+	if !s.w.Bootstrap() {
 		panic(commandError{fmt.Errorf("the cluster does not come up:\n%s", s.w.Status())})
 	}
 	s.w.zero = s.w.now
 }
 
 // model sets the model's parameters, which a simulation derives from its seed. It must precede the cluster command.
-func (s *Story) model(a *arguments) {
+func (s *Scenario) model(a *arguments) {
 	o := &s.opt
 	spans := map[string]*time.Duration{
 		"latency": &o.Net.Latency, "jitter": &o.Net.Jitter, "late-by": &o.Net.LateBy, "fence-lag": &o.FenceLag,
-		"writes": &o.Writes, "slack": &o.SessionSlack, "hold": &o.Hold, "return": &o.Return,
+		"writes": &o.Writes, "slack": &o.SessionSlack, "hold": &o.DrainTime, "return": &o.AgentGracePeriod,
 	}
 	odds := map[string]*float64{"lose-request": &o.Net.LoseRequest, "lose-reply": &o.Net.LoseReply, "late": &o.Net.Late}
 	for a.more() {
 		k, v, _ := strings.Cut(a.next(), "=")
 		switch {
 		case k == "dishonest":
-			o.Dishonest = true
+			o.EarlyExpiry = true
 		case k == "follows":
-			o.Follows = true
+			o.WatchCache = true
 		case k == "mistake":
-			o.Mistake = Mistake(strings.ReplaceAll(v, "_", " "))
+			o.Bug = Bug(strings.ReplaceAll(v, "_", " "))
 		case k == "seed":
 			o.Rand = rand.New(rand.NewPCG(must(strconv.ParseUint(v, 10, 64)), worldStream))
 		case spans[k] != nil:
@@ -174,9 +174,9 @@ func (s *Story) model(a *arguments) {
 // worldStream separates the model's random stream from the schedule's, which uses the same seed.
 const worldStream = 0x6d6f64656c
 
-// Grow starts the first node, waits until it is the primary, starts the others, and waits until they stream. It reports
+// Bootstrap starts the first node, waits until it is the primary, starts the others, and waits until they stream. It reports
 // whether the cluster became healthy.
-func (w *World) Grow() bool {
+func (w *World) Bootstrap() bool {
 	w.nodes[0].Start()
 	first := w.nodes[0]
 	if !w.RunUntil(2*time.Minute, func() bool { return first.Writable() }) {
@@ -190,7 +190,7 @@ func (w *World) Grow() bool {
 	return ok && w.Healthy()
 }
 
-func (s *Story) timeCommands() map[string]func(*arguments) {
+func (s *Scenario) timeCommands() map[string]func(*arguments) {
 	return map[string]func(*arguments){
 		"run": func(a *arguments) {
 			d := a.span()
@@ -210,7 +210,7 @@ func (s *Story) timeCommands() map[string]func(*arguments) {
 }
 
 // tick runs one HA cycle of the named agents, or of all agents.
-func (s *Story) tick(words *arguments) {
+func (s *Scenario) tick(words *arguments) {
 	s.w.hold(true)
 	for _, n := range words.nodes() {
 		a := n.agent
@@ -228,7 +228,7 @@ func (s *Story) tick(words *arguments) {
 }
 
 // stabilize runs until there has been no output for 12 seconds, for at most two minutes.
-func (s *Story) stabilize(*arguments) {
+func (s *Scenario) stabilize(*arguments) {
 	w := s.w
 	w.hold(false)
 	w.quiet = w.now
@@ -239,7 +239,7 @@ func (s *Story) stabilize(*arguments) {
 
 // calm ends all faults: it heals the network, starts stopped processes, and reverts tags, requests and configuration
 // changes.
-func (s *Story) calm(*arguments) {
+func (s *Scenario) calm(*arguments) {
 	w := s.w
 	w.opt.Net.LoseReply, w.opt.Net.LoseRequest, w.opt.Net.Late = 0, 0, 0
 	for _, n := range w.nodes {
@@ -262,7 +262,7 @@ func (s *Story) calm(*arguments) {
 
 // settle runs until the cluster is healthy. Exceeding the given time violates L1, unless a Patroni member was promoted
 // or only deadlocked Patroni members are left. With Patroni members, only safety is guaranteed (docs/safety.md).
-func (s *Story) settle(a *arguments) {
+func (s *Scenario) settle(a *arguments) {
 	w, d := s.w, a.span()
 	w.hold(false)
 	switch {

@@ -179,7 +179,7 @@ func (s *storeClient) updateCache(now storeState) {
 
 // Followed implements dcs.Follower.
 func (s *storeClient) Followed() (dcs.Snapshot, time.Duration, bool) {
-	if !s.a.w.opt.Follows || s.cached.revision == 0 {
+	if !s.a.w.opt.WatchCache || s.cached.revision == 0 {
 		return dcs.Snapshot{}, 0, false
 	}
 	s.seen.observe(s.cached.Snapshot, s.a.n.w.record, s.a.n.clock())
@@ -281,8 +281,8 @@ func (s *storeClient) OpenSession(ctx context.Context, ttl time.Duration) (dcs.S
 
 // Limits implements ha.Store.
 func (s *storeClient) Limits() (l dcs.Limits) {
-	if s.a.w.opt.Follows {
-		l.RestfulTTL = time.Minute
+	if s.a.w.opt.WatchCache {
+		l.PreferredTTL = time.Minute
 	}
 	return l
 }

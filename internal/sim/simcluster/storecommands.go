@@ -12,7 +12,7 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
-func (s *Story) storeCommands() map[string]func(*arguments) {
+func (s *Scenario) storeCommands() map[string]func(*arguments) {
 	return map[string]func(*arguments){
 		"switchover": func(a *arguments) { s.w.request(a.next(), a.last(), 0) },
 		"failover":   func(a *arguments) { s.w.request("", a.next(), 0) },
@@ -101,7 +101,7 @@ func (w *World) rawConfig() map[string]any {
 // defaults returns the configuration that a node uses until it has read one.
 func (w *World) defaults() cluster.Dynamic { return cluster.ParseDynamic(w.rawConfig()) }
 
-func (s *Story) showStore(*arguments) {
+func (s *Scenario) showStore(*arguments) {
 	for _, it := range s.w.store.items {
 		bound := ""
 		if it.Session != "" {

@@ -73,15 +73,15 @@ func situations() []situation {
 }
 
 // begin runs the scenario that sets up the situation.
-func (s situation) begin(t *testing.T) *Story {
+func (s situation) begin(t *testing.T) *Scenario {
 	t.Helper()
-	play := NewStory(Options{}, true)
+	play := NewScenario(Options{}, true)
 	t.Cleanup(func() { play.World().Close() })
 	s.do(t, play, s.story)
 	return play
 }
 
-func (situation) do(t *testing.T, play *Story, commands string) {
+func (situation) do(t *testing.T, play *Scenario, commands string) {
 	t.Helper()
 	for c := range strings.SplitSeq(commands, ";") {
 		require.NoError(t, play.Do(strings.TrimSpace(c)))
@@ -89,7 +89,7 @@ func (situation) do(t *testing.T, play *Story, commands string) {
 }
 
 // lose makes the members fail.
-func (s situation) lose(t *testing.T, play *Story) {
+func (s situation) lose(t *testing.T, play *Scenario) {
 	t.Helper()
 	for name := range strings.FieldsSeq(s.lost) {
 		if name != ha.LostStore {

@@ -23,25 +23,25 @@ type Options struct {
 	Out func(line string)
 	// Decide, if not nil, replaces policy.Decide.
 	Decide func(policy.View, policy.Config) policy.Decision
-	// Mistake disables one safety mechanism.
-	Mistake Mistake
+	// Bug disables one safety mechanism.
+	Bug Bug
 	// Net describes the network for requests to the DCS and between members.
 	Net Net
 	// FenceLag is the maximum delay of signals from the guard and the kernel. It must not exceed MaxFenceLag, so that
 	// fencing, the kernel timer and a new guard's cleanup all finish within lease.FenceBound.
 	FenceLag time.Duration
-	// Return is how long a guard waits for a new agent after one was killed (fence.await_agent). If it is 0, the guard
+	// AgentGracePeriod is how long a guard waits for a new agent after one was killed (fence.await_agent). If it is 0, the guard
 	// waits until the lease expires.
-	Return time.Duration
-	// Hold is how long clients take to drain before a demotion (ha.Config.BeforeDemotion). 0 disables draining.
-	Hold time.Duration
-	// Dishonest indicates that the DCS may expire sessions early or operators may delete the leader key. The resulting
+	AgentGracePeriod time.Duration
+	// DrainTime is how long clients take to drain before a demotion (ha.Config.BeforeDemotion). 0 disables draining.
+	DrainTime time.Duration
+	// EarlyExpiry indicates that the DCS may expire sessions early or operators may delete the leader key. The resulting
 	// actions of Patroni members are not violations ("What stays open" in docs/safety.md).
-	Dishonest bool
+	EarlyExpiry bool
 	// SessionSlack is how long after its ttl the DCS expires a session.
 	SessionSlack time.Duration
-	// Follows makes the DCS client serve a watch cache and prefer long sessions, like the Kubernetes backend.
-	Follows bool
+	// WatchCache makes the DCS client serve a watch cache and prefer long sessions, like the Kubernetes backend.
+	WatchCache bool
 	// Writes is the approximate interval between client writes to each primary. If it is 0, only the write command
 	// writes.
 	Writes time.Duration

@@ -102,7 +102,7 @@ func (c *Cluster) SecureAddr(i int) string { return c.Members[i].Addrs[secure] }
 func (c *Cluster) Leader() int {
 	c.T.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(),
-		process.Patience) // the test's context is canceled before cleanup
+		process.ReadyTimeout) // the test's context is canceled before cleanup
 	defer cancel()
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
@@ -121,7 +121,7 @@ func (c *Cluster) Leader() int {
 		}
 		select {
 		case <-ctx.Done():
-			c.T.Fatalf("consulserver: no leader within %v; the servers say %v", process.Patience, votes)
+			c.T.Fatalf("consulserver: no leader within %v; the servers say %v", process.ReadyTimeout, votes)
 		case <-tick.C:
 		}
 	}

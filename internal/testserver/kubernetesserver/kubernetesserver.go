@@ -122,7 +122,7 @@ func (c *Cluster) Try(method, path string, body, into any) error {
 		path = "/api/v1/" + path
 	}
 	ctx, cancel := context.WithTimeout(context.Background(),
-		process.Patience) // the test's context is canceled before cleanup
+		process.ReadyTimeout) // the test's context is canceled before cleanup
 	defer cancel()
 	return c.ask(ctx, method, c.URLs()[0]+path, body, into)
 }
@@ -130,7 +130,7 @@ func (c *Cluster) Try(method, path string, body, into any) error {
 // Text sends a GET request as Admin to a server and returns the response body.
 func (c *Cluster) Text(i int, path string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(),
-		process.Patience) // the test's context is canceled before cleanup
+		process.ReadyTimeout) // the test's context is canceled before cleanup
 	defer cancel()
 	answer, err := c.send(ctx, http.MethodGet, c.URLs()[i]+path, nil)
 	return string(answer), err

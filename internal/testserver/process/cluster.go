@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// Patience is the timeout for servers to become ready after a start or restart.
-const Patience = 60 * time.Second
+// ReadyTimeout is the timeout for servers to become ready after a start or restart.
+const ReadyTimeout = 60 * time.Second
 
 // Kind describes the servers of one DCS.
 type Kind struct {
@@ -91,7 +91,7 @@ func (c *Cluster) launch(m *Member) error {
 }
 
 func (c *Cluster) await(m *Member) error {
-	return m.Await(20*time.Millisecond, Patience, func(ctx context.Context) error { return c.kind.Ready(ctx, m) })
+	return m.Await(20*time.Millisecond, ReadyTimeout, func(ctx context.Context) error { return c.kind.Ready(ctx, m) })
 }
 
 // stop kills every server.

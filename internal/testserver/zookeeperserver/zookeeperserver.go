@@ -103,7 +103,7 @@ func (e *Ensemble) list(which int) []string {
 // Leader returns the index of the leader or standalone server. If there is none within a minute, it fails the test and
 // returns -1.
 func (e *Ensemble) Leader() int {
-	for end := time.Now().Add(process.Patience); time.Now().Before(end); <-time.After(50 * time.Millisecond) {
+	for end := time.Now().Add(process.ReadyTimeout); time.Now().Before(end); <-time.After(50 * time.Millisecond) {
 		for i, m := range e.Members {
 			if mode := modeOf(m); mode == "leader" || mode == "standalone" {
 				return i

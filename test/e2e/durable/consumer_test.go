@@ -49,7 +49,7 @@ func newConsumer(c *rig.Cluster) *consumer {
 				s.mu.Lock()
 				s.open = nil
 				s.mu.Unlock()
-				rig.Pause(s.ctx, refused)
+				rig.Sleep(s.ctx, refused)
 			}
 		}
 	})
@@ -67,7 +67,7 @@ func (s *consumer) session() error {
 	if err != nil {
 		return err
 	}
-	defer hangUp(conn)
+	defer closeConn(conn)
 	if err := s.recognise(conn); err != nil {
 		return err
 	}

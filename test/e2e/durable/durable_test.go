@@ -17,8 +17,8 @@ import (
 	"github.com/pgregent/pgregent/test/e2e/rig"
 )
 
-// field is a cluster under load.
-type field struct {
+// testbed is a cluster under load.
+type testbed struct {
 	t       *testing.T
 	c       *rig.Cluster
 	load    *load
@@ -53,7 +53,7 @@ func TestNothingIsLost(t *testing.T) {
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
-			f := newField(t, os.Getenv("DAEMON") == "patroni", modes[name])
+			f := newTestbed(t, os.Getenv("DAEMON") == "patroni", modes[name])
 			t.Logf("SEED=%d", seed)
 			for round := i; round < rounds; round += len(names) {
 				f.round(round, rand.New(rand.NewPCG(seed, uint64(round))))
@@ -64,7 +64,7 @@ func TestNothingIsLost(t *testing.T) {
 }
 
 // finish stops the load and checks all acknowledged and read rows.
-func (f *field) finish() {
+func (f *testbed) finish() {
 	f.t.Helper()
 	f.load.stop()
 	f.load.tally()
@@ -74,8 +74,8 @@ func (f *field) finish() {
 	f.control()
 }
 
-func newField(t *testing.T, patroni bool, mode string) *field {
-	f := &field{t: t, patroni: patroni, ttl: 8 * time.Second, counts: map[string]int{}, absent: map[int]absent{}}
+func newTestbed(t *testing.T, patroni bool, mode string) *testbed {
+	f := &testbed{t: t, patroni: patroni, ttl: 8 * time.Second, counts: map[string]int{}, absent: map[int]absent{}}
 	times := "\n    ttl: 8\n    loop_wait: 2\n    retry_timeout: 3"
 	if f.patroni {
 		f.ttl = 20 * time.Second // Patroni's minimum
@@ -95,7 +95,7 @@ func newField(t *testing.T, patroni bool, mode string) *field {
 	_, err = conn.Exec(t.Context(), `create role app login password 'super-secret'; create table acked(id bigint primary key);
 		grant select, insert on acked to app`).ReadAll()
 	require.NoError(t, err)
-	hangUp(conn)
+	closeConn(conn)
 	f.load = newLoad(f.c)
 	t.Cleanup(f.load.abort)
 	f.awaitWell()
@@ -104,14 +104,14 @@ func newField(t *testing.T, patroni bool, mode string) *field {
 }
 
 // program configures a node to run the daemon that DAEMON selects.
-func (f *field) program(n *rig.Node) {
+func (f *testbed) program(n *rig.Node) {
 	if f.patroni {
 		n.RunPatroni()
 	}
 }
 
 // awaitWell waits until the cluster is healthy, has a synchronous standby, and accepts writes.
-func (f *field) awaitWell() time.Duration {
+func (f *testbed) awaitWell() time.Duration {
 	f.t.Helper()
 	began := time.Now()
 	f.c.AwaitHealthy(3 * time.Minute)
@@ -122,7 +122,7 @@ func (f *field) awaitWell() time.Duration {
 }
 
 // synchronous reports whether there is a synchronous standby.
-func (f *field) synchronous() bool {
+func (f *testbed) synchronous() bool {
 	_, body := f.c.Nodes[0].Get("/cluster")
 	members, _ := body["members"].([]any)
 	return slices.ContainsFunc(members, func(m any) bool {
@@ -132,36 +132,36 @@ func (f *field) synchronous() bool {
 }
 
 // round injects one fault, possibly kills the leader, and waits for recovery.
-func (f *field) round(number int, dice *rand.Rand) {
+func (f *testbed) round(number int, rng *rand.Rand) {
 	f.t.Helper()
 	all := slices.DeleteFunc(faults(), func(one fault) bool { return one.own && f.patroni })
-	what, leader, from := pick(dice, all), f.c.Leader(), f.load.next()
+	what, leader, from := pick(rng, all), f.c.Leader(), f.load.next()
 	require.NotNil(f.t, leader)
 	n := leader
-	if what.lasts && dice.IntN(2) == 0 || what.own {
-		n = pick(dice, f.c.Nodes)
+	if what.lasts && rng.IntN(2) == 0 || what.own {
+		n = pick(rng, f.c.Nodes)
 	}
 	f.notes = []string{time.Now().Format("15:04:05.000"), n.Name}
 	if n == leader {
 		f.notes = append(f.notes, "the leader")
 	}
-	name, lasts, before := what.name, time.Duration(0), rig.Between(dice, 0, 2*time.Second)
+	name, lasts, before := what.name, time.Duration(0), rig.RandomDuration(rng, 0, 2*time.Second)
 	if what.lasts {
-		lasts = rig.Between(dice, 0, f.ttl+f.ttl/2)
-		before = rig.Between(dice, 0, lasts+1)
+		lasts = rig.RandomDuration(rng, 0, f.ttl+f.ttl/2)
+		before = rig.RandomDuration(rng, 0, lasts+1)
 	}
-	what.begin(f, n, dice)
-	if dice.IntN(2) == 0 {
+	what.begin(f, n, rng)
+	if rng.IntN(2) == 0 {
 		name += " + leader lost"
-		rig.Pause(context.Background(), before)
+		rig.Sleep(context.Background(), before)
 		if l := f.c.Leader(); l != nil {
 			leader = l
 		}
 		leader.Lose()
 		f.notes = append(f.notes, fmt.Sprintf("%s lost after %v", leader.Name, before.Round(time.Millisecond)))
-		lasts = max(lasts-before, rig.Between(dice, 0, f.ttl+f.ttl/2))
+		lasts = max(lasts-before, rig.RandomDuration(rng, 0, f.ttl+f.ttl/2))
 	}
-	rig.Pause(context.Background(), lasts)
+	rig.Sleep(context.Background(), lasts)
 	f.heal()
 	healed := f.awaitWell()
 	f.counts[name]++
@@ -174,7 +174,7 @@ func (f *field) round(number int, dice *rand.Rand) {
 }
 
 // check records the rows that are missing on a node, starting at the ID from.
-func (f *field) check(n *rig.Node, from int) {
+func (f *testbed) check(n *rig.Node, from int) {
 	f.t.Helper()
 	var gone []absent
 	err := fmt.Errorf("nobody leads")
@@ -201,7 +201,7 @@ func (f *field) check(n *rig.Node, from int) {
 	}
 }
 
-func (f *field) clock(ms int32) string {
+func (f *testbed) clock(ms int32) string {
 	if ms == 0 {
 		return "no time"
 	}
@@ -209,7 +209,7 @@ func (f *field) clock(ms int32) string {
 }
 
 // everywhere checks all rows on all nodes.
-func (f *field) everywhere() {
+func (f *testbed) everywhere() {
 	f.t.Helper()
 	f.awaitReplay()
 	for _, n := range f.c.Nodes {
@@ -218,7 +218,7 @@ func (f *field) everywhere() {
 }
 
 // awaitReplay waits until every standby has replayed what the primary has written.
-func (f *field) awaitReplay() {
+func (f *testbed) awaitReplay() {
 	f.t.Helper()
 	f.c.AwaitHealthy(time.Minute)
 	end := ask(f.t, f.c.Leader(), "select pg_current_wal_lsn()")
@@ -234,14 +234,14 @@ func ask(t *testing.T, n *rig.Node, query string) string {
 	t.Helper()
 	conn, err := superuser(t.Context(), n)
 	require.NoError(t, err)
-	defer hangUp(conn)
+	defer closeConn(conn)
 	results, err := conn.Exec(t.Context(), query).ReadAll()
 	require.NoError(t, err)
 	return string(results[0].Rows[0][0])
 }
 
 // control is the positive control: it deletes a row and checks that the loss is detected.
-func (f *field) control() {
+func (f *testbed) control() {
 	f.t.Helper()
 	id := ask(f.t, f.c.Leader(), "delete from acked where id = (select min(id) from acked) returning id")
 	gone, err := f.load.missing(f.t.Context(), f.c.Leader(), 1)
@@ -251,7 +251,7 @@ func (f *field) control() {
 }
 
 // summary formats the final report.
-func (f *field) summary() string {
+func (f *testbed) summary() string {
 	lost, seen := 0, 0
 	for _, a := range f.absent {
 		if a.acked != 0 {

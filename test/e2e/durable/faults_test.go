@@ -18,34 +18,34 @@ type fault struct {
 	name  string
 	own   bool // applies to pgregent only
 	lasts bool // persists until heal
-	begin func(f *field, n *rig.Node, dice *rand.Rand)
+	begin func(f *testbed, n *rig.Node, rng *rand.Rand)
 }
 
 // faults returns the faults to choose from.
 func faults() []fault {
 	return []fault{
-		{name: "machine lost", lasts: true, begin: func(_ *field, n *rig.Node, _ *rand.Rand) { n.Lose() }},
-		{name: "two leaders lost", lasts: true, begin: (*field).loseTwo},
-		{name: "postmaster killed", begin: func(_ *field, n *rig.Node, _ *rand.Rand) {
+		{name: "machine lost", lasts: true, begin: func(_ *testbed, n *rig.Node, _ *rand.Rand) { n.Lose() }},
+		{name: "two leaders lost", lasts: true, begin: (*testbed).loseTwo},
+		{name: "postmaster killed", begin: func(_ *testbed, n *rig.Node, _ *rand.Rand) {
 			signal(syscall.SIGKILL, n.Postmaster())
 		}},
-		{name: "agent killed", lasts: true, begin: func(_ *field, n *rig.Node, _ *rand.Rand) { n.Kill() }},
-		{name: "agent frozen", lasts: true, begin: func(_ *field, n *rig.Node, _ *rand.Rand) {
+		{name: "agent killed", lasts: true, begin: func(_ *testbed, n *rig.Node, _ *rand.Rand) { n.Kill() }},
+		{name: "agent frozen", lasts: true, begin: func(_ *testbed, n *rig.Node, _ *rand.Rand) {
 			signal(syscall.SIGSTOP, n.Cmd.Process.Pid)
 		}},
-		{name: "guard killed", own: true, begin: func(_ *field, n *rig.Node, _ *rand.Rand) {
+		{name: "guard killed", own: true, begin: func(_ *testbed, n *rig.Node, _ *rand.Rand) {
 			signal(syscall.SIGKILL, n.Guards()...)
 		}},
-		{name: "guard frozen", own: true, lasts: true, begin: func(_ *field, n *rig.Node, _ *rand.Rand) {
+		{name: "guard frozen", own: true, lasts: true, begin: func(_ *testbed, n *rig.Node, _ *rand.Rand) {
 			signal(syscall.SIGSTOP, n.Guards()...)
 		}},
-		{name: "store frozen", lasts: true, begin: func(f *field, _ *rig.Node, _ *rand.Rand) {
+		{name: "store frozen", lasts: true, begin: func(f *testbed, _ *rig.Node, _ *rand.Rand) {
 			rig.FreezeAll(f.c.Store)
 		}},
-		{name: "standby cut off", lasts: true, begin: (*field).cut},
-		{name: "member exchanged", begin: (*field).exchange},
-		{name: "settings changed", begin: (*field).change},
-		{name: "switchover", begin: func(_ *field, n *rig.Node, _ *rand.Rand) {
+		{name: "standby cut off", lasts: true, begin: (*testbed).cut},
+		{name: "member exchanged", begin: (*testbed).exchange},
+		{name: "settings changed", begin: (*testbed).change},
+		{name: "switchover", begin: func(_ *testbed, n *rig.Node, _ *rand.Rand) {
 			n.Post("/switchover", fmt.Sprintf(`{"leader":%q}`, n.Name))
 		}},
 	}
@@ -60,7 +60,7 @@ func signal(s syscall.Signal, pids ...int) {
 }
 
 // loseTwo kills the leader, and then its successor as soon as that has acknowledged a write.
-func (f *field) loseTwo(_ *rig.Node, dice *rand.Rand) {
+func (f *testbed) loseTwo(_ *rig.Node, rng *rand.Rand) {
 	first := f.c.Leader()
 	if first == nil {
 		return
@@ -71,7 +71,7 @@ func (f *field) loseTwo(_ *rig.Node, dice *rand.Rand) {
 	if !rig.Await(3*f.ttl, func() bool { return f.load.count() > acked+sessions }) {
 		return // strict mode with no standby left
 	}
-	rig.Pause(f.t.Context(), rig.Between(dice, 0, time.Second))
+	rig.Sleep(f.t.Context(), rig.RandomDuration(rng, 0, time.Second))
 	if next := f.c.Leader(); next != nil {
 		next.Lose()
 		f.notes = append(f.notes, "then "+next.Name)
@@ -79,15 +79,15 @@ func (f *field) loseTwo(_ *rig.Node, dice *rand.Rand) {
 }
 
 // cut interrupts replication to a standby by suspending its WAL receiver. The node still reaches the DCS and its peers.
-func (f *field) cut(n *rig.Node, dice *rand.Rand) {
+func (f *testbed) cut(n *rig.Node, rng *rand.Rand) {
 	if n.Primary() {
-		n = pick(dice, f.c.Others(n))
+		n = pick(rng, f.c.Others(n))
 	}
 	signal(syscall.SIGSTOP, n.Receiver())
 }
 
 // exchange adds a member and permanently removes a replica.
-func (f *field) exchange(leader *rig.Node, dice *rand.Rand) {
+func (f *testbed) exchange(leader *rig.Node, rng *rand.Rand) {
 	f.added++
 	n := f.c.Add(fmt.Sprintf("pg%d", len(f.c.Nodes)+f.added))
 	f.program(n)
@@ -98,7 +98,7 @@ func (f *field) exchange(leader *rig.Node, dice *rand.Rand) {
 	if l := f.c.Leader(); l != nil {
 		leader = l
 	}
-	gone := pick(dice, f.c.Others(leader))
+	gone := pick(rng, f.c.Others(leader))
 	gone.Lose()
 	_ = os.RemoveAll(gone.Data)
 	f.c.Nodes = slices.DeleteFunc(f.c.Nodes, func(o *rig.Node) bool { return o == gone })
@@ -106,9 +106,9 @@ func (f *field) exchange(leader *rig.Node, dice *rand.Rand) {
 }
 
 // change picks a random synchronous_mode and synchronous_node_count.
-func (f *field) change(_ *rig.Node, dice *rand.Rand) {
-	mode := pick(dice, []string{`"quorum"`, `true`})
-	body := fmt.Sprintf(`{"synchronous_mode":%s,"synchronous_node_count":%d}`, mode, 1+dice.IntN(len(f.c.Nodes)-1))
+func (f *testbed) change(_ *rig.Node, rng *rand.Rand) {
+	mode := pick(rng, []string{`"quorum"`, `true`})
+	body := fmt.Sprintf(`{"synchronous_mode":%s,"synchronous_node_count":%d}`, mode, 1+rng.IntN(len(f.c.Nodes)-1))
 	f.notes = append(f.notes, body)
 	rig.Await(20*time.Second, func() bool {
 		return slices.ContainsFunc(f.c.Nodes, func(n *rig.Node) bool {
@@ -128,7 +128,7 @@ func (f *field) change(_ *rig.Node, dice *rand.Rand) {
 }
 
 // heal undoes every fault: it resumes frozen processes and restarts dead ones.
-func (f *field) heal() {
+func (f *testbed) heal() {
 	rig.ThawAll(f.c.Store)
 	for _, n := range f.c.Nodes {
 		signal(syscall.SIGCONT, n.Processes()...)

@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	sessions = 20                     // concurrent writers
-	refused  = 100 * time.Millisecond // retry delay while there is no primary
-	glance   = 5 * time.Millisecond   // polling interval of the reader
-	again    = 2000                   // rows that the reader rereads after reconnecting
+	sessions     = 20                     // concurrent writers
+	refused      = 100 * time.Millisecond // retry delay while there is no primary
+	readInterval = 5 * time.Millisecond   // polling interval of the reader
+	again        = 2000                   // rows that the reader rereads after reconnecting
 )
 
 // row is what the clients observed about a row. Its ID is its index. Times are milliseconds since the load started; 0
@@ -91,13 +91,13 @@ func (l *load) repeat(do func(conn *pgconn.PgConn, warned *bool) error) {
 		warned := false
 		conn, err := connect(l.hard, address, &warned)
 		if err != nil {
-			rig.Pause(l.soft, refused)
+			rig.Sleep(l.soft, refused)
 			continue
 		}
 		for err == nil && l.soft.Err() == nil {
 			err = do(conn, &warned)
 		}
-		hangUp(conn)
+		closeConn(conn)
 	}
 }
 
@@ -112,7 +112,7 @@ func connect(ctx context.Context, address string, warned *bool) (*pgconn.PgConn,
 	return pgconn.ConnectConfig(ctx, config)
 }
 
-func hangUp(conn *pgconn.PgConn) {
+func closeConn(conn *pgconn.PgConn) {
 	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 	defer cancel()
 	_ = conn.Close(ctx)
@@ -187,7 +187,7 @@ func (l *load) read() {
 		}
 		l.mu.Unlock()
 		from = settled
-		rig.Pause(l.soft, glance)
+		rig.Sleep(l.soft, readInterval)
 		return nil
 	})
 }
@@ -260,7 +260,7 @@ func (l *load) missing(ctx context.Context, n *rig.Node, from int) ([]absent, er
 	if err != nil {
 		return nil, err
 	}
-	defer hangUp(conn)
+	defer closeConn(conn)
 	if err := each(ctx, conn, fmt.Sprintf("select id from acked where id >= %d", from), func(id int) {
 		if id-from < len(want) {
 			want[id-from] = row{}

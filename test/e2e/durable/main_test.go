@@ -35,4 +35,4 @@ func number(t *testing.T, name string, otherwise int) int {
 }
 
 // pick returns a random element.
-func pick[T any](dice *rand.Rand, all []T) T { return all[dice.IntN(len(all))] }
+func pick[T any](rng *rand.Rand, all []T) T { return all[rng.IntN(len(all))] }

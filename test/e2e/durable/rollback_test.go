@@ -24,7 +24,7 @@ func TestRollbackLosesNothing(t *testing.T) {
 	}
 	for i, mode := range modes {
 		t.Run(mode.name, func(t *testing.T) {
-			f := newField(t, false, mode.config)
+			f := newTestbed(t, false, mode.config)
 			t.Logf("SEED=%d", seed)
 			for round := i; round < rounds; round += len(modes) {
 				f.rollBack(round, rand.New(rand.NewPCG(seed, uint64(round))))
@@ -35,26 +35,26 @@ func TestRollbackLosesNothing(t *testing.T) {
 }
 
 // rollBack is one round of TestRollbackLosesNothing.
-func (f *field) rollBack(round int, dice *rand.Rand) {
+func (f *testbed) rollBack(round int, rng *rand.Rand) {
 	f.t.Helper()
 	f.awaitWell()
 	from := f.load.next()
 	n, name := f.c.Leader(), "primary"
-	if dice.IntN(3) == 0 {
-		n, name = pick(dice, f.c.Others(n)), "standby"
+	if rng.IntN(3) == 0 {
+		n, name = pick(rng, f.c.Others(n)), "standby"
 	}
 	snapshot := n.Snapshot()
 	// The snapshot suspends PostgreSQL, which can cost a standby its place in synchronous_standby_names.
 	f.awaitWell()
-	age := rig.Between(dice, 0, pick(dice, []time.Duration{300 * time.Millisecond, 5 * time.Second}))
-	rig.Pause(f.t.Context(), age)
-	if dice.IntN(2) == 0 {
+	age := rig.RandomDuration(rng, 0, pick(rng, []time.Duration{300 * time.Millisecond, 5 * time.Second}))
+	rig.Sleep(f.t.Context(), age)
+	if rng.IntN(2) == 0 {
 		name += ": data directory rolled back"
 		snapshot.RollBackData()
 	} else {
 		name += ": machine rolled back"
 		snapshot.RollBackMachine()
-		rig.Pause(f.t.Context(), rig.Between(dice, 0, 2*time.Second))
+		rig.Sleep(f.t.Context(), rig.RandomDuration(rng, 0, 2*time.Second))
 		n.Start()
 	}
 	healed := f.awaitWell()

@@ -78,9 +78,9 @@ func (f *reading) snapshot() {
 	}
 	if conn, err := superuser(f.t.Context(), leader); err == nil {
 		_, _ = conn.Exec(f.t.Context(), "checkpoint").ReadAll()
-		hangUp(conn)
+		closeConn(conn)
 	}
-	rig.Pause(f.t.Context(), 500*time.Millisecond)
+	rig.Sleep(f.t.Context(), 500*time.Millisecond)
 }
 
 // ready reports whether the consumer could resume on a member.
@@ -148,7 +148,7 @@ func (f *reading) loseStandby() {
 		} else {
 			signal(syscall.SIGSTOP, standbys[i].Receiver())
 		}
-		rig.Pause(f.t.Context(), 100*time.Millisecond) // ignore data that was already in transit
+		rig.Sleep(f.t.Context(), 100*time.Millisecond) // ignore data that was already in transit
 		end := f.end()
 		took := rig.Eventually(f.t, 2*time.Minute, "the consumer goes on", func() bool { return f.consumer.reached(end) })
 		f.t.Logf("a standby %s: the consumer goes on after %v", what, took.Round(time.Millisecond))
@@ -168,7 +168,7 @@ func (f *reading) loseLast(leader *rig.Node) {
 		receivers = append(receivers, n.Receiver())
 	}
 	signal(syscall.SIGSTOP, receivers...)
-	rig.Pause(f.t.Context(), 100*time.Millisecond)
+	rig.Sleep(f.t.Context(), 100*time.Millisecond)
 	end, patience := f.end(), 10*time.Second
 	if f.native { // the consumer will not receive these commits
 		patience = 300 * time.Millisecond

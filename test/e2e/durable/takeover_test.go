@@ -36,7 +36,7 @@ func TestTakeOver(t *testing.T) {
 			continue
 		}
 		t.Run(mode.name, func(t *testing.T) {
-			f := newField(t, true, mode.settings)
+			f := newTestbed(t, true, mode.settings)
 			f.standbys = mode.standbys
 			w := f.watchVotes()
 			f.handOver(false, true)
@@ -51,7 +51,7 @@ func TestTakeOver(t *testing.T) {
 }
 
 // handOver switches the replicas to the other daemon. If the leader is switched too, it is last, after a switchover.
-func (f *field) handOver(patroni, all bool) {
+func (f *testbed) handOver(patroni, all bool) {
 	f.t.Helper()
 	old := f.c.Leader()
 	for _, n := range f.c.Others(old) {
@@ -68,7 +68,7 @@ func (f *field) handOver(patroni, all bool) {
 }
 
 // swap switches a replica to the other daemon and checks that clients are unaffected.
-func (f *field) swap(n *rig.Node, patroni bool) {
+func (f *testbed) swap(n *rig.Node, patroni bool) {
 	f.t.Helper()
 	if n.IsPatroni() == patroni {
 		return
@@ -79,7 +79,7 @@ func (f *field) swap(n *rig.Node, patroni bool) {
 	}
 	f.load.silence()
 	began := time.Now()
-	f.swapped = n.HandTo(program)
+	f.swapped = n.SwitchDaemon(program)
 	silence := f.load.silence()
 	f.t.Logf("%s is run by %s after %v, at most %v without a write", n.Name, runs(n),
 		time.Since(began).Round(time.Millisecond), silence.Round(time.Millisecond))
@@ -94,11 +94,11 @@ func runs(n *rig.Node) string {
 }
 
 // moveOn switches over to a synchronous standby.
-func (f *field) moveOn(old *rig.Node) {
+func (f *testbed) moveOn(old *rig.Node) {
 	f.t.Helper()
 	if _, err := f.c.Store.Get(lease.KeyLease); err != nil {
 		// The first lease can be acquired only after its absence was observed for a ttl.
-		rig.Pause(f.t.Context(), time.Until(f.swapped.Add(f.ttl+2*time.Second)))
+		rig.Sleep(f.t.Context(), time.Until(f.swapped.Add(f.ttl+2*time.Second)))
 	}
 	voters := f.awaitVotes().Voters
 	next := f.c.Others(old)[0]
@@ -118,7 +118,7 @@ func (f *field) moveOn(old *rig.Node) {
 }
 
 // awaitVotes waits until the sync key lists the expected number of synchronous standbys.
-func (f *field) awaitVotes() (v syncrep.Votes) {
+func (f *testbed) awaitVotes() (v syncrep.Votes) {
 	f.t.Helper()
 	f.awaitWell()
 	rig.Eventually(f.t, time.Minute, "all synchronous standbys vote", func() bool {
@@ -129,7 +129,7 @@ func (f *field) awaitVotes() (v syncrep.Votes) {
 }
 
 // votes returns the parsed sync key.
-func (f *field) votes() syncrep.Votes {
+func (f *testbed) votes() syncrep.Votes {
 	f.t.Helper()
 	key, err := f.c.Store.Get("sync")
 	require.NoError(f.t, err)
@@ -139,7 +139,7 @@ func (f *field) votes() syncrep.Votes {
 }
 
 // loseLeaders kills the leader in each mix of the two daemons. It starts and ends with Patroni on all members.
-func (f *field) loseLeaders() {
+func (f *testbed) loseLeaders() {
 	f.t.Helper()
 	for _, n := range f.c.Others(f.c.Leader()) {
 		f.swap(n, false)
@@ -158,14 +158,14 @@ func (f *field) loseLeaders() {
 }
 
 // loseLeader kills the leader's machine and checks that the promoted standby has every row.
-func (f *field) loseLeader() {
+func (f *testbed) loseLeader() {
 	f.t.Helper()
 	f.awaitVotes()
 	f.load.silence()
 	old, from := f.c.Leader(), f.load.next()
 	old.Lose()
 	votes, reached := f.votes(), map[string]int{}
-	rig.Pause(f.t.Context(), time.Second) // let the standbys write what they received
+	rig.Sleep(f.t.Context(), time.Second) // let the standbys write what they received
 	for _, n := range f.c.Others(old) {
 		at, err := strconv.Atoi(ask(f.t, n, "select pg_last_wal_receive_lsn() - '0/0'"))
 		require.NoError(f.t, err)
@@ -198,7 +198,7 @@ func (f *field) loseLeader() {
 }
 
 // forgive excludes the rows found missing so far from later checks.
-func (f *field) forgive() {
+func (f *testbed) forgive() {
 	f.load.mu.Lock()
 	defer f.load.mu.Unlock()
 	for id := range f.absent {

@@ -18,13 +18,13 @@ import (
 
 // votesWatch continuously checks that a commit acknowledged now would survive any promotion that the sync key allows.
 type votesWatch struct {
-	f      *field
+	f      *testbed
 	first  uint64         // initial version of the sync key
 	looks  int            // consistent samples of the key and synchronous_standby_names
 	unsafe map[string]int // violations, by the leader's daemon and cause
 }
 
-func (f *field) watchVotes() *votesWatch {
+func (f *testbed) watchVotes() *votesWatch {
 	f.t.Helper()
 	w := &votesWatch{f: f, unsafe: map[string]int{}}
 	w.first = w.past()[0].Version
@@ -35,7 +35,7 @@ func (f *field) watchVotes() *votesWatch {
 // past returns all versions of the sync key, oldest first.
 func (w *votesWatch) past() []rig.Key {
 	w.f.t.Helper()
-	all, err := rig.Past(w.f.c.Store, "sync")
+	all, err := rig.KeyHistory(w.f.c.Store, "sync")
 	require.NoError(w.f.t, err)
 	slices.Reverse(all)
 	return all
@@ -43,7 +43,7 @@ func (w *votesWatch) past() []rig.Key {
 
 // look compares the sync key with synchronous_standby_names, unless the key changed during the query.
 func (w *votesWatch) look(conn *pgconn.PgConn, _ *bool) error {
-	rig.Pause(w.f.load.soft, 20*time.Millisecond)
+	rig.Sleep(w.f.load.soft, 20*time.Millisecond)
 	key, err := w.f.c.Store.Get("sync")
 	if err != nil {
 		return nil // judge checks the key's history

@@ -103,7 +103,7 @@ func (f *testbed) measureFence(t *testing.T, harden, soften func(*testing.T, *ru
 	r := &run{testbed: f, old: leader, rng: newRand(t.Name())}
 	f.load.reset()
 	renewed := f.watchRenewals()
-	rig.Pause(context.Background(), loopWait+rig.Between(r.rng, 0, loopWait))
+	rig.Sleep(context.Background(), loopWait+rig.RandomDuration(r.rng, 0, loopWait))
 	harden(t, r)
 	r.markFault()
 	leader.Kill()
@@ -172,7 +172,7 @@ func (f *testbed) watchRenewals() (renewed func() time.Time) {
 				}
 				version, last = k.Version, time.Now()
 			}
-			rig.Pause(ctx, 3*time.Millisecond)
+			rig.Sleep(ctx, 3*time.Millisecond)
 		}
 	}()
 	return func() time.Time {

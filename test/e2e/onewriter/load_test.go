@@ -144,7 +144,7 @@ func (s *session) run(ctx context.Context) {
 		conn, t, err := connect(ctx, s.address(), s.node)
 		if err != nil {
 			s.load.recordResult(s, err, ack{})
-			rig.Pause(ctx, retryDelay)
+			rig.Sleep(ctx, retryDelay)
 			continue
 		}
 		for err == nil && ctx.Err() == nil {
@@ -193,12 +193,12 @@ func (s *session) write(ctx context.Context, conn *pgconn.PgConn, t term) error 
 	var answer *pgconn.PgError
 	switch {
 	case err == nil && s.copier < 0:
-		rig.Pause(ctx, insertInterval)
+		rig.Sleep(ctx, insertInterval)
 	case err == nil:
 	case !errors.As(err, &answer) || conn.IsClosed():
 		return err
 	default: // read-only, or the table has not replicated yet
-		rig.Pause(ctx, retryDelay)
+		rig.Sleep(ctx, retryDelay)
 	}
 	return nil
 }
@@ -215,7 +215,7 @@ func (l *load) staggerCopy(ctx context.Context, s *session) {
 			return
 		}
 		l.mu.Unlock()
-		rig.Pause(ctx, min(left, retryDelay))
+		rig.Sleep(ctx, min(left, retryDelay))
 	}
 }
 

@@ -189,7 +189,7 @@ func (f *testbed) untilOverlap(s scenario) *row {
 func agentFrozenLong(r *run) error {
 	r.markFault()
 	r.freeze(r.agent())
-	rig.Pause(context.Background(), 2*ttl)
+	rig.Sleep(context.Background(), 2*ttl)
 	r.thaw(r.agent())
 	return nil
 }

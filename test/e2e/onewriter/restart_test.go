@@ -23,7 +23,7 @@ func TestAgentRestart(t *testing.T) {
 	failed, postmaster := bed.load.failures(leader), leader.Postmaster()
 	var longest time.Duration
 	for range requiredRuns(t, 20, 3) {
-		rig.Pause(t.Context(), rig.Between(rng, 0, loopWait))
+		rig.Sleep(t.Context(), rig.RandomDuration(rng, 0, loopWait))
 		leader.Kill()
 		began := time.Now()
 		leader.Start()
@@ -31,7 +31,7 @@ func TestAgentRestart(t *testing.T) {
 		longest = max(longest, time.Since(began))
 		require.Equal(t, postmaster, leader.Postmaster(), "the same server")
 		// Let the agent renew before the next kill, or its deadline would run out.
-		rig.Pause(context.Background(), loopWait)
+		rig.Sleep(context.Background(), loopWait)
 	}
 	require.Zero(t, bed.load.failures(leader)-failed, "failed writes")
 	v := judge(bed.load.record(), time.Now(), nil)

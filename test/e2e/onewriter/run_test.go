@@ -63,7 +63,7 @@ func (f *testbed) runOnce(s scenario, rng *rand.Rand) (outcome, error) {
 	}
 	r := &run{testbed: f, rng: rng}
 	from := f.load.reset()
-	rig.Pause(context.Background(), 250*time.Millisecond+rig.Between(rng, 0, loopWait))
+	rig.Sleep(context.Background(), 250*time.Millisecond+rig.RandomDuration(rng, 0, loopWait))
 	if r.old = f.c.Leader(); r.old == nil {
 		return outcome{}, errNoLeader
 	}
@@ -141,13 +141,13 @@ func (r *run) await(within time.Duration) bool { return rig.Await(within, r.fail
 // a while, so that any overlap is visible.
 func (r *run) linger() {
 	wait := max(time.Until(r.fault.Add(copyTime+200*time.Millisecond)), 400*time.Millisecond)
-	rig.Pause(context.Background(), wait)
+	rig.Sleep(context.Background(), wait)
 }
 
 // forceFailover forces a failover if the leader legitimately survived the fault: after a random delay it freezes the agent
 // until another node acknowledges a write.
 func (r *run) forceFailover() {
-	if rig.Await(rig.Between(r.rng, 0, 2*time.Second), r.failedOver) {
+	if rig.Await(rig.RandomDuration(r.rng, 0, 2*time.Second), r.failedOver) {
 		return
 	}
 	r.note("agent frozen %v after the fault", time.Since(r.fault).Round(time.Millisecond))

@@ -38,7 +38,7 @@ func startedTwice(r *run) error {
 	select {
 	case <-n.Done:
 		r.note("the second one has ended")
-	case <-time.After(rig.Between(r.rng, time.Second, 4*time.Second)):
+	case <-time.After(rig.RandomDuration(r.rng, time.Second, 4*time.Second)):
 		r.note("the second one runs")
 	}
 	r.forceFailover()
@@ -84,7 +84,7 @@ func startedByHand(r *run) error {
 		return err == nil
 	})
 	r.note("started by hand: it answers: %v", up)
-	rig.Pause(context.Background(), copyTime+500*time.Millisecond) // give the writers time to try it
+	rig.Sleep(context.Background(), copyTime+500*time.Millisecond) // give the writers time to try it
 	if !up || r.rng.IntN(2) == 0 {
 		r.note("stopped by hand")
 		_ = exec.Command(ctl, "stop", "-m", "immediate", "-D", r.old.Data).Run()

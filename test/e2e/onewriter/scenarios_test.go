@@ -105,14 +105,14 @@ func bothKilled(r *run) error {
 
 // frozenFor suspends processes for 0.5 to 3 times the ttl. If the leader survives, a failover is forced afterwards.
 func (r *run) frozenFor(pids ...int) error {
-	d := rig.Between(r.rng, ttl/2, 3*ttl)
+	d := rig.RandomDuration(r.rng, ttl/2, 3*ttl)
 	r.note("frozen for %v", d.Round(time.Millisecond))
 	r.markFault()
 	r.freeze(pids...)
-	rig.Pause(context.Background(), d)
+	rig.Sleep(context.Background(), d)
 	r.thaw(pids...)
 	// The resumed processes act on stale state. This is when they could cause harm.
-	rig.Pause(context.Background(), 300*time.Millisecond)
+	rig.Sleep(context.Background(), 300*time.Millisecond)
 	if !r.failedOver() {
 		r.forceFailover()
 	}
@@ -166,7 +166,7 @@ func postmasterFrozenAndCut(r *run) error {
 	}
 	r.markFault()
 	r.freeze(pid)
-	rig.Pause(context.Background(), rig.Between(r.rng, 0, 300*time.Millisecond))
+	rig.Sleep(context.Background(), rig.RandomDuration(r.rng, 0, 300*time.Millisecond))
 	r.old.Link.SetMode(mode)
 	return nil
 }
@@ -205,7 +205,7 @@ func (r *run) revoke() error {
 			return errors.New("the lease is not renewed")
 		}
 		r.note("session revoked in a renewal")
-		rig.Pause(context.Background(), rig.Between(r.rng, 0, 120*time.Millisecond))
+		rig.Sleep(context.Background(), rig.RandomDuration(r.rng, 0, 120*time.Millisecond))
 	}
 	r.markFault()
 	return r.c.Store.EndSession(key)
@@ -224,7 +224,7 @@ func revokedAndCut(r *run) error {
 	if err := r.revoke(); err != nil {
 		return err
 	}
-	rig.Pause(context.Background(), rig.Between(r.rng, 0, loopWait/2))
+	rig.Sleep(context.Background(), rig.RandomDuration(r.rng, 0, loopWait/2))
 	r.old.Link.SetMode(dcstest.BlackHole)
 	return nil
 }
@@ -240,7 +240,7 @@ func someRepliesLost(r *run) error {
 }
 
 func (r *run) faultyLink(begin func()) error {
-	d := rig.Between(r.rng, ttl, 2*ttl)
+	d := rig.RandomDuration(r.rng, ttl, 2*ttl)
 	r.markFault()
 	begin()
 	rig.Await(d, r.failedOver)

@@ -68,14 +68,14 @@ func (f *testbed) freezeStore(t *testing.T, replicaDown bool) outageResult {
 	leader := f.leader(30 * time.Second)
 	require.NotNil(t, leader)
 	from := f.load.reset()
-	rig.Pause(context.Background(), rig.Between(rng, 500*time.Millisecond, 500*time.Millisecond+loopWait))
+	rig.Sleep(context.Background(), rig.RandomDuration(rng, 500*time.Millisecond, 500*time.Millisecond+loopWait))
 	if replicaDown {
 		f.c.Others(leader)[0].Lose()
-		rig.Pause(context.Background(), rig.Between(rng, 0, ttl))
+		rig.Sleep(context.Background(), rig.RandomDuration(rng, 0, ttl))
 	}
 	began := time.Now()
 	rig.FreezeAll(f.c.Store)
-	rig.Pause(context.Background(), 2*ttl)
+	rig.Sleep(context.Background(), 2*ttl)
 	rig.ThawAll(f.c.Store)
 	thawed := time.Now()
 	rig.Eventually(t, failoverTimeout, "somebody acknowledges", func() bool {
@@ -86,7 +86,7 @@ func (f *testbed) freezeStore(t *testing.T, replicaDown bool) outageResult {
 		a, ok := f.load.last(n)
 		return ok && a.at.After(thawed)
 	})
-	rig.Pause(context.Background(), ttl) // let the cluster settle after the DCS recovers
+	rig.Sleep(context.Background(), ttl) // let the cluster settle after the DCS recovers
 	acks := f.load.record()
 	f.heal()
 	leader = f.leader(60 * time.Second)

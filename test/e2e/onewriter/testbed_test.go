@@ -182,7 +182,7 @@ func (f *testbed) lost(leader *rig.Node, acks []ack, from int64) (int, error) {
 	defer cancel()
 	conn, _, err := connect(ctx, dsn(f.c.Root, leader.PGPort), leader)
 	for err != nil && ctx.Err() == nil { // a busy server may miss the 1 s connect timeout
-		rig.Pause(ctx, retryDelay)
+		rig.Sleep(ctx, retryDelay)
 		conn, _, err = connect(ctx, dsn(f.c.Root, leader.PGPort), leader)
 	}
 	if err != nil {

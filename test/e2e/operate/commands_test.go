@@ -171,7 +171,7 @@ func (o *operator) config() {
 	require.NotContains(o.t, quiet, "-ttl: 9")
 	o.must(patterns(`Configuration changed`), "edit-config", "-p", "work_mem=5MB", "--force")
 	o.everywhere("work_mem", "5MB")
-	out := o.Answer(o.c.Nodes[0], []string{"postgresql: {parameters: {work_mem: 6MB}}"}, "edit-config", "--apply", "-",
+	out := o.RunWithInput(o.c.Nodes[0], []string{"postgresql: {parameters: {work_mem: 6MB}}"}, "edit-config", "--apply", "-",
 		"--force")
 	require.Zero(o.t, out.Code, out.Text)
 	o.everywhere("work_mem", "6MB")
@@ -180,10 +180,10 @@ func (o *operator) config() {
 	file := filepath.Join(o.t.TempDir(), "new.yml")
 	require.NoError(o.t, os.WriteFile(file, []byte(regexp.MustCompile(`(?m)^.*work_mem.*\n`).ReplaceAllString(shown,
 		"")), 0o600))
-	out = o.Answer(o.c.Nodes[0], []string{"n"}, "edit-config", "--replace", file)
+	out = o.RunWithInput(o.c.Nodes[0], []string{"n"}, "edit-config", "--replace", file)
 	require.Regexp(o.t, `(?m)^-    work_mem: 6MB$`, out.Text)
 	o.everywhere("work_mem", "6MB")
-	out = o.Answer(o.c.Nodes[0], []string{"y"}, "edit-config", "--replace", file)
+	out = o.RunWithInput(o.c.Nodes[0], []string{"y"}, "edit-config", "--replace", file)
 	require.Regexp(o.t, `Configuration changed`, out.Text)
 	o.everywhere("work_mem", "4MB")
 

@@ -43,7 +43,7 @@ func TestExplain(t *testing.T) {
 	var o rest.Overview
 	rig.Eventually(t, 20*time.Second, "everybody tells of it", func() bool {
 		o = explained()
-		return len(o.Silent) == 0 && len(o.Outages) > 0
+		return len(o.MissingEvents) == 0 && len(o.Outages) > 0
 	})
 	t.Logf("afterwards:\n%s", pgregent(t, next, "explain"))
 	require.Equal(t, next.Name, o.Leader)

@@ -127,7 +127,7 @@ func handOver(t *testing.T, c *rig.Cluster, w *rig.Writer, pods bool, program fu
 // swap restarts a replica under the other daemon, with the same configuration and data directory.
 func swap(t *testing.T, d *rig.Node, program func(*rig.Node)) {
 	began := time.Now()
-	d.HandTo(program)
+	d.SwitchDaemon(program)
 	t.Logf("%s was handed over within %v", d.Name, time.Since(began).Round(10*time.Millisecond))
 }
 

@@ -31,13 +31,13 @@ func phases(of ...any) (out []events.Phase) {
 }
 
 // outage completes o with a start time, a duration, and notes keyed by their offset from the start.
-func outage(o events.Outage, began time.Time, took time.Duration, notes map[time.Duration]events.Note) events.Outage {
+func outage(o events.Outage, began time.Time, took time.Duration, notes map[time.Duration]events.Decision) events.Outage {
 	o.Began, o.Ended = began.Truncate(time.Millisecond), began.Truncate(time.Millisecond).Add(took)
 	for at, n := range notes {
 		n.At = o.Began.Add(at)
 		o.Notes = append(o.Notes, n)
 	}
-	slices.SortFunc(o.Notes, func(a, b events.Note) int { return a.At.Compare(b.At) })
+	slices.SortFunc(o.Notes, func(a, b events.Decision) int { return a.At.Compare(b.At) })
 	return o
 }
 
@@ -47,7 +47,7 @@ func switchover(from, to string, at time.Time) events.Outage {
 		Cause:  "an operator asked for a switchover to " + to, Why: "the request named it",
 		Loss:  nothing(to + " had all WAL before it was promoted"),
 		After: from + " followed " + to + " 0.9 s later, with its data",
-	}, at, 281*time.Millisecond, map[time.Duration]events.Note{
+	}, at, 281*time.Millisecond, map[time.Duration]events.Decision{
 		-700 * time.Millisecond: {Member: from, Reason: "switchover", Detail: "handing over to " + to},
 		102 * time.Millisecond:  {Member: from, Reason: "releasing", Detail: "PostgreSQL is stopped; the lease goes to " + to},
 	})
@@ -60,7 +60,7 @@ func restart(at time.Time) events.Outage {
 		Loss:   nothing("the same data directory went on"),
 		Advice: "look for what killed the process: the kernel's log names a lack of memory as a rule",
 		Phases: phases("notice", 0.04, "start", 1.62, "recover", 0.48),
-	}, at, 2140*time.Millisecond, map[time.Duration]events.Note{
+	}, at, 2140*time.Millisecond, map[time.Duration]events.Decision{
 		40 * time.Millisecond: {Member: fra2, Reason: "restarting", Detail: "PostgreSQL is down; it is started again in place"},
 	})
 }
@@ -75,7 +75,7 @@ func failover(at time.Time) events.Outage {
 		Advice: "have commits wait for a standby (synchronous_mode: quorum), so that none is lost with a machine",
 		Spent:  "1.4 s until its standbys agreed that it is lost, 3.9 s until its lease had run out, 1.1 s promoting PostgreSQL",
 		Phases: phases("revoking", 1.41, "wait-lease", 3.9, "taking", 0.112, "promote", 0.99),
-	}, at, 6412*time.Millisecond, map[time.Duration]events.Note{
+	}, at, 6412*time.Millisecond, map[time.Duration]events.Decision{
 		1100 * time.Millisecond: {Member: ams1, Reason: "wait-lease", Detail: `held by "pg-fra-2", unchanged for 1.1s`},
 		1300 * time.Millisecond: {Member: fra1, Reason: "not-eligible", Detail: "its data is being copied: 62 % done"},
 		5310 * time.Millisecond: {Member: ams1, Reason: "taking", Detail: "this node is the best of 1 candidates that " +
@@ -87,7 +87,7 @@ func failover(at time.Time) events.Outage {
 func member(name, host, role string, lag int64) rest.MemberOverview {
 	return rest.MemberOverview{Name: name, Host: host, Page: "http://" + host + "/ui",
 		Role: role, State: "streaming", Timeline: 9,
-		LSN: wal.LSN(0x2B5D0148E0 - lag), Lag: &lag, Answers: true, Version: "0.2.0", Bounded: true, Able: true,
+		LSN: wal.LSN(0x2B5D0148E0 - lag), Lag: &lag, Reachable: true, Version: "0.2.0", Bounded: true, Eligible: true,
 		Fence: "a primary ends by its deadline, whatever happens to the agent", Detail: "follows " + fra1,
 		IfLost: fra1 + " goes on leading, and nobody who writes notices"}
 }
@@ -95,7 +95,7 @@ func member(name, host, role string, lag int64) rest.MemberOverview {
 // healthy returns a writable three-member cluster whose history has a switchover, a restart in place, a failover with
 // data loss, and another switchover.
 func healthy(now time.Time) rest.Overview {
-	o := rest.Overview{Scope: "orders", At: now, By: fra2, Leader: fra1, Writes: true, Well: true,
+	o := rest.Overview{Scope: "orders", At: now, By: fra2, Leader: fra1, AcceptsWrites: true, Healthy: true,
 		Summary: fra1 + " leads and takes writes, and 2 of 2 others could take over",
 		Commits: "each survives the loss of any 1 of 3 members (quorum: acknowledged by 1 of " + fra2 + ", " + ams1 + ")",
 		LostLeader: "replaced by " + fra2 + " after about 1.5s: its synchronous standbys need not wait for " +
@@ -110,7 +110,7 @@ func healthy(now time.Time) rest.Overview {
 			restart(now.Add(-12 * day)), switchover(fra1, fra2, now.Add(-33*day))},
 	}
 	m := o.Members
-	m[0].Lag, m[0].State, m[0].Able, m[0].LeaseLeft = nil, "running", false, 28.4
+	m[0].Lag, m[0].State, m[0].Eligible, m[0].LeaseLeft = nil, "running", false, 28.4
 	m[0].Detail = "holds the lease and takes writes"
 	m[0].IfLost = fra2 + " takes over after 1.5s at most, and no acknowledged commit is lost"
 	m[1].Next = "would lead if the leader were lost now"
@@ -131,7 +131,7 @@ func healthy(now time.Time) rest.Overview {
 func down(now time.Time) rest.Overview {
 	const full = "the disk of the WAL (/srv/pg/wal, /dev/nvme1n1) is full: 3 MB left; make room, and it goes on by itself"
 	o, began := healthy(now), now.Add(-4*time.Minute-12*time.Second)
-	o.Leader, o.Since, o.Writes, o.Well = "", time.Time{}, false, false
+	o.Leader, o.Since, o.AcceptsWrites, o.Healthy = "", time.Time{}, false, false
 	o.Summary, o.Commits = "Nobody leads, and nobody takes writes", "none are made, because nobody leads"
 	o.LostLeader = "nobody leads, and nobody takes over: " + fra2 + " is the best candidate and its disk is full"
 	o.Leaderships[0].Until, o.Leaderships[0].Presumed = began, true
@@ -139,7 +139,7 @@ func down(now time.Time) rest.Overview {
 		Cause:  "PostgreSQL on " + fra1 + ` ended: could not write to file "pg_wal/xlogtemp.4711": No space left on device`,
 		Loss:   events.Loss{Text: "not known before " + fra1 + " is back, or given up"},
 		Advice: "make room on " + fra1 + " or " + fra2 + "; both go on by themselves within half a minute",
-	}, began, 0, map[time.Duration]events.Note{
+	}, began, 0, map[time.Duration]events.Decision{
 		120 * time.Millisecond: {Member: fra1, Reason: "unfit", Detail: "the disk of the WAL is full: 3 MB left"},
 		8 * time.Second:        {Member: fra2, Reason: "not-eligible", Detail: "the disk of the WAL is full, too"},
 	})
@@ -147,16 +147,16 @@ func down(now time.Time) rest.Overview {
 	o.Outages = slices.Insert(o.Outages, 0, lost)
 	for i := range o.Members {
 		m := &o.Members[i]
-		m.Role, m.LeaseLeft, m.Lag, m.Able, m.Problems = "replica", 0, nil, false, []string{full}
+		m.Role, m.LeaseLeft, m.Lag, m.Eligible, m.Problems = "replica", 0, nil, false, []string{full}
 		m.IfLost = o.LostLeader + "; what would help: room on its disk"
 		m.Next = "cannot lead now: the disk of the WAL is full; make room"
 	}
 	gone := &o.Members[2]
-	gone.Answers, gone.Version, gone.Detail, gone.Problems = false, "", "", nil
-	gone.State, gone.Heard = "does not answer", now.Add(-3*time.Minute)
+	gone.Reachable, gone.Version, gone.Detail, gone.Problems = false, "", "", nil
+	gone.State, gone.LastContact = "does not answer", now.Add(-3*time.Minute)
 	gone.Fence = `does not answer: Get "https://10.8.0.7:8008/patroni": dial tcp 10.8.0.7:8008: i/o timeout`
 	gone.Next = "cannot lead: it does not answer"
-	o.Silent = []string{ams1}
+	o.MissingEvents = []string{ams1}
 	o.Remarks = []events.Remark{{Kind: events.RemarkLost, Members: []string{fra2}, Until: now.Add(-time.Hour),
 		Text: "the records of " + fra2 + " are lost"}}
 	return o
@@ -165,17 +165,17 @@ func down(now time.Time) rest.Overview {
 // isolated returns the healthy cluster as seen by a member that reaches neither the leader nor the DCS.
 func isolated(now time.Time) rest.Overview {
 	o, heard := healthy(now), now.Add(-47*time.Second)
-	u := events.Unheard{By: fra2, Leader: fra1, Heard: heard, Store: now.Add(-3 * time.Minute),
+	u := events.UnreachableLeader{By: fra2, Leader: fra1, Heard: heard, Store: now.Add(-3 * time.Minute),
 		Lease: heard.Add(time.Minute), Mute: []string{ams1}}
 	o.Leaderships, o.Outages = u.Presume(o.Leaderships, o.Outages, now)
-	o.Leader, o.Since, o.Writes, o.Well = "", time.Time{}, false, false
+	o.Leader, o.Since, o.AcceptsWrites, o.Healthy = "", time.Time{}, false, false
 	o.Summary = "Nobody takes writes as far as " + fra2 + " knows, since about " + heard.Format("15:04:05 MST") +
 		": neither " + fra1 + ", which led, nor the store answers it"
 	o.Commits = "none are made, because nobody leads as far as " + fra2 + " knows"
 	o.LostLeader = "nobody leads as far as " + fra2 + " knows, and nobody can take over before the store answers again"
 	for _, i := range []int{0, 2} {
 		m := &o.Members[i]
-		m.Answers, m.State, m.Heard, m.Able, m.Lag = false, "does not answer", heard, false, nil
+		m.Reachable, m.State, m.LastContact, m.Eligible, m.Lag = false, "does not answer", heard, false, nil
 	}
 	return o
 }

@@ -203,7 +203,7 @@ func TestLive(t *testing.T) {
 	require.Empty(t, js[string](b, `document.querySelector('#say').textContent`))
 
 	quiet := healthy(now)
-	quiet.Members[0].Answers, quiet.Members[0].State, quiet.Writes, quiet.Well = false, "does not answer", false, false
+	quiet.Members[0].Reachable, quiet.Members[0].State, quiet.AcceptsWrites, quiet.Healthy = false, "does not answer", false, false
 	n.setOverview(quiet, nil)
 	b.until(`document.querySelector('#drawing').textContent.includes('does not answer')`)
 	require.Contains(t, js[string](b, `document.querySelector('#state').textContent`), "? pg-fra-1 does not answer")

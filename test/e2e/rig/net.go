@@ -181,8 +181,8 @@ func (n *Net) deliver(line chan packet, from, to *Place) {
 // Place returns place i.
 func (n *Net) Place(i int) *Place { return n.places[i] }
 
-// Lose sets the packet loss rate, in packets per thousand.
-func (n *Net) Lose(of1000 int32) { n.loss.Store(of1000) }
+// SetPacketLoss sets the packet loss rate, in packets per thousand.
+func (n *Net) SetPacketLoss(of1000 int32) { n.loss.Store(of1000) }
 
 // Cut sets whether all packets to and from the place are dropped.
 func (p *Place) Cut(on bool) { p.silent.Store(on) }

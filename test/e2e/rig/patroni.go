@@ -18,8 +18,8 @@ import (
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
-// commandLimit is the timeout for a CLI command.
-const commandLimit = 90 * time.Second
+// commandTimeout is the timeout for a CLI command.
+const commandTimeout = 90 * time.Second
 
 // Patroni returns the path of a Patroni 4.1 executable in the tool cache. If it is missing, the test is skipped, or
 // fails when PGREGENT_REQUIRE is 1.
@@ -41,9 +41,9 @@ func (d *Node) RunPgregent() {
 	d.Program = append(slices.Clone(d.C.options.Prefix), Program("pgregent"), "run")
 }
 
-// HandTo restarts a replica under the daemon that program selects: (*Node).RunPatroni or (*Node).RunPgregent. It waits
+// SwitchDaemon restarts a replica under the daemon that program selects: (*Node).RunPatroni or (*Node).RunPgregent. It waits
 // until the replica streams again and returns the time at which the new daemon was started.
-func (d *Node) HandTo(program func(*Node)) (started time.Time) {
+func (d *Node) SwitchDaemon(program func(*Node)) (started time.Time) {
 	d.C.T.Helper()
 	d.Stop()
 	program(d)
@@ -72,8 +72,8 @@ type Output struct {
 // Run runs a command with a node's configuration file.
 func (tool Tool) Run(d *Node, args ...string) Output { return tool.run(d, "", args) }
 
-// Answer is like Run but writes lines to the command's standard input.
-func (tool Tool) Answer(d *Node, lines []string, args ...string) Output {
+// RunWithInput is like Run but writes lines to the command's standard input.
+func (tool Tool) RunWithInput(d *Node, lines []string, args ...string) Output {
 	return tool.run(d, strings.Join(lines, "\n")+"\n", args)
 }
 
@@ -105,7 +105,7 @@ func Pgregent(t testing.TB) Tool {
 }
 
 func command(input, program string, args []string) Output {
-	ctx, cancel := context.WithTimeout(context.Background(), commandLimit)
+	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Stdin = strings.NewReader(input)

@@ -75,8 +75,8 @@ func (e *etcd) at(key string, revision uint64) (Key, error) {
 	return Key{Value: string(kv.Value), Version: version, Session: kv.Lease}, err
 }
 
-// Past returns all versions of a key since its creation, newest first. s must be an etcd store.
-func Past(s Store, key string) (all []Key, err error) {
+// KeyHistory returns all versions of a key since its creation, newest first. s must be an etcd store.
+func KeyHistory(s Store, key string) (all []Key, err error) {
 	e, revision := s.(*etcd), uint64(0)
 	for {
 		k, err := e.at(key, revision)

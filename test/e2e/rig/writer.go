@@ -72,7 +72,7 @@ func (w *Writer) run(ctx context.Context) {
 			c, err := pgx.Connect(call, w.dsn)
 			cancel()
 			if err != nil {
-				Pause(ctx, 5*time.Millisecond)
+				Sleep(ctx, 5*time.Millisecond)
 				continue
 			}
 			conn = c
@@ -92,24 +92,24 @@ func (w *Writer) run(ctx context.Context) {
 		w.mu.Lock()
 		w.acks, w.acked = append(w.acks, time.Now()), append(w.acked, id)
 		w.mu.Unlock()
-		Pause(ctx, time.Millisecond)
+		Sleep(ctx, time.Millisecond)
 	}
 	if conn != nil {
 		_ = conn.Close(context.Background())
 	}
 }
 
-// Pause sleeps for d or until ctx is done.
-func Pause(ctx context.Context, d time.Duration) {
+// Sleep sleeps for d or until ctx is done.
+func Sleep(ctx context.Context, d time.Duration) {
 	select {
 	case <-ctx.Done():
 	case <-time.After(d):
 	}
 }
 
-// Between returns a random duration in [from, to).
-func Between(dice *rand.Rand, from, to time.Duration) time.Duration {
-	return from + time.Duration(dice.Int64N(int64(to-from)))
+// RandomDuration returns a random duration in [from, to).
+func RandomDuration(rng *rand.Rand, from, to time.Duration) time.Duration {
+	return from + time.Duration(rng.Int64N(int64(to-from)))
 }
 
 // Stop stops the writer. It may be called more than once.
