@@ -20,7 +20,7 @@ const (
 	OnStart      Action = "on_start"
 	OnStop       Action = "on_stop"
 	OnRestart    Action = "on_restart"
-	OnReload     Action = "on_reload" // changes no state; delivered only with Options.Once
+	OnReload     Action = "on_reload" // changes no state; delivered only with Options.NoRetry
 	OnRoleChange Action = "on_role_change"
 )
 
@@ -44,7 +44,7 @@ type Event struct {
 func (e Event) Primary() bool { return e.Role == "primary" }
 
 // Callback applies a member's role and state to an external system. Calls to one Callback do not overlap, except for
-// reloads with Options.Once.
+// reloads with Options.NoRetry.
 type Callback interface {
 	// Apply brings the external system in line with e. It must be idempotent and must not depend on earlier events.
 	// After an error or a panic it is retried until it succeeds.

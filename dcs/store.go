@@ -46,7 +46,7 @@ type Store interface {
 	Watch(ctx context.Context, keys ...string) (<-chan struct{}, error)
 
 	// OpenSession creates a session. If Renew is not called for ttl, the session expires and its keys are deleted,
-	// possibly with a delay (see Limits.SessionSlack). ttl is rounded up to a value that the server supports, never
+	// possibly with a delay (see Limits.MaxExpiryDelay). ttl is rounded up to a value that the server supports, never
 	// down.
 	OpenSession(ctx context.Context, ttl time.Duration) (Session, error)
 
@@ -76,7 +76,7 @@ type Session interface {
 }
 
 // RenewedByWrites is implemented by a Session that some of its owner's writes renew as a side effect, so that a busy
-// session needs no Renew. It is meant for backends where renewals are expensive (see Limits.RestfulTTL).
+// session needs no Renew. It is meant for backends where renewals are expensive (see Limits.PreferredTTL).
 type RenewedByWrites interface {
 	// Renewed returns the time since the last renewing call, a Renew or a Commit, was sent. ok is false if only Renew
 	// renews the session.

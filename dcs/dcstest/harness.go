@@ -79,7 +79,7 @@ type Harness struct {
 	Advance func(d time.Duration)
 
 	// TTL is the TTL of the sessions that the suite lets expire. Zero means the largest of Limits.MinTTL, 1 s and ten
-	// times the write latency. Without Advance, each expiry case takes about TTL + Limits.SessionSlack.
+	// times the write latency. Without Advance, each expiry case takes about TTL + Limits.MaxExpiryDelay.
 	TTL time.Duration
 
 	// CallTimeout is the timeout for one call or notification on a healthy server. Zero means 5 s.

@@ -169,7 +169,7 @@ func TestEndSessionEarly(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !srv.ExpireSession(ses.ID()) || srv.ExpireSession(ses.ID()) {
-		t.Error("EndSession must find the session once")
+		t.Error("ExpireSession must find the session once")
 	}
 	if err := ses.Renew(t.Context()); !errors.Is(err, dcs.ErrSessionLost) {
 		t.Errorf("Renew: %v", err)

@@ -64,8 +64,8 @@ func NewServer(clock dcs.Clock) *Server {
 }
 
 // SetLimits sets the limits that the server enforces and its Stores report. The defaults are MinTTL 1 ms, MaxValue 1
-// MiB, MaxOps 128 and SessionSlack 0. A session that is not renewed expires as late as allowed, after its TTL plus
-// SessionSlack.
+// MiB, MaxOps 128 and MaxExpiryDelay 0. A session that is not renewed expires as late as allowed, after its TTL plus
+// MaxExpiryDelay.
 func (s *Server) SetLimits(l dcs.Limits) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

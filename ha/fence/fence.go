@@ -107,7 +107,7 @@ type Options struct {
 	// lease to expire. It does not apply after Guard.Close or while the cluster is paused.
 	AwaitAgent time.Duration `json:"await_agent,omitempty"`
 	// Release is the program that releases the lease of an epoch that the guard closed without an agent. It gets the
-	// epoch from EndedEpoch, and is killed after 20 seconds.
+	// epoch from ClosedEpochFromEnv, and is killed after 20 seconds.
 	Release Program `json:"release,omitzero"`
 }
 

@@ -14,7 +14,7 @@ type Program struct {
 }
 
 // Self returns the running program with its current arguments, environment and working directory, for use as
-// Options.Release. The program must then check [EndedEpoch] before it starts a node.
+// Options.Release. The program must then check [ClosedEpochFromEnv] before it starts a node.
 func Self() (Program, error) {
 	executable, err := os.Executable()
 	if err != nil {

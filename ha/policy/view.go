@@ -217,7 +217,7 @@ type Server struct {
 
 	Version        int  // server_version_num, or 0 if unknown
 	PendingRestart bool // a parameter change requires a restart
-	// TooLow, if set, names a parameter that is lower on this standby than on its primary. PostgreSQL has paused replay
+	// ParameterTooLow, if set, names a parameter that is lower on this standby than on its primary. PostgreSQL has paused replay
 	// and needs a restart.
 	ParameterTooLow string `json:"TooLow"`
 	// SinceStandbyLost is the time since a standby of this server last disconnected, or 0 if none has.

@@ -55,7 +55,7 @@ type Report struct {
 
 	State string // a member state such as cluster.StateRunning
 	Role  string // primary, replica, ...
-	// Server is the latest observation of PostgreSQL, and LookedAt is when that observation began.
+	// Server is the latest observation of PostgreSQL, and ObservedAt is when that observation began.
 	Server     postgres.Status
 	ObservedAt time.Time
 	// SystemID is the cluster's system identifier, or that of the data directory while the cluster's is unknown.

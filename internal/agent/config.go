@@ -303,7 +303,7 @@ func normalizeJSON(v any) any {
 func (c *Config) checkPaths(refuse func(string, ...any)) {
 	p := c.Postgres.Paths()
 	if !filepath.IsAbs(p.DataDir) {
-		refuse("Config.Postgres: Places().DataDir is %q: the guard needs the absolute path of the data directory, to find what runs in it", p.DataDir)
+		refuse("Config.Postgres: Paths().DataDir is %q: the guard needs the absolute path of the data directory, to find what runs in it", p.DataDir)
 	}
 	if c.Fence.DataDir != "" && filepath.Clean(c.Fence.DataDir) != filepath.Clean(p.DataDir) {
 		refuse("Config.Fence.DataDir %q: Config.Postgres has %q; leave the field out", c.Fence.DataDir, p.DataDir)

@@ -337,7 +337,7 @@ func (f *Fake) copyFrom(ctx context.Context, method string, from postgres.Source
 // PreserveDivergedWAL implements postgres.Controller.
 func (f *Fake) PreserveDivergedWAL(ctx context.Context, fork, end wal.Position) (postgres.DivergedWAL, error) {
 	loss := postgres.DivergedWAL{Fork: fork, End: end}
-	if err := f.enter(ctx, "SetAside", fmt.Sprintf("%d/%d to %d/%d", fork.Timeline, fork.LSN, end.Timeline,
+	if err := f.enter(ctx, "PreserveDivergedWAL", fmt.Sprintf("%d/%d to %d/%d", fork.Timeline, fork.LSN, end.Timeline,
 		end.LSN)); err != nil {
 		return loss, err
 	}

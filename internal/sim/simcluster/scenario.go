@@ -146,7 +146,7 @@ func (s *Scenario) model(a *arguments) {
 	o := &s.opt
 	spans := map[string]*time.Duration{
 		"latency": &o.Net.Latency, "jitter": &o.Net.Jitter, "late-by": &o.Net.LateBy, "fence-lag": &o.FenceLag,
-		"writes": &o.Writes, "slack": &o.SessionSlack, "hold": &o.DrainTime, "return": &o.AgentGracePeriod,
+		"writes": &o.Writes, "slack": &o.MaxExpiryDelay, "hold": &o.DrainTime, "return": &o.AgentGracePeriod,
 	}
 	odds := map[string]*float64{"lose-request": &o.Net.LoseRequest, "lose-reply": &o.Net.LoseReply, "late": &o.Net.Late}
 	for a.more() {

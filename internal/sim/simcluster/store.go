@@ -109,7 +109,7 @@ func (s *store) open(n *Node, ttl time.Duration, patroni bool) *session {
 	return se
 }
 
-func (s *store) keep(se *session) { se.expires = s.w.now + se.ttl + s.w.opt.SessionSlack }
+func (s *store) keep(se *session) { se.expires = s.w.now + se.ttl + s.w.opt.MaxExpiryDelay }
 
 // watchExpiry schedules the session's expiry, and reschedules it if the session is renewed.
 func (s *store) watchExpiry(se *session) {

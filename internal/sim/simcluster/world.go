@@ -38,8 +38,8 @@ type Options struct {
 	// EarlyExpiry indicates that the DCS may expire sessions early or operators may delete the leader key. The resulting
 	// actions of Patroni members are not violations ("What stays open" in docs/safety.md).
 	EarlyExpiry bool
-	// SessionSlack is how long after its ttl the DCS expires a session.
-	SessionSlack time.Duration
+	// MaxExpiryDelay is how long after its ttl the DCS expires a session.
+	MaxExpiryDelay time.Duration
 	// WatchCache makes the DCS client serve a watch cache and prefer long sessions, like the Kubernetes backend.
 	WatchCache bool
 	// Writes is the approximate interval between client writes to each primary. If it is 0, only the write command
