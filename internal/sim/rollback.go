@@ -18,7 +18,7 @@ func (g *generator) rollBack(n *simcluster.Node) {
 		return
 	}
 	// A snapshot that is newer than the last renewal shows only in comparison with the other members. That is
-	// guaranteed to work as the only fault; see "What stays open" in docs/safety.md.
+	// guaranteed to work as the only fault; see "Known limitations" in docs/safety.md.
 	recorded := n.RollbackIsRecorded()
 	if !recorded && !(w.Healthy() && w.Undisturbed()) {
 		return

@@ -36,7 +36,7 @@ type Options struct {
 	// DrainTime is how long clients take to drain before a demotion (ha.Config.BeforeDemotion). 0 disables draining.
 	DrainTime time.Duration
 	// EarlyExpiry indicates that the DCS may expire sessions early or operators may delete the leader key. The resulting
-	// actions of Patroni members are not violations ("What stays open" in docs/safety.md).
+	// actions of Patroni members are not violations ("Known limitations" in docs/safety.md).
 	EarlyExpiry bool
 	// MaxExpiryDelay is how long after its ttl the DCS expires a session.
 	MaxExpiryDelay time.Duration
