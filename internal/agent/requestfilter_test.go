@@ -36,13 +36,23 @@ func TestForgedVotesForCurrentRecord(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, b *bubble) {
 		b.until("the list is complete", 40*time.Second, func() bool { return len(b.listed()) == 3 })
 		leader := b.leader()
-		for range 100 {
-			<-time.After(110 * time.Millisecond)
-			item, _ := leader.node.Report().Snapshot.Item(lease.KeyLease)
+		stamp := func(n *bubbleNode) lease.Stamp {
+			item, _ := n.node.Report().Snapshot.Item(lease.KeyLease)
 			record, err := lease.ParseRecord(item.Value)
 			require.NoError(t, err)
+			return record.Stamp()
+		}
+		// A member that has only just started cannot tell how old the record is.
+		for range 2 {
+			last := stamp(leader)
 			for _, n := range b.nodes {
-				require.False(t, n.node.Vote(lease.VoteRequest{Taker: leader.name, Stamp: record.Stamp()}).Yes)
+				b.until("a renewal is seen", 20*time.Second, func() bool { return stamp(n).Compare(last) > 0 })
+			}
+		}
+		for range 100 {
+			<-time.After(110 * time.Millisecond)
+			for _, n := range b.nodes {
+				require.False(t, n.node.Vote(lease.VoteRequest{Taker: leader.name, Stamp: stamp(leader)}).Yes)
 			}
 		}
 		b.freeze()
