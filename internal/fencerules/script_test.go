@@ -238,8 +238,18 @@ func (g *guard) apply(effects []fencerules.Effect) {
 			g.record("release %d: %s", e.Epoch, e.Proof)
 		case fencerules.Push:
 			g.record("event %s", e.Event.Kind)
-		case fencerules.StopFreezing, fencerules.AdmitAll, fencerules.WriteStandbySignal, fencerules.WatchControlFile, fencerules.ServerGone, fencerules.Closed:
-			g.record("%s", strings.ToLower(strings.TrimPrefix(fmt.Sprintf("%T", e), "rules.")))
+		case fencerules.StopFreezing:
+			g.record("stopfreezing")
+		case fencerules.AdmitAll:
+			g.record("admitall")
+		case fencerules.WriteStandbySignal:
+			g.record("mark")
+		case fencerules.WatchControlFile:
+			g.record("prove")
+		case fencerules.ServerGone:
+			g.record("gone")
+		case fencerules.Closed:
+			g.record("closed")
 		default:
 			g.t.Fatalf("unhandled effect: %T", e)
 		}
