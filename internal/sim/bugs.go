@@ -27,8 +27,8 @@ func Bugs() []BugCase {
 		{Options: Options{Mistake: simcluster.BugNoSignal, Focus: []string{"start-by-hand"}},
 			Expect: []string{"I14", "I1"}},
 		{Options: Options{Mistake: simcluster.BugKeepsStreaming, Synchronous: "synchronous_mode=quorum early=on",
-			Plain: true, Only: true, Honest: true, Focus: []string{"cut-pair", "freeze", "cut"}},
-			Expect: []string{"I3", "I1", "I5"}},
+			Plain: true, Only: true, Honest: true, Focus: []string{"freeze", "cut-pair"}},
+			Expect: []string{"I3", "I1", "I5"}, From: 700},
 		{Options: Options{Mistake: simcluster.BugEarlyRelease, Focus: []string{"kill-agent"}},
 			Expect: []string{"I13", "I1"}},
 	}
