@@ -135,3 +135,38 @@ func TestSwitchoverToLongName(t *testing.T) {
 		require.Len(t, leader.control.(*shutdownRecorder).plan.Load().Protected, 1)
 	})
 }
+
+// laggingStandbys is a server whose standbys never confirm the end of its WAL.
+type laggingStandbys struct{ shutdownRecorder }
+
+func (s *laggingStandbys) Observe(ctx context.Context) postgres.Status {
+	status := s.Fake.Observe(ctx)
+	for i := range status.Walsenders {
+		status.Walsenders[i].Flushed = status.Current - 1
+	}
+	return status
+}
+
+func (s *laggingStandbys) ObserveCached(ctx context.Context) postgres.Status { return s.Observe(ctx) }
+
+// A leader that is stopped does not disconnect a candidate that is behind, because it needs the rest of the WAL.
+func TestStopProtectsLaggingCandidate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBubbleWith(t, nil)
+		defer b.stop()
+		b.join("a", "b")
+		for name, n := range b.nodes {
+			n.control = &laggingStandbys{shutdownRecorder{Fake: n.fake}}
+			b.start(name)
+		}
+		b.until("healthy", 20*time.Second, b.healthy)
+		leader := b.leader()
+		began := time.Now()
+		leader.cancel()
+		err := <-leader.done
+		leader.done <- nil // for stop
+		require.NoError(t, err)
+		require.GreaterOrEqual(t, time.Since(began), 5*time.Second, "the wait for the candidate did not time out")
+		require.Len(t, leader.control.(*laggingStandbys).plan.Load().Protected, 1)
+	})
+}

@@ -69,11 +69,13 @@ func (n *Node) beginDemote(ctx context.Context, a policy.Demote) {
 // checkpoint. The lease is released as soon as the guard has proof of the shutdown, without waiting for the archiver or
 // slow replicas (hazard A19).
 func (n *Node) demote(ctx context.Context, d demotion) error {
+	// beforeDemotion clears a target that is behind. It may be the only standby, so its WAL sender stays protected.
+	candidate := d.target
 	if err := n.beforeDemotion(ctx, &d); err != nil {
 		return err
 	}
 	n.trace.step(stepStop)
-	plan := n.server.planShutdown(ctx, d.target)
+	plan := n.server.planShutdown(ctx, candidate)
 	stop, cancel := n.host.Within(ctx, d.limit)
 	n.server.expediteShutdown(stop, plan, func([]string) {}) // Retire returns at the checkpoint; see stopRemaining.
 	n.writeTracker.stopping(n.host.Now())
