@@ -87,6 +87,11 @@ func (s *Server) planExternalDirs(dirs []externalDir, systemID string) (external
 			return nil, fmt.Errorf(
 				"%s is to hold a part of the copy, is not empty, and is not used by %s: empty it, or map the folder by the option tablespace-mapping or waldir of basebackup, or tablespace-map of pgbackrest", d.at, s.cfg.DataDir)
 		}
+		if strings.HasPrefix(d.option, "--tablespace") {
+			if err := s.checkTablespaceLocation(d.at); err != nil {
+				return nil, err
+			}
+		}
 		d.new, d.old = stagingPaths(d.at)
 		if unlinked {
 			d.old = leftoverName(d.old)
@@ -98,6 +103,26 @@ func (s *Server) planExternalDirs(dirs []externalDir, systemID string) (external
 		}
 	}
 	return plan, nil
+}
+
+// checkTablespaceLocation rejects a location that holds anything but this member's tablespace. PostgreSQL owns only the
+// version directory in it, but a clone replaces the whole location.
+func (s *Server) checkTablespaceLocation(location string) error {
+	entries, err := os.ReadDir(location)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	dataMajor, _ := readMajor(s.cfg.DataDir) // After an upgrade, it differs from the version of the programs.
+	for _, e := range entries {
+		name := e.Name()
+		isVersionDir := strings.HasPrefix(name, fmt.Sprintf("PG_%d_", s.version)) ||
+			strings.HasPrefix(name, fmt.Sprintf("PG_%d_", dataMajor))
+		if !isVersionDir && !isReservedName(name) {
+			return fmt.Errorf("a clone replaces the whole tablespace location %s, but %s in it is not part of this member's tablespace: move it elsewhere",
+				location, name)
+		}
+	}
+	return nil
 }
 
 func escapeEquals(path string) string { return strings.ReplaceAll(path, "=", `\=`) }
@@ -180,11 +205,15 @@ func (o externalDirs) swap(s *Server, dir string) error {
 
 // swap installs the staged directory and preserves the old one.
 func (d externalDir) swap(s *Server) error {
-	if isInside(d.new) { // it cannot be renamed
+	preserved := s.linkTargets()[d.old] // an interrupted swap has already moved the original directory
+	if isInside(d.new) {                // it cannot be renamed
+		if preserved {
+			return overwriteInside(d.at)
+		}
 		return swapInside(d.at, func() error { return nil })
 	}
 	gone := d.old
-	if s.linkTargets()[d.old] { // an interrupted swap has already moved the original directory
+	if preserved {
 		gone = d.at
 	}
 	if err := os.RemoveAll(gone); err != nil {

@@ -26,6 +26,10 @@ import (
 // beforeScriptSuffix is appended to the name of the old data directory while a script creates the new one.
 const beforeScriptSuffix = ".before"
 
+// missingSuffix is appended to the target of a dangling link in the old data directory while a script runs, so that the
+// link does not lead to what the script creates. No file has that name.
+const missingSuffix = ".pgregent-missing"
+
 // Texts of markClone while a script fills the data directory.
 const (
 	scriptIntoEmpty  = "a script fills it, and it was empty"
@@ -109,6 +113,14 @@ func (s *Server) checkScript(m postgres.Method) error {
 			return fmt.Errorf("%s cannot be renamed, so that there is no place for what is in it while a script fills it", dir)
 		}
 	}
+	for name, dir := range externalLinks(s.cfg.DataDir) {
+		if name == "pg_wal" {
+			continue
+		}
+		if err := s.checkTablespaceLocation(dir); err != nil {
+			return err
+		}
+	}
 	if isUnmovable(s.cfg.DataDir) {
 		return fmt.Errorf("%s cannot be renamed, so that there is no place for what is in it while a script fills it; basebackup and pgbackrest can do without, or set keep_data",
 			s.cfg.DataDir)
@@ -129,12 +141,56 @@ func (s *Server) moveOldData() error {
 		return err
 	}
 	for link := range externalTargets(aside) {
-		old := link + ".old"
-		if err := errors.Join(os.RemoveAll(old), os.Rename(link, old), relink(aside, link, old)); err != nil {
+		if err := moveExternalDir(aside, link); err != nil {
 			return errors.Join(fmt.Errorf("move %s aside: %w", link, err), s.rollBackScript())
 		}
 	}
 	return syncDir(filepath.Dir(s.cfg.DataDir))
+}
+
+// moveExternalDir renames the external directory at of dataDir. The link changes first, so that it tells
+// restoreExternalDir what to undo after an interruption.
+func moveExternalDir(dataDir, at string) error {
+	if !exists(at) {
+		return relink(dataDir, at, at+missingSuffix)
+	}
+	old := at + ".old"
+	if err := os.RemoveAll(old); err != nil {
+		return err
+	}
+	if err := relink(dataDir, at, old); err != nil {
+		return err
+	}
+	return os.Rename(at, old)
+}
+
+// restoreExternalDir undoes moveExternalDir for the link of dataDir that points to target.
+func (s *Server) restoreExternalDir(dataDir, target string) error {
+	if at, wasMissing := strings.CutSuffix(target, missingSuffix); wasMissing {
+		// The old data must not use a script's partial output. It is not deleted, because it could also be the
+		// original, on a file system that was mounted in the meantime.
+		if exists(at) {
+			kept := at + ".failed-" + rand.Text()[:12]
+			if err := os.Rename(at, kept); err != nil {
+				return err
+			}
+			s.log.Warn("preserved a directory that appeared while a script ran", "directory", at, "moved_to", kept)
+		}
+		return relink(dataDir, target, at)
+	}
+	at, moved := strings.CutSuffix(target, ".old")
+	if !moved {
+		return nil
+	}
+	if exists(target) {
+		if err := os.RemoveAll(at); err != nil {
+			return err
+		}
+		if err := os.Rename(target, at); err != nil {
+			return err
+		}
+	}
+	return relink(dataDir, target, at)
 }
 
 // externalTargets returns the external directories that a data directory links to.
@@ -187,15 +243,8 @@ func (s *Server) restoreOldData() error {
 		return err
 	}
 	for link := range externalTargets(aside) {
-		at, moved := strings.CutSuffix(link, ".old")
-		if !moved && !exists(link) {
-			link, moved = at+".old", true // moveOldData was interrupted between its two steps
-		}
-		if !moved || !exists(link) {
-			continue
-		}
-		if err := errors.Join(os.RemoveAll(at), os.Rename(link, at), relink(aside, link, at)); err != nil {
-			return fmt.Errorf("bring %s back: %w", at, err)
+		if err := s.restoreExternalDir(aside, link); err != nil {
+			return fmt.Errorf("bring %s back: %w", link, err)
 		}
 	}
 	if err := os.Rename(aside, s.cfg.DataDir); err != nil {

@@ -39,6 +39,11 @@ func stagingPaths(dir string) (fresh, old string) {
 	return dir + ".new", dir + ".old"
 }
 
+// isReservedName reports whether a directory entry is a staging directory or lost+found, which a swap leaves in place.
+func isReservedName(name string) bool {
+	return name == newInside || name == oldInside || name == "lost+found"
+}
+
 // moveAll moves a directory's contents within one file system, except the staging directories and lost+found.
 func moveAll(from, to string) error {
 	entries, err := os.ReadDir(from)
@@ -46,7 +51,7 @@ func moveAll(from, to string) error {
 		return err
 	}
 	for _, e := range entries {
-		if name := e.Name(); name != newInside && name != oldInside && name != "lost+found" {
+		if name := e.Name(); !isReservedName(name) {
 			err = errors.Join(err, os.Rename(filepath.Join(from, name), filepath.Join(to, name)))
 		}
 	}
@@ -65,6 +70,28 @@ func swapInside(dir string, between func() error) error {
 	if err := between(); err != nil {
 		return err
 	}
+	if err := moveAll(fresh, dir); err != nil {
+		return fmt.Errorf("put the new content of %s into place: %w", dir, err)
+	}
+	return os.Remove(fresh)
+}
+
+// overwriteInside replaces the contents of dir with those staged inside it. Unlike swapInside, it deletes the current
+// contents and keeps those that were preserved earlier.
+func overwriteInside(dir string) error {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return err
+	}
+	for _, e := range entries {
+		if isReservedName(e.Name()) {
+			continue
+		}
+		if err := os.RemoveAll(filepath.Join(dir, e.Name())); err != nil {
+			return err
+		}
+	}
+	fresh := filepath.Join(dir, newInside)
 	if err := moveAll(fresh, dir); err != nil {
 		return fmt.Errorf("put the new content of %s into place: %w", dir, err)
 	}
