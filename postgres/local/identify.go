@@ -53,14 +53,16 @@ func (s *Server) identify(ctx context.Context, from postgres.Source) (line postg
 		return line, err
 	}
 	defer closeConn(conn)
+	// The server reports this setting at the start of a session (PostgreSQL 14 and later), and again after a promotion.
+	// It is read first, so that a standby's position is never taken for that of a primary.
+	replica := conn.ParameterStatus("in_hot_standby") == "on"
 	if line, err = identifySystem(ctx, conn); err != nil {
 		return line, err
 	}
 	if err := s.sameMajor(from.Name, conn.ParameterStatus("server_version")); err != nil {
 		return postgres.TimelineInfo{}, err
 	}
-	// The server reports this setting by itself at the start of a session (PostgreSQL 14 and later).
-	line.Replica = conn.ParameterStatus("in_hot_standby") == "on"
+	line.Replica = replica
 	line.History = wal.History{Tip: line.Position.Timeline}
 	if line.Position.Timeline > 1 {
 		row, err := replicationRow(ctx, conn, fmt.Sprintf("TIMELINE_HISTORY %d", line.Position.Timeline), 2)
