@@ -147,6 +147,9 @@ func adopting(v View, c Config) Decision {
 				"start it, or accept the loss with pgregent failover --candidate %s --force", v.Store.LastHolder, v.Self.Name)}
 	}
 	if why := whySelfIneligible(v, c, false); why != "" {
+		if why == v.Failsafe.whyNoVote(v.Self.Name, v.Failsafe.VoterStateLost) {
+			why += "; " + emptyDCSRemedy
+		}
 		return Decision{Reason: ReasonNotEligible,
 			Detail: "the key initialize is missing, and this node cannot adopt its data: " + why, Wake: time.Second}
 	}

@@ -40,6 +40,10 @@ type Failsafe struct {
 // Refusal is a member's reason for refusing a vote or a grant.
 type Refusal struct{ Member, Why string }
 
+// emptyDCSRemedy is the remedy for missing votes while the DCS has no configuration in which to turn failsafe mode off.
+const emptyDCSRemedy = "start the other members, or, if it is certain that none of them is running as a primary, " +
+	"stop this agent, delete dcs-state.json in its state directory, and start it again: commits that are missing here are then lost"
+
 // voteInterval is the time between two rounds of vote requests.
 const voteInterval = 500 * time.Millisecond
 
@@ -168,6 +172,10 @@ func requestVotes(v View, why string) Decision {
 	}
 	if len(no) > 0 {
 		d.Detail += fmt.Sprintf(" (%s)", strings.Join(no, "; "))
+	}
+	if !v.Cluster.Initialize.Present && !v.Cluster.Config.Present {
+		d.Detail += "; " + emptyDCSRemedy
+		return d
 	}
 	d.Detail += fmt.Sprintf("; a member that is missing has to come back, or the operator states that %s is gone for certain, by setting failsafe_mode to false:"+
 		" if it is not, both take writes, and those of one are lost", holder)

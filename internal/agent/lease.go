@@ -32,7 +32,8 @@ type leaseHolder struct {
 	acquireBackoff   backoff
 	writes           dcsWrites
 
-	confirmation confirmation
+	confirmation   confirmation
+	savedListVotes bool // see checkSavedList
 }
 
 // Package cluster does not import package lease, so MaxTTL is defined twice. This compiles only if both are equal.
@@ -112,7 +113,20 @@ func (l *leaseHolder) note() (cluster.LeaseMetadata, bool) {
 // initialize it.
 func (l *leaseHolder) fresh() bool {
 	i := l.store.Initialize
-	return l.store.Seen && (!i.Present || (i.SystemID == "" && i.Session != "" && i.Session == l.sessionID()))
+	if !i.Present {
+		return l.store.Seen && !l.savedListVotes
+	}
+	return l.store.Seen && i.SystemID == "" && i.Session != "" && i.Session == l.sessionID()
+}
+
+// checkSavedList determines whether the saved failsafe list has to vote before an empty DCS is initialized (rule R4d).
+// It has to if the saved state belongs to the local data directory, because a leader of that cluster may still be
+// serving on grants. A restored backup is exempt: it is started alone, and the operator has stopped the other members.
+func (l *leaseHolder) checkSavedList(systemID string, restored bool) {
+	known := &l.store.Tracker
+	sameCluster := known.Complete && known.describes(systemID)
+	l.savedListVotes = !l.store.Initialize.Present && l.config.FailsafeMode && sameCluster && !restored &&
+		len(known.failsafeMembers()) > 0
 }
 
 // unbounded reports whether the guard has no deadline and the record says so (lease.Lease.Endless), so that the lease

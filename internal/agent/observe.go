@@ -54,6 +54,7 @@ func (n *Node) observe(ctx context.Context) policy.View {
 	}
 	n.lineage.learn(leads, note, n.peers.shares(note.Promotion))
 	n.rollback.observe()
+	n.lease.checkSavedList(n.server.Control.SystemID, n.lineage.restoreView().Present)
 	return n.view()
 }
 
