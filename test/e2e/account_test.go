@@ -31,6 +31,7 @@ func TestAccount(t *testing.T) {
 	require.NoError(t, syscall.Kill(crashed.Postmaster(), syscall.SIGKILL))
 	w.Outage(time.Now(), 30*time.Second)
 	c.AwaitHealthy(30 * time.Second)
+	awaitRenewals(t, c) // A leader that is lost milliseconds after its restart has not saved that event yet.
 	c.Leader().Lose()
 	w.Outage(time.Now(), 60*time.Second)
 	crashed.Start()

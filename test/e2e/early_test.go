@@ -59,6 +59,22 @@ func TestPrivilegedEarlyFailover(t *testing.T) {
 	}
 }
 
+// awaitRenewals waits until the lease record has changed twice, so that every running member has seen a renewal. It
+// returns at once in a Patroni cluster, which has no such record.
+func awaitRenewals(t *testing.T, c *rig.Cluster) {
+	t.Helper()
+	for range 2 {
+		before, err := c.Store.Get("lease")
+		if err != nil {
+			return
+		}
+		rig.Eventually(t, 30*time.Second, "the lease is renewed", func() bool {
+			now, err := c.Store.Get("lease")
+			return err == nil && now.Value != before.Value
+		})
+	}
+}
+
 // loseLeaders fails successive leaders and returns the write outage of each round.
 func loseLeaders(t *testing.T, c *rig.Cluster, rounds int, goes, back func(*rig.Node)) (outages []time.Duration) {
 	t.Helper()
@@ -68,6 +84,7 @@ func loseLeaders(t *testing.T, c *rig.Cluster, rounds int, goes, back func(*rig.
 			_, body := c.Leader().Get("/cluster")
 			return strings.Count(fmt.Sprint(body), "quorum_standby") == 2
 		})
+		awaitRenewals(t, c) // A member that has just started has to see one before it fails over early (rule R17).
 	}
 	for range rounds {
 		ready()
