@@ -79,7 +79,8 @@ func TestText(t *testing.T) {
 // TestKeyboard checks that the page is fully usable by keyboard and keeps the focus across updates.
 func TestKeyboard(t *testing.T) {
 	b := startBrowser(t)
-	b.open(healthy(time.Now()))
+	overview := healthy(time.Now())
+	b.open(overview)
 	focus := func() string { return js[string](b, `document.activeElement.innerText`) }
 	to := func(part string) {
 		for range 60 {
@@ -95,7 +96,8 @@ func TestKeyboard(t *testing.T) {
 	do(b, chromedp.KeyEvent(kb.Enter))
 	b.until(`document.querySelectorAll('#list tr').length === 4`)
 	require.Equal(t, "month", focus())
-	to("21 ")
+	failover := overview.Outages[1].Began.UnixMilli()
+	to(js[string](b, fmt.Sprintf(`new Date(%d).getDate() + ' ' + new Date(%[1]d).toLocaleString('en', {month: 'short'})`, failover)))
 	do(b, chromedp.KeyEvent(kb.Enter))
 	require.Contains(t, focus(), "nobody could write for", "who chooses an outage is taken to its story")
 	to("Earlier")
@@ -209,8 +211,8 @@ func TestLive(t *testing.T) {
 	require.Contains(t, js[string](b, `document.querySelector('#state').textContent`), "? pg-fra-1 does not answer")
 	require.NotZero(t, js[int64](b, `answered`), "nobody knows whether it takes writes still")
 
-	n.setOverview(isolated(now), nil)
-	b.until(`document.querySelector('#state').textContent.includes('No writes, as far as pg-fra-2 knows, for 4')`)
+	n.setOverview(isolated(time.Now()), nil)
+	b.until(`/No writes, as far as pg-fra-2 knows, for [45]\d s/.test(document.querySelector('#state').textContent)`)
 	b.until(`/^Nobody leads: nobody could write for about [45]\d s, as far as pg-fra-2 knows$/.test($('o').textContent)`)
 	require.Contains(t, b.text(), "pg-fra-1 may still take writes if it is only cut off, until its lease ends at ")
 	require.Contains(t, js[string](b, `document.title`), "no leader")
