@@ -62,6 +62,9 @@ func TestRollback(t *testing.T) {
 			strings.Contains(problems(primary), "failover --candidate "+primary.Name)
 	})
 	require.False(t, primary.Primary())
+	// A request overrides WAL positions only if the agent sees it at least 250 ms after the release; see
+	// policy.requestOverrules. This agent first read the release when it started, possibly just now.
+	rig.Sleep(t.Context(), time.Second)
 	rig.Pgregent(t).Must(primary, "failover", "--candidate", primary.Name, "--force")
 	rig.Eventually(t, patience, "it is the primary", primary.Primary)
 	require.Greater(t, timeline(primary), before)
