@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/sched"
 )
 
 // common holds the dependencies that all components of a node share.
@@ -13,7 +14,7 @@ type common struct {
 	cfg          Config
 	deps         Deps
 	log          *slog.Logger
-	host         Host
+	host         sched.Host
 	problems     problems
 	counters     counters
 	repeats      logLimiter
@@ -52,7 +53,7 @@ func (c *common) drainInbox() (taken int) {
 func (c *common) inLoop(ctx context.Context, f func() error) (err error) {
 	done := false
 	c.post(func() { err, done = f(), true })
-	c.host.Await(ctx, noTimeout, func() bool { return done || c.runEnded })
+	c.host.Await(ctx, sched.NoTimeout, func() bool { return done || c.runEnded })
 	switch {
 	case done:
 		return err
@@ -70,7 +71,7 @@ const requestTimeout = 15 * time.Second
 func (c *common) request(f func() error) error {
 	ctx, cancel := c.host.Within(context.Background(), requestTimeout)
 	defer cancel()
-	_, err := enter(c.host, func() (any, error) {
+	_, err := sched.Do(c.host, func() (any, error) {
 		if !c.runCalled {
 			return nil, &rest.Refusal{Text: "this node has not started yet"}
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -187,7 +188,7 @@ func (p *controller) lock() (done func()) {
 	if p.cancelBackground != nil {
 		p.cancelBackground()
 	}
-	p.host.Await(context.Background(), noTimeout, func() bool {
+	p.host.Await(context.Background(), sched.NoTimeout, func() bool {
 		return !p.busy
 	})
 	p.busy = true

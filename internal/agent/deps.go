@@ -11,13 +11,14 @@ import (
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // Deps holds a node's dependencies. The node calls them under its Host, so they must yield while they block.
 type Deps struct {
-	Host     Host
+	Host     sched.Host
 	Store    Store
 	Postgres postgres.Controller
 	Peers    Peers
@@ -80,39 +81,21 @@ type Disk interface {
 // releases the node's lock. They must not embed what they wrap: a promoted method would block with the lock held.
 // Without embedding, a method that is added to an interface does not compile until its adapter has it.
 
-// callValue runs f through Host.Call and returns its results.
-func callValue[T any](h Host, f func() (T, error)) (answer T, err error) {
-	h.Call(func() { answer, err = f() })
-	return answer, err
-}
-
-// enter runs f through Host.Do and returns its results.
-func enter[T any](h Host, f func() (T, error)) (answer T, err error) {
-	h.Do(func() { answer, err = f() })
-	return answer, err
-}
-
-// callErr runs f through Host.Call and returns its error.
-func callErr(h Host, f func() error) (err error) {
-	h.Call(func() { err = f() })
-	return err
-}
-
 type storeAdapter struct {
 	client *dcs.Client
-	host   Host
+	host   sched.Host
 }
 
 func (s storeAdapter) Read(ctx context.Context) (dcs.Snapshot, error) {
-	return callValue(s.host, func() (dcs.Snapshot, error) { return s.client.Read(ctx) })
+	return sched.Call(s.host, func() (dcs.Snapshot, error) { return s.client.Read(ctx) })
 }
 
 func (s storeAdapter) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
-	return callValue(s.host, func() (dcs.Result, error) { return s.client.Commit(ctx, txn) })
+	return sched.Call(s.host, func() (dcs.Result, error) { return s.client.Commit(ctx, txn) })
 }
 
 func (s storeAdapter) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
-	session, err := callValue(s.host, func() (dcs.Session, error) { return s.client.OpenSession(ctx, ttl) })
+	session, err := sched.Call(s.host, func() (dcs.Session, error) { return s.client.OpenSession(ctx, ttl) })
 	if err != nil {
 		return nil, err
 	}
@@ -133,7 +116,7 @@ func (s storeAdapter) Followed() (snap dcs.Snapshot, age time.Duration, ok bool)
 
 type sessionAdapter struct {
 	session dcs.Session
-	host    Host
+	host    sched.Host
 }
 
 func (s sessionAdapter) ID() string { return s.session.ID() }
@@ -141,11 +124,11 @@ func (s sessionAdapter) ID() string { return s.session.ID() }
 func (s sessionAdapter) TTL() time.Duration { return s.session.TTL() }
 
 func (s sessionAdapter) Close(ctx context.Context) error {
-	return callErr(s.host, func() error { return s.session.Close(ctx) })
+	return sched.CallErr(s.host, func() error { return s.session.Close(ctx) })
 }
 
 func (s sessionAdapter) Renew(ctx context.Context) error {
-	return callErr(s.host, func() error { return s.session.Renew(ctx) })
+	return sched.CallErr(s.host, func() error { return s.session.Renew(ctx) })
 }
 
 func (s sessionAdapter) Renewed() (ago time.Duration, ok bool) {
@@ -155,16 +138,16 @@ func (s sessionAdapter) Renewed() (ago time.Duration, ok bool) {
 	return 0, false
 }
 
-// peersGrace replaces userCodeGrace for requests to members, because elections wait for them.
+// peersGrace replaces sched.UserCodeGrace for requests to members, because elections wait for them.
 const peersGrace = 20 * time.Millisecond
 
 type peersAdapter struct {
 	peers Peers
-	host  Host
+	host  sched.Host
 }
 
 func (p peersAdapter) Status(ctx context.Context, apiURL string) (rest.Status, error) {
-	return callUserCode(ctx, p.host, peersGrace, func() (rest.Status, error) { return p.peers.Status(ctx, apiURL) })
+	return sched.CallUserCode(ctx, p.host, peersGrace, func() (rest.Status, error) { return p.peers.Status(ctx, apiURL) })
 }
 
 // Events fetches a member's events if the client supports that. Only overviews wait for it.
@@ -174,7 +157,7 @@ func (p peersAdapter) Events(ctx context.Context, apiURL string, since time.Time
 	if !ok {
 		return nil, errors.ErrUnsupported
 	}
-	return callUserCode(ctx, p.host, peersGrace, func() (events.Lines, error) {
+	return sched.CallUserCode(ctx, p.host, peersGrace, func() (events.Lines, error) {
 		return able.Events(ctx, apiURL, since, newest)
 	})
 }
@@ -184,7 +167,7 @@ func (p peersAdapter) Post(ctx context.Context, url string, body []byte) (text s
 		text string
 		code int
 	}
-	got, err := callUserCode(ctx, p.host, peersGrace, func() (a answer, err error) {
+	got, err := sched.CallUserCode(ctx, p.host, peersGrace, func() (a answer, err error) {
 		a.text, a.code, err = p.peers.Post(ctx, url, body)
 		return a, err
 	})
@@ -193,47 +176,47 @@ func (p peersAdapter) Post(ctx context.Context, url string, body []byte) (text s
 
 type guardAdapter struct {
 	guard Guard
-	host  Host
+	host  sched.Host
 }
 
 func (g guardAdapter) State(ctx context.Context) (fence.State, error) {
-	return callValue(g.host, func() (fence.State, error) { return g.guard.State(ctx) })
+	return sched.Call(g.host, func() (fence.State, error) { return g.guard.State(ctx) })
 }
 
 func (g guardAdapter) Start(ctx context.Context, req fence.StartRequest) (int, error) {
-	return callValue(g.host, func() (int, error) { return g.guard.Start(ctx, req) })
+	return sched.Call(g.host, func() (int, error) { return g.guard.Start(ctx, req) })
 }
 
 func (g guardAdapter) Stop(ctx context.Context, mode fence.Mode) error {
-	return callErr(g.host, func() error { return g.guard.Stop(ctx, mode) })
+	return sched.CallErr(g.host, func() error { return g.guard.Stop(ctx, mode) })
 }
 
 func (g guardAdapter) Adopt(ctx context.Context, pid int) error {
-	return callErr(g.host, func() error { return g.guard.Adopt(ctx, pid) })
+	return sched.CallErr(g.host, func() error { return g.guard.Adopt(ctx, pid) })
 }
 
 func (g guardAdapter) OpenEpoch(ctx context.Context, t fence.Term) error {
-	return callErr(g.host, func() error { return g.guard.OpenEpoch(ctx, t) })
+	return sched.CallErr(g.host, func() error { return g.guard.OpenEpoch(ctx, t) })
 }
 
 func (g guardAdapter) Extend(ctx context.Context, t fence.Term) error {
-	return callErr(g.host, func() error { return g.guard.Extend(ctx, t) })
+	return sched.CallErr(g.host, func() error { return g.guard.Extend(ctx, t) })
 }
 
 func (g guardAdapter) Retire(ctx context.Context, epoch uint64) (fence.Proof, error) {
-	return callValue(g.host, func() (fence.Proof, error) { return g.guard.Retire(ctx, epoch) })
+	return sched.Call(g.host, func() (fence.Proof, error) { return g.guard.Retire(ctx, epoch) })
 }
 
 func (g guardAdapter) CloseEpoch(ctx context.Context, epoch uint64) error {
-	return callErr(g.host, func() error { return g.guard.CloseEpoch(ctx, epoch) })
+	return sched.CallErr(g.host, func() error { return g.guard.CloseEpoch(ctx, epoch) })
 }
 
 func (g guardAdapter) AllowPromote(ctx context.Context, epoch uint64) error {
-	return callErr(g.host, func() error { return g.guard.AllowPromote(ctx, epoch) })
+	return sched.CallErr(g.host, func() error { return g.guard.AllowPromote(ctx, epoch) })
 }
 
 func (g guardAdapter) Shutdown(ctx context.Context) error {
-	return callErr(g.host, func() error { return g.guard.Shutdown(ctx) })
+	return sched.CallErr(g.host, func() error { return g.guard.Shutdown(ctx) })
 }
 
 func (g guardAdapter) Events() <-chan fence.Event { return g.guard.Events() }
@@ -242,12 +225,12 @@ func (g guardAdapter) Close() error { return g.guard.Close() }
 
 type postgresAdapter struct {
 	pg   postgres.Controller
-	host Host
+	host sched.Host
 }
 
 func (c postgresAdapter) Paths() postgres.Paths { return c.pg.Paths() }
 
-func (c postgresAdapter) Close() error { return callErr(c.host, c.pg.Close) }
+func (c postgresAdapter) Close() error { return sched.CallErr(c.host, c.pg.Close) }
 
 func (c postgresAdapter) Observe(ctx context.Context) (s postgres.Status) {
 	c.host.Call(func() { s = c.pg.Observe(ctx) })
@@ -260,68 +243,68 @@ func (c postgresAdapter) ObserveCached(ctx context.Context) (s postgres.Status) 
 }
 
 func (c postgresAdapter) WALEnd(ctx context.Context) (wal.Position, error) {
-	return callValue(c.host, func() (wal.Position, error) { return c.pg.WALEnd(ctx) })
+	return sched.Call(c.host, func() (wal.Position, error) { return c.pg.WALEnd(ctx) })
 }
 
 func (c postgresAdapter) FlushEnd(ctx context.Context, end wal.Position) (wal.LSN, error) {
-	return callValue(c.host, func() (wal.LSN, error) { return c.pg.FlushEnd(ctx, end) })
+	return sched.Call(c.host, func() (wal.LSN, error) { return c.pg.FlushEnd(ctx, end) })
 }
 
 func (c postgresAdapter) Identify(ctx context.Context, from postgres.Source) (postgres.TimelineInfo, error) {
-	return callValue(c.host, func() (postgres.TimelineInfo, error) { return c.pg.Identify(ctx, from) })
+	return sched.Call(c.host, func() (postgres.TimelineInfo, error) { return c.pg.Identify(ctx, from) })
 }
 
 func (c postgresAdapter) SetSyncStandbys(ctx context.Context, names string) (wal.LSN, error) {
-	return callValue(c.host, func() (wal.LSN, error) { return c.pg.SetSyncStandbys(ctx, names) })
+	return sched.Call(c.host, func() (wal.LSN, error) { return c.pg.SetSyncStandbys(ctx, names) })
 }
 
 func (c postgresAdapter) CheckWAL(ctx context.Context, from postgres.Source, at wal.Position) error {
-	return callErr(c.host, func() error { return c.pg.CheckWAL(ctx, from, at) })
+	return sched.CallErr(c.host, func() error { return c.pg.CheckWAL(ctx, from, at) })
 }
 
 func (c postgresAdapter) Archive(ctx context.Context, from wal.LSN, past wal.History) ([]string, error) {
-	return callValue(c.host, func() ([]string, error) { return c.pg.Archive(ctx, from, past) })
+	return sched.Call(c.host, func() ([]string, error) { return c.pg.Archive(ctx, from, past) })
 }
 
 func (c postgresAdapter) Configure(ctx context.Context, s postgres.Settings, role postgres.Role,
 	up postgres.Upstream) (postgres.ConfigureResult, error) {
-	return callValue(c.host, func() (postgres.ConfigureResult, error) { return c.pg.Configure(ctx, s, role, up) })
+	return sched.Call(c.host, func() (postgres.ConfigureResult, error) { return c.pg.Configure(ctx, s, role, up) })
 }
 
 func (c postgresAdapter) Command(ctx context.Context, role postgres.Role) (postgres.Command, error) {
-	return callValue(c.host, func() (postgres.Command, error) { return c.pg.Command(ctx, role) })
+	return sched.Call(c.host, func() (postgres.Command, error) { return c.pg.Command(ctx, role) })
 }
 
 func (c postgresAdapter) Initdb(ctx context.Context, progress func(postgres.Progress)) error {
-	return callErr(c.host, func() error { return c.pg.Initdb(ctx, progress) })
+	return sched.CallErr(c.host, func() error { return c.pg.Initdb(ctx, progress) })
 }
 
 func (c postgresAdapter) PrepareCluster(ctx context.Context) error {
-	return callErr(c.host, func() error { return c.pg.PrepareCluster(ctx) })
+	return sched.CallErr(c.host, func() error { return c.pg.PrepareCluster(ctx) })
 }
 
 func (c postgresAdapter) AbandonCluster(ctx context.Context) (string, error) {
-	return callValue(c.host, func() (string, error) { return c.pg.AbandonCluster(ctx) })
+	return sched.Call(c.host, func() (string, error) { return c.pg.AbandonCluster(ctx) })
 }
 
 func (c postgresAdapter) CheckClone(ctx context.Context, from postgres.Source) error {
-	return callErr(c.host, func() error { return c.pg.CheckClone(ctx, from) })
+	return sched.CallErr(c.host, func() error { return c.pg.CheckClone(ctx, from) })
 }
 
 func (c postgresAdapter) Clone(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
-	return callErr(c.host, func() error { return c.pg.Clone(ctx, from, progress) })
+	return sched.CallErr(c.host, func() error { return c.pg.Clone(ctx, from, progress) })
 }
 
 func (c postgresAdapter) PreserveDivergedWAL(ctx context.Context, fork, end wal.Position) (postgres.DivergedWAL, error) {
-	return callValue(c.host, func() (postgres.DivergedWAL, error) { return c.pg.PreserveDivergedWAL(ctx, fork, end) })
+	return sched.Call(c.host, func() (postgres.DivergedWAL, error) { return c.pg.PreserveDivergedWAL(ctx, fork, end) })
 }
 
 func (c postgresAdapter) Rewind(ctx context.Context, from postgres.Source) error {
-	return callErr(c.host, func() error { return c.pg.Rewind(ctx, from) })
+	return sched.CallErr(c.host, func() error { return c.pg.Rewind(ctx, from) })
 }
 
 func (c postgresAdapter) Promote(ctx context.Context) error {
-	return callErr(c.host, func() error { return c.pg.Promote(ctx) })
+	return sched.CallErr(c.host, func() error { return c.pg.Promote(ctx) })
 }
 
 func (c postgresAdapter) UnblockReplay(ctx context.Context) {
@@ -334,40 +317,40 @@ func (c postgresAdapter) ExpediteShutdown(ctx context.Context, plan postgres.Shu
 }
 
 func (c postgresAdapter) Reload(ctx context.Context) error {
-	return callErr(c.host, func() error { return c.pg.Reload(ctx) })
+	return sched.CallErr(c.host, func() error { return c.pg.Reload(ctx) })
 }
 
 func (c postgresAdapter) Checkpoint(ctx context.Context) error {
-	return callErr(c.host, func() error { return c.pg.Checkpoint(ctx) })
+	return sched.CallErr(c.host, func() error { return c.pg.Checkpoint(ctx) })
 }
 
 func (c postgresAdapter) SyncSlots(ctx context.Context, w postgres.DesiredSlots) ([]string, error) {
-	return callValue(c.host, func() ([]string, error) { return c.pg.SyncSlots(ctx, w) })
+	return sched.Call(c.host, func() ([]string, error) { return c.pg.SyncSlots(ctx, w) })
 }
 
 func (c postgresAdapter) CopySlots(ctx context.Context, w postgres.DesiredSlots, names []string) error {
-	return callErr(c.host, func() error { return c.pg.CopySlots(ctx, w, names) })
+	return sched.CallErr(c.host, func() error { return c.pg.CopySlots(ctx, w, names) })
 }
 
 func (c postgresAdapter) StopReceiving(ctx context.Context) error {
-	return callErr(c.host, func() error { return c.pg.StopReceiving(ctx) })
+	return sched.CallErr(c.host, func() error { return c.pg.StopReceiving(ctx) })
 }
 
 func (c postgresAdapter) WaitAccepting(ctx context.Context) error {
-	return callErr(c.host, func() error { return c.pg.WaitAccepting(ctx) })
+	return sched.CallErr(c.host, func() error { return c.pg.WaitAccepting(ctx) })
 }
 
 type diskAdapter struct {
 	disk Disk
-	host Host
+	host sched.Host
 }
 
 func (d diskAdapter) Load(name string) ([]byte, error) { return d.disk.Load(name) }
 
 func (d diskAdapter) Save(ctx context.Context, name string, b []byte) error {
 	if isEvents(name) { // The event log is not worth waiting for a stalled disk.
-		_, err := callUserCode(ctx, d.host, 0, func() (struct{}, error) { return struct{}{}, d.disk.Save(ctx, name, b) })
+		_, err := sched.CallUserCode(ctx, d.host, 0, func() (struct{}, error) { return struct{}{}, d.disk.Save(ctx, name, b) })
 		return err
 	}
-	return callErr(d.host, func() error { return d.disk.Save(ctx, name, b) })
+	return sched.CallErr(d.host, func() error { return d.disk.Save(ctx, name, b) })
 }

@@ -4,11 +4,13 @@ import (
 	"context"
 	"reflect"
 	"testing"
+
+	"github.com/pgregent/pgregent/internal/sched"
 )
 
 // recordingHost records that the node's lock was released, and skips the call.
 type recordingHost struct {
-	Host
+	sched.Host
 	released bool
 }
 

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -192,17 +193,17 @@ func (n *Node) Reload(ctx context.Context) ([]string, error) {
 	if n.cfg.OnReload == nil {
 		return nil, nil
 	}
-	return enter(n.host, func() ([]string, error) { return n.config.reload(ctx, n.postgres.settingsDue) })
+	return sched.Do(n.host, func() ([]string, error) { return n.config.reload(ctx, n.postgres.settingsDue) })
 }
 
 // reload rereads the local settings and calls taken once they are in effect.
 func (c *config) reload(ctx context.Context, taken func()) ([]string, error) {
-	if !c.host.Await(ctx, noTimeout, func() bool { return !c.reloading }) {
+	if !c.host.Await(ctx, sched.NoTimeout, func() bool { return !c.reloading }) {
 		return nil, fmt.Errorf("another reload is under way: %w", ctx.Err())
 	}
 	c.reloading = true
 	defer func() { c.reloading = false }()
-	r, err := callUserCode(ctx, c.host, userCodeGrace, func() (Reloaded, error) {
+	r, err := sched.CallUserCode(ctx, c.host, sched.UserCodeGrace, func() (Reloaded, error) {
 		c.reading.Lock() // An abandoned call may still be running.
 		defer c.reading.Unlock()
 		return c.cfg.OnReload(ctx)

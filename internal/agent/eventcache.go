@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/sched"
 )
 
 // eventCache caches the members' events for repeated overviews. Only new events are fetched, and the incident report is
@@ -118,14 +119,14 @@ func (n *Node) fetchEvents(ctx context.Context, members []cluster.Member, answer
 			left--
 		})
 	}
-	n.host.Await(context.WithoutCancel(ctx), noTimeout, func() bool { return left == 0 })
+	n.host.Await(context.WithoutCancel(ctx), sched.NoTimeout, func() bool { return left == 0 })
 }
 
 // memberEvents returns a member's events since the given time. The local ones are read from disk, without blocking the
 // loop.
 func (n *Node) memberEvents(ctx context.Context, m cluster.Member, since time.Time) (events.Lines, error) {
 	if m.Name == n.cfg.Name {
-		return callUserCode(ctx, n.host, 0, func() (events.Lines, error) { return n.Events(since, maxCachedEvents), nil })
+		return sched.CallUserCode(ctx, n.host, 0, func() (events.Lines, error) { return n.Events(since, maxCachedEvents), nil })
 	}
 	if able, ok := n.peers.Peers.(eventSource); ok {
 		return able.Events(ctx, m.APIURL, since, maxCachedEvents)
@@ -139,7 +140,7 @@ func (n *Node) cacheEvents(member string, last memberEvents, got events.Lines) {
 		return
 	}
 	now := n.host.Date()
-	if callErr(n.host, func() error { return recoverPanic(func() error { last = last.merge(got, now); return nil }) }) == nil {
+	if sched.CallErr(n.host, func() error { return sched.RecoverPanic(func() error { last = last.merge(got, now); return nil }) }) == nil {
 		n.eventCache.put(member, last)
 	}
 }

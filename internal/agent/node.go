@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/logqueue"
+	"github.com/pgregent/pgregent/internal/sched"
 )
 
 // Node is one member of a cluster. Create it with New and start it with Run. Its other exported methods are safe for
@@ -159,7 +160,7 @@ func (n *Node) Stop() {
 func (n *Node) serve(ctx context.Context) error {
 	defer n.releaseName()
 	// The loop outlives ctx, because a graceful shutdown needs the DCS and PostgreSQL.
-	runCtx, end := n.host.Within(context.WithoutCancel(ctx), noTimeout)
+	runCtx, end := n.host.Within(context.WithoutCancel(ctx), sched.NoTimeout)
 	defer end()
 	// Open the guard first. It terminates what its predecessor left, which must not wait for the DCS.
 	err := n.open(ctx, runCtx)
@@ -182,7 +183,7 @@ func (n *Node) serve(ctx context.Context) error {
 	n.eventLog.close(context.WithoutCancel(ctx), n.exitReason(err), n.detaching)
 	end()
 	n.host.Call(watched)
-	n.host.Await(context.WithoutCancel(ctx), noTimeout, func() bool { return n.server.ObserverDone })
+	n.host.Await(context.WithoutCancel(ctx), sched.NoTimeout, func() bool { return n.server.ObserverDone })
 	n.config.awaitCopy()
 	n.store.Tracker.awaitSave(context.WithoutCancel(ctx))
 	n.host.Call(n.publisher.close) // Callbacks own a virtual IP until the guard is disconnected.
@@ -249,7 +250,7 @@ func (n *Node) loop(runCtx context.Context) error {
 }
 
 func (n *Node) notifyReady() {
-	if err := recoverPanic(func() error { n.cfg.Ready(); return nil }); err != nil {
+	if err := sched.RecoverPanic(func() error { n.cfg.Ready(); return nil }); err != nil {
 		n.log.Error("Config.Ready has failed", "error", err)
 	}
 }

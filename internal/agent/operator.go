@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -33,7 +34,7 @@ func (n *Node) Detach() {
 
 // ReadCluster reads the current cluster state from the DCS.
 func (n *Node) ReadCluster(ctx context.Context) (cluster.Cluster, error) {
-	return enter(n.host, func() (cluster.Cluster, error) { return n.store.readCluster(ctx) })
+	return sched.Do(n.host, func() (cluster.Cluster, error) { return n.store.readCluster(ctx) })
 }
 
 // WriteFailover writes the failover key and wakes the loop. If version is not nil and the key has changed since, it
@@ -173,7 +174,7 @@ func validateConfigChange(current, next json.RawMessage) error {
 // values. After dcs.ErrUnknown it reads the key once to find out whether the write succeeded.
 func (n *Node) ChangeConfig(ctx context.Context, once bool,
 	change func(json.RawMessage) (json.RawMessage, error)) (json.RawMessage, error) {
-	return enter(n.host, func() (json.RawMessage, error) { return n.store.changeConfig(ctx, once, change) })
+	return sched.Do(n.host, func() (json.RawMessage, error) { return n.store.changeConfig(ctx, once, change) })
 }
 
 func (s *store) changeConfig(ctx context.Context, once bool,

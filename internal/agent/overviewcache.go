@@ -8,6 +8,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/sched"
 )
 
 // overviewCache holds the last overview, so that many clients cost no more than one.
@@ -28,7 +29,7 @@ const (
 // Overview describes the state of the cluster; see NewOverview. It reads the DCS and polls the members at most once per
 // second, however many callers there are. The result may be retained but must not be modified.
 func (n *Node) Overview(ctx context.Context) (rest.Overview, error) {
-	return enter(n.host, func() (rest.Overview, error) {
+	return sched.Do(n.host, func() (rest.Overview, error) {
 		g := &n.overviewCache
 		if !g.busy && (!g.made || n.host.Now()-g.at >= overviewMaxAge) {
 			g.busy = true
@@ -38,7 +39,7 @@ func (n *Node) Overview(ctx context.Context) (rest.Overview, error) {
 				*g = overviewCache{last: last, err: err, made: true, at: n.host.Now()}
 			})
 		}
-		if !n.host.Await(ctx, noTimeout, func() bool { return !g.busy }) {
+		if !n.host.Await(ctx, sched.NoTimeout, func() bool { return !g.busy }) {
 			return rest.Overview{}, ctx.Err()
 		}
 		return g.last, g.err
@@ -74,8 +75,8 @@ func (n *Node) overview(ctx context.Context) (o rest.Overview, err error) {
 	// Compute without the host's lock and recover from panics, so that neither delay nor a bug affects the lease.
 	now, past, cached := n.host.Date(), n.eventCache.Last, n.eventCache.clone()
 	news := n.eventCache.Changed || past.outages == nil
-	err = callErr(n.host, func() error {
-		return recoverPanic(func() error {
+	err = sched.CallErr(n.host, func() error {
+		return sched.RecoverPanic(func() error {
 			if news {
 				past = newIncidentReport(cached.all(), now)
 			}

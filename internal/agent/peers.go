@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -125,7 +126,7 @@ func (p *peers) ask(ctx context.Context, members []cluster.Member) []rest.PollRe
 			left--
 		})
 	}
-	p.host.Await(context.WithoutCancel(ctx), noTimeout, func() bool { return left == 0 })
+	p.host.Await(context.WithoutCancel(ctx), sched.NoTimeout, func() bool { return left == 0 })
 	return got
 }
 

@@ -17,10 +17,11 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/sched"
 )
 
 func newNode(c Config) *Node {
-	host := newGoroutineHost(c.Clock)
+	host := sched.New(c.Clock)
 	client, disk := c.client(), dirDisk{state: c.StateDir, data: c.Postgres.Paths().DataDir, writeCopy: writeBeside}
 	return NewOn(c, Deps{
 		Host: host, Store: storeAdapter{client, host}, Postgres: postgresAdapter{c.Postgres, host},
@@ -63,7 +64,7 @@ func watch(ctx context.Context, store dcs.Store, changed func(record bool)) (end
 // machine is the Machine used in production.
 type machine struct {
 	cfg   Config
-	host  Host
+	host  sched.Host
 	given bool // Config.Guard has been handed out, and cannot be replaced
 }
 
@@ -77,7 +78,7 @@ func (m *machine) OpenGuard(ctx context.Context) (Guard, error) {
 	}
 	options := m.cfg.Fence
 	options.DataDir = m.cfg.Postgres.Paths().DataDir
-	return callValue(m.host, func() (Guard, error) {
+	return sched.Call(m.host, func() (Guard, error) {
 		if err := os.MkdirAll(m.cfg.StateDir, 0o700); err != nil {
 			return nil, fmt.Errorf("the state folder cannot be made: %w; the folder above it and the data directory has to be there and belong to the user of this program", err)
 		}
@@ -115,7 +116,7 @@ func (m *machine) FindPostmaster() (pid int, ok bool) {
 }
 
 func (m *machine) KillAll() error {
-	return callErr(m.host, func() error { return fence.KillAll(m.cfg.Postgres.Paths().DataDir, m.cfg.Fence.Program) })
+	return sched.CallErr(m.host, func() error { return fence.KillAll(m.cfg.Postgres.Paths().DataDir, m.cfg.Fence.Program) })
 }
 
 // dirDisk is the Disk used in production. Files are in the state directory, except dynamicFile, which is in the data

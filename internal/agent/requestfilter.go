@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/sched"
 )
 
 const (
@@ -69,7 +70,7 @@ type filterState struct {
 // Safety: the filter runs before the voter and never changes the voter's state. A refusal has the same effect as a
 // lost request, so a wrong one can cost availability but cannot create a second primary.
 type requestFilter struct {
-	host Host
+	host sched.Host
 	disk Disk
 	log  *slog.Logger
 
@@ -83,7 +84,7 @@ type requestFilter struct {
 }
 
 // openRequestFilter loads the peers that an earlier process saved. ttl is the configured ttl.
-func openRequestFilter(disk Disk, host Host, log *slog.Logger, ttl time.Duration) *requestFilter {
+func openRequestFilter(disk Disk, host sched.Host, log *slog.Logger, ttl time.Duration) *requestFilter {
 	f := &requestFilter{host: host, disk: disk, log: log}
 	state := &filterState{knownPeers: knownPeers{MaxTTL: ttl}}
 	data, err := disk.Load(peersFileName)

@@ -9,6 +9,7 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/sched"
 )
 
 // requests holds the operators' pending requests. They are not persisted.
@@ -74,7 +75,7 @@ func (w *requests) awaitRestart(ctx context.Context, r rest.RestartRequest) erro
 	if err != nil {
 		return err
 	}
-	if !w.host.Await(ctx, noTimeout, func() bool { return own.answered || w.runEnded }) {
+	if !w.host.Await(ctx, sched.NoTimeout, func() bool { return own.answered || w.runEnded }) {
 		return ctx.Err()
 	}
 	if !own.answered {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -322,7 +323,7 @@ func (r *rollback) standbyPositions(ctx context.Context) []standbyPosition {
 	for i, answer := range r.peers.ask(ctx, members) {
 		agents[answer.Member] = answer.Peer(members[i])
 	}
-	r.host.Await(context.WithoutCancel(ctx), noTimeout, func() bool { return pending == 0 })
+	r.host.Await(context.WithoutCancel(ctx), sched.NoTimeout, func() bool { return pending == 0 })
 
 	positions := make([]standbyPosition, len(names))
 	for i, name := range names {

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/pgregent/pgregent/internal/sched"
 )
 
 // Scripts runs the operator's pre_promote and before_stop hooks during planned role changes. Fencing never waits for a
@@ -55,9 +57,9 @@ func (s *scripts) configureScripts() {
 	s.heard = now
 	ctx := context.Background()
 	s.host.Go(func() {
-		s.host.Await(ctx, noTimeout, func() bool { return before == nil || before.done })
+		s.host.Await(ctx, sched.NoTimeout, func() bool { return before == nil || before.done })
 		var err error
-		s.host.Call(func() { err = recoverPanic(func() error { s.Configure(section); return nil }) })
+		s.host.Call(func() { err = sched.RecoverPanic(func() error { s.Configure(section); return nil }) })
 		text := ""
 		if now.done, now.err = true, err; err != nil {
 			text = "the scripts (pre_promote, before_stop) do not take the dynamic configuration over, and do not run: " + err.Error()
@@ -70,7 +72,7 @@ func (s *scripts) configureScripts() {
 // script runs f once the scripts have the current configuration, because an old one may name another program.
 func (s *scripts) script(ctx context.Context, f func(context.Context) error) error {
 	h := s.heard
-	if !s.host.Await(ctx, noTimeout, func() bool { return h.done }) || h.err != nil {
+	if !s.host.Await(ctx, sched.NoTimeout, func() bool { return h.done }) || h.err != nil {
 		return fmt.Errorf("the dynamic configuration is not taken over: %w", cmp.Or(h.err, ctx.Err()))
 	}
 	return s.callUserCode(ctx, f)
@@ -117,6 +119,6 @@ func (s *scripts) beforeDemotion(ctx context.Context) {
 
 // callUserCode calls user code from a task.
 func (s *scripts) callUserCode(ctx context.Context, f func(context.Context) error) error {
-	_, err := callUserCode(ctx, s.host, userCodeGrace, func() (struct{}, error) { return struct{}{}, f(ctx) })
+	_, err := sched.CallUserCode(ctx, s.host, sched.UserCodeGrace, func() (struct{}, error) { return struct{}{}, f(ctx) })
 	return err
 }

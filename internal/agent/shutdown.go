@@ -6,6 +6,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -54,7 +55,7 @@ func (s *server) expediteShutdown(ctx context.Context, plan postgres.Shutdown, d
 // Once the shutdown checkpoint is on disk, an immediate shutdown loses nothing and needs no crash recovery. WAL that
 // was not archived or sent stays in pg_wal.
 func (n *Node) stopPostgres(ctx context.Context, plan postgres.Shutdown) error {
-	fast, cancel := n.host.Within(ctx, noTimeout)
+	fast, cancel := n.host.Within(ctx, sched.NoTimeout)
 	defer cancel()
 	n.server.expediteShutdown(fast, plan, func(lingering []string) {
 		n.log.Warn("terminating processes that delay the shutdown after its checkpoint", "processes", lingering)

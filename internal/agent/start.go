@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -47,7 +48,7 @@ func (n *Node) startPrimary(ctx context.Context, epoch uint64, limit time.Durati
 // hours.
 func (n *Node) startReplica(ctx context.Context, s postgres.Settings, up postgres.Upstream, limit time.Duration) error {
 	defer n.postgres.lock()()
-	if err := n.startWithin(ctx, cmp.Or(limit, noTimeout), postgres.RoleReplica, s, up, 0); err != nil {
+	if err := n.startWithin(ctx, cmp.Or(limit, sched.NoTimeout), postgres.RoleReplica, s, up, 0); err != nil {
 		return err
 	}
 	n.publisher.startedReplica(n.roleName(postgres.RoleReplica))

@@ -10,6 +10,7 @@ import (
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -60,7 +61,7 @@ func (t *tasks) start(ctx context.Context, kind policy.TaskKind, member string,
 		t.Current.cancel()
 		t.Current.notify()
 	}
-	call, cancel := t.host.Within(ctx, noTimeout)
+	call, cancel := t.host.Within(ctx, sched.NoTimeout)
 	next := &task{kind: kind, member: member, since: t.host.Now(), cancel: cancel}
 	t.Current = next
 	t.trace.step(string(kind))

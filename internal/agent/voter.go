@@ -13,6 +13,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -62,7 +63,7 @@ var errSaveVoter = errors.New("the promise could not be saved")
 
 // openVoter loads the voter's state. If it is missing or corrupt, the member gives no grants or votes until the leader
 // has added it to the failsafe list again (R14).
-func openVoter(d Disk, boot string, host Host, log *slog.Logger, ttl time.Duration) *voter {
+func openVoter(d Disk, boot string, host sched.Host, log *slog.Logger, ttl time.Duration) *voter {
 	v := &voter{disk: d, clock: host, log: log, voter: lease.NewVoter(boot), background: func(write func()) {
 		host.Go(func() { host.Call(write) })
 	}}

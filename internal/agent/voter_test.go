@@ -13,10 +13,11 @@ import (
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/sched"
 )
 
 func openTestVoter(dir, boot string, clock dcs.Clock) *voter {
-	v := openVoter(dirDisk{state: dir}, boot, newGoroutineHost(clock), slog.New(slog.DiscardHandler), 8*time.Second)
+	v := openVoter(dirDisk{state: dir}, boot, sched.New(clock), slog.New(slog.DiscardHandler), 8*time.Second)
 	v.closed.Store(true)
 	return v
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/sched"
 )
 
 // Forecast describes a cluster after a failure of some members; see WhatIf.
@@ -97,7 +98,7 @@ const promotionTime = 500 * time.Millisecond
 // WhatIf reads the DCS, polls the members, and calls the function WhatIf. Polling takes less than a second.
 func (n *Node) WhatIf(ctx context.Context, lost ...string) (Forecast, error) {
 	var answers []rest.PollResult
-	snap, err := enter(n.host, func() (dcs.Snapshot, error) {
+	snap, err := sched.Do(n.host, func() (dcs.Snapshot, error) {
 		snap, err := n.store.Read(ctx)
 		if err != nil {
 			return snap, err

@@ -4,14 +4,13 @@ import (
 	"context"
 	"errors"
 	"iter"
-	"math"
 	"slices"
 	"time"
 
-	ha "github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/sched"
 )
 
-// host implements ha.Host for one agent. It runs the production code as coroutines, one at a time. Every blocking
+// host implements sched.Host for one agent. It runs the production code as coroutines, one at a time. Every blocking
 // operation yields to the World until its result is due, so the event queue and the seed determine the order of
 // everything.
 type host struct {
@@ -21,7 +20,7 @@ type host struct {
 	waiting    []*coroutine // in the order in which they began to wait
 }
 
-var _ ha.Host = (*host)(nil)
+var _ sched.Host = (*host)(nil)
 
 // coroutine is one logical goroutine of the agent.
 type coroutine struct {
@@ -38,7 +37,7 @@ type coroutine struct {
 // errDied unwinds the coroutines of a killed process.
 var errDied = errors.New("the process was killed")
 
-const noTimeout = time.Duration(math.MaxInt64)
+const noTimeout = sched.NoTimeout
 
 func (h *host) Now() time.Duration { return h.p.n.clock() }
 

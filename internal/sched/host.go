@@ -1,4 +1,4 @@
-package agent
+package sched
 
 import (
 	"context"
@@ -27,14 +27,14 @@ type Host interface {
 	// Call yields while it runs f, which may block and must not access the node's state.
 	Call(f func())
 	// Await yields until done returns true, and evaluates done again whenever another activity has run. It returns
-	// false if limit passes or ctx is done first. limit may be noTimeout.
+	// false if limit passes or ctx is done first. limit may be NoTimeout.
 	Await(ctx context.Context, limit time.Duration, done func() bool) bool
-	// Within is like context.WithTimeout on the host's clock. limit may be noTimeout.
+	// Within is like context.WithTimeout on the host's clock. limit may be NoTimeout.
 	Within(ctx context.Context, limit time.Duration) (call context.Context, cancel context.CancelFunc)
 }
 
-// noTimeout disables a timeout.
-const noTimeout = time.Duration(math.MaxInt64)
+// NoTimeout disables a timeout.
+const NoTimeout = time.Duration(math.MaxInt64)
 
 // goroutineHost is the Host used in production.
 type goroutineHost struct {
@@ -45,7 +45,8 @@ type goroutineHost struct {
 	waiting int
 }
 
-func newGoroutineHost(clock dcs.Clock) *goroutineHost {
+// New returns the Host used in production. Its activities are goroutines.
+func New(clock dcs.Clock) Host {
 	return &goroutineHost{clock: clock, next: make(chan struct{})}
 }
 
@@ -85,7 +86,7 @@ func (g *goroutineHost) Await(ctx context.Context, limit time.Duration, done fun
 		return true
 	}
 	var over <-chan struct{}
-	if limit != noTimeout {
+	if limit != NoTimeout {
 		t := g.clock.Timer(limit)
 		defer t.Stop()
 		over = t.C()
@@ -112,7 +113,7 @@ func (g *goroutineHost) Await(ctx context.Context, limit time.Duration, done fun
 }
 
 func (g *goroutineHost) Within(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
-	if limit == noTimeout {
+	if limit == NoTimeout {
 		return context.WithCancel(ctx)
 	}
 	return context.WithTimeout(ctx, limit)
