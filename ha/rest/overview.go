@@ -5,6 +5,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // Overview is one member's summary of the cluster, as shown by the web UI and `pgregent explain`. Its sentences are
@@ -75,4 +76,7 @@ type MemberOverview struct {
 	Detail   string   `json:"detail,omitempty"`  // its last decision
 	Problems []string `json:"problems,omitempty"`
 	Due      []string `json:"due,omitempty"` // pending actions, such as a restart that a setting requires
+	// ProblemDetails holds the code, cause and remedy of the entries of Problems, if the member responded with them.
+	// Use problem.Merge to read both fields.
+	ProblemDetails []problem.Problem `json:"problem_details,omitempty"`
 }

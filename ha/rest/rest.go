@@ -16,6 +16,7 @@ import (
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // Node is the node that a handler serves. All methods are safe for concurrent use.
@@ -171,6 +172,9 @@ type PgregentStatus struct {
 	// Replayed is a standby's replay position. It repeats xlog.replayed_location to show that this member uses it in
 	// elections: a member that deferred to one that does not could wait forever.
 	Replayed wal.LSN `json:"replayed,omitempty"`
+	// ProblemDetails holds the code, cause and remedy of each entry of Problems. Earlier versions omit it; use
+	// problem.Merge to read both fields.
+	ProblemDetails []problem.Problem `json:"problem_details,omitempty"`
 	// RolledBack reports whether the member has lost WAL that it had flushed; see policy.RolledBack.
 	RolledBack bool `json:"rolled_back,omitempty"`
 	// DisconnectedFrom is the stamp of the lease record whose holder this replica stopped streaming from before it read End, for

@@ -126,6 +126,7 @@ func (s *clusterView) member(m cluster.Member) rest.MemberOverview {
 		}
 		if p := st.Pgregent; p != nil {
 			o.Version, o.Detail, o.Problems = p.Version, p.Detail, p.Problems
+			o.ProblemDetails = p.ProblemDetails
 			if p.DCSReadError != "" && !s.dcsDown {
 				o.Problems = append(slices.Clone(o.Problems), "this member cannot read the DCS ("+p.DCSReadError+
 					"): it cannot renew or acquire the lease, and its role and position in the DCS are out of date; "+

@@ -1,0 +1,91 @@
+package problem
+
+// Unclassified is the code of a problem that was reported only as text.
+const Unclassified Code = "unclassified"
+
+// Problems of leadership and failover.
+const (
+	NoLeader                Code = "no_leader"
+	FailsafeVotesMissing    Code = "failsafe_votes_missing"
+	UnexpectedFailsafeGrant Code = "unexpected_failsafe_grant"
+	PromotionStalled        Code = "promotion_stalled"
+	PromotionSlow           Code = "promotion_slow"
+	RestoreCommandHung      Code = "restore_command_hung"
+	WALRolledBack           Code = "wal_rolled_back"
+	AheadOfPrimary          Code = "ahead_of_primary"
+	RemotePrimaryWritable   Code = "remote_primary_writable"
+)
+
+// Problems of PostgreSQL and its data directory.
+const (
+	PostgresNotRunning   Code = "postgres_not_running"
+	DataDirIncomplete    Code = "data_dir_incomplete"
+	DataDirUnusable      Code = "data_dir_unusable"
+	SystemIDMismatch     Code = "system_id_mismatch"
+	MajorVersionMismatch Code = "major_version_mismatch"
+	BackupRestored       Code = "backup_restored"
+	RecoveryFailed       Code = "recovery_failed"
+	DiskFull             Code = "disk_full"
+	BootstrapFailed      Code = "bootstrap_failed"
+	CloneFailed          Code = "clone_failed"
+	CloneFallback        Code = "clone_fallback"
+	RewindFailed         Code = "rewind_failed"
+	ArchiveFailing       Code = "archive_failing"
+	ArchiveGap           Code = "archive_gap"
+)
+
+// Problems of replication.
+const (
+	NotStreaming             Code = "not_streaming"
+	ReplicationRefused       Code = "replication_refused"
+	LeaderCertificateInvalid Code = "leader_certificate_invalid"
+	WALRemoved               Code = "wal_removed"
+	ReplayPaused             Code = "replay_paused"
+	ReplayBlocked            Code = "replay_blocked"
+	NoSyncStandby            Code = "no_sync_standby"
+	CommitsBlocked           Code = "commits_blocked"
+	SyncStandbyIrreplaceable Code = "sync_standby_irreplaceable"
+	SyncStandbyStalled       Code = "sync_standby_stalled"
+	SyncStandbyUnverified    Code = "sync_standby_unverified"
+	SyncStandbyNameInvalid   Code = "sync_standby_name_invalid"
+	SynchronousCommitOff     Code = "synchronous_commit_off"
+)
+
+// Problems of replication slots.
+const (
+	SlotsFillingDisk     Code = "slots_filling_disk"
+	SlotUpdateFailed     Code = "slot_update_failed"
+	SlotNameConflict     Code = "slot_name_conflict"
+	LogicalSlotsNotReady Code = "logical_slots_not_ready"
+)
+
+// Problems of the DCS.
+const (
+	DCSUnreachable Code = "dcs_unreachable"
+	DCSWriteFailed Code = "dcs_write_failed"
+	TTLTooLong     Code = "ttl_too_long"
+)
+
+// Problems of configuration.
+const (
+	SettingsRejected       Code = "settings_rejected"
+	SettingsNotApplied     Code = "settings_not_applied"
+	DynamicConfigInvalid   Code = "dynamic_config_invalid"
+	BootstrapConfigInvalid Code = "bootstrap_config_invalid"
+	LocalConfigInvalid     Code = "local_config_invalid"
+	AgentRestartRequired   Code = "agent_restart_required"
+	ForbiddenSettings      Code = "forbidden_settings"
+	InsecureConfig         Code = "insecure_config"
+)
+
+// Problems of the agent.
+const (
+	APIUnreachable  Code = "api_unreachable"
+	DuplicateMember Code = "duplicate_member"
+	ScriptsFailed   Code = "scripts_failed"
+	CallbackFailed  Code = "callback_failed"
+	RestartDropped  Code = "restart_dropped"
+	ReinitDropped   Code = "reinit_dropped"
+	LogBlocked      Code = "log_blocked"
+	FenceDegraded   Code = "fence_degraded"
+)

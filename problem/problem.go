@@ -1,0 +1,55 @@
+// Package problem describes conditions that need an operator's attention, such as a full disk or a replica that cannot
+// stream.
+//
+// A member logs a problem when it is raised and when it clears. In between, `pgregent list` and GET /patroni show it.
+// docs/errors.md explains every code.
+package problem
+
+import "slices"
+
+// Code identifies a kind of problem. Codes are stable, so alerts and scripts may match on them. A Controller or a DCS
+// backend may define its own, in snake_case.
+type Code string
+
+// Problem is one condition on one member. Its fields must stay the same while the condition lasts, so they must not
+// contain counts or ages.
+type Problem struct {
+	Code Code `json:"code"`
+	// Subject distinguishes simultaneous problems that have the same code, for example the name of a callback. It is
+	// usually empty.
+	Subject string `json:"subject,omitempty"`
+	// Cause says in one line what is wrong.
+	Cause string `json:"cause"`
+	// Remedy says in one line what to do.
+	Remedy string `json:"remedy,omitempty"`
+}
+
+// String returns the cause and the remedy on one line.
+func (p Problem) String() string {
+	if p.Remedy == "" {
+		return p.Cause
+	}
+	return p.Cause + "; " + p.Remedy
+}
+
+// Texts returns the String of each problem.
+func Texts(problems []Problem) []string {
+	var texts []string
+	for _, p := range problems {
+		texts = append(texts, p.String())
+	}
+	return texts
+}
+
+// Merge returns details, followed by a problem with the code [Unclassified] for each text that is not the String of
+// one of them. Member keys in the DCS and earlier versions of pgregent report only texts.
+func Merge(details []Problem, texts []string) []Problem {
+	all := slices.Clone(details)
+	known := Texts(details)
+	for _, text := range texts {
+		if !slices.Contains(known, text) {
+			all = append(all, Problem{Code: Unclassified, Cause: text})
+		}
+	}
+	return all
+}
