@@ -62,6 +62,16 @@ func (f Failsafe) whyNoVote(member string, lost bool) string {
 	return ""
 }
 
+// WhyUnlisted returns why the failsafe list excludes this node from an election without a usable lease record, or "" if
+// it does not. Each member then uses the last list that it has read, and the lists can differ. The node therefore
+// reports that it is ineligible, or the others could wait for it indefinitely.
+func WhyUnlisted(v View) string {
+	if v.Lease.Present {
+		return ""
+	}
+	return v.Failsafe.whyNoVote(v.Self.Name, false)
+}
+
 // FailsafeRemovalDelay returns how long the DCS must have been reachable before the leader removes a member without a member key
 // from the failsafe list. A DCS outage expires all sessions, and members restore their keys in their next HA cycle. If
 // the list shrank to the leader alone in that time and the leader then failed, no member could replace it.

@@ -33,6 +33,9 @@ type knownState struct {
 	Keys     map[string]string `json:"keys"`              // the values of knownKeys; an absent key has no entry
 	Members  []string          `json:"members,omitempty"` // ascending; includes members whose key has expired
 
+	// NoteStamp is the stamp of the record that Note was read from. Stamp is greater if it came from another member.
+	NoteStamp lease.Stamp `json:"note_stamp,omitzero"`
+
 	// Complete reports whether Members was collected while the cluster had a leader, and not merely from a DCS that may
 	// have been restored.
 	Complete bool `json:"complete,omitempty"`
@@ -91,6 +94,7 @@ func (t *stateTracker) observe(snap dcs.Snapshot, c *cluster.Cluster, record lea
 	if stamp := record.Stamp(); stamp.Compare(t.Stamp) > 0 {
 		changed = changed || t.lineageChanged(record)
 		t.Note = string(record.Metadata)
+		t.NoteStamp = stamp
 		t.Stamp = stamp
 		t.Holder = record.Holder
 	}

@@ -59,6 +59,7 @@ func (l *leaseHolder) newLease() {
 func (l *leaseHolder) observe(snap dcs.Snapshot, sent time.Duration, promised lease.Stamp, made []cluster.Promotion) {
 	now := l.host.Now()
 	l.Observe(snap, now)
+	l.RestoreMetadata(l.store.Tracker.NoteStamp, l.store.Tracker.Note)
 	l.CheckStale(sent, now)
 	l.ReportStamp(promised, now)
 	for _, p := range made {

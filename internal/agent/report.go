@@ -50,10 +50,11 @@ func (n *Node) sendReport(v policy.View, d policy.Decision) {
 	n.problems.set("log", logProblem(n.log))
 	n.failsafe.reportUnexpectedGrant(v.Failsafe)
 	slots, archived := n.slots.positions()
+	ineligible := cmp.Or(v.Self.Ineligible, policy.WhyUnlisted(v))
 	r := &rest.Report{
 		PgregentStatus: rest.PgregentStatus{
 			Instance: n.deps.Instance, Version: n.cfg.Version, Reason: string(d.Reason), Detail: d.Detail,
-			Ineligible: cmp.Or(v.Self.Ineligible, v.Self.StepDown), Yields: v.Self.Ineligible == "" && v.Self.StepDown != "",
+			Ineligible: cmp.Or(ineligible, v.Self.StepDown), Yields: ineligible == "" && v.Self.StepDown != "",
 			Problems: n.problems.all(), Epoch: v.Lease.Epoch,
 			Promotions: v.Server.Branch.Promotions, End: v.Server.Branch.End, WasPrimary: v.Server.WasPrimary,
 			Replayed: s.Replayed, Reading: s.Reading, Slots: slots, Archived: archived, Fence: n.guard.fenceReport(),

@@ -55,6 +55,15 @@ func (l *Lease) CheckStale(sent, arrived time.Duration) {
 	}
 }
 
+// RestoreMetadata handles a record of this node's open epoch that a restore of the DCS has set back (R16). metadata was
+// read from the record with the given stamp. If that record is newer than the last observed one, its metadata applies,
+// and the next renewal or release writes it back.
+func (l *Lease) RestoreMetadata(stamp Stamp, metadata string) {
+	if l.wrote(l.record) && l.record.Stamp().Compare(stamp) < 0 && metadata != "" {
+		l.record.Metadata = []byte(metadata)
+	}
+}
+
 // Outdated returns the newest known stamp if the DCS has an older record, and the zero Stamp otherwise. The holder
 // raises its record's stamp when it learns of that. An absent record is not reported, because a failed bootstrap is
 // discarded and another member may retry at once.
