@@ -24,7 +24,7 @@ const tries = 3
 //
 //make:ci
 func TestOneWriter(t *testing.T) {
-	prove(t, variantByName(t, os.Getenv("RUNGS")), clusters, selectedScenarios(t, scenarios()), requiredRuns(t, 20, 1))
+	prove(t, variantByName(t, os.Getenv("FENCE_MECHANISMS")), clusters, selectedScenarios(t, scenarios()), requiredRuns(t, 20, 1))
 }
 
 // TestWithPrivileges runs the scenarios that the optional fencing mechanisms address, with those mechanisms enabled.

@@ -73,7 +73,7 @@ func withCapabilities(caps ...string) []string {
 	return []string{"setpriv", "--inh-caps=" + list, "--ambient-caps=" + list}
 }
 
-// variantByName returns the variant that RUNGS selects.
+// variantByName returns the variant that FENCE_MECHANISMS selects.
 func variantByName(t *testing.T, mechanisms string) variant {
 	t.Helper()
 	var f variant
@@ -85,7 +85,7 @@ func variantByName(t *testing.T, mechanisms string) variant {
 	case "pidns":
 		f = pidNamespace()
 	default:
-		require.FailNow(t, "RUNGS is "+mechanisms+", expected nothing, all or pidns")
+		require.FailNow(t, "FENCE_MECHANISMS is "+mechanisms+", expected nothing, all or pidns")
 	}
 	f.store = os.Getenv("STORE")
 	return f
