@@ -13,7 +13,7 @@ type StartError struct {
 }
 
 // Error implements error.
-func (e *StartError) Error() string { return "PostgreSQL cannot be started: " + e.Err.Error() }
+func (e *StartError) Error() string { return "PostgreSQL failed to start: " + e.Err.Error() }
 
 // Unwrap returns the cause.
 func (e *StartError) Unwrap() error { return e.Err }
@@ -23,12 +23,12 @@ func (e *StartError) Is(target error) bool { return target == ErrNotRunning }
 
 // Errors returned by a Controller. Test for them with errors.Is.
 var (
-	ErrNotRunning       = errors.New("postgresql is not running")
-	ErrStarting         = errors.New("postgresql is starting up")
-	ErrRewindImpossible = errors.New("pg_rewind cannot repair this")
+	ErrNotRunning       = errors.New("PostgreSQL is not running")
+	ErrStarting         = errors.New("PostgreSQL is starting up")
+	ErrRewindImpossible = errors.New("pg_rewind cannot repair the data directory")
 	ErrSystemID         = errors.New("the data directory belongs to another cluster")
-	ErrMajor            = errors.New("the major versions differ")
-	ErrWALRemoved       = errors.New("the server has removed this part of its WAL")
+	ErrMajor            = errors.New("PostgreSQL major version mismatch")
+	ErrWALRemoved       = errors.New("the requested WAL has already been removed")
 	ErrDataDir          = errors.New("the data directory cannot be used")
 	ErrIncomplete       = errors.New("the data directory is incomplete")
 )

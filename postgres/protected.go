@@ -55,11 +55,11 @@ type Forced struct {
 func ForcedParameters() []Forced {
 	return []Forced{
 		{Name: "restart_after_crash", Value: "off", Since: 14,
-			Why: "a server that restarts by itself would come back as a replica, or write without a lease"},
+			Why: "after an automatic restart, a primary would come back as a replica or accept writes without a lease"},
 		// A lease release records the end of WAL, and the next leader must have reached it. WAL that a shutdown
 		// withheld from the standbys would force a choice between waiting for this server and losing commits.
 		{Name: "wal_sender_shutdown_timeout", Value: "-1", Since: 19,
-			Why: "a planned stop has to wait until the standbys have every commit; one that does not receive is waited for no longer than primary_stop_timeout"},
+			Why: "a planned shutdown must wait until the standbys have received every commit; primary_stop_timeout limits that wait"},
 	}
 }
 

@@ -37,11 +37,11 @@ func (s *Server) AbandonCluster(ctx context.Context) (kept string, err error) {
 	if err != nil {
 		return "", err
 	}
-	s.log.WarnContext(ctx, "the data of a bootstrap that failed is set aside", "folder", kept)
+	s.log.WarnContext(ctx, "preserved the data directory of a failed bootstrap", "moved_to", kept)
 	wal := filepath.Join(kept, "pg_wal")
 	if target, err := os.Readlink(wal); err == nil {
 		if err := moveWAL(wal, target); err != nil {
-			return kept, fmt.Errorf("its WAL folder: %w", err)
+			return kept, fmt.Errorf("move WAL directory: %w", err)
 		}
 	}
 	// Forget the abandoned cluster, so that another one can be bootstrapped here.

@@ -134,12 +134,12 @@ func (a *accounts) problems() map[string]string {
 		if is.rejection.address == "" {
 			continue
 		}
-		text := fmt.Sprintf("the password of user %q (%v) in the configuration is refused by PostgreSQL at %s: ",
+		text := fmt.Sprintf("the configured password of user %q (%v) is rejected by PostgreSQL at %s: ",
 			is.current.Username, accountKind(w), is.rejection.address)
 		if is.rejection.previousWorks {
-			text += "the one before still works and is used until ALTER ROLE sets the new one there"
+			text += "the previous password is used until you set the new one on that server with ALTER ROLE"
 		} else {
-			text += "correct it in the configuration and reload, or set it there with ALTER ROLE"
+			text += "correct it in the configuration and reload, or set it on that server with ALTER ROLE"
 		}
 		if out == nil {
 			out = map[string]string{}
@@ -168,7 +168,7 @@ func (s *Server) SetAccounts(ctx context.Context, next Accounts) (warnings []str
 			s.accounts.mu.Lock()
 			s.accounts.list = before
 			s.accounts.mu.Unlock()
-			return nil, fmt.Errorf("local: PostgreSQL does not let the new %v in: %w", w, err)
+			return nil, fmt.Errorf("local: cannot log in as the new %v: %w", w, err)
 		}
 	}
 	found := s.accounts.problems()
@@ -236,7 +236,7 @@ func (s *Server) verifyLogins(ctx context.Context) map[accountKind]error {
 		closeConn(conn)
 	}
 	if err := s.writeReceiverPassFile(); err != nil {
-		s.log.WarnContext(ctx, "the password file of the replica is not up to date", "error", err)
+		s.log.WarnContext(ctx, "failed to update the password file of the WAL receiver", "error", err)
 	}
 	return failed
 }
@@ -256,7 +256,7 @@ func (s *Server) writeReceiverPassFile() error {
 		return nil
 	}
 	if _, err := writeFile(s.cfg.PGPass, []byte(strings.Join(lines, "\n")+"\n"), 0o600); err != nil {
-		return fmt.Errorf("PGPass: %w", err)
+		return fmt.Errorf("write password file: %w", err)
 	}
 	return nil
 }
@@ -328,7 +328,7 @@ func (l *sqlObserver) pollPasswordChanges(ctx context.Context, s *Server) {
 	digest, err := queryText(ctx, l.conn, `SELECT hashtextextended(string_agg(concat_ws(' ', rolname, rolpassword, rolcanlogin, rolvaliduntil), ',' ORDER BY rolname), 0)
 		FROM pg_authid WHERE rolname IN ($1, $2, $3)`, names[:]...)
 	if err != nil {
-		s.log.DebugContext(ctx, "the server does not tell whether passwords have changed", "error", err)
+		s.log.DebugContext(ctx, "failed to check for password changes", "error", err)
 		return
 	}
 	a.mu.Lock()

@@ -53,7 +53,7 @@ func TestNewPasswordInTheFileFirst(t *testing.T) {
 	p, r := pair(t)
 	warnings, err := r.SetAccounts(t.Context(), r.accountsWith("new"))
 	r.must(err)
-	if len(warnings) != 1 || !strings.Contains(warnings[0], "the one before still works") ||
+	if len(warnings) != 1 || !strings.Contains(warnings[0], "the previous password is used") ||
 		strings.Contains(warnings[0], "canary") {
 		t.Errorf("remarks %q", warnings)
 	}

@@ -47,7 +47,7 @@ func (s *Server) archiveReady(ctx context.Context, c control, fork wal.Position)
 			err = os.Rename(path, strings.TrimSuffix(path, dotReady)+dotDone)
 		}
 		if err != nil && !errors.Is(err, context.Canceled) {
-			s.log.WarnContext(ctx, "a WAL file could not be archived before the rewind", "file", file, "error", err)
+			s.log.WarnContext(ctx, "failed to archive a WAL file before the rewind", "file", file, "error", err)
 			if failed++; failed == maxArchiveFailures {
 				return
 			}
@@ -78,7 +78,7 @@ func isAfterFork(file string, fork wal.Position, size uint64) bool {
 func (s *Server) archivedTo(ctx context.Context, end wal.LSN, size uint64) (wal.LSN, error) {
 	var failed error
 	if !s.listing.CompareAndSwap(false, true) {
-		return 0, errors.New("the folder archive_status is still being read")
+		return 0, errors.New("a previous read of pg_wal/archive_status has not finished")
 	}
 	first, ok := runCancellable(ctx, func() wal.LSN {
 		defer s.listing.Store(false)
@@ -102,7 +102,7 @@ func (s *Server) archivedTo(ctx context.Context, end wal.LSN, size uint64) (wal.
 // Archive implements postgres.Controller. A standby marks all received WAL as archived, so PostgreSQL does not archive
 // it after promotion, even if the old primary never did.
 func (s *Server) Archive(ctx context.Context, from wal.LSN, history wal.History) (missing []string, err error) {
-	defer wrap(&err, "archive the WAL of earlier primaries")
+	defer wrap(&err, "archive WAL of previous primaries")
 	c, err := s.controlOf(s.cfg.DataDir)
 	if err != nil {
 		return nil, err
@@ -134,7 +134,7 @@ func (s *Server) Archive(ctx context.Context, from wal.LSN, history wal.History)
 		}
 		switch {
 		case here && refusal == nil:
-			s.log.InfoContext(ctx, "archived what an earlier primary may not have archived", "file", file)
+			s.log.InfoContext(ctx, "archived a WAL file of a previous primary", "file", file)
 			done(file)
 		case ctx.Err() != nil:
 			return nil, context.Cause(ctx)
@@ -147,7 +147,7 @@ func (s *Server) Archive(ctx context.Context, from wal.LSN, history wal.History)
 		}
 	}
 	if len(refused) > 0 && (!s.countRejections(refused) || !s.archiveAcceptsOthers(ctx, refused)) {
-		return nil, fmt.Errorf("the archive does not take %s: %w", refused[len(refused)-1], why)
+		return nil, fmt.Errorf("archive_command failed for %s: %w", refused[len(refused)-1], why)
 	}
 	for _, file := range refused {
 		done(file)
@@ -289,6 +289,7 @@ func (s *Server) archiveLast(ctx context.Context, c control) {
 	}
 	file := wal.SegmentName(c.Checkpoint.Timeline, c.Checkpoint.LSN, c.segmentSize)
 	if err := s.archive(ctx, command, file); err != nil {
-		s.log.WarnContext(ctx, "the last WAL of this cluster could not be archived: one that follows it from the archive lacks the shutdown checkpoint", "file", file, "error", err)
+		s.log.WarnContext(ctx, "failed to archive the last WAL segment; a cluster that replays this archive will miss the "+
+			"shutdown checkpoint", "file", file, "error", err)
 	}
 }

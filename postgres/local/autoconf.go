@@ -94,7 +94,7 @@ func (s *Server) writeAutoConf(wanted, usable map[string]string) (changed bool, 
 		}
 	}
 	if changed, err = writeFile(path, []byte(b.String()), s.fileMode()); changed && len(aside) > 0 {
-		s.log.Warn("settings in postgresql.auto.conf are not used and made comments", "names", aside)
+		s.log.Warn("commented out rejected settings in postgresql.auto.conf", "names", aside)
 	}
 	if changed && len(removed) > 0 {
 		s.log.Warn("removed recovery parameters from postgresql.auto.conf", "names", removed)

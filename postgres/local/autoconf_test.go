@@ -52,7 +52,7 @@ func TestSuspectsAreNamed(t *testing.T) {
 	s.loadHistory().LastWorking = configItems{"work_mem": "4MB"}
 	s.configured = &appliedConfig{items: configItems{"work_mem": "4MB", itemAlterSystem + "jit": "off", itemHBA: "x"}}
 	s.recordStartFailure("FATAL: no")
-	const want = "PostgreSQL ended when it was started after jit of ALTER SYSTEM, pg_hba had changed: FATAL: no"
+	const want = "PostgreSQL failed to start after a change to jit (set by ALTER SYSTEM), pg_hba: FATAL: no"
 	require.Equal(t, map[string]itemFailure{
 		itemAlterSystem + "jit": {Value: "off", Reason: want}, itemHBA: {Value: "x", Reason: want},
 	}, s.history.Failures)

@@ -70,10 +70,10 @@ func (s *Server) recoverCluster(ctx context.Context, m postgres.Method, ownConfi
 	recovery map[string]string) error {
 	c, err := s.controlOf(s.cfg.DataDir)
 	if err != nil {
-		return fmt.Errorf("what it left is no cluster: %w", err)
+		return fmt.Errorf("the method did not produce a valid data directory: %w", err)
 	}
 	if c.CatalogMajor != s.version {
-		return fmt.Errorf("%w: its data is of PostgreSQL %d and the programs are of %d", postgres.ErrMajor,
+		return fmt.Errorf("%w: the backup is from PostgreSQL %d, but the binaries are version %d", postgres.ErrMajor,
 			c.CatalogMajor, s.version)
 	}
 	other := s.needsNewIdentity(m)
@@ -237,7 +237,7 @@ func (s *Server) resetClusterIdentity(ctx context.Context, ownConfig bool) error
 	order := binary.NativeEndian
 	at, known := layoutOf(order.Uint32(data[atVersion:]))
 	if !known {
-		return errors.New("the format of pg_control is not known")
+		return errors.New("unsupported pg_control format")
 	}
 	if _, err := rand.Read(data[atSystemID : atSystemID+8]); err != nil {
 		return err
@@ -260,9 +260,9 @@ func (s *Server) resetClusterIdentity(ctx context.Context, ownConfig bool) error
 	// WAL pages contain the system identifier too.
 	reset := filepath.Join(filepath.Dir(s.programs["postgres"]), "pg_resetwal")
 	if _, err := s.run(ctx, tool{program: reset, args: []string{"-D", s.cfg.DataDir}}); err != nil {
-		return fmt.Errorf("a new system identifier: %w", err)
+		return fmt.Errorf("assign a new system identifier: %w", err)
 	}
-	s.log.InfoContext(ctx, "the restored data is a cluster of its own", "system_identifier", id)
+	s.log.InfoContext(ctx, "assigned a new system identifier to the restored cluster", "system_identifier", id)
 	if ownConfig || s.cfg.CustomConf != "" {
 		return nil
 	}
@@ -276,6 +276,7 @@ func (s *Server) resetClusterIdentity(ctx context.Context, ownConfig bool) error
 	if content, err := os.ReadFile(file); err != nil || !slices.ContainsFunc(parseConf(string(content)), archives) {
 		return nil
 	}
-	return appendLines(file, "# The archive of the cluster that this one was restored from is not this one's.",
+	return appendLines(file, "# Archiving is disabled so that this cluster does not write to the archive of the cluster "+
+		"that it was restored from.",
 		"archive_mode = off", "archive_command = ''")
 }

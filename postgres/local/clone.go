@@ -60,7 +60,7 @@ func methodsOf(from postgres.Source) []postgres.Method {
 
 // cloneWithFallback tries the methods in order until one succeeds. The error includes the failure of each.
 func (s *Server) cloneWithFallback(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
-	err := errors.New("there is no server to copy, and no method that needs none (no_leader)")
+	err := errors.New("no source server is available, and no method in create_replica_methods has no_leader set")
 	failed := ""
 	for i, m := range methodsOf(from) {
 		report := func(p postgres.Progress) {
@@ -81,7 +81,7 @@ func (s *Server) cloneWithFallback(ctx context.Context, from postgres.Source, pr
 			return err
 		}
 		failed = err.Error()
-		s.log.WarnContext(ctx, "data could not be got", "method", m.Name, "number", i+1, "error", err)
+		s.log.WarnContext(ctx, "replica creation method failed", "method", m.Name, "attempt", i+1, "error", err)
 	}
 	return err
 }
@@ -134,11 +134,11 @@ func (s *Server) checkSource(ctx context.Context, from postgres.Source) error {
 		return err
 	}
 	if from.SystemID != "" && from.SystemID != line.SystemID {
-		return fmt.Errorf("%w: %s is of cluster %s, and this is %s", postgres.ErrSystemID, from.Name, line.SystemID,
+		return fmt.Errorf("%w: %s has system identifier %s, but the cluster has %s", postgres.ErrSystemID, from.Name, line.SystemID,
 			from.SystemID)
 	}
 	if here, err := readControl(s.cfg.DataDir); err == nil && here.SystemID != line.SystemID {
-		return fmt.Errorf("%w: %s is of cluster %s and %s has cluster %s", postgres.ErrSystemID, s.cfg.DataDir,
+		return fmt.Errorf("%w: %s has system identifier %s, but %s has %s", postgres.ErrSystemID, s.cfg.DataDir,
 			here.SystemID, from.Name, line.SystemID)
 	}
 	return nil
@@ -160,7 +160,7 @@ func (s *Server) prepareClone() error {
 	}
 	for _, old := range []string{s.oldDir(), s.data(oldInside)} {
 		if exists(old) {
-			s.log.Info("an earlier copy of the data directory is removed to make room for a new one", "path", old)
+			s.log.Info("removing the previous copy of the data directory to free disk space", "path", old)
 			if err := os.RemoveAll(old); err != nil {
 				return err
 			}
@@ -218,7 +218,7 @@ func explainNoSpace(err error, dir string) error {
 		return nil
 	}
 	if strings.Contains(err.Error(), syscall.ENOSPC.Error()) || strings.Contains(err.Error(), "No space left") {
-		return fmt.Errorf("the file system of %s is full, a copy needs as much space as the data directory of the source: %w", dir, err)
+		return fmt.Errorf("the file system of %s is full; a clone needs as much free space as the source's data directory: %w", dir, err)
 	}
 	return err
 }
@@ -234,7 +234,7 @@ func (s *Server) verifyBackup(ctx context.Context, dir string) error {
 		args = append(args, "--skip-checksums")
 	}
 	if _, err := s.run(ctx, tool{program: program, args: append(args, dir)}); err != nil {
-		return fmt.Errorf("the copy is not what its manifest says: %w", err)
+		return fmt.Errorf("the base backup does not match its manifest: %w", err)
 	}
 	return nil
 }
@@ -276,10 +276,10 @@ func (s *Server) installClone(w stagingDir, external externalDirs) error {
 		return w.moveInto(s)
 	}
 	if err := os.RemoveAll(s.oldDir()); err != nil {
-		return fmt.Errorf("remove the earlier copy: %w", err)
+		return fmt.Errorf("remove the previous copy of the data directory: %w", err)
 	}
 	if err := os.Rename(w.path, s.oldDir()); err != nil {
-		return fmt.Errorf("put the new directory into place: %w", err)
+		return fmt.Errorf("install the new data directory: %w", err)
 	}
 	if err := syncDir(parent); err != nil {
 		return err
@@ -289,9 +289,9 @@ func (s *Server) installClone(w stagingDir, external externalDirs) error {
 		err = s.swapByRename()
 	}
 	if err != nil {
-		return fmt.Errorf("put the new directory into place: %w", err)
+		return fmt.Errorf("install the new data directory: %w", err)
 	}
-	s.log.Info("the data directory was replaced", "earlier", s.oldDir())
+	s.log.Info("replaced the data directory", "previous_copy", s.oldDir())
 	return syncDir(parent)
 }
 

@@ -21,13 +21,13 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 		return postgres.Command{}, err
 	}
 	if role != postgres.RolePrimary && role != postgres.RoleReplica {
-		return postgres.Command{}, errors.New("the role is neither primary nor replica")
+		return postgres.Command{}, errors.New("invalid role: expected primary or replica")
 	}
 	s.mu.Lock()
 	conf := s.configured
 	s.mu.Unlock()
 	if conf == nil {
-		return postgres.Command{}, errors.New("Configure was not called before")
+		return postgres.Command{}, errors.New("Configure must be called before Command")
 	}
 	state, problem, control := s.dataState()
 	if state != postgres.DataReady {
@@ -38,13 +38,14 @@ func (s *Server) Command(ctx context.Context, role postgres.Role) (_ postgres.Co
 	}
 	if control.CatalogMajor != s.version {
 		return postgres.Command{}, fmt.Errorf(
-			"%w: it was made by PostgreSQL %d and the programs are of %d", postgres.ErrDataDir,
+			"%w: it was initialized by PostgreSQL %d, but the binaries are version %d", postgres.ErrDataDir,
 			control.CatalogMajor, s.version)
 	}
 	if role == postgres.RolePrimary && (control.State == postgres.ControlInArchiveRecovery ||
 		control.State == postgres.ControlShutDownInRecovery) {
 		return postgres.Command{}, fmt.Errorf(
-			"%w: it is a replica's (%s) and would go on as a primary on the timeline of another: start it as a replica and promote it", postgres.ErrDataDir, control.State)
+			"%w: it belongs to a standby (%s), and starting it as a primary would not create a new timeline; "+
+				"start it as a replica and promote it", postgres.ErrDataDir, control.State)
 	}
 	if err := checkRecovered(control); err != nil && role == postgres.RolePrimary {
 		return postgres.Command{}, err
@@ -97,7 +98,8 @@ func (s *Server) commandEnv() ([]string, error) {
 	}
 	p, err := readPID(s.cfg.DataDir)
 	if errors.Is(err, errPIDGarbage) {
-		return nil, fmt.Errorf("%w: %s holds no process number: remove the file if no PostgreSQL runs in that directory", postgres.ErrDataDir, s.data("postmaster.pid"))
+		return nil, fmt.Errorf("%w: %s contains no valid PID; remove the file if PostgreSQL is not running in that directory",
+			postgres.ErrDataDir, s.data("postmaster.pid"))
 	}
 	if err != nil {
 		return nil, err

@@ -162,7 +162,7 @@ func (s *Server) checkSourceComplete(ctx context.Context, from postgres.Source) 
 		return fmt.Errorf("check the tablespaces of %s: %w", from.Name, err)
 	}
 	if missing != "" {
-		return fmt.Errorf("source %s: %w: the files of %s are missing there; mount the file system on %s",
+		return fmt.Errorf("source %s: %w: the files of %s are missing; mount the file system on %s",
 			from.Name, postgres.ErrIncomplete, missing, from.Name)
 	}
 	return nil
@@ -176,7 +176,7 @@ func (s *Server) checkCopyComplete(dir string) error {
 		err = mustBeComplete(dir, c)
 	}
 	if err != nil {
-		return fmt.Errorf("the new copy is unusable, check the file systems of its source: %w", err)
+		return fmt.Errorf("the new copy is unusable; check the file systems of its source: %w", err)
 	}
 	return nil
 }

@@ -113,7 +113,7 @@ func (s *Server) recoverySection(user map[string]string, settings postgres.Setti
 	out["primary_conninfo"] = login.String()
 	if up.Slot != "" && settings.UseSlots {
 		if !isSlotName(up.Slot) {
-			return nil, fmt.Errorf("the slot name %q has other characters than a-z, 0-9 and _, or is longer than 63",
+			return nil, fmt.Errorf("invalid slot name %q: use at most 63 characters from a-z, 0-9 and _",
 				up.Slot)
 		}
 		out["primary_slot_name"] = up.Slot
@@ -139,11 +139,11 @@ func (s *Server) ensureBaseConfig() error {
 	content, err := os.ReadFile(s.configFile())
 	if err == nil && !isGenerated(string(content)) {
 		if err := os.Rename(s.configFile(), s.baseConfigFile()); err != nil {
-			return fmt.Errorf("keep the original configuration file: %w", err)
+			return fmt.Errorf("preserve the original configuration file: %w", err)
 		}
 		return syncDir(s.cfg.ConfigDir)
 	}
-	s.log.Warn("there is no original configuration file to include, an empty one is made", "file", s.baseConfigFile())
+	s.log.Warn("base configuration file is missing; creating an empty one", "file", s.baseConfigFile())
 	_, err = writeFile(s.baseConfigFile(), nil, s.fileMode())
 	return err
 }
@@ -180,7 +180,7 @@ func (s *Server) saveConfigs() error {
 // ConfigDir, from the data directory.
 func (s *Server) restoreConfigs() error {
 	if err := os.MkdirAll(s.cfg.ConfigDir, 0o700); err != nil {
-		return fmt.Errorf("ConfigDir: %w", err)
+		return fmt.Errorf("create configuration directory: %w", err)
 	}
 	for _, name := range s.configNames() {
 		path := filepath.Join(s.cfg.ConfigDir, name)

@@ -49,7 +49,7 @@ func (s *Server) Configure(ctx context.Context, settings postgres.Settings, role
 		return postgres.ConfigureResult{}, fmt.Errorf("%w: %w", postgres.ErrDataDir, err)
 	}
 	if role != postgres.RolePrimary && role != postgres.RoleReplica {
-		return postgres.ConfigureResult{}, errors.New("the role is neither primary nor replica")
+		return postgres.ConfigureResult{}, errors.New("invalid role: expected primary or replica")
 	}
 	s.accounts.setUpstream(up)
 	return s.configure(ctx, &configChange{settings: settings, role: role, up: up})
@@ -123,7 +123,7 @@ func (s *Server) validateConfig(ctx context.Context, c *configChange, wanted con
 	for _, last := range s.fallbacks(c) {
 		usable, refused, ok, err := bisectConfig(ctx, last, wanted, r.run)
 		if ctx.Err() != nil {
-			return nil, nil, fmt.Errorf("the settings cannot be tried: %w", err)
+			return nil, nil, fmt.Errorf("preflight check of the settings: %w", err)
 		}
 		if err != nil {
 			return s.configWithoutDryRun(c, wanted, err)
@@ -142,7 +142,7 @@ func (s *Server) validateConfig(ctx context.Context, c *configChange, wanted con
 		s.saveHistory()
 		return usable, refused, nil
 	}
-	s.log.WarnContext(ctx, "PostgreSQL would not start, and no setting is to blame", "reason", why)
+	s.log.WarnContext(ctx, "preflight check failed regardless of the settings; PostgreSQL may not start", "reason", why)
 	return wanted, nil, nil
 }
 
@@ -180,14 +180,14 @@ func (s *Server) lastWorkingConfig(c *configChange, wanted configItems) (ran con
 // wanted if there is none.
 func (s *Server) configWithoutDryRun(c *configChange, wanted configItems, why error) (configItems, []rejectedItem, error) {
 	if s.history.LastWorking == nil {
-		s.log.Warn("settings are used that could not be tried", "error", why)
+		s.log.Warn("applying settings without a preflight check", "error", why)
 		return wanted, nil, nil
 	}
 	ran, onlyCopies := s.lastWorkingConfig(c, wanted)
 	usable := ran.withValuesFrom(wanted, onlyCopies...)
 	var refused []rejectedItem
 	for _, name := range wanted.diff(usable) {
-		refused = append(refused, rejectedItem{name, "it cannot be tried: " + why.Error()})
+		refused = append(refused, rejectedItem{name, "the preflight check could not run: " + why.Error()})
 	}
 	return usable, refused, nil
 }

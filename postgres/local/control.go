@@ -94,18 +94,18 @@ func readControl(dataDir string) (control, error) {
 // parseControl decodes the contents of pg_control.
 func parseControl(data []byte) (control, error) {
 	if len(data) < controlSize {
-		return control{}, fmt.Errorf("only %d bytes long", len(data))
+		return control{}, fmt.Errorf("file is truncated: only %d bytes", len(data))
 	}
 	order := binary.NativeEndian
 	u32 := func(at int) uint32 { return order.Uint32(data[at:]) }
 	u64 := func(at int) uint64 { return order.Uint64(data[at:]) }
 	at, known := layoutOf(u32(atVersion))
 	if !known {
-		return control{}, fmt.Errorf("format version %d on %s is not known: PostgreSQL %d to %d are supported",
+		return control{}, fmt.Errorf("unsupported format version %d on %s: PostgreSQL %d to %d are supported",
 			u32(atVersion), runtime.GOARCH, minMajor, maxMajor)
 	}
 	if crc32.Checksum(data[:at.crc], crc32.MakeTable(crc32.Castagnoli)) != u32(at.crc) {
-		return control{}, errors.New("checksum does not match: the file is damaged")
+		return control{}, errors.New("checksum mismatch: the file is corrupt")
 	}
 	state, err := controlState(u32(atState))
 	if err != nil {
@@ -124,7 +124,7 @@ func parseControl(data []byte) (control, error) {
 		c.Settings[name] = int(int32(u32(at.settings + 4*i)))
 	}
 	if n := c.segmentSize; n < 1<<20 || n > 1<<30 || n&(n-1) != 0 {
-		return control{}, fmt.Errorf("a WAL segment size of %d bytes makes no sense", n)
+		return control{}, fmt.Errorf("invalid WAL segment size of %d bytes", n)
 	}
 	return c, nil
 }
@@ -137,7 +137,7 @@ func controlState(n uint32) (postgres.ControlState, error) {
 		postgres.ControlInCrashRecovery, postgres.ControlInArchiveRecovery, postgres.ControlInProduction,
 	}
 	if int(n) >= len(names) {
-		return "", fmt.Errorf("cluster state %d is not known", n)
+		return "", fmt.Errorf("unknown cluster state %d", n)
 	}
 	return names[n], nil
 }

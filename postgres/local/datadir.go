@@ -46,7 +46,7 @@ func (f *fileObserver) observe(ctx context.Context) fileState {
 	case <-ctx.Done():
 	}
 	return fileState{data: postgres.DataUnknown,
-		problem: "reading the data directory takes longer than this look may: is its storage stuck?"}
+		problem: "timed out reading the data directory; check its storage"}
 }
 
 // readFiles inspects the data directory, the marker files and postmaster.pid.
@@ -73,9 +73,9 @@ func (s *Server) readFiles() fileState {
 // dataState returns the state of the data directory, the reason if it is unusable, and its pg_control.
 func (s *Server) dataState() (postgres.DataState, string, control) {
 	for name, what := range map[string]string{
-		markRewind: "pg_rewind did not finish: the directory holds a mixture and needs a new base backup",
-		markClone:  "a base backup into the directory did not finish: it needs a new one",
-		markInitdb: "initdb did not finish: run it again",
+		markRewind: "pg_rewind was interrupted; the data directory must be reinitialized",
+		markClone:  "a base backup was interrupted; the data directory must be reinitialized",
+		markInitdb: "initdb was interrupted and must be run again",
 	} {
 		// DataInterrupted gets the data replaced, so it requires a marker that is known to exist. Lstat also works
 		// when the process is out of file descriptors.
@@ -98,7 +98,7 @@ func (s *Server) dataState() (postgres.DataState, string, control) {
 		return postgres.DataEmpty, "", control{}
 	case unread == nil && (errors.Is(err, fs.ErrNotExist) || errors.Is(err, errNotACluster)):
 		return postgres.DataInvalid, fmt.Sprintf(
-			"%s is not empty and no PostgreSQL cluster that this program can read: %v", s.cfg.DataDir, err), control{}
+			"%s is not empty and is not a valid PostgreSQL data directory: %v", s.cfg.DataDir, err), control{}
 	case unread != nil || errors.As(err, &pathErr):
 		why := cmp.Or(unread, err)
 		return postgres.DataUnknown, fmt.Sprintf("the data directory cannot be read: %v", why), control{}
@@ -106,7 +106,7 @@ func (s *Server) dataState() (postgres.DataState, string, control) {
 	return postgres.DataInvalid, err.Error(), control{}
 }
 
-var errNotACluster = errors.New("not a cluster")
+var errNotACluster = errors.New("not a PostgreSQL data directory")
 
 // controlOf reads pg_control and the other files that make up postgres.Control.
 func (s *Server) controlOf(dir string) (control, error) {

@@ -33,7 +33,7 @@ type divergenceReport struct {
 // PreserveDivergedWAL implements postgres.Controller. It copies the WAL to StateDir/diverged/<UTC time>-<fork>, which pgregent
 // never cleans up. A repeated call for the same WAL, for example after a failed rewind, returns the existing copy.
 func (s *Server) PreserveDivergedWAL(ctx context.Context, fork, end wal.Position) (loss postgres.DivergedWAL, err error) {
-	defer wrap(&err, "set diverged WAL aside")
+	defer wrap(&err, "preserve diverged WAL")
 	loss = postgres.DivergedWAL{Fork: fork, End: end}
 	if end.LSN <= fork.LSN {
 		return loss, nil
@@ -66,7 +66,7 @@ func (s *Server) PreserveDivergedWAL(ctx context.Context, fork, end wal.Position
 		return loss, err
 	}
 	loss.SavedTo, loss.Segments = filepath.Join(root, name), rep.Segments
-	s.log.WarnContext(ctx, "WAL that the leader's history lacks was set aside", "folder", loss.SavedTo, "bytes",
+	s.log.WarnContext(ctx, "preserved diverged WAL that the leader does not have", "directory", loss.SavedTo, "bytes",
 		loss.Bytes,
 		"fork", rep.Fork, "end", rep.End, "timeline", rep.EndTimeline, "missing_files", len(rep.Missing))
 	return loss, nil

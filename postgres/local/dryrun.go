@@ -42,7 +42,7 @@ func (s *Server) newDryRun(c *configChange) (*dryRun, error) {
 	r.close() // remove the leftovers of a killed agent
 	for _, dir := range []string{"global", "pg_notify", "pg_dynshmem"} {
 		if err := os.MkdirAll(filepath.Join(r.dir, dir), 0o700); err != nil {
-			return nil, fmt.Errorf("StateDir: %w", err)
+			return nil, fmt.Errorf("create preflight check directory: %w", err)
 		}
 	}
 	for _, file := range []string{"PG_VERSION", "global/pg_control"} {
@@ -187,7 +187,7 @@ func (r *dryRun) checkAccessFiles(ctx context.Context, p configItems, parameters
 		return "", err
 	}
 	if !strings.Contains(out.stderr, `"pg_wal" does not exist`) {
-		return cmp.Or(reason, "it ends"), nil
+		return cmp.Or(reason, "PostgreSQL exited during startup"), nil
 	}
 	if found := identErrorPattern.FindStringSubmatch(out.stderr); found != nil {
 		return "pg_ident.conf: " + cleanMessage(found[1]), nil
@@ -219,7 +219,7 @@ func (r *dryRun) postgres(ctx context.Context, parameters map[string]string, mor
 	case ctx.Err() != nil:
 		return out, "", err
 	case call.Err() != nil:
-		reason = fmt.Sprintf("PostgreSQL hangs with it for more than %v", r.timeout)
+		reason = fmt.Sprintf("PostgreSQL hangs for more than %v with this setting", r.timeout)
 		r.timeout = min(r.timeout, bisectTimeout)
 		return out, reason, nil
 	case errors.As(err, &exit):
@@ -264,7 +264,7 @@ func startupError(stderr string) string {
 			before = text
 		}
 	}
-	return cmp.Or(last, before, "PostgreSQL ends without a word")
+	return cmp.Or(last, before, "PostgreSQL exited without an error message")
 }
 
 // write writes the configuration files for the dry run.

@@ -32,7 +32,8 @@ func (s *Server) externalDirsOf(ctx context.Context, from postgres.Source) (exte
 	}
 	locations, err := s.tablespaces(ctx, from)
 	if err != nil {
-		s.log.WarnContext(ctx, "the source's tablespaces could not be asked for; if it has any, the copy goes to the same folders", "source", from.Name, "error", err)
+		s.log.WarnContext(ctx, "failed to query the source's tablespaces; any tablespaces are copied to their original paths",
+			"source", from.Name, "error", err)
 	}
 	for _, oid := range slices.Sorted(maps.Keys(locations)) {
 		source := locations[oid]
@@ -85,7 +86,8 @@ func (s *Server) planExternalDirs(dirs []externalDir, systemID string) (external
 		unlinked := !ours[d.at] && !hasNoContent(d.at, newInside, oldInside)
 		if unlinked && !s.isLeftover(d.at, systemID) {
 			return nil, fmt.Errorf(
-				"%s is to hold a part of the copy, is not empty, and is not used by %s: empty it, or map the folder by the option tablespace-mapping or waldir of basebackup, or tablespace-map of pgbackrest", d.at, s.cfg.DataDir)
+				"clone target %s is not empty and does not belong to %s: empty it, or choose another directory with the "+
+					"basebackup option tablespace-mapping or waldir, or the pgbackrest option tablespace-map", d.at, s.cfg.DataDir)
 		}
 		if strings.HasPrefix(d.option, "--tablespace") {
 			if err := s.checkTablespaceLocation(d.at); err != nil {
@@ -99,7 +101,7 @@ func (s *Server) planExternalDirs(dirs []externalDir, systemID string) (external
 		}
 		if !writable(d.at) && (exists(d.at) || !writable(nearestExisting(filepath.Dir(d.at)))) {
 			return nil, fmt.Errorf(
-				"%s is to hold a part of the copy, and cannot be written to: give it to the user that PostgreSQL runs as", d.at)
+				"clone target %s is not writable: make the user that runs PostgreSQL its owner", d.at)
 		}
 	}
 	return plan, nil
@@ -221,11 +223,11 @@ func (d externalDir) swap(s *Server) error {
 	}
 	if exists(d.at) {
 		if err := os.Rename(d.at, d.old); err != nil {
-			return fmt.Errorf("move %s aside: %w", d.at, err)
+			return fmt.Errorf("preserve %s: %w", d.at, err)
 		}
 	}
 	if err := os.Rename(d.new, d.at); err != nil {
-		return fmt.Errorf("put %s into place: %w", d.at, err)
+		return fmt.Errorf("install %s: %w", d.at, err)
 	}
 	return syncDir(filepath.Dir(d.at))
 }

@@ -113,7 +113,7 @@ const (
 // mark durably writes a marker file before an operation whose interruption must be detectable.
 func (s *Server) mark(name, text string) error {
 	if err := s.writeStateFile(name, []byte(text+"\n")); err != nil {
-		return fmt.Errorf("marker: %w", err)
+		return fmt.Errorf("write marker file: %w", err)
 	}
 	return syncDir(filepath.Dir(s.cfg.StateDir))
 }
@@ -121,7 +121,7 @@ func (s *Server) mark(name, text string) error {
 // writeStateFile writes a file in StateDir.
 func (s *Server) writeStateFile(name string, content []byte) error {
 	if err := os.MkdirAll(s.cfg.StateDir, 0o700); err != nil {
-		return fmt.Errorf("StateDir: %w", err)
+		return fmt.Errorf("create state directory: %w", err)
 	}
 	_, err := writeFile(filepath.Join(s.cfg.StateDir, name), content, 0o600)
 	return err

@@ -32,7 +32,7 @@ func (s *Server) checkHBALockout(hba string) string {
 		return hbaAllows(hba, hbaLogin{user: s.credentials(superuser).Username, database: s.cfg.Database, from: from})
 	}
 	if len(here) > 0 && !slices.ContainsFunc(here, enters) {
-		return fmt.Sprintf("no line of pg_hba.conf lets in this program as user %s from this host",
+		return fmt.Sprintf("pg_hba.conf has no entry that allows the agent to connect as user %s from this host",
 			s.credentials(superuser).Username)
 	}
 	s.mu.Lock()
@@ -41,7 +41,7 @@ func (s *Server) checkHBALockout(hba string) string {
 	for _, text := range replicas {
 		a, err := netip.ParseAddr(text)
 		if err == nil && !hbaAllows(hba, hbaLogin{user: s.credentials(replication).Username, from: a}) {
-			return fmt.Sprintf("no line of pg_hba.conf lets in user %s for replication from %s, where a replica is",
+			return fmt.Sprintf("pg_hba.conf has no entry that allows replication connections by user %s from the replica at %s",
 				s.credentials(replication).Username, a)
 		}
 	}
@@ -145,7 +145,7 @@ func hbaAddress(f []string, from netip.Addr, sure *bool) (match bool, method str
 func (s *Server) withoutClients(hba string) string {
 	own := []string{s.credentials(superuser).Username, s.credentials(rewind).Username, s.credentials(replication).Username}
 	var b strings.Builder
-	b.WriteString(header + "# Clients are let in again when synchronous standbys have every commit that they may see.\n")
+	b.WriteString(header + "# Application connections are rejected until the synchronous standbys have received every visible commit.\n")
 	for line := range strings.Lines(strings.ReplaceAll(hba, "\\\n", " ")) {
 		f := hbaFields(line)
 		if len(f) > 0 && strings.HasPrefix(f[0], "include") {

@@ -75,7 +75,7 @@ func (s *Server) identify(ctx context.Context, from postgres.Source) (line postg
 	}
 	if from.Remote {
 		if line.ConflictingTimeline, err = s.conflictingTimeline(ctx, from, line.History); err != nil {
-			s.log.DebugContext(ctx, "whether a timeline is the same there is not known", "error", err)
+			s.log.DebugContext(ctx, "failed to compare timelines with the remote server", "error", err)
 		}
 	}
 	if from.Compare {
@@ -94,7 +94,7 @@ func (s *Server) sameMajor(name, version string) error {
 	if err != nil || major == s.version {
 		return nil
 	}
-	return fmt.Errorf("%w: %s runs PostgreSQL %d and this member's programs are of PostgreSQL %d", postgres.ErrMajor,
+	return fmt.Errorf("%w: %s runs PostgreSQL %d, but this member's binaries are version %d", postgres.ErrMajor,
 		name, major, s.version)
 }
 
@@ -122,7 +122,7 @@ func replicationRow(ctx context.Context, conn *pgconn.PgConn, command string, co
 		return nil, fmt.Errorf("%s: %w", command, err)
 	}
 	if len(results) != 1 || len(results[0].Rows) != 1 || len(results[0].Rows[0]) < columns {
-		return nil, fmt.Errorf("%s: the answer is not one row of %d columns", command, columns)
+		return nil, fmt.Errorf("%s: unexpected result: expected one row of %d columns", command, columns)
 	}
 	return results[0].Rows[0], nil
 }

@@ -70,7 +70,8 @@ func (s *Server) checkInitdb() error {
 		return fmt.Errorf("%w: %s is not empty", postgres.ErrDataDir, s.cfg.DataDir)
 	}
 	if id, found := s.marked(systemIDFile); found {
-		return fmt.Errorf("%w: this member already had the data of cluster %s and %s is empty now: is its file system mounted? To begin a new cluster here, remove %s (hazard D2)",
+		return fmt.Errorf("%w: this member previously held the data of cluster %s, but %s is now empty; "+
+			"check that its file system is mounted, or remove %s to initialize a new cluster",
 			postgres.ErrDataDir, id, s.cfg.DataDir, filepath.Join(s.cfg.StateDir, systemIDFile))
 	}
 	return nil
@@ -100,7 +101,7 @@ func (s *Server) emptyWALDir(waldir string) error {
 		return err
 	}
 	if left, found := s.marked(markInitdb); !found || left != waldir {
-		return fmt.Errorf("the option waldir names %s, which is not empty", waldir)
+		return fmt.Errorf("the waldir directory %s is not empty", waldir)
 	}
 	return removeContent(waldir)
 }
@@ -188,7 +189,7 @@ func (s *Server) newStagingDir() (stagingDir, error) {
 	}
 	_ = os.Remove(path) // it may not exist
 	if !exists(s.cfg.DataDir) {
-		return stagingDir{}, fmt.Errorf("%s cannot be made, because its parent folder cannot be written to: %w",
+		return stagingDir{}, fmt.Errorf("cannot create %s because its parent directory is not writable: %w",
 			s.cfg.DataDir, cmp.Or(err, errors.New("mount point")))
 	}
 	if empty, _ := isEmptyDir(s.cfg.DataDir); !empty {
@@ -216,7 +217,7 @@ func (w stagingDir) moveInto(s *Server) error {
 	}
 	// The system call can replace an empty directory; os.Rename cannot.
 	if err := syscall.Rename(w.path, s.cfg.DataDir); err != nil {
-		return errors.Join(fmt.Errorf("put the new directory into place: %w", err), w.remove())
+		return errors.Join(fmt.Errorf("install the new data directory: %w", err), w.remove())
 	}
 	return syncDir(filepath.Dir(s.cfg.DataDir))
 }
@@ -239,7 +240,7 @@ func (s *Server) unfinished() []string {
 
 func (s *Server) removeAll(left []string) (err error) {
 	for _, path := range left {
-		s.log.Info("an unfinished directory is removed", "path", path)
+		s.log.Info("removing an incomplete directory", "path", path)
 		err = errors.Join(err, os.RemoveAll(path))
 	}
 	return err

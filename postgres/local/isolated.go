@@ -53,11 +53,11 @@ func (s *Server) recoverIsolated(ctx context.Context, c control, recovery map[st
 	out, err := s.run(ctx, tool{program: "postgres", args: append([]string{"-D", s.cfg.DataDir}, args...),
 		dir: s.cfg.DataDir, userProgram: true, server: true, stallTimeout: s.cfg.CopyIdle})
 	if ctx.Err() != nil {
-		return fmt.Errorf("the recovery: %w", err)
+		return fmt.Errorf("recover the backup: %w", err)
 	}
 	now, readErr := readControl(s.cfg.DataDir)
 	if err != nil || readErr != nil || now.State != postgres.ControlShutDown {
-		return fmt.Errorf("the backup cannot be recovered: %s", startupError(out.stderr))
+		return fmt.Errorf("recovery of the backup failed: %s", startupError(out.stderr))
 	}
 	return nil
 }
@@ -141,7 +141,7 @@ func (s *Server) resetSuperuser(ctx context.Context, other bool) error {
 	out, err := s.run(ctx, tool{program: "postgres", dir: s.cfg.DataDir, stdin: sql,
 		args: append(append([]string{"--single", "-D", s.cfg.DataDir}, args...), "template1")})
 	if err != nil && ctx.Err() == nil {
-		return fmt.Errorf("the superuser: %s", startupError(out.stderr))
+		return fmt.Errorf("set the superuser's password: %s", startupError(out.stderr))
 	}
 	return err
 }

@@ -73,7 +73,7 @@ func TestWrongPasswordAndAccess(t *testing.T) {
 	r.refused(r.configure(s))
 	r.sql("ALTER ROLE " + r.cfg.Superuser.Username + " PASSWORD 'canary-new'")
 	s.HBA = []string{"host all all 127.0.0.1/32 scram-sha-256", "host replication all 127.0.0.1/32 trust"}
-	r.refused(r.configure(s), "pg_hba", "could not log in")
+	r.refused(r.configure(s), "pg_hba", "could no longer log in")
 	next := r.cfg.accounts()
 	next.Superuser.Password = "canary-new"
 	next.Rewind = Credentials{}
@@ -95,7 +95,7 @@ func TestRejectedAlterSystem(t *testing.T) {
 	for range 2 {
 		done := r.configure(r.settings())
 		if !slices.ContainsFunc(done.Rejected, func(f postgres.RejectedSetting) bool {
-			return f.Setting == "ssl of ALTER SYSTEM"
+			return f.Setting == "ssl (set by ALTER SYSTEM)"
 		}) {
 			t.Fatalf("refused are %+v", done.Rejected)
 		}
@@ -108,7 +108,7 @@ func TestRejectedAlterSystem(t *testing.T) {
 	}
 	r.sql("ALTER SYSTEM SET maintenance_work_mem = '33MB'")
 	r.sql("ALTER SYSTEM SET min_wal_size = 2")
-	r.refused(r.configure(r.settings()), "min_wal_size of ALTER SYSTEM", "wal_segment_size")
+	r.refused(r.configure(r.settings()), "min_wal_size (set by ALTER SYSTEM)", "wal_segment_size")
 	r.sql("ALTER SYSTEM RESET min_wal_size")
 	r.refused(r.configure(r.settings()))
 }

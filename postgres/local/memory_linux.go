@@ -21,7 +21,7 @@ func (s *Server) lacksMemory(size uint64, huge bool) string {
 		kind = "huge pages"
 	}
 	if size > 1<<46 {
-		return fmt.Sprintf("it needs %d MB of shared memory, more than there can be", size>>20)
+		return fmt.Sprintf("PostgreSQL would need %d MB of shared memory, which exceeds the address space", size>>20)
 	}
 	grants := func(size uint64) bool {
 		if size == 0 {
@@ -45,7 +45,7 @@ func (s *Server) lacksMemory(size uint64, huge bool) string {
 			}
 		}
 	}
-	return fmt.Sprintf("it needs %d MB of %s, and the machine does not have them", size>>20, kind)
+	return fmt.Sprintf("PostgreSQL would need %d MB of %s, which this machine cannot allocate", size>>20, kind)
 }
 
 // sharedMemory returns the size of a postmaster's shared memory in bytes.

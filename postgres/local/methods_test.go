@@ -179,7 +179,7 @@ mkdir -p "$d"; echo half > "$d/PG_VERSION"; sleep 600`)
 	var last postgres.Progress
 	b.must(b.Clone(ctx, from, func(p postgres.Progress) { last = p }))
 	require.Equal(t, "copies", last.Method)
-	require.Regexp(t, `hangs: .*next to no data for 1s; fails: .*exit status 7: no such backup`, last.Failed)
+	require.Regexp(t, `hangs: .*no progress for 1s; fails: .*exit status 7: no such backup`, last.Failed)
 	content, err := os.ReadFile(said)
 	require.NoError(t, err)
 	lines := strings.Split(strings.TrimSpace(string(content)), "\n")

@@ -233,7 +233,7 @@ func (l *sqlObserver) acquire(ctx context.Context) error {
 	case l.sem <- struct{}{}:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("an earlier look has not come back: %w", context.Cause(ctx))
+		return fmt.Errorf("a previous status query has not finished: %w", context.Cause(ctx))
 	}
 }
 
@@ -267,7 +267,7 @@ func (l *sqlObserver) query(ctx context.Context, s *Server) (statusRow, error) {
 		return statusRow{}, s.classify(result.Err)
 	}
 	if len(result.Rows) != 1 || len(result.Rows[0]) != 1 {
-		return statusRow{}, fmt.Errorf("the server answered %d rows instead of one", len(result.Rows))
+		return statusRow{}, fmt.Errorf("the status query returned %d rows, expected one", len(result.Rows))
 	}
 	text := result.Rows[0][0]
 	if bytes.Equal(text, l.text) {
@@ -275,7 +275,7 @@ func (l *sqlObserver) query(ctx context.Context, s *Server) (statusRow, error) {
 	}
 	var row statusRow
 	if err := json.Unmarshal(text, &row); err != nil {
-		return statusRow{}, fmt.Errorf("the server's answer is not understood: %w", err)
+		return statusRow{}, fmt.Errorf("parse the result of the status query: %w", err)
 	}
 	l.text, l.row = text, row
 	return row, nil
@@ -296,7 +296,7 @@ func (l *sqlObserver) replicaTimeline(ctx context.Context, s *Server, st *postgr
 	if st.Timeline == 0 {
 		line, err := l.identify(ctx, s)
 		if err != nil {
-			s.log.DebugContext(ctx, "a replica without a receiver does not tell its timeline", "error", err)
+			s.log.DebugContext(ctx, "failed to determine the timeline of a replica that is not streaming", "error", err)
 		}
 		st.Timeline = max(line, l.timeline.timeline)
 	}
@@ -357,7 +357,7 @@ func (l *sqlObserver) pending(ctx context.Context, names map[string]string, st *
 	var values map[string]*string
 	if text != "" {
 		if err := json.Unmarshal([]byte(text), &values); err != nil {
-			return fmt.Errorf("the settings that wait for a restart are not understood: %w", err)
+			return fmt.Errorf("parse the settings pending restart: %w", err)
 		}
 	}
 	st.PendingRestart = map[string]postgres.Change{}
@@ -391,7 +391,7 @@ func (l *sqlObserver) historyOf(ctx context.Context, s *Server, started time.Tim
 	history, ok := runCancellable(ctx, func() wal.History {
 		h, err := readHistory(s.cfg.DataDir, tip)
 		if err != nil {
-			s.log.WarnContext(ctx, "a timeline history cannot be read", "timeline", uint32(tip), "error", err)
+			s.log.WarnContext(ctx, "failed to read the timeline history file", "timeline", uint32(tip), "error", err)
 		}
 		return h
 	})

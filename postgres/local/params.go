@@ -36,15 +36,16 @@ func (s *Server) serverParameters(settings postgres.Settings) (parameters, recov
 		name = strings.ToLower(name)
 		held, isHeld := postgres.ForcedParameter(name)
 		switch {
+		case isHeld && value == held.Value: // the command line sets the same value
 		case isHeld:
-			s.log.Warn("a parameter has no effect because this program sets it", "name", name, "value", held.Value,
+			s.log.Warn("ignoring a parameter that pgregent manages", "name", name, "value", held.Value,
 				"reason", held.Why)
 		case !isParameterName(name):
-			refused = append(refused, rejectedItem{strconv.Quote(name), "no parameter can have this name"})
+			refused = append(refused, rejectedItem{strconv.Quote(name), "invalid parameter name"})
 		case name == "listen_addresses" || name == "port" || name == "cluster_name":
 			// these come from Listen and Scope
 		case name == "config_file" || name == "data_directory":
-			refused = append(refused, rejectedItem{name, "this program sets it itself"})
+			refused = append(refused, rejectedItem{name, "pgregent manages this parameter"})
 		case name == "wal_keep_segments":
 			if n, err := strconv.Atoi(strings.TrimSpace(value)); err == nil &&
 				settings.Parameters["wal_keep_size"] == "" {
@@ -65,7 +66,7 @@ func (s *Server) serverParameters(settings postgres.Settings) (parameters, recov
 		value, given := parameters[p.Name]
 		if given && !p.Accept(value) {
 			refused = append(refused, rejectedItem{p.Name,
-				fmt.Sprintf("%s cannot be used in a cluster, and the default %s is", strconv.Quote(value), p.Default)})
+				fmt.Sprintf("%s is not allowed in a managed cluster; using the default %s", strconv.Quote(value), p.Default)})
 			given = false
 		}
 		if !given {
@@ -91,7 +92,7 @@ func checkReplicationTimeouts(p configItems) string {
 			continue
 		}
 		if n, err := strconv.ParseFloat(found[1], 64); err == nil && n > 0 && n < minReplicationTimeoutMillis {
-			return fmt.Sprintf("%s is %s ms, which ends streams that are well; a number without a unit is in milliseconds",
+			return fmt.Sprintf("%s is %s ms, which would disconnect healthy replicas; a value without a unit is in milliseconds",
 				name, found[1])
 		}
 	}

@@ -47,17 +47,18 @@ func backRestOf(m postgres.Method) (backRest, error) {
 			b.recovery["recovery_"+name] = value
 		case "no_leader", "same_cluster":
 		default:
-			return b, fmt.Errorf("pgbackrest has no setting %s: options go into the list options, and with a command it is a script of your own", name)
+			return b, fmt.Errorf("unknown pgbackrest setting %s: list pgBackRest's options under options, or set command "+
+				"to run your own script", name)
 		}
 	}
 	if b.stanza == "" {
-		return b, errors.New("pgbackrest needs the setting stanza")
+		return b, errors.New("the pgbackrest method requires the setting stanza")
 	}
 	ends := slices.DeleteFunc([]string{"target_lsn", "target_name", "target_time"}, func(name string) bool {
 		return b.recovery["recovery_"+name] == ""
 	})
 	if len(ends) > 1 { // PostgreSQL would report this only after the restore
-		return b, fmt.Errorf("%s: a recovery has one end, leave out all but one", strings.Join(ends, " and "))
+		return b, fmt.Errorf("%s: only one recovery target may be set", strings.Join(ends, " and "))
 	}
 	return b, nil
 }
@@ -150,11 +151,11 @@ func (b backRest) info(ctx context.Context, s *Server, label string) ([]backup, 
 		} `json:"status"`
 	}
 	if err := json.Unmarshal([]byte(out.stdout), &stanzas); err != nil || len(stanzas) == 0 {
-		return nil, fmt.Errorf("what pgbackrest says of the stanza %s is not understood: %w", b.stanza, err)
+		return nil, fmt.Errorf("parse the output of pgbackrest info for stanza %s: %w", b.stanza, err)
 	}
 	stanza := stanzas[0]
 	if len(stanza.Backups) == 0 {
-		return nil, fmt.Errorf("the stanza %s has no backup: %s", b.stanza, stanza.Status.Message)
+		return nil, fmt.Errorf("stanza %s has no backup: %s", b.stanza, stanza.Status.Message)
 	}
 	for i := range stanza.Backups {
 		for _, d := range stanza.Databases {
@@ -183,7 +184,7 @@ func (b backRest) last(ctx context.Context, s *Server) (backup, error) {
 			return one, err
 		}
 	}
-	return backup{}, fmt.Errorf("the stanza %s has no backup that can be used", b.stanza)
+	return backup{}, fmt.Errorf("stanza %s has no usable backup", b.stanza)
 }
 
 // checkSpaceForBackup checks the free space for a backup. It skips backups with tablespaces, because pgBackRest does not
@@ -208,7 +209,7 @@ func (s *Server) fromBackRest(ctx context.Context, m postgres.Method, from postg
 		return nil, err
 	}
 	if from.SystemID != "" && last.systemID != from.SystemID {
-		return nil, fmt.Errorf("%w: the backup %s is of cluster %s, and this is %s", postgres.ErrSystemID,
+		return nil, fmt.Errorf("%w: backup %s has system identifier %s, but the cluster has %s", postgres.ErrSystemID,
 			last.Label, last.systemID, from.SystemID)
 	}
 	if err := s.checkSpaceForBackup(last); err != nil {

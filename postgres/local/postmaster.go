@@ -22,7 +22,7 @@ type postmasterPID struct {
 }
 
 // errPIDGarbage reports that postmaster.pid exists but contains no valid PID.
-var errPIDGarbage = errors.New("postmaster.pid names no process")
+var errPIDGarbage = errors.New("postmaster.pid contains no valid PID")
 
 // readPID reads postmaster.pid. A missing file is a zero value, not an error.
 func readPID(dataDir string) (postmasterPID, error) {
@@ -133,7 +133,7 @@ func (s *Server) postmaster() (int, error) {
 // mustBeStopped returns an error when a postmaster runs in the data directory.
 func (s *Server) mustBeStopped() error {
 	if pid, err := s.postmaster(); err == nil {
-		return fmt.Errorf("the server runs as process %d: stop it first", pid)
+		return fmt.Errorf("PostgreSQL is running with PID %d: stop it first", pid)
 	}
 	return nil
 }

@@ -42,9 +42,9 @@ func (s *Server) checkCopy(ctx context.Context, from postgres.Source) error {
 			return err
 		}
 	}
-	for dir, what := range map[string]string{s.cfg.StateDir: "the state folder", s.cfg.DataDir: "the data directory"} {
+	for dir, what := range map[string]string{s.cfg.StateDir: "the state directory", s.cfg.DataDir: "the data directory"} {
 		if !writable(nearestExisting(dir)) {
-			return fmt.Errorf("%s %s cannot be written to", what, dir)
+			return fmt.Errorf("%s %s is not writable", what, dir)
 		}
 	}
 	return nil
@@ -64,10 +64,10 @@ func (s *Server) checkMethod(ctx context.Context, m postgres.Method, from postgr
 		return err
 	case "basebackup":
 	default:
-		return fmt.Errorf("%s is no way to make a replica", m.Name)
+		return fmt.Errorf("unknown replica creation method %s", m.Name)
 	}
 	if _, err := exec.LookPath(cmp.Or(s.programs["pg_basebackup"], "pg_basebackup")); err != nil {
-		return fmt.Errorf("pg_basebackup cannot be run: %w", err)
+		return fmt.Errorf("cannot run pg_basebackup: %w", err)
 	}
 	if _, err := s.externalDirsOf(ctx, from); err != nil {
 		return err
@@ -92,14 +92,14 @@ func (s *Server) checkSpace(ctx context.Context, from postgres.Source) error {
 	conn, err := s.connect(ctx, target{host: from.Host, port: from.Port, account: rewind,
 		params: map[string]string{"statement_timeout": "2000"}})
 	if err != nil {
-		s.log.DebugContext(ctx, "the size of the source is not known", "source", from.Name, "error", err)
+		s.log.DebugContext(ctx, "failed to query the size of the source", "source", from.Name, "error", err)
 		return nil
 	}
 	defer closeConn(conn)
 	text, err := queryText(ctx, conn, "SELECT (pg_tablespace_size('pg_default') + pg_tablespace_size('pg_global'))::text")
 	need, parseErr := strconv.ParseUint(text, 10, 63)
 	if err := errors.Join(err, parseErr); err != nil {
-		s.log.DebugContext(ctx, "the size of the source is not known", "source", from.Name, "error", err)
+		s.log.DebugContext(ctx, "failed to query the size of the source", "source", from.Name, "error", err)
 		return nil
 	}
 	return s.checkFreeSpace(need, "a copy of "+from.Name)
@@ -117,7 +117,8 @@ func (s *Server) checkFreeSpace(need uint64, what string) error {
 	}
 	free += sizeOf(s.oldDir()) + sizeOf(s.data(oldInside))
 	if free < need {
-		return fmt.Errorf("%s needs %d MB, and %s has %d MB free: the data that is there is kept until the copy is complete", what, need>>20, place, free>>20)
+		return fmt.Errorf("not enough disk space: %s needs %d MB, but %s has %d MB free; the existing data is kept until "+
+			"the copy is complete", what, need>>20, place, free>>20)
 	}
 	return nil
 }

@@ -95,7 +95,7 @@ func (s *Server) runPostBootstrap(ctx context.Context) error {
 	}
 	words, err := exec.Split(s.cfg.PostBootstrap)
 	if err != nil || len(words) == 0 {
-		return fmt.Errorf("PostBootstrap %q is not a command line: %w", s.cfg.PostBootstrap, err)
+		return fmt.Errorf("invalid post_bootstrap command %q: %w", s.cfg.PostBootstrap, err)
 	}
 	host, port := s.localAddress(s.cfg.UseUnixSocket)
 	env, remove, err := s.scriptPassFile(s.credentials(superuser), host, port)
@@ -108,7 +108,7 @@ func (s *Server) runPostBootstrap(ctx context.Context) error {
 	ctx, cancel := exec.WithTimeout(ctx, s.cfg.PostBootstrapTimeout)
 	defer cancel()
 	if _, err := s.run(ctx, tool{program: words[0], args: args, env: env, dir: ".", userProgram: true, echoOutput: true}); err != nil {
-		return fmt.Errorf("PostBootstrap: %w", err)
+		return fmt.Errorf("post_bootstrap: %w", err)
 	}
 	return nil
 }

@@ -143,10 +143,10 @@ func (s *Server) resumeCheckpointer(ctx context.Context) {
 func (s *Server) afterStart(ctx context.Context) {
 	s.recordStart(ctx)
 	if err := s.saveConfigs(); err != nil {
-		s.log.WarnContext(ctx, "the configuration files could not be copied", "error", err)
+		s.log.WarnContext(ctx, "failed to back up the configuration files", "error", err)
 	}
 	if err := s.saveSystemID(); err != nil {
-		s.log.WarnContext(ctx, "the system identifier could not be written down", "error", err)
+		s.log.WarnContext(ctx, "failed to save the system identifier", "error", err)
 	}
 }
 
@@ -168,14 +168,14 @@ func (s *Server) WaitAccepting(ctx context.Context) error {
 			if why != "" {
 				return &postgres.StartError{Err: errors.New(why), Damaged: dataDamagedPattern.MatchString(why)}
 			}
-			return fmt.Errorf("local: wait: %w", postgres.ErrNotRunning)
+			return fmt.Errorf("local: wait for PostgreSQL to start: %w", postgres.ErrNotRunning)
 		}
 		if lives && (p.status == "ready" || p.status == "standby") {
 			conn, err := s.connectRegular(ctx, s.cfg.Database, nil)
 			soon := errors.Is(err, postgres.ErrStarting) || errors.Is(err, postgres.ErrNotRunning)
 			if err != nil && !soon && !s.revertLockout(ctx) {
 				if conn, err = s.connectLocal(ctx, nil); err != nil {
-					return fmt.Errorf("local: wait: %w", err)
+					return fmt.Errorf("local: wait for PostgreSQL to start: %w", err)
 				}
 			}
 			if err == nil {
@@ -185,7 +185,7 @@ func (s *Server) WaitAccepting(ctx context.Context) error {
 			}
 		}
 		if err := sleep(ctx, acceptPoll); err != nil {
-			return fmt.Errorf("local: wait: %w", err)
+			return fmt.Errorf("local: wait for PostgreSQL to start: %w", err)
 		}
 	}
 }

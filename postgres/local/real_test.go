@@ -67,7 +67,7 @@ func TestControlFile(t *testing.T) {
 			data, err := os.ReadFile(r.data("global", "pg_control"))
 			r.must(err)
 			data[100] ^= 1
-			if _, err := parseControl(data); err == nil || !strings.Contains(err.Error(), "damaged") {
+			if _, err := parseControl(data); err == nil || !strings.Contains(err.Error(), "checksum mismatch") {
 				t.Errorf("a damaged pg_control: %v", err)
 			}
 		})
@@ -121,7 +121,7 @@ func TestInvalidDirectories(t *testing.T) {
 	file := r.data("somebody's")
 	r.must(os.WriteFile(file, nil, 0o600))
 	if st := r.Observe(t.Context()); st.Data != postgres.DataInvalid ||
-		!strings.Contains(st.DataErr, "no PostgreSQL cluster") {
+		!strings.Contains(st.DataErr, "not a valid PostgreSQL data directory") {
 		t.Errorf("a folder with other files: %v %q", st.Data, st.DataErr)
 	}
 	if err := r.Initdb(t.Context(), nil); !errors.Is(err, postgres.ErrDataDir) || !exists(file) {
@@ -154,7 +154,7 @@ func TestStuckStorage(t *testing.T) {
 			begin := time.Now()
 			st := r.Observe(ctx)
 			if took := time.Since(begin); took > time.Second || st.Data != postgres.DataUnknown ||
-				!strings.Contains(st.DataErr, "stuck") {
+				!strings.Contains(st.DataErr, "timed out") {
 				t.Errorf("a look took %v and saw %v %q", took, st.Data, st.DataErr)
 			}
 		})

@@ -16,7 +16,7 @@ import (
 // a reload before accepting another connection, and it confirms a replay pause only after it has reloaded. After that
 // confirmation it requests no receiver for the old upstream, although one requested just before may still appear.
 func (s *Server) StopReceiving(ctx context.Context) (err error) {
-	defer wrap(&err, "stop receiving")
+	defer wrap(&err, "stop the WAL receiver")
 	conn, err := s.afterReload(ctx)
 	if err != nil {
 		return err
@@ -27,11 +27,11 @@ func (s *Server) StopReceiving(ctx context.Context) (err error) {
 		return err
 	}
 	if to != "" {
-		return errors.New("the configuration names an upstream")
+		return errors.New("primary_conninfo is still set")
 	}
 	defer s.startUnblockingReplay(ctx)()
 	if _, err := queryText(ctx, conn, pauseAndResumeSQL); err != nil {
-		return fmt.Errorf("the startup process does not read its settings: %w", err)
+		return fmt.Errorf("confirm that the startup process has reloaded its settings: %w", err)
 	}
 	for quiet := 0; quiet < 2; quiet++ {
 		pids, err := queryText(ctx, conn, receiverPIDsSQL)
@@ -53,7 +53,7 @@ func (s *Server) StopReceiving(ctx context.Context) (err error) {
 // exception handler, so that replay is never left paused if the agent is killed or the statement is cancelled.
 const pauseAndResumeSQL = `DO $$ BEGIN
 	IF pg_get_wal_replay_pause_state() <> 'not paused' THEN
-		RAISE EXCEPTION 'the replay is paused';
+		RAISE EXCEPTION 'WAL replay is paused';
 	END IF;
 	BEGIN
 		PERFORM pg_wal_replay_pause();
@@ -62,7 +62,7 @@ const pauseAndResumeSQL = `DO $$ BEGIN
 			PERFORM pg_sleep(0.001);
 		END LOOP;
 		IF pg_get_wal_replay_pause_state() <> 'paused' THEN
-			RAISE EXCEPTION 'it is busy with a single record';
+			RAISE EXCEPTION 'the startup process is still replaying a single WAL record';
 		END IF;
 		PERFORM pg_wal_replay_resume();
 	EXCEPTION WHEN query_canceled OR OTHERS THEN

@@ -40,7 +40,7 @@ func TestStopReceiving(t *testing.T) {
 				b.must(err)
 				b.waitRows(a)
 			}
-			require.ErrorContains(t, b.StopReceiving(t.Context()), "the configuration names an upstream")
+			require.ErrorContains(t, b.StopReceiving(t.Context()), "primary_conninfo is still set")
 		})
 	}
 }
@@ -75,7 +75,7 @@ func TestStopReceivingTimeout(t *testing.T) {
 		return b.sql("SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'DO %'") == "0"
 	})
 	b.must(syscall.Kill(startup, syscall.SIGCONT))
-	require.ErrorContains(t, err, "the startup process does not read its settings")
+	require.ErrorContains(t, err, "the startup process has reloaded its settings")
 	require.False(t, b.Observe(t.Context()).ReplayPaused)
 	b.must(b.StopReceiving(t.Context()))
 }

@@ -39,9 +39,9 @@ func (s *Server) reloadAndCheckLogin(ctx context.Context) (reason string, err er
 			errors.As(err, &pgErr) && slices.Contains([]string{"53300", "57P03", "57P01"}, pgErr.Code):
 			return "", nil
 		case pgErr != nil:
-			return "this program could not log in any more: " + pgErr.Message, nil
+			return "the agent could no longer log in: " + pgErr.Message, nil
 		default:
-			return "this program could not log in any more: " + strings.ReplaceAll(err.Error(), "\n", " "), nil
+			return "the agent could no longer log in: " + strings.ReplaceAll(err.Error(), "\n", " "), nil
 		}
 		if err := sleep(ctx, acceptPoll/2); err != nil {
 			return "", err
@@ -66,7 +66,7 @@ func (s *Server) needsRestart(ctx context.Context, part string) bool {
 	if s.needsStart == nil {
 		out, err := s.run(ctx, tool{program: "postgres", args: []string{"--describe-config"}})
 		if err != nil {
-			s.log.WarnContext(ctx, "PostgreSQL does not tell its parameters", "error", err)
+			s.log.WarnContext(ctx, "failed to list PostgreSQL's parameters", "error", err)
 			return false
 		}
 		s.needsStart = map[string]bool{}

@@ -21,14 +21,14 @@ import (
 func (s *Server) makeReplica(ctx context.Context, dir string, from postgres.Source, restore string) error {
 	c, err := s.controlOf(dir)
 	if err != nil {
-		return fmt.Errorf("what it left is no cluster: %w", err)
+		return fmt.Errorf("the method did not produce a valid data directory: %w", err)
 	}
 	switch {
 	case c.CatalogMajor != s.version:
-		return fmt.Errorf("%w: its data is of PostgreSQL %d and the programs are of %d", postgres.ErrMajor,
+		return fmt.Errorf("%w: the backup is from PostgreSQL %d, but the binaries are version %d", postgres.ErrMajor,
 			c.CatalogMajor, s.version)
 	case from.SystemID != "" && c.SystemID != from.SystemID:
-		return fmt.Errorf("%w: its data is of cluster %s, and this is %s", postgres.ErrSystemID, c.SystemID,
+		return fmt.Errorf("%w: the backup has system identifier %s, but the cluster has %s", postgres.ErrSystemID, c.SystemID,
 			from.SystemID)
 	}
 	kept := restoreFile{Recovery: map[string]string{}, Replica: from.Host != ""}
@@ -70,7 +70,7 @@ func (s *Server) checkBackupHistory(ctx context.Context, dir string, c control, 
 	known := c.Checkpoint.Timeline == 1 || exists(path)
 	line, err := s.Identify(ctx, from)
 	if err != nil && ctx.Err() == nil && !errors.Is(err, postgres.ErrMajor) && (known || restore != "") {
-		s.log.WarnContext(ctx, "the source was lost while its backup was restored: the data is kept for the next one",
+		s.log.WarnContext(ctx, "source became unreachable during the restore; keeping the restored data without checking its timeline",
 			"source", from.Name, "error", err)
 		if !known {
 			restore = strings.ReplaceAll(restore, s.cfg.DataDir, dir) // the data is still in the staging directory
@@ -84,11 +84,12 @@ func (s *Server) checkBackupHistory(ctx context.Context, dir string, c control, 
 		return err
 	}
 	if c.SystemID != line.SystemID {
-		return fmt.Errorf("%w: its data is of cluster %s, and %s is of %s", postgres.ErrSystemID, c.SystemID, from.Name,
+		return fmt.Errorf("%w: the backup has system identifier %s, but %s has %s", postgres.ErrSystemID, c.SystemID, from.Name,
 			line.SystemID)
 	}
 	if !line.History.Contains(c.Checkpoint) {
-		return fmt.Errorf("its data ends at %v, which is not on the history of %s: a backup from after a change of the leader is needed",
+		return fmt.Errorf("the backup's checkpoint at %v is not in the timeline history of %s: "+
+			"use a backup taken after the leader changed",
 			c.Checkpoint, from.Name)
 	}
 	if known {

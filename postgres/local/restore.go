@@ -139,7 +139,7 @@ func checkRecovered(c control) error {
 	if !c.Restore.Prepared && !c.BackupLabel {
 		return nil
 	}
-	return fmt.Errorf("%w: it is a backup that was not recovered yet: start it as a replica and promote it",
+	return fmt.Errorf("%w: it is a backup that has not been recovered; start it as a replica and promote it",
 		postgres.ErrDataDir)
 }
 
@@ -158,7 +158,7 @@ func (s *Server) pendingRestoreParameters(ctx context.Context, c *configChange) 
 		}
 		if now.SignalRecovery || !ok {
 			if kept.Recovery, err = s.readRecoveryParameters(ctx); err != nil {
-				return nil, fmt.Errorf("the data directory is prepared for recovery, and the settings for it cannot be read: %w", err)
+				return nil, fmt.Errorf("read the recovery settings of the restored data directory: %w", err)
 			}
 			kept.Replica = false
 		}
@@ -203,8 +203,8 @@ func withPrepared(recovery, prepared map[string]string) map[string]string {
 // read again.
 func (s *Server) saveRestoreFile(r restoreFile) error {
 	if !r.Replica && r.target() != "" && r.Recovery["recovery_target_action"] == "shutdown" {
-		return fmt.Errorf("the data directory is prepared for a recovery to %s that ends with a shutdown, which is left to you: start PostgreSQL by hand, "+
-			"or set recovery_target_action to promote or pause in postgresql.auto.conf", r.target())
+		return fmt.Errorf("recovery to %s with recovery_target_action = shutdown is not supported: "+
+			"start PostgreSQL manually, or set recovery_target_action to promote or pause in postgresql.auto.conf", r.target())
 	}
 	data, err := json.Marshal(r)
 	if err != nil {

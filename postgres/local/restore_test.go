@@ -87,7 +87,7 @@ func TestPreparedSettings(t *testing.T) {
 	s := &Server{cfg: Config{DataDir: t.TempDir()}}
 	err := s.saveRestoreFile(restoreFile{Recovery: map[string]string{"recovery_target_name": "here",
 		"recovery_target_action": "shutdown"}})
-	require.ErrorContains(t, err, "left to you")
+	require.ErrorContains(t, err, "start PostgreSQL manually")
 	require.NoFileExists(t, s.data("standby.signal"))
 }
 

@@ -36,7 +36,7 @@ func (s *Server) Rewind(ctx context.Context, from postgres.Source) (err error) {
 		return err
 	}
 	if line.SystemID != c.SystemID {
-		return fmt.Errorf("%w: %s is of cluster %s and %s has cluster %s", postgres.ErrSystemID, s.cfg.DataDir,
+		return fmt.Errorf("%w: %s has system identifier %s, but %s has %s", postgres.ErrSystemID, s.cfg.DataDir,
 			c.SystemID, from.Name, line.SystemID)
 	}
 	end, err := s.walEnd(ctx, c)
@@ -52,7 +52,7 @@ func (s *Server) Rewind(ctx context.Context, from postgres.Source) (err error) {
 		return err
 	}
 	if !diverged {
-		s.log.InfoContext(ctx, "nothing to rewind: the WAL does not go beyond the fork", "end", end.LSN.String(),
+		s.log.InfoContext(ctx, "no rewind needed: local WAL ends at or before the fork point", "end", end.LSN.String(),
 			"fork", fork.LSN.String())
 		return nil
 	}
@@ -76,7 +76,7 @@ const checkpointTimeout = time.Minute
 func (s *Server) awaitCheckpoint(ctx context.Context, from postgres.Source, tl wal.Timeline) error {
 	conn, err := s.connect(ctx, target{host: from.Host, port: from.Port, account: rewind})
 	if err != nil {
-		return fmt.Errorf("ask %s for its last checkpoint: %w", from.Name, err)
+		return fmt.Errorf("query the last checkpoint of %s: %w", from.Name, err)
 	}
 	defer closeConn(conn)
 	ctx, cancel := context.WithTimeout(ctx, checkpointTimeout)
@@ -86,9 +86,9 @@ func (s *Server) awaitCheckpoint(ctx context.Context, from postgres.Source, tl w
 		seen, parseErr := strconv.ParseUint(at, 10, 32)
 		switch {
 		case ctx.Err() != nil:
-			return fmt.Errorf("%s has made no checkpoint since its promotion to timeline %d: %w", from.Name, tl, ctx.Err())
+			return fmt.Errorf("%s has not completed a checkpoint since its promotion to timeline %d: %w", from.Name, tl, ctx.Err())
 		case err != nil || parseErr != nil:
-			s.log.WarnContext(ctx, "the last checkpoint of the source is not known", "source", from.Name, "error",
+			s.log.WarnContext(ctx, "failed to query the last checkpoint of the rewind source", "source", from.Name, "error",
 				errors.Join(err, parseErr))
 			return nil
 		case wal.Timeline(seen) >= tl:
@@ -96,7 +96,7 @@ func (s *Server) awaitCheckpoint(ctx context.Context, from postgres.Source, tl w
 		case !asked: // requires a superuser or pg_checkpoint; otherwise wait for a regular checkpoint
 			err := execute(ctx, conn, "CHECKPOINT")
 			asked = true
-			s.log.DebugContext(ctx, "asked the source for a checkpoint", "source", from.Name, "error", err)
+			s.log.DebugContext(ctx, "requested a checkpoint on the rewind source", "source", from.Name, "error", err)
 		default:
 			_ = sleep(ctx, 200*time.Millisecond)
 		}
@@ -118,7 +118,7 @@ func (s *Server) rewindable() (control, error) {
 			postgres.ErrRewindImpossible)
 	}
 	if c.BackupLabel || c.Restore.Prepared {
-		return control{}, fmt.Errorf("%w: the directory is a base backup that was never started",
+		return control{}, fmt.Errorf("%w: it is a base backup that was never started",
 			postgres.ErrRewindImpossible)
 	}
 	return c, nil
@@ -129,7 +129,8 @@ func findFork(local wal.History, end wal.Position, source postgres.TimelineInfo)
 	if source.Position.Timeline == end.Timeline {
 		if !source.Replica && end.LSN > source.Position.LSN {
 			return wal.Position{}, false, fmt.Errorf(
-				"%w: the source is on timeline %d too and ends at %s, before %s here: two servers have written this timeline",
+				"%w: the source is also on timeline %d and its WAL ends at %s, before the local end at %s, so two servers "+
+					"have written to this timeline",
 				postgres.ErrRewindImpossible, end.Timeline, source.Position.LSN, end.LSN)
 		}
 		return end, false, nil
@@ -140,7 +141,7 @@ func findFork(local wal.History, end wal.Position, source postgres.TimelineInfo)
 	fork, ok := local.Fork(source.History, end)
 	if !ok {
 		return wal.Position{}, false, fmt.Errorf(
-			"%w: the histories of timeline %d here and %d there have nothing in common",
+			"%w: local timeline %d and source timeline %d have no common ancestor",
 			postgres.ErrRewindImpossible, end.Timeline, source.Position.Timeline)
 	}
 	return fork, fork != end, nil
@@ -178,12 +179,12 @@ func (s *Server) rewind(ctx context.Context, from postgres.Source, c control) er
 		if err := s.checkRewound(c, strings.Contains(strings.Join(args, " "), "--restore-target-wal")); err != nil {
 			return err
 		}
-		s.log.InfoContext(ctx, "rewound", "source", from.Name)
+		s.log.InfoContext(ctx, "pg_rewind completed", "source", from.Name)
 		return errors.Join(writeStandbySignal(s.cfg.DataDir, copiedMarker), s.unmark(markRewind))
 	}
 	writing = writing || strings.Contains(out.stderr, "need to copy")
 	if writing {
-		return fmt.Errorf("%w: it failed half-way and the directory needs a new base backup: %w",
+		return fmt.Errorf("%w: pg_rewind failed after it began to modify files, so the member must be reinitialized: %w",
 			postgres.ErrRewindImpossible, err)
 	}
 	if err := errors.Join(s.setStandbySignal(true), s.unmark(markRewind)); err != nil {
@@ -204,7 +205,7 @@ func (s *Server) checkRewound(c control, archive bool) error {
 	}
 	m := regexp.MustCompile(`START WAL LOCATION: ([0-9A-F]+/[0-9A-F]+) `).FindSubmatch(label)
 	if m == nil {
-		return fmt.Errorf("%w: backup_label names no start of WAL", postgres.ErrRewindImpossible)
+		return fmt.Errorf("%w: backup_label has no START WAL LOCATION", postgres.ErrRewindImpossible)
 	}
 	start, err := wal.ParseLSN(string(m[1]))
 	if err != nil {
@@ -223,7 +224,8 @@ func (s *Server) checkRewound(c control, archive bool) error {
 	first := uint64(start) / c.segmentSize
 	for n := first; n <= max(first, last); n++ {
 		if !present[n] {
-			return fmt.Errorf("%w: WAL from %s on is needed and the source has no %s any more: the directory needs a new base backup",
+			return fmt.Errorf("%w: recovery needs WAL from %s, but the source no longer has segment %s, so the member must "+
+				"be reinitialized",
 				postgres.ErrRewindImpossible, start, wal.SegmentName(c.Checkpoint.Timeline, wal.LSN(n*c.segmentSize),
 					c.segmentSize))
 		}

@@ -240,7 +240,7 @@ func TestRewindWithoutWAL(t *testing.T) {
 	}
 	err := a.Rewind(t.Context(), b.source())
 	st := a.Observe(t.Context())
-	if !errors.Is(err, postgres.ErrRewindImpossible) || !strings.Contains(err.Error(), "is needed") ||
+	if !errors.Is(err, postgres.ErrRewindImpossible) || !strings.Contains(err.Error(), "recovery needs WAL") ||
 		st.Data != postgres.DataInterrupted {
 		t.Errorf("a rewind to a source without the WAL: %v, left %v", err, st.Data)
 	}

@@ -72,14 +72,14 @@ func (s *Server) run(ctx context.Context, t tool) (output, error) {
 	}
 	begin := time.Now()
 	err := runLocked(cmd, func() { go cancelWhenStalled(ctx, cancel, cmd.Process.Pid, t.progressDir, t.stallTimeout) })
-	s.log.DebugContext(ctx, "a program ended", "program", filepath.Base(path), "took", time.Since(begin), "ok",
+	s.log.DebugContext(ctx, "program exited", "program", filepath.Base(path), "duration", time.Since(begin), "ok",
 		err == nil)
 	out := output{stdout: stdout.String(), stderr: stderr.String()}
 	if err == nil || errors.Is(err, exec.ErrWaitDelay) { // it succeeded, but a child keeps the output open
 		return out, nil
 	}
 	if cause := context.Cause(ctx); cause != nil {
-		return out, fmt.Errorf("%s was stopped: %w", filepath.Base(path), cause)
+		return out, fmt.Errorf("%s was terminated: %w", filepath.Base(path), cause)
 	}
 	if text := lastLines(out.stderr, 4); text != "" {
 		return out, fmt.Errorf("%s: %w: %s", filepath.Base(path), err, text)

@@ -78,12 +78,12 @@ func (s *Server) cloneWithScript(ctx context.Context, m postgres.Method, from po
 		return nil
 	}
 	if err := os.RemoveAll(s.oldDir()); err != nil {
-		return fmt.Errorf("remove the earlier copy: %w", err)
+		return fmt.Errorf("remove the previous copy of the data directory: %w", err)
 	}
 	if err := os.Rename(s.cfg.DataDir+beforeScriptSuffix, s.oldDir()); err != nil {
 		return err
 	}
-	s.log.InfoContext(ctx, "the data directory was replaced", "method", m.Name, "earlier", s.oldDir())
+	s.log.InfoContext(ctx, "replaced the data directory", "method", m.Name, "previous_copy", s.oldDir())
 	return syncDir(filepath.Dir(s.cfg.DataDir))
 }
 
@@ -91,7 +91,7 @@ func (s *Server) cloneWithScript(ctx context.Context, m postgres.Method, from po
 func CheckMethod(m postgres.Method) error {
 	if m.Command() != "" {
 		if words, err := exec.Split(m.Command()); err != nil || len(words) == 0 {
-			return errors.New("its command is no command line")
+			return errors.New("command is empty or has an unterminated quote")
 		}
 	} else if m.Name == "pgbackrest" {
 		_, err := backRestOf(m)
@@ -110,7 +110,7 @@ func (s *Server) checkScript(m postgres.Method) error {
 	}
 	for dir := range s.linkTargets() {
 		if isUnmovable(dir) {
-			return fmt.Errorf("%s cannot be renamed, so that there is no place for what is in it while a script fills it", dir)
+			return fmt.Errorf("%s cannot be renamed, so its contents cannot be preserved while a replica creation script runs", dir)
 		}
 	}
 	for name, dir := range externalLinks(s.cfg.DataDir) {
@@ -122,7 +122,8 @@ func (s *Server) checkScript(m postgres.Method) error {
 		}
 	}
 	if isUnmovable(s.cfg.DataDir) {
-		return fmt.Errorf("%s cannot be renamed, so that there is no place for what is in it while a script fills it; basebackup and pgbackrest can do without, or set keep_data",
+		return fmt.Errorf("%s cannot be renamed, so its contents cannot be preserved while a replica creation script runs; "+
+			"use basebackup or pgbackrest, or set keep_data",
 			s.cfg.DataDir)
 	}
 	return nil
@@ -142,7 +143,7 @@ func (s *Server) moveOldData() error {
 	}
 	for link := range externalTargets(aside) {
 		if err := moveExternalDir(aside, link); err != nil {
-			return errors.Join(fmt.Errorf("move %s aside: %w", link, err), s.rollBackScript())
+			return errors.Join(fmt.Errorf("preserve %s: %w", link, err), s.rollBackScript())
 		}
 	}
 	return syncDir(filepath.Dir(s.cfg.DataDir))
@@ -229,7 +230,8 @@ func (s *Server) cleanUpAfterCrash() {
 		return
 	}
 	if err := errors.Join(s.killScripts(), s.restoreOldData()); err != nil {
-		s.log.Error("the data from before a script cannot be brought back", "path", s.cfg.DataDir+beforeScriptSuffix, "error", err)
+		s.log.Error("failed to restore the previous data directory after an interrupted replica creation script",
+			"path", s.cfg.DataDir+beforeScriptSuffix, "error", err)
 	}
 }
 
@@ -244,13 +246,13 @@ func (s *Server) restoreOldData() error {
 	}
 	for link := range externalTargets(aside) {
 		if err := s.restoreExternalDir(aside, link); err != nil {
-			return fmt.Errorf("bring %s back: %w", link, err)
+			return fmt.Errorf("restore %s: %w", link, err)
 		}
 	}
 	if err := os.Rename(aside, s.cfg.DataDir); err != nil {
 		return err
 	}
-	s.log.Info("a script did not finish, and the data from before is back", "what_it_left", half)
+	s.log.Info("restored the previous data directory after a replica creation script did not finish", "partial_output", half)
 	return errors.Join(syncDir(filepath.Dir(s.cfg.DataDir)), s.unmark(markClone))
 }
 
@@ -266,7 +268,7 @@ func (s *Server) preserveBeforeOverwrite(ctx context.Context, from postgres.Sour
 	}
 	end, err := s.WALEnd(ctx)
 	if err != nil {
-		s.log.WarnContext(ctx, "where the WAL ends cannot be found out, and none of it is set aside", "error", err)
+		s.log.WarnContext(ctx, "failed to find the end of WAL; diverged WAL is not preserved", "error", err)
 		return nil
 	}
 	if fork, ok := c.TimelineHistory.Fork(line.History, end); ok && fork.LSN < end.LSN {
@@ -314,7 +316,7 @@ func (s *Server) scriptTagEnv() string {
 func (s *Server) runUserCommand(ctx context.Context, line string, args, env []string) error {
 	words, err := exec.Split(line)
 	if err != nil || len(words) == 0 {
-		return fmt.Errorf("it is no command line: %w", err)
+		return fmt.Errorf("invalid command line: %w", err)
 	}
 	_, err = s.run(ctx, tool{program: words[0], args: append(words[1:], args...), dir: ".", userProgram: true, echoOutput: true,
 		env: append(env, s.scriptTagEnv()), stallTimeout: s.cfg.CopyIdle, progressDir: s.cfg.DataDir})
@@ -340,7 +342,8 @@ func (s *Server) killScripts() error {
 			return nil
 		}
 		if time.Since(began) > timeout {
-			return fmt.Errorf("the process %d, which a script left behind, may still write into %s and cannot be ended", left, s.cfg.DataDir)
+			return fmt.Errorf("cannot kill process %d, which a script left running and which may still write to %s",
+				left, s.cfg.DataDir)
 		}
 	}
 }

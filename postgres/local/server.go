@@ -93,7 +93,7 @@ func Open(cfg Config) (*Server, error) {
 		return nil, err
 	}
 	if os.Geteuid() == 0 {
-		return nil, errors.New("local: PostgreSQL does not run as root: run this program as the user that owns the data directory")
+		return nil, errors.New("local: PostgreSQL cannot run as root: run pgregent as the user that owns the data directory")
 	}
 	s := &Server{cfg: cfg, log: cfg.Log, stale: true, programs: map[string]string{}, dryRunTimeout: dryRunTimeout}
 	s.streamGrace = streamGrace
@@ -138,25 +138,26 @@ func (s *Server) findPrograms() error {
 		case err == nil:
 			s.programs[name] = path
 		case name == "pg_verifybackup":
-			s.log.Warn("base backups are not checked against their manifest: pg_verifybackup is missing", "bin_dir",
+			s.log.Warn("pg_verifybackup not found; base backups will not be verified", "bin_dir",
 				s.cfg.BinDir)
 		case s.cfg.BinDir != "":
-			return fmt.Errorf("BinDir %s has no program %s: point BinDir to the bin folder of a PostgreSQL server installation: %w", s.cfg.BinDir, filepath.Base(file), err)
+			return fmt.Errorf("BinDir %s does not contain %s: set BinDir to the bin directory of a PostgreSQL server installation: %w",
+				s.cfg.BinDir, filepath.Base(file), err)
 		default:
-			return fmt.Errorf("the program %s is not in PATH: set BinDir to the bin folder of a PostgreSQL server installation: %w", file, err)
+			return fmt.Errorf("%s not found in PATH: set BinDir to the bin directory of a PostgreSQL server installation: %w", file, err)
 		}
 	}
 	names = append(names, "pg_ctl", "pg_controldata", "pg_isready") // accepted for Patroni compatibility, never run
 	for name := range s.cfg.BinNames {
 		if !slices.Contains(names, name) {
-			return fmt.Errorf("BinNames has %q, which is not a program of PostgreSQL that is run here: remove it", name)
+			return fmt.Errorf("BinNames has the unknown program %q: remove it", name)
 		}
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	out, err := s.run(ctx, tool{program: "postgres", args: []string{"--version"}})
 	if err != nil {
-		return fmt.Errorf("ask PostgreSQL for its version: %w", err)
+		return fmt.Errorf("determine the PostgreSQL version: %w", err)
 	}
 	s.version, err = parseMajor(out.stdout)
 	if err != nil {
@@ -173,7 +174,7 @@ func (s *Server) findPrograms() error {
 func parseMajor(text string) (major int, err error) {
 	var skip string
 	if _, err := fmt.Sscan(text, &skip, &skip, &major); err != nil {
-		return 0, fmt.Errorf("the version %q is not understood", strings.TrimSpace(text))
+		return 0, fmt.Errorf("cannot parse version %q", strings.TrimSpace(text))
 	}
 	return major, nil
 }
@@ -198,7 +199,7 @@ func (s *Server) checkDataDir() error {
 		return fmt.Errorf("DataDir %s is not a directory", s.cfg.DataDir)
 	}
 	if uid := int(info.Sys().(*syscall.Stat_t).Uid); uid != os.Geteuid() {
-		return fmt.Errorf("DataDir %s belongs to uid %d and this program runs as uid %d: run it as the owner",
+		return fmt.Errorf("DataDir %s is owned by uid %d, but pgregent runs as uid %d: run it as the owner",
 			s.cfg.DataDir, uid, os.Geteuid())
 	}
 	major, err := readMajor(s.cfg.DataDir)
@@ -209,7 +210,8 @@ func (s *Server) checkDataDir() error {
 		return fmt.Errorf("DataDir: %w", err)
 	}
 	if major != s.version {
-		return fmt.Errorf("DataDir %s was made by PostgreSQL %d and BinDir has PostgreSQL %d: point BinDir to version %d", s.cfg.DataDir, major, s.version, major)
+		return fmt.Errorf("DataDir %s was initialized by PostgreSQL %d, but BinDir has PostgreSQL %d: "+
+			"set BinDir to the binaries of version %d", s.cfg.DataDir, major, s.version, major)
 	}
 	return nil
 }
@@ -222,7 +224,7 @@ func readMajor(dir string) (int, error) {
 	}
 	major, err := strconv.Atoi(strings.TrimSpace(string(data)))
 	if err != nil {
-		return 0, fmt.Errorf("%w: PG_VERSION in %s holds no version number: %w", errNotACluster, dir, err)
+		return 0, fmt.Errorf("%w: PG_VERSION in %s contains no version number: %w", errNotACluster, dir, err)
 	}
 	return major, nil
 }

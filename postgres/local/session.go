@@ -48,12 +48,12 @@ func (s *Server) connectLocal(ctx context.Context, params map[string]string) (*p
 	}
 	session := map[string]string{"session_preload_libraries": "", "local_preload_libraries": ""}
 	maps.Copy(session, params)
-	text := fmt.Sprintf("PostgreSQL refuses sessions of user %q in database %q (%s): correct what ALTER ROLE, "+
-		"ALTER DATABASE or a login trigger keeps them out with", s.credentials(superuser).Username, s.cfg.Database, why.Message)
+	text := fmt.Sprintf("PostgreSQL rejects sessions of user %q in database %q (%s): correct the ALTER ROLE or ALTER "+
+		"DATABASE setting or the login trigger that causes this", s.credentials(superuser).Username, s.cfg.Database, why.Message)
 	for _, database := range []string{s.cfg.Database, "template1"} {
 		if conn, again := s.connectRegular(ctx, database, session); again == nil {
 			if database != s.cfg.Database {
-				text += "; meanwhile " + database + " is used, where CREATE DATABASE may find it in use"
+				text += "; until then the agent connects to " + database + ", which can make CREATE DATABASE fail"
 			}
 			s.setSessionProblem(text)
 			return conn, nil
@@ -106,7 +106,7 @@ func (s *Server) connectRegular(ctx context.Context, database string, params map
 	}
 	if !sameFile(dir, s.cfg.DataDir) {
 		closeConn(conn)
-		return nil, fmt.Errorf("%w: %s port %d is the server of %s and not of %s", errWrongServer, host, port, dir,
+		return nil, fmt.Errorf("%w: the server at %s port %d has the data directory %s, expected %s", errWrongServer, host, port, dir,
 			s.cfg.DataDir)
 	}
 	return conn, nil

@@ -37,12 +37,11 @@ const maxListedExemptions = 5
 func (r statusRow) durabilityProblems() map[string]string {
 	found := map[string]string{}
 	if r.Fsync == "off" {
-		found["fsync"] = "fsync is off: when this machine fails, the server loses commits that it has acknowledged, " +
-			"or does not come back; set it to on"
+		found["fsync"] = "fsync is off: a machine crash can lose acknowledged commits or corrupt the database; set it to on"
 	}
 	if r.FullPageWrites == "off" {
-		found["full_page_writes"] = "full_page_writes is off: a page that is half written when this machine fails " +
-			"stays damaged, unless the file system writes whole pages; set it to on"
+		found["full_page_writes"] = "full_page_writes is off: a machine crash can leave torn pages, unless the file system " +
+			"writes pages atomically; set it to on"
 	}
 	if all := r.Exempt; len(all) > 0 {
 		var names []string
@@ -53,8 +52,8 @@ func (r statusRow) durabilityProblems() map[string]string {
 			names = append(names, fmt.Sprintf("%d more", more))
 		}
 		found["synchronous_commit"] = "synchronous_commit is off or local for " + strings.Join(names, ", ") +
-			": these commits wait for no standby, and a failover can lose them; where that is not meant, " +
-			"ALTER ROLE or DATABASE ... RESET synchronous_commit"
+			": these commits do not wait for a standby, so a failover can lose them; if that is not intended, run ALTER " +
+			"ROLE or ALTER DATABASE ... RESET synchronous_commit"
 	}
 	return found
 }
@@ -67,14 +66,14 @@ func (l *sqlObserver) writeBlockers(ctx context.Context, s *Server, row statusRo
 		return found
 	}
 	if row.ReadOnly && l.sourceFile(ctx, "default_transaction_read_only") != "" {
-		found["default_transaction_read_only"] = "default_transaction_read_only is on: clients cannot write unless " +
-			"they ask for it; take it back when that is over"
+		found["default_transaction_read_only"] = "default_transaction_read_only is on: clients cannot write unless they " +
+			"override it; turn it off if that is not intended"
 	}
 	if lacksSyncStandbys(row.SyncNames, row.Walsenders) {
 		// The caller of SetSyncStandbys reports on its own value.
 		if file := l.sourceFile(ctx, "synchronous_standby_names"); file != "" && file != s.syncFile() {
-			found["synchronous_standby_names"] = fmt.Sprintf("every commit waits: synchronous_standby_names is %q in %s, "+
-				"and too few of these standbys stream; correct it, or leave it to synchronous_mode", row.SyncNames, file)
+			found["synchronous_standby_names"] = fmt.Sprintf("all commits are blocked: synchronous_standby_names is %q in "+
+				"%s, and too few of these standbys are streaming; correct it, or remove it and use synchronous_mode", row.SyncNames, file)
 		}
 	}
 	return found

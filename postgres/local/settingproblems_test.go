@@ -59,7 +59,7 @@ func TestWriteBlockers(t *testing.T) {
 	require.Eventually(t, func() bool { return len(r.Observe(t.Context()).Problems) == 2 }, 10*time.Second,
 		20*time.Millisecond)
 	found := r.Observe(t.Context()).Problems
-	require.Contains(t, found["synchronous_standby_names"], "every commit waits")
+	require.Contains(t, found["synchronous_standby_names"], "all commits are blocked")
 	require.Contains(t, found["default_transaction_read_only"], "clients cannot write")
 	r.sql("ALTER SYSTEM RESET default_transaction_read_only")
 	r.refused(r.configure(r.settings()))

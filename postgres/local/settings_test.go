@@ -55,7 +55,7 @@ func (r *rig) restart(s postgres.Settings) {
 func TestTimeBombs(t *testing.T) {
 	bombs := []struct{ name, value, reason string }{
 		{"min_wal_size", "2", "wal_segment_size"},
-		{"shared_buffers", "1TB", "and the machine does not have them"},
+		{"shared_buffers", "1TB", "which this machine cannot allocate"},
 		{"shared_preload_libraries", "no_such_library", "No such file"},
 		{"ssl", "on", "server.crt"},
 		{"superuser_reserved_connections", "100", "max_connections"},
@@ -126,11 +126,11 @@ func TestLockoutIsReverted(t *testing.T) {
 			r.refused(r.configure(good))
 			bad := good
 			bad.HBA = []string{"host app app 0.0.0.0/0 scram-sha-256"}
-			r.refused(r.configure(bad), "pg_hba", "lets in this program")
-			r.refused(r.configure(bad), "pg_hba", "lets in this program")
+			r.refused(r.configure(bad), "pg_hba", "allows the agent to connect")
+			r.refused(r.configure(bad), "pg_hba", "allows the agent to connect")
 			r.sql("SELECT 1")
 			r.restart(bad)
-			r.refused(r.configure(bad), "pg_hba", "lets in this program")
+			r.refused(r.configure(bad), "pg_hba", "allows the agent to connect")
 			broken := good
 			broken.HBA = []string{"host all trust"}
 			broken.Ident = []string{"a b"}
@@ -140,7 +140,7 @@ func TestLockoutIsReverted(t *testing.T) {
 			// A new controller, and a server that is first started with it.
 			r.proc.Stop(syscall.SIGINT)
 			r.start(postgres.RolePrimary, bad, postgres.Upstream{})
-			r.refused(r.configure(bad), "pg_hba", "lets in this program")
+			r.refused(r.configure(bad), "pg_hba", "allows the agent to connect")
 			r.refused(r.configure(good))
 			begin := time.Now()
 			if done := r.configure(good); done.Changed || len(done.Rejected) > 0 {
@@ -202,7 +202,7 @@ func TestOperatorsFiles(t *testing.T) {
 	}
 	write(hba, "host all all 127.0.0.1/32 scram-sha-256\nhost app app 0.0.0.0/0 md5\n")
 	write(custom, "work_mem = 6MB\n")
-	r.refused(r.configure(s), "shared_buffers of ALTER SYSTEM", "shared memory")
+	r.refused(r.configure(s), "shared_buffers (set by ALTER SYSTEM)", "shared memory")
 	r.sql("ALTER SYSTEM RESET shared_buffers")
 	r.refused(r.configure(s))
 	if got := r.sql("SHOW work_mem") + r.sql("SELECT count(*) FROM pg_hba_file_rules"); got != "6MB2" {

@@ -115,7 +115,7 @@ func (s *Server) loadHistory() *settingsHistory {
 	}
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
-			s.log.Warn("the record of tried settings cannot be read: they are tried again", "file", s.historyPath(),
+			s.log.Warn("failed to read saved preflight check results; the checks will run again", "file", s.historyPath(),
 				"error", err)
 		}
 		s.history = &settingsHistory{}
@@ -130,7 +130,7 @@ func (s *Server) saveHistory() {
 		err = s.writeStateFile(settingsHistoryFile, content)
 	}
 	if err != nil {
-		s.log.Warn("the record of tried settings cannot be written", "error", err)
+		s.log.Warn("failed to save preflight check results", "error", err)
 	}
 }
 
@@ -141,7 +141,7 @@ func (s *Server) reportRejected(c *configChange, refused []rejectedItem) []postg
 	for _, r := range refused {
 		if s.isManuallyEdited(c, r.Item) {
 			_, own := s.accessFile(r.Item)
-			r.Reason += "; what you wrote there is kept in " + own + refusedSuffix
+			r.Reason += "; your edited file is saved as " + own + refusedSuffix
 		}
 		out = append(out, postgres.RejectedSetting{Setting: s.displayName(r.Item), Reason: r.Reason,
 			Unknown: isUnknownParameter(strings.TrimPrefix(r.Item, itemRecovery), r.Reason)})
@@ -160,7 +160,7 @@ func (s *Server) displayName(part string) string {
 		return cmp.Or(s.cfg.CustomConf, s.baseConfigFile())
 	}
 	if name, ok := strings.CutPrefix(part, itemAlterSystem); ok {
-		return name + " of ALTER SYSTEM"
+		return name + " (set by ALTER SYSTEM)"
 	}
 	if name, ok := strings.CutPrefix(part, itemRecovery); ok {
 		return "recovery_conf." + name

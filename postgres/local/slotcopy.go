@@ -52,10 +52,12 @@ func (c *slotChecks) unready(v *slotView) (names []string) {
 func (c *slotChecks) update(v *slotView, names []string, leader map[string]*leaderSlot) (ready []string) {
 	through := leader[v.LeaderSlot]
 	if through == nil || through.CatalogXmin == 0 {
-		c.why = fmt.Sprintf("the slot %s on the leader holds no catalog rows back: hot_standby_feedback has to be on here, and on every member in between", v.LeaderSlot)
+		c.why = fmt.Sprintf("slot %s on the leader has no catalog_xmin: enable hot_standby_feedback on this member and on "+
+			"every intermediate standby", v.LeaderSlot)
 		return nil
 	}
-	c.why = "the leader may have removed catalog rows that it needs, before it had heard of this copy; this passes with the next transactions"
+	c.why = "the leader may have removed catalog rows that the slot needs before it received feedback for this copy; " +
+		"this clears after further transactions"
 	if c.needs == nil {
 		c.needs, c.ready = map[string]uint32{}, map[string]bool{}
 	}
@@ -87,7 +89,7 @@ func (s *Server) unready(name string) string {
 	case c.why != "":
 		return c.why
 	}
-	return "the leader was not asked about it yet"
+	return "the slot has not been checked against the leader yet"
 }
 
 // checkLeaderSlots queries the leader about missing slots and about copies that are not ready. It returns the slots for
@@ -109,12 +111,12 @@ func (s *Server) checkLeaderSlots(ctx context.Context, v *slotView, missing []st
 	// Fetch the state files too, to verify that they are readable before the replica is restarted for them.
 	leader, err := s.leaderSlots(ctx, v.Leader, len(missing) > 0, slices.Concat(missing, unready, []string{v.LeaderSlot}))
 	if err != nil {
-		return unwanted, fmt.Errorf("those of %s: %w", v.Leader.Name, err)
+		return unwanted, fmt.Errorf("query the replication slots of %s: %w", v.Leader.Name, err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, name := range s.slots.checks.update(v, unready, leader) {
-		s.log.InfoContext(ctx, "a logical slot can be used after a failover", "slot", name)
+		s.log.InfoContext(ctx, "logical slot is ready for failover", "slot", name)
 	}
 	missing = slices.DeleteFunc(missing, func(name string) bool {
 		there := leader[name]
@@ -162,7 +164,8 @@ func (s *Server) leaderSlots(ctx context.Context, from postgres.Source, files bo
 		AND slot_name IN (SELECT json_array_elements_text($1::json))`, string(list))
 	var denied *pgconn.PgError
 	if files && errors.As(err, &denied) && denied.Code == "42501" {
-		return nil, fmt.Errorf("%w: GRANT EXECUTE ON FUNCTION pg_read_binary_file(text) TO %s there, and logical slots can be copied", err, quoteIdent(s.credentials(rewind).Username))
+		return nil, fmt.Errorf("%w: to allow copying logical slots, run GRANT EXECUTE ON FUNCTION "+
+			"pg_read_binary_file(text) TO %s on the leader", err, quoteIdent(s.credentials(rewind).Username))
 	}
 	if err != nil {
 		return nil, err
@@ -170,7 +173,7 @@ func (s *Server) leaderSlots(ctx context.Context, from postgres.Source, files bo
 	var rows []*leaderSlot
 	if text != "" {
 		if err := json.Unmarshal([]byte(text), &rows); err != nil {
-			return nil, fmt.Errorf("its slots are not understood: %w", err)
+			return nil, fmt.Errorf("parse the list of slots: %w", err)
 		}
 	}
 	out := map[string]*leaderSlot{}
@@ -190,8 +193,8 @@ func (s *Server) CopySlots(ctx context.Context, w postgres.DesiredSlots, names [
 	for _, name := range names {
 		if !w.Wanted[name].Logical() && w.StandbyCluster && isSlotName(name) {
 			errs = append(errs, os.RemoveAll(s.data("pg_replslot", name)))
-			s.log.InfoContext(ctx, "dropped a replication slot", "slot", name, "type", "logical", "why",
-				"this cluster follows another one, and it would only hold WAL back")
+			s.log.InfoContext(ctx, "dropped replication slot", "slot", name, "type", "logical", "reason",
+				"a standby cluster does not use the slot, and it would retain WAL")
 		}
 	}
 	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !w.Wanted[name].Logical() })
@@ -200,7 +203,7 @@ func (s *Server) CopySlots(ctx context.Context, w postgres.DesiredSlots, names [
 	}
 	leader, err := s.leaderSlots(ctx, w.Leader, true, names)
 	if err != nil {
-		return errors.Join(append(errs, fmt.Errorf("those of %s: %w", w.Leader.Name, err))...)
+		return errors.Join(append(errs, fmt.Errorf("query the replication slots of %s: %w", w.Leader.Name, err))...)
 	}
 	for _, name := range slices.Sorted(maps.Keys(leader)) {
 		slot := leader[name]
@@ -219,7 +222,7 @@ func (s *Server) CopySlots(ctx context.Context, w postgres.DesiredSlots, names [
 		delete(s.slots.checks.ready, name)
 		delete(s.slots.checks.needs, name)
 		s.mu.Unlock()
-		s.log.InfoContext(ctx, "copied a logical slot", "slot", name, "of", w.Leader.Name)
+		s.log.InfoContext(ctx, "copied logical slot", "slot", name, "source", w.Leader.Name)
 	}
 	return errors.Join(errs...)
 }
@@ -262,13 +265,13 @@ const (
 // synced slot can be neither advanced nor dropped on a replica.
 func clearSyncedFlag(state []byte) ([]byte, error) {
 	if len(state) < slotVersion+4 {
-		return nil, errors.New("the leader's file is no slot")
+		return nil, errors.New("the slot's state file on the leader is truncated")
 	}
 	if binary.NativeEndian.Uint32(state[slotVersion:]) < 5 {
 		return state, nil
 	}
 	if len(state) != slotSyncedEnd {
-		return nil, errors.New("the leader's file has a format that is not known")
+		return nil, errors.New("the slot's state file on the leader has an unsupported format")
 	}
 	out := slices.Clone(state)
 	out[slotSynced] = 0

@@ -86,7 +86,7 @@ func (v *slotView) steps() []slotStep {
 		case !wanted:
 			step.action, step.why = v.unwanted(slot)
 		case !isSlotName(name):
-			step.err = errors.New("the name has other characters than a-z, 0-9 and _, or is longer than 63")
+			step.err = errors.New("invalid slot name: use at most 63 characters from a-z, 0-9 and _")
 		case slot == nil && !desired.Logical() || slot == nil && !v.inRecovery:
 			step.action = slotCreate
 		case slot == nil && desired.At != 0: // otherwise the leader has not created it yet
@@ -96,7 +96,7 @@ func (v *slotView) steps() []slotStep {
 			step.action, step.why, step.err = v.mismatched(slot, differs(desired, slot))
 		case slot.Active || slot.Temporary: // a temporary slot is about to be synchronized
 		case slot.WALStatus == "lost" && !v.Keep:
-			step.action, step.why = slotRecreate, "its WAL is gone"
+			step.action, step.why = slotRecreate, "its WAL has been removed"
 		case desired.Logical():
 			step.action, step.why = v.logical(desired, slot)
 		default:
@@ -116,20 +116,21 @@ func differs(w postgres.DesiredSlot, slot *slotRow) string {
 	switch kind := "physical"; {
 	case w.Logical() && slot.Type == "logical":
 		if slot.Plugin != w.Plugin || slot.Database != w.Database {
-			return fmt.Sprintf("it is of the database %s with the plugin %s, and one of %s with %s is wanted", slot.Database, slot.Plugin, w.Database, w.Plugin)
+			return fmt.Sprintf("it has database %s and plugin %s, but the configuration specifies database %s and plugin %s",
+				slot.Database, slot.Plugin, w.Database, w.Plugin)
 		}
 	case w.Logical():
 		kind = "logical"
 		fallthrough
 	case slot.Type != kind || slot.Temporary:
-		return fmt.Sprintf("it is a %s one, and a %s one is wanted", slot.Type, kind)
+		return fmt.Sprintf("it is a %s slot, but a permanent %s slot is required", slot.Type, kind)
 	}
 	return ""
 }
 
 func (v *slotView) mismatched(slot *slotRow, why string) (slotAction, string, error) {
 	if slot.Active || slot.Temporary || v.Keep {
-		return slotKeep, "", errors.New("there is a slot of this name already: " + why)
+		return slotKeep, "", errors.New("a slot with this name already exists: " + why)
 	}
 	return slotRecreate, why, nil
 }
@@ -143,14 +144,16 @@ func (v *slotView) unwanted(slot *slotRow) (slotAction, string) {
 		case v.inRecovery && slot.Synced && v.StandbyCluster: // PostgreSQL neither drops a synced slot here nor allows dropping it
 			return slotCopy, ""
 		case v.inRecovery && !slot.Synced && v.LeaderKnown:
-			return slotDrop, "it is from when this server was the primary: it holds WAL back, and keeps PostgreSQL from syncing the leader's"
+			return slotDrop, "it remains from when this server was the primary; it retains WAL and prevents PostgreSQL " +
+				"from synchronizing the leader's slot"
 		}
 	case v.owned[slot.Name]:
-		return slotDrop, "nobody asks for it any more"
+		return slotDrop, "it is no longer needed by a member or by the configuration"
 	case v.inRecovery:
-		return slotDrop, "neither slots nor ignore_slots in the dynamic configuration names it, and on a replica it only holds WAL back"
+		return slotDrop, "it is not listed in slots or ignore_slots in the dynamic configuration, and on a replica it only retains WAL"
 	case v.unused(slot.Name) >= v.UnusedTimeout:
-		return slotDrop, fmt.Sprintf("neither slots nor ignore_slots in the dynamic configuration names it, and nobody has used it for %v", v.UnusedTimeout)
+		return slotDrop, fmt.Sprintf("it is not listed in slots or ignore_slots in the dynamic configuration, and has been "+
+			"inactive for %v", v.UnusedTimeout)
 	}
 	return slotKeep, ""
 }
@@ -166,9 +169,9 @@ func (v *slotView) physical(w postgres.DesiredSlot, slot *slotRow) (slotAction, 
 	mayDrop := v.LeaderKnown && !v.Keep
 	switch {
 	case slot.RestartLSN == 0:
-		return slotRecreate, "it holds no WAL back"
+		return slotRecreate, "it does not reserve WAL"
 	case slot.HasXmin && !w.Used && mayDrop:
-		return slotRecreate, "it holds back dead rows for a standby that streams from somewhere else"
+		return slotRecreate, "its xmin holds back vacuum for a standby that streams from another server"
 	case !w.Used && w.At > slot.RestartLSN: // Also with an xmin that cannot be removed yet, or it retains all WAL.
 		return slotAdvance, ""
 	}
@@ -182,7 +185,7 @@ func (v *slotView) logical(w postgres.DesiredSlot, slot *slotRow) (slotAction, s
 		return slotFailover, ""
 	case !v.inRecovery || slot.Synced:
 	case v.synced() && slot.Failover && v.Leader.Host != "" && !v.Keep:
-		return slotDrop, "PostgreSQL makes it anew, and keeps it as the leader has it"
+		return slotDrop, "PostgreSQL's slot synchronization will recreate it from the leader's slot"
 	case w.At > slot.Confirmed:
 		return slotAdvance, ""
 	}

@@ -71,7 +71,7 @@ func (s *Server) SyncSlots(ctx context.Context, w postgres.DesiredSlots) (missin
 		err := cmp.Or(step.err, s.applySlotStep(ctx, conn, v, step))
 		switch {
 		case walIsGone(err) && step.action == slotAdvance && v.Wanted[step.name].Logical():
-			s.log.WarnContext(ctx, "a logical slot cannot be advanced and is copied anew", "slot", step.name, "error",
+			s.log.WarnContext(ctx, "cannot advance logical slot; copying it from the leader again", "slot", step.name, "error",
 				err)
 			missing = append(missing, step.name)
 		case err != nil:
@@ -146,7 +146,7 @@ func (s *Server) viewSlots(ctx context.Context, conn *pgconn.PgConn, w postgres.
 		Slots    []*slotRow `json:"slots"`
 	}
 	if err := json.Unmarshal([]byte(text), &answer); err != nil {
-		return nil, fmt.Errorf("the list of slots is not understood: %w", err)
+		return nil, fmt.Errorf("parse the list of slots: %w", err)
 	}
 	v := &slotView{DesiredSlots: w, existing: map[string]*slotRow{}, inRecovery: answer.Recovery, major: s.version}
 	now, unused := s.cfg.Now(), map[string]slotIdleState{}
@@ -180,9 +180,9 @@ func (s *Server) applySlotStep(ctx context.Context, conn *pgconn.PgConn, v *slot
 		level := slog.LevelInfo
 		if !v.inRecovery && desired.Logical() && v.existing[step.name].WALStatus == "lost" {
 			level = slog.LevelWarn
-			step.why += ": PostgreSQL lets its consumer go on behind the gap, which has to be synchronised anew"
+			step.why += "; its consumer will miss changes without an error and must be resynchronized"
 		}
-		s.log.Log(ctx, level, "dropped a replication slot", "slot", step.name, "type", v.existing[step.name].Type, "why",
+		s.log.Log(ctx, level, "dropped replication slot", "slot", step.name, "type", v.existing[step.name].Type, "reason",
 			step.why)
 		if step.action == slotDrop || desired.Logical() && v.inRecovery { // a logical slot is copied next
 			delete(v.owned, step.name)
@@ -268,7 +268,7 @@ func (s *Server) loadOwnedSlots() (map[string]bool, error) {
 	}
 	var names []string
 	if err := json.Unmarshal(data, &names); err != nil {
-		s.log.Warn("the list of own slots is not understood and begun anew", "file",
+		s.log.Warn("ignoring corrupt list of managed replication slots", "file",
 			filepath.Join(s.cfg.StateDir, slotsFile), "error", err)
 	}
 	for _, name := range names {

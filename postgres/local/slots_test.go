@@ -111,5 +111,5 @@ func TestLostSlot(t *testing.T) {
 	}
 	sync()
 	require.Equal(t, "0", r.sql("SELECT count(*) FROM pg_logical_slot_get_changes('l', NULL, NULL)"))
-	require.Regexp(t, `level=WARN .*slot=l .*synchronised anew`, log.String())
+	require.Regexp(t, `level=WARN .*slot=l .*must be resynchronized`, log.String())
 }

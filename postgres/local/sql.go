@@ -95,7 +95,7 @@ func (s *Server) connectAs(ctx context.Context, t target, a Credentials) (*pgcon
 // session start.
 func requirePrimary(_ context.Context, conn *pgconn.PgConn) error {
 	if conn.ParameterStatus("in_hot_standby") == "on" {
-		return errors.New("it is a replica")
+		return errors.New("the server is a standby")
 	}
 	return nil
 }
@@ -131,7 +131,7 @@ func (s *Server) localAddress(unixSocket bool) (host string, port int) {
 }
 
 // errWrongServer reports that a different server is listening at the local server's address.
-var errWrongServer = errors.New("another server answers at this server's address")
+var errWrongServer = errors.New("a different PostgreSQL server is listening on this member's address")
 
 // errStopping reports that the server is shutting down and rejects connections.
 var errStopping = errors.New("the server is shutting down")

@@ -45,7 +45,7 @@ func cancelWhenStalled(ctx context.Context, end context.CancelCauseFunc, group i
 			last, at = now, time.Now()
 		}
 		if time.Since(at) >= limit {
-			end(fmt.Errorf("it has moved next to no data for %v", limit))
+			end(fmt.Errorf("no progress for %v", limit))
 			return
 		}
 	}

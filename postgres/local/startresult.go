@@ -60,7 +60,7 @@ func (s *Server) recordStartFailure(why string) {
 		for i, name := range suspects {
 			titles[i] = s.displayName(name)
 		}
-		reason := "PostgreSQL ended when it was started after " + strings.Join(titles, ", ") + " had changed"
+		reason := "PostgreSQL failed to start after a change to " + strings.Join(titles, ", ")
 		if why != "" {
 			reason += ": " + why
 		}
@@ -91,7 +91,7 @@ func (s *Server) revertLockout(ctx context.Context) bool {
 	if err != nil || len(refused) == 0 {
 		return false
 	}
-	s.log.WarnContext(ctx, "settings that shut this program out are taken back", "refused", refused)
+	s.log.WarnContext(ctx, "reverted settings that prevent the agent from logging in", "settings", refused)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.configured = &appliedConfig{parameters: effective.parameters(), items: effective, change: conf.change}

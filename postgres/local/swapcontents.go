@@ -65,13 +65,13 @@ func swapInside(dir string, between func() error) error {
 		return err
 	}
 	if err := moveAll(dir, old); err != nil {
-		return fmt.Errorf("move the content of %s aside: %w", dir, err)
+		return fmt.Errorf("preserve the contents of %s: %w", dir, err)
 	}
 	if err := between(); err != nil {
 		return err
 	}
 	if err := moveAll(fresh, dir); err != nil {
-		return fmt.Errorf("put the new content of %s into place: %w", dir, err)
+		return fmt.Errorf("install the new contents of %s: %w", dir, err)
 	}
 	return os.Remove(fresh)
 }
@@ -93,7 +93,7 @@ func overwriteInside(dir string) error {
 	}
 	fresh := filepath.Join(dir, newInside)
 	if err := moveAll(fresh, dir); err != nil {
-		return fmt.Errorf("put the new content of %s into place: %w", dir, err)
+		return fmt.Errorf("install the new contents of %s: %w", dir, err)
 	}
 	return os.Remove(fresh)
 }
@@ -105,7 +105,7 @@ func (s *Server) replaceContent() error {
 	}
 	err := swapInside(s.cfg.DataDir, func() error { return s.mark(markClone, movingIn) })
 	if err == nil {
-		s.log.Info("the content of the data directory was replaced", "earlier", s.data(oldInside))
+		s.log.Info("replaced the contents of the data directory", "previous_copy", s.data(oldInside))
 	}
 	return err
 }
@@ -126,9 +126,9 @@ func (s *Server) recoverContentSwap() error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("the content of %s is half-way between an old and a new copy: %w", s.cfg.DataDir, err)
+		return fmt.Errorf("recover from an interrupted replacement of the contents of %s: %w", s.cfg.DataDir, err)
 	}
-	s.log.Warn("a change of the data directory's content that was interrupted is settled", "while", text)
+	s.log.Warn("recovered from an interrupted replacement of the data directory", "phase", text)
 	return s.unmark(markClone)
 }
 

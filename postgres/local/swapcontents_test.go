@@ -115,7 +115,7 @@ func TestCheckClone(t *testing.T) {
 	b.accounts.list = accounts
 	program := b.programs["pg_basebackup"]
 	b.programs["pg_basebackup"] = "/nonexistent/pg_basebackup"
-	refused("no program", "pg_basebackup cannot be run", a)
+	refused("no program", "cannot run pg_basebackup", a)
 	b.programs["pg_basebackup"] = program
 	space := t.TempDir()
 	at := filepath.Join(space, "ts")
@@ -123,7 +123,7 @@ func TestCheckClone(t *testing.T) {
 	a.sql("CREATE TABLESPACE ts LOCATION '" + at + "'")
 	b.waitRows(a) // this restores the directory's permissions
 	locked(t, at)
-	refused("a tablespace that cannot be written", at+" is to hold a part of the copy, and cannot be written to", a)
+	refused("a tablespace that cannot be written", at+" is not writable", a)
 	a.proc.Stop(syscall.SIGINT)
 	refused("no source", "refused", a)
 	if !b.Observe(t.Context()).Responding {

@@ -26,7 +26,7 @@ func (s *Server) syncFile() string { return s.cfg.ConfigBaseName + ".sync.conf" 
 func (s *Server) SetSyncStandbys(ctx context.Context, names string) (wal.LSN, error) {
 	from, err := s.setSyncStandbys(ctx, names)
 	if err != nil {
-		return 0, fmt.Errorf("local: synchronous standbys: %w", err)
+		return 0, fmt.Errorf("local: set synchronous_standby_names: %w", err)
 	}
 	return from, nil
 }
@@ -116,7 +116,8 @@ func (s *Server) afterReload(ctx context.Context) (*pgconn.PgConn, error) {
 // verifyCommitsWait returns once it has seen a commit wait for a standby. It commits repeatedly in a separate session, and
 // terminates that session as soon as it waits.
 func (s *Server) verifyCommitsWait(ctx context.Context, watch *pgconn.PgConn) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, 5*time.Second, errors.New("commits do not wait for a standby yet"))
+	ctx, cancel := context.WithTimeoutCause(ctx, 5*time.Second, errors.New("timed out verifying that commits wait for a "+
+		"synchronous standby"))
 	defer cancel()
 	conn, err := s.connectLocal(ctx, map[string]string{"synchronous_commit": "remote_apply"})
 	if err != nil {
@@ -142,7 +143,7 @@ func (s *Server) verifyCommitsWait(ctx context.Context, watch *pgconn.PgConn) er
 	return err
 }
 
-var errSessionEnded = errors.New("the session whose commits are to wait for a standby has ended")
+var errSessionEnded = errors.New("the session that verifies synchronous replication was terminated")
 
 // watchCommits polls until the session waits for a standby, and then terminates it.
 func watchCommits(ctx context.Context, session uint32, watch *pgconn.PgConn, done <-chan struct{}) error {

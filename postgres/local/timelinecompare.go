@@ -64,11 +64,11 @@ func (s *Server) sameFirstRecord(ctx context.Context, from postgres.Source, at w
 	own, err := readAt(s.walFile(wal.SegmentName(at.Timeline, at.LSN, segment)),
 		int64(uint64(at.LSN)%segment), first)
 	if err != nil {
-		return false, fmt.Errorf("the beginning of timeline %d is not here: %w", at.Timeline, err)
+		return false, fmt.Errorf("read the start of timeline %d from local WAL: %w", at.Timeline, err)
 	}
 	other, err := s.walFrom(ctx, from, at)
 	if err == nil && len(other) < first {
-		err = fmt.Errorf("the beginning of timeline %d is not there yet", at.Timeline)
+		err = fmt.Errorf("the source has not yet written the start of timeline %d", at.Timeline)
 	}
 	return err == nil && slices.Equal(own, other[:first]), err
 }

@@ -58,7 +58,7 @@ func TestOpenRefuses(t *testing.T) {
 		}, []string{"Replication.Password is empty", "NoPassword"}},
 		{"password and none", func(c *Config) {
 			c.Replication.NoPassword = true
-		}, []string{"Replication", "choose one"}},
+		}, []string{"Replication", "set only one"}},
 		{"line break in password", func(c *Config) {
 			c.Superuser.Password = "a\nb"
 		}, []string{"Superuser", "line break"}},
@@ -91,7 +91,7 @@ func TestOpenRefuses(t *testing.T) {
 		{"bad port", func(c *Config) { c.Listen = "x:99999" }, []string{"Listen", "port"}},
 		{"connect without port", func(c *Config) { c.Connect = "x" }, []string{"Connect"}},
 		{"verify", func(c *Config) { c.VerifyBackup = "maybe" }, []string{"VerifyBackup"}},
-		{"no programs", func(c *Config) { c.BinDir = t.TempDir() }, []string{"BinDir", "has no program postgres"}},
+		{"no programs", func(c *Config) { c.BinDir = t.TempDir() }, []string{"BinDir", "does not contain postgres"}},
 		{"unknown program", func(c *Config) {
 			c.BinNames = map[string]string{"psql": "x"}
 		}, []string{"BinNames", "psql"}},
@@ -103,7 +103,7 @@ func TestOpenRefuses(t *testing.T) {
 		}, []string{"not a directory"}},
 		{"data directory of somebody else", func(c *Config) {
 			c.DataDir, c.StateDir = "/etc", "/tmp/x"
-		}, []string{"DataDir /etc belongs to uid 0"}},
+		}, []string{"DataDir /etc is owned by uid 0"}},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {

@@ -39,10 +39,10 @@ func (c Config) withDefaults() (Config, error) {
 
 func checkNames(c *Config) error {
 	if c.Name == "" {
-		return errors.New("Config.Name is empty: give this member a name that no other member has")
+		return errors.New("Config.Name is empty: set a member name that is unique in the cluster")
 	}
 	if c.Scope == "" {
-		return errors.New("Config.Scope is empty: give the cluster's name")
+		return errors.New("Config.Scope is empty: set the cluster name")
 	}
 	for field, value := range map[string]string{"Name": c.Name, "Scope": c.Scope, "Database": c.Database} {
 		if i := strings.IndexFunc(value, func(r rune) bool { return r < ' ' || r == 0x7f }); i >= 0 {
@@ -50,10 +50,10 @@ func checkNames(c *Config) error {
 		}
 	}
 	if strings.ContainsAny(c.ConfigBaseName, "/\x00") {
-		return fmt.Errorf("ConfigBaseName is %q: give a file name without a folder", c.ConfigBaseName)
+		return fmt.Errorf("ConfigBaseName is %q: use a file name without a directory", c.ConfigBaseName)
 	}
 	if !slices.Contains([]string{"sizes", "checksums", "off"}, c.VerifyBackup) {
-		return fmt.Errorf("VerifyBackup is %q: choose sizes, checksums or off", c.VerifyBackup)
+		return fmt.Errorf("VerifyBackup is %q: expected sizes, checksums or off", c.VerifyBackup)
 	}
 	return nil
 }
@@ -62,14 +62,14 @@ func checkNames(c *Config) error {
 // directory and not the link to it (hazard D8).
 func checkPaths(c *Config) error {
 	if c.DataDir == "" {
-		return errors.New("DataDir is empty: give the absolute path of the data directory")
+		return errors.New("DataDir is empty: set the absolute path of the data directory")
 	}
 	if !filepath.IsAbs(c.DataDir) {
-		return fmt.Errorf("DataDir is %q: give an absolute path", c.DataDir)
+		return fmt.Errorf("DataDir is %q: use an absolute path", c.DataDir)
 	}
 	c.DataDir = filepath.Clean(c.DataDir)
 	if c.DataDir == "/" {
-		return errors.New("DataDir is /: give a directory of its own")
+		return errors.New("DataDir is /: use a dedicated directory")
 	}
 	given := c.DataDir
 	if real, err := filepath.EvalSymlinks(c.DataDir); err == nil {
@@ -90,20 +90,22 @@ func checkPaths(c *Config) error {
 			continue
 		}
 		if !filepath.IsAbs(*path) {
-			return fmt.Errorf("%s is %q: give an absolute path", field, *path)
+			return fmt.Errorf("%s is %q: use an absolute path", field, *path)
 		}
 		*path = filepath.Clean(*path)
 	}
 	if within(c.StateDir, c.DataDir) {
-		return fmt.Errorf("StateDir %s is inside DataDir: a rewind or a new copy would destroy it; put it beside the data directory", c.StateDir)
+		return fmt.Errorf("StateDir %s is inside DataDir, where a rewind or a clone would destroy it: move it out of the data directory",
+			c.StateDir)
 	}
 	if within(c.PGPass, c.DataDir) {
-		return fmt.Errorf("PGPass %s is inside DataDir: a base backup would hand out the passwords; put it elsewhere",
+		return fmt.Errorf("PGPass %s is inside DataDir, where base backups would include the passwords: "+
+			"move it out of the data directory",
 			c.PGPass)
 	}
 	info, err := os.Stat(c.PGPass)
 	if err == nil && !info.Mode().IsRegular() {
-		return fmt.Errorf("PGPass %s is not a regular file: give the path of a file", c.PGPass)
+		return fmt.Errorf("PGPass %s is not a regular file: set it to the path of a file", c.PGPass)
 	}
 	return nil
 }
@@ -115,7 +117,7 @@ func within(path, dir string) bool {
 
 func checkAccounts(c *Config) error {
 	if c.Rewind.Username == "" && c.Rewind != (Credentials{}) {
-		return errors.New("Rewind.Username is empty although Rewind is set: name the account, or leave Rewind out to use the superuser")
+		return errors.New("Rewind.Username is empty, but other Rewind fields are set: set it, or omit Rewind to use the superuser")
 	}
 	accounts := map[string]Credentials{"Superuser": c.Superuser, "Replication": c.Replication}
 	if c.Rewind.Username == "" {
@@ -126,21 +128,23 @@ func checkAccounts(c *Config) error {
 	for field, a := range accounts {
 		switch {
 		case a.Username == "":
-			return fmt.Errorf("%s.Username is empty: name the account", field)
+			return fmt.Errorf("%s.Username is empty: set the user name", field)
 		case a.NoPassword && a.Password != "":
-			return fmt.Errorf("%s has a Password and NoPassword: choose one", field)
+			return fmt.Errorf("%s has both Password and NoPassword: set only one", field)
 		case a.Password == "" && !a.NoPassword && a.SSLCert == "":
-			return fmt.Errorf("%s.Password is empty: set it, or set NoPassword when the server lets this account in without one", field)
+			return fmt.Errorf("%s.Password is empty: set it, or set NoPassword if the server authenticates this user without a password", field)
 		case strings.ContainsAny(a.Username+a.Password, "\x00\n\r"):
-			return fmt.Errorf("%s has a line break or a zero byte in its name or password: a password file cannot hold that", field)
+			return fmt.Errorf("%s has a line break or NUL byte in its user name or password, which a password file cannot store", field)
 		}
 	}
 	if c.Superuser.Username == c.Replication.Username && c.Superuser.Password != c.Replication.Password {
-		return fmt.Errorf("Config.Superuser and Replication are both user %q with different passwords: make them equal or use two users", c.Superuser.Username)
+		return fmt.Errorf("Config.Superuser and Replication are both user %q with different passwords: "+
+			"use the same password or two users", c.Superuser.Username)
 	}
 	if c.Rewind.Username == c.Superuser.Username && c.Rewind.Password != c.Superuser.Password ||
 		c.Rewind.Username == c.Replication.Username && c.Rewind.Password != c.Replication.Password {
-		return fmt.Errorf("Config.Rewind is user %q, which has another password elsewhere: make them equal or use two users", c.Rewind.Username)
+		return fmt.Errorf("Config.Rewind is user %q, which is also configured with a different password: "+
+			"use the same password or two users", c.Rewind.Username)
 	}
 	return nil
 }
@@ -163,11 +167,11 @@ func CheckOption(program, option string) error {
 	name, value, _ := strings.Cut(option, "=")
 	switch {
 	case name == "" || strings.HasPrefix(name, "-") || strings.ContainsAny(name, " \t\x00"):
-		return fmt.Errorf("%q: write the long name of an option, or name=value", option)
+		return fmt.Errorf("%q: expected the long name of an option without dashes, or name=value", option)
 	case slices.Contains(forbiddenOptions()[program], name):
-		return fmt.Errorf("%q, which this program sets itself: remove it", name)
+		return fmt.Errorf("%q, which pgregent sets itself: remove it", name)
 	case program == "pg_basebackup" && name == "compress" && !strings.HasPrefix(value, "server-"):
-		return fmt.Errorf("compress=%q: a plain copy can only be compressed on the way, write compress=server-gzip",
+		return fmt.Errorf("compress=%q: a plain-format backup supports only server-side compression, such as compress=server-gzip",
 			value)
 	}
 	return nil
@@ -193,22 +197,23 @@ func checkOptions(c *Config) error {
 
 func checkAddresses(c *Config) error {
 	if c.Listen == "" {
-		return errors.New("Config.Listen is empty: give host:port")
+		return errors.New("Config.Listen is empty: set it to host:port")
 	}
 	hosts, port, err := splitListen(c.Listen)
 	if err != nil {
 		return fmt.Errorf("Config.Listen is %q: %w", c.Listen, err)
 	}
 	if len(hosts) == 0 {
-		return fmt.Errorf("Config.Listen is %q: name at least one host, or * for all", c.Listen)
+		return fmt.Errorf("Config.Listen is %q: specify at least one host, or * for all addresses", c.Listen)
 	}
 	if _, err := strconv.Atoi(c.Listen); err == nil {
-		return fmt.Errorf("Config.Listen is %q, a port alone: write host:port", c.Listen)
+		return fmt.Errorf("Config.Listen is %q, which has no host: expected host:port", c.Listen)
 	}
 	if c.Connect == "" {
 		host := peerHost(hosts)
 		if host == "" {
-			return fmt.Errorf("Config.Listen is %q, which names no address where the other members reach this server: set Config.Connect to this machine's, such as 10.0.0.5:%d", c.Listen, port)
+			return fmt.Errorf("Config.Listen is %q, which has no address that other members can connect to: "+
+				"set Config.Connect to this machine's address, such as 10.0.0.5:%d", c.Listen, port)
 		}
 		c.Connect = net.JoinHostPort(host, strconv.Itoa(port))
 	}
@@ -266,7 +271,7 @@ func splitListen(s string) (hosts []string, port int, err error) {
 func splitHostPort(s string) (host string, port int, err error) {
 	host, portText, err := net.SplitHostPort(s)
 	if err != nil {
-		return "", 0, fmt.Errorf("write host:port: %w", err)
+		return "", 0, fmt.Errorf("expected host:port: %w", err)
 	}
 	port, err = parsePort(portText)
 	return host, port, err
@@ -275,7 +280,7 @@ func splitHostPort(s string) (host string, port int, err error) {
 func parsePort(text string) (int, error) {
 	port, err := strconv.Atoi(text)
 	if err != nil || port < 1 || port > 65535 {
-		return 0, fmt.Errorf("the port %q is not a number from 1 to 65535", text)
+		return 0, fmt.Errorf("invalid port %q: expected a number from 1 to 65535", text)
 	}
 	return port, nil
 }

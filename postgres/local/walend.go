@@ -111,7 +111,7 @@ func (s *Server) scan(ctx context.Context, c control, t wal.Timeline, start wal.
 	}
 	limit := wal.LSN(files * c.segmentSize)
 	if limit <= start {
-		return 0, fmt.Errorf("the WAL file %s is missing", wal.SegmentName(t, start, c.segmentSize))
+		return 0, fmt.Errorf("WAL segment %s is missing", wal.SegmentName(t, start, c.segmentSize))
 	}
 	// Name both segments. Otherwise pg_waldump takes the segment size from the first file it finds, and fails if that
 	// file is preallocated and still empty.
@@ -129,7 +129,7 @@ func (s *Server) scan(ctx context.Context, c control, t wal.Timeline, start wal.
 	}
 	if strings.Contains(out.stderr, "could not find a valid record after") {
 		if start == c.Checkpoint.LSN {
-			return 0, fmt.Errorf("the record of the last checkpoint cannot be read: %w", err)
+			return 0, fmt.Errorf("read the last checkpoint record: %w", err)
 		}
 		return start, nil // the timeline has no records yet
 	}
@@ -146,7 +146,7 @@ func (s *Server) scan(ctx context.Context, c control, t wal.Timeline, start wal.
 			return recordEnd(lsn, length, c.segmentSize), nil
 		}
 	}
-	return 0, fmt.Errorf("no record can be read from %s on: %s", start, lastLines(out.stderr, 2))
+	return 0, fmt.Errorf("no valid WAL record at or after %s: %s", start, lastLines(out.stderr, 2))
 }
 
 // switchedAt computes postgres.Control.SwitchLSN. After such a shutdown, the checkpoint is the first record in its

@@ -215,7 +215,7 @@ func testUser() (*syscall.Credential, error) {
 	}
 	u, err := user.Lookup(name)
 	if err != nil {
-		return nil, fmt.Errorf("PostgreSQL does not run as root and there is no user %q (install PostgreSQL, or set PGREGENT_TEST_USER): %w", name, err)
+		return nil, fmt.Errorf("PostgreSQL cannot run as root and there is no user %q (install PostgreSQL, or set PGREGENT_TEST_USER): %w", name, err)
 	}
 	uid, err := strconv.ParseUint(u.Uid, 10, 32)
 	if err != nil {

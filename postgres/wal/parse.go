@@ -15,7 +15,7 @@ func ParseLSN(s string) (LSN, error) {
 	h, err1 := parseHex32(hi)
 	l, err2 := parseHex32(lo)
 	if !ok || err1 != nil || err2 != nil {
-		return 0, fmt.Errorf("wal: %q is not an LSN: two hexadecimal numbers with a slash are expected, as 16/B374D848",
+		return 0, fmt.Errorf("wal: invalid LSN %q: expected two hexadecimal numbers separated by a slash, such as 16/B374D848",
 			s)
 	}
 	return LSN(h<<32 | l), nil
@@ -128,7 +128,7 @@ func cutField(s string) (word, rest string) {
 func ParseTimeline(s string) (Timeline, error) {
 	v, err := strconv.ParseUint(s, 10, 32)
 	if err != nil || v == 0 {
-		return 0, fmt.Errorf("wal: %q is not a timeline: a whole number from 1 is expected", s)
+		return 0, fmt.Errorf("wal: invalid timeline %q: expected a positive integer", s)
 	}
 	return Timeline(v), nil
 }

@@ -28,13 +28,13 @@ func SegmentName(tl Timeline, lsn LSN, size uint64) string {
 // hexadecimal digits. size is as for SegmentName.
 func ParseSegmentName(name string, size uint64) (tl Timeline, start LSN, err error) {
 	if !validSegmentSize(size) {
-		return 0, 0, fmt.Errorf("wal: %d is not a segment size: a power of two from 1 MB to 1 GB is expected", size)
+		return 0, 0, fmt.Errorf("wal: invalid segment size %d: expected a power of two from 1 MB to 1 GB", size)
 	}
 	var high, low uint64
 	_, err = fmt.Sscanf(name, "%8X%8X%8X", &tl, &high, &low)
 	start = LSN(high<<32 + low*size)
 	if err != nil || tl == 0 || SegmentName(tl, start, size) != name {
-		return 0, 0, fmt.Errorf("wal: %q is not a WAL segment of %d bytes: 24 hexadecimal digits are expected", name,
+		return 0, 0, fmt.Errorf("wal: invalid file name %q for a WAL segment of %d bytes: expected 24 hexadecimal digits", name,
 			size)
 	}
 	return tl, start, nil

@@ -25,7 +25,7 @@ func TestMajorVersionsDoNotMix(t *testing.T) {
 			rig.Eventually(t, 60*time.Second, "the first leads", leader.Primary)
 			server := leader.Postmaster()
 			other.Start()
-			want := fmt.Sprintf("pg1 runs PostgreSQL %s and this member's programs are of PostgreSQL %s", pair[0],
+			want := fmt.Sprintf("pg1 runs PostgreSQL %s, but this member's binaries are version %s", pair[0],
 				pair[1])
 			rig.Eventually(t, 20*time.Second, "list says why it does not join", func() bool {
 				return strings.Contains(list(t, leader), want)
@@ -39,7 +39,7 @@ func TestMajorVersionsDoNotMix(t *testing.T) {
 			other.Start()
 			c.AwaitHealthy(60 * time.Second)
 			rig.Eventually(t, 20*time.Second, "nothing is wrong any more", func() bool {
-				return !strings.Contains(list(t, leader), "this member's programs")
+				return !strings.Contains(list(t, leader), "this member's binaries")
 			})
 		})
 	}

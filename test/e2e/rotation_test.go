@@ -69,7 +69,7 @@ func TestRotation(t *testing.T) {
 		rig.Eventually(t, 20*time.Second, "nothing is wrong", func() bool { return problems(n) == "" })
 	}
 
-	require.Contains(t, change("rep-2", "rep-3"), "the one before still works")
+	require.Contains(t, change("rep-2", "rep-3"), "the previous password is used")
 	interrupt()
 	ask("ALTER ROLE replicator PASSWORD 'rep-3'")
 	for _, n := range c.Nodes {
