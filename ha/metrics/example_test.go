@@ -32,11 +32,11 @@ func ExampleNewCollector() {
 	for _, f := range families {
 		for _, m := range f.GetMetric() {
 			if f.GetName() == "pgregent_writable" {
-				fmt.Println(m.GetLabel()[1].GetValue(), "takes writes:", m.GetGauge().GetValue(), err)
+				fmt.Println(m.GetLabel()[1].GetValue(), "accepts writes:", m.GetGauge().GetValue(), err)
 			}
 		}
 	}
 	// Output:
-	// orders takes writes: 0 <nil>
-	// stock takes writes: 0 <nil>
+	// orders accepts writes: 0 <nil>
+	// stock accepts writes: 0 <nil>
 }

@@ -114,7 +114,7 @@ func (s *settings) authorize(x *exchange, login loginResult, need Role) *textRes
 	case who.role == RoleNone && len(s.users) > 0:
 		return challenge("no auth header received")
 	case who.role == RoleNone:
-		return &textResponse{http.StatusForbidden, "the client certificate has no role here"}
+		return &textResponse{http.StatusForbidden, "no role is assigned to this client certificate"}
 	}
-	return &textResponse{http.StatusForbidden, fmt.Sprintf("the role %s is needed, %s is not enough", need, who.role)}
+	return &textResponse{http.StatusForbidden, fmt.Sprintf("this request requires role %s; you have role %s", need, who.role)}
 }

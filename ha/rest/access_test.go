@@ -57,7 +57,7 @@ func TestRolesOverAllEndpoints(t *testing.T) {
 						require.Zero(t, n.changes(), what)
 					default:
 						require.Equal(t, 403, code, what)
-						require.Contains(t, text, "the role operator is needed, read is not enough", what)
+						require.Contains(t, text, "this request requires role operator; you have role read", what)
 						require.Zero(t, n.changes(), what)
 					}
 				}
@@ -151,7 +151,7 @@ func TestAllowList(t *testing.T) {
 		req.Method, req.URL.Path = "GET", "/patroni"
 		w = httptest.NewRecorder()
 		NewHandler(n, Options{Allow: c.allow, AllowMembers: c.members}).ServeHTTP(w, req)
-		require.Equal(t, 200, w.Code, "reading is open to all")
+		require.Equal(t, 200, w.Code, "reads need no authentication")
 	}
 }
 
@@ -252,9 +252,9 @@ func TestAudit(t *testing.T) {
 	got = lines("POST", "/restart", `{}`, "ops", "")
 	require.Equal(t, []any{"failed", "restart conditions are not satisfied"}, []any{got[0].Outcome, got[0].Answer})
 
-	require.Empty(t, lines("GET", "/patroni", "", "", ""), "reading leaves no line")
-	require.Empty(t, lines("POST", "/pgregent/vote", goodVote, "ops", ""), "members' questions leave none")
-	require.Len(t, lines("POST", "/pgregent/vote", goodVote, "", ""), 1, "but when they are refused")
+	require.Empty(t, lines("GET", "/patroni", "", "", ""), "reads are not audited")
+	require.Empty(t, lines("POST", "/pgregent/vote", goodVote, "ops", ""), "accepted requests between members are not audited")
+	require.Len(t, lines("POST", "/pgregent/vote", goodVote, "", ""), 1, "rejected requests between members are audited")
 }
 
 // Passwords never appear in the log, the audit log or a response, whatever the request (hazard E2).

@@ -23,7 +23,7 @@ func resolveAll(ctx context.Context, entries []string, log *slog.Logger) []netip
 		}
 		found, err := resolve(ctx, e)
 		if err != nil {
-			log.Error("an entry of restapi.allowlist cannot be resolved and lets nobody in", "entry", e, "error", err)
+			log.Error("failed to resolve restapi.allowlist entry; it matches no client", "entry", e, "error", err)
 		}
 		out = append(out, found...)
 	}

@@ -35,9 +35,9 @@ func (x *exchange) record() {
 	if outcome != "accepted" {
 		level = slog.LevelWarn
 	}
-	x.settings.Log.Log(x.req.Context(), level, "request", "request", what, "who", x.caller.name, "from", x.req.RemoteAddr,
-		"outcome", outcome,
-		"code", x.code, "answer", truncate(x.responseText), "request_id", x.id)
+	x.settings.Log.Log(x.req.Context(), level, "REST API request", "request", what, "user", x.caller.name,
+		"from", x.req.RemoteAddr, "outcome", outcome, "status", x.code, "response", truncate(x.responseText),
+		"request_id", x.id)
 	if x.settings.Audit == nil {
 		return
 	}
@@ -51,7 +51,7 @@ func (x *exchange) record() {
 		err = x.settings.audit.Output(0, string(line)) // log.Logger serializes the writes
 	}
 	if err != nil {
-		x.settings.Log.Error("the audit log cannot be written", "request_id", x.id, "error", err)
+		x.settings.Log.Error("failed to write audit log", "request_id", x.id, "error", err)
 	}
 }
 

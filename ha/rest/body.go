@@ -27,13 +27,13 @@ func (x *exchange) readBody(optional bool) ([]byte, *textResponse) {
 	case n == 0 && optional:
 		return nil, nil
 	case n == 0:
-		return nil, badRequest("the body is missing: a JSON object is needed")
+		return nil, badRequest("request body is missing; send a JSON object")
 	case n > maxRequest:
-		return nil, &textResponse{http.StatusRequestEntityTooLarge, "the body is larger than 64 kB"}
+		return nil, &textResponse{http.StatusRequestEntityTooLarge, "request body exceeds 64 kB"}
 	}
 	b, err := io.ReadAll(io.LimitReader(x.req.Body, x.req.ContentLength))
 	if err != nil {
-		return nil, badRequest("the body cannot be read: %v", err)
+		return nil, badRequest("failed to read request body: %v", err)
 	}
 	return b, nil
 }
@@ -47,10 +47,10 @@ func (x *exchange) object(optional bool) (map[string]any, *textResponse) {
 	}
 	m, err := parseObject(b)
 	if err != nil {
-		return nil, badRequest("the body is no JSON object: %v", err)
+		return nil, badRequest("request body is not a JSON object: %v", err)
 	}
 	if len(m) == 0 && !optional {
-		return nil, badRequest("the body is an empty JSON object")
+		return nil, badRequest("request body is an empty JSON object")
 	}
 	return m, nil
 }
@@ -64,10 +64,10 @@ func parseObject(b []byte) (map[string]any, error) {
 	}
 	m, ok := v.(map[string]any)
 	if !ok {
-		return nil, errors.New("it does not begin with {")
+		return nil, errors.New("expected {")
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return nil, errors.New("more text follows it")
+		return nil, errors.New("unexpected data after the object")
 	}
 	return m, nil
 }
@@ -78,7 +78,7 @@ func simplifyJSONError(err error) error {
 	if errors.As(err, &s) {
 		return fmt.Errorf("%s, at byte %d", s.Error(), s.Offset)
 	}
-	return errors.New("it ends too early")
+	return errors.New("unexpected end of input")
 }
 
 // rejectMisspelled rejects a field whose name is close to a known one, because ignoring it would change the meaning of
@@ -89,7 +89,7 @@ func rejectMisspelled(m map[string]any, known ...string) *textResponse {
 			continue
 		}
 		if near := cluster.Nearest(k, known); near != "" {
-			return badRequest("%s: is not a field of this request; did you mean %s?", quoteInput(k), near)
+			return badRequest("%s: unknown field; did you mean %s?", quoteInput(k), near)
 		}
 	}
 	return nil
@@ -124,9 +124,9 @@ func (f *fields) text(keys ...string) (found string) {
 		v, ok := f.m[k].(string)
 		switch {
 		case !ok && f.m[k] != nil:
-			f.reject(k, "must be a text")
+			f.reject(k, "must be a string")
 		case len(v) > maxName:
-			f.reject(k, "is longer than a name")
+			f.reject(k, fmt.Sprintf("must not exceed %d bytes", maxName))
 		case found == "":
 			found = v
 		}

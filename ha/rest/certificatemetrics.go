@@ -10,7 +10,7 @@ func certificateMetrics() []Metric {
 	return []Metric{{
 		Name:   "pgregent_certificate_expiry_timestamp_seconds",
 		Kind:   "gauge",
-		Help:   "Unix time at which a certificate expires, by the setting that names its file; missing without TLS.",
+		Help:   "Expiry of a certificate as Unix time, labeled by the setting that names its file. Absent without TLS.",
 		Labels: []string{"certificate"},
 		read: func(r *Report, _ time.Time) []Sample {
 			var samples []Sample

@@ -59,7 +59,7 @@ func cipherSuites(list string) ([]uint16, error) {
 			out = slices.DeleteFunc(out, func(id uint16) bool { return slices.Contains(found, id) })
 		case op == '+':
 		case len(found) == 0:
-			return nil, fmt.Errorf("%q is not a supported suite; %s is one, for example", token, openSSL(suites()[0]))
+			return nil, fmt.Errorf("unsupported cipher suite %q; use an OpenSSL name such as %s", token, openSSL(suites()[0]))
 		}
 		for _, id := range found {
 			if op != '!' && op != '-' && op != '+' && !slices.Contains(out, id) {
@@ -69,7 +69,7 @@ func cipherSuites(list string) ([]uint16, error) {
 	}
 	out = slices.DeleteFunc(out, func(id uint16) bool { return slices.Contains(banned, id) })
 	if len(out) == 0 {
-		return nil, errors.New("no suite is left")
+		return nil, errors.New("the list selects no supported cipher suite")
 	}
 	return out, nil
 }

@@ -64,7 +64,7 @@ func noRedirect(*http.Request, []*http.Request) error { return http.ErrUseLastRe
 
 // ErrNoStatus is wrapped by the error of Client.Status if a server is reachable but returns no status: it rejects the
 // password or client certificate, its own certificate is not trusted, or it is not a member.
-var ErrNoStatus = errors.New("it answers without its status")
+var ErrNoStatus = errors.New("the member responded without a valid status")
 
 // Status fetches a member's status from its api_url, unmodified. Any HTTP status code is accepted if the body is a
 // valid status.
@@ -121,7 +121,7 @@ func (c *Client) Events(ctx context.Context, apiURL string, since time.Time, new
 	}
 	all, err := parseEventArray(text)
 	if code != http.StatusOK || err != nil {
-		return nil, fmt.Errorf("rest: %s: no events, but %d %s", u, code, truncate(text))
+		return nil, fmt.Errorf("rest: %s: unexpected response to events request: %d %s", u, code, truncate(text))
 	}
 	return all, nil
 }
@@ -131,7 +131,7 @@ func (c *Client) Events(ctx context.Context, apiURL string, since time.Time, new
 func parseEventArray(text string) (events.Lines, error) {
 	d, all := json.NewDecoder(strings.NewReader(text)), bytes.NewBuffer(make([]byte, 0, len(text)))
 	if begin, err := d.Token(); err != nil || begin != json.Delim('[') {
-		return nil, errors.Join(err, errors.New("it is no list"))
+		return nil, errors.Join(err, errors.New("expected a JSON array"))
 	}
 	for one := json.RawMessage(nil); d.More(); all.WriteByte('\n') {
 		if err := errors.Join(d.Decode(&one), json.Compact(all, one)); err != nil {
@@ -151,7 +151,7 @@ func (c *Client) Overview(ctx context.Context, apiURL string) (o Overview, err e
 	}
 	text, code, err := c.do(ctx, http.MethodGet, u, nil, maxEventsBody)
 	if err == nil && (code != http.StatusOK || json.Unmarshal([]byte(text), &o) != nil) {
-		err = fmt.Errorf("rest: %s: no overview, but %d %s", u, code, truncate(text))
+		err = fmt.Errorf("rest: %s: unexpected response to overview request: %d %s", u, code, truncate(text))
 	}
 	return o, err
 }

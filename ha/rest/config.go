@@ -17,7 +17,7 @@ import (
 func (a *API) getConfig(x *exchange) *textResponse {
 	c := x.report.Cluster.Config
 	if !c.Present || c.Err != nil {
-		return &textResponse{http.StatusBadGateway, "the dynamic configuration is not known"}
+		return &textResponse{http.StatusBadGateway, "the dynamic configuration is unavailable"}
 	}
 	return x.write(http.StatusOK, "application/json", x.visibleConfig(c.Raw))
 }
@@ -61,7 +61,7 @@ func mergePatch(patch map[string]any) configChange {
 	return func(current map[string]any) (map[string]any, *textResponse) {
 		if current == nil {
 			return nil, &textResponse{http.StatusServiceUnavailable,
-				"there is no dynamic configuration to change: the cluster is not initialized, or its key was deleted; PUT writes one"}
+				"there is no dynamic configuration: the cluster is not initialized or the config key was deleted; create it with PUT /config"}
 		}
 		cluster.Patch(current, patch)
 		return current, nil
@@ -80,7 +80,7 @@ func (a *API) putConfig(x *exchange) *textResponse {
 }
 
 // errUnchanged aborts a configuration change that has no effect.
-var errUnchanged = errors.New("nothing changes")
+var errUnchanged = errors.New("configuration unchanged")
 
 // changeConfig updates the `config` key and responds with its new value. The argument failed is the status code for a
 // failed DCS write.
@@ -93,9 +93,9 @@ func (a *API) changeConfig(x *exchange, failed int, change configChange) *textRe
 	case errors.As(err, &rejection):
 		return rejection
 	case errors.Is(err, dcs.ErrConflict):
-		return &textResponse{http.StatusConflict, "the dynamic configuration was changed by somebody else at the same moment; try again"}
+		return &textResponse{http.StatusConflict, "the dynamic configuration was modified concurrently; try again"}
 	}
-	return &textResponse{failed, "the store did not take the configuration: " + err.Error()}
+	return &textResponse{failed, "failed to write the configuration to the DCS: " + err.Error()}
 }
 
 // updateConfig applies change to the `config` key, retrying after a concurrent write, and returns the new value. It
@@ -150,7 +150,7 @@ func decodeConfig(stored json.RawMessage) (map[string]any, *textResponse) {
 	m, err := parseObject(stored)
 	if err != nil {
 		return nil, &textResponse{http.StatusServiceUnavailable,
-			"the stored configuration cannot be read: it is no JSON object; PUT a new one with another tool after looking at it"}
+			"the config key in the DCS is not a JSON object; inspect and replace it with the DCS's own client"}
 	}
 	return m, nil
 }

@@ -29,7 +29,7 @@ func TestConfig(t *testing.T) {
 		{"PATCH", `{"ttl":30}`, `{"x":{"y":null}}`, 200, `{"ttl":30,"x":{"y":null}}`},
 		{"PATCH", `{"ttl":30}`, `{"future_setting":[1,"a"]}`, 200, `{"future_setting":[1,"a"],"ttl":30}`},
 		{"PATCH", `{"ttl":30}`, `{}`, 400, "empty"},
-		{"PATCH", `{"ttl":30}`, `[1]`, 400, "no JSON object"},
+		{"PATCH", `{"ttl":30}`, `[1]`, 400, "not a JSON object"},
 		{"PATCH", `{"ttl":30}`, `{"ttl":"soon"}`, 400, `ttl is "soon", expected a whole number`},
 		{"PATCH", `{"ttl":30}`, `{"ttl":true}`, 400, "ttl is true, expected a whole number"},
 		{"PATCH", `{"ttl":30}`, `{"maximum_lag_on_failover":"1MB"}`, 400,
@@ -58,7 +58,7 @@ func TestConfig(t *testing.T) {
 		{"PATCH", `{"ttl":30}`, `{"citus":{"group":0}}`, 422, "is not supported yet"},
 		{"PATCH", `{"ttl":30}`, `{"standby_cluster":{"host":"x"}}`, 200, `{"standby_cluster":{"host":"x"},"ttl":30}`},
 		{"PATCH", ``, `{"ttl":30}`, 503, "there is no dynamic configuration"},
-		{"PATCH", `nonsense`, `{"ttl":30}`, 503, "cannot be read"},
+		{"PATCH", `nonsense`, `{"ttl":30}`, 503, "is not a JSON object"},
 		{"PUT", stored, `{"ttl":20}`, 200, `{"ttl":20}`},
 		{"PUT", ``, `{"ttl":20}`, 200, `{"ttl":20}`},
 		{"PUT", stored, `{}`, 400, "empty"},
@@ -169,7 +169,7 @@ func TestSettingsThatRunCommands(t *testing.T) {
 		n = primaryNode()
 		n.config = json.RawMessage(stored)
 		code, text, _ = call(n, roles(), "PUT", "/config", body, "ops", "ops-secret")
-		require.Equal(t, 403, code, "PUT leaves the others out: %s: %s", body, text)
+		require.Equal(t, 403, code, "PUT removes the other settings: %s: %s", body, text)
 	}
 	for _, body := range []string{`{"ttl":20}`, `{"pause":true}`, p("work_mem"),
 		`{"postgresql":{"use_pg_rewind":true}}`, `{"postgresql":{"parameters":{"archive_command":"cp"}}}`,

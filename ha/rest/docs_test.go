@@ -15,7 +15,7 @@ var rewrite = flag.Bool("rewrite", false, "write the table of endpoints in docs/
 // docsTable renders the table of endpoints for docs/rest.md.
 func docsTable() string {
 	var b strings.Builder
-	b.WriteString("| method | path | role | parameters | answers | what |\n|---|---|---|---|---|---|\n")
+	b.WriteString("| Method | Path | Role | Parameters | Status | Description |\n|---|---|---|---|---|---|\n")
 	for _, e := range Endpoints() {
 		role := "-"
 		if e.Role != RoleNone {
@@ -30,7 +30,7 @@ func docsTable() string {
 		}
 		what := e.Description
 		if e.Extension {
-			what += " Patroni has no such endpoint."
+			what += " Not in Patroni."
 		}
 		cell := func(s string) string {
 			return strings.NewReplacer("|", `\|`, "<", "&lt;").Replace(s)

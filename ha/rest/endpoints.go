@@ -42,25 +42,25 @@ func healthEndpoints() []Endpoint {
 			open: true}
 	}
 	return []Endpoint{
-		e("/", "The same as /primary.", ""),
+		e("/", "Alias of /primary.", ""),
 		e("/primary", "200 on the leader once PostgreSQL accepts writes; also /master and /read-write.", ""),
-		e("/leader", "200 on the holder of the leader lock, from the moment it has it.", ""),
+		e("/leader", "200 on the member that holds the leader lock, even before it is promoted.", ""),
 		e("/standby-leader", "200 on the leader of a standby cluster.", ""),
 		e("/replica", "200 on a running replica without the tag noloadbalance.", lag+", replication_state, "+tags),
-		e("/read-only", "200 on the primary, and where /replica is.", lag+", "+tags),
+		e("/read-only", "200 if /primary or /replica returns 200.", lag+", "+tags),
 		e("/sync", "200 on a synchronous standby; also /synchronous.", lag+", "+tags),
-		e("/quorum", "200 on a standby that takes part in the quorum.", lag+", "+tags),
-		e("/async", "200 on a replica that is neither; also /asynchronous.", lag+", "+tags),
-		e("/read-only-sync", "200 on the primary, and where /sync is; also /read-only-synchronous.", lag+", "+tags),
-		e("/read-only-quorum", "200 on the primary, and where /quorum is.", lag+", "+tags),
-		e("/health", "200 where PostgreSQL runs and answers.", tags),
+		e("/quorum", "200 on a quorum standby.", lag+", "+tags),
+		e("/async", "200 on an asynchronous replica; also /asynchronous.", lag+", "+tags),
+		e("/read-only-sync", "200 if /primary or /sync returns 200; also /read-only-synchronous.", lag+", "+tags),
+		e("/read-only-quorum", "200 if /primary or /quorum returns 200.", lag+", "+tags),
+		e("/health", "200 if PostgreSQL is running and responds.", tags),
 		{Method: "GET, HEAD, OPTIONS", Path: "/liveness",
-			Description: "200 while the loop turns: its last turn began less than ttl ago on a primary, 2 ttl elsewhere, or the cluster is paused.",
+			Description: "200 if the last HA cycle started within ttl (2 * ttl on a replica), or the cluster is paused.",
 			Codes:       "200 503", open: true, serve: func(a *API, x *exchange) *textResponse {
 				return x.status(liveness(x.report, x.now))
 			}},
 		{Method: "GET, HEAD, OPTIONS", Path: "/readiness",
-			Description: "200 on the leader, and on a replica that streams and has at most lag bytes still to come.",
+			Description: "200 on the leader, and on a streaming replica that is at most lag bytes behind.",
 			Query:       "lag, mode=apply|write", Codes: "200 503", open: true,
 			serve: func(a *API, x *exchange) *textResponse { return x.status(readiness(x.report, x.query(), x.now)) }},
 	}
@@ -70,33 +70,33 @@ func readEndpoints() []Endpoint {
 	e := func(path, what, codes string, serve func(*API, *exchange) *textResponse) Endpoint {
 		return Endpoint{Method: "GET", Path: path, Description: what, Codes: codes, serve: serve}
 	}
-	decisions := e("/decisions", "The last decision records, oldest first.", "200", func(a *API, x *exchange) *textResponse {
+	decisions := e("/decisions", "Recent HA decisions with their inputs, oldest first.", "200", func(a *API, x *exchange) *textResponse {
 		return x.json(a.node.Decisions())
 	})
 	decisions.Extension = true
-	operations := e("/operations", "The last changes of this node's state, cut into phases, oldest first.", "200",
+	operations := e("/operations", "This member's recent state changes and their phases, oldest first.", "200",
 		func(_ *API, x *exchange) *textResponse { return x.json(append([]Operation{}, x.report.Operations...)) })
 	operations.Extension = true
-	eventLog := e("/events", "What this node remembers of the cluster's past, oldest first: who took writes when, and why not; see package events.",
+	eventLog := e("/events", "This member's event log, oldest first.",
 		"200 400", (*API).events)
 	eventLog.Extension, eventLog.Query = true, "since=TIME (RFC 3339), newest=N"
-	overview := e("/overview", "The cluster at a glance, in sentences: who leads and why, who could, what would happen if a member were lost, and what has happened.",
+	overview := e("/overview", "Cluster summary: health, members, failover forecast and outage history.",
 		"200 502", (*API).overview)
 	overview.Extension = true
-	held := e("/store", "What the store held when this node last read it, key by key: for who cannot ask the store.",
+	held := e("/store", "This member's last snapshot of the DCS, for clients that cannot reach the DCS.",
 		"200 503", serveSnapshot)
 	held.Extension = true
-	ui := e("/ui", "The page of the cluster, for people; as "+eventStream+" what it shows, again whenever it changes.", "200 503", (*API).ui)
+	ui := e("/ui", "The status page, or its live data with Accept: "+eventStream+".", "200 503", (*API).ui)
 	ui.Extension = true
 	return []Endpoint{
-		e("/patroni", "The node's status; health checks have the same body.", "200", func(a *API, x *exchange) *textResponse {
+		e("/patroni", "This member's status. Health checks return the same body.", "200", func(a *API, x *exchange) *textResponse {
 			return a.writeStatus(x, http.StatusOK)
 		}),
-		e("/cluster", "All members, read from the store now.", "200 502", (*API).cluster),
-		e("/history", "The changes of timeline: [timeline, LSN, reason, time, new leader].", "200", (*API).history),
-		e("/config", "The dynamic configuration. Commands and passwords are redacted except for the role admin.", "200 502", (*API).getConfig),
-		e("/failsafe", "The failsafe list: member and address.", "200 502", (*API).getFailsafe),
-		e("/metrics", "Metrics for Prometheus.", "200", (*API).metrics),
+		e("/cluster", "All members, read directly from the DCS.", "200 502", (*API).cluster),
+		e("/history", "Timeline history: [timeline, LSN, reason, time, new leader].", "200", (*API).history),
+		e("/config", "The dynamic configuration. Commands and passwords are redacted except for the admin role.", "200 502", (*API).getConfig),
+		e("/failsafe", "The failsafe list: member names and API URLs.", "200 502", (*API).getFailsafe),
+		e("/metrics", "Prometheus metrics.", "200", (*API).metrics),
 		overview,
 		held,
 		eventLog,
@@ -111,44 +111,44 @@ func changeEndpoints() []Endpoint {
 		return Endpoint{Method: method, Path: path, Role: RoleOperator, Description: what, Body: body, Codes: codes,
 			serve: serve}
 	}
-	const commands = " Settings that run commands need the role admin."
-	cancel := e("DELETE", "/reinitialize", "Ends a reinitialization that runs or waits.", "", "200 404",
+	const commands = " Settings that run commands require the admin role."
+	cancel := e("DELETE", "/reinitialize", "Cancels a running or pending reinitialization.", "", "200 404",
 		(*API).cancelReinitialize)
 	cancel.Extension = true
 	return []Endpoint{
-		e("PATCH", "/config", "Changes the dynamic configuration: null deletes a setting, mappings merge, other values replace."+commands,
+		e("PATCH", "/config", "Updates the dynamic configuration. Objects are merged, other values are replaced, and null deletes a setting."+commands,
 			"the settings", "200 409 422 503", (*API).patchConfig),
-		e("PUT", "/config", "Replaces the dynamic configuration as a whole."+commands, "the configuration",
+		e("PUT", "/config", "Replaces the entire dynamic configuration."+commands, "the configuration",
 			"200 409 422 502", (*API).putConfig),
-		e("POST", "/switchover", "Moves the leadership from leader to candidate, now or at a time, and waits until the new leader takes writes.",
+		e("POST", "/switchover", "Performs or schedules a switchover. An immediate one returns when the new leader accepts writes.",
 			"leader, candidate, member, scheduled_at", "200 202 412 422 503", func(a *API, x *exchange) *textResponse {
 				return a.failover(x, "switchover")
 			}),
-		e("DELETE", "/switchover", "Forgets a scheduled switchover.", "", "200 404 409 503", (*API).deleteSwitchover),
-		e("POST", "/failover", "Makes candidate the leader, with or without a leader, and waits until it takes writes.",
+		e("DELETE", "/switchover", "Cancels the scheduled switchover.", "", "200 404 409 503", (*API).deleteSwitchover),
+		e("POST", "/failover", "Fails over to candidate, even if there is no leader, and returns when it accepts writes.",
 			"candidate, member, leader", "200 412 503", func(a *API, x *exchange) *textResponse {
 				return a.failover(x, "failover")
 			}),
-		e("POST", "/restart", "Restarts PostgreSQL when the conditions hold, now or at a time; without a schedule it waits for the end.",
+		e("POST", "/restart", "Performs or schedules a restart of PostgreSQL if the given conditions hold. An immediate one returns when it is complete.",
 			"schedule, role, postgres_version, timeout, restart_pending; optional", "200 202 409 422 500 503",
 			(*API).restart),
-		e("DELETE", "/restart", "Forgets the scheduled restart.", "", "200 404", (*API).deleteRestart),
-		e("POST", "/reinitialize", "Sets the replica's data aside and copies another member's.",
+		e("DELETE", "/restart", "Cancels the scheduled restart.", "", "200 404", (*API).deleteRestart),
+		e("POST", "/reinitialize", "Clones the replica again from another member and preserves its old data directory.",
 			"force, from_leader; optional", "200 503", (*API).reinitialize),
 		cancel,
-		e("POST", "/reload", "Reads the local configuration again, as SIGHUP does. What does not count yet is named below the first line; 422: it cannot be used, "+
-			"and the old one stays in force.", "", "202 422", (*API).reload),
-		e("POST", "/sigterm", "Answers as Patroni does, and does nothing.", "", "202", func(*API, *exchange) *textResponse {
+		e("POST", "/reload", "Reloads the local configuration, like SIGHUP, and lists the changes that have not taken effect. "+
+			"An invalid configuration returns 422 and is not applied.", "", "202 422", (*API).reload),
+		e("POST", "/sigterm", "Returns Patroni's response but has no effect.", "", "202", func(*API, *exchange) *textResponse {
 			return &textResponse{http.StatusAccepted, "shutdown scheduled"}
 		}),
 		e("POST", "/citus", "Citus is not supported.", "", "501", noCitus),
-		e("POST", "/mpp", "Citus is not supported. Unlike Patroni's it is behind the access control.", "", "501",
+		e("POST", "/mpp", "Citus is not supported. Unlike in Patroni, access control applies.", "", "501",
 			noCitus),
 	}
 }
 
 func noCitus(*API, *exchange) *textResponse {
-	return &textResponse{http.StatusNotImplemented, "this node runs no Citus clusters"}
+	return &textResponse{http.StatusNotImplemented, "Citus is not supported"}
 }
 
 func memberEndpoints() []Endpoint {
@@ -157,11 +157,11 @@ func memberEndpoints() []Endpoint {
 			Extension: ours, member: true, serve: serve}
 	}
 	return []Endpoint{
-		e("/failsafe", "A Patroni leader without the store asks for consent.", "name, conn_url, api_url, slots",
+		e("/failsafe", "Used by a Patroni leader to remain the primary during a DCS outage.", "name, conn_url, api_url, slots",
 			"200 500 502", false, (*API).failsafe),
-		e("/pgregent/promise", "A leader without the store asks for a promise.",
+		e("/pgregent/promise", "Used by the leader to request a failsafe grant during a DCS outage.",
 			"version, scope, from, to, epoch, counter, nonce, ttl", "200 409", true, (*API).failsafeRequest),
-		e("/pgregent/vote", "A member that wants to lead asks for a vote.", "version, scope, from, to, epoch, counter",
+		e("/pgregent/vote", "Used by a candidate to request a failsafe vote.", "version, scope, from, to, epoch, counter",
 			"200 409", true, (*API).failsafeRequest),
 	}
 }

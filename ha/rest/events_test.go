@@ -44,5 +44,5 @@ func TestNoEvents(t *testing.T) {
 	}))
 	defer server.Close()
 	_, err := NewClient(ClientOptions{}).Events(t.Context(), server.URL+"/patroni", time.Time{}, 0)
-	require.ErrorContains(t, err, "no events")
+	require.ErrorContains(t, err, "unexpected response to events request")
 }

@@ -93,7 +93,7 @@ func readCluster(ctx context.Context, n Node) (cluster.Cluster, error) {
 	defer cancel()
 	c, err := n.ReadCluster(ctx)
 	if err != nil {
-		return c, &Refusal{Text: "the store does not answer: " + err.Error(), Err: errors.Join(ErrUnavailable, err)}
+		return c, &Refusal{Text: "failed to read from DCS: " + err.Error(), Err: errors.Join(ErrUnavailable, err)}
 	}
 	return c, nil
 }
@@ -115,7 +115,7 @@ func writeFailover(ctx context.Context, n Node, f cluster.Failover, version *uin
 	case err == nil:
 		return nil
 	case errors.Is(err, dcs.ErrConflict):
-		return &Refusal{Text: "the switchover was changed by somebody else", Conflict: true, Err: writeError(err)}
+		return &Refusal{Text: "the switchover request was modified concurrently; try again", Conflict: true, Err: writeError(err)}
 	}
 	return &Refusal{Text: "failed to write failover key into DCS: " + err.Error(), Err: writeError(err)}
 }
@@ -245,7 +245,7 @@ func awaitFailover(ctx context.Context, n Node, old, action string) (leader stri
 		switch {
 		case err != nil:
 		case moved && !promoted(c):
-			yet = ": " + now + " leads, and does not take writes yet"
+			yet = ": " + now + " is the leader but does not accept writes yet"
 		case moved:
 			return now, nil
 		case !c.Failover.Requested() && (now == old || c.Failover.Refused != ""):

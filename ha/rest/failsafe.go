@@ -79,21 +79,21 @@ func parseFailsafeRequest(b []byte, promise bool) (FailsafeRequest, error) {
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&q); err != nil {
-		return q, fmt.Errorf("the body is not a question: %w", err)
+		return q, fmt.Errorf("invalid failsafe request: %w", err)
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return q, errors.New("more text follows the body")
+		return q, errors.New("unexpected data after the request body")
 	}
 	switch {
 	case q.Version != failsafeProtocolVersion:
-		return q, fmt.Errorf("version: %d is not known here, %d is; the members must run versions that know each other",
+		return q, fmt.Errorf("version: unsupported protocol version %d, expected %d; run compatible pgregent versions on all members",
 			q.Version, failsafeProtocolVersion)
 	case q.Scope == "" || q.From == "" || q.To == "" || len(q.Scope)+len(q.From)+len(q.To)+len(q.Nonce) > maxName:
-		return q, errors.New("scope, from, to: each must be there, and not be longer than a name")
+		return q, fmt.Errorf("scope, from, to: required, and limited to %d bytes in total", maxName)
 	case promise && q.Epoch == 0: // a candidate may know no record; voters then report theirs (rule R4d)
-		return q, errors.New("epoch: is missing")
+		return q, errors.New("epoch: required")
 	case promise && q.Nonce == "":
-		return q, errors.New("nonce: is missing")
+		return q, errors.New("nonce: required")
 	case promise && !(q.TTL > 0 && q.TTL <= lease.MaxTTL.Seconds()):
 		return q, fmt.Errorf("ttl: %v is not between 0 and %v seconds", q.TTL, lease.MaxTTL.Seconds())
 	}
@@ -105,7 +105,7 @@ func parseFailsafeRequest(b []byte, promise bool) (FailsafeRequest, error) {
 func (a *API) failsafeRequest(x *exchange) *textResponse {
 	promise := x.req.URL.Path == "/pgregent/promise"
 	if !promise && x.req.URL.Path != "/pgregent/vote" {
-		return &textResponse{http.StatusNotFound, "no such request"}
+		return &textResponse{http.StatusNotFound, "unknown endpoint"}
 	}
 	b, rejection := x.readBody(false)
 	if rejection != nil {
@@ -115,7 +115,8 @@ func (a *API) failsafeRequest(x *exchange) *textResponse {
 	if rejection != nil {
 		return rejection
 	}
-	x.settings.Log.Debug("a member asked", "request", x.req.URL.Path, "body", string(b), "yes", v.Yes, "why", v.Why)
+	x.settings.Log.Debug("handled failsafe request", "path", x.req.URL.Path, "body", string(b), "granted", v.Yes,
+		"reason", v.Why)
 	return x.json(v)
 }
 
@@ -127,7 +128,7 @@ func evaluateFailsafeRequest(n Voter, r *Report, promise bool, body []byte) (fai
 	}
 	if q.Scope != r.Scope || q.To != r.Name {
 		return failsafeResponse{}, &textResponse{http.StatusConflict,
-			fmt.Sprintf("this is member %q of %q: correct api_url of %q", r.Name, r.Scope, q.To)}
+			fmt.Sprintf("request reached member %q of cluster %q; correct restapi.connect_address of %q", r.Name, r.Scope, q.To)}
 	}
 	stamp := lease.Stamp{Epoch: q.Epoch, Counter: q.Counter}
 	var v lease.VoterResponse
@@ -164,7 +165,7 @@ func (a *API) failsafe(x *exchange) *textResponse {
 	}
 	for _, key := range []string{"name", "conn_url", "api_url"} {
 		if s, ok := m[key].(string); !ok || s == "" || len(s) > maxName {
-			return badRequest("%s: a text is needed", key)
+			return badRequest("%s: must be a string", key)
 		}
 	}
 	lsn, err := a.node.Accept(m["name"].(string))
@@ -189,7 +190,7 @@ type Poster interface {
 }
 
 // ErrNoVoter indicates that a member does not support grant and vote requests because it does not run pgregent.
-var ErrNoVoter = errors.New("the member does not know promises and votes")
+var ErrNoVoter = errors.New("the member does not support failsafe grants and votes")
 
 // RequestGrant requests a failsafe grant from the member at apiURL. The fields Scope, From and To of q must be set.
 func RequestGrant(ctx context.Context, p Poster, apiURL string, q FailsafeRequest, r lease.GrantRequest) (GrantResponse, error) {
@@ -225,7 +226,7 @@ func sendFailsafeRequest(ctx context.Context, p Poster, apiURL, path string, q F
 	}
 	var r failsafeResponse
 	if err := json.Unmarshal([]byte(text), &r); err != nil || r.Version != failsafeProtocolVersion || r.From != q.To {
-		return GrantResponse{}, fmt.Errorf("rest: %s: the answer is not one of member %q: %s", u, q.To, truncate(text))
+		return GrantResponse{}, fmt.Errorf("rest: %s: the response is not from member %q: %s", u, q.To, truncate(text))
 	}
 	return GrantResponse{LSN: r.LSN, VoterResponse: lease.VoterResponse{Yes: r.Yes, Why: r.Why, Known: r.Known,
 		Left: time.Duration(r.Left * float64(time.Second))}}, nil

@@ -36,7 +36,7 @@ func TestPromiseAndVote(t *testing.T) {
 	require.NotZero(t, p.LSN)
 	require.Equal(t, []lease.GrantRequest{promise}, n.promises)
 
-	n.answer = lease.VoterResponse{Why: "a promise to c stands", Left: 2 * time.Second,
+	n.answer = lease.VoterResponse{Why: "a grant to c is outstanding", Left: 2 * time.Second,
 		Known: lease.Stamp{Epoch: 9, Counter: 1}}
 	a, err := RequestVote(t.Context(), client, srv.URL+"/patroni", q, lease.VoteRequest{Taker: "b", Stamp: promise.Stamp})
 	require.NoError(t, err)
@@ -45,7 +45,7 @@ func TestPromiseAndVote(t *testing.T) {
 
 	q.To = "c"
 	_, err = RequestVote(t.Context(), client, srv.URL+"/patroni", q, lease.VoteRequest{Stamp: promise.Stamp})
-	require.ErrorContains(t, err, `409 this is member "a" of "demo": correct api_url of "c"`)
+	require.ErrorContains(t, err, `409 request reached member "a" of cluster "demo"; correct restapi.connect_address of "c"`)
 	q.To = "a"
 	_, err = RequestVote(t.Context(), NewClient(ClientOptions{}), srv.URL+"/patroni", q,
 		lease.VoteRequest{Stamp: promise.Stamp})
@@ -63,9 +63,9 @@ func TestPromiseAndVote(t *testing.T) {
 func TestInvalidFailsafeResponses(t *testing.T) {
 	q := FailsafeRequest{Scope: "demo", From: "b", To: "a"}
 	for text, want := range map[string]string{
-		`{"version":1,"from":"c","yes":true}`: "the answer is not one of member",
-		`{"version":2,"from":"a","yes":true}`: "the answer is not one of member",
-		`yes`:                                 "the answer is not one of member",
+		`{"version":1,"from":"c","yes":true}`: "the response is not from member",
+		`{"version":2,"from":"a","yes":true}`: "the response is not from member",
+		`yes`:                                 "the response is not from member",
 	} {
 		_, err := RequestVote(t.Context(), canned{text, 200}, "http://a/patroni", q, lease.VoteRequest{})
 		require.ErrorContains(t, err, want)
@@ -152,11 +152,11 @@ func FuzzQuestion(f *testing.F) {
 			code, _, _ := call(n, Options{}, "POST", path, body)
 			asked := len(n.promises) + len(n.votes) + len(n.accepted)
 			if (code == 200) != (asked == 1) {
-				t.Fatalf("%s %q: %d, and the node was asked %d times", path, body, code, asked)
+				t.Fatalf("%s %q: %d, and the node was called %d times", path, body, code, asked)
 			}
 			for _, q := range n.promises {
 				if q.Nonce == "" || q.TTL <= 0 || q.Stamp.Epoch == 0 {
-					t.Fatalf("%q was taken for %+v", body, q)
+					t.Fatalf("%q was parsed as %+v", body, q)
 				}
 			}
 		}

@@ -35,11 +35,11 @@ func refusedChangesNothing(t *testing.T, o Options, req *http.Request) {
 	changed := n.changes() > 0 || string(n.config) != before
 	reading := req.Method == "GET" || req.Method == "HEAD" || req.Method == "OPTIONS"
 	if changed && (w.Code >= 400 || reading) {
-		t.Fatalf("%s %q was answered with %d and changed something: %v %v", req.Method, req.URL, w.Code, n.operated,
+		t.Fatalf("%s %q returned %d but changed state: %v %v", req.Method, req.URL, w.Code, n.operated,
 			n.written)
 	}
 	if w.Header().Get("Content-Type") == "application/json" && req.Method == "GET" && !json.Valid(w.Body.Bytes()) {
-		t.Fatalf("%s %q: no JSON: %q", req.Method, req.URL, w.Body)
+		t.Fatalf("%s %q: invalid JSON: %q", req.Method, req.URL, w.Body)
 	}
 }
 
@@ -77,7 +77,7 @@ func FuzzBody(f *testing.F) {
 		}
 		if err := json.Unmarshal(n.config, &c); err != nil || c.PostgreSQL.Parameters["archive_command"] != "cp" ||
 			c.PostgreSQL.HBA == nil {
-			t.Fatalf("%s %q by an operator made it %s", e.Method, body, n.config)
+			t.Fatalf("%s %q by an operator changed the configuration to %s", e.Method, body, n.config)
 		}
 	})
 }
@@ -124,10 +124,10 @@ func FuzzHeader(f *testing.F) {
 			known := user == "root" && password == "root-secret" ||
 				(user == "ops" || user == "dba") && password == user+"-secret"
 			if !known && (w.Code != 401 && w.Code != 403 || n.changes() > 0) {
-				t.Fatalf("%s %s was answered with %d to %q", e.Method, e.Path, w.Code, auth)
+				t.Fatalf("%s %s returned %d for %q", e.Method, e.Path, w.Code, auth)
 			}
 			if got := w.Header().Get("X-Request-Id"); !validRequestID.MatchString(got) {
-				t.Fatalf("the request id came back as %q", got)
+				t.Fatalf("unexpected request ID %q", got)
 			}
 		}
 	})

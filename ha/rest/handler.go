@@ -253,7 +253,7 @@ func (a *API) events(x *exchange) *textResponse {
 	if text := x.query().Get("since"); text != "" {
 		at, err := time.Parse(time.RFC3339, text)
 		if err != nil {
-			return &textResponse{http.StatusBadRequest, "since is no time like 2006-01-02T15:04:05Z"}
+			return &textResponse{http.StatusBadRequest, "since: must be an RFC 3339 timestamp, such as 2006-01-02T15:04:05Z"}
 		}
 		since = at
 	}
@@ -261,7 +261,7 @@ func (a *API) events(x *exchange) *textResponse {
 	if text := x.query().Get("newest"); text != "" {
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 1 {
-			return &textResponse{http.StatusBadRequest, "newest is no number of events"}
+			return &textResponse{http.StatusBadRequest, "newest: must be a positive integer"}
 		}
 		newest = n
 	}
@@ -270,7 +270,7 @@ func (a *API) events(x *exchange) *textResponse {
 	select {
 	case a.eventsSem <- struct{}{}:
 	case <-x.req.Context().Done():
-		return &textResponse{http.StatusServiceUnavailable, "too many ask for events"}
+		return &textResponse{http.StatusServiceUnavailable, "too many concurrent requests for events; try again later"}
 	}
 	began := time.Now()
 	answer := x.write(http.StatusOK, "application/json", eventArray(a.node.Events(since, newest)))

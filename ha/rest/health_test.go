@@ -44,18 +44,18 @@ func TestHealthChecksOfModes(t *testing.T) {
 			"/leader /standby-leader /standby_leader /read-only /read-only-sync /read-only-synchronous /read-only-quorum /health"},
 		{"replica of a standby cluster", replicaNode(), standby("replica", false),
 			"/replica /read-only /async /asynchronous /health"},
-		{"replica without the store", replicaNode(), silent, "/replica /read-only /health"},
-		{"primary without the store, its lease goes on", primaryNode(), silent,
+		{"replica during a DCS outage", replicaNode(), silent, "/replica /read-only /health"},
+		{"primary during a DCS outage with a valid lease", primaryNode(), silent,
 			"/ /primary /master /read-write /leader /read-only /health"},
-		{"primary without the store nor lease", primaryNode(), func(r *Report) {
+		{"primary during a DCS outage with an expired lease", primaryNode(), func(r *Report) {
 			silent(r)
 			r.IsLeader = false
 		}, "/health"},
-		{"the same in pause", primaryNode(), func(r *Report) {
+		{"paused primary during a DCS outage with an expired lease", primaryNode(), func(r *Report) {
 			silent(r)
 			r.IsLeader, r.Paused = false, true
 		}, "/ /primary /master /read-write /leader /read-only /health"},
-		{"replica in pause without the store", replicaNode(), func(r *Report) {
+		{"paused replica during a DCS outage", replicaNode(), func(r *Report) {
 			silent(r)
 			r.Paused = true
 		}, "/replica /read-only /health"},
@@ -81,9 +81,9 @@ func TestHealthChecksOfModes(t *testing.T) {
 func TestReadiness(t *testing.T) {
 	n := replicaNode()
 	n.report.Cluster.Status.Optime, n.report.Server.LatestEnd = 0, 0
-	require.Equal(t, 200, get(t, n, "/readiness"), "the store says that nothing was written")
+	require.Equal(t, 200, get(t, n, "/readiness"), "the DCS shows no new WAL")
 	n.report.ClusterFresh = false
-	require.Equal(t, 503, get(t, n, "/readiness"), "nobody knows how far the leader is")
+	require.Equal(t, 503, get(t, n, "/readiness"), "the leader's position is unknown")
 	n.report.FailsafeActive = true
 	require.Equal(t, 200, get(t, n, "/readiness"))
 	n = replicaNode()
@@ -99,10 +99,10 @@ func TestTags(t *testing.T) {
 		"tag_off=false": 200, "tag_clonefrom=false": 503,
 		"tag_s=X": 200, "tag_s=x": 503, "tag_s=X&tag_n=4": 503, "tag_s=": 200, "tag_x=1": 503, "tag_s=X&tag_s=Y": 200} {
 		require.Equal(t, want, get(t, n, "/replica?"+query), query)
-		require.Equal(t, 503, get(t, n, "/primary?"+query), "tags do not open what is closed")
+		require.Equal(t, 503, get(t, n, "/primary?"+query), "matching tags cannot make a failing check pass")
 	}
 	leader := primaryNode()
-	require.Equal(t, 200, get(t, leader, "/primary?tag_x=1"), "tags do not count for the primary")
+	require.Equal(t, 200, get(t, leader, "/primary?tag_x=1"), "tags are ignored on the primary")
 	require.Equal(t, 503, get(t, leader, "/read-only?tag_x=1"))
 }
 
@@ -144,7 +144,8 @@ func TestMetricNames(t *testing.T) {
 		pending_restart is_paused postgres_state failover_priority`)
 	n := primaryNode()
 	n.report.Counters = map[string]float64{`operations_total{operation="failover",result="leader"}`: 2,
-		`operations_total{operation="failover",result="unfit"}`: 1, "takes": 1}
+		`operations_total{operation="failover",result="unfit"}`: 1, "lease_acquisitions_total": 1}
+	n.report.Fence.Mechanisms = []string{"deadline", "kernel-timer"}
 	n.report.Histograms = map[string]Histogram{`phase_seconds{operation="failover",phase="promote"}`: {
 		Bounds: []float64{0.1, 1}, Counts: []uint64{2, 1, 1}, Sum: 3.5}}
 	n.report.Store = &dcs.Stats{Calls: map[dcs.Call]dcs.CallStats{dcs.CallRead: {
@@ -163,11 +164,13 @@ func TestMetricNames(t *testing.T) {
 		"# TYPE pgregent_phase_seconds histogram\npgregent_phase_seconds_bucket{scope=\"demo\",name=\"a\",operation=\"failover\",phase=\"promote\",le=\"0.1\"} 2\n",
 		`pgregent_phase_seconds_bucket{scope="demo",name="a",operation="failover",phase="promote",le="+Inf"} 4` + "\n",
 		`pgregent_phase_seconds_count{scope="demo",name="a",operation="failover",phase="promote"} 4` + "\n",
-		`pgregent_takes{scope="demo",name="a"} 1` + "\n",
+		`pgregent_lease_acquisitions_total{scope="demo",name="a"} 1` + "\n",
 		`pgregent_renewals_failed_total{scope="demo",name="a"} 0` + "\n", // exported as 0 so that the first increment is visible
-		`pgregent_store_calls_total{scope="demo",name="a",call="read",outcome="done"} 7` + "\n",
-		`pgregent_store_seconds_bucket{scope="demo",name="a",call="read",le="0.001"} 6` + "\n",
-		`pgregent_store_seconds_sum{scope="demo",name="a",call="read"} 1` + "\n",
+		`pgregent_dcs_calls_total{scope="demo",name="a",call="read",outcome="done"} 7` + "\n",
+		`pgregent_dcs_call_seconds_bucket{scope="demo",name="a",call="read",le="0.001"} 6` + "\n",
+		`pgregent_dcs_call_seconds_sum{scope="demo",name="a",call="read"} 1` + "\n",
+		`pgregent_fence_mechanism_active{scope="demo",name="a",mechanism="kernel-timer"} 1` + "\n",
+		`pgregent_fence_mechanism_active{scope="demo",name="a",mechanism="watchdog"} 0` + "\n",
 		"# Values: 0=initdb, 1=initdb_failed, 2=custom_bootstrap,",
 	} {
 		require.Contains(t, body, line)
@@ -175,7 +178,7 @@ func TestMetricNames(t *testing.T) {
 	n.report.Server = postgres.Status{}
 	_, body, _ = call(n, Options{}, "GET", "/metrics", "")
 	require.Contains(t, body, `patroni_postgres_state{scope="demo",name="a"} -1`)
-	require.NotContains(t, body, "patroni_postgres_streaming", "as with Patroni")
+	require.NotContains(t, body, "patroni_postgres_streaming", "Patroni omits it too")
 }
 
 // The status of a replica has Patroni's fields, null where Patroni has null.
@@ -204,7 +207,7 @@ func TestStatusIsCached(t *testing.T) {
 	require.Same(t, first, again)
 	require.Contains(t, string(first.body), `"writable":true`)
 	late, _ := a.statusOf(r, now.Add(10*time.Millisecond))
-	require.Contains(t, string(late.body), `"writable":false`, "the lease is over")
+	require.Contains(t, string(late.body), `"writable":false`, "the lease has expired")
 	other, _ := a.statusOf(primaryNode().Report(), now)
 	require.NotSame(t, late, other)
 	aged, _ := a.statusOf(other.report, now.Add(statusCacheTTL))

@@ -74,12 +74,12 @@ type pbkdf2Params struct {
 func decryptPKCS8(der []byte, password string) ([]byte, error) {
 	var k encryptedKey
 	if _, err := asn1.Unmarshal(der, &k); err != nil || k.Algorithm.ID.String() != "1.2.840.113549.1.5.13" {
-		return nil, errors.New("its encryption is not known: PBES2 is; write it again with openssl pkcs8 -topk8 -v2 aes256")
+		return nil, errors.New("unsupported encryption scheme; convert the key to PBES2 with openssl pkcs8 -topk8 -v2 aes256")
 	}
 	var p pbkdf2Params
 	if _, err := asn1.Unmarshal(k.Algorithm.Params.KDF.Parameters.FullBytes, &p); err != nil ||
 		k.Algorithm.Params.KDF.Algorithm.String() != "1.2.840.113549.1.5.12" {
-		return nil, errors.New("its key derivation is not known: PBKDF2 is")
+		return nil, errors.New("unsupported key derivation function; only PBKDF2 is supported")
 	}
 	var prf func() hash.Hash
 	switch oid := p.PRF.Algorithm.String(); oid {
@@ -90,15 +90,15 @@ func decryptPKCS8(der []byte, password string) ([]byte, error) {
 	case "1.2.840.113549.2.11":
 		prf = sha512.New
 	default:
-		return nil, fmt.Errorf("its PBKDF2 function %s is not known", oid)
+		return nil, fmt.Errorf("unsupported PBKDF2 hash function %s", oid)
 	}
 	size, cipherOf := keyCipher(k.Algorithm.Params.Cipher.Algorithm.String())
 	var iv []byte
 	if _, err := asn1.Unmarshal(k.Algorithm.Params.Cipher.Parameters.FullBytes, &iv); err != nil || size == 0 {
-		return nil, errors.New("its cipher is not known: AES and triple DES in CBC mode are")
+		return nil, errors.New("unsupported cipher; only AES and Triple DES in CBC mode are supported")
 	}
 	if p.Iterations <= 0 || p.Iterations > 10_000_000 {
-		return nil, errors.New("it is damaged")
+		return nil, errors.New("malformed encrypted key")
 	}
 	key, err := pbkdf2.Key(prf, password, p.Salt, p.Iterations, size)
 	if err != nil {
@@ -109,13 +109,13 @@ func decryptPKCS8(der []byte, password string) ([]byte, error) {
 		return nil, err
 	}
 	if n := len(k.Data); n == 0 || n%block.BlockSize() != 0 || len(iv) != block.BlockSize() {
-		return nil, errors.New("it is damaged")
+		return nil, errors.New("malformed encrypted key")
 	}
 	out := make([]byte, len(k.Data))
 	cipher.NewCBCDecrypter(block, iv).CryptBlocks(out, k.Data)
 	pad := int(out[len(out)-1])
 	if pad == 0 || pad > block.BlockSize() || !bytes.Equal(out[len(out)-pad:], bytes.Repeat([]byte{byte(pad)}, pad)) {
-		return nil, errors.New("the password is wrong")
+		return nil, errors.New("incorrect password")
 	}
 	return out[:len(out)-pad], nil
 }

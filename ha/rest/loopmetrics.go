@@ -13,36 +13,40 @@ import (
 // exported as 0 from the start, because Prometheus would otherwise miss their first increment.
 func counterMetrics() []Metric {
 	all := []Metric{
-		counter("action_failures", "Actions of a decision that failed."),
-		counter("commit_waits_cancelled_total", "Commits that a client had stop waiting for synchronous standbys, and that were acknowledged all the same, "+
-			"as far as the server's own log has that in English."),
-		counter("failsafe_rounds_failed_total", "Rounds without enough promises."),
-		counter("failsafe_rounds_total", "Rounds in which promises were asked for without the store."),
-		counter("leader_alarms_total", "Times that this replica received nothing more from a leader whose machine was silent; it was replaced, or was back in time."),
-		counter("loop_seconds_total", "Time spent in turns of the loop."),
-		counter("loop_turns_total", "Turns of the loop."),
-		counter("operations_total", "Changes of this node's state (failover, switchover, handover, ...), by what they ended as.", "operation", "result"),
-		counter("renewal_seconds_total", "Time spent in renewals of the lease."),
-		counter("renewals_failed_total", "Renewals that were refused, or whose outcome is not known."),
-		counter("renewals_total", "Renewals of the lease that were tried."),
-		counter("rewound_bytes", "WAL that rewinds removed, after it was set aside."),
-		counter("takes", "Leases taken."),
+		counter("action_failures_total", "Number of HA actions that failed."),
+		counter("commit_waits_cancelled_total", "Number of commits acknowledged after the client canceled the wait for "+
+			"synchronous standbys. Counted from PostgreSQL's log, which must be in English."),
+		counter("failsafe_rounds_failed_total", "Number of failsafe rounds that did not obtain enough grants."),
+		counter("failsafe_rounds_total", "Number of rounds in which the leader requested failsafe grants."),
+		counter("leader_disconnects_total", "Number of times this replica stopped streaming from an unreachable leader "+
+			"to allow an early failover."),
+		counter("lease_acquisitions_total", "Number of times this member acquired the lease."),
+		counter("loop_seconds_total", "Total time spent in HA cycles."),
+		counter("loop_cycles_total", "Number of HA cycles."),
+		counter("operations_total", "Number of state changes of this member, such as failovers and switchovers, by result.",
+			"operation", "result"),
+		counter("renewal_seconds_total", "Total time spent renewing the lease."),
+		counter("renewals_failed_total", "Number of lease renewals that were rejected or had an unknown outcome."),
+		counter("renewals_total", "Number of attempted lease renewals."),
+		counter("rewound_bytes_total", "Bytes of diverged WAL that rewinds removed after saving a copy."),
 	}
 	for _, task := range []struct {
 		kind policy.TaskKind
 		what string
 	}{
-		{policy.TaskClone, "Base backups"}, {policy.TaskDemote, "Planned stops of the primary"},
-		{policy.TaskFence, "Fences"}, {policy.TaskInitdb, "Creations of a cluster"},
-		{policy.TaskFindWALEnd, "Searches for the end of the WAL of a stopped server"},
-		{policy.TaskPromote, "Promotions"}, {policy.TaskRestart, "Restarts that an operator asked for"},
-		{policy.TaskRewind, "Rewinds"}, {policy.TaskStartPrimary, "Starts as primary"},
-		{policy.TaskStartReplica, "Starts as replica"}, {policy.TaskStop, "Stops of a replica"},
-		{policy.TaskDisconnect, "Ends of receiving from a leader whose machine is silent"},
+		{policy.TaskClone, "base backups"}, {policy.TaskDemote, "planned demotions"},
+		{policy.TaskFence, "fencing operations"}, {policy.TaskInitdb, "cluster initializations"},
+		{policy.TaskFindWALEnd, "scans for the end of WAL on a stopped server"},
+		{policy.TaskPromote, "promotions"}, {policy.TaskRestart, "requested restarts"},
+		{policy.TaskRewind, "rewinds"}, {policy.TaskStartPrimary, "starts as primary"},
+		{policy.TaskStartReplica, "starts as replica"}, {policy.TaskStop, "replica shutdowns"},
+		{policy.TaskDisconnect, "attempts to stop streaming from an unreachable leader"},
 	} {
 		name := TaskCounter(task.kind)
-		all = append(all, counter(name+"_failed_total", task.what+" that failed."),
-			counter(name+"_seconds_total", task.what+": time spent."), counter(name+"_total", task.what+"."))
+		all = append(all,
+			counter(name+"_failed_total", "Number of failed "+task.what+"."),
+			counter(name+"_seconds_total", "Total time spent in "+task.what+"."),
+			counter(name+"_total", "Number of "+task.what+"."))
 	}
 	return all
 }
@@ -76,9 +80,9 @@ func histogramMetrics() []Metric {
 	}
 	return []Metric{
 		histogram("operation_seconds",
-			"Time from one settled state of this node to the next, by what it was: `operation`.", "operation"),
+			"Duration of this member's state changes, such as failovers and switchovers.", "operation"),
 		histogram("phase_seconds",
-			"Time of one phase of such a change: `operation` and `phase`, as `GET /operations` names them.",
+			"Duration of each phase of a state change. The labels match GET /operations.",
 			"operation", "phase"),
 	}
 }

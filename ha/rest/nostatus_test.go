@@ -32,8 +32,8 @@ func TestNoStatus(t *testing.T) {
 		"a wrong password": func(ctx context.Context) (Status, error) {
 			return NewClient(ClientOptions{}).Status(ctx, plain.URL)
 		},
-		"another authority": func(ctx context.Context) (Status, error) { return strict.Status(ctx, secure.URL) },
-		"no certificate of ours": func(ctx context.Context) (Status, error) {
+		"unknown CA": func(ctx context.Context) (Status, error) { return strict.Status(ctx, secure.URL) },
+		"no client certificate": func(ctx context.Context) (Status, error) {
 			return NewClient(ClientOptions{}).Status(ctx, picky.URL)
 		},
 		"TLS was switched off": func(ctx context.Context) (Status, error) {
@@ -49,7 +49,7 @@ func TestNoStatus(t *testing.T) {
 	defer proxy.Close()
 	_, err := strict.Status(t.Context(), proxy.URL)
 	require.Error(t, err)
-	require.NotErrorIs(t, err, ErrNoStatus, "behind it nobody is")
+	require.NotErrorIs(t, err, ErrNoStatus, "no agent is behind the proxy")
 	plain.Close()
 	_, err = strict.Status(t.Context(), plain.URL)
 	require.Error(t, err)

@@ -73,7 +73,7 @@ func ParseRole(s string) (Role, error) {
 			return r, nil
 		}
 	}
-	return RoleNone, fmt.Errorf("%q is not a role, expected read, operator or admin", s)
+	return RoleNone, fmt.Errorf("unknown role %q, expected read, operator or admin", s)
 }
 
 // responseTimeout is how long a client may take to read a response.

@@ -51,11 +51,11 @@ func (c healthCase) node() *fakeNode {
 func (c healthCase) intended() string {
 	switch {
 	case !c.Answered:
-		return "a server that does not answer gets no clients"
+		return "an unresponsive server gets no clients"
 	case c.Leader && c.Recovery && !c.Standby:
 		return "a leader that is not promoted yet is neither primary nor replica"
 	case c.Standby && !c.Fresh:
-		return "Patroni takes a standby cluster for an ordinary one while the store is silent"
+		return "Patroni treats a standby cluster as an ordinary one during a DCS outage"
 	}
 	return ""
 }
@@ -74,7 +74,7 @@ func TestHealthChecksAsPatroni(t *testing.T) {
 		all++
 		if code := get(t, c.node(), c.Path+"?"+c.Query); code != c.Code {
 			require.NotEmpty(t, c.intended(), "%d instead of %s", code, line)
-			require.Equal(t, 503, code, "a difference never lets clients in: %s", line)
+			require.Equal(t, 503, code, "a deviation from Patroni must not return 200: %s", line)
 			differ++
 		}
 	}

@@ -15,58 +15,66 @@ import (
 // pgregentMetrics returns the metrics that Patroni does not have.
 func pgregentMetrics() []Metric {
 	return slices.Concat([]Metric{
-		scalar("gauge", "pgregent_writable", "Value is 1 if PostgreSQL accepts writes here under the lease.",
+		scalar("gauge", "pgregent_writable", "Whether this member holds the lease and PostgreSQL accepts writes.",
 			func(r *Report, now time.Time) float64 { return valueIf(r.Writable && now.Before(r.LeaderUntil), 1) }),
-		scalar("gauge", "pgregent_lease_seconds_left",
-			"Seconds until the fence if the lease is not renewed, 0 without the lease.",
+		scalar("gauge", "pgregent_lease_remaining_seconds",
+			"Seconds until the leader is fenced unless it renews the lease; 0 on other members.",
 			func(r *Report, now time.Time) float64 {
 				return valueIf(r.IsLeader, max(r.LeaderUntil.Sub(now).Seconds(), 0))
 			}),
-		gauge("pgregent_lease_epoch", "Epoch of the lease that this node last held.",
+		gauge("pgregent_lease_epoch", "Epoch of the lease that this member last held.",
 			func(r *Report) float64 { return float64(r.Epoch) }),
-		scalar("gauge", "pgregent_loop_age_seconds", "Seconds since the loop last began a turn.",
+		scalar("gauge", "pgregent_loop_age_seconds", "Seconds since the last HA cycle started.",
 			func(r *Report, now time.Time) float64 {
 				return valueIf(!r.LoopAt.IsZero(), max(now.Sub(r.LoopAt).Seconds(), 0))
 			}),
-		gauge("pgregent_ttl_seconds", "The setting ttl: how long a lease is good for; missing until it is known.",
+		gauge("pgregent_ttl_seconds", "Lease duration (the ttl setting). Absent until the configuration is known.",
 			func(r *Report) float64 { return r.TTL.Seconds() }).when(func(r *Report) bool { return r.TTL > 0 }),
-		boolGauge("pgregent_unfit",
-			"Value is 1 if this node must not lead, or leaves that to others: GET /patroni says why.",
+		boolGauge("pgregent_ineligible",
+			"Whether this member is ineligible as leader, or eligible only as a last resort. GET /patroni gives the reason.",
 			func(r *Report) bool { return r.Ineligible != "" }),
-		gauge("pgregent_problems", "Number of problems that this node shows in list and GET /patroni.",
+		gauge("pgregent_problems", "Number of problems that this member reports in pgregent list and GET /patroni.",
 			func(r *Report) float64 { return float64(len(r.Problems)) }),
-		gauge("go_goroutines", "Number of goroutines of the process.",
+		gauge("go_goroutines", "Number of goroutines in the process.",
 			func(*Report) float64 { return float64(runtime.NumGoroutine()) }),
-	}, fenceMetrics(), commitMetrics(), diskMetrics(), certificateMetrics(), counterMetrics(), histogramMetrics(), storeMetrics())
+	}, fenceMetrics(), commitMetrics(), diskMetrics(), certificateMetrics(), counterMetrics(), histogramMetrics(), dcsMetrics())
 }
 
 func fenceMetrics() []Metric {
-	all := []Metric{boolGauge("pgregent_fence_bounded",
-		"Value is 1 if a primary here ends by its deadline whatever happens to the agent.",
-		func(r *Report) bool { return r.Fence.Bounded })}
-	for _, mechanism := range []string{"deadline", "kernel-timer", "cgroup-kill", "admission", "pid-namespace", "watchdog"} {
-		all = append(all, boolGauge("pgregent_fence_rung_"+strings.ReplaceAll(mechanism, "-", "_"),
-			"Value is 1 if this means of the fence is active.",
-			func(r *Report) bool { return slices.Contains(r.Fence.Mechanisms, mechanism) }))
+	mechanisms := []string{"deadline", "kernel-timer", "cgroup-kill", "admission", "pid-namespace", "watchdog"}
+	return []Metric{
+		boolGauge("pgregent_fence_bounded",
+			"Whether a primary on this member is guaranteed to stop by its lease deadline, even if the agent fails.",
+			func(r *Report) bool { return r.Fence.Bounded }),
+		{
+			Name: "pgregent_fence_mechanism_active", Kind: "gauge", Help: "Whether a fencing mechanism is active.",
+			Labels: []string{"mechanism"},
+			read: func(r *Report, _ time.Time) (all []Sample) {
+				for _, name := range mechanisms {
+					active := slices.Contains(r.Fence.Mechanisms, name)
+					all = append(all, Sample{Labels: []string{name}, Value: valueIf(active, 1)})
+				}
+				return all
+			},
+		},
 	}
-	return all
 }
 
 // commitMetrics returns the metrics on potential data loss and failover eligibility.
 func commitMetrics() []Metric {
 	return []Metric{
 		gauge("pgregent_lag_bytes",
-			"WAL of the leader that this node lacks, as an election would count it; missing while it is not known.",
+			"Replication lag in bytes, as used in leader elections. Absent if unknown.",
 			func(r *Report) float64 {
 				return valueIf(!r.IsLeader, float64(max(behind(r.Cluster.Status.Optime, r.End.LSN), 0)))
 			}).when(func(r *Report) bool { return r.IsLeader || r.End.LSN != 0 }),
 		gauge("pgregent_maximum_lag_bytes",
-			"The setting maximum_lag_on_failover: a node that lags by more does not take over.",
+			"Lag above which a replica is not promoted (the maximum_lag_on_failover setting).",
 			func(r *Report) float64 { return float64(r.MaxLag) }),
-		boolGauge("pgregent_synchronous_mode", "Value is 1 if commits are to wait for standbys.",
+		boolGauge("pgregent_synchronous_mode", "Whether synchronous_mode is enabled.",
 			func(r *Report) bool { return r.Cluster.Config.SynchronousMode != "" }),
-		gauge("pgregent_commit_standbys",
-			"Number of standbys that have each commit before it is acknowledged, 0 if this node does not lead.",
+		gauge("pgregent_synchronous_standbys",
+			"Number of standbys that must confirm each commit; 0 if this member is not the leader.",
 			commitStandbys),
 	}
 }
@@ -93,14 +101,15 @@ func diskMetrics() []Metric {
 			}}
 	}
 	return []Metric{
-		disks("pgregent_disk_free_bytes", "Bytes that PostgreSQL may still write to the file system of its data directory, and of its WAL if that is elsewhere.",
+		disks("pgregent_disk_free_bytes", "Space available to PostgreSQL on the file system of the data directory or WAL.",
 			func(d postgres.Disk) uint64 { return d.Free }),
-		disks("pgregent_disk_size_bytes", "Size of that file system.", func(d postgres.Disk) uint64 { return d.Size }),
+		disks("pgregent_disk_size_bytes", "Size of the file system of the data directory or WAL.",
+			func(d postgres.Disk) uint64 { return d.Size }),
 	}
 }
 
-// storeMetrics returns the metrics on DCS calls: their outcomes and latency.
-func storeMetrics() []Metric {
+// dcsMetrics returns the metrics on DCS calls: their outcomes and latency.
+func dcsMetrics() []Metric {
 	calls := func(r *Report, each func(name string, c dcs.CallStats)) {
 		if r.Store == nil {
 			return
@@ -110,7 +119,7 @@ func storeMetrics() []Metric {
 		}
 	}
 	return []Metric{{
-		Name: "pgregent_store_calls_total", Kind: "counter", Help: "Calls to the store by outcome.",
+		Name: "pgregent_dcs_calls_total", Kind: "counter", Help: "Number of DCS calls, by outcome.",
 		Labels: []string{"call", "outcome"},
 		read: func(r *Report, _ time.Time) (all []Sample) {
 			calls(r, func(name string, c dcs.CallStats) {
@@ -122,8 +131,8 @@ func storeMetrics() []Metric {
 			return all
 		},
 	}, {
-		Name: "pgregent_store_seconds", Kind: "histogram",
-		Help: "How long calls to the store took, whatever their outcome.", Labels: []string{"call"},
+		Name: "pgregent_dcs_call_seconds", Kind: "histogram",
+		Help: "Duration of DCS calls, including failed ones.", Labels: []string{"call"},
 		read: func(r *Report, _ time.Time) (all []Sample) {
 			calls(r, func(name string, c dcs.CallStats) {
 				h := Histogram{Counts: c.Latency.Counts, Sum: c.Latency.Sum.Seconds()}

@@ -44,7 +44,7 @@ func (a PollResult) Peer(m cluster.Member) policy.Peer {
 	}
 	s := a.Status
 	if s.Pgregent != nil && s.Pgregent.Reason == ReasonStarting {
-		p.Detail = "it has just started, and has not looked at its data yet" // which does not mean that it has no data
+		p.Detail = "it has just started and has not inspected its data directory yet" // which does not mean that it has no data
 		return p
 	}
 	p.Reachable, p.InRecovery, p.Running = true, s.InRecovery, s.HasPosition

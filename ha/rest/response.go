@@ -51,7 +51,7 @@ func (a *API) writeStatus(x *exchange, code int) *textResponse {
 }
 
 func encodingError(err error) *textResponse {
-	return &textResponse{http.StatusInternalServerError, fmt.Sprintf("the answer cannot be written: %v", err)}
+	return &textResponse{http.StatusInternalServerError, fmt.Sprintf("failed to encode response: %v", err)}
 }
 
 // marshal encodes v as JSON without HTML escaping.

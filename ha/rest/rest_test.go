@@ -147,7 +147,7 @@ func (n *fakeNode) Accept(leader string) (wal.LSN, error) {
 	return 4711, n.refuse
 }
 func (n *fakeNode) Overview(context.Context) (Overview, error) {
-	return Overview{Scope: "demo", Summary: "a leads and takes writes"}, n.failWith
+	return Overview{Scope: "demo", Summary: "a is the leader and accepts writes"}, n.failWith
 }
 func (n *fakeNode) Events(since time.Time, newest int) (told events.Lines) {
 	all := []events.Event{{At: time.Unix(100, 0).UTC(), Member: "a", What: events.Started},
@@ -235,7 +235,7 @@ func TestHealthChecks(t *testing.T) {
 		{"leader", leader, "/standby-leader", 503}, {"leader", leader, "/foo", 503}, {"leader", leader, "/async", 503},
 		{"promoting: the lock is held, writes are not accepted yet", promoting, "/primary", 503},
 		{"promoting", promoting, "/leader", 200},
-		{"the lease ran out while the loop hangs", stale, "/primary", 503}, {"stale", stale, "/leader", 503},
+		{"the lease expired while the HA loop was stalled", stale, "/primary", 503}, {"stale", stale, "/leader", 503},
 		{"replica", replica, "/", 503}, {"replica", replica, "/primary", 503}, {"replica", replica, "/replica", 200},
 		{"replica", replica, "/read-only", 200},
 		{"replica", replica, "/async", 200}, {"replica", replica, "/sync", 503}, {"replica", replica, "/quorum", 503},
@@ -302,7 +302,7 @@ func TestStatusBody(t *testing.T) {
 	odd, err := parseStatus([]byte(`{"state":5,"role":"replica","replication":[7,{"state":"streaming","application_name":"b"}],"wal":{"received_location":9}}`))
 	require.NoError(t, err)
 	require.Equal(t, Status{Role: "replica", InRecovery: true, HasPosition: true, Received: 9, Streams: []string{"b"}},
-		odd, "what is of a wrong type is unknown")
+		odd, "fields of the wrong type are left zero")
 	_, err = parseStatus([]byte("[]"))
 	require.Error(t, err)
 	_, err = parseStatus([]byte("<html>"))
@@ -326,19 +326,19 @@ func TestSwitchover(t *testing.T) {
 		{"/failover", `{"candidate":"b"}`, moves("b"), nil, 200, `Successfully failed over to "b"`, 1},
 		{"/switchover", `{"leader":"a"}`, refused, nil, 503, "Switchover failed", 1},
 		{"/switchover", `{"leader":"a"}`, func(n *fakeNode) {
-			n.cluster.Failover = cluster.Failover{Refused: "b is asleep"}
-		}, nil, 503, "Switchover failed: b is asleep", 1},
+			n.cluster.Failover = cluster.Failover{Refused: "b is unreachable"}
+		}, nil, 503, "Switchover failed: b is unreachable", 1},
 		{"/switchover", `{"leader":"a","scheduled_at":"` + later + `"}`, nil, nil, 202, "Switchover scheduled", 1},
 		{"/switchover", `{}`, nil, nil, 400, "an empty JSON object", 0},
 		{"/switchover", ``, nil, nil, 411, "Length Required", 0},
-		{"/switchover", `{"leader":"a"} x`, nil, nil, 400, "more text follows it", 0},
+		{"/switchover", `{"leader":"a"} x`, nil, nil, 400, "unexpected data after the object", 0},
 		{"/switchover", `{"leader":"a","canidate":"b"}`, nil, nil, 400,
-			"canidate: is not a field of this request; did you mean candidate?", 0},
+			"canidate: unknown field; did you mean candidate?", 0},
 		{"/switchover", `{"leader":"a","candidate":"b","comment":"maintenance"}`, moves("b"), nil, 200,
 			`Successfully switched over to "b"`, 1},
 		{"/failover", `{"foo":"bar"}`, nil, nil, 400, "Failover could be performed only to a specific candidate", 0},
-		{"/switchover", `[1]`, nil, nil, 400, "no JSON object", 0},
-		{"/switchover", `{"leader":7}`, nil, nil, 400, "leader: must be a text", 0},
+		{"/switchover", `[1]`, nil, nil, 400, "not a JSON object", 0},
+		{"/switchover", `{"leader":7}`, nil, nil, 400, "leader: must be a string", 0},
 		{"/switchover", `{"candidate":"b"}`, nil, nil, 400, "only from a specific leader", 0},
 		{"/failover", `{"leader":""}`, nil, nil, 400, "only to a specific candidate", 0},
 		{"/failover", `{"candidate":"b","scheduled_at":"` + later + `"}`, nil, nil, 400, "can't be scheduled", 0},
@@ -375,7 +375,7 @@ func TestSwitchover(t *testing.T) {
 		code, text, _ := call(n, Options{}, "POST", c.path, c.body)
 		require.Equal(t, c.code, code, "%s %s: %s", c.path, c.body, text)
 		require.Contains(t, text, c.text)
-		require.Len(t, n.written, c.written, "a refused request changes nothing")
+		require.Len(t, n.written, c.written, "a rejected request writes nothing")
 	}
 }
 
@@ -390,7 +390,7 @@ func TestSwitchoverWaitsForWritablePrimary(t *testing.T) {
 		{"primary", 200, `Successfully switched over to "b"`, 3 * time.Second},
 		{"standby_leader", 200, `Successfully switched over to "b"`, 3 * time.Second},
 		{"replica", 503, "Switchover status unknown after 20 seconds; operation may still be in progress: " +
-			"b leads, and does not take writes yet", 20 * time.Second},
+			"b is the leader but does not accept writes yet", 20 * time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			n := primaryNode()
@@ -443,7 +443,7 @@ func TestAccess(t *testing.T) {
 	require.Equal(t, 202, code)
 	require.Equal(t, 1, n.reloaded)
 	code, _, _ = call(n, o, "GET", "/patroni", "")
-	require.Equal(t, 200, code, "reading is open, as with Patroni")
+	require.Equal(t, 200, code, "reads need no authentication, as in Patroni")
 	code, text, _ := call(n, Options{ClientCert: true}, "POST", "/reload", "")
 	require.Equal(t, 403, code)
 	require.Equal(t, "client certificate required", text)
@@ -454,7 +454,7 @@ func TestUnknownRequests(t *testing.T) {
 		{"TRACE", "/"}} {
 		code, text, _ := call(primaryNode(), Options{}, r[0], r[1], "{}")
 		require.Equal(t, 501, code)
-		require.Contains(t, text, "Server does not support this operation", "patronictl looks for it")
+		require.Contains(t, text, "Server does not support this operation", "patronictl matches this text")
 	}
 }
 

@@ -51,7 +51,7 @@ func (a *API) restart(x *exchange) *textResponse {
 		return &textResponse{http.StatusServiceUnavailable, refusal.Text}
 	case x.req.Context().Err() != nil:
 		return &textResponse{http.StatusServiceUnavailable,
-			"restart status unknown: nobody waits for it any more, and it goes on"}
+			"restart status unknown; the restart continues in the background"}
 	}
 	return &textResponse{http.StatusServiceUnavailable, "restart failed: " + err.Error()}
 }
@@ -172,7 +172,7 @@ func (a *API) reinitialize(x *exchange) *textResponse {
 
 func (a *API) cancelReinitialize(*exchange) *textResponse {
 	if !a.node.CancelReinitialize() {
-		return &textResponse{http.StatusNotFound, "no reinitialization runs"}
+		return &textResponse{http.StatusNotFound, "no reinitialization is in progress"}
 	}
 	return &textResponse{http.StatusOK, "reinitialization cancelled"}
 }

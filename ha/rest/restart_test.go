@@ -37,7 +37,7 @@ func TestRestart(t *testing.T) {
 		{`{"schedule":"2040-01-01 00:00:00 CET"}`, nil, 400,
 			"Timezone information is mandatory for the scheduled restart", ""},
 		{`{"schedule":""}`, nil, 422, "Unable to parse", ""},
-		{`{"schedule":7}`, nil, 400, "schedule: must be a text", ""},
+		{`{"schedule":7}`, nil, 400, "schedule: must be a string", ""},
 		{`{"role":"leader"}`, nil, 400, "PostgreSQL role should be either primary, standby_leader, or replica", ""},
 		{`{"postgres_version":"15"}`, nil, 400, "Invalid PostgreSQL version format: X.Y or X.Y.Z is accepted: 15", ""},
 		{`{"postgres_version":"9.6"}`, nil, 400, "Invalid PostgreSQL version format: X.Y or X.Y.Z is accepted: 9.6",
@@ -50,8 +50,8 @@ func TestRestart(t *testing.T) {
 		{`{"restart_pending":"off"}`, nil, 200, "restarted successfully", "restart map[]"},
 		{`{"restart_pending":"perhaps"}`, nil, 400, "restart_pending: must be true or false", ""},
 		{`{"x":1}`, nil, 400, "Unknown filter for the scheduled restart: x", ""},
-		{`[]`, nil, 400, "no JSON object", ""},
-		{`{`, nil, 400, "no JSON object", ""},
+		{`[]`, nil, 400, "not a JSON object", ""},
+		{`{`, nil, 400, "not a JSON object", ""},
 		{`{}`, refuse(Refusal{Text: "restart conditions are not satisfied"}), 503,
 			"restart conditions are not satisfied", ""},
 		{`{}`, refuse(Refusal{Text: "reinitialize already in progress"}), 503, "reinitialize already in progress", ""},
@@ -86,8 +86,8 @@ func TestReinitialize(t *testing.T) {
 			"reinitialize {Force:true FromLeader:false}"},
 		{`{"from-leader":true}`, 200, "reinitialize started", "reinitialize {Force:false FromLeader:true}"},
 		{`{"force":"perhaps"}`, 400, "force: must be true or false", ""},
-		{`{"forse":true}`, 400, "forse: is not a field", ""},
-		{`{"force":`, 400, "no JSON object", ""}, // Patroni would start the reinitialization anyway
+		{`{"forse":true}`, 400, "forse: unknown field", ""},
+		{`{"force":`, 400, "not a JSON object", ""}, // Patroni would start the reinitialization anyway
 	} {
 		n := primaryNode()
 		code, text, _ := call(n, Options{}, "POST", "/reinitialize", c.body)
@@ -108,7 +108,7 @@ func TestReinitialize(t *testing.T) {
 func TestCancel(t *testing.T) {
 	for path, words := range map[string][2]string{"/restart": {"scheduled restart deleted",
 		"no restarts are scheduled"},
-		"/reinitialize": {"reinitialization cancelled", "no reinitialization runs"}} {
+		"/reinitialize": {"reinitialization cancelled", "no reinitialization is in progress"}} {
 		n := primaryNode()
 		code, text, _ := call(n, Options{}, "DELETE", path, "")
 		require.Equal(t, []any{404, words[1]}, []any{code, text})

@@ -27,7 +27,7 @@ func (x *exchange) checkPrivileges(old, next map[string]any, changes []differenc
 	}
 	refuse := func(setting, reason string) *textResponse {
 		return &textResponse{http.StatusForbidden,
-			fmt.Sprintf("%s: %s, so the role admin is needed, %s is not enough", quoteInput(setting), reason, x.caller.role)}
+			fmt.Sprintf("%s: requires role admin because %s; you have role %s", quoteInput(setting), reason, x.caller.role)}
 	}
 	for _, c := range changes {
 		if cluster.RequiresAdmin(c.path) {

@@ -152,7 +152,7 @@ func TestFailedLoginsAreThrottled(t *testing.T) {
 			return w
 		}
 		for range 3 * loginBurst {
-			require.Equal(t, 401, send("192.0.2.3:1", "POST", "/reload", "outdated").Code, "a repetition is no guess")
+			require.Equal(t, 401, send("192.0.2.3:1", "POST", "/reload", "outdated").Code, "repeating the same wrong password is not throttled")
 		}
 		require.Equal(t, 200, send(nat, "GET", "/patroni", "root-secret").Code)
 		for _, from := range []string{attacker, member, nat, "[2001:db8::1]:1"} {

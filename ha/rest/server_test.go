@@ -136,7 +136,7 @@ func TestTLS(t *testing.T) {
 	ca.issue("server", "second")
 	_, cn, err = ask("GET", "/primary")
 	require.NoError(t, err)
-	require.Equal(t, "first", cn, "not before a reload")
+	require.Equal(t, "first", cn, "the certificate changes only on reload")
 	require.NoError(t, reload())
 	_, cn, err = ask("GET", "/primary")
 	require.NoError(t, err)
@@ -154,7 +154,7 @@ func TestTLS(t *testing.T) {
 	require.ErrorContains(t, reload(), "restapi.certfile and keyfile")
 	_, cn, err = ask("GET", "/primary", pair)
 	require.NoError(t, err)
-	require.Equal(t, "second", cn, "what is wrong leaves the old in force")
+	require.Equal(t, "second", cn, "a failed reload keeps the old certificate")
 
 	for _, bad := range []TLSOptions{{CertFile: "/none"}, {CertFile: certFile, KeyFile: clientKey},
 		{CertFile: clientCert, KeyFile: clientKey, VerifyClient: "maybe"},
@@ -170,14 +170,14 @@ func TestTLS(t *testing.T) {
 func TestEncryptedKeys(t *testing.T) {
 	openssl, err := exec.LookPath("openssl")
 	if err != nil {
-		t.Skip("openssl is not here")
+		t.Skip("openssl is not installed")
 	}
 	ca := newAuthority(t)
 	certFile, keyFile := ca.issue("server", "x")
 	both := filepath.Join(ca.dir, "both.pem")
 	require.NoError(t, exec.CommandContext(t.Context(), "sh", "-c", "cat "+certFile+" "+keyFile+" > "+both).Run())
 	_, err = LoadKeyPair("restapi", both, "", "")
-	require.NoError(t, err, "one file may hold both")
+	require.NoError(t, err, "one file may contain both the certificate and the key")
 	for i, args := range [][]string{{"pkcs8", "-topk8", "-v2", "aes-256-cbc"},
 		{"pkcs8", "-topk8", "-v2", "aes128", "-v2prf", "hmacWithSHA512"},
 		{"pkcs8", "-topk8", "-v2", "aes-192-cbc", "-v2prf", "hmacWithSHA1"}, {"pkcs8", "-topk8", "-v2", "des3"},

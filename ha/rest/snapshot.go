@@ -45,7 +45,7 @@ func (s DCSSnapshot) Snapshot() (snap dcs.Snapshot) {
 func serveSnapshot(_ *API, x *exchange) *textResponse {
 	r := x.report
 	if r.ClusterAt.IsZero() {
-		return &textResponse{http.StatusServiceUnavailable, "the store has not answered this node yet"}
+		return &textResponse{http.StatusServiceUnavailable, "this member has not read the DCS yet"}
 	}
 	s := DCSSnapshot{By: r.Name, At: r.ClusterAt, Stale: !r.ClusterFresh, Error: r.StoreError}
 	for _, it := range r.Snapshot.Items {
@@ -90,7 +90,7 @@ func (c *Client) DCSSnapshot(ctx context.Context, apiURL string) (s DCSSnapshot,
 	}
 	text, code, err := c.do(ctx, http.MethodGet, u, nil, maxEventsBody)
 	if err == nil && (code != http.StatusOK || json.Unmarshal([]byte(text), &s) != nil) {
-		err = fmt.Errorf("rest: %s: not what the store held, but %d %s", u, code, truncate(text))
+		err = fmt.Errorf("rest: %s: unexpected response to DCS snapshot request: %d %s", u, code, truncate(text))
 	}
 	return s, err
 }

@@ -201,7 +201,7 @@ func parseStatus(body []byte) (Status, error) {
 	}
 	var field *json.UnmarshalTypeError
 	if err := json.Unmarshal(body, &b); err != nil && !(errors.As(err, &field) && field.Field != "") {
-		return Status{}, fmt.Errorf("rest: the answer is not a status: %w", err)
+		return Status{}, fmt.Errorf("rest: invalid status response: %w", err)
 	}
 	if b.XLog == nil {
 		b.XLog = b.WAL

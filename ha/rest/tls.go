@@ -54,7 +54,7 @@ func (o TLSOptions) Config() (*tls.Config, error) {
 			return nil, err
 		}
 	case c.ClientAuth != tls.NoClientCert:
-		return nil, errors.New("restapi.verify_client needs restapi.cafile, to verify against")
+		return nil, errors.New("restapi.verify_client requires restapi.cafile")
 	}
 	return c, nil
 }
@@ -72,7 +72,7 @@ func LoadKeyPair(section, certFile, keyFile, password string) (tls.Certificate, 
 		return tls.Certificate{}, fmt.Errorf("%s.keyfile: %w", section, err)
 	}
 	if key, err = decryptKey(key, password); err != nil {
-		return tls.Certificate{}, fmt.Errorf("%s.keyfile_password does not open %s: %w", section, keyFile, err)
+		return tls.Certificate{}, fmt.Errorf("%s.keyfile_password: failed to decrypt %s: %w", section, keyFile, err)
 	}
 	pair, err := tls.X509KeyPair(cert, key)
 	if err != nil {
@@ -89,7 +89,7 @@ func LoadPool(field, file string) (*x509.CertPool, error) {
 	}
 	pool := x509.NewCertPool()
 	if !pool.AppendCertsFromPEM(b) {
-		return nil, fmt.Errorf("%s: %s holds no certificate", field, file)
+		return nil, fmt.Errorf("%s: %s contains no certificate", field, file)
 	}
 	return pool, nil
 }

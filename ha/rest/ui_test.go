@@ -34,7 +34,7 @@ func TestPage(t *testing.T) {
 	o.ProtectReads = true
 	code, _, header = call(primaryNode(), o, "GET", "/ui", "")
 	require.Equal(t, 401, code)
-	require.Contains(t, header.Get("WWW-Authenticate"), "Basic", "a browser asks for the password")
+	require.Contains(t, header.Get("WWW-Authenticate"), "Basic", "makes a browser prompt for the password")
 	code, _, _ = call(primaryNode(), o, "GET", "/ui", "", "monitor", "monitor-secret")
 	require.Equal(t, 200, code)
 }
@@ -45,14 +45,14 @@ type watchedNode struct {
 	mu    sync.Mutex
 	over  Overview
 	err   error
-	looks int
+	polls int
 	hangs chan struct{} // if not nil, Overview blocks
 }
 
 func (n *watchedNode) Overview(ctx context.Context) (Overview, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.looks++
+	n.polls++
 	if n.hangs != nil {
 		select {
 		case <-n.hangs:
@@ -115,7 +115,7 @@ func (v viewer) next() (name string, took time.Duration) {
 // inBubble serves a node in memory inside a synctest bubble, where time advances when all goroutines block.
 func inBubble(t *testing.T, f func(t *testing.T, n *watchedNode, w pipeListener, s *http.Server, a *API)) {
 	synctest.Test(t, func(t *testing.T) {
-		n := &watchedNode{fakeNode: primaryNode(), over: Overview{Summary: "a leads"}}
+		n := &watchedNode{fakeNode: primaryNode(), over: Overview{Summary: "a is the leader"}}
 		a := NewHandler(n, Options{})
 		s, w := NewServer(a, nil), make(pipeListener)
 		go func() { _ = s.Serve(w) }()
@@ -149,7 +149,7 @@ func TestLive(t *testing.T) {
 		n.update(func() { n.over.Outages = append([]events.Outage{{Kind: events.KindRestart}}, n.over.Outages...) })
 		step(t, v, "past", 0, viewInterval)
 		step(t, v, "now", 0, 0)
-		n.update(func() { n.err = errors.New("the store does not answer") })
+		n.update(func() { n.err = errors.New("the DCS is unreachable") })
 		step(t, v, "trouble", 0, viewInterval)
 		n.update(func() { n.err = nil })
 		step(t, v, "now", 0, viewInterval)
@@ -185,21 +185,21 @@ func TestManyViewers(t *testing.T) {
 		require.NoError(t, err)
 		require.Contains(t, line, "503")
 
-		n.update(func() { n.looks = 0 })
+		n.update(func() { n.polls = 0 })
 		for range 2 {
 			for _, v := range all {
 				step(t, v, "now", 0, viewKeepalive)
 			}
 		}
-		n.update(func() { require.InDelta(t, 10, n.looks, 2) })
+		n.update(func() { require.InDelta(t, 10, n.polls, 2) })
 		for _, v := range all {
 			_ = v.Close()
 		}
 		synctest.Wait()
 		require.Nil(t, a.views.last)
-		n.update(func() { n.looks = 0 })
+		n.update(func() { n.polls = 0 })
 		<-time.After(time.Minute)
-		n.update(func() { require.Zero(t, n.looks) })
+		n.update(func() { require.Zero(t, n.polls) })
 	})
 }
 
@@ -226,13 +226,13 @@ func TestSlowViewers(t *testing.T) {
 // A stream ends on server shutdown, on reconfiguration, and after its maximum lifetime.
 func TestLiveEnds(t *testing.T) {
 	for name, end := range map[string]func(a *API, s *http.Server){
-		"the server ends": func(_ *API, s *http.Server) {
+		"shutdown": func(_ *API, s *http.Server) {
 			began := time.Now()
 			require.NoError(t, s.Shutdown(context.Background()))
 			require.Less(t, time.Since(began), time.Second)
 		},
-		"others may look": func(a *API, _ *http.Server) { a.Configure(context.Background(), Options{}) },
-		"its time is up":  func(*API, *http.Server) {},
+		"reconfiguration":  func(a *API, _ *http.Server) { a.Configure(context.Background(), Options{}) },
+		"maximum lifetime": func(*API, *http.Server) {},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, _ *watchedNode, w pipeListener, s *http.Server, a *API) {
@@ -249,7 +249,7 @@ func TestLiveEnds(t *testing.T) {
 				end(a, s)
 				<-over
 				require.LessOrEqual(t, time.Since(began), viewMaxLifetime+time.Second)
-				if name != "its time is up" {
+				if name != "maximum lifetime" {
 					require.LessOrEqual(t, time.Since(began), 2*time.Second)
 				}
 			})

@@ -167,7 +167,7 @@ func event(name string, data []byte) []byte {
 func (a *API) live(x *exchange) *textResponse {
 	defer a.views.leave()
 	if a.views.viewers.Add(1) > maxViewers {
-		return &textResponse{http.StatusServiceUnavailable, "too many look at the page of this member; take another one's"}
+		return &textResponse{http.StatusServiceUnavailable, "too many status page viewers; open the page of another member"}
 	}
 	c := http.NewResponseController(x.w)
 	h := x.w.Header()

@@ -39,7 +39,7 @@ func (n *Node) acquire(ctx context.Context, a policy.Acquire) error {
 	if a.Bootstrap {
 		n.bootstrap.began(n.lease.epoch(), n.guard.Nonce, !configured)
 	}
-	n.counters["takes"]++
+	n.counters["lease_acquisitions_total"]++
 	n.applySnapshot(n.store.Snap.Apply(step.Txn, res), sent)
 	n.store.markAcquired()
 	n.server.leads()

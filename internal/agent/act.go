@@ -57,7 +57,7 @@ func (n *Node) actions(ctx context.Context, v policy.View, all []policy.Action) 
 		if err != nil {
 			n.log.Log(ctx, n.repeats.level(a.String()+err.Error(), n.host.Now()), "action failed", "action", a.String(),
 				"error", err)
-			n.counters["action_failures"]++
+			n.counters["action_failures_total"]++
 			// After a conflict or an unknown outcome, read the DCS again without delay.
 			return fmt.Sprintf("%v: %v", a, err), errors.Is(err, dcs.ErrConflict) || errors.Is(err, dcs.ErrUnknown) ||
 				again

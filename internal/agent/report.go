@@ -146,7 +146,7 @@ func actionNames(as []policy.Action) []string {
 func (r *report) recordDecision(q policy.Input, d policy.Decision, failed string, began time.Duration, date time.Time,
 	ended *rest.Operation) {
 	took := r.host.Now() - began
-	r.counters.timed("loop_turns_total", "loop_seconds_total", "", took, nil)
+	r.counters.timed("loop_cycles_total", "loop_seconds_total", "", took, nil)
 	record := rest.DecisionRecord{
 		At: date, Reason: string(d.Reason), Detail: d.Detail, Actions: actionNames(d.Actions),
 		Outcome: failed, Duration: took, View: q.View, Operation: ended,

@@ -214,7 +214,7 @@ func (n *Node) beginStopStreaming(ctx context.Context) {
 		}
 		return n.inLoop(ctx, func() error {
 			n.revocation.markDisconnected(stamp)
-			n.counters["leader_alarms_total"]++
+			n.counters["leader_disconnects_total"]++
 			return nil
 		})
 	})

@@ -35,7 +35,7 @@ func (n *Node) rewind(ctx context.Context, src postgres.Source, fork, end wal.Po
 			tip, src.Name, note.Promotion.Timeline)
 	}
 	return n.inLoop(ctx, func() error {
-		n.counters["rewound_bytes"] += float64(loss.Bytes)
+		n.counters["rewound_bytes_total"] += float64(loss.Bytes)
 		if src.Remote {
 			n.peers.resetProbe()
 			return n.lineage.replacedFromRemote(note, was)

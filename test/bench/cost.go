@@ -180,7 +180,7 @@ func (n *node) usage(ctx context.Context) (u nodeUsage, err error) {
 	if v, ok := metrics["go_goroutines"]; ok {
 		u.goroutines = v
 	}
-	if v, ok := metrics["pgregent_loop_turns_total"]; ok {
+	if v, ok := metrics["pgregent_loop_cycles_total"]; ok {
 		u.cycles = v
 	}
 	return u, nil

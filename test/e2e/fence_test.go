@@ -86,9 +86,9 @@ func TestFenceIsTold(t *testing.T) {
 	defer res.Body.Close()
 	metrics, err := io.ReadAll(res.Body)
 	require.NoError(t, err)
-	for _, name := range []string{"pgregent_fence_bounded", "pgregent_fence_rung_deadline",
-		"pgregent_fence_rung_kernel_timer"} {
-		require.Regexp(t, name+`\{.*\} 1\n`, string(metrics))
+	require.Regexp(t, `pgregent_fence_bounded\{.*\} 1\n`, string(metrics))
+	for _, name := range []string{"deadline", "kernel-timer"} {
+		require.Regexp(t, `pgregent_fence_mechanism_active\{.*,mechanism="`+name+`"\} 1\n`, string(metrics))
 	}
 	list := run(t, "list", "-c", d.File, "--verbose")
 	require.Contains(t, list, "Guarantee")

@@ -28,7 +28,7 @@ func TestAlerts(t *testing.T) {
 		incident func(c *testCluster)
 		fire     map[string]int // number of members for which each alert fired
 	}{
-		{"ordinary work", nil, func(c *testCluster) { c.advance(20 * time.Minute) }, nil},
+		{"normal operation", nil, func(c *testCluster) { c.advance(20 * time.Minute) }, nil},
 		{"a switchover", nil, func(c *testCluster) {
 			c.advance(5 * time.Minute)
 			before := c.requireLeader()
@@ -37,36 +37,36 @@ func TestAlerts(t *testing.T) {
 			c.advance(5 * time.Minute)
 			require.NotSame(c.t, before, c.requireLeader())
 		}, nil},
-		{"the leader's machine is lost", nil, func(c *testCluster) {
+		{"the leader's host fails", nil, func(c *testCluster) {
 			c.advance(5 * time.Minute)
 			c.lose(c.requireLeader())
 			c.advance(5 * time.Minute)
 			c.requireLeader()
-		}, map[string]int{"PgregentMemberSilent": 1}},
-		{"two machines are lost", nil, func(c *testCluster) {
+		}, map[string]int{"PgregentMemberDown": 1}},
+		{"two hosts fail", nil, func(c *testCluster) {
 			c.advance(5 * time.Minute)
 			c.lose(c.requireLeader())
 			c.lose(c.replica())
 			c.advance(10 * time.Minute)
-		}, map[string]int{"PgregentMemberSilent": 2, "PgregentNobodyTakesWrites": 1}},
-		{"the store is silent", map[string]any{"failsafe_mode": false}, dcsOutage,
-			map[string]int{"PgregentNobodyTakesWrites": 1, "PgregentStoreSlow": 3}},
-		{"the store is silent, and failsafe mode carries the leader", nil, dcsOutage,
-			map[string]int{"PgregentStoreSlow": 3}},
-		{"the store takes no writes", nil, func(c *testCluster) {
+		}, map[string]int{"PgregentMemberDown": 2, "PgregentNoPrimary": 1}},
+		{"DCS outage", map[string]any{"failsafe_mode": false}, dcsOutage,
+			map[string]int{"PgregentNoPrimary": 1, "PgregentDCSSlow": 3}},
+		{"DCS outage in failsafe mode", nil, dcsOutage,
+			map[string]int{"PgregentDCSSlow": 3}},
+		{"DCS writes fail", nil, func(c *testCluster) {
 			c.advance(5 * time.Minute)
 			for _, n := range c.nodes {
 				n.store.Inject(memory.LoseRequest, 0, dcs.CallCommit)
 			}
 			c.advance(5 * time.Minute)
-		}, map[string]int{"PgregentRenewalsFail": 1}},
+		}, map[string]int{"PgregentLeaseRenewalsFailing": 1}},
 		{"a disk fills up", nil, func(c *testCluster) {
 			c.advance(5 * time.Minute)
 			c.replica().fake.Update(func(s *postgrestest.FakeState) {
 				s.Disks = []postgres.Disk{{Name: "data", Free: 20e6, Size: 100e9, Need: 32e6}}
 			})
 			c.advance(20 * time.Minute)
-		}, map[string]int{"PgregentDiskFillsUp": 1, "PgregentMemberWillNotLead": 1, "PgregentNeedsYou": 1}},
+		}, map[string]int{"PgregentDiskSpaceLow": 1, "PgregentMemberIneligible": 1, "PgregentProblemsReported": 1}},
 		{"no standby is left", map[string]any{"synchronous_mode": true}, func(c *testCluster) {
 			c.advance(5 * time.Minute)
 			for _, n := range c.nodes {
@@ -75,11 +75,11 @@ func TestAlerts(t *testing.T) {
 				}
 			}
 			c.advance(10 * time.Minute)
-		}, map[string]int{"PgregentCommitsOnOneMachine": 1, "PgregentReplicaLags": 2}},
-		{"a fence that is none", nil, func(c *testCluster) {
+		}, map[string]int{"PgregentNoSynchronousStandby": 1, "PgregentReplicationLagHigh": 2}},
+		{"fencing is not guaranteed", nil, func(c *testCluster) {
 			c.replica().guard.unbounded = true
 			c.advance(10 * time.Minute)
-		}, map[string]int{"PgregentFenceNotBounded": 1}},
+		}, map[string]int{"PgregentFencingNotGuaranteed": 1}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -108,7 +108,7 @@ func TestHandwrittenAlertRules(t *testing.T) {
 func promtool(t *testing.T, args ...string) {
 	program := os.Getenv("PGREGENT_PROMTOOL")
 	if program == "" {
-		postgrestest.Require(t, "promtool is missing: PGREGENT_PROMTOOL names no program; run make deps")
+		postgrestest.Require(t, "promtool is not installed: run make deps or set PGREGENT_PROMTOOL")
 	}
 	out, err := exec.CommandContext(t.Context(), program, args...).CombinedOutput()
 	require.NoError(t, err, "%s", out)

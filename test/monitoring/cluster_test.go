@@ -112,7 +112,7 @@ func (c *testCluster) requireLeader() *node {
 	for name, n := range c.nodes {
 		c.t.Logf("%s: %s: %s", name, n.Report().Reason, n.Report().Detail)
 	}
-	require.FailNow(c.t, "nobody leads")
+	require.FailNow(c.t, "the cluster has no leader")
 	return nil
 }
 

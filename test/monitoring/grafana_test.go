@@ -109,14 +109,14 @@ func TestAlertsUseExistingMetrics(t *testing.T) {
 		require.Empty(t, seen.missing(t, r.Expr, strings.ReplaceAll(legend, "$labels.", "")), r.Alert)
 	}
 	for query, lacks := range map[string]string{
-		"pgregent_gone > 1":                       "pgregent_gone",
-		`sum(pgregent_unfit{member="pg1"})`:       "pgregent_unfit has no label member",
-		"sum by (cluster) (pgregent_unfit)":       "no label cluster",
-		`pgregent_store_calls_total{call="reed"}`: `pgregent_store_calls_total has no call="reed"`,
+		"pgregent_gone > 1":                      "pgregent_gone",
+		`sum(pgregent_ineligible{member="pg1"})`: "pgregent_ineligible has no label member",
+		"sum by (cluster) (pgregent_ineligible)": "no label cluster",
+		`pgregent_dcs_calls_total{call="reed"}`:  `pgregent_dcs_calls_total has no call="reed"`,
 	} {
 		require.Equal(t, []string{lacks}, seen.missing(t, query, ""), query)
 	}
-	require.Equal(t, []string{"no label member"}, seen.missing(t, "pgregent_unfit", "{{member}}"))
+	require.Equal(t, []string{"no label member"}, seen.missing(t, "pgregent_ineligible", "{{member}}"))
 }
 
 // missing returns the metrics and labels that a query or its legend uses but no member exports.

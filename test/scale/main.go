@@ -136,7 +136,7 @@ func (r *result) watch(ctx context.Context, w *world, store *lab.Etcd) error {
 	if err != nil {
 		return err
 	}
-	epochs, turns, seconds := w.epochs(), w.counter("loop_turns_total"), w.counter("loop_seconds_total")
+	epochs, turns, seconds := w.epochs(), w.counter("loop_cycles_total"), w.counter("loop_seconds_total")
 	w.watched.begin()
 	began := time.Now()
 	w.await(ctx, r.during, func() bool { return false })
@@ -163,7 +163,7 @@ func (r *result) watch(ctx context.Context, w *world, store *lab.Etcd) error {
 		rate("etcd_network_client_grpc_sent_bytes_total")
 	r.storeCPU, r.ownCPU = (etcdAfter.CPU-etcdBefore.CPU).Seconds()/took, (ownAfter.CPU-ownBefore.CPU).Seconds()/took
 	r.storeRSS, r.ownRSS, r.goroutines = etcdAfter.RSS, ownAfter.RSS, runtime.NumGoroutine()
-	did := w.counter("loop_turns_total") - turns
+	did := w.counter("loop_cycles_total") - turns
 	r.cycles, r.cycleMean = did/took, (w.counter("loop_seconds_total")-seconds)/max(did, 1)*1e3
 	r.failovers, r.unhealthy = w.epochs()-epochs, r.clusters-w.healthy()
 	return ctx.Err()
