@@ -4,6 +4,7 @@
 // A member combines a distributed configuration store (DCS), a PostgreSQL controller and the HA loop:
 //
 //	ha                     Node: run a member, query its status, switch over, fail over, pause
+//	ha/api                 a node's status, administrative requests and their errors
 //	ha/cluster             the records that members share through the DCS, in Patroni's formats
 //	ha/events              event logs and incident reports
 //	ha/fence               the guard process, which stops a primary at its lease deadline

@@ -20,6 +20,9 @@ type Node struct {
 func New(c Config) (*Node, error) {
 	subscribers := newSubscribers()
 	config := c.agentConfig()
+	if c.Peers == nil {
+		config.Peers = rest.NewClient(rest.ClientOptions{})
+	}
 	config.OnEvent = subscribers.publish
 	a, err := agent.New(config)
 	if err != nil {

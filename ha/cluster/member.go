@@ -65,3 +65,19 @@ func WaitsForStandbys(synchronousCommit any) bool {
 	}
 	return true
 }
+
+// ListedRole returns the role that member lists show for the named member: leader, standby_leader, sync_standby,
+// quorum_standby or replica.
+func (c *Cluster) ListedRole(name string) string {
+	switch {
+	case name == c.Leader.Name && c.Config.StandbyCluster:
+		return RoleStandbyLeader
+	case name == c.Leader.Name:
+		return "leader"
+	case c.Config.SynchronousMode == "" || !c.Sync.IsVoter(name):
+		return RoleReplica
+	case c.Config.SynchronousMode == "quorum":
+		return "quorum_standby"
+	}
+	return "sync_standby"
+}

@@ -66,3 +66,10 @@ func outcomeOf(code int) string {
 	}
 	return "refused"
 }
+
+func truncate(s string) string {
+	if len(s) > 200 {
+		return s[:200] + "..."
+	}
+	return s
+}

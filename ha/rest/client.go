@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/events"
 )
 
@@ -62,10 +63,6 @@ func NewClient(o ClientOptions) *Client {
 // same host would carry the password along.
 func noRedirect(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 
-// ErrNoStatus is wrapped by the error of Client.Status if a server is reachable but returns no status: it rejects the
-// password or client certificate, its own certificate is not trusted, or it is not a member.
-var ErrNoStatus = errors.New("the member responded without a valid status")
-
 // Status fetches a member's status from its api_url, unmodified. Any HTTP status code is accepted if the body is a
 // valid status.
 func (c *Client) Status(ctx context.Context, apiURL string) (Status, error) {
@@ -103,7 +100,7 @@ const maxEventsBody = 8 << 20
 // Events fetches a member's events from since onward, oldest first. A zero since selects all events. If newest is
 // positive, only that many of the latest are returned. Patroni members have no event log.
 func (c *Client) Events(ctx context.Context, apiURL string, since time.Time, newest int) (events.Lines, error) {
-	u, err := endpointURL(apiURL, "/events")
+	u, err := api.EndpointURL(apiURL, "/events")
 	if err != nil {
 		return nil, err
 	}
@@ -145,7 +142,7 @@ func parseEventArray(text string) (events.Lines, error) {
 // Overview fetches a member's overview of the cluster. It also works during a DCS outage. Patroni members do not
 // support it.
 func (c *Client) Overview(ctx context.Context, apiURL string) (o Overview, err error) {
-	u, err := endpointURL(apiURL, "/overview")
+	u, err := api.EndpointURL(apiURL, "/overview")
 	if err != nil {
 		return o, err
 	}
@@ -187,4 +184,10 @@ func (c *Client) do(ctx context.Context, method, url string, body []byte,
 		return "the password was not sent because the member does not use TLS; set restapi.certfile on it", res.StatusCode, nil
 	}
 	return string(b), res.StatusCode, nil
+}
+
+// Poster sends POST requests. *Client implements it.
+type Poster interface {
+	// Post sends a JSON body and returns the response, regardless of its status code.
+	Post(ctx context.Context, url string, body []byte) (text string, code int, err error)
 }

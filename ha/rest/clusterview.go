@@ -61,22 +61,15 @@ func ViewCluster(c cluster.Cluster, scope string) ClusterView {
 func memberView(m cluster.Member, c cluster.Cluster) MemberView {
 	host, port := m.HostPort()
 	v := MemberView{
-		Name: m.Name, Role: cluster.RoleReplica, State: m.State, APIURL: m.APIURL, Host: host, Port: port,
+		Name: m.Name, Role: c.ListedRole(m.Name), State: m.State, APIURL: m.APIURL, Host: host, Port: port,
 		Timeline: m.Timeline, PendingRestart: m.PendingRestart, PendingRestartReason: m.PendingRestartReason,
 		ScheduledRestart: m.ScheduledRestart, Tags: m.Tags,
 	}
 	if m.Name == c.Leader.Name {
-		v.Role = "leader"
-		if c.Config.StandbyCluster {
-			v.Role = cluster.RoleStandbyLeader
-			if m.ReplicationState != "" {
-				v.State = m.ReplicationState
-			}
+		if c.Config.StandbyCluster && m.ReplicationState != "" {
+			v.State = m.ReplicationState
 		}
 		return v
-	}
-	if c.Config.SynchronousMode != "" && c.Sync.IsVoter(m.Name) {
-		v.Role = map[bool]string{true: "quorum_standby", false: "sync_standby"}[c.Config.SynchronousMode == "quorum"]
 	}
 	if m.ReplicationState != "" {
 		v.State = m.ReplicationState

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
@@ -23,7 +24,7 @@ func (a *API) getConfig(x *exchange) *textResponse {
 }
 
 // PatchConfig runs the code of PATCH /config on n without access control. It merges patch into the dynamic
-// configuration; a nil value removes a setting. The change is attributed to Author(ctx). The error is a *Refusal.
+// configuration; a nil value removes a setting. The change is attributed to api.Author(ctx). The error is a *Refusal.
 func PatchConfig(ctx context.Context, n Node, patch map[string]any) error {
 	body, err := json.Marshal(patch) // cluster.Patch expects the types of decoded JSON
 	if err == nil {
@@ -85,7 +86,7 @@ var errUnchanged = errors.New("configuration unchanged")
 // changeConfig updates the `config` key and responds with its new value. The argument failed is the status code for a
 // failed DCS write.
 func (a *API) changeConfig(x *exchange, failed int, change configChange) *textResponse {
-	config, err := updateConfig(WithAuthor(x.req.Context(), x.author()), a.node, change, x.authorizeChange)
+	config, err := updateConfig(api.WithAuthor(x.req.Context(), x.author()), a.node, change, x.authorizeChange)
 	var rejection *textResponse
 	switch {
 	case err == nil:

@@ -2,17 +2,17 @@ package rest
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"math"
 	"net/http"
-	"net/url"
 	"strconv"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/api"
+	"github.com/pgregent/pgregent/internal/failsaferpc"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -29,53 +29,13 @@ type Voter interface {
 	Accept(leader string) (wal.LSN, error)
 }
 
-// Errors of Voter.Accept that correspond to a Patroni response.
-var (
-	ErrFailsafeOff = errors.New("failsafe mode is off")
-	ErrPrimary     = errors.New("Running as a leader") // Patroni's message
-)
-
-// FailsafeRequest is the body of POST /pgregent/promise and POST /pgregent/vote, which pgregent members send to each other.
-type FailsafeRequest struct {
-	Version int    `json:"version"` // failsafeProtocolVersion
-	Scope   string `json:"scope"`
-	From    string `json:"from"`
-	// To is the intended recipient. It prevents counting the response of another member that has taken over the
-	// address.
-	To      string  `json:"to"`
-	Epoch   uint64  `json:"epoch"`
-	Counter uint64  `json:"counter"`
-	Nonce   string  `json:"nonce,omitempty"` // grant requests only
-	TTL     float64 `json:"ttl,omitempty"`   // grant requests only; in seconds
-}
-
-// failsafeResponse is the response to a grant or vote request.
-type failsafeResponse struct {
-	Version int         `json:"version"`
-	From    string      `json:"from"`
-	Yes     bool        `json:"yes"`
-	Why     string      `json:"why,omitempty"`
-	Left    float64     `json:"left,omitempty"` // seconds
-	Known   lease.Stamp `json:"known,omitzero"`
-	// LSN is the member's received position. A leader without DCS access uses it to advance slots.
-	LSN wal.LSN `json:"lsn,omitempty"`
-}
-
-// GrantResponse is a member's response to a failsafe grant request.
-type GrantResponse struct {
-	lease.VoterResponse
-	LSN wal.LSN // the member's received position; 0 if not reported
-}
-
-const (
-	failsafeProtocolVersion = 1
-	maxName                 = 512
-)
+// maxName limits the length of the names in a request.
+const maxName = 512
 
 // parseFailsafeRequest parses a request strictly: it must be a single object with a known version, only known fields,
 // and values in range.
-func parseFailsafeRequest(b []byte, promise bool) (FailsafeRequest, error) {
-	var q FailsafeRequest
+func parseFailsafeRequest(b []byte, promise bool) (failsaferpc.Request, error) {
+	var q failsaferpc.Request
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&q); err != nil {
@@ -85,9 +45,9 @@ func parseFailsafeRequest(b []byte, promise bool) (FailsafeRequest, error) {
 		return q, errors.New("unexpected data after the request body")
 	}
 	switch {
-	case q.Version != failsafeProtocolVersion:
+	case q.Version != failsaferpc.Version:
 		return q, fmt.Errorf("version: unsupported protocol version %d, expected %d; run compatible pgregent versions on all members",
-			q.Version, failsafeProtocolVersion)
+			q.Version, failsaferpc.Version)
 	case q.Scope == "" || q.From == "" || q.To == "" || len(q.Scope)+len(q.From)+len(q.To)+len(q.Nonce) > maxName:
 		return q, fmt.Errorf("scope, from, to: required, and limited to %d bytes in total", maxName)
 	case promise && q.Epoch == 0: // a candidate may know no record; voters then report theirs (rule R4d)
@@ -121,13 +81,13 @@ func (a *API) failsafeRequest(x *exchange) *textResponse {
 }
 
 // evaluateFailsafeRequest validates a request and passes it to the node.
-func evaluateFailsafeRequest(n Voter, r *Report, promise bool, body []byte) (failsafeResponse, *textResponse) {
+func evaluateFailsafeRequest(n Voter, r *Report, promise bool, body []byte) (failsaferpc.Response, *textResponse) {
 	q, err := parseFailsafeRequest(body, promise)
 	if err != nil {
-		return failsafeResponse{}, badRequest("%v", err)
+		return failsaferpc.Response{}, badRequest("%v", err)
 	}
 	if q.Scope != r.Scope || q.To != r.Name {
-		return failsafeResponse{}, &textResponse{http.StatusConflict,
+		return failsaferpc.Response{}, &textResponse{http.StatusConflict,
 			fmt.Sprintf("request reached member %q of cluster %q; correct restapi.connect_address of %q", r.Name, r.Scope, q.To)}
 	}
 	stamp := lease.Stamp{Epoch: q.Epoch, Counter: q.Counter}
@@ -138,7 +98,7 @@ func evaluateFailsafeRequest(n Voter, r *Report, promise bool, body []byte) (fai
 	} else {
 		v = n.Vote(lease.VoteRequest{Taker: q.From, Stamp: stamp})
 	}
-	return failsafeResponse{Version: failsafeProtocolVersion, From: r.Name, Yes: v.Yes, Why: v.Why, Left: v.Left.Seconds(),
+	return failsaferpc.Response{Version: failsaferpc.Version, From: r.Name, Yes: v.Yes, Why: v.Why, Left: v.Left.Seconds(),
 		Known: v.Known, LSN: r.Server.Position().LSN}, nil
 }
 
@@ -170,106 +130,12 @@ func (a *API) failsafe(x *exchange) *textResponse {
 	}
 	lsn, err := a.node.Accept(m["name"].(string))
 	switch {
-	case errors.Is(err, ErrFailsafeOff):
+	case errors.Is(err, api.ErrFailsafeOff):
 		return &textResponse{http.StatusBadGateway, err.Error()}
 	case err != nil:
 		return &textResponse{http.StatusInternalServerError, err.Error()}
 	case lsn != 0:
 		x.w.Header().Set("lsn", strconv.FormatUint(uint64(lsn), 10))
 	}
-	return &textResponse{http.StatusOK, accepted}
-}
-
-// accepted is the exact response body that Patroni expects.
-const accepted = "Accepted"
-
-// Poster sends POST requests. *Client implements it.
-type Poster interface {
-	// Post sends a JSON body and returns the response, regardless of its status code.
-	Post(ctx context.Context, url string, body []byte) (text string, code int, err error)
-}
-
-// ErrNoVoter indicates that a member does not support grant and vote requests because it does not run pgregent.
-var ErrNoVoter = errors.New("the member does not support failsafe grants and votes")
-
-// RequestGrant requests a failsafe grant from the member at apiURL. The fields Scope, From and To of q must be set.
-func RequestGrant(ctx context.Context, p Poster, apiURL string, q FailsafeRequest, r lease.GrantRequest) (GrantResponse, error) {
-	q.Epoch, q.Counter, q.Nonce, q.TTL = r.Stamp.Epoch, r.Stamp.Counter, r.Nonce, time.Duration(r.TTL).Seconds()
-	return sendFailsafeRequest(ctx, p, apiURL, "/pgregent/promise", q)
-}
-
-// RequestVote requests a vote from the member at apiURL. The fields Scope, From and To of q must be set.
-func RequestVote(ctx context.Context, p Poster, apiURL string, q FailsafeRequest, r lease.VoteRequest) (lease.VoterResponse, error) {
-	q.Epoch, q.Counter = r.Stamp.Epoch, r.Stamp.Counter
-	a, err := sendFailsafeRequest(ctx, p, apiURL, "/pgregent/vote", q)
-	return a.VoterResponse, err
-}
-
-func sendFailsafeRequest(ctx context.Context, p Poster, apiURL, path string, q FailsafeRequest) (GrantResponse, error) {
-	q.Version = failsafeProtocolVersion
-	b, err := json.Marshal(q)
-	if err != nil {
-		return GrantResponse{}, err
-	}
-	u, err := endpointURL(apiURL, path)
-	if err != nil {
-		return GrantResponse{}, err
-	}
-	text, code, err := p.Post(ctx, u, b)
-	switch {
-	case err != nil:
-		return GrantResponse{}, err
-	case code == http.StatusNotFound || code == http.StatusNotImplemented:
-		return GrantResponse{}, ErrNoVoter
-	case code != http.StatusOK:
-		return GrantResponse{}, fmt.Errorf("rest: %s: %d %s", u, code, truncate(text))
-	}
-	var r failsafeResponse
-	if err := json.Unmarshal([]byte(text), &r); err != nil || r.Version != failsafeProtocolVersion || r.From != q.To {
-		return GrantResponse{}, fmt.Errorf("rest: %s: the response is not from member %q: %s", u, q.To, truncate(text))
-	}
-	return GrantResponse{LSN: r.LSN, VoterResponse: lease.VoterResponse{Yes: r.Yes, Why: r.Why, Known: r.Known,
-		Left: time.Duration(r.Left * float64(time.Second))}}, nil
-}
-
-// RequestPatroniFailsafe sends POST /failsafe to a Patroni member. It returns an error unless the member accepts.
-func RequestPatroniFailsafe(ctx context.Context, p Poster, apiURL string, leader PatroniLeader) error {
-	b, err := json.Marshal(leader)
-	if err != nil {
-		return err
-	}
-	u, err := endpointURL(apiURL, "/failsafe")
-	if err != nil {
-		return err
-	}
-	text, code, err := p.Post(ctx, u, b)
-	if err == nil && (code != http.StatusOK || text != accepted) {
-		err = fmt.Errorf("rest: %s: %d %s", u, code, truncate(text))
-	}
-	return err
-}
-
-// PatroniLeader is the body of POST /failsafe.
-type PatroniLeader struct {
-	Name    string            `json:"name"`
-	ConnURL string            `json:"conn_url"`
-	APIURL  string            `json:"api_url"`
-	Slots   map[string]uint64 `json:"slots"`
-}
-
-// endpointURL returns apiURL with its path replaced.
-func endpointURL(apiURL, path string) (string, error) {
-	u, err := url.Parse(apiURL)
-	if err != nil || u.Host == "" {
-		return "", fmt.Errorf("rest: api_url %q is not a URL", apiURL)
-	}
-	u.Path, u.RawPath, u.RawQuery, u.Fragment = path, "", "", ""
-	return u.String(), nil
-}
-
-func truncate(s string) string {
-	if len(s) > 200 {
-		return s[:200] + "..."
-	}
-	return s
+	return &textResponse{http.StatusOK, failsaferpc.Accepted}
 }

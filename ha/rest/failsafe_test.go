@@ -10,6 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/ha/api"
+	"github.com/pgregent/pgregent/internal/failsaferpc"
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
@@ -25,56 +27,56 @@ func TestPromiseAndVote(t *testing.T) {
 	srv := httptest.NewServer(NewHandler(n, o))
 	defer srv.Close()
 	client := NewClient(ClientOptions{Username: "admin", Password: "secret"})
-	q := FailsafeRequest{Scope: "demo", From: "b", To: "a"}
+	q := failsaferpc.Request{Scope: "demo", From: "b", To: "a"}
 	promise := lease.GrantRequest{Holder: "b", Nonce: "n", Stamp: lease.Stamp{Epoch: 3, Counter: 7},
 		TTL: lease.Seconds(2500 * time.Millisecond)}
 
 	n.answer = lease.VoterResponse{Yes: true, Known: lease.Stamp{Epoch: 3, Counter: 7}}
-	p, err := RequestGrant(t.Context(), client, srv.URL+"/patroni", q, promise)
+	p, err := failsaferpc.RequestGrant(t.Context(), client, srv.URL+"/patroni", q, promise)
 	require.NoError(t, err)
-	require.Equal(t, GrantResponse{VoterResponse: n.answer, LSN: n.report.Server.Current}, p)
+	require.Equal(t, failsaferpc.GrantResponse{VoterResponse: n.answer, LSN: n.report.Server.Current}, p)
 	require.NotZero(t, p.LSN)
 	require.Equal(t, []lease.GrantRequest{promise}, n.promises)
 
 	n.answer = lease.VoterResponse{Why: "a grant to c is outstanding", Left: 2 * time.Second,
 		Known: lease.Stamp{Epoch: 9, Counter: 1}}
-	a, err := RequestVote(t.Context(), client, srv.URL+"/patroni", q, lease.VoteRequest{Taker: "b", Stamp: promise.Stamp})
+	a, err := failsaferpc.RequestVote(t.Context(), client, srv.URL+"/patroni", q, lease.VoteRequest{Taker: "b", Stamp: promise.Stamp})
 	require.NoError(t, err)
 	require.Equal(t, n.answer, a)
 	require.Equal(t, []lease.VoteRequest{{Taker: "b", Stamp: promise.Stamp}}, n.votes)
 
 	q.To = "c"
-	_, err = RequestVote(t.Context(), client, srv.URL+"/patroni", q, lease.VoteRequest{Stamp: promise.Stamp})
+	_, err = failsaferpc.RequestVote(t.Context(), client, srv.URL+"/patroni", q, lease.VoteRequest{Stamp: promise.Stamp})
 	require.ErrorContains(t, err, `409 request reached member "a" of cluster "demo"; correct restapi.connect_address of "c"`)
 	q.To = "a"
-	_, err = RequestVote(t.Context(), NewClient(ClientOptions{}), srv.URL+"/patroni", q,
+	_, err = failsaferpc.RequestVote(t.Context(), NewClient(ClientOptions{}), srv.URL+"/patroni", q,
 		lease.VoteRequest{Stamp: promise.Stamp})
 	require.ErrorContains(t, err, "401")
 	require.Len(t, n.votes, 1)
 
-	require.NoError(t, RequestPatroniFailsafe(t.Context(), client, srv.URL+"/patroni",
-		PatroniLeader{Name: "p", ConnURL: "postgres://p", APIURL: "http://p/patroni"}))
+	require.NoError(t, failsaferpc.RequestPatroniFailsafe(t.Context(), client, srv.URL+"/patroni",
+		failsaferpc.PatroniLeader{Name: "p", ConnURL: "postgres://p", APIURL: "http://p/patroni"}))
 	require.Equal(t, []string{"p"}, n.accepted)
-	_, err = RequestVote(t.Context(), client, "nonsense", q, lease.VoteRequest{})
+	_, err = failsaferpc.RequestVote(t.Context(), client, "nonsense", q, lease.VoteRequest{})
 	require.ErrorContains(t, err, "api_url")
 }
 
 // Responses from a member that does not run pgregent, or from the wrong member, are errors.
 func TestInvalidFailsafeResponses(t *testing.T) {
-	q := FailsafeRequest{Scope: "demo", From: "b", To: "a"}
+	q := failsaferpc.Request{Scope: "demo", From: "b", To: "a"}
 	for text, want := range map[string]string{
 		`{"version":1,"from":"c","yes":true}`: "the response is not from member",
 		`{"version":2,"from":"a","yes":true}`: "the response is not from member",
 		`yes`:                                 "the response is not from member",
 	} {
-		_, err := RequestVote(t.Context(), canned{text, 200}, "http://a/patroni", q, lease.VoteRequest{})
+		_, err := failsaferpc.RequestVote(t.Context(), canned{text, 200}, "http://a/patroni", q, lease.VoteRequest{})
 		require.ErrorContains(t, err, want)
 	}
-	_, err := RequestVote(t.Context(), canned{"", 501}, "http://a/patroni", q, lease.VoteRequest{})
-	require.ErrorIs(t, err, ErrNoVoter)
+	_, err := failsaferpc.RequestVote(t.Context(), canned{"", 501}, "http://a/patroni", q, lease.VoteRequest{})
+	require.ErrorIs(t, err, failsaferpc.ErrNoVoter)
 	for _, c := range []canned{{"Accepted\n", 200}, {"accepted", 200}, {"Accepted", 202},
 		{"Running as a leader", 500}} {
-		require.Error(t, RequestPatroniFailsafe(t.Context(), c, "http://a/patroni", PatroniLeader{}))
+		require.Error(t, failsaferpc.RequestPatroniFailsafe(t.Context(), c, "http://a/patroni", failsaferpc.PatroniLeader{}))
 	}
 }
 
@@ -95,11 +97,11 @@ func TestFailsafe(t *testing.T) {
 	require.Equal(t, 200, code)
 	require.Equal(t, "Accepted", text)
 	require.Equal(t, "4711", header.Get("lsn"))
-	n.refuse = ErrPrimary
+	n.refuse = api.ErrPrimary
 	code, text, _ = call(n, Options{}, "POST", "/failsafe", body)
 	require.Equal(t, 500, code)
 	require.Equal(t, "Running as a leader", text)
-	n.refuse = ErrFailsafeOff
+	n.refuse = api.ErrFailsafeOff
 	code, _, _ = call(n, Options{}, "POST", "/failsafe", body)
 	require.Equal(t, 502, code)
 	n.refuse = errors.New("this member is taking the lease")

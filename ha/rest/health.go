@@ -89,7 +89,7 @@ func checkRoles(r *Report, query url.Values, now time.Time) roleChecks {
 	want := query.Get("replication_state")
 	j.replica = !leads && isReplica && r.State == cluster.StateRunning &&
 		!(standby && r.Role == cluster.RoleStandbyLeader) &&
-		!r.Tags.NoLoadBalance() && !lagging(r, query.Get("lag")) && (want == "" || want == replicationState(s))
+		!r.Tags.NoLoadBalance() && !lagging(r, query.Get("lag")) && (want == "" || want == r.ReplicationState())
 	return j
 }
 

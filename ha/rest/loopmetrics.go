@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/policy"
 )
 
@@ -42,19 +43,13 @@ func counterMetrics() []Metric {
 		{policy.TaskStartReplica, "starts as replica"}, {policy.TaskStop, "replica shutdowns"},
 		{policy.TaskDisconnect, "attempts to stop streaming from an unreachable leader"},
 	} {
-		name := TaskCounter(task.kind)
+		name := api.TaskCounter(task.kind)
 		all = append(all,
 			counter(name+"_failed_total", "Number of failed "+task.what+"."),
 			counter(name+"_seconds_total", "Total time spent in "+task.what+"."),
 			counter(name+"_total", "Number of "+task.what+"."))
 	}
 	return all
-}
-
-// TaskCounter returns the prefix of a task's counters. Append _total, _seconds_total or _failed_total to get a key of
-// Report.Counters.
-func TaskCounter(kind policy.TaskKind) string {
-	return "task_" + strings.ReplaceAll(string(kind), " ", "_")
 }
 
 func counter(name, help string, labels ...string) Metric {

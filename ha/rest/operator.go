@@ -3,7 +3,6 @@ package rest
 import (
 	"context"
 	"encoding/json"
-	"time"
 )
 
 // Operator is the set of administrative actions on a node. All methods are safe for concurrent use. Long-running work
@@ -27,27 +26,7 @@ type Operator interface {
 	// ChangeConfig updates the `config` key by compare-and-swap and wakes the HA loop. The function change receives the
 	// stored value, or nil if there is none, and returns the new value; its error is returned unchanged. After a
 	// concurrent write, change is called again, unless once is true, in which case the error is dcs.ErrConflict. The
-	// change is attributed to Author(ctx).
+	// change is attributed to api.Author(ctx).
 	ChangeConfig(ctx context.Context, once bool,
 		change func(current json.RawMessage) (json.RawMessage, error)) (json.RawMessage, error)
 }
-
-// RestartRequest specifies when and under which conditions to restart PostgreSQL.
-type RestartRequest struct {
-	At      time.Time // zero means immediately
-	Role    string    // required role: primary, replica or standby_leader; empty for any
-	Below   int       // restart only if server_version_num is lower; 0 for any version
-	Pending bool      // restart only if a parameter change is pending
-	// Timeout limits the startup time. Zero means primary_start_timeout.
-	Timeout time.Duration
-}
-
-// ReinitializeRequest specifies how to reinitialize a replica.
-type ReinitializeRequest struct {
-	Force      bool // cancel the running task
-	FromLeader bool // take a base backup from the leader
-}
-
-// ReinitDropped begins the entry of PgregentStatus.Problems that reports a reinitialization which was accepted and then
-// could not be started.
-const ReinitDropped = "the requested reinitialization was not carried out: "

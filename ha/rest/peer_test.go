@@ -5,6 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/cluster"
 )
 
@@ -12,7 +13,7 @@ import (
 // members from waiting for a pgregent member, does not keep an operator from naming that member as the candidate.
 func TestPeerEligibility(t *testing.T) {
 	member := cluster.Member{Name: "b", Pgregent: "1"}
-	started := PollResult{Member: "b", Status: Status{Pgregent: &PgregentStatus{Reason: ReasonStarting}}}
+	started := PollResult{Member: "b", Status: Status{Pgregent: &PgregentStatus{Reason: api.ReasonStarting}}}
 	require.False(t, started.Peer(member).Reachable)
 	cannot := PollResult{Member: "b", Status: Status{WatchdogFailed: true,
 		Pgregent: &PgregentStatus{Reason: "not-eligible"}}}

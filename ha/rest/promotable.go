@@ -2,7 +2,6 @@ package rest
 
 import (
 	"slices"
-	"time"
 
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/policy"
@@ -33,53 +32,4 @@ func Promotable(c cluster.Cluster, f cluster.Failover, answers []PollResult) []p
 		v.Peers = append(v.Peers, p)
 	}
 	return policy.Promotable(v, policy.Config{Dynamic: c.Config.Dynamic})
-}
-
-// Peer converts a fresh status response to the policy's view of the member. The caller must set Age and Connected.
-func (a PollResult) Peer(m cluster.Member) policy.Peer {
-	p := policy.Peer{Name: a.Member, Polled: true, Tags: m.Tags, Patroni: m.Pgregent == "", VoterStateLost: m.NoVote}
-	if a.Err != nil {
-		p.Detail = a.Err.Error()
-		return p
-	}
-	s := a.Status
-	if s.Pgregent != nil && s.Pgregent.Reason == ReasonStarting {
-		p.Detail = "it has just started and has not inspected its data directory yet" // which does not mean that it has no data
-		return p
-	}
-	p.Reachable, p.InRecovery, p.Running = true, s.InRecovery, s.HasPosition
-	p.End.Timeline, p.End.LSN = s.Timeline, max(s.Received, s.Replayed)
-	if !s.InRecovery {
-		p.End.LSN = max(p.End.LSN, s.Location)
-	}
-	if s.Tags != nil {
-		p.Tags = s.Tags
-	}
-	g := s.Pgregent
-	p.Patroni = g == nil
-	if g == nil {
-		p.Replayed = s.Replayed
-		if p.Ineligible = s.WatchdogFailed; p.Ineligible {
-			p.Detail = "its watchdog failed"
-		}
-		return p
-	}
-	// A pgregent member also sets watchdog_failed, for the benefit of Patroni members, while it is only temporarily
-	// ineligible. Use its own field instead.
-	if g.Ineligible != "" {
-		p.Ineligible, p.Detail = true, g.Ineligible
-	}
-	p.Promotions, p.History, p.StoreAge = g.Promotions, g.WALHistory(), time.Hour
-	if g.StoreAge >= 0 {
-		p.StoreAge = time.Duration(g.StoreAge * float64(time.Second))
-	}
-	p.EndAge, p.ReplayingLocalWAL = time.Duration(g.EndAge*float64(time.Second)), g.Reading
-	p.LeaderUnreachable = g.MissesLeader
-	p.Replayed = g.Replayed
-	p.RolledBack = g.RolledBack
-	p.HoldsLease = g.LeaseLeft > 0
-	if g.End.LSN > p.End.LSN {
-		p.End = g.End
-	}
-	return p
 }

@@ -114,36 +114,6 @@ func ParseVersion(s string) (int, error) {
 	return n[0]*10000 + n[1]*100 + n[2], nil
 }
 
-// versionText is the inverse of ParseVersion.
-func versionText(v int) string {
-	if v >= 100000 {
-		return fmt.Sprintf("%d.%d", v/10000, v%10000)
-	}
-	return fmt.Sprintf("%d.%d.%d", v/10000, v/100%100, v%100)
-}
-
-// Published returns the request as it appears in the member key and in responses: its schedule and filters under
-// Patroni's field names.
-func (r RestartRequest) Published() map[string]any {
-	m := map[string]any{}
-	if !r.At.IsZero() {
-		m["schedule"] = cluster.ISOFormat(r.At)
-	}
-	if r.Role != "" {
-		m["role"] = r.Role
-	}
-	if r.Below != 0 {
-		m["postgres_version"] = versionText(r.Below)
-	}
-	if r.Timeout != 0 {
-		m["timeout"] = int64(r.Timeout / time.Second)
-	}
-	if r.Pending {
-		m["restart_pending"] = true
-	}
-	return m
-}
-
 func (a *API) deleteRestart(*exchange) *textResponse {
 	if !a.node.CancelRestart() {
 		return &textResponse{http.StatusNotFound, "no restarts are scheduled"}

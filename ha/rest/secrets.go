@@ -1,7 +1,6 @@
 package rest
 
 import (
-	"context"
 	"fmt"
 	"net/http"
 
@@ -46,20 +45,6 @@ func (x *exchange) checkPrivileges(old, next map[string]any, changes []differenc
 		}
 	}
 	return nil
-}
-
-type authorKey struct{}
-
-// WithAuthor returns a context that attributes a configuration change made with it to author. The members log the
-// author together with the change; see Operator.ChangeConfig.
-func WithAuthor(ctx context.Context, author string) context.Context {
-	return context.WithValue(ctx, authorKey{}, author)
-}
-
-// Author returns the author set by [WithAuthor], or the empty string.
-func Author(ctx context.Context) string {
-	author, _ := ctx.Value(authorKey{}).(string)
-	return author
 }
 
 // author describes the caller for the record of a configuration change.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/internal/lease"
 )
@@ -84,7 +85,7 @@ func redactNonce(record []byte) []byte {
 
 // DCSSnapshot fetches a member's last snapshot of the DCS.
 func (c *Client) DCSSnapshot(ctx context.Context, apiURL string) (s DCSSnapshot, err error) {
-	u, err := endpointURL(apiURL, "/store")
+	u, err := api.EndpointURL(apiURL, "/store")
 	if err != nil {
 		return s, err
 	}

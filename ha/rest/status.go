@@ -4,12 +4,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/ha/cluster"
-	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -72,43 +70,32 @@ func pythonTime(t time.Time) string { return strings.Replace(cluster.ISOFormat(t
 // status builds the status body from a report.
 func status(r *Report, now time.Time) statusJSON {
 	s := r.Server
+	p := r.PeerStatus(now)
 	b := statusJSON{
-		State: r.State, Role: r.Role, DCSLastSeen: unixOr0(r.ClusterAt), Tags: r.Tags.Published(), SystemID: r.SystemID,
+		State: p.State, Role: p.Role, DCSLastSeen: unixOr0(r.ClusterAt), Tags: p.Tags, SystemID: p.SystemID,
 		Pause: r.Paused, Unlocked: r.Unlocked || !r.ClusterFresh, FailsafeActive: r.FailsafeActive,
 		PendingRestart: len(r.PendingRestart) > 0, PendingReason: r.PendingRestart,
-		// Patroni members must neither elect nor wait for an ineligible member. This flag is how Patroni expresses
-		// "alive, but cannot become the leader".
-		WatchdogFailed: r.Ineligible != "" || r.Reason == string(policy.ReasonNotEligible),
-		Patroni:        patroniJSON{cluster.ProtocolVersion, r.Scope, r.Name},
-		Pgregent:       pgregentStatus(r, now),
+		ServerVersion: p.ServerVersion, Timeline: p.Timeline, ReplState: p.ReplicationState,
+		WatchdogFailed: p.WatchdogFailed,
+		Patroni:        patroniJSON{p.Version, p.Scope, p.Name},
+		Pgregent:       p.Pgregent,
 	}
 	if r.ScheduledRestart != nil {
 		b.Scheduled = r.ScheduledRestart.Published()
 	}
 	if !s.Responding {
-		if r.State == cluster.StateRunning && !s.RunsAsPrimary() {
-			b.State = cluster.StateUnknown
-		}
 		return b
 	}
 	b.PostmasterStart = pythonTime(s.PostmasterStart)
-	b.ServerVersion, b.Timeline = s.Version, s.Timeline
 	switch s.Role {
 	case postgres.RolePrimary:
-		b.Role = cluster.RolePrimary
-		b.XLog = primaryXLog{uint64(s.Current)}
+		b.XLog = primaryXLog{uint64(p.Location)}
 	case postgres.RoleReplica:
-		b.Role = cluster.RoleReplica
-		if r.Cluster.Config.StandbyCluster && r.Role != "" {
-			b.Role = r.Role
-		}
-		x := replicaXLog{Received: uint64(max(s.Received, s.Written, s.Replayed)), Replayed: uint64(s.Replayed),
-			Paused: s.ReplayPaused}
+		x := replicaXLog{Received: uint64(p.Received), Replayed: uint64(p.Replayed), Paused: s.ReplayPaused}
 		if !s.ReplayedAt.IsZero() {
 			x.Timestamp = new(pythonTime(s.ReplayedAt))
 		}
 		b.XLog = x
-		b.ReplState = replicationState(s)
 		b.SyncStandby, b.QuorumStandby = syncRole(r)
 	}
 	for _, w := range s.Walsenders {
@@ -120,16 +107,6 @@ func status(r *Report, now time.Time) statusJSON {
 		b.Replication = append(b.Replication, row)
 	}
 	return b
-}
-
-func replicationState(s postgres.Status) string {
-	switch {
-	case s.Streaming:
-		return cluster.ReplicationStreaming
-	case s.RestoreCommand:
-		return cluster.ReplicationFromArchive
-	}
-	return ""
 }
 
 // syncRole reports whether the `sync` key lists this node as a synchronous or a quorum standby.
@@ -149,50 +126,6 @@ func unixOr0(t time.Time) int64 {
 	return t.Unix()
 }
 
-func pgregentStatus(r *Report, now time.Time) *PgregentStatus {
-	p := r.PgregentStatus
-	p.StoreAge, p.Writable = -1, r.Writable && now.Before(r.LeaderUntil)
-	if !r.ClusterAt.IsZero() {
-		p.StoreAge = now.Sub(r.ClusterAt).Seconds()
-	}
-	p.DCSReadError = r.StoreError
-	if !r.WritesFailingSince.IsZero() {
-		p.DCSFailingFor = now.Sub(r.WritesFailingSince).Seconds()
-	}
-	if !r.WroteAt.IsZero() {
-		p.DCSWriteAge = max(now.Sub(r.WroteAt), time.Millisecond).Seconds()
-	}
-	if r.IsLeader && !r.Paused {
-		p.LeaseLeft = max(r.LeaderUntil.Sub(now), 0).Seconds()
-	}
-	if !r.ObservedAt.IsZero() {
-		p.EndAge = now.Sub(r.ObservedAt).Seconds()
-	}
-	h := r.Server.History
-	if h.Tip == 0 {
-		h = r.Server.Control.TimelineHistory
-	}
-	p.HistoryTip = h.Tip
-	for _, sw := range h.Switches {
-		p.History = append(p.History, [2]string{strconv.FormatUint(uint64(sw.Timeline), 10), sw.LSN.String()})
-	}
-	return &p
-}
-
-// WALHistory returns the member's timeline history. It is empty if the history is missing or malformed.
-func (p *PgregentStatus) WALHistory() wal.History {
-	h := wal.History{Tip: p.HistoryTip}
-	for _, e := range p.History {
-		tl, err := strconv.ParseUint(e[0], 10, 32)
-		lsn, err2 := wal.ParseLSN(e[1])
-		if err != nil || err2 != nil {
-			return wal.History{}
-		}
-		h.Switches = append(h.Switches, wal.Switch{Timeline: wal.Timeline(tl), LSN: lsn})
-	}
-	return h
-}
-
 // parseStatus parses a member's status. Fields that are missing or have the wrong type are left zero.
 func parseStatus(body []byte) (Status, error) {
 	var b struct {
@@ -208,9 +141,6 @@ func parseStatus(body []byte) (Status, error) {
 	}
 	return b.peerStatus(), nil
 }
-
-// PeerStatus returns the status that another member would receive, without using HTTP.
-func (r *Report) PeerStatus(now time.Time) Status { return status(r, now).peerStatus() }
 
 // peerStatus extracts the fields that other members need.
 func (b statusJSON) peerStatus() Status {
@@ -228,12 +158,7 @@ func (b statusJSON) peerStatus() Status {
 			s.Streams = append(s.Streams, r.Name)
 		}
 	}
-	switch x := b.XLog.(type) {
-	case primaryXLog:
-		s.Location = wal.LSN(x.Location)
-	case replicaXLog:
-		s.Received, s.Replayed = wal.LSN(x.Received), wal.LSN(x.Replayed)
-	case map[string]any:
+	if x, ok := b.XLog.(map[string]any); ok {
 		s.Location, s.Received, s.Replayed = lsn(x["location"]), lsn(x["received_location"]),
 			lsn(x["replayed_location"])
 	}

@@ -5,7 +5,6 @@ import (
 	_ "embed"
 	"encoding/base64"
 	"net/http"
-	"net/url"
 	"strings"
 	"sync"
 )
@@ -43,15 +42,4 @@ func (a *API) ui(x *exchange) *textResponse {
 	h.Set("Cache-Control", "no-cache")
 	h.Set("Vary", "Accept")
 	return x.write(http.StatusOK, "text/html; charset=utf-8", page)
-}
-
-// UIURL returns the URL of the web UI for a member's api_url, or "" if apiURL is not an HTTP URL.
-func UIURL(apiURL string) string {
-	u, err := url.Parse(apiURL)
-	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
-		return ""
-	}
-	at := u.ResolveReference(&url.URL{Path: "ui"})
-	at.User = nil
-	return at.String()
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/events"
 )
 
@@ -258,10 +259,10 @@ func TestLiveEnds(t *testing.T) {
 }
 
 func TestPageOf(t *testing.T) {
-	for api, want := range map[string]string{"http://10.0.0.5:8008/patroni": "http://10.0.0.5:8008/ui",
+	for apiURL, want := range map[string]string{"http://10.0.0.5:8008/patroni": "http://10.0.0.5:8008/ui",
 		"https://u:p@[::1]:8008/patroni?a#b": "https://[::1]:8008/ui",
 		"https://proxy/pg1/patroni":          "https://proxy/pg1/ui",
 		"javascript:alert(1)":                "", "": "", "://": ""} {
-		require.Equal(t, want, UIURL(api), api)
+		require.Equal(t, want, api.UIURL(apiURL), apiURL)
 	}
 }

@@ -29,10 +29,11 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/fence"
-	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/failsaferpc"
 	"github.com/pgregent/pgregent/internal/logqueue"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -71,7 +72,7 @@ type Config struct {
 	// Guard replaces the guard in tests. If nil, the guard in StateDir is used.
 	Guard Guard
 
-	// Peers is the client for the other members' REST API. If nil, a client without credentials is used.
+	// Peers is the client for the other members' REST API. If nil, no other member can be reached.
 	Peers Peers
 
 	// Callbacks keep external systems, such as a DNS record or a virtual IP, in line with this member's role.
@@ -172,9 +173,20 @@ type Guard interface {
 // method of rest.Client, Node.Overview includes the other members' events.
 type Peers interface {
 	// Post sends a failsafe grant or vote request to a member (lease rules R12, R13).
-	rest.Poster
+	failsaferpc.Poster
 	// Status fetches the status of the member at apiURL. It returns when ctx is done at the latest.
-	Status(ctx context.Context, apiURL string) (rest.Status, error)
+	Status(ctx context.Context, apiURL string) (api.Status, error)
+}
+
+// noPeers is the client of a node that contacts no other member.
+type noPeers struct{}
+
+func (noPeers) Status(context.Context, string) (api.Status, error) {
+	return api.Status{}, errors.ErrUnsupported
+}
+
+func (noPeers) Post(context.Context, string, []byte) (string, int, error) {
+	return "", 0, errors.ErrUnsupported
 }
 
 // New validates c and returns a Node. Nothing is contacted until Run. The error lists every missing or contradictory
@@ -188,7 +200,7 @@ func New(c Config) (*Node, error) {
 		c.Clock = dcs.Boottime()
 	}
 	if c.Peers == nil {
-		c.Peers = rest.NewClient(rest.ClientOptions{})
+		c.Peers = noPeers{}
 	}
 	c.Callbacks, c.GuardProgram, c.Fence = slices.Clone(c.Callbacks), slices.Clone(c.GuardProgram), deepCopy(c.Fence)
 	c.Tags, c.Local = deepCopy(c.Tags), deepCopy(c.Local)

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
@@ -102,7 +102,7 @@ func (l *leaseHolder) reportWrites() {
 }
 
 // describeWrites fills in the fields of r that describe writes to the DCS.
-func (l *leaseHolder) describeWrites(r *rest.Report) {
+func (l *leaseHolder) describeWrites(r *api.Report) {
 	if f := l.writes.failure(); f.cause != "" {
 		r.DCSWriteError = f.cause
 		r.WritesFailingSince = l.dateOf(f.since)

@@ -6,11 +6,11 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/ha/policy"
-	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -146,8 +146,8 @@ type peersAdapter struct {
 	host  sched.Host
 }
 
-func (p peersAdapter) Status(ctx context.Context, apiURL string) (rest.Status, error) {
-	return sched.CallUserCode(ctx, p.host, peersGrace, func() (rest.Status, error) { return p.peers.Status(ctx, apiURL) })
+func (p peersAdapter) Status(ctx context.Context, apiURL string) (api.Status, error) {
+	return sched.CallUserCode(ctx, p.host, peersGrace, func() (api.Status, error) { return p.peers.Status(ctx, apiURL) })
 }
 
 // Events fetches a member's events if the client supports that. Only overviews wait for it.

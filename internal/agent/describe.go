@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/cluster"
-	"github.com/pgregent/pgregent/ha/rest"
 )
 
 // This file formats the descriptions of a cluster for operators. Each one follows a label such as "Commits:".
@@ -105,8 +105,8 @@ func describeArchive(c cluster.Cluster) string {
 }
 
 // describeFailsafe describes the failsafe quorum according to the leader or, failing that, any member that responded.
-func describeFailsafe(leader string, answers []rest.PollResult) string {
-	var f *rest.FailsafeStatus
+func describeFailsafe(leader string, answers []api.PollResult) string {
+	var f *api.FailsafeStatus
 	for _, a := range answers {
 		if p := a.Status.Pgregent; p != nil && p.Failsafe != nil && (f == nil || a.Member == leader) {
 			f = p.Failsafe
@@ -133,7 +133,7 @@ func plural[T int | int64](n T, thing string) string {
 }
 
 // describeFence describes what a member's fencing guarantees.
-func describeFence(a rest.PollResult, paused bool) string {
+func describeFence(a api.PollResult, paused bool) string {
 	p := a.Status.Pgregent
 	switch {
 	case paused && a.Err == nil:

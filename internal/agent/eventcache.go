@@ -10,9 +10,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/sched"
 )
 
@@ -99,7 +99,7 @@ func (a incidentReport) leaderSince(leader string) (since time.Time, why string)
 
 // fetchEvents fetches the members' events concurrently, each within peerTimeout. It sets Events to a non-nil value in
 // the answers of those that responded.
-func (n *Node) fetchEvents(ctx context.Context, members []cluster.Member, answers []rest.PollResult) {
+func (n *Node) fetchEvents(ctx context.Context, members []cluster.Member, answers []api.PollResult) {
 	left := 0
 	for i := range answers {
 		a := &answers[i]

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/policy"
-	"github.com/pgregent/pgregent/ha/rest"
 )
 
 // eventLog is the node's persistent log of its own state changes and of leader changes, from which package events
@@ -71,7 +71,7 @@ func (d *eventLog) startEvents(date time.Time) (all []events.Event) {
 }
 
 // recordCycle records the events of an HA cycle. promised is when this node last gave a failsafe grant.
-func (d *eventLog) recordCycle(ctx context.Context, v policy.View, made policy.Decision, ended *rest.Operation,
+func (d *eventLog) recordCycle(ctx context.Context, v policy.View, made policy.Decision, ended *api.Operation,
 	promised time.Duration) {
 	now := d.host.Now()
 	date := d.host.Date().Add(v.Now - now)

@@ -5,10 +5,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/policy"
-	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
@@ -51,7 +51,7 @@ type cycleInput struct {
 	policy.View
 	policy.Config
 	decision   policy.Decision
-	ended      *rest.Operation
+	ended      *api.Operation
 	date       time.Time // at View.Now
 	changes    []writeTransition
 	record     lease.Record  // as last read; zero if there is none
@@ -132,7 +132,7 @@ func rounded(s lease.Seconds) lease.Seconds {
 	return lease.Seconds(time.Duration(s).Round(time.Millisecond))
 }
 
-func phasesOf(op *rest.Operation) []events.Phase {
+func phasesOf(op *api.Operation) []events.Phase {
 	phases := slices.Clone(op.Phases[:min(len(op.Phases), 2*maxDecisions)])
 	for i := range phases {
 		phases[i].Took = rounded(phases[i].Took)

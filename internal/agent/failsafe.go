@@ -12,7 +12,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/policy"
-	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/failsaferpc"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -43,8 +43,6 @@ type failsafe struct {
 	about   dcs.Version // the version that was voted on
 	refused []policy.Refusal
 }
-
-var _ rest.Voter = (*Node)(nil)
 
 // Promise handles a leader's request for a failsafe grant (rule R12). It is safe for concurrent use and does not wait
 // for the loop.
@@ -199,8 +197,8 @@ func (f *failsafe) toAsk(names []string) []askedMember {
 	return out
 }
 
-func (f *failsafe) question(to string) rest.FailsafeRequest {
-	return rest.FailsafeRequest{Scope: f.cfg.Scope, From: f.cfg.Name, To: to}
+func (f *failsafe) question(to string) failsaferpc.Request {
+	return failsaferpc.Request{Scope: f.cfg.Scope, From: f.cfg.Name, To: to}
 }
 
 // requestGrants requests grants from all members of the failsafe list concurrently (R12). The deadline is extended as
@@ -216,7 +214,7 @@ func (f *failsafe) requestGrants(ctx context.Context) {
 	}
 	f.round, f.asked, f.asking = r, sent, true
 	members := f.toAsk(r.Members)
-	leader := rest.PatroniLeader{Name: f.cfg.Name, ConnURL: f.cfg.ConnURL, APIURL: f.cfg.APIURL,
+	leader := failsaferpc.PatroniLeader{Name: f.cfg.Name, ConnURL: f.cfg.ConnURL, APIURL: f.cfg.APIURL,
 		Slots: map[string]uint64{}}
 	for name, at := range f.slots.status().Slots {
 		leader.Slots[name] = uint64(at)
@@ -250,20 +248,20 @@ func (f *failsafe) requestGrants(ctx context.Context) {
 }
 
 // requestGrant requests a grant from one member, using pgregent's or Patroni's protocol.
-func (f *failsafe) requestGrant(ctx context.Context, m askedMember, leader rest.PatroniLeader,
+func (f *failsafe) requestGrant(ctx context.Context, m askedMember, leader failsaferpc.PatroniLeader,
 	q lease.GrantRequest) (promised, accepted bool, reached wal.LSN) {
 	var err error
 	if !m.patroni {
-		var a rest.GrantResponse
-		a, err = rest.RequestGrant(ctx, f.peers, m.url, f.question(m.name), q)
+		var a failsaferpc.GrantResponse
+		a, err = failsaferpc.RequestGrant(ctx, f.peers, m.url, f.question(m.name), q)
 		if err == nil && !a.Yes {
 			err = errors.New(a.Why)
 		} else if err == nil {
 			return true, false, a.LSN
 		}
 	}
-	if m.patroni || errors.Is(err, rest.ErrNoVoter) && !m.pgregent {
-		err = rest.RequestPatroniFailsafe(ctx, f.peers, m.url, leader)
+	if m.patroni || errors.Is(err, failsaferpc.ErrNoVoter) && !m.pgregent {
+		err = failsaferpc.RequestPatroniFailsafe(ctx, f.peers, m.url, leader)
 		if err == nil {
 			return false, true, 0
 		}
@@ -348,7 +346,7 @@ func (f *failsafe) requestVote(ctx context.Context, m askedMember, q lease.VoteR
 	}
 	call, cancel := f.host.Within(ctx, peerTimeout)
 	defer cancel()
-	a, err := rest.RequestVote(call, f.peers, m.url, f.question(m.name), q)
+	a, err := failsaferpc.RequestVote(call, f.peers, m.url, f.question(m.name), q)
 	if err != nil {
 		return lease.VoterResponse{Why: "it does not answer: " + err.Error()}
 	}

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/policy"
-	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
@@ -20,7 +20,7 @@ type simulation struct {
 	later     cluster.Cluster // the DCS content afterwards
 	snap      dcs.Snapshot    // later as a snapshot
 	rules     policy.Config
-	polled    []rest.PollResult
+	polled    []api.PollResult
 	lost      []string
 	request   cluster.Failover
 	remaining []*simMember
@@ -34,7 +34,7 @@ type simulation struct {
 
 // simMember is a remaining member, with its own view of the lease.
 type simMember struct {
-	rest.PollResult
+	api.PollResult
 	peer     policy.Peer // as the other members see it
 	lease    *lease.Lease
 	session  string
@@ -44,7 +44,7 @@ type simMember struct {
 	dcsFailure string // why it can neither renew nor acquire the lease; empty: it can
 }
 
-func newSimulation(snap dcs.Snapshot, answers []rest.PollResult, lost []string) *simulation {
+func newSimulation(snap dcs.Snapshot, answers []api.PollResult, lost []string) *simulation {
 	w := &simulation{now: Decode(snap), polled: answers, lost: lost}
 	w.rules.Dynamic = w.now.Config.Dynamic
 	_, member := w.now.Member(LostStore)
@@ -70,7 +70,7 @@ func newSimulation(snap dcs.Snapshot, answers []rest.PollResult, lost []string) 
 }
 
 // newMember returns a member's state at the moment of the failure, which is time 0. The leader's epoch is open.
-func (w *simulation) newMember(a rest.PollResult, m cluster.Member, snap dcs.Snapshot) *simMember {
+func (w *simulation) newMember(a api.PollResult, m cluster.Member, snap dcs.Snapshot) *simMember {
 	s := &simMember{PollResult: a, peer: a.Peer(m)}
 	s.peer.EndAge, s.peer.StoreAge = 0, 0
 	it, _ := snap.Item(lease.KeyLease)
@@ -266,7 +266,7 @@ func (w *simulation) why(next *simMember) string {
 }
 
 // remedies returns the operator actions that would give the cluster a leader. Each one is verified by a simulation.
-func (w *simulation) remedies(snap dcs.Snapshot, answers []rest.PollResult) (all []string) {
+func (w *simulation) remedies(snap dcs.Snapshot, answers []api.PollResult) (all []string) {
 	try := func(text string, lost []string, change func(*simulation)) {
 		other := newSimulationWithDCS(snap, answers, lost)
 		change(other)

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
-	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/ha/api"
 )
 
 // dcsRepaired is the remedy for members that cannot use the DCS.
@@ -16,7 +16,7 @@ const dcsRepaired = "the DCS accepts the members' requests again"
 //
 // An idle replica does not write, so it does not notice that the DCS refuses writes. It is assumed to be affected if
 // the leader's writes fail (without a leader: anybody's), unless one of its own has succeeded since.
-func dcsFailure(member rest.PollResult, all []rest.PollResult, leader string) string {
+func dcsFailure(member api.PollResult, all []api.PollResult, leader string) string {
 	own := member.Status.Pgregent
 	switch {
 	case own == nil:
@@ -39,7 +39,7 @@ func dcsFailure(member rest.PollResult, all []rest.PollResult, leader string) st
 	return ""
 }
 
-func writesRefused(a rest.PollResult) string {
+func writesRefused(a api.PollResult) string {
 	return fmt.Sprintf("the DCS does not accept writes from %s (%s)", a.Member, a.Status.Pgregent.DCSWriteError)
 }
 
@@ -65,7 +65,7 @@ func (w *simulation) noteDCSFailures() {
 
 // newSimulationWithDCS is like newSimulation, but also treats a leader as lost if only it is cut off from the DCS and
 // failsafe mode does not keep it running: it stops when its lease expires.
-func newSimulationWithDCS(snap dcs.Snapshot, answers []rest.PollResult, lost []string) *simulation {
+func newSimulationWithDCS(snap dcs.Snapshot, answers []api.PollResult, lost []string) *simulation {
 	w := newSimulation(snap, answers, lost)
 	i := slices.IndexFunc(w.remaining, func(s *simMember) bool { return s.Member == w.now.Leader.Name })
 	if i < 0 || w.dcsDown || w.remaining[i].dcsFailure == "" || w.rules.Dynamic.Pause {
@@ -82,7 +82,7 @@ func newSimulationWithDCS(snap dcs.Snapshot, answers []rest.PollResult, lost []s
 }
 
 // withoutDCSFailures returns the answers that the members would give if they could use the DCS.
-func withoutDCSFailures(answers []rest.PollResult) []rest.PollResult {
+func withoutDCSFailures(answers []api.PollResult) []api.PollResult {
 	answers = slices.Clone(answers)
 	for i, a := range answers {
 		if a.Status.Pgregent != nil {

@@ -5,19 +5,19 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/policy"
-	"github.com/pgregent/pgregent/ha/rest"
 )
 
 // status returns the member's failsafe state for GET /patroni, or nil if failsafe mode is not in effect.
-func (f *failsafe) status(v policy.Failsafe) *rest.FailsafeStatus {
+func (f *failsafe) status(v policy.Failsafe) *api.FailsafeStatus {
 	record, _, _, _ := f.lease.Record()
 	ballot, _ := f.lease.Ballot(f.lease.fresh())
 	if len(record.Members) == 0 && len(ballot.Members) == 0 {
 		return nil
 	}
 	list := record.List()
-	status := &rest.FailsafeStatus{
+	status := &api.FailsafeStatus{
 		List: list.Members, All: list.Unanimous, Promises: list.GrantQuorum(), Votes: list.VoteQuorum(),
 		PromisedTo: v.GrantedTo, PromisedFor: v.GrantRemaining.Seconds(), PromisedToPatroni: v.GrantedToPatroni,
 		NoVote: v.VoterStateLost, Ballot: ballot.Members, BallotVotes: ballot.Need,
@@ -77,11 +77,11 @@ func (s *simMember) grantLeft(at time.Duration) time.Duration {
 }
 
 // failsafe returns the failsafe state that the member reported, or the zero value.
-func (s *simMember) failsafe() rest.FailsafeStatus {
+func (s *simMember) failsafe() api.FailsafeStatus {
 	if own := s.Status.Pgregent; own != nil && own.Failsafe != nil {
 		return *own.Failsafe
 	}
-	return rest.FailsafeStatus{}
+	return api.FailsafeStatus{}
 }
 
 // grantsToHolder reports whether a pgregent member would give the current lease holder a grant.

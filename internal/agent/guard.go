@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/ha/policy"
-	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -208,7 +208,7 @@ func mechanismNames(st fence.State) []string {
 	return names
 }
 
-func (g *guard) fenceReport() rest.Fence {
-	return rest.Fence{Mechanisms: mechanismNames(g.State), Bounded: g.Bounded && g.Err == nil, Guarantee: g.Guarantee,
+func (g *guard) fenceReport() api.Fence {
+	return api.Fence{Mechanisms: mechanismNames(g.State), Bounded: g.Bounded && g.Err == nil, Guarantee: g.Guarantee,
 		Problem: g.Problem, Required: g.cfg.FenceRequired}
 }

@@ -9,10 +9,10 @@ import (
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/ha/policy"
-	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/logqueue"
 	"github.com/pgregent/pgregent/internal/sched"
 )
@@ -116,9 +116,9 @@ func NewOn(c Config, deps Deps) *Node {
 		n.store.decode = new(Decoder).Decode
 	}
 	n.assemble()
-	n.report.Store(&rest.Report{
-		PgregentStatus: rest.PgregentStatus{Instance: n.deps.Instance, Version: c.Version,
-			Reason: rest.ReasonStarting},
+	n.report.Store(&api.Report{
+		PgregentStatus: api.PgregentStatus{Instance: n.deps.Instance, Version: c.Version,
+			Reason: api.ReasonStarting},
 		Name: c.Name, Scope: c.Scope, Tags: c.Tags, State: cluster.StateStopped, Role: cluster.RoleUninitialized,
 		LoopAt: n.host.Date()})
 	return n
@@ -213,7 +213,7 @@ func (n *Node) open(ctx, runCtx context.Context) error {
 
 // releaseName clears the published instance, so that a name check by another node finds the name free.
 func (n *Node) releaseName() {
-	n.report.change(func(r *rest.Report) { r.Instance = "" })
+	n.report.change(func(r *api.Report) { r.Instance = "" })
 	n.runEnded = true
 }
 

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/policy"
-	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -53,19 +53,19 @@ func (n *Node) WriteFailover(ctx context.Context, f cluster.Failover, version *u
 }
 
 // Restart restarts PostgreSQL and waits until it is running again or ctx is done. A refused or failed restart returns a
-// *rest.Refusal with Patroni's message. Canceling ctx does not cancel the restart. A primary keeps its epoch, lease and
+// *api.Refusal with Patroni's message. Canceling ctx does not cancel the restart. A primary keeps its epoch, lease and
 // timeline; see policy.Restart.
-func (n *Node) Restart(ctx context.Context, r rest.RestartRequest) (err error) {
+func (n *Node) Restart(ctx context.Context, r api.RestartRequest) (err error) {
 	n.host.Do(func() { err = n.requests.awaitRestart(ctx, r) })
 	return err
 }
 
 // ScheduleRestart schedules a restart for r.At and publishes it in the member key as scheduled_restart. Only one
 // restart can be scheduled. As in Patroni, it is lost when the agent exits.
-func (n *Node) ScheduleRestart(r rest.RestartRequest) error {
+func (n *Node) ScheduleRestart(r api.RestartRequest) error {
 	return n.request(func() error {
 		if n.requests.Scheduled != nil {
-			return &rest.Refusal{Text: textScheduled, Conflict: true}
+			return &api.Refusal{Text: textScheduled, Conflict: true}
 		}
 		n.requests.schedule(&r)
 		n.log.Info("a restart is scheduled", "at", r.At)
@@ -81,15 +81,15 @@ func (n *Node) CancelRestart() (had bool) {
 
 // Reinitialize clones this replica again from another member, once the leader is reachable, and preserves the old data
 // directory. It returns as soon as the request is accepted. It first checks that cloning is possible, and otherwise
-// returns a *rest.Refusal without stopping the replica.
-func (n *Node) Reinitialize(r rest.ReinitializeRequest) error {
+// returns a *api.Refusal without stopping the replica.
+func (n *Node) Reinitialize(r api.ReinitializeRequest) error {
 	var from postgres.Source
 	err := n.request(func() (err error) {
 		if err := n.checkReinitialize(r); err != nil {
 			return err
 		}
 		if from, err = n.sourceOf(n.store.Leader.Name, r.FromLeader); err != nil {
-			return &rest.Refusal{Text: err.Error()}
+			return &api.Refusal{Text: err.Error()}
 		}
 		return nil
 	})
@@ -102,7 +102,7 @@ func (n *Node) Reinitialize(r rest.ReinitializeRequest) error {
 		})
 	})
 	if err != nil {
-		return &rest.Refusal{Text: "can not reinitialize, and nothing was changed: " + err.Error()}
+		return &api.Refusal{Text: "can not reinitialize, and nothing was changed: " + err.Error()}
 	}
 	return n.request(func() error {
 		if err := n.checkReinitialize(r); err != nil {
@@ -117,25 +117,25 @@ func (n *Node) Reinitialize(r rest.ReinitializeRequest) error {
 // checkCloneTimeout limits the preflight check of a clone.
 const checkCloneTimeout = 10 * time.Second
 
-// checkReinitialize returns a *rest.Refusal if the member cannot be reinitialized now.
-func (n *Node) checkReinitialize(r rest.ReinitializeRequest) error {
+// checkReinitialize returns a *api.Refusal if the member cannot be reinitialized now.
+func (n *Node) checkReinitialize(r api.ReinitializeRequest) error {
 	_, open := n.lease.Open()
 	leader := n.store.Leader.Name
 	switch {
 	case leader == "" && !open:
-		return &rest.Refusal{Text: textNoLeader}
+		return &api.Refusal{Text: textNoLeader}
 	case open || leader == n.cfg.Name:
-		return &rest.Refusal{Text: textLeader}
+		return &api.Refusal{Text: textLeader}
 	case n.stopping:
-		return &rest.Refusal{Text: "can not reinitialize: the agent is stopping"}
+		return &api.Refusal{Text: "can not reinitialize: the agent is stopping"}
 	case n.store.Err != nil:
-		return &rest.Refusal{Text: "can not reinitialize while the DCS is unreachable: " + n.store.errorText()}
+		return &api.Refusal{Text: "can not reinitialize while the DCS is unreachable: " + n.store.errorText()}
 	case n.Report().Reason == string(policy.ReasonForeignData):
-		return &rest.Refusal{Text: "can not reinitialize: " + n.Report().Detail}
+		return &api.Refusal{Text: "can not reinitialize: " + n.Report().Detail}
 	case n.requests.Reinit != nil && !r.Force:
-		return &rest.Refusal{Text: string(policy.RequestReinit) + textInProgress}
+		return &api.Refusal{Text: string(policy.RequestReinit) + textInProgress}
 	case n.tasks.Current != nil && !r.Force:
-		return &rest.Refusal{Text: n.taskName() + textInProgress}
+		return &api.Refusal{Text: n.taskName() + textInProgress}
 	}
 	return nil
 }
@@ -199,7 +199,7 @@ func (s *store) changeConfig(ctx context.Context, once bool,
 		if err := validateConfigChange(current, next); err != nil {
 			return nil, err
 		}
-		author := cluster.EncodeConfigAuthor(rest.Author(ctx), uint64(cond.Version), next)
+		author := cluster.EncodeConfigAuthor(api.Author(ctx), uint64(cond.Version), next)
 		_, err = s.Commit(ctx, dcs.Txn{
 			If:   []dcs.Cond{cond},
 			Then: []dcs.Op{dcs.Put(cluster.KeyConfig, next), dcs.Put(cluster.KeyConfigAuthor, author)},

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -20,7 +20,7 @@ import (
 type clusterView struct {
 	cluster.Cluster
 	snap    dcs.Snapshot
-	answers []rest.PollResult
+	answers []api.PollResult
 	dcsDown bool // the DCS is unreachable, and snap is its last known content
 
 	// The next fields describe the cluster after a failure of its leader. successor is nil if no member takes over.
@@ -32,7 +32,7 @@ type clusterView struct {
 
 // NewOverview describes the state of a cluster, the reasons for it, and its history. snap is the DCS content, and
 // answers holds the members' status and events. Forecasts are computed as in WhatIf.
-func NewOverview(scope string, snap dcs.Snapshot, answers []rest.PollResult, now time.Time) rest.Overview {
+func NewOverview(scope string, snap dcs.Snapshot, answers []api.PollResult, now time.Time) api.Overview {
 	s := &clusterView{Cluster: Decode(snap), snap: snap, answers: answers}
 	var all []events.Event
 	for _, a := range answers {
@@ -49,13 +49,13 @@ func (s *clusterView) without(members ...string) (f Forecast, w *simulation, nex
 	return forecast(s.snap, s.answers, slices.DeleteFunc(members, func(m string) bool { return m == "" }))
 }
 
-func (s *clusterView) overview(scope string, past incidentReport, now time.Time) rest.Overview {
+func (s *clusterView) overview(scope string, past incidentReport, now time.Time) api.Overview {
 	s.next, s.simulation, s.successor = s.without(s.Leader.Name)
 	s.candidates = s.simulation.candidates()
-	o := rest.Overview{Scope: scope, At: now, Leader: s.Leader.Name, Paused: s.Config.Pause,
+	o := api.Overview{Scope: scope, At: now, Leader: s.Leader.Name, Paused: s.Config.Pause,
 		Commits: describeDurability(s.Cluster), LostLeader: s.replacement(), Archive: describeArchive(s.Cluster),
 		Failsafe: describeFailsafe(s.Leader.Name, s.answers), Scheduled: scheduled(s.Failover),
-		Members:     []rest.MemberOverview{},
+		Members:     []api.MemberOverview{},
 		Leaderships: past.leaderships, Outages: s.withAdvice(past.outages), Remarks: past.remarks}
 	for _, m := range s.Known(s.Config.FailsafeMode) {
 		o.Members = append(o.Members, s.member(m))
@@ -81,7 +81,7 @@ func (s *clusterView) since() time.Time {
 
 // withoutEvents returns the members whose events are unavailable, including those of the last outage whose keys have
 // expired.
-func (s *clusterView) withoutEvents(o rest.Overview) (names []string) {
+func (s *clusterView) withoutEvents(o api.Overview) (names []string) {
 	for _, m := range o.Members {
 		names = append(names, m.Name)
 	}
@@ -95,10 +95,10 @@ func (s *clusterView) withoutEvents(o rest.Overview) (names []string) {
 	})
 }
 
-func (s *clusterView) answer(name string) rest.PollResult {
-	i := slices.IndexFunc(s.answers, func(a rest.PollResult) bool { return a.Member == name })
+func (s *clusterView) answer(name string) api.PollResult {
+	i := slices.IndexFunc(s.answers, func(a api.PollResult) bool { return a.Member == name })
 	if i < 0 {
-		return rest.PollResult{Member: name, Err: errNotAsked}
+		return api.PollResult{Member: name, Err: errNotAsked}
 	}
 	return s.answers[i]
 }
@@ -108,15 +108,15 @@ func (s *clusterView) end() wal.LSN {
 	return max(s.Status.Optime, s.answer(s.Leader.Name).Status.Location)
 }
 
-func (s *clusterView) member(m cluster.Member) rest.MemberOverview {
+func (s *clusterView) member(m cluster.Member) api.MemberOverview {
 	a := s.answer(m.Name)
-	o := rest.MemberOverview{Name: m.Name, Role: s.role(m), State: m.State, Timeline: m.Timeline, LSN: m.Location,
+	o := api.MemberOverview{Name: m.Name, Role: s.role(m), State: m.State, Timeline: m.Timeline, LSN: m.Location,
 		Reachable: a.Err == nil, Fence: describeFence(a, s.Config.Pause), Problems: m.Problems, Due: pendingRestarts(m)}
 	if host, port := m.HostPort(); host != "" {
 		o.Host = net.JoinHostPort(host, strconv.Itoa(port))
 	}
 	if m.Pgregent != "" { // Patroni has no status page.
-		o.Page = rest.UIURL(m.APIURL)
+		o.Page = api.UIURL(m.APIURL)
 	}
 	if a.Err == nil {
 		st := a.Status
@@ -158,7 +158,7 @@ func (s *clusterView) member(m cluster.Member) rest.MemberOverview {
 // unreachableState returns the state to show for a member without a status. Its state in the DCS may be long outdated.
 func unreachableState(err error) string {
 	switch {
-	case errors.Is(err, rest.ErrNoStatus):
+	case errors.Is(err, api.ErrNoStatus):
 		return "does not tell how it is"
 	case errors.Is(err, errNotAsked):
 		return "cannot be asked"
@@ -180,10 +180,8 @@ func (s *clusterView) lastContact(member string) (at time.Time) {
 
 // role returns the role that `pgregent list` shows.
 func (s *clusterView) role(m cluster.Member) string {
-	for _, v := range rest.ViewCluster(s.Cluster, "").Members {
-		if v.Name == m.Name {
-			return strings.ReplaceAll(v.Role, "_", " ")
-		}
+	if _, present := s.Member(m.Name); present {
+		return strings.ReplaceAll(s.ListedRole(m.Name), "_", " ")
 	}
 	return cluster.RoleReplica
 }
@@ -202,7 +200,7 @@ func (s *clusterView) gone() string {
 }
 
 // problems returns the cluster's problems as sentence fragments, and the number of members that could take over.
-func (s *clusterView) problems(o rest.Overview) (wrong []string, able int) {
+func (s *clusterView) problems(o api.Overview) (wrong []string, able int) {
 	var unreachable, ill []string
 	for _, m := range o.Members {
 		if m.Eligible {
@@ -234,7 +232,7 @@ func (s *clusterView) problems(o rest.Overview) (wrong []string, able int) {
 }
 
 // summary describes the cluster in one sentence and reports whether it is healthy.
-func (s *clusterView) summary(o rest.Overview) (text string, well bool) {
+func (s *clusterView) summary(o api.Overview) (text string, well bool) {
 	wrong, able := s.problems(o)
 	a := s.answer(o.Leader)
 	switch {
@@ -244,7 +242,7 @@ func (s *clusterView) summary(o rest.Overview) (text string, well bool) {
 		return "Nobody leads, so nobody can write: " + s.next.Why, false
 	case s.Config.StandbyCluster:
 		text = o.Leader + " leads, and follows another cluster, which takes the writes"
-	case errors.Is(a.Err, rest.ErrNoStatus):
+	case errors.Is(a.Err, api.ErrNoStatus):
 		return o.Leader + " leads, and does not tell how it is: " + a.Err.Error(), false
 	case a.Err != nil && s.next.Leader != "":
 		return fmt.Sprintf("%s leads as far as the store knows, but does not answer; if it is lost, %s takes over "+

@@ -6,14 +6,14 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/cluster"
-	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/sched"
 )
 
 // overviewCache holds the last overview, so that many clients cost no more than one.
 type overviewCache struct {
-	last rest.Overview
+	last api.Overview
 	err  error
 	made bool
 	at   time.Duration
@@ -28,8 +28,8 @@ const (
 
 // Overview describes the state of the cluster; see NewOverview. It reads the DCS and polls the members at most once per
 // second, however many callers there are. The result may be retained but must not be modified.
-func (n *Node) Overview(ctx context.Context) (rest.Overview, error) {
-	return sched.Do(n.host, func() (rest.Overview, error) {
+func (n *Node) Overview(ctx context.Context) (api.Overview, error) {
+	return sched.Do(n.host, func() (api.Overview, error) {
 		g := &n.overviewCache
 		if !g.busy && (!g.made || n.host.Now()-g.at >= overviewMaxAge) {
 			g.busy = true
@@ -40,7 +40,7 @@ func (n *Node) Overview(ctx context.Context) (rest.Overview, error) {
 			})
 		}
 		if !n.host.Await(ctx, sched.NoTimeout, func() bool { return !g.busy }) {
-			return rest.Overview{}, ctx.Err()
+			return api.Overview{}, ctx.Err()
 		}
 		return g.last, g.err
 	})
@@ -54,7 +54,7 @@ func (n *Node) expireOverview() {
 	}
 }
 
-func (n *Node) overview(ctx context.Context) (o rest.Overview, err error) {
+func (n *Node) overview(ctx context.Context) (o api.Overview, err error) {
 	limit := overviewReadTimeout
 	if n.store.Err != nil {
 		limit /= 10 // Do not wait for a DCS that is known to be down. The loop notices its recovery.
@@ -95,10 +95,10 @@ func (n *Node) overview(ctx context.Context) (o rest.Overview, err error) {
 }
 
 // carryLastContact fills in the last contact with unreachable members from the previous overview.
-func carryLastContact(members []rest.MemberOverview, last rest.Overview) {
+func carryLastContact(members []api.MemberOverview, last api.Overview) {
 	for i := range members {
 		m := &members[i]
-		at := slices.IndexFunc(last.Members, func(o rest.MemberOverview) bool { return o.Name == m.Name })
+		at := slices.IndexFunc(last.Members, func(o api.MemberOverview) bool { return o.Name == m.Name })
 		if at < 0 || m.State != stateUnreachable || !m.LastContact.IsZero() {
 			continue
 		}
@@ -109,10 +109,10 @@ func carryLastContact(members []rest.MemberOverview, last rest.Overview) {
 }
 
 // pollAll fetches the status of all members. The local status is read directly.
-func (n *Node) pollAll(ctx context.Context, c cluster.Cluster) []rest.PollResult {
+func (n *Node) pollAll(ctx context.Context, c cluster.Cluster) []api.PollResult {
 	others := slices.DeleteFunc(slices.Clone(c.Known(c.Config.FailsafeMode)), func(m cluster.Member) bool {
 		return m.Name == n.cfg.Name || m.APIURL == ""
 	})
-	own := rest.PollResult{Member: n.cfg.Name, Status: n.report.Load().PeerStatus(n.host.Date())}
+	own := api.PollResult{Member: n.cfg.Name, Status: n.report.Load().PeerStatus(n.host.Date())}
 	return append(n.peers.ask(ctx, others), own)
 }

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/events"
-	"github.com/pgregent/pgregent/ha/rest"
 )
 
 // unreachableLeader describes what member by knows when it reaches neither the leader nor the DCS. ok reports whether
@@ -52,7 +52,7 @@ func (s *clusterView) unreachableLeader(by string, now time.Time) (u events.Unre
 }
 
 // acceptsWrites reports whether a member says that it accepts writes.
-func acceptsWrites(a rest.PollResult) bool {
+func acceptsWrites(a api.PollResult) bool {
 	if own := a.Status.Pgregent; a.Err == nil && own != nil && own.Writable {
 		return true // This holds even if the agent cannot log in and knows no position.
 	}
@@ -61,7 +61,7 @@ func acceptsWrites(a rest.PollResult) bool {
 
 // correctForDCSOutage corrects an overview that is based on outdated DCS content, if the reporting member knows that no
 // member, or another one, accepts writes.
-func (s *clusterView) correctForDCSOutage(o *rest.Overview) {
+func (s *clusterView) correctForDCSOutage(o *api.Overview) {
 	if other := slices.IndexFunc(s.answers, acceptsWrites); s.dcsDown && other >= 0 && !o.AcceptsWrites {
 		s.showNewLeader(o, s.answers[other].Member)
 		return
@@ -81,7 +81,7 @@ func (s *clusterView) correctForDCSOutage(o *rest.Overview) {
 }
 
 // showNewLeader shows a leader other than the last one in the DCS. No forecast is possible then.
-func (s *clusterView) showNewLeader(o *rest.Overview, leader string) {
+func (s *clusterView) showNewLeader(o *api.Overview, leader string) {
 	const unknown = "not known while the store does not answer "
 	o.Leader, o.AcceptsWrites, o.Healthy = leader, true, false
 	o.Since, o.Why = incidentReport{leaderships: o.Leaderships, outages: o.Outages}.leaderSince(leader)

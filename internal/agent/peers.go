@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/policy"
-	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
@@ -37,7 +37,7 @@ type peers struct {
 // answer is a member's latest response.
 type answer struct {
 	sent   time.Duration
-	status rest.Status
+	status api.Status
 	err    error
 }
 
@@ -107,13 +107,13 @@ func (p *peers) askRound(ctx context.Context, members []cluster.Member, asking *
 
 // Ask fetches the status of the members concurrently, with a timeout of under a second. The results are in the order of
 // members.
-func (n *Node) Ask(ctx context.Context, members []cluster.Member) (got []rest.PollResult) {
+func (n *Node) Ask(ctx context.Context, members []cluster.Member) (got []api.PollResult) {
 	n.host.Do(func() { got = n.peers.ask(ctx, members) })
 	return got
 }
 
-func (p *peers) ask(ctx context.Context, members []cluster.Member) []rest.PollResult {
-	got, left := make([]rest.PollResult, len(members)), len(members)
+func (p *peers) ask(ctx context.Context, members []cluster.Member) []api.PollResult {
+	got, left := make([]api.PollResult, len(members)), len(members)
 	for i, m := range members {
 		p.host.Go(func() {
 			call, cancel := p.host.Within(ctx, peerTimeout)
@@ -122,7 +122,7 @@ func (p *peers) ask(ctx context.Context, members []cluster.Member) []rest.PollRe
 			if err == nil {
 				err = p.checkIdentity(m, s)
 			}
-			got[i] = rest.PollResult{Member: m.Name, Status: s, Err: err}
+			got[i] = api.PollResult{Member: m.Name, Status: s, Err: err}
 			left--
 		})
 	}
@@ -132,7 +132,7 @@ func (p *peers) ask(ctx context.Context, members []cluster.Member) []rest.PollRe
 
 // checkIdentity returns an error if the status does not come from member m of this cluster. Some Patroni versions do
 // not report their name and scope.
-func (p *peers) checkIdentity(m cluster.Member, s rest.Status) error {
+func (p *peers) checkIdentity(m cluster.Member, s api.Status) error {
 	switch {
 	case s.Name != "" && s.Name != m.Name:
 		return fmt.Errorf("%q of the cluster %q answers there", s.Name, s.Scope)
@@ -163,7 +163,7 @@ func (p *peers) peersView(now time.Duration) []policy.Peer {
 			one.Polled = true // It cannot be polled, so the election does not wait for it.
 		} else if a, ok := p.answers[m.Name]; ok {
 			connected := one.Connected
-			one = rest.PollResult{Member: m.Name, Status: a.status, Err: a.err}.Peer(m)
+			one = api.PollResult{Member: m.Name, Status: a.status, Err: a.err}.Peer(m)
 			one.Age, one.Connected = now-a.sent, connected
 		}
 		peers = append(peers, one)
@@ -377,7 +377,7 @@ func (p *peers) nameTaken(ctx context.Context, c cluster.Cluster) error {
 	call, cancel := p.host.Within(ctx, peerTimeout)
 	defer cancel()
 	s, err := p.Status(call, m.APIURL)
-	if errors.Is(err, rest.ErrNoStatus) { // A member that rejects the request is running too.
+	if errors.Is(err, api.ErrNoStatus) { // A member that rejects the request is running too.
 		return fmt.Errorf("ha: %w: %q, or something else, answers at %s (%w); give this node another name, or stop the other", ErrNameTaken, p.cfg.Name, m.APIURL, err)
 	}
 	if err != nil || s.Name != "" && s.Name != p.cfg.Name {

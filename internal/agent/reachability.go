@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/cluster"
-	"github.com/pgregent/pgregent/ha/rest"
 )
 
 // reachability checks that members can reach each other's REST API before an election or failsafe mode depends on it. A
@@ -92,7 +92,7 @@ func (r *reachability) watches(m cluster.Member) bool {
 	return i >= 0 && r.store.Members[i].Name == r.cfg.Name
 }
 
-func (r *reachability) recordResults(asked []cluster.Member, got []rest.PollResult, at time.Duration) {
+func (r *reachability) recordResults(asked []cluster.Member, got []api.PollResult, at time.Duration) {
 	r.asking = false
 	for i, m := range asked {
 		t := pollResult{url: m.APIURL, at: at}

@@ -6,9 +6,9 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/ha/policy"
-	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -74,5 +74,5 @@ func (l *leaseHolder) dropOrphan(ctx context.Context) error {
 func (n *Node) closeEpoch() {
 	n.lease.Close()
 	n.store.awaitEcho(false)
-	n.report.change(func(r *rest.Report) { r.Server, r.IsLeader, r.Writable = n.server.Status, false, false })
+	n.report.change(func(r *api.Report) { r.Server, r.IsLeader, r.Writable = n.server.Status, false, false })
 }

@@ -10,34 +10,32 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/policy"
-	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/logqueue"
 )
 
 // report holds the node's published status and recent decisions, which any goroutine may read.
 type report struct {
 	*common
-	atomic.Pointer[rest.Report]
+	atomic.Pointer[api.Report]
 	ring
 	decision policy.Decision // the last one
 	vacancy  vacancy
 }
 
 // change updates the published status before the cycle ends.
-func (r *report) change(f func(*rest.Report)) {
+func (r *report) change(f func(*api.Report)) {
 	now := *r.Load()
 	f(&now)
 	r.Store(&now)
 }
 
-var _ rest.Node = (*Node)(nil)
-
 // Report returns the node's latest status and decision. It never blocks.
-func (n *Node) Report() *rest.Report { return n.report.Load() }
+func (n *Node) Report() *api.Report { return n.report.Load() }
 
 // Decisions returns the most recent decision records, oldest first.
-func (n *Node) Decisions() []rest.DecisionRecord { return n.report.all() }
+func (n *Node) Decisions() []api.DecisionRecord { return n.report.all() }
 
 // sendReport publishes the status that the REST API serves.
 func (n *Node) sendReport(v policy.View, d policy.Decision) {
@@ -51,8 +49,8 @@ func (n *Node) sendReport(v policy.View, d policy.Decision) {
 	n.failsafe.reportUnexpectedGrant(v.Failsafe)
 	slots, archived := n.slots.positions()
 	ineligible := cmp.Or(v.Self.Ineligible, policy.WhyUnlisted(v))
-	r := &rest.Report{
-		PgregentStatus: rest.PgregentStatus{
+	r := &api.Report{
+		PgregentStatus: api.PgregentStatus{
 			Instance: n.deps.Instance, Version: n.cfg.Version, Reason: string(d.Reason), Detail: d.Detail,
 			Ineligible: cmp.Or(ineligible, v.Self.StepDown), Yields: ineligible == "" && v.Self.StepDown != "",
 			Problems: n.problems.all(), Epoch: v.Lease.Epoch,
@@ -144,10 +142,10 @@ func actionNames(as []policy.Action) []string {
 
 // recordDecision stores a decision record.
 func (r *report) recordDecision(q policy.Input, d policy.Decision, failed string, began time.Duration, date time.Time,
-	ended *rest.Operation) {
+	ended *api.Operation) {
 	took := r.host.Now() - began
 	r.counters.timed("loop_cycles_total", "loop_seconds_total", "", took, nil)
-	record := rest.DecisionRecord{
+	record := api.DecisionRecord{
 		At: date, Reason: string(d.Reason), Detail: d.Detail, Actions: actionNames(d.Actions),
 		Outcome: failed, Duration: took, View: q.View, Operation: ended,
 	}
@@ -160,12 +158,12 @@ func (r *report) recordDecision(q policy.Input, d policy.Decision, failed string
 // ring holds the most recent decision records. Of consecutive identical ones it keeps only the last.
 type ring struct {
 	mu      sync.Mutex
-	records []rest.DecisionRecord
+	records []api.DecisionRecord
 }
 
 const ringSize = 200
 
-func (r *ring) add(d rest.DecisionRecord) {
+func (r *ring) add(d api.DecisionRecord) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if k := len(r.records); k > 0 {
@@ -191,7 +189,7 @@ func notable(actions []string) []string {
 	return actions
 }
 
-func (r *ring) all() []rest.DecisionRecord {
+func (r *ring) all() []api.DecisionRecord {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Clone(r.records)
@@ -243,7 +241,7 @@ func (r *report) reportNoLeader(d policy.Decision, known, settled bool, ttl time
 func (r *report) waitingForDCS(err error) {
 	cause := strings.ReplaceAll(err.Error(), "\n", "; ")
 	r.log.Warn("waiting for the DCS", "error", cause)
-	r.change(func(report *rest.Report) {
+	r.change(func(report *api.Report) {
 		report.Detail = "waiting for the DCS"
 		report.StoreError = cause
 		report.Problems = []string{"PostgreSQL is not started until the DCS responds: " + cause +

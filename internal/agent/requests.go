@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/policy"
-	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/sched"
 )
 
@@ -25,7 +25,7 @@ type requests struct {
 }
 
 type pendingRestart struct {
-	rest.RestartRequest
+	api.RestartRequest
 	since time.Duration
 	begun bool
 	// revived reports whether PostgreSQL was down, so that the restart is complete as soon as it responds.
@@ -36,12 +36,12 @@ type pendingRestart struct {
 }
 
 type scheduledRestart struct {
-	rest.RestartRequest
+	api.RestartRequest
 	started time.Time // start time of the postmaster to be restarted
 }
 
 type pendingReinit struct {
-	rest.ReinitializeRequest
+	api.ReinitializeRequest
 	copying bool // the clone has started
 }
 
@@ -63,11 +63,11 @@ func (w *requests) view(v *policy.View) {
 }
 
 // awaitRestart requests a restart and waits for its result.
-func (w *requests) awaitRestart(ctx context.Context, r rest.RestartRequest) error {
+func (w *requests) awaitRestart(ctx context.Context, r api.RestartRequest) error {
 	own := &pendingRestart{RestartRequest: r}
 	err := w.inLoop(ctx, func() error {
 		if w.restart != nil {
-			return &rest.Refusal{Text: string(policy.TaskRestart) + textInProgress}
+			return &api.Refusal{Text: string(policy.TaskRestart) + textInProgress}
 		}
 		own.since, w.restart = w.host.Now(), own
 		return nil
@@ -79,7 +79,7 @@ func (w *requests) awaitRestart(ctx context.Context, r rest.RestartRequest) erro
 		return ctx.Err()
 	}
 	if !own.answered {
-		return &rest.Refusal{Text: textRestartFailed + ": this node is stopping", Err: rest.ErrFailed}
+		return &api.Refusal{Text: textRestartFailed + ": this node is stopping", Err: api.ErrFailed}
 	}
 	return own.err
 }
@@ -131,7 +131,7 @@ func (w *requests) refuse(a policy.Refuse) {
 	w.log.Info("a request is not carried out", "request", string(a.Request), "why", a.Why)
 	switch a.Request {
 	case policy.RequestRestart:
-		w.respond(&rest.Refusal{Text: a.Why})
+		w.respond(&api.Refusal{Text: a.Why})
 	case policy.RequestScheduled:
 		w.Scheduled = nil
 		if !a.Unneeded {
@@ -139,7 +139,7 @@ func (w *requests) refuse(a policy.Refuse) {
 		}
 	case policy.RequestReinit:
 		w.Reinit = nil
-		w.reportDropped(rest.ReinitDropped, a.Why)
+		w.reportDropped(api.ReinitDropped, a.Why)
 	}
 }
 
@@ -152,14 +152,14 @@ func (w *requests) expire(d policy.Decision) {
 	switch {
 	case r == nil:
 	case r.revived && w.host.Now()-r.since > max(r.Timeout, w.config.startTimeout()):
-		w.respond(&rest.Refusal{Text: textStillStarting, Err: rest.ErrOutcomeUnknown})
+		w.respond(&api.Refusal{Text: textStillStarting, Err: api.ErrOutcomeUnknown})
 	case !r.begun && w.host.Now()-r.since >= max(2*w.config.LoopWait, 10*time.Second):
 		w.refuse(policy.Refuse{Request: policy.RequestRestart, Why: fmt.Sprintf("%s: %s", textRestartFailed, d.Detail)})
 	}
 }
 
 // schedule sets the scheduled restart, or clears it if r is nil. It reports whether there was one.
-func (w *requests) schedule(r *rest.RestartRequest) (had bool) {
+func (w *requests) schedule(r *api.RestartRequest) (had bool) {
 	had, w.Scheduled = w.Scheduled != nil, nil
 	if r != nil {
 		w.clearDropped()
@@ -169,7 +169,7 @@ func (w *requests) schedule(r *rest.RestartRequest) (had bool) {
 }
 
 // reinitialize sets the pending reinitialization, or clears it if r is nil.
-func (w *requests) reinitialize(r *rest.ReinitializeRequest) {
+func (w *requests) reinitialize(r *api.ReinitializeRequest) {
 	if w.Reinit = nil; r != nil {
 		w.clearDropped()
 		w.Reinit = &pendingReinit{ReinitializeRequest: *r}

@@ -6,9 +6,9 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/policy"
-	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -116,7 +116,7 @@ func (r *revocation) ask(ctx context.Context, leader string, of *heartbeat, ques
 // commits, so that counts. One that is starting or shutting down (57P03) does not.
 func isAnswer(err error) bool {
 	var said interface{ SQLState() string }
-	return err == nil || errors.Is(err, rest.ErrNoStatus) || errors.Is(err, postgres.ErrMajor) ||
+	return err == nil || errors.Is(err, api.ErrNoStatus) || errors.Is(err, postgres.ErrMajor) ||
 		errors.As(err, &said) && said.SQLState() != "57P03"
 }
 
@@ -131,7 +131,7 @@ func (r *revocation) serverInterval() time.Duration {
 // publish updates the report as soon as the leader's reachability changes, because the other members wait for that.
 func (r *revocation) publish() {
 	if silent := r.unreachableFor() > 0; silent != r.report.Load().MissesLeader {
-		r.report.change(func(now *rest.Report) { now.MissesLeader = silent })
+		r.report.change(func(now *api.Report) { now.MissesLeader = silent })
 		r.post(func() {})
 	}
 }

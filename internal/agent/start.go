@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/callbacks"
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/ha/policy"
-	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -158,7 +158,7 @@ func (n *Node) revive() error {
 func (n *Node) markRestartDue() error {
 	err := n.lineage.stopsForRequest()
 	if err != nil {
-		n.requests.respond(&rest.Refusal{Text: textRestartFailed, Err: rest.ErrFailed})
+		n.requests.respond(&api.Refusal{Text: textRestartFailed, Err: api.ErrFailed})
 	}
 	return err
 }
@@ -182,9 +182,9 @@ func (n *Node) beginRestart(ctx context.Context, a policy.Restart) error {
 		t.done = func(err error) {
 			switch {
 			case errors.Is(err, errStillStarting):
-				err = &rest.Refusal{Text: textStillStarting, Err: rest.ErrOutcomeUnknown}
+				err = &api.Refusal{Text: textStillStarting, Err: api.ErrOutcomeUnknown}
 			case err != nil:
-				err = &rest.Refusal{Text: textRestartFailed, Err: rest.ErrFailed}
+				err = &api.Refusal{Text: textRestartFailed, Err: api.ErrFailed}
 			}
 			n.requests.respond(err)
 		}

@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/ha/policy"
-	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -79,7 +79,7 @@ func (t *tasks) start(ctx context.Context, kind policy.TaskKind, member string,
 func (t *tasks) ended(old *task, err error) {
 	now := t.host.Now()
 	took := now - old.since
-	name := rest.TaskCounter(old.kind)
+	name := api.TaskCounter(old.kind)
 	t.counters.timed(name+"_total", name+"_seconds_total", name+"_failed_total", took, err)
 	if err != nil {
 		t.log.Warn("task failed", "task", string(old.kind), "of", old.member, "after", took.Round(time.Millisecond),

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/policy"
-	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
@@ -23,13 +23,13 @@ type tracer struct {
 	wall   time.Time
 	phase  string
 	since  time.Duration
-	phases []rest.Phase
+	phases []api.Phase
 	seen   map[string]bool // reasons and steps
 
 	// The next fields are shared with Report, so they are replaced and never modified.
-	Operations []rest.Operation // the most recent, oldest first
+	Operations []api.Operation // the most recent, oldest first
 	// Histograms holds the durations of operations and phases, by metric name with labels.
-	Histograms map[string]rest.Histogram
+	Histograms map[string]api.Histogram
 }
 
 const (
@@ -49,7 +49,7 @@ func steady(r policy.Reason) bool {
 }
 
 // traceDecision passes a decision to the tracer, unless a task is running, which reports its own steps.
-func (n *Node) traceDecision(v policy.View, d policy.Decision) *rest.Operation {
+func (n *Node) traceDecision(v policy.View, d policy.Decision) *api.Operation {
 	if n.tasks.Current != nil && !n.tasks.Current.finishedRunning {
 		return nil
 	}
@@ -62,7 +62,7 @@ func (n *Node) traceDecision(v policy.View, d policy.Decision) *rest.Operation {
 }
 
 // decided records a decision made while no task is running. It returns the operation that the decision ends, or nil.
-func (t *tracer) decided(r policy.Reason, released bool, epoch uint64) *rest.Operation {
+func (t *tracer) decided(r policy.Reason, released bool, epoch uint64) *api.Operation {
 	if !steady(r) {
 		t.step(string(r))
 		if released {
@@ -75,12 +75,12 @@ func (t *tracer) decided(r policy.Reason, released bool, epoch uint64) *rest.Ope
 		return nil
 	}
 	t.end()
-	op := rest.Operation{Kind: t.kind(r), Began: t.wall, Took: lease.Seconds(t.clock() - t.began), Result: string(r),
+	op := api.Operation{Kind: t.kind(r), Began: t.wall, Took: lease.Seconds(t.clock() - t.began), Result: string(r),
 		Epoch: epoch, Phases: t.phases}
 	t.open, t.from, t.phases, t.seen, t.phase = false, r, nil, nil, ""
 	t.Operations = append(slices.Clip(t.Operations[max(0, len(t.Operations)+1-maxOperations):]), op)
 	before := t.Histograms
-	t.Histograms = make(map[string]rest.Histogram, len(before))
+	t.Histograms = make(map[string]api.Histogram, len(before))
 	maps.Copy(t.Histograms, before)
 	t.count(fmt.Sprintf("operation_seconds{operation=%q}", op.Kind), time.Duration(op.Took))
 	for _, p := range op.Phases {
@@ -107,14 +107,14 @@ func (t *tracer) end() {
 	switch {
 	case t.phase == "":
 	case len(t.phases) < maxPhases:
-		t.phases = append(t.phases, rest.Phase{Name: t.phase, Took: lease.Seconds(t.clock() - t.since)})
+		t.phases = append(t.phases, api.Phase{Name: t.phase, Took: lease.Seconds(t.clock() - t.since)})
 	default: // A long outage or a crash loop has many phases. Keep the total correct.
 		last := &t.phases[len(t.phases)-1]
 		last.Name, last.Took = "more", last.Took+lease.Seconds(t.clock()-t.since)
 	}
 }
 
-// kind classifies an operation that ends with r; see rest.Operation.
+// kind classifies an operation that ends with r; see api.Operation.
 func (t *tracer) kind(r policy.Reason) string {
 	leads := func(r policy.Reason) bool {
 		return r == policy.ReasonLeader || r == policy.ReasonPausedLeader || r == policy.ReasonScheduled ||
@@ -154,7 +154,7 @@ func bounds() []float64 { return []float64{.005, .01, .025, .05, .1, .25, .5, 1,
 func (t *tracer) count(name string, took time.Duration) {
 	h, ok := t.Histograms[name]
 	if !ok {
-		h = rest.Histogram{Bounds: bounds(), Counts: make([]uint64, len(bounds())+1)}
+		h = api.Histogram{Bounds: bounds(), Counts: make([]uint64, len(bounds())+1)}
 	}
 	h.Counts = slices.Clone(h.Counts)
 	i, _ := slices.BinarySearch(h.Bounds, took.Seconds())

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -124,7 +124,7 @@ func (v *voter) answer(f func(now time.Duration) lease.VoterResponse) lease.Vote
 		return lease.VoterResponse{Why: errStarting.Error()}
 	}
 	if !v.enabled.Load() {
-		return lease.VoterResponse{Why: rest.ErrFailsafeOff.Error()}
+		return lease.VoterResponse{Why: api.ErrFailsafeOff.Error()}
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -160,9 +160,9 @@ func (v *voter) Accept(leader string) (wal.LSN, error) {
 	defer v.accepting.Add(-1)
 	switch {
 	case !v.enabled.Load():
-		return 0, rest.ErrFailsafeOff
+		return 0, api.ErrFailsafeOff
 	case v.primary.Load():
-		return 0, rest.ErrPrimary
+		return 0, api.ErrPrimary
 	case v.acquiring.Load():
 		return 0, errors.New("this member is taking the lease")
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
-	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/sched"
 )
@@ -80,11 +80,11 @@ func TestVoterFlags(t *testing.T) {
 	v.enabled.Store(false)
 	require.False(t, v.Promise(promiseTo("n", 2)).Yes)
 	_, err := v.Accept("p")
-	require.ErrorIs(t, err, rest.ErrFailsafeOff)
+	require.ErrorIs(t, err, api.ErrFailsafeOff)
 	v.enabled.Store(true)
 	v.primary.Store(true)
 	_, err = v.Accept("p")
-	require.ErrorIs(t, err, rest.ErrPrimary)
+	require.ErrorIs(t, err, api.ErrPrimary)
 	v.primary.Store(false)
 
 	require.NoError(t, v.beginAcquire())

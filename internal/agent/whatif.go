@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/policy"
-	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/sched"
 )
 
@@ -39,7 +39,7 @@ const LostStore = "store"
 // WhatIf has no rules of its own. It runs the real policy and lease logic for each remaining member, advancing time
 // until one becomes the leader. It ignores pending operator requests. It assumes that Patroni members decide like
 // pgregent, although they may be slightly faster than a member with the same WAL.
-func WhatIf(snap dcs.Snapshot, answers []rest.PollResult, lost ...string) (Forecast, error) {
+func WhatIf(snap dcs.Snapshot, answers []api.PollResult, lost ...string) (Forecast, error) {
 	now := Decode(snap)
 	for _, name := range lost {
 		known := func(m cluster.Member) bool { return m.Name == name }
@@ -52,7 +52,7 @@ func WhatIf(snap dcs.Snapshot, answers []rest.PollResult, lost ...string) (Forec
 }
 
 // forecast returns a forecast, the simulation behind it, and the resulting leader.
-func forecast(snap dcs.Snapshot, answers []rest.PollResult, lost []string) (f Forecast, w *simulation, next *simMember) {
+func forecast(snap dcs.Snapshot, answers []api.PollResult, lost []string) (f Forecast, w *simulation, next *simMember) {
 	f.Lost = slices.Compact(slices.Sorted(slices.Values(lost)))
 	w = newSimulationWithDCS(snap, answers, f.Lost)
 	now := w.now
@@ -82,7 +82,7 @@ func forecast(snap dcs.Snapshot, answers []rest.PollResult, lost []string) (f Fo
 
 // dependsOnFullDisk reports whether next would have to be promoted with an unwritable disk, and no member with room would take
 // over if that failed.
-func (w *simulation) dependsOnFullDisk(next *simMember, snap dcs.Snapshot, answers []rest.PollResult) bool {
+func (w *simulation) dependsOnFullDisk(next *simMember, snap dcs.Snapshot, answers []api.PollResult) bool {
 	if m, _ := w.now.Member(next.Member); !m.DiskUnwritable || next.Member == w.now.Leader.Name {
 		return false
 	}
@@ -97,7 +97,7 @@ const promotionTime = 500 * time.Millisecond
 
 // WhatIf reads the DCS, polls the members, and calls the function WhatIf. Polling takes less than a second.
 func (n *Node) WhatIf(ctx context.Context, lost ...string) (Forecast, error) {
-	var answers []rest.PollResult
+	var answers []api.PollResult
 	snap, err := sched.Do(n.host, func() (dcs.Snapshot, error) {
 		snap, err := n.store.Read(ctx)
 		if err != nil {

@@ -19,6 +19,7 @@ import (
 	"github.com/pgregent/pgregent/cmd/internal/ctl"
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/rest"
 )
 
@@ -92,7 +93,7 @@ func TestFailoverThroughDCSReportsRefusal(t *testing.T) {
 
 func TestReinitWaitReportsDroppedRequest(t *testing.T) {
 	api := func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = io.WriteString(w, `{"state":"running","pgregent":{"problems":["`+rest.ReinitDropped+`the reason"]}}`)
+		_, _ = io.WriteString(w, `{"state":"running","pgregent":{"problems":["`+api.ReinitDropped+`the reason"]}}`)
 	}
 	_, err := runAgainstMember(t, nil, api, nil, "reinit", "b", "--force", "--wait")
 	require.ErrorContains(t, err, "the reason")

@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/cluster"
-	"github.com/pgregent/pgregent/ha/rest"
 )
 
 func (a *app) reinit() *cobra.Command {
@@ -105,7 +105,7 @@ func (s *session) awaitReinit(ctx context.Context, members []cluster.Member) err
 			}
 			if body.Pgregent != nil {
 				for _, problem := range body.Pgregent.Problems {
-					if strings.HasPrefix(problem, rest.ReinitDropped) {
+					if strings.HasPrefix(problem, api.ReinitDropped) {
 						dropped = append(dropped, fmt.Errorf("%s: %s", m.Name, problem))
 						return true
 					}

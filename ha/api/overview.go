@@ -1,6 +1,7 @@
-package rest
+package api
 
 import (
+	"net/url"
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
@@ -79,4 +80,15 @@ type MemberOverview struct {
 	// ProblemDetails holds the code, cause and remedy of the entries of Problems, if the member responded with them.
 	// Use problem.Merge to read both fields.
 	ProblemDetails []problem.Problem `json:"problem_details,omitempty"`
+}
+
+// UIURL returns the URL of the web UI for a member's api_url, or "" if apiURL is not an HTTP URL.
+func UIURL(apiURL string) string {
+	u, err := url.Parse(apiURL)
+	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
+		return ""
+	}
+	at := u.ResolveReference(&url.URL{Path: "ui"})
+	at.User = nil
+	return at.String()
 }
