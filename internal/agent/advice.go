@@ -17,10 +17,10 @@ func (s *clusterView) withAdvice(outages []events.Outage) []events.Outage {
 		o := &outages[i]
 		o.Spent, o.Advice = describePhases(*o), s.advice(*o)
 		if o.Loss.Certain && o.Loss.Bytes > 0 {
-			o.Advice += "; how to look at what was lost: docs/tasks/repair.md"
+			o.Advice += " To inspect the lost transactions, see docs/tasks/repair.md."
 		}
 		if i == 0 && o.Kind == events.KindFailover && s.Leader.Name != "" && s.next.Leader != "" {
-			o.Advice += "; a leader that is lost now is " + s.replacement()
+			o.Advice += " If the current leader fails: " + s.replacement() + "."
 		}
 	}
 	return outages
@@ -28,43 +28,44 @@ func (s *clusterView) withAdvice(outages []events.Outage) []events.Outage {
 
 // advice explains when such an outage recurs and what to do about it.
 func (s *clusterView) advice(o events.Outage) string {
-	server := fmt.Sprintf("it may happen again until that is put right: see the last lines of PostgreSQL's log on %s", o.From)
+	server := fmt.Sprintf("Check the end of the PostgreSQL log on %s. The outage can recur until the cause is fixed.", o.From)
 	switch {
 	case o.By != "":
-		return fmt.Sprintf("look at the store first: nobody takes over before it answers; then at what has become of %s", o.From)
+		return fmt.Sprintf("Restore the DCS first, because failover is impossible without it. Then check %s.", o.From)
 	case o.Kind == events.KindVacancy && s.Config.StandbyCluster:
-		return "nothing: this cluster follows another one, which takes the writes"
+		return "No action is needed. This is a standby cluster, which does not accept writes."
 	case o.Kind == events.KindVacancy && s.next.Leader != "":
-		return fmt.Sprintf("nothing: %s takes over within %v", s.next.Leader, s.next.Outage)
+		return fmt.Sprintf("No action is needed. %s will be promoted within %v.", s.next.Leader, s.next.Outage)
 	case o.Kind == events.KindVacancy:
-		return "nobody takes over: " + s.next.Why + describeRemedies(s.next)
+		return "No member can be promoted: " + s.next.Why + describeRemedies(s.next) + "."
 	}
 	switch policy.Reason(o.Reason) {
 	case policy.ReasonSwitchover, policy.ReasonRestartRequested:
-		return "nothing: it happens when somebody asks for it"
+		return "No action is needed. An operator requested this."
 	case policy.ReasonStopping:
-		return "nothing: it happens when the leader's agent is told to end; `pgregent detach` ends it alone, and PostgreSQL goes on"
+		return "The leader's agent was stopped. To stop the agent and leave PostgreSQL running, use `pgregent detach`."
 	case policy.ReasonDeadline, policy.ReasonLeaseLost, policy.ReasonDCSUnreachable, policy.ReasonNoLease:
-		text := fmt.Sprintf("it happens when the leader cannot renew its lease: see whether %s reaches the store, and how fast that answers", o.From)
+		text := fmt.Sprintf("The leader could not renew its lease. Check the connection from %s to the DCS, and the "+
+			"latency of the DCS.", o.From)
 		if !s.Config.FailsafeMode {
-			text += "; with failsafe_mode a leader goes on without the store while the other members answer"
+			text += " With failsafe_mode, the leader keeps running during a DCS outage if it can reach the other members."
 		}
 		return text
 	case policy.ReasonIneligibleLeader, policy.ReasonDataLost, policy.ReasonForeignServer:
-		return fmt.Sprintf("it may happen again until that is put right on %s", o.From)
+		return fmt.Sprintf("Fix the cause on %s, or the outage can recur.", o.From)
 	case events.ReasonCrashed, policy.ReasonStartFailed, policy.ReasonStartTimeout, policy.ReasonOrphans:
 		return server
 	case events.ReasonLost, "":
 		if o.Kind == events.KindFailover {
-			text := fmt.Sprintf("it happens when a leader's machine is lost, or cut off: find out what ended %s", o.From)
+			text := fmt.Sprintf("Find out why %s failed or became unreachable.", o.From)
 			if s.Config.SynchronousMode == "" {
-				text += "; with `synchronous_mode: quorum` no commit that was acknowledged is lost then, and another member leads sooner"
+				text += " With `synchronous_mode: quorum`, failover is faster and loses no acknowledged commits."
 			}
 			return text + describeDelays(o)
 		}
 		return ""
 	}
-	return "see " + o.Reason + " in docs/reference/reasons.md"
+	return "See " + o.Reason + " in docs/reference/reasons.md."
 }
 
 // describeDelays describes the avoidable delays that prolonged an outage.
@@ -73,9 +74,9 @@ func describeDelays(o events.Outage) (text string) {
 		switch {
 		case time.Duration(p.Took) < time.Second:
 		case p.Name == events.PhaseStore:
-			text += "; nobody takes over while the store does not answer: find out what was wrong with it"
+			text += " A DCS outage delayed the failover. Check the health of the DCS."
 		case p.Name == events.PhasePaused:
-			text += "; nobody takes over while the cluster is paused: `pgregent resume` ends that"
+			text += " The failover was delayed because the cluster was paused. Run `pgregent resume` after maintenance."
 		}
 	}
 	return text
@@ -86,26 +87,26 @@ func describeRemedies(f Forecast) string {
 	if len(f.Remedies) == 0 {
 		return ""
 	}
-	return "; what would help: " + strings.Join(f.Remedies, "; or ")
+	return "; to fix: " + strings.Join(f.Remedies, "; or ")
 }
 
 // describePhases lists the phases of an outage that took noticeable time, in order.
 func describePhases(o events.Outage) string {
 	var parts []string
 	took, doing := time.Duration(0), ""
-	tell := func() {
+	flush := func() {
 		if took >= 50*time.Millisecond {
 			parts = append(parts, fmt.Sprintf("%.1f s %s", took.Seconds(), doing))
 		}
 	}
 	for _, p := range o.Phases {
 		if what := describePhase(p.Name, o); what != doing {
-			tell()
+			flush()
 			took, doing = 0, what
 		}
 		took += time.Duration(p.Took)
 	}
-	tell()
+	flush()
 	return strings.Join(parts, ", ")
 }
 
@@ -113,24 +114,24 @@ func describePhases(o events.Outage) string {
 func describePhase(phase string, o events.Outage) string {
 	switch policy.Reason(phase) {
 	case events.PhaseNotice:
-		return fmt.Sprintf("until %s noticed", o.To)
+		return fmt.Sprintf("until %s detected the failure", o.To)
 	case events.PhasePaused:
 		return "while the cluster was paused"
 	case events.PhaseStore:
-		return "while the store did not answer"
+		return "while the DCS was unreachable"
 	case policy.ReasonNotStreaming, policy.ReasonWaitLease, policy.ReasonNotBest, policy.ReasonRepointing,
 		policy.ReasonFailsafeGranted:
-		return fmt.Sprintf("until the lease of %s had run out", o.From)
+		return fmt.Sprintf("waiting for the lease of %s to expire", o.From)
 	case policy.ReasonRevoking:
-		return fmt.Sprintf("until the standbys of %s agreed that it is lost", o.From)
+		return fmt.Sprintf("revoking the lease of %s", o.From)
 	case policy.ReasonNoLeader:
-		return "asking who has the most WAL"
+		return "comparing WAL positions"
 	case policy.ReasonWaitVotes:
-		return "waiting for votes"
+		return "waiting for failsafe votes"
 	case policy.ReasonWaitTarget:
-		return "waiting for who was to lead"
+		return "waiting for the requested candidate"
 	case policy.ReasonAcquiring:
-		return "taking the lease"
+		return "acquiring the lease"
 	case policy.ReasonPromoting, stepPromote:
 		return "promoting PostgreSQL"
 	case policy.ReasonRestarting, policy.ReasonStarting, policy.ReasonRejoining, stepStart, stepConfigure, stepAccept,
@@ -141,13 +142,13 @@ func describePhase(phase string, o events.Outage) string {
 		policy.Reason(policy.TaskDemote):
 		return "stopping PostgreSQL"
 	case policy.ReasonReleasing, stepRelease:
-		return "giving the lease back"
+		return "releasing the lease"
 	case policy.Reason(policy.TaskFindWALEnd):
-		return "finding out where the WAL ends"
+		return "finding the end of the WAL"
 	case policy.ReasonNotEligible:
-		return fmt.Sprintf("until %s could lead", o.To)
+		return fmt.Sprintf("until %s became eligible for promotion", o.To)
 	case stepObserve:
-		return "looking whether it takes writes"
+		return "verifying that PostgreSQL accepts writes"
 	}
-	return "in the phase " + phase
+	return "in phase " + phase
 }

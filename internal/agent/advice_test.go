@@ -18,7 +18,7 @@ func TestDescribePhases(t *testing.T) {
 	}
 	o := events.Outage{From: "a", To: "b", Phases: []events.Phase{phase(events.PhaseNotice, 1.8), phase("wait-lease", 5),
 		phase("not-best", .5), phase("taking", .04), phase("promoting", .1), phase("promote", .4)}}
-	require.Equal(t, "1.8 s until b noticed, 5.5 s until the lease of a had run out, 0.5 s promoting PostgreSQL", describePhases(o))
+	require.Equal(t, "1.8 s until b detected the failure, 5.5 s waiting for the lease of a to expire, 0.5 s promoting PostgreSQL", describePhases(o))
 }
 
 // The advice for a failover names the avoidable delays.
@@ -26,8 +26,8 @@ func TestDelayed(t *testing.T) {
 	o := events.Outage{Kind: events.KindFailover, From: "a", To: "b", Reason: events.ReasonLost,
 		Phases: []events.Phase{{Name: events.PhaseStore, Took: lease.Seconds(7 * time.Second)},
 			{Name: string(policy.ReasonRepointing), Took: lease.Seconds(time.Second)}}}
-	require.Contains(t, (&clusterView{}).advice(o), "find out what was wrong with it")
-	require.Equal(t, "7.0 s while the store did not answer, 1.0 s until the lease of a had run out", describePhases(o))
+	require.Contains(t, (&clusterView{}).advice(o), "Check the health of the DCS")
+	require.Equal(t, "7.0 s while the DCS was unreachable, 1.0 s waiting for the lease of a to expire", describePhases(o))
 	o.Phases[0].Name = events.PhasePaused
-	require.Contains(t, (&clusterView{}).advice(o), "nobody takes over while the cluster is paused")
+	require.Contains(t, (&clusterView{}).advice(o), "pgregent resume")
 }

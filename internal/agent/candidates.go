@@ -48,37 +48,37 @@ func promotable(v policy.View, c policy.Config, name string) policy.Candidate {
 
 // change is a hypothetical fix for one reason why a member is ineligible.
 type change struct {
-	text  string // continues "it could if"
+	text  string // an instruction for the operator
 	apply func(*policy.View, *policy.Peer)
 }
 
 // changes returns the fixes that an operator can make, least invasive first.
 func (w *simulation) changes(s *simMember) []change {
-	name, line, voter := s.Member, w.bestBranch(s.Member), "it were a synchronous standby (synchronous_node_count)"
+	name, line, voter := s.Member, w.bestBranch(s.Member), "make it a synchronous standby (raise synchronous_node_count)"
 	if s.peer.Tags.NoSync() {
-		voter = "it were a synchronous standby (it is tagged nosync)"
+		voter = "make it a synchronous standby (remove its nosync tag)"
 	}
 	changes := []change{
-		{"it were not tagged nofailover", func(_ *policy.View, p *policy.Peer) {
+		{"remove its nofailover tag", func(_ *policy.View, p *policy.Peer) {
 			tags := cluster.Tags{}
 			maps.Copy(tags, p.Tags)
 			tags["nofailover"], p.Tags = false, tags
 		}},
-		{"that were put right", func(_ *policy.View, p *policy.Peer) { p.Ineligible, p.Detail = false, "" }},
-		{"its PostgreSQL ran", func(_ *policy.View, p *policy.Peer) { p.Running, p.InRecovery = true, true }},
-		{"it reached the store", func(_ *policy.View, p *policy.Peer) { p.StoreAge = 0 }},
+		{"resolve that problem", func(_ *policy.View, p *policy.Peer) { p.Ineligible, p.Detail = false, "" }},
+		{"start its PostgreSQL", func(_ *policy.View, p *policy.Peer) { p.Running, p.InRecovery = true, true }},
+		{"restore its connection to the DCS", func(_ *policy.View, p *policy.Peer) { p.StoreAge = 0 }},
 	}
 	if w.now.Leader.Name == "" { // The other fixes require a leader.
 		return changes
 	}
 	return append(changes, []change{
-		{"the leader had taken it into the failsafe list, which it does by itself", func(v *policy.View,
+		{"wait for the leader to add it to the failsafe member list", func(v *policy.View,
 			_ *policy.Peer) {
 			if f := &v.Failsafe; len(f.Voters) > 0 && !slices.Contains(f.Voters, name) {
 				f.Voters = append(slices.Clone(f.Voters), name)
 			}
 		}},
-		{"it had the rest of the leader's WAL", func(_ *policy.View, p *policy.Peer) {
+		{"wait for it to catch up with the leader", func(_ *policy.View, p *policy.Peer) {
 			if p.End.LSN > 0 && p.End.Timeline <= line.End.Timeline {
 				p.End.LSN = max(p.End.LSN, line.End.LSN)
 			}
@@ -86,7 +86,7 @@ func (w *simulation) changes(s *simMember) []change {
 		{voter, func(v *policy.View, _ *policy.Peer) {
 			v.Cluster.Sync.Standbys = append(slices.Clone(v.Cluster.Sync.Standbys), name)
 		}},
-		{"its data were made anew (pgregent reinit " + name + ")", func(_ *policy.View, p *policy.Peer) {
+		{"reinitialize it (pgregent reinit " + name + ")", func(_ *policy.View, p *policy.Peer) {
 			p.End, p.History, p.Promotions = line.End, line.History, line.Promotions
 		}},
 	}...)
@@ -137,19 +137,19 @@ func (s *clusterView) describeCandidate(name string) (text string, able bool) {
 	p, ok := s.candidates[name]
 	switch {
 	case s.successor != nil && s.successor.Member == name:
-		return "would lead if the leader were lost now", true
+		return "would be promoted if the leader failed now", true
 	case !ok:
-		return "cannot lead: it does not answer", false
+		return "cannot be promoted: it is unreachable", false
 	case !p.Eligible:
-		text = map[bool]string{true: "cannot lead yet: ", false: "cannot lead: "}[p.Transient] + p.Why
+		text = map[bool]string{true: "cannot be promoted yet: ", false: "cannot be promoted: "}[p.Transient] + p.Why
 		if len(p.needs) > 0 {
-			text += "; it could if " + strings.Join(p.needs, ", and ")
+			text += "; to fix: " + strings.Join(p.needs, ", and ")
 		}
 		return text, false
 	case s.successor == nil:
-		return "could lead, but nobody takes over now: " + s.next.Why, false
+		return "is eligible, but failover is blocked: " + s.next.Why, false
 	case p.Why != "":
-		return fmt.Sprintf("could lead, but %s goes first: %s", s.successor.Member, p.Why), true
+		return fmt.Sprintf("is eligible, but %s is preferred: %s", s.successor.Member, p.Why), true
 	}
-	return fmt.Sprintf("could lead, but %s goes first", s.successor.Member), true
+	return fmt.Sprintf("is eligible, but %s is preferred", s.successor.Member), true
 }

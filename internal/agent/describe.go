@@ -17,8 +17,8 @@ import (
 func describeDurability(c cluster.Cluster) string {
 	d, key, leader := c.Config.Dynamic, c.Sync, c.Leader.Name
 	parameters, _ := d.PostgreSQL["parameters"].(map[string]any)
-	alone := "on " + leader + " alone when they are acknowledged, and the last ones may be lost with it: "
-	const none = "no member can be a synchronous standby now"
+	alone := "asynchronous; the latest commits can be lost if " + leader + " fails, because "
+	const none = "no synchronous standby is available"
 	needed, here := len(key.Standbys)-key.Quorum, 0
 	for _, m := range c.Members {
 		if key.IsVoter(m.Name) && m.State == cluster.StateRunning {
@@ -31,59 +31,61 @@ func describeDurability(c cluster.Cluster) string {
 	}
 	switch {
 	case leader == "":
-		return "none are made, because nobody leads"
+		return "none, because the cluster has no leader"
 	case d.StandbyCluster:
-		return "made in the cluster that this one follows"
+		return "made in the remote cluster that this standby cluster replicates from"
 	case d.SynchronousMode == "":
 		return alone + "synchronous_mode is off"
 	case !cluster.WaitsForStandbys(parameters["synchronous_commit"]):
-		return alone + "synchronous_commit has them wait for nobody"
+		return alone + "the synchronous_commit setting does not wait for standbys"
 	case !strings.EqualFold(key.Leader, leader):
-		return "not known yet what they survive: " + leader + " has not said who acknowledges them"
+		return "durability unknown, because " + leader + " has not published its synchronous standbys yet"
 	case len(key.Standbys) == 0 && d.SynchronousModeStrict:
-		return "waiting: " + none + ", and synchronous_mode_strict is on"
+		return "blocked, because " + none + " and synchronous_mode_strict is on"
 	case len(key.Standbys) == 0:
 		return alone + none
 	case here < needed:
-		return "waiting: they need " + by + ", and not enough of these run"
+		return "blocked, because too few synchronous standbys are running (required: " + by + ")"
 	}
 	mode := map[bool]string{true: "quorum", false: "synchronous"}[key.Quorum > 0]
-	return fmt.Sprintf("each survives the loss of any %d of %d members (%s: acknowledged by %s)", needed,
+	return fmt.Sprintf("survive the loss of any %d of %d members (%s commit, acknowledged by %s)", needed,
 		max(len(c.Members), len(key.Standbys)+1), mode, by)
 }
+
+const noFailoverWithoutDCS = "no failover while the DCS is unreachable"
 
 // replacement describes how soon the leader is replaced if its machine fails, and why not sooner.
 func (s *clusterView) replacement() string {
 	f := s.next
 	switch {
 	case s.dcsDown:
-		return "replaced by nobody before the store answers again"
+		return noFailoverWithoutDCS
 	case s.Leader.Name == "" && f.Leader == "":
-		return "nobody leads, and nobody takes over: " + f.Why + describeRemedies(f)
+		return "the cluster has no leader, and no member can be promoted: " + f.Why + describeRemedies(f)
 	case s.Leader.Name == "":
-		return fmt.Sprintf("nobody leads; %s takes over within %v", f.Leader, f.Outage)
+		return fmt.Sprintf("the cluster has no leader; %s will be promoted within %v", f.Leader, f.Outage)
 	case s.Config.Pause:
-		return "replaced by nobody, because the cluster is paused"
+		return "no automatic failover, because the cluster is paused"
 	case f.Leader == "":
-		return "replaced by nobody: " + f.Why
+		return "no member can be promoted: " + f.Why
 	case s.successor.early:
-		return fmt.Sprintf("replaced by %s after about %v: its synchronous standbys need not wait for its lease",
+		return fmt.Sprintf("failover to %s takes about %v (synchronous standbys do not wait for the lease to expire)",
 			f.Leader, f.Outage)
 	}
-	return fmt.Sprintf("replaced by %s when its lease has run out, after up to %v, and not sooner because %s", f.Leader,
+	return fmt.Sprintf("failover to %s takes up to %v (it waits for the lease to expire, because %s)", f.Leader,
 		f.Outage, s.simulation.whyWaitsForLease())
 }
 
 // describeDCSOutage describes what happens to the leader during a DCS outage.
 func (s *clusterView) describeDCSOutage() string {
-	const silent = "the store does not answer"
+	const unreachable = "the DCS is unreachable"
 	switch f, _, _ := s.without(); {
 	case s.Leader.Name == "":
-		return silent
+		return unreachable
 	case f.Leader == s.Leader.Name:
-		return silent + ", and " + f.Leader + " goes on without it"
+		return unreachable + ", and " + f.Leader + " remains the leader without it"
 	default:
-		return silent + ", and " + s.Leader.Name + " has to stop when its lease ends: " + f.Why
+		return unreachable + ", and " + s.Leader.Name + " will be demoted when its lease expires (" + f.Why + ")"
 	}
 }
 
@@ -93,15 +95,16 @@ func describeArchive(c cluster.Cluster) string {
 	leader, _ := c.Member(c.Leader.Name)
 	switch {
 	case a.Until == 0:
-		return "none, as far as the leader says"
+		return "not reported by the leader"
 	case len(a.Missing) > 0:
 		return a.Gap()
 	case a.Timeline != leader.Timeline:
-		return "ends at " + a.Until.String() + "; what the last leader had not archived is to follow"
+		return "complete up to " + a.Until.String() + "; the WAL that the previous leader did not archive is still pending"
 	case a.Until < c.Status.Optime && c.Status.Optime-a.Until > 1<<30:
-		return "ends at " + a.Until.String() + ", and the leader is more than 1 GB ahead: see why archiving takes so long"
+		return "complete up to " + a.Until.String() + ", more than 1 GB behind the leader; check archive_command and " +
+			"the archive's throughput"
 	}
-	return "has all WAL files before " + a.Until.String() + "; the last change of the leader left no gap"
+	return "complete up to " + a.Until.String() + ", with no gap at the last leader change"
 }
 
 // describeFailsafe describes the failsafe quorum according to the leader or, failing that, any member that responded.
@@ -113,14 +116,14 @@ func describeFailsafe(leader string, answers []api.PollResult) string {
 		}
 	}
 	if f == nil || len(f.List) == 0 {
-		return "off: without the store the leader stops at its deadline"
+		return "off; during a DCS outage, the leader is demoted when its lease expires"
 	}
-	whom := "of "
+	whom := "from "
 	if f.All {
-		whom = "(all, because a Patroni member is among them) of "
+		whom = "(all members, because one runs Patroni) from "
 	}
-	return fmt.Sprintf("on: without the store the leader goes on with %s %s%s; a failover without the leader's "+
-		"release needs %s of them, and fewer need a manual decision (docs/safety.md)", plural(f.Promises, "promise"),
+	return fmt.Sprintf("on; during a DCS outage, the leader needs %s %s%s. Automatic failover needs %s unless the "+
+		"leader releases its lease (see docs/safety.md)", plural(f.Promises, "failsafe grant"),
 		whom, strings.Join(f.List, ", "), plural(f.Votes, "vote"))
 }
 
@@ -137,38 +140,38 @@ func describeFence(a api.PollResult, paused bool) string {
 	p := a.Status.Pgregent
 	switch {
 	case paused && a.Err == nil:
-		return "off, because the cluster is paused: a leader goes on without the store"
+		return "off, because the cluster is paused; the leader keeps running without the DCS"
 	case a.Err != nil:
-		return "does not answer: " + a.Err.Error()
+		return "unknown, because the member is unreachable: " + a.Err.Error()
 	case p == nil:
-		return "Patroni's: a primary may go on after its lease unless a watchdog resets the machine"
+		return "managed by Patroni; without a watchdog, a primary can outlive its lease"
 	case p.Fence.Problem != "":
 		return p.Fence.Guarantee + " (not active: " + p.Fence.Problem + ")"
 	}
-	return cmp.Or(p.Fence.Guarantee, "does not say")
+	return cmp.Or(p.Fence.Guarantee, "not reported")
 }
 
 // describeForecast describes what a forecast means for writing clients. leader is the current leader.
 func describeForecast(f Forecast, leader string) string {
-	after, lost := "", "no acknowledged commit is lost"
+	after, lost := "", "no acknowledged commits are lost"
 	if f.Outage > 0 {
-		after = fmt.Sprintf(" after %v at most", f.Outage)
+		after = fmt.Sprintf(" within %v", f.Outage)
 	}
 	if f.Loses {
-		lost = fmt.Sprintf("commits that have not reached it by then are lost (now %s)", plural(f.Lacks, "byte"))
+		lost = fmt.Sprintf("commits that it has not received are lost (current lag: %s)", plural(f.Lacks, "byte"))
 	}
 	help := describeRemedies(f)
 	switch {
 	case f.Leader == "":
-		return "nobody leads: " + f.Why + help
+		return "the cluster is left without a leader: " + f.Why + help
 	case f.Leader != leader && !f.Writes:
-		return fmt.Sprintf("%s takes over, but %s%s", f.Leader, f.Why, help)
+		return fmt.Sprintf("%s is promoted, but %s%s", f.Leader, f.Why, help)
 	case f.Leader != leader:
-		return fmt.Sprintf("%s takes over%s, and %s", f.Leader, after, lost)
+		return fmt.Sprintf("%s is promoted%s, and %s", f.Leader, after, lost)
 	case !f.Writes:
-		return fmt.Sprintf("%s goes on leading, but %s%s", leader, f.Why, help)
+		return fmt.Sprintf("%s remains the leader, but %s%s", leader, f.Why, help)
 	case f.Outage > 0:
-		return fmt.Sprintf("%s goes on leading, and commits wait for up to %v", leader, f.Outage.Round(time.Second))
+		return fmt.Sprintf("%s remains the leader, and commits block for up to %v", leader, f.Outage.Round(time.Second))
 	}
-	return leader + " goes on leading, and nobody who writes notices"
+	return leader + " remains the leader, and writes are not interrupted"
 }

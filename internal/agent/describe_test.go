@@ -10,34 +10,34 @@ import (
 
 // TestWhatCommitsSurvive covers the keys as both pgregent and Patroni write them.
 func TestWhatCommitsSurvive(t *testing.T) {
-	const alone = "on pg1 alone when they are acknowledged, and the last ones may be lost with it: "
+	const alone = "asynchronous; the latest commits can be lost if pg1 fails, because "
 	for name, c := range map[string]struct{ config, leader, sync, members, want string }{
 		"off": {"", "pg1", "", "123", alone + "synchronous_mode is off"},
 		"left over": {`"synchronous_mode":false`, "pg1", `{"leader":"pg1","sync_standby":"pg2"}`, "123",
 			alone + "synchronous_mode is off"},
 		"on": {`"synchronous_mode":true`, "pg1", `{"leader":"pg1","quorum":0,"sync_standby":"pg2"}`, "123",
-			"each survives the loss of any 1 of 3 members (synchronous: acknowledged by pg2)"},
+			"survive the loss of any 1 of 3 members (synchronous commit, acknowledged by pg2)"},
 		"two": {`"synchronous_mode":"on","synchronous_node_count":2`, "pg1", `{"leader":"pg1","sync_standby":"pg3,pg2"}`,
-			"123", "each survives the loss of any 2 of 3 members (synchronous: acknowledged by pg2, pg3)"},
+			"123", "survive the loss of any 2 of 3 members (synchronous commit, acknowledged by pg2, pg3)"},
 		"quorum": {`"synchronous_mode":"quorum"`, "pg1", `{"leader":"pg1","quorum":1,"sync_standby":"pg2,pg3"}`, "123",
-			"each survives the loss of any 1 of 3 members (quorum: acknowledged by 1 of pg2, pg3)"},
+			"survive the loss of any 1 of 3 members (quorum commit, acknowledged by 1 of pg2, pg3)"},
 		"degraded": {`"synchronous_mode":"quorum"`, "pg1", `{"leader":"pg1","quorum":0,"sync_standby":null}`, "1",
-			alone + "no member can be a synchronous standby now"},
+			alone + "no synchronous standby is available"},
 		"strict": {`"synchronous_mode":true,"synchronous_mode_strict":true`, "pg1", `{"leader":"pg1","sync_standby":""}`,
-			"1", "waiting: no member can be a synchronous standby now, and synchronous_mode_strict is on"},
+			"1", "blocked, because no synchronous standby is available and synchronous_mode_strict is on"},
 		"strict, the standby is lost": {`"synchronous_mode":true,"synchronous_mode_strict":true`, "pg1",
 			`{"leader":"pg1","quorum":0,"sync_standby":"pg2"}`, "13",
-			"waiting: they need pg2, and not enough of these run"},
+			"blocked, because too few synchronous standbys are running (required: pg2)"},
 		"one of two is lost": {`"synchronous_mode":"quorum"`, "pg1", `{"leader":"pg1","quorum":1,"sync_standby":"pg2,pg3"}`,
-			"12", "each survives the loss of any 1 of 3 members (quorum: acknowledged by 1 of pg2, pg3)"},
+			"12", "survive the loss of any 1 of 3 members (quorum commit, acknowledged by 1 of pg2, pg3)"},
 		"lowered": {`"synchronous_mode":true,"postgresql":{"parameters":{"synchronous_commit":false}}`, "pg1",
-			`{"leader":"pg1","sync_standby":"pg2"}`, "12", alone + "synchronous_commit has them wait for nobody"},
+			`{"leader":"pg1","sync_standby":"pg2"}`, "12", alone + "the synchronous_commit setting does not wait for standbys"},
 		"new leader": {`"synchronous_mode":true`, "pg2", `{"leader":"pg1","sync_standby":"pg2"}`, "23",
-			"not known yet what they survive: pg2 has not said who acknowledges them"},
+			"durability unknown, because pg2 has not published its synchronous standbys yet"},
 		"no leader": {`"synchronous_mode":true`, "", `{"leader":"pg1","sync_standby":"pg2"}`, "23",
-			"none are made, because nobody leads"},
+			"none, because the cluster has no leader"},
 		"standby cluster": {`"standby_cluster":{"host":"other"}`, "pg1", "", "12",
-			"made in the cluster that this one follows"},
+			"made in the remote cluster that this standby cluster replicates from"},
 	} {
 		for writer, version := range map[string]string{"pgregent": `,"pgregent":"1"`, "Patroni": ""} {
 			items := []cluster.Item{{Key: cluster.KeyConfig, Value: []byte("{" + c.config + "}")}}

@@ -202,7 +202,7 @@ func (w *simulation) votes(s *simMember, at time.Duration) policy.Failsafe {
 		}) {
 			s.lease.AddVotes(b.Version, m)
 		} else {
-			f.Refused = append(f.Refused, policy.Refusal{Member: m, Why: "it does not vote"})
+			f.Refused = append(f.Refused, policy.Refusal{Member: m, Why: "unable to vote"})
 		}
 	}
 	return f
@@ -243,18 +243,18 @@ func (s *simMember) runs() bool { return s.peer.Running || acceptsWrites(s.PollR
 // why explains why the cluster has no leader, using the remaining members' decisions.
 func (w *simulation) why(next *simMember) string {
 	if next != nil {
-		return next.Member + " takes the lease, but its PostgreSQL does not run"
+		return next.Member + " can acquire the lease, but its PostgreSQL is not running"
 	}
 	switch {
 	case len(w.remaining) == 0:
-		return "no other member answers"
+		return "no other member is reachable"
 	case w.dcsFailure != "":
 		outage := *w
 		outage.dcsFailure = ""
-		return w.dcsFailure + ", and " + outage.why(nil)
+		return w.dcsFailure + "; " + outage.why(nil)
 	case w.dcsDown && !w.rules.Dynamic.FailsafeMode &&
 		slices.ContainsFunc(w.remaining, func(s *simMember) bool { return s.Member == w.now.Leader.Name }):
-		return "without the store the leader stops when its lease ends, because failsafe_mode is off"
+		return "failsafe_mode is off, so the leader is demoted when it cannot renew its lease in the DCS"
 	case w.dcsDown:
 		return w.describeMissingGrants()
 	}
@@ -264,6 +264,9 @@ func (w *simulation) why(next *simMember) string {
 	}
 	return strings.Join(all, "; ")
 }
+
+// bringBack is the remedy for a failed member.
+func bringBack(member string) string { return "bring " + member + " back online" }
 
 // remedies returns the operator actions that would give the cluster a leader. Each one is verified by a simulation.
 func (w *simulation) remedies(snap dcs.Snapshot, answers []api.PollResult) (all []string) {
@@ -289,23 +292,23 @@ func (w *simulation) remedies(snap dcs.Snapshot, answers []api.PollResult) (all 
 		return all
 	}
 	resumed := func(o *simulation) { o.rules.Dynamic.Pause = false }
-	back := " comes back"
+	andResume := ""
 	if w.rules.Dynamic.Pause { // Nothing is started while the cluster is paused.
-		try("the pause ends", w.lost, resumed)
-		back = " comes back, and the pause ends"
+		try("resume the cluster (pgregent resume)", w.lost, resumed)
+		andResume = " and resume the cluster"
 	}
 	for _, name := range w.lost {
-		try(name+back, slices.DeleteFunc(slices.Clone(w.lost), func(n string) bool { return n == name }), resumed)
+		try(bringBack(name)+andResume, slices.DeleteFunc(slices.Clone(w.lost), func(n string) bool { return n == name }), resumed)
 	}
 	item, _ := snap.Item(lease.KeyLease)
 	last, _ := lease.ParseRecord(item.Value)
 	for _, name := range last.Members { // A member whose key has expired still has a vote.
 		if _, known := w.now.Member(name); !known {
-			try(name+back, w.lost, func(o *simulation) { resumed(o); o.voters = append(o.voters, name) })
+			try(bringBack(name)+andResume, w.lost, func(o *simulation) { resumed(o); o.voters = append(o.voters, name) })
 		}
 	}
 	if w.rules.Dynamic.FailsafeMode {
-		try("failsafe_mode is set to false, by somebody who knows that nothing runs any more on "+last.Holder,
+		try("make sure that PostgreSQL is not running on "+last.Holder+", then set failsafe_mode to false",
 			w.lost, func(o *simulation) {
 				o.rules.Dynamic.FailsafeMode = false
 				for _, s := range o.remaining {
@@ -314,7 +317,7 @@ func (w *simulation) remedies(snap dcs.Snapshot, answers []api.PollResult) (all 
 			})
 	}
 	for _, s := range w.remaining {
-		try("a failover to "+s.Member+" is asked for, which gives up what it lacks", w.lost, func(o *simulation) {
+		try("force a failover to "+s.Member+", which discards any WAL that it has not received", w.lost, func(o *simulation) {
 			o.request = cluster.Failover{Candidate: s.Member}
 		})
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 // dcsRepaired is the remedy for members that cannot use the DCS.
-const dcsRepaired = "the DCS accepts the members' requests again"
+const dcsRepaired = "restore the members' read and write access to the DCS"
 
 // dcsFailure explains why a member can neither renew nor acquire the lease. It returns "" if the member can.
 //

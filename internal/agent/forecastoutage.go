@@ -12,7 +12,7 @@ import (
 )
 
 // dcsRestored is the remedy for a DCS outage.
-const dcsRestored = "the store comes back"
+const dcsRestored = "restore the DCS"
 
 // revocationTime is how long the standbys take to agree that the leader has failed and to disconnect from it.
 const revocationTime = time.Second
@@ -48,11 +48,11 @@ func (w *simulation) whyWaitsForLease() string {
 	case why != "":
 		return why
 	case !w.waits() || leader.Unwaited:
-		return "synchronous_commit has commits wait for nobody"
+		return "the synchronous_commit setting does not wait for standbys"
 	case leader.Pgregent == "":
-		return "the leader is a Patroni member"
+		return "the leader runs Patroni"
 	}
-	return fmt.Sprintf("that takes %d synchronous standbys that run pgregent, and %d do", key.Quorum+1, able)
+	return fmt.Sprintf("early failover needs %d synchronous standbys that run pgregent (available: %d)", key.Quorum+1, able)
 }
 
 // leaderWithoutDCS returns the member that is still the leader during a DCS outage after its lease would have expired,
@@ -105,14 +105,14 @@ func (w *simulation) describeMissingGrants() string {
 	missing := slices.DeleteFunc(slices.Clone(l.Members), here)
 	switch {
 	case !here(w.now.Leader.Name):
-		return "nobody can take over without the store"
+		return "failover is impossible while the DCS is unreachable"
 	case len(l.Members) == 0:
-		return "the leader stops without the store, because there is no failsafe list yet"
+		return "the failsafe member list is still empty, so the leader cannot continue without the DCS"
 	case len(missing) == 0:
-		return "the leader does not go on without the store"
+		return "the leader cannot continue without the DCS"
 	}
-	return fmt.Sprintf("without the store the leader needs %s of the failsafe list (%s), its own included, and gets %d: "+
-		"nothing comes from %s", plural(l.GrantQuorum(), "promise"), strings.Join(l.Members, ", "),
+	return fmt.Sprintf("without the DCS, the leader needs %s from %s (including its own) but gets only %d; missing: %s",
+		plural(l.GrantQuorum(), "failsafe grant"), strings.Join(l.Members, ", "),
 		len(l.Members)-len(missing), strings.Join(missing, ", "))
 }
 

@@ -42,7 +42,7 @@ func (w *simulation) commits(leader string) commitStall {
 	d := w.rules.Dynamic
 	switch {
 	case d.StandbyCluster:
-		return commitStall{why: "this cluster follows another one, which takes the writes"}
+		return commitStall{why: "this is a standby cluster, which does not accept writes"}
 	case !w.waits():
 		return commitStall{}
 	}
@@ -57,16 +57,18 @@ func (w *simulation) commits(leader string) commitStall {
 	switch now := state.BlocksCommits(wanted.Active); {
 	case state.Settled(wanted).BlocksCommits(wanted.Active):
 		h := commitStall{why: fmt.Sprintf(
-			"commits wait for a synchronous standby, and none is left beside %s (synchronous_mode_strict)", leader)}
+			"commits block because synchronous_mode_strict is on and %s has no synchronous standby", leader)}
 		for _, name := range w.lost {
 			if m, ok := w.now.Member(name); ok && !m.Tags.NoSync() {
-				h.remedies = append(h.remedies, name+" comes back")
+				h.remedies = append(h.remedies, bringBack(name))
 			}
 		}
-		h.remedies = append(h.remedies, "synchronous_mode_strict is set to false: then commits are on one machine alone")
+		h.remedies = append(h.remedies, "set synchronous_mode_strict to false, which allows commits that exist only "+
+			"on the primary")
 		return h
 	case now && w.dcsDown: // The synchronous standbys cannot change without the sync key.
-		return commitStall{why: "commits wait for a synchronous standby that is lost, and without the store no other takes its place",
+		return commitStall{why: "commits block because a synchronous standby is down and cannot be replaced while " +
+			"the DCS is unreachable",
 			remedies: []string{dcsRestored}}
 	case now:
 		return commitStall{duration: d.TTL + d.LoopWait} // By then the failed members' keys have expired.

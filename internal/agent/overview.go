@@ -129,8 +129,8 @@ func (s *clusterView) member(m cluster.Member) api.MemberOverview {
 			o.ProblemDetails = p.ProblemDetails
 			if p.DCSReadError != "" && !s.dcsDown {
 				o.Problems = append(slices.Clone(o.Problems), "this member cannot read the DCS ("+p.DCSReadError+
-					"): it cannot renew or acquire the lease, and its role and position in the DCS are out of date; "+
-					"check its connection to the DCS and its permissions")
+					"), so it cannot renew or acquire the lease, and its member key is out of date; check its "+
+					"connection to the DCS and its permissions")
 			}
 			o.LeaseLeft, o.Bounded, o.Mechanisms = p.LeaseLeft, p.Fence.Bounded && !s.Config.Pause, p.Fence.Mechanisms
 		}
@@ -159,14 +159,14 @@ func (s *clusterView) member(m cluster.Member) api.MemberOverview {
 func unreachableState(err error) string {
 	switch {
 	case errors.Is(err, api.ErrNoStatus):
-		return "does not tell how it is"
+		return "status unavailable"
 	case errors.Is(err, errNotAsked):
-		return "cannot be asked"
+		return "no API address"
 	}
 	return stateUnreachable
 }
 
-const stateUnreachable = "does not answer"
+const stateUnreachable = "unreachable"
 
 // lastContact returns when any member last heard from the given one. Only the leader is monitored.
 func (s *clusterView) lastContact(member string) (at time.Time) {
@@ -196,7 +196,7 @@ func (s *clusterView) gone() string {
 		return ""
 	}
 	ago := strings.Replace(s.Config.MemberSlotsTTL.String(), "m0s", "m", 1)
-	return fmt.Sprintf("%s disappeared less than %s ago", strings.Join(names, ", "), ago)
+	return fmt.Sprintf("%s left the cluster less than %s ago", strings.Join(names, ", "), ago)
 }
 
 // problems returns the cluster's problems as sentence fragments, and the number of members that could take over.
@@ -217,16 +217,16 @@ func (s *clusterView) problems(o api.Overview) (wrong []string, able int) {
 		wrong = append(wrong, s.describeDCSOutage())
 	}
 	if p := s.answer(o.Leader).Status.Pgregent; p != nil && p.DCSWriteError != "" && !s.dcsDown {
-		wrong = append(wrong, "the DCS does not accept its writes")
+		wrong = append(wrong, "the DCS rejects the leader's writes")
 	}
 	if len(unreachable) > 0 {
-		wrong = append(wrong, "nothing is heard from "+strings.Join(unreachable, ", "))
+		wrong = append(wrong, "no response from "+strings.Join(unreachable, ", "))
 	}
 	if o.Gone != "" {
 		wrong = append(wrong, o.Gone)
 	}
 	if len(ill) > 0 {
-		wrong = append(wrong, "something needs attention on "+strings.Join(ill, ", "))
+		wrong = append(wrong, "there are problems on "+strings.Join(ill, ", "))
 	}
 	return wrong, able
 }
@@ -237,42 +237,44 @@ func (s *clusterView) summary(o api.Overview) (text string, well bool) {
 	a := s.answer(o.Leader)
 	switch {
 	case o.Leader == "" && s.next.Leader != "":
-		return fmt.Sprintf("Nobody leads, so nobody can write; %s takes over within %v", s.next.Leader, s.next.Outage), false
+		return fmt.Sprintf("The cluster has no leader and accepts no writes; %s will be promoted within %v",
+			s.next.Leader, s.next.Outage), false
 	case o.Leader == "":
-		return "Nobody leads, so nobody can write: " + s.next.Why, false
+		return "The cluster has no leader and accepts no writes. Cause: " + s.next.Why, false
 	case s.Config.StandbyCluster:
-		text = o.Leader + " leads, and follows another cluster, which takes the writes"
+		text = o.Leader + " is the standby leader and replicates from the remote cluster"
 	case errors.Is(a.Err, api.ErrNoStatus):
-		return o.Leader + " leads, and does not tell how it is: " + a.Err.Error(), false
+		return o.Leader + " is the leader, but its status is unavailable: " + a.Err.Error(), false
 	case a.Err != nil && s.next.Leader != "":
-		return fmt.Sprintf("%s leads as far as the store knows, but does not answer; if it is lost, %s takes over "+
-			"within %v", o.Leader, s.next.Leader, s.next.Outage), false
+		return fmt.Sprintf("%s is the leader according to the DCS but is unreachable; if it has failed, %s will be "+
+			"promoted within %v", o.Leader, s.next.Leader, s.next.Outage), false
 	case a.Err != nil:
-		return fmt.Sprintf("%s leads as far as the store knows, but does not answer; if it is lost, nobody takes over: %s%s",
+		return fmt.Sprintf("%s is the leader according to the DCS but is unreachable. If it has failed, no member "+
+			"can be promoted: %s%s",
 			o.Leader, s.next.Why, describeRemedies(s.next)), false
 	case !o.AcceptsWrites && s.dcsDown:
-		return o.Leader + " leads, but takes no writes, and nobody takes over before the store answers again", false
+		return o.Leader + " is the leader but does not accept writes; failover is impossible while the DCS is unreachable", false
 	case !o.AcceptsWrites:
-		return o.Leader + " leads, but takes no writes", false
+		return o.Leader + " is the leader but does not accept writes", false
 	default:
-		text = o.Leader + " leads and takes writes"
+		text = o.Leader + " is the leader and accepts writes"
 	}
 	switch {
 	case s.Config.Pause:
-		wrong = append(wrong, "the cluster is paused, so nobody takes over")
+		wrong = append(wrong, "automatic failover is off because the cluster is paused")
 	case len(o.Members) == 1:
-		text += ", and there is no other member"
+		text += "; it is the only member"
 	case able == 0:
-		wrong = append(wrong, "no other member could lead now")
+		wrong = append(wrong, "no replica can be promoted")
 	}
 	switch {
 	case len(wrong) == 0 && len(o.Members) == 1:
 		return text, true
 	case len(wrong) == 0:
-		return fmt.Sprintf("%s, and %d of %d others could take over", text, able, len(o.Members)-1), true
+		return fmt.Sprintf("%s; %d of %d replicas can be promoted", text, able, len(o.Members)-1), true
 	}
-	return text + ", but " + strings.Join(wrong, ", "), false
+	return text + ". Warning: " + strings.Join(wrong, "; "), false
 }
 
 // errNotAsked is the error of a member that was not polled.
-var errNotAsked = errors.New("it has no address at which it can be asked")
+var errNotAsked = errors.New("the member has no REST API address in the DCS")

@@ -26,18 +26,18 @@ func TestOverview(t *testing.T) {
 		require.Equal(t, leader, o.Leader)
 		require.Equal(t, leader, o.By)
 		require.True(t, o.Healthy, o.Summary)
-		require.Equal(t, leader+" leads and takes writes, and 1 of 1 others could take over", o.Summary)
+		require.Equal(t, leader+" is the leader and accepts writes; 1 of 1 replicas can be promoted", o.Summary)
 		require.Len(t, o.Members, 2)
 		for _, m := range o.Members {
 			require.True(t, m.Reachable)
 			require.Equal(t, m.Name != leader, m.Eligible)
 			if m.Name != leader {
-				require.Equal(t, "would lead if the leader were lost now", m.Next)
-				require.Equal(t, leader+" goes on leading, and nobody who writes notices", m.IfLost)
+				require.Equal(t, "would be promoted if the leader failed now", m.Next)
+				require.Equal(t, leader+" remains the leader, and writes are not interrupted", m.IfLost)
 				require.NotNil(t, m.Lag)
 			} else {
 				require.Positive(t, m.LeaseLeft)
-				require.Contains(t, m.IfLost, " takes over after ")
+				require.Contains(t, m.IfLost, " is promoted within ")
 			}
 		}
 		again := func() rest.Overview {
@@ -102,14 +102,14 @@ func TestOverviewOfLostMember(t *testing.T) {
 		after := look()
 		for _, m := range after.Members {
 			if m.Name == next.name { // The DCS still shows it as running.
-				require.Equal(t, "does not answer", m.State)
+				require.Equal(t, "unreachable", m.State)
 				require.WithinDuration(t, lost, m.LastContact, 3*time.Second)
 			} else {
 				require.Equal(t, "running", m.State)
 			}
 		}
-		require.Equal(t, next.name+" leads as far as the store knows, but does not answer; if it is lost, "+
-			b.others()[0].name+" takes over within 8.5s", after.Summary)
+		require.Equal(t, next.name+" is the leader according to the DCS but is unreachable; if it has failed, "+
+			b.others()[0].name+" will be promoted within 8.5s", after.Summary)
 		require.Equal(t, before.Outages[0].Why, after.Outages[0].Why)
 		require.Equal(t, before.Outages[0].Phases, after.Outages[0].Phases)
 		require.Equal(t, []string{next.name}, after.MissingEvents, "something new may be missing")
@@ -129,8 +129,9 @@ func TestOverviewOfUnreachableLeaderWithoutDCS(t *testing.T) {
 			<-time.After(2 * time.Second)
 			o, err := other.node.Overview(t.Context())
 			require.NoError(t, err)
-			require.Equal(t, unreachable.name+" leads as far as the store knows, but does not answer; if it is lost, nobody takes over: "+
-				"nobody can take over without the store; what would help: the store comes back", o.Summary)
+			require.Equal(t, unreachable.name+" is the leader according to the DCS but is unreachable. "+
+				"If it has failed, no member can be promoted: "+
+				"failover is impossible while the DCS is unreachable; to fix: restore the DCS", o.Summary)
 			require.Empty(t, o.Outages)
 			require.Equal(t, unreachable.name, o.Leader)
 			require.False(t, o.AcceptsWrites)
@@ -151,7 +152,7 @@ func TestOverviewWithoutMember(t *testing.T) {
 		require.NoError(t, err)
 		require.Len(t, o.Members, 2)
 		require.False(t, o.Healthy)
-		require.Equal(t, b.leader().name+" leads and takes writes, but "+gone.name+" disappeared less than 30m ago",
+		require.Equal(t, b.leader().name+" is the leader and accepts writes. Warning: "+gone.name+" left the cluster less than 30m ago",
 			o.Summary)
 		<-gone.done
 		b.start(gone.name)

@@ -64,7 +64,7 @@ func (n *Node) overview(ctx context.Context) (o api.Overview, err error) {
 	snap, err := n.store.Read(call)
 	silent := err != nil
 	if silent && !n.store.Seen {
-		return o, fmt.Errorf("the store does not answer: %w", err)
+		return o, fmt.Errorf("cannot read the DCS: %w", err)
 	}
 	if silent {
 		snap = n.store.Snap

@@ -73,20 +73,21 @@ func (s *clusterView) correctForDCSOutage(o *api.Overview) {
 	o.Leaderships, o.Outages = u.Presume(o.Leaderships, o.Outages, o.At)
 	o.Outages = append(s.withAdvice(o.Outages[:1]), o.Outages[1:]...)
 	o.Leader, o.Since, o.Why = "", time.Time{}, ""
-	const until = "nobody can take over before the store answers again"
-	none := "nobody leads as far as " + o.By + " knows"
-	o.Commits, o.LostLeader = "none are made, because "+none, none+", and "+until
-	o.Summary = fmt.Sprintf("Nobody takes writes as far as %s knows, since about %s: neither %s, which led, nor the store answers it",
-		o.By, o.Outages[0].Began.Format("15:04:05 MST"), u.Leader)
+	o.Commits = "none, because " + o.By + " cannot reach a leader"
+	o.LostLeader = noFailoverWithoutDCS
+	o.Summary = fmt.Sprintf("No member is known to accept writes: %s has been unable to reach the DCS or the last "+
+		"leader, %s, since about %s",
+		o.By, u.Leader, o.Outages[0].Began.Format("15:04:05 MST"))
 }
 
 // showNewLeader shows a leader other than the last one in the DCS. No forecast is possible then.
 func (s *clusterView) showNewLeader(o *api.Overview, leader string) {
-	const unknown = "not known while the store does not answer "
+	unknown := "unknown, because " + o.By + " cannot reach the DCS"
 	o.Leader, o.AcceptsWrites, o.Healthy = leader, true, false
 	o.Since, o.Why = incidentReport{leaderships: o.Leaderships, outages: o.Outages}.leaderSince(leader)
-	o.Commits, o.LostLeader = unknown+o.By, unknown+o.By
-	o.Summary = fmt.Sprintf("%s leads and takes writes, as it says itself, but the store does not answer %s, which knows no more",
+	o.Commits, o.LostLeader = unknown, unknown
+	o.Summary = fmt.Sprintf("%s reports that it is the leader and accepts writes; %s cannot confirm this because it "+
+		"cannot reach the DCS",
 		leader, o.By)
 	for i := range o.Members {
 		m := &o.Members[i]

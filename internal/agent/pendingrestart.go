@@ -12,19 +12,19 @@ import (
 // pendingRestarts describes a member's pending and scheduled restarts, one sentence each.
 func pendingRestarts(m cluster.Member) (all []string) {
 	if m.PendingRestart {
-		text := "PostgreSQL has to be restarted"
+		text := "PostgreSQL needs a restart"
 		var changes []string
 		for _, name := range slices.Sorted(maps.Keys(m.PendingRestartReason)) {
 			c := m.PendingRestartReason[name]
 			changes = append(changes, fmt.Sprintf("%s (%s -> %s)", name, c.Old, c.New))
 		}
 		if len(changes) > 0 {
-			text += " for " + strings.Join(changes, ", ") + " to count"
+			text += " to apply " + strings.Join(changes, ", ")
 		}
-		all = append(all, text+": pgregent restart "+m.Name+" --pending")
+		all = append(all, text+"; run pgregent restart "+m.Name+" --pending")
 	}
 	if at, ok := m.ScheduledRestart["schedule"]; ok {
-		all = append(all, fmt.Sprintf("a restart of PostgreSQL is scheduled at %v", at))
+		all = append(all, fmt.Sprintf("a PostgreSQL restart is scheduled for %v", at))
 	}
 	return all
 }

@@ -12,8 +12,8 @@ import (
 // Pending and scheduled operations are described, with the command that a pending restart needs.
 func TestPendingRestarts(t *testing.T) {
 	require.Empty(t, pendingRestarts(cluster.Member{Name: "a"}))
-	require.Equal(t, []string{"PostgreSQL has to be restarted for max_connections (100 -> 200) to count: " +
-		"pgregent restart a --pending", "a restart of PostgreSQL is scheduled at 2030-01-01T00:00:00+00:00"},
+	require.Equal(t, []string{"PostgreSQL needs a restart to apply max_connections (100 -> 200); run " +
+		"pgregent restart a --pending", "a PostgreSQL restart is scheduled for 2030-01-01T00:00:00+00:00"},
 		pendingRestarts(cluster.Member{Name: "a", PendingRestart: true,
 			PendingRestartReason: map[string]cluster.PendingChange{"max_connections": {Old: "100", New: "200"}},
 			ScheduledRestart:     map[string]any{"schedule": "2030-01-01T00:00:00+00:00"}}))

@@ -113,14 +113,14 @@ func namesOf[V any](a, b map[string]V) []string {
 func effectOf(name, value string, given bool, server map[string]Parameter) (Effect, string) {
 	row, known := server[strings.ToLower(name)]
 	if h, ok := postgres.ForcedParameter(name); ok {
-		return EffectNone, fmt.Sprintf("it is always %s: %s", h.Value, h.Why)
+		return EffectNone, fmt.Sprintf("pgregent always sets it to %s: %s", h.Value, h.Why)
 	}
 	if d, ok := postgres.ProtectedParameter(name); ok {
 		switch {
 		case !given:
 			value = d.Default
 		case !d.Accept(value):
-			why := fmt.Sprintf("%s is not accepted, %s is used", value, d.Default)
+			why := fmt.Sprintf("%s is not allowed; the default, %s, is used", value, d.Default)
 			if known && sameSetting(row, d.Default) {
 				return EffectNone, why
 			}
@@ -130,25 +130,25 @@ func effectOf(name, value string, given bool, server map[string]Parameter) (Effe
 			value = "replica" // the name of PostgreSQL 9.5 and before
 		}
 		if known && sameSetting(row, value) {
-			return EffectNone, "the server has this value"
+			return EffectNone, "the server already has this value"
 		}
 		return protectedEffect(d), ""
 	}
 	switch {
 	case !known && server == nil:
-		return EffectReload, "the server was not asked: a restart may be needed"
+		return EffectReload, "the server was not queried, so a restart may be needed"
 	case !known && strings.Contains(name, "."):
 		return EffectReload, ""
 	case !known:
-		return EffectReload, "the server does not know this parameter, and it is left out if it refuses it"
+		return EffectReload, "unknown parameter; it is omitted if PostgreSQL rejects it"
 	case row.Context == "internal":
-		return EffectNone, "it cannot be set"
+		return EffectNone, "read-only parameter"
 	case given && sameSetting(row, value):
-		return EffectNone, "the server has this value"
+		return EffectNone, "the server already has this value"
 	case row.Context == "postmaster":
 		return EffectRestart, ""
 	case row.Context == "backend" || row.Context == "superuser-backend":
-		return EffectReload, "for new sessions"
+		return EffectReload, "applies to new sessions only"
 	}
 	return EffectReload, ""
 }
@@ -201,7 +201,7 @@ func (p *Plan) overridden(local postgres.Settings, before, after cluster.Dynamic
 		}
 		p.Changes = append(p.Changes, PlannedChange{Name: name, Old: text(a[name]), New: text(b[name]),
 			Effect: EffectNone,
-			Why:    fmt.Sprintf("this member's file sets it to %s", local.Parameters[name])})
+			Why:    fmt.Sprintf("overridden by this member's configuration file, which sets it to %s", local.Parameters[name])})
 	}
 }
 

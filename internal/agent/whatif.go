@@ -62,9 +62,9 @@ func forecast(snap dcs.Snapshot, answers []api.PollResult, lost []string) (f For
 		return f, w, nil
 	}
 	if w.dependsOnFullDisk(next, snap, answers) {
-		f.Why = next.Member + " is the only candidate, and its file system is full, out of inodes or read-only, so its " +
-			"promotion is expected to fail"
-		f.Remedies = []string{"the file system of " + next.Member + " has room and is writable again"}
+		f.Why = next.Member + " is the only candidate, and its promotion is expected to fail because its file system " +
+			"is full, out of inodes or read-only"
+		f.Remedies = []string{"free space on " + next.Member + " and make sure that its file system is writable"}
 		return f, w, nil
 	}
 	f.Leader = next.Member

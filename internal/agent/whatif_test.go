@@ -69,8 +69,8 @@ func TestRemedyNamesAbsentVoter(t *testing.T) {
 			{Member: l.name, Status: l.node.Report().PeerStatus(time.Now())}}, l.name)
 		require.NoError(t, err)
 		require.False(t, f.Writes)
-		require.Equal(t, []string{l.name + " comes back", gone.name + " comes back",
-			"failsafe_mode is set to false, by somebody who knows that nothing runs any more on " + l.name}, f.Remedies)
+		require.Equal(t, []string{"bring " + l.name + " back online", "bring " + gone.name + " back online",
+			"make sure that PostgreSQL is not running on " + l.name + ", then set failsafe_mode to false"}, f.Remedies)
 	})
 }
 
@@ -85,10 +85,10 @@ func TestForecastNamesMissingGrants(t *testing.T) {
 		slices.Sort(others)
 		f, err := b.leader().node.WhatIf(t.Context(), others[0], others[1], agent.LostStore)
 		require.NoError(t, err)
-		require.Equal(t, "without the store the leader needs 2 promises of the failsafe list (a, b, c), its own included, "+
-			"and gets 1: nothing comes from "+others[0]+", "+others[1], f.Why)
+		require.Equal(t, "without the DCS, the leader needs 2 failsafe grants from a, b, c (including its own) "+
+			"but gets only 1; missing: "+others[0]+", "+others[1], f.Why)
 		f, err = b.leader().node.WhatIf(t.Context(), b.leader().name, agent.LostStore)
 		require.NoError(t, err)
-		require.Equal(t, "nobody can take over without the store", f.Why)
+		require.Equal(t, "failover is impossible while the DCS is unreachable", f.Why)
 	})
 }

@@ -92,9 +92,9 @@ func TestFenceIsTold(t *testing.T) {
 	}
 	list := run(t, "list", "-c", d.File, "--verbose")
 	require.Contains(t, list, "Guarantee")
-	require.Contains(t, list, "Failsafe mode: on: without the store the leader goes on with 1 promise of pg1")
+	require.Contains(t, list, "Failsafe mode: on; during a DCS outage, the leader needs 1 failsafe grant from pg1")
 	require.Regexp(t, `pg1 .*\| yes .*deadline, kernel-timer.*nothing is acknowledged`, list)
-	require.Contains(t, list, " Commits: on pg1 alone when they are acknowledged")
+	require.Contains(t, list, " Commits: asynchronous; the latest commits can be lost if pg1 fails")
 	require.Contains(t, list, " Problem on pg1: fsync is off")
 }
 

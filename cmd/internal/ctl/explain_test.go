@@ -14,17 +14,16 @@ func TestExplain(t *testing.T) {
 	say := program(t, statuses())
 	all := say("explain")
 	for _, part := range []string{
-		"pg1 leads and takes writes, and 1 of 1 others could take over.\n",
-		"  Lost leader:   replaced by pg2 when its lease has run out, after up to 8.5s, and not sooner because\n" +
-			"                 synchronous_mode is off\n",
-		"\npg1 (leader, running)\n  If pg1 is lost now, pg2 takes over after 8.5s at most, and commits that have not reached it by",
-		"\npg2 (replica, running, 1000 bytes behind)\n  pg2 would lead if the leader were lost now.\n",
+		"pg1 is the leader and accepts writes; 1 of 1 replicas can be promoted.\n",
+		"  Lost leader:   failover to pg2 takes up to 8.5s",
+		"\npg1 (leader, running)\n  If pg1 is lost now, pg2 is promoted within 8.5s",
+		"\npg2 (replica, running, 1000 bytes behind)\n  pg2 would be promoted if the leader failed now.\n",
 		"\nNo outage is remembered.\n",
 	} {
 		require.Contains(t, all, part)
 	}
 	one := say("explain", "pg2")
-	require.Contains(t, one, "  If pg2 is lost now, pg1 goes on leading, and nobody who writes notices.\n")
+	require.Contains(t, one, "  If pg2 is lost now, pg1 remains the leader, and writes are not interrupted.\n")
 	require.NotContains(t, one, "If pg1 is lost now")
 
 	var o rest.Overview
@@ -32,8 +31,8 @@ func TestExplain(t *testing.T) {
 	require.Equal(t, "pg1", o.Leader)
 	require.Len(t, o.Members, 2)
 
-	require.Equal(t, "pg3 is not a member of the cluster now: pg1, pg2 are. pg1 leads and takes writes, and 1 of 1 others "+
-		"could take over", say("explain", "pg3"))
+	require.Equal(t, "pg3 is not a member of the cluster now: pg1, pg2 are. pg1 is the leader and accepts writes; "+
+		"1 of 1 replicas can be promoted", say("explain", "pg3"))
 	require.Contains(t, say("explain", "-f", "xml"), `there is no format "xml"`)
 	require.Contains(t, say("explain", "--outage", "2"), "there is no outage 2")
 	require.Equal(t, `--outage is "x", expected a number`, say("explain", "--outage", "x"))
@@ -42,7 +41,7 @@ func TestExplain(t *testing.T) {
 // If no member responds, explain uses the DCS alone.
 func TestExplainWithoutMembers(t *testing.T) {
 	all := program(t, nil)("explain")
-	require.Contains(t, all, "pg1 leads as far as the store knows, but does not answer")
-	require.Contains(t, all, "\n  pg2 cannot lead: it does not answer.\n")
-	require.Contains(t, all, "\n  If pg1 is lost now, nobody leads: no other member answers")
+	require.Contains(t, all, "pg1 is the leader according to the DCS but is unreachable")
+	require.Contains(t, all, "\n  pg2 cannot be promoted: it is unreachable.\n")
+	require.Contains(t, all, "\n  If pg1 is lost now, the cluster is left without a leader: no other member is reachable")
 }

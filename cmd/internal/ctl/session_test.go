@@ -102,28 +102,28 @@ func TestWithoutStore(t *testing.T) {
 
 // Below the table, list prints what the DCS does not show: unreachable members, and why there is no leader.
 func TestListPrintsCaveats(t *testing.T) {
-	require.NotContains(t, program(t, statuses())("list"), "answer")
+	require.NotContains(t, program(t, statuses())("list"), "unreachable")
 	one := statuses()
 	delete(one, "pg1 /patroni")
 	said := program(t, one)("list")
-	require.Contains(t, said, "\n pg1 does not answer: what stands above of it is what the store has\n")
+	require.Contains(t, said, "\n pg1 unreachable: what stands above of it is what the store has\n")
 
 	none := statuses()
 	none["leader"], none["pg1 /patroni"] = "nobody", strings.Replace(none["pg2 /patroni"], `"pgregent":{`,
 		`"tags":{"nofailover":true},"pgregent":{`, 1)
 	none["pg2 /patroni"] = none["pg1 /patroni"]
 	said = program(t, none)("list")
-	require.Regexp(t, `\n Nobody leads, so nobody can write: .*nofailover`, said)
+	require.Regexp(t, `\n The cluster has no leader and accepts no writes. Cause: .*nofailover`, said)
 }
 
 // The key of a lost member expires, which removes it from the table. It is then mentioned below the table.
 func TestListWithoutMember(t *testing.T) {
 	answers := statuses()
-	const line = " pg3 disappeared less than 30m ago: see whether its machine and its agent run\n"
-	require.NotContains(t, program(t, answers)("list"), "disappeared")
+	const line = " pg3 left the cluster less than 30m ago: see whether its machine and its agent run\n"
+	require.NotContains(t, program(t, answers)("list"), "left the cluster")
 	answers["status"] = `{"optime":5000,"slots":{"pg2":5000},"retain_slots":["pg1","pg2","pg3"]}`
 	require.Contains(t, program(t, answers)("list"), line)
 
 	answers["failsafe_mode"], answers["failsafe"] = "true", `{"pg3":"http://127.0.0.1:1/"}`
-	require.Contains(t, program(t, answers)("list"), "\n pg3 does not answer: it has left the store, ")
+	require.Contains(t, program(t, answers)("list"), "\n pg3 unreachable: it has left the store, ")
 }

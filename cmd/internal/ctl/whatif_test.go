@@ -89,9 +89,9 @@ func TestWhatIf(t *testing.T) {
 		{"Lost": []any{"pg1"}, "Leader": "pg2", "Outage": 8.5, "Writes": true, "Why": "", "Remedies": []any{},
 			"Commits": "what has not reached pg2 is lost: 1000 bytes of WAL now"},
 		{"Lost": []any{"pg1", "pg2"}, "Leader": "", "Outage": nil, "Writes": false, "Commits": "",
-			"Why": "no other member answers", "Remedies": []any{"pg1 comes back", "pg2 comes back"}},
+			"Why": "no other member is reachable", "Remedies": []any{"bring pg1 back online", "bring pg2 back online"}},
 	}, rows)
 	require.Contains(t, say(), "| pg2  | pg1    |    0 s | yes    | none is lost")
-	require.Contains(t, say("--lost", "pg1,pg2"), "What would help: pg1 comes back; or pg2 comes back")
+	require.Contains(t, say("--lost", "pg1,pg2"), "What would help: bring pg1 back online; or bring pg2 back online")
 	require.Contains(t, say("--lost", "pg3"), `"pg3" is not a member`)
 }

@@ -44,7 +44,7 @@ func TestOutageWithoutStore(t *testing.T) {
 				}
 				require.True(t, !writes || now.Between != "", "%+v\n%s", now, w.Status())
 				require.False(t, o.AcceptsWrites)
-				require.Regexp(t, "(?i)nobody takes", o.Summary)
+				require.Regexp(t, "(?i)no member (is known to accept writes|can be promoted)|failover is impossible", o.Summary)
 				if !writes {
 					require.InDelta(t, w.history.intervals[0].until.Seconds(), since(now.Began).Seconds(), 10)
 				}
@@ -78,8 +78,7 @@ func TestOverviewOfMemberWithoutStore(t *testing.T) {
 	situation{}.do(t, play, "cluster a b c; run 30s; cut b store; run 5s; kill a; run 30s")
 	require.True(t, play.World().Node("c").Writable())
 	o := overviewBy(t, play.World().Node("b"))
-	require.Equal(t, "c leads and takes writes, as it says itself, but the store does not answer b, which knows no more",
-		o.Summary)
+	require.Contains(t, o.Summary, "b cannot confirm this")
 	require.Equal(t, []any{"c", true, false}, []any{o.Leader, o.AcceptsWrites, o.Healthy})
 	require.Equal(t, o.Leaderships[0].From, o.Since)
 	require.Equal(t, "replica replica leader", o.Members[0].Role+" "+o.Members[1].Role+" "+o.Members[2].Role)
@@ -96,10 +95,10 @@ func TestOverviewOfStandbyClusterWithoutStore(t *testing.T) {
 	defer func() { play.World().Close() }()
 	situation{}.do(t, play, "cluster a b c; outside r; standby-cluster r; run 40s")
 	o := overviewBy(t, play.World().Node("b"))
-	require.Equal(t, "nothing: this cluster follows another one, which takes the writes", o.Outages[0].Advice)
+	require.Equal(t, "No action is needed. This is a standby cluster, which does not accept writes.", o.Outages[0].Advice)
 	situation{}.do(t, play, "cut a store; cut b store; cut c store; run 20s; kill a; run 40s")
 	o = overviewBy(t, play.World().Node("b"))
-	require.Contains(t, o.Summary, "a leads, and follows another cluster, which takes the writes, but ")
-	require.Contains(t, o.Summary, "nothing is heard from a")
-	require.Equal(t, "made in the cluster that this one follows", o.Commits)
+	require.Contains(t, o.Summary, "a is the standby leader")
+	require.Contains(t, o.Summary, "no response from a")
+	require.Equal(t, "made in the remote cluster that this standby cluster replicates from", o.Commits)
 }

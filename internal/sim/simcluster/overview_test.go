@@ -36,26 +36,28 @@ func overviewBy(t *testing.T, n *Node) (o rest.Overview) {
 func ours(n *Node) bool { return n.Up() && !n.isPatroni }
 
 // follow returns the commands for the remedy that an overview gives for an ineligible member.
-func follow(name, next string) (commands []string, all bool) {
-	_, advice, ok := strings.Cut(next, "; it could if ")
+func follow(t *testing.T, name, next string) (commands []string, ok bool) {
+	t.Helper()
+	if !strings.HasPrefix(next, "cannot be promoted") {
+		return nil, false
+	}
+	_, advice, ok := strings.Cut(next, "; to fix: ")
 	if !ok {
 		return nil, false
 	}
 	for change := range strings.SplitSeq(advice, ", and ") {
 		c := map[string]string{
-			"the leader had taken it into the failsafe list, which it does by itself": "run 1s",
-			"it were not tagged nofailover":                                           "tag " + name + " nofailover=false",
-			"that were put right":                                                     "mend " + name,
-			"its PostgreSQL ran":                                                      "mend " + name,
-			"it were a synchronous standby (it is tagged nosync)":                     "set synchronous_node_count=9;tag " + name + " nosync=false",
-			"it were a synchronous standby (synchronous_node_count)":                  "set synchronous_node_count=9",
-			"its data were made anew (pgregent reinit " + name + ")":                  "reinit " + name,
-			"it had the rest of the leader's WAL":                                     "run 1s",
-			"it reached the store":                                                    "heal",
+			"wait for the leader to add it to the failsafe member list":    "run 1s",
+			"remove its nofailover tag":                                    "tag " + name + " nofailover=false",
+			"resolve that problem":                                         "mend " + name,
+			"start its PostgreSQL":                                         "mend " + name,
+			"make it a synchronous standby (remove its nosync tag)":        "set synchronous_node_count=9;tag " + name + " nosync=false",
+			"make it a synchronous standby (raise synchronous_node_count)": "set synchronous_node_count=9",
+			"reinitialize it (pgregent reinit " + name + ")":               "reinit " + name,
+			"wait for it to catch up with the leader":                      "run 1s",
+			"restore its connection to the DCS":                            "heal",
 		}[change]
-		if c == "" {
-			return nil, false
-		}
+		require.NotEmpty(t, c, "no scenario command for the remedy %q", change)
 		commands = append(commands, c)
 	}
 	return commands, true
@@ -85,14 +87,14 @@ func TestOverviewAtRandom(t *testing.T) {
 		if leader != "" && o.Leader != leader { // a leader does not always accept writes
 			t.Errorf("seed %d: %s: %q leads, not %q\n%s", seed, s.story, leader, o.Leader, w.Status())
 		}
-		if writes := leader != "" && w.Node(leader).Writable(); strings.Contains(o.Summary, "leads and takes writes") != writes {
+		if writes := leader != "" && w.Node(leader).Writable(); strings.Contains(o.Summary, "is the leader and accepts writes") != writes {
 			t.Errorf("seed %d: %s: %s\n%s", seed, s.story, o.Summary, w.Status())
 		}
 		for _, m := range o.Members {
-			if strings.HasPrefix(m.Next, "would lead") {
+			if strings.HasPrefix(m.Next, "would be promoted") {
 				heir = m.Name
 			}
-			if commands, ok := follow(m.Name, m.Next); ok {
+			if commands, ok := follow(t, m.Name, m.Next); ok {
 				advised[commands[0]]++
 				again := s.begin(t)
 				s.do(t, again, strings.Join(commands, ";")+"; run 60s")
@@ -112,7 +114,7 @@ func TestOverviewAtRandom(t *testing.T) {
 			t.Errorf("seed %d: %s: %q leads after the loss of %s, not %q\n%+v", seed, s.story, after, leader, heir, o.Members)
 		}
 	}
-	t.Log(advised)
+	require.NotEmpty(t, advised, "no remedy was tested")
 }
 
 // TestOverviewReportsHistory checks that all members report the same history, including one that was down at the time.
@@ -143,8 +145,8 @@ func TestOverviewReportsHistory(t *testing.T) {
 // TestOverviewWithoutStore checks that the overview during a DCS outage matches the actual behavior.
 func TestOverviewWithoutStore(t *testing.T) {
 	for failsafe, want := range map[string]string{
-		"on":  "a leads and takes writes, but the store does not answer, and a goes on without it",
-		"off": "a leads and takes writes, but the store does not answer, and a has to stop when its lease ends: ",
+		"on":  "the DCS is unreachable, and a remains the leader",
+		"off": "the DCS is unreachable, and a will be demoted",
 	} {
 		s := situation{story: "cluster a b c failsafe=" + failsafe, lost: ha.LostStore}
 		play := s.begin(t)
@@ -152,7 +154,7 @@ func TestOverviewWithoutStore(t *testing.T) {
 		s.do(t, play, "run 1s")
 		o := overview(t, play.World())
 		require.Contains(t, o.Summary, want)
-		require.Equal(t, "replaced by nobody before the store answers again", o.LostLeader)
+		require.Equal(t, "no failover while the DCS is unreachable", o.LostLeader)
 		s.do(t, play, "run 60s")
 		require.Equal(t, failsafe == "on", play.World().Node("a").Writable())
 	}

@@ -31,7 +31,7 @@ func TestOutageDelayCauses(t *testing.T) {
 	o = told(append([]string{"cluster a b c"}, cut...)...)
 	require.Len(t, o.Outages, 1)
 	require.Contains(t, o.Outages[0].Cause, "; the store did not answer a, b, c from ")
-	require.Contains(t, o.Outages[0].Spent, " while the store did not answer")
+	require.Contains(t, o.Outages[0].Spent, " while the DCS was unreachable")
 
 	o = told(append([]string{"cluster a b c failsafe=on"}, cut...)...)
 	require.Empty(t, o.Outages)

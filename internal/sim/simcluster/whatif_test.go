@@ -146,21 +146,21 @@ func (w *World) writes(within time.Duration) (leader string, first time.Duration
 
 // remedy translates a forecast's advice into scenario commands.
 func remedy(advice string) string {
-	who, comes := strings.CutSuffix(strings.TrimSuffix(advice, ", and the pause ends"), " comes back")
-	to, failover := strings.CutPrefix(advice, "a failover to ")
+	who, offline := strings.CutSuffix(strings.TrimSuffix(advice, " and resume the cluster"), " back online")
+	to, failover := strings.CutPrefix(advice, "force a failover to ")
 	switch {
-	case who == "the store":
+	case advice == "restore the DCS":
 		return "heal"
-	case comes:
-		return "pause off; restart " + who
+	case offline:
+		return "pause off; restart " + strings.TrimPrefix(who, "bring ")
 	case failover:
-		to, _, _ = strings.Cut(to, " ")
+		to, _, _ = strings.Cut(to, ",")
 		return "failover " + to
-	case strings.HasPrefix(advice, "failsafe_mode is set to false"):
+	case strings.HasSuffix(advice, "set failsafe_mode to false"):
 		return "failsafe off"
-	case strings.HasPrefix(advice, "synchronous_mode_strict is set to false"):
+	case strings.HasPrefix(advice, "set synchronous_mode_strict to false"):
 		return "set synchronous_mode_strict=false"
-	case advice == "the pause ends":
+	case strings.HasPrefix(advice, "resume the cluster"):
 		return "pause off"
 	}
 	return advice // not a valid command

@@ -33,26 +33,26 @@ func TestUnreachableComponents(t *testing.T) {
 		began := time.Now()
 		said := ask(leader, command)
 		require.Less(t, time.Since(began), 4*time.Second, "the machine does other things, too")
-		require.Contains(t, said, "he store does not answer")
+		require.Regexp(t, "he store does not answer|he DCS is unreachable", said)
 	}
 	old, other := leader, c.Others(leader)[0]
 	require.Contains(t, ask(other, "explain"), "\nNo outage is remembered.\n", "the leader goes on")
 	lost, far := time.Now(), "as far as "+other.Name+" knows"
 	old.Lose()
 	rig.Eventually(t, 20*time.Second, "an outage is told of while nobody can have written it down", func() bool {
-		return strings.Contains(pgregent(t, other, "explain"), "Nobody takes writes "+far+", since about ")
+		return strings.Contains(pgregent(t, other, "explain"), "No member is known to accept writes: "+other.Name)
 	})
 	t.Logf("that took %v", time.Since(lost))
 	require.Contains(t, ask(other, "explain"), "\nOutage 1: nobody has taken over from "+old.Name+", "+far+"\n")
-	require.Contains(t, ask(other, "list"), "Nobody takes writes "+far)
+	require.Contains(t, ask(other, "list"), "No member is known to accept writes: "+other.Name)
 	rig.ThawAll(c.Store)
 	old.Start()
 	c.AwaitHealthy(stateTimeout)
 
 	old, other = c.Leader(), c.Others(c.Leader())[0]
 	old.Lose()
-	require.Contains(t, ask(other, "list"), "\n "+old.Name+" does not answer since ")
-	require.Contains(t, ask(other, "explain"), "\n"+old.Name+" (leader, does not answer since ")
+	require.Contains(t, ask(other, "list"), "\n "+old.Name+" unreachable since ")
+	require.Contains(t, ask(other, "explain"), "\n"+old.Name+" (leader, unreachable since ")
 	rig.Eventually(t, 30*time.Second, "another one leads", func() bool { return c.Leader() != nil && c.Leader() != old })
 	require.NoError(t, os.Remove(filepath.Join(old.Data+".pgregent", "events.json")))
 	old.Start()
