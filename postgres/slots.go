@@ -48,6 +48,8 @@ type DesiredSlots struct {
 	// UnusedTimeout is how long a slot that is not desired, and that pgregent did not create, may stay unused on a primary
 	// before it is dropped. Its consumer may be only temporarily disconnected.
 	UnusedTimeout time.Duration
+	// Removed is the physical slot of a member that an operator has removed, or "". UnusedTimeout does not apply to it.
+	Removed string
 	// LeaderKnown reports whether the leader is known. Until then, a slot keeps what it retains for a standby that may
 	// reconnect.
 	LeaderKnown bool

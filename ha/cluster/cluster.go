@@ -31,6 +31,10 @@ const (
 	ProtocolVersion = "4.1.0" // the Patroni version that a member reports as `version`
 )
 
+// KeyRemoveMember holds the name of an absent member whose replication slot is to be dropped before member_slots_ttl
+// has passed. An operator writes it, and the leader deletes it when it has acted on it. Patroni ignores it.
+const KeyRemoveMember = "remove_member"
+
 // Key holds the metadata of the DCS key that a record was decoded from.
 type Key struct {
 	Present bool

@@ -142,6 +142,7 @@ func (n *Node) publish(ctx context.Context) {
 	n.walAvailability.reconcile(ctx, n.peers.Remote.End)
 	n.archive.reconcile(ctx)
 	n.slots.reconcile(ctx)
+	n.slots.finishRemoval(ctx)
 	if role, up := n.runsAs(); role != postgres.RoleUnknown {
 		settings := n.config.Settings.For(n.roleName(role))
 		settings.RejectClients = n.lineage.ClientsOut && role == postgres.RolePrimary

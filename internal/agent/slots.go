@@ -20,7 +20,8 @@ type slots struct {
 	peers   *peers
 	archive *archive
 
-	seen map[string]time.Duration // by slot: when its member was last present
+	seen    map[string]time.Duration // by slot: when its member was last present
+	dropped string                   // DesiredSlots.Removed of the last successful SyncSlots
 
 	lastDesired  postgres.DesiredSlots // as passed to the last SyncSlots
 	at           time.Duration         // time of that call
@@ -96,6 +97,7 @@ func (s *slots) retained() []string {
 			s.seen[cluster.SlotName(m.Name)] = now
 		}
 	}
+	delete(s.seen, s.slotToRemove())
 	var names []string
 	for name, seen := range s.seen {
 		if slot, permanent := s.config.Slots[name]; now-seen < s.config.MemberSlotsTTL &&
@@ -118,6 +120,9 @@ func (s *slots) desired() postgres.DesiredSlots {
 		LeaderKnown: o.leader != "" && (o.leader != o.name || seen.Role == postgres.RolePrimary || o.standby)}
 	var faults []string
 	w.Wanted, faults = o.slots()
+	if !w.Keep {
+		w.Removed = s.slotToDrop()
+	}
 	var held wal.LSN
 	if seen.Role == postgres.RoleReplica { // A primary retains unarchived WAL by itself.
 		held = s.archive.heldBack()
@@ -201,6 +206,9 @@ func (s *slots) reconcile(ctx context.Context) {
 		}
 		missing, err := s.postgres.SyncSlots(ctx, w)
 		s.found(missing)
+		if err == nil {
+			s.dropped = w.Removed
+		}
 		if asks && every == slotsCatchUpInterval {
 			s.sleep(ctx, every)
 			s.post(func() {}) // Poll again.

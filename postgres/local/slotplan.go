@@ -147,6 +147,8 @@ func (v *slotView) unwanted(slot *slotRow) (slotAction, string) {
 			return slotDrop, "it remains from when this server was the primary; it retains WAL and prevents PostgreSQL " +
 				"from synchronizing the leader's slot"
 		}
+	case slot.Name == v.Removed && slot.Type == "physical":
+		return slotDrop, "its member was removed"
 	case v.owned[slot.Name]:
 		return slotDrop, "it is no longer needed by a member or by the configuration"
 	case v.inRecovery:

@@ -2,6 +2,7 @@ package local
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -30,5 +31,25 @@ func TestAbandonedSlotWithXmin(t *testing.T) {
 			require.Len(t, steps, 1)
 			require.Equal(t, c.want, steps[0].action)
 		})
+	}
+}
+
+// The slot of a removed member is dropped immediately even if Patroni created it, but never while it is in use.
+func TestSlotOfRemovedMember(t *testing.T) {
+	for name, c := range map[string]struct {
+		slot postgres.Slot
+		want slotAction
+	}{
+		"unused":       {postgres.Slot{Name: "b", Type: "physical"}, slotDrop},
+		"active":       {postgres.Slot{Name: "b", Type: "physical", Active: true}, slotKeep},
+		"logical":      {postgres.Slot{Name: "b", Type: "logical"}, slotKeep},
+		"another name": {postgres.Slot{Name: "c", Type: "physical"}, slotKeep},
+	} {
+		v := slotView{
+			DesiredSlots: postgres.DesiredSlots{Removed: "b", UnusedTimeout: time.Hour},
+			unused:       func(string) time.Duration { return 0 },
+		}
+		action, _ := v.unwanted(&slotRow{Slot: c.slot})
+		require.Equal(t, c.want, action, name)
 	}
 }
