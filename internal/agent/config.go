@@ -9,8 +9,8 @@
 // The election rules are in package policy, and the lease timing is in package lease. This package never starts or
 // kills a postmaster itself; the guard (package fence) does.
 //
-// To read the code, start with Node.cycle in node.go, then observe.go, view.go and act.go. host.go describes the
-// concurrency model.
+// To read the code, start with Node.cycle in node.go, then observe.go, view.go and act.go. Package sched
+// describes the concurrency model.
 package agent
 
 import (

@@ -14,7 +14,7 @@ func (n *Node) SetWriteCopy(f func(ctx context.Context, path string, b []byte) e
 	disk := n.deps.Disk.(diskAdapter)
 	files := disk.disk.(dirDisk)
 	files.writeCopy = f
-	n.deps.Disk = diskAdapter{files, disk.host}
+	n.deps.Disk = diskAdapter{disk: files, host: disk.host}
 }
 
 // FenceOptions returns the options passed to the guard.
@@ -48,7 +48,7 @@ func (h hung) Save(ctx context.Context, name string, b []byte) error {
 // HangEvents makes event writes block until end is closed. Call it before Run.
 func (n *Node) HangEvents(end <-chan struct{}) {
 	disk := n.deps.Disk.(diskAdapter)
-	n.deps.Disk = diskAdapter{hung{disk.disk, end}, disk.host}
+	n.deps.Disk = diskAdapter{disk: hung{disk.disk, end}, host: disk.host}
 }
 
 // hungDisk blocks reads until end is closed.

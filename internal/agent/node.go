@@ -88,6 +88,7 @@ func (n *Node) assemble() {
 // NewOn is like New but takes the node's dependencies explicitly, for example from a simulator. They replace the
 // corresponding fields of c.
 func NewOn(c Config, deps Deps) *Node {
+	deps = deps.adapted()
 	log := c.Log.With("member", c.Name)
 	n := &Node{
 		base: &base{

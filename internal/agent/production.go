@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
@@ -21,12 +22,10 @@ import (
 )
 
 func newNode(c Config) *Node {
-	host := sched.New(c.Clock)
 	client, disk := c.client(), dirDisk{state: c.StateDir, data: c.Postgres.Paths().DataDir, writeCopy: writeBeside}
 	return NewOn(c, Deps{
-		Host: host, Store: storeAdapter{client, host}, Postgres: postgresAdapter{c.Postgres, host},
-		Peers:   peersAdapter{c.Peers, host},
-		Machine: &machine{cfg: c, host: host}, Scripts: c.Scripts, Disk: diskAdapter{disk, host}, Votes: disk,
+		Host: sched.New(c.Clock), Store: client, Postgres: c.Postgres, Peers: c.Peers,
+		Machine: &machine{cfg: c}, Scripts: c.Scripts, Disk: disk, Votes: disk,
 		Watch:    func(ctx context.Context, changed func(bool)) func() { return watch(ctx, client, changed) },
 		Instance: rand.Text(), PID: os.Getpid(),
 	})
@@ -64,31 +63,27 @@ func watch(ctx context.Context, store dcs.Store, changed func(record bool)) (end
 // machine is the Machine used in production.
 type machine struct {
 	cfg   Config
-	host  sched.Host
-	given bool // Config.Guard has been handed out, and cannot be replaced
+	given atomic.Bool // Config.Guard has been handed out, and cannot be replaced
 }
 
 func (m *machine) OpenGuard(ctx context.Context) (Guard, error) {
 	if g := m.cfg.Guard; g != nil {
-		if m.given {
+		if m.given.Swap(true) {
 			return nil, fence.ErrGuardLost
 		}
-		m.given = true
-		return guardAdapter{g, m.host}, nil
+		return g, nil
 	}
 	options := m.cfg.Fence
 	options.DataDir = m.cfg.Postgres.Paths().DataDir
-	return sched.Call(m.host, func() (Guard, error) {
-		if err := os.MkdirAll(m.cfg.StateDir, 0o700); err != nil {
-			return nil, fmt.Errorf("the state folder cannot be made: %w; the folder above it and the data directory has to be there and belong to the user of this program", err)
-		}
-		g, err := fence.Open(ctx, fence.Config{Dir: m.cfg.StateDir, Program: m.cfg.GuardProgram, Options: options,
-			Log: m.cfg.Log})
-		if err != nil {
-			return nil, err
-		}
-		return guardAdapter{g, m.host}, nil
-	})
+	if err := os.MkdirAll(m.cfg.StateDir, 0o700); err != nil {
+		return nil, fmt.Errorf("the state folder cannot be made: %w; the folder above it and the data directory has to be there and belong to the user of this program", err)
+	}
+	g, err := fence.Open(ctx, fence.Config{Dir: m.cfg.StateDir, Program: m.cfg.GuardProgram, Options: options,
+		Log: m.cfg.Log})
+	if err != nil {
+		return nil, err
+	}
+	return g, nil
 }
 
 func (m *machine) Listen(ctx context.Context, g Guard, noticed func(fence.Event)) {
@@ -111,12 +106,11 @@ func (m *machine) Listen(ctx context.Context, g Guard, noticed func(fence.Event)
 func (m *machine) GuardAlive(pid int) bool { return fence.Alive(pid) }
 
 func (m *machine) FindPostmaster() (pid int, ok bool) {
-	m.host.Call(func() { pid, ok = fence.FindPostmaster(m.cfg.Postgres.Paths().DataDir) })
-	return pid, ok
+	return fence.FindPostmaster(m.cfg.Postgres.Paths().DataDir)
 }
 
 func (m *machine) KillAll() error {
-	return sched.CallErr(m.host, func() error { return fence.KillAll(m.cfg.Postgres.Paths().DataDir, m.cfg.Fence.Program) })
+	return fence.KillAll(m.cfg.Postgres.Paths().DataDir, m.cfg.Fence.Program)
 }
 
 // dirDisk is the Disk used in production. Files are in the state directory, except dynamicFile, which is in the data

@@ -22,9 +22,13 @@ var _ postgres.Controller = (*controller)(nil)
 
 func (c *controller) Paths() postgres.Paths { return postgres.Paths{DataDir: "/data"} }
 
-func (c *controller) ObserveCached(ctx context.Context) postgres.Status { return c.Observe(ctx) }
+func (c *controller) ObserveCached(ctx context.Context) postgres.Status {
+	c.a.checkYields("Controller.ObserveCached")
+	return c.Observe(ctx)
+}
 
 func (c *controller) Observe(ctx context.Context) postgres.Status {
+	c.a.checkYields("Controller.Observe")
 	// A frozen server accepts the query and responds when it resumes.
 	if n := c.n; n.pg.state == pgRunning && n.pg.frozen > n.w.now {
 		_ = c.a.host.sleep(ctx, n.pg.frozen-n.w.now)
@@ -127,6 +131,7 @@ func (c *controller) span(ctx context.Context, lo, nominal, hi time.Duration) er
 }
 
 func (c *controller) WALEnd(ctx context.Context) (wal.Position, error) {
+	c.a.checkYields("Controller.WALEnd")
 	if err := c.span(ctx, 20*time.Millisecond, 50*time.Millisecond, 300*time.Millisecond); err != nil {
 		return wal.Position{}, err
 	}
@@ -137,6 +142,7 @@ func (c *controller) WALEnd(ctx context.Context) (wal.Position, error) {
 }
 
 func (c *controller) FlushEnd(_ context.Context, end wal.Position) (wal.LSN, error) {
+	c.a.checkYields("Controller.FlushEnd")
 	return end.LSN, nil
 }
 
@@ -150,6 +156,7 @@ func (c *controller) source(from postgres.Source) (*Node, error) {
 }
 
 func (c *controller) Identify(ctx context.Context, from postgres.Source) (postgres.TimelineInfo, error) {
+	c.a.checkYields("Controller.Identify")
 	if err := c.a.host.sleep(ctx, 2*c.n.w.trip()); err != nil {
 		return postgres.TimelineInfo{}, err
 	}
@@ -174,6 +181,7 @@ func (c *controller) Identify(ctx context.Context, from postgres.Source) (postgr
 }
 
 func (c *controller) CheckWAL(context.Context, postgres.Source, wal.Position) error {
+	c.a.checkYields("Controller.CheckWAL")
 	if c.n.walRemoved {
 		return postgres.ErrWALRemoved
 	}
@@ -181,16 +189,19 @@ func (c *controller) CheckWAL(context.Context, postgres.Source, wal.Position) er
 }
 
 func (c *controller) Archive(context.Context, wal.LSN, wal.History) ([]string, error) {
+	c.a.checkYields("Controller.Archive")
 	return nil, nil
 }
 
 func (c *controller) CheckClone(_ context.Context, from postgres.Source) error {
+	c.a.checkYields("Controller.CheckClone")
 	_, err := c.source(from)
 	return err
 }
 
 func (c *controller) Configure(_ context.Context, s postgres.Settings, role postgres.Role,
 	up postgres.Upstream) (postgres.ConfigureResult, error) {
+	c.a.checkYields("Controller.Configure")
 	n := c.n
 	if n.disk.clientsOut = s.RejectClients; !s.RejectClients {
 		n.admitClients()
@@ -213,6 +224,7 @@ func (c *controller) Configure(_ context.Context, s postgres.Settings, role post
 // StopReceiving waits for the WAL receiver, which Configure has already disconnected. Its last messages may still be in
 // flight.
 func (c *controller) StopReceiving(ctx context.Context) error {
+	c.a.checkYields("Controller.StopReceiving")
 	if err := c.span(ctx, 5*time.Millisecond, 40*time.Millisecond, 200*time.Millisecond); err != nil {
 		return err
 	}
@@ -224,6 +236,7 @@ func (c *controller) StopReceiving(ctx context.Context) error {
 }
 
 func (c *controller) Reload(context.Context) error {
+	c.a.checkYields("Controller.Reload")
 	if n := c.n; n.pg.state == pgRunning && !n.pg.primary {
 		n.connect()
 	}
@@ -231,6 +244,7 @@ func (c *controller) Reload(context.Context) error {
 }
 
 func (c *controller) Command(_ context.Context, role postgres.Role) (postgres.Command, error) {
+	c.a.checkYields("Controller.Command")
 	if c.n.disk.data != postgres.DataReady {
 		return postgres.Command{}, errNoData
 	}
@@ -241,6 +255,7 @@ func (c *controller) Command(_ context.Context, role postgres.Role) (postgres.Co
 }
 
 func (c *controller) Initdb(ctx context.Context, _ func(postgres.Progress)) error {
+	c.a.checkYields("Controller.Initdb")
 	n, w := c.n, c.n.w
 	if n.consumeFailure("initdb") {
 		return errInjected
@@ -257,15 +272,20 @@ func (c *controller) Initdb(ctx context.Context, _ func(postgres.Progress)) erro
 	return nil
 }
 
-func (c *controller) PrepareCluster(context.Context) error { return nil }
+func (c *controller) PrepareCluster(context.Context) error {
+	c.a.checkYields("Controller.PrepareCluster")
+	return nil
+}
 
 func (c *controller) AbandonCluster(context.Context) (string, error) {
+	c.a.checkYields("Controller.AbandonCluster")
 	c.n.disk = disk{data: postgres.DataEmpty}
 	return "aside", nil
 }
 
 // Clone replaces the data directory with a base backup.
 func (c *controller) Clone(ctx context.Context, from postgres.Source, _ func(postgres.Progress)) error {
+	c.a.checkYields("Controller.Clone")
 	n, w := c.n, c.n.w
 	src, err := c.source(from)
 	switch {
@@ -308,11 +328,13 @@ func (c *controller) copy(ctx context.Context, src *Node, d time.Duration, done 
 }
 
 func (c *controller) PreserveDivergedWAL(_ context.Context, fork, end wal.Position) (postgres.DivergedWAL, error) {
+	c.a.checkYields("Controller.PreserveDivergedWAL")
 	return postgres.DivergedWAL{Fork: fork, End: end, Bytes: uint64(end.LSN - fork.LSN), SavedTo: "the folder aside"}, nil
 }
 
 // Rewind simulates pg_rewind, which trusts timeline IDs.
 func (c *controller) Rewind(ctx context.Context, from postgres.Source) error {
+	c.a.checkYields("Controller.Rewind")
 	n, w := c.n, c.n.w
 	src, err := c.source(from)
 	switch {
@@ -349,9 +371,13 @@ func (c *controller) Rewind(ctx context.Context, from postgres.Source) error {
 }
 
 // ExpediteShutdown returns at once: the model has no processes that could delay a shutdown.
-func (c *controller) ExpediteShutdown(context.Context, postgres.Shutdown) []string { return nil }
+func (c *controller) ExpediteShutdown(context.Context, postgres.Shutdown) []string {
+	c.a.checkYields("Controller.ExpediteShutdown")
+	return nil
+}
 
 func (c *controller) Promote(ctx context.Context) error {
+	c.a.checkYields("Controller.Promote")
 	if err := c.finishReplay(ctx); err != nil {
 		return err
 	}
@@ -359,6 +385,7 @@ func (c *controller) Promote(ctx context.Context) error {
 }
 
 func (c *controller) Checkpoint(ctx context.Context) error {
+	c.a.checkYields("Controller.Checkpoint")
 	n := c.n
 	gen := n.pg.generation
 	if err := c.span(ctx, 20*time.Millisecond, 50*time.Millisecond, 500*time.Millisecond); err != nil {
@@ -376,13 +403,18 @@ func (c *controller) Checkpoint(ctx context.Context) error {
 }
 
 func (c *controller) SyncSlots(context.Context, postgres.DesiredSlots) ([]string, error) {
+	c.a.checkYields("Controller.SyncSlots")
 	return nil, nil
 }
 
-func (c *controller) CopySlots(context.Context, postgres.DesiredSlots, []string) error { return nil }
+func (c *controller) CopySlots(context.Context, postgres.DesiredSlots, []string) error {
+	c.a.checkYields("Controller.CopySlots")
+	return nil
+}
 
 // WaitAccepting polls at the same interval as the real controller.
 func (c *controller) WaitAccepting(ctx context.Context) error {
+	c.a.checkYields("Controller.WaitAccepting")
 	for {
 		switch n := c.n; {
 		case n.pg.state == pgRunning && n.accepts():

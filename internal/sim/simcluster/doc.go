@@ -6,6 +6,9 @@
 // coroutines on the model's event queue and calls the model's DCS, guard, PostgreSQL and REST API. The agent's memory
 // is lost when it exits, the guard and the server last until the node fails, and the data directory is persistent.
 //
+// The agent calls them through its production adapters. A blocking call that does not yield the scheduler is reported
+// as a violation of S1.
+//
 // A server's WAL is a list of records with identities, so the model knows whether two servers agree regardless of their
 // timeline IDs. A promotion picks the ID as PostgreSQL does: one more than the highest history file on the node.
 // Patroni members are reduced to the behavior that other members can observe. They know the leader key but not the

@@ -31,7 +31,9 @@ func (s *Scenario) forge(a *arguments) {
 		want(false)
 	}
 	var answer *lease.VoterResponse
-	n.do(func(_ context.Context, m *ha.Node) { answer = new(send(m)) })
+	n.do(func(_ context.Context, m *ha.Node) {
+		n.agent.host.Call(func() { answer = new(send(m)) }) // These handlers run without the scheduler.
+	})
 	want(s.w.RunUntil(time.Second, func() bool { return answer != nil }))
 	if answer.Yes {
 		s.print("%s accepts", n.host)

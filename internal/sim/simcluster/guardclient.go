@@ -16,6 +16,7 @@ import (
 type machine struct{ a *agent }
 
 func (m machine) OpenGuard(ctx context.Context) (ha.Guard, error) {
+	m.a.checkYields("Machine.OpenGuard")
 	n := m.a.n
 	for {
 		if n.guard == nil || n.guard.dead {
@@ -41,10 +42,12 @@ func (m machine) Listen(_ context.Context, _ ha.Guard, noticed func(fence.Event)
 func (m machine) GuardAlive(int) bool { return m.a.n.guard != nil && !m.a.n.guard.dead }
 
 func (m machine) FindPostmaster() (int, bool) {
+	m.a.checkYields("Machine.FindPostmaster")
 	return m.a.n.pg.generation, m.a.n.pg.state != pgStopped
 }
 
 func (m machine) KillAll() error {
+	m.a.checkYields("Machine.KillAll")
 	m.a.n.pgKill("killed past the guard")
 	return nil
 }
@@ -77,7 +80,7 @@ func (c *guardClient) ask(ctx context.Context, do func(done func())) error {
 		do(func() { c.a.run(func() { c.a.host.Do(func() { answered = true }) }) })
 	})
 	switch {
-	case c.a.host.Await(ctx, noTimeout, func() bool { return answered || c.g.dead }) && answered:
+	case c.a.host.block(ctx, noTimeout, func() bool { return answered || c.g.dead }) && answered:
 		return nil
 	case c.g.dead:
 		return fence.ErrGuardLost
@@ -94,6 +97,7 @@ func (c *guardClient) call(ctx context.Context, judge func() error) (err error) 
 }
 
 func (c *guardClient) State(ctx context.Context) (s fence.State, err error) {
+	c.a.checkYields("Guard.State")
 	n, g := c.a.n, c.g
 	err = c.call(ctx, func() error {
 		r := g.rules.State()
@@ -108,6 +112,7 @@ func (c *guardClient) State(ctx context.Context) (s fence.State, err error) {
 }
 
 func (c *guardClient) Start(ctx context.Context, req fence.StartRequest) (pid int, err error) {
+	c.a.checkYields("Guard.Start")
 	n, g := c.a.n, c.g
 	err = c.call(ctx, func() error {
 		if err := g.rules.CheckStart(); err != nil {
@@ -148,11 +153,13 @@ func (c *guardClient) callAsync(ctx context.Context,
 }
 
 func (c *guardClient) Stop(ctx context.Context, mode fence.Mode) error {
+	c.a.checkYields("Guard.Stop")
 	_, err := c.callAsync(ctx, func(now time.Duration, who any) []fencerules.Effect { return c.g.rules.Stop(now, 0, mode, who) })
 	return err
 }
 
 func (c *guardClient) Retire(ctx context.Context, epoch uint64) (fence.Proof, error) {
+	c.a.checkYields("Guard.Retire")
 	c.a.n.pg.retired = true
 	return c.callAsync(ctx, func(now time.Duration, who any) []fencerules.Effect {
 		c.a.n.pg.stuck = c.a.n.consumeFailure("stop")
@@ -161,6 +168,7 @@ func (c *guardClient) Retire(ctx context.Context, epoch uint64) (fence.Proof, er
 }
 
 func (c *guardClient) CloseEpoch(ctx context.Context, epoch uint64) error {
+	c.a.checkYields("Guard.CloseEpoch")
 	_, err := c.callAsync(ctx, func(now time.Duration, who any) []fencerules.Effect {
 		return c.g.rules.Close(now, 0, epoch, who)
 	})
@@ -168,6 +176,7 @@ func (c *guardClient) CloseEpoch(ctx context.Context, epoch uint64) error {
 }
 
 func (c *guardClient) Adopt(ctx context.Context, pid int) error {
+	c.a.checkYields("Guard.Adopt")
 	n, g := c.a.n, c.g
 	return c.call(ctx, func() error {
 		if g.rules.Busy() || n.pg.state == pgStopped || n.pg.generation != pid {
@@ -180,6 +189,7 @@ func (c *guardClient) Adopt(ctx context.Context, pid int) error {
 }
 
 func (c *guardClient) OpenEpoch(ctx context.Context, t fence.Term) error {
+	c.a.checkYields("Guard.OpenEpoch")
 	n, g := c.a.n, c.g
 	return c.call(ctx, func() error {
 		effects, err := g.rules.Open(n.clock(), t)
@@ -192,6 +202,7 @@ func (c *guardClient) OpenEpoch(ctx context.Context, t fence.Term) error {
 }
 
 func (c *guardClient) Extend(ctx context.Context, t fence.Term) error {
+	c.a.checkYields("Guard.Extend")
 	n, g := c.a.n, c.g
 	return c.call(ctx, func() error {
 		paused := g.paused()
@@ -207,6 +218,7 @@ func (c *guardClient) Extend(ctx context.Context, t fence.Term) error {
 }
 
 func (c *guardClient) AllowPromote(ctx context.Context, epoch uint64) error {
+	c.a.checkYields("Guard.AllowPromote")
 	n, g := c.a.n, c.g
 	return c.call(ctx, func() error {
 		if err := g.iterateErr(g.rules.AllowPromote(n.clock(), epoch)); err != nil {
@@ -221,6 +233,7 @@ func (c *guardClient) AllowPromote(ctx context.Context, epoch uint64) error {
 func (c *guardClient) Events() <-chan fence.Event { return nil }
 
 func (c *guardClient) Shutdown(ctx context.Context) error {
+	c.a.checkYields("Guard.Shutdown")
 	return c.call(ctx, func() error {
 		if c.g.rules.Busy() {
 			return fence.ErrRunning

@@ -28,6 +28,8 @@ type coroutine struct {
 	stop  func()
 	yield func(struct{}) bool
 
+	inCall bool // it is inside Host.Call
+
 	ctx      context.Context
 	done     func() bool
 	timedOut bool // its wait has timed out
@@ -69,14 +71,26 @@ func (h *host) begin(f func()) *coroutine {
 
 // Do runs f immediately. If the caller is not a coroutine, f must not block; see Go.
 func (h *host) Do(f func()) {
-	f()
+	h.running.run(false, f)
 	if h.running == nil {
 		h.settle()
 	}
 }
 
-// Call runs f directly, because simulated dependencies yield on their own.
-func (h *host) Call(f func()) { f() }
+// Call runs f directly, because simulated dependencies yield on their own. It records the call for checkYields.
+func (h *host) Call(f func()) {
+	h.checkNotInCall("Call")
+	h.running.run(true, f)
+}
+
+// run calls f with inCall set as given. k is nil outside a coroutine.
+func (k *coroutine) run(inCall bool, f func()) {
+	if k != nil {
+		defer func(before bool) { k.inCall = before }(k.inCall)
+		k.inCall = inCall
+	}
+	f()
+}
 
 // resume runs a coroutine until it blocks or returns.
 func (h *host) resume(k *coroutine) {
@@ -105,6 +119,12 @@ func (h *host) settle() {
 func (k *coroutine) ready() bool { return k.timedOut || k.done() || k.ctx.Err() != nil }
 
 func (h *host) Await(ctx context.Context, limit time.Duration, done func() bool) bool {
+	h.checkNotInCall("Await")
+	return h.block(ctx, limit, done)
+}
+
+// block is Await for the simulated dependencies, which wait inside Call.
+func (h *host) block(ctx context.Context, limit time.Duration, done func() bool) bool {
 	if done() {
 		return true
 	}
@@ -150,7 +170,7 @@ func (h *host) await(ctx context.Context, begin func(answer func())) error {
 	}
 	answered := false
 	begin(func() { h.Do(func() { answered = true }) })
-	if h.Await(ctx, noTimeout, func() bool { return answered }) {
+	if h.block(ctx, noTimeout, func() bool { return answered }) {
 		return nil
 	}
 	return ctx.Err()

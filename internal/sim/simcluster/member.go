@@ -53,7 +53,7 @@ func (n *Node) startAgent() {
 	var hold func(context.Context) error
 	if limit := n.w.opt.DrainTime; limit > 0 {
 		hold = func(ctx context.Context) error {
-			a.host.Await(ctx, limit, func() bool { return false })
+			a.host.block(ctx, limit, func() bool { return false })
 			return ctx.Err()
 		}
 	}
@@ -64,7 +64,8 @@ func (n *Node) startAgent() {
 		OnReload: func(context.Context) (ha.Reloaded, error) { return ha.Reloaded{Tags: n.tags, Local: local}, nil },
 	}, ha.Deps{
 		Host: a.host, Store: a.store, Postgres: &controller{a: a, n: n}, Peers: peers{a}, Machine: machine{a},
-		Scripts: scripts{n}, Disk: files{n}, Votes: files{n}, Decide: a.decide, Decode: n.w.decoder.Decode,
+		Scripts: scripts{n}, Disk: files{n}, Votes: files{n}, Trusted: true,
+		Decide: a.decide, Decode: n.w.decoder.Decode,
 		Instance: n.host + "#" + strconv.Itoa(n.instances), PID: n.instances,
 		Watch: func(_ context.Context, changed func(bool)) func() {
 			a.changed = changed
@@ -204,6 +205,7 @@ func (f files) Load(name string) ([]byte, error) {
 }
 
 func (f files) Save(_ context.Context, name string, b []byte) error {
+	f.n.agent.checkYields("Disk.Save")
 	if f.n.files == nil {
 		f.n.files = map[string][]byte{}
 	}
@@ -256,12 +258,14 @@ func (p peers) call(ctx context.Context, url string, answer func(to *Node)) erro
 
 // Status implements ha.Peers.
 func (p peers) Status(ctx context.Context, url string) (s rest.Status, err error) {
+	p.a.checkYields("Peers.Status")
 	err = p.call(ctx, url, func(to *Node) { s = to.peerStatus() })
 	return s, err
 }
 
 // Events returns a member's event log.
 func (p peers) Events(ctx context.Context, url string, since time.Time, newest int) (all events.Lines, err error) {
+	p.a.checkYields("Peers.Events")
 	err = p.call(ctx, url, func(to *Node) {
 		if to.agent.node != nil {
 			all = to.agent.node.Events(since, newest)
@@ -272,6 +276,7 @@ func (p peers) Events(ctx context.Context, url string, since time.Time, newest i
 
 // Post implements ha.Peers.
 func (p peers) Post(ctx context.Context, url string, body []byte) (text string, code int, err error) {
+	p.a.checkYields("Peers.Post")
 	err = p.call(ctx, url, func(to *Node) {
 		switch promise := strings.HasSuffix(url, "/pgregent/promise"); {
 		case strings.HasSuffix(url, "/failsafe"):

@@ -43,6 +43,7 @@ func (n *Node) replayed() wal.LSN {
 
 // UnblockReplay terminates the query that blocks replay, if there is one.
 func (c *controller) UnblockReplay(context.Context) {
+	c.a.checkYields("Controller.UnblockReplay")
 	if n := c.n; n.replayHeld() && n.replay.cause == replayBlocked {
 		n.replay = replayFault{}
 		n.w.logf(n, "postgres: the query that blocks replay is terminated")

@@ -237,6 +237,7 @@ func (s *storeClient) call(ctx context.Context, perform func() reply) reply {
 
 // Read implements ha.Store.
 func (s *storeClient) Read(ctx context.Context) (dcs.Snapshot, error) {
+	s.a.checkYields("Store.Read")
 	r := s.call(ctx, func() reply { return reply{at: s.a.w.store.now(), snap: s.a.w.store.snapshot()} })
 	if s.failed = r.err != nil; !s.failed {
 		s.updateCache(r.at)
@@ -249,6 +250,7 @@ func (s *storeClient) Read(ctx context.Context) (dcs.Snapshot, error) {
 
 // Commit implements ha.Store.
 func (s *storeClient) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
+	s.a.checkYields("Store.Commit")
 	on := s.a.w.sending(s.a, txn)
 	r := s.call(ctx, func() (r reply) {
 		s.a.w.truth.performing = on
@@ -270,6 +272,7 @@ func (s *storeClient) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, erro
 
 // OpenSession implements ha.Store.
 func (s *storeClient) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
+	s.a.checkYields("Store.OpenSession")
 	s.kept = s.a.n.clock()
 	r := s.call(ctx, func() reply { return reply{session: s.a.w.store.open(s.a.n, ttl, s.a.patroni != nil)} })
 	if r.err != nil {
@@ -306,9 +309,13 @@ func (s *storeSession) TTL() time.Duration { return s.se.ttl }
 
 // Renew implements dcs.Session.
 func (s *storeSession) Renew(ctx context.Context) error {
+	s.store.a.checkYields("Session.Renew")
 	s.store.kept = s.store.a.n.clock()
 	return s.store.call(ctx, func() reply { return reply{err: s.store.a.w.store.renew(s.se.id)} }).err
 }
 
 // Close implements dcs.Session.
-func (s *storeSession) Close(context.Context) error { return nil }
+func (s *storeSession) Close(context.Context) error {
+	s.store.a.checkYields("Session.Close")
+	return nil
+}

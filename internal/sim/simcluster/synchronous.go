@@ -26,6 +26,7 @@ type commit struct {
 // SetSyncStandbys sets synchronous_standby_names. The change takes effect for all sessions at once, at some time during
 // the call.
 func (c *controller) SetSyncStandbys(ctx context.Context, names string) (wal.LSN, error) {
+	c.a.checkYields("Controller.SetSyncStandbys")
 	n := c.n
 	acks, err := syncrep.ParseAcks(names)
 	if err != nil || n.disk.data == 0 {

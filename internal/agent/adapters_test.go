@@ -23,12 +23,12 @@ func (h *recordingHost) Call(func()) { h.released = true }
 func TestAdaptersReleaseTheLock(t *testing.T) {
 	host := &recordingHost{}
 	adapters := []any{storeAdapter{host: host}, sessionAdapter{host: host}, guardAdapter{host: host},
-		postgresAdapter{host: host}, diskAdapter{host: host}}
+		sched.NewPostgres(host, nil), diskAdapter{host: host}}
 	for _, adapter := range adapters {
 		value := reflect.ValueOf(adapter)
 		typ := value.Type()
-		for i := range typ.NumField() {
-			if field := typ.Field(i); field.Anonymous {
+		for field := range reflect.Indirect(value).Type().Fields() {
+			if field.Anonymous {
 				t.Errorf("%v embeds %v", typ, field.Type)
 			}
 		}

@@ -1,0 +1,224 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/api"
+	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/sched"
+)
+
+// The adapters in this file wrap a node's dependencies so that every blocking call goes through Host.Call, which lets
+// other activities run. They must not embed what they wrap: a promoted method would block without yielding. Without
+// embedding, a method that is added to an interface does not compile until its adapter has it.
+
+// adapted returns d with each blocking dependency wrapped in its adapter.
+func (d Deps) adapted() Deps {
+	d.Store = storeAdapter{d.Store, d.Host}
+	d.Postgres = sched.NewPostgres(d.Host, d.Postgres)
+	d.Peers = peersAdapter{d.Peers, d.Host, d.Trusted}
+	d.Machine = machineAdapter{d.Machine, d.Host}
+	d.Disk = diskAdapter{d.Disk, d.Host, d.Trusted}
+	return d
+}
+
+// callOrAbandon calls f through sched.CallUserCode, or through sched.Call if f is trusted; see Deps.Trusted.
+func callOrAbandon[T any](ctx context.Context, h sched.Host, trusted bool, grace time.Duration,
+	f func() (T, error)) (T, error) {
+	if trusted {
+		return sched.Call(h, f)
+	}
+	return sched.CallUserCode(ctx, h, grace, f)
+}
+
+type storeAdapter struct {
+	client Store
+	host   sched.Host
+}
+
+func (s storeAdapter) Read(ctx context.Context) (dcs.Snapshot, error) {
+	return sched.Call(s.host, func() (dcs.Snapshot, error) { return s.client.Read(ctx) })
+}
+
+func (s storeAdapter) Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
+	return sched.Call(s.host, func() (dcs.Result, error) { return s.client.Commit(ctx, txn) })
+}
+
+func (s storeAdapter) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
+	session, err := sched.Call(s.host, func() (dcs.Session, error) { return s.client.OpenSession(ctx, ttl) })
+	if err != nil {
+		return nil, err
+	}
+	return sessionAdapter{session, s.host}, nil
+}
+
+func (s storeAdapter) Limits() dcs.Limits { return s.client.Limits() }
+
+func (s storeAdapter) Stats() dcs.Stats { return s.client.Stats() }
+
+func (s storeAdapter) Problems() map[string]string { return s.client.Problems() }
+
+func (s storeAdapter) Followed() (snap dcs.Snapshot, age time.Duration, ok bool) {
+	return s.client.Followed()
+}
+
+type sessionAdapter struct {
+	session dcs.Session
+	host    sched.Host
+}
+
+func (s sessionAdapter) ID() string { return s.session.ID() }
+
+func (s sessionAdapter) TTL() time.Duration { return s.session.TTL() }
+
+func (s sessionAdapter) Close(ctx context.Context) error {
+	return sched.CallErr(s.host, func() error { return s.session.Close(ctx) })
+}
+
+func (s sessionAdapter) Renew(ctx context.Context) error {
+	return sched.CallErr(s.host, func() error { return s.session.Renew(ctx) })
+}
+
+func (s sessionAdapter) Renewed() (ago time.Duration, ok bool) {
+	if r, by := s.session.(dcs.RenewedByWrites); by {
+		return r.Renewed()
+	}
+	return 0, false
+}
+
+// peersGrace replaces sched.UserCodeGrace for requests to members, because elections wait for them.
+const peersGrace = 20 * time.Millisecond
+
+type peersAdapter struct {
+	peers   Peers
+	host    sched.Host
+	trusted bool
+}
+
+func (p peersAdapter) Status(ctx context.Context, apiURL string) (api.Status, error) {
+	return callOrAbandon(ctx, p.host, p.trusted, peersGrace, func() (api.Status, error) {
+		return p.peers.Status(ctx, apiURL)
+	})
+}
+
+// Events fetches a member's events if the client supports that. Only overviews wait for it.
+func (p peersAdapter) Events(ctx context.Context, apiURL string, since time.Time,
+	newest int) (events.Lines, error) {
+	able, ok := p.peers.(eventSource)
+	if !ok {
+		return nil, errors.ErrUnsupported
+	}
+	return callOrAbandon(ctx, p.host, p.trusted, peersGrace, func() (events.Lines, error) {
+		return able.Events(ctx, apiURL, since, newest)
+	})
+}
+
+func (p peersAdapter) Post(ctx context.Context, url string, body []byte) (text string, code int, err error) {
+	type answer struct {
+		text string
+		code int
+	}
+	got, err := callOrAbandon(ctx, p.host, p.trusted, peersGrace, func() (a answer, err error) {
+		a.text, a.code, err = p.peers.Post(ctx, url, body)
+		return a, err
+	})
+	return got.text, got.code, err
+}
+
+type machineAdapter struct {
+	machine Machine
+	host    sched.Host
+}
+
+func (m machineAdapter) OpenGuard(ctx context.Context) (Guard, error) {
+	guard, err := sched.Call(m.host, func() (Guard, error) { return m.machine.OpenGuard(ctx) })
+	if err != nil {
+		return nil, err
+	}
+	return guardAdapter{guard, m.host}, nil
+}
+
+func (m machineAdapter) Listen(ctx context.Context, g Guard, noticed func(fence.Event)) {
+	m.machine.Listen(ctx, g, noticed)
+}
+
+func (m machineAdapter) GuardAlive(pid int) bool { return m.machine.GuardAlive(pid) }
+
+func (m machineAdapter) FindPostmaster() (pid int, ok bool) {
+	m.host.Call(func() { pid, ok = m.machine.FindPostmaster() })
+	return pid, ok
+}
+
+func (m machineAdapter) KillAll() error { return sched.CallErr(m.host, m.machine.KillAll) }
+
+type guardAdapter struct {
+	guard Guard
+	host  sched.Host
+}
+
+func (g guardAdapter) State(ctx context.Context) (fence.State, error) {
+	return sched.Call(g.host, func() (fence.State, error) { return g.guard.State(ctx) })
+}
+
+func (g guardAdapter) Start(ctx context.Context, req fence.StartRequest) (int, error) {
+	return sched.Call(g.host, func() (int, error) { return g.guard.Start(ctx, req) })
+}
+
+func (g guardAdapter) Stop(ctx context.Context, mode fence.Mode) error {
+	return sched.CallErr(g.host, func() error { return g.guard.Stop(ctx, mode) })
+}
+
+func (g guardAdapter) Adopt(ctx context.Context, pid int) error {
+	return sched.CallErr(g.host, func() error { return g.guard.Adopt(ctx, pid) })
+}
+
+func (g guardAdapter) OpenEpoch(ctx context.Context, t fence.Term) error {
+	return sched.CallErr(g.host, func() error { return g.guard.OpenEpoch(ctx, t) })
+}
+
+func (g guardAdapter) Extend(ctx context.Context, t fence.Term) error {
+	return sched.CallErr(g.host, func() error { return g.guard.Extend(ctx, t) })
+}
+
+func (g guardAdapter) Retire(ctx context.Context, epoch uint64) (fence.Proof, error) {
+	return sched.Call(g.host, func() (fence.Proof, error) { return g.guard.Retire(ctx, epoch) })
+}
+
+func (g guardAdapter) CloseEpoch(ctx context.Context, epoch uint64) error {
+	return sched.CallErr(g.host, func() error { return g.guard.CloseEpoch(ctx, epoch) })
+}
+
+func (g guardAdapter) AllowPromote(ctx context.Context, epoch uint64) error {
+	return sched.CallErr(g.host, func() error { return g.guard.AllowPromote(ctx, epoch) })
+}
+
+func (g guardAdapter) Shutdown(ctx context.Context) error {
+	return sched.CallErr(g.host, func() error { return g.guard.Shutdown(ctx) })
+}
+
+func (g guardAdapter) Events() <-chan fence.Event { return g.guard.Events() }
+
+func (g guardAdapter) Close() error { return g.guard.Close() }
+
+type diskAdapter struct {
+	disk    Disk
+	host    sched.Host
+	trusted bool
+}
+
+// Load does not yield. The node calls it only during startup, or without the host.
+func (d diskAdapter) Load(name string) ([]byte, error) { return d.disk.Load(name) }
+
+func (d diskAdapter) Save(ctx context.Context, name string, b []byte) error {
+	if isEvents(name) { // The event log is not worth waiting for a stalled disk.
+		_, err := callOrAbandon(ctx, d.host, d.trusted, 0, func() (struct{}, error) {
+			return struct{}{}, d.disk.Save(ctx, name, b)
+		})
+		return err
+	}
+	return sched.CallErr(d.host, func() error { return d.disk.Save(ctx, name, b) })
+}

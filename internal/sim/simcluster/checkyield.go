@@ -1,0 +1,20 @@
+package simcluster
+
+// The checks in this file enforce the rules of package sched. A violation of them is harmless in the simulation, whose
+// dependencies yield on their own, but in production it would stall or crash the agent. Its ID is S1.
+
+// checkYields is called on entry to every method of a simulated dependency that blocks in production. It checks that
+// the agent has yielded its scheduler. The Patroni model and the program that releases a lease have no scheduler, and
+// neither has an HTTP handler, which the simulation runs outside a coroutine.
+func (a *agent) checkYields(method string) {
+	if k := a.host.running; a.node != nil && k != nil && !k.inCall {
+		a.w.violate("S1", "%s calls %s outside Host.Call", a.n.host, method)
+	}
+}
+
+// checkNotInCall checks that a method of the host is not used by code that has already yielded.
+func (h *host) checkNotInCall(method string) {
+	if k := h.running; k != nil && k.inCall {
+		h.p.n.w.violate("S1", "%s calls Host.%s inside Host.Call", h.p.n.host, method)
+	}
+}
