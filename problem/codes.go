@@ -6,7 +6,6 @@ const Unclassified Code = "unclassified"
 // Problems of leadership and failover.
 const (
 	NoLeader                Code = "no_leader"
-	FailsafeVotesMissing    Code = "failsafe_votes_missing"
 	UnexpectedFailsafeGrant Code = "unexpected_failsafe_grant"
 	PromotionStalled        Code = "promotion_stalled"
 	PromotionSlow           Code = "promotion_slow"
@@ -26,6 +25,7 @@ const (
 	BackupRestored       Code = "backup_restored"
 	RecoveryFailed       Code = "recovery_failed"
 	DiskFull             Code = "disk_full"
+	InitdbFailed         Code = "initdb_failed"
 	BootstrapFailed      Code = "bootstrap_failed"
 	CloneFailed          Code = "clone_failed"
 	CloneFallback        Code = "clone_fallback"

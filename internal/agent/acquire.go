@@ -50,10 +50,10 @@ func (n *Node) acquire(ctx context.Context, a policy.Acquire) error {
 		return n.guard.OpenEpoch(ctx, term)
 	}); err != nil {
 		n.closeEpoch() // The guard has no such epoch, so nothing runs under it and it can be released (R8).
-		return fmt.Errorf("the guard did not open epoch %d: %w", n.lease.epoch(), err)
+		return fmt.Errorf("open epoch %d in the guard: %w", n.lease.epoch(), err)
 	}
 	n.publisher.leadsUntil(n.lease.until())
-	n.log.Info("took the lease", "epoch", n.lease.epoch())
+	n.log.Info("acquired leader lease", "epoch", n.lease.epoch())
 	return nil
 }
 
@@ -88,7 +88,7 @@ func (n *Node) fillAcquireTxn(step *lease.Step, a policy.Acquire, fresh bool) er
 		if c := n.store.Config; !c.Present {
 			b, err := json.Marshal(n.firstConfig())
 			if err != nil {
-				return fmt.Errorf("the bootstrap configuration: %w", err)
+				return fmt.Errorf("encode bootstrap configuration: %w", err)
 			}
 			step.Txn.If = append(step.Txn.If, dcs.Cond{Key: cluster.KeyConfig, Version: dcs.Absent})
 			step.Txn.Then = append(step.Txn.Then, dcs.Put(cluster.KeyConfig, b))
@@ -96,7 +96,7 @@ func (n *Node) fillAcquireTxn(step *lease.Step, a policy.Acquire, fresh bool) er
 	}
 	if a.ClearFailover {
 		if a.Why != "" {
-			n.log.Warn("the switchover failed", "why", a.Why)
+			n.log.Warn("switchover failed", "cause", a.Why)
 		}
 		c := n.store.clearFailover(a.Why)
 		step.Txn.If, step.Txn.Then = append(step.Txn.If, c.If...), append(step.Txn.Then, c.Then...)

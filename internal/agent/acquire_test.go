@@ -53,6 +53,6 @@ func TestAcquireWithoutPreviousLeader(t *testing.T) {
 		require.Equal(t, 1, tried)
 		require.False(t, other.node.Report().IsLeader)
 		b.start(old.name)
-		b.until("who has all of the WAL leads", 20*time.Second, func() bool { return b.leader() == old })
+		b.until("the member with all WAL is the leader", 20*time.Second, func() bool { return b.leader() == old })
 	})
 }

@@ -55,15 +55,14 @@ func (n *Node) actions(ctx context.Context, v policy.View, all []policy.Action) 
 		changed, err := n.do(ctx, v, a)
 		again = again || changed
 		if err != nil {
-			n.log.Log(ctx, n.repeats.level(a.String()+err.Error(), n.host.Now()), "action failed", "action", a.String(),
-				"error", err)
+			n.logActionError(ctx, a, err)
 			n.counters["action_failures_total"]++
 			// After a conflict or an unknown outcome, read the DCS again without delay.
 			return fmt.Sprintf("%v: %v", a, err), errors.Is(err, dcs.ErrConflict) || errors.Is(err, dcs.ErrUnknown) ||
 				again
 		}
 		if n.log.Enabled(ctx, slog.LevelDebug) {
-			n.log.Debug("action done", "action", a.String())
+			n.log.Debug("action completed", "action", a.String())
 		}
 	}
 	return "", again
@@ -89,7 +88,7 @@ func (n *Node) do(ctx context.Context, v policy.View, a policy.Action) (changed 
 	case policy.WriteInitialize:
 		return true, n.lease.commit(ctx, n.store.initialize(dcs.Put(cluster.KeyInitialize, []byte(a.SystemID))))
 	case policy.ClearFailover:
-		n.log.Info("the failover request is cleared", "why", a.Why)
+		n.log.Info("removing failover request from DCS", withoutEmpty("cause", a.Why)...)
 		return true, n.lease.commit(ctx, n.store.clearFailover(a.Why))
 	case policy.Follow:
 		n.lineage.settleIntent()
@@ -105,7 +104,7 @@ func (n *Node) do(ctx context.Context, v policy.View, a policy.Action) (changed 
 		return true, nil
 	case policy.Cancel:
 		if n.tasks.Current != nil {
-			n.log.Info("cancelling", "task", string(n.tasks.Current.kind), "why", a.Why)
+			n.log.Debug("canceling task", "task", string(n.tasks.Current.kind), "cause", a.Why)
 			n.tasks.Current.cancel()
 		}
 		return false, nil
@@ -147,7 +146,7 @@ func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) er
 		n.beginDemote(ctx, a)
 	case policy.Fence:
 		n.server.expectEnd(true)
-		n.log.Warn("fencing PostgreSQL", "why", a.Why)
+		n.log.Warn("fencing PostgreSQL", "cause", a.Why)
 		if a.StepDown != "" {
 			n.tasks.stepDown(a.StepDown)
 		}
@@ -168,7 +167,7 @@ func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) er
 		n.server.expectEnd(true)
 		n.tasks.start(ctx, policy.TaskStop, "", n.stopReplica)
 	default:
-		return fmt.Errorf("ha: the action %v is not known", a)
+		return fmt.Errorf("ha: unknown action %v", a)
 	}
 	return nil
 }

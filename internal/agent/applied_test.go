@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // Corrected settings are applied to an unresponsive server, because the old ones may be the cause.
@@ -26,7 +26,7 @@ func TestSettingsReachAServerThatDoesNotAnswer(t *testing.T) {
 			value := fmt.Sprint(i+1, "MB")
 			b.writeConfig(`{"ttl":8,"loop_wait":2,"retry_timeout":3,"postgresql":{"parameters":{"work_mem":"` + value +
 				`"}}}`)
-			b.until("it has the settings", 10*time.Second, func() bool {
+			b.until("the settings are applied", 10*time.Second, func() bool {
 				return n.fake.Settings().Parameters["work_mem"] == value
 			})
 			require.Equal(t, up, n.fake.State().Upstream)
@@ -46,8 +46,7 @@ func TestSettingsThatCannotBeHandedOver(t *testing.T) {
 		n.fake.Fail("Configure", errors.New("no space left on device"))
 		before := len(n.fake.Calls())
 		b.writeConfig(`{"ttl":8,"loop_wait":2,"retry_timeout":3,"postgresql":{"parameters":{"work_mem":"7MB"}}}`)
-		problems := func() string { return strings.Join(n.node.Report().Problems, "\n") }
-		b.until("it is shown", 10*time.Second, func() bool { return strings.Contains(problems(), "no space left") })
+		b.until("the problem is reported", 10*time.Second, func() bool { return n.reports(problem.SettingsNotApplied, "no space left") })
 		<-time.After(2 * time.Minute)
 		tries := 0
 		for _, c := range n.fake.Calls()[before:] {
@@ -58,8 +57,8 @@ func TestSettingsThatCannotBeHandedOver(t *testing.T) {
 		require.LessOrEqual(t, tries, 9)
 		require.GreaterOrEqual(t, tries, 3)
 		n.fake.Fail("Configure", nil)
-		b.until("it is over", time.Minute, func() bool {
-			return problems() == "" && n.fake.Settings().Parameters["work_mem"] == "7MB"
+		b.until("the problem clears", time.Minute, func() bool {
+			return len(n.node.Report().Problems) == 0 && n.fake.Settings().Parameters["work_mem"] == "7MB"
 		})
 	})
 }
@@ -71,7 +70,7 @@ func TestSlotAfterSomethingElse(t *testing.T) {
 		b := newBubble(t, "a")
 		defer b.stop()
 		a := b.nodes["a"]
-		b.until("it leads", 20*time.Second, func() bool { return b.leader() == a })
+		b.until("the member is the leader", 20*time.Second, func() bool { return b.leader() == a })
 		<-time.After(20 * time.Second)
 		a.fake.Delay("Configure", 4*time.Second)
 		before := len(a.fake.Calls())
@@ -83,7 +82,7 @@ func TestSlotAfterSomethingElse(t *testing.T) {
 		})
 		postgrestest.Join(map[string]*postgrestest.Fake{"a": a.fake, "b": b.make("b")})
 		b.start("b")
-		took := b.until("the slot is there", time.Minute, func() bool {
+		took := b.until("the slot exists", time.Minute, func() bool {
 			_, ok := a.fake.State().Slots["b"]
 			return ok
 		})

@@ -2,11 +2,13 @@ package agent
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // archive archives the WAL that previous leaders had not archived when they failed, and publishes the archive position
@@ -32,8 +34,6 @@ const (
 	archiveReportAfter = 10 * time.Second
 	archiveMaxBackoff  = 5 * time.Minute
 )
-
-const subjectArchive = "archive"
 
 // status returns the archive state to publish. Until the backlog is processed, it returns the previous leader's state,
 // so that the next leader resumes from there if this one fails.
@@ -73,7 +73,7 @@ func (a *archive) reconcile(ctx context.Context) {
 		if a.timeline = 0; a.cancel != nil {
 			a.cancel() // A replica restores its own WAL from the archive.
 		}
-		a.problems.set(subjectArchive, "")
+		a.problems.clear(problem.ArchiveFailing, problem.ArchiveGap)
 		return
 	}
 	if !seen.Responding || seen.Role != postgres.RolePrimary || a.timeline != seen.Timeline ||
@@ -99,8 +99,8 @@ func (a *archive) handleResult(of wal.Timeline, missing []string, err error) {
 	a.next, a.backoff = a.host.Now()+a.backoff, min(2*a.backoff, archiveMaxBackoff)
 	if err != nil {
 		if a.backoff > archiveReportAfter {
-			a.problems.set(subjectArchive, "what the last leader had not archived is not archived yet, which is tried again: "+
-				err.Error())
+			a.problems.set(problem.ArchiveFailing, "archiving the WAL left by the previous leader failed: "+err.Error(),
+				"check archive_command and the archive; pgregent keeps retrying")
 		}
 		return
 	}
@@ -111,7 +111,13 @@ func (a *archive) handleResult(of wal.Timeline, missing []string, err error) {
 	if len(missing) > 2 {
 		a.missing = []string{missing[0], missing[len(missing)-1]}
 	}
-	a.problems.set(subjectArchive, cluster.Archive{Missing: a.missing}.Gap())
+	a.problems.clear(problem.ArchiveFailing)
+	cause := ""
+	if len(a.missing) > 0 {
+		cause = "WAL from before the last leader change (" + strings.Join(a.missing, " to ") +
+			") is not in pg_wal and is not known to be archived, so earlier backups cannot be recovered past it"
+	}
+	a.problems.set(problem.ArchiveGap, cause, "take a new base backup")
 }
 
 // setLeaderPosition records the archive position that the leader reported directly, or 0 when the leader is not polled.

@@ -3,7 +3,6 @@ package agent_test
 import (
 	"errors"
 	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // A new leader archives the previous leader's backlog and reports missing files. Until then, the previous archive
@@ -32,7 +32,7 @@ func TestArchiveAfterFailover(t *testing.T) {
 			require.NoError(t, err)
 			return c.Status.Archive
 		}
-		b.until("it says how far the archive is", 20*time.Second, func() bool {
+		b.until("the leader publishes the archive position", 20*time.Second, func() bool {
 			return told().Until == archived && told().Timeline == 1
 		})
 		for range 100 { // Archiving is failing.
@@ -54,26 +54,23 @@ func TestArchiveAfterFailover(t *testing.T) {
 		}
 		old.cancel()
 		require.NoError(t, <-old.done)
-		b.until("another leads", time.Minute, func() bool { l := b.leader(); return l != nil && l != old })
+		b.until("another member is the leader", time.Minute, func() bool { l := b.leader(); return l != nil && l != old })
 		l := b.leader()
-		problem := func(text string) bool {
-			return strings.Contains(strings.Join(l.node.Report().Problems, "\n"), text)
-		}
-		b.until("it says why that is not archived", time.Minute, func() bool { return problem("no space left") })
+		b.until("the archive failure is reported", time.Minute, func() bool { return l.reports(problem.ArchiveFailing, "no space left") })
 		require.Equal(t, archived, told().Until)
 		calls := l.fake.Calls()
 		i := slices.IndexFunc(calls, func(c postgrestest.Call) bool { return c.Method == "Archive" })
 		require.Equal(t, archived.String(), calls[i].Detail)
 
 		l.fake.Fail("Archive", nil)
-		b.until("it says what is missing", time.Minute, func() bool {
-			return problem("(000000010000000000000002 to 000000010000000000000005)")
+		b.until("the gap is reported", time.Minute, func() bool {
+			return l.reports(problem.ArchiveGap, "000000010000000000000002", "000000010000000000000005")
 		})
-		b.until("so does the store", time.Minute, func() bool { return len(told().Missing) == 2 })
+		b.until("the gap is recorded in the DCS", time.Minute, func() bool { return len(told().Missing) == 2 })
 		require.Equal(t, cluster.Archive{Until: 0x8000000, Timeline: 2, Missing: []string{nowhere[0], nowhere[2]}},
 			told())
 		l.fake.Update(func(s *postgrestest.FakeState) { s.Missing = nil }) // The former leader supplied the files.
-		b.until("nothing is missing any more", 10*time.Minute, func() bool { return !problem("neither here nor") && len(told().Missing) == 0 })
+		b.until("the gap is closed", 10*time.Minute, func() bool { return !l.reports(problem.ArchiveGap) && len(told().Missing) == 0 })
 		b.start(old.name)
 	})
 }

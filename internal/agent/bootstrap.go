@@ -71,7 +71,7 @@ func (n *Node) initdb(ctx context.Context, t *task) error {
 	}
 	made := n.server.observeNow(ctx).Control
 	if made.SystemID == "" {
-		return errors.New("the new cluster's system identifier cannot be read")
+		return errors.New("cannot read the system identifier of the new cluster")
 	}
 	return n.inLoop(ctx, func() error { return n.lineage.created(made.SystemID, made.TimelineHistory.Tip) })
 }
@@ -105,8 +105,8 @@ func (n *Node) prepareCluster(ctx context.Context, epoch uint64) error {
 		return n.abandonBootstrap(ctx, epoch, err)
 	}
 	return n.inLoop(ctx, func() error {
-		n.log.Error("the users of the cluster that this node created earlier are not made yet", "error", err,
-			"next_try_in", n.bootstrap.postpone(n.host.Now()))
+		n.log.Error("failed to complete interrupted bootstrap; will retry", "error", err,
+			"retry_in", n.bootstrap.postpone(n.host.Now()))
 		return nil
 	})
 }
@@ -127,7 +127,7 @@ func (n *Node) resumeBootstrap(ctx context.Context) {
 // the data directory away and removes the cluster's keys from the DCS, so that another member can create the cluster.
 // This node does not try again until it is restarted.
 func (n *Node) abandonBootstrap(ctx context.Context, epoch uint64, why error) error {
-	why = fmt.Errorf("the bootstrap failed: %w", why)
+	why = fmt.Errorf("bootstrap failed: %w", why)
 	var nonce string
 	if err := n.inLoop(ctx, func() error {
 		n.server.expectEnd(true)
@@ -145,22 +145,22 @@ func (n *Node) abandonBootstrap(ctx context.Context, epoch uint64, why error) er
 	kept, err := n.postgres.AbandonCluster(ctx)
 	aside := err == nil
 	if err != nil {
-		why = fmt.Errorf("%w; its data could not be set aside: %w", why, err)
+		why = fmt.Errorf("%w; moving the data directory away also failed: %w", why, err)
 	} else {
-		why = fmt.Errorf("%w; its data is kept in %s", why, kept)
+		why = fmt.Errorf("%w; the data directory is preserved in %s", why, kept)
 	}
 	err = n.inLoop(ctx, func() error {
 		n.closeEpoch()
 		n.bootstrap.failed(why)
 		return n.lineage.abandoned(aside)
 	})
-	n.log.Error("this node creates no cluster before it is restarted", "why", why)
+	n.log.Error("bootstrap failed and was rolled back", "error", why, "remedy", remedyBootstrap)
 	err = errors.Join(err, n.awaitKeysRemoved(ctx, epoch, nonce))
 	return errors.Join(why, err)
 }
 
 // errGuardReplaced ends the attempts to remove the keys of a failed bootstrap.
-var errGuardReplaced = errors.New("the guard that held its lease was replaced, and took the proof with it that nothing of it runs")
+var errGuardReplaced = errors.New("the guard was restarted and cannot prove that PostgreSQL has stopped")
 
 // awaitKeysRemoved retries removeClusterKeys until it succeeds or is no longer permitted.
 func (n *Node) awaitKeysRemoved(ctx context.Context, epoch uint64, nonce string) error {
@@ -170,11 +170,11 @@ func (n *Node) awaitKeysRemoved(ctx context.Context, epoch uint64, nonce string)
 		case err == nil:
 			return nil
 		case errors.Is(err, errGuardReplaced):
-			err = fmt.Errorf("the keys of the failed bootstrap stay in the store: %w; when nothing of the cluster runs any more, `pgregent remove %s` removes them", err, n.cfg.Scope)
-			n.log.Error("the store still describes a cluster that does not exist", "why", err)
-			return err
+			remedy := fmt.Sprintf("stop all members and run `pgregent remove %s`", n.cfg.Scope)
+			n.log.Error("DCS keys of failed bootstrap must be removed manually", "error", err, "remedy", remedy)
+			return fmt.Errorf("cannot remove the DCS keys of the failed bootstrap: %w; %s", err, remedy)
 		}
-		n.log.Warn("the keys of the failed bootstrap are not deleted yet; trying again", "error", err)
+		n.log.Warn("failed to remove DCS keys of failed bootstrap; retrying", "error", err)
 		n.sleep(ctx, time.Second)
 	}
 	return nil // This node is stopping or fenced.

@@ -24,7 +24,7 @@ func failingBootstrap(t *testing.T, dynamic map[string]any) (b *bubble, other *b
 	b.start("a")
 	a.fake.Fail("PrepareCluster", errors.New("post_bootstrap: exit status 1"))
 	a.fake.Delay("AbandonCluster", 1900*time.Millisecond)
-	b.until("it gives up", 20*time.Second, func() bool { return calls(a, "AbandonCluster") == 1 })
+	b.until("the bootstrap is abandoned", 20*time.Second, func() bool { return calls(a, "AbandonCluster") == 1 })
 	return b, other
 }
 
@@ -49,14 +49,14 @@ func TestForgottenBootstrapWhoseReplyIsLost(t *testing.T) {
 			defer b.stop()
 			a := b.nodes["a"]
 			a.store.Inject(memory.LoseReply, 0, dcs.CallCommit)
-			b.until("it is performed", 10*time.Second, func() bool {
+			b.until("the data directory is initialized", 10*time.Second, func() bool {
 				return b.absent(lease.KeyLeader, "initialize", "config")
 			})
 			if early {
 				a.store.Inject(memory.Hang, 0, dcs.CallRead)
 				b.nodes["b"] = other
 				b.start("b")
-				b.until("it leads", 20*time.Second, func() bool { return b.leader() == other })
+				b.until("the member is the leader", 20*time.Second, func() bool { return b.leader() == other })
 			}
 			a.store.Clear()
 			b.until("the task ends", 10*time.Second, func() bool { return a.node.Report().Reason != "busy" })
@@ -64,7 +64,7 @@ func TestForgottenBootstrapWhoseReplyIsLost(t *testing.T) {
 				b.nodes["b"] = other
 				b.start("b")
 			}
-			b.until("the other one creates the cluster", 30*time.Second, b.healthy)
+			b.until("the other member bootstraps the cluster", 30*time.Second, b.healthy)
 			require.Equal(t, "b", b.leader().name)
 			require.Equal(t, 1, calls(a, "PrepareCluster"))
 		})
@@ -79,10 +79,10 @@ func TestBootstrapAfterSeeingFailedOne(t *testing.T) {
 		defer b.stop()
 		b.nodes["b"] = other
 		b.start("b")
-		b.until("it has seen the record", time.Second, func() bool {
+		b.until("the member has read the lease record", time.Second, func() bool {
 			return other.node.Report().Cluster.Leader.Name == "a"
 		})
-		b.until("the other one leads", 5*time.Second, func() bool { return b.leader() == other })
+		b.until("the other member is the leader", 5*time.Second, func() bool { return b.leader() == other })
 		require.EqualValues(t, 2, other.node.Report().Epoch)
 		b.until("healthy", 20*time.Second, b.healthy)
 	})
@@ -108,19 +108,19 @@ func TestStopAfterFailedBootstrapDuringDCSOutage(t *testing.T) {
 // A replacement guard cannot prove that the failed bootstrap's epoch is closed, so the keys must stay. The node stops
 // retrying and logs how to remove them.
 func TestForgottenBootstrapAfterTheGuardWasReplaced(t *testing.T) {
-	const waits = "the keys of the failed bootstrap are not deleted yet; trying again"
+	const waits = "failed to remove DCS keys"
 	forsaken := func(b *bubble) {
 		a := b.nodes["a"]
-		b.until("it says so", 10*time.Second, func() bool {
+		b.until("the remedy is logged", 10*time.Second, func() bool {
 			return strings.Contains(a.logged.String(), "`pgregent remove demo`")
 		})
 		tries := strings.Count(a.logged.String(), waits)
 		<-time.After(time.Minute)
-		require.Equal(t, tries, strings.Count(a.logged.String(), waits), "it does not try any more")
+		require.Equal(t, tries, strings.Count(a.logged.String(), waits), "the agent must stop retrying")
 		require.NotEqual(t, "busy", a.node.Report().Reason)
 		require.False(t, b.absent(lease.KeyLease, "initialize"), "nothing was deleted")
 	}
-	t.Run("before it failed", func(t *testing.T) {
+	t.Run("guard replaced before the failure", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			b := newBubble(t)
 			defer b.stop()
@@ -129,18 +129,18 @@ func TestForgottenBootstrapAfterTheGuardWasReplaced(t *testing.T) {
 			a.fake.Fail("PrepareCluster", errors.New("post_bootstrap: exit status 1"))
 			a.fake.Delay("PrepareCluster", 3*time.Second)
 			b.start("a")
-			b.until("it makes the users", 20*time.Second, func() bool { return calls(a, "PrepareCluster") == 1 })
+			b.until("user creation starts", 20*time.Second, func() bool { return calls(a, "PrepareCluster") == 1 })
 			a.guard.Replace("nonce-a2")
 			forsaken(b)
 		})
 	})
-	t.Run("while the store forgot nothing", func(t *testing.T) {
+	t.Run("guard replaced during a DCS outage", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			b, _ := failingBootstrap(t, nil)
 			defer b.stop()
 			a := b.nodes["a"]
 			a.store.Inject(memory.LoseRequest, 0, dcs.CallCommit)
-			b.until("it waits for the store", 20*time.Second, func() bool {
+			b.until("the agent waits for the DCS", 20*time.Second, func() bool {
 				return strings.Contains(a.logged.String(), waits)
 			})
 			a.guard.Replace("nonce-a2")

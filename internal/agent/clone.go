@@ -8,6 +8,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // sourceOf returns the source and the methods for cloning from a member. plain forces a base backup. Without a member,
@@ -40,9 +41,6 @@ func (b *base) restores() bool {
 	return len(postgres.WithoutLeader(known.Named(order))) > 0
 }
 
-// subjectClone is the problem of a clone that had to fall back to another method.
-const subjectClone = "copy"
-
 // cloneProblemRetention is how long that problem is reported. No event would clear it.
 const cloneProblemRetention = time.Hour
 
@@ -56,7 +54,7 @@ func (n *Node) clone(ctx context.Context, t *task, src postgres.Source, note clu
 		t.progress.Store(&p)
 		method = p.Method
 		if p.Failed != "" {
-			failed = fmt.Sprintf("this replica was made with %s, because %s", p.Method, p.Failed)
+			failed = fmt.Sprintf("this replica was created with the fallback method %s, because %s", p.Method, p.Failed)
 		}
 	})
 	if err != nil {
@@ -68,7 +66,7 @@ func (n *Node) clone(ctx context.Context, t *task, src postgres.Source, note clu
 		line = slices.DeleteFunc(slices.Clone(line), func(p cluster.Promotion) bool { return p.Timeline > tip })
 	}
 	return n.inLoop(ctx, func() error {
-		n.problems.set(subjectClone, failed)
+		n.problems.set(problem.CloneFallback, failed, "repair the method that failed, or remove it from create_replica_methods")
 		n.walAvailability.recloned()
 		if src.SystemID != "" {
 			// Otherwise the next observation discards the lineage, and a new member clones twice.

@@ -19,7 +19,7 @@ func ended(t *testing.T, n *bubbleNode) error {
 	case err := <-n.done:
 		return err
 	case <-time.After(2 * time.Minute):
-		t.Fatal("Run does not return")
+		t.Fatal("Run did not return")
 		return nil
 	}
 }
@@ -38,13 +38,13 @@ func TestStoreClosedDuringRun(t *testing.T) {
 					require.NoError(t, n.store.Close())
 					err := ended(t, n)
 					require.ErrorIs(t, err, dcs.ErrClosed)
-					require.ErrorContains(t, err, "close it when Run has returned")
+					require.ErrorContains(t, err, "after Run has returned")
 					require.Less(t, time.Since(began), 10*time.Second)
 					require.Nil(t, n.fake.Process())
 					n.store = b.server.Open("/service/demo")
 					n.through = nil
 					b.start(n.name)
-					b.until("another leads", 30*time.Second, b.healthy)
+					b.until("another member is the leader", 30*time.Second, b.healthy)
 				})
 			})
 		}

@@ -58,7 +58,7 @@ func (c *common) inLoop(ctx context.Context, f func() error) (err error) {
 	case done:
 		return err
 	case c.runEnded:
-		return &api.Refusal{Text: "this node is stopping"}
+		return &api.Refusal{Text: "the agent is stopping"}
 	}
 	return ctx.Err()
 }
@@ -73,7 +73,7 @@ func (c *common) request(f func() error) error {
 	defer cancel()
 	_, err := sched.Do(c.host, func() (any, error) {
 		if !c.runCalled {
-			return nil, &api.Refusal{Text: "this node has not started yet"}
+			return nil, &api.Refusal{Text: "the agent has not started yet"}
 		}
 		return nil, c.inLoop(ctx, f)
 	})

@@ -223,44 +223,44 @@ func (c *Config) check() error {
 	var errs []error
 	refuse := func(format string, args ...any) { errs = append(errs, fmt.Errorf("ha: "+format, args...)) }
 	if c.Name == "" || strings.Contains(c.Name, "/") {
-		refuse("Config.Name %q: a member needs a name without a slash", c.Name)
+		refuse("invalid Config.Name %q: must not be empty or contain a slash", c.Name)
 	}
 	if c.Scope == "" {
-		refuse("Config.Scope is missing: the cluster's name, the same for all members")
+		refuse("Config.Scope is required: set it to the cluster name, which is the same on all members")
 	}
 	if isNil(c.Store) {
-		refuse("Config.Store is missing: open one, for example with etcd.Open")
+		refuse("Config.Store is required: open one, for example with etcd.Open")
 	}
 	if isNil(c.Postgres) {
-		refuse("Config.Postgres is missing: open one, for example with local.Open")
+		refuse("Config.Postgres is required: open one, for example with local.Open")
 	} else {
 		c.checkPaths(refuse)
 	}
 	if u, err := url.Parse(c.ConnURL); c.ConnURL == "" || err != nil || u.Host == "" {
-		refuse("Config.ConnURL %q: postgres://host:port/postgres is needed, where the other members reach this server",
+		refuse("invalid Config.ConnURL %q: must be postgres://host:port/postgres, reachable by the other members",
 			c.ConnURL)
 	}
 	if u, err := url.Parse(c.APIURL); c.APIURL != "" &&
 		(err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https") {
-		refuse("Config.APIURL %q: http://host:port/patroni is needed, where the other members reach this node",
+		refuse("invalid Config.APIURL %q: must be http(s)://host:port/patroni, reachable by the other members",
 			c.APIURL)
 	}
 	if c.StateDir == "" || !filepath.IsAbs(c.StateDir) {
-		refuse("Config.StateDir %q: an absolute path outside of the data directory is needed", c.StateDir)
+		refuse("invalid Config.StateDir %q: must be an absolute path outside the data directory", c.StateDir)
 	}
 	for i, f := range c.Callbacks {
 		if with, ok := f.(interface{ Unwrap() callbacks.Callback }); ok {
 			f = with.Unwrap()
 		}
 		if isNil(f) {
-			refuse("Config.Callbacks[%d] is nil: leave it out", i)
+			refuse("Config.Callbacks[%d] is nil: remove it", i)
 		} else if a, ok := f.(callbacks.AddressOwner); ok {
 			c.Fence.Addresses = slices.Concat(c.Fence.Addresses, a.Addresses())
 		}
 	}
 	for field, v := range map[string]any{"Guard": c.Guard, "Peers": c.Peers, "Scripts": c.Scripts, "Clock": c.Clock} {
 		if v != nil && isNil(v) {
-			refuse("Config.%s holds a nil pointer: leave the field out, or give it a value", field)
+			refuse("Config.%s holds a nil pointer: omit the field or set it to a value", field)
 		}
 	}
 	if c.StopTimeout < 0 {
@@ -285,7 +285,7 @@ func (c *Config) checkBootstrap(refuse func(string, ...any)) {
 	}
 	if c.Bootstrap != nil {
 		for _, w := range d.Warnings {
-			c.Log.Warn("bootstrap configuration", "warning", w)
+			c.Log.Warn("questionable setting in bootstrap.dcs", "detail", w)
 		}
 	}
 }
@@ -315,10 +315,10 @@ func normalizeJSON(v any) any {
 func (c *Config) checkPaths(refuse func(string, ...any)) {
 	p := c.Postgres.Paths()
 	if !filepath.IsAbs(p.DataDir) {
-		refuse("Config.Postgres: Paths().DataDir is %q: the guard needs the absolute path of the data directory, to find what runs in it", p.DataDir)
+		refuse("invalid Config.Postgres: Paths().DataDir is %q, but the guard needs an absolute path", p.DataDir)
 	}
 	if c.Fence.DataDir != "" && filepath.Clean(c.Fence.DataDir) != filepath.Clean(p.DataDir) {
-		refuse("Config.Fence.DataDir %q: Config.Postgres has %q; leave the field out", c.Fence.DataDir, p.DataDir)
+		refuse("Config.Fence.DataDir %q differs from %q in Config.Postgres: omit the field", c.Fence.DataDir, p.DataDir)
 	}
 	if c.ConnURL == "" {
 		c.ConnURL = p.ConnURL
@@ -327,7 +327,8 @@ func (c *Config) checkPaths(refuse func(string, ...any)) {
 		c.StateDir = p.StateDir
 	}
 	if in, err := filepath.Rel(p.DataDir, c.StateDir); err == nil && in != ".." && !strings.HasPrefix(in, "../") {
-		refuse("Config.StateDir %q is within the data directory %q, which a copy replaces", c.StateDir, p.DataDir)
+		refuse("invalid Config.StateDir %q: must be outside the data directory %q, which a clone replaces",
+			c.StateDir, p.DataDir)
 	}
 }
 

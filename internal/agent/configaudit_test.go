@@ -11,6 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/problem"
 )
 
 func TestConfigAudit(t *testing.T) {
@@ -58,5 +59,5 @@ func TestWarningsAreProblemsUntilReloaded(t *testing.T) {
 	_, err := n.Reload(t.Context())
 	require.NoError(t, err)
 	n.showWarnings()
-	require.Equal(t, []string{"second; remedy"}, n.problems.all())
+	require.Equal(t, []string{"second; remedy"}, problem.Texts(n.problems.all()))
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // controller serializes the calls that change PostgreSQL, and applies settings.
@@ -58,7 +59,9 @@ func (p *controller) configure(ctx context.Context, s postgres.Settings, role po
 	}
 	refused := p.warnUnknown(done.Rejected)
 	p.refused = len(refused) > 0
-	p.problems.set("settings", refusedText(refused))
+	p.problems.clear(problem.SettingsNotApplied)
+	p.problems.set(problem.SettingsRejected, refusedText(refused),
+		"correct or revert them with `pgregent edit-config` or in the local configuration file")
 	return done, nil
 }
 
@@ -103,8 +106,8 @@ func (p *controller) reconcileSettings(ctx context.Context, settings postgres.Se
 			p.due = true
 			return err
 		case err != nil:
-			p.problems.set("settings", "the settings cannot be handed to PostgreSQL, which is tried again: "+
-				strings.ReplaceAll(err.Error(), "\n", "; "))
+			p.problems.set(problem.SettingsNotApplied, "failed to apply PostgreSQL settings: "+err.Error(),
+				"check free space and permissions in the configuration directory; pgregent keeps retrying")
 		case done.Changed:
 			reloaded()
 		}
@@ -160,8 +163,7 @@ func refusedText(refused []postgres.RejectedSetting) string {
 	for _, r := range refused {
 		all = append(all, fmt.Sprintf("%s (%s)", r.Setting, r.Reason))
 	}
-	return "settings that PostgreSQL would not run with are not taken over, correct them or take them back: " +
-		strings.Join(all, "; ")
+	return "invalid PostgreSQL settings were not applied: " + strings.Join(all, "; ")
 }
 
 // background runs f in the background if the Controller is idle, and reports whether it did.
@@ -176,7 +178,7 @@ func (p *controller) background(ctx context.Context, what string, limit time.Dur
 		defer func() { p.busy = false }()
 		defer cancel()
 		if err := f(call); err != nil && !errors.Is(call.Err(), context.Canceled) {
-			p.log.Warn("could not be brought up to date", "what", what, "error", err)
+			p.log.Warn("failed to update PostgreSQL; will retry", "update", what, "error", err)
 		}
 	})
 	return true
@@ -240,7 +242,11 @@ func (n *Node) follow(ctx context.Context, member string) error {
 		// A reload also cuts short the WAL receiver's wait after a failed connection (wal_retrieve_retry_interval).
 		return n.postgres.Reload(call)
 	}
-	n.log.Info("following", "leader", member)
+	if member == "" {
+		n.log.Info("cleared primary_conninfo")
+	} else {
+		n.log.Info("updated primary_conninfo", "upstream", member)
+	}
 	n.publisher.notify(callbacks.OnReload, n.roleName(postgres.RoleReplica), 0)
 	return nil
 }

@@ -7,71 +7,72 @@ import (
 
 	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
 )
 
-// Subjects of the problems that keep a member from having a usable data directory.
-const (
-	subjectIncomplete = "incomplete data directory"
-	subjectDataTask   = "data task"
-)
+// dataTaskProblems maps the tasks that create or repair the data directory to the problems that their failures raise.
+var dataTaskProblems = map[policy.TaskKind]problem.Problem{
+	policy.TaskClone: {Code: problem.CloneFailed, Cause: "clone",
+		Remedy: "check the source's pg_hba and max_wal_senders, the replication credentials and free disk space; " +
+			"pgregent keeps retrying"},
+	policy.TaskRewind: {Code: problem.RewindFailed, Cause: "rewind",
+		Remedy: "correct the error, or run `pgregent reinit` for this member; pgregent keeps retrying"},
+	policy.TaskInitdb: {Code: problem.InitdbFailed, Cause: "bootstrap",
+		Remedy: "check the bootstrap section of the configuration file and the data directory; pgregent keeps retrying"},
+}
+
+// remedyBootstrap is the remedy for a bootstrap that this process does not attempt again.
+const remedyBootstrap = "correct the cause and restart the agent"
 
 // incomplete returns why an incomplete data directory keeps this node from being the leader, or "".
 func (s *server) incomplete() string {
 	if s.Incomplete == "" {
 		return ""
 	}
-	return "its data directory is incomplete: " + s.Incomplete
+	return "the data directory is incomplete: " + s.Incomplete
 }
 
 // reportDataProblems publishes an incomplete data directory, and clears a failed data task once PostgreSQL responds.
 func (t *tasks) reportDataProblems() {
 	switch missing := t.server.Incomplete; {
 	case missing != "":
-		t.problems.set(subjectIncomplete, "the data directory is incomplete ("+missing+"): this member is not started, "+
-			"promoted or copied from; mount the missing file system, or run `pgregent reinit` if its files are lost")
-	case t.problems.has(subjectIncomplete) && t.server.Data != postgres.DataUnknown:
-		t.problems.set(subjectIncomplete, "")
+		t.problems.set(problem.DataDirIncomplete,
+			"the data directory is incomplete ("+missing+"), so this member is not started, promoted or cloned from",
+			"mount the missing file system, or run `pgregent reinit` if its files are lost")
+	case t.problems.has(problem.DataDirIncomplete) && t.server.Data != postgres.DataUnknown:
+		t.problems.clear(problem.DataDirIncomplete)
 		t.Last.tries = nil // Failures caused by the missing files must not lead to a reinitialization.
 	}
 	if t.Current == nil && t.server.Responding && t.guard.Postmaster.Running {
-		t.problems.set(subjectDataTask, "")
+		t.problems.replace(sourceDataTask, nil)
 	}
 }
 
 // reportDataTask publishes the error of a task that creates or repairs the data directory. The problem stays during
 // retries, so that a member that fails repeatedly does not appear merely stopped.
 func (t *tasks) reportDataTask(ended *task) {
-	from := ""
-	if ended.member != "" {
-		from = " from " + ended.member
-	}
-	var what string
-	switch ended.kind {
-	case policy.TaskClone:
-		what = "cloning" + from
-	case policy.TaskRewind:
-		what = "rewinding" + from
-	case policy.TaskInitdb:
-		what = "creating the cluster"
-	default:
+	p, ok := dataTaskProblems[ended.kind]
+	if !ok || errors.Is(ended.failed, context.Canceled) {
 		return
 	}
-	switch {
-	case ended.failed == nil:
-		t.problems.set(subjectDataTask, "")
-	case !errors.Is(ended.failed, context.Canceled):
-		t.problems.set(subjectDataTask, what+" failed and is retried automatically; correct the cause: "+
-			oneLine(ended.failed.Error()))
+	var found []problem.Problem
+	if ended.failed != nil {
+		if ended.member != "" {
+			p.Cause += " from " + ended.member
+		}
+		p.Cause += " failed: " + ended.failed.Error()
+		found = append(found, p)
 	}
+	t.problems.replace(sourceDataTask, found)
 }
 
 // reportAbandonedBootstrap publishes why this node no longer tries to create the cluster, until the cluster exists.
 func (n *Node) reportAbandonedBootstrap() {
 	text := ""
 	if n.bootstrap.Failed != "" && !n.store.Initialize.Valid() {
-		text = oneLine(n.bootstrap.Failed) + "; correct the cause and restart the agent"
+		text = n.bootstrap.Failed
 	}
-	n.problems.set("abandoned bootstrap", text)
+	n.problems.set(problem.BootstrapFailed, text, remedyBootstrap)
 }
 
 func oneLine(text string) string { return strings.ReplaceAll(text, "\n", "; ") }
@@ -79,19 +80,20 @@ func oneLine(text string) string { return strings.ReplaceAll(text, "\n", "; ") }
 // reportRefusedRejoin publishes that PostgreSQL stays stopped because the leader refuses the replication connection
 // that is needed to compare timelines.
 func (n *Node) reportRefusedRejoin() {
-	leader, text := n.store.Leader.Name, ""
+	leader, refused, unverified := n.store.Leader.Name, "", ""
 	waiting := !n.guard.Postmaster.Running && leader != n.cfg.Name
 	if refusal := serverRefusal(n.peers.probeError(leader)); waiting && refusal != "" {
-		text = "this member cannot join, because the leader refuses its replication connection (" + refusal +
-			"): check max_wal_senders and pg_hba on the leader, and postgresql.authentication.replication"
+		refused = "this member cannot join because the leader refuses its replication connection (" + refusal + ")"
 	}
 	// A running replica that already points at the leader reports the error of its WAL receiver instead.
 	redirecting := leader != n.cfg.Name && n.server.upstream() != leader
 	if cause := certificateError(n.peers.probeError(leader)); cause != "" && (waiting || redirecting) {
-		text = "this member cannot join, because it cannot verify the leader's certificate (" + cause +
-			"): check the certificate, and sslmode and sslrootcert in postgresql.authentication.replication"
+		unverified = "this member cannot join because it cannot verify the leader's certificate (" + cause + ")"
 	}
-	n.problems.set("refused rejoin", text)
+	n.problems.set(problem.ReplicationRefused, refused,
+		"check max_wal_senders and pg_hba on the leader, and postgresql.authentication.replication")
+	n.problems.set(problem.LeaderCertificateInvalid, unverified,
+		"check the certificate, and sslmode and sslrootcert in postgresql.authentication.replication")
 }
 
 // certificateError returns the reason if err says that the server's certificate was rejected, or "".

@@ -160,7 +160,7 @@ func (s *store) readRepaired(ctx context.Context) (dcs.Snapshot, error) {
 			continue // Another member was faster.
 		}
 		if err != nil {
-			return dcs.Snapshot{}, fmt.Errorf("the DCS was restored from a backup, and writing newer keys back failed: %w", err)
+			return dcs.Snapshot{}, fmt.Errorf("rewrite newer keys after the DCS was restored from a backup: %w", err)
 		}
 		return repaired, nil
 	}
@@ -181,10 +181,10 @@ func (s *store) repair(ctx context.Context, snap dcs.Snapshot, plan *repairPlan)
 		written = append(written, op.Key)
 	}
 	repaired := snap.Apply(txn, result)
-	s.log.Warn("the DCS was restored from a backup: wrote back the newer keys that this member had read",
+	s.log.Warn("DCS was restored from a backup; rewrote newer keys",
 		"keys", written,
 		"settings", changedSettings(keyValue(snap, cluster.KeyConfig), keyValue(repaired, cluster.KeyConfig)),
-		"stamp", s.Tracker.Stamp.String())
+		"lease_version", s.Tracker.Stamp.String())
 	return repaired, nil
 }
 

@@ -10,10 +10,8 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/problem"
 )
-
-// subjectDCSWrites is the problem of a DCS that serves reads but not writes.
-const subjectDCSWrites = "dcs writes"
 
 // dcsWrites tracks whether the DCS accepts this member's writes. It is used for status only, never for decisions.
 //
@@ -95,10 +93,10 @@ func (l *leaseHolder) reportWrites() {
 	}
 	text := ""
 	if f := l.writes.failure(); f.cause != "" {
-		text = "the DCS does not accept writes (" + f.cause + "): this member cannot renew or acquire the lease, " +
-			"and its role and position in the DCS are out of date; check the DCS's space, quorum and permissions"
+		text = "the DCS does not accept writes (" + f.cause + "), so this member cannot renew or acquire the lease, " +
+			"and its role and position in the DCS are out of date"
 	}
-	l.problems.set(subjectDCSWrites, text)
+	l.problems.set(problem.DCSWriteFailed, text, "check the DCS's free space, quorum and permissions")
 }
 
 // describeWrites fills in the fields of r that describe writes to the DCS.

@@ -1,19 +1,19 @@
 package agent
 
-import "time"
+import (
+	"time"
 
-const (
-	droppedRequestSubject = "dropped request"
-
-	// droppedRequestRetention is how long a dropped request is reported, unless the operator makes another one.
-	droppedRequestRetention = 10 * time.Minute
+	"github.com/pgregent/pgregent/problem"
 )
+
+// droppedRequestRetention is how long a dropped request is reported, unless the operator makes another one.
+const droppedRequestRetention = 10 * time.Minute
 
 // reportDropped reports a request that was accepted and cannot be carried out. Its sender no longer waits for an
 // answer, so it is shown as a problem of the member.
-func (w *requests) reportDropped(prefix, why string) {
+func (w *requests) reportDropped(code problem.Code, cause string) {
 	w.droppedAt = w.host.Now()
-	w.problems.set(droppedRequestSubject, prefix+why+"; repeat the request if it is still needed")
+	w.problems.set(code, cause, "repeat the request if it is still needed")
 }
 
-func (w *requests) clearDropped() { w.problems.set(droppedRequestSubject, "") }
+func (w *requests) clearDropped() { w.problems.clear(problem.RestartDropped, problem.ReinitDropped) }

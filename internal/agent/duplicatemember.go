@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // duplicateMember detects another node that runs under this node's name. Run finds such a node through its REST API. If
@@ -22,17 +23,17 @@ const (
 
 // detectDuplicate checks whether another session has overwritten the member key that this node wrote.
 func (t *publisher) detectDuplicate(m cluster.Member, session string) {
-	const subject = "name"
 	r, now := &t.duplicate, t.host.Now()
 	switch ours, wrote := t.keys[cluster.MembersPrefix+t.cfg.Name]; {
 	case wrote && ours.Session == session && m.Session != "" && m.Session != session && m.Key.Version != r.version:
 		r.version, r.times, r.at = m.Key.Version, r.times+1, now
 		if r.times >= duplicateThreshold {
-			t.common.problems.set(subject, fmt.Sprintf("two nodes run as member %s of %s: this one, and one whose PostgreSQL is at %s; stop one of them, and give it another name",
-				t.cfg.Name, t.cfg.Scope, m.ConnURL))
+			t.common.problems.set(problem.DuplicateMember,
+				fmt.Sprintf("another node, with PostgreSQL at %s, also runs as member %s of %s", m.ConnURL, t.cfg.Name, t.cfg.Scope),
+				"stop one of the two nodes and give it another name")
 		}
 	case r.times > 0 && now-r.at >= duplicateRetention:
 		*r = duplicateMember{}
-		t.common.problems.set(subject, "")
+		t.common.problems.clear(problem.DuplicateMember)
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // config is the configuration in effect: the valid part of the dynamic configuration, and the PostgreSQL settings
@@ -59,19 +60,17 @@ func (c *config) load() {
 		err = json.Unmarshal(b, &raw)
 	}
 	if err == nil && raw == nil {
-		err = errors.New("it holds no settings")
+		err = errors.New("the file contains no settings")
 	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return
 	case err != nil:
-		c.log.Warn("the copy of the dynamic configuration cannot be used; the store will tell", "file", dynamicFile,
-			"error", err)
+		c.log.Warn("ignoring unreadable copy of the dynamic configuration", "file", dynamicFile, "error", err)
 		return
 	}
 	c.use(c.usable(cluster.Config{Raw: raw, Dynamic: cluster.ParseDynamic(raw)}))
-	c.log.Info("the dynamic configuration is the last one that was in force here, until the store answers", "file",
-		dynamicFile)
+	c.log.Debug("using saved dynamic configuration until the DCS responds", "file", dynamicFile)
 }
 
 // usable returns the valid and permitted part of a configuration.
@@ -113,7 +112,7 @@ func (c *config) setFallbackHost(host string) {
 func (c *config) source(name string) (postgres.Source, error) {
 	host, port := c.address(name)
 	if host == "" {
-		return postgres.Source{}, fmt.Errorf("member %q publishes no conn_url to copy from", name)
+		return postgres.Source{}, fmt.Errorf("member %q has no conn_url in the DCS", name)
 	}
 	return postgres.Source{Name: name, Host: host, Port: port, Remote: name == cluster.RemotePrimary}, nil
 }
@@ -138,7 +137,7 @@ func (c *config) applyStored() bool {
 	}
 	c.merged = true
 	for _, w := range now.Warnings {
-		c.log.Warn("dynamic configuration", "warning", w)
+		c.log.Warn("questionable setting in dynamic configuration", "detail", w)
 	}
 	if c.Pause && !now.Pause {
 		c.Unpaused = c.host.Now()
@@ -150,21 +149,21 @@ func (c *config) applyStored() bool {
 // reportProblems reports an invalid dynamic configuration until it is fixed, and an invalid bootstrap.dcs until the
 // cluster exists.
 func (c *config) reportProblems() {
-	stored, text := c.store.Config, ""
+	stored, text, remedy := c.store.Config, "", ""
 	switch {
 	case stored.Present && stored.Err != nil:
-		text = "the dynamic configuration in the store cannot be read, and the last one stays in force: write it anew with edit-config --replace"
+		text = "the dynamic configuration in the DCS cannot be parsed, so the last valid one stays in effect"
+		remedy = "replace it with `pgregent edit-config --replace FILE`"
 	case len(stored.Dynamic.Unusable) > 0:
-		text = "dynamic configuration: " + faultTexts(stored.Dynamic.Unusable) +
-			"; the last usable value stays in force until edit-config corrects it"
+		text = "invalid dynamic configuration: " + faultTexts(stored.Dynamic.Unusable)
+		remedy = "correct it with `pgregent edit-config`; the last valid value stays in effect until then"
 	}
-	c.problems.set("config", text)
+	c.problems.set(problem.DynamicConfigInvalid, text, remedy)
 	text = ""
 	if c.BootstrapError != "" && !c.store.Initialize.Present && !c.cfg.NoBootstrap {
-		text = "this node creates no cluster, because of bootstrap.dcs: " + c.BootstrapError +
-			"; correct the file and start the agent again"
+		text = "this member cannot bootstrap the cluster because bootstrap.dcs is invalid: " + c.BootstrapError
 	}
-	c.problems.set("bootstrap", text)
+	c.problems.set(problem.BootstrapConfigInvalid, text, "correct the configuration file and restart the agent")
 }
 
 func faultTexts(faults []cluster.InvalidValue) string {
@@ -180,12 +179,6 @@ func (c *config) startTimeout() time.Duration {
 	return max(c.PrimaryStartTimeout, 10*time.Second) // 0 means immediately. The policy uses the same minimum.
 }
 
-// Subjects of problems that come from the local settings.
-const (
-	problemReload  = "local settings"
-	problemWaiting = "local settings that wait"
-)
-
 // Reload rereads the local settings with Config.OnReload and waits until the loop has applied them or ctx is done. The
 // returned messages describe the changes that are not in effect yet. After an error, all previous settings stay in
 // effect, and the node reports a problem until a reload succeeds.
@@ -199,7 +192,7 @@ func (n *Node) Reload(ctx context.Context) ([]string, error) {
 // reload rereads the local settings and calls taken once they are in effect.
 func (c *config) reload(ctx context.Context, taken func()) ([]string, error) {
 	if !c.host.Await(ctx, sched.NoTimeout, func() bool { return !c.reloading }) {
-		return nil, fmt.Errorf("another reload is under way: %w", ctx.Err())
+		return nil, fmt.Errorf("another reload is in progress: %w", ctx.Err())
 	}
 	c.reloading = true
 	defer func() { c.reloading = false }()
@@ -210,19 +203,20 @@ func (c *config) reload(ctx context.Context, taken func()) ([]string, error) {
 	})
 	if err != nil {
 		reason := strings.ReplaceAll(err.Error(), "\n", "; ")
-		c.problems.set(problemReload, "the local configuration cannot be used and the one before stays in force: "+
-			reason)
+		c.problems.set(problem.LocalConfigInvalid,
+			"the local configuration is invalid, so the previous one stays in effect: "+reason,
+			"check the file with `pgregent validate`, correct it and reload")
 		c.post(func() {})
 		return nil, errors.New(reason)
 	}
 	err = c.inLoop(ctx, func() error { // This runs even if ctx is done in the meantime.
 		c.cfg.Tags, c.cfg.Local = deepCopy(r.Tags), deepCopy(r.Local)
 		c.use(c.Dynamic)
-		c.problems.set(problemReload, "")
-		c.problems.set(problemWaiting, r.Waiting)
+		c.problems.clear(problem.LocalConfigInvalid)
+		c.problems.set(problem.AgentRestartRequired, r.Waiting, "restart the agent, or revert the change and reload")
 		c.cfg.Warnings = slices.Clone(r.Warnings)
 		c.cfg.CertificateExpiry = maps.Clone(r.CertificateExpiry)
-		c.log.Info("the configuration was reloaded")
+		c.log.Info("reloaded local configuration")
 		taken()
 		return nil
 	})
@@ -262,8 +256,7 @@ func (c *config) saveCopy(ctx context.Context) {
 		c.copying = false
 		c.post(func() {
 			if err != nil {
-				c.log.Warn("the copy of the dynamic configuration could not be written", "file", dynamicFile, "error",
-					err)
+				c.log.Warn("failed to save copy of the dynamic configuration", "file", dynamicFile, "error", err)
 			}
 		})
 	})
@@ -278,7 +271,6 @@ func (c *config) awaitCopy() {
 	if !c.host.Await(context.Background(), copyGrace, func() bool {
 		return !c.copying
 	}) {
-		c.log.Warn("the copy of the dynamic configuration is left half written: the disk does not answer", "file",
-			dynamicFile)
+		c.log.Warn("timed out saving copy of the dynamic configuration", "file", dynamicFile)
 	}
 }

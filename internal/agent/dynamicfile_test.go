@@ -89,18 +89,18 @@ func TestOneCopyAtATime(t *testing.T) {
 		defer b.stop()
 		for i := 1; i <= 3; i++ {
 			b.mark(fmt.Sprint(i))
-			b.until("it is in force", 10*time.Second, func() bool {
+			b.until("the configuration is applied", 10*time.Second, func() bool {
 				return b.nodes["a"].node.Report().Cluster.Config.Raw["mark"] == fmt.Sprint(i)
 			})
 		}
-		require.NotNil(t, b.leader(), "the loop goes on")
+		require.NotNil(t, b.leader(), "the HA loop must keep running")
 		disk.word <- struct{}{}
-		b.until("the newest one is being written", 5*time.Second, func() bool {
+		b.until("the newest copy is being written", 5*time.Second, func() bool {
 			begun, _, _ := disk.state()
 			return len(begun) == 2
 		})
 		disk.word <- struct{}{}
-		b.until("it is written", 5*time.Second, func() bool { _, last, _ := disk.state(); return last == "3" })
+		b.until("the newest copy is saved", 5*time.Second, func() bool { _, last, _ := disk.state(); return last == "3" })
 		begun, _, most := disk.state()
 		require.Equal(t, []string{"0", "3"}, begun)
 		require.Equal(t, 1, most)
@@ -114,7 +114,7 @@ func TestHungCopyDoesNotKeepRun(t *testing.T) {
 		n := b.nodes["a"]
 		n.store.Inject(memory.Hang, 0)
 		var deadline time.Time
-		b.until("it is fenced", 10*time.Second, func() bool {
+		b.until("the primary is fenced", 10*time.Second, func() bool {
 			if r := n.node.Report(); r.IsLeader {
 				deadline = r.LeaderUntil
 			}

@@ -57,7 +57,7 @@ func (j *journal) load(name string) (h fileHeader, lines []byte, err error) {
 	}
 	first, lines, _ := bytes.Cut(b, []byte("\n"))
 	if err := json.Unmarshal(first, &h); err != nil || h.File == 0 {
-		return fileHeader{}, nil, fmt.Errorf("%s is damaged: %w", name, err)
+		return fileHeader{}, nil, fmt.Errorf("%s is corrupt: %w", name, err)
 	}
 	return h, lines, nil
 }

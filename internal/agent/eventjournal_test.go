@@ -155,5 +155,5 @@ func TestJournalDamaged(t *testing.T) {
 	lost, since := (&journal{disk: disk}).open()
 	require.True(t, lost && since.IsZero())
 	lost, _ = (&journal{disk: &memDisk{}}).open()
-	require.False(t, lost, "there was nothing")
+	require.False(t, lost, "a new journal has no gap")
 }

@@ -65,7 +65,7 @@ func (d *eventLog) startEvents(date time.Time) (all []events.Event) {
 	}
 	if h := d.before; !h.Over && !h.Alive.IsZero() {
 		e.Last = &events.PreviousLeader{Member: d.name, Epoch: h.Leads, Heard: h.Alive}
-		e.Detail = "the agent's last life had ended without a word"
+		e.Detail = "the previous agent process exited without recording a shutdown"
 	}
 	return append(all, e)
 }
@@ -108,8 +108,7 @@ func (d *eventLog) reconcile(ctx context.Context, now time.Duration, calm bool) 
 
 func (d *eventLog) logSaveError(err error) {
 	if err != nil && !d.failed {
-		d.log.Warn("what this node remembers of the cluster's past cannot be kept: it is lost with the process",
-			"error", err)
+		d.log.Warn("failed to save event log", "error", err)
 	}
 	d.failed = err != nil
 }
@@ -162,9 +161,9 @@ func (n *Node) exitReason(err error) string {
 	case err != nil:
 		return err.Error()
 	case n.detaching:
-		return "the agent ended for another one to go on; PostgreSQL was left as it was"
+		return "the agent detached for a restart and left PostgreSQL running"
 	}
-	return "the agent was asked to end"
+	return "the agent was asked to stop"
 }
 
 // add appends events to the log and passes them to Config.OnEvent.

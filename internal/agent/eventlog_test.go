@@ -28,7 +28,7 @@ func TestEventsOfSwitchover(t *testing.T) {
 		<-time.After(10 * time.Second)
 		asked := time.Now()
 		b.ask(old.name, next.name)
-		b.until("it leads", 10*time.Second, func() bool { return b.leader() == next })
+		b.until("the member is the leader", 10*time.Second, func() bool { return b.leader() == next })
 		b.until("healthy", 20*time.Second, b.healthy)
 		tell := func() {
 			leaders, outages := events.Reconstruct(b.remembered(), time.Now())
@@ -71,7 +71,7 @@ func TestEventsOnHungDisk(t *testing.T) {
 		require.EqualValues(t, 1, epoch)
 		next := b.others()[0]
 		b.ask(b.leader().name, next.name)
-		took := b.until("it leads", 10*time.Second, func() bool { return b.leader() == next })
+		took := b.until("the member is the leader", 10*time.Second, func() bool { return b.leader() == next })
 		require.Less(t, took, 2*time.Second)
 		require.NotEmpty(t, b.remembered())
 		began := time.Now()

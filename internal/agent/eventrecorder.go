@@ -88,7 +88,7 @@ func (r *recorder) cycle(m cycleInput) []events.Event {
 	if r.Leads != 0 && m.Lease.Open && r.Leads != m.Lease.Epoch {
 		r.Leads = m.Lease.Epoch
 		r.emit(events.Event{At: m.date.Round(time.Millisecond), What: events.ContinuedPrimary, Epoch: r.Leads,
-			Detail: "this node took the lease anew, and PostgreSQL went on"})
+			Detail: "this node reacquired the lease while PostgreSQL kept running"})
 	}
 	if r.first == 0 {
 		r.first = m.record.Epoch
@@ -145,12 +145,12 @@ func (r *recorder) recordWritesStarted(m cycleInput, c writeTransition) {
 	if !m.Lease.Open { // A primary without the lease is fenced immediately.
 		return
 	}
-	e := events.Event{Reason: string(policy.ReasonRestarting), Detail: "PostgreSQL was started again in place"}
+	e := events.Event{Reason: string(policy.ReasonRestarting), Detail: "PostgreSQL was restarted in place"}
 	switch {
 	case r.Leads == m.Lease.Epoch && c.after == 0: // the agent's first observation
-		e = events.Event{What: events.ContinuedPrimary, Detail: "PostgreSQL has gone on while its agent was away"}
+		e = events.Event{What: events.ContinuedPrimary, Detail: "PostgreSQL kept running while the agent was down"}
 	case c.after == 0:
-		e = events.Event{Detail: "PostgreSQL took writes already when its agent began"}
+		e = events.Event{Detail: "PostgreSQL was already accepting writes when the agent started"}
 	case r.acquisition != nil && r.acquisition.Epoch < m.Lease.Epoch:
 		e = *r.acquisition
 	}
@@ -180,19 +180,19 @@ func (r *recorder) recordWritesStopped(m cycleInput, c writeTransition) {
 	if r.Leads == 0 {
 		return
 	}
-	e := events.Event{Reason: events.ReasonCrashed, Detail: "PostgreSQL ended by itself"}
+	e := events.Event{Reason: events.ReasonCrashed, Detail: "PostgreSQL exited unexpectedly"}
 	switch {
 	case r.stopCause != nil && c.ordered:
 		e = *r.stopCause
 	case !m.Lease.Open:
 		e = events.Event{Reason: string(policy.ReasonDeadline),
-			Detail: "the guard has ended PostgreSQL: the lease was not renewed before its deadline, or no agent was there"}
+			Detail: "the guard fenced PostgreSQL because the lease was not renewed in time or the agent was down"}
 	case m.exitReason != "":
 		e.Detail += ": " + m.exitReason
 	}
 	e.What, e.At, e.Epoch = events.StoppedWrites, m.when(c.at), r.Leads
 	if e.Since = m.when(c.after); c.after == 0 { // Only the previous run saw it accept writes.
-		e.Since, e.Reason, e.Detail = m.alive, events.ReasonLost, "PostgreSQL had ended when its agent was back"
+		e.Since, e.Reason, e.Detail = m.alive, events.ReasonLost, "PostgreSQL stopped while the agent was down"
 	}
 	r.Leads, r.stopCause = 0, nil
 	r.emit(e)

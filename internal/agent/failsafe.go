@@ -266,7 +266,7 @@ func (f *failsafe) requestGrant(ctx context.Context, m askedMember, leader fails
 			return false, true, 0
 		}
 	}
-	f.log.Debug("no promise", "of", m.name, "why", err)
+	f.log.Debug("no failsafe grant from member", "peer", m.name, "error", err)
 	return false, false, 0
 }
 
@@ -279,7 +279,7 @@ func (f *failsafe) settleRound(ctx context.Context, r *lease.Round) {
 	}
 	f.enough, f.yes, f.no = true, r.Granted(), r.NotGranted()
 	if err := f.lease.extend(ctx, deadline, r.Sent); err != nil {
-		f.log.Warn("promises could not lengthen the deadline", "error", err)
+		f.log.Warn("failed to extend lease deadline with failsafe grants", "error", err)
 	} else {
 		f.publisher.leadsUntil(f.lease.until())
 	}
@@ -294,8 +294,8 @@ func (f *failsafe) endRound(r *lease.Round) {
 	if !r.HasQuorum() {
 		f.enough = false
 		f.counters["failsafe_rounds_failed_total"]++
-		f.log.Warn("too few promises to go on without the store", "of", strings.Join(r.Granted(), ", "), "none of",
-			strings.Join(r.NotGranted(), ", "))
+		f.log.Warn("not enough failsafe grants to remain primary without the DCS", withoutEmpty(
+			"granted", strings.Join(r.Granted(), ","), "missing", strings.Join(r.NotGranted(), ","))...)
 	}
 }
 
@@ -321,8 +321,8 @@ func (f *failsafe) requestVotes(ctx context.Context) {
 		}
 		slices.SortFunc(refused, func(a, b policy.Refusal) int { return strings.Compare(a.Member, b.Member) })
 		f.voting, f.polled, f.about, f.refused = false, true, b.Version, refused
-		f.log.Info("asked for votes", "stamp", b.Request.Stamp.String(), "of", strings.Join(b.Members, ", "), "refused",
-			len(refused))
+		f.log.Debug("requested failsafe votes", "lease_version", b.Request.Stamp.String(),
+			"voters", strings.Join(b.Members, ","), "refused", len(refused))
 	}
 	for _, m := range f.toAsk(b.Members) {
 		f.host.Go(func() {
@@ -348,7 +348,7 @@ func (f *failsafe) requestVote(ctx context.Context, m askedMember, q lease.VoteR
 	defer cancel()
 	a, err := failsaferpc.RequestVote(call, f.peers, m.url, f.question(m.name), q)
 	if err != nil {
-		return lease.VoterResponse{Why: "it does not answer: " + err.Error()}
+		return lease.VoterResponse{Why: "unreachable: " + err.Error()}
 	}
 	return a
 }

@@ -79,8 +79,8 @@ func TestStoreFrozen(t *testing.T) {
 				b.until("healthy", 40*time.Second, b.healthy)
 				l := b.leader()
 				if v, ok := c.bootstrap["failsafe_mode"]; !ok || v == true {
-					b.until("the list is complete", 40*time.Second, func() bool { return len(b.listed()) == 3 })
-					b.until("it is reported", 20*time.Second, func() bool {
+					b.until("the failsafe list is complete", 40*time.Second, func() bool { return len(b.listed()) == 3 })
+					b.until("the failsafe list is reported", 20*time.Second, func() bool {
 						f := l.node.Report().Failsafe
 						return f != nil && len(f.List) == 3 && f.Votes == 2
 					})
@@ -93,7 +93,7 @@ func TestStoreFrozen(t *testing.T) {
 				b.freeze()
 				ttl := l.node.Report().TTL
 				down := b.outage(5 * ttl / 2)
-				t.Logf("no writer for %v of %v", down, 5*ttl/2)
+				t.Logf("no primary for %v of %v", down, 5*ttl/2)
 				if c.outage {
 					require.Greater(t, down, ttl)
 				} else {
@@ -103,7 +103,7 @@ func TestStoreFrozen(t *testing.T) {
 				}
 				b.down.Clear()
 				b.thaw()
-				b.until("healthy again", 60*time.Second, b.healthy)
+				b.until("the cluster is healthy again", 60*time.Second, b.healthy)
 				if !c.outage {
 					b.until("failsafe mode ends", 2*ttl, func() bool { return !l.node.Report().FailsafeActive })
 					require.Equal(t, l, b.leader())
@@ -136,7 +136,7 @@ func TestCallbacksSeeFailsafeGrants(t *testing.T) {
 			b.start(name)
 		}
 		b.until("healthy", 20*time.Second, b.healthy)
-		b.until("the list is complete", 20*time.Second, func() bool { return len(b.listed()) == 3 })
+		b.until("the failsafe list is complete", 20*time.Second, func() bool { return len(b.listed()) == 3 })
 		b.freeze()
 		for range 600 {
 			<-time.After(50 * time.Millisecond)
@@ -152,7 +152,7 @@ func TestLeaderGoesOnAndIsLost(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
-		b.until("the list is complete", 20*time.Second, func() bool { return len(b.listed()) == 3 })
+		b.until("the failsafe list is complete", 20*time.Second, func() bool { return len(b.listed()) == 3 })
 		old := b.leader()
 		old.store.Inject(memory.Hang, 0)
 		require.Zero(t, b.outage(20*time.Second), b.status())
@@ -162,10 +162,10 @@ func TestLeaderGoesOnAndIsLost(t *testing.T) {
 				b.down.set(true, name)
 			}
 		}
-		b.until("it ends", 10*time.Second, func() bool { return !old.fake.Write(1) })
+		b.until("the old leader stops accepting writes", 10*time.Second, func() bool { return !old.fake.Write(1) })
 		b.down.Clear()
 		b.down.set(true, old.name)
-		took := b.until("another leads", 20*time.Second, func() bool {
+		took := b.until("another member is the leader", 20*time.Second, func() bool {
 			for _, n := range b.nodes {
 				if n != old && n.fake.Write(1) {
 					return true
@@ -173,11 +173,11 @@ func TestLeaderGoesOnAndIsLost(t *testing.T) {
 			}
 			return false
 		})
-		t.Logf("another leads after %v", took)
+		t.Logf("failover took %v", took)
 		require.False(t, old.fake.Write(1))
 		b.down.Clear()
 		old.store.Clear()
-		b.until("healthy again", 60*time.Second, b.healthy)
+		b.until("the cluster is healthy again", 60*time.Second, b.healthy)
 	})
 }
 
@@ -193,7 +193,7 @@ func TestStoreRefusesHalf(t *testing.T) {
 	}{
 		"writes":                       {true, memory.Refuse, writes, 8},
 		"writes, sessions too":         {true, memory.Refuse, append(writes, dcs.CallRenew), 8},
-		"writes get no answer":         {true, memory.Hang, writes, 8},
+		"writes hang":                  {true, memory.Hang, writes, 8},
 		"writes, ttl 4":                {true, memory.Refuse, writes, 4},
 		"writes, Patroni's timings":    {true, memory.Refuse, writes, 30},
 		"reads":                        {true, memory.Refuse, []dcs.Call{dcs.CallRead}, 8},
@@ -206,7 +206,7 @@ func TestStoreRefusesHalf(t *testing.T) {
 				defer b.stop()
 				b.until("healthy", 90*time.Second, b.healthy)
 				if c.failsafe {
-					b.until("the list is complete", 90*time.Second, func() bool { return len(b.listed()) == 3 })
+					b.until("the failsafe list is complete", 90*time.Second, func() bool { return len(b.listed()) == 3 })
 				}
 				l := b.leader()
 				for _, n := range b.nodes {
@@ -215,7 +215,7 @@ func TestStoreRefusesHalf(t *testing.T) {
 				require.Zero(t, b.outage(time.Duration(c.ttl)*3*time.Second), b.status())
 				require.Equal(t, l, b.leader())
 				b.thaw()
-				b.until("healthy again", 90*time.Second, b.healthy)
+				b.until("the cluster is healthy again", 90*time.Second, b.healthy)
 				require.Equal(t, l, b.leader())
 				require.EqualValues(t, 1, l.fake.State().Timeline)
 			})
@@ -229,7 +229,7 @@ func TestLeaseGoneAndAgentsRestarted(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
-		b.until("the list is complete", 20*time.Second, func() bool { return len(b.listed()) == 3 })
+		b.until("the failsafe list is complete", 20*time.Second, func() bool { return len(b.listed()) == 3 })
 		for _, n := range b.nodes {
 			n.cancel()
 		}
@@ -244,6 +244,6 @@ func TestLeaseGoneAndAgentsRestarted(t *testing.T) {
 		for name := range b.nodes {
 			b.start(name)
 		}
-		b.until("healthy again", 90*time.Second, b.healthy)
+		b.until("the cluster is healthy again", 90*time.Second, b.healthy)
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // formerRemote monitors the remote cluster that this one followed until it was promoted. A site that was partitioned or
@@ -20,7 +21,6 @@ type formerRemote struct {
 }
 
 const (
-	subjectFormer      = "former cluster"
 	formerPollInterval = 10 * time.Second
 	// formerPollPeriod is how long polling continues after the promotion. Later the addresses may have been reassigned.
 	formerPollPeriod = 30 * 24 * time.Hour
@@ -35,7 +35,7 @@ func (f *formerRemote) reconcile(ctx context.Context) {
 	to := f.lineage.Followed
 	if _, leads := f.lease.Open(); !leads || f.config.StandbyCluster || to.Host == "" ||
 		f.server.Role != postgres.RolePrimary {
-		f.problems.set(subjectFormer, "")
+		f.problems.clear(problem.RemotePrimaryWritable)
 		return
 	}
 	if to.Until.IsZero() {
@@ -53,7 +53,7 @@ func (f *formerRemote) reconcile(ctx context.Context) {
 	f.host.Go(func() {
 		call, cancel := f.host.Within(ctx, 2*probeTimeout)
 		defer cancel()
-		got, err := f.postgres.Identify(call, postgres.Source{Name: "the cluster that was followed", Host: to.Host,
+		got, err := f.postgres.Identify(call, postgres.Source{Name: "the former remote primary", Host: to.Host,
 			Port: to.Port, Remote: true})
 		f.post(func() { f.handleResult(to, got, err) })
 	})
@@ -63,7 +63,7 @@ func (f *formerRemote) reconcile(ctx context.Context) {
 // come back.
 func (f *formerRemote) handleResult(to followed, got postgres.TimelineInfo, err error) {
 	f.asking = false
-	text := ""
+	cause, remedy := "", ""
 	switch {
 	case to != f.lineage.Followed || err != nil:
 	case got.SystemID != f.server.Control.SystemID,
@@ -71,7 +71,10 @@ func (f *formerRemote) handleResult(to followed, got postgres.TimelineInfo, err 
 		f.lineage.setFollowed(followed{})
 	case !got.Replica:
 		host, port, _ := f.store.Address()
-		text = fmt.Sprintf("the cluster at %s port %d, which this one followed until it was promoted, takes writes as well, and the two drift apart: keep clients away from it, and have it follow this one (pgregent demote-cluster -c ITS-FILE --host %s --port %d)", to.Host, to.Port, host, port)
+		cause = fmt.Sprintf("the cluster at %s port %d, which this cluster followed until its promotion, "+
+			"also accepts writes, so the two are diverging", to.Host, to.Port)
+		remedy = fmt.Sprintf("block client access to it, and make it a standby of this cluster with "+
+			"`pgregent demote-cluster -c ITS-FILE --host %s --port %d`", host, port)
 	}
-	f.problems.set(subjectFormer, text)
+	f.problems.set(problem.RemotePrimaryWritable, cause, remedy)
 }

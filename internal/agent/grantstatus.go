@@ -7,6 +7,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // status returns the member's failsafe state for GET /patroni, or nil if failsafe mode is not in effect.
@@ -33,9 +34,8 @@ func (f *failsafe) status(v policy.Failsafe) *api.FailsafeStatus {
 // reportUnexpectedGrant reports an outstanding grant that the current leader cannot have requested. The grant stays in
 // effect until it expires (R14).
 func (f *failsafe) reportUnexpectedGrant(v policy.Failsafe) {
-	const subject = "failsafe grant"
 	if v.GrantedTo == "" || !f.config.FailsafeMode {
-		f.problems.set(subject, "")
+		f.problems.clear(problem.UnexpectedFailsafeGrant)
 		return
 	}
 	record := f.lease.Stored()
@@ -50,12 +50,13 @@ func (f *failsafe) reportUnexpectedGrant(v policy.Failsafe) {
 		faults = append(faults, "is longer than ttl")
 	}
 	if len(faults) == 0 {
-		f.problems.set(subject, "")
+		f.problems.clear(problem.UnexpectedFailsafeGrant)
 		return
 	}
-	f.problems.set(subject, fmt.Sprintf("a failsafe grant of %v to %q is outstanding that %s: until it expires, "+
-		"this member does not vote in a failover; if no former leader requested it, restrict access to the REST API",
-		time.Duration(grant.TTL), v.GrantedTo, strings.Join(faults, " and ")))
+	f.problems.set(problem.UnexpectedFailsafeGrant,
+		fmt.Sprintf("a failsafe grant of %v to %q %s, and this member does not vote in a failover until it expires",
+			time.Duration(grant.TTL), v.GrantedTo, strings.Join(faults, " and ")),
+		"if no former leader requested it, restrict access to the REST API")
 }
 
 // announceVoteAhead tells the lease holder about a vote for a later stamp than the record's, which would make this

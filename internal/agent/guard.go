@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,7 +33,7 @@ func (g *guard) open(ctx, runCtx context.Context, noticed func(fence.Event)) err
 		g.State, err = g.Guard.State(ctx)
 	}
 	if err != nil {
-		return fmt.Errorf("ha: the guard: %w", err)
+		return fmt.Errorf("ha: open guard: %w", err)
 	}
 	g.logFence(g.State)
 	return nil
@@ -93,14 +94,14 @@ func (g *guard) killUnguarded() {
 // killAll kills all processes of the data directory, bypassing the guard.
 func (g *guard) killAll() {
 	if err := g.deps.Machine.KillAll(); err != nil {
-		g.log.Error("PostgreSQL could not be ended", "error", err)
+		g.log.Error("failed to kill PostgreSQL processes", "error", err)
 	}
 }
 
 // shutdown asks an idle guard to exit. If that fails, the guard exits by itself after a while.
 func (g *guard) shutdown(ctx context.Context) {
 	if err := g.withTimeout(ctx, time.Second, g.Shutdown); err != nil {
-		g.log.Warn("the guard did not end yet; it ends by itself", "error", err)
+		g.log.Debug("failed to stop idle guard; it will exit by itself", "error", err)
 	}
 }
 
@@ -155,12 +156,12 @@ func (g *guard) refresh(ctx context.Context, noticed func(fence.Event)) (other b
 
 // lost records that the connection is lost.
 func (g *guard) lost() {
-	g.Err = errors.New("the connection to the guard is lost")
+	g.Err = errors.New("lost connection to the guard")
 	if g.deps.Machine.GuardAlive(g.PID) {
-		g.log.Warn("the connection to the guard is lost; it goes on guarding")
+		g.log.Warn("lost connection to guard; it still enforces the lease deadline")
 		return
 	}
-	g.log.Error("the guard is gone, and PostgreSQL with it")
+	g.log.Error("guard process died, which also terminates PostgreSQL")
 }
 
 // adoptForeign looks for a postmaster in the data directory that the guard did not start, and has the guard adopt it.
@@ -174,10 +175,10 @@ func (g *guard) adoptForeign(ctx context.Context, seen postgres.Status) bool {
 		return false
 	}
 	if err := g.withTimeout(ctx, guardTimeout, func(ctx context.Context) error { return g.Adopt(ctx, pid) }); err != nil {
-		g.log.Warn("a postmaster that the guard did not start could not be put under it", "pid", pid, "error", err)
+		g.log.Warn("failed to adopt postmaster started outside pgregent", "pid", pid, "error", err)
 		return false
 	}
-	g.log.Warn("a postmaster that the guard did not start is under it now; the fence is weaker until PostgreSQL is restarted", "pid", pid)
+	g.log.Warn("adopted postmaster started outside pgregent; fencing is weaker until it is restarted", "pid", pid)
 	return true
 }
 
@@ -190,13 +191,11 @@ func (g *guard) guardExtend(ctx context.Context, t fence.Term) error {
 
 // logFence logs the active fencing mechanisms and their guarantee.
 func (g *guard) logFence(st fence.State) {
-	log := g.log.Info
+	g.log.Info("fencing is active", withoutEmpty("mechanisms", strings.Join(mechanismNames(st), ","),
+		"guarantee", st.Guarantee, "inactive", st.Problem, "guard_pid", st.PID)...)
 	if !st.Bounded {
-		log = g.log.Warn
-	}
-	log("the fence", "rungs", strings.Join(mechanismNames(st), ","), "guarantee", st.Guarantee, "guard", st.PID)
-	if st.Problem != "" {
-		g.log.Info("a part of the fence is not active", "problem", st.Problem)
+		g.log.Warn("fencing cannot guarantee that a primary stops by its lease deadline",
+			"cause", cmp.Or(st.Problem, st.Guarantee))
 	}
 }
 

@@ -32,7 +32,7 @@ func Release(ctx context.Context, store interface {
 }, control postgres.Control, ended fence.ClosedEpoch) error {
 	snap, err := store.Read(ctx)
 	if err != nil {
-		return fmt.Errorf("ha: the lease cannot be read: %w", err)
+		return fmt.Errorf("ha: read lease: %w", err)
 	}
 	l := lease.NewLease(lease.Identity{Nonce: ended.Nonce})
 	l.Resume(ended.Epoch, false, 0)
@@ -50,7 +50,7 @@ func Release(ctx context.Context, store interface {
 			note.End = control.Checkpoint
 		}
 		if b, err = json.Marshal(note); err != nil {
-			return fmt.Errorf("ha: the note of the lease: %w", err)
+			return fmt.Errorf("ha: encode lease metadata: %w", err)
 		}
 	}
 	step, err := l.Release(string(ended.Proof), b)
@@ -59,7 +59,7 @@ func Release(ctx context.Context, store interface {
 	}
 	endsAt(&step, Decode(snap).Status, note.End.LSN, control)
 	if _, err := store.Commit(ctx, step.Txn); err != nil {
-		return fmt.Errorf("ha: the lease was not given back yet: %w", err)
+		return fmt.Errorf("ha: release lease: %w", err)
 	}
 	return nil
 }

@@ -30,11 +30,11 @@ func TestRelease(t *testing.T) {
 		back    bool
 		end     wal.Position
 	}{
-		"held":               {lease.Record{Epoch: 7, Nonce: "n", State: lease.Held}, postgres.ControlShutDown, true, end},
-		"not ended in order": {lease.Record{Epoch: 7, Nonce: "n", State: lease.Held}, postgres.ControlInProduction, true, wal.Position{}},
-		"taken anew":         {lease.Record{Epoch: 8, Nonce: "n", State: lease.Held}, postgres.ControlShutDown, false, end},
-		"taken by another":   {lease.Record{Epoch: 7, Nonce: "m", State: lease.Held}, postgres.ControlShutDown, false, end},
-		"given back already": {lease.Record{Epoch: 7, Nonce: "n", State: lease.Released}, postgres.ControlShutDown, false, end},
+		"held":                       {lease.Record{Epoch: 7, Nonce: "n", State: lease.Held}, postgres.ControlShutDown, true, end},
+		"unclean shutdown":           {lease.Record{Epoch: 7, Nonce: "n", State: lease.Held}, postgres.ControlInProduction, true, wal.Position{}},
+		"reacquired":                 {lease.Record{Epoch: 8, Nonce: "n", State: lease.Held}, postgres.ControlShutDown, false, end},
+		"acquired by another member": {lease.Record{Epoch: 7, Nonce: "m", State: lease.Held}, postgres.ControlShutDown, false, end},
+		"already released":           {lease.Record{Epoch: 7, Nonce: "n", State: lease.Released}, postgres.ControlShutDown, false, end},
 	} {
 		t.Run(name, func(t *testing.T) {
 			store := memory.NewServer(memory.NewManualClock()).Open("")
@@ -64,7 +64,7 @@ func TestRelease(t *testing.T) {
 			require.Equal(t, cluster.LeaseMetadata{Promotion: cluster.Promotion{Timeline: 3, LSN: 9, ID: "p"}, End: c.end}, note)
 			require.Equal(t, c.end.LSN, agent.Decode(snap).Status.Optime)
 			leader, _ := snap.Item(lease.KeyLeader)
-			require.NotEqual(t, dcs.Absent, leader.Version, "it goes with the next take (rule R5)")
+			require.NotEqual(t, dcs.Absent, leader.Version, "the leader key is replaced by the next acquisition (rule R5)")
 		})
 	}
 }
@@ -100,6 +100,6 @@ func TestReleaseAfterASwitch(t *testing.T) {
 		require.NoError(t, <-old.done)
 		old.done <- nil // for stop
 		b.start(other.name)
-		b.until("the other one leads", time.Minute, func() bool { return b.leader() == other })
+		b.until("the other member is the leader", time.Minute, func() bool { return b.leader() == other })
 	})
 }

@@ -64,7 +64,7 @@ func TestLostReleaseIsSentAgain(t *testing.T) {
 				})
 				other := b.replica()
 				b.ask(old.name, other.name)
-				took := b.until("the other one leads", time.Minute, func() bool { return b.leader() == other })
+				took := b.until("the other member is the leader", time.Minute, func() bool { return b.leader() == other })
 				require.Less(t, took, 2*time.Second)
 				old.scripts.set(func(s *bubbleScripts) { s.beforeStop = nil })
 				b.until("healthy", time.Minute, b.healthy)

@@ -17,12 +17,12 @@ func TestRunTwice(t *testing.T) {
 		b := newBubble(t, "a", "b")
 		defer b.stop()
 		<-time.After(time.Second)
-		require.ErrorContains(t, b.nodes["a"].node.Run(t.Context()), "may be called once")
+		require.ErrorContains(t, b.nodes["a"].node.Run(t.Context()), "already called")
 		b.until("healthy", 20*time.Second, b.healthy)
-		require.ErrorContains(t, b.leader().node.Run(t.Context()), "may be called once")
+		require.ErrorContains(t, b.leader().node.Run(t.Context()), "already called")
 		before := b.leader()
 		before.cancel()
-		b.until("it hands over", 20*time.Second, func() bool { l := b.leader(); return l != nil && l != before })
+		b.until("another member is the leader", 20*time.Second, func() bool { l := b.leader(); return l != nil && l != before })
 	})
 }
 

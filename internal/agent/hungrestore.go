@@ -6,6 +6,7 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // trackHungRestore suspends restore_command after it has blocked a promotion for the whole promotion timeout, and
@@ -35,12 +36,12 @@ func (p *controller) updateRestoreSuspension(hung, over bool) {
 	}
 	p.restoreSuspended = suspend
 	p.settingsDue()
-	problem := ""
+	cause := ""
 	if suspend {
-		problem = "restore_command hung during a promotion, so PostgreSQL is restarted without it until the cluster has " +
-			"a primary, and WAL that exists only in the archive is not replayed: check the archive"
+		cause = "restore_command hung during a promotion, so PostgreSQL runs without it until the cluster has " +
+			"a primary, and WAL that exists only in the archive is not replayed"
 	}
-	p.problems.set("hung restore_command", problem)
+	p.problems.set(problem.RestoreCommandHung, cause, "check the archive, and give restore_command a timeout")
 }
 
 // withoutRestoreCommand returns a copy of the settings with no restore_command.

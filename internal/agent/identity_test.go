@@ -2,7 +2,6 @@ package agent_test
 
 import (
 	"context"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -14,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // impersonated is a server from which an outside server streams under a name, and acknowledges all WAL.
@@ -37,10 +37,6 @@ func (b *bubble) isVoter(name string) bool {
 	snap, err := b.server.Open("/service/demo").Read(b.t.Context())
 	require.NoError(b.t, err)
 	return agent.Decode(snap).Sync.IsVoter(name)
-}
-
-func (n *bubbleNode) hasProblemWith(text string) bool {
-	return slices.ContainsFunc(n.node.Report().Problems, func(p string) bool { return strings.Contains(p, text) })
 }
 
 // A standby is cut off and another server streams under its name. The standby remains promotable for the window that
@@ -78,7 +74,7 @@ func TestImpostorInPlaceOfStandby(t *testing.T) {
 				require.Greater(t, window, 5*time.Second, "the window is shorter than documented")
 				b.until("commits do not wait for the name", 5*time.Second, func() bool {
 					return !strings.Contains(leader.fake.State().SyncNames, standby.name) &&
-						leader.hasProblemWith("confirmed to be "+standby.name)
+						leader.reports(problem.SyncStandbyUnverified, standby.name)
 				})
 				require.Equal(t, config["synchronous_mode_strict"] == true, leader.fake.State().SyncNames != "")
 
@@ -86,7 +82,7 @@ func TestImpostorInPlaceOfStandby(t *testing.T) {
 				standby.fake.Update(func(s *postgrestest.FakeState) { s.Partitioned = false })
 				b.until("the standby is synchronous again", 20*time.Second, func() bool {
 					commit()
-					return isVoter() && !leader.hasProblemWith("confirmed to be "+standby.name)
+					return isVoter() && !leader.reports(problem.SyncStandbyUnverified, standby.name)
 				})
 			})
 		})

@@ -55,7 +55,7 @@ func TestIdleCost(t *testing.T) {
 		const minutes = 20
 		<-time.After(minutes * time.Minute)
 		for name, s := range stores {
-			require.InDelta(t, 6, float64(s.reads.Load())/minutes, 0.2, "reads per minute by %s, where %s leads", name,
+			require.InDelta(t, 6, float64(s.reads.Load())/minutes, 0.2, "reads per minute by %s with leader %s", name,
 				b.leader().name)
 		}
 	})
@@ -69,13 +69,13 @@ func TestLeaseDeletedUnderItsLeader(t *testing.T) {
 		l := b.leader()
 		mine := &stores[l.name].reads
 		mine.Store(0)
-		b.until("it renews", 11*time.Second, func() bool { return mine.Load() > 0 })
+		b.until("the leader renews the lease", 11*time.Second, func() bool { return mine.Load() > 0 })
 		<-time.After(3 * time.Second)
 		mine.Store(0)
 		_, err := b.server.Open("/service/demo").Commit(t.Context(),
 			dcs.Txn{Then: []dcs.Op{dcs.Delete(lease.KeyLease)}})
 		require.NoError(t, err)
-		b.until("it looks", time.Second, func() bool { return mine.Load() > 0 })
-		b.until("somebody leads again", 2*time.Minute, b.healthy)
+		b.until("the leader reads the DCS", time.Second, func() bool { return mine.Load() > 0 })
+		b.until("the cluster has a leader again", 2*time.Minute, b.healthy)
 	})
 }

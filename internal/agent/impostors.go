@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/internal/syncrep"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // PostgreSQL identifies a synchronous standby only by the application_name that the client chooses. Any server with the
@@ -21,8 +22,6 @@ import (
 // the member's own key then reports WAL beyond the mark as streamed. Otherwise the name is suspect, and is removed from
 // the sync key and then from synchronous_standby_names like a standby that has failed. Client addresses are not
 // compared, because proxies and NAT change them. The connection is not terminated, because it would return at once.
-
-const subjectImpostor = "replication under a member's name"
 
 // senderCheck is the verification of the WAL senders that carry one member's name.
 type senderCheck struct {
@@ -83,7 +82,7 @@ func (c *syncReplication) verifySenders() (needWAL bool) {
 		}
 	}
 	maps.DeleteFunc(c.checks, func(name string, _ *senderCheck) bool { return byName[name] == nil })
-	var problems []string
+	var suspects []problem.Problem
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
 		if c.checks[name] == nil {
 			c.checks[name] = &senderCheck{}
@@ -93,10 +92,10 @@ func (c *syncReplication) verifySenders() (needWAL bool) {
 			needWAL = true
 		}
 		if check.suspect {
-			problems = append(problems, impostorProblem(name, byName[name]))
+			suspects = append(suspects, impostorProblem(name, byName[name]))
 		}
 	}
-	c.problems.set(subjectImpostor, strings.Join(problems, "; "))
+	c.problems.replace(sourceSenders, suspects)
 	return needWAL
 }
 
@@ -141,7 +140,7 @@ func (c *syncReplication) trustsSuspect(v syncrep.Votes) bool {
 	return c.isSuspect(v.Leader) || slices.ContainsFunc(v.Voters, c.isSuspect)
 }
 
-func impostorProblem(name string, senders []postgres.Walsender) string {
+func impostorProblem(name string, senders []postgres.Walsender) problem.Problem {
 	var addresses []string
 	for _, w := range senders {
 		address := w.ClientAddr
@@ -151,7 +150,11 @@ func impostorProblem(name string, senders []postgres.Walsender) string {
 		addresses = append(addresses, address)
 	}
 	slices.Sort(addresses)
-	return fmt.Sprintf("a server that is not confirmed to be %s streams under that name (connections from %s), "+
-		"so %[1]s is not used as a synchronous standby; stop the other server or change its application_name, "+
-		"and check that the agent of %[1]s is running", name, strings.Join(addresses, ", "))
+	return problem.Problem{
+		Code:    problem.SyncStandbyUnverified,
+		Subject: name,
+		Cause: fmt.Sprintf("a server that is not confirmed to be %s streams under that name (connections from %s), "+
+			"so %[1]s is not used as a synchronous standby", name, strings.Join(addresses, ", ")),
+		Remedy: "stop the other server or change its application_name, and check that the agent of " + name + " is running",
+	}
 }

@@ -64,10 +64,10 @@ func TestRefusedPromotionLeavesNoIntent(t *testing.T) {
 		refuses, other := b.others()[0], b.others()[1]
 		refuse(refuses)
 		b.ask(b.leader().name, refuses.name)
-		b.until("it refuses", 10*time.Second, func() bool { return refuses.node.Report().Ineligible != "" })
+		b.until("the member refuses the promotion", 10*time.Second, func() bool { return refuses.node.Report().Ineligible != "" })
 		require.NotContains(t, refuses.state(t), `"intent"`)
 		b.ask("", other.name)
-		b.until("another one leads", 40*time.Second, func() bool {
+		b.until("another member is the leader", 40*time.Second, func() bool {
 			l := b.leader()
 			return l != nil && l.fake.State().Timeline == 2
 		})
@@ -75,12 +75,12 @@ func TestRefusedPromotionLeavesNoIntent(t *testing.T) {
 		require.NotSame(t, refuses, b.leader())
 		copies := calls(refuses, "Clone")
 		require.NoError(t, refuses.guard.Stop(t.Context(), fence.ModeFast))
-		b.until("it is down", 5*time.Second, func() bool { return !b.healthy() })
+		b.until("PostgreSQL is down", 5*time.Second, func() bool { return !b.healthy() })
 		for _, p := range refuses.node.Report().Promotions {
 			require.NotEqual(t, refuses.name, p.Member())
 		}
-		b.until("it is back", 20*time.Second, b.healthy)
-		require.Equal(t, copies, calls(refuses, "Clone"), "a healthy replica is not copied anew")
+		b.until("the cluster is healthy again", 20*time.Second, b.healthy)
+		require.Equal(t, copies, calls(refuses, "Clone"), "a healthy replica must not be reinitialized")
 	})
 }
 
@@ -97,24 +97,24 @@ func TestRefusedByTheGuard(t *testing.T) {
 		var asked atomic.Int32
 		n.guard.OnPromote = func() error {
 			asked.Add(1)
-			require.Contains(t, n.state(t), `"intent"`, "it is durable before anything may promote")
+			require.Contains(t, n.state(t), `"intent"`, "the intent must be durable before the promotion")
 			return fence.ErrNoEpoch
 		}
 		other.guard.OnPromote = func() error {
-			require.Contains(t, other.state(t), `"intent"`, "it is durable before anything may promote")
+			require.Contains(t, other.state(t), `"intent"`, "the intent must be durable before the promotion")
 			return nil
 		}
 		old := b.leader()
 		b.ask(old.name, n.name)
-		b.until("another one leads", 60*time.Second, func() bool {
+		b.until("another member is the leader", 60*time.Second, func() bool {
 			return b.leader() != nil && b.leader() != n && b.leader().fake.State().Timeline == 2 && b.healthy()
 		})
 		require.EqualValues(t, 3, asked.Load())
 		require.NotContains(t, n.state(t), `"intent"`)
 		copies := calls(n, "Clone")
 		require.NoError(t, n.guard.Stop(t.Context(), fence.ModeFast))
-		b.until("it is down", 5*time.Second, func() bool { return !b.healthy() })
-		b.until("it is back", 20*time.Second, b.healthy)
+		b.until("PostgreSQL is down", 5*time.Second, func() bool { return !b.healthy() })
+		b.until("the cluster is healthy again", 20*time.Second, b.healthy)
 		require.Equal(t, copies, calls(n, "Clone"))
 	})
 }
@@ -168,19 +168,19 @@ func TestUnseenPromotionIsNotForgotten(t *testing.T) {
 		n, other := b.others()[0], b.others()[1]
 		crash[n.name].armed.Store(true)
 		b.ask(b.leader().name, n.name)
-		b.until("it died", 10*time.Second, func() bool {
+		b.until("the server has crashed", 10*time.Second, func() bool {
 			return n.fake.Process() == nil && n.fake.State().Timeline == 2
 		})
-		b.until("it has looked", 10*time.Second, func() bool { return !n.node.Report().Server.Responding })
-		require.Equal(t, n.name, n.named(), "whoever asks hears it at once, stopped")
-		b.until("it runs read-only", 20*time.Second, func() bool {
+		b.until("the agent has observed the crash", 10*time.Second, func() bool { return !n.node.Report().Server.Responding })
+		require.Equal(t, n.name, n.named(), "the stopped member must report its own promotion")
+		b.until("the server runs as a standby", 20*time.Second, func() bool {
 			r := n.node.Report()
 			return r.Server.Responding && r.Server.Role == postgres.RoleReplica
 		})
-		require.Equal(t, n.name, n.named(), "a replica on the timeline that it made itself")
+		require.Equal(t, n.name, n.named(), "a standby on its own timeline must report its own promotion")
 		b.ask("", other.name)
-		b.until("another one leads", 30*time.Second, func() bool { return b.leader() != nil && b.leader() != n })
-		require.EqualValues(t, 2, b.leader().fake.State().Timeline, "the same number")
+		b.until("another member is the leader", 30*time.Second, func() bool { return b.leader() != nil && b.leader() != n })
+		require.EqualValues(t, 2, b.leader().fake.State().Timeline, "both promotions must have the same timeline ID")
 		copies := calls(n, "Clone")
 		n.store.Clear()
 		b.until("healthy", 40*time.Second, b.healthy)
@@ -209,7 +209,7 @@ func TestMovedWhilePrePromoteRuns(t *testing.T) {
 			}
 		})
 		b.ask(old.name, n.name)
-		b.until("it leads", 20*time.Second, func() bool { return b.leader() == n })
+		b.until("the member is the leader", 20*time.Second, func() bool { return b.leader() == n })
 		require.EqualValues(t, 2, asked.Load())
 		require.Equal(t, 1, calls(n, "Promote"))
 		b.until("healthy", 20*time.Second, b.healthy)

@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // leaseHolder manages this node's side of the lease and its DCS session.
@@ -154,7 +155,7 @@ func (l *leaseHolder) extend(ctx context.Context, deadline, sent time.Duration) 
 		deadline = l.host.Now() + 100*365*24*time.Hour
 	}
 	if err := l.guard.guardExtend(ctx, l.term(deadline, sent)); err != nil {
-		return fmt.Errorf("the guard did not take the deadline: %w", err)
+		return fmt.Errorf("extend the guard's deadline: %w", err)
 	}
 	return nil
 }
@@ -197,7 +198,7 @@ func (l *leaseHolder) commit(ctx context.Context, txn dcs.Txn) error {
 func (l *leaseHolder) send(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
 	limit := l.callTimeout()
 	if limit <= 0 {
-		return dcs.Result{}, errors.New("no time is left before the fence")
+		return dcs.Result{}, errors.New("no time left for a DCS write before the lease deadline")
 	}
 	call, cancel := l.host.Within(ctx, limit)
 	defer cancel()
@@ -241,7 +242,7 @@ func (l *leaseHolder) renewSession(ctx context.Context) (err error) {
 		if !errors.Is(err, dcs.ErrSessionLost) {
 			return err
 		}
-		l.log.Warn("the store ended our session; opening another", "session", l.session.ID())
+		l.log.Warn("DCS session expired; opening a new one", "session", l.session.ID())
 	}
 	s, err := l.store.OpenSession(call, ttl)
 	if err != nil {
@@ -249,7 +250,7 @@ func (l *leaseHolder) renewSession(ctx context.Context) (err error) {
 			l.sessionRenewedAt = sent // The DCS rejects the higher ttl, so the record keeps the session's ttl.
 			return nil
 		}
-		return fmt.Errorf("open a session: %w", err)
+		return fmt.Errorf("open DCS session: %w", err)
 	}
 	l.session, l.sessionRenewedAt = s, sent // The old session expires by itself, with its remaining keys.
 	return nil
@@ -300,10 +301,10 @@ func (l *leaseHolder) sessionRenewInterval() time.Duration {
 func (l *leaseHolder) supportedTTL() time.Duration {
 	ttl, most, text := l.config.TTL, l.store.Limits().MaxTTL, ""
 	if most > 0 && ttl > most {
-		text = fmt.Sprintf("ttl is %v, and the store keeps no session longer than %v, which is used instead: lower ttl, or raise the limit of the store's servers", ttl, most)
+		text = fmt.Sprintf("ttl is %v, but the DCS limits sessions to %v, which is used instead", ttl, most)
 		ttl = most
 	}
-	l.problems.set("ttl", text)
+	l.problems.set(problem.TTLTooLong, text, "lower ttl, or raise the session limit of the DCS servers")
 	return ttl
 }
 

@@ -27,7 +27,7 @@ func (p *lineage) open() (err error) {
 // persist saves the state and logs a failure. reconcile retries it.
 func (p *lineage) persist() {
 	if err := p.save(); err != nil {
-		p.log.Error("the node's state cannot be saved", "error", err)
+		p.log.Error("failed to save member state", "error", err)
 	}
 }
 
@@ -104,7 +104,7 @@ func (p *lineage) stopsForRequest() error {
 	p.Due = true
 	if err := p.save(); err != nil {
 		p.Due = false
-		return fmt.Errorf("PostgreSQL is not stopped, because that it must come back cannot be noted: %w", err)
+		return fmt.Errorf("PostgreSQL was not stopped because the pending restart could not be saved: %w", err)
 	}
 	return nil
 }
@@ -189,7 +189,7 @@ func (p *lineage) promotedUnprepared() bool {
 	if !p.Unprepared || (tip <= max(p.Born, 1) && len(p.Promotions) == 0) {
 		return false
 	}
-	p.log.Warn("the cluster that this node created was promoted before its users were all made and post_bootstrap was done: that is left as it is",
+	p.log.Warn("skipping user creation and post_bootstrap because the cluster failed over during bootstrap",
 		"timeline", uint32(tip))
 	p.Unprepared = false
 	return true
@@ -218,8 +218,8 @@ func (p *lineage) learnRestore(leads bool) {
 	over := s.Responding && !prepared.Prepared && (s.Streaming || leads && s.Role == postgres.RolePrimary)
 	switch {
 	case prepared.Prepared && !p.Restored:
-		p.log.Warn("a backup was restored into the data directory", "target", prepared.Target, "action",
-			prepared.Action)
+		p.log.Warn("data directory was restored from a backup",
+			withoutEmpty("recovery_target", prepared.Target, "recovery_target_action", prepared.Action)...)
 		p.replace(nil)
 		p.Restored = true
 	case over && p.Restored:
@@ -283,7 +283,7 @@ func (p *lineage) recordIntent(in intent) error {
 	})
 	if err := p.save(); err != nil {
 		p.Intent, p.Promotions = before, promotions
-		return fmt.Errorf("the promotion's intent cannot be saved, so nothing is promoted: %w", err)
+		return fmt.Errorf("save promotion intent: %w", err)
 	}
 	return nil
 }
@@ -310,11 +310,10 @@ func (p *lineage) settleIntent() {
 	if !p.settle(h, over) {
 		return
 	}
-	p.log.Info("the outcome of the promotion that was ordered here is known", "id", in.ID, "came_about",
-		p.promoted(in.ID))
+	p.log.Info("resolved outcome of earlier promotion attempt", "promotion", in.ID, "promoted", p.promoted(in.ID))
 	if err := p.save(); err != nil {
 		p.Intent = in // Match the disk. A later cycle retries.
-		p.log.Error("the node's state cannot be saved", "error", err)
+		p.log.Error("failed to save member state", "error", err)
 	}
 }
 

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/problem"
 )
 
 // blockedHandler is a log handler that blocks until may is closed.
@@ -42,9 +44,9 @@ func TestLogHandlerThatNeverReturns(t *testing.T) {
 			require.Same(t, old, b.leader())
 		}
 		require.Equal(t, epoch, old.node.Report().Epoch)
-		require.True(t, old.says("log"), old.node.Report().Problems)
+		require.True(t, old.reports(problem.LogBlocked), old.node.Report().Problems)
 		old.cancel()
-		took := b.until("the other one leads", 10*time.Second, func() bool {
+		took := b.until("the other member is the leader", 10*time.Second, func() bool {
 			l := b.leader()
 			return l != nil && l != old
 		})

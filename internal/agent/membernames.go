@@ -89,7 +89,7 @@ func (c *syncReplication) unusableNames() string {
 	var all []string
 	for _, m := range c.store.Members {
 		if why := whyNameNotSynchronous(c.store.Members, m); why != "" && !m.Tags.NoSync() {
-			all = append(all, fmt.Sprintf("member %q cannot be a synchronous standby until it is renamed: %s", m.Name, why))
+			all = append(all, fmt.Sprintf("member %q cannot be a synchronous standby: %s", m.Name, why))
 		}
 	}
 	return strings.Join(all, "; ")

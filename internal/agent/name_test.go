@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // A second node with a name that is in use refuses to start and does not affect the first. A restarted agent does
@@ -30,9 +31,9 @@ func TestNameIsTaken(t *testing.T) {
 		other.start("b")
 		err := <-second.done
 		require.ErrorIs(t, err, agent.ErrNameTaken)
-		require.ErrorContains(t, err, `"b" answers at http://b/patroni; give this node another name`)
-		require.Empty(t, second.fake.Calls(), "nothing was touched")
-		b.until("healthy still", time.Second, b.healthy)
+		require.ErrorContains(t, err, "http://b/patroni")
+		require.Empty(t, second.fake.Calls(), "PostgreSQL must not be touched")
+		b.until("the cluster is still healthy", time.Second, b.healthy)
 
 		first.node.Detach()
 		require.NoError(t, <-first.done)
@@ -57,13 +58,13 @@ func TestTwoOfOneName(t *testing.T) {
 		second.fake.SetPaths(postgres.Paths{DataDir: "/elsewhere"})
 		second.peers = b
 		other.start("b")
-		const text = "two nodes run as member b of demo"
-		b.until("both say so", 20*time.Second, func() bool { return b.nodes["b"].says(text) && second.says(text) })
-		require.False(t, b.nodes["a"].says(text))
+		const code = problem.DuplicateMember
+		b.until("both nodes report the problem", 20*time.Second, func() bool { return b.nodes["b"].reports(code) && second.reports(code) })
+		require.False(t, b.nodes["a"].reports(code))
 		second.cancel()
 		require.NoError(t, ended(t, second))
-		b.until("it is over", 2*time.Minute, func() bool { return !b.nodes["b"].says(text) })
-		require.Equal(t, 2, strings.Count(b.nodes["b"].logged.String(), text), "once, and that it is over")
+		b.until("the problem clears", 2*time.Minute, func() bool { return !b.nodes["b"].reports(code) })
+		require.Equal(t, 2, strings.Count(b.nodes["b"].logged.String(), "condition="+string(code)), "logged once when raised and once when cleared")
 	})
 }
 
@@ -85,7 +86,7 @@ func TestCheckNameSkippedWhileServerRuns(t *testing.T) {
 		}
 		b.start(a.name)
 		b.thaw()
-		b.until("healthy again", 20*time.Second, b.healthy)
+		b.until("the cluster is healthy again", 20*time.Second, b.healthy)
 	})
 }
 
@@ -122,9 +123,9 @@ func TestScriptsOfOthers(t *testing.T) {
 			f := c.Failover
 			f.Leader = old.name
 			require.NoError(t, old.node.WriteFailover(t.Context(), f, nil))
-			b.until("the other leads", 15*time.Second, func() bool { l := b.leader(); return l != nil && l != old })
+			b.until("the other member is the leader", 15*time.Second, func() bool { l := b.leader(); return l != nil && l != old })
 			old.scripts.set(func(s *bubbleScripts) { s.beforeStop = nil })
-			b.until("healthy again", 20*time.Second, b.healthy)
+			b.until("the cluster is healthy again", 20*time.Second, b.healthy)
 		}
 	})
 }

@@ -92,7 +92,7 @@ func NewOn(c Config, deps Deps) *Node {
 	log := c.Log.With("member", c.Name)
 	n := &Node{
 		base: &base{
-			common: &common{cfg: c, deps: deps, host: deps.Host, log: log, problems: problems{log: log},
+			common: &common{cfg: c, deps: deps, host: deps.Host, log: log, problems: problems{log: log, now: deps.Host.Now},
 				counters: counters{},
 				trace:    &tracer{clock: deps.Host.Now, date: deps.Host.Date}, writeTracker: &writeTracker{}},
 			store:    store{Store: deps.Store, decode: deps.Decode},
@@ -132,7 +132,7 @@ func NewOn(c Config, deps Deps) *Node {
 func (n *Node) Run(ctx context.Context) (err error) {
 	n.host.Do(func() {
 		if n.runCalled {
-			err = errors.New("ha: Run may be called once: make another Node, when the first one has returned")
+			err = errors.New("ha: Run was already called: create a new Node after the first one has returned")
 			return
 		}
 		n.runCalled = true
@@ -228,7 +228,7 @@ func (n *Node) loop(runCtx context.Context) error {
 			go n.notifyReady()
 		}
 		if n.detaching && n.tasks.Current == nil {
-			n.log.Info("detached: the guard and PostgreSQL go on, a primary until its deadline if no agent comes back")
+			n.log.Info("agent detached; PostgreSQL keeps running, a primary only until its lease deadline")
 			return nil
 		}
 		if n.stopping && d.Reason == policy.ReasonStopped {
@@ -244,7 +244,7 @@ func (n *Node) loop(runCtx context.Context) error {
 			busyCycles = 0
 		}
 		if !n.wait(runCtx, d.Wake, busyCycles) {
-			return fmt.Errorf("ha: %s did not stop in order within %v (%s: %s); the guard fences what is left at its deadline",
+			return fmt.Errorf("ha: %s did not stop gracefully within %v (%s: %s); the guard fences a primary at its lease deadline",
 				n.cfg.Name, n.cfg.StopTimeout, d.Reason, d.Detail)
 		}
 	}
@@ -252,14 +252,14 @@ func (n *Node) loop(runCtx context.Context) error {
 
 func (n *Node) notifyReady() {
 	if err := sched.RecoverPanic(func() error { n.cfg.Ready(); return nil }); err != nil {
-		n.log.Error("Config.Ready has failed", "error", err)
+		n.log.Error("Config.Ready panicked", "error", err)
 	}
 }
 
 // stopIfStoreClosed begins a shutdown if the store was closed, because the lease can no longer be renewed.
 func (n *Node) stopIfStoreClosed() {
 	if n.store.Closed && !n.stopping && !n.detaching {
-		n.log.Error("the store was closed while this node runs: it stops PostgreSQL and ends")
+		n.log.Error("DCS client was closed while the agent was running; stopping PostgreSQL")
 		n.stopping, n.stopAt, n.storeClosed = true, n.host.Now(), true
 	}
 }
@@ -269,7 +269,7 @@ func (n *Node) storeClosedError() error {
 	if !n.store.Closed || !n.storeClosed && !n.lease.Unreleased() {
 		return nil
 	}
-	return fmt.Errorf("ha: %w: close it when Run has returned; %s has stopped, and could not hand anything over",
+	return fmt.Errorf("ha: %w: %s stopped without a switchover; close the store only after Run has returned",
 		dcs.ErrClosed, n.cfg.Name)
 }
 

@@ -32,6 +32,7 @@ import (
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // hosts is a set of host names that is safe for concurrent use.
@@ -282,7 +283,7 @@ func (b *bubble) until(what string, within time.Duration, ok func() bool) time.D
 	b.t.Helper()
 	began := time.Now()
 	for !ok() {
-		require.Less(b.t, time.Since(began), within, "%s: %s", what, b.status())
+		require.Less(b.t, time.Since(began), within, "timed out waiting until %s: %s", what, b.status())
 		<-time.After(50 * time.Millisecond)
 		synctest.Wait()
 	}
@@ -320,10 +321,10 @@ func TestBootstrapAndSwitchover(t *testing.T) {
 		f := c.Failover
 		f.Leader = old.name
 		require.NoError(t, old.node.WriteFailover(t.Context(), f, nil))
-		took := b.until("another leads", 10*time.Second, func() bool { l := b.leader(); return l != nil && l != old })
+		took := b.until("another member is the leader", 10*time.Second, func() bool { l := b.leader(); return l != nil && l != old })
 		require.Less(t, took, 2*time.Second)
 		require.EqualValues(t, 2, b.leader().fake.State().Timeline)
-		b.until("healthy again", 20*time.Second, b.healthy)
+		b.until("the cluster is healthy again", 20*time.Second, b.healthy)
 		e := <-b.leader().events
 		for e.Action != callbacks.OnRoleChange {
 			e = <-b.leader().events
@@ -363,7 +364,7 @@ func TestLeaderCutFromTheStore(t *testing.T) {
 		old := b.leader()
 		old.store.Inject(memory.Hang, 0)
 		var ended, began time.Time
-		b.until("another leads", 30*time.Second, func() bool {
+		b.until("another member is the leader", 30*time.Second, func() bool {
 			if ended.IsZero() && !old.fake.Write(1) {
 				ended = time.Now()
 			}
@@ -372,13 +373,13 @@ func TestLeaderCutFromTheStore(t *testing.T) {
 					began = time.Now()
 				}
 			}
-			require.False(t, ended.IsZero() && !began.IsZero(), "two nodes take writes")
+			require.False(t, ended.IsZero() && !began.IsZero(), "two members accept writes")
 			return !began.IsZero()
 		})
 		require.False(t, ended.IsZero())
-		t.Logf("no writer for %v", began.Sub(ended))
+		t.Logf("no primary for %v", began.Sub(ended))
 		old.store.Clear()
-		b.until("the old leader comes back", 30*time.Second, b.healthy)
+		b.until("the old leader rejoins", 30*time.Second, b.healthy)
 	})
 }
 
@@ -389,7 +390,7 @@ func TestPostgresCrash(t *testing.T) {
 		b.until("healthy", 20*time.Second, b.healthy)
 		l := b.leader()
 		l.fake.Process().Signal(syscall.SIGKILL)
-		took := b.until("it takes writes again", 5*time.Second, func() bool { return l.fake.Write(1) })
+		took := b.until("the primary accepts writes again", 5*time.Second, func() bool { return l.fake.Write(1) })
 		require.Less(t, took, time.Second)
 		require.EqualValues(t, 1, l.fake.State().Timeline, "restarted in place")
 	})
@@ -410,7 +411,7 @@ func TestHungPostgresDoesNotStopTheLoop(t *testing.T) {
 			require.True(t, l.node.Report().IsLeader, b.status())
 		}
 		l.fake.Delay("Observe", 0)
-		b.until("all is well", 20*time.Second, b.healthy)
+		b.until("the cluster is healthy", 20*time.Second, b.healthy)
 	})
 }
 
@@ -501,11 +502,11 @@ func TestDecoratedController(t *testing.T) {
 	c.Fence.DataDir = ""
 	fake.SetPaths(postgres.Paths{StateDir: "/srv/pg.pgregent", ConnURL: "postgres://pg1:5432/postgres"})
 	_, err = agent.New(c)
-	require.ErrorContains(t, err, "the guard needs the absolute path of the data directory")
+	require.ErrorContains(t, err, "Paths().DataDir")
 	fake.SetPaths(postgres.Paths{DataDir: "/srv/pg", StateDir: "/srv/pg/state",
 		ConnURL: "postgres://pg1:5432/postgres"})
 	_, err = agent.New(c)
-	require.ErrorContains(t, err, "within the data directory")
+	require.ErrorContains(t, err, "Config.StateDir")
 }
 
 // Routine renewals do not push older decisions out of the ring.
@@ -518,7 +519,7 @@ func TestRoutineFillsNoRecords(t *testing.T) {
 		records := b.leader().node.Decisions()
 		require.Less(t, len(records), 50)
 		require.Equal(t, "bootstrapping", records[1].Reason)
-		require.Less(t, time.Since(records[len(records)-1].At), time.Minute, "the last turn is there")
+		require.Less(t, time.Since(records[len(records)-1].At), time.Minute, "the last HA cycle must be recorded")
 	})
 }
 
@@ -536,16 +537,16 @@ func TestCallbacksAreTriedAgain(t *testing.T) {
 					return errors.New("SERVFAIL")
 				}
 				if e.Primary() && !time.Now().Before(e.Until) {
-					return errors.New("told of an epoch that is over")
+					return errors.New("notified of a past epoch")
 				}
 				return nil
 			}), callbacks.Options{Name: "dns", ReapplyOnRenewal: true})}
 		b.start("a")
 		b.until("healthy", 20*time.Second, b.healthy)
-		shown := func() bool { return b.nodes["a"].says("callback dns") }
-		b.until("it is shown", 10*time.Second, shown)
+		shown := func() bool { return b.nodes["a"].reports(problem.Unclassified, "dns") }
+		b.until("the problem is reported", 10*time.Second, shown)
 		broken.Store(false)
-		b.until("it holds", time.Minute, func() bool { return !shown() })
+		b.until("the callback succeeds", time.Minute, func() bool { return !shown() })
 		<-time.After(time.Minute)
 		require.False(t, shown())
 	})

@@ -78,7 +78,7 @@ func (n *Node) readGuard(ctx context.Context) {
 		if t := n.tasks.Current; t != nil && (t.kind == policy.TaskDemote || t.kind == policy.TaskFence) {
 			return // The task requested this.
 		}
-		n.log.Warn("the guard has ended PostgreSQL: the lease was not renewed before its deadline, or no agent was there for too long", "epoch", epoch)
+		n.log.Warn("guard fenced PostgreSQL because the lease was not renewed in time or the agent was down", "epoch", epoch)
 		n.publisher.released(epoch)
 	}
 }
@@ -90,7 +90,7 @@ func (n *Node) onGuard(e fence.Event) {
 		n.lineage.setWALEnd(wal.Position{})
 		n.tasks.exited(e)
 	case fence.EventClockJump:
-		n.log.Warn("the wall clock jumped forward: if this machine was paused, the lease is that much older, so the guard has shortened the deadline by as much", "by", e.By)
+		n.log.Warn("system clock jumped forward; guard shortened the lease deadline", "jump", e.By)
 	case fence.EventGuardLost:
 		n.guard.lost()
 	}

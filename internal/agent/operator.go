@@ -68,7 +68,7 @@ func (n *Node) ScheduleRestart(r api.RestartRequest) error {
 			return &api.Refusal{Text: textScheduled, Conflict: true}
 		}
 		n.requests.schedule(&r)
-		n.log.Info("a restart is scheduled", "at", r.At)
+		n.log.Info("restart scheduled", "at", r.At)
 		return nil
 	})
 }
@@ -102,13 +102,13 @@ func (n *Node) Reinitialize(r api.ReinitializeRequest) error {
 		})
 	})
 	if err != nil {
-		return &api.Refusal{Text: "can not reinitialize, and nothing was changed: " + err.Error()}
+		return &api.Refusal{Text: "can not reinitialize (nothing was changed): " + err.Error()}
 	}
 	return n.request(func() error {
 		if err := n.checkReinitialize(r); err != nil {
 			return err
 		}
-		n.log.Info("an operator asked to make this replica anew", "force", r.Force, "from_leader", r.FromLeader)
+		n.log.Info("reinitialization requested", "force", r.Force, "from_leader", r.FromLeader)
 		n.requests.reinitialize(&r)
 		return nil
 	})
@@ -148,7 +148,7 @@ func (n *Node) CancelReinitialize() (had bool) {
 			return nil
 		}
 		n.requests.reinitialize(nil)
-		n.log.Info("the reinitialization is cancelled")
+		n.log.Info("reinitialization canceled")
 		if n.tasks.Current != nil && n.tasks.Current.kind == policy.TaskClone {
 			n.tasks.Current.cancel()
 		}
@@ -161,11 +161,11 @@ func (n *Node) CancelReinitialize() (had bool) {
 func validateConfigChange(current, next json.RawMessage) error {
 	var before, after map[string]any
 	if err := json.Unmarshal(next, &after); err != nil || after == nil {
-		return errors.New("ha: the dynamic configuration is a JSON object")
+		return errors.New("ha: the dynamic configuration must be a JSON object")
 	}
 	_ = json.Unmarshal(current, &before) // An unreadable configuration counts as empty.
 	if faults := cluster.ValidateChange(before, after); len(faults) > 0 {
-		return fmt.Errorf("ha: the dynamic configuration: %s", faultTexts(faults))
+		return fmt.Errorf("ha: invalid dynamic configuration: %s", faultTexts(faults))
 	}
 	return nil
 }

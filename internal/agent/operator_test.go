@@ -68,11 +68,11 @@ func TestRestartPrimary(t *testing.T) {
 		l.fake.Update(func(s *postgrestest.FakeState) { s.StartTime = 20 * time.Second }) // longer than the lease
 		done := make(chan error, 1)
 		go func() { done <- l.node.Restart(t.Context(), rest.RestartRequest{Role: "primary"}) }()
-		b.until("it restarts", 5*time.Second, func() bool { return l.node.Report().Task == "restart" })
+		b.until("the restart begins", 5*time.Second, func() bool { return l.node.Report().Task == "restart" })
 		require.Equal(t, cluster.StateRestarting, l.node.Report().State)
 		require.Equal(t, cluster.RolePrimary, l.node.Report().Role)
 		refused(t, l.node.Restart(t.Context(), rest.RestartRequest{}), "restart already in progress")
-		b.until("it is back", 30*time.Second, func() bool {
+		b.until("PostgreSQL is running again", 30*time.Second, func() bool {
 			r := l.node.Report()
 			require.True(t, r.IsLeader && time.Now().Before(r.LeaderUntil), "the lease is kept: %s", b.status())
 			return l.fake.Write(1)
@@ -112,7 +112,7 @@ func TestRestartTakesTooLong(t *testing.T) {
 		l.fake.Update(func(s *postgrestest.FakeState) { s.StartTime = time.Hour })
 		refused(t, l.node.Restart(t.Context(), rest.RestartRequest{Timeout: 5 * time.Second}),
 			"postgres is still starting")
-		b.until("another leads", 20*time.Second, func() bool { n := b.leader(); return n != nil && n != l })
+		b.until("another member is the leader", 20*time.Second, func() bool { n := b.leader(); return n != nil && n != l })
 		require.False(t, l.fake.Write(1))
 		l.fake.Update(func(s *postgrestest.FakeState) { s.StartTime = 0 })
 		if p := l.fake.Process(); p != nil { // Otherwise its start would take an hour.
@@ -129,16 +129,16 @@ func TestRestartLosesTheLease(t *testing.T) {
 		l.fake.Delay("Command", 20*time.Second) // between the stop and the start
 		done := make(chan error, 1)
 		go func() { done <- l.node.Restart(t.Context(), rest.RestartRequest{}) }()
-		b.until("it is down", 5*time.Second, func() bool { return l.fake.Process() == nil })
+		b.until("PostgreSQL is down", 5*time.Second, func() bool { return l.fake.Process() == nil })
 		_, err := b.nodes[b.replica().name].store.Commit(t.Context(),
 			dcs.Txn{Then: []dcs.Op{dcs.Delete(lease.KeyLease)}})
 		require.NoError(t, err)
 		var refusal *rest.Refusal
 		require.ErrorAs(t, <-done, &refusal)
 		l.fake.Delay("Command", 0)
-		b.until("another leads", 30*time.Second, func() bool {
+		b.until("another member is the leader", 30*time.Second, func() bool {
 			if l.fake.Write(1) {
-				require.NotEqual(t, uint64(1), l.node.Report().Epoch, "it writes under the epoch that it lost")
+				require.NotEqual(t, uint64(1), l.node.Report().Epoch, "the member accepts writes in the epoch that it lost")
 			}
 			return b.leader() != nil
 		})
@@ -155,7 +155,7 @@ func TestScheduledRestart(t *testing.T) {
 			Timeout: time.Minute}))
 		err := r.node.ScheduleRestart(rest.RestartRequest{At: at})
 		refused(t, err, "Another restart is already scheduled")
-		b.until("it is published", 5*time.Second, func() bool {
+		b.until("the scheduled restart is published", 5*time.Second, func() bool {
 			c, err := r.node.ReadCluster(t.Context())
 			require.NoError(t, err)
 			m, _ := c.Member(r.name)
@@ -165,7 +165,7 @@ func TestScheduledRestart(t *testing.T) {
 		})
 		require.NotNil(t, r.node.Report().ScheduledRestart)
 		require.True(t, r.node.CancelRestart())
-		b.until("it is gone", 5*time.Second, func() bool {
+		b.until("the scheduled restart is removed", 5*time.Second, func() bool {
 			c, err := r.node.ReadCluster(t.Context())
 			require.NoError(t, err)
 			m, _ := c.Member(r.name)
@@ -175,7 +175,7 @@ func TestScheduledRestart(t *testing.T) {
 		require.NoError(t, r.node.ScheduleRestart(rest.RestartRequest{At: time.Now().Add(5 * time.Second)}))
 		<-time.After(4 * time.Second)
 		require.Equal(t, before, r.fake.Process())
-		b.until("it was restarted", 5*time.Second, func() bool {
+		b.until("PostgreSQL was restarted", 5*time.Second, func() bool {
 			p := r.fake.Process()
 			return p != nil && p != before
 		})
@@ -193,9 +193,9 @@ func TestReinitialize(t *testing.T) {
 		r.fake.Fail("CheckClone", errors.New("a copy of a needs 100 MB, and /srv has 3 MB free"))
 		server := r.fake.Process()
 		refused(t, r.node.Reinitialize(rest.ReinitializeRequest{}),
-			"can not reinitialize, and nothing was changed: a copy of a needs 100 MB, and /srv has 3 MB free")
+			"can not reinitialize (nothing was changed): a copy of a needs 100 MB, and /srv has 3 MB free")
 		<-time.After(10 * time.Second)
-		require.Same(t, server, r.fake.Process(), "a replica is not stopped for a copy that cannot be made")
+		require.Same(t, server, r.fake.Process(), "a replica must not be stopped for an impossible clone")
 		r.fake.Fail("CheckClone", nil)
 		require.NoError(t, r.node.Reinitialize(rest.ReinitializeRequest{}))
 		refused(t, r.node.Reinitialize(rest.ReinitializeRequest{}), "reinitialize already in progress")
@@ -207,21 +207,21 @@ func TestReinitialize(t *testing.T) {
 			}
 			return k
 		}
-		b.until("the copy is made", 10*time.Second, func() bool {
+		b.until("the clone starts", 10*time.Second, func() bool {
 			return r.node.Report().State == cluster.StateCreatingReplica
 		})
 		require.Equal(t, "reinitialize", r.node.Report().Task)
 		n := clones()
 		require.NoError(t, r.node.Reinitialize(rest.ReinitializeRequest{Force: true, FromLeader: true}))
-		b.until("another copy is made", 10*time.Second, func() bool { return clones() > n })
+		b.until("another clone starts", 10*time.Second, func() bool { return clones() > n })
 		b.until("healthy", 30*time.Second, b.healthy)
 
 		require.NoError(t, r.node.Reinitialize(rest.ReinitializeRequest{}))
-		b.until("the copy is made", 10*time.Second, func() bool {
+		b.until("the clone starts", 10*time.Second, func() bool {
 			return r.node.Report().State == cluster.StateCreatingReplica
 		})
 		require.True(t, r.node.CancelReinitialize())
-		b.until("it comes back with what it had", 10*time.Second, b.healthy)
+		b.until("the replica restarts with its previous data", 10*time.Second, b.healthy)
 		require.False(t, r.node.CancelReinitialize())
 	})
 }
@@ -235,7 +235,7 @@ func TestChangeConfig(t *testing.T) {
 		_, err := r.node.ChangeConfig(t.Context(), true,
 			set(`{"ttl":8,"loop_wait":2,"retry_timeout":3,"maximum_lag_on_failover":4711}`))
 		require.NoError(t, err)
-		b.until("all take it over", 2*time.Second, func() bool {
+		b.until("all members apply the change", 2*time.Second, func() bool {
 			for _, n := range b.nodes {
 				if n.node.Report().MaxLag != 4711 {
 					return false
@@ -263,7 +263,7 @@ func TestChangeConfig(t *testing.T) {
 		_, err = r.node.ChangeConfig(t.Context(), false, change)
 		require.NoError(t, err)
 		require.Equal(t, 2, tries)
-		b.until("it is taken over", 2*time.Second, func() bool { return r.node.Report().MaxLag == 2 })
+		b.until("the change is applied", 2*time.Second, func() bool { return r.node.Report().MaxLag == 2 })
 		no := errors.New("no")
 		_, err = r.node.ChangeConfig(t.Context(), false, func(json.RawMessage) (json.RawMessage, error) {
 			return nil, no
@@ -274,7 +274,7 @@ func TestChangeConfig(t *testing.T) {
 		_, err = r.node.ChangeConfig(t.Context(), false, set(unusable))
 		require.ErrorContains(t, err, "postgresql.parameters is a list, expected a mapping")
 		b.writeConfig(unusable) // another tool
-		b.until("what can be used is", 5*time.Second, func() bool {
+		b.until("the valid settings are applied", 5*time.Second, func() bool {
 			return r.node.Report().MaxLag == 3 && len(r.node.Report().Problems) == 1
 		})
 	})
@@ -284,14 +284,14 @@ func TestChangeConfig(t *testing.T) {
 func TestRequestsEndWithTheNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBubble(t, "a")
-		b.until("it leads", 20*time.Second, func() bool { return b.leader() != nil })
+		b.until("the member is the leader", 20*time.Second, func() bool { return b.leader() != nil })
 		a := b.nodes["a"]
 		b.stop()
 		for _, err := range []error{
 			a.node.Restart(context.Background(), rest.RestartRequest{}), a.node.ScheduleRestart(rest.RestartRequest{}),
 			a.node.Reinitialize(rest.ReinitializeRequest{}),
 		} {
-			refused(t, err, "this node is stopping")
+			refused(t, err, "the agent is stopping")
 		}
 		require.False(t, a.node.CancelRestart() || a.node.CancelReinitialize())
 	})
@@ -311,16 +311,16 @@ func TestRoleSettings(t *testing.T) {
 				return s.Parameters["work_mem"] == mem && len(s.HBA) == hba && s.Parameters["max_connections"] == ""
 			}
 		}
-		b.until("the primary's", 5*time.Second, is(l, "8MB", 0))
-		b.until("the replica's", 5*time.Second, is(r, "4MB", 1))
+		b.until("the primary has its settings", 5*time.Second, is(l, "8MB", 0))
+		b.until("the replica has its settings", 5*time.Second, is(r, "4MB", 1))
 		c, err := l.node.ReadCluster(t.Context())
 		require.NoError(t, err)
 		f := c.Failover
 		f.Leader, f.Candidate = l.name, r.name
 		require.NoError(t, l.node.WriteFailover(t.Context(), f, nil))
-		b.until("they changed places", 20*time.Second, func() bool { return b.leader() == r })
-		b.until("the new primary's", 10*time.Second, is(r, "8MB", 0))
-		b.until("the new replica's", 10*time.Second, is(l, "4MB", 1))
+		b.until("the switchover is complete", 20*time.Second, func() bool { return b.leader() == r })
+		b.until("the new primary has its settings", 10*time.Second, is(r, "8MB", 0))
+		b.until("the new replica has its settings", 10*time.Second, is(l, "4MB", 1))
 		b.until("healthy", 20*time.Second, b.healthy)
 	})
 }

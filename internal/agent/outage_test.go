@@ -16,19 +16,25 @@ import (
 	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/problem"
 )
 
-func (n *bubbleNode) says(text string) bool {
-	return slices.ContainsFunc(n.node.Report().Problems, func(p string) bool { return strings.Contains(p, text) })
+// reports returns whether the node reports a problem with the code whose cause contains all of values. Pass only
+// values that the test controls, such as names and injected errors.
+func (n *bubbleNode) reports(code problem.Code, values ...string) bool {
+	return slices.ContainsFunc(n.node.Report().ProblemDetails, func(p problem.Problem) bool {
+		lacks := func(value string) bool { return !strings.Contains(p.Cause, value) }
+		return p.Code == code && !slices.ContainsFunc(values, lacks)
+	})
 }
 
 // The reason why PostgreSQL is down is reported until it runs again, whether it exited or could not be started.
 func TestWhyPostgresDoesNotRunIsShown(t *testing.T) {
 	for name, trouble := range map[string]func(f *postgrestest.Fake, text string){
-		"it says so": func(f *postgrestest.Fake, text string) {
+		"fatal log entry": func(f *postgrestest.Fake, text string) {
 			f.Update(func(s *postgrestest.FakeState) { s.StartFailure = text })
 		},
-		"there is no start": func(f *postgrestest.Fake, text string) { f.Fail("Command", failure(text)) },
+		"start error": func(f *postgrestest.Fake, text string) { f.Fail("Command", failure(text)) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -39,11 +45,11 @@ func TestWhyPostgresDoesNotRunIsShown(t *testing.T) {
 				require.Empty(t, a.node.Report().Problems)
 				trouble(a.fake, "PANIC: no space")
 				a.fake.Process().Signal(syscall.SIGKILL)
-				b.until("it is shown", 10*time.Second, func() bool {
-					return a.says("PostgreSQL does not run: PANIC: no space")
+				b.until("the problem is reported", 10*time.Second, func() bool {
+					return a.reports(problem.PostgresNotRunning, "PANIC: no space")
 				})
 				trouble(a.fake, "")
-				b.until("it is over", time.Minute, func() bool {
+				b.until("the problem clears", time.Minute, func() bool {
 					return b.healthy() && len(a.node.Report().Problems) == 0
 				})
 			})
@@ -68,9 +74,9 @@ func TestLeaderThatCannotStartHandsOver(t *testing.T) {
 		old := b.leader()
 		old.fake.Fail("Command", errors.New("postmaster.pid holds no process number"))
 		old.fake.Process().Signal(syscall.SIGKILL)
-		took := b.until("another leads", 20*time.Second, func() bool { l := b.leader(); return l != nil && l != old })
+		took := b.until("another member is the leader", 20*time.Second, func() bool { l := b.leader(); return l != nil && l != old })
 		require.Less(t, took, 3*time.Second)
-		require.True(t, old.says("postmaster.pid holds no process number"))
+		require.True(t, old.reports(problem.PostgresNotRunning, "postmaster.pid holds no process number"))
 		before := len(old.fake.Calls())
 		<-time.After(time.Minute)
 		tries := 0
@@ -79,9 +85,9 @@ func TestLeaderThatCannotStartHandsOver(t *testing.T) {
 				tries++
 			}
 		}
-		require.Less(t, tries, 10, "the pauses grow")
+		require.Less(t, tries, 10, "retries must back off")
 		old.fake.Fail("Command", nil)
-		b.until("it is back without a hand", time.Minute, b.healthy)
+		b.until("the member recovers automatically", time.Minute, b.healthy)
 	})
 }
 
@@ -101,16 +107,16 @@ func TestFullDisk(t *testing.T) {
 			{Free: 1 << 30, NoFiles: true}} {
 			old = b.leader()
 			disk(old, full)
-			b.until("another leads", 20*time.Second, func() bool {
+			b.until("another member is the leader", 20*time.Second, func() bool {
 				l := b.leader()
 				return l != nil && l != old && b.healthy()
 			})
-			require.True(t, old.says("the file system of /wal "), old.node.Report().Problems)
+			require.True(t, old.reports(problem.DiskFull, "/wal"), old.node.Report().Problems)
 			disk(old, postgres.Disk{Free: 33 << 20, ReadOnly: full.ReadOnly, NoFiles: full.NoFiles})
 			<-time.After(10 * time.Second)
-			require.True(t, old.says("the file system of /wal "), "a little room is not enough")
+			require.True(t, old.reports(problem.DiskFull, "/wal"), "recovery requires twice the minimum free space")
 			disk(old, postgres.Disk{Free: 100 << 20})
-			b.until("it is over", 20*time.Second, func() bool {
+			b.until("the problem clears", 20*time.Second, func() bool {
 				return len(old.node.Report().Problems) == 0 && old.node.Report().Ineligible == ""
 			})
 		}
@@ -136,7 +142,7 @@ func TestReplicaThatRecoversForEverHandsOver(t *testing.T) {
 		slow.fake.Update(func(s *postgrestest.FakeState) { s.StartTime = 1000 * time.Hour })
 		b.start(slow.name)
 		b.start(other.name)
-		b.until("another one leads", 2*time.Minute, func() bool { return b.leader() == other })
+		b.until("another member is the leader", 2*time.Minute, func() bool { return b.leader() == other })
 		slow.fake.Update(func(s *postgrestest.FakeState) { s.StartTime = time.Second })
 		b.start(lost.name)
 		b.until("healthy", 3*time.Minute, b.healthy)
@@ -149,14 +155,14 @@ func TestReplicaThatStartsFollowsTheNextLeader(t *testing.T) {
 		old, slow := b.leader(), b.replica()
 		slow.fake.Update(func(s *postgrestest.FakeState) { s.StartTime = 1000 * time.Hour })
 		slow.fake.Process().Signal(syscall.SIGKILL)
-		b.until("it starts", 10*time.Second, func() bool {
+		b.until("PostgreSQL is starting", 10*time.Second, func() bool {
 			return slow.node.Report().State == cluster.StateStarting && slow.fake.Process() != nil
 		})
 		slow.fake.Update(func(s *postgrestest.FakeState) { s.StartTime = time.Second })
 		old.cancel()
 		require.NoError(t, <-old.done)
-		b.until("another one leads", 20*time.Second, func() bool { return b.leader() != nil })
-		b.until("it follows that one", time.Minute, func() bool {
+		b.until("another member is the leader", 20*time.Second, func() bool { return b.leader() != nil })
+		b.until("the member follows the new leader", time.Minute, func() bool {
 			return slow.node.Report().State == cluster.StateRunning
 		})
 		b.start(old.name)
@@ -170,7 +176,7 @@ func TestNoLeaderIsReported(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
-		b.until("the list is complete", 20*time.Second, func() bool { return len(b.listed()) == 3 })
+		b.until("the failsafe list is complete", 20*time.Second, func() bool { return len(b.listed()) == 3 })
 		left := b.replica()
 		for _, n := range b.nodes {
 			b.down.set(true, n.name) // Partition all members.
@@ -178,10 +184,10 @@ func TestNoLeaderIsReported(t *testing.T) {
 				n.store.Inject(memory.Hang, 0)
 			}
 		}
-		b.until("it is shown", time.Minute, func() bool { return left.says("votes") })
+		b.until("the problem is reported", time.Minute, func() bool { return left.reports(problem.NoLeader, "votes") })
 		require.Equal(t, string(policy.ReasonWaitVotes), left.node.Report().Reason)
 		b.down.Clear()
 		b.thaw()
-		b.until("it is over", time.Minute, func() bool { return b.healthy() && len(left.node.Report().Problems) == 0 })
+		b.until("the problem clears", time.Minute, func() bool { return b.healthy() && len(left.node.Report().Problems) == 0 })
 	})
 }

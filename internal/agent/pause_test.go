@@ -17,7 +17,7 @@ import (
 func (b *bubble) pause(on bool) {
 	b.t.Helper()
 	b.writePause(on)
-	b.until("all know", 10*time.Second, func() bool {
+	b.until("all members have seen the pause", 10*time.Second, func() bool {
 		for _, n := range b.nodes {
 			if n.node.Report().Cluster.Config.Dynamic.Pause != on {
 				return false
@@ -52,19 +52,19 @@ func TestPausedPrePromoteRefuses(t *testing.T) {
 		refuse(refuses)
 		server := refuses.fake.Process()
 		b.ask(b.leader().name, refuses.name)
-		b.until("it refuses", 10*time.Second, func() bool { return refuses.node.Report().Ineligible != "" })
+		b.until("the member refuses the promotion", 10*time.Second, func() bool { return refuses.node.Report().Ineligible != "" })
 		b.until("the lease is free", 5*time.Second, func() bool {
 			c, err := refuses.node.ReadCluster(t.Context())
 			return err == nil && c.Leader.Name == ""
 		})
-		require.Same(t, server, refuses.fake.Process(), "the replica runs on")
+		require.Same(t, server, refuses.fake.Process(), "the replica must keep running")
 		b.ask("", other.name)
-		b.until("the other one leads", 5*time.Second, func() bool { return b.leader() == other })
+		b.until("the other member is the leader", 5*time.Second, func() bool { return b.leader() == other })
 		b.until("healthy", 20*time.Second, b.healthy)
 		refuses.scripts.set(func(s *bubbleScripts) { s.prePromote = nil })
-		b.until("it may lead again", 20*time.Second, func() bool { return refuses.node.Report().Ineligible == "" })
+		b.until("the member is eligible again", 20*time.Second, func() bool { return refuses.node.Report().Ineligible == "" })
 		b.ask(other.name, refuses.name)
-		b.until("it leads", 10*time.Second, func() bool { return b.leader() == refuses })
+		b.until("the member is the leader", 10*time.Second, func() bool { return b.leader() == refuses })
 		b.until("healthy", 20*time.Second, b.healthy)
 		b.pause(false) // Otherwise PostgreSQL outlives the test.
 	})
@@ -81,11 +81,11 @@ func TestPausedPromotionIsTriedAgain(t *testing.T) {
 		server := n.fake.Process()
 		n.fake.Fail("Promote", errors.New("out of memory"))
 		b.ask(b.leader().name, n.name)
-		b.until("it was tried five times", 40*time.Second, func() bool { return calls(n, "Promote") == 5 })
+		b.until("the promotion was attempted five times", 40*time.Second, func() bool { return calls(n, "Promote") == 5 })
 		n.fake.Fail("Promote", nil)
-		b.until("it leads", 40*time.Second, func() bool { return b.leader() == n })
-		require.Same(t, server, n.fake.Process(), "its server was not stopped")
-		require.EqualValues(t, 2, n.node.Report().Epoch, "the same lease")
+		b.until("the member is the leader", 40*time.Second, func() bool { return b.leader() == n })
+		require.Same(t, server, n.fake.Process(), "PostgreSQL must not be stopped")
+		require.EqualValues(t, 2, n.node.Report().Epoch, "the epoch must not change")
 		b.until("healthy", 20*time.Second, b.healthy)
 		b.pause(false) // Otherwise PostgreSQL outlives the test.
 	})
@@ -102,9 +102,9 @@ func TestPausedPromotionMayStillHappen(t *testing.T) {
 		b.pause(true)
 		n.fake.Fail("Promote", errors.New("out of memory"))
 		b.ask(b.leader().name, n.name)
-		b.until("it was tried", 20*time.Second, func() bool { return calls(n, "Promote") == 1 })
+		b.until("the promotion was attempted", 20*time.Second, func() bool { return calls(n, "Promote") == 1 })
 		refuse(n)
-		b.until("it refuses", 20*time.Second, func() bool { return n.node.Report().Ineligible != "" })
+		b.until("the member refuses the promotion", 20*time.Second, func() bool { return n.node.Report().Ineligible != "" })
 		b.ask("", b.others()[1].name)
 		for range 4 {
 			<-time.After(2 * time.Second)
@@ -117,8 +117,8 @@ func TestPausedPromotionMayStillHappen(t *testing.T) {
 		}
 		n.fake.Fail("Promote", nil)
 		n.scripts.set(func(s *bubbleScripts) { s.prePromote = nil })
-		b.until("it leads", 40*time.Second, func() bool { return b.leader() == n })
-		require.EqualValues(t, 2, n.node.Report().Epoch, "the same lease")
+		b.until("the member is the leader", 40*time.Second, func() bool { return b.leader() == n })
+		require.EqualValues(t, 2, n.node.Report().Epoch, "the epoch must not change")
 		b.pause(false) // Otherwise PostgreSQL outlives the test.
 	})
 }
@@ -132,8 +132,8 @@ func TestPausedServerThatWasKilledIsStopped(t *testing.T) {
 		replica := b.others()[0]
 		b.pause(true)
 		replica.fake.Process().Signal(syscall.SIGKILL)
-		b.until("it is down", 10*time.Second, func() bool { return !replica.node.Report().Server.Responding })
-		b.until("the store says stopped", 5*time.Second, func() bool {
+		b.until("PostgreSQL is down", 10*time.Second, func() bool { return !replica.node.Report().Server.Responding })
+		b.until("the member key shows the state stopped", 5*time.Second, func() bool {
 			c, err := b.leader().node.ReadCluster(t.Context())
 			require.NoError(t, err)
 			m, _ := c.Member(replica.name)
@@ -141,6 +141,6 @@ func TestPausedServerThatWasKilledIsStopped(t *testing.T) {
 			return m.State == cluster.StateStopped
 		})
 		b.pause(false)
-		b.until("it came back", 20*time.Second, b.healthy)
+		b.until("the cluster is healthy again", 20*time.Second, b.healthy)
 	})
 }

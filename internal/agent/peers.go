@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // peers polls the other members and holds their latest responses.
@@ -135,9 +136,9 @@ func (p *peers) ask(ctx context.Context, members []cluster.Member) []api.PollRes
 func (p *peers) checkIdentity(m cluster.Member, s api.Status) error {
 	switch {
 	case s.Name != "" && s.Name != m.Name:
-		return fmt.Errorf("%q of the cluster %q answers there", s.Name, s.Scope)
+		return fmt.Errorf("the response came from member %q of cluster %q", s.Name, s.Scope)
 	case s.Scope != "" && s.Scope != p.cfg.Scope:
-		return fmt.Errorf("%s is of the cluster %q, and %s of %q: members below one prefix of the store need the same scope",
+		return fmt.Errorf("%s has scope %q, but %s has scope %q: members that share a DCS prefix must have the same scope",
 			m.Name, s.Scope, p.cfg.Name, p.cfg.Scope)
 	}
 	return nil
@@ -275,13 +276,12 @@ func (p *peers) recordRemote(got postgres.TimelineInfo, err error) {
 // noteMajor reports that this member cannot join because the leader runs another major version of PostgreSQL. Other
 // errors leave the problem unchanged.
 func (p *peers) noteMajor(err error) {
-	const subject = "postgresql major version"
 	switch {
 	case errors.Is(err, postgres.ErrMajor):
-		p.problems.set(subject, fmt.Sprintf("This member does not join: %v. All members need the same: "+
-			"correct postgresql.bin_dir, or give this member a scope of its own.", err))
+		p.problems.set(problem.MajorVersionMismatch, "this member cannot join: "+err.Error(),
+			"set postgresql.bin_dir to the leader's major version, or give this member its own scope")
 	case err == nil:
-		p.problems.set(subject, "")
+		p.problems.clear(problem.MajorVersionMismatch)
 	}
 }
 
@@ -308,7 +308,7 @@ func (p *peers) lineView(now time.Duration) policy.TimelineInfo {
 }
 
 // ErrNameTaken is returned if a running member already uses the node's name.
-var ErrNameTaken = errors.New("a member of this name is running already")
+var ErrNameTaken = errors.New("a member with this name is already running")
 
 // CheckName returns an error that wraps ErrNameTaken if a running member already uses this node's name. It waits until
 // the DCS responds or ctx is done. It skips the check if PostgreSQL is already running here, because a primary needs
@@ -331,7 +331,7 @@ func (p *peers) awaitName(ctx context.Context, waiting func(error)) error {
 			waiting(err)
 		}
 		if errors.Is(err, dcs.ErrClosed) || !p.sleep(ctx, time.Second) {
-			return fmt.Errorf("ha: the store does not answer: %w", err)
+			return fmt.Errorf("ha: the DCS is unreachable: %w", err)
 		}
 		c, err = p.store.readCluster(ctx)
 	}
@@ -378,7 +378,8 @@ func (p *peers) nameTaken(ctx context.Context, c cluster.Cluster) error {
 	defer cancel()
 	s, err := p.Status(call, m.APIURL)
 	if errors.Is(err, api.ErrNoStatus) { // A member that rejects the request is running too.
-		return fmt.Errorf("ha: %w: %q, or something else, answers at %s (%w); give this node another name, or stop the other", ErrNameTaken, p.cfg.Name, m.APIURL, err)
+		return fmt.Errorf("ha: %w: %q or another service responds at %s (%w); rename this node or stop the other one",
+			ErrNameTaken, p.cfg.Name, m.APIURL, err)
 	}
 	if err != nil || s.Name != "" && s.Name != p.cfg.Name {
 		return nil // There is no response, or it comes from another member.
@@ -386,6 +387,6 @@ func (p *peers) nameTaken(ctx context.Context, c cluster.Cluster) error {
 	if own := s.Pgregent; own != nil && (own.Instance == p.deps.Instance || own.Instance == "") {
 		return nil // It is this node, or a stopped one whose process still serves the API.
 	}
-	return fmt.Errorf("ha: %w: %q answers at %s; give this node another name, or stop the other", ErrNameTaken,
+	return fmt.Errorf("ha: %w: %q responds at %s; rename this node or stop the other one", ErrNameTaken,
 		p.cfg.Name, m.APIURL)
 }

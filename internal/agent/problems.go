@@ -1,70 +1,123 @@
 package agent
 
 import (
+	"cmp"
 	"errors"
 	"log/slog"
-	"maps"
 	"slices"
-	"strings"
 	"time"
+
+	"github.com/pgregent/pgregent/problem"
 )
 
 // problems holds the conditions that need an operator's attention, such as a rejected setting, a server that does not
-// start, or a full disk. Each component owns its subjects. A problem is logged once, and is shown in the member key, in
-// GET /patroni and in the metrics until it is cleared.
+// start, or a full disk. A problem is logged when it is raised, when its cause changes and when it clears. In between it
+// is shown in the member key, in GET /patroni and in the metrics.
 type problems struct {
-	log   *slog.Logger
-	texts map[string]string // by subject
+	log    *slog.Logger
+	now    func() time.Duration
+	active []activeProblem // sorted by code and subject
 }
 
-// set sets the problem for a subject, or clears it if text is empty. text is one sentence with the cause and the
-// remedy. It must stay the same while the problem does, so it must not contain counts or ages.
-func (p *problems) set(subject, text string) {
-	old := p.texts[subject]
-	switch {
-	case old == text:
-		return
-	case text == "":
-		delete(p.texts, subject)
-		p.log.Info("a problem is over", "subject", subject, "problem", old)
-		return
-	case p.texts == nil:
-		p.texts = map[string]string{}
-	}
-	p.texts[subject] = text
-	p.log.Warn("a problem needs attention", "subject", subject, "problem", text)
+type activeProblem struct {
+	problem.Problem
+	source problemSource
+	since  time.Duration
 }
 
-// has reports whether there is a problem with the subject.
-func (p *problems) has(subject string) bool { return p.texts[subject] != "" }
+// problemSource identifies a component that reports all of its problems at once; see problems.replace.
+type problemSource int
 
-// from replaces all problems of one component with found.
-func (p *problems) from(part string, found map[string]string) {
-	if len(p.texts)+len(found) == 0 { // the common case
+const (
+	sourceNone problemSource = iota
+	sourceCallbacks
+	sourceCommits
+	sourceDataTask
+	sourceDCS
+	sourceDisks
+	sourcePostgres
+	sourceSenders
+	sourceWarnings
+)
+
+// set raises a problem, or clears it if cause is empty. cause must stay the same while the problem does.
+func (p *problems) set(code problem.Code, cause, remedy string) {
+	if cause == "" {
+		p.clear(code)
 		return
 	}
-	over := slices.DeleteFunc(slices.Collect(maps.Keys(p.texts)), func(subject string) bool {
-		_, still := found[strings.TrimPrefix(subject, part+": ")]
-		return still || !strings.HasPrefix(subject, part+": ")
+	p.raise(sourceNone, problem.Problem{Code: code, Cause: cause, Remedy: remedy})
+}
+
+// clear clears all problems that have one of the codes.
+func (p *problems) clear(codes ...problem.Code) {
+	p.clearIf(func(a activeProblem) bool { return slices.Contains(codes, a.Code) })
+}
+
+// replace makes found the only problems of a source. It ignores entries without a cause.
+func (p *problems) replace(source problemSource, found []problem.Problem) {
+	p.clearIf(func(a activeProblem) bool {
+		return a.source == source && !slices.ContainsFunc(found, func(f problem.Problem) bool {
+			return f.Cause != "" && compareProblems(a, f) == 0
+		})
 	})
-	for _, subject := range over {
-		p.set(subject, "")
-	}
-	for subject, text := range found {
-		p.set(part+": "+subject, text)
+	for _, f := range found {
+		if f.Cause != "" {
+			p.raise(source, f)
+		}
 	}
 }
 
-// all returns the problems, sorted by subject.
-func (p *problems) all() []string {
-	if len(p.texts) == 0 {
-		return nil
+func (p *problems) raise(source problemSource, next problem.Problem) {
+	next.Cause = oneLine(next.Cause)
+	i, exists := slices.BinarySearchFunc(p.active, next, compareProblems)
+	if !exists {
+		p.active = slices.Insert(p.active, i, activeProblem{source: source, since: p.now()})
 	}
-	var out []string
-	for _, subject := range slices.Sorted(maps.Keys(p.texts)) {
-		out = append(out, p.texts[subject])
+	if p.active[i].Problem == next {
+		return
 	}
-	return out
+	p.active[i].Problem = next
+	p.log.Warn("condition needs attention",
+		withoutEmpty("condition", string(next.Code), "cause", next.Cause, "remedy", next.Remedy)...)
+}
+
+func (p *problems) clearIf(over func(activeProblem) bool) {
+	p.active = slices.DeleteFunc(p.active, func(a activeProblem) bool {
+		if !over(a) {
+			return false
+		}
+		p.log.Info("condition cleared", withoutEmpty("condition", string(a.Code), "subject", a.Subject,
+			"duration", (p.now()-a.since).Round(time.Millisecond))...)
+		return true
+	})
+}
+
+func compareProblems(a activeProblem, b problem.Problem) int {
+	return cmp.Or(cmp.Compare(a.Code, b.Code), cmp.Compare(a.Subject, b.Subject))
+}
+
+// has reports whether there is a problem with the code.
+func (p *problems) has(code problem.Code) bool {
+	return slices.ContainsFunc(p.active, func(a activeProblem) bool { return a.Code == code })
+}
+
+// all returns the problems, sorted by code and subject.
+func (p *problems) all() []problem.Problem {
+	var all []problem.Problem
+	for _, a := range p.active {
+		all = append(all, a.Problem)
+	}
+	return all
+}
+
+// fromTexts converts problems that a component reports as text, keyed by subject.
+func fromTexts(texts map[string]string) []problem.Problem {
+	var all []problem.Problem
+	for subject, text := range texts {
+		all = append(all, problem.Problem{Code: problem.Unclassified, Subject: subject, Cause: text})
+	}
+	return all
 }
 
 // rootCause returns the innermost error. Its text is stable, whereas the wrappers name keys, servers and ports that

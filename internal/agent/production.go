@@ -76,7 +76,7 @@ func (m *machine) OpenGuard(ctx context.Context) (Guard, error) {
 	options := m.cfg.Fence
 	options.DataDir = m.cfg.Postgres.Paths().DataDir
 	if err := os.MkdirAll(m.cfg.StateDir, 0o700); err != nil {
-		return nil, fmt.Errorf("the state folder cannot be made: %w; the folder above it and the data directory has to be there and belong to the user of this program", err)
+		return nil, fmt.Errorf("create state directory: %w; its parent directory must exist and be writable by the agent's user", err)
 	}
 	g, err := fence.Open(ctx, fence.Config{Dir: m.cfg.StateDir, Program: m.cfg.GuardProgram, Options: options,
 		Log: m.cfg.Log})

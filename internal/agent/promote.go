@@ -10,6 +10,7 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // beginPromote starts the promotion task. The task runs pre_promote and durably records the intent before it promotes,
@@ -45,7 +46,7 @@ func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote
 
 // trackPromotion records the replay progress of a running promotion, and reports one that is slow or stalled.
 func (t *tasks) trackPromotion() {
-	problem := ""
+	stalled, slow := "", ""
 	if c := t.Current; c != nil && c.kind == policy.TaskPromote && !c.finishedRunning && c.intended {
 		now := t.host.Now()
 		if c.replayedAt == 0 || t.server.Replayed > c.replayed {
@@ -55,12 +56,13 @@ func (t *tasks) trackPromotion() {
 		timeout := policy.PromotionTimeout(policy.Config{Dynamic: t.config.Dynamic})
 		switch {
 		case c.stalledFor(now) > timeout/2:
-			problem = "promotion is not making progress: check the PostgreSQL log, restore_command and recovery_end_command"
+			stalled = "promotion is not making progress"
 		case now-c.since > timeout:
-			problem = "promotion is waiting for WAL replay, which is making progress"
+			slow = "promotion is waiting for WAL replay, which is making progress"
 		}
 	}
-	t.problems.set("promotion", problem)
+	t.problems.set(problem.PromotionStalled, stalled, "check the PostgreSQL log, restore_command and recovery_end_command")
+	t.problems.set(problem.PromotionSlow, slow, "wait, and afterwards find out why replay was behind")
 }
 
 // stalledFor returns how long a promotion has made no progress. The time of pre_promote, which has its own timeout,
@@ -73,10 +75,10 @@ func (t *task) stalledFor(now time.Duration) time.Duration {
 }
 
 // errReplaced ends a promotion whose task has been replaced.
-var errReplaced = errors.New("the promotion was cancelled, because something else is more urgent")
+var errReplaced = errors.New("promotion was canceled by a more urgent task")
 
 // errMoved ends a promotion if the server's WAL position has changed since the decision.
-var errMoved = errors.New("PostgreSQL is not where it was when the promotion was decided")
+var errMoved = errors.New("the WAL position changed after the decision to promote")
 
 // recordIntent durably records the intent of task t. The promotion must not proceed unless it returns nil.
 //
@@ -91,7 +93,7 @@ func (n *Node) recordIntent(ctx context.Context, t *task, in intent) error {
 		}
 		n.lineage.settleIntent() // An earlier attempt may have succeeded.
 		if s := n.server.Status; !s.Responding || s.Role != postgres.RoleReplica || s.Position() != in.From {
-			return fmt.Errorf("%w (%v): it is at %v", errMoved, in.From, s.Position())
+			return fmt.Errorf("%w (from %v to %v)", errMoved, in.From, s.Position())
 		}
 		return n.lineage.recordIntent(in)
 	})

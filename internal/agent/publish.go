@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // publisher remembers what this node last wrote to the DCS and sent to the callbacks, so that only changes are
@@ -125,8 +126,7 @@ func (n *Node) publish(ctx context.Context) {
 			if err := n.lease.commit(ctx, dcs.Txn{Then: ops}); err == nil {
 				n.publisher.wrote(ops)
 			} else if ctx.Err() == nil {
-				n.log.Log(ctx, n.repeats.level(err.Error(), n.host.Now()), "the member key could not be written",
-					"error", err)
+				n.log.Log(ctx, n.repeats.level(err.Error(), n.host.Now()), "failed to update member key in DCS", "error", err)
 			}
 		}
 	}
@@ -219,7 +219,7 @@ func (n *Node) member() cluster.Member {
 		Unwaited:             role == cluster.RolePrimary && !cluster.WaitsForStandbys(s.SyncCommit),
 		CheckpointAfterPromo: n.server.Checkpointed || !leads || role != cluster.RolePrimary,
 		Tags:                 n.cfg.Tags.Published(), Pause: n.config.Pause,
-		Problems: n.problems.all(), Unreached: n.reachability.unreached(),
+		Problems: problem.Texts(n.problems.all()), Unreached: n.reachability.unreached(),
 	}
 	for k, c := range s.PendingRestart {
 		if m.PendingRestartReason == nil {

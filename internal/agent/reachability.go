@@ -9,6 +9,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // reachability checks that members can reach each other's REST API before an election or failsafe mode depends on it. A
@@ -134,10 +135,11 @@ func (r *reachability) reportProblem() {
 	text := ""
 	for _, m := range r.store.Members {
 		if why := m.Unreached[r.cfg.Name]; why != "" {
-			text = fmt.Sprintf("%s does not reach the REST API of this node at %s (%s): so this node wins no election, and gives no promise in failsafe mode; see to it that rest.Handler is served there, that nothing is in the way, and that the address is right (restapi.connect_address; in Go Config.APIURL)",
-				m.Name, r.cfg.APIURL, why)
+			text = fmt.Sprintf("%s cannot reach this member's REST API at %s (%s), so this member cannot win an "+
+				"election or give failsafe grants", m.Name, r.cfg.APIURL, why)
 			break
 		}
 	}
-	r.problems.set("api", text)
+	r.problems.set(problem.APIUnreachable, text,
+		"check firewalls, certificates and restapi.connect_address (in Go: serve rest.Handler at Config.APIURL)")
 }

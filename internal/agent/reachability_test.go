@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-)
 
-const unreached = "does not reach the REST API of this node"
+	"github.com/pgregent/pgregent/problem"
+)
 
 // A member whose REST API is unreachable reports that, and no other member does.
 func TestUnreachedMemberSaysSo(t *testing.T) {
@@ -26,16 +26,16 @@ func TestUnreachedMemberSaysSo(t *testing.T) {
 func unreachTwice(t *testing.T, b *bubble, n *bubbleNode) {
 	for range 2 {
 		b.down.set(true, n.name)
-		b.until("it is shown", 6*time.Minute, func() bool { return n.says(unreached) })
-		require.True(t, n.says("http://"+n.name+"/patroni (connection refused)"), n.node.Report().Problems)
+		b.until("the problem is reported", 6*time.Minute, func() bool { return n.reports(problem.APIUnreachable) })
+		require.True(t, n.reports(problem.APIUnreachable, "http://"+n.name+"/patroni", "connection refused"), n.node.Report().Problems)
 		<-time.After(10 * time.Minute)
 		for _, other := range b.nodes {
-			require.Equal(t, other == n, other.says(unreached), other.name)
+			require.Equal(t, other == n, other.reports(problem.APIUnreachable), other.name)
 		}
 		b.down.set(false, n.name)
-		b.until("it is over", time.Minute, func() bool { return !n.says(unreached) })
+		b.until("the problem clears", time.Minute, func() bool { return !n.reports(problem.APIUnreachable) })
 	}
-	require.Equal(t, 2, strings.Count(n.logged.String(), `msg="a problem needs attention"`), "once each time")
+	require.Equal(t, 2, strings.Count(n.logged.String(), "condition=api_unreachable cause="), "logged once per occurrence")
 }
 
 // An API that was never served is detected soon after the start.
@@ -47,8 +47,8 @@ func TestNeverServed(t *testing.T) {
 		b.down.set(true, "a", "b")
 		b.start("a")
 		b.start("b")
-		b.until("both say so", 80*time.Second, func() bool {
-			return b.nodes["a"].says(unreached) && b.nodes["b"].says(unreached)
+		b.until("both members report the problem", 80*time.Second, func() bool {
+			return b.nodes["a"].reports(problem.APIUnreachable) && b.nodes["b"].reports(problem.APIUnreachable)
 		})
 	})
 }
@@ -63,11 +63,11 @@ func TestAddressOfAnother(t *testing.T) {
 		for _, name := range []string{"a", "b", "c"} {
 			b.start(name)
 		}
-		b.until("c says so", 80*time.Second, func() bool {
-			return b.nodes["c"].says(`http://b/patroni ("b" of the cluster "demo" answers there)`)
+		b.until("c reports the problem", 80*time.Second, func() bool {
+			return b.nodes["c"].reports(problem.APIUnreachable, "http://b/patroni", `"b"`, `"demo"`)
 		})
-		require.False(t, b.nodes["b"].says(unreached))
-		require.False(t, b.nodes["a"].says(unreached))
+		require.False(t, b.nodes["b"].reports(problem.APIUnreachable))
+		require.False(t, b.nodes["a"].reports(problem.APIUnreachable))
 	})
 }
 
@@ -80,8 +80,8 @@ func TestAnotherScope(t *testing.T) {
 		b.nodes["b"].scope = "other"
 		b.start("a")
 		b.start("b")
-		b.until("it is shown", 80*time.Second, func() bool {
-			return b.nodes["a"].says("need the same scope") && b.nodes["b"].says("need the same scope")
+		b.until("the problem is reported", 80*time.Second, func() bool {
+			return b.nodes["a"].reports(problem.APIUnreachable, "scope") && b.nodes["b"].reports(problem.APIUnreachable, "scope")
 		})
 	})
 }
@@ -101,7 +101,7 @@ func TestGoneIsNotUnreached(t *testing.T) {
 		b.down.set(false, gone.name)
 		b.start(gone.name)
 		b.until("healthy", time.Minute, b.healthy)
-		require.NotContains(t, gone.logged.String(), unreached)
+		require.NotContains(t, gone.logged.String(), string(problem.APIUnreachable))
 	})
 }
 
@@ -120,7 +120,7 @@ func TestLostIsNotUnreached(t *testing.T) {
 				require.Empty(t, m.Unreached, m.Name)
 			}
 		}
-		require.Len(t, b.leader().node.Report().Cluster.Members, 3, "it is still in the store")
+		require.Len(t, b.leader().node.Report().Cluster.Members, 3, "the member key must still exist")
 		b.down.set(false, lost.name)
 		b.start(lost.name)
 		b.until("healthy", time.Minute, b.healthy)

@@ -23,10 +23,10 @@ func (n *Node) release(ctx context.Context, a policy.Release, proof fence.Proof)
 	}
 	if st.Open && st.Epoch == n.lease.epoch() {
 		if (st.Postmaster.Running && st.Postmaster.Primary) || st.Orphans > 0 {
-			return errors.New("PostgreSQL still runs under the epoch: it is fenced before the lease is given back")
+			return errors.New("cannot release the lease while PostgreSQL is still running as primary")
 		}
 		if err := n.guard.CloseEpoch(call, st.Epoch); err != nil {
-			return fmt.Errorf("the guard did not close epoch %d: %w", st.Epoch, err)
+			return fmt.Errorf("close epoch %d in the guard: %w", st.Epoch, err)
 		}
 	}
 	n.closeEpoch()
@@ -54,7 +54,7 @@ func (n *Node) release(ctx context.Context, a policy.Release, proof fence.Proof)
 	res, err := n.lease.send(ctx, step.Txn)
 	n.lease.Settle(step, res, err)
 	if err == nil {
-		n.log.Info("released the lease", "epoch", n.lease.epoch(), "proof", proof, "target", a.Target)
+		n.log.Info("released leader lease", withoutEmpty("epoch", n.lease.epoch(), "candidate", a.Target)...)
 	}
 	return err
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // Pending changes and an invalid file are reported until a later reload clears them. After an error the old settings
@@ -21,13 +22,16 @@ func TestReload(t *testing.T) {
 	remarks, err := n.Reload(ctx)
 	require.NoError(t, err)
 	require.Equal(t, []string{"name waits", "citus is ignored"}, remarks)
-	require.Equal(t, []string{"name waits"}, n.problems.all())
+	require.Len(t, n.problems.all(), 1)
+	require.Equal(t, problem.AgentRestartRequired, n.problems.all()[0].Code)
+	require.Equal(t, "name waits", n.problems.all()[0].Cause)
 
 	failure = errors.New("scope is missing\nname is missing")
 	_, err = n.Reload(ctx)
 	require.EqualError(t, err, "scope is missing; name is missing")
 	require.Len(t, n.problems.all(), 2)
-	require.Contains(t, n.problems.all()[0], "scope is missing; name is missing")
+	require.Equal(t, problem.LocalConfigInvalid, n.problems.all()[1].Code)
+	require.Contains(t, n.problems.all()[1].Cause, "scope is missing; name is missing")
 
 	next, failure = Reloaded{Tags: cluster.Tags{"a": "1"}}, nil
 	remarks, err = n.Reload(ctx)

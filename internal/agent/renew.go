@@ -35,7 +35,7 @@ func (n *Node) renew(ctx context.Context, a policy.Renew) error {
 	if step.Shorten != 0 {
 		// R10: the guard's deadline is shortened before the write is sent.
 		if err := n.guard.guardExtend(ctx, n.lease.term(step.Shorten, sent)); err != nil {
-			return fmt.Errorf("the guard did not shorten its deadline: %w", err)
+			return fmt.Errorf("shorten the guard's deadline: %w", err)
 		}
 	}
 	ops := append(n.leaderKeys(), n.failsafe.failsafeKey(step.Members())...)
@@ -70,7 +70,7 @@ func (n *Node) pauseClients(ctx context.Context) {
 		return n.renew(ctx, policy.Renew{})
 	})
 	if err != nil {
-		n.log.Warn("the lease was not made short before clients are to wait", "error", err)
+		n.log.Warn("failed to shorten lease before pausing clients", "error", err)
 	}
 	n.scripts.beforeDemotion(ctx)
 }
@@ -107,7 +107,7 @@ func (n *Node) leaderNote(announce cluster.Promotion) json.RawMessage {
 	}
 	b, err := json.Marshal(note)
 	if err != nil {
-		n.log.Error("the lease note cannot be written", "error", err)
+		n.log.Error("failed to encode lease metadata", "error", err)
 		return nil
 	}
 	return b

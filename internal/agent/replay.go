@@ -6,6 +6,7 @@ import (
 
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
 )
 
 const (
@@ -36,12 +37,11 @@ func (n *Node) reportPausedReplay() {
 		s.replay.pausedSince = now
 	}
 	s.replay.paused = paused
-	problem := ""
+	cause := ""
 	if paused && now-s.replay.pausedSince >= replayStalledAfter {
-		problem = "WAL replay is paused, so queries return stale data and a switchover to this member is refused: " +
-			"run SELECT pg_wal_replay_resume() on it"
+		cause = "WAL replay is paused, so queries return stale data and a switchover to this member is refused"
 	}
-	n.problems.set("replay paused", problem)
+	n.problems.set(problem.ReplayPaused, cause, "run SELECT pg_wal_replay_resume() on this member")
 }
 
 // unblockStreaming reports a standby that does not stream because its replay is blocked. If commits may be waiting for
@@ -55,19 +55,19 @@ func (n *Node) unblockStreaming(ctx context.Context) {
 	disconnected := s.Responding && s.Role == postgres.RoleReplica && !s.Streaming && n.store.Leader.Name != ""
 	if !disconnected || s.Received <= s.Replayed {
 		s.replay.position = 0
-		n.problems.set("replay", "")
+		n.problems.clear(problem.ReplayBlocked)
 		return
 	}
 	if s.replay.position != s.Replayed {
 		s.replay.position = s.Replayed
 		s.replay.since = now
 	}
-	problem := ""
+	cause := ""
 	if now-s.replay.since >= replayStalledAfter {
-		problem = "the standby cannot resume streaming until it has replayed its local WAL, and replay is not advancing: " +
-			"terminate the queries that block replay, resume replay if it is paused, or wait for recovery_min_apply_delay"
+		cause = "the standby cannot resume streaming until it has replayed its local WAL, and replay is not advancing"
 	}
-	n.problems.set("replay", problem)
+	n.problems.set(problem.ReplayBlocked, cause,
+		"terminate the queries that block replay, resume replay if it is paused, or wait for recovery_min_apply_delay")
 
 	if n.config.SynchronousMode == "" || n.config.Pause {
 		return

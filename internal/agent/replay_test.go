@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/problem"
 )
 
 func TestPausedReplayIsReported(t *testing.T) {
@@ -16,7 +17,7 @@ func TestPausedReplayIsReported(t *testing.T) {
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
 		standby := b.replica()
-		reported := func() bool { return standby.says("pg_wal_replay_resume") }
+		reported := func() bool { return standby.reports(problem.ReplayPaused) }
 
 		standby.fake.Update(func(s *postgrestest.FakeState) { s.ReplayPaused = true })
 		<-time.After(5 * time.Second) // fake time
@@ -33,7 +34,7 @@ func TestStalledReplayOfDisconnectedStandbyIsReported(t *testing.T) {
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
 		standby := b.replica()
-		reported := func() bool { return standby.says("replay is not advancing") }
+		reported := func() bool { return standby.reports(problem.ReplayBlocked) }
 
 		standby.fake.Update(func(s *postgrestest.FakeState) { s.Partitioned, s.ReplayLag = true, 100 })
 		b.until("the stall is reported", 20*time.Second, reported)

@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/internal/logqueue"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // report holds the node's published status and recent decisions, which any goroutine may read.
@@ -42,18 +43,20 @@ func (n *Node) sendReport(v policy.View, d policy.Decision) {
 	state, role := n.stateAndRole()
 	s := n.server.Status
 	n.lease.reportWrites()
-	n.problems.from("store", n.store.Problems())
-	n.problems.from("callback", n.publisher.problems())
+	n.problems.replace(sourceDCS, fromTexts(n.store.Problems()))
+	n.problems.replace(sourceCallbacks, fromTexts(n.publisher.problems()))
 	n.showWarnings()
-	n.problems.set("log", logProblem(n.log))
+	n.problems.set(problem.LogBlocked, logProblem(n.log),
+		"check the log's disk or the program that reads it (in Go: the handler of Config.Log)")
 	n.failsafe.reportUnexpectedGrant(v.Failsafe)
 	slots, archived := n.slots.positions()
+	problems := n.problems.all()
 	ineligible := cmp.Or(v.Self.Ineligible, policy.WhyUnlisted(v))
 	r := &api.Report{
 		PgregentStatus: api.PgregentStatus{
 			Instance: n.deps.Instance, Version: n.cfg.Version, Reason: string(d.Reason), Detail: d.Detail,
 			Ineligible: cmp.Or(ineligible, v.Self.StepDown), Yields: ineligible == "" && v.Self.StepDown != "",
-			Problems: n.problems.all(), Epoch: v.Lease.Epoch,
+			Problems: problem.Texts(problems), ProblemDetails: problems, Epoch: v.Lease.Epoch,
 			Promotions: v.Server.Branch.Promotions, End: v.Server.Branch.End, WasPrimary: v.Server.WasPrimary,
 			Replayed: s.Replayed, Reading: s.Reading, Slots: slots, Archived: archived, Fence: n.guard.fenceReport(),
 		},
@@ -107,7 +110,7 @@ func logProblem(log *slog.Logger) string {
 	if !logqueue.Stalled(log) {
 		return ""
 	}
-	return "nobody takes the log of this node, and lines of it will be lost: look at what reads it, or at its disk (in a Go program: at the handler of Config.Log)"
+	return "log output is blocked, so log records will be lost"
 }
 
 // taskName returns the display name of the running task. All steps of a reinitialization share one name.
@@ -118,18 +121,13 @@ func (n *Node) taskName() string {
 	return string(policy.RequestReinit)
 }
 
-// logDecision logs a decision if its reason or actions differ from the previous one's.
-func (r *report) logDecision(v policy.View, d policy.Decision) {
-	if d.Reason != r.decision.Reason || !sameActions(d.Actions, r.decision.Actions) {
-		r.log.Info(d.Detail, "reason", string(d.Reason), "actions", actionNames(d.Actions), "epoch", v.Lease.Epoch)
-	}
-	r.decision = d
-}
-
 // sameActions compares two lists of actions, ignoring renewals.
 func sameActions(a, b []policy.Action) bool {
-	renewal := func(name string) bool { return name == (policy.Renew{}).String() }
-	return slices.Equal(slices.DeleteFunc(actionNames(a), renewal), slices.DeleteFunc(actionNames(b), renewal))
+	return slices.Equal(withoutRenewals(a), withoutRenewals(b))
+}
+
+func withoutRenewals(actions []policy.Action) []string {
+	return slices.DeleteFunc(actionNames(actions), func(name string) bool { return name == (policy.Renew{}).String() })
 }
 
 func actionNames(as []policy.Action) []string {
@@ -197,15 +195,17 @@ func (r *ring) all() []api.DecisionRecord {
 
 // reportRestore reports restored data that needs an operator's action.
 func (n *Node) reportRestore(v policy.View, d policy.Decision) {
-	const subject = "restore"
 	r := v.Server.Restore
 	switch {
 	case d.Reason == policy.ReasonRestored:
-		n.problems.set(subject, d.Detail)
+		n.problems.set(problem.BackupRestored, d.Detail, "see docs/tasks/restore.md")
+		n.problems.clear(problem.RecoveryFailed)
 	case v.LastTask.Kind == policy.TaskStartReplica && v.LastTask.Failed != "" && r.Present && r.Prepared:
-		n.problems.set(subject, "the recovery that was prepared in the data directory does not begin: "+v.LastTask.Failed)
+		n.problems.set(problem.RecoveryFailed, "recovery of the restored backup failed to start: "+v.LastTask.Failed,
+			"check the PostgreSQL log, restore_command and the recovery target")
+		n.problems.clear(problem.BackupRestored)
 	case !r.Present || d.Reason == policy.ReasonAcquiring:
-		n.problems.set(subject, "")
+		n.problems.clear(problem.BackupRestored, problem.RecoveryFailed)
 	}
 }
 
@@ -218,13 +218,12 @@ type vacancy struct {
 // reportNoLeader reports why this node does not take over once the cluster has had no leader for longer than a failover
 // takes. An operator has to act then, and problems are the only place that shows the reasons of all members.
 func (r *report) reportNoLeader(d policy.Decision, known, settled bool, ttl time.Duration) {
-	const subject = "leader"
 	now, vacant := r.host.Now(), &r.vacancy
 	switch {
 	case !known:
 	case settled:
 		*vacant = vacancy{}
-		r.problems.set(subject, "")
+		r.problems.clear(problem.NoLeader)
 	case vacant.since == 0:
 		vacant.since = now
 	case now-vacant.since < 2*ttl, d.Reason != policy.ReasonNotEligible && d.Reason != policy.ReasonWaitVotes,
@@ -232,7 +231,7 @@ func (r *report) reportNoLeader(d policy.Decision, known, settled bool, ttl time
 		d.Reason == vacant.reason && now-vacant.reportedAt < repeatInterval:
 	default:
 		vacant.reason, vacant.reportedAt = d.Reason, now
-		r.problems.set(subject, d.Detail)
+		r.problems.set(problem.NoLeader, d.Detail, "run `pgregent explain`")
 	}
 }
 
@@ -241,10 +240,15 @@ func (r *report) reportNoLeader(d policy.Decision, known, settled bool, ttl time
 func (r *report) waitingForDCS(err error) {
 	cause := strings.ReplaceAll(err.Error(), "\n", "; ")
 	r.log.Warn("waiting for the DCS", "error", cause)
+	problems := []problem.Problem{{
+		Code:   problem.DCSUnreachable,
+		Cause:  "PostgreSQL is not started until the DCS responds: " + cause,
+		Remedy: "check the DCS servers and the network, or correct the DCS settings and restart the agent",
+	}}
 	r.change(func(report *api.Report) {
 		report.Detail = "waiting for the DCS"
 		report.StoreError = cause
-		report.Problems = []string{"PostgreSQL is not started until the DCS responds: " + cause +
-			"; check the DCS servers and the network, or correct the DCS settings and restart the agent"}
+		report.Problems = problem.Texts(problems)
+		report.ProblemDetails = problems
 	})
 }

@@ -205,7 +205,7 @@ func (s *filterState) checkVote(q lease.VoteRequest, now time.Duration) error {
 	justRenewed := s.olderAt != 0 && now-s.olderAt < window
 	switch order := q.Stamp.Compare(s.stamp); {
 	case order > 0 && justRead:
-		return fmt.Errorf("stamp %v is ahead of the lease record in the DCS (%v)", q.Stamp, s.stamp)
+		return fmt.Errorf("lease version %v is ahead of the lease record in the DCS (%v)", q.Stamp, s.stamp)
 	case order >= 0 && justRenewed:
 		return errors.New("the lease was renewed less than a ttl ago")
 	}

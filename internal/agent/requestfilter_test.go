@@ -34,7 +34,7 @@ func TestForgedRequestsAreLogged(t *testing.T) {
 // outage.
 func TestForgedVotesForCurrentRecord(t *testing.T) {
 	inBubble(t, nil, func(t *testing.T, b *bubble) {
-		b.until("the list is complete", 40*time.Second, func() bool { return len(b.listed()) == 3 })
+		b.until("the failsafe list is complete", 40*time.Second, func() bool { return len(b.listed()) == 3 })
 		leader := b.leader()
 		stamp := func(n *bubbleNode) lease.Stamp {
 			item, _ := n.node.Report().Snapshot.Item(lease.KeyLease)

@@ -10,6 +10,7 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // requests holds the operators' pending requests. They are not persisted.
@@ -79,7 +80,7 @@ func (w *requests) awaitRestart(ctx context.Context, r api.RestartRequest) error
 		return ctx.Err()
 	}
 	if !own.answered {
-		return &api.Refusal{Text: textRestartFailed + ": this node is stopping", Err: api.ErrFailed}
+		return &api.Refusal{Text: textRestartFailed + ": the agent is stopping", Err: api.ErrFailed}
 	}
 	return own.err
 }
@@ -128,18 +129,18 @@ func (w *requests) respond(err error) {
 
 // refuse ends a request that the policy has refused.
 func (w *requests) refuse(a policy.Refuse) {
-	w.log.Info("a request is not carried out", "request", string(a.Request), "why", a.Why)
+	w.log.Info("request refused", "request", string(a.Request), "cause", a.Why)
 	switch a.Request {
 	case policy.RequestRestart:
 		w.respond(&api.Refusal{Text: a.Why})
 	case policy.RequestScheduled:
 		w.Scheduled = nil
 		if !a.Unneeded {
-			w.reportDropped("the scheduled restart was not carried out: ", a.Why)
+			w.reportDropped(problem.RestartDropped, "the scheduled restart was not carried out: "+a.Why)
 		}
 	case policy.RequestReinit:
 		w.Reinit = nil
-		w.reportDropped(api.ReinitDropped, a.Why)
+		w.reportDropped(problem.ReinitDropped, api.ReinitDropped+a.Why)
 	}
 }
 

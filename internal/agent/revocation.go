@@ -49,7 +49,7 @@ const (
 
 // errLeaderUnreachable is the error recorded for an unreachable leader, which is not polled because that would delay
 // the failover.
-var errLeaderUnreachable = errors.New("its machine answers nothing")
+var errLeaderUnreachable = errors.New("its host is unreachable")
 
 // heartbeat tracks the leader's agent or its PostgreSQL: when the last request was sent, when the last answered one was
 // sent, and whether the last connection was refused.
@@ -184,7 +184,7 @@ func (r *revocation) commitsWait() bool {
 // markDisconnected records that streaming has stopped. Observations from now on show the final end of the WAL.
 func (r *revocation) markDisconnected(stamp lease.Stamp) {
 	r.DisconnectedFrom, r.at = stamp, r.host.Now()
-	r.log.Info("nothing is received from the leader any more until it has renewed its lease", "stamp", stamp.String())
+	r.log.Info("stopped streaming from unreachable leader until it renews its lease", "lease_version", stamp.String())
 }
 
 // beginStopStreaming starts the task that disconnects this replica from the lease holder for as long as the record is

@@ -17,9 +17,9 @@ func (n *Node) rewind(ctx context.Context, src postgres.Source, fork, end wal.Po
 	n.trace.step(stepSetAside)
 	loss, err := n.postgres.PreserveDivergedWAL(ctx, fork, end)
 	if err != nil {
-		return fmt.Errorf("the WAL that the leader lacks could not be set aside, so nothing was rewound: %w", err)
+		return fmt.Errorf("pg_rewind was not run because the diverged WAL could not be preserved: %w", err)
 	}
-	n.log.Warn("WAL that the leader lacks is set aside before the rewind",
+	n.log.Warn("preserved diverged WAL before rewind",
 		"fork", loss.Fork.String(), "end", loss.End.String(), "bytes", loss.Bytes, "saved_to", loss.SavedTo)
 	n.eventLog.recordDivergence(ctx, &events.Divergence{Fork: loss.Fork, End: loss.End, Bytes: int64(loss.Bytes),
 		SavedTo: loss.SavedTo})
@@ -31,7 +31,7 @@ func (n *Node) rewind(ctx context.Context, src postgres.Source, fork, end wal.Po
 	// reports success. Trusting that would mistake the local WAL for the leader's (hazards B10, B11).
 	if tip := n.server.observeNow(ctx).Control.TimelineHistory.Tip; !src.Remote && tip != 0 &&
 		tip < note.Promotion.Timeline {
-		return fmt.Errorf("pg_rewind has changed nothing: the WAL here is still on timeline %d, and that of %s on %d",
+		return fmt.Errorf("pg_rewind had no effect: the local WAL is still on timeline %d, and %s is on timeline %d",
 			tip, src.Name, note.Promotion.Timeline)
 	}
 	return n.inLoop(ctx, func() error {

@@ -44,12 +44,12 @@ func TestRewindWithoutEffect(t *testing.T) {
 		other.fake.Update(func(s *postgrestest.FakeState) { s.Partitioned = true })
 		require.True(t, old.fake.Write(1000))
 		old.store.Inject(memory.Hang, 0)
-		b.until("the other leads", time.Minute, func() bool { return b.leader() == other })
+		b.until("the other member is the leader", time.Minute, func() bool { return b.leader() == other })
 		other.fake.Update(func(s *postgrestest.FakeState) { s.Partitioned = false })
 		old.store.Clear()
 		b.until("the old leader follows", time.Minute, b.healthy)
 		require.Contains(t, old.logged.String(),
-			"pg_rewind has changed nothing: the WAL here is still on timeline 1, and that of "+other.name+" on 2")
+			"pg_rewind had no effect")
 		require.Equal(t, other.fake.State().LSN, old.fake.State().LSN)
 	})
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // rollback is what the agent knows about WAL that this member or its primary has lost. "Rolled-back data" in
@@ -96,26 +97,27 @@ func (r *rollback) view() policy.Rollback {
 
 // record remembers the findings of a decision and shows them in the member's problems.
 func (r *rollback) record(v policy.View, d policy.Decision) {
-	const subject = "rollback"
 	timeline := v.Server.Branch.End.Timeline
 	switch d.Reason {
 	case policy.ReasonRolledBack:
 		if v.Server.Role == policy.RolePrimary {
 			r.lineage.markOverwritten(timeline)
 		} else {
-			r.problems.set(subject, policy.RollbackProblem(v))
+			r.problems.set(problem.WALRolledBack, policy.RollbackProblem(v), "")
+			r.problems.clear(problem.AheadOfPrimary)
 		}
 	case policy.ReasonAheadOfPrimary:
 		if record, _, ok, _ := r.lease.Record(); ok && record.Holder == v.Timeline.Member {
 			r.AheadOfEpoch = record.Epoch
 		}
 		r.lineage.markAhead(timeline)
-		r.problems.set(subject, d.Detail)
+		r.problems.set(problem.AheadOfPrimary, d.Detail, "")
+		r.problems.clear(problem.WALRolledBack)
 	case policy.ReasonBusy, policy.ReasonFencing, policy.ReasonReleasing, policy.ReasonDCSUnreachable:
 	default:
 		stillAhead := r.lineage.AheadOn != 0 && v.Cluster.Leader.Name != "" && !v.Lease.Open
 		if !stillAhead {
-			r.problems.set(subject, "")
+			r.problems.clear(problem.WALRolledBack, problem.AheadOfPrimary)
 		}
 	}
 	if r.lineage.AheadOn == 0 {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // Scripts runs the operator's pre_promote and before_stop hooks during planned role changes. Fencing never waits for a
@@ -62,9 +63,9 @@ func (s *scripts) configureScripts() {
 		s.host.Call(func() { err = sched.RecoverPanic(func() error { s.Configure(section); return nil }) })
 		text := ""
 		if now.done, now.err = true, err; err != nil {
-			text = "the scripts (pre_promote, before_stop) do not take the dynamic configuration over, and do not run: " + err.Error()
+			text = "pre_promote and before_stop do not run because applying the dynamic configuration failed: " + err.Error()
 		}
-		s.problems.set("scripts", text)
+		s.problems.set(problem.ScriptsFailed, text, "correct the implementation of Config.Scripts")
 	})
 	s.host.Await(ctx, scriptsConfigureWait, func() bool { return now.done })
 }
@@ -73,7 +74,7 @@ func (s *scripts) configureScripts() {
 func (s *scripts) script(ctx context.Context, f func(context.Context) error) error {
 	h := s.heard
 	if !s.host.Await(ctx, sched.NoTimeout, func() bool { return h.done }) || h.err != nil {
-		return fmt.Errorf("the dynamic configuration is not taken over: %w", cmp.Or(h.err, ctx.Err()))
+		return fmt.Errorf("the dynamic configuration has not been applied to the scripts: %w", cmp.Or(h.err, ctx.Err()))
 	}
 	return s.callUserCode(ctx, f)
 }
@@ -99,7 +100,7 @@ func (s *scripts) beforeStop(ctx context.Context, limit time.Duration) {
 		return
 	}
 	if err := s.withTimeout(ctx, limit, func(ctx context.Context) error { return s.script(ctx, s.BeforeStop) }); err != nil {
-		s.log.Warn("before_stop failed; PostgreSQL is stopped all the same", "error", err)
+		s.log.Warn("before_stop failed; stopping PostgreSQL anyway", "error", err)
 	}
 }
 
@@ -113,7 +114,7 @@ func (s *scripts) beforeDemotion(ctx context.Context) {
 	}
 	err := s.withTimeout(ctx, beforeDemotionTimeout, func(ctx context.Context) error { return s.callUserCode(ctx, s.cfg.BeforeDemotion) })
 	if err != nil {
-		s.log.Warn("what is to happen before a demotion failed; PostgreSQL is stopped all the same", "error", err)
+		s.log.Warn("failed to pause clients before demotion; stopping PostgreSQL anyway", "error", err)
 	}
 }
 

@@ -97,14 +97,14 @@ func TestPrePromoteRefuses(t *testing.T) {
 		f := c.Failover
 		f.Leader, f.Candidate = old.name, refuses.name
 		require.NoError(t, old.node.WriteFailover(t.Context(), f, nil))
-		b.until("it says why", 10*time.Second, func() bool {
+		b.until("the cause is reported", 10*time.Second, func() bool {
 			return refuses.node.Report().Ineligible == "pre_promote refused the promotion: exit status 1"
 		})
-		b.until("another one leads", 10*time.Second, func() bool { return b.leader() == other || b.leader() == old })
-		require.Same(t, server, refuses.fake.Process(), "the replica runs on")
+		b.until("another member is the leader", 10*time.Second, func() bool { return b.leader() == other || b.leader() == old })
+		require.Same(t, server, refuses.fake.Process(), "the replica must keep running")
 		require.EqualValues(t, 2, b.leader().fake.State().Timeline)
 		b.until("healthy", 20*time.Second, b.healthy)
-		b.until("it may lead again after a ttl", 20*time.Second, func() bool {
+		b.until("the member is eligible again after a ttl", 20*time.Second, func() bool {
 			return refuses.node.Report().Ineligible == ""
 		})
 	})
@@ -127,9 +127,9 @@ func TestPrePromoteHangs(t *testing.T) {
 		f := c.Failover
 		f.Leader = old.name
 		require.NoError(t, old.node.WriteFailover(t.Context(), f, nil))
-		b.until("the old leader goes", 5*time.Second, func() bool { return b.leader() == nil })
-		took := b.until("it leads again", 40*time.Second, func() bool { return b.leader() == old })
-		require.Greater(t, took, 15*time.Second, "the script had its time")
+		b.until("the old leader steps down", 5*time.Second, func() bool { return b.leader() == nil })
+		took := b.until("the member is the leader again", 40*time.Second, func() bool { return b.leader() == old })
+		require.Greater(t, took, 15*time.Second, "the script must get its full timeout")
 	})
 }
 
@@ -147,9 +147,9 @@ func TestBeforeStop(t *testing.T) {
 		f := c.Failover
 		f.Leader = old.name
 		require.NoError(t, old.node.WriteFailover(t.Context(), f, nil))
-		took := b.until("another leads", 30*time.Second, func() bool { l := b.leader(); return l != nil && l != old })
-		require.Greater(t, took, 6*time.Second, "it waited for the script")
-		require.Less(t, took, 10*time.Second, "not for longer than its limit")
+		took := b.until("another member is the leader", 30*time.Second, func() bool { l := b.leader(); return l != nil && l != old })
+		require.Greater(t, took, 6*time.Second, "the demotion must wait for the script")
+		require.Less(t, took, 10*time.Second, "the wait must end at the script's timeout")
 		require.Equal(t, 1, old.scripts.stops)
 	})
 }
@@ -183,7 +183,7 @@ func TestHungScriptDoesNotDelayTheFence(t *testing.T) {
 		require.True(t, old.fake.Write(1), "the server still runs")
 		old.store.Inject(memory.Hang, 0)
 		var deadline time.Time
-		b.until("it is fenced", 10*time.Second, func() bool {
+		b.until("the primary is fenced", 10*time.Second, func() bool {
 			if r := old.node.Report(); r.IsLeader {
 				deadline = r.LeaderUntil
 			}
@@ -192,11 +192,11 @@ func TestHungScriptDoesNotDelayTheFence(t *testing.T) {
 		require.False(t, time.Now().After(deadline), "%v after the deadline", time.Since(deadline))
 		<-ended
 		old.scripts.mu.Lock()
-		require.Equal(t, 1, old.scripts.stops, "the fence asks no script")
+		require.Equal(t, 1, old.scripts.stops, "fencing must not run before_stop")
 		old.scripts.mu.Unlock()
 		old.scripts.set(func(s *bubbleScripts) { s.beforeStop = nil })
 		old.store.Clear()
-		b.until("healthy again", 40*time.Second, b.healthy)
+		b.until("the cluster is healthy again", 40*time.Second, b.healthy)
 	})
 }
 
@@ -211,14 +211,14 @@ func TestBootstrapFails(t *testing.T) {
 		delete(b.nodes, "b")
 		b.start("a")
 		a.fake.Fail("PrepareCluster", errors.New("post_bootstrap: exit status 1"))
-		b.until("it gives up", 20*time.Second, func() bool {
+		b.until("the bootstrap is abandoned", 20*time.Second, func() bool {
 			return a.node.Report().Server.Data == postgres.DataEmpty && a.fake.Process() == nil &&
 				calls(a, "AbandonCluster") > 0
 		})
 		<-time.After(time.Minute)
 		synctest.Wait()
-		require.Equal(t, 1, calls(a, "PrepareCluster"), "it does not try again")
-		require.Contains(t, a.node.Report().Detail, "post_bootstrap: exit status 1; its data is kept in aside")
+		require.Equal(t, 1, calls(a, "PrepareCluster"), "the bootstrap must not be retried")
+		require.Contains(t, a.node.Report().Detail, "post_bootstrap: exit status 1; the data directory is preserved in aside")
 		c, err := a.node.ReadCluster(t.Context())
 		require.NoError(t, err)
 		require.False(t, c.Initialize.Present)
@@ -226,7 +226,7 @@ func TestBootstrapFails(t *testing.T) {
 		require.Empty(t, c.Leader.Name)
 		b.nodes["b"] = other
 		b.start("b")
-		b.until("the other one creates it", 30*time.Second, b.healthy)
+		b.until("the other member bootstraps the cluster", 30*time.Second, b.healthy)
 		require.Equal(t, "b", b.leader().name)
 	})
 }
@@ -276,7 +276,7 @@ func TestScriptsThatDoNotTakeTheConfiguration(t *testing.T) {
 		require.Same(t, server, old.fake.Process())
 		require.True(t, b.healthy())
 		b.ask(old.name, other.name)
-		b.until("it does not promote", 30*time.Second, func() bool {
+		b.until("the promotion is refused", 30*time.Second, func() bool {
 			return strings.Contains(other.node.Report().Ineligible, "pre_promote refused the promotion")
 		})
 		require.NotContains(t, other.node.Report().Ineligible, "by the old")
@@ -299,7 +299,7 @@ func TestSettingsAreNotForgotten(t *testing.T) {
 		_, err := store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{dcs.Put(cluster.KeyConfig,
 			[]byte(`{"ttl":8,"loop_wait":2,"retry_timeout":3,"postgresql":{"parameters":{"work_mem":"7MB"}}}`))}})
 		require.NoError(t, err)
-		b.until("it was tried twice", 20*time.Second, func() bool { return calls(l, "Configure") >= before+2 })
+		b.until("the configuration was attempted twice", 20*time.Second, func() bool { return calls(l, "Configure") >= before+2 })
 		l.fake.Fail("Configure", nil)
 		reloaded := func() bool {
 			for len(l.events) > 0 {
@@ -310,7 +310,7 @@ func TestSettingsAreNotForgotten(t *testing.T) {
 			}
 			return false
 		}
-		b.until("it is read", 20*time.Second, reloaded)
+		b.until("the settings are reloaded", 20*time.Second, reloaded)
 	})
 }
 
@@ -328,7 +328,7 @@ func TestReleasedIsNoPrimary(t *testing.T) {
 			}
 		})
 		b.ask(old.name, b.replica().name)
-		b.until("another member leads", 5*time.Second, func() bool {
+		b.until("another member is the leader", 5*time.Second, func() bool {
 			for _, n := range b.nodes {
 				if r := n.node.Report(); n != old && r.Writable {
 					return true
@@ -337,7 +337,7 @@ func TestReleasedIsNoPrimary(t *testing.T) {
 			return false
 		})
 		r := old.node.Report()
-		require.False(t, r.IsLeader || r.Writable || r.Server.Responding, "it leads as well: %+v", r)
+		require.False(t, r.IsLeader || r.Writable || r.Server.Responding, "the old leader still reports itself as the leader: %+v", r)
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // maxForbiddenShown bounds the number of setting names in the problem that permitted reports.
@@ -25,21 +26,19 @@ func (c *config) permitted(d cluster.Dynamic) cluster.Dynamic {
 	text := ""
 	if len(removed) > 0 {
 		text = "ignoring settings in the DCS that can run commands (pgregent.forbid_dcs_commands): " +
-			strings.Join(removed, ", ") + "; remove them with edit-config, and set them in the local file if they are needed"
+			strings.Join(removed, ", ")
 	}
-	c.problems.set("forbidden settings", text)
+	c.problems.set(problem.ForbiddenSettings, text,
+		"remove them with `pgregent edit-config`, and set them in the local file if they are needed")
 	return d
 }
 
 // showWarnings reports Config.Warnings as problems.
 func (c *common) showWarnings() {
-	var found map[string]string
+	var found []problem.Problem
 	for _, warning := range c.cfg.Warnings {
-		if found == nil {
-			found = map[string]string{}
-		}
-		subject, _, _ := strings.Cut(warning, ";") // without the remedy
-		found[subject] = warning
+		cause, remedy, _ := strings.Cut(warning, "; ")
+		found = append(found, problem.Problem{Code: problem.InsecureConfig, Subject: cause, Cause: cause, Remedy: remedy})
 	}
-	c.problems.from("warning", found)
+	c.problems.replace(sourceWarnings, found)
 }

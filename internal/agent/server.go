@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // server holds the last observed status of PostgreSQL. Observation runs in the background, so that a hung server never
@@ -64,7 +65,11 @@ func (s *server) ended(e fence.Event) bool {
 		return false
 	}
 	s.Crashes = append(s.Crashes, s.host.Now())
-	s.log.Warn("postgresql ended", "code", e.Code, "signal", e.Signal)
+	if e.Signal != 0 {
+		s.log.Warn("PostgreSQL exited unexpectedly", "signal", e.Signal)
+	} else {
+		s.log.Warn("PostgreSQL exited unexpectedly", "exit_code", e.Code)
+	}
 	s.Signal = e.Signal
 	return true
 }
@@ -75,9 +80,9 @@ func (s *server) whyEnded() string {
 	case s.ExitReason != "" || s.Signal == 0:
 		return s.ExitReason
 	case s.Signal == int(syscall.SIGKILL):
-		return "killed by signal 9, as the kernel does when memory runs out (see its log)"
+		return "killed by signal 9, possibly by the OOM killer (check the kernel log)"
 	}
-	return fmt.Sprintf("by signal %d", s.Signal)
+	return fmt.Sprintf("terminated by signal %d", s.Signal)
 }
 
 // crashed reports whether PostgreSQL is down after a crash.
@@ -97,7 +102,7 @@ func (s *server) crashLoopReason() string {
 	if n < crashLimit || s.Crashes[n-1] < s.led {
 		return ""
 	}
-	return fmt.Sprintf("its PostgreSQL ended by itself %d times in five minutes", n)
+	return fmt.Sprintf("PostgreSQL crashed %d times in five minutes", n)
 }
 
 // noteDown tracks since when the leader's PostgreSQL is unavailable, and forgets old crashes.
@@ -124,20 +129,24 @@ func (s *server) downFor(now time.Duration) time.Duration {
 // last of them has recovered. Recovery requires twice the minimum free space, so that the leadership does not flap.
 func (s *server) noteDisks() (over bool) {
 	var why []string
+	var found []problem.Problem
 	for _, disk := range s.Disks {
-		what, text := diskProblem(disk, s.full[disk.Name]), ""
+		what := diskProblem(disk, s.full[disk.Name])
 		over = over || s.full[disk.Name] && what == ""
 		s.full[disk.Name] = what != ""
 		if what != "" {
-			text = fmt.Sprintf("the file system of %s %s", disk.Path, what)
-			why = append(why, text)
-			text += ": PostgreSQL ends when it cannot write; make room, or give it more"
+			cause := fmt.Sprintf("the file system of %s %s", disk.Path, what)
+			why = append(why, cause)
+			found = append(found, problem.Problem{Code: problem.DiskFull, Subject: disk.Name, Cause: cause,
+				Remedy: "free space or repair the file system, or PostgreSQL will crash; never delete files in pg_wal"})
 		}
-		s.problems.set("disk "+disk.Name, text)
 	}
 	if len(s.Disks) > 0 { // Otherwise the disks could not be examined.
 		s.Full = strings.Join(why, "; ")
-		s.problems.set("slots that fill the disk", s.describeSlotsFillingDisk(s.Disks[len(s.Disks)-1]))
+		s.problems.replace(sourceDisks, found)
+		s.problems.set(problem.SlotsFillingDisk, s.describeSlotsFillingDisk(s.Disks[len(s.Disks)-1]),
+			"start their consumers, or remove them from slots in the dynamic configuration and drop them; "+
+				"max_slot_wal_keep_size limits the WAL that slots retain")
 	}
 	return over && s.Full == ""
 }
@@ -155,7 +164,7 @@ func (s *server) describeSlotsFillingDisk(disk postgres.Disk) string {
 	if len(names) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("the file system of %s fills up with WAL that is kept for the replication slots %s, which nobody reads: start their readers, or take them out of slots in the dynamic configuration and drop them; max_slot_wal_keep_size limits what they keep",
+	return fmt.Sprintf("the file system of %s is filling up with WAL retained by inactive replication slots: %s",
 		disk.Path, strings.Join(names, ", "))
 }
 
@@ -243,7 +252,7 @@ func (s *server) observe(ctx context.Context) {
 			return
 		}
 		s.writeTracker.observed(begun, seen)
-		s.problems.from("postgresql", seen.Problems)
+		s.problems.replace(sourcePostgres, fromTexts(seen.Problems))
 		s.postgres.noteCertificateChanges(seen.CertificateChanges)
 		if n := seen.CancelledWaits; n > 0 {
 			s.counters["commit_waits_cancelled_total"] = float64(n)
@@ -293,7 +302,7 @@ func (s *server) refresh(ctx context.Context, asked time.Duration, after uint64)
 	if stale := s.pollInterval() + observeStale; !fresh && s.host.Now()-l.begun > stale {
 		s.Status = postgres.Status{Data: l.last.Data, Disks: l.last.Disks, DataErr: l.last.DataErr,
 			Control: l.last.Control, Incomplete: l.last.Incomplete,
-			Err: errors.New("postgresql has not answered for " + stale.String())}
+			Err: errors.New("PostgreSQL has not responded for " + stale.String())}
 	}
 	return l.nth
 }
@@ -333,7 +342,7 @@ func (s *server) checkpointAfterPromotion(ctx context.Context) {
 		s.post(func() {
 			s.checkpointing, s.Checkpointed = false, err == nil
 			if err != nil {
-				s.log.Warn("the checkpoint after the promotion failed", "error", err)
+				s.log.Warn("checkpoint after promotion failed", "error", err)
 			}
 			s.requestRefresh()
 		})

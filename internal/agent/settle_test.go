@@ -44,25 +44,25 @@ func TestSettleIntent(t *testing.T) {
 		other  bool // the postmaster is not the one to be promoted
 		want   string
 	}{
-		{"the replica that nobody was allowed to promote", replica(stayed), fence.State{Postmaster: runs},
+		{"replica whose promotion the guard never allowed", replica(stayed), fence.State{Postmaster: runs},
 			wal.Position{}, nil, false, forgotten},
-		{"the guard allowed it: it may come about any time", replica(stayed), fence.State{Postmaster: allowed},
+		{"promotion allowed and possibly pending", replica(stayed), fence.State{Postmaster: allowed},
 			wal.Position{}, nil, false, kept},
 		{"another postmaster, which has not read all of its WAL", replica(stayed), fence.State{Postmaster: runs},
 			wal.Position{}, nil, true, kept},
 		{"another postmaster, on the promotion's timeline", replica(moved), fence.State{Postmaster: runs},
 			wal.Position{}, nil, true, recorded},
-		{"started by hand", replica(moved), fence.State{Postmaster: foreign}, wal.Position{}, nil, true, kept},
-		{"it does not answer", stopped(stayed), fence.State{Postmaster: runs}, wal.Position{}, nil, false, kept},
+		{"started manually", replica(moved), fence.State{Postmaster: foreign}, wal.Position{}, nil, true, kept},
+		{"unresponsive", stopped(stayed), fence.State{Postmaster: runs}, wal.Position{}, nil, false, kept},
 		{"stopped, its WAL not read", stopped(stayed), fence.State{}, wal.Position{}, nil, false, kept},
-		{"stopped, its WAL goes on beyond pg_control", stopped(stayed), fence.State{},
+		{"stopped, WAL extends beyond pg_control", stopped(stayed), fence.State{},
 			wal.Position{Timeline: 2, LSN: 60}, nil, false, kept},
 		{"stopped, its WAL ends before", stopped(stayed), fence.State{}, wal.Position{Timeline: 1, LSN: 50}, nil, false,
 			forgotten},
 		{"stopped, orphans are left", stopped(stayed), fence.State{Orphans: 1}, wal.Position{Timeline: 1, LSN: 50}, nil,
 			false, kept},
 		{"stopped, promoted", stopped(moved), fence.State{}, wal.Position{}, nil, false, recorded},
-		{"stopped, on another's promotion", stopped(moved), fence.State{}, wal.Position{},
+		{"stopped, on another member's timeline", stopped(moved), fence.State{}, wal.Position{},
 			[]cluster.Promotion{{Timeline: 2, LSN: 50, ID: "3-c/s"}}, false, forgotten},
 	} {
 		t.Run(c.what, func(t *testing.T) {
@@ -123,11 +123,11 @@ func TestMovedSinceItWasDecided(t *testing.T) {
 		server postgres.Status
 		moved  bool
 	}{
-		"where it was":       {running(one, 50), false},
-		"further":            {running(one, 60), true},
-		"another timeline":   {running(two, 50), true},
-		"it does not answer": {postgres.Status{Control: postgres.Control{TimelineHistory: one}}, true},
-		"it is a primary": {postgres.Status{Responding: true, Role: postgres.RolePrimary, Timeline: 1, History: one,
+		"same position":    {running(one, 50), false},
+		"further":          {running(one, 60), true},
+		"another timeline": {running(two, 50), true},
+		"unresponsive":     {postgres.Status{Control: postgres.Control{TimelineHistory: one}}, true},
+		"primary": {postgres.Status{Responding: true, Role: postgres.RolePrimary, Timeline: 1, History: one,
 			Current: 50}, true},
 	} {
 		t.Run(what, func(t *testing.T) {

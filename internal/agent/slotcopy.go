@@ -86,7 +86,7 @@ func (s *slots) copy(ctx context.Context) {
 		return s.postgres.CopySlots(ctx, wishes, names)
 	})
 	if err != nil {
-		s.log.Warn("logical slots could not be copied", "slots", names, "error", err)
+		s.log.Warn("failed to copy logical slots", "slots", names, "error", err)
 	}
 	s.post(func() {
 		now := s.host.Now()
@@ -151,8 +151,7 @@ func (s *slots) awaitCandidate(ctx context.Context, to cluster.Member, consumers
 		}
 		if s.host.Now()-began >= slotsCatchUpTimeout {
 			slices.Sort(late)
-			s.log.Warn("logical slots are not up to date on the new leader: look at the problems that it shows",
-				"leader", to.Name, "slots", late)
+			s.log.Warn("logical slots on the switchover candidate are not up to date", "candidate", to.Name, "slots", late)
 			return
 		}
 		s.sleep(ctx, slotsCatchUpInterval)

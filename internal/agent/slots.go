@@ -12,6 +12,7 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // slots reconciles the replication slots of the local server.
@@ -147,7 +148,7 @@ func (s *slots) desired() postgres.DesiredSlots {
 		w.Leader, _ = s.config.source(o.leader) // Without an address, the leader is not contacted.
 		w.Direct = s.server.upstream() == o.leader
 	}
-	s.problems.set("slot names", strings.Join(faults, "; "))
+	s.problems.set(problem.SlotNameConflict, strings.Join(faults, "; "), "rename the member or the permanent slot")
 	return w
 }
 
@@ -242,7 +243,7 @@ func (s *slots) ended(ctx context.Context, err error) error {
 		return err
 	case err == nil:
 		s.fails, s.limit = 0, 0
-		s.problems.set("slots", "")
+		s.problems.clear(problem.SlotUpdateFailed)
 		return nil
 	case ctx.Err() != nil:
 		s.limit = min(2*max(s.limit, slotsTimeout), slotsMaxTimeout)
@@ -250,8 +251,8 @@ func (s *slots) ended(ctx context.Context, err error) error {
 	if s.fails++; s.fails < 2 {
 		return err
 	}
-	s.problems.set("slots", "replication slots cannot be made as they should be, which is tried again: "+
-		strings.ReplaceAll(err.Error(), "\n", "; "))
+	s.problems.set(problem.SlotUpdateFailed, "failed to update replication slots: "+err.Error(),
+		"check max_replication_slots and the slots in the dynamic configuration; pgregent keeps retrying")
 	return nil
 }
 
@@ -339,10 +340,10 @@ func (s *slots) unreadySlots() string {
 		if _, ok := ready[name]; ok || s.store.Status.Slots[name] == 0 {
 			continue // If the leader has no such slot either, nothing is lost.
 		}
-		why := "there is none here yet: one comes when its consumer moves on"
+		why := "not created yet; it is created when its consumer advances"
 		for _, slot := range s.server.Slots {
 			if slot.Name == name && slot.Type == "logical" {
-				why = "its WAL is gone"
+				why = "its WAL has been removed"
 				if slot.Unready != "" {
 					why = slot.Unready
 				}
@@ -373,13 +374,12 @@ func (s *slots) reportUnready() {
 	if text != "" {
 		text = "a failover to this member would lose changes for the consumers of logical slots: " + text
 	}
-	s.problems.set("logical slots", text)
+	s.problems.set(problem.LogicalSlotsNotReady, text, "make sure that the consumers are running, and wait before a switchover")
 }
 
 // beforePromotion logs the slots whose consumers will lose changes. It never prevents the promotion.
 func (s *slots) beforePromotion() {
 	if text := s.unreadySlots(); text != "" {
-		s.log.Warn("consumers of logical slots lose changes by this promotion: they have to be synchronised anew",
-			"slots", text)
+		s.log.Warn("logical slots are not ready at promotion; their consumers must be resynchronized", "slots", text)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // A permanent logical slot reaches every replica through staggered restarts. It follows its consumer there, also during
@@ -37,8 +38,8 @@ func TestLogicalSlots(t *testing.T) {
 			}
 			return true
 		}
-		b.until("it is everywhere", time.Minute, everywhere)
-		b.until("healthy again", time.Minute, b.healthy)
+		b.until("the slot exists on all members", time.Minute, everywhere)
+		b.until("the cluster is healthy again", time.Minute, b.healthy)
 		require.Same(t, leader, b.leader())
 		var copies []time.Duration
 		for name, n := range b.nodes {
@@ -53,7 +54,7 @@ func TestLogicalSlots(t *testing.T) {
 		}
 		require.Len(t, copies, 2)
 		slices.Sort(copies)
-		require.Greater(t, copies[1]-copies[0], time.Second, "one after the other")
+		require.Greater(t, copies[1]-copies[0], time.Second, "replicas must restart one at a time")
 
 		consumed := func() {
 			leader.fake.Write(1000)
@@ -69,12 +70,12 @@ func TestLogicalSlots(t *testing.T) {
 			return true
 		}
 		consumed()
-		b.until("it moves everywhere", 20*time.Second, moved)
-		b.until("the list is complete", 40*time.Second, func() bool { return len(b.listed()) == 3 })
+		b.until("the slot advances on all members", 20*time.Second, moved)
+		b.until("the failsafe list is complete", 40*time.Second, func() bool { return len(b.listed()) == 3 })
 		b.freeze()
 		<-time.After(10 * time.Second)
 		consumed()
-		b.until("it moves without the store", 20*time.Second, moved)
+		b.until("the slot advances during the DCS outage", 20*time.Second, moved)
 		b.thaw()
 		require.Equal(t, postgres.RolePrimary, leader.fake.State().Role)
 	})
@@ -95,7 +96,7 @@ func TestLastLogicalSlot(t *testing.T) {
 		const head = `{"ttl":8,"loop_wait":2,"retry_timeout":3,"postgresql":{"parameters":{"wal_level":"logical"}}`
 		b.writeConfig(head + `,"slots":{"l":{"type":"logical","database":"d","plugin":"p"}}}`)
 		replica := b.replica().fake
-		b.until("it is there", time.Minute, func() bool { return replica.State().Logical["l"] != 0 && b.healthy() })
+		b.until("the slot exists", time.Minute, func() bool { return replica.State().Logical["l"] != 0 && b.healthy() })
 		replica.Fail("SyncSlots", errors.New(`cannot drop replication slot "l"`))
 		b.writeConfig(head + "}")
 		<-time.After(20 * time.Second)
@@ -103,7 +104,7 @@ func TestLastLogicalSlot(t *testing.T) {
 		require.True(t, slots.Synced && slots.Feedback, "%+v", slots)
 		replica.Fail("SyncSlots", nil)
 		replica.Update(func(s *postgrestest.FakeState) { s.Logical = nil })
-		b.until("nothing is synced any more", 20*time.Second, func() bool {
+		b.until("slot synchronization stops", 20*time.Second, func() bool {
 			slots := replica.Settings().Slots
 			return !slots.Synced && !slots.Feedback
 		})
@@ -118,14 +119,14 @@ func TestLogicalSlotsAtSwitchover(t *testing.T) {
 		b.until("healthy", 40*time.Second, b.healthy)
 		b.writeConfig(`{"ttl":30,"loop_wait":10,"retry_timeout":10,"slots":{"l":{"type":"logical","database":"d","plugin":"p"}}}`)
 		leader, next := b.leader(), b.replica()
-		b.until("it is there", 2*time.Minute, func() bool { return next.fake.State().Logical["l"] != 0 && b.healthy() })
+		b.until("the slot exists", 2*time.Minute, func() bool { return next.fake.State().Logical["l"] != 0 && b.healthy() })
 		<-time.After(time.Minute)
 		leader.fake.Write(1000)
 		consumed := leader.fake.State().LSN
 		leader.fake.Update(func(f *postgrestest.FakeState) { f.Logical = map[string]wal.LSN{"l": consumed} })
 		<-time.After(time.Second)
 		b.ask(leader.name, next.name)
-		took := b.until("the other one leads", time.Minute, func() bool { return b.leader() == next })
+		took := b.until("the other member is the leader", time.Minute, func() bool { return b.leader() == next })
 		require.Equal(t, consumed, next.fake.State().Logical["l"])
 		require.Less(t, took, 2*time.Second)
 	})
@@ -139,7 +140,7 @@ func TestSlotsOfLostLeader(t *testing.T) {
 		defer b.stop()
 		b.until("healthy", 40*time.Second, b.healthy)
 		b.writeConfig(`{"ttl":30,"loop_wait":10,"retry_timeout":10,"slots":{"l":{"type":"logical","database":"d","plugin":"p"}}}`)
-		b.until("the slot is everywhere", 2*time.Minute, func() bool {
+		b.until("the slot exists on all members", 2*time.Minute, func() bool {
 			return b.healthy() && !slices.ContainsFunc(b.others(), func(n *bubbleNode) bool {
 				return n.fake.State().Logical["l"] == 0
 			})
@@ -147,13 +148,13 @@ func TestSlotsOfLostLeader(t *testing.T) {
 		old := b.leader()
 		ahead := old.fake.State().LSN + 1000
 		old.fake.Update(func(f *postgrestest.FakeState) { f.Logical = map[string]wal.LSN{"l": ahead} })
-		b.until("the store has its place", 20*time.Second, func() bool {
+		b.until("the DCS has the slot's position", 20*time.Second, func() bool {
 			c, err := old.node.ReadCluster(t.Context())
 			return err == nil && c.Status.Slots["l"] == ahead
 		})
 		old.store.Inject(memory.Hang, 0)
 		b.down.set(true, old.name)
-		b.until("another one leads", time.Minute, func() bool { return b.leader() != nil && b.leader() != old })
+		b.until("another member is the leader", time.Minute, func() bool { return b.leader() != nil && b.leader() != old })
 		next := b.leader()
 		next.fake.Write(5000)
 		for range 400 {
@@ -187,16 +188,16 @@ func TestSlotsTriedAgain(t *testing.T) {
 		}
 		before := tries()
 		b.writeConfig(`{"ttl":8,"loop_wait":2,"retry_timeout":3,"slots":{"l":{"type":"logical","database":"d","plugin":"p"}}}`)
-		b.until("it fails", 10*time.Second, func() bool { return tries() > before })
+		b.until("the slot update fails", 10*time.Second, func() bool { return tries() > before })
 		fake.Fail("SyncSlots", nil)
-		b.until("it is there", 5*time.Second, func() bool { return fake.State().Logical["l"] != 0 })
+		b.until("the slot exists", 5*time.Second, func() bool { return fake.State().Logical["l"] != 0 })
 	})
 }
 
 // archives makes the leader publish an archive position.
 func (b *bubble) archives(leader *bubbleNode) {
 	leader.fake.Update(func(f *postgrestest.FakeState) { f.Archived = 0x1000000 })
-	b.until("the store has how far the archive is", 20*time.Second, func() bool {
+	b.until("the DCS has the archive position", 20*time.Second, func() bool {
 		c, err := leader.node.ReadCluster(b.t.Context())
 		return err == nil && c.Status.Archive.Until != 0
 	})
@@ -209,7 +210,7 @@ func TestSlotsWithoutStore(t *testing.T) {
 		b := newBubble(t, "a", "b", "c")
 		defer b.stop()
 		b.until("healthy", 40*time.Second, b.healthy)
-		b.until("the list is complete", 40*time.Second, func() bool { return len(b.listed()) == 3 })
+		b.until("the failsafe list is complete", 40*time.Second, func() bool { return len(b.listed()) == 3 })
 		leader := b.leader()
 		b.archives(leader)
 		b.freeze()
@@ -222,7 +223,7 @@ func TestSlotsWithoutStore(t *testing.T) {
 				f.Slots[name] = at
 			}
 		})
-		b.until("they move", 30*time.Second, func() bool {
+		b.until("the slots advance", 30*time.Second, func() bool {
 			return !slices.ContainsFunc(b.others(), func(n *bubbleNode) bool {
 				return slices.ContainsFunc(b.others(), func(m *bubbleNode) bool {
 					return m != n && n.fake.State().Slots[m.name] < at
@@ -244,14 +245,14 @@ func TestSlotOfCascadeWithoutStore(t *testing.T) {
 		postgrestest.Join(map[string]*postgrestest.Fake{"a": b.nodes["a"].fake, "b": b.nodes["b"].fake, "c": c})
 		b.nodes["c"].tags = cluster.Tags{"replicatefrom": from}
 		b.start("c")
-		b.until("the list is complete", 60*time.Second, func() bool { return len(b.listed()) == 3 })
+		b.until("the failsafe list is complete", 60*time.Second, func() bool { return len(b.listed()) == 3 })
 		leader := b.leader()
 		b.archives(leader)
 		b.freeze()
 		<-time.After(20 * time.Second)
 		leader.fake.Write(3 << 24)
 		at := leader.fake.State().LSN
-		b.until("it moves", 30*time.Second, func() bool { return leader.fake.State().Slots["c"] >= at })
+		b.until("the slot advances", 30*time.Second, func() bool { return leader.fake.State().Slots["c"] >= at })
 		b.thaw()
 	})
 }
@@ -273,9 +274,9 @@ func TestSlotThatFillsTheDisk(t *testing.T) {
 			<-time.After(10 * time.Second)
 		}
 		free(100 << 30)
-		require.False(t, leader.says("forgotten"))
+		require.False(t, leader.reports(problem.SlotsFillingDisk, "forgotten"))
 		free(9 << 30)
-		require.True(t, leader.says("forgotten"), leader.node.Report().Problems)
+		require.True(t, leader.reports(problem.SlotsFillingDisk, "forgotten"), leader.node.Report().Problems)
 		require.Empty(t, leader.node.Report().Ineligible)
 	})
 }

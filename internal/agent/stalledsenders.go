@@ -7,9 +7,8 @@ import (
 
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
 )
-
-const subjectStalledStandby = "stalled standby"
 
 // senderStalledAfter is how long a standby may confirm none of the outstanding WAL before it counts as stalled.
 const senderStalledAfter = 5 * time.Second
@@ -62,11 +61,11 @@ func (c *syncReplication) trackStalledStandbys() {
 			names = append(names, s.name)
 		}
 	}
-	problem := ""
+	cause := ""
 	if len(names) > 0 {
 		slices.Sort(names)
-		problem = "connected standbys confirm no WAL (" + strings.Join(names, ", ") + "), so commits wait unless other " +
-			"standbys can take their place: check their WAL receivers, their disks and the network"
+		cause = "connected standbys confirm no WAL (" + strings.Join(names, ", ") + "), so commits wait unless other " +
+			"standbys can take their place"
 	}
-	c.problems.set(subjectStalledStandby, problem)
+	c.problems.set(problem.SyncStandbyStalled, cause, "check their WAL receivers, their disks and the network")
 }

@@ -69,7 +69,7 @@ func TestSlotsFromBeforeAStandbyCluster(t *testing.T) {
 			b.start(name)
 		}
 		var at []time.Time
-		b.until("both replicas are rid of it", 2*time.Minute, func() bool {
+		b.until("both replicas have restarted", 2*time.Minute, func() bool {
 			at = nil
 			for _, s := range servers {
 				if rid := s.rid.Load(); rid != nil {
@@ -78,7 +78,7 @@ func TestSlotsFromBeforeAStandbyCluster(t *testing.T) {
 			}
 			return len(at) == 2
 		})
-		require.Greater(t, at[0].Sub(at[1]).Abs(), time.Second, "one after the other")
+		require.Greater(t, at[0].Sub(at[1]).Abs(), time.Second, "replicas must restart one at a time")
 	})
 }
 
@@ -86,8 +86,8 @@ func TestSlotsFromBeforeAStandbyCluster(t *testing.T) {
 // cloned one starts in that role.
 func TestStandbyLeaderCallbacks(t *testing.T) {
 	for name, want := range map[string][]string{
-		"data that was here": {"on_start replica", "on_role_change standby_leader"},
-		"data just copied":   {"on_start standby_leader"},
+		"existing data": {"on_start replica", "on_role_change standby_leader"},
+		"fresh clone":   {"on_start standby_leader"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -98,7 +98,7 @@ func TestStandbyLeaderCallbacks(t *testing.T) {
 				}
 				b.start("a")
 				var told []string
-				b.until("it is told", time.Minute, func() bool {
+				b.until("the callback is notified", time.Minute, func() bool {
 					select {
 					case e := <-b.nodes["a"].events:
 						told = append(told, string(e.Action)+" "+e.Role)

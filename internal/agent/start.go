@@ -57,11 +57,11 @@ func (n *Node) startReplica(ctx context.Context, s postgres.Settings, up postgre
 
 // errStillStarting is returned if the server does not accept connections in time. It keeps starting, and the rules of
 // primary_start_timeout apply.
-var errStillStarting = errors.New("PostgreSQL was started and does not answer within its limit")
+var errStillStarting = errors.New("PostgreSQL was started but did not accept connections in time")
 
 // errFollows prevents the start of a primary if the cluster has become a standby cluster in the meantime. Its writes
 // would be lost.
-var errFollows = errors.New("the cluster follows another one now")
+var errFollows = errors.New("the cluster has become a standby cluster")
 
 // startWithin is configureAndStart with a timeout. A server that is not ready by then keeps starting.
 func (n *Node) startWithin(ctx context.Context, limit time.Duration, role postgres.Role, s postgres.Settings,
@@ -95,8 +95,7 @@ func (n *Node) configureAndStart(ctx context.Context, role postgres.Role, s post
 	if done, e := n.postgres.configure(ctx, s, role, up); e != nil || !done.Changed {
 		return err
 	}
-	n.log.Warn("PostgreSQL ended when it was started; it is started again with the last settings that it ran with",
-		"error", err)
+	n.log.Warn("PostgreSQL failed to start; retrying with the last working settings", "error", err)
 	return n.launch(ctx, role, epoch)
 }
 
@@ -215,13 +214,13 @@ func (n *Node) restartServer(ctx context.Context, r restart) error {
 	// Validate recently changed settings while the server is still running.
 	try, cancel := n.host.Within(ctx, applyTimeout)
 	if _, err := n.postgres.configure(try, n.loopSettings(ctx, r.role, false), r.role, r.up); err != nil {
-		n.log.Warn("the settings could not be applied before the restart", "error", err)
+		n.log.Warn("failed to apply settings before restart", "error", err)
 	}
 	cancel()
 	n.trace.step(stepCheckpoint)
 	if r.role == postgres.RolePrimary { // This shortens the shutdown checkpoint.
 		if err := n.withTimeout(ctx, r.stop, n.postgres.Checkpoint); err != nil {
-			n.log.Warn("the checkpoint before the restart failed", "error", err)
+			n.log.Warn("checkpoint before restart failed", "error", err)
 		}
 	}
 	if r.role == postgres.RoleReplica {

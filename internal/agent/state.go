@@ -67,10 +67,10 @@ func loadState(d Disk) (*state, error) {
 		return s, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("ha: read the node's state: %w", err)
+		return nil, fmt.Errorf("ha: read member state: %w", err)
 	}
 	if err := json.Unmarshal(b, s); err != nil {
-		return nil, fmt.Errorf("ha: %s is damaged: %w; move it away to let the node compare timelines by number only",
+		return nil, fmt.Errorf("ha: %s is corrupt: %w; move it away to start without it (timelines are then compared by number only)",
 			stateFile, err)
 	}
 	return s, nil
@@ -84,7 +84,7 @@ func (s *state) save() error {
 		err = s.disk.Save(context.Background(), stateFile, append(b, '\n'))
 	}
 	if err != nil {
-		return fmt.Errorf("ha: save the node's state: %w", err)
+		return fmt.Errorf("ha: save member state: %w", err)
 	}
 	s.unsaved = false
 	return nil

@@ -82,7 +82,7 @@ func (n *Node) demote(ctx context.Context, d demotion) error {
 	proof, err := n.guard.Retire(stop, d.epoch)
 	cancel()
 	if err != nil {
-		n.log.Warn("PostgreSQL did not stop in time; stopping it at once", "limit", d.limit, "error", err)
+		n.log.Warn("fast shutdown did not complete; performing immediate shutdown", "timeout", d.limit, "error", err)
 		if err := n.guard.stopHard(ctx); err != nil {
 			return err
 		}
@@ -143,7 +143,7 @@ func (n *Node) beforeDemotion(ctx context.Context, d *demotion) error {
 	// On an unhealthy primary the checkpoint may panic, and that would call the handover off.
 	if (why == nil || d.anyway) && d.unhealthy == "" {
 		if err := n.withTimeout(ctx, d.limit, n.postgres.Checkpoint); err != nil {
-			n.log.Warn("the checkpoint before the demotion failed", "error", err)
+			n.log.Warn("checkpoint before demotion failed", "error", err)
 		}
 	}
 	if why == nil {
@@ -160,7 +160,7 @@ func (n *Node) beforeDemotion(ctx context.Context, d *demotion) error {
 		_ = n.inLoop(ctx, func() error { n.server.expectEnd(false); return nil })
 		return why
 	case why != nil:
-		n.log.Warn("the lease goes to whoever has all of the WAL", "why", why)
+		n.log.Warn("candidate is behind; any member with all WAL may acquire the lease", "candidate", d.target, "cause", why)
 		d.target, d.waits = "", cluster.Member{}
 	}
 	n.trace.step(stepBeforeStop)
@@ -193,10 +193,10 @@ func (s *server) awaitReceived(ctx context.Context, target string) error {
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case i < 0:
-			return fmt.Errorf("%s does not stream from this node, which goes on", target)
+			return fmt.Errorf("%s is not streaming from the primary, which keeps running", target)
 		default:
-			return fmt.Errorf("%s does not receive the WAL of this node, which goes on: in %v it has got to %v of %v; look at the walreceiver there, and at the network",
-				target, receiveTimeout, seen.Walsenders[i].Flushed, mark)
+			return fmt.Errorf("%s did not catch up within %v (flushed %v of %v), so the primary keeps running; "+
+				"check its WAL receiver and the network", target, receiveTimeout, seen.Walsenders[i].Flushed, mark)
 		}
 		if seen = s.observeNow(ctx); mark == 0 {
 			mark = seen.Current // The first observation failed.
@@ -217,7 +217,7 @@ func (p *peers) awaitPatroniCandidate(ctx context.Context, m cluster.Member, end
 		if got := max(a.Status.Received, a.Status.Replayed); a.Err == nil && got >= end {
 			return nil
 		} else if p.host.Now()-began >= takeoverTimeout || !p.sleep(ctx, pause) {
-			return fmt.Errorf("%s has received the WAL up to %v only, and that of %s ends at %v; %s goes on, and nothing is lost",
+			return fmt.Errorf("%s has received WAL only up to %v, but the WAL of %s ends at %v; %s remains the leader and no data is lost",
 				m.Name, got, p.cfg.Name, end, p.cfg.Name)
 		}
 	}
@@ -227,7 +227,7 @@ func (p *peers) awaitPatroniCandidate(ctx context.Context, m cluster.Member, end
 // has no primary until it succeeds.
 func (n *Node) retryRelease(ctx context.Context, target string, failed error) {
 	for began := n.host.Now(); failed != nil && !errors.Is(failed, dcs.ErrClosed); {
-		n.log.Warn("the lease was not released yet", "error", failed)
+		n.log.Warn("failed to release leader lease; retrying", "error", failed)
 		if n.host.Now()-began >= takeoverTimeout || !n.sleep(ctx, releaseRetryInterval) {
 			return // A later cycle releases it, once all processes have exited.
 		}
@@ -248,8 +248,8 @@ func (n *Node) stopRemaining(ctx context.Context) error {
 	}
 	taker := n.store.successor(ctx)
 	if taker == "" {
-		n.log.Warn("nobody has taken the lease over: what is left of PostgreSQL is ended, so that this node can go on",
-			"after", takeoverTimeout)
+		n.log.Warn("no member acquired the released lease; terminating remaining PostgreSQL processes to resume here",
+			"timeout", takeoverTimeout)
 		return n.guard.stopHard(ctx)
 	}
 	if taker == unknownSuccessor { // The candidate may still need the rest of the WAL.
@@ -331,7 +331,7 @@ func (g *guard) stopHard(ctx context.Context) error {
 		_, err := g.Guard.State(ctx)
 		return err
 	}); silent != nil {
-		g.log.Error("the guard does not answer; ending PostgreSQL without it", "error", silent)
+		g.log.Error("guard is not responding; killing PostgreSQL directly", "error", silent)
 		g.killAll()
 	}
 	return g.Stop(ctx, fence.ModeKill)

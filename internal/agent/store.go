@@ -83,13 +83,13 @@ func (s *store) read(ctx context.Context, limit, fresh time.Duration) (snap dcs.
 	snap, err := s.readRepaired(call)
 	if err != nil {
 		if s.Err == nil && ctx.Err() == nil {
-			s.log.Warn("the store does not answer", "error", err)
+			s.log.Warn("DCS is unreachable", "error", err)
 		}
 		s.Err, s.Refused, s.Closed = err, s.host.Now()-sent < refusedWithin, errors.Is(err, dcs.ErrClosed)
 		return snap, 0, false
 	}
 	if s.Err != nil {
-		s.log.Info("the store answers again")
+		s.log.Info("DCS is reachable again")
 	}
 	if s.Err != nil || !s.Seen {
 		s.Since = sent

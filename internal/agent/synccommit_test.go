@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // Settings that keep commits from waiting despite synchronous_mode are reported.
@@ -18,27 +19,27 @@ func TestCommitsThatDoNotWaitAreShown(t *testing.T) {
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
 		l := b.leader()
-		shown := func() bool { return l.says("synchronous_commit is local in the settings") }
+		shown := func() bool { return l.reports(problem.SynchronousCommitOff, "is local") }
 		const lowered = `"postgresql":{"parameters":{"synchronous_commit":"local"}}}`
 		b.writeConfig(timing + `"synchronous_mode":true,` + lowered)
-		b.until("it is shown", 10*time.Second, shown)
+		b.until("the problem is reported", 10*time.Second, shown)
 		b.writeConfig(timing + `"synchronous_mode":true}`)
-		b.until("it is over", 10*time.Second, func() bool { return !shown() })
+		b.until("the problem clears", 10*time.Second, func() bool { return !shown() })
 		b.writeConfig(timing + `"synchronous_mode":true,` + lowered)
-		b.until("it is shown again", 10*time.Second, shown)
+		b.until("the problem is reported again", 10*time.Second, shown)
 		b.writeConfig(timing + lowered)
-		b.until("nothing was promised", 10*time.Second, func() bool { return !shown() })
+		b.until("the problem clears without synchronous_mode", 10*time.Second, func() bool { return !shown() })
 
 		b.writeConfig(timing + `"synchronous_mode":true}`)
 		l.fake.Update(func(s *postgrestest.FakeState) { s.SyncCommit = "off" }) // as after ALTER SYSTEM
-		b.until("what is in force counts", 10*time.Second, func() bool {
+		b.until("the effective value is reported", 10*time.Second, func() bool {
 			m, _ := l.node.Report().Cluster.Member(l.name)
-			return m.Unwaited && l.says("synchronous_commit is off on this server")
+			return m.Unwaited && l.reports(problem.SynchronousCommitOff, "is off")
 		})
 		l.fake.Update(func(s *postgrestest.FakeState) { s.SyncCommit = "on" })
-		b.until("it is over", 10*time.Second, func() bool {
+		b.until("the problem clears", 10*time.Second, func() bool {
 			m, _ := l.node.Report().Cluster.Member(l.name)
-			return !m.Unwaited && !l.says("synchronous_commit is off on this server")
+			return !m.Unwaited && !l.reports(problem.SynchronousCommitOff, "is off")
 		})
 
 		require.NotContains(t, l.node.Report().Counters, "commit_waits_cancelled_total")

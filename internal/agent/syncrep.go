@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/internal/syncrep"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // syncReplication manages synchronous replication while this node is the leader. Package syncrep plans the steps. This
@@ -61,7 +62,7 @@ func (n *Node) admitClients(ready syncrep.Names) {
 	}
 	if n.lineage.ClientsOut && have >= c.acks.Count {
 		n.lineage.holdClients(false)
-		n.log.Info("clients are let in: standbys have everything that was there when the server was started")
+		n.log.Info("synchronous standbys caught up; accepting client connections")
 	}
 }
 
@@ -74,10 +75,8 @@ func (n *Node) reconcileSyncRep(ctx context.Context) {
 	leads := n.lease.isMine()
 	on := n.config.SynchronousMode != ""
 	if !leads || !on {
-		n.problems.set(subjectCommits, "")
-		n.problems.set(subjectImpostor, "")
-		n.problems.set(subjectStalledStandby, "")
-		n.problems.set(subjectSyncNames, "")
+		n.problems.clear(problem.SynchronousCommitOff, problem.CommitsBlocked, problem.NoSyncStandby,
+			problem.SyncStandbyUnverified, problem.SyncStandbyStalled, problem.SyncStandbyNameInvalid)
 	}
 	if !leads || !s.Responding || s.Role != postgres.RolePrimary {
 		c.postmasterStart = time.Time{}
@@ -116,7 +115,7 @@ func (n *Node) stepSyncRep(ctx context.Context, state syncrep.State) {
 		c.known = false // Applying synchronous_standby_names again writes a WAL record.
 		c.refreshSoon(ctx)
 	}
-	c.problems.set(subjectSyncNames, c.unusableNames())
+	c.problems.set(problem.SyncStandbyNameInvalid, c.unusableNames(), "rename the member")
 	c.trackStalledStandbys()
 	wanted := c.wanted()
 	n.admitClients(wanted.Ready)
@@ -145,12 +144,6 @@ func (n *Node) stepSyncRep(ctx context.Context, state syncrep.State) {
 	}
 }
 
-const subjectCommits = "commits"
-
-const subjectSyncNames = "member names"
-
-const subjectBlockedCommits = "blocked commits"
-
 // reportBlockedCommits reports that commits wait for a disconnected synchronous standby which the leader cannot
 // replace, because it cannot update the `sync` key.
 func (n *Node) reportBlockedCommits() {
@@ -166,32 +159,39 @@ func (n *Node) reportBlockedCommits() {
 		}
 		if (syncrep.State{Acks: c.acks}).BlocksCommits(syncrep.Set(connected...)) {
 			text = "commits wait for a disconnected synchronous standby, which cannot be replaced while the DCS " +
-				"is unavailable or rejects writes; repair the DCS, or bring the standby back"
+				"is unavailable or rejects writes"
 		}
 	}
-	n.problems.set(subjectBlockedCommits, text)
+	n.problems.set(problem.SyncStandbyIrreplaceable, text, "repair the DCS, or bring the standby back")
 }
 
 // reportProblems reports a problem while commits are less durable than synchronous_mode implies. It ignores a brief
 // absence of standbys.
 func (c *syncReplication) reportProblems(w syncrep.Target) {
-	text, away := "", len(w.Active) == 0 && c.host.Now()-c.seen >= c.config.LoopWait
+	var p problem.Problem
+	away := len(w.Active) == 0 && c.host.Now()-c.seen >= c.config.LoopWait
 	level := c.config.Settings.For(cluster.RolePrimary).Parameters["synchronous_commit"]
 	switch now := c.server.SyncCommit; {
 	case !cluster.WaitsForStandbys(level):
-		text = "synchronous_mode is on, but synchronous_commit is " + level + " in the settings: commits wait for no " +
-			"standby, and a failover can lose them; take that setting out"
+		p.Code = problem.SynchronousCommitOff
+		p.Cause = "synchronous_mode is on, but synchronous_commit is " + level + " in the configuration, " +
+			"so a failover can lose commits"
+		p.Remedy = "remove synchronous_commit from postgresql.parameters"
 	case !cluster.WaitsForStandbys(now):
-		text = "synchronous_mode is on, but synchronous_commit is " + now + " on this server: commits wait for no " +
-			"standby, and a failover can lose them; ALTER SYSTEM RESET synchronous_commit, and reload"
+		p.Code = problem.SynchronousCommitOff
+		p.Cause = "synchronous_mode is on, but synchronous_commit is " + now + " on this server, " +
+			"so a failover can lose commits"
+		p.Remedy = "run ALTER SYSTEM RESET synchronous_commit and reload"
 	case away && w.Strict:
-		text = "commits wait, because synchronous_mode_strict is on and no member can be a synchronous standby now; " +
-			"bring one back"
+		p.Code = problem.CommitsBlocked
+		p.Cause = "commits are blocked because synchronous_mode_strict is on and no synchronous standby is available"
+		p.Remedy = "bring a replica back, or turn off synchronous_mode_strict and accept unreplicated commits"
 	case away:
-		text = "synchronous_mode is on, but no member can be a synchronous standby now: commits are on this member " +
-			"alone, and are lost with it; bring one back"
+		p.Code = problem.NoSyncStandby
+		p.Cause = "synchronous_mode is on, but no synchronous standby is available, so commits exist only on this member"
+		p.Remedy = "bring a replica back"
 	}
-	c.problems.set(subjectCommits, text)
+	c.problems.replace(sourceCommits, []problem.Problem{p})
 }
 
 // begin resets the state for a server that has just become the leader's primary. Its current synchronous_standby_names
@@ -202,7 +202,7 @@ func (c *syncReplication) begin(s postgres.Status) {
 	c.checks = map[string]*senderCheck{}
 	var err error
 	if c.acks, err = c.store.parseSyncStandbyNames(s.SyncNames); err != nil {
-		c.log.Warn("synchronous_standby_names is not understood, and replaced", "value", s.SyncNames, "error", err)
+		c.log.Warn("replacing unrecognized synchronous_standby_names", "value", s.SyncNames, "error", err)
 	}
 }
 
@@ -226,7 +226,7 @@ func (c *syncReplication) applyAcks(ctx context.Context, acks syncrep.Acks) {
 			return err // If from is 0, the server has stopped and its standbys' positions prove nothing.
 		}
 		if text != c.text {
-			c.log.Info("what commits wait for has changed", "synchronous_standby_names", text)
+			c.log.Info("updated synchronous_standby_names", "old", cmp.Or(c.text, "(none)"), "new", cmp.Or(text, "(none)"))
 		}
 		c.acks, c.text, c.next, c.from, c.known = acks, text, nil, from, true
 		c.server.requestRefresh()
@@ -271,12 +271,11 @@ func (n *Node) writeSyncKey(ctx context.Context, op dcs.Op) {
 	c := &n.syncRep
 	c.writeFailed = err != nil
 	if c.writeInDoubt = err != nil; err != nil {
-		n.log.Log(ctx, n.repeats.level(err.Error(), n.host.Now()), "who may be promoted could not be written", "error",
-			err)
+		n.log.Log(ctx, n.repeats.level(err.Error(), n.host.Now()), "failed to update sync state in DCS", "error", err)
 		n.store.forceRead()
 		return
 	}
-	n.log.Info("others may be promoted", "sync", string(op.Value))
+	n.log.Info("updated sync state in DCS", "sync", cmp.Or(string(op.Value), "(deleted)"))
 	n.applySnapshot(n.store.Snap.Apply(txn, res), sent)
 	n.post(func() {})
 }
@@ -385,7 +384,7 @@ func (n *Node) beforePromotion(ctx context.Context) error {
 		s := n.config.Settings.For(n.roleName(postgres.RoleReplica))
 		s.RejectClients = true
 		if _, err := n.postgres.configure(ctx, s, postgres.RoleReplica, postgres.Upstream{Keep: true}); err != nil {
-			n.log.Warn("clients are let in before standbys have every commit", "error", err)
+			n.log.Warn("failed to reject client connections until synchronous standbys catch up", "error", err)
 		}
 	}
 	return n.waitForVoters(ctx)
@@ -419,7 +418,8 @@ func (c *syncReplication) awaitRemoval(ctx context.Context) {
 	}
 	began := c.host.Now()
 	c.host.Await(ctx, min(2*c.config.LoopWait+time.Second, 25*time.Second), func() bool { return !c.needed() })
-	c.log.Info("this standby is about to stop", "still synchronous", c.needed(), "waited", c.host.Now()-began)
+	c.log.Info("waited for removal from synchronous standbys before stopping", "removed", !c.needed(),
+		"duration", (c.host.Now() - began).Round(time.Millisecond))
 	c.sleep(ctx, 500*time.Millisecond) // The sync key changes before synchronous_standby_names does.
 }
 

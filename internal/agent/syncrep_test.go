@@ -60,7 +60,7 @@ func TestNobodyVotesWithoutAPosition(t *testing.T) {
 		<-time.After(20 * time.Second)
 		require.False(t, votes())
 		servers[b.leader().name].lives.Store(true)
-		b.until("the standby votes", 20*time.Second, votes)
+		b.until("the standby is in the sync key", 20*time.Second, votes)
 	})
 }
 
@@ -150,13 +150,13 @@ func TestLateVotes(t *testing.T) {
 				Voters: syncrep.Set(key.Standbys...)}}
 		}
 		b.until("healthy", 20*time.Second, b.healthy)
-		b.until("both vote", 20*time.Second, func() bool { return len(state().Votes.Voters) == 2 })
+		b.until("both standbys are in the sync key", 20*time.Second, func() bool { return len(state().Votes.Voters) == 2 })
 		late, other := stores[b.leader().name], b.replica().fake
 		late.next.Store(true)
 		other.Update(func(s *postgrestest.FakeState) { s.Partitioned = true })
-		b.until("the change is under way", 20*time.Second, func() bool { return !late.next.Load() })
+		b.until("the change is in progress", 20*time.Second, func() bool { return !late.next.Load() })
 		other.Update(func(s *postgrestest.FakeState) { s.Partitioned = false })
-		b.until("both acknowledge", 20*time.Second, func() bool { return len(state().Acks.Members) == 2 })
+		b.until("both standbys are synchronous", 20*time.Second, func() bool { return len(state().Acks.Members) == 2 })
 		late.DeliverLate()
 		require.NoError(t, state().Safe(b.leader().name), "%+v", state())
 	})

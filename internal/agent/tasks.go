@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // tasks holds the running task and the outcome of the previous one.
@@ -57,7 +58,7 @@ type outcome struct {
 func (t *tasks) start(ctx context.Context, kind policy.TaskKind, member string,
 	f func(context.Context, *task) error) *task {
 	if t.Current != nil {
-		t.log.Info("replacing a task", "task", string(t.Current.kind), "by", string(kind))
+		t.log.Debug("replacing task", "task", string(t.Current.kind), "new_task", string(kind))
 		t.Current.cancel()
 		t.Current.notify()
 	}
@@ -65,7 +66,7 @@ func (t *tasks) start(ctx context.Context, kind policy.TaskKind, member string,
 	next := &task{kind: kind, member: member, since: t.host.Now(), cancel: cancel}
 	t.Current = next
 	t.trace.step(string(kind))
-	t.log.Info("task begins", "task", string(kind), "of", member)
+	t.log.Info("task started", withoutEmpty("task", string(kind), "source", member)...)
 	t.host.Go(func() {
 		err := f(call, next)
 		cancel()
@@ -81,12 +82,7 @@ func (t *tasks) ended(old *task, err error) {
 	took := now - old.since
 	name := api.TaskCounter(old.kind)
 	t.counters.timed(name+"_total", name+"_seconds_total", name+"_failed_total", took, err)
-	if err != nil {
-		t.log.Warn("task failed", "task", string(old.kind), "of", old.member, "after", took.Round(time.Millisecond),
-			"error", err)
-	} else {
-		t.log.Info("task done", "task", string(old.kind), "of", old.member, "after", took.Round(time.Millisecond))
-	}
+	t.logTaskResult(old, took, err)
 	old.finishedRunning, old.finished, old.failed, old.observations = true, now, err, t.server.Observations
 	t.trace.step(stepObserve)
 	if t.Current != old {
@@ -144,29 +140,27 @@ func (t *tasks) exited(e fence.Event) {
 	}
 }
 
-// subjectServer is the problem that PostgreSQL does not run although it should.
-const subjectServer = "postgresql"
-
 // noteOutage reports why PostgreSQL is not running: its last fatal log entry, or the error that prevents its start.
 func (t *tasks) noteOutage() {
 	if t.Last.crash != 0 && t.Current == nil {
-		why := cmp.Or(t.server.ExitReason, "it did not say why")
+		why := cmp.Or(t.server.ExitReason, "no error was logged")
 		t.Last.tries, t.Last.crash = t.Last.tries.Crashed(why, t.Last.crash), 0
 	}
 	running := t.guard.Err != nil || t.guard.Postmaster.Running
 	var start *postgres.StartError
+	const remedy = "check the PostgreSQL log and correct the error; pgregent keeps trying to start it"
 	switch {
 	case t.server.Responding && running:
-		t.problems.set(subjectServer, "")
+		t.problems.clear(problem.PostgresNotRunning)
 		if t.Current == nil {
 			t.Last.tries = t.Last.tries.Responded(t.host.Now())
 		}
 	case t.server.Incomplete != "": // reportDataProblems reports the cause.
-		t.problems.set(subjectServer, "")
+		t.problems.clear(problem.PostgresNotRunning)
 	case t.server.ExitReason != "" && !running:
-		t.problems.set(subjectServer, "PostgreSQL does not run: "+t.server.ExitReason)
+		t.problems.set(problem.PostgresNotRunning, "PostgreSQL is not running: "+t.server.ExitReason, remedy)
 	case t.Current == nil && errors.As(t.Last.err, &start):
-		t.problems.set(subjectServer, "PostgreSQL does not run: "+start.Err.Error())
+		t.problems.set(problem.PostgresNotRunning, "PostgreSQL is not running: "+start.Err.Error(), remedy)
 	}
 	if t.server.noteDisks() {
 		t.Last.tries = nil // Retry immediately what failed for lack of space.

@@ -16,6 +16,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // timing holds the timing settings of the dynamic configuration.
@@ -47,7 +48,7 @@ func keeps(t *testing.T, steps []timing, waits []time.Duration) {
 		for end := time.Now().Add(waits[i]); time.Now().Before(end); {
 			<-time.After(100 * time.Millisecond)
 			synctest.Wait()
-			require.Same(t, server, l.fake.Process(), "after %+v: the server was ended%s", steps[:i+1], b.status())
+			require.Same(t, server, l.fake.Process(), "after %+v: the server was stopped%s", steps[:i+1], b.status())
 			c, err := l.node.ReadCluster(t.Context())
 			require.NoError(t, err)
 			require.Len(t, c.Members, 2, "after %+v: a member's key is gone", steps[:i+1])
@@ -98,7 +99,7 @@ type shortSessions struct {
 func (s *shortSessions) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
 	if ttl > s.most {
 		s.refused.Store(true)
-		return nil, errors.New("no session is kept that long")
+		return nil, errors.New("session ttl is too long")
 	}
 	return s.Store.OpenSession(ctx, ttl)
 }
@@ -131,7 +132,7 @@ func TestTTLBeyondTheStore(t *testing.T) {
 		b.set(timing{TTL: 60, LoopWait: 10, RetryTimeout: 10, FailsafeMode: true})
 		require.Zero(t, b.outage(3*time.Minute), b.status())
 		require.Same(t, server, l.fake.Process())
-		require.Contains(t, l.logged.String(), "the store keeps no session longer than 40s")
+		require.True(t, l.reports(problem.TTLTooLong, "40s"))
 		b.nodes["a"].cancel()
 		b.nodes["b"].cancel()
 		require.NoError(t, <-b.nodes["a"].done)
@@ -140,7 +141,7 @@ func TestTTLBeyondTheStore(t *testing.T) {
 			b.nodes[name].through = &shortSessions{Store: b.nodes[name].store, most: 40 * time.Second}
 			b.start(name)
 		}
-		b.until("healthy after a restart", 3*time.Minute, b.healthy)
+		b.until("the cluster is healthy after a restart", 3*time.Minute, b.healthy)
 	})
 }
 
@@ -165,8 +166,8 @@ func TestFailingAcquisitionsBackOff(t *testing.T) {
 		<-time.After(2 * time.Minute)
 		synctest.Wait()
 		require.Greater(t, epoch(), before+1)
-		require.Less(t, epoch(), before+20, "the epoch rises with every try")
+		require.Less(t, epoch(), before+20, "the epoch must not rise with every attempt")
 		l.guard.RefuseEpochs(false)
-		b.until("it leads again", time.Minute, func() bool { return b.leader() != nil })
+		b.until("the member is the leader again", time.Minute, func() bool { return b.leader() != nil })
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
 )
 
 func (b *bubble) writeConfig(value string) {
@@ -35,34 +36,34 @@ func TestUnusableConfigurationCostsNothing(t *testing.T) {
 		archiving := func() bool { return n.fake.Settings().Parameters["archive_mode"] == "on" }
 		shown := func() string { return strings.Join(n.node.Report().Problems, "\n") }
 		b.writeConfig(timing + `"postgresql":{"parameters":{"archive_mode":"on"}}}`)
-		b.until("it archives", 20*time.Second, archiving)
+		b.until("archiving is enabled", 20*time.Second, archiving)
 		b.writeConfig(timing + `"max_timelines_history":5,"maximum_lag_on_failover":77,"postgresql":{"parameters":["archive_mode: on"]}}`)
-		b.until("it is shown", 10*time.Second, func() bool {
-			return strings.Contains(shown(), "postgresql.parameters is a list, expected a mapping")
+		b.until("the problem is reported", 10*time.Second, func() bool {
+			return n.reports(problem.DynamicConfigInvalid, "postgresql.parameters")
 		})
-		b.until("what stands beside it counts", 10*time.Second, func() bool { return n.node.Report().MaxLag == 77 })
+		b.until("the valid settings are applied", 10*time.Second, func() bool { return n.node.Report().MaxLag == 77 })
 		<-time.After(10 * time.Second)
 		require.True(t, archiving())
 
 		n.cancel()
 		require.NoError(t, <-n.done)
 		b.start("a")
-		b.until("it leads again", 30*time.Second, b.healthy)
-		b.until("it is shown again", 10*time.Second, func() bool { return shown() != "" })
+		b.until("the member is the leader again", 30*time.Second, b.healthy)
+		b.until("the problem is reported again", 10*time.Second, func() bool { return shown() != "" })
 		<-time.After(10 * time.Second)
-		require.True(t, archiving(), "the copy on the disk has the last good value")
+		require.True(t, archiving(), "the saved copy must keep the last valid value")
 
 		b.writeConfig(timing + `"postgresql":{"parameters":{"archive_mode":"off","work_mem":null}}}`)
-		b.until("it is over", 20*time.Second, func() bool {
+		b.until("the problem clears", 20*time.Second, func() bool {
 			return shown() == "" && n.fake.Settings().Parameters["archive_mode"] == "off"
 		})
-		require.NotContains(t, n.fake.Settings().Parameters, "work_mem", "null is no value")
+		require.NotContains(t, n.fake.Settings().Parameters, "work_mem", "null must remove the setting")
 		b.writeConfig(`[]`)
-		b.until("so is what cannot be read at all", 10*time.Second, func() bool {
-			return strings.Contains(shown(), "cannot be read")
+		b.until("an unparsable configuration is reported", 10*time.Second, func() bool {
+			return n.reports(problem.DynamicConfigInvalid)
 		})
 		b.writeConfig(timing + `"postgresql":{}}`)
-		b.until("and undone", 10*time.Second, func() bool { return shown() == "" })
+		b.until("the problem clears", 10*time.Second, func() bool { return shown() == "" })
 	})
 }
 
@@ -74,16 +75,15 @@ func TestNoClusterFromUnusableSettings(t *testing.T) {
 		b.make("a")
 		b.start("a")
 		a := b.nodes["a"]
-		b.until("it says why", 10*time.Second, func() bool {
-			return strings.Contains(strings.Join(a.node.Report().Problems, "\n"),
-				`loop_wait is "2s", expected a whole number of seconds without a unit: 2`)
+		b.until("the cause is reported", 10*time.Second, func() bool {
+			return a.reports(problem.BootstrapConfigInvalid, "loop_wait", `"2s"`)
 		})
 		<-time.After(10 * time.Second)
 		require.True(t, b.absent("initialize", cluster.KeyConfig))
 		b.make("b")
 		b.bootstrap = map[string]any{"failsafe_mode": false}
 		b.start("b")
-		b.until("another member creates it", 30*time.Second, func() bool {
+		b.until("another member bootstraps the cluster", 30*time.Second, func() bool {
 			return b.leader() == b.nodes["b"] && len(a.node.Report().Problems) == 0
 		})
 	})

@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // blockingPeers ignore their context and never return.
@@ -45,7 +46,7 @@ func TestPeersThatNeverReturn(t *testing.T) {
 		b.until("healthy", 20*time.Second, b.healthy)
 		old := b.leader()
 		old.node.Stop()
-		b.until("another one leads", 5*time.Second, func() bool { l := b.leader(); return l != nil && l != old })
+		b.until("another member is the leader", 5*time.Second, func() bool { l := b.leader(); return l != nil && l != old })
 	})
 }
 
@@ -72,7 +73,7 @@ func TestPromotionThatNeverEnds(t *testing.T) {
 		b.until("healthy", 20*time.Second, b.healthy)
 		next := b.replica()
 		b.leader().node.Stop()
-		b.until("it is shown", time.Minute, func() bool { return next.says("promotion is not making progress") })
+		b.until("the problem is reported", time.Minute, func() bool { return next.reports(problem.PromotionStalled) })
 	})
 }
 
@@ -111,7 +112,7 @@ func TestBrokenStore(t *testing.T) {
 		<-time.After(10 * time.Second)
 		require.Contains(t, b.nodes["a"].logged.String(), "the backend returned nil, and no error")
 		odd.Store(false)
-		b.until("it leads", 20*time.Second, func() bool { return b.leader() != nil })
+		b.until("the member is the leader", 20*time.Second, func() bool { return b.leader() != nil })
 	})
 }
 
@@ -134,7 +135,7 @@ func TestConfigIsCopied(t *testing.T) {
 		a.reload = func(context.Context) (agent.Reloaded, error) { return agent.Reloaded{Tags: tags, Local: local}, nil }
 		a.prepare = func(*agent.Node) { spoil() }
 		b.start("a")
-		b.until("it leads", 20*time.Second, func() bool { return b.leader() != nil })
+		b.until("the member is the leader", 20*time.Second, func() bool { return b.leader() != nil })
 		require.Equal(t, cluster.Tags{"clonefrom": true}, a.node.Report().Tags)
 		require.Equal(t, "8MB", a.fake.Settings().Parameters["work_mem"])
 
@@ -162,7 +163,7 @@ func TestReloadThatFailsBadly(t *testing.T) {
 			panic("a nil map")
 		}
 		b.start("a")
-		b.until("it leads", 20*time.Second, func() bool { return b.leader() != nil })
+		b.until("the member is the leader", 20*time.Second, func() bool { return b.leader() != nil })
 		_, err := a.node.Reload(t.Context())
 		require.ErrorContains(t, err, "panic: a nil map")
 		hangs = true
@@ -170,7 +171,7 @@ func TestReloadThatFailsBadly(t *testing.T) {
 		defer cancel()
 		began := time.Now()
 		_, err = a.node.Reload(soon)
-		require.ErrorContains(t, err, "it does not return")
+		require.ErrorContains(t, err, "did not return")
 		require.LessOrEqual(t, time.Since(began), 2*time.Second)
 	})
 }

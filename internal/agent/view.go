@@ -144,15 +144,15 @@ func (g *guard) unfenced() string {
 	if !g.cfg.FenceRequired || g.Err != nil || g.Bounded {
 		return ""
 	}
-	return "fence is required, and the guard cannot promise that a primary ends by its deadline: " + cmp.Or(g.Problem,
-		g.Guarantee)
+	return "fence.mode is required, but the guard cannot guarantee that a primary stops by its lease deadline: " +
+		cmp.Or(g.Problem, g.Guarantee)
 }
 
 // scriptsMissing returns a message if the dynamic configuration names a script and this node has no Scripts, or "".
 func (n *Node) scriptsMissing() string {
 	for _, key := range [...]string{"pre_promote", "before_stop"} {
 		if line, _ := n.config.PostgreSQL[key].(string); line != "" && n.scripts.Scripts == nil {
-			return fmt.Sprintf("postgresql.%s is set: this program runs no scripts, and a promotion or stop without it could be unsafe", key)
+			return fmt.Sprintf("postgresql.%s is set, but this member cannot run scripts (Config.Scripts is nil)", key)
 		}
 	}
 	return ""

@@ -59,7 +59,7 @@ type voterFile struct {
 // voterFileName holds the voterFile in the state directory.
 const voterFileName = "voter.json"
 
-var errSaveVoter = errors.New("the promise could not be saved")
+var errSaveVoter = errors.New("failed to save failsafe state")
 
 // openVoter loads the voter's state. If it is missing or corrupt, the member gives no grants or votes until the leader
 // has added it to the failsafe list again (R14).
@@ -75,14 +75,14 @@ func openVoter(d Disk, boot string, host sched.Host, log *slog.Logger, ttl time.
 	case errors.Is(err, fs.ErrNotExist):
 	case err == nil:
 		if err = json.Unmarshal(b, &f); err == nil && f.Version != 1 {
-			err = fmt.Errorf("version %d is not known", f.Version)
+			err = fmt.Errorf("unknown file version %d", f.Version)
 		}
 		if err == nil {
 			v.voter, v.scope = lease.LoadVoter(f.State, boot, 0, host.Now()), f.SystemID
 		}
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		log.Error("the memory of promises is lost; this member neither promises nor votes before the leader has taken it into the failsafe list anew",
+		log.Error("failed to load failsafe state; no grants or votes until the leader adds this member to the failsafe list again",
 			"file", voterFileName, "error", err)
 	}
 	v.publish()
@@ -103,7 +103,7 @@ func (v *voter) save() error {
 	}
 	v.publish() // Publish even on failure: the restrictions still apply, and nothing was granted.
 	if err != nil {
-		v.log.Error("the memory of promises cannot be saved", "error", err)
+		v.log.Error("failed to save failsafe state", "error", err)
 		return errSaveVoter
 	}
 	return nil
@@ -164,7 +164,7 @@ func (v *voter) Accept(leader string) (wal.LSN, error) {
 	case v.primary.Load():
 		return 0, api.ErrPrimary
 	case v.acquiring.Load():
-		return 0, errors.New("this member is taking the lease")
+		return 0, errors.New("this member is acquiring the lease")
 	}
 	a := v.answer(func(now time.Duration) lease.VoterResponse {
 		return v.voter.GrantToPatroni(now, v.closed.Load(), leader, time.Duration(v.ttl.Load()))
@@ -192,7 +192,7 @@ func (v *voter) beginAcquire() error {
 	s := v.snapshot.Load()
 	if v.accepting.Load() > 0 || s.GrantedToPatroni(v.clock.Now()) {
 		v.acquiring.Store(false)
-		return errors.New("a Patroni leader goes on without the store, and this member has accepted that")
+		return errors.New("this member has agreed that a Patroni leader continues in failsafe mode")
 	}
 	return nil
 }

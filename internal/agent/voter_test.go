@@ -49,11 +49,11 @@ func TestVoterRemembers(t *testing.T) {
 	clock.Advance(5 * time.Second)
 	require.True(t, v.Vote(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 2}}).Yes)
 	v = openTestVoter(dir, "boot", clock)
-	require.False(t, v.Promise(promiseTo("n", 2)).Yes, "a vote binds over a restart")
+	require.False(t, v.Promise(promiseTo("n", 2)).Yes, "a vote must survive a restart")
 	require.True(t, v.Promise(promiseTo("n", 3)).Yes)
 	require.NoError(t, os.Remove(filepath.Join(dir, "voter.json")))
 	v = openTestVoter(dir, "boot", clock)
-	require.False(t, v.Promise(promiseTo("n", 9)).Yes, "lost: neither promises nor votes")
+	require.False(t, v.Promise(promiseTo("n", 9)).Yes, "no grants after the state was lost")
 	require.False(t, v.Vote(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 9}}).Yes)
 }
 
@@ -67,7 +67,7 @@ func TestVoterThatCannotWrite(t *testing.T) {
 	require.False(t, a.Yes)
 	require.Equal(t, errSaveVoter.Error(), a.Why)
 	require.False(t, v.Vote(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 9}}).Yes,
-		"what it would have forbidden is forbidden")
+		"the restrictions of an unsaved state must still apply")
 }
 
 func TestVoterFlags(t *testing.T) {
@@ -89,11 +89,11 @@ func TestVoterFlags(t *testing.T) {
 
 	require.NoError(t, v.beginAcquire())
 	_, err = v.Accept("p")
-	require.ErrorContains(t, err, "taking the lease")
+	require.ErrorContains(t, err, "acquiring the lease")
 	v.endAcquire()
 	_, err = v.Accept("p")
 	require.NoError(t, err)
-	require.ErrorContains(t, v.beginAcquire(), "a Patroni leader goes on")
+	require.ErrorContains(t, v.beginAcquire(), "Patroni leader")
 	require.False(t, v.acquiring.Load())
 	require.False(t, v.Vote(vote).Yes)
 }
@@ -104,7 +104,7 @@ func TestVoterOfAnotherCluster(t *testing.T) {
 	require.True(t, v.Vote(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 9, Counter: 2}}).Yes)
 	v.seen("7000000000000000002", lease.Stamp{Epoch: 1, Counter: 1}, true)
 	require.Eventually(t, func() bool { return !v.joining.Load() }, 5*time.Second, time.Millisecond)
-	require.False(t, v.snapshot.Load().Joined(), "listed: it must be taken into the list anew")
+	require.False(t, v.snapshot.Load().Joined(), "a listed member must be added to the failsafe list again")
 	v.seen("7000000000000000002", lease.Stamp{Epoch: 1, Counter: 1}, false)
 	require.Eventually(t, func() bool { return v.snapshot.Load().Joined() }, 5*time.Second, time.Millisecond)
 	require.True(t, v.Promise(promiseTo("n", 2)).Yes)

@@ -9,10 +9,8 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
 )
-
-// subjectWAL is the problem of a replica that needs WAL that has been removed.
-const subjectWAL = "wal"
 
 // Timing for a replica that receives no WAL although the leader has more.
 const (
@@ -57,7 +55,7 @@ type walGap struct {
 func (s *walAvailability) reconcile(ctx context.Context, outside wal.LSN) {
 	seen, now, leader, end := s.server.Status, s.host.Now(), s.store.Leader.Name, s.store.Status.Optime
 	if now-s.copied > cloneProblemRetention {
-		s.problems.set(subjectClone, "")
+		s.problems.clear(problem.CloneFallback)
 	}
 	if leader == s.cfg.Name && s.config.Remote.Host != "" {
 		leader, end = cluster.RemotePrimary, outside
@@ -69,7 +67,7 @@ func (s *walAvailability) reconcile(ctx context.Context, outside wal.LSN) {
 	if seen.Role != postgres.RoleReplica || leader == "" || leader == s.cfg.Name || leader != s.from || at != s.at ||
 		end <= at.LSN {
 		s.walGap = walGap{from: leader, at: at, since: now, asking: s.asking, notBefore: s.notBefore, between: s.between}
-		s.problems.set(subjectWAL, "")
+		s.problems.clear(problem.WALRemoved)
 		return
 	}
 	if now-s.since < walCheckDelay || now < s.next || s.asking || s.cfg.Tags.NoStream() {
@@ -116,23 +114,25 @@ func (s *walAvailability) handleResult(leader string, at wal.Position, archive, 
 	s.next = now + s.pause
 	if !gone {
 		s.misses, s.Missing, s.NoCopy = 0, "", ""
-		s.problems.set(subjectWAL, "")
+		s.problems.clear(problem.WALRemoved)
 		return
 	}
 	s.misses++
 	if s.misses < 2 {
 		return
 	}
-	missing := fmt.Sprintf("the WAL that this replica needs next (from %s on timeline %d) is removed from %s", at.LSN,
+	missing := fmt.Sprintf("the WAL that this replica needs next (%s on timeline %d) has been removed from %s", at.LSN,
 		at.Timeline, leader)
 	if archive {
-		missing += " and does not come from the archive"
+		missing += " and has not been restored from the archive"
 	}
-	text := missing + ": its data is to be copied anew"
+	cause := missing
+	remedy := "pgregent reinitializes the replica automatically; while the cluster is paused, run `pgregent reinit`"
 	if noCopy != nil {
-		text += ", which is not possible: " + noCopy.Error()
+		cause += ", and the replica cannot be reinitialized: " + noCopy.Error()
+		remedy = "correct what prevents the clone, or make the missing WAL available to restore_command"
 	}
-	s.problems.set(subjectWAL, text)
+	s.problems.set(problem.WALRemoved, cause, remedy)
 	if archive && now-s.since < walArchiveWait || now < s.notBefore {
 		return
 	}

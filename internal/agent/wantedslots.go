@@ -48,7 +48,7 @@ func (o slotOwner) slots() (wanted map[string]postgres.DesiredSlot, faults []str
 		}
 		slot := cluster.SlotName(m.Name)
 		if other := owners[slot]; other != "" {
-			faults = append(faults, fmt.Sprintf("the members %s and %s share the replication slot %s: give one of them another name", other, m.Name, slot))
+			faults = append(faults, fmt.Sprintf("members %s and %s share the replication slot %s", other, m.Name, slot))
 		}
 		owners[slot] = m.Name
 		wanted[slot] = postgres.DesiredSlot{At: o.reached(slot, m), Used: used}
@@ -70,7 +70,7 @@ func (o slotOwner) slots() (wanted map[string]postgres.DesiredSlot, faults []str
 		switch {
 		case !o.applies(slot):
 		case slot.Logical() && (taken || name == own):
-			faults = append(faults, fmt.Sprintf("the permanent logical slot %s has the name of a member's slot: give it another one", name))
+			faults = append(faults, fmt.Sprintf("the permanent logical slot %s has the same name as a member's slot", name))
 		case slot.Logical():
 			wanted[name] = postgres.DesiredSlot{Database: slot.Database, Plugin: slot.Plugin, At: at, Used: o.leads}
 		case !taken && name != own:

@@ -122,10 +122,10 @@ func TestWatchCache(t *testing.T) {
 		}
 		<-time.After(20 * time.Minute)
 		for name, s := range stores {
-			require.Zero(t, s.reads.Load(), "reads by %s in 20 minutes, where %s leads", name, b.leader().name)
+			require.Zero(t, s.reads.Load(), "reads by %s in 20 minutes with leader %s", name, b.leader().name)
 			require.LessOrEqual(t, s.renewals.Load(), int64(6), "renewals of its session by %s in 20 minutes", name)
 			require.Equal(t, name == b.leader().name, s.renewals.Load() == 0,
-				"the session of %s has to last, and the leader's does with the lease", name)
+				"the session of %s must be renewed; the leader renews its session with the lease", name)
 		}
 
 		l := b.leader()
@@ -133,7 +133,7 @@ func TestWatchCache(t *testing.T) {
 		require.NoError(t, err)
 		key, _ := snap.Item(lease.KeyLeader)
 		b.server.ExpireSession(key.Session)
-		b.until("it has another session", 15*time.Second, func() bool {
+		b.until("the member has a new session", 15*time.Second, func() bool {
 			snap, err := l.store.Read(t.Context())
 			now, ok := snap.Item(lease.KeyLeader)
 			return err == nil && ok && now.Session != key.Session
@@ -149,19 +149,19 @@ func TestWatchCache(t *testing.T) {
 		b.writePause(true)
 		other.fake.Process().Signal(syscall.SIGKILL)
 		<-time.After(5 * time.Second)
-		require.Nil(t, other.fake.Process(), "it acted on what its watches had shown")
+		require.Nil(t, other.fake.Process(), "the member acted on cached DCS data")
 		stores[other.name].old.Store(nil)
 		b.pause(false)
 
-		b.until("healthy again", 20*time.Second, b.healthy)
+		b.until("the cluster is healthy again", 20*time.Second, b.healthy)
 		b.ask(l.name, other.name)
-		b.until("the other one leads", 10*time.Second, func() bool { return b.healthy() && b.leader() == other })
+		b.until("the other member is the leader", 10*time.Second, func() bool { return b.healthy() && b.leader() == other })
 
 		l.cancel()
 		err = <-l.done
 		require.NoError(t, err)
 		l.done <- err // for stop
-		b.until("who has ended leaves the list", 35*time.Second, func() bool {
+		b.until("the stopped member leaves the failsafe list", 35*time.Second, func() bool {
 			snap, err := other.store.Read(t.Context())
 			_, there := snap.Item("members/" + l.name)
 			return err == nil && !there

@@ -63,8 +63,8 @@ func (b *bench) failover(ctx context.Context, name string, c *cluster, l *node) 
 	b.recordOverlap(name, c, began)
 	b.rec.phases(name, from,
 		mark{"detect", firstReasonChange(events, next.Name, "follower")},
-		mark{"wait for the lease, decide", firstEvent(events, next.Name, "took the lease")},
-		mark{"check the line", firstEvent(events, next.Name, "task begins", "task=promote")},
+		mark{"wait for the lease, decide", firstEvent(events, next.Name, "acquired leader lease")},
+		mark{"check the line", firstEvent(events, next.Name, "task started", "task=promote")},
 		mark{"promote", next.probe.first(began, rolePrimary)},
 		mark{"first write", to})
 	return next, nil

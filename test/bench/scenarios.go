@@ -65,18 +65,18 @@ func coldStart(ctx context.Context, b *bench, name string, c *cluster) error {
 	if l == nil {
 		return errors.New("nobody leads any more")
 	}
-	cloned := func(n *node) time.Time { return firstEvent(events, n.Name, "task done", "task=clone") }
+	cloned := func(n *node) time.Time { return firstEvent(events, n.Name, "cloned data directory") }
 	copies := [2]time.Time{cloned(c.others(l)[0]), cloned(c.others(l)[1])}
 	last := copies[0]
 	if copies[1].After(last) {
 		last = copies[1]
 	}
 	b.rec.phases(name, began,
-		mark{"until initdb begins", firstEvent(events, l.Name, "task begins", "task=initdb")},
-		mark{"initdb", firstEvent(events, l.Name, "task done", "task=initdb")},
-		mark{"take the lease", firstEvent(events, l.Name, "took the lease")},
+		mark{"until initdb begins", firstEvent(events, l.Name, "task started", "task=initdb")},
+		mark{"initdb", firstEvent(events, l.Name, "initialized data directory")},
+		mark{"take the lease", firstEvent(events, l.Name, "acquired leader lease")},
 		mark{"start, primary", l.probe.first(began, rolePrimary)},
-		mark{"until a copy begins", firstEvent(events, "", "task begins", "task=clone")},
+		mark{"until a copy begins", firstEvent(events, "", "task started", "task=clone")},
 		mark{"base backups", last},
 		mark{"start, streaming", began.Add(took)})
 	return nil
@@ -113,11 +113,11 @@ func switchover(ctx context.Context, b *bench, name string, c *cluster) error {
 	b.trace(name, began, events, healthy.Sub(from) > time.Second || to.Sub(from) > 400*time.Millisecond)
 	b.rec.add(name, "write outage", kindResult, "s", to.Sub(from).Seconds()).medianAtMost(0.25).compareWith("pg_ctl stop, promote")
 	b.rec.add(name, "write outage, the longest", kindResult, "s", to.Sub(from).Seconds()).allAtMost(0.5)
-	begun := firstEvent(events, old.Name, "task begins", "task=demote")
+	begun := firstEvent(events, old.Name, "task started", "task=demote")
 	b.rec.phases(name, from,
-		mark{"stop", firstEvent(events, old.Name, "released the lease")},
-		mark{"take the lease", firstEvent(events, next.Name, "took the lease")},
-		mark{"catch up and decide", firstEvent(events, next.Name, "task begins", "task=promote")},
+		mark{"stop", firstEvent(events, old.Name, "released leader lease")},
+		mark{"take the lease", firstEvent(events, next.Name, "acquired leader lease")},
+		mark{"catch up and decide", firstEvent(events, next.Name, "task started", "task=promote")},
 		mark{"promote", next.probe.first(began, rolePrimary)},
 		mark{"first write", to})
 	b.rec.phases(name, began, mark{"(before) decide", begun}, mark{"(before) checkpoint", from})
@@ -161,7 +161,7 @@ func postmasterKilled(ctx context.Context, b *bench, name string, c *cluster) er
 		f.Note = "another node took over in some repetition"
 	}
 	b.rec.phases(name, from,
-		mark{"detect and decide", firstEvent(events, next.Name, "task begins", "task=\"start primary\"")},
+		mark{"detect and decide", firstEvent(events, next.Name, "task started", "task=\"start primary\"")},
 		mark{"start and recover", next.probe.first(began, rolePrimary)},
 		mark{"first write", to})
 	b.rec.add(name, "acknowledged writes lost", kindResult, "", float64(lost)).allAtMost(0)
@@ -199,17 +199,17 @@ func (b *bench) restartNode(ctx context.Context, name string, c *cluster, n *nod
 	if limit != nil {
 		f.medianAtMost(*limit)
 	}
-	rewound := firstEvent(events, n.Name, "task begins", "task=rewind")
-	marks := []mark{{"until something begins", firstEvent(events, n.Name, "task begins")}}
+	rewound := firstEvent(events, n.Name, "task started", "task=rewind")
+	marks := []mark{{"until something begins", firstEvent(events, n.Name, "task started")}}
 	if !rewound.IsZero() {
 		marks = append(marks, mark{"before the rewind", rewound},
-			mark{"set aside and rewind", firstEvent(events, n.Name, "task done", "task=rewind")})
+			mark{"set aside and rewind", firstEvent(events, n.Name, "rewound data directory")})
 	}
-	marks = append(marks, mark{"until the start", firstEvent(events, n.Name, "task begins", `task="start replica"`)},
+	marks = append(marks, mark{"until the start", firstEvent(events, n.Name, "task started", `task="start replica"`)},
 		mark{"start, streaming", at})
 	b.rec.phases(name, began, marks...)
 	b.rec.add(name, "rewound", kindPhase, "", map[bool]float64{true: 1}[!rewound.IsZero()])
-	if copied := firstEvent(events, n.Name, "task begins", "task=clone"); !copied.IsZero() {
+	if copied := firstEvent(events, n.Name, "task started", "task=clone"); !copied.IsZero() {
 		f.Note = "copied anew in some repetition"
 	}
 	return nil

@@ -204,7 +204,7 @@ func (b backRest) losesLeader() {
 	log, err := os.ReadFile(d.Log())
 	require.NoError(t, err)
 	_, last, _ := strings.Cut(string(log[bytes.LastIndex(log, []byte("pgregent starts")):]), "\n")
-	require.Equal(t, 1, strings.Count(last, "task begins member=pg3 task=clone"), "nothing is restored twice: %s", last)
+	require.Equal(t, 1, strings.Count(last, "task started member=pg3 task=clone"), "nothing is restored twice: %s", last)
 	lost.Start()
 	b.AwaitHealthy(time.Minute)
 }

@@ -96,5 +96,5 @@ func TestFullDisk(t *testing.T) {
 	}
 	log, err := os.ReadFile(a.Log())
 	require.NoError(t, err)
-	require.Less(t, strings.Count(string(log), `msg="task begins"`), 60)
+	require.Less(t, strings.Count(string(log), "task started"), 60)
 }

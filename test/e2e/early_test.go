@@ -184,7 +184,7 @@ func TestPrivilegedNoLeaderIsReplacedForNothing(t *testing.T) {
 			for _, d := range c.Others(leader) {
 				log, err := os.ReadFile(d.Log())
 				require.NoError(t, err)
-				alarms += strings.Count(string(log), "nothing is received from the leader any more")
+				alarms += strings.Count(string(log), "stopped streaming from unreachable leader")
 			}
 			t.Logf("%d false alarms until now; the longest time without a commit was %v", alarms,
 				w.Outage(began, 30*time.Second).Round(time.Millisecond))

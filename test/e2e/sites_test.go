@@ -195,7 +195,7 @@ func cutSite(t *testing.T, all clients, cut, left site, silence time.Duration) {
 	takeOver(t, all, left)
 	cut.place.Cut(false)
 	rig.Eventually(t, 40*time.Second, "the list names the second primary", func() bool {
-		return strings.Contains(operator(t, "list", "-c", left.file()), "takes writes as well")
+		return strings.Contains(operator(t, "list", "-c", left.file()), "also accepts writes")
 	})
 	conn, err := pgx.Connect(t.Context(), cut.DSN())
 	require.NoError(t, err)

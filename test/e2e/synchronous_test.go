@@ -80,7 +80,7 @@ func TestStandbyLost(t *testing.T) {
 			t.Logf("both lost: writes stop for %v", took)
 			require.Less(t, took, 4*time.Second)
 			rig.Eventually(t, 10*time.Second, "it says so", func() bool {
-				return says(l, "commits are on this member alone")
+				return says(l, "commits exist only on this member")
 			})
 		} else {
 			rig.Eventually(t, 10*time.Second, "writes fail", func() bool { return w.Failures() > 0 })

@@ -176,16 +176,16 @@ func (j *actionLog) Handle(_ context.Context, r slog.Record) error {
 		return true
 	})
 	line := ""
-	switch r.Message {
-	case "action done":
-		if attrs["action"] == (policy.Renew{}).String() {
+	switch action, task, failed := attrs["action"], attrs["task"], attrs["error"] != ""; {
+	case action != "" && !failed:
+		if action == (policy.Renew{}).String() {
 			return nil // renewals are routine
 		}
-		line = "  " + attrs["action"] + " -> done"
-	case "action failed":
-		line = "  " + attrs["action"] + " -> " + attrs["error"]
-	case "task failed":
-		line = "  " + attrs["task"] + " failed: " + attrs["error"]
+		line = "  " + action + " -> done"
+	case action != "":
+		line = "  " + action + " -> " + attrs["error"]
+	case task != "" && failed:
+		line = "  " + task + " failed: " + attrs["error"]
 	default:
 		return nil
 	}

@@ -1,0 +1,149 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/policy"
+)
+
+// withoutEmpty returns the key-value pairs whose value is not the empty string.
+func withoutEmpty(pairs ...any) []any {
+	kept := make([]any, 0, len(pairs))
+	for i := 0; i+1 < len(pairs); i += 2 {
+		if pairs[i+1] != "" {
+			kept = append(kept, pairs[i], pairs[i+1])
+		}
+	}
+	return kept
+}
+
+// decisionMessages holds the log message for each reason. A reason can cover several steps, so a message names the
+// situation and leaves the step to the attributes.
+var decisionMessages = map[policy.Reason]string{
+	policy.ReasonLeader:            "running as leader",
+	policy.ReasonStandbyLeader:     "running as standby leader",
+	policy.ReasonFollower:          "running as replica",
+	policy.ReasonBusy:              "waiting for task to finish",
+	policy.ReasonPromoting:         "promoting PostgreSQL",
+	policy.ReasonPromoteTimeout:    "promotion timed out",
+	policy.ReasonRestarting:        "PostgreSQL is stopped on the leader; starting it",
+	policy.ReasonStarting:          "PostgreSQL is starting",
+	policy.ReasonStartTimeout:      "PostgreSQL is unavailable for longer than primary_start_timeout",
+	policy.ReasonStartFailed:       "PostgreSQL failed to start",
+	policy.ReasonUnresponsive:      "PostgreSQL is not responding",
+	policy.ReasonIneligibleLeader:  "leader is ineligible and must step down",
+	policy.ReasonSwitchover:        "switchover in progress",
+	policy.ReasonScheduled:         "switchover is scheduled",
+	policy.ReasonRequestRefused:    "request cannot be carried out",
+	policy.ReasonReleasing:         "releasing leader lease",
+	policy.ReasonOrphanKey:         "deleting stale leader key",
+	policy.ReasonLeaseLost:         "lost leader lease",
+	policy.ReasonLeaseUnclear:      "waiting for the DCS to confirm the leader lease",
+	policy.ReasonDeadline:          "leader lease could not be renewed before its deadline",
+	policy.ReasonNoLease:           "PostgreSQL is running as primary without the leader lease",
+	policy.ReasonOrphans:           "killing processes left by a dead postmaster",
+	policy.ReasonFencing:           "fencing in progress",
+	policy.ReasonDataLost:          "leader's data directory is empty or unusable",
+	policy.ReasonDataProblem:       "cannot start or initialize the data directory",
+	policy.ReasonDataIncomplete:    "waiting for an incomplete data directory",
+	policy.ReasonForeignData:       "data directory belongs to another cluster",
+	policy.ReasonForeignServer:     "PostgreSQL was started outside pgregent",
+	policy.ReasonGuardUnresponsive: "guard is not responding",
+	policy.ReasonRepointing:        "switching to new upstream",
+	policy.ReasonNotStreaming:      "replica is not streaming",
+	policy.ReasonRevoking:          "leader is unreachable; synchronous standbys are revoking its lease",
+	policy.ReasonWALMissing:        "required WAL has been removed from the leader",
+	policy.ReasonDiverged:          "local WAL has diverged from the leader's timeline",
+	policy.ReasonRejoining:         "joining the cluster as replica",
+	policy.ReasonCloning:           "creating replica",
+	policy.ReasonRestartRequested:  "restarting PostgreSQL on request",
+	policy.ReasonReinit:            "reinitializing replica on request",
+	policy.ReasonParameters:        "restarting replica to raise parameters to the primary's values",
+	policy.ReasonSlots:             "restarting replica to copy logical slots",
+	policy.ReasonNoLeader:          "no leader: evaluating candidates",
+	policy.ReasonWaitLease:         "no leader: waiting for lease to expire",
+	policy.ReasonWaitTarget:        "no leader: waiting for the designated candidate or a member with all WAL",
+	policy.ReasonNotEligible:       "no leader: this member is not eligible",
+	policy.ReasonRestored:          "restored backup is waiting for an operator",
+	policy.ReasonRolledBack:        "data directory has lost flushed WAL",
+	policy.ReasonAheadOfPrimary:    "standby is ahead of the primary",
+	policy.ReasonNotBest:           "no leader: another member is a better candidate",
+	policy.ReasonAcquiring:         "acquiring leader lease",
+	policy.ReasonBootstrapRace:     "trying to bootstrap a new cluster",
+	policy.ReasonBootstrapping:     "bootstrapping a new cluster",
+	policy.ReasonWaitBootstrap:     "waiting for another member to bootstrap the cluster",
+	policy.ReasonPaused:            "cluster is paused",
+	policy.ReasonPausedLeader:      "running as leader of a paused cluster",
+	policy.ReasonDCSUnreachable:    "waiting for the DCS to respond",
+	policy.ReasonFailsafe:          "running as leader in failsafe mode",
+	policy.ReasonFailsafeGranted:   "following a leader in failsafe mode",
+	policy.ReasonWaitVotes:         "no leader: waiting for failsafe votes",
+	policy.ReasonStopping:          "shutting down",
+	policy.ReasonStopped:           "shutdown complete",
+}
+
+// logDecision logs a decision if its reason or actions differ from the previous one's.
+func (r *report) logDecision(v policy.View, d policy.Decision) {
+	previous := r.decision
+	r.decision = d
+	if d.Reason == previous.Reason && sameActions(d.Actions, previous.Actions) {
+		return
+	}
+	level, leader, detail := slog.LevelInfo, "", d.Detail
+	switch d.Reason {
+	case policy.ReasonBusy:
+		level = slog.LevelDebug // The decision that started the task was logged.
+	case policy.ReasonFollower:
+		leader = v.Cluster.Leader.Name
+	case policy.ReasonLeader:
+		detail = ""
+	}
+	args := withoutEmpty("reason", string(d.Reason), "leader", leader, "detail", detail,
+		"actions", strings.Join(withoutRenewals(d.Actions), ", "))
+	if v.Lease.Open {
+		args = append(args, "epoch", v.Lease.Epoch)
+	}
+	r.log.Log(context.Background(), level, decisionMessages[d.Reason], args...)
+}
+
+// logActionError logs a failed action. Losing a compare-and-swap to another member is normal, except in a renewal.
+func (n *Node) logActionError(ctx context.Context, a policy.Action, err error) {
+	if _, renewal := a.(policy.Renew); errors.Is(err, dcs.ErrConflict) && !renewal {
+		n.log.Info("another write to the DCS came first; deciding again", "action", a.String(), "error", err)
+		return
+	}
+	n.log.Log(ctx, n.repeats.level(a.String()+err.Error(), n.host.Now()), "action failed", "action", a.String(), "error", err)
+}
+
+// taskMessages holds the log message for each task whose success is of interest to an operator.
+var taskMessages = map[policy.TaskKind]string{
+	policy.TaskInitdb:       "initialized data directory",
+	policy.TaskClone:        "cloned data directory",
+	policy.TaskRewind:       "rewound data directory",
+	policy.TaskStartPrimary: "started PostgreSQL as primary",
+	policy.TaskStartReplica: "started PostgreSQL as standby",
+	policy.TaskPromote:      "promoted PostgreSQL",
+	policy.TaskDemote:       "stopped primary",
+	policy.TaskFence:        "fenced PostgreSQL",
+	policy.TaskStop:         "stopped PostgreSQL",
+	policy.TaskRestart:      "restarted PostgreSQL",
+}
+
+func (c *common) logTaskResult(t *task, took time.Duration, err error) {
+	args := withoutEmpty("task", string(t.kind), "source", t.member, "duration", took.Round(time.Millisecond))
+	switch message := taskMessages[t.kind]; {
+	case errors.Is(err, context.Canceled):
+		c.log.Info("task canceled", append(args, "error", err)...)
+	case err != nil:
+		c.log.Warn("task failed", append(args, "error", err)...)
+	case message != "":
+		c.log.Info(message, args[2:]...)
+	default:
+		c.log.Debug("task completed", args...)
+	}
+}
