@@ -81,7 +81,7 @@ func TestRetriesUntilSuccess(t *testing.T) {
 			}), callbacks.Options{Name: "dns"})}, nil)
 		r.Notify(callbacks.Event{Action: callbacks.OnRoleChange, Role: "primary", Epoch: 3})
 		synctest.Wait()
-		require.Equal(t, map[string]string{"dns": "the callback dns fails for the role primary, and is tried again: SERVFAIL"},
+		require.Equal(t, map[string]string{"dns": "callback dns failed for role primary and will be retried: SERVFAIL"},
 			r.Problems())
 		<-time.After(time.Hour)
 		require.Empty(t, r.Problems())
@@ -140,8 +140,8 @@ func TestCallTimeout(t *testing.T) {
 		}, nil)
 		r.Notify(callbacks.Event{Action: callbacks.OnRoleChange, Role: "primary", Epoch: 3})
 		<-time.After(11 * time.Second)
-		require.Contains(t, r.Problems()["slow"], "it took longer than 2s")
-		require.Contains(t, r.Problems()["deaf"], "has not returned since")
+		require.Contains(t, r.Problems()["slow"], "timed out after 2s")
+		require.Contains(t, r.Problems()["deaf"], "has been running since")
 		r.Close(0)
 		close(release)
 	})

@@ -134,7 +134,7 @@ func (r *Runner) applyNewest(w *worker) {
 	if timeout == 0 {
 		timeout = math.MaxInt64
 	}
-	ctx, cancel := context.WithTimeoutCause(context.Background(), timeout, fmt.Errorf("it took longer than %v", timeout))
+	ctx, cancel := context.WithTimeoutCause(context.Background(), timeout, fmt.Errorf("timed out after %v", timeout))
 	w.pending = false
 	w.busy = true
 	w.startedAt = time.Now()
@@ -184,7 +184,7 @@ func (r *Runner) apply(ctx context.Context, w *worker, e Event) error {
 	defer close(returned)
 	defer context.AfterFunc(ctx, func() {
 		if !closedWithin(returned, stalledAfter) {
-			log.Error("a callback has not returned since its context ended; it is told of nothing more until it does")
+			log.Error("callback ignores cancellation; it receives no events until it returns")
 		}
 	})()
 	err := applyWithRecover(ctx, w, e, log)
@@ -207,7 +207,7 @@ func applyWithRecover(ctx context.Context, w *worker, e Event, log *slog.Logger)
 			event.Until = time.Time{} // the only field that a renewal changes
 			if event != w.lastPanic {
 				w.lastPanic = event
-				log.Error("a callback panics", "error", err, "stack", string(debug.Stack()))
+				log.Error("callback panicked", "error", err, "stack", string(debug.Stack()))
 			}
 		}
 	}()
@@ -239,9 +239,9 @@ func (w *worker) problem() string {
 	case w.NoRetry || w.event == nil:
 		return ""
 	case w.lastError != "":
-		return fmt.Sprintf("the callback %s fails for the role %s, and is tried again: %s", w.Name, w.event.Role, w.lastError)
+		return fmt.Sprintf("callback %s failed for role %s and will be retried: %s", w.Name, w.event.Role, w.lastError)
 	case w.busy && time.Since(w.startedAt) > stalledAfter:
-		return fmt.Sprintf("the callback %s for the role %s has not returned since %s", w.Name, w.event.Role,
+		return fmt.Sprintf("callback %s for role %s has been running since %s", w.Name, w.event.Role,
 			w.startedAt.Format(time.TimeOnly))
 	}
 	return ""
@@ -266,7 +266,7 @@ func (r *Runner) Close(grace time.Duration) {
 		}
 	}
 	for _, text := range r.Problems() {
-		r.log.Error("the node ends, and this is left as it is", "problem", text)
+		r.log.Error("callback did not complete before shutdown", "problem", text)
 	}
 }
 
@@ -276,7 +276,7 @@ func (r *Runner) logAbandoned() {
 	defer r.mu.Unlock()
 	for _, w := range r.workers {
 		if w.busy {
-			r.log.Error("a callback does not return although its context has ended; it is left behind", "callback", w.Name)
+			r.log.Error("abandoning a callback that ignores cancellation", "callback", w.Name)
 		}
 	}
 }

@@ -58,7 +58,7 @@ func NewClient(s Store, o *ClientOptions) *Client {
 var ErrMalformed = errors.New("the transaction is malformed")
 
 // errNilResult reports a backend that returned neither a result nor an error.
-var errNilResult = errors.New("the backend returned nil, and no error")
+var errNilResult = errors.New("the backend returned neither a result nor an error")
 
 // errAbandoned marks a call that did not return after its context was done.
 var errAbandoned = errors.New("the backend ignored context cancellation")
@@ -72,7 +72,7 @@ func (t Txn) Validate() error {
 		}
 		for _, d := range t.If[:i] {
 			if c.Key == d.Key {
-				return fmt.Errorf("%w: two conditions on the key %q; keep one", ErrMalformed, c.Key)
+				return fmt.Errorf("%w: duplicate condition on the key %q", ErrMalformed, c.Key)
 			}
 		}
 	}
@@ -81,11 +81,11 @@ func (t Txn) Validate() error {
 			return fmt.Errorf("%w: operation %d: %w", ErrMalformed, i+1, err)
 		}
 		if o.Delete && (o.Session != "" || len(o.Value) != 0) {
-			return fmt.Errorf("%w: the delete of %q has a value or a session; leave them empty", ErrMalformed, o.Key)
+			return fmt.Errorf("%w: the delete of %q must not have a value or a session", ErrMalformed, o.Key)
 		}
 		for _, p := range t.Then[:i] {
 			if o.Key == p.Key {
-				return fmt.Errorf("%w: two operations on the key %q; keep one", ErrMalformed, o.Key)
+				return fmt.Errorf("%w: duplicate operation on the key %q", ErrMalformed, o.Key)
 			}
 		}
 	}
@@ -108,11 +108,11 @@ func (l Limits) Check(t Txn) error {
 		return err
 	}
 	if n := len(t.If) + len(t.Then); l.MaxOps > 0 && n > l.MaxOps {
-		return fmt.Errorf("%w: %d conditions and operations, at most %d", ErrTooLarge, n, l.MaxOps)
+		return fmt.Errorf("%w: %d conditions and operations, the limit is %d", ErrTooLarge, n, l.MaxOps)
 	}
 	for _, o := range t.Then {
 		if l.MaxValue > 0 && len(o.Value) > l.MaxValue {
-			return fmt.Errorf("%w: the value of %q has %d bytes, at most %d", ErrTooLarge, o.Key, len(o.Value),
+			return fmt.Errorf("%w: the value of %q has %d bytes, the limit is %d", ErrTooLarge, o.Key, len(o.Value),
 				l.MaxValue)
 		}
 	}

@@ -58,7 +58,7 @@ func run[R any](ctx context.Context, c *Client, call Call, subj subject, do func
 	if c.timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeoutCause(ctx, c.timeout,
-			fmt.Errorf("no answer within %v: %w", c.timeout, context.DeadlineExceeded))
+			fmt.Errorf("no response within %v: %w", c.timeout, context.DeadlineExceeded))
 		defer cancel()
 	}
 	start := c.clock.Now()

@@ -206,11 +206,11 @@ type Follower interface {
 
 // Errors returned by a Store or Session. See Store for their classification.
 var (
-	ErrConflict    = errors.New("a condition does not hold")
-	ErrSessionLost = errors.New("the session has ended")
+	ErrConflict    = errors.New("compare-and-swap failed")
+	ErrSessionLost = errors.New("the DCS session has expired or was closed")
 	ErrUnknown     = errors.New("the outcome is unknown")
 	ErrTooLarge    = errors.New("the value or transaction exceeds the size limit of the DCS")
-	ErrClosed      = errors.New("the store is closed")
+	ErrClosed      = errors.New("the DCS client is closed")
 )
 
 // ErrUnavailable is matched by an error of a backend's Open that can clear without a configuration change: the servers

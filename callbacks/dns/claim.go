@@ -39,7 +39,7 @@ func (n *updater) claim(found string, e callbacks.Event) (string, error) {
 	}
 	if _, err := fmt.Sscanf(found, "scope=%s epoch=%d member=%s since=%s", &other.scope, &other.epoch, &other.member,
 		&other.since); err != nil {
-		return "", fmt.Errorf("the TXT record %s is not pgregent's: %q; delete it", n.claimName, found)
+		return "", fmt.Errorf("TXT record %s was not written by pgregent: %q; delete it", n.claimName, found)
 	}
 	switch {
 	case other.scope != scope:
@@ -58,7 +58,8 @@ func (n *updater) claim(found string, e callbacks.Event) (string, error) {
 	if n.contestedClaim.renewed >= renewalsBeforeTakeover {
 		return mine, nil
 	}
-	return "", fmt.Errorf("%s belongs to %s with epoch %d (TXT record %s), and this member is the leader with epoch %d: it takes the name when its lease has been renewed a few times, or when that record is deleted",
+	return "", fmt.Errorf("%s is claimed by %s with epoch %d (TXT record %s), but this member is the leader with epoch %d: "+
+		"it takes over the name after a few lease renewals, or when that record is deleted",
 		n.name, other.member, other.epoch, n.claimName, e.Epoch)
 }
 

@@ -66,7 +66,7 @@ func newUpdater(o Options) (*updater, error) {
 	n := &updater{zone: dns.CanonicalName(o.Zone), name: dns.CanonicalName(o.Name), tcp: o.TCP, now: time.Now}
 	n.claimName = claimLabel + n.name
 	if len(o.Servers) == 0 {
-		return nil, errors.New("Servers is empty: name the primary server of the zone")
+		return nil, errors.New("Servers is empty: specify the primary server of the zone")
 	}
 	for _, s := range o.Servers {
 		address, err := withPort(s)
@@ -85,7 +85,7 @@ func newUpdater(o Options) (*updater, error) {
 		o.TTL = defaultTTL
 	}
 	if o.TTL < time.Second || o.TTL > 24*time.Hour || o.TTL%time.Second != 0 {
-		return nil, fmt.Errorf("TTL %v: expected whole seconds, from 1s to a day", o.TTL)
+		return nil, fmt.Errorf("invalid TTL %v: expected whole seconds from 1s to 24h", o.TTL)
 	}
 	n.ttl = uint32(o.TTL / time.Second)
 	var err error
@@ -113,7 +113,7 @@ func (n *updater) buildRecords(o Options) ([]dns.RR, error) {
 		return dns.RR_Header{Name: n.name, Rrtype: kind, Class: dns.ClassINET, Ttl: n.ttl}
 	}
 	if o.Port < 0 || o.Port > 65535 {
-		return nil, fmt.Errorf("Port %d: expected one up to 65535", o.Port)
+		return nil, fmt.Errorf("invalid Port %d: expected 0 to 65535", o.Port)
 	}
 	var all []dns.RR
 	for _, t := range o.Targets {
@@ -122,19 +122,20 @@ func (n *updater) buildRecords(o Options) ([]dns.RR, error) {
 		_, isName := dns.IsDomainName(host)
 		switch {
 		case err == nil && o.Port != 0:
-			return nil, fmt.Errorf("Targets has the address %s, and an SRV record needs a name: name this machine, or leave out Port", t)
+			return nil, fmt.Errorf("Targets has the address %s, but an SRV record requires a host name: "+
+				"use this machine's host name, or omit Port", t)
 		case err == nil && (a.IsLoopback() || a.IsUnspecified() || a.Zone() != ""):
-			return nil, fmt.Errorf("Targets has %s, which other machines cannot reach: name an address that clients connect to", t)
+			return nil, fmt.Errorf("Targets has %s, which other machines cannot reach: use an address that clients connect to", t)
 		case err == nil && a.Unmap().Is4():
 			all = append(all, &dns.A{Hdr: head(dns.TypeA), A: a.Unmap().AsSlice()})
 		case err == nil:
 			all = append(all, &dns.AAAA{Hdr: head(dns.TypeAAAA), AAAA: a.AsSlice()})
 		case !isName || t == "" || strings.ContainsAny(t, " :/") || len(o.Targets) > 1:
-			return nil, fmt.Errorf("Targets has %q: expected addresses of this machine, or one name of it", t)
+			return nil, fmt.Errorf("Targets has %q: expected IP addresses of this machine, or a single host name", t)
 		case dns.CountLabel(host) < 2:
 			return nil, fmt.Errorf("Targets has %q, which is not fully qualified: add its domain, as in pg1.example.com, or use an IP address", t)
 		case host == n.name:
-			return nil, fmt.Errorf("Targets has %q, which is Name itself: each member needs a name or an address of its own", t)
+			return nil, fmt.Errorf("Targets has %q, which is the same as Name: each member needs its own host name or address", t)
 		case o.Port != 0:
 			all = append(all, &dns.SRV{Hdr: head(dns.TypeSRV), Port: uint16(o.Port), Target: host})
 		default:
@@ -142,7 +143,7 @@ func (n *updater) buildRecords(o Options) ([]dns.RR, error) {
 		}
 	}
 	if len(all) == 0 {
-		return nil, errors.New("Targets is empty: name the addresses of this machine, or its name")
+		return nil, errors.New("Targets is empty: specify this machine's IP addresses or host name")
 	}
 	return all, nil
 }

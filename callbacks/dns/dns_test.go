@@ -44,21 +44,21 @@ func TestOptions(t *testing.T) {
 	}
 	require.Equal(t, []string{"10.0.0.53:53", "ns.example.com:5353", "[::1]:53"}, callback(t, good()).servers)
 	for field, mutate := range map[string]func(*Options){
-		"Servers is empty":           func(o *Options) { o.Servers = nil },
-		`Servers has "a:b:c"`:        func(o *Options) { o.Servers = []string{"a:b:c"} },
-		"Zone":                       func(o *Options) { o.Zone = "" },
-		`Name "db.example.org"`:      func(o *Options) { o.Name = "db.example.org" },
-		"Targets is empty":           func(o *Options) { o.Targets = nil },
-		"Targets has 127.0.0.1":      func(o *Options) { o.Targets = []string{"127.0.0.1"} },
-		"an SRV record needs a name": func(o *Options) { o.Port = 5432 },
-		`Targets has "pg1"`:          func(o *Options) { o.Targets = []string{"10.0.0.1", "pg1"} },
-		`Targets has "pg1:5432"`:     func(o *Options) { o.Targets = []string{"pg1:5432"} },
-		"which is Name itself":       func(o *Options) { o.Targets = []string{"DB.example.com"} },
-		"Port 70000":                 func(o *Options) { o.Port = 70000 },
-		"TTL 1.5s":                   func(o *Options) { o.TTL = 1500 * time.Millisecond },
-		"Key is not name:secret":     func(o *Options) { o.Key = secret },
-		"unknown algorithm":          func(o *Options) { o.Key = "hmac-md5:pgregent:" + secret },
-		"not in base64":              func(o *Options) { o.Key = "pgregent:" + secret[1:] },
+		"Servers is empty":                   func(o *Options) { o.Servers = nil },
+		`Servers has "a:b:c"`:                func(o *Options) { o.Servers = []string{"a:b:c"} },
+		"Zone":                               func(o *Options) { o.Zone = "" },
+		`Name "db.example.org"`:              func(o *Options) { o.Name = "db.example.org" },
+		"Targets is empty":                   func(o *Options) { o.Targets = nil },
+		"Targets has 127.0.0.1":              func(o *Options) { o.Targets = []string{"127.0.0.1"} },
+		"an SRV record requires a host name": func(o *Options) { o.Port = 5432 },
+		`Targets has "pg1"`:                  func(o *Options) { o.Targets = []string{"10.0.0.1", "pg1"} },
+		`Targets has "pg1:5432"`:             func(o *Options) { o.Targets = []string{"pg1:5432"} },
+		"the same as Name":                   func(o *Options) { o.Targets = []string{"DB.example.com"} },
+		"Port 70000":                         func(o *Options) { o.Port = 70000 },
+		"TTL 1.5s":                           func(o *Options) { o.TTL = 1500 * time.Millisecond },
+		"Key is not name:secret":             func(o *Options) { o.Key = secret },
+		"unknown algorithm":                  func(o *Options) { o.Key = "hmac-md5:pgregent:" + secret },
+		"not valid base64":                   func(o *Options) { o.Key = "pgregent:" + secret[1:] },
 	} {
 		o := good()
 		mutate(&o)
@@ -128,7 +128,7 @@ func TestServerComesBack(t *testing.T) {
 	defer r.Close(time.Second)
 	r.Notify(primaryEvent("pg2", 2))
 	for range 6 {
-		require.ErrorContains(t, <-tries, "no DNS server listens there")
+		require.ErrorContains(t, <-tries, "no DNS server is listening")
 	}
 	b.Launch()
 	took := b.Await("db.example.com", "A", "10.0.0.2", 30*time.Second)
@@ -163,7 +163,7 @@ func TestLateUpdateIsRejected(t *testing.T) {
 		o := options(b, "10.0.0.2")
 		o.Servers = []string{proxy.address}
 		old := callback(t, o)
-		require.ErrorContains(t, old.Apply(t.Context(), primaryEvent("pg2", c.epoch)), "no answer over UDP within 1s")
+		require.ErrorContains(t, old.Apply(t.Context(), primaryEvent("pg2", c.epoch)), "no response over UDP within 1s")
 		if c.newer {
 			require.NoError(t, callback(t, options(b, "10.0.0.3")).Apply(t.Context(), primaryEvent("pg3", c.epoch+1)))
 		}
@@ -171,7 +171,7 @@ func TestLateUpdateIsRejected(t *testing.T) {
 		require.Equal(t, c.want, b.Ask("db.example.com", "A"))
 		if c.newer {
 			old.servers = []string{b.Addr}
-			require.ErrorContains(t, old.Apply(t.Context(), primaryEvent("pg2", c.epoch)), "db.example.com. belongs to pg3 with epoch")
+			require.ErrorContains(t, old.Apply(t.Context(), primaryEvent("pg2", c.epoch)), "db.example.com. is claimed by pg3 with epoch")
 			require.Equal(t, c.want, b.Ask("db.example.com", "A"))
 		}
 	}
@@ -255,7 +255,7 @@ func TestEpochReset(t *testing.T) {
 	n, e := callback(t, options(b, "10.0.0.2")), primaryEvent("pg2", 1)
 	for renewed := range 4 {
 		if renewed > 0 {
-			require.ErrorContains(t, n.Apply(t.Context(), e), "it takes the name when its lease has been renewed")
+			require.ErrorContains(t, n.Apply(t.Context(), e), "it takes over the name after a few lease renewals")
 			require.Equal(t, "10.0.0.1", b.Ask("db.example.com", "A"))
 		}
 		e.Until = time.Now().Add(time.Duration(renewed+1) * time.Minute)
@@ -268,7 +268,7 @@ func TestEpochReset(t *testing.T) {
 	n = callback(t, options(b, "10.0.0.3"))
 	require.ErrorContains(t, n.Apply(t.Context(), other), "belongs to the cluster demo")
 	b.Change(`_pgregent.db.example.com. 5 TXT "ours"`)
-	require.ErrorContains(t, n.Apply(t.Context(), other), `is not pgregent's: "ours"`)
+	require.ErrorContains(t, n.Apply(t.Context(), other), `was not written by pgregent: "ours"`)
 }
 
 // A manual change is reverted at the next check. Correct records are not rewritten.
@@ -325,22 +325,22 @@ func TestRefused(t *testing.T) {
 	}{
 		{"key", func(o *Options) { o.Key = strings.Replace(bindserver.Key, "pgregent", "other", 1) }, 0, "BADKEY: the server has no key other"},
 		{"algorithm", func(o *Options) { o.Key = "hmac-sha512:" + bindserver.Key }, 0, "BADKEY"},
-		{"secret", func(o *Options) { o.Key = "pgregent:c2VjcmV0" }, 0, "BADSIG: the server has another secret"},
-		{"clock ahead", func(*Options) {}, time.Hour, "BADTIME: the clock of the server is 1h0m0s behind"},
-		{"clock behind", func(*Options) {}, -time.Hour, "BADTIME: the clock of the server is 1h0m0s ahead"},
+		{"secret", func(o *Options) { o.Key = "pgregent:c2VjcmV0" }, 0, "BADSIG: the server has a different secret"},
+		{"clock ahead", func(*Options) {}, time.Hour, "BADTIME: the server's clock is 1h0m0s behind"},
+		{"clock behind", func(*Options) {}, -time.Hour, "BADTIME: the server's clock is 1h0m0s ahead"},
 		{"zone", func(o *Options) { o.Zone, o.Name = "example.org", "db.example.org" }, 0, "REFUSED: it does not have the zone example.org."},
-		{"policy", func(o *Options) { o.Name = "www.example.com" }, 0, "REFUSED: let the key pgregent change www.example.com."},
+		{"policy", func(o *Options) { o.Name = "www.example.com" }, 0, "REFUSED: allow the key pgregent to update www.example.com."},
 		{"conflicting records", func(o *Options) { o.Name, o.Targets = "mail.db.example.com", []string{"pg1.example.com"} }, 0, "delete the conflicting records"},
-		{"not listening", func(o *Options) { o.Servers = []string{"127.0.0.1:1"} }, 0, "no DNS server listens there (UDP)"},
-		{"not listening over TCP", func(o *Options) { o.Servers, o.TCP = []string{"127.0.0.1:1"}, true }, 0, "no DNS server listens there (TCP)"},
-		{"timeout", func(o *Options) { o.Servers = []string{unresponsive.LocalAddr().String()} }, 0, "no answer over UDP within 1s"},
-		{"unsigned", func(o *Options) { o.Servers = []string{misbehaving.PacketConn.LocalAddr().String()} }, 0, "the answer is not signed with the key pgregent"},
+		{"not listening", func(o *Options) { o.Servers = []string{"127.0.0.1:1"} }, 0, "no DNS server is listening (UDP)"},
+		{"not listening over TCP", func(o *Options) { o.Servers, o.TCP = []string{"127.0.0.1:1"}, true }, 0, "no DNS server is listening (TCP)"},
+		{"timeout", func(o *Options) { o.Servers = []string{unresponsive.LocalAddr().String()} }, 0, "no response over UDP within 1s"},
+		{"unsigned", func(o *Options) { o.Servers = []string{misbehaving.PacketConn.LocalAddr().String()} }, 0, "is not signed with the key pgregent"},
 		{"signature", func(o *Options) {
 			o.Servers, o.Name = []string{misbehaving.PacketConn.LocalAddr().String()}, "powerdns.example.com"
 		}, 0, "NOTAUTH: it rejected the signature"},
 		{"resolver", func(o *Options) {
 			o.Servers, o.Name = []string{misbehaving.PacketConn.LocalAddr().String()}, "resolver.example.com"
-		}, 0, "does not have the zone example.com. itself"},
+		}, 0, "is not authoritative for the zone example.com."},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			o := options(b, "10.0.0.1")

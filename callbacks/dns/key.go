@@ -36,7 +36,7 @@ func parseKey(s string) (key, error) {
 		return key{}, fmt.Errorf("Key has an unknown algorithm: expected one of %s", strings.Join(algorithms, ", "))
 	}
 	if secret, err := base64.StdEncoding.DecodeString(parts[2]); err != nil || len(secret) == 0 {
-		return key{}, errors.New("Key has a secret that is not in base64: use the output of tsig-keygen")
+		return key{}, errors.New("Key has a secret that is not valid base64: use the output of tsig-keygen")
 	}
 	return key{dns.CanonicalName(parts[1]), algorithm + ".", parts[2]}, nil
 }

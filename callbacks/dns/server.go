@@ -22,7 +22,7 @@ func (n *updater) readClaim(ctx context.Context, server string) (string, error) 
 		return "", err
 	}
 	if !r.Authoritative {
-		return "", refuse("the server does not have the zone %s itself: name the primary server of the zone", n.zone)
+		return "", refuse("the server is not authoritative for the zone %s: use the primary server of the zone", n.zone)
 	}
 	var all []string
 	for _, rr := range r.Answer {
@@ -96,20 +96,20 @@ func (n *updater) explainTSIGError(t *dns.TSIG, signed time.Time) error {
 	key := strings.TrimSuffix(n.key.name, ".")
 	switch t.Error {
 	case dns.RcodeBadKey:
-		return refuse("BADKEY: the server has no key %s with the algorithm %s: give it the key, or correct Key", key,
+		return refuse("BADKEY: the server has no key %s with the algorithm %s: add the key to the server, or correct Key", key,
 			strings.TrimSuffix(n.key.algorithm, "."))
 	case dns.RcodeBadSig:
-		return refuse("BADSIG: the server has another secret for the key %s: correct Key", key)
+		return refuse("BADSIG: the server has a different secret for the key %s: correct Key", key)
 	case dns.RcodeBadTime:
 		serverTime, err := strconv.ParseInt(t.OtherData, 16, 64)
 		if err != nil {
-			return refuse("BADTIME: the clocks of this machine and of the server differ too much: set them")
+			return refuse("BADTIME: the clocks of this machine and the server differ too much: synchronize them")
 		}
 		off := time.Unix(serverTime, 0).Sub(signed.Truncate(time.Second))
 		if off < 0 {
-			return refuse("BADTIME: the clock of the server is %v behind this machine's: set the one that is wrong", -off)
+			return refuse("BADTIME: the server's clock is %v behind this machine's: synchronize them", -off)
 		}
-		return refuse("BADTIME: the clock of the server is %v ahead of this machine's: set the one that is wrong", off)
+		return refuse("BADTIME: the server's clock is %v ahead of this machine's: synchronize them", off)
 	}
 	return refuse("the server rejected the signature: %s", dns.RcodeToString[int(t.Error)])
 }
@@ -123,7 +123,7 @@ func (n *updater) explainRcode(m *dns.Msg, code int) error {
 			remedy = fmt.Sprintf("it does not have the zone %s, or refuses queries from this host: correct Zone, use the primary server of the zone, or check its allow-query", n.zone)
 			break
 		}
-		remedy = fmt.Sprintf("let the key %s change %s and %s there (update-policy), and see that the zone is not frozen",
+		remedy = fmt.Sprintf("allow the key %s to update %s and %s (update-policy), and check that the zone is not frozen",
 			strings.TrimSuffix(n.key.name, "."), n.name, n.claimName)
 	case dns.RcodeNotAuth, dns.RcodeNotZone:
 		if m.Opcode == dns.OpcodeQuery { // PowerDNS does not say why it rejects a signature
@@ -131,14 +131,14 @@ func (n *updater) explainRcode(m *dns.Msg, code int) error {
 				strings.TrimSuffix(n.key.name, "."))
 			break
 		}
-		remedy = fmt.Sprintf("it does not have the zone %s: correct Zone, or name the server that has it", n.zone)
+		remedy = fmt.Sprintf("it does not have the zone %s: correct Zone, or use a server that has it", n.zone)
 	case dns.RcodeServerFailure:
 		remedy = fmt.Sprintf("check its log: it may be unable to load the zone %s, or to write to the directory of the zone file",
 			n.zone)
 	case dns.RcodeNotImplemented:
 		remedy = "it does not support updates: use the primary server of the zone"
 	}
-	text := fmt.Sprintf("the server answers %s: %s", dns.RcodeToString[code], remedy)
+	text := fmt.Sprintf("the server returned %s: %s", dns.RcodeToString[code], remedy)
 	if code == dns.RcodeServerFailure { // not a refusal: also returned during startup
 		return errors.New(text)
 	}
@@ -153,13 +153,14 @@ func (n *updater) explainExchangeError(err error, network string) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return fmt.Errorf("no DNS server listens there (%s): start it: %w", network, err)
+		return fmt.Errorf("no DNS server is listening (%s): start it or correct the address: %w", network, err)
 	case errors.As(err, &netErr) && netErr.Timeout():
-		return fmt.Errorf("no answer over %s within %v: see whether it runs, and whether a firewall is between: %w", network,
+		return fmt.Errorf("no response over %s within %v: check that the server is running and that no firewall blocks it: %w", network,
 			queryTimeout, err)
 	case errors.Is(err, dns.ErrNoSig), errors.Is(err, dns.ErrSig), errors.Is(err, dns.ErrSecret):
-		return fmt.Errorf("the answer is not signed with the key %s and was ignored: another host may be responding in place of the server: %w",
+		return fmt.Errorf("ignored a response that is not signed with the key %s: another host may be responding in place "+
+			"of the server: %w",
 			strings.TrimSuffix(n.key.name, "."), err)
 	}
-	return fmt.Errorf("no answer over %s: %w", network, err)
+	return fmt.Errorf("no response over %s: %w", network, err)
 }

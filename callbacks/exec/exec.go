@@ -66,7 +66,7 @@ func WithTimeout(ctx context.Context, limit time.Duration) (context.Context, con
 	if limit <= 0 {
 		return context.WithCancel(ctx)
 	}
-	return context.WithTimeoutCause(ctx, limit, fmt.Errorf("it took longer than %v and was killed", limit))
+	return context.WithTimeoutCause(ctx, limit, fmt.Errorf("timed out after %v and was killed", limit))
 }
 
 // Run executes a command line with additional arguments and waits for it to exit. See Split for the syntax. If ctx is
@@ -75,11 +75,11 @@ func WithTimeout(ctx context.Context, limit time.Duration) (context.Context, con
 func Run(ctx context.Context, line string, args ...string) error {
 	words, err := Split(line)
 	if err == nil && len(words) == 0 {
-		err = errors.New("it names no program")
+		err = errors.New("no program specified")
 	}
 	if err != nil {
 		// Omit the command line: it may contain a password, and errors are visible without authentication.
-		return fmt.Errorf("the command line: %w", err)
+		return fmt.Errorf("invalid command line: %w", err)
 	}
 	cmd := exec.CommandContext(ctx, words[0], append(words[1:], args...)...)
 	cmd.Env = environment(os.Environ())
@@ -145,7 +145,7 @@ func Split(line string) ([]string, error) {
 		}
 	}
 	if quote != 0 || escaped {
-		return nil, errors.New("a quote or backslash is not closed")
+		return nil, errors.New("unterminated quote or trailing backslash")
 	}
 	if inWord {
 		words = append(words, word.String())

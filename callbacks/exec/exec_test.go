@@ -69,8 +69,8 @@ func TestArguments(t *testing.T) {
 func TestFailures(t *testing.T) {
 	require.ErrorContains(t, Run(t.Context(), "sh -c 'exit 3'"), "exit status 3")
 	require.ErrorContains(t, Run(t.Context(), "/nonexistent"), "no such file")
-	require.ErrorContains(t, Run(t.Context(), "sh -c 'x"), "not closed")
-	require.ErrorContains(t, Run(t.Context(), " "), "names no program")
+	require.ErrorContains(t, Run(t.Context(), "sh -c 'x"), "unterminated quote")
+	require.ErrorContains(t, Run(t.Context(), " "), "no program specified")
 }
 
 // The timeout kills the whole process group, including background children, and appears in the error.
@@ -81,7 +81,7 @@ func TestTimeout(t *testing.T) {
 		`trap "" TERM INT; sleep 600 & echo $! >>`+pids+`; echo $$ >>`+pids+`; wait; sleep 600`)}, 300*time.Millisecond)
 	began := time.Now()
 	err := s.Apply(t.Context(), callbacks.Event{Action: callbacks.OnStop})
-	require.ErrorContains(t, err, "longer than 300ms")
+	require.ErrorContains(t, err, "timed out after 300ms")
 	require.Less(t, time.Since(began), 5*time.Second)
 	for _, l := range lines(pids) {
 		pid, err := strconv.Atoi(l)

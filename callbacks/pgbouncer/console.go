@@ -30,7 +30,7 @@ func open(ctx context.Context, c *pgconn.Config, timeout time.Duration) (*consol
 	switch {
 	case err == nil:
 	case ctx.Err() == nil && login.Err() != nil:
-		return nil, fmt.Errorf("no login within %v", timeout.Round(time.Millisecond))
+		return nil, fmt.Errorf("login timed out after %v", timeout.Round(time.Millisecond))
 	default: // the error has one line per address and TLS mode; the last is enough
 		text := err.Error()
 		return nil, errors.New(strings.TrimSpace(text[strings.LastIndexByte(text, '\n')+1:]))

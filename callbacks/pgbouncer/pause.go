@@ -65,7 +65,7 @@ func (b *pooler) prepare(ctx context.Context) (p pauseAttempt, err error) {
 		time.Sleep(time.Millisecond)
 	}
 	if err != nil {
-		return p, fmt.Errorf("it takes no part, and its clients see the change: %w", err)
+		return p, fmt.Errorf("cannot be paused, so its clients may notice the demotion: %w", err)
 	}
 	return p, nil
 }
@@ -109,7 +109,7 @@ func (p pauseAttempt) pauseClients(limit time.Duration) error {
 }
 
 func unresponsiveError(err error) error {
-	return fmt.Errorf("it stopped responding, and its clients may notice the demotion: %w", err)
+	return fmt.Errorf("stopped responding, so its clients may notice the demotion: %w", err)
 }
 
 func (p pauseAttempt) close() {

@@ -60,7 +60,8 @@ func New(o Options) (*Poolers, error) {
 		p.limit = time.Second
 	}
 	if len(o.Consoles) == 0 {
-		return nil, errors.New("pgbouncer: no console is named: each pooler needs postgres://admin:secret@host:6432/pgbouncer")
+		return nil, errors.New("pgbouncer: no admin console is configured: list one per pooler, such as " +
+			"postgres://admin:secret@host:6432/pgbouncer")
 	}
 	for i, text := range o.Consoles {
 		c, err := pgconn.ParseConfig(text)
@@ -108,7 +109,7 @@ func (b *pooler) address() string {
 }
 
 // cannotResumeFormat suits both a replica and a primary whose callbacks have not yet received the promotion.
-const cannotResumeFormat = "this member cannot resume its clients: %w"
+const cannotResumeFormat = "this member cannot resume the pooler: %w"
 
 // apply resumes the pooler for a new primary.
 func (b *pooler) apply(ctx context.Context, e callbacks.Event, server string) error {
@@ -178,7 +179,7 @@ func (b *pooler) applyAsReplica(ctx context.Context, server string) error {
 	since, wait := b.pausedBySelf(c)
 	for began := time.Now(); wait && time.Since(since) < maxPauseDuration; since, wait = b.pausedBySelf(c) {
 		if ctx.Err() != nil || time.Since(began) >= handoverTimeout {
-			return errors.New("its clients are waiting for the new primary")
+			return errors.New("the pooler is paused until the new primary resumes it")
 		}
 		select {
 		case <-ctx.Done():

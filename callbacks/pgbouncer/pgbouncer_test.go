@@ -18,7 +18,7 @@ import (
 func TestInvalidOptions(t *testing.T) {
 	const good = "postgres://admin:canary@10.0.0.21:6432/pgbouncer"
 	for want, o := range map[string]pgbouncer.Options{
-		"no console is named": {},
+		"no admin console is configured":                       {},
 		`console 2 has the database "app", expected pgbouncer`: {Consoles: []string{good, "postgres://admin:canary@10.0.0.21:6432/app"}},
 		"console 1: cannot parse":                              {Consoles: []string{"postgres://admin:canary@10.0.0.21:port/pgbouncer"}},
 		`invalid server "10.0.0.9": expected host:port`:        {Consoles: []string{good}, Server: "10.0.0.9"},
@@ -204,11 +204,11 @@ func TestFrozen(t *testing.T) {
 	err := <-paused
 	require.Less(t, time.Since(began), 500*time.Millisecond, "its clients waited for the other pooler")
 	require.EqualError(t, err, fmt.Sprintf(
-		"pgbouncer 127.0.0.1:%d: it takes no part, and its clients see the change: no login within 1s", frozen.Port))
+		"pgbouncer 127.0.0.1:%d: cannot be paused, so its clients may notice the demotion: login timed out after 1s", frozen.Port))
 
 	errs := m.becomePrimary(0)
 	require.NoError(t, errs[0])
-	require.ErrorContains(t, errs[1], "this member cannot resume its clients")
+	require.ErrorContains(t, errs[1], "this member cannot resume the pooler")
 	frozen.Signal(syscall.SIGCONT)
 	require.Equal(t, []error{nil, nil}, m.renewed())
 	requireCompletes(t, theirs.ask(), time.Second)
@@ -278,7 +278,7 @@ func TestDemoted(t *testing.T) {
 	c := dial(t, s.DSN())
 	require.NoError(t, m.Pause(t.Context()))
 	asked := c.ask()
-	require.ErrorContains(t, m.changeRole("demoted")[0], "its clients are waiting for the new primary")
+	require.ErrorContains(t, m.changeRole("demoted")[0], "paused until the new primary resumes it")
 	requireBlocked(t, asked)
 	m.ExpirePauses()
 	require.Equal(t, []error{nil}, m.renewed())
@@ -296,7 +296,7 @@ func TestPauseAfterDemotion(t *testing.T) {
 	go func() { paused <- m.Pause(t.Context()) }()
 	pauseStarted := func() bool { return strings.Contains(s.Log(), "login attempt: db=pgbouncer") }
 	require.Eventually(t, pauseStarted, 5*time.Second, time.Millisecond)
-	require.ErrorContains(t, m.changeRole("demoted")[0], "its clients are waiting for the new primary")
+	require.ErrorContains(t, m.changeRole("demoted")[0], "paused until the new primary resumes it")
 	at.loginGate.Unlock()
 	require.NoError(t, <-paused)
 	asked := c.ask()
@@ -315,12 +315,12 @@ func TestReplica(t *testing.T) {
 	require.Equal(t, []error{nil}, m.renewed())
 	require.NoError(t, m.Pause(t.Context()))
 	asked := c.ask()
-	require.ErrorContains(t, m.renewed()[0], "its clients are waiting for the new primary")
+	require.ErrorContains(t, m.renewed()[0], "paused until the new primary resumes it")
 	requireBlocked(t, asked)
 	m.ExpirePauses()
 	require.Equal(t, []error{nil}, m.renewed())
 	requireCompletes(t, asked, time.Second)
 
 	s.Kill()
-	require.ErrorContains(t, m.renewed()[0], "this member cannot resume its clients")
+	require.ErrorContains(t, m.renewed()[0], "this member cannot resume the pooler")
 }

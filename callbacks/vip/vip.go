@@ -25,14 +25,14 @@ const callTimeout = 5 * time.Second
 func New(o Options) (callbacks.Callback, error) {
 	prefix, err := netip.ParsePrefix(o.Address)
 	if err != nil {
-		return nil, fmt.Errorf("vip: invalid address %q: expected one with its prefix length, such as 10.0.0.5/24",
+		return nil, fmt.Errorf("vip: invalid address %q: expected CIDR notation, such as 10.0.0.5/24",
 			o.Address)
 	}
 	if a := prefix.Addr(); a.IsUnspecified() || a.IsLoopback() || a.IsMulticast() || a.Is4In6() {
 		return nil, fmt.Errorf("vip: invalid address %q: clients on other machines cannot reach it", o.Address)
 	}
 	if o.Interface == "" {
-		return nil, errors.New("vip: the interface is missing: name the one that is to get the address, such as eth0")
+		return nil, errors.New("vip: the interface is missing: specify the network interface for the address, such as eth0")
 	}
 	return callbacks.With(&address{prefix, o.Interface}, callbacks.Options{Name: "vip " + prefix.Addr().String(),
 		Timeout: callTimeout, ReapplyOnRenewal: true}), nil

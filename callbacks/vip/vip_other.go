@@ -11,5 +11,5 @@ import (
 
 // Apply always fails: only Linux is known to expire addresses automatically.
 func (*address) Apply(context.Context, callbacks.Event) error {
-	return errors.New("a virtual address needs Linux")
+	return errors.New("virtual IP addresses are supported only on Linux")
 }

@@ -286,9 +286,9 @@ func TestStalledPrimaryDoesNotAnnounce(t *testing.T) {
 // Errors name the invalid field.
 func TestInvalidOptions(t *testing.T) {
 	for want, o := range map[string]Options{
-		"invalid address \"10.0.0.5\": expected one with its prefix length": {Address: "10.0.0.5", Interface: "eth0"},
-		"clients on other machines cannot reach it":                         {Address: "127.0.0.1/8", Interface: "eth0"},
-		"the interface is missing":                                          {Address: "10.0.0.5/24"},
+		"invalid address \"10.0.0.5\": expected CIDR notation": {Address: "10.0.0.5", Interface: "eth0"},
+		"clients on other machines cannot reach it":            {Address: "127.0.0.1/8", Interface: "eth0"},
+		"the interface is missing":                             {Address: "10.0.0.5/24"},
 	} {
 		_, err := New(o)
 		require.ErrorContains(t, err, want)

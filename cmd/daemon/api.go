@@ -41,7 +41,8 @@ func serveAPI(c *config.Config, node rest.Node, log *slog.Logger) (*apiServer, e
 	}
 	l, err := net.Listen("tcp", net.JoinHostPort(host, port))
 	if err != nil {
-		return nil, fmt.Errorf("restapi.listen %q: %w; another program uses the port, or the address is not this machine's", r.Listen, err)
+		return nil, fmt.Errorf("restapi.listen %q: %w; check that the port is free and that the address belongs to this machine",
+			r.Listen, err)
 	}
 	if r.CertFile != "" {
 		l = tls.NewListener(l, rest.LatestTLS(&a.tls))
@@ -49,7 +50,7 @@ func serveAPI(c *config.Config, node rest.Node, log *slog.Logger) (*apiServer, e
 	a.server = rest.NewServer(a.api, log)
 	go func() {
 		if err := a.server.Serve(l); err != nil && !errors.Is(err, http.ErrServerClosed) {
-			log.Error("the REST API ended", "error", err)
+			log.Error("REST API server failed", "error", err)
 		}
 	}()
 	return a, nil

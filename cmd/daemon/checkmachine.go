@@ -72,7 +72,7 @@ func (m *machineCheck) checkPrograms(ctx context.Context) {
 	}
 	for _, name := range unknown {
 		m.warnings = append(m.warnings,
-			fmt.Sprintf("the parameter %s is ignored: this version of PostgreSQL does not recognize it", name))
+			fmt.Sprintf("parameter %s is ignored: this version of PostgreSQL does not recognize it", name))
 	}
 	if m.config.GuardProgram != "" {
 		_, err := exec.LookPath(m.config.GuardProgram)

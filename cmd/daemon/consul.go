@@ -62,7 +62,7 @@ func consulService(s config.Section) (consul.Service, error) {
 		}
 		d, err := time.ParseDuration(text)
 		if err != nil || d <= 0 {
-			return v, fmt.Errorf("service_check_interval is %q, expected a time such as 5s", text)
+			return v, fmt.Errorf("service_check_interval is %q, expected a duration such as 5s", text)
 		}
 		v.CheckInterval = d
 	}
@@ -175,7 +175,7 @@ func (c *catalog) write(ctx context.Context, v consul.Service, timeout time.Dura
 	}
 	err := c.registrar.Update(ctx, v)
 	if err != nil {
-		c.log.Warn("this member could not be registered in Consul's catalog", "role", v.Role, "stopped", v.Stopped,
+		c.log.Warn("failed to register the service in Consul", "role", v.Role, "stopped", v.Stopped,
 			"error", err)
 	}
 	return err
@@ -185,7 +185,7 @@ func (c *catalog) write(ctx context.Context, v consul.Service, timeout time.Dura
 func (c *catalog) Reconfigure(ctx context.Context, k consul.Config) error {
 	s, ok := c.Store.(*consul.Store)
 	if !ok {
-		return errors.New("this store takes no other settings while it is in use")
+		return errors.New("this DCS backend cannot be reconfigured while it is in use")
 	}
 	return s.Reconfigure(ctx, k)
 }

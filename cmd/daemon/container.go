@@ -30,7 +30,7 @@ func runInit(errOut io.Writer) error {
 		daemon, err := syscall.ForkExec("/proc/self/exe", os.Args,
 			&syscall.ProcAttr{Files: []uintptr{0, 1, 2}, Env: append(os.Environ(), inContainerEnv+"=1")})
 		if err != nil {
-			return fmt.Errorf("the first process of this container cannot start the daemon: %w", err)
+			return fmt.Errorf("container init process: start the agent: %w", err)
 		}
 		status, stopRequested := supervise(daemon, requests, ended)
 		if stopRequested || time.Since(started) < minUptime {
@@ -39,7 +39,7 @@ func runInit(errOut io.Writer) error {
 			}
 			return exitCode(status.ExitStatus())
 		}
-		fmt.Fprintf(errOut, "pgregent: the daemon has ended (exit status %d, signal %d) and is started again\n",
+		fmt.Fprintf(errOut, "pgregent: the agent exited (exit status %d, signal %d); restarting it\n",
 			status.ExitStatus(), status.Signal())
 	}
 }

@@ -30,7 +30,7 @@ import (
 // runDaemon implements `pgregent run FILE.yml`.
 func (o Options) runDaemon(ctx context.Context, path string, environ []string, _, errOut io.Writer) error {
 	if os.Geteuid() == 0 {
-		return errors.New("PostgreSQL refuses to run as root, so pgregent does too: start it as the user who owns the data directory, such as postgres")
+		return errors.New("PostgreSQL cannot run as root: run pgregent as the user that owns the data directory, such as postgres")
 	}
 	if os.Getpid() == 1 {
 		return runInit(errOut)
@@ -51,7 +51,7 @@ func (o Options) runDaemon(ctx context.Context, path string, environ []string, _
 	defer logs.close()
 	log := logs.log
 	for _, w := range append(warnings, c.SecurityWarnings()...) {
-		log.Warn("configuration", "warning", w)
+		log.Warn("questionable setting in local configuration", "warning", w)
 	}
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
@@ -64,7 +64,7 @@ func (d *daemon) logFatal(err error) error {
 	if err == nil {
 		return nil
 	}
-	message := "the daemon cannot go on"
+	message := "exiting after a fatal error"
 	if errors.Is(err, ha.ErrNameTaken) { // Patroni's message, which monitoring may match
 		message = fmt.Sprintf("Can't start; there is already a node named '%s' running", d.config.Name)
 	}
@@ -164,7 +164,7 @@ func (d *daemon) run(ctx context.Context) error {
 	go onDetach(ctx, node)
 	context.AfterFunc(ctx, func() { notifySystemd("STOPPING=1") })
 	defer d.exportSpans(ctx, node)()
-	d.log.Info("pgregent starts", "version", d.options.version(), "member", c.Name, "cluster", c.Scope, "api",
+	d.log.Info("starting pgregent", "version", d.options.version(), "member", c.Name, "cluster", c.Scope, "api",
 		c.RestAPI.URL())
 	return node.Run(ctx)
 }
@@ -180,7 +180,7 @@ func (d *daemon) exportSpans(ctx context.Context, node *ha.Node) (end func()) {
 	go func() {
 		defer close(exported)
 		if err := spans.Run(exportCtx, node.Report, d.log); err != nil {
-			d.log.Error("no spans are exported", "error", err)
+			d.log.Error("failed to export OpenTelemetry spans", "error", err)
 		}
 	}()
 	return func() { cancel(); <-exported }
@@ -245,7 +245,7 @@ func (d *daemon) onHUP(ctx context.Context, node *ha.Node, hup <-chan os.Signal)
 		case <-hup:
 			notifySystemd("RELOADING=1\n" + monotonicUsec())
 			if _, err := node.Reload(ctx); err != nil {
-				d.log.Error("the configuration was not reloaded", "error", err)
+				d.log.Error("failed to reload the configuration", "error", err)
 			}
 			notifySystemd("READY=1")
 		}

@@ -36,12 +36,13 @@ func (o Options) runDetach(ctx context.Context, path string, environ []string, o
 		return err
 	}
 	if pid == 0 {
-		return fmt.Errorf("detach: no pgregent serves the data directory %s", c.PostgreSQL.DataDir)
+		return fmt.Errorf("detach: no agent is running for the data directory %s", c.PostgreSQL.DataDir)
 	}
 	if err := signalAndWait(ctx, pid, syscall.SIGUSR2); err != nil {
 		return fmt.Errorf("detach: process %d: %w", pid, err)
 	}
-	fmt.Fprintf(out, "detached: process %d has ended, PostgreSQL goes on under its guard; a leader must be started again before its lease ends\n", pid)
+	fmt.Fprintf(out, "detached: the agent (PID %d) has exited and PostgreSQL keeps running under its guard; "+
+		"on the leader, restart the agent before the lease expires\n", pid)
 	return nil
 }
 

@@ -156,5 +156,5 @@ func (o Options) openCustomStore(ctx context.Context, c *config.Config, log *slo
 			return e.openStore(ctx, c.Section(e.section.Name), newEnv(c, log))
 		}
 	}
-	return nil, fmt.Errorf("no store is configured: add one of the sections %s", strings.Join(config.Stores(), ", "))
+	return nil, fmt.Errorf("no DCS is configured: add one of the sections %s", strings.Join(config.Stores(), ", "))
 }

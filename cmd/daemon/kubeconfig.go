@@ -84,7 +84,7 @@ func (f kubeconfig) configure(k *kubernetes.Config, dir, cluster, user string) e
 		}
 	}
 	if len(k.Addresses) == 0 {
-		return fmt.Errorf("%w: it has no cluster %q", errKubeconfig, cluster)
+		return fmt.Errorf("%w: cluster %q is not defined", errKubeconfig, cluster)
 	}
 	for _, u := range f.Users {
 		if u.Name != user {
@@ -102,7 +102,7 @@ func (f kubeconfig) configure(k *kubernetes.Config, dir, cluster, user string) e
 		if len(cert) > 0 {
 			pair, err := tls.X509KeyPair(cert, key)
 			if err != nil {
-				return fmt.Errorf("%w: the certificate of %q: %w", errKubeconfig, user, err)
+				return fmt.Errorf("%w: client certificate of user %q: %w", errKubeconfig, user, err)
 			}
 			t.Certificates = []tls.Certificate{pair}
 		}

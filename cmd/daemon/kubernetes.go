@@ -66,9 +66,10 @@ func podService(s config.Section, c *config.Config) (*kubernetes.Service, error)
 	v := &kubernetes.Service{Pod: c.Name, IP: cmp.Or(s.Text("pod_ip"), host), Name: s.Text("service")}
 	switch {
 	case s.Bool("use_endpoints") && v.Name != "":
-		return nil, fmt.Errorf("service is %q: with use_endpoints the Service is named like the cluster; leave one of them out", v.Name)
+		return nil, fmt.Errorf("service is %q, but with use_endpoints the Service has the cluster's name; "+
+			"remove one of the two settings", v.Name)
 	case (s.Bool("use_endpoints") || v.Name != "") && net.ParseIP(v.IP) == nil:
-		return nil, fmt.Errorf("pod_ip is %q: the Pod's address must be there, for the Service", v.IP)
+		return nil, fmt.Errorf("pod_ip is %q, expected the Pod's IP address, which the Service requires", v.IP)
 	}
 	ports, _ := s["ports"].([]any)
 	if len(ports) == 0 {
@@ -77,7 +78,7 @@ func podService(s config.Section, c *config.Config) (*kubernetes.Service, error)
 	for _, p := range ports {
 		m, ok := p.(map[string]any)
 		if !ok {
-			return nil, fmt.Errorf("ports has %v, expected name, port and protocol", p)
+			return nil, fmt.Errorf("ports has %v, expected a mapping with name, port and protocol", p)
 		}
 		port := config.Section(m)
 		number, err := port.Number("port")
@@ -127,4 +128,4 @@ func podLabels(s config.Section) func(member []byte, isLeader bool) map[string]s
 	}
 }
 
-var errKubeconfig = errors.New("this is no Pod, and the file of kubectl does not help")
+var errKubeconfig = errors.New("not running in a Pod, and the kubeconfig file is unusable")

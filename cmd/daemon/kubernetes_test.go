@@ -39,7 +39,7 @@ func TestKubernetesConfig(t *testing.T) {
 
 	s["service"] = "orders"
 	_, err = podService(s, c)
-	require.ErrorContains(t, err, "leave one of them out")
+	require.ErrorContains(t, err, "remove one of the two settings")
 	s["use_endpoints"] = false
 	v, err = podService(s, c)
 	require.NoError(t, err)
@@ -99,6 +99,6 @@ users:
 	k = kubernetes.Config{}
 	require.NoError(t, loadKubeconfig(&k, "two"))
 	require.Len(t, k.TLS.Certificates, 1)
-	require.ErrorContains(t, loadKubeconfig(new(kubernetes.Config), "three"), `no cluster "none"`)
+	require.ErrorContains(t, loadKubeconfig(new(kubernetes.Config), "three"), `cluster "none" is not defined`)
 	require.ErrorContains(t, loadKubeconfig(new(kubernetes.Config), "four"), `no context "four"`)
 }

@@ -32,7 +32,7 @@ func TestLogThatIsNotRead(t *testing.T) {
 	}
 	lines, lost := bufio.NewScanner(read), false
 	for !lost && lines.Scan() {
-		lost = strings.Contains(lines.Text(), "lines of the log are lost")
+		lost = strings.Contains(lines.Text(), "dropped log messages")
 	}
 	require.True(t, lost, "it says that something is missing")
 	log.Info("again")

@@ -100,15 +100,16 @@ func (o Options) commands(patronictl bool, in io.Reader, out, errOut io.Writer) 
 		root = ctl.Patronictl(env)
 	} else {
 		root = &cobra.Command{
-			Use: "pgregent", Short: "pgregent keeps one PostgreSQL cluster highly available.", SilenceUsage: true,
+			Use: "pgregent", Short: "High availability for PostgreSQL", SilenceUsage: true,
 			SilenceErrors: true,
-			Long:          "pgregent keeps one PostgreSQL cluster highly available.\n\nEvery command explains itself with -h. Configuration files are Patroni's; PATRONI_* variables override them.",
+			Long: "pgregent manages one member of a highly available PostgreSQL cluster.\n" +
+				"\nIt reads Patroni's configuration files; PATRONI_* environment variables override them.",
 		}
 		root.AddCommand(
-			daemonCommand("run", "Run this node", o.runDaemon),
+			daemonCommand("run", "Run the agent for this member", o.runDaemon),
 			o.validateCommand(in),
-			daemonCommand("detach", "End the daemon of this node and nothing else, for an upgrade", o.runDetach),
-			hidden(daemonCommand(releaseCommand, "Give back the lease of a daemon that was killed", o.runRelease)),
+			daemonCommand("detach", "Stop the agent but leave PostgreSQL running, for an upgrade", o.runDetach),
+			hidden(daemonCommand(releaseCommand, "Release the lease of an agent that was killed", o.runRelease)),
 		)
 		root.AddCommand(ctl.Commands(env, false)...)
 		root.AddCommand(buildCommands(root)...)

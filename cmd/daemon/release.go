@@ -26,7 +26,7 @@ const releaseCommand = "release"
 func (d *daemon) withRelease(o fence.Options) fence.Options {
 	self, err := os.Executable()
 	if err != nil {
-		d.log.Warn("the lease will run out when this process is killed and does not come back", "error", err)
+		d.log.Warn("cannot find the pgregent executable; if the agent is killed, failover waits for the lease to expire", "error", err)
 		return o
 	}
 	o.Release.Args = []string{self, releaseCommand}
@@ -44,7 +44,7 @@ func (d *daemon) withRelease(o fence.Options) fence.Options {
 func (o Options) runRelease(ctx context.Context, path string, environ []string, _, errOut io.Writer) error {
 	ended, ok := fence.ClosedEpochFromEnv()
 	if !ok {
-		return errors.New("release is run by the guard, when the daemon was killed and does not come back")
+		return errors.New("release is an internal command that the guard runs when the agent was killed and not restarted")
 	}
 	c, _, err := config.Load(path, environ, o.sections()...)
 	if err != nil {
@@ -64,7 +64,8 @@ func (o Options) runRelease(ctx context.Context, path string, environ []string, 
 		err = ha.Release(call, store, control, ended)
 		cancel()
 		if err == nil {
-			fmt.Fprintf(errOut, "%s the daemon was killed and did not come back: PostgreSQL has ended, and the lease of epoch %d is free\n",
+			fmt.Fprintf(errOut, "%s the agent was killed and not restarted: PostgreSQL has stopped, and the lease of epoch "+
+				"%d is released\n",
 				time.Now().Format(time.RFC3339), ended.Epoch)
 			return nil
 		}

@@ -24,5 +24,5 @@ func TestWithRelease(t *testing.T) {
 	require.Equal(t, here, o.Release.Dir)
 	require.Len(t, d.environ, 3, "it is the daemon's own")
 
-	require.ErrorContains(t, Options{}.runRelease(t.Context(), "pg1.yml", nil, nil, nil), "is run by the guard")
+	require.ErrorContains(t, Options{}.runRelease(t.Context(), "pg1.yml", nil, nil, nil), "is an internal command")
 }

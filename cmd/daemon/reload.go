@@ -44,7 +44,7 @@ func (d *daemon) reload(ctx context.Context) (ha.Reloaded, error) {
 		return ha.Reloaded{}, fmt.Errorf("%s: %w", d.path, err)
 	}
 	for _, w := range slices.Concat(warnings, c.SecurityWarnings()) {
-		d.log.Warn("configuration", "warning", w)
+		d.log.Warn("questionable setting in local configuration", "warning", w)
 	}
 	r, err := reloadableOf(d.config, c)
 	if err != nil {

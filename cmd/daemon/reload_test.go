@@ -60,9 +60,9 @@ func values(t *testing.T, s config.Setting) (before, after map[string]any) {
 		return before, after
 	}
 	examples := map[string]any{
-		"a text": "x", "a whole number": 7, "true or false": true, "a list": []any{"x"},
+		"a string": "x", "an integer": 7, "true or false": true, "a list": []any{"x"},
 		"a mapping":         map[string]any{"x": "y"},
-		"a list of options": []any{"x"}, "a text or a list": []any{"x"}, "anything": "x",
+		"a list of options": []any{"x"}, "a string or a list": []any{"x"}, "anything": "x",
 	}
 	v := examples[s.Type]
 	before, after = map[string]any{}, map[string]any{}

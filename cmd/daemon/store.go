@@ -80,7 +80,8 @@ func (d *daemon) reloadStore(ctx context.Context, next any) (err error) {
 		err = s.Reconfigure(ctx, next.(consul.Config))
 	}
 	if err != nil {
-		return fmt.Errorf("the changed settings of %s are not in force, those before are: %w: correct them, or reload again when the store takes them", d.config.Store(), err)
+		return fmt.Errorf("failed to apply the changed settings of %s, so the previous ones stay in effect: %w; "+
+			"correct them, or reload again when the DCS accepts them", d.config.Store(), err)
 	}
 	d.storeSettings = next
 	return nil

@@ -14,9 +14,9 @@ import (
 // validateCommand returns the validate command.
 func (o Options) validateCommand(in io.Reader) *cobra.Command {
 	var syntaxOnly bool
-	c := daemonCommand("validate", "Check a configuration file; - is the input", o.validate(in, &syntaxOnly))
+	c := daemonCommand("validate", "Check a configuration file (- reads standard input)", o.validate(in, &syntaxOnly))
 	c.Flags().BoolVar(&syntaxOnly, "syntax-only", false,
-		"do not check certificate files and programs; for a configuration of another machine")
+		"do not check certificate files and programs, for example when the file is for another machine")
 	return c
 }
 
@@ -26,7 +26,7 @@ func (o Options) validate(in io.Reader, syntaxOnly *bool) func(_ context.Context
 	return func(ctx context.Context, path string, environ []string, out, errOut io.Writer) error {
 		path, text, err := readInput(path, in)
 		if err != nil {
-			return fmt.Errorf("the configuration cannot be read: %w", err)
+			return fmt.Errorf("read configuration: %w", err)
 		}
 		section, warnings, translated, err := config.FromVIPManager(text, environ)
 		var c *config.Config
@@ -48,7 +48,8 @@ func (o Options) validate(in io.Reader, syntaxOnly *bool) func(_ context.Context
 			return err
 		}
 		if translated {
-			fmt.Fprintf(out, "# %s is for vip-manager. In the file of each member of the cluster it becomes\n%s", path, section)
+			fmt.Fprintf(out, "# %s is a vip-manager configuration. Add this section to the configuration file of each member:\n%s",
+				path, section)
 			return nil
 		}
 		fmt.Fprintf(out, "%s: valid, member %s of cluster %s\n", path, c.Name, c.Scope)
@@ -61,7 +62,7 @@ func (o Options) validate(in io.Reader, syntaxOnly *bool) func(_ context.Context
 func readInput(path string, in io.Reader) (name string, text []byte, err error) {
 	if path == "-" || path == "/dev/stdin" {
 		text, err = io.ReadAll(in)
-		return "the input", text, err
+		return "standard input", text, err
 	}
 	if info, err := os.Stat(path); path == "" || err == nil && info.IsDir() {
 		return path, nil, nil

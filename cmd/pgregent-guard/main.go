@@ -11,6 +11,6 @@ import (
 
 func main() {
 	fence.Main()
-	fmt.Fprintln(os.Stderr, "pgregent-guard is started by pgregent, and does nothing by itself")
+	fmt.Fprintln(os.Stderr, "pgregent-guard is started by pgregent and cannot be run directly")
 	os.Exit(2)
 }

@@ -170,7 +170,7 @@ func TestCertificates(t *testing.T) {
 	both.Cert, both.Key = ours.File("client.crt"), ours.File("client.key")
 	open(t, both)
 	for want, change := range map[string]func(*consul.Config){
-		"it refuses the client's certificate; check cert and key: ": func(c *consul.Config) { c.Cert = "" },
+		"the server rejected the client certificate; check cert and key: ": func(c *consul.Config) { c.Cert = "" },
 		"unknown certificate authority": func(c *consul.Config) {
 			c.Cert = foreign.File("client.pem")
 		},

@@ -84,7 +84,7 @@ func (c Config) normalize() (Config, error) {
 		return c, fmt.Errorf("port is %d: must be 1 to 65535", c.Port)
 	}
 	if slices.Contains(c.Checks, "") {
-		return c, errors.New("checks holds an empty name")
+		return c, errors.New("checks contains an empty name")
 	}
 	given := c.Addresses
 	switch {
@@ -105,7 +105,7 @@ func (c Config) normalize() (Config, error) {
 	for _, text := range given {
 		address, user, err := settings.URL(text, c.Scheme, cmp.Or(c.Port, defaultPort))
 		if err == nil && user != nil {
-			err = fmt.Errorf("the address %s has a user; Consul knows tokens only, see token", address)
+			err = fmt.Errorf("the address %s includes a user name, which Consul does not support; set token instead", address)
 		}
 		if err != nil {
 			return c, err

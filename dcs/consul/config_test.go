@@ -39,21 +39,21 @@ func TestConfigRefused(t *testing.T) {
 	for want, c := range map[string]Config{
 		"prefix is empty":                 {},
 		"does not begin with '/'":         {Prefix: "service/x"},
-		"has an empty part":               {Prefix: "/service//x"},
-		"has an empty part: must be":      {Prefix: "/service/x/"},
+		"has an empty component":          {Prefix: "/service//x"},
+		"has an empty component: must be": {Prefix: "/service/x/"},
 		`scheme is "ftp"`:                 {Prefix: "/x", Scheme: "ftp"},
 		"port is 70000":                   {Prefix: "/x", Port: 70000},
-		"checks holds":                    {Prefix: "/x", Checks: []string{"a", ""}},
+		"checks contains":                 {Prefix: "/x", Checks: []string{"a", ""}},
 		"cannot be combined":              {Prefix: "/x", Addresses: []string{"a"}, Host: "b"},
 		`url is "consul:8500"`:            {Prefix: "/x", URL: "consul:8500"},
 		"has the scheme":                  {Prefix: "/x", URL: "unix://socket"},
 		"has a path":                      {Prefix: "/x", URL: "http://consul/v1"},
-		"see token":                       {Prefix: "/x", URL: "http://me:secret@consul"},
+		"set token instead":               {Prefix: "/x", URL: "http://me:secret@consul"},
 		"an address is not a URL":         {Prefix: "/x", URL: "http://me:secret@consul:port"},
 		`the port is "x"`:                 {Prefix: "/x", Host: "consul:x"},
-		"names no host":                   {Prefix: "/x", URL: "http://:8500"},
+		"has no host":                     {Prefix: "/x", URL: "http://:8500"},
 		"cacert: open /nowhere":           {Prefix: "/x", CACert: "/nowhere"},
-		"holds no certificate":            {Prefix: "/x", CACert: "config_test.go"},
+		"contains no PEM certificate":     {Prefix: "/x", CACert: "config_test.go"},
 		"cert is empty":                   {Prefix: "/x", Key: "key.pem"},
 		"cert /nowhere with key /nowhere": {Prefix: "/x", Cert: "/nowhere"},
 	} {
@@ -111,9 +111,9 @@ func TestServiceEntry(t *testing.T) {
 		t.Error("the caller's tags were changed")
 	}
 	for want, change := range map[string]func(*Service){
-		"the role is":   func(v *Service) { v.Role = "uninitialized" },
-		"names no host": func(v *Service) { v.ConnURL = "postgres://me:secret@" },
-		"the API's URL": func(v *Service) { v.APIURL = "" },
+		"the role is":      func(v *Service) { v.Role = "uninitialized" },
+		"has no host":      func(v *Service) { v.ConnURL = "postgres://me:secret@" },
+		"the REST API URL": func(v *Service) { v.APIURL = "" },
 	} {
 		w := v
 		change(&w)

@@ -128,7 +128,7 @@ func checkResponseMeta(meta *api.QueryMeta) error {
 	case meta.LastIndex == 0: // Consul sets the index in every response, including "not found"
 		return fmt.Errorf("%w: the response has no X-Consul-Index", errNotConsul)
 	case meta.ResultsFilteredByACLs:
-		return fmt.Errorf("%w: the token may not read every key below the prefix (set token)", errRejected)
+		return fmt.Errorf("%w: the ACL token cannot read all keys under the prefix (check token)", errRejected)
 	}
 	return nil
 }

@@ -19,10 +19,10 @@ import (
 
 // Errors that this package generates for an attempt.
 var (
-	errNotConsul = errors.New("it does not speak Consul's HTTP API")
-	errRetryable = errors.New("nothing was done") // the attempt may be repeated
+	errNotConsul = errors.New("the server is not a Consul HTTP API")
+	errRetryable = errors.New("the request had no effect") // the attempt may be repeated
 	// errRejected is a rejection that matches none of the errors of package dcs.
-	errRejected = errors.New("Consul refuses it")
+	errRejected = errors.New("Consul rejected the request")
 )
 
 // retryable returns an error for a request that was not applied and may be repeated immediately, at any endpoint.
@@ -48,7 +48,7 @@ func classify(err error, sent bool, status int) (hedged.Verdict, error) {
 	case errors.Is(err, errNotConsul):
 		return hedged.Misconfigured, err
 	case refusesCertificate(err):
-		return hedged.Misconfigured, fmt.Errorf("it refuses the client's certificate; check cert and key: %w", err)
+		return hedged.Misconfigured, fmt.Errorf("the server rejected the client certificate; check cert and key: %w", err)
 	case !sent:
 		why, setting := explainDialError(err)
 		if setting {
@@ -77,12 +77,12 @@ func classifyStatus(err error, status int) (hedged.Verdict, error) {
 	case status == http.StatusForbidden && (contains("Permission denied", "ACL", "lacks permission") ||
 		text == "Unexpected response code: 403"):
 		return hedged.Refused, fmt.Errorf(
-			"the token lacks the rights to read and write below the prefix and to make sessions (set token): %w", err)
+			"the ACL token lacks permission to read and write under the prefix or to create sessions (check token): %w", err)
 	case status == http.StatusRequestEntityTooLarge:
 		return hedged.Refused, fmt.Errorf("%w: %w", dcs.ErrTooLarge, err)
 	case status == http.StatusBadRequest:
 		if contains("HTTP request to an HTTPS server") {
-			return hedged.Misconfigured, fmt.Errorf("it wants TLS; use https: %w", err)
+			return hedged.Misconfigured, fmt.Errorf("the server requires TLS; use https: %w", err)
 		}
 		return hedged.Refused, err
 	case status == http.StatusNotFound, status == http.StatusMethodNotAllowed, status == http.StatusNotImplemented,
@@ -118,9 +118,9 @@ func explainDialError(err error) (why error, setting bool) {
 	case errors.Is(err, settings.ErrFiles):
 		return err, true
 	case errors.As(err, &invalid):
-		return fmt.Errorf("its certificate is not trusted; check cacert and the name in the address: %w", err), true
+		return fmt.Errorf("the server's certificate is not trusted; check cacert and the host name in the address: %w", err), true
 	case errors.As(err, &header):
-		return fmt.Errorf("it does not speak TLS; use http: %w", err), true
+		return fmt.Errorf("the server does not use TLS; use http: %w", err), true
 	}
 	return err, false
 }
@@ -144,7 +144,7 @@ func classifyTxnErrors(list api.TxnErrors, conds int) error {
 		case strings.Contains(e.What, "due to lock delay"):
 			delay = retryable("%w", serverErr)
 		case strings.Contains(e.What, "Permission denied"):
-			other = fmt.Errorf("%w: the token lacks the rights to write below the prefix (set token): %w", errRejected,
+			other = fmt.Errorf("%w: the ACL token lacks permission to write under the prefix (check token): %w", errRejected,
 				serverErr)
 		default:
 			other = fmt.Errorf("%w: %w", errRejected, serverErr)

@@ -22,7 +22,7 @@ func (s *Store) Reconfigure(ctx context.Context, config Config) error {
 		return fmt.Errorf("consul: %w", err)
 	}
 	if !slices.Equal(config.Addresses, s.config.Addresses) || config.Datacenter != s.config.Datacenter {
-		return errors.New("consul: addresses and datacenter cannot be changed while the store is in use")
+		return errors.New("consul: addresses and datacenter cannot be changed without a restart")
 	}
 	probe, err := newStore(config)
 	if err != nil {

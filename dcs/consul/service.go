@@ -137,21 +137,21 @@ func (v Service) registration() (*api.AgentServiceRegistration, error) {
 	case "master":
 		v.Role = "primary"
 	default:
-		return nil, fmt.Errorf("the role is %q; primary, replica and standby_leader have an entry", v.Role)
+		return nil, fmt.Errorf("the role is %q; only primary, replica and standby_leader are registered", v.Role)
 	}
 	conn, err := url.Parse(v.ConnURL)
 	if err != nil || conn.Hostname() == "" {
-		return nil, errors.New("the URL of the server names no host") // it may contain a password
+		return nil, errors.New("the PostgreSQL connection URL has no host") // it may contain a password
 	}
 	port := 5432
 	if p := conn.Port(); p != "" {
 		if port, err = strconv.Atoi(p); err != nil {
-			return nil, fmt.Errorf("the port of the server is %q", p)
+			return nil, fmt.Errorf("the PostgreSQL connection URL has the invalid port %q", p)
 		}
 	}
 	check, err := url.Parse(v.APIURL)
 	if err != nil || check.Host == "" {
-		return nil, fmt.Errorf("the API's URL is %q: must be http://host:port/patroni", v.APIURL)
+		return nil, fmt.Errorf("the REST API URL is %q: must be http://host:port/patroni", v.APIURL)
 	}
 	interval, ttl := v.CheckInterval, v.TTL
 	if interval <= 0 {

@@ -37,8 +37,8 @@ func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session
 			return s.create(ctx, cl, sentTTL)
 		})
 		if bound, ok := parseMinTTL(err); ok && bound > minTTL {
-			s.config.Logger.WarnContext(ctx, "consul: the servers keep no shorter sessions (session_ttl_min)", "asked",
-				sentTTL, "shortest", bound)
+			s.config.Logger.WarnContext(ctx, "consul: raised the session TTL to the servers' session_ttl_min", "requested",
+				sentTTL, "minimum", bound)
 			s.minTTL.CompareAndSwap(int64(minTTL), int64(bound))
 			continue
 		}
@@ -65,7 +65,8 @@ func (s *Store) create(ctx context.Context, cl *api.Client, ttl time.Duration) (
 		if entry.Node = serverNode(ctx, cl); entry.Node != "" {
 			id, _, err = createSession(entry, new(api.WriteOptions).WithContext(ctx))
 		} else {
-			err = retryable("the agent is not in the catalog, and no other node is to be seen (a token needs service \"consul\" and node_prefix \"\" with read for that): %w", err)
+			err = retryable("the Consul agent is not in the catalog, and no other node is visible (the ACL token needs "+
+				"read access to service \"consul\" and node_prefix \"\"): %w", err)
 		}
 	}
 	switch _, bound := parseMinTTL(err); {

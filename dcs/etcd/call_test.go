@@ -104,9 +104,9 @@ func TestRun(t *testing.T) {
 			words: "http://127.0.0.1:1", calls: []int64{1, 0}},
 		{name: "fenced, the first breaks, the second conflicts with it", manner: hedged.Conditional,
 			behave: []behavior{breaks(gone), breaks(dcs.ErrConflict)}, kind: dcs.ErrUnknown,
-			not: dcs.ErrConflict, words: "perhaps because of the first attempt", calls: []int64{1, 1}},
+			not: dcs.ErrConflict, words: "possibly because the first attempt was applied", calls: []int64{1, 1}},
 		{name: "all endpoints are misconfigured", manner: hedged.ReadOnly, behave: []behavior{breaks(http), breaks(http)},
-			words: "does not speak the API of etcd", calls: []int64{1, 1}},
+			words: "does not implement the etcd v3 API", calls: []int64{1, 1}},
 		{name: "one endpoint is misconfigured", manner: hedged.ReadOnly, behave: []behavior{breaks(http), responds("b")}, want: "b"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

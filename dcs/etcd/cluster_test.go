@@ -235,7 +235,7 @@ func TestForeignCluster(t *testing.T) {
 	ctx, cancel = within(time.Second)
 	defer cancel()
 	_, err := s.Commit(ctx, dcs.Txn{Then: []dcs.Op{dcs.Put("k", nil)}})
-	if err == nil || !strings.Contains(err.Error(), "belongs to the etcd cluster") {
+	if err == nil || !strings.Contains(err.Error(), "belongs to etcd cluster") {
 		t.Errorf("Commit: %v", err)
 	}
 	ctx, cancel = within(500 * time.Millisecond)

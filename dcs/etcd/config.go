@@ -108,9 +108,9 @@ func (c Config) normalize(ctx context.Context) (Config, error) {
 	}
 	switch {
 	case c.Username != "" && c.Password == "":
-		return c, fmt.Errorf("username is %q and password is empty; give both or neither", c.Username)
+		return c, fmt.Errorf("username is %q but password is empty; set both or neither", c.Username)
 	case c.Username == "" && c.Password != "":
-		return c, errors.New("password is given and username is not; give both or neither")
+		return c, errors.New("password is set but username is empty; set both or neither")
 	}
 	c.UseProxies = c.UseProxies || c.Proxy != ""
 	return c, nil
@@ -144,16 +144,16 @@ func (c *Config) source(ctx context.Context) ([]string, error) {
 	}
 	switch {
 	case list == nil:
-		return nil, errors.New("no endpoint is given; set one of host, hosts, url, proxy and srv")
+		return nil, errors.New("no endpoint is configured; set one of host, hosts, url, proxy and srv")
 	case len(names) > 1 && names[0] == "endpoints":
 		return nil, fmt.Errorf("Endpoints cannot be combined with %s", strings.Join(names[1:], ", "))
 	case len(names) > 1:
-		c.Logger.WarnContext(ctx, "etcd: only one setting names the endpoints", "used", names[0], "not_used",
+		c.Logger.WarnContext(ctx, "etcd: ignoring redundant endpoint settings", "used", names[0], "ignored",
 			strings.Join(names[1:], ", "))
 	}
 	all, err := list()
 	if err == nil && len(all) == 0 {
-		err = fmt.Errorf("%s names no endpoint", names[0])
+		err = fmt.Errorf("%s contains no endpoint", names[0])
 	}
 	return all, err
 }

@@ -54,20 +54,20 @@ func TestBadConfig(t *testing.T) {
 		want   string
 	}{
 		{"no endpoint", func(c *Config) { c.Host = "" }, "set one of host, hosts, url, proxy and srv"},
-		{"no host in hosts", func(c *Config) { c.Hosts = []string{" , "} }, "hosts names no endpoint"},
+		{"no host in hosts", func(c *Config) { c.Hosts = []string{" , "} }, "hosts contains no endpoint"},
 		{"two ways", func(c *Config) { c.Endpoints = []string{"b"} }, "Endpoints cannot be combined with host"},
 		{"no prefix", func(c *Config) { c.Prefix = "" }, "prefix is empty"},
 		{"prefix without slash", func(c *Config) { c.Prefix = "service/x" }, "does not begin with '/'"},
-		{"prefix with slash at the end", func(c *Config) { c.Prefix = "/service/x/" }, "empty part"},
-		{"only a slash", func(c *Config) { c.Prefix = "/" }, "empty part"},
+		{"prefix with slash at the end", func(c *Config) { c.Prefix = "/service/x/" }, "empty component"},
+		{"only a slash", func(c *Config) { c.Prefix = "/" }, "empty component"},
 		{"protocol", func(c *Config) { c.Protocol = "grpc" }, `protocol is "grpc": must be http or https`},
 		{"scheme", func(c *Config) { c.Host = "ftp://a:1" }, "must be http or https"},
 		{"path", func(c *Config) { c.Host = "http://a:1/v3" }, "has a path"},
-		{"no host", func(c *Config) { c.Host = "http://:1" }, "names no host"},
+		{"no host", func(c *Config) { c.Host = "http://:1" }, "has no host"},
 		{"port", func(c *Config) { c.Port = 70000 }, "port is 70000"},
 		{"port of a host", func(c *Config) { c.Host = "a:b" }, `the port is "b"`},
-		{"user without password", func(c *Config) { c.Username = "u" }, "give both or neither"},
-		{"password without user", func(c *Config) { c.Password = "p" }, "give both or neither"},
+		{"user without password", func(c *Config) { c.Username = "u" }, "set both or neither"},
+		{"password without user", func(c *Config) { c.Password = "p" }, "set both or neither"},
 		{"not a URL", func(c *Config) { c.Host = "http://u:secret@[::1" }, "not a URL"},
 	} {
 		bad := ok

@@ -48,7 +48,7 @@ func classify(err error, sent bool) (hedged.Verdict, error) {
 		return hedged.Failed, why
 	}
 	if status.Code(err) == codes.Unimplemented {
-		return hedged.Misconfigured, fmt.Errorf("it does not speak the API of etcd v3 (is it a proxy?): %w", err)
+		return hedged.Misconfigured, fmt.Errorf("the server does not implement the etcd v3 API; check whether it is a proxy: %w", err)
 	}
 	return hedged.Unknown, err
 }
@@ -62,11 +62,11 @@ func classifyEtcdError(serverErr rpctypes.EtcdError, sent bool) (hedged.Verdict,
 		return hedged.Refused, fmt.Errorf("%w: %w", dcs.ErrTooLarge, serverErr)
 	case errors.Is(serverErr, rpctypes.ErrAuthFailed):
 		return hedged.Refused, fmt.Errorf(
-			"etcd does not know the user with this password; check username and password: %w", serverErr)
+			"etcd rejected the credentials; check username and password: %w", serverErr)
 	case errors.Is(serverErr, rpctypes.ErrUserEmpty):
 		return hedged.Refused, fmt.Errorf("etcd requires authentication; set username and password: %w", serverErr)
 	case errors.Is(serverErr, rpctypes.ErrPermissionDenied):
-		return hedged.Refused, fmt.Errorf("the etcd user lacks a role that may read and write below the prefix: %w",
+		return hedged.Refused, fmt.Errorf("the etcd user needs a role with read and write permission on the prefix: %w",
 			serverErr)
 	case errors.Is(serverErr, rpctypes.ErrNoSpace):
 		return hedged.Refused, fmt.Errorf(
@@ -94,23 +94,24 @@ func explainDialError(err error) (why error, setting bool) {
 	text := unwrapGRPCMessage(err)
 	for _, c := range [...]struct{ match, explanation string }{
 		{"x509: certificate signed by unknown authority",
-			"the server's certificate is of an authority that is not trusted here; check cacert"},
+			"the server's certificate is signed by an untrusted authority; check cacert"},
 		{"x509: certificate has expired or is not yet valid",
-			"the server's certificate has expired or is not valid yet; renew it, or set the clock"},
-		{"x509: certificate is valid for", "the server's certificate is for another name; use a host that it names"},
+			"the server's certificate has expired or is not valid yet; renew it, or correct the clock"},
+		{"x509: certificate is valid for", "the server's certificate is for another name; connect to a host name that it lists"},
 		{"x509: cannot validate certificate for",
-			"the server's certificate does not name this address; use a host that it names"},
+			"the server's certificate does not list this IP address; connect to a host name that it lists"},
 		{"x509: certificate is not valid for any names",
-			"the server's certificate does not name this host; use one that it names"},
+			"the server's certificate lists no host names; reissue it with a subject alternative name"},
 		{"x509: certificate relies on legacy Common Name",
-			"the server's certificate names a host only in its common name; renew it with a subject alternative name"},
-		{"x509:", "the server's certificate is not accepted"},
-		{"tls: certificate required", "the server asks for a client certificate; set cert and key"},
-		{"tls: bad certificate", "the server does not accept the client certificate; check cert and key"},
+			"the server's certificate has the host only in its common name; reissue it with a subject alternative name"},
+		{"x509:", "the server's certificate failed verification"},
+		{"tls: certificate required", "the server requires a client certificate; set cert and key"},
+		{"tls: bad certificate", "the server rejected the client certificate; check cert and key"},
 		{"tls: unknown certificate authority", "the server does not trust the authority of the client certificate; check cert"},
 		{"tls: expired certificate", "the client certificate has expired; renew cert"},
 		{"tls: first record does not look like a TLS handshake", "the server does not use TLS; set protocol to http"},
-		{"looked like an HTTP/1.1 header", "the server, or a proxy before it, speaks HTTP/1 only and passes no gRPC on; use etcd itself, or a proxy for TCP or gRPC"},
+		{"looked like an HTTP/1.1 header", "the server, or a proxy in front of it, supports only HTTP/1 and cannot carry " +
+			"gRPC; connect to etcd directly, or use a TCP or gRPC proxy"},
 	} {
 		if strings.Contains(text, c.match) {
 			return &connectError{c.explanation + " (" + text + ")", err}, true
@@ -118,10 +119,10 @@ func explainDialError(err error) (why error, setting bool) {
 	}
 	switch { // etcd closes the connection on a protocol mismatch, but so does a server that is shutting down
 	case text == "EOF":
-		text = "the server hung up in the TLS handshake (EOF); if it does not use TLS, set protocol to http"
+		text = "the server closed the connection during the TLS handshake (EOF); if it does not use TLS, set protocol to http"
 	case text == "error reading server preface: EOF", strings.Contains(text, "broken pipe"),
 		strings.Contains(text, "connection reset"):
-		text = "the server hung up (" + text + "); if it uses TLS, set protocol to https, and check cert and key"
+		text = "the server closed the connection (" + text + "); if it uses TLS, set protocol to https, and check cert and key"
 	}
 	return &connectError{text, err}, errors.Is(err, settings.ErrFiles)
 }

@@ -118,9 +118,9 @@ func TestExplainDialError(t *testing.T) {
 		{`connection error: desc = "transport: Error while dialing: dial tcp 127.0.0.1:1: connect: connection refused"`,
 			"dial tcp 127.0.0.1:1: connect: connection refused", false},
 		{`connection error: desc = "transport: authentication handshake failed: tls: failed to verify certificate: x509: certificate signed by unknown authority"`,
-			"the server's certificate is of an authority that is not trusted here; check cacert (tls: failed to verify certificate: x509: certificate signed by unknown authority)", true},
+			"the server's certificate is signed by an untrusted authority; check cacert (tls: failed to verify certificate: x509: certificate signed by unknown authority)", true},
 		{`connection error: desc = "error reading server preface: remote error: tls: certificate required"`,
-			"the server asks for a client certificate; set cert and key (error reading server preface: remote error: tls: certificate required)", true},
+			"the server requires a client certificate; set cert and key (error reading server preface: remote error: tls: certificate required)", true},
 		{`something "else"`, `something "else"`, false},
 	} {
 		why, setting := explainDialError(status.Error(codes.Unavailable, c.text))

@@ -84,7 +84,7 @@ func (s *Store) checkConnection(ctx context.Context) error {
 	}
 	first, _ := s.pool.first()
 	if warning := first.warning(ctx); warning != "" {
-		s.config.Logger.WarnContext(ctx, "etcd: "+warning)
+		s.config.Logger.WarnContext(ctx, "etcd: server version has known bugs", "detail", warning)
 	}
 	return nil
 }

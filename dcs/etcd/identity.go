@@ -16,7 +16,8 @@ type wrongClusterError struct{ got, want uint64 }
 
 // Error implements error.
 func (e *wrongClusterError) Error() string {
-	return fmt.Sprintf("it belongs to the etcd cluster %x, the others to %x; remove it from the list, or restart the agent if the cluster was replaced", e.got, e.want)
+	return fmt.Sprintf("the endpoint belongs to etcd cluster %x, but the others belong to %x; "+
+		"remove it from the configuration, or restart the agent if the cluster was replaced", e.got, e.want)
 }
 
 // staleError reports a response that is older than an earlier one: the member is stale (hazard A13), or the cluster has
@@ -25,7 +26,8 @@ type staleError struct{ got, want int64 }
 
 // Error implements error.
 func (e *staleError) Error() string {
-	return fmt.Sprintf("it is at revision %d and was at %d before: its data is old, or the cluster has lost some; restart the agent if it was restored from a backup", e.got, e.want)
+	return fmt.Sprintf("the endpoint is at revision %d, but revision %d was seen earlier: it is stale, or the cluster has "+
+		"lost data; restart the agent if etcd was restored from a backup", e.got, e.want)
 }
 
 // identify checks the cluster ID of a response. The first response sets the expected ID. A new ID is accepted once all
@@ -45,7 +47,7 @@ func (e *endpoint) identify(conn *grpc.ClientConn, header *pb.ResponseHeader) er
 		if !e.given || slices.ContainsFunc(p.order, func(o *endpoint) bool { return o.given && p.foreign[o] != got }) {
 			return &wrongClusterError{got, p.cluster}
 		}
-		p.config.Logger.Warn("etcd: the cluster was replaced by another", "was", fmt.Sprintf("%x", p.cluster), "now",
+		p.config.Logger.Warn("etcd: cluster ID changed", "old", fmt.Sprintf("%x", p.cluster), "new",
 			fmt.Sprintf("%x", got))
 		p.cluster, p.revision = got, 0
 		clear(p.foreign)
@@ -124,7 +126,7 @@ func (e *endpoint) advance(seen, got int64) error {
 	if !e.given || slices.ContainsFunc(p.order, func(o *endpoint) bool { return o.given && p.behind[o] < 2 }) {
 		return &staleError{got, seen}
 	}
-	p.config.Logger.Error("etcd: the cluster has lost data", "was_at_revision", seen, "now_at", got)
+	p.config.Logger.Error("etcd: revision went backward; the cluster has lost data", "old_revision", seen, "new_revision", got)
 	p.revision = got
 	clear(p.behind)
 	return nil

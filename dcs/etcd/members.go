@@ -104,7 +104,7 @@ func (e *endpoint) warning(ctx context.Context) string {
 		return ""
 	}
 	if bugs := knownBugs(resp.Version); len(bugs) > 0 {
-		return fmt.Sprintf("%s runs etcd %s, which %s; upgrade it to the newest 3.5 or 3.6", e.url, resp.Version,
+		return fmt.Sprintf("%s runs etcd %s, which %s; upgrade it to the latest 3.5 or 3.6 release", e.url, resp.Version,
 			strings.Join(bugs, ", and "))
 	}
 	return ""

@@ -82,7 +82,7 @@ func (p *pool) leave(e *endpoint, why error) {
 	close(e.left)
 	e.left = make(chan struct{})
 	if i == 0 && e.responded {
-		p.config.Logger.Warn("etcd: leaving an endpoint", slog.String("endpoint", e.url),
+		p.config.Logger.Warn("etcd: switching to another endpoint", slog.String("endpoint", e.url),
 			slog.String("next", p.order[0].url), slog.Any("error", why))
 	}
 	e.responded = false

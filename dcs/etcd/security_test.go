@@ -202,13 +202,13 @@ func TestTLS(t *testing.T) {
 	oldCert, oldKey := ca.issue(t, "old", func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) })
 	wantOpenError(t, "the system's authorities", with(func(c *etcd.Config) {
 		c.CACert = ""
-	}), "authority that is not trusted here; check cacert", c.URLs()[0])
+	}), "untrusted authority; check cacert", c.URLs()[0])
 	wantOpenError(t, "a wrong authority", with(func(c *etcd.Config) {
 		c.CACert = stranger.file
-	}), "authority that is not trusted here; check cacert")
+	}), "untrusted authority; check cacert")
 	wantClientCertRejected(t, "no client certificate", with(func(c *etcd.Config) {
 		c.Cert, c.Key = "", ""
-	}), "asks for a client certificate; set cert and key")
+	}), "requires a client certificate; set cert and key")
 	wantClientCertRejected(t, "a stranger's certificate", with(func(c *etcd.Config) {
 		c.Cert, c.Key = strangeCert, strangeKey
 	}), "client certificate")
@@ -221,7 +221,7 @@ func TestTLS(t *testing.T) {
 	wantOpenError(t, "cacert is not there", with(func(c *etcd.Config) {
 		c.CACert = "/nonexistent/ca"
 	}), "cacert", "/nonexistent/ca")
-	wantOpenError(t, "cacert is no certificate", with(func(c *etcd.Config) { c.CACert = key }), "holds no certificate")
+	wantOpenError(t, "cacert is no certificate", with(func(c *etcd.Config) { c.CACert = key }), "contains no PEM certificate")
 	wantOpenError(t, "cert without key", with(func(c *etcd.Config) { c.Key = "" }), "cert "+cert)
 	wantOpenError(t, "key without cert", with(func(c *etcd.Config) { c.Cert = "" }), "cert is empty")
 	wantOpenErrorWithin(t, time.Second, "no TLS", with(func(c *etcd.Config) {
@@ -338,7 +338,7 @@ func TestAuth(t *testing.T) {
 		"check username and password")
 	wantOpenError(t, "no user", etcd.Config{Endpoints: c.URLs()}, "set username and password")
 	wantOpenError(t, "a prefix of others", etcd.Config{Endpoints: c.URLs(), Username: "app", Password: "apppw"},
-		"lacks a role")
+		"needs a role")
 
 	drain(ch)
 	c.Restart(0) // invalidates the tokens
@@ -358,7 +358,7 @@ func TestAuth(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = put(s, "k", "x", dcs.Absent)
-	if err == nil || errors.Is(err, dcs.ErrUnknown) || !strings.Contains(err.Error(), "lacks a role") {
+	if err == nil || errors.Is(err, dcs.ErrUnknown) || !strings.Contains(err.Error(), "needs a role") {
 		t.Errorf("Commit without the role: %v", err)
 	}
 	if err := ses.Renew(limit); errors.Is(err, dcs.ErrSessionLost) {
@@ -449,7 +449,7 @@ func TestPasswordReplaced(t *testing.T) {
 	if err := s.Reconfigure(t.Context(), app); err != nil {
 		t.Fatal(err)
 	}
-	if p := s.Problems()["password"]; !strings.Contains(p, "the one before still works") {
+	if p := s.Problems()["password"]; !strings.Contains(p, "the previous password is used") {
 		t.Errorf("etcd does not have the password yet: %q", p)
 	}
 	responded("with the password before")
@@ -463,7 +463,7 @@ func TestPasswordReplaced(t *testing.T) {
 	if _, err := value(s, "k"); err == nil {
 		t.Error("a password that was replaced still works")
 	}
-	if p := s.Problems()["password"]; !strings.Contains(p, "correct it there and reload") {
+	if p := s.Problems()["password"]; !strings.Contains(p, "correct it in the configuration and reload") {
 		t.Errorf("etcd has another password: %q", p)
 	}
 	app.Password = "wrong"
@@ -484,7 +484,7 @@ func TestEndpointsReplaced(t *testing.T) {
 	s := open(t, etcd.Config{Endpoints: c.URLs(), Prefix: "/service/x", UseProxies: true})
 	ses := session(t, s, 60*time.Second)
 	if err := s.Reconfigure(t.Context(), etcd.Config{Endpoints: other.URLs()}); err == nil ||
-		!strings.Contains(err.Error(), "belongs to the etcd cluster") {
+		!strings.Contains(err.Error(), "belongs to etcd cluster") {
 		t.Errorf("another cluster: %v", err)
 	}
 	if err := s.Reconfigure(t.Context(), etcd.Config{Endpoints: []string{"http://127.0.0.1:1"}}); err == nil {

@@ -36,7 +36,8 @@ func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session
 		return nil, err
 	}
 	if resp.TTL > seconds {
-		s.config.Logger.WarnContext(ctx, "etcd: the servers keep no shorter sessions, because of their election time-out", "asked", seconds, "seconds", resp.TTL)
+		s.config.Logger.WarnContext(ctx, "etcd: the servers raised the session TTL because of their election timeout",
+			"requested_seconds", seconds, "granted_seconds", resp.TTL)
 		s.minTTL.Store(resp.TTL)
 	}
 	return &session{store: s, lease: resp.ID, ttl: time.Duration(resp.TTL) * time.Second}, nil

@@ -98,11 +98,13 @@ func (t *tokens) authenticate(ctx context.Context, cl *clientv3.Client) (string,
 	resp, err := cl.Authenticate(ctx, user.name, user.password)
 	problem := ""
 	if errors.Is(err, rpctypes.ErrAuthFailed) {
-		problem = fmt.Sprintf("etcd refuses the password of user %q in the configuration: correct it there and reload, or set it in etcd", user.name)
+		problem = fmt.Sprintf("etcd rejects the configured password of user %q: correct it in the configuration and "+
+			"reload, or set it in etcd", user.name)
 		if previous != (login{}) {
 			if again, formerErr := cl.Authenticate(ctx, previous.name, previous.password); formerErr == nil {
 				resp, err = again, nil
-				problem = fmt.Sprintf("etcd refuses the new password of user %q: the one before still works and is used until etcd has the new one", user.name)
+				problem = fmt.Sprintf("etcd rejects the new password of user %q: the previous password is used until you "+
+					"set the new one in etcd", user.name)
 			}
 		}
 	}

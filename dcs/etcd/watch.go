@@ -42,7 +42,7 @@ func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, err
 		return nil, dcs.ErrClosed
 	}
 	if len(keys) > maxOps {
-		return nil, fmt.Errorf("%w: %d keys to watch, at most %d", dcs.ErrTooLarge, len(keys), maxOps)
+		return nil, fmt.Errorf("%w: %d keys to watch, the limit is %d", dcs.ErrTooLarge, len(keys), maxOps)
 	}
 	w := &watch{store: s, ch: make(chan struct{}, 1)}
 	for _, k := range keys {
@@ -56,7 +56,7 @@ func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, err
 	return w.ch, nil
 }
 
-var errWatchSetupTimeout = errors.New("the watch was not confirmed in time")
+var errWatchSetupTimeout = errors.New("timed out establishing the watch")
 
 // stream runs the watch at one endpoint until it fails, and reports whether it was established.
 func (w *watch) stream(ctx context.Context, e *endpoint) (established bool, err error) {
@@ -144,7 +144,7 @@ func (w *watch) requests() []*pb.WatchCreateRequest {
 // canceled returns the reason why the server canceled a watch.
 func canceled(resp *pb.WatchResponse) error {
 	if resp.CompactRevision != 0 {
-		return fmt.Errorf("it fell behind: %w", rpctypes.ErrCompacted)
+		return fmt.Errorf("the watch fell behind: %w", rpctypes.ErrCompacted)
 	}
 	for _, known := range [...]error{rpctypes.ErrInvalidAuthToken, rpctypes.ErrAuthOldRevision, rpctypes.ErrUserEmpty,
 		rpctypes.ErrPermissionDenied} {

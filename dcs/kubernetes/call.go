@@ -95,9 +95,9 @@ const (
 var (
 	errStale         = errors.New("the object was modified concurrently")
 	errAbsent        = errors.New("the object does not exist")
-	errInvalid       = errors.New("the change does not fit the object")
+	errInvalid       = errors.New("the API server rejected the change as invalid")
 	errGone          = errors.New("the resource version is too old")
-	errNotKubernetes = errors.New("it is not a Kubernetes API server")
+	errNotKubernetes = errors.New("the server is not a Kubernetes API server")
 )
 
 // call makes a hedged request (see package hedged) and returns by the deadline of ctx.
@@ -195,9 +195,9 @@ func classifyResponse(e *endpoint, resp *http.Response, a response, broken error
 	case !own:
 		return hedged.Misconfigured, fmt.Errorf("%w (status %d)", errNotKubernetes, code)
 	case code == http.StatusUnauthorized:
-		return hedged.Failed, fmt.Errorf("it does not accept the token or certificate: %w", serverErr)
+		return hedged.Failed, fmt.Errorf("the API server rejected the token or certificate: %w", serverErr)
 	case code == http.StatusForbidden:
-		return hedged.Failed, fmt.Errorf("the role of this account lacks a right: %w", serverErr)
+		return hedged.Failed, fmt.Errorf("the service account or user lacks an RBAC permission: %w", serverErr)
 	case code == http.StatusNotFound:
 		return hedged.Refused, fmt.Errorf("%w: %w", errAbsent, serverErr)
 	case code == http.StatusConflict:

@@ -157,7 +157,7 @@ func (c *view) checkTxn(txn dcs.Txn) error {
 	}
 	for _, o := range txn.Then {
 		if o.Session != "" && !c.alive(o.Session) {
-			return fmt.Errorf("%w: %q was to be bound to %s", dcs.ErrSessionLost, o.Key, o.Session)
+			return fmt.Errorf("%w: cannot bind %q to session %s", dcs.ErrSessionLost, o.Key, o.Session)
 		}
 	}
 	return nil
@@ -237,7 +237,7 @@ func (s *Store) finish(ctx context.Context, c *view) (*view, error) {
 		c, err = s.look(ctx)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w: it was decided, but not all is written: %w", dcs.ErrUnknown, err)
+		return nil, fmt.Errorf("%w: the transaction committed, but not all objects were updated: %w", dcs.ErrUnknown, err)
 	}
 	return c, nil
 }

@@ -88,7 +88,8 @@ func (c Config) normalize() (Config, error) {
 	if len(c.Addresses) == 0 {
 		host, port := os.Getenv("KUBERNETES_SERVICE_HOST"), os.Getenv("KUBERNETES_SERVICE_PORT")
 		if host == "" || port == "" {
-			return c, errors.New("no API server is given, and this is no Pod (KUBERNETES_SERVICE_HOST is not set)")
+			return c, errors.New("no API server is configured, and this process is not running in a Pod " +
+				"(KUBERNETES_SERVICE_HOST is not set)")
 		}
 		c.Addresses = []string{net.JoinHostPort(host, port)}
 		if c.TokenFile == "" && c.Token == "" {
@@ -103,7 +104,7 @@ func (c Config) normalize() (Config, error) {
 	for _, text := range given {
 		address, user, err := settings.URL(text, "https", defaultPort)
 		if err == nil && user != nil {
-			err = fmt.Errorf("the address %s has a user; give a token or a certificate", address)
+			err = fmt.Errorf("the address %s includes a user name; use a token or a certificate instead", address)
 		}
 		if err != nil {
 			return c, err
@@ -161,7 +162,7 @@ func (c Config) token() (string, error) {
 	}
 	text, err := os.ReadFile(c.TokenFile)
 	if err != nil {
-		return "", fmt.Errorf("the token of this service account: %w", err)
+		return "", fmt.Errorf("read the service account token: %w", err)
 	}
 	return strings.TrimSpace(string(text)), nil
 }

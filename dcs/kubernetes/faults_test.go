@@ -159,7 +159,7 @@ func noRole(f *front) {
 	})
 	err := f.put("v")
 	if err == nil || errors.Is(err, dcs.ErrUnknown) ||
-		!strings.Contains(err.Error(), "lacks a right: 403 it is forbidden") {
+		!strings.Contains(err.Error(), "lacks an RBAC permission: 403 it is forbidden") {
 		f.Errorf("without the right to write: %v", err)
 	}
 }
@@ -174,7 +174,7 @@ func tokenReplaced(f *front) {
 		r.Header.Set("Authorization", "Bearer "+kubernetesserver.Member)
 		return false
 	})
-	if err := f.put("v"); err == nil || !strings.Contains(err.Error(), "does not accept the token") {
+	if err := f.put("v"); err == nil || !strings.Contains(err.Error(), "rejected the token") {
 		f.Errorf("with an old token: %v", err)
 	}
 	f.must(os.WriteFile(f.config.TokenFile, []byte("new\n"), 0o600))

@@ -44,7 +44,7 @@ type busy struct {
 
 // Error implements error.
 func (b *busy) Error() string {
-	return fmt.Sprintf("it is overloaded and asks to retry after %v", b.retryAfter)
+	return fmt.Sprintf("the API server is overloaded; retry after %v", b.retryAfter)
 }
 
 // maxThrottleWait caps Retry-After for calls. Servers ask for up to 32 s, which would cost a leader its lease.

@@ -25,7 +25,7 @@ func (s *Store) prepare(ctx context.Context, c *view, next txnLog) (*view, error
 			}
 		}
 		if size > maxAnnotationBytes {
-			return nil, fmt.Errorf("%w: the annotations of %s would have %d bytes, and may have %d", dcs.ErrTooLarge,
+			return nil, fmt.Errorf("%w: the annotations of %s would have %d bytes, the limit is %d", dcs.ErrTooLarge,
 				s.name(name), size, maxAnnotationBytes)
 		}
 		if was.Metadata.Version == "" {
@@ -62,14 +62,16 @@ func (s *Store) claim(ctx context.Context, name string) error {
 	lacks := s.lacks(a.object)
 	for label, want := range lacks {
 		if has, there := a.Metadata.Labels[label]; there && err == nil {
-			return fmt.Errorf("%s has the label %s: %q, and the objects of this cluster have %q: it belongs to another cluster, and one of them needs another name; or the labels in the members' files differ", path, label, has, want)
+			return fmt.Errorf("%s has the label %s: %q, but this cluster uses %q: if the object belongs to another "+
+				"cluster, rename one of the clusters; otherwise set the same kubernetes.labels on all members", path, label, has, want)
 		}
 	}
 	if err == nil && len(lacks) > 0 {
 		_, err = s.call(ctx, hedged.Idempotent, request{method: http.MethodPatch, path: path, format: formatMergePatch,
 			body: map[string]any{"metadata": map[string]any{"labels": lacks, "resourceVersion": a.Metadata.Version}}})
 		if err == nil {
-			s.config.Logger.WarnContext(ctx, "kubernetes: somebody has taken labels off an object of the cluster: they are back", "object", path, "labels", lacks)
+			s.config.Logger.WarnContext(ctx, "kubernetes: restored labels that were removed from an object",
+				"object", path, "labels", lacks)
 		}
 	}
 	if err == nil {
@@ -106,7 +108,9 @@ func (s *Store) checkObjectKind() (err error) {
 		case b.Kind == s.kind:
 			return nil
 		default:
-			err = fmt.Errorf("%s has the keys of this cluster in %s, and here they are to be in %s: set use_endpoints as the other members have it. To change it, delete the Pods of all members before the first starts with the new setting", name, b.Kind, s.kind)
+			err = fmt.Errorf("%s stores this cluster's keys in %s, but this member is configured for %s: "+
+				"set use_endpoints to the same value on all members. To change it, delete the Pods of all members before any "+
+				"starts with the new value", name, b.Kind, s.kind)
 		}
 	}
 	return err

@@ -60,7 +60,7 @@ func createForbidden(w *world) {
 			w.Fatal("the right is still there")
 		}
 	}
-	if err := w.fails("failover", `{"member":"demo-1"}`); err != nil && !strings.Contains(err.Error(), "lacks a right") {
+	if err := w.fails("failover", `{"member":"demo-1"}`); err != nil && !strings.Contains(err.Error(), "lacks an RBAC permission") {
 		w.Errorf("the error does not say why: %v", err)
 	}
 	w.commit(dcs.Txn{Then: []dcs.Op{dcs.Put("lease", []byte("2"))}})
@@ -139,7 +139,7 @@ func otherKind(w *world) {
 		}
 		return err
 	}
-	if err := open(false, "demo-1"); err == nil || !strings.Contains(err.Error(), "set use_endpoints as") {
+	if err := open(false, "demo-1"); err == nil || !strings.Contains(err.Error(), "set use_endpoints to") {
 		w.Errorf("another member has its keys in Endpoints: %v", err)
 	}
 	if err := errors.Join(open(true, "demo-1"), open(false, "demo-0")); err != nil {

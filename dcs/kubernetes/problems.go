@@ -20,11 +20,12 @@ func (s *Store) Problems() map[string]string {
 		f.mu.Unlock()
 	}
 	if _, there := c.pods[v.Pod]; !there && s.inPod {
-		all["pod"] = fmt.Sprintf("there is no Pod %s with the labels %s: it is not labelled with its role, and Services that select replicas by that leave this member out; give the Pods these labels (in the template of the StatefulSet), or correct the section kubernetes",
+		all["pod"] = fmt.Sprintf("no Pod %s has the labels %s, so its role label is not set and Services that select by "+
+			"role omit this member; add these labels to the Pod template of the StatefulSet, or correct the kubernetes section",
 			v.Pod, s.config.selector().Get("labelSelector"))
 	}
 	if err := s.sliceState.err; err != nil && s.ownSessions[c.txnLog.Keys[leader].Session] != nil {
-		all["service"] = fmt.Sprintf("the Service %s does not lead clients to this member, which leads: %v", v.Name, err)
+		all["service"] = fmt.Sprintf("the Service %s does not route clients to this member, which is the leader: %v", v.Name, err)
 	}
 	return all
 }

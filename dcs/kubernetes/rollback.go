@@ -31,7 +31,7 @@ func (s *Store) restored(ctx context.Context) {
 	s.mu.Lock()
 	s.top, s.last = highWaterMark{}, nil
 	s.mu.Unlock()
-	s.config.Logger.WarnContext(ctx, "kubernetes: the API server has old data: its store was restored from a backup")
+	s.config.Logger.WarnContext(ctx, "kubernetes: resource versions went backward; the API server was restored from a backup")
 }
 
 // isRolledBack reports whether an older copy of the root was restored from a manifest or a backup: its resourceVersion
@@ -60,7 +60,8 @@ func (s *Store) empty(ctx context.Context, c *view) error {
 	}
 	_, err := s.write(ctx, root, was, change, subsets)
 	if err == nil {
-		s.config.Logger.WarnContext(ctx, "kubernetes: somebody has put an older copy of the cluster's object back: it is emptied, and the members elect a leader",
+		s.config.Logger.WarnContext(ctx, "kubernetes: the leader object was replaced by an older copy; "+
+			"cleared it so that the members elect a leader",
 			"object", s.kind+"/"+s.name(root))
 		err = errStale
 	}

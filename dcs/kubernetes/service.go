@@ -104,7 +104,7 @@ func (s *Store) updateEndpointSlice(next txnLog) {
 		if p.now, p.err = false, err; err == nil {
 			p.twice, p.version, p.at = p.version == e.Version, e.Version, now
 		} else if s.ctx.Err() == nil && !known { // from now on Problems reports it
-			s.config.Logger.Warn("kubernetes: the Service does not lead to this member yet", "service", v.Name,
+			s.config.Logger.Warn("kubernetes: failed to point the Service at this member", "service", v.Name,
 				"error", err)
 		}
 	})

@@ -112,7 +112,7 @@ func TestProblems(t *testing.T) {
 	}
 	s.sliceState.work.Wait()
 	all := s.Problems()
-	if !strings.Contains(all["pod"], "cluster-name=demo") || !strings.Contains(all["service"], "lacks a right") {
+	if !strings.Contains(all["pod"], "cluster-name=demo") || !strings.Contains(all["service"], "lacks an RBAC permission") {
 		t.Errorf("the problems are %v", all)
 	}
 	api.Do(http.MethodPost, "namespaces/demo/pods", map[string]any{

@@ -290,7 +290,7 @@ func (s *Store) expire(ctx context.Context, c *view) (*view, error) {
 			return nil, err
 		}
 		if keys := c.bound(id); len(keys) > 0 { // a session without keys was merely replaced by its owner
-			s.config.Logger.InfoContext(ctx, "kubernetes: keys are gone, because who wrote them has not been heard of for too long",
+			s.config.Logger.InfoContext(ctx, "kubernetes: deleted the keys of an expired session",
 				"keys", keys, "session", id)
 		}
 		c = c.with(sessions, a.object)

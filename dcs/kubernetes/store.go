@@ -238,7 +238,8 @@ func (s *Store) view(objects, pods []object) (c *view, err error) {
 		c.pods[p.Metadata.Name] = p
 	}
 	if c.txnLog, err = decodeTxnLog(c.objects[root].Metadata.Annotations[txnLogAnnotation]); err != nil {
-		err = fmt.Errorf("%s/%s is damaged: %w; delete this annotation: the members elect a leader then, and go on", s.kind, s.name(root), err)
+		err = fmt.Errorf("%s/%s is corrupt: %w; delete this annotation, and the members will elect a leader",
+			s.kind, s.name(root), err)
 	}
 	return c, err
 }
@@ -298,7 +299,7 @@ func (s *Store) applyPending(ctx context.Context, c *view) (*view, error) {
 		}
 		o, err := s.write(ctx, name, c.objects[name], change, nil)
 		if err != nil {
-			return nil, fmt.Errorf("what was decided for %s is not written there yet: %w", s.name(name), err)
+			return nil, fmt.Errorf("apply committed changes to %s: %w", s.name(name), err)
 		}
 		c = c.with(name, o)
 	}

@@ -107,11 +107,11 @@ func decodeTxnLog(text string) (b txnLog, err error) {
 	if !strings.HasPrefix(text, "{") {
 		r, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, strings.NewReader(text)))
 		if err != nil {
-			return b, fmt.Errorf("the annotation %s: %w", txnLogAnnotation, err)
+			return b, fmt.Errorf("decode annotation %s: %w", txnLogAnnotation, err)
 		}
 		plain, err := io.ReadAll(r)
 		if err != nil {
-			return b, fmt.Errorf("the annotation %s: %w", txnLogAnnotation, err)
+			return b, fmt.Errorf("decode annotation %s: %w", txnLogAnnotation, err)
 		}
 		text = string(plain)
 	}
@@ -128,7 +128,7 @@ func decodeTxnLog(text string) (b txnLog, err error) {
 		b.Keys[key] = e
 	}
 	if err != nil {
-		return b, fmt.Errorf("the annotation %s: %w", txnLogAnnotation, err)
+		return b, fmt.Errorf("decode annotation %s: %w", txnLogAnnotation, err)
 	}
 	return b, nil
 }

@@ -176,7 +176,7 @@ func (s *Server) commit(prefix string, txn dcs.Txn) (dcs.Result, error) {
 	puts := 0
 	for _, o := range txn.Then {
 		if o.Session != "" && s.sessions[o.Session] == nil {
-			return dcs.Result{}, fmt.Errorf("%w: %q, to which %q is to be bound", dcs.ErrSessionLost, o.Session, o.Key)
+			return dcs.Result{}, fmt.Errorf("%w: session %q, required by the key %q", dcs.ErrSessionLost, o.Session, o.Key)
 		}
 		if !o.Delete {
 			puts++

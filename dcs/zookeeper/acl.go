@@ -30,7 +30,7 @@ func (c Config) acls() ([]zk.ACL, error) {
 			acl.Perms |= p
 		}
 		if acl.Perms == 0 {
-			return nil, fmt.Errorf("set_acls: %s has no permission: give it some of CREATE, READ, WRITE, DELETE, ADMIN, ALL", principal)
+			return nil, fmt.Errorf("set_acls: %s has no permission: list at least one of CREATE, READ, WRITE, DELETE, ADMIN, ALL", principal)
 		}
 		all = append(all, acl)
 	}

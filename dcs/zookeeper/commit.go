@@ -88,14 +88,14 @@ func (s *Store) prepare(txn dcs.Txn) (*write, error) {
 			return nil, fmt.Errorf("the put of %q: %w", o.Key, err)
 		}
 		if w.session != nil && w.session != n {
-			return nil, fmt.Errorf("%w: keys are bound to two sessions; in ZooKeeper a transaction belongs to one",
+			return nil, fmt.Errorf("%w: keys are bound to two sessions, but a ZooKeeper transaction can use only one",
 				dcs.ErrMalformed)
 		}
 		w.session = n
 	}
 	w.skipRead = onlyCreates(txn)
 	if bytes > maxBytes {
-		return nil, fmt.Errorf("%w: the values have %d bytes together, at most %d", dcs.ErrTooLarge, bytes, maxBytes)
+		return nil, fmt.Errorf("%w: the values total %d bytes, the limit is %d", dcs.ErrTooLarge, bytes, maxBytes)
 	}
 	return w, nil
 }
@@ -129,7 +129,7 @@ func (w *write) outcome(err error) error {
 		return err
 	}
 	// Do not wrap err: errors.Is must not treat it as a definite rejection.
-	return fmt.Errorf("%w: %w; then: %s", dcs.ErrUnknown, w.unknownCause, err.Error())
+	return fmt.Errorf("%w: %w; the retry failed: %s", dcs.ErrUnknown, w.unknownCause, err.Error())
 }
 
 // connect waits for the connection that the transaction needs.

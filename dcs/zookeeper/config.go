@@ -68,7 +68,8 @@ func (c Config) normalize() (Config, error) {
 	}
 	for scheme, credential := range c.AuthData {
 		if scheme == "" || credential == "" {
-			return c, errors.New("auth_data: a scheme or a credential is empty: write scheme: credential, such as digest: user:password")
+			return c, errors.New("auth_data: a scheme or a credential is empty: expected scheme: " +
+				"credential, such as digest: user:password")
 		}
 	}
 	if c.Hosts, err = splitHosts(c.Hosts, defaultPort); err != nil {
@@ -76,9 +77,9 @@ func (c Config) normalize() (Config, error) {
 	}
 	switch {
 	case len(c.Hosts) == 0 && len(c.Exhibitor.Hosts) == 0:
-		return c, errors.New("no host is given; set hosts")
+		return c, errors.New("no host is configured; set hosts")
 	case len(c.Hosts) > 0 && len(c.Exhibitor.Hosts) > 0:
-		return c, errors.New("hosts are given and Exhibitor is to find them; keep one")
+		return c, errors.New("both hosts and Exhibitor are configured; remove one")
 	}
 	if c.Exhibitor, err = c.Exhibitor.normalize(); err == nil && c.UseSSL {
 		_, err = c.tlsConfig()
@@ -104,7 +105,7 @@ func splitHosts(list []string, port int) ([]string, error) {
 	for _, text := range settings.SplitList(list) {
 		host, number, err := settings.SplitHostPort(text, port)
 		if err == nil && host == "" {
-			err = errors.New("the host is missing: write host:port")
+			err = errors.New("the host is missing: expected host:port")
 		}
 		if err != nil {
 			return nil, fmt.Errorf("the host %q: %w", text, err)

@@ -84,7 +84,7 @@ func (e Exhibitor) ask(ctx context.Context, url string) ([]string, error) {
 		return nil, fmt.Errorf("%s: invalid response: %w", url, err)
 	}
 	if len(answer.Servers) == 0 || answer.Port < 1 || answer.Port > 65535 {
-		return nil, fmt.Errorf("%s names %d servers and the port %d", url, len(answer.Servers), answer.Port)
+		return nil, fmt.Errorf("%s returned an invalid server list: %d servers, port %d", url, len(answer.Servers), answer.Port)
 	}
 	all, err := splitHosts(answer.Servers, answer.Port)
 	slices.Sort(all)
@@ -106,9 +106,9 @@ func (e Exhibitor) poll(ctx context.Context, s *Store) {
 		case ctx.Err() != nil:
 			return
 		case err != nil:
-			s.config.Logger.WarnContext(ctx, "zookeeper: the hosts stay as they are", "error", err)
+			s.config.Logger.WarnContext(ctx, "zookeeper: failed to refresh the server list from Exhibitor", "error", err)
 		case !slices.Equal(found, s.Hosts()):
-			s.config.Logger.InfoContext(ctx, "zookeeper: the hosts have changed", "hosts", found)
+			s.config.Logger.InfoContext(ctx, "zookeeper: server list changed", "hosts", found)
 			s.setHosts(found)
 		}
 	}

@@ -80,7 +80,7 @@ type debugLogger struct{ l *link }
 
 // Printf implements zk.Logger.
 func (q debugLogger) Printf(format string, args ...any) {
-	q.l.config.Logger.DebugContext(q.l.ctx, "zookeeper: the client library", "says", fmt.Sprintf(format, args...))
+	q.l.config.Logger.DebugContext(q.l.ctx, "zookeeper: client library message", "text", fmt.Sprintf(format, args...))
 }
 
 // hostProvider supplies the next host. The library's own providers wait a second after each round.
@@ -234,7 +234,7 @@ func (l *link) setConnectedLocked(up bool) {
 var (
 	errNoSession  = errors.New("the server closed the connection or timed out before it granted a session")
 	errConnClosed = errors.New("the connection was closed")
-	errTimeout    = errors.New("no answer in time")
+	errTimeout    = errors.New("timed out waiting for a response")
 )
 
 // await waits for a connection. It returns the cause if the link stops or ctx is done first.

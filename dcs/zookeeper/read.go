@@ -92,7 +92,7 @@ func (s *Store) snapshot(nodes []*node) dcs.Snapshot {
 }
 
 // errChanged reports that the tree changed while it was being read.
-var errChanged = errors.New("it changed while it was read")
+var errChanged = errors.New("the keys changed during the read")
 
 // collect returns a consistent snapshot of the prefix and all nodes under it. A node's mzxid is its last change, its
 // czxid its creation, and its pzxid the last creation or deletion of a child.

@@ -36,10 +36,10 @@ var _ dcs.Session = (*session)(nil)
 const expiryRecheckInterval = 50 * time.Millisecond // while a late Renew is in flight
 
 // errUnrenewed is the error of a session that the client closed because it was not renewed.
-var errUnrenewed = fmt.Errorf("%w: it was not renewed for its TTL", dcs.ErrSessionLost)
+var errUnrenewed = fmt.Errorf("%w: it was not renewed within its TTL", dcs.ErrSessionLost)
 
 // errUnconfirmed is the error of a session whose Close got no response.
-var errUnconfirmed = errors.New("the session was closed, and no server has confirmed it")
+var errUnconfirmed = errors.New("no server confirmed that the session was closed")
 
 // OpenSession implements dcs.Store. A TTL below Limits.MinTTL is raised. A TTL above the servers' maximum (by default
 // 20 ticks, or 40 s) is an error, because they would shorten it. An unknown outcome leaves at most a session without
@@ -53,7 +53,7 @@ func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session
 	ttl = max(ttl.Round(0), time.Duration(s.minTTL.Load()))
 	ttl = (ttl + time.Millisecond - 1).Truncate(time.Millisecond)
 	if ttl > math.MaxInt32*time.Millisecond {
-		return nil, fmt.Errorf("%w: a session of %v; ZooKeeper's longest is %v", dcs.ErrMalformed, ttl,
+		return nil, fmt.Errorf("%w: session TTL %v exceeds ZooKeeper's maximum of %v", dcs.ErrMalformed, ttl,
 			math.MaxInt32*time.Millisecond)
 	}
 	n := &session{store: s, closing: make(chan struct{}, 1)}
@@ -77,7 +77,8 @@ func (s *Store) OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session
 	if n.ttl < ttl {
 		n.link.closeGracefully(time.Second)
 		s.maxTTL.Store(int64(n.ttl))
-		return nil, fmt.Errorf("%s keeps no session longer than %v, and one of %v is needed; raise maxSessionTimeout or tickTime of the servers", n.link.server(), n.ttl, ttl)
+		return nil, fmt.Errorf("%s limits sessions to %v, but %v is needed; raise maxSessionTimeout or tickTime on the servers",
+			n.link.server(), n.ttl, ttl)
 	}
 	if n.ttl > ttl {
 		s.minTTL.Store(max(s.minTTL.Load(), int64(n.ttl)))
@@ -278,5 +279,5 @@ func (s *Store) sessionOf(id string) (*session, error) {
 	if n := s.sessions[id]; n != nil {
 		return n, nil
 	}
-	return nil, fmt.Errorf("%w: this store has no open session %s", dcs.ErrSessionLost, id)
+	return nil, fmt.Errorf("%w: this client has no open session %s", dcs.ErrSessionLost, id)
 }

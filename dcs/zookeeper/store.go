@@ -230,7 +230,7 @@ func (s *Store) authenticate(ctx context.Context, l *link) error {
 			return struct{}{}, c.AddAuth(scheme, []byte(credential))
 		})
 		if err != nil {
-			return fmt.Errorf("%s: auth_data of the scheme %s: %w", l.server(), scheme, err)
+			return fmt.Errorf("%s: authenticate with auth_data scheme %s: %w", l.server(), scheme, err)
 		}
 	}
 	return nil

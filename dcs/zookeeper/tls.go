@@ -30,16 +30,17 @@ func decrypt(text []byte, password string) ([]byte, error) {
 		}
 		switch {
 		case block.Type == "ENCRYPTED PRIVATE KEY":
-			return nil, errors.New("it is encrypted in PKCS #8 form, which is not supported; convert it with openssl rsa -traditional -aes256")
+			return nil, errors.New("the key is encrypted in PKCS #8 format, which is not supported; " +
+				"convert it with openssl rsa -traditional -aes256")
 		case !strings.Contains(block.Headers["Proc-Type"], "ENCRYPTED"):
 			continue
 		case password == "":
-			return nil, errors.New("it is encrypted, and key_password is empty")
+			return nil, errors.New("the key is encrypted, but key_password is empty")
 		}
 		//nolint:staticcheck // Deprecated, but needed: the only encryption that Patroni's users have
 		der, err := x509.DecryptPEMBlock(block, []byte(password))
 		if err != nil {
-			return nil, fmt.Errorf("key_password does not decrypt it: %w", err)
+			return nil, fmt.Errorf("cannot decrypt the key with key_password: %w", err)
 		}
 		return pem.EncodeToMemory(&pem.Block{Type: block.Type, Bytes: der}), nil
 	}

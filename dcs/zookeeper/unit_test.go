@@ -66,8 +66,8 @@ func TestWrongConfig(t *testing.T) {
 	for want, change := range map[string]func(*Config){
 		"the prefix is empty":        func(c *Config) { c.Prefix = "" },
 		"does not begin with '/'":    func(c *Config) { c.Prefix = "x" },
-		"no host is given":           func(c *Config) { c.Hosts = nil },
-		"keep one":                   func(c *Config) { c.Exhibitor.Hosts = []string{"e"} },
+		"no host is configured":      func(c *Config) { c.Hosts = nil },
+		"remove one":                 func(c *Config) { c.Exhibitor.Hosts = []string{"e"} },
 		"the port is \"x\"":          func(c *Config) { c.Hosts = []string{"a:x"} },
 		"the host is missing":        func(c *Config) { c.Hosts = []string{":1"} },
 		"the port of Exhibitor is 0": func(c *Config) { c.Hosts, c.Exhibitor.Hosts = nil, []string{"e"} },
@@ -75,7 +75,7 @@ func TestWrongConfig(t *testing.T) {
 		"has no permission":          func(c *Config) { c.SetACLs = map[string][]string{"CN=x": nil} },
 		"auth_data: a scheme":        func(c *Config) { c.AuthData = map[string]string{"digest": ""} },
 		"cacert: open":               func(c *Config) { c.UseSSL, c.CACert = true, "/none" },
-		"cert is empty; give both":   func(c *Config) { c.UseSSL, c.Key = true, "/none" },
+		"cert is empty; set both":    func(c *Config) { c.UseSSL, c.Key = true, "/none" },
 		"cert: open":                 func(c *Config) { c.UseSSL, c.Cert = true, "/none" },
 	} {
 		c := good
@@ -246,7 +246,7 @@ func TestDecrypt(t *testing.T) {
 	if b, _ := pem.Decode(plain); err != nil || b == nil || !slices.Equal(b.Bytes, der) {
 		t.Errorf("decrypt: %v", err)
 	}
-	for password, want := range map[string]string{"": "key_password is empty", "wrong": "does not decrypt it"} {
+	for password, want := range map[string]string{"": "key_password is empty", "wrong": "cannot decrypt the key"} {
 		if _, err := decrypt(text, password); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("with %q: %v, want %q", password, err, want)
 		}

@@ -52,7 +52,7 @@ func (s *Store) Watch(ctx context.Context, keys ...string) (<-chan struct{}, err
 		return nil, err
 	}
 	if len(keys) > maxWatched {
-		return nil, fmt.Errorf("%w: %d keys to watch, at most %d", dcs.ErrTooLarge, len(keys), maxWatched)
+		return nil, fmt.Errorf("%w: %d keys to watch, the limit is %d", dcs.ErrTooLarge, len(keys), maxWatched)
 	}
 	w := &watch{ch: make(chan struct{}, 1), due: true}
 	for _, k := range keys {
@@ -136,7 +136,7 @@ func (h *hub) run() {
 		case <-h.kick:
 		}
 		if err := h.round(); err != nil && !isRetryable(err) && h.store.ctx.Err() == nil {
-			h.store.config.Logger.WarnContext(h.store.ctx, "zookeeper: the watches cannot be set", "error", err)
+			h.store.config.Logger.WarnContext(h.store.ctx, "zookeeper: failed to set watches", "error", err)
 			hedged.Sleep(h.store.ctx, watchBackoff)
 			h.wake()
 		}

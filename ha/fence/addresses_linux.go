@@ -79,20 +79,20 @@ func (g *guard) agentKeepsAddressesUntil() time.Duration {
 // removeAddresses removes the addresses from all interfaces.
 func removeAddresses(all []netip.Addr) error {
 	if !mayChangeAddresses() { // report this at startup, before the capability is needed
-		return errors.New("virtual addresses stay where they are when the agent is dead: the guard lacks CAP_NET_ADMIN")
+		return errors.New("the guard lacks CAP_NET_ADMIN and cannot remove virtual IP addresses if the agent dies")
 	}
 	dump, err := syscall.NetlinkRIB(syscall.RTM_GETADDR, syscall.AF_UNSPEC)
 	if err != nil {
-		return fmt.Errorf("the addresses of this machine cannot be read: %w", err)
+		return fmt.Errorf("list local IP addresses: %w", err)
 	}
 	messages, err := syscall.ParseNetlinkMessage(dump)
 	if err != nil {
-		return fmt.Errorf("the addresses of this machine cannot be read: %w", err)
+		return fmt.Errorf("list local IP addresses: %w", err)
 	}
 	for _, m := range messages {
 		if ip := addressOf(&m); slices.Contains(all, ip) {
 			if e := removeAddress(m.Data); e != nil && !errors.Is(e, unix.EADDRNOTAVAIL) {
-				err = errors.Join(err, fmt.Errorf("the address %v stays, although nothing here is a primary: %w", ip, e))
+				err = errors.Join(err, fmt.Errorf("remove virtual IP address %v from a host that is not the primary: %w", ip, e))
 			}
 		}
 	}

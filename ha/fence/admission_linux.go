@@ -32,7 +32,7 @@ type admission struct {
 // newAdmission recreates the table, which opens the port. No process of an earlier primary may remain.
 func newAdmission(port int) (*admission, error) {
 	if port <= 0 || port > 65535 {
-		return nil, fmt.Errorf("admission needs PostgreSQL's port, not %d", port)
+		return nil, fmt.Errorf("admission: invalid PostgreSQL port %d", port)
 	}
 	a := &admission{port: uint16(port), table: fmt.Sprintf("pgregent_%d", port)}
 	nft, err := exec.LookPath("nft")

@@ -131,13 +131,13 @@ func spawn(c Config) error {
 	if len(program) == 0 {
 		self, err := os.Executable()
 		if err != nil {
-			return fmt.Errorf("fence: cannot re-execute this binary as the guard: %w", err)
+			return fmt.Errorf("fence: find the executable to run as the guard: %w", err)
 		}
 		program = []string{self}
 	}
 	out, err := os.OpenFile(filepath.Join(c.Dir, logName), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
-		return fmt.Errorf("fence: the guard's log: %w", err)
+		return fmt.Errorf("fence: open the guard's log file: %w", err)
 	}
 	defer func() { _ = out.Close() }()
 	cmd := exec.Command(program[0], program[1:]...) // it outlives every context of the agent

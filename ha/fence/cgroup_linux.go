@@ -40,18 +40,18 @@ func newCgroup(guardDir, unique string) (*cgroup, error) {
 	}
 	c := &cgroup{path: prefix + unique}
 	if err := os.Mkdir(c.path, 0o755); err != nil {
-		return nil, fmt.Errorf("no cgroup of PostgreSQL's own: %s cannot be divided: %w", own, errors.Unwrap(err))
+		return nil, fmt.Errorf("cannot create a cgroup for PostgreSQL under %s: %w", own, errors.Unwrap(err))
 	}
 	if err := unix.Access(filepath.Join(own, "cgroup.procs"), unix.W_OK); err != nil {
 		c.remove() // moving a process requires write access to its current cgroup
-		return nil, fmt.Errorf("no cgroup of PostgreSQL's own: %s is not delegated: %w", own, err)
+		return nil, fmt.Errorf("cannot create a cgroup for PostgreSQL: %s is not delegated: %w", own, err)
 	}
 	if c.dir, err = os.Open(c.path); err == nil {
 		c.killFile, err = os.OpenFile(filepath.Join(c.path, "cgroup.kill"), os.O_WRONLY, 0)
 	}
 	if err != nil {
 		c.remove()
-		return nil, fmt.Errorf("no cgroup of PostgreSQL's own: %w", err)
+		return nil, fmt.Errorf("cannot create a cgroup for PostgreSQL: %w", err)
 	}
 	return c, nil
 }
@@ -82,7 +82,7 @@ func ownCgroup() (string, error) {
 			}
 		}
 	}
-	return "", fmt.Errorf("no cgroup of PostgreSQL's own: cgroup v2 is not mounted")
+	return "", fmt.Errorf("cannot create a cgroup for PostgreSQL: cgroup v2 is not mounted")
 }
 
 // kill sends SIGKILL to all processes in the cgroup without waiting for them.

@@ -43,7 +43,8 @@ func claim(ctx context.Context, dataDir string) (release func(), err error) {
 		case holder < 0, holder == 0 && timedOut: // held by another user, or abstract sockets are unavailable: do not block startup
 			return noop, nil
 		case timedOut:
-			return nil, fmt.Errorf("fence: %w: the data directory %s is that of another node, which the process %d runs; give each a directory of its own, or stop that one first",
+			return nil, fmt.Errorf("fence: %w: the data directory %s is in use by the agent with PID %d; "+
+				"stop that agent, or give each member its own data directory",
 				ErrInUse, dataDir, holder)
 		}
 		select {

@@ -24,7 +24,7 @@ func TestDataDirectoryOfAnotherNode(t *testing.T) {
 	began := time.Now()
 	_, err = fence.Open(ctx(t), second)
 	require.ErrorIs(t, err, fence.ErrInUse)
-	require.ErrorContains(t, err, "give each a directory of its own")
+	require.ErrorContains(t, err, "give each member its own data directory")
 	require.Less(t, time.Since(began), 500*time.Millisecond)
 	left, err := os.ReadDir(second.Dir)
 	require.NoError(t, err)

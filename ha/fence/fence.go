@@ -184,9 +184,10 @@ type StartRequest struct {
 var (
 	ErrRunning   = fencerules.ErrRunning
 	ErrNoEpoch   = fencerules.ErrNoEpoch
-	ErrGuardLost = errors.New("the guard is gone")
+	ErrGuardLost = errors.New("lost the connection to the guard")
 	ErrInUse     = errors.New("another agent is connected to the guard")
-	ErrVersion   = errors.New("the guard speaks another version of the protocol")
-	ErrNoMain    = errors.New("the guard is this program, started once more, but its main does not call fence.Main(): make that its first line, or name a guard program")
-	ErrWatchdog  = errors.New("the watchdog is required and cannot be used")
+	ErrVersion   = errors.New("guard protocol version mismatch")
+	ErrNoMain    = errors.New("the executable cannot run as the guard because its main function does not call " +
+		"fence.Main(): call it first in main, or configure a separate guard program")
+	ErrWatchdog = errors.New("the watchdog is required but unavailable")
 )

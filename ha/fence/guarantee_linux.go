@@ -26,17 +26,21 @@ func (g *guard) updateGuarantee() {
 	s.Bounded = !unguarded && g.kernel.ready && !foreign
 	switch {
 	case unguarded:
-		s.Guarantee = "none: this guard was built without its fence, for tests"
+		s.Guarantee = "none: this guard is a test build with fencing disabled"
 	case foreign:
-		s.Guarantee = "a primary stops by the deadline as long as the guard runs; the guard did not start PostgreSQL, so nothing stops it if the guard is killed or frozen"
+		s.Guarantee = "the guard stops the primary by the lease deadline; it did not start PostgreSQL, so nothing stops " +
+			"the primary if the guard is killed or frozen"
 	case !g.kernel.ready:
-		s.Guarantee = "a primary stops by the deadline as long as the guard runs; the kernel timer is unavailable, so nothing stops it if the guard is frozen"
+		s.Guarantee = "the guard stops the primary by the lease deadline; the kernel timer is unavailable, so nothing " +
+			"stops the primary if the guard is frozen"
 	case namespace:
-		s.Guarantee = "nothing is acknowledged after the deadline, whatever is killed or frozen"
+		s.Guarantee = "no commit is acknowledged after the lease deadline, whichever processes are killed or frozen"
 	case g.admission.active():
-		s.Guarantee = "nothing is acknowledged over TCP after the deadline, whatever is killed or frozen; over a socket file, when agent, guard and postmaster are all killed or frozen, open sessions may go on"
+		s.Guarantee = "no commit is acknowledged over TCP after the lease deadline; open Unix socket sessions may continue " +
+			"only if the agent, guard and postmaster are all killed or frozen"
 	default:
-		s.Guarantee = "nothing is acknowledged after the deadline; only when agent, guard and postmaster are all killed or frozen, open sessions may go on"
+		s.Guarantee = "no commit is acknowledged after the lease deadline; open sessions may continue only if the agent, " +
+			"guard and postmaster are all killed or frozen"
 	}
 	s.Problem = strings.Join(slices.DeleteFunc([]string{g.problems.kernel, g.problems.cgroup, g.problems.admission,
 		g.problems.watchdog, g.problems.atRest, g.problems.addresses},

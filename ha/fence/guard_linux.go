@@ -119,7 +119,7 @@ func serve(dir string) error {
 	}
 	defer func() { _ = held.Close() }() // keeps the file referenced, so that its finalizer does not release the lock
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
-		return fmt.Errorf("child subreaper: %w", err)
+		return fmt.Errorf("become a child subreaper: %w", err)
 	}
 	// Not signal.Ignore, because children inherit ignored signals.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP, syscall.SIGINT, syscall.SIGTERM)

@@ -169,7 +169,7 @@ func TestWatchdog(t *testing.T) {
 	require.NoError(t, watchdog.Usable(8*time.Second, 2*time.Second))
 	require.ErrorContains(t, watchdog.Usable(8*time.Second, 10*time.Second), "loop_wait")
 	require.ErrorContains(t, fence.Watchdog{Mode: fence.WatchdogRequired, Device: fifo + "x",
-		Margin: -1}.Usable(8*time.Second, 2*time.Second), "cannot be written")
+		Margin: -1}.Usable(8*time.Second, 2*time.Second), "is not writable")
 
 	g, _, deadline := openFor(t, "", fence.Options{Watchdog: watchdog}, time.Minute)
 	output := bufio.NewReader(device)

@@ -227,7 +227,7 @@ func KillAll(dataDir, program string) error {
 		}
 		waitForExit(left[0], 20*time.Millisecond)
 	}
-	return fmt.Errorf("%w: processes of the server in %s got SIGKILL and are still there", ErrRunning, dataDir)
+	return fmt.Errorf("%w: PostgreSQL processes in %s still exist after SIGKILL", ErrRunning, dataDir)
 }
 
 // clearLeftovers kills the orphans of an earlier postmaster, which a killed guard could not do. An orphan in the middle
@@ -235,7 +235,7 @@ func KillAll(dataDir, program string) error {
 // the decision to the agent.
 func clearLeftovers(dataDir, name string) error {
 	if pid, ok := FindPostmaster(dataDir); ok {
-		return fmt.Errorf("%w: the postmaster with process id %d, which this guard did not start", ErrRunning, pid)
+		return fmt.Errorf("%w: this guard did not start the postmaster with PID %d", ErrRunning, pid)
 	}
 	return KillAll(dataDir, name)
 }

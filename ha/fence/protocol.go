@@ -81,16 +81,16 @@ func parseRequest(b []byte) (request, error) {
 		return request{}, err
 	}
 	if r.ID == 0 {
-		return request{}, errors.New("a request needs an id")
+		return request{}, errors.New("request has no ID")
 	}
 	switch r.Op {
 	case opHello:
 		if r.Options == nil {
-			return r, errors.New("hello needs options")
+			return r, errors.New("hello request has no options")
 		}
 	case opStart:
 		if r.Start == nil || r.Start.Path == "" {
-			return r, errors.New("start needs a path")
+			return r, errors.New("start request has no path")
 		}
 	case opStop:
 		if _, ok := signalOf(r.Mode); !ok {
@@ -106,11 +106,11 @@ func parseRequest(b []byte) (request, error) {
 		}
 	case opPromote, opClose, opRetire:
 		if r.Epoch == 0 {
-			return r, fmt.Errorf("%s needs an epoch", r.Op)
+			return r, fmt.Errorf("%s request has no epoch", r.Op)
 		}
 	case opState, opLeave, opShutdown:
 	default:
-		return r, fmt.Errorf("version %d of the protocol has no request %q", protocolVersion, r.Op)
+		return r, fmt.Errorf("protocol version %d does not support the request %q", protocolVersion, r.Op)
 	}
 	return r, nil
 }
@@ -121,11 +121,11 @@ const maxDeadline = 200 * 365 * 24 * time.Hour
 func checkTerm(t *Term) error {
 	switch {
 	case t == nil || t.Epoch == 0:
-		return errors.New("a term needs an epoch")
+		return errors.New("term has no epoch")
 	case t.Deadline < 0 || t.Deadline > maxDeadline:
 		return fmt.Errorf("invalid deadline %v: must be a time since boot", t.Deadline)
 	case t.HeadStart < 0 || t.HeadStart > time.Hour:
-		return fmt.Errorf("invalid head start %v: must not be negative", t.HeadStart)
+		return fmt.Errorf("invalid head start %v: must be between 0 and 1h", t.HeadStart)
 	case t.TTL < 0 || t.TTL > lease.MaxTTL:
 		return fmt.Errorf("invalid ttl %v: must be above 0 and at most %v", t.TTL, lease.MaxTTL)
 	}

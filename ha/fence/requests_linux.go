@@ -32,7 +32,8 @@ func (g *guard) handle(in incoming) {
 			pid = g.agent.pid
 		}
 		c.send(reply{ID: r.ID, PID: pid, Code: "in_use",
-			Error: fmt.Sprintf("the guard serves the agent with process id %d; stop that one first, or give this node its own state directory", pid)})
+			Error: fmt.Sprintf("the guard is in use by the agent with PID %d; stop that agent, or give this member its own "+
+				"state directory", pid)})
 		_ = c.conn.Close()
 		return
 	}
@@ -62,7 +63,8 @@ func (c *client) disconnected() bool {
 func (g *guard) hello(c *client, r request) reply {
 	if r.Version != protocolVersion {
 		return reply{ID: r.ID, Code: code(ErrVersion), Error: fmt.Sprintf(
-			"this guard speaks version %d, the agent %d: stop PostgreSQL with the pgregent that started it, or kill the guard (process id %d), which also stops PostgreSQL",
+			"the guard uses protocol version %d and the agent version %d: stop PostgreSQL with the pgregent version that "+
+				"started it, or kill the guard (PID %d), which also stops PostgreSQL",
 			protocolVersion, r.Version, g.state.PID)}
 	}
 	if g.agent != nil && g.agent != c {

@@ -47,7 +47,7 @@ func (g *guard) startPostmaster(req StartRequest) (int, error) {
 			return 0, err
 		}
 		if err := removeSignal(req.Dir); err != nil {
-			return 0, fmt.Errorf("standby.signal cannot be removed, so the server would not start as primary: %w", err)
+			return 0, fmt.Errorf("remove standby.signal to start as primary: %w", err)
 		}
 	}
 	g.prepareMechanisms()
@@ -95,7 +95,7 @@ func (g *guard) fork(req StartRequest) (int, error) {
 		log, err := os.OpenFile(req.Log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 		if err != nil {
 			// A full disk, for example, must not prevent the start. Use the guard's log, which is already open.
-			fmt.Fprintln(os.Stderr, "the server's log cannot be opened, its output goes here:", err)
+			fmt.Fprintln(os.Stderr, "failed to open the server log; writing PostgreSQL's output to the guard's log:", err)
 		} else {
 			defer func() { _ = log.Close() }()
 			out = log
@@ -125,7 +125,7 @@ func (g *guard) fork(req StartRequest) (int, error) {
 	}
 	pid, err := syscall.ForkExec(req.Path, argv, attr)
 	if err != nil && g.options.PIDNamespace && errors.Is(err, fs.ErrPermission) {
-		return 0, fmt.Errorf("a PID namespace needs CAP_SYS_ADMIN: %w", err)
+		return 0, fmt.Errorf("a PID namespace requires CAP_SYS_ADMIN: %w", err)
 	}
 	return pid, err
 }

@@ -50,7 +50,7 @@ func (c Watchdog) Usable(ttl, loopWait time.Duration) error {
 		device = defaultWatchdog
 	}
 	if err := unix.Access(device, unix.W_OK); err != nil {
-		return fmt.Errorf("the watchdog %s cannot be written: %w", device, err)
+		return fmt.Errorf("watchdog device %s is not writable: %w", device, err)
 	}
 	return nil
 }
@@ -102,7 +102,7 @@ func (w *watchdog) open() error {
 	}
 	f, err := os.OpenFile(w.config.Device, flags, 0)
 	if err != nil {
-		return fmt.Errorf("the watchdog cannot be opened: %w", err)
+		return fmt.Errorf("open watchdog device: %w", err)
 	}
 	w.file, w.timeout = f, 0
 	return nil

@@ -110,7 +110,7 @@ func TestBrokenStore(t *testing.T) {
 		b.nodes["a"].through = brokenStore{b.nodes["a"].store, &odd}
 		b.start("a")
 		<-time.After(10 * time.Second)
-		require.Contains(t, b.nodes["a"].logged.String(), "the backend returned nil, and no error")
+		require.Contains(t, b.nodes["a"].logged.String(), "the backend returned neither a result nor an error")
 		odd.Store(false)
 		b.until("the member is the leader", 20*time.Second, func() bool { return b.leader() != nil })
 	})

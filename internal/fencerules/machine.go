@@ -74,7 +74,7 @@ func (m *Machine) CheckOpen(t Term) error {
 		return fmt.Errorf("%w: a primary of epoch %d", ErrRunning, p.Epoch)
 	}
 	if t.Epoch <= m.state.Epoch {
-		return fmt.Errorf("%w: epoch %d is not above %d", ErrNoEpoch, t.Epoch, m.state.Epoch)
+		return fmt.Errorf("%w: epoch %d must be greater than %d", ErrNoEpoch, t.Epoch, m.state.Epoch)
 	}
 	return nil
 }
@@ -138,7 +138,7 @@ func (m *Machine) AllowPromote(now time.Duration, epoch uint64) ([]Effect, error
 		return nil, err
 	}
 	if !m.state.Postmaster.Running || m.escalation.stage != stageNone {
-		return nil, errors.New("no postmaster runs, or it is being stopped")
+		return nil, errors.New("PostgreSQL is not running or is being stopped")
 	}
 	m.state.Postmaster.Primary = true
 	m.state.Postmaster.Epoch = epoch
@@ -155,7 +155,7 @@ func (m *Machine) CheckStart() error {
 	case m.Busy():
 		return ErrRunning
 	case m.marking:
-		return fmt.Errorf("%w: standby.signal is being written after the last one; try again", ErrRunning)
+		return fmt.Errorf("%w: standby.signal is still being written after the previous server exited; try again", ErrRunning)
 	}
 	return nil
 }

@@ -38,7 +38,7 @@ const sessionExitCost = 20 * time.Millisecond
 
 // Errors returned by a Machine; test for them with errors.Is.
 var (
-	ErrRunning = errors.New("a postmaster is running, or not all of the last one is gone")
+	ErrRunning = errors.New("a postmaster or one of its child processes is still running")
 	ErrNoEpoch = errors.New("the epoch is not open, or its deadline has passed")
 )
 

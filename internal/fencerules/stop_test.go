@@ -42,7 +42,7 @@ func TestProof(t *testing.T) {
 			"0s prove; 0s signal fast; 0s admitall; 0s closed; 0s answer retire: empty"},
 		{"the next epoch can open after the proof",
 			held + "start primary 1; marked; deaf; retire 1; proved; open 2 until 20s; start primary 2",
-			"0s prove; 0s signal fast; 0s closed; 0s answer retire: shutdown; 0s admitall; 0s refused: a postmaster is running, or not all of the last one is gone"},
+			"0s prove; 0s signal fast; 0s closed; 0s answer retire: shutdown; 0s admitall; 0s refused: a postmaster or one of its child processes is still running"},
 	}, "signal", "kill", "prove", "closed", "answer", "admitall", "refused")
 }
 
@@ -53,7 +53,7 @@ func TestOrphans(t *testing.T) {
 		{"a stop waits for orphans", held + "start primary 1; deaf; hung; sessions 2; at 1s; stop fast; crash; sessions 0",
 			"1s signal fast; 1s event exit; 1s kill; 1s event empty; 1s answer stop: empty"},
 		{"no start while orphans remain", held + "start primary 1; hung; sessions 2; at 1s; crash; start primary 1",
-			"1s event exit; 1s kill; 1s refused: a postmaster is running, or not all of the last one is gone"},
+			"1s event exit; 1s kill; 1s refused: a postmaster or one of its child processes is still running"},
 		{"the epoch stays open while orphans remain", held + "start primary 1; hung; sessions 2; at 1s; crash; close 1; sessions 0",
 			"1s event exit; 1s kill; 1s kill; 1s event empty; 1s answer close: empty"},
 	}, "event", "kill", "signal", "answer", "refused")
@@ -69,7 +69,7 @@ func TestMark(t *testing.T) {
 		{"one at a time", held + "start replica; promote 1; promote 1; marked; promote 1", "0s mark; 0s mark"},
 		{"nothing starts before it is written", held +
 			"start primary 1; crash; start primary 1; marked; start primary 1",
-			"0s mark; 0s refused: a postmaster is running, or not all of the last one is gone: standby.signal is being written after the last one; try again; 0s mark"},
+			"0s mark; 0s refused: a postmaster or one of its child processes is still running: standby.signal is still being written after the previous server exited; try again; 0s mark"},
 	}, "mark", "refused")
 }
 

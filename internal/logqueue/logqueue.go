@@ -130,7 +130,7 @@ func (q *queue) run() {
 		written := l.write()
 		if dropped := q.takeDropped(written); dropped > 0 {
 			r := slog.NewRecord(time.Now(), slog.LevelWarn,
-				"lines of the log are lost, because its handler did not take them", 0)
+				"dropped log messages because the log output was blocked", 0)
 			r.Add("lines", dropped)
 			entry{l.ctx, l.handler, r, make(chan struct{})}.write()
 		}

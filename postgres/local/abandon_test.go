@@ -24,7 +24,7 @@ func TestPostBootstrapTimeout(t *testing.T) {
 	a.start(postgres.RolePrimary, a.settings(), postgres.Upstream{})
 	began := time.Now()
 	err := a.PrepareCluster(t.Context())
-	if err == nil || !strings.Contains(err.Error(), "longer than 300ms") || time.Since(began) > 10*time.Second {
+	if err == nil || !strings.Contains(err.Error(), "timed out after 300ms") || time.Since(began) > 10*time.Second {
 		t.Fatalf("after %v: %v", time.Since(began), err)
 	}
 	if _, err := a.AbandonCluster(t.Context()); err == nil {

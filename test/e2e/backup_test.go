@@ -203,7 +203,7 @@ func (b backRest) losesLeader() {
 	require.Equal(t, "first", b.sql(d, "SELECT what FROM m"))
 	log, err := os.ReadFile(d.Log())
 	require.NoError(t, err)
-	_, last, _ := strings.Cut(string(log[bytes.LastIndex(log, []byte("pgregent starts")):]), "\n")
+	_, last, _ := strings.Cut(string(log[bytes.LastIndex(log, []byte("starting pgregent")):]), "\n")
 	require.Equal(t, 1, strings.Count(last, "task started member=pg3 task=clone"), "nothing is restored twice: %s", last)
 	lost.Start()
 	b.AwaitHealthy(time.Minute)

@@ -39,7 +39,7 @@ func TestDetach(t *testing.T) {
 		if i == 2 {
 			require.NoError(t, d.Cmd.Process.Signal(syscall.SIGUSR2))
 		} else {
-			require.Contains(t, run(t, "detach", d.File), "detached: process ")
+			require.Contains(t, run(t, "detach", d.File), "detached: ")
 		}
 		d.Wait(10 * time.Second)
 		require.Zero(t, d.Cmd.ProcessState.ExitCode(), d.Tail())
@@ -56,7 +56,7 @@ func TestDetach(t *testing.T) {
 	out, err := exec.Command(filepath.Join(os.Getenv(rig.ProgramsEnv), "pgregent"), "detach",
 		c.Add("nobody").File).CombinedOutput()
 	require.Error(t, err)
-	require.Contains(t, string(out), "no pgregent serves the data directory")
+	require.Contains(t, string(out), "no agent is running for the data directory")
 }
 
 // fenceOf returns the "pgregent" object of GET /patroni.
@@ -79,7 +79,7 @@ func TestFenceIsTold(t *testing.T) {
 	require.Equal(t, true, f["bounded"])
 	require.Contains(t, f["rungs"], "deadline")
 	require.Contains(t, f["rungs"], "kernel-timer")
-	require.Contains(t, f["guarantee"], "nothing is acknowledged after the deadline")
+	require.Contains(t, f["guarantee"], "no commit is acknowledged after the lease deadline")
 	require.Contains(t, d.Tail(), "INFO: fencing is active ")
 	res, err := http.Get(fmt.Sprintf("http://127.0.0.1:%d/metrics", d.APIPort))
 	require.NoError(t, err)
@@ -93,7 +93,7 @@ func TestFenceIsTold(t *testing.T) {
 	list := run(t, "list", "-c", d.File, "--verbose")
 	require.Contains(t, list, "Guarantee")
 	require.Contains(t, list, "Failsafe mode: on; during a DCS outage, the leader needs 1 failsafe grant from pg1")
-	require.Regexp(t, `pg1 .*\| yes .*deadline, kernel-timer.*nothing is acknowledged`, list)
+	require.Regexp(t, `pg1 .*\| yes .*deadline, kernel-timer.*no commit is acknowledged`, list)
 	require.Contains(t, list, " Commits: asynchronous; the latest commits can be lost if pg1 fails")
 	require.Contains(t, list, " Problem on pg1: fsync is off")
 }
@@ -111,7 +111,7 @@ func TestFenceRequired(t *testing.T) {
 		unfit, _ := p["unfit"].(string)
 		return strings.Contains(unfit, "fence.mode is required")
 	})
-	require.Contains(t, run(t, "list", "-c", d.File, "--verbose"), "built without its fence")
+	require.Contains(t, run(t, "list", "-c", d.File, "--verbose"), "test build with fencing disabled")
 	require.NoFileExists(t, filepath.Join(d.Data, "PG_VERSION"), "it did not bootstrap")
 	d.Stop()
 	d.Write("fence: required\n")

@@ -251,7 +251,7 @@ func TestPooledClientsNoticeNothing(t *testing.T) {
 		why        string
 	}{
 		{"OneIsDead", third.Kill, func() { third.Start(address) }, "connection refused"},
-		{"OneIsFrozen", func() { third.Signal(syscall.SIGSTOP) }, func() { third.Signal(syscall.SIGCONT) }, "no login within 1s"},
+		{"OneIsFrozen", func() { third.Signal(syscall.SIGSTOP) }, func() { third.Signal(syscall.SIGCONT) }, "login timed out after 1s"},
 	} {
 		t.Run(away.what, func(t *testing.T) {
 			var conn *pgx.Conn
@@ -262,7 +262,7 @@ func TestPooledClientsNoticeNothing(t *testing.T) {
 			for _, d := range c.Nodes { // each has been the leader
 				text, err := os.ReadFile(d.Log())
 				require.NoError(t, err)
-				require.Regexp(t, name+": it takes no part, and its clients see the change: .*"+away.why, string(text))
+				require.Regexp(t, name+": cannot be paused, so its clients may notice the demotion: .*"+away.why, string(text))
 			}
 			shown := func() bool { return strings.Contains(problems(c.Leader()), "callback "+name+" fails") }
 			rig.Eventually(t, 20*time.Second, "it is shown", shown)

@@ -104,7 +104,7 @@ func TestRotation(t *testing.T) {
 	l.Replace("scoop: ", "scope: ")
 	l.Replace("name: "+l.Name, "name: other")
 	_, text = l.Post("/reload", "")
-	require.Contains(t, text, "before the agent is restarted (pgregent detach, then start: PostgreSQL goes on): name")
+	require.Contains(t, text, "start it again; PostgreSQL keeps running): name")
 	l.Replace("name: other", "name: "+l.Name)
 	_, text = l.Post("/reload", "")
 	require.Equal(t, "reload scheduled", text)

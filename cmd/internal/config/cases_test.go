@@ -53,7 +53,7 @@ func TestYAML11Booleans(t *testing.T) {
 	require.Equal(t, map[string]any{"ttl": 30, "failsafe_mode": true,
 		"postgresql": map[string]any{"use_slots": false, "parameters": map[string]any{"fsync": false}}}, c.Bootstrap)
 	_, _, err = load(t, strings.Replace(full, "name: pg1", "name: on", 1))
-	require.ErrorContains(t, err, "name is true, expected a text; a text such as yes, no, on or off stands in quotes")
+	require.ErrorContains(t, err, "name is true, expected a string; put strings such as yes, no, on and off in quotes")
 }
 
 // TestNameBelowPostgreSQL checks that postgresql.name, which Spilo uses, is the fallback for name, as in Patroni.

@@ -46,7 +46,8 @@ func (c Changes) PendingRestartMessage() string {
 	if len(c[ChangeAgent]) == 0 {
 		return ""
 	}
-	return "changed in the local configuration and not in force before the agent is restarted (pgregent detach, then start: PostgreSQL goes on): " +
+	return "changes to the local configuration take effect when the agent is restarted (run pgregent detach and start it " +
+		"again; PostgreSQL keeps running): " +
 		strings.Join(c[ChangeAgent], ", ")
 }
 
@@ -54,9 +55,9 @@ func (c Changes) PendingRestartMessage() string {
 func (c Changes) Warnings() []string {
 	var out []string
 	if paths := c[ChangeBootstrap]; len(paths) > 0 {
-		text := "counts only when a cluster is created: " + strings.Join(paths, ", ")
+		text := "used only when a cluster is bootstrapped: " + strings.Join(paths, ", ")
 		if slices.Contains(paths, "bootstrap.dcs") {
-			text += "; pgregent edit-config changes the dynamic configuration"
+			text += "; use pgregent edit-config to change the dynamic configuration"
 		}
 		out = append(out, text)
 	}

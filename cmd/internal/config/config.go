@@ -98,11 +98,11 @@ func (c *Config) checkStore() error {
 	switch found := c.stores(); len(found) {
 	case 0:
 		names := append(Stores(), customStores(c.custom)...)
-		return fmt.Errorf("no store is configured: one of the sections %s is needed", strings.Join(names, ", "))
+		return fmt.Errorf("no DCS is configured: add one of the sections %s", strings.Join(names, ", "))
 	case 1:
 		return nil
 	default:
-		return fmt.Errorf("more than one store is configured: %s; keep one", strings.Join(found, ", "))
+		return fmt.Errorf("more than one DCS is configured: %s; keep only one", strings.Join(found, ", "))
 	}
 }
 
@@ -219,7 +219,7 @@ func readTree(path string) (tree map[string]any, warnings []string, err error) {
 	for _, f := range configFiles(path) {
 		b, err := os.ReadFile(f)
 		if err != nil {
-			return nil, nil, fmt.Errorf("the configuration cannot be read: %w", err)
+			return nil, nil, fmt.Errorf("read configuration: %w", err)
 		}
 		t, w, err := parseTree(f, b)
 		if err != nil {
@@ -299,7 +299,7 @@ func (r *reader) checkAddress(path, addr string) {
 	_, port, err := net.SplitHostPort(addr)
 	if err == nil {
 		if p, perr := strconv.Atoi(port); perr != nil || p < 1 || p > 65535 {
-			err = fmt.Errorf("the port %q is not a number from 1 to 65535", port)
+			err = fmt.Errorf("invalid port %q: expected a number from 1 to 65535", port)
 		}
 	}
 	if err != nil {
@@ -325,11 +325,11 @@ func rejectUnsupported(tree map[string]any) []error {
 	r := &reader{Section: tree}
 	no := func(path, why string) { r.errorf("%s is not supported: %s", path, why) }
 	if r.at("citus") != nil {
-		no("citus", "this version runs no Citus clusters; remove the section or keep this cluster on Patroni")
+		no("citus", "pgregent cannot manage Citus clusters; remove the section, or keep this cluster on Patroni")
 	}
 	for _, s := range []string{"raft", "etcd"} {
 		if r.at(s) != nil {
-			no(s, "this version supports the stores "+strings.Join(Stores(), ", ")+" only")
+			no(s, "use one of "+strings.Join(Stores(), ", "))
 		}
 	}
 	for _, w := range cluster.ParseDynamic(r.table("bootstrap.dcs")).Unsupported {

@@ -116,10 +116,10 @@ func TestInvalidSettings(t *testing.T) {
 		{"listen: 0.0.0.0:8008", "listen: 0.0.0.0:80080", `the port "80080" is not a number from 1 to 65535`},
 		{"name: pg1", "", "name is missing"},
 		{"data_dir: /srv/pg", "", "postgresql.data_dir is missing"},
-		{"hosts: [10.0.0.1:2379, 10.0.0.2:2379]", "", "no store is configured"},
+		{"hosts: [10.0.0.1:2379, 10.0.0.2:2379]", "", "no DCS is configured"},
 		{"tags: {nofailover: false, clonefrom: true}", "tags: 7", "tags is 7, expected a mapping"},
 		{"password: canary}\n    replication", "password: [1]}\n    replication",
-			"postgresql.authentication.superuser.password is not of the right type"},
+			"postgresql.authentication.superuser.password is of the wrong type"},
 		{"ttl: 30", "ttl: 30\n    citus: {group: 0}", "citus"},
 		{"scope: demo", "scope: demo\ncitus: {group: 0}", "citus is not supported"},
 		{"scope: demo", "scope: demo\nwatchdog: {mode: requird}",
@@ -133,17 +133,17 @@ func TestInvalidSettings(t *testing.T) {
 		{"scope: demo", "scope: demo\nfence: {pid_namespace: maybe}",
 			`fence.pid_namespace is "maybe", expected true or false`},
 		{"scope: demo", "scope: demo\nraft: {self_addr: x}", "raft is not supported"},
-		{"scope: demo", "scope: demo\nconsul: {host: x}", "more than one store is configured: etcd3, consul"},
+		{"scope: demo", "scope: demo\nconsul: {host: x}", "more than one DCS is configured: etcd3, consul"},
 		{"scope: demo", "scope: demo\nconsul: {host: x, verify: maybe}",
 			`consul.verify is "maybe", expected true or false`},
-		{"scope: demo", "scope: demo\nzookeeper: {hosts: [x]}", "more than one store is configured: etcd3, zookeeper"},
+		{"scope: demo", "scope: demo\nzookeeper: {hosts: [x]}", "more than one DCS is configured: etcd3, zookeeper"},
 		{"scope: demo", "scope: demo\nzookeeper: {hosts: [x], use_ssl: maybe}",
 			`zookeeper.use_ssl is "maybe", expected true or false`},
 		{"  initdb:", "  method: clone\n  initdb:", "bootstrap.method = clone is not supported"},
 		{"  initdb:", "  method: pgbackrest\n  pgbackrest: {stanza: s, target_lsn: 0/1, target_name: x}\n  initdb:",
 			"bootstrap.pgbackrest: target_lsn and target_name"},
 		{"  use_pg_rewind: on", "  use_pg_rewind: on\n  create_replica_methods: [pgbackrest]\n  pgbackrest: {stanza: s, target_name: x}",
-			"postgresql.pgbackrest: target_name is for a new cluster"},
+			"postgresql.pgbackrest: target_name is valid only in bootstrap.pgbackrest"},
 	} {
 		require.Contains(t, full, c.old)
 		_, _, err := load(t, strings.Replace(full, c.old, c.with, 1))
@@ -212,7 +212,7 @@ func TestVIP(t *testing.T) {
 		{Address: "2001:db8::5/64", Interface: "eth0"}}, c.VIP)
 	for text, want := range map[string]string{
 		"{interface: eth0}":                         "vip.addresses is missing",
-		"{interface: eth0, addresses: [10.0.0.5]}":  "with its prefix length, such as 10.0.0.5/24",
+		"{interface: eth0, addresses: [10.0.0.5]}":  "CIDR notation, such as 10.0.0.5/24",
 		"{addresses: [10.0.0.5/24]}":                "the interface is missing",
 		"{interface: eth0, address: [10.0.0.5/24]}": "vip.addresses is missing",
 	} {
@@ -236,7 +236,7 @@ func TestListensOn(t *testing.T) {
 	_, warnings, err := load(t, strings.Replace(full, "*:5432", "10.0.0.1:5432", 1)+
 		"vip: {interface: eth0, addresses: [10.0.0.5/24]}\n")
 	require.NoError(t, err)
-	require.Contains(t, strings.Join(warnings, ""), "does not answer at the virtual address 10.0.0.5")
+	require.Contains(t, strings.Join(warnings, ""), "does not listen on the virtual address 10.0.0.5")
 }
 
 func TestPgBouncer(t *testing.T) {
@@ -245,7 +245,7 @@ func TestPgBouncer(t *testing.T) {
 	require.Empty(t, warnings)
 	require.Len(t, c.Poolers.Callbacks(), 1)
 	_, _, err = load(t, full+"pgbouncer: {server: '10.0.0.9:5432'}\n")
-	require.ErrorContains(t, err, "no console is named")
+	require.ErrorContains(t, err, "no admin console is configured")
 	_, _, err = load(t, full+"pgbouncer: {consoles: ['postgres://admin:canary@10.0.0.21:6432/app']}\n")
 	require.ErrorContains(t, err, "expected pgbouncer")
 	require.NotContains(t, err.Error(), "canary")
@@ -266,9 +266,9 @@ func TestDNS(t *testing.T) {
 	require.Equal(t, "hmac-sha256:pgregent:c2VjcmV0", c.DNS[0].Key)
 	for text, want := range map[string]string{
 		section: "section dns: Key is not name:secret",
-		strings.Replace(section, "ttl", "key: [canary], ttl", 1):   "dns.key is not of the right type",
+		strings.Replace(section, "ttl", "key: [canary], ttl", 1):   "dns.key is of the wrong type",
 		strings.Replace(section, "ttl", "key_file: /none, ttl", 1): "dns.key_file: open /none",
-		strings.Replace(section, "ttl: 9", "ttl: 0", 1):            "dns.ttl is 0, expected a number of seconds from 1 on",
+		strings.Replace(section, "ttl: 9", "ttl: 0", 1):            "dns.ttl is 0, expected a positive number of seconds",
 		strings.Replace(section, "zone", "zones", 1):               "section dns: Zone",
 	} {
 		_, _, err := load(t, full+text)
@@ -346,6 +346,6 @@ func TestScripts(t *testing.T) {
 	require.Equal(t, 4*time.Second, c.PostgreSQL.PostBootstrapTimeout)
 	for _, name := range []string{"callback", "pre_promote", "before_stop", "post_bootstrap"} {
 		_, err = with("pgregent: {timeouts: {" + name + ": 0}}\n")
-		require.ErrorContains(t, err, "pgregent.timeouts."+name+" is 0, expected a number of seconds from 1 on")
+		require.ErrorContains(t, err, "pgregent.timeouts."+name+" is 0, expected a positive number of seconds")
 	}
 }

@@ -12,12 +12,12 @@ type Change string
 
 // Values of Change.
 const (
-	ChangeReload    Change = "reload"        // on SIGHUP or POST /reload
-	ChangeAgent     Change = "agent"         // on agent restart (pgregent detach, then start); PostgreSQL keeps running
-	ChangeBootstrap Change = "new cluster"   // only when a cluster is created
-	ChangeTools     Change = "at once"       // read by each command
-	ChangeIgnored   Change = "accepted only" // a Patroni setting that is accepted but has no effect
-	ChangeRefused   Change = "refused"       // a Patroni setting that prevents the daemon from starting
+	ChangeReload    Change = "reload"      // on SIGHUP or POST /reload
+	ChangeAgent     Change = "agent"       // on agent restart (pgregent detach, then start); PostgreSQL keeps running
+	ChangeBootstrap Change = "bootstrap"   // only when a cluster is created
+	ChangeTools     Change = "immediately" // read by each command
+	ChangeIgnored   Change = "ignored"     // a Patroni setting that is accepted but has no effect
+	ChangeRefused   Change = "refused"     // a Patroni setting that prevents the daemon from starting
 )
 
 // Setting describes one setting of the local file, for the reference documentation.

@@ -2,210 +2,210 @@ package config
 
 // descriptions has one line for each setting of the local file. See schema for the format.
 const descriptions = `
-name | a text | aq | - | The member's name, unique in the cluster regardless of case. A name that is longer than 63 bytes or not printable ASCII is shortened to a prefix and a hash in application_name.
-scope | a text | aq | - | The cluster's name. PostgreSQL gets it as cluster_name.
-namespace | a text | a | service | The first part of the keys' path in the store: /namespace/scope/.
-thread_pool_size | a whole number | i | - | It configures Patroni's threads.
-thread_stack_size | anything | i | - | It configures Patroni's threads.
-log | a mapping | r | - | The log: type (plain or json), level (DEBUG, INFO, WARNING, ERROR), dir (a folder, where the file pgregent.log is written; without it standard error). Patroni's other settings are ignored with a warning.
-tags | a mapping | r | - | The member's tags: nofailover, failover_priority, noloadbalance, clonefrom, replicatefrom, nosync, sync_priority, nostream, and any of your own.
-bootstrap.dcs | a mapping | b | ttl 8, loop_wait 2, retry_timeout 3, failsafe_mode on | The dynamic configuration that a new cluster begins with.
-bootstrap.method | a text | b | initdb | How a new cluster is made: initdb, pgbackrest, or the name of a section of bootstrap with a command, which fills the data directory from a backup. See docs/operating.md.
-bootstrap.pgbackrest | a mapping | b | - | A new cluster from a repository of pgBackRest: stanza, and config, repo, options; target_time, target_lsn, target_name, target_timeline and target_inclusive say where the recovery ends. It gets a system identifier of its own, unless same_cluster is on.
-bootstrap.initdb | a list of options | b | - | Options of initdb. Not allowed: pgdata, nosync, no-sync, pwfile, pwprompt, username, sync-only, version, help.
+name | a string | aq | - | The member name, which must be unique in the cluster, ignoring case. In application_name, a name that is longer than 63 bytes or not printable ASCII is shortened to a prefix and a hash.
+scope | a string | aq | - | The cluster name. It is also used as PostgreSQL's cluster_name.
+namespace | a string | a | service | The first component of the key prefix in the DCS: /namespace/scope/.
+thread_pool_size | an integer | i | - | It applies only to Patroni's threads.
+thread_stack_size | anything | i | - | It applies only to Patroni's threads.
+log | a mapping | r | - | Logging: type (plain or json), level (DEBUG, INFO, WARNING or ERROR) and dir (the directory for pgregent.log; by default the log goes to standard error). Patroni's other log settings are ignored with a warning.
+tags | a mapping | r | - | Member tags: nofailover, failover_priority, noloadbalance, clonefrom, replicatefrom, nosync, sync_priority, nostream, and any custom tags.
+bootstrap.dcs | a mapping | b | ttl 8, loop_wait 2, retry_timeout 3, failsafe_mode on | The initial dynamic configuration of a new cluster.
+bootstrap.method | a string | b | initdb | How a new cluster is created: initdb, pgbackrest, or the name of a section under bootstrap whose command restores a backup into the data directory. See docs/operating.md.
+bootstrap.pgbackrest | a mapping | b | - | Creates the cluster from a pgBackRest repository. Takes stanza, and optionally config, repo and options. target_time, target_lsn, target_name, target_timeline and target_inclusive set the recovery target. The cluster gets a new system identifier unless same_cluster is on.
+bootstrap.initdb | a list of options | b | - | Options for initdb. Not allowed: pgdata, nosync, no-sync, pwfile, pwprompt, username, sync-only, version, help.
 bootstrap.pg_hba | a list | b | - | Lines appended to pg_hba.conf of a new cluster.
-bootstrap.post_bootstrap | a text | b | - | A command line that is run once on a new primary, with a connection string as its last argument. When it fails the bootstrap is undone.
-bootstrap.post_init | a text | b | - | Another name for post_bootstrap.
-bootstrap.users | a mapping | i | - | Not supported since Patroni 4 either: use post_bootstrap.
+bootstrap.post_bootstrap | a string | b | - | A command that runs once on the primary of a new cluster, with a connection string as its last argument. If it fails, the bootstrap is rolled back.
+bootstrap.post_init | a string | b | - | An alias for post_bootstrap.
+bootstrap.users | a mapping | i | - | Patroni 4 also removed it; use post_bootstrap.
 citus | a mapping | x | - | Citus clusters are not supported.
-kubernetes | a mapping | a | - | The API server of Kubernetes as the store: a mapping with the settings below.
-raft | a mapping | x | - | This store is not supported.
-etcd | a mapping | x | - | etcd's version 2 API is not supported; use etcd3.
-consul | a mapping | a | - | The store Consul: a mapping with the settings below.
-zookeeper | a mapping | a | - | The store ZooKeeper: a mapping with the settings below.
-exhibitor | a mapping | a | - | ZooKeeper, whose hosts are asked of Exhibitor.
-restapi.listen | a text | aq | - | host:port where the REST API listens.
-restapi.connect_address | a text | a | as listen | host:port where others reach it.
-restapi.authentication.username | a text | r | - | User for requests that change something.
-restapi.authentication.password | a text | r | - | Its password.
-restapi.authentication.password_file | a text | ro | - | A file that contains the value of password.
-restapi.certfile | a text | r | - | Certificate (PEM) of the API; turns on TLS. Its files are read again at a reload; turning TLS on or off needs a restart of the agent.
-restapi.keyfile | a text | r | as certfile | Its key.
-restapi.keyfile_password | a text | r | - | The key's password.
-restapi.keyfile_password_file | a text | ro | - | A file that contains the value of keyfile_password.
-restapi.cafile | a text | r | - | Certificates of those who sign client certificates.
-restapi.ciphers | a text | r | Go's | Cipher suites, up to TLS 1.2.
-restapi.verify_client | a text | r | none | Client certificates: none, optional (needed for what changes something), required.
-restapi.allowlist | a list | r | everybody | Addresses, networks and names that may change something.
-restapi.allowlist_include_members | true or false | r | off | Adds the members of the cluster to the list.
-restapi.http_extra_headers | a mapping | r | - | Headers of every answer.
-restapi.https_extra_headers | a mapping | r | - | Headers of every answer with TLS.
-restapi.server_tokens | a text | r | original | What the header Server says: original, minimal, productonly.
-restapi.request_queue_size | a whole number | i | - | It configures Patroni's web server.
-restapi.thread_pool_size | a whole number | i | - | It configures Patroni's web server.
-restapi.access.credentials | a list | ro | - | Further users: a list of name, role (read, operator, admin), and password or password_file.
-restapi.access.certificates | a mapping | ro | - | Common names of client certificates, and their roles.
-restapi.access.protect_reads | true or false | ro | off | Asks for a role for reading too; health checks stay open, without a body.
-restapi.access.audit_log | a text | ro | - | A file, or stderr: one JSON line for everything that changes something, accepted or refused.
-ctl.insecure | true or false | r | off | Does not verify the API's certificates.
-ctl.cacert | a text | r | - | Certificates of those who sign the API's.
-ctl.certfile | a text | r | - | Client certificate, for the tools and for members among each other.
-ctl.keyfile | a text | r | - | Its key.
-ctl.keyfile_password | a text | r | - | The key's password.
-ctl.keyfile_password_file | a text | ro | - | A file that contains the value of keyfile_password.
-ctl.authentication.username | a text | r | restapi's | User, for the tools and for members among each other.
-ctl.authentication.password | a text | r | restapi's | Its password.
-ctl.authentication.password_file | a text | ro | - | A file that contains the value of password.
-etcd3.host | a text | r | - | host:port of one etcd server.
-etcd3.hosts | a text or a list | r | - | All of them: a list, or a text with commas.
-etcd3.url | a text | r | - | The same as a URL.
-etcd3.proxy | a text | r | - | A proxy in front of etcd; members are not looked up.
-etcd3.srv | a text | r | - | A domain whose SRV records name the servers.
-etcd3.srv_suffix | a text | r | - | Suffix of the SRV records' names.
-etcd3.protocol | a text | r | http | http or https.
-etcd3.port | a whole number | r | 2379 | Port, where host does not have one.
-etcd3.use_proxies | true or false | r | off | Keeps to hosts, without looking up the members.
-etcd3.username | a text | r | - | etcd's user.
-etcd3.password | a text | r | - | Its password.
-etcd3.password_file | a text | ro | - | A file that contains the value of password.
-etcd3.cacert | a text | r | - | Certificates of those who sign etcd's.
-etcd3.cert | a text | r | - | Client certificate.
-etcd3.key | a text | r | - | Its key.
-consul.host | a text | a | 127.0.0.1:8500 | host:port of the Consul agent.
-consul.url | a text | a | - | The same as a URL.
-consul.port | a whole number | a | 8500 | Port, where host does not have one.
-consul.scheme | a text | a | http | http or https.
-consul.token | a text | r | - | ACL token.
-consul.token_file | a text | ro | - | A file that contains the value of token.
-consul.verify | true or false | r | on | Verifies the certificate of https.
-consul.cacert | a text | r | - | Certificates of those who sign it.
-consul.cert | a text | r | - | Client certificate.
-consul.key | a text | r | - | Its key.
-consul.dc | a text | a | the agent's | Datacenter.
-consul.consistency | a text | a | consistent | Reads are always consistent; other values are ignored with a warning.
-consul.checks | a text or a list | a | - | Health checks that end the session.
+kubernetes | a mapping | a | - | Uses the Kubernetes API server as the DCS. See the settings below.
+raft | a mapping | x | - | Patroni's built-in Raft is not supported.
+etcd | a mapping | x | - | The etcd v2 API is not supported; use etcd3.
+consul | a mapping | a | - | Uses Consul as the DCS. See the settings below.
+zookeeper | a mapping | a | - | Uses ZooKeeper as the DCS. See the settings below.
+exhibitor | a mapping | a | - | Uses ZooKeeper as the DCS, with servers discovered through Exhibitor.
+restapi.listen | a string | aq | - | The host:port on which the REST API listens.
+restapi.connect_address | a string | a | same as listen | The host:port at which other members and clients reach the REST API.
+restapi.authentication.username | a string | r | - | The user name required for requests that make changes.
+restapi.authentication.password | a string | r | - | The password required for requests that make changes.
+restapi.authentication.password_file | a string | ro | - | A file that contains the value of password.
+restapi.certfile | a string | r | - | The server certificate (PEM). Setting it enables TLS. A reload rereads the certificate files; enabling or disabling TLS requires an agent restart.
+restapi.keyfile | a string | r | same as certfile | The private key for certfile.
+restapi.keyfile_password | a string | r | - | The passphrase of keyfile.
+restapi.keyfile_password_file | a string | ro | - | A file that contains the value of keyfile_password.
+restapi.cafile | a string | r | - | CA certificates for verifying client certificates.
+restapi.ciphers | a string | r | Go's defaults | Cipher suites for TLS 1.2 and earlier.
+restapi.verify_client | a string | r | none | Client certificate verification: none, optional (required only for requests that make changes) or required.
+restapi.allowlist | a list | r | all clients | IP addresses, networks and host names that may make changes.
+restapi.allowlist_include_members | true or false | r | off | Adds the cluster's members to allowlist.
+restapi.http_extra_headers | a mapping | r | - | Headers added to every response.
+restapi.https_extra_headers | a mapping | r | - | Headers added to every response when TLS is enabled.
+restapi.server_tokens | a string | r | original | The level of detail in the Server header: original, minimal or productonly.
+restapi.request_queue_size | an integer | i | - | It applies only to Patroni's web server.
+restapi.thread_pool_size | an integer | i | - | It applies only to Patroni's web server.
+restapi.access.credentials | a list | ro | - | Additional users. Each has a name, a role (read, operator or admin), and password or password_file.
+restapi.access.certificates | a mapping | ro | - | Maps the common names of client certificates to roles.
+restapi.access.protect_reads | true or false | ro | off | Requires authentication for read requests too. Health checks stay open but return no body.
+restapi.access.audit_log | a string | ro | - | A file path, or stderr. One JSON line is written for each request to make a change, whether accepted or rejected.
+ctl.insecure | true or false | r | off | Disables verification of REST API server certificates.
+ctl.cacert | a string | r | - | CA certificates for verifying REST API server certificates.
+ctl.certfile | a string | r | - | The client certificate that commands and members present to the REST API.
+ctl.keyfile | a string | r | - | The private key for certfile.
+ctl.keyfile_password | a string | r | - | The passphrase of keyfile.
+ctl.keyfile_password_file | a string | ro | - | A file that contains the value of keyfile_password.
+ctl.authentication.username | a string | r | from restapi.authentication | The user name with which commands and members authenticate to the REST API.
+ctl.authentication.password | a string | r | from restapi.authentication | The password with which commands and members authenticate to the REST API.
+ctl.authentication.password_file | a string | ro | - | A file that contains the value of password.
+etcd3.host | a string | r | - | The host:port of one etcd server.
+etcd3.hosts | a string or a list | r | - | The etcd servers, as a list or a comma-separated string of host:port.
+etcd3.url | a string | r | - | The URL of one etcd server.
+etcd3.proxy | a string | r | - | The URL of a proxy in front of etcd. Disables discovery of etcd members.
+etcd3.srv | a string | r | - | A domain whose SRV records list the etcd servers.
+etcd3.srv_suffix | a string | r | - | A suffix for the SRV record names.
+etcd3.protocol | a string | r | http | http or https.
+etcd3.port | an integer | r | 2379 | The port to use if host does not include one.
+etcd3.use_proxies | true or false | r | off | Uses only the listed hosts and disables discovery of etcd members.
+etcd3.username | a string | r | - | The user name for etcd authentication.
+etcd3.password | a string | r | - | The password for etcd authentication.
+etcd3.password_file | a string | ro | - | A file that contains the value of password.
+etcd3.cacert | a string | r | - | CA certificates for verifying the server certificates.
+etcd3.cert | a string | r | - | The client certificate.
+etcd3.key | a string | r | - | The private key for cert.
+consul.host | a string | a | 127.0.0.1:8500 | The host:port of the Consul agent.
+consul.url | a string | a | - | The URL of the Consul agent.
+consul.port | an integer | a | 8500 | The port to use if host does not include one.
+consul.scheme | a string | a | http | http or https.
+consul.token | a string | r | - | The ACL token.
+consul.token_file | a string | ro | - | A file that contains the value of token.
+consul.verify | true or false | r | on | Verifies the server certificate when https is used.
+consul.cacert | a string | r | - | CA certificates for verifying the server certificates.
+consul.cert | a string | r | - | The client certificate.
+consul.key | a string | r | - | The private key for cert.
+consul.dc | a string | a | that of the Consul agent | The datacenter.
+consul.consistency | a string | a | consistent | Reads are always consistent; other values are ignored with a warning.
+consul.checks | a string or a list | a | - | Health checks whose failure invalidates the session.
 consul.register_service | true or false | a | off | Registers the member as a service, with its role as a tag.
-consul.service_tags | a text or a list | a | - | Further tags of the service.
-consul.service_check_interval | a text | a | 5s | How often Consul checks the service.
-consul.service_check_tls_server_name | a text | a | - | Name in the certificate of the check.
-zookeeper.hosts | a text or a list | a | - | host:port of the servers.
-zookeeper.use_ssl | true or false | a | off | TLS.
-zookeeper.verify | true or false | a | on | Verifies the servers' certificates.
-zookeeper.cacert | a text | a | - | Certificates of those who sign them.
-zookeeper.cert | a text | a | - | Client certificate.
-zookeeper.key | a text | a | - | Its key.
-zookeeper.key_password | a text | a | - | The key's password.
-zookeeper.key_password_file | a text | ao | - | A file that contains the value of key_password.
-zookeeper.set_acls | a mapping | a | - | ACLs of the nodes: principal to permissions.
-zookeeper.auth_data | a mapping | a | - | Digest authentication: scheme to user:password.
-exhibitor.hosts | a text or a list | a | - | Exhibitor's hosts.
-exhibitor.port | a whole number | a | - | Exhibitor's port.
-exhibitor.poll_interval | a whole number | a | 300 | How often Exhibitor is asked, in seconds.
-kubernetes.labels | a mapping | a | - | Labels of the cluster's objects and Pods.
-kubernetes.scope_label | a text | a | cluster-name | The label with the cluster's name.
-kubernetes.namespace | a text | a | default | Kubernetes' namespace. The setting namespace, where there is one, goes before it.
-kubernetes.use_endpoints | true or false | a | off | Keeps the keys in Endpoints, whose addresses the Service named like the cluster follows, instead of ConfigMaps.
-kubernetes.service | a text | a | - | Without use_endpoints: a Service without a selector that follows the leader, by an EndpointSlice of that name.
-kubernetes.pod_ip | a text | a | from postgresql.connect_address | The Pod's address, for the Service.
-kubernetes.ports | anything | a | 5432 | The ports of the Service, with its names: a list of name, port, protocol.
-kubernetes.role_label | a text | a | role | The Pods' label with the member's role.
-kubernetes.leader_label_value | a text | a | primary | What it says of the leader.
-kubernetes.follower_label_value | a text | a | replica | What it says of a replica.
-kubernetes.standby_leader_label_value | a text | a | primary | What it says of the leader of a standby cluster.
-kubernetes.tmp_role_label | a text | a | - | A second label with the role, with the values primary and replica.
-kubernetes.bootstrap_labels | a mapping | a | - | Labels of a Pod while its data is made.
-kubernetes.cacert | a text | a | the Pod's | Certificates of those who sign the API server's, in a Pod.
-kubernetes.context | a text | a | the current one | The context of the file that KUBECONFIG names, outside of Pods.
-kubernetes.retriable_http_codes | anything | i | - | It configures Patroni's retries.
+consul.service_tags | a string or a list | a | - | Additional tags for the service.
+consul.service_check_interval | a string | a | 5s | How often Consul checks the service.
+consul.service_check_tls_server_name | a string | a | - | The TLS server name that the service check expects.
+zookeeper.hosts | a string or a list | a | - | The host:port of each ZooKeeper server.
+zookeeper.use_ssl | true or false | a | off | Enables TLS.
+zookeeper.verify | true or false | a | on | Verifies the server certificates.
+zookeeper.cacert | a string | a | - | CA certificates for verifying the server certificates.
+zookeeper.cert | a string | a | - | The client certificate.
+zookeeper.key | a string | a | - | The private key for cert.
+zookeeper.key_password | a string | a | - | The passphrase of key.
+zookeeper.key_password_file | a string | ao | - | A file that contains the value of key_password.
+zookeeper.set_acls | a mapping | a | - | ACLs for new znodes, as a mapping from principal to permissions.
+zookeeper.auth_data | a mapping | a | - | Credentials, as a mapping from scheme to credential, such as digest: user:password.
+exhibitor.hosts | a string or a list | a | - | The Exhibitor hosts.
+exhibitor.port | an integer | a | - | The Exhibitor port.
+exhibitor.poll_interval | an integer | a | 300 | The interval, in seconds, at which the list of ZooKeeper servers is refreshed.
+kubernetes.labels | a mapping | a | - | The labels that identify the cluster's objects and Pods.
+kubernetes.scope_label | a string | a | cluster-name | The name of the label that contains the cluster name.
+kubernetes.namespace | a string | a | default | The Kubernetes namespace. The top-level setting namespace takes precedence.
+kubernetes.use_endpoints | true or false | a | off | Stores the keys in Endpoints instead of ConfigMaps. The Service with the cluster's name then routes to the leader.
+kubernetes.service | a string | a | - | Without use_endpoints, the name of a Service without a selector. An EndpointSlice with the same name routes it to the leader.
+kubernetes.pod_ip | a string | a | from postgresql.connect_address | The Pod's IP address, to which the Service routes.
+kubernetes.ports | anything | a | 5432 | The ports of the Service, as a list of name, port and protocol. The names must match the Service's.
+kubernetes.role_label | a string | a | role | The name of the Pod label that contains the member's role.
+kubernetes.leader_label_value | a string | a | primary | The value of role_label on the leader.
+kubernetes.follower_label_value | a string | a | replica | The value of role_label on a replica.
+kubernetes.standby_leader_label_value | a string | a | primary | The value of role_label on the leader of a standby cluster.
+kubernetes.tmp_role_label | a string | a | - | The name of a second role label, whose values are always primary and replica.
+kubernetes.bootstrap_labels | a mapping | a | - | Labels that a Pod has while it bootstraps the cluster or is being cloned.
+kubernetes.cacert | a string | a | from the service account | CA certificates for verifying the API server when running in a Pod.
+kubernetes.context | a string | a | the current context | The kubeconfig context to use when not running in a Pod.
+kubernetes.retriable_http_codes | anything | i | - | It applies only to Patroni's retries.
 kubernetes.bypass_api_service | true or false | i | off | The API server is always reached through its Service.
-postgresql.listen | a text | aq | - | Addresses and port where PostgreSQL listens.
-postgresql.connect_address | a text | a | from listen | host:port where clients and replicas reach it.
-postgresql.proxy_address | a text | a | - | host:port of a proxy in front of it, published for discovery only.
-postgresql.data_dir | a text | aq | - | The data directory.
-postgresql.config_dir | a text | a | data_dir | Where postgresql.conf, pg_hba.conf and pg_ident.conf are.
-postgresql.config_base_name | a text | a | postgresql | Name of the configuration file, without .conf.
-postgresql.custom_conf | a text | a | - | A file that postgresql.conf includes in the place of postgresql.base.conf.
-postgresql.bin_dir | a text | a | from PATH | Where PostgreSQL's programs are.
-postgresql.bin_name | a mapping | a | - | Names of single programs.
-postgresql.pgpass | a text | a | pgpass in pgregent.state_dir | The password file that is written for the replica's receiver.
-postgresql.database | a text | a | postgres | The database that is connected to.
-postgresql.krbsrvname | a text | a | - | krbsrvname in connection strings.
-postgresql.use_unix_socket | true or false | a | off | Own connections go through the socket.
-postgresql.use_unix_socket_repl | true or false | a | off | Own replication connections too.
-postgresql.use_pg_rewind | true or false | rd | off | Rewinds a former leader that has diverged. Without it, or when it cannot be rewound, it is copied anew; what is replaced is set aside.
+postgresql.listen | a string | aq | - | The addresses and port on which PostgreSQL listens.
+postgresql.connect_address | a string | a | from listen | The host:port at which clients and replicas reach PostgreSQL.
+postgresql.proxy_address | a string | a | - | The host:port of a proxy in front of PostgreSQL. It is published for service discovery only.
+postgresql.data_dir | a string | aq | - | The data directory.
+postgresql.config_dir | a string | a | data_dir | The directory of postgresql.conf, pg_hba.conf and pg_ident.conf.
+postgresql.config_base_name | a string | a | postgresql | The name of the main configuration file, without .conf.
+postgresql.custom_conf | a string | a | - | A file that postgresql.conf includes instead of postgresql.base.conf.
+postgresql.bin_dir | a string | a | from PATH | The directory of the PostgreSQL binaries.
+postgresql.bin_name | a mapping | a | - | Overrides the file names of individual PostgreSQL binaries.
+postgresql.pgpass | a string | a | pgpass in pgregent.state_dir | The password file that pgregent writes for the WAL receiver.
+postgresql.database | a string | a | postgres | The database that the agent connects to.
+postgresql.krbsrvname | a string | a | - | libpq's krbsrvname.
+postgresql.use_unix_socket | true or false | a | off | Makes the agent connect to the local server through a Unix socket.
+postgresql.use_unix_socket_repl | true or false | a | off | Makes the agent use a Unix socket for replication connections to the local server.
+postgresql.use_pg_rewind | true or false | rd | off | Runs pg_rewind on a former leader that has diverged. If this is off or a rewind is impossible, the member is reinitialized and its old data directory is preserved.
 postgresql.use_slots | true or false | id | on | Set it in the dynamic configuration.
-postgresql.parameters | a mapping | rd | - | PostgreSQL's settings. The file wins one by one, but for those that all members must agree on, which only the dynamic configuration sets.
-postgresql.parameters_primary | a mapping | rd | - | The same on the primary only, over parameters.
-postgresql.parameters_replica | a mapping | rd | - | The same on replicas only.
-postgresql.parameters_standby_leader | a mapping | rd | - | The same on the leader of a standby cluster only.
-postgresql.pg_hba | a list | rd | - | pg_hba.conf as a whole.
-postgresql.pg_hba_primary | a list | rd | - | The same on the primary only, in its place.
-postgresql.pg_hba_replica | a list | rd | - | The same on replicas only.
-postgresql.pg_hba_standby_leader | a list | rd | - | The same on the leader of a standby cluster only.
-postgresql.pg_ident | a list | rd | - | pg_ident.conf as a whole.
-postgresql.pg_ident_primary | a list | rd | - | The same on the primary only, in its place.
-postgresql.pg_ident_replica | a list | rd | - | The same on replicas only.
-postgresql.pg_ident_standby_leader | a list | rd | - | The same on the leader of a standby cluster only.
-postgresql.recovery_conf | a mapping | rd | - | Further recovery settings, such as restore_command.
-postgresql.pg_ctl_timeout | a whole number | id | - | pg_ctl is not used.
-postgresql.remove_data_directory_on_rewind_failure | true or false | i | - | Nothing is removed: the directory is set aside before it is copied anew.
-postgresql.remove_data_directory_on_diverged_timelines | true or false | i | - | Nothing is removed: the directory is set aside before it is copied anew.
-postgresql.create_replica_methods | a text or a list | rd | basebackup | How replicas get their data, in the order in which it is tried: basebackup, pgbackrest, or names of further sections of postgresql, which have a command, no_params, no_leader, keep_data, and what the command gets as arguments.
-postgresql.create_replica_method | a text or a list | rd | basebackup | Another name for create_replica_methods.
-postgresql.pgbackrest | a mapping | rd | - | Data for replicas from a repository of pgBackRest: stanza, and config (its file), repo (a number), options (of its restore), no_leader (also while nobody leads). With a command it is a script like any other.
-postgresql.basebackup | a list of options | a | - | Options of pg_basebackup.
-postgresql.rewind | a list of options | a | - | Options of pg_rewind.
-postgresql.callbacks.on_start | a text | rd | - | A command line, run with on_start, role and scope when PostgreSQL has started, or ran already when the agent started.
-postgresql.callbacks.on_stop | a text | rd | - | The same, when PostgreSQL was stopped.
-postgresql.callbacks.on_restart | a text | rd | - | The same, when PostgreSQL was restarted without a change of role.
-postgresql.callbacks.on_reload | a text | rd | - | The same, when PostgreSQL has read a changed configuration.
-postgresql.callbacks.on_role_change | a text | rd | - | The same, when the role has changed.
-postgresql.pre_promote | a text | rd | - | A command line that is run before a promotion, while the node holds the lease. When it fails the node gives the lease back and leaves it to others for a ttl.
-postgresql.before_stop | a text | rd | - | A command line that is run before PostgreSQL is stopped in order. Its exit status does not matter. A fence does not run it.
-postgresql.authentication.*.username | a text | r | - | The account.
-postgresql.authentication.*.password | a text | r | - | Its password; without one pg_hba.conf or a certificate lets it in.
-postgresql.authentication.*.password_file | a text | ro | - | A file that contains the value of password.
-postgresql.authentication.*.sslmode | a text | r | prefer | libpq's sslmode.
-postgresql.authentication.*.sslcert | a text | r | - | libpq's sslcert.
-postgresql.authentication.*.sslkey | a text | r | - | libpq's sslkey.
-postgresql.authentication.*.sslpassword | a text | r | - | libpq's sslpassword.
-postgresql.authentication.*.sslpassword_file | a text | ro | - | A file that contains the value of sslpassword.
-postgresql.authentication.*.sslrootcert | a text | r | - | libpq's sslrootcert.
-postgresql.authentication.*.sslcrl | a text | r | - | libpq's sslcrl.
-postgresql.authentication.*.sslcrldir | a text | r | - | libpq's sslcrldir.
-postgresql.authentication.*.gssencmode | a text | r | prefer | libpq's gssencmode.
-postgresql.authentication.*.channel_binding | a text | r | prefer | libpq's channel_binding.
-postgresql.authentication.*.sslnegotiation | a text | r | - | libpq's sslnegotiation, from PostgreSQL 17 on.
-watchdog.mode | anything | a | automatic | The watchdog device as a rung of the fence: off, automatic, required.
-watchdog.device | a text | a | /dev/watchdog | The device.
-watchdog.safety_margin | a whole number | a | 5 | Seconds between the device's time-out and the ttl; -1: half of the ttl.
-watchdog.driver | a text | a | default | testing: a FIFO in the place of the device.
-pgregent.state_dir | a text | ao | data_dir + .pgregent | Where the agent keeps its own state and the guard's socket.
-pgregent.guard | a text | ao | pgregent-guard beside pgregent | The guard's program.
+postgresql.parameters | a mapping | rd | - | PostgreSQL parameters. Each overrides the same parameter in the dynamic configuration, except for those that must be equal on all members, which only the dynamic configuration can set.
+postgresql.parameters_primary | a mapping | rd | - | Overrides individual parameters on the primary.
+postgresql.parameters_replica | a mapping | rd | - | Overrides individual parameters on replicas.
+postgresql.parameters_standby_leader | a mapping | rd | - | Overrides individual parameters on the leader of a standby cluster.
+postgresql.pg_hba | a list | rd | - | The complete contents of pg_hba.conf.
+postgresql.pg_hba_primary | a list | rd | - | Replaces pg_hba on the primary.
+postgresql.pg_hba_replica | a list | rd | - | Replaces pg_hba on replicas.
+postgresql.pg_hba_standby_leader | a list | rd | - | Replaces pg_hba on the leader of a standby cluster.
+postgresql.pg_ident | a list | rd | - | The complete contents of pg_ident.conf.
+postgresql.pg_ident_primary | a list | rd | - | Replaces pg_ident on the primary.
+postgresql.pg_ident_replica | a list | rd | - | Replaces pg_ident on replicas.
+postgresql.pg_ident_standby_leader | a list | rd | - | Replaces pg_ident on the leader of a standby cluster.
+postgresql.recovery_conf | a mapping | rd | - | Additional recovery settings, such as restore_command.
+postgresql.pg_ctl_timeout | an integer | id | - | pg_ctl is not used.
+postgresql.remove_data_directory_on_rewind_failure | true or false | i | - | The old data directory is always preserved when a member is reinitialized.
+postgresql.remove_data_directory_on_diverged_timelines | true or false | i | - | The old data directory is always preserved when a member is reinitialized.
+postgresql.create_replica_methods | a string or a list | rd | basebackup | The methods for creating a replica, tried in order: basebackup, pgbackrest, or the name of a section under postgresql. Such a section has command, optionally no_params, no_leader and keep_data, and any other settings to pass as arguments.
+postgresql.create_replica_method | a string or a list | rd | basebackup | An alias for create_replica_methods.
+postgresql.pgbackrest | a mapping | rd | - | Creates replicas from a pgBackRest repository. Takes stanza, and optionally config (the configuration file), repo (the repository number), options (for restore) and no_leader (allows it while the cluster has no leader). If command is set, it is treated as an ordinary script.
+postgresql.basebackup | a list of options | a | - | Options for pg_basebackup.
+postgresql.rewind | a list of options | a | - | Options for pg_rewind.
+postgresql.callbacks.on_start | a string | rd | - | A command that runs after PostgreSQL starts, or when the agent starts and finds it running. Like every callback, it receives the action, the role and the scope as arguments.
+postgresql.callbacks.on_stop | a string | rd | - | A command that runs after PostgreSQL stops.
+postgresql.callbacks.on_restart | a string | rd | - | A command that runs after PostgreSQL restarts without a role change.
+postgresql.callbacks.on_reload | a string | rd | - | A command that runs after PostgreSQL reloads a changed configuration.
+postgresql.callbacks.on_role_change | a string | rd | - | A command that runs after the role changes.
+postgresql.pre_promote | a string | rd | - | A command that runs after the member acquires the lease and before it is promoted. If it fails, the member releases the lease and leaves it to other members for one ttl.
+postgresql.before_stop | a string | rd | - | A command that runs before PostgreSQL is stopped gracefully. Its exit status is ignored. It does not run when PostgreSQL is fenced.
+postgresql.authentication.*.username | a string | r | - | The user name.
+postgresql.authentication.*.password | a string | r | - | The password. It can be omitted if pg_hba.conf allows the user to authenticate without one, for example with a certificate.
+postgresql.authentication.*.password_file | a string | ro | - | A file that contains the value of password.
+postgresql.authentication.*.sslmode | a string | r | prefer | libpq's sslmode.
+postgresql.authentication.*.sslcert | a string | r | - | libpq's sslcert.
+postgresql.authentication.*.sslkey | a string | r | - | libpq's sslkey.
+postgresql.authentication.*.sslpassword | a string | r | - | libpq's sslpassword.
+postgresql.authentication.*.sslpassword_file | a string | ro | - | A file that contains the value of sslpassword.
+postgresql.authentication.*.sslrootcert | a string | r | - | libpq's sslrootcert.
+postgresql.authentication.*.sslcrl | a string | r | - | libpq's sslcrl.
+postgresql.authentication.*.sslcrldir | a string | r | - | libpq's sslcrldir.
+postgresql.authentication.*.gssencmode | a string | r | prefer | libpq's gssencmode.
+postgresql.authentication.*.channel_binding | a string | r | prefer | libpq's channel_binding.
+postgresql.authentication.*.sslnegotiation | a string | r | - | libpq's sslnegotiation (PostgreSQL 17 and later).
+watchdog.mode | anything | a | automatic | Whether to use a watchdog device as an additional fencing mechanism: off, automatic or required.
+watchdog.device | a string | a | /dev/watchdog | The path of the watchdog device.
+watchdog.safety_margin | an integer | a | 5 | Seconds by which the watchdog timeout is shorter than ttl. -1 means half of ttl.
+watchdog.driver | a string | a | default | default, or testing to use a FIFO instead of a device.
+pgregent.state_dir | a string | ao | data_dir + .pgregent | The directory for the agent's state and the guard's socket.
+pgregent.guard | a string | ao | pgregent-guard in the directory of pgregent | The path of the guard executable.
 pgregent.forbid_dcs_commands | true or false | ao | off | Ignores the settings of the dynamic configuration that can run commands: callbacks, scripts, replica creation methods, parameters that name commands, libraries or log files, pg_hba and pg_ident. They can still be set in this file.
-pgregent.timeouts.callback | a whole number | ro | 300 | Seconds that a callback may take.
-pgregent.timeouts.pre_promote | a whole number | ro | 60 | Seconds that pre_promote may take, and primary_start_timeout when that is shorter.
-pgregent.timeouts.before_stop | a whole number | ro | 10 | Seconds that before_stop may take; 30 at most, on a leader primary_stop_timeout.
-pgregent.timeouts.copy | a whole number | ao | 1800 | Seconds for which a program that gets data may move next to none before it is ended, and the next method has its turn.
-pgregent.timeouts.post_bootstrap | a whole number | bo | 3600 | Seconds that post_bootstrap may take.
-vip.interface | a text | ao | - | The network interface that gets the virtual addresses, such as eth0.
-vip.addresses | a list | ao | - | Virtual IP addresses, each with the length of its prefix, such as 10.0.0.5/24. They are on the machine of the primary alone. Needs the capabilities CAP_NET_ADMIN and CAP_NET_RAW.
-pgbouncer.consoles | a list | ao | - | Admin consoles of the PgBouncers whose clients wait during a switchover, each as postgres://admin:password@host:6432/pgbouncer.
-pgbouncer.server | a text | ao | the first address of vip | host:port at which the poolers have their server: their clients go on when it answers.
-pgbouncer.pause_timeout | a whole number | ao | 1 | Seconds that transactions have to end before a switchover, which cuts longer ones off.
-dns.servers | a text or a list | ao | - | host or host:port of the zone's primary DNS server, or of secondaries that forward updates to it, in the order in which they are tried.
-dns.zone | a text | ao | - | The zone that has the name, such as example.com.
-dns.name | a text | ao | - | The name that points at the primary, such as db.example.com.
-dns.targets | a text or a list | ao | the host of postgresql.connect_address | What the name stands for while this member is the primary: its addresses (A, AAAA), or one name of it (CNAME).
-dns.port | a whole number | ao | - | Makes an SRV record, with this port.
-dns.ttl | a whole number | ao | 5 | Seconds for which resolvers may keep the record.
-dns.key | a text | ao | - | The key that signs updates (TSIG), as for nsupdate -y: name:secret, or algorithm:name:secret.
-dns.key_file | a text | ao | - | A file with the key, as tsig-keygen writes it, in the place of dns.key.
-dns.tcp | true or false | ao | off | Asks over TCP, where no UDP gets through.
-fence | anything | ao | automatic | required: the node does not lead unless the fence is bounded. Or a mapping with the settings below.
-fence.mode | a text | ao | automatic | The same, in the mapping.
-fence.cgroup | anything | ao | automatic | A cgroup of PostgreSQL's own, where one can be made: automatic, off.
-fence.admission | anything | ao | off | Lets the kernel drop clients' packets after the deadline: automatic, off.
-fence.pid_namespace | true or false | ao | off | A PID namespace of PostgreSQL's own. pg_ctl and the process ids that PostgreSQL reports do not work from outside then.
-fence.await_agent | a whole number | ao | 1 | Seconds that the leader's agent has to come back when it was killed. Then its guard stops PostgreSQL in order, and another member leads at once, if there is one. 0: the lease runs out.
+pgregent.timeouts.callback | an integer | ro | 300 | The timeout for a callback, in seconds.
+pgregent.timeouts.pre_promote | an integer | ro | 60 | The timeout for pre_promote, in seconds. primary_start_timeout applies if it is shorter.
+pgregent.timeouts.before_stop | an integer | ro | 10 | The timeout for before_stop, in seconds. It is limited to 30, and on the leader to primary_stop_timeout.
+pgregent.timeouts.copy | an integer | ao | 1800 | Seconds for which a clone or restore may make no progress before it is terminated and the next method is tried.
+pgregent.timeouts.post_bootstrap | an integer | bo | 3600 | The timeout for post_bootstrap, in seconds.
+vip.interface | a string | ao | - | The network interface for the virtual IP addresses, such as eth0.
+vip.addresses | a list | ao | - | Virtual IP addresses in CIDR notation, such as 10.0.0.5/24. Only the primary's machine has them. Requires the capabilities CAP_NET_ADMIN and CAP_NET_RAW.
+pgbouncer.consoles | a list | ao | - | The admin consoles of the PgBouncer instances to pause during a switchover, each as postgres://admin:password@host:6432/pgbouncer.
+pgbouncer.server | a string | ao | the first of vip.addresses | The host:port at which the poolers reach PostgreSQL. They are resumed when it accepts connections.
+pgbouncer.pause_timeout | an integer | ao | 1 | Seconds to wait for running transactions before a switchover. Transactions that take longer are aborted.
+dns.servers | a string or a list | ao | - | The zone's primary DNS server, or secondaries that forward updates to it, as host or host:port. They are tried in order.
+dns.zone | a string | ao | - | The zone that contains name, such as example.com.
+dns.name | a string | ao | - | The DNS name that points to the primary, such as db.example.com.
+dns.targets | a string or a list | ao | the host of postgresql.connect_address | What the name resolves to while this member is the primary: its IP addresses (A, AAAA) or one host name (CNAME).
+dns.port | an integer | ao | - | If set, an SRV record with this port is created.
+dns.ttl | an integer | ao | 5 | The TTL of the record, in seconds.
+dns.key | a string | ao | - | The TSIG key that signs updates, in the format of nsupdate -y: name:secret or algorithm:name:secret.
+dns.key_file | a string | ao | - | A key file in the format of tsig-keygen, as an alternative to dns.key.
+dns.tcp | true or false | ao | off | Uses TCP instead of UDP.
+fence | anything | ao | automatic | A value for fence.mode, or a mapping with the settings below.
+fence.mode | a string | ao | automatic | automatic or required. With required, the member does not become the leader unless the guard can guarantee that the primary stops by the lease deadline.
+fence.cgroup | anything | ao | automatic | Whether to run PostgreSQL in its own cgroup if one can be created: automatic or off.
+fence.admission | anything | ao | off | Whether the kernel drops client packets after the lease deadline: automatic or off.
+fence.pid_namespace | true or false | ao | off | Runs PostgreSQL in its own PID namespace. pg_ctl and the PIDs that PostgreSQL reports then do not work outside that namespace.
+fence.await_agent | an integer | ao | 1 | Seconds that the guard waits for a killed agent on the leader to restart. If another member can take over, the guard then stops PostgreSQL gracefully and the failover starts immediately. With 0, the guard waits for the lease to expire.
 `

@@ -27,7 +27,7 @@ func dnsNames(r *reader) []dns.Options {
 	}
 	if file := r.Text("dns.key_file"); file != "" {
 		if o.Key != "" {
-			r.errorf("dns.key and dns.key_file are both there; keep one")
+			r.errorf("dns.key and dns.key_file are both set; remove one")
 		}
 		if o.Key, err = dns.ReadKey(file); err != nil {
 			r.errorf("dns.key_file: %w", err)

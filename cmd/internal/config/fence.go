@@ -37,7 +37,7 @@ func buildFence(r *reader) Fence {
 	if section, ok := r.at("fence").(map[string]any); ok {
 		for _, key := range slices.Sorted(maps.Keys(section)) {
 			if _, known := schema()["fence."+key]; !known {
-				r.errorf("fence.%s is not a known setting; known are mode, cgroup, admission, pid_namespace, await_agent", key)
+				r.errorf("fence.%s is not a known setting; expected mode, cgroup, admission, pid_namespace or await_agent", key)
 			}
 		}
 		f.Required = choice("fence.mode", "automatic", "automatic", "required") == "required"
@@ -75,7 +75,7 @@ func watchdog(r *reader) fence.Watchdog {
 	if r.at("watchdog.safety_margin") != nil {
 		n, err := strconv.Atoi(r.Text("watchdog.safety_margin"))
 		if err != nil || n < -1 {
-			r.errorf("watchdog.safety_margin is %v, expected seconds, or -1 for half of the ttl",
+			r.errorf("watchdog.safety_margin is %v, expected a number of seconds, or -1 for half of ttl",
 				r.at("watchdog.safety_margin"))
 		}
 		w.Margin = time.Duration(n) * time.Second

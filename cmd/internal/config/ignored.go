@@ -61,11 +61,11 @@ func warnIgnoredLog(r *reader) {
 		case value == "", name == "dir":
 		case name == "level":
 			if !slices.Contains(levels, strings.ToUpper(value)) {
-				r.warnf("log.level is %q; INFO is used; expected DEBUG, INFO, WARNING or ERROR", value)
+				r.warnf("log.level is %q, expected DEBUG, INFO, WARNING or ERROR; using INFO", value)
 			}
 		case name == "type":
 			if value != "plain" && value != "json" {
-				r.warnf("log.type is %q; plain is used; expected plain or json", value)
+				r.warnf("log.type is %q, expected plain or json; using plain", value)
 			}
 		default:
 			unused = append(unused, "log."+name)

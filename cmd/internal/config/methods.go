@@ -40,7 +40,8 @@ func replicaMethods(r *reader) postgres.Methods {
 		for name := range m.Section {
 			if m.Name == "pgbackrest" && m.Command() == "" &&
 				(name == "same_cluster" || strings.HasPrefix(name, "target_")) {
-				r.errorf("postgresql.pgbackrest: %s is for a new cluster, in bootstrap.pgbackrest: a replica gets all that its leader has", name)
+				r.errorf("postgresql.pgbackrest: %s is valid only in bootstrap.pgbackrest, because a replica always "+
+					"recovers up to its leader", name)
 			}
 		}
 	}

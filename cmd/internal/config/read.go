@@ -15,7 +15,7 @@ func parseTree(name string, b []byte) (tree map[string]any, warnings []string, e
 	}
 	tree, ok := convertNumbers(v).(map[string]any)
 	if !ok {
-		return nil, nil, fmt.Errorf("%s is empty, or no YAML mapping", name)
+		return nil, nil, fmt.Errorf("%s is empty or is not a YAML mapping", name)
 	}
 	for _, r := range repeated {
 		warnings = append(warnings, name+", "+r)

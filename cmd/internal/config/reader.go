@@ -70,7 +70,7 @@ func (s Section) Number(path string) (int, error) {
 	}
 	n, err := strconv.Atoi(s.Text(path))
 	if err != nil {
-		return 0, fmt.Errorf("%s is %v, expected a whole number", path, s.at(path))
+		return 0, fmt.Errorf("%s is %v, expected an integer", path, s.at(path))
 	}
 	return n, nil
 }

@@ -74,7 +74,8 @@ func restAPI(r *reader) RestAPI {
 	}
 	c.readAccess(r)
 	if len(c.Certificates) > 0 && !c.ClientCert {
-		r.errorf("restapi.access.certificates needs restapi.certfile, cafile, and verify_client optional or required: nobody shows a certificate otherwise")
+		r.errorf("restapi.access.certificates requires restapi.certfile, restapi.cafile, and restapi.verify_client set to " +
+			"optional or required")
 	}
 	return c
 }
@@ -89,7 +90,7 @@ func (c *RestAPI) readAccess(r *reader) {
 			continue
 		}
 		if slices.ContainsFunc(c.Credentials, func(o rest.Credential) bool { return o.Name == u.Name }) {
-			r.errorf("restapi.access.credentials[%d].name is there twice", i)
+			r.errorf("restapi.access.credentials[%d].name is a duplicate", i)
 		}
 		c.Credentials = append(c.Credentials, u)
 	}
@@ -106,7 +107,7 @@ func (c *RestAPI) readAccess(r *reader) {
 		c.Certificates[cn] = role
 	}
 	if c.ProtectReads && len(items) == 0 && len(names) == 0 && c.Username == "" {
-		r.errorf("restapi.access.protect_reads needs credentials or certificates: nobody could read otherwise")
+		r.errorf("restapi.access.protect_reads requires credentials or certificates, because no client could read otherwise")
 	}
 }
 
@@ -126,7 +127,7 @@ func credential(v any) (rest.Credential, error) {
 		case string, int, int64, uint64, float64:
 			texts[k] = fmt.Sprint(m[k])
 		default:
-			return c, fmt.Errorf(".%s: expected a text", k)
+			return c, fmt.Errorf(".%s: expected a string", k)
 		}
 	}
 	role, err := rest.ParseRole(texts["role"])
@@ -136,7 +137,7 @@ func credential(v any) (rest.Credential, error) {
 	c = rest.Credential{Name: texts["name"], Password: texts["password"], Role: role}
 	if file := texts["password_file"]; file != "" {
 		if c.Password != "" {
-			return c, errors.New(": password and password_file are both there; keep one")
+			return c, errors.New(": password and password_file are both set; remove one")
 		}
 		if c.Password, err = passwordFile(file); err != nil {
 			return c, fmt.Errorf(".password_file: %w", err)
@@ -144,7 +145,7 @@ func credential(v any) (rest.Credential, error) {
 	}
 	switch {
 	case c.Name == "" || strings.Contains(c.Name, ":"):
-		return c, errors.New(".name is missing, or holds a colon")
+		return c, errors.New(".name is missing or contains a colon")
 	case c.Password == "":
 		return c, errors.New(".password is missing or empty")
 	}
@@ -164,16 +165,18 @@ func (c *Config) checkPeers() error {
 		}):
 		return nil
 	}
-	return errors.New("ctl.authentication must be a user of restapi with the role operator, or ctl.certfile a certificate with it: the members ask each other with it")
+	return errors.New("ctl.authentication must name a REST API user with the role operator, or ctl.certfile a certificate " +
+		"with that role: members use it to authenticate to each other")
 }
 
 // peerWarnings warns about settings that Patroni also accepts but that may deny requests between members.
 func (c *Config) peerWarnings() []string {
 	switch o := c.RestAPI; {
 	case o.ClientCert && c.Ctl.CertFile == "":
-		return []string{"restapi.verify_client asks for certificates, and ctl.certfile has none: the members cannot promise or vote for each other, so that failsafe_mode does not hold"}
+		return []string{"restapi.verify_client requires client certificates, but ctl.certfile is not set: " +
+			"members cannot exchange failsafe grants or votes, so failsafe_mode does not work"}
 	case len(o.Allow) > 0 && !o.AllowMembers:
-		return []string{"restapi.allowlist counts for the members, too: all of them must be in it, or allowlist_include_members be on"}
+		return []string{"restapi.allowlist also applies to members: list all of them, or enable allowlist_include_members"}
 	}
 	return nil
 }
@@ -185,7 +188,7 @@ func passwordFile(name string) (string, error) {
 		return "", err
 	}
 	if !info.Mode().IsRegular() || info.Size() > 4096 {
-		return "", fmt.Errorf("%s is not a small file", name)
+		return "", fmt.Errorf("%s is not a regular file of at most 4096 bytes", name)
 	}
 	b, err := os.ReadFile(name)
 	return strings.TrimRight(string(b), "\r\n"), err

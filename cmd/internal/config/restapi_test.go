@@ -59,7 +59,7 @@ func TestRestAPI(t *testing.T) {
 		"PATRONI_RESTAPI_PASSWORD=p", "PATRONI_RESTAPI_ALLOWLIST=10.0.0.1,10.0.0.2")
 	require.NoError(t, err)
 	require.Len(t, warnings, 1)
-	require.Contains(t, warnings[0], "restapi.allowlist counts for the members, too")
+	require.Contains(t, warnings[0], "restapi.allowlist also applies to members")
 	require.Equal(t, rest.Options{Username: "u", Password: "p", Allow: []string{"10.0.0.1", "10.0.0.2"}},
 		c.RestAPI.ServerOptions())
 }
@@ -69,8 +69,8 @@ func TestInvalidRestAPI(t *testing.T) {
 	for section, want := range map[string]string{
 		"  server_tokens: loud\n":                                                                                       `restapi.server_tokens is "loud"`,
 		"  authentication: {username: u}\n":                                                                             "needs both username and password",
-		"  access: {protect_reads: true}\n":                                                                             "protect_reads needs credentials",
-		"  access: {certificates: {x: operator}}\n":                                                                     "restapi.access.certificates needs restapi.certfile",
+		"  access: {protect_reads: true}\n":                                                                             "protect_reads requires credentials",
+		"  access: {certificates: {x: operator}}\n":                                                                     "restapi.access.certificates requires restapi.certfile",
 		"  access: {certificates: {x: boss}}\n":                                                                         `restapi.access.certificates.x: unknown role "boss"`,
 		"  access: {credentials: x}\n":                                                                                  "restapi.access.credentials",
 		"  access: {credentials: [canary]}\n":                                                                           "restapi.access.credentials[0]: expected a mapping",
@@ -79,10 +79,10 @@ func TestInvalidRestAPI(t *testing.T) {
 		"  access: {credentials: [{role: read, password: canary}]}\n":                                                   "restapi.access.credentials[0].name is missing",
 		"  access: {credentials: [{name: a, role: read, pasword: canary}]}\n":                                           "restapi.access.credentials[0].pasword is not a known setting",
 		"  access: {credentials: [{name: a, role: read, password: [canary]}]}\n":                                        "restapi.access.credentials[0].password: expected a text",
-		"  access: {credentials: [{name: a, role: read, password: canary, password_file: /x}]}\n":                       "both there",
-		"  access: {credentials: [{name: a, role: read, password_file: /dev/zero}]}\n":                                  "/dev/zero is not a small file",
+		"  access: {credentials: [{name: a, role: read, password: canary, password_file: /x}]}\n":                       "both set",
+		"  access: {credentials: [{name: a, role: read, password_file: /dev/zero}]}\n":                                  "/dev/zero is not a regular file",
 		"  access: {credentials: [{name: a, role: read, password_file: /no/such/file}]}\n":                              "restapi.access.credentials[0].password_file",
-		"  access: {credentials: [{name: a, role: read, password: canary}, {name: a, role: read, password: canary}]}\n": "restapi.access.credentials[1].name is there twice",
+		"  access: {credentials: [{name: a, role: read, password: canary}, {name: a, role: read, password: canary}]}\n": "restapi.access.credentials[1].name is a duplicate",
 	} {
 		_, _, err := load(t, api(section))
 		require.ErrorContains(t, err, want, section)
@@ -97,15 +97,15 @@ func TestPeersAreAuthorized(t *testing.T) {
 	for _, c := range []struct {
 		text, err, warning string
 	}{
-		{api(users), "ctl.authentication must be a user", ""},
-		{api(users) + "ctl: {authentication: {username: w, password: p}}\n", "ctl.authentication must be a user", ""},
-		{api(users) + "ctl: {authentication: {username: o, password: canary}}\n", "ctl.authentication must be a user",
+		{api(users), "ctl.authentication must name a REST API user", ""},
+		{api(users) + "ctl: {authentication: {username: w, password: p}}\n", "ctl.authentication must name a REST API user", ""},
+		{api(users) + "ctl: {authentication: {username: o, password: canary}}\n", "ctl.authentication must name a REST API user",
 			""},
 		{api(users) + "ctl: {authentication: {username: o, password: p}}\n", "", ""},
 		{api("  authentication: {username: u, password: p}\n" + users), "", ""},
-		{api(tls + "  access: {certificates: {x: operator}}\n"), "ctl.authentication must be a user", ""},
+		{api(tls + "  access: {certificates: {x: operator}}\n"), "ctl.authentication must name a REST API user", ""},
 		{api(tls+"  access: {certificates: {x: operator}}\n") + "ctl: {certfile: /x}\n", "", ""},
-		{api(tls), "", "failsafe_mode does not hold"},
+		{api(tls), "", "failsafe_mode does not work"},
 		{api(tls) + "ctl: {certfile: /x}\n", "", ""},
 	} {
 		_, warnings, err := load(t, c.text)

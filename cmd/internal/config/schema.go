@@ -12,14 +12,14 @@ import (
 
 // Setting types, worded as they appear in error messages.
 const (
-	kindText = "a text"
-	kindInt  = "a whole number"
+	kindText = "a string"
+	kindInt  = "an integer"
 	kindBool = "true or false"
 	kindList = "a list" // of strings
 	kindMap  = "a mapping"
 	// A list of strings or single-entry mappings, or a mapping, as used for initdb and pg_basebackup options.
 	kindOptions    = "a list of options"
-	kindTextOrList = "a text or a list"
+	kindTextOrList = "a string or a list"
 	kindAny        = "anything"
 )
 
@@ -60,7 +60,7 @@ func check(tree map[string]any) (warnings []string, errs []error) {
 func show(path string, v any) string {
 	if strings.Contains(path, "password") || strings.Contains(path, "token") || path == "pgbouncer.consoles" ||
 		path == "dns.key" {
-		return "not of the right type"
+		return "of the wrong type"
 	}
 	if s, ok := v.(string); ok {
 		return strconv.Quote(s)
@@ -72,7 +72,7 @@ func show(path string, v any) string {
 // boolean.
 func quotingHint(k string, v any) string {
 	if _, isBool := v.(bool); isBool && k == kindText {
-		return "; a text such as yes, no, on or off stands in quotes"
+		return "; put strings such as yes, no, on and off in quotes"
 	}
 	return ""
 }

@@ -47,7 +47,7 @@ func (r *reader) seconds(path string, byDefault time.Duration) time.Duration {
 	}
 	n, err := strconv.ParseInt(strings.TrimSpace(r.Text(path)), 0, 32)
 	if err != nil || n < 1 {
-		r.errorf("%s is %s, expected a number of seconds from 1 on", path, r.Text(path))
+		r.errorf("%s is %s, expected a positive number of seconds", path, r.Text(path))
 		return byDefault
 	}
 	return time.Duration(n) * time.Second

@@ -29,7 +29,7 @@ func LoadTool(path, storeURL string, environ []string, custom ...CustomSection) 
 	}
 	c, _ = build(tree, custom)
 	if c.Scope == "" {
-		return nil, warnings, errors.New("scope is missing: the cluster's name")
+		return nil, warnings, errors.New("scope is missing: set it to the cluster name")
 	}
 	if err := c.checkStore(); err != nil {
 		return nil, warnings, err
@@ -48,12 +48,12 @@ func replaceStore(tree map[string]any, text string) error {
 	}
 	u, err := url.Parse(text)
 	if err != nil {
-		return fmt.Errorf("the store's URL: %w", err)
+		return fmt.Errorf("invalid DCS URL: %w", err)
 	}
 	port := 0
 	if p := u.Port(); p != "" {
 		if port, err = strconv.Atoi(p); err != nil {
-			return fmt.Errorf("the store's URL has the port %q", p)
+			return fmt.Errorf("invalid port %q in the DCS URL", p)
 		}
 	}
 	scheme := u.Scheme

@@ -20,7 +20,7 @@ func virtualAddresses(r *reader) (all []vip.Options) {
 		ip := netip.MustParsePrefix(address).Addr()
 		all = append(all, o)
 		if listen := r.Text("postgresql.listen"); !listensOn(listen, ip) {
-			r.warnf("postgresql.listen is %q: PostgreSQL does not answer at the virtual address %v; have it listen on all addresses, *:%d",
+			r.warnf("postgresql.listen is %q, so PostgreSQL does not listen on the virtual address %v; set it to *:%d",
 				listen, ip, local.Port(listen))
 		}
 	}

@@ -18,17 +18,17 @@ import (
 // reason.
 func droppedVIPManagerSettings() map[string]string {
 	const (
-		lease  = "the address follows this member's own lease, so no store and no API is asked"
-		retry  = "what fails is tried again until it succeeds, and shown by \"pgregent list\" meanwhile"
-		leader = "the address follows the primary; unlike with vip-manager the leader of a standby cluster has none"
+		lease  = "the address follows this member's own lease, so no DCS or API connection is needed"
+		retry  = "failures are retried until they succeed, and \"pgregent list\" shows them"
+		leader = "the address follows the primary; unlike with vip-manager, the leader of a standby cluster does not get it"
 	)
 	return map[string]string{
 		"trigger-key": leader, "trigger-value": lease, "dcs-type": lease, "dcs-endpoints": lease, "consul-token": lease,
 		"etcd-user": lease, "etcd-password": lease, "etcd-ca-file": lease, "etcd-cert-file": lease,
 		"etcd-key-file": lease,
-		"interval":      "nothing is polled: the address moves with the promotion",
+		"interval":      "there is no polling: the address moves at promotion",
 		"retry-after":   retry, "retry-num": retry,
-		"verbose": "log.level says what is logged",
+		"verbose": "use log.level",
 	}
 }
 
@@ -56,12 +56,12 @@ func FromVIPManager(text []byte, environ []string) (section string, warnings []s
 	reasons := map[string][]string{}
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
 		if !slices.Contains(taken, name) {
-			why := cmp.Or(dropped[name], "vip-manager has no such setting, and ignores it, too")
+			why := cmp.Or(dropped[name], "not a vip-manager setting")
 			reasons[why] = append(reasons[why], name)
 		}
 	}
 	for why, names := range reasons {
-		warnings = append(warnings, fmt.Sprintf("not taken over: %s: %s", strings.Join(names, ", "), why))
+		warnings = append(warnings, fmt.Sprintf("not converted: %s: %s", strings.Join(names, ", "), why))
 	}
 	slices.Sort(warnings)
 	section, err = vipSection(settings)
@@ -70,10 +70,12 @@ func FromVIPManager(text []byte, environ []string) (section string, warnings []s
 
 func vipSection(settings map[string]string) (string, error) {
 	if settings["manager-type"] == "hetzner" {
-		return "", errors.New("manager-type is hetzner: the section vip does not move addresses by Hetzner's API; keep vip-manager for it, which works here as with Patroni")
+		return "", errors.New("manager-type is hetzner: the vip section does not support Hetzner's API; " +
+			"keep using vip-manager, which also works with pgregent")
 	}
 	if !followsPrimary(settings) {
-		return "", fmt.Errorf("trigger-key is %q: the section vip follows the primary alone; keep vip-manager for this address, which works here as with Patroni",
+		return "", fmt.Errorf("trigger-key is %q: the vip section can only follow the primary; "+
+			"keep using vip-manager for this address, which also works with pgregent",
 			settings["trigger-key"])
 	}
 	ip, err := netip.ParseAddr(settings["ip"])
@@ -84,7 +86,7 @@ func vipSection(settings map[string]string) (string, error) {
 	if ip.Is4() && (err != nil || bits < 1 || bits > 32) { // vip-manager falls back on the classful mask
 		bits, _ = net.IP(ip.AsSlice()).DefaultMask().Size()
 	} else if err != nil || bits < 1 || bits > ip.BitLen() {
-		return "", fmt.Errorf("netmask is %q, expected the length of the network's prefix, such as 64",
+		return "", fmt.Errorf("netmask is %q, expected a prefix length such as 64",
 			settings["netmask"])
 	}
 	o := vip.Options{Address: netip.PrefixFrom(ip, bits).String(), Interface: settings["interface"]}

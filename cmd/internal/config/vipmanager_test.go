@@ -48,7 +48,7 @@ func TestVIPManager(t *testing.T) {
 	}
 	require.Equal(t, []string{"consul-token", "dcs-endpoints", "etcd-password", "hosting-type", "interval", "retry-num",
 		"trigger-key", "trigger-value"}, slices.Sorted(maps.Keys(why)))
-	require.Contains(t, why["interval"], "nothing is polled")
+	require.Contains(t, why["interval"], "no polling")
 	require.NotContains(t, strings.Join(warnings, "\n"), "canary")
 
 	for change, want := range map[string]string{
@@ -87,9 +87,9 @@ func changed(text, lines string) string {
 func TestNotFromVIPManager(t *testing.T) {
 	for change, want := range map[string]string{
 		"manager-type: hetzner":                                       "Hetzner's API",
-		"dcs-type: patroni\ntrigger-key: /replica":                    "follows the primary alone",
-		"trigger-key: /service/demo/sync":                             "follows the primary alone",
-		"dcs-type: patroni\ntrigger-value: 503\ntrigger-key: /leader": "follows the primary alone",
+		"dcs-type: patroni\ntrigger-key: /replica":                    "can only follow the primary",
+		"trigger-key: /service/demo/sync":                             "can only follow the primary",
+		"dcs-type: patroni\ntrigger-value: 503\ntrigger-key: /leader": "can only follow the primary",
 		"ip: db.example.com":                                          "db.example.com",
 		"ip: fd00::5\nnetmask: -1":                                    "netmask",
 		"interface: ''":                                               "the interface is missing",

@@ -55,9 +55,9 @@ func TestReadDocument(t *testing.T) {
 	}
 	for text, want := range map[string]string{
 		"a: [": "line 1: ", "a: 1\nb: a: 1": "line 2: ", "a: &x [*x]": "line 1: nested too deeply",
-		"--- 1\n--- 2": "line 2: a second document", "a: 1\n? [1]\n: 2": "line 2: a key is a text",
+		"--- 1\n--- 2": "line 2: only one YAML document", "a: 1\n? [1]\n: 2": "line 2: a mapping key must be a scalar",
 		"a: 1\nb: 2026-01-01": "line 2: 2026-01-01 is a date", "[1,\n.inf]": "line 2: .inf is a number",
-		"a: 1\nb: 0x_": "line 2: 0x_ is not a number; put a text in quotes",
+		"a: 1\nb: 0x_": "line 2: 0x_ is not a valid number",
 	} {
 		_, _, err := yaml11.Read([]byte(text), true)
 		require.ErrorContains(t, err, want, text)

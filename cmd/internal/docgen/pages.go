@@ -46,30 +46,37 @@ func code(s string) string {
 // settings returns the page on the local file and the dynamic configuration.
 func settings() string {
 	p := newPage("Settings")
-	p.text("The local file is Patroni's: `pgregent run FILE.yml`, a file or a folder of them, with the environment's variables laid over it.\n" +
-		"\"Counts after\" says what makes a change of it count: **reload** (SIGHUP), **agent** (`pgregent detach`, then start it: PostgreSQL goes\non), " +
-		"**new cluster** (when a cluster is created, and never again), **accepted only** (Patroni's, without effect here), **refused** (the\n" +
-		"daemon does not start with it). *Ours*: Patroni does not know it. *Dynamic*: it may stand in the dynamic configuration too, where the file wins.\n\n" +
-		"The accounts `superuser`, `replication` and `rewind` below `postgresql.authentication` have the same settings.\n\n")
+	p.text("pgregent reads Patroni's configuration format. Pass a file, or a directory of files, to `pgregent run`.\n" +
+		"Environment variables override the files. The column \"takes effect\" has these values:\n\n" +
+		"- **reload**: on SIGHUP or `pgregent reload`.\n" +
+		"- **agent**: when the agent restarts. Run `pgregent detach` and start it again; PostgreSQL keeps running.\n" +
+		"- **bootstrap**: only when the cluster is created.\n" +
+		"- **ignored**: a Patroni setting that is accepted but has no effect.\n" +
+		"- **refused**: a Patroni setting that prevents the agent from starting.\n\n" +
+		"*Extension* marks a setting that Patroni does not have. *Dynamic* marks a setting that is also valid in the dynamic\n" +
+		"configuration; the local file takes precedence.\n\n" +
+		"The users `superuser`, `replication` and `rewind` under `postgresql.authentication` have the same settings.\n\n")
 	fromPatroni(p)
 	p.text("\n## The local file\n\n")
-	p.table("setting", "type", "default", "counts after", "variable", "what it is")
+	p.table("setting", "type", "default", "takes effect", "variable", "description")
 	for _, s := range config.Settings() {
 		def, what := s.Default, s.Text
 		if s.Required {
 			def = "required"
 		}
 		if s.Extension {
-			what += " *Ours.*"
+			what += " *Extension.*"
 		}
 		if s.Dynamic {
 			what += " *Dynamic.*"
 		}
 		p.row(code(s.Path), s.Type, def, string(s.Change), code(strings.Join(s.Env, "`, `")), what)
 	}
-	p.text("\n## The dynamic configuration\n\nThe key `config` in the store, the same for all members. A change counts at once; parameters of PostgreSQL that need a restart are\n" +
-		"shown as pending. A key that is marked *refused* is not supported yet and changes safety: a member that sees it follows, does not lead,\nand says why.\n\n")
-	p.table("setting", "type", "default", "what it is")
+	p.text("\n## The dynamic configuration\n\n" +
+		"The dynamic configuration is stored in the DCS key `config` and applies to all members. Changes take effect\n" +
+		"immediately; PostgreSQL parameters that require a restart are shown as pending. A setting marked *Refused* is not\n" +
+		"supported and affects safety: while it is set, a member runs only as a replica and reports the reason.\n\n")
+	p.table("setting", "type", "default", "description")
 	for _, s := range cluster.Settings() {
 		what := s.Text
 		if s.Refused {
@@ -82,14 +89,14 @@ func settings() string {
 
 // fromPatroni lists the settings that behave differently than in Patroni.
 func fromPatroni(p *page) {
-	p.text("## Coming from Patroni\n\nEvery setting of Patroni 4.1 is known here, and does what it does there, but for these:\n\n")
-	p.table("Patroni's setting", "here")
+	p.text("## Coming from Patroni\n\npgregent recognizes every setting of Patroni 4.1. These behave differently:\n\n")
+	p.table("Patroni's setting", "in pgregent")
 	for _, d := range [][2]string{
-		{"bootstrap.dcs", "What is not in it is not Patroni's default but one that replaces a lost leader sooner: `ttl` 8, `loop_wait` 2, `retry_timeout` 3, and `failsafe_mode` on."},
-		{"ttl", "May be as low as 3, where Patroni needs 20."},
-		{"failsafe_mode", "A majority of the members is enough for a leader without the store, where Patroni needs all."},
-		{"watchdog", "Not needed for one writer: the guard ends PostgreSQL at the deadline. The device is a further means."},
-		{"log", "`type`, `level` and `dir` count, the others have no effect."},
+		{"bootstrap.dcs", "The defaults give a faster failover than Patroni's: `ttl` 8, `loop_wait` 2, `retry_timeout` 3, and `failsafe_mode` on."},
+		{"ttl", "The minimum is 3; Patroni's is 20."},
+		{"failsafe_mode", "During a DCS outage the leader needs a majority of the members; Patroni needs all of them."},
+		{"watchdog", "Optional: the guard stops PostgreSQL at the lease deadline, and the device is an additional fencing mechanism."},
+		{"log", "Only `type`, `level` and `dir` are supported."},
 	} {
 		p.row(code(d[0]), d[1])
 	}

@@ -253,7 +253,7 @@ func (c *call[E, R]) onContextDone() (R, error) {
 				return r.result, nil // just in time
 			case r.verdict == Unknown:
 				c.unknownCause = cause
-				c.last[e] = fmt.Errorf("%s: no answer", e)
+				c.last[e] = fmt.Errorf("%s: no response", e)
 			case r.verdict == Refused && c.rejectionIsFinal():
 				return none, fmt.Errorf("%s: %w", e, r.err)
 			case r.verdict == Refused:
@@ -293,7 +293,7 @@ func (c *call[E, R]) failure(cause error) error {
 		}
 	}
 	if c.rejection != nil { // not wrapped: errors.Is must not treat it as a definite rejection
-		all = append(all, errors.New(c.rejection.Error()+", perhaps because of the first attempt"))
+		all = append(all, errors.New(c.rejection.Error()+", possibly because the first attempt was applied"))
 	}
 	if c.unknownCause != nil && c.manner != ReadOnly {
 		return fmt.Errorf("%w: %w", dcs.ErrUnknown, all)

@@ -131,7 +131,7 @@ func Sleep(ctx context.Context, d time.Duration) {
 }
 
 // ErrSlow is the reason for abandoning an attempt or an endpoint that did not respond in time.
-var ErrSlow = errors.New("it did not answer in time")
+var ErrSlow = errors.New("timed out waiting for a response")
 
 // Failures is a list of errors that formats as one line.
 type Failures []error

@@ -196,7 +196,7 @@ func TestDo(t *testing.T) {
 			want: "b", within: 350 * time.Millisecond},
 		{name: "fenced, the first breaks, the second conflicts with it", manner: hedged.Conditional,
 			behave: []behavior{breaks(errGone), breaks(dcs.ErrConflict)}, kind: dcs.ErrUnknown, not: dcs.ErrConflict,
-			words: "perhaps because of the first attempt", within: 100 * time.Millisecond, calls: []int64{1, 1}},
+			words: "possibly because the first attempt was applied", within: 100 * time.Millisecond, calls: []int64{1, 1}},
 		{name: "fenced, the first is unresponsive, the second conflicts with it", manner: hedged.Conditional,
 			behave: []behavior{hangs, breaks(dcs.ErrConflict)}, kind: dcs.ErrUnknown, not: dcs.ErrConflict,
 			within: limit + 50*time.Millisecond, calls: []int64{1, 1}},

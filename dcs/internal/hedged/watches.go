@@ -17,7 +17,7 @@ const (
 // Reasons for reestablishing a watch that has not failed.
 var (
 	errMoved  = errors.New("another endpoint is preferred now")
-	ErrLagged = errors.New("the watch lags behind what was read")
+	ErrLagged = errors.New("the watch lags behind reads")
 )
 
 // Watches keeps the watches of one store running at the preferred endpoint.
@@ -78,7 +78,7 @@ func (s *Watches[E, W]) Keep(ctx context.Context, w W, serve func(ctx context.Co
 		if errors.Is(err, errMoved) {
 			continue
 		}
-		s.Logger.Log(ctx, level, s.Name+": a watch is set up again", slog.String("endpoint", e.String()),
+		s.Logger.Log(ctx, level, s.Name+": reestablishing watch", slog.String("endpoint", e.String()),
 			slog.Any("error", err))
 		if !errors.Is(err, ErrLagged) {
 			s.Deprioritize(e, err)

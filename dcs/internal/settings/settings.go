@@ -28,7 +28,7 @@ func CheckPrefix(prefix string) error {
 	case prefix[0] != '/':
 		return fmt.Errorf("the prefix %q does not begin with '/': must be /namespace/scope", prefix)
 	case strings.HasSuffix(prefix, "/") || strings.Contains(prefix, "//"):
-		return fmt.Errorf("the prefix %q has an empty part: must be /namespace/scope", prefix)
+		return fmt.Errorf("the prefix %q has an empty component: must be /namespace/scope", prefix)
 	}
 	return nil
 }
@@ -78,7 +78,7 @@ func URL(text, scheme string, port int) (address string, user *url.Userinfo, err
 	case err != nil:
 		return "", nil, fmt.Errorf("the address %s: %w", text, err)
 	case host == "":
-		return "", nil, fmt.Errorf("the address %s names no host; %s", text, want)
+		return "", nil, fmt.Errorf("the address %s has no host; %s", text, want)
 	}
 	return scheme + "://" + net.JoinHostPort(host, number), user, nil
 }
@@ -123,12 +123,12 @@ func TLS(f Files) (*tls.Config, error) {
 		}
 		t.RootCAs = x509.NewCertPool()
 		if !t.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("%w: cacert: %s holds no certificate in PEM form", ErrFiles, f.CACert)
+			return nil, fmt.Errorf("%w: cacert: %s contains no PEM certificate", ErrFiles, f.CACert)
 		}
 	}
 	if f.Cert == "" {
 		if f.Key != "" {
-			return nil, fmt.Errorf("%w: key is %s and cert is empty; give both or neither", ErrFiles, f.Key)
+			return nil, fmt.Errorf("%w: key is %s but cert is empty; set both or neither", ErrFiles, f.Key)
 		}
 		return t, nil
 	}

@@ -105,7 +105,7 @@ func TestExample(t *testing.T) {
 
 	require.NoError(t, daemon.Process.Signal(syscall.SIGTERM))
 	require.NoError(t, daemon.Wait())
-	require.NotContains(t, log.String(), "lacks a right")
+	require.NotContains(t, log.String(), "lacks an RBAC permission")
 	deleteCluster(t, api)
 }
 
