@@ -237,7 +237,7 @@ func TestReloadOfAFileThatCannotBeUsed(t *testing.T) {
 		"ctl.cacert":          {"ctl.cacert": "/no/such/file", "log": map[string]any{"level": "DEBUG"}},
 		"log.dir":             {"log": map[string]any{"level": "DEBUG", "dir": "/no/such/dir"}},
 		"postgresql.data_dir": {"postgresql.data_dir": nil, "log": map[string]any{"level": "DEBUG"}},
-		"more than one store": {"consul.host": "a", "log": map[string]any{"level": "DEBUG"}},
+		"more than one DCS":   {"consul.host": "a", "log": map[string]any{"level": "DEBUG"}},
 		"bootstrap.dcs: citus": {"bootstrap.dcs": map[string]any{"citus": map[string]any{"group": 0}},
 			"log": map[string]any{"level": "DEBUG"}},
 	} {

@@ -22,7 +22,7 @@ func TestValidateNamesEachLine(t *testing.T) {
 	require.Len(t, lines, 7)
 	for _, l := range lines {
 		require.Regexp(t, `(?m)^bootstrap\.dcs\.(postgresql\.)?`+l[1]+
-			` .*(did you mean|expected a whole number|belongs into postgresql)`, said)
+			` .*(did you mean|expected a whole number|expected an integer|belongs into postgresql)`, said)
 	}
 	_, _, err = Load("testdata/dcs-typos.yml", nil)
 	require.NoError(t, err, "a node of a cluster that exists does not need the section")
@@ -87,5 +87,5 @@ func TestRepeatedKeys(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "pg2", c.Name)
 	require.Len(t, warnings, 1)
-	require.Regexp(t, `patroni.yml, line \d+: name is there twice, and the last one counts`, warnings[0])
+	require.Regexp(t, `patroni.yml, line \d+: duplicate key name; the last value is used`, warnings[0])
 }

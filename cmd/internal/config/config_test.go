@@ -113,7 +113,7 @@ func TestInvalidSettings(t *testing.T) {
 	for _, c := range []struct{ old, with, says string }{
 		{"use_pg_rewind: on", "use_pg_rewind: maybe", `postgresql.use_pg_rewind is "maybe", expected true or false`},
 		{"listen: 0.0.0.0:8008", "listen: 8008", `restapi.listen is "8008", expected host:port`},
-		{"listen: 0.0.0.0:8008", "listen: 0.0.0.0:80080", `the port "80080" is not a number from 1 to 65535`},
+		{"listen: 0.0.0.0:8008", "listen: 0.0.0.0:80080", `invalid port "80080": expected a number from 1 to 65535`},
 		{"name: pg1", "", "name is missing"},
 		{"data_dir: /srv/pg", "", "postgresql.data_dir is missing"},
 		{"hosts: [10.0.0.1:2379, 10.0.0.2:2379]", "", "no DCS is configured"},

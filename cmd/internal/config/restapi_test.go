@@ -78,7 +78,7 @@ func TestInvalidRestAPI(t *testing.T) {
 		"  access: {credentials: [{name: a, role: boss}]}\n":                                                            `restapi.access.credentials[0].role: unknown role "boss"`,
 		"  access: {credentials: [{role: read, password: canary}]}\n":                                                   "restapi.access.credentials[0].name is missing",
 		"  access: {credentials: [{name: a, role: read, pasword: canary}]}\n":                                           "restapi.access.credentials[0].pasword is not a known setting",
-		"  access: {credentials: [{name: a, role: read, password: [canary]}]}\n":                                        "restapi.access.credentials[0].password: expected a text",
+		"  access: {credentials: [{name: a, role: read, password: [canary]}]}\n":                                        "restapi.access.credentials[0].password: expected a string",
 		"  access: {credentials: [{name: a, role: read, password: canary, password_file: /x}]}\n":                       "both set",
 		"  access: {credentials: [{name: a, role: read, password_file: /dev/zero}]}\n":                                  "/dev/zero is not a regular file",
 		"  access: {credentials: [{name: a, role: read, password_file: /no/such/file}]}\n":                              "restapi.access.credentials[0].password_file",

@@ -53,7 +53,7 @@ func export(ctx context.Context, exporter sdk.SpanExporter, report func() *rest.
 			end, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 			defer cancel()
 			if err := provider.Shutdown(end); err != nil {
-				log.Warn("the last spans were not exported", "error", err)
+				log.Warn("failed to export the remaining OpenTelemetry spans", "error", err)
 			}
 			return nil
 		case <-tick.C:

@@ -29,7 +29,7 @@ func Read(b []byte, strict bool) (value any, repeated []string, err error) {
 	}
 	switch err := d.Decode(&second); {
 	case err == nil:
-		return nil, nil, fmt.Errorf("line %d: a second document begins (---), and only one is read", second.Line)
+		return nil, nil, fmt.Errorf("line %d: only one YAML document is allowed, but --- starts a second", second.Line)
 	case !errors.Is(err, io.EOF):
 		return nil, nil, err
 	}
@@ -86,7 +86,7 @@ func (r *reader) mapping(n *yaml.Node, depth int) (any, error) {
 		}
 		if n.Content[i].Tag == "!!merge" {
 			if !mergeInto(out, v) {
-				return nil, fmt.Errorf("line %d: << takes a mapping, or a list of them", n.Content[i].Line)
+				return nil, fmt.Errorf("line %d: the merge key << requires a mapping or a list of mappings", n.Content[i].Line)
 			}
 			continue
 		}
@@ -95,7 +95,7 @@ func (r *reader) mapping(n *yaml.Node, depth int) (any, error) {
 			return nil, err
 		}
 		if own[k] {
-			r.repeated = append(r.repeated, fmt.Sprintf("line %d: %s is there twice, and the last one counts",
+			r.repeated = append(r.repeated, fmt.Sprintf("line %d: duplicate key %s; the last value is used",
 				n.Content[i].Line, k))
 		}
 		out[k], own[k] = v, true
@@ -139,7 +139,7 @@ func (r *reader) key(n *yaml.Node, depth int) (string, error) {
 	case string, bool, json.Number:
 		return fmt.Sprint(k), nil
 	}
-	return "", fmt.Errorf("line %d: a key is a text", n.Line)
+	return "", fmt.Errorf("line %d: a mapping key must be a scalar", n.Line)
 }
 
 func (r *reader) scalar(n *yaml.Node) (any, error) {
@@ -173,7 +173,7 @@ func integer(n *yaml.Node) (any, error) {
 	for _, p := range parts {
 		d, ok := new(big.Int).SetString(p, base)
 		if !ok {
-			return nil, fmt.Errorf("line %d: %s is not a number; put a text in quotes", n.Line, n.Value)
+			return nil, fmt.Errorf("line %d: %s is not a valid number; quote it if it is a string", n.Line, n.Value)
 		}
 		sum.Add(sum.Mul(sum, big.NewInt(60)), d)
 	}
@@ -196,7 +196,7 @@ func (r *reader) float(n *yaml.Node) (any, error) {
 // unrepresentable handles a scalar that JSON cannot represent.
 func (r *reader) unrepresentable(n *yaml.Node, what string) (any, error) {
 	if r.strict {
-		return nil, fmt.Errorf("line %d: %s is a %s, which a configuration cannot hold; put a text in quotes", n.Line,
+		return nil, fmt.Errorf("line %d: %s is a %s, which is not supported in a configuration; quote it if it is a string", n.Line,
 			n.Value, what)
 	}
 	return n.Value, nil

@@ -165,7 +165,7 @@ func TestDo(t *testing.T) {
 			want: "c", within: 550 * time.Millisecond, calls: []int64{1, 1, 1}},
 		{name: "reading, all are unresponsive", manner: hedged.ReadOnly, behave: []behavior{hangs, hangs},
 			kind: context.DeadlineExceeded, not: dcs.ErrUnknown,
-			words: "http://127.0.0.1:2: no answer", after: limit, within: limit + 50*time.Millisecond,
+			words: "http://127.0.0.1:2: no response", after: limit, within: limit + 50*time.Millisecond,
 			calls: []int64{-1, -1}},
 		{name: "reading, the second time is answered", manner: hedged.ReadOnly,
 			behave: []behavior{sequence(hangs, responds("a")), hangs}, want: "a",
