@@ -23,7 +23,8 @@ type Config struct {
 	Scope string
 	// Store is the DCS. The caller closes it after Run has returned.
 	Store dcs.Store
-	// Postgres controls the member's PostgreSQL server.
+	// Postgres controls the member's PostgreSQL server. New refuses settings that need a capability that it lacks; see
+	// [postgres.Capabilities].
 	Postgres postgres.Controller
 
 	// APIURL is where other members reach this node's REST API: http(s)://host:port/patroni. Without it the node can

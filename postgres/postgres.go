@@ -4,10 +4,12 @@
 // Package postgres/local implements Controller with the PostgreSQL programs and one data directory. The HA loop
 // (package ha) makes all decisions, and the guard (package ha/fence) is the parent process of the postmaster. A
 // Controller therefore never starts or stops the server: Command returns the command for the guard to run.
+//
+// [Controller] is the core that failover needs. Everything else, such as cloning or replication slots, is one of its
+// optional [Capabilities]. Package postgrestest has the conformance suite for an implementation.
 package postgres
 
 import (
-	"context"
 	"time"
 
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -294,139 +296,4 @@ type Paths struct {
 	// ConnURL is the address for clients and other members: postgres://host:port/database. If it is empty, the program
 	// that runs the node supplies one.
 	ConnURL string
-}
-
-// Controller operates one PostgreSQL server and its data directory.
-//
-// Paths, Observe, ObserveCached, Identify and CheckClone are safe for concurrent use. Unless documented otherwise,
-// calls to the other methods must be serialized. Every method honors its context, and none retries on its own.
-//
-// There are no optional extension interfaces, so a Controller that wraps another cannot hide functionality by accident.
-type Controller interface {
-	// Paths returns the server's directories and address. It performs no I/O.
-	Paths() Paths
-
-	// Observe reads pg_control and queries the server over a persistent connection with a statement timeout. It returns
-	// whatever could be observed; for an unreachable server, Status.Responding is false.
-	Observe(ctx context.Context) Status
-
-	// ObserveCached is like Observe but may reuse Control and DataErr from the previous observation of the same server. They
-	// are read again when the server stops responding or its role or timeline changes. The agent uses it to detect
-	// changes between HA cycles. An implementation may simply call Observe.
-	ObserveCached(ctx context.Context) Status
-
-	// WALEnd returns the end of a stopped server's WAL by reading it from the last checkpoint. After a crash, this is
-	// the only way to learn the true position.
-	WALEnd(ctx context.Context) (wal.Position, error)
-
-	// FlushEnd returns how far the WAL of a stopped server was written, given the result of WALEnd. That is end.LSN,
-	// unless the server crashed after it had flushed the first pages of a record. A standby can have received those.
-	FlushEnd(ctx context.Context, end wal.Position) (wal.LSN, error)
-
-	// Identify queries another server for its system identifier, position and timeline history. It returns ErrMajor if
-	// that server runs a different major version. It is safe for concurrent use.
-	Identify(ctx context.Context, from Source) (TimelineInfo, error)
-
-	// CheckWAL checks that another server still has the WAL at the given position, which must precede its end of WAL.
-	// It returns ErrWALRemoved if not. It is safe for concurrent use.
-	CheckWAL(ctx context.Context, from Source, at wal.Position) error
-
-	// Configure writes the configuration files for the settings and the role, and reloads a running server. up is
-	// ignored for a primary. If nothing has changed, it neither writes nor reloads.
-	//
-	// A setting that would prevent the server from starting, or lock the agent out, is rejected, and its last working
-	// value is used instead. The rejection clears when the setting is no longer requested. Configure works even if the
-	// server does not respond.
-	Configure(ctx context.Context, s Settings, role Role, up Upstream) (ConfigureResult, error)
-
-	// Command returns the command that starts the server in the role, and creates or removes standby.signal
-	// accordingly. Configure must have been called first.
-	//
-	// A directory that is set up for recovery (Control.Restore) can start only as a replica. Without an upstream it
-	// recovers as configured and pauses at its target until Promote ends the recovery there.
-	Command(ctx context.Context, role Role) (Command, error)
-
-	// Initdb creates a new cluster in an empty data directory, with initdb or from a backup, as configured. It cleans
-	// up after an earlier call that was interrupted.
-	Initdb(ctx context.Context, progress func(Progress)) error
-
-	// PrepareCluster creates the users and runs the post-bootstrap script. It is called once, on the running primary.
-	PrepareCluster(ctx context.Context) error
-
-	// AbandonCluster moves away the data of a cluster whose PrepareCluster never finished, and returns its new
-	// location. The server must be stopped. The data directory is empty afterwards.
-	AbandonCluster(ctx context.Context) (kept string, err error)
-
-	// CheckClone runs the preflight checks for Clone: the source's reachability, system identifier and version, the
-	// required programs, and the permissions and free space of the target directories. It changes nothing and may be
-	// called while the server runs, so that a working server is not stopped for a clone that cannot succeed.
-	CheckClone(ctx context.Context, from Source) error
-
-	// Clone replaces the data directory with a copy of from, using the first method that succeeds. Existing data is
-	// renamed, never deleted; one earlier copy is kept. If from has no host, only methods that need no server are
-	// tried. progress may be nil.
-	Clone(ctx context.Context, from Source, progress func(Progress)) error
-
-	// PreserveDivergedWAL copies the WAL between fork and end, together with a report, to a directory outside the data directory,
-	// so that a rewind or clone does not silently destroy it.
-	PreserveDivergedWAL(ctx context.Context, fork, end wal.Position) (DivergedWAL, error)
-
-	// Rewind runs pg_rewind against from. The server must be stopped. After ErrRewindImpossible the caller should clone
-	// instead.
-	Rewind(ctx context.Context, from Source) error
-
-	// Promote promotes a running replica and returns when it accepts writes or ctx ends. It terminates sessions that
-	// block WAL replay.
-	Promote(ctx context.Context) error
-
-	// UnblockReplay terminates and logs the sessions that block WAL replay on a standby, until ctx ends. It may be called
-	// at any time from any goroutine.
-	UnblockReplay(ctx context.Context)
-
-	// ExpediteShutdown runs concurrently with a fast shutdown that the guard performs, and terminates the backends and
-	// expendable WAL senders that delay the shutdown checkpoint. It logs each of them and never makes the shutdown
-	// unclean. It returns nil when ctx ends. If processes linger after the checkpoint, such as the archiver, it leaves
-	// them running and returns their names. It may be called at any time from any goroutine.
-	ExpediteShutdown(ctx context.Context, plan Shutdown) (lingering []string)
-
-	// Reload makes a running server reload its configuration.
-	Reload(ctx context.Context) error
-
-	// Checkpoint runs CHECKPOINT.
-	Checkpoint(ctx context.Context) error
-
-	// Archive archives WAL that earlier primaries may have failed to archive: the segments between from and the start
-	// of the current timeline of past, and the history files in between. missing lists the files that are neither local
-	// nor, as far as can be determined, in the archive. The server keeps running and archiving its own WAL. Archive is
-	// safe for concurrent use.
-	Archive(ctx context.Context, from wal.LSN, past wal.History) (missing []string, err error)
-
-	// SyncSlots creates the desired replication slots, advances those without a local consumer, and drops others as far
-	// as w allows. It never drops an active slot. On a replica it returns the logical slots that only CopySlots can
-	// create or drop.
-	SyncSlots(ctx context.Context, w DesiredSlots) (missing []string, err error)
-
-	// CopySlots copies logical slots from the leader into the data directory of a stopped replica, and removes those
-	// that are not desired. It skips slots that are missing on the leader or defined differently there.
-	CopySlots(ctx context.Context, w DesiredSlots, names []string) error
-
-	// SetSyncStandbys overrides synchronous_standby_names until the next call. An empty value restores the configured
-	// one.
-	//
-	// On a running primary it returns once all server processes have been signaled and commits wait according to the
-	// new value. A standby that has flushed WAL up to from has every commit acknowledged before the change. In any
-	// other state the value applies from the next start or promotion, and from is 0.
-	SetSyncStandbys(ctx context.Context, names string) (from wal.LSN, err error)
-
-	// StopReceiving waits until a running replica has stopped receiving and acknowledging WAL after Configure removed
-	// its upstream, even if it has a large replay backlog. It terminates sessions that block WAL replay. It fails while
-	// replay is paused or waits for recovery_min_apply_delay.
-	StopReceiving(ctx context.Context) error
-
-	// WaitAccepting waits until the server accepts SQL connections or ctx ends, polling at least every 50 ms. If the
-	// server exits, it returns ErrNotRunning, or a StartError if the server logged a reason.
-	WaitAccepting(ctx context.Context) error
-
-	// Close closes the persistent connections.
-	Close() error
 }

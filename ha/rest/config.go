@@ -137,8 +137,11 @@ func updateConfig(ctx context.Context, n Node, change configChange,
 		}
 		return cluster.EncodeConfig(next), nil
 	})
-	if errors.Is(err, errUnchanged) {
+	switch {
+	case errors.Is(err, errUnchanged):
 		err = nil
+	case errors.Is(err, ErrInvalid): // The node's controller does not support a setting.
+		err = &textResponse{http.StatusUnprocessableEntity, err.Error()}
 	}
 	return now, err
 }

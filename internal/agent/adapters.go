@@ -16,10 +16,10 @@ import (
 // other activities run. They must not embed what they wrap: a promoted method would block without yielding. Without
 // embedding, a method that is added to an interface does not compile until its adapter has it.
 
-// adapted returns d with each blocking dependency wrapped in its adapter.
+// adapted returns d with each blocking dependency wrapped in its adapter, except for Postgres, whose adapter
+// sched.Postgres has a type of its own.
 func (d Deps) adapted() Deps {
 	d.Store = storeAdapter{d.Store, d.Host}
-	d.Postgres = sched.NewPostgres(d.Host, d.Postgres)
 	d.Peers = peersAdapter{d.Peers, d.Host, d.Trusted}
 	d.Machine = machineAdapter{d.Machine, d.Host}
 	d.Disk = diskAdapter{d.Disk, d.Host, d.Trusted}

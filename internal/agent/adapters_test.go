@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 // recordingHost records that the node's lock was released, and skips the call.
@@ -17,13 +18,13 @@ type recordingHost struct {
 func (h *recordingHost) Call(func()) { h.released = true }
 
 // TestAdaptersReleaseTheLock checks that no adapter embeds what it wraps, and that every method that takes a context
-// goes through Host.Call. The adapters wrap nil, so a method that calls its dependency directly panics.
+// goes through Host.Call.
 //
 //make:test
 func TestAdaptersReleaseTheLock(t *testing.T) {
 	host := &recordingHost{}
 	adapters := []any{storeAdapter{host: host}, sessionAdapter{host: host}, guardAdapter{host: host},
-		sched.NewPostgres(host, nil), diskAdapter{host: host}}
+		sched.NewPostgres(host, postgrestest.NewFake()), diskAdapter{host: host}}
 	for _, adapter := range adapters {
 		value := reflect.ValueOf(adapter)
 		typ := value.Type()

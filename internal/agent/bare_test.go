@@ -6,12 +6,13 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
 
 // bare returns a node whose loop only drains the inbox, for tests of a single component.
 func bare(t *testing.T, c Config) *Node {
 	c.Log = slog.New(slog.DiscardHandler)
-	n := NewOn(c, Deps{Host: sched.New(dcs.ProcessClock())})
+	n := NewOn(c, Deps{Host: sched.New(dcs.ProcessClock()), Postgres: postgrestest.NewFake()})
 	n.host.Go(func() {
 		for n.host.Await(t.Context(), sched.NoTimeout, func() bool { return len(n.inbox) > 0 }) {
 			n.drainInbox()

@@ -267,6 +267,9 @@ func (c *Config) check() error {
 		refuse("invalid Config.StopTimeout %v: must not be negative; 0 means %v", c.StopTimeout, time.Minute)
 	}
 	c.checkBootstrap(refuse)
+	if !isNil(c.Postgres) {
+		c.checkCapabilities(refuse)
+	}
 	return errors.Join(errs...)
 }
 

@@ -19,7 +19,7 @@ import (
 // controller serializes the calls that change PostgreSQL, and applies settings.
 type controller struct {
 	*common
-	postgres.Controller
+	*sched.Postgres
 	busy             bool               // a call is running; only Observe and Identify may run concurrently
 	cancelBackground context.CancelFunc // cancels the background call; nil before the first one
 

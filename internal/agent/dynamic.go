@@ -37,6 +37,9 @@ type config struct {
 	raw      map[string]any // Dynamic in the form of the config key; nil until one is read
 	// BootstrapError explains why bootstrap.dcs is invalid. It is empty if bootstrap.dcs is valid.
 	BootstrapError string
+	// MissingCapability names the settings that keep this member from being the leader, because its controller does
+	// not support them. It is empty if there are none.
+	MissingCapability string
 
 	slots postgres.SlotSettings
 	// fallbackHost is the host of the remote cluster to follow while none of its hosts is a primary.
@@ -54,6 +57,7 @@ type config struct {
 // load restores the last applied configuration from disk, before the DCS is read. If the file is missing or corrupt,
 // bootstrap.dcs stays in effect.
 func (c *config) load() {
+	c.disableUnsupported()
 	b, err := c.deps.Disk.Load(dynamicFile)
 	var raw map[string]any
 	if err == nil {
@@ -89,6 +93,8 @@ func (c *config) stored() map[string]any { return c.raw }
 func (c *config) use(d cluster.Dynamic) {
 	c.Dynamic, c.Settings = d, mergeSettings(standbySettings(c.cfg.Local, d.Remote), d.PostgreSQL)
 	c.Settings.Slots = c.slots
+	c.reportUnsupported()
+	c.disableUnsupported()
 }
 
 // address returns the PostgreSQL address of a member, or of the remote cluster for cluster.RemotePrimary.

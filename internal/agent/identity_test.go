@@ -106,6 +106,8 @@ type shutdownRecorder struct {
 	plan atomic.Pointer[postgres.Shutdown]
 }
 
+func (s *shutdownRecorder) Capabilities() postgres.Capabilities { return postgres.AllCapabilities(s) }
+
 func (s *shutdownRecorder) ExpediteShutdown(ctx context.Context, plan postgres.Shutdown) []string {
 	s.plan.Store(&plan)
 	return s.Fake.ExpediteShutdown(ctx, plan)

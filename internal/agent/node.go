@@ -96,7 +96,7 @@ func NewOn(c Config, deps Deps) *Node {
 				counters: counters{},
 				trace:    &tracer{clock: deps.Host.Now, date: deps.Host.Date}, writeTracker: &writeTracker{}},
 			store:    store{Store: deps.Store, decode: deps.Decode},
-			postgres: controller{Controller: deps.Postgres},
+			postgres: controller{Postgres: sched.NewPostgres(deps.Host, deps.Postgres)},
 			server:   server{full: map[string]bool{}, observer: observer{begun: -observeIdle - observeStale, asked: -1}},
 			config: config{
 				Dynamic:        cluster.ParseDynamic(bootstrapConfig(c.Bootstrap)),

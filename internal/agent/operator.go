@@ -199,6 +199,9 @@ func (s *store) changeConfig(ctx context.Context, once bool,
 		if err := validateConfigChange(current, next); err != nil {
 			return nil, err
 		}
+		if err := checkChangeSupported(s.deps.Postgres.Capabilities(), current, next); err != nil {
+			return nil, err
+		}
 		author := cluster.EncodeConfigAuthor(api.Author(ctx), uint64(cond.Version), next)
 		_, err = s.Commit(ctx, dcs.Txn{
 			If:   []dcs.Cond{cond},

@@ -20,6 +20,8 @@ type idleRewind struct {
 	idle int
 }
 
+func (r *idleRewind) Capabilities() postgres.Capabilities { return postgres.AllCapabilities(r) }
+
 func (r *idleRewind) Rewind(ctx context.Context, from postgres.Source) error {
 	if r.idle--; r.idle >= 0 {
 		return nil

@@ -43,6 +43,8 @@ type holding struct {
 	rid atomic.Pointer[time.Time]
 }
 
+func (h *holding) Capabilities() postgres.Capabilities { return postgres.AllCapabilities(h) }
+
 func (h *holding) SyncSlots(ctx context.Context, w postgres.DesiredSlots) ([]string, error) {
 	missing, err := h.Fake.SyncSlots(ctx, w)
 	if w.StandbyCluster && w.Leader.Host != "" && h.rid.Load() == nil {

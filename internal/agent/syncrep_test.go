@@ -28,6 +28,8 @@ type endedServer struct {
 	lives atomic.Bool
 }
 
+func (e *endedServer) Capabilities() postgres.Capabilities { return postgres.AllCapabilities(e) }
+
 func (e *endedServer) SetSyncStandbys(ctx context.Context, names string) (wal.LSN, error) {
 	from, err := e.Fake.SetSyncStandbys(ctx, names)
 	if !e.lives.Load() {

@@ -126,7 +126,8 @@ const (
 // ineligibleReason returns why this node must not be the leader, or "".
 func (n *Node) ineligibleReason() string {
 	why := slices.Clone(n.config.Unsupported)
-	for _, w := range []string{n.guard.unfenced(), n.refusedPromotion(), n.scriptsMissing(), n.server.incomplete()} {
+	for _, w := range []string{n.guard.unfenced(), n.refusedPromotion(), n.scriptsMissing(), n.server.incomplete(),
+		n.config.MissingCapability} {
 		if w != "" {
 			why = append(why, w)
 		}

@@ -2,6 +2,8 @@ package sched
 
 import (
 	"context"
+	"errors"
+	"fmt"
 
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -9,150 +11,207 @@ import (
 
 // Postgres adapts a postgres.Controller to a Host: every blocking method yields while it runs. It does not embed the
 // controller, because a promoted method would block without yielding.
+//
+// It has the methods of the core and of all capabilities. Unless documented otherwise, a method whose capability is
+// missing returns an error that names the capability and wraps errors.ErrUnsupported.
 type Postgres struct {
 	host Host
 	core postgres.Controller
+	caps postgres.Capabilities
 }
 
 // NewPostgres returns the adapter for c.
-func NewPostgres(h Host, c postgres.Controller) *Postgres { return &Postgres{host: h, core: c} }
+func NewPostgres(h Host, c postgres.Controller) *Postgres {
+	return &Postgres{host: h, core: c, caps: c.Capabilities()}
+}
 
-// Paths implements postgres.Controller.
+func unsupported(capability string) error {
+	return fmt.Errorf("%w: the PostgreSQL controller lacks the %s capability", errors.ErrUnsupported, capability)
+}
+
+// Paths is the method of postgres.Controller.
 func (p *Postgres) Paths() postgres.Paths { return p.core.Paths() }
 
-// Close implements postgres.Controller.
-func (p *Postgres) Close() error { return CallErr(p.host, p.core.Close) }
-
-// Observe implements postgres.Controller.
+// Observe is the method of postgres.Controller.
 func (p *Postgres) Observe(ctx context.Context) (s postgres.Status) {
 	p.host.Call(func() { s = p.core.Observe(ctx) })
 	return s
 }
 
-// ObserveCached implements postgres.Controller.
+// ObserveCached is the method of postgres.Controller.
 func (p *Postgres) ObserveCached(ctx context.Context) (s postgres.Status) {
 	p.host.Call(func() { s = p.core.ObserveCached(ctx) })
 	return s
 }
 
-// WALEnd implements postgres.Controller.
+// WALEnd is the method of postgres.Controller.
 func (p *Postgres) WALEnd(ctx context.Context) (wal.Position, error) {
 	return Call(p.host, func() (wal.Position, error) { return p.core.WALEnd(ctx) })
 }
 
-// FlushEnd implements postgres.Controller.
-func (p *Postgres) FlushEnd(ctx context.Context, end wal.Position) (wal.LSN, error) {
-	return Call(p.host, func() (wal.LSN, error) { return p.core.FlushEnd(ctx, end) })
-}
-
-// Identify implements postgres.Controller.
+// Identify is the method of postgres.Controller.
 func (p *Postgres) Identify(ctx context.Context, from postgres.Source) (postgres.TimelineInfo, error) {
 	return Call(p.host, func() (postgres.TimelineInfo, error) { return p.core.Identify(ctx, from) })
 }
 
-// SetSyncStandbys implements postgres.Controller.
-func (p *Postgres) SetSyncStandbys(ctx context.Context, names string) (wal.LSN, error) {
-	return Call(p.host, func() (wal.LSN, error) { return p.core.SetSyncStandbys(ctx, names) })
-}
-
-// CheckWAL implements postgres.Controller.
-func (p *Postgres) CheckWAL(ctx context.Context, from postgres.Source, at wal.Position) error {
-	return CallErr(p.host, func() error { return p.core.CheckWAL(ctx, from, at) })
-}
-
-// Archive implements postgres.Controller.
-func (p *Postgres) Archive(ctx context.Context, from wal.LSN, past wal.History) ([]string, error) {
-	return Call(p.host, func() ([]string, error) { return p.core.Archive(ctx, from, past) })
-}
-
-// Configure implements postgres.Controller.
+// Configure is the method of postgres.Controller.
 func (p *Postgres) Configure(ctx context.Context, s postgres.Settings, role postgres.Role,
 	up postgres.Upstream) (postgres.ConfigureResult, error) {
 	return Call(p.host, func() (postgres.ConfigureResult, error) { return p.core.Configure(ctx, s, role, up) })
 }
 
-// Command implements postgres.Controller.
+// Command is the method of postgres.Controller.
 func (p *Postgres) Command(ctx context.Context, role postgres.Role) (postgres.Command, error) {
 	return Call(p.host, func() (postgres.Command, error) { return p.core.Command(ctx, role) })
 }
 
-// Initdb implements postgres.Controller.
-func (p *Postgres) Initdb(ctx context.Context, progress func(postgres.Progress)) error {
-	return CallErr(p.host, func() error { return p.core.Initdb(ctx, progress) })
+// WaitAccepting is the method of postgres.Controller.
+func (p *Postgres) WaitAccepting(ctx context.Context) error {
+	return CallErr(p.host, func() error { return p.core.WaitAccepting(ctx) })
 }
 
-// PrepareCluster implements postgres.Controller.
-func (p *Postgres) PrepareCluster(ctx context.Context) error {
-	return CallErr(p.host, func() error { return p.core.PrepareCluster(ctx) })
-}
-
-// AbandonCluster implements postgres.Controller.
-func (p *Postgres) AbandonCluster(ctx context.Context) (string, error) {
-	return Call(p.host, func() (string, error) { return p.core.AbandonCluster(ctx) })
-}
-
-// CheckClone implements postgres.Controller.
-func (p *Postgres) CheckClone(ctx context.Context, from postgres.Source) error {
-	return CallErr(p.host, func() error { return p.core.CheckClone(ctx, from) })
-}
-
-// Clone implements postgres.Controller.
-func (p *Postgres) Clone(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
-	return CallErr(p.host, func() error { return p.core.Clone(ctx, from, progress) })
-}
-
-// PreserveDivergedWAL implements postgres.Controller.
-func (p *Postgres) PreserveDivergedWAL(ctx context.Context, fork, end wal.Position) (postgres.DivergedWAL, error) {
-	return Call(p.host, func() (postgres.DivergedWAL, error) { return p.core.PreserveDivergedWAL(ctx, fork, end) })
-}
-
-// Rewind implements postgres.Controller.
-func (p *Postgres) Rewind(ctx context.Context, from postgres.Source) error {
-	return CallErr(p.host, func() error { return p.core.Rewind(ctx, from) })
-}
-
-// Promote implements postgres.Controller.
-func (p *Postgres) Promote(ctx context.Context) error {
-	return CallErr(p.host, func() error { return p.core.Promote(ctx) })
-}
-
-// UnblockReplay implements postgres.Controller.
-func (p *Postgres) UnblockReplay(ctx context.Context) {
-	p.host.Call(func() { p.core.UnblockReplay(ctx) })
-}
-
-// ExpediteShutdown implements postgres.Controller.
-func (p *Postgres) ExpediteShutdown(ctx context.Context, plan postgres.Shutdown) (lingering []string) {
-	p.host.Call(func() { lingering = p.core.ExpediteShutdown(ctx, plan) })
-	return lingering
-}
-
-// Reload implements postgres.Controller.
+// Reload is the method of postgres.Controller.
 func (p *Postgres) Reload(ctx context.Context) error {
 	return CallErr(p.host, func() error { return p.core.Reload(ctx) })
 }
 
-// Checkpoint implements postgres.Controller.
+// Promote is the method of postgres.Controller.
+func (p *Postgres) Promote(ctx context.Context) error {
+	return CallErr(p.host, func() error { return p.core.Promote(ctx) })
+}
+
+// Checkpoint is the method of postgres.Controller.
 func (p *Postgres) Checkpoint(ctx context.Context) error {
 	return CallErr(p.host, func() error { return p.core.Checkpoint(ctx) })
 }
 
-// SyncSlots implements postgres.Controller.
+// Initdb is the method of postgres.Bootstrapper.
+func (p *Postgres) Initdb(ctx context.Context, progress func(postgres.Progress)) error {
+	if p.caps.Bootstrap == nil {
+		return unsupported("Bootstrap")
+	}
+	return CallErr(p.host, func() error { return p.caps.Bootstrap.Initdb(ctx, progress) })
+}
+
+// PrepareCluster is the method of postgres.Bootstrapper.
+func (p *Postgres) PrepareCluster(ctx context.Context) error {
+	if p.caps.Bootstrap == nil {
+		return unsupported("Bootstrap")
+	}
+	return CallErr(p.host, func() error { return p.caps.Bootstrap.PrepareCluster(ctx) })
+}
+
+// AbandonCluster is the method of postgres.Bootstrapper.
+func (p *Postgres) AbandonCluster(ctx context.Context) (string, error) {
+	if p.caps.Bootstrap == nil {
+		return "", unsupported("Bootstrap")
+	}
+	return Call(p.host, func() (string, error) { return p.caps.Bootstrap.AbandonCluster(ctx) })
+}
+
+// CheckClone is the method of postgres.Cloner.
+func (p *Postgres) CheckClone(ctx context.Context, from postgres.Source) error {
+	if p.caps.Clone == nil {
+		return unsupported("Clone")
+	}
+	return CallErr(p.host, func() error { return p.caps.Clone.CheckClone(ctx, from) })
+}
+
+// Clone is the method of postgres.Cloner.
+func (p *Postgres) Clone(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
+	if p.caps.Clone == nil {
+		return unsupported("Clone")
+	}
+	return CallErr(p.host, func() error { return p.caps.Clone.Clone(ctx, from, progress) })
+}
+
+// PreserveDivergedWAL is the method of postgres.Rewinder.
+func (p *Postgres) PreserveDivergedWAL(ctx context.Context, fork, end wal.Position) (postgres.DivergedWAL, error) {
+	if p.caps.Rewind == nil {
+		return postgres.DivergedWAL{}, unsupported("Rewind")
+	}
+	return Call(p.host, func() (postgres.DivergedWAL, error) {
+		return p.caps.Rewind.PreserveDivergedWAL(ctx, fork, end)
+	})
+}
+
+// Rewind is the method of postgres.Rewinder.
+func (p *Postgres) Rewind(ctx context.Context, from postgres.Source) error {
+	if p.caps.Rewind == nil {
+		return unsupported("Rewind")
+	}
+	return CallErr(p.host, func() error { return p.caps.Rewind.Rewind(ctx, from) })
+}
+
+// SyncSlots is the method of postgres.SlotManager.
 func (p *Postgres) SyncSlots(ctx context.Context, w postgres.DesiredSlots) ([]string, error) {
-	return Call(p.host, func() ([]string, error) { return p.core.SyncSlots(ctx, w) })
+	if p.caps.Slots == nil {
+		return nil, unsupported("Slots")
+	}
+	return Call(p.host, func() ([]string, error) { return p.caps.Slots.SyncSlots(ctx, w) })
 }
 
-// CopySlots implements postgres.Controller.
+// CopySlots is the method of postgres.SlotManager.
 func (p *Postgres) CopySlots(ctx context.Context, w postgres.DesiredSlots, names []string) error {
-	return CallErr(p.host, func() error { return p.core.CopySlots(ctx, w, names) })
+	if p.caps.Slots == nil {
+		return unsupported("Slots")
+	}
+	return CallErr(p.host, func() error { return p.caps.Slots.CopySlots(ctx, w, names) })
 }
 
-// StopReceiving implements postgres.Controller.
+// SetSyncStandbys is the method of postgres.SyncReplicator.
+func (p *Postgres) SetSyncStandbys(ctx context.Context, names string) (wal.LSN, error) {
+	if p.caps.SyncReplication == nil {
+		return 0, unsupported("SyncReplication")
+	}
+	return Call(p.host, func() (wal.LSN, error) { return p.caps.SyncReplication.SetSyncStandbys(ctx, names) })
+}
+
+// StopReceiving is the method of postgres.SyncReplicator.
 func (p *Postgres) StopReceiving(ctx context.Context) error {
-	return CallErr(p.host, func() error { return p.core.StopReceiving(ctx) })
+	if p.caps.SyncReplication == nil {
+		return unsupported("SyncReplication")
+	}
+	return CallErr(p.host, func() error { return p.caps.SyncReplication.StopReceiving(ctx) })
 }
 
-// WaitAccepting implements postgres.Controller.
-func (p *Postgres) WaitAccepting(ctx context.Context) error {
-	return CallErr(p.host, func() error { return p.core.WaitAccepting(ctx) })
+// UnblockReplay is the method of postgres.SyncReplicator. It does nothing if that capability is missing.
+func (p *Postgres) UnblockReplay(ctx context.Context) {
+	if p.caps.SyncReplication == nil {
+		return
+	}
+	p.host.Call(func() { p.caps.SyncReplication.UnblockReplay(ctx) })
+}
+
+// Archive is the method of postgres.Archiver.
+func (p *Postgres) Archive(ctx context.Context, from wal.LSN, past wal.History) ([]string, error) {
+	if p.caps.Archive == nil {
+		return nil, unsupported("Archive")
+	}
+	return Call(p.host, func() ([]string, error) { return p.caps.Archive.Archive(ctx, from, past) })
+}
+
+// FlushEnd is the method of postgres.WALInspector. It returns end.LSN if that capability is missing.
+func (p *Postgres) FlushEnd(ctx context.Context, end wal.Position) (wal.LSN, error) {
+	if p.caps.InspectWAL == nil {
+		return end.LSN, nil
+	}
+	return Call(p.host, func() (wal.LSN, error) { return p.caps.InspectWAL.FlushEnd(ctx, end) })
+}
+
+// CheckWAL is the method of postgres.WALInspector.
+func (p *Postgres) CheckWAL(ctx context.Context, from postgres.Source, at wal.Position) error {
+	if p.caps.InspectWAL == nil {
+		return unsupported("InspectWAL")
+	}
+	return CallErr(p.host, func() error { return p.caps.InspectWAL.CheckWAL(ctx, from, at) })
+}
+
+// ExpediteShutdown is the method of postgres.ShutdownExpediter. It does nothing if that capability is missing.
+func (p *Postgres) ExpediteShutdown(ctx context.Context, plan postgres.Shutdown) (lingering []string) {
+	if p.caps.Shutdown == nil {
+		return nil
+	}
+	p.host.Call(func() { lingering = p.caps.Shutdown.ExpediteShutdown(ctx, plan) })
+	return lingering
 }

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 )
 
-// AbandonCluster implements postgres.Controller. It moves the data of a failed bootstrap to DataDir + ".failed", or
+// AbandonCluster implements postgres.Bootstrapper. It moves the data of a failed bootstrap to DataDir + ".failed", or
 // into StateDir if DataDir cannot be renamed, and returns the new path. An external WAL directory is renamed in the
 // same way. Data from an earlier failed bootstrap is deleted.
 //

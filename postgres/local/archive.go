@@ -99,7 +99,7 @@ func (s *Server) archivedTo(ctx context.Context, end wal.LSN, size uint64) (wal.
 	return first, failed
 }
 
-// Archive implements postgres.Controller. A standby marks all received WAL as archived, so PostgreSQL does not archive
+// Archive implements postgres.Archiver. A standby marks all received WAL as archived, so PostgreSQL does not archive
 // it after promotion, even if the old primary never did.
 func (s *Server) Archive(ctx context.Context, from wal.LSN, history wal.History) (missing []string, err error) {
 	defer wrap(&err, "archive WAL of previous primaries")

@@ -16,7 +16,7 @@ import (
 // undefinedFile is the SQLSTATE of "requested WAL segment ... has already been removed", in every language.
 const undefinedFile = "58P01"
 
-// CheckWAL implements postgres.Controller. It starts streaming and disconnects after the first chunk. That is the only
+// CheckWAL implements postgres.WALInspector. It starts streaming and disconnects after the first chunk. That is the only
 // check that works on every server with just the replication privilege.
 func (s *Server) CheckWAL(ctx context.Context, from postgres.Source, at wal.Position) error {
 	_, err := s.walFrom(ctx, from, at)

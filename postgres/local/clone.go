@@ -16,7 +16,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// Clone implements postgres.Controller. Built-in methods build the copy next to the data directory, verify it, and swap
+// Clone implements postgres.Cloner. Built-in methods build the copy next to the data directory, verify it, and swap
 // the two atomically. A script fills the data directory directly.
 //
 // The previous data is kept as DataDir + ".old". An earlier ".old" is deleted if a complete cluster takes its place.

@@ -30,7 +30,7 @@ type divergenceReport struct {
 	DataDirectory string    `json:"data_directory"`
 }
 
-// PreserveDivergedWAL implements postgres.Controller. It copies the WAL to StateDir/diverged/<UTC time>-<fork>, which pgregent
+// PreserveDivergedWAL implements postgres.Rewinder. It copies the WAL to StateDir/diverged/<UTC time>-<fork>, which pgregent
 // never cleans up. A repeated call for the same WAL, for example after a failed rewind, returns the existing copy.
 func (s *Server) PreserveDivergedWAL(ctx context.Context, fork, end wal.Position) (loss postgres.DivergedWAL, err error) {
 	defer wrap(&err, "preserve diverged WAL")

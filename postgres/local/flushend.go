@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// FlushEnd implements postgres.Controller.
+// FlushEnd implements postgres.WALInspector.
 func (s *Server) FlushEnd(ctx context.Context, end wal.Position) (_ wal.LSN, err error) {
 	defer wrap(&err, "find the end of flushed WAL")
 	c, err := s.controlOf(s.cfg.DataDir)

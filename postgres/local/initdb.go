@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// Initdb implements postgres.Controller. It builds the cluster next to the data directory and renames it into place, so
+// Initdb implements postgres.Bootstrapper. It builds the cluster next to the data directory and renames it into place, so
 // the data directory never holds a partial cluster. It appends BootstrapHBA to pg_hba.conf and creates standby.signal,
 // which every stopped data directory has so that it cannot start as a primary by accident.
 func (s *Server) Initdb(ctx context.Context, progress func(postgres.Progress)) (err error) {

@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// CheckClone implements postgres.Controller. It succeeds if at least one method passes its checks.
+// CheckClone implements postgres.Cloner. It succeeds if at least one method passes its checks.
 func (s *Server) CheckClone(ctx context.Context, from postgres.Source) error {
 	if err := s.checkCopy(ctx, from); err != nil {
 		return err

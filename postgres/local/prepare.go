@@ -10,7 +10,7 @@ import (
 	"github.com/pgregent/pgregent/callbacks/exec"
 )
 
-// PrepareCluster implements postgres.Controller. In the same order as Patroni, it sets the superuser's password, runs
+// PrepareCluster implements postgres.Bootstrapper. In the same order as Patroni, it sets the superuser's password, runs
 // PostBootstrap, creates the replication user, and creates the rewind user with access to the four functions that
 // pg_rewind calls. Each step can be repeated. It returns when everything is committed.
 func (s *Server) PrepareCluster(ctx context.Context) (err error) {

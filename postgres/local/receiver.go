@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// StopReceiving implements postgres.Controller.
+// StopReceiving implements postgres.SyncReplicator.
 //
 // The startup process launches WAL receivers according to its own copy of the settings. The postmaster signals it about
 // a reload before accepting another connection, and it confirms a replay pause only after it has reloaded. After that

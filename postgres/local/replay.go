@@ -36,7 +36,7 @@ const terminateReplayBlockersSQL = `WITH blockers AS MATERIALIZED (
 	END)
 SELECT pid, usename, datname, application_name, client, wait_event FROM blockers WHERE pg_terminate_backend(pid)`
 
-// UnblockReplay implements postgres.Controller.
+// UnblockReplay implements postgres.SyncReplicator.
 //
 // With a long max_standby_streaming_delay the startup process waits for a conflicting query. While it waits, it
 // notices neither a promotion request nor a configuration change, so lowering the delay would not help.

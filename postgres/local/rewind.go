@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// Rewind implements postgres.Controller. The caller must ensure that the source has completed a checkpoint since its
+// Rewind implements postgres.Rewinder. The caller must ensure that the source has completed a checkpoint since its
 // promotion, which members publish. WAL beyond the fork is lost unless PreserveDivergedWAL was called.
 //
 // If the local WAL does not extend beyond the fork, Rewind does nothing and returns nil. A failure before pg_rewind

@@ -118,6 +118,9 @@ func (s *Server) Close() error {
 	return nil
 }
 
+// Capabilities implements postgres.Controller. A Server has all of them.
+func (s *Server) Capabilities() postgres.Capabilities { return postgres.AllCapabilities(s) }
+
 // Paths implements postgres.Controller.
 func (s *Server) Paths() postgres.Paths {
 	u := url.URL{Scheme: "postgres", Host: net.JoinHostPort(s.peerHost, strconv.Itoa(s.peerPort)),

@@ -36,7 +36,7 @@ const (
 	phaseDraining
 )
 
-// ExpediteShutdown implements postgres.Controller.
+// ExpediteShutdown implements postgres.ShutdownExpediter.
 func (s *Server) ExpediteShutdown(ctx context.Context, plan postgres.Shutdown) []string {
 	e := expediter{server: s, plan: plan, reported: map[int]bool{}}
 	phase := phaseRunning

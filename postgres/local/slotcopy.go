@@ -183,7 +183,7 @@ func (s *Server) leaderSlots(ctx context.Context, from postgres.Source, files bo
 	return out, nil
 }
 
-// CopySlots implements postgres.Controller.
+// CopySlots implements postgres.SlotManager.
 func (s *Server) CopySlots(ctx context.Context, w postgres.DesiredSlots, names []string) (err error) {
 	defer wrap(&err, "copy slots")
 	if err := s.mustBeStopped(); err != nil {

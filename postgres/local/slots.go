@@ -36,7 +36,7 @@ type slotIdleState struct {
 	at, confirmed wal.LSN
 }
 
-// SyncSlots implements postgres.Controller. It also runs on replicas, so that a new leader has the slots immediately: a
+// SyncSlots implements postgres.SlotManager. It also runs on replicas, so that a new leader has the slots immediately: a
 // WAL receiver that finds its slot missing waits five seconds. New physical slots reserve WAL at once.
 //
 // Most calls only advance slots or do nothing, and use the persistent status connection. A new connection, whose

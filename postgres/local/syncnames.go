@@ -17,7 +17,7 @@ import (
 // value change without a dry run and survive restarts of the agent and the server.
 func (s *Server) syncFile() string { return s.cfg.ConfigBaseName + ".sync.conf" }
 
-// SetSyncStandbys implements postgres.Controller.
+// SetSyncStandbys implements postgres.SyncReplicator.
 //
 // A new value takes effect in three independent places (syncrep.c in the PostgreSQL source). The postmaster reads it
 // and signals its children. The checkpointer sets the flag that makes commits wait at all. Each WAL sender reloads it

@@ -21,6 +21,9 @@ func (f *Fake) Paths() postgres.Paths {
 	return f.paths
 }
 
+// Capabilities implements postgres.Controller. A Fake has all of them.
+func (f *Fake) Capabilities() postgres.Capabilities { return postgres.AllCapabilities(f) }
+
 // ObserveCached implements postgres.Controller.
 func (f *Fake) ObserveCached(ctx context.Context) postgres.Status { return f.Observe(ctx) }
 
@@ -122,7 +125,7 @@ func (f *Fake) fill(st *postgres.Status, streaming bool) {
 	}
 }
 
-// FlushEnd implements postgres.Controller. The WAL of a Fake has no incomplete records.
+// FlushEnd implements postgres.WALInspector. The WAL of a Fake has no incomplete records.
 func (f *Fake) FlushEnd(ctx context.Context, end wal.Position) (wal.LSN, error) {
 	return end.LSN, f.enter(ctx, "FlushEnd", "")
 }
@@ -205,7 +208,7 @@ func (f *Fake) Command(ctx context.Context, role postgres.Role) (postgres.Comman
 	return postgres.Command{Path: "fake"}, nil
 }
 
-// Initdb implements postgres.Controller.
+// Initdb implements postgres.Bootstrapper.
 func (f *Fake) Initdb(ctx context.Context, _ func(postgres.Progress)) error {
 	return f.do(ctx, "Initdb", "", func(s *FakeState) error {
 		if s.Data != postgres.DataEmpty {
@@ -238,12 +241,12 @@ func (f *Fake) onServer(ctx context.Context, method, detail string, work func(*F
 	})
 }
 
-// PrepareCluster implements postgres.Controller.
+// PrepareCluster implements postgres.Bootstrapper.
 func (f *Fake) PrepareCluster(ctx context.Context) error {
 	return f.onServer(ctx, "PrepareCluster", "", func(*FakeState) {})
 }
 
-// AbandonCluster implements postgres.Controller. It empties the data directory.
+// AbandonCluster implements postgres.Bootstrapper. It empties the data directory.
 func (f *Fake) AbandonCluster(ctx context.Context) (string, error) {
 	return "aside", f.do(ctx, "AbandonCluster", "", func(s *FakeState) error {
 		s.Data, s.SystemID, s.Timeline, s.LSN, s.History = postgres.DataEmpty, "", 0, 0, wal.History{}
@@ -251,7 +254,7 @@ func (f *Fake) AbandonCluster(ctx context.Context) (string, error) {
 	})
 }
 
-// SetSyncStandbys implements postgres.Controller. A Fake only records the value.
+// SetSyncStandbys implements postgres.SyncReplicator. A Fake only records the value.
 func (f *Fake) SetSyncStandbys(ctx context.Context, names string) (from wal.LSN, err error) {
 	return from, f.do(ctx, "SetSyncStandbys", names, func(s *FakeState) error {
 		from, s.SyncNames = s.LSN, names
@@ -259,21 +262,21 @@ func (f *Fake) SetSyncStandbys(ctx context.Context, names string) (from wal.LSN,
 	})
 }
 
-// StopReceiving implements postgres.Controller.
+// StopReceiving implements postgres.SyncReplicator.
 func (f *Fake) StopReceiving(ctx context.Context) error { return f.enter(ctx, "StopReceiving", "") }
 
-// UnblockReplay implements postgres.Controller: a Fake has no sessions.
+// UnblockReplay implements postgres.SyncReplicator: a Fake has no sessions.
 func (f *Fake) UnblockReplay(context.Context) {}
 
-// ExpediteShutdown implements postgres.Controller: a Fake has no processes that could delay a shutdown.
+// ExpediteShutdown implements postgres.ShutdownExpediter: a Fake has no processes that could delay a shutdown.
 func (f *Fake) ExpediteShutdown(context.Context, postgres.Shutdown) []string { return nil }
 
-// CheckWAL implements postgres.Controller. It succeeds unless Fail has set an error.
+// CheckWAL implements postgres.WALInspector. It succeeds unless Fail has set an error.
 func (f *Fake) CheckWAL(ctx context.Context, from postgres.Source, _ wal.Position) error {
 	return f.enter(ctx, "CheckWAL", from.Name)
 }
 
-// Archive implements postgres.Controller. It reports FakeState.Missing as missing.
+// Archive implements postgres.Archiver. It reports FakeState.Missing as missing.
 func (f *Fake) Archive(ctx context.Context, from wal.LSN, past wal.History) (missing []string, err error) {
 	return missing, f.do(ctx, "Archive", from.String(), func(s *FakeState) error {
 		missing = s.Missing
@@ -281,7 +284,7 @@ func (f *Fake) Archive(ctx context.Context, from wal.LSN, past wal.History) (mis
 	})
 }
 
-// CheckClone implements postgres.Controller.
+// CheckClone implements postgres.Cloner.
 func (f *Fake) CheckClone(ctx context.Context, from postgres.Source) error {
 	if err := f.enter(ctx, "CheckClone", from.Name); err != nil {
 		return err
@@ -296,12 +299,12 @@ func (f *Fake) CheckClone(ctx context.Context, from postgres.Source) error {
 	return nil
 }
 
-// Clone implements postgres.Controller.
+// Clone implements postgres.Cloner.
 func (f *Fake) Clone(ctx context.Context, from postgres.Source, progress func(postgres.Progress)) error {
 	return f.copyFrom(ctx, "Clone", from, progress)
 }
 
-// Rewind implements postgres.Controller.
+// Rewind implements postgres.Rewinder.
 func (f *Fake) Rewind(ctx context.Context, from postgres.Source) error {
 	return f.copyFrom(ctx, "Rewind", from, nil)
 }
@@ -334,7 +337,7 @@ func (f *Fake) copyFrom(ctx context.Context, method string, from postgres.Source
 	return nil
 }
 
-// PreserveDivergedWAL implements postgres.Controller.
+// PreserveDivergedWAL implements postgres.Rewinder.
 func (f *Fake) PreserveDivergedWAL(ctx context.Context, fork, end wal.Position) (postgres.DivergedWAL, error) {
 	loss := postgres.DivergedWAL{Fork: fork, End: end}
 	if err := f.enter(ctx, "PreserveDivergedWAL", fmt.Sprintf("%d/%d to %d/%d", fork.Timeline, fork.LSN, end.Timeline,

@@ -11,7 +11,7 @@ import (
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
-// SyncSlots implements postgres.Controller.
+// SyncSlots implements postgres.SlotManager.
 func (f *Fake) SyncSlots(ctx context.Context, w postgres.DesiredSlots) (missing []string, err error) {
 	names := slices.Sorted(maps.Keys(w.Wanted))
 	err = f.onServer(ctx, "SyncSlots", fmt.Sprint(names), func(s *FakeState) {
@@ -37,7 +37,7 @@ func (f *Fake) SyncSlots(ctx context.Context, w postgres.DesiredSlots) (missing 
 	return missing, err
 }
 
-// CopySlots implements postgres.Controller.
+// CopySlots implements postgres.SlotManager.
 func (f *Fake) CopySlots(ctx context.Context, w postgres.DesiredSlots, names []string) error {
 	return f.do(ctx, "CopySlots", fmt.Sprint(names), func(s *FakeState) error {
 		if f.process != nil {

@@ -22,6 +22,8 @@ var _ postgres.Controller = (*controller)(nil)
 
 func (c *controller) Paths() postgres.Paths { return postgres.Paths{DataDir: "/data"} }
 
+func (c *controller) Capabilities() postgres.Capabilities { return postgres.AllCapabilities(c) }
+
 func (c *controller) ObserveCached(ctx context.Context) postgres.Status {
 	c.a.checkYields("Controller.ObserveCached")
 	return c.Observe(ctx)

@@ -1,0 +1,168 @@
+package postgres
+
+import (
+	"context"
+
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// Capabilities lists the optional features of a [Controller]. A nil field means that the feature is not supported, and
+// a node refuses the settings that need it. The zero value is valid: it describes a controller for data directories
+// that are created and repaired by other means.
+//
+// A node never discovers a capability by type assertion, so a wrapper cannot drop one by accident. A wrapper that embeds
+// a Controller inherits its Capabilities method, whose fields refer to the embedded value. To intercept a method of a
+// capability, the wrapper must define Capabilities too, and put itself in that field.
+type Capabilities struct {
+	// Bootstrap is needed to create a cluster. Without it, a node must be configured not to bootstrap. It can still
+	// form a cluster from an existing data directory.
+	Bootstrap Bootstrapper
+	// Clone is needed for create_replica_methods and to reinitialize a member. Without it, a member whose data
+	// directory is empty or cannot follow the leader stays down until an operator replaces the directory.
+	Clone Cloner
+	// Rewind is needed for use_pg_rewind. Without it, a member whose WAL has diverged is cloned.
+	Rewind Rewinder
+	// Slots is needed for use_slots, which is on by default.
+	Slots SlotManager
+	// SyncReplication is needed for synchronous_mode.
+	SyncReplication SyncReplicator
+	// Archive is needed for archive_mode, because a failover can otherwise leave a gap in the archive.
+	Archive Archiver
+	// StandbyCluster is needed for standby_cluster. It declares that the controller supports Upstream.Remote and
+	// Source.Remote.
+	StandbyCluster bool
+
+	// InspectWAL is not needed by any setting. Without it, a replica does not notice that the WAL it needs has been
+	// removed, and a primary that crashed while it flushed a record may be replaced instead of restarted.
+	InspectWAL WALInspector
+	// Shutdown is not needed by any setting. Without it, a switchover waits for every process that delays the
+	// shutdown checkpoint.
+	Shutdown ShutdownExpediter
+}
+
+// AllCapabilities returns the Capabilities of a controller that supports everything. Such a controller implements its
+// Capabilities method by passing itself.
+func AllCapabilities(c interface {
+	Bootstrapper
+	Cloner
+	Rewinder
+	SlotManager
+	SyncReplicator
+	Archiver
+	WALInspector
+	ShutdownExpediter
+}) Capabilities {
+	return Capabilities{
+		Bootstrap:       c,
+		Clone:           c,
+		Rewind:          c,
+		Slots:           c,
+		SyncReplication: c,
+		Archive:         c,
+		StandbyCluster:  true,
+		InspectWAL:      c,
+		Shutdown:        c,
+	}
+}
+
+// Bootstrapper creates a new cluster.
+type Bootstrapper interface {
+	// Initdb creates a new cluster in an empty data directory, with initdb or from a backup, as configured. It cleans
+	// up after an earlier call that was interrupted.
+	Initdb(ctx context.Context, progress func(Progress)) error
+
+	// PrepareCluster creates the users and runs the post-bootstrap script. It is called once, on the running primary.
+	PrepareCluster(ctx context.Context) error
+
+	// AbandonCluster moves away the data of a cluster whose PrepareCluster never finished, and returns its new
+	// location. The server must be stopped. The data directory is empty afterwards.
+	AbandonCluster(ctx context.Context) (kept string, err error)
+}
+
+// Cloner creates and reinitializes replicas.
+type Cloner interface {
+	// CheckClone runs the preflight checks for Clone: the source's reachability, system identifier and version, the
+	// required programs, and the permissions and free space of the target directories. It changes nothing and may be
+	// called while the server runs, so that a working server is not stopped for a clone that cannot succeed.
+	// It is safe for concurrent use.
+	CheckClone(ctx context.Context, from Source) error
+
+	// Clone replaces the data directory with a copy of from, using the first method that succeeds. Existing data is
+	// renamed, never deleted; one earlier copy is kept. If from has no host, only methods that need no server are
+	// tried. progress may be nil.
+	Clone(ctx context.Context, from Source, progress func(Progress)) error
+}
+
+// Rewinder makes a server whose WAL has diverged able to follow the leader.
+type Rewinder interface {
+	// PreserveDivergedWAL copies the WAL between fork and end, together with a report, to a directory outside the data directory,
+	// so that a rewind or clone does not silently destroy it.
+	PreserveDivergedWAL(ctx context.Context, fork, end wal.Position) (DivergedWAL, error)
+
+	// Rewind runs pg_rewind against from. The server must be stopped. After ErrRewindImpossible the caller should clone
+	// instead.
+	Rewind(ctx context.Context, from Source) error
+}
+
+// SlotManager maintains replication slots. A Controller that has it also applies Upstream.Slot and
+// Settings.Slots, and reports Status.Slots.
+type SlotManager interface {
+	// SyncSlots creates the desired replication slots, advances those without a local consumer, and drops others as far
+	// as w allows. It never drops an active slot. On a replica it returns the logical slots that only CopySlots can
+	// create or drop.
+	SyncSlots(ctx context.Context, w DesiredSlots) (missing []string, err error)
+
+	// CopySlots copies logical slots from the leader into the data directory of a stopped replica, and removes those
+	// that are not desired. It skips slots that are missing on the leader or defined differently there.
+	CopySlots(ctx context.Context, w DesiredSlots, names []string) error
+}
+
+// SyncReplicator manages synchronous replication. A Controller that has it also applies
+// Settings.RejectClients, and reports Status.SyncNames, Status.SyncCommit and Status.Reading.
+type SyncReplicator interface {
+	// SetSyncStandbys overrides synchronous_standby_names until the next call. An empty value restores the configured
+	// one.
+	//
+	// On a running primary it returns once all server processes have been signaled and commits wait according to the
+	// new value. A standby that has flushed WAL up to from has every commit acknowledged before the change. In any
+	// other state the value applies from the next start or promotion, and from is 0.
+	SetSyncStandbys(ctx context.Context, names string) (from wal.LSN, err error)
+
+	// StopReceiving waits until a running replica has stopped receiving and acknowledging WAL after Configure removed
+	// its upstream, even if it has a large replay backlog. It terminates sessions that block WAL replay. It fails while
+	// replay is paused or waits for recovery_min_apply_delay.
+	StopReceiving(ctx context.Context) error
+
+	// UnblockReplay terminates and logs the sessions that block WAL replay on a standby, until ctx ends. It may be called
+	// at any time from any goroutine.
+	UnblockReplay(ctx context.Context)
+}
+
+// Archiver completes the WAL archive after a failover. A Controller that has it also reports Status.Archived.
+type Archiver interface {
+	// Archive archives WAL that earlier primaries may have failed to archive: the segments between from and the start
+	// of the current timeline of past, and the history files in between. missing lists the files that are neither local
+	// nor, as far as can be determined, in the archive. The server keeps running and archiving its own WAL. Archive is
+	// safe for concurrent use.
+	Archive(ctx context.Context, from wal.LSN, past wal.History) (missing []string, err error)
+}
+
+// WALInspector examines WAL below the level of records.
+type WALInspector interface {
+	// FlushEnd returns how far the WAL of a stopped server was written, given the result of WALEnd. That is end.LSN,
+	// unless the server crashed after it had flushed the first pages of a record. A standby can have received those.
+	FlushEnd(ctx context.Context, end wal.Position) (wal.LSN, error)
+
+	// CheckWAL checks that another server still has the WAL at the given position, which must precede its end of WAL.
+	// It returns ErrWALRemoved if not. It is safe for concurrent use.
+	CheckWAL(ctx context.Context, from Source, at wal.Position) error
+}
+
+// ShutdownExpediter shortens a fast shutdown.
+type ShutdownExpediter interface {
+	// ExpediteShutdown runs concurrently with a fast shutdown that the guard performs, and terminates the backends and
+	// expendable WAL senders that delay the shutdown checkpoint. It logs each of them and never makes the shutdown
+	// unclean. It returns nil when ctx ends. If processes linger after the checkpoint, such as the archiver, it leaves
+	// them running and returns their names. It may be called at any time from any goroutine.
+	ExpediteShutdown(ctx context.Context, plan Shutdown) (lingering []string)
+}

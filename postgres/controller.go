@@ -1,0 +1,71 @@
+package postgres
+
+import (
+	"context"
+
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// Controller operates one PostgreSQL server and its data directory. Its methods are the core that failover needs:
+// observe the server, configure it, start it and promote it.
+//
+// Paths, Capabilities, Observe, ObserveCached, Identify and Checkpoint are safe for concurrent use. Unless documented
+// otherwise, the node serializes its calls to the other methods, including those of the capabilities. Every method
+// honors its context, and none retries on its own.
+type Controller interface {
+	// Paths returns the server's directories and address. It performs no I/O.
+	Paths() Paths
+
+	// Capabilities returns the optional features that the controller supports. It performs no I/O, and its result
+	// does not change.
+	Capabilities() Capabilities
+
+	// Observe reads pg_control and queries the server over a persistent connection with a statement timeout. It returns
+	// whatever could be observed; for an unreachable server, Status.Responding is false.
+	Observe(ctx context.Context) Status
+
+	// ObserveCached is like Observe but may reuse Control and DataErr from the previous observation of the same server. They
+	// are read again when the server stops responding or its role or timeline changes. The agent uses it to detect
+	// changes between HA cycles. An implementation may simply call Observe.
+	ObserveCached(ctx context.Context) Status
+
+	// WALEnd returns the end of a stopped server's WAL by reading it from the last checkpoint. After a crash, this is
+	// the only way to learn the true position.
+	WALEnd(ctx context.Context) (wal.Position, error)
+
+	// Identify queries another server for its system identifier, position and timeline history. It returns ErrMajor if
+	// that server runs a different major version. It is safe for concurrent use.
+	Identify(ctx context.Context, from Source) (TimelineInfo, error)
+
+	// Configure writes the configuration files for the settings and the role, and reloads a running server. up is
+	// ignored for a primary. If nothing has changed, it neither writes nor reloads.
+	//
+	// A setting that would prevent the server from starting, or lock the agent out, is rejected, and its last working
+	// value is used instead. The rejection clears when the setting is no longer requested. Configure works even if the
+	// server does not respond.
+	Configure(ctx context.Context, s Settings, role Role, up Upstream) (ConfigureResult, error)
+
+	// Command returns the command that starts the server in the role, and creates or removes standby.signal
+	// accordingly. Configure must have been called first.
+	//
+	// A directory that is set up for recovery (Control.Restore) can start only as a replica. Without an upstream it
+	// recovers as configured and pauses at its target until Promote ends the recovery there.
+	Command(ctx context.Context, role Role) (Command, error)
+
+	// WaitAccepting waits until the server accepts SQL connections or ctx ends, polling at least every 50 ms. If the
+	// server exits, it returns ErrNotRunning, or a StartError if the server logged a reason.
+	WaitAccepting(ctx context.Context) error
+
+	// Reload makes a running server reload its configuration.
+	Reload(ctx context.Context) error
+
+	// Promote promotes a running replica and returns when it accepts writes or ctx ends. It terminates sessions that
+	// block WAL replay.
+	Promote(ctx context.Context) error
+
+	// Checkpoint runs CHECKPOINT.
+	Checkpoint(ctx context.Context) error
+
+	// Close closes the persistent connections. The program calls it after the node has stopped.
+	Close() error
+}
