@@ -2,7 +2,7 @@
 //   - Main runs a test binary as an unprivileged user.
 //   - Server is a real postmaster started from a postgres.Command.
 //   - Fake is an in-memory Controller.
-//   - RunController is the conformance suite for real Controllers.
+//   - RunController is the conformance suite for real Controllers and their capabilities.
 //
 // The package does not install PostgreSQL; Binaries locates an existing installation. It is not meant for production
 // use.

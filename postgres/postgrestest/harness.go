@@ -12,7 +12,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // Setup describes the server for which the suite requests a controller.
@@ -33,6 +32,9 @@ type Harness struct {
 	// Open returns a controller for one server. The suite starts the server from the controller's Command, and closes
 	// the controller.
 	Open func(t *testing.T, setup Setup) postgres.Controller
+	// BinDir is the directory of the PostgreSQL programs. It is needed only if the controller lacks the Bootstrap or
+	// the Clone capability: the suite then runs initdb or pg_basebackup itself.
+	BinDir string
 	// Settings changes the settings that the suite configures servers with; may be nil.
 	Settings func(*postgres.Settings)
 	// Brief skips the cases whose outcome does not depend on the PostgreSQL version. Use it if the full suite runs on
@@ -49,6 +51,7 @@ type node struct {
 	h     Harness
 	setup Setup
 	ctl   postgres.Controller
+	caps  postgres.Capabilities
 	srv   *Server
 }
 
@@ -72,6 +75,7 @@ func (n *node) open() {
 		_ = n.ctl.Close() // the cleanup closes it again and reports any error
 	}
 	n.ctl = n.h.Open(n.t, n.setup)
+	n.caps = n.ctl.Capabilities()
 	ctl := n.ctl
 	n.t.Cleanup(func() {
 		if err := ctl.Close(); err != nil {
@@ -84,9 +88,13 @@ func (n *node) source() postgres.Source {
 	return postgres.Source{Name: n.setup.Name, Host: n.setup.Host, Port: n.setup.Port}
 }
 
-// upstream returns this node as the upstream of follower, using the follower's slot.
+// upstream returns this node as the upstream of follower, with the follower's slot if slots are supported.
 func (n *node) upstream(follower *node) postgres.Upstream {
-	return postgres.Upstream{Name: n.setup.Name, Host: n.setup.Host, Port: n.setup.Port, Slot: follower.setup.Name}
+	up := postgres.Upstream{Name: n.setup.Name, Host: n.setup.Host, Port: n.setup.Port}
+	if n.caps.Slots != nil {
+		up.Slot = follower.setup.Name
+	}
+	return up
 }
 
 // settings returns the settings for a small server with password authentication over TCP only.
@@ -98,7 +106,7 @@ func (n *node) settings() postgres.Settings {
 		},
 		HBA: []string{"local all all scram-sha-256", "host all all 127.0.0.1/32 scram-sha-256",
 			"host replication all 127.0.0.1/32 scram-sha-256"},
-		UseSlots: true, UseRewind: true,
+		UseSlots: n.caps.Slots != nil, UseRewind: n.caps.Rewind != nil,
 	}
 	if n.h.Settings != nil {
 		n.h.Settings(&s)
@@ -149,9 +157,9 @@ func (n *node) must(what string, err error) {
 func newPrimary(t *testing.T, h Harness, name string) *node {
 	t.Helper()
 	n := newNode(t, h, name)
-	n.must("initdb", n.ctl.Initdb(n.ctx(), nil))
+	n.initdb()
 	n.start(postgres.RolePrimary, postgres.Upstream{})
-	n.must("prepare cluster", n.ctl.PrepareCluster(n.ctx()))
+	n.prepareCluster()
 	return n
 }
 
@@ -159,8 +167,8 @@ func newPrimary(t *testing.T, h Harness, name string) *node {
 func newReplica(t *testing.T, h Harness, name string, from *node) *node {
 	t.Helper()
 	n := newNode(t, h, name)
-	from.must("slots", from.slots(map[string]wal.LSN{name: 0}))
-	n.must("clone", n.ctl.Clone(n.ctx(), from.source(), nil))
+	from.createSlots(name)
+	n.clone(from)
 	n.start(postgres.RoleReplica, from.upstream(n))
 	n.waitStreaming(from)
 	return n

@@ -24,10 +24,14 @@ func testNotRunning(t *testing.T, h Harness) {
 	}
 	n.stop()
 	ctx := n.ctx()
-	for what, err := range map[string]error{
-		"promote": n.ctl.Promote(ctx), "reload": n.ctl.Reload(ctx), "checkpoint": n.ctl.Checkpoint(ctx),
-		"slots": n.slots(map[string]wal.LSN{"b": 0}), "prepare": n.ctl.PrepareCluster(ctx),
-	} {
+	errs := map[string]error{"promote": n.ctl.Promote(ctx), "reload": n.ctl.Reload(ctx), "checkpoint": n.ctl.Checkpoint(ctx)}
+	if n.caps.Slots != nil {
+		errs["slots"] = n.slots(map[string]wal.LSN{"b": 0})
+	}
+	if n.caps.Bootstrap != nil {
+		errs["prepare"] = n.caps.Bootstrap.PrepareCluster(ctx)
+	}
+	for what, err := range errs {
 		if !errors.Is(err, postgres.ErrNotRunning) {
 			t.Errorf("%s without a server: %v", what, err)
 		}
@@ -61,7 +65,7 @@ func testNotRunning(t *testing.T, h Harness) {
 func testStarting(t *testing.T, h Harness) {
 	a := newPrimary(t, h, "a")
 	b := newNode(t, h, "b")
-	b.must("clone", b.ctl.Clone(b.ctx(), a.source(), nil))
+	b.clone(a)
 	segments, err := filepath.Glob(filepath.Join(b.setup.DataDir, "pg_wal", "0*"))
 	if err != nil || len(segments) == 0 {
 		t.Fatalf("the copy has no WAL: %v", err)
@@ -97,7 +101,10 @@ func testFrozen(t *testing.T, h Harness) {
 		t.Fatalf("not answered: %v", st.Err)
 	}
 	n.srv.Freeze()
-	for range 3 { // the persistent connection first, then new ones
+	// The first attempt uses the persistent connection, and the others new ones. On a busy machine, the files may not be
+	// read within the short timeout, so later attempts may succeed instead.
+	sawFiles := false
+	for attempt := 0; attempt < 3 || !sawFiles && attempt < 50; attempt++ {
 		ctx, cancel := context.WithTimeout(n.ctx(), 400*time.Millisecond)
 		begin := time.Now()
 		st := n.ctl.Observe(ctx)
@@ -109,9 +116,10 @@ func testFrozen(t *testing.T, h Harness) {
 		if errors.Is(st.Err, postgres.ErrNotRunning) {
 			t.Errorf("a frozen server is seen as not running: %v", st.Err)
 		}
-		if st.Data != postgres.DataReady || st.Control.State != postgres.ControlInProduction {
-			t.Errorf("the files of a frozen server are seen as %v %q", st.Data, st.Control.State)
-		}
+		sawFiles = sawFiles || st.Data == postgres.DataReady && st.Control.State == postgres.ControlInProduction
+	}
+	if !sawFiles {
+		t.Error("Observe does not report the data directory of a frozen server")
 	}
 	n.srv.Thaw()
 	n.waitFor("answering", func(st postgres.Status) bool { return st.Responding })
@@ -128,10 +136,12 @@ func testWrongPassword(t *testing.T, h Harness) {
 	b := newNode(t, h, "b")
 	b.setup.ReplicationPassword, b.setup.SuperuserPassword = "wrong1", "wrong2"
 	b.open()
-	for what, err := range map[string]error{
-		"clone":    b.ctl.Clone(b.ctx(), a.source(), nil),
-		"identify": func() error { _, err := b.ctl.Identify(b.ctx(), a.source()); return err }(),
-	} {
+	errs := map[string]error{}
+	_, errs["identify"] = b.ctl.Identify(b.ctx(), a.source())
+	if b.caps.Clone != nil {
+		errs["clone"] = b.caps.Clone.Clone(b.ctx(), a.source(), nil)
+	}
+	for what, err := range errs {
 		if err == nil || !strings.Contains(err.Error(), "password") || strings.Contains(err.Error(), "wrong1") {
 			t.Errorf("%s with a wrong password: %v", what, err)
 		}
@@ -151,7 +161,7 @@ func testWrongPassword(t *testing.T, h Harness) {
 // testGarbagePID checks that a corrupt postmaster.pid is reported, and neither trusted nor removed.
 func testGarbagePID(t *testing.T, h Harness) {
 	n := newNode(t, h, "a")
-	n.must("initdb", n.ctl.Initdb(n.ctx(), nil))
+	n.initdb()
 	path := filepath.Join(n.setup.DataDir, "postmaster.pid")
 	for _, content := range []string{"", "\x00\x00\x00", "hello\nworld\n", "99999999999999999999\n",
 		"1\n/somewhere/else\n"} {

@@ -9,63 +9,23 @@ import (
 	"testing"
 
 	"github.com/pgregent/pgregent/postgres"
-	"github.com/pgregent/pgregent/postgres/wal"
 )
-
-// diverge creates a cluster whose old primary a was killed with a row that the new primary b lacks. end is a's flush
-// position.
-func diverge(t *testing.T, h Harness) (a, b *node, end wal.LSN) {
-	t.Helper()
-	a = newPrimary(t, h, "a")
-	a.sql("CREATE TABLE t AS SELECT generate_series(1, 10000) AS i")
-	b = newReplica(t, h, "b", a)
-	b.waitReplayed(a)
-	b.stop()
-	a.sql("INSERT INTO t VALUES (-1)")
-	end = a.ctl.Observe(a.ctx()).Current
-	a.srv.Kill()
-	// The guard keeps this file there while a primary runs (hazard A17).
-	if err := os.WriteFile(filepath.Join(a.setup.DataDir, "standby.signal"), nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	b.start(postgres.RoleReplica, postgres.Upstream{})
-	b.must("promote", b.ctl.Promote(b.ctx()))
-	b.sql("INSERT INTO t VALUES (-2)")
-	b.must("checkpoint", b.ctl.Checkpoint(b.ctx())) // hazard B11: pg_rewind reads the timeline from pg_control
-	b.must("slots", b.slots(map[string]wal.LSN{"a": 0}))
-	return a, b, end
-}
 
 // testDiverged checks that a killed primary's diverged WAL is found, preserved and rewound.
 func testDiverged(t *testing.T, h Harness) {
 	a, b, flushed := diverge(t, h)
-	end, err := a.ctl.WALEnd(a.ctx())
-	a.must("end of WAL", err)
-	if end.Timeline != 1 || end.LSN != flushed {
-		t.Errorf("the WAL of the killed primary ends at %+v, it had flushed %X", end, uint64(flushed))
-	}
-	line, err := a.ctl.Identify(a.ctx(), b.source())
-	a.must("identify", err)
-	st := b.ctl.Observe(b.ctx())
-	if line.SystemID != st.SystemID || line.Position.Timeline != 2 || line.Replica ||
-		line.Position.LSN < st.Current-1<<20 || len(line.History.Switches) != 1 {
-		t.Fatalf("the new leader identifies as %+v, its status is %+v", line, st)
-	}
-	fork := wal.Position{Timeline: 1, LSN: line.History.Switches[0].LSN}
-	if fork.LSN >= end.LSN {
-		t.Fatalf("no divergence: fork %X, end %X", uint64(fork.LSN), uint64(end.LSN))
-	}
-	loss, err := a.ctl.PreserveDivergedWAL(a.ctx(), fork, end)
+	fork, end := findFork(t, a, b, flushed)
+	loss, err := a.caps.Rewind.PreserveDivergedWAL(a.ctx(), fork, end)
 	a.must("set aside", err)
 	checkDivergedWAL(t, a, loss, uint64(end.LSN-fork.LSN))
-	again, err := a.ctl.PreserveDivergedWAL(a.ctx(), fork, end)
+	again, err := a.caps.Rewind.PreserveDivergedWAL(a.ctx(), fork, end)
 	if err != nil || again.SavedTo != loss.SavedTo {
 		t.Errorf("setting the same aside again: %+v, %v", again, err)
 	}
-	if none, err := a.ctl.PreserveDivergedWAL(a.ctx(), fork, fork); err != nil || none.SavedTo != "" || none.Bytes != 0 {
+	if none, err := a.caps.Rewind.PreserveDivergedWAL(a.ctx(), fork, fork); err != nil || none.SavedTo != "" || none.Bytes != 0 {
 		t.Errorf("setting nothing aside: %+v, %v", none, err)
 	}
-	a.must("rewind", a.ctl.Rewind(a.ctx(), b.source()))
+	a.must("rewind", a.caps.Rewind.Rewind(a.ctx(), b.source()))
 	if !a.exists("standby.signal") {
 		t.Error("a rewound directory has no standby.signal")
 	}
@@ -117,7 +77,7 @@ func testRewindInterrupted(t *testing.T, h Harness) {
 				}
 			}()
 		}
-		err := a.ctl.Rewind(ctx, b.source())
+		err := a.caps.Rewind.Rewind(ctx, b.source())
 		cancel()
 		if err == nil {
 			t.Logf("%s: the rewind was quicker", wait)
@@ -137,11 +97,11 @@ func testRewindInterrupted(t *testing.T, h Harness) {
 		if _, err := a.ctl.Command(a.ctx(), postgres.RoleReplica); !errors.Is(err, postgres.ErrDataDir) {
 			t.Errorf("an interrupted rewind may be started: %v", err)
 		}
-		if err := a.ctl.Rewind(a.ctx(), b.source()); !errors.Is(err, postgres.ErrRewindImpossible) {
+		if err := a.caps.Rewind.Rewind(a.ctx(), b.source()); !errors.Is(err, postgres.ErrRewindImpossible) {
 			t.Errorf("a rewind of an interrupted rewind: %v", err)
 		}
 	}
-	a.must("clone", a.ctl.Clone(a.ctx(), b.source(), nil))
+	a.must("clone", a.caps.Clone.Clone(a.ctx(), b.source(), nil))
 	a.start(postgres.RoleReplica, b.upstream(a))
 	a.waitStreaming(b)
 }
@@ -155,9 +115,9 @@ func testRewindOfNothing(t *testing.T, h Harness) {
 	a.srv.Kill()
 	b.must("promote", b.ctl.Promote(b.ctx()))
 	b.must("checkpoint", b.ctl.Checkpoint(b.ctx()))
-	b.must("slots", b.slots(map[string]wal.LSN{"a": 0}))
+	b.createSlots("a")
 	before := a.ctl.Observe(a.ctx()).Control
-	a.must("rewind", a.ctl.Rewind(a.ctx(), b.source()))
+	a.must("rewind", a.caps.Rewind.Rewind(a.ctx(), b.source()))
 	if after := a.ctl.Observe(a.ctx()).Control; after.State != before.State || after.Checkpoint != before.Checkpoint {
 		t.Errorf("a rewind of nothing changed the directory: %+v, before %+v", after, before)
 	}
@@ -188,14 +148,14 @@ func testSameTimeline(t *testing.T, h Harness) {
 	if end.Timeline != 2 || line.Position.Timeline != 2 || line.Position.LSN >= end.LSN {
 		t.Fatalf("here the WAL ends at %+v, the other server is at %+v", end, line.Position)
 	}
-	if err := c.ctl.Rewind(c.ctx(), b.source()); !errors.Is(err, postgres.ErrRewindImpossible) {
+	if err := c.caps.Rewind.Rewind(c.ctx(), b.source()); !errors.Is(err, postgres.ErrRewindImpossible) {
 		t.Errorf("a rewind between two servers of one timeline: %v", err)
 	}
 	if st := c.ctl.Observe(c.ctx()); st.Data != postgres.DataReady {
 		t.Errorf("the refused rewind left %v", st.Data)
 	}
-	b.must("slots", b.slots(map[string]wal.LSN{"c": 0}))
-	c.must("clone", c.ctl.Clone(c.ctx(), b.source(), nil))
+	b.createSlots("c")
+	c.must("clone", c.caps.Clone.Clone(c.ctx(), b.source(), nil))
 	c.start(postgres.RoleReplica, b.upstream(c))
 	c.waitStreaming(b)
 	c.waitReplayed(b)
@@ -204,16 +164,13 @@ func testSameTimeline(t *testing.T, h Harness) {
 	}
 }
 
-// testForeignCluster checks that data of another cluster is neither overwritten nor rewound (hazard D1).
-func testForeignCluster(t *testing.T, h Harness) {
+// testRewindForeignCluster checks that data of another cluster is not rewound (hazard D1).
+func testRewindForeignCluster(t *testing.T, h Harness) {
 	a := newPrimary(t, h, "a")
 	x := newPrimary(t, h, "x")
 	x.stop()
 	before := x.ctl.Observe(x.ctx()).Control.SystemID
-	if err := x.ctl.Clone(x.ctx(), a.source(), nil); !errors.Is(err, postgres.ErrSystemID) {
-		t.Errorf("a clone of another cluster: %v", err)
-	}
-	if err := x.ctl.Rewind(x.ctx(), a.source()); !errors.Is(err, postgres.ErrSystemID) {
+	if err := x.caps.Rewind.Rewind(x.ctx(), a.source()); !errors.Is(err, postgres.ErrSystemID) {
 		t.Errorf("a rewind to another cluster: %v", err)
 	}
 	if after := x.ctl.Observe(x.ctx()); after.Data != postgres.DataReady || after.Control.SystemID != before {

@@ -1,0 +1,34 @@
+package postgrestest
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// testBootstrap takes an empty directory to a running primary.
+func testBootstrap(t *testing.T, h Harness) {
+	n := newNode(t, h, "a")
+	n.must("initdb", n.caps.Bootstrap.Initdb(n.ctx(), nil))
+	st := n.ctl.Observe(n.ctx())
+	if st.Data != postgres.DataReady || st.Responding || st.Control.State != postgres.ControlShutDown ||
+		st.Control.SystemID == "" {
+		t.Errorf("after initdb: %+v", st)
+	}
+	if !n.exists("standby.signal") {
+		t.Error("after initdb there is no standby.signal: a server started by hand would be writable (hazard A17)")
+	}
+	if err := n.caps.Bootstrap.Initdb(n.ctx(), nil); !errors.Is(err, postgres.ErrDataDir) {
+		t.Errorf("initdb over a cluster: %v", err)
+	}
+	n.start(postgres.RolePrimary, postgres.Upstream{})
+	n.must("prepare cluster", n.caps.Bootstrap.PrepareCluster(n.ctx()))
+	n.must("prepare cluster again", n.caps.Bootstrap.PrepareCluster(n.ctx()))
+	n.sql("CREATE TABLE t AS SELECT 1 AS i")
+	checkPrimary(t, n)
+	if strings.Contains(n.srv.Log(), "SCRAM-SHA-256$") || strings.Contains(n.srv.Log(), n.setup.ReplicationPassword) {
+		t.Error("the server's log has a password (hazard E2)")
+	}
+}

@@ -1,0 +1,94 @@
+package postgrestest
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// testClone checks that a clone streams and reports its position, and that a second clone preserves the first.
+func testClone(t *testing.T, h Harness) {
+	a := newPrimary(t, h, "a")
+	a.sql("CREATE TABLE t AS SELECT generate_series(1, 100000) AS i")
+	b := newNode(t, h, "b")
+	var last postgres.Progress
+	a.createSlots("b")
+	b.must("clone", b.caps.Clone.Clone(b.ctx(), a.source(), func(p postgres.Progress) { last = p }))
+	if last.DoneBytes == 0 || last.TotalBytes == 0 {
+		t.Errorf("the progress of a base backup ended at %+v", last)
+	}
+	if !b.exists("standby.signal") {
+		t.Error("a copy has no standby.signal: a server started by hand would be writable (hazard A17)")
+	}
+	b.start(postgres.RoleReplica, a.upstream(b))
+	b.waitStreaming(a)
+	b.waitReplayed(a)
+	if got := b.sql("SELECT count(*) FROM t"); got != "100000" {
+		t.Errorf("the copy has %s rows", got)
+	}
+	if err := b.caps.Clone.Clone(b.ctx(), a.source(), nil); err == nil {
+		t.Error("a running server's data directory was replaced")
+	}
+	b.stop()
+	if err := os.WriteFile(filepath.Join(b.setup.DataDir, "mine"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	b.must("clone again", b.caps.Clone.Clone(b.ctx(), a.source(), nil))
+	if _, err := os.Stat(filepath.Join(b.setup.DataDir+".old", "mine")); err != nil || b.exists("mine") {
+		t.Errorf("the earlier data directory was not kept aside (hazard C10): %v", err)
+	}
+	b.start(postgres.RoleReplica, a.upstream(b))
+	b.waitStreaming(a)
+}
+
+// testCloneInterrupted checks that an interrupted clone leaves the data directory unchanged, and that the next clone
+// removes its leftovers (hazard D3).
+func testCloneInterrupted(t *testing.T, h Harness) {
+	a := newPrimary(t, h, "a")
+	a.sql("CREATE TABLE t AS SELECT generate_series(1, 1000000) AS i")
+	b := newNode(t, h, "b")
+	interrupt := func() {
+		t.Helper()
+		ctx, cancel := context.WithCancel(b.ctx())
+		err := b.caps.Clone.Clone(ctx, a.source(), func(postgres.Progress) { cancel() })
+		cancel()
+		if err == nil {
+			t.Fatal("a cancelled clone has no error")
+		}
+	}
+	interrupt()
+	if st := b.ctl.Observe(b.ctx()); st.Data != postgres.DataEmpty && st.Data != postgres.DataInterrupted {
+		t.Errorf("after an interrupted first copy: %v", st.Data)
+	}
+	b.open()
+	b.must("clone", b.caps.Clone.Clone(b.ctx(), a.source(), nil))
+	interrupt()
+	if st := b.ctl.Observe(b.ctx()); st.Data != postgres.DataReady {
+		t.Errorf("an interrupted copy touched the data directory: %v %s", st.Data, st.DataErr)
+	}
+	b.must("clone", b.caps.Clone.Clone(b.ctx(), a.source(), nil))
+	b.start(postgres.RoleReplica, postgres.Upstream{Name: "a", Host: a.setup.Host, Port: a.setup.Port})
+	b.waitStreaming(a)
+	left, err := filepath.Glob(filepath.Join(b.setup.Home, "*new*"))
+	if err != nil || len(left) > 0 {
+		t.Errorf("left behind: %v %v", left, err)
+	}
+}
+
+// testCloneForeignCluster checks that data of another cluster is not overwritten (hazard D1).
+func testCloneForeignCluster(t *testing.T, h Harness) {
+	a := newPrimary(t, h, "a")
+	x := newPrimary(t, h, "x")
+	x.stop()
+	before := x.ctl.Observe(x.ctx()).Control.SystemID
+	if err := x.caps.Clone.Clone(x.ctx(), a.source(), nil); !errors.Is(err, postgres.ErrSystemID) {
+		t.Errorf("a clone of another cluster: %v", err)
+	}
+	if after := x.ctl.Observe(x.ctx()); after.Data != postgres.DataReady || after.Control.SystemID != before {
+		t.Errorf("the directory changed: %+v", after)
+	}
+}

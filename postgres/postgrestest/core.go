@@ -1,0 +1,192 @@
+package postgrestest
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// testPrimary checks Observe and Command on the way from an empty directory to a running primary.
+func testPrimary(t *testing.T, h Harness) {
+	n := newNode(t, h, "a")
+	st := n.ctl.Observe(n.ctx())
+	if st.Data != postgres.DataEmpty || st.Responding || !errors.Is(st.Err, postgres.ErrNotRunning) {
+		t.Errorf("before initdb: %+v", st)
+	}
+	if _, err := n.ctl.Command(n.ctx(), postgres.RolePrimary); err == nil {
+		t.Error("Command without a cluster has no error")
+	}
+	n.initdb()
+	st = n.ctl.Observe(n.ctx())
+	if st.Data != postgres.DataReady || st.Responding || st.Control.State != postgres.ControlShutDown ||
+		st.Control.SystemID == "" {
+		t.Errorf("after initdb: %+v", st)
+	}
+	n.start(postgres.RolePrimary, postgres.Upstream{})
+	if n.exists("standby.signal") {
+		t.Error("standby.signal is there although Command was asked for a primary")
+	}
+	n.prepareCluster()
+	checkPrimary(t, n)
+	n.must("checkpoint", n.ctl.Checkpoint(n.ctx()))
+	n.must("promote a primary", n.ctl.Promote(n.ctx()))
+}
+
+// checkPrimary checks the status of a running primary on timeline 1.
+func checkPrimary(t *testing.T, n *node) {
+	t.Helper()
+	st := n.ctl.Observe(n.ctx())
+	if !st.Responding || st.Role != postgres.RolePrimary || st.Timeline != 1 || st.Current == 0 || st.Err != nil {
+		t.Errorf("a primary is seen as %+v", st)
+	}
+	if st.SystemID == "" || st.SystemID != st.Control.SystemID || st.Version < 140000 ||
+		time.Since(st.PostmasterStart) > time.Hour {
+		t.Errorf("a primary is seen as %+v", st)
+	}
+	if st.Control.PostmasterPIDNow != n.srv.PID() || st.Control.State != postgres.ControlInProduction {
+		t.Errorf("pg_control of a primary is seen as %+v, its process is %d", st.Control, n.srv.PID())
+	}
+	if len(st.PendingRestart) != 0 {
+		t.Errorf("a server that was just started waits for a restart: %v", st.PendingRestart)
+	}
+}
+
+// checkReplica checks the status of a's only replica b on timeline 1, as both servers report it.
+func checkReplica(t *testing.T, a, b *node) {
+	t.Helper()
+	st := b.waitStreaming(a)
+	if st.Role != postgres.RoleReplica || st.Timeline != 1 || st.FollowsHost != a.setup.Host ||
+		st.FollowsPort != a.setup.Port {
+		t.Errorf("a replica is seen as %+v", st)
+	}
+	sender := a.waitFor("seeing the replica", func(st postgres.Status) bool {
+		return len(st.Walsenders) == 1 && st.Walsenders[0].State == "streaming" && st.Walsenders[0].Flushed != 0
+	})
+	if w := sender.Walsenders[0]; w.ApplicationName != "b" || w.User != "replicator" || w.Flushed == 0 ||
+		w.ClientAddr != "127.0.0.1" {
+		t.Errorf("the replica is seen as %+v", w)
+	}
+}
+
+// testFollow checks that after a promotion, a reload makes the other replica follow the new leader, and that
+// Configure can keep and remove its upstream.
+func testFollow(t *testing.T, h Harness) {
+	a := newPrimary(t, h, "a")
+	b := newReplica(t, h, "b", a)
+	checkReplica(t, a, b)
+	c := newReplica(t, h, "c", a)
+	b.createSlots("c", "a")
+	a.sql("CREATE TABLE t AS SELECT 1 AS i")
+	a.stop()
+	end := b.waitFor("caught up", func(st postgres.Status) bool { return st.Responding && !st.Streaming })
+	if end.Timeline != 1 {
+		t.Errorf("a replica that lost its upstream is on timeline %d", end.Timeline)
+	}
+	begin := time.Now()
+	b.must("promote", b.ctl.Promote(b.ctx()))
+	t.Logf("promoted in %v", time.Since(begin))
+	b.sql("INSERT INTO t VALUES (2)")
+	st := b.ctl.Observe(b.ctx())
+	if st.Role != postgres.RolePrimary || st.Timeline != 2 || st.History.Tip != 2 || len(st.History.Switches) != 1 {
+		t.Errorf("after the promotion: %+v", st)
+	}
+	pid := c.srv.PID()
+	begin = time.Now()
+	done, err := c.ctl.Configure(c.ctx(), c.settings(), postgres.RoleReplica, b.upstream(c))
+	c.must("configure", err)
+	if !done.Changed || len(done.Rejected) > 0 {
+		t.Errorf("following another leader: %+v", done)
+	}
+	c.waitStreaming(b)
+	t.Logf("follows the new leader after %v", time.Since(begin))
+	c.waitReplayed(b)
+	if got := c.sql("SELECT count(*) FROM t"); got != "2" || c.srv.PID() != pid {
+		t.Errorf("the follower has %s rows", got)
+	}
+	if done, err := c.ctl.Configure(c.ctx(), c.settings(), postgres.RoleReplica, b.upstream(c)); done.Changed ||
+		err != nil {
+		t.Errorf("configuring the same again: %+v, %v", done, err)
+	}
+	if line, err := a.ctl.Identify(a.ctx(), c.source()); err != nil || !line.Replica || line.Position.Timeline != 2 ||
+		len(line.History.Switches) != 1 {
+		t.Errorf("a replica identifies as %+v, %v", line, err)
+	}
+	follower := c.ctl.Observe(c.ctx())
+	if follower.Timeline != 2 || follower.History.Tip != 2 {
+		t.Errorf("the follower is on timeline %d, history %+v", follower.Timeline, follower.History)
+	}
+	_, err = c.ctl.Configure(c.ctx(), c.settings(), postgres.RoleReplica, postgres.Upstream{Keep: true})
+	c.must("keep the upstream", err)
+	c.stop()
+	c.start(postgres.RoleReplica, postgres.Upstream{Keep: true})
+	c.waitStreaming(b)
+	_, err = c.ctl.Configure(c.ctx(), c.settings(), postgres.RoleReplica, postgres.Upstream{})
+	c.must("remove the upstream", err)
+	c.waitFor("disconnected on timeline 2", func(st postgres.Status) bool {
+		return st.Responding && !st.Streaming && st.FollowsHost == "" && st.Timeline == 2
+	})
+	c.stop()
+	if _, err := c.ctl.Command(c.ctx(), postgres.RolePrimary); !errors.Is(err, postgres.ErrDataDir) {
+		t.Errorf("a replica's directory may be started as a primary without a promotion: %v", err)
+	}
+	// The old primary shut down cleanly and the new one has all its WAL, so it rejoins without a rewind.
+	a.start(postgres.RoleReplica, b.upstream(a))
+	a.waitStreaming(b)
+}
+
+// diverge creates a cluster whose old primary a was killed with a row that the new primary b lacks. end is a's flush
+// position.
+func diverge(t *testing.T, h Harness) (a, b *node, end wal.LSN) {
+	t.Helper()
+	a = newPrimary(t, h, "a")
+	a.sql("CREATE TABLE t AS SELECT generate_series(1, 10000) AS i")
+	b = newReplica(t, h, "b", a)
+	b.waitReplayed(a)
+	b.stop()
+	a.sql("INSERT INTO t VALUES (-1)")
+	end = a.ctl.Observe(a.ctx()).Current
+	a.srv.Kill()
+	// The guard keeps this file there while a primary runs (hazard A17).
+	if err := os.WriteFile(filepath.Join(a.setup.DataDir, "standby.signal"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	b.start(postgres.RoleReplica, postgres.Upstream{})
+	b.must("promote", b.ctl.Promote(b.ctx()))
+	b.sql("INSERT INTO t VALUES (-2)")
+	b.must("checkpoint", b.ctl.Checkpoint(b.ctx())) // hazard B11: pg_rewind reads the timeline from pg_control
+	b.createSlots("a")
+	return a, b, end
+}
+
+// testCrash checks that WALEnd and Identify reveal that a killed primary has diverged from its successor.
+func testCrash(t *testing.T, h Harness) {
+	a, b, flushed := diverge(t, h)
+	findFork(t, a, b, flushed)
+}
+
+// findFork returns where the WAL of a, which diverge has killed, leaves the history of b, and where it ends.
+func findFork(t *testing.T, a, b *node, flushed wal.LSN) (fork, end wal.Position) {
+	t.Helper()
+	end, err := a.ctl.WALEnd(a.ctx())
+	a.must("end of WAL", err)
+	if end.Timeline != 1 || end.LSN != flushed {
+		t.Errorf("the WAL of the killed primary ends at %+v, it had flushed %X", end, uint64(flushed))
+	}
+	line, err := a.ctl.Identify(a.ctx(), b.source())
+	a.must("identify", err)
+	st := b.ctl.Observe(b.ctx())
+	if line.SystemID != st.SystemID || line.Position.Timeline != 2 || line.Replica ||
+		line.Position.LSN < st.Current-1<<20 || len(line.History.Switches) != 1 {
+		t.Fatalf("the new leader identifies as %+v, its status is %+v", line, st)
+	}
+	fork = wal.Position{Timeline: 1, LSN: line.History.Switches[0].LSN}
+	if fork.LSN >= end.LSN {
+		t.Fatalf("no divergence: fork %X, end %X", uint64(fork.LSN), uint64(end.LSN))
+	}
+	return fork, end
+}

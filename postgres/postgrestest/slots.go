@@ -1,0 +1,74 @@
+package postgrestest
+
+import (
+	"testing"
+
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// slots reconciles the server to the given unused physical slots, ignoring the slot named operators.
+func (n *node) slots(at map[string]wal.LSN) error {
+	w := postgres.DesiredSlots{LeaderKnown: true, Ignored: []postgres.SlotMatch{{Name: "operators", Type: "physical"}},
+		Wanted: map[string]postgres.DesiredSlot{}}
+	for name, at := range at {
+		w.Wanted[name] = postgres.DesiredSlot{At: at}
+	}
+	_, err := n.caps.Slots.SyncSlots(n.ctx(), w)
+	return err
+}
+
+// createSlots gives the server slots for the named members, if its controller manages slots.
+func (n *node) createSlots(members ...string) {
+	n.t.Helper()
+	if n.caps.Slots == nil {
+		return
+	}
+	at := map[string]wal.LSN{}
+	for _, name := range members {
+		at[name] = 0
+	}
+	n.must("slots", n.slots(at))
+}
+
+// testSlots checks that slots are created and advanced in both roles, and dropped when no longer desired.
+func testSlots(t *testing.T, h Harness) {
+	a := newPrimary(t, h, "a")
+	b := newReplica(t, h, "b", a)
+	sender := a.ctl.Observe(a.ctx())
+	if len(sender.Slots) != 1 || sender.Slots[0].Name != "b" || !sender.Slots[0].Active ||
+		sender.Slots[0].Type != "physical" {
+		t.Errorf("the slot is seen as %+v", sender.Slots)
+	}
+	a.sql("SELECT pg_create_physical_replication_slot('operators'), pg_create_physical_replication_slot('forgotten')")
+	for _, n := range []*node{a, b} {
+		n.must("slots", n.slots(map[string]wal.LSN{"c": 0, "d": 0, "b": 0}))
+	}
+	a.sql("CREATE TABLE t AS SELECT generate_series(1, 10000) AS i")
+	b.waitReplayed(a)
+	to := b.ctl.Observe(b.ctx()).Replayed
+	for _, n := range []*node{a, b} {
+		n.must("advance", n.slots(map[string]wal.LSN{"c": to, "d": to + 1<<40, "b": 0}))
+		slots := map[string]postgres.Slot{}
+		for _, s := range n.ctl.Observe(n.ctx()).Slots {
+			slots[s.Name] = s
+		}
+		if slots["c"].RestartLSN < to || slots["d"].RestartLSN < to {
+			t.Errorf("%s: slots were not advanced to %X: %+v", n.setup.Name, uint64(to), slots)
+		}
+	}
+	a.open() // slot ownership survives an agent restart
+	a.must("drop", a.slots(map[string]wal.LSN{"c": 0}))
+	names := map[string]bool{}
+	for _, s := range a.ctl.Observe(a.ctx()).Slots {
+		names[s.Name] = true
+	}
+	if !names["c"] || !names["b"] || !names["operators"] || len(names) != 3 {
+		t.Errorf("the slots are %v; wanted c, b because it is in use, operators because it is ignored", names)
+	}
+	if err := a.slots(map[string]wal.LSN{"Bad-Name": 0, "e": 0}); err == nil {
+		t.Error("a bad slot name has no error")
+	} else if a.sql("SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'e'") != "1" {
+		t.Error("one bad name kept the others from being made")
+	}
+}
