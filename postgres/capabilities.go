@@ -118,7 +118,7 @@ type SlotManager interface {
 }
 
 // SyncReplicator manages synchronous replication. A Controller that has it also applies
-// Settings.RejectClients, and reports Status.SyncNames, Status.SyncCommit and Status.Reading.
+// Settings.RejectClients, and reports Status.SyncNames and Status.SyncCommit.
 type SyncReplicator interface {
 	// SetSyncStandbys overrides synchronous_standby_names until the next call. An empty value restores the configured
 	// one.

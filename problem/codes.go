@@ -74,6 +74,7 @@ const (
 	BootstrapConfigInvalid Code = "bootstrap_config_invalid"
 	LocalConfigInvalid     Code = "local_config_invalid"
 	AgentRestartRequired   Code = "agent_restart_required"
+	CapabilityMissing      Code = "capability_missing"
 	ForbiddenSettings      Code = "forbidden_settings"
 	InsecureConfig         Code = "insecure_config"
 )

@@ -9,6 +9,7 @@ import (
 	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // requirement is a setting and the field of postgres.Capabilities that it needs.
@@ -20,8 +21,7 @@ type requirement struct {
 }
 
 func (r requirement) String() string {
-	return fmt.Sprintf("%s needs the %s capability, which the PostgreSQL controller lacks: turn the setting off",
-		r.setting, r.capability)
+	return fmt.Sprintf("%s needs the %s capability, which the PostgreSQL controller lacks", r.setting, r.capability)
 }
 
 // unmetRequirements returns the settings of the merged configuration that need a missing capability.
@@ -65,7 +65,7 @@ func (c *Config) checkCapabilities(refuse func(string, ...any)) {
 		refuse("Config.Postgres lacks the Bootstrap capability: set Config.NoBootstrap")
 	}
 	for _, r := range unmetRequirements(caps, c.Local, cluster.ParseDynamic(c.Bootstrap)) {
-		refuse("Config.Bootstrap or Config.Local: %v", r)
+		refuse("Config.Bootstrap or Config.Local: %v: turn the setting off", r)
 	}
 }
 
@@ -91,7 +91,8 @@ func checkChangeSupported(caps postgres.Capabilities, current, next json.RawMess
 // DCS, and a reload can bring them.
 func (c *config) reportUnsupported() {
 	unmet := unmetRequirements(c.deps.Postgres.Capabilities(), c.cfg.Local, c.Dynamic)
-	c.problems.set("capabilities", describeRequirements(unmet))
+	c.problems.set(problem.CapabilityMissing, describeRequirements(unmet),
+		"turn the setting off, or use a controller that has the capability")
 	c.MissingCapability = describeRequirements(slices.DeleteFunc(unmet, func(r requirement) bool { return !r.ofLeader }))
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // limited is a Controller with only some of the capabilities of the one that it wraps.
@@ -64,8 +65,10 @@ func TestSettingWithoutCapability(t *testing.T) {
 		b.join("full", "limited")
 		full, lim := b.nodes["full"], b.nodes["limited"]
 		lim.control = limited{lim.fake, postgres.Capabilities{Bootstrap: lim.fake, Clone: lim.fake}}
+		delete(b.nodes, "full") // until the other member has created the cluster
 		b.start("limited")
 		b.until("limited is the leader", 20*time.Second, func() bool { return lim.node.Report().Writable })
+		b.nodes["full"] = full
 		b.start("full")
 		b.until("healthy", 20*time.Second, b.healthy)
 		patch := func(n *bubbleNode, body string) *httptest.ResponseRecorder {
@@ -86,12 +89,12 @@ func TestSettingWithoutCapability(t *testing.T) {
 			why := lim.node.Report().Ineligible
 			return strings.Contains(why, "synchronous_mode") && strings.Contains(why, "use_slots")
 		})
-		require.True(t, lim.says("SyncReplication capability"))
+		require.True(t, lim.reports(problem.CapabilityMissing, "SyncReplication"))
 		require.Equal(t, http.StatusOK, patch(lim, `{"loop_wait": 1}`).Code, "other settings can still be changed")
 
 		require.Equal(t, http.StatusOK, patch(lim, `{"synchronous_mode": false, "postgresql": {"use_slots": false}}`).Code)
 		b.until("limited is eligible again", 20*time.Second, func() bool {
-			return lim.node.Report().Ineligible == "" && !lim.says("capability")
+			return lim.node.Report().Ineligible == "" && !lim.reports(problem.CapabilityMissing)
 		})
 	})
 }
