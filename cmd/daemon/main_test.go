@@ -89,7 +89,7 @@ func TestValidateVIPManager(t *testing.T) {
 	root.SetArgs([]string{"validate", path})
 	require.NoError(t, root.Execute())
 	require.Contains(t, out.String(), "\nvip:\n  interface: eth0\n  addresses: [10.0.0.5/24]\n")
-	require.Contains(t, errOut.String(), "warning: not taken over: interval: ")
+	require.Contains(t, errOut.String(), "warning: not converted: interval: ")
 }
 
 // TestValidatePipes checks that a configuration can be validated from a pipe, which can be read only once.

@@ -39,7 +39,7 @@ func TestRefusals(t *testing.T) {
 	t.Run("WrongType", func(t *testing.T) {
 		n := d("types")
 		n.Replace("data_dir: "+n.Data, "data_dir: [a, b]")
-		require.Contains(t, runUntilFailure(n, 10*time.Second), "postgresql.data_dir is [a b], expected a text")
+		require.Contains(t, runUntilFailure(n, 10*time.Second), "postgresql.data_dir is [a b], expected a string")
 	})
 	t.Run("UnsupportedSafetySetting", func(t *testing.T) {
 		n := d("sync")
