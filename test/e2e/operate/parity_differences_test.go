@@ -36,7 +36,7 @@ func differences() []difference {
 		{`methods .* DELETE /reinitialize`, "status", `501`, `404`, "ours: a reinitialization can be cancelled"},
 		{`methods .* DELETE /reinitialize`, "body", `<!DOCTYPE.*`, `no reinitialization runs`, "the same"},
 		{`restart .*"(role|schedule)":1.*`, "body", `PostgreSQL role should be.*|Unable to parse.*`,
-			`(role|schedule): must be a text`,
+			`(role|schedule): must be a string`,
 			"names the field that has the wrong type"},
 		{`restart .*"schedule":1.*`, "status", `422`, `400`, "the same: the text is not looked at yet"},
 		{`\S.* GET /failsafe`, "body", `<!DOCTYPE HTML>.*Error code: 502<.*`, `failsafe mode is off`,
