@@ -2,6 +2,7 @@ package ctl
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
@@ -28,7 +29,7 @@ func (o *actionOptions) flags(a *app, c *cobra.Command) {
 
 func (o *actionOptions) dryRunFlag(a *app, c *cobra.Command) {
 	if !a.classic {
-		c.Flags().BoolVar(&o.isDryRun, "dry-run", false, "say what would happen, and change nothing")
+		c.Flags().BoolVar(&o.isDryRun, "dry-run", false, "show what would be done without doing it")
 	}
 }
 
@@ -46,21 +47,17 @@ func (a *app) onMembers(use, short string, f func(context.Context, *session, []s
 	return c
 }
 
-// would prints a line of --dry-run output.
-func (a *app) would(format string, args ...any) { a.printLine("Would "+format, args...) }
-
 func (a *app) reload() *cobra.Command {
 	var o actionOptions
 	r := role("any")
-	c := a.onMembers("reload", "Have members read their configuration files again",
+	c := a.onMembers("reload", "Reload the configuration files of members",
 		func(ctx context.Context, s *session, names []string) error {
 			members, err := s.selectMembers(names, r, o.force || o.isDryRun, "reload")
 			if err != nil {
 				return err
 			}
 			if o.isDryRun {
-				a.would("ask %s to read their files again; a changed parameter is reloaded, or waits for a restart",
-					memberNames(members))
+				a.would("reload the configuration files of %s", memberNames(members))
 				return nil
 			}
 			if err := a.confirmAction(o.force, members, "reload", "", false); err != nil {
@@ -70,10 +67,10 @@ func (a *app) reload() *cobra.Command {
 				code, text, err := s.request(ctx, m, http.MethodPost, "/reload", nil, memberTimeout)
 				switch code {
 				case http.StatusOK:
-					a.printLine("No changes to apply on member %s", m.Name)
+					a.printMemberOutcome(m, true, "No changes to apply on member %s", m.Name)
 				case http.StatusAccepted:
-					a.printLine("Reload request received for member %s and will be processed within %d seconds", m.Name,
-						int(s.state.Config.LoopWait.Seconds()))
+					a.printMemberOutcome(m, true, "Reload request received for member %s and will be processed within %d seconds",
+						m.Name, int(s.state.Config.LoopWait.Seconds()))
 					_, warnings, _ := strings.Cut(text, "\n") // Patroni members send no warnings
 					for warning := range strings.Lines(warnings) {
 						a.printLine("  %s: %s", m.Name, strings.TrimSpace(warning))
@@ -103,11 +100,11 @@ func (a *app) restart() *cobra.Command {
 		})
 	r.flag(c, "only members with this role")
 	f := c.Flags()
-	f.BoolVar(&q.one, "any", false, "restart a single member only")
-	f.StringVar(&q.scheduled, "scheduled", "", "`time` of a scheduled restart in unambiguous format (e.g. ISO 8601)")
-	f.StringVar(&q.below, "pg-version", "", "restart if the PostgreSQL `version` is less than this (e.g. 15.4)")
-	f.BoolVar(&q.pending, "pending", false, "restart if a parameter waits for it")
-	f.StringVar(&q.timeout, "timeout", "", "give up, and fail over if necessary, when restarting takes longer than these `seconds`")
+	f.BoolVar(&q.one, "any", false, "restart only one of the members, chosen at random")
+	f.StringVar(&q.scheduled, "scheduled", "", "restart at this `time` (ISO 8601) instead of now")
+	f.StringVar(&q.below, "pg-version", "", "restart only if PostgreSQL is older than this `version`, such as 15.4")
+	f.BoolVar(&q.pending, "pending", false, "restart only if a changed parameter requires it")
+	f.StringVar(&q.timeout, "timeout", "", "fail over if the primary takes more than this many `seconds` to restart")
 	o.flags(a, c)
 	return c
 }
@@ -185,19 +182,19 @@ func (s *session) restart(ctx context.Context, members []cluster.Member, q resta
 }
 
 func (s *session) wouldRestart(m cluster.Member, body map[string]any) {
-	when, who := "now", "its replicas go on streaming afterwards"
+	when, who := "now", "it is a replica, so it serves no queries meanwhile"
 	if at, ok := body["schedule"]; ok {
 		when = fmt.Sprintf("at %v", at)
 	}
 	if m.Name == s.state.Leader.Name {
-		who = "it keeps the lease; writes stop while it restarts"
+		who = "it remains the leader, and accepts no writes meanwhile"
 	}
 	var conditions []string
 	if v, ok := body["postgres_version"]; ok {
 		conditions = append(conditions, fmt.Sprintf("its version is below %v", v))
 	}
 	if body["restart_pending"] != nil {
-		conditions = append(conditions, "a parameter waits for it")
+		conditions = append(conditions, "a restart is pending")
 	}
 	text := ""
 	if len(conditions) > 0 {
@@ -219,12 +216,16 @@ func (s *session) restartOne(ctx context.Context, m cluster.Member, body map[str
 	code, text, err := s.request(ctx, m, http.MethodPost, "/restart", body, timeout)
 	switch code {
 	case http.StatusOK:
-		a.printLine("Success: restart on member %s", m.Name)
+		a.printMemberOutcome(m, true, "Success: restart on member %s", m.Name)
 	case http.StatusAccepted:
-		a.printLine("Success: restart scheduled on member %s", m.Name)
+		a.printMemberOutcome(m, true, "Success: restart scheduled on member %s", m.Name)
 	case http.StatusConflict:
-		a.printLine("Failed: another restart is already scheduled on member %s", m.Name)
+		a.printMemberOutcome(m, false, "Failed: another restart is already scheduled on member %s", m.Name)
 	default:
+		if !a.classic && strings.Contains(text, "restart conditions are not satisfied") {
+			a.printMemberOutcome(m, true, "Skipped: restart on member %s, because its conditions are not met", m.Name)
+			return
+		}
 		a.failed("restart", m, code, text, err)
 	}
 }
@@ -253,12 +254,12 @@ func (a *app) schedule(text string, ask bool, question string) (_ time.Time, err
 func (a *app) flush() *cobra.Command {
 	var o actionOptions
 	r := role("any")
-	c := &cobra.Command{Use: "flush [CLUSTER] [MEMBER...] {restart|switchover}", Short: "Discard scheduled events",
+	c := &cobra.Command{Use: "flush [CLUSTER] [MEMBER...] {restart|switchover}", Short: "Cancel a scheduled restart or switchover",
 		Args: cobra.MinimumNArgs(1)}
 	c.RunE = func(c *cobra.Command, args []string) error {
 		target := args[len(args)-1]
 		if target != "restart" && target != "switchover" {
-			return usageError{fmt.Errorf("flush what: restart or switchover, not %q", target)}
+			return usageError{fmt.Errorf("the last argument of flush must be restart or switchover, not %q", target)}
 		}
 		name, names := a.splitClusterArg(args[:len(args)-1])
 		return a.eachCluster(c.Context(), []string{name}, func(s *session) error {
@@ -285,9 +286,9 @@ func (s *session) flushRestarts(ctx context.Context, names []string, r role, o a
 	for _, m := range members {
 		switch {
 		case len(m.ScheduledRestart) == 0:
-			a.printLine("No scheduled restart for member %s", m.Name)
+			a.printMemberOutcome(m, true, "No scheduled restart for member %s", m.Name)
 		case o.isDryRun:
-			a.would("forget the restart of %s at %v", m.Name, m.ScheduledRestart["schedule"])
+			a.would("cancel the restart of %s scheduled for %v", m.Name, m.ScheduledRestart["schedule"])
 		default:
 			code, text, err := s.request(ctx, m, http.MethodDelete, "/restart", nil, memberTimeout)
 			a.report("flush scheduled restart", m, code, text, err)
@@ -299,11 +300,11 @@ func (s *session) flushRestarts(ctx context.Context, names []string, r role, o a
 func (s *session) flushSwitchover(ctx context.Context, o actionOptions) error {
 	a, f := s.app, s.state.Failover
 	if f.ScheduledAt.IsZero() {
-		a.printLine("No pending scheduled switchover")
+		a.printOutcome("No pending scheduled switchover")
 		return nil
 	}
 	if o.isDryRun {
-		a.would("forget the switchover at %s", cluster.ISOFormat(f.ScheduledAt))
+		a.would("cancel the switchover scheduled for %s", cluster.ISOFormat(f.ScheduledAt))
 		return nil
 	}
 	for _, m := range s.leaderFirst() {
@@ -312,11 +313,11 @@ func (s *session) flushSwitchover(ctx context.Context, o actionOptions) error {
 		case err != nil:
 			fmt.Fprintf(a.Err, "Member %s is not accessible: %v\n", m.Name, err)
 		case code == http.StatusOK:
-			a.printLine("Success: %s", text)
+			a.printOutcome("Success: %s", text)
 			return nil
 		case code == http.StatusNotFound:
-			a.printLine("Failed: %s", text)
-			return nil
+			a.printOutcome("Failed: %s", text)
+			return a.unlessClassic(errors.New("the switchover was not canceled"))
 		default:
 			a.printLine("Failed: member=%s, status_code=%d, (%s)", m.Name, code, text)
 		}

@@ -20,7 +20,7 @@ import (
 func (a *app) history() *cobra.Command {
 	var format string
 	var phases bool
-	c := a.onClusterReadOnly("history", "Show the changes of timeline; with --phases, where their time went",
+	c := a.onClusterReadOnly("history", "Show the history of leader changes and timelines",
 		func(ctx context.Context, s *session) error {
 			if phases {
 				return s.phases(ctx, format)
@@ -34,7 +34,7 @@ func (a *app) history() *cobra.Command {
 		})
 	c.Flags().StringVarP(&format, "format", "f", "pretty", "output `format`: "+formats)
 	if !a.classic {
-		c.Flags().BoolVar(&phases, "phases", false, "ask the members for their last changes of state, cut into phases")
+		c.Flags().BoolVar(&phases, "phases", false, "show the members' recent operations and the duration of each phase")
 	}
 	return c
 }
@@ -52,9 +52,11 @@ func (s *session) phases(ctx context.Context, format string) error {
 		if err == nil && code == http.StatusOK {
 			err = json.Unmarshal([]byte(text), &ops)
 		}
-		if err != nil || code != http.StatusOK {
-			fmt.Fprintf(s.app.Err, "%s: does not tell its phases (a Patroni member, or not reached): %d %v\n", m.Name,
-				code, err)
+		if err == nil && code != http.StatusOK {
+			err = fmt.Errorf("status code %d (Patroni members do not record operations)", code)
+		}
+		if err != nil {
+			fmt.Fprintf(s.app.Err, "warning: cannot read the operations of %s: %v\n", m.Name, err)
 			continue
 		}
 		for _, o := range ops {
@@ -62,7 +64,7 @@ func (s *session) phases(ctx context.Context, format string) error {
 		}
 	}
 	slices.SortStableFunc(all, func(a, b line) int { return a.Began.Compare(b.Began) })
-	t := table{columns: []string{"Began", "Member", "What", "Seconds", "Phases"}, right: []string{"Seconds"}}
+	t := table{columns: []string{"Start", "Member", "Operation", "Seconds", "Phases"}, right: []string{"Seconds"}}
 	for _, l := range all {
 		var parts []string
 		for _, p := range l.Phases {
@@ -76,8 +78,9 @@ func (s *session) phases(ctx context.Context, format string) error {
 
 func (a *app) version() *cobra.Command {
 	c := &cobra.Command{Use: "version [CLUSTER] [MEMBER...]",
-		Short: "Print versions: this program's, and the members' when a cluster is named"}
+		Short: "Show the version of this program and, if a cluster is named, of its members"}
 	c.RunE = func(c *cobra.Command, args []string) error {
+		a.result = versions{Pgregent: a.Version}
 		if a.classic {
 			a.printLine("patronictl version %s", cluster.ProtocolVersion)
 		} else {
@@ -89,7 +92,21 @@ func (a *app) version() *cobra.Command {
 		a.printLine("")
 		return a.eachClusterReadOnly(c.Context(), args[:1], func(s *session) error { return s.versions(c.Context(), args[1:]) })
 	}
-	return c
+	return a.withJSON(c)
+}
+
+// versions is the result of the version command.
+type versions struct {
+	Pgregent string          `json:"pgregent"`
+	Members  []memberVersion `json:"members,omitempty"`
+}
+
+type memberVersion struct {
+	Name       string `json:"name"`
+	Pgregent   string `json:"pgregent,omitempty"`
+	Patroni    string `json:"patroni,omitempty"` // for pgregent, the version that it is compatible with
+	PostgreSQL string `json:"postgresql,omitempty"`
+	Error      string `json:"error,omitempty"`
 }
 
 // versions prints the versions of the named members, or of all members if names is empty.
@@ -98,34 +115,40 @@ func (s *session) versions(ctx context.Context, names []string) error {
 	members := slices.DeleteFunc(s.state.Members, func(m cluster.Member) bool {
 		return m.APIURL == "" || len(names) > 0 && !slices.Contains(names, m.Name)
 	})
+	result := versions{Pgregent: a.Version}
 	for _, o := range s.fetchStatuses(ctx, members) {
 		if o.Err != nil {
+			result.Members = append(result.Members, memberVersion{Name: o.Member, Error: o.Err.Error()})
 			a.printLine("%s: failed to get version: %v", o.Member, o.Err)
 			continue
 		}
-		st := o.Status
-		text := o.Member + ": Patroni " + st.Version
-		if st.Pgregent != nil && !a.classic {
-			text = o.Member + ": pgregent " + st.Pgregent.Version + ", speaks Patroni " + st.Version
+		v := memberVersion{Name: o.Member, Patroni: o.Status.Version}
+		text := "Patroni " + v.Patroni
+		if o.Status.Pgregent != nil && !a.classic {
+			v.Pgregent = o.Status.Pgregent.Version
+			text = "pgregent " + v.Pgregent + " (compatible with " + text + ")"
 		}
-		if v := st.ServerVersion; v != 0 {
-			text += fmt.Sprintf(" PostgreSQL %d.%d", v/10000, v%10000)
+		if n := o.Status.ServerVersion; n != 0 {
+			v.PostgreSQL = fmt.Sprintf("%d.%d", n/10000, n%10000)
+			text += " PostgreSQL " + v.PostgreSQL
 		}
-		a.printLine("%s", text)
+		result.Members = append(result.Members, v)
+		a.printLine("%s: %s", v.Name, text)
 	}
+	a.result = result
 	return nil
 }
 
 func (a *app) remove() *cobra.Command {
 	var o actionOptions
-	var format string
-	c := a.onCluster("remove", "Delete everything that the store has of a cluster",
+	format := "pretty"
+	c := a.onCluster("remove", "Delete all keys of a cluster from the DCS",
 		func(ctx context.Context, s *session) error {
 			if err := s.printMembers(false, format); err != nil {
 				return err
 			}
 			if o.isDryRun {
-				a.would("delete every key below /%s/%s; members that run would stop leading and wait",
+				a.would("delete all keys under /%s/%s; a running leader would be demoted",
 					strings.Trim(s.config.Namespace, "/"), s.config.Scope)
 				return nil
 			}
@@ -135,7 +158,9 @@ func (a *app) remove() *cobra.Command {
 			return s.removeAll(ctx)
 		})
 	c.Use, c.Args = "remove CLUSTER", cobra.ExactArgs(1)
-	c.Flags().StringVarP(&format, "format", "f", "pretty", "output `format`: "+formats)
+	if a.classic {
+		c.Flags().StringVarP(&format, "format", "f", "pretty", "output `format`: "+formats)
+	}
 	o.dryRunFlag(a, c)
 	return c
 }

@@ -21,7 +21,7 @@ import (
 
 func (a *app) configHAProxy() *cobra.Command {
 	var primary, replicas string
-	c := a.onClusterReadOnly("haproxy", "Write a configuration of HAProxy: a port for the primary, and one for the replicas",
+	c := a.onClusterReadOnly("haproxy", "Generate an HAProxy configuration with one port for the primary and one for the replicas",
 		func(_ context.Context, s *session) error {
 			caFile := s.config.Ctl.CACert
 			if s.config.Ctl.Insecure {
@@ -29,23 +29,24 @@ func (a *app) configHAProxy() *cobra.Command {
 			}
 			text, err := haproxy(s.config.Scope, s.state.Members, primary, replicas, caFile)
 			if err == nil {
+				a.result = map[string]string{"config": text}
 				fmt.Fprint(a.Out, text)
 			}
 			return err
 		})
-	c.Flags().StringVar(&primary, "primary", "*:5000", "`address` at which clients reach the primary")
-	c.Flags().StringVar(&replicas, "replicas", "*:5001", "`address` at which they reach the replicas; empty: none")
-	return c
+	c.Flags().StringVar(&primary, "primary", "*:5000", "listen `address` for connections to the primary")
+	c.Flags().StringVar(&replicas, "replicas", "*:5001", "listen `address` for connections to replicas; empty to omit it")
+	return a.withJSON(c)
 }
 
-const proxyHead = `# HAProxy for the PostgreSQL cluster %s. Write it again when a member comes or goes:
+const proxyHead = `# HAProxy for the PostgreSQL cluster %s. Regenerate it after adding or removing a member:
 #   pgregent config haproxy
 global
     maxconn 1000
 defaults
     mode tcp
     maxconn 1000
-    # A connection that is refused is tried again after "timeout connect", or after a second, whichever is less.
+    # A refused connection is retried after "timeout connect" or one second, whichever is shorter.
     retries 8
     option redispatch 1
     timeout connect 250ms
@@ -78,7 +79,7 @@ func haproxy(scope string, members []cluster.Member, primary, replicas, caFile s
 		host, port := m.HostPort()
 		api, err := url.Parse(m.APIURL)
 		if host == "" || err != nil || api.Port() == "" {
-			return "", fmt.Errorf("member %s does not publish where PostgreSQL and its API are (conn_url %q, api_url %q)", m.Name,
+			return "", fmt.Errorf("member %s has no usable addresses in the DCS (conn_url %q, api_url %q)", m.Name,
 				m.ConnURL, m.APIURL)
 		}
 		// These values come from the DCS. White space in one would add directives to the configuration.
@@ -108,16 +109,17 @@ func address(host string, port int) string { return net.JoinHostPort(host, strco
 
 func (a *app) configDSN() *cobra.Command {
 	var replicas bool
-	c := a.onClusterReadOnly("dsn", "Print a connection string that names all members and finds the primary",
+	c := a.onClusterReadOnly("dsn", "Generate a multi-host connection string that finds the primary",
 		func(_ context.Context, s *session) error {
 			text, err := multiHostDSN(s.state.Members, replicas)
 			if err == nil {
+				a.result = map[string]string{"dsn": text}
 				a.printLine("%s", text)
 			}
 			return err
 		})
-	c.Flags().BoolVar(&replicas, "replicas", false, "prefer a replica")
-	return c
+	c.Flags().BoolVar(&replicas, "replicas", false, "connect to a replica if one is available")
+	return a.withJSON(c)
 }
 
 // multiHostDSN returns a connection string for libpq and pgx that lists all members. Two seconds is libpq's minimum
@@ -130,7 +132,7 @@ func multiHostDSN(members []cluster.Member, replicas bool) (string, error) {
 		}
 	}
 	if len(hosts) == 0 {
-		return "", errors.New("no member publishes where its PostgreSQL is")
+		return "", errors.New("no member has a conn_url in the DCS")
 	}
 	kind := "read-write"
 	if replicas {
@@ -142,18 +144,20 @@ func multiHostDSN(members []cluster.Member, replicas bool) (string, error) {
 
 func (a *app) configPgBouncer() *cobra.Command {
 	var server string
-	c := a.onClusterReadOnly("pgbouncer", "Write a configuration of PgBouncer, which has its server where the primary is",
+	c := a.onClusterReadOnly("pgbouncer", "Generate a PgBouncer configuration that connects to the primary",
 		func(_ context.Context, s *session) error {
 			host, port, err := net.SplitHostPort(s.primaryAddress(server))
 			if err != nil {
 				return usageError{fmt.Errorf("invalid --server: %w", err)}
 			}
-			fmt.Fprintf(a.Out, pgBouncerTemplate, s.config.Scope, host, port)
+			text := fmt.Sprintf(pgBouncerTemplate, s.config.Scope, host, port)
+			a.result = map[string]string{"config": text}
+			fmt.Fprint(a.Out, text)
 			return nil
 		})
 	c.Flags().StringVar(&server, "server", "",
-		"`host:port` that leads to the primary; by default the address of section vip, the name of section dns, or HAProxy at 127.0.0.1:5000")
-	return c
+		"`host:port` of the primary (default: from the vip or dns section, or else 127.0.0.1:5000)")
+	return a.withJSON(c)
 }
 
 // primaryAddress returns an address that follows the primary across failovers.
@@ -181,10 +185,10 @@ auth_type = scram-sha-256
 auth_file = /etc/pgbouncer/userlist.txt
 pool_mode = transaction
 max_prepared_statements = 200
-; A failed login locks out everybody for this long: 15 s by default.
+; After a failed server login, all clients are rejected for this many seconds (default: 15).
 server_login_retry = 0.1
 server_connect_timeout = 2
-; Connections to a machine that is lost end after this many milliseconds.
+; Connections to a failed host are closed after this many milliseconds.
 tcp_user_timeout = 5000
 dns_max_ttl = 1
 `

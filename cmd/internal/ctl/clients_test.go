@@ -38,7 +38,7 @@ func TestConfigurationsForClients(t *testing.T) {
 
 	members[1].APIURL = ""
 	_, err = haproxy("demo", members, "*:5000", "", "")
-	require.ErrorContains(t, err, "member pg2 does not publish")
+	require.ErrorContains(t, err, "member pg2 has no usable addresses")
 	_, err = haproxy("demo", nil, "*:5000", "", "")
 	require.ErrorContains(t, err, "no members")
 	_, err = multiHostDSN(nil, false)

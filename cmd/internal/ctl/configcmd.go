@@ -28,12 +28,14 @@ func (s *session) errNoConfig() error {
 }
 
 func (a *app) showConfig() *cobra.Command {
-	return a.onClusterReadOnly("show-config", "Show the dynamic configuration", func(_ context.Context, s *session) error {
+	c := a.onClusterReadOnly("show-config", "Show the dynamic configuration", func(_ context.Context, s *session) error {
+		a.result = clone(s.state.Config.Raw)
 		if c := s.state.Config; c.Present { // as in Patroni, an unparsable value counts as empty
 			a.printLine("%s", yamlText(clone(c.Raw)))
 		}
 		return nil
 	})
+	return a.withJSON(c)
 }
 
 // configChanges are the configuration changes requested on the command line.
@@ -44,10 +46,10 @@ type configChanges struct {
 
 func (o *configChanges) flags(c *cobra.Command) {
 	f := c.Flags()
-	f.StringArrayVarP(&o.set, "set", "s", nil, "set a value, as `path.to.key=value` (YAML; null removes it)")
-	f.StringArrayVarP(&o.pg, "pg", "p", nil, "set a parameter of PostgreSQL, as `name=value`")
-	f.StringVar(&o.apply, "apply", "", "lay a YAML `file` over the configuration; - is the input")
-	f.StringVar(&o.replace, "replace", "", "replace the configuration by a YAML `file`; - is the input")
+	f.StringArrayVarP(&o.set, "set", "s", nil, "set `key=value`; the key is a dotted path, the value is YAML, and null removes the key")
+	f.StringArrayVarP(&o.pg, "pg", "p", nil, "set the PostgreSQL parameter `name=value`")
+	f.StringVar(&o.apply, "apply", "", "merge a YAML `file` into the configuration (- for standard input)")
+	f.StringVar(&o.replace, "replace", "", "replace the configuration with a YAML `file` (- for standard input)")
 }
 
 func (o configChanges) any() bool {
@@ -122,7 +124,7 @@ func parseYAML(name string, b []byte) (map[string]any, error) {
 	}
 	m, ok := v.(map[string]any)
 	if !ok {
-		return nil, fmt.Errorf("%s: a configuration is a mapping of keys to values", name)
+		return nil, fmt.Errorf("%s: the configuration must be a YAML mapping", name)
 	}
 	return m, nil
 }
@@ -203,7 +205,7 @@ func (s *session) edit(ctx context.Context, ch configChanges, o actionOptions, q
 	}
 	if reflect.DeepEqual(before, after) {
 		if !quiet {
-			a.printLine("Not changed")
+			a.printOutcome("Not changed")
 		}
 		return nil
 	}
@@ -216,15 +218,19 @@ func (s *session) edit(ctx context.Context, ch configChanges, o actionOptions, q
 	a.warn(before, after)
 	switch {
 	case o.isDryRun:
-		a.would("write this into the store; pgregent config diff says what it does on each member")
+		a.would("write this configuration to the DCS; pgregent config diff shows the effect on each member")
 		return nil
 	case (ch.apply == "-" || ch.replace == "-") && !o.force:
 		a.printLine("Use --force option to apply changes")
-		return nil
+		return a.unlessClassic(errors.New("the configuration was not changed"))
 	}
 	if !o.force {
-		if ok, err := a.confirm("Apply these changes?"); err != nil || !ok {
+		ok, err := a.confirm("Apply these changes?")
+		if err != nil {
 			return err
+		}
+		if !ok {
+			return a.unlessClassic(errors.New("the configuration was not changed"))
 		}
 	}
 	value := cluster.EncodeConfig(after)
@@ -232,7 +238,7 @@ func (s *session) edit(ctx context.Context, ch configChanges, o actionOptions, q
 	err = s.write(ctx, cluster.KeyConfig, value, have.Version, "Config modification aborted due to concurrent changes",
 		author)
 	if err == nil {
-		a.printLine("Configuration changed")
+		a.printOutcome("Configuration changed")
 	}
 	return err
 }
@@ -302,19 +308,19 @@ func (a *app) editor(ctx context.Context, before map[string]any, name string) (s
 		if exit := (*exec.ExitError)(nil); errors.As(err, &exit) && exit.ExitCode() > 0 {
 			return "", nil, fmt.Errorf("Editor exited with return code %d", exit.ExitCode())
 		}
-		return "", nil, fmt.Errorf("the editor %q did not end well: %w", program, err)
+		return "", nil, fmt.Errorf("editor %q failed: %w", program, err)
 	}
 	b, err := os.ReadFile(f.Name())
 	if err != nil {
 		return "", nil, err
 	}
-	after, err := parseYAML("what was edited", b)
+	after, err := parseYAML("edited configuration", b)
 	if err == nil {
 		err = validateChange(before, after)
 	}
 	if err != nil {
 		keep = true
-		err = fmt.Errorf("%w\nWhat was edited is kept in %s; when it is corrected, `edit-config --replace` takes that file", err, f.Name())
+		err = fmt.Errorf("%w\nYour changes are kept in %s; correct that file and pass it to edit-config --replace", err, f.Name())
 	}
 	return string(b), after, err
 }

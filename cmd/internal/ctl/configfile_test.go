@@ -46,7 +46,7 @@ func TestDefaultConfigFile(t *testing.T) {
 		return found
 	}
 	write(dir+"/example.yml", "example")
-	require.Contains(t, scope(nil), "scope is missing: the cluster's name (name the configuration file with -c FILE.yml")
+	require.Contains(t, scope(nil), "(specify a configuration file with -c FILE.yml")
 	write(dir+"/pg1.yml", "member")
 	require.Equal(t, "member", scope(nil))
 	require.Equal(t, "other", scope(nil, "other"), "the store of that file")

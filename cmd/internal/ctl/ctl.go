@@ -3,6 +3,9 @@
 //
 // A command that modifies the cluster asks for confirmation unless --force is given, and --dry-run prints what it would
 // do. If the prompt gets no answer, for example at end of input, nothing is changed.
+//
+// Messages that begin with a capital letter are mostly patronictl's, and scripts match on them. TestPatronictl compares
+// them with recordings.
 package ctl
 
 import (
@@ -56,6 +59,10 @@ type app struct {
 	url      string
 	insecure bool
 	input    *bufio.Reader
+
+	wrapNotes bool     // see printNote
+	result    any      // see withJSON
+	outcome   *outcome // see withOutcome
 }
 
 // Commands returns the operator commands, to be added to a root command. If classic is set, they follow patronictl's
@@ -91,7 +98,7 @@ func Patronictl(env Env) *cobra.Command {
 }
 
 func newApp(env Env, classic bool) *app {
-	return &app{Env: env, classic: classic, input: bufio.NewReader(env.In)}
+	return &app{Env: env, classic: classic, input: bufio.NewReader(env.In), outcome: &outcome{}}
 }
 
 func (a *app) flags(c *cobra.Command) {
@@ -104,10 +111,10 @@ func (a *app) flags(c *cobra.Command) {
 		file, url = "", ""
 	}
 	f.StringVarP(&a.file, "config-file", file, "",
-		"configuration `file`: the daemon's, or patronictl's; without it the only one of this machine")
+		"configuration `file` of a member or of patronictl (default: that of the only local member)")
 	f.StringVarP(&a.url, "dcs-url", url, a.env("DCS_URL"),
-		"the store, as `scheme://host:port/namespace`, in place of the file's")
-	f.BoolVarP(&a.insecure, "insecure", "k", false, "verify no certificates of members")
+		"DCS `URL` (scheme://host:port/namespace); overrides the configuration file")
+	f.BoolVarP(&a.insecure, "insecure", "k", false, "do not verify the TLS certificates of members")
 }
 
 // usageError is an error in the command line.
@@ -137,12 +144,23 @@ func ExitCode(err error) int {
 
 func (a *app) commands() []*cobra.Command {
 	cmds := []*cobra.Command{
-		a.list(), a.topology(), a.history(), a.switchover(), a.failover(), a.restart(), a.reload(), a.reinit(),
-		a.pause(true), a.pause(false),
-		a.editConfig(), a.showConfig(), a.config(), a.whatIf(), a.explain(), a.replay(), a.query(), a.dsn(),
-		a.remove(), a.flush(), a.version(), a.demoteCluster(), a.promoteCluster(),
+		a.list(), a.topology(), a.history(), a.explain(), a.whatIf(), a.replay(), a.version(),
+		a.query(), a.dsn(), a.showConfig(), a.config(), a.member(),
 	}
+	for _, c := range []*cobra.Command{
+		a.switchover(), a.failover(), a.restart(), a.reload(), a.reinit(), a.pause(true), a.pause(false),
+		a.editConfig(), a.remove(), a.flush(), a.demoteCluster(), a.promoteCluster(),
+	} {
+		cmds = append(cmds, a.withOutcome(c))
+	}
+	markUsageErrors(cmds)
+	return cmds
+}
+
+// markUsageErrors makes a wrong number of arguments a usage error, for the commands and their subcommands.
+func markUsageErrors(cmds []*cobra.Command) {
 	for _, c := range cmds {
+		markUsageErrors(c.Commands())
 		if args := c.Args; args != nil {
 			c.Args = func(c *cobra.Command, given []string) error {
 				if err := args(c, given); err != nil {
@@ -152,7 +170,14 @@ func (a *app) commands() []*cobra.Command {
 			}
 		}
 	}
-	return cmds
+}
+
+// commandGroup returns a command that only holds subcommands. Unlike cobra's default, it fails for an unknown one.
+func commandGroup(name, short string, subcommands ...*cobra.Command) *cobra.Command {
+	c := &cobra.Command{Use: name, Short: short, Args: cobra.NoArgs}
+	c.RunE = func(c *cobra.Command, _ []string) error { return c.Help() }
+	c.AddCommand(subcommands...)
+	return c
 }
 
 // env returns the value of an environment variable.
@@ -191,7 +216,7 @@ func (a *app) newSession(name string) (*session, error) {
 	c, _, err := config.LoadTool(file, a.url, environ, a.Sections...)
 	if err != nil {
 		if file == "" {
-			err = fmt.Errorf("%w (name the configuration file with -c FILE.yml, or set PATRONICTL_CONFIG_FILE)", err)
+			err = fmt.Errorf("%w (specify a configuration file with -c FILE.yml, or set PATRONICTL_CONFIG_FILE)", err)
 		}
 		return nil, err
 	}
@@ -228,7 +253,7 @@ func (s *session) read(ctx context.Context) error {
 	defer cancel()
 	snap, err := s.store.Read(call)
 	if err != nil {
-		return fmt.Errorf("the store does not answer: %w", err)
+		return fmt.Errorf("cannot read the DCS: %w", err)
 	}
 	s.snap, s.state = snap, agent.Decode(snap)
 	return nil
@@ -275,7 +300,7 @@ func (a *app) printLine(format string, args ...any) { fmt.Fprintf(a.Out, format+
 func now() string { return time.Now().Format("2006-01-02 15:04:05.00000") }
 
 // errNoAnswer is returned when the input ends at a prompt.
-var errNoAnswer = errors.New("the question was not answered, so nothing was changed; --force does not ask")
+var errNoAnswer = errors.New("no input for the prompt, so nothing was changed; use --force to skip prompts")
 
 // ask prompts for a line of text and shows the default, which an empty answer selects.
 func (a *app) ask(question, otherwise string) (string, error) {

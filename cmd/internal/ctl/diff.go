@@ -2,6 +2,7 @@ package ctl
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -16,20 +17,31 @@ import (
 // config returns the config command, which previews changes to the dynamic configuration and generates proxy and client
 // configuration. patronictl has no equivalent.
 func (a *app) config() *cobra.Command {
-	root := &cobra.Command{Use: "config", Hidden: a.classic,
-		Short: "Look at a change of the dynamic configuration before it is made; write configurations for clients"}
+	c := commandGroup("config", "Preview a configuration change, or generate client and proxy configuration",
+		a.configDiff(), a.configHAProxy(), a.configPgBouncer(), a.configDSN())
+	c.Hidden = a.classic
+	return c
+}
+
+func (a *app) configDiff() *cobra.Command {
 	var ch configChanges
-	c := &cobra.Command{Use: "diff [CLUSTER]",
-		Short: "Say what a change would do, on which member: reload, restart, nothing", Args: cobra.MaximumNArgs(1)}
+	c := &cobra.Command{Use: "diff [CLUSTER]", Args: cobra.MaximumNArgs(1),
+		Short: "Show which members a configuration change would reload or restart"}
 	ch.flags(c)
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if !ch.any() {
-			return fmt.Errorf("config diff: say what is to be changed: -s path=value, -p name=value, --apply FILE or --replace FILE")
+			return usageError{errors.New("config diff needs a change: use --set, --pg, --apply or --replace")}
 		}
 		return a.eachCluster(c.Context(), args, func(s *session) error { return s.diff(c.Context(), ch) })
 	}
-	root.AddCommand(c, a.configHAProxy(), a.configPgBouncer(), a.configDSN())
-	return root
+	return a.withJSON(c)
+}
+
+// memberPlan is the effect of a configuration change on one member.
+type memberPlan struct {
+	Member string `json:"member"`
+	Role   string `json:"role"`
+	agent.Plan
 }
 
 func (s *session) diff(ctx context.Context, ch configChanges) error {
@@ -47,10 +59,11 @@ func (s *session) diff(ctx context.Context, ch configChanges) error {
 		return err
 	}
 	warned := map[string]bool{}
+	plans := []memberPlan{}
 	for _, m := range s.state.Members {
 		server, err := s.parameters(ctx, m)
 		if err != nil {
-			fmt.Fprintf(a.Err, "%s: its server was not asked: %v\n", m.Name, err)
+			fmt.Fprintf(a.Err, "warning: cannot read the current parameters of %s: %v\n", m.Name, err)
 		}
 		var local postgres.Settings
 		if m.Name == s.config.Name {
@@ -61,6 +74,7 @@ func (s *session) diff(ctx context.Context, ch configChanges) error {
 			role = cluster.RolePrimary
 		}
 		p := agent.PlanChange(local, before, after, role, server)
+		plans = append(plans, memberPlan{m.Name, role, p})
 		for _, w := range p.Warnings {
 			if !warned[w] {
 				fmt.Fprintln(a.Err, "warning:", w)
@@ -73,27 +87,28 @@ func (s *session) diff(ctx context.Context, ch configChanges) error {
 			if c.Why != "" {
 				why = " (" + c.Why + ")"
 			}
-			a.printLine("  %s: %s -> %s: %s%s", c.Name, orNothing(c.Old), orNothing(c.New), c.Effect, why)
+			a.printLine("  %s: %s -> %s: %s%s", c.Name, orUnset(c.Old), orUnset(c.New), c.Effect, why)
 		}
 	}
+	a.result = plans
 	return nil
 }
 
 func summary(p agent.Plan) string {
 	switch {
 	case len(p.Changes) == 0:
-		return "nothing changes"
+		return "no change"
 	case p.Restart:
-		return "a reload, and a restart that somebody has to ask for"
+		return "reload, then a manual restart"
 	case p.Reload:
-		return "a reload"
+		return "reload"
 	}
-	return "no reload"
+	return "no reload needed"
 }
 
-func orNothing(s string) string {
+func orUnset(s string) string {
 	if s == "" {
-		return "nothing"
+		return "(unset)"
 	}
 	return strings.ReplaceAll(s, "\n", "; ")
 }
@@ -121,17 +136,11 @@ func (s *session) parameters(ctx context.Context, m cluster.Member) (map[string]
 // showDiff prints a unified diff of two texts, in color on a terminal.
 func (a *app) showDiff(before, after string) {
 	for _, l := range unified(lines(before), lines(after)) {
-		colour := ""
-		if a.Terminal && a.env("NO_COLOR") == "" {
-			switch {
-			case strings.HasPrefix(l, "+"):
-				colour = "\x1b[32m"
-			case strings.HasPrefix(l, "-"):
-				colour = "\x1b[31m"
-			}
-		}
-		if colour != "" {
-			l = colour + l + "\x1b[0m"
+		switch {
+		case strings.HasPrefix(l, "+"):
+			l = a.paint(green, l)
+		case strings.HasPrefix(l, "-"):
+			l = a.paint(red, l)
 		}
 		fmt.Fprintln(a.Out, l)
 	}

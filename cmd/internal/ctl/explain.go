@@ -1,10 +1,9 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 
@@ -12,22 +11,22 @@ import (
 
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // explainOptions are the options of the explain command.
 type explainOptions struct {
-	format string
-	all    bool
-	outage int
-	notes  bool // also print the decisions made around the outage
+	all       bool
+	outage    int
+	decisions bool // also print the decisions made around the outage
 }
 
 // explain returns the command that reports which member is the leader, why, and what outages occurred.
 func (a *app) explain() *cobra.Command {
 	var o explainOptions
-	c := a.onMembers("explain", "Say why the leader leads and the others do not, what happened, and what would", nil)
+	c := a.onMembers("explain", "Explain the state of the cluster, the failover candidates and past outages", nil)
 	c.RunE = func(c *cobra.Command, args []string) error {
-		o.notes = c.Flags().Changed("outage")
+		o.decisions = c.Flags().Changed("outage")
 		name, members := a.splitClusterArg(args)
 		s, err := a.newSession(name)
 		if err != nil {
@@ -41,10 +40,9 @@ func (a *app) explain() *cobra.Command {
 	}
 	c.Hidden = a.classic
 	f := c.Flags()
-	f.StringVarP(&o.format, "format", "f", "pretty", "output `format`: pretty, json")
-	f.BoolVar(&o.all, "all", false, "tell of all outages, not of the last one alone")
-	f.IntVar(&o.outage, "outage", 1, "tell of the outage with this `number`, and of the decisions around it; 1 is the last one")
-	return c
+	f.BoolVar(&o.all, "all", false, "show all outages and events in full")
+	f.IntVar(&o.outage, "outage", 1, "show the outage with this `number` and the decisions around it; 1 is the latest")
+	return a.withJSON(c)
 }
 
 // fetchOverview returns the cluster overview, including events. If the DCS is unreachable, the overview comes from the
@@ -64,9 +62,10 @@ func (a *app) printExplanation(o rest.Overview, names []string, how explainOptio
 			for _, m := range o.Members {
 				all = append(all, m.Name)
 			}
-			return fmt.Errorf("%s is not a member of the cluster now: %s are. %s", name, strings.Join(all, ", "), o.Summary)
+			return fmt.Errorf("%s is not a member of the cluster; the members are %s", name, strings.Join(all, ", "))
 		}
 	}
+	verdictColor, verdict := verdictOf(o)
 	if len(names) > 0 {
 		o.Members = slices.DeleteFunc(o.Members, func(m rest.MemberOverview) bool {
 			return !slices.Contains(names, m.Name)
@@ -79,152 +78,110 @@ func (a *app) printExplanation(o rest.Overview, names []string, how explainOptio
 		})
 	}
 	if how.outage < 1 || how.outage > max(len(o.Outages), 1) {
-		return fmt.Errorf("there is no outage %d: %d are remembered", how.outage, len(o.Outages))
+		return fmt.Errorf("outage %d does not exist; the number of recorded outages is %d", how.outage, len(o.Outages))
 	}
-	p := page{a.Out, o}
-	switch how.format {
-	case "json":
-		b, err := json.MarshalIndent(o, "", "  ")
-		if err != nil {
-			return err
-		}
-		a.printLine("%s", b)
-		return nil
-	case "pretty":
-	default:
-		return usageError{fmt.Errorf("there is no format %q: pretty, json", how.format)}
-	}
-	p.leader()
+	a.result = o
+	a.printVerdict(verdictColor, verdict, o.Summary)
+	a.printDistinctProblems(o.Members)
+	a.printHeading("Cluster " + o.Scope)
+	a.printLeader(o)
 	if len(names) == 0 {
-		p.cluster()
+		a.printClusterFacts(o)
 	}
 	for _, m := range o.Members {
-		p.member(m)
+		a.printMember(m)
 	}
-	p.problems()
-	p.outages(how)
+	a.printOutages(o, how)
+	a.printEvents(o, how.all)
 	return nil
 }
 
-// page formats an overview as text. The explanations themselves come from the overview.
-type page struct {
-	out io.Writer
-	rest.Overview
-}
-
-const (
-	pageWidth = 110
-	pageLabel = 17
-)
-
-// line prints a labeled text, unless the text is empty.
-func (p page) line(word, text string) {
-	if text != "" {
-		p.wrap(fmt.Sprintf("  %-*s", pageLabel-2, word+":"), pageLabel, text)
-	}
-}
-
-// wrap prints begin followed by text, wrapped at pageWidth. Continuation lines are indented to column.
-func (p page) wrap(begin string, column int, text string) {
-	line := begin
-	for word := range strings.FieldsSeq(text) {
-		if len(line)+len(word) > pageWidth && strings.TrimSpace(line) != "" {
-			fmt.Fprintln(p.out, strings.TrimRight(line, " "))
-			line = strings.Repeat(" ", column)
+// verdictOf classifies the state of a cluster.
+func verdictOf(o rest.Overview) (color, string) {
+	var leader rest.MemberOverview
+	for _, m := range o.Members {
+		if m.Name == o.Leader {
+			leader = m
 		}
-		line += word + " "
 	}
-	fmt.Fprintln(p.out, strings.TrimRight(line, " "))
-}
-
-func (p page) leader() {
-	p.wrap("", 0, p.Summary+".")
-	if !p.Since.IsZero() {
-		p.line("Leads since", fmt.Sprintf("%s, for %s", formatTime(p.Since), formatDuration(p.At.Sub(p.Since))))
+	switch {
+	case o.Healthy:
+		return green, "HEALTHY"
+	case o.Leader == "":
+		return red, "NO LEADER"
+	case o.AcceptsWrites, leader.Reachable && leader.Role == "standby leader":
+		return yellow, "DEGRADED"
+	case !leader.Reachable:
+		return red, "LEADER UNREACHABLE"
 	}
-	p.line("Why "+p.Leader, p.Why)
+	return red, "NOT WRITABLE"
 }
 
-func (p page) cluster() {
-	p.line("Commits", p.Commits)
-	p.line("Lost leader", p.LostLeader)
-	p.line("Failsafe mode", p.Failsafe)
-	p.line("Archive", p.Archive)
-	p.line("Scheduled", p.Scheduled)
+func (a *app) printLeader(o rest.Overview) {
+	leader := cmp.Or(o.Leader, "none")
+	if !o.Since.IsZero() {
+		leader += fmt.Sprintf(", since %s (%s)", formatTime(o.Since), formatDuration(o.At.Sub(o.Since)))
+	}
+	a.printFact("Leader", leader)
+	a.printFact("Election", o.Why)
 }
 
-func (p page) member(m rest.MemberOverview) {
+func (a *app) printClusterFacts(o rest.Overview) {
+	a.printFact("Commits", o.Commits)
+	a.printFact("Leader failure", o.LostLeader)
+	a.printFact("Failsafe mode", o.Failsafe)
+	a.printFact("WAL archive", o.Archive)
+	a.printFact("Scheduled", o.Scheduled)
+}
+
+func (a *app) printMember(m rest.MemberOverview) {
 	state := strings.TrimSuffix(m.Role+", "+m.State, ", ")
 	if !m.LastContact.IsZero() {
 		state += " since " + formatTime(m.LastContact)
 	}
+	a.printHeading(m.Name + " (" + state + ")")
 	if m.Lag != nil {
-		state += fmt.Sprintf(", %d bytes behind", *m.Lag)
+		a.printFact("Lag", fmt.Sprintf("%d bytes", *m.Lag))
 	}
-	fmt.Fprintf(p.out, "\n%s (%s)\n", m.Name, state)
 	for _, text := range m.Due {
-		p.wrap("  ", 4, strings.ToUpper(text[:1])+text[1:]+".")
+		a.printFact("Pending", text)
 	}
-	if m.Next != "" {
-		p.wrap("  ", 4, m.Name+" "+m.Next+".")
+	a.printFact("Candidate", m.Next)
+	a.printFact("If it fails", m.IfLost)
+}
+
+// printDistinctProblems prints each problem once, with the members that report it.
+func (a *app) printDistinctProblems(members []rest.MemberOverview) {
+	var all []problem.Problem
+	reporters := map[problem.Problem][]string{}
+	for _, m := range members {
+		for _, p := range problem.Merge(m.ProblemDetails, m.Problems) {
+			if reporters[p] == nil {
+				all = append(all, p)
+			}
+			reporters[p] = append(reporters[p], m.Name)
+		}
 	}
-	if m.IfLost != "" {
-		p.wrap("  ", 4, "If "+m.Name+" is lost now, "+m.IfLost+".")
+	for _, p := range all {
+		a.printLine("\n%s", a.paint(red, "Problem on "+strings.Join(reporters[p], ", ")))
+		a.printFact("Cause", causeAndCode(p))
+		a.printFact("Remedy", p.Remedy)
 	}
 }
 
-// problems prints each distinct problem once, with the members that report it.
-func (p page) problems() {
-	var all []string
-	of := map[string][]string{}
-	for _, m := range p.Members {
-		for _, problem := range m.Problems {
-			if of[problem] == nil {
-				all = append(all, problem)
-			}
-			of[problem] = append(of[problem], m.Name)
-		}
-	}
-	for _, problem := range all {
-		p.wrap("\n", 2, "Problem on "+strings.Join(of[problem], ", ")+": "+problem)
-	}
-}
+// maxEvents is the number of events printed without --all.
+const maxEvents = 5
 
-// maxWarnings is the number of warnings printed without --all.
-const maxWarnings = 5
-
-func (p page) outages(how explainOptions) {
-	if len(p.Outages) == 0 {
-		fmt.Fprintln(p.out, "\nNo outage is remembered.")
+// printEvents prints past incidents other than outages.
+func (a *app) printEvents(o rest.Overview, all bool) {
+	if len(o.Remarks) > 0 {
+		a.printHeading("Other events")
 	}
-	for i, o := range p.Outages {
-		if how.all || i+1 == how.outage {
-			p.outage(i+1, o)
-			if how.notes {
-				p.notes(o)
-			}
-		}
-	}
-	if !how.all && len(p.Outages) > 1 {
-		fmt.Fprintln(p.out, "\nOther outages (--outage N tells of one, --all of all)")
-		for i, o := range p.Outages {
-			if i+1 != how.outage {
-				fmt.Fprintf(p.out, "  %3d  %s  %s, %s\n", i+1, formatTime(o.Began), outageTitle(o), outageDuration(o, p.At))
-			}
-		}
-	}
-	if len(p.MissingEvents) > 0 {
-		p.wrap("\n", 0, "Not everybody tells what they remember, so something may be missing here: nothing comes from "+
-			strings.Join(p.MissingEvents, ", ")+".")
-	}
-	if len(p.Remarks) > 0 {
-		fmt.Fprintln(p.out)
-	}
-	for i, r := range p.Remarks {
-		if i == maxWarnings && !how.all {
-			fmt.Fprintf(p.out, "(%d more: --all)\n", len(p.Remarks)-i)
+	for i, r := range o.Remarks {
+		if i == maxEvents && !all {
+			a.printLine("  (%d more; use --all)", len(o.Remarks)-i)
 			break
 		}
-		p.wrap("", 2, strings.ToUpper(r.Text[:1])+r.Text[1:]+".")
+		a.printWrapped("  ", 4, strings.ToUpper(r.Text[:1])+r.Text[1:]+".")
 	}
 }

@@ -2,34 +2,65 @@ package ctl
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/ha/rest"
 )
 
-// outage prints the full report of one outage.
-func (p page) outage(number int, o events.Outage) {
-	fmt.Fprintf(p.out, "\nOutage %d: %s\n", number, outageTitle(o))
-	when := formatTime(o.Began) + ", and it goes on"
+// printOutages prints the selected outages in full and lists the others.
+func (a *app) printOutages(o rest.Overview, how explainOptions) {
+	if len(o.Outages) == 0 {
+		a.printLine("\nNo outages are recorded.")
+	}
+	for i, outage := range o.Outages {
+		if how.all || i+1 == how.outage {
+			a.printOutage(i+1, outage, o.At)
+			if how.decisions {
+				a.printDecisions(outage)
+			}
+		}
+	}
+	if !how.all && len(o.Outages) > 1 {
+		a.printHeading("Other outages (use --outage N or --all for details)")
+		for i, outage := range o.Outages {
+			if i+1 != how.outage {
+				a.printLine("  %3d  %s  %s, %s", i+1, formatTime(outage.Began), outageTitle(outage),
+					outageDuration(outage, o.At))
+			}
+		}
+	}
+	if len(o.MissingEvents) > 0 {
+		a.printLine("")
+		a.printWrapped("", 0, "The history may be incomplete: no event log is available from "+
+			strings.Join(o.MissingEvents, ", ")+".")
+	}
+}
+
+// printOutage prints the full report of one outage.
+func (a *app) printOutage(number int, o events.Outage, now time.Time) {
+	a.printHeading(fmt.Sprintf("Outage %d: %s", number, outageTitle(o)))
+	when := formatTime(o.Began) + ", ongoing"
 	if !o.Ended.IsZero() {
 		when = formatTime(o.Began) + " to " + o.Ended.Local().Format("15:04:05")
 	}
-	p.line("When", when)
-	p.line("Nobody wrote", "for "+outageDuration(o, p.At))
-	p.line(map[bool]string{true: "In between", false: "Not certain"}[o.By == ""], o.Between)
-	p.line("Cause", o.Cause)
-	p.line("Why "+o.To, o.Why)
-	p.line("Lost", o.Loss.Text)
-	p.line("Time went", o.Spent)
-	p.line(o.From+" since", o.After)
-	p.line("Again?", o.Advice)
+	a.printFact("Time", when)
+	a.printFact("Duration", outageDuration(o, now))
+	a.printFact("Cause", o.Cause)
+	a.printFact("Data loss", o.Loss.Text)
+	a.printFact("Uncertainty", o.Between)
+	a.printFact("Election", o.Why)
+	a.printFact("Phases", o.Spent)
+	a.printFact("Afterward", o.After)
+	a.printFact("Advice", o.Advice)
 }
 
-// notes prints the decisions made around an outage.
-func (p page) notes(o events.Outage) {
+// printDecisions prints the decisions made around an outage.
+func (a *app) printDecisions(o events.Outage) {
 	for _, n := range o.Notes {
-		begin := fmt.Sprintf("  %s %s %s: ", n.At.Local().Format("15:04:05.000"), n.Member, n.Reason)
-		p.wrap(begin, pageLabel, n.Detail)
+		prefix := fmt.Sprintf("  %s %s %s: ", n.At.Local().Format("15:04:05.000"), n.Member, n.Reason)
+		a.printWrapped(prefix, factIndent, n.Detail)
 	}
 }
 
@@ -39,9 +70,9 @@ func outageTitle(o events.Outage) string {
 	case o.Kind == events.KindRestart:
 		return "restart of PostgreSQL on " + o.From
 	case o.By != "":
-		return fmt.Sprintf("nobody has taken over from %s, as far as %s knows", o.From, o.By)
+		return fmt.Sprintf("no new leader after %s, according to %s", o.From, o.By)
 	case o.To == "":
-		return "nobody has taken over from " + o.From
+		return "no new leader after " + o.From
 	case o.From == "":
 		return o.Kind + " to " + o.To
 	}
@@ -56,7 +87,7 @@ func outageDuration(o events.Outage, now time.Time) string {
 	}
 	text := formatDuration(end.Sub(o.Began))
 	if o.AtMost {
-		text += " at most"
+		text = "at most " + text
 	}
 	return text
 }

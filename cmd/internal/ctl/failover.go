@@ -43,17 +43,17 @@ func (s *session) announceLoss(candidate string, answers []rest.PollResult) {
 func describeLoss(candidate string, has, last wal.LSN, exact bool) string {
 	switch {
 	case has == 0:
-		return fmt.Sprintf("The WAL position of %s is unknown, so it is unknown how much a failover loses", candidate)
+		return fmt.Sprintf("The WAL position of %s is unknown, so the data loss of a failover is unknown", candidate)
 	case has >= last && exact:
 		return ""
 	case has >= last:
-		return fmt.Sprintf("%s has all WAL that is known (up to %v); it is unknown whether the previous leader wrote more",
+		return fmt.Sprintf("%s has all known WAL (up to %v); it is unknown whether the previous leader wrote more",
 			candidate, has)
 	case exact:
-		return fmt.Sprintf("The WAL of the previous leader ends at %v, that of %s at %v: a failover loses %d bytes of WAL",
+		return fmt.Sprintf("The previous leader's WAL ends at %v, and %s has WAL up to %v: a failover loses %d bytes of WAL",
 			last, candidate, has, last-has)
 	}
-	return fmt.Sprintf("The WAL of the previous leader reached %v, that of %s ends at %v: a failover loses at least "+
+	return fmt.Sprintf("The previous leader's WAL reached %v, and %s has WAL up to %v: a failover loses at least "+
 		"%d bytes of WAL", last, candidate, has, last-has)
 }
 

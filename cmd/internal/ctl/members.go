@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/problem"
 )
 
 func exists(path string) bool {
@@ -28,17 +30,22 @@ type watch struct {
 }
 
 func (w *watch) flags(c *cobra.Command) {
-	c.Flags().BoolVarP(&w.every2, "W", "W", false, "print again every 2 seconds")
+	c.Flags().BoolVarP(&w.every2, "W", "W", false, "repeat every 2 seconds")
 	c.Flags().Lookup("W").Name = "watch-2s"
-	c.Flags().Float64VarP(&w.every, "watch", "w", 0, "print again every so many `seconds`")
+	c.Flags().Float64VarP(&w.every, "watch", "w", 0, "repeat at this interval, in `seconds`")
+}
+
+// interval returns the time between runs. The command runs once if it is not positive.
+func (w *watch) interval() time.Duration {
+	if w.every2 && w.every <= 0 {
+		return 2 * time.Second
+	}
+	return time.Duration(w.every * float64(time.Second))
 }
 
 // repeat calls f once or, if w sets an interval, repeatedly until f fails or ctx is done.
 func (a *app) repeat(ctx context.Context, w watch, clear bool, f func() error) error {
-	every := time.Duration(w.every * float64(time.Second))
-	if w.every2 && every <= 0 {
-		every = 2 * time.Second
-	}
+	every := w.interval()
 	for {
 		if every > 0 && clear && a.Terminal {
 			fmt.Fprint(a.Out, "\x1b[H\x1b[2J")
@@ -61,14 +68,14 @@ func (a *app) list() *cobra.Command {
 	var extended, stamp, verbose bool
 	c := &cobra.Command{Use: "list [CLUSTER...]", Aliases: []string{"members"}, Short: "List the members of a cluster"}
 	c.Flags().StringVarP(&format, "format", "f", "pretty", "output `format`: "+formats)
-	c.Flags().BoolVarP(&extended, "extended", "e", false, "show some extra information")
-	c.Flags().BoolVarP(&stamp, "timestamp", "t", false, "print the time")
+	c.Flags().BoolVarP(&extended, "extended", "e", false, "also show empty columns for pending restarts, scheduled restarts and tags")
+	c.Flags().BoolVarP(&stamp, "timestamp", "t", false, "print the current time first")
 	if !a.classic {
-		c.Flags().BoolVar(&verbose, "verbose", false,
-			"with the pretty format: ask every member what its fence guarantees")
+		c.Flags().BoolVar(&verbose, "verbose", false, "also show fencing, durability and failover time (pretty format only)")
 	}
 	w.flags(c)
 	c.RunE = func(c *cobra.Command, args []string) error {
+		a.wrapNotes = verbose
 		return a.repeat(c.Context(), w, true, func() error {
 			if stamp {
 				a.printLine("%s", time.Now().Format("2006-01-02 15:04:05"))
@@ -92,7 +99,7 @@ func (a *app) list() *cobra.Command {
 					return err
 				}
 				if s.printCaveats(o); verbose {
-					s.printFences(o)
+					a.printGuarantees(o)
 				}
 				return nil
 			})
@@ -103,14 +110,43 @@ func (a *app) list() *cobra.Command {
 
 func (a *app) topology() *cobra.Command {
 	var w watch
-	c := &cobra.Command{Use: "topology [CLUSTER...]", Short: "Print which member streams from which"}
+	c := &cobra.Command{Use: "topology [CLUSTER...]", Short: "Show the replication tree"}
 	w.flags(c)
+	asJSON := new(bool)
+	if !a.classic {
+		asJSON = JSONFlag(c)
+	}
 	c.RunE = func(c *cobra.Command, args []string) error {
 		return a.repeat(c.Context(), w, true, func() error {
-			return a.eachClusterReadOnly(c.Context(), args, func(s *session) error { return s.printMembers(false, "topology") })
+			return a.eachClusterReadOnly(c.Context(), args, func(s *session) error {
+				if *asJSON {
+					return WriteJSON(a.Out, s.upstreams())
+				}
+				return s.printMembers(false, "topology")
+			})
 		})
 	}
 	return c
+}
+
+// upstream says which member another one is configured to stream from.
+type upstream struct {
+	Member   string `json:"member"`
+	Role     string `json:"role"`
+	State    string `json:"state"`
+	Upstream string `json:"upstream,omitempty"` // empty for the leader
+}
+
+func (s *session) upstreams() []upstream {
+	all := []upstream{}
+	for _, m := range rest.ViewCluster(s.state, s.config.Scope).Members {
+		u := upstream{Member: m.Name, Role: m.Role, State: m.State}
+		if m.Name != s.state.Leader.Name {
+			u.Upstream = cmp.Or(s.state.Upstream(m.Name, m.Tags), s.state.Leader.Name)
+		}
+		all = append(all, u)
+	}
+	return all
 }
 
 // printMembers prints the member table as patronictl does.
@@ -127,6 +163,9 @@ func (s *session) printMembers(extended bool, format string) error {
 	}
 	for _, m := range members {
 		t.rows = append(t.rows, memberRow(s.config.Scope, m, hosts, pretty))
+	}
+	if !s.app.classic {
+		t.paint = func(column, text string) string { return s.app.paint(cellColor(column, text), text) }
 	}
 	if !extended {
 		t.dropEmpty(10)
@@ -145,10 +184,12 @@ func (s *session) printMembers(extended bool, format string) error {
 		printFooter(s.app.Out, v)
 		if !s.app.classic {
 			if text := describePromotionLoss(s.state); text != "" {
-				fmt.Fprintln(s.app.Out, " "+text)
+				s.app.printNote(" ", text)
 			}
 			if format == "topology" { // list prints problems after querying the members
-				printProblems(s.app.Out, s.state.Members)
+				for _, m := range s.state.Members {
+					s.app.printProblems(m.Name, problem.Merge(nil, m.Problems))
+				}
 			}
 		}
 	}
@@ -306,13 +347,19 @@ func byUpstream(members []rest.MemberView) []rest.MemberView {
 	return out
 }
 
-// printProblems prints the problems that the members report.
-func printProblems(out io.Writer, members []cluster.Member) {
-	for _, m := range members {
-		for _, p := range m.Problems {
-			fmt.Fprintf(out, " Problem on %s: %s\n", m.Name, p)
-		}
+// cellColor returns the color of a cell in the member table.
+func cellColor(column, text string) color {
+	switch {
+	case column == "Role" && strings.HasSuffix(text, "Leader"):
+		return bold
+	case column != "State" || text == column:
+		return noColor
+	case text == cluster.StateRunning || text == cluster.ReplicationStreaming:
+		return green
+	case text == cluster.StateStopped || text == cluster.StateCrashed || strings.HasSuffix(text, "failed"):
+		return red
 	}
+	return yellow
 }
 
 // printFooter prints the maintenance mode and any scheduled switchover below the member table.

@@ -24,21 +24,21 @@ type move struct {
 
 func (a *app) switchover() *cobra.Command {
 	m := move{action: "switchover"}
-	c := a.move(&m, "Move the leadership to a replica, planned: nothing that was committed is lost")
-	c.Flags().StringVar(&m.leader, "leader", "", "the `member` that leads now")
-	c.Flags().StringVar(&m.leader, "primary", "", "the same")
+	c := a.move(&m, "Move the leader role to a replica without losing commits")
+	c.Flags().StringVar(&m.leader, "leader", "", "`name` of the current leader")
+	c.Flags().StringVar(&m.leader, "primary", "", "`name` of the current leader (same as --leader)")
 	c.Flags().StringVar(&m.scheduled, "scheduled", "",
-		"`time` of a scheduled switchover in unambiguous format (e.g. ISO 8601)")
+		"switch over at this `time` (ISO 8601) instead of now")
 	return c
 }
 
 func (a *app) failover() *cobra.Command {
-	return a.move(&move{action: "failover"}, "Move the leadership to a candidate, also without a leader")
+	return a.move(&move{action: "failover"}, "Promote a replica, even if the cluster has no leader; may lose commits")
 }
 
 func (a *app) move(m *move, short string) *cobra.Command {
 	c := a.onCluster(m.action, short, func(ctx context.Context, s *session) error { return s.move(ctx, *m) })
-	c.Flags().StringVar(&m.candidate, "candidate", "", "the `member` that is to lead")
+	c.Flags().StringVar(&m.candidate, "candidate", "", "`name` of the member to promote")
 	m.flags(a, c)
 	return c
 }
@@ -75,7 +75,7 @@ func (s *session) move(ctx context.Context, m move) error {
 		}
 		s.announceLoss(m.candidate, answers)
 		if why := rest.MissingVotes(s.state, m.candidate, answers); why != "" && m.isDryRun {
-			a.printLine("Would refuse the %s: %s", m.action, why)
+			a.would("refuse the %s: %s", m.action, why)
 			return nil
 		}
 	}
@@ -120,17 +120,15 @@ func (s *session) requestMove(ctx context.Context, by cluster.Member, m move, at
 		}
 		return err == nil, err
 	case code == http.StatusOK || code == http.StatusAccepted:
+		a.outcome.Message = text
 		a.printLine("%s %s", now(), text)
 	default:
 		result := "failed"
 		if strings.Contains(text, "status unknown") {
 			result = "result unknown"
 		}
-		a.printLine("%s %s, details: %d, %s", title(m.action), result, code, text)
-		if a.classic {
-			return false, nil
-		}
-		return false, fmt.Errorf("%s %s", m.action, result)
+		a.printOutcome("%s %s, details: %d, %s", title(m.action), result, code, text)
+		return false, a.unlessClassic(fmt.Errorf("%s %s", m.action, result))
 	}
 	return true, nil
 }
@@ -228,31 +226,30 @@ func (s *session) wouldMove(ctx context.Context, m move, when string) {
 		s.fetchStatuses(ctx, s.state.Members)) {
 		switch {
 		case m.candidate != "" && p.Name != m.candidate:
-			a.printLine("  %s: not asked for", p.Name)
+			a.printLine("  %s: not the requested candidate", p.Name)
 		case !p.Eligible || leaderName != "" && !p.Connected:
-			a.printLine("  %s: cannot lead now: %s", p.Name, p.Why)
+			a.printLine("  %s: not eligible: %s", p.Name, p.Why)
 		case to != "":
-			a.printLine("  %s: could lead, but %s", p.Name, p.Why)
+			a.printLine("  %s: eligible, but %s", p.Name, p.Why)
 		default:
 			to = p.Name
-			a.printLine("  %s: would lead, priority %d, WAL received to %v", p.Name, p.Tags.FailoverPriority(), p.End.LSN)
+			a.printLine("  %s: selected (priority %d, WAL received up to %v)", p.Name, p.Tags.FailoverPriority(), p.End.LSN)
 		}
 	}
 	switch {
 	case to == "":
-		a.printLine("Would refuse the %s: no member could lead now", m.action)
+		a.would("refuse the %s: no candidate is eligible", m.action)
 	case when != "":
-		a.would("switch over at %s; if it were now, %s would lead", when, to)
+		a.would("schedule a switchover for %s; the best candidate is currently %s", when, to)
 	case leaderName == "":
-		a.would("have %s take the lease, as far as the rules allow it", to)
+		a.would("promote %s as soon as it can acquire the lease", to)
 	default:
-		a.would("shut %s down in order, hand the lease to %s, which is promoted, and start %s as a replica of it",
-			leaderName, to, leaderName)
+		a.would("shut down %s, promote %s, and restart %s as a replica", leaderName, to, leaderName)
 	}
 }
 
 // writeFailover writes the request to the DCS for the leader to act on.
 func (s *session) writeFailover(ctx context.Context, f cluster.Failover, version uint64) error {
 	return s.write(ctx, cluster.KeyFailover, cluster.EncodeFailover(f), version,
-		"somebody else changed the request meanwhile; nothing was written")
+		"another switchover or failover request was made concurrently; nothing was changed")
 }

@@ -72,13 +72,13 @@ func TestDryRunOfMoves(t *testing.T) {
 		_, text, _ := strings.Cut(out.String(), "\n  ")
 		return "  " + text
 	}
-	require.Equal(t, `  c: would lead, priority 5, WAL received to 0/2FFFFD0
-  b: could lead, but c is at 2@0/2FFFFD0 with priority 5, it at 2@0/3000000 with priority 1
-  e: cannot lead now: it does not stream from the leader
-  d: cannot lead now: it says that it must not lead: its watchdog failed
-Would shut a down in order, hand the lease to c, which is promoted, and start a as a replica of it
+	require.Equal(t, `  c: selected (priority 5, WAL received up to 0/2FFFFD0)
+  b: eligible, but c is at 2@0/2FFFFD0 with priority 5, it at 2@0/3000000 with priority 1
+  e: not eligible: it does not stream from the leader
+  d: not eligible: it says that it must not lead: its watchdog failed
+Would shut down a, promote c, and restart a as a replica
 `, call("a", "switchover"))
 	require.Contains(t, call("a", "switchover", "--candidate", "d"),
-		"Would refuse the switchover: no member could lead now")
-	require.Contains(t, call("", "failover", "--candidate", "e"), "Would have e take the lease")
+		"Would refuse the switchover: no candidate is eligible")
+	require.Contains(t, call("", "failover", "--candidate", "e"), "Would promote e ")
 }

@@ -31,6 +31,7 @@ func (s *session) fetchStatuses(ctx context.Context, members []cluster.Member) [
 // printCaveats prints what the member table does not show: unreachable members, whose rows may be stale, members that
 // recently left the DCS, and the reason why there is no leader.
 func (s *session) printCaveats(o rest.Overview) {
+	a := s.app
 	for _, m := range o.Members {
 		if m.Reachable {
 			continue
@@ -39,35 +40,46 @@ func (s *session) printCaveats(o rest.Overview) {
 		if !m.LastContact.IsZero() {
 			since = " since " + formatTime(m.LastContact)
 		}
-		what := "what stands above of it is what the store has"
+		consequence := "showing its last state from the DCS"
 		if _, listed := s.state.Member(m.Name); !listed {
-			what = "it has left the store, and counts for failsafe mode still"
+			consequence = "its DCS key has expired, but it is still in the failsafe list"
 		}
-		fmt.Fprintf(s.app.Out, " %s %s%s: %s\n", m.Name, m.State, since, what)
+		a.printNote(" ", fmt.Sprintf("%s: %s%s; %s", a.paint(yellow, m.Name), m.State, since, consequence))
 	}
 	if o.Gone != "" {
-		fmt.Fprintf(s.app.Out, " %s: see whether its machine and its agent run\n", o.Gone)
+		a.printNote(" ", o.Gone+"; check the host and agent, or run pgregent member remove if this is intended")
 	}
 	if o.Leader == "" {
-		fmt.Fprintf(s.app.Out, " %s\n", o.Summary)
+		a.printNote(" ", o.Summary)
 	}
 }
 
-// printFences prints the guarantee of each member's fence, followed by the guarantees of the cluster's configuration.
-func (s *session) printFences(o rest.Overview) {
-	t := table{title: " Fences ", columns: []string{"Member", "Version", "Bounded", "Rungs", "Guarantee"}}
+// printGuarantees prints how each member is fenced, followed by the guarantees of the cluster's configuration.
+func (a *app) printGuarantees(o rest.Overview) {
+	t := table{title: " Fencing ", columns: []string{"Member", "Version", "Time-bounded", "Mechanisms"}}
+	var guarantees []string
+	members := map[string][]string{} // by guarantee
 	for _, m := range o.Members {
-		bounded := map[bool]string{true: "yes", false: "no"}[m.Bounded]
-		if !m.Reachable {
-			bounded = "?"
+		bounded := "no"
+		switch {
+		case !m.Reachable:
+			bounded = "unknown"
+		case m.Bounded:
+			bounded = "yes"
 		}
-		t.rows = append(t.rows, []any{m.Name, m.Version, bounded, strings.Join(m.Mechanisms, ", "), m.Fence})
+		t.rows = append(t.rows, []any{m.Name, m.Version, bounded, strings.Join(m.Mechanisms, ", ")})
+		if members[m.Fence] == nil {
+			guarantees = append(guarantees, m.Fence)
+		}
+		members[m.Fence] = append(members[m.Fence], m.Name)
 	}
-	t.pretty(s.app.Out, false)
-	for _, line := range [][2]string{{"Failsafe mode", o.Failsafe}, {"Commits", o.Commits},
-		{"Lost leader", o.LostLeader}, {"Archive", o.Archive}} {
-		fmt.Fprintf(s.app.Out, " %s: %s\n", line[0], line[1])
+	a.printLine("")
+	t.pretty(a.Out, false)
+	for _, text := range guarantees {
+		a.printNote(" ", "Guarantee on "+strings.Join(members[text], ", ")+": "+text)
 	}
+	a.printHeading("Cluster")
+	a.printClusterFacts(o)
 }
 
 // overview queries all members and summarizes the cluster. If withEvents is set, it also fetches their event logs.

@@ -12,14 +12,14 @@ import (
 )
 
 func (a *app) pause(on bool) *cobra.Command {
-	use, short := "resume", "Resume auto failover"
+	use, short := "resume", "Leave maintenance mode and enable automatic failover"
 	if on {
-		use, short = "pause", "Disable auto failover"
+		use, short = "pause", "Enter maintenance mode and disable automatic failover"
 	}
 	var o actionOptions
 	var wait bool
 	c := a.onCluster(use, short, func(ctx context.Context, s *session) error { return s.pause(ctx, on, wait, o.isDryRun) })
-	c.Flags().BoolVar(&wait, "wait", false, "wait until all nodes have seen it")
+	c.Flags().BoolVar(&wait, "wait", false, "wait until all members have applied the change")
 	o.dryRunFlag(a, c)
 	return c
 }
@@ -38,9 +38,9 @@ func (s *session) pause(ctx context.Context, on, wait, dry bool) error {
 	}
 	if dry {
 		if on {
-			a.would("pause the management: nobody is promoted, started or stopped, and the leader goes on without a deadline, until it is resumed")
+			a.would("pause the cluster: no member is promoted, started or stopped automatically, and fencing is off")
 		} else {
-			a.would("resume the management: the leader gets its deadline back, and whatever is not as it should be is put right")
+			a.would("resume the cluster: fencing and automatic failover are enabled, and stopped servers are started")
 		}
 		return nil
 	}
@@ -55,20 +55,24 @@ func (s *session) pause(ctx context.Context, on, wait, dry bool) error {
 			fmt.Fprintf(a.Err, "Member %s is not accessible: %v\n", m.Name, err)
 			continue
 		case code != http.StatusOK:
-			a.printLine("Failed: %s cluster management status code=%d, (%s)", word, code, text)
+			a.printMemberOutcome(m, false, "Failed: %s cluster management status code=%d, (%s)", word, code, text)
 		case wait:
 			return s.awaitPause(ctx, on, word, state)
 		default:
-			a.printLine("Success: cluster management is %s", state)
+			a.printOutcome("Success: cluster management is %s", state)
 		}
 		return nil
 	}
 	return errors.New("Can not find accessible cluster member")
 }
 
-// awaitPause waits up to about loop_wait for every member to publish the requested pause state.
+// awaitPause waits for every member to publish the requested pause state. patronictl waits for loop_wait. pgregent
+// treats a timeout as an error, so it also allows the key of a failed member to expire.
 func (s *session) awaitPause(ctx context.Context, on bool, word, state string) error {
-	a, loopWait := s.app, s.state.Config.LoopWait
+	a, limit := s.app, s.state.Config.LoopWait
+	if !a.classic {
+		limit += s.state.Config.TTL
+	}
 	known := map[string]bool{}
 	for _, m := range s.state.Members {
 		known[m.Name] = m.APIURL != ""
@@ -76,7 +80,7 @@ func (s *session) awaitPause(ctx context.Context, on bool, word, state string) e
 	a.printLine("'%s' request sent, waiting until it is recognized by all nodes", word)
 	tick := time.NewTicker(250 * time.Millisecond)
 	defer tick.Stop()
-	for end := time.Now().Add(loopWait + time.Second); ; {
+	for end := time.Now().Add(limit + time.Second); ; {
 		if err := s.read(ctx); err != nil {
 			return err
 		}
@@ -88,12 +92,12 @@ func (s *session) awaitPause(ctx context.Context, on bool, word, state string) e
 		}
 		switch {
 		case len(missing) == 0:
-			a.printLine("Success: cluster management is %s", state)
+			a.printOutcome("Success: cluster management is %s", state)
 			return nil
 		case time.Now().After(end):
 			a.printLine("%s members didn't recognized pause state after %d seconds", strings.Join(missing, ", "),
-				int(loopWait.Seconds()))
-			return nil
+				int(limit.Seconds()))
+			return a.unlessClassic(fmt.Errorf("the cluster is %s, but not all members have confirmed it", state))
 		}
 		select {
 		case <-ctx.Done():

@@ -4,24 +4,26 @@ import (
 	"context"
 	"slices"
 
-	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/problem"
 )
 
 // printCurrentProblems prints the problems that the members report themselves. It falls back on the member keys only
 // for members that did not respond: the keys are out of date while a member cannot write to the DCS.
 func (s *session) printCurrentProblems(ctx context.Context, o rest.Overview) {
-	members := slices.Clone(s.state.Members)
-	for _, current := range o.Members {
-		i := slices.IndexFunc(members, func(m cluster.Member) bool { return m.Name == current.Name })
-		if i < 0 {
-			members = append(members, cluster.Member{Name: current.Name, Problems: current.Problems})
-		} else {
-			members[i].Problems = current.Problems
+	members := slices.Clone(o.Members)
+	includes := func(name string) bool {
+		return slices.ContainsFunc(members, func(m rest.MemberOverview) bool { return m.Name == name })
+	}
+	for _, m := range s.state.Members {
+		if !includes(m.Name) {
+			members = append(members, rest.MemberOverview{Name: m.Name, Problems: m.Problems})
 		}
 	}
-	printProblems(s.app.Out, members)
-	if !slices.ContainsFunc(members, func(m cluster.Member) bool { return m.Name == s.config.Name }) {
+	for _, m := range members {
+		s.app.printProblems(m.Name, problem.Merge(m.ProblemDetails, m.Problems))
+	}
+	if !includes(s.config.Name) {
 		s.printUnlistedProblems(ctx)
 	}
 }
@@ -38,5 +40,23 @@ func (s *session) printUnlistedProblems(ctx context.Context) {
 	if err != nil || status.Pgregent == nil || status.Scope != s.config.Scope {
 		return
 	}
-	printProblems(s.app.Out, []cluster.Member{{Name: status.Name, Problems: status.Pgregent.Problems}})
+	s.app.printProblems(status.Name, problem.Merge(status.Pgregent.ProblemDetails, status.Pgregent.Problems))
+}
+
+// printProblems prints a member's problems below the member table.
+func (a *app) printProblems(member string, problems []problem.Problem) {
+	for _, p := range problems {
+		a.printNote(" "+a.paint(red, "Problem on "+member+":")+" ", causeAndCode(p))
+		if p.Remedy != "" {
+			a.printNote("   Remedy: ", p.Remedy)
+		}
+	}
+}
+
+// causeAndCode returns the cause of a problem, followed by the code under which docs/errors.md lists it.
+func causeAndCode(p problem.Problem) string {
+	if p.Code == problem.Unclassified {
+		return p.Cause
+	}
+	return p.Cause + " [" + string(p.Code) + "]"
 }

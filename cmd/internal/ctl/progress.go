@@ -1,42 +1,111 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
-	"net/http"
 	"slices"
+	"strings"
 
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/postgres"
 )
 
-// printProgress prints the progress of members that are being initialized or cloned. It queries the members, because
-// progress is not stored in the DCS.
+// memberTask is a long operation on a member, such as a clone or a rewind.
+type memberTask struct {
+	member, task string
+	progress     *postgres.Progress // nil if the task does not report any
+}
+
+// fetchTasks returns the tasks that are running on the members. It queries them, because tasks are not in the DCS.
+func (s *session) fetchTasks(ctx context.Context, members []cluster.Member) (tasks []memberTask) {
+	for _, r := range s.fetchStatuses(ctx, members) {
+		if p := r.Status.Pgregent; r.Err == nil && p != nil && (p.Task != "" || p.Progress != nil) {
+			tasks = append(tasks, memberTask{r.Member, p.Task, p.Progress})
+		}
+	}
+	return tasks
+}
+
+// printProgress prints the progress of members that are being initialized or cloned.
 func (s *session) printProgress(ctx context.Context) {
-	for _, m := range s.state.Members {
-		if m.Pgregent == "" || !slices.Contains([]string{cluster.StateCreatingReplica, cluster.StateInitializing}, m.State) {
+	busy := slices.DeleteFunc(slices.Clone(s.state.Members), func(m cluster.Member) bool {
+		return m.State != cluster.StateCreatingReplica && m.State != cluster.StateInitializing
+	})
+	for _, t := range s.fetchTasks(ctx, busy) {
+		if t.progress == nil {
 			continue
 		}
-		_, text, err := s.request(ctx, m, http.MethodGet, "/patroni", nil, memberTimeout)
-		var body struct {
-			Pgregent struct {
-				Progress *postgres.Progress `json:"task_progress"`
-			} `json:"pgregent"`
-		}
-		if err == nil && json.Unmarshal([]byte(text), &body) == nil && body.Pgregent.Progress != nil {
-			fmt.Fprintf(s.app.Out, " Progress on %s: %s\n", m.Name, progressText(*body.Pgregent.Progress))
+		s.app.printNote(" Progress on "+t.member+": ", t.describe(s.app.Terminal))
+		if t.progress.Failed != "" {
+			s.app.printNote("   Earlier methods failed: ", t.progress.Failed)
 		}
 	}
 }
 
-func progressText(p postgres.Progress) string {
-	text := p.Method
-	if p.TotalBytes > 0 {
-		text += fmt.Sprintf(", %d of %d MB (%d%%)", p.DoneBytes>>20, p.TotalBytes>>20, 100*p.DoneBytes/p.TotalBytes)
+// percent returns how much of the task is done, and false if that is unknown.
+func (t memberTask) percent() (int, bool) {
+	p := t.progress
+	if p == nil || p.TotalBytes == 0 {
+		return 0, false
 	}
-	if p.Failed != "" {
-		text += ", because " + p.Failed
+	return int(100 * min(p.DoneBytes, p.TotalBytes) / p.TotalBytes), true // the total is an estimate
+}
+
+// describe names the task and gives its progress, optionally with a bar.
+func (t memberTask) describe(bar bool) string {
+	name := t.task
+	if t.progress != nil {
+		name = cmp.Or(t.progress.Method, name)
 	}
-	return text
+	percent, known := t.percent()
+	if !known {
+		return name
+	}
+	amount := fmt.Sprintf("%d of %d MB (%d%%)", t.progress.DoneBytes>>20, t.progress.TotalBytes>>20, percent)
+	if !bar {
+		return name + ", " + amount
+	}
+	const width = 20
+	return fmt.Sprintf("%s [%-*s] %s", name, width, strings.Repeat("#", percent*width/100), amount)
+}
+
+// progressDisplay shows the tasks that a command waits for. On a terminal it redraws one bar per member. Otherwise it
+// prints a line for each new task and for every ten percent. In classic mode it prints nothing.
+type progressDisplay struct {
+	app     *app
+	drawn   int             // lines on the terminal
+	printed map[string]bool // steps that were printed
+}
+
+func newProgressDisplay(a *app) *progressDisplay {
+	return &progressDisplay{app: a, printed: map[string]bool{}}
+}
+
+// show replaces the display with the given tasks.
+func (d *progressDisplay) show(tasks []memberTask) {
+	if d.app.classic {
+		return
+	}
+	d.erase()
+	for _, t := range tasks {
+		percent, _ := t.percent()
+		step := fmt.Sprint(t.member, "/", t.task, "/", percent/10)
+		switch {
+		case d.app.canRedraw():
+			d.app.printLine("%s: %s", t.member, t.describe(true))
+			d.drawn++
+		case !d.printed[step]:
+			d.app.printLine("%s: %s", t.member, t.describe(false))
+			d.printed[step] = true
+		}
+	}
+}
+
+// erase removes the bars from the terminal. Call it before printing anything else.
+func (d *progressDisplay) erase() {
+	if d.drawn > 0 {
+		fmt.Fprintf(d.app.Out, "\x1b[%dA\r\x1b[J", d.drawn)
+		d.drawn = 0
+	}
 }

@@ -21,7 +21,7 @@ import (
 func (a *app) dsn() *cobra.Command {
 	var r role
 	var member string
-	c := a.onClusterReadOnly("dsn", "Print how to connect to a member, the leader when none is named",
+	c := a.onClusterReadOnly("dsn", "Print the host and port of one member, by default the leader",
 		func(_ context.Context, s *session) error {
 			m, ok, err := s.anyMember(r, member)
 			if err != nil {
@@ -31,12 +31,13 @@ func (a *app) dsn() *cobra.Command {
 			if !ok || host == "" {
 				return errors.New("Can not find a suitable member")
 			}
+			a.result = map[string]any{"member": m.Name, "host": host, "port": port}
 			a.printLine("host=%s port=%d", host, port)
 			return nil
 		})
-	r.flag(c, "a member with this role")
-	c.Flags().StringVarP(&member, "member", "m", "", "this `member`")
-	return c
+	r.flag(c, "use a member with this role")
+	c.Flags().StringVarP(&member, "member", "m", "", "use the member with this `name`")
+	return a.withJSON(c)
 }
 
 // queryOptions are the options of the query command.
@@ -50,19 +51,19 @@ type queryOptions struct {
 
 func (a *app) query() *cobra.Command {
 	var q queryOptions
-	c := a.onClusterReadOnly("query", "Run SQL on a member", func(ctx context.Context, s *session) error {
+	c := a.onClusterReadOnly("query", "Run SQL on one member, by default the leader", func(ctx context.Context, s *session) error {
 		return s.query(ctx, q)
 	})
-	q.role.flag(c, "a member with this role")
+	q.role.flag(c, "use a member with this role")
 	f := c.Flags()
-	f.StringVarP(&q.member, "member", "m", "", "this `member`")
-	f.StringVarP(&q.command, "command", "c", "", "the `SQL`")
-	f.StringVarP(&q.file, "file", "f", "", "a `file` with the SQL; - is the input")
+	f.StringVarP(&q.member, "member", "m", "", "use the member with this `name`")
+	f.StringVarP(&q.command, "command", "c", "", "`SQL` to run")
+	f.StringVarP(&q.file, "file", "f", "", "read the SQL from this `file` (- for standard input)")
 	f.StringVarP(&q.user, "username", "U", "", "database `user`")
-	f.StringVarP(&q.db, "dbname", "d", "", "`database`")
-	f.BoolVar(&q.ask, "password", false, "ask for the password")
+	f.StringVarP(&q.db, "dbname", "d", "", "database `name`")
+	f.BoolVar(&q.ask, "password", false, "prompt for the password")
 	f.StringVar(&q.format, "format", "tsv", "output `format`: "+formats)
-	f.StringVar(&q.delimiter, "delimiter", "\t", "what separates the columns of tsv")
+	f.StringVar(&q.delimiter, "delimiter", "\t", "column separator of the tsv format")
 	q.flags(c)
 	return c
 }
@@ -91,11 +92,19 @@ func (s *session) query(ctx context.Context, q queryOptions) error {
 			return err
 		}
 	}
+	first := true
 	return a.repeat(ctx, q.watch, false, func() error {
+		if !first { // roles and addresses change
+			if err := s.refresh(ctx); err != nil && ctx.Err() == nil {
+				fmt.Fprintf(a.Err, "warning: using the last known members: %v\n", err)
+			}
+		}
+		first = false
 		t, err := s.queryOnce(ctx, q, password)
 		if err != nil { // print the error as a timestamped row, which suits --watch output
 			t = table{rows: [][]any{{time.Now().Format("2006-01-02 15:04:05"), err.Error()}}}
-			if q.format != "tsv" && q.format != "pretty" {
+			tabular := q.format == "tsv" || q.format == "pretty"
+			if !tabular || !a.classic && q.interval() <= 0 {
 				return err
 			}
 		}
@@ -214,7 +223,7 @@ func (s *session) connect(ctx context.Context, m cluster.Member, user, password,
 	error) {
 	host, port := m.HostPort()
 	if host == "" {
-		return nil, fmt.Errorf("member %s publishes no conn_url", m.Name)
+		return nil, fmt.Errorf("member %s has no conn_url in the DCS", m.Name)
 	}
 	u := url.URL{Scheme: "postgres", Host: net.JoinHostPort(host, strconv.Itoa(port)), Path: "/" + database}
 	if user != "" {

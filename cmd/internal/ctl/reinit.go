@@ -14,24 +14,25 @@ import (
 
 	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/postgres"
 )
 
 func (a *app) reinit() *cobra.Command {
 	var o actionOptions
 	var fromLeader, wait bool
-	c := a.onMembers("reinit", "Copy a replica's data anew; what it has is set aside",
+	c := a.onMembers("reinit", "Reinitialize replicas from a new base backup",
 		func(ctx context.Context, s *session, names []string) error {
 			members, err := s.selectMembers(names, "replica", o.force || o.isDryRun, "reinitialize")
 			if err != nil {
 				return err
 			}
 			if o.isDryRun {
-				source := "the leader, or a running member with the tag clonefrom"
+				source := "the leader, or a running member tagged clonefrom"
 				if fromLeader {
 					source = "the leader"
 				}
 				for _, m := range members {
-					a.would("stop PostgreSQL on %s, set its data directory aside and copy %s", m.Name, source)
+					a.would("stop PostgreSQL on %s, preserve its data directory and clone %s", m.Name, source)
 				}
 				return nil
 			}
@@ -49,8 +50,8 @@ func (a *app) reinit() *cobra.Command {
 			}
 			return s.awaitReinit(ctx, started)
 		})
-	c.Flags().BoolVar(&fromLeader, "from-leader", false, "copy from the leader")
-	c.Flags().BoolVar(&wait, "wait", false, "wait until it is done")
+	c.Flags().BoolVar(&fromLeader, "from-leader", false, "clone the leader even if another member is tagged clonefrom")
+	c.Flags().BoolVar(&wait, "wait", false, "wait for completion and show the progress")
 	o.flags(a, c)
 	return c
 }
@@ -76,10 +77,13 @@ func (s *session) reinitOne(ctx context.Context, m cluster.Member, force, fromLe
 func (s *session) awaitReinit(ctx context.Context, members []cluster.Member) error {
 	said := 0
 	var dropped []error
+	progress := newProgressDisplay(s.app)
+	defer progress.erase()
 	tick := time.NewTicker(2 * time.Second)
 	defer tick.Stop()
 	for len(members) > 0 {
 		if said != len(members) {
+			progress.erase()
 			s.app.printLine("Waiting for reinitialize to complete on: %s", memberNames(members))
 			said = len(members)
 		}
@@ -88,32 +92,41 @@ func (s *session) awaitReinit(ctx context.Context, members []cluster.Member) err
 			return ctx.Err()
 		case <-tick.C:
 		}
+		var tasks []memberTask
 		members = slices.DeleteFunc(members, func(m cluster.Member) bool {
 			_, text, err := s.request(ctx, m, http.MethodGet, "/patroni", nil, memberTimeout)
 			var body struct {
 				State    string `json:"state"`
 				Pgregent *struct {
-					Task     string   `json:"task"`
-					Problems []string `json:"problems"`
+					Task     string             `json:"task"`
+					Problems []string           `json:"problems"`
+					Progress *postgres.Progress `json:"task_progress"`
 				} `json:"pgregent"`
 			}
-			if err != nil || json.Unmarshal([]byte(text), &body) != nil || body.State == cluster.StateCreatingReplica {
+			if err != nil || json.Unmarshal([]byte(text), &body) != nil {
 				return false
 			}
-			if body.Pgregent != nil && body.Pgregent.Task != "" {
-				return false // still stopping before the clone, or starting after it
+			if p := body.Pgregent; p != nil && p.Task != "" { // includes the stop before the clone and the start after it
+				tasks = append(tasks, memberTask{m.Name, p.Task, p.Progress})
+				return false
+			}
+			if body.State == cluster.StateCreatingReplica {
+				return false
 			}
 			if body.Pgregent != nil {
 				for _, problem := range body.Pgregent.Problems {
 					if strings.HasPrefix(problem, api.ReinitDropped) {
+						s.app.outcome.record(memberOutcome{Name: m.Name, Message: problem})
 						dropped = append(dropped, fmt.Errorf("%s: %s", m.Name, problem))
 						return true
 					}
 				}
 			}
-			s.app.printLine("Reinitialize is completed on: %s", m.Name)
+			progress.erase()
+			s.app.printMemberOutcome(m, true, "Reinitialize is completed on: %s", m.Name)
 			return true
 		})
+		progress.show(tasks)
 	}
 	return errors.Join(dropped...)
 }

@@ -38,7 +38,7 @@ func (r record) recorded() string {
 func (a *app) replay() *cobra.Command {
 	var scenario, from, to string
 	c := &cobra.Command{Use: "replay FILE...", Args: cobra.MinimumNArgs(1), Hidden: a.classic,
-		Short: "Decide again on records of GET /decisions, and say what this version decides otherwise"}
+		Short: "Replay recorded HA decisions and show those that this version makes differently"}
 	c.RunE = func(_ *cobra.Command, files []string) error {
 		records, err := a.records(files)
 		if err != nil {
@@ -57,10 +57,24 @@ func (a *app) replay() *cobra.Command {
 		return a.writeScenario(scenario, records)
 	}
 	f := c.Flags()
-	f.StringVar(&scenario, "story", "", "write the incident as a story for ha/policy/testdata into this `file`")
-	f.StringVar(&from, "from", "", "leave out what was decided before this `time`, such as \"2026-12-24 08:07\"")
-	f.StringVar(&to, "to", "", "leave out what was decided after this `time`")
-	return c
+	f.StringVar(&scenario, "story", "", "write the incident to this `file` as a test scenario for ha/policy/testdata")
+	f.StringVar(&from, "from", "", "ignore decisions before this `time`, such as \"2026-12-24 08:07\"")
+	f.StringVar(&to, "to", "", "ignore decisions after this `time`")
+	return a.withJSON(c)
+}
+
+// replayResult is the result of the replay command.
+type replayResult struct {
+	Decisions   int                `json:"decisions"`
+	Differences []replayDifference `json:"differences"`
+}
+
+// replayDifference is a decision that this version makes differently.
+type replayDifference struct {
+	At       time.Time `json:"at"`
+	Member   string    `json:"member"`
+	Recorded string    `json:"recorded"`
+	Replayed string    `json:"replayed"`
 }
 
 // records reads saved responses of GET /decisions and returns the records in time order.
@@ -72,13 +86,13 @@ func (a *app) records(files []string) (all []record, err error) {
 		}
 		var some []record
 		if err := json.Unmarshal(b, &some); err != nil {
-			return nil, fmt.Errorf("%s is no answer of GET /decisions: %w", file, err)
+			return nil, fmt.Errorf("%s is not a response of GET /decisions: %w", file, err)
 		}
 		all = append(all, some...)
 	}
 	all = slices.DeleteFunc(all, func(r record) bool { return r.View == nil })
 	if len(all) == 0 {
-		return nil, fmt.Errorf("no decision with what it rested on is in %s", strings.Join(files, ", "))
+		return nil, fmt.Errorf("no decision records with inputs were found in %s", strings.Join(files, ", "))
 	}
 	slices.SortStableFunc(all, func(a, b record) int {
 		return cmp.Or(a.At.Compare(b.At), strings.Compare(a.member(), b.member()))
@@ -104,7 +118,7 @@ func within(records []record, from, to string) ([]record, error) {
 		records = slices.DeleteFunc(records, func(r record) bool { return r.At.Compare(at) == bound.other })
 	}
 	if len(records) == 0 {
-		return nil, fmt.Errorf("nothing was decided at that time: the records are from %s to %s", formatTime(first), formatTime(last))
+		return nil, fmt.Errorf("no decisions in that time range; the records are from %s to %s", formatTime(first), formatTime(last))
 	}
 	return records, nil
 }
@@ -119,7 +133,7 @@ func parseTime(text string) (time.Time, error) {
 	}
 	at, err := cluster.ParseTime(text)
 	if err != nil {
-		return at, fmt.Errorf("%q is not a time such as 2026-12-24 08:07:16", text)
+		return at, fmt.Errorf("invalid time %q; expected a format such as 2026-12-24 08:07:16", text)
 	}
 	return at, nil
 }
@@ -129,17 +143,20 @@ func parseTime(text string) (time.Time, error) {
 func (a *app) compare(records []record) (others []int) {
 	var text strings.Builder
 	members := map[string]bool{}
+	result := replayResult{Decisions: len(records), Differences: []replayDifference{}}
 	for i, r := range records {
 		members[r.member()] = true
 		if now := r.question().Decide(); string(now.Reason) != r.Reason || !slices.Equal(actionsOf(now), r.Actions) {
 			others = append(others, i)
+			result.Differences = append(result.Differences, replayDifference{r.At, r.member(), r.recorded(), now.String()})
 			fmt.Fprintf(&text, "\n%s %s decided\n  %s\nand this version decides\n  %s\n", formatTime(r.At), r.member(), r.recorded(),
 				indented(now))
 		}
 	}
-	verdict := "this version decides the same"
+	a.result = result
+	verdict := "this version makes the same decisions"
 	if len(others) > 0 {
-		verdict = fmt.Sprintf("this version decides %d of them otherwise", len(others))
+		verdict = fmt.Sprintf("this version makes %d of them differently", len(others))
 	}
 	a.printLine("%d decisions of %s from %s to %s: %s.", len(records), strings.Join(sortedKeys(members), ", "),
 		formatTime(records[0].At), formatTime(records[len(records)-1].At), verdict)
@@ -175,7 +192,7 @@ func incident(records []record, others []int) []record {
 func (a *app) writeScenario(file string, records []record) error {
 	var text strings.Builder
 	last, began := map[string]policy.Input{}, records[0].At
-	fmt.Fprintf(&text, "# What was decided on %s, from a bug report. SAY HERE WHAT HAPPENED, AND WHAT SHOULD HAVE.\n",
+	fmt.Fprintf(&text, "# Decisions recorded on %s. Describe here what happened and what should have happened.\n",
 		formatTime(began))
 	for _, r := range records {
 		q, now := r.question(), r.question().Decide()
@@ -186,7 +203,7 @@ func (a *app) writeScenario(file string, records []record) error {
 		last[r.member()] = q
 		fmt.Fprintf(&text, "\n# After %.2f s", r.At.Sub(began).Seconds())
 		if r.Reason != string(now.Reason) {
-			fmt.Fprintf(&text, "; then it was %s", r.Reason)
+			fmt.Fprintf(&text, "; the recorded reason was %s", r.Reason)
 		}
 		fmt.Fprintf(&text, "\ndecide %s\n%s\n----\n%s\n", r.member(), changes, now)
 	}
@@ -196,7 +213,8 @@ func (a *app) writeScenario(file string, records []record) error {
 	}
 	_, err = f.WriteString(text.String())
 	if err = errors.Join(err, f.Close()); err == nil {
-		a.printLine("\n%s is a story of %d of them: look it over, and put it into ha/policy/testdata.", file, len(records))
+		a.printLine("\nWrote a scenario with %d decisions to %s. Review it, then copy it to ha/policy/testdata.",
+			len(records), file)
 	}
 	return err
 }

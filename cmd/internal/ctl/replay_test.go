@@ -48,7 +48,7 @@ func TestReplay(t *testing.T) {
 	}
 	write()
 	require.Contains(t, run("replay", file), " decisions of b from ")
-	require.Contains(t, run("replay", file), ": this version decides the same.\n")
+	require.Contains(t, run("replay", file), ": this version makes the same decisions.\n")
 	require.Equal(t, run("replay", file), run("replay", file, file), "they are the same decisions")
 
 	i := len(records) - 2
@@ -56,7 +56,7 @@ func TestReplay(t *testing.T) {
 	write()
 	said := run("replay", file, "--story", scenario)
 	t.Log(said)
-	require.Contains(t, said, ": this version decides 1 of them otherwise.\n")
+	require.Contains(t, said, ": this version makes 1 of them differently.\n")
 	require.Contains(t, said, " b decided\n  not-best: ")
 	text, err := os.ReadFile(scenario)
 	require.NoError(t, err)
@@ -68,9 +68,9 @@ func TestReplay(t *testing.T) {
 
 	require.Contains(t, run("replay", file, "--story", scenario), "file exists")
 	for _, late := range []string{"2030-01-01T00:00:00Z", "2030-01-01", "2030-01-01 10:00", "2030-01-01 10:00:00 UTC"} {
-		require.Contains(t, run("replay", file, "--from", late), "nothing was decided at that time: the records are from 2026-")
+		require.Contains(t, run("replay", file, "--from", late), "no decisions in that time range; the records are from 2026-")
 	}
-	require.Contains(t, run("replay", file, "--to", "tomorrow"), `"tomorrow" is not a time such as `)
+	require.Contains(t, run("replay", file, "--to", "tomorrow"), `invalid time "tomorrow"`)
 	require.NoError(t, os.WriteFile(file, []byte(`{}`), 0o600))
-	require.Contains(t, run("replay", file), "is no answer of GET /decisions")
+	require.Contains(t, run("replay", file), "is not a response of GET /decisions")
 }

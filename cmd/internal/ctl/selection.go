@@ -26,7 +26,7 @@ type role string
 // Set implements pflag.Value.
 func (r *role) Set(s string) error {
 	if !slices.Contains(roles(), s) {
-		return fmt.Errorf("one of %s", strings.Join(roles(), ", "))
+		return fmt.Errorf("expected one of %s", strings.Join(roles(), ", "))
 	}
 	*r = role(s)
 	return nil
@@ -123,6 +123,8 @@ func (s *session) selectMembers(names []string, r role, force bool, action strin
 			return nil, fmt.Errorf("%s is not a member of cluster", n)
 		}
 		names = []string{n}
+	case !s.app.classic:
+		return nil, usageError{fmt.Errorf("specify the members to reinitialize; the replicas are %s", strings.Join(known, ", "))}
 	}
 	return slices.DeleteFunc(candidates, func(m cluster.Member) bool { return !slices.Contains(names, m.Name) }), nil
 }
@@ -156,11 +158,11 @@ func (a *app) confirmAction(force bool, members []cluster.Member, action string,
 func (s *session) request(ctx context.Context, m cluster.Member, method, path string, body any,
 	timeout time.Duration) (code int, text string, err error) {
 	if m.APIURL == "" {
-		return 0, "", fmt.Errorf("member %s publishes no api_url", m.Name)
+		return 0, "", fmt.Errorf("member %s has no api_url in the DCS", m.Name)
 	}
 	u, err := url.Parse(m.APIURL)
 	if err != nil {
-		return 0, "", fmt.Errorf("member %s has the api_url %q: %w", m.Name, m.APIURL, err)
+		return 0, "", fmt.Errorf("member %s has an invalid api_url %q: %w", m.Name, m.APIURL, err)
 	}
 	var b []byte
 	if body != nil {
@@ -172,7 +174,7 @@ func (s *session) request(ctx context.Context, m cluster.Member, method, path st
 	defer cancel()
 	text, code, err = s.client.Do(call, method, u.Scheme+"://"+u.Host+path, b)
 	if err != nil && call.Err() != nil && ctx.Err() == nil {
-		err = fmt.Errorf("member %s did not answer %s %s within %v; it may still be working on it", m.Name, method,
+		err = fmt.Errorf("member %s did not respond to %s %s within %v; the request may still be in progress", m.Name, method,
 			path, timeout)
 	}
 	return code, text, err
@@ -199,14 +201,14 @@ func (a *app) report(action string, m cluster.Member, code int, text string, err
 		a.failed(action, m, code, text, err)
 		return false
 	}
-	a.printLine("Success: %s for member %s", action, m.Name)
+	a.printMemberOutcome(m, true, "Success: %s for member %s", action, m.Name)
 	return true
 }
 
 func (a *app) failed(action string, m cluster.Member, code int, text string, err error) {
 	if err != nil {
-		a.printLine("Failed: %s for member %s, %v", action, m.Name, err)
+		a.printMemberOutcome(m, false, "Failed: %s for member %s, %v", action, m.Name, err)
 		return
 	}
-	a.printLine("Failed: %s for member %s, status code=%d, (%s)", action, m.Name, code, text)
+	a.printMemberOutcome(m, false, "Failed: %s for member %s, status code=%d, (%s)", action, m.Name, code, text)
 }

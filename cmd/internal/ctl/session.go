@@ -53,6 +53,8 @@ func (a *app) each(names []string, open, f func(*session) error) error {
 		}
 		err = f(s)
 		s.close()
+		a.outcome.Cluster = s.config.Scope
+		a.outcome.Leader = s.state.Leader.Name
 		if err != nil {
 			return err
 		}
@@ -79,8 +81,7 @@ func (s *session) openReadOnly(ctx context.Context) error {
 		defer stop()
 		err := s.open(call)
 		if err != nil && call.Err() != nil {
-			err = fmt.Errorf("the store cannot be read: %w\nsee whether it runs and can be reached from here, or name the file of a member, which is asked in its place: -c FILE.yml",
-				err)
+			err = fmt.Errorf("the DCS is unreachable: %w\n%s", err, unreachableHint)
 		}
 		return err
 	}
@@ -109,10 +110,10 @@ func (s *session) openReadOnly(ctx context.Context) error {
 		}()
 		s.cached, s.snap = &cached, cached.Snapshot()
 		s.state = agent.Decode(s.snap)
-		fmt.Fprintf(s.app.Err, "The store does not answer here. This is what it held at %s, as %s tells.\n", formatTime(cached.At),
-			cached.By)
+		fmt.Fprintf(s.app.Err, "warning: the DCS is unreachable; showing the state that %s read from it at %s\n", cached.By,
+			formatTime(cached.At))
 		if cached.Error != "" {
-			fmt.Fprintf(s.app.Err, "Its last read failed: %s\n", cached.Error)
+			fmt.Fprintf(s.app.Err, "warning: the last read by %s failed: %s\n", cached.By, cached.Error)
 		}
 		return nil
 	}
@@ -121,6 +122,23 @@ func (s *session) openReadOnly(ctx context.Context) error {
 		*s = try
 		return nil
 	}
-	return fmt.Errorf("the store cannot be read: %w\nnor does %s answer, whose file this is: %w\nsee whether they run and can be reached from here, or name the file of a member that runs: -c FILE.yml",
-		err, cmp.Or(s.config.Name, "the member"), memberErr)
+	return fmt.Errorf("the DCS is unreachable: %w\n%s is also unreachable: %w\n%s",
+		err, cmp.Or(s.config.Name, "the configured member"), memberErr, unreachableHint)
+}
+
+const unreachableHint = "Check the DCS and the network, or pass the file of a running member with -c to see its cached state."
+
+// refresh reads the cluster again for a read-only command that repeats. After a failure it keeps the previous state.
+func (s *session) refresh(ctx context.Context) error {
+	if s.store != nil {
+		call, cancel := context.WithTimeout(ctx, readOnlyTimeout)
+		defer cancel()
+		return s.read(call)
+	}
+	next := session{app: s.app, config: s.config, client: s.client}
+	if err := next.openReadOnly(ctx); err != nil {
+		return err
+	}
+	*s = next
+	return nil
 }

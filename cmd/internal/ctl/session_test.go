@@ -41,7 +41,7 @@ func member(t *testing.T) (address string) {
 				_, _ = w.Write(b)
 			}
 		case "/overview":
-			fmt.Fprint(w, `{"leader":"pg1","summary":"pg1 leads and takes writes, but the store does not answer","outages":[{
+			fmt.Fprint(w, `{"leader":"pg1","summary":"pg1 is the leader, but the DCS is unreachable","outages":[{
 				"kind":"failover","from":"pg2","to":"pg1","notes":[{"member":"pg1","reason":"taking",
 				"detail":"this node is the best"}]}]}`)
 		case "/patroni":
@@ -76,27 +76,27 @@ func TestWithoutStore(t *testing.T) {
 	began := time.Now()
 	said := run(hangs, at, "explain", "--outage", "1")
 	require.Less(t, time.Since(began), 2*time.Second)
-	require.Contains(t, said, "pg1 leads and takes writes, but the store does not answer.\n")
+	require.Contains(t, said, "pg1 is the leader, but the DCS is unreachable.\n")
 	require.Contains(t, said, " pg1 taking: this node is the best\n")
 	for command, want := range map[string]string{"list": "| pg1    | h    | Leader | running |",
-		"whatif": "| pg1, store |", "topology": "| pg1 ",
+		"whatif": "if pg1 and the DCS fail", "topology": "| pg1 ",
 		"history": "| TL | LSN", "config dsn": "host=h port=5432", "show-config": "ttl: 8"} {
 		said := run(refuses, at, strings.Fields(command)...)
 		require.Contains(t, said, want)
-		require.Contains(t, said, "The store does not answer here. This is what it held at ")
-		require.Contains(t, said, "\nIts last read failed: it is forbidden\n")
+		require.Contains(t, said, "warning: the DCS is unreachable; showing the state that pg1 read from it at ")
+		require.Contains(t, said, "\nwarning: the last read by pg1 failed: it is forbidden\n")
 	}
-	require.Contains(t, run(refuses, at, "pause"), "no route", "nobody writes into what is lost")
+	require.Contains(t, run(refuses, at, "pause"), "no route", "a command that writes must not use the cache")
 	require.Contains(t, run(refuses, "", "list"), "no route")
-	require.Contains(t, run(refuses, "127.0.0.1:1", "list"), "no route\nnor does the member answer, whose file this is: ")
+	require.Contains(t, run(refuses, "127.0.0.1:1", "list"), "no route\nthe configured member is also unreachable: ")
 
 	// If the member is unreachable too, the command fails quickly and says what to check.
 	for _, address := range []string{"", "127.0.0.1:1"} {
 		began = time.Now()
 		said = run(hangs, address, "list")
 		require.Less(t, time.Since(began), 4*time.Second)
-		require.Contains(t, said, "the store cannot be read: "+context.DeadlineExceeded.Error()+"\n")
-		require.Regexp(t, "\nsee whether .* can be reached from here, or name the file of a member", said)
+		require.Contains(t, said, "the DCS is unreachable: "+context.DeadlineExceeded.Error()+"\n")
+		require.Regexp(t, "\nCheck the DCS and the network", said)
 	}
 }
 
@@ -106,7 +106,7 @@ func TestListPrintsCaveats(t *testing.T) {
 	one := statuses()
 	delete(one, "pg1 /patroni")
 	said := program(t, one)("list")
-	require.Contains(t, said, "\n pg1 unreachable: what stands above of it is what the store has\n")
+	require.Contains(t, said, "\n pg1: unreachable; showing its last state from the DCS\n")
 
 	none := statuses()
 	none["leader"], none["pg1 /patroni"] = "nobody", strings.Replace(none["pg2 /patroni"], `"pgregent":{`,
@@ -119,11 +119,11 @@ func TestListPrintsCaveats(t *testing.T) {
 // The key of a lost member expires, which removes it from the table. It is then mentioned below the table.
 func TestListWithoutMember(t *testing.T) {
 	answers := statuses()
-	const line = " pg3 left the cluster less than 30m ago: see whether its machine and its agent run\n"
+	const line = " pg3 left the cluster less than 30m ago; check the host and agent, or run pgregent member remove if this is intended\n"
 	require.NotContains(t, program(t, answers)("list"), "left the cluster")
 	answers["status"] = `{"optime":5000,"slots":{"pg2":5000},"retain_slots":["pg1","pg2","pg3"]}`
 	require.Contains(t, program(t, answers)("list"), line)
 
 	answers["failsafe_mode"], answers["failsafe"] = "true", `{"pg3":"http://127.0.0.1:1/"}`
-	require.Contains(t, program(t, answers)("list"), "\n pg3 unreachable: it has left the store, ")
+	require.Contains(t, program(t, answers)("list"), "\n pg3: unreachable; its DCS key has expired, ")
 }

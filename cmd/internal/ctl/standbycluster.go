@@ -19,7 +19,7 @@ func (a *app) demoteCluster() *cobra.Command {
 	var o actionOptions
 	var host, restore, slot, next string
 	var port int
-	c := a.onCluster("demote-cluster", "Have a cluster follow another one, as its standby cluster",
+	c := a.onCluster("demote-cluster", "Convert the cluster to a standby cluster of another one",
 		func(ctx context.Context, s *session) error {
 			section := map[string]any{}
 			for key, v := range map[string]string{"host": host, "restore_command": restore, "primary_slot_name": slot} {
@@ -38,12 +38,12 @@ func (a *app) demoteCluster() *cobra.Command {
 			}
 			return s.changeRole(ctx, o, section)
 		})
-	c.Flags().StringVar(&host, "host", "", "`address` of the other cluster's primary; several with commas")
-	c.Flags().IntVar(&port, "port", 0, "its `port`")
-	c.Flags().StringVar(&restore, "restore-command", "", "`command` that fetches WAL from the other cluster's archive")
-	c.Flags().StringVar(&slot, "primary-slot-name", "", "replication `slot` there")
+	c.Flags().StringVar(&host, "host", "", "comma-separated `hosts` of the remote cluster")
+	c.Flags().IntVar(&port, "port", 0, "`port` of the remote cluster")
+	c.Flags().StringVar(&restore, "restore-command", "", "`command` that fetches WAL from the remote cluster's archive")
+	c.Flags().StringVar(&slot, "primary-slot-name", "", "replication `slot` to use on the remote primary")
 	if !a.classic {
-		c.Flags().StringVar(&next, "promote", "", "configuration `file` of the cluster that follows this one: the two swap their roles")
+		c.Flags().StringVar(&next, "promote", "", "also promote the standby cluster that this configuration `file` describes")
 	}
 	o.flags(a, c)
 	return c
@@ -52,7 +52,7 @@ func (a *app) demoteCluster() *cobra.Command {
 // promoteCluster returns the command that turns a standby cluster into a primary cluster.
 func (a *app) promoteCluster() *cobra.Command {
 	var o actionOptions
-	c := a.onCluster("promote-cluster", "Have a standby cluster take writes, and follow nobody any more",
+	c := a.onCluster("promote-cluster", "Promote a standby cluster so that it accepts writes",
 		func(ctx context.Context, s *session) error { return s.changeRole(ctx, o, nil) })
 	o.flags(a, c)
 	return c
@@ -77,7 +77,7 @@ func (s *session) changeRole(ctx context.Context, o actionOptions, section map[s
 	case m.Role == r.role:
 		return errors.New("Cluster is already in the required state")
 	case section != nil && s.isOwn(section):
-		return errors.New("The address is that of a member of this very cluster, which cannot follow itself")
+		return errors.New("the address belongs to a member of this cluster, which cannot follow itself")
 	}
 	if !o.skipTopology {
 		a.printLine("Current cluster topology")
@@ -89,7 +89,7 @@ func (s *session) changeRole(ctx context.Context, o actionOptions, section map[s
 		}
 	}
 	if o.isDryRun {
-		a.would("write %s into the dynamic configuration, with which %s becomes %s",
+		a.would("set %s in the dynamic configuration, making %s the %s",
 			cluster.JSON(map[string]any{"standby_cluster": value}), leader, strings.ReplaceAll(r.role, "_", " "))
 		return nil
 	}
@@ -130,7 +130,10 @@ func (s *session) printDemotionRisk(ctx context.Context, leader cluster.Member) 
 		return member
 	})
 	if at.Err == nil && len(outside) == 0 {
-		s.app.printLine("Nobody but members streams from %s. If the other cluster takes writes already, what only this one has is set aside. If it is still to be promoted, it first has to get the last WAL from here or from the archive", leader.Name)
+		s.app.printLine("Warning: no remote standby is streaming from %s.\n"+
+			"  If the remote cluster already accepts writes, commits that exist only here are lost (their WAL is preserved).\n"+
+			"  Otherwise it must receive the remaining WAL, from this cluster or the archive, before it is promoted.",
+			leader.Name)
 	}
 }
 
@@ -144,6 +147,8 @@ func (s *session) awaitRole(ctx context.Context, r roleChange, before string) er
 	const layout = "2006-01-02 15:04:05"
 	tick := time.NewTicker(50 * time.Millisecond) // poll often: writes are unavailable
 	defer tick.Stop()
+	progress := newProgressDisplay(a)
+	defer progress.erase()
 	for end, nextReport := time.Now().Add(roleChangeTimeout), time.Now().Add(time.Second); ; {
 		if err := s.read(ctx); err != nil {
 			return err
@@ -153,11 +158,13 @@ func (s *session) awaitRole(ctx context.Context, r roleChange, before string) er
 		old, _ := s.state.Member(before)
 		if leaderName != "" && m.Role == r.role && m.State == cluster.StateRunning &&
 			(r.role == cluster.RolePrimary || old.State == cluster.StateRunning) {
-			a.printLine("%s cluster is successfully %s", time.Now().Format(layout), r.done)
+			progress.erase()
+			a.printOutcome("%s cluster is successfully %s", time.Now().Format(layout), r.done)
 			return nil
 		}
 		if now := time.Now(); now.After(end) {
-			return fmt.Errorf("the cluster is not %s after %v; `pgregent list` shows why, and the change stays in the configuration", r.done, roleChangeTimeout)
+			return fmt.Errorf("the cluster is not %s after %v, but the configuration change remains in effect; "+
+				"see pgregent list", r.done, roleChangeTimeout)
 		} else if now.After(nextReport) {
 			nextReport = now.Add(time.Second)
 			text := fmt.Sprintf("%s cluster is unlocked: %s, leader role: %s, leader state: %s", now.Format(layout),
@@ -165,7 +172,13 @@ func (s *session) awaitRole(ctx context.Context, r roleChange, before string) er
 			if r.role != cluster.RolePrimary && leaderName != "" && leaderName != before && old.State != "" {
 				text += ", previous leader state: '" + old.State + "'"
 			}
+			progress.erase()
 			a.printLine("%s", text)
+			if !a.classic && old.Name != "" { // it may have to be rewound or cloned
+				call, cancel := context.WithTimeout(ctx, 250*time.Millisecond)
+				progress.show(s.fetchTasks(call, []cluster.Member{old}))
+				cancel()
+			}
 		}
 		select {
 		case <-ctx.Done():
@@ -184,21 +197,22 @@ func describePromotionLoss(c cluster.Cluster) string {
 		return ""
 	}
 	if r.Host == "" {
-		return "This cluster follows another one through its archive: a promotion gives up what is not archived"
+		return "This standby cluster replicates from a WAL archive; a promotion loses WAL that has not been archived"
 	}
 	lacks, here := uint64(0), max(m.Location, m.ReceiveLSN)
 	if out.End > here {
 		lacks = uint64(out.End - here)
 	}
-	whom := fmt.Sprintf("This cluster follows %s port %d", r.Host, r.Port)
+	source := fmt.Sprintf("This standby cluster replicates from %s port %d", r.Host, r.Port)
 	switch {
 	case out.End == 0:
-		return whom + ", which has not answered yet: what a promotion gives up is not known"
+		return source + ", which has not responded yet; the data loss of a promotion is unknown"
 	case !out.UnreachableSince.IsZero():
-		return fmt.Sprintf("%s, which has not answered since %s: a promotion gives up %d bytes of WAL that it had then, and all that it has written since", whom, out.UnreachableSince.Format(time.DateTime+" MST"), lacks)
+		return fmt.Sprintf("%s, which has been unreachable since %s; a promotion loses %d bytes of WAL and everything "+
+			"written there since", source, out.UnreachableSince.Format(time.DateTime+" MST"), lacks)
 	case out.Replica:
-		return fmt.Sprintf("%s, which takes no writes: %d bytes of its WAL are not here yet, and a promotion waits for them", whom,
-			lacks)
+		return fmt.Sprintf("%s, which is read-only; a promotion waits for the remaining %d bytes of WAL", source, lacks)
 	}
-	return fmt.Sprintf("%s, which takes writes: a promotion now gives up %d bytes of its WAL and what it writes from then on; for a planned change demote that cluster first", whom, lacks)
+	return fmt.Sprintf("%s, which accepts writes; a promotion now loses %d bytes of WAL and all later writes there. "+
+		"For a planned switchover, demote that cluster first", source, lacks)
 }

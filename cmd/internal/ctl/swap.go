@@ -28,14 +28,14 @@ func (s *session) whyCannotTakeOver(from cluster.Cluster) string {
 	leader, _ := s.state.Member(s.state.Leader.Name)
 	switch {
 	case !s.state.Config.StandbyCluster:
-		return "it has no standby_cluster, so it follows nobody"
+		return "it is not a standby cluster"
 	case s.state.Initialize.SystemID != from.Initialize.SystemID:
-		return fmt.Sprintf("its data is of another origin (system identifier %s, not %s)", s.state.Initialize.SystemID,
+		return fmt.Sprintf("its system identifier differs (%s, not %s)", s.state.Initialize.SystemID,
 			from.Initialize.SystemID)
 	case leader.Role != cluster.RoleStandbyLeader || leader.State != cluster.StateRunning:
-		return "it has no standby leader that runs"
+		return "it has no running standby leader"
 	case !leader.Outside.UnreachableSince.IsZero():
-		return "its leader gets no answer from the cluster that it follows"
+		return "its standby leader cannot reach the remote cluster"
 	}
 	return ""
 }
@@ -51,7 +51,7 @@ func (s *session) swap(ctx context.Context, o actionOptions, file string, sectio
 	if section["host"] == nil || section["port"] == nil {
 		host, port, ok := next.state.Address()
 		if !ok {
-			return fmt.Errorf("the members of %s have different ports, which standby_cluster cannot name: give --host and --port",
+			return fmt.Errorf("the members of %s use different ports, but standby_cluster has only one; specify --host and --port",
 				next.config.Scope)
 		}
 		section["host"], section["port"] = cmp.Or(section["host"], any(host)), cmp.Or(section["port"], any(port))
@@ -64,7 +64,8 @@ func (s *session) swap(ctx context.Context, o actionOptions, file string, sectio
 		err = next.changeRole(ctx, o, nil)
 	}
 	if err != nil {
-		return fmt.Errorf("%s takes no writes any more, and %s may not take them yet: end that with promote-cluster for one of the two, and not for both: %w",
+		return fmt.Errorf("%s was demoted, but the promotion of %s is not confirmed: %w\n"+
+			"Check both with pgregent list. If neither accepts writes, run promote-cluster for exactly one of them",
 			s.config.Scope, next.config.Scope, err)
 	}
 	return nil

@@ -17,13 +17,13 @@ func TestWhyCannotTakeOver(t *testing.T) {
 		change func(*cluster.Cluster)
 		why    string
 	}{
-		"ready":           {func(*cluster.Cluster) {}, ""},
-		"follows nobody":  {func(c *cluster.Cluster) { c.Config.StandbyCluster = false }, "no standby_cluster"},
-		"another origin":  {func(c *cluster.Cluster) { c.Initialize.SystemID = "8" }, "another origin"},
-		"no leader":       {func(c *cluster.Cluster) { c.Leader.Name = "" }, "no standby leader"},
-		"leader is down":  {func(c *cluster.Cluster) { c.Members[0].State = cluster.StateStopped }, "no standby leader"},
-		"cut off":         {func(c *cluster.Cluster) { c.Members[0].Outside.UnreachableSince = time.Now() }, "gets no answer"},
-		"led as a normal": {func(c *cluster.Cluster) { c.Members[0].Role = cluster.RolePrimary }, "no standby leader"},
+		"ready":          {func(*cluster.Cluster) {}, ""},
+		"not a standby":  {func(c *cluster.Cluster) { c.Config.StandbyCluster = false }, "not a standby cluster"},
+		"other system":   {func(c *cluster.Cluster) { c.Initialize.SystemID = "8" }, "system identifier differs"},
+		"no leader":      {func(c *cluster.Cluster) { c.Leader.Name = "" }, "no running standby leader"},
+		"leader is down": {func(c *cluster.Cluster) { c.Members[0].State = cluster.StateStopped }, "no running standby leader"},
+		"cut off":        {func(c *cluster.Cluster) { c.Members[0].Outside.UnreachableSince = time.Now() }, "cannot reach"},
+		"primary leader": {func(c *cluster.Cluster) { c.Members[0].Role = cluster.RolePrimary }, "no running standby leader"},
 	} {
 		next := session{state: cluster.Cluster{Initialize: from.Initialize, Leader: cluster.Leader{Name: "a"},
 			Members: []cluster.Member{{Name: "a", Role: cluster.RoleStandbyLeader, State: cluster.StateRunning}},

@@ -17,6 +17,8 @@ type table struct {
 	columns []string
 	rows    [][]any
 	right   []string // right-aligned columns
+	// paint, if not nil, adds color to the text of a cell in the pretty format.
+	paint func(column, text string) string
 }
 
 // formats lists the supported output formats.
@@ -50,7 +52,7 @@ func (t table) print(out io.Writer, format, delimiter string) error {
 		}
 		fmt.Fprintln(out, yamlText(all))
 	default:
-		return usageError{fmt.Errorf("there is no format %q: %s", format, formats)}
+		return usageError{fmt.Errorf("unknown format %q; expected one of %s", format, formats)}
 	}
 	return nil
 }
@@ -178,6 +180,9 @@ func (t table) line(out io.Writer, columns []string, cells [][]string, width []i
 				part = c[l]
 			}
 			space := strings.Repeat(" ", width[i]-utf8.RuneCountInString(part))
+			if t.paint != nil {
+				part = t.paint(columns[i], part)
+			}
 			if slices.Contains(t.right, columns[i]) {
 				text += " " + space + part + " |"
 			} else {

@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,18 +17,18 @@ import (
 func (a *app) whatIf() *cobra.Command {
 	var lost []string
 	var format string
-	c := a.onClusterReadOnly("whatif", "Say who would lead if members were lost, how soon, and what would be lost with them",
+	c := a.onClusterReadOnly("whatif", "Predict the new leader, the outage and the data loss if members fail",
 		func(ctx context.Context, s *session) error { return s.whatIf(ctx, lost, format) })
 	c.Hidden = a.classic
 	c.Flags().StringArrayVar(&lost, "lost", nil,
-		"`members` that are lost at the same moment, separated by commas, and store for the store; again for another case. By default each member alone")
+		"comma-separated `members` that fail together, or dcs; repeatable (default: each member)")
 	c.Flags().StringVarP(&format, "format", "f", "pretty", "output `format`: "+formats)
 	return c
 }
 
 func (s *session) whatIf(ctx context.Context, cases []string, format string) error {
 	if len(s.state.Members) == 0 {
-		return fmt.Errorf("the cluster %s has no members: is that its name?", s.config.Scope)
+		return fmt.Errorf("cluster %s has no members; check its name", s.config.Scope)
 	}
 	if len(cases) == 0 {
 		cases = namesOf(s.state.Members)
@@ -35,15 +36,77 @@ func (s *session) whatIf(ctx context.Context, cases []string, format string) err
 	answers := s.fetchStatuses(ctx, s.state.Members)
 	for _, a := range answers {
 		if errors.Is(a.Err, rest.ErrNoStatus) {
-			return fmt.Errorf("%s does not tell how it is, so nothing can be foretold: %w; see ctl.authentication", a.Member,
-				a.Err)
+			return fmt.Errorf("cannot read the status of %s: %w; check ctl.authentication", a.Member, a.Err)
 		}
 	}
-	t := table{columns: []string{"Lost", "Leader", "Outage", "Writes", "Commits", "Why", "Remedies"},
-		right: []string{"Outage"}}
-	list := func(all []string, between string) any {
-		if format == "pretty" || format == "tsv" {
-			return strings.Join(all, between)
+	var forecasts []agent.Forecast
+	for _, lost := range cases {
+		f, err := agent.WhatIf(s.snap, answers, s.lostInCase(lost)...)
+		if err != nil {
+			return err
+		}
+		forecasts = append(forecasts, f)
+	}
+	if format != "pretty" {
+		return forecastTable(forecasts, format).print(s.app.Out, format, "\t")
+	}
+	for i, f := range forecasts {
+		if i > 0 {
+			s.app.printLine("")
+		}
+		s.printForecast(f)
+	}
+	return nil
+}
+
+// printForecast prints the verdict for one case, followed by the details.
+func (s *session) printForecast(f agent.Forecast) {
+	a, condition := s.app, s.describeFailure(f.Lost)
+	switch {
+	case !f.Writes:
+		a.printVerdict(red, "OUTAGE", condition+", the cluster accepts no writes")
+		a.printFact("Leader", cmp.Or(f.Leader, "none"))
+	case f.Leader != s.state.Leader.Name:
+		a.printVerdict(yellow, "FAILOVER", condition+", "+f.Leader+" is promoted")
+	default:
+		a.printVerdict(green, "OK", condition+", "+f.Leader+" remains the leader")
+	}
+	switch {
+	case f.Writes && f.Outage > 0:
+		a.printFact("Write outage", fmt.Sprintf("up to %v s", f.Outage.Seconds()))
+	case f.Writes:
+		a.printFact("Write outage", "none")
+	}
+	a.printFact("Data loss", dataLoss(f))
+	a.printFact("Cause", f.Why)
+	label := "Remedy"
+	for _, remedy := range f.Remedies {
+		a.printFact(label, remedy)
+		label = "Alternative"
+	}
+}
+
+// describeFailure returns a clause such as "if pg1 and the DCS fail".
+func (s *session) describeFailure(lost []string) string {
+	var names []string
+	for _, name := range lost {
+		if _, isMember := s.state.Member(name); name == agent.LostStore && !isMember {
+			name = "the DCS"
+		}
+		names = append(names, name)
+	}
+	last := len(names) - 1
+	if last == 0 {
+		return "if " + names[0] + " fails"
+	}
+	return "if " + strings.Join(names[:last], ", ") + " and " + names[last] + " fail"
+}
+
+// forecastTable returns one row per forecast, for the formats that scripts read.
+func forecastTable(forecasts []agent.Forecast, format string) table {
+	list := func(all []string, separator string) any {
+		if format == "tsv" {
+			return strings.Join(all, separator)
 		}
 		each := make([]any, len(all))
 		for i, one := range all {
@@ -51,56 +114,39 @@ func (s *session) whatIf(ctx context.Context, cases []string, format string) err
 		}
 		return each
 	}
-	var more []string
-	for _, lost := range cases {
-		f, err := agent.WhatIf(s.snap, answers, s.lostInCase(lost)...)
-		if err != nil {
-			return err
-		}
+	t := table{columns: []string{"Lost", "Leader", "Outage", "Writes", "Commits", "Why", "Remedies"}}
+	for _, f := range forecasts {
 		var outage any
 		if f.Writes {
 			outage = f.Outage.Seconds()
-		} else {
-			more = append(more, fmt.Sprintf(" Without %s: %s", strings.Join(f.Lost, ", "), f.Why))
 		}
-		if len(f.Remedies) > 0 {
-			more = append(more, "   What would help: "+strings.Join(f.Remedies, "; or "))
-		}
-		t.rows = append(t.rows, []any{list(f.Lost, ", "), f.Leader, outage, f.Writes, commitsAfter(f), f.Why, list(f.Remedies, "; ")})
+		t.rows = append(t.rows,
+			[]any{list(f.Lost, ", "), f.Leader, outage, f.Writes, dataLoss(f), f.Why, list(f.Remedies, "; ")})
 	}
-	if format != "pretty" {
-		return t.print(s.app.Out, format, "\t")
-	}
-	t.columns = t.columns[:5] // the long columns are printed below the table
-	for i, row := range t.rows {
-		t.rows[i] = []any{row[0], row[1], "for good", "no", row[4]}
-		if row[2] != nil {
-			t.rows[i][2], t.rows[i][3] = fmt.Sprintf("%v s", row[2]), "yes"
-		}
-	}
-	t.pretty(s.app.Out, false)
-	for _, line := range more {
-		fmt.Fprintln(s.app.Out, line)
-	}
-	return nil
+	return t
 }
 
 // lostInCase returns the members named in one --lost case, plus the DCS if it is already unreachable.
 func (s *session) lostInCase(lost string) []string {
 	all := strings.Split(lost, ",")
+	for i, name := range all {
+		if _, isMember := s.state.Member(name); name == "dcs" && !isMember {
+			all[i] = agent.LostStore
+		}
+	}
 	if s.cached != nil && s.cached.Stale {
 		all = append(all, agent.LostStore)
 	}
 	return all
 }
 
-// commitsAfter describes which commits may be lost.
-func commitsAfter(f agent.Forecast) string {
+// dataLoss describes which commits may be lost.
+func dataLoss(f agent.Forecast) string {
 	switch {
 	case f.Leader == "":
 		return ""
 	case !f.Loses:
-		return "none is lost"
+		return "none"
 	}
-	return fmt.Sprintf("what has not reached %s is lost: %d bytes of WAL now", f.Leader, f.Lacks)
+	return fmt.Sprintf("commits that %s has not received (currently %d bytes of WAL)", f.Leader, f.Lacks)
 }

@@ -87,11 +87,19 @@ func TestWhatIf(t *testing.T) {
 	require.NoError(t, json.Unmarshal([]byte(say("-f", "json", "--lost", "pg1", "--lost", "pg2,pg1")), &rows))
 	require.Equal(t, []map[string]any{
 		{"Lost": []any{"pg1"}, "Leader": "pg2", "Outage": 8.5, "Writes": true, "Why": "", "Remedies": []any{},
-			"Commits": "what has not reached pg2 is lost: 1000 bytes of WAL now"},
+			"Commits": "commits that pg2 has not received (currently 1000 bytes of WAL)"},
 		{"Lost": []any{"pg1", "pg2"}, "Leader": "", "Outage": nil, "Writes": false, "Commits": "",
 			"Why": "no other member is reachable", "Remedies": []any{"bring pg1 back online", "bring pg2 back online"}},
 	}, rows)
-	require.Contains(t, say(), "| pg2  | pg1    |    0 s | yes    | none is lost")
-	require.Contains(t, say("--lost", "pg1,pg2"), "What would help: bring pg1 back online; or bring pg2 back online")
+	require.Equal(t, `FAILOVER: if pg1 fails, pg2 is promoted.
+  Write outage:   up to 8.5 s
+  Data loss:      commits that pg2 has not received (currently 1000 bytes of WAL)
+
+OK: if pg2 fails, pg1 remains the leader.
+  Write outage:   none
+  Data loss:      none
+`, say())
+	require.Regexp(t, `^OUTAGE: if pg1 and pg2 fail, (?s:.*)Remedy: .*pg1.*\n  Alternative: .*pg2`, say("--lost", "pg1,pg2"))
+	require.Regexp(t, "^OUTAGE: if the DCS fails, ", say("--lost", "dcs"))
 	require.Contains(t, say("--lost", "pg3"), `"pg3" is not a member`)
 }

@@ -1,0 +1,184 @@
+package daemon
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+)
+
+// helpGroups lists the commands by task. The groups appear in this order.
+var helpGroups = []struct {
+	title    string
+	commands []string
+}{
+	{"Run a member:", []string{"run", "validate", "detach"}},
+	{"Monitor and diagnose:",
+		[]string{"list", "check", "explain", "whatif", "topology", "history", "report", "replay", "version"}},
+	{"Change the leader:", []string{"switchover", "failover"}},
+	{"Maintain members:", []string{"restart", "reload", "reinit", "member", "pause", "resume", "flush"}},
+	{"Configure:", []string{"show-config", "edit-config", "config"}},
+	{"Connect to PostgreSQL:", []string{"dsn", "query"}},
+	{"Manage whole clusters:", []string{"demote-cluster", "promote-cluster", "remove"}},
+}
+
+// helpExamples holds the examples of each command. A line that begins with # is a comment.
+var helpExamples = map[string]string{
+	"pgregent": `
+# Start a member.
+pgregent run /etc/pgregent/pg1.yml
+# Show the members, and explain the state of the cluster.
+pgregent list -c /etc/pgregent/pg1.yml
+pgregent explain
+# Make pg2 the leader.
+pgregent switchover --candidate pg2`,
+
+	"pgregent run": `
+pgregent run /etc/pgregent/pg1.yml`,
+
+	"pgregent validate": `
+pgregent validate /etc/pgregent/pg1.yml
+# Check the file of a member on another host.
+pgregent validate --syntax-only pg2.yml`,
+
+	"pgregent detach": `
+# Stop the agent. Start the new version immediately afterward.
+pgregent detach /etc/pgregent/pg1.yml`,
+
+	"pgregent list": `
+pgregent list
+# Also show fencing, durability and the expected failover time.
+pgregent list --verbose
+# Refresh every 5 seconds.
+pgregent list --watch 5`,
+
+	"pgregent explain": `
+pgregent explain
+# Explain one member.
+pgregent explain pg3
+# Show the second most recent outage and the decisions around it.
+pgregent explain --outage 2`,
+
+	"pgregent whatif": `
+# Predict the failure of each member in turn.
+pgregent whatif
+# Predict that pg1 fails during a DCS outage.
+pgregent whatif --lost pg1,dcs`,
+
+	"pgregent topology": `
+pgregent topology`,
+
+	"pgregent history": `
+pgregent history
+# Show how long each phase of recent operations took.
+pgregent history --phases`,
+
+	"pgregent replay": `
+# Each file holds one member's response to GET /decisions.
+pgregent replay pg1.json pg2.json --from "2026-12-24 08:07"`,
+
+	"pgregent version": `
+pgregent version
+# Include the members of cluster demo.
+pgregent version demo`,
+
+	"pgregent switchover": `
+# Show which replica would be promoted, and why.
+pgregent switchover --dry-run
+pgregent switchover --candidate pg2
+pgregent switchover --candidate pg2 --scheduled 2026-12-01T03:00`,
+
+	"pgregent failover": `
+pgregent failover --candidate pg3 --dry-run
+pgregent failover --candidate pg3`,
+
+	"pgregent restart": `
+pgregent restart pg2
+# Restart the replicas on which a changed parameter requires it, without prompts.
+pgregent restart --role replica --pending --force`,
+
+	"pgregent reload": `
+# Reload all members.
+pgregent reload --force`,
+
+	"pgregent reinit": `
+# Clone pg3 again and show the progress. Its old data directory is preserved.
+pgregent reinit pg3 --wait`,
+
+	"pgregent member remove": `
+pgregent member remove pg3`,
+
+	"pgregent pause": `
+pgregent pause --wait`,
+
+	"pgregent resume": `
+pgregent resume --wait`,
+
+	"pgregent flush": `
+pgregent flush switchover
+pgregent flush pg2 restart`,
+
+	"pgregent show-config": `
+pgregent show-config`,
+
+	"pgregent edit-config": `
+# Open the configuration in $EDITOR.
+pgregent edit-config
+pgregent edit-config --set synchronous_mode=true --pg work_mem=8MB`,
+
+	"pgregent config diff": `
+pgregent config diff --pg max_connections=200`,
+
+	"pgregent config dsn": `
+pgregent config dsn
+pgregent config dsn --replicas`,
+
+	"pgregent config haproxy": `
+pgregent config haproxy > /etc/haproxy/haproxy.cfg`,
+
+	"pgregent config pgbouncer": `
+pgregent config pgbouncer --server 10.0.0.100:5432 > /etc/pgbouncer/pgbouncer.ini`,
+
+	"pgregent dsn": `
+pgregent dsn
+pgregent dsn --role replica`,
+
+	"pgregent query": `
+pgregent query -U postgres -c "SELECT count(*) FROM pg_stat_activity"
+# Query the leader every second, following it through a switchover.
+pgregent query -U postgres --watch 1 -c "SELECT inet_server_addr()"`,
+
+	"pgregent demote-cluster": `
+# Swap the roles of two sites.
+pgregent demote-cluster -c east.yml --promote west.yml
+pgregent demote-cluster -c east.yml --host 10.2.0.1,10.2.0.2 --port 5432`,
+
+	"pgregent promote-cluster": `
+pgregent promote-cluster -c west.yml`,
+
+	"pgregent remove": `
+# Stop all members first. Data directories are not deleted.
+pgregent remove demo`,
+}
+
+// organizeHelp groups the subcommands of root by task and adds the examples.
+func organizeHelp(root *cobra.Command) {
+	for _, g := range helpGroups {
+		root.AddGroup(&cobra.Group{ID: g.title, Title: g.title})
+		for _, c := range root.Commands() {
+			if slices.Contains(g.commands, c.Name()) {
+				c.GroupID = g.title
+			}
+		}
+	}
+	addExamples(root)
+}
+
+func addExamples(c *cobra.Command) {
+	if text, ok := helpExamples[c.CommandPath()]; ok {
+		c.Example = strings.TrimPrefix(strings.ReplaceAll(text, "\n", "\n  "), "\n")
+	}
+	for _, sub := range c.Commands() {
+		addExamples(sub)
+	}
+}

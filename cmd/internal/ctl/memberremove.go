@@ -1,0 +1,156 @@
+package ctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// member returns the command that groups the operations on a cluster's membership. patronictl has no equivalent.
+func (a *app) member() *cobra.Command {
+	var o actionOptions
+	remove := &cobra.Command{
+		Use:   "remove [CLUSTER] NAME",
+		Short: "Drop the replication slot of a decommissioned member and stop reporting it",
+		Long: `Drop the replication slot of a decommissioned member on all other members, and stop reporting it as missing.
+Without this command, the cluster retains WAL for an absent member for member_slots_ttl.
+
+Stop the member first. Its data directory is not touched. If it is started again, it rejoins the cluster.`,
+		Args: cobra.RangeArgs(1, 2),
+	}
+	remove.RunE = func(c *cobra.Command, args []string) error {
+		last := len(args) - 1
+		return a.eachCluster(c.Context(), args[:last], func(s *session) error {
+			return s.removeMember(c.Context(), args[last], o)
+		})
+	}
+	o.flags(a, remove)
+	c := commandGroup("member", "Remove a member from the cluster", a.withOutcome(remove))
+	c.Hidden = a.classic
+	return c
+}
+
+// removeMember asks the leader to stop retaining the slot of an absent member, and waits until it has done so.
+func (s *session) removeMember(ctx context.Context, name string, o actionOptions) error {
+	a, slot := s.app, cluster.SlotName(name)
+	if err := s.checkRemovable(ctx, name); err != nil {
+		return fmt.Errorf("cannot remove member %s: %w", name, err)
+	}
+	if o.isDryRun {
+		a.would("drop the replication slot %s on all members and stop reporting %s as missing", slot, name)
+		return nil
+	}
+	if !o.force {
+		question := fmt.Sprintf("Are you sure you want to remove member %s from cluster %s and drop its replication slot?",
+			name, s.config.Scope)
+		if err := a.confirmOrAbort(question, "Aborted member removal"); err != nil {
+			return err
+		}
+	}
+	if err := s.requestRemoval(ctx, name); err != nil {
+		return err
+	}
+	if err := s.awaitRemoval(ctx, name); err != nil {
+		return err
+	}
+	a.printOutcome("Success: member %s removed from cluster %s", name, s.config.Scope)
+	if _, permanent := s.state.Config.Slots[slot]; permanent {
+		a.printLine("The slot %s is kept, because slots in the dynamic configuration lists it.", slot)
+	}
+	if s.state.Sync.IsVoter(name) {
+		a.printLine("%s is still a synchronous standby, until the leader has replaced it. See pgregent explain.", name)
+	}
+	return nil
+}
+
+// checkRemovable returns the reason why a member cannot be removed now, or nil.
+func (s *session) checkRemovable(ctx context.Context, name string) error {
+	c, slot := s.state, cluster.SlotName(name)
+	leader, _ := c.Member(c.Leader.Name)
+	owner := slices.IndexFunc(c.Members, func(m cluster.Member) bool { return cluster.SlotName(m.Name) == slot })
+	pending, _ := s.snap.Item(cluster.KeyRemoveMember)
+	switch other := string(pending.Value); {
+	case c.Leader.Name == name:
+		return errors.New("it is the leader; run pgregent switchover, then stop it")
+	case owner >= 0 && c.Members[owner].Name != name:
+		return fmt.Errorf("its replication slot %s is also that of member %s", slot, c.Members[owner].Name)
+	case owner >= 0:
+		return fmt.Errorf("it is running; stop its agent first (after a crash, wait %v for its DCS key to expire)",
+			c.Config.TTL)
+	case c.Leader.Name == "":
+		return errors.New("the cluster has no leader, and may need this member to elect one; see pgregent explain")
+	case c.Config.Pause:
+		return errors.New("the cluster is paused, so no slot is dropped; run pgregent resume first")
+	case leader.Pgregent == "":
+		return fmt.Errorf("the leader %s does not run pgregent; the slot is dropped after member_slots_ttl", c.Leader.Name)
+	case other != "" && other != name:
+		return fmt.Errorf("the removal of %s is still in progress", other)
+	case other == "" && !s.remembers(name):
+		return errors.New("the cluster has no record of it; check the name with pgregent list")
+	}
+	for _, r := range s.fetchStatuses(ctx, c.Members) {
+		if slices.Contains(r.Status.Streams, postgres.ApplicationName(name)) {
+			return fmt.Errorf("its PostgreSQL is still streaming from %s; stop it first", r.Member)
+		}
+	}
+	return nil
+}
+
+// remembers reports whether the cluster retains a slot for an absent member or has it in the failsafe list.
+func (s *session) remembers(name string) bool {
+	_, listed := s.state.Failsafe.Members[name]
+	return listed && s.state.Config.FailsafeMode || slices.Contains(s.state.Status.RetainSlots, cluster.SlotName(name))
+}
+
+// requestRemoval writes the request, unless the member has returned or another request was made since the last read.
+func (s *session) requestRemoval(ctx context.Context, name string) error {
+	call, cancel := context.WithTimeout(ctx, dcsTimeout)
+	defer cancel()
+	pending, _ := s.snap.Item(cluster.KeyRemoveMember)
+	_, err := s.store.Commit(call, dcs.Txn{
+		If: []dcs.Cond{
+			{Key: cluster.MembersPrefix + name, Version: dcs.Absent},
+			{Key: cluster.KeyRemoveMember, Version: pending.Version},
+		},
+		Then: []dcs.Op{dcs.Put(cluster.KeyRemoveMember, []byte(name))},
+	})
+	if errors.Is(err, dcs.ErrConflict) {
+		return fmt.Errorf("%s has rejoined, or another removal was requested concurrently; nothing was changed", name)
+	}
+	return err
+}
+
+// awaitRemoval waits until the leader has carried out the request and has taken the member off the failsafe list.
+func (s *session) awaitRemoval(ctx context.Context, name string) error {
+	limit := moveTimeout + 5*s.state.Config.LoopWait // each step takes one HA cycle
+	timeout := time.After(limit)
+	tick := time.NewTicker(250 * time.Millisecond)
+	defer tick.Stop()
+	for {
+		if err := s.read(ctx); err != nil {
+			return fmt.Errorf("the removal of %s was requested, but its result is unknown: %w", name, err)
+		}
+		if _, present := s.state.Member(name); present {
+			return fmt.Errorf("%s has rejoined the cluster and remains a member", name)
+		}
+		if pending, _ := s.snap.Item(cluster.KeyRemoveMember); string(pending.Value) != name && !s.remembers(name) {
+			return nil
+		}
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-timeout:
+			return fmt.Errorf("the leader has not removed %s after %v, and the request remains pending; "+
+				"check the leader's problems and version with pgregent list --verbose", name, limit)
+		}
+	}
+}

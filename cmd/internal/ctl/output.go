@@ -1,0 +1,188 @@
+package ctl
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+)
+
+// jsonFormat is the value of a --format flag that chooses between text and JSON.
+type jsonFormat bool
+
+// Set implements pflag.Value.
+func (f *jsonFormat) Set(s string) error {
+	if s != "pretty" && s != "json" {
+		return errors.New("expected pretty or json")
+	}
+	*f = s == "json"
+	return nil
+}
+
+// String implements pflag.Value.
+func (f *jsonFormat) String() string {
+	if *f {
+		return "json"
+	}
+	return "pretty"
+}
+
+// Type implements pflag.Value.
+func (*jsonFormat) Type() string { return "format" }
+
+// JSONFlag adds --format to c. The result points to whether JSON was requested.
+func JSONFlag(c *cobra.Command) *bool {
+	asJSON := new(bool)
+	c.Flags().VarP((*jsonFormat)(asJSON), "format", "f", "output format: pretty, json")
+	return asJSON
+}
+
+// WriteJSON writes v as an indented JSON document.
+func WriteJSON(out io.Writer, v any) error {
+	e := json.NewEncoder(out)
+	e.SetIndent("", "  ")
+	e.SetEscapeHTML(false)
+	return e.Encode(v)
+}
+
+// withJSON adds --format to a read-only command, which must set a.result. With --format json, the result is printed
+// instead of the command's text. The commands that patronictl has keep its options in classic mode.
+func (a *app) withJSON(c *cobra.Command) *cobra.Command {
+	if a.classic && !c.Hidden {
+		return c
+	}
+	asJSON, run := JSONFlag(c), c.RunE
+	c.RunE = func(c *cobra.Command, args []string) error {
+		if !*asJSON {
+			return run(c, args)
+		}
+		out := a.redirect(io.Discard)
+		if err := run(c, args); err != nil {
+			return err
+		}
+		return WriteJSON(out, a.result)
+	}
+	return c
+}
+
+// redirect sends the command's text to w and returns the previous destination.
+func (a *app) redirect(w io.Writer) io.Writer {
+	out := a.Out
+	a.Out = w
+	a.Terminal = false
+	return out
+}
+
+// outcome is the result of a command that modifies the cluster.
+type outcome struct {
+	Command string `json:"command"`
+	Cluster string `json:"cluster,omitempty"`
+	OK      bool   `json:"ok"`
+	Message string `json:"message,omitempty"`
+	Error   string `json:"error,omitempty"`
+	// Leader is the leader as of the command's last read of the DCS.
+	Leader  string          `json:"leader,omitempty"`
+	Members []memberOutcome `json:"members,omitempty"`
+	// Plan holds the lines of a dry run.
+	Plan []string `json:"plan,omitempty"`
+}
+
+// memberOutcome is the last result of a request to one member.
+type memberOutcome struct {
+	Name    string `json:"name"`
+	OK      bool   `json:"ok"`
+	Message string `json:"message"`
+}
+
+// withOutcome adds --format to a command that modifies the cluster, and makes it fail if a request to a member failed.
+// With --format json, the outcome is printed even after an error, and text and prompts go to standard error.
+//
+// patronictl exits with status 0 after a failed request, so classic mode is left as it is.
+func (a *app) withOutcome(c *cobra.Command) *cobra.Command {
+	if a.classic {
+		return c
+	}
+	asJSON, run := JSONFlag(c), c.RunE
+	c.RunE = func(c *cobra.Command, args []string) error {
+		out := a.Out
+		if *asJSON {
+			a.redirect(a.Err)
+		}
+		o := a.outcome
+		_, o.Command, _ = strings.Cut(c.CommandPath(), " ")
+		err := run(c, args)
+		if err == nil {
+			err = o.memberError()
+		}
+		if !*asJSON {
+			return err
+		}
+		o.OK = err == nil
+		if err != nil {
+			o.Error = err.Error()
+		}
+		return errors.Join(err, WriteJSON(out, o))
+	}
+	return c
+}
+
+// memberError returns an error that names the members on which the command failed, or nil.
+func (o *outcome) memberError() error {
+	var failed []string
+	for _, m := range o.Members {
+		if !m.OK {
+			failed = append(failed, m.Name)
+		}
+	}
+	if len(failed) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%s failed on %s", o.Command, strings.Join(failed, ", "))
+}
+
+// record sets the result for a member, replacing an earlier one.
+func (o *outcome) record(result memberOutcome) {
+	for i, m := range o.Members {
+		if m.Name == result.Name {
+			o.Members[i] = result
+			return
+		}
+	}
+	o.Members = append(o.Members, result)
+}
+
+// printOutcome prints and records the result of the whole command.
+func (a *app) printOutcome(format string, args ...any) {
+	a.outcome.Message = fmt.Sprintf(format, args...)
+	a.printLine("%s", a.outcome.Message)
+}
+
+// printMemberOutcome prints and records the result of a request to a member.
+func (a *app) printMemberOutcome(m cluster.Member, ok bool, format string, args ...any) {
+	text := fmt.Sprintf(format, args...)
+	a.outcome.record(memberOutcome{Name: m.Name, OK: ok, Message: text})
+	if !ok && !a.classic {
+		text = a.paint(red, text)
+	}
+	a.printLine("%s", text)
+}
+
+// would prints and records a line of --dry-run output.
+func (a *app) would(format string, args ...any) {
+	text := "Would " + fmt.Sprintf(format, args...)
+	a.outcome.Plan = append(a.outcome.Plan, text)
+	a.printLine("%s", text)
+}
+
+// unlessClassic returns err, or nil in classic mode. It is for failures after which patronictl exits with status 0.
+func (a *app) unlessClassic(err error) error {
+	if a.classic {
+		return nil
+	}
+	return err
+}

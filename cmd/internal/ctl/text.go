@@ -1,0 +1,81 @@
+package ctl
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"unicode/utf8"
+)
+
+// color is a terminal attribute, as the parameter of an SGR escape sequence.
+type color string
+
+const (
+	noColor color = ""
+	bold    color = "1"
+	red     color = "31"
+	green   color = "32"
+	yellow  color = "33"
+)
+
+// canRedraw reports whether the output is a terminal that understands escape sequences.
+func (a *app) canRedraw() bool { return a.Terminal && a.env("TERM") != "dumb" }
+
+// paint returns text in a color if the output is a terminal and NO_COLOR is not set.
+func (a *app) paint(c color, text string) string {
+	if c == noColor || !a.canRedraw() || a.env("NO_COLOR") != "" {
+		return text
+	}
+	return "\x1b[" + string(c) + "m" + text + "\x1b[0m"
+}
+
+var colorSequence = regexp.MustCompile("\x1b\\[[0-9]*m")
+
+// displayWidth returns the number of characters in text, not counting colors.
+func displayWidth(text string) int {
+	return utf8.RuneCountInString(colorSequence.ReplaceAllString(text, ""))
+}
+
+const (
+	pageWidth  = 120 // the column at which text is wrapped
+	factIndent = 18  // the column at which the text of a labeled fact begins
+)
+
+// printWrapped prints prefix followed by text, wrapped at pageWidth. Continuation lines are indented by indent. Words
+// are never split.
+func (a *app) printWrapped(prefix string, indent int, text string) {
+	line, empty := prefix, true
+	for word := range strings.FieldsSeq(text) {
+		if !empty && displayWidth(line+word) > pageWidth {
+			a.printLine("%s", strings.TrimRight(line, " "))
+			line = strings.Repeat(" ", indent)
+		}
+		line += word + " "
+		empty = false
+	}
+	a.printLine("%s", strings.TrimRight(line, " "))
+}
+
+// printVerdict prints a one-word verdict in a color, followed by a sentence.
+func (a *app) printVerdict(c color, verdict, sentence string) {
+	a.printWrapped(a.paint(c, verdict+":")+" ", 2, sentence+".")
+}
+
+// printHeading starts a section.
+func (a *app) printHeading(text string) { a.printLine("\n%s", a.paint(bold, text)) }
+
+// printFact prints a labeled fact, unless text is empty.
+func (a *app) printFact(label, text string) {
+	if text != "" {
+		a.printWrapped(fmt.Sprintf("  %-*s ", factIndent-3, label+":"), factIndent, text)
+	}
+}
+
+// printNote prints a line below the member table. It is wrapped only for list --verbose, so that grep finds it whole.
+func (a *app) printNote(prefix, text string) {
+	if a.wrapNotes {
+		a.printWrapped(prefix, 5, text)
+	} else {
+		a.printLine("%s%s", prefix, text)
+	}
+}
