@@ -12,9 +12,11 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/cmd/internal/ctl"
 	"github.com/pgregent/pgregent/ha"
 	"github.com/pgregent/pgregent/ha/fence"
 )
@@ -22,9 +24,20 @@ import (
 // detachTimeout is how long `pgregent detach` waits for the daemon, which first finishes any action in progress.
 const detachTimeout = time.Minute
 
+// detachCommand returns the detach command.
+func (o Options) detachCommand() *cobra.Command {
+	var asJSON *bool
+	c := daemonCommand("detach", "Stop the agent but leave PostgreSQL running, for an upgrade",
+		func(ctx context.Context, path string, environ []string, out, _ io.Writer) error {
+			return o.runDetach(ctx, path, environ, out, *asJSON)
+		})
+	asJSON = ctl.JSONFlag(c)
+	return c
+}
+
 // runDetach implements `pgregent detach FILE.yml`. It makes the daemon exit without affecting the guard, PostgreSQL or
 // the lease.
-func (o Options) runDetach(ctx context.Context, path string, environ []string, out, _ io.Writer) error {
+func (o Options) runDetach(ctx context.Context, path string, environ []string, out io.Writer, asJSON bool) error {
 	c, _, err := config.Load(path, environ, o.sections()...)
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
@@ -40,6 +53,9 @@ func (o Options) runDetach(ctx context.Context, path string, environ []string, o
 	}
 	if err := signalAndWait(ctx, pid, syscall.SIGUSR2); err != nil {
 		return fmt.Errorf("detach: process %d: %w", pid, err)
+	}
+	if asJSON {
+		return ctl.WriteJSON(out, map[string]any{"member": c.Name, "pid": pid})
 	}
 	fmt.Fprintf(out, "detached: the agent (PID %d) has exited and PostgreSQL keeps running under its guard; "+
 		"on the leader, restart the agent before the lease expires\n", pid)

@@ -108,12 +108,13 @@ func (o Options) commands(patronictl bool, in io.Reader, out, errOut io.Writer) 
 		root.AddCommand(
 			daemonCommand("run", "Run the agent for this member", o.runDaemon),
 			o.validateCommand(in),
-			daemonCommand("detach", "Stop the agent but leave PostgreSQL running, for an upgrade", o.runDetach),
+			o.detachCommand(),
 			hidden(daemonCommand(releaseCommand, "Release the lease of an agent that was killed", o.runRelease)),
 		)
 		root.AddCommand(ctl.Commands(env, false)...)
 		root.AddCommand(buildCommands(root)...)
 		root.Version = o.version()
+		organizeHelp(root)
 	}
 	root.SetIn(in)
 	root.SetOut(out)

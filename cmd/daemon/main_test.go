@@ -69,8 +69,9 @@ func TestCommandLines(t *testing.T) {
 		{true, "run x.yml", `unknown command "run"`},
 		{true, "restart", "requires at least 1 arg"},
 		{true, "remove", "accepts 1 arg"},
-		{false, "flush demo pg1 nothing", "flush what: restart or switchover"},
-		{false, "config diff", "say what is to be changed"},
+		{false, "flush demo pg1 nothing", "must be restart or switchover"},
+		{false, "config diff", "needs a change"},
+		{false, "member delete pg3", `unknown command "delete"`},
 	} {
 		root := Options{}.commands(c.classic, strings.NewReader(""), &bytes.Buffer{}, &bytes.Buffer{})
 		root.SetArgs(strings.Fields(c.args))

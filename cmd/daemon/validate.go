@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -9,51 +10,84 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
+	"github.com/pgregent/pgregent/cmd/internal/ctl"
 )
+
+// validation is the result of the validate command.
+type validation struct {
+	File     string   `json:"file"`
+	Valid    bool     `json:"valid"`
+	Error    string   `json:"error,omitempty"`
+	Member   string   `json:"member,omitempty"`
+	Cluster  string   `json:"cluster,omitempty"`
+	Warnings []string `json:"warnings,omitempty"`
+	// VIPSection is set if the file configures vip-manager. It is the equivalent vip section, in YAML.
+	VIPSection string `json:"vip_section,omitempty"`
+}
 
 // validateCommand returns the validate command.
 func (o Options) validateCommand(in io.Reader) *cobra.Command {
 	var syntaxOnly bool
-	c := daemonCommand("validate", "Check a configuration file (- reads standard input)", o.validate(in, &syntaxOnly))
+	var asJSON *bool
+	c := daemonCommand("validate", "Check a configuration file (- reads standard input)",
+		func(ctx context.Context, path string, environ []string, out, errOut io.Writer) error {
+			v, err := o.validate(ctx, path, in, environ, syntaxOnly)
+			v.Valid = err == nil
+			if err != nil {
+				v.Error = err.Error()
+			}
+			if *asJSON {
+				return errors.Join(err, ctl.WriteJSON(out, v))
+			}
+			v.print(out, errOut)
+			return err
+		})
 	c.Flags().BoolVar(&syntaxOnly, "syntax-only", false,
 		"do not check certificate files and programs, for example when the file is for another machine")
+	asJSON = ctl.JSONFlag(c)
 	return c
 }
 
-// validate implements `pgregent validate FILE.yml`. Unless *syntaxOnly is set, it also checks the files and programs
-// that the configuration refers to. Given a vip-manager file, it prints the equivalent vip section.
-func (o Options) validate(in io.Reader, syntaxOnly *bool) func(_ context.Context, path string, environ []string, out, errOut io.Writer) error {
-	return func(ctx context.Context, path string, environ []string, out, errOut io.Writer) error {
-		path, text, err := readInput(path, in)
-		if err != nil {
-			return fmt.Errorf("read configuration: %w", err)
-		}
-		section, warnings, translated, err := config.FromVIPManager(text, environ)
-		var c *config.Config
-		if !translated {
-			c, warnings, err = config.Validate(path, text, environ, o.sections()...)
-		}
-		if c != nil {
-			warnings = append(warnings, c.SecurityWarnings()...)
-		}
-		if c != nil && err == nil && !*syntaxOnly {
-			var more []string
-			more, err = checkMachine(ctx, c)
-			warnings = append(warnings, more...)
-		}
-		for _, w := range warnings {
-			fmt.Fprintln(errOut, "warning:", w)
-		}
-		if err != nil {
-			return err
-		}
-		if translated {
-			fmt.Fprintf(out, "# %s is a vip-manager configuration. Add this section to the configuration file of each member:\n%s",
-				path, section)
-			return nil
-		}
-		fmt.Fprintf(out, "%s: valid, member %s of cluster %s\n", path, c.Name, c.Scope)
-		return nil
+// validate implements `pgregent validate FILE.yml`. Unless syntaxOnly is set, it also checks the files and programs
+// that the configuration refers to.
+func (o Options) validate(ctx context.Context, path string, in io.Reader, environ []string,
+	syntaxOnly bool) (validation, error) {
+	path, text, err := readInput(path, in)
+	v := validation{File: path}
+	if err != nil {
+		return v, fmt.Errorf("read configuration: %w", err)
+	}
+	var translated bool
+	if v.VIPSection, v.Warnings, translated, err = config.FromVIPManager(text, environ); translated {
+		return v, err
+	}
+	var c *config.Config
+	if c, v.Warnings, err = config.Validate(path, text, environ, o.sections()...); c == nil {
+		return v, err
+	}
+	v.Member = c.Name
+	v.Cluster = c.Scope
+	v.Warnings = append(v.Warnings, c.SecurityWarnings()...)
+	if err != nil || syntaxOnly {
+		return v, err
+	}
+	more, err := checkMachine(ctx, c)
+	v.Warnings = append(v.Warnings, more...)
+	return v, err
+}
+
+// print prints the warnings and, for a valid file, the result.
+func (v validation) print(out, errOut io.Writer) {
+	for _, w := range v.Warnings {
+		fmt.Fprintln(errOut, "warning:", w)
+	}
+	switch {
+	case !v.Valid:
+	case v.VIPSection != "":
+		fmt.Fprintf(out, "# %s is a vip-manager configuration. Add this section to the configuration file of each member:\n%s",
+			v.File, v.VIPSection)
+	default:
+		fmt.Fprintf(out, "%s: valid, member %s of cluster %s\n", v.File, v.Member, v.Cluster)
 	}
 }
 

@@ -54,7 +54,7 @@ func TestRestoreToEveryMoment(t *testing.T) {
 		}
 		r.AwaitHealthy(30 * time.Second)
 		rig.Eventually(t, time.Minute, "the archive has what the last leader had not archived", func() bool {
-			return strings.Contains(run(t, "list", "-c", l.File, "--verbose"), "with no gap")
+			return strings.Contains(unwrap(run(t, "list", "-c", l.File, "--verbose")), "with no gap")
 		})
 	}
 	ended := time.Now()

@@ -26,6 +26,9 @@ func tool(input, program string, args ...string) (out, errOut string, err error)
 	return o.String(), e.String(), err
 }
 
+// unwrap joins the lines of a command's output, so that a phrase matches wherever it was wrapped.
+func unwrap(text string) string { return strings.Join(strings.Fields(text), " ") }
+
 // TestCommandLine compares the output of the read-only commands byte for byte with patronictl's, on a cluster with
 // tags, a scheduled restart and switchover, and pending parameters. It also runs the commands that modify the cluster.
 func TestCommandLine(t *testing.T) {
@@ -113,7 +116,7 @@ func TestCommandLine(t *testing.T) {
 			{"failover", "--candidate", replica.Name}, {"edit-config", "-s", "ttl=9"}, {"remove", c.Scope}} {
 			out, err := run("", args...)
 			require.Error(t, err, out)
-			require.Contains(t, out, "the question was not answered, so nothing was changed", args)
+			require.Contains(t, out, "no input for the prompt, so nothing was changed", args)
 		}
 		out, err := run("n\n", "reload", leader.Name)
 		require.Error(t, err)
@@ -124,15 +127,15 @@ func TestCommandLine(t *testing.T) {
 		before, err := c.Store.Get("config")
 		require.NoError(t, err)
 		pid := leader.Postmaster()
-		ok("Would restart PostgreSQL on "+leader.Name+" now: it keeps the lease", "restart", leader.Name, "--dry-run")
+		ok("Would restart PostgreSQL on "+leader.Name+" now: it remains the leader", "restart", leader.Name, "--dry-run")
 		ok("Would stop PostgreSQL on "+replica.Name, "reinit", replica.Name, "--dry-run")
-		ok("Would shut "+leader.Name+" down in order, hand the lease to "+replica.Name, "switchover", "--candidate",
+		ok("Would shut down "+leader.Name+", promote "+replica.Name, "switchover", "--candidate",
 			replica.Name, "--dry-run")
 		ok("Would pause", "pause", "--dry-run")
 		ok("Would write", "edit-config", "-s", "ttl=9", "--dry-run")
-		ok("Would forget the restart of "+replica.Name, "flush", replica.Name, "restart", "--dry-run")
-		ok("Would forget the switchover", "flush", "switchover", "--dry-run")
-		ok("Would delete every key below /service/demo", "remove", c.Scope, "--dry-run")
+		ok("Would cancel the restart of "+replica.Name, "flush", replica.Name, "restart", "--dry-run")
+		ok("Would cancel the switchover", "flush", "switchover", "--dry-run")
+		ok("Would delete all keys under /service/demo", "remove", c.Scope, "--dry-run")
 		after, err := c.Store.Get("config")
 		require.NoError(t, err)
 		require.Equal(t, before, after)
@@ -141,10 +144,10 @@ func TestCommandLine(t *testing.T) {
 	})
 
 	t.Run("ConfigDiff", func(t *testing.T) {
-		out := ok(leader.Name+" (primary): a reload, and a restart", "config", "diff", "-p", "max_connections=80", "-p",
+		out := ok(leader.Name+" (primary): reload, then a manual restart", "config", "diff", "-p", "max_connections=80", "-p",
 			"work_mem=8MB", "-s", "ttl=9")
 		require.Contains(t, out, "max_connections: 70 -> 80: restart")
-		require.Contains(t, out, "work_mem: nothing -> 8MB: reload")
+		require.Contains(t, out, "work_mem: (unset) -> 8MB: reload")
 		require.Contains(t, out, "ttl: 8 -> 9: at once")
 	})
 
@@ -178,7 +181,7 @@ func TestCommandLine(t *testing.T) {
 	t.Run("Errors", func(t *testing.T) {
 		for want, args := range map[string][]string{
 			"is not a member of cluster":   {"restart", "nobody", "--force"},
-			"there is no format":           {"list", "-f", "xml"},
+			"unknown format":               {"list", "-f", "xml"},
 			"is not the leader of cluster": {"switchover", "--leader", "pgx", "--force"},
 			"unknown command":              {"lisst"},
 			"Invalid parameter setting":    {"edit-config", "-s", "ttl", "--force"},

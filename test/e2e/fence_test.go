@@ -90,7 +90,7 @@ func TestFenceIsTold(t *testing.T) {
 	for _, name := range []string{"deadline", "kernel-timer"} {
 		require.Regexp(t, `pgregent_fence_mechanism_active\{.*,mechanism="`+name+`"\} 1\n`, string(metrics))
 	}
-	list := run(t, "list", "-c", d.File, "--verbose")
+	list := unwrap(run(t, "list", "-c", d.File, "--verbose"))
 	require.Contains(t, list, "Guarantee")
 	require.Contains(t, list, "Failsafe mode: on; during a DCS outage, the leader needs 1 failsafe grant from pg1")
 	require.Regexp(t, `pg1 .*\| yes .*deadline, kernel-timer.*no commit is acknowledged`, list)
@@ -111,7 +111,7 @@ func TestFenceRequired(t *testing.T) {
 		unfit, _ := p["unfit"].(string)
 		return strings.Contains(unfit, "fence.mode is required")
 	})
-	require.Contains(t, run(t, "list", "-c", d.File, "--verbose"), "test build with fencing disabled")
+	require.Contains(t, unwrap(run(t, "list", "-c", d.File, "--verbose")), "test build with fencing disabled")
 	require.NoFileExists(t, filepath.Join(d.Data, "PG_VERSION"), "it did not bootstrap")
 	d.Stop()
 	d.Write("fence: required\n")

@@ -35,7 +35,7 @@ func TestStoreFull(t *testing.T) {
 	rig.Eventually(t, time.Minute, "list and whatif show etcd's error", func() bool {
 		list, _, _ := tool("", rig.Program("pgregent"), "list", "-c", leader.File)
 		whatIf, _, _ := tool("", rig.Program("pgregent"), "whatif", "-c", leader.File, "--lost", leader.Name)
-		return strings.Contains(list, "database space exceeded") && strings.Contains(whatIf, "database space exceeded")
+		return strings.Contains(list, "database space exceeded") && strings.Contains(unwrap(whatIf), "database space exceeded")
 	})
 	acked := w.Acked()
 	rig.Eventually(t, 60*time.Second, "writes for more than two ttl", func() bool {

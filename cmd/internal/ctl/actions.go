@@ -81,7 +81,7 @@ func (a *app) reload() *cobra.Command {
 			}
 			return nil
 		})
-	r.flag(c, "only members with this role")
+	r.flag(c, "filter by role")
 	o.flags(a, c)
 	return c
 }
@@ -98,7 +98,7 @@ func (a *app) restart() *cobra.Command {
 			}
 			return s.restart(ctx, members, q, o)
 		})
-	r.flag(c, "only members with this role")
+	r.flag(c, "filter by role")
 	f := c.Flags()
 	f.BoolVar(&q.one, "any", false, "restart only one of the members, chosen at random")
 	f.StringVar(&q.scheduled, "scheduled", "", "restart at this `time` (ISO 8601) instead of now")
@@ -269,7 +269,7 @@ func (a *app) flush() *cobra.Command {
 			return s.flushRestarts(c.Context(), names, r, o)
 		})
 	}
-	r.flag(c, "only members with this role")
+	r.flag(c, "filter by role")
 	o.flags(a, c)
 	return c
 }

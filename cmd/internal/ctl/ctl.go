@@ -111,7 +111,7 @@ func (a *app) flags(c *cobra.Command) {
 		file, url = "", ""
 	}
 	f.StringVarP(&a.file, "config-file", file, "",
-		"configuration `file` of a member or of patronictl (default: that of the only local member)")
+		"configuration `file` of a member or of patronictl (default: the only local member's)")
 	f.StringVarP(&a.url, "dcs-url", url, a.env("DCS_URL"),
 		"DCS `URL` (scheme://host:port/namespace); overrides the configuration file")
 	f.BoolVarP(&a.insecure, "insecure", "k", false, "do not verify the TLS certificates of members")

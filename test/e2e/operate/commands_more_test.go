@@ -70,7 +70,7 @@ func (o *operator) changeLeader() {
 		"--force")
 	o.fails(`Error: `, "switchover", "demo", "--leader", l.Name, "--candidate", "nobody", "--force")
 	// The confirmation prompt gets no input.
-	o.fails(`Aborted!|question was not answered`, "switchover", "demo", "--leader", l.Name, "--candidate", replicas[0].Name)
+	o.fails(`Aborted!|no input for the prompt`, "switchover", "demo", "--leader", l.Name, "--candidate", replicas[0].Name)
 	o.must(patterns(`(?m)^\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d+ Successfully switched over to "`+replicas[0].Name+`"$`,
 		`\| `+l.Name+` +\|.*\| stopped +\||\| `+l.Name+` +\|`),
 		"switchover", "demo", "--leader", l.Name, "--candidate", replicas[0].Name, "--force")

@@ -29,6 +29,9 @@ func TestRunbook(t *testing.T) {
 	typed := regexp.MustCompile(`(?m)^ {4,}(?:[$#] )?(pgregent .+?)(?: +#.*)?$`)
 	done := 0
 	for _, page := range append(pages, more...) {
+		if filepath.Base(page) == "members.md" { // covered by TestMembersGuide
+			continue
+		}
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
 		for _, m := range typed.FindAllSubmatch(text, -1) {

@@ -36,14 +36,14 @@ func TestUnreachableComponents(t *testing.T) {
 		require.Regexp(t, "he store does not answer|he DCS is unreachable", said)
 	}
 	old, other := leader, c.Others(leader)[0]
-	require.Contains(t, ask(other, "explain"), "\nNo outage is remembered.\n", "the leader goes on")
-	lost, far := time.Now(), "as far as "+other.Name+" knows"
+	require.Contains(t, ask(other, "explain"), "\nNo outages are recorded.\n", "the leader goes on")
+	lost, far := time.Now(), "according to "+other.Name
 	old.Lose()
 	rig.Eventually(t, 20*time.Second, "an outage is told of while nobody can have written it down", func() bool {
 		return strings.Contains(pgregent(t, other, "explain"), "No member is known to accept writes: "+other.Name)
 	})
 	t.Logf("that took %v", time.Since(lost))
-	require.Contains(t, ask(other, "explain"), "\nOutage 1: nobody has taken over from "+old.Name+", "+far+"\n")
+	require.Contains(t, ask(other, "explain"), "\nOutage 1: no new leader after "+old.Name+", "+far+"\n")
 	require.Contains(t, ask(other, "list"), "No member is known to accept writes: "+other.Name)
 	rig.ThawAll(c.Store)
 	old.Start()
@@ -51,7 +51,7 @@ func TestUnreachableComponents(t *testing.T) {
 
 	old, other = c.Leader(), c.Others(c.Leader())[0]
 	old.Lose()
-	require.Contains(t, ask(other, "list"), "\n "+old.Name+" unreachable since ")
+	require.Contains(t, ask(other, "list"), "\n "+old.Name+": unreachable since ")
 	require.Contains(t, ask(other, "explain"), "\n"+old.Name+" (leader, unreachable since ")
 	rig.Eventually(t, 30*time.Second, "another one leads", func() bool { return c.Leader() != nil && c.Leader() != old })
 	require.NoError(t, os.Remove(filepath.Join(old.Data+".pgregent", "events.json")))
