@@ -30,6 +30,23 @@ linters:
           deny:
             - { pkg: github.com/pgregent/pgregent/postgres/local, desc: "the program chooses the controller" }
             - { pkg: github.com/pgregent/pgregent/dcs/, desc: "the program chooses the DCS backend" }
+        agent:
+          files: ["**/internal/agent/**", "!$test"]
+          deny:
+            - { pkg: github.com/pgregent/pgregent/ha/rest, desc: "the HA loop takes its types from ha/api" }
+            - { pkg: net/http, desc: "the HA loop reaches other members through peers.Client" }
+        components:
+          files: ["**/internal/agent/*/*.go", "!$test"]
+          deny:
+            - { pkg: github.com/pgregent/pgregent/internal/agent$, desc: "a component does not know its owner" }
+            - { pkg: os$, desc: "a component does I/O only through its dependencies, which yield the scheduler" }
+            - { pkg: os/exec, desc: "a component does I/O only through its dependencies, which yield the scheduler" }
+        base:
+          files: ["**/internal/agent/component/*.go", "**/internal/agent/journal/*.go", "!$test"]
+          list-mode: lax
+          allow: [github.com/pgregent/pgregent/internal/agent/component]
+          deny:
+            - { pkg: github.com/pgregent/pgregent/internal/agent/, desc: "this package is below the other components" }
         pure:
           files:
             - "**/ha/policy/*.go"

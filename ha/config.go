@@ -11,6 +11,8 @@ import (
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/agent/fencing"
+	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -106,7 +108,7 @@ type Config struct {
 }
 
 // Guard is the part of [fence.Guard] that a node uses. Package fencetest implements it for tests.
-type Guard = agent.Guard
+type Guard = fencing.Client
 
 // Peers sends requests to other members. [rest.Client] implements it. If the value also has that type's Events method,
 // the cluster overview includes the events of all members. Methods are called concurrently and must return when their
@@ -180,9 +182,9 @@ func (c Config) agentConfig() agent.Config {
 		Clock:             c.Clock,
 	}
 	if c.OnReload != nil {
-		a.OnReload = func(ctx context.Context) (agent.Reloaded, error) {
+		a.OnReload = func(ctx context.Context) (settings.Reloaded, error) {
 			r, err := c.OnReload(ctx)
-			return agent.Reloaded(r), err
+			return settings.Reloaded(r), err
 		}
 	}
 	return a

@@ -2,7 +2,7 @@ package ha
 
 import (
 	"github.com/pgregent/pgregent/ha/rest"
-	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/agent/peers"
 )
 
 // Errors of administrative operations. Test for them with errors.Is; the message of the returned error gives the
@@ -24,4 +24,4 @@ var (
 )
 
 // ErrNameTaken is wrapped by the error of [Node.Run] and [Node.CheckName] if a running member has the same name.
-var ErrNameTaken = agent.ErrNameTaken
+var ErrNameTaken = peers.ErrNameTaken

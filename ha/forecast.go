@@ -7,11 +7,12 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/rest"
-	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/forecast"
 )
 
 // LostStore stands for the DCS among the lost members of [WhatIf], unless a member has that name.
-const LostStore = agent.LostStore
+const LostStore = forecast.LostStore
 
 // Forecast is the predicted state of a cluster after the loss of some members.
 type Forecast struct {
@@ -43,9 +44,9 @@ func (n *Node) WhatIf(ctx context.Context, lost ...string) (Forecast, error) {
 // The forecast runs the real election rules for each remaining member. It ignores pending switchover requests and
 // assumes that Patroni members decide like pgregent.
 func WhatIf(snapshot dcs.Snapshot, answers []rest.PollResult, lost ...string) (Forecast, error) {
-	f, err := agent.WhatIf(snapshot, answers, lost...)
+	f, err := forecast.WhatIf(snapshot, answers, lost...)
 	return Forecast(f), err
 }
 
 // Decode returns the cluster state that a snapshot of the DCS holds.
-func Decode(snapshot dcs.Snapshot) cluster.Cluster { return agent.Decode(snapshot) }
+func Decode(snapshot dcs.Snapshot) cluster.Cluster { return dcsstate.Decode(snapshot) }

@@ -9,51 +9,54 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/agent/fencing"
+	"github.com/pgregent/pgregent/internal/agent/replication"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/sched"
 )
 
 // acquire acquires the lease and opens the epoch (rules R4 to R6).
 func (n *Node) acquire(ctx context.Context, a policy.Acquire) error {
-	v := n.failsafe.loadedVoter()
-	if err := v.beginAcquire(); err != nil {
+	v := n.failsafe.Voter()
+	if err := v.BeginAcquire(); err != nil {
 		return err
 	}
-	defer v.endAcquire()
+	defer v.EndAcquire()
 	sent := n.host.Now()
-	if err := n.lease.renewSession(ctx); err != nil {
+	if err := n.lease.RenewSession(ctx); err != nil {
 		return err
 	}
-	fresh, configured := n.lease.fresh(), n.store.Config.Present
-	step, err := n.lease.Acquire(n.host.Now(), sent, n.lease.sessionID(), n.lease.recordTTL(), fresh)
+	fresh, configured := n.lease.Fresh(), n.store.Config.Present
+	step, err := n.lease.Acquire(n.host.Now(), sent, n.lease.SessionID(), n.lease.RecordTTL(), fresh)
 	if err != nil {
 		return err
 	}
 	if err := n.fillAcquireTxn(&step, a, fresh); err != nil {
 		return err
 	}
-	res, err := n.lease.send(ctx, step.Txn)
+	res, err := n.lease.Send(ctx, step.Txn)
 	deadline := n.lease.Settle(step, res, err)
 	if err != nil {
 		return err
 	}
 	if a.Bootstrap {
-		n.bootstrap.began(n.lease.epoch(), n.guard.Nonce, !configured)
+		n.bootstrap.began(n.lease.Epoch(), n.guard.Nonce, !configured)
 	}
 	n.counters["lease_acquisitions_total"]++
 	n.applySnapshot(n.store.Snap.Apply(step.Txn, res), sent)
-	n.store.markAcquired()
-	n.server.leads()
-	n.slots.leads()
-	v.closed.Store(false) // Clear it before the epoch opens: when in doubt, give no vote or grant.
-	term := n.lease.term(deadline, sent)
-	if err := n.withTimeout(ctx, guardTimeout, func(ctx context.Context) error {
+	n.store.MarkAcquired()
+	n.server.LeaseAcquired()
+	n.slots.LeaseAcquired()
+	v.EpochOpening()
+	term := n.lease.Term(deadline, sent)
+	if err := sched.WithTimeout(ctx, n.host, fencing.CallTimeout, func(ctx context.Context) error {
 		return n.guard.OpenEpoch(ctx, term)
 	}); err != nil {
 		n.closeEpoch() // The guard has no such epoch, so nothing runs under it and it can be released (R8).
-		return fmt.Errorf("open epoch %d in the guard: %w", n.lease.epoch(), err)
+		return fmt.Errorf("open epoch %d in the guard: %w", n.lease.Epoch(), err)
 	}
-	n.publisher.leadsUntil(n.lease.until())
-	n.log.Info("acquired leader lease", "epoch", n.lease.epoch())
+	n.publisher.leadsUntil(n.lease.Until())
+	n.log.Info("acquired leader lease", "epoch", n.lease.Epoch())
 	return nil
 }
 
@@ -61,7 +64,7 @@ func (n *Node) acquire(ctx context.Context, a policy.Acquire) error {
 // first keys, and the removal of the failover request.
 func (n *Node) fillAcquireTxn(step *lease.Step, a policy.Acquire, fresh bool) error {
 	if p := a.Announce; p.Timeline != 0 {
-		p.ID = cluster.PromotionID(step.Epoch(), n.cfg.Name, n.lease.sessionID())
+		p.ID = cluster.PromotionID(step.Epoch(), n.cfg.Name, n.lease.SessionID())
 		if note := n.leaderNote(p); note != nil { // Otherwise a renewal announces it.
 			if err := step.SetMetadata(note); err != nil {
 				return err
@@ -74,9 +77,9 @@ func (n *Node) fillAcquireTxn(step *lease.Step, a policy.Acquire, fresh bool) er
 	step.Txn.Then = append(step.Txn.Then, n.dropSyncKeyOps()...)
 	if n.config.SynchronousMode != "" { // Eligibility was decided from the sync key.
 		step.Txn.If = append(step.Txn.If, dcs.Cond{Key: cluster.KeySync, Version: dcs.Version(n.store.Sync.Version)})
-		now := votes(n.store.Sync)
+		now := replication.Votes(n.store.Sync)
 		if next := now.AfterTakeover(n.cfg.Name, n.inheritsFrom()); !reflect.DeepEqual(next, now) {
-			step.Txn.Then = append(step.Txn.Then, putVotes(next))
+			step.Txn.Then = append(step.Txn.Then, replication.PutVotes(next))
 		}
 	}
 	if fresh || a.Bootstrap {
@@ -98,7 +101,7 @@ func (n *Node) fillAcquireTxn(step *lease.Step, a policy.Acquire, fresh bool) er
 		if a.Why != "" {
 			n.log.Warn("switchover failed", "cause", a.Why)
 		}
-		c := n.store.clearFailover(a.Why)
+		c := n.store.ClearFailoverTxn(a.Why)
 		step.Txn.If, step.Txn.Then = append(step.Txn.If, c.If...), append(step.Txn.Then, c.Then...)
 	}
 	return nil
@@ -107,23 +110,10 @@ func (n *Node) fillAcquireTxn(step *lease.Step, a policy.Acquire, fresh bool) er
 // inheritsFrom returns the previous leader if it shut down cleanly and this node has all its WAL, or "".
 func (n *Node) inheritsFrom() string {
 	r, _, ok, _ := n.lease.Record()
-	note, known := n.lease.note()
+	note, known := n.lease.Metadata()
 	if !ok || !known || note.End.LSN == 0 ||
-		n.lineage.branch().End.LSN < max(note.End.LSN, n.store.Status.Optime) {
+		n.lineage.Branch().End.LSN < max(note.End.LSN, n.store.Status.Optime) {
 		return ""
 	}
 	return r.Holder
-}
-
-// raceInitialize claims the bootstrap by creating an empty initialize key. The key belongs to this node's session, so
-// that a claimant that dies does not block the others (hazard C8).
-func (l *leaseHolder) raceInitialize(ctx context.Context) error {
-	if err := l.renewSession(ctx); err != nil {
-		return err
-	}
-	return l.commit(ctx, dcs.Txn{
-		If: []dcs.Cond{{Key: cluster.KeyInitialize, Version: dcs.Absent},
-			{Key: cluster.KeyLeader, Version: dcs.Absent}},
-		Then: []dcs.Op{dcs.PutSession(cluster.KeyInitialize, nil, l.session.ID())},
-	})
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
@@ -22,27 +23,27 @@ func (n *Node) act(ctx context.Context, v policy.View, d policy.Decision) (faile
 		if v.Lease.HolderUnreachableFor > 0 {
 			silent = v.Lease.Holder
 		}
-		n.peers.askPeers(ctx, silent)
+		n.peers.PollInBackground(ctx, silent)
 	}
 	if d.Probe != "" {
-		note, _ := n.lease.note()
-		n.peers.probe(ctx, d.Probe, n.lineage.unverifiedPromotion(note.Promotion), v.Server.Branch.End)
+		note, _ := n.lease.Metadata()
+		n.peers.Probe(ctx, d.Probe, n.lineage.UnverifiedPromotion(note.Promotion), v.Server.Branch.End)
 	}
 	if d.RequestGrants {
-		n.failsafe.requestGrants(ctx)
+		n.failsafe.RequestGrants(ctx)
 	}
 	if d.RequestVotes {
-		n.failsafe.requestVotes(ctx)
+		n.failsafe.RequestVotes(ctx)
 	}
 	failed, again = n.actions(ctx, v, d.Actions)
 	_, leads := n.lease.Open()
 	if n.stopping && !leads {
-		n.lease.leave()
+		n.lease.Leave()
 	}
-	if n.lease.sessionDue() && (failed == "" || !leads) {
+	if n.lease.SessionDue() && (failed == "" || !leads) {
 		// A member that is not the leader renews its session even if it is busy, or if an action such as "follow" fails
 		// in every cycle.
-		if err := n.lease.renewSession(ctx); err != nil && ctx.Err() == nil && failed == "" {
+		if err := n.lease.RenewSession(ctx); err != nil && ctx.Err() == nil && failed == "" {
 			failed = err.Error()
 		}
 	}
@@ -75,26 +76,26 @@ func (n *Node) do(ctx context.Context, v policy.View, a policy.Action) (changed 
 		return a.Announce.ID != "", n.renew(ctx, a)
 	case policy.Acquire:
 		err := n.acquire(ctx, a)
-		n.lease.recordAcquire(err)
+		n.lease.RecordAcquire(err)
 		return true, err
 	case policy.Release:
 		return true, n.release(ctx, a, fence.ProofEmpty)
 	case policy.DropOrphan:
-		return true, n.lease.dropOrphan(ctx)
+		return true, n.lease.DeleteOrphanedKey(ctx)
 	case policy.RaceInitialize:
-		return true, n.lease.raceInitialize(ctx)
+		return true, n.lease.RaceInitialize(ctx)
 	case policy.DropInitialize:
-		return true, n.lease.commit(ctx, n.store.initialize(dcs.Delete(cluster.KeyInitialize)))
+		return true, n.lease.Commit(ctx, n.store.InitializeTxn(dcs.Delete(cluster.KeyInitialize)))
 	case policy.WriteInitialize:
-		return true, n.lease.commit(ctx, n.store.initialize(dcs.Put(cluster.KeyInitialize, []byte(a.SystemID))))
+		return true, n.lease.Commit(ctx, n.store.InitializeTxn(dcs.Put(cluster.KeyInitialize, []byte(a.SystemID))))
 	case policy.ClearFailover:
-		n.log.Info("removing failover request from DCS", withoutEmpty("cause", a.Why)...)
-		return true, n.lease.commit(ctx, n.store.clearFailover(a.Why))
+		n.log.Info("removing failover request from DCS", component.WithoutEmpty("cause", a.Why)...)
+		return true, n.lease.Commit(ctx, n.store.ClearFailoverTxn(a.Why))
 	case policy.Follow:
-		n.lineage.settleIntent()
+		n.lineage.SettleIntent()
 		err := n.follow(ctx, a.Member)
 		if err == nil && a.Member != "" {
-			n.server.compared()
+			n.server.MarkCompared()
 		}
 		return false, err
 	case policy.StartWhilePaused:
@@ -119,11 +120,11 @@ func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) er
 	case policy.Initdb:
 		n.tasks.start(ctx, policy.TaskInitdb, "", n.initdb)
 	case policy.Clone:
-		src, err := n.sourceOf(a.Member, a.BaseBackup)
+		src, err := n.config.CloneSource(a.Member, a.BaseBackup)
 		if err != nil {
 			return err
 		}
-		note, _ := n.lease.note()
+		note, _ := n.lease.Metadata()
 		n.requests.copying()
 		n.tasks.start(ctx, policy.TaskClone, a.Member, func(ctx context.Context, t *task) error {
 			return n.clone(ctx, t, src, note)
@@ -133,8 +134,8 @@ func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) er
 	case policy.Rewind:
 		return n.beginRewind(ctx, a, v.Server.Branch.End)
 	case policy.StartPrimary:
-		epoch, limit := n.lease.epoch(), n.config.startTimeout()
-		n.server.expectEnd(false)
+		epoch, limit := n.lease.Epoch(), n.config.StartTimeout()
+		n.server.ExpectExit(false)
 		n.tasks.start(ctx, policy.TaskStartPrimary, "", func(ctx context.Context, _ *task) error {
 			return n.startPrimary(ctx, epoch, limit)
 		})
@@ -145,12 +146,12 @@ func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) er
 	case policy.Demote:
 		n.beginDemote(ctx, a)
 	case policy.Fence:
-		n.server.expectEnd(true)
+		n.server.ExpectExit(true)
 		n.log.Warn("fencing PostgreSQL", "cause", a.Why)
 		if a.StepDown != "" {
 			n.tasks.stepDown(a.StepDown)
 		}
-		epoch, head := n.lease.epoch(), n.lease.Deadline()-n.host.Now()
+		epoch, head := n.lease.Epoch(), n.lease.Deadline()-n.host.Now()
 		n.tasks.start(ctx, policy.TaskFence, "", func(ctx context.Context, _ *task) error {
 			return n.fence(ctx, epoch, head)
 		})
@@ -160,11 +161,11 @@ func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) er
 		n.beginStopStreaming(ctx)
 	case policy.Stop:
 		if n.requests.Reinit != nil {
-			if err := n.lineage.stopsForRequest(); err != nil {
+			if err := n.lineage.MarkRestartDue(); err != nil {
 				return err
 			}
 		}
-		n.server.expectEnd(true)
+		n.server.ExpectExit(true)
 		n.tasks.start(ctx, policy.TaskStop, "", n.stopReplica)
 	default:
 		return fmt.Errorf("ha: unknown action %v", a)
@@ -173,11 +174,11 @@ func (n *Node) startTask(ctx context.Context, v policy.View, a policy.Action) er
 }
 
 func (n *Node) beginRewind(ctx context.Context, a policy.Rewind, end wal.Position) error {
-	src, err := n.config.source(a.Member)
+	src, err := n.config.Source(a.Member)
 	if err != nil {
 		return err
 	}
-	note, _ := n.lease.note()
+	note, _ := n.lease.Metadata()
 	n.tasks.start(ctx, policy.TaskRewind, a.Member, func(ctx context.Context, _ *task) error {
 		return n.rewind(ctx, src, a.Fork, end, note)
 	})
@@ -185,13 +186,13 @@ func (n *Node) beginRewind(ctx context.Context, a policy.Rewind, end wal.Positio
 }
 
 func (n *Node) beginStartReplica(ctx context.Context, a policy.StartReplica) {
-	n.server.compared()
-	n.lineage.settleIntent()
+	n.server.MarkCompared()
+	n.lineage.SettleIntent()
 	up, settings, limit := n.upstreamOf(a.Member), n.config.Settings, time.Duration(0)
 	if _, leads := n.lease.Open(); leads { // It is about to be promoted, so the cluster is waiting for it.
-		limit = n.config.startTimeout()
+		limit = n.config.StartTimeout()
 	}
-	n.server.expectEnd(false)
+	n.server.ExpectExit(false)
 	n.tasks.start(ctx, policy.TaskStartReplica, a.Member, func(ctx context.Context, _ *task) error {
 		return n.startReplica(ctx, settings, up, limit)
 	})

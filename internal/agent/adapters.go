@@ -9,6 +9,11 @@ import (
 	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/fencing"
+	"github.com/pgregent/pgregent/internal/agent/journal"
+	"github.com/pgregent/pgregent/internal/agent/peers"
 	"github.com/pgregent/pgregent/internal/sched"
 )
 
@@ -22,7 +27,7 @@ func (d Deps) adapted() Deps {
 	d.Store = storeAdapter{d.Store, d.Host}
 	d.Peers = peersAdapter{d.Peers, d.Host, d.Trusted}
 	d.Machine = machineAdapter{d.Machine, d.Host}
-	d.Disk = diskAdapter{d.Disk, d.Host, d.Trusted}
+	d.Disk = &diskAdapter{d.Disk, d.Host, d.Trusted}
 	return d
 }
 
@@ -36,7 +41,7 @@ func callOrAbandon[T any](ctx context.Context, h sched.Host, trusted bool, grace
 }
 
 type storeAdapter struct {
-	client Store
+	client dcsstate.Client
 	host   sched.Host
 }
 
@@ -94,7 +99,7 @@ func (s sessionAdapter) Renewed() (ago time.Duration, ok bool) {
 const peersGrace = 20 * time.Millisecond
 
 type peersAdapter struct {
-	peers   Peers
+	peers   peers.Client
 	host    sched.Host
 	trusted bool
 }
@@ -130,19 +135,19 @@ func (p peersAdapter) Post(ctx context.Context, url string, body []byte) (text s
 }
 
 type machineAdapter struct {
-	machine Machine
+	machine fencing.Machine
 	host    sched.Host
 }
 
-func (m machineAdapter) OpenGuard(ctx context.Context) (Guard, error) {
-	guard, err := sched.Call(m.host, func() (Guard, error) { return m.machine.OpenGuard(ctx) })
+func (m machineAdapter) OpenGuard(ctx context.Context) (fencing.Client, error) {
+	guard, err := sched.Call(m.host, func() (fencing.Client, error) { return m.machine.OpenGuard(ctx) })
 	if err != nil {
 		return nil, err
 	}
 	return guardAdapter{guard, m.host}, nil
 }
 
-func (m machineAdapter) Listen(ctx context.Context, g Guard, noticed func(fence.Event)) {
+func (m machineAdapter) Listen(ctx context.Context, g fencing.Client, noticed func(fence.Event)) {
 	m.machine.Listen(ctx, g, noticed)
 }
 
@@ -156,7 +161,7 @@ func (m machineAdapter) FindPostmaster() (pid int, ok bool) {
 func (m machineAdapter) KillAll() error { return sched.CallErr(m.host, m.machine.KillAll) }
 
 type guardAdapter struct {
-	guard Guard
+	guard fencing.Client
 	host  sched.Host
 }
 
@@ -205,7 +210,7 @@ func (g guardAdapter) Events() <-chan fence.Event { return g.guard.Events() }
 func (g guardAdapter) Close() error { return g.guard.Close() }
 
 type diskAdapter struct {
-	disk    Disk
+	disk    component.Disk
 	host    sched.Host
 	trusted bool
 }
@@ -214,7 +219,7 @@ type diskAdapter struct {
 func (d diskAdapter) Load(name string) ([]byte, error) { return d.disk.Load(name) }
 
 func (d diskAdapter) Save(ctx context.Context, name string, b []byte) error {
-	if isEvents(name) { // The event log is not worth waiting for a stalled disk.
+	if journal.IsFile(name) { // The event log is not worth waiting for a stalled disk.
 		_, err := callOrAbandon(ctx, d.host, d.trusted, 0, func() (struct{}, error) {
 			return struct{}{}, d.disk.Save(ctx, name, b)
 		})

@@ -4,13 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -39,41 +40,26 @@ func (b *bootstrap) postpone(now time.Duration) time.Duration {
 	return b.backoff
 }
 
-// bootstrapConfig returns the dynamic configuration for a new cluster: the file's settings merged with pgregent's
-// defaults.
-func bootstrapConfig(file map[string]any) map[string]any {
-	merged := cluster.DefaultDynamic()
-	if file["ttl"] != nil || file["loop_wait"] != nil || file["retry_timeout"] != nil {
-		// A file that sets one of these three assumes Patroni's defaults for the others.
-		delete(merged, "ttl")
-		delete(merged, "loop_wait")
-		delete(merged, "retry_timeout")
-	}
-	ours := maps.Clone(merged)
-	maps.Copy(merged, file)
-	return cluster.EffectiveConfig(merged, ours)
-}
-
 // firstConfig returns the dynamic configuration to write to a DCS that has none. An existing cluster keeps its last
 // configuration, because bootstrap.dcs may be outdated: it may lack synchronous_mode or slots, or still name a remote
 // cluster to follow.
 func (n *Node) firstConfig() map[string]any {
-	if last := n.config.stored(); last != nil && !n.lineage.Unprepared {
+	if last := n.config.Stored(); last != nil && !n.lineage.Unprepared {
 		return last
 	}
-	return bootstrapConfig(n.cfg.Bootstrap)
+	return settings.BootstrapConfig(n.cfg.Bootstrap)
 }
 
 func (n *Node) initdb(ctx context.Context, t *task) error {
-	defer n.postgres.lock()()
+	defer n.postgres.Lock()()
 	if err := n.postgres.Initdb(ctx, func(p postgres.Progress) { t.progress.Store(&p) }); err != nil {
 		return err
 	}
-	made := n.server.observeNow(ctx).Control
+	made := n.server.ObserveNow(ctx).Control
 	if made.SystemID == "" {
 		return errors.New("cannot read the system identifier of the new cluster")
 	}
-	return n.inLoop(ctx, func() error { return n.lineage.created(made.SystemID, made.TimelineHistory.Tip) })
+	return n.inbox.InLoop(ctx, func() error { return n.lineage.Created(made.SystemID, made.TimelineHistory.Tip) })
 }
 
 // Backoff between attempts to create the users of a cluster that an earlier process created.
@@ -92,19 +78,19 @@ const (
 // crashes.
 func (n *Node) prepareCluster(ctx context.Context, epoch uint64) error {
 	var unprepared bool
-	if err := n.inLoop(ctx, func() error { unprepared = n.lineage.Unprepared; return nil }); err != nil || !unprepared {
+	if err := n.inbox.InLoop(ctx, func() error { unprepared = n.lineage.Unprepared; return nil }); err != nil || !unprepared {
 		return err
 	}
 	err := n.postgres.PrepareCluster(ctx)
 	switch {
 	case err == nil:
-		return n.inLoop(ctx, func() error { n.lineage.prepared(); return nil })
+		return n.inbox.InLoop(ctx, func() error { n.lineage.Prepared(); return nil })
 	case ctx.Err() != nil:
 		return err // This node is stopping or fenced. The next start resumes the bootstrap.
 	case n.bootstrap.Epoch == epoch:
 		return n.abandonBootstrap(ctx, epoch, err)
 	}
-	return n.inLoop(ctx, func() error {
+	return n.inbox.InLoop(ctx, func() error {
 		n.log.Error("failed to complete interrupted bootstrap; will retry", "error", err,
 			"retry_in", n.bootstrap.postpone(n.host.Now()))
 		return nil
@@ -118,7 +104,7 @@ func (n *Node) resumeBootstrap(ctx context.Context) {
 		return
 	}
 	n.tasks.start(ctx, policy.TaskStartPrimary, "", func(ctx context.Context, _ *task) error {
-		defer n.postgres.lock()()
+		defer n.postgres.Lock()()
 		return n.prepareCluster(ctx, epoch)
 	})
 }
@@ -129,14 +115,14 @@ func (n *Node) resumeBootstrap(ctx context.Context) {
 func (n *Node) abandonBootstrap(ctx context.Context, epoch uint64, why error) error {
 	why = fmt.Errorf("bootstrap failed: %w", why)
 	var nonce string
-	if err := n.inLoop(ctx, func() error {
-		n.server.expectEnd(true)
+	if err := n.inbox.InLoop(ctx, func() error {
+		n.server.ExpectExit(true)
 		nonce = n.bootstrap.Nonce
 		return nil
 	}); err != nil {
 		return errors.Join(why, err)
 	}
-	if err := n.guard.stopHard(ctx); err != nil {
+	if err := n.guard.StopHard(ctx); err != nil {
 		return errors.Join(why, err)
 	}
 	if err := n.guard.CloseEpoch(ctx, epoch); err != nil {
@@ -149,10 +135,10 @@ func (n *Node) abandonBootstrap(ctx context.Context, epoch uint64, why error) er
 	} else {
 		why = fmt.Errorf("%w; the data directory is preserved in %s", why, kept)
 	}
-	err = n.inLoop(ctx, func() error {
+	err = n.inbox.InLoop(ctx, func() error {
 		n.closeEpoch()
 		n.bootstrap.failed(why)
-		return n.lineage.abandoned(aside)
+		return n.lineage.Abandoned(aside)
 	})
 	n.log.Error("bootstrap failed and was rolled back", "error", why, "remedy", remedyBootstrap)
 	err = errors.Join(err, n.awaitKeysRemoved(ctx, epoch, nonce))
@@ -165,7 +151,7 @@ var errGuardReplaced = errors.New("the guard was restarted and cannot prove that
 // awaitKeysRemoved retries removeClusterKeys until it succeeds or is no longer permitted.
 func (n *Node) awaitKeysRemoved(ctx context.Context, epoch uint64, nonce string) error {
 	for ctx.Err() == nil {
-		err := n.inLoop(ctx, func() error { return n.removeClusterKeys(ctx, epoch, nonce) })
+		err := n.inbox.InLoop(ctx, func() error { return n.removeClusterKeys(ctx, epoch, nonce) })
 		switch {
 		case err == nil:
 			return nil
@@ -175,7 +161,7 @@ func (n *Node) awaitKeysRemoved(ctx context.Context, epoch uint64, nonce string)
 			return fmt.Errorf("cannot remove the DCS keys of the failed bootstrap: %w; %s", err, remedy)
 		}
 		n.log.Warn("failed to remove DCS keys of failed bootstrap; retrying", "error", err)
-		n.sleep(ctx, time.Second)
+		sched.Sleep(ctx, n.host, time.Second)
 	}
 	return nil // This node is stopping or fenced.
 }
@@ -210,7 +196,7 @@ func (n *Node) removeClusterKeys(ctx context.Context, epoch uint64, nonce string
 	if n.bootstrap.Seeded {
 		step.Txn.Then = append(step.Txn.Then, dcs.Delete(cluster.KeyConfig))
 	}
-	res, err := n.lease.send(ctx, step.Txn)
+	res, err := n.lease.Send(ctx, step.Txn)
 	n.lease.Settle(step, res, err)
 	return err
 }

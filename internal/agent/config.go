@@ -9,6 +9,9 @@
 // The election rules are in package policy, and the lease timing is in package lease. This package never starts or
 // kills a postmaster itself; the guard (package fence) does.
 //
+// Each component with a state of its own is a subpackage, or a small type with a constructor such as tasks. The methods
+// of Node are the steps that involve several components. ARCHITECTURE.md lists the subpackages.
+//
 // To read the code, start with Node.cycle in node.go, then observe.go, view.go and act.go. Package sched
 // describes the concurrency model.
 package agent
@@ -33,7 +36,10 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/fence"
-	"github.com/pgregent/pgregent/internal/failsaferpc"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/fencing"
+	"github.com/pgregent/pgregent/internal/agent/peers"
+	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/logqueue"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -70,10 +76,10 @@ type Config struct {
 	// deadline.
 	FenceRequired bool
 	// Guard replaces the guard in tests. If nil, the guard in StateDir is used.
-	Guard Guard
+	Guard fencing.Client
 
 	// Peers is the client for the other members' REST API. If nil, no other member can be reached.
-	Peers Peers
+	Peers peers.Client
 
 	// Callbacks keep external systems, such as a DNS record or a virtual IP, in line with this member's role.
 	Callbacks []callbacks.Callback
@@ -113,7 +119,7 @@ type Config struct {
 	TakesAll bool
 	// OnReload rereads the local settings for Reload. Calls run in the background, one at a time, and may block until
 	// their context is done. After an error, all previous settings stay in effect. If nil, Reload does nothing.
-	OnReload func(context.Context) (Reloaded, error)
+	OnReload func(context.Context) (settings.Reloaded, error)
 	// Ready, if not nil, is called once, in its own goroutine, after the first HA cycle.
 	Ready func()
 	// OnEvent, if not nil, is called from the HA loop for each new entry of the event log. It must not block.
@@ -124,58 +130,6 @@ type Config struct {
 	// queued.
 	Log     *slog.Logger
 	Version string // published in the member key; defaults to "dev"
-}
-
-// Reloaded is the result of rereading the local settings.
-type Reloaded struct {
-	Tags  cluster.Tags
-	Local postgres.Settings
-	// Waiting describes, in one sentence, the changes that are not in effect yet and how to apply them. It is reported
-	// as a problem until a later reload clears it. It is empty if all changes are in effect.
-	Waiting string
-	// Remarks are additional messages for the caller of Reload.
-	Remarks []string
-	// Warnings and CertificateExpiry replace the fields of the same names in Config.
-	Warnings          []string
-	CertificateExpiry map[string]time.Time
-}
-
-// Guard is the loop's interface to the guard process. *fence.Guard implements it.
-type Guard interface {
-	// State returns the guard's current state.
-	State(ctx context.Context) (fence.State, error)
-	// Start starts a postmaster. A primary is started only under the open epoch (rule R7).
-	Start(ctx context.Context, req fence.StartRequest) (pid int, err error)
-	// Stop stops the postmaster and returns when all its processes have exited.
-	Stop(ctx context.Context, mode fence.Mode) error
-	// Adopt puts the guard in charge of a postmaster that it did not start.
-	Adopt(ctx context.Context, pid int) error
-	// OpenEpoch opens an epoch with its first deadline on CLOCK_BOOTTIME.
-	OpenEpoch(ctx context.Context, t fence.Term) error
-	// Extend sets the deadline of the open epoch. The new deadline may be earlier.
-	Extend(ctx context.Context, t fence.Term) error
-	// Retire shuts the epoch's primary down gracefully, and closes the epoch as soon as there is proof that it accepts
-	// no more writes (rule R8).
-	Retire(ctx context.Context, epoch uint64) (fence.Proof, error)
-	// CloseEpoch permanently closes the epoch and terminates whatever runs under it (rule R8).
-	CloseEpoch(ctx context.Context, epoch uint64) error
-	// AllowPromote lets the running replica become primary under the epoch.
-	AllowPromote(ctx context.Context, epoch uint64) error
-	// Events returns the guard's events. The channel is closed when the guard exits.
-	Events() <-chan fence.Event
-	// Shutdown makes the guard exit if no server runs under it.
-	Shutdown(ctx context.Context) error
-	// Close disconnects from the guard, which keeps running.
-	Close() error
-}
-
-// Peers is a client for the other members' REST API. *rest.Client implements it. If the value also has the Events
-// method of rest.Client, Node.Overview includes the other members' events.
-type Peers interface {
-	// Post sends a failsafe grant or vote request to a member (lease rules R12, R13).
-	failsaferpc.Poster
-	// Status fetches the status of the member at apiURL. It returns when ctx is done at the latest.
-	Status(ctx context.Context, apiURL string) (api.Status, error)
 }
 
 // noPeers is the client of a node that contacts no other member.
@@ -202,8 +156,8 @@ func New(c Config) (*Node, error) {
 	if c.Peers == nil {
 		c.Peers = noPeers{}
 	}
-	c.Callbacks, c.GuardProgram, c.Fence = slices.Clone(c.Callbacks), slices.Clone(c.GuardProgram), deepCopy(c.Fence)
-	c.Tags, c.Local = deepCopy(c.Tags), deepCopy(c.Local)
+	c.Callbacks, c.GuardProgram, c.Fence = slices.Clone(c.Callbacks), slices.Clone(c.GuardProgram), component.DeepCopy(c.Fence)
+	c.Tags, c.Local = component.DeepCopy(c.Tags), component.DeepCopy(c.Local)
 	c.Warnings = slices.Clone(c.Warnings)
 	c.CertificateExpiry = maps.Clone(c.CertificateExpiry)
 	c.StopTimeout, c.Version = cmp.Or(c.StopTimeout, time.Minute), cmp.Or(c.Version, "dev")
@@ -216,6 +170,21 @@ func (c *Config) client() *dcs.Client {
 		return client
 	}
 	return dcs.NewClient(c.Store, nil)
+}
+
+// options returns the fields that package settings manages.
+func (c *Config) options(caps postgres.Capabilities) settings.Options {
+	return settings.Options{
+		Local:             c.Local,
+		Tags:              c.Tags,
+		Bootstrap:         c.Bootstrap,
+		NoBootstrap:       c.NoBootstrap,
+		ForbidDCSCommands: c.ForbidDCSCommands,
+		Warnings:          c.Warnings,
+		CertificateExpiry: c.CertificateExpiry,
+		OnReload:          c.OnReload,
+		Capabilities:      caps,
+	}
 }
 
 // check fills in defaults from the Controller and returns one error that lists every missing or contradictory field.
@@ -273,6 +242,7 @@ func (c *Config) check() error {
 	return errors.Join(errs...)
 }
 
+// checkBootstrap normalizes and validates Bootstrap.
 func (c *Config) checkBootstrap(refuse func(string, ...any)) {
 	if c.Bootstrap != nil {
 		c.Bootstrap = normalizeJSON(c.Bootstrap).(map[string]any)
@@ -345,5 +315,17 @@ func isNil(v any) bool {
 		return r.IsNil()
 	default:
 		return false
+	}
+}
+
+// checkCapabilities refuses the fields of c that need a capability that the controller lacks. It does so even if the
+// node only joins a cluster, because any member may write Bootstrap to a DCS that has no configuration.
+func (c *Config) checkCapabilities(refuse func(string, ...any)) {
+	caps := c.Postgres.Capabilities()
+	if !c.NoBootstrap && caps.Bootstrap == nil {
+		refuse("Config.Postgres lacks the Bootstrap capability: set Config.NoBootstrap")
+	}
+	for _, r := range settings.UnmetRequirements(caps, c.Local, cluster.ParseDynamic(c.Bootstrap)) {
+		refuse("Config.Bootstrap or Config.Local: %v: turn the setting off", r)
 	}
 }

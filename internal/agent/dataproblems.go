@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/agent/component"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -24,27 +25,19 @@ var dataTaskProblems = map[policy.TaskKind]problem.Problem{
 // remedyBootstrap is the remedy for a bootstrap that this process does not attempt again.
 const remedyBootstrap = "correct the cause and restart the agent"
 
-// incomplete returns why an incomplete data directory keeps this node from being the leader, or "".
-func (s *server) incomplete() string {
-	if s.Incomplete == "" {
-		return ""
-	}
-	return "the data directory is incomplete: " + s.Incomplete
-}
-
 // reportDataProblems publishes an incomplete data directory, and clears a failed data task once PostgreSQL responds.
 func (t *tasks) reportDataProblems() {
 	switch missing := t.server.Incomplete; {
 	case missing != "":
-		t.problems.set(problem.DataDirIncomplete,
+		t.problems.Set(problem.DataDirIncomplete,
 			"the data directory is incomplete ("+missing+"), so this member is not started, promoted or cloned from",
 			"mount the missing file system, or run `pgregent reinit` if its files are lost")
-	case t.problems.has(problem.DataDirIncomplete) && t.server.Data != postgres.DataUnknown:
-		t.problems.clear(problem.DataDirIncomplete)
+	case t.problems.Has(problem.DataDirIncomplete) && t.server.Data != postgres.DataUnknown:
+		t.problems.Clear(problem.DataDirIncomplete)
 		t.Last.tries = nil // Failures caused by the missing files must not lead to a reinitialization.
 	}
 	if t.Current == nil && t.server.Responding && t.guard.Postmaster.Running {
-		t.problems.replace(sourceDataTask, nil)
+		t.problems.Replace(component.SourceDataTask, nil)
 	}
 }
 
@@ -63,7 +56,7 @@ func (t *tasks) reportDataTask(ended *task) {
 		p.Cause += " failed: " + ended.failed.Error()
 		found = append(found, p)
 	}
-	t.problems.replace(sourceDataTask, found)
+	t.problems.Replace(component.SourceDataTask, found)
 }
 
 // reportAbandonedBootstrap publishes why this node no longer tries to create the cluster, until the cluster exists.
@@ -72,27 +65,25 @@ func (n *Node) reportAbandonedBootstrap() {
 	if n.bootstrap.Failed != "" && !n.store.Initialize.Valid() {
 		text = n.bootstrap.Failed
 	}
-	n.problems.set(problem.BootstrapFailed, text, remedyBootstrap)
+	n.problems.Set(problem.BootstrapFailed, text, remedyBootstrap)
 }
-
-func oneLine(text string) string { return strings.ReplaceAll(text, "\n", "; ") }
 
 // reportRefusedRejoin publishes that PostgreSQL stays stopped because the leader refuses the replication connection
 // that is needed to compare timelines.
 func (n *Node) reportRefusedRejoin() {
 	leader, refused, unverified := n.store.Leader.Name, "", ""
 	waiting := !n.guard.Postmaster.Running && leader != n.cfg.Name
-	if refusal := serverRefusal(n.peers.probeError(leader)); waiting && refusal != "" {
+	if refusal := serverRefusal(n.peers.ProbeError(leader)); waiting && refusal != "" {
 		refused = "this member cannot join because the leader refuses its replication connection (" + refusal + ")"
 	}
 	// A running replica that already points at the leader reports the error of its WAL receiver instead.
-	redirecting := leader != n.cfg.Name && n.server.upstream() != leader
-	if cause := certificateError(n.peers.probeError(leader)); cause != "" && (waiting || redirecting) {
+	redirecting := leader != n.cfg.Name && n.server.Upstream() != leader
+	if cause := certificateError(n.peers.ProbeError(leader)); cause != "" && (waiting || redirecting) {
 		unverified = "this member cannot join because it cannot verify the leader's certificate (" + cause + ")"
 	}
-	n.problems.set(problem.ReplicationRefused, refused,
+	n.problems.Set(problem.ReplicationRefused, refused,
 		"check max_wal_senders and pg_hba on the leader, and postgresql.authentication.replication")
-	n.problems.set(problem.LeaderCertificateInvalid, unverified,
+	n.problems.Set(problem.LeaderCertificateInvalid, unverified,
 		"check the certificate, and sslmode and sslrootcert in postgresql.authentication.replication")
 }
 
@@ -118,7 +109,7 @@ func serverRefusal(err error) string {
 	}
 	switch refusal.SQLState() {
 	case "53300", "28000", "28P01": // too_many_connections, invalid_authorization_specification, invalid_password
-		return oneLine(refusal.Error())
+		return component.OneLine(refusal.Error())
 	}
 	return ""
 }

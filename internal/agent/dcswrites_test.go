@@ -10,7 +10,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha/rest"
-	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/agent/forecast"
 )
 
 // settledBubble returns a healthy cluster of three whose failsafe list, if any, is complete.
@@ -32,9 +32,9 @@ func viewFromOutside(t *testing.T, b *bubble) (dcs.Snapshot, []rest.PollResult) 
 	return snap, answers
 }
 
-func forecastFromOutside(t *testing.T, b *bubble, lost ...string) agent.Forecast {
+func forecastFromOutside(t *testing.T, b *bubble, lost ...string) forecast.Forecast {
 	snap, answers := viewFromOutside(t, b)
-	f, err := agent.WhatIf(snap, answers, lost...)
+	f, err := forecast.WhatIf(snap, answers, lost...)
 	require.NoError(t, err)
 	return f
 }
@@ -61,7 +61,7 @@ func TestStatusWhileDCSRejectsWrites(t *testing.T) {
 				require.False(t, f.Writes)
 
 				snap, answers := viewFromOutside(t, b)
-				overview := agent.NewOverview("demo", snap, answers, time.Now())
+				overview := forecast.NewOverview("demo", snap, answers, time.Now())
 				require.False(t, overview.Healthy)
 				for _, m := range overview.Members {
 					require.False(t, m.Eligible, m.Name)
@@ -70,7 +70,7 @@ func TestStatusWhileDCSRejectsWrites(t *testing.T) {
 				b.server.Clear()
 				b.until("cleared", time.Minute, func() bool {
 					snap, answers := viewFromOutside(t, b)
-					return agent.NewOverview("demo", snap, answers, time.Now()).Healthy
+					return forecast.NewOverview("demo", snap, answers, time.Now()).Healthy
 				})
 				require.NotEmpty(t, forecastFromOutside(t, b, leader.name).Leader)
 			})
@@ -92,7 +92,7 @@ func TestForecastSkipsReplicaWithoutDCS(t *testing.T) {
 		require.NotEmpty(t, next)
 		require.NotEqual(t, first.name, next)
 		snap, answers := viewFromOutside(t, b)
-		for _, m := range agent.NewOverview("demo", snap, answers, time.Now()).Members {
+		for _, m := range forecast.NewOverview("demo", snap, answers, time.Now()).Members {
 			require.Equal(t, m.Name == first.name, len(m.Problems) == 1, m.Name)
 		}
 		first.store.Clear()

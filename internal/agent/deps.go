@@ -2,12 +2,14 @@ package agent
 
 import (
 	"context"
-	"time"
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/cluster"
-	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/fencing"
+	"github.com/pgregent/pgregent/internal/agent/peers"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -16,14 +18,14 @@ import (
 // each call.
 type Deps struct {
 	Host     sched.Host
-	Store    Store
+	Store    dcsstate.Client
 	Postgres postgres.Controller
-	Peers    Peers
-	Machine  Machine
+	Peers    peers.Client
+	Machine  fencing.Machine
 	Scripts  Scripts // may be nil
 	// Disk holds persistent state. Votes is the same disk for failsafe grants and votes. It is used without the host,
 	// so that members get a response whatever the node is doing.
-	Disk, Votes Disk
+	Disk, Votes component.Disk
 	// Trusted declares that Peers and Disk never panic, and return as soon as their context is done, as the simulator's
 	// do. Calls to them then need no separate activity that the node can abandon.
 	Trusted bool
@@ -37,44 +39,4 @@ type Deps struct {
 	// Decode is the Decode method of a Decoder that nodes can share if they never run concurrently, as in a simulation.
 	// If nil, the node uses its own.
 	Decode func(dcs.Snapshot) cluster.Cluster
-}
-
-// Store is the part of dcs.Client that the node uses.
-type Store interface {
-	// Follower provides the snapshot that the client's watch maintains.
-	dcs.Follower
-	// Read is dcs.Store.Read.
-	Read(ctx context.Context) (dcs.Snapshot, error)
-	// Commit is dcs.Store.Commit.
-	Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error)
-	// OpenSession is dcs.Store.OpenSession.
-	OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error)
-	// Limits is dcs.Store.Limits.
-	Limits() dcs.Limits
-	// Stats returns the client's counters.
-	Stats() dcs.Stats
-	// Problems returns the current DCS problems by subject, one sentence each.
-	Problems() map[string]string
-}
-
-// Machine provides access to the processes of the local machine.
-type Machine interface {
-	// OpenGuard connects to the guard, starting it if necessary.
-	OpenGuard(ctx context.Context) (Guard, error)
-	// Listen starts to forward the guard's events to noticed, until the guard exits or ctx is done.
-	Listen(ctx context.Context, g Guard, noticed func(fence.Event))
-	// GuardAlive reports whether the guard process exists.
-	GuardAlive(pid int) bool
-	// FindPostmaster returns the postmaster that runs in the data directory.
-	FindPostmaster() (pid int, ok bool)
-	// KillAll kills all processes of the data directory, bypassing the guard.
-	KillAll() error
-}
-
-// Disk stores small files.
-type Disk interface {
-	// Load returns the content last saved under name, or an error that wraps fs.ErrNotExist.
-	Load(name string) ([]byte, error)
-	// Save returns once the file would survive a power failure. It changes nothing after ctx is done.
-	Save(ctx context.Context, name string, b []byte) error
 }

@@ -13,7 +13,7 @@ const droppedRequestRetention = 10 * time.Minute
 // answer, so it is shown as a problem of the member.
 func (w *requests) reportDropped(code problem.Code, cause string) {
 	w.droppedAt = w.host.Now()
-	w.problems.set(code, cause, "repeat the request if it is still needed")
+	w.problems.Set(code, cause, "repeat the request if it is still needed")
 }
 
-func (w *requests) clearDropped() { w.problems.clear(problem.RestartDropped, problem.ReinitDropped) }
+func (w *requests) clearDropped() { w.problems.Clear(problem.RestartDropped, problem.ReinitDropped) }

@@ -24,16 +24,16 @@ const (
 // detectDuplicate checks whether another session has overwritten the member key that this node wrote.
 func (t *publisher) detectDuplicate(m cluster.Member, session string) {
 	r, now := &t.duplicate, t.host.Now()
-	switch ours, wrote := t.keys[cluster.MembersPrefix+t.cfg.Name]; {
+	switch ours, wrote := t.keys[cluster.MembersPrefix+t.self.Name]; {
 	case wrote && ours.Session == session && m.Session != "" && m.Session != session && m.Key.Version != r.version:
 		r.version, r.times, r.at = m.Key.Version, r.times+1, now
 		if r.times >= duplicateThreshold {
-			t.common.problems.set(problem.DuplicateMember,
-				fmt.Sprintf("another node, with PostgreSQL at %s, also runs as member %s of %s", m.ConnURL, t.cfg.Name, t.cfg.Scope),
+			t.problems.Set(problem.DuplicateMember,
+				fmt.Sprintf("another node, with PostgreSQL at %s, also runs as member %s of %s", m.ConnURL, t.self.Name, t.self.Scope),
 				"stop one of the two nodes and give it another name")
 		}
 	case r.times > 0 && now-r.at >= duplicateRetention:
 		*r = duplicateMember{}
-		t.common.problems.clear(problem.DuplicateMember)
+		t.problems.Clear(problem.DuplicateMember)
 	}
 }

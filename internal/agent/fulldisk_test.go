@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/agent/forecast"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 )
@@ -19,7 +19,7 @@ func TestForecastWithoutInodes(t *testing.T) {
 		defer b.stop()
 		b.until("healthy", 20*time.Second, b.healthy)
 		leader, standbys := b.leader(), b.others()
-		forecastWithFull := func(full ...*bubbleNode) agent.Forecast {
+		forecastWithFull := func(full ...*bubbleNode) forecast.Forecast {
 			for _, n := range standbys {
 				disk := postgres.Disk{Name: "data", Free: 1 << 30, Exhausted: slices.Contains(full, n)}
 				n.fake.Update(func(s *postgrestest.FakeState) { s.Disks = []postgres.Disk{disk} })

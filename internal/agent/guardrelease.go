@@ -9,6 +9,8 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/lineage"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -45,7 +47,7 @@ func Release(ctx context.Context, store interface {
 	var b json.RawMessage // nil keeps the metadata unchanged
 	if err == nil {
 		note.Target, note.End = "", wal.Position{}
-		rolledBack := endsBeforeFlushed(control.Checkpoint, note.Flushed.For(control.SystemID), record.Holder)
+		rolledBack := lineage.EndsBeforeFlushed(control.Checkpoint, note.Flushed.For(control.SystemID), record.Holder)
 		if control.State == postgres.ControlShutDown && !rolledBack {
 			note.End = control.Checkpoint
 		}
@@ -57,7 +59,7 @@ func Release(ctx context.Context, store interface {
 	if err != nil {
 		return fmt.Errorf("ha: %w", err)
 	}
-	endsAt(&step, Decode(snap).Status, note.End.LSN, control)
+	endsAt(&step, dcsstate.Decode(snap).Status, note.End.LSN, control)
 	if _, err := store.Commit(ctx, step.Txn); err != nil {
 		return fmt.Errorf("ha: release lease: %w", err)
 	}

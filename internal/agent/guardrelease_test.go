@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
@@ -62,7 +63,7 @@ func TestRelease(t *testing.T) {
 			note, err := cluster.ParseLeaseMetadata(after.Metadata)
 			require.NoError(t, err)
 			require.Equal(t, cluster.LeaseMetadata{Promotion: cluster.Promotion{Timeline: 3, LSN: 9, ID: "p"}, End: c.end}, note)
-			require.Equal(t, c.end.LSN, agent.Decode(snap).Status.Optime)
+			require.Equal(t, c.end.LSN, dcsstate.Decode(snap).Status.Optime)
 			leader, _ := snap.Item(lease.KeyLeader)
 			require.NotEqual(t, dcs.Absent, leader.Version, "the leader key is replaced by the next acquisition (rule R5)")
 		})

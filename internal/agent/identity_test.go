@@ -10,7 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/peers"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/problem"
@@ -36,7 +37,7 @@ func (s *impersonated) Observe(ctx context.Context) postgres.Status {
 func (b *bubble) isVoter(name string) bool {
 	snap, err := b.server.Open("/service/demo").Read(b.t.Context())
 	require.NoError(b.t, err)
-	return agent.Decode(snap).Sync.IsVoter(name)
+	return dcsstate.Decode(snap).Sync.IsVoter(name)
 }
 
 // A standby is cut off and another server streams under its name. The standby remains promotable for the window that
@@ -96,7 +97,7 @@ func TestNamesThatDifferInCase(t *testing.T) {
 		other.server = b.server
 		other.make("B")
 		other.start("B")
-		require.ErrorIs(t, <-other.nodes["B"].done, agent.ErrNameTaken)
+		require.ErrorIs(t, <-other.nodes["B"].done, peers.ErrNameTaken)
 	})
 }
 

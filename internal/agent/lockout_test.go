@@ -16,7 +16,7 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/ha/rest"
-	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/agent/forecast"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -77,7 +77,7 @@ func TestStatusWhileAgentIsLockedOut(t *testing.T) {
 		require.Equal(t, cluster.RolePrimary, leader.node.Report().Role)
 		require.Equal(t, http.StatusOK, check(leader, "/primary"))
 		snap, answers := viewFromOutside(t, b)
-		require.True(t, agent.NewOverview("demo", snap, answers, time.Now()).AcceptsWrites)
+		require.True(t, forecast.NewOverview("demo", snap, answers, time.Now()).AcceptsWrites)
 		require.Equal(t, leader.name, forecastFromOutside(t, b, replica.name).Leader)
 		lock(leader, false)
 

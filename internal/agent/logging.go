@@ -9,18 +9,8 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/agent/component"
 )
-
-// withoutEmpty returns the key-value pairs whose value is not the empty string.
-func withoutEmpty(pairs ...any) []any {
-	kept := make([]any, 0, len(pairs))
-	for i := 0; i+1 < len(pairs); i += 2 {
-		if pairs[i+1] != "" {
-			kept = append(kept, pairs[i], pairs[i+1])
-		}
-	}
-	return kept
-}
 
 // decisionMessages holds the log message for each reason. A reason can cover several steps, so a message names the
 // situation and leaves the step to the attributes.
@@ -103,7 +93,7 @@ func (r *report) logDecision(v policy.View, d policy.Decision) {
 	case policy.ReasonLeader:
 		detail = ""
 	}
-	args := withoutEmpty("reason", string(d.Reason), "leader", leader, "detail", detail,
+	args := component.WithoutEmpty("reason", string(d.Reason), "leader", leader, "detail", detail,
 		"actions", strings.Join(withoutRenewals(d.Actions), ", "))
 	if v.Lease.Open {
 		args = append(args, "epoch", v.Lease.Epoch)
@@ -117,7 +107,7 @@ func (n *Node) logActionError(ctx context.Context, a policy.Action, err error) {
 		n.log.Info("another write to the DCS came first; deciding again", "action", a.String(), "error", err)
 		return
 	}
-	n.log.Log(ctx, n.repeats.level(a.String()+err.Error(), n.host.Now()), "action failed", "action", a.String(), "error", err)
+	n.log.Log(ctx, n.repeats.Level(a.String()+err.Error(), n.host.Now()), "action failed", "action", a.String(), "error", err)
 }
 
 // taskMessages holds the log message for each task whose success is of interest to an operator.
@@ -134,16 +124,16 @@ var taskMessages = map[policy.TaskKind]string{
 	policy.TaskRestart:      "restarted PostgreSQL",
 }
 
-func (c *common) logTaskResult(t *task, took time.Duration, err error) {
-	args := withoutEmpty("task", string(t.kind), "source", t.member, "duration", took.Round(time.Millisecond))
-	switch message := taskMessages[t.kind]; {
+func (t *tasks) logTaskResult(ended *task, took time.Duration, err error) {
+	args := component.WithoutEmpty("task", string(ended.kind), "source", ended.member, "duration", took.Round(time.Millisecond))
+	switch message := taskMessages[ended.kind]; {
 	case errors.Is(err, context.Canceled):
-		c.log.Info("task canceled", append(args, "error", err)...)
+		t.log.Info("task canceled", append(args, "error", err)...)
 	case err != nil:
-		c.log.Warn("task failed", append(args, "error", err)...)
+		t.log.Warn("task failed", append(args, "error", err)...)
 	case message != "":
-		c.log.Info(message, args[2:]...)
+		t.log.Info(message, args[2:]...)
 	default:
-		c.log.Debug("task completed", args...)
+		t.log.Debug("task completed", args...)
 	}
 }

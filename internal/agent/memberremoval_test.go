@@ -11,7 +11,8 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha/cluster"
-	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/forecast"
 )
 
 // removalTest is a cluster of three members in which one replica is about to be removed.
@@ -47,7 +48,7 @@ func (r removalTest) finished() bool {
 }
 
 func (r removalTest) retained() bool {
-	return slices.Contains(agent.Decode(r.snapshot()).Status.RetainSlots, r.gone.name)
+	return slices.Contains(dcsstate.Decode(r.snapshot()).Status.RetainSlots, r.gone.name)
 }
 
 // slotCopies returns the number of members that have a slot for the member.
@@ -77,7 +78,7 @@ func TestRemoveMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRemovalTest(t, nil)
 		defer r.stop()
-		missing := func() string { return agent.NewOverview("demo", r.snapshot(), nil, time.Now()).Gone }
+		missing := func() string { return forecast.NewOverview("demo", r.snapshot(), nil, time.Now()).Gone }
 
 		restart := r.stopMember()
 		<-time.After(time.Minute)
@@ -147,7 +148,7 @@ func TestRemoveMemberKeepsQuorums(t *testing.T) {
 					slices.Reverse(replicas)
 				}
 				r, last := removalTest{bubble: b, gone: replicas[0]}, replicas[1]
-				before := agent.Decode(r.snapshot())
+				before := dcsstate.Decode(r.snapshot())
 
 				leader.node.Detach() // it keeps the lease, as in a crash
 				synctest.Wait()
@@ -161,7 +162,7 @@ func TestRemoveMemberKeepsQuorums(t *testing.T) {
 					<-time.After(time.Second)
 					require.False(t, last.node.Report().Writable)
 				}
-				after := agent.Decode(r.snapshot())
+				after := dcsstate.Decode(r.snapshot())
 				require.Empty(t, after.Leader.Name)
 				require.Equal(t, before.Sync, after.Sync)
 				require.Equal(t, before.Failsafe, after.Failsafe)

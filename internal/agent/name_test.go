@@ -11,6 +11,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/agent/peers"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -30,7 +31,7 @@ func TestNameIsTaken(t *testing.T) {
 		second.peers = b
 		other.start("b")
 		err := <-second.done
-		require.ErrorIs(t, err, agent.ErrNameTaken)
+		require.ErrorIs(t, err, peers.ErrNameTaken)
 		require.ErrorContains(t, err, "http://b/patroni")
 		require.Empty(t, second.fake.Calls(), "PostgreSQL must not be touched")
 		b.until("the cluster is still healthy", time.Second, b.healthy)

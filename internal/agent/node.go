@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -13,6 +14,17 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/failsafe"
+	"github.com/pgregent/pgregent/internal/agent/fencing"
+	"github.com/pgregent/pgregent/internal/agent/journal"
+	"github.com/pgregent/pgregent/internal/agent/leaseholder"
+	"github.com/pgregent/pgregent/internal/agent/lineage"
+	"github.com/pgregent/pgregent/internal/agent/peers"
+	"github.com/pgregent/pgregent/internal/agent/pgserver"
+	"github.com/pgregent/pgregent/internal/agent/replication"
+	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/logqueue"
 	"github.com/pgregent/pgregent/internal/sched"
 )
@@ -20,31 +32,55 @@ import (
 // Node is one member of a cluster. Create it with New and start it with Run. Its other exported methods are safe for
 // concurrent use at any time.
 //
-// Internally, a Node consists of components. Each one modifies only its own fields, and reads only the capitalized
-// fields of the others.
+// A Node owns its components and coordinates them. No component refers to the Node.
 type Node struct {
-	*base
-	lineage         lineage
-	walAvailability walAvailability
-	slots           slots
-	archive         archive
-	tasks           tasks
-	bootstrap       bootstrap
-	peers           peers
-	failsafe        failsafe
-	requests        requests
-	syncRep         syncReplication
-	scripts         scripts
-	publisher       publisher
-	report          report
-	formerRemote    formerRemote
-	reachability    reachability
-	overviewCache   overviewCache
-	eventCache      eventCache
-	eventLog        eventLog
+	cfg          Config // as of the start; config has the settings that a reload can change
+	deps         Deps
+	host         sched.Host
+	log          *slog.Logger
+	inbox        *component.Inbox
+	problems     *component.Problems
+	counters     component.Counters
+	repeats      component.LogLimiter
+	trace        *journal.Tracer
+	writeTracker *journal.WriteTracker
 
-	revocation revocation
-	rollback   rollback
+	// The DCS, the configuration and the local processes.
+	store    *dcsstate.Store
+	config   *settings.Config
+	postgres *pgserver.Controller
+	server   *pgserver.Server
+	guard    *fencing.Guard
+	lease    *leaseholder.Holder
+
+	// What this node publishes.
+	report    *report
+	publisher *publisher
+	eventLog  *journal.Log
+
+	// The other members and the history of the WAL.
+	peers        *peers.Poller
+	reachability *peers.Reachability
+	revocation   *peers.Revocation
+	lineage      *lineage.Tracker
+	rollback     *lineage.Rollback
+	formerRemote *lineage.FormerRemote
+
+	// Replication and failsafe mode.
+	syncRep         *replication.Sync
+	archive         *replication.Archive
+	slots           *replication.Slots
+	walAvailability *replication.WALAvailability
+	replay          *replication.Replay
+	failsafe        *failsafe.Mode
+
+	// Work in progress and requests of operators.
+	tasks         *tasks
+	requests      *requests
+	scripts       *scripts
+	overviewCache *overviewCache
+
+	bootstrap bootstrap
 
 	stopping    bool
 	stopAt      time.Duration // when the stop was requested
@@ -52,71 +88,61 @@ type Node struct {
 	detaching   bool          // Run is to return without stopping anything
 }
 
-// base holds the core components. The other components depend on them, never the reverse.
-type base struct {
-	*common
-	store    store
-	config   config
-	guard    guard
-	lease    leaseHolder
-	postgres controller
-	server   server
-}
-
-// assemble wires the components together.
-func (n *Node) assemble() {
-	b, c := n.base, n.common
-	b.store.common, b.guard.common, b.postgres.common = c, c, c
-	b.store.Tracker.common = c
-	b.config.common, b.config.store = c, &b.store
-	b.lease.common, b.lease.store, b.lease.config, b.lease.guard = c, &b.store, &b.config, &b.guard
-	b.server.common, b.server.store, b.server.config, b.server.postgres = c, &b.store, &b.config, &b.postgres
-	n.lineage.base, n.walAvailability.base, n.tasks.base, n.peers.base, n.requests.base, n.scripts.base = b, b, b, b, b, b
-	n.syncRep.base, n.syncRep.server = b, &b.server
-	n.failsafe.base, n.failsafe.peers = b, &n.peers
-	n.failsafe.slots, n.failsafe.publisher = &n.slots, &n.publisher
-	n.slots.base, n.slots.peers, n.slots.archive = b, &n.peers, &n.archive
-	n.archive.base = b
-	n.formerRemote.base, n.formerRemote.lineage = b, &n.lineage
-	n.reachability.base, n.reachability.peers = b, &n.peers
-	n.eventLog.base = b
-	n.rollback = rollback{base: b, lineage: &n.lineage, peers: &n.peers}
-	n.publisher.common, n.report.common = c, c
-	n.revocation.base, n.revocation.peers, n.revocation.report = b, &n.peers, &n.report
-}
-
 // NewOn is like New but takes the node's dependencies explicitly, for example from a simulator. They replace the
 // corresponding fields of c.
 func NewOn(c Config, deps Deps) *Node {
 	deps = deps.adapted()
-	log := c.Log.With("member", c.Name)
+	if deps.Decide == nil {
+		deps.Decide = policy.Decide
+	}
+	self := component.Identity{Name: c.Name, Scope: c.Scope, APIURL: c.APIURL, ConnURL: c.ConnURL,
+		Instance: deps.Instance, PID: deps.PID}
+	env := component.NewEnv(self, deps.Host, c.Log.With("member", c.Name), deps.Disk)
 	n := &Node{
-		base: &base{
-			common: &common{cfg: c, deps: deps, host: deps.Host, log: log, problems: problems{log: log, now: deps.Host.Now},
-				counters: counters{},
-				trace:    &tracer{clock: deps.Host.Now, date: deps.Host.Date}, writeTracker: &writeTracker{}},
-			store:    store{Store: deps.Store, decode: deps.Decode},
-			postgres: controller{Postgres: sched.NewPostgres(deps.Host, deps.Postgres)},
-			server:   server{full: map[string]bool{}, observer: observer{begun: -observeIdle - observeStale, asked: -1}},
-			config: config{
-				Dynamic:        cluster.ParseDynamic(bootstrapConfig(c.Bootstrap)),
-				BootstrapError: faultTexts(cluster.ValidateChange(nil, c.Bootstrap)),
-				Settings:       mergeSettings(c.Local, nil),
-			},
-		},
-		peers:        peers{Peers: deps.Peers, answers: map[string]answer{}},
-		scripts:      scripts{Scripts: deps.Scripts},
-		publisher:    publisher{keys: map[string]dcs.Op{}, callbacks: callbacks.NewRunner(c.Callbacks, log)},
-		failsafe:     failsafe{voted: -time.Hour},
-		reachability: reachability{tried: map[string]pollResult{}},
+		cfg:          c,
+		deps:         deps,
+		host:         env.Host,
+		log:          env.Log,
+		inbox:        env.Inbox,
+		problems:     env.Problems,
+		counters:     env.Counters,
+		trace:        journal.NewTracer(env.Host),
+		writeTracker: &journal.WriteTracker{},
 	}
-	if n.deps.Decide == nil {
-		n.deps.Decide = policy.Decide
-	}
-	if n.store.decode == nil {
-		n.store.decode = new(Decoder).Decode
-	}
-	n.assemble()
+
+	// Each component depends only on those above it.
+	n.store = dcsstate.New(env, deps.Store, deps.Decode)
+	n.config = settings.New(env, n.store, c.options(deps.Postgres.Capabilities()))
+	n.postgres = pgserver.NewController(env, deps.Postgres)
+	n.server = pgserver.New(env, n.store, n.config, n.postgres, n.writeTracker)
+	n.guard = fencing.New(env, n.writeTracker, deps.Machine, c.FenceRequired)
+	n.lease = leaseholder.New(env, n.store, n.config, n.guard)
+
+	n.report = newReport(env)
+	n.publisher = newPublisher(env, callbacks.NewRunner(c.Callbacks, env.Log))
+	n.eventLog = journal.NewLog(env, n.writeTracker, c.OnEvent)
+
+	n.peers = peers.NewPoller(env, n.store, n.config, n.postgres, n.server, n.lease, deps.Peers)
+	n.reachability = peers.NewReachability(env, n.store, n.server, n.peers)
+	n.revocation = peers.NewRevocation(env, n.store, n.config, n.postgres, n.server, n.lease, n.peers,
+		n.report.setLeaderUnreachable)
+	n.lineage = lineage.NewTracker(env, n.server, n.guard)
+	n.rollback = lineage.NewRollback(env, n.store, n.config, n.postgres, n.server, n.guard, n.lease, n.peers, n.lineage)
+	n.formerRemote = lineage.NewFormerRemote(env, n.store, n.config, n.postgres, n.server, n.lease, n.lineage)
+
+	n.syncRep = replication.NewSync(env, n.store, n.config, n.postgres, n.server, n.lease, n.lineage)
+	n.archive = replication.NewArchive(env, n.store, n.config, n.postgres, n.server, n.lease)
+	n.slots = replication.NewSlots(env, n.store, n.config, n.postgres, n.server, n.lease, n.peers, n.archive)
+	n.walAvailability = replication.NewWALAvailability(env, n.store, n.config, n.postgres, n.server)
+	n.replay = replication.NewReplay(env, n.store, n.config, n.postgres, n.server)
+	n.failsafe = failsafe.New(env, n.store, n.config, n.server, n.guard, n.lease, n.peers, n.slots, deps.Votes,
+		n.publisher.leadsUntil)
+
+	n.tasks = newTasks(env, n.config, n.server, n.guard, n.trace)
+	n.requests = newRequests(env, n.config, n.server)
+	n.scripts = newScripts(env, n.config, deps.Scripts, c.BeforeDemotion)
+	n.overviewCache = newOverviewCache(env, n.store, n.peers, n.eventLog, n.report)
+
 	n.report.Store(&api.Report{
 		PgregentStatus: api.PgregentStatus{Instance: n.deps.Instance, Version: c.Version,
 			Reason: api.ReasonStarting},
@@ -131,11 +157,10 @@ func NewOn(c Config, deps Deps) *Node {
 // wraps dcs.ErrClosed. Run may be called only once.
 func (n *Node) Run(ctx context.Context) (err error) {
 	n.host.Do(func() {
-		if n.runCalled {
+		if !n.inbox.Open() {
 			err = errors.New("ha: Run was already called: create a new Node after the first one has returned")
 			return
 		}
-		n.runCalled = true
 		if ctx.Err() != nil {
 			n.stopping, n.stopAt = true, n.host.Now() // Stop before acquiring anything.
 		}
@@ -151,7 +176,7 @@ const logFlushTimeout = time.Second
 
 // Stop begins a graceful shutdown, as canceling Run's context does. It does not wait for Run to return.
 func (n *Node) Stop() {
-	n.postExternal(func() {
+	n.inbox.PostExternal(func() {
 		if !n.stopping {
 			n.stopping, n.stopAt = true, n.host.Now()
 		}
@@ -166,8 +191,8 @@ func (n *Node) serve(ctx context.Context) error {
 	// Open the guard first. It terminates what its predecessor left, which must not wait for the DCS.
 	err := n.open(ctx, runCtx)
 	if err == nil || errors.Is(err, fence.ErrInUse) {
-		if taken := n.peers.checkName(ctx); taken != nil {
-			n.guard.disconnect(runCtx)
+		if taken := n.peers.CheckName(ctx); taken != nil {
+			n.guard.Disconnect(runCtx)
 			return taken
 		}
 	}
@@ -177,16 +202,16 @@ func (n *Node) serve(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	n.host.Go(func() { n.server.observe(runCtx) })
-	n.host.Go(func() { n.revocation.monitor(runCtx) })
-	watched := n.deps.Watch(runCtx, n.store.changed)
+	n.host.Go(func() { n.server.Run(runCtx) })
+	n.host.Go(func() { n.revocation.Monitor(runCtx) })
+	watched := n.deps.Watch(runCtx, n.store.Changed)
 	err = n.loop(runCtx)
-	n.eventLog.close(context.WithoutCancel(ctx), n.exitReason(err), n.detaching)
+	n.eventLog.Close(context.WithoutCancel(ctx), n.exitReason(err), n.detaching)
 	end()
 	n.host.Call(watched)
 	n.host.Await(context.WithoutCancel(ctx), sched.NoTimeout, func() bool { return n.server.ObserverDone })
-	n.config.awaitCopy()
-	n.store.Tracker.awaitSave(context.WithoutCancel(ctx))
+	n.config.AwaitCopy()
+	n.store.Tracker.AwaitSave(context.WithoutCancel(ctx))
 	n.host.Call(n.publisher.close) // Callbacks own a virtual IP until the guard is disconnected.
 	_ = n.guard.Close()
 	return err
@@ -194,20 +219,20 @@ func (n *Node) serve(ctx context.Context) error {
 
 // open loads the persistent state and connects to the guard. Background work that it starts ends with runCtx.
 func (n *Node) open(ctx, runCtx context.Context) error {
-	if err := n.lineage.open(); err != nil {
+	if err := n.lineage.Open(); err != nil {
 		return err
 	}
-	n.eventLog.open(n.lineage.SystemID != "")
-	n.config.load()
-	n.store.Tracker.load()
+	n.eventLog.Open(n.lineage.SystemID != "")
+	n.config.Load()
+	n.store.Tracker.Load()
 	n.scripts.configureScripts()
-	if err := n.guard.open(ctx, runCtx, n.onGuard); err != nil {
+	if err := n.guard.Connect(ctx, runCtx, n.onGuard); err != nil {
 		return err
 	}
-	n.failsafe.open()
-	n.lease.newLease()
+	n.failsafe.Open()
+	n.lease.Reset()
 	if _, open := n.lease.Open(); open { // The primary outlived the previous agent. Callbacks need its deadline too.
-		n.publisher.leadsUntil(n.lease.until())
+		n.publisher.leadsUntil(n.lease.Until())
 	}
 	return nil
 }
@@ -215,12 +240,12 @@ func (n *Node) open(ctx, runCtx context.Context) error {
 // releaseName clears the published instance, so that a name check by another node finds the name free.
 func (n *Node) releaseName() {
 	n.report.change(func(r *api.Report) { r.Instance = "" })
-	n.runEnded = true
+	n.inbox.Close()
 }
 
 func (n *Node) loop(runCtx context.Context) error {
 	busyCycles := 0 // consecutive cycles that changed something
-	n.drainInbox()  // A stop may already have been requested.
+	n.inbox.Drain() // A stop may already have been requested.
 	for turn := 0; ; turn++ {
 		d, again := n.cycle(runCtx)
 		n.stopIfStoreClosed()
@@ -233,10 +258,10 @@ func (n *Node) loop(runCtx context.Context) error {
 		}
 		if n.stopping && d.Reason == policy.ReasonStopped {
 			if n.config.Pause && n.cfg.TakesAll {
-				return n.stopPostgres(runCtx, n.server.planShutdown(runCtx, ""))
+				return n.stopPostgres(runCtx, n.server.PlanShutdown(runCtx, ""))
 			}
 			if !n.config.Pause {
-				n.guard.shutdown(runCtx)
+				n.guard.RequestExit(runCtx)
 			}
 			return n.storeClosedError()
 		}
@@ -283,25 +308,25 @@ func (n *Node) cycle(ctx context.Context) (d policy.Decision, again bool) {
 	d = n.deps.Decide(v, rules)
 	for once := false; n.store.Err == nil && (destructive(d) && !once || n.store.FromCache && !isPassive(d)); {
 		once = destructive(d)
-		n.store.forceRead()
-		n.store.allowCache(false)
+		n.store.ForceRead()
+		n.store.AllowCache(false)
 		v = n.observe(ctx)
 		rules.Dynamic = n.config.Dynamic
 		d = n.deps.Decide(v, rules)
 	}
-	n.store.allowCache(isPassive(d)) // A failed write disallows it again.
+	n.store.AllowCache(isPassive(d)) // A failed write disallows it again.
 	n.report.logDecision(v, d)
 	n.reportRestore(v, d)
-	n.rollback.record(v, d)
+	n.rollback.Record(v, d)
 	n.report.reportNoLeader(d, n.store.Seen && n.store.Err == nil, n.store.Leader.Name != "" || n.config.Pause,
 		n.config.TTL)
 	ended := n.traceDecision(v, d)
-	n.eventLog.recordCycle(ctx, v, d, ended, n.failsafe.loadedVoter().snapshot.Load().GrantedAt())
+	n.recordEvents(ctx, v, d, ended)
 	last := n.tasks.Current
 	outcome, again := n.act(ctx, v, d)
 	n.requests.expire(d)
-	n.expireOverview()
-	n.store.Tracker.save(ctx)
+	n.overviewCache.expire()
+	n.store.Tracker.Save(ctx)
 	// A promotion waits for this cycle to end, so publishing is left to the next one.
 	if t := n.tasks.Current; !n.store.JustAcquired && (t == nil || t == last || t.kind != policy.TaskPromote) {
 		n.publish(ctx)
@@ -333,7 +358,7 @@ func isPassive(d policy.Decision) bool {
 
 // wait blocks until a loop event arrives or wake has passed. It returns false if StopTimeout has expired.
 func (n *Node) wait(ctx context.Context, wake time.Duration, busyCycles int) bool {
-	n.store.forceRead()
+	n.store.ForceRead()
 	news := 0
 	if busyCycles > 0 {
 		// A cycle that changed something is followed by another immediately. A long run of them is throttled, so that
@@ -348,12 +373,23 @@ func (n *Node) wait(ctx context.Context, wake time.Duration, busyCycles int) boo
 		if n.stopping {
 			wake = min(wake, max(n.stopAt+n.cfg.StopTimeout-n.host.Now(), 0))
 		}
-		if !n.host.Await(ctx, wake, func() bool { return len(n.inbox) > 0 }) {
+		if !n.host.Await(ctx, wake, n.inbox.Pending) {
 			news++
 		}
 	}
-	if news += n.drainInbox(); news != 1 {
-		n.store.forceRead()
+	if news += n.inbox.Drain(); news != 1 {
+		n.store.ForceRead()
 	}
 	return !n.stopping || n.host.Now() < n.stopAt+n.cfg.StopTimeout
+}
+
+// ExitReason describes why Run returns.
+func (n *Node) exitReason(err error) string {
+	switch {
+	case err != nil:
+		return err.Error()
+	case n.detaching:
+		return "the agent detached for a restart and left PostgreSQL running"
+	}
+	return "the agent was asked to stop"
 }

@@ -30,6 +30,9 @@ import (
 	"github.com/pgregent/pgregent/ha/fence/fencetest"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/agent/fencing"
+	"github.com/pgregent/pgregent/internal/agent/peers"
+	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
 	"github.com/pgregent/pgregent/problem"
@@ -76,19 +79,19 @@ type bubbleNode struct {
 	done   chan error
 	events chan callbacks.Event
 
-	peers     agent.Peers // defaults to the bubble
-	api       string      // host of its APIURL; defaults to its name
-	scope     string      // defaults to "demo"
+	peers     peers.Client // defaults to the bubble
+	api       string       // host of its APIURL; defaults to its name
+	scope     string       // defaults to "demo"
 	scripts   *bubbleScripts
 	callbacks []callbacks.Callback // additional ones
 	stateDir  string
 	control   postgres.Controller // defaults to fake
 	through   dcs.Store           // defaults to store
-	guarded   agent.Guard         // defaults to guard
+	guarded   fencing.Client      // defaults to guard
 	prepare   func(*agent.Node)   // if not nil, called before Run
 	tags      cluster.Tags
 	local     postgres.Settings
-	reload    func(context.Context) (agent.Reloaded, error)
+	reload    func(context.Context) (settings.Reloaded, error)
 	logged    bubbleLog
 	log       *slog.Logger // defaults to writing to logged
 }
@@ -454,11 +457,11 @@ func TestGuardReceivesAddresses(t *testing.T) {
 
 // watched is a guard that signals when the agent disconnects.
 type watched struct {
-	agent.Guard
+	fencing.Client
 	left chan struct{}
 }
 
-func (w watched) Close() error { close(w.left); return w.Guard.Close() }
+func (w watched) Close() error { close(w.left); return w.Client.Close() }
 
 // The guard removes addresses when the agent disconnects, so callbacks must finish first.
 func TestCallbacksEndBeforeTheGuardIsLeft(t *testing.T) {

@@ -14,30 +14,30 @@ import (
 // observe builds the view for the policy. It reads the DCS and uses the latest results of all other observers.
 func (n *Node) observe(ctx context.Context) policy.View {
 	asked := n.host.Now()
-	n.server.requestRefresh()
+	n.server.RequestRefresh()
 	n.readGuard(ctx) // First, so that a dead guard is replaced without waiting for the DCS.
-	if snap, sent, ok := n.store.read(ctx, n.lease.callTimeout(), n.config.LoopWait*3/2); ok {
+	if snap, sent, ok := n.store.Refresh(ctx, n.lease.CallTimeout(), n.config.LoopWait*3/2); ok {
 		n.applySnapshot(snap, sent)
 	}
-	n.server.noteStall()
+	n.server.NoteStall()
 	after := uint64(0)
 	if n.tasks.Current != nil && n.tasks.Current.finishedRunning {
 		after = n.tasks.Current.observations
 	}
-	if t := n.tasks.settle(n.server.refresh(ctx, asked, after)); t != nil && t.kind == policy.TaskClone &&
+	if t := n.tasks.settle(n.server.Refresh(ctx, asked, after)); t != nil && t.kind == policy.TaskClone &&
 		t.failed == nil {
 		n.requests.reinitialize(nil)
 	}
-	n.failsafe.updateVoter()
+	n.failsafe.UpdateVoter()
 	if n.store.Seen {
-		n.config.setSlotSettings(n.slots.settings())
+		n.config.SetSlotSettings(n.slots.Settings())
 	}
-	if n.guard.adoptForeign(ctx, n.server.Status) {
+	if n.guard.AdoptForeign(ctx, n.server.Status) {
 		n.readGuard(ctx)
 	}
 	_, leads := n.lease.Open()
-	n.server.noteDown(leads, n.guard.Postmaster.Running)
-	n.server.noteAlone()
+	n.server.NoteDown(leads, n.guard.Postmaster.Running)
+	n.server.NoteAlone()
 	n.tasks.noteOutage()
 	n.tasks.reportDataProblems()
 	n.reportAbandonedBootstrap()
@@ -46,29 +46,29 @@ func (n *Node) observe(ctx context.Context) policy.View {
 	// PostgreSQL is running again after an operator's request.
 	if n.guard.Postmaster.Running && n.server.Responding && n.tasks.Current == nil && n.requests.Reinit == nil {
 		n.requests.serverBack()
-		n.lineage.clearRestartDue()
+		n.lineage.ClearRestartDue()
 	}
-	note, _ := n.lease.note()
-	if n.lease.outdated() != "" { // The DCS was restored. As during an outage, the last record that was read counts.
+	note, _ := n.lease.Metadata()
+	if n.lease.MissingStamp() != "" { // The DCS was restored. As during an outage, the last record that was read counts.
 		note, _ = cluster.ParseLeaseMetadata([]byte(n.store.Tracker.Note))
 	}
-	n.lineage.learn(leads, note, n.peers.shares(note.Promotion))
-	n.rollback.observe()
-	n.lease.checkSavedList(n.server.Control.SystemID, n.lineage.restoreView().Present)
+	n.lineage.Learn(leads, note, n.peers.Shares(note.Promotion))
+	n.rollback.Observe()
+	n.lease.CheckSavedList(n.server.Control.SystemID, n.lineage.RestoreView().Present)
 	return n.view()
 }
 
 // readGuard refreshes the guard's state. A new guard gives this node a new lease identity.
 func (n *Node) readGuard(ctx context.Context) {
-	other := n.guard.refresh(ctx, n.onGuard)
+	other := n.guard.Refresh(ctx, n.onGuard)
 	if n.guard.Err != nil {
 		return
 	}
 	if other {
 		if !n.guard.Postmaster.Running {
-			n.publisher.released(n.lease.epoch()) // The old guard's server has died with it.
+			n.publisher.released(n.lease.Epoch()) // The old guard's server has died with it.
 		}
-		n.lease.newLease()
+		n.lease.Reset()
 		n.lease.Observe(n.store.Snap, n.host.Now())
 		n.lease.SetFailsafe(n.config.FailsafeMode, n.host.Now())
 	}
@@ -87,36 +87,36 @@ func (n *Node) readGuard(ctx context.Context) {
 func (n *Node) onGuard(e fence.Event) {
 	switch e.Kind {
 	case fence.EventExit:
-		n.lineage.setWALEnd(wal.Position{})
+		n.lineage.SetWALEnd(wal.Position{})
 		n.tasks.exited(e)
 	case fence.EventClockJump:
 		n.log.Warn("system clock jumped forward; guard shortened the lease deadline", "jump", e.By)
 	case fence.EventGuardLost:
-		n.guard.lost()
+		n.guard.Lost()
 	}
 }
 
 // applySnapshot updates all components from a DCS snapshot. sent is when the request that returned it was sent.
 func (n *Node) applySnapshot(snap dcs.Snapshot, sent time.Duration) {
-	if n.store.update(snap, sent) {
-		n.peers.forget()
+	if n.store.Update(snap, sent) {
+		n.peers.Forget()
 	}
-	n.lease.observe(snap, sent, n.failsafe.loadedVoter().snapshot.Load().State().Known, n.lineage.Promotions)
+	n.lease.Update(snap, sent, n.failsafe.Voter().Saved().State().Known, n.lineage.Promotions)
 	me, _ := n.store.Member(n.cfg.Name)
-	n.publisher.detectDuplicate(me, n.lease.sessionID())
-	if was := n.config.Remote; n.config.applyStored() {
+	n.publisher.detectDuplicate(me, n.lease.SessionID())
+	if was := n.config.Remote; n.config.ApplyStored() {
 		if now := n.config.Remote; now.Host != was.Host || now.Port != was.Port {
-			n.config.setFallbackHost("")
-			n.peers.resetProbe()
+			n.config.SetFallbackHost("")
+			n.peers.ResetProbe()
 		}
 		n.lease.SetConfiguredTTL(n.config.TTL)
 		n.scripts.configureScripts()
 	}
-	confirmed := n.lease.confirm(snap)
-	n.server.checkLineageAfterStall(sent, n.store.Tracker.walMayBeReplaced(n.lease.Stored()))
-	if keyValue(snap, cluster.KeyRestored) != n.store.Tracker.Keys[cluster.KeyRestored] {
+	confirmed := n.lease.Confirm(snap)
+	n.server.CheckLineageAfterStall(sent, n.store.Tracker.WalMayBeReplaced(n.lease.Stored()))
+	if n.store.Tracker.RepairedSince(snap) {
 		n.publisher.forgetKeys() // The restore has reverted what this member had published.
 	}
-	n.store.Tracker.observe(snap, &n.store.Cluster, n.lease.Stored(), confirmed)
-	n.failsafe.observeFailsafe()
+	n.store.Tracker.Observe(snap, &n.store.Cluster, n.lease.Stored(), confirmed)
+	n.failsafe.Observe()
 }

@@ -1,19 +1,22 @@
 package agent
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
-	"fmt"
 	"time"
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/fencing"
+	"github.com/pgregent/pgregent/internal/agent/forecast"
+	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // Messages that Patroni's clients expect. Package policy has the others.
@@ -29,12 +32,12 @@ const (
 // Detach makes Run return as soon as no task is running, leaving the guard, PostgreSQL and the lease untouched. Use it
 // to upgrade the agent: a new agent that starts before the lease's deadline continues without interruption (rule R11).
 func (n *Node) Detach() {
-	n.postExternal(func() { n.detaching = true })
+	n.inbox.PostExternal(func() { n.detaching = true })
 }
 
 // ReadCluster reads the current cluster state from the DCS.
 func (n *Node) ReadCluster(ctx context.Context) (cluster.Cluster, error) {
-	return sched.Do(n.host, func() (cluster.Cluster, error) { return n.store.readCluster(ctx) })
+	return sched.Do(n.host, func() (cluster.Cluster, error) { return n.store.ReadCluster(ctx) })
 }
 
 // WriteFailover writes the failover key and wakes the loop. If version is not nil and the key has changed since, it
@@ -47,7 +50,7 @@ func (n *Node) WriteFailover(ctx context.Context, f cluster.Failover, version *u
 	var err error
 	n.host.Do(func() {
 		_, err = n.store.Commit(ctx, txn)
-		n.post(func() {})
+		n.inbox.Wake()
 	})
 	return err
 }
@@ -63,7 +66,7 @@ func (n *Node) Restart(ctx context.Context, r api.RestartRequest) (err error) {
 // ScheduleRestart schedules a restart for r.At and publishes it in the member key as scheduled_restart. Only one
 // restart can be scheduled. As in Patroni, it is lost when the agent exits.
 func (n *Node) ScheduleRestart(r api.RestartRequest) error {
-	return n.request(func() error {
+	return n.inbox.Request(func() error {
 		if n.requests.Scheduled != nil {
 			return &api.Refusal{Text: textScheduled, Conflict: true}
 		}
@@ -75,7 +78,7 @@ func (n *Node) ScheduleRestart(r api.RestartRequest) error {
 
 // CancelRestart cancels the scheduled restart and reports whether there was one.
 func (n *Node) CancelRestart() (had bool) {
-	_ = n.request(func() error { had = n.requests.schedule(nil); return nil })
+	_ = n.inbox.Request(func() error { had = n.requests.schedule(nil); return nil })
 	return had
 }
 
@@ -84,11 +87,11 @@ func (n *Node) CancelRestart() (had bool) {
 // returns a *api.Refusal without stopping the replica.
 func (n *Node) Reinitialize(r api.ReinitializeRequest) error {
 	var from postgres.Source
-	err := n.request(func() (err error) {
+	err := n.inbox.Request(func() (err error) {
 		if err := n.checkReinitialize(r); err != nil {
 			return err
 		}
-		if from, err = n.sourceOf(n.store.Leader.Name, r.FromLeader); err != nil {
+		if from, err = n.config.CloneSource(n.store.Leader.Name, r.FromLeader); err != nil {
 			return &api.Refusal{Text: err.Error()}
 		}
 		return nil
@@ -97,14 +100,14 @@ func (n *Node) Reinitialize(r api.ReinitializeRequest) error {
 		return err
 	}
 	n.host.Do(func() {
-		err = n.withTimeout(context.Background(), checkCloneTimeout, func(ctx context.Context) error {
+		err = sched.WithTimeout(context.Background(), n.host, checkCloneTimeout, func(ctx context.Context) error {
 			return n.postgres.CheckClone(ctx, from)
 		})
 	})
 	if err != nil {
 		return &api.Refusal{Text: "can not reinitialize (nothing was changed): " + err.Error()}
 	}
-	return n.request(func() error {
+	return n.inbox.Request(func() error {
 		if err := n.checkReinitialize(r); err != nil {
 			return err
 		}
@@ -129,7 +132,7 @@ func (n *Node) checkReinitialize(r api.ReinitializeRequest) error {
 	case n.stopping:
 		return &api.Refusal{Text: "can not reinitialize: the agent is stopping"}
 	case n.store.Err != nil:
-		return &api.Refusal{Text: "can not reinitialize while the DCS is unreachable: " + n.store.errorText()}
+		return &api.Refusal{Text: "can not reinitialize while the DCS is unreachable: " + n.store.ErrorText()}
 	case n.Report().Reason == string(policy.ReasonForeignData):
 		return &api.Refusal{Text: "can not reinitialize: " + n.Report().Detail}
 	case n.requests.Reinit != nil && !r.Force:
@@ -143,7 +146,7 @@ func (n *Node) checkReinitialize(r api.ReinitializeRequest) error {
 // CancelReinitialize cancels a running or pending reinitialization and reports whether there was one. The member then
 // starts normally with its previous data, or clones automatically if it has none.
 func (n *Node) CancelReinitialize() (had bool) {
-	_ = n.request(func() error {
+	_ = n.inbox.Request(func() error {
 		if had = n.requests.Reinit != nil; !had {
 			return nil
 		}
@@ -157,70 +160,83 @@ func (n *Node) CancelReinitialize() (had bool) {
 	return had
 }
 
-// validateConfigChange rejects a configuration change that introduces invalid values.
-func validateConfigChange(current, next json.RawMessage) error {
-	var before, after map[string]any
-	if err := json.Unmarshal(next, &after); err != nil || after == nil {
-		return errors.New("ha: the dynamic configuration must be a JSON object")
-	}
-	_ = json.Unmarshal(current, &before) // An unreadable configuration counts as empty.
-	if faults := cluster.ValidateChange(before, after); len(faults) > 0 {
-		return fmt.Errorf("ha: invalid dynamic configuration: %s", faultTexts(faults))
-	}
-	return nil
-}
-
 // ChangeConfig updates the config key by compare-and-swap and wakes the loop; see rest.Operator. It rejects invalid
 // values. After dcs.ErrUnknown it reads the key once to find out whether the write succeeded.
 func (n *Node) ChangeConfig(ctx context.Context, once bool,
 	change func(json.RawMessage) (json.RawMessage, error)) (json.RawMessage, error) {
-	return sched.Do(n.host, func() (json.RawMessage, error) { return n.store.changeConfig(ctx, once, change) })
+	return sched.Do(n.host, func() (json.RawMessage, error) { return n.config.Change(ctx, once, change) })
 }
 
-func (s *store) changeConfig(ctx context.Context, once bool,
-	change func(json.RawMessage) (json.RawMessage, error)) (json.RawMessage, error) {
-	for {
-		snap, err := s.Read(ctx)
-		if err != nil {
-			return nil, err
-		}
-		var current json.RawMessage
-		cond := dcs.Cond{Key: cluster.KeyConfig, Version: dcs.Absent}
-		if it, ok := snap.Item(cluster.KeyConfig); ok {
-			current, cond.Version = bytes.Clone(it.Value), it.Version
-		}
-		next, err := change(current)
-		if err != nil {
-			return nil, err
-		}
-		if bytes.Equal(next, current) && current != nil {
-			return next, nil
-		}
-		if err := validateConfigChange(current, next); err != nil {
-			return nil, err
-		}
-		if err := checkChangeSupported(s.deps.Postgres.Capabilities(), current, next); err != nil {
-			return nil, err
-		}
-		author := cluster.EncodeConfigAuthor(api.Author(ctx), uint64(cond.Version), next)
-		_, err = s.Commit(ctx, dcs.Txn{
-			If:   []dcs.Cond{cond},
-			Then: []dcs.Op{dcs.Put(cluster.KeyConfig, next), dcs.Put(cluster.KeyConfigAuthor, author)},
-		})
-		switch {
-		case err == nil:
-			s.post(func() {})
-			return next, nil
-		case errors.Is(err, dcs.ErrConflict) && !once:
-			continue
-		case errors.Is(err, dcs.ErrUnknown):
-			if snap, rerr := s.Read(ctx); rerr == nil {
-				if it, ok := snap.Item(cluster.KeyConfig); ok && bytes.Equal(it.Value, next) {
-					s.post(func() {})
-					return next, nil
-				}
-			}
-		}
-		return nil, err
+// Reload rereads the local settings with Config.OnReload and waits until the loop has applied them or ctx is done. The
+// returned messages describe the changes that are not in effect yet. After an error, all previous settings stay in
+// effect, and the node reports a problem until a reload succeeds.
+func (n *Node) Reload(ctx context.Context) ([]string, error) {
+	if n.cfg.OnReload == nil {
+		return nil, nil
 	}
+	return sched.Do(n.host, func() ([]string, error) { return n.config.Reload(ctx, n.postgres.SettingsDue) })
+}
+
+// Ask fetches the status of the members concurrently, with a timeout of under a second. The results are in the order of
+// members.
+func (n *Node) Ask(ctx context.Context, members []cluster.Member) (got []api.PollResult) {
+	n.host.Do(func() { got = n.peers.Poll(ctx, members) })
+	return got
+}
+
+// CheckName returns an error that wraps ErrNameTaken if a running member already uses this node's name. It waits until
+// the DCS responds or ctx is done. It skips the check if PostgreSQL is already running here, because a primary needs
+// its agent before the lease expires.
+//
+// Run makes the same check but does not wait for the DCS. Call CheckName before Run if a delayed start is acceptable.
+func (n *Node) CheckName(ctx context.Context) (err error) {
+	n.host.Do(func() {
+		var given fencing.Client
+		if n.cfg.Guard != nil {
+			given = guardAdapter{n.cfg.Guard, n.host}
+		}
+		if !n.guard.Probe(ctx, given) {
+			err = n.peers.AwaitName(ctx, n.report.waitingForDCS)
+		}
+	})
+	return err
+}
+
+// Promise handles a leader's request for a failsafe grant (rule R12). It does not wait for the loop.
+func (n *Node) Promise(q lease.GrantRequest) lease.VoterResponse { return n.failsafe.Promise(q) }
+
+// Vote handles a candidate's vote request (rule R13). It does not wait for the loop.
+func (n *Node) Vote(q lease.VoteRequest) lease.VoterResponse { return n.failsafe.Vote(q) }
+
+// Accept handles a Patroni leader's failsafe request. It does not wait for the loop.
+func (n *Node) Accept(leader string) (wal.LSN, error) { return n.failsafe.Accept(leader) }
+
+// Events returns this node's events since the given time, oldest first. The zero time selects all events. If newest is
+// positive, only that many of the latest are returned. About a megabyte of events is kept in the state directory.
+func (n *Node) Events(since time.Time, newest int) events.Lines {
+	return n.eventLog.Since(since, newest)
+}
+
+// Overview describes the state of the cluster; see forecast.NewOverview. It reads the DCS and polls the members at most
+// once per second, however many callers there are. The result may be retained but must not be modified.
+func (n *Node) Overview(ctx context.Context) (api.Overview, error) {
+	return sched.Do(n.host, func() (api.Overview, error) { return n.overviewCache.get(ctx) })
+}
+
+// WhatIf reads the DCS, polls the members, and calls forecast.WhatIf. Polling takes less than a second.
+func (n *Node) WhatIf(ctx context.Context, lost ...string) (forecast.Forecast, error) {
+	var answers []api.PollResult
+	snap, err := sched.Do(n.host, func() (dcs.Snapshot, error) {
+		snap, err := n.store.Read(ctx)
+		if err != nil {
+			return snap, err
+		}
+		answers = n.overviewCache.pollAll(ctx, dcsstate.Decode(snap))
+		return snap, nil
+	})
+	if err != nil {
+		return forecast.Forecast{}, err
+	}
+	// Simulate without the host's lock. With many members this can take seconds, and the lease must be renewed.
+	return forecast.WhatIf(snap, answers, lost...)
 }

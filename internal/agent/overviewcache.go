@@ -2,22 +2,49 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/forecast"
+	"github.com/pgregent/pgregent/internal/agent/journal"
+	"github.com/pgregent/pgregent/internal/agent/peers"
 	"github.com/pgregent/pgregent/internal/sched"
 )
 
 // overviewCache holds the last overview, so that many clients cost no more than one.
 type overviewCache struct {
-	last api.Overview
-	err  error
-	made bool
-	at   time.Duration
-	busy bool // a refresh is in progress
+	self     component.Identity
+	host     sched.Host
+	store    *dcsstate.Store
+	peers    *peers.Poller
+	eventLog *journal.Log
+	report   *report
+
+	eventCache journal.Cache
+	last       api.Overview
+	err        error
+	made       bool
+	at         time.Duration
+	busy       bool // a refresh is in progress
+}
+
+func newOverviewCache(env component.Env, store *dcsstate.Store, peers *peers.Poller, eventLog *journal.Log,
+	report *report) *overviewCache {
+	return &overviewCache{
+		self:     env.Self,
+		host:     env.Host,
+		store:    store,
+		peers:    peers,
+		eventLog: eventLog,
+		report:   report,
+	}
 }
 
 const (
@@ -26,93 +53,119 @@ const (
 	overviewRetention   = time.Minute     // cached events are dropped after this long without a request
 )
 
-// Overview describes the state of the cluster; see NewOverview. It reads the DCS and polls the members at most once per
-// second, however many callers there are. The result may be retained but must not be modified.
-func (n *Node) Overview(ctx context.Context) (api.Overview, error) {
-	return sched.Do(n.host, func() (api.Overview, error) {
-		g := &n.overviewCache
-		if !g.busy && (!g.made || n.host.Now()-g.at >= overviewMaxAge) {
-			g.busy = true
-			n.host.Go(func() {
-				last, err := n.overview(context.WithoutCancel(ctx))
-				carryLastContact(last.Members, g.last)
-				*g = overviewCache{last: last, err: err, made: true, at: n.host.Now()}
-			})
-		}
-		if !n.host.Await(ctx, sched.NoTimeout, func() bool { return !g.busy }) {
-			return api.Overview{}, ctx.Err()
-		}
-		return g.last, g.err
-	})
+// get returns the last overview, and computes a new one first if it is older than overviewMaxAge.
+func (c *overviewCache) get(ctx context.Context) (api.Overview, error) {
+	if !c.busy && (!c.made || c.host.Now()-c.at >= overviewMaxAge) {
+		c.busy = true
+		c.host.Go(func() {
+			next, err := c.compute(context.WithoutCancel(ctx))
+			forecast.CarryLastContact(next.Members, c.last)
+			c.last, c.err = next, err
+			c.at = c.host.Now()
+			c.made = true
+			c.busy = false
+		})
+	}
+	if !c.host.Await(ctx, sched.NoTimeout, func() bool { return !c.busy }) {
+		return api.Overview{}, ctx.Err()
+	}
+	return c.last, c.err
 }
 
-// expireOverview frees the cached events when no overview has been requested for overviewRetention.
-func (n *Node) expireOverview() {
-	if g := &n.overviewCache; g.made && !g.busy && n.host.Now()-g.at >= overviewRetention {
-		n.eventCache, g.made = eventCache{}, false
-		g.last.Leaderships, g.last.Outages = nil, nil
+// expire frees the cached events when no overview has been requested for overviewRetention.
+func (c *overviewCache) expire() {
+	if c.made && !c.busy && c.host.Now()-c.at >= overviewRetention {
+		c.eventCache = journal.Cache{}
+		c.made = false
+		c.last.Leaderships, c.last.Outages = nil, nil
 	}
 }
 
-func (n *Node) overview(ctx context.Context) (o api.Overview, err error) {
+func (c *overviewCache) compute(ctx context.Context) (o api.Overview, err error) {
 	limit := overviewReadTimeout
-	if n.store.Err != nil {
+	if c.store.Err != nil {
 		limit /= 10 // Do not wait for a DCS that is known to be down. The loop notices its recovery.
 	}
-	call, cancel := n.host.Within(ctx, limit)
+	call, cancel := c.host.Within(ctx, limit)
 	defer cancel()
-	snap, err := n.store.Read(call)
+	snap, err := c.store.Read(call)
 	silent := err != nil
-	if silent && !n.store.Seen {
+	if silent && !c.store.Seen {
 		return o, fmt.Errorf("cannot read the DCS: %w", err)
 	}
 	if silent {
-		snap = n.store.Snap
+		snap = c.store.Snap
 	}
-	state := Decode(snap)
-	answers := n.pollAll(ctx, state)
-	n.fetchEvents(ctx, state.Known(true), answers)
+	state := dcsstate.Decode(snap)
+	answers := c.pollAll(ctx, state)
+	c.fetchEvents(ctx, state.Known(true), answers)
 	// Compute without the host's lock and recover from panics, so that neither delay nor a bug affects the lease.
-	now, past, cached := n.host.Date(), n.eventCache.Last, n.eventCache.clone()
-	news := n.eventCache.Changed || past.outages == nil
-	err = sched.CallErr(n.host, func() error {
+	now, past, cached := c.host.Date(), c.eventCache.Last, c.eventCache.Clone()
+	news := c.eventCache.Changed || past.Outages == nil
+	err = sched.CallErr(c.host, func() error {
 		return sched.RecoverPanic(func() error {
 			if news {
-				past = newIncidentReport(cached.all(), now)
+				past = journal.NewReport(cached.All(), now)
 			}
-			s := &clusterView{Cluster: state, snap: snap, answers: answers, dcsDown: silent}
-			o = s.overview(n.cfg.Scope, past, now)
-			past.outages = o.Outages // Keep only the annotated copy.
-			o.By = n.cfg.Name
-			s.correctForDCSOutage(&o)
+			o = forecast.LocalOverview(c.self, snap, answers, silent, &past, now)
 			return nil
 		})
 	})
 	if err == nil {
-		n.eventCache.setReport(past)
+		c.eventCache.SetReport(past)
 	}
 	return o, err
 }
 
-// carryLastContact fills in the last contact with unreachable members from the previous overview.
-func carryLastContact(members []api.MemberOverview, last api.Overview) {
-	for i := range members {
-		m := &members[i]
-		at := slices.IndexFunc(last.Members, func(o api.MemberOverview) bool { return o.Name == m.Name })
-		if at < 0 || m.State != stateUnreachable || !m.LastContact.IsZero() {
-			continue
-		}
-		if m.LastContact = last.Members[at].LastContact; last.Members[at].Reachable {
-			m.LastContact = last.At
-		}
-	}
+// pollAll fetches the status of all members. The local status is read directly.
+func (c *overviewCache) pollAll(ctx context.Context, state cluster.Cluster) []api.PollResult {
+	others := slices.DeleteFunc(slices.Clone(state.Known(state.Config.FailsafeMode)), func(m cluster.Member) bool {
+		return m.Name == c.self.Name || m.APIURL == ""
+	})
+	own := api.PollResult{Member: c.self.Name, Status: c.report.Load().PeerStatus(c.host.Date())}
+	return append(c.peers.Poll(ctx, others), own)
 }
 
-// pollAll fetches the status of all members. The local status is read directly.
-func (n *Node) pollAll(ctx context.Context, c cluster.Cluster) []api.PollResult {
-	others := slices.DeleteFunc(slices.Clone(c.Known(c.Config.FailsafeMode)), func(m cluster.Member) bool {
-		return m.Name == n.cfg.Name || m.APIURL == ""
-	})
-	own := api.PollResult{Member: n.cfg.Name, Status: n.report.Load().PeerStatus(n.host.Date())}
-	return append(n.peers.ask(ctx, others), own)
+// eventSource is implemented by Peers that can fetch a member's events, such as rest.Client.
+type eventSource interface {
+	Events(ctx context.Context, apiURL string, since time.Time, newest int) (events.Lines, error)
+}
+
+// fetchEvents fetches the members' events concurrently, each within component.PeerTimeout. It sets Events to a non-nil
+// value in the answers of those that responded.
+func (c *overviewCache) fetchEvents(ctx context.Context, members []cluster.Member, answers []api.PollResult) {
+	left := 0
+	for i := range answers {
+		a := &answers[i]
+		at := slices.IndexFunc(members, func(m cluster.Member) bool { return m.Name == a.Member })
+		if a.Err != nil || a.Status.Pgregent == nil || at < 0 {
+			continue
+		}
+		left++
+		c.host.Go(func() {
+			call, cancel := c.host.Within(ctx, component.PeerTimeout)
+			defer cancel()
+			fetch := func(since time.Time, newest int) (events.Lines, error) {
+				return c.memberEvents(call, members[at], since, newest)
+			}
+			if c.eventCache.Update(c.host, a.Member, fetch) == nil {
+				a.Events = []events.Event{}
+			}
+			left--
+		})
+	}
+	c.host.Await(context.WithoutCancel(ctx), sched.NoTimeout, func() bool { return left == 0 })
+}
+
+// memberEvents returns a member's events since the given time. The local ones are read from disk, without blocking the
+// loop.
+func (c *overviewCache) memberEvents(ctx context.Context, m cluster.Member,
+	since time.Time, newest int) (events.Lines, error) {
+	if m.Name == c.self.Name {
+		return sched.CallUserCode(ctx, c.host, 0, func() (events.Lines, error) { return c.eventLog.Since(since, newest), nil })
+	}
+	if able, ok := c.peers.Client.(eventSource); ok {
+		return able.Events(ctx, m.APIURL, since, newest)
+	}
+	return nil, errors.ErrUnsupported
 }

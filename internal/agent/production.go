@@ -17,6 +17,9 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/agent/fencing"
+	"github.com/pgregent/pgregent/internal/agent/journal"
+	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/internal/sched"
 )
@@ -66,7 +69,7 @@ type machine struct {
 	given atomic.Bool // Config.Guard has been handed out, and cannot be replaced
 }
 
-func (m *machine) OpenGuard(ctx context.Context) (Guard, error) {
+func (m *machine) OpenGuard(ctx context.Context) (fencing.Client, error) {
 	if g := m.cfg.Guard; g != nil {
 		if m.given.Swap(true) {
 			return nil, fence.ErrGuardLost
@@ -86,7 +89,7 @@ func (m *machine) OpenGuard(ctx context.Context) (Guard, error) {
 	return g, nil
 }
 
-func (m *machine) Listen(ctx context.Context, g Guard, noticed func(fence.Event)) {
+func (m *machine) Listen(ctx context.Context, g fencing.Client, noticed func(fence.Event)) {
 	events := g.Events()
 	go func() {
 		for {
@@ -113,15 +116,15 @@ func (m *machine) KillAll() error {
 	return fence.KillAll(m.cfg.Postgres.Paths().DataDir, m.cfg.Fence.Program)
 }
 
-// dirDisk is the Disk used in production. Files are in the state directory, except dynamicFile, which is in the data
-// directory.
+// dirDisk is the Disk used in production. Files are in the state directory, except settings.DynamicFile, which is in
+// the data directory.
 type dirDisk struct {
 	state, data string
 	writeCopy   func(ctx context.Context, path string, b []byte) error
 }
 
 func (f dirDisk) path(name string) string {
-	if name == dynamicFile {
+	if name == settings.DynamicFile {
 		return filepath.Join(f.data, name)
 	}
 	return filepath.Join(f.state, name)
@@ -130,10 +133,10 @@ func (f dirDisk) path(name string) string {
 func (f dirDisk) Load(name string) ([]byte, error) { return os.ReadFile(f.path(name)) }
 
 func (f dirDisk) Save(ctx context.Context, name string, b []byte) error {
-	if name == dynamicFile {
+	if name == settings.DynamicFile {
 		return f.writeCopy(ctx, f.path(name), b)
 	}
-	if isEvents(name) { // No space is reserved for events.
+	if journal.IsFile(name) { // No space is reserved for events.
 		spare := f.path(name) + ".tmp"
 		if err := overwrite(spare, b); err != nil {
 			return errors.Join(err, os.Remove(spare))
@@ -153,7 +156,7 @@ func writeBeside(ctx context.Context, path string, b []byte) error {
 	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, b) {
 		return nil
 	}
-	tmp, err := os.CreateTemp(filepath.Dir(path), "."+dynamicFile)
+	tmp, err := os.CreateTemp(filepath.Dir(path), "."+settings.DynamicFile)
 	if err != nil {
 		return err
 	}

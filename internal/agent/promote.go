@@ -4,11 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/callbacks"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/agent/journal"
+	"github.com/pgregent/pgregent/internal/agent/lineage"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -16,8 +19,8 @@ import (
 // beginPromote starts the promotion task. The task runs pre_promote and durably records the intent before it promotes,
 // so that the promotion can be identified after a crash (hazard D4). See intent for the order of steps.
 func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote) {
-	epoch, limit := n.lease.epoch(), n.config.PrimaryStartTimeout
-	in := intent{Epoch: epoch, ID: a.Promotion.ID, From: v.Server.Branch.End}
+	epoch, limit := n.lease.Epoch(), n.config.PrimaryStartTimeout
+	in := lineage.Intent{Epoch: epoch, ID: a.Promotion.ID, From: v.Server.Branch.End}
 	n.tasks.start(ctx, policy.TaskPromote, "", func(ctx context.Context, t *task) error {
 		if err := n.scripts.prePromote(ctx, limit); err != nil {
 			return err
@@ -25,20 +28,20 @@ func (n *Node) beginPromote(ctx context.Context, v policy.View, a policy.Promote
 		if err := n.recordIntent(ctx, t, in); err != nil {
 			return err
 		}
-		n.slots.beforePromotion()
-		defer n.postgres.lock()()
+		n.slots.BeforePromotion()
+		defer n.postgres.Lock()()
 		if err := n.beforePromotion(ctx); err != nil {
 			return err
 		}
 		if err := n.guard.AllowPromote(ctx, epoch); err != nil {
 			return err
 		}
-		n.trace.step(stepPromote)
+		n.trace.Step(journal.StepPromote)
 		if err := n.postgres.Promote(ctx); err != nil {
 			return err
 		}
 		n.tasks.endStepDown()
-		n.writeTracker.accepting(n.host.Now())
+		n.writeTracker.Accepting(n.host.Now())
 		n.publisher.notify(callbacks.OnRoleChange, cluster.RolePrimary, epoch)
 		return nil
 	})
@@ -61,8 +64,8 @@ func (t *tasks) trackPromotion() {
 			slow = "promotion is waiting for WAL replay, which is making progress"
 		}
 	}
-	t.problems.set(problem.PromotionStalled, stalled, "check the PostgreSQL log, restore_command and recovery_end_command")
-	t.problems.set(problem.PromotionSlow, slow, "wait, and afterwards find out why replay was behind")
+	t.problems.Set(problem.PromotionStalled, stalled, "check the PostgreSQL log, restore_command and recovery_end_command")
+	t.problems.Set(problem.PromotionSlow, slow, "wait, and afterwards find out why replay was behind")
 }
 
 // stalledFor returns how long a promotion has made no progress. The time of pre_promote, which has its own timeout,
@@ -80,22 +83,22 @@ var errReplaced = errors.New("promotion was canceled by a more urgent task")
 // errMoved ends a promotion if the server's WAL position has changed since the decision.
 var errMoved = errors.New("the WAL position changed after the decision to promote")
 
-// recordIntent durably records the intent of task t. The promotion must not proceed unless it returns nil.
+// RecordIntent durably records the intent of task t. The promotion must not proceed unless it returns nil.
 //
 // in.From is the position that the decision compared with the lease metadata and the other members. pre_promote may
 // have run for a long time since. A server at another position has WAL that was never compared (invariant I12), so the
 // promotion is abandoned and decided again.
-func (n *Node) recordIntent(ctx context.Context, t *task, in intent) error {
-	return n.inLoop(ctx, func() error {
+func (n *Node) recordIntent(ctx context.Context, t *task, in lineage.Intent) error {
+	return n.inbox.InLoop(ctx, func() error {
 		t.intended = true
 		if n.tasks.Current != t || ctx.Err() != nil {
 			return errReplaced // For example by a fence. Nothing is promoted, so no intent is needed.
 		}
-		n.lineage.settleIntent() // An earlier attempt may have succeeded.
+		n.lineage.SettleIntent() // An earlier attempt may have succeeded.
 		if s := n.server.Status; !s.Responding || s.Role != postgres.RoleReplica || s.Position() != in.From {
 			return fmt.Errorf("%w (from %v to %v)", errMoved, in.From, s.Position())
 		}
-		return n.lineage.recordIntent(in)
+		return n.lineage.RecordIntent(in)
 	})
 }
 
@@ -110,11 +113,11 @@ func (n *Node) awaitIntent(ctx context.Context) {
 		return
 	}
 	for until := n.host.Now() + intentWait; n.tasks.Current == t && !t.intended && !t.finishedRunning; {
-		if !n.host.Await(ctx, until-n.host.Now(), func() bool { return len(n.inbox) > 0 }) {
+		if !n.host.Await(ctx, until-n.host.Now(), n.inbox.Pending) {
 			return
 		}
-		n.drainInbox()
-		n.store.forceRead() // The cycle now has more than the echo of its own write to process.
+		n.inbox.Drain()
+		n.store.ForceRead() // The cycle now has more than the echo of its own write to process.
 	}
 }
 
@@ -126,4 +129,39 @@ func (n *Node) refusedPromotion() string {
 		return ""
 	}
 	return l.Failed
+}
+
+// trackHungRestore suspends restore_command after it has blocked a promotion for the whole promotion timeout, and
+// restores it once the cluster has a primary.
+//
+// The promotion itself is not disturbed: it holds the configuration lock, so the change takes effect only after the
+// policy has aborted it. A slow command therefore keeps all of its time, and a member whose archive works gets its
+// turn.
+//
+// Safety: elections compare only the WAL that members have in pg_wal, so no guarantee depends on the archive.
+func (n *Node) trackHungRestore() {
+	s, t := n.server, n.tasks.Current
+	promoting := t != nil && t.kind == policy.TaskPromote
+	timeout := policy.PromotionTimeout(policy.Config{Dynamic: n.config.Dynamic})
+	hung := promoting && s.RestoreCommand && s.RecoveryCommandIdle && t.stalledFor(n.host.Now()) >= timeout
+	leader, _ := n.store.Member(n.store.Leader.Name)
+	otherIsPrimary := leader.Name != n.cfg.Name && leader.Role == cluster.RolePrimary
+	isPrimary := s.Responding && s.Role == postgres.RolePrimary
+
+	n.postgres.UpdateRestoreSuspension(hung, isPrimary || otherIsPrimary || n.config.StandbyCluster)
+}
+
+// BeforePromotion sets synchronous_standby_names to the members that the next election will consult, so that the next
+// leader has every commit. If there is no sync key yet, as in a former standby cluster, commits block until a
+// synchronous standby is chosen.
+func (n *Node) beforePromotion(ctx context.Context) error {
+	key := n.store.Sync
+	if n.syncRep.HoldClients(strings.EqualFold(key.Leader, n.cfg.Name) || n.lineage.IsOwnTimeline()) {
+		s := n.config.Settings.For(n.roleName(postgres.RoleReplica))
+		s.RejectClients = true
+		if _, err := n.postgres.Apply(ctx, s, postgres.RoleReplica, postgres.Upstream{Keep: true}); err != nil {
+			n.log.Warn("failed to reject client connections until synchronous standbys catch up", "error", err)
+		}
+	}
+	return n.syncRep.WaitForVoters(ctx)
 }

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -10,6 +11,9 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -17,7 +21,10 @@ import (
 // publisher remembers what this node last wrote to the DCS and sent to the callbacks, so that only changes are
 // published.
 type publisher struct {
-	*common
+	self     component.Identity
+	host     sched.Host
+	problems *component.Problems
+
 	keys      map[string]dcs.Op // the last write of each key
 	callbacks *callbacks.Runner
 	notified  bool   // the callbacks have been notified of this server
@@ -26,6 +33,16 @@ type publisher struct {
 	duplicate duplicateMember
 	// WasPrimary reports whether the role last sent to the callbacks was primary or demoted.
 	WasPrimary bool
+}
+
+func newPublisher(env component.Env, runner *callbacks.Runner) *publisher {
+	return &publisher{
+		self:      env.Self,
+		host:      env.Host,
+		problems:  env.Problems,
+		callbacks: runner,
+		keys:      map[string]dcs.Op{},
+	}
 }
 
 // changed reports whether op differs from the last write of its key.
@@ -54,7 +71,7 @@ func (t *publisher) notify(action callbacks.Action, role string, epoch uint64) {
 		t.role = role
 		t.WasPrimary = role == cluster.RolePrimary || role == cluster.RoleDemoted
 	}
-	t.callbacks.Notify(callbacks.Event{Action: action, Role: role, Scope: t.cfg.Scope, Member: t.cfg.Name, Epoch: epoch})
+	t.callbacks.Notify(callbacks.Event{Action: action, Role: role, Scope: t.self.Scope, Member: t.self.Name, Epoch: epoch})
 }
 
 // dataCopied records that this process cloned the data from a remote cluster.
@@ -104,8 +121,8 @@ func (t *publisher) released(epoch uint64) {
 	}
 }
 
-// problems returns the callbacks' failures.
-func (t *publisher) problems() map[string]string { return t.callbacks.Problems() }
+// callbackProblems returns the callbacks' failures.
+func (t *publisher) callbackProblems() map[string]string { return t.callbacks.Problems() }
 
 // close waits up to callbackGrace for running callbacks.
 func (t *publisher) close() { t.callbacks.Close(callbackGrace) }
@@ -113,20 +130,20 @@ func (t *publisher) close() { t.callbacks.Close(callbackGrace) }
 // publish runs at the end of an HA cycle. It updates the member key and reconciles replication, slots and settings.
 // Failures are reported and retried, and do not affect the decision.
 func (n *Node) publish(ctx context.Context) {
-	defer n.reportBlockedCommits()
+	defer n.syncRep.ReportBlockedCommits()
 	n.reportRefusedRejoin()
 	if n.store.Err != nil {
 		if n.tasks.Current == nil {
-			n.slots.reconcile(ctx)
+			n.slots.Reconcile(ctx)
 		}
 		return
 	}
-	if n.lease.sessionID() != "" {
+	if n.lease.SessionID() != "" {
 		if ops := n.memberKey(); ops != nil {
-			if err := n.lease.commit(ctx, dcs.Txn{Then: ops}); err == nil {
+			if err := n.lease.Commit(ctx, dcs.Txn{Then: ops}); err == nil {
 				n.publisher.wrote(ops)
 			} else if ctx.Err() == nil {
-				n.log.Log(ctx, n.repeats.level(err.Error(), n.host.Now()), "failed to update member key in DCS", "error", err)
+				n.log.Log(ctx, n.repeats.Level(err.Error(), n.host.Now()), "failed to update member key in DCS", "error", err)
 			}
 		}
 	}
@@ -134,19 +151,21 @@ func (n *Node) publish(ctx context.Context) {
 		n.publisher.joined(n.roleName(n.server.Role), epoch, leads)
 		n.resumeBootstrap(ctx)
 	}
-	n.lineage.reconcile()
+	n.lineage.Reconcile()
 	if n.tasks.Current != nil {
 		return
 	}
-	n.reconcileSyncRep(ctx) // First, because clients may be waiting for it.
-	n.walAvailability.reconcile(ctx, n.peers.Remote.End)
-	n.archive.reconcile(ctx)
-	n.slots.reconcile(ctx)
-	n.slots.finishRemoval(ctx)
+	if op := n.syncRep.Reconcile(ctx); op != nil { // First, because clients may be waiting for it.
+		n.writeSyncKey(ctx, *op)
+	}
+	n.walAvailability.Reconcile(ctx, n.peers.Remote.End)
+	n.archive.Reconcile(ctx)
+	n.slots.Reconcile(ctx)
+	n.slots.FinishRemoval(ctx)
 	if role, up := n.runsAs(); role != postgres.RoleUnknown {
 		settings := n.config.Settings.For(n.roleName(role))
 		settings.RejectClients = n.lineage.ClientsOut && role == postgres.RolePrimary
-		n.postgres.reconcileSettings(ctx, settings, role, up, func() {
+		n.postgres.Reconcile(ctx, settings, role, up, func() {
 			epoch := uint64(0)
 			if role == postgres.RolePrimary {
 				epoch, _ = n.lease.Open()
@@ -155,20 +174,20 @@ func (n *Node) publish(ctx context.Context) {
 		})
 	}
 	if n.server.Data == postgres.DataReady { // Do not write into a directory that is about to be initialized.
-		n.config.saveCopy(ctx)
+		n.config.SaveCopy(ctx)
 	}
 	if _, leads := n.lease.Open(); leads {
-		n.server.checkpointAfterPromotion(ctx)
+		n.server.CheckpointAfterPromotion(ctx)
 	}
-	n.unblockStreaming(ctx)
-	n.reportPausedReplay()
-	n.formerRemote.reconcile(ctx)
-	n.reachability.reconcile(ctx)
+	n.replay.UnblockStreaming(ctx)
+	n.replay.ReportPausedReplay()
+	n.formerRemote.Reconcile(ctx)
+	n.reachability.Reconcile(ctx)
 }
 
 // memberKey returns the write of this member's key, or nil if the key is up to date.
 func (n *Node) memberKey() []dcs.Op {
-	op := dcs.PutSession(cluster.MembersPrefix+n.cfg.Name, cluster.EncodeMember(n.member()), n.lease.sessionID())
+	op := dcs.PutSession(cluster.MembersPrefix+n.cfg.Name, cluster.EncodeMember(n.member()), n.lease.SessionID())
 	if have, ok := n.store.Member(n.cfg.Name); ok && have.Session == op.Session && !n.publisher.changed(op) {
 		return nil
 	}
@@ -192,10 +211,10 @@ func (n *Node) leaderKeys() []dcs.Op {
 	if !n.server.Responding || n.server.Role != postgres.RolePrimary && !n.config.StandbyCluster {
 		return ops
 	}
-	if op := dcs.Put(cluster.KeyStatus, cluster.EncodeStatus(n.slots.status())); n.publisher.changed(op) {
+	if op := dcs.Put(cluster.KeyStatus, cluster.EncodeStatus(n.slots.Status())); n.publisher.changed(op) {
 		ops = append(ops, op)
 	}
-	if h := n.server.historyKey(); h != nil && (n.server.Timeline <= 1 || n.publisher.changed(dcs.Put(cluster.KeyHistory, h))) {
+	if h := n.server.HistoryKey(); h != nil && (n.server.Timeline <= 1 || n.publisher.changed(dcs.Put(cluster.KeyHistory, h))) {
 		ops = append(ops, dcs.Put(cluster.KeyHistory, h))
 	}
 	return ops
@@ -209,17 +228,17 @@ func (n *Node) member() cluster.Member {
 	m := cluster.Member{
 		Name: n.cfg.Name, ConnURL: n.cfg.ConnURL, APIURL: n.cfg.APIURL, ProxyURL: n.cfg.ProxyURL,
 		State: state, Role: role, Version: cluster.ProtocolVersion, Pgregent: n.cfg.Version,
-		NoVote:               n.failsafe.voteless(),
+		NoVote:               n.failsafe.VoterStateLost(),
 		Incomplete:           s.Incomplete != "",
 		DiskFull:             n.server.Full != "",
 		DiskUnwritable:       slices.ContainsFunc(n.server.Disks, func(d postgres.Disk) bool { return d.ReadOnly || d.Exhausted }),
 		Stopping:             n.stopping && !leads && n.config.FailsafeMode,
 		AheadOfEpoch:         n.rollback.AheadOfEpoch,
-		LeaseSeen:            n.lease.outdated(),
+		LeaseSeen:            n.lease.MissingStamp(),
 		Unwaited:             role == cluster.RolePrimary && !cluster.WaitsForStandbys(s.SyncCommit),
 		CheckpointAfterPromo: n.server.Checkpointed || !leads || role != cluster.RolePrimary,
-		Tags:                 n.cfg.Tags.Published(), Pause: n.config.Pause,
-		Problems: problem.Texts(n.problems.all()), Unreached: n.reachability.unreached(),
+		Tags:                 n.config.Tags().Published(), Pause: n.config.Pause,
+		Problems: problem.Texts(n.problems.All()), Unreached: n.reachability.Unreached(),
 	}
 	for k, c := range s.PendingRestart {
 		if m.PendingRestartReason == nil {
@@ -238,7 +257,7 @@ func (n *Node) member() cluster.Member {
 	m.Location, m.Timeline = s.Position().LSN, s.Timeline
 	if s.Role == postgres.RoleReplica {
 		m.ReplayLSN, m.ReceiveLSN = s.Replayed, max(s.Received, s.Replayed)
-		m.ReplicationState = n.walAvailability.replicationState()
+		m.ReplicationState = n.walAvailability.ReplicationState()
 	}
 	return m
 }
@@ -285,8 +304,26 @@ func (n *Node) stateAndRole() (state, role string) {
 		return cluster.StateStarting, role
 	case n.guard.Postmaster.Running:
 		return cluster.StateStarting, role
-	case n.server.crashed() && !n.config.Pause: // In a pause it stays down, and tools wait for "stopped".
+	case n.server.Crashed() && !n.config.Pause: // In a pause it stays down, and tools wait for "stopped".
 		return cluster.StateCrashed, role
 	}
 	return cluster.StateStopped, role
+}
+
+// writeSyncKey writes the sync key, provided that it is unchanged and this node still holds the lease.
+func (n *Node) writeSyncKey(ctx context.Context, op dcs.Op) {
+	record, _ := n.store.Snap.Item(lease.KeyLease)
+	txn := dcs.Txn{Then: []dcs.Op{op}, If: []dcs.Cond{{Key: lease.KeyLease, Version: record.Version},
+		{Key: cluster.KeySync, Version: dcs.Version(n.store.Sync.Version)}}}
+	sent := n.host.Now()
+	res, err := n.lease.Send(ctx, txn)
+	n.syncRep.KeyWritten(err)
+	if err != nil {
+		n.log.Log(ctx, n.repeats.Level(err.Error(), n.host.Now()), "failed to update sync state in DCS", "error", err)
+		n.store.ForceRead()
+		return
+	}
+	n.log.Info("updated sync state in DCS", "sync", cmp.Or(string(op.Value), "(deleted)"))
+	n.applySnapshot(n.store.Snap.Apply(txn, res), sent)
+	n.inbox.Wake()
 }

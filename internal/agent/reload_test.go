@@ -8,46 +8,47 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/problem"
 )
 
 // Pending changes and an invalid file are reported until a later reload clears them. After an error the old settings
 // stay in effect.
 func TestReload(t *testing.T) {
-	var next Reloaded
+	var next settings.Reloaded
 	var failure error
-	n := bare(t, Config{OnReload: func(context.Context) (Reloaded, error) { return next, failure }})
+	n := bare(t, Config{OnReload: func(context.Context) (settings.Reloaded, error) { return next, failure }})
 	ctx := t.Context()
-	next = Reloaded{Tags: cluster.Tags{"a": "1"}, Waiting: "name waits", Remarks: []string{"citus is ignored"}}
+	next = settings.Reloaded{Tags: cluster.Tags{"a": "1"}, Waiting: "name waits", Remarks: []string{"citus is ignored"}}
 	remarks, err := n.Reload(ctx)
 	require.NoError(t, err)
 	require.Equal(t, []string{"name waits", "citus is ignored"}, remarks)
-	require.Len(t, n.problems.all(), 1)
-	require.Equal(t, problem.AgentRestartRequired, n.problems.all()[0].Code)
-	require.Equal(t, "name waits", n.problems.all()[0].Cause)
+	require.Len(t, n.problems.All(), 1)
+	require.Equal(t, problem.AgentRestartRequired, n.problems.All()[0].Code)
+	require.Equal(t, "name waits", n.problems.All()[0].Cause)
 
 	failure = errors.New("scope is missing\nname is missing")
 	_, err = n.Reload(ctx)
 	require.EqualError(t, err, "scope is missing; name is missing")
-	require.Len(t, n.problems.all(), 2)
-	require.Equal(t, problem.LocalConfigInvalid, n.problems.all()[1].Code)
-	require.Contains(t, n.problems.all()[1].Cause, "scope is missing; name is missing")
+	require.Len(t, n.problems.All(), 2)
+	require.Equal(t, problem.LocalConfigInvalid, n.problems.All()[1].Code)
+	require.Contains(t, n.problems.All()[1].Cause, "scope is missing; name is missing")
 
-	next, failure = Reloaded{Tags: cluster.Tags{"a": "1"}}, nil
+	next, failure = settings.Reloaded{Tags: cluster.Tags{"a": "1"}}, nil
 	remarks, err = n.Reload(ctx)
 	require.NoError(t, err)
 	require.Empty(t, remarks)
-	require.Empty(t, n.problems.all())
-	require.Equal(t, cluster.Tags{"a": "1"}, n.cfg.Tags)
+	require.Empty(t, n.problems.All())
+	require.Equal(t, cluster.Tags{"a": "1"}, n.config.Tags())
 }
 
 // A reload that waits for a hung one returns when its context is done.
 func TestReloadBehindHungReload(t *testing.T) {
 	began, release := make(chan struct{}), make(chan struct{})
-	n := bare(t, Config{OnReload: func(context.Context) (Reloaded, error) {
+	n := bare(t, Config{OnReload: func(context.Context) (settings.Reloaded, error) {
 		close(began)
 		<-release
-		return Reloaded{}, errors.New("over")
+		return settings.Reloaded{}, errors.New("over")
 	}})
 	first := make(chan error, 1)
 	go func() { _, err := n.Reload(t.Context()); first <- err }()
@@ -58,4 +59,19 @@ func TestReloadBehindHungReload(t *testing.T) {
 	require.ErrorIs(t, err, context.Canceled)
 	close(release)
 	require.EqualError(t, <-first, "over")
+}
+
+func TestWarningsAreProblemsUntilReloaded(t *testing.T) {
+	n := bare(t, Config{
+		Warnings: []string{"first; remedy", "second; remedy"},
+		OnReload: func(context.Context) (settings.Reloaded, error) {
+			return settings.Reloaded{Warnings: []string{"second; remedy"}}, nil
+		},
+	})
+	n.config.ReportWarnings()
+	require.Len(t, n.problems.All(), 2)
+	_, err := n.Reload(t.Context())
+	require.NoError(t, err)
+	n.config.ReportWarnings()
+	require.Equal(t, []string{"second; remedy"}, problem.Texts(n.problems.All()))
 }

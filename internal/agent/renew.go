@@ -7,6 +7,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/agent/leaseholder"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -15,44 +16,44 @@ import (
 // renew renews the lease (rule R1). The same transaction writes the leader's other keys if they have changed.
 func (n *Node) renew(ctx context.Context, a policy.Renew) error {
 	sent := n.host.Now()
-	if !n.lease.sessionLasts() {
-		if err := n.lease.renewSession(ctx); err != nil {
+	if !n.lease.SessionLasts() {
+		if err := n.lease.RenewSession(ctx); err != nil {
 			return err
 		}
 	}
 	// After a pause, the lease stays unbounded for one more renewal if the previous renewal is too old to serve as a
 	// deadline.
-	n.lease.SetPaused(n.config.Pause || n.lease.unbounded() &&
-		n.lease.Deadline()-n.host.Now() < lease.Validity(n.lease.leaseTTL())/2)
-	ttl := n.lease.recordTTL()
+	n.lease.SetPaused(n.config.Pause || n.lease.Unbounded() &&
+		n.lease.Deadline()-n.host.Now() < lease.Validity(n.lease.TTL())/2)
+	ttl := n.lease.RecordTTL()
 	if t := n.tasks.Current; t != nil && t.clientsPaused && !t.finishedRunning {
-		ttl = min(ttl, pausedClientsTTL)
+		ttl = min(ttl, leaseholder.PausedClientsTTL)
 	}
-	step, err := n.lease.Renew(sent, n.lease.sessionID(), ttl, n.leaderNote(a.Announce))
+	step, err := n.lease.Renew(sent, n.lease.SessionID(), ttl, n.leaderNote(a.Announce))
 	if err != nil {
 		return err
 	}
 	if step.Shorten != 0 {
 		// R10: the guard's deadline is shortened before the write is sent.
-		if err := n.guard.guardExtend(ctx, n.lease.term(step.Shorten, sent)); err != nil {
+		if err := n.guard.SetDeadline(ctx, n.lease.Term(step.Shorten, sent)); err != nil {
 			return fmt.Errorf("shorten the guard's deadline: %w", err)
 		}
 	}
-	ops := append(n.leaderKeys(), n.failsafe.failsafeKey(step.Members())...)
+	ops := append(n.leaderKeys(), n.failsafe.KeyUpdate(step.Members())...)
 	step.Txn.Then = append(step.Txn.Then, ops...)
-	res, err := n.lease.send(ctx, step.Txn)
+	res, err := n.lease.Send(ctx, step.Txn)
 	deadline := n.lease.Settle(step, res, err)
-	n.counters.timed("renewals_total", "renewal_seconds_total", "renewals_failed_total", n.host.Now()-sent, err)
+	n.counters.Timed("renewals_total", "renewal_seconds_total", "renewals_failed_total", n.host.Now()-sent, err)
 	if err != nil {
 		return err
 	}
 	n.publisher.wrote(ops)
 	n.applySnapshot(n.store.Snap.Apply(step.Txn, res), sent)
-	n.store.awaitEcho(true)
-	if err := n.lease.extend(ctx, deadline, sent); err != nil {
+	n.store.AwaitEcho(true)
+	if err := n.lease.Extend(ctx, deadline, sent); err != nil {
 		return err
 	}
-	n.publisher.leadsUntil(n.lease.until())
+	n.publisher.leadsUntil(n.lease.Until())
 	return nil
 }
 
@@ -62,8 +63,8 @@ func (n *Node) pauseClients(ctx context.Context) {
 	if n.cfg.BeforeDemotion == nil {
 		return
 	}
-	err := n.inLoop(ctx, func() error {
-		if ctx.Err() != nil || n.config.Pause || !n.lease.canShorten() {
+	err := n.inbox.InLoop(ctx, func() error {
+		if ctx.Err() != nil || n.config.Pause || !n.lease.CanShorten() {
 			return ctx.Err()
 		}
 		n.tasks.Current.clientsPaused = true
@@ -78,7 +79,7 @@ func (n *Node) pauseClients(ctx context.Context) {
 // leaderNote returns the new lease metadata, or nil if it is unchanged. The metadata names the promotion that this node
 // is about to make or, once it is the primary on that timeline, has made (hazard B10).
 func (n *Node) leaderNote(announce cluster.Promotion) json.RawMessage {
-	note, ok := n.lease.note()
+	note, ok := n.lease.Metadata()
 	if !ok {
 		note = cluster.LeaseMetadata{}
 	}
@@ -88,16 +89,16 @@ func (n *Node) leaderNote(announce cluster.Promotion) json.RawMessage {
 	note = n.standbyNote(note)
 	changed = changed || last.StandbyLeader != note.StandbyLeader || !last.SameLineage(note)
 	if announce.ID != "" {
-		note, changed = note.WithPromotion(announce, n.lineage.branch()), true
+		note, changed = note.WithPromotion(announce, n.lineage.Branch()), true
 	}
 	if n.server.Responding && n.server.Role == postgres.RolePrimary {
 		for _, p := range n.lineage.Promotions {
 			if p.Timeline == n.server.Timeline && p != note.Promotion {
-				note, changed = note.WithPromotion(p, n.lineage.branch()), true
+				note, changed = note.WithPromotion(p, n.lineage.Branch()), true
 			}
 		}
 	}
-	if flushed := n.rollback.flushedWAL(note, announce); note.RolledBack || !flushed.Equal(note.Flushed) {
+	if flushed := n.rollback.FlushedWAL(note, announce); note.RolledBack || !flushed.Equal(note.Flushed) {
 		note.Flushed = flushed
 		note.RolledBack = false
 		changed = true
@@ -118,8 +119,8 @@ func (n *Node) leaderNote(announce cluster.Promotion) json.RawMessage {
 func (n *Node) standbyNote(note cluster.LeaseMetadata) cluster.LeaseMetadata {
 	still := n.lineage.Outside && (note.StandbyLeader || note.Promotion.ID == "")
 	if (n.config.StandbyCluster || still) && n.server.Role != postgres.RolePrimary {
-		receives := n.server.Streaming && n.server.upstream() == cluster.RemotePrimary || n.config.Remote.Host == ""
-		return note.ForStandbyLeader(n.lineage.branch(), receives)
+		receives := n.server.Streaming && n.server.Upstream() == cluster.RemotePrimary || n.config.Remote.Host == ""
+		return note.ForStandbyLeader(n.lineage.Branch(), receives)
 	}
 	return note
 }

@@ -2,6 +2,8 @@ package agent
 
 import (
 	"cmp"
+	"context"
+	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
@@ -12,17 +14,33 @@ import (
 
 	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/journal"
 	"github.com/pgregent/pgregent/internal/logqueue"
+	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/problem"
 )
 
 // report holds the node's published status and recent decisions, which any goroutine may read.
 type report struct {
-	*common
+	host     sched.Host
+	log      *slog.Logger
+	problems *component.Problems
+	counters component.Counters
+
 	atomic.Pointer[api.Report]
 	ring
 	decision policy.Decision // the last one
 	vacancy  vacancy
+}
+
+func newReport(env component.Env) *report {
+	return &report{
+		host:     env.Host,
+		log:      env.Log,
+		problems: env.Problems,
+		counters: env.Counters,
+	}
 }
 
 // change updates the published status before the cycle ends.
@@ -30,6 +48,15 @@ func (r *report) change(f func(*api.Report)) {
 	now := *r.Load()
 	f(&now)
 	r.Store(&now)
+}
+
+// setLeaderUnreachable publishes whether the leader's host is unreachable, and reports whether that has changed.
+func (r *report) setLeaderUnreachable(unreachable bool) (changed bool) {
+	if unreachable == r.Load().MissesLeader {
+		return false
+	}
+	r.change(func(now *api.Report) { now.MissesLeader = unreachable })
+	return true
 }
 
 // Report returns the node's latest status and decision. It never blocks.
@@ -42,15 +69,15 @@ func (n *Node) Decisions() []api.DecisionRecord { return n.report.all() }
 func (n *Node) sendReport(v policy.View, d policy.Decision) {
 	state, role := n.stateAndRole()
 	s := n.server.Status
-	n.lease.reportWrites()
-	n.problems.replace(sourceDCS, fromTexts(n.store.Problems()))
-	n.problems.replace(sourceCallbacks, fromTexts(n.publisher.problems()))
-	n.showWarnings()
-	n.problems.set(problem.LogBlocked, logProblem(n.log),
+	n.lease.ReportWrites()
+	n.problems.Replace(component.SourceDCS, component.FromTexts(n.store.Problems()))
+	n.problems.Replace(component.SourceCallbacks, component.FromTexts(n.publisher.callbackProblems()))
+	n.config.ReportWarnings()
+	n.problems.Set(problem.LogBlocked, logProblem(n.log),
 		"check the log's disk or the program that reads it (in Go: the handler of Config.Log)")
-	n.failsafe.reportUnexpectedGrant(v.Failsafe)
-	slots, archived := n.slots.positions()
-	problems := n.problems.all()
+	n.failsafe.ReportUnexpectedGrant(v.Failsafe)
+	slots, archived := n.slots.Positions()
+	problems := n.problems.All()
 	ineligible := cmp.Or(v.Self.Ineligible, policy.WhyUnlisted(v))
 	r := &api.Report{
 		PgregentStatus: api.PgregentStatus{
@@ -58,27 +85,27 @@ func (n *Node) sendReport(v policy.View, d policy.Decision) {
 			Ineligible: cmp.Or(ineligible, v.Self.StepDown), Yields: ineligible == "" && v.Self.StepDown != "",
 			Problems: problem.Texts(problems), ProblemDetails: problems, Epoch: v.Lease.Epoch,
 			Promotions: v.Server.Branch.Promotions, End: v.Server.Branch.End, WasPrimary: v.Server.WasPrimary,
-			Replayed: s.Replayed, Reading: s.Reading, Slots: slots, Archived: archived, Fence: n.guard.fenceReport(),
+			Replayed: s.Replayed, Reading: s.Reading, Slots: slots, Archived: archived, Fence: n.guard.Report(),
 		},
-		Name: n.cfg.Name, Scope: n.cfg.Scope, Tags: n.cfg.Tags,
-		State: state, Role: role, Server: s, ObservedAt: n.host.Date().Add(-n.server.age()),
+		Name: n.cfg.Name, Scope: n.cfg.Scope, Tags: n.config.Tags(),
+		State: state, Role: role, Server: s, ObservedAt: n.host.Date().Add(-n.server.Age()),
 		SystemID: n.store.Initialize.SystemID,
 		Cluster:  n.store.Cluster, Snapshot: n.store.Snap, ClusterAt: n.store.Date,
-		ClusterFresh: n.store.Seen && n.store.Err == nil, StoreError: n.store.errorText(), TTL: n.config.TTL,
+		ClusterFresh: n.store.Seen && n.store.Err == nil, StoreError: n.store.ErrorText(), TTL: n.config.TTL,
 		LoopWait: n.config.LoopWait, MaxLag: n.config.MaximumLagOnFailover,
 		Paused: n.config.Pause, FailsafeEnabled: n.config.FailsafeMode,
 		Unlocked: n.store.Leader.Name == "", PendingRestart: s.PendingRestart, LoopAt: n.host.Date(),
 		LeaseLeft: v.Lease.Remaining, Counters: maps.Clone(n.counters),
 		Operations: n.trace.Operations, Histograms: n.trace.Histograms,
 	}
-	r.CertificateExpiry = n.cfg.CertificateExpiry
-	n.lease.describeWrites(r)
-	r.MissesLeader, r.LeaderHeard = v.Lease.HolderUnreachableFor > 0, n.eventLog.lastContact(n.store.Leader.Name)
+	r.CertificateExpiry = n.config.CertificateExpiry()
+	n.lease.DescribeWrites(r)
+	r.MissesLeader, r.LeaderHeard = v.Lease.HolderUnreachableFor > 0, n.eventLog.LastContact(n.store.Leader.Name)
 	r.RolledBack = policy.RolledBack(v)
 	if v.Server.Disconnected {
 		r.DisconnectedFrom = n.revocation.DisconnectedFrom
 	}
-	r.Failsafe = n.failsafe.status(v.Failsafe)
+	r.Failsafe = n.failsafe.Status(v.Failsafe)
 	r.FailsafeActive = v.Failsafe.Extended && (v.Store.Failed || policy.RenewalOverdue(v)) || v.Failsafe.GrantedTo != ""
 	if r.SystemID == "" {
 		r.SystemID = s.Control.SystemID
@@ -142,7 +169,7 @@ func actionNames(as []policy.Action) []string {
 func (r *report) recordDecision(q policy.Input, d policy.Decision, failed string, began time.Duration, date time.Time,
 	ended *api.Operation) {
 	took := r.host.Now() - began
-	r.counters.timed("loop_cycles_total", "loop_seconds_total", "", took, nil)
+	r.counters.Timed("loop_cycles_total", "loop_seconds_total", "", took, nil)
 	record := api.DecisionRecord{
 		At: date, Reason: string(d.Reason), Detail: d.Detail, Actions: actionNames(d.Actions),
 		Outcome: failed, Duration: took, View: q.View, Operation: ended,
@@ -198,14 +225,14 @@ func (n *Node) reportRestore(v policy.View, d policy.Decision) {
 	r := v.Server.Restore
 	switch {
 	case d.Reason == policy.ReasonRestored:
-		n.problems.set(problem.BackupRestored, d.Detail, "see docs/tasks/restore.md")
-		n.problems.clear(problem.RecoveryFailed)
+		n.problems.Set(problem.BackupRestored, d.Detail, "see docs/tasks/restore.md")
+		n.problems.Clear(problem.RecoveryFailed)
 	case v.LastTask.Kind == policy.TaskStartReplica && v.LastTask.Failed != "" && r.Present && r.Prepared:
-		n.problems.set(problem.RecoveryFailed, "recovery of the restored backup failed to start: "+v.LastTask.Failed,
+		n.problems.Set(problem.RecoveryFailed, "recovery of the restored backup failed to start: "+v.LastTask.Failed,
 			"check the PostgreSQL log, restore_command and the recovery target")
-		n.problems.clear(problem.BackupRestored)
+		n.problems.Clear(problem.BackupRestored)
 	case !r.Present || d.Reason == policy.ReasonAcquiring:
-		n.problems.clear(problem.BackupRestored, problem.RecoveryFailed)
+		n.problems.Clear(problem.BackupRestored, problem.RecoveryFailed)
 	}
 }
 
@@ -223,15 +250,15 @@ func (r *report) reportNoLeader(d policy.Decision, known, settled bool, ttl time
 	case !known:
 	case settled:
 		*vacant = vacancy{}
-		r.problems.clear(problem.NoLeader)
+		r.problems.Clear(problem.NoLeader)
 	case vacant.since == 0:
 		vacant.since = now
 	case now-vacant.since < 2*ttl, d.Reason != policy.ReasonNotEligible && d.Reason != policy.ReasonWaitVotes,
 		// The numbers in the detail may change in every cycle.
-		d.Reason == vacant.reason && now-vacant.reportedAt < repeatInterval:
+		d.Reason == vacant.reason && now-vacant.reportedAt < component.RepeatInterval:
 	default:
 		vacant.reason, vacant.reportedAt = d.Reason, now
-		r.problems.set(problem.NoLeader, d.Detail, "run `pgregent explain`")
+		r.problems.Set(problem.NoLeader, d.Detail, "run `pgregent explain`")
 	}
 }
 
@@ -251,4 +278,45 @@ func (r *report) waitingForDCS(err error) {
 		report.Problems = problem.Texts(problems)
 		report.ProblemDetails = problems
 	})
+}
+
+// traceDecision passes a decision to the tracer, unless a task is running, which reports its own steps.
+func (n *Node) traceDecision(v policy.View, d policy.Decision) *api.Operation {
+	if n.tasks.Current != nil && !n.tasks.Current.finishedRunning {
+		return nil
+	}
+	released := d.Reason == policy.ReasonAcquiring && v.Lease.Present && !v.Lease.Held
+	op := n.trace.Decided(d.Reason, released, v.Lease.Epoch)
+	if op != nil {
+		n.counters[fmt.Sprintf("operations_total{operation=%q,result=%q}", op.Kind, op.Result)]++
+	}
+	return op
+}
+
+// recordEvents passes an HA cycle to the event log. ended is the operation that the decision completed, or nil.
+func (n *Node) recordEvents(ctx context.Context, v policy.View, d policy.Decision, ended *api.Operation) {
+	record, _, _, _ := n.lease.Record()
+	n.eventLog.RecordCycle(ctx, journal.Cycle{
+		View:            v,
+		Config:          policy.Config{Dynamic: n.config.Dynamic},
+		Decision:        d,
+		Ended:           ended,
+		Record:          record,
+		ReplayedAt:      n.server.ReplayedAt,
+		ExitReason:      n.server.ExitCause(),
+		PostmasterStart: n.server.PostmasterStart,
+		ObservedAt:      n.host.Now() - n.server.Age(),
+		GrantedAt:       n.failsafe.Voter().Saved().GrantedAt(),
+	})
+}
+
+// View returns the input of the node's last decision, for use with functions such as policy.Promotable. The result may
+// be retained but must not be modified.
+func (n *Node) View() policy.View {
+	all := n.report.all()
+	if len(all) == 0 {
+		return policy.View{}
+	}
+	v, _ := all[len(all)-1].View.(policy.View)
+	return v
 }

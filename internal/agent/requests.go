@@ -3,19 +3,28 @@ package agent
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"strings"
 	"time"
 
 	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/pgserver"
+	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/problem"
 )
 
 // requests holds the operators' pending requests. They are not persisted.
 type requests struct {
-	*base
+	host     sched.Host
+	log      *slog.Logger
+	inbox    *component.Inbox
+	problems *component.Problems
+	config   *settings.Config
+	server   *pgserver.Server
 
 	restart      *pendingRestart
 	Scheduled    *scheduledRestart
@@ -23,6 +32,17 @@ type requests struct {
 	StartTimeout time.Duration // of the restart in progress; 0 means primary_start_timeout
 
 	droppedAt time.Duration // when an accepted request was last reported as dropped
+}
+
+func newRequests(env component.Env, config *settings.Config, server *pgserver.Server) *requests {
+	return &requests{
+		host:     env.Host,
+		log:      env.Log,
+		inbox:    env.Inbox,
+		problems: env.Problems,
+		config:   config,
+		server:   server,
+	}
 }
 
 type pendingRestart struct {
@@ -66,7 +86,7 @@ func (w *requests) view(v *policy.View) {
 // awaitRestart requests a restart and waits for its result.
 func (w *requests) awaitRestart(ctx context.Context, r api.RestartRequest) error {
 	own := &pendingRestart{RestartRequest: r}
-	err := w.inLoop(ctx, func() error {
+	err := w.inbox.InLoop(ctx, func() error {
 		if w.restart != nil {
 			return &api.Refusal{Text: string(policy.TaskRestart) + textInProgress}
 		}
@@ -76,7 +96,7 @@ func (w *requests) awaitRestart(ctx context.Context, r api.RestartRequest) error
 	if err != nil {
 		return err
 	}
-	if !w.host.Await(ctx, sched.NoTimeout, func() bool { return own.answered || w.runEnded }) {
+	if !w.host.Await(ctx, sched.NoTimeout, func() bool { return own.answered || w.inbox.Closed() }) {
 		return ctx.Err()
 	}
 	if !own.answered {
@@ -100,7 +120,7 @@ func (w *requests) begin(scheduled bool) (limit time.Duration, awaited bool) {
 // setStartTimeout records the start timeout of a restart and returns the effective value.
 func (w *requests) setStartTimeout(limit time.Duration) time.Duration {
 	if w.StartTimeout = limit; limit == 0 {
-		return w.config.startTimeout()
+		return w.config.StartTimeout()
 	}
 	return limit
 }
@@ -152,7 +172,7 @@ func (w *requests) expire(d policy.Decision) {
 	r := w.restart
 	switch {
 	case r == nil:
-	case r.revived && w.host.Now()-r.since > max(r.Timeout, w.config.startTimeout()):
+	case r.revived && w.host.Now()-r.since > max(r.Timeout, w.config.StartTimeout()):
 		w.respond(&api.Refusal{Text: textStillStarting, Err: api.ErrOutcomeUnknown})
 	case !r.begun && w.host.Now()-r.since >= max(2*w.config.LoopWait, 10*time.Second):
 		w.refuse(policy.Refuse{Request: policy.RequestRestart, Why: fmt.Sprintf("%s: %s", textRestartFailed, d.Detail)})

@@ -6,49 +6,50 @@ import (
 
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/agent/journal"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
 )
 
 // rewind preserves the WAL that would be lost and then runs pg_rewind.
 func (n *Node) rewind(ctx context.Context, src postgres.Source, fork, end wal.Position, note cluster.LeaseMetadata) error {
-	was := n.peers.lastTimelineInfo() // It was compared with the data that is about to be replaced.
-	defer n.postgres.lock()()
-	n.trace.step(stepSetAside)
+	was := n.peers.LastTimelineInfo() // It was compared with the data that is about to be replaced.
+	defer n.postgres.Lock()()
+	n.trace.Step(journal.StepSetAside)
 	loss, err := n.postgres.PreserveDivergedWAL(ctx, fork, end)
 	if err != nil {
 		return fmt.Errorf("pg_rewind was not run because the diverged WAL could not be preserved: %w", err)
 	}
 	n.log.Warn("preserved diverged WAL before rewind",
 		"fork", loss.Fork.String(), "end", loss.End.String(), "bytes", loss.Bytes, "saved_to", loss.SavedTo)
-	n.eventLog.recordDivergence(ctx, &events.Divergence{Fork: loss.Fork, End: loss.End, Bytes: int64(loss.Bytes),
+	n.eventLog.RecordDivergence(ctx, &events.Divergence{Fork: loss.Fork, End: loss.End, Bytes: int64(loss.Bytes),
 		SavedTo: loss.SavedTo})
-	n.trace.step(stepRewind)
+	n.trace.Step(journal.StepRewind)
 	if err := n.postgres.Rewind(ctx, src); err != nil {
 		return err
 	}
 	// pg_rewind relies on checkpoints. If the leader has made none since its promotion, pg_rewind does nothing and
 	// reports success. Trusting that would mistake the local WAL for the leader's (hazards B10, B11).
-	if tip := n.server.observeNow(ctx).Control.TimelineHistory.Tip; !src.Remote && tip != 0 &&
+	if tip := n.server.ObserveNow(ctx).Control.TimelineHistory.Tip; !src.Remote && tip != 0 &&
 		tip < note.Promotion.Timeline {
 		return fmt.Errorf("pg_rewind had no effect: the local WAL is still on timeline %d, and %s is on timeline %d",
 			tip, src.Name, note.Promotion.Timeline)
 	}
-	return n.inLoop(ctx, func() error {
+	return n.inbox.InLoop(ctx, func() error {
 		n.counters["rewound_bytes_total"] += float64(loss.Bytes)
 		if src.Remote {
-			n.peers.resetProbe()
-			return n.lineage.replacedFromRemote(note, was)
+			n.peers.ResetProbe()
+			return n.lineage.ReplacedFromRemote(note, was)
 		}
-		return n.lineage.replaced(note.Lineage())
+		return n.lineage.Replaced(note.Lineage())
 	})
 }
 
 func (n *Node) measureWALEnd(ctx context.Context, _ *task) error {
-	defer n.postgres.lock()()
+	defer n.postgres.Lock()()
 	end, err := n.postgres.WALEnd(ctx)
 	if err != nil {
 		return err
 	}
-	return n.inLoop(ctx, func() error { n.lineage.setWALEnd(end); return nil })
+	return n.inbox.InLoop(ctx, func() error { n.lineage.SetWALEnd(end); return nil })
 }

@@ -5,8 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -33,9 +36,26 @@ var errPrePromote = errors.New("pre_promote refused the promotion")
 
 // scripts runs the operator's Scripts.
 type scripts struct {
-	*base
+	host         sched.Host
+	log          *slog.Logger
+	problems     *component.Problems
+	config       *settings.Config
+	demotionHook func(context.Context) error // Config.BeforeDemotion; may be nil
+
 	Scripts
 	heard *scriptsConfig // the latest call to Configure; nil without Scripts
+}
+
+func newScripts(env component.Env, config *settings.Config, hooks Scripts,
+	beforeDemotion func(context.Context) error) *scripts {
+	return &scripts{
+		host:         env.Host,
+		log:          env.Log,
+		problems:     env.Problems,
+		config:       config,
+		Scripts:      hooks,
+		demotionHook: beforeDemotion,
+	}
 }
 
 // scriptsConfig is the result of a call to Scripts.Configure.
@@ -65,7 +85,7 @@ func (s *scripts) configureScripts() {
 		if now.done, now.err = true, err; err != nil {
 			text = "pre_promote and before_stop do not run because applying the dynamic configuration failed: " + err.Error()
 		}
-		s.problems.set(problem.ScriptsFailed, text, "correct the implementation of Config.Scripts")
+		s.problems.Set(problem.ScriptsFailed, text, "correct the implementation of Config.Scripts")
 	})
 	s.host.Await(ctx, scriptsConfigureWait, func() bool { return now.done })
 }
@@ -87,7 +107,7 @@ func (s *scripts) prePromote(ctx context.Context, limit time.Duration) error {
 	if limit <= 0 {
 		limit = prePromoteTimeout
 	}
-	err := s.withTimeout(ctx, limit, func(ctx context.Context) error { return s.script(ctx, s.PrePromote) })
+	err := sched.WithTimeout(ctx, s.host, limit, func(ctx context.Context) error { return s.script(ctx, s.PrePromote) })
 	if err == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -99,7 +119,7 @@ func (s *scripts) beforeStop(ctx context.Context, limit time.Duration) {
 	if s.Scripts == nil || ctx.Err() != nil {
 		return
 	}
-	if err := s.withTimeout(ctx, limit, func(ctx context.Context) error { return s.script(ctx, s.BeforeStop) }); err != nil {
+	if err := sched.WithTimeout(ctx, s.host, limit, func(ctx context.Context) error { return s.script(ctx, s.BeforeStop) }); err != nil {
 		s.log.Warn("before_stop failed; stopping PostgreSQL anyway", "error", err)
 	}
 }
@@ -109,10 +129,10 @@ const beforeDemotionTimeout = 10 * time.Second
 
 // beforeDemotion calls Config.BeforeDemotion before a graceful stop of the primary. It is not used for fencing.
 func (s *scripts) beforeDemotion(ctx context.Context) {
-	if s.cfg.BeforeDemotion == nil || ctx.Err() != nil {
+	if s.demotionHook == nil || ctx.Err() != nil {
 		return
 	}
-	err := s.withTimeout(ctx, beforeDemotionTimeout, func(ctx context.Context) error { return s.callUserCode(ctx, s.cfg.BeforeDemotion) })
+	err := sched.WithTimeout(ctx, s.host, beforeDemotionTimeout, func(ctx context.Context) error { return s.callUserCode(ctx, s.demotionHook) })
 	if err != nil {
 		s.log.Warn("failed to pause clients before demotion; stopping PostgreSQL anyway", "error", err)
 	}

@@ -12,6 +12,9 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/agent/fencing"
+	"github.com/pgregent/pgregent/internal/agent/journal"
+	"github.com/pgregent/pgregent/internal/agent/pgserver"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -20,15 +23,15 @@ import (
 // startPrimary starts PostgreSQL as primary on its current timeline. The guard refuses unless the epoch is open (rule
 // R7, hazard A17).
 func (n *Node) startPrimary(ctx context.Context, epoch uint64, limit time.Duration) error {
-	defer n.postgres.lock()()
+	defer n.postgres.Lock()()
 	settings := n.loopSettings(ctx, postgres.RolePrimary, true)
 	if n.store.Sync.Leader != "" {
-		if err := n.waitForVoters(ctx); err != nil {
+		if err := n.syncRep.WaitForVoters(ctx); err != nil {
 			return err
 		}
 	}
 	if n.bootstrap.Epoch != epoch || !n.lineage.Unprepared { // A cluster that was just created has no WAL to lose.
-		if err := n.rollback.checkWAL(ctx); err != nil {
+		if err := n.rollback.CheckWAL(ctx); err != nil {
 			return err
 		}
 	}
@@ -47,7 +50,7 @@ func (n *Node) startPrimary(ctx context.Context, epoch uint64, limit time.Durati
 // startReplica starts PostgreSQL as a replica and waits up to limit, or indefinitely if limit is 0. Recovery can take
 // hours.
 func (n *Node) startReplica(ctx context.Context, s postgres.Settings, up postgres.Upstream, limit time.Duration) error {
-	defer n.postgres.lock()()
+	defer n.postgres.Lock()()
 	if err := n.startWithin(ctx, cmp.Or(limit, sched.NoTimeout), postgres.RoleReplica, s, up, 0); err != nil {
 		return err
 	}
@@ -80,11 +83,11 @@ func (n *Node) startWithin(ctx context.Context, limit time.Duration, role postgr
 func (n *Node) configureAndStart(ctx context.Context, role postgres.Role, s postgres.Settings, up postgres.Upstream,
 	epoch uint64) error {
 	s = s.For(n.roleName(role))
-	n.trace.step(stepConfigure)
-	if _, err := n.postgres.configure(ctx, s, role, up); err != nil {
+	n.trace.Step(journal.StepConfigure)
+	if _, err := n.postgres.Apply(ctx, s, role, up); err != nil {
 		return notStarted(ctx, err)
 	}
-	defer n.postgres.settingsDue() // Rejected settings may become apparent only now.
+	defer n.postgres.SettingsDue() // Rejected settings may become apparent only now.
 	if role == postgres.RolePrimary && n.config.StandbyCluster {
 		return errFollows
 	}
@@ -92,7 +95,7 @@ func (n *Node) configureAndStart(ctx context.Context, role postgres.Role, s post
 	if !errors.Is(err, postgres.ErrNotRunning) || ctx.Err() != nil {
 		return err
 	}
-	if done, e := n.postgres.configure(ctx, s, role, up); e != nil || !done.Changed {
+	if done, e := n.postgres.Apply(ctx, s, role, up); e != nil || !done.Changed {
 		return err
 	}
 	n.log.Warn("PostgreSQL failed to start; retrying with the last working settings", "error", err)
@@ -112,7 +115,7 @@ func (n *Node) launch(ctx context.Context, role postgres.Role, epoch uint64) err
 		}
 		return errors.Join(ctx.Err(), err)
 	}
-	n.trace.step(stepStart)
+	n.trace.Step(journal.StepStart)
 	_, err = n.guard.Start(ctx, fence.StartRequest{
 		Path: cmd.Path, Args: cmd.Args, Env: cmd.Env, Dir: cmd.Dir, Log: cmd.Log,
 		Primary: role == postgres.RolePrimary, Epoch: epoch,
@@ -120,11 +123,11 @@ func (n *Node) launch(ctx context.Context, role postgres.Role, epoch uint64) err
 	if err != nil {
 		return notStarted(ctx, err)
 	}
-	n.post(func() { n.lineage.setWALEnd(wal.Position{}); n.server.requestRefresh() })
-	n.trace.step(stepAccept)
+	n.inbox.Post(func() { n.lineage.SetWALEnd(wal.Position{}); n.server.RequestRefresh() })
+	n.trace.Step(journal.StepAccept)
 	err = n.postgres.WaitAccepting(ctx)
 	if err == nil && role == postgres.RolePrimary {
-		n.writeTracker.accepting(n.host.Now())
+		n.writeTracker.Accepting(n.host.Now())
 	}
 	return err
 }
@@ -155,7 +158,7 @@ func (n *Node) revive() error {
 
 // markRestartDue durably records that PostgreSQL must be started again. If that fails, so does the restart request.
 func (n *Node) markRestartDue() error {
-	err := n.lineage.stopsForRequest()
+	err := n.lineage.MarkRestartDue()
 	if err != nil {
 		n.requests.respond(&api.Refusal{Text: textRestartFailed, Err: api.ErrFailed})
 	}
@@ -168,11 +171,11 @@ func (n *Node) beginRestart(ctx context.Context, a policy.Restart) error {
 	if err := n.markRestartDue(); err != nil {
 		return err
 	}
-	n.server.expectEndOf(n.guard.Postmaster.PID)
+	n.server.ExpectExitOf(n.guard.Postmaster.PID)
 	r := restart{role: postgres.RoleReplica, up: n.upstreamOf(a.Member), start: n.requests.setStartTimeout(limit),
 		stop: n.config.PrimaryStopTimeout}
 	if a.Primary {
-		r.role, r.up, r.epoch = postgres.RolePrimary, postgres.Upstream{}, n.lease.epoch()
+		r.role, r.up, r.epoch = postgres.RolePrimary, postgres.Upstream{}, n.lease.Epoch()
 	}
 	t := n.tasks.start(ctx, policy.TaskRestart, a.Member, func(ctx context.Context, _ *task) error {
 		return n.restartServer(ctx, r)
@@ -196,7 +199,7 @@ type restart struct {
 	role        postgres.Role
 	up          postgres.Upstream
 	epoch       uint64
-	start, stop time.Duration // timeouts; a stop of 0 means fastShutdownTimeout
+	start, stop time.Duration // timeouts; a stop of 0 means fencing.FastShutdownTimeout
 }
 
 // restartServer performs a fast shutdown and starts PostgreSQL again in the same role.
@@ -206,47 +209,47 @@ type restart struct {
 // renewing in the meantime. If the lease is lost, it replaces this task with a fence, which cancels ctx, so nothing is
 // started. The restarted primary is therefore the only one, and continues its own timeline.
 func (n *Node) restartServer(ctx context.Context, r restart) error {
-	defer n.postgres.lock()()
+	defer n.postgres.Lock()()
 	if r.stop <= 0 {
-		r.stop = fastShutdownTimeout
+		r.stop = fencing.FastShutdownTimeout
 	}
-	n.trace.step(stepConfigure)
+	n.trace.Step(journal.StepConfigure)
 	// Validate recently changed settings while the server is still running.
-	try, cancel := n.host.Within(ctx, applyTimeout)
-	if _, err := n.postgres.configure(try, n.loopSettings(ctx, r.role, false), r.role, r.up); err != nil {
+	try, cancel := n.host.Within(ctx, pgserver.ApplyTimeout)
+	if _, err := n.postgres.Apply(try, n.loopSettings(ctx, r.role, false), r.role, r.up); err != nil {
 		n.log.Warn("failed to apply settings before restart", "error", err)
 	}
 	cancel()
-	n.trace.step(stepCheckpoint)
+	n.trace.Step(journal.StepCheckpoint)
 	if r.role == postgres.RolePrimary { // This shortens the shutdown checkpoint.
-		if err := n.withTimeout(ctx, r.stop, n.postgres.Checkpoint); err != nil {
+		if err := sched.WithTimeout(ctx, n.host, r.stop, n.postgres.Checkpoint); err != nil {
 			n.log.Warn("checkpoint before restart failed", "error", err)
 		}
 	}
 	if r.role == postgres.RoleReplica {
-		n.syncRep.awaitRemoval(ctx)
+		n.syncRep.AwaitRemoval(ctx)
 	}
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	n.trace.step(stepBeforeStop)
+	n.trace.Step(journal.StepBeforeStop)
 	n.scripts.beforeStop(ctx, r.stop)
 	if r.role == postgres.RolePrimary {
 		n.pauseClients(ctx)
 	}
-	n.trace.step(stepStop)
-	if err := n.stopPostgres(ctx, n.server.planShutdown(ctx, "")); err != nil {
+	n.trace.Step(journal.StepStop)
+	if err := n.stopPostgres(ctx, n.server.PlanShutdown(ctx, "")); err != nil {
 		return err
 	}
 	if r.role == postgres.RoleReplica {
-		n.slots.copy(ctx)
+		n.slots.Copy(ctx)
 	}
 	settings := n.loopSettings(ctx, r.role, true)
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	if r.role == postgres.RolePrimary {
-		if err := n.rollback.checkRestart(ctx); err != nil {
+		if err := n.rollback.CheckRestart(ctx); err != nil {
 			return err
 		}
 	}
@@ -260,10 +263,10 @@ func (n *Node) restartServer(ctx context.Context, r restart) error {
 // loopSettings returns the settings for a role, read between two HA cycles. starts reports whether a server is about to
 // be started with them.
 func (n *Node) loopSettings(ctx context.Context, role postgres.Role, starts bool) (s postgres.Settings) {
-	_ = n.inLoop(ctx, func() error {
+	_ = n.inbox.InLoop(ctx, func() error {
 		s = n.config.Settings.For(n.roleName(role))
 		if role == postgres.RolePrimary {
-			s.RejectClients = starts && n.holdClients(true) || !starts && n.lineage.ClientsOut
+			s.RejectClients = starts && n.syncRep.HoldClients(true) || !starts && n.lineage.ClientsOut
 		}
 		return nil
 	})

@@ -15,7 +15,7 @@ import (
 	"github.com/pgregent/pgregent/dcs/memory"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/rest"
-	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/syncrep"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/postgrestest"
@@ -148,7 +148,7 @@ func TestLateVotes(t *testing.T) {
 			require.NoError(t, err)
 			acks, err := syncrep.ParseAcks(b.leader().fake.State().SyncNames)
 			require.NoError(t, err)
-			key := agent.Decode(snap).Sync
+			key := dcsstate.Decode(snap).Sync
 			return syncrep.State{Acks: acks, Votes: syncrep.Votes{Leader: key.Leader, Quorum: key.Quorum,
 				Voters: syncrep.Set(key.Standbys...)}}
 		}

@@ -4,12 +4,19 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"sync/atomic"
 	"time"
 
 	"github.com/pgregent/pgregent/ha/api"
 	"github.com/pgregent/pgregent/ha/fence"
 	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/fencing"
+	"github.com/pgregent/pgregent/internal/agent/journal"
+	"github.com/pgregent/pgregent/internal/agent/lineage"
+	"github.com/pgregent/pgregent/internal/agent/pgserver"
+	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/internal/sched"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/postgres/wal"
@@ -18,11 +25,35 @@ import (
 
 // tasks holds the running task and the outcome of the previous one.
 type tasks struct {
-	*base
+	host     sched.Host
+	log      *slog.Logger
+	inbox    *component.Inbox
+	problems *component.Problems
+	counters component.Counters
+	config   *settings.Config
+	server   *pgserver.Server
+	guard    *fencing.Guard
+	trace    *journal.Tracer
+
 	Current *task // nil if no task is running
 	Last    outcome
 
 	steppedDown stepDown
+}
+
+func newTasks(env component.Env, config *settings.Config, server *pgserver.Server, guard *fencing.Guard,
+	trace *journal.Tracer) *tasks {
+	return &tasks{
+		host:     env.Host,
+		log:      env.Log,
+		inbox:    env.Inbox,
+		problems: env.Problems,
+		counters: env.Counters,
+		config:   config,
+		server:   server,
+		guard:    guard,
+		trace:    trace,
+	}
 }
 
 // task is a long-running action that runs concurrently with the loop.
@@ -65,12 +96,12 @@ func (t *tasks) start(ctx context.Context, kind policy.TaskKind, member string,
 	call, cancel := t.host.Within(ctx, sched.NoTimeout)
 	next := &task{kind: kind, member: member, since: t.host.Now(), cancel: cancel}
 	t.Current = next
-	t.trace.step(string(kind))
-	t.log.Info("task started", withoutEmpty("task", string(kind), "source", member)...)
+	t.trace.Step(string(kind))
+	t.log.Info("task started", component.WithoutEmpty("task", string(kind), "source", member)...)
 	t.host.Go(func() {
 		err := f(call, next)
 		cancel()
-		t.post(func() { t.ended(next, err) })
+		t.inbox.Post(func() { t.ended(next, err) })
 	})
 	return next
 }
@@ -81,14 +112,14 @@ func (t *tasks) ended(old *task, err error) {
 	now := t.host.Now()
 	took := now - old.since
 	name := api.TaskCounter(old.kind)
-	t.counters.timed(name+"_total", name+"_seconds_total", name+"_failed_total", took, err)
+	t.counters.Timed(name+"_total", name+"_seconds_total", name+"_failed_total", took, err)
 	t.logTaskResult(old, took, err)
 	old.finishedRunning, old.finished, old.failed, old.observations = true, now, err, t.server.Observations
-	t.trace.step(stepObserve)
+	t.trace.Step(journal.StepObserve)
 	if t.Current != old {
 		old.notify()
 	}
-	t.server.requestRefresh()
+	t.server.RequestRefresh()
 }
 
 // notify calls done for a finished task. For the current task this waits until settle, or the caller's next request
@@ -125,7 +156,7 @@ func (t *tasks) settle(look uint64) *task {
 		}
 	}
 	// Neither says anything about the outcome of a next try.
-	if !errors.Is(old.failed, context.Canceled) && !errors.Is(old.failed, errStartDeclined) {
+	if !errors.Is(old.failed, context.Canceled) && !errors.Is(old.failed, lineage.ErrStartDeclined) {
 		next.tries = next.tries.TaskFinished(next.Outcome, next.at)
 	}
 	t.reportDataTask(old)
@@ -135,7 +166,7 @@ func (t *tasks) settle(look uint64) *task {
 
 // exited records that the postmaster has exited, possibly in a crash.
 func (t *tasks) exited(e fence.Event) {
-	if t.server.ended(e) && e.Signal == 0 {
+	if t.server.RecordExit(e) && e.Signal == 0 {
 		t.Last.crash = t.host.Now()
 	}
 }
@@ -151,18 +182,18 @@ func (t *tasks) noteOutage() {
 	const remedy = "check the PostgreSQL log and correct the error; pgregent keeps trying to start it"
 	switch {
 	case t.server.Responding && running:
-		t.problems.clear(problem.PostgresNotRunning)
+		t.problems.Clear(problem.PostgresNotRunning)
 		if t.Current == nil {
 			t.Last.tries = t.Last.tries.Responded(t.host.Now())
 		}
 	case t.server.Incomplete != "": // reportDataProblems reports the cause.
-		t.problems.clear(problem.PostgresNotRunning)
+		t.problems.Clear(problem.PostgresNotRunning)
 	case t.server.ExitReason != "" && !running:
-		t.problems.set(problem.PostgresNotRunning, "PostgreSQL is not running: "+t.server.ExitReason, remedy)
+		t.problems.Set(problem.PostgresNotRunning, "PostgreSQL is not running: "+t.server.ExitReason, remedy)
 	case t.Current == nil && errors.As(t.Last.err, &start):
-		t.problems.set(problem.PostgresNotRunning, "PostgreSQL is not running: "+start.Err.Error(), remedy)
+		t.problems.Set(problem.PostgresNotRunning, "PostgreSQL is not running: "+start.Err.Error(), remedy)
 	}
-	if t.server.noteDisks() {
+	if t.server.NoteDisks() {
 		t.Last.tries = nil // Retry immediately what failed for lack of space.
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/rest"
 	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/postgres"
 	"github.com/pgregent/pgregent/problem"
 )
@@ -132,7 +133,9 @@ func TestConfigIsCopied(t *testing.T) {
 		b.join("a")
 		a := b.nodes["a"]
 		a.tags, a.local = tags, local
-		a.reload = func(context.Context) (agent.Reloaded, error) { return agent.Reloaded{Tags: tags, Local: local}, nil }
+		a.reload = func(context.Context) (settings.Reloaded, error) {
+			return settings.Reloaded{Tags: tags, Local: local}, nil
+		}
 		a.prepare = func(*agent.Node) { spoil() }
 		b.start("a")
 		b.until("the member is the leader", 20*time.Second, func() bool { return b.leader() != nil })
@@ -156,7 +159,7 @@ func TestReloadThatFailsBadly(t *testing.T) {
 		a, end := b.nodes["a"], make(chan struct{})
 		defer close(end)
 		hangs := false
-		a.reload = func(context.Context) (agent.Reloaded, error) {
+		a.reload = func(context.Context) (settings.Reloaded, error) {
 			if hangs {
 				<-end
 			}

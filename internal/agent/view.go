@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -20,27 +19,27 @@ func (n *Node) view() policy.View {
 	v := policy.View{
 		Now: now,
 		Self: policy.Self{
-			Name: n.cfg.Name, Session: n.lease.sessionID(), Tags: n.cfg.Tags,
+			Name: n.cfg.Name, Session: n.lease.SessionID(), Tags: n.config.Tags(),
 			Bootstrap: !n.cfg.NoBootstrap && n.config.BootstrapError == "", BootstrapFailed: n.bootstrap.Failed,
 			CanRewind:             n.config.Settings.UseRewind && (n.server.Control.DataChecksums || n.server.Control.WALLogHints),
-			CanCloneWithoutLeader: n.restores(),
-			Ineligible:            n.ineligibleReason(), StepDown: n.yieldReason(), Unfenced: n.guard.unfenced(),
-			FenceHeadStart: lease.FenceHeadStart(n.lease.leaseTTL()),
+			CanCloneWithoutLeader: n.config.CanCloneWithoutLeader(),
+			Ineligible:            n.ineligibleReason(), StepDown: n.yieldReason(), Unfenced: n.guard.Unfenced(),
+			FenceHeadStart: lease.FenceHeadStart(n.lease.TTL()),
 		},
 		Store: policy.Store{Known: n.store.Seen, Failed: n.store.Err != nil,
 			Refused: n.store.Err != nil && n.store.Refused, SinceRead: now - n.store.Sent},
 		Cluster:  n.store.Cluster,
-		Lease:    n.lease.leaseView(now),
+		Lease:    n.lease.View(now),
 		Server:   n.serverView(now),
-		Timeline: n.peers.lineView(now),
-		Failsafe: n.failsafe.failsafeView(now),
-		Peers:    n.peers.peersView(now),
+		Timeline: n.peers.TimelineView(now),
+		Failsafe: n.failsafe.View(now),
+		Peers:    n.peers.View(now),
 		LastTask: n.tasks.Last.Outcome,
 		Retries:  n.tasks.Last.tries,
 		Stopping: n.stopping,
 	}
 	n.requests.view(&v)
-	if n.store.Tracker.describes(v.Server.SystemID) {
+	if n.store.Tracker.Describes(v.Server.SystemID) {
 		v.Store.LastHolder = n.store.Tracker.Holder
 	}
 	if v.LastTask.Kind != policy.TaskNone {
@@ -63,8 +62,8 @@ func (n *Node) view() policy.View {
 	if at := n.store.Failover.ScheduledAt; !at.IsZero() {
 		v.ScheduledIn = at.Sub(n.host.Date())
 	}
-	n.revocation.evaluate(&v, policy.Config{Dynamic: n.config.Dynamic})
-	v.Lease.Unconfirmed = n.lease.unconfirmed(now, v.Server.SystemID)
+	n.revocation.Evaluate(&v, policy.Config{Dynamic: n.config.Dynamic})
+	v.Lease.Unconfirmed = n.lease.Unconfirmed(now, v.Server.SystemID)
 	return v
 }
 
@@ -77,22 +76,22 @@ func (n *Node) serverView(now time.Duration) policy.Server {
 		s.Responding = false // The response came from a server that has since exited.
 	}
 	v := policy.Server{
-		Process: n.guard.process(), Responsive: s.Responding, Starting: isStarting(s),
+		Process: n.guard.Process(), Responsive: s.Responding, Starting: isStarting(s),
 		Data: policy.Data(s.Data), Problem: s.DataErr, SystemID: s.Control.SystemID,
 		Incomplete: s.Incomplete,
-		Branch:     n.lineage.branch(),
+		Branch:     n.lineage.Branch(),
 		CleanStop:  s.Control.State == postgres.ControlShutDown || s.Control.State == postgres.ControlShutDownInRecovery,
-		Upstream:   n.server.upstream(),
+		Upstream:   n.server.Upstream(),
 		Streaming:  s.Streaming && n.walAvailability.Missing == "", UpstreamLost: n.server.Lost, Reconnected: n.server.Alone,
 		MissingWAL: n.walAvailability.Missing, CloneBlocked: n.walAvailability.NoCopy,
-		Replayed: s.Replayed, ReplayPaused: s.ReplayPaused, Slots: n.slots.Waits(),
+		Replayed: s.Replayed, ReplayPaused: s.ReplayPaused, Slots: n.slots.AwaitingRestart(),
 		Version: s.Version, PendingRestart: len(s.PendingRestart) > 0, ParameterTooLow: s.InsufficientParameter,
-		DownFor: n.server.downFor(now), StartPending: n.lineage.Due, StartTimeout: n.requests.StartTimeout,
-		Restore: n.lineage.restoreView(), RemoteData: n.lineage.Outside,
+		DownFor: n.server.DownFor(now), StartPending: n.lineage.Due, StartTimeout: n.requests.StartTimeout,
+		Restore: n.lineage.RestoreView(), RemoteData: n.lineage.Outside,
 	}
 	v.LockedOut = s.LockedOut
 	v.ReplayingLocalWAL = s.Responding && s.Reading
-	v.Rollback = n.rollback.view()
+	v.Rollback = n.rollback.View()
 	if at := n.server.StandbyLost; at > 0 {
 		v.SinceStandbyLost = max(now-at, 1)
 	}
@@ -126,7 +125,7 @@ const (
 // ineligibleReason returns why this node must not be the leader, or "".
 func (n *Node) ineligibleReason() string {
 	why := slices.Clone(n.config.Unsupported)
-	for _, w := range []string{n.guard.unfenced(), n.refusedPromotion(), n.scriptsMissing(), n.server.incomplete(),
+	for _, w := range []string{n.guard.Unfenced(), n.refusedPromotion(), n.scriptsMissing(), n.server.IncompleteReason(),
 		n.config.MissingCapability} {
 		if w != "" {
 			why = append(why, w)
@@ -138,15 +137,6 @@ func (n *Node) ineligibleReason() string {
 		}
 	}
 	return strings.Join(why, "; ")
-}
-
-// unfenced returns why no primary may run here for lack of fencing, or "".
-func (g *guard) unfenced() string {
-	if !g.cfg.FenceRequired || g.Err != nil || g.Bounded {
-		return ""
-	}
-	return "fence.mode is required, but the guard cannot guarantee that a primary stops by its lease deadline: " +
-		cmp.Or(g.Problem, g.Guarantee)
 }
 
 // scriptsMissing returns a message if the dynamic configuration names a script and this node has no Scripts, or "".
@@ -165,7 +155,7 @@ func (n *Node) yieldReason() string {
 		return n.server.Full
 	}
 	if _, leads := n.lease.Open(); leads && n.server.Responding {
-		if text := n.server.crashLoopReason(); text != "" {
+		if text := n.server.CrashLoopReason(); text != "" {
 			return text
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/ha/rest"
-	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/agent/forecast"
 )
 
 // A program can query a node without the REST API. The simulator tests the accuracy of forecasts.
@@ -65,7 +65,7 @@ func TestRemedyNamesAbsentVoter(t *testing.T) {
 		snap, err := l.store.Read(t.Context())
 		require.NoError(t, err)
 		snap.Items = slices.DeleteFunc(snap.Items, func(i dcs.Item) bool { return i.Key == "members/"+gone.name })
-		f, err := agent.WhatIf(snap, []rest.PollResult{{Member: left.name, Status: left.node.Report().PeerStatus(time.Now())},
+		f, err := forecast.WhatIf(snap, []rest.PollResult{{Member: left.name, Status: left.node.Report().PeerStatus(time.Now())},
 			{Member: l.name, Status: l.node.Report().PeerStatus(time.Now())}}, l.name)
 		require.NoError(t, err)
 		require.False(t, f.Writes)
@@ -83,11 +83,11 @@ func TestForecastNamesMissingGrants(t *testing.T) {
 		<-time.After(30 * time.Second) // The failsafe list is complete.
 		others := []string{b.others()[0].name, b.others()[1].name}
 		slices.Sort(others)
-		f, err := b.leader().node.WhatIf(t.Context(), others[0], others[1], agent.LostStore)
+		f, err := b.leader().node.WhatIf(t.Context(), others[0], others[1], forecast.LostStore)
 		require.NoError(t, err)
 		require.Equal(t, "without the DCS, the leader needs 2 failsafe grants from a, b, c (including its own) "+
 			"but gets only 1; missing: "+others[0]+", "+others[1], f.Why)
-		f, err = b.leader().node.WhatIf(t.Context(), b.leader().name, agent.LostStore)
+		f, err = b.leader().node.WhatIf(t.Context(), b.leader().name, forecast.LostStore)
 		require.NoError(t, err)
 		require.Equal(t, "failover is impossible while the DCS is unreachable", f.Why)
 	})

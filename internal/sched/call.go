@@ -56,3 +56,16 @@ func RecoverPanic(f func() error) (err error) {
 	}()
 	return f()
 }
+
+// WithTimeout calls f with a context that expires after limit on the host's clock.
+func WithTimeout(ctx context.Context, h Host, limit time.Duration, f func(context.Context) error) error {
+	call, cancel := h.Within(ctx, limit)
+	defer cancel()
+	return f(call)
+}
+
+// Sleep yields for d. It returns false if ctx is done first.
+func Sleep(ctx context.Context, h Host, d time.Duration) bool {
+	h.Await(ctx, d, func() bool { return false })
+	return ctx.Err() == nil
+}

@@ -90,7 +90,7 @@ func (w *world) open(ctx context.Context, m *member, addr, prefix, dir string, t
 	return err
 }
 
-// Status implements agent.Peers by reading the other member's report directly.
+// Status implements peers.Client by reading the other member's report directly.
 func (w *world) Status(_ context.Context, apiURL string) (rest.Status, error) {
 	u, err := url.Parse(apiURL)
 	if err != nil {
@@ -103,7 +103,7 @@ func (w *world) Status(_ context.Context, apiURL string) (rest.Status, error) {
 	return m.node.Report().PeerStatus(time.Now()), nil
 }
 
-// Post implements agent.Peers by calling the other member's handler directly.
+// Post implements peers.Client by calling the other member's handler directly.
 func (w *world) Post(ctx context.Context, to string, body []byte) (string, int, error) {
 	req := httptest.NewRequestWithContext(ctx, http.MethodPost, to, bytes.NewReader(body))
 	m := w.members[req.URL.Hostname()]

@@ -25,7 +25,7 @@ import (
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/rest"
-	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 )
 
 // Env holds the dependencies that the main program provides to the commands.
@@ -255,7 +255,7 @@ func (s *session) read(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("cannot read the DCS: %w", err)
 	}
-	s.snap, s.state = snap, agent.Decode(snap)
+	s.snap, s.state = snap, dcsstate.Decode(snap)
 	return nil
 }
 

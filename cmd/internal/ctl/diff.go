@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/ha/cluster"
-	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -41,7 +41,7 @@ func (a *app) configDiff() *cobra.Command {
 type memberPlan struct {
 	Member string `json:"member"`
 	Role   string `json:"role"`
-	agent.Plan
+	settings.Plan
 }
 
 func (s *session) diff(ctx context.Context, ch configChanges) error {
@@ -73,7 +73,7 @@ func (s *session) diff(ctx context.Context, ch configChanges) error {
 		if m.Name == s.state.Leader.Name {
 			role = cluster.RolePrimary
 		}
-		p := agent.PlanChange(local, before, after, role, server)
+		p := settings.PlanChange(local, before, after, role, server)
 		plans = append(plans, memberPlan{m.Name, role, p})
 		for _, w := range p.Warnings {
 			if !warned[w] {
@@ -94,7 +94,7 @@ func (s *session) diff(ctx context.Context, ch configChanges) error {
 	return nil
 }
 
-func summary(p agent.Plan) string {
+func summary(p settings.Plan) string {
 	switch {
 	case len(p.Changes) == 0:
 		return "no change"
@@ -114,7 +114,7 @@ func orUnset(s string) string {
 }
 
 // parameters queries a member's PostgreSQL server for its current settings.
-func (s *session) parameters(ctx context.Context, m cluster.Member) (map[string]agent.Parameter, error) {
+func (s *session) parameters(ctx context.Context, m cluster.Member) (map[string]settings.Parameter, error) {
 	call, cancel := context.WithTimeout(ctx, memberTimeout)
 	defer cancel()
 	conn, err := s.connect(call, m, s.config.PostgreSQL.Superuser.Username, s.config.PostgreSQL.Superuser.Password, "")
@@ -122,13 +122,13 @@ func (s *session) parameters(ctx context.Context, m cluster.Member) (map[string]
 		return nil, err
 	}
 	defer func() { _ = conn.Close(context.WithoutCancel(call)) }()
-	rows, err := queryStrings(call, conn, agent.PlanSQL)
+	rows, err := queryStrings(call, conn, settings.PlanSQL)
 	if err != nil {
 		return nil, err
 	}
-	out := map[string]agent.Parameter{}
+	out := map[string]settings.Parameter{}
 	for _, r := range rows {
-		out[r[0]] = agent.Parameter{Setting: r[1], Unit: r[2], Type: r[3], Context: r[4]}
+		out[r[0]] = settings.Parameter{Setting: r[1], Unit: r[2], Type: r[3], Context: r[4]}
 	}
 	return out, nil
 }

@@ -9,7 +9,7 @@ import (
 
 	"github.com/pgregent/pgregent/ha/cluster"
 	"github.com/pgregent/pgregent/ha/rest"
-	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/agent/forecast"
 )
 
 // fetchStatuses queries the members concurrently and returns their statuses in the same order.
@@ -110,5 +110,5 @@ func (s *session) overview(ctx context.Context, withEvents bool) (rest.Overview,
 		}
 	}
 	wg.Wait()
-	return agent.NewOverview(s.config.Scope, s.snap, answers, time.Now()), nil
+	return forecast.NewOverview(s.config.Scope, s.snap, answers, time.Now()), nil
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 )
 
 // onCluster returns a command of the form "NAME [CLUSTER]".
@@ -109,7 +109,7 @@ func (s *session) openReadOnly(ctx context.Context) error {
 			}
 		}()
 		s.cached, s.snap = &cached, cached.Snapshot()
-		s.state = agent.Decode(s.snap)
+		s.state = dcsstate.Decode(s.snap)
 		fmt.Fprintf(s.app.Err, "warning: the DCS is unreachable; showing the state that %s read from it at %s\n", cached.By,
 			formatTime(cached.At))
 		if cached.Error != "" {

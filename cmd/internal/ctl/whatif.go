@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pgregent/pgregent/ha/rest"
-	"github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/agent/forecast"
 )
 
 // whatIf returns the command that forecasts the effect of losing members.
@@ -39,9 +39,9 @@ func (s *session) whatIf(ctx context.Context, cases []string, format string) err
 			return fmt.Errorf("cannot read the status of %s: %w; check ctl.authentication", a.Member, a.Err)
 		}
 	}
-	var forecasts []agent.Forecast
+	var forecasts []forecast.Forecast
 	for _, lost := range cases {
-		f, err := agent.WhatIf(s.snap, answers, s.lostInCase(lost)...)
+		f, err := forecast.WhatIf(s.snap, answers, s.lostInCase(lost)...)
 		if err != nil {
 			return err
 		}
@@ -60,7 +60,7 @@ func (s *session) whatIf(ctx context.Context, cases []string, format string) err
 }
 
 // printForecast prints the verdict for one case, followed by the details.
-func (s *session) printForecast(f agent.Forecast) {
+func (s *session) printForecast(f forecast.Forecast) {
 	a, condition := s.app, s.describeFailure(f.Lost)
 	switch {
 	case !f.Writes:
@@ -90,7 +90,7 @@ func (s *session) printForecast(f agent.Forecast) {
 func (s *session) describeFailure(lost []string) string {
 	var names []string
 	for _, name := range lost {
-		if _, isMember := s.state.Member(name); name == agent.LostStore && !isMember {
+		if _, isMember := s.state.Member(name); name == forecast.LostStore && !isMember {
 			name = "the DCS"
 		}
 		names = append(names, name)
@@ -103,7 +103,7 @@ func (s *session) describeFailure(lost []string) string {
 }
 
 // forecastTable returns one row per forecast, for the formats that scripts read.
-func forecastTable(forecasts []agent.Forecast, format string) table {
+func forecastTable(forecasts []forecast.Forecast, format string) table {
 	list := func(all []string, separator string) any {
 		if format == "tsv" {
 			return strings.Join(all, separator)
@@ -131,17 +131,17 @@ func (s *session) lostInCase(lost string) []string {
 	all := strings.Split(lost, ",")
 	for i, name := range all {
 		if _, isMember := s.state.Member(name); name == "dcs" && !isMember {
-			all[i] = agent.LostStore
+			all[i] = forecast.LostStore
 		}
 	}
 	if s.cached != nil && s.cached.Stale {
-		all = append(all, agent.LostStore)
+		all = append(all, forecast.LostStore)
 	}
 	return all
 }
 
 // dataLoss describes which commits may be lost.
-func dataLoss(f agent.Forecast) string {
+func dataLoss(f forecast.Forecast) string {
 	switch {
 	case f.Leader == "":
 		return ""

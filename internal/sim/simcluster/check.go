@@ -7,7 +7,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/cluster"
-	ha "github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
@@ -335,7 +335,7 @@ func (w *World) checkHandover(n *Node, before dcs.Snapshot, old lease.Record) {
 	if last := w.nodeOf(old.Holder); last.rolledBackAt != 0 && last.disk.tip != nil && last.disk.tip.lsn < end.LSN {
 		return // The last leader was rolled back and cannot resume either.
 	}
-	c := ha.Decode(before)
+	c := dcsstate.Decode(before)
 	last, there := c.Member(old.Holder)
 	if a := w.nodeOf(old.Holder).agent; w.opt.WatchCache && (a == nil || last.Session != a.store.session) {
 		return // its stale key may live on for long, and no member has seen its new agent

@@ -43,7 +43,7 @@ func TestOutstandingGrant(t *testing.T) {
 	t.Run("delays a failover", func(t *testing.T) {
 		s := situation{lost: "a"}
 		play := begin(t, s)
-		f := forecast(t, play.World(), strings.Fields(s.lost))
+		f := forecastOf(t, play.World(), strings.Fields(s.lost))
 		s.lose(t, play)
 		leader, first, _ := play.World().writes(2 * ttl)
 		require.Greater(t, first, ttl/2)
@@ -54,7 +54,7 @@ func TestOutstandingGrant(t *testing.T) {
 	t.Run("is not available to the leader", func(t *testing.T) {
 		s := situation{lost: "store c"}
 		play := begin(t, s)
-		f := forecast(t, play.World(), strings.Fields(s.lost))
+		f := forecastOf(t, play.World(), strings.Fields(s.lost))
 		s.lose(t, play)
 		leader, _, _ := play.World().writes(ttl / 2)
 		require.Empty(t, leader)

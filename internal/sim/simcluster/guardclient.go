@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/fence"
-	ha "github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/agent/fencing"
 	"github.com/pgregent/pgregent/internal/fencerules"
 	"github.com/pgregent/pgregent/internal/lease"
 )
@@ -15,7 +15,7 @@ import (
 // machine gives an agent access to its host's guard and processes.
 type machine struct{ a *agent }
 
-func (m machine) OpenGuard(ctx context.Context) (ha.Guard, error) {
+func (m machine) OpenGuard(ctx context.Context) (fencing.Client, error) {
 	m.a.checkYields("Machine.OpenGuard")
 	n := m.a.n
 	for {
@@ -35,7 +35,7 @@ func (m machine) OpenGuard(ctx context.Context) (ha.Guard, error) {
 	}
 }
 
-func (m machine) Listen(_ context.Context, _ ha.Guard, noticed func(fence.Event)) {
+func (m machine) Listen(_ context.Context, _ fencing.Client, noticed func(fence.Event)) {
 	m.a.onGuardEvent = noticed
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/pgregent/pgregent/ha/policy"
 	"github.com/pgregent/pgregent/ha/rest"
 	ha "github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/agent/settings"
 	"github.com/pgregent/pgregent/postgres"
 )
 
@@ -61,7 +62,9 @@ func (n *Node) startAgent() {
 		Name: n.name, Scope: "demo", APIURL: n.apiURL(), ConnURL: n.connURL(),
 		Tags: n.tags, Bootstrap: n.w.rawConfig(), Local: local,
 		BeforeDemotion: hold, StopTimeout: 24 * time.Hour, Log: slog.New(&actionLog{a: a}), Version: version,
-		OnReload: func(context.Context) (ha.Reloaded, error) { return ha.Reloaded{Tags: n.tags, Local: local}, nil },
+		OnReload: func(context.Context) (settings.Reloaded, error) {
+			return settings.Reloaded{Tags: n.tags, Local: local}, nil
+		},
 	}, ha.Deps{
 		Host: a.host, Store: a.store, Postgres: &controller{a: a, n: n}, Peers: peers{a}, Machine: machine{a},
 		Scripts: scripts{n}, Disk: files{n}, Votes: files{n}, Trusted: true,
@@ -256,7 +259,7 @@ func (p peers) call(ctx context.Context, url string, answer func(to *Node)) erro
 	return p.a.host.await(ctx, func(answered func()) { p.a.send(url, p.a.w.opt.Net.LoseReply, answer, answered) })
 }
 
-// Status implements ha.Peers.
+// Status implements peers.Client.
 func (p peers) Status(ctx context.Context, url string) (s rest.Status, err error) {
 	p.a.checkYields("Peers.Status")
 	err = p.call(ctx, url, func(to *Node) { s = to.peerStatus() })
@@ -274,7 +277,7 @@ func (p peers) Events(ctx context.Context, url string, since time.Time, newest i
 	return all, err
 }
 
-// Post implements ha.Peers.
+// Post implements peers.Client.
 func (p peers) Post(ctx context.Context, url string, body []byte) (text string, code int, err error) {
 	p.a.checkYields("Peers.Post")
 	err = p.call(ctx, url, func(to *Node) {

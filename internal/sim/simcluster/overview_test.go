@@ -13,6 +13,7 @@ import (
 	"github.com/pgregent/pgregent/ha/events"
 	"github.com/pgregent/pgregent/ha/rest"
 	ha "github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/agent/forecast"
 )
 
 // overview requests the overview from one of the members.
@@ -148,7 +149,7 @@ func TestOverviewWithoutStore(t *testing.T) {
 		"on":  "the DCS is unreachable, and a remains the leader",
 		"off": "the DCS is unreachable, and a will be demoted",
 	} {
-		s := situation{story: "cluster a b c failsafe=" + failsafe, lost: ha.LostStore}
+		s := situation{story: "cluster a b c failsafe=" + failsafe, lost: forecast.LostStore}
 		play := s.begin(t)
 		s.lose(t, play)
 		s.do(t, play, "run 1s")

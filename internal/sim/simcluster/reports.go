@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/ha/events"
-	ha "github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/agent/journal"
 )
 
 // writeHistory is the ground truth of which server accepted writes when, and which commits were acknowledged. The
@@ -87,7 +87,7 @@ func (w *World) EventLogs() (all []events.Event) {
 		if a := n.agent; a != nil && a.node != nil {
 			all = append(all, a.node.Events(time.Time{}, 0).Parse()...)
 		} else {
-			all = append(all, ha.ReadEvents(files{n})...)
+			all = append(all, journal.ReadEvents(files{n})...)
 		}
 	}
 	return all

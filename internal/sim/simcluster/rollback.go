@@ -7,7 +7,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/cluster"
-	ha "github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/lease"
 	"github.com/pgregent/pgregent/postgres"
 )
@@ -81,7 +81,7 @@ func (n *Node) RollbackIsRecorded() bool {
 // NeedsForcedFailover returns the most advanced node if the cluster has no leader and the key sync allows no election
 // without its rolled-back leader, as while standbys are being added to it. Otherwise it returns nil.
 func (w *World) NeedsForcedFailover(rolledBack *Node) *Node {
-	c := ha.Decode(dcs.Snapshot{Items: []dcs.Item{w.store.item(cluster.KeySync)}})
+	c := dcsstate.Decode(dcs.Snapshot{Items: []dcs.Item{w.store.item(cluster.KeySync)}})
 	// The leader key is no evidence: it remains until its session expires, which can be long after the lease has ended.
 	leaderless := !slices.ContainsFunc(w.nodes, func(n *Node) bool {
 		return n.guard != nil && !n.guard.dead && n.guard.open()

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	ha "github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/agent/forecast"
 )
 
 // situation is a cluster and the members that fail in it.
@@ -92,7 +93,7 @@ func (situation) do(t *testing.T, play *Scenario, commands string) {
 func (s situation) lose(t *testing.T, play *Scenario) {
 	t.Helper()
 	for name := range strings.FieldsSeq(s.lost) {
-		if name != ha.LostStore {
+		if name != forecast.LostStore {
 			s.do(t, play, "kill "+name)
 			continue
 		}
@@ -102,8 +103,8 @@ func (s situation) lose(t *testing.T, play *Scenario) {
 	}
 }
 
-// forecast requests a forecast from one of the members, possibly one that is about to fail.
-func forecast(t *testing.T, w *World, lost []string) (f ha.Forecast) {
+// forecastOf requests a forecast from one of the members, possibly one that is about to fail.
+func forecastOf(t *testing.T, w *World, lost []string) (f forecast.Forecast) {
 	t.Helper()
 	asked := w.nodes[slices.IndexFunc(w.nodes, func(n *Node) bool { return n.Up() && !n.isPatroni })]
 	err, done := error(nil), false
@@ -172,7 +173,7 @@ func TestWhatIf(t *testing.T) {
 		t.Run(s.name, func(t *testing.T) {
 			play := s.begin(t)
 			w, lost := play.World(), strings.Fields(s.lost)
-			f := forecast(t, w, lost)
+			f := forecastOf(t, w, lost)
 			t.Logf("%+v", f)
 			s.lose(t, play)
 			leader, first, writes := w.writes(60 * time.Second)
@@ -224,7 +225,7 @@ func atRandom(seed uint64) (s situation) {
 		}
 	}
 	if r.IntN(4) == 0 {
-		s.lost += " " + ha.LostStore
+		s.lost += " " + forecast.LostStore
 	}
 	return s
 }
@@ -239,10 +240,10 @@ func TestWhatIfAtRandom(t *testing.T) {
 		s := atRandom(seed)
 		play := s.begin(t)
 		w, lost := play.World(), strings.Fields(s.lost)
-		if slices.ContainsFunc(lost, func(name string) bool { return name != ha.LostStore && !w.Node(name).Up() }) {
+		if slices.ContainsFunc(lost, func(name string) bool { return name != forecast.LostStore && !w.Node(name).Up() }) {
 			continue // it is already down
 		}
-		f := forecast(t, w, lost)
+		f := forecastOf(t, w, lost)
 		s.lose(t, play)
 		leader, first, writes := w.writes(60 * time.Second)
 		if leader != f.Leader || writes != f.Writes || first > f.Outage+100*time.Millisecond {

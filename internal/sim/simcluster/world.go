@@ -10,7 +10,7 @@ import (
 
 	"github.com/pgregent/pgregent/dcs"
 	"github.com/pgregent/pgregent/ha/policy"
-	ha "github.com/pgregent/pgregent/internal/agent"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
 	"github.com/pgregent/pgregent/internal/lease"
 )
 
@@ -66,8 +66,8 @@ type World struct {
 	seq     uint64
 	queue   queue
 	store   *store
-	decoder ha.Decoder // shared, because all members read the same DCS
-	nodes   []*Node    // in creation order; a slice, for determinism
+	decoder dcsstate.Decoder // shared, because all members read the same DCS
+	nodes   []*Node          // in creation order; a slice, for determinism
 	hash    uint64
 	events  uint64
 

@@ -1,0 +1,60 @@
+package component
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/sched"
+)
+
+// Identity describes the local member. It never changes.
+type Identity struct {
+	Name    string
+	Scope   string
+	APIURL  string
+	ConnURL string
+	// Instance uniquely identifies this run of the agent. PID is the ID of its process.
+	Instance string
+	PID      int
+}
+
+// Env holds the services that all components of a node share. It refers to no component. A constructor takes an Env
+// and keeps the fields that its component uses.
+type Env struct {
+	Self     Identity
+	Host     sched.Host
+	Log      *slog.Logger
+	Disk     Disk
+	Inbox    *Inbox
+	Problems *Problems
+	Counters Counters
+}
+
+// NewEnv returns an Env with an empty inbox, no problems and no counters.
+func NewEnv(self Identity, host sched.Host, log *slog.Logger, disk Disk) Env {
+	return Env{
+		Self:     self,
+		Host:     host,
+		Log:      log,
+		Disk:     disk,
+		Inbox:    &Inbox{host: host},
+		Problems: &Problems{log: log, now: host.Now},
+		Counters: Counters{},
+	}
+}
+
+// Disk stores small files.
+type Disk interface {
+	// Load returns the content last saved under name, or an error that wraps fs.ErrNotExist.
+	Load(name string) ([]byte, error)
+	// Save returns once the file would survive a power failure. It changes nothing after ctx is done.
+	Save(ctx context.Context, name string, b []byte) error
+}
+
+// Timeouts that several components have to agree on.
+const (
+	PeerTimeout  = 700 * time.Millisecond // one request to another member
+	ProbeTimeout = 2 * time.Second        // one probe of another server's WAL
+	SaveGrace    = time.Second            // how long the agent waits on exit for a file that is being written
+)

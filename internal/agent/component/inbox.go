@@ -1,0 +1,89 @@
+package component
+
+import (
+	"context"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/api"
+	"github.com/pgregent/pgregent/internal/sched"
+)
+
+// Inbox holds callbacks from observers, tasks and API requests, which the loop runs between two HA cycles. State that a
+// cycle relies on changes only this way.
+type Inbox struct {
+	host   sched.Host
+	queue  []func()
+	opened bool // the loop has been started
+	closed bool // the loop has ended or is about to
+}
+
+// Open records that the loop is starting. It returns false if the loop has been started before.
+func (in *Inbox) Open() bool {
+	first := !in.opened
+	in.opened = true
+	return first
+}
+
+// Close records that the loop has ended. Later callbacks are dropped.
+func (in *Inbox) Close() { in.closed = true }
+
+// Closed reports whether Close has been called.
+func (in *Inbox) Closed() bool { return in.closed }
+
+// Pending reports whether any callback is queued.
+func (in *Inbox) Pending() bool { return len(in.queue) > 0 }
+
+// Wake makes the loop run another HA cycle.
+func (in *Inbox) Wake() { in.Post(func() {}) }
+
+// Post queues f for the loop and wakes it.
+func (in *Inbox) Post(f func()) {
+	if !in.closed {
+		in.queue = append(in.queue, f)
+	}
+}
+
+// PostExternal is like post for callers that do not run under the host.
+func (in *Inbox) PostExternal(f func()) { in.host.Do(func() { in.Post(f) }) }
+
+// Drain runs the queued callbacks and returns their number.
+func (in *Inbox) Drain() (taken int) {
+	for ; len(in.queue) > 0; taken++ {
+		f := in.queue[0]
+		in.queue = in.queue[1:]
+		f()
+	}
+	return taken
+}
+
+// InLoop runs f between two HA cycles and waits for it. Tasks and API requests use it to change state that a cycle
+// relies on.
+func (in *Inbox) InLoop(ctx context.Context, f func() error) (err error) {
+	done := false
+	in.Post(func() { err, done = f(), true })
+	in.host.Await(ctx, sched.NoTimeout, func() bool { return done || in.closed })
+	switch {
+	case done:
+		return err
+	case in.closed:
+		return &api.Refusal{Text: "the agent is stopping"}
+	}
+	return ctx.Err()
+}
+
+// requestTimeout limits how long a request without a context waits for the loop. The loop blocks only on DCS calls,
+// which take less time.
+const requestTimeout = 15 * time.Second
+
+// Request is like InLoop for callers that do not run under the host. It fails immediately before Open.
+func (in *Inbox) Request(f func() error) error {
+	ctx, cancel := in.host.Within(context.Background(), requestTimeout)
+	defer cancel()
+	_, err := sched.Do(in.host, func() (any, error) {
+		if !in.opened {
+			return nil, &api.Refusal{Text: "the agent has not started yet"}
+		}
+		return nil, in.InLoop(ctx, f)
+	})
+	return err
+}

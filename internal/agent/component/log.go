@@ -1,0 +1,45 @@
+package component
+
+import (
+	"log/slog"
+	"strings"
+	"time"
+)
+
+// WithoutEmpty returns the key-value pairs whose value is not the empty string.
+func WithoutEmpty(pairs ...any) []any {
+	kept := make([]any, 0, len(pairs))
+	for i := 0; i+1 < len(pairs); i += 2 {
+		if pairs[i+1] != "" {
+			kept = append(kept, pairs[i], pairs[i+1])
+		}
+	}
+	return kept
+}
+
+// OneLine joins the lines of text with semicolons.
+func OneLine(text string) string { return strings.ReplaceAll(text, "\n", "; ") }
+
+// RepeatInterval is the minimum time between two warnings with the same text.
+const RepeatInterval = time.Minute
+
+// LogLimiter keeps a failure that recurs in every HA cycle from flooding the log. A message is a warning once per
+// RepeatInterval and a debug message otherwise. Only the loop uses it.
+type LogLimiter struct{ said map[string]time.Duration }
+
+// Level returns the level at which to log a message now.
+func (r *LogLimiter) Level(sentence string, now time.Duration) slog.Level {
+	for s, at := range r.said {
+		if now-at >= RepeatInterval {
+			delete(r.said, s)
+		}
+	}
+	if _, ok := r.said[sentence]; ok {
+		return slog.LevelDebug
+	}
+	if r.said == nil {
+		r.said = map[string]time.Duration{}
+	}
+	r.said[sentence] = now
+	return slog.LevelWarn
+}

@@ -1,0 +1,121 @@
+package component
+
+import (
+	"cmp"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/problem"
+)
+
+// Problems holds the conditions that need an operator's attention, such as a rejected setting, a server that does not
+// start, or a full disk. A problem is logged when it is raised, when its cause changes and when it clears. In between
+// it is shown in the member key, in GET /patroni and in the metrics.
+type Problems struct {
+	log    *slog.Logger
+	now    func() time.Duration
+	active []activeProblem // sorted by code and subject
+}
+
+type activeProblem struct {
+	problem.Problem
+	source Source
+	since  time.Duration
+}
+
+// Source identifies a component that reports all of its problems at once; see Problems.Replace.
+type Source int
+
+// Sources of problems.
+const (
+	sourceNone Source = iota
+	SourceCallbacks
+	SourceCommits
+	SourceDataTask
+	SourceDCS
+	SourceDisks
+	SourcePostgres
+	SourceSenders
+	SourceWarnings
+)
+
+// Set raises a problem, or clears it if cause is empty. cause must stay the same while the problem does.
+func (p *Problems) Set(code problem.Code, cause, remedy string) {
+	if cause == "" {
+		p.Clear(code)
+		return
+	}
+	p.raise(sourceNone, problem.Problem{Code: code, Cause: cause, Remedy: remedy})
+}
+
+// Clear clears all problems that have one of the codes.
+func (p *Problems) Clear(codes ...problem.Code) {
+	p.clearIf(func(a activeProblem) bool { return slices.Contains(codes, a.Code) })
+}
+
+// Replace makes found the only problems of a source. It ignores entries without a cause.
+func (p *Problems) Replace(source Source, found []problem.Problem) {
+	p.clearIf(func(a activeProblem) bool {
+		return a.source == source && !slices.ContainsFunc(found, func(f problem.Problem) bool {
+			return f.Cause != "" && compareProblems(a, f) == 0
+		})
+	})
+	for _, f := range found {
+		if f.Cause != "" {
+			p.raise(source, f)
+		}
+	}
+}
+
+func (p *Problems) raise(source Source, next problem.Problem) {
+	next.Cause = OneLine(next.Cause)
+	i, exists := slices.BinarySearchFunc(p.active, next, compareProblems)
+	if !exists {
+		p.active = slices.Insert(p.active, i, activeProblem{source: source, since: p.now()})
+	}
+	if p.active[i].Problem == next {
+		return
+	}
+	p.active[i].Problem = next
+	p.log.Warn("condition needs attention",
+		WithoutEmpty("condition", string(next.Code), "cause", next.Cause, "remedy", next.Remedy)...)
+}
+
+func (p *Problems) clearIf(over func(activeProblem) bool) {
+	p.active = slices.DeleteFunc(p.active, func(a activeProblem) bool {
+		if !over(a) {
+			return false
+		}
+		p.log.Info("condition cleared", WithoutEmpty("condition", string(a.Code), "subject", a.Subject,
+			"duration", (p.now()-a.since).Round(time.Millisecond))...)
+		return true
+	})
+}
+
+func compareProblems(a activeProblem, b problem.Problem) int {
+	return cmp.Or(cmp.Compare(a.Code, b.Code), cmp.Compare(a.Subject, b.Subject))
+}
+
+// Has reports whether there is a problem with the code.
+func (p *Problems) Has(code problem.Code) bool {
+	return slices.ContainsFunc(p.active, func(a activeProblem) bool { return a.Code == code })
+}
+
+// All returns the problems, sorted by code and subject.
+func (p *Problems) All() []problem.Problem {
+	var all []problem.Problem
+	for _, a := range p.active {
+		all = append(all, a.Problem)
+	}
+	return all
+}
+
+// FromTexts converts problems that a component reports as text, keyed by subject.
+func FromTexts(texts map[string]string) []problem.Problem {
+	var all []problem.Problem
+	for subject, text := range texts {
+		all = append(all, problem.Problem{Code: problem.Unclassified, Subject: subject, Cause: text})
+	}
+	return all
+}

@@ -1,0 +1,46 @@
+package component
+
+import (
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/problem"
+)
+
+func TestProblemIsLoggedWhenRaisedAndCleared(t *testing.T) {
+	var out strings.Builder
+	var now time.Duration
+	p := Problems{log: slog.New(slog.NewTextHandler(&out, nil)), now: func() time.Duration { return now }}
+
+	p.Set(problem.DiskFull, "full", "enlarge")
+	now += 42 * time.Second
+	p.Set(problem.DiskFull, "full", "enlarge")
+	require.Equal(t, []problem.Problem{{Code: problem.DiskFull, Cause: "full", Remedy: "enlarge"}}, p.All())
+	p.Set(problem.DiskFull, "", "enlarge")
+	p.Clear(problem.DiskFull, problem.NoLeader)
+	require.Empty(t, p.All())
+
+	lines := strings.Split(strings.TrimSpace(out.String()), "\n")
+	require.Len(t, lines, 2)
+	require.Regexp(t, `level=WARN .* condition=disk_full cause=full remedy=enlarge$`, lines[0])
+	require.Regexp(t, `level=INFO .* condition=disk_full duration=42s$`, lines[1])
+}
+
+func TestReplaceAffectsOnlyItsSource(t *testing.T) {
+	p := Problems{log: slog.New(slog.DiscardHandler), now: func() time.Duration { return 0 }}
+	dns := problem.Problem{Code: problem.CallbackFailed, Subject: "dns", Cause: "refused"}
+	vip := problem.Problem{Code: problem.CallbackFailed, Subject: "vip", Cause: "denied"}
+	disk := problem.Problem{Code: problem.DiskFull, Cause: "full"}
+
+	p.Replace(SourceDisks, []problem.Problem{disk})
+	p.Replace(SourceCallbacks, []problem.Problem{vip, dns, {}})
+	require.Equal(t, []problem.Problem{dns, vip, disk}, p.All())
+	p.Replace(SourceCallbacks, []problem.Problem{vip})
+	require.Equal(t, []problem.Problem{vip, disk}, p.All())
+	p.Replace(SourceCallbacks, nil)
+	require.Equal(t, []problem.Problem{disk}, p.All())
+}

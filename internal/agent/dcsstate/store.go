@@ -1,0 +1,260 @@
+package dcsstate
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/sched"
+)
+
+// Store is the DCS client and the result of the last read.
+type Store struct {
+	self  component.Identity
+	host  sched.Host
+	log   *slog.Logger
+	inbox *component.Inbox
+
+	Client
+	cluster.Cluster
+	Snap      dcs.Snapshot // from which Cluster was decoded
+	Sent      time.Duration
+	Date      time.Time
+	Seen      bool          // a read has succeeded at least once
+	Err       error         // of the last read
+	Refused   bool          // Err was immediate, not a timeout
+	Closed    bool          // the caller has closed the store
+	Since     time.Duration // start of the current series of successful reads
+	LeaseAt   time.Duration // when a change of the lease record was last observed
+	RequestAt time.Duration // when the current failover request was first observed
+	// PresentSince holds since when each member has been continuously present.
+	PresentSince map[string]time.Duration
+	// OldStatus is the version of the status key when the current leader was first observed, which a previous leader
+	// wrote.
+	OldStatus uint64
+	decode    func(dcs.Snapshot) cluster.Cluster
+	Tracker   *Tracker // the newest content that this member has read
+
+	// JustAcquired reports whether the DCS content is known from the response to this node's acquisition, which wrote
+	// the lease and leader keys atomically (rule R7). The next cycle skips its read.
+	JustAcquired bool
+	// renewed reports whether this node has renewed the lease since the last watch event. echo reports whether the
+	// watch event for that renewal is the only event since the last cycle, so the DCS content is already known.
+	renewed, echo bool
+	// cacheAllowed reports whether the next cycle may use the watch cache, because the last one only renewed the lease
+	// and no other key has changed since. FromCache reports whether the current cycle did.
+	cacheAllowed, FromCache bool
+}
+
+// New returns a Store that has not read the DCS yet. decode may be nil; see Decoder.
+func New(env component.Env, client Client, decode func(dcs.Snapshot) cluster.Cluster) *Store {
+	if decode == nil {
+		decode = new(Decoder).Decode
+	}
+	return &Store{
+		self:    env.Self,
+		host:    env.Host,
+		log:     env.Log,
+		inbox:   env.Inbox,
+		Client:  client,
+		decode:  decode,
+		Tracker: newTracker(env),
+	}
+}
+
+// refusedWithin distinguishes a refused read from one that timed out. After a timeout, the loop has no time left for a
+// write that would time out too.
+const refusedWithin = 100 * time.Millisecond
+
+// Refresh reads all keys of the cluster and reports whether it returns a snapshot. A failure is recorded in Err and
+// leaves the last content in place. fresh is the maximum age of the watch cache.
+func (s *Store) Refresh(ctx context.Context, limit, fresh time.Duration) (snap dcs.Snapshot, sent time.Duration,
+	ok bool) {
+	s.FromCache = false
+	if s.JustAcquired {
+		// Clients are waiting for this cycle. The next one starts immediately and reads the other members' changes.
+		s.JustAcquired = false
+		s.inbox.Wake()
+		return snap, 0, false
+	}
+	if s.echo && s.Err == nil {
+		// Skipping the read is safe. This cycle writes at the known versions, so a change that the watch coalesced with
+		// the renewal makes the write fail. A member that acquires the lease also writes the leader key, which triggers
+		// a read. And the guard enforces the deadline.
+		return snap, 0, false
+	}
+	if limit <= 0 {
+		s.Err = context.DeadlineExceeded
+		return snap, 0, false
+	}
+	if f, follows := s.Client.(dcs.Follower); follows && s.cacheAllowed && s.Seen && s.Err == nil {
+		// Only passive decisions are based on the cache; see agent.Node.cycle. If the lease is not renewed in time, the
+		// DCS is read.
+		if shown, age, up := f.Followed(); up && age < fresh && s.Tracker.planRepair(shown) == nil {
+			s.FromCache = true
+			return shown, s.host.Now() - age, true
+		}
+	}
+	sent = s.host.Now()
+	call, cancel := s.host.Within(ctx, limit)
+	defer cancel()
+	snap, err := s.readRepaired(call)
+	if err != nil {
+		if s.Err == nil && ctx.Err() == nil {
+			s.log.Warn("DCS is unreachable", "error", err)
+		}
+		s.Err, s.Refused, s.Closed = err, s.host.Now()-sent < refusedWithin, errors.Is(err, dcs.ErrClosed)
+		return snap, 0, false
+	}
+	if s.Err != nil {
+		s.log.Info("DCS is reachable again")
+	}
+	if s.Err != nil || !s.Seen {
+		s.Since = sent
+	}
+	s.Err, s.Seen = nil, true
+	return snap, sent, true
+}
+
+// ErrorText returns the error of the last read on one line, or "".
+func (s *Store) ErrorText() string {
+	if s.Err == nil {
+		return ""
+	}
+	return strings.ReplaceAll(s.Err.Error(), "\n", "; ")
+}
+
+// Update stores a snapshot and reports whether the leader or the failover request has changed.
+func (s *Store) Update(snap dcs.Snapshot, sent time.Duration) (other bool) {
+	s.Sent, s.Date = sent, s.host.Date()
+	before, _ := s.Snap.Item(lease.KeyLease)
+	if now, _ := snap.Item(lease.KeyLease); now.Version != before.Version {
+		s.LeaseAt = s.host.Now()
+	}
+	leader, request, last := s.Leader.Version, s.Failover.Version, s.Cluster
+	s.Snap, s.Cluster = snap, s.decode(snap)
+	if request != s.Failover.Version {
+		s.RequestAt = s.host.Now()
+	}
+	were := s.PresentSince
+	s.PresentSince = make(map[string]time.Duration, len(s.Members))
+	for _, m := range s.Members {
+		since, ok := were[m.Name]
+		// A failed member's key remains for a while. A new session shows that it has returned.
+		if old, _ := last.Member(m.Name); !ok || old.Session != m.Session {
+			since = s.host.Now()
+		}
+		s.PresentSince[m.Name] = since
+	}
+	if leader != s.Leader.Version {
+		s.OldStatus = s.Status.Version
+	}
+	return leader != s.Leader.Version || request != s.Failover.Version
+}
+
+// Changed wakes the loop when a key that affects decisions has changed. record is true for the lease record. The member
+// and status keys are not watched, because every write would wake every node.
+func (s *Store) Changed(record bool) {
+	s.inbox.PostExternal(func() {
+		if record {
+			s.echo, s.renewed = s.renewed, false
+		} else {
+			s.cacheAllowed = false
+		}
+	})
+}
+
+// AllowCache sets whether the next cycle may use the watch cache.
+func (s *Store) AllowCache(calm bool) { s.cacheAllowed = calm }
+
+// AwaitEcho sets whether the next watch event is expected to be this node's own renewal.
+func (s *Store) AwaitEcho(renewed bool) { s.renewed = renewed }
+
+// MarkAcquired records that this node has acquired the lease and knows the resulting DCS content.
+func (s *Store) MarkAcquired() { s.JustAcquired = true }
+
+// ForceRead records that there are events other than the echo of this node's own renewal.
+func (s *Store) ForceRead() { s.echo = false }
+
+// Decode decodes the cluster state from a DCS snapshot.
+func Decode(snap dcs.Snapshot) cluster.Cluster { return new(Decoder).Decode(snap) }
+
+// Decoder decodes successive DCS snapshots with a cluster.Decoder.
+type Decoder struct{ cluster.Decoder }
+
+// Decode is like the function Decode, but faster if little has changed since the previous call.
+func (d *Decoder) Decode(snap dcs.Snapshot) cluster.Cluster { return d.Decoder.Decode(records(snap)) }
+
+func records(snap dcs.Snapshot) []cluster.Item {
+	items := make([]cluster.Item, len(snap.Items))
+	for i, it := range snap.Items {
+		items[i] = cluster.Item{Key: it.Key, Value: it.Value, Version: uint64(it.Version), Session: it.Session}
+	}
+	return items
+}
+
+// ReadCluster reads and decodes the current content of the DCS. It does not change the result of the last read.
+func (s *Store) ReadCluster(ctx context.Context) (cluster.Cluster, error) {
+	snap, err := s.Read(ctx)
+	if err != nil {
+		return cluster.Cluster{}, err
+	}
+	return Decode(snap), nil
+}
+
+// InitializeTxn returns a transaction that changes the initialize key, provided that it is unchanged.
+func (s *Store) InitializeTxn(op dcs.Op) dcs.Txn {
+	return dcs.Txn{If: []dcs.Cond{{Key: cluster.KeyInitialize, Version: dcs.Version(s.Initialize.Version)}},
+		Then: []dcs.Op{op}}
+}
+
+// ClearFailoverTxn returns a transaction that removes the failover request and leaves the reason for the requester.
+func (s *Store) ClearFailoverTxn(why string) dcs.Txn {
+	return dcs.Txn{
+		If:   []dcs.Cond{{Key: cluster.KeyFailover, Version: dcs.Version(s.Failover.Version)}},
+		Then: []dcs.Op{dcs.Put(cluster.KeyFailover, cluster.EncodeFailover(cluster.Failover{Refused: why}))},
+	}
+}
+
+// Client is the part of dcs.Client that the node uses.
+type Client interface {
+	// Follower provides the snapshot that the client's watch maintains.
+	dcs.Follower
+	// Read is dcs.Store.Read.
+	Read(ctx context.Context) (dcs.Snapshot, error)
+	// Commit is dcs.Store.Commit.
+	Commit(ctx context.Context, txn dcs.Txn) (dcs.Result, error)
+	// OpenSession is dcs.Store.OpenSession.
+	OpenSession(ctx context.Context, ttl time.Duration) (dcs.Session, error)
+	// Limits is dcs.Store.Limits.
+	Limits() dcs.Limits
+	// Stats returns the client's counters.
+	Stats() dcs.Stats
+	// Problems returns the current DCS problems by subject, one sentence each.
+	Problems() map[string]string
+}
+
+// UnknownSuccessor is the result of successor while the DCS is unreachable.
+const UnknownSuccessor = "?"
+
+// Successor returns the member that has acquired the lease since this node's epoch ended, "" if there is none, or
+// UnknownSuccessor.
+func (s *Store) Successor(ctx context.Context) string {
+	call, cancel := s.host.Within(ctx, time.Second)
+	defer cancel()
+	snap, err := s.Read(call)
+	if err != nil {
+		return UnknownSuccessor
+	}
+	leader, _ := snap.Item(lease.KeyLeader)
+	if string(leader.Value) == s.self.Name {
+		return "" // The lease has not been released.
+	}
+	return string(leader.Value)
+}

@@ -1,0 +1,6 @@
+// Package failsafe implements failsafe mode, in which a leader keeps running during a DCS outage while enough members
+// grant it more time (lease rules R12 to R14).
+//
+// [Mode] requests grants and votes for the HA loop. [Voter] answers the requests of other members without waiting for
+// the loop, and saves each answer before it is sent.
+package failsafe

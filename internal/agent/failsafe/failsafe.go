@@ -1,0 +1,398 @@
+package failsafe
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/fencing"
+	"github.com/pgregent/pgregent/internal/agent/leaseholder"
+	"github.com/pgregent/pgregent/internal/agent/peers"
+	"github.com/pgregent/pgregent/internal/agent/pgserver"
+	"github.com/pgregent/pgregent/internal/agent/replication"
+	"github.com/pgregent/pgregent/internal/agent/settings"
+	"github.com/pgregent/pgregent/internal/failsaferpc"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// Mode is the loop's state for failsafe mode (lease rules R12 to R14). Only Promise, Vote, Accept and Voter may be
+// called without the host.
+type Mode struct {
+	self     component.Identity
+	host     sched.Host
+	log      *slog.Logger
+	inbox    *component.Inbox
+	problems *component.Problems
+	counters component.Counters
+	store    *dcsstate.Store
+	config   *settings.Config
+	server   *pgserver.Server
+	guard    *fencing.Guard
+	lease    *leaseholder.Holder
+	peers    *peers.Poller
+	slots    *replication.Slots
+	votes    component.Disk        // used without the host
+	extended func(until time.Time) // called when grants have extended the deadline
+
+	voter atomic.Pointer[Voter] // nil before Open
+
+	filter atomic.Pointer[requestFilter] // set before voter
+
+	round  *lease.Round  // the last round of grant requests
+	asked  time.Duration // when it began
+	asking bool
+	enough bool // the last round that ended or extended the deadline had a quorum
+	yes    []string
+	no     []string
+
+	voting  bool
+	voted   time.Duration
+	polled  bool
+	about   dcs.Version // the version that was voted on
+	refused []policy.Refusal
+}
+
+// New returns a Mode that refuses all requests until Open is called.
+func New(env component.Env, store *dcsstate.Store, config *settings.Config, server *pgserver.Server,
+	guard *fencing.Guard, lease *leaseholder.Holder, peers *peers.Poller, slots *replication.Slots, votes component.Disk, extended func(until time.Time)) *Mode {
+	return &Mode{
+		self:     env.Self,
+		host:     env.Host,
+		log:      env.Log,
+		inbox:    env.Inbox,
+		problems: env.Problems,
+		counters: env.Counters,
+		store:    store,
+		config:   config,
+		server:   server,
+		guard:    guard,
+		lease:    lease,
+		peers:    peers,
+		slots:    slots,
+		votes:    votes,
+		extended: extended,
+		voted:    -time.Hour,
+	}
+}
+
+// Promise handles a leader's request for a failsafe grant (rule R12). It is safe for concurrent use and does not wait
+// for the loop.
+func (f *Mode) Promise(q lease.GrantRequest) lease.VoterResponse {
+	v := f.Voter()
+	if v.serving() {
+		if err := f.requestFilter().checkGrant(q); err != nil {
+			return v.refuse(err)
+		}
+	}
+	return v.Promise(q)
+}
+
+// Vote handles a candidate's vote request (rule R13). It is safe for concurrent use and does not wait for the loop.
+func (f *Mode) Vote(q lease.VoteRequest) lease.VoterResponse {
+	v := f.Voter()
+	if v.serving() {
+		if err := f.requestFilter().checkVote(q); err != nil {
+			return v.refuse(err)
+		}
+	}
+	return v.Vote(q)
+}
+
+// Accept handles a Patroni leader's failsafe request. It is safe for concurrent use and does not wait for the loop.
+func (f *Mode) Accept(leader string) (wal.LSN, error) {
+	v := f.Voter()
+	if v.serving() && !v.primary.Load() { // A primary refuses every sender, in Patroni's words.
+		if err := f.requestFilter().checkPatroniLeader(leader); err != nil {
+			return 0, err
+		}
+	}
+	return v.Accept(leader)
+}
+
+// Open loads the request filter and the voter's state.
+func (f *Mode) Open() {
+	f.filter.Store(openRequestFilter(f.votes, f.host, f.log, f.config.TTL))
+	f.voter.Store(openVoter(f.votes, f.guard.BootID, f.host, f.log, f.config.TTL))
+}
+
+// Voter returns the voter, or nil before open.
+func (f *Mode) Voter() *Voter { return f.voter.Load() }
+
+// requestFilter returns the filter for other members' requests. It is not nil once the voter is loaded.
+func (f *Mode) requestFilter() *requestFilter { return f.filter.Load() }
+
+// Observe updates the failsafe state from the last DCS read.
+func (f *Mode) Observe() {
+	now, on := f.host.Now(), f.config.FailsafeMode
+	f.lease.SetFailsafe(on, now)
+	if m := f.store.Failsafe.Members; len(m) > 0 {
+		f.lease.SetListCopy(slices.Sorted(maps.Keys(m)))
+	} else if on && !f.store.Initialize.Valid() { // The DCS has lost its keys.
+		f.lease.SetListCopy(f.store.Tracker.FailsafeMembers())
+	}
+	r, _, ok, _ := f.lease.Record()
+	v := f.Voter()
+	if on {
+		filter := f.filter.Load()
+		filter.update(f.nextFilterState(filter.state.Load()))
+		f.announceVoteAhead()
+	}
+	v.enabled.Store(on)
+	v.ttl.Store(int64(f.config.TTL))
+	if ok {
+		id := f.store.Initialize
+		if !id.Valid() {
+			id.SystemID = ""
+		}
+		v.seen(id.SystemID, r.Stamp(), r.List().Has(f.self.Name))
+	}
+	if _, open := f.lease.Open(); open && (on || len(r.Members) > 0) {
+		members, unanimous := policy.FailsafeList(f.store.Cluster, f.config.Dynamic, policy.ListHolder{
+			Self: f.self.Name, VoterStateLost: f.VoterStateLost(), List: r.Members, Unanimous: r.Unanimous, ReachableFor: now - f.store.Since,
+		})
+		f.lease.SetDesiredList(lease.List{Members: members, Unanimous: unanimous})
+	}
+}
+
+// UpdateVoter passes the state of the guard and of PostgreSQL to the voter. The epoch counts as closed only while the
+// guard responds.
+func (f *Mode) UpdateVoter() {
+	v := f.Voter()
+	st := f.guard.State
+	v.closed.Store(f.guard.Err == nil && !st.Open)
+	v.primary.Store(f.server.Responding && f.server.Role == postgres.RolePrimary ||
+		st.Postmaster.Running && st.Postmaster.Primary)
+	v.lsn.Store(uint64(f.server.Position().LSN))
+}
+
+// KeyUpdate returns the write of the failsafe key, if it has changed. The key mirrors the list for Patroni members,
+// and is written with the renewal that changes the list.
+func (f *Mode) KeyUpdate(members []string) []dcs.Op {
+	if !f.config.FailsafeMode {
+		return nil
+	}
+	urls := policy.FailsafeURLs(f.store.Cluster, members, f.self.Name, f.self.APIURL)
+	if k := f.store.Failsafe; k.Present && k.Err == nil && maps.Equal(k.Members, urls) {
+		return nil
+	}
+	return []dcs.Op{dcs.Put(cluster.KeyFailsafe, cluster.EncodeFailsafe(urls))}
+}
+
+// View returns the policy's view of failsafe mode.
+func (f *Mode) View(now time.Duration) policy.Failsafe {
+	r, _, _, _ := f.lease.Record()
+	v := policy.Failsafe{List: r.Members, RoundActive: f.asking, SinceRound: now - f.asked, Voting: f.voting,
+		SinceVoteRequest: now - f.voted}
+	_, open := f.lease.Open()
+	v.ListPending = open && !f.lease.ListSettled()
+	if f.round != nil && f.round.Epoch == f.lease.Epoch() && f.round.Sent > f.lease.Renewed() {
+		v.Granted, v.NotGranted, v.GrantsNeeded, v.Extended = f.yes, f.no, r.List().GrantQuorum(), f.enough
+	}
+	if b, needed := f.lease.Ballot(f.lease.Fresh()); needed {
+		v.Voters = b.Members
+		if v.Polled = f.polled && f.about == b.Version; v.Polled {
+			v.Refused = f.refused
+		}
+	}
+	m := f.Voter().snapshot.Load()
+	v.GrantedTo, v.GrantRemaining = m.ActiveGrant(now)
+	v.GrantedToPatroni = m.GrantedToPatroni(now)
+	v.VoterStateLost = f.VoterStateLost()
+	return v
+}
+
+// VoterStateLost reports whether this member has lost the record of its grants (R14).
+func (f *Mode) VoterStateLost() bool {
+	return f.config.FailsafeMode && !f.Voter().snapshot.Load().Joined()
+}
+
+// askedMember is the recipient of a failsafe request. If neither flag is set, its software is unknown.
+type askedMember struct {
+	name, url string
+	patroni   bool // known to run Patroni
+	pgregent  bool // known to run pgregent
+}
+
+func (f *Mode) toAsk(names []string) []askedMember {
+	out := make([]askedMember, 0, len(names))
+	for _, name := range names {
+		a := askedMember{name: name, url: f.store.Failsafe.Members[name]}
+		if m, ok := f.store.Member(name); ok {
+			a.patroni, a.pgregent = m.Pgregent == "", m.Pgregent != ""
+			if m.APIURL != "" {
+				a.url = m.APIURL
+			}
+		}
+		out = append(out, a)
+	}
+	return out
+}
+
+func (f *Mode) question(to string) failsaferpc.Request {
+	return failsaferpc.Request{Scope: f.self.Scope, From: f.self.Name, To: to}
+}
+
+// RequestGrants requests grants from all members of the failsafe list concurrently (R12). The deadline is extended as
+// soon as there is a quorum, so an unreachable member causes no delay.
+func (f *Mode) RequestGrants(ctx context.Context) {
+	sent := f.host.Now()
+	r, err := f.lease.Round(sent, f.config.TTL)
+	if f.asking || err != nil {
+		return
+	}
+	if f.round == nil || f.round.Sent <= f.lease.Renewed() {
+		f.yes, f.no, f.enough = nil, nil, false // These belong to an earlier DCS outage.
+	}
+	f.round, f.asked, f.asking = r, sent, true
+	members := f.toAsk(r.Members)
+	leader := failsaferpc.PatroniLeader{Name: f.self.Name, ConnURL: f.self.ConnURL, APIURL: f.self.APIURL,
+		Slots: map[string]uint64{}}
+	for name, at := range f.slots.Status().Slots {
+		leader.Slots[name] = uint64(at)
+	}
+	f.settleRound(ctx, r)
+	left := len(members)
+	if left == 0 {
+		f.endRound(r)
+		return
+	}
+	limit := min(component.PeerTimeout, max(f.lease.Deadline()-lease.FenceHeadStart(f.lease.TTL())-sent, time.Millisecond))
+	for _, m := range members {
+		f.host.Go(func() {
+			call, cancel := f.host.Within(ctx, limit)
+			defer cancel()
+			promised, accepted, reached := f.requestGrant(call, m, leader, r.Request)
+			f.inbox.Post(func() {
+				f.slots.RecordReceived(m.name, reached)
+				if promised {
+					r.AddGrant(m.name)
+				} else if accepted {
+					r.AddPatroniConsent(m.name)
+				}
+				f.settleRound(ctx, r)
+				if left--; left == 0 {
+					f.endRound(r)
+				}
+			})
+		})
+	}
+}
+
+// requestGrant requests a grant from one member, using pgregent's or Patroni's protocol.
+func (f *Mode) requestGrant(ctx context.Context, m askedMember, leader failsaferpc.PatroniLeader,
+	q lease.GrantRequest) (promised, accepted bool, reached wal.LSN) {
+	var err error
+	if !m.patroni {
+		var a failsaferpc.GrantResponse
+		a, err = failsaferpc.RequestGrant(ctx, f.peers, m.url, f.question(m.name), q)
+		if err == nil && !a.Yes {
+			err = errors.New(a.Why)
+		} else if err == nil {
+			return true, false, a.LSN
+		}
+	}
+	if m.patroni || errors.Is(err, failsaferpc.ErrNoVoter) && !m.pgregent {
+		err = failsaferpc.RequestPatroniFailsafe(ctx, f.peers, m.url, leader)
+		if err == nil {
+			return false, true, 0
+		}
+	}
+	f.log.Debug("no failsafe grant from member", "peer", m.name, "error", err)
+	return false, false, 0
+}
+
+// settleRound extends the deadline, once per round, when the round has a quorum. The extension takes effect only when
+// the guard has it.
+func (f *Mode) settleRound(ctx context.Context, r *lease.Round) {
+	deadline := f.lease.SettleRound(r)
+	if deadline == 0 {
+		return
+	}
+	f.enough, f.yes, f.no = true, r.Granted(), r.NotGranted()
+	if err := f.lease.Extend(ctx, deadline, r.Sent); err != nil {
+		f.log.Warn("failed to extend lease deadline with failsafe grants", "error", err)
+	} else {
+		f.extended(f.lease.Until())
+	}
+	f.counters["failsafe_rounds_total"]++
+}
+
+func (f *Mode) endRound(r *lease.Round) {
+	if f.round != r {
+		return
+	}
+	f.asking, f.yes, f.no = false, r.Granted(), r.NotGranted()
+	if !r.HasQuorum() {
+		f.enough = false
+		f.counters["failsafe_rounds_failed_total"]++
+		f.log.Warn("not enough failsafe grants to remain primary without the DCS", component.WithoutEmpty(
+			"granted", strings.Join(r.Granted(), ","), "missing", strings.Join(r.NotGranted(), ","))...)
+	}
+}
+
+// RequestVotes requests votes from the failsafe list, including this node (R13).
+func (f *Mode) RequestVotes(ctx context.Context) {
+	b, needed := f.lease.Ballot(f.lease.Fresh())
+	if f.voting || !needed {
+		return
+	}
+	f.voting, f.voted = true, f.host.Now()
+	v := f.Voter()
+	left := len(b.Members)
+	var refused []policy.Refusal
+	got := func(m string, a lease.VoterResponse) {
+		f.lease.ReportStamp(a.Known, f.host.Now())
+		if a.Yes {
+			f.lease.AddVotes(b.Version, m)
+		} else {
+			refused = append(refused, policy.Refusal{Member: m, Why: a.Why})
+		}
+		if left--; left > 0 {
+			return
+		}
+		slices.SortFunc(refused, func(a, b policy.Refusal) int { return strings.Compare(a.Member, b.Member) })
+		f.voting, f.polled, f.about, f.refused = false, true, b.Version, refused
+		f.log.Debug("requested failsafe votes", "lease_version", b.Request.Stamp.String(),
+			"voters", strings.Join(b.Members, ","), "refused", len(refused))
+	}
+	for _, m := range f.toAsk(b.Members) {
+		f.host.Go(func() {
+			var a lease.VoterResponse
+			if m.name == f.self.Name {
+				f.host.Call(func() { a = v.Vote(b.Request) }) // This writes to disk.
+			} else {
+				a = f.requestVote(ctx, m, b.Request)
+			}
+			f.inbox.Post(func() { got(m.name, a) })
+		})
+	}
+	if left == 0 {
+		f.voting, f.polled, f.about, f.refused = false, true, b.Version, nil
+	}
+}
+
+func (f *Mode) requestVote(ctx context.Context, m askedMember, q lease.VoteRequest) lease.VoterResponse {
+	if m.patroni {
+		return lease.VoterResponse{Why: "it is a Patroni member"}
+	}
+	call, cancel := f.host.Within(ctx, component.PeerTimeout)
+	defer cancel()
+	a, err := failsaferpc.RequestVote(call, f.peers, m.url, f.question(m.name), q)
+	if err != nil {
+		return lease.VoterResponse{Why: "unreachable: " + err.Error()}
+	}
+	return a
+}

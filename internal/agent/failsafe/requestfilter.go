@@ -1,0 +1,256 @@
+package failsafe
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"reflect"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/sched"
+)
+
+const (
+	// maxMissedEpochs is how many lease acquisitions a member may have missed while it could not read the DCS. The
+	// leader removes such a member from the failsafe list after one ttl, so the real number is small.
+	maxMissedEpochs = 32
+
+	// ttlTolerance absorbs the rounding of a ttl on the wire.
+	ttlTolerance = time.Second
+
+	// refusalLogInterval is the minimum time between two log entries about refused requests.
+	refusalLogInterval = 10 * time.Second
+
+	// peersFileName is the file in the state directory that holds knownPeers.
+	peersFileName = "failsafe-peers.json"
+)
+
+// knownPeers describes who may send failsafe requests, as of the last DCS read. It is saved when it changes, because
+// an agent that restarts during a DCS outage must still answer the leader.
+type knownPeers struct {
+	// Members may request grants and votes. The local member is not among them.
+	Members []string `json:"members"`
+	// PatroniSenders may send POST /failsafe.
+	PatroniSenders []string `json:"patroni_senders"`
+	// Holder and Nonce are those of the last readable lease record.
+	Holder string `json:"holder"`
+	Nonce  string `json:"nonce"`
+	// Epoch is that of the lease record's stamp, or 0 if the record is absent, unreadable or outdated.
+	Epoch uint64 `json:"epoch"`
+	// MaxTTL is the longest grant that a lease holder can request.
+	MaxTTL time.Duration `json:"max_ttl"`
+}
+
+// filterState is an immutable copy of what the HA loop knows, for use by REST handlers.
+type filterState struct {
+	knownPeers
+	loaded bool // knownPeers was read from the DCS or from disk; otherwise only MaxTTL is set
+
+	// The remaining fields are set once this process has read a usable lease record.
+	stamp      lease.Stamp
+	recordTTL  time.Duration
+	list       []string
+	epochSince time.Duration // when this process first read the epoch
+	readAt     time.Duration // when the last read was sent
+	olderAt    time.Duration // when the last read was sent that returned an older stamp; 0 if none did
+}
+
+// requestFilter refuses failsafe requests that no member of the cluster can have sent (rule R14). It is safe for
+// concurrent use.
+//
+// Safety: the filter runs before the voter and never changes the voter's state. A refusal has the same effect as a
+// lost request, so a wrong one can cost availability but cannot create a second primary.
+type requestFilter struct {
+	host sched.Host
+	disk component.Disk
+	log  *slog.Logger
+
+	state  atomic.Pointer[filterState]
+	saving atomic.Bool
+	saved  knownPeers // owned by the HA loop
+
+	mu       sync.Mutex
+	nextLog  time.Duration
+	unlogged int
+}
+
+// openRequestFilter loads the peers that an earlier process saved. ttl is the configured ttl.
+func openRequestFilter(disk component.Disk, host sched.Host, log *slog.Logger, ttl time.Duration) *requestFilter {
+	f := &requestFilter{host: host, disk: disk, log: log}
+	state := &filterState{knownPeers: knownPeers{MaxTTL: ttl}}
+	data, err := disk.Load(peersFileName)
+	if err == nil {
+		err = json.Unmarshal(data, &f.saved)
+	}
+	switch {
+	case err == nil:
+		state = &filterState{knownPeers: f.saved, loaded: true}
+	case !errors.Is(err, fs.ErrNotExist):
+		log.Warn("failed to load known failsafe peers", "file", peersFileName, "error", err)
+	}
+	f.state.Store(state)
+	return f
+}
+
+// update publishes a new state and saves its peers in the background if they have changed. Only the HA loop calls it.
+func (f *requestFilter) update(state *filterState) {
+	f.state.Store(state)
+	if reflect.DeepEqual(state.knownPeers, f.saved) || !f.saving.CompareAndSwap(false, true) {
+		return
+	}
+	f.saved = state.knownPeers
+	f.host.Go(func() {
+		defer f.saving.Store(false)
+		data, err := json.Marshal(state.knownPeers)
+		if err == nil {
+			f.host.Call(func() { err = f.disk.Save(context.Background(), peersFileName, data) })
+		}
+		if err != nil {
+			f.log.Warn("failed to save known failsafe peers", "file", peersFileName, "error", err)
+		}
+	})
+}
+
+// checkGrant returns an error if the request cannot come from a lease holder.
+func (f *requestFilter) checkGrant(q lease.GrantRequest) error {
+	return f.check("grant", q.Holder, func(s *filterState, now time.Duration) error { return s.checkGrant(q, now) })
+}
+
+// checkVote returns an error if the request cannot come from a candidate that has waited for the lease to expire.
+func (f *requestFilter) checkVote(q lease.VoteRequest) error {
+	return f.check("vote", q.Taker, func(s *filterState, now time.Duration) error { return s.checkVote(q, now) })
+}
+
+// checkPatroniLeader returns an error if the named member cannot have sent POST /failsafe.
+func (f *requestFilter) checkPatroniLeader(name string) error {
+	return f.check("failsafe", name, func(s *filterState, _ time.Duration) error {
+		if s.loaded && !slices.Contains(s.PatroniSenders, name) {
+			return errors.New("the sender is not a Patroni member of this cluster")
+		}
+		return nil
+	})
+}
+
+// check applies a rule and logs a refusal, at most once per refusalLogInterval.
+func (f *requestFilter) check(request, sender string, rule func(*filterState, time.Duration) error) error {
+	now := f.host.Now()
+	err := rule(f.state.Load(), now)
+	if err == nil {
+		return nil
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if now < f.nextLog {
+		f.unlogged++
+		return err
+	}
+	f.log.Warn("refused implausible failsafe request", "request", request, "sender", sender, "error", err,
+		"suppressed", f.unlogged)
+	f.nextLog = now + refusalLogInterval
+	f.unlogged = 0
+	return err
+}
+
+func (s *filterState) checkSenderAndEpoch(sender string, epoch uint64) error {
+	switch {
+	case s.loaded && !slices.Contains(s.Members, sender):
+		return errors.New("the sender is not another member of this cluster")
+	case s.Epoch != 0 && epoch > s.Epoch && epoch-s.Epoch > maxMissedEpochs:
+		return fmt.Errorf("epoch %d is too far ahead of the lease's epoch %d", epoch, s.Epoch)
+	}
+	return nil
+}
+
+func (s *filterState) checkGrant(q lease.GrantRequest, now time.Duration) error {
+	if err := s.checkSenderAndEpoch(q.Holder, q.Stamp.Epoch); err != nil {
+		return err
+	}
+	fromHolder := q.Holder == s.Holder && q.Nonce == s.Nonce
+	// For one ttl a replaced holder may still ask, and the voter decides by R13.
+	epochEstablished := s.recordTTL > 0 && now-s.epochSince > s.MaxTTL
+	switch ttl := time.Duration(q.TTL); {
+	case ttl > s.MaxTTL+ttlTolerance:
+		return fmt.Errorf("ttl %v is longer than the cluster's ttl %v", ttl, s.MaxTTL)
+	case fromHolder:
+		return nil
+	case q.Stamp.Epoch == s.Epoch:
+		return fmt.Errorf("the sender is not the lease holder of epoch %d", s.Epoch)
+	case q.Stamp.Epoch < s.Epoch && epochEstablished:
+		return fmt.Errorf("epoch %d has ended; the lease's epoch is %d", q.Stamp.Epoch, s.Epoch)
+	}
+	return nil
+}
+
+// checkVote relies on R4b and R4d: a candidate requests votes only after the record has been unchanged for a ttl. So
+// no read that was sent less than a ttl ago can have returned an older record than the one that is voted on. Three
+// quarters of the ttl leave room for different clock rates.
+func (s *filterState) checkVote(q lease.VoteRequest, now time.Duration) error {
+	if err := s.checkSenderAndEpoch(q.Taker, q.Stamp.Epoch); err != nil {
+		return err
+	}
+	if s.recordTTL == 0 {
+		return nil
+	}
+	window := s.recordTTL * 3 / 4
+	justRead := now-s.readAt < window
+	justRenewed := s.olderAt != 0 && now-s.olderAt < window
+	switch order := q.Stamp.Compare(s.stamp); {
+	case order > 0 && justRead:
+		return fmt.Errorf("lease version %v is ahead of the lease record in the DCS (%v)", q.Stamp, s.stamp)
+	case order >= 0 && justRenewed:
+		return errors.New("the lease was renewed less than a ttl ago")
+	}
+	return nil
+}
+
+// nextFilterState derives the filter's state from the last DCS read. While the lease record is unusable, the holder
+// and the failsafe list of the last usable one remain known: that holder may still be running on grants.
+func (f *Mode) nextFilterState(last *filterState) *filterState {
+	next := &filterState{loaded: true, list: last.list}
+	next.Holder = last.Holder
+	next.Nonce = last.Nonce
+	next.MaxTTL = max(f.config.TTL, last.MaxTTL)
+	record, _, usable, _ := f.lease.Record()
+	if usable {
+		next.Holder = record.Holder
+		next.Nonce = record.Nonce
+		next.Epoch = record.Stamp().Epoch
+		next.MaxTTL = max(f.config.TTL, time.Duration(record.TTL))
+		next.stamp = record.Stamp()
+		next.recordTTL = time.Duration(record.TTL)
+		next.list = record.Members
+		next.epochSince = f.lease.EpochSince()
+		next.readAt = f.store.Sent
+		next.olderAt = last.olderAt
+		if last.stamp.Compare(next.stamp) < 0 {
+			next.olderAt = last.readAt
+		}
+	}
+
+	names := slices.Concat(next.list, slices.Collect(maps.Keys(f.store.Failsafe.Members)))
+	names = append(names, cmp.Or(next.Holder, f.self.Name))
+	for _, m := range f.store.Members {
+		names = append(names, m.Name)
+	}
+	slices.Sort(names)
+	next.Members = slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == f.self.Name })
+	for _, name := range next.Members {
+		m, _ := f.store.Member(name) // A member whose key has expired may run Patroni.
+		// A pgregent leader uses Patroni's request if it believes that Patroni still runs here.
+		mixedClusterLeader := name == record.Holder && record.Unanimous
+		if m.Pgregent == "" || mixedClusterLeader {
+			next.PatroniSenders = append(next.PatroniSenders, name)
+		}
+	}
+	return next
+}

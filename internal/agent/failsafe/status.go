@@ -1,0 +1,73 @@
+package failsafe
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/api"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// Status returns the member's failsafe state for GET /patroni, or nil if failsafe mode is not in effect.
+func (f *Mode) Status(v policy.Failsafe) *api.FailsafeStatus {
+	record, _, _, _ := f.lease.Record()
+	ballot, _ := f.lease.Ballot(f.lease.Fresh())
+	if len(record.Members) == 0 && len(ballot.Members) == 0 {
+		return nil
+	}
+	list := record.List()
+	status := &api.FailsafeStatus{
+		List: list.Members, All: list.Unanimous, Promises: list.GrantQuorum(), Votes: list.VoteQuorum(),
+		PromisedTo: v.GrantedTo, PromisedFor: v.GrantRemaining.Seconds(), PromisedToPatroni: v.GrantedToPatroni,
+		NoVote: v.VoterStateLost, Ballot: ballot.Members, BallotVotes: ballot.Need,
+	}
+	if stored := f.lease.Stored(); len(stored.Members) > 0 {
+		voter := f.Voter().snapshot.Load().State()
+		grantedToOther := v.GrantedTo != "" && voter.Grant.Nonce != stored.Nonce
+		status.RefusesHolder = grantedToOther || voter.Closed.Compare(stored.Stamp()) > 0
+	}
+	return status
+}
+
+// ReportUnexpectedGrant reports an outstanding grant that the current leader cannot have requested. The grant stays in
+// effect until it expires (R14).
+func (f *Mode) ReportUnexpectedGrant(v policy.Failsafe) {
+	if v.GrantedTo == "" || !f.config.FailsafeMode {
+		f.problems.Clear(problem.UnexpectedFailsafeGrant)
+		return
+	}
+	record := f.lease.Stored()
+	grant := f.Voter().snapshot.Load().State().Grant
+	leader := f.store.Leader.Name
+	otherProcess := record.Nonce != "" && !v.GrantedToPatroni && grant.Nonce != record.Nonce
+	var faults []string
+	if leader != "" && (v.GrantedTo != leader || otherProcess) {
+		faults = append(faults, "was not requested by the current leader")
+	}
+	if v.GrantRemaining > f.filter.Load().state.Load().MaxTTL+ttlTolerance {
+		faults = append(faults, "is longer than ttl")
+	}
+	if len(faults) == 0 {
+		f.problems.Clear(problem.UnexpectedFailsafeGrant)
+		return
+	}
+	f.problems.Set(problem.UnexpectedFailsafeGrant,
+		fmt.Sprintf("a failsafe grant of %v to %q %s, and this member does not vote in a failover until it expires",
+			time.Duration(grant.TTL), v.GrantedTo, strings.Join(faults, " and ")),
+		"if no former leader requested it, restrict access to the REST API")
+}
+
+// announceVoteAhead tells the lease holder about a vote for a later stamp than the record's, which would make this
+// member refuse its grant requests. The holder then renews with a higher rank (R4d).
+//
+// Safety: the vote still binds. The renewal changes the record's version, so the acquisition that the vote was given
+// for fails its compare-and-swap.
+func (f *Mode) announceVoteAhead() {
+	record, _, usable, _ := f.lease.Record()
+	voted := f.Voter().snapshot.Load().State().Closed
+	if usable && voted.Compare(record.Stamp()) > 0 {
+		f.lease.ReportStamp(voted, f.host.Now())
+	}
+}

@@ -1,0 +1,233 @@
+package failsafe
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/api"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// Voter handles grant, vote and Patroni failsafe requests (lease rules R12 to R14). It is safe for concurrent use and
+// independent of the loop, which may be blocked on the DCS. The loop passes its state in atomic flags, which err on the
+// side of refusing.
+//
+// mu is held during disk writes, so the loop never acquires it (invariant I21). The loop reads snapshot, and its writes
+// run in the background.
+type Voter struct {
+	disk  component.Disk
+	clock interface{ Now() time.Duration }
+	// background runs a write on behalf of the loop without blocking it.
+	background func(func())
+	log        *slog.Logger
+
+	mu    sync.Mutex
+	voter *lease.Voter
+	scope string // the system identifier that the state belongs to, if known
+
+	snapshot  atomic.Pointer[lease.Voter] // the last saved state; immutable
+	scopeSeen atomic.Pointer[string]
+
+	// Set by the loop.
+	enabled   atomic.Bool  // failsafe mode is on, as last read
+	ttl       atomic.Int64 // how long an accepted Patroni leader is not challenged
+	closed    atomic.Bool  // the guard's epoch is certainly closed
+	primary   atomic.Bool  // PostgreSQL runs as primary here
+	lsn       atomic.Uint64
+	acquiring atomic.Bool // an acquisition is in progress
+	joining   atomic.Bool
+
+	accepting atomic.Int32 // number of Accept calls in progress
+}
+
+// voterFile is the voter's persistent state.
+type voterFile struct {
+	Version  int              `json:"version"`
+	SystemID string           `json:"system_id,omitempty"`
+	State    lease.VoterState `json:"state"`
+}
+
+// voterFileName holds the voterFile in the state directory.
+const voterFileName = "voter.json"
+
+var errSaveVoter = errors.New("failed to save failsafe state")
+
+// openVoter loads the voter's state. If it is missing or corrupt, the member gives no grants or votes until the leader
+// has added it to the failsafe list again (R14).
+func openVoter(d component.Disk, boot string, host sched.Host, log *slog.Logger, ttl time.Duration) *Voter {
+	v := &Voter{disk: d, clock: host, log: log, voter: lease.NewVoter(boot), background: func(write func()) {
+		host.Go(func() { host.Call(write) })
+	}}
+	v.ttl.Store(int64(ttl))
+	v.enabled.Store(true) // Until the configuration is known, an unneeded grant is harmless.
+	b, err := d.Load(voterFileName)
+	var f voterFile
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+	case err == nil:
+		if err = json.Unmarshal(b, &f); err == nil && f.Version != 1 {
+			err = fmt.Errorf("unknown file version %d", f.Version)
+		}
+		if err == nil {
+			v.voter, v.scope = lease.LoadVoter(f.State, boot, 0, host.Now()), f.SystemID
+		}
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		log.Error("failed to load failsafe state; no grants or votes until the leader adds this member to the failsafe list again",
+			"file", voterFileName, "error", err)
+	}
+	v.publish()
+	return v
+}
+
+func (v *Voter) publish() {
+	c, scope := *v.voter, v.scope
+	v.snapshot.Store(&c)
+	v.scopeSeen.Store(&scope)
+}
+
+// save writes the state durably and then publishes it. The caller holds mu.
+func (v *Voter) save() error {
+	b, err := json.Marshal(voterFile{Version: 1, SystemID: v.scope, State: v.voter.State()})
+	if err == nil {
+		err = v.disk.Save(context.Background(), voterFileName, append(b, '\n'))
+	}
+	v.publish() // Publish even on failure: the restrictions still apply, and nothing was granted.
+	if err != nil {
+		v.log.Error("failed to save failsafe state", "error", err)
+		return errSaveVoter
+	}
+	return nil
+}
+
+var errStarting = errors.New("this member is starting")
+
+// serving reports whether the voter is loaded and failsafe mode is on. Otherwise it refuses every request.
+func (v *Voter) serving() bool { return v != nil && v.enabled.Load() }
+
+// refuse returns a negative answer without changing any state.
+func (v *Voter) refuse(err error) lease.VoterResponse {
+	return lease.VoterResponse{Why: err.Error(), Known: v.snapshot.Load().State().Known}
+}
+
+func (v *Voter) answer(f func(now time.Duration) lease.VoterResponse) lease.VoterResponse {
+	if v == nil {
+		return lease.VoterResponse{Why: errStarting.Error()}
+	}
+	if !v.enabled.Load() {
+		return lease.VoterResponse{Why: api.ErrFailsafeOff.Error()}
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	a := f(v.clock.Now())
+	if a.Yes {
+		if err := v.save(); err != nil {
+			a.Yes, a.Why = false, err.Error()
+		}
+	}
+	return a
+}
+
+// Promise implements rule R12. It reads the time before it saves the state. The holder counts from before its request,
+// so a slow disk shortens the grant's useful life and never extends what the holder assumes.
+func (v *Voter) Promise(q lease.GrantRequest) lease.VoterResponse {
+	return v.answer(func(now time.Duration) lease.VoterResponse {
+		return v.voter.Grant(now, v.closed.Load() && !v.primary.Load(), q)
+	})
+}
+
+// Vote implements rule R13.
+func (v *Voter) Vote(q lease.VoteRequest) lease.VoterResponse {
+	return v.answer(func(now time.Duration) lease.VoterResponse { return v.voter.Vote(now, v.closed.Load(), q) })
+}
+
+// Accept agrees not to challenge a Patroni leader for one ttl. Accept and BeginAcquire exclude each other without a
+// lock: each sets its own flag before it checks the other's.
+func (v *Voter) Accept(leader string) (wal.LSN, error) {
+	if v == nil {
+		return 0, errStarting
+	}
+	v.accepting.Add(1)
+	defer v.accepting.Add(-1)
+	switch {
+	case !v.enabled.Load():
+		return 0, api.ErrFailsafeOff
+	case v.primary.Load():
+		return 0, api.ErrPrimary
+	case v.acquiring.Load():
+		return 0, errors.New("this member is acquiring the lease")
+	}
+	a := v.answer(func(now time.Duration) lease.VoterResponse {
+		return v.voter.GrantToPatroni(now, v.closed.Load(), leader, time.Duration(v.ttl.Load()))
+	})
+	if !a.Yes {
+		return 0, errors.New(a.Why)
+	}
+	return wal.LSN(v.lsn.Load()), nil
+}
+
+// Disconnect durably records that this replica must not stream from the holder of the record with that stamp (rule
+// R15).
+func (v *Voter) Disconnect(stamp lease.Stamp) error {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.voter.Disconnect(stamp)
+	return v.save()
+}
+
+// MustNotStream reports whether this replica must not stream from the holder of the record with that stamp.
+func (v *Voter) MustNotStream(stamp lease.Stamp) bool { return v.snapshot.Load().MustNotStream(stamp) }
+
+// BeginAcquire marks an acquisition as in progress (R13). It fails while a Patroni leader is accepted.
+func (v *Voter) BeginAcquire() error {
+	v.acquiring.Store(true)
+	s := v.snapshot.Load()
+	if v.accepting.Load() > 0 || s.GrantedToPatroni(v.clock.Now()) {
+		v.acquiring.Store(false)
+		return errors.New("this member has agreed that a Patroni leader continues in failsafe mode")
+	}
+	return nil
+}
+
+// EndAcquire marks the acquisition as ended.
+func (v *Voter) EndAcquire() { v.acquiring.Store(false) }
+
+// EpochOpening must be called before the guard opens an epoch: when in doubt, the voter gives no vote or grant.
+func (v *Voter) EpochOpening() { v.closed.Store(false) }
+
+// Saved returns the last saved state, which must not be modified. It does not block.
+func (v *Voter) Saved() *lease.Voter { return v.snapshot.Load() }
+
+// seen processes a lease record that was read. listed reports whether its failsafe list includes this member. State
+// that belongs to another cluster is discarded. Any write runs in the background.
+func (v *Voter) seen(systemID string, stamp lease.Stamp, listed bool) {
+	other := systemID != "" && *v.scopeSeen.Load() != systemID
+	if (!other && (listed || v.snapshot.Load().Joined())) || !v.joining.CompareAndSwap(false, true) {
+		return
+	}
+	v.background(func() {
+		defer v.joining.Store(false)
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		if other {
+			if v.scope != "" {
+				v.voter = lease.NewVoter(v.voter.State().Boot)
+			}
+			v.scope = systemID
+		}
+		if !listed {
+			v.voter.Join(stamp)
+		}
+		_ = v.save() // The error is logged, and the next read retries.
+	})
+}

@@ -1,0 +1,135 @@
+package failsafe
+
+import (
+	"context"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/dcs/memory"
+	"github.com/pgregent/pgregent/ha/api"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/sched"
+)
+
+func openTestVoter(dir, boot string, clock dcs.Clock) *Voter {
+	v := openVoter(testDisk(dir), boot, sched.New(clock), slog.New(slog.DiscardHandler), 8*time.Second)
+	v.closed.Store(true)
+	return v
+}
+
+func joinedVoter(t *testing.T, dir string, clock dcs.Clock) *Voter {
+	v := openTestVoter(dir, "boot", clock)
+	v.seen("7000000000000000001", lease.Stamp{Epoch: 1, Counter: 1}, false)
+	require.Eventually(t, func() bool {
+		return v.snapshot.Load().Joined() && !v.joining.Load()
+	}, 5*time.Second, time.Millisecond)
+	return v
+}
+
+func promiseTo(nonce string, counter uint64) lease.GrantRequest {
+	return lease.GrantRequest{Holder: "a", Nonce: nonce, Stamp: lease.Stamp{Epoch: 1, Counter: counter},
+		TTL: lease.Seconds(8 * time.Second)}
+}
+
+// Grants and votes are saved before the response (R14), so a reopened voter knows them.
+func TestVoterRemembers(t *testing.T) {
+	dir, clock := t.TempDir(), memory.NewManualClock()
+	v := joinedVoter(t, dir, clock)
+	require.True(t, v.Promise(promiseTo("n", 2)).Yes)
+	clock.Advance(3 * time.Second)
+	v = openTestVoter(dir, "boot", clock)
+	_, left := v.snapshot.Load().ActiveGrant(clock.Now())
+	require.Equal(t, 5*time.Second, left)
+	require.False(t, v.Vote(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 2}}).Yes)
+	clock.Advance(5 * time.Second)
+	require.True(t, v.Vote(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 2}}).Yes)
+	v = openTestVoter(dir, "boot", clock)
+	require.False(t, v.Promise(promiseTo("n", 2)).Yes, "a vote must survive a restart")
+	require.True(t, v.Promise(promiseTo("n", 3)).Yes)
+	require.NoError(t, os.Remove(filepath.Join(dir, "voter.json")))
+	v = openTestVoter(dir, "boot", clock)
+	require.False(t, v.Promise(promiseTo("n", 9)).Yes, "no grants after the state was lost")
+	require.False(t, v.Vote(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 9}}).Yes)
+}
+
+// A voter that cannot save its state grants nothing.
+func TestVoterThatCannotWrite(t *testing.T) {
+	dir := t.TempDir()
+	v := joinedVoter(t, dir, memory.NewManualClock())
+	require.NoError(t, os.RemoveAll(dir))
+	a := v.Promise(promiseTo("n", 2))
+	require.False(t, a.Yes)
+	require.Equal(t, errSaveVoter.Error(), a.Why)
+	require.False(t, v.Vote(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 9}}).Yes,
+		"the restrictions of an unsaved state must still apply")
+}
+
+func TestVoterFlags(t *testing.T) {
+	v := joinedVoter(t, t.TempDir(), memory.NewManualClock())
+	vote := lease.VoteRequest{Stamp: lease.Stamp{Epoch: 1, Counter: 2}}
+	v.closed.Store(false)
+	require.False(t, v.Promise(promiseTo("n", 2)).Yes)
+	require.False(t, v.Vote(vote).Yes)
+	v.closed.Store(true)
+	v.enabled.Store(false)
+	require.False(t, v.Promise(promiseTo("n", 2)).Yes)
+	_, err := v.Accept("p")
+	require.ErrorIs(t, err, api.ErrFailsafeOff)
+	v.enabled.Store(true)
+	v.primary.Store(true)
+	_, err = v.Accept("p")
+	require.ErrorIs(t, err, api.ErrPrimary)
+	v.primary.Store(false)
+
+	require.NoError(t, v.BeginAcquire())
+	_, err = v.Accept("p")
+	require.ErrorContains(t, err, "acquiring the lease")
+	v.EndAcquire()
+	_, err = v.Accept("p")
+	require.NoError(t, err)
+	require.ErrorContains(t, v.BeginAcquire(), "Patroni leader")
+	require.False(t, v.acquiring.Load())
+	require.False(t, v.Vote(vote).Yes)
+}
+
+// State from another cluster is discarded.
+func TestVoterOfAnotherCluster(t *testing.T) {
+	v := joinedVoter(t, t.TempDir(), memory.NewManualClock())
+	require.True(t, v.Vote(lease.VoteRequest{Stamp: lease.Stamp{Epoch: 9, Counter: 2}}).Yes)
+	v.seen("7000000000000000002", lease.Stamp{Epoch: 1, Counter: 1}, true)
+	require.Eventually(t, func() bool { return !v.joining.Load() }, 5*time.Second, time.Millisecond)
+	require.False(t, v.snapshot.Load().Joined(), "a listed member must be added to the failsafe list again")
+	v.seen("7000000000000000002", lease.Stamp{Epoch: 1, Counter: 1}, false)
+	require.Eventually(t, func() bool { return v.snapshot.Load().Joined() }, 5*time.Second, time.Millisecond)
+	require.True(t, v.Promise(promiseTo("n", 2)).Yes)
+}
+
+// Accept and BeginAcquire never both succeed, however they interleave.
+func TestAcceptExcludesAcquire(t *testing.T) {
+	dir := t.TempDir()
+	for range 30 {
+		v := joinedVoter(t, dir, dcs.ProcessClock())
+		done := make(chan bool)
+		go func() { _, err := v.Accept("p"); done <- err == nil }()
+		took := v.BeginAcquire() == nil
+		require.False(t, <-done && took)
+		require.NoError(t, os.Remove(filepath.Join(dir, "voter.json")))
+	}
+}
+
+// testDisk stores files in a directory.
+type testDisk string
+
+func (d testDisk) Load(name string) ([]byte, error) {
+	return os.ReadFile(filepath.Join(string(d), name))
+}
+
+func (d testDisk) Save(_ context.Context, name string, b []byte) error {
+	return os.WriteFile(filepath.Join(string(d), name), b, 0o600)
+}

@@ -1,0 +1,246 @@
+package fencing
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/api"
+	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/journal"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// Guard is the connection to the guard and its last known state. The loop may replace a dead guard while tasks still
+// use it. generation counts the connections.
+type Guard struct {
+	host         sched.Host
+	log          *slog.Logger
+	inbox        *component.Inbox
+	writeTracker *journal.WriteTracker
+	machine      Machine
+	required     bool // no primary may run unless the guard can enforce its deadline
+
+	Client
+	generation int
+	fence.State
+	Err error
+}
+
+// New returns a Guard that is not connected until Connect is called.
+func New(env component.Env, writeTracker *journal.WriteTracker, machine Machine, required bool) *Guard {
+	return &Guard{
+		host:         env.Host,
+		log:          env.Log,
+		inbox:        env.Inbox,
+		writeTracker: writeTracker,
+		machine:      machine,
+		required:     required,
+	}
+}
+
+// Connect connects to the guard for the first time.
+func (g *Guard) Connect(ctx, runCtx context.Context, noticed func(fence.Event)) error {
+	to, err := g.machine.OpenGuard(ctx)
+	if err == nil {
+		g.attach(runCtx, to, noticed)
+		g.State, err = g.Client.State(ctx)
+	}
+	if err != nil {
+		return fmt.Errorf("ha: open guard: %w", err)
+	}
+	g.logFence(g.State)
+	return nil
+}
+
+// Probe connects to a guard briefly, which makes it terminate what its predecessor left, before the agent waits for the
+// DCS. It reports whether a server is running or an epoch is open. If to is not nil, it is asked instead, and stays
+// connected.
+func (g *Guard) Probe(ctx context.Context, to Client) (busy bool) {
+	call, cancel := g.host.Within(ctx, CallTimeout)
+	defer cancel()
+	if to == nil {
+		var err error
+		if to, err = g.machine.OpenGuard(call); err != nil {
+			return false // Connect reports the error.
+		}
+		defer func() { _ = to.Close() }()
+	}
+	s, err := to.State(call)
+	return err == nil && (s.Open || s.Postmaster.Running)
+}
+
+// attach makes to the node's guard and listens to its events until runCtx is done. Events from earlier guards are
+// dropped.
+func (g *Guard) attach(runCtx context.Context, to Client, noticed func(fence.Event)) {
+	g.Client = to
+	g.generation++
+	nth := g.generation
+	g.machine.Listen(runCtx, to, func(e fence.Event) {
+		g.host.Do(func() {
+			if g.generation != nth {
+				return
+			}
+			if e.Kind == fence.EventExit || e.Kind == fence.EventGuardLost {
+				g.writeTracker.Stopped(g.host.Now())
+			}
+			if e.Kind == fence.EventGuardLost {
+				g.killUnguarded() // Do not wait for the loop, which may be blocked on the DCS.
+			}
+			g.inbox.Post(func() {
+				if g.generation == nth {
+					noticed(e)
+				}
+			})
+		})
+	})
+}
+
+// killUnguarded kills the processes that a dead guard has left. The kernel signals the postmaster, but that affects
+// neither a stopped process nor orphaned backends. A manually started server is left alone.
+func (g *Guard) killUnguarded() {
+	if !g.machine.GuardAlive(g.PID) && !g.Postmaster.Adopted {
+		g.killAll()
+	}
+}
+
+// killAll kills all processes of the data directory, bypassing the guard.
+func (g *Guard) killAll() {
+	if err := g.machine.KillAll(); err != nil {
+		g.log.Error("failed to kill PostgreSQL processes", "error", err)
+	}
+}
+
+// RequestExit asks an idle guard to exit. If that fails, the guard exits by itself after a while.
+func (g *Guard) RequestExit(ctx context.Context) {
+	if err := sched.WithTimeout(ctx, g.host, time.Second, g.Shutdown); err != nil {
+		g.log.Debug("failed to stop idle guard; it will exit by itself", "error", err)
+	}
+}
+
+// Disconnect closes the connection, and shuts the guard down if it is idle.
+func (g *Guard) Disconnect(ctx context.Context) {
+	if g.Client == nil {
+		return
+	}
+	if !g.Open && !g.Postmaster.Running {
+		g.RequestExit(ctx)
+	}
+	_ = g.Close()
+}
+
+// Process returns the policy's view of the processes in the data directory.
+func (g *Guard) Process() policy.Process {
+	switch {
+	case g.Err != nil:
+		return policy.ProcessUnknown
+	case g.Postmaster.Running && g.Postmaster.Adopted && !g.Postmaster.Primary:
+		return policy.ProcessForeign
+	case g.Postmaster.Running:
+		return policy.ProcessRunning
+	case g.Orphans > 0:
+		return policy.ProcessOrphans
+	default:
+		return policy.ProcessNone
+	}
+}
+
+// Refresh fetches the guard's state over the local socket. It replaces a dead guard, whose PostgreSQL has died with it,
+// and reports whether the guard is a new one.
+func (g *Guard) Refresh(ctx context.Context, noticed func(fence.Event)) (other bool) {
+	call, cancel := g.host.Within(ctx, CallTimeout)
+	defer cancel()
+	if g.Err != nil {
+		if next, err := g.machine.OpenGuard(call); err == nil {
+			_ = g.Close()
+			g.attach(ctx, next, noticed)
+		}
+	}
+	st, err := g.Client.State(call)
+	if g.Err = err; err != nil {
+		return false
+	}
+	other = st.Nonce != g.Nonce
+	if other || !slices.Equal(st.Mechanisms, g.Mechanisms) || st.Problem != g.Problem {
+		g.logFence(st)
+	}
+	g.State = st
+	return other
+}
+
+// Lost records that the connection is lost.
+func (g *Guard) Lost() {
+	g.Err = errors.New("lost connection to the guard")
+	if g.machine.GuardAlive(g.PID) {
+		g.log.Warn("lost connection to guard; it still enforces the lease deadline")
+		return
+	}
+	g.log.Error("guard process died, which also terminates PostgreSQL")
+}
+
+// AdoptForeign looks for a postmaster in the data directory that the guard did not start, and has the guard adopt it.
+// It reports whether it did.
+func (g *Guard) AdoptForeign(ctx context.Context, seen postgres.Status) bool {
+	if g.Err != nil || g.Postmaster.Running || g.Orphans > 0 || seen.Control.PostmasterPIDNow == 0 && !seen.Responding {
+		return false
+	}
+	pid, ok := g.machine.FindPostmaster()
+	if !ok {
+		return false
+	}
+	if err := sched.WithTimeout(ctx, g.host, CallTimeout, func(ctx context.Context) error { return g.Adopt(ctx, pid) }); err != nil {
+		g.log.Warn("failed to adopt postmaster started outside pgregent", "pid", pid, "error", err)
+		return false
+	}
+	g.log.Warn("adopted postmaster started outside pgregent; fencing is weaker until it is restarted", "pid", pid)
+	return true
+}
+
+// CallTimeout limits the loop's calls to the guard, which is a local process.
+const CallTimeout = 500 * time.Millisecond
+
+// SetDeadline sets the deadline of the open epoch, with a timeout.
+func (g *Guard) SetDeadline(ctx context.Context, t fence.Term) error {
+	return sched.WithTimeout(ctx, g.host, CallTimeout, func(ctx context.Context) error { return g.Extend(ctx, t) })
+}
+
+// logFence logs the active fencing mechanisms and their guarantee.
+func (g *Guard) logFence(st fence.State) {
+	g.log.Info("fencing is active", component.WithoutEmpty("mechanisms", strings.Join(mechanismNames(st), ","),
+		"guarantee", st.Guarantee, "inactive", st.Problem, "guard_pid", st.PID)...)
+	if !st.Bounded {
+		g.log.Warn("fencing cannot guarantee that a primary stops by its lease deadline",
+			"cause", cmp.Or(st.Problem, st.Guarantee))
+	}
+}
+
+func mechanismNames(st fence.State) []string {
+	names := make([]string, len(st.Mechanisms))
+	for i, r := range st.Mechanisms {
+		names[i] = string(r)
+	}
+	return names
+}
+
+// Report describes the active fencing mechanisms for the node's status.
+func (g *Guard) Report() api.Fence {
+	return api.Fence{Mechanisms: mechanismNames(g.State), Bounded: g.Bounded && g.Err == nil, Guarantee: g.Guarantee,
+		Problem: g.Problem, Required: g.required}
+}
+
+// Unfenced returns why no primary may run here for lack of fencing, or "".
+func (g *Guard) Unfenced() string {
+	if !g.required || g.Err != nil || g.Bounded {
+		return ""
+	}
+	return "fence.mode is required, but the guard cannot guarantee that a primary stops by its lease deadline: " +
+		cmp.Or(g.Problem, g.Guarantee)
+}

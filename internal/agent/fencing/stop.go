@@ -1,0 +1,46 @@
+package fencing
+
+import (
+	"context"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/sched"
+)
+
+// Timeouts of a shutdown. No step may wait indefinitely (hazard A5).
+const (
+	quitTimeout         = 200 * time.Millisecond // from SIGQUIT to SIGKILL, as in the guard's own escalation
+	FastShutdownTimeout = 30 * time.Second       // when no other member waits for the shutdown
+)
+
+// StopWithin stops the server in the given mode, with a timeout.
+func (g *Guard) StopWithin(ctx context.Context, limit time.Duration, mode fence.Mode) error {
+	g.writeTracker.Stopping(g.host.Now())
+	return sched.WithTimeout(ctx, g.host, limit, func(ctx context.Context) error { return g.Stop(ctx, mode) })
+}
+
+// StopServer performs a fast shutdown and escalates if it times out.
+func (g *Guard) StopServer(ctx context.Context) error {
+	err := g.StopWithin(ctx, FastShutdownTimeout, fence.ModeFast)
+	if err != nil && ctx.Err() == nil {
+		err = g.StopHard(ctx)
+	}
+	return err
+}
+
+// StopHard performs an immediate shutdown, and kills all processes if it times out.
+func (g *Guard) StopHard(ctx context.Context) error {
+	err := g.StopWithin(ctx, quitTimeout, fence.ModeImmediate)
+	if err == nil || ctx.Err() != nil {
+		return err
+	}
+	if silent := sched.WithTimeout(ctx, g.host, quitTimeout, func(ctx context.Context) error {
+		_, err := g.Client.State(ctx)
+		return err
+	}); silent != nil {
+		g.log.Error("guard is not responding; killing PostgreSQL directly", "error", silent)
+		g.killAll()
+	}
+	return g.Stop(ctx, fence.ModeKill)
+}

@@ -1,0 +1,124 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/pgregent/pgregent/callbacks"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// follow points the running replica at a member.
+func (n *Node) follow(ctx context.Context, member string) error {
+	defer n.postgres.Lock()()
+	call, cancel := n.host.Within(ctx, 2*time.Second)
+	defer cancel()
+	settings := n.postgres.SettingsOf(postgres.RoleReplica, n.config.Settings.For(n.roleName(postgres.RoleReplica)))
+	done, err := n.postgres.Apply(call, settings, postgres.RoleReplica, n.upstreamOf(member))
+	if err != nil {
+		return err
+	}
+	if !done.Changed && !n.walAvailability.Nudge() {
+		return nil
+	}
+	n.server.RequestRefresh()
+	if !done.Changed {
+		// A reload also cuts short the WAL receiver's wait after a failed connection (wal_retrieve_retry_interval).
+		return n.postgres.Reload(call)
+	}
+	if member == "" {
+		n.log.Info("cleared primary_conninfo")
+	} else {
+		n.log.Info("updated primary_conninfo", "upstream", member)
+	}
+	n.publisher.notify(callbacks.OnReload, n.roleName(postgres.RoleReplica), 0)
+	return nil
+}
+
+// upstreamOf returns the connection details for streaming from a member.
+func (n *Node) upstreamOf(member string) postgres.Upstream {
+	if r := n.lease.Stored(); member == r.Holder && n.failsafe.Voter().MustNotStream(r.Stamp()) {
+		// Other members may rely on this replica not streaming from the holder (rule R15), even if this node has since
+		// learned that the record is outdated.
+		member = ""
+	}
+	up := postgres.Upstream{Name: member, Remote: n.roleName(postgres.RoleReplica) == cluster.RoleStandbyLeader}
+	if member == "" {
+		return up
+	}
+	up.Host, up.Port = n.config.Address(member)
+	switch {
+	case member == cluster.RemotePrimary:
+		up.Slot = n.config.Remote.Slot
+	case n.config.Settings.UseSlots:
+		up.Slot = cluster.SlotName(n.cfg.Name)
+	}
+	return up
+}
+
+// runsAs returns the role and upstream of the running server. An unresponsive server has the role that the guard
+// started it in, and keeps the upstream in its configuration files.
+func (n *Node) runsAs() (postgres.Role, postgres.Upstream) {
+	s, p := n.server.Status, n.guard.Postmaster
+	if !p.Running || p.Adopted || s.Responding && s.Role == postgres.RolePrimary {
+		n.postgres.ForgetUpstream()
+	}
+	switch {
+	case s.Responding && s.Role == postgres.RoleReplica && n.server.Upstream() == "?":
+		return postgres.RoleUnknown, postgres.Upstream{} // Wait until the upstream is known.
+	case s.Responding:
+		return s.Role, n.upstreamOf(n.postgres.ExpectedUpstream(n.server.Upstream()))
+	case !p.Running || p.Adopted || errors.Is(s.Err, postgres.ErrNotRunning):
+		return postgres.RoleUnknown, postgres.Upstream{}
+	case p.Primary:
+		return postgres.RolePrimary, postgres.Upstream{}
+	}
+	return postgres.RoleReplica, postgres.Upstream{Keep: true}
+}
+
+// roleName returns the role name that selects the server's role-specific settings.
+func (n *Node) roleName(r postgres.Role) string {
+	switch _, leads := n.lease.Open(); {
+	case r == postgres.RolePrimary:
+		return cluster.RolePrimary
+	case leads && n.config.StandbyCluster:
+		return cluster.RoleStandbyLeader
+	}
+	return cluster.RoleReplica
+}
+
+// beginStopStreaming starts the task that disconnects this replica from the lease holder for as long as the record is
+// unchanged.
+//
+// Safety: other members act on this as soon as it is published, so the order matters. It is saved to disk, to survive
+// an agent restart. Then the upstream is removed from the configuration, and the WAL receiver is stopped. Only then is
+// the end of the WAL read.
+func (n *Node) beginStopStreaming(ctx context.Context) {
+	record, _, _, _ := n.lease.Record()
+	stamp, settings := record.Stamp(), n.postgres.SettingsOf(postgres.RoleReplica,
+		n.config.Settings.For(n.roleName(postgres.RoleReplica)))
+	n.tasks.start(ctx, policy.TaskDisconnect, record.Holder, func(ctx context.Context, _ *task) error {
+		var err error
+		n.host.Call(func() { err = n.failsafe.Voter().Disconnect(stamp) })
+		if err != nil {
+			return err
+		}
+		defer n.postgres.Lock()()
+		call, cancel := n.host.Within(ctx, 2*time.Second)
+		defer cancel()
+		if _, err := n.postgres.Apply(call, settings, postgres.RoleReplica, postgres.Upstream{}); err != nil {
+			return err
+		}
+		if err := n.postgres.StopReceiving(call); err != nil {
+			return err
+		}
+		return n.inbox.InLoop(ctx, func() error {
+			n.revocation.MarkDisconnected(stamp)
+			n.counters["leader_disconnects_total"]++
+			return nil
+		})
+	})
+}

@@ -1,0 +1,155 @@
+package forecast
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/agent/journal"
+)
+
+// withAdvice returns a copy of outages with a time breakdown and advice based on the current state of the cluster.
+func (s *clusterView) withAdvice(outages []events.Outage) []events.Outage {
+	outages = slices.Clone(outages)
+	for i := range outages {
+		o := &outages[i]
+		o.Spent, o.Advice = describePhases(*o), s.advice(*o)
+		if o.Loss.Certain && o.Loss.Bytes > 0 {
+			o.Advice += " To inspect the lost transactions, see docs/tasks/repair.md."
+		}
+		if i == 0 && o.Kind == events.KindFailover && s.Leader.Name != "" && s.next.Leader != "" {
+			o.Advice += " If the current leader fails: " + s.replacement() + "."
+		}
+	}
+	return outages
+}
+
+// advice explains when such an outage recurs and what to do about it.
+func (s *clusterView) advice(o events.Outage) string {
+	server := fmt.Sprintf("Check the end of the PostgreSQL log on %s. The outage can recur until the cause is fixed.", o.From)
+	switch {
+	case o.By != "":
+		return fmt.Sprintf("Restore the DCS first, because failover is impossible without it. Then check %s.", o.From)
+	case o.Kind == events.KindVacancy && s.Config.StandbyCluster:
+		return "No action is needed. This is a standby cluster, which does not accept writes."
+	case o.Kind == events.KindVacancy && s.next.Leader != "":
+		return fmt.Sprintf("No action is needed. %s will be promoted within %v.", s.next.Leader, s.next.Outage)
+	case o.Kind == events.KindVacancy:
+		return "No member can be promoted: " + s.next.Why + describeRemedies(s.next) + "."
+	}
+	switch policy.Reason(o.Reason) {
+	case policy.ReasonSwitchover, policy.ReasonRestartRequested:
+		return "No action is needed. An operator requested this."
+	case policy.ReasonStopping:
+		return "The leader's agent was stopped. To stop the agent and leave PostgreSQL running, use `pgregent detach`."
+	case policy.ReasonDeadline, policy.ReasonLeaseLost, policy.ReasonDCSUnreachable, policy.ReasonNoLease:
+		text := fmt.Sprintf("The leader could not renew its lease. Check the connection from %s to the DCS, and the "+
+			"latency of the DCS.", o.From)
+		if !s.Config.FailsafeMode {
+			text += " With failsafe_mode, the leader keeps running during a DCS outage if it can reach the other members."
+		}
+		return text
+	case policy.ReasonIneligibleLeader, policy.ReasonDataLost, policy.ReasonForeignServer:
+		return fmt.Sprintf("Fix the cause on %s, or the outage can recur.", o.From)
+	case events.ReasonCrashed, policy.ReasonStartFailed, policy.ReasonStartTimeout, policy.ReasonOrphans:
+		return server
+	case events.ReasonLost, "":
+		if o.Kind == events.KindFailover {
+			text := fmt.Sprintf("Find out why %s failed or became unreachable.", o.From)
+			if s.Config.SynchronousMode == "" {
+				text += " With `synchronous_mode: quorum`, failover is faster and loses no acknowledged commits."
+			}
+			return text + describeDelays(o)
+		}
+		return ""
+	}
+	return "See " + o.Reason + " in docs/reference/reasons.md."
+}
+
+// describeDelays describes the avoidable delays that prolonged an outage.
+func describeDelays(o events.Outage) (text string) {
+	for _, p := range o.Phases {
+		switch {
+		case time.Duration(p.Took) < time.Second:
+		case p.Name == events.PhaseStore:
+			text += " A DCS outage delayed the failover. Check the health of the DCS."
+		case p.Name == events.PhasePaused:
+			text += " The failover was delayed because the cluster was paused. Run `pgregent resume` after maintenance."
+		}
+	}
+	return text
+}
+
+// describeRemedies formats the remedies of a forecast.
+func describeRemedies(f Forecast) string {
+	if len(f.Remedies) == 0 {
+		return ""
+	}
+	return "; to fix: " + strings.Join(f.Remedies, "; or ")
+}
+
+// describePhases lists the phases of an outage that took noticeable time, in order.
+func describePhases(o events.Outage) string {
+	var parts []string
+	took, doing := time.Duration(0), ""
+	flush := func() {
+		if took >= 50*time.Millisecond {
+			parts = append(parts, fmt.Sprintf("%.1f s %s", took.Seconds(), doing))
+		}
+	}
+	for _, p := range o.Phases {
+		if what := describePhase(p.Name, o); what != doing {
+			flush()
+			took, doing = 0, what
+		}
+		took += time.Duration(p.Took)
+	}
+	flush()
+	return strings.Join(parts, ", ")
+}
+
+// describePhase describes what happens during a phase.
+func describePhase(phase string, o events.Outage) string {
+	switch policy.Reason(phase) {
+	case events.PhaseNotice:
+		return fmt.Sprintf("until %s detected the failure", o.To)
+	case events.PhasePaused:
+		return "while the cluster was paused"
+	case events.PhaseStore:
+		return "while the DCS was unreachable"
+	case policy.ReasonNotStreaming, policy.ReasonWaitLease, policy.ReasonNotBest, policy.ReasonRepointing,
+		policy.ReasonFailsafeGranted:
+		return fmt.Sprintf("waiting for the lease of %s to expire", o.From)
+	case policy.ReasonRevoking:
+		return fmt.Sprintf("revoking the lease of %s", o.From)
+	case policy.ReasonNoLeader:
+		return "comparing WAL positions"
+	case policy.ReasonWaitVotes:
+		return "waiting for failsafe votes"
+	case policy.ReasonWaitTarget:
+		return "waiting for the requested candidate"
+	case policy.ReasonAcquiring:
+		return "acquiring the lease"
+	case policy.ReasonPromoting, journal.StepPromote:
+		return "promoting PostgreSQL"
+	case policy.ReasonRestarting, policy.ReasonStarting, policy.ReasonRejoining, journal.StepStart, journal.StepConfigure, journal.StepAccept,
+		policy.Reason(policy.TaskStartPrimary), policy.Reason(policy.TaskStartReplica):
+		return "starting PostgreSQL"
+	case journal.StepStop, journal.StepCheckpoint, journal.StepRest, journal.StepBeforeStop, policy.ReasonDeadline, policy.ReasonFencing,
+		policy.ReasonNoLease, policy.ReasonOrphans, policy.ReasonForeignServer, policy.Reason(policy.TaskFence),
+		policy.Reason(policy.TaskDemote):
+		return "stopping PostgreSQL"
+	case policy.ReasonReleasing, journal.StepRelease:
+		return "releasing the lease"
+	case policy.Reason(policy.TaskFindWALEnd):
+		return "finding the end of the WAL"
+	case policy.ReasonNotEligible:
+		return fmt.Sprintf("until %s became eligible for promotion", o.To)
+	case journal.StepObserve:
+		return "verifying that PostgreSQL accepts writes"
+	}
+	return "in phase " + phase
+}

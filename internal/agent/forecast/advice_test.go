@@ -1,0 +1,33 @@
+package forecast
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/lease"
+)
+
+// Consecutive phases with the same description are merged.
+func TestDescribePhases(t *testing.T) {
+	phase := func(name string, s float64) events.Phase {
+		return events.Phase{Name: name, Took: lease.Seconds(s * float64(time.Second))}
+	}
+	o := events.Outage{From: "a", To: "b", Phases: []events.Phase{phase(events.PhaseNotice, 1.8), phase("wait-lease", 5),
+		phase("not-best", .5), phase("taking", .04), phase("promoting", .1), phase("promote", .4)}}
+	require.Equal(t, "1.8 s until b detected the failure, 5.5 s waiting for the lease of a to expire, 0.5 s promoting PostgreSQL", describePhases(o))
+}
+
+// The advice for a failover names the avoidable delays.
+func TestDelayed(t *testing.T) {
+	o := events.Outage{Kind: events.KindFailover, From: "a", To: "b", Reason: events.ReasonLost,
+		Phases: []events.Phase{{Name: events.PhaseStore, Took: lease.Seconds(7 * time.Second)},
+			{Name: string(policy.ReasonRepointing), Took: lease.Seconds(time.Second)}}}
+	require.Contains(t, (&clusterView{}).advice(o), "Check the health of the DCS")
+	require.Equal(t, "7.0 s while the DCS was unreachable, 1.0 s waiting for the lease of a to expire", describePhases(o))
+	o.Phases[0].Name = events.PhasePaused
+	require.Contains(t, (&clusterView{}).advice(o), "pgregent resume")
+}

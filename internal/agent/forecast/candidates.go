@@ -1,0 +1,155 @@
+package forecast
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/policy"
+)
+
+// candidate is a remaining member's eligibility as leader, seen by a neutral observer. needs lists the changes that
+// would make it eligible.
+type candidate struct {
+	policy.Candidate
+	needs []string
+}
+
+// candidates evaluates all remaining members at the time at which the simulation ended.
+func (w *simulation) candidates() map[string]candidate {
+	all := map[string]candidate{}
+	for _, s := range w.remaining {
+		v := w.observerView(s)
+		p := candidate{Candidate: promotable(v, w.rules, s.Member)}
+		if !p.Eligible {
+			p.needs = w.needs(v, s)
+		}
+		if s.dcsFailure != "" {
+			p = candidate{Candidate: policy.Candidate{Peer: p.Peer, Why: s.dcsFailure}}
+		}
+		all[s.Member] = p
+	}
+	return all
+}
+
+// observerView returns a member's view as seen by a non-candidate, with the member itself among the peers.
+func (w *simulation) observerView(s *simMember) policy.View {
+	v := w.view(s, w.at)
+	v.Self, v.Server, v.Peers = policy.Self{}, policy.Server{}, append(slices.Clone(v.Peers), s.peer)
+	return v
+}
+
+func promotable(v policy.View, c policy.Config, name string) policy.Candidate {
+	all := policy.Promotable(v, c)
+	return all[slices.IndexFunc(all, func(c policy.Candidate) bool { return c.Name == name })]
+}
+
+// change is a hypothetical fix for one reason why a member is ineligible.
+type change struct {
+	text  string // an instruction for the operator
+	apply func(*policy.View, *policy.Peer)
+}
+
+// changes returns the fixes that an operator can make, least invasive first.
+func (w *simulation) changes(s *simMember) []change {
+	name, line, voter := s.Member, w.bestBranch(s.Member), "make it a synchronous standby (raise synchronous_node_count)"
+	if s.peer.Tags.NoSync() {
+		voter = "make it a synchronous standby (remove its nosync tag)"
+	}
+	changes := []change{
+		{"remove its nofailover tag", func(_ *policy.View, p *policy.Peer) {
+			tags := cluster.Tags{}
+			maps.Copy(tags, p.Tags)
+			tags["nofailover"], p.Tags = false, tags
+		}},
+		{"resolve that problem", func(_ *policy.View, p *policy.Peer) { p.Ineligible, p.Detail = false, "" }},
+		{"start its PostgreSQL", func(_ *policy.View, p *policy.Peer) { p.Running, p.InRecovery = true, true }},
+		{"restore its connection to the DCS", func(_ *policy.View, p *policy.Peer) { p.StoreAge = 0 }},
+	}
+	if w.now.Leader.Name == "" { // The other fixes require a leader.
+		return changes
+	}
+	return append(changes, []change{
+		{"wait for the leader to add it to the failsafe member list", func(v *policy.View,
+			_ *policy.Peer) {
+			if f := &v.Failsafe; len(f.Voters) > 0 && !slices.Contains(f.Voters, name) {
+				f.Voters = append(slices.Clone(f.Voters), name)
+			}
+		}},
+		{"wait for it to catch up with the leader", func(_ *policy.View, p *policy.Peer) {
+			if p.End.LSN > 0 && p.End.Timeline <= line.End.Timeline {
+				p.End.LSN = max(p.End.LSN, line.End.LSN)
+			}
+		}},
+		{voter, func(v *policy.View, _ *policy.Peer) {
+			v.Cluster.Sync.Standbys = append(slices.Clone(v.Cluster.Sync.Standbys), name)
+		}},
+		{"reinitialize it (pgregent reinit " + name + ")", func(_ *policy.View, p *policy.Peer) {
+			p.End, p.History, p.Promotions = line.End, line.History, line.Promotions
+		}},
+	}...)
+}
+
+// bestBranch returns the WAL of the failed leader, or else of the most advanced member other than name.
+func (w *simulation) bestBranch(name string) (best cluster.Branch) {
+	for _, a := range w.polled {
+		p := a.Peer(cluster.Member{})
+		if a.Err == nil && a.Member != name && (a.Member == w.now.Leader.Name || best.End.Compare(p.End) < 0) {
+			best = cluster.Branch{End: p.End, History: p.History, Promotions: p.Promotions}
+			if a.Member == w.now.Leader.Name {
+				break
+			}
+		}
+	}
+	return best
+}
+
+// needs returns a minimal set of changes that make a member eligible, or nil if there is none.
+func (w *simulation) needs(v policy.View, s *simMember) (texts []string) {
+	left := w.changes(s)
+	enough := func(these []change) bool {
+		with, peer := v, s.peer
+		for _, c := range these {
+			c.apply(&with, &peer)
+		}
+		with.Peers = slices.Clone(v.Peers)
+		with.Peers[len(with.Peers)-1] = peer
+		return promotable(with, w.rules, s.Member).Eligible
+	}
+	if !enough(left) {
+		return nil
+	}
+	for i := len(left) - 1; i >= 0; i-- { // Try to drop the most invasive first.
+		if fewer := slices.Delete(slices.Clone(left), i, i+1); enough(fewer) {
+			left = fewer
+		}
+	}
+	for _, c := range left {
+		texts = append(texts, c.text)
+	}
+	return texts
+}
+
+// describeCandidate describes whether a member could take over if the leader failed now.
+func (s *clusterView) describeCandidate(name string) (text string, able bool) {
+	p, ok := s.candidates[name]
+	switch {
+	case s.successor != nil && s.successor.Member == name:
+		return "would be promoted if the leader failed now", true
+	case !ok:
+		return "cannot be promoted: it is unreachable", false
+	case !p.Eligible:
+		text = map[bool]string{true: "cannot be promoted yet: ", false: "cannot be promoted: "}[p.Transient] + p.Why
+		if len(p.needs) > 0 {
+			text += "; to fix: " + strings.Join(p.needs, ", and ")
+		}
+		return text, false
+	case s.successor == nil:
+		return "is eligible, but failover is blocked: " + s.next.Why, false
+	case p.Why != "":
+		return fmt.Sprintf("is eligible, but %s is preferred: %s", s.successor.Member, p.Why), true
+	}
+	return fmt.Sprintf("is eligible, but %s is preferred", s.successor.Member), true
+}

@@ -1,0 +1,96 @@
+package forecast
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/api"
+)
+
+// dcsRepaired is the remedy for members that cannot use the DCS.
+const dcsRepaired = "restore the members' read and write access to the DCS"
+
+// dcsFailure explains why a member can neither renew nor acquire the lease. It returns "" if the member can.
+//
+// An idle replica does not write, so it does not notice that the DCS refuses writes. It is assumed to be affected if
+// the leader's writes fail (without a leader: anybody's), unless one of its own has succeeded since.
+func dcsFailure(member api.PollResult, all []api.PollResult, leader string) string {
+	own := member.Status.Pgregent
+	switch {
+	case own == nil:
+	case own.DCSReadError != "":
+		return fmt.Sprintf("%s cannot read the DCS (%s)", member.Member, own.DCSReadError)
+	case own.DCSWriteError != "":
+		return writesRefused(member)
+	}
+	for _, other := range all {
+		witness := other.Status.Pgregent
+		failing := other.Err == nil && witness != nil && witness.DCSWriteError != ""
+		if !failing || leader != "" && other.Member != leader {
+			continue
+		}
+		wroteSince := own != nil && own.DCSWriteAge > 0 && own.DCSWriteAge < witness.DCSFailingFor
+		if !wroteSince {
+			return writesRefused(other)
+		}
+	}
+	return ""
+}
+
+func writesRefused(a api.PollResult) string {
+	return fmt.Sprintf("the DCS does not accept writes from %s (%s)", a.Member, a.Status.Pgregent.DCSWriteError)
+}
+
+// noteDCSFailures marks the remaining members that cannot use the DCS. If none can, the forecast is that of an outage
+// of the DCS.
+func (w *simulation) noteDCSFailures() {
+	if w.dcsDown {
+		return
+	}
+	usable := false
+	for _, s := range w.remaining {
+		s.dcsFailure = dcsFailure(s.PollResult, w.polled, w.now.Leader.Name)
+		usable = usable || s.dcsFailure == ""
+		if own := s.Status.Pgregent; own != nil && own.DCSReadError != "" {
+			s.peer.StoreAge = time.Hour // it keeps growing, and the others do not wait for such a member
+		}
+	}
+	if len(w.remaining) > 0 && !usable {
+		w.dcsDown = true
+		w.dcsFailure = w.remaining[0].dcsFailure
+	}
+}
+
+// newSimulationWithDCS is like newSimulation, but also treats a leader as lost if only it is cut off from the DCS and
+// failsafe mode does not keep it running: it stops when its lease expires.
+func newSimulationWithDCS(snap dcs.Snapshot, answers []api.PollResult, lost []string) *simulation {
+	w := newSimulation(snap, answers, lost)
+	i := slices.IndexFunc(w.remaining, func(s *simMember) bool { return s.Member == w.now.Leader.Name })
+	if i < 0 || w.dcsDown || w.remaining[i].dcsFailure == "" || w.rules.Dynamic.Pause {
+		return w
+	}
+	leader := w.remaining[i]
+	if w.hasEnoughGrants(leader) { // this advances the leader's lease, so w cannot be reused
+		return newSimulation(snap, answers, lost)
+	}
+	w = newSimulation(snap, answers, append(slices.Clone(lost), leader.Member))
+	w.lost = lost
+	w.voters = append(w.voters, leader.Member)
+	return w
+}
+
+// withoutDCSFailures returns the answers that the members would give if they could use the DCS.
+func withoutDCSFailures(answers []api.PollResult) []api.PollResult {
+	answers = slices.Clone(answers)
+	for i, a := range answers {
+		if a.Status.Pgregent != nil {
+			own := *a.Status.Pgregent
+			own.DCSReadError = ""
+			own.DCSWriteError = ""
+			answers[i].Status.Pgregent = &own
+		}
+	}
+	return answers
+}

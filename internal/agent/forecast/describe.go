@@ -1,0 +1,177 @@
+package forecast
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/api"
+	"github.com/pgregent/pgregent/ha/cluster"
+)
+
+// This file formats the descriptions of a cluster for operators. Each one follows a label such as "Commits:".
+
+// describeDurability describes which failures commits currently survive, according to the sync key, which never
+// overstates that.
+func describeDurability(c cluster.Cluster) string {
+	d, key, leader := c.Config.Dynamic, c.Sync, c.Leader.Name
+	parameters, _ := d.PostgreSQL["parameters"].(map[string]any)
+	alone := "asynchronous; the latest commits can be lost if " + leader + " fails, because "
+	const none = "no synchronous standby is available"
+	needed, here := len(key.Standbys)-key.Quorum, 0
+	for _, m := range c.Members {
+		if key.IsVoter(m.Name) && m.State == cluster.StateRunning {
+			here++
+		}
+	}
+	by := strings.Join(key.Standbys, ", ")
+	if key.Quorum > 0 {
+		by = fmt.Sprintf("%d of %s", needed, by)
+	}
+	switch {
+	case leader == "":
+		return "none, because the cluster has no leader"
+	case d.StandbyCluster:
+		return "made in the remote cluster that this standby cluster replicates from"
+	case d.SynchronousMode == "":
+		return alone + "synchronous_mode is off"
+	case !cluster.WaitsForStandbys(parameters["synchronous_commit"]):
+		return alone + "the synchronous_commit setting does not wait for standbys"
+	case !strings.EqualFold(key.Leader, leader):
+		return "durability unknown, because " + leader + " has not published its synchronous standbys yet"
+	case len(key.Standbys) == 0 && d.SynchronousModeStrict:
+		return "blocked, because " + none + " and synchronous_mode_strict is on"
+	case len(key.Standbys) == 0:
+		return alone + none
+	case here < needed:
+		return "blocked, because too few synchronous standbys are running (required: " + by + ")"
+	}
+	mode := map[bool]string{true: "quorum", false: "synchronous"}[key.Quorum > 0]
+	return fmt.Sprintf("survive the loss of any %d of %d members (%s commit, acknowledged by %s)", needed,
+		max(len(c.Members), len(key.Standbys)+1), mode, by)
+}
+
+const noFailoverWithoutDCS = "no failover while the DCS is unreachable"
+
+// replacement describes how soon the leader is replaced if its machine fails, and why not sooner.
+func (s *clusterView) replacement() string {
+	f := s.next
+	switch {
+	case s.dcsDown:
+		return noFailoverWithoutDCS
+	case s.Leader.Name == "" && f.Leader == "":
+		return "the cluster has no leader, and no member can be promoted: " + f.Why + describeRemedies(f)
+	case s.Leader.Name == "":
+		return fmt.Sprintf("the cluster has no leader; %s will be promoted within %v", f.Leader, f.Outage)
+	case s.Config.Pause:
+		return "no automatic failover, because the cluster is paused"
+	case f.Leader == "":
+		return "no member can be promoted: " + f.Why
+	case s.successor.early:
+		return fmt.Sprintf("failover to %s takes about %v (synchronous standbys do not wait for the lease to expire)",
+			f.Leader, f.Outage)
+	}
+	return fmt.Sprintf("failover to %s takes up to %v (it waits for the lease to expire, because %s)", f.Leader,
+		f.Outage, s.simulation.whyWaitsForLease())
+}
+
+// describeDCSOutage describes what happens to the leader during a DCS outage.
+func (s *clusterView) describeDCSOutage() string {
+	const unreachable = "the DCS is unreachable"
+	switch f, _, _ := s.without(); {
+	case s.Leader.Name == "":
+		return unreachable
+	case f.Leader == s.Leader.Name:
+		return unreachable + ", and " + f.Leader + " remains the leader without it"
+	default:
+		return unreachable + ", and " + s.Leader.Name + " will be demoted when its lease expires (" + f.Why + ")"
+	}
+}
+
+// describeArchive describes whether the WAL archive is complete, and any gaps from leader changes.
+func describeArchive(c cluster.Cluster) string {
+	a := c.Status.Archive
+	leader, _ := c.Member(c.Leader.Name)
+	switch {
+	case a.Until == 0:
+		return "not reported by the leader"
+	case len(a.Missing) > 0:
+		return a.Gap()
+	case a.Timeline != leader.Timeline:
+		return "complete up to " + a.Until.String() + "; the WAL that the previous leader did not archive is still pending"
+	case a.Until < c.Status.Optime && c.Status.Optime-a.Until > 1<<30:
+		return "complete up to " + a.Until.String() + ", more than 1 GB behind the leader; check archive_command and " +
+			"the archive's throughput"
+	}
+	return "complete up to " + a.Until.String() + ", with no gap at the last leader change"
+}
+
+// describeFailsafe describes the failsafe quorum according to the leader or, failing that, any member that responded.
+func describeFailsafe(leader string, answers []api.PollResult) string {
+	var f *api.FailsafeStatus
+	for _, a := range answers {
+		if p := a.Status.Pgregent; p != nil && p.Failsafe != nil && (f == nil || a.Member == leader) {
+			f = p.Failsafe
+		}
+	}
+	if f == nil || len(f.List) == 0 {
+		return "off; during a DCS outage, the leader is demoted when its lease expires"
+	}
+	whom := "from "
+	if f.All {
+		whom = "(all members, because one runs Patroni) from "
+	}
+	return fmt.Sprintf("on; during a DCS outage, the leader needs %s %s%s. Automatic failover needs %s unless the "+
+		"leader releases its lease (see docs/safety.md)", plural(f.Promises, "failsafe grant"),
+		whom, strings.Join(f.List, ", "), plural(f.Votes, "vote"))
+}
+
+// plural formats a count with its noun.
+func plural[T int | int64](n T, thing string) string {
+	if n != 1 {
+		thing += "s"
+	}
+	return fmt.Sprintf("%d %s", n, thing)
+}
+
+// describeFence describes what a member's fencing guarantees.
+func describeFence(a api.PollResult, paused bool) string {
+	p := a.Status.Pgregent
+	switch {
+	case paused && a.Err == nil:
+		return "off, because the cluster is paused; the leader keeps running without the DCS"
+	case a.Err != nil:
+		return "unknown, because the member is unreachable: " + a.Err.Error()
+	case p == nil:
+		return "managed by Patroni; without a watchdog, a primary can outlive its lease"
+	case p.Fence.Problem != "":
+		return p.Fence.Guarantee + " (not active: " + p.Fence.Problem + ")"
+	}
+	return cmp.Or(p.Fence.Guarantee, "not reported")
+}
+
+// describeForecast describes what a forecast means for writing clients. leader is the current leader.
+func describeForecast(f Forecast, leader string) string {
+	after, lost := "", "no acknowledged commits are lost"
+	if f.Outage > 0 {
+		after = fmt.Sprintf(" within %v", f.Outage)
+	}
+	if f.Loses {
+		lost = fmt.Sprintf("commits that it has not received are lost (current lag: %s)", plural(f.Lacks, "byte"))
+	}
+	help := describeRemedies(f)
+	switch {
+	case f.Leader == "":
+		return "the cluster is left without a leader: " + f.Why + help
+	case f.Leader != leader && !f.Writes:
+		return fmt.Sprintf("%s is promoted, but %s%s", f.Leader, f.Why, help)
+	case f.Leader != leader:
+		return fmt.Sprintf("%s is promoted%s, and %s", f.Leader, after, lost)
+	case !f.Writes:
+		return fmt.Sprintf("%s remains the leader, but %s%s", leader, f.Why, help)
+	case f.Outage > 0:
+		return fmt.Sprintf("%s remains the leader, and commits block for up to %v", leader, f.Outage.Round(time.Second))
+	}
+	return leader + " remains the leader, and writes are not interrupted"
+}

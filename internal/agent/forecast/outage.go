@@ -1,0 +1,128 @@
+package forecast
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/lease"
+)
+
+// dcsRestored is the remedy for a DCS outage.
+const dcsRestored = "restore the DCS"
+
+// revocationTime is how long the standbys take to agree that the leader has failed and to disconnect from it.
+const revocationTime = time.Second
+
+// revoke simulates the early revocation of a failed leader's lease (rule R15).
+func (w *simulation) revoke(s *simMember, v *policy.View) {
+	lost := func(o *simMember) bool { return o.Member == v.Lease.Holder }
+	if s.lease.Revoke(false); v.Now < revocationTime || w.dcsDown || !w.waits() || s.peer.Patroni ||
+		slices.ContainsFunc(w.remaining, lost) {
+		return
+	}
+	v.Lease.HolderUnreachableFor, v.Server.Disconnected = v.Now, v.Server.Responsive
+	for i := range v.Peers {
+		v.Peers[i].Disconnected = v.Peers[i].Running && !v.Peers[i].Patroni
+	}
+	if s.early = policy.Revoked(*v, w.rules); s.early {
+		s.lease.Revoke(true)
+		t := s.lease.CheckAcquire(v.Now, false)
+		v.Lease.Acquirable, v.Lease.AcquirableIn, v.Lease.AcquireDetail, v.Lease.NeedVotes = t.Allowed, t.In, t.Why, t.NeedVotes
+	}
+}
+
+// whyWaitsForLease explains why a failed leader is replaced only after its lease has expired.
+func (w *simulation) whyWaitsForLease() string {
+	leader, _ := w.now.Member(w.now.Leader.Name)
+	able, key := 0, w.now.Sync
+	for _, s := range w.remaining {
+		if key.IsVoter(s.Member) && s.peer.Running && !s.peer.Patroni {
+			able++
+		}
+	}
+	switch why := policy.WhyNoEarlyFailover(key, w.rules, leader.Name); {
+	case why != "":
+		return why
+	case !w.waits() || leader.Unwaited:
+		return "the synchronous_commit setting does not wait for standbys"
+	case leader.Pgregent == "":
+		return "the leader runs Patroni"
+	}
+	return fmt.Sprintf("early failover needs %d synchronous standbys that run pgregent (available: %d)", key.Quorum+1, able)
+}
+
+// leaderWithoutDCS returns the member that is still the leader during a DCS outage after its lease would have expired,
+// or nil.
+func (w *simulation) leaderWithoutDCS() *simMember {
+	for _, s := range w.remaining {
+		if w.leads(s, lease.Validity(w.rules.Dynamic.TTL)) {
+			return s
+		}
+	}
+	return nil
+}
+
+// hasEnoughGrants reports whether the remaining members give a leader enough grants to continue without the DCS (rule
+// R12).
+func (w *simulation) hasEnoughGrants(s *simMember) bool {
+	// Replay the leader's last successful renewal, which the simulated lease has not seen.
+	step, err := s.lease.Renew(0, s.session, w.rules.Dynamic.TTL, nil)
+	if err != nil {
+		return false
+	}
+	item, _ := w.snap.Item(lease.KeyLease)
+	s.lease.Settle(step, dcs.Result{Versions: map[string]dcs.Version{lease.KeyLease: item.Version + 1,
+		lease.KeyLeader: item.Version + 1}}, nil)
+	round, err := s.lease.Round(0, w.rules.Dynamic.TTL)
+	if err != nil || !w.rules.Dynamic.FailsafeMode {
+		return false
+	}
+	for _, o := range w.remaining {
+		switch {
+		case o.peer.Patroni:
+			round.AddPatroniConsent(o.Member)
+		case o.grantsToHolder():
+			round.AddGrant(o.Member)
+		}
+	}
+	return round.HasQuorum()
+}
+
+// describeMissingGrants explains how many grants the leader needs and which are missing.
+func (w *simulation) describeMissingGrants() string {
+	item, _ := w.snap.Item(lease.KeyLease)
+	r, _ := lease.ParseRecord(item.Value)
+	l := r.List()
+	here := func(name string) bool {
+		return slices.ContainsFunc(w.remaining, func(s *simMember) bool {
+			return s.Member == name && (s.peer.Patroni || s.grantsToHolder())
+		})
+	}
+	missing := slices.DeleteFunc(slices.Clone(l.Members), here)
+	switch {
+	case !here(w.now.Leader.Name):
+		return "failover is impossible while the DCS is unreachable"
+	case len(l.Members) == 0:
+		return "the failsafe member list is still empty, so the leader cannot continue without the DCS"
+	case len(missing) == 0:
+		return "the leader cannot continue without the DCS"
+	}
+	return fmt.Sprintf("without the DCS, the leader needs %s from %s (including its own) but gets only %d; missing: %s",
+		plural(l.GrantQuorum(), "failsafe grant"), strings.Join(l.Members, ", "),
+		len(l.Members)-len(missing), strings.Join(missing, ", "))
+}
+
+// patroniSurvivesOutage is the counterpart of hasEnoughGrants for a Patroni leader, which needs the consent of every
+// member.
+func (w *simulation) patroniSurvivesOutage() bool {
+	for name := range w.now.Failsafe.Members {
+		if !slices.ContainsFunc(w.remaining, func(s *simMember) bool { return s.Member == name }) {
+			return false
+		}
+	}
+	return w.rules.Dynamic.FailsafeMode
+}

@@ -1,0 +1,311 @@
+package forecast
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/api"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/journal"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// clusterView holds the inputs of an overview.
+type clusterView struct {
+	cluster.Cluster
+	snap    dcs.Snapshot
+	answers []api.PollResult
+	dcsDown bool // the DCS is unreachable, and snap is its last known content
+
+	// The next fields describe the cluster after a failure of its leader. successor is nil if no member takes over.
+	next       Forecast
+	simulation *simulation
+	successor  *simMember
+	candidates map[string]candidate
+}
+
+// NewOverview describes the state of a cluster, the reasons for it, and its history. snap is the DCS content, and
+// answers holds the members' status and events. Forecasts are computed as in WhatIf.
+func NewOverview(scope string, snap dcs.Snapshot, answers []api.PollResult, now time.Time) api.Overview {
+	s := &clusterView{Cluster: dcsstate.Decode(snap), snap: snap, answers: answers}
+	var all []events.Event
+	for _, a := range answers {
+		all = append(all, a.Events...)
+	}
+	return s.overview(scope, journal.NewReport(all, now), now)
+}
+
+// LocalOverview is like NewOverview, as seen by one member. dcsDown reports that the member cannot reach the DCS, and
+// that snap is the last content that it read. The outages in past are replaced by copies with advice, which the result
+// shares.
+func LocalOverview(self component.Identity, snap dcs.Snapshot, answers []api.PollResult, dcsDown bool,
+	past *journal.Report,
+	now time.Time) api.Overview {
+	s := &clusterView{Cluster: dcsstate.Decode(snap), snap: snap, answers: answers, dcsDown: dcsDown}
+	o := s.overview(self.Scope, *past, now)
+	past.Outages = o.Outages
+	o.By = self.Name
+	s.correctForDCSOutage(&o)
+	return o
+}
+
+// without forecasts what happens if the given members fail now.
+func (s *clusterView) without(members ...string) (f Forecast, w *simulation, next *simMember) {
+	if s.dcsDown {
+		members = append(members, LostStore)
+	}
+	return predict(s.snap, s.answers, slices.DeleteFunc(members, func(m string) bool { return m == "" }))
+}
+
+func (s *clusterView) overview(scope string, past journal.Report, now time.Time) api.Overview {
+	s.next, s.simulation, s.successor = s.without(s.Leader.Name)
+	s.candidates = s.simulation.candidates()
+	o := api.Overview{Scope: scope, At: now, Leader: s.Leader.Name, Paused: s.Config.Pause,
+		Commits: describeDurability(s.Cluster), LostLeader: s.replacement(), Archive: describeArchive(s.Cluster),
+		Failsafe: describeFailsafe(s.Leader.Name, s.answers), Scheduled: scheduled(s.Failover),
+		Members:     []api.MemberOverview{},
+		Leaderships: past.Leaderships, Outages: s.withAdvice(past.Outages), Remarks: past.Remarks}
+	for _, m := range s.Known(s.Config.FailsafeMode) {
+		o.Members = append(o.Members, s.member(m))
+	}
+	o.Gone, o.MissingEvents = s.gone(), s.withoutEvents(o)
+	if o.Since, o.Why = past.LeaderSince(o.Leader); o.Since.IsZero() {
+		o.Since = s.since()
+	}
+	o.AcceptsWrites = acceptsWrites(s.answer(o.Leader))
+	o.Summary, o.Healthy = s.summary(o)
+	return o
+}
+
+// since returns when the leader was promoted according to the history key, or the zero time.
+func (s *clusterView) since() time.Time {
+	lines := s.History.Lines
+	if len(lines) == 0 || s.Leader.Name == "" || lines[len(lines)-1].NewLeader != s.Leader.Name {
+		return time.Time{}
+	}
+	at, _ := time.Parse(time.RFC3339, lines[len(lines)-1].At)
+	return at
+}
+
+// withoutEvents returns the members whose events are unavailable, including those of the last outage whose keys have
+// expired.
+func (s *clusterView) withoutEvents(o api.Overview) (names []string) {
+	for _, m := range o.Members {
+		names = append(names, m.Name)
+	}
+	if len(o.Outages) > 0 {
+		names = append(names, o.Outages[0].From, o.Outages[0].To)
+	}
+	slices.Sort(names)
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool {
+		a := s.answer(name)
+		return name == "" || a.Err == nil && a.Events != nil
+	})
+}
+
+func (s *clusterView) answer(name string) api.PollResult {
+	i := slices.IndexFunc(s.answers, func(a api.PollResult) bool { return a.Member == name })
+	if i < 0 {
+		return api.PollResult{Member: name, Err: errNotAsked}
+	}
+	return s.answers[i]
+}
+
+// end returns the last known end of the leader's WAL.
+func (s *clusterView) end() wal.LSN {
+	return max(s.Status.Optime, s.answer(s.Leader.Name).Status.Location)
+}
+
+func (s *clusterView) member(m cluster.Member) api.MemberOverview {
+	a := s.answer(m.Name)
+	o := api.MemberOverview{Name: m.Name, Role: s.role(m), State: m.State, Timeline: m.Timeline, LSN: m.Location,
+		Reachable: a.Err == nil, Fence: describeFence(a, s.Config.Pause), Problems: m.Problems, Due: pendingRestarts(m)}
+	if host, port := m.HostPort(); host != "" {
+		o.Host = net.JoinHostPort(host, strconv.Itoa(port))
+	}
+	if m.Pgregent != "" { // Patroni has no status page.
+		o.Page = api.UIURL(m.APIURL)
+	}
+	if a.Err == nil {
+		st := a.Status
+		o.State, o.Timeline, o.Version = st.State, st.Timeline, "Patroni "+st.Version
+		if at := a.Peer(m).End.LSN; at > 0 {
+			o.LSN = at
+		}
+		if p := st.Pgregent; p != nil {
+			o.Version, o.Detail, o.Problems = p.Version, p.Detail, p.Problems
+			o.ProblemDetails = p.ProblemDetails
+			if p.DCSReadError != "" && !s.dcsDown {
+				o.Problems = append(slices.Clone(o.Problems), "this member cannot read the DCS ("+p.DCSReadError+
+					"), so it cannot renew or acquire the lease, and its member key is out of date; check its "+
+					"connection to the DCS and its permissions")
+			}
+			o.LeaseLeft, o.Bounded, o.Mechanisms = p.LeaseLeft, p.Fence.Bounded && !s.Config.Pause, p.Fence.Mechanisms
+		}
+	}
+	if !o.Reachable {
+		if o.State = unreachableState(a.Err); o.State == stateUnreachable {
+			o.LastContact = s.lastContact(m.Name)
+		}
+	}
+	if m.Name == s.Leader.Name {
+		o.IfLost = describeForecast(s.next, m.Name)
+		return o
+	}
+	if end := s.end(); o.LSN > 0 && end > 0 {
+		o.Lag = new(int64(max(end, o.LSN) - o.LSN))
+	}
+	o.Next, o.Eligible = s.describeCandidate(m.Name)
+	if a.Err == nil {
+		f, _, _ := s.without(m.Name)
+		o.IfLost = describeForecast(f, s.Leader.Name)
+	}
+	return o
+}
+
+// unreachableState returns the state to show for a member without a status. Its state in the DCS may be long outdated.
+func unreachableState(err error) string {
+	switch {
+	case errors.Is(err, api.ErrNoStatus):
+		return "status unavailable"
+	case errors.Is(err, errNotAsked):
+		return "no API address"
+	}
+	return stateUnreachable
+}
+
+const stateUnreachable = "unreachable"
+
+// LastContact returns when any member last heard from the given one. Only the leader is monitored.
+func (s *clusterView) lastContact(member string) (at time.Time) {
+	for _, a := range s.answers {
+		if p := a.Status.Pgregent; a.Err == nil && p != nil && member == s.Leader.Name && p.LeaderHeard.After(at) {
+			at = p.LeaderHeard
+		}
+	}
+	return at
+}
+
+// role returns the role that `pgregent list` shows.
+func (s *clusterView) role(m cluster.Member) string {
+	if _, present := s.Member(m.Name); present {
+		return strings.ReplaceAll(s.ListedRole(m.Name), "_", " ")
+	}
+	return cluster.RoleReplica
+}
+
+// gone describes the members that have left the DCS and whose slots the leader still retains.
+func (s *clusterView) gone() string {
+	names := slices.DeleteFunc(slices.Clone(s.Status.RetainSlots), func(slot string) bool {
+		of := func(m cluster.Member) bool { return cluster.SlotName(m.Name) == slot }
+		return slices.ContainsFunc(s.Known(true), of)
+	})
+	if len(names) == 0 {
+		return ""
+	}
+	ago := strings.Replace(s.Config.MemberSlotsTTL.String(), "m0s", "m", 1)
+	return fmt.Sprintf("%s left the cluster less than %s ago", strings.Join(names, ", "), ago)
+}
+
+// problems returns the cluster's problems as sentence fragments, and the number of members that could take over.
+func (s *clusterView) problems(o api.Overview) (wrong []string, able int) {
+	var unreachable, ill []string
+	for _, m := range o.Members {
+		if m.Eligible {
+			able++
+		}
+		switch {
+		case !m.Reachable:
+			unreachable = append(unreachable, m.Name)
+		case len(m.Problems) > 0:
+			ill = append(ill, m.Name)
+		}
+	}
+	if s.dcsDown {
+		wrong = append(wrong, s.describeDCSOutage())
+	}
+	if p := s.answer(o.Leader).Status.Pgregent; p != nil && p.DCSWriteError != "" && !s.dcsDown {
+		wrong = append(wrong, "the DCS rejects the leader's writes")
+	}
+	if len(unreachable) > 0 {
+		wrong = append(wrong, "no response from "+strings.Join(unreachable, ", "))
+	}
+	if o.Gone != "" {
+		wrong = append(wrong, o.Gone)
+	}
+	if len(ill) > 0 {
+		wrong = append(wrong, "there are problems on "+strings.Join(ill, ", "))
+	}
+	return wrong, able
+}
+
+// summary describes the cluster in one sentence and reports whether it is healthy.
+func (s *clusterView) summary(o api.Overview) (text string, well bool) {
+	wrong, able := s.problems(o)
+	a := s.answer(o.Leader)
+	switch {
+	case o.Leader == "" && s.next.Leader != "":
+		return fmt.Sprintf("The cluster has no leader and accepts no writes; %s will be promoted within %v",
+			s.next.Leader, s.next.Outage), false
+	case o.Leader == "":
+		return "The cluster has no leader and accepts no writes. Cause: " + s.next.Why, false
+	case s.Config.StandbyCluster:
+		text = o.Leader + " is the standby leader and replicates from the remote cluster"
+	case errors.Is(a.Err, api.ErrNoStatus):
+		return o.Leader + " is the leader, but its status is unavailable: " + a.Err.Error(), false
+	case a.Err != nil && s.next.Leader != "":
+		return fmt.Sprintf("%s is the leader according to the DCS but is unreachable; if it has failed, %s will be "+
+			"promoted within %v", o.Leader, s.next.Leader, s.next.Outage), false
+	case a.Err != nil:
+		return fmt.Sprintf("%s is the leader according to the DCS but is unreachable. If it has failed, no member "+
+			"can be promoted: %s%s",
+			o.Leader, s.next.Why, describeRemedies(s.next)), false
+	case !o.AcceptsWrites && s.dcsDown:
+		return o.Leader + " is the leader but does not accept writes; failover is impossible while the DCS is unreachable", false
+	case !o.AcceptsWrites:
+		return o.Leader + " is the leader but does not accept writes", false
+	default:
+		text = o.Leader + " is the leader and accepts writes"
+	}
+	switch {
+	case s.Config.Pause:
+		wrong = append(wrong, "automatic failover is off because the cluster is paused")
+	case len(o.Members) == 1:
+		text += "; it is the only member"
+	case able == 0:
+		wrong = append(wrong, "no replica can be promoted")
+	}
+	switch {
+	case len(wrong) == 0 && len(o.Members) == 1:
+		return text, true
+	case len(wrong) == 0:
+		return fmt.Sprintf("%s; %d of %d replicas can be promoted", text, able, len(o.Members)-1), true
+	}
+	return text + ". Warning: " + strings.Join(wrong, "; "), false
+}
+
+// errNotAsked is the error of a member that was not polled.
+var errNotAsked = errors.New("the member has no REST API address in the DCS")
+
+// CarryLastContact fills in the last contact with unreachable members from the previous overview.
+func CarryLastContact(members []api.MemberOverview, last api.Overview) {
+	for i := range members {
+		m := &members[i]
+		at := slices.IndexFunc(last.Members, func(o api.MemberOverview) bool { return o.Name == m.Name })
+		if at < 0 || m.State != stateUnreachable || !m.LastContact.IsZero() {
+			continue
+		}
+		if m.LastContact = last.Members[at].LastContact; last.Members[at].Reachable {
+			m.LastContact = last.At
+		}
+	}
+}

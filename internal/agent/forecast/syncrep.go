@@ -1,0 +1,101 @@
+package forecast
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/agent/replication"
+	"github.com/pgregent/pgregent/internal/syncrep"
+)
+
+// loses reports whether acknowledged commits may be lost if next takes over, and how many bytes of WAL it currently
+// lacks.
+func (w *simulation) loses(next *simMember) (some bool, lacks int64) {
+	end := w.now.Status.Optime
+	for _, a := range w.polled {
+		if a.Member == w.now.Leader.Name && a.Err == nil {
+			end = max(end, a.Peer(cluster.Member{}).End.LSN)
+		}
+	}
+	if have := next.peer.End.LSN; end > have {
+		lacks = int64(end - have)
+	}
+	return !w.rules.Dynamic.StandbyCluster && (w.now.Sync.Leader == "" || !w.waits()), lacks
+}
+
+// waits reports whether commits wait for synchronous standbys.
+func (w *simulation) waits() bool {
+	parameters, _ := w.rules.Dynamic.PostgreSQL["parameters"].(map[string]any)
+	return w.rules.Dynamic.SynchronousMode != "" && cluster.WaitsForStandbys(parameters["synchronous_commit"])
+}
+
+// commitStall describes what blocks commits.
+type commitStall struct {
+	duration time.Duration // until the failed standbys are no longer required
+	why      string        // why commits stay blocked, if they do
+	remedies []string
+}
+
+// commits determines whether commits complete under the given leader, by running package syncrep until it settles.
+func (w *simulation) commits(leader string) commitStall {
+	d := w.rules.Dynamic
+	switch {
+	case d.StandbyCluster:
+		return commitStall{why: "this is a standby cluster, which does not accept writes"}
+	case !w.waits():
+		return commitStall{}
+	}
+	key := replication.Votes(w.now.Sync)
+	state := syncrep.State{Votes: key}
+	if leader == w.now.Leader.Name {
+		state.Acks = syncrep.Acks{Count: len(key.Voters) - key.Quorum, Members: key.Voters}
+	} else if key.Leader != "" {
+		state = state.Promoted(leader, d.SynchronousNodeCount)
+	}
+	wanted := w.wanted(leader)
+	switch now := state.BlocksCommits(wanted.Active); {
+	case state.Settled(wanted).BlocksCommits(wanted.Active):
+		h := commitStall{why: fmt.Sprintf(
+			"commits block because synchronous_mode_strict is on and %s has no synchronous standby", leader)}
+		for _, name := range w.lost {
+			if m, ok := w.now.Member(name); ok && !m.Tags.NoSync() {
+				h.remedies = append(h.remedies, bringBack(name))
+			}
+		}
+		h.remedies = append(h.remedies, "set synchronous_mode_strict to false, which allows commits that exist only "+
+			"on the primary")
+		return h
+	case now && w.dcsDown: // The synchronous standbys cannot change without the sync key.
+		return commitStall{why: "commits block because a synchronous standby is down and cannot be replaced while " +
+			"the DCS is unreachable",
+			remedies: []string{dcsRestored}}
+	case now:
+		return commitStall{duration: d.TTL + d.LoopWait} // By then the failed members' keys have expired.
+	}
+	return commitStall{}
+}
+
+// wanted is the simulated counterpart of syncReplication.wanted.
+func (w *simulation) wanted(leader string) syncrep.Target {
+	d := w.rules.Dynamic
+	v := syncrep.Target{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: leader,
+		Count: max(d.SynchronousNodeCount, 1)}
+	var names []string
+	for _, s := range w.remaining {
+		if s.Member != leader && s.peer.Running && !s.peer.Tags.NoSync() {
+			names = append(names, s.Member)
+		}
+	}
+	voters := w.now.Sync.Standbys
+	slices.SortStableFunc(names, func(a, b string) int { // Current synchronous standbys are preferred.
+		return falseFirst(!slices.Contains(voters, a), !slices.Contains(voters, b))
+	})
+	if v.All {
+		names = names[:min(len(names), v.Count)]
+	}
+	v.Active = syncrep.Set(names...)
+	v.Ready = v.Active
+	return v
+}

@@ -1,0 +1,94 @@
+package forecast
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/api"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+)
+
+// Forecast describes a cluster after a failure of some members; see WhatIf.
+type Forecast struct {
+	Lost   []string // the failed members, sorted
+	Leader string   // the resulting leader; empty if there is none
+	// Writes reports whether commits succeed afterwards. Outage is the approximate longest interruption of writes, or 0
+	// if there is none.
+	Writes bool
+	Outage time.Duration
+	// Loses reports whether acknowledged commits that have not reached Leader may be lost. Lacks is the number of WAL
+	// bytes that Leader currently lacks.
+	Loses bool
+	Lacks int64
+	// Why explains what prevents writes, and is empty if nothing does. Each of the Remedies would restore them.
+	Why      string
+	Remedies []string
+}
+
+// LostStore makes WhatIf simulate a DCS outage, unless a member has this name.
+const LostStore = "store"
+
+// WhatIf forecasts what happens if the machines of the named members fail now. snap is the DCS content, and answers
+// holds the members' status. A member that is missing from answers or unreachable also counts as failed.
+//
+// WhatIf has no rules of its own. It runs the real policy and lease logic for each remaining member, advancing time
+// until one becomes the leader. It ignores pending operator requests. It assumes that Patroni members decide like
+// pgregent, although they may be slightly faster than a member with the same WAL.
+func WhatIf(snap dcs.Snapshot, answers []api.PollResult, lost ...string) (Forecast, error) {
+	now := dcsstate.Decode(snap)
+	for _, name := range lost {
+		known := func(m cluster.Member) bool { return m.Name == name }
+		if name != LostStore && !slices.ContainsFunc(now.Known(true), known) {
+			return Forecast{}, fmt.Errorf("ha: %q is not a member of this cluster", name)
+		}
+	}
+	f, _, _ := predict(snap, answers, lost)
+	return f, nil
+}
+
+// predict returns a forecast, the simulation behind it, and the resulting leader.
+func predict(snap dcs.Snapshot, answers []api.PollResult, lost []string) (f Forecast, w *simulation, next *simMember) {
+	f.Lost = slices.Compact(slices.Sorted(slices.Values(lost)))
+	w = newSimulationWithDCS(snap, answers, f.Lost)
+	now := w.now
+	next, after := w.run()
+	if next == nil || !next.runs() {
+		f.Why, f.Remedies = w.why(next), w.remedies(snap, answers)
+		return f, w, nil
+	}
+	if w.dependsOnFullDisk(next, snap, answers) {
+		f.Why = next.Member + " is the only candidate, and its promotion is expected to fail because its file system " +
+			"is full, out of inodes or read-only"
+		f.Remedies = []string{"free space on " + next.Member + " and make sure that its file system is writable"}
+		return f, w, nil
+	}
+	f.Leader = next.Member
+	if changes := next.Member != now.Leader.Name; changes {
+		f.Outage = (after + promotionTime).Round(100 * time.Millisecond)
+		f.Loses, f.Lacks = w.loses(next)
+	}
+	wait := w.commits(next.Member)
+	f.Outage, f.Why, f.Writes = max(f.Outage, wait.duration), wait.why, wait.why == ""
+	if !f.Writes {
+		f.Remedies = wait.remedies
+	}
+	return f, w, next
+}
+
+// dependsOnFullDisk reports whether next would have to be promoted with an unwritable disk, and no member with room would take
+// over if that failed.
+func (w *simulation) dependsOnFullDisk(next *simMember, snap dcs.Snapshot, answers []api.PollResult) bool {
+	if m, _ := w.now.Member(next.Member); !m.DiskUnwritable || next.Member == w.now.Leader.Name {
+		return false
+	}
+	retry := newSimulationWithDCS(snap, answers, append(slices.Clone(w.lost), next.Member))
+	retry.voters = []string{next.Member} // Its agent keeps running.
+	other, _ := retry.run()
+	return other == nil || !other.runs() || retry.dependsOnFullDisk(other, snap, answers)
+}
+
+// promotionTime is the time from the acquisition of the lease to the first write, rounded up.
+const promotionTime = 500 * time.Millisecond

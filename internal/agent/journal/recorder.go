@@ -1,0 +1,343 @@
+package journal
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/api"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/events"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// recorder derives events from the view and decision of each HA cycle. It performs no I/O and affects no decision.
+type recorder struct {
+	name string
+	recorderState
+	conditions
+	out []events.Event
+
+	leader      seenLeader        // the last leader seen
+	acquisition *events.Event     // why the current lease was acquired
+	stopCause   *events.Event     // why the local server is about to be stopped
+	follows     events.Event      // the last Follows event
+	changes     []writeTransition // not yet recorded
+	vacant      bool              // the absence of a leader has been recorded
+	reason      policy.Reason     // of the last decision
+	first       uint64            // the epoch found in the DCS at startup
+	history     uint64            // the version of the history key last processed
+	notes       int               // decisions recorded since the last steady state
+}
+
+// recorderState is the part of the recorder's state that survives a restart.
+type recorderState struct {
+	Leads uint64 `json:"leads,omitempty"` // the epoch in which this node accepts writes, or 0
+	Led   bool   `json:"led,omitempty"`   // it was the leader and has not followed another since
+	// Aside describes what has happened since to WAL that the new leader lacks, or is nil.
+	Aside *events.Divergence `json:"aside,omitempty"`
+	// End is the end of the WAL when this node was last seen accepting writes.
+	End wal.Position `json:"end,omitzero"`
+	// Patroni is when a Patroni member was last present.
+	Patroni time.Time `json:"patroni,omitzero"`
+	// Line is the time of the newest known entry of the history key.
+	Line time.Time `json:"line,omitzero"`
+}
+
+// Cycle is what the recorder receives from one HA cycle.
+type Cycle struct {
+	policy.View
+	policy.Config
+	Decision        policy.Decision
+	Ended           *api.Operation
+	Record          lease.Record  // as last read; zero if there is none
+	ReplayedAt      time.Time     // commit time of the last transaction replayed here
+	ExitReason      string        // why PostgreSQL exited, according to its log
+	PostmasterStart time.Time     // start time of the postmaster
+	ObservedAt      time.Duration // start of the PostgreSQL observation in View
+	GrantedAt       time.Duration // when this node last gave a failsafe grant
+
+	// Log.RecordCycle fills in the remaining fields.
+	date    time.Time // at View.Now
+	changes []writeTransition
+	unseen  bool      // the server was unobserved for a while since its last transition
+	alive   time.Time // last heartbeat of the previous run
+}
+
+func (m Cycle) when(at time.Duration) time.Time {
+	return m.date.Add(at - m.Now).Round(time.Millisecond)
+}
+
+// cycle returns the events of one HA cycle.
+func (r *recorder) cycle(m Cycle) []events.Event {
+	r.out = nil
+	r.recordConditions(m)
+	r.changes = append(r.changes, m.changes...)
+	for len(r.changes) > 0 {
+		c := r.changes[0]
+		if c.writes && len(r.changes) == 1 && m.Server.Role != policy.RolePrimary {
+			break // Wait for the next observation, which shows the timeline.
+		}
+		r.changes = r.changes[1:]
+		if c.writes {
+			r.recordWritesStarted(m, c)
+		} else {
+			r.recordWritesStopped(m, c)
+		}
+	}
+	if r.Leads != 0 && m.Lease.Open && r.Leads != m.Lease.Epoch {
+		r.Leads = m.Lease.Epoch
+		r.emit(events.Event{At: m.date.Round(time.Millisecond), What: events.ContinuedPrimary, Epoch: r.Leads,
+			Detail: "this node reacquired the lease while PostgreSQL kept running"})
+	}
+	if r.first == 0 {
+		r.first = m.Record.Epoch
+	}
+	r.recordPromotions(m)
+	if r.Leads != 0 && m.Server.Role == policy.RolePrimary {
+		r.End = m.Server.Branch.End
+	}
+	r.trackLeader(m)
+	if steady(m.Decision.Reason) {
+		r.notes, r.stopCause = 0, nil // The planned stop did not happen.
+	}
+	for _, a := range m.Decision.Actions {
+		r.trackAction(m, a)
+	}
+	if !m.Dynamic.StandbyCluster && !m.Lease.Open {
+		r.recordOtherLeader(m)
+	}
+	r.recordDecision(m)
+	if op := m.Ended; op != nil && op.Kind != "repoint" {
+		r.emit(events.Event{At: m.date.Round(time.Millisecond), What: events.Operation, Reason: op.Kind,
+			Epoch: op.Epoch, Took: rounded(op.Took), Phases: phasesOf(op)})
+	}
+	return r.out
+}
+
+func (r *recorder) emit(e events.Event) {
+	e.Member = r.name
+	if len(e.Detail) > maxDetailBytes {
+		e.Detail = e.Detail[:maxDetailBytes] + "..."
+	}
+	r.out = append(r.out, e)
+}
+
+const (
+	maxDetailBytes = 400 // of an event's Detail
+	maxDecisions   = 8   // recorded between two steady states
+)
+
+func rounded(s lease.Seconds) lease.Seconds {
+	return lease.Seconds(time.Duration(s).Round(time.Millisecond))
+}
+
+func phasesOf(op *api.Operation) []events.Phase {
+	phases := slices.Clone(op.Phases[:min(len(op.Phases), 2*maxDecisions)])
+	for i := range phases {
+		phases[i].Took = rounded(phases[i].Took)
+	}
+	return phases
+}
+
+// recordWritesStarted records that this node has started to accept writes.
+func (r *recorder) recordWritesStarted(m Cycle, c writeTransition) {
+	if !m.Lease.Open { // A primary without the lease is fenced immediately.
+		return
+	}
+	e := events.Event{Reason: string(policy.ReasonRestarting), Detail: "PostgreSQL was restarted in place"}
+	switch {
+	case r.Leads == m.Lease.Epoch && c.after == 0: // the agent's first observation
+		e = events.Event{What: events.ContinuedPrimary, Detail: "PostgreSQL kept running while the agent was down"}
+	case c.after == 0:
+		e = events.Event{Detail: "PostgreSQL was already accepting writes when the agent started"}
+	case r.acquisition != nil && r.acquisition.Epoch < m.Lease.Epoch:
+		e = *r.acquisition
+	}
+	e.What, e.Epoch = cmp.Or(e.What, events.BecamePrimary), m.Lease.Epoch
+	if m.Server.Role == policy.RolePrimary {
+		e.Timeline = m.Server.Branch.End.Timeline
+	}
+	e.At, e.Unseen = m.when(c.at), c.unseen && r.Led
+	if e.Since = m.when(c.after); c.after == 0 {
+		e.Since = m.alive
+		if m.alive.IsZero() && !m.PostmasterStart.IsZero() { // There is no earlier log.
+			if e.Since = m.PostmasterStart; e.Timeline <= 1 {
+				e.At, e.Since = m.PostmasterStart, time.Time{} // It was never promoted.
+			}
+		}
+		if at := promotedAt(m, events.Event{Other: r.name, Timeline: e.Timeline}); at.After(e.Since) {
+			e.At, e.Since = at, time.Time{}
+		}
+	}
+	r.Leads, r.Led, r.vacant, r.stopCause, r.acquisition, r.Aside = m.Lease.Epoch, true, false, nil, nil, nil
+	r.leader = seenLeader{name: r.name, epoch: m.Lease.Epoch}
+	r.emit(e)
+}
+
+// recordWritesStopped records that this node has stopped accepting writes, and why.
+func (r *recorder) recordWritesStopped(m Cycle, c writeTransition) {
+	if r.Leads == 0 {
+		return
+	}
+	e := events.Event{Reason: events.ReasonCrashed, Detail: "PostgreSQL exited unexpectedly"}
+	switch {
+	case r.stopCause != nil && c.ordered:
+		e = *r.stopCause
+	case !m.Lease.Open:
+		e = events.Event{Reason: string(policy.ReasonDeadline),
+			Detail: "the guard fenced PostgreSQL because the lease was not renewed in time or the agent was down"}
+	case m.ExitReason != "":
+		e.Detail += ": " + m.ExitReason
+	}
+	e.What, e.At, e.Epoch = events.StoppedWrites, m.when(c.at), r.Leads
+	if e.Since = m.when(c.after); c.after == 0 { // Only the previous run saw it accept writes.
+		e.Since, e.Reason, e.Detail = m.alive, events.ReasonLost, "PostgreSQL stopped while the agent was down"
+	}
+	r.Leads, r.stopCause = 0, nil
+	r.emit(e)
+}
+
+// trackAction remembers the details of an action that later events need.
+func (r *recorder) trackAction(m Cycle, a policy.Action) {
+	order := &events.Event{Reason: string(m.Decision.Reason), Detail: m.Decision.Detail}
+	switch a := a.(type) {
+	case policy.Acquire:
+		last := r.last(m)
+		last.Taken = m.date.Round(time.Millisecond)
+		has := policy.AssessLoss(m.View, m.Config)
+		last.Complete = has.Complete && last.Member == m.Record.Holder && last.Epoch == m.Record.Epoch
+		last.Kept, last.Lacked = has.Synchronous, has.MissingBytes
+		last.RolledBack = has.RolledBack
+		last.Synchronous = m.Dynamic.SynchronousMode
+		last.Patroni = m.date.Sub(r.Patroni) < time.Hour
+		order.Last, order.Other, order.Epoch = &last, last.Member, m.Record.Epoch
+		r.acquisition = order
+	case policy.Promote:
+		if r.acquisition != nil {
+			r.acquisition.Last.From = m.Server.Branch.End
+		}
+	case policy.Demote:
+		order.Other, order.Planned = a.Target, true
+		r.stopCause = order
+	case policy.Fence, policy.Restart:
+		r.stopCause = order
+	case policy.Clone:
+		aside := events.Divergence{End: m.Server.Branch.End}
+		if r.Aside != nil {
+			aside = *r.Aside
+		}
+		aside.Copied = true
+		r.Aside = &aside
+	}
+}
+
+// leaderAwaitsPromotion reports whether the lease holder runs as a replica and has not announced its promotion yet.
+func leaderAwaitsPromotion(m Cycle) bool {
+	leader, ok := m.Cluster.Member(m.Cluster.Leader.Name)
+	announced := m.Lease.Metadata.Promotion.AnnouncedBy(m.Record.Epoch, leader.Name)
+	primary := leader.Role == cluster.RolePrimary
+	return ok && leader.Pgregent != "" && !primary && !announced &&
+		!m.Cluster.Config.StandbyCluster
+}
+
+// recordOtherLeader records that this node follows another leader, or that the cluster has no leader.
+func (r *recorder) recordOtherLeader(m Cycle) {
+	switch m.Decision.Reason {
+	case policy.ReasonFollower:
+		e := events.Event{What: events.Follows, Other: m.Cluster.Leader.Name, Timeline: m.Server.Branch.End.Timeline}
+		if m.Record.Holder == e.Other {
+			e.Epoch = m.Record.Epoch
+		}
+		if e.Epoch != 0 && e.Epoch != r.first { // Otherwise the epoch predates this agent.
+			e.Since = m.when(m.Now - m.Lease.EpochAge)
+		}
+		if l, ok := m.Cluster.Member(e.Other); e.Timeline < m.Lease.Metadata.Promotion.Timeline ||
+			ok && l.Pgregent == "" && (l.Role != cluster.RolePrimary || e.Timeline != l.Timeline) ||
+			ok && l.Pgregent != "" && e.Epoch == 0 {
+			return // The leader's new timeline has not arrived here yet.
+		}
+		if leaderAwaitsPromotion(m) {
+			return // Streaming from it does not show that it accepts writes.
+		}
+		if f := r.follows; !r.vacant && !r.Led && f.Other == e.Other && f.Epoch == e.Epoch && f.Timeline == e.Timeline {
+			return
+		}
+		r.follows = e
+		e.At, e.Began = m.when(m.ObservedAt), promotedAt(m, e)
+		if r.Led {
+			e.Unseen = m.unseen
+			e.Aside = cmp.Or(r.Aside, r.replaced(m), &events.Divergence{})
+		}
+		r.vacant, r.Led, r.Aside = false, false, nil
+		r.emit(e)
+	case policy.ReasonNoLeader, policy.ReasonWaitLease, policy.ReasonWaitTarget, policy.ReasonNotEligible,
+		policy.ReasonNotBest, policy.ReasonWaitVotes:
+		if last := r.last(m); !r.vacant && last.Member != "" {
+			r.vacant = true
+			r.emit(events.Event{What: events.NoLeader, At: m.date.Round(time.Millisecond), Other: last.Member,
+				Epoch: last.Epoch, Last: &last})
+		}
+	}
+}
+
+// replaced detects that another tool, such as Patroni, has replaced the data since this node was the leader. It returns
+// nil if there is no sign of that.
+func (r *recorder) replaced(m Cycle) *events.Divergence {
+	if r.End.LSN == 0 || m.Server.Branch.History.Contains(r.End) || r.End.Timeline == m.Server.Branch.End.Timeline {
+		return nil
+	}
+	return &events.Divergence{End: r.End, Copied: true}
+}
+
+// recordPromotions records the new entries of the history key.
+func (r *recorder) recordPromotions(m Cycle) {
+	key := m.Cluster.History
+	if key.Version == r.history || key.Err != nil {
+		return
+	}
+	r.history = key.Version
+	lines := key.Lines[max(0, len(key.Lines)-maxLearnedPromotions):]
+	for i, l := range lines {
+		at, err := time.Parse(time.RFC3339Nano, l.At)
+		filled := i+1 < len(lines) && lines[i+1].At == l.At // backfilled by the next leader, with its own time
+		if err == nil && l.NewLeader != "" && at.After(r.Line) && !filled {
+			r.Line = at
+			r.emit(events.Event{At: m.date.Round(time.Millisecond), Began: at, What: events.Promoted,
+				Other: l.NewLeader, Timeline: l.Timeline + 1})
+		}
+	}
+}
+
+// maxLearnedPromotions is how many promotions a joining member reads from the history key.
+const maxLearnedPromotions = 100
+
+// promotedAt returns when the leader in e was promoted according to the history key, or the zero time if it has no
+// entry.
+func promotedAt(m Cycle, e events.Event) time.Time {
+	lines := m.Cluster.History.Lines
+	if len(lines) == 0 {
+		return time.Time{}
+	}
+	last := lines[len(lines)-1]
+	at, err := time.Parse(time.RFC3339Nano, last.At)
+	if err != nil || last.NewLeader != e.Other || last.Timeline+1 != e.Timeline {
+		return time.Time{}
+	}
+	return at
+}
+
+// recordDecision records the first maxDecisions decisions between two steady states.
+func (r *recorder) recordDecision(m Cycle) {
+	d := m.Decision
+	switch {
+	case steady(d.Reason), d.Reason == r.reason, d.Reason == policy.ReasonBusy, r.notes == maxDecisions:
+	default:
+		r.notes++
+		r.emit(events.Event{At: m.date.Round(time.Millisecond), What: events.Decided, Reason: string(d.Reason),
+			Detail: d.Detail, Epoch: m.Lease.Epoch})
+	}
+	r.reason = d.Reason
+}

@@ -1,0 +1,171 @@
+package journal
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/api"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/sched"
+)
+
+// Tracer splits the time between two steady states into phases, from the reasons of decisions and the steps of tasks.
+// It affects no decision.
+type Tracer struct {
+	clock func() time.Duration // monotonic
+	date  func() time.Time
+
+	from   policy.Reason // the previous steady state; empty after the agent's start
+	open   bool
+	began  time.Duration
+	wall   time.Time
+	phase  string
+	since  time.Duration
+	phases []api.Phase
+	seen   map[string]bool // reasons and steps
+
+	// The next fields are shared with Report, so they are replaced and never modified.
+	Operations []api.Operation // the most recent, oldest first
+	// Histograms holds the durations of operations and phases, by metric name with labels.
+	Histograms map[string]api.Histogram
+}
+
+// NewTracer returns a Tracer that uses the host's clocks.
+func NewTracer(host sched.Host) *Tracer { return &Tracer{clock: host.Now, date: host.Date} }
+
+const (
+	maxOperations = 50
+	maxPhases     = 200 // per operation; the rest is merged into a phase "more"
+)
+
+// steady reports whether a decision with reason r ends an operation.
+func steady(r policy.Reason) bool {
+	switch r {
+	case policy.ReasonLeader, policy.ReasonFollower, policy.ReasonPaused, policy.ReasonPausedLeader,
+		policy.ReasonStopped, policy.ReasonScheduled,
+		policy.ReasonIneligibleLeader, policy.ReasonFailsafe, policy.ReasonFailsafeGranted:
+		return true
+	}
+	return false
+}
+
+// Decided records a decision made while no task is running. It returns the operation that the decision ends, or nil.
+func (t *Tracer) Decided(r policy.Reason, released bool, epoch uint64) *api.Operation {
+	if !steady(r) {
+		t.Step(string(r))
+		if released {
+			t.seen["released"] = true
+		}
+		return nil
+	}
+	if !t.open {
+		t.from = r
+		return nil
+	}
+	t.end()
+	op := api.Operation{Kind: t.kind(r), Began: t.wall, Took: lease.Seconds(t.clock() - t.began), Result: string(r),
+		Epoch: epoch, Phases: t.phases}
+	t.open, t.from, t.phases, t.seen, t.phase = false, r, nil, nil, ""
+	t.Operations = append(slices.Clip(t.Operations[max(0, len(t.Operations)+1-maxOperations):]), op)
+	before := t.Histograms
+	t.Histograms = make(map[string]api.Histogram, len(before))
+	maps.Copy(t.Histograms, before)
+	t.count(fmt.Sprintf("operation_seconds{operation=%q}", op.Kind), time.Duration(op.Took))
+	for _, p := range op.Phases {
+		t.count(fmt.Sprintf("phase_seconds{operation=%q,phase=%q}", op.Kind, p.Name), time.Duration(p.Took))
+	}
+	return &op
+}
+
+// Step ends the current phase and starts the named one, unless it is the same.
+func (t *Tracer) Step(name string) {
+	now := t.clock()
+	if !t.open {
+		t.open, t.began, t.wall, t.seen = true, now, t.date(), map[string]bool{}
+	}
+	t.seen[name] = true
+	if name == t.phase {
+		return
+	}
+	t.end()
+	t.phase, t.since = name, now
+}
+
+func (t *Tracer) end() {
+	switch {
+	case t.phase == "":
+	case len(t.phases) < maxPhases:
+		t.phases = append(t.phases, api.Phase{Name: t.phase, Took: lease.Seconds(t.clock() - t.since)})
+	default: // A long outage or a crash loop has many phases. Keep the total correct.
+		last := &t.phases[len(t.phases)-1]
+		last.Name, last.Took = "more", last.Took+lease.Seconds(t.clock()-t.since)
+	}
+}
+
+// kind classifies an operation that ends with r; see api.Operation.
+func (t *Tracer) kind(r policy.Reason) string {
+	leads := func(r policy.Reason) bool {
+		return r == policy.ReasonLeader || r == policy.ReasonPausedLeader || r == policy.ReasonScheduled ||
+			r == policy.ReasonFailsafe
+	}
+	saw := func(reasons ...policy.Reason) bool {
+		return slices.ContainsFunc(reasons, func(r policy.Reason) bool { return t.seen[string(r)] })
+	}
+	switch {
+	case r == policy.ReasonStopped:
+		return "stop"
+	case saw(policy.ReasonBootstrapping):
+		return "bootstrap"
+	case t.from == "":
+		return "start"
+	case leads(t.from) && leads(r) && saw(policy.ReasonRestarting, StepStart):
+		return "restart"
+	case leads(t.from) && leads(r):
+		return "stall"
+	case leads(r) && t.seen["released"]:
+		return "switchover"
+	case leads(r):
+		return "failover"
+	case leads(t.from) && t.seen[StepRelease]:
+		return "handover"
+	case leads(t.from):
+		return "demotion"
+	case saw(policy.ReasonRejoining, policy.ReasonCloning, policy.ReasonDiverged, policy.ReasonRestarting):
+		return "rejoin"
+	}
+	return "repoint"
+}
+
+// bounds returns the histogram buckets in seconds.
+func bounds() []float64 { return []float64{.005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60} }
+
+func (t *Tracer) count(name string, took time.Duration) {
+	h, ok := t.Histograms[name]
+	if !ok {
+		h = api.Histogram{Bounds: bounds(), Counts: make([]uint64, len(bounds())+1)}
+	}
+	h.Counts = slices.Clone(h.Counts)
+	i, _ := slices.BinarySearch(h.Bounds, took.Seconds())
+	h.Counts[i]++
+	h.Sum += took.Seconds()
+	t.Histograms[name] = h
+}
+
+// Phase names for the steps of tasks.
+const (
+	StepCheckpoint = "checkpoint"
+	StepBeforeStop = "before-stop" // the script
+	StepStop       = "stop"
+	StepRelease    = "release"
+	StepRest       = "rest" // waiting for the archiver and WAL senders after the release
+	StepConfigure  = "configure"
+	StepStart      = "start"
+	StepAccept     = "accept"
+	StepPromote    = "promote"
+	StepSetAside   = "set-aside"
+	StepRewind     = "rewind"
+	StepObserve    = "look" // observing the result of a task
+)

@@ -1,0 +1,455 @@
+package leaseholder
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/fencing"
+	"github.com/pgregent/pgregent/internal/agent/settings"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// Holder manages this node's side of the lease and its DCS session.
+type Holder struct {
+	self     component.Identity
+	host     sched.Host
+	log      *slog.Logger
+	problems *component.Problems
+	store    *dcsstate.Store
+	config   *settings.Config
+	guard    *fencing.Guard
+
+	*lease.Lease
+	session          dcs.Session
+	sessionRenewedAt time.Duration
+	took             time.Duration // duration of the last DCS transaction
+	leaving          bool          // the agent is exiting, so its keys should expire soon
+	raw              []byte        // the lease metadata as last read
+	parsed           cluster.LeaseMetadata
+	noteErr          error
+	acquireBackoff   backoff
+	writes           dcsWrites
+
+	confirmation   confirmation
+	savedListVotes bool // see CheckSavedList
+}
+
+// New returns a Holder without a session. Call Reset once the guard is connected.
+func New(env component.Env, store *dcsstate.Store, config *settings.Config, guard *fencing.Guard) *Holder {
+	return &Holder{
+		self:     env.Self,
+		host:     env.Host,
+		log:      env.Log,
+		problems: env.Problems,
+		store:    store,
+		config:   config,
+		guard:    guard,
+	}
+}
+
+// Package cluster does not import package lease, so MaxTTL is defined twice. This compiles only if both are equal.
+const _ = -uint64(lease.MaxTTL ^ cluster.MaxTTL)
+
+// Reset creates the lease state under the guard's nonce. A new guard is a new identity (rule R11).
+func (l *Holder) Reset() {
+	st := l.guard.State
+	last := l.Lease
+	l.Lease = lease.NewLease(lease.Identity{
+		Name: l.self.Name, Nonce: st.Nonce,
+		Instance: fmt.Sprintf("%s/%d", st.BootID, l.self.PID), PreviousNonces: st.PreviousNonces,
+	})
+	l.SetConfiguredTTL(l.config.TTL)
+	if last != nil {
+		l.Remember(last)
+	}
+	l.Resume(st.Epoch, st.Open && st.Deadline > l.host.Now(), st.Deadline)
+}
+
+// Update processes a DCS read that was sent at the given time. It also passes on every other known stamp: from the
+// other members, and from this member's persistent grants and promotions.
+func (l *Holder) Update(snap dcs.Snapshot, sent time.Duration, promised lease.Stamp, made []cluster.Promotion) {
+	now := l.host.Now()
+	l.Observe(snap, now)
+	l.RestoreMetadata(l.store.Tracker.NoteStamp, l.store.Tracker.Note)
+	l.CheckStale(sent, now)
+	l.ReportStamp(promised, now)
+	for _, p := range made {
+		l.ReportStamp(lease.Stamp{Epoch: p.Epoch()}, now)
+	}
+	l.ReportStamp(dcsstate.RepairedStamp(snap), now)
+	if l.Stored().Epoch == 0 { // The next epoch must be greater than those that the DCS has lost.
+		l.ReportStamp(l.store.Tracker.Stamp, now)
+	}
+	for _, m := range l.store.Members {
+		if s, err := lease.ParseStamp(m.LeaseSeen); err == nil {
+			l.ReportStamp(s, now)
+		}
+	}
+}
+
+// MissingStamp returns the newest known stamp if the DCS holds an older record, or "".
+func (l *Holder) MissingStamp() string {
+	if s := l.Outdated(); s != (lease.Stamp{}) {
+		return s.String()
+	}
+	return ""
+}
+
+// RecordAcquire records the result of an attempt to acquire the lease.
+func (l *Holder) RecordAcquire(err error) { l.acquireBackoff.ended(err, l.host.Now()) }
+
+// Epoch returns the open epoch or, if none is open, the last one.
+func (l *Holder) Epoch() uint64 { e, _ := l.Open(); return e }
+
+// TTL returns the ttl of the lease record, or the configured ttl if there is no record.
+func (l *Holder) TTL() time.Duration {
+	if r, _, ok, _ := l.Record(); ok && r.TTL > 0 {
+		return time.Duration(r.TTL)
+	}
+	return l.config.TTL
+}
+
+// Metadata returns the metadata in the lease record, and whether it is present and valid.
+func (l *Holder) Metadata() (cluster.LeaseMetadata, bool) {
+	r, _, ok, _ := l.Record()
+	if !ok {
+		return cluster.LeaseMetadata{}, false
+	}
+	if !bytes.Equal(l.raw, r.Metadata) || l.raw == nil {
+		l.raw = r.Metadata
+		l.parsed, l.noteErr = cluster.ParseLeaseMetadata(r.Metadata)
+		l.parsed.Promotions = slices.Clip(l.parsed.Promotions) // Callers append to it.
+	}
+	return l.parsed, l.noteErr == nil
+}
+
+// Fresh reports whether the cluster is new in the sense of rule R4d: it is uninitialized, or this node is about to
+// initialize it.
+func (l *Holder) Fresh() bool {
+	i := l.store.Initialize
+	if !i.Present {
+		return l.store.Seen && !l.savedListVotes
+	}
+	return l.store.Seen && i.SystemID == "" && i.Session != "" && i.Session == l.SessionID()
+}
+
+// CheckSavedList determines whether the saved failsafe list has to vote before an empty DCS is initialized (rule R4d).
+// It has to if the saved state belongs to the local data directory, because a leader of that cluster may still be
+// serving on grants. A restored backup is exempt: it is started alone, and the operator has stopped the other members.
+func (l *Holder) CheckSavedList(systemID string, restored bool) {
+	known := l.store.Tracker
+	sameCluster := known.Complete && known.Describes(systemID)
+	l.savedListVotes = !l.store.Initialize.Present && l.config.FailsafeMode && sameCluster && !restored &&
+		len(known.FailsafeMembers()) > 0
+}
+
+// Unbounded reports whether the guard has no deadline and the record says so (lease.Lease.Endless), so that the lease
+// does not expire for other members. This lasts beyond the end of a pause until a renewal succeeds, so a DCS outage at
+// that moment does not stop the primary.
+func (l *Holder) Unbounded() bool {
+	r, _, ok, _ := l.Record()
+	return ok && r.Paused && l.guard.Open && l.guard.Deadline-l.host.Now() > 24*time.Hour
+}
+
+// Term describes the open epoch to the guard, with a deadline that counts from sent.
+func (l *Holder) Term(deadline, sent time.Duration) fence.Term {
+	// This matches the policy while a changed ttl has not yet reached the record.
+	head := lease.FenceHeadStart(min(l.config.TTL, l.TTL()))
+	other := func(m cluster.Member) bool { return m.Name != l.self.Name && !m.Tags.NoFailover() }
+	return fence.Term{Epoch: l.Epoch(), Deadline: deadline, Sent: sent, HeadStart: head, TTL: l.config.TTL,
+		LoopWait: l.config.LoopWait, NoCandidates: !slices.ContainsFunc(l.store.Members, other)}
+}
+
+// Extend passes a deadline to the guard; only then is it in effect. While the record marks the cluster as paused
+// (lease.Lease.Endless), the guard has no deadline (hazard A20).
+func (l *Holder) Extend(ctx context.Context, deadline, sent time.Duration) error {
+	if r, _, ok, _ := l.Record(); ok && r.Paused {
+		deadline = l.host.Now() + 100*365*24*time.Hour
+	}
+	if err := l.guard.SetDeadline(ctx, l.Term(deadline, sent)); err != nil {
+		return fmt.Errorf("extend the guard's deadline: %w", err)
+	}
+	return nil
+}
+
+// Until returns when the epoch ends without a renewal, or the zero time while the cluster is paused.
+func (l *Holder) Until() time.Time {
+	if r, _, ok, _ := l.Record(); ok && r.Paused {
+		return time.Time{}
+	}
+	return l.host.Date().Add(l.Deadline() - l.host.Now())
+}
+
+// CallTimeout returns the timeout of one DCS call. It is at most retry_timeout and, on the leader, at most the time
+// until fencing begins (lease rule R1).
+func (l *Holder) CallTimeout() time.Duration {
+	limit := l.config.RetryTimeout
+	if _, open := l.Open(); open && !l.config.Pause && !l.Unbounded() {
+		left := l.Deadline() - lease.FenceHeadStart(l.TTL()) - l.host.Now()
+		if r, _, ok, _ := l.Record(); ok && len(r.Members) > 0 && l.config.FailsafeMode {
+			// Leave time to request failsafe grants if this call times out (R12).
+			left = max(left-component.PeerTimeout, left/2)
+			if l.store.Err != nil {
+				limit = min(limit, time.Second)
+			}
+		}
+		return min(limit, left)
+	}
+	if l.store.Err != nil {
+		limit = min(limit, time.Second) // During a DCS outage the loop has other work to do.
+	}
+	return limit
+}
+
+// Commit sends one transaction within CallTimeout.
+func (l *Holder) Commit(ctx context.Context, txn dcs.Txn) error {
+	_, err := l.Send(ctx, txn)
+	return err
+}
+
+// Send is like commit but also returns the result.
+func (l *Holder) Send(ctx context.Context, txn dcs.Txn) (dcs.Result, error) {
+	limit := l.CallTimeout()
+	if limit <= 0 {
+		return dcs.Result{}, errors.New("no time left for a DCS write before the lease deadline")
+	}
+	call, cancel := l.host.Within(ctx, limit)
+	defer cancel()
+	began := l.host.Now()
+	res, err := l.store.Commit(call, txn)
+	l.took = l.host.Now() - began
+	l.writes.committed(txn, err, l.host.Now())
+	if err != nil {
+		l.store.AllowCache(false)
+	}
+	if errors.Is(err, dcs.ErrSessionLost) {
+		l.sessionRenewedAt = -time.Hour // Force a new session, whatever the old one's ttl.
+	}
+	return res, err
+}
+
+// PausedClientsTTL is the lease's ttl while clients are paused for a demotion or restart. If the machine fails then,
+// only the next leader resumes them, and it has to wait for the lease to expire.
+const PausedClientsTTL = 3 * time.Second
+
+// CanShorten reports whether the DCS is fast enough for several renewals within PausedClientsTTL.
+func (l *Holder) CanShorten() bool { return !l.Unbounded() && l.took <= PausedClientsTTL/20 }
+
+// RenewSession opens or renews the session that owns this member's keys. Its ttl is never shorter than the lease
+// record's (rule R1), so it is raised before the record's and lowered after it.
+func (l *Holder) RenewSession(ctx context.Context) (err error) {
+	defer func() { l.writes.session.record(err, l.host.Now()) }()
+	call, cancel := l.host.Within(ctx, max(l.CallTimeout(), time.Millisecond))
+	defer cancel()
+	ttl := l.sessionTTL()
+	if r, _, ok, _ := l.Record(); ok && r.State == lease.Held && r.Holder == l.self.Name {
+		ttl = max(ttl, time.Duration(r.TTL))
+	}
+	sent := l.host.Now()
+	if l.session != nil && l.session.TTL() >= ttl && l.session.TTL() < 2*max(ttl, l.store.Limits().MinTTL) {
+		err := l.session.Renew(call)
+		if err == nil {
+			l.sessionRenewedAt = sent
+			return nil
+		}
+		if !errors.Is(err, dcs.ErrSessionLost) {
+			return err
+		}
+		l.log.Warn("DCS session expired; opening a new one", "session", l.session.ID())
+	}
+	s, err := l.store.OpenSession(call, ttl)
+	if err != nil {
+		if old := l.session; old != nil && old.TTL() < ttl && old.Renew(call) == nil {
+			l.sessionRenewedAt = sent // The DCS rejects the higher ttl, so the record keeps the session's ttl.
+			return nil
+		}
+		return fmt.Errorf("open DCS session: %w", err)
+	}
+	l.session, l.sessionRenewedAt = s, sent // The old session expires by itself, with its remaining keys.
+	return nil
+}
+
+// sessionTTL returns the desired ttl of the session: the configured one, or longer if renewals are expensive for the
+// DCS.
+func (l *Holder) sessionTTL() time.Duration {
+	_, _, led, _ := l.Record()
+	// Other members may be waiting for the bootstrapping member's session to expire.
+	if l.leaving || !led && !l.store.Initialize.Valid() {
+		return l.supportedTTL()
+	}
+	return max(l.supportedTTL(), l.store.Limits().PreferredTTL)
+}
+
+// Leave records that this node is no longer the leader and is about to exit.
+func (l *Holder) Leave() { l.leaving = true }
+
+// SessionLasts reports whether the session, without a renewal, outlives a lease record written now (rule R1).
+func (l *Holder) SessionLasts() bool {
+	return l.store.Limits().PreferredTTL > 0 && l.session != nil && !l.leaving && l.session.TTL() >= l.sessionTTL() &&
+		l.sessionAge() < l.sessionRenewInterval()
+}
+
+// sessionAge returns the time since the session was last renewed, explicitly or by a write.
+func (l *Holder) sessionAge() time.Duration {
+	since := l.host.Now() - l.sessionRenewedAt
+	if s, ok := l.session.(dcs.RenewedByWrites); ok && l.sessionRenewedAt >= 0 {
+		if ago, by := s.Renewed(); by {
+			since = min(since, ago)
+		}
+	}
+	return since
+}
+
+// sessionRenewInterval returns the time between renewals of the session.
+func (l *Holder) sessionRenewInterval() time.Duration {
+	ttl := l.session.TTL()
+	rests := min(l.config.LoopWait, ttl/3)
+	if l.store.Limits().PreferredTTL > 0 {
+		rests = max(rests, ttl-2*max(l.config.TTL, l.TTL()))
+	}
+	return rests * 9 / 10
+}
+
+// supportedTTL returns the configured ttl, capped at the longest session that the DCS supports.
+func (l *Holder) supportedTTL() time.Duration {
+	ttl, most, text := l.config.TTL, l.store.Limits().MaxTTL, ""
+	if most > 0 && ttl > most {
+		text = fmt.Sprintf("ttl is %v, but the DCS limits sessions to %v, which is used instead", ttl, most)
+		ttl = most
+	}
+	l.problems.Set(problem.TTLTooLong, text, "lower ttl, or raise the session limit of the DCS servers")
+	return ttl
+}
+
+// RecordTTL returns the ttl for the lease record, which never exceeds the session's (rule R1).
+func (l *Holder) RecordTTL() time.Duration { return min(l.config.TTL, l.session.TTL()) }
+
+// SessionDue reports whether the session must be opened, renewed, or replaced by one with another ttl.
+func (l *Holder) SessionDue() bool {
+	if l.store.Err != nil || l.session == nil {
+		return l.store.Err == nil
+	}
+	if l.leaving && l.session.TTL() >= 2*max(l.sessionTTL(), l.store.Limits().MinTTL) {
+		return true
+	}
+	return l.session.TTL() < l.sessionTTL() || l.sessionAge() >= l.sessionRenewInterval()
+}
+
+// SessionID returns the ID of the DCS session, or "" before the first one is open.
+func (l *Holder) SessionID() string {
+	if l.session == nil {
+		return ""
+	}
+	return l.session.ID()
+}
+
+// Held reports whether the lease in the DCS belongs to the epoch that is open here.
+func (l *Holder) Held() bool { return l.Status(l.SessionID()) == lease.StatusHeld }
+
+// View returns the policy's view of the lease.
+func (l *Holder) View(now time.Duration) policy.Lease {
+	f := l.store.Failover
+	l.AllowAcquirePaused(f.Err == nil && f.Candidate == l.self.Name && f.ScheduledAt.IsZero())
+	v := PolicyView(l.Lease, l.SessionID(), now, l.Fresh())
+	if !v.Held { // Grace periods derive from the ttl, which the last leader may have shortened before it stopped.
+		v.TTL = max(v.TTL, l.config.TTL)
+	}
+	if v.Open {
+		// The guard shortens the deadline by itself when the wall clock jumps.
+		v.Remaining, v.SinceRenewal = min(l.Deadline(), l.guard.Deadline)-now, now-l.Renewed()
+		if l.Unbounded() {
+			v.Remaining = max(v.Remaining, lease.Validity(l.TTL()))
+		}
+		v.RenewEvery = l.RenewEvery(l.config.TTL, l.config.LoopWait)
+	}
+	if v.Present {
+		v.Metadata, _ = l.Metadata()
+		if at, ok := l.store.PresentSince[v.Holder]; ok {
+			v.HolderPresentFor = max(now-at, 1)
+		}
+	}
+	v.AcquireBackoff, v.AcquireError = l.acquireBackoff.left(now), l.acquireBackoff.why
+	return v
+}
+
+// PolicyView returns the policy's view of a lease, without the metadata.
+func PolicyView(l *lease.Lease, session string, now time.Duration, fresh bool) policy.Lease {
+	epoch, open := l.Open()
+	v := policy.Lease{Open: open, Epoch: epoch, Unreleased: l.Unreleased(), Orphan: l.Orphan(session)}
+	switch l.Status(session) {
+	case lease.StatusHeld:
+		v.Verdict = policy.VerdictMine
+	case lease.StatusLost:
+		v.Verdict = policy.VerdictLost
+	case lease.StatusForeign:
+		v.Verdict = policy.VerdictLeaderForeign
+	}
+	if r, since, ok, _ := l.Record(); ok && !r.Void {
+		v.Present, v.Holder, v.Held = true, r.Holder, r.State == lease.Held
+		v.TTL, v.VersionAge, v.EpochAge = time.Duration(r.TTL), now-since, now-l.EpochSince()
+	}
+	t := l.CheckAcquire(now, fresh)
+	v.Acquirable, v.AcquirableIn, v.AcquireDetail, v.NeedVotes, v.SoleCandidate = t.Allowed, t.In, t.Why, t.NeedVotes, t.SoleCandidate
+	return v
+}
+
+// backoff computes the delay before a retry: none after the first failure, then increasing. Only the loop uses it.
+type backoff struct {
+	why   string
+	times int
+	at    time.Duration
+}
+
+func (b *backoff) ended(err error, now time.Duration) {
+	if err == nil || now-b.at > 2*time.Minute {
+		b.times = 0
+	}
+	if err != nil {
+		b.why, b.times, b.at = err.Error(), b.times+1, now
+	}
+}
+
+func (b *backoff) left(now time.Duration) time.Duration {
+	if b.times < 2 {
+		return 0
+	}
+	n := time.Duration(min(b.times-1, 16))
+	return max(b.at+min(n*n*250*time.Millisecond, 30*time.Second)-now, 0)
+}
+
+// RaceInitialize claims the bootstrap by creating an empty initialize key. The key belongs to this node's session, so
+// that a claimant that dies does not block the others (hazard C8).
+func (l *Holder) RaceInitialize(ctx context.Context) error {
+	if err := l.RenewSession(ctx); err != nil {
+		return err
+	}
+	return l.Commit(ctx, dcs.Txn{
+		If: []dcs.Cond{{Key: cluster.KeyInitialize, Version: dcs.Absent},
+			{Key: cluster.KeyLeader, Version: dcs.Absent}},
+		Then: []dcs.Op{dcs.PutSession(cluster.KeyInitialize, nil, l.session.ID())},
+	})
+}
+
+// DeleteOrphanedKey deletes a leader key that no lease backs; see lease.Lease.DropOrphan.
+func (l *Holder) DeleteOrphanedKey(ctx context.Context) error {
+	step, err := l.DropOrphan(l.SessionID())
+	if err != nil {
+		return err
+	}
+	res, err := l.Send(ctx, step.Txn)
+	l.Settle(step, res, err)
+	return err
+}

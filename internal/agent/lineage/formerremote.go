@@ -1,0 +1,109 @@
+package lineage
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/leaseholder"
+	"github.com/pgregent/pgregent/internal/agent/pgserver"
+	"github.com/pgregent/pgregent/internal/agent/settings"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// FormerRemote monitors the remote cluster that this one followed until it was promoted. A site that was partitioned or
+// has come back may still accept writes, and the two clusters then diverge. They share no DCS, so the leader polls the
+// remote cluster and reports a problem.
+type FormerRemote struct {
+	host     sched.Host
+	inbox    *component.Inbox
+	problems *component.Problems
+	store    *dcsstate.Store
+	config   *settings.Config
+	postgres *pgserver.Controller
+	server   *pgserver.Server
+	lease    *leaseholder.Holder
+	lineage  *Tracker
+
+	asking bool
+	asked  time.Duration // time of the last poll
+}
+
+// NewFormerRemote returns a FormerRemote that has not polled yet.
+func NewFormerRemote(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
+	server *pgserver.Server, lease *leaseholder.Holder, lineage *Tracker) *FormerRemote {
+	return &FormerRemote{
+		host:     env.Host,
+		inbox:    env.Inbox,
+		problems: env.Problems,
+		store:    store,
+		config:   config,
+		postgres: pg,
+		server:   server,
+		lease:    lease,
+		lineage:  lineage,
+	}
+}
+
+const (
+	formerPollInterval = 10 * time.Second
+	// formerPollPeriod is how long polling continues after the promotion. Later the addresses may have been reassigned.
+	formerPollPeriod = 30 * 24 * time.Hour
+)
+
+// Reconcile records the remote cluster while it is followed, and polls it afterwards.
+func (f *FormerRemote) Reconcile(ctx context.Context) {
+	now, date := f.host.Now(), f.host.Date()
+	if f.config.StandbyCluster {
+		f.lineage.setFollowed(followed{Host: f.config.Remote.Host, Port: f.config.Remote.Port})
+	}
+	to := f.lineage.Followed
+	if _, leads := f.lease.Open(); !leads || f.config.StandbyCluster || to.Host == "" ||
+		f.server.Role != postgres.RolePrimary {
+		f.problems.Clear(problem.RemotePrimaryWritable)
+		return
+	}
+	if to.Until.IsZero() {
+		to.Until = date.Add(formerPollPeriod)
+		f.lineage.setFollowed(to)
+	}
+	switch {
+	case date.After(to.Until):
+		f.lineage.setFollowed(followed{})
+		return
+	case f.asking || f.asked != 0 && now-f.asked < formerPollInterval:
+		return
+	}
+	f.asking, f.asked = true, now
+	f.host.Go(func() {
+		call, cancel := f.host.Within(ctx, 2*component.ProbeTimeout)
+		defer cancel()
+		got, err := f.postgres.Identify(call, postgres.Source{Name: "the former remote primary", Host: to.Host,
+			Port: to.Port, Remote: true})
+		f.inbox.Post(func() { f.handleResult(to, got, err) })
+	})
+}
+
+// handleResult processes the result of a poll. A replica there does not end the monitoring, because its primary may
+// come back.
+func (f *FormerRemote) handleResult(to followed, got postgres.TimelineInfo, err error) {
+	f.asking = false
+	cause, remedy := "", ""
+	switch {
+	case to != f.lineage.Followed || err != nil:
+	case got.SystemID != f.server.Control.SystemID,
+		got.Replica && got.ConflictingTimeline == 0 && got.Position.Timeline >= f.server.Timeline: // It follows this cluster.
+		f.lineage.setFollowed(followed{})
+	case !got.Replica:
+		host, port, _ := f.store.Address()
+		cause = fmt.Sprintf("the cluster at %s port %d, which this cluster followed until its promotion, "+
+			"also accepts writes, so the two are diverging", to.Host, to.Port)
+		remedy = fmt.Sprintf("block client access to it, and make it a standby of this cluster with "+
+			"`pgregent demote-cluster -c ITS-FILE --host %s --port %d`", host, port)
+	}
+	f.problems.Set(problem.RemotePrimaryWritable, cause, remedy)
+}

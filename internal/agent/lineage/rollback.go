@@ -1,0 +1,378 @@
+package lineage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/fencing"
+	"github.com/pgregent/pgregent/internal/agent/leaseholder"
+	"github.com/pgregent/pgregent/internal/agent/peers"
+	"github.com/pgregent/pgregent/internal/agent/pgserver"
+	"github.com/pgregent/pgregent/internal/agent/settings"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// Rollback is what the agent knows about WAL that this member or its primary has lost. "Rolled-back data" in
+// docs/safety.md gives the safety argument.
+type Rollback struct {
+	self     component.Identity
+	host     sched.Host
+	inbox    *component.Inbox
+	problems *component.Problems
+	store    *dcsstate.Store
+	config   *settings.Config
+	postgres *pgserver.Controller
+	server   *pgserver.Server
+	guard    *fencing.Guard
+	lease    *leaseholder.Holder
+	peers    *peers.Poller
+	lineage  *Tracker
+
+	// The next fields describe this node as the primary of epoch; see policy.Rollback.
+	epoch       uint64
+	flushed     wal.Position
+	unconfirmed bool
+
+	verifiedStart time.Time // start time of the standby's postmaster that has reached its recorded position
+	AheadOfEpoch  uint64    // the epoch whose primary this standby is ahead of
+}
+
+// NewRollback returns a Rollback that knows of no lost WAL.
+func NewRollback(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
+	server *pgserver.Server, guard *fencing.Guard, lease *leaseholder.Holder, peers *peers.Poller, lineage *Tracker) *Rollback {
+	return &Rollback{
+		self:     env.Self,
+		host:     env.Host,
+		inbox:    env.Inbox,
+		problems: env.Problems,
+		store:    store,
+		config:   config,
+		postgres: pg,
+		server:   server,
+		guard:    guard,
+		lease:    lease,
+		peers:    peers,
+		lineage:  lineage,
+	}
+}
+
+// Observe updates what is known from the latest observation of PostgreSQL and the DCS.
+func (r *Rollback) Observe() {
+	s := r.server.Status
+	epoch, open := r.lease.Open()
+	if !open && !r.lease.Unreleased() {
+		epoch = 0
+	}
+	if r.epoch != epoch {
+		r.epoch = epoch
+		r.flushed = wal.Position{}
+		r.unconfirmed = false
+	}
+	if !s.Responding {
+		return
+	}
+	at := s.Position()
+	if s.Role == postgres.RolePrimary && open {
+		r.unconfirmed = false
+		if at.LSN.IsRecordEnd() && at.Compare(r.flushed) > 0 {
+			r.flushed = at
+		}
+	}
+	note, known := r.lease.Metadata()
+	recorded := note.Flushed.For(s.Control.SystemID).Members[r.self.Name]
+	lost := at.Timeline == recorded.Timeline && at.LSN < recorded.LSN
+	if s.Role == postgres.RolePrimary && r.guard.Postmaster.Running && lost {
+		// Also in a pause and without the lease, when the policy does not fence it.
+		r.lineage.markOverwritten(at.Timeline)
+	}
+	if s.Role == postgres.RoleReplica && known && r.store.Err == nil && at.LSN >= recorded.LSN {
+		r.verifiedStart = s.PostmasterStart
+	}
+	r.lineage.reachedTimeline(s.Timeline)
+}
+
+// overwrittenEnd returns the end of the WAL that the local server wrote on rolled-back data, or the highest possible
+// LSN if that is unknown. It returns the zero Position if the server wrote none.
+func (r *Rollback) overwrittenEnd() wal.Position {
+	timeline, end := r.lineage.OverwroteOn, r.lineage.Branch().End
+	switch {
+	case timeline == 0:
+		return wal.Position{}
+	case end.Timeline == timeline && end.LSN != 0:
+		return end
+	}
+	return wal.Position{Timeline: timeline, LSN: math.MaxUint64}
+}
+
+// View returns the policy's view of r.
+func (r *Rollback) View() policy.Rollback {
+	s := r.server.Status
+	standby := s.Responding && s.Role == postgres.RoleReplica
+	return policy.Rollback{
+		Flushed:     r.flushed,
+		Verified:    standby && !r.verifiedStart.IsZero() && r.verifiedStart.Equal(s.PostmasterStart),
+		Unconfirmed: r.unconfirmed,
+		Overwrote:   r.lineage.OverwroteOn != 0,
+		AheadOn:     r.lineage.AheadOn,
+	}
+}
+
+// Record remembers the findings of a decision and shows them in the member's problems.
+func (r *Rollback) Record(v policy.View, d policy.Decision) {
+	timeline := v.Server.Branch.End.Timeline
+	switch d.Reason {
+	case policy.ReasonRolledBack:
+		if v.Server.Role == policy.RolePrimary {
+			r.lineage.markOverwritten(timeline)
+		} else {
+			r.problems.Set(problem.WALRolledBack, policy.RollbackProblem(v), "")
+			r.problems.Clear(problem.AheadOfPrimary)
+		}
+	case policy.ReasonAheadOfPrimary:
+		if record, _, ok, _ := r.lease.Record(); ok && record.Holder == v.Timeline.Member {
+			r.AheadOfEpoch = record.Epoch
+		}
+		r.lineage.markAhead(timeline)
+		r.problems.Set(problem.AheadOfPrimary, d.Detail, "")
+		r.problems.Clear(problem.WALRolledBack)
+	case policy.ReasonBusy, policy.ReasonFencing, policy.ReasonReleasing, policy.ReasonDCSUnreachable:
+	default:
+		stillAhead := r.lineage.AheadOn != 0 && v.Cluster.Leader.Name != "" && !v.Lease.Open
+		if !stillAhead {
+			r.problems.Clear(problem.WALRolledBack, problem.AheadOfPrimary)
+		}
+	}
+	if r.lineage.AheadOn == 0 {
+		r.AheadOfEpoch = 0
+	}
+}
+
+// FlushedWAL returns the positions to publish with the next write of the lease, given the published ones.
+func (r *Rollback) FlushedWAL(note cluster.LeaseMetadata, announce cluster.Promotion) cluster.FlushedWAL {
+	s := r.server.Status
+	if note.StandbyLeader {
+		return cluster.FlushedWAL{}
+	}
+	if announce.ID != "" {
+		// The promotion abandons whatever this node lacks, whether an election or an operator chose it.
+		branch := r.lineage.Branch()
+		f := note.Flushed.For(s.Control.SystemID).Within(branch.History, branch.End)
+		f.Primary = r.self.Name
+		if branch.End.LSN.IsRecordEnd() { // A rollback between the election and the promotion must show.
+			f = f.Raise(r.self.Name, branch.End)
+		}
+		if end := r.overwrittenEnd(); end.Compare(f.Overwritten) > 0 {
+			f.Overwritten = end
+		}
+		if announce.Timeline <= f.Overwritten.Timeline {
+			f.Overwritten = wal.Position{}
+		}
+		return f
+	}
+	if !s.Responding || s.Role != postgres.RolePrimary || !s.History.Known() || s.Control.SystemID == "" {
+		return note.Flushed
+	}
+	f := note.Flushed.For(s.Control.SystemID).Within(s.History, wal.Position{Timeline: s.Timeline, LSN: math.MaxUint64})
+	f.Primary = r.self.Name
+	raise := func(member string, lsn wal.LSN) {
+		if lsn.IsRecordEnd() { // After a crash, the WAL ends at the last complete record.
+			f = f.Raise(member, wal.Position{Timeline: s.Timeline, LSN: lsn})
+		}
+	}
+	raise(r.self.Name, s.Current)
+	if r.flushed.Timeline == s.Timeline {
+		raise(r.self.Name, r.flushed.LSN)
+	}
+	for _, w := range s.Walsenders {
+		if m, ok := r.store.Member(w.ApplicationName); ok && m.Name != r.self.Name {
+			raise(m.Name, w.Flushed)
+			raise(m.Name, w.Replayed)
+		}
+	}
+	return f.Retain(func(name string) bool {
+		_, present := r.store.Member(name)
+		voter := r.store.Sync.IsVoter(name) || strings.EqualFold(r.store.Sync.Leader, name)
+		return name == r.self.Name || present || voter || r.server.Connected(name)
+	})
+}
+
+// ReleaseMetadata adds to the metadata of a release what this epoch found out about lost WAL. If WAL is lost, the
+// release must not say where the WAL ends: members would conclude that reaching that position means having every
+// commit.
+func (r *Rollback) ReleaseMetadata(note cluster.LeaseMetadata, rolledBack bool) cluster.LeaseMetadata {
+	if note.StandbyLeader || r.config.StandbyCluster {
+		return note
+	}
+	f := note.Flushed.For(r.server.Control.SystemID)
+	if r.flushed.LSN != 0 && f.SystemID != "" {
+		f = f.Raise(r.self.Name, r.flushed)
+		f.Primary = r.self.Name
+		note.Flushed = f
+	}
+	if end := r.overwrittenEnd(); end.LSN != 0 {
+		note.Flushed = f
+		note.Flushed.Overwritten = end
+	}
+	note.RolledBack = rolledBack
+	if note.RolledBack || EndsBeforeFlushed(note.End, f, r.self.Name) {
+		note.End = wal.Position{}
+	}
+	return note
+}
+
+// EndsBeforeFlushed reports whether end lies before the position that member has published as the primary.
+func EndsBeforeFlushed(end wal.Position, f cluster.FlushedWAL, member string) bool {
+	flushed := f.Members[member]
+	return f.Primary == member && end.Timeline <= flushed.Timeline && end.LSN < flushed.LSN
+}
+
+// ErrStartDeclined ends a task that did not start PostgreSQL as primary because it may have lost WAL. The policy then
+// releases the lease or promotes to a new timeline, so this does not count as a failed start.
+var ErrStartDeclined = errors.New("PostgreSQL was not started on its old timeline")
+
+// CheckRestart verifies that the data directory still holds the clean shutdown that a restart has just made. If not,
+// it makes the full check.
+func (r *Rollback) CheckRestart(ctx context.Context) error {
+	control := r.server.ObserveNow(ctx).Control
+	if control.State != postgres.ControlShutDown || control.Checkpoint.Compare(r.flushed) < 0 {
+		return r.CheckWAL(ctx)
+	}
+	return nil
+}
+
+// CheckWAL verifies that the stopped primary still has all WAL that it is known to have flushed, and that no standby
+// has more. It runs immediately before the start, because the data directory can be replaced at any time while
+// PostgreSQL is stopped. It returns ErrStartDeclined if the primary must not continue its timeline.
+func (r *Rollback) CheckWAL(ctx context.Context) error {
+	standbys := r.standbyPositions(ctx)
+	end, err := r.postgres.WALEnd(ctx)
+	var flushEnd wal.LSN
+	if err == nil {
+		flushEnd, err = r.postgres.FlushEnd(ctx, end)
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	return r.inbox.InLoop(ctx, func() error {
+		if err != nil {
+			r.unconfirmed = true
+			return fmt.Errorf("%w: %w", ErrStartDeclined, err)
+		}
+		declined := r.compareWithStandbys(end, flushEnd, standbys)
+		if declined != nil {
+			r.lineage.SetWALEnd(end)
+		}
+		return declined
+	})
+}
+
+// compareWithStandbys is the verdict of CheckWAL. The last complete record ends at end, and the WAL at flushEnd.
+func (r *Rollback) compareWithStandbys(end wal.Position, flushEnd wal.LSN, standbys []standbyPosition) error {
+	own := r.lineage.Branch()
+	note, _ := r.lease.Metadata()
+	recorded := note.Flushed.For(r.server.Control.SystemID)
+	var unconfirmed []string
+	for _, s := range standbys {
+		if !s.current {
+			unconfirmed = append(unconfirmed, s.name)
+		}
+		if s.branch.End.Timeline != end.Timeline || s.branch.End.LSN <= flushEnd {
+			continue
+		}
+		streamed := recorded.Members[s.name].Timeline == end.Timeline
+		if relation, _ := cluster.Compare(s.branch, own); !streamed && relation != cluster.RelationBehind {
+			unconfirmed = append(unconfirmed, s.name) // It may be on another promotion to the same timeline number.
+		} else if s.branch.End.Compare(r.flushed) > 0 {
+			r.flushed = s.branch.End
+		}
+	}
+	if expected := recorded.Raise(r.self.Name, r.flushed).Members[r.self.Name]; end.Timeline <= expected.Timeline &&
+		end.LSN < expected.LSN {
+		r.flushed = expected
+		return fmt.Errorf("%w: its WAL ends at %v, but it had flushed %v", ErrStartDeclined, end, expected)
+	}
+	// A snapshot of a running server never shows a clean shutdown, and every start is published at once.
+	if len(unconfirmed) > 0 && r.server.Control.State != postgres.ControlShutDown {
+		r.unconfirmed = true
+		return fmt.Errorf("%w: the WAL position of %s is unknown", ErrStartDeclined,
+			strings.Join(slices.Compact(unconfirmed), ", "))
+	}
+	return nil
+}
+
+// standbyPosition is where the WAL of another member ends.
+type standbyPosition struct {
+	name    string
+	branch  cluster.Branch // End is a lower bound unless current is set
+	current bool           // its PostgreSQL has just reported the end of its WAL
+}
+
+// standbyPositions asks every member that may have received WAL from this node for its position. It takes at most
+// component.PeerTimeout. It asks PostgreSQL, because the status of an agent is cached, and the agent, which knows the
+// position of a stopped server.
+func (r *Rollback) standbyPositions(ctx context.Context) []standbyPosition {
+	note, _ := r.lease.Metadata()
+	names := slices.Collect(maps.Keys(note.Flushed.For(r.server.Control.SystemID).Members))
+	for _, m := range r.store.Members {
+		names = append(names, m.Name)
+	}
+	slices.Sort(names)
+	names = slices.DeleteFunc(slices.Compact(names), func(name string) bool {
+		m, _ := r.store.Member(name)
+		return name == r.self.Name || m.Role == cluster.RoleUninitialized
+	})
+
+	systemID := r.server.Control.SystemID
+	lines := make([]postgres.TimelineInfo, len(names))
+	var members []cluster.Member
+	pending := 0
+	for i, name := range names {
+		if m, ok := r.store.Member(name); ok && m.APIURL != "" {
+			members = append(members, m)
+		}
+		source, err := r.config.Source(name)
+		if err != nil {
+			continue
+		}
+		pending++
+		r.host.Go(func() {
+			call, cancel := r.host.Within(ctx, component.PeerTimeout)
+			defer cancel()
+			if line, err := r.postgres.Identify(call, source); err == nil && line.SystemID == systemID {
+				lines[i] = line
+			}
+			pending--
+		})
+	}
+	agents := map[string]policy.Peer{}
+	for i, answer := range r.peers.Poll(ctx, members) {
+		agents[answer.Member] = answer.Peer(members[i])
+	}
+	r.host.Await(context.WithoutCancel(ctx), sched.NoTimeout, func() bool { return pending == 0 })
+
+	positions := make([]standbyPosition, len(names))
+	for i, name := range names {
+		line, agent := lines[i], agents[name]
+		p := standbyPosition{name: name, current: line.Position.LSN != 0 && !agent.ReplayingLocalWAL}
+		p.branch = cluster.Branch{History: line.History, End: line.Position, Promotions: agent.Promotions}
+		if agent.End.Compare(line.Position) > 0 {
+			p.branch.History = agent.History
+			p.branch.End = agent.End
+		}
+		positions[i] = p
+	}
+	return positions
+}

@@ -1,0 +1,192 @@
+package lineage
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// state is the node's persistent state, which must outlive both the process and the data directory (hazards B10, D2,
+// D4). It holds the promotions that the local WAL has passed through and any promotion in progress. Promotions have IDs
+// because two of them can share a timeline number.
+type state struct {
+	disk    component.Disk
+	unsaved bool // the last save failed
+
+	// SystemID identifies the cluster that the other fields belong to. A different one resets them.
+	SystemID   string              `json:"system_id,omitempty"`
+	Promotions []cluster.Promotion `json:"promotions,omitempty"` // ascending by timeline
+	// Intent is a started promotion whose timeline is not known yet.
+	Intent *Intent `json:"intent,omitempty"`
+	// Unprepared reports whether this node created the cluster and has not created all its users yet. It is cleared by
+	// a clone, a rewind, a promotion or another system identifier, which show that the data was replaced or is in use.
+	Unprepared bool `json:"unprepared,omitempty"`
+	// Born is the timeline on which this node created the cluster.
+	Born wal.Timeline `json:"born,omitempty"`
+	// Restored reports whether the data was restored from a backup and has been neither the leader nor its replica
+	// since.
+	Restored bool `json:"restored,omitempty"`
+	// AheadOn is the timeline on which the data here was found ahead of its primary; 0 if it was not. It is kept
+	// because positions no longer show that once the primary has written more.
+	AheadOn wal.Timeline `json:"ahead_on,omitempty"`
+	// OverwroteOn is the timeline on which the server here ran as primary after it had lost WAL; 0 if it did not.
+	OverwroteOn wal.Timeline `json:"overwrote_on,omitempty"`
+	// Outside reports whether the data was cloned from or rewound to a remote cluster and has seen no local promotion
+	// since. The lease metadata must say so.
+	Outside bool `json:"outside,omitempty"`
+	// Followed is the remote cluster that this one follows or last followed, if any.
+	Followed followed `json:"followed,omitzero"`
+	// Due reports whether PostgreSQL was stopped for an operator's request and has not been started again.
+	Due bool `json:"due,omitempty"`
+	// ClientsOut reports whether the primary rejects clients until its standbys have caught up.
+	ClientsOut bool `json:"clients_out,omitempty"`
+}
+
+// followed is the address of a remote cluster. Until is when its monitoring ends after a promotion. It is zero while
+// the cluster is followed.
+type followed struct {
+	Host  string    `json:"host"`
+	Port  int       `json:"port"`
+	Until time.Time `json:"until,omitzero"`
+}
+
+// stateFile holds the state in the state directory.
+const stateFile = "state.json"
+
+func loadState(d component.Disk) (*state, error) {
+	s := &state{disk: d}
+	b, err := d.Load(stateFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return s, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("ha: read member state: %w", err)
+	}
+	if err := json.Unmarshal(b, s); err != nil {
+		return nil, fmt.Errorf("ha: %s is corrupt: %w; move it away to start without it (timelines are then compared by number only)",
+			stateFile, err)
+	}
+	return s, nil
+}
+
+// save writes the state durably.
+func (s *state) save() error {
+	s.unsaved = true
+	b, err := json.Marshal(s)
+	if err == nil {
+		err = s.disk.Save(context.Background(), stateFile, append(b, '\n'))
+	}
+	if err != nil {
+		return fmt.Errorf("ha: save member state: %w", err)
+	}
+	s.unsaved = false
+	return nil
+}
+
+// addPromotion records that the local WAL is on p and drops promotions to later timelines. It reports whether anything
+// changed.
+func (s *state) addPromotion(p cluster.Promotion) bool {
+	i, found := slices.BinarySearchFunc(s.Promotions, p.Timeline,
+		func(have cluster.Promotion, tl wal.Timeline) int { return int(have.Timeline) - int(tl) })
+	if found && s.Promotions[i].ID == p.ID {
+		if len(s.Promotions) == i+1 {
+			return false
+		}
+		s.Promotions = s.Promotions[:i+1]
+		return true
+	}
+	s.Promotions, s.Unprepared, s.Outside = append(slices.Clone(s.Promotions[:i]), p), false, false
+	if n := len(s.Promotions); n > cluster.MaxPromotions {
+		s.Promotions = s.Promotions[n-cluster.MaxPromotions:]
+	}
+	return true
+}
+
+// replace adopts the promotions of the server that the data directory was cloned from or rewound to.
+func (s *state) replace(all []cluster.Promotion) {
+	s.Promotions, s.Intent, s.Unprepared, s.Restored, s.Outside = all, nil, false, false, false
+	s.AheadOn = 0
+	s.OverwroteOn = 0
+}
+
+// SetSystemID resets the state if it belongs to another cluster, and reports whether it did.
+func (s *state) SetSystemID(systemID string) bool {
+	if s.SystemID == systemID {
+		return false
+	}
+	s.SystemID, s.Promotions, s.Intent, s.Unprepared, s.Outside = systemID, nil, nil, false, false
+	s.AheadOn = 0
+	s.OverwroteOn = 0
+	return true
+}
+
+// Intent is a started promotion whose timeline is not known yet (hazards B10, D4). It answers one question: is the
+// newest local timeline this node's own promotion? Dropping it too early leaves a timeline that cannot be told from
+// another promotion to the same number. Keeping it too long attributes another member's promotion to this node, so that
+// a healthy replica is cloned again and the last copy of the data may be ineligible as leader.
+//
+// The order of steps is pre_promote, saving the intent, the guard's AllowPromote, and the promotion. Nothing is
+// promoted before the third step, so a crash at any point leaves either no promotion or an intent for it. If
+// pre_promote refuses, no intent is written.
+//
+// An intent is dropped when its promotion is recorded, or when the promotion has not happened and no longer can:
+//   - The postmaster that the intent was written for is running as a replica, and the guard never allowed its
+//     promotion. It received no request to promote, and no earlier postmaster had a promotion with that ID.
+//   - No server is running, and the WAL, read to its end since, ends on the timeline where the promotion would have
+//     started. PostgreSQL removes a leftover promote file at the next start.
+//   - The WAL is on a later timeline whose promotion is identified. A promotion takes a number above all timelines in
+//     its history, so this node's promotion is that one or an ancestor that it vouches for (cluster.Compare).
+//
+// In all other cases the intent stays. After AllowPromote, the promotion can still happen until that postmaster has
+// exited, which the guard ensures before the lease passes on, and pg_control may predate the last timeline switch.
+type Intent struct {
+	Epoch uint64       `json:"epoch"`
+	ID    string       `json:"id"`
+	From  wal.Position `json:"from"`
+	// Postmaster identifies the postmaster to be promoted; see lineage.postmaster. Earlier versions left it empty.
+	Postmaster string `json:"postmaster,omitempty"`
+}
+
+// intended returns the intent's promotion if h shows that it happened and it is not recorded yet.
+func (s *state) intended(h wal.History) (cluster.Promotion, bool) {
+	in := s.Intent
+	if in == nil || h.Tip <= in.From.Timeline || s.named(h.Tip) {
+		return cluster.Promotion{}, false
+	}
+	begin, _ := h.Begin(h.Tip)
+	return cluster.Promotion{Timeline: h.Tip, LSN: begin, ID: in.ID}, true
+}
+
+// settle resolves the intent, as described at its type, and reports whether it did. The promotion is recorded if h
+// shows that it happened. The intent is dropped if h is on a later, identified timeline, or if over says that the
+// promotion has not happened and no longer can.
+func (s *state) settle(h wal.History, over bool) bool {
+	if s.Intent == nil {
+		return false
+	}
+	if p, ok := s.intended(h); ok {
+		s.addPromotion(p)
+	} else if h.Tip <= s.Intent.From.Timeline && !over {
+		return false
+	}
+	s.Intent = nil
+	return true
+}
+
+// named reports whether the promotion that created a timeline is identified.
+func (s *state) named(tl wal.Timeline) bool {
+	return slices.ContainsFunc(s.Promotions, func(p cluster.Promotion) bool { return p.Timeline == tl && p.ID != "" })
+}
+
+// promoted reports whether the local WAL is known to include a promotion.
+func (s *state) promoted(id string) bool {
+	return slices.ContainsFunc(s.Promotions, func(p cluster.Promotion) bool { return p.ID == id })
+}

@@ -1,0 +1,372 @@
+package lineage
+
+import (
+	"fmt"
+	"log/slog"
+	"slices"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/fencing"
+	"github.com/pgregent/pgregent/internal/agent/pgserver"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// Tracker tracks which promotions the WAL in the data directory has passed through.
+type Tracker struct {
+	self   component.Identity
+	log    *slog.Logger
+	disk   component.Disk
+	server *pgserver.Server
+	guard  *fencing.Guard
+
+	*state              // the persistent part
+	end    wal.Position // end of the WAL, measured on the stopped server; zero if unknown
+}
+
+// NewTracker returns a Tracker. Call Open before any other method.
+func NewTracker(env component.Env, server *pgserver.Server, guard *fencing.Guard) *Tracker {
+	return &Tracker{
+		self:   env.Self,
+		log:    env.Log,
+		disk:   env.Disk,
+		server: server,
+		guard:  guard,
+	}
+}
+
+// Open loads the persistent state.
+func (p *Tracker) Open() (err error) {
+	p.state, err = loadState(p.disk)
+	return err
+}
+
+// persist saves the state and logs a failure. reconcile retries it.
+func (p *Tracker) persist() {
+	if err := p.save(); err != nil {
+		p.log.Error("failed to save member state", "error", err)
+	}
+}
+
+// Reconcile retries a failed save.
+func (p *Tracker) Reconcile() {
+	if p.unsaved {
+		p.persist()
+	}
+}
+
+// setFollowed records the remote cluster that this one follows or followed.
+func (p *Tracker) setFollowed(to followed) {
+	if p.Followed != to {
+		p.Followed = to
+		p.persist()
+	}
+}
+
+// SetWALEnd records the end of the WAL. The zero position invalidates it.
+func (p *Tracker) SetWALEnd(end wal.Position) { p.end = end }
+
+// Replaced records that the data now comes from a server with the given promotions.
+func (p *Tracker) Replaced(line []cluster.Promotion) error {
+	p.end = wal.Position{}
+	p.replace(line)
+	return p.save()
+}
+
+// ReplacedFromRemote records that the data now comes from a remote cluster, whose timeline history does not identify
+// its promotions. As far as the histories agree, they keep the identities known from the lease record and from this
+// node. From line.Other on they differ. That promotion gets a new identity, because the members know another one under
+// its number.
+func (p *Tracker) ReplacedFromRemote(note cluster.LeaseMetadata, line postgres.TimelineInfo) error {
+	now := cluster.Branch{History: line.History}
+	for _, made := range p.Promotions {
+		begin, on := line.History.Begin(made.Timeline)
+		if on && begin == made.LSN && (line.ConflictingTimeline == 0 || made.Timeline < line.ConflictingTimeline) {
+			now.Promotions = append(now.Promotions, made)
+		}
+	}
+	if begin, on := line.History.Begin(line.ConflictingTimeline); on && line.ConflictingTimeline != 0 {
+		now.Promotions = append(now.Promotions,
+			cluster.Promotion{Timeline: line.ConflictingTimeline, LSN: begin, ID: cluster.RemotePrimary})
+	}
+	p.end = wal.Position{}
+	p.replace(note.ForStandbyLeader(now, true).Lineage())
+	p.Outside = true
+	return p.save()
+}
+
+// Created records that this node has created a cluster whose users do not exist yet. A cluster that was restored from a
+// backup continues its timelines, so on may be greater than 1.
+func (p *Tracker) Created(systemID string, on wal.Timeline) error {
+	p.SetSystemID(systemID)
+	p.Promotions, p.Intent, p.Unprepared, p.Born = nil, nil, true, on
+	return p.save()
+}
+
+// Prepared records that the new cluster's users exist.
+func (p *Tracker) Prepared() {
+	p.Unprepared = false
+	p.persist()
+}
+
+// Abandoned records that the bootstrap was given up. aside reports whether its data was moved away.
+func (p *Tracker) Abandoned(aside bool) error {
+	p.Unprepared, p.Promotions = !aside, nil // Data that remains still has no users.
+	return p.save()
+}
+
+// stopsFor is called before PostgreSQL is stopped for an operator's request. It durably records that the server must be
+// started again, even in a pause or after an agent restart.
+func (p *Tracker) MarkRestartDue() error {
+	p.Due = true
+	if err := p.save(); err != nil {
+		p.Due = false
+		return fmt.Errorf("PostgreSQL was not stopped because the pending restart could not be saved: %w", err)
+	}
+	return nil
+}
+
+// IsOwnTimeline reports whether this node created the timeline on which its WAL ends. If so, no other member has
+// written on it, whatever the sync key says: this node may not have updated the key as the leader.
+func (p *Tracker) IsOwnTimeline() bool {
+	b := p.Branch()
+	return slices.ContainsFunc(b.Promotions, func(made cluster.Promotion) bool {
+		return made.Timeline == b.End.Timeline && made.Member() == p.self.Name
+	})
+}
+
+// HoldClients durably records whether clients are rejected.
+func (p *Tracker) HoldClients(yes bool) {
+	if p.ClientsOut != yes {
+		p.ClientsOut = yes
+		p.persist()
+	}
+}
+
+// ClearRestartDue records that PostgreSQL is running again.
+func (p *Tracker) ClearRestartDue() {
+	if p.Due {
+		p.Due = false
+		p.persist()
+	}
+}
+
+// UnverifiedPromotion returns made if the local replica is on its timeline and the promotion behind that timeline is
+// not identified yet. Otherwise it returns the zero value.
+func (p *Tracker) UnverifiedPromotion(made cluster.Promotion) cluster.Promotion {
+	if s := p.server; !s.Responding || s.Role != postgres.RoleReplica || s.Timeline != made.Timeline ||
+		p.named(s.Timeline) {
+		return cluster.Promotion{}
+	}
+	return made
+}
+
+// Learn records new knowledge about the promotions in the local WAL (hazard B10). note is the leader's lease metadata.
+// shares reports whether a comparison of the WAL has shown that it includes the leader's promotion.
+func (p *Tracker) Learn(leads bool, note cluster.LeaseMetadata, shares bool) {
+	s := p.server
+	if s.Data == postgres.DataReady && s.Control.SystemID != "" {
+		if p.SetSystemID(s.Control.SystemID) || p.promotedUnprepared() {
+			p.persist()
+		}
+	}
+	p.learnRestore(leads)
+	m := p.guard.Postmaster
+	if !s.Responding || s.Timeline == 0 || !m.Running || m.Adopted {
+		return // The WAL of a manually started server was never compared with its upstream's.
+	}
+	switch s.Role {
+	case postgres.RolePrimary:
+		p.learnOwn()
+	case postgres.RoleReplica:
+		// A replica is pointed at a member only after their WAL has been compared. So if it is on that member's
+		// timeline, it is on that member's promotion, whether or not it is connected. The exception is a timeline
+		// already known under another promotion: the member has then replaced its data to follow a remote cluster.
+		//
+		// Only the WAL itself is evidence for a replica that cascades, has no upstream, or lost its upstream during a
+		// DCS outage. If it was already on this timeline then and has reconnected by itself, not even the WAL is
+		// evidence, because what it had received may have been overwritten.
+		made := note.Promotion
+		compared := made.Member() == s.Upstream() && !s.Lost || shares && (!s.Alone || s.LostOn < made.Timeline)
+		if made.Timeline == s.Timeline && made.Member() != "" && compared &&
+			(!p.named(s.Timeline) || p.promoted(made.ID)) {
+			learned := p.addPromotion(made)
+			settled := !m.Primary && p.settle(s.History, false)
+			if learned || settled {
+				p.persist()
+			}
+		}
+	}
+}
+
+// promotedUnprepared ends an incomplete bootstrap if the cluster has been promoted since, and reports whether it did.
+// Such a cluster has been in use, so post_bootstrap must not run in it.
+func (p *Tracker) promotedUnprepared() bool {
+	tip := max(p.server.Timeline, p.server.Control.TimelineHistory.Tip)
+	if !p.Unprepared || (tip <= max(p.Born, 1) && len(p.Promotions) == 0) {
+		return false
+	}
+	p.log.Warn("skipping user creation and post_bootstrap because the cluster failed over during bootstrap",
+		"timeline", uint32(tip))
+	p.Unprepared = false
+	return true
+}
+
+// learnOwn turns the intent into a recorded promotion once its timeline and start LSN are known.
+func (p *Tracker) learnOwn() {
+	in, s := p.Intent, p.server
+	if in == nil || s.Timeline == in.From.Timeline {
+		return
+	}
+	begin, ok := s.History.Begin(s.Timeline)
+	if !ok {
+		return // Until the history is read, no member can compare with it either.
+	}
+	p.addPromotion(cluster.Promotion{Timeline: s.Timeline, LSN: begin, ID: in.ID})
+	p.Intent = nil
+	p.persist()
+}
+
+// learnRestore detects a backup that was restored into the data directory, which invalidates the known promotions.
+// PostgreSQL forgets the restore when recovery ends, so the state file remembers it until the server has been the
+// leader or has streamed from one.
+func (p *Tracker) learnRestore(leads bool) {
+	s, prepared := p.server, p.server.Control.Restore
+	over := s.Responding && !prepared.Prepared && (s.Streaming || leads && s.Role == postgres.RolePrimary)
+	switch {
+	case prepared.Prepared && !p.Restored:
+		p.log.Warn("data directory was restored from a backup",
+			component.WithoutEmpty("recovery_target", prepared.Target, "recovery_target_action", prepared.Action)...)
+		p.replace(nil)
+		p.Restored = true
+	case over && p.Restored:
+		p.Restored = false
+	default:
+		return
+	}
+	p.persist()
+}
+
+// RestoreView returns the policy's view of restored data.
+func (p *Tracker) RestoreView() policy.Restore {
+	c := p.server.Control
+	return policy.Restore{
+		Present: p.Restored, Prepared: c.Restore.Prepared || c.BackupLabel, Target: c.Restore.Target,
+		Action: c.Restore.Action,
+	}
+}
+
+// Branch describes the local WAL for comparison with other members.
+func (p *Tracker) Branch() cluster.Branch {
+	s := p.server
+	b := cluster.Branch{Promotions: p.Promotions}
+	if s.Responding {
+		b.History, b.End = s.History, s.Position()
+		return b
+	}
+	if s.Data != postgres.DataReady && !p.guard.Postmaster.Running {
+		return b // The measured WAL is gone, so no member should wait for it.
+	}
+	b.History = s.Control.TimelineHistory
+	if own, ok := p.intended(b.History); ok {
+		// The server was promoted and exited before the agent observed it. The intent identifies the promotion (hazard
+		// D4).
+		b.Promotions = append(slices.Clone(b.Promotions), own)
+	}
+	if p.guard.Postmaster.Running {
+		return b
+	}
+	b.End = p.end
+	if s.Control.BackupLabel && b.End.LSN == 0 {
+		b.End = s.Control.Checkpoint // A fresh base backup has no WAL of its own.
+	}
+	return b
+}
+
+// StartedPromotion reports whether this node has ever started the given promotion, which may then have taken place.
+func (p *Tracker) StartedPromotion(id string) bool {
+	return p.Intent != nil && p.Intent.ID == id ||
+		slices.ContainsFunc(p.Promotions, func(made cluster.Promotion) bool { return made.ID == id })
+}
+
+// RecordIntent durably records the intent to promote. It drops known promotions to later timelines: the local WAL does
+// not include them, and one with the new timeline's number would be mistaken for this promotion (hazard B10).
+func (p *Tracker) RecordIntent(in Intent) error {
+	in.Postmaster = p.postmaster()
+	before, promotions := p.Intent, p.Promotions
+	p.Intent = &in
+	p.Promotions = slices.DeleteFunc(slices.Clone(promotions), func(other cluster.Promotion) bool {
+		return other.Timeline > in.From.Timeline
+	})
+	if err := p.save(); err != nil {
+		p.Intent, p.Promotions = before, promotions
+		return fmt.Errorf("save promotion intent: %w", err)
+	}
+	return nil
+}
+
+// SettleIntent resolves the intent, if possible, before PostgreSQL streams from another member. A timeline that arrives
+// afterwards is not the result of that promotion.
+func (p *Tracker) SettleIntent() {
+	in := p.Intent
+	if in == nil {
+		return
+	}
+	s, m := p.server, p.guard.Postmaster
+	h, over := s.Control.TimelineHistory, false
+	switch {
+	case p.guard.Err != nil || m.Adopted || p.guard.Orphans > 0:
+		return
+	case m.Running && (!s.Responding || s.Role != postgres.RoleReplica || m.Primary):
+		return // The promotion may still happen.
+	case m.Running:
+		h, over = s.History, in.Postmaster != "" && in.Postmaster == p.postmaster()
+	default:
+		over = p.end.LSN != 0 && p.end.Timeline == in.From.Timeline
+	}
+	if !p.settle(h, over) {
+		return
+	}
+	p.log.Info("resolved outcome of earlier promotion attempt", "promotion", in.ID, "promoted", p.promoted(in.ID))
+	if err := p.save(); err != nil {
+		p.Intent = in // Match the disk. A later cycle retries.
+		p.log.Error("failed to save member state", "error", err)
+	}
+}
+
+// postmaster returns a unique identifier of the running postmaster, or "" if it is unknown.
+func (p *Tracker) postmaster() string {
+	m, started := p.guard.Postmaster, p.server.PostmasterStart
+	if !m.Running || !p.server.Responding || started.IsZero() {
+		return ""
+	}
+	return fmt.Sprintf("%s/%d/%d", p.guard.Nonce, m.PID, started.UnixMicro())
+}
+
+// markAhead records durably that the local WAL was ahead of the primary's on a timeline.
+func (p *Tracker) markAhead(timeline wal.Timeline) {
+	if p.AheadOn != timeline {
+		p.AheadOn = timeline
+		p.persist()
+	}
+}
+
+// markOverwritten records durably that the local server ran as primary on rolled-back data.
+func (p *Tracker) markOverwritten(timeline wal.Timeline) {
+	if p.OverwroteOn != timeline {
+		p.OverwroteOn = timeline
+		p.persist()
+	}
+}
+
+// reachedTimeline clears both marks once the local server has left the timeline that they refer to.
+func (p *Tracker) reachedTimeline(timeline wal.Timeline) {
+	if timeline > p.AheadOn {
+		p.markAhead(0)
+	}
+	if timeline > p.OverwroteOn {
+		p.markOverwritten(0)
+	}
+}

@@ -1,0 +1,15 @@
+package agent
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/ha/policy"
+)
+
+func TestEveryReasonHasALogMessage(t *testing.T) {
+	for _, e := range policy.Explain() {
+		require.NotEmpty(t, decisionMessages[e.Reason], e.Reason)
+	}
+}

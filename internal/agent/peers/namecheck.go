@@ -1,0 +1,88 @@
+package peers
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/api"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/sched"
+)
+
+// ErrNameTaken is returned if a running member already uses the node's name.
+var ErrNameTaken = errors.New("a member with this name is already running")
+
+// AwaitName returns an error that wraps ErrNameTaken if a running member uses this node's name. It waits until the DCS
+// responds or ctx is done, and calls waiting after each failed read.
+func (p *Poller) AwaitName(ctx context.Context, waiting func(error)) error {
+	c, err := p.store.ReadCluster(ctx)
+	for err != nil {
+		if ctx.Err() == nil {
+			waiting(err)
+		}
+		if errors.Is(err, dcs.ErrClosed) || !sched.Sleep(ctx, p.host, time.Second) {
+			return fmt.Errorf("ha: the DCS is unreachable: %w", err)
+		}
+		c, err = p.store.ReadCluster(ctx)
+	}
+	p.nameFree = true
+	return p.nameTaken(ctx, c)
+}
+
+// nameCheckTimeout limits CheckName. It is short because this may be a leader's restarted agent, whose lease is
+// running down.
+const nameCheckTimeout = time.Second
+
+// CheckName is like AwaitName, but an unreachable DCS does not prevent the start. It does nothing after AwaitName.
+func (p *Poller) CheckName(ctx context.Context) error {
+	if p.nameFree {
+		return nil
+	}
+	call, cancel := p.host.Within(ctx, nameCheckTimeout)
+	defer cancel()
+	c, err := p.store.ReadCluster(call)
+	if err != nil {
+		return nil
+	}
+	return p.nameTaken(ctx, c)
+}
+
+// nameTaken contacts the address published under this node's name, and returns an error if another node with that name
+// responds.
+func (p *Poller) nameTaken(ctx context.Context, c cluster.Cluster) error {
+	if twin := dcsstate.CaseTwin(c.Members, p.self.Name); twin != "" {
+		return fmt.Errorf("ha: %w: %q differs from the member %q only in case, which PostgreSQL ignores; "+
+			"give this node another name", ErrNameTaken, p.self.Name, twin)
+	}
+	m, ok := c.Member(p.self.Name)
+	if !ok || m.APIURL == "" {
+		return nil
+	}
+	// After a restart that turned TLS on or off, the key still has the previous scheme. This node would fail to
+	// understand its own response and take itself for another.
+	_, published, _ := strings.Cut(m.APIURL, "://")
+	if _, current, _ := strings.Cut(p.self.APIURL, "://"); current != "" && current == published {
+		m.APIURL = p.self.APIURL
+	}
+	call, cancel := p.host.Within(ctx, component.PeerTimeout)
+	defer cancel()
+	s, err := p.Status(call, m.APIURL)
+	if errors.Is(err, api.ErrNoStatus) { // A member that rejects the request is running too.
+		return fmt.Errorf("ha: %w: %q or another service responds at %s (%w); rename this node or stop the other one",
+			ErrNameTaken, p.self.Name, m.APIURL, err)
+	}
+	if err != nil || s.Name != "" && s.Name != p.self.Name {
+		return nil // There is no response, or it comes from another member.
+	}
+	if own := s.Pgregent; own != nil && (own.Instance == p.self.Instance || own.Instance == "") {
+		return nil // It is this node, or a stopped one whose process still serves the API.
+	}
+	return fmt.Errorf("ha: %w: %q responds at %s; rename this node or stop the other one", ErrNameTaken,
+		p.self.Name, m.APIURL)
+}

@@ -1,0 +1,31 @@
+package peers
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/sched"
+)
+
+// An agent that is restarted with TLS finds its previous http URL in the DCS. It must recognize itself there.
+func TestNameIsNotTakenAfterTurningOnTLS(t *testing.T) {
+	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = w.Write([]byte(`{"state":"running","role":"primary","pgregent":{"instance":"this"}}`))
+	}))
+	defer server.Close()
+	host := sched.New(dcs.ProcessClock())
+	self := component.Identity{Name: "a", APIURL: server.URL, Instance: "this"}
+	p := &Poller{self: self, host: host, Client: rest.NewClient(rest.ClientOptions{})}
+	c := cluster.Cluster{Members: []cluster.Member{{Name: "a", APIURL: strings.Replace(server.URL, "https", "http", 1)}}}
+	var err error
+	host.Do(func() { err = p.nameTaken(t.Context(), c) })
+	require.NoError(t, err)
+}

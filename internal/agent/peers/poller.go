@@ -1,0 +1,220 @@
+package peers
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/api"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/leaseholder"
+	"github.com/pgregent/pgregent/internal/agent/pgserver"
+	"github.com/pgregent/pgregent/internal/agent/settings"
+	"github.com/pgregent/pgregent/internal/failsaferpc"
+	"github.com/pgregent/pgregent/internal/lease"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// Poller polls the other members and holds their latest responses.
+type Poller struct {
+	self     component.Identity
+	host     sched.Host
+	inbox    *component.Inbox
+	problems *component.Problems
+	store    *dcsstate.Store
+	config   *settings.Config
+	postgres *pgserver.Controller
+	server   *pgserver.Server
+	lease    *leaseholder.Holder
+
+	Client
+	lastProbe probeResult
+	Remote    cluster.RemoteStatus // status of the cluster that a standby cluster follows
+	answers   map[string]answer
+	asking    bool
+	asked     time.Duration // time of the last poll
+	hasAsked  bool          // asked is valid; zero is a valid time
+	// askingUnreachable is set while previously unreachable members are polled separately.
+	askingUnreachable bool
+	probing           probeID // the probe in progress; zero if there is none
+
+	nameFree bool // CheckName has already run
+}
+
+// NewPoller returns a Poller that has no responses yet.
+func NewPoller(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
+	server *pgserver.Server, lease *leaseholder.Holder, client Client) *Poller {
+	return &Poller{
+		self:     env.Self,
+		host:     env.Host,
+		inbox:    env.Inbox,
+		problems: env.Problems,
+		store:    store,
+		config:   config,
+		postgres: pg,
+		server:   server,
+		lease:    lease,
+		Client:   client,
+		answers:  map[string]answer{},
+	}
+}
+
+// minPollInterval is the least time between two requests to the same member, which may respond or refuse instantly.
+const minPollInterval = 100 * time.Millisecond
+
+// answer is a member's latest response.
+type answer struct {
+	sent   time.Duration
+	status api.Status
+	err    error
+}
+
+// Forget discards all responses. Those from before a leader change or a failover request must not affect the decision.
+func (p *Poller) Forget() {
+	p.hasAsked = false
+	clear(p.answers)
+}
+
+// PollInBackground polls all other members concurrently, except the unreachable leader named by silent, and wakes the
+// loop when all have responded or timed out. The timeout is short, so that a dead host does not prolong an election.
+// While the leader is unreachable even that is too long, so members that failed last time are polled separately.
+func (p *Poller) PollInBackground(ctx context.Context, silent string) {
+	pause := minPollInterval
+	if silent != "" {
+		pause = tickInterval
+	}
+	if p.asking || (p.hasAsked && p.host.Now()-p.asked < pause) {
+		return
+	}
+	p.asked = p.host.Now()
+	p.hasAsked = true
+	var members, unreachable []cluster.Member
+	for _, m := range p.store.Known(p.config.FailsafeMode) {
+		switch {
+		case m.Name == p.self.Name:
+		case m.Name == silent: // Its heartbeat has just failed, so do not wait for it.
+			p.answers[m.Name] = answer{sent: p.asked, err: errLeaderUnreachable}
+		case m.APIURL == "":
+		case silent != "" && p.answers[m.Name].err != nil:
+			unreachable = append(unreachable, m)
+		default:
+			members = append(members, m)
+		}
+	}
+	p.askRound(ctx, members, &p.asking)
+	if len(unreachable) > 0 && !p.askingUnreachable {
+		p.askRound(ctx, unreachable, &p.askingUnreachable)
+	}
+}
+
+// askRound polls members in the background. *asking is true until the results are applied.
+func (p *Poller) askRound(ctx context.Context, members []cluster.Member, asking *bool) {
+	*asking = true
+	sent := p.host.Now()
+	p.host.Go(func() {
+		got := p.Poll(ctx, members)
+		p.inbox.Post(func() {
+			*asking = false
+			for _, a := range got {
+				p.answers[a.Member] = answer{sent: sent, status: a.Status, err: a.Err}
+				if g := a.Status.Pgregent; a.Err == nil && g != nil && g.LeaseLeft > 0 { // It is the leader.
+					p.lease.ReportStamp(lease.Stamp{Epoch: g.Epoch}, p.host.Now())
+				}
+			}
+		})
+	})
+}
+
+// Poll fetches the status of the members concurrently, each within component.PeerTimeout. The results are in the order
+// of members.
+func (p *Poller) Poll(ctx context.Context, members []cluster.Member) []api.PollResult {
+	got, left := make([]api.PollResult, len(members)), len(members)
+	for i, m := range members {
+		p.host.Go(func() {
+			call, cancel := p.host.Within(ctx, component.PeerTimeout)
+			defer cancel()
+			s, err := p.Status(call, m.APIURL)
+			if err == nil {
+				err = p.checkIdentity(m, s)
+			}
+			got[i] = api.PollResult{Member: m.Name, Status: s, Err: err}
+			left--
+		})
+	}
+	p.host.Await(context.WithoutCancel(ctx), sched.NoTimeout, func() bool { return left == 0 })
+	return got
+}
+
+// checkIdentity returns an error if the status does not come from member m of this cluster. Some Patroni versions do
+// not report their name and scope.
+func (p *Poller) checkIdentity(m cluster.Member, s api.Status) error {
+	switch {
+	case s.Name != "" && s.Name != m.Name:
+		return fmt.Errorf("the response came from member %q of cluster %q", s.Name, s.Scope)
+	case s.Scope != "" && s.Scope != p.self.Scope:
+		return fmt.Errorf("%s has scope %q, but %s has scope %q: members that share a DCS prefix must have the same scope",
+			m.Name, s.Scope, p.self.Name, p.self.Scope)
+	}
+	return nil
+}
+
+// disconnectedFrom returns the stamp of the lease record from whose holder a member reports to be disconnected.
+func (p *Poller) disconnectedFrom(member string) lease.Stamp {
+	if g := p.answers[member].status.Pgregent; g != nil {
+		return g.DisconnectedFrom
+	}
+	return lease.Stamp{}
+}
+
+// View returns the policy's view of the other members.
+func (p *Poller) View(now time.Duration) []policy.Peer {
+	var peers []policy.Peer
+	for _, m := range p.store.Known(p.config.FailsafeMode) {
+		if m.Name == p.self.Name {
+			continue
+		}
+		one := policy.Peer{Name: m.Name, Tags: m.Tags, Patroni: m.Pgregent == "", VoterStateLost: m.NoVote,
+			Connected: p.server.Connected(m.Name)}
+		if m.APIURL == "" {
+			one.Polled = true // It cannot be polled, so the election does not wait for it.
+		} else if a, ok := p.answers[m.Name]; ok {
+			connected := one.Connected
+			one = api.PollResult{Member: m.Name, Status: a.status, Err: a.err}.Peer(m)
+			one.Age, one.Connected = now-a.sent, connected
+		}
+		peers = append(peers, one)
+	}
+	return peers
+}
+
+// Client is a client for the other members' REST API. *rest.Client implements it. If the value also has the Events
+// method of rest.Client, Node.Overview includes the other members' events.
+type Client interface {
+	// Post sends a failsafe grant or vote request to a member (lease rules R12, R13).
+	failsaferpc.Poster
+	// Status fetches the status of the member at apiURL. It returns when ctx is done at the latest.
+	Status(ctx context.Context, apiURL string) (api.Status, error)
+}
+
+// AwaitPatroniCandidate waits up to limit until a Patroni candidate has received all WAL. Patroni acquires the leader
+// key as soon as it is free, whatever WAL it has, so the key must not be released earlier. A pgregent member checks its
+// own position against the release.
+func (p *Poller) AwaitPatroniCandidate(ctx context.Context, m cluster.Member, end wal.LSN, limit time.Duration) error {
+	if m.APIURL == "" {
+		return nil
+	}
+	began := p.host.Now()
+	for pause := 10 * time.Millisecond; ; pause = min(2*pause, 200*time.Millisecond) {
+		a := p.Poll(ctx, []cluster.Member{m})[0]
+		if got := max(a.Status.Received, a.Status.Replayed); a.Err == nil && got >= end {
+			return nil
+		} else if p.host.Now()-began >= limit || !sched.Sleep(ctx, p.host, pause) {
+			return fmt.Errorf("%s has received WAL only up to %v, but the WAL of %s ends at %v; %s remains the leader and no data is lost",
+				m.Name, got, p.self.Name, end, p.self.Name)
+		}
+	}
+}

@@ -1,0 +1,158 @@
+package peers
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/policy"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// probeResult is what a member reported about its WAL over the replication protocol.
+type probeResult struct {
+	member string
+	sent   time.Duration
+	limit  time.Duration // the timeout used
+	got    postgres.TimelineInfo
+	err    error
+	asked  bool
+	// compared reports whether the member's timeline was compared with the local one.
+	compared bool
+	// shares is the ID of the promotion behind the timeline if both are the same, and otherwise empty.
+	shares string
+	// ahead is policy.Line.Ahead.
+	ahead bool
+}
+
+// probeID identifies a probe.
+type probeID struct {
+	member string
+	sent   time.Duration
+}
+
+// Probe asks a member for its timeline history and WAL position over the replication protocol. Probes are rate-limited,
+// unless the lease was written since the last one, which may signal that the member now accepts writes. If made is not
+// zero, the probe also checks whether the local WAL includes that promotion. end is the known end of the local WAL
+// before the probe is sent.
+func (p *Poller) Probe(ctx context.Context, member string, made cluster.Promotion, end wal.Position) {
+	recent := p.lastProbe.asked && p.lastProbe.member == member && p.host.Now()-p.lastProbe.sent < minPollInterval
+	if p.probing.member == member || recent && p.lastProbe.sent >= p.store.LeaseAt {
+		return
+	}
+	from, err := p.config.Source(member)
+	switch {
+	case err == nil && member == cluster.RemotePrimary:
+		from.Host = p.config.Remote.Host // all of its hosts
+	case member == cluster.RemotePrimary && p.server.Upstream() == "?": // It was just removed from the configuration.
+		from = postgres.Source{Name: member, Host: p.server.FollowsHost, Port: p.server.FollowsPort}
+	case err != nil:
+		return
+	}
+	from.Compare = made.ID != "" && made.Member() == member
+	limit := component.ProbeTimeout
+	if p.lastProbe.member == member && errors.Is(p.lastProbe.err, context.DeadlineExceeded) {
+		// A new leader is flooded with connections, and a retry queues again.
+		limit = min(2*p.lastProbe.limit, 8*component.ProbeTimeout)
+	}
+	sent := p.host.Now()
+	asked := probeID{member, sent}
+	p.probing = asked
+	p.host.Go(func() {
+		call, cancel := p.host.Within(ctx, limit)
+		defer cancel()
+		got, err := p.postgres.Identify(call, from)
+		p.inbox.Post(func() {
+			if p.probing != asked { // The leader has changed.
+				return
+			}
+			p.probing = probeID{}
+			p.lastProbe = probeResult{member: member, sent: sent, limit: limit, got: got, err: err, asked: true,
+				compared: from.Compare}
+			p.lastProbe.ahead = err == nil && !got.Replica && end.Timeline == got.Position.Timeline && end.LSN > got.Position.LSN
+			if from.Compare && err == nil && !got.Replica && got.MatchingTimeline == made.Timeline {
+				p.lastProbe.shares = made.ID
+			}
+			p.noteMajor(err)
+			if member == cluster.RemotePrimary {
+				p.recordRemote(got, err)
+			}
+		})
+	})
+}
+
+// ProbeError returns the error of the last timeline probe if it was sent to member, and nil otherwise.
+func (p *Poller) ProbeError(member string) error {
+	if p.lastProbe.member != member {
+		return nil
+	}
+	return p.lastProbe.err
+}
+
+// Shares reports whether the last probe showed that the local WAL includes a promotion.
+func (p *Poller) Shares(made cluster.Promotion) bool {
+	return made.ID != "" && p.lastProbe.shares == made.ID
+}
+
+// LastTimelineInfo returns the result of the last probe.
+func (p *Poller) LastTimelineInfo() postgres.TimelineInfo { return p.lastProbe.got }
+
+// ResetProbe discards the last probe and any in progress, after the local data or the upstream has been replaced.
+func (p *Poller) ResetProbe() { p.lastProbe, p.probing = probeResult{}, probeID{} }
+
+// DataReplaced forgets that the previous data directory was ahead of the primary.
+func (p *Poller) DataReplaced() { p.lastProbe.ahead = false }
+
+// recordRemote records the remote cluster's position and reachability, against which a promotion of the standby cluster
+// is checked.
+func (p *Poller) recordRemote(got postgres.TimelineInfo, err error) {
+	switch {
+	case err == nil:
+		p.Remote = cluster.RemoteStatus{End: got.Position.LSN, Replica: got.Replica}
+		if !got.Replica {
+			got.Host = ""
+		}
+		p.config.SetFallbackHost(got.Host)
+	case p.Remote.UnreachableSince.IsZero():
+		p.Remote.UnreachableSince = p.host.Date().Truncate(time.Second)
+	}
+}
+
+// noteMajor reports that this member cannot join because the leader runs another major version of PostgreSQL. Other
+// errors leave the problem unchanged.
+func (p *Poller) noteMajor(err error) {
+	switch {
+	case errors.Is(err, postgres.ErrMajor):
+		p.problems.Set(problem.MajorVersionMismatch, "this member cannot join: "+err.Error(),
+			"set postgresql.bin_dir to the leader's major version, or give this member its own scope")
+	case err == nil:
+		p.problems.Clear(problem.MajorVersionMismatch)
+	}
+}
+
+// TimelineView returns the policy's view of the last probe.
+func (p *Poller) TimelineView(now time.Duration) policy.TimelineInfo {
+	l := p.lastProbe
+	if !l.asked {
+		return policy.TimelineInfo{}
+	}
+	v := policy.TimelineInfo{Member: l.member, Age: now - l.sent, Known: l.err == nil, Compared: l.compared}
+	if l.err != nil {
+		v.Problem = l.err.Error()
+		return v
+	}
+	v.Ahead = l.ahead
+	v.SystemID, v.Replica = l.got.SystemID, l.got.Replica
+	v.Branch, v.ConflictingTimeline = cluster.Branch{History: l.got.History, End: l.got.Position}, l.got.ConflictingTimeline
+	// If the member holds the lease, the lease metadata identifies its promotions.
+	if r, _, ok, _ := p.lease.Record(); ok && r.Holder == l.member {
+		if note, ok := p.lease.Metadata(); ok {
+			v.Branch.Promotions = note.Lineage()
+		}
+	}
+	return v
+}

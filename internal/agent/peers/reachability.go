@@ -1,0 +1,178 @@
+package peers
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/api"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/pgserver"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// Reachability checks that members can reach each other's REST API before an election or failsafe mode depends on it. A
+// member behind a proxy or in a container cannot test this itself, so another member polls it and publishes the result.
+// The unreachable member reads that and reports it as its own problem.
+type Reachability struct {
+	self     component.Identity
+	host     sched.Host
+	inbox    *component.Inbox
+	problems *component.Problems
+	store    *dcsstate.Store
+	server   *pgserver.Server
+	peers    *Poller
+
+	asking bool
+	tried  map[string]pollResult // by member
+}
+
+// NewReachability returns a Reachability that has polled no member yet.
+func NewReachability(env component.Env, store *dcsstate.Store, server *pgserver.Server, peers *Poller) *Reachability {
+	return &Reachability{
+		self:     env.Self,
+		host:     env.Host,
+		inbox:    env.Inbox,
+		problems: env.Problems,
+		store:    store,
+		server:   server,
+		peers:    peers,
+		tried:    map[string]pollResult{},
+	}
+}
+
+// pollResult is the result of the last poll of a member.
+type pollResult struct {
+	url      string
+	at       time.Duration
+	failures int // consecutive failures
+	why      string
+	since    time.Duration // time of the first failure
+	key      uint64        // version of the member's key at the first failure
+}
+
+const (
+	firstPollDelay        = time.Minute      // for a new member, whose API may start late
+	reachPollInterval     = 5 * time.Minute  // after a success
+	reachRetryInterval    = 10 * time.Second // after a failure
+	reachFailureThreshold = 2                // one failure may just be a restart
+)
+
+// Reconcile reports whether this member is unreachable for others, and polls the members that are due.
+func (r *Reachability) Reconcile(ctx context.Context) {
+	r.reportProblem()
+	now := r.host.Now()
+	maps.DeleteFunc(r.tried, func(name string, t pollResult) bool {
+		m, ok := r.store.Member(name)
+		return !ok || !r.watches(m) || m.APIURL != t.url
+	})
+	var due []cluster.Member
+	for _, m := range r.store.Members {
+		if now >= r.nextTry(m.Name) && r.watches(m) {
+			due = append(due, m)
+		}
+	}
+	if r.asking || len(due) == 0 {
+		return
+	}
+	r.asking = true
+	r.host.Go(func() {
+		got := r.peers.Poll(ctx, due)
+		before := r.Unreached()
+		r.recordResults(due, got, now) // No cycle relies on this, so it need not run in the loop.
+		if !maps.Equal(before, r.Unreached()) {
+			r.inbox.Wake()
+		}
+	})
+}
+
+func (r *Reachability) nextTry(member string) time.Duration {
+	t, ok := r.tried[member]
+	switch {
+	case !ok:
+		return r.store.PresentSince[member] + firstPollDelay
+	case t.failures > 0:
+		return t.at + reachRetryInterval
+	}
+	return t.at + reachPollInterval
+}
+
+// watches reports whether this member polls m. The leader polls the others, and the first of the others polls the
+// leader, so that each problem has one reporter.
+func (r *Reachability) watches(m cluster.Member) bool {
+	able := func(o cluster.Member) bool { return o.Name != m.Name && o.Pgregent != "" }
+	if m.Name == r.self.Name || m.Pgregent == "" || m.APIURL == "" || r.store.Leader.Name == "" {
+		return false
+	}
+	if l, ok := r.store.Member(r.store.Leader.Name); ok && able(l) {
+		return l.Name == r.self.Name
+	}
+	i := slices.IndexFunc(r.store.Members, able)
+	return i >= 0 && r.store.Members[i].Name == r.self.Name
+}
+
+func (r *Reachability) recordResults(asked []cluster.Member, got []api.PollResult, at time.Duration) {
+	r.asking = false
+	for i, m := range asked {
+		t := pollResult{url: m.APIURL, at: at}
+		if err := got[i].Err; err != nil {
+			last := r.tried[m.Name]
+			t.failures, t.why, t.since, t.key = last.failures+1, rootCause(err).Error(), last.since, last.key
+			if last.failures == 0 {
+				t.since, t.key = at, m.Key.Version
+			}
+		}
+		r.tried[m.Name] = t
+	}
+}
+
+// Unreached returns the errors to publish, by member.
+func (r *Reachability) Unreached() map[string]string {
+	var all map[string]string
+	for name, t := range r.tried {
+		if t.failures >= reachFailureThreshold && r.isAlive(name, t) {
+			if all == nil {
+				all = map[string]string{}
+			}
+			all[name] = t.why
+		}
+	}
+	return all
+}
+
+// isAlive reports whether a member has shown a sign of life since its first failed poll. A dead member has no
+// reachability problem, but its key can outlive it by minutes on Kubernetes.
+func (r *Reachability) isAlive(name string, t pollResult) bool {
+	m, _ := r.store.Member(name)
+	return m.Key.Version != t.key || name == r.store.Leader.Name && r.store.LeaseAt > t.since ||
+		r.server.Connected(name)
+}
+
+// reportProblem reports a problem if another member cannot reach this one.
+func (r *Reachability) reportProblem() {
+	text := ""
+	for _, m := range r.store.Members {
+		if why := m.Unreached[r.self.Name]; why != "" {
+			text = fmt.Sprintf("%s cannot reach this member's REST API at %s (%s), so this member cannot win an "+
+				"election or give failsafe grants", m.Name, r.self.APIURL, why)
+			break
+		}
+	}
+	r.problems.Set(problem.APIUnreachable, text,
+		"check firewalls, certificates and restapi.connect_address (in Go: serve rest.Handler at Config.APIURL)")
+}
+
+// rootCause returns the innermost error. Its text is stable, whereas the wrappers name keys, servers and ports that
+// vary.
+func rootCause(err error) error {
+	for next := errors.Unwrap(err); next != nil; next = errors.Unwrap(err) {
+		err = next
+	}
+	return err
+}

@@ -1,0 +1,427 @@
+package pgserver
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/ha/fence"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/journal"
+	"github.com/pgregent/pgregent/internal/agent/settings"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// Server holds the last observed status of PostgreSQL. Observation runs in the background, so that a hung server never
+// delays a renewal (invariant I21).
+type Server struct {
+	self         component.Identity
+	host         sched.Host
+	log          *slog.Logger
+	inbox        *component.Inbox
+	problems     *component.Problems
+	counters     component.Counters
+	store        *dcsstate.Store
+	config       *settings.Config
+	postgres     *Controller
+	writeTracker *journal.WriteTracker
+
+	postgres.Status
+	begun time.Duration // start of the observation that produced Status
+	// StandbyLost is when a streaming standby last disconnected, or 0.
+	StandbyLost time.Duration
+	// Lost reports whether the WAL receiver lost its upstream while this node could not read the DCS. The upstream may
+	// have different WAL at the same positions since. Alone reports whether the receiver has then reconnected by
+	// itself. LostOn is its timeline at the latest such loss.
+	Lost, Alone  bool
+	LostOn       wal.Timeline
+	stall        stall
+	observer     observer
+	Observations uint64 // number of observations started
+	ObserverDone bool   // the observer has exited
+
+	expected bool            // the postmaster is expected to exit
+	ending   int             // PID of the postmaster that a restart is stopping
+	Crashes  []time.Duration // times of the unexpected exits in the last five minutes
+	Signal   int             // that caused the last crash, or 0
+	led      time.Duration   // when this node last acquired the lease
+	down     time.Duration   // since when the leader's PostgreSQL is unavailable, or 0
+
+	Checkpointed, checkpointing bool // state of the checkpoint after a promotion
+
+	Full string          // why PostgreSQL cannot write to its disks; empty if it can
+	full map[string]bool // by postgres.Disk.Name
+}
+
+// New returns a Server whose status is unknown until Run has observed it.
+func New(env component.Env, store *dcsstate.Store, config *settings.Config, pg *Controller,
+	writeTracker *journal.WriteTracker) *Server {
+	return &Server{
+		self:         env.Self,
+		host:         env.Host,
+		log:          env.Log,
+		inbox:        env.Inbox,
+		problems:     env.Problems,
+		counters:     env.Counters,
+		store:        store,
+		config:       config,
+		postgres:     pg,
+		writeTracker: writeTracker,
+		full:         map[string]bool{},
+		observer:     observer{begun: -observeIdle - observeStale, asked: -1},
+	}
+}
+
+// ExpectExit sets whether the postmaster is expected to exit.
+func (s *Server) ExpectExit(yes bool) { s.expected = yes }
+
+// ExpectExitOf expects only the given postmaster to exit, as in a restart.
+func (s *Server) ExpectExitOf(pid int) { s.expected, s.ending = false, pid }
+
+// RecordExit records an exit of the postmaster and reports whether it was unexpected.
+func (s *Server) RecordExit(e fence.Event) bool {
+	if s.expected || e.PID != 0 && e.PID == s.ending {
+		return false
+	}
+	s.Crashes = append(s.Crashes, s.host.Now())
+	if e.Signal != 0 {
+		s.log.Warn("PostgreSQL exited unexpectedly", "signal", e.Signal)
+	} else {
+		s.log.Warn("PostgreSQL exited unexpectedly", "exit_code", e.Code)
+	}
+	s.Signal = e.Signal
+	return true
+}
+
+// ExitCause returns why PostgreSQL exited: its last fatal log entry, or else the signal that killed it.
+func (s *Server) ExitCause() string {
+	switch {
+	case s.ExitReason != "" || s.Signal == 0:
+		return s.ExitReason
+	case s.Signal == int(syscall.SIGKILL):
+		return "killed by signal 9, possibly by the OOM killer (check the kernel log)"
+	}
+	return fmt.Sprintf("terminated by signal %d", s.Signal)
+}
+
+// Crashed reports whether PostgreSQL is down after a crash.
+func (s *Server) Crashed() bool {
+	c := s.Control.State
+	return len(s.Crashes) > 0 && !s.expected && c != postgres.ControlShutDown && c != postgres.ControlShutDownInRecovery
+}
+
+// crashLimit is the number of crashes in five minutes after which another member is preferred as leader.
+const crashLimit = 6
+
+// CrashLoopReason returns why the leader should step down if its server keeps crashing, or "". After each crash the
+// server is restarted in place, because replicas may lack commits. Once it runs, they catch up and a graceful handover
+// follows.
+func (s *Server) CrashLoopReason() string {
+	n := len(s.Crashes)
+	if n < crashLimit || s.Crashes[n-1] < s.led {
+		return ""
+	}
+	return fmt.Sprintf("PostgreSQL crashed %d times in five minutes", n)
+}
+
+// NoteDown tracks since when the leader's PostgreSQL is unavailable, and forgets old crashes.
+func (s *Server) NoteDown(leads, runs bool) {
+	now := s.host.Now()
+	switch {
+	case !leads || runs && s.Responding:
+		s.down = 0
+	case s.down == 0:
+		s.down = now
+	}
+	s.Crashes = slices.DeleteFunc(s.Crashes, func(at time.Duration) bool { return at < now-5*time.Minute })
+}
+
+// DownFor returns how long the leader's PostgreSQL has been unavailable, or 0.
+func (s *Server) DownFor(now time.Duration) time.Duration {
+	if s.down == 0 {
+		return 0
+	}
+	return max(now-s.down, time.Millisecond)
+}
+
+// NoteDisks reports full disks as problems, because a primary that cannot write WAL crashes. It returns true when the
+// last of them has recovered. Recovery requires twice the minimum free space, so that the leadership does not flap.
+func (s *Server) NoteDisks() (over bool) {
+	var why []string
+	var found []problem.Problem
+	for _, disk := range s.Disks {
+		what := diskProblem(disk, s.full[disk.Name])
+		over = over || s.full[disk.Name] && what == ""
+		s.full[disk.Name] = what != ""
+		if what != "" {
+			cause := fmt.Sprintf("the file system of %s %s", disk.Path, what)
+			why = append(why, cause)
+			found = append(found, problem.Problem{Code: problem.DiskFull, Subject: disk.Name, Cause: cause,
+				Remedy: "free space or repair the file system, or PostgreSQL will crash; never delete files in pg_wal"})
+		}
+	}
+	if len(s.Disks) > 0 { // Otherwise the disks could not be examined.
+		s.Full = strings.Join(why, "; ")
+		s.problems.Replace(component.SourceDisks, found)
+		s.problems.Set(problem.SlotsFillingDisk, s.describeSlotsFillingDisk(s.Disks[len(s.Disks)-1]),
+			"start their consumers, or remove them from slots in the dynamic configuration and drop them; "+
+				"max_slot_wal_keep_size limits the WAL that slots retain")
+	}
+	return over && s.Full == ""
+}
+
+// describeSlotsFillingDisk describes the inactive slots that retain more WAL than the disk has free space. A slot that
+// retains less than disk.Need is not the cause of a full disk.
+func (s *Server) describeSlotsFillingDisk(disk postgres.Disk) string {
+	var names []string
+	for _, slot := range s.Slots {
+		if end := s.Position().LSN; !slot.Active && slot.RestartLSN != 0 && end > slot.RestartLSN &&
+			uint64(end-slot.RestartLSN) > max(disk.Free, disk.Need) {
+			names = append(names, slot.Name)
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("the file system of %s is filling up with WAL retained by inactive replication slots: %s",
+		disk.Path, strings.Join(names, ", "))
+}
+
+func diskProblem(d postgres.Disk, before bool) string {
+	need := d.Need
+	if before {
+		need *= 2
+	}
+	switch {
+	case d.ReadOnly:
+		return "is mounted read-only"
+	case d.NoFiles, before && d.FewFiles:
+		return "is running out of inodes"
+	case d.Free < need:
+		return "is full"
+	}
+	return ""
+}
+
+// Timing of observations.
+const (
+	observeTimeout = 3 * time.Second // one observation of PostgreSQL
+	// observeWait is how long a cycle waits for the observation that it requested. A hung server causes this delay only
+	// once.
+	observeWait  = 100 * time.Millisecond
+	observeEvery = time.Second     // between periodic observations, so that a replica notices a lost upstream
+	observeIdle  = 2 * time.Second // replaces observeEvery if loop_wait is long
+	// An observation is stale once it is older than observeStale plus the poll interval.
+	observeStale = 3 * time.Second
+)
+
+// observer is the state of the background observation of PostgreSQL.
+type observer struct {
+	kicked bool // a new observation has been requested
+	last   postgres.Status
+	begun  time.Duration // start of the observation that produced last
+	nth    uint64        // its sequence number
+	// asked and askedNth are the start and number of the last requested observation. A cycle that requested one does
+	// not accept a periodic observation, which may use cached data.
+	asked    time.Duration
+	askedNth uint64
+	busy     time.Duration // start of the observation in progress, or 0
+}
+
+// RequestRefresh requests a new observation. Requests are coalesced until it starts.
+func (s *Server) RequestRefresh() { s.observer.kicked = true }
+
+// pollInterval returns the time between periodic observations, which are the main cost of an idle agent. A longer
+// interval is harmless with a long lease: the guard reports an exit immediately, and a manual promotion within half a
+// second.
+func (s *Server) pollInterval() time.Duration {
+	switch {
+	case s.config.SynchronousMode != "" && s.Role == postgres.RolePrimary:
+		return observeEvery / 2 // Commits may be waiting for a failed standby.
+	case s.config.LoopWait > 5*time.Second:
+		return observeIdle
+	}
+	return observeEvery
+}
+
+// Run polls PostgreSQL until ctx is done.
+func (s *Server) Run(ctx context.Context) {
+	l := &s.observer
+	defer func() { s.ObserverDone = true }()
+	for {
+		look, asked := s.postgres.Observe, s.host.Await(ctx, s.pollInterval(), func() bool { return l.kicked })
+		if ctx.Err() != nil {
+			return
+		}
+		if l.kicked = false; !asked {
+			look = s.postgres.ObserveCached
+		}
+		begun := s.host.Now()
+		l.busy = begun
+		s.Observations++
+		nth := s.Observations
+		call, cancel := s.host.Within(ctx, observeTimeout)
+		seen := s.store.WithMemberNames(look(call))
+		cancel()
+		if ctx.Err() != nil {
+			return
+		}
+		s.writeTracker.Observed(begun, seen)
+		s.problems.Replace(component.SourcePostgres, component.FromTexts(seen.Problems))
+		s.postgres.noteCertificateChanges(seen.CertificateChanges)
+		if n := seen.CancelledWaits; n > 0 {
+			s.counters["commit_waits_cancelled_total"] = float64(n)
+		}
+		changed := affectsDecision(l.last, seen) ||
+			// Commits may be waiting for a standby.
+			s.config.SynchronousMode != "" && standbysOf(l.last) != standbysOf(seen)
+		if standbysOf(seen) < standbysOf(l.last) {
+			s.StandbyLost = s.host.Now()
+		}
+		late := s.host.Now()-begun > observeWait
+		l.last, l.begun, l.nth, l.busy = seen, begun, nth, 0
+		if asked {
+			l.asked, l.askedNth = begun, nth
+		}
+		if changed || late {
+			s.inbox.Wake() // No cycle is waiting for this result, so start one.
+		}
+	}
+}
+
+// affectsDecision reports whether the difference between a and b can change a decision.
+func affectsDecision(a, b postgres.Status) bool {
+	return a.Responding != b.Responding || a.Role != b.Role || a.Data != b.Data || a.Timeline != b.Timeline ||
+		a.Streaming != b.Streaming || a.Incomplete != b.Incomplete || a.LockedOut != b.LockedOut
+}
+
+// standbysOf counts the streaming standbys.
+func standbysOf(s postgres.Status) (n int) {
+	for _, w := range s.Walsenders {
+		if w.State == "streaming" {
+			n++
+		}
+	}
+	return n
+}
+
+// Refresh makes the newest observation the current Status and returns its number. It waits briefly for a requested one
+// that started at asked or later and has a number above after. If the newest is stale, its SQL results are discarded as
+// unknown.
+func (s *Server) Refresh(ctx context.Context, asked time.Duration, after uint64) (nth uint64) {
+	l := &s.observer
+	content := func() bool { return l.asked >= asked && l.askedNth > after }
+	hung := l.busy != 0 && s.host.Now()-l.busy > observeWait
+	fresh := content() || !hung && s.host.Await(ctx, observeWait, content) || ctx.Err() != nil
+	s.Status, s.begun = l.last, l.begun
+	if stale := s.pollInterval() + observeStale; !fresh && s.host.Now()-l.begun > stale {
+		s.Status = postgres.Status{Data: l.last.Data, Disks: l.last.Disks, DataErr: l.last.DataErr,
+			Control: l.last.Control, Incomplete: l.last.Incomplete,
+			Err: errors.New("PostgreSQL has not responded for " + stale.String())}
+	}
+	return l.nth
+}
+
+// SeenSince reports whether Status comes from an observation that started at the given time or later.
+func (s *Server) SeenSince(at time.Duration) bool { return s.begun >= at }
+
+// Age returns the time since the observation behind Status started.
+func (s *Server) Age() time.Duration { return s.host.Now() - s.begun }
+
+// ObserveNow observes PostgreSQL synchronously, for a task that needs the result to continue.
+func (s *Server) ObserveNow(ctx context.Context) postgres.Status {
+	call, cancel := s.host.Within(ctx, observeTimeout)
+	defer cancel()
+	return s.store.WithMemberNames(s.postgres.Observe(call))
+}
+
+// SetStatus makes a task's observation the current Status.
+func (s *Server) SetStatus(seen postgres.Status) { s.Status, s.begun = seen, s.host.Now() }
+
+// LeaseAcquired records that this node has just acquired the lease.
+func (s *Server) LeaseAcquired() { s.Checkpointed, s.led = false, s.host.Now() }
+
+// CheckpointAfterPromotion runs a checkpoint after a promotion. Without it, no member can rewind from this primary
+// (hazard B11).
+func (s *Server) CheckpointAfterPromotion(ctx context.Context) {
+	if s.Checkpointed || s.checkpointing || !s.Responding || s.Role != postgres.RolePrimary {
+		return
+	}
+	if s.Control.Checkpoint.Timeline == s.Timeline {
+		s.Checkpointed = true
+		return
+	}
+	s.checkpointing = true
+	s.host.Go(func() {
+		err := s.postgres.Checkpoint(ctx)
+		s.inbox.Post(func() {
+			s.checkpointing, s.Checkpointed = false, err == nil
+			if err != nil {
+				s.log.Warn("checkpoint after promotion failed", "error", err)
+			}
+			s.RequestRefresh()
+		})
+	})
+}
+
+// NoteAlone updates Lost and Alone. They stay set until the server is pointed at a member again.
+func (s *Server) NoteAlone() {
+	switch {
+	case s.Responding && s.Role != postgres.RoleReplica:
+		s.MarkCompared()
+	case !s.Responding:
+	case s.Streaming: // Without the DCS, it is unknown what happened before this agent started.
+		s.Alone = s.Alone || s.Lost || !s.store.Seen
+	case s.store.Err != nil:
+		s.Lost, s.LostOn = true, s.Timeline
+	}
+}
+
+// MarkCompared records that the local WAL has been compared with that of the server's upstream.
+func (s *Server) MarkCompared() { s.Lost, s.Alone = false, false }
+
+// Connected reports whether a member streams from the local server.
+func (s *Server) Connected(member string) bool {
+	return slices.ContainsFunc(s.Walsenders, func(w postgres.Walsender) bool {
+		return w.ApplicationName == member && w.State == "streaming"
+	})
+}
+
+// Upstream returns the member that the server is configured to stream from, "" if there is none, or "?" if the host is
+// not a member.
+func (s *Server) Upstream() string {
+	if s.FollowsHost == "" {
+		return ""
+	}
+	for _, m := range s.store.Members {
+		if !strings.Contains(m.ConnURL, s.FollowsHost) {
+			continue // Avoid parsing the URL, which is the expensive part.
+		}
+		h, p := m.HostPort()
+		if h == s.FollowsHost && p == s.FollowsPort {
+			return m.Name
+		}
+	}
+	if h, p := s.config.Address(cluster.RemotePrimary); h == s.FollowsHost && p == s.FollowsPort {
+		return cluster.RemotePrimary
+	}
+	return "?"
+}
+
+// IncompleteReason returns why an incomplete data directory keeps this node from being the leader, or "".
+func (s *Server) IncompleteReason() string {
+	if s.Incomplete == "" {
+		return ""
+	}
+	return "the data directory is incomplete: " + s.Incomplete
+}

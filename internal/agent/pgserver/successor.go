@@ -1,0 +1,100 @@
+package pgserver
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+const (
+	// replayTimeout is how long a switchover waits for its candidate's replay to catch up. Writes continue meanwhile.
+	replayTimeout = 5 * time.Second
+	// maxReplayLag is how far, in time, the candidate's replay may be behind what it has received. A promotion must
+	// replay all of that first, so the lag adds to the outage.
+	maxReplayLag = time.Second
+)
+
+// AwaitReplay returns nil once the candidate of a switchover has replayed, within maxReplayLag, all the WAL that it had
+// received at some moment. It uses the standby's feedback to its WAL sender, so it also works for Patroni members.
+//
+// This limits the outage and is not needed for durability.
+func (s *Server) AwaitReplay(ctx context.Context, candidate string) error {
+	if candidate == "" || candidate == cluster.RemotePrimary {
+		return nil
+	}
+	var (
+		sender postgres.Walsender
+		goal   wal.LSN
+		goalAt time.Duration
+	)
+	began := s.host.Now()
+	for delay := 2 * time.Millisecond; ; delay = min(2*delay, 100*time.Millisecond) {
+		senders := s.ObserveNow(ctx).Walsenders
+		i := slices.IndexFunc(senders, func(w postgres.Walsender) bool {
+			return w.ApplicationName == candidate && !w.Logical
+		})
+		if i >= 0 {
+			sender = senders[i]
+			if goal == 0 || s.host.Now()-goalAt > maxReplayLag {
+				goal = sender.Flushed
+				goalAt = s.host.Now()
+			}
+			if goal != 0 && sender.Replayed >= goal {
+				return nil
+			}
+		}
+		switch {
+		case s.host.Now()-began < replayTimeout && sched.Sleep(ctx, s.host, delay):
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case i < 0:
+			return fmt.Errorf("%s stopped streaming from the primary, which keeps running", candidate)
+		default:
+			return fmt.Errorf("WAL replay on %s is behind (received %v, replayed %v), so the primary keeps running; "+
+				"terminate the queries that block replay there, resume replay if it is paused, "+
+				"check recovery_min_apply_delay, or choose another candidate",
+				candidate, sender.Flushed, sender.Replayed)
+		}
+	}
+}
+
+// receiveTimeout is how long the candidate of a switchover has to receive the WAL written so far.
+const receiveTimeout = 5 * time.Second
+
+// AwaitReceived waits until the target has flushed the WAL written so far. A connection alone proves nothing, because a
+// stalled WAL receiver looks healthy until wal_sender_timeout.
+//
+// This keeps the outage short and is not needed for durability. The release ensures that, by recording the end of the
+// WAL.
+func (s *Server) AwaitReceived(ctx context.Context, target string) error {
+	if target == "" || target == cluster.RemotePrimary {
+		return nil
+	}
+	began := s.host.Now()
+	seen := s.ObserveNow(ctx)
+	mark := seen.Current
+	for pause := 2 * time.Millisecond; ; pause = min(2*pause, 200*time.Millisecond) {
+		i := slices.IndexFunc(seen.Walsenders, func(w postgres.Walsender) bool { return w.ApplicationName == target })
+		switch {
+		case i >= 0 && mark != 0 && seen.Walsenders[i].Flushed >= mark:
+			return nil
+		case s.host.Now()-began < receiveTimeout && sched.Sleep(ctx, s.host, pause):
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case i < 0:
+			return fmt.Errorf("%s is not streaming from the primary, which keeps running", target)
+		default:
+			return fmt.Errorf("%s did not catch up within %v (flushed %v of %v), so the primary keeps running; "+
+				"check its WAL receiver and the network", target, receiveTimeout, seen.Walsenders[i].Flushed, mark)
+		}
+		if seen = s.ObserveNow(ctx); mark == 0 {
+			mark = seen.Current // The first observation failed.
+		}
+	}
+}

@@ -1,0 +1,174 @@
+package replication
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/leaseholder"
+	"github.com/pgregent/pgregent/internal/agent/pgserver"
+	"github.com/pgregent/pgregent/internal/agent/settings"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// Archive archives the WAL that previous leaders had not archived when they failed, and publishes the archive position
+// (hazard B12). PostgreSQL itself does not archive WAL that it received as a standby.
+type Archive struct {
+	host     sched.Host
+	inbox    *component.Inbox
+	problems *component.Problems
+	store    *dcsstate.Store
+	config   *settings.Config
+	postgres *pgserver.Controller
+	server   *pgserver.Server
+	lease    *leaseholder.Holder
+
+	timeline       wal.Timeline  // that this node leads on and the other fields refer to; 0 if not the leader
+	from           wal.LSN       // start of the WAL that the previous leader had not archived; 0 if none is known
+	settled        bool          // all WAL since from has been processed
+	missing        []string      // WAL files that were not found
+	inFlight       bool          // a call to Archive is running
+	cancel         func()        // cancels that call; nil before the first one
+	next           time.Duration // time of the next attempt
+	backoff        time.Duration
+	leaderPosition wal.LSN // archive position reported by the leader, while it is polled directly
+}
+
+// NewArchive returns an Archive without a backlog.
+func NewArchive(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
+	server *pgserver.Server, lease *leaseholder.Holder) *Archive {
+	return &Archive{
+		host:     env.Host,
+		inbox:    env.Inbox,
+		problems: env.Problems,
+		store:    store,
+		config:   config,
+		postgres: pg,
+		server:   server,
+		lease:    lease,
+	}
+}
+
+// Timeout of one call to Archive, and the exponential backoff between calls.
+const (
+	archiveTimeout    = 10 * time.Minute
+	archiveMinBackoff = time.Second
+	// errors are reported above this backoff, once the archiver has had time to start
+	archiveReportAfter = 10 * time.Second
+	archiveMaxBackoff  = 5 * time.Minute
+)
+
+// status returns the archive state to publish. Until the backlog is processed, it returns the previous leader's state,
+// so that the next leader resumes from there if this one fails.
+func (a *Archive) status() cluster.Archive {
+	seen, last := a.server.Status, a.store.Status.Archive
+	if seen.Archived == 0 {
+		return cluster.Archive{}
+	}
+	if seen.History.Tip != seen.Timeline {
+		return last
+	}
+	if a.timeline != seen.Timeline {
+		// WAL that is pending here may have been archived by another leader in the meantime.
+		a.timeline = seen.Timeline
+		a.from = min(last.Until, seen.Archived)
+		a.settled = false
+		a.missing = nil
+		a.leaderPosition = 0
+		a.backoff = archiveMinBackoff
+		a.next = a.host.Now() + a.config.LoopWait // leave the first moments to clients
+		if len(seen.History.Switches) == 0 || last.Until == 0 || last.Timeline == seen.Timeline {
+			a.settled = true // for example by an earlier run of this agent
+			if last.Timeline == seen.Timeline {
+				a.missing = last.Missing
+			}
+			a.from = 0
+		}
+	}
+	if !a.settled {
+		return last
+	}
+	return cluster.Archive{Until: seen.Archived, Timeline: seen.Timeline, Missing: a.missing}
+}
+
+// Reconcile archives the backlog, and retries while files are missing, because a former leader that rejoins may supply
+// them.
+func (a *Archive) Reconcile(ctx context.Context) {
+	_, leads := a.lease.Open()
+	seen, now := a.server.Status, a.host.Now()
+	if !leads {
+		if a.timeline = 0; a.cancel != nil {
+			a.cancel() // A replica restores its own WAL from the archive.
+		}
+		a.problems.Clear(problem.ArchiveFailing, problem.ArchiveGap)
+		return
+	}
+	if !seen.Responding || seen.Role != postgres.RolePrimary || a.timeline != seen.Timeline ||
+		seen.History.Tip != a.timeline || a.from == 0 || a.inFlight || now < a.next {
+		return
+	}
+	a.inFlight = true
+	of, from := a.timeline, a.from
+	call, cancel := a.host.Within(ctx, archiveTimeout)
+	a.cancel = cancel
+	a.host.Go(func() {
+		defer cancel()
+		missing, err := a.postgres.Archive(call, from, seen.History)
+		a.inbox.Post(func() { a.handleResult(of, missing, err) })
+	})
+}
+
+func (a *Archive) handleResult(of wal.Timeline, missing []string, err error) {
+	a.inFlight = false
+	if of != a.timeline {
+		return
+	}
+	a.next, a.backoff = a.host.Now()+a.backoff, min(2*a.backoff, archiveMaxBackoff)
+	if err != nil {
+		if a.backoff > archiveReportAfter {
+			a.problems.Set(problem.ArchiveFailing, "archiving the WAL left by the previous leader failed: "+err.Error(),
+				"check archive_command and the archive; pgregent keeps retrying")
+		}
+		return
+	}
+	a.settled, a.missing = true, missing
+	if len(missing) == 0 {
+		a.from = 0
+	}
+	if len(missing) > 2 {
+		a.missing = []string{missing[0], missing[len(missing)-1]}
+	}
+	a.problems.Clear(problem.ArchiveFailing)
+	cause := ""
+	if len(a.missing) > 0 {
+		cause = "WAL from before the last leader change (" + strings.Join(a.missing, " to ") +
+			") is not in pg_wal and is not known to be archived, so earlier backups cannot be recovered past it"
+	}
+	a.problems.Set(problem.ArchiveGap, cause, "take a new base backup")
+}
+
+// setLeaderPosition records the archive position that the leader reported directly, or 0 when the leader is not polled.
+func (a *Archive) setLeaderPosition(until wal.LSN) { a.leaderPosition = until }
+
+// heldBack returns how far the slots on a replica may advance while still retaining the WAL that the leader has not
+// archived, or 0 for no limit. The retained WAL uses at most a third of the space that would otherwise be free. A slot
+// retains the whole segment that it points into, so slots are not held back while archiving works.
+func (a *Archive) heldBack() wal.LSN {
+	until := max(a.store.Status.Archive.Until, a.leaderPosition)
+	end := max(a.store.Status.Optime, a.server.Position().LSN) // The DCS may be unreachable for a long time.
+	for _, disk := range a.server.Disks {
+		if until < end && uint64(end-until) > disk.Free/2 {
+			return 0
+		}
+	}
+	if size := a.server.Control.WALSegmentSize; until != 0 && size != 0 {
+		until += wal.LSN(size) - 1
+	}
+	return until
+}

@@ -1,0 +1,161 @@
+package replication
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/syncrep"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// PostgreSQL identifies a synchronous standby only by the application_name that the client chooses. Any server with the
+// replication password, typically a copy of a standby, can therefore acknowledge commits in a member's place.
+//
+// The leader verifies each new replication connection that carries a member's name. It notes its own WAL position,
+// the mark. The connection is the member's when it is the only one of that name that flushes WAL beyond the mark, and
+// the member's own key then reports WAL beyond the mark as streamed. Otherwise the name is suspect, and is removed from
+// the sync key and then from synchronous_standby_names like a standby that has failed. Client addresses are not
+// compared, because proxies and NAT change them. The connection is not terminated, because it would return at once.
+
+// senderCheck is the verification of the WAL senders that carry one member's name.
+type senderCheck struct {
+	pids     []int
+	mark     wal.LSN       // the primary's position when this set of senders was first observed
+	deadline time.Duration // for the member's confirmation; 0 until a sender has passed the mark
+	verified bool
+	suspect  bool
+}
+
+// observe updates the check. confirmed is the position that the member reports as streamed from the leader, or 0.
+// It returns true if WAL should be written, so that an idle cluster reaches a verdict too.
+func (k *senderCheck) observe(senders []postgres.Walsender, current, confirmed wal.LSN,
+	now, timeout time.Duration) (needWAL bool) {
+	var pids []int
+	for _, w := range senders {
+		pids = append(pids, w.PID)
+	}
+	if !slices.Equal(pids, k.pids) {
+		*k = senderCheck{pids: pids, mark: current, suspect: k.suspect}
+		return len(pids) > 1 || k.suspect
+	}
+	// The sender of a broken connection lingers until wal_sender_timeout, but never passes the mark.
+	advancing := 0
+	for _, w := range senders {
+		if w.Flushed > k.mark {
+			advancing++
+		}
+	}
+	switch {
+	case advancing > 1:
+		k.verified = false
+		k.suspect = true
+	case advancing == 0 || k.verified:
+	case confirmed > k.mark:
+		k.verified = true
+		k.suspect = false
+	case k.deadline == 0:
+		k.deadline = now + timeout
+	case now >= k.deadline:
+		k.suspect = true
+	}
+	return false
+}
+
+// confirmTimeout is how long a member has to publish its position. Members publish it once in each loop_wait.
+func (c *Sync) confirmTimeout() time.Duration {
+	return max(3*c.config.LoopWait, 6*time.Second)
+}
+
+// verifySenders updates the checks from the primary's status, and reports the suspect names. It returns true if WAL
+// should be written.
+func (c *Sync) verifySenders() (needWAL bool) {
+	byName := map[string][]postgres.Walsender{}
+	for _, w := range c.server.Walsenders {
+		if name, ok := c.mayAcknowledge(w.ApplicationName); ok && w.Flushed != 0 {
+			byName[name] = append(byName[name], w)
+		}
+	}
+	maps.DeleteFunc(c.checks, func(name string, _ *senderCheck) bool { return byName[name] == nil })
+	var suspects []problem.Problem
+	for _, name := range slices.Sorted(maps.Keys(byName)) {
+		if c.checks[name] == nil {
+			c.checks[name] = &senderCheck{}
+		}
+		check := c.checks[name]
+		if check.observe(byName[name], c.server.Current, c.confirmedBy(name), c.host.Now(), c.confirmTimeout()) {
+			needWAL = true
+		}
+		if check.suspect {
+			suspects = append(suspects, impostorProblem(name, byName[name]))
+		}
+	}
+	c.problems.Replace(component.SourceSenders, suspects)
+	return needWAL
+}
+
+// mayAcknowledge returns the member name for an application name that commits wait for, may come to wait for, or that
+// is already being checked.
+func (c *Sync) mayAcknowledge(application string) (name string, ok bool) {
+	if m, running := c.memberOf(application); running && !m.Tags.NoSync() && m.Name != c.self.Name {
+		return m.Name, true
+	}
+	for _, name := range slices.Concat(c.acks.Members, slices.Sorted(maps.Keys(c.checks))) {
+		if strings.EqualFold(name, application) {
+			return name, true
+		}
+	}
+	return "", false
+}
+
+// confirmedBy returns the position up to which a member reports to have streamed directly from the leader, or 0.
+func (c *Sync) confirmedBy(name string) wal.LSN {
+	m, _ := c.store.Member(name)
+	unreported := m.Pgregent == "" && m.ReplicationState == "" // Patroni before 3.0.4
+	streaming := m.ReplicationState == cluster.ReplicationStreaming || unreported
+	cascading := c.store.Upstream(name, m.Tags) != "" && m.Tags.ReplicateFrom() != c.self.Name
+	if !streaming || cascading {
+		return 0
+	}
+	return max(m.Location, m.ReceiveLSN)
+}
+
+// isSuspect reports whether another server may be acknowledging commits under a member's name.
+func (c *Sync) isSuspect(name string) bool {
+	for checked, check := range c.checks {
+		if check.suspect && strings.EqualFold(checked, name) {
+			return true
+		}
+	}
+	return false
+}
+
+// trustsSuspect reports whether the sync key allows the promotion of a member whose name is suspect.
+func (c *Sync) trustsSuspect(v syncrep.Votes) bool {
+	return c.isSuspect(v.Leader) || slices.ContainsFunc(v.Voters, c.isSuspect)
+}
+
+func impostorProblem(name string, senders []postgres.Walsender) problem.Problem {
+	var addresses []string
+	for _, w := range senders {
+		address := w.ClientAddr
+		if address == "" {
+			address = "a local socket"
+		}
+		addresses = append(addresses, address)
+	}
+	slices.Sort(addresses)
+	return problem.Problem{
+		Code:    problem.SyncStandbyUnverified,
+		Subject: name,
+		Cause: fmt.Sprintf("a server that is not confirmed to be %s streams under that name (connections from %s), "+
+			"so %[1]s is not used as a synchronous standby", name, strings.Join(addresses, ", ")),
+		Remedy: "stop the other server or change its application_name, and check that the agent of " + name + " is running",
+	}
+}

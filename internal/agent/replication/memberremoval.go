@@ -1,0 +1,71 @@
+package replication
+
+import (
+	"context"
+	"slices"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
+)
+
+// An operator removes an absent member by writing its name to cluster.KeyRemoveMember. The leader then ends the
+// retention of the member's slot early, in three steps:
+//
+//  1. It omits the slot from retain_slots in the status key. Replicas drop their copies when they read that.
+//  2. It drops its own slot.
+//  3. It deletes the request.
+//
+// Each step follows from the DCS content, so a new leader continues where the previous one stopped. The request affects
+// nothing else; see "Removing a member" in docs/safety.md.
+
+// removalRequest returns the pending request to remove a member, and the name of that member's slot.
+func (s *Slots) removalRequest() (request dcs.Item, slot string, ok bool) {
+	request, ok = s.store.Snap.Item(cluster.KeyRemoveMember)
+	if !ok {
+		return dcs.Item{}, "", false
+	}
+	return request, cluster.SlotName(string(request.Value)), true
+}
+
+// hasOwner reports whether a slot belongs to a member that is present.
+func (s *Slots) hasOwner(slot string) bool {
+	return slices.ContainsFunc(s.store.Members, func(m cluster.Member) bool { return cluster.SlotName(m.Name) == slot })
+}
+
+// slotToRemove returns the slot whose retention an operator has ended, or "". A request waits during a pause.
+func (s *Slots) slotToRemove() string {
+	if _, slot, ok := s.removalRequest(); ok && !s.config.Pause && !s.hasOwner(slot) {
+		return slot
+	}
+	return ""
+}
+
+// slotToDrop is like slotToRemove, but returns "" until the status key no longer lists the slot.
+func (s *Slots) slotToDrop() string {
+	if slot := s.slotToRemove(); !slices.Contains(s.store.Status.RetainSlots, slot) {
+		return slot
+	}
+	return ""
+}
+
+// FinishRemoval deletes the request, on the leader, when it has been carried out or the member has returned. After a
+// failure, the next cycle tries again.
+func (s *Slots) FinishRemoval(ctx context.Context) {
+	request, slot, ok := s.removalRequest()
+	if !ok {
+		return
+	}
+	_, leads := s.lease.Open()
+	returned := s.hasOwner(slot)
+	done := slot == s.slotToDrop() && (slot == s.dropped || !s.config.Settings.UseSlots)
+	if !leads || !returned && !done {
+		return
+	}
+	err := s.lease.Commit(ctx, dcs.Txn{
+		If:   []dcs.Cond{{Key: request.Key, Version: request.Version}},
+		Then: []dcs.Op{dcs.Delete(request.Key)},
+	})
+	if err == nil && !returned {
+		s.log.Info("removed member", "name", string(request.Value), "slot", slot)
+	}
+}

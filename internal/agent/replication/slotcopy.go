@@ -1,0 +1,160 @@
+package replication
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// copies tracks the logical slots that this replica can get only through a restart. Before PostgreSQL 17, their files
+// are copied from the leader, as in Patroni.
+type copies struct {
+	missing []string
+	since   time.Duration // when slots were first missing
+	made    map[string]slotCopy
+}
+
+// slotCopy is the backoff for copying one slot.
+type slotCopy struct{ next, pause time.Duration }
+
+const (
+	// slotCopyStagger separates the restarts of different replicas.
+	slotCopyStagger      = 2 * time.Second
+	slotCopyMinBackoff   = time.Minute // between copies of one slot; doubles each time
+	slotCopyMaxBackoff   = 4 * time.Hour
+	slotsCatchUpTimeout  = 5 * time.Second
+	slotsCatchUpInterval = 200 * time.Millisecond // between polls of the candidate's slots
+)
+
+// found records which slots are missing.
+func (s *Slots) found(missing []string) {
+	if len(missing) == 0 {
+		s.since = 0
+	} else if s.since == 0 {
+		s.since = max(s.host.Now(), 1)
+	}
+	s.missing = missing
+}
+
+// toCopy returns the missing slots that are due to be copied.
+func (s *Slots) toCopy() []string {
+	if len(s.missing) == 0 {
+		return nil
+	}
+	now, turn := s.host.Now(), time.Duration(0)
+	for _, m := range s.store.Members {
+		if m.Name < s.self.Name && m.Name != s.store.Leader.Name && s.copiesToo(m) {
+			turn += slotCopyStagger
+		}
+	}
+	if now-s.since < turn {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(s.missing), func(name string) bool { return now < s.made[name].next })
+}
+
+// copiesToo reports whether another replica also needs a restart to get logical slots. From PostgreSQL 17 on, only
+// cascading replicas do. In a standby cluster, any member may need one to remove slots.
+func (s *Slots) copiesToo(m cluster.Member) bool {
+	o := s.owner()
+	if o.standby {
+		return true
+	}
+	o.name, o.tags = m.Name, m.Tags
+	return len(o.logical()) > 0 && (s.server.Version < 170000 || len(o.path()) > 1)
+}
+
+// AwaitingRestart lists the slots for which this replica needs a restart, or returns "".
+func (s *Slots) AwaitingRestart() string { return strings.Join(s.toCopy(), ", ") }
+
+// Copy copies the missing slots while the replica is stopped for a restart, whatever the reason for the restart.
+func (s *Slots) Copy(ctx context.Context) {
+	if len(s.missing) == 0 {
+		return
+	}
+	var wishes postgres.DesiredSlots // as last desired; the stopped server cannot be consulted
+	var names []string
+	if s.inbox.InLoop(ctx, func() error { wishes, names = s.lastDesired, s.toCopy(); return nil }) != nil || len(names) == 0 {
+		return
+	}
+	err := sched.WithTimeout(ctx, s.host, slotsTimeout, func(ctx context.Context) error {
+		return s.postgres.CopySlots(ctx, wishes, names)
+	})
+	if err != nil {
+		s.log.Warn("failed to copy logical slots", "slots", names, "error", err)
+	}
+	s.inbox.Post(func() {
+		now := s.host.Now()
+		if s.made == nil {
+			s.made = map[string]slotCopy{}
+		}
+		for _, name := range names {
+			c := s.made[name]
+			if now > c.next+slotCopyMaxBackoff {
+				c.pause = 0
+			}
+			c.pause = min(max(2*c.pause, slotCopyMinBackoff), slotCopyMaxBackoff)
+			c.next = now + c.pause
+			s.made[name] = c
+		}
+		s.missing, s.since, s.again = nil, 0, true
+	})
+}
+
+// switchoverPending reports whether a recent switchover request, which wakes all members, requires the slots to catch
+// up quickly. From PostgreSQL 17 on, the server synchronizes slots itself.
+func (s *Slots) switchoverPending() bool {
+	request := s.store.Failover
+	return s.server.Version < 170000 && request.Requested() && request.ScheduledAt.IsZero() &&
+		s.host.Now()-s.store.RequestAt < 2*slotsCatchUpTimeout
+}
+
+// Consumers returns the positions that the logical slots should have on the next leader. Unless a switchover is
+// pending, the slots only need to exist, and a consumer that does not track its own position receives some changes
+// again.
+func (s *Slots) Consumers() map[string]wal.LSN {
+	out, all := map[string]wal.LSN{}, s.Status().Slots
+	for _, name := range s.owner().logical() {
+		switch at := all[name]; {
+		case at != 0 && s.switchoverPending():
+			out[name] = at
+		case at != 0:
+			out[name] = 1
+		}
+	}
+	return out
+}
+
+// AwaitCandidate waits, while the primary still accepts writes, until the candidate's logical slots have reached the
+// given positions, so that consumers neither lose changes nor receive many again. It waits at most slotsCatchUpTimeout,
+// and not at all for a Patroni member, which does not report its slots.
+func (s *Slots) AwaitCandidate(ctx context.Context, to cluster.Member, consumers map[string]wal.LSN) {
+	if len(consumers) == 0 || to.Pgregent == "" || to.APIURL == "" {
+		return
+	}
+	began := s.host.Now()
+	for {
+		var late []string
+		a := s.peers.Poll(ctx, []cluster.Member{to})[0]
+		for name, at := range consumers {
+			if a.Err != nil || a.Status.Pgregent == nil || a.Status.Pgregent.Slots[name] < at {
+				late = append(late, name)
+			}
+		}
+		if len(late) == 0 || ctx.Err() != nil {
+			return
+		}
+		if s.host.Now()-began >= slotsCatchUpTimeout {
+			slices.Sort(late)
+			s.log.Warn("logical slots on the switchover candidate are not up to date", "candidate", to.Name, "slots", late)
+			return
+		}
+		sched.Sleep(ctx, s.host, slotsCatchUpInterval)
+	}
+}

@@ -1,0 +1,422 @@
+package replication
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/leaseholder"
+	"github.com/pgregent/pgregent/internal/agent/peers"
+	"github.com/pgregent/pgregent/internal/agent/pgserver"
+	"github.com/pgregent/pgregent/internal/agent/settings"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// Slots reconciles the replication slots of the local server.
+type Slots struct {
+	self     component.Identity
+	host     sched.Host
+	log      *slog.Logger
+	inbox    *component.Inbox
+	problems *component.Problems
+	store    *dcsstate.Store
+	config   *settings.Config
+	postgres *pgserver.Controller
+	server   *pgserver.Server
+	lease    *leaseholder.Holder
+	peers    *peers.Poller
+	archive  *Archive
+
+	seen    map[string]time.Duration // by slot: when its member was last present
+	dropped string                   // DesiredSlots.Removed of the last successful SyncSlots
+
+	lastDesired  postgres.DesiredSlots // as passed to the last SyncSlots
+	at           time.Duration         // time of that call
+	again        bool                  // the call was skipped or canceled, so repeat it
+	fails        int                   // consecutive failures
+	limit        time.Duration         // timeout of the next call; logical slots can be slow
+	leaderSlots  map[string]wal.LSN    // positions reported by the leader, while it is polled directly
+	reached      map[string]wal.LSN    // positions that members reported during a DCS outage
+	unreadySince time.Duration         // since when a logical slot is not ready for a failover, or 0
+
+	copies
+}
+
+// NewSlots returns a Slots that has not synchronized the server yet.
+func NewSlots(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
+	server *pgserver.Server, lease *leaseholder.Holder, peers *peers.Poller, archive *Archive) *Slots {
+	return &Slots{
+		self:     env.Self,
+		host:     env.Host,
+		log:      env.Log,
+		inbox:    env.Inbox,
+		problems: env.Problems,
+		store:    store,
+		config:   config,
+		postgres: pg,
+		server:   server,
+		lease:    lease,
+		peers:    peers,
+		archive:  archive,
+	}
+}
+
+// slotsInterval is the time between checks of slots that are up to date.
+const slotsInterval = 10 * time.Second
+
+// Timeout of one call. It grows with each attempt, because a statement may wait for transactions or read much WAL.
+const (
+	slotsTimeout    = 5 * time.Second
+	slotsMaxTimeout = time.Minute
+)
+
+// owner returns this member as a slotOwner.
+func (s *Slots) owner() slotOwner {
+	_, leads := s.lease.Open()
+	o := newSlotOwner(s.store.Cluster, s.config.Dynamic, s.self.Name, s.config.Tags(),
+		leads || s.server.Role == postgres.RolePrimary)
+	o.reported = s.reached
+	if s.leaderSlots != nil {
+		o.status.Slots = s.leaderSlots
+	}
+	return o
+}
+
+// Status returns the content of the status key: the leader's position and the position of each slot.
+func (s *Slots) Status() cluster.LeaderStatus {
+	seen := s.server.Status
+	st := cluster.LeaderStatus{Optime: seen.Position().LSN, Slots: map[string]wal.LSN{}, RetainSlots: s.retained(),
+		Archive: s.archive.status()}
+	wanted, _ := s.owner().slots()
+	add := func(name string, at wal.LSN) {
+		if _, permanent := s.config.Slots[name]; at != 0 && (permanent || s.config.MemberSlotsTTL > 0) {
+			st.Slots[name] = at
+		}
+	}
+	add(cluster.SlotName(s.self.Name), seen.Position().LSN)
+	for _, slot := range seen.Slots {
+		switch w, ok := wanted[slot.Name]; {
+		case !ok || w.Logical() != (slot.Type == "logical"):
+		case w.Logical():
+			add(slot.Name, slot.Confirmed)
+		default:
+			add(slot.Name, slot.RestartLSN)
+		}
+	}
+	return st
+}
+
+// retained returns the slots of members that were present within member_slots_ttl, so that a returning member finds its
+// slot and its WAL. A new leader continues with the previous leader's list.
+func (s *Slots) retained() []string {
+	now := s.host.Now()
+	if s.seen == nil {
+		s.seen = map[string]time.Duration{}
+	}
+	for _, name := range s.store.Status.RetainSlots {
+		if _, ok := s.seen[name]; !ok {
+			s.seen[name] = now
+		}
+	}
+	for _, m := range s.store.Members {
+		if !m.Tags.NoStream() {
+			s.seen[cluster.SlotName(m.Name)] = now
+		}
+	}
+	delete(s.seen, s.slotToRemove())
+	var names []string
+	for name, seen := range s.seen {
+		if slot, permanent := s.config.Slots[name]; now-seen < s.config.MemberSlotsTTL &&
+			(!permanent || slot.Logical()) {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// LeaseAcquired is called when this node has acquired the lease. It restarts the retention of the previous leader's
+// slots.
+func (s *Slots) LeaseAcquired() { s.seen = nil }
+
+// desired returns the slots that the server should have.
+func (s *Slots) desired() postgres.DesiredSlots {
+	o, seen := s.owner(), s.server.Status
+	w := postgres.DesiredSlots{Keep: s.config.Pause || s.store.Err != nil, UnusedTimeout: s.config.MemberSlotsTTL,
+		LeaderSlot: o.through(), StandbyCluster: o.standby,
+		LeaderKnown: o.leader != "" && (o.leader != o.name || seen.Role == postgres.RolePrimary || o.standby)}
+	var faults []string
+	w.Wanted, faults = o.slots()
+	if !w.Keep {
+		w.Removed = s.slotToDrop()
+	}
+	var held wal.LSN
+	if seen.Role == postgres.RoleReplica { // A primary retains unarchived WAL by itself.
+		held = s.archive.heldBack()
+	}
+	for name, slot := range w.Wanted {
+		switch {
+		case slot.Used:
+			slot.At = 0 // Its consumer advances it.
+		case !slot.Logical() && held != 0:
+			slot.At = min(slot.At, held)
+		case slot.Logical() && slot.At != 0 && s.leaderSlots == nil && s.store.Status.Version == s.store.OldStatus:
+			// A consumer may have been ahead of every standby when the previous leader failed. It must not skip what
+			// the new leader wrote at those positions.
+			slot.At = 1
+		}
+		w.Wanted[name] = slot
+	}
+	for _, m := range s.config.IgnoreSlots {
+		w.Ignored = append(w.Ignored, postgres.SlotMatch(m))
+	}
+	if seen.Role == postgres.RoleReplica && o.leader != "" && o.leader != o.name {
+		w.Leader, _ = s.config.Source(o.leader) // Without an address, the leader is not contacted.
+		w.Direct = s.server.Upstream() == o.leader
+	}
+	s.problems.Set(problem.SlotNameConflict, strings.Join(faults, "; "), "rename the member or the permanent slot")
+	return w
+}
+
+// due reports whether the slots should be synchronized now. A changed set of slots is due immediately, because standbys
+// wait for theirs. With permanent slots, it is also due once per loop_wait if positions have changed or the last call
+// failed.
+func (s *Slots) due(w postgres.DesiredSlots) bool {
+	since := s.host.Now() - s.at
+	if s.again || since >= slotsInterval {
+		return true
+	}
+	if len(s.config.Slots) > 0 && since >= max(s.config.LoopWait, time.Second) {
+		return s.fails > 0 || !reflect.DeepEqual(w, s.lastDesired)
+	}
+	return !reflect.DeepEqual(withoutPositions(w), withoutPositions(s.lastDesired))
+}
+
+// withoutPositions returns a copy of w with all positions cleared.
+func withoutPositions(w postgres.DesiredSlots) postgres.DesiredSlots {
+	all := make(map[string]postgres.DesiredSlot, len(w.Wanted))
+	for name, slot := range w.Wanted {
+		slot.At = 0
+		all[name] = slot
+	}
+	w.Wanted = all
+	return w
+}
+
+// Reconcile keeps a slot for every member on every node, so that standbys find theirs right after a promotion. It also
+// maintains the permanent slots, and advances the slots that have no local consumer.
+func (s *Slots) Reconcile(ctx context.Context) {
+	if !s.server.Responding || !s.config.Settings.UseSlots {
+		return
+	}
+	every, asks := s.pollsLeader()
+	if !asks {
+		s.leaderSlots = nil
+		s.archive.setLeaderPosition(0)
+	}
+	if s.store.Err == nil {
+		s.reached = nil
+	} else if !asks && len(s.reached) == 0 {
+		return
+	}
+	w := s.desired()
+	s.reportUnready()
+	if !s.due(w) && !(asks && s.host.Now()-s.at >= every) {
+		return
+	}
+	s.lastDesired, s.at, s.again = w, s.host.Now(), false
+	limit := max(s.limit, slotsTimeout)
+	begun := s.postgres.Background(ctx, "replication slots", limit, func(ctx context.Context) error {
+		if asks {
+			s.pollLeader(ctx)
+			w = s.desired()
+		}
+		missing, err := s.postgres.SyncSlots(ctx, w)
+		s.found(missing)
+		if err == nil {
+			s.dropped = w.Removed
+		}
+		if asks && every == slotsCatchUpInterval {
+			sched.Sleep(ctx, s.host, every)
+			s.inbox.Wake() // Poll again.
+		} else if len(missing) > 0 {
+			s.inbox.Wake() // The next cycle handles them.
+		}
+		return s.ended(ctx, err)
+	})
+	if !begun { // The Controller is busy. Standbys wait for their slots, so retry in the next cycle.
+		s.again = true
+	}
+}
+
+// RecordReceived records how far a member has received WAL. That is the only way to advance the slot of a cascading
+// member.
+func (s *Slots) RecordReceived(member string, at wal.LSN) {
+	if at == 0 {
+		return
+	}
+	if s.reached == nil {
+		s.reached = map[string]wal.LSN{}
+	}
+	s.reached[member] = at
+}
+
+// ended records the result of a call. Repeated failures are reported as a problem instead of being logged.
+func (s *Slots) ended(ctx context.Context, err error) error {
+	switch {
+	case errors.Is(ctx.Err(), context.Canceled): // preempted by Controller.Lock
+		s.again = true
+		return err
+	case err == nil:
+		s.fails, s.limit = 0, 0
+		s.problems.Clear(problem.SlotUpdateFailed)
+		return nil
+	case ctx.Err() != nil:
+		s.limit = min(2*max(s.limit, slotsTimeout), slotsMaxTimeout)
+	}
+	if s.fails++; s.fails < 2 {
+		return err
+	}
+	s.problems.Set(problem.SlotUpdateFailed, "failed to update replication slots: "+err.Error(),
+		"check max_replication_slots and the slots in the dynamic configuration; pgregent keeps retrying")
+	return nil
+}
+
+// pollsLeader reports whether a replica polls the leader directly for slot positions, and how often. It does so during
+// a DCS outage, because slots that do not advance would fill the disk, and during a switchover, which waits for the
+// logical slots and would be delayed by going through the DCS.
+func (s *Slots) pollsLeader() (every time.Duration, ok bool) {
+	switch {
+	case s.server.Role != postgres.RoleReplica:
+		return 0, false
+	case s.store.Err != nil:
+		return max(s.config.LoopWait, time.Second), true
+	}
+	return slotsCatchUpInterval, len(s.config.Slots) > 0 && s.switchoverPending()
+}
+
+// pollLeader fetches the slot and archive positions from the leader.
+func (s *Slots) pollLeader(ctx context.Context) {
+	leader, ok := s.store.Member(s.store.Leader.Name)
+	if !ok || leader.APIURL == "" || leader.Name == s.self.Name {
+		return
+	}
+	if a := s.peers.Poll(ctx, []cluster.Member{leader})[0]; a.Err == nil && a.Status.Pgregent != nil {
+		s.leaderSlots = a.Status.Pgregent.Slots
+		s.archive.setLeaderPosition(a.Status.Pgregent.Archived)
+	}
+}
+
+// Settings returns the PostgreSQL settings that logical slots require.
+func (s *Slots) Settings() postgres.SlotSettings {
+	var out postgres.SlotSettings
+	if !s.config.Settings.UseSlots || s.config.StandbyCluster {
+		return out
+	}
+	o := s.owner()
+	// A synchronized slot that is no longer configured still needs these settings: only PostgreSQL can drop it from a
+	// replica, after the leader has dropped it.
+	left := s.server.Version >= 170000 && s.server.Role == postgres.RoleReplica &&
+		slices.ContainsFunc(s.server.Slots, func(l postgres.Slot) bool { return l.Type == "logical" })
+	out.Feedback = o.feedback() || left
+	if len(o.logical()) == 0 && !left || !strings.EqualFold(s.config.Settings.Parameters["wal_level"], "logical") {
+		return out
+	}
+	out.Synced = len(o.path()) == 1
+	if !o.leads || s.server.Version < 170000 {
+		return out
+	}
+	for _, m := range s.store.Members {
+		slot := cluster.SlotName(m.Name)
+		votes := s.config.SynchronousMode == "" || s.store.Sync.Leader == "" || s.store.Sync.IsVoter(m.Name)
+		if !m.Tags.NoFailover() && votes && s.server.Connected(m.Name) &&
+			slices.ContainsFunc(s.server.Slots, func(l postgres.Slot) bool { return l.Name == slot && l.Active }) {
+			out.Standbys = append(out.Standbys, slot)
+		}
+	}
+	return out
+}
+
+// Positions returns the positions to publish in the REST API. A primary publishes all slots and the archive position. A
+// replica publishes the logical slots that are ready for a failover.
+func (s *Slots) Positions() (out map[string]wal.LSN, archived wal.LSN) {
+	if !s.server.Responding || !s.config.Settings.UseSlots {
+		return nil, 0
+	}
+	if s.server.Role == postgres.RolePrimary {
+		st := s.Status()
+		return st.Slots, st.Archive.Until
+	}
+	for _, slot := range s.server.Slots {
+		if slot.Type == "logical" && slot.Unready == "" && slot.WALStatus != "lost" {
+			if out == nil {
+				out = map[string]wal.LSN{}
+			}
+			out[slot.Name] = slot.Confirmed
+		}
+	}
+	return out, 0
+}
+
+// unreadySlots describes the logical slots whose consumers would lose changes if this replica were promoted now.
+func (s *Slots) unreadySlots() string {
+	var out []string
+	ready, _ := s.Positions()
+	for _, name := range s.owner().logical() {
+		if _, ok := ready[name]; ok || s.store.Status.Slots[name] == 0 {
+			continue // If the leader has no such slot either, nothing is lost.
+		}
+		why := "not created yet; it is created when its consumer advances"
+		for _, slot := range s.server.Slots {
+			if slot.Name == name && slot.Type == "logical" {
+				why = "its WAL has been removed"
+				if slot.Unready != "" {
+					why = slot.Unready
+				}
+			}
+		}
+		out = append(out, fmt.Sprintf("%s (%s)", name, why))
+	}
+	return strings.Join(out, "; ")
+}
+
+// slotReadyTimeout is how long a logical slot may be unready before that is reported.
+const slotReadyTimeout = 2 * time.Minute
+
+// reportUnready reports logical slots that have not been ready for a failover for slotReadyTimeout.
+func (s *Slots) reportUnready() {
+	text := ""
+	if s.server.Role == postgres.RoleReplica {
+		text = s.unreadySlots()
+	}
+	switch now := s.host.Now(); {
+	case text == "":
+		s.unreadySince = 0
+	case s.unreadySince == 0:
+		s.unreadySince, text = max(now, 1), ""
+	case now-s.unreadySince < slotReadyTimeout:
+		text = ""
+	}
+	if text != "" {
+		text = "a failover to this member would lose changes for the consumers of logical slots: " + text
+	}
+	s.problems.Set(problem.LogicalSlotsNotReady, text, "make sure that the consumers are running, and wait before a switchover")
+}
+
+// BeforePromotion logs the slots whose consumers will lose changes. It never prevents the promotion.
+func (s *Slots) BeforePromotion() {
+	if text := s.unreadySlots(); text != "" {
+		s.log.Warn("logical slots are not ready at promotion; their consumers must be resynchronized", "slots", text)
+	}
+}

@@ -1,0 +1,455 @@
+package replication
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/dcs"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/leaseholder"
+	"github.com/pgregent/pgregent/internal/agent/lineage"
+	"github.com/pgregent/pgregent/internal/agent/pgserver"
+	"github.com/pgregent/pgregent/internal/agent/settings"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/internal/syncrep"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// Sync manages synchronous replication while this node is the leader. Package syncrep plans the steps. This
+// type applies them one at a time, each after the previous one has taken effect.
+type Sync struct {
+	self     component.Identity
+	host     sched.Host
+	log      *slog.Logger
+	inbox    *component.Inbox
+	problems *component.Problems
+	store    *dcsstate.Store
+	config   *settings.Config
+	postgres *pgserver.Controller
+	server   *pgserver.Server
+	lease    *leaseholder.Holder
+	lineage  *lineage.Tracker
+
+	syncState
+}
+
+// NewSync returns a Sync that manages no server yet.
+func NewSync(env component.Env, store *dcsstate.Store, config *settings.Config, pg *pgserver.Controller,
+	server *pgserver.Server, lease *leaseholder.Holder, lineage *lineage.Tracker) *Sync {
+	return &Sync{
+		self:     env.Self,
+		host:     env.Host,
+		log:      env.Log,
+		inbox:    env.Inbox,
+		problems: env.Problems,
+		store:    store,
+		config:   config,
+		postgres: pg,
+		server:   server,
+		lease:    lease,
+		lineage:  lineage,
+	}
+}
+
+// syncState describes one run of the primary.
+type syncState struct {
+	postmasterStart time.Time     // of the server that the other fields describe; zero if not the leader
+	acks            syncrep.Acks  // the synchronous standbys in effect
+	text            string        // acks as a value of synchronous_standby_names
+	known           bool          // acks and from are known to be accurate
+	from            wal.LSN       // a standby that has flushed this has every commit acknowledged before acks
+	next            *syncrep.Acks // the change in progress; until it completes, either value may apply
+	seen            time.Duration // when an eligible standby was last connected
+	refreshPending  bool          // refreshSoon has scheduled an observation
+	mismatch        bool          // the server reports a value other than text
+	// writeInDoubt reports whether a write to the sync key with an unknown outcome may still be applied. Until that is
+	// resolved, synchronous_standby_names must not be changed based on the key's old value.
+	writeInDoubt bool
+	// writeFailed reports whether the last attempt to update the `sync` key failed.
+	writeFailed bool
+	checks      map[string]*senderCheck // by member name
+	progress    senderProgress
+}
+
+// HoldClients is called before a server starts to accept writes, and reports whether it must reject clients at first.
+// again means that this node was also the previous primary. However it stopped, it may have commits that no standby
+// has. They would become visible now and be lost in a failover, so clients are rejected until the standbys have caught
+// up, unless no other member can be promoted (hazard B4). This state survives an agent restart.
+//
+// Sessions that are open on a replica survive its promotion. They see nothing that they could not see before.
+func (c *Sync) HoldClients(again bool) bool {
+	key := c.store.Sync
+	alone := key.Leader == "" || len(key.Standbys) == 0 && strings.EqualFold(key.Leader, c.self.Name)
+	c.lineage.HoldClients(again && c.config.SynchronousMode != "" && !alone)
+	return c.lineage.ClientsOut
+}
+
+// admitClients admits clients once enough synchronous standbys have the WAL that predates their becoming synchronous.
+func (c *Sync) admitClients(ready syncrep.Names) {
+	have := 0
+	for _, name := range ready {
+		if c.acks.Members.Has(name) {
+			have++
+		}
+	}
+	if c.lineage.ClientsOut && have >= c.acks.Count {
+		c.lineage.HoldClients(false)
+		c.log.Info("synchronous standbys caught up; accepting client connections")
+	}
+}
+
+// Reconcile takes the next step of synchronous replication at the end of the leader's HA cycle. If that step
+// is a write of the sync key, it returns the write. The caller commits it immediately and then calls KeyWritten.
+//
+// Safety: an open epoch is not sufficient. While the cluster is paused, a replaced leader may keep running until its
+// deadline. The sync key then belongs to its successor, even if that has released the lease.
+func (c *Sync) Reconcile(ctx context.Context) *dcs.Op {
+	s, key := c.server.Status, c.store.Sync
+	leads := c.lease.Held()
+	on := c.config.SynchronousMode != ""
+	if !leads || !on {
+		c.problems.Clear(problem.SynchronousCommitOff, problem.CommitsBlocked, problem.NoSyncStandby,
+			problem.SyncStandbyUnverified, problem.SyncStandbyStalled, problem.SyncStandbyNameInvalid)
+	}
+	if !leads || !s.Responding || s.Role != postgres.RolePrimary {
+		c.postmasterStart = time.Time{}
+		return nil
+	}
+	if !c.postmasterStart.Equal(s.PostmasterStart) {
+		c.begin(s)
+	}
+	switch {
+	case c.next != nil:
+		c.applyAcks(ctx, *c.next)
+	case !on && c.lineage.ClientsOut:
+		c.lineage.HoldClients(false)
+	case !on && key.Leader != "":
+		// Delete the key first: it must not guarantee more than commits wait for.
+		return new(dcs.Delete(cluster.KeySync))
+	case !on && c.acks.Count > 0:
+		c.applyAcks(ctx, syncrep.Acks{}) // The configured value applies again.
+	case !on:
+	case !c.known:
+		c.applyAcks(ctx, c.acks)
+	case c.changedExternally(s.SyncNames):
+		c.refreshSoon(ctx)
+	case c.writeInDoubt && strings.EqualFold(key.Leader, c.self.Name):
+		return new(PutVotes(Votes(key))) // A new version makes the in-doubt write fail.
+	case key.Leader == "":
+		return new(PutVotes(syncrep.Votes{Leader: c.self.Name}))
+	default:
+		return c.step(ctx, syncrep.State{Acks: c.acks, Votes: Votes(key)})
+	}
+	return nil
+}
+
+// KeyWritten records the result of the write that Reconcile returned.
+func (c *Sync) KeyWritten(err error) {
+	c.writeFailed = err != nil
+	c.writeInDoubt = err != nil
+}
+
+// step is Reconcile for a primary whose synchronous_standby_names and sync key are both known.
+func (c *Sync) step(ctx context.Context, state syncrep.State) *dcs.Op {
+	if c.verifySenders() {
+		c.known = false // Applying synchronous_standby_names again writes a WAL record.
+		c.refreshSoon(ctx)
+	}
+	c.problems.Set(problem.SyncStandbyNameInvalid, c.unusableNames(), "rename the member")
+	c.trackStalledStandbys()
+	wanted := c.wanted()
+	c.admitClients(wanted.Ready)
+	if len(wanted.Active) > 0 {
+		c.seen = c.host.Now()
+	}
+	c.reportProblems(wanted)
+	if len(wanted.Active) == 0 && c.trustsSuspect(state.Votes) {
+		// Strict mode would keep waiting for the voters, and so keep accepting the suspect's acknowledgements.
+		return new(PutVotes(syncrep.Votes{Leader: c.self.Name}))
+	}
+	if len(wanted.Active) == 0 && !wanted.Strict && c.host.Now()-c.seen < c.config.LoopWait {
+		c.refreshSoon(ctx) // Standbys reconnect shortly after a leader change or a restart.
+		return nil
+	}
+	switch step := syncrep.Next(state, wanted); {
+	case step.Kind == syncrep.StepVotes:
+		return new(PutVotes(step.Votes))
+	case step.Kind == syncrep.StepAcks:
+		c.applyAcks(ctx, step.Acks)
+	case syncStandbyNames(c.acks, wanted.All) != c.text:
+		c.applyAcks(ctx, c.acks) // The mode has changed, and with it the syntax.
+	case len(wanted.Ready) < len(wanted.Active):
+		c.refreshSoon(ctx)
+	}
+	return nil
+}
+
+// ReportBlockedCommits reports that commits wait for a disconnected synchronous standby which the leader cannot
+// replace, because it cannot update the `sync` key.
+func (c *Sync) ReportBlockedCommits() {
+	s := c.server.Status
+	_, leads := c.lease.Open()
+	managed := leads && c.config.SynchronousMode != "" && s.Responding && c.postmasterStart.Equal(s.PostmasterStart)
+	dcsFailing := c.store.Err != nil || c.writeFailed
+	text := ""
+	if managed && dcsFailing {
+		var connected []string
+		for _, sender := range s.Walsenders {
+			connected = append(connected, sender.ApplicationName)
+		}
+		if (syncrep.State{Acks: c.acks}).BlocksCommits(syncrep.Set(connected...)) {
+			text = "commits wait for a disconnected synchronous standby, which cannot be replaced while the DCS " +
+				"is unavailable or rejects writes"
+		}
+	}
+	c.problems.Set(problem.SyncStandbyIrreplaceable, text, "repair the DCS, or bring the standby back")
+}
+
+// reportProblems reports a problem while commits are less durable than synchronous_mode implies. It ignores a brief
+// absence of standbys.
+func (c *Sync) reportProblems(w syncrep.Target) {
+	var p problem.Problem
+	away := len(w.Active) == 0 && c.host.Now()-c.seen >= c.config.LoopWait
+	level := c.config.Settings.For(cluster.RolePrimary).Parameters["synchronous_commit"]
+	switch now := c.server.SyncCommit; {
+	case !cluster.WaitsForStandbys(level):
+		p.Code = problem.SynchronousCommitOff
+		p.Cause = "synchronous_mode is on, but synchronous_commit is " + level + " in the configuration, " +
+			"so a failover can lose commits"
+		p.Remedy = "remove synchronous_commit from postgresql.parameters"
+	case !cluster.WaitsForStandbys(now):
+		p.Code = problem.SynchronousCommitOff
+		p.Cause = "synchronous_mode is on, but synchronous_commit is " + now + " on this server, " +
+			"so a failover can lose commits"
+		p.Remedy = "run ALTER SYSTEM RESET synchronous_commit and reload"
+	case away && w.Strict:
+		p.Code = problem.CommitsBlocked
+		p.Cause = "commits are blocked because synchronous_mode_strict is on and no synchronous standby is available"
+		p.Remedy = "bring a replica back, or turn off synchronous_mode_strict and accept unreplicated commits"
+	case away:
+		p.Code = problem.NoSyncStandby
+		p.Cause = "synchronous_mode is on, but no synchronous standby is available, so commits exist only on this member"
+		p.Remedy = "bring a replica back"
+	}
+	c.problems.Replace(component.SourceCommits, []problem.Problem{p})
+}
+
+// begin resets the state for a server that has just become the leader's primary. Its current synchronous_standby_names
+// is in effect, but it is not yet known which standbys have the earlier commits.
+func (c *Sync) begin(s postgres.Status) {
+	c.syncState = syncState{postmasterStart: s.PostmasterStart, text: s.SyncNames, seen: c.host.Now(),
+		writeInDoubt: true} // An earlier agent may have a write in flight.
+	c.checks = map[string]*senderCheck{}
+	var err error
+	if c.acks, err = parseSyncStandbyNames(s.SyncNames, c.store); err != nil {
+		c.log.Warn("replacing unrecognized synchronous_standby_names", "value", s.SyncNames, "error", err)
+	}
+}
+
+// changedExternally reports whether synchronous_standby_names differs from the value that this agent set. The first
+// mismatch may come from an observation that predates the agent's own change. The second one invalidates the known
+// state.
+func (c *Sync) changedExternally(names string) bool {
+	again := c.mismatch
+	c.mismatch = names != c.text
+	c.known = !c.mismatch || !again
+	return c.mismatch
+}
+
+// applyAcks sets synchronous_standby_names in the background.
+func (c *Sync) applyAcks(ctx context.Context, acks syncrep.Acks) {
+	c.next = &acks
+	text, began := syncStandbyNames(acks, c.config.SynchronousMode == "on"), c.postmasterStart
+	begun := c.postgres.Background(ctx, "synchronous_standby_names", 10*time.Second, func(ctx context.Context) error {
+		from, err := c.postgres.SetSyncStandbys(ctx, text)
+		if err != nil || from == 0 || !c.postmasterStart.Equal(began) {
+			return err // If from is 0, the server has stopped and its standbys' positions prove nothing.
+		}
+		if text != c.text {
+			c.log.Info("updated synchronous_standby_names", "old", cmp.Or(c.text, "(none)"), "new", cmp.Or(text, "(none)"))
+		}
+		c.acks, c.text, c.next, c.from, c.known = acks, text, nil, from, true
+		c.server.RequestRefresh()
+		c.inbox.Wake()
+		return nil
+	})
+	if !begun {
+		c.refreshSoon(ctx)
+	}
+}
+
+// refreshSoon schedules an early observation of PostgreSQL, because the next step waits for a change there.
+func (c *Sync) refreshSoon(ctx context.Context) {
+	if c.refreshPending {
+		return
+	}
+	c.refreshPending = true
+	c.host.Go(func() {
+		sched.Sleep(ctx, c.host, 50*time.Millisecond)
+		c.refreshPending = false
+		c.server.RequestRefresh()
+		c.inbox.Wake()
+	})
+}
+
+// Votes converts the sync key for package syncrep.
+func Votes(k cluster.Sync) syncrep.Votes {
+	return syncrep.Votes{Leader: k.Leader, Quorum: k.Quorum, Voters: syncrep.Set(k.Standbys...)}
+}
+
+// PutVotes returns the write that sets the sync key to v.
+func PutVotes(v syncrep.Votes) dcs.Op {
+	return dcs.Put(cluster.KeySync, cluster.EncodeSync(cluster.Sync{Leader: v.Leader, Quorum: v.Quorum,
+		Standbys: v.Voters}))
+}
+
+// wanted returns the target state of synchronous replication, using Patroni's selection rules.
+func (c *Sync) wanted() syncrep.Target {
+	d := c.config.Dynamic
+	w := syncrep.Target{All: d.SynchronousMode == "on", Strict: d.SynchronousModeStrict, Leader: c.self.Name,
+		Count: max(d.SynchronousNodeCount, 1)}
+	all := c.standbys()
+	for i, s := range all {
+		if i >= w.Count && (w.All || s.tags.NoFailover()) {
+			break
+		}
+		w.Active = append(w.Active, s.name)
+		if s.Flushed >= c.from {
+			w.Ready = append(w.Ready, s.name)
+		}
+	}
+	w.Active, w.Ready = syncrep.Set(w.Active...), syncrep.Set(w.Ready...)
+	return w
+}
+
+// standby is a member that streams from this server and is eligible to be synchronous.
+type standby struct {
+	name     string
+	tags     cluster.Tags
+	diskFull bool
+	stalled  bool // it is connected but confirms no WAL
+	postgres.Walsender
+}
+
+// standbys returns the eligible standbys in order of preference.
+func (c *Sync) standbys() []standby {
+	var all []standby
+	most, at := wal.LSN(0), c.position()
+	for _, s := range c.server.Walsenders {
+		m, ok := c.memberOf(s.ApplicationName)
+		eligible := ok && !m.Tags.NoSync() && !m.Incomplete && m.Name != c.self.Name
+		identified := ok && !c.isSuspect(m.Name) && whyNameNotSynchronous(c.store.Members, m) == ""
+		if eligible && identified && s.State == "streaming" && s.Flushed != 0 {
+			all = append(all, standby{name: m.Name, tags: m.Tags, diskFull: m.DiskFull,
+				stalled: c.progress[idOfSender(s)].stalled, Walsender: s})
+			most = max(most, at(s))
+		}
+	}
+	if len(all) == 1 {
+		most = c.server.Current
+	}
+	if lag := c.config.MaximumLagOnSyncNode; lag > 0 {
+		all = slices.DeleteFunc(all, func(s standby) bool {
+			return most > at(s.Walsender) && int64(most-at(s.Walsender)) > lag
+		})
+	}
+	rank := func(s standby) int {
+		return slices.Index([]string{"sync", "quorum", "potential", "async"}, s.SyncState)
+	}
+	slices.SortFunc(all, func(a, b standby) int {
+		return cmp.Or(boolLast(a.tags.NoFailover(), b.tags.NoFailover()),
+			boolLast(a.stalled, b.stalled),
+			boolLast(a.diskFull, b.diskFull), // Its promotion would probably fail.
+			cmp.Compare(b.tags.SyncPriority(), a.tags.SyncPriority()), cmp.Compare(rank(a), rank(b)),
+			cmp.Compare(at(b.Walsender), at(a.Walsender)), strings.Compare(a.name, b.name))
+	})
+	return all
+}
+
+// position returns a function that selects the standby position that synchronous_commit waits for.
+func (c *Sync) position() func(postgres.Walsender) wal.LSN {
+	switch c.config.Settings.For(cluster.RolePrimary).Parameters["synchronous_commit"] {
+	case "remote_apply":
+		return func(s postgres.Walsender) wal.LSN { return s.Replayed }
+	case "remote_write":
+		return func(s postgres.Walsender) wal.LSN { return s.Written }
+	}
+	return func(s postgres.Walsender) wal.LSN { return s.Flushed }
+}
+
+func boolLast(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return 1
+	}
+	return -1
+}
+
+// memberOf returns the running member that streams under the given application_name.
+func (c *Sync) memberOf(application string) (cluster.Member, bool) {
+	i := slices.IndexFunc(c.store.Members, func(m cluster.Member) bool {
+		return strings.EqualFold(m.Name, application) && m.State == cluster.StateRunning
+	})
+	if i < 0 {
+		return cluster.Member{}, false
+	}
+	return c.store.Members[i], true
+}
+
+// WaitForVoters sets synchronous_standby_names to the members that the next election will consult. A restarted server
+// may have an outdated value: a member that acquired the lease in the meantime has changed the sync key, even if it
+// never accepted writes.
+func (c *Sync) WaitForVoters(ctx context.Context) error {
+	key, d := c.store.Sync, c.config.Dynamic
+	if d.SynchronousMode == "" {
+		return nil
+	}
+	var acks syncrep.Acks
+	if key.Leader != "" {
+		acks = syncrep.State{Votes: Votes(key)}.Promoted(c.self.Name, d.SynchronousNodeCount).Acks
+	}
+	if acks.Count == 0 && (d.SynchronousModeStrict || key.Leader == "" && c.others(c.self.Name)) {
+		acks = syncrep.Acks{Count: 1, Members: syncrep.Names{syncrep.StrictPlaceholder}}
+	}
+	_, err := c.postgres.SetSyncStandbys(ctx, syncStandbyNames(acks, d.SynchronousMode == "on"))
+	return err
+}
+
+// AwaitRemoval is called before a graceful stop of a standby. It waits until the leader has removed it from the
+// synchronous standbys or cannot do without it. The leader learns of the stop from the member key, which it reads once
+// per loop_wait.
+func (c *Sync) AwaitRemoval(ctx context.Context) {
+	if !c.needed() {
+		return
+	}
+	began := c.host.Now()
+	c.host.Await(ctx, min(2*c.config.LoopWait+time.Second, 25*time.Second), func() bool { return !c.needed() })
+	c.log.Info("waited for removal from synchronous standbys before stopping", "removed", !c.needed(),
+		"duration", (c.host.Now() - began).Round(time.Millisecond))
+	sched.Sleep(ctx, c.host, 500*time.Millisecond) // The sync key changes before synchronous_standby_names does.
+}
+
+// needed reports whether every commit waits for this standby although the leader could do without it.
+func (c *Sync) needed() bool {
+	key, leader := c.store.Sync, c.store.Leader.Name
+	return c.config.SynchronousMode != "" && c.store.Err == nil && key.Quorum == 0 && key.IsVoter(c.self.Name) &&
+		leader != c.self.Name && strings.EqualFold(leader, key.Leader) &&
+		(!c.config.SynchronousModeStrict || c.others(leader))
+}
+
+// others reports whether a member other than this one and the leader can be a synchronous standby.
+func (c *Sync) others(leader string) bool {
+	return slices.ContainsFunc(c.store.Members, func(m cluster.Member) bool {
+		return m.Name != c.self.Name && m.Name != leader && m.State == cluster.StateRunning && !m.Tags.NoSync()
+	})
+}

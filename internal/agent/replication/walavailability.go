@@ -1,0 +1,211 @@
+package replication
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/agent/pgserver"
+	"github.com/pgregent/pgregent/internal/agent/settings"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// Timing for a replica that receives no WAL although the leader has more.
+const (
+	walCheckDelay      = 3 * time.Second // before checking whether the leader still has the WAL
+	walArchiveWait     = 5 * time.Minute // with a restore_command, as the archive may be slow or down
+	walCheckMinBackoff = 5 * time.Second // between checks; doubles each time
+	walCheckMaxBackoff = 5 * time.Minute
+	recloneMinBackoff  = 2 * time.Minute // between automatic clones; doubles each time
+	recloneMaxBackoff  = 4 * time.Hour
+)
+
+// WALAvailability detects that the WAL a replica needs has been removed. Its WAL receiver then reconnects in a loop and
+// mostly appears to be streaming, so the only reliable sign is that its position does not advance.
+type WALAvailability struct {
+	self     component.Identity
+	host     sched.Host
+	inbox    *component.Inbox
+	problems *component.Problems
+	store    *dcsstate.Store
+	config   *settings.Config
+	postgres *pgserver.Controller
+	server   *pgserver.Server
+
+	walGap
+	copied time.Duration // when the data was last cloned
+}
+
+// NewWALAvailability returns a WALAvailability that knows of no missing WAL.
+func NewWALAvailability(env component.Env, store *dcsstate.Store, config *settings.Config,
+	pg *pgserver.Controller, server *pgserver.Server) *WALAvailability {
+	return &WALAvailability{
+		self:     env.Self,
+		host:     env.Host,
+		inbox:    env.Inbox,
+		problems: env.Problems,
+		store:    store,
+		config:   config,
+		postgres: pg,
+		server:   server,
+	}
+}
+
+// walGap is a WAL position at which the replica is stuck.
+type walGap struct {
+	from   string // the leader that is checked
+	at     wal.Position
+	since  time.Duration // when the replica reached at
+	asking bool
+	next   time.Duration // time of the next check
+	pause  time.Duration
+	misses int // consecutive checks that found the WAL removed
+
+	Missing string // describes the removed WAL; empty if none is known
+	NoCopy  string // why the replica cannot be cloned again; empty if it can
+
+	// An automatic clone replaces the data that the previous one preserved, so the next one waits until notBefore.
+	notBefore, between time.Duration
+
+	// nudged is the time of the last reload that only made the WAL receiver retry, and nudges is the backoff.
+	nudged, nudges time.Duration
+}
+
+// Reconcile checks whether the leader still has the WAL that this replica needs, if the replica is behind and has not
+// advanced for a while. A standby leader checks the remote cluster, whose WAL ends at outside.
+func (s *WALAvailability) Reconcile(ctx context.Context, outside wal.LSN) {
+	seen, now, leader, end := s.server.Status, s.host.Now(), s.store.Leader.Name, s.store.Status.Optime
+	if now-s.copied > cloneProblemRetention {
+		s.problems.Clear(problem.CloneFallback)
+	}
+	if leader == s.self.Name && s.config.Remote.Host != "" {
+		leader, end = cluster.RemotePrimary, outside
+	}
+	if !seen.Responding && leader == s.from {
+		return // Keep the result while the server is stopped for a clone.
+	}
+	at := seen.Position()
+	if seen.Role != postgres.RoleReplica || leader == "" || leader == s.self.Name || leader != s.from || at != s.at ||
+		end <= at.LSN {
+		s.walGap = walGap{from: leader, at: at, since: now, asking: s.asking, notBefore: s.notBefore, between: s.between}
+		s.problems.Clear(problem.WALRemoved)
+		return
+	}
+	if now-s.since < walCheckDelay || now < s.next || s.asking || s.config.Tags().NoStream() {
+		return
+	}
+	sources := make([]postgres.Source, 0, 2)
+	for _, name := range []string{leader, s.server.Upstream()} { // With replicatefrom, either may have the WAL.
+		if src, err := s.config.Source(name); err == nil && (len(sources) == 0 || name != leader) {
+			sources = append(sources, src)
+		}
+	}
+	if len(sources) == 0 {
+		return
+	}
+	s.asking = true
+	archive := seen.RestoreCommand
+	s.host.Go(func() {
+		call, cancel := s.host.Within(ctx, 2*component.ProbeTimeout)
+		defer cancel()
+		gone, noCopy := s.ask(call, sources, at)
+		s.inbox.Post(func() { s.handleResult(leader, at, archive, gone, noCopy) })
+	})
+}
+
+// ask reports whether all sources have removed the WAL and, if so, what would prevent a clone from the first one.
+func (s *WALAvailability) ask(ctx context.Context, sources []postgres.Source, at wal.Position) (gone bool,
+	noCopy error) {
+	for _, src := range sources {
+		if err := s.postgres.CheckWAL(ctx, src, at); !errors.Is(err, postgres.ErrWALRemoved) {
+			return false, nil
+		}
+	}
+	return true, s.postgres.CheckClone(ctx, sources[0])
+}
+
+// handleResult processes the result of a check. It takes two misses, because the replica may just have restored the WAL
+// from the archive.
+func (s *WALAvailability) handleResult(leader string, at wal.Position, archive, gone bool, noCopy error) {
+	now := s.host.Now()
+	s.asking = false
+	if s.from != leader || s.at != at {
+		return
+	}
+	s.pause = min(max(2*s.pause, walCheckMinBackoff), walCheckMaxBackoff)
+	s.next = now + s.pause
+	if !gone {
+		s.misses, s.Missing, s.NoCopy = 0, "", ""
+		s.problems.Clear(problem.WALRemoved)
+		return
+	}
+	s.misses++
+	if s.misses < 2 {
+		return
+	}
+	missing := fmt.Sprintf("the WAL that this replica needs next (%s on timeline %d) has been removed from %s", at.LSN,
+		at.Timeline, leader)
+	if archive {
+		missing += " and has not been restored from the archive"
+	}
+	cause := missing
+	remedy := "pgregent reinitializes the replica automatically; while the cluster is paused, run `pgregent reinit`"
+	if noCopy != nil {
+		cause += ", and the replica cannot be reinitialized: " + noCopy.Error()
+		remedy = "correct what prevents the clone, or make the missing WAL available to restore_command"
+	}
+	s.problems.Set(problem.WALRemoved, cause, remedy)
+	if archive && now-s.since < walArchiveWait || now < s.notBefore {
+		return
+	}
+	s.Missing, s.NoCopy = missing, ""
+	if noCopy != nil {
+		s.NoCopy = noCopy.Error()
+	}
+}
+
+// Recloned resets the state after a clone.
+func (s *WALAvailability) Recloned() {
+	s.copied = s.host.Now()
+	now, after := s.host.Now(), walGap{asking: s.asking, notBefore: s.notBefore, between: s.between}
+	if s.Missing != "" {
+		if now > s.notBefore+recloneMaxBackoff {
+			after.between = 0
+		}
+		after.between = min(max(2*after.between, recloneMinBackoff), recloneMaxBackoff)
+		after.notBefore = now + after.between
+	}
+	s.walGap = after
+}
+
+// Nudge reports whether a correctly configured WAL receiver should be made to retry now. It backs off exponentially,
+// because each attempt costs the leader a session and both servers a log line.
+func (s *WALAvailability) Nudge() bool {
+	now := s.host.Now()
+	if now-s.nudged < s.nudges {
+		return false
+	}
+	s.nudged, s.nudges = now, min(max(2*s.nudges, time.Second), time.Minute)
+	return true
+}
+
+// ReplicationState returns the replication_state to publish.
+func (s *WALAvailability) ReplicationState() string {
+	switch {
+	case s.server.Streaming && s.misses < 2:
+		return cluster.ReplicationStreaming
+	case s.server.RestoreCommand:
+		return cluster.ReplicationFromArchive
+	}
+	return ""
+}
+
+// cloneProblemRetention is how long a clone that fell back to another method is reported. No event would clear it.
+const cloneProblemRetention = time.Hour

@@ -1,0 +1,211 @@
+package replication
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/postgres/wal"
+)
+
+// slotOwner computes the slots of one member from the cluster state. Its methods are pure functions.
+type slotOwner struct {
+	name     string
+	tags     cluster.Tags
+	leads    bool
+	ttl      time.Duration // member_slots_ttl
+	members  []cluster.Member
+	leader   string
+	status   cluster.LeaderStatus
+	reported map[string]wal.LSN // positions that members reported directly, bypassing the DCS
+	// permanent holds the configured slots. standby is true in a standby cluster.
+	permanent map[string]cluster.PermanentSlot
+	standby   bool
+}
+
+func newSlotOwner(c cluster.Cluster, d cluster.Dynamic, name string, tags cluster.Tags, leads bool) slotOwner {
+	return slotOwner{name: name, tags: tags, leads: leads, ttl: d.MemberSlotsTTL, members: c.Members,
+		leader: c.Leader.Name, status: c.Status, permanent: d.Slots, standby: d.StandbyCluster}
+}
+
+// slots returns the slots that the member should have: one for every other member, so that each finds its slot after a
+// failover, and the permanent ones. faults describes name conflicts.
+func (o slotOwner) slots() (wanted map[string]postgres.DesiredSlot, faults []string) {
+	wanted = map[string]postgres.DesiredSlot{}
+	owners := map[string]string{}
+	for _, m := range o.members {
+		used := o.feeds(m)
+		switch {
+		case m.Name == o.name || m.Tags.NoStream():
+			continue
+		case o.ttl <= 0 && !used, o.neverLeads() && m.Tags.ReplicateFrom() != o.name:
+			continue
+		}
+		slot := cluster.SlotName(m.Name)
+		if other := owners[slot]; other != "" {
+			faults = append(faults, fmt.Sprintf("members %s and %s share the replication slot %s", other, m.Name, slot))
+		}
+		owners[slot] = m.Name
+		wanted[slot] = postgres.DesiredSlot{At: o.reached(slot, m), Used: used}
+	}
+	own := cluster.SlotName(o.name)
+	if o.neverLeads() {
+		return wanted, faults // It needs slots only for the members that stream from it.
+	}
+	for _, slot := range o.status.RetainSlots {
+		if _, ok := wanted[slot]; !ok && slot != own {
+			// The leader leaves the slot untouched for its absent owner. A recreated slot would not retain the older
+			// WAL.
+			wanted[slot] = postgres.DesiredSlot{At: o.status.Slots[slot], Used: o.leads}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(o.permanent)) {
+		slot, at := o.permanent[name], o.status.Slots[name]
+		_, taken := wanted[name]
+		switch {
+		case !o.applies(slot):
+		case slot.Logical() && (taken || name == own):
+			faults = append(faults, fmt.Sprintf("the permanent logical slot %s has the same name as a member's slot", name))
+		case slot.Logical():
+			wanted[name] = postgres.DesiredSlot{Database: slot.Database, Plugin: slot.Plugin, At: at, Used: o.leads}
+		case !taken && name != own:
+			wanted[name] = o.physical(name)
+		}
+	}
+	return wanted, faults
+}
+
+// neverLeads reports whether the member has no use for a leader's slots. A member tagged nofailover can still be the
+// leader, if it was when it got the tag or an operator promoted it.
+func (o slotOwner) neverLeads() bool { return o.tags.NoFailover() && !o.isLeader() }
+
+func (o slotOwner) isLeader() bool { return o.leads || o.name == o.leader }
+
+// physical returns a permanent physical slot. One that is named after a member tracks that member, wherever it streams
+// from.
+func (o slotOwner) physical(name string) postgres.DesiredSlot {
+	for _, m := range o.members {
+		if cluster.SlotName(m.Name) == name {
+			return postgres.DesiredSlot{At: o.reached(name, m), Used: o.feeds(m)}
+		}
+	}
+	return postgres.DesiredSlot{At: o.status.Slots[name], Used: o.leads}
+}
+
+// feeds reports whether m should stream from this member.
+func (o slotOwner) feeds(m cluster.Member) bool {
+	from := o.source(m.Name, m.Tags)
+	if o.leads {
+		return from == "" || from == o.name
+	}
+	return from == o.name && m.Name != o.leader
+}
+
+// source returns the member that another one cascades from, or "" if it follows the leader.
+func (o slotOwner) source(name string, tags cluster.Tags) string {
+	return (&cluster.Cluster{Members: o.members}).Upstream(name, tags)
+}
+
+func (o slotOwner) member(name string) (cluster.Member, bool) {
+	return (&cluster.Cluster{Members: o.members}).Member(name)
+}
+
+// reached returns the position of a slot's owner. The status key reflects the leader's slots, which do not advance
+// while their owner streams from another member.
+func (o slotOwner) reached(slot string, m cluster.Member) wal.LSN {
+	at := o.status.Slots[slot]
+	leader, _ := o.member(o.leader)
+	major, err := strconv.Atoi(strings.Split(leader.Version, ".")[0])
+	// Patroni before version 4 does not publish member slots.
+	if m.Tags.ReplicateFrom() != "" || err == nil && major < 4 {
+		return max(at, m.Location, o.reported[m.Name])
+	}
+	return at
+}
+
+// applies reports whether a permanent slot belongs on this member.
+func (o slotOwner) applies(slot cluster.PermanentSlot) bool {
+	other := "standby"
+	if o.standby {
+		other = cluster.RolePrimary
+	}
+	if slot.ClusterType == other { // As in Patroni, any other value is ignored, so that a typo drops no slot.
+		return false
+	}
+	return !slot.Logical() || !o.standby && (o.isLeader() || len(o.path()) > 0)
+}
+
+// path returns the replication chain from this member up to the one that follows the leader. It is empty if the chain
+// includes a nostream member or has a cycle.
+func (o slotOwner) path() (names []string) {
+	name, tags := o.name, o.tags
+	for range len(o.members) + 1 {
+		if tags.NoStream() {
+			return nil
+		}
+		names = append(names, name)
+		from := o.source(name, tags)
+		if from == "" {
+			return names
+		}
+		m, _ := o.member(from)
+		name, tags = m.Name, m.Tags
+	}
+	return nil
+}
+
+// through returns the slot on the leader that retains what this member needs, or "".
+func (o slotOwner) through() string {
+	if path := o.path(); len(path) > 0 {
+		return cluster.SlotName(path[len(path)-1])
+	}
+	return ""
+}
+
+// asksForLogical reports whether any permanent logical slot is configured. It is a shortcut for the common case of
+// none.
+func (o slotOwner) asksForLogical() bool {
+	for _, slot := range o.permanent {
+		if slot.Logical() {
+			return true
+		}
+	}
+	return false
+}
+
+// logical returns the logical slots that the member should have as a replica.
+func (o slotOwner) logical() (names []string) {
+	if !o.asksForLogical() {
+		return nil
+	}
+	o.leads = false
+	wanted, _ := o.slots()
+	for name, slot := range wanted {
+		if slot.Logical() {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// feedback reports whether the member needs hot_standby_feedback, for its own logical slots or those of members that
+// cascade from it.
+func (o slotOwner) feedback() bool {
+	if !o.asksForLogical() {
+		return false
+	}
+	if len(o.logical()) > 0 {
+		return true
+	}
+	return slices.ContainsFunc(o.members, func(m cluster.Member) bool {
+		other := o
+		other.name, other.tags = m.Name, m.Tags
+		return m.Name != o.leader && slices.Contains(other.path(), o.name) && len(other.logical()) > 0
+	})
+}

@@ -1,0 +1,93 @@
+package settings
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/pgregent/pgregent/ha/api"
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// requirement is a setting and the field of postgres.Capabilities that it needs.
+type requirement struct {
+	setting    string
+	capability string
+	// ofLeader reports whether a leader without the capability would lose commits or keep its replicas from streaming.
+	ofLeader bool
+}
+
+// String names the setting and the missing capability.
+func (r requirement) String() string {
+	return fmt.Sprintf("%s needs the %s capability, which the PostgreSQL controller lacks", r.setting, r.capability)
+}
+
+// UnmetRequirements returns the settings of the merged configuration that need a missing capability.
+func UnmetRequirements(caps postgres.Capabilities, local postgres.Settings, d cluster.Dynamic) (unmet []requirement) {
+	s := mergeSettings(local, d.PostgreSQL).For(cluster.RolePrimary)
+	if d.SynchronousMode != "" && caps.SyncReplication == nil {
+		unmet = append(unmet, requirement{"synchronous_mode", "SyncReplication", true})
+	}
+	if d.StandbyCluster && !caps.StandbyCluster {
+		unmet = append(unmet, requirement{"standby_cluster", "StandbyCluster", true})
+	}
+	if s.UseSlots && caps.Slots == nil {
+		unmet = append(unmet, requirement{"postgresql.use_slots", "Slots", true})
+	}
+	if s.UseRewind && caps.Rewind == nil {
+		unmet = append(unmet, requirement{"postgresql.use_pg_rewind", "Rewind", false})
+	}
+	if len(s.Methods.Order) > 0 && caps.Clone == nil {
+		unmet = append(unmet, requirement{"postgresql.create_replica_methods", "Clone", false})
+	}
+	mode := s.Parameters["archive_mode"]
+	if on, _ := postgres.ParseBool(mode); (on || strings.EqualFold(mode, "always")) && caps.Archive == nil {
+		unmet = append(unmet, requirement{"postgresql.parameters.archive_mode", "Archive", false})
+	}
+	return unmet
+}
+
+func describeRequirements(unmet []requirement) string {
+	var all []string
+	for _, r := range unmet {
+		all = append(all, r.String())
+	}
+	return strings.Join(all, "; ")
+}
+
+// checkChangeSupported refuses a change of the dynamic configuration that turns on a setting whose capability is
+// missing.
+func checkChangeSupported(caps postgres.Capabilities, current, next json.RawMessage) error {
+	unmet := func(text json.RawMessage) []requirement {
+		var raw map[string]any
+		if json.Unmarshal(text, &raw) != nil {
+			return nil
+		}
+		return UnmetRequirements(caps, postgres.Settings{}, cluster.ParseDynamic(raw))
+	}
+	before := unmet(current)
+	added := slices.DeleteFunc(unmet(next), func(r requirement) bool { return slices.Contains(before, r) })
+	if len(added) > 0 {
+		return &api.Refusal{Text: describeRequirements(added), Err: api.ErrInvalid}
+	}
+	return nil
+}
+
+// reportUnsupported reports the settings that need a missing capability. Another member or tool can write them to the
+// DCS, and a reload can bring them.
+func (c *Config) reportUnsupported() {
+	unmet := UnmetRequirements(c.options.Capabilities, c.options.Local, c.Dynamic)
+	c.problems.Set(problem.CapabilityMissing, describeRequirements(unmet),
+		"turn the setting off, or use a controller that has the capability")
+	c.MissingCapability = describeRequirements(slices.DeleteFunc(unmet, func(r requirement) bool { return !r.ofLeader }))
+}
+
+// disableUnsupported turns off the settings that the node can do without if their capability is missing.
+func (c *Config) disableUnsupported() {
+	caps := c.options.Capabilities
+	c.Settings.UseSlots = c.Settings.UseSlots && caps.Slots != nil
+	c.Settings.UseRewind = c.Settings.UseRewind && caps.Rewind != nil
+}

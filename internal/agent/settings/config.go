@@ -1,0 +1,344 @@
+package settings
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/internal/agent/dcsstate"
+	"github.com/pgregent/pgregent/internal/sched"
+	"github.com/pgregent/pgregent/postgres"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// Options holds the local configuration. The fields of the same names in agent.Config describe it.
+type Options struct {
+	Local             postgres.Settings
+	Tags              cluster.Tags
+	Bootstrap         map[string]any
+	NoBootstrap       bool
+	ForbidDCSCommands bool
+	Warnings          []string
+	CertificateExpiry map[string]time.Time
+	OnReload          func(context.Context) (Reloaded, error)
+
+	// Capabilities are those of the PostgreSQL controller. A setting that needs a missing one is reported.
+	Capabilities postgres.Capabilities
+}
+
+// Config is the configuration in effect: the valid part of the dynamic configuration, and the PostgreSQL settings
+// merged from it and the local file.
+//
+// Other tools can write invalid values to the config key. Each invalid value is reported, and its last valid value
+// stays in effect.
+type Config struct {
+	host     sched.Host
+	log      *slog.Logger
+	disk     component.Disk
+	inbox    *component.Inbox
+	problems *component.Problems
+	store    *dcsstate.Store
+	options  Options
+
+	cluster.Dynamic
+	Settings postgres.Settings
+	Unpaused time.Duration  // when the cluster was last resumed; 0 if never
+	merged   bool           // the configuration from the DCS has been applied
+	raw      map[string]any // Dynamic in the form of the config key; nil until one is read
+	// BootstrapError explains why bootstrap.dcs is invalid. It is empty if bootstrap.dcs is valid.
+	BootstrapError string
+	// MissingCapability names the settings that keep this member from being the leader, because its controller does
+	// not support them. It is empty if there are none.
+	MissingCapability string
+
+	slots postgres.SlotSettings
+	// fallbackHost is the host of the remote cluster to follow while none of its hosts is a primary.
+	fallbackHost string
+
+	copied  []byte // content of the copy in the data directory
+	copying bool   // the copy is being written
+
+	audit configAudit
+
+	reloading bool       // serializes reloads
+	reading   sync.Mutex // held during Options.OnReload, which may outlive its reload
+}
+
+// New returns the configuration that applies until the DCS is read: the local settings and bootstrap.dcs.
+func New(env component.Env, store *dcsstate.Store, options Options) *Config {
+	return &Config{
+		host:           env.Host,
+		log:            env.Log,
+		disk:           env.Disk,
+		inbox:          env.Inbox,
+		problems:       env.Problems,
+		store:          store,
+		options:        options,
+		Dynamic:        cluster.ParseDynamic(BootstrapConfig(options.Bootstrap)),
+		BootstrapError: faultTexts(cluster.ValidateChange(nil, options.Bootstrap)),
+		Settings:       mergeSettings(options.Local, nil),
+	}
+}
+
+// Tags returns this member's tags, which a reload can change.
+func (c *Config) Tags() cluster.Tags { return c.options.Tags }
+
+// CertificateExpiry returns the expiry of the agent's certificates by name, which a reload can change.
+func (c *Config) CertificateExpiry() map[string]time.Time { return c.options.CertificateExpiry }
+
+// Load restores the last applied configuration from disk, before the DCS is read. If the file is missing or corrupt,
+// bootstrap.dcs stays in effect.
+func (c *Config) Load() {
+	c.disableUnsupported()
+	b, err := c.disk.Load(DynamicFile)
+	var raw map[string]any
+	if err == nil {
+		err = json.Unmarshal(b, &raw)
+	}
+	if err == nil && raw == nil {
+		err = errors.New("the file contains no settings")
+	}
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return
+	case err != nil:
+		c.log.Warn("ignoring unreadable copy of the dynamic configuration", "file", DynamicFile, "error", err)
+		return
+	}
+	c.use(c.usable(cluster.Config{Raw: raw, Dynamic: cluster.ParseDynamic(raw)}))
+	c.log.Debug("using saved dynamic configuration until the DCS responds", "file", DynamicFile)
+}
+
+// usable returns the valid and permitted part of a configuration.
+func (c *Config) usable(stored cluster.Config) cluster.Dynamic {
+	if len(stored.Dynamic.Unusable) == 0 {
+		c.raw = stored.Raw
+		return c.permitted(stored.Dynamic)
+	}
+	c.raw = cluster.EffectiveConfig(stored.Raw, c.raw)
+	return c.permitted(cluster.ParseDynamic(c.raw))
+}
+
+// Stored returns the configuration in effect in the form of the config key, or nil if none has been read.
+func (c *Config) Stored() map[string]any { return c.raw }
+
+func (c *Config) use(d cluster.Dynamic) {
+	c.Dynamic, c.Settings = d, mergeSettings(standbySettings(c.options.Local, d.Remote), d.PostgreSQL)
+	c.Settings.Slots = c.slots
+	c.reportUnsupported()
+	c.disableUnsupported()
+}
+
+// Address returns the PostgreSQL address of a member, or of the remote cluster for cluster.RemotePrimary.
+func (c *Config) Address(name string) (host string, port int) {
+	if name == cluster.RemotePrimary {
+		return cmp.Or(c.fallbackHost, c.Remote.Host), c.Remote.Port
+	}
+	m, _ := c.store.Member(name)
+	return m.HostPort()
+}
+
+// SetFallbackHost sets the remote host to follow while none of them is a primary. An empty host means that one is.
+func (c *Config) SetFallbackHost(host string) {
+	if c.Remote.Host == "" {
+		host = "" // This is no longer a standby cluster.
+	}
+	c.fallbackHost = host
+}
+
+// Source returns the named member as a source for cloning, rewinding or probing.
+func (c *Config) Source(name string) (postgres.Source, error) {
+	host, port := c.Address(name)
+	if host == "" {
+		return postgres.Source{}, fmt.Errorf("member %q has no conn_url in the DCS", name)
+	}
+	return postgres.Source{Name: name, Host: host, Port: port, Remote: name == cluster.RemotePrimary}, nil
+}
+
+// SetSlotSettings sets the PostgreSQL settings that logical slots require. They depend on the members and the
+// configuration.
+func (c *Config) SetSlotSettings(s postgres.SlotSettings) { c.slots, c.Settings.Slots = s, s }
+
+// ApplyStored applies the configuration last read from the DCS and reports whether it changed.
+func (c *Config) ApplyStored() bool {
+	c.reportProblems()
+	c.audit.observe(c.log, c.store.Snap, c.store.Config, c.raw)
+	stored := c.store.Config
+	if !stored.Present || stored.Err != nil {
+		return false // As in Patroni, the current configuration stays in effect.
+	}
+	now := c.usable(stored)
+	// The first configuration from the DCS is applied even if it equals the file's, because until then PostgreSQL had
+	// only the local settings.
+	if c.merged && reflect.DeepEqual(now, c.Dynamic) {
+		return false
+	}
+	c.merged = true
+	for _, w := range now.Warnings {
+		c.log.Warn("questionable setting in dynamic configuration", "detail", w)
+	}
+	if c.Pause && !now.Pause {
+		c.Unpaused = c.host.Now()
+	}
+	c.use(now)
+	return true
+}
+
+// reportProblems reports an invalid dynamic configuration until it is fixed, and an invalid bootstrap.dcs until the
+// cluster exists.
+func (c *Config) reportProblems() {
+	stored, text, remedy := c.store.Config, "", ""
+	switch {
+	case stored.Present && stored.Err != nil:
+		text = "the dynamic configuration in the DCS cannot be parsed, so the last valid one stays in effect"
+		remedy = "replace it with `pgregent edit-config --replace FILE`"
+	case len(stored.Dynamic.Unusable) > 0:
+		text = "invalid dynamic configuration: " + faultTexts(stored.Dynamic.Unusable)
+		remedy = "correct it with `pgregent edit-config`; the last valid value stays in effect until then"
+	}
+	c.problems.Set(problem.DynamicConfigInvalid, text, remedy)
+	text = ""
+	if c.BootstrapError != "" && !c.store.Initialize.Present && !c.options.NoBootstrap {
+		text = "this member cannot bootstrap the cluster because bootstrap.dcs is invalid: " + c.BootstrapError
+	}
+	c.problems.Set(problem.BootstrapConfigInvalid, text, "correct the configuration file and restart the agent")
+}
+
+func faultTexts(faults []cluster.InvalidValue) string {
+	var all []string
+	for _, f := range faults {
+		all = append(all, f.Text)
+	}
+	return strings.Join(all, "; ")
+}
+
+// StartTimeout returns how long PostgreSQL may take to start before the start counts as failed.
+func (c *Config) StartTimeout() time.Duration {
+	return max(c.PrimaryStartTimeout, 10*time.Second) // 0 means immediately. The policy uses the same minimum.
+}
+
+// Reload rereads the local settings and calls taken once they are in effect.
+func (c *Config) Reload(ctx context.Context, taken func()) ([]string, error) {
+	if !c.host.Await(ctx, sched.NoTimeout, func() bool { return !c.reloading }) {
+		return nil, fmt.Errorf("another reload is in progress: %w", ctx.Err())
+	}
+	c.reloading = true
+	defer func() { c.reloading = false }()
+	r, err := sched.CallUserCode(ctx, c.host, sched.UserCodeGrace, func() (Reloaded, error) {
+		c.reading.Lock() // An abandoned call may still be running.
+		defer c.reading.Unlock()
+		return c.options.OnReload(ctx)
+	})
+	if err != nil {
+		reason := strings.ReplaceAll(err.Error(), "\n", "; ")
+		c.problems.Set(problem.LocalConfigInvalid,
+			"the local configuration is invalid, so the previous one stays in effect: "+reason,
+			"check the file with `pgregent validate`, correct it and reload")
+		c.inbox.Wake()
+		return nil, errors.New(reason)
+	}
+	err = c.inbox.InLoop(ctx, func() error { // This runs even if ctx is done in the meantime.
+		c.options.Tags, c.options.Local = component.DeepCopy(r.Tags), component.DeepCopy(r.Local)
+		c.use(c.Dynamic)
+		c.problems.Clear(problem.LocalConfigInvalid)
+		c.problems.Set(problem.AgentRestartRequired, r.Waiting, "restart the agent, or revert the change and reload")
+		c.options.Warnings = slices.Clone(r.Warnings)
+		c.options.CertificateExpiry = maps.Clone(r.CertificateExpiry)
+		c.log.Info("reloaded local configuration")
+		taken()
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	if r.Waiting != "" {
+		return append([]string{r.Waiting}, r.Remarks...), nil
+	}
+	return r.Remarks, nil
+}
+
+// DynamicFile is the copy of the config key in the data directory. It applies until the DCS responds. Patroni uses the
+// same file, and a copy that it wrote is read too.
+const DynamicFile = "patroni.dynamic.json"
+
+// SaveCopy keeps DynamicFile equal to the config key. It leaves out invalid values, so that the last valid ones survive
+// a restart. Writes run in the background, because a stalled disk must not block the loop, and one at a time, so that
+// an older copy never replaces a newer one.
+func (c *Config) SaveCopy(ctx context.Context) {
+	stored := c.store.Config
+	it, ok := c.store.Snap.Item(cluster.KeyConfig)
+	if !ok || stored.Err != nil || c.copying {
+		return
+	}
+	value := it.Value
+	if len(stored.Dynamic.Unusable) > 0 {
+		value = cluster.EncodeConfig(c.raw)
+	}
+	if bytes.Equal(value, c.copied) {
+		return
+	}
+	value = bytes.Clone(value)
+	c.copied, c.copying = value, true // A failed write is retried at the next change.
+	c.host.Go(func() {
+		err := c.disk.Save(ctx, DynamicFile, value)
+		c.copying = false
+		c.inbox.Post(func() {
+			if err != nil {
+				c.log.Warn("failed to save copy of the dynamic configuration", "file", DynamicFile, "error", err)
+			}
+		})
+	})
+}
+
+// AwaitCopy waits up to component.SaveGrace for a write in progress when the agent exits. The write's context is
+// already canceled, so a write that is stalled on the disk does not replace the file later, unless it is stalled in the
+// rename itself.
+func (c *Config) AwaitCopy() {
+	if !c.host.Await(context.Background(), component.SaveGrace, func() bool {
+		return !c.copying
+	}) {
+		c.log.Warn("timed out saving copy of the dynamic configuration", "file", DynamicFile)
+	}
+}
+
+// Reloaded is the result of rereading the local settings.
+type Reloaded struct {
+	Tags  cluster.Tags
+	Local postgres.Settings
+	// Waiting describes, in one sentence, the changes that are not in effect yet and how to apply them. It is reported
+	// as a problem until a later reload clears it. It is empty if all changes are in effect.
+	Waiting string
+	// Remarks are additional messages for the caller of Reload.
+	Remarks []string
+	// Warnings and CertificateExpiry replace the fields of the same names in Options.
+	Warnings          []string
+	CertificateExpiry map[string]time.Time
+}
+
+// BootstrapConfig returns the dynamic configuration for a new cluster: the file's settings merged with pgregent's
+// defaults.
+func BootstrapConfig(file map[string]any) map[string]any {
+	merged := cluster.DefaultDynamic()
+	if file["ttl"] != nil || file["loop_wait"] != nil || file["retry_timeout"] != nil {
+		// A file that sets one of these three assumes Patroni's defaults for the others.
+		delete(merged, "ttl")
+		delete(merged, "loop_wait")
+		delete(merged, "retry_timeout")
+	}
+	ours := maps.Clone(merged)
+	maps.Copy(merged, file)
+	return cluster.EffectiveConfig(merged, ours)
+}

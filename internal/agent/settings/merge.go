@@ -1,0 +1,175 @@
+package settings
+
+import (
+	"fmt"
+	"maps"
+	"strings"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// protected reports whether only the dynamic configuration may set a parameter, because all members must agree on it.
+func protected(name string) bool {
+	p, ok := postgres.ProtectedParameter(name)
+	return ok && !p.FileOnly
+}
+
+// mergeSettings merges the local settings over the postgresql section of the dynamic configuration, as Patroni does.
+// Local parameters take precedence unless they are protected, and a local list replaces the dynamic one. The same
+// applies to role-specific settings.
+func mergeSettings(local postgres.Settings, dynamic map[string]any) postgres.Settings {
+	s := local
+	s.Parameters = mergeParameters(local.Parameters, section(dynamic, "parameters"))
+	s.HBA, s.Ident = mergeList(local.HBA, dynamic["pg_hba"]), mergeList(local.Ident, dynamic["pg_ident"])
+	if rc := section(dynamic, "recovery_conf"); len(rc) > 0 {
+		merged := map[string]string{}
+		for k, v := range rc {
+			if v != nil {
+				merged[k] = text(v)
+			}
+		}
+		maps.Copy(merged, local.RecoveryConf)
+		s.RecoveryConf = merged
+	}
+	if _, ok := s.Parameters["wal_retrieve_retry_interval"]; !ok && s.RecoveryConf["restore_command"] == "" {
+		// PostgreSQL's default of 5 s would dominate the time that a member needs to rejoin.
+		s.Parameters["wal_retrieve_retry_interval"] = "500ms"
+	}
+	s.Roles = mergeRoles(local.Roles, dynamic)
+	s.Methods = mergeMethods(local.Methods, dynamic)
+	s.UseSlots = true
+	if v, ok := dynamic["use_slots"]; ok {
+		s.UseSlots = cluster.ParseBool(v)
+	}
+	if v, ok := dynamic["use_pg_rewind"]; ok && !local.UseRewind && !local.NoRewind {
+		s.UseRewind = cluster.ParseBool(v)
+	}
+	return s
+}
+
+// standbySettings merges the recovery settings of standby_cluster over a member's own settings.
+func standbySettings(s postgres.Settings, r cluster.Remote) postgres.Settings {
+	over := func(base map[string]string, name, value string) map[string]string {
+		if value == "" {
+			return base
+		}
+		if base = maps.Clone(base); base == nil {
+			base = map[string]string{}
+		}
+		base[name] = value
+		return base
+	}
+	s.RecoveryConf = over(s.RecoveryConf, "restore_command", r.RestoreCommand)
+	s.RecoveryConf = over(s.RecoveryConf, "archive_cleanup_command", r.ArchiveCleanupCommand)
+	if r.MinApplyDelay != "" {
+		leads := s.Roles[cluster.RoleStandbyLeader]
+		leads.RecoveryConf = over(nil, "recovery_min_apply_delay", r.MinApplyDelay)
+		if s.Roles = maps.Clone(s.Roles); s.Roles == nil {
+			s.Roles = map[string]postgres.RoleSettings{}
+		}
+		s.Roles[cluster.RoleStandbyLeader] = leads
+	}
+	return s
+}
+
+// mergeParameters merges local over dynamic, except for protected parameters.
+func mergeParameters(local map[string]string, dynamic map[string]any) map[string]string {
+	merged := map[string]string{}
+	for k, v := range dynamic {
+		if command, ok := cluster.BooleanCommand(k, v); ok {
+			merged[strings.ToLower(k)] = command
+		} else if v != nil { // null means unset. An empty value would keep PostgreSQL from starting.
+			merged[strings.ToLower(k)] = text(v)
+		}
+	}
+	for k, v := range local {
+		if !protected(k) {
+			merged[strings.ToLower(k)] = v
+		}
+	}
+	return merged
+}
+
+// mergeMethods merges the replica creation methods. A local order takes precedence, and so does each local method
+// section as a whole.
+func mergeMethods(local postgres.Methods, dynamic map[string]any) postgres.Methods {
+	m := postgres.Methods{Order: local.Order, Sections: cluster.MethodSections(dynamic)}
+	if len(m.Order) == 0 {
+		m.Order = cluster.ReplicaMethods(dynamic)
+	}
+	if len(m.Sections) == 0 {
+		m.Sections = local.Sections
+	} else {
+		maps.Copy(m.Sections, local.Sections)
+	}
+	return m
+}
+
+func mergeList(local []string, dynamic any) []string {
+	if local != nil {
+		return local
+	}
+	return list(dynamic)
+}
+
+// mergeRoles merges the role-specific settings. It returns nil if there are none.
+func mergeRoles(local map[string]postgres.RoleSettings, dynamic map[string]any) map[string]postgres.RoleSettings {
+	var out map[string]postgres.RoleSettings
+	for _, role := range [...]string{cluster.RolePrimary, cluster.RoleReplica, cluster.RoleStandbyLeader} {
+		l := local[role]
+		r := postgres.RoleSettings{
+			HBA: mergeList(l.HBA, dynamic["pg_hba_"+role]), Ident: mergeList(l.Ident, dynamic["pg_ident_"+role]),
+			RecoveryConf: l.RecoveryConf,
+		}
+		if d := section(dynamic, "parameters_"+role); len(d)+len(l.Parameters) > 0 {
+			r.Parameters = mergeParameters(l.Parameters, d)
+		}
+		if r.Parameters == nil && r.HBA == nil && r.Ident == nil && r.RecoveryConf == nil {
+			continue
+		}
+		if out == nil {
+			out = map[string]postgres.RoleSettings{}
+		}
+		out[role] = r
+	}
+	return out
+}
+
+func section(m map[string]any, key string) map[string]any {
+	s, _ := m[key].(map[string]any)
+	return s
+}
+
+func list(v any) []string {
+	items, ok := v.([]any)
+	if !ok {
+		return nil
+	}
+	out := make([]string, 0, len(items))
+	for _, it := range items {
+		out = append(out, text(it))
+	}
+	return out
+}
+
+// text formats a value for postgresql.conf.
+func text(v any) string {
+	switch v := v.(type) {
+	case string:
+		return v
+	case bool:
+		if v {
+			return "on"
+		}
+		return "off"
+	case float64:
+		if v == float64(int64(v)) {
+			return fmt.Sprint(int64(v))
+		}
+		return fmt.Sprint(v)
+	case nil:
+		return ""
+	}
+	return fmt.Sprint(v)
+}

@@ -1,0 +1,286 @@
+package settings
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// PlanSQL is the query for the server parameters that PlanChange needs. Each row has five text columns: the name, then
+// the fields of Parameter in order. It requires no privileges.
+const PlanSQL = `SELECT name, setting, COALESCE(unit, ''), vartype, context FROM pg_catalog.pg_settings ORDER BY name`
+
+// Parameter describes a parameter of a running server. It is one row of PlanSQL.
+type Parameter struct {
+	Setting string // the current value, in Unit
+	Unit    string // such as "8kB" or "ms"; may be empty
+	Type    string // bool, integer, real, string, enum
+	Context string // internal, postmaster, sighup, backend, superuser-backend, superuser, user
+}
+
+// Effect is what a changed setting needs to take effect.
+type Effect string
+
+// Effects, in increasing order of disruption.
+const (
+	EffectNone    Effect = "nothing" // no change: overridden locally, or an equivalent value
+	EffectLoop    Effect = "at once" // applied by the agent in its next HA cycle
+	EffectReload  Effect = "reload"  // PostgreSQL reloads its configuration
+	EffectRestart Effect = "restart" // pending_restart until PostgreSQL is restarted
+)
+
+// PlannedChange describes one changed setting.
+type PlannedChange struct {
+	// Name is a PostgreSQL parameter, or the path of another setting in the dynamic configuration ("ttl",
+	// "postgresql.pg_hba").
+	Name string `json:"name"`
+	// Old and New are the values as written, or empty if absent.
+	Old    string `json:"old_value"`
+	New    string `json:"new_value"`
+	Effect Effect `json:"effect"`
+	// Why optionally explains the effect.
+	Why string `json:"why,omitempty"`
+}
+
+// Plan describes what a configuration change would do on one member.
+type Plan struct {
+	Changes []PlannedChange `json:"changes"` // sorted by name, parameters first
+	// Reload reports whether PostgreSQL would reload its configuration, and Restart whether it would need a restart.
+	Reload  bool `json:"reload"`
+	Restart bool `json:"restart"`
+	// Refused lists the invalid values for which the whole change would be rejected.
+	Refused []string `json:"refused,omitempty"`
+	// Warnings lists clamped values, unknown names and unsupported settings in the new configuration.
+	Warnings []string `json:"warnings,omitempty"`
+}
+
+// PlanChange is a dry run of changing the config key from old to new on one member. local holds the member's local
+// settings, role is "primary", "replica" or "standby_leader", and server holds the result of PlanSQL by name.
+//
+// If local is empty, overrides in the member's file are not detected. If server is nil, only the parameters that are
+// passed on the command line are known to need a restart; the others are reported as a reload, with a caveat.
+func PlanChange(local postgres.Settings, old, new map[string]any, role string, server map[string]Parameter) Plan {
+	var p Plan
+	for _, f := range cluster.ValidateChange(old, new) {
+		p.Refused = append(p.Refused, f.Text)
+	}
+	old = cluster.EffectiveConfig(old, nil)
+	new = cluster.EffectiveConfig(new, old)
+	before, after := cluster.ParseDynamic(old), cluster.ParseDynamic(new)
+	p.Warnings = append(slices.Clone(after.Warnings), after.Unsupported...)
+	was := mergeSettings(local, before.PostgreSQL).For(role)
+	will := mergeSettings(local, after.PostgreSQL).For(role)
+	p.parameters(was, will, server)
+	p.others(was, will)
+	p.overridden(local, before, after)
+	p.loop(old, new)
+	for _, c := range p.Changes {
+		p.Reload = p.Reload || c.Effect == EffectReload || c.Effect == EffectRestart
+		p.Restart = p.Restart || c.Effect == EffectRestart
+	}
+	return p
+}
+
+// parameters adds the changed PostgreSQL parameters.
+func (p *Plan) parameters(was, will postgres.Settings, server map[string]Parameter) {
+	for _, name := range namesOf(was.Parameters, will.Parameters) {
+		a, had := was.Parameters[name]
+		b, has := will.Parameters[name]
+		if a == b && had == has {
+			continue
+		}
+		c := PlannedChange{Name: name, Old: a, New: b}
+		c.Effect, c.Why = effectOf(name, b, has, server)
+		p.Changes = append(p.Changes, c)
+	}
+}
+
+// namesOf returns the sorted union of the keys of a and b.
+func namesOf[V any](a, b map[string]V) []string {
+	names := slices.AppendSeq(slices.Collect(maps.Keys(a)), maps.Keys(b))
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// effectOf determines the effect of one parameter from the server's description of it.
+func effectOf(name, value string, given bool, server map[string]Parameter) (Effect, string) {
+	row, known := server[strings.ToLower(name)]
+	if h, ok := postgres.ForcedParameter(name); ok {
+		return EffectNone, fmt.Sprintf("pgregent always sets it to %s: %s", h.Value, h.Why)
+	}
+	if d, ok := postgres.ProtectedParameter(name); ok {
+		switch {
+		case !given:
+			value = d.Default
+		case !d.Accept(value):
+			why := fmt.Sprintf("%s is not allowed; the default, %s, is used", value, d.Default)
+			if known && sameSetting(row, d.Default) {
+				return EffectNone, why
+			}
+			return protectedEffect(d), why
+		}
+		if strings.EqualFold(value, "hot_standby") {
+			value = "replica" // the name of PostgreSQL 9.5 and before
+		}
+		if known && sameSetting(row, value) {
+			return EffectNone, "the server already has this value"
+		}
+		return protectedEffect(d), ""
+	}
+	switch {
+	case !known && server == nil:
+		return EffectReload, "the server was not queried, so a restart may be needed"
+	case !known && strings.Contains(name, "."):
+		return EffectReload, ""
+	case !known:
+		return EffectReload, "unknown parameter; it is omitted if PostgreSQL rejects it"
+	case row.Context == "internal":
+		return EffectNone, "read-only parameter"
+	case given && sameSetting(row, value):
+		return EffectNone, "the server already has this value"
+	case row.Context == "postmaster":
+		return EffectRestart, ""
+	case row.Context == "backend" || row.Context == "superuser-backend":
+		return EffectReload, "applies to new sessions only"
+	}
+	return EffectReload, ""
+}
+
+func protectedEffect(d postgres.Protected) Effect {
+	if d.FileOnly {
+		return EffectReload
+	}
+	return EffectRestart
+}
+
+// others adds the changes to the postgresql section that are not parameters.
+func (p *Plan) others(was, will postgres.Settings) {
+	add := func(name string, a, b []string, same bool) {
+		if !same {
+			p.Changes = append(p.Changes, PlannedChange{Name: name, Old: strings.Join(a, "\n"),
+				New: strings.Join(b, "\n"), Effect: EffectReload})
+		}
+	}
+	add("postgresql.pg_hba", was.HBA, will.HBA, slices.Equal(was.HBA, will.HBA))
+	add("postgresql.pg_ident", was.Ident, will.Ident, slices.Equal(was.Ident, will.Ident))
+	add("postgresql.recovery_conf", pairs(was.RecoveryConf), pairs(will.RecoveryConf),
+		maps.Equal(was.RecoveryConf, will.RecoveryConf))
+	flag := func(name string, a, b bool) {
+		if a != b {
+			p.Changes = append(p.Changes, PlannedChange{Name: name, Old: fmt.Sprint(a), New: fmt.Sprint(b),
+				Effect: EffectLoop})
+		}
+	}
+	flag("postgresql.use_slots", was.UseSlots, will.UseSlots)
+	flag("postgresql.use_pg_rewind", was.UseRewind, will.UseRewind)
+}
+
+func pairs(m map[string]string) []string {
+	var out []string
+	for _, k := range slices.Sorted(maps.Keys(m)) {
+		out = append(out, k+" = "+m[k])
+	}
+	return out
+}
+
+// overridden adds the changed parameters that have no effect because the local file overrides them.
+func (p *Plan) overridden(local postgres.Settings, before, after cluster.Dynamic) {
+	a, b := section(before.PostgreSQL, "parameters"), section(after.PostgreSQL, "parameters")
+	for _, name := range slices.Sorted(maps.Keys(local.Parameters)) {
+		_, had := a[name]
+		_, has := b[name]
+		if protected(name) || had == has && text(a[name]) == text(b[name]) {
+			continue
+		}
+		p.Changes = append(p.Changes, PlannedChange{Name: name, Old: text(a[name]), New: text(b[name]),
+			Effect: EffectNone,
+			Why:    fmt.Sprintf("overridden by this member's configuration file, which sets it to %s", local.Parameters[name])})
+	}
+}
+
+// loop adds the changed settings of the agent itself.
+func (p *Plan) loop(old, new map[string]any) {
+	for _, n := range namesOf(old, new) {
+		if n != "postgresql" && !reflect.DeepEqual(old[n], new[n]) {
+			p.Changes = append(p.Changes, PlannedChange{Name: n, Old: plain(old[n]), New: plain(new[n]),
+				Effect: EffectLoop})
+		}
+	}
+}
+
+func plain(v any) string {
+	if b, ok := v.(bool); ok {
+		return strconv.FormatBool(b)
+	}
+	return text(v)
+}
+
+// sameSetting reports whether a value in configuration file syntax equals the server's current one, taking its type and
+// unit into account.
+func sameSetting(row Parameter, value string) bool {
+	value = strings.TrimSpace(value)
+	switch row.Type {
+	case "bool":
+		a, ok1 := postgres.ParseBool(row.Setting)
+		b, ok2 := postgres.ParseBool(value)
+		return ok1 && ok2 && a == b
+	case "enum":
+		return strings.EqualFold(row.Setting, value)
+	case "integer", "real":
+		a, ok1 := quantity(row.Setting, row.Unit)
+		b, ok2 := quantity(value, row.Unit)
+		if !ok1 || !ok2 {
+			return false
+		}
+		if row.Type == "integer" {
+			scale, _ := unitScale(row.Unit)
+			return math.Round(a/scale) == math.Round(b/scale)
+		}
+		return math.Abs(a-b) <= 1e-9*math.Max(math.Abs(a), math.Abs(b))
+	}
+	return row.Setting == value
+}
+
+// quantity parses a number with a unit into bytes or milliseconds. own is the default unit.
+func quantity(text, own string) (float64, bool) {
+	digits := strings.TrimRight(text, "kKMGTBbmsinhdu ")
+	n, err := strconv.ParseFloat(digits, 64)
+	if err != nil {
+		if i, err := strconv.ParseInt(digits, 0, 64); err == nil {
+			n = float64(i)
+		} else {
+			return 0, false
+		}
+	}
+	unit := strings.TrimSpace(text[len(digits):])
+	if unit == "" {
+		unit = own
+	}
+	scale, ok := unitScale(unit)
+	return n * scale, ok
+}
+
+func unitScale(unit string) (float64, bool) {
+	if unit == "" {
+		return 1, true
+	}
+	digits := strings.TrimRight(unit, "kMGTBmsinhdu")
+	times := 1.0
+	if digits != "" {
+		n, err := strconv.ParseFloat(digits, 64)
+		if err != nil {
+			return 1, false
+		}
+		times = n
+	}
+	scale, ok := map[string]float64{"B": 1, "kB": 1 << 10, "MB": 1 << 20, "GB": 1 << 30, "TB": 1 << 40,
+		"us": 0.001, "ms": 1, "s": 1000, "min": 60_000, "h": 3_600_000, "d": 86_400_000}[unit[len(digits):]]
+	return times * scale, ok
+}

@@ -1,0 +1,45 @@
+package settings
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/pgregent/pgregent/ha/cluster"
+	"github.com/pgregent/pgregent/internal/agent/component"
+	"github.com/pgregent/pgregent/problem"
+)
+
+// maxForbiddenShown bounds the number of setting names in the problem that permitted reports.
+const maxForbiddenShown = 10
+
+// permitted returns the part of a configuration from the DCS that this node may apply (Options.ForbidDCSCommands), and
+// reports the rest as a problem.
+func (c *Config) permitted(d cluster.Dynamic) cluster.Dynamic {
+	if !c.options.ForbidDCSCommands {
+		return d
+	}
+	d, removed := d.WithoutCode(slices.Collect(maps.Keys(c.options.Local.Methods.Sections)))
+	if more := len(removed) - maxForbiddenShown; more > 0 {
+		removed = append(removed[:maxForbiddenShown], fmt.Sprintf("and %d more", more))
+	}
+	text := ""
+	if len(removed) > 0 {
+		text = "ignoring settings in the DCS that can run commands (pgregent.forbid_dcs_commands): " +
+			strings.Join(removed, ", ")
+	}
+	c.problems.Set(problem.ForbiddenSettings, text,
+		"remove them with `pgregent edit-config`, and set them in the local file if they are needed")
+	return d
+}
+
+// ReportWarnings reports Options.Warnings as problems.
+func (c *Config) ReportWarnings() {
+	var found []problem.Problem
+	for _, warning := range c.options.Warnings {
+		cause, remedy, _ := strings.Cut(warning, "; ")
+		found = append(found, problem.Problem{Code: problem.InsecureConfig, Subject: cause, Cause: cause, Remedy: remedy})
+	}
+	c.problems.Replace(component.SourceWarnings, found)
+}
