@@ -15,21 +15,23 @@ import (
 
 	"github.com/pgregent/pgregent/cmd/internal/config"
 	"github.com/pgregent/pgregent/ha/rest"
+	"github.com/pgregent/pgregent/postgres/local"
 )
 
 // apiServer serves the node's REST API.
 type apiServer struct {
-	server  *http.Server
-	api     *rest.API
-	log     *slog.Logger
-	tls     atomic.Pointer[tls.Config] // nil for plain HTTP; a reload cannot turn TLS on or off
-	applied config.RestAPI
+	server   *http.Server
+	api      *rest.API
+	postgres *local.Server
+	log      *slog.Logger
+	tls      atomic.Pointer[tls.Config] // nil for plain HTTP; a reload cannot turn TLS on or off
+	applied  config.RestAPI
 }
 
 // serveAPI listens on restapi.listen and serves in the background until stop is called.
-func serveAPI(c *config.Config, node rest.Node, log *slog.Logger) (*apiServer, error) {
+func serveAPI(c *config.Config, node rest.Node, server *local.Server, log *slog.Logger) (*apiServer, error) {
 	r := c.RestAPI
-	a := &apiServer{api: rest.NewHandler(node, rest.Options{}), log: log, applied: r}
+	a := &apiServer{api: rest.NewHandler(node, rest.Options{}), postgres: server, log: log, applied: r}
 	apply, err := a.prepare(r)
 	if err != nil {
 		return nil, err
@@ -71,6 +73,7 @@ func (a *apiServer) prepare(r config.RestAPI) (apply func(context.Context), err 
 	}
 	o := r.ServerOptions()
 	o.Log = a.log
+	o.Inspect = a.postgres.Inspect
 	if o.Audit, err = openAudit(r.AuditLog); err != nil {
 		return nil, err
 	}

@@ -9,8 +9,8 @@ import (
 // documentation.
 type Endpoint struct {
 	Method, Path string
-	// Role is what a caller needs once access control is configured. Reading needs RoleNone unless Options.ProtectReads
-	// is set; then it needs RoleRead.
+	// Role is what a caller needs once access control is configured. With Options.ProtectReads, every read
+	// needs at least RoleRead.
 	Role Role
 	// Description is a one-sentence description. Query and Body list the accepted parameters, if any.
 	Description, Query, Body string
@@ -88,6 +88,10 @@ func readEndpoints() []Endpoint {
 	held.Extension = true
 	ui := e("/ui", "The status page, or its live data with Accept: "+eventStream+".", "200 503", (*API).ui)
 	ui.Extension = true
+	diagnostics := e("/diagnostics", "Facts for `pgregent check`: disks, slots, standby lag, archiving, certificates, extensions and collation versions.",
+		"200", (*API).diagnostics)
+	diagnostics.Extension = true
+	diagnostics.Role = RoleRead
 	return []Endpoint{
 		e("/patroni", "This member's status. Health checks return the same body.", "200", func(a *API, x *exchange) *textResponse {
 			return a.writeStatus(x, http.StatusOK)
@@ -102,6 +106,7 @@ func readEndpoints() []Endpoint {
 		eventLog,
 		decisions,
 		operations,
+		diagnostics,
 		ui,
 	}
 }

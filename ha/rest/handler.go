@@ -44,6 +44,7 @@ type API struct {
 	members   memberHosts
 	throttle  loginThrottle
 	views     views
+	inspector inspector
 	eventsSem chan struct{} // semaphore held while GET /events is served, and for a cooldown afterward
 	json      []string      // the Content-Type header
 }
@@ -144,7 +145,8 @@ func (a *API) read(x *exchange) {
 	if x.settings.ProtectReads || !x.endpoint.open { // public health checks never look at credentials
 		login = a.login(x)
 	}
-	if x.settings.ProtectReads && !a.mayRead(x, login) {
+	protected := x.settings.ProtectReads || x.endpoint.Role != RoleNone
+	if protected && !a.mayRead(x, login) {
 		return
 	}
 	if x.req.Method != http.MethodGet && !x.endpoint.open {
@@ -154,7 +156,7 @@ func (a *API) read(x *exchange) {
 	x.writeText(x.endpoint.serve(a, x))
 }
 
-// mayRead enforces ProtectReads, and responds itself if it returns false. Callers without a role get only the status
+// mayRead requires the role read, and responds itself if it returns false. Callers without a role get only the status
 // code of a health check.
 func (a *API) mayRead(x *exchange, login loginResult) bool {
 	if x.caller.role >= RoleRead {

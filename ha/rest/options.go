@@ -1,6 +1,7 @@
 package rest
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"log/slog"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pgregent/pgregent/internal/logqueue"
+	"github.com/pgregent/pgregent/postgres"
 )
 
 // Options configures the REST API. The zero value has no access control, like Patroni by default.
@@ -35,6 +37,9 @@ type Options struct {
 	Audit io.Writer
 	// Token is the Server header. It defaults to pgregent and its version.
 	Token string
+	// Inspect, if not nil, adds facts from PostgreSQL to GET /diagnostics. It is called only for such a request, at most
+	// once per second. Set it to the Inspect method of a local.Server.
+	Inspect func(context.Context) (postgres.Inspection, error)
 }
 
 // Credential is a user of the REST API.

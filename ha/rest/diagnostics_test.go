@@ -1,0 +1,75 @@
+package rest
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/pgregent/pgregent/postgres"
+)
+
+func TestDiagnostics(t *testing.T) {
+	n := primaryNode()
+	server := &n.report.Server
+	server.Slots = []postgres.Slot{{Name: "old", RestartLSN: 400}, {Name: "lost", WALStatus: "lost"}}
+	server.Walsenders = []postgres.Walsender{
+		{ApplicationName: "b", Flushed: 900, Replayed: 700}, {ApplicationName: "backup"}, {ApplicationName: "cdc", Logical: true},
+	}
+	inspection := postgres.Inspection{Extensions: map[string]string{"plpgsql": "1.0"}}
+	o := roles()
+	o.Inspect = func(context.Context) (postgres.Inspection, error) { return inspection, nil }
+	api := httptest.NewServer(NewHandler(n, o))
+	defer api.Close()
+
+	got, err := NewClient(ClientOptions{Username: "monitor", Password: "monitor-secret"}).Diagnostics(t.Context(), api.URL)
+	require.NoError(t, err)
+	require.Equal(t, Diagnostics{
+		Member: "a", Authentication: true, Inspection: &inspection,
+		Slots:    []SlotUsage{{Name: "old", RetainedBytes: 600}, {Name: "lost", WALStatus: "lost"}},
+		Standbys: []StandbyLag{{ApplicationName: "b", FlushBytes: 100, ReplayBytes: 300}, {ApplicationName: "backup"}},
+	}, got)
+
+	_, err = NewClient(ClientOptions{}).Diagnostics(t.Context(), api.URL)
+	require.ErrorContains(t, err, "401")
+}
+
+// Patroni and earlier versions of pgregent serve an unknown path as a health check.
+func TestDiagnosticsOfOlderMember(t *testing.T) {
+	handler := Handler(replicaNode())
+	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r.URL.Path = "/unknown"
+		handler.ServeHTTP(w, r)
+	}))
+	defer api.Close()
+	_, err := NewClient(ClientOptions{}).Diagnostics(t.Context(), api.URL)
+	require.ErrorIs(t, err, ErrNoDiagnostics)
+}
+
+// Clients cannot make the agent query PostgreSQL more than once per interval, and a hung server does not hang them.
+func TestInspectionsAreLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		calls := 0
+		api := NewHandler(primaryNode(), Options{Inspect: func(ctx context.Context) (postgres.Inspection, error) {
+			calls++
+			<-ctx.Done()
+			return postgres.Inspection{}, errors.New("hung")
+		}})
+		request := func() {
+			w := httptest.NewRecorder()
+			api.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/diagnostics", nil))
+			require.Contains(t, w.Body.String(), "hung")
+		}
+		request()
+		request()
+		require.Equal(t, 1, calls)
+		<-time.After(inspectInterval)
+		request()
+		require.Equal(t, 2, calls)
+	})
+}

@@ -1,0 +1,24 @@
+package postgres
+
+import "time"
+
+// Inspection holds facts about a running server that the HA loop does not need. They are collected on request, for
+// health checks that compare members.
+type Inspection struct {
+	// Extensions maps the extensions that are available for installation to their default versions.
+	Extensions map[string]string `json:"extensions"`
+	// Collations maps the collation providers "libc" and "icu" to the version that the operating system has now. A
+	// provider without versioned collations is omitted.
+	Collations map[string]string `json:"collations"`
+	// Archiver is nil if the server does not archive WAL in its current role.
+	Archiver *ArchiverStatus `json:"archiver,omitempty"`
+}
+
+// ArchiverStatus is the state of WAL archiving, from pg_stat_archiver and pg_wal/archive_status.
+type ArchiverStatus struct {
+	// Pending is the number of files that wait to be archived, and PendingSince is when the oldest became ready.
+	Pending      int       `json:"pending"`
+	PendingSince time.Time `json:"pending_since,omitzero"`
+	// FailedFile is the file of the latest attempt if that attempt failed, and otherwise empty.
+	FailedFile string `json:"failed_file,omitempty"`
+}

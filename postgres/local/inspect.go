@@ -1,0 +1,41 @@
+package local
+
+import (
+	"context"
+	"encoding/json"
+
+	"github.com/pgregent/pgregent/postgres"
+)
+
+// inspectSQL returns a postgres.Inspection as JSON. One collation stands for its provider: glibc reports its own
+// version for every locale but C, and ICU's root collation changes with the library.
+const inspectSQL = `SELECT json_build_object(
+	'extensions', (SELECT json_object_agg(name, default_version) FROM pg_available_extensions),
+	'collations', json_strip_nulls(json_build_object(
+		'libc', (SELECT pg_collation_actual_version(min(oid)) FROM pg_collation
+			WHERE collprovider = 'c' AND collcollate !~* '^(C|POSIX)($|[.])'),
+		'icu', (SELECT pg_collation_actual_version(min(oid)) FROM pg_collation WHERE collname = 'und-x-icu'))),
+	'archiver', CASE WHEN current_setting('archive_mode') = 'always'
+			OR current_setting('archive_mode') = 'on' AND NOT pg_is_in_recovery() THEN
+		(SELECT json_build_object('pending', count(*), 'pending_since', min(modification),
+			'failed_file', (SELECT last_failed_wal FROM pg_stat_archiver
+				WHERE last_failed_time > coalesce(last_archived_time, '-infinity')))
+		FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready') END)`
+
+// Inspect queries the running server over a connection of its own. It is safe for concurrent use. Pass it as
+// rest.Options.Inspect to make the result available to `pgregent check`.
+func (s *Server) Inspect(ctx context.Context) (inspection postgres.Inspection, err error) {
+	defer wrap(&err, "inspect")
+	// The server cancels the query even if the client has given up.
+	conn, err := s.connectLocal(ctx, map[string]string{"statement_timeout": "10s"})
+	if err != nil {
+		return inspection, err
+	}
+	defer closeConn(conn)
+	text, err := queryText(ctx, conn, inspectSQL)
+	if err != nil {
+		return inspection, err
+	}
+	err = json.Unmarshal([]byte(text), &inspection)
+	return inspection, err
+}
